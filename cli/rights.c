@@ -25,6 +25,7 @@ const struct right rights[] = {
     { "+ping", "PING", LOSS_WAKING },
     { "+subscribe", "SUBSCRIBE %spawl:i:doctor", LOSS_WAKING },
     { "+publish", "PUBLISH %spawl:i:doctor x", LOSS_WAKING },
+    { "+pubsub|numsub", "PUBSUB NUMSUB %spawl:i:doctor", LOSS_SIGHT },
     { "+exists", "EXISTS %s", LOSS_ALL },
     { "+type", "TYPE %s", LOSS_ALL },
     { "+set", "SET %s x PX 1000", LOSS_ALL },

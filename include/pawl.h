@@ -80,7 +80,6 @@ enum pawl_class {
     X(EFORKED, -6, USAGE, "this handle belongs to the parent process")                            \
     X(ECLOSED, -7, USAGE, "the client is closed")                                                 \
     X(EWRONGTYPE, -8, USAGE, "the key holds something that is not a lock")                        \
-    X(ENESTED, -9, USAGE, "only the outermost hold may do this")                                  \
     X(ESECRET, -10, USAGE, "the password could not be read")                                      \
     X(ENOMEM, -20, REFUSED, "out of memory")                                                      \
     X(ESYSTEM, -21, REFUSED, "the operating system refused a thread, descriptor or random bytes") \
@@ -417,11 +416,20 @@ const void *pawl_lock_key(const struct pawl_lock *lock, size_t *ret_len);
  * PAWL_ESYSTEM, PAWL_EFORKED, PAWL_ECLOSED. */
 int pawl_lock_fd(struct pawl_lock *lock);
 
-/* Set a new lease from now on, also a shorter one. For the outermost hold, or the last that is left
- * of its owner (else PAWL_ENESTED); never past the maximum hold. @lease_ms as in the options.
- * Returns 0, PAWL_EXPIRING (the maximum is reached: nothing is extended any more), PAWL_NOT_OWNER,
- * PAWL_LOST_..., or a failure: then the lease is as before, or (PAWL_EUNKNOWN) the shorter of both
- * is believed. */
+/**
+ * Make the lock last at least @p lease_ms from now, up to its maximum hold.
+ *
+ * The expiry never moves earlier: if more time remains, the lock keeps it. On success @p lease_ms
+ * also becomes this handle's lease for later renewals. Any handle of a reentrant lock may extend.
+ *
+ * @param lease_ms PAWL_LEASE_MIN_MS to PAWL_LEASE_MAX_MS, or PAWL_DEFAULT for the client's lease.
+ * @retval PAWL_OK        Extended; see pawl_lock_remaining_ms().
+ * @retval PAWL_EXPIRING  The maximum hold is reached.
+ * @retval PAWL_NOT_OWNER The handle was released.
+ * @return Otherwise PAWL_LOST_... or an error. After an error, including PAWL_EUNKNOWN, the
+ *         previous deadline still holds and it is safe to retry.
+ * @note Thread-safe. Protocol: docs/protocol.md, "Expiry".
+ */
 int pawl_lock_extend(struct pawl_lock *lock, int64_t lease_ms);
 
 #if defined(__GNUC__) || defined(__clang__)

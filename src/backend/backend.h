@@ -20,7 +20,7 @@ enum pawli_op {
     PAWLI_OP_CHECK,       /* key floor inbox checks n_checks: waiters of this client in the queue */
     PAWLI_OP_RELEASE,     /* key owner hold_id tombstone floor inbox */
     PAWLI_OP_CANCEL,      /* as RELEASE, for a wait that ended, with its entry if it was queued */
-    PAWLI_OP_EXTEND,      /* key owner hold_id token lease_ms flags (PAWLI_ALONE) */
+    PAWLI_OP_EXTEND,      /* key owner hold_id token lease_ms */
     PAWLI_OP_INSPECT,     /* key */
     PAWLI_OP_FORCE,       /* key token (0: any) flags (PAWL_FORCE_NOW) */
     PAWLI_OP_CLAIM,       /* key (a claim key) owner token */
@@ -54,14 +54,12 @@ struct pawli_check {
 
 /* The flag of an ACQUIRE that may take a lock found free before those who wait for it. */
 #define PAWLI_BARGE 1u
-/* The flag of an EXTEND that only the last hold of its owner may do. */
-#define PAWLI_ALONE 1u
 
 /* Codes in answers. ACQUIRE: 0 (token, count, pttl_ms, end_ms), BUSY (pttl_ms, and the ticket for
  * when it queues later), PAWLI_QUEUED (pttl_ms, ticket), EQUEUEFULL, ELATE, EWRONGTYPE, NOT_OWNER
  * (a tombstone refused it), failures. CHECK: 0 (pttl_ms of the lock, -2: free; head: the next turn
  * is ours). RELEASE, CANCEL: 0 (free), STILL_HELD (count), NOT_OWNER, failures. EXTEND: 0
- * (pttl_ms), STILL_HELD (by others, too: count), NOT_OWNER, LOST_REVOKED. INSPECT: 0 (info), FREE.
+ * (pttl_ms), NOT_OWNER, LOST_REVOKED. INSPECT: 0 (info), FREE.
  * FORCE: 0, FREE, NOT_OWNER. CLAIM, SET_IF: 0, STALE. */
 struct pawli_answer {
     int code;

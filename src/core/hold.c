@@ -54,9 +54,6 @@ static int64_t valid_until(const struct pawli_hold *h, int64_t sent_ns, int64_t 
 {
     int64_t until_ns = pawli_valid_until_ns(sent_ns, h->lease_ms, pttl_ms);
 
-    /* Equal too: which of both went out first is not known. */
-    if (sent_ns <= h->short_sent_ns)
-        until_ns = earlier(until_ns, h->short_until_ns);
     return earlier(until_ns, max_hold_over_ns(h));
 }
 
@@ -144,8 +141,6 @@ static void renewed(struct pawli_hold *h, const struct pawli_hold_event *ev)
     h->unconfirmed = false;
     until_ns = valid_until(h, ev->sent_ns, ev->pttl_ms);
     h->valid_until_ns = ev->exact ? until_ns : later(h->valid_until_ns, until_ns);
-    if (ev->exact)
-        h->long_until_ns = 0;
     succeeded(h, ev->sent_ns);
     /* Not sooner if the time left is short: the latest end cuts it, and a renewal is no help. */
     schedule(h, h->lease_ms);
@@ -188,35 +183,7 @@ static void doubted(struct pawli_hold *h, const struct pawli_hold_event *ev)
 
         h->valid_until_ns -= gone_ns;
         h->gone_ns += gone_ns;
-        h->long_until_ns = 0;
     }
-}
-
-static void shortened(struct pawli_hold *h, const struct pawli_hold_event *ev)
-{
-    int64_t third_ns = ev->lease_ms * PAWLI_NS_PER_MS / 3;
-
-    assert(ev->lease_ms > 0);
-    if (h->n_extends++ == 0)
-        h->long_until_ns = h->valid_until_ns;
-    h->short_sent_ns = ev->now_ns;
-    h->short_until_ns = pawli_valid_until_ns(ev->now_ns, ev->lease_ms, ev->lease_ms);
-    h->valid_until_ns = earlier(h->valid_until_ns, h->short_until_ns);
-    /* Should it fail, a renewal brings back what was. */
-    if (asks(h))
-        h->renew_at_ns = earlier(h->renew_at_ns, pawli_after(ev->now_ns, third_ns));
-}
-
-static void extend_answered(struct pawli_hold *h, bool kept)
-{
-    assert(h->n_extends > 0);
-    h->n_extends--;
-    if (!kept)
-        h->long_until_ns = 0;
-    if (h->n_extends > 0 || h->long_until_ns == 0)
-        return;
-    h->short_sent_ns = 0;
-    h->valid_until_ns = later(h->valid_until_ns, h->long_until_ns);
 }
 
 static void changed(struct pawli_hold *h, const struct pawli_hold_event *ev)
@@ -229,9 +196,7 @@ static void changed(struct pawli_hold *h, const struct pawli_hold_event *ev)
     if (ev->sent_ns > 0) { /* a re-entry or an extend: the store answered */
         int64_t until_ns = valid_until(h, ev->sent_ns, ev->pttl_ms);
 
-        h->valid_until_ns = ev->shorter ? until_ns : later(h->valid_until_ns, until_ns);
-        if (ev->shorter)
-            h->long_until_ns = 0;
+        h->valid_until_ns = ev->exact ? until_ns : later(h->valid_until_ns, until_ns);
         succeeded(h, ev->sent_ns);
         schedule(h, ev->pttl_ms);
         /* A re-entry or an extend sets the lease, as a renewal does; but a re-entry only its own,
@@ -363,12 +328,6 @@ static void take(struct pawli_hold *h, const struct pawli_hold_event *ev,
         break;
     case PAWLI_HOLD_CHANGED:
         changed(h, ev);
-        break;
-    case PAWLI_HOLD_SHORTENED:
-        shortened(h, ev);
-        break;
-    case PAWLI_HOLD_EXTEND_ANSWERED:
-        extend_answered(h, ev->kept);
         break;
     case PAWLI_HOLD_RELEASE: /* model: watchdog/release */
         move(h, PAWLI_HOLD_RELEASING);

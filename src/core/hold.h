@@ -23,9 +23,7 @@ enum pawli_hold_event_kind {
     PAWLI_HOLD_UP,        /* the store became usable */
     PAWLI_HOLD_DOUBT,     /* a clock jumped: renew at once; gone_ms */
     PAWLI_HOLD_CHANGED,   /* lease_ms, renew: after a re-entry, a partial release or an extend;
-                             sent_ns and pttl_ms as with RENEWED; shorter: the lease may shrink */
-    PAWLI_HOLD_SHORTENED, /* an extend, perhaps to a shorter lease, is sent now: lease_ms */
-    PAWLI_HOLD_EXTEND_ANSWERED, /* once for each SHORTENED; kept: it was certainly not executed */
+                             sent_ns, pttl_ms and exact as with RENEWED */
     PAWLI_HOLD_RELEASE,   /* the release of the last handle begins */
     PAWLI_HOLD_LOST       /* the caller's thread noticed the loss: code */
 };
@@ -39,9 +37,7 @@ struct pawli_hold_event {
     int64_t gone_ms; /* by so much the store's clock was set on: leases end sooner there */
     int code;
     bool renew;
-    bool shorter;
-    bool kept;
-    bool exact; /* with RENEWED: the machine was frozen, so what was believed before is too long */
+    bool exact; /* the machine was frozen, so what was believed before is too long */
 };
 
 /* What the caller must do, in this order. */
@@ -60,13 +56,9 @@ struct pawli_hold {
     enum pawli_hold_state state;
     int64_t lease_ms;
     int64_t grace_ms;        /* already at most a third of the first lease */
-    int64_t valid_until_ns;  /* only moves forward, but for an extend to a shorter lease */
+    int64_t valid_until_ns;  /* only moves forward, except after a clock jump */
     int64_t gone_ns;         /* off valid_until since the last success: the store's clock */
     int64_t max_end_ns;      /* PAWLI_NEVER: none */
-    int64_t short_sent_ns;   /* of the last extend to a shorter lease; 0: none */
-    int64_t short_until_ns;  /* what was sent before it confirms no longer than this */
-    int64_t long_until_ns;   /* valid_until before the extends in flight; 0: not to be had back */
-    unsigned n_extends;      /* in flight */
     int64_t renew_at_ns;     /* PAWLI_NEVER: renewal is off */
     int64_t last_renewed_ns; /* sent_ns of the last success */
     int64_t asked_ns;        /* when the renewal in flight was asked for */
@@ -112,11 +104,7 @@ void pawli_hold_claimed(struct pawli_hold *h, int64_t now_ns);
  *   replies of an ended hold do nothing. LOST from the caller's thread is told like any other.
  * - DOUBT renews at once. Where nothing is renewed, gone_ms counts as time that passed.
  * - RELEASE: RELEASING; no renewal, nothing told any more.
- * - SHORTENED: from now on the end of the shorter lease counts if it is earlier, and a confirmation
- *   that was sent before does not move it; the store may run the extend at any time. If it was
- *   certainly not executed, what was believed before is believed again.
- * - CHANGED: larger lease or renew on takes effect; with shorter, valid_until becomes the new
- *   lease's even if earlier. */
+ * - CHANGED: later renewals use the new lease; valid_until moves as with RENEWED. */
 void pawli_hold_step(struct pawli_hold *h, const struct pawli_hold_event *ev,
                      struct pawli_hold_effects *ret_do);
 

@@ -25,10 +25,10 @@ static void sum_up(const struct pawli_held *held, const struct pawl_lock *leavin
     }
 }
 
-static void changed(struct pawli_held *held, int64_t sent_ns, int64_t pttl_ms, bool shorter)
+static void changed(struct pawli_held *held, int64_t sent_ns, int64_t pttl_ms, bool exact)
 {
     struct pawli_hold_event ev = {
-        .kind = PAWLI_HOLD_CHANGED, .sent_ns = sent_ns, .pttl_ms = pttl_ms, .shorter = shorter
+        .kind = PAWLI_HOLD_CHANGED, .sent_ns = sent_ns, .pttl_ms = pttl_ms, .exact = exact
     };
 
     sum_up(held, NULL, &ev);
@@ -143,38 +143,12 @@ void pawli_lock_leave(struct pawl_lock *lock)
 
 /* ---- an extend ---- */
 
-void pawli_lock_extend_sent(struct pawl_lock *lock, int64_t lease_ms)
-{
-    struct pawli_hold_event ev = { .kind = PAWLI_HOLD_SHORTENED, .lease_ms = lease_ms };
-
-    if (!pawli_list_empty(&lock->held->link))
-        pawli_held_step(lock->held, &ev);
-}
-
-void pawli_lock_extend_answered(struct pawl_lock *lock, bool kept)
-{
-    struct pawli_hold_event ev = { .kind = PAWLI_HOLD_EXTEND_ANSWERED, .kept = kept };
-
-    if (!pawli_list_empty(&lock->held->link))
-        pawli_held_step(lock->held, &ev);
-}
-
 void pawli_lock_extend_done(struct pawl_lock *lock, int64_t sent_ns, int64_t lease_ms,
                             int64_t pttl_ms)
 {
     lock->settings.lease_ms = lease_ms;
-    /* Whatever was believed before: the lease of a hold that was released since may last longer. */
-    if (pawli_list_empty(&lock->held->link))
-        return;
-    (void)pawli_held_confirmed(lock->held, sent_ns);
-    changed(lock->held, sent_ns, pttl_ms, true);
-}
-
-void pawli_lock_extend_unknown(struct pawl_lock *lock, int64_t lease_ms)
-{
-    lock->settings.lease_ms = lease_ms;
-    if (!pawli_list_empty(&lock->held->link) && !pawli_list_empty(&lock->held->handles))
-        changed(lock->held, 0, 0, false);
+    if (!pawli_list_empty(&lock->held->link))
+        changed(lock->held, sent_ns, pttl_ms, pawli_held_confirmed(lock->held, sent_ns));
 }
 
 void pawli_lock_extend_refused(struct pawl_lock *lock, int code)

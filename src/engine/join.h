@@ -15,16 +15,9 @@ int pawli_lock_granted(struct pawl_lock *lock, const struct pawli_grant *grant);
 /* The release of @lock begins: it leaves its hold, which ends with its last handle. */
 void pawli_lock_leave(struct pawl_lock *lock);
 
-/* An extend of @lock is about to be sent: no more than @lease_ms is believed from now on. */
-void pawli_lock_extend_sent(struct pawl_lock *lock, int64_t lease_ms);
-/* It has come to its end; @kept: it was certainly not executed. Then one of the next three, or
- * none: */
-void pawli_lock_extend_answered(struct pawl_lock *lock, bool kept);
-/* The store did it; it was sent at @sent_ns. */
+/* The store executed an extend of @lock that was sent at @sent_ns. */
 void pawli_lock_extend_done(struct pawl_lock *lock, int64_t sent_ns, int64_t lease_ms,
                             int64_t pttl_ms);
-/* The store may have done it: go on with this shorter lease. */
-void pawli_lock_extend_unknown(struct pawl_lock *lock, int64_t lease_ms);
 /* The store does not know @lock's id, or it is revoked: @code. */
 void pawli_lock_extend_refused(struct pawl_lock *lock, int code);
 

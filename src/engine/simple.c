@@ -26,47 +26,17 @@ static void simple_free(struct pawli_call *call)
     free(s);
 }
 
-static const char nested_detail[] = "an outer hold of this owner decides about the lease";
-
-/* An outer hold decides about the lease. What is left when those of this client are gone may be the
- * last one, or not: others may hold and release it through clients of their own, so the store is
- * asked. */
-static int ask_as_inner(struct simple *s)
-{
-    const struct pawl_lock *lock = s->lock;
-
-    if (lock->outermost)
-        return 0;
-    if (lock->held->handles.next != &lock->link || lock->held->handles.prev != &lock->link)
-        return PAWL_ENESTED;
-    s->req.flags = PAWLI_ALONE;
-    return 0;
-}
-
-/* The new lease counts only for a hold that still lives. After an unknown answer the shorter of
- * both leases is believed. Returns what the caller is told. */
+/* Applies the reply to an extend. Returns the result for the caller. */
 static int extended(struct simple *s)
 {
     struct pawli_request *req = &s->req;
     int code = req->answer.code;
-    enum pawl_class kind;
 
     /* Right after the server's start it may be sent again behind the handle's release: no loss. */
     if (code == PAWL_NOT_OWNER && !pawli_list_empty(&s->lock->link))
         code = PAWL_LOST_TAKEN;
-    if (code == PAWL_STILL_HELD) {
-        atomic_store(&s->lock->held->count, req->answer.count);
-        req->answer.detail = nested_detail;
-        code = PAWL_ENESTED;
-    } else if (code == 0 && req->flags == PAWLI_ALONE) {
-        atomic_store(&s->lock->held->count, 1);
-    }
-    kind = pawl_result_class(code);
-    pawli_lock_extend_answered(s->lock, code < 0 && kind != PAWL_CLASS_UNKNOWN);
     if (code == 0)
         pawli_lock_extend_done(s->lock, req->sent_ns, req->lease_ms, req->answer.pttl_ms);
-    else if (kind == PAWL_CLASS_UNKNOWN && req->lease_ms < s->lock->settings.lease_ms)
-        pawli_lock_extend_unknown(s->lock, req->lease_ms);
     else if (pawl_is_lost(code))
         pawli_lock_extend_refused(s->lock, code);
     return code == 0 && atomic_load(&s->lock->held->expiring) ? PAWL_EXPIRING : code;
@@ -91,16 +61,10 @@ static void start(struct pawli_task *task)
     struct pawl_client *client = s->call.client;
     int result = client->stopped ? PAWL_ECLOSED : 0;
 
-    if (result == 0 && s->req.op == PAWLI_OP_EXTEND) {
+    if (result == 0 && s->req.op == PAWLI_OP_EXTEND)
         result = pawli_held_lost(s->lock->held);
-        if (result == 0)
-            result = ask_as_inner(s);
-        if (result == 0)
-            pawli_lock_extend_sent(s->lock, s->req.lease_ms);
-    }
     if (result != 0) {
-        pawli_call_finish(&s->call, result, NULL, NULL,
-                          result == PAWL_ENESTED ? nested_detail : pawl_result_text(result));
+        pawli_call_finish(&s->call, result, NULL, NULL, pawl_result_text(result));
         pawli_call_unref(&s->call);
         return;
     }

@@ -68,8 +68,6 @@ static void extend(struct stage *stage)
     if (went(stage, LIMITED(stage, 2000, pawl_lock_extend(lock, 10 * stage->lease_ms)), 0))
         assert_true(pawl_lock_remaining_ms(lock) > 2 * stage->lease_ms);
     check_held(stage, lock, 1);
-    if (went(stage, LIMITED(stage, 2000, pawl_lock_extend(lock, stage->lease_ms)), 0))
-        assert_true(pawl_lock_remaining_ms(lock) <= stage->lease_ms);
     put(stage, lock, 0);
 }
 

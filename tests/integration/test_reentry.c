@@ -246,7 +246,7 @@ static void extend_that_cannot_be_sent_leaves_the_lease_as_before(void **state)
     pawl_client_close(client);
 }
 
-static void extend_is_for_the_outermost_hold(void **state)
+static void extend_works_on_any_handle_and_never_shortens(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -255,20 +255,18 @@ static void extend_is_for_the_outermost_hold(void **state)
     struct pawl_lock *inner = take_as(client, "job", owner, 2000, 0);
     uint64_t token = pawl_lock_token(outer);
 
-    EXPECT_RESULT(pawl_lock_extend(inner, 60000), PAWL_ENESTED);
-    assert_true(pttl(s, "job") <= 2000);
+    EXPECT_RESULT(pawl_lock_extend(inner, PAWL_DEFAULT), 0);
+    assert_in_range(pttl(s, "job"), 20000, 30000);
     EXPECT_RESULT(pawl_lock_extend(outer, 60000), 0);
     assert_true(pttl(s, "job") > 50000);
     assert_true(pawl_lock_remaining_ms(outer) > 50000);
     EXPECT_RESULT(pawl_lock_extend(outer, 99), PAWL_ERANGE);
-    EXPECT_RESULT(pawl_lock_extend(outer, PAWL_DEFAULT), 0);
-    assert_in_range(pttl(s, "job"), 20000, 30000);
     EXPECT_RESULT(pawl_lock_extend(NULL, 1000), PAWL_EUSAGE);
     assert_int_equal(pawl_lock_token(outer), token);
     EXPECT_RESULT(give_back(inner), PAWL_STILL_HELD);
-    EXPECT_RESULT(pawl_lock_extend(outer, 1000), 0); /* shorter, too */
-    assert_in_range(pttl(s, "job"), 1, 1000);
-    assert_in_range(pawl_lock_remaining_ms(outer), 1, 1000);
+    EXPECT_RESULT(pawl_lock_extend(outer, 1000), 0);
+    assert_true(pttl(s, "job") > 50000);
+    assert_true(pawl_lock_remaining_ms(outer) > 50000);
     EXPECT_RESULT(give_back(outer), 0);
     pawl_owner_free(owner);
     pawl_client_close(client);
@@ -292,28 +290,45 @@ static void extend_is_for_the_hold_that_is_left(void **state)
     pawl_client_close(client);
 }
 
-/* A request gives its lock to another process by its owner, and ends. */
-static void extend_is_for_the_hold_that_another_client_left(void **state)
+static void extend_keeps_the_deadline_of_another_client(void **state)
 {
     struct server *s = *state;
     struct pawl_client *a = open_client(s->url, NULL);
     struct pawl_client *b = open_client(s->url, NULL);
     struct pawl_owner *owner = new_owner(NULL);
-    struct pawl_lock *outer = take_as(a, "job", owner, 2000, 0);
-    struct pawl_lock *task = take_as(b, "job", owner, 2000, 0);
+    struct pawl_lock *outer = take_as(a, "job", owner, 5000, 0);
+    struct pawl_lock *task = take_as(b, "job", owner, 5000, 0);
 
-    EXPECT_RESULT(pawl_lock_extend(task, 1000), PAWL_ENESTED);
-    assert_string_not_equal(pawl_error_detail(), "");
-    assert_true(pawl_lock_remaining_ms(task) > 1000); /* as before */
+    EXPECT_RESULT(give_back(take_as(b, "job", owner, 60000, 0)), PAWL_STILL_HELD);
+    EXPECT_RESULT(pawl_lock_extend(outer, 5000), 0);
     EXPECT_RESULT(give_back(outer), PAWL_STILL_HELD);
-    EXPECT_RESULT(pawl_lock_extend(task, 60000), 0);
-    assert_int_equal(pawl_lock_count(task), 1);
-    assert_true(pttl(s, "job") > 50000);
     assert_true(pawl_lock_remaining_ms(task) > 50000);
+    assert_true(pttl(s, "job") > 50000);
     EXPECT_RESULT(give_back(task), 0);
     pawl_owner_free(owner);
     pawl_client_close(a);
     pawl_client_close(b);
+}
+
+static void delayed_extend_does_not_shorten_a_later_one(void **state)
+{
+    struct server *s = *state;
+    struct relay *relay = relay_start(s->socket);
+    struct pawl_client *client = open_client(relay_url(relay), NULL);
+    struct pawl_lock *lock = take(client, "job", 20000, 0);
+
+    EXPECT_RESULT(pawl_lock_extend(lock, 20000), 0); /* Loads the script. */
+    relay_hold_present(relay, RELAY_UP);
+    EXPECT_RESULT(pawl_lock_extend(lock, 12345), PAWL_EUNKNOWN);
+    EVENTUALLY(5000, pawl_lock_extend(lock, 90000) == 0);
+    assert_true(relay_held(relay) > 0);
+    relay_pass_held(relay);
+    EVENTUALLY(5000, relay_held(relay) == 0);
+    ALWAYS(200, pttl(s, "job") > 60000);
+    assert_true(pawl_lock_remaining_ms(lock) > 60000);
+    EXPECT_RESULT(give_back(lock), 0);
+    pawl_client_close(client);
+    relay_free(relay);
 }
 
 /* ---- afterwards ---- */
@@ -427,9 +442,10 @@ int main(void)
         SERVED(shorter_or_unrenewed_inner_hold_changes_nothing),
         SERVED(reentry_never_passes_the_latest_end),
         SERVED(extend_that_cannot_be_sent_leaves_the_lease_as_before),
-        SERVED(extend_is_for_the_outermost_hold),
+        SERVED(extend_works_on_any_handle_and_never_shortens),
         SERVED(extend_is_for_the_hold_that_is_left),
-        SERVED(extend_is_for_the_hold_that_another_client_left),
+        SERVED(extend_keeps_the_deadline_of_another_client),
+        SERVED(delayed_extend_does_not_shorten_a_later_one),
         SERVED(nothing_mentions_the_key_after_the_last_release),
         SERVED(nesting_for_long_takes_no_memory),
         SERVED(grant_that_is_told_late_counts_the_reentry),

@@ -68,8 +68,8 @@ class Scripts:
         answer = self.run("release", self.keys(), owner, hold_id(number), 0, inbox, *more)
         return [0, answer, 0] if isinstance(answer, int) else answer
 
-    def extend(self, number, token, lease, *alone, owner=ME):
-        return self.run("extend", [self.lock], owner, hold_id(number), token, lease, *alone)
+    def extend(self, number, token, lease, owner=ME):
+        return self.run("extend", [self.lock], owner, hold_id(number), token, lease)
 
     def renew(self, *locks, owner=ME):
         """locks: (name, token, lease)"""

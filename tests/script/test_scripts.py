@@ -1,7 +1,9 @@
 #!/usr/bin/env python3
 """Every script against a real redis-server: key types, counts, clocks, and the
 sequences that once broke them."""
+import itertools
 import sys
+import time
 import unittest
 
 from scripts import (BUSY, DAY_US, FREE, LATE, ME, NOT_OWNER, OTHER, QUEUED, REFUSED, REVOKED,
@@ -12,6 +14,7 @@ import slots
 SERVER = RedisServer(users=["default on nopass ~* &* +@all",
                             "noexpire on nopass ~* &* +@all -pexpire",
                             "noset on nopass ~* &* +@all -getset",
+                            "nopubsub on nopass ~* &* +@all -pubsub",
                             "mute on nopass ~* +@all resetchannels"])
 OTHER_TYPES = {"list": ("RPUSH", "a"), "set": ("SADD", "a"), "zset": ("ZADD", 1, "a"),
                "stream": ("XADD", "*", "f", "v")}
@@ -272,13 +275,6 @@ class Release(Case):
         # Nor may the next one who asks cut what the first hold was promised.
         self.near(self.s.acquire(3, owner=OTHER)[2], 60000)
 
-    def test_the_longest_lease_falls_with_its_hold(self):
-        self.s.acquire(1, lease=10000)
-        self.s.acquire(2, lease=60000)
-        self.command("PEXPIRE", "k", 5000)
-        self.s.release(2)
-        self.assertEqual(self.s.terms()[2], 10000)
-
     def test_another_id_or_owner_releases_nothing(self):
         self.s.acquire(1)
         self.assertEqual(self.s.release(2)[0], NOT_OWNER)
@@ -470,7 +466,9 @@ class Renew(Case):
     def test_past_the_latest_end_nothing_is_added(self):
         token = self.s.acquire()[2]
         self.set_latest_end(-10)
-        self.assertEqual(self.s.renew(("k", token, 30000))[2:], [1, 0, 1])
+        self.command("PEXPIRE", "k", 5000)
+        self.near(self.s.renew(("k", token, 30000))[4], 5000)
+        self.near(self.s.pttl(), 5000)
 
     def test_persist_is_undone(self):
         token = self.s.acquire(lease=30000)[2]
@@ -488,13 +486,11 @@ class Renew(Case):
 
 
 class Extend(Case):
-    def test_longer_and_shorter(self):
+    def test_a_delayed_shorter_extend_keeps_the_expiry(self):
         token = self.s.acquire()[2]
         self.assertEqual(self.s.extend(1, token, 60000)[::2], [0, 60000])
+        self.near(self.s.extend(1, token, 1000)[2], 60000)
         self.near(self.s.pttl(), 60000)
-        self.assertEqual(self.s.extend(1, token, 1000)[::2], [0, 1000])
-        self.near(self.s.pttl(), 1000)
-        self.assertEqual(self.s.terms()[2], 1000)
 
     def test_others_keep_what_they_have(self):
         token = self.s.acquire(1, lease=10000)[2]
@@ -503,14 +499,6 @@ class Extend(Case):
         self.assertEqual(code, 0)
         self.near(left, 60000)
         self.assertEqual(self.s.terms()[2], 60000)
-
-    def test_an_inner_hold_only_if_it_is_the_last(self):
-        token = self.s.acquire(1)[2]
-        self.s.acquire(2)
-        self.assertEqual(self.s.extend(2, token, 60000, 1)[::2], [STILL_HELD, 2])
-        self.near(self.s.pttl(), 30000)
-        self.s.release(1)
-        self.assertEqual(self.s.extend(2, token, 60000, 1)[::2], [0, 60000])
 
     def test_not_past_the_latest_end(self):
         token = self.s.acquire(span=40000)[2]
@@ -524,6 +512,59 @@ class Extend(Case):
         self.assertEqual(self.s.extend(1, token, 0)[0], USAGE)
         self.s.force()
         self.assertEqual(self.s.extend(1, token, 1000)[0], REVOKED)
+
+
+class Expiry(Case):
+    def test_no_order_of_requests_moves_the_expiry_earlier(self):
+        s = self.s
+        requests = {
+            "short extend": lambda token: s.extend(1, token, 10000),
+            "long extend": lambda token: s.extend(1, token, 120000),
+            "short renew": lambda token: s.renew(("k", token, 20000)),
+            "long renew": lambda token: s.renew(("k", token, 150000)),
+            "short re-entry": lambda _: s.acquire(3, lease=10000),
+            "long re-entry": lambda _: s.acquire(4, lease=90000),
+            "partial release": lambda _: s.release(2),
+            "contender": lambda _: s.acquire(9, owner=OTHER),
+            "check": lambda _: s.run("check", s.keys(), 0, "pawl:i:me", hold_id(1), ME, 10000, "w"),
+            "revoke": s.force,
+            "persist": lambda _: self.command("PERSIST", "k"),
+        }
+        for order in itertools.product(requests, repeat=3):
+            self.command("DEL", "k")
+            token = s.acquire(1, lease=10000)[2]
+            deadline_ms = now_us() // 1000 + 60000
+            s.acquire(2, lease=60000)
+            for name in order:
+                requests[name](token)
+                before_ms, ttl_ms, after_ms = now_us() // 1000, s.pttl(), now_us() // 1000
+                if ttl_ms != -1:
+                    self.assertGreaterEqual(after_ms + ttl_ms + 1, deadline_ms, order)
+                    deadline_ms = max(deadline_ms, before_ms + ttl_ms)
+
+
+class Cluster(unittest.TestCase):
+    def test_a_published_grant_is_never_retracted(self):
+        """PUBLISH reaches a subscriber on another node without counting it."""
+        remote = RedisServer(cluster=True)
+        remote.cluster = False  # Start it without slots.
+        with RedisServer(cluster=True) as local, remote, local.client() as client, \
+                remote.client() as subscriber:
+            client.command("CLUSTER", "MEET", "127.0.0.1", remote.port)
+            deadline = time.monotonic() + 30
+            while (b"0-16383" not in subscriber.command("CLUSTER", "NODES") or
+                   b"handshake" in client.command("CLUSTER", "NODES")):
+                self.assertLess(time.monotonic(), deadline, "the nodes did not meet")
+                time.sleep(0.02)
+            subscriber.command("SUBSCRIBE", "pawl:i:remote")
+            s = Scripts(client, "{0}k")
+            s.acquire(1)
+            self.assertEqual(s.join(2, "pawl:i:remote")[0], QUEUED)
+            s.release(1)
+            self.assertEqual(s.acquire(3)[0], 0)
+            # The cluster bus keeps order, so a grant to waiter 2 would arrive before this marker.
+            self.assertEqual(client.command("PUBLISH", "pawl:i:remote", "marker"), 0)
+            self.assertEqual(subscriber.read()[2], b"marker")
 
 
 class Inspect(Case):
@@ -664,9 +705,17 @@ class Rights(Case):
         self.s.acquire(1)
         self.s.join(2, "pawl:i:him")
         self.s.join(3, "~awl:i:asks")
-        self.as_user("mute").release(1)
+        with SERVER.client() as listener:
+            listener.command("SUBSCRIBE", "pawl:i:him")
+            self.as_user("mute").release(1)
         self.assertEqual(self.s.ids(), [b"@h" + hold_id(2).encode()])
         self.near(self.s.pttl(), 1500)
+
+    def test_without_pubsub_permission_the_first_waiter_keeps_its_grant(self):
+        self.s.acquire(1)
+        self.s.join(2, "pawl:i:unknown")
+        self.as_user("nopubsub").release(1)
+        self.assertEqual(self.s.ids(), [b"@h" + hold_id(2).encode()])
 
     def test_renew_is_refused_as_a_whole(self):
         token = self.s.acquire()[2]

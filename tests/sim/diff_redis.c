@@ -35,7 +35,7 @@ struct diff {
     uint64_t n_errors;
     uint64_t n_resyncs;
     bool at_an_end; /* at any command of this step */
-    bool slept;     /* a command took so long that the ends set by it are not known well enough */
+    bool slept; /* a command took so long that the ends set by it are not known well enough */
     char history[HISTORY][200];
 };
 
@@ -167,6 +167,8 @@ static const char *const forms[] = {
     "ZPOPMIN k i",
     "PUBLISH pawl:i:told v",
     "PUBLISH nobody v",
+    "PUBSUB NUMSUB pawl:i:told",
+    "PUBSUB NUMSUB nobody",
     "PING",
 };
 

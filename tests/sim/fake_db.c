@@ -253,6 +253,16 @@ static void cmd_publish(struct fr_call *call)
                           : call->publish(call->publish_arg, &call->argv[1], &call->argv[2]));
 }
 
+/* Only PUBSUB NUMSUB with one channel. */
+static void cmd_pubsub(struct fr_call *call)
+{
+    const struct fr_bytes *channel = &call->argv[2];
+
+    fr_array(call->out, 2);
+    fr_bulk(call->out, channel->data, channel->len);
+    fr_int(call->out, call->publish == NULL ? 0 : call->publish(call->publish_arg, channel, NULL));
+}
+
 static void cmd_ping(struct fr_call *call)
 {
     if (call->argc > 1)
@@ -443,6 +453,7 @@ const struct fr_command fr_key_commands[] = {
     { "PERSIST", 2, FR_WRITE, cmd_persist },
     { "TIME", 1, 0, cmd_time },
     { "PUBLISH", 3, 0, cmd_publish },
+    { "PUBSUB", 3, 0, cmd_pubsub },
     { "PING", -1, 0, cmd_ping },
     { "GET", 2, 0, cmd_get },
     { "GETSET", 3, FR_WRITE | FR_DENYOOM, cmd_getset },

@@ -61,7 +61,7 @@ struct fr_call {
     size_t argc;
     const struct fr_bytes *argv;
     struct fr_out *out;
-    /* PUBLISH: deliver, and return the number of receivers. */
+    /* PUBLISH: deliver, and return the number of receivers. A NULL text only counts them. */
     int64_t (*publish)(void *arg, const struct fr_bytes *channel, const struct fr_bytes *text);
     void *publish_arg;
 };

@@ -78,12 +78,14 @@ static int64_t publish(void *arg, const struct fr_bytes *channel, const struct f
     for (struct fr_conn *conn = server->conns; conn != NULL; conn = conn->next) {
         if (channel_of(conn, channel) == conn->n_channels)
             continue;
+        n++;
+        if (text == NULL)
+            continue;
         fr_array(&conn->out, 3);
         fr_bulk(&conn->out, "message", 7);
         fr_bulk(&conn->out, channel->data, channel->len);
         fr_bulk(&conn->out, text->data, text->len);
         server->n_messages++;
-        n++;
     }
     return n;
 }

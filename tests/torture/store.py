@@ -15,6 +15,7 @@ from resp import ReplyError
 
 USER = "torture"
 RIGHTS = ("+eval +evalsha +time +client|setname +role +info +select +ping +subscribe +publish "
+          "+pubsub|numsub "
           "+exists +type +del +pexpire +pttl +set +getset +getrange +hset +hmget +hgetall "
           "+hlen +hscan +hdel +zadd +zscore +zcount +zrange +zrevrangebyscore +zrem "
           "+zremrangebyscore")

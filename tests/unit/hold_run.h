@@ -67,14 +67,14 @@ static inline void happens(struct run *r, enum pawli_hold_event_kind kind, int c
 }
 
 static inline void changes(struct run *r, int64_t sent_ns, int64_t lease_ms, bool renew,
-                           bool shorter)
+                           bool exact)
 {
     feed(r, (struct pawli_hold_event){ .kind = PAWLI_HOLD_CHANGED,
                                        .sent_ns = sent_ns,
                                        .pttl_ms = sent_ns > 0 ? lease_ms : 0,
                                        .lease_ms = lease_ms,
                                        .renew = renew,
-                                       .shorter = shorter });
+                                       .exact = exact });
 }
 
 /* Wake up until a renewal is asked for. */

@@ -81,7 +81,7 @@ static void feed_checked(struct world *w, struct pawli_hold_event ev)
     int64_t before_ns = w->run.hold.valid_until_ns;
 
     feed(&w->run, ev);
-    check(w, before_ns, ev.shorter || ev.exact || ev.kind == PAWLI_HOLD_SHORTENED);
+    check(w, before_ns, ev.exact);
 }
 
 static void answer(struct world *w)
@@ -103,15 +103,6 @@ static void answer(struct world *w)
     feed_checked(w, ev);
 }
 
-static void shorten(struct world *w, int64_t lease_ms)
-{
-    int64_t until_ns = pawli_valid_until_ns(w->run.now_ns, lease_ms, lease_ms);
-
-    feed_checked(w,
-                 (struct pawli_hold_event){ .kind = PAWLI_HOLD_SHORTENED, .lease_ms = lease_ms });
-    assert_true(w->lost || w->releasing || w->run.hold.valid_until_ns <= until_ns);
-}
-
 static void change(struct world *w)
 {
     int64_t lease_ms = 100 + (int64_t)pick(w, 20000);
@@ -128,12 +119,6 @@ static void change(struct world *w)
         break;
     default: /* an extend */
         ev.lease_ms = lease_ms;
-        ev.shorter = lease_ms < w->lease_ms;
-        if (ev.shorter) {
-            shorten(w, lease_ms);
-            if (pick(w, 3) == 0)
-                return; /* and it is never answered */
-        }
         ev.sent_ns = w->run.now_ns;
         ev.pttl_ms = ev.lease_ms;
         break;

@@ -199,14 +199,9 @@ static int read_extend(struct pawli_request *req, const redisReply *reply)
 {
     if (req->answer.code == PAWL_NOT_OWNER || req->answer.code == PAWL_LOST_REVOKED)
         return 0;
-    if (reply->elements != 3 || !is_int(reply, 2) || int_at(reply, 2) < 0)
+    if (req->answer.code != 0 || reply->elements != 3 || !is_int(reply, 2) || int_at(reply, 2) < 0)
         return PAWL_EPROTOCOL;
-    if (req->answer.code == PAWL_STILL_HELD && is_count(reply, 2))
-        req->answer.count = (int)int_at(reply, 2);
-    else if (req->answer.code == 0)
-        req->answer.pttl_ms = int_at(reply, 2);
-    else
-        return PAWL_EPROTOCOL;
+    req->answer.pttl_ms = int_at(reply, 2);
     return 0;
 }
 

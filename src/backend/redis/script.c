@@ -154,8 +154,6 @@ static void put_extend(struct pawli_command *cmd, const struct pawli_request *re
     pawli_command_text(cmd, req->hold_id);
     pawli_command_int(cmd, (int64_t)req->token);
     pawli_command_int(cmd, req->lease_ms);
-    if ((req->flags & PAWLI_ALONE) != 0)
-        pawli_command_int(cmd, 1);
 }
 
 static void put_force(struct pawli_command *cmd, const struct pawli_request *req, unsigned how)
@@ -207,7 +205,7 @@ int pawli_redis_append(struct pawli_buf *buf, const struct pawli_request *req,
         put_release(&cmd, req, times, how);
         break;
     case PAWLI_OP_EXTEND:
-        begin(&cmd, buf, full, &pawli_script_extend, 1, (req->flags & PAWLI_ALONE) != 0 ? 5 : 4);
+        begin(&cmd, buf, full, &pawli_script_extend, 1, 4);
         put_extend(&cmd, req);
         break;
     case PAWLI_OP_INSPECT:

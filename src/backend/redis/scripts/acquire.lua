@@ -47,16 +47,13 @@ if n > 0 then
       h = {}
     end
     local token, since, longest, most = string.match(h[3] or '', '^(%d+) (%d+) (%d+) (%d+)$')
-    local count, last = nil, nil
+    local count, last, err = nil, nil, nil
+    --@include expiry
     if token then
-      longest = tonumber(longest)
       if most ~= '0' then last = since + most - ms end
-      if left < 0 or left > longest then
-        -- PERSIST, or a clock stepped back: nothing may be held longer than its lease.
-        left = longest
-        if last and last < left then left = math.max(last, 1) end
-        local r = pcall('PEXPIRE', K, format('%.0f', left))
-        if type(r) == 'table' then return {-35, now, r.err} end
+      if left < 0 or left > tonumber(longest) then
+        left, err = raise_expiry(K, ms, 0, token, since, longest, most)
+        if err then return {-35, now, err} end
       end
       count = not h[4] and tonumber(h[1])
       -- model: exactly_once/known-id
@@ -68,13 +65,10 @@ if n > 0 then
       -- Re-entry. A place in the queue, if this id has one, goes.
       -- model: exactly_once/new-id
       if top > 0 and entry and entry ~= '' then call('ZREM', Q, entry) end
-      longest = format('%.0f', math.max(lease, longest))
-      local r = pcall('HSET', K, owner, format('%.0f', count + 1), field, ARGV[3],
-                      '@t', token .. ' ' .. since .. ' ' .. longest .. ' ' .. most)
+      local r = pcall('HSET', K, owner, format('%.0f', count + 1), field, ARGV[3])
       if type(r) == 'table' then return {-35, now, r.err} end
-      local ttl = lease
-      if last and last < ttl then ttl = last end
-      if ttl > left and pcall('PEXPIRE', K, format('%.0f', ttl)) == 1 then left = ttl end
+      -- The hold is recorded, so report it even if the TTL cannot be raised.
+      left = raise_expiry(K, ms, lease, token, since, longest, most) or left
       return {0, now, tonumber(token), count + 1, left, last}
     end
     busy = left

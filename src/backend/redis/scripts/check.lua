@@ -12,6 +12,7 @@ local call, pcall, format = redis.call, redis.pcall, string.format
 local time = call('TIME')
 local now = time[1] * 1000000 + time[2]
 local ms = math.floor(now / 1000)
+--@include expiry
 --@include sweep
 --@include tidy
 --@include hand_over
@@ -35,31 +36,30 @@ if call('EXISTS', Q) == 1 then
     if id then kind = 'hash' end
   end
 end
-local grant, since, finish
+local grant, since, longest, most
 if kind == 'hash' then
   -- PERSIST, or a clock stepped back: waiters only ask here, so here it ends (see acquire).
-  local left, longest, most = call('PTTL', K), nil, nil
   grant, since, longest, most = string.match(call('HMGET', K, '@t')[1] or '',
                                              '^(%d+) (%d+) (%d+) (%d+)$')
-  longest = tonumber(longest)
-  if grant and most ~= '0' then finish = since + most - ms end
-  if grant and (left < 0 or left > longest) then
-    if finish then longest = math.min(longest, math.max(finish, 1)) end
-    local r = pcall('PEXPIRE', K, format('%.0f', longest))
-    if type(r) == 'table' then return {-35, now, r.err} end
+  if grant then
+    local _, err = raise_expiry(K, ms, 0, grant, since, longest, most)
+    if err then return {-35, now, err} end
   end
 end
 local answer, n, more = {0, now, 0, 0}, 4, token == 'more'
 -- model: handoff/re-check
 for i = 3, #ARGV, 4 do
   local code = 0
-  local h = grant and call('HMGET', K, '@h' .. ARGV[i], ARGV[i + 1], '@r') or {}
+  local h = grant and call('HMGET', K, '@h' .. ARGV[i], ARGV[i + 1], '@r', '@t') or {}
   if h[1] then
-    local ttl, left = tonumber(ARGV[i + 2]), call('PTTL', K)
-    if finish then ttl = math.min(ttl, finish) end
     -- model: handoff/confirm
     -- A revoked lock passes on when its time ends: not a claim's longer one.
-    if ttl > left and not h[3] then call('PEXPIRE', K, format('%.0f', ttl)) end
+    if not h[3] then
+      -- Parse @t again: the previous waiter may have raised the longest lease.
+      local _, err = raise_expiry(K, ms, tonumber(ARGV[i + 2]),
+                                  string.match(h[4], '^(%d+) (%d+) (%d+) (%d+)$'))
+      if err then return {-35, now, err} end
+    end
     code = tonumber(grant)
     if ARGV[i] == id then id = false end
   elseif h[2] and not h[3] then

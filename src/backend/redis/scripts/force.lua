@@ -24,13 +24,9 @@ elseif not token then
   return {-1, now}
 else
   -- An expiry that was taken away comes back first, else a revoked lock would stay for ever.
-  local left = redis.call('PTTL', K)
-  longest = tonumber(longest)
-  if left < 0 or left > longest then
-    if most ~= '0' then longest = math.min(longest, since + most - math.floor(now / 1000)) end
-    r = pcall('PEXPIRE', K, string.format('%.0f', math.max(longest, 1)))
-    if type(r) == 'table' then return {-35, now, r.err} end
-  end
+  --@include expiry
+  local _, err = raise_expiry(K, math.floor(now / 1000), 0, token, since, longest, most)
+  if err then return {-35, now, err} end
   r = pcall('HSET', K, '@r', '1')
 end
 if type(r) == 'table' then return {-35, now, r.err} end

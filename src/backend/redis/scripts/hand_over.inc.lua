@@ -7,9 +7,9 @@
 --   x<id>      4e15 + until when this id is refused, us
 --   f          4e15 + until when other kinds of clients have the turn, us (see wake)
 -- A waiter lives if its own deadline has not passed and it joined, or its inbox was heard of,
--- within 1.5 s; and it must be there to be told: 0 receivers count as dead. An inbox that begins
+-- within 1.5 s; and its inbox must have a subscriber on this server. An inbox that begins
 -- with ~ cannot be told: the lock stays free for it until its client asks, as it does often. One
--- call tells at most 64 inboxes in vain and passes over some 1000 dead waiters; the next re-check
+-- call skips at most 64 unsubscribed inboxes and some 1000 dead waiters; the next re-check
 -- goes on from there. The lock is written before the waiter is told, so that nobody believes in a
 -- grant that failed.
 -- time: the server's; first: what ZRANGE Q 0 0 WITHSCORES said, if that was asked already.
@@ -53,18 +53,19 @@ local function hand_over(K, Q, F, time, floor, mine, first)
           if #gone > 0 then call('ZREM', Q, unpack(gone)) end
           return false, 'asks'
         end
+        -- Without permission for PUBSUB the count is nil, and the waiter is assumed to be alive.
+        if lives and redis.pcall('PUBSUB', 'NUMSUB', inbox)[2] == 0 then
+          lives, deaf[inbox], vain = false, true, vain + 1
+        end
       end
       gone[#gone + 1] = m
       if lives then
         -- model: handoff/hand-over
         -- The first write: at the memory limit only a script that begins so goes through.
         call('ZREM', Q, unpack(gone))
-        gone = {}
-        if not token then
-          --@include mint
-          -- Without the counter no token can be trusted to rise: the lock stays free for who asks.
-          if refused then return false, false end
-        end
+        --@include mint
+        -- Without the counter no token can be trusted to rise: the lock stays free for who asks.
+        if refused then return false, false end
         call('HSET', K, owner, '1', '@t', text .. ' ' .. ms .. ' ' .. lease .. ' ' .. span,
              '@w', who, '@h' .. id, lease)
         -- In digits: a number costs the server as much as half a command.
@@ -73,19 +74,14 @@ local function hand_over(K, Q, F, time, floor, mine, first)
         if span ~= '0' and span - claim < 0 then claim = span end
         call('PEXPIRE', K, claim)
         if inbox == mine then return id, text end
-        -- Not by way of replicas: who hears it there is not counted, and must not believe in it.
-        redis.set_repl(redis.REPL_NONE)
-        local told = redis.pcall('PUBLISH', inbox, id .. ' ' .. text)
-        redis.set_repl(redis.REPL_ALL)
-        -- This user may not publish: no sign that the waiter is dead. It finds the grant when it
-        -- asks; passed over each time, it would starve behind those who cannot be told.
-        if type(told) ~= 'number' or told > 0 then return false, 'told' end
-        call('DEL', K)
-        deaf[inbox], vain = true, vain + 1
-        if vain == 64 then
-          last = false
-          break
-        end
+        -- The grant is final whatever PUBLISH returns: subscribers on replicas and other cluster
+        -- nodes receive the message uncounted. If PUBLISH is denied, the waiter's check finds it.
+        redis.pcall('PUBLISH', inbox, id .. ' ' .. text)
+        return false, 'told'
+      end
+      if vain == 64 then
+        last = false
+        break
       end
       dead = dead + 1
     end

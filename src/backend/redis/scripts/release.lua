@@ -29,27 +29,16 @@ if h[1] then
   if last then r = pcall('DEL', K) else r = pcall('HDEL', K, field) end
   if type(r) == 'table' then return {-35, now, r.err} end
   if not last then
-    local all, count, longest, meta = redis.call('HGETALL', K), 0, 0, ''
+    local all, count = redis.call('HGETALL', K), 0
     for i = 1, #all, 2 do
-      if string.sub(all[i], 1, 2) == '@h' then
-        count = count + 1
-        longest = math.max(longest, tonumber(all[i + 1]) or 0)
-      elseif all[i] == '@t' then
-        meta = all[i + 1]
-      end
+      if string.sub(all[i], 1, 2) == '@h' then count = count + 1 end
     end
     if count == 0 then
       pcall('DEL', K)
       last = true
     else
-      -- The lease of the rest; not below what remains, which the rest may rely on.
-      local token, since, was, most = string.match(meta, '^(%d+) (%d+) (%d+) (%d+)$')
-      longest = math.max(longest, redis.call('PTTL', K))
-      longest = string.format('%.0f', math.min(longest, tonumber(was) or longest))
+      -- The TTL and the longest lease stay: the remaining holds may rely on them.
       pcall('HSET', K, owner, string.format('%.0f', count))
-      if token then
-        pcall('HSET', K, '@t', token .. ' ' .. since .. ' ' .. longest .. ' ' .. most)
-      end
       answer = {4, now, count}
     end
   end

@@ -9,11 +9,12 @@
 local time = redis.call('TIME')
 local now = time[1] * 1000000 + time[2]
 local ms = math.floor(now / 1000)
-local pcall, format, match, KEYS, ARGV = redis.pcall, string.format, string.match, KEYS, ARGV
+local pcall, match, KEYS, ARGV = redis.pcall, string.match, KEYS, ARGV
 if #ARGV ~= 3 * #KEYS then return {-1, now} end
 for i = 3, #ARGV, 3 do
   if not ((tonumber(ARGV[i]) or 0) >= 1) then return {-1, now} end
 end
+--@include expiry
 local answer, n = {0, now}, 2
 for i = 1, #KEYS do
   -- model: lease/renew, watchdog/script
@@ -27,25 +28,9 @@ for i = 1, #KEYS do
   elseif h[3] then
     code, left = 14, redis.call('PTTL', K)
   else
-    local ttl = lease
-    longest = tonumber(longest)
-    if longest > lease then
-      -- Another hold of the owner has a longer lease: what it has stays.
-      local pttl = redis.call('PTTL', K)
-      if pttl < 0 or pttl > longest then
-        ttl = longest
-      elseif pttl >= lease then
-        ttl = nil
-        left = pttl
-      end
-    end
-    if ttl then
-      if most ~= '0' and since + most - ms < ttl then ttl = math.max(since + most - ms, 1) end
-      -- To print a number costs as much as half a command.
-      local r = pcall('PEXPIRE', K, ttl == lease and ARGV[3 * i] or format('%.0f', ttl))
-      if type(r) == 'table' then return {-35, now, r.err} end
-      left = ttl
-    end
+    local err
+    left, err = raise_expiry(K, ms, lease, token, since, longest, most)
+    if err then return {-35, now, err} end
   end
   if code ~= 0 or left ~= lease then
     answer[n + 1], answer[n + 2], answer[n + 3] = i, code, left
