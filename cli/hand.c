@@ -219,7 +219,7 @@ static int take_lock(struct hand *h, unsigned flags, int pid_fd, struct pawl_loc
     waiting_name(h->opt->prefix, h->key);
     terms_put(&h->terms, &o);
     o.owner = h->owner;
-    o.flags = flags;
+    o.flags = flags | PAWL_CONFIRM;
     rc = pawl_lock_acquire_async(h->client, h->key, strlen(h->key), &o, answered, &asked, &id);
     if (rc < 0)
         return refused(h, rc);

@@ -167,7 +167,7 @@ void keeper_ask(struct keeper *k)
     terms_put(&k->run->terms, &o);
     o.wait_ms = wait_left_ms(k);
     o.owner = k->owner;
-    o.flags = k->run->no_renew ? PAWL_NO_RENEW : 0u;
+    o.flags = PAWL_CONFIRM | (k->run->no_renew ? PAWL_NO_RENEW : 0u);
     k->state = KEEPER_ASKING;
     rc =
         pawl_lock_acquire_async(k->client, k->run->key, k->run->key_len, &o, asked, k, &k->ask_id);

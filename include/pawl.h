@@ -329,7 +329,10 @@ typedef void (*pawl_event_cb)(void *arg, struct pawl_lock *lock, enum pawl_event
  * caller overtake. Where the first waiter cannot be told (no right to SUBSCRIBE, or
  * PAWL_INTEROP_REDISSON), a release leaves the lock free as well, and there is no bound. */
 #define PAWL_BARGING 2u
-#define PAWL_LOCK_FLAGS_ALL (PAWL_NO_RENEW | PAWL_BARGING)
+/* Confirm a handoff before the acquire returns, so that the lock starts with its full lease. Costs
+ * one round trip per handoff. Implied by PAWL_NO_RENEW. See pawl_lock_acquire(). */
+#define PAWL_CONFIRM 4u
+#define PAWL_LOCK_FLAGS_ALL (PAWL_NO_RENEW | PAWL_BARGING | PAWL_CONFIRM)
 
 /* Start from PAWL_LOCK_OPTIONS_INIT. */
 struct pawl_lock_options {
@@ -341,7 +344,7 @@ struct pawl_lock_options {
                             told, and after the grace the lock is released by force. The client's
                             default grows to lease_ms if that is longer. */
     int64_t grace_ms;    /* 0 to 60000; in effect never more than lease_ms / 3 */
-    unsigned flags;      /* PAWL_NO_RENEW, PAWL_BARGING */
+    unsigned flags;      /* PAWL_NO_RENEW, PAWL_BARGING, PAWL_CONFIRM */
     pawl_event_cb on_event; /* NULL: none */
     void *on_event_arg;
 };
@@ -367,6 +370,13 @@ struct pawl_lock_options {
  * to take it.
  * One try (wait_ms 0) takes at most connect_ms + command_ms. Trouble that may pass (class REFUSED
  * or UNAVAILABLE) is retried until the wait limit, but for PAWL_EQUEUEFULL, which comes at once.
+ *
+ * A waiter receives the lock by handoff, with a provisional lease of at most 1.5 s. By default the
+ * call returns at once and pawl sets the full lease in the background. If the server or this
+ * process stalls in between until the provisional lease ends, the lock is reported lost, whatever
+ * lease_ms is. With PAWL_CONFIRM or PAWL_NO_RENEW the call returns only after the full lease is
+ * set, and such a stall only prolongs the wait.
+ *
  * The lease counts from the moment of sending, less a margin for clock drift, so that this side
  * gives up before the server does. Source: docs/protocol.md, "acquire". */
 int pawl_lock_acquire(struct pawl_client *client, const void *key, size_t key_len,

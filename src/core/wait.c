@@ -148,7 +148,7 @@ static void granted_since(struct pawli_wait *w, int64_t base_ns, int64_t now_ns,
 
     if (needed_ns < 2 * w->took_ns)
         needed_ns = 2 * w->took_ns;
-    if (!w->maybe_granted &&
+    if (!w->confirm && !w->maybe_granted &&
         pawli_valid_until_ns(base_ns, w->lease_ns / PAWLI_NS_PER_MS, claim) > now_ns + needed_ns) {
         fx->base_ns = base_ns;
         fx->pttl_ms = claim;
@@ -169,7 +169,7 @@ static void replied_queued(struct pawli_wait *w, const struct pawli_wait_event *
     w->base_ns = w->sent_ns;
     w->took_ns = ev->now_ns - w->sent_ns;
     w->checking_ns = 0;
-    if (w->told)
+    if (w->told || ev->code == 0)
         granted_since(w, w->base_ns, ev->now_ns, fx);
 }
 
@@ -277,9 +277,9 @@ static void replied(struct pawli_wait *w, const struct pawli_wait_event *ev,
                     struct pawli_wait_effects *fx)
 {
     assert(w->state == PAWLI_WAIT_TRYING);
-    if (ev->code == 0)
+    if (ev->code == 0 && !(w->confirm && ev->provisional))
         answer(w, 0, false, fx);
-    else if (ev->code == PAWLI_QUEUED)
+    else if (ev->code == 0 || ev->code == PAWLI_QUEUED)
         replied_queued(w, ev, fx);
     else if (ev->code == PAWL_BUSY)
         replied_busy(w, ev, fx);

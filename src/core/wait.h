@@ -53,6 +53,7 @@ struct pawli_wait_event {
     int code;
     int64_t pttl_ms; /* of the holder, with BUSY; < 0: none known */
     int64_t sent_ns;
+    bool provisional; /* REPLY with code 0: the grant may be an unconfirmed handoff */
 };
 
 /* What the caller must do, in this order. */
@@ -76,6 +77,7 @@ struct pawli_wait_effects {
 struct pawli_wait {
     enum pawli_wait_state state;
     bool once;            /* wait limit 0 */
+    bool confirm;         /* never complete with a provisional grant; set before START */
     bool told_late;       /* "late" was answered once already */
     bool maybe_granted;   /* an attempt ended without an answer */
     bool saw_busy;        /* the last answer was BUSY */
@@ -124,6 +126,7 @@ void pawli_wait_init(struct pawli_wait *w, bool once, int64_t limit_ns, int64_t 
  *   A message that comes before the answer to the attempt counts when that answer says QUEUED
  *   (base: the attempt), or is UNKNOWN. A grant in the answer to another request of ours counts
  *   from that request's send time if that is later.
+ * - With confirm, every provisional grant leads to check_now (tests/integration/test_confirm.c).
  * - A re-check that finds the id neither queued nor granted: a new attempt under a new hold id,
  *   because a message of the ended claim may still be on its way and would be dated from the new
  *   place (tests/model/handoff.pml, SAME_ID). Its place is kept three times.

@@ -51,6 +51,13 @@ void pawli_acquire_fired(struct pawli_timer *timer)
     }
 }
 
+/* An attempt without a reply may have joined the wait queue. Its retry then finds the handoff. */
+static bool may_be_provisional(const struct pawli_acquire *a, const struct pawli_answer *answer)
+{
+    return a->wait.maybe_granted && a->entry != NULL && answer->count == 1 &&
+           answer->pttl_ms <= PAWLI_CLAIM_MS && answer->pttl_ms < a->lock->settings.lease_ms;
+}
+
 /* The reply of an attempt: the grant is taken only if it is not already over, which happens when
  * this process was paused between sending and reading, or the machine frozen. */
 static void acquired(struct pawli_request *req)
@@ -88,7 +95,11 @@ static void acquired(struct pawli_request *req)
         a->ticket = answer.ticket;
     pawli_line_passed_on(client, &answer, req->sent_ns);
     pawli_call_ref(&a->call); /* the step may finish it */
-    step(a, PAWLI_WAIT_REPLY, code, answer.pttl_ms);
+    pawli_acquire_step(
+        a, &(struct pawli_wait_event){ .kind = PAWLI_WAIT_REPLY,
+                                       .code = code,
+                                       .pttl_ms = answer.pttl_ms,
+                                       .provisional = may_be_provisional(a, &answer) });
     /* The inbox came while this attempt was on its way without one: queue now, and not after a
      * pause of its own length, in which later callers would pass. */
     if (code == PAWL_BUSY && before_inbox && client->inbox_up && !pawli_list_empty(&a->link))

@@ -85,6 +85,7 @@ static void begin(struct pawli_acquire *a)
     pawli_backoff_init(&backoff, client->opts.retry_min_ms, client->opts.retry_max_ms,
                        pawli_hash(PAWLI_HASH_START, a->lock->hold_id, PAWLI_ID_LEN) | 1);
     pawli_wait_init(&a->wait, settings->wait_ms == 0, limit_ns, settings->lease_ms, &backoff);
+    a->wait.confirm = (settings->flags & (PAWL_CONFIRM | PAWL_NO_RENEW)) != 0;
 }
 
 int pawl_lock_acquire(struct pawl_client *client, const void *key, size_t key_len,

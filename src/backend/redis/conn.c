@@ -168,8 +168,10 @@ static int logged_in(struct pawli_node *node)
     /* A jump may end holds, which are given back at once: the timer is theirs from here. */
     pawli_redis_saw_time(node, node->login_us, node->login_sent_ns);
     pawli_redis_inbox_follow(node);
-    pawli_redis_usable(node);
+    /* The engine resubmits failed renewals and releases here. Open the window afterwards, so that
+     * they precede the acquires that were queued during the reconnect. */
     node->events.state(node->events.arg, 0, "");
+    pawli_redis_usable(node);
     return 0;
 }
 

@@ -47,7 +47,8 @@ static void node_init(struct pawli_node *node)
     pawli_backoff_init(&node->backoff, node->opts->retry_min_ms, node->opts->retry_max_ms, seed);
     pawli_stream_init(&node->stream);
     pawli_buf_init(&node->out);
-    pawli_list_init(&node->waiting);
+    for (int priority = 0; priority < PAWLI_PRIORITIES; priority++)
+        pawli_list_init(&node->waiting[priority]);
     pawli_list_init(&node->inflight);
     pawli_list_init(&node->answered);
     node->watch.ready = pawli_redis_ready;

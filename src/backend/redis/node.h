@@ -38,6 +38,15 @@ enum pawli_redis_login_step {
     PAWLI_LOGIN_STEPS
 };
 
+/* Queued requests are sent in this order, and first in, first out within one priority. */
+enum pawli_redis_priority {
+    PAWLI_PRIORITY_RENEW,
+    PAWLI_PRIORITY_EXTEND,
+    PAWLI_PRIORITY_RELEASE, /* before acquires: a client must not find its own released lock busy */
+    PAWLI_PRIORITY_OTHER,
+    PAWLI_PRIORITIES
+};
+
 #define PAWLI_REDIS_DETAIL 256
 
 struct pawli_node {
@@ -90,10 +99,10 @@ struct pawli_node {
     int64_t ready_ns;
 
     /* requests */
-    struct pawli_list waiting;  /* for a connection that is being made, or for answers to others */
+    struct pawli_list waiting[PAWLI_PRIORITIES]; /* for a connection, or for room in the window */
     struct pawli_list inflight; /* in the order of their frames */
     size_t n_inflight;
-    size_t window;              /* so many of them, before others wait */
+    size_t window;              /* limit of n_inflight; 0 until pawli_redis_usable() */
     size_t n_since_slow;        /* answers since the window was made smaller */
     unsigned n_moved;           /* answers in a row that the key lives elsewhere */
     struct pawli_list answered; /* done is called in the next turn */

@@ -11,14 +11,13 @@
 
 /* Stages of a request. */
 #define STAGE_WAITING 1 /* for a connection */
-#define STAGE_FULL 2    /* sent with the script's text */
-#define STAGE_LATE 4    /* sent again after "late" */
-#define STAGE_PASSED 8  /* sent again since a release came behind it */
+#define STAGE_FULL 2 /* sent with the script's text */
+#define STAGE_LATE 4 /* sent again after "late" */
+#define STAGE_PASSED 8 /* sent again since a release came behind it */
 
-/* So many may be unanswered; further ones wait here until some are. A client that asks for very
- * many locks at once would else find the answers later than command_ms, give up a connection that
- * is well, and ask for all of them again. What keeps or frees a lock does not wait. How many the
- * server answers in good time is learnt, from the first number on: it may be busy, or far away. */
+/* The window limits the requests in flight; the rest are queued by priority. Without it, a burst
+ * would delay replies beyond command_ms and a healthy connection would be dropped. The size adapts
+ * to the reply latency. */
 #define WINDOW_LEAST 16
 #define WINDOW_FIRST 64
 #define WINDOW_MOST 512
@@ -140,28 +139,43 @@ static void send_request(struct pawli_node *node, struct pawli_request *req)
         pawli_loop_timer_set(node->loop, &node->timer, req->deadline_ns);
 }
 
+static enum pawli_redis_priority priority_of(enum pawli_op op)
+{
+    switch (op) {
+    case PAWLI_OP_RENEW:
+        return PAWLI_PRIORITY_RENEW;
+    case PAWLI_OP_EXTEND:
+        return PAWLI_PRIORITY_EXTEND;
+    case PAWLI_OP_RELEASE:
+    case PAWLI_OP_CANCEL:
+        return PAWLI_PRIORITY_RELEASE;
+    default:
+        return PAWLI_PRIORITY_OTHER;
+    }
+}
+
 static void keep(struct pawli_node *node, struct pawli_request *req)
 {
     req->stage = STAGE_WAITING;
-    pawli_list_append(&node->waiting, &req->link);
+    pawli_list_append(&node->waiting[priority_of(req->op)], &req->link);
 }
 
-static bool may_wait(enum pawli_op op)
-{
-    return op != PAWLI_OP_RENEW && op != PAWLI_OP_EXTEND && op != PAWLI_OP_RELEASE;
-}
-
-/* Answers made room: send what waits for that. */
+/* Sends queued requests while the window has room. Renewals may use twice the window, so that they
+ * need not wait for a reply when other requests have filled it. */
 static void send_kept(struct pawli_node *node)
 {
-    struct pawli_list *link;
+    for (int priority = 0; priority < PAWLI_PRIORITIES; priority++) {
+        size_t limit = priority == PAWLI_PRIORITY_RENEW ? 2 * node->window : node->window;
+        struct pawli_list *link;
 
-    while (node->n_inflight < node->window && (link = pawli_list_pop(&node->waiting)) != NULL)
-        send_request(node, PAWLI_CONTAINER(link, struct pawli_request, link));
+        while (node->n_inflight < limit &&
+               (link = pawli_list_pop(&node->waiting[priority])) != NULL)
+            send_request(node, PAWLI_CONTAINER(link, struct pawli_request, link));
+    }
 }
 
-/* An answer came. Within an eighth of the time that it may take, more may be unanswered if more
- * wait; from a quarter on half as many, once for each round of them. */
+/* An answer came. Within an eighth of the time that it may take, more may be unanswered if the
+ * window is full; from a quarter on half as many, once for each round of them. */
 static void learn_window(struct pawli_node *node, const struct pawli_request *req)
 {
     int64_t took_ns = pawli_loop_now_ns(node->loop) - req->sent_ns;
@@ -172,7 +186,7 @@ static void learn_window(struct pawli_node *node, const struct pawli_request *re
         node->window = node->window / 2 > WINDOW_LEAST ? node->window / 2 : WINDOW_LEAST;
         node->n_since_slow = 0;
     } else if (took_ns < most_ns / 8 && node->window < WINDOW_MOST &&
-               !pawli_list_empty(&node->waiting)) {
+               node->n_inflight >= node->window) {
         node->window++;
     }
 }
@@ -184,10 +198,8 @@ void pawli_redis_submit(struct pawli_node *node, struct pawli_request *req)
     memset(&req->answer, 0, sizeof req->answer);
     switch (node->state) {
     case PAWLI_REDIS_READY:
-        if (may_wait(req->op) && node->n_inflight >= node->window)
-            keep(node, req);
-        else
-            send_request(node, req);
+        keep(node, req);
+        send_kept(node);
         break;
     case PAWLI_REDIS_CLOSED:
         finish_soon(node, req, PAWL_ECLOSED, NULL);
@@ -218,20 +230,9 @@ bool pawli_redis_withdraw(struct pawli_node *node, struct pawli_request *req)
 
 void pawli_redis_usable(struct pawli_node *node)
 {
-    struct pawli_list *link = node->waiting.next;
-
     node->window = WINDOW_FIRST;
     node->n_since_slow = WINDOW_FIRST;
     node->n_moved = 0;
-    while (link != &node->waiting) {
-        struct pawli_request *req = PAWLI_CONTAINER(link, struct pawli_request, link);
-
-        link = link->next;
-        if (!may_wait(req->op)) {
-            pawli_list_remove(&req->link);
-            send_request(node, req);
-        }
-    }
     send_kept(node);
 }
 
@@ -239,9 +240,11 @@ void pawli_redis_unusable(struct pawli_node *node)
 {
     struct pawli_list *link;
 
-    while ((link = pawli_list_pop(&node->waiting)) != NULL)
-        finish_soon(node, PAWLI_CONTAINER(link, struct pawli_request, link), node->why,
-                    node->detail);
+    for (int priority = 0; priority < PAWLI_PRIORITIES; priority++) {
+        while ((link = pawli_list_pop(&node->waiting[priority])) != NULL)
+            finish_soon(node, PAWLI_CONTAINER(link, struct pawli_request, link), node->why,
+                        node->detail);
+    }
 }
 
 /* What the kernel took as a whole may have been executed; a part of a frame cannot. */
@@ -250,6 +253,7 @@ void pawli_redis_cut(struct pawli_node *node)
     struct pawli_list *link;
 
     node->n_inflight = 0;
+    node->window = 0;
     while ((link = pawli_list_pop(&node->inflight)) != NULL) {
         struct pawli_request *req = PAWLI_CONTAINER(link, struct pawli_request, link);
 
