@@ -12,6 +12,7 @@
  *   -DARRIVAL     the lease of a granted waiter is counted from the arrival of the message
  *   -DNO_RECHECK  waiters rely on the message alone (fails only with -DLIVE)
  *   -DTWO_STEP_CANCEL  leaving the queue and giving back a grant are two requests
+ *   -DRETRACT     a grant is deleted when PUBLISH counts no receiver, although it was delivered
  *   -DSAME_ID     a waiter whose claim ended joins again under its old hold id: the message of the
  *                 ended claim, still on its way, is then dated from the new place in the queue
  */
@@ -44,6 +45,9 @@ inline hand_over() {            /* model: handoff/hand-over */
         until = now + CLAIM;
         if
         :: message[owner] = 1
+#ifdef RETRACT
+        :: message[owner] = 1; owner = NOBODY
+#endif
         :: skip                 /* lost */
         fi
     :: else ->

@@ -23,6 +23,7 @@ MODELS = {
         ("the design: who stays is served", ["LIVE"], True),
         ("lease from the message's arrival", ["ARRIVAL"], False),
         ("leaving and giving back apart", ["TWO_STEP_CANCEL"], False),
+        ("retracting a published grant", ["RETRACT"], False),
         ("joining again under the old hold id", ["SAME_ID"], False),
         ("no re-check: who stays is served", ["LIVE", "NO_RECHECK"], False),
     ]),
