@@ -51,6 +51,7 @@ struct pawli_held {
     size_t place;               /* in that */
     struct pawli_list due;      /* in the client's renewals_due; once it has ended, in revoked */
     int64_t granted_ns;
+    int64_t extend_until_ns;    /* latest expiry requested by extend; bounds release retries */
     bool told_lost;
 };
 

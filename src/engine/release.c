@@ -237,9 +237,10 @@ static void aim(struct pawli_release *r, enum pawli_op op, struct pawli_key *key
 
 /* Until when the store may know the hold, for all that was sent: a renewal or an extend without an
  * answer may have been executed. After a claim that is a lease more. */
-static int64_t maybe_until_ns(const struct pawli_hold *sm)
+static int64_t maybe_until_ns(const struct pawli_held *held)
 {
-    int64_t extended_ns = pawli_after(sm->short_until_ns, pawli_margin_ns(sm->lease_ms));
+    const struct pawli_hold *sm = &held->sm;
+    int64_t extended_ns = held->extend_until_ns;
     int64_t renewed_ns = sm->asked_ns + sm->lease_ms * PAWLI_NS_PER_MS;
 
     if ((sm->renewing || sm->last_failure != 0) && renewed_ns > extended_ns)
@@ -262,7 +263,7 @@ static int leave(struct pawli_release *r, int64_t *ret_until_ns, int64_t *ret_le
     r->held = pawli_held_ref(lock->held);
     *ret_until_ns = r->held->sm.valid_until_ns;
     *ret_lease_ms = r->held->sm.lease_ms;
-    r->give_up_ns = maybe_until_ns(&r->held->sm);
+    r->give_up_ns = maybe_until_ns(r->held);
     if (!pawli_list_empty(&lock->link))
         pawli_lock_leave(lock);
     return pawli_held_lost(r->held);
@@ -360,7 +361,7 @@ void pawli_release_all(struct pawli_held *held)
         aim(r, PAWLI_OP_CANCEL, held->key, held->owner, lock->hold_id);
         r->tombstone = lock->tombstone;
         r->held = pawli_held_ref(held);
-        r->give_up_ns = maybe_until_ns(&held->sm);
+        r->give_up_ns = maybe_until_ns(held);
         if (list(r, held->sm.valid_until_ns, held->sm.lease_ms) < 0)
             pawli_call_unref(&r->call);
         else

@@ -61,8 +61,14 @@ static void start(struct pawli_task *task)
     struct pawl_client *client = s->call.client;
     int result = client->stopped ? PAWL_ECLOSED : 0;
 
-    if (result == 0 && s->req.op == PAWLI_OP_EXTEND)
-        result = pawli_held_lost(s->lock->held);
+    if (result == 0 && s->req.op == PAWLI_OP_EXTEND) {
+        struct pawli_held *held = s->lock->held;
+        int64_t until_ns = pawli_loop_now_ns(client->loop) + s->req.lease_ms * PAWLI_NS_PER_MS;
+
+        result = pawli_held_lost(held);
+        if (until_ns > held->extend_until_ns)
+            held->extend_until_ns = until_ns;
+    }
     if (result != 0) {
         pawli_call_finish(&s->call, result, NULL, NULL, pawl_result_text(result));
         pawli_call_unref(&s->call);

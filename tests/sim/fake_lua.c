@@ -264,13 +264,6 @@ static int no_new_global(lua_State *state)
 
 /* ---- the engine ---- */
 
-/* There are no replicas here. */
-static int redis_set_repl(lua_State *state)
-{
-    luaL_checkinteger(state, 1);
-    return 0;
-}
-
 static void open_libraries(lua_State *state)
 {
     static const luaL_Reg redis[] = {
@@ -278,7 +271,6 @@ static void open_libraries(lua_State *state)
         { "pcall", redis_pcall },
         { "error_reply", redis_error_reply },
         { "status_reply", redis_status_reply },
-        { "set_repl", redis_set_repl },
         { NULL, NULL },
     };
     static const luaL_Reg libraries[] = {
@@ -295,10 +287,6 @@ static void open_libraries(lua_State *state)
         lua_call(state, 1, 0);
     }
     luaL_register(state, "redis", redis);
-    lua_pushinteger(state, 0);
-    lua_setfield(state, -2, "REPL_NONE");
-    lua_pushinteger(state, 3);
-    lua_setfield(state, -2, "REPL_ALL");
     lua_settop(state, 0);
     for (int i = 0; i < 2; i++) { /* so that setting them is no new global */
         lua_newtable(state);
