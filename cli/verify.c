@@ -24,6 +24,9 @@ enum { OPT_CLIENTS = OPT_OWN, OPT_SECONDS, OPT_HOLD };
 
 /* Short: who ends a trial with Ctrl-C leaves the lock held for so long, and it may be in use. */
 #define LEASE_MS 5000
+/* The last acquire may outlast the run by this much. A wait timeout shorter than one round trip
+ * returns PAWL_EUNKNOWN, which would be reported as a failure of a healthy server. */
+#define DRAIN_MS 2000
 
 struct section {
     int64_t enter_us; /* the server's clock, read while the lock was held */
@@ -70,7 +73,7 @@ static int64_t server_us(const struct options *opt, struct store **store)
 static int contend(const struct verify *v, int client_number, int out)
 {
     struct pawl_lock_options o = PAWL_LOCK_OPTIONS_INIT;
-    int64_t end = boot_ns() + v->for_ms * MS;
+    int64_t end;
     struct pawl_client *client = NULL;
     struct store *store = NULL;
     char why[256];
@@ -79,16 +82,18 @@ static int contend(const struct verify *v, int client_number, int out)
         return 1;
     o.max_hold_ms = PAWL_UNLIMITED;
     o.lease_ms = LEASE_MS;
-    while (boot_ns() < end) {
+    end = boot_ns() + v->for_ms * MS;
+    for (int64_t left_ms = v->for_ms; left_ms > 0; left_ms = (end - boot_ns()) / MS) {
         struct section s = { .client = client_number };
         struct pawl_lock *lock = NULL;
 
-        o.wait_ms = (end - boot_ns()) / MS + 1;
+        o.wait_ms = left_ms + DRAIN_MS;
         s.result = pawl_lock_acquire(client, v->key, strlen(v->key), &o, &lock);
         if (s.result == PAWL_OK) {
             s.token = pawl_lock_token(lock);
             s.enter_us = server_us(v->opt, &store);
-            (void)poll(NULL, 0, (int)v->hold_ms);
+            if (boot_ns() < end)
+                (void)poll(NULL, 0, (int)v->hold_ms);
             s.leave_us = server_us(v->opt, &store);
             if (pawl_lock_check(lock) != PAWL_OK)
                 s.result = pawl_lock_check(lock);

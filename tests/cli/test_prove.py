@@ -3,7 +3,7 @@
 import json
 import signal
 
-from clitest import BUSY, UNREACHABLE, USAGE, Redis, await_true, pawl, run_tests, started
+from clitest import BUSY, UNREACHABLE, USAGE, Redis, await_true, pawl, queued, run_tests, started
 
 
 def test_verify_finds_nothing_wrong_with_a_lock():
@@ -47,6 +47,19 @@ def test_verify_of_a_lock_that_is_in_use_calls_it_busy():
     with Redis() as redis:
         assert pawl(redis, "acquire", "k").code == 0
         assert pawl(redis, "verify", "--seconds", "1", "k").code == BUSY
+
+
+def test_verify_waits_for_a_reply_that_arrives_after_the_end_of_the_run():
+    with Redis() as redis:
+        assert pawl(redis, "acquire", "k").code == 0
+        with started(redis, "verify", "--clients", "1", "--seconds", "2", "--json", "k") as verify:
+            await_true(lambda: queued(redis), "the client waits")
+            redis("MULTI")
+            redis("DEL", "k")
+            redis("CLIENT", "PAUSE", "2100", "ALL")
+            redis("EXEC")
+            report = json.loads(verify.stdout.read())
+            assert report["failures"] == 0 and verify.wait() == 0, report
 
 
 def test_verify_without_a_store():
