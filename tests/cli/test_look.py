@@ -11,7 +11,8 @@ import subprocess
 import threading
 
 from clitest import (BUSY, DENIED, LOST, MAX_HOLD, PAWL, REFUSED, UNREACHABLE, USAGE, Redis,
-                     Terminal, await_true, environment, folder, pawl, read_file, run_tests, started)
+                     Terminal, await_true, environment, folder, pawl, read_file, run_tests,
+                     skip_unless_permitted, started)
 
 ODD = ("a b", "q'\"`$(id)", "l1\nl2", "tab\t", "замок-锁-🔒", "{a}b}", "%s%n")
 
@@ -179,6 +180,7 @@ def test_a_short_lease_is_called_late_before_it_ends():
 def test_a_holder_in_another_container_is_not_called_dead():
     """Its numbers mean nothing here, though host name and boot are the same."""
     for inner in (["--pid", "--mount-proc"], ["--time", "--boottime", "100000"]):
+        skip_unless_permitted("unshare", *inner, "--fork", "true")
         with Redis() as redis:
             inside = subprocess.Popen(
                 ["unshare", *inner, "--fork", "--kill-child", PAWL, "run", "k", "--", "sleep",
@@ -312,12 +314,17 @@ def test_break_revokes_what_was_seen_and_writes_an_audit_line():
             assert run.wait(5) == LOST
 
 
-def test_an_audit_line_says_who_and_is_missed():
+def test_break_fails_if_the_audit_line_cannot_be_written():
     with Redis() as redis:
         assert pawl(redis, "acquire", "k").code == 0
         done = pawl(redis, "break", "--yes", "--audit", "/dev/full", "k")
         assert done.code == REFUSED and "No space left" in done.err, done
-        # Containers run as numbers without a name.
+
+
+def test_audit_line_has_the_uid_of_a_user_without_a_name():
+    skip_unless_permitted("unshare", "--user", "--map-user=54321", PAWL, "--version")
+    with Redis() as redis:
+        assert pawl(redis, "acquire", "k").code == 0
         done = subprocess.run(["unshare", "--user", "--map-user=54321", PAWL, "break", "--yes",
                                "--json", "k"], env=environment(redis, SUDO_USER=None),
                               stdout=subprocess.PIPE, stderr=subprocess.PIPE, check=True)

@@ -3,6 +3,7 @@ condition, and running the tests of a file so that ./dev test can count them."""
 import ctypes
 import os
 import signal
+import subprocess
 import sys
 import time
 import traceback
@@ -32,6 +33,16 @@ def await_true(condition, what, seconds=None):
         if time.monotonic() > end:
             raise AssertionError(f"not within {seconds or PATIENCE:g} s: {what}")
         time.sleep(0.005)
+
+
+def skip_unless_permitted(*command):
+    """Skip the test unless this probe for a privilege or kernel feature succeeds."""
+    try:
+        done = subprocess.run(command, capture_output=True, text=True, check=False)
+    except OSError as error:
+        raise unittest.SkipTest(str(error)) from None
+    if done.returncode != 0:
+        raise unittest.SkipTest(f"cannot run {' '.join(command)}: {done.stderr.strip()}")
 
 
 def finish(passed, failed, skipped):

@@ -168,10 +168,19 @@ def test_two_at_once_build_one_after_the_other():
             assert "configuring" in second.stderr.read()  # its turn; there is nothing to build
 
 
-def test_what_root_has_made_is_named():
-    """A build folder of another user; tried as one who may not write there."""
+def skip_unless_user_can_be_changed():
+    """UID 0 is not enough: a container may lack CAP_SETUID or map only one user."""
     if os.getuid() != 0:
         raise unittest.SkipTest("only root can become another user here")
+    try:
+        subprocess.run(["true"], user="nobody", check=True)
+    except (OSError, KeyError) as error:
+        raise unittest.SkipTest(f"cannot become user nobody: {error}") from None
+
+
+def test_what_root_has_made_is_named():
+    """A build folder of another user; tried as one who may not write there."""
+    skip_unless_user_can_be_changed()
     with temporary_folder() as folder:
         dev_alone(folder)
         for made in ("no build folder", "a build folder"):
@@ -183,8 +192,7 @@ def test_what_root_has_made_is_named():
 
 def test_a_user_without_a_home_can_build():
     """As in a container: where ccache is installed, it has no place for its cache."""
-    if os.getuid() != 0:
-        raise unittest.SkipTest("only root can become another user here")
+    skip_unless_user_can_be_changed()
     with temporary_folder() as folder:
         dev_alone(folder)
         write(folder, "x.c", "int main(void)\n{\n    return 0;\n}\n")
