@@ -291,17 +291,6 @@ static int bench(struct bench *b)
     return end_output(code);
 }
 
-static bool is_loopback(const char *url)
-{
-    struct store_address a;
-    bool here = store_address_parse(url, &a) == 0 &&
-                (a.unix_socket || strncmp(a.host, "127.", 4) == 0 || strcmp(a.host, "::1") == 0 ||
-                 strcmp(a.host, "localhost") == 0);
-
-    store_address_done(&a);
-    return here;
-}
-
 static int take_option(void *bench, int code, char *value)
 {
     struct bench *b = bench;
@@ -335,7 +324,7 @@ int command_bench(struct options *opt, int argc, char **argv)
     rc = options_finish(opt);
     if (rc != 0)
         return rc;
-    if (!is_loopback(opt->url))
+    if (!store_is_local(opt->url))
         say(_("WARNING: this is not a server on this machine; others there will feel the load"));
     return bench(&b);
 }

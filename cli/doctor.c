@@ -65,6 +65,11 @@ void doctor_find(struct doctor *d, enum level level, const char *id, const char 
         (void)printf("      -> %s\n", advice);
 }
 
+enum level doctor_unverified(const struct doctor *d)
+{
+    return d->production ? LEVEL_WARN : LEVEL_REFUSED;
+}
+
 const char *doctor_info(const struct doctor *d, const char *field)
 {
     static char value[256];
@@ -232,6 +237,8 @@ static int examine(struct doctor *d)
     } else if (d->worst >= LEVEL_WARN) {
         (void)printf(_("\nResult: %s; begin with: %s\n"), text_get(levels[d->worst].mark),
                      d->first);
+    } else if (d->worst == LEVEL_REFUSED) {
+        (void)printf("\n%s\n", _("Result: no problem found, but some checks could not be run"));
     } else {
         (void)printf("\n%s\n", _("Result: all well"));
     }

@@ -44,6 +44,9 @@ void doctor_step(struct doctor *d, const char *id, const char *title);
 void doctor_find(struct doctor *d, enum level level, const char *id, const char *advice,
                  const char *fmt, ...) __attribute__((format(printf, 5, 6)));
 
+/* Level for a safety check that could not be run: --production must not pass without it. */
+enum level doctor_unverified(const struct doctor *d);
+
 /* A field of INFO; "" if it is not there. Valid until the next call. */
 const char *doctor_info(const struct doctor *d, const char *field);
 /* The same as a number from 0 to 10^15. */

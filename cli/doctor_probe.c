@@ -202,7 +202,8 @@ void doctor_rights(struct doctor *d)
     bool good;
 
     if (d->read_only) {
-        doctor_find(d, LEVEL_INFO, "rights", NULL, _("rights are not tried: --read-only"));
+        doctor_find(d, doctor_unverified(d), "rights", NULL,
+                    _("rights are not tried: --read-only"));
         return;
     }
     try_all(d, prefix, missing);

@@ -17,7 +17,7 @@ static void check_version(struct doctor *d)
                    doctor_info(d, valkey ? "valkey_version" : "redis_version"));
     major = strtol(version, NULL, 10);
     if (version[0] == '\0')
-        doctor_find(d, LEVEL_REFUSED, "version", NULL, _("INFO does not tell the version"));
+        doctor_find(d, doctor_unverified(d), "version", NULL, _("INFO does not tell the version"));
     else if (valkey || major >= 7)
         doctor_find(d, LEVEL_OK, "version", NULL, "%s %s", valkey ? "Valkey" : "Redis", version);
     else
@@ -27,31 +27,55 @@ static void check_version(struct doctor *d)
                     "Redis %s", version);
 }
 
-static void check_no_replicas(struct doctor *d)
+/* Redis 6.2.6 was observed to let scripts write despite min-replicas-to-write; 7.0 does not. */
+static bool scripts_obey_min_replicas(const struct doctor *d)
 {
-    char least[32] = "";
+    return doctor_info_number(d, "redis_version") >= 7;
+}
 
-    if (doctor_config(d, "min-replicas-to-write", least, sizeof least) == 0 &&
-        strtol(least, NULL, 10) > 0)
+static void check_min_replicas(struct doctor *d, long long n)
+{
+    const char *advice = _("CONFIG SET min-replicas-to-write 1 and min-replicas-max-lag 10: a "
+                           "master that is cut off stops granting");
+    char least[32] = "";
+    char lag[32] = "";
+    bool known = doctor_config(d, "min-replicas-to-write", least, sizeof least) == 0 &&
+                 doctor_config(d, "min-replicas-max-lag", lag, sizeof lag) == 0;
+    long required = strtol(least, NULL, 10);
+
+    if (n == 0 && required <= 0)
+        doctor_find(d, LEVEL_INFO, "replicas", NULL,
+                    _("no replicas: no failover; the locks live as long as this server's disk"));
+    else if (!scripts_obey_min_replicas(d))
+        doctor_find(d, required > 0 ? LEVEL_FAIL : LEVEL_WARN, "min-replicas",
+                    _("upgrade to Redis 7 or Valkey"),
+                    _("before Redis 7, scripts can ignore min-replicas-to-write: an isolated "
+                      "master keeps granting locks"));
+    else if (!known)
+        doctor_find(d, doctor_unverified(d), "min-replicas", NULL,
+                    _("min-replicas-to-write cannot be read; ask the provider"));
+    else if (strcmp(lag, "0") == 0)
+        doctor_find(d, LEVEL_WARN, "min-replicas", advice,
+                    _("min-replicas-max-lag is 0, which disables min-replicas-to-write"));
+    else if (n == 0)
         doctor_find(d, LEVEL_FAIL, "min-replicas",
                     _("bring a replica back; to go on without one: CONFIG SET "
                       "min-replicas-to-write 0"),
                     _("min-replicas-to-write is %s, and no replica is there: nothing is granted"),
                     least);
     else
-        doctor_find(d, LEVEL_INFO, "replicas", NULL,
-                    _("no replicas: no failover; the locks live as long as this server's disk"));
+        doctor_find(d,
+                    required > n   ? LEVEL_FAIL
+                    : required > 0 ? LEVEL_OK
+                                   : LEVEL_WARN,
+                    "min-replicas", required > 0 ? NULL : advice,
+                    _("min-replicas-to-write is %s with %lld replicas"), least, n);
 }
 
 static void check_replicas(struct doctor *d)
 {
     long long n = doctor_info_number(d, "connected_slaves");
-    char least[32] = "";
 
-    if (n == 0) {
-        check_no_replicas(d);
-        return;
-    }
     for (int i = 0; i < n && i < 16; i++) {
         char field[16];
         char line[256];
@@ -63,16 +87,26 @@ static void check_replicas(struct doctor *d)
         doctor_find(d, lag != NULL && strtol(lag + 4, NULL, 10) > 1 ? LEVEL_WARN : LEVEL_OK,
                     "replica-lag", NULL, "%s: %s", field, line);
     }
-    if (doctor_config(d, "min-replicas-to-write", least, sizeof least) < 0)
-        doctor_find(d, LEVEL_REFUSED, "min-replicas", NULL,
-                    _("min-replicas-to-write cannot be read; ask the provider"));
+    check_min_replicas(d, n);
+}
+
+/* pawl does not follow MOVED, so a cluster node is usable only if it serves every slot. */
+static void check_cluster(struct doctor *d)
+{
+    redisReply *r = store_command(d->store, "CLUSTER NODES");
+    const char *self = r == NULL || r->str == NULL ? NULL : strstr(r->str, " myself,");
+    const char *all_slots = self == NULL ? NULL : strstr(self, " 0-16383\n");
+    const char *advice = _("use a standalone server or a cluster with one shard");
+
+    if (self == NULL)
+        doctor_find(d, LEVEL_WARN, "cluster", advice,
+                    _("cannot read which hash slots this cluster node serves"));
+    else if (all_slots == NULL || all_slots > strchr(self, '\n'))
+        doctor_find(d, LEVEL_FAIL, "cluster", advice,
+                    _("this cluster node does not serve all hash slots: some locks will fail"));
     else
-        doctor_find(d, strtol(least, NULL, 10) > 0 ? LEVEL_OK : LEVEL_WARN, "min-replicas",
-                    strtol(least, NULL, 10) > 0
-                        ? NULL
-                        : _("CONFIG SET min-replicas-to-write 1 and min-replicas-max-lag 10: a "
-                            "master that is cut off stops granting"),
-                    _("min-replicas-to-write is %s with %lld replicas"), least, n);
+        doctor_find(d, LEVEL_INFO, "cluster", NULL, _("a node of a cluster"));
+    freeReplyObject(r);
 }
 
 static void check_role(struct doctor *d)
@@ -80,7 +114,7 @@ static void check_role(struct doctor *d)
     const char *role = doctor_info(d, "role");
 
     if (role[0] == '\0') {
-        doctor_find(d, LEVEL_REFUSED, "role", NULL, _("INFO does not tell the role"));
+        doctor_find(d, doctor_unverified(d), "role", NULL, _("INFO does not tell the role"));
         return;
     }
     if (strcmp(role, "master") == 0)
@@ -94,7 +128,7 @@ static void check_role(struct doctor *d)
                     _("it was a replica before, and was promoted"));
     check_replicas(d);
     if (doctor_info_number(d, "cluster_enabled") == 1)
-        doctor_find(d, LEVEL_INFO, "cluster", NULL, _("a node of a cluster"));
+        check_cluster(d);
 }
 
 static void check_fsync(struct doctor *d)
@@ -102,9 +136,10 @@ static void check_fsync(struct doctor *d)
     const char *advice = _("appendfsync always if two holders would be worse than slower grants; "
                            "else fence at the resource");
     char when[32] = "";
+    char suspended[8] = "";
 
     if (doctor_config(d, "appendfsync", when, sizeof when) < 0)
-        doctor_find(d, LEVEL_REFUSED, "appendfsync", NULL, _("appendfsync cannot be read"));
+        doctor_find(d, doctor_unverified(d), "appendfsync", NULL, _("appendfsync cannot be read"));
     else if (strcmp(when, "always") == 0)
         doctor_find(d, LEVEL_OK, "appendfsync", NULL, "appendfsync always");
     else if (strcmp(when, "everysec") == 0)
@@ -115,6 +150,11 @@ static void check_fsync(struct doctor *d)
                     _("appendfsync %s: a power cut forgets all locks that the system has not "
                       "written yet"),
                     when);
+    if (doctor_config(d, "no-appendfsync-on-rewrite", suspended, sizeof suspended) == 0 &&
+        strcmp(suspended, "yes") == 0)
+        doctor_find(
+            d, LEVEL_WARN, "fsync-on-rewrite", "CONFIG SET no-appendfsync-on-rewrite no",
+            _("fsync is suspended during background saves: a power failure can lose locks"));
 }
 
 static void check_persistence(struct doctor *d)
@@ -129,7 +169,8 @@ static void check_persistence(struct doctor *d)
     }
     aof = doctor_info(d, "aof_enabled");
     if (aof[0] == '\0')
-        doctor_find(d, LEVEL_REFUSED, "aof", NULL, _("INFO does not tell about persistence"));
+        doctor_find(d, doctor_unverified(d), "aof", NULL,
+                    _("INFO does not tell about persistence"));
     else if (aof[0] == '0')
         doctor_find(d, LEVEL_FAIL, "aof",
                     _("CONFIG SET appendonly yes, and in redis.conf; until then a restart frees "
@@ -160,7 +201,7 @@ static void check_memory(struct doctor *d)
 
     (void)snprintf(policy, sizeof policy, "%s", doctor_info(d, "maxmemory_policy"));
     if (policy[0] == '\0') {
-        doctor_find(d, LEVEL_REFUSED, "eviction", NULL, _("INFO does not tell the policy"));
+        doctor_find(d, doctor_unverified(d), "eviction", NULL, _("INFO does not tell the policy"));
         return;
     }
     if (strcmp(policy, "noeviction") == 0)
@@ -267,7 +308,8 @@ void doctor_writes(struct doctor *d)
     char why[256];
 
     if (store_is_error(r, "") && !store_is_error(r, "NOPERM") && !store_is_error(r, "MOVED") &&
-        !store_is_error(r, "READONLY"))
+        !store_is_error(r, "READONLY") &&
+        (!store_is_error(r, "NOREPLICAS") || d->info[0] == '\0' || scripts_obey_min_replicas(d)))
         doctor_find(d, LEVEL_FAIL, "writes",
                     _("until it writes again nobody gets a lock, and renewals may fail"),
                     _("the server refuses to write: %s"), store_text(r, why, sizeof why));
@@ -290,8 +332,11 @@ void doctor_server(struct doctor *d)
     if (doctor_config(d, "notify-keyspace-events", notify, sizeof notify) == 0)
         doctor_find(d, LEVEL_INFO, "notify", NULL,
                     _("notify-keyspace-events '%s': pawl does not need it"), notify);
-    if (d->production && strncmp(d->opt->url, "redis://", 8) == 0 &&
-        strstr(d->opt->url, "127.0.0.1") == NULL && strstr(d->opt->url, "localhost") == NULL)
+    if (d->production && d->opt->insecure && strncasecmp(d->opt->url, "rediss://", 9) == 0)
+        doctor_find(d, LEVEL_WARN, "tls", _("rediss:// with a certificate that is checked"),
+                    _("--insecure: the server certificate is not verified"));
+    if (d->production && strncasecmp(d->opt->url, "redis://", 8) == 0 &&
+        !store_is_local(d->opt->url))
         doctor_find(d, LEVEL_WARN, "tls", _("rediss:// with a certificate that is checked"),
                     _("the connection is not encrypted: passwords and locks are for all to read"));
 }

@@ -23,6 +23,8 @@ struct store_address {
 /* 0 or PAWL_EURL. Free with store_address_done(). */
 int store_address_parse(const char *url, struct store_address *ret_address);
 void store_address_done(struct store_address *address);
+/* True if the URL names a Unix socket or a loopback address. */
+bool store_is_local(const char *url);
 
 /* Connect, log in, select the database. 0, or PAWL_ECONNECT, ERESOLVE, ETLS, EAUTH, NOAUTH, EURL,
  * ESECRET, ENOMEM with a sentence in @why. Close with store_close(). */

@@ -1,4 +1,5 @@
 /* Taking a store's URL apart. Connects to nothing. */
+#include <arpa/inet.h>
 #include <stdlib.h>
 #include <string.h>
 #include <strings.h>
@@ -106,6 +107,20 @@ int store_address_parse(const char *url, struct store_address *ret)
     db = rest + len;
     ret->db = *db == '/' ? (int)strtol(db + 1, NULL, 10) : 0;
     return parse_host(rest, len, ret);
+}
+
+bool store_is_local(const char *url)
+{
+    struct store_address a;
+    struct in_addr ip;
+    bool here =
+        store_address_parse(url, &a) == 0 &&
+        (a.unix_socket ||
+         (inet_pton(AF_INET, a.host, &ip) == 1 && ntohl(ip.s_addr) >> 24 == IN_LOOPBACKNET) ||
+         strcmp(a.host, "::1") == 0 || strcmp(a.host, "localhost") == 0);
+
+    store_address_done(&a);
+    return here;
 }
 
 void store_address_done(struct store_address *a)

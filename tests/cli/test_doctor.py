@@ -7,8 +7,9 @@ import shlex
 import signal
 import subprocess
 
-from clitest import (BUSY, PAWL, SOURCE, USAGE, Redis, await_text, await_true, environment,
-                     folder, pawl, queued, read_file, run_tests, started, state_of)
+from clitest import (BUSY, PAWL, SOURCE, USAGE, Redis, await_text, await_true, environment, folder,
+                     free_port, pawl, queued, read_file, run_tests, skip_unless_permitted,
+                     started, state_of)
 
 
 def examine(redis, *args, code=None):
@@ -31,7 +32,9 @@ def test_a_good_server_is_all_well():
         assert redis("DBSIZE") == 0, redis("KEYS", "*")
         done = pawl(redis, "doctor")
         assert done.code == 0 and "all well" in done.out and "\x1b" not in done.out, done
-        assert levels(examine(redis, "--read-only", code=0))["rights"] == "info"
+        assert levels(examine(redis, "--read-only", code=0))["rights"] == "not-permitted"
+        assert examine(redis, "--production", code=0)
+        assert levels(examine(redis, "--production", "--read-only", code=1))["rights"] == "warn"
 
 
 def test_the_server_s_settings():
@@ -55,6 +58,34 @@ def test_the_server_s_settings():
             assert levels(examine(master))["min-replicas"] == "warn"
             master("CONFIG", "SET", "min-replicas-to-write", "1")
             assert levels(examine(master))["min-replicas"] == "ok"
+            master("CONFIG", "SET", "min-replicas-max-lag", "0")
+            assert levels(examine(master))["min-replicas"] == "warn"
+
+
+def test_fsync_suspended_during_rewrites_is_a_warning():
+    with Redis("--appendonly", "yes", "--no-appendfsync-on-rewrite", "yes") as redis:
+        assert levels(examine(redis))["fsync-on-rewrite"] == "warn"
+
+
+def test_min_replicas_report_matches_what_the_server_does():
+    """Redis 6 and 7 differ. Select the server with PAWL_REDIS_SERVER."""
+    with Redis("--min-replicas-to-write", "1") as redis:
+        granted = pawl(redis, "run", "-n", "k", "--", "true").code == 0
+        out = pawl(redis, "doctor", "--production").out
+        assert not granted or "nothing is granted" not in out and "nobody gets" not in out, out
+        assert ("before Redis 7" in out) == (b"redis_version:6" in redis("INFO")), out
+
+
+def test_cluster_node_must_serve_all_slots():
+    with Redis("--cluster-enabled", "yes", "--cluster-require-full-coverage", "no",
+               "--cluster-port", free_port(), tcp=True) as redis:
+        redis("CLUSTER", "ADDSLOTSRANGE", 0, 5460)
+        await_true(lambda: b"cluster_state:ok" in redis("CLUSTER", "INFO"), "cluster is up")
+        assert levels(examine(redis, "--production"))["cluster"] == "fail"
+        redis("CLUSTER", "ADDSLOTSRANGE", 5461, 16383)
+        assert levels(examine(redis, "--production"))["cluster"] == "info"
+        redis("ACL", "SETUSER", "default", "-cluster")
+        assert levels(examine(redis, "--production"))["cluster"] == "warn"
 
 
 def test_a_server_that_reads_its_aof_is_not_said_to_have_none():
@@ -71,6 +102,7 @@ def test_a_server_that_reads_its_aof_is_not_said_to_have_none():
 
 def test_a_name_of_all_servers_is_the_master_s():
     """The library finds it behind the replica's address; so must doctor."""
+    skip_unless_permitted("unshare", "--mount", "mount", "--bind", "/etc/hosts", "/etc/hosts")
     with folder() as top, Redis("--bind", "127.0.0.1", "127.0.0.2", tcp=True) as master:
         with Redis("--bind", "127.0.0.3", "--port", master.port, "--replicaof", "127.0.0.1",
                    master.port):
@@ -168,7 +200,9 @@ def test_what_a_managed_server_refuses_is_no_failure():
     refused = [word for name in ("CONFIG", "CLIENT", "SLOWLOG", "ROLE")
                for word in ("--rename-command", name, "")]
     with Redis("--appendonly", "yes", "--appendfsync", "always", *refused) as redis:
-        found = examine(redis, "--production", code=0)
+        assert levels(examine(redis, "--production", code=1))["appendfsync"] == "warn"
+        assert "all well" not in pawl(redis, "doctor").out
+        found = examine(redis, code=0)
         assert levels(found)["appendfsync"] == levels(found)["slow"] == "not-permitted", found
         assert levels(found)["rights"] == "ok" and redis("DBSIZE") == 0
 
@@ -247,6 +281,7 @@ def on_host(name, *words):
 def test_a_waiter_that_is_gone_is_known_on_its_own_host_only():
     """web1 is the beginning of web10, and another machine. Of a long name only the beginning is
     kept."""
+    skip_unless_permitted(*on_host("probe", "true"))
     with Redis() as redis:
         for name, others in (("web1", ["web10", "web"]), ("w" * 30, ["w" * 23])):
             assert pawl(redis, "acquire", name).code == 0
