@@ -62,7 +62,7 @@ static void put_word(struct text *t, const char *word)
 const char *advice_command(const struct options *o, const char *words, const char *key, char *buf,
                            size_t len)
 {
-    char *url = o->url_given ? strdup(o->url) : NULL;
+    char url[URL_TEXT];
     struct text t = { buf, len, 0 };
     const char *name;
     const char *value;
@@ -70,8 +70,8 @@ const char *advice_command(const struct options *o, const char *words, const cha
 
     put(&t, "pawl ");
     put(&t, words);
-    if (url != NULL) {
-        options_hide_password(url);
+    if (o->url_given) {
+        (void)pawl_url_redact(o->url, url, sizeof url);
         put(&t, " --url");
         put_word(&t, url);
     }
@@ -92,7 +92,6 @@ const char *advice_command(const struct options *o, const char *words, const cha
     if (key[0] == '-')
         put(&t, " --");
     put_word(&t, key);
-    free(url);
     return buf;
 }
 

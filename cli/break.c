@@ -31,13 +31,10 @@ struct breaking {
 /* The same name may be a lock on several servers, and under several prefixes. */
 static void set_place(json_t *o, const struct options *opt)
 {
-    char *url = strdup(opt->url);
+    char url[URL_TEXT];
 
-    if (url != NULL) {
-        options_hide_password(url);
-        (void)json_object_set_new(o, "store", json_string(url));
-    }
-    free(url);
+    (void)pawl_url_redact(opt->url, url, sizeof url);
+    (void)json_object_set_new(o, "store", json_string(url));
     (void)json_object_set_new(o, "prefix", json_string(opt->prefix == NULL ? "" : opt->prefix));
 }
 

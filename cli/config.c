@@ -96,8 +96,8 @@ static int take_line(const char *path, int number, char *line, struct said **all
     line = trim(line);
     if (line[0] == '\0' || line[0] == '#')
         return 0;
-    /* Behind a ':' it is a part of a URL without its name, perhaps of the password. */
-    equals = line + strcspn(line, "=:");
+    /* With a ':' or '@' it is a part of a URL without its name, perhaps of the password. */
+    equals = line + strcspn(line, "=:@");
     if (*equals != '=') {
         say(_("%s:%d: a line is 'name = value'"), path, number);
         return EXIT_USAGE;

@@ -22,14 +22,25 @@ static const struct {
 
 #define N_COMMANDS (sizeof commands / sizeof commands[0])
 
-static int command_help(const struct options *opt, int argc, char **argv)
+static int unknown_command(const char *word)
+{
+    char url[URL_TEXT];
+
+    if (strpbrk(word, ":=@") != NULL) { /* probably a connection string without --url */
+        (void)pawl_url_redact(word, url, sizeof url);
+        word = url;
+    }
+    return usage_error("", _("there is no command '%s'"), word);
+}
+
+static int command_help(int argc, char **argv)
 {
     if (argc < 2)
         return help_print("");
     for (size_t i = 0; i < N_COMMANDS; i++)
         if (strcmp(commands[i].name, argv[1]) == 0)
             return help_print(commands[i].name);
-    return usage_error(opt->command, _("there is no command '%s'"), argv[1]);
+    return unknown_command(argv[1]);
 }
 
 /* What was started with a closed stdout or stderr must not print into the socket that would take
@@ -66,13 +77,12 @@ int main(int argc, char **argv)
         return EXIT_USAGE;
     }
     if (strcmp(argv[0], "help") == 0)
-        return command_help(&opt, argc, argv);
+        return command_help(argc, argv);
     for (size_t i = 0; i < N_COMMANDS; i++) {
         if (strcmp(commands[i].name, argv[0]) != 0)
             continue;
         opt.command = commands[i].name;
         return commands[i].run(&opt, argc, argv);
     }
-    options_hide_password(argv[0]); /* a URL without its --url */
-    return usage_error("", _("there is no command '%s'"), argv[0]);
+    return unknown_command(argv[0]);
 }

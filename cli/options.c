@@ -27,15 +27,14 @@ void options_init(struct options *o)
     o->command_ms = -1;
 }
 
-/* From "scheme://user:" to the last '@': a password with a bare '/' reaches into the path. */
 void options_hide_password(char *url)
 {
-    char *host = strstr(url, "://");
-    char *at = host == NULL ? NULL : strrchr(host, '@');
-    char *colon = at == NULL ? NULL : memchr(host + 3, ':', (size_t)(at - host - 3));
+    char redacted[URL_TEXT];
+    size_t size = strlen(url) + 1;
 
-    if (colon != NULL)
-        memset(colon + 1, '*', (size_t)(at - colon - 1));
+    (void)pawl_url_redact(url, redacted, sizeof redacted);
+    memset(url, 0, size);
+    memcpy(url, redacted, strnlen(redacted, size - 1));
 }
 
 static int take_url(struct options *o, char *arg)
@@ -120,7 +119,7 @@ int options_next(int argc, char **argv, const char *shorts, const struct option 
         return code;
     /* Without its value: there is no --password=WORD, but whoever tries it has a secret there. */
     if (optopt == 0)
-        argv[optind - 1][strcspn(argv[optind - 1], "=")] = '\0';
+        argv[optind - 1][strcspn(argv[optind - 1], "=: ")] = '\0';
     (void)snprintf(name, sizeof name, "-%c", optopt);
     for (; optopt != 0 && longs->name != NULL; longs++)
         if (longs->val == optopt)

@@ -123,7 +123,10 @@ int options_client(const struct options *o, struct pawl_client **ret_client);
  * first. NULL: there are no more. */
 const char *options_given(const struct options *o, size_t *at, const char **ret_name);
 
-/* An argument with a password in it, seen by all in ps: overwrite the password. */
+/* Buffer size for pawl_url_redact(). */
+#define URL_TEXT 1024
+
+/* Overwrites a URL argument, which ps shows, with its redacted form, truncated to fit. */
 void options_hide_password(char *url);
 
 #endif

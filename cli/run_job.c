@@ -142,7 +142,12 @@ static void deadline_text(int64_t left_ms, char *ret, size_t len)
 
 static int put_url(const struct run *run, char **env, size_t *n, const char *setting)
 {
-    char *copy = strdup(setting);
+    char url[URL_TEXT];
+    /* A password cannot be located in text that does not parse, so none of it is passed on. */
+    const char *value = setting + strlen("PAWL_URL=");
+    bool withhold =
+        !run->pass_url && value[0] != '\0' && pawl_url_redact(value, url, sizeof url) < 0;
+    char *copy = strdup(withhold ? "PAWL_URL=(invalid URL)" : setting);
     char *host;
 
     if (copy == NULL)
@@ -153,13 +158,9 @@ static int put_url(const struct run *run, char **env, size_t *n, const char *set
     if (!run->pass_url && host != NULL) {
         char *end = host + 3 + strcspn(host + 3, "/?#");
         char *at = memrchr(host, '@', (size_t)(end - host));
-        /* A password with a bare '/' in it: no URL, but still a secret. */
-        bool cut_short = at == NULL && end > host + 3 && strchr(end, '@') != NULL;
         char *colon = at == NULL ? NULL : memchr(host + 3, ':', (size_t)(at - host - 3));
 
-        if (cut_short)
-            host[3] = '\0';
-        else if (colon == host + 3)
+        if (colon == host + 3)
             memmove(colon, at + 1, strlen(at + 1) + 1);
         else if (colon != NULL)
             memmove(colon, at, strlen(at) + 1);

@@ -437,9 +437,13 @@ static int open_any(struct store *s, const struct options *o, const struct store
 int store_open(const struct options *o, struct store **ret_store, char *why, size_t why_len)
 {
     struct store *s = calloc(1, sizeof *s);
-    struct store_address a;
-    int rc = store_address_parse(o->url, &a);
+    struct store_address a = { 0 };
+    char url[URL_TEXT];
+    /* Never resolve or report a host from a URL that the library rejects. */
+    int rc = pawl_url_redact(o->url, url, sizeof url);
 
+    if (rc == 0)
+        rc = store_address_parse(o->url, &a);
     (void)snprintf(why, why_len, "%s", "");
     if (s == NULL)
         rc = PAWL_ENOMEM;

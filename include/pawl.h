@@ -238,6 +238,19 @@ struct pawl_client_options {
 int pawl_client_open(const char *url, const struct pawl_client_options *opts,
                      struct pawl_client **ret_client);
 
+/* Write a form of a store URL that is safe to display or log. It is rebuilt from the parsed URL:
+ * a password becomes "***", and so does a user name without a password, which other clients read
+ * as a password. The default port and database are omitted. Text that does not parse is never
+ * copied: the output is then "(invalid URL)".
+ *
+ * @url   as for pawl_client_open(). NULL counts as invalid.
+ * @buf   receives NUL-terminated text, truncated to fit. Must not overlap @url.
+ * @size  size of @buf in bytes, at least 1.
+ *
+ * Returns 0, PAWL_EURL or PAWL_ENOMEM, and @buf is safe to print in all three cases; PAWL_EUSAGE if
+ * @buf is NULL or @size is 0. Thread-safe. Does no I/O and does not change pawl_error_detail(). */
+int pawl_url_redact(const char *url, char *buf, size_t size);
+
 /* Wait until the store is connected, logged in and known to be usable.
  *
  * @wait_ms  0 to PAWL_WAIT_MAX_MS; 0 answers at once from what is known.

@@ -10,6 +10,8 @@
 #include <string.h>
 #include <unistd.h>
 
+#include <pawl.h>
+
 enum kind { TEXT, NUMBER, FLAG, STOCK };
 enum source { FROM_DEFAULT, FROM_FILE, FROM_ENVIRONMENT, FROM_ARGUMENT };
 
@@ -177,23 +179,15 @@ static size_t find_setting(const char *name, size_t len)
     return i;
 }
 
-/* Replace what may be a password by stars: all from the first ':' to the last '@'. A bare '/' in it
- * ends the host for a parser, so that the URL is refused; it is a secret all the same. */
+/* Overwrites a URL argument, which ps shows, with its redacted form, truncated to fit. */
 static void blank_password(char *url)
 {
-    char *scheme_end = strstr(url, "://");
-    char *start = scheme_end == NULL ? url : scheme_end + 3;
-    char *end = strrchr(start, '@');
-    char *colon;
+    char redacted[CONFIG_TEXT_MAX];
+    size_t size = strlen(url) + 1;
 
-    if (end == NULL)
-        return;
-    colon = memchr(start, ':', (size_t)(end - start));
-    if (colon == NULL && start[0] == '/') /* the path of a socket may have an '@' */
-        return;
-    if (colon != NULL)
-        start = colon + 1;
-    memset(start, '*', (size_t)(end - start));
+    (void)pawl_url_redact(url, redacted, sizeof redacted);
+    memset(url, 0, size);
+    memcpy(url, redacted, strnlen(redacted, size - 1));
 }
 
 /* Settings that make no sense in a file or in the environment. */
@@ -218,14 +212,16 @@ static int load_arguments(struct config *config, int argc, char **argv, FILE *er
         size_t i, len;
 
         if (strncmp(argv[a], "--", 2) != 0) {
-            blank_password(argv[a]); /* most often a --url without its name */
+            if (strpbrk(argv[a], ":=@") != NULL) /* probably a connection string without --url */
+                blank_password(argv[a]);
             fprintf(err, "pawl-orders: \"%s\" is not an option; see --help\n", argv[a]);
             return -1;
         }
         len = strcspn(name, "=");
         i = find_setting(name, len);
         if (i == N_SETTINGS) {
-            fprintf(err, "pawl-orders: there is no option --%.*s; see --help\n", (int)len, name);
+            fprintf(err, "pawl-orders: there is no option --%.*s; see --help\n",
+                    (int)strcspn(name, "=: "), name);
             return -1;
         }
         value = name[len] == '=' ? argv[a] + 2 + len + 1 : NULL;
@@ -450,7 +446,10 @@ void config_print(const struct config *config, FILE *out)
                 text, sizeof text, "%lld",
                 (long long)*(const int64_t *)(const void *)((const char *)config + s->offset));
         if (strcmp(s->name, "url") == 0)
-            blank_password(text);
+            (void)pawl_url_redact(config->url, text, sizeof text);
+        if (strcmp(s->name, "db") == 0 && strncmp(text, "sqlite:", 7) != 0 &&
+            (strstr(text, "://") != NULL || strchr(text, '=') != NULL))
+            snprintf(text, sizeof text, "(hidden: may contain a password)");
         fprintf(out, "%s = %s # %s\n", s->name, text, source_names[sources[i]]);
     }
 }

@@ -143,6 +143,9 @@ struct pawli_node_stats {
 struct pawli_backend {
     const char *const *schemes; /* URL schemes it serves, NULL-terminated */
 
+    /* Implements pawl_url_redact(). Leaves @buf unchanged on failure. */
+    int (*redact_url)(const char *url, char *buf, size_t size);
+
     /* Parse the URL and make a node; does not touch the network. @opts has been checked and
      * stays valid as long as the node. @detail names value and rule on failure: PAWL_EURL,
      * PAWL_EUSAGE, PAWL_ESECRET, PAWL_ENOMEM. */

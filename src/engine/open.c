@@ -1,5 +1,6 @@
 /* Opening and closing a client. */
 #include <errno.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -81,7 +82,7 @@ static int open_node(struct pawl_client *client, const char *url)
     client->backend = pawli_backend_for(url);
     if (client->backend == NULL)
         return pawli_fail(PAWL_EURL, "the URL must begin with redis://, rediss:// or "
-                                     "redis+unix://");
+                                     "redis+unix://, as in rediss://:PASSWORD@HOST:PORT");
     events.arg = client;
     rc = client->backend->open(url, &client->opts, client->loop, &events, detail, sizeof detail,
                                &client->node);
@@ -125,6 +126,16 @@ static struct pawl_client *new_client(void)
     pawli_list_init(&client->renewals_due);
     pawli_who(client->who, sizeof client->who);
     return client;
+}
+
+int pawl_url_redact(const char *url, char *buf, size_t size)
+{
+    const struct pawli_backend *backend = url == NULL ? NULL : pawli_backend_for(url);
+
+    if (buf == NULL || size == 0)
+        return PAWL_EUSAGE;
+    (void)snprintf(buf, size, "(invalid URL)");
+    return backend == NULL ? PAWL_EURL : backend->redact_url(url, buf, size);
 }
 
 int pawl_client_open(const char *url, const struct pawl_client_options *opts,

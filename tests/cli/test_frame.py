@@ -7,8 +7,8 @@ import re
 import subprocess
 import unittest
 
-from clitest import (PAWL, USAGE, UNREACHABLE, DENIED, REFUSED, Redis, environment, folder, pawl,
-                     run_tests)
+from clitest import (DENIED, PAWL, REFUSED, UNREACHABLE, USAGE, Redis, environment, folder, pawl,
+                     run_tests, skip_unless_permitted)
 
 COMMANDS = ["run", "ls", "show", "break", "acquire", "release", "hold", "doctor",
             "acl", "watch", "lease", "verify", "bench"]
@@ -150,6 +150,7 @@ def test_a_config_file_that_is_there_is_never_passed_over():
 
 
 def test_who_may_not_read_the_host_s_config_file_takes_no_other_locks():
+    skip_unless_permitted("unshare", "--mount", "mount", "-t", "tmpfs", "none", "/etc")
     line = "mount -t tmpfs none /etc && touch /etc/pawl.conf && chmod 0 /etc/pawl.conf && " \
            'exec setpriv --bounding-set=-all "$0" ls'
     with Redis() as redis:
@@ -329,6 +330,19 @@ def test_a_password_on_the_command_line_is_not_seen_in_ps():
         done = pawl(None, "run", "--url", url, "k", "--", "sh", "-c",
                     "cat /proc/[0-9]*/cmdline 2>/dev/null | tr '\\0' ' ' | grep -c '[s]ecret77@'")
         assert done.out.strip() in ("0",), done
+
+
+def test_unparsed_connection_strings_are_never_printed():
+    with Redis() as redis:
+        for url in ("localhost:1,password=S3cret,ssl=True", "redis://localhost,password=S3cret",
+                    "redis://localhost:1,password=a@S3cret", "redis://localhost;pwd=S3cret",
+                    "redis://localhost?Pwd=S3cret", "redis://localhost/0,S3cret", ":S3cret@host",
+                    "redis+unix:///s,pwd=S3cret", "redis+unix:///joe:S3cret@/s"):
+            for args in (["doctor"], ["ls"], ["-v", "run", "-n", "k", "--", "true"], [url],
+                         ["help", url], ["--url " + url], ["break", "--yes", "k"],
+                         ["run", "--url", redis.url, "k", "--", "printenv", "PAWL_URL"]):
+                done = pawl(url, *args)
+                assert done.out + done.err and "S3cret" not in done.out + done.err, (args, done)
 
 
 def test_a_mistyped_password_is_not_repeated():

@@ -11,7 +11,7 @@ fuzz_orders = static_library('fuzz_orders',
   '../../examples/orders/log.c',
   '../../examples/orders/order_json.c', '../../examples/orders/problem.c',
   '../../examples/orders/request_id.c',
-  dependencies: [jansson_dep, event_core_dep, event_extra_dep])
+  dependencies: [libpawl_internal_dep, jansson_dep, event_core_dep, event_extra_dep])
 
 # Target: what it is linked with, and further sources.
 fuzz_targets = {

@@ -134,11 +134,18 @@ class Config(harness.Case):
             self.assertIn("--" + name, text)
         self.assertRegex(run("--version").stdout, r"^pawl-orders \S+\n$")
 
+    def test_unparsed_connection_strings_are_never_printed(self):
+        for url in ("h:1,password=s3cret", "redis://h/0?password=s3cret", "postgres://u:s3cret@h",
+                    "redis://h,password=s3cret"):
+            for args in (["--url", url], ["--db", url], [url], ["--url " + url]):
+                done = run(*args, "--print-config")
+                self.assertNotIn("s3cret", done.stdout + done.stderr)
+
     def test_passwords_are_not_shown(self):
         url = "redis://joe:s3cret@127.0.0.1:1/0"
         done = run("--url", url, "--print-config")
         self.assertNotIn("s3cret", done.stdout + done.stderr)
-        self.assertIn("redis://joe:******@127.0.0.1:1/0", done.stdout)
+        self.assertIn("redis://joe:***@127.0.0.1:1", done.stdout)
         one = self.instance("--url", url, "--wait-ms", "200")
         with open(f"/proc/{one.process.pid}/cmdline", "rb") as line:
             self.assertNotIn(b"s3cret", line.read())

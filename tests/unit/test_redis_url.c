@@ -71,21 +71,21 @@ static void what_is_wrong_is_named(void **state)
     static const char *const bad[][2] = {
         { "", "scheme" },
         { "localhost:6379", "" },
-        { "http://h", "scheme 'http'" },
+        { "http://h", "scheme" },
         { "redis://", "host" },
-        { "redis://h:0", "port 0" },
+        { "redis://h:0", "port" },
         { "redis://h:70000", "" },
         { "redis://h:port", "" },
-        { "redis://h/x", "database 'x'" },
-        { "redis://h/-1", "database '-1'" },
+        { "redis://h/x", "database" },
+        { "redis://h/-1", "database" },
         { "redis://h/1/2", "database" },
         { "redis://h/99999999999999999999", "database" },
-        { "redis://h?db=1", "?db=1" },
+        { "redis://h?db=1", "no options" },
         { "redis://h#f", "#" },
         { "redis://:geheim%00@h", "%00" },
         { "redis+unix://h/path", "three slashes" },
         { "redis+unix:///", "path" },
-        { "redis+unix:///s?timeout=1", "timeout" },
+        { "redis+unix:///s?timeout=1", "?db=N" },
         { "redis+unix:///s?db=1&x=2", "?db=N" },
         { "redis://h\n", "ends in a blank or a line end" },
         { "redis://h\r\n", "ends in a blank or a line end" },
@@ -107,6 +107,29 @@ static void what_is_wrong_is_named(void **state)
             fail_msg("%s: %s", bad[i][0], detail);
         assert_null(strstr(detail, "geheim"));
     }
+}
+
+static void redact_rebuilds_the_url_without_secrets(void **state)
+{
+    static const char *const cases[][2] = {
+        { "REDISS://a%40b:secret@[::1]:7000/2", "rediss://a%40b:***@[::1]:7000/2" },
+        { "redis://secret@h:6379/0", "redis://***@h" },
+        { "redis+unix://:secret@/a%0Ab?db=1", "redis+unix://:***@/a%0Ab?db=1" },
+        { "redis://h%2Cpwd%3Dsecret", "(invalid URL)" },
+        { "h,password=secret", "(invalid URL)" },
+        { NULL, "(invalid URL)" },
+    };
+    char buf[64];
+
+    (void)state;
+    for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
+        assert_int_equal(pawl_url_redact(cases[i][0], buf, sizeof buf),
+                         cases[i][1][0] == '(' ? PAWL_EURL : 0);
+        assert_string_equal(buf, cases[i][1]);
+    }
+    assert_int_equal(pawl_url_redact("redis://host", buf, 10), 0);
+    assert_string_equal(buf, "redis://h");
+    assert_int_equal(pawl_url_redact("redis://host", buf, 0), PAWL_EUSAGE);
 }
 
 static void a_long_socket_path_is_refused(void **state)
@@ -198,6 +221,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(the_parts_are_found),
         cmocka_unit_test(what_is_wrong_is_named),
+        cmocka_unit_test(redact_rebuilds_the_url_without_secrets),
         cmocka_unit_test(a_long_socket_path_is_refused),
         cmocka_unit_test(no_copy_of_the_password_stays_behind),
         cmocka_unit_test(schemes_find_their_backend),

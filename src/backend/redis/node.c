@@ -236,6 +236,7 @@ static const char *const schemes[] = { "redis", "rediss", "redis+unix", NULL };
 
 const struct pawli_backend pawli_backend_redis = {
     .schemes = schemes,
+    .redact_url = pawli_redis_url_redact,
     .open = redis_open,
     .start = redis_start,
     .submit = pawli_redis_submit,

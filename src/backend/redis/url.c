@@ -1,6 +1,5 @@
-/* URLs by libevent's parser, then our own rules; see url.h. Messages never repeat what could hold
- * a password: never the whole URL, and no part of one with an '@', because a password with a bare
- * '/' or '?' in it is taken for a host, a port and a path. */
+/* URLs by libevent's parser, then our own rules; see url.h. Error messages state the rule and
+ * never quote the input: any part of text that fails to parse may be a password. */
 #include "backend/redis/url.h"
 
 #include <assert.h>
@@ -20,13 +19,14 @@
 #include "backend/redis/secret.h"
 
 #define BLANKS " \t\r\n"
+#define UNRESERVED "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-._~"
+#define TCP_FORM "redis[s]://[user:password@]host[:port][/db]"
 #define DEFAULT_PORT 6379
 #define DB_MAX 1000000 /* the server has the last word */
 
 struct out {
     char *text;
     size_t len;
-    bool quotes; /* parts of the URL may be repeated */
 };
 
 __attribute__((format(printf, 2, 3))) static int refuse(const struct out *out, const char *format,
@@ -137,12 +137,10 @@ static int parse_db(const char *text, const struct out *out, struct pawli_redis_
     errno = 0;
     db = strtol(text, &end, 10);
     if (!isdigit((unsigned char)text[0]) || *end != '\0' || errno != 0 || db > DB_MAX)
-        return out->quotes
-                   ? refuse(out, "url: database '%.40s': a number from 0 to %d", text, DB_MAX)
-                   : refuse(out,
-                            "url: the database must be a number from 0 to %d; in a password "
-                            "percent-encode '/'",
-                            DB_MAX);
+        return refuse(out,
+                      "url: the database must be a number from 0 to %d; in a password "
+                      "percent-encode '/'",
+                      DB_MAX);
     url->db = db;
     return 0;
 }
@@ -150,18 +148,12 @@ static int parse_db(const char *text, const struct out *out, struct pawli_redis_
 static int parse_query(const char *query, bool is_unix, const struct out *out,
                        struct pawli_redis_url *url)
 {
-    const char *shown = query;
-
     if (query == NULL || query[0] == '\0')
         return 0;
-    /* Other clients take a password here, as "?password=" or "?auth=". */
-    if (!out->quotes || strstr(query, "pass") != NULL || strstr(query, "auth") != NULL)
-        shown = "...";
     if (!is_unix)
-        return refuse(out, "url: '?%.40s': no options are known here; the database is a path",
-                      shown);
+        return refuse(out, "url: no options are supported after '?'; use " TCP_FORM);
     if (strncmp(query, "db=", 3) != 0 || strchr(query, '&') != NULL)
-        return refuse(out, "url: '?%.40s': only ?db=N is known", shown);
+        return refuse(out, "url: only ?db=N is supported after the socket path");
     return parse_db(query + 3, out, url);
 }
 
@@ -177,8 +169,7 @@ static int parse_tcp(const struct evhttp_uri *uri, const struct out *out,
     if (len == 0)
         return refuse(out, "url: a host is missing");
     if (port == 0 || port > 65535)
-        return out->quotes ? refuse(out, "url: port %d: from 1 to 65535", port)
-                           : refuse(out, "url: the port must be from 1 to 65535");
+        return refuse(out, "url: the port must be from 1 to 65535");
     url->port = (uint16_t)(port < 0 ? DEFAULT_PORT : port);
     if (host[0] == '[' && host[len - 1] == ']') {
         url->host = strndup(host + 1, len - 2);
@@ -186,6 +177,10 @@ static int parse_tcp(const struct evhttp_uri *uri, const struct out *out,
     } else {
         rc = decode(host, "host", out, &url->host);
     }
+    /* RFC 3986 allows "host,password=x" as a host. It must not reach DNS or a log. */
+    if (rc == 0 &&
+        url->host[strspn(url->host, host[0] == '[' ? UNRESERVED ":" : UNRESERVED)] != '\0')
+        return refuse(out, "url: the host must be a host name or an IP address; use " TCP_FORM);
     if (rc < 0 || path == NULL || path[0] == '\0' || strcmp(path, "/") == 0)
         return rc;
     return parse_db(path + 1, out, url);
@@ -203,6 +198,10 @@ static int parse_unix(const struct evhttp_uri *uri, const struct out *out,
         return refuse(out, "url: redis+unix needs three slashes: redis+unix:///path");
     if (path == NULL || path[0] != '/' || path[1] == '\0')
         return refuse(out, "url: redis+unix:///path: the path is missing");
+    /* These indicate misplaced options or credentials, and the path appears in messages. */
+    if (strpbrk(path, "=:") != NULL || strstr(path, "@/") != NULL)
+        return refuse(out, "url: percent-encode '=', ':' and '@' in a socket path; use "
+                           "redis+unix://[user:password@]/path");
     rc = decode(path, "path", out, &url->path);
     if (rc < 0)
         return rc;
@@ -226,7 +225,7 @@ static int parse_parts(const char *text, const struct evhttp_uri *uri, const str
     is_unix = strcasecmp(scheme, "redis+unix") == 0;
     url->tls = strcasecmp(scheme, "rediss") == 0;
     if (!is_unix && !url->tls && strcasecmp(scheme, "redis") != 0)
-        return refuse(out, "url: scheme '%.20s': redis, rediss or redis+unix", scheme);
+        return refuse(out, "url: the scheme must be redis, rediss or redis+unix");
     if (fragment != NULL)
         return refuse(out, "url: a '#' must be written as %%23");
     if (evhttp_uri_get_userinfo(uri) != NULL)
@@ -241,7 +240,7 @@ static int parse_parts(const char *text, const struct evhttp_uri *uri, const str
 int pawli_redis_url_parse(const char *text, struct pawli_redis_url *ret_url, char *detail,
                           size_t detail_len)
 {
-    const struct out out = { detail, detail_len, strchr(text, '@') == NULL };
+    const struct out out = { detail, detail_len };
     struct pawli_redis_url url = { 0 };
     size_t blank = strcspn(text, BLANKS);
     char *harmless;
@@ -254,6 +253,9 @@ int pawli_redis_url_parse(const char *text, struct pawli_redis_url *ret_url, cha
                       text[blank + strspn(text + blank, BLANKS)] == '\0'
                           ? "url: it ends in a blank or a line end, as the text of a file may"
                           : "url: it has a blank or a line end in it; write %%20 for a blank");
+    /* In "host:6380,password=a@b", the end of the password would parse as a valid host. */
+    if (strcasestr(text, ",password=") != NULL || strcasestr(text, ";password=") != NULL)
+        return refuse(&out, "url: connection string options are not supported; use " TCP_FORM);
     harmless = without_secrets(text);
     if (harmless == NULL)
         return PAWL_ENOMEM;
@@ -273,6 +275,55 @@ int pawli_redis_url_parse(const char *text, struct pawli_redis_url *ret_url, cha
         return rc;
     }
     *ret_url = url;
+    return 0;
+}
+
+/* Appends to a NUL-terminated buffer, truncating when it is full. */
+__attribute__((format(printf, 2, 3))) static void append(const struct out *out, const char *format,
+                                                         ...)
+{
+    size_t used = strlen(out->text);
+    va_list args;
+
+    va_start(args, format);
+    (void)vsnprintf(out->text + used, out->len - used, format, args);
+    va_end(args);
+}
+
+static void append_encoded(const struct out *out, const char *text, const char *allowed)
+{
+    for (; *text != '\0'; text++)
+        append(out, strchr(allowed, *text) != NULL ? "%c" : "%%%02X", (unsigned char)*text);
+}
+
+int pawli_redis_url_redact(const char *text, char *buf, size_t size)
+{
+    const struct out out = { buf, size };
+    struct pawli_redis_url url = { 0 };
+    int rc = pawli_redis_url_parse(text, &url, NULL, 0);
+
+    if (rc < 0)
+        return rc;
+    (void)snprintf(buf, size, "%s://",
+                   url.path != NULL ? "redis+unix"
+                   : url.tls        ? "rediss"
+                                    : "redis");
+    if (url.password != NULL) {
+        append_encoded(&out, url.username == NULL ? "" : url.username, UNRESERVED);
+        append(&out, ":%s@", url.password[0] == '\0' ? "" : "***");
+    } else if (url.username != NULL) {
+        append(&out, "***@"); /* redis-cli reads "redis://word@host" as a password */
+    }
+    if (url.host != NULL) {
+        append(&out, strchr(url.host, ':') != NULL ? "[%s]" : "%s", url.host);
+        if (url.port != DEFAULT_PORT)
+            append(&out, ":%u", (unsigned)url.port);
+    } else if (url.path != NULL) {
+        append_encoded(&out, url.path, UNRESERVED "/");
+    }
+    if (url.db != 0)
+        append(&out, url.path != NULL ? "?db=%ld" : "/%ld", url.db);
+    pawli_redis_url_done(&url);
     return 0;
 }
 

@@ -16,9 +16,11 @@ struct pawli_redis_url {
     char *password; /* NULL: none */
 };
 
-/* 0; PAWL_EURL, then @detail names the value and the rule, never the password; PAWL_ENOMEM. */
+/* 0; PAWL_EURL, then @detail names the rule and quotes no input; PAWL_ENOMEM. */
 int pawli_redis_url_parse(const char *text, struct pawli_redis_url *ret_url, char *detail,
                           size_t detail_len);
+/* Implements pawl_url_redact(). Leaves @buf unchanged on failure. */
+int pawli_redis_url_redact(const char *text, char *buf, size_t size);
 /* Wipes the password. */
 void pawli_redis_url_done(struct pawli_redis_url *url);
 
