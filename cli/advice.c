@@ -105,8 +105,8 @@ const char *advice_break(const struct options *o, const char *key,
     char words[96];
 
     (void)snprintf(token, sizeof token, " --token %" PRIu64, info->token);
-    (void)snprintf(words, sizeof words, "break%s%s%s%s", pawl ? token : "",
+    (void)snprintf(words, sizeof words, "break%s%s%s%s",
                    pawl || strstr(more, "--now") != NULL ? "" : " --now",
-                   more[0] == '\0' ? "" : " ", more);
+                   pawl ? token : " --foreign", more[0] == '\0' ? "" : " ", more);
     return advice_command(o, words, key, buf, len);
 }

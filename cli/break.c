@@ -17,7 +17,7 @@
 #include "printable.h"
 #include "text.h"
 
-enum { OPT_TOKEN = OPT_OWN, OPT_YES, OPT_NOW, OPT_AUDIT };
+enum { OPT_TOKEN = OPT_OWN, OPT_YES, OPT_NOW, OPT_FOREIGN, OPT_AUDIT };
 
 struct breaking {
     struct options *opt;
@@ -25,6 +25,7 @@ struct breaking {
     int64_t token; /* 0: whatever it is when we look */
     bool yes;
     bool now;
+    bool foreign;
     int audit_fd; /* -1: no file */
 };
 
@@ -182,6 +183,7 @@ static int finish(const struct breaking *b, const struct pawl_lock_info *info, i
 static int take_away(const struct breaking *b, struct pawl_client *client,
                      const struct pawl_lock_info *info)
 {
+    unsigned flags = (b->now ? PAWL_FORCE_NOW : 0u) | (b->foreign ? PAWL_FORCE_FOREIGN : 0u);
     struct pawl_lock_info *now = NULL;
     int rc = info->token != 0 ? PAWL_OK : pawl_inspect(client, b->key, strlen(b->key), &now);
 
@@ -189,8 +191,7 @@ static int take_away(const struct breaking *b, struct pawl_client *client,
         rc = PAWL_NOT_OWNER;
     pawl_lock_info_free(now);
     return rc != PAWL_OK ? rc
-                         : pawl_force_release(client, b->key, strlen(b->key), info->token,
-                                              b->now ? PAWL_FORCE_NOW : 0u);
+                         : pawl_force_release(client, b->key, strlen(b->key), info->token, flags);
 }
 
 static int do_break(const struct breaking *b)
@@ -211,8 +212,8 @@ static int do_break(const struct breaking *b)
         code = EXIT_NO;
         say(_("the token is %llu, not %lld; nothing was done"), (unsigned long long)info->token,
             (long long)b->token);
-    } else if (info->kind != PAWL_KIND_PAWL && !b->now) {
-        say(_("another client's lock cannot be revoked; this deletes it: %s"),
+    } else if (info->kind != PAWL_KIND_PAWL && !(b->now && b->foreign)) {
+        say(_("the key is not a pawl lock and may be application data; to delete it: %s"),
             advice_break(b->opt, b->key, info, "", command, sizeof command));
         code = EXIT_USAGE;
     } else {
@@ -235,6 +236,7 @@ static int take_option(void *breaking, int code, char *value)
         b->opt->audit = value;
     b->yes = b->yes || code == OPT_YES;
     b->now = b->now || code == OPT_NOW;
+    b->foreign = b->foreign || code == OPT_FOREIGN;
     return 0;
 }
 
@@ -259,6 +261,7 @@ int command_break(struct options *opt, int argc, char **argv)
         { "token", required_argument, NULL, OPT_TOKEN },
         { "yes", no_argument, NULL, OPT_YES },
         { "now", no_argument, NULL, OPT_NOW },
+        { "foreign", no_argument, NULL, OPT_FOREIGN },
         { "audit", required_argument, NULL, OPT_AUDIT },
         { NULL, 0, NULL, 0 }
     };

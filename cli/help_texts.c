@@ -88,6 +88,7 @@ const struct help_text help_texts[] = {
 "\n"
 "  --token N     only if its token is N, as pawl show printed it\n"
 "  --now         do not wait for the lease: the old holder may still be at work then\n"
+"  --foreign     with --now: also delete a key that is not a pawl lock; it may be data\n"
 "  --yes         do not ask; needed where stdin is no terminal\n"
 "  --audit FILE  append the audit line (JSON) to FILE; or PAWL_AUDIT, or 'audit' in the config\n"
 "\n"

@@ -15,15 +15,11 @@
 #include "process.h"
 #include "text.h"
 
-/* So much of a host's name the library keeps. */
-#define HOST_MOST 24
-
 bool info_is_this_host(const char *host)
 {
     char here[256] = "";
 
     (void)gethostname(here, sizeof here - 1);
-    here[HOST_MOST] = '\0';
     return host[0] != '\0' && strcmp(here, host) == 0;
 }
 

@@ -27,7 +27,7 @@ const char *verdict_name(enum verdict verdict);
 const char *verdict_text(enum verdict verdict, const struct pawl_lock_info *info, char *buf,
                          size_t len);
 
-/* Is @host, as the library gives it, cut if it is long, this machine? */
+/* Is @host, as the library gives it, this machine? */
 bool info_is_this_host(const char *host);
 /* Is this process, as the library describes it, alive? 0: gone; -1: not known, since it is on
  * another host, in another container or hidden, or there is nothing to compare with. */

@@ -180,7 +180,8 @@ struct pawl_client_options {
     const char *name;         /* shown by CLIENT LIST and to operators; printable ASCII without
                                  blanks, at most 32 bytes; NULL: the program's name */
     const char *prefix;       /* put before every lock name; printable ASCII without braces, at
-                                 most 256 bytes, not "pawl:..."; NULL: none. The same in all
+                                 most 256 bytes, not "pawl:..." or "~...".
+                                 NULL: none. The same in all
                                  clients that share locks, as queues and token counters lie under
                                  it: "a:" and "b" is the lock "a:b", but waits in another queue */
     const char *username;     /* overrides the URL's; NULL: the URL's; "": the server's default
@@ -416,7 +417,7 @@ void pawl_lock_free(struct pawl_lock *lock);
 int pawl_lock_check(struct pawl_lock *lock);
 
 /* Milliseconds for which the lock is certainly held if no renewal succeeds any more; 0 if lost or
- * released. */
+ * released, and while pawl_lock_check() returns PAWL_UNSURE. */
 int64_t pawl_lock_remaining_ms(struct pawl_lock *lock);
 
 /* Milliseconds until the maximum hold time; PAWL_UNLIMITED if there is none. */
@@ -551,13 +552,17 @@ int pawl_inspect_async(struct pawl_client *client, const void *key, size_t key_l
 /* Pass the lock on at once: the old holder may believe in it for up to a third of its lease more;
  * only fencing protects the resource then. */
 #define PAWL_FORCE_NOW 1u
+/* With PAWL_FORCE_NOW: also delete a key that pawl did not write but that may be another client's
+ * lock (PAWL_KIND_STRING, PAWL_KIND_HASH). Application data can look the same. */
+#define PAWL_FORCE_FOREIGN 2u
 
 /* Take the lock away from its holder. By default it is revoked: renewals are refused, the holder
  * learns of it at its next one, and the lock passes on when he releases it, at the latest when the
  * lease ends.
  *
  * @token  only if the lock still has this token; 0: whatever it has.
- * @flags  0 or PAWL_FORCE_NOW. Locks of other clients have no revocation: PAWL_FORCE_NOW only.
+ * @flags  0 or PAWL_FORCE_NOW. Another client's lock needs PAWL_FORCE_NOW | PAWL_FORCE_FOREIGN,
+ *         else PAWL_EUSAGE. A key that cannot be a lock is never deleted: PAWL_EWRONGTYPE.
  * Returns 0, PAWL_FREE, PAWL_NOT_OWNER (another token), or a failure. */
 int pawl_force_release(struct pawl_client *client, const void *key, size_t key_len, uint64_t token,
                        unsigned flags);

@@ -66,7 +66,7 @@ _pawl()
         ls) words+=' --strings' ;;
         watch) words+=' --every --plain --strings' ;;
         doctor) words+=' --symptom --production --read-only' ;;
-        break) words+=' --token --yes --now --audit' ;;
+        break) words+=' --token --yes --now --foreign --audit' ;;
         acquire) words+=' --wait --lease --max-hold --label --owner' ;;
         hold) words+=' --for-pid --background --wait --lease --max-hold --label --owner' ;;
         lease) words+=' --for --every --metrics' ;;

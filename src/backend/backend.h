@@ -22,7 +22,7 @@ enum pawli_op {
     PAWLI_OP_CANCEL,      /* as RELEASE, for a wait that ended, with its entry if it was queued */
     PAWLI_OP_EXTEND,      /* key owner hold_id token lease_ms */
     PAWLI_OP_INSPECT,     /* key */
-    PAWLI_OP_FORCE,       /* key token (0: any) flags (PAWL_FORCE_NOW) */
+    PAWLI_OP_FORCE,       /* key token (0: any) flags (PAWL_FORCE_...) */
     PAWLI_OP_CLAIM,       /* key (a claim key) owner token */
     PAWLI_OP_SET_IF       /* key (a claim key), owner token value value_len */
 };

@@ -36,7 +36,7 @@ struct pawli_key *pawli_key_ref(struct pawli_key *key);
 void pawli_key_unref(struct pawli_key *key);
 
 /* A prefix must be printable ASCII without braces (they would move the companions to another
- * slot), at most 256 bytes, not under "pawl:". 0 or PAWL_EUSAGE. */
+ * slot), at most 256 bytes, not beginning with "pawl:" or "~". 0 or PAWL_EUSAGE. */
 int pawli_prefix_check(const char *prefix, char *detail, size_t detail_len);
 
 /* A fenced resource: name is the resource's key in Redis, and claim the key beside it,

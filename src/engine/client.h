@@ -20,7 +20,7 @@
 #include "util/list.h"
 #include "util/map.h"
 
-#define PAWLI_WHO_LEN 64
+#define PAWLI_WHO_LEN 128
 
 struct pawl_client {
     atomic_uint refs;

@@ -107,6 +107,10 @@ void pawli_line_prepare(struct pawli_acquire *a)
 
     if (!client->inbox_up)
         return;
+    /* A polling entry gets no heartbeats once the client has subscribed. The store never grants to
+     * such an entry and drops it, so it is safe to replace. */
+    if (a->entry != NULL && strchr(a->entry, '\n')[1] == '~' && client->inbox[0] != '~')
+        pawli_line_unlist(a);
     if (a->entry == NULL && make_entry(a) < 0)
         return; /* this attempt does not queue; the next may */
     if (!a->listed) {

@@ -145,7 +145,7 @@ int64_t pawl_lock_remaining_ms(struct pawl_lock *lock)
 {
     int rc = pawl_lock_check(lock);
 
-    if (rc != 0 && rc != PAWL_EXPIRING && rc != PAWL_UNSURE)
+    if (rc != 0 && rc != PAWL_EXPIRING)
         return 0;
     return left_ms(pawli_held_left_ns(lock->held));
 }

@@ -176,8 +176,9 @@ static int make_force(struct pawl_client *client, const void *key, size_t key_le
 {
     int rc;
 
-    if ((flags & ~PAWL_FORCE_NOW) != 0)
-        return pawli_fail(PAWL_EUSAGE, "flags=%#x: must be 0 or PAWL_FORCE_NOW", flags);
+    if ((flags & ~(PAWL_FORCE_NOW | PAWL_FORCE_FOREIGN)) != 0)
+        return pawli_fail(
+            PAWL_EUSAGE, "flags=%#x: only PAWL_FORCE_NOW and PAWL_FORCE_FOREIGN are valid", flags);
     rc = make_for_key(client, key, key_len, PAWLI_OP_FORCE, kind, ret_simple);
     if (rc < 0)
         return rc;

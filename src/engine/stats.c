@@ -42,14 +42,14 @@ void pawli_count_loss(struct pawli_stats *stats, int reason)
 
 void pawli_hist_add(struct pawli_hist *hist, int64_t duration_ns)
 {
-    int64_t ms = duration_ns < 0 ? 0 : duration_ns / PAWLI_NS_PER_MS;
+    int64_t us = duration_ns < 0 ? 0 : duration_ns / 1000;
     int i = 0;
 
     while (i < PAWL_HIST_BUCKETS - 1 && duration_ns > bounds_ms[i] * PAWLI_NS_PER_MS)
         i++;
     pawli_count(&hist->bucket[i]);
     pawli_count(&hist->count);
-    atomic_fetch_add_explicit(&hist->sum_ms, (uint64_t)ms, memory_order_relaxed);
+    atomic_fetch_add_explicit(&hist->sum_us, (uint64_t)us, memory_order_relaxed);
 }
 
 static void read_hist(const struct pawli_hist *hist, struct pawl_hist *ret_hist)
@@ -57,7 +57,7 @@ static void read_hist(const struct pawli_hist *hist, struct pawl_hist *ret_hist)
     for (int i = 0; i < PAWL_HIST_BUCKETS; i++)
         ret_hist->bucket[i] = atomic_load_explicit(&hist->bucket[i], memory_order_relaxed);
     ret_hist->count = atomic_load_explicit(&hist->count, memory_order_relaxed);
-    ret_hist->sum_ms = atomic_load_explicit(&hist->sum_ms, memory_order_relaxed);
+    ret_hist->sum_ms = atomic_load_explicit(&hist->sum_us, memory_order_relaxed) / 1000;
 }
 
 void pawli_stats_read(const struct pawli_stats *stats, struct pawl_stats *ret_stats)

@@ -18,7 +18,7 @@
 struct pawli_hist {
     _Atomic uint64_t bucket[PAWL_HIST_BUCKETS];
     _Atomic uint64_t count;
-    _Atomic uint64_t sum_ms;
+    _Atomic uint64_t sum_us; /* nanoseconds would wrap in days with 100,000 locks held */
 };
 
 struct pawli_stats {

@@ -2,6 +2,7 @@
 #include "engine/who.h"
 
 #include <fcntl.h>
+#include <limits.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
@@ -62,13 +63,13 @@ static void place(char *ret_text, size_t len)
 
 void pawli_who(char *ret_text, size_t len)
 {
-    char host[256] = "-";
+    char host[HOST_NAME_MAX + 1] = "-";
     char where[24];
     char start[24];
 
     if (gethostname(host, sizeof host) != 0)
         (void)snprintf(host, sizeof host, "-");
-    host[24] = '\0';
+    host[HOST_NAME_MAX] = '\0';
     for (char *c = host; *c != '\0'; c++)
         if (*c <= ' ' || *c > '~')
             *c = '?';

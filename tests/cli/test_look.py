@@ -233,7 +233,7 @@ def test_one_verdict_everywhere():
             state = [line for line in pawl(redis, "show", "k").out.splitlines()
                      if line.startswith("state")][0].split(None, 1)[1]
             sentence = re.sub(r"[0-9.]+(ms|s)\b", "TIME", state)
-            told = pawl(redis, "break", "--now", "k")
+            told = pawl(redis, "break", "--now", "--foreign", "k")
             assert sentence in re.sub(r"[0-9.]+(ms|s)\b", "TIME", told.err), (state, told)
             assert told.code == USAGE and redis("EXISTS", "k") == 1
 
@@ -255,11 +255,31 @@ def test_one_verdict_everywhere():
             redis(*write)
             redis("PEXPIRE", "k", "60000")
             compare("foreign")
-        # Broken by hand: no command may stumble, and they must still agree.
-        redis("DEL", "k")
-        redis("HSET", "k", "@t", "x", "@l", "y", "@g", "-1", "@w", "")
-        redis("PEXPIRE", "k", "60000")
-        compare(json.loads(pawl(redis, "show", "--json", "k").out)["verdict"])
+
+
+def test_every_command_rejects_a_data_hash():
+    with Redis() as redis:
+        for fields in (["name", "Ann"], ["apples", "2", "pears", "3"], ["@t", "x", "@w", ""]):
+            redis("DEL", "u")
+            redis("HSET", "u", *fields)
+            redis("PEXPIRE", "u", "60000")
+            for command in (["show", "u"], ["run", "u", "--", "true"], ["acquire", "u"],
+                            ["break", "--now", "--yes", "u"],
+                            ["break", "--now", "--foreign", "--yes", "u"]):
+                done = pawl(redis, *command)
+                assert done.code == REFUSED and "not a lock" in done.err, done
+            assert rows(redis) == [] and redis("HLEN", "u") == len(fields) // 2
+
+
+def test_a_waiter_fails_when_the_key_becomes_data():
+    with Redis() as redis:
+        redis("HSET", "u", "6b1f:57", "1")
+        redis("PEXPIRE", "u", "60000")
+        with started(redis, "run", "u", "--", "true") as waiter:
+            await_true(lambda: rows(redis)[0]["n_waiters"] == 1, "one waits")
+            redis("HSET", "u", "name", "Ann")
+            assert waiter.wait(10) == REFUSED
+        assert redis("HLEN", "u") == 2
 
 
 EVERY = [["ls"], ["show", "k"], ["break", "--yes", "k"], ["acquire", "--wait", "0", "new"],
@@ -359,7 +379,8 @@ def test_break_asks_on_a_terminal():
 def test_break_of_another_clients_lock_spares_the_next_one():
     with Redis() as redis:
         redis("SET", "k", "old", "PX", "60000")
-        with Terminal(PAWL, "break", "--now", "k", env=environment(redis)) as terminal:
+        with Terminal(PAWL, "break", "--now", "--foreign", "k",
+                      env=environment(redis)) as terminal:
             terminal.await_text("[y/N]")
             redis("DEL", "k")
             assert pawl(redis, "acquire", "k").code == 0
@@ -371,9 +392,11 @@ def test_break_of_another_clients_lock_spares_the_next_one():
 def test_break_of_another_clients_lock():
     with Redis() as redis:
         redis("SET", "k", "x", "PX", "60000")
-        assert pawl(redis, "break", "--yes", "k").code == USAGE
+        for flags in ([], ["--now"], ["--foreign"]):
+            done = pawl(redis, "break", "--yes", *flags, "k")
+            assert done.code == USAGE and "--now --foreign" in done.err, done
         assert redis("EXISTS", "k") == 1
-        assert pawl(redis, "break", "--yes", "--now", "k").code == 0
+        assert pawl(redis, "break", "--yes", "--now", "--foreign", "k").code == 0
         assert redis("EXISTS", "k") == 0
 
 

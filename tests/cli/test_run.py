@@ -423,10 +423,10 @@ def test_a_log_at_the_limit_of_its_size_ends_no_wait():
             assert second.wait(5) == 0
 
 
-def test_who_waits_for_data_is_told():
-    """The name of the lock is that of a record: it would be waited for in vain."""
+def test_waiting_for_possible_data_prints_a_warning():
+    """A record with one counter cannot be distinguished from another client's lock."""
     with Redis() as redis:
-        redis("HSET", "user:1", "name", "joe", "age", "7")
+        redis("HSET", "user:1", "age", "7")
         with started(redis, "run", "user:1", "--", "true") as run:
             line = run.stderr.readline().decode()
             assert "data of another program" in line and "pid" not in line, line

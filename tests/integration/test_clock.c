@@ -40,8 +40,10 @@ static void frozen_machine_confirms_before_it_believes(void **state)
     atomic_fetch_add(&wall_offset_ns, HOUR_NS);
     EXPECT_RESULT(pawl_lock_check(lock), PAWL_UNSURE);
     EXPECT_RESULT(pawl_lock_check(lock), PAWL_UNSURE);
+    assert_int_equal(pawl_lock_remaining_ms(lock), 0);
     server_resume(s);
     EVENTUALLY(5000, pawl_lock_check(lock) == 0);
+    assert_true(pawl_lock_remaining_ms(lock) > 0);
     assert_int_equal(server_int(s, "EXISTS job"), 1);
     atomic_fetch_add(&wall_offset_ns, HOUR_NS);
     server_do(s, "DEL job"); /* somebody took it in the meantime */

@@ -4,6 +4,15 @@
 #include <malloc.h>
 #include <unistd.h>
 
+#define POD_NAME "checkout-order-reconciliation-worker-europe-7d9f8b6c5d-x2k4q"
+
+/* Replaces the C library's function, also for libpawl. */
+__attribute__((visibility("default"))) int gethostname(char *name, size_t len)
+{
+    (void)snprintf(name, len, "%s", POD_NAME);
+    return 0;
+}
+
 static struct pawl_lock_info *look(struct pawl_client *client, const char *key)
 {
     struct pawl_lock_info *info = NULL;
@@ -21,9 +30,7 @@ static void inspect_tells_who_since_when_and_how_long(void **state)
     struct pawl_lock *inner = take_as(client, "job", owner, 5000, 0);
     struct pawl_lock_info *info = look(client, "job");
     struct pawl_lock_info *none = NULL;
-    char host[256] = "";
 
-    gethostname(host, sizeof host - 1);
     assert_int_equal(info->kind, PAWL_KIND_PAWL);
     assert_string_equal(info->owner, pawl_owner_text(owner));
     assert_int_equal(info->count, 2);
@@ -34,8 +41,7 @@ static void inspect_tells_who_since_when_and_how_long(void **state)
     assert_in_range(info->held_ms, 0, slack_ms(3000));
     assert_true(info->since_ms > INT64_C(1700000000000));
     assert_int_equal(info->pid, getpid());
-    assert_true(strlen(info->host) > 0);
-    assert_memory_equal(info->host, host, strlen(info->host));
+    assert_string_equal(info->host, POD_NAME);
     assert_true(info->process_start > 0);
     assert_true(strlen(info->boot_id) > 0);
     assert_false(info->revoked);
@@ -72,9 +78,7 @@ static void inspect_tells_of_locks_of_other_makes(void **state)
     assert_int_equal(info->remaining_ms, -1); /* no expiry: an alarm */
     pawl_lock_info_free(info);
     server_do(s, "HSET hash other:9 1");
-    info = look(client, "hash");
-    assert_int_equal(info->n_owners, 2);
-    pawl_lock_info_free(info);
+    EXPECT_RESULT(pawl_inspect(client, "hash", 4, &info), PAWL_EWRONGTYPE);
     server_do(s, "RPUSH list x");
     info = NULL;
     EXPECT_RESULT(pawl_inspect(client, "list", 4, &info), PAWL_EWRONGTYPE);
@@ -249,11 +253,25 @@ static void force_now_passes_on_at_once(void **state)
     EXPECT_RESULT(give_back(next), 0);
     server_do(s, "SET job stranger");
     assert_true(pawl_force_release(b, "job", 3, 0, 0) < 0);
+    EXPECT_RESULT(pawl_force_release(b, "job", 3, 0, PAWL_FORCE_NOW), PAWL_EUSAGE);
     assert_true(exists(s, "job"));
-    EXPECT_RESULT(pawl_force_release(b, "job", 3, 0, PAWL_FORCE_NOW), 0);
+    EXPECT_RESULT(pawl_force_release(b, "job", 3, 0, PAWL_FORCE_NOW | PAWL_FORCE_FOREIGN), 0);
     assert_false(exists(s, "job"));
     pawl_client_close(a);
     pawl_client_close(b);
+}
+
+static void inspect_ignores_out_of_range_metadata(void **state)
+{
+    struct server *s = *state;
+    struct pawl_client *client = open_client(s->url, NULL);
+    struct pawl_lock_info *info;
+
+    server_do(s, "HSET job owner 1 @t %s", "1 9000000000000000000 1 9000000000000000000");
+    info = look(client, "job");
+    assert_int_equal(info->latest_end_ms, 0);
+    pawl_lock_info_free(info);
+    pawl_client_close(client);
 }
 
 int main(void)
@@ -263,6 +281,7 @@ int main(void)
         SERVED(inspect_tells_of_locks_of_other_makes),
         SERVED(inspect_is_printable_whatever_lies_there),
         SERVED(inspect_shows_the_waiters),
+        SERVED(inspect_ignores_out_of_range_metadata),
         SERVED(revoked_lock_passes_on_when_its_lease_ends),
         SERVED(revoked_lock_is_free_once_its_holder_has_released_it),
         SERVED(revoked_lock_is_free_once_its_client_is_closed),

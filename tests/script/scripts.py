@@ -79,8 +79,8 @@ class Scripts:
     def inspect(self):
         return self.run("inspect", [self.lock, self.queue])
 
-    def force(self, token=0, at_once=0):
-        return self.run("force", self.keys(), token, at_once)
+    def force(self, token=0, at_once=0, foreign=0):
+        return self.run("force", self.keys(), token, at_once, "", foreign)
 
     def terms(self):
         """Token, granted at, lease, longest hold."""

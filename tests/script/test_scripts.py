@@ -160,8 +160,26 @@ class Acquire(Case):
         self.assertEqual(self.s.acquire()[2], -1)
         self.command("PEXPIRE", "k", 90000)
         self.near(self.s.acquire()[2], 90000)
+        self.command("DEL", "k")
         self.command("HSET", "k", ME, 1)
         self.assertEqual(self.s.acquire()[0], BUSY)
+
+    def test_a_data_hash_is_wrong_type_and_unchanged(self):
+        for fields in (("name", "Ann"), ("apples", 2, "pears", 3), ("price", "1.5"), ("a", ""),
+                       ("created", 1700000000), ("mode", "read"), ("mode", "read", "path", "/"),
+                       ("@t", "2024-01-01", "@w", "x"), ("@id", 1)):
+            for ttl_ms in (None, 60000):
+                self.command("DEL", "k")
+                self.command("HSET", "k", *fields)
+                if ttl_ms:
+                    self.command("PEXPIRE", "k", ttl_ms)
+                before = self.client.hgetall("k")
+                replies = [self.s.acquire(), self.s.join(2, "inbox"), self.s.inspect(),
+                           self.s.run("check", self.s.keys(), 0, "inbox"), self.s.force(),
+                           self.s.force(0, 1), self.s.force(0, 1, foreign=1)]
+                self.assertEqual([reply[0] for reply in replies], [WRONGTYPE] * 7, fields)
+                self.assertEqual(self.client.hgetall("k"), before)
+                self.assertEqual(self.command("KEYS", "*"), [b"k"])
 
     def test_sequence_22_persist_is_undone(self):
         for owner, number in ((ME, 1), (ME, 2), (OTHER, 3)):
@@ -612,6 +630,8 @@ class Inspect(Case):
     def test_a_large_foreign_hash_is_cut(self):
         for i in range(0, 5000, 500):
             self.command("HSET", "k", *[x for j in range(i, i + 500) for x in (f"f{j}", 1)])
+        self.command("HSET", "k", "mode", "read")
+        self.assertEqual(self.s.inspect()[0], 0)
         self.assertLess(len(self.s.inspect()), 200)
 
 
@@ -636,7 +656,9 @@ class Force(Case):
             self.command(*put)
             self.assertEqual(self.s.force()[0], USAGE)
             self.assertEqual(self.s.force(5, 1)[0], NOT_OWNER)
-            self.assertEqual(self.s.force(0, 1)[0], 0)
+            self.assertEqual(self.s.force(0, 1)[0], USAGE)
+            self.assertEqual(self.s.force(0, 0, foreign=1)[0], USAGE)
+            self.assertEqual(self.s.force(0, 1, foreign=1)[0], 0)
         self.put_other_type("list")
         self.assertEqual(self.s.force(0, 1)[0], WRONGTYPE)
         self.assertEqual(self.command("EXISTS", "k"), 1)

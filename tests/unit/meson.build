@@ -6,6 +6,7 @@ unit_tests = [
   'clock',
   'fence_sql',
   'fork',
+  'histogram',
   'hold',
   'hold_change',
   'hold_end',

@@ -12,6 +12,7 @@
 
 #include "lib/certs.h"
 #include "lib/files.h"
+#include "lib/relay.h"
 #include "lib/server.h"
 
 static struct server *server;
@@ -701,10 +702,50 @@ static void plain_to_a_tls_port_hints(void **state)
     fixture_done(&fx);
 }
 
+static int64_t skipped_ns;
+
+static int64_t skipping_boot_ns(const struct pawli_clock *clock)
+{
+    return pawli_system_clock.boot_ns(clock) + skipped_ns;
+}
+
+static void batching_resumes_after_an_unknown_renewal_error(void **state)
+{
+    struct relay *relay = relay_start(server->socket);
+    struct pawli_clock clock = pawli_system_clock;
+    struct pawli_key *a = key_of("batch-a");
+    struct pawli_key *b = key_of("batch-b");
+    struct pawli_renewal renewals[] = { { .key = a, .owner = ID1 }, { .key = b, .owner = ID1 } };
+    struct fixture fx;
+    struct call call;
+
+    (void)state;
+    clock.boot_ns = skipping_boot_ns;
+    fixture_init(&fx);
+    pawli_loop_free(fx.loop);
+    assert_int_equal(pawli_loop_new(&clock, &fx.loop), 0);
+    fixture_open(&fx, relay_url(relay));
+    relay_answer(relay, "batch-a", "-ERR overloaded\r\n", 2);
+    for (size_t n = 1; n <= 2; n++) {
+        call_init(&call, PAWLI_OP_RENEW, NULL, NULL);
+        call.req.renewals = renewals;
+        call.req.n_renewals = n;
+        assert_int_equal(call_run(&fx, &call), PAWL_ESERVER);
+        assert_int_equal(pawli_backend_redis.one_slot(fx.node), n == 2);
+    }
+    skipped_ns = 60000 * PAWLI_NS_PER_MS;
+    UNTIL(&fx, !pawli_backend_redis.one_slot(fx.node));
+    fixture_done(&fx);
+    pawli_key_unref(a);
+    pawli_key_unref(b);
+    relay_free(relay);
+}
+
 int main(void)
 {
     const struct CMUnitTest plain[] = {
         cmocka_unit_test(a_lock_lives_its_life),
+        cmocka_unit_test(batching_resumes_after_an_unknown_renewal_error),
         cmocka_unit_test(operators_and_owners_take_all_ids),
         cmocka_unit_test(a_resource_is_claimed_before_it_is_written),
         cmocka_unit_test(a_flushed_script_is_sent_again),

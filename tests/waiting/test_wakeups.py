@@ -319,6 +319,18 @@ class Rights(harness.Case):
         self.assert_in_time(took, ONE_RECHECK)
         self.assertEqual([event.name for event in self.grants()], ["h", "w0", "w1"])
 
+    def test_polling_ends_when_subscribe_succeeds_after_a_reconnect(self):
+        self.db.command("ACL", "SETUSER", "later", "on", ">p", "~*", "&*", "+@all", "-subscribe")
+        holder, waiter = self.actor(), self.actor(url=self.url_of("later"))
+        holder.hold("h")
+        self.acq_queued(waiter, "w0", hold=0)
+        self.db.command("ACL", "SETUSER", "later", "+subscribe")
+        self.db.command("CLIENT", "KILL", "USER", "later")
+        harness.await_true(lambda: self.db.command("PUBSUB", "CHANNELS", "pawl:i:*"), "subscribed")
+        self.acq_queued(waiter, "w1", hold=0)
+        holder.send("rel", "h")
+        self.assertEqual([waiter.got(name).result for name in ("w0", "w1")], ["PAWL_OK"] * 2)
+
     def test_behind_a_proxy_without_channels_waiters_ask_instead(self):
         relay = self.relay()
         relay.change = lambda number, to_server, data: data.replace(b"-NOPERM", b"-unsupported")

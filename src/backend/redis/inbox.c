@@ -62,6 +62,7 @@ static void on_state(void *arg, int code, const char *detail)
     }
     pawli_loop_timer_clear(inbox->loop, &inbox->soon);
     inbox->inbox_deadline_ns = PAWLI_NEVER;
+    inbox->parent->inbox_refused = false;
     set_up(inbox->parent, false);
 }
 
@@ -171,7 +172,6 @@ static int refused(struct pawli_node *inbox, const redisReply *reply)
                     "redis: SUBSCRIBE is not permitted (%s); waiters ask instead of being told",
                     pawli_printable(reply->str, reply->len, text));
     answered(inbox);
-    parent->inbox_name[0] = '~';
     parent->inbox_refused = true;
     set_up(parent, true);
     return 0;
@@ -210,10 +210,11 @@ static int make_name(struct pawli_node *parent)
 
     if (rc < 0)
         return rc;
-    parent->inbox_name = malloc(len);
-    if (parent->inbox_name == NULL)
+    parent->polling_name = malloc(len);
+    if (parent->polling_name == NULL)
         return PAWL_ENOMEM;
-    (void)snprintf(parent->inbox_name, len, "%spawl:i:%s", prefix, id);
+    (void)snprintf(parent->polling_name, len, "~%spawl:i:%s", prefix, id);
+    parent->inbox_name = parent->polling_name + 1;
     return 0;
 }
 
@@ -243,7 +244,9 @@ const char *pawli_redis_inbox(struct pawli_node *node)
 {
     if (node->inbox == NULL && node->state == PAWLI_REDIS_READY)
         begin(node);
-    return node->inbox_up ? node->inbox_name : NULL;
+    if (!node->inbox_up)
+        return NULL;
+    return node->inbox_refused ? node->polling_name : node->inbox_name;
 }
 
 /* After a failover the old server may live on as a replica, and so would a connection to it: but
@@ -282,6 +285,7 @@ void pawli_redis_inbox_close(struct pawli_node *node)
         pawli_redis_node_free(inbox);
         node->inbox = NULL;
     }
-    free(node->inbox_name);
+    free(node->polling_name);
+    node->polling_name = NULL;
     node->inbox_name = NULL;
 }

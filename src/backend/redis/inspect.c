@@ -9,7 +9,6 @@
 #include "util/utf8.h"
 
 #define TEXT_MAX 256
-#define TERMS_MAX 64 /* four numbers of pawl's own have less; so none can overflow */
 
 /* One allocation: this, then the waiters, then all texts, which have room for what the reply holds:
  * somebody may look at 100,000 locks at once. */
@@ -65,9 +64,11 @@ static void read_terms(struct pawl_lock_info *pub, const redisReply *value, int6
     long long lease;
     long long most;
     long long token;
+    char excess;
 
-    if (value->len > TERMS_MAX ||
-        sscanf(value->str, "%lld %lld %lld %lld", &token, &since, &lease, &most) != 4 ||
+    /* The field widths keep each number, and sums of them, within int64_t. */
+    if (sscanf(value->str, "%18lld%*[ ]%18lld%*[ ]%18lld%*[ ]%18lld%c", &token, &since, &lease,
+               &most, &excess) != 4 ||
         token < 0 || since < 0 || lease < 0 || most < 0)
         return;
     pub->kind = PAWL_KIND_PAWL;

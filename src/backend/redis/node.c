@@ -211,7 +211,7 @@ static int64_t redis_server_us(const struct pawli_node *node, int64_t at_ns)
 
 static bool redis_one_slot(const struct pawli_node *node)
 {
-    return node->one_slot;
+    return node->one_slot_until_ns != 0 && pawli_loop_now_ns(node->loop) < node->one_slot_until_ns;
 }
 
 static int redis_status(const struct pawli_node *node, char *detail, size_t detail_len)

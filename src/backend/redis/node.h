@@ -83,7 +83,7 @@ struct pawli_node {
     int64_t login_sent_ns;
     int64_t login_us; /* the server's time */
     char run_id[41];  /* of the server; "": it does not say */
-    bool one_slot;    /* it is in cluster mode: a request with keys of several slots is refused */
+    int64_t one_slot_until_ns; /* until then, a renewal batch has keys of one slot only */
     bool told_evicts; /* that the server may evict locks */
     bool heard;    /* the peer has said something */
 
@@ -113,8 +113,9 @@ struct pawli_node {
 
     /* the inbox, see inbox.c */
     struct pawli_node *inbox;  /* NULL: not asked for yet */
-    char *inbox_name;
-    bool inbox_up;             /* subscribed, or refused for good */
+    char *polling_name;        /* '~' and the channel: identifies a client that cannot subscribe */
+    const char *inbox_name;    /* the channel; points into polling_name */
+    bool inbox_up;             /* subscribed, or refused on this connection */
     bool inbox_refused;
     struct pawli_node *parent; /* not NULL: this node is the inbox of that one */
     int64_t inbox_deadline_ns; /* of the subscription or ping under way */

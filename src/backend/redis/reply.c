@@ -261,8 +261,8 @@ static void say(const struct pawli_request *req, char *detail, size_t detail_len
     else if (req->answer.code == PAWL_EUSAGE)
         snprintf(detail, detail_len, "%s",
                  req->op == PAWLI_OP_FORCE
-                     ? "flags=0: the lock of another client cannot be revoked; only "
-                       "PAWL_FORCE_NOW takes it away"
+                     ? "flags: the key is not a pawl lock; deleting it requires "
+                       "PAWL_FORCE_NOW | PAWL_FORCE_FOREIGN"
                      : "the script refused its arguments");
     else if (req->answer.code == PAWL_ELATE)
         snprintf(detail, detail_len, "the request reached the server after its deadline");

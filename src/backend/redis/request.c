@@ -282,6 +282,15 @@ static bool was_passed(const struct pawli_node *node, const struct pawli_request
            req->frame_end <= node->n_passed;
 }
 
+/* A cluster rejects keys of several slots with CROSSSLOT. Proxies use other texts, so an unknown
+ * error also splits the batches, but only for a minute. */
+static void split_batches_by_slot(struct pawli_node *node, const char *error)
+{
+    node->one_slot_until_ns = strstr(error, "CROSSSLOT") != NULL
+                                  ? PAWLI_NEVER
+                                  : pawli_loop_now_ns(node->loop) + 60000 * PAWLI_NS_PER_MS;
+}
+
 /* An error reply. 0, or why the connection must be dropped. */
 static int replied_error(struct pawli_node *node, struct pawli_request *req,
                          const redisReply *reply)
@@ -296,9 +305,9 @@ static int replied_error(struct pawli_node *node, struct pawli_request *req,
         send_again(node, req, STAGE_FULL);
         return 0;
     }
-    /* CROSSSLOT; but a proxy before a cluster says it in words of its own. */
-    if (req->op == PAWLI_OP_RENEW && pawli_redis_error(reply->str, reply->len) == PAWL_ESERVER)
-        node->one_slot = true;
+    if (req->op == PAWLI_OP_RENEW && req->n_renewals > 1 &&
+        pawli_redis_error(reply->str, reply->len) == PAWL_ESERVER)
+        split_batches_by_slot(node, reply->str);
     (void)snprintf(detail, sizeof detail, "the server said %s%s",
                    pawli_printable(reply->str, reply->len, text),
                    pawli_redis_error_hint(reply->str, reply->len));

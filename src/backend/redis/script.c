@@ -162,6 +162,7 @@ static void put_force(struct pawli_command *cmd, const struct pawli_request *req
     pawli_command_int(cmd, (int64_t)req->token);
     pawli_command_int(cmd, (req->flags & PAWL_FORCE_NOW) != 0);
     put_channel(cmd, req, how);
+    pawli_command_int(cmd, (req->flags & PAWL_FORCE_FOREIGN) != 0);
 }
 
 static void put_claim(struct pawli_command *cmd, const struct pawli_request *req)
@@ -213,7 +214,7 @@ int pawli_redis_append(struct pawli_buf *buf, const struct pawli_request *req,
         lock_and_queue(&cmd, req->key);
         break;
     case PAWLI_OP_FORCE:
-        begin(&cmd, buf, full, &pawli_script_force, 3, 3);
+        begin(&cmd, buf, full, &pawli_script_force, 3, 4);
         put_force(&cmd, req, how);
         break;
     case PAWLI_OP_CLAIM:

@@ -42,11 +42,14 @@ if n > 0 then
     local h = pcall('HMGET', K, owner, field, '@t', '@r')
     if h.err then
       if not string.find(h.err, 'WRONGTYPE', 1, true) then return {-35, now, h.err} end
-      -- SET NX PX of other clients: a holder like any other, never overwritten.
-      if call('TYPE', K).ok ~= 'string' then return {-8, now} end
       h = {}
     end
     local token, since, longest, most = string.match(h[3] or '', '^(%d+) (%d+) (%d+) (%d+)$')
+    if not token then
+      -- Another client's lock is waited for and never overwritten.
+      --@include is_lock
+      if not is_lock(K, call('TYPE', K).ok) then return {-8, now} end
+    end
     local count, last, err = nil, nil, nil
     --@include expiry
     if token then

@@ -16,8 +16,9 @@ local ms = math.floor(now / 1000)
 --@include sweep
 --@include tidy
 --@include hand_over
+--@include is_lock
 local kind = call('TYPE', K).ok
-if kind ~= 'none' and kind ~= 'hash' and kind ~= 'string' then return {-8, now} end
+if kind ~= 'none' and not is_lock(K, kind) then return {-8, now} end
 local id, token, pause = false, nil, nil
 if call('EXISTS', Q) == 1 then
   -- Old marks go first: at the memory limit only a script that begins so goes through, and who

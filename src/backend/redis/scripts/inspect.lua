@@ -8,8 +8,10 @@
 local K, Q = KEYS[1], KEYS[2]
 local time = redis.call('TIME')
 local now = time[1] * 1000000 + time[2]
+--@include is_lock
 local kind = redis.call('TYPE', K).ok
 if kind == 'none' then return {6, now} end
+if not is_lock(K, kind) then return {-8, now} end
 local waiters = {0}
 if redis.call('TYPE', Q).ok == 'zset' then
   waiters[1] = redis.call('ZCOUNT', Q, 0, 3e15)
@@ -26,7 +28,6 @@ if kind == 'string' then
   return {0, now, kind, redis.call('PTTL', K), redis.call('GETRANGE', K, 0, 127),
           waiters}
 end
-if kind ~= 'hash' then return {-8, now} end
 local all
 -- Somebody else's large hash must not hold up the server. A lock that its owner has entered so
 -- often is large as well, and of a part of it one would not see whose it is.
