@@ -39,7 +39,6 @@ struct hand {
     int64_t pid;
     bool background;
     bool waiting; /* for the lock */
-    bool left_behind; /* the hold before ours, by an acquire that has ended */
     int report; /* in the background, to the process that was started; -1: there is none */
 };
 
@@ -51,7 +50,11 @@ struct hand {
     { "owner", required_argument, NULL, OPT_OWNER }
 
 static const struct option acquire_longs[] = { TAKING_LONG, { NULL, 0, NULL, 0 } };
-static const struct option release_longs[] = { COMMON_LONG, { NULL, 0, NULL, 0 } };
+static const struct option release_longs[] = {
+    COMMON_LONG,
+    { "owner", required_argument, NULL, OPT_OWNER },
+    { NULL, 0, NULL, 0 }
+};
 static const struct option hold_longs[] = {
     TAKING_LONG,
     { "for-pid", required_argument, NULL, OPT_FOR_PID },
@@ -126,12 +129,10 @@ static int refused(const struct hand *h, int result)
     char command[ADVICE_TEXT];
 
     (void)printable(h->key, strlen(h->key), name, sizeof name);
-    if (result != PAWL_BUSY && result != PAWL_TIMEOUT && result != PAWL_NOT_OWNER)
+    if (result != PAWL_BUSY && result != PAWL_TIMEOUT)
         return say_result(name, result);
-    say(result == PAWL_NOT_OWNER
-            ? _("%s: another owner holds it, not the one given; nothing was done. Who: %s")
-            : _("%s: another owner holds the lock. Who: %s"),
-        name, advice_command(h->opt, "show", h->key, command, sizeof command));
+    say(_("%s: another owner holds the lock. Who: %s"), name,
+        advice_command(h->opt, "show", h->key, command, sizeof command));
     return cli_exit_of(result);
 }
 
@@ -234,17 +235,20 @@ static int take_lock(struct hand *h, unsigned flags, int pid_fd, struct pawl_loc
     return 0;
 }
 
-static int print_handle(const struct hand *h, const struct pawl_lock *lock)
+/* @handle is NULL if the caller gets no hold to release; then the owner is printed. */
+static int print_handle(const struct hand *h, const struct pawl_lock *lock, const char *handle)
 {
     json_t *o;
 
     if (!h->opt->json) {
-        (void)printf("%s\n", pawl_owner_text(h->owner));
+        (void)printf("%s\n", handle != NULL ? handle : pawl_owner_text(h->owner));
         return end_output(EXIT_OK);
     }
     o = json_object();
     json_set_key(o, h->key, strlen(h->key));
     (void)json_object_set_new(o, "owner", json_string(pawl_owner_text(h->owner)));
+    if (handle != NULL)
+        (void)json_object_set_new(o, "handle", json_string(handle));
     (void)json_object_set_new(o, "token", json_integer((json_int_t)pawl_lock_token(lock)));
     (void)json_object_set_new(o, "lease_ms", json_integer(h->terms.lease_ms));
     return end_output(json_print(o, EXIT_OK));
@@ -301,6 +305,52 @@ static int take_whole_lease(struct hand *h, struct pawl_lock *lock)
     return 0;
 }
 
+/* Attaches to the hold that --owner names. A plain owner names none: PAWL_NOT_OWNER. */
+static int attach_handle(const struct hand *h, struct pawl_lock **ret_lock)
+{
+    struct pawl_lock_options o = PAWL_LOCK_OPTIONS_INIT;
+
+    if (h->owner_text == NULL || strcmp(h->owner_text, pawl_owner_text(h->owner)) == 0)
+        return PAWL_NOT_OWNER;
+    o.flags = PAWL_NO_RENEW;
+    return pawl_lock_attach(h->client, h->key, strlen(h->key), h->owner_text, &o, ret_lock);
+}
+
+/* Releases the hold that --owner names. Other holds of the same owner remain. */
+static int release_handle(const struct hand *h)
+{
+    struct pawl_lock *lock = NULL;
+    int rc = attach_handle(h, &lock);
+
+    if (lock != NULL)
+        rc = pawl_lock_release(lock);
+    pawl_lock_free(lock);
+    return rc == PAWL_LOST_REVOKED ? PAWL_OK : rc;
+}
+
+/* Prints the handle of *@lock and detaches it. If --owner is a handle that still holds the lock,
+ * this was a manual renewal, which leaves no second hold. That handle is not printed again: a
+ * nested script would release its caller's hold with it. */
+static int export_hold(const struct hand *h, struct pawl_lock **lock)
+{
+    char handle[PAWL_EXPORT_SIZE];
+    struct pawl_lock *renewed = NULL;
+    int rc = attach_handle(h, &renewed);
+    int code;
+
+    pawl_lock_detach(renewed);
+    if (rc == PAWL_OK)
+        return print_handle(h, *lock, NULL);
+    if (rc == PAWL_NOT_OWNER)
+        rc = pawl_lock_export(*lock, handle, sizeof handle);
+    code = rc == PAWL_OK ? print_handle(h, *lock, handle) : refused(h, rc);
+    if (code == EXIT_OK) {
+        pawl_lock_detach(*lock);
+        *lock = NULL;
+    }
+    return code;
+}
+
 int command_acquire(struct options *opt, int argc, char **argv)
 {
     struct pawl_lock *lock = NULL;
@@ -316,38 +366,32 @@ int command_acquire(struct options *opt, int argc, char **argv)
         code = take_lock(&h, PAWL_NO_RENEW, -1, &lock);
     if (code == 0)
         code = take_whole_lease(&h, lock);
-    if (code != 0) {
-        pawl_lock_free(lock);
-        close_all(&h);
-        return code;
-    }
-    code = print_handle(&h, lock);
-    if (code != EXIT_OK) {
-        /* Whoever cannot read the handle cannot give the lock back. */
-        pawl_lock_free(lock);
-        close_all(&h);
-        return code;
-    }
-    /* Closing the client would release the lock. The lease is its end now. */
-    (void)fflush(stderr);
-    _exit(EXIT_OK);
+    if (code == 0)
+        code = export_hold(&h, &lock);
+    pawl_lock_free(lock);
+    close_all(&h);
+    return code;
 }
 
-/* Only if the lock is still the one that this owner took: the token says so to the store. @left:
- * only what a process that has ended left behind; others of this owner may still rely on it. */
-static int give_back(struct hand *h, bool left)
+/* Explains why nothing was released, and returns the exit code. */
+static int report_not_held(const struct hand *h)
 {
     struct pawl_lock_info *info = NULL;
+    char name[NAME_TEXT];
+    char command[ADVICE_TEXT];
     int rc = pawl_inspect(h->client, h->key, strlen(h->key), &info);
+    bool same_owner = rc == PAWL_OK && strcmp(info->owner, pawl_owner_text(h->owner)) == 0;
 
-    if (rc == PAWL_OK && strcmp(info->owner, pawl_owner_text(h->owner)) != 0)
-        rc = PAWL_NOT_OWNER;
-    if (rc == PAWL_OK && left && (info->count > 1 || info_process_alive(info) != 0))
-        rc = PAWL_STILL_HELD;
-    if (rc == PAWL_OK)
-        rc = pawl_force_release(h->client, h->key, strlen(h->key), info->token, PAWL_FORCE_NOW);
     pawl_lock_info_free(info);
-    return rc;
+    if (rc != PAWL_OK)
+        return refused(h, rc);
+    say(same_owner
+            ? _("%s: not released: each hold needs the handle that its 'pawl acquire' "
+                "printed. See: %s")
+            : _("%s: another owner holds it, not the one given; nothing was done. Who: %s"),
+        printable(h->key, strlen(h->key), name, sizeof name),
+        advice_command(h->opt, "show", h->key, command, sizeof command));
+    return EXIT_NO;
 }
 
 int command_release(struct options *opt, int argc, char **argv)
@@ -359,38 +403,18 @@ int command_release(struct options *opt, int argc, char **argv)
     if (code != OPTIONS_DONE)
         return code;
     if (h.owner_text == NULL)
-        return usage_error("release", _("the owner that 'pawl acquire' printed is needed"));
+        return usage_error("release", _("the handle that 'pawl acquire' printed is needed"));
     code = open_all(&h);
     if (code == 0) {
-        rc = give_back(&h, false);
-        code = rc == PAWL_OK ? EXIT_OK : refused(&h, rc);
+        rc = release_handle(&h);
+        if (rc == PAWL_NOT_OWNER)
+            code = report_not_held(&h);
+        else if (rc == PAWL_STILL_HELD)
+            note("%s", result_text(rc));
+        else if (rc != PAWL_OK)
+            code = refused(&h, rc);
     }
     close_all(&h);
-    return code;
-}
-
-/* Is all that the owner holds what pawl acquire left? Its process has ended, as that of a hold may
- * have while others of the owner live. But they set the lease anew as they enter, and renew it: so
- * it ends later than a lease after the grant. The moment more is for the acquire's own confirm. */
-static bool is_left_behind(struct hand *h)
-{
-    struct pawl_lock_info *info = NULL;
-    bool is = pawl_inspect(h->client, h->key, strlen(h->key), &info) == PAWL_OK &&
-              strcmp(info->owner, h->owner_text) == 0 && info->count == 1 &&
-              info_process_alive(info) == 0 &&
-              info->held_ms + info->remaining_ms <= info->lease_ms + 500;
-
-    pawl_lock_info_free(info);
-    return is;
-}
-
-/* To the store, what pawl release gave back is gone like what was deleted. */
-static int lost(const struct hand *h, int result)
-{
-    int code = refused(h, result);
-
-    if (result == PAWL_LOST_TAKEN)
-        note(_("if 'pawl release' gave it back, this is no fault"));
     return code;
 }
 
@@ -409,20 +433,21 @@ static int keep(struct hand *h, struct pawl_lock *lock, int pid_fd)
         if (poll(fds, 3, -1) < 0 && errno != EINTR)
             code = EXIT_REFUSED;
         if (fds[1].revents != 0)
-            code = lost(h, pawl_lock_check(lock));
+            code = refused(h, pawl_lock_check(lock));
         else
             code = ended_by_signal(&h->signals);
         if (code != EXIT_OK && code != EXIT_MAX_HOLD && poll(fds, 1, 0) == 0)
             _exit(code);
     }
+    /* This command keeps a hold of its own, so no copy of the handle can free the lock under it. */
+    rc = release_handle(h);
+    if (code == EXIT_OK && rc < 0)
+        code = refused(h, rc);
     rc = pawl_lock_release(lock);
-    /* The hold of an acquire before, which nobody else would give back. */
-    if (rc == PAWL_STILL_HELD && h->left_behind)
-        (void)give_back(h, true);
     /* The process ended by itself, but somebody else may have been in before; or the next one must
      * wait for the lease. */
     if (code == EXIT_OK && (rc < 0 || pawl_is_lost(rc)))
-        code = lost(h, rc);
+        code = refused(h, rc);
     return code;
 }
 
@@ -518,14 +543,12 @@ int command_hold(struct options *opt, int argc, char **argv)
     code = signals_init(&h.signals);
     if (code == 0)
         code = open_all(&h);
-    if (code == 0 && h.owner_text != NULL)
-        h.left_behind = is_left_behind(&h);
     if (code == 0)
         code = take_lock(&h, 0u, pid_fd, &lock);
     if (code == 0)
         tell_end(&h, lock);
     if (code == 0)
-        code = print_handle(&h, lock);
+        code = print_handle(&h, lock, NULL);
     if (h.background)
         code = report(&h, &fds, code);
     if (code == 0)

@@ -99,25 +99,25 @@ const struct help_text help_texts[] = {
 { "acquire", N_(
 "usage: pawl acquire [OPTION...] KEY\n"
 "\n"
-"Takes the lock KEY and ends. Prints its owner, with which pawl release gives it back. Nobody\n"
+"Acquires the lock KEY and exits. Prints a handle for pawl release and pawl hold. Nobody\n"
 "renews it: the lease is its end, unless pawl hold keeps it. Prefer pawl run where you can.\n"
 "\n"
 "  --wait TIME|forever   how long to wait (default: forever)\n"
 "  --lease TIME          how long it lasts (30s)\n"
 "  --max-hold TIME|none  the end, also where pawl hold renews it (24h)\n"
 "  --label TEXT          shown to whoever looks at the lock\n"
-"  --owner OWNER         enter again what this owner holds\n"
+"  --owner OWNER         re-enter as this owner; with a handle, renew that hold\n"
 "\n"
-"  owner=$(pawl acquire --lease 5m --wait 1m nightly) || exit\n"
+"  handle=$(pawl acquire --lease 5m --wait 1m nightly) || exit\n"
 "  ...\n"
-"  pawl release nightly \"$owner\"\n") },
+"  pawl release nightly \"$handle\"\n") },
 { "release", N_(
-"usage: pawl release [OPTION...] KEY OWNER\n"
+"usage: pawl release [OPTION...] KEY HANDLE\n"
 "\n"
-"Gives back the lock KEY, however often OWNER (as pawl acquire printed it) holds it.\n"
-"Exit code 1: it is free, or somebody else's; nothing was done then.\n"
+"Releases the hold for which pawl acquire printed HANDLE. The owner's other holds remain.\n"
+"Exit code 1: HANDLE does not hold the lock KEY; nothing was changed.\n"
 "\n"
-"  pawl release nightly \"$owner\"\n") },
+"  pawl release nightly \"$handle\"\n") },
 { "hold", N_(
 "usage: pawl hold --for-pid PID [OPTION...] KEY\n"
 "\n"
@@ -125,7 +125,7 @@ const struct help_text help_texts[] = {
 "PID lives; then gives it back. The process is not stopped if the lock is lost: pawl run does.\n"
 "\n"
 "  --for-pid PID         the process: $$ in a script, $BASHPID in its ( ) or a part run with &\n"
-"  --owner OWNER         as pawl acquire printed it\n"
+"  --owner OWNER         re-enter as this owner; a handle is also released when PID exits\n"
 "  --background          return when the lock is held; prints the owner\n"
 "  --wait, --lease, --label    as for pawl acquire\n"
 "  --max-hold TIME|none  the end in any case (24h)\n"

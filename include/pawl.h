@@ -295,7 +295,8 @@ int pawl_client_dispatch(struct pawl_client *client);
 int pawl_owner_new(const char *label, struct pawl_owner **ret_owner);
 
 /* The owner that @text names, as pawl_owner_text() printed it: 32 hex digits, optionally ':' and
- * a label. For passing an owner to another process. Results as pawl_owner_new(). */
+ * a label. For passing an owner to another process. Also accepts the text of pawl_lock_export(),
+ * and returns the owner of that hold. Results as pawl_owner_new(). */
 int pawl_owner_parse(const char *text, struct pawl_owner **ret_owner);
 
 /* Another handle of the same owner. Returns 0 or PAWL_ENOMEM. Gives *ret_owner. */
@@ -409,6 +410,44 @@ int pawl_lock_release(struct pawl_lock *lock);
  * it has returned (called from inside one, after that one). NULL is allowed. In a forked child it
  * does nothing. */
 void pawl_lock_free(struct pawl_lock *lock);
+
+#define PAWL_EXPORT_SIZE 2048 /* bytes of a buffer for pawl_lock_export() */
+
+/* Write this hold as one line of text, to move it to another process: export it, call
+ * pawl_lock_detach(), and call pawl_lock_attach() there before the lease expires.
+ *
+ * @text  receives the opaque, NUL-terminated text: name, owner, hold id, token and initial lease.
+ *        It allows its reader to release the hold, so do not log it.
+ * @size  bytes at @text, at least PAWL_EXPORT_SIZE.
+ *
+ * Returns 0, PAWL_EUSAGE, or the result of pawl_lock_check() if the lock is no longer held.
+ * Thread-safe; does not contact the store. */
+int pawl_lock_export(struct pawl_lock *lock, char *text, size_t size);
+
+/* Free the handle without releasing its hold. Renewal stops, and the hold remains for at least
+ * pawl_lock_remaining_ms(); call pawl_lock_extend() first if that is too short. In all other
+ * respects this is pawl_lock_free(). */
+void pawl_lock_detach(struct pawl_lock *lock);
+
+/* Get a handle for an exported hold. The store verifies the hold and renews its lease; no lock is
+ * created and the hold count does not change. Thread-safe.
+ *
+ * A hold must have one handle at a time: a release through one copy does not notify another copy
+ * in time. To share a lock between running processes, acquire it in each with the same owner.
+ *
+ * @client  must use the same store and prefix as the exporting client.
+ * @key     the expected lock name, @key_len bytes; NULL accepts the name in @text.
+ * @text    copied; the output of pawl_lock_export().
+ * @opts    copied; NULL: defaults. The default lease is the exported one. The maximum hold counts
+ *          from this call, and the store still enforces the original one. owner and wait_ms are
+ *          not used.
+ *
+ * Returns 0 and sets *ret_lock (free with pawl_lock_free() or pawl_lock_detach()).
+ * PAWL_LOST_REVOKED also sets it, to a handle that can only be released. Other results leave it
+ * untouched: PAWL_NOT_OWNER (released, expired, or another name), another PAWL_LOST_... (the reply
+ * came after the lease), PAWL_EUSAGE (malformed text), or a store error, which is safe to retry. */
+int pawl_lock_attach(struct pawl_client *client, const void *key, size_t key_len, const char *text,
+                     const struct pawl_lock_options *opts, struct pawl_lock **ret_lock);
 
 /* Is it still mine, now? Reads the clock on this thread and no socket; costs tens of nanoseconds.
  * Returns 0 (held), PAWL_EXPIRING (held, but stop), PAWL_UNSURE, a PAWL_LOST_..., PAWL_NOT_OWNER

@@ -92,6 +92,7 @@ sources = files(
   'core/wait.c',
   'engine/acquire.c',
   'engine/acquire_call.c',
+  'engine/attach.c',
   'engine/baton.c',
   'engine/call.c',
   'engine/client.c',

@@ -42,6 +42,7 @@ int pawli_lock_new(struct pawl_client *client, struct pawli_key *key, struct paw
     lock->key = pawli_key_ref(key);
     lock->owner = pawli_owner_ref(owner);
     lock->settings = *settings;
+    lock->initial_lease_ms = settings->lease_ms;
     pawli_list_init(&lock->link);
     pawli_note_init(&lock->note, lock, opts->on_event, opts->on_event_arg);
     *ret_lock = lock;

@@ -31,6 +31,7 @@ struct pawl_lock {
     struct pawl_owner *owner;
     char hold_id[PAWLI_ID_LEN + 1]; /* a secret */
     struct pawli_release *release;  /* ready to go; whoever wins the release takes it */
+    int64_t initial_lease_ms;       /* constant, so any thread may read it */
     _Atomic int state;
     atomic_int fd;                  /* eventfd, -1: not asked for */
     struct pawli_note note;

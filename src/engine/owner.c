@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include "core/owner_text.h"
+#include "engine/attach.h"
 #include "engine/detail.h"
 #include "engine/fork.h"
 #include "util/random.h"
@@ -62,11 +63,14 @@ int pawl_owner_new(const char *label, struct pawl_owner **ret_owner)
 
 int pawl_owner_parse(const char *text, struct pawl_owner **ret_owner)
 {
+    struct pawli_export exported;
     char detail[PAWLI_DETAIL_LEN];
     int rc;
 
     if (text == NULL || ret_owner == NULL)
         return pawli_fail(PAWL_EUSAGE, "text or ret_owner is NULL");
+    if (pawli_export_parse(text, &exported))
+        text = exported.owner;
     rc = pawli_owner_text_check(text, detail, sizeof detail);
     if (rc < 0)
         return pawli_fail_text(rc, detail);

@@ -454,7 +454,19 @@ int pawl_lock_release_async(struct pawl_lock *lock, pawl_done_cb cb, void *arg)
     return 0;
 }
 
-void pawl_lock_free(struct pawl_lock *lock)
+/* Removes the handle from the engine and sends nothing. */
+static void start_detach(struct pawli_task *task)
+{
+    struct pawli_release *r = PAWLI_CONTAINER(task, struct pawli_release, call.start);
+
+    if (!pawli_list_empty(&r->lock->link))
+        pawli_lock_leave(r->lock);
+    pawli_call_finish(&r->call, 0, NULL, NULL, NULL);
+    pawli_client_settled(r->call.client);
+    pawli_call_unref(&r->call);
+}
+
+static void free_handle(struct pawl_lock *lock, bool detach)
 {
     PAWLI_UNCANCELED;
     struct pawli_release *r;
@@ -464,7 +476,19 @@ void pawl_lock_free(struct pawl_lock *lock)
     pawli_note_withdraw(&lock->client->notifier, &lock->note);
     if (pawli_lock_begin_release(lock)) {
         r = take(lock, PAWLI_CALL_DONE_CB);
+        if (detach)
+            r->call.start.run = start_detach;
         pawli_client_post(lock->client, &r->call.start);
     }
     pawli_lock_unref(lock);
+}
+
+void pawl_lock_free(struct pawl_lock *lock)
+{
+    free_handle(lock, false);
+}
+
+void pawl_lock_detach(struct pawl_lock *lock)
+{
+    free_handle(lock, true);
 }

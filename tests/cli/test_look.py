@@ -243,7 +243,7 @@ def test_one_verdict_everywhere():
             compare("no-expiry")
             redis("PEXPIRE", "k", "25000")
         redis("DEL", "k")
-        owner = pawl(redis, "acquire", "k").out.strip()
+        owner = json.loads(pawl(redis, "acquire", "--json", "k").out)["owner"]
         compare("dead")
         redis("HSET", "k", "f" * 32, "1")
         compare("shared")
@@ -534,6 +534,57 @@ def test_holds_of_one_owner_last_until_the_last_process_ends():
             assert hold.wait(5) == 0 and [row["count"] for row in rows(redis)] == counts
 
 
+@contextlib.contextmanager
+def holding(redis, *options):
+    """Runs pawl hold for the duration of the block, and yields what it printed."""
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as job, \
+            started(redis, "hold", "--for-pid", str(job.pid), *options, "k") as hold:
+        yield hold.stdout.readline().decode().strip()
+        job.stdin.close()
+        assert hold.wait(10) == 0
+
+
+def test_hold_keeps_the_lock_for_a_live_holder_after_the_first_has_exited():
+    with Redis() as redis, contextlib.ExitStack() as stack:
+        with holding(redis) as owner:
+            stack.enter_context(holding(redis, "--owner", owner))
+        with holding(redis, "--owner", owner):
+            pass
+        assert pawl(redis, "run", "-n", "k", "--", "true").code == BUSY
+
+
+def test_no_copy_of_a_handle_frees_the_lock_under_a_live_holder():
+    with Redis() as redis:
+        handle = pawl(redis, "acquire", "k").out.strip()
+        with holding(redis, "--owner", handle) as owner:
+            assert pawl(redis, "release", "k", owner).code == 1
+            assert pawl(redis, "release", "k", "--owner", handle).code == 0
+            assert pawl(redis, "release", "k", handle).code == 1
+            with holding(redis, "--owner", handle):
+                pass
+            assert rows(redis)[0]["count"] == 1
+        assert redis("EXISTS", "k") == 0
+
+
+def test_nested_release_leaves_the_outer_hold():
+    with Redis() as redis:
+        handle = pawl(redis, "acquire", "k").out.strip()
+        for outer, code in ((rows(redis)[0]["owner"], 0), (handle, 1)):
+            inner = pawl(redis, "acquire", "--owner", outer, "k").out.strip()
+            assert pawl(redis, "release", "k", inner).code == code
+            assert [row["count"] for row in rows(redis)] == [1]
+        assert pawl(redis, "release", "other", handle).code == 1
+        assert redis("EXISTS", "k") == 1
+
+
+def test_release_frees_a_revoked_lock():
+    with Redis() as redis:
+        handle = pawl(redis, "acquire", "k").out.strip()
+        assert pawl(redis, "break", "--yes", "k").code == 0
+        assert pawl(redis, "release", "k", handle).code == 0
+        assert redis("EXISTS", "k") == 0
+
+
 def test_hold_says_that_the_lock_was_lost_before_the_process_ended():
     with Redis() as redis:
         job = subprocess.Popen(["sleep", "60"])
@@ -543,7 +594,7 @@ def test_hold_says_that_the_lock_was_lost_before_the_process_ended():
             job.wait()
             assert hold.wait(5) == LOST
             told = hold.stderr.read()
-            assert b"lost" in told and b"pawl release" in told, told
+            assert b"lost" in told, told
 
 
 def test_hold_ends_at_its_maximum_though_the_process_lives():

@@ -29,6 +29,35 @@ static void second_release_is_not_owner(void **state)
     pawl_client_close(client);
 }
 
+static void attached_hold_is_renewed_and_released(void **state)
+{
+    struct server *s = *state;
+    struct pawl_client *client = open_client(s->url, NULL);
+    struct pawl_lock *lock = take(client, "job.\xff", 1500, 0);
+    struct pawl_lock_info *info = NULL;
+    uint64_t token = pawl_lock_token(lock);
+    char text[PAWL_EXPORT_SIZE];
+
+    EXPECT_RESULT(pawl_lock_export(lock, text, 10), PAWL_EUSAGE);
+    EXPECT_RESULT(pawl_lock_export(lock, text, sizeof text), 0);
+    pawl_lock_detach(lock);
+    pawl_client_close(client);
+
+    client = open_client(s->url, NULL);
+    EXPECT_RESULT(pawl_lock_attach(client, "other", 5, text, NULL, &lock), PAWL_NOT_OWNER);
+    EXPECT_RESULT(pawl_lock_attach(client, NULL, 0, text, NULL, &lock), 0);
+    assert_int_equal(pawl_lock_token(lock), token);
+    EXPECT_RESULT(refuse(client, "job.\xff", 1000, 2000), PAWL_TIMEOUT);
+    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(pawl_lock_attach(client, NULL, 0, text, NULL, &lock), PAWL_NOT_OWNER);
+    EXPECT_RESULT(pawl_inspect(client, "job.\xff", 5, &info), PAWL_FREE);
+    for (size_t len = strlen(text); len-- > 0;) {
+        text[len] = '\0';
+        assert_true(pawl_lock_attach(client, NULL, 0, text, NULL, &lock) < 0);
+    }
+    pawl_client_close(client);
+}
+
 /* The flash sale: work longer than the lease, then a release that hits somebody else's lock. */
 static void late_release_leaves_the_next_holder_alone(void **state)
 {
@@ -374,6 +403,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         SERVED(second_release_is_not_owner),
+        SERVED(attached_hold_is_renewed_and_released),
         SERVED(late_release_leaves_the_next_holder_alone),
         SERVED(late_release_asks_at_most_once_and_is_quick),
         SERVED(every_end_of_a_release_lets_other_threads_in),
