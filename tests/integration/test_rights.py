@@ -25,7 +25,8 @@ SUITE = ["acquire", "async", "fence", "inspect", "reentry", "release", "scripts_
 CALLS = ["ready", "acquire", "renewal", "extend", "inspect", "claim", "set", "inspect-string",
          "wait", "wait-behind", "release", "force"]
 # Without these nothing fails here: see "Rights" in docs/protocol.md. The last is for large hashes.
-OPTIONAL = {"client|setname", "role", "info", "select", "ping", "subscribe", "publish", "hscan"}
+OPTIONAL = {"client|setname", "role", "info", "select", "ping", "subscribe", "publish",
+            "pubsub|numsub", "hscan"}
 
 
 def rights(prefix=""):

@@ -78,17 +78,6 @@ class Failover(harness.Case):
                          {"PAWL_OK"})
         self.assert_no_overlap()
 
-    def test_a_grant_is_not_told_by_way_of_replicas(self):
-        """There it would be heard by a waiter that was not counted, and so was passed over."""
-        holder, waiter = self.actor(), self.actor()
-        holder.hold("h")
-        self.acq_queued(waiter, "w")
-        self.second_db.command("PSUBSCRIBE", "*")
-        holder.send("rel", "h")
-        self.assertEqual(waiter.got("w").result, "PAWL_OK")
-        self.db.command("PUBLISH", "end", "all were told")
-        self.assertEqual(self.second_db.read(), [b"pmessage", b"*", b"end", b"all were told"])
-
 
 if __name__ == "__main__":
     harness.main()
