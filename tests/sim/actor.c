@@ -9,6 +9,7 @@
 #include "sim.h"
 
 #define CALLS_MAX 16
+#define HANDLES_MAX 3
 
 enum actor_state { IDLE, ASKED, HOLDING, RELEASING };
 
@@ -35,13 +36,13 @@ struct sim_actor {
     struct sim_rng rng;
     enum actor_state state;
     unsigned step; /* the only event that counts */
-    struct sim_handle handle[2]; /* outer and inner */
+    struct sim_handle handle[HANDLES_MAX]; /* of one lock and one owner */
     int n_handles;
-    int want;      /* handles that it wants this time */
+    int want; /* handles that it wants this time */
     int64_t until_ns;
     struct pawl_owner *owner;
     struct sim_handle early; /* what was told of a lock whose completion has not run yet */
-    struct call *acquire;    /* the one under way */
+    struct call *acquire; /* the one under way */
     struct call call[CALLS_MAX];
 };
 
@@ -50,6 +51,13 @@ static void act(struct sim_world *w, void *arg, int64_t number);
 const char *sim_lock_name(int lock)
 {
     static const char *const names[SIM_LOCKS_MAX] = { "stock", "a}b{c", "{}x" };
+
+    return names[lock];
+}
+
+const char *sim_resource_name(int lock)
+{
+    static const char *const names[SIM_LOCKS_MAX] = { "resource0", "resource1", "resource2" };
 
     return names[lock];
 }
@@ -117,13 +125,19 @@ static void drop_handle(struct sim_actor *actor, int i)
 
     sim_check_forget(handle);
     pawl_lock_free(handle->lock);
-    handle->lock = NULL;
+    if (i != --actor->n_handles) { /* move the last handle into the gap */
+        struct sim_handle *last = &actor->handle[actor->n_handles];
+
+        *handle = *last;
+        handle->link.prev->next = &handle->link;
+        handle->link.next->prev = &handle->link;
+    }
 }
 
 static void drop_all(struct sim_actor *actor)
 {
     while (actor->n_handles > 0)
-        drop_handle(actor, --actor->n_handles);
+        drop_handle(actor, actor->n_handles - 1);
     pawl_owner_free(actor->owner);
     actor->owner = NULL;
 }
@@ -334,13 +348,28 @@ static int64_t choose_wait(struct sim_actor *actor)
     }
 }
 
+static int64_t choose_lease_ms(struct sim_actor *actor)
+{
+    const struct sim_plan *plan = &actor->client->w->plan;
+    int64_t lease_ms = plan->lease_ms * sim_between(&actor->rng, 1, 4) / 2;
+
+    if (sim_chance(&actor->rng, plan->long_lease_ppm))
+        return plan->lease_ms * SIM_LONG_LEASE;
+    return lease_ms < PAWL_LEASE_MIN_MS ? PAWL_LEASE_MIN_MS : lease_ms;
+}
+
+static struct sim_handle *choose_handle(struct sim_actor *actor)
+{
+    return &actor->handle[sim_below(&actor->rng, actor->n_handles)];
+}
+
 static void choose_owner(struct sim_actor *actor)
 {
     static const char *const shared[] = { "0123456789abcdef0123456789abcdef:shared",
                                           "fedcba9876543210fedcba9876543210" };
     int rc;
 
-    if (sim_chance(&actor->rng, 200000))
+    if (sim_chance(&actor->rng, actor->client->w->plan.shared_ppm))
         rc = pawl_owner_parse(shared[sim_below(&actor->rng, 2)], &actor->owner);
     else
         rc = pawl_owner_new("actor", &actor->owner);
@@ -359,13 +388,13 @@ static void ask(struct sim_actor *actor, int lock)
     if (call == NULL)
         return;
     opts.owner = actor->owner;
-    opts.lease_ms = w->plan.lease_ms * (1 + sim_below(&actor->rng, 4)) / 2;
-    if (opts.lease_ms < PAWL_LEASE_MIN_MS)
-        opts.lease_ms = PAWL_LEASE_MIN_MS;
+    opts.lease_ms = choose_lease_ms(actor);
     opts.wait_ms = choose_wait(actor);
     opts.max_hold_ms = opts.lease_ms * (sim_chance(&actor->rng, 200000) ? 1 : 20);
+    if (sim_chance(&actor->rng, 100000))
+        opts.max_hold_ms = PAWL_UNLIMITED;
     opts.grace_ms = sim_below(&actor->rng, 500);
-    opts.flags = sim_chance(&actor->rng, 150000) && !w->calm ? PAWL_NO_RENEW : 0;
+    opts.flags = sim_chance(&actor->rng, w->plan.no_renew_ppm) && !w->calm ? PAWL_NO_RENEW : 0;
     if (sim_chance(&actor->rng, 50000))
         opts.flags |= PAWL_BARGING;
     if (sim_chance(&actor->rng, 700000)) {
@@ -418,7 +447,7 @@ static void forced(void *arg, int result)
 
 static void release_one(struct sim_actor *actor)
 {
-    struct sim_handle *handle = &actor->handle[actor->n_handles - 1];
+    struct sim_handle *handle = choose_handle(actor);
     struct call *call = NULL;
 
     if (sim_chance(&actor->rng, 600000))
@@ -432,7 +461,7 @@ static void release_one(struct sim_actor *actor)
             call->used = false;
         (void)sim_check_handle(actor->client->w, handle);
     }
-    drop_handle(actor, --actor->n_handles);
+    drop_handle(actor, (int)(handle - actor->handle));
 }
 
 static void end_work(struct sim_actor *actor)
@@ -449,15 +478,12 @@ static void end_work(struct sim_actor *actor)
 
 static void try_extend(struct sim_actor *actor)
 {
-    struct sim_world *w = actor->client->w;
     struct call *call = new_call(actor, actor->handle[0].lock_number);
-    int64_t lease_ms = w->plan.lease_ms * (1 + sim_below(&actor->rng, 4)) / 2;
+    int64_t lease_ms = choose_lease_ms(actor);
 
     if (call == NULL)
         return;
-    if (lease_ms < PAWL_LEASE_MIN_MS)
-        lease_ms = PAWL_LEASE_MIN_MS;
-    if (pawl_lock_extend_async(actor->handle[0].lock, lease_ms, extended, call) != 0)
+    if (pawl_lock_extend_async(choose_handle(actor)->lock, lease_ms, extended, call) != 0)
         call->used = false;
 }
 
@@ -468,6 +494,7 @@ static void meddle(struct sim_actor *actor)
     int lock = (int)sim_below(&actor->rng, w->plan.n_locks);
     const char *name = sim_lock_name(lock);
     struct call *call = new_call(actor, lock);
+    uint64_t token = sim_chance(&actor->rng, 500000) ? sim_check_token(w, lock) : 0;
     int rc;
 
     if (call == NULL)
@@ -475,7 +502,7 @@ static void meddle(struct sim_actor *actor)
     if (w->calm || w->healing || sim_chance(&actor->rng, 700000))
         rc = pawl_inspect_async(actor->client->pawl, name, strlen(name), inspected, call);
     else
-        rc = pawl_force_release_async(actor->client->pawl, name, strlen(name), 0,
+        rc = pawl_force_release_async(actor->client->pawl, name, strlen(name), token,
                                       sim_chance(&actor->rng, 500000) ? PAWL_FORCE_NOW : 0u,
                                       forced, call);
     if (rc < 0)
@@ -490,6 +517,64 @@ static void change_mind(struct sim_actor *actor)
         return;
     if (pawl_cancel(actor->client->pawl, call->id) == 0)
         call->canceled = true;
+}
+
+/* A synchronous call runs the world from its own stack, so only one can be in progress. It delays
+ * the client's completions, which a run without faults does not allow. */
+static bool begin_blocking(struct sim_client *client)
+{
+    if (client->w->nested || client->w->calm)
+        return false;
+    client->w->nested = true;
+    client->blocking = true;
+    return true;
+}
+
+static void end_blocking(struct sim_client *client, const char *what, int result)
+{
+    struct sim_world *w = client->w;
+
+    w->nested = false;
+    client->blocking = false;
+    if (client->buried)
+        return;
+    if (client->disturbed_ns < w->now_ns)
+        client->disturbed_ns = w->now_ns;
+    sim_client_app_soon(client, SIM_US);
+    sim_log(w, what, client->number, result);
+    if (pawl_result_class(result) == PAWL_CLASS_USAGE)
+        sim_fail(w, "I7: %s returned %s", what, pawl_result_name(result));
+}
+
+static void use_resource(struct sim_actor *actor)
+{
+    const struct sim_handle *handle = choose_handle(actor);
+    const char *name = sim_resource_name(handle->lock_number);
+    char value[24];
+    int rc;
+
+    if (!begin_blocking(actor->client))
+        return;
+    (void)snprintf(value, sizeof value, "%llu", (unsigned long long)handle->token);
+    if (sim_chance(&actor->rng, 500000))
+        rc = pawl_fence_claim(handle->lock, name, strlen(name));
+    else
+        rc = pawl_fence_set(handle->lock, name, strlen(name), value, strlen(value));
+    end_blocking(actor->client, "fence", rc);
+}
+
+static void mutate(struct sim_actor *actor)
+{
+    int64_t percent = sim_below(&actor->rng, 100);
+
+    if (percent < 10)
+        use_resource(actor);
+    else if (percent < 40 && actor->n_handles < HANDLES_MAX)
+        ask(actor, actor->handle[0].lock_number);
+    else if (percent < 75 && actor->n_handles > 1)
+        release_one(actor);
+    else
+        try_extend(actor);
 }
 
 static void hold(struct sim_actor *actor)
@@ -512,10 +597,8 @@ static void hold(struct sim_actor *actor)
         end_work(actor);
         return;
     }
-    if (actor->n_handles == 1 && sim_chance(&actor->rng, 100000))
-        ask(actor, actor->handle[0].lock_number);
-    else if (sim_chance(&actor->rng, 50000))
-        try_extend(actor);
+    if (sim_chance(&actor->rng, w->plan.mutate_ppm))
+        mutate(actor);
     next(actor, some(actor, lease_ns(actor) / 3));
 }
 
@@ -546,7 +629,11 @@ static void act(struct sim_world *w, void *arg, int64_t number)
         choose_owner(actor);
         actor->state = ASKED;
         ask(actor, (int)sim_below(&actor->rng, w->plan.n_locks));
-        if (sim_chance(&actor->rng, 250000))
+        if (actor->acquire == NULL) { /* too many calls are pending */
+            drop_all(actor);
+            actor->state = IDLE;
+        }
+        if (actor->state == IDLE || sim_chance(&actor->rng, 250000))
             next(actor, some(actor, 2 * lease_ns(actor)));
         break;
     case ASKED:

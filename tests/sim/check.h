@@ -31,10 +31,10 @@ struct sim_handle {
     int64_t max_end_ns; /* BOOTTIME; PAWLI_NEVER */
     bool no_renew;
     bool shared; /* others hold it under the same owner, and may end it for all */
-    bool released;      /* its release has begun */
+    bool released; /* its release has begun */
     bool told_expiring;
     bool told_lost;
-    int at_risk;        /* told and not withdrawn */
+    int at_risk; /* told and not withdrawn */
 };
 
 /* A grant was completed to a program. */
@@ -53,6 +53,8 @@ void sim_check_released(struct sim_world *w, int lock, const char *hold_id, cons
 bool sim_check_was_busy(struct sim_world *w, int lock, const char *owner, int64_t from_ns);
 /* Is this id alive at the store under this token? */
 bool sim_check_lives(struct sim_world *w, int lock, const char *hold_id, uint64_t token);
+/* The token of @lock after the last command; 0 if it was free. */
+uint64_t sim_check_token(const struct sim_world *w, int lock);
 bool sim_check_is_void(struct sim_world *w, int lock, uint64_t token);
 
 /* At the end: nothing but counters is left. */

@@ -262,7 +262,7 @@ static bool enters_too_late(const struct sim_world *w, const struct command *cmd
                pawli_margin_ns(strtoll(cmd->argv[8].data, NULL, 10)) + 4 * w->plan.latency_ns;
 }
 
-/* Everybody else who believes in @lock is asked at the very moment of a new grant. */
+/* Checks every handle of @lock. Called when it is granted or its expiry moves earlier. */
 static void ask_others(struct sim_check *check, struct sim_lock_state *lock)
 {
     struct pawli_list *node = check->handles.next;
@@ -302,6 +302,7 @@ static void check_lock(struct sim_check *check, struct sim_lock_state *lock,
     struct sim_snap now;
     struct sim_grant *grant = NULL;
     bool fresh;
+    bool shortened;
     int64_t left_ms;
 
     read_lock(w, lock, &now);
@@ -343,17 +344,52 @@ static void check_lock(struct sim_check *check, struct sim_lock_state *lock,
         printf("              %s: token %llu, owner %.4s, %d ids, %lld ms left\n", lock->key.data,
                (unsigned long long)now.token, now.owner, now.n_ids,
                (long long)(now.live ? left_ms_of(w, now.expire_ms) : -1));
+    shortened = now.expire_ms < lock->snap.expire_ms;
     lock->snap = now;
-    if (fresh)
+    if (fresh || shortened)
         ask_others(check, lock);
 }
 
 /* ---- after each command ---- */
 
+/* Fencing: the claimed token never decreases, and only its holder writes the resource. Actors write
+ * their token as the value. */
+static void check_resource(struct sim_world *w, struct sim_lock_state *lock,
+                           const struct command *cmd)
+{
+    struct fr_bytes claim_key = { (char *)lock->resource->claim, lock->resource->claim_len };
+    struct fr_bytes value_key = { (char *)lock->resource->name, lock->resource->name_len };
+    const struct fr_entry *claim = fr_peek(&w->server.db, &claim_key);
+    const struct fr_entry *value = fr_peek(&w->server.db, &value_key);
+    uint64_t written = value == NULL ? 0 : strtoull(value->string.data, NULL, 10);
+    uint64_t claimed = 0;
+
+    for (size_t i = 0; claim != NULL && i < claim->n; i++)
+        if (fr_is(&claim->pair[i].field, "token"))
+            claimed = strtoull(claim->pair[i].value.data, NULL, 10);
+    if (!cmd->by_operator && claimed < lock->claimed_token)
+        sim_fail(w, "fencing: a stale holder claimed the resource");
+    if (written != lock->written_token && written != claimed)
+        sim_fail(w, "fencing: a holder without the claim wrote the resource");
+    lock->claimed_token = claimed;
+    lock->written_token = written;
+}
+
+static void deliver_duplicate(struct sim_world *w, void *arg, int64_t frame)
+{
+    (void)arg;
+    sim_log(w, "duplicated", frame, 0);
+    sim_check_replay(w, frame);
+}
+
 static void keep_frame(struct sim_check *check, const struct fr_bytes *argv, size_t argc)
 {
     struct fr_out *frame = &check->frame[check->n_frames++ % FRAMES_MAX];
+    struct sim_world *w = check->w;
 
+    if (w->now_ns < w->duplicate_until_ns && sim_chance(&w->net_rng, 200000))
+        sim_at(w, w->now_ns + sim_request_delay_ns(w), deliver_duplicate, NULL,
+               frame - check->frame);
     frame->len = 0;
     fr_array(frame, argc);
     for (size_t i = 0; i < argc; i++)
@@ -394,8 +430,10 @@ void sim_watch(void *arg, const struct fr_bytes *argv, size_t argc)
         for (size_t i = 3; i < argc; i++)
             if (argv[i].len == 32)
                 printf("              %.4s\n", argv[i].data);
-    for (int i = 0; i < check->w->plan.n_locks; i++)
+    for (int i = 0; i < check->w->plan.n_locks; i++) {
         check_lock(check, &check->lock[i], &cmd);
+        check_resource(check->w, &check->lock[i], &cmd);
+    }
     if (strcmp(cmd.script, "release") == 0)
         note_tomb(check, argv, argc);
 }

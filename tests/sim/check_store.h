@@ -3,10 +3,11 @@
 #define SIM_CHECK_STORE_H
 
 #include "check.h"
+#include "core/key.h"
 
 #define IDS_MAX 256 /* of one grant: nested holds come and go under one token */
 #define TEXT_MAX 136
-#define FRAMES_MAX 32
+#define FRAMES_MAX 128
 #define DONE_MAX 64
 #define WAITERS_MAX 64
 
@@ -17,8 +18,8 @@ struct sim_grant {
     char id[IDS_MAX][33]; /* every hold id it ever had */
     int n_ids;
     int64_t from_ns;
-    int64_t end_ns;   /* when it was seen to be over; PAWLI_NEVER */
-    int64_t void_ns;  /* a fault may have ended it early; 0 */
+    int64_t end_ns; /* when it was seen to be over; PAWLI_NEVER */
+    int64_t void_ns; /* a fault may have ended it early; 0 */
     int64_t true_end_ns; /* with void_ns: true time at which it would have ended without it */
     int64_t lease_ms; /* the longest it ever had */
     bool revoked;
@@ -58,6 +59,9 @@ struct sim_lock_state {
     size_t n_grants;
     size_t room;
     uint64_t max_token;
+    struct pawli_key *resource;
+    uint64_t claimed_token; /* of the resource's claim; 0: none */
+    uint64_t written_token; /* of the resource's last writer; 0: none */
     bool persisted;
     bool foreign;
 };

@@ -17,11 +17,17 @@ struct sim_check *sim_check_new(struct sim_world *w)
     check->w = w;
     pawli_list_init(&check->handles);
     for (int i = 0; i < SIM_LOCKS_MAX; i++) {
+        const char *resource = sim_resource_name(i);
+        char detail[256];
+
+        if (pawli_claim_key_new(NULL, resource, strlen(resource), detail, sizeof detail,
+                                &check->lock[i].resource) < 0)
+            abort();
         check->lock[i].key = fr_text(sim_lock_name(i));
         sim_queue_init(&check->lock[i]);
     }
     for (int i = 0; i < w->plan.n_faults; i++)
-        if (w->plan.fault[i].kind == SIM_REPLAY)
+        if (w->plan.fault[i].kind == SIM_REPLAY || w->plan.fault[i].kind == SIM_DUPLICATE)
             check->keeps_frames = true;
     w->server.watch = sim_watch;
     w->server.before = sim_queue_before;
@@ -32,6 +38,7 @@ struct sim_check *sim_check_new(struct sim_world *w)
 void sim_check_free(struct sim_check *check)
 {
     for (int i = 0; i < SIM_LOCKS_MAX; i++) {
+        pawli_key_unref(check->lock[i].resource);
         free(check->lock[i].grant);
         free(check->lock[i].queue.data);
     }
@@ -122,6 +129,11 @@ bool sim_check_lives(struct sim_world *w, int lock, const char *hold_id, uint64_
     return false;
 }
 
+uint64_t sim_check_token(const struct sim_world *w, int lock)
+{
+    return w->check->lock[lock].snap.token;
+}
+
 bool sim_check_is_void(struct sim_world *w, int lock, uint64_t token)
 {
     const struct sim_grant *grant = sim_grant_find(&w->check->lock[lock], token, NULL);
@@ -152,6 +164,19 @@ void sim_check_forget(struct sim_handle *handle)
     pawli_list_remove(&handle->link);
 }
 
+/* The store must keep the lock until the handle's deadline. This finds a shortened lease at once,
+ * even if a renewal would repair it or no other owner tries to acquire in time. */
+static void check_deadline(struct sim_world *w, const struct sim_handle *handle)
+{
+    const struct sim_snap *snap = &w->check->lock[handle->lock_number].snap;
+    int64_t remaining_ms = pawl_lock_remaining_ms(handle->lock);
+    int64_t ttl_ms = snap->live ? snap->expire_ms - sim_server_us(w) / 1000 : 0;
+
+    if (remaining_ms > ttl_ms)
+        sim_fail(w, "I3: deadline after expiry: client %d reports %lld ms left, the store %lld ms",
+                 handle->client->number, (long long)remaining_ms, (long long)ttl_ms);
+}
+
 /* "Held" is said now: has anybody else been granted, or is it long gone? */
 static void check_held(struct sim_world *w, struct sim_handle *handle)
 {
@@ -178,6 +203,8 @@ static void check_held(struct sim_world *w, struct sim_handle *handle)
         sim_fail(w, "I3: client %d says held, but token %llu was granted after its %llu",
                  handle->client->number, (unsigned long long)newest->token,
                  (unsigned long long)mine->token);
+    else if (mine->void_ns == 0)
+        check_deadline(w, handle);
 }
 
 int sim_check_handle(struct sim_world *w, struct sim_handle *handle)
@@ -187,10 +214,10 @@ int sim_check_handle(struct sim_world *w, struct sim_handle *handle)
 
     w->current = NULL; /* not the process that runs: no preemption in here */
     rc = pawl_lock_check(handle->lock);
-    w->current = before;
     w->n_checks++;
     if (rc == 0 || rc == PAWL_EXPIRING)
         check_held(w, handle);
+    w->current = before;
     if ((rc == 0 || rc == PAWL_EXPIRING || rc == PAWL_UNSURE) && handle->told_lost)
         sim_fail(w, "I7: %s after it was told to be lost", pawl_result_name(rc));
     if (rc < 0 && rc != PAWL_ECLOSED)
@@ -288,6 +315,16 @@ static bool was_persisted(const struct sim_world *w, const struct fr_bytes *key)
     return false;
 }
 
+/* Token counters, fenced resources and their claims have no expiry. */
+static bool is_permanent(const struct fr_bytes *key)
+{
+    for (int i = 0; i < SIM_LOCKS_MAX; i++)
+        if (fr_is(key, sim_resource_name(i)))
+            return true;
+    return key->len >= 7 &&
+           (memcmp(key->data, "pawl:f:", 7) == 0 || memcmp(key->data, "pawl:c:", 7) == 0);
+}
+
 void sim_check_empty(struct sim_world *w)
 {
     w->server.db.now_us = sim_server_us(w);
@@ -295,6 +332,6 @@ void sim_check_empty(struct sim_world *w)
         for (const struct fr_entry *e = w->server.db.bucket[i]; e != NULL; e = e->next)
             if (fr_peek(&w->server.db, &e->key) != NULL &&
                 !(e->expire_ms == FR_NO_EXPIRE && was_persisted(w, &e->key)) &&
-                (e->key.len < 7 || memcmp(e->key.data, "pawl:f:", 7) != 0))
+                !is_permanent(&e->key))
                 sim_fail(w, "I6: key %.*s is left", (int)e->key.len, e->key.data);
 }

@@ -141,6 +141,12 @@ static void on_server(struct sim_world *w, const struct sim_fault *fault)
     case SIM_REPLAY:
         sim_check_replay(w, fault->amount);
         break;
+    case SIM_DELAY:
+        w->delay_until_ns = w->now_ns + 4 * fault->for_ns;
+        break;
+    case SIM_DUPLICATE:
+        w->duplicate_until_ns = w->now_ns + 4 * fault->for_ns;
+        break;
     case SIM_SERVER_PAUSE:
         w->server_paused_until_ns = w->now_ns + fault->for_ns;
         break;
@@ -215,6 +221,8 @@ void sim_faults_start(struct sim_world *w)
 void sim_faults_heal(struct sim_world *w)
 {
     w->healing = true;
+    w->delay_until_ns = 0;
+    w->duplicate_until_ns = 0;
     for (int i = 0; i < w->plan.n_locks; i++) { /* others give back what they have */
         struct fr_bytes name = fr_text(sim_lock_name(i));
         const struct fr_entry *entry = fr_peek(&w->server.db, &name);

@@ -10,7 +10,7 @@ struct options {
     int64_t seeds;
     int64_t first;
     int64_t seconds; /* stop after that; 0: no limit */
-    int64_t seed;    /* only this one, verbosely; -1 */
+    int64_t seed; /* only this one, verbosely; -1 */
     int64_t mask;
     int64_t clients;
     int64_t actors;
@@ -125,13 +125,16 @@ static void shrink(struct sim_plan *plan, struct fr_lua *lua)
     }
 }
 
+/* Shrinking takes many runs, so only the first failure is shrunk. */
 static void report(const struct sim_plan *plan, struct fr_lua *lua,
-                   const struct sim_result *result)
+                   const struct sim_result *result, bool first)
 {
     struct sim_plan small = *plan;
     struct sim_result last;
 
     printf("seed %llu failed: %s\n", (unsigned long long)plan->seed, result->failure);
+    if (!first)
+        return;
     kind_of(result->failure, wanted);
     shrink(&small, lua);
     (void)fails(&small, lua, &last);
@@ -156,7 +159,7 @@ static void run_one(uint64_t seed, struct fr_lua *lua, struct total *total)
     add(total, &result);
     if (result.failure[0] != '\0') {
         total->n_failed++;
-        report(&plan, lua, &result);
+        report(&plan, lua, &result, total->n_failed == 1);
     }
     if (seed % 100 == 0 || result.failure[0] != '\0') {
         sim_run(&plan, lua, false, &again);

@@ -16,8 +16,8 @@ enum conn_state { CONNECTING, OPEN, BROKEN };
 
 enum packet_kind {
     DATA,
-    CLOSE,        /* by the client: what the server has not read yet is still read */
-    RESET,        /* the other end learns that it is over */
+    CLOSE, /* by the client: what the server has not read yet is still read */
+    RESET, /* the other end learns that it is over */
 };
 
 struct packet {
@@ -30,20 +30,21 @@ struct packet {
 struct sim_conn {
     struct sim_conn *next;
     struct sim_client *client;
-    unsigned life;          /* of the client's process */
+    unsigned life; /* of the client's process */
     int fd;
-    enum conn_state state;  /* as the client sees it */
-    bool closed;            /* by the client */
-    bool attached;          /* at the server */
-    bool gone;              /* nothing more reaches the server */
-    bool over;              /* cut: nothing more leaves either end */
-    bool silent;            /* nothing more reaches the client, not even that it is over */
-    struct fr_out in;       /* arrived at the client, not yet read */
+    enum conn_state state; /* as the client sees it */
+    bool closed; /* by the client */
+    bool attached; /* at the server */
+    bool gone; /* nothing more reaches the server */
+    bool over; /* cut: nothing more leaves either end */
+    bool silent; /* nothing more reaches the client, not even that it is over */
+    struct fr_out in; /* arrived at the client, not yet read */
     size_t n_read;
     struct fr_conn peer;
-    int64_t last_ns[2];     /* arrivals keep their order */
+    int64_t last_ns[2]; /* arrivals keep their order */
+    int64_t delayed_until_ns; /* no new packet reaches the server earlier; 0: never delayed */
     struct packet *first[2];
-    int64_t in_flight;      /* events that name it */
+    int64_t in_flight; /* events that name it */
 };
 
 static struct sim_conn *find(const struct sim_world *w, int fd)
@@ -72,6 +73,8 @@ static int64_t arrival(struct sim_conn *conn, int direction)
 
     if (at_ns < conn->client->blocked_until_ns[direction])
         at_ns = conn->client->blocked_until_ns[direction] + latency(conn);
+    if (direction == TO_SERVER && at_ns < conn->delayed_until_ns)
+        at_ns = conn->delayed_until_ns;
     if (at_ns < conn->last_ns[direction])
         at_ns = conn->last_ns[direction];
     conn->last_ns[direction] = at_ns;
@@ -243,6 +246,25 @@ static void carry(struct sim_conn *conn, int direction, const char *data, size_t
         send_packet(conn, direction, DATA, data, len);
 }
 
+int64_t sim_request_delay_ns(struct sim_world *w)
+{
+    int64_t max_ns = 2 * w->plan.lease_ms * SIM_MS;
+
+    return sim_below(&w->net_rng, max_ns < SIM_DELAY_MAX_NS ? max_ns : SIM_DELAY_MAX_NS);
+}
+
+/* Holds back the requests of one connection, as a proxy can. The client times out or sees a reset,
+ * and the requests on its next connection overtake these. */
+static void delay_requests(struct sim_conn *conn)
+{
+    struct sim_world *w = conn->client->w;
+
+    conn->delayed_until_ns = w->now_ns + sim_request_delay_ns(w);
+    sim_log(w, "delayed", conn->client->number, conn->delayed_until_ns - w->now_ns);
+    if (sim_chance(&w->net_rng, 700000))
+        send_packet(conn, TO_CLIENT, RESET, NULL, 0);
+}
+
 void sim_conns_send(struct sim_world *w)
 {
     for (struct sim_conn *conn = w->conns; conn != NULL; conn = conn->next) {
@@ -405,6 +427,8 @@ static ssize_t stream_write(struct pawli_stream *stream, const void *data, size_
         return over(stream, "write: reset");
     if (len > 1 && sim_chance(&sim->net_rng, 20000))
         len = (size_t)sim_between(&sim->net_rng, 1, (int64_t)len);
+    if (sim->now_ns < sim->delay_until_ns && sim_chance(&sim->net_rng, 150000))
+        delay_requests(conn);
     if (!conn->client->buried)
         carry(conn, TO_SERVER, data, len);
     return (ssize_t)len;
@@ -471,7 +495,7 @@ void pawli_stream_close(struct pawli_stream *stream, bool reset)
         /* The kernel told the server when the process ended. */
         return;
     }
-    if (reset && sim_chance(&w->net_rng, w->plan.late))
+    if (reset && (conn->delayed_until_ns > w->now_ns || sim_chance(&w->net_rng, w->plan.late)))
         reset = false;
     sim_log(w, "close", conn->client->number, reset);
     if (!reset) /* or its reset is lost: the server runs what it has, and notices later */

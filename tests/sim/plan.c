@@ -6,11 +6,11 @@
 #include "sim.h"
 
 static const char *const names[SIM_N_FAULTS] = {
-    "pause",        "suspend",     "freeze",       "starve",   "kill",
-    "close",        "client step", "partition",    "cut",      "silent cut",
-    "slow",         "replay",      "server pause", "restart",  "restart empty",
-    "script flush", "evict",       "delete",       "flushall", "server forward",
-    "server back",  "oom",         "misconf",      "persist",  "foreign",
+    "pause",       "suspend",   "freeze",       "starve",         "kill",          "close",
+    "client step", "partition", "cut",          "silent cut",     "slow",          "replay",
+    "delay",       "duplicate", "server pause", "restart",        "restart empty", "script flush",
+    "evict",       "delete",    "flushall",     "server forward", "server back",   "oom",
+    "misconf",     "persist",   "foreign",
 };
 
 const char *sim_fault_name(enum sim_fault_kind kind)
@@ -28,7 +28,7 @@ static const int weight[SIM_N_FAULTS] = {
     [SIM_SCRIPT_FLUSH] = 4, [SIM_EVICT] = 2,          [SIM_DELETE] = 2,
     [SIM_FLUSHALL] = 1,     [SIM_SERVER_FORWARD] = 2, [SIM_SERVER_BACK] = 3,
     [SIM_OOM] = 2,          [SIM_MISCONF] = 2,        [SIM_PERSIST] = 2,
-    [SIM_FOREIGN] = 1,
+    [SIM_FOREIGN] = 1,      [SIM_DELAY] = 16,         [SIM_DUPLICATE] = 8,
 };
 
 static enum sim_fault_kind pick(struct sim_rng *rng, uint64_t allowed)
@@ -116,6 +116,11 @@ void sim_plan_make(struct sim_plan *plan, uint64_t seed)
     plan->late = sim_chance(&rng, 500000) ? 300000 : 0;
     plan->drift_ppm = (int)sim_below(&rng, 3) * 250;
     plan->checks = sim_chance(&rng, 500000);
+    /* Vary the workload by seed: with fixed rates, a combination of rare calls never occurs. */
+    plan->shared_ppm = sim_chance(&rng, 400000) ? 800000 : 200000;
+    plan->no_renew_ppm = sim_chance(&rng, 300000) ? 900000 : 150000;
+    plan->long_lease_ppm = sim_chance(&rng, 500000) ? 300000 : 0;
+    plan->mutate_ppm = sim_chance(&rng, 500000) ? 800000 : 200000;
     allowed = kinds(&rng);
     if (sim_chance(&rng, 900000))
         plan->n_faults = (int)sim_between(&rng, 1, SIM_FAULTS_MAX);
@@ -137,6 +142,9 @@ void sim_plan_print(const struct sim_plan *plan)
            (unsigned long long)plan->seed, plan->n_clients, plan->n_actors, plan->n_locks,
            (long long)plan->lease_ms, (long long)(plan->latency_ns / 1000), plan->drift_ppm,
            (long long)(plan->run_ns / SIM_MS), (long long)plan->preempt, (long long)plan->late);
+    printf("  per million: shared owner %lld, no renewal %lld, long lease %lld, mutation %lld\n",
+           (long long)plan->shared_ppm, (long long)plan->no_renew_ppm,
+           (long long)plan->long_lease_ppm, (long long)plan->mutate_ppm);
     for (int i = 0; i < plan->n_faults; i++) {
         const struct sim_fault *f = &plan->fault[i];
 

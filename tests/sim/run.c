@@ -85,7 +85,7 @@ static void check_quiet(struct sim_world *w)
 
     /* Releases that go on behind end with the longest lease, and a last command; what a lost reset
      * left behind comes within 3 s. */
-    sim_run_until(w, w->now_ns + 3 * lease_ns + 5 * SIM_SECOND);
+    sim_run_until(w, w->now_ns + (SIM_LONG_LEASE + 1) * lease_ns + 5 * SIM_SECOND);
     n_scripts = sim_check_n_scripts(w);
     sim_run_until(w, w->now_ns + 3 * lease_ns);
     if (sim_check_n_scripts(w) != n_scripts)

@@ -317,7 +317,11 @@ void pawli_loop_run(struct pawli_loop *loop, int64_t until_ns)
         run_buried(loop, until_ns);
         return;
     }
-    turn(loop);
+    /* A synchronous call returns as soon as it has its reply, so it waits before the turn. */
+    if (client->blocking)
+        flush(loop);
+    else
+        turn(loop);
     while (!client->buried && until_ns > sim_boot_ns(client) && !sim_failed(w) &&
            (sim_stopped(client) || due_ns(loop) > w->now_ns)) {
         int64_t at_ns = sim_stopped(client) ? client->paused_until_ns : due_ns(loop);
@@ -333,5 +337,7 @@ void pawli_loop_run(struct pawli_loop *loop, int64_t until_ns)
         else
             break;
     }
+    if (client->blocking && !sim_stopped(client))
+        turn(loop);
     wake_next(loop);
 }
