@@ -119,12 +119,12 @@ void sim_actor_print(const struct sim_actor *actor)
            (double)actor->until_ns / 1e9);
 }
 
-static void drop_handle(struct sim_actor *actor, int i)
+static void drop_handle(struct sim_actor *actor, int i, void (*dispose)(struct pawl_lock *))
 {
     struct sim_handle *handle = &actor->handle[i];
 
     sim_check_forget(handle);
-    pawl_lock_free(handle->lock);
+    dispose(handle->lock);
     if (i != --actor->n_handles) { /* move the last handle into the gap */
         struct sim_handle *last = &actor->handle[actor->n_handles];
 
@@ -137,7 +137,7 @@ static void drop_handle(struct sim_actor *actor, int i)
 static void drop_all(struct sim_actor *actor)
 {
     while (actor->n_handles > 0)
-        drop_handle(actor, actor->n_handles - 1);
+        drop_handle(actor, actor->n_handles - 1, pawl_lock_free);
     pawl_owner_free(actor->owner);
     actor->owner = NULL;
 }
@@ -377,16 +377,11 @@ static void choose_owner(struct sim_actor *actor)
         sim_fail(actor->client->w, "no owner: %s", pawl_result_name(rc));
 }
 
-static void ask(struct sim_actor *actor, int lock)
+static struct pawl_lock_options choose_options(struct sim_actor *actor, struct call *call)
 {
     struct sim_world *w = actor->client->w;
     struct pawl_lock_options opts = PAWL_LOCK_OPTIONS_INIT;
-    const char *name = sim_lock_name(lock);
-    struct call *call = new_call(actor, lock);
-    int rc;
 
-    if (call == NULL)
-        return;
     opts.owner = actor->owner;
     opts.lease_ms = choose_lease_ms(actor);
     opts.wait_ms = choose_wait(actor);
@@ -397,12 +392,28 @@ static void ask(struct sim_actor *actor, int lock)
     opts.flags = sim_chance(&actor->rng, w->plan.no_renew_ppm) && !w->calm ? PAWL_NO_RENEW : 0;
     if (sim_chance(&actor->rng, 50000))
         opts.flags |= PAWL_BARGING;
+    if (sim_chance(&actor->rng, 300000))
+        opts.flags |= PAWL_CONFIRM;
     if (sim_chance(&actor->rng, 700000)) {
         opts.on_event = on_event;
         opts.on_event_arg = call;
     }
     call->wait_ms = opts.wait_ms;
     call->no_renew = (opts.flags & PAWL_NO_RENEW) != 0;
+    return opts;
+}
+
+static void ask(struct sim_actor *actor, int lock)
+{
+    struct sim_world *w = actor->client->w;
+    struct pawl_lock_options opts;
+    const char *name = sim_lock_name(lock);
+    struct call *call = new_call(actor, lock);
+    int rc;
+
+    if (call == NULL)
+        return;
+    opts = choose_options(actor, call);
     (void)snprintf(call->owner, sizeof call->owner, "%s", pawl_owner_text(actor->owner));
     rc = pawl_lock_acquire_async(actor->client->pawl, name, strlen(name), &opts, acquired, call,
                                  &call->id);
@@ -445,11 +456,27 @@ static void forced(void *arg, int result)
     (void)answered(arg, "forced", result);
 }
 
+/* Offers the hold to the other actors instead of releasing it. If none attaches it, it expires. */
+static bool export_handle(struct sim_world *w, struct sim_handle *handle)
+{
+    if (pawl_lock_export(handle->lock, w->exported, sizeof w->exported) != 0)
+        return false;
+    w->exported_lock = handle->lock_number;
+    sim_log(w, "exported", handle->client->number, handle->lock_number);
+    return true;
+}
+
 static void release_one(struct sim_actor *actor)
 {
     struct sim_handle *handle = choose_handle(actor);
+    struct sim_world *w = actor->client->w;
     struct call *call = NULL;
 
+    if (!w->calm && !w->healing && sim_chance(&actor->rng, w->plan.mutate_ppm / 10) &&
+        export_handle(w, handle)) {
+        drop_handle(actor, (int)(handle - actor->handle), pawl_lock_detach);
+        return;
+    }
     if (sim_chance(&actor->rng, 600000))
         call = new_call(actor, handle->lock_number);
     if (call != NULL) {
@@ -461,7 +488,7 @@ static void release_one(struct sim_actor *actor)
             call->used = false;
         (void)sim_check_handle(actor->client->w, handle);
     }
-    drop_handle(actor, (int)(handle - actor->handle));
+    drop_handle(actor, (int)(handle - actor->handle), pawl_lock_free);
 }
 
 static void end_work(struct sim_actor *actor)
@@ -563,6 +590,44 @@ static void use_resource(struct sim_actor *actor)
     end_blocking(actor->client, "fence", rc);
 }
 
+/* Attaches the exported hold, if there is one. Returns true if the actor now has its handle. */
+static bool attach_exported(struct sim_actor *actor)
+{
+    struct sim_client *client = actor->client;
+    struct sim_world *w = client->w;
+    struct call *call = w->exported[0] == '\0' ? NULL : new_call(actor, w->exported_lock);
+    struct pawl_lock_options opts;
+    struct pawl_lock *lock = NULL;
+    char text[PAWL_EXPORT_SIZE];
+    int rc;
+
+    if (call == NULL)
+        return false;
+    call->used = false; /* synchronous: no completion follows */
+    if (!begin_blocking(client))
+        return false;
+    memcpy(text, w->exported, sizeof text);
+    w->exported[0] = '\0';
+    opts = choose_options(actor, call);
+    rc = pawl_lock_attach(client->pawl, NULL, 0, text, &opts, &lock);
+    end_blocking(client, "attach", rc);
+    if (rc < 0) { /* a failed attach is safe to retry */
+        memcpy(w->exported, text, sizeof text);
+        w->exported_lock = call->lock;
+    }
+    if (rc != 0 || client->buried) {
+        pawl_lock_free(lock);
+        return false;
+    }
+    if (pawl_owner_parse(text, &actor->owner) != 0)
+        sim_fail(w, "an exported hold has no owner");
+    take_handle(actor, call, lock);
+    actor->state = HOLDING;
+    actor->until_ns = w->now_ns + some(actor, 2 * lease_ns(actor));
+    next(actor, some(actor, lease_ns(actor) / 4));
+    return true;
+}
+
 static void mutate(struct sim_actor *actor)
 {
     int64_t percent = sim_below(&actor->rng, 100);
@@ -622,7 +687,7 @@ static void act(struct sim_world *w, void *arg, int64_t number)
     sim_client_enter(client);
     switch (actor->state) {
     case IDLE:
-        if (w->healing)
+        if (w->healing || attach_exported(actor) || client->buried)
             break;
         if (sim_chance(&actor->rng, 50000))
             meddle(actor);
