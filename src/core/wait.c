@@ -103,7 +103,7 @@ static void answer_at_limit(struct pawli_wait *w, int64_t now_ns, struct pawli_w
         result = PAWL_TIMEOUT;
     else if (!in_flight && w->last_failure == PAWL_ESCRIPT)
         result = PAWL_ESCRIPT;
-    else if (in_flight || old || w->maybe_granted)
+    else if (in_flight || queued || w->maybe_granted)
         result = PAWL_EUNKNOWN; /* all other failures say that nothing was executed */
     else if (w->last_failure != 0)
         result = w->last_failure;
@@ -164,7 +164,8 @@ static void replied_queued(struct pawli_wait *w, const struct pawli_wait_event *
                            struct pawli_wait_effects *fx)
 {
     move(w, PAWLI_WAIT_QUEUED);
-    w->saw_busy = true;
+    if (ev->code == PAWLI_QUEUED) /* an unconfirmed grant does not show that the lock was busy */
+        w->saw_busy = true;
     w->last_failure = 0;
     w->base_ns = w->sent_ns;
     w->took_ns = ev->now_ns - w->sent_ns;
