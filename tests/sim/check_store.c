@@ -400,8 +400,11 @@ static void keep_frame(struct sim_check *check, const struct fr_bytes *argv, siz
 static void note_tomb(struct sim_check *check, const struct fr_bytes *argv, size_t argc)
 {
     struct sim_tomb *tomb = &check->tomb[check->n_tombs % DONE_MAX];
+    const struct fr_out *reply = &check->w->server.scratch;
     int64_t until_us;
 
+    if (reply->len >= 9 && memcmp(reply->data, "-NOSCRIPT", 9) == 0)
+        return; /* the release did not run */
     if (argc < 11 || argv[7].len != 32 || !fr_integer(&argv[10], &until_us) || until_us == 0 ||
         check->w->server.db.oom || check->w->server.db.misconf)
         return;
