@@ -290,21 +290,6 @@ static void tell_end(const struct hand *h, struct pawl_lock *lock)
          duration_text(most_ms, left, sizeof left));
 }
 
-/* What the queue hands over is a short claim until its client confirms it, a moment later: nobody
- * will be left here to do that. Who enters again has the whole lease by the answer, unless the
- * maximum hold is near. */
-static int take_whole_lease(struct hand *h, struct pawl_lock *lock)
-{
-    bool again = pawl_lock_count(lock) > 1;
-    int rc = again ? pawl_lock_check(lock) : pawl_lock_extend(lock, h->terms.lease_ms);
-
-    if (rc != PAWL_OK && !(again && rc == PAWL_UNSURE))
-        return refused(h, rc);
-    if (again)
-        tell_less(h, lock);
-    return 0;
-}
-
 /* Attaches to the hold that --owner names. A plain owner names none: PAWL_NOT_OWNER. */
 static int attach_handle(const struct hand *h, struct pawl_lock **ret_lock)
 {
@@ -364,8 +349,8 @@ int command_acquire(struct options *opt, int argc, char **argv)
         code = open_all(&h);
     if (code == 0)
         code = take_lock(&h, PAWL_NO_RENEW, -1, &lock);
-    if (code == 0)
-        code = take_whole_lease(&h, lock);
+    if (code == 0 && pawl_lock_count(lock) > 1)
+        tell_less(&h, lock);
     if (code == 0)
         code = export_hold(&h, &lock);
     pawl_lock_free(lock);

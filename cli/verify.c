@@ -81,6 +81,7 @@ static int contend(const struct verify *v, int client_number, int out)
     if (options_client(v->opt, &client) != 0 || store_open(v->opt, &store, why, sizeof why) < 0)
         return 1;
     o.max_hold_ms = PAWL_UNLIMITED;
+    o.flags = PAWL_CONFIRM;
     o.lease_ms = LEASE_MS;
     end = boot_ns() + v->for_ms * MS;
     for (int64_t left_ms = v->for_ms; left_ms > 0; left_ms = (end - boot_ns()) / MS) {
