@@ -47,7 +47,7 @@ static void renewal_overtakes_queued_releases(void **state)
     struct relay *relay = relay_start(s->socket);
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
     struct pawl_client *client;
-    struct pawl_lock *locks[600]; /* more than the largest window */
+    struct pawl_lock *locks[600]; /* several windows */
     struct monitor *monitor;
     struct pawl_lock *other;
     char key[32];

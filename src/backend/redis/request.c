@@ -160,12 +160,12 @@ static void keep(struct pawli_node *node, struct pawli_request *req)
     pawli_list_append(&node->waiting[priority_of(req->op)], &req->link);
 }
 
-/* Sends queued requests while the window has room. Renewals may use twice the window, so that they
- * need not wait for a reply when other requests have filled it. */
+/* Sends queued requests while the window has room. Each higher priority may use a further third
+ * of it, so that it need not wait for a reply when lower priorities have filled the window. */
 static void send_kept(struct pawli_node *node)
 {
     for (int priority = 0; priority < PAWLI_PRIORITIES; priority++) {
-        size_t limit = priority == PAWLI_PRIORITY_RENEW ? 2 * node->window : node->window;
+        size_t limit = node->window + (size_t)(PAWLI_PRIORITY_OTHER - priority) * node->window / 3;
         struct pawli_list *link;
 
         while (node->n_inflight < limit &&
