@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""pawl and its rivals before the torture's judge: ./dev bench judge
+"""pawl and its rivals before the fault_injection's judge: ./dev bench judge
 
 Two processes change one register under each library's lock, as a careful program would: take the
 lock, read, work, ask the lock whether it is still held, write, release. The first is stopped for
@@ -53,7 +53,7 @@ def drivers():
 
 
 class Judge:
-    """One connection to build/tests/torture/judge."""
+    """One connection to build/tests/fault_injection/judge."""
 
     def __init__(self, path):
         self.sock = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
@@ -221,7 +221,7 @@ def section():
     with tempfile.TemporaryDirectory(prefix="pawl-judge-") as folder:
         path = os.path.join(folder, "judge")
         process = subprocess.Popen(
-            [os.path.join(peers.SOURCE, "build", "tests", "torture", "judge"), path,
+            [os.path.join(peers.SOURCE, "build", "tests", "fault_injection", "judge"), path,
              os.path.join(folder, "log")], stdin=subprocess.PIPE)
         while not os.path.exists(path):
             time.sleep(0.01)

@@ -47,7 +47,7 @@ static void wait_until(int64_t at_ns)
 
 static void die(const char *what, int rc)
 {
-    fprintf(stderr, "pawl-peer: %s: %s (%s)\n", what, pawl_result_text(rc), pawl_error_detail());
+    fprintf(stderr, "pawl-peer: %s: %s (%s)\n", what, pawl_strerror(rc), pawl_error_detail());
     exit(1);
 }
 
@@ -163,7 +163,7 @@ static void run_w1(void)
     free(releases.at);
 }
 
-/* Hand-over latency: one process holds and releases at known times, the other waits. */
+/* Handoff latency: one process holds and releases at known times, the other waits. */
 static void run_w4(bool holder)
 {
     struct samples at = { 0 };
@@ -584,7 +584,7 @@ int main(int argc, char **argv)
     else if (strcmp(mode, "judge") == 0)
         run_judge();
     else
-        die(mode, PAWL_EUSAGE);
+        die(mode, PAWL_EINVAL);
     pawl_client_close(client);
     return 0;
 }

@@ -93,11 +93,11 @@ def ratios(results):
     """One line per aim: pawl's figure, the best rival's, and the ratio."""
     wanted = [("one caller, pairs/s", "w1", "pairs_s", max),
               ("64 callers, pairs/s", "w2", "pairs_s", max),
-              ("hot lock, one process: hand-overs/s", "w3 1x16", "true_s", max),
-              ("hot lock, 4 processes: hand-overs/s", "w3 4x4", "true_s", max),
+              ("hot lock, one process: handoffs/s", "w3 1x16", "true_s", max),
+              ("hot lock, 4 processes: handoffs/s", "w3 4x4", "true_s", max),
               ("hot lock, 4 processes: longest wait, ms", "w3 4x4", "max_ms", min),
-              ("hot lock, 4 processes: commands per hand-over", "w3 4x4", "cmds_true", min),
-              ("hand-over latency p50, ms", "w4", "p50_ms", min),
+              ("hot lock, 4 processes: commands per handoff", "w3 4x4", "cmds_true", min),
+              ("handoff latency p50, ms", "w4", "p50_ms", min),
               ("10,000 held locks for 30 s: client CPU, s", "w5", "cpu_s", min),
               ("10,000 held locks: memory, kB", "w5", "rss_kb", min)]
     lines = ["| what | pawl | best rival | pawl / rival |", "| --- | --- | --- | --- |"]

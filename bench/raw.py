@@ -108,7 +108,7 @@ class Limits:
         self.note("scripts pairs", self.loop(64, self.pawl)["rounds_s"])
         self.note("pairs", self.peer("w2", "key=w2", "workers=64")["pairs_s"])
 
-    def hand_over(self, number):
+    def handoff(self, number):
         """From the return of a release to the return of the waiter's acquire; raw: from PUBLISH to
         the message read. Both processes sleep until then."""
         self.note("message", self.run("bench/rawpub", self.server.port, HANDOVERS * 3, 20)["p50"])
@@ -119,7 +119,7 @@ class Limits:
                                   stdout=subprocess.PIPE, text=True)
                  for mode in ("w4hold", "w4wait")]
         released, acquired = (json.loads(peer.communicate()[0])["t"] for peer in peers)
-        self.note("hand-over", statistics.median((b - a) / 1000
+        self.note("handoff", statistics.median((b - a) / 1000
                                                  for a, b in zip(released, acquired)))
 
     def line(self, label, ours, raw):
@@ -138,14 +138,14 @@ def main():
             limits.one_caller()
             limits.many_callers()
             if number < 3:
-                limits.hand_over(number)
+                limits.handoff(number)
     print(f"PING: {statistics.median(limits.results['PING']):.1f} us; medians of {ROUNDS} rounds")
     print(f"{'':<58}{'raw':>10}{'pawl':>10}{'ratio':>8}")
     for kind, label in (("scripts", "pawl's scripts"), ("recipe", "the usual recipe")):
         limits.line(f"one caller, {label}: acquire, us", "acquire", f"{kind} acquire")
         limits.line(f"one caller, {label}: release, us", "release", f"{kind} release")
         limits.line(f"64 callers, {label}: pairs/s", "pairs", f"{kind} pairs")
-    limits.line("message to a sleeping process; hand-over, us", "hand-over", "message")
+    limits.line("message to a sleeping process; handoff, us", "handoff", "message")
 
 
 main()

@@ -1,4 +1,4 @@
-/* Raw limit of a hand-over: from just before PUBLISH is written on one socket until a process that
+/* Raw limit of a handoff: from just before PUBLISH is written on one socket until a process that
  * sleeps on another has read the message. Plain blocking sockets, no library.
  * usage: rawpub PORT COUNT GAP_MS   prints JSON: p50, p99 and max in us. */
 #include <arpa/inet.h>

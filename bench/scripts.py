@@ -88,23 +88,23 @@ class Bench:
     def pawl_release(self, number):
         self.call(("pawl", "release"), self.keys(number), OWNER, scripts.hold_id(number), 0, "")
 
-    def join(self, number, place, inbox):
+    def join(self, number, place, subscriber):
         """Waiter number @place of a held lock."""
         owner, hold_id = f"{place:032x}", scripts.hold_id(1000 * place + number)
         answer = self.call(("pawl", "acquire"), self.keys(number), owner, hold_id, LEASE, 180000,
-                           FAR_US, 0, WHO, inbox, self.entry(hold_id, owner, inbox), 0, 0)
+                           FAR_US, 0, WHO, subscriber, self.entry(hold_id, owner, subscriber), 0, 0)
         if answer[0] != scripts.QUEUED:
             raise RuntimeError(f"acquire answered {answer}")
 
-    def entry(self, hold_id, owner, inbox):
-        """As src/engine/line.c makes it."""
-        return f"w{hold_id}\n{inbox}\n{LEASE}\n180000\n0\n1795000000000\n{owner}\n{WHO}"
+    def entry(self, hold_id, owner, subscriber):
+        """As src/backend/redis/lock/wait_queue.c makes it."""
+        return f"w{hold_id}\n{subscriber}\n{LEASE}\n180000\n0\n1795000000000\n{owner}\n{WHO}"
 
-    def pass_on(self, number, place, inbox):
+    def pass_on(self, number, place, subscriber):
         """The holder, once waiter number @place, releases; one more waits."""
         owner = f"{place:032x}" if place else OWNER
         answer = self.call(("pawl", "release"), self.keys(number), owner,
-                           scripts.hold_id(1000 * place + number), 0, inbox)
+                           scripts.hold_id(1000 * place + number), 0, subscriber)
         if not isinstance(answer, int) and answer[0] != 0:
             raise Lapsed(f"release answered {answer}")
 
@@ -114,9 +114,9 @@ class Bench:
         self.batch(lambda i: self.join(i, 1, THERE))
         self.batch(lambda i: self.join(i, 2, THERE))
         times = {"join the queue": self.batch(lambda i: self.join(i, 3, THERE), "join the queue")}
-        for place, name, inbox in ((0, "release to another client", HERE),
+        for place, name, subscriber in ((0, "release to another client", HERE),
                                    (1, "release to the same client", THERE)):
-            times[name] = self.batch(lambda i, p=place, b=inbox: self.pass_on(i, p, b), name)
+            times[name] = self.batch(lambda i, p=place, b=subscriber: self.pass_on(i, p, b), name)
         for place in (2, 3):
             self.batch(lambda i, p=place: self.pass_on(i, p, HERE))
         return times

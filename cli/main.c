@@ -3,11 +3,11 @@
 #include <string.h>
 #include <unistd.h>
 
-#include "commands.h"
-#include "exits.h"
-#include "help.h"
-#include "message.h"
-#include "text.h"
+#include "cmd/commands.h"
+#include "common/exit_codes.h"
+#include "output/help.h"
+#include "output/message.h"
+#include "output/i18n.h"
 
 static const struct {
     const char *name;

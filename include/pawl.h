@@ -19,7 +19,7 @@
  * jump. A thread that calls needs 128 KiB of stack (32 without TLS), since it does pawl's work
  * while it waits.
  * A call that asks the store and has no limit of its own, such as pawl_inspect(), takes at most the
- * client's connect_ms + command_ms.
+ * client's connect_timeout_ms + command_timeout_ms.
  *
  * The library installs no signal handlers, raises no SIGPIPE, sets no locale and prints nothing.
  */
@@ -47,32 +47,32 @@ const char *pawl_version(void);
 
 /* What a caller does about a result. */
 enum pawl_class {
-    PAWL_CLASS_ANSWER,      /* not a failure: the question was answered */
+    PAWL_CLASS_OK,      /* not a failure: the question was answered */
     PAWL_CLASS_USAGE,       /* the program is wrong; trying again will not help */
-    PAWL_CLASS_REFUSED,     /* certainly not executed; may be tried again */
+    PAWL_CLASS_RETRYABLE,     /* certainly not executed; may be tried again */
     PAWL_CLASS_UNAVAILABLE, /* the store could not be reached; certainly not executed */
     PAWL_CLASS_DENIED,      /* credentials or rights; an operator must act */
-    PAWL_CLASS_UNKNOWN      /* may have executed; pawl cleans up by itself, see the call */
+    PAWL_CLASS_INDETERMINATE      /* may have executed; pawl cleans up by itself, see the call */
 };
 
 /* Every result: X(name, number, class, sentence). Numbers never change once released. */
 #define PAWL_RESULT_MAP(X)                                                                        \
-    X(OK, 0, ANSWER, "done")                                                                      \
-    X(BUSY, 1, ANSWER, "another owner holds the lock")                                            \
-    X(TIMEOUT, 2, ANSWER, "the wait limit passed while another owner held the lock")              \
-    X(CANCELED, 3, ANSWER, "the wait was canceled")                                               \
-    X(STILL_HELD, 4, ANSWER, "released once; the same owner still holds the lock")                \
-    X(NOT_OWNER, 5, ANSWER, "this handle does not hold the lock")                                 \
-    X(FREE, 6, ANSWER, "nobody holds the lock")                                                   \
-    X(STALE, 7, ANSWER, "a newer holder has claimed the resource, or this one has not")           \
-    X(UNSURE, 8, ANSWER, "a clock jumped; the lock is being confirmed with the store")            \
-    X(EXPIRING, 9, ANSWER, "the maximum hold time is reached; stop now, the grace is running")    \
-    X(LOST_TAKEN, 10, ANSWER, "lost: the store no longer knows this hold")                        \
-    X(LOST_EXPIRED, 11, ANSWER, "lost: the lease ended before it was renewed")                    \
-    X(LOST_UNREACHABLE, 12, ANSWER, "lost: the store could not be reached, or refused renewals")  \
-    X(LOST_MAX_HOLD, 13, ANSWER, "lost: the maximum hold time and its grace are over")            \
-    X(LOST_REVOKED, 14, ANSWER, "lost: an operator revoked the lock")                             \
-    X(EUSAGE, -1, USAGE, "an argument is missing or wrong")                                       \
+    X(OK, 0, OK, "done")                                                                      \
+    X(BUSY, 1, OK, "another owner holds the lock")                                            \
+    X(TIMEOUT, 2, OK, "the wait limit passed while another owner held the lock")              \
+    X(CANCELED, 3, OK, "the wait was canceled")                                               \
+    X(STILL_HELD, 4, OK, "released once; the same owner still holds the lock")                \
+    X(NOT_OWNER, 5, OK, "this handle does not hold the lock")                                 \
+    X(NOT_LOCKED, 6, OK, "nobody holds the lock")                                                   \
+    X(STALE_TOKEN, 7, OK, "a newer holder has claimed the resource, or this one has not")           \
+    X(UNCONFIRMED, 8, OK, "a clock jumped; the lock is being confirmed with the store")            \
+    X(EXPIRING, 9, OK, "the maximum hold time is reached; stop now, the grace is running")    \
+    X(LOST_TAKEN, 10, OK, "lost: the store no longer knows this hold")                        \
+    X(LOST_EXPIRED, 11, OK, "lost: the lease ended before it was renewed")                    \
+    X(LOST_UNREACHABLE, 12, OK, "lost: the store could not be reached, or refused renewals")  \
+    X(LOST_MAX_HOLD, 13, OK, "lost: the maximum hold time and its grace are over")            \
+    X(LOST_REVOKED, 14, OK, "lost: an operator revoked the lock")                             \
+    X(EINVAL, -1, USAGE, "an argument is missing or wrong")                                       \
     X(ERANGE, -2, USAGE, "a number is outside its range")                                         \
     X(EURL, -3, USAGE, "the URL cannot be used")                                                  \
     X(EKEY, -4, USAGE, "the lock name cannot be used")                                            \
@@ -81,22 +81,22 @@ enum pawl_class {
     X(ECLOSED, -7, USAGE, "the client is closed")                                                 \
     X(EWRONGTYPE, -8, USAGE, "the key holds something that is not a lock")                        \
     X(ESECRET, -10, USAGE, "the password could not be read")                                      \
-    X(ENOMEM, -20, REFUSED, "out of memory")                                                      \
-    X(ESYSTEM, -21, REFUSED, "the operating system refused a thread, descriptor or random bytes") \
-    X(ESCRIPTBUSY, -22, REFUSED, "the server is busy running a script")                           \
-    X(ELOADING, -23, REFUSED, "the server is loading its data")                                   \
-    X(EOOM, -24, REFUSED, "the server is at its memory limit")                                    \
-    X(EMISCONF, -25, REFUSED, "the server refuses writes because it cannot save")                 \
-    X(EREADONLY, -26, REFUSED, "the server has become a read-only replica")                       \
-    X(ENOREPLICAS, -27, REFUSED, "the server has too few replicas to accept writes")              \
-    X(EMOVED, -28, REFUSED, "the key lives on another cluster node")                              \
-    X(EASK, -29, REFUSED, "the key is moving to another cluster node")                            \
-    X(ETRYAGAIN, -30, REFUSED, "the keys are being moved between cluster nodes")                  \
-    X(ECLUSTERDOWN, -31, REFUSED, "the cluster is down")                                          \
-    X(EMASTERDOWN, -32, REFUSED, "the replica has lost its master")                               \
-    X(ELATE, -33, REFUSED, "the request reached the server after its deadline")                   \
-    X(EQUEUEFULL, -34, REFUSED, "too many callers already wait for this lock")                    \
-    X(ESERVER, -35, REFUSED, "the server refused the request")                                    \
+    X(ENOMEM, -20, RETRYABLE, "out of memory")                                                      \
+    X(ESYSTEM, -21, RETRYABLE, "the operating system refused a thread, descriptor or random bytes") \
+    X(ESCRIPTBUSY, -22, RETRYABLE, "the server is busy running a script")                           \
+    X(ELOADING, -23, RETRYABLE, "the server is loading its data")                                   \
+    X(EOOM, -24, RETRYABLE, "the server is at its memory limit")                                    \
+    X(EMISCONF, -25, RETRYABLE, "the server refuses writes because it cannot save")                 \
+    X(EREADONLY, -26, RETRYABLE, "the server has become a read-only replica")                       \
+    X(ENOREPLICAS, -27, RETRYABLE, "the server has too few replicas to accept writes")              \
+    X(EMOVED, -28, RETRYABLE, "the key lives on another cluster node")                              \
+    X(EASK, -29, RETRYABLE, "the key is moving to another cluster node")                            \
+    X(ETRYAGAIN, -30, RETRYABLE, "the keys are being moved between cluster nodes")                  \
+    X(ECLUSTERDOWN, -31, RETRYABLE, "the cluster is down")                                          \
+    X(EMASTERDOWN, -32, RETRYABLE, "the replica has lost its master")                               \
+    X(EDEADLINE, -33, RETRYABLE, "the request reached the server after its deadline")                   \
+    X(EQUEUEFULL, -34, RETRYABLE, "too many callers already wait for this lock")                    \
+    X(ESERVER, -35, RETRYABLE, "the server refused the request")                                    \
     X(ECONNECT, -50, UNAVAILABLE, "the store cannot be reached")                                  \
     X(ERESOLVE, -51, UNAVAILABLE, "the store's host name does not resolve")                       \
     X(ETLS, -52, UNAVAILABLE, "the encrypted connection could not be set up")                     \
@@ -107,8 +107,8 @@ enum pawl_class {
     X(ENOAUTH, -71, DENIED, "the server asks for a password")                                     \
     X(ENOPERM, -72, DENIED, "the user lacks a right that pawl needs")                             \
     X(ENOSCRIPTING, -73, DENIED, "the server does not allow scripts")                             \
-    X(EUNKNOWN, -90, UNKNOWN, "no answer in time; the request may have been executed")            \
-    X(ESCRIPT, -91, UNKNOWN, "a script failed half-way on the server")
+    X(EINDETERMINATE, -90, INDETERMINATE, "no answer in time; the request may have been executed")            \
+    X(ESCRIPT, -91, INDETERMINATE, "a script failed half-way on the server")
 
 enum pawl_result {
 #define PAWL_RESULT_ENUM(name, number, class_, text) PAWL_##name = (number),
@@ -118,7 +118,7 @@ enum pawl_result {
 
 /* The sentence, the name ("PAWL_BUSY") and the class of a result. Static text; a number that no
  * call returns gives "unknown result", "PAWL_?" and PAWL_CLASS_USAGE. */
-const char *pawl_result_text(int result);
+const char *pawl_strerror(int result);
 const char *pawl_result_name(int result);
 enum pawl_class pawl_result_class(int result);
 
@@ -202,12 +202,12 @@ struct pawl_client_options {
     int log_level;            /* least important level that is logged; PAWL_LOG_WARN */
     pawl_log_cb log;          /* NULL: nothing is logged */
     void *log_arg;
-    int64_t connect_ms;       /* 100 to 60000; 2000. Name, connection, TLS, login together */
-    int64_t command_ms;       /* 50 to 60000; 1000. After that the connection is given up, and only
+    int64_t connect_timeout_ms;       /* 100 to 60000; 2000. Name, connection, TLS, login together */
+    int64_t command_timeout_ms;       /* 50 to 60000; 1000. After that the connection is given up, and only
                                  then a renewal is sent anew. So keep it, and retry_max_ms, below a
                                  third of the shortest lease: else one silent connection costs the
                                  lock */
-    int64_t release_ms;       /* 0 to 60000; 1000. How long a release waits for its answer */
+    int64_t release_timeout_ms;       /* 0 to 60000; 1000. How long a release waits for its answer */
     int64_t retry_min_ms;     /* 10 to 60000; 50. First delay between two tries, with jitter */
     int64_t retry_max_ms;     /* retry_min_ms to 60000; 1000. The delay grows up to this */
     int64_t lease_ms;         /* these four: what a lock gets that does not say; ranges as in
@@ -233,7 +233,7 @@ struct pawl_client_options {
  *        Percent-encode what is special in a user name or password.
  * @opts  copied; NULL: all defaults.
  *
- * Returns 0; PAWL_EURL, PAWL_ERANGE, PAWL_EUSAGE (pawl_error_detail() names value and rule),
+ * Returns 0; PAWL_EURL, PAWL_ERANGE, PAWL_EINVAL (pawl_error_detail() names value and rule),
  * PAWL_ESECRET, PAWL_ENOMEM, PAWL_ESYSTEM. Gives *ret_client: free with pawl_client_close().
  * One client serves all threads of a process over one command connection. */
 int pawl_client_open(const char *url, const struct pawl_client_options *opts,
@@ -248,7 +248,7 @@ int pawl_client_open(const char *url, const struct pawl_client_options *opts,
  * @buf   receives NUL-terminated text, truncated to fit. Must not overlap @url.
  * @size  size of @buf in bytes, at least 1.
  *
- * Returns 0, PAWL_EURL or PAWL_ENOMEM, and @buf is safe to print in all three cases; PAWL_EUSAGE if
+ * Returns 0, PAWL_EURL or PAWL_ENOMEM, and @buf is safe to print in all three cases; PAWL_EINVAL if
  * @buf is NULL or @size is 0. Thread-safe. Does no I/O and does not change pawl_error_detail(). */
 int pawl_url_redact(const char *url, char *buf, size_t size);
 
@@ -259,7 +259,7 @@ int pawl_url_redact(const char *url, char *buf, size_t size);
  * or REFUSED. What an operator must mend (DENIED) is told at once, the rest after @wait_ms. */
 int pawl_client_ready(struct pawl_client *client, int64_t wait_ms);
 
-/* Release what the client holds (within release_ms), end waits with PAWL_ECLOSED, stop its threads
+/* Release what the client holds (within release_timeout_ms), end waits with PAWL_ECLOSED, stop its threads
  * and free it; so no other thread may begin a call with it any more. Completions that were not
  * dispatched run inside this call; a grant among them is given back, too, and told as PAWL_ECLOSED.
  * Lock handles stay valid memory until pawl_lock_free(), and answer PAWL_ECLOSED; until the last of
@@ -311,11 +311,11 @@ void pawl_owner_free(struct pawl_owner *owner);
 /* The current owner of this thread, for code that cannot pass one: acquires without an owner use
  * it until the matching leave. Scopes nest, at most 32 deep. @owner is borrowed until the leave.
  * Trap: on an event loop one thread serves many requests, and the next one would inherit the
- * owner; pass owners explicitly there. A forked child is in no scope. Returns 0, PAWL_EUSAGE (NULL,
+ * owner; pass owners explicitly there. A forked child is in no scope. Returns 0, PAWL_EINVAL (NULL,
  * or too deep) or PAWL_ESYSTEM. */
-int pawl_owner_enter(const struct pawl_owner *owner);
-/* Ends the innermost scope of this thread. PAWL_EUSAGE if there is none. */
-int pawl_owner_leave(void);
+int pawl_owner_push(const struct pawl_owner *owner);
+/* Ends the innermost scope of this thread. PAWL_EINVAL if there is none. */
+int pawl_owner_pop(void);
 
 /* ---------------------------------------------------------------------------------------------
  * Lock: one hold, from its grant to its release
@@ -378,12 +378,12 @@ struct pawl_lock_options {
  *
  * Returns 0 and gives *ret_lock (free with pawl_lock_free(), which also releases); else *ret_lock
  * is untouched: PAWL_BUSY (wait_ms 0), PAWL_TIMEOUT (busy until the limit), PAWL_ECLOSED, a usage
- * failure before anything is sent (PAWL_EKEY, PAWL_ERANGE, PAWL_EUSAGE, PAWL_EWRONGTYPE after the
+ * failure before anything is sent (PAWL_EKEY, PAWL_ERANGE, PAWL_EINVAL, PAWL_EWRONGTYPE after the
  * server looked), or, at the wait limit, the failure that stood in the way. If that is of class
  * UNKNOWN, a grant may exist for nobody; pawl gives it back by itself, at the latest when its lease
- * ends. PAWL_EUNKNOWN also says that a grant was lost before this thread, or a late dispatch, came
+ * ends. PAWL_EINDETERMINATE also says that a grant was lost before this thread, or a late dispatch, came
  * to take it.
- * One try (wait_ms 0) takes at most connect_ms + command_ms. Trouble that may pass (class REFUSED
+ * One try (wait_ms 0) takes at most connect_timeout_ms + command_timeout_ms. Trouble that may pass (class REFUSED
  * or UNAVAILABLE) is retried until the wait limit, but for PAWL_EQUEUEFULL, which comes at once.
  *
  * A waiter receives the lock by handoff, with a provisional lease of at most 1.5 s. By default the
@@ -399,7 +399,7 @@ int pawl_lock_acquire(struct pawl_client *client, const void *key, size_t key_le
 
 /* Give this hold back. The lock is free when the owner's last hold is released.
  *
- * Waits up to the client's release_ms for the answer. Returns 0 (free), PAWL_STILL_HELD (outer
+ * Waits up to the client's release_timeout_ms for the answer. Returns 0 (free), PAWL_STILL_HELD (outer
  * holds remain), PAWL_NOT_OWNER (already released), a PAWL_LOST_... if it was lost before, or a
  * failure: then the release is repeated in the background until the lease ends, and
  * pawl_error_detail() says when that is at the latest.
@@ -420,7 +420,7 @@ void pawl_lock_free(struct pawl_lock *lock);
  *        It allows its reader to release the hold, so do not log it.
  * @size  bytes at @text, at least PAWL_EXPORT_SIZE.
  *
- * Returns 0, PAWL_EUSAGE, or the result of pawl_lock_check() if the lock is no longer held.
+ * Returns 0, PAWL_EINVAL, or the result of pawl_lock_check() if the lock is no longer held.
  * Thread-safe; does not contact the store. */
 int pawl_lock_export(struct pawl_lock *lock, char *text, size_t size);
 
@@ -445,18 +445,18 @@ void pawl_lock_detach(struct pawl_lock *lock);
  * Returns 0 and sets *ret_lock (free with pawl_lock_free() or pawl_lock_detach()).
  * PAWL_LOST_REVOKED also sets it, to a handle that can only be released. Other results leave it
  * untouched: PAWL_NOT_OWNER (released, expired, or another name), another PAWL_LOST_... (the reply
- * came after the lease), PAWL_EUSAGE (malformed text), or a store error, which is safe to retry. */
+ * came after the lease), PAWL_EINVAL (malformed text), or a store error, which is safe to retry. */
 int pawl_lock_attach(struct pawl_client *client, const void *key, size_t key_len, const char *text,
                      const struct pawl_lock_options *opts, struct pawl_lock **ret_lock);
 
 /* Is it still mine, now? Reads the clock on this thread and no socket; costs tens of nanoseconds.
- * Returns 0 (held), PAWL_EXPIRING (held, but stop), PAWL_UNSURE, a PAWL_LOST_..., PAWL_NOT_OWNER
+ * Returns 0 (held), PAWL_EXPIRING (held, but stop), PAWL_UNCONFIRMED, a PAWL_LOST_..., PAWL_NOT_OWNER
  * (released), PAWL_ECLOSED or PAWL_EFORKED. Between this answer and what you do next the process
  * may be paused: only the fencing token at the resource protects against that. */
 int pawl_lock_check(struct pawl_lock *lock);
 
 /* Milliseconds for which the lock is certainly held if no renewal succeeds any more; 0 if lost or
- * released, and while pawl_lock_check() returns PAWL_UNSURE. */
+ * released, and while pawl_lock_check() returns PAWL_UNCONFIRMED. */
 int64_t pawl_lock_remaining_ms(struct pawl_lock *lock);
 
 /* Milliseconds until the maximum hold time; PAWL_UNLIMITED if there is none. */
@@ -467,7 +467,7 @@ int64_t pawl_lock_max_hold_remaining_ms(struct pawl_lock *lock);
 uint64_t pawl_lock_token(const struct pawl_lock *lock);
 
 /* How often this lock's owner holds it, as the store last told this client. */
-int pawl_lock_count(const struct pawl_lock *lock);
+int pawl_lock_hold_count(const struct pawl_lock *lock);
 
 /* Owner text and key of the lock; belong to the lock. The key is as it was given, without the
  * prefix, and not terminated. */
@@ -489,7 +489,7 @@ int pawl_lock_fd(struct pawl_lock *lock);
  * @retval PAWL_OK        Extended; see pawl_lock_remaining_ms().
  * @retval PAWL_EXPIRING  The maximum hold is reached.
  * @retval PAWL_NOT_OWNER The handle was released.
- * @return Otherwise PAWL_LOST_... or an error. After an error, including PAWL_EUNKNOWN, the
+ * @return Otherwise PAWL_LOST_... or an error. After an error, including PAWL_EINDETERMINATE, the
  *         previous deadline still holds and it is safe to retry.
  * @note Thread-safe. Protocol: docs/protocol.md, "Expiry".
  */
@@ -564,7 +564,7 @@ struct pawl_lock_info {
     int64_t lease_ms;
     int64_t since_ms;       /* server time of the grant, ms since 1970 */
     int64_t held_ms;
-    int64_t latest_end_ms;  /* server time at which the store lets go at the latest: maximum hold
+    int64_t hard_deadline_ms;  /* server time at which the store lets go at the latest: maximum hold
                                and grace; 0: never while it is renewed */
     int revoked;            /* force-released: goes when released, or when the lease ends */
     const char *host;
@@ -578,7 +578,7 @@ struct pawl_lock_info {
 };
 
 /* Who holds it, how often, since when, and who waits. Never shows hold ids.
- * Returns 0 and gives *ret_info (free with pawl_lock_info_free()), PAWL_FREE, or a failure. */
+ * Returns 0 and gives *ret_info (free with pawl_lock_info_free()), PAWL_NOT_LOCKED, or a failure. */
 int pawl_inspect(struct pawl_client *client, const void *key, size_t key_len,
                  struct pawl_lock_info **ret_info);
 void pawl_lock_info_free(struct pawl_lock_info *info);
@@ -601,8 +601,8 @@ int pawl_inspect_async(struct pawl_client *client, const void *key, size_t key_l
  *
  * @token  only if the lock still has this token; 0: whatever it has.
  * @flags  0 or PAWL_FORCE_NOW. Another client's lock needs PAWL_FORCE_NOW | PAWL_FORCE_FOREIGN,
- *         else PAWL_EUSAGE. A key that cannot be a lock is never deleted: PAWL_EWRONGTYPE.
- * Returns 0, PAWL_FREE, PAWL_NOT_OWNER (another token), or a failure. */
+ *         else PAWL_EINVAL. A key that cannot be a lock is never deleted: PAWL_EWRONGTYPE.
+ * Returns 0, PAWL_NOT_LOCKED, PAWL_NOT_OWNER (another token), or a failure. */
 int pawl_force_release(struct pawl_client *client, const void *key, size_t key_len, uint64_t token,
                        unsigned flags);
 int pawl_force_release_async(struct pawl_client *client, const void *key, size_t key_len,
@@ -618,7 +618,7 @@ int pawl_force_release_async(struct pawl_client *client, const void *key, size_t
  *   TABLE   creates the table pawl_fence (no parameters). Once, not by every instance as it starts:
  *           where two do so at the same time, PostgreSQL refuses one
  *   CLAIM   run first, in its own transaction or at the start of yours: 1 row changed means
- *           claimed, 0 rows a newer holder has claimed (PAWL_STALE)
+ *           claimed, 0 rows a newer holder has claimed (PAWL_STALE_TOKEN)
  *   CHECK   run as the last statement before commit of the writing transaction: 1 row changed
  *           means still mine, 0 rows stale: roll back
  * Source: docs/guide.md, "Fencing". */
@@ -631,10 +631,10 @@ const char *pawl_fence_sql(enum pawl_sql_dialect dialect, enum pawl_sql_statemen
  * claim is kept beside it, in "pawl:c:{tag}:" + resource, without an expiry as long as the
  * resource may be written under a lock. Keys as in pawl_lock_acquire(), but not the lock's own.
  * The client's prefix comes before @resource, too: read it under that name.
- * Returns 0, PAWL_STALE, what pawl_lock_check() says of a hold that is lost or released (then the
+ * Returns 0, PAWL_STALE_TOKEN, what pawl_lock_check() says of a hold that is lost or released (then the
  * store was not asked), or a failure. */
 int pawl_fence_claim(struct pawl_lock *lock, const void *resource, size_t resource_len);
-/* SET @resource to @value if this lock's claim is still the newest. Same results; PAWL_STALE also
+/* SET @resource to @value if this lock's claim is still the newest. Same results; PAWL_STALE_TOKEN also
  * if it was never claimed. @value is copied; at most PAWL_VALUE_MAX bytes, since it goes over the
  * connection that renews. */
 int pawl_fence_set(struct pawl_lock *lock, const void *resource, size_t resource_len,
@@ -681,7 +681,7 @@ struct pawl_stats {
     struct pawl_hist hold_ms; /* from the grant to release or loss */
 };
 
-/* Set @ret_stats->size before the call. Returns 0 or PAWL_EUSAGE. */
+/* Set @ret_stats->size before the call. Returns 0 or PAWL_EINVAL. */
 int pawl_client_stats(struct pawl_client *client, struct pawl_stats *ret_stats);
 
 #ifdef __cplusplus

@@ -15,7 +15,7 @@ test_env.set('CC', cc.cmd_array()[cc.cmd_array()[0].endswith('ccache') ? 1 : 0])
 inc_tests = include_directories('.')
 
 foreach dir : [
-    'lib', 'unit', 'script', 'integration', 'waiting', 'orders', 'cli', 'sim', 'torture', 'soak',
+    'lib', 'unit', 'script', 'integration', 'waiting', 'orders', 'cli', 'sim', 'fault_injection', 'soak',
     'failures', 'fuzz', 'model', 'mutants', 'packaging', 'docs',
   ]
   subdir(dir)

@@ -4,7 +4,7 @@
 Whole-line comments and indentation are left out of what is sent to the server, but each line stays
 where it was, so that line numbers in the server's messages fit the file (below an included part
 they count its lines too). The SHA1 is that of the stripped text. Declared in
-src/backend/redis/script_texts.h. OUTPUT.d tells ninja what was read, included parts too."""
+src/backend/redis/lock/script_texts.h. OUTPUT.d tells ninja what was read, included parts too."""
 import hashlib
 import os
 import re
@@ -64,7 +64,7 @@ def c_script(name, text):
 def main():
     output, depfile, paths = sys.argv[1], sys.argv[2], sys.argv[3:]
     parts = ['/* Made by tools/embed.py; not to be edited. */\n',
-             '#include "backend/redis/script_texts.h"\n\n',
+             '#include "backend/redis/lock/script_texts.h"\n\n',
              # C11 guarantees 4095 bytes only; gcc and clang take any length.
              '#pragma GCC diagnostic ignored "-Woverlength-strings"\n\n']
     symbols = []

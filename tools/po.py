@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Turn a gettext catalogue into the C table that cli/text.c looks texts up in: po.py OUTPUT PO.
+"""Turn a gettext catalogue into the C table that cli/output/i18n.c looks texts up in: po.py OUTPUT PO.
 
 Also for people: po.py --check PO SOURCE... lists texts of the sources that the catalogue lacks."""
 import ast
@@ -56,7 +56,7 @@ def main():
         sys.exit(1 if missing else 0)
     pairs = read_po(sys.argv[2])
     with open(sys.argv[1], "w", encoding="utf-8") as out:
-        out.write("/* Made by tools/po.py. */\n#include \"text.h\"\n\n")
+        out.write("/* Made by tools/po.py. */\n#include \"output/i18n.h\"\n\n")
         out.write("const struct text_pair text_zh[] = {\n")
         for english in sorted(pairs, key=lambda text: text.encode()):
             out.write(f"    {{ {quote(english)},\n      {quote(pairs[english])} }},\n")

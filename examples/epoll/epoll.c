@@ -34,7 +34,7 @@ struct app {
 static void job_end(struct job *job, const char *what, int result)
 {
     if (result != 0) {
-        fprintf(stderr, "job %d: %s: %s (%s)\n", job->number, what, pawl_result_text(result),
+        fprintf(stderr, "job %d: %s: %s (%s)\n", job->number, what, pawl_strerror(result),
                 pawl_error_detail());
         job->app->failed = 1;
     }
@@ -131,7 +131,7 @@ int main(int argc, char **argv)
     int rc = pawl_client_open(argc > 1 ? argv[1] : "redis://127.0.0.1", NULL, &app.client);
 
     if (rc != 0) {
-        fprintf(stderr, "epoll: %s (%s)\n", pawl_result_text(rc), pawl_error_detail());
+        fprintf(stderr, "epoll: %s (%s)\n", pawl_strerror(rc), pawl_error_detail());
         return 1;
     }
     app.epoll_fd = epoll_create1(EPOLL_CLOEXEC);

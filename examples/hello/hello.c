@@ -22,7 +22,7 @@ int main(int argc, char **argv)
     if (rc == 0)
         rc = work(client);
     if (rc != 0)
-        fprintf(stderr, "hello: %s (%s)\n", pawl_result_text(rc), pawl_error_detail());
+        fprintf(stderr, "hello: %s (%s)\n", pawl_strerror(rc), pawl_error_detail());
     pawl_client_close(client);
     return rc == 0 ? 0 : 1;
 }

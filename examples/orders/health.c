@@ -85,7 +85,7 @@ static void on_lock(void *arg, int result, struct pawl_lock *lock)
 
     pawl_lock_free(lock);
     probe->waits_for_lock = 0;
-    probe->lock_reason = result < 0 ? pawl_result_text(result) : NULL;
+    probe->lock_reason = result < 0 ? pawl_strerror(result) : NULL;
     end_if_done(probe);
 }
 
@@ -132,5 +132,5 @@ void health_ready(struct app *app, struct web *web)
     if (rc == 0)
         probe->waits_for_lock = 1;
     else
-        probe->lock_reason = pawl_result_text(rc);
+        probe->lock_reason = pawl_strerror(rc);
 }

@@ -146,7 +146,7 @@ static int open_pawl(struct app *app)
     options.key_file = config->key_file[0] == '\0' ? NULL : config->key_file;
     rc = pawl_client_open(config->url, &options, &app->pawl);
     if (rc != 0) {
-        fprintf(stderr, "pawl-orders: %s: %s\n", pawl_result_text(rc), pawl_error_detail());
+        fprintf(stderr, "pawl-orders: %s: %s\n", pawl_strerror(rc), pawl_error_detail());
         return -1;
     }
     app->pawl_event =

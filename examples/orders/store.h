@@ -22,7 +22,7 @@ enum store_result {
     STORE_STALE, /* a newer holder has claimed the order: nothing was written */
     STORE_LOST, /* the caller's own check said stop before the commit: rolled back */
     STORE_EDOWN = -1,
-    STORE_EUNKNOWN = -2 /* the commit failed so late that it may stand all the same */
+    STORE_EINDETERMINATE = -2 /* the commit failed so late that it may stand all the same */
 };
 
 #define STORE_WHY_MAX 160
@@ -47,7 +47,7 @@ struct store_settings {
 };
 
 /* All of it runs on the worker thread only and may block. SOLD_OUT and NO_SKU come with a sentence
- * in @why, and so do failures: STORE_EDOWN, or from submit() STORE_EUNKNOWN. A connection that
+ * in @why, and so do failures: STORE_EDOWN, or from submit() STORE_EINDETERMINATE. A connection that
  * is_broken() then is closed, and opened anew for the next job. */
 struct store_driver {
     const char *scheme;

@@ -259,7 +259,7 @@ static int try_submit(struct store_conn *conn, const struct store_claim *claim,
         if (run(conn, SQL_COMMIT) >= 0)
             return rc;
         down(conn, "committing", why);
-        rc = may_stand(conn) ? STORE_EUNKNOWN : STORE_EDOWN;
+        rc = may_stand(conn) ? STORE_EINDETERMINATE : STORE_EDOWN;
     }
     if (!sqlite3_get_autocommit(conn->file.db) && run(conn, SQL_ROLLBACK) < 0)
         conn->file.broken = 1;

@@ -37,7 +37,7 @@ static void refuse_acquire(struct submit *s, int result)
     if (result < 0)
         log_line(LOG_WARN, "acquire order=%s owner=%s result=%s detail=%s", s->order.order_id,
                  submit_owner(s), pawl_result_name(result), pawl_error_detail());
-    detail = result < 0 ? pawl_result_text(result) : NULL;
+    detail = result < 0 ? pawl_strerror(result) : NULL;
     if (evtimer_pending(s->timer, NULL)) { /* for a client that has hung up */
         evtimer_del(s->timer);
         s->app->metrics.hangups_waiting++;
@@ -76,7 +76,7 @@ static void on_inner(void *arg, int result, struct pawl_lock *lock)
     else if (result == 0)
         submit_work(s);
     else if (result > 0)
-        submit_refuse(s, PROBLEM_LOCK_LOST, pawl_result_text(result)); /* somebody else has it */
+        submit_refuse(s, PROBLEM_LOCK_LOST, pawl_strerror(result)); /* somebody else has it */
     else
         refuse_acquire(s, result);
 }

@@ -150,8 +150,8 @@ int submit_is_lost(struct submit *s)
     if (s->outer == NULL || s->app->config.ignore_loss)
         return 0;
     check = pawl_lock_check(s->outer);
-    /* UNSURE is no loss: the database's check of the token decides. */
-    return check != 0 && check != PAWL_UNSURE;
+    /* UNCONFIRMED is no loss: the database's check of the token decides. */
+    return check != 0 && check != PAWL_UNCONFIRMED;
 }
 
 void submit_refuse_lost(struct submit *s)
@@ -163,7 +163,7 @@ void submit_refuse_lost(struct submit *s)
         loss == PAWL_LOST_MAX_HOLD)
         submit_refuse(s, PROBLEM_MAX_HOLD, NULL);
     else
-        submit_refuse(s, PROBLEM_LOCK_LOST, pawl_result_text(loss != 0 ? loss : check));
+        submit_refuse(s, PROBLEM_LOCK_LOST, pawl_strerror(loss != 0 ? loss : check));
 }
 
 /* On the loop, after the callback thread's notice. */

@@ -150,7 +150,7 @@ static void on_stored(struct store_job *job)
                  s->order.order_id, submit_owner(s), (long long)job->claim.token);
         submit_refuse(s, PROBLEM_STALE, NULL);
         break;
-    case STORE_EUNKNOWN:
+    case STORE_EINDETERMINATE:
         submit_refuse(s, PROBLEM_UNKNOWN, job->why);
         break;
     case STORE_LOST:

@@ -8,17 +8,17 @@
 
 #include <pawl.h>
 
-#include "core/key.h"
+#include "core/lock_name.h"
 #include "net/loop.h"
 #include "util/list.h"
 #include "util/random.h"
 
 enum pawli_op {
-    PAWLI_OP_ACQUIRE,     /* key owner hold_id lease_ms span_ms floor who; to queue: inbox entry
+    PAWLI_OP_ACQUIRE,     /* key owner hold_id lease_ms max_lifetime_ms floor who; to queue: subscriber entry
                              ticket; flags (PAWLI_BARGE) */
     PAWLI_OP_RENEW,       /* renewals n_renewals */
-    PAWLI_OP_CHECK,       /* key floor inbox checks n_checks: waiters of this client in the queue */
-    PAWLI_OP_RELEASE,     /* key owner hold_id tombstone floor inbox */
+    PAWLI_OP_HEARTBEAT,       /* key floor subscriber checks n_checks: waiters of this client in the queue */
+    PAWLI_OP_RELEASE,     /* key owner hold_id tombstone floor subscriber */
     PAWLI_OP_CANCEL,      /* as RELEASE, for a wait that ended, with its entry if it was queued */
     PAWLI_OP_EXTEND,      /* key owner hold_id token lease_ms */
     PAWLI_OP_INSPECT,     /* key */
@@ -34,9 +34,9 @@ struct pawli_renewal {
     uint64_t token;
     int64_t lease_ms;
     void *arg;       /* the engine's */
-    /* answer: code 0 (renewed, pttl_ms), PAWL_LOST_TAKEN, PAWL_LOST_REVOKED */
+    /* answer: code 0 (renewed, ttl_ms), PAWL_LOST_TAKEN, PAWL_LOST_REVOKED */
     int code;
-    int64_t pttl_ms;
+    int64_t ttl_ms;
 };
 
 /* One waiter of a CHECK. */
@@ -55,16 +55,16 @@ struct pawli_check {
 /* The flag of an ACQUIRE that may take a lock found free before those who wait for it. */
 #define PAWLI_BARGE 1u
 
-/* Codes in answers. ACQUIRE: 0 (token, count, pttl_ms, end_ms), BUSY (pttl_ms, and the ticket for
- * when it queues later), PAWLI_QUEUED (pttl_ms, ticket), EQUEUEFULL, ELATE, EWRONGTYPE, NOT_OWNER
- * (a tombstone refused it), failures. CHECK: 0 (pttl_ms of the lock, -2: free; head: the next turn
+/* Codes in answers. ACQUIRE: 0 (token, count, ttl_ms, end_ms), BUSY (ttl_ms, and the ticket for
+ * when it queues later), PAWLI_QUEUED (ttl_ms, ticket), EQUEUEFULL, EDEADLINE, EWRONGTYPE, NOT_OWNER
+ * (a tombstone refused it), failures. CHECK: 0 (ttl_ms of the lock, -2: free; head: the next turn
  * is ours). RELEASE, CANCEL: 0 (free), STILL_HELD (count), NOT_OWNER, failures. EXTEND: 0
- * (pttl_ms), NOT_OWNER, LOST_REVOKED. INSPECT: 0 (info), FREE.
+ * (ttl_ms), NOT_OWNER, LOST_REVOKED. INSPECT: 0 (info), FREE.
  * FORCE: 0, FREE, NOT_OWNER. CLAIM, SET_IF: 0, STALE. */
-struct pawli_answer {
+struct pawli_reply {
     int code;
     const char *detail; /* what stood behind a failure, for people, until done returns; or NULL */
-    int64_t pttl_ms;
+    int64_t ttl_ms;
     int64_t end_ms; /* to the latest end of a lock that was granted before; 0: not told */
     uint64_t token;
     int count;
@@ -87,12 +87,12 @@ struct pawli_request {
     const char *hold_id; /* 32 hex digits; a secret */
     const char *who;     /* "host pid start boot" for operators */
     int64_t lease_ms;
-    int64_t span_ms;     /* maximum hold from the grant; 0: none */
+    int64_t max_lifetime_ms;     /* maximum hold from the grant; 0: none */
     uint64_t token;
     uint64_t floor;
     const void *value;
     size_t value_len;
-    const char *inbox;   /* NULL: none */
+    const char *subscriber;   /* NULL: none */
     const char *entry;   /* what stands in the queue; NULL: nothing does */
     size_t entry_len;
     uint64_t ticket;     /* a place to be taken again; 0: a new one */
@@ -107,7 +107,7 @@ struct pawli_request {
     /* filled in by the backend before done */
     int64_t sent_ns; /* of the last attempt, before its bytes entered any buffer of ours */
     int64_t server_us; /* server time in the answer; 0: none */
-    struct pawli_answer answer;
+    struct pawli_reply answer;
 
     /* the backend's own */
     struct pawli_list link;
@@ -125,7 +125,7 @@ struct pawli_node_events {
     /* Server time against BOOTTIME moved by more than the margin allows: hold nothing for sure. */
     void (*clock_jump)(void *arg, int64_t by_ms);
     /* Messages can be received now, or not any more. */
-    void (*inbox)(void *arg, bool up);
+    void (*subscriber)(void *arg, bool up);
     /* The lock was handed to the waiter with this hold id. */
     void (*granted)(void *arg, const char *hold_id, uint64_t token);
     /* The lock of this name in the store may be free: a waiter should ask at once. */
@@ -148,7 +148,7 @@ struct pawli_backend {
 
     /* Parse the URL and make a node; does not touch the network. @opts has been checked and
      * stays valid as long as the node. @detail names value and rule on failure: PAWL_EURL,
-     * PAWL_EUSAGE, PAWL_ESECRET, PAWL_ENOMEM. */
+     * PAWL_EINVAL, PAWL_ESECRET, PAWL_ENOMEM. */
     int (*open)(const char *url, const struct pawl_client_options *opts, struct pawli_loop *loop,
                 const struct pawli_node_events *events, char *detail, size_t detail_len,
                 struct pawli_node **ret_node);
@@ -156,7 +156,7 @@ struct pawli_backend {
     /* Begin to connect; from then on the node reconnects by itself. On the loop. */
     void (*start)(struct pawli_node *node);
 
-    /* Send @req, or keep it while a connection attempt is under way (at most connect_ms), or
+    /* Send @req, or keep it while a connection attempt is under way (at most connect_timeout_ms), or
      * answer with the reason why the store cannot be used. On the loop. Several submits of one
      * turn go out in one write. */
     void (*submit)(struct pawli_node *node, struct pawli_request *req);
@@ -174,13 +174,13 @@ struct pawli_backend {
     bool (*withdraw)(struct pawli_node *node, struct pawli_request *req);
 
     /* Where the store tells the waiters of this client of their grants; the same as long as the
-     * node lives. NULL while it cannot: the first call begins to set it up, and the inbox event
+     * node lives. NULL while it cannot: the first call begins to set it up, and the subscriber event
      * says when it is ready. Begins with '~' where the store cannot tell anybody: then waiters
      * ask. */
-    const char *(*inbox)(struct pawli_node *node);
+    const char *(*subscriber)(struct pawli_node *node);
 
     /* Waiters for @key begin, or cease, to stand in the queue: listen to what other kinds of
-     * clients say of it, told by the freed event. Begins anew with each inbox event. */
+     * clients say of it, told by the freed event. Begins anew with each subscriber event. */
     void (*listen)(struct pawli_node *node, const struct pawli_key *key, bool on);
 
     /* What the store's clock shows at @at_ns on BOOTTIME, in us, rather more than less; 0: not
@@ -200,7 +200,7 @@ struct pawli_backend {
     void (*stats)(const struct pawli_node *node, struct pawli_node_stats *ret_stats);
 
     /* Close the connections at once; outstanding requests are answered ECLOSED (never sent) or
-     * EUNKNOWN. Then free. On the loop. */
+     * EINDETERMINATE. Then free. On the loop. */
     void (*close)(struct pawli_node *node);
 };
 

@@ -23,7 +23,7 @@ int pawli_label_check(const char *label, char *detail, size_t detail_len)
         uint32_t point = 0;
         size_t n = pawli_utf8_read(label + at, len - at, &point);
 
-        if (n == 0 || pawli_utf8_acts(point)) {
+        if (n == 0 || pawli_utf8_is_control(point)) {
             (void)snprintf(detail, detail_len, "label: byte %zu %s", at + 1,
                            n == 0 ? "is not UTF-8" : "is a control character");
             return PAWL_EOWNER;

@@ -7,7 +7,7 @@ const char *pawl_version(void)
     return PAWL_VERSION;
 }
 
-const char *pawl_result_text(int result)
+const char *pawl_strerror(int result)
 {
     switch (result) {
 #define RESULT_TEXT(name, number, class_, text)                                                   \

@@ -24,9 +24,9 @@ int64_t pawli_margin_ns(int64_t lease_ms)
 }
 
 /* model: lease/valid-until */
-int64_t pawli_valid_until_ns(int64_t sent_ns, int64_t lease_ms, int64_t pttl_ms)
+int64_t pawli_valid_until_ns(int64_t sent_ns, int64_t lease_ms, int64_t ttl_ms)
 {
-    int64_t left_ms = pttl_ms < lease_ms ? pttl_ms : lease_ms;
+    int64_t left_ms = ttl_ms < lease_ms ? ttl_ms : lease_ms;
 
     if (left_ms < 0)
         left_ms = 0;

@@ -9,9 +9,9 @@
 int64_t pawli_margin_ns(int64_t lease_ms);
 
 /* sent_ns + min(lease, pttl) - margin, with the drift of the time left. @sent_ns is when this very
- * attempt was sent, taken before its bytes entered our own buffer. @pttl_ms < 0 counts
+ * attempt was sent, taken before its bytes entered our own buffer. @ttl_ms < 0 counts
  * as 0. */
-int64_t pawli_valid_until_ns(int64_t sent_ns, int64_t lease_ms, int64_t pttl_ms);
+int64_t pawli_valid_until_ns(int64_t sent_ns, int64_t lease_ms, int64_t ttl_ms);
 
 /* min(grace, lease/3), the grace that a hold really has. */
 int64_t pawli_grace_ns(int64_t grace_ms, int64_t lease_ms);

@@ -1,4 +1,4 @@
-/* Acquires on their way: drives core/wait.h against the store; see acquire.h.
+/* Acquires on their way: drives backend/redis/lock/acquire_fsm.h against the store; see acquire.h.
  *
  * One operation lives until nothing of it can be left at the store: after its caller was answered
  * it goes on behind, until an attempt in flight is known and a grant for nobody is given back.
@@ -11,19 +11,19 @@
 
 #include "core/validity.h"
 #include "engine/client.h"
-#include "engine/hold.h"
-#include "engine/holds.h"
-#include "engine/join.h"
-#include "engine/line.h"
-#include "engine/lock.h"
+#include "engine/lease.h"
+#include "engine/lease_table.h"
+#include "engine/lease_handles.h"
+#include "backend/redis/lock/wait_queue.h"
+#include "engine/handle.h"
 #include "engine/release.h"
 
 #define REJOIN_NS (100 * PAWLI_NS_PER_MS)
 
 static void step(struct pawli_acquire *a, enum pawli_wait_event_kind kind, int code,
-                 int64_t pttl_ms)
+                 int64_t ttl_ms)
 {
-    struct pawli_wait_event ev = { .kind = kind, .code = code, .pttl_ms = pttl_ms };
+    struct pawli_wait_event ev = { .kind = kind, .code = code, .ttl_ms = ttl_ms };
 
     pawli_acquire_step(a, &ev);
 }
@@ -34,7 +34,7 @@ void pawli_acquire_fired(struct pawli_timer *timer)
     struct pawl_client *client = a->call.client;
 
     if (a->line != NULL)
-        pawli_line_news(a);
+        pawli_wait_queue_news(a);
     else if (a->wait.state == PAWLI_WAIT_QUEUED)
         step(a, PAWLI_WAIT_CHECKED, PAWL_ENOMEM, -1); /* without a line nobody asks for it */
     /* At the limit an attempt that still waits for a connection, or behind others, is none. */
@@ -43,7 +43,7 @@ void pawli_acquire_fired(struct pawli_timer *timer)
         client->backend->withdraw(client->node, &a->req)) {
         pawli_client_answered(client);
         if (client->node_up && !a->wait.maybe_granted)
-            pawli_call_note(&a->call, "connected, but this request was not sent: too many others "
+            pawli_operation_set_error(&a->call, "connected, but this request was not sent: too many others "
                                       "of this client are not answered yet");
         step(a, PAWLI_WAIT_REPLY, PAWL_ECONNECT, -1);
     } else {
@@ -52,10 +52,10 @@ void pawli_acquire_fired(struct pawli_timer *timer)
 }
 
 /* An attempt without a reply may have joined the wait queue. Its retry then finds the handoff. */
-static bool may_be_provisional(const struct pawli_acquire *a, const struct pawli_answer *answer)
+static bool may_be_provisional(const struct pawli_acquire *a, const struct pawli_reply *answer)
 {
     return a->wait.maybe_granted && a->entry != NULL && answer->count == 1 &&
-           answer->pttl_ms <= PAWLI_CLAIM_MS && answer->pttl_ms < a->lock->settings.lease_ms;
+           answer->ttl_ms <= PAWLI_PROVISIONAL_MS && answer->ttl_ms < a->lock->settings.lease_ms;
 }
 
 /* The reply of an attempt: the grant is taken only if it is not already over, which happens when
@@ -64,59 +64,59 @@ static void acquired(struct pawli_request *req)
 {
     struct pawli_acquire *a = PAWLI_CONTAINER(req, struct pawli_acquire, req);
     struct pawl_client *client = a->call.client;
-    const struct pawli_answer answer = req->answer;
-    bool before_inbox = a->before_inbox; /* a step may send again */
-    struct pawli_held *held;
+    const struct pawli_reply answer = req->answer;
+    bool before_subscriber = a->before_subscriber; /* a step may send again */
+    struct pawli_lease *held;
     int code = answer.code;
 
     pawli_client_answered(client);
     if (client->stopped)
         return; /* pawli_acquires_drop() ends it */
     a->came_late =
-        code == 0 && pawli_valid_until_ns(req->sent_ns, req->lease_ms, answer.pttl_ms) <=
+        code == 0 && pawli_valid_until_ns(req->sent_ns, req->lease_ms, answer.ttl_ms) <=
                          pawli_loop_now_ns(client->loop) +
                              pawli_client_frozen_ns(client, req->sent_ns, req->lease_ms);
     if (a->came_late)
-        code = PAWL_EUNKNOWN;
+        code = PAWL_EINDETERMINATE;
     if (code == PAWL_NOT_OWNER)
-        code = PAWL_ELATE; /* our own tombstone: this id can never be granted any more */
-    pawli_call_note(&a->call, answer.detail);
+        code = PAWL_EDEADLINE; /* our own tombstone: this id can never be granted any more */
+    pawli_operation_set_error(&a->call, answer.detail);
     if ((code == PAWL_BUSY || code == PAWLI_QUEUED) && !a->counted_wait) {
         a->counted_wait = true;
-        pawli_count(&client->stats.waits);
-        held = pawli_holds_find(a->lock);
+        pawli_stat_inc(&client->stats.waits);
+        held = pawli_leases_find(a->lock);
         if (held != NULL) /* it should have entered again: lost or revoked */
-            pawli_held_doubted(held);
+            pawli_lease_revalidate(held);
     }
     if (code == PAWL_BUSY && !a->wait.once)
-        (void)client->backend->inbox(client->node); /* so that the next attempt can queue */
-    /* Who could not queue yet, for want of an inbox, has its place from when it came. */
+        (void)client->backend->subscriber(client->node); /* so that the next attempt can queue */
+    /* Who could not queue yet, for want of a subscriber, has its place from when it came. */
     if (code == PAWLI_QUEUED || (code == PAWL_BUSY && a->ticket == 0))
         a->ticket = answer.ticket;
-    pawli_line_passed_on(client, &answer, req->sent_ns);
-    pawli_call_ref(&a->call); /* the step may finish it */
+    pawli_wait_queue_passed_on(client, &answer, req->sent_ns);
+    pawli_operation_ref(&a->call); /* the step may finish it */
     pawli_acquire_step(
         a, &(struct pawli_wait_event){ .kind = PAWLI_WAIT_REPLY,
                                        .code = code,
-                                       .pttl_ms = answer.pttl_ms,
+                                       .ttl_ms = answer.ttl_ms,
                                        .provisional = may_be_provisional(a, &answer) });
-    /* The inbox came while this attempt was on its way without one: queue now, and not after a
+    /* The subscriber came while this attempt was on its way without one: queue now, and not after a
      * pause of its own length, in which later callers would pass. */
-    if (code == PAWL_BUSY && before_inbox && client->inbox_up && !pawli_list_empty(&a->link))
-        step(a, PAWLI_WAIT_INBOX, 0, -1);
-    pawli_call_unref(&a->call);
+    if (code == PAWL_BUSY && before_subscriber && client->subscriber_up && !pawli_list_empty(&a->link))
+        step(a, PAWLI_WAIT_SUBSCRIBER, 0, -1);
+    pawli_operation_unref(&a->call);
 }
 
 static void canceled(struct pawli_request *req)
 {
     struct pawli_acquire *a = PAWLI_CONTAINER(req, struct pawli_acquire, req);
     struct pawl_client *client = a->call.client;
-    const struct pawli_answer answer = req->answer;
+    const struct pawli_reply answer = req->answer;
 
     pawli_client_answered(client);
     if (client->stopped)
         return;
-    pawli_line_passed_on(client, &answer, req->sent_ns);
+    pawli_wait_queue_passed_on(client, &answer, req->sent_ns);
     step(a, PAWLI_WAIT_CLEANED, answer.code, -1);
 }
 
@@ -131,7 +131,7 @@ static int64_t extra_ms(const struct pawli_lock_settings *settings)
     return (extra_ns + PAWLI_NS_PER_MS - 1) / PAWLI_NS_PER_MS;
 }
 
-static int64_t span_ms(const struct pawli_lock_settings *settings)
+static int64_t max_lifetime_ms(const struct pawli_lock_settings *settings)
 {
     return settings->max_hold_ms == PAWL_UNLIMITED ? 0
                                                    : settings->max_hold_ms + extra_ms(settings);
@@ -163,18 +163,18 @@ static void send(struct pawli_acquire *a, enum pawli_op op, bool tombstone)
     req->hold_id = lock->hold_id;
     req->who = client->who;
     req->lease_ms = lock->settings.lease_ms;
-    req->span_ms = span_ms(&lock->settings);
-    req->floor = pawli_fence_floor(&client->fence, lock->key->slot);
+    req->max_lifetime_ms = max_lifetime_ms(&lock->settings);
+    req->floor = pawli_tokens_minimum(&client->fence, lock->key->slot);
     req->tombstone = tombstone;
     if (op == PAWLI_OP_ACQUIRE && (lock->settings.flags & PAWL_BARGING) != 0)
         req->flags = PAWLI_BARGE;
     if (op == PAWLI_OP_ACQUIRE)
-        pawli_call_note(&a->call, NULL);
-    a->before_inbox = !client->inbox_up;
+        pawli_operation_set_error(&a->call, NULL);
+    a->before_subscriber = !client->subscriber_up;
     if (op == PAWLI_OP_ACQUIRE && !a->wait.once)
-        pawli_line_prepare(a);
+        pawli_wait_queue_prepare(a);
     if (op == PAWLI_OP_CANCEL) {
-        req->inbox = client->inbox;
+        req->subscriber = client->subscriber;
         req->entry = a->entry;
         req->entry_len = a->entry_len;
     }
@@ -187,18 +187,18 @@ static void count(struct pawli_acquire *a, int result)
     struct pawli_stats *stats = &a->call.client->stats;
     int64_t now_ns = pawli_loop_now_ns(a->call.client->loop);
 
-    pawli_uncount(&stats->waiting);
+    pawli_stat_dec(&stats->waiting);
     if (result == 0) {
-        pawli_count(&stats->acquires);
+        pawli_stat_inc(&stats->acquires);
         if (!a->lock->outermost)
-            pawli_count(&stats->reentries);
+            pawli_stat_inc(&stats->reentries);
         pawli_hist_add(&stats->wait_ms, now_ns - a->asked_ns);
     } else if (result == PAWL_CANCELED) {
-        pawli_count(&stats->canceled);
+        pawli_stat_inc(&stats->canceled);
     } else if (result > 0) {
-        pawli_count(&stats->busy);
+        pawli_stat_inc(&stats->busy);
     } else {
-        pawli_count(&stats->failed);
+        pawli_stat_inc(&stats->failed);
     }
 }
 
@@ -207,22 +207,22 @@ static struct pawli_grant grant_of(const struct pawli_acquire *a,
                                    const struct pawli_wait_effects *fx)
 {
     const struct pawli_lock_settings *settings = &a->lock->settings;
-    const struct pawli_answer *answer = &a->req.answer;
+    const struct pawli_reply *answer = &a->req.answer;
 
     if (fx->base_ns > 0)
         return (struct pawli_grant){ .base_ns = fx->base_ns,
-                                     .pttl_ms = fx->pttl_ms,
+                                     .ttl_ms = fx->ttl_ms,
                                      .token = a->granted_token,
                                      .claim = fx->claim,
                                      .max_hold_ms = settings->max_hold_ms };
     /* With less than the lease it may be a claim of the queue's whose message did not come. Where
      * nothing is renewed, nobody else would ask for the rest. */
     return (struct pawli_grant){ .base_ns = a->req.sent_ns,
-                                 .pttl_ms = answer->pttl_ms,
+                                 .ttl_ms = answer->ttl_ms,
                                  .token = answer->token,
                                  .count = answer->count,
                                  .claim = (settings->flags & PAWL_NO_RENEW) != 0 &&
-                                          answer->pttl_ms < settings->lease_ms,
+                                          answer->ttl_ms < settings->lease_ms,
                                  .max_hold_ms = max_hold_ms(settings, answer->end_ms) };
 }
 
@@ -245,37 +245,37 @@ static void complete(struct pawli_acquire *a, const struct pawli_wait_effects *f
             pawli_release_begin(a->lock);
     }
     count(a, result);
-    if (result == PAWL_EUNKNOWN && a->came_late) {
+    if (result == PAWL_EINDETERMINATE && a->came_late) {
         (void)snprintf(late, sizeof late, "the grant arrived after its lease of %lld ms was over",
                        (long long)a->lock->settings.lease_ms);
         detail = late;
     } else if (result < 0 && a->call.detail == NULL) {
         detail = pawli_client_detail(client);
     }
-    pawli_call_finish(&a->call, result, lock, NULL, detail);
+    pawli_operation_finish(&a->call, result, lock, NULL, detail);
 }
 
 static void finish(struct pawli_acquire *a)
 {
     struct pawl_client *client = a->call.client;
 
-    pawli_line_leave(a);
-    pawli_line_unlist(a);
+    pawli_wait_queue_leave(a);
+    pawli_wait_queue_unlist(a);
     pawli_loop_timer_clear(client->loop, &a->timer);
     pawli_loop_timer_unreserve(client->loop);
     pawli_list_remove(&a->link);
     pawli_client_settled(client);
-    pawli_call_unref(&a->call);
+    pawli_operation_unref(&a->call);
 }
 
 /* A new hold id for the next attempt. */
 static int renew_id(struct pawli_acquire *a, bool bury)
 {
     if (bury) {
-        pawli_release_bury(a->lock, a->entry, a->entry_len);
+        pawli_release_tombstone(a->lock, a->entry, a->entry_len);
         a->entry = NULL;
     }
-    pawli_line_unlist(a);
+    pawli_wait_queue_unlist(a);
     return pawli_random_id(a->lock->hold_id);
 }
 
@@ -297,9 +297,9 @@ static void apply(struct pawli_acquire *a, const struct pawli_wait_effects *fx)
     int64_t wake_ns;
 
     if (a->wait.state == PAWLI_WAIT_QUEUED)
-        pawli_line_join(a);
+        pawli_wait_queue_join(a);
     else
-        pawli_line_leave(a);
+        pawli_wait_queue_leave(a);
     if (fx->new_id && renew_id(a, fx->bury) < 0) {
         a->wait.state = PAWLI_WAIT_SLEEPING;
         step(a, PAWLI_WAIT_CANCEL, PAWL_ESYSTEM, -1);
@@ -308,7 +308,7 @@ static void apply(struct pawli_acquire *a, const struct pawli_wait_effects *fx)
     if (fx->send_acquire)
         send(a, PAWLI_OP_ACQUIRE, false);
     if (fx->check_now)
-        pawli_line_check(a);
+        pawli_wait_queue_check(a);
     if (fx->send_cancel)
         send(a, PAWLI_OP_CANCEL, fx->tombstone);
     if (fx->complete)
@@ -347,23 +347,23 @@ void pawli_acquire_start(struct pawli_task *task)
     int rc = atomic_load(&client->closed) ? PAWL_ECLOSED : pawli_loop_timer_reserve(client->loop);
 
     if (rc < 0) {
-        pawli_call_finish(&a->call, rc, NULL, NULL, pawl_result_text(rc));
-        pawli_call_unref(&a->call);
+        pawli_operation_finish(&a->call, rc, NULL, NULL, pawl_strerror(rc));
+        pawli_operation_unref(&a->call);
         return;
     }
-    pawli_count(&client->stats.waiting);
+    pawli_stat_inc(&client->stats.waiting);
     pawli_list_append(&client->waits, &a->link);
     step(a, PAWLI_WAIT_START, 0, -1);
 }
 
-/* The caller is gone. If the grant came first it went to nobody: pawli_call_finish() saw to it. */
+/* The caller is gone. If the grant came first it went to nobody: pawli_operation_finish() saw to it. */
 void pawli_acquire_cancel(struct pawli_task *task)
 {
     struct pawli_acquire *a = PAWLI_CONTAINER(task, struct pawli_acquire, call.cancel);
 
     if (!pawli_list_empty(&a->link))
         step(a, PAWLI_WAIT_CANCEL, PAWL_CANCELED, -1);
-    pawli_call_unref(&a->call);
+    pawli_operation_unref(&a->call);
 }
 
 /* ---- from the client ---- */
@@ -385,9 +385,9 @@ void pawli_acquires_up(struct pawl_client *client)
     step_all(client, PAWLI_WAIT_UP, 0);
 }
 
-void pawli_acquires_inbox(struct pawl_client *client)
+void pawli_acquires_subscriber(struct pawl_client *client)
 {
-    step_all(client, PAWLI_WAIT_INBOX, 0);
+    step_all(client, PAWLI_WAIT_SUBSCRIBER, 0);
 }
 
 void pawli_acquires_close(struct pawl_client *client)
@@ -400,7 +400,7 @@ void pawli_acquires_drop(struct pawl_client *client)
     while (!pawli_list_empty(&client->waits)) {
         struct pawli_acquire *a = PAWLI_CONTAINER(client->waits.next, struct pawli_acquire, link);
 
-        pawli_call_finish(&a->call, PAWL_ECLOSED, NULL, NULL, pawl_result_text(PAWL_ECLOSED));
+        pawli_operation_finish(&a->call, PAWL_ECLOSED, NULL, NULL, pawl_strerror(PAWL_ECLOSED));
         finish(a);
     }
 }

@@ -1,4 +1,4 @@
-/* Acquires on their way: drives core/wait.h against the store. */
+/* Acquires on their way: drives backend/redis/lock/acquire_fsm.h against the store. */
 #ifndef PAWLI_ENGINE_ACQUIRE_H
 #define PAWLI_ENGINE_ACQUIRE_H
 
@@ -6,18 +6,18 @@
 #include <stdint.h>
 
 #include "backend/backend.h"
-#include "core/wait.h"
-#include "engine/call.h"
+#include "backend/redis/lock/acquire_fsm.h"
+#include "runtime/operation.h"
 #include "util/list.h"
 #include "util/map.h"
 
 struct pawl_client;
 struct pawl_lock;
-struct pawli_line;
+struct pawli_wait_queue;
 
 /* One acquire, from its call until nothing of it can be left at the store. */
 struct pawli_acquire {
-    struct pawli_call call;
+    struct pawli_operation call;
     struct pawl_lock *lock;
     int64_t asked_ns;
     /* loop only */
@@ -27,9 +27,9 @@ struct pawli_acquire {
     struct pawli_request req;
     bool counted_wait;
     bool came_late; /* the last answer was a grant whose lease was over */
-    bool before_inbox;             /* the attempt was sent while there was no inbox to queue with */
+    bool before_subscriber;             /* the attempt was sent while there was no subscriber to queue with */
     /* in the queue, see line.h */
-    struct pawli_line *line;       /* NULL: not queued */
+    struct pawli_wait_queue *line;       /* NULL: not queued */
     struct pawli_list in_line;
     struct pawli_map_node by_id;
     bool listed;                   /* by its hold id: can be told of a grant */
@@ -49,7 +49,7 @@ void pawli_acquire_step(struct pawli_acquire *a, struct pawli_wait_event *ev);
 
 /* The store became usable; messages can be received. */
 void pawli_acquires_up(struct pawl_client *client);
-void pawli_acquires_inbox(struct pawl_client *client);
+void pawli_acquires_subscriber(struct pawl_client *client);
 /* End all waits with PAWL_ECLOSED; what may have been granted is given back. */
 void pawli_acquires_close(struct pawl_client *client);
 /* Forget what is left, after the node has closed; the client is stopped. */

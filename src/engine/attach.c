@@ -7,12 +7,12 @@
 #include <string.h>
 
 #include "engine/client.h"
-#include "engine/hold.h"
-#include "engine/join.h"
-#include "engine/lock.h"
+#include "engine/lease.h"
+#include "engine/lease_handles.h"
+#include "engine/handle.h"
 
 struct attach {
-    struct pawli_call call;
+    struct pawli_operation call;
     struct pawli_request req;
     struct pawl_lock *lock;
 };
@@ -25,10 +25,10 @@ int pawl_lock_export(struct pawl_lock *lock, char *text, size_t size)
     int rc;
 
     if (text == NULL || size < PAWL_EXPORT_SIZE)
-        return pawli_fail(PAWL_EUSAGE, "text must be a buffer of at least %d bytes",
+        return pawli_fail(PAWL_EINVAL, "text must be a buffer of at least %d bytes",
                           PAWL_EXPORT_SIZE);
     rc = pawl_lock_check(lock);
-    if (rc != 0 && rc != PAWL_UNSURE && rc != PAWL_EXPIRING)
+    if (rc != 0 && rc != PAWL_UNCONFIRMED && rc != PAWL_EXPIRING)
         return rc;
     name = pawl_lock_key(lock, &name_len);
     at = (size_t)snprintf(text, size, "pawl1.%" PRIu64 ".%" PRId64 ".%s.", lock->held->token,
@@ -66,7 +66,7 @@ bool pawli_export_parse(const char *text, struct pawli_export *ret)
     return true;
 }
 
-static void attach_free(struct pawli_call *call)
+static void attach_free(struct pawli_operation *call)
 {
     struct attach *a = PAWLI_CONTAINER(call, struct attach, call);
 
@@ -78,9 +78,9 @@ static void attach_free(struct pawli_call *call)
 static int attach_activate(struct pawl_lock *lock, const struct pawli_request *req)
 {
     bool revoked = req->answer.code == PAWL_LOST_REVOKED;
-    struct pawli_hold_event refusal = { .kind = PAWLI_HOLD_REFUSED, .code = PAWL_LOST_REVOKED };
+    struct pawli_lease_fsm_event refusal = { .kind = PAWLI_LEASE_REFUSED, .code = PAWL_LOST_REVOKED };
     struct pawli_grant grant = { .base_ns = req->sent_ns,
-                                 .pttl_ms = revoked ? req->lease_ms : req->answer.pttl_ms,
+                                 .ttl_ms = revoked ? req->lease_ms : req->answer.ttl_ms,
                                  .token = req->token,
                                  .max_hold_ms = lock->settings.max_hold_ms };
     int expected = PAWLI_LOCK_NEW;
@@ -91,7 +91,7 @@ static int attach_activate(struct pawl_lock *lock, const struct pawli_request *r
         return PAWL_ECLOSED;
     rc = pawli_lock_granted(lock, &grant);
     if (rc == 0 && revoked && !pawli_list_empty(&lock->held->link))
-        pawli_held_step(lock->held, &refusal);
+        pawli_lease_step(lock->held, &refusal);
     return rc;
 }
 
@@ -103,8 +103,8 @@ static void attach_done(struct pawli_request *req)
     pawli_client_answered(a->call.client);
     if (rc == 0 || rc == PAWL_LOST_REVOKED)
         rc = attach_activate(a->lock, req);
-    pawli_call_finish(&a->call, rc, NULL, NULL, req->answer.detail);
-    pawli_call_unref(&a->call);
+    pawli_operation_finish(&a->call, rc, NULL, NULL, req->answer.detail);
+    pawli_operation_unref(&a->call);
 }
 
 static void attach_start(struct pawli_task *task)
@@ -112,8 +112,8 @@ static void attach_start(struct pawli_task *task)
     struct attach *a = PAWLI_CONTAINER(task, struct attach, call.start);
 
     if (a->call.client->stopped) {
-        pawli_call_finish(&a->call, PAWL_ECLOSED, NULL, NULL, pawl_result_text(PAWL_ECLOSED));
-        pawli_call_unref(&a->call);
+        pawli_operation_finish(&a->call, PAWL_ECLOSED, NULL, NULL, pawl_strerror(PAWL_ECLOSED));
+        pawli_operation_unref(&a->call);
         return;
     }
     pawli_client_submit(a->call.client, &a->req);
@@ -123,15 +123,15 @@ static void attach_start(struct pawli_task *task)
 static int attach_verify(struct pawl_lock *lock, uint64_t token)
 {
     struct pawl_client *client = lock->client;
-    int64_t limit_ns = pawli_loop_now_ns(client->loop) + pawli_client_patience_ns(client);
+    int64_t limit_ns = pawli_loop_now_ns(client->loop) + pawli_client_request_timeout_ns(client);
     struct attach *a = calloc(1, sizeof *a);
     int rc = a == NULL
                  ? PAWL_ENOMEM
-                 : pawli_call_init(&a->call, client, PAWLI_CALL_SYNC, attach_start, attach_free);
+                 : pawli_operation_init(&a->call, client, PAWLI_OPERATION_SYNC, attach_start, attach_free);
 
     if (rc < 0) {
         free(a);
-        return pawli_fail_text(rc, pawl_result_text(rc));
+        return pawli_fail_text(rc, pawl_strerror(rc));
     }
     a->lock = pawli_lock_ref(lock);
     a->req = (struct pawli_request){ .op = PAWLI_OP_EXTEND,
@@ -141,8 +141,8 @@ static int attach_verify(struct pawl_lock *lock, uint64_t token)
                                      .token = token,
                                      .lease_ms = lock->settings.lease_ms,
                                      .done = attach_done };
-    rc = pawli_client_run(&a->call, limit_ns, PAWL_EUNKNOWN, NULL, NULL);
-    return rc != 0 ? rc : pawli_held_lost(lock->held);
+    rc = pawli_client_run(&a->call, limit_ns, PAWL_EINDETERMINATE, NULL, NULL);
+    return rc != 0 ? rc : pawli_lease_lost(lock->held);
 }
 
 static int lock_from_export(struct pawl_client *client, const struct pawli_export *exported,
@@ -154,7 +154,7 @@ static int lock_from_export(struct pawl_client *client, const struct pawli_expor
     struct pawli_lock_settings settings;
     struct pawli_key *key = NULL;
     struct pawl_owner *owner = NULL;
-    int rc = pawli_lease_check(exported->lease_ms, detail, sizeof detail);
+    int rc = pawli_lease_ms_validate(exported->lease_ms, detail, sizeof detail);
 
     defaults.lease_ms = exported->lease_ms;
     if (rc == 0)
@@ -183,11 +183,11 @@ int pawl_lock_attach(struct pawl_client *client, const void *key, size_t key_len
     if (rc < 0)
         return rc;
     if (text == NULL || ret_lock == NULL)
-        return pawli_fail(PAWL_EUSAGE, "text or ret_lock is NULL");
+        return pawli_fail(PAWL_EINVAL, "text or ret_lock is NULL");
     if (!pawli_export_parse(text, &exported))
-        return pawli_fail(PAWL_EUSAGE, "text must be the output of pawl_lock_export()");
+        return pawli_fail(PAWL_EINVAL, "text must be the output of pawl_lock_export()");
     if (key != NULL && (key_len != exported.name_len || memcmp(key, exported.name, key_len) != 0))
-        return pawli_answer(PAWL_NOT_OWNER);
+        return pawli_status(PAWL_NOT_OWNER);
     rc = lock_from_export(client, &exported, opts, &lock);
     if (rc != 0)
         return rc;
@@ -199,6 +199,6 @@ int pawl_lock_attach(struct pawl_client *client, const void *key, size_t key_len
         return rc;
     }
     *ret_lock = lock;
-    pawli_note_open(&client->notifier, &lock->note);
+    pawli_pending_events_open(&client->notifier, &lock->note);
     return rc;
 }

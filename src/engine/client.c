@@ -4,10 +4,10 @@
 #include <stdlib.h>
 
 #include "engine/acquire.h"
-#include "engine/dispatch.h"
-#include "engine/fork.h"
-#include "engine/holds.h"
-#include "engine/line.h"
+#include "api/dispatch.h"
+#include "runtime/fork.h"
+#include "engine/lease_table.h"
+#include "backend/redis/lock/wait_queue.h"
 #include "engine/options.h"
 #include "engine/ready.h"
 #include "engine/release.h"
@@ -25,16 +25,16 @@ void pawli_client_unref(struct pawl_client *client)
     if (atomic_fetch_sub_explicit(&client->refs, 1, memory_order_acq_rel) != 1)
         return;
     if (client->has_parts) {
-        pawli_notifier_done(&client->notifier);
-        pawli_calls_done(&client->calls);
-        pawli_baton_done(&client->baton);
+        pawli_notifier_destroy(&client->notifier);
+        pawli_completions_destroy(&client->calls);
+        pawli_runner_destroy(&client->runner);
     }
     pawli_loop_free(client->loop);
-    pawli_map_done(&client->holds);
-    pawli_map_done(&client->by_id);
-    pawli_map_done(&client->lines_by_key);
-    pawli_fence_done(&client->fence);
-    pawli_options_done(&client->opts);
+    pawli_map_destroy(&client->holds);
+    pawli_map_destroy(&client->by_id);
+    pawli_map_destroy(&client->lines_by_key);
+    pawli_tokens_destroy(&client->fence);
+    pawli_options_destroy(&client->opts);
     pthread_mutex_destroy(&client->end_mu);
     free(client->close_call);
     free(client);
@@ -43,7 +43,7 @@ void pawli_client_unref(struct pawl_client *client)
 int pawli_client_check(const struct pawl_client *client)
 {
     if (client == NULL)
-        return pawli_fail(PAWL_EUSAGE, "client is NULL");
+        return pawli_fail(PAWL_EINVAL, "client is NULL");
     if (pawli_forked(client->generation))
         return pawli_fail(PAWL_EFORKED, "the client was opened before fork(); open one here");
     if (atomic_load_explicit(&client->closed, memory_order_acquire))
@@ -55,7 +55,7 @@ int pawli_client_check(const struct pawl_client *client)
 
 void pawli_client_submit(struct pawl_client *client, struct pawli_request *req)
 {
-    pawli_freeze_note(&client->freeze, pawli_loop_clock(client->loop));
+    pawli_freeze_sample(&client->freeze, pawli_loop_clock(client->loop));
     client->n_outstanding++;
     client->backend->submit(client->node, req);
 }
@@ -93,9 +93,9 @@ uint64_t pawli_client_jitter(struct pawl_client *client, uint64_t bound)
     return pawli_jitter(&client->seed, bound);
 }
 
-int64_t pawli_client_patience_ns(const struct pawl_client *client)
+int64_t pawli_client_request_timeout_ns(const struct pawl_client *client)
 {
-    return (client->opts.connect_ms + client->opts.command_ms) * PAWLI_NS_PER_MS;
+    return (client->opts.connect_timeout_ms + client->opts.command_timeout_ms) * PAWLI_NS_PER_MS;
 }
 
 int64_t pawli_client_frozen_ns(const struct pawl_client *client, int64_t sent_ns, int64_t lease_ms)
@@ -115,39 +115,39 @@ static void node_state(void *arg, int code, const char *detail)
         pawli_log(&client->notifier, PAWL_LOG_INFO, "store connected");
     else
         pawli_log(&client->notifier, PAWL_LOG_DEBUG, "store not usable: %s (%s)",
-                  pawl_result_text(code), detail == NULL ? "" : detail);
-    pawli_ready_tell(client, code, detail);
+                  pawl_strerror(code), detail == NULL ? "" : detail);
+    pawli_ready_notify(client, code, detail);
     if (code != 0)
         return;
-    pawli_holds_up(client);
+    pawli_leases_up(client);
     pawli_releases_up(client);
     pawli_acquires_up(client);
-    pawli_lines_check(client);
+    pawli_wait_queues_check(client);
 }
 
-/* Messages may have been missed while there was no inbox, so all are asked for; and who could not
+/* Messages may have been missed while there was no subscriber, so all are asked for; and who could not
  * queue can now. */
-static void node_inbox(void *arg, bool up)
+static void node_subscriber(void *arg, bool up)
 {
     struct pawl_client *client = arg;
 
-    client->inbox_up = up;
+    client->subscriber_up = up;
     if (!up)
         return;
-    client->inbox = client->backend->inbox(client->node);
-    pawli_lines_listen(client);
-    pawli_lines_check(client);
-    pawli_acquires_inbox(client);
+    client->subscriber = client->backend->subscriber(client->node);
+    pawli_wait_queues_listen(client);
+    pawli_wait_queues_check(client);
+    pawli_acquires_subscriber(client);
 }
 
 static void node_granted(void *arg, const char *hold_id, uint64_t token)
 {
-    pawli_line_granted(arg, hold_id, token, 0);
+    pawli_wait_queue_granted(arg, hold_id, token, 0);
 }
 
 static void node_freed(void *arg, const char *name, size_t name_len)
 {
-    pawli_line_freed(arg, name, name_len);
+    pawli_wait_queue_freed(arg, name, name_len);
 }
 
 static void node_clock_jump(void *arg, int64_t by_ms)
@@ -157,7 +157,7 @@ static void node_clock_jump(void *arg, int64_t by_ms)
     pawli_log(&client->notifier, PAWL_LOG_WARN,
               "the server's clock moved by %lld ms against ours; all locks are confirmed now",
               (long long)by_ms);
-    pawli_holds_doubt(client, by_ms);
+    pawli_leases_revalidate(client, by_ms);
 }
 
 static void node_log(void *arg, enum pawl_log_level level, const char *line)
@@ -172,7 +172,7 @@ const struct pawli_node_events *pawli_client_events(void)
     static const struct pawli_node_events events = {
         .state = node_state,
         .clock_jump = node_clock_jump,
-        .inbox = node_inbox,
+        .subscriber = node_subscriber,
         .granted = node_granted,
         .freed = node_freed,
         .log = node_log,
@@ -190,7 +190,7 @@ void pawli_client_flush(void *arg)
     /* What a dispatch has read and does not come to, because a completion takes long, is for the
      * other threads that watch the descriptor. */
     if (!pawli_dispatching(client))
-        pawli_calls_remind(&client->calls);
+        pawli_completions_signal(&client->calls);
 }
 
 void pawli_client_posted(void *arg)
@@ -199,10 +199,10 @@ void pawli_client_posted(void *arg)
 
     /* A dispatch that is under way on this thread sees to what its completions ask for. */
     if (!pawli_dispatching(client))
-        pawli_baton_poke(&client->baton);
+        pawli_runner_wake(&client->runner);
 }
 
-bool pawli_client_at_rest(void *arg)
+bool pawli_client_is_idle(void *arg)
 {
     const struct pawl_client *client = arg;
 

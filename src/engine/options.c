@@ -41,14 +41,14 @@ int pawli_options_copy(const struct pawl_client_options *opts,
     TEXT_MAP(COPY)
 #undef COPY
     if (failed) {
-        pawli_options_done(&copy);
+        pawli_options_destroy(&copy);
         return PAWL_ENOMEM;
     }
     *ret_copy = copy;
     return 0;
 }
 
-void pawli_options_done(struct pawl_client_options *copy)
+void pawli_options_destroy(struct pawl_client_options *copy)
 {
     if (copy->password != NULL)
         explicit_bzero((char *)copy->password, strlen(copy->password));

@@ -8,6 +8,6 @@
 int pawli_options_copy(const struct pawl_client_options *opts,
                        struct pawl_client_options *ret_copy);
 /* Free the copies; the password is wiped first. */
-void pawli_options_done(struct pawl_client_options *copy);
+void pawli_options_destroy(struct pawl_client_options *copy);
 
 #endif

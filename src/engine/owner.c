@@ -6,8 +6,8 @@
 
 #include "core/owner_text.h"
 #include "engine/attach.h"
-#include "engine/detail.h"
-#include "engine/fork.h"
+#include "runtime/last_error.h"
+#include "runtime/fork.h"
 #include "util/random.h"
 
 #define SCOPES_MAX 32
@@ -49,7 +49,7 @@ int pawl_owner_new(const char *label, struct pawl_owner **ret_owner)
     int rc;
 
     if (ret_owner == NULL)
-        return pawli_fail(PAWL_EUSAGE, "ret_owner is NULL");
+        return pawli_fail(PAWL_EINVAL, "ret_owner is NULL");
     if (label == NULL)
         label = "";
     rc = pawli_label_check(label, detail, sizeof detail);
@@ -68,7 +68,7 @@ int pawl_owner_parse(const char *text, struct pawl_owner **ret_owner)
     int rc;
 
     if (text == NULL || ret_owner == NULL)
-        return pawli_fail(PAWL_EUSAGE, "text or ret_owner is NULL");
+        return pawli_fail(PAWL_EINVAL, "text or ret_owner is NULL");
     if (pawli_export_parse(text, &exported))
         text = exported.owner;
     rc = pawli_owner_text_check(text, detail, sizeof detail);
@@ -80,7 +80,7 @@ int pawl_owner_parse(const char *text, struct pawl_owner **ret_owner)
 int pawl_owner_copy(const struct pawl_owner *owner, struct pawl_owner **ret_owner)
 {
     if (owner == NULL || ret_owner == NULL)
-        return pawli_fail(PAWL_EUSAGE, "owner or ret_owner is NULL");
+        return pawli_fail(PAWL_EINVAL, "owner or ret_owner is NULL");
     *ret_owner = pawli_owner_ref(owner);
     return 0;
 }
@@ -107,22 +107,22 @@ static unsigned depth(void)
     return n_scopes;
 }
 
-int pawl_owner_enter(const struct pawl_owner *owner)
+int pawl_owner_push(const struct pawl_owner *owner)
 {
     if (owner == NULL)
-        return pawli_fail(PAWL_EUSAGE, "owner is NULL");
+        return pawli_fail(PAWL_EINVAL, "owner is NULL");
     if (depth() == 0 && pawli_fork_watch(&generation) < 0)
         return pawli_fail(PAWL_ESYSTEM, "no memory that tells of a fork");
     if (n_scopes == SCOPES_MAX)
-        return pawli_fail(PAWL_EUSAGE, "owner scopes nest at most %d deep", SCOPES_MAX);
+        return pawli_fail(PAWL_EINVAL, "owner scopes nest at most %d deep", SCOPES_MAX);
     scope[n_scopes++] = owner;
     return 0;
 }
 
-int pawl_owner_leave(void)
+int pawl_owner_pop(void)
 {
     if (depth() == 0)
-        return pawli_fail(PAWL_EUSAGE, "this thread is in no owner scope");
+        return pawli_fail(PAWL_EINVAL, "this thread is in no owner scope");
     n_scopes--;
     return 0;
 }

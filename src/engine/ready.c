@@ -7,13 +7,13 @@
 #include "engine/client.h"
 
 struct ready {
-    struct pawli_call call;
+    struct pawli_operation call;
     struct pawli_list link; /* in the client's readies */
     struct pawli_timer timer;
     int64_t limit_ns;
 };
 
-static void ready_free(struct pawli_call *call)
+static void ready_free(struct pawli_operation *call)
 {
     free(PAWLI_CONTAINER(call, struct ready, call));
 }
@@ -22,13 +22,13 @@ static void end(struct ready *r, int code, const char *detail)
 {
     struct pawl_client *client = r->call.client;
 
-    pawli_call_finish(&r->call, code, NULL, NULL, detail);
+    pawli_operation_finish(&r->call, code, NULL, NULL, detail);
     if (!pawli_list_empty(&r->link)) {
         pawli_list_remove(&r->link);
         pawli_loop_timer_clear(client->loop, &r->timer);
         pawli_loop_timer_unreserve(client->loop);
     }
-    pawli_call_unref(&r->call);
+    pawli_operation_unref(&r->call);
 }
 
 /* What is known of the store now; a first attempt that still runs is no answer yet. */
@@ -73,7 +73,7 @@ static void start(struct pawli_task *task)
     pawli_loop_timer_set(client->loop, &r->timer, r->limit_ns);
 }
 
-void pawli_ready_tell(struct pawl_client *client, int code, const char *detail)
+void pawli_ready_notify(struct pawl_client *client, int code, const char *detail)
 {
     if (code != 0 && pawl_result_class(code) != PAWL_CLASS_DENIED)
         return;
@@ -101,10 +101,10 @@ int pawl_client_ready(struct pawl_client *client, int64_t wait_ms)
     r = calloc(1, sizeof *r);
     if (r == NULL)
         return pawli_fail(PAWL_ENOMEM, "no memory for a call");
-    rc = pawli_call_init(&r->call, client, PAWLI_CALL_SYNC, start, ready_free);
+    rc = pawli_operation_init(&r->call, client, PAWLI_OPERATION_SYNC, start, ready_free);
     if (rc < 0) {
         free(r);
-        return pawli_fail_text(rc, pawl_result_text(rc));
+        return pawli_fail_text(rc, pawl_strerror(rc));
     }
     r->limit_ns = pawli_loop_now_ns(client->loop) + wait_ms * PAWLI_NS_PER_MS;
     r->timer.fire = timer_fired;

@@ -5,7 +5,7 @@
 struct pawl_client;
 
 /* The store became usable (0) or failed (code). On the loop. */
-void pawli_ready_tell(struct pawl_client *client, int code, const char *detail);
+void pawli_ready_notify(struct pawl_client *client, int code, const char *detail);
 void pawli_readies_drop(struct pawl_client *client);
 
 #endif

@@ -1,6 +1,6 @@
 /* Releases on their way; see release.h.
  *
- * The caller gets its answer after release_ms at the latest. The release itself is repeated with
+ * The caller gets its answer after release_timeout_ms at the latest. The release itself is repeated with
  * backoff until the store has answered or the lease is over; the hold id makes it safe to repeat,
  * and "not held" after a try that was not answered means that this one did it. */
 #include "engine/release.h"
@@ -12,15 +12,15 @@
 #include "core/backoff.h"
 #include "core/validity.h"
 #include "engine/client.h"
-#include "engine/fork.h"
-#include "engine/join.h"
-#include "engine/line.h"
-#include "engine/lock.h"
+#include "runtime/fork.h"
+#include "engine/lease_handles.h"
+#include "backend/redis/lock/wait_queue.h"
+#include "engine/handle.h"
 #include "util/printable.h"
 #include "util/thread.h"
 
 struct pawli_release {
-    struct pawli_call call;
+    struct pawli_operation call;
     struct pawli_list link; /* in the client's releases */
     struct pawli_timer timer;
     struct pawli_request req;
@@ -33,7 +33,7 @@ struct pawli_release {
     char *entry;             /* what may stand in the queue under this id; NULL: nothing */
     size_t entry_len;
     struct pawl_lock *lock;  /* NULL: no handle of a user */
-    struct pawli_held *held; /* NULL: never a hold */
+    struct pawli_lease *held; /* NULL: never a hold */
     int64_t answer_by_ns;    /* the caller's patience; PAWLI_NEVER once answered */
     int64_t next_ns;         /* next try; PAWLI_NEVER: one is in flight */
     int64_t valid_ns;        /* the lease that was confirmed is over by then */
@@ -58,13 +58,13 @@ void pawli_release_free(struct pawli_release *release)
     free(release);
 }
 
-static void call_free(struct pawli_call *call)
+static void call_free(struct pawli_operation *call)
 {
     struct pawli_release *r = PAWLI_CONTAINER(call, struct pawli_release, call);
 
     pawli_key_unref(r->key);
     pawl_owner_free(r->owner);
-    pawli_held_unref(r->held);
+    pawli_lease_unref(r->held);
     pawli_lock_unref(r->lock);
     free(r->entry);
     free(r);
@@ -91,8 +91,8 @@ static void send(struct pawli_release *r)
     req->owner = r->owner->text;
     req->hold_id = r->hold_id;
     req->tombstone = r->tombstone;
-    req->floor = pawli_fence_floor(&client->fence, r->key->slot);
-    req->inbox = client->inbox;
+    req->floor = pawli_tokens_minimum(&client->fence, r->key->slot);
+    req->subscriber = client->subscriber;
     req->entry = r->entry;
     req->entry_len = r->entry_len;
     req->done = released;
@@ -108,16 +108,16 @@ static void answer_unknown(struct pawli_release *r)
     int64_t left_ns = r->give_up_ns - pawli_loop_now_ns(client->loop);
     char detail[PAWLI_DETAIL_LEN];
     const char *why = r->call.detail;
-    int code = r->last_failure != 0 ? r->last_failure : PAWL_EUNKNOWN;
+    int code = r->last_failure != 0 ? r->last_failure : PAWL_EINDETERMINATE;
 
     if (why == NULL)
-        why = r->last_failure != 0 ? pawl_result_text(code) : "no answer yet";
+        why = r->last_failure != 0 ? pawl_strerror(code) : "no answer yet";
     (void)snprintf(detail, sizeof detail,
                    "not confirmed (%s); it is repeated, and the lock is free in %lld ms at the "
                    "latest",
                    why, (long long)(left_ns < 0 ? 0 : left_ns / PAWLI_NS_PER_MS));
     r->answer_by_ns = PAWLI_NEVER;
-    pawli_call_finish(&r->call, code, NULL, NULL, detail);
+    pawli_operation_finish(&r->call, code, NULL, NULL, detail);
 }
 
 /* Nothing more will come: answer if nobody has, and go. */
@@ -128,21 +128,21 @@ static void end(struct pawli_release *r, int result)
 
     if (result < 0)
         pawli_log(&client->notifier, PAWL_LOG_WARN, "release of %s was not confirmed: %s",
-                  pawli_printable(r->key->name, r->key->name_len, name), pawl_result_text(result));
+                  pawli_printable(r->key->name, r->key->name_len, name), pawl_strerror(result));
     if (result >= 0 && r->held != NULL && r->op == PAWLI_OP_RELEASE)
-        pawli_count(&client->stats.releases);
-    pawli_call_finish(&r->call, result, NULL, NULL, NULL);
+        pawli_stat_inc(&client->stats.releases);
+    pawli_operation_finish(&r->call, result, NULL, NULL, NULL);
     pawli_loop_timer_clear(client->loop, &r->timer);
     pawli_loop_timer_unreserve(client->loop);
     pawli_list_remove(&r->link);
     pawli_client_settled(client);
-    pawli_call_unref(&r->call);
+    pawli_operation_unref(&r->call);
 }
 
 /* The store says that it does not know this id: an earlier try did it, or the lock was lost. */
 static int not_held(const struct pawli_release *r, int count)
 {
-    int lost = r->held == NULL ? PAWL_NOT_OWNER : pawli_held_lost(r->held);
+    int lost = r->held == NULL ? PAWL_NOT_OWNER : pawli_lease_lost(r->held);
 
     if (lost != 0)
         return lost;
@@ -167,11 +167,11 @@ static void released(struct pawli_request *req)
 
     pawli_client_answered(client);
     if (!client->stopped)
-        pawli_line_passed_on(client, &req->answer, req->sent_ns);
+        pawli_wait_queue_passed_on(client, &req->answer, req->sent_ns);
     if (code == PAWL_NOT_OWNER) {
         code = not_held(r, req->answer.count);
         if (r->held != NULL && !ended_since(r, now_ns))
-            pawli_held_missed(r->held, req->answer.count, code);
+            pawli_lease_missed(r->held, req->answer.count, code);
     }
     if ((code == 0 || code == PAWL_STILL_HELD) && r->held != NULL)
         atomic_store(&r->held->count, code == 0 ? 0 : req->answer.count);
@@ -182,12 +182,12 @@ static void released(struct pawli_request *req)
         return;
     }
     r->last_failure = code;
-    pawli_call_note(&r->call, req->answer.detail);
-    if (pawl_result_class(code) == PAWL_CLASS_UNKNOWN)
+    pawli_operation_set_error(&r->call, req->answer.detail);
+    if (pawl_result_class(code) == PAWL_CLASS_INDETERMINATE)
         r->maybe_done = true;
     r->next_ns = now_ns + pawli_backoff_next_ns(&r->backoff);
     if (client->stopped || now_ns >= r->give_up_ns)
-        end(r, PAWL_EUNKNOWN);
+        end(r, PAWL_EINDETERMINATE);
     else
         arm(r);
 }
@@ -202,7 +202,7 @@ static void timer_fired(struct pawli_timer *timer)
     if (now_ns < r->next_ns)
         arm(r);
     else if (now_ns >= r->give_up_ns)
-        end(r, PAWL_EUNKNOWN);
+        end(r, PAWL_EINDETERMINATE);
     else
         send(r);
 }
@@ -217,7 +217,7 @@ static int list(struct pawli_release *r, int64_t valid_until_ns, int64_t lease_m
         return rc;
     r->timer.fire = timer_fired;
     r->next_ns = PAWLI_NEVER;
-    r->valid_ns = pawli_after(valid_until_ns, pawli_margin_ns(lease_ms));
+    r->valid_ns = pawli_add_ns(valid_until_ns, pawli_margin_ns(lease_ms));
     if (r->give_up_ns < r->valid_ns)
         r->give_up_ns = r->valid_ns;
     pawli_client_backoff(client, &r->backoff);
@@ -237,9 +237,9 @@ static void aim(struct pawli_release *r, enum pawli_op op, struct pawli_key *key
 
 /* Until when the store may know the hold, for all that was sent: a renewal or an extend without an
  * answer may have been executed. After a claim that is a lease more. */
-static int64_t maybe_until_ns(const struct pawli_held *held)
+static int64_t maybe_until_ns(const struct pawli_lease *held)
 {
-    const struct pawli_hold *sm = &held->sm;
+    const struct pawli_lease_fsm *sm = &held->sm;
     int64_t extended_ns = held->extend_until_ns;
     int64_t renewed_ns = sm->asked_ns + sm->lease_ms * PAWLI_NS_PER_MS;
 
@@ -260,13 +260,13 @@ static int leave(struct pawli_release *r, int64_t *ret_until_ns, int64_t *ret_le
     *ret_until_ns = pawli_loop_now_ns(r->call.client->loop) + *ret_lease_ms * PAWLI_NS_PER_MS;
     if (lock->held == NULL)
         return 0;
-    r->held = pawli_held_ref(lock->held);
+    r->held = pawli_lease_ref(lock->held);
     *ret_until_ns = r->held->sm.valid_until_ns;
     *ret_lease_ms = r->held->sm.lease_ms;
     r->give_up_ns = maybe_until_ns(r->held);
     if (!pawli_list_empty(&lock->link))
         pawli_lock_leave(lock);
-    return pawli_held_lost(r->held);
+    return pawli_lease_lost(r->held);
 }
 
 static void begin(struct pawli_release *r)
@@ -279,7 +279,7 @@ static void begin(struct pawli_release *r)
     if (rc == PAWL_LOST_REVOKED) {
         /* It stands at the store until its lease ends, or until now. The caller is told the loss at
          * once, and it counts as one; the rest goes on behind. */
-        pawli_call_finish(&r->call, rc, NULL, NULL, NULL);
+        pawli_operation_finish(&r->call, rc, NULL, NULL, NULL);
         r->answer_by_ns = PAWLI_NEVER;
         r->op = PAWLI_OP_CANCEL;
         rc = 0;
@@ -290,9 +290,9 @@ static void begin(struct pawli_release *r)
         send(r);
         return;
     }
-    pawli_call_finish(&r->call, rc, NULL, NULL, pawl_result_text(rc));
+    pawli_operation_finish(&r->call, rc, NULL, NULL, pawl_strerror(rc));
     pawli_client_settled(r->call.client);
-    pawli_call_unref(&r->call);
+    pawli_operation_unref(&r->call);
 }
 
 static void start(struct pawli_task *task)
@@ -300,22 +300,22 @@ static void start(struct pawli_task *task)
     struct pawli_release *r = PAWLI_CONTAINER(task, struct pawli_release, call.start);
     const struct pawl_client *client = r->call.client;
 
-    if (r->call.kind == PAWLI_CALL_DONE_CB && r->call.cb.done == NULL)
+    if (r->call.kind == PAWLI_OPERATION_DONE_CB && r->call.cb.done == NULL)
         r->answer_by_ns = PAWLI_NEVER;
     else
         r->answer_by_ns =
-            pawli_loop_now_ns(client->loop) + client->opts.release_ms * PAWLI_NS_PER_MS;
+            pawli_loop_now_ns(client->loop) + client->opts.release_timeout_ms * PAWLI_NS_PER_MS;
     begin(r);
 }
 
 /* Turn the lock's prepared release into a call. */
-static struct pawli_release *take(struct pawl_lock *lock, enum pawli_call_kind kind)
+static struct pawli_release *take(struct pawl_lock *lock, enum pawli_operation_kind kind)
 {
     struct pawli_release *r = lock->release;
 
     lock->release = NULL;
     /* Cannot fail: sem_init() refuses only values that are too large. */
-    (void)pawli_call_init(&r->call, lock->client, kind, start, call_free);
+    (void)pawli_operation_init(&r->call, lock->client, kind, start, call_free);
     aim(r, PAWLI_OP_RELEASE, lock->key, lock->owner, lock->hold_id);
     r->lock = pawli_lock_ref(lock);
     r->tombstone = lock->tombstone;
@@ -325,7 +325,7 @@ static struct pawli_release *take(struct pawl_lock *lock, enum pawli_call_kind k
 
 void pawli_release_begin(struct pawl_lock *lock)
 {
-    struct pawli_release *r = take(lock, PAWLI_CALL_DONE_CB);
+    struct pawli_release *r = take(lock, PAWLI_OPERATION_DONE_CB);
 
     r->answer_by_ns = PAWLI_NEVER;
     begin(r);
@@ -340,13 +340,13 @@ static struct pawli_release *make(struct pawl_client *client)
 
     if (r == NULL)
         return NULL;
-    (void)pawli_call_init(&r->call, client, PAWLI_CALL_DONE_CB, NULL, call_free);
+    (void)pawli_operation_init(&r->call, client, PAWLI_OPERATION_DONE_CB, NULL, call_free);
     pawli_list_init(&r->link);
     r->answer_by_ns = PAWLI_NEVER;
     return r;
 }
 
-void pawli_release_all(struct pawli_held *held)
+void pawli_release_all(struct pawli_lease *held)
 {
     struct pawli_list *node;
 
@@ -360,16 +360,16 @@ void pawli_release_all(struct pawli_held *held)
          * believe in it. */
         aim(r, PAWLI_OP_CANCEL, held->key, held->owner, lock->hold_id);
         r->tombstone = lock->tombstone;
-        r->held = pawli_held_ref(held);
+        r->held = pawli_lease_ref(held);
         r->give_up_ns = maybe_until_ns(held);
         if (list(r, held->sm.valid_until_ns, held->sm.lease_ms) < 0)
-            pawli_call_unref(&r->call);
+            pawli_operation_unref(&r->call);
         else
             send(r);
     }
 }
 
-void pawli_release_bury(struct pawl_lock *lock, char *entry, size_t entry_len)
+void pawli_release_tombstone(struct pawl_lock *lock, char *entry, size_t entry_len)
 {
     struct pawl_client *client = lock->client;
     struct pawli_release *r = make(client);
@@ -384,7 +384,7 @@ void pawli_release_bury(struct pawl_lock *lock, char *entry, size_t entry_len)
     r->entry = entry;
     r->entry_len = entry_len;
     if (list(r, pawli_loop_now_ns(client->loop) + lease_ms * PAWLI_NS_PER_MS, lease_ms) < 0)
-        pawli_call_unref(&r->call);
+        pawli_operation_unref(&r->call);
     else
         send(r);
 }
@@ -406,7 +406,7 @@ void pawli_releases_up(struct pawl_client *client)
 void pawli_releases_drop(struct pawl_client *client)
 {
     while (!pawli_list_empty(&client->releases))
-        end(PAWLI_CONTAINER(client->releases.next, struct pawli_release, link), PAWL_EUNKNOWN);
+        end(PAWLI_CONTAINER(client->releases.next, struct pawli_release, link), PAWL_EINDETERMINATE);
 }
 
 /* ---- public ---- */
@@ -416,11 +416,11 @@ static int check(struct pawl_lock *lock)
     int rc;
 
     if (lock == NULL)
-        return pawli_fail(PAWL_EUSAGE, "lock is NULL");
+        return pawli_fail(PAWL_EINVAL, "lock is NULL");
     rc = pawli_client_check(lock->client);
     if (rc < 0)
         return rc;
-    return pawli_lock_begin_release(lock) ? 0 : pawli_answer(PAWL_NOT_OWNER);
+    return pawli_lock_begin_release(lock) ? 0 : pawli_status(PAWL_NOT_OWNER);
 }
 
 int pawl_lock_release(struct pawl_lock *lock)
@@ -432,10 +432,10 @@ int pawl_lock_release(struct pawl_lock *lock)
     if (rc != 0)
         return rc;
     client = lock->client;
-    r = take(lock, PAWLI_CALL_SYNC);
+    r = take(lock, PAWLI_OPERATION_SYNC);
     return pawli_client_run(
-        &r->call, pawli_loop_now_ns(client->loop) + client->opts.release_ms * PAWLI_NS_PER_MS,
-        PAWL_EUNKNOWN, NULL, NULL);
+        &r->call, pawli_loop_now_ns(client->loop) + client->opts.release_timeout_ms * PAWLI_NS_PER_MS,
+        PAWL_EINDETERMINATE, NULL, NULL);
 }
 
 int pawl_lock_release_async(struct pawl_lock *lock, pawl_done_cb cb, void *arg)
@@ -444,10 +444,10 @@ int pawl_lock_release_async(struct pawl_lock *lock, pawl_done_cb cb, void *arg)
     int rc = check(lock);
 
     if (rc == PAWL_NOT_OWNER)
-        return pawli_fail(PAWL_EUSAGE, "the lock was released before");
+        return pawli_fail(PAWL_EINVAL, "the lock was released before");
     if (rc != 0)
         return rc;
-    r = take(lock, PAWLI_CALL_DONE_CB);
+    r = take(lock, PAWLI_OPERATION_DONE_CB);
     r->call.cb.done = cb;
     r->call.arg = arg;
     pawli_client_post(lock->client, &r->call.start);
@@ -461,21 +461,21 @@ static void start_detach(struct pawli_task *task)
 
     if (!pawli_list_empty(&r->lock->link))
         pawli_lock_leave(r->lock);
-    pawli_call_finish(&r->call, 0, NULL, NULL, NULL);
+    pawli_operation_finish(&r->call, 0, NULL, NULL, NULL);
     pawli_client_settled(r->call.client);
-    pawli_call_unref(&r->call);
+    pawli_operation_unref(&r->call);
 }
 
 static void free_handle(struct pawl_lock *lock, bool detach)
 {
-    PAWLI_UNCANCELED;
+    PAWLI_NO_THREAD_CANCEL;
     struct pawli_release *r;
 
     if (lock == NULL || pawli_forked(lock->client->generation))
         return;
-    pawli_note_withdraw(&lock->client->notifier, &lock->note);
+    pawli_pending_events_withdraw(&lock->client->notifier, &lock->note);
     if (pawli_lock_begin_release(lock)) {
-        r = take(lock, PAWLI_CALL_DONE_CB);
+        r = take(lock, PAWLI_OPERATION_DONE_CB);
         if (detach)
             r->call.start.run = start_detach;
         pawli_client_post(lock->client, &r->call.start);

@@ -5,7 +5,7 @@
 #include <string.h>
 
 #include "engine/client.h"
-#include "engine/hold.h"
+#include "engine/lease.h"
 #include "util/printable.h"
 
 /* Locks of one request: at about 4 us each a script of this size blocks the server for half a
@@ -39,7 +39,7 @@ struct pawli_round {
     struct pawli_list link; /* in the client's rounds, the newest at the end */
     int64_t at_ns;
     struct pawli_timer timer;
-    struct pawli_held **held; /* NULL: has left */
+    struct pawli_lease **held; /* NULL: has left */
     size_t n;
     size_t room;
 };
@@ -62,14 +62,14 @@ static void round_due(struct pawli_timer *timer)
 
     pawli_list_remove(&round->link); /* nobody joins it any more */
     for (size_t i = 0; i < round->n; i++) {
-        struct pawli_held *held = round->held[i];
+        struct pawli_lease *held = round->held[i];
 
         if (i + FETCH_AHEAD < round->n)
             fetch(round->held[i + FETCH_AHEAD], sizeof *held);
         if (held == NULL)
             continue;
         pawli_round_leave(held);
-        pawli_held_look(held, &now);
+        pawli_lease_evaluate(held, &now);
     }
     round_free(round);
 }
@@ -107,11 +107,11 @@ static struct pawli_round *round_at(struct pawl_client *client, int64_t at_ns)
 static bool has_room(struct pawli_round *round)
 {
     size_t room = round->room == 0 ? 4 : round->room * 2;
-    struct pawli_held **held;
+    struct pawli_lease **held;
 
     if (round->n < round->room)
         return true;
-    held = (struct pawli_held **)realloc((void *)round->held, room * sizeof *held);
+    held = (struct pawli_lease **)realloc((void *)round->held, room * sizeof *held);
     if (held == NULL)
         return false;
     round->held = held;
@@ -119,7 +119,7 @@ static bool has_room(struct pawli_round *round)
     return true;
 }
 
-bool pawli_round_join(struct pawli_held *held, int64_t at_ns)
+bool pawli_round_join(struct pawli_lease *held, int64_t at_ns)
 {
     struct pawli_round *round = round_at(held->client, at_ns);
 
@@ -131,7 +131,7 @@ bool pawli_round_join(struct pawli_held *held, int64_t at_ns)
     return true;
 }
 
-void pawli_round_leave(struct pawli_held *held)
+void pawli_round_leave(struct pawli_lease *held)
 {
     if (held->round != NULL)
         held->round->held[held->place] = NULL;
@@ -148,53 +148,53 @@ void pawli_rounds_drop(struct pawl_client *client)
 
 /* More than half of the lease after the one before. Not where a short lease took the place of a
  * longer one, of which there is enough left. */
-static bool is_late(const struct pawli_hold *sm, int64_t now_ns)
+static bool is_late(const struct pawli_lease_fsm *sm, int64_t now_ns)
 {
     int64_t half_ns = sm->lease_ms * PAWLI_NS_PER_MS / 2;
 
     return now_ns - sm->last_renewed_ns > half_ns && sm->valid_until_ns - now_ns < half_ns;
 }
 
-static void count_renewal(struct pawli_held *held, bool late, int64_t now_ns, int code)
+static void count_renewal(struct pawli_lease *held, bool late, int64_t now_ns, int code)
 {
     struct pawl_client *client = held->client;
     int64_t left_ms = (held->sm.valid_until_ns - now_ns) / PAWLI_NS_PER_MS;
     enum pawl_log_level level = code != 0 || late ? PAWL_LOG_WARN : PAWL_LOG_DEBUG;
     char name[PAWLI_PRINTABLE_LEN];
 
-    pawli_count(code == 0 ? &client->stats.renewals : &client->stats.failed_renewals);
+    pawli_stat_inc(code == 0 ? &client->stats.renewals : &client->stats.failed_renewals);
     if (code == 0 && late)
-        pawli_count(&client->stats.late_renewals);
-    if (!pawli_logs(&client->notifier, level))
+        pawli_stat_inc(&client->stats.late_renewals);
+    if (!pawli_log_enabled(&client->notifier, level))
         return;
     pawli_log(&client->notifier, level, "renewal of %s %s%s; %lld ms of %lld ms left",
               pawli_printable(held->key->name, held->key->name_len, name),
               code == 0 ? (late ? "came late" : "done") : "failed: ",
-              code == 0 ? "" : pawl_result_text(code), (long long)left_ms,
+              code == 0 ? "" : pawl_strerror(code), (long long)left_ms,
               (long long)held->sm.lease_ms);
 }
 
 /* A renewal of @held was answered: code 0, PAWL_LOST_... or a failure. */
-static void renewed(struct pawli_held *held, int64_t sent_ns, int64_t now_ns, int code,
-                    int64_t pttl_ms)
+static void renewed(struct pawli_lease *held, int64_t sent_ns, int64_t now_ns, int code,
+                    int64_t ttl_ms)
 {
-    struct pawli_hold_event ev = { .kind = PAWLI_HOLD_FAILED,
+    struct pawli_lease_fsm_event ev = { .kind = PAWLI_LEASE_FAILED,
                                    .now_ns = now_ns,
                                    .sent_ns = sent_ns,
-                                   .pttl_ms = pttl_ms,
+                                   .ttl_ms = ttl_ms,
                                    .code = code };
     bool late = is_late(&held->sm, now_ns);
     bool live = !pawli_list_empty(&held->link);
 
     if (code == 0) {
-        ev.kind = PAWLI_HOLD_RENEWED;
-        ev.exact = pawli_held_confirmed(held, sent_ns);
+        ev.kind = PAWLI_LEASE_RENEWED;
+        ev.exact = pawli_lease_confirmed(held, sent_ns);
         if (atomic_load_explicit(&held->doubt, memory_order_relaxed))
             atomic_store(&held->doubt, false);
     } else if (pawl_is_lost(code)) {
-        ev.kind = PAWLI_HOLD_REFUSED;
+        ev.kind = PAWLI_LEASE_REFUSED;
     }
-    pawli_held_step(held, &ev);
+    pawli_lease_step(held, &ev);
     if (live && !pawl_is_lost(code))
         count_renewal(held, late, now_ns, code);
 }
@@ -208,12 +208,12 @@ static void batch_done(struct pawli_request *req)
     pawli_client_answered(batch->client);
     for (size_t i = 0; i < batch->n; i++) {
         struct pawli_renewal *r = &batch->renewal[i];
-        struct pawli_held *held = r->arg;
+        struct pawli_lease *held = r->arg;
 
         if (i + FETCH_AHEAD < batch->n)
             fetch(batch->renewal[i + FETCH_AHEAD].arg, sizeof *held);
-        renewed(held, req->sent_ns, now_ns, failure != 0 ? failure : r->code, r->pttl_ms);
-        pawli_held_unref(held);
+        renewed(held, req->sent_ns, now_ns, failure != 0 ? failure : r->code, r->ttl_ms);
+        pawli_lease_unref(held);
     }
     free(batch);
 }
@@ -224,7 +224,7 @@ static void fail_due(struct pawl_client *client)
     struct pawli_list *node = pawli_list_pop(&client->renewals_due);
 
     while (node != NULL) {
-        renewed(PAWLI_CONTAINER(node, struct pawli_held, due), 0, pawli_loop_now_ns(client->loop),
+        renewed(PAWLI_CONTAINER(node, struct pawli_lease, due), 0, pawli_loop_now_ns(client->loop),
                 PAWL_ENOMEM, 0);
         node = pawli_list_pop(&client->renewals_due);
     }
@@ -238,7 +238,7 @@ static bool has_next(const struct pawl_client *client, const struct batch *batch
     if (node == &client->renewals_due || batch->n == BATCH_MAX)
         return false;
     return batch->n == 0 || !client->backend->one_slot(client->node) ||
-           PAWLI_CONTAINER(node, struct pawli_held, due)->key->slot == batch->renewal[0].key->slot;
+           PAWLI_CONTAINER(node, struct pawli_lease, due)->key->slot == batch->renewal[0].key->slot;
 }
 
 static void send_batch(struct pawl_client *client)
@@ -253,7 +253,7 @@ static void send_batch(struct pawl_client *client)
     batch->n = 0;
     while (has_next(client, batch)) {
         struct pawli_list *node = client->renewals_due.next;
-        struct pawli_held *held = PAWLI_CONTAINER(node, struct pawli_held, due);
+        struct pawli_lease *held = PAWLI_CONTAINER(node, struct pawli_lease, due);
         struct pawli_renewal *r = &batch->renewal[batch->n++];
 
         pawli_list_remove(node);
@@ -263,9 +263,9 @@ static void send_batch(struct pawl_client *client)
         fetch(r->owner, PAWLI_ID_LEN);
         r->token = held->token;
         r->lease_ms = held->sm.lease_ms;
-        r->arg = pawli_held_ref(held);
-        r->code = PAWL_EUNKNOWN;
-        r->pttl_ms = 0;
+        r->arg = pawli_lease_ref(held);
+        r->code = PAWL_EINDETERMINATE;
+        r->ttl_ms = 0;
     }
     memset(&batch->req, 0, sizeof batch->req);
     batch->req.op = PAWLI_OP_RENEW;

@@ -7,12 +7,12 @@
 #include <stdint.h>
 
 struct pawl_client;
-struct pawli_held;
+struct pawli_lease;
 
 /* Have the hold looked at at @at_ns together with others: cheaper than a timer for each where there
  * are many. False: no memory, so take its timer. */
-bool pawli_round_join(struct pawli_held *held, int64_t at_ns);
-void pawli_round_leave(struct pawli_held *held);
+bool pawli_round_join(struct pawli_lease *held, int64_t at_ns);
+void pawli_round_leave(struct pawli_lease *held);
 /* Forget the rounds of a client that has no holds any more. */
 void pawli_rounds_drop(struct pawl_client *client);
 

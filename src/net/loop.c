@@ -47,7 +47,7 @@ struct pawli_loop {
 static void timer_ready(struct pawli_watch *watch, unsigned what)
 {
     (void)what;
-    pawli_event_fd_lower(watch->fd);
+    pawli_event_fd_clear(watch->fd);
     watch->loop->armed_ns = PAWLI_NEVER;
 }
 
@@ -57,7 +57,7 @@ static void wake_ready(struct pawli_watch *watch, unsigned what)
 
     (void)what;
     pthread_mutex_lock(&loop->mu);
-    pawli_event_fd_lower(watch->fd);
+    pawli_event_fd_clear(watch->fd);
     loop->woken = false;
     pthread_mutex_unlock(&loop->mu);
 }
@@ -155,7 +155,7 @@ void pawli_loop_free(struct pawli_loop *loop)
         close(loop->outer_fd);
     if (loop->base != NULL)
         event_base_free(loop->base);
-    pawli_timers_done(&loop->timers);
+    pawli_timers_destroy(&loop->timers);
     pthread_mutex_destroy(&loop->mu);
     free(loop);
 }
@@ -303,7 +303,7 @@ static void wake_locked(struct pawli_loop *loop)
     if (!loop->asleep || loop->woken)
         return;
     loop->woken = true;
-    pawli_event_fd_raise(loop->wake_watch.fd);
+    pawli_event_fd_signal(loop->wake_watch.fd);
 }
 
 void pawli_loop_post(struct pawli_loop *loop, struct pawli_task *task)

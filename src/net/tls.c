@@ -14,7 +14,7 @@
 #include <pawl.h>
 
 #include "net/loop.h"
-#include "net/openssl_use.h"
+#include "net/openssl_guard.h"
 
 struct tls {
     SSL *ssl;
@@ -142,7 +142,7 @@ static int load_files(struct pawli_stream *stream, SSL_CTX *ctx,
         if (SSL_CTX_load_verify_file(ctx, config->ca_file) != 1)
             return fail_file(stream, "ca_file", config->ca_file);
     } else if (!config->insecure) {
-        void *roots = pawli_roots_now(config->roots);
+        void *roots = pawli_trust_store_get(config->roots);
 
         if (roots == NULL)
             return PAWL_ENOMEM;

@@ -2,13 +2,13 @@
 #ifndef PAWLI_NET_TLS_H
 #define PAWLI_NET_TLS_H
 
-#include "net/roots.h"
+#include "net/trust_store.h"
 #include "net/stream.h"
 
 struct pawli_tls_config {
     const char *server_name; /* host name or address that the certificate must carry */
     const char *ca_file;     /* NULL: the system's authorities */
-    struct pawli_roots *roots; /* these; used without ca_file only */
+    struct pawli_trust_store *roots; /* these; used without ca_file only */
     const char *cert_file;   /* with key_file; NULL: none */
     const char *key_file;
     bool insecure;           /* accept any certificate */

@@ -18,7 +18,7 @@ void pawli_arena_init(struct pawli_arena *arena, size_t limit)
     *arena = (struct pawli_arena){ .limit = limit };
 }
 
-void pawli_arena_done(struct pawli_arena *arena)
+void pawli_arena_destroy(struct pawli_arena *arena)
 {
     struct pawli_arena_block *block = arena->block;
 
@@ -50,7 +50,7 @@ static struct pawli_arena_block *add_block(struct pawli_arena *arena, size_t siz
     return block;
 }
 
-void *pawli_arena_get(struct pawli_arena *arena, size_t size)
+void *pawli_arena_alloc(struct pawli_arena *arena, size_t size)
 {
     struct pawli_arena_block *block = arena->block;
     void *object;
@@ -74,7 +74,7 @@ void pawli_arena_reset(struct pawli_arena *arena)
     if (block == NULL)
         return;
     if (block->next != NULL || block->room > BLOCK_ROOM)
-        pawli_arena_done(arena);
+        pawli_arena_destroy(arena);
     else
         block->used = 0;
 }

@@ -14,9 +14,9 @@ struct pawli_arena {
 
 /* No memory is taken before the first object. */
 void pawli_arena_init(struct pawli_arena *arena, size_t limit);
-void pawli_arena_done(struct pawli_arena *arena);
+void pawli_arena_destroy(struct pawli_arena *arena);
 /* @size bytes, aligned for any type, not zeroed. NULL: out of memory, or past the limit. */
-void *pawli_arena_get(struct pawli_arena *arena, size_t size);
+void *pawli_arena_alloc(struct pawli_arena *arena, size_t size);
 /* Give all objects back; a moderate piece of memory is kept for the next ones. */
 void pawli_arena_reset(struct pawli_arena *arena);
 

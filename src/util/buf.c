@@ -16,7 +16,7 @@ void pawli_buf_init(struct pawli_buf *buf)
     memset(buf, 0, sizeof *buf);
 }
 
-void pawli_buf_done(struct pawli_buf *buf)
+void pawli_buf_destroy(struct pawli_buf *buf)
 {
     /* A login may have passed through. */
     if (buf->data != NULL)
@@ -42,7 +42,7 @@ static int grow(struct pawli_buf *buf, size_t need)
         return PAWL_ENOMEM;
     if (len > 0)
         memcpy(data, pawli_buf_data(buf), len);
-    pawli_buf_done(buf);
+    pawli_buf_destroy(buf);
     buf->data = data;
     buf->end = len;
     buf->room = room;
@@ -50,7 +50,7 @@ static int grow(struct pawli_buf *buf, size_t need)
 }
 
 /* What pawli_buf_reserve() does when there is not enough room behind the data. */
-char *pawli_buf_make_room(struct pawli_buf *buf, size_t len)
+char *pawli_buf_grow(struct pawli_buf *buf, size_t len)
 {
     size_t used = pawli_buf_len(buf);
 
@@ -67,7 +67,7 @@ char *pawli_buf_make_room(struct pawli_buf *buf, size_t len)
     return buf->data + buf->end;
 }
 
-void pawli_buf_take(struct pawli_buf *buf, size_t len)
+void pawli_buf_consume(struct pawli_buf *buf, size_t len)
 {
     assert(len <= pawli_buf_len(buf));
     buf->start += len;
@@ -80,7 +80,7 @@ void pawli_buf_take(struct pawli_buf *buf, size_t len)
 void pawli_buf_clear(struct pawli_buf *buf)
 {
     if (buf->room > ROOM_KEPT)
-        pawli_buf_done(buf);
+        pawli_buf_destroy(buf);
     buf->start = 0;
     buf->end = 0;
 }

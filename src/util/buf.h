@@ -13,21 +13,21 @@ struct pawli_buf {
 };
 
 void pawli_buf_init(struct pawli_buf *buf);
-void pawli_buf_done(struct pawli_buf *buf);
-char *pawli_buf_make_room(struct pawli_buf *buf, size_t len);
-void pawli_buf_take(struct pawli_buf *buf, size_t len);
+void pawli_buf_destroy(struct pawli_buf *buf);
+char *pawli_buf_grow(struct pawli_buf *buf, size_t len);
+void pawli_buf_consume(struct pawli_buf *buf, size_t len);
 void pawli_buf_clear(struct pawli_buf *buf); /* empty, keeps a moderate allocation */
 
 /* Make room for @len more bytes and return where they go, NULL if out of memory: then the buffer is
- * unchanged. Say with pawli_buf_grew() how many were written. */
+ * unchanged. Say with pawli_buf_commit() how many were written. */
 static inline char *pawli_buf_reserve(struct pawli_buf *buf, size_t len)
 {
     if (buf->data != NULL && len <= buf->room - buf->end)
         return buf->data + buf->end;
-    return pawli_buf_make_room(buf, len);
+    return pawli_buf_grow(buf, len);
 }
 
-static inline void pawli_buf_grew(struct pawli_buf *buf, size_t len)
+static inline void pawli_buf_commit(struct pawli_buf *buf, size_t len)
 {
     assert(len <= buf->room - buf->end);
     buf->end += len;

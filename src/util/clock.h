@@ -22,7 +22,7 @@ extern const struct pawli_clock pawli_system_clock;
 int64_t pawli_clock_offset_ns(const struct pawli_clock *clock);
 
 /* a + b that sticks at PAWLI_NEVER instead of overflowing; b >= 0. */
-static inline int64_t pawli_after(int64_t a, int64_t b)
+static inline int64_t pawli_add_ns(int64_t a, int64_t b)
 {
     return a > PAWLI_NEVER - b ? PAWLI_NEVER : a + b;
 }

@@ -16,18 +16,18 @@ int pawli_event_fd(void)
     return eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC);
 }
 
-void pawli_event_fd_raise(int fd)
+void pawli_event_fd_signal(int fd)
 {
-    PAWLI_UNCANCELED;
+    PAWLI_NO_THREAD_CANCEL;
     const uint64_t one = 1;
 
     while (write(fd, &one, sizeof one) < 0 && errno == EINTR)
         ;
 }
 
-void pawli_event_fd_lower(int fd)
+void pawli_event_fd_clear(int fd)
 {
-    PAWLI_UNCANCELED;
+    PAWLI_NO_THREAD_CANCEL;
     uint64_t n;
 
     while (read(fd, &n, sizeof n) < 0 && errno == EINTR)

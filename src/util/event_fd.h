@@ -6,8 +6,8 @@
 int pawli_event_fd(void);
 
 /* Both may be called with a mutex held: a thread that is canceled does not end in them. */
-void pawli_event_fd_raise(int fd);
+void pawli_event_fd_signal(int fd);
 /* Also of a timerfd that has fired. */
-void pawli_event_fd_lower(int fd);
+void pawli_event_fd_clear(int fd);
 
 #endif

@@ -12,7 +12,7 @@ void pawli_map_init(struct pawli_map *map)
     map->n = 0;
 }
 
-void pawli_map_done(struct pawli_map *map)
+void pawli_map_destroy(struct pawli_map *map)
 {
     free(map->bucket);
     pawli_map_init(map);

@@ -17,7 +17,7 @@ struct pawli_map {
 };
 
 void pawli_map_init(struct pawli_map *map);
-void pawli_map_done(struct pawli_map *map); /* the nodes are the caller's */
+void pawli_map_destroy(struct pawli_map *map); /* the nodes are the caller's */
 
 /* FNV-1a of @len bytes, going on from @hash; begin with PAWLI_HASH_START. */
 #define PAWLI_HASH_START UINT64_C(0xcbf29ce484222325)

@@ -13,7 +13,7 @@
 
 int pawli_random_bytes(void *ret_bytes, size_t len)
 {
-    PAWLI_UNCANCELED;
+    PAWLI_NO_THREAD_CANCEL;
     unsigned char *at = ret_bytes;
 
     while (len > 0) {

@@ -29,7 +29,7 @@ static int create(pthread_t *ret_thread, void *(*run)(void *arg), void *arg)
     return err;
 }
 
-void pawli_signals_hold(sigset_t *ret_before)
+void pawli_signals_block(sigset_t *ret_before)
 {
     sigset_t blocked;
 
@@ -39,7 +39,7 @@ void pawli_signals_hold(sigset_t *ret_before)
     pthread_sigmask(SIG_SETMASK, &blocked, ret_before);
 }
 
-void pawli_signals_pass(const sigset_t *before)
+void pawli_signals_restore(const sigset_t *before)
 {
     pthread_sigmask(SIG_SETMASK, before, NULL);
 }
@@ -49,15 +49,15 @@ int pawli_thread_start(void *(*run)(void *arg), void *arg, pthread_t *ret_thread
     sigset_t before;
     int err;
 
-    pawli_signals_hold(&before);
+    pawli_signals_block(&before);
     err = create(ret_thread, run, arg);
-    pawli_signals_pass(&before);
+    pawli_signals_restore(&before);
     if (err != 0)
         return PAWL_ESYSTEM;
     return 0;
 }
 
-int pawli_uncancelable(void)
+int pawli_cancel_disable(void)
 {
     int before = PTHREAD_CANCEL_ENABLE;
 
@@ -65,14 +65,14 @@ int pawli_uncancelable(void)
     return before;
 }
 
-void pawli_cancelable_again(const int *before)
+void pawli_cancel_restore(const int *before)
 {
     int disabled;
 
     (void)pthread_setcancelstate(*before, &disabled);
 }
 
-struct timespec pawli_moment_in(int64_t ns)
+struct timespec pawli_monotonic_after(int64_t ns)
 {
     struct timespec when;
 

@@ -13,21 +13,21 @@
  * PAWL_ESYSTEM. */
 int pawli_thread_start(void *(*run)(void *arg), void *arg, pthread_t *ret_thread);
 
-/* Until pawli_signals_pass() no handler of the program runs on this thread, but for those of its
+/* Until pawli_signals_restore() no handler of the program runs on this thread, but for those of its
  * own faults. What came meanwhile is delivered then, so no mutex may be locked there. */
-void pawli_signals_hold(sigset_t *ret_before);
-void pawli_signals_pass(const sigset_t *before);
+void pawli_signals_block(sigset_t *ret_before);
+void pawli_signals_restore(const sigset_t *before);
 
 /* At the head of a call: until it returns, pthread_cancel() waits. In mid-call a thread would leave
  * a mutex locked, the loop to nobody, or a grant that is renewed for nobody. */
-#define PAWLI_UNCANCELED                                                                          \
-    __attribute__((unused, cleanup(pawli_cancelable_again))) int cancel_before_ =                 \
-        pawli_uncancelable()
+#define PAWLI_NO_THREAD_CANCEL                                                                          \
+    __attribute__((unused, cleanup(pawli_cancel_restore))) int cancel_before_ =                 \
+        pawli_cancel_disable()
 
-int pawli_uncancelable(void);
-void pawli_cancelable_again(const int *before);
+int pawli_cancel_disable(void);
+void pawli_cancel_restore(const int *before);
 
 /* In @ns from now, on CLOCK_MONOTONIC: for what waits until a moment. @ns >= 0. */
-struct timespec pawli_moment_in(int64_t ns);
+struct timespec pawli_monotonic_after(int64_t ns);
 
 #endif

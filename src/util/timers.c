@@ -16,7 +16,7 @@ void pawli_timers_init(struct pawli_timers *timers)
     memset(timers, 0, sizeof *timers);
 }
 
-void pawli_timers_done(struct pawli_timers *timers)
+void pawli_timers_destroy(struct pawli_timers *timers)
 {
     for (size_t i = 0; i < timers->n; i++)
         timers->heap[i].timer->pos = 0;
@@ -105,7 +105,7 @@ void pawli_timers_set(struct pawli_timers *timers, struct pawli_timer *timer, in
     /* Set while firing and due already: the smallest step past this run makes it wait for the
      * next one, so that a timer that re-arms itself in the past cannot hold up the loop. */
     if (timers->running && at_ns <= timers->run_ns)
-        at_ns = pawli_after(timers->run_ns, 1);
+        at_ns = pawli_add_ns(timers->run_ns, 1);
     if (timer->pos == 0) {
         assert(timers->n < timers->room);
         timer->pos = ++timers->n;

@@ -28,7 +28,7 @@ struct pawli_timers {
 };
 
 void pawli_timers_init(struct pawli_timers *timers);
-void pawli_timers_done(struct pawli_timers *timers);
+void pawli_timers_destroy(struct pawli_timers *timers);
 
 /* Make room for @n timers in all, so that pawli_timers_set() cannot fail for them. Call it when
  * an object that embeds a timer is made, with the number of such objects. 0 or PAWL_ENOMEM. */

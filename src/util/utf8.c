@@ -23,7 +23,7 @@ size_t pawli_utf8_read(const char *text, size_t len, uint32_t *ret_point)
     return n;
 }
 
-bool pawli_utf8_acts(uint32_t point)
+bool pawli_utf8_is_control(uint32_t point)
 {
     return point < 0x20 || (point >= 0x7f && point < 0xa0) || point == 0x200e || point == 0x200f ||
            (point >= 0x2028 && point <= 0x202e) || (point >= 0x2066 && point <= 0x2069) ||

@@ -12,6 +12,6 @@ size_t pawli_utf8_read(const char *text, size_t len, uint32_t *ret_point);
 
 /* Would a terminal or a log act on it instead of showing it? Controls, ends of lines, and marks
  * that turn the direction of writing. */
-bool pawli_utf8_acts(uint32_t point);
+bool pawli_utf8_is_control(uint32_t point);
 
 #endif

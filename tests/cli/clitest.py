@@ -65,7 +65,7 @@ def queued(redis, key="k"):
     return sum(redis("ZCOUNT", name, 0, "3e15") for name in names)
 
 
-def keeper_of(redis, key="k"):
+def supervisor_of(redis, key="k"):
     """The process of pawl run that holds the lock: the child of the one that was started."""
     return int(redis("HGET", key, "@w").split()[1])
 

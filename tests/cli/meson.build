@@ -20,8 +20,8 @@ cli_tests = [
 
 tree_probe = executable('tree_probe',
   'tree_probe.c',
-  '../../cli/process.c',
-  '../../cli/run_tree.c',
+  '../../cli/common/process.c',
+  '../../cli/run/process_tree.c',
   include_directories: include_directories('../../cli'),
   dependencies: libpawl_dep)
 

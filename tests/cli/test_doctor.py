@@ -231,7 +231,7 @@ def test_production_asks_what_no_tool_can_see():
 
 def test_a_held_lock():
     with Redis() as redis:
-        assert levels(examine(redis, "k"))["PAWL_FREE"] == "ok"
+        assert levels(examine(redis, "k"))["PAWL_NOT_LOCKED"] == "ok"
         with started(redis, "run", "k", "--", "sleep", "60") as run:
             await_true(lambda: redis("EXISTS", "k"), "held")
             for symptom in ("stuck", "oversold", "twice", "never"):

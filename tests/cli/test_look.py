@@ -153,8 +153,8 @@ def test_show_verdicts():
             redis("PERSIST", "k")
             assert verdict() == "no-expiry" and "ALARM" in pawl(redis, "show", "k").out
             redis("PEXPIRE", "k", "30000")
-            keeper = int(redis("HGET", "k", "@w").split()[1])
-            os.kill(keeper, signal.SIGKILL)
+            supervisor = int(redis("HGET", "k", "@w").split()[1])
+            os.kill(supervisor, signal.SIGKILL)
             run.wait(5)
             assert verdict() == "dead"
             redis("HSET", "k", "f" * 32, "1")

@@ -102,8 +102,8 @@ def test_how_long():
             look(redis, 12, "order:1")
         with held(redis, "--lease", "300ms", "order:2"):
             look(redis, 13, "order:2")
-        with held(redis, "order:3") as (run, keeper):
-            os.kill(keeper, signal.SIGKILL)
+        with held(redis, "order:3") as (run, supervisor):
+            os.kill(supervisor, signal.SIGKILL)
             run.wait(10)
             look(redis, 15, "order:3")
         with started(redis, "hold", "--for-pid", str(os.getpid()), "--lease", "8s",

@@ -71,7 +71,7 @@ def test_bench_measures_beside_the_raw_limits():
     with Redis() as redis:
         done = pawl(redis, "bench", "--seconds", "1", "--locks", "200", "--json")
         rows = {row["what"]: row for row in json.loads(done.out)}
-        assert done.code == 0 and set(rows) == {"ping", "set-del", "pair", "hand-over", "many"}
+        assert done.code == 0 and set(rows) == {"ping", "set-del", "pair", "handoff", "many"}
         assert all(row["n"] > 10 and row["p50_ms"] <= row["p99_ms"] for row in rows.values())
         assert rows["many"]["n"] == 200
         done = pawl(redis, "bench", "--seconds", "1", "--locks", "10")

@@ -9,7 +9,7 @@ import time
 import unittest
 
 from clitest import (BUSY, PAWL, SLOW, UNREACHABLE, USAGE, Redis, alive, await_text, await_true,
-                     environment, folder, full_pipe, held, keeper_of, parent_of, pawl, queued,
+                     environment, folder, full_pipe, held, supervisor_of, parent_of, pawl, queued,
                      read_file, run_tests, start, started, state_of)
 
 SHOW = r"""
@@ -217,7 +217,7 @@ def test_the_deadline_is_when_the_job_is_told_to_stop():
         assert 86300 < left() < 86401
         assert 9 - 2 < left("--max-hold", "9s") < 9.1  # and the lease is shorter by itself
         assert left("--max-hold", "none") is None
-        # A lease of 30 s less the grace of 5 s, also after a hand-over, which begins with less.
+        # A lease of 30 s less the grace of 5 s, also after a handoff, which begins with less.
         assert 22 < left("--no-renew") < 25
         with started(redis, "run", "k", "--", "sleep", "60") as first:
             await_true(lambda: held(redis), "held")
@@ -315,8 +315,8 @@ def test_exit_codes_right_among_orphans():
             assert pawl(redis, "run", "k", "--", "sh", "-c", line).code == 9
 
 
-def keeper_outside(outer):
-    """The keeper's number as it is here, not in the namespace below unshare."""
+def supervisor_outside(outer):
+    """The supervisor's number as it is here, not in the namespace below unshare."""
     def child(pid):
         return int(read_file(f"/proc/{pid}/task/{pid}/children").split()[0])
     return child(child(outer.pid))
@@ -338,7 +338,7 @@ def test_as_process_1_it_reaps():
                 ["unshare", "--fork", "--pid", "--mount-proc", PAWL, "run", "k", "--", "sh", "-c",
                  f"echo x >{top}/in; exec sleep 60"], env=environment(redis)) as outer:
             await_text(f"{top}/in")
-            os.kill(parent_of(keeper_outside(outer)), signal.SIGTERM)
+            os.kill(parent_of(supervisor_outside(outer)), signal.SIGTERM)
             assert outer.wait(5) == 143 and not held(redis)
 
 
@@ -395,7 +395,7 @@ def test_a_note_that_nobody_reads_keeps_no_lock_held():
         with started(redis, "hold", "--for-pid", str(work.pid), "k", stderr=stderr) as hold:
             await_note(redis)
             first.communicate()
-            await_true(lambda: keeper_of(redis) == hold.pid, "its turn")
+            await_true(lambda: supervisor_of(redis) == hold.pid, "its turn")
             work.communicate()
             await_true(lambda: not held(redis), "given back")
             assert "waiting for 'k': held by" in read_all()

@@ -7,7 +7,7 @@ import signal
 import unittest
 
 from clitest import (BUILD, LOST, REFUSED, Redis, alive, await_true, environment, folder, held,
-                     keeper_of, pids_in, read_file, run_tests, started, state_of)
+                     supervisor_of, pids_in, read_file, run_tests, started, state_of)
 
 SHIM = os.path.join(BUILD, "tests", "cli", "libcalls_shim.so")
 # What may happen to them.
@@ -89,13 +89,13 @@ def test_while_the_lock_is_lost():
     each_call_fails(LOST, "stopping the job: ", lambda redis, job: redis("DEL", "k"), lease_ms=600)
 
 
-def test_while_the_keeper_is_killed():
+def test_while_the_supervisor_is_killed():
     each_call_fails(LOST, "the process that holds the lock was killed",
-                    lambda redis, job: os.kill(keeper_of(redis), signal.SIGKILL))
+                    lambda redis, job: os.kill(supervisor_of(redis), signal.SIGKILL))
 
 
 def test_a_job_does_not_begin_once_its_lock_is_over():
-    """The keeper stands still between the grant and the job."""
+    """The supervisor stands still between the grant and the job."""
     if os.environ.get("PAWL_SANITIZE"):
         raise unittest.SkipTest("nothing can be preloaded before a sanitizer")
     with Redis() as redis, folder() as top:
@@ -112,12 +112,12 @@ def test_a_job_does_not_begin_once_its_lock_is_over():
         fork = [line for line in read_file(calls).splitlines() if " fork " in line][-1]
         with run(f"{fork.strip()} stop") as late:
             await_true(lambda: held(redis), "granted")
-            keeper = keeper_of(redis)
-            await_true(lambda: state_of(keeper) == "T", "stopped")
+            supervisor = supervisor_of(redis)
+            await_true(lambda: state_of(supervisor) == "T", "stopped")
             await_true(lambda: not held(redis), "the lease is over")
-            os.kill(keeper, signal.SIGCONT)
+            os.kill(supervisor, signal.SIGCONT)
             _, err = late.communicate(timeout=10)
-        # Who notices first, the child or the keeper, has his own words for it.
+        # Who notices first, the child or the supervisor, has his own words for it.
         told = b"lock" in err or b"lost" in err
         assert late.returncode == LOST and told, (late.returncode, err)
         assert not os.path.exists(mark)

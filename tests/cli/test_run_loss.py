@@ -9,7 +9,7 @@ import sys
 import time
 
 from clitest import (LOST, MAX_HOLD, SLOW, Redis, alive, await_renewals, await_text, await_true,
-                     folder, full_pipe, held, keeper_of, pawl, pids_in, queued, read_file,
+                     folder, full_pipe, held, supervisor_of, pawl, pids_in, queued, read_file,
                      run_tests, started, state_of)
 
 # Trees that get away from whoever kills one process or one group only.
@@ -64,7 +64,7 @@ def test_a_job_whose_first_thread_has_ended_is_stopped():
             await_text(pids)
             redis("DEL", "k")
             assert run.wait(5) == LOST
-            assert b"does not answer" not in run.stderr.read()  # the keeper could end it
+            assert b"does not answer" not in run.stderr.read()  # the supervisor could end it
 
 
 def test_the_whole_tree_goes_before_the_lease_when_the_store_does():
@@ -152,10 +152,10 @@ def test_sigkill_of_pawl_takes_the_whole_tree():
             await_true(lambda: not redis("EXISTS", "k"), "the lock is given back", 3)
 
 
-def test_sigkill_of_the_keeper_takes_the_whole_tree():
+def test_sigkill_of_the_supervisor_takes_the_whole_tree():
     with Redis() as redis:
         for run, pids, name in each_tree(redis):
-            os.kill(keeper_of(redis), signal.SIGKILL)
+            os.kill(supervisor_of(redis), signal.SIGKILL)
             assert run.wait(5) == LOST, name
             assert not [pid for pid in pids_in(pids) if alive(pid)], name
             redis("DEL", "k")
@@ -167,9 +167,9 @@ def test_sigkill_of_both_takes_the_job():
         with started(redis, "run", "k", "--", "sh", "-c",
                      f"echo $$ >{pids}; exec sleep 300") as run:
             await_text(pids)
-            keeper = keeper_of(redis)
+            supervisor = supervisor_of(redis)
             os.kill(run.pid, signal.SIGSTOP)
-            os.kill(keeper, signal.SIGKILL)
+            os.kill(supervisor, signal.SIGKILL)
             run.kill()
             await_true(lambda: not alive(pids_in(pids)[0]), "the job went", 3)
 
@@ -188,7 +188,7 @@ def test_pawl_stopped_the_lock_stays_held():
             assert run.wait(5) == 143
 
 
-def test_keeper_frozen_the_job_goes_before_the_next_one_starts():
+def test_supervisor_frozen_the_job_goes_before_the_next_one_starts():
     with Redis() as redis, folder() as top:
         pids, log = os.path.join(top, "pids"), os.path.join(top, "log")
         with started(redis, "run", "--lease", "1s", "k", "--", "bash", "-c",
@@ -196,7 +196,7 @@ def test_keeper_frozen_the_job_goes_before_the_next_one_starts():
             await_text(pids)
             with started(redis, "run", "k", "--", "sh", "-c", f"echo in >{log}; sleep 60"):
                 await_true(lambda: queued(redis), "the next one waits")
-                os.kill(keeper_of(redis), signal.SIGSTOP)
+                os.kill(supervisor_of(redis), signal.SIGSTOP)
                 while not read_file(log):
                     left = [pid for pid in pids_in(pids) if alive(pid)]
                     time.sleep(0.002)
@@ -204,14 +204,14 @@ def test_keeper_frozen_the_job_goes_before_the_next_one_starts():
                 assert run.wait(5) == LOST
 
 
-def test_signals_that_a_frozen_keeper_does_not_take_save_no_job():
+def test_signals_that_a_frozen_supervisor_does_not_take_save_no_job():
     """As from a terminal while the mouse pulls at its edge."""
     with Redis() as redis, folder() as top:
         pids = os.path.join(top, "pids")
         with started(redis, "run", "--lease", "3s", "k", "--", "sh", "-c",
                      f"echo $$ >{pids}; exec sleep 300") as run:
             await_text(pids)
-            os.kill(keeper_of(redis), signal.SIGSTOP)
+            os.kill(supervisor_of(redis), signal.SIGSTOP)
             while held(redis):
                 run.send_signal(signal.SIGWINCH)
             assert not alive(pids_in(pids)[0]), "the job ran without the lock"

@@ -10,7 +10,7 @@ import subprocess
 import threading
 import time
 
-from clitest import (SLOW, Redis, await_true, folder, held, keeper_of, parent_of, read_file,
+from clitest import (SLOW, Redis, await_true, folder, held, supervisor_of, parent_of, read_file,
                      run_tests, started)
 
 SECONDS = 120 if os.environ.get("PAWL_TEST_FULL") == "1" else 15
@@ -43,7 +43,7 @@ def run_and_run(redis, top, dice, end, stuck):
 def harm_the_holder(redis, dice):
     """Only one of the two processes of a run: together they are the machine, and nobody watches."""
     with contextlib.suppress(ProcessLookupError, FileNotFoundError, AttributeError):
-        pid = keeper_of(redis)
+        pid = supervisor_of(redis)
         pid = dice.choice((pid, parent_of(pid)))
         sig = dice.choice((signal.SIGSTOP, signal.SIGSTOP, signal.SIGTERM, signal.SIGKILL))
         os.kill(pid, sig)

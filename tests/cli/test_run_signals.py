@@ -7,7 +7,7 @@ import subprocess
 import threading
 
 from clitest import (PAWL, Redis, alive, await_taken, await_text, await_true, environment, folder,
-                     held, keeper_of, queued, read_file, run_tests, started, state_of)
+                     held, supervisor_of, queued, read_file, run_tests, started, state_of)
 
 ENDING = (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM, signal.SIGUSR1,
           signal.SIGUSR2, signal.SIGALRM, signal.SIGPIPE)
@@ -172,13 +172,13 @@ def test_a_stopped_job_ends_too():
     with Redis() as redis, job(redis) as (run, pid):
         os.kill(pid, signal.SIGSTOP)
         await_true(lambda: state_of(pid) == "T", "stopped")
-        os.kill(keeper_of(redis), signal.SIGTERM)  # the pid that pawl ls shows
+        os.kill(supervisor_of(redis), signal.SIGTERM)  # the pid that pawl ls shows
         assert run.wait(5) == 143 and not held(redis)
 
 
 def test_who_is_frozen_while_waiting_starts_no_job():
-    """The front alone, the keeper alone: by a signal that nobody can see."""
-    for who in ("front", "keeper"):
+    """The front alone, the supervisor alone: by a signal that nobody can see."""
+    for who in ("front", "supervisor"):
         with Redis() as redis, folder() as top:
             mark = os.path.join(top, "mark")
             with job(redis) as (holder, _), \
@@ -206,9 +206,9 @@ def test_a_daemon_that_is_waited_for():
             assert b"stays held" in run.stderr.readline()
             run.send_signal(signal.SIGHUP)  # a logout is no reason to end it
             await_taken(run)
-            keeper = keeper_of(redis)
+            supervisor = supervisor_of(redis)
             run.send_signal(signal.SIGTERM)
-            assert run.wait(5) == 143 and not alive(keeper) and not held(redis)
+            assert run.wait(5) == 143 and not alive(supervisor) and not held(redis)
 
 
 def test_a_daemon_that_is_waited_for_where_a_signal_is_ignored():

@@ -5,7 +5,7 @@ import signal
 import termios
 
 from clitest import (PAWL, Redis, Terminal, alive, await_renewals, await_text, await_true,
-                     environment, folder, held, keeper_of, parent_of, queued, read_file, run_tests,
+                     environment, folder, held, supervisor_of, parent_of, queued, read_file, run_tests,
                      started, state_of)
 from test_run_signals import RECORDER
 
@@ -29,7 +29,7 @@ def test_ctrl_c_reaches_the_job_once_and_again():
             shell.type("\x03")
             await_true(lambda: read_file(log).count("SIGINT") == presses, "INT")
             # Takes the way by which a second INT would have come.
-            os.kill(parent_of(keeper_of(redis)), signal.SIGUSR1)
+            os.kill(parent_of(supervisor_of(redis)), signal.SIGUSR1)
             await_true(lambda: read_file(log).count("SIGUSR1") == presses, "USR1")
             assert read_file(log) == "SIGINT\nSIGUSR1\n" * presses
         os.kill(int(read_file(ready)), signal.SIGKILL)
@@ -114,9 +114,9 @@ def test_ctrl_z_while_the_job_is_being_started():
         shell.await_text("Stopped")
         shell.type("fg\n")
         shell.await_text(f"sh {top}/start")
-        keeper = keeper_of(redis)
+        supervisor = supervisor_of(redis)
         await_true(lambda: "sleep" in read_file(
-            f"/proc/{read_file(f'/proc/{keeper}/task/{keeper}/children').strip()}/comm"), "runs")
+            f"/proc/{read_file(f'/proc/{supervisor}/task/{supervisor}/children').strip()}/comm"), "runs")
         shell.type("\x03")
         await_true(lambda: not held(redis), "ended")
 
@@ -173,7 +173,7 @@ def test_reading_the_terminal_and_pipelines():
         shell.await_text("ready> ")
         shell.type(f"$PAWL run k -- sh -c 'echo $$ >{top}/pid; exec cat' &\n")
         pid = int(await_text(f"{top}/pid"))
-        front = parent_of(keeper_of(redis))
+        front = parent_of(supervisor_of(redis))
         await_true(lambda: state_of(pid) == state_of(front) == "T", "stops for reading")
         shell.type("\n")
         shell.await_text("Stopped")
@@ -240,7 +240,7 @@ def test_a_pager_behind_a_job_that_is_stopped_keeps_its_modes():
                         "read key </dev/tty; stty sane </dev/tty\n")
         shell.type(f"$PAWL run k -- sh -c 'echo $$; exec sleep 60' | sh {top}/pager\n")
         pid = int(await_text(f"{top}/pid"))
-        front = parent_of(keeper_of(redis))
+        front = parent_of(supervisor_of(redis))
         os.kill(pid, signal.SIGTERM)
         await_true(lambda: not alive(front), "the end of pawl")
         modes = termios.tcgetattr(shell.fd)[3]

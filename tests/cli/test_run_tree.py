@@ -8,7 +8,7 @@ import struct
 import subprocess
 
 from clitest import (BUILD, LOST, PAWL, Redis, alive, await_text, await_true, environment, folder,
-                     keeper_of, pids_in, read_file, run_tests, start, started)
+                     supervisor_of, pids_in, read_file, run_tests, start, started)
 
 PROBE = os.path.join(BUILD, "tests", "cli", "tree_probe")
 # Three processes that have nothing to do with the job: one in the group of pawl, one in a session
@@ -66,10 +66,10 @@ def test_bystanders_live_on_when_pawl_is_ended_or_killed():
             check()
 
 
-def test_bystanders_live_on_when_the_keeper_is_killed_or_frozen():
+def test_bystanders_live_on_when_the_supervisor_is_killed_or_frozen():
     for sig in (signal.SIGKILL, signal.SIGSTOP):
         with Redis() as redis, job_among_bystanders(redis, "--lease", "600ms") as (_, check):
-            os.kill(keeper_of(redis), sig)
+            os.kill(supervisor_of(redis), sig)
             check()
 
 

@@ -83,7 +83,7 @@ def test_every_call_of_the_library_has_a_man_page():
         # What a caller must know is there, and not only the prototype.
         for word in ("waits up to", "Returns", "PAWL_TIMEOUT", "\\fBpawl_lock_free\\fR()"):
             assert word.lower() in pages["pawl_lock_acquire"].lower(), word
-        assert "another owner holds the lock" in pages["pawl_result_text"]
+        assert "another owner holds the lock" in pages["pawl_strerror"]
 
 
 def complete(line):
@@ -161,7 +161,7 @@ def test_commands_in_the_documents_exist():
 
 def test_every_text_has_a_chinese_one_with_the_same_values():
     pairs = po.read_po(CATALOGUE)
-    for path in glob.glob(os.path.join(SOURCE, "cli", "*.c")):
+    for path in glob.glob(os.path.join(SOURCE, "cli", "*", "*.c")):
         for text in po.texts_of(path):
             assert text in pairs, (path, text)
     values = re.compile(r"%[-+ #0]*[0-9.*]*(?:ll|z|l)?[a-zA-Z]")
@@ -172,7 +172,7 @@ def test_every_text_has_a_chinese_one_with_the_same_values():
     header = source("include", "pawl.h")
     results = re.findall(r'^    X\(\w+, -?\d+, \w+, "([^"]+)"\)', header, re.M)
     assert set(results) <= set(pairs)
-    sources = glob.glob(os.path.join(SOURCE, "cli", "*.c"))
+    sources = glob.glob(os.path.join(SOURCE, "cli", "*", "*.c"))
     unused = set(pairs) - set(results) - {text for path in sources for text in po.texts_of(path)}
     assert not unused, unused
 

@@ -33,7 +33,7 @@ def test_lines_where_stdout_is_no_terminal():
                     await_true(lambda: json.loads(pawl(redis, "show", "--json", "a1").out)
                                ["n_waiters"] == 1, "one waits")
                     run.send_signal(signal.SIGTERM)
-                    await_true(lambda: ("handed-over", "a1") in events(), "the hand-over")
+                    await_true(lambda: ("handed-over", "a1") in events(), "the handoff")
                     waiter.send_signal(signal.SIGTERM)
                     await_true(lambda: ("gone", "a1") in events(), "gone")
             # Who renews gives back at once what is revoked: too soon to be seen for sure.

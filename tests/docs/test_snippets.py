@@ -225,7 +225,7 @@ def c_strings(path, macros):
 def test_fence_sql():
     """The statements in the guide are the library's."""
     numbered = {"a": "?1", "b": "?2", "c": "?3"}
-    shipped = list(c_strings("src/core/fence_sql.c", {
+    shipped = list(c_strings("src/api/fence_sql.c", {
         "TABLE_SQL": numbered, "CLAIM_SQL": numbered, "CHECK_SQL": numbered}))
     shown = [" ".join(code.split()) for marks, code, _ in blocks(read("docs/guide.md"))
              if marks[:2] == ["sql", "sqlite"] and "pawl_fence" in code]
@@ -236,7 +236,7 @@ def test_fence_sql():
 
 def test_scripts():
     """Each script has its section in the protocol, and no other does."""
-    folder = os.path.join(SOURCE, "src/backend/redis/scripts")
+    folder = os.path.join(SOURCE, "src/backend/redis/lock/lua")
     scripts = {name[:-len(".lua")] for name in os.listdir(folder)
                if name.endswith(".lua") and not name.endswith(".inc.lua")}
     text = read("docs/protocol.md").split("\n## Scripts\n")[1].split("\n## ")[0]

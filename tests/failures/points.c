@@ -140,9 +140,9 @@ static void set_stage(struct stage *stage, const struct loop *loop, unsigned n)
     stage->opts = (struct pawl_client_options)PAWL_CLIENT_OPTIONS_INIT;
     stage->opts.password_file = password_file;
     stage->opts.ca_file = server->opts.ca_file;
-    stage->opts.connect_ms = limit_ms;
-    stage->opts.command_ms = limit_ms;
-    stage->opts.release_ms = limit_ms;
+    stage->opts.connect_timeout_ms = limit_ms;
+    stage->opts.command_timeout_ms = limit_ms;
+    stage->opts.release_timeout_ms = limit_ms;
     stage->opts.retry_min_ms = 10;
     stage->opts.retry_max_ms = 20;
     /* A point that is played again must not meet what its last time left to the lease. */

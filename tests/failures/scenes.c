@@ -31,7 +31,7 @@ static void inspect(struct stage *stage, const struct pawl_lock *lock)
 
     if (went(stage, rc, 0)) {
         assert_string_equal(info->owner, pawl_lock_owner(lock));
-        assert_int_equal(info->count, pawl_lock_count(lock));
+        assert_int_equal(info->count, pawl_lock_hold_count(lock));
         assert_int_equal(info->token, pawl_lock_token(lock));
     }
     pawl_lock_info_free(info);
@@ -168,7 +168,7 @@ static void await_queued(const struct stage *stage)
     }
 }
 
-static void hand_over(struct stage *stage)
+static void handoff(struct stage *stage)
 {
     struct pawl_lock *held = get(stage, stage->rival, NULL, 0);
     char rival[PAWL_OWNER_TEXT_MAX + 1];
@@ -316,7 +316,7 @@ static void close_in_the_middle(struct stage *stage)
     id = ask_for(stage, &done);
     if (went(stage, pawl_lock_acquire(stage->client, "other", 5, &opts, &other), 0))
         (void)pawl_lock_extend_async(other, stage->lease_ms, on_done, &more);
-    (void)LIMITED(stage, stage->opts.release_ms, (pawl_client_close(stage->client), 0));
+    (void)LIMITED(stage, stage->opts.release_timeout_ms, (pawl_client_close(stage->client), 0));
     stage->client = NULL;
     if (id != 0) {
         assert_int_equal(done.n, 1);
@@ -339,7 +339,7 @@ const struct scene scenes[] = {
     { "renew", renew, ONE_CLIENT, BY_SOCKET },
     { "write fenced", write_fenced, ONE_CLIENT, BY_SOCKET },
     { "busy", meet_a_busy_lock, TWO_CLIENTS, BY_SOCKET },
-    { "hand over", hand_over, TWO_CLIENTS, BY_SOCKET },
+    { "hand over", handoff, TWO_CLIENTS, BY_SOCKET },
     { "cancel", cancel_a_wait, TWO_CLIENTS, BY_SOCKET },
     { "completions", use_completions, ONE_CLIENT, BY_SOCKET },
     { "force", force, TWO_CLIENTS, BY_SOCKET },

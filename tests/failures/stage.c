@@ -18,7 +18,7 @@ static bool admits(int rc)
 {
     enum pawl_class kind = pawl_result_class(rc);
 
-    return pawl_is_lost(rc) || kind == PAWL_CLASS_UNKNOWN || kind == PAWL_CLASS_REFUSED ||
+    return pawl_is_lost(rc) || kind == PAWL_CLASS_INDETERMINATE || kind == PAWL_CLASS_RETRYABLE ||
            rc == PAWL_ECONNECT || rc == PAWL_ERESOLVE || rc == PAWL_ETLS;
 }
 
@@ -28,7 +28,7 @@ bool went(struct stage *stage, int rc, int wanted)
 
     if (rc == wanted)
         return true;
-    if (!struck(stage) && (stage->hasty || pawl_is_lost(rc) || rc == PAWL_EUNKNOWN) &&
+    if (!struck(stage) && (stage->hasty || pawl_is_lost(rc) || rc == PAWL_EINDETERMINATE) &&
         (admits(rc) || rc == PAWL_TIMEOUT)) {
         stage->slow = true;
         return false;
@@ -120,14 +120,14 @@ void check_held(struct stage *stage, struct pawl_lock *lock, int count)
     ask(stage, held, sizeof held, pawl_lock_owner(lock));
     ask(stage, token, sizeof token, "@t");
     rc = pawl_lock_check(lock); /* after the look: what it says was true then */
-    if (rc != 0 && rc != PAWL_UNSURE) {
+    if (rc != 0 && rc != PAWL_UNCONFIRMED) {
         (void)went(stage, rc, 0);
         return;
     }
-    if (strtol(held, NULL, 10) != count || pawl_lock_count(lock) != count ||
+    if (strtol(held, NULL, 10) != count || pawl_lock_hold_count(lock) != count ||
         strtoull(token, NULL, 10) != pawl_lock_token(lock))
         fail_msg("%s: the server has %s holds of token %s; pawl says %d of %llu, and %d it is",
-                 stage->key, held, token, pawl_lock_count(lock),
+                 stage->key, held, token, pawl_lock_hold_count(lock),
                  (unsigned long long)pawl_lock_token(lock), count);
 }
 
@@ -138,7 +138,7 @@ struct pawl_lock *get(struct stage *stage, struct pawl_client *client,
 {
     struct pawl_lock_options opts = lock_options(stage->lease_ms, wait_ms);
     struct pawl_lock *lock = NULL;
-    int64_t limit_ms = wait_ms > 0 ? wait_ms : stage->opts.connect_ms + stage->opts.command_ms;
+    int64_t limit_ms = wait_ms > 0 ? wait_ms : stage->opts.connect_timeout_ms + stage->opts.command_timeout_ms;
     int rc;
 
     opts.owner = owner;
@@ -161,7 +161,7 @@ void put(struct stage *stage, struct pawl_lock *lock, int left)
     if (lock == NULL)
         return;
     snprintf(owner, sizeof owner, "%s", pawl_lock_owner(lock));
-    rc = LIMITED(stage, stage->opts.release_ms, pawl_lock_release(lock));
+    rc = LIMITED(stage, stage->opts.release_timeout_ms, pawl_lock_release(lock));
     pawl_lock_free(lock);
     if (!went(stage, rc, left == 0 ? 0 : PAWL_STILL_HELD))
         return;

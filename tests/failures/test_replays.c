@@ -120,7 +120,7 @@ static struct pawl_client *open_impatient(const char *url)
 {
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
 
-    opts.command_ms = COMMAND_MS;
+    opts.command_timeout_ms = COMMAND_MS;
     return open_client(url, &opts);
 }
 

@@ -1,9 +1,9 @@
 /* Fuzz: arguments of the command: options that all subcommands have, durations and numbers. What
  * is taken is within its range, and a duration means the same when it is written out and read
  * again. Input: the arguments, one a line. */
-#include "../../cli/duration.h"
-#include "../../cli/exits.h"
-#include "../../cli/options.h"
+#include "../../cli/common/duration.h"
+#include "../../cli/common/exit_codes.h"
+#include "../../cli/common/options.h"
 #include "fuzz.h"
 
 #define ARGS_MAX 32
@@ -53,7 +53,7 @@ static void read_options(struct options *o, int argc, char **argv)
         if (rc >= 0)
             return;
     }
-    FUZZ_CHECK(o->connect_ms >= -1 && o->command_ms >= -1);
+    FUZZ_CHECK(o->connect_timeout_ms >= -1 && o->command_timeout_ms >= -1);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t len)

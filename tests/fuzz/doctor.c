@@ -2,16 +2,16 @@
  * ACL. Any of them may come in any form. Input: the text of INFO up to a NUL, then the replies. */
 #include <hiredis/hiredis.h>
 
-#include "../../cli/doctor.h"
-#include "../../cli/printable.h"
-#include "../../cli/scan.h"
+#include "../../cli/doctor/doctor.h"
+#include "../../cli/output/printable.h"
+#include "../../cli/common/scan.h"
 #include "fuzz.h"
 
 struct store {
     redisReader *reader;
 };
 
-/* ---- in place of cli/store.c: the next reply, whatever was asked ---- */
+/* ---- in place of cli/common/store.c: the next reply, whatever was asked ---- */
 
 static redisReply *next(struct store *s)
 {

@@ -3,7 +3,7 @@
  * the same keys. Input: a prefix and a NUL, then the name. */
 #include <pawl.h>
 
-#include "core/key.h"
+#include "core/lock_name.h"
 #include "fuzz.h"
 
 /* The slot as the cluster specification describes it. */

@@ -40,6 +40,7 @@ foreach name, parts : fuzz_targets
   program = executable('fuzz_' + name, name + '.c', fuzz_main, parts[1],
     link_args: fuzz_link + fuzz_wraps.get(name, []),
     link_with: parts[0],
+    include_directories: include_directories('../../cli'),
     dependencies: [libpawl_internal_dep, jansson_dep, lua_dep])
   fuzz_programs += program
   test(name, program,

@@ -4,7 +4,7 @@
 #include <pawl.h>
 
 #include "backend/backend.h"
-#include "core/wait.h"
+#include "backend/redis/lock/acquire_fsm.h"
 #include "fuzz.h"
 #include "peer_world.h"
 
@@ -80,7 +80,7 @@ static void on_jump(void *arg, int64_t by_ms)
     FUZZ_CHECK(by_ms != 0);
 }
 
-static void on_inbox(void *arg, bool up)
+static void on_subscriber(void *arg, bool up)
 {
     (void)arg;
     (void)up;
@@ -145,14 +145,14 @@ static void submit(unsigned op)
         .hold_id = ID,
         .who = "h 1 2 b",
         .lease_ms = 30000,
-        .inbox = "pawl:i:x",
+        .subscriber = "pawl:i:x",
         .entry = "wx",
         .entry_len = 2,
         .done = done,
         .renewals = &one->renewal,
         .n_renewals = op == PAWLI_OP_RENEW,
         .checks = &one->check,
-        .n_checks = op == PAWLI_OP_CHECK,
+        .n_checks = op == PAWLI_OP_HEARTBEAT,
     };
     one->open = true;
     w.submitting = true;
@@ -211,7 +211,7 @@ static void step(struct fuzz_input *in)
         if ((what & 8u) != 0)
             withdraw(fuzz_byte(in));
         else
-            (void)pawli_backend_redis.inbox(w.node);
+            (void)pawli_backend_redis.subscriber(w.node);
         break;
     default:
         peer_turn(w.loop, (int64_t)fuzz_below(in, 65536) * 100000);
@@ -223,7 +223,7 @@ static void step(struct fuzz_input *in)
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t len)
 {
-    static const struct pawli_node_events events = { on_state, on_jump, on_inbox, on_granted,
+    static const struct pawli_node_events events = { on_state, on_jump, on_subscriber, on_granted,
                                                      on_freed, on_log,  NULL };
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
     struct fuzz_input in = { data, len };

@@ -138,7 +138,7 @@ int pawli_loop_new(const struct pawli_clock *clock, struct pawli_loop **ret_loop
 void pawli_loop_free(struct pawli_loop *loop)
 {
     FUZZ_CHECK(loop->n_reserved == 0 && pawli_timers_next_ns(&loop->timers) == PAWLI_NEVER);
-    pawli_timers_done(&loop->timers);
+    pawli_timers_destroy(&loop->timers);
     free(loop);
 }
 

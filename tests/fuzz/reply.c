@@ -4,12 +4,12 @@
 #include <jansson.h>
 #include <pawl.h>
 
-#include "backend/redis/errors.h"
-#include "backend/redis/reply.h"
-#include "backend/redis/wire.h"
-#include "core/fence.h"
+#include "backend/redis/conn/errors.h"
+#include "backend/redis/lock/replies.h"
+#include "backend/redis/conn/resp.h"
+#include "backend/redis/lock/token.h"
 #include "core/validity.h"
-#include "core/wait.h"
+#include "backend/redis/lock/acquire_fsm.h"
 #include "fuzz.h"
 #include "util/random.h"
 
@@ -36,7 +36,7 @@ static void ask(struct question *q, unsigned op, unsigned n)
     q->req.renewals = q->renewals;
     q->req.checks = q->checks;
     q->req.n_renewals = op == PAWLI_OP_RENEW ? n : 0;
-    q->req.n_checks = op == PAWLI_OP_CHECK ? n : 0;
+    q->req.n_checks = op == PAWLI_OP_HEARTBEAT ? n : 0;
     for (unsigned i = 0; i < N_MAX; i++)
         q->renewals[i].lease_ms = LEASE_MS;
 }
@@ -78,24 +78,24 @@ static int is_token(uint64_t token)
 
 static void note_answer(uint64_t *hash, const struct pawli_request *req)
 {
-    const struct pawli_answer *a = &req->answer;
+    const struct pawli_reply *a = &req->answer;
 
     FUZZ_CHECK(req->server_us >= 0 && a->count >= 0);
     FUZZ_CHECK(a->token == 0 || is_token(a->token));
     if (req->op == PAWLI_OP_ACQUIRE && a->code == 0)
-        FUZZ_CHECK(is_token(a->token) && a->count > 0 && a->pttl_ms >= 0);
+        FUZZ_CHECK(is_token(a->token) && a->count > 0 && a->ttl_ms >= 0);
     if (a->code == PAWLI_QUEUED)
         FUZZ_CHECK(req->op == PAWLI_OP_ACQUIRE && a->ticket > 0);
     if (a->granted_id[0] != '\0')
         FUZZ_CHECK(is_token(a->granted_token));
-    fuzz_note_int(hash, a->pttl_ms);
+    fuzz_note_int(hash, a->ttl_ms);
     fuzz_note_int(hash, (int64_t)a->token);
     fuzz_note_int(hash, a->count);
     fuzz_note(hash, a->granted_id, sizeof a->granted_id);
     for (size_t i = 0; i < req->n_renewals; i++) {
         fuzz_note_int(hash, req->renewals[i].code);
         fuzz_note_int(
-            hash, pawli_valid_until_ns(0, req->renewals[i].lease_ms, req->renewals[i].pttl_ms));
+            hash, pawli_valid_until_ns(0, req->renewals[i].lease_ms, req->renewals[i].ttl_ms));
     }
     for (size_t i = 0; i < req->n_checks; i++) {
         FUZZ_CHECK((req->checks[i].code == 0) == is_token(req->checks[i].token) || a->code != 0);
@@ -152,7 +152,7 @@ static uint64_t read_all(struct fuzz_input in, unsigned op, unsigned n, size_t p
         }
     }
     fuzz_note_int(&hash, rc);
-    pawli_replies_done(&replies);
+    pawli_replies_destroy(&replies);
     return hash;
 }
 

@@ -3,8 +3,8 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
-#include "../../cli/exits.h"
-#include "../../cli/options.h"
+#include "../../cli/common/exit_codes.h"
+#include "../../cli/common/options.h"
 #include "../../examples/orders/config.h"
 #include "fuzz.h"
 
@@ -35,7 +35,7 @@ static void read_command(void)
     rc = options_finish(&o);
     FUZZ_CHECK(rc == 0 || rc == EXIT_USAGE);
     if (rc == 0)
-        FUZZ_CHECK(o.url != NULL && o.connect_ms >= -1 && o.command_ms >= -1);
+        FUZZ_CHECK(o.url != NULL && o.connect_timeout_ms >= -1 && o.command_timeout_ms >= -1);
 }
 
 /* Does the URL have the kept inputs' password, and nowhere else? */

@@ -2,9 +2,9 @@
  * the same server, user and database; and no message may repeat a password. */
 #include <pawl.h>
 
-#include "../../cli/store.h"
+#include "../../cli/common/store.h"
 #include "backend/backend.h"
-#include "backend/redis/url.h"
+#include "backend/url.h"
 #include "fuzz.h"
 
 static const char secret[] = "S3CRET"; /* a password of the kept inputs */
@@ -63,7 +63,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t len)
         FUZZ_CHECK(detail[0] == '\0');
         FUZZ_CHECK((url.host == NULL) != (url.path == NULL));
         check_same(text, &url);
-        pawli_redis_url_done(&url);
+        pawli_redis_url_destroy(&url);
     } else {
         FUZZ_CHECK(strncmp(detail, "url: ", 5) == 0);
     }

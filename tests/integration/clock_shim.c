@@ -3,7 +3,7 @@
  *
  * The clock steps between two commands and never within one. Redis before 7.2 deletes a key whose
  * expiry a script sets while the clock goes back by more than that: a moment of microseconds, which
- * no client can do anything about (docs/promises.md). */
+ * no client can do anything about (docs/guarantees.md). */
 #include <fcntl.h>
 #include <stdint.h>
 #include <stdlib.h>

@@ -6,7 +6,7 @@
 
 #include <pawl.h>
 
-#include "lib/patience.h"
+#include "lib/timing.h"
 
 #define KEY "every", 5
 

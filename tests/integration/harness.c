@@ -117,7 +117,7 @@ int wait_in_vain(struct pawl_client *client, const char *key, int64_t lease_ms, 
 
     do
         rc = refuse(client, key, lease_ms, wait_ms);
-    while (rc == PAWL_EUNKNOWN && --rounds > 0);
+    while (rc == PAWL_EINDETERMINATE && --rounds > 0);
     return rc;
 }
 

@@ -19,7 +19,7 @@
 
 #include "lib/child.h"
 #include "lib/files.h"
-#include "lib/patience.h"
+#include "lib/timing.h"
 #include "lib/relay.h"
 #include "lib/server.h"
 

@@ -20,7 +20,7 @@
 
 #include <pawl.h>
 
-#include "lib/patience.h"
+#include "lib/timing.h"
 
 static struct pawl_lock *lock;
 static struct pawl_client *closed_at_exit;

@@ -6,7 +6,7 @@
 
 #include <pawl.h>
 
-#include "core/key.h"
+#include "core/lock_name.h"
 
 static size_t read_hex(const char *text, unsigned char *to)
 {

@@ -18,7 +18,7 @@ static void grant_is_a_hash_of_owner_and_count_with_expiry(void **state)
     assert_in_range(left_ms, 1, 5000);
     assert_int_equal(pawl_lock_check(lock), 0);
     assert_in_range(pawl_lock_remaining_ms(lock), 1, left_ms + 20);
-    assert_int_equal(pawl_lock_count(lock), 1);
+    assert_int_equal(pawl_lock_hold_count(lock), 1);
     assert_string_equal(pawl_lock_owner(lock), pawl_owner_text(owner));
     assert_true(pawl_lock_token(lock) > 0 && pawl_lock_token(lock) < UINT64_C(1) << 53);
     EXPECT_RESULT(give_back(lock), 0);
@@ -58,8 +58,8 @@ static void every_cut_leaves_no_key_without_expiry(void **state)
         struct pawl_lock *lock = NULL;
         struct pawl_client *client;
 
-        opts.connect_ms = 300;
-        opts.command_ms = 100;
+        opts.connect_timeout_ms = 300;
+        opts.command_timeout_ms = 100;
         client = open_only(relay_url(relay), &opts);
         relay_cut_after(relay, n % 2 == 0 ? RELAY_UP : RELAY_DOWN, n);
         (void)pawl_lock_acquire(client, "job", 3, &lock_opts, &lock);
@@ -342,13 +342,13 @@ static void numbers_out_of_range_name_the_rule(void **state)
     EXPECT_RESULT(pawl_lock_acquire(client, "job", 3, &opts, &lock), PAWL_ERANGE);
     opts = lock_options(5000, 0);
     opts.flags = 0x80;
-    EXPECT_RESULT(pawl_lock_acquire(client, "job", 3, &opts, &lock), PAWL_EUSAGE);
+    EXPECT_RESULT(pawl_lock_acquire(client, "job", 3, &opts, &lock), PAWL_EINVAL);
     opts = lock_options(5000, 0);
     opts.size = 3;
-    EXPECT_RESULT(pawl_lock_acquire(client, "job", 3, &opts, &lock), PAWL_EUSAGE);
+    EXPECT_RESULT(pawl_lock_acquire(client, "job", 3, &opts, &lock), PAWL_EINVAL);
     EXPECT_RESULT(pawl_lock_acquire(client, NULL, 3, NULL, &lock), PAWL_EKEY);
-    EXPECT_RESULT(pawl_lock_acquire(client, "job", 3, NULL, NULL), PAWL_EUSAGE);
-    EXPECT_RESULT(pawl_lock_acquire(NULL, "job", 3, NULL, &lock), PAWL_EUSAGE);
+    EXPECT_RESULT(pawl_lock_acquire(client, "job", 3, NULL, NULL), PAWL_EINVAL);
+    EXPECT_RESULT(pawl_lock_acquire(NULL, "job", 3, NULL, &lock), PAWL_EINVAL);
     assert_null(lock);
     assert_int_equal(leftovers(s), 0);
     pawl_client_close(client);

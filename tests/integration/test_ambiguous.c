@@ -6,8 +6,8 @@ static struct pawl_client *open_impatient(const char *url)
 {
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
 
-    opts.command_ms = 250;
-    opts.connect_ms = 1000;
+    opts.command_timeout_ms = 250;
+    opts.connect_timeout_ms = 1000;
     return open_client(url, &opts);
 }
 
@@ -25,7 +25,7 @@ static void call_recognises_its_own_grant(void **state)
         EXPECT_RESULT(give_back(take(client, "warm", 1000, 5000)), 0);
         relay_cut_after(relay, RELAY_DOWN, 1);
         lock = take_as(client, "job", owner, 20000, slack_ms(5000));
-        assert_int_equal(pawl_lock_count(lock), 1);
+        assert_int_equal(pawl_lock_hold_count(lock), 1);
         assert_int_equal(server_int(s, "HGET job %s", pawl_owner_text(owner)), 1);
         EXPECT_RESULT(give_back(lock), 0);
         assert_false(exists(s, "job"));
@@ -46,7 +46,7 @@ static void resent_acquire_counts_once(void **state)
     relay_hold_present(relay, RELAY_DOWN); /* executed, answered, never heard */
     lock = take_as(client, "job", owner, 20000, slack_ms(5000));
     relay_pass_held(relay);
-    assert_int_equal(pawl_lock_count(lock), 1);
+    assert_int_equal(pawl_lock_hold_count(lock), 1);
     assert_int_equal(server_int(s, "HGET job %s", pawl_owner_text(owner)), 1);
     EXPECT_RESULT(give_back(lock), 0);
     assert_false(exists(s, "job"));
@@ -96,7 +96,7 @@ static void failed_call_leaves_the_lock_to_others(void **state)
     for (int i = 0; i < 2; i++) {
         EXPECT_RESULT(give_back(take(client, "warm", 1000, 5000)), 0);
         relay_hold(relay, RELAY_DOWN, true); /* all connections, for longer than the wait */
-        EXPECT_RESULT(refuse(client, "job", 60000, i * 700), PAWL_EUNKNOWN);
+        EXPECT_RESULT(refuse(client, "job", 60000, i * 700), PAWL_EINDETERMINATE);
         assert_true(exists(s, "job"));
         assert_true(strlen(pawl_error_detail()) > 0);
         relay_hold(relay, RELAY_DOWN, false);
@@ -121,7 +121,7 @@ static void lost_release_does_not_fake_a_nested_hold(void **state)
     for (int i = 0; i < 8; i++) {
         struct pawl_lock *lock = take_as(client, "job", owner, 2000, slack_ms(5000));
 
-        assert_int_equal(pawl_lock_count(lock), 1);
+        assert_int_equal(pawl_lock_hold_count(lock), 1);
         if (i == 2) {
             relay_drop(relay, RELAY_UP, true);
             (void)pawl_lock_release(lock);
@@ -147,7 +147,7 @@ static void lease_shorter_than_the_way_to_the_store_is_named(void **state)
     struct pawl_client *client = open_client(relay_url(relay), NULL);
 
     relay_delay(relay, RELAY_DOWN, 150, 150);
-    EXPECT_RESULT(refuse(client, "job", 100, 0), PAWL_EUNKNOWN);
+    EXPECT_RESULT(refuse(client, "job", 100, 0), PAWL_EINDETERMINATE);
     assert_non_null(strstr(pawl_error_detail(), "after its lease of 100 ms"));
     pawl_client_close(client);
     relay_free(relay);

@@ -55,7 +55,7 @@ static void whole_life_without_blocking(void **state)
     memset(&done, 0, sizeof done);
     EXPECT_RESULT(pawl_force_release_async(client, "job", 3, 0, 0, on_done, &done), 0);
     await_done(client, &done, 2000);
-    EXPECT_RESULT(done.result, PAWL_FREE);
+    EXPECT_RESULT(done.result, PAWL_NOT_LOCKED);
     dispatch_for(client, 100);
     assert_int_equal(done.n, 1);
     pawl_client_close(client);
@@ -87,7 +87,7 @@ static void dispatch_both(void *arg, int result)
 {
     struct nested *nested = arg;
 
-    EXPECT_RESULT(result, PAWL_FREE);
+    EXPECT_RESULT(result, PAWL_NOT_LOCKED);
     nested->n++;
     assert_true(pawl_client_dispatch(nested->inner) >= 0);
     nested->ran_inside += pawl_client_dispatch(nested->outer);
@@ -119,12 +119,12 @@ static void missing_completion_is_a_usage_error(void **state)
     struct pawl_client *client = open_client(s->url, NULL);
     struct pawl_lock *lock = take(client, "job", 5000, 0);
 
-    EXPECT_RESULT(pawl_lock_acquire_async(client, "x", 1, NULL, NULL, NULL, NULL), PAWL_EUSAGE);
-    EXPECT_RESULT(pawl_inspect_async(client, "x", 1, NULL, NULL), PAWL_EUSAGE);
-    EXPECT_RESULT(pawl_lock_extend_async(lock, 1000, NULL, NULL), PAWL_EUSAGE);
-    EXPECT_RESULT(pawl_force_release_async(client, "x", 1, 0, 0, NULL, NULL), PAWL_EUSAGE);
-    EXPECT_RESULT(pawl_client_dispatch(NULL), PAWL_EUSAGE);
-    EXPECT_RESULT(pawl_client_fd(NULL), PAWL_EUSAGE);
+    EXPECT_RESULT(pawl_lock_acquire_async(client, "x", 1, NULL, NULL, NULL, NULL), PAWL_EINVAL);
+    EXPECT_RESULT(pawl_inspect_async(client, "x", 1, NULL, NULL), PAWL_EINVAL);
+    EXPECT_RESULT(pawl_lock_extend_async(lock, 1000, NULL, NULL), PAWL_EINVAL);
+    EXPECT_RESULT(pawl_force_release_async(client, "x", 1, 0, 0, NULL, NULL), PAWL_EINVAL);
+    EXPECT_RESULT(pawl_client_dispatch(NULL), PAWL_EINVAL);
+    EXPECT_RESULT(pawl_client_fd(NULL), PAWL_EINVAL);
     EXPECT_RESULT(give_back(lock), 0);
     pawl_client_close(client);
 }
@@ -248,7 +248,7 @@ static void a_grant_that_lay_too_long_is_none(void **state)
     pause_ms(400);
     dispatch_for(client, 20);
     assert_int_equal(done.n, 1);
-    EXPECT_RESULT(done.result, PAWL_EUNKNOWN);
+    EXPECT_RESULT(done.result, PAWL_EINDETERMINATE);
     assert_null(done.lock);
     EXPECT_RESULT(pawl_lock_check(next), 0);
     EXPECT_RESULT(give_back(next), 0);
@@ -309,7 +309,7 @@ static void stay(void *arg, int result)
     /* The second one waits for its answer, and reads that of the first on the way. */
     EXPECT_RESULT(
         pawl_force_release_async(staying->client, "job", 3, 0, 0, on_done, &staying->behind), 0);
-    EXPECT_RESULT(pawl_force_release(staying->client, "job", 3, 0, 0), PAWL_FREE);
+    EXPECT_RESULT(pawl_force_release(staying->client, "job", 3, 0, 0), PAWL_NOT_LOCKED);
     EVENTUALLY(2000, fd_readable(pawl_client_fd(staying->client)));
     staying->n++;
 }
@@ -323,7 +323,7 @@ static void answers_behind_a_long_completion_are_shown(void **state)
     EXPECT_RESULT(pawl_force_release_async(staying.client, "job", 3, 0, 0, stay, &staying), 0);
     await_done(staying.client, &staying.behind, 5000);
     assert_int_equal(staying.n, 1);
-    EXPECT_RESULT(staying.behind.result, PAWL_FREE);
+    EXPECT_RESULT(staying.behind.result, PAWL_NOT_LOCKED);
     pawl_client_close(staying.client);
 }
 

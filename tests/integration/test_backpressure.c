@@ -52,7 +52,7 @@ static void renewal_overtakes_queued_releases(void **state)
     struct pawl_lock *other;
     char key[32];
 
-    opts.command_ms = 60000;
+    opts.command_timeout_ms = 60000;
     client = open_client(relay_url(relay), &opts);
     for (size_t i = 0; i < N_OF(locks); i++) {
         snprintf(key, sizeof key, "job%zu", i);

@@ -38,8 +38,8 @@ static void frozen_machine_confirms_before_it_believes(void **state)
 
     server_pause(s); /* so that the doubt can be seen */
     atomic_fetch_add(&wall_offset_ns, HOUR_NS);
-    EXPECT_RESULT(pawl_lock_check(lock), PAWL_UNSURE);
-    EXPECT_RESULT(pawl_lock_check(lock), PAWL_UNSURE);
+    EXPECT_RESULT(pawl_lock_check(lock), PAWL_UNCONFIRMED);
+    EXPECT_RESULT(pawl_lock_check(lock), PAWL_UNCONFIRMED);
     assert_int_equal(pawl_lock_remaining_ms(lock), 0);
     server_resume(s);
     EVENTUALLY(5000, pawl_lock_check(lock) == 0);
@@ -293,7 +293,7 @@ static void time_far_ahead_hides_no_token(void **state)
     shifted_up(&sh);
     client = open_client(sh.server->url, NULL);
     shift(&sh, 48 * HOUR_NS);
-    EXPECT_RESULT(pawl_inspect(client, "job", 3, &info), PAWL_FREE);
+    EXPECT_RESULT(pawl_inspect(client, "job", 3, &info), PAWL_NOT_LOCKED);
     shift(&sh, -48 * HOUR_NS);
     lock = take(client, "job", 1000, 3000);
     token = pawl_lock_token(lock);
@@ -369,8 +369,8 @@ static void always_late_is_told(void **state)
         dispatch_for(client, 20);
     }
     await_done(client, &done, 0);
-    EXPECT_RESULT(done.result, PAWL_ELATE);
-    assert_int_equal(pawl_result_class(PAWL_ELATE), PAWL_CLASS_REFUSED);
+    EXPECT_RESULT(done.result, PAWL_EDEADLINE);
+    assert_int_equal(pawl_result_class(PAWL_EDEADLINE), PAWL_CLASS_RETRYABLE);
     relay_delay(relay, RELAY_UP, 0, 0);
     assert_false(exists(sh.server, "job"));
     EXPECT_RESULT(give_back(take(client, "job", 1000, 3000)), 0);

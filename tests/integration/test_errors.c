@@ -14,24 +14,24 @@ static void refusals_have_their_own_codes(void **state)
         int result;
         enum pawl_class class;
     } rows[] = {
-        { "-BUSY Redis is busy running a script.\r\n", PAWL_ESCRIPTBUSY, PAWL_CLASS_REFUSED },
+        { "-BUSY Redis is busy running a script.\r\n", PAWL_ESCRIPTBUSY, PAWL_CLASS_RETRYABLE },
         { "-LOADING Redis is loading the dataset in memory\r\n", PAWL_ELOADING,
-          PAWL_CLASS_REFUSED },
+          PAWL_CLASS_RETRYABLE },
         { "-OOM command not allowed when used memory > 'maxmemory'.\r\n", PAWL_EOOM,
-          PAWL_CLASS_REFUSED },
+          PAWL_CLASS_RETRYABLE },
         { "-MISCONF Redis is configured to save RDB snapshots\r\n", PAWL_EMISCONF,
-          PAWL_CLASS_REFUSED },
+          PAWL_CLASS_RETRYABLE },
         { "-READONLY You can't write against a read only replica.\r\n", PAWL_EREADONLY,
-          PAWL_CLASS_REFUSED },
+          PAWL_CLASS_RETRYABLE },
         { "-NOREPLICAS Not enough good replicas to write.\r\n", PAWL_ENOREPLICAS,
-          PAWL_CLASS_REFUSED },
-        { "-MOVED 3999 127.0.0.1:6381\r\n", PAWL_EMOVED, PAWL_CLASS_REFUSED },
-        { "-ASK 3999 127.0.0.1:6381\r\n", PAWL_EASK, PAWL_CLASS_REFUSED },
+          PAWL_CLASS_RETRYABLE },
+        { "-MOVED 3999 127.0.0.1:6381\r\n", PAWL_EMOVED, PAWL_CLASS_RETRYABLE },
+        { "-ASK 3999 127.0.0.1:6381\r\n", PAWL_EASK, PAWL_CLASS_RETRYABLE },
         { "-TRYAGAIN Multiple keys request during rehashing of slot\r\n", PAWL_ETRYAGAIN,
-          PAWL_CLASS_REFUSED },
-        { "-CLUSTERDOWN The cluster is down\r\n", PAWL_ECLUSTERDOWN, PAWL_CLASS_REFUSED },
-        { "-MASTERDOWN Link with MASTER is down\r\n", PAWL_EMASTERDOWN, PAWL_CLASS_REFUSED },
-        { "-ERR something new\r\n", PAWL_ESERVER, PAWL_CLASS_REFUSED },
+          PAWL_CLASS_RETRYABLE },
+        { "-CLUSTERDOWN The cluster is down\r\n", PAWL_ECLUSTERDOWN, PAWL_CLASS_RETRYABLE },
+        { "-MASTERDOWN Link with MASTER is down\r\n", PAWL_EMASTERDOWN, PAWL_CLASS_RETRYABLE },
+        { "-ERR something new\r\n", PAWL_ESERVER, PAWL_CLASS_RETRYABLE },
         { "-NOAUTH Authentication required.\r\n", PAWL_ENOAUTH, PAWL_CLASS_DENIED },
         { "-NOPERM this user has no permissions to run the 'evalsha' command\r\n", PAWL_ENOPERM,
           PAWL_CLASS_DENIED },
@@ -64,10 +64,10 @@ static void each_failure_has_its_own_detail(void **state)
     EXPECT_RESULT(refuse(client, "list", 1000, 300), PAWL_EWRONGTYPE);
     assert_non_null(strstr(pawl_error_detail(), "\"list\""));
     server_pause(s);
-    EXPECT_RESULT(refuse(client, "job", 1000, 300), PAWL_EUNKNOWN);
-    assert_string_equal(pawl_error_detail(), pawl_result_text(PAWL_EUNKNOWN));
+    EXPECT_RESULT(refuse(client, "job", 1000, 300), PAWL_EINDETERMINATE);
+    assert_string_equal(pawl_error_detail(), pawl_strerror(PAWL_EINDETERMINATE));
     EXPECT_RESULT(pawl_inspect(client, "list", 4, &(struct pawl_lock_info *){ NULL }),
-                  PAWL_EUNKNOWN);
+                  PAWL_EINDETERMINATE);
     assert_non_null(strstr(pawl_error_detail(), "no answer within 1000 ms"));
     server_resume(s);
     pawl_client_close(client);
@@ -129,7 +129,7 @@ static void error_inside_a_script_is_unknown(void **state)
                  100);
     rc = pawl_force_release(client, "job", 3, 0, 0);
     EXPECT_RESULT(rc, PAWL_ESCRIPT);
-    assert_int_equal(pawl_result_class(rc), PAWL_CLASS_UNKNOWN);
+    assert_int_equal(pawl_result_class(rc), PAWL_CLASS_INDETERMINATE);
     rc = refuse(client, "job", 1000, 300); /* tried again, until the limit: unknown for good */
     relay_answer(relay, "EVAL", "", 0);
     EXPECT_RESULT(rc, PAWL_ESCRIPT);
@@ -257,8 +257,8 @@ static void url_that_cannot_be_used_is_refused(void **state)
         EXPECT_RESULT(rc, PAWL_EURL);
         assert_true(strlen(pawl_error_detail()) > 0);
     }
-    EXPECT_RESULT(pawl_client_open(NULL, NULL, &client), PAWL_EUSAGE);
-    EXPECT_RESULT(pawl_client_open("redis://localhost", NULL, NULL), PAWL_EUSAGE);
+    EXPECT_RESULT(pawl_client_open(NULL, NULL, &client), PAWL_EINVAL);
+    EXPECT_RESULT(pawl_client_open("redis://localhost", NULL, NULL), PAWL_EINVAL);
     assert_null(client);
 }
 
@@ -268,18 +268,18 @@ static void client_options_out_of_range_name_the_rule(void **state)
     struct pawl_client *client = NULL;
 
     (void)state;
-    opts.command_ms = 49;
+    opts.command_timeout_ms = 49;
     EXPECT_RESULT(pawl_client_open("redis://localhost", &opts, &client), PAWL_ERANGE);
-    assert_non_null(strstr(pawl_error_detail(), "command_ms"));
+    assert_non_null(strstr(pawl_error_detail(), "command_timeout_ms"));
     opts = (struct pawl_client_options)PAWL_CLIENT_OPTIONS_INIT;
     opts.size = 1;
-    EXPECT_RESULT(pawl_client_open("redis://localhost", &opts, &client), PAWL_EUSAGE);
+    EXPECT_RESULT(pawl_client_open("redis://localhost", &opts, &client), PAWL_EINVAL);
     opts = (struct pawl_client_options)PAWL_CLIENT_OPTIONS_INIT;
     opts.flags = 1u << 30;
-    EXPECT_RESULT(pawl_client_open("redis://localhost", &opts, &client), PAWL_EUSAGE);
+    EXPECT_RESULT(pawl_client_open("redis://localhost", &opts, &client), PAWL_EINVAL);
     opts = (struct pawl_client_options)PAWL_CLIENT_OPTIONS_INIT;
     opts.prefix = "a{b";
-    EXPECT_RESULT(pawl_client_open("redis://localhost", &opts, &client), PAWL_EUSAGE);
+    EXPECT_RESULT(pawl_client_open("redis://localhost", &opts, &client), PAWL_EINVAL);
     assert_null(client);
 }
 
@@ -379,7 +379,7 @@ static void an_answer_has_no_detail_of_an_older_failure(void **state)
         else if (i == 1)
             EXPECT_RESULT(pawl_cancel(client, 1), PAWL_NOT_OWNER);
         else if (i == 2)
-            EXPECT_RESULT(pawl_force_release(client, "none", 4, 0, 0), PAWL_FREE);
+            EXPECT_RESULT(pawl_force_release(client, "none", 4, 0, 0), PAWL_NOT_LOCKED);
         else if (i == 3)
             EXPECT_RESULT(pawl_force_release(client, "job", 3, 1, 0), PAWL_NOT_OWNER);
         else

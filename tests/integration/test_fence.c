@@ -23,7 +23,7 @@ static void token_is_one_per_hold_and_rises_with_each(void **state)
     struct pawl_lock *inner;
     uint64_t token;
 
-    opts.command_ms = 250;
+    opts.command_timeout_ms = 250;
     client = open_client(relay_url(relay), &opts);
     relay_hold_present(relay, RELAY_DOWN); /* so that the acquire is sent again */
     outer = take_as(client, "job", owner, 1500, slack_ms(5000));
@@ -132,8 +132,8 @@ static void newer_claim_makes_the_older_stale(void **state)
     EXPECT_RESULT(pawl_lock_check(old), 0);
     EXPECT_RESULT(pawl_fence_set(old, "stock", 5, "1", 1), 0); /* not claimed by B yet */
     EXPECT_RESULT(pawl_fence_claim(young, "stock", 5), 0);
-    EXPECT_RESULT(pawl_fence_set(old, "stock", 5, "2", 1), PAWL_STALE);
-    EXPECT_RESULT(pawl_fence_claim(old, "stock", 5), PAWL_STALE);
+    EXPECT_RESULT(pawl_fence_set(old, "stock", 5, "2", 1), PAWL_STALE_TOKEN);
+    EXPECT_RESULT(pawl_fence_claim(old, "stock", 5), PAWL_STALE_TOKEN);
     EXPECT_RESULT(pawl_fence_set(young, "stock", 5, "3\0x", 3), 0);
     assert_int_equal(server_int(s, "STRLEN stock"), 3);
     assert_string_equal(server_text(s, text, sizeof text, "GET stock"), "3");
@@ -149,7 +149,7 @@ static void write_without_claim_is_stale(void **state)
     struct pawl_client *client = open_client(s->url, NULL);
     struct pawl_lock *lock = take(client, "job", 20000, 0);
 
-    EXPECT_RESULT(pawl_fence_set(lock, "stock", 5, "1", 1), PAWL_STALE);
+    EXPECT_RESULT(pawl_fence_set(lock, "stock", 5, "1", 1), PAWL_STALE_TOKEN);
     assert_false(exists(s, "stock"));
     EXPECT_RESULT(pawl_fence_claim(lock, "", 0), PAWL_EKEY);
     EXPECT_RESULT(pawl_fence_claim(lock, "job", 3), PAWL_EKEY); /* a SET would end the lock */
@@ -157,8 +157,8 @@ static void write_without_claim_is_stale(void **state)
     EXPECT_RESULT(pawl_fence_claim(lock, "list", 4), 0);
     EXPECT_RESULT(pawl_fence_set(lock, "list", 4, "1", 1), PAWL_EWRONGTYPE);
     assert_non_null(strstr(pawl_error_detail(), "not a string"));
-    EXPECT_RESULT(pawl_fence_set(lock, "stock", 5, NULL, 1), PAWL_EUSAGE);
-    EXPECT_RESULT(pawl_fence_claim(NULL, "stock", 5), PAWL_EUSAGE);
+    EXPECT_RESULT(pawl_fence_set(lock, "stock", 5, NULL, 1), PAWL_EINVAL);
+    EXPECT_RESULT(pawl_fence_claim(NULL, "stock", 5), PAWL_EINVAL);
     EXPECT_RESULT(give_back(lock), 0);
     pawl_client_close(client);
 }

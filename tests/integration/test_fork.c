@@ -95,7 +95,7 @@ static void child_may_open_its_own_client(void **state)
         skip(); /* it allows no threads in a child of a program with threads */
     owner = new_owner("of the parent");
     client = open_client(s->url, NULL);
-    EXPECT_RESULT(pawl_owner_enter(owner), 0);
+    EXPECT_RESULT(pawl_owner_push(owner), 0);
     lock = take(client, "job", 5000, 0);
     pid = fork();
     if (pid == 0) {
@@ -121,7 +121,7 @@ static void child_may_open_its_own_client(void **state)
     assert_int_equal(wait_for(pid), 0);
     EXPECT_RESULT(pawl_lock_check(lock), 0);
     EXPECT_RESULT(give_back(lock), 0);
-    EXPECT_RESULT(pawl_owner_leave(), 0);
+    EXPECT_RESULT(pawl_owner_pop(), 0);
     pawl_owner_free(owner);
     pawl_client_close(client);
 }
@@ -133,17 +133,17 @@ static void child_begins_without_a_current_owner(void **state)
     pid_t pid;
 
     (void)state;
-    EXPECT_RESULT(pawl_owner_enter(owner), 0);
+    EXPECT_RESULT(pawl_owner_push(owner), 0);
     pid = fork();
     if (pid == 0) {
-        if (pawl_owner_leave() != PAWL_EUSAGE)
+        if (pawl_owner_pop() != PAWL_EINVAL)
             end_child(1);
-        if (pawl_owner_enter(owner) != 0 || pawl_owner_leave() != 0)
+        if (pawl_owner_push(owner) != 0 || pawl_owner_pop() != 0)
             end_child(2);
-        end_child(pawl_owner_leave() == PAWL_EUSAGE ? 0 : 3);
+        end_child(pawl_owner_pop() == PAWL_EINVAL ? 0 : 3);
     }
     assert_int_equal(wait_for(pid), 0);
-    EXPECT_RESULT(pawl_owner_leave(), 0);
+    EXPECT_RESULT(pawl_owner_pop(), 0);
     pawl_owner_free(owner);
 }
 
@@ -242,7 +242,7 @@ static void no_connection_outlives_its_client_in_a_child(void **state)
         }
         assert_int_equal(connections(s, "name=forker"), 1);
         server_pause(s);
-        EXPECT_RESULT(refuse(client, "job", 5000, 0), PAWL_EUNKNOWN); /* gives up the connection */
+        EXPECT_RESULT(refuse(client, "job", 5000, 0), PAWL_EINDETERMINATE); /* gives up the connection */
         server_resume(s);
         EXPECT_RESULT(give_back(take(client, "job", 5000, 5000)), 0);
         assert_int_equal(connections(s, "name=forker"), 1); /* the new one */
@@ -310,7 +310,7 @@ static void every_descriptor_is_closed_on_exec(void **state)
     client = open_client(s->tcp_url, NULL);
     lock = take(client, "job", 5000, 0);
     assert_true(pawl_lock_fd(lock) >= 0);
-    EXPECT_RESULT(wait_in_vain(client, "job", 5000, 200), PAWL_TIMEOUT); /* the inbox is open */
+    EXPECT_RESULT(wait_in_vain(client, "job", 5000, 200), PAWL_TIMEOUT); /* the subscriber is open */
     assert_int_equal(inherited(before, N_OF(before)), 0);
     EXPECT_RESULT(give_back(lock), 0);
     pawl_client_close(client);

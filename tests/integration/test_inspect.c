@@ -49,9 +49,9 @@ static void inspect_tells_who_since_when_and_how_long(void **state)
     pawl_lock_info_free(info);
     EXPECT_RESULT(give_back(inner), PAWL_STILL_HELD);
     EXPECT_RESULT(give_back(outer), 0);
-    EXPECT_RESULT(pawl_inspect(client, "job", 3, &none), PAWL_FREE);
+    EXPECT_RESULT(pawl_inspect(client, "job", 3, &none), PAWL_NOT_LOCKED);
     assert_null(none);
-    EXPECT_RESULT(pawl_inspect(client, "job", 3, NULL), PAWL_EUSAGE);
+    EXPECT_RESULT(pawl_inspect(client, "job", 3, NULL), PAWL_EINVAL);
     EXPECT_RESULT(pawl_inspect(client, "", 0, &none), PAWL_EKEY);
     pawl_lock_info_free(NULL);
     pawl_owner_free(owner);
@@ -174,8 +174,8 @@ static void revoked_lock_passes_on_when_its_lease_ends(void **state)
     EXPECT_RESULT(give_back(lock), PAWL_LOST_REVOKED);
     EXPECT_RESULT(pawl_lock_check(next), 0);
     EXPECT_RESULT(give_back(next), 0);
-    EXPECT_RESULT(pawl_force_release(b, "job", 3, 0, 0), PAWL_FREE);
-    EXPECT_RESULT(pawl_force_release(b, "job", 3, 0, 0x40), PAWL_EUSAGE);
+    EXPECT_RESULT(pawl_force_release(b, "job", 3, 0, 0), PAWL_NOT_LOCKED);
+    EXPECT_RESULT(pawl_force_release(b, "job", 3, 0, 0x40), PAWL_EINVAL);
     pawl_client_close(a);
     pawl_client_close(b);
 }
@@ -253,7 +253,7 @@ static void force_now_passes_on_at_once(void **state)
     EXPECT_RESULT(give_back(next), 0);
     server_do(s, "SET job stranger");
     assert_true(pawl_force_release(b, "job", 3, 0, 0) < 0);
-    EXPECT_RESULT(pawl_force_release(b, "job", 3, 0, PAWL_FORCE_NOW), PAWL_EUSAGE);
+    EXPECT_RESULT(pawl_force_release(b, "job", 3, 0, PAWL_FORCE_NOW), PAWL_EINVAL);
     assert_true(exists(s, "job"));
     EXPECT_RESULT(pawl_force_release(b, "job", 3, 0, PAWL_FORCE_NOW | PAWL_FORCE_FOREIGN), 0);
     assert_false(exists(s, "job"));
@@ -269,7 +269,7 @@ static void inspect_ignores_out_of_range_metadata(void **state)
 
     server_do(s, "HSET job owner 1 @t %s", "1 9000000000000000000 1 9000000000000000000");
     info = look(client, "job");
-    assert_int_equal(info->latest_end_ms, 0);
+    assert_int_equal(info->hard_deadline_ms, 0);
     pawl_lock_info_free(info);
     pawl_client_close(client);
 }

@@ -18,7 +18,7 @@ static int try_url(const char *url, const struct pawl_client_options *base)
 
     if (base != NULL)
         opts = *base;
-    opts.connect_ms = slack_ms(800);
+    opts.connect_timeout_ms = slack_ms(800);
     client = open_only(url, &opts);
     start_ms = now_ms();
     rc = pawl_client_ready(client, slack_ms(1000));
@@ -122,7 +122,7 @@ static void user_of_the_url_goes_with_any_password(void **state)
     assert_non_null(strstr(pawl_error_detail(), "user name needs a password"));
     opts.password = NULL;
     opts.username = "default";
-    EXPECT_RESULT(pawl_client_open("redis://localhost", &opts, &client), PAWL_EUSAGE);
+    EXPECT_RESULT(pawl_client_open("redis://localhost", &opts, &client), PAWL_EINVAL);
     assert_null(client);
     server_free(s);
 }

@@ -58,8 +58,8 @@ static void watch(struct watched *w, const char *url, int64_t lease_ms)
 
     memset(w, 0, sizeof *w);
     pthread_mutex_init(&w->events.mu, NULL);
-    opts.command_ms = 200;
-    opts.connect_ms = 200;
+    opts.command_timeout_ms = 200;
+    opts.connect_timeout_ms = 200;
     w->client = open_client(url, &opts);
     lock_opts.on_event = on_event;
     lock_opts.on_event_arg = &w->events;

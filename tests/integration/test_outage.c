@@ -46,8 +46,8 @@ static struct pawl_client *open_short(const char *url)
 {
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
 
-    opts.connect_ms = 500;
-    opts.command_ms = 500;
+    opts.connect_timeout_ms = 500;
+    opts.command_timeout_ms = 500;
     return open_only(url, &opts);
 }
 
@@ -62,11 +62,11 @@ static void expect_unavailable(struct pawl_client *client, const char *what)
     assert_in_range(took_ms, 0, 1000 + slack_ms(300));
     assert_true(rc < 0); /* not "busy" */
     assert_true(pawl_result_class(rc) == PAWL_CLASS_UNAVAILABLE ||
-                pawl_result_class(rc) == PAWL_CLASS_UNKNOWN);
+                pawl_result_class(rc) == PAWL_CLASS_INDETERMINATE);
     assert_true(strlen(pawl_error_detail()) > 0);
     start_ms = now_ms();
     rc = refuse(client, "job", 5000, 0);
-    assert_in_range(now_ms() - start_ms, 0, 1000 + slack_ms(300)); /* connect_ms + command_ms */
+    assert_in_range(now_ms() - start_ms, 0, 1000 + slack_ms(300)); /* connect_timeout_ms + command_timeout_ms */
     assert_true(rc < 0);
 }
 
@@ -273,7 +273,7 @@ static void pause_in_mid_load_leaves_no_key_and_no_renewal(void **state)
     struct monitor *m;
     int n_good;
 
-    opts.command_ms = 300;
+    opts.command_timeout_ms = 300;
     load.client = open_client(s->url, &opts);
     for (size_t i = 0; i < N_OF(threads); i++)
         pthread_create(&threads[i], NULL, take_and_release, &load);

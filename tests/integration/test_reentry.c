@@ -10,7 +10,7 @@ static void same_owner_enters_again_and_the_last_release_frees(void **state)
 
     for (int i = 0; i < 3; i++) {
         locks[i] = take_as(client, "job", owner, 5000, 0);
-        assert_int_equal(pawl_lock_count(locks[i]), i + 1);
+        assert_int_equal(pawl_lock_hold_count(locks[i]), i + 1);
         assert_int_equal(server_int(s, "HGET job %s", pawl_owner_text(owner)), i + 1);
         assert_int_equal(pawl_lock_token(locks[i]), pawl_lock_token(locks[0]));
     }
@@ -21,7 +21,7 @@ static void same_owner_enters_again_and_the_last_release_frees(void **state)
     assert_true(exists(s, "job"));
     EXPECT_RESULT(pawl_lock_release(locks[2]), 0);
     assert_false(exists(s, "job"));
-    assert_int_equal(pawl_lock_count(locks[2]), 0);
+    assert_int_equal(pawl_lock_hold_count(locks[2]), 0);
     for (int i = 0; i < 3; i++)
         pawl_lock_free(locks[i]);
     pawl_owner_free(owner);
@@ -40,7 +40,7 @@ static void hold_follows_the_owner_across_clients(void **state)
 
     EXPECT_RESULT(pawl_owner_parse(pawl_owner_text(owner), &same), 0);
     inner = take_as(b, "job", same, 5000, 0);
-    assert_int_equal(pawl_lock_count(inner), 2);
+    assert_int_equal(pawl_lock_hold_count(inner), 2);
     assert_int_equal(pawl_lock_token(inner), pawl_lock_token(outer));
     EXPECT_RESULT(give_back(outer), PAWL_STILL_HELD);
     EXPECT_RESULT(pawl_lock_check(inner), 0);
@@ -95,24 +95,24 @@ static void current_owner_scope_nests_and_ends(void **state)
     struct pawl_lock *outer;
     struct pawl_lock *inner;
 
-    EXPECT_RESULT(pawl_owner_leave(), PAWL_EUSAGE);
-    EXPECT_RESULT(pawl_owner_enter(NULL), PAWL_EUSAGE);
-    EXPECT_RESULT(pawl_owner_enter(one), 0);
+    EXPECT_RESULT(pawl_owner_pop(), PAWL_EINVAL);
+    EXPECT_RESULT(pawl_owner_push(NULL), PAWL_EINVAL);
+    EXPECT_RESULT(pawl_owner_push(one), 0);
     outer = take(client, "job", 5000, 0);
     assert_string_equal(pawl_lock_owner(outer), pawl_owner_text(one));
-    EXPECT_RESULT(pawl_owner_enter(two), 0);
+    EXPECT_RESULT(pawl_owner_push(two), 0);
     EXPECT_RESULT(refuse(client, "job", 5000, 0), PAWL_BUSY);
-    EXPECT_RESULT(pawl_owner_leave(), 0);
+    EXPECT_RESULT(pawl_owner_pop(), 0);
     inner = take(client, "job", 5000, 0);
     EXPECT_RESULT(give_back(inner), PAWL_STILL_HELD);
-    EXPECT_RESULT(pawl_owner_leave(), 0);
+    EXPECT_RESULT(pawl_owner_pop(), 0);
     EXPECT_RESULT(refuse(client, "job", 5000, 0), PAWL_BUSY);
     EXPECT_RESULT(give_back(outer), 0);
     for (int i = 0; i < 32; i++)
-        EXPECT_RESULT(pawl_owner_enter(one), 0);
-    EXPECT_RESULT(pawl_owner_enter(one), PAWL_EUSAGE);
+        EXPECT_RESULT(pawl_owner_push(one), 0);
+    EXPECT_RESULT(pawl_owner_push(one), PAWL_EINVAL);
     for (int i = 0; i < 32; i++)
-        EXPECT_RESULT(pawl_owner_leave(), 0);
+        EXPECT_RESULT(pawl_owner_pop(), 0);
     pawl_owner_free(one);
     pawl_owner_free(two);
     pawl_client_close(client);
@@ -261,7 +261,7 @@ static void extend_works_on_any_handle_and_never_shortens(void **state)
     assert_true(pttl(s, "job") > 50000);
     assert_true(pawl_lock_remaining_ms(outer) > 50000);
     EXPECT_RESULT(pawl_lock_extend(outer, 99), PAWL_ERANGE);
-    EXPECT_RESULT(pawl_lock_extend(NULL, 1000), PAWL_EUSAGE);
+    EXPECT_RESULT(pawl_lock_extend(NULL, 1000), PAWL_EINVAL);
     assert_int_equal(pawl_lock_token(outer), token);
     EXPECT_RESULT(give_back(inner), PAWL_STILL_HELD);
     EXPECT_RESULT(pawl_lock_extend(outer, 1000), 0);
@@ -319,7 +319,7 @@ static void delayed_extend_does_not_shorten_a_later_one(void **state)
 
     EXPECT_RESULT(pawl_lock_extend(lock, 20000), 0); /* Loads the script. */
     relay_hold_present(relay, RELAY_UP);
-    EXPECT_RESULT(pawl_lock_extend(lock, 12345), PAWL_EUNKNOWN);
+    EXPECT_RESULT(pawl_lock_extend(lock, 12345), PAWL_EINDETERMINATE);
     EVENTUALLY(5000, pawl_lock_extend(lock, 90000) == 0);
     assert_true(relay_held(relay) > 0);
     relay_pass_held(relay);
@@ -398,7 +398,7 @@ static size_t waiters(struct pawl_client *client, const char *key)
     return n;
 }
 
-/* The message of a hand-over is lost, and the owner has entered again before a re-check tells. */
+/* The message of a handoff is lost, and the owner has entered again before a re-check tells. */
 static void grant_that_is_told_late_counts_the_reentry(void **state)
 {
     struct server *s = *state;
@@ -417,12 +417,12 @@ static void grant_that_is_told_late_counts_the_reentry(void **state)
     relay_replace(relay, "message", "massage");
     EXPECT_RESULT(give_back(before), 0);
     inner = take_as(client, "job", owner, 5000, 0);
-    assert_int_equal(pawl_lock_count(inner), 2);
+    assert_int_equal(pawl_lock_hold_count(inner), 2);
     await_done(client, &done, 5000);
     EXPECT_RESULT(done.result, 0);
-    assert_int_equal(pawl_lock_count(done.lock), 2);
+    assert_int_equal(pawl_lock_hold_count(done.lock), 2);
     EXPECT_RESULT(give_back(inner), PAWL_STILL_HELD);
-    assert_int_equal(pawl_lock_count(done.lock), 1);
+    assert_int_equal(pawl_lock_hold_count(done.lock), 1);
     EXPECT_RESULT(give_back(done.lock), 0);
     pawl_owner_free(owner);
     pawl_client_close(client);

@@ -25,7 +25,7 @@ static void second_release_is_not_owner(void **state)
     assert_int_equal(pawl_lock_remaining_ms(lock), 0);
     pawl_lock_free(lock);
     pawl_lock_free(NULL);
-    EXPECT_RESULT(pawl_lock_release(NULL), PAWL_EUSAGE);
+    EXPECT_RESULT(pawl_lock_release(NULL), PAWL_EINVAL);
     pawl_client_close(client);
 }
 
@@ -38,7 +38,7 @@ static void attached_hold_is_renewed_and_released(void **state)
     uint64_t token = pawl_lock_token(lock);
     char text[PAWL_EXPORT_SIZE];
 
-    EXPECT_RESULT(pawl_lock_export(lock, text, 10), PAWL_EUSAGE);
+    EXPECT_RESULT(pawl_lock_export(lock, text, 10), PAWL_EINVAL);
     EXPECT_RESULT(pawl_lock_export(lock, text, sizeof text), 0);
     pawl_lock_detach(lock);
     pawl_client_close(client);
@@ -50,7 +50,7 @@ static void attached_hold_is_renewed_and_released(void **state)
     EXPECT_RESULT(refuse(client, "job.\xff", 1000, 2000), PAWL_TIMEOUT);
     EXPECT_RESULT(give_back(lock), 0);
     EXPECT_RESULT(pawl_lock_attach(client, NULL, 0, text, NULL, &lock), PAWL_NOT_OWNER);
-    EXPECT_RESULT(pawl_inspect(client, "job.\xff", 5, &info), PAWL_FREE);
+    EXPECT_RESULT(pawl_inspect(client, "job.\xff", 5, &info), PAWL_NOT_LOCKED);
     for (size_t len = strlen(text); len-- > 0;) {
         text[len] = '\0';
         assert_true(pawl_lock_attach(client, NULL, 0, text, NULL, &lock) < 0);
@@ -149,15 +149,15 @@ static void release_without_answer_goes_on_behind(void **state)
     int64_t start_ms;
     int rc;
 
-    opts.release_ms = 200;
-    opts.command_ms = 400;
+    opts.release_timeout_ms = 200;
+    opts.command_timeout_ms = 400;
     client = open_client(s->url, &opts);
     lock = take(client, "job", 20000, 0);
     server_pause(s);
     start_ms = now_ms();
     rc = pawl_lock_release(lock);
     assert_true(now_ms() - start_ms < 200 + slack_ms(400));
-    assert_int_equal(pawl_result_class(rc), PAWL_CLASS_UNKNOWN);
+    assert_int_equal(pawl_result_class(rc), PAWL_CLASS_INDETERMINATE);
     assert_non_null(strstr(pawl_error_detail(), " ms")); /* when it is free at the latest */
     EXPECT_RESULT(pawl_lock_check(lock), PAWL_NOT_OWNER);
     server_resume(s);
@@ -175,8 +175,8 @@ static void resent_release_is_done(void **state)
     struct pawl_client *client;
     struct pawl_lock *lock;
 
-    opts.command_ms = 300;
-    opts.release_ms = 60000;
+    opts.command_timeout_ms = 300;
+    opts.release_timeout_ms = 60000;
     client = open_client(relay_url(relay), &opts);
     lock = take(client, "job", 30000, 0);
     relay_hold_present(relay, RELAY_DOWN);
@@ -198,7 +198,7 @@ static void release_repeated_after_refusals_only_tells_the_loss(void **state)
     struct pawl_lock *lock;
     struct done done = { 0 };
 
-    opts.release_ms = 20000;
+    opts.release_timeout_ms = 20000;
     client = open_client(s->url, &opts);
     lock = take(client, "job", 30000, 0);
     server_do(s, "FLUSHALL");
@@ -225,8 +225,8 @@ static void resent_release_of_one_of_two_counts_once(void **state)
     struct pawl_lock *outer;
     struct pawl_lock *inner;
 
-    opts.command_ms = 300;
-    opts.release_ms = 60000;
+    opts.command_timeout_ms = 300;
+    opts.release_timeout_ms = 60000;
     client = open_client(relay_url(relay), &opts);
     outer = take_as(client, "job", owner, 30000, 0);
     inner = take_as(client, "job", owner, 30000, 0);
@@ -303,7 +303,7 @@ static void release_that_is_refused_says_so_and_is_repeated(void **state)
     int64_t taken_ms;
 
     (void)state;
-    opts.release_ms = 300;
+    opts.release_timeout_ms = 300;
     client = open_client(s->url, &opts);
     lock = take(client, "job", 20000, 0);
     other.on_event = on_event;
@@ -368,7 +368,7 @@ static void close_ends_within_its_limit_though_the_server_hangs(void **state)
     struct pawl_lock *lock;
     int64_t start_ms;
 
-    opts.release_ms = 200;
+    opts.release_timeout_ms = 200;
     client = open_client(s->url, &opts);
     lock = take(client, "job", 1000, 0);
     server_pause(s);

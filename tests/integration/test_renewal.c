@@ -162,8 +162,8 @@ static void lock_after_a_loss_is_renewed(void **state)
     struct pawl_client *client;
     struct pawl_lock *lock;
 
-    opts.command_ms = 200;
-    opts.connect_ms = 200;
+    opts.command_timeout_ms = 200;
+    opts.connect_timeout_ms = 200;
     client = open_client(relay_url(relay), &opts);
     lock_opts.owner = owner;
     lock_opts.on_event = on_event;

@@ -15,10 +15,10 @@ static void flush_is_seen_by_nobody(void **state)
     for (int i = 0; i < 3; i++) {
         server_do(s, "SCRIPT FLUSH");
         lock = take_as(client, "job", owner, 20000, 0);
-        assert_int_equal(pawl_lock_count(lock), 1);
+        assert_int_equal(pawl_lock_hold_count(lock), 1);
         server_do(s, "SCRIPT FLUSH");
         inner = take_as(client, "job", owner, 20000, 0);
-        assert_int_equal(pawl_lock_count(inner), 2);
+        assert_int_equal(pawl_lock_hold_count(inner), 2);
         server_do(s, "SCRIPT FLUSH");
         EXPECT_RESULT(refuse(b, "job", 1000, 0), PAWL_BUSY);
         server_do(s, "SCRIPT FLUSH");
@@ -33,7 +33,7 @@ static void flush_is_seen_by_nobody(void **state)
         EXPECT_RESULT(give_back(lock), 0);
         assert_false(exists(s, "job"));
         server_do(s, "SCRIPT FLUSH");
-        EXPECT_RESULT(pawl_force_release(client, "job", 3, 0, 0), PAWL_FREE);
+        EXPECT_RESULT(pawl_force_release(client, "job", 3, 0, 0), PAWL_NOT_LOCKED);
     }
     pawl_owner_free(owner);
     pawl_client_close(client);

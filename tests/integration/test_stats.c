@@ -164,8 +164,8 @@ static void struct_may_grow(void **state)
 
     EXPECT_RESULT(give_back(take(client, "job", 5000, 0)), 0);
     st.size = 0;
-    EXPECT_RESULT(pawl_client_stats(client, &st), PAWL_EUSAGE);
-    EXPECT_RESULT(pawl_client_stats(client, NULL), PAWL_EUSAGE);
+    EXPECT_RESULT(pawl_client_stats(client, &st), PAWL_EINVAL);
+    EXPECT_RESULT(pawl_client_stats(client, NULL), PAWL_EINVAL);
     memset(&st, 0x5a, sizeof st);
     st.size = offsetof(struct pawl_stats, reentries);
     EXPECT_RESULT(pawl_client_stats(client, &st), 0);

@@ -54,7 +54,7 @@ static void hundred_threads_one_client_no_overlap(void **state)
     struct pawl_stats stats = { .size = sizeof stats };
     pthread_t threads[N];
 
-    opts.command_ms = opts.release_ms = slack_ms(1000);
+    opts.command_timeout_ms = opts.release_timeout_ms = slack_ms(1000);
     sh.clients[0] = sh.clients[1] = open_client(s->url, &opts);
     for (int i = 0; i < N; i++)
         assert_int_equal(pthread_create(&threads[i], NULL, enter_sections, &sh), 0);

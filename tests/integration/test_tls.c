@@ -51,7 +51,7 @@ static struct pawl_client_options trusting(const struct place *p)
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
 
     opts.ca_file = p->ca;
-    opts.connect_ms = 10000; /* a busy machine takes its time for a handshake */
+    opts.connect_timeout_ms = 10000; /* a busy machine takes its time for a handshake */
     return opts;
 }
 
@@ -330,7 +330,7 @@ static void tls_to_a_plain_port_is_told(void **state)
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
     char url[64];
 
-    opts.connect_ms = slack_ms(600);
+    opts.connect_timeout_ms = slack_ms(600);
     snprintf(url, sizeof url, "rediss://localhost:%d", s->port);
     EXPECT_RESULT(try_url(url, &opts), PAWL_ETLS);
 }
@@ -370,7 +370,7 @@ static void silent_port_ends_within_the_limit(void **state)
     assert_int_equal(bind(fd, (struct sockaddr *)&address, sizeof address), 0);
     assert_int_equal(listen(fd, 4), 0);
     getsockname(fd, (struct sockaddr *)&address, &len);
-    opts.connect_ms = slack_ms(500); /* the system's authorities are read within it */
+    opts.connect_timeout_ms = slack_ms(500); /* the system's authorities are read within it */
     snprintf(url, sizeof url, "rediss://localhost:%d", ntohs(address.sin_port));
     client = open_only(url, &opts);
     start_ms = now_ms();

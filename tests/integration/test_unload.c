@@ -15,7 +15,7 @@
 #include <cmocka.h>
 #include <pawl.h>
 
-#include "lib/patience.h"
+#include "lib/timing.h"
 
 static const char *path;
 

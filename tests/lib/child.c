@@ -16,7 +16,7 @@
 
 #include <cmocka.h>
 
-#include "lib/patience.h"
+#include "lib/timing.h"
 
 struct child *child_start(const char *const argv[], const char *env)
 {

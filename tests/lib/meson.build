@@ -1,6 +1,6 @@
 # Helpers of tests that run against a real server: linked by the suites that need them.
 test_server_lib = static_library('test_server',
-  'certs.c', 'child.c', 'files.c', 'monitor.c', 'patience.c', 'relay.c', 'relay_control.c',
+  'certs.c', 'child.c', 'files.c', 'monitor.c', 'timing.c', 'relay.c', 'relay_control.c',
   'server.c', 'server_choice.c',
   include_directories: inc_tests,
   dependencies: [cmocka_dep, hiredis_dep, openssl_dep, threads_dep])

@@ -1,6 +1,6 @@
 /* The relay's thread, which owns all sockets; see relay.h. The test only changes the wishes under
  * the mutex and wakes it. */
-#include "lib/relay_inside.h"
+#include "lib/relay_internal.h"
 
 #include <errno.h>
 #include <netinet/in.h>
@@ -12,7 +12,7 @@
 #include <sys/un.h>
 #include <unistd.h>
 
-#include "lib/patience.h"
+#include "lib/timing.h"
 
 #define REPLAY_MS 1000 /* enough for the server to read it */
 
@@ -122,7 +122,7 @@ static void take_in(struct relay *r, struct pair *p, enum relay_way way)
     append(&p->stream[way], bytes, (size_t)n, due_ms);
 }
 
-static bool may_pass(const struct relay *r, const struct pair *p, enum relay_way way)
+static bool is_retryable(const struct relay *r, const struct pair *p, enum relay_way way)
 {
     return !r->wishes[way].hold && !p->stream[way].held && p->stream[way].first != NULL &&
            p->fd[way] >= 0;
@@ -134,7 +134,7 @@ static bool pass_on(struct relay *r, struct pair *p, enum relay_way way, int64_t
     struct wishes *w = &r->wishes[way];
     struct stream *stream = &p->stream[way];
 
-    while (may_pass(r, p, way) && stream->first->due_ms <= at_ms) {
+    while (is_retryable(r, p, way) && stream->first->due_ms <= at_ms) {
         struct chunk *c = stream->first;
         size_t len = c->len - c->at;
         ssize_t n;
@@ -241,7 +241,7 @@ static int next_due_ms(const struct relay *r)
         if (r->pairs[i]->ends_ms != 0 && r->pairs[i]->ends_ms < next_ms)
             next_ms = r->pairs[i]->ends_ms;
         for (int way = 0; way < 2; way++)
-            if (may_pass(r, r->pairs[i], (enum relay_way)way) &&
+            if (is_retryable(r, r->pairs[i], (enum relay_way)way) &&
                 r->pairs[i]->stream[way].first->due_ms < next_ms)
                 next_ms = r->pairs[i]->stream[way].first->due_ms;
     }

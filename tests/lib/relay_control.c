@@ -1,5 +1,5 @@
 /* What a test asks of a relay; see relay.h. Changes wishes under the mutex, touches no socket. */
-#include "lib/relay_inside.h"
+#include "lib/relay_internal.h"
 
 #include <errno.h>
 #include <netinet/in.h>

@@ -19,7 +19,7 @@
 #include <cmocka.h>
 
 #include "lib/files.h"
-#include "lib/patience.h"
+#include "lib/timing.h"
 #include "lib/server_choice.h"
 
 static struct server *all_servers;

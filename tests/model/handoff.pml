@@ -36,7 +36,7 @@ byte believes[4];               /* the waiter thinks it holds until then */
 byte base[4];                   /* send time of the last answer that named it as queued */
 byte served;                    /* bit per waiter */
 
-inline hand_over() {            /* model: handoff/hand-over */
+inline handoff() {            /* model: handoff/handoff */
     if
     :: queue[0] != NOBODY ->
         owner = queue[0];
@@ -74,7 +74,7 @@ inline join(me) {               /* model: handoff/join */
 #define queued(me) (queue[0] == me || queue[1] == me)
 
 active proctype holder() {
-    atomic { owner == HOLDER -> hand_over() }
+    atomic { owner == HOLDER -> handoff() }
 }
 
 #ifndef LIVE
@@ -162,13 +162,13 @@ proctype waiter(byte me; bit may_cancel) {
     :: may_cancel ->
 #ifdef TWO_STEP_CANCEL
         if
-        :: owner == me -> atomic { if :: owner == me -> hand_over() :: else fi }
+        :: owner == me -> atomic { if :: owner == me -> handoff() :: else fi }
         :: else -> leave(me)
         fi;
 #else
         atomic {                                /* model: handoff/cancel */
             if
-            :: owner == me -> hand_over()
+            :: owner == me -> handoff()
             :: else -> leave(me)
             fi
         }
@@ -184,7 +184,7 @@ work:
         believes[me] = 0;
         served = served | (1 << me);
         if
-        :: owner == me -> hand_over()
+        :: owner == me -> handoff()
         :: else
         fi
     }

@@ -19,7 +19,7 @@
 #define FAILURES 2              /* in a row */
 #define NEVER 255
 
-mtype = { HELD, RELEASING, ENDED };     /* of the hold, as in core/hold.c */
+mtype = { HELD, RELEASING, ENDED };     /* of the hold, as in core/lease_fsm.c */
 mtype = { NOTHING, RENEWED, FAILED, REFUSED };
 
 byte now;

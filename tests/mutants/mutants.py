@@ -16,10 +16,15 @@ class Mutant:
     def path(self):
         return self.facts["file"]
 
+    @property
+    def pattern(self):
+        """Matches the original code regardless of how it is wrapped or indented."""
+        return re.compile(r"\s*".join(map(re.escape, re.findall(r"\w+|\S", self.old))))
+
     def times(self, source):
         """How often the text to be replaced stands in its file."""
         with open(os.path.join(source, self.path), encoding="utf-8") as file:
-            return file.read().count(self.old)
+            return len(self.pattern.findall(file.read()))
 
     def apply(self, source):
         """Plant it; returns the text that was there before."""
@@ -27,7 +32,7 @@ class Mutant:
         with open(path, encoding="utf-8") as file:
             before = file.read()
         with open(path, "w", encoding="utf-8") as file:
-            file.write(before.replace(self.old, self.new, 1))
+            file.write(self.pattern.sub(lambda _: self.new.strip(), before, 1))
         return before
 
 

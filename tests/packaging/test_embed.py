@@ -22,7 +22,7 @@ return { a, "quote \\" %d", b }
 PRINTER = """
 #include <stdio.h>
 #include <string.h>
-#include "backend/redis/script_texts.h"
+#include "backend/redis/lock/script_texts.h"
 int main(void)
 {
     for (size_t i = 0; pawli_script_texts[i] != NULL; i++) {
@@ -88,7 +88,7 @@ def test_an_included_part_stands_in_its_place():
 
 def test_a_change_of_any_part_makes_the_texts_anew():
     known = run("ninja", "-C", BUILD, "-t", "deps", "src/script_texts.c")
-    parts = glob.glob(os.path.join(SOURCE, "src/backend/redis/scripts/*.lua"))
+    parts = glob.glob(os.path.join(SOURCE, "src/backend/redis/lock/lua/*.lua"))
     assert parts
     for part in parts:
         assert os.path.basename(part) in known, (part, known)

@@ -4,7 +4,7 @@ import sys
 import time
 
 SOURCE = os.environ.get("PAWL_SOURCE") or os.path.realpath(os.path.join(__file__, "../../.."))
-FOLDER = os.path.join(SOURCE, "src", "backend", "redis", "scripts")
+FOLDER = os.path.join(SOURCE, "src", "backend", "redis", "lock", "lua")
 sys.path[:0] = [os.path.join(SOURCE, "tests", "lib"), os.path.join(SOURCE, "tools")]
 
 import embed  # noqa: E402
@@ -55,17 +55,17 @@ class Scripts:
             return [0, answer, answer, 1, min(lease, span or lease)]
         return answer
 
-    def join(self, number, inbox, deadline=0, ticket=0):
+    def join(self, number, subscriber, deadline=0, ticket=0):
         """OTHER queues for it."""
-        entry = "\n".join([f"w{hold_id(number)}", inbox, "30000", "0", str(deadline), "1", OTHER,
+        entry = "\n".join([f"w{hold_id(number)}", subscriber, "30000", "0", str(deadline), "1", OTHER,
                            "host 1 2 3"])
         return self.run("acquire", self.keys(), OTHER, hold_id(number), 30000, 0,
-                        now_us() + 5 * 10**6, 0, "host 1 2 3", inbox, entry, ticket, 0)
+                        now_us() + 5 * 10**6, 0, "host 1 2 3", subscriber, entry, ticket, 0)
 
-    def release(self, number=1, owner=ME, tombstone=0, inbox=""):
+    def release(self, number=1, owner=ME, tombstone=0, subscriber=""):
         """The usual answer, a number, is written out as the longer one."""
         more = (tombstone, "", "") if tombstone else ()
-        answer = self.run("release", self.keys(), owner, hold_id(number), 0, inbox, *more)
+        answer = self.run("release", self.keys(), owner, hold_id(number), 0, subscriber, *more)
         return [0, answer, 0] if isinstance(answer, int) else answer
 
     def extend(self, number, token, lease, owner=ME):

@@ -174,8 +174,8 @@ class Acquire(Case):
                 if ttl_ms:
                     self.command("PEXPIRE", "k", ttl_ms)
                 before = self.client.hgetall("k")
-                replies = [self.s.acquire(), self.s.join(2, "inbox"), self.s.inspect(),
-                           self.s.run("check", self.s.keys(), 0, "inbox"), self.s.force(),
+                replies = [self.s.acquire(), self.s.join(2, "subscriber"), self.s.inspect(),
+                           self.s.run("check", self.s.keys(), 0, "subscriber"), self.s.force(),
                            self.s.force(0, 1), self.s.force(0, 1, foreign=1)]
                 self.assertEqual([reply[0] for reply in replies], [WRONGTYPE] * 7, fields)
                 self.assertEqual(self.client.hgetall("k"), before)
@@ -366,26 +366,26 @@ class HandOver(Case):
     def test_the_first_gets_it_with_a_short_claim(self):
         for number in (2, 3):
             self.assertEqual(self.s.join(number, "pawl:i:me")[0], QUEUED)
-        self.assertEqual(self.handed_to(self.s.release(1, inbox="pawl:i:me")), 2)
+        self.assertEqual(self.handed_to(self.s.release(1, subscriber="pawl:i:me")), 2)
         self.near(self.s.pttl(), 1500)
         self.assertEqual(self.s.terms()[2], 30000)
 
     def test_who_cannot_be_told_is_passed_over(self):
         self.s.join(2, "pawl:i:deaf")
         self.s.join(3, "pawl:i:me")
-        self.assertEqual(self.handed_to(self.s.release(1, inbox="pawl:i:me")), 3)
+        self.assertEqual(self.handed_to(self.s.release(1, subscriber="pawl:i:me")), 3)
 
     def test_who_no_longer_waits_is_passed_over(self):
         self.s.join(2, "pawl:i:me", deadline=now_us() - 1)
         self.s.join(3, "pawl:i:me")
-        self.assertEqual(self.handed_to(self.s.release(1, inbox="pawl:i:me")), 3)
+        self.assertEqual(self.handed_to(self.s.release(1, subscriber="pawl:i:me")), 3)
 
     def test_what_cannot_be_read_is_passed_over(self):
         """Another version's waiters, or what somebody wrote by hand."""
         for i, entry in enumerate(("w", f"w{hold_id(7)}\nnew\nform", "v2 " + hold_id(8), "x")):
             self.command("ZADD", self.s.queue, i + 1, entry)
         self.s.join(2, "pawl:i:me")
-        self.assertEqual(self.handed_to(self.s.release(1, inbox="pawl:i:me")), 2)
+        self.assertEqual(self.handed_to(self.s.release(1, subscriber="pawl:i:me")), 2)
 
     def test_the_turn_of_others_ends_though_the_clock_steps_back(self):
         """The mark of a release that Redisson's clients heard, from before the step."""
@@ -399,15 +399,15 @@ class HandOver(Case):
         entry, ticket = self.command("ZRANGE", self.s.queue, 0, 0, "WITHSCORES")
         self.command("ZADD", self.s.queue, int(ticket) + 3600 * 10**6, entry)
         self.s.join(3, "pawl:i:me")  # behind it, though it comes an hour earlier by the clock
-        self.assertEqual(self.handed_to(self.s.release(1, inbox="pawl:i:me")), 3)
+        self.assertEqual(self.handed_to(self.s.release(1, subscriber="pawl:i:me")), 3)
 
     def test_a_newcomer_does_not_overtake_though_the_clock_stepped_back(self):
-        """It comes back with the time of its first try, when it had no inbox yet."""
+        """It comes back with the time of its first try, when it had no subscriber yet."""
         self.s.join(2, "pawl:i:me")
         entry, ticket = self.command("ZRANGE", self.s.queue, 0, 0, "WITHSCORES")
         self.command("ZADD", self.s.queue, int(ticket) + 3600 * 10**6, entry)
         self.s.join(3, "pawl:i:me", ticket=now_us() - 1000)
-        self.assertEqual(self.handed_to(self.s.release(1, inbox="pawl:i:me")), 2)
+        self.assertEqual(self.handed_to(self.s.release(1, subscriber="pawl:i:me")), 2)
 
     def test_who_waits_long_gets_it_at_the_memory_limit(self):
         self.s.join(2, "pawl:i:me")
@@ -424,7 +424,7 @@ class HandOver(Case):
     def test_what_is_given_back_goes_on(self):
         self.s.join(2, "pawl:i:me")
         self.s.join(3, "pawl:i:me")
-        self.s.release(1, inbox="pawl:i:me")
+        self.s.release(1, subscriber="pawl:i:me")
         self.assertEqual(self.handed_to(self.s.release(2, OTHER, now_us() + 10**6, "pawl:i:me")), 3)
 
     def test_a_newcomer_does_not_overtake(self):

@@ -5,7 +5,7 @@
 #include <string.h>
 
 #include "check.h"
-#include "engine/lock.h"
+#include "engine/handle.h"
 #include "sim.h"
 
 #define CALLS_MAX 16
@@ -196,7 +196,7 @@ static bool answered(struct call *call, const char *what, int result)
     if (client->buried)
         return false;
     sim_log(client->w, what, client->number, result);
-    if (pawl_result_class(result) == PAWL_CLASS_UNKNOWN)
+    if (pawl_result_class(result) == PAWL_CLASS_INDETERMINATE)
         client->w->n_unknown++;
     return true;
 }
@@ -211,7 +211,7 @@ static void note_early(struct sim_handle *early, struct pawl_lock *lock, enum pa
     if (event == PAWL_EVENT_AT_RISK || event == PAWL_EVENT_RECOVERED)
         early->at_risk = event == PAWL_EVENT_AT_RISK;
     early->told_expiring |= event == PAWL_EVENT_EXPIRING;
-    early->told_lost |= event == PAWL_EVENT_LOST;
+    early->loss_notified |= event == PAWL_EVENT_LOST;
 }
 
 static void on_event(void *arg, struct pawl_lock *lock, enum pawl_event event, int result)
@@ -270,7 +270,7 @@ static void check_answer(const struct call *call, int result)
     if (pawl_result_class(result) == PAWL_CLASS_USAGE)
         sim_fail(w, "I7: acquire answered %s", pawl_result_name(result));
     /* A limit of less than a round trip is too short for any answer. */
-    if (pawl_result_class(result) == PAWL_CLASS_UNKNOWN && call->wait_ms > 0 &&
+    if (pawl_result_class(result) == PAWL_CLASS_INDETERMINATE && call->wait_ms > 0 &&
         call->wait_ms * SIM_MS < 6 * w->plan.latency_ns + 2 * SIM_MS)
         return;
     if (result < 0 && w->calm)
@@ -301,7 +301,7 @@ static void take_handle(struct sim_actor *actor, const struct call *call, struct
     if (actor->early.lock == lock) {
         handle->at_risk = actor->early.at_risk;
         handle->told_expiring = actor->early.told_expiring;
-        handle->told_lost = actor->early.told_lost;
+        handle->loss_notified = actor->early.loss_notified;
     }
     actor->early.lock = NULL;
     sim_check_granted(w, handle, call->asked_ns);

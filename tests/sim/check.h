@@ -33,7 +33,7 @@ struct sim_handle {
     bool shared; /* others hold it under the same owner, and may end it for all */
     bool released; /* its release has begun */
     bool told_expiring;
-    bool told_lost;
+    bool loss_notified;
     int at_risk; /* told and not withdrawn */
 };
 

@@ -5,9 +5,9 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "core/key.h"
+#include "core/lock_name.h"
 
-#define HEARD_MS 1500 /* an inbox that was silent for longer may be passed over */
+#define HEARD_MS 1500 /* a subscriber that was silent for longer may be passed over */
 #define HEARD_BASE 3e15
 
 void sim_queue_init(struct sim_lock_state *lock)
@@ -23,33 +23,33 @@ void sim_queue_init(struct sim_lock_state *lock)
     pawli_key_unref(key);
 }
 
-static bool is_heard(const struct fr_entry *queue, const struct fr_bytes *inbox, int64_t now_ms)
+static bool is_heard(const struct fr_entry *queue, const struct fr_bytes *subscriber, int64_t now_ms)
 {
     for (size_t i = 0; i < queue->n; i++) {
         const struct fr_bytes *member = &queue->scored[i].member;
 
-        if (member->len == inbox->len + 1 && member->data[0] == 'i' &&
-            memcmp(member->data + 1, inbox->data, inbox->len) == 0)
+        if (member->len == subscriber->len + 1 && member->data[0] == 'i' &&
+            memcmp(member->data + 1, subscriber->data, subscriber->len) == 0)
             return (double)now_ms - (queue->scored[i].score - HEARD_BASE) <= HEARD_MS;
     }
     return false;
 }
 
-static bool is_subscribed(const struct fr_server *server, const struct fr_bytes *inbox)
+static bool is_subscribed(const struct fr_server *server, const struct fr_bytes *subscriber)
 {
     for (const struct fr_conn *conn = server->conns; conn != NULL; conn = conn->next)
         for (size_t i = 0; i < conn->n_channels; i++)
-            if (fr_same(&conn->channel[i], inbox))
+            if (fr_same(&conn->channel[i], subscriber))
                 return true;
     return false;
 }
 
-/* "w<id>\n<inbox>\n<lease>\n<span>\n<deadline us>\n..." */
+/* "w<id>\n<subscriber>\n<lease>\n<span>\n<deadline us>\n..." */
 static void read_waiter(const struct fr_server *server, const struct fr_entry *queue,
                         const struct fr_scored *scored, struct sim_waiter *ret)
 {
     const char *line = scored->member.data + 34;
-    struct fr_bytes inbox = { (char *)line, strcspn(line, "\n") };
+    struct fr_bytes subscriber = { (char *)line, strcspn(line, "\n") };
     int64_t deadline_us;
 
     memcpy(ret->id, scored->member.data + 1, 32);
@@ -63,8 +63,8 @@ static void read_waiter(const struct fr_server *server, const struct fr_entry *q
     deadline_us = strtoll(line, NULL, 10);
     ret->lives = (deadline_us == 0 || deadline_us >= server->db.now_us) &&
                  ((double)server->db.now_us - ret->ticket <= HEARD_MS * 1e3 ||
-                  is_heard(queue, &inbox, fr_now_ms(&server->db))) &&
-                 is_subscribed(server, &inbox);
+                  is_heard(queue, &subscriber, fr_now_ms(&server->db))) &&
+                 is_subscribed(server, &subscriber);
 }
 
 void sim_queue_before(void *arg, const struct fr_bytes *argv, size_t argc)
@@ -91,7 +91,7 @@ void sim_queue_granted(struct sim_check *check, const struct sim_lock_state *loc
 {
     double ticket = HEARD_BASE;
 
-    /* A hand-over that the server refuses to write leaves the lock to whoever comes. */
+    /* A handoff that the server refuses to write leaves the lock to whoever comes. */
     if (barging || check->w->server.db.oom || check->w->server.db.misconf)
         return;
     for (int i = 0; i < lock->n_waiters; i++)

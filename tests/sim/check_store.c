@@ -6,7 +6,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "backend/redis/script_texts.h"
+#include "backend/redis/lock/script_texts.h"
 #include "core/validity.h"
 
 /* ---- reading the store ---- */
@@ -114,7 +114,7 @@ static bool may_end(const struct command *cmd, const char *id)
     return false;
 }
 
-/* May it grant, by itself or by a hand-over? */
+/* May it grant, by itself or by a handoff? */
 static bool grants(const struct command *cmd)
 {
     static const char *const scripts[] = { "acquire", "release", "check", "force" };
@@ -396,7 +396,7 @@ static void keep_frame(struct sim_check *check, const struct fr_bytes *argv, siz
         fr_bulk(frame, argv[i].data, argv[i].len);
 }
 
-/* KEYS lock, queue, counter; ARGV owner, hold id, floor, inbox, tombstone until. */
+/* KEYS lock, queue, counter; ARGV owner, hold id, floor, subscriber, tombstone until. */
 static void note_tomb(struct sim_check *check, const struct fr_bytes *argv, size_t argc)
 {
     struct sim_tomb *tomb = &check->tomb[check->n_tombs % DONE_MAX];

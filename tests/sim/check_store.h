@@ -3,7 +3,7 @@
 #define SIM_CHECK_STORE_H
 
 #include "check.h"
-#include "core/key.h"
+#include "core/lock_name.h"
 
 #define IDS_MAX 256 /* of one grant: nested holds come and go under one token */
 #define TEXT_MAX 136

@@ -6,7 +6,7 @@
 #include "check.h"
 #include "engine/client.h"
 #include "sim.h"
-#include "sub.h"
+#include "stubs.h"
 
 /* ---- clocks ---- */
 
@@ -156,9 +156,9 @@ void sim_client_open(struct sim_client *client)
     client->starved_until_ns = 0;
     client->disturbed_ns = w->now_ns;
     w->current = client;
-    opts.connect_ms = 1000;
-    opts.command_ms = sim_chance(&client->rng, 300000) ? 200 : 1000;
-    opts.release_ms = sim_between(&client->rng, 1, 3) * 400;
+    opts.connect_timeout_ms = 1000;
+    opts.command_timeout_ms = sim_chance(&client->rng, 300000) ? 200 : 1000;
+    opts.release_timeout_ms = sim_between(&client->rng, 1, 3) * 400;
     opts.retry_max_ms = 500;
     rc = pawl_client_open("redis+unix:///sim", &opts, &client->pawl);
     if (rc < 0)

@@ -7,7 +7,7 @@
 #include <string.h>
 #include <time.h>
 
-#include "backend/redis/script_texts.h"
+#include "backend/redis/lock/script_texts.h"
 #include "fake_redis.h"
 #include "lib/server.h"
 #include "rng.h"
@@ -15,7 +15,7 @@
 #define ARGS_MAX 24
 #define TEXT_MAX 256
 #define HISTORY 40
-#define INBOX "pawl:i:told"
+#define SUBSCRIBER "pawl:i:told"
 #define SOME_TIME_US 1000000000000000 /* in 2001; no other number of a script is that large */
 
 struct diff {
@@ -216,14 +216,14 @@ static void token(struct diff *d)
         word(d, "%lld", (long long)sim_below(&d->rng, 3));
 }
 
-static void inbox(struct diff *d)
+static void subscriber(struct diff *d)
 {
-    static const char *const names[] = { INBOX, "pawl:i:deaf", "~none", "" };
+    static const char *const names[] = { SUBSCRIBER, "pawl:i:deaf", "~none", "" };
 
     plain(d, names[sim_below(&d->rng, 4)]);
 }
 
-/* As src/engine/line.c makes it. */
+/* As src/backend/redis/lock/wait_queue.c makes it. */
 static void entry(struct diff *d)
 {
     int64_t now_us = clock_us(CLOCK_REALTIME);
@@ -231,7 +231,7 @@ static void entry(struct diff *d)
     bool told = sim_chance(&d->rng, 600000);
 
     (void)snprintf(text, sizeof text, "w%032llx\n%s\n%d\n%d\n%lld\n1\n%032llx:o\nhost 1 1 b",
-                   (long long)sim_between(&d->rng, 100, 106), told ? INBOX : "pawl:i:deaf", 600000,
+                   (long long)sim_between(&d->rng, 100, 106), told ? SUBSCRIBER : "pawl:i:deaf", 600000,
                    sim_chance(&d->rng, 500000) ? 0 : 900000,
                    (long long)(sim_chance(&d->rng, 500000) ? 0 : now_us / 10000000 * 10000000),
                    (long long)sim_below(&d->rng, 3));
@@ -261,7 +261,7 @@ static void make_acquire(struct diff *d)
          (long long)clock_us(CLOCK_REALTIME) + (sim_chance(&d->rng, 50000) ? -1000000 : 60000000));
     word(d, "%lld", (long long)sim_below(&d->rng, 2) * 7);
     plain(d, "host 1 1 b");
-    inbox(d);
+    subscriber(d);
     entry(d);
     word(d, "%lld", (long long)sim_below(&d->rng, 3));
     word(d, "%d", sim_chance(&d->rng, 100000));
@@ -273,7 +273,7 @@ static void make_release(struct diff *d)
     owner(d);
     hold_id(d);
     plain(d, "0");
-    inbox(d);
+    subscriber(d);
     if (sim_chance(&d->rng, 500000))
         return;
     word(d, "%lld",
@@ -285,7 +285,7 @@ static void make_check(struct diff *d)
 {
     keys(d, 3);
     plain(d, "0");
-    inbox(d);
+    subscriber(d);
     for (int64_t n = sim_between(&d->rng, 1, 3); n > 0; n--) {
         hold_id(d);
         owner(d);
@@ -329,7 +329,7 @@ static void make_script(struct diff *d)
         token(d);
         word(d, "%lld", (long long)sim_below(&d->rng, 2));
         plain(d, "0");
-        plain(d, INBOX);
+        plain(d, SUBSCRIBER);
     } else if (strcmp(text->name, "inspect") == 0 || strcmp(text->name, "set_if") == 0) {
         keys(d, 2);
         owner(d);
@@ -602,10 +602,10 @@ static void listen_on_both(struct diff *d, const char *path)
     redisReply *reply;
 
     d->listener = redisConnectUnix(path);
-    reply = redisCommand(d->listener, "SUBSCRIBE %s", INBOX);
+    reply = redisCommand(d->listener, "SUBSCRIBE %s", SUBSCRIBER);
     freeReplyObject(reply);
     fr_connect(&d->fake, &d->fake_listener);
-    d->fake_listener.channel[0] = fr_text(INBOX);
+    d->fake_listener.channel[0] = fr_text(SUBSCRIBER);
     d->fake_listener.channel[0] = fr_copy(&d->fake_listener.channel[0]);
     d->fake_listener.n_channels = 1;
 }

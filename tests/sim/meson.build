@@ -1,5 +1,5 @@
 # The deterministic simulator: the real core, engine and Redis backend on a virtual clock. The
-# sub_*.c files and net.c define the symbols of src/net/loop.c, src/net/stream.c, the baton, the
+# sub_*.c files and net.c define the symbols of src/net/loop.c, src/net/stream.c, the runner, the
 # callback thread, random bits and who.c; being linked before the archive, they take their place.
 lua_dep = dependency('lua5.1', 'lua-5.1', 'lua51')
 crypto_dep = dependency('libcrypto')
@@ -10,8 +10,8 @@ fake_redis = static_library('fake_redis',
   dependencies: [lua_dep, crypto_dep, m_dep])
 
 sim_world = files(
-  'actor.c', 'check_queue.c', 'check_store.c', 'check_told.c', 'client.c', 'faults.c',
-  'net.c', 'plan.c', 'run.c', 'server.c', 'sub_engine.c', 'sub_loop.c', 'world.c')
+  'actor.c', 'check_queue.c', 'check_store.c', 'check_events.c', 'client.c', 'faults.c',
+  'net.c', 'plan.c', 'run.c', 'server.c', 'stub_runtime.c', 'stub_loop.c', 'world.c')
 
 sim = executable('sim', 'main.c', sim_world,
   link_with: fake_redis,

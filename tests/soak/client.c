@@ -137,7 +137,7 @@ static void on_event(void *arg, struct pawl_lock *lock, enum pawl_event event, i
     clock_gettime(CLOCK_REALTIME, &now);
     held_ms = now.tv_sec * 1000 + now.tv_nsec / 1000000 - (int64_t)(pawl_lock_token(lock) / 1000);
     fprintf(stderr, "client %d: %.*s, after %" PRId64 " ms: %s\n", number, (int)len, name, held_ms,
-            pawl_result_text(result));
+            pawl_strerror(result));
     pthread_mutex_lock(&mutex);
     if (held_ms < CLAIM_MS)
         total.lapsed++;

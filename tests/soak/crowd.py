@@ -35,7 +35,7 @@ class Store:
             "--tls-auth-clients", "no", "--appendfsync", "no",
             "--auto-aof-rewrite-min-size", "8mb"]).start()
         self.relays = subprocess.Popen(
-            [os.path.join(harness.BUILD, "tests", "torture", "relays"), "2", self.server.socket,
+            [os.path.join(harness.BUILD, "tests", "fault_injection", "relays"), "2", self.server.socket,
              ""], text=True, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
             preexec_fn=harness.die_with_parent)
         ports = self.relays.stdout.readline().split()

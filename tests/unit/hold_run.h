@@ -6,7 +6,7 @@
 
 #include <pawl.h>
 
-#include "core/hold.h"
+#include "core/lease_fsm.h"
 #include "core/validity.h"
 #include "util/clock.h"
 
@@ -17,30 +17,30 @@
 #define GRACE_MS 5000
 
 struct run {
-    struct pawli_hold hold;
-    struct pawli_hold_effects fx;
+    struct pawli_lease_fsm hold;
+    struct pawli_lease_fsm_effects fx;
     int64_t now_ns;
 };
 
-static inline void feed(struct run *r, struct pawli_hold_event ev)
+static inline void feed(struct run *r, struct pawli_lease_fsm_event ev)
 {
     ev.now_ns = r->now_ns;
-    pawli_hold_step(&r->hold, &ev, &r->fx);
+    pawli_lease_fsm_step(&r->hold, &ev, &r->fx);
 }
 
 static inline void tick_at(struct run *r, int64_t now_ns)
 {
     r->now_ns = now_ns;
-    feed(r, (struct pawli_hold_event){ .kind = PAWLI_HOLD_TICK });
+    feed(r, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_TICK });
 }
 
-static inline void begin_with(struct run *r, int64_t pttl_ms, int64_t lease_ms,
+static inline void begin_with(struct run *r, int64_t ttl_ms, int64_t lease_ms,
                               int64_t max_hold_ms, int64_t grace_ms, bool renew)
 {
     struct pawli_backoff backoff;
 
     pawli_backoff_init(&backoff, 50, 1000, 1);
-    pawli_hold_init(&r->hold, BASE_MS * MS, pttl_ms, lease_ms, max_hold_ms, grace_ms, renew,
+    pawli_lease_fsm_init(&r->hold, BASE_MS * MS, ttl_ms, lease_ms, max_hold_ms, grace_ms, renew,
                     &backoff);
     tick_at(r, BASE_MS * MS);
 }
@@ -55,23 +55,23 @@ static inline void wake(struct run *r)
     tick_at(r, r->fx.wake_ns);
 }
 
-static inline void renewed(struct run *r, int64_t sent_ns, int64_t pttl_ms)
+static inline void renewed(struct run *r, int64_t sent_ns, int64_t ttl_ms)
 {
-    feed(r, (struct pawli_hold_event){
-                .kind = PAWLI_HOLD_RENEWED, .sent_ns = sent_ns, .pttl_ms = pttl_ms });
+    feed(r, (struct pawli_lease_fsm_event){
+                .kind = PAWLI_LEASE_RENEWED, .sent_ns = sent_ns, .ttl_ms = ttl_ms });
 }
 
-static inline void happens(struct run *r, enum pawli_hold_event_kind kind, int code)
+static inline void happens(struct run *r, enum pawli_lease_fsm_event_kind kind, int code)
 {
-    feed(r, (struct pawli_hold_event){ .kind = kind, .code = code });
+    feed(r, (struct pawli_lease_fsm_event){ .kind = kind, .code = code });
 }
 
 static inline void changes(struct run *r, int64_t sent_ns, int64_t lease_ms, bool renew,
                            bool exact)
 {
-    feed(r, (struct pawli_hold_event){ .kind = PAWLI_HOLD_CHANGED,
+    feed(r, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_CHANGED,
                                        .sent_ns = sent_ns,
-                                       .pttl_ms = sent_ns > 0 ? lease_ms : 0,
+                                       .ttl_ms = sent_ns > 0 ? lease_ms : 0,
                                        .lease_ms = lease_ms,
                                        .renew = renew,
                                        .exact = exact });
@@ -87,17 +87,17 @@ static inline void to_renewal(struct run *r)
 
 static inline bool tells(const struct run *r)
 {
-    return r->fx.tell_at_risk || r->fx.tell_recovered || r->fx.tell_expiring || r->fx.tell_lost;
+    return r->fx.notify_at_risk || r->fx.notify_recovered || r->fx.notify_expiring || r->fx.notify_lost;
 }
 
 static inline void loses(const struct run *r, int reason, bool release_all)
 {
-    assert_true(r->fx.tell_lost);
+    assert_true(r->fx.notify_lost);
     assert_int_equal(r->fx.result, reason);
     assert_int_equal(r->fx.release_all, release_all);
-    assert_int_equal(r->hold.state, PAWLI_HOLD_ENDED);
+    assert_int_equal(r->hold.state, PAWLI_LEASE_ENDED);
     assert_true(r->fx.wake_ns == PAWLI_NEVER);
-    assert_false(r->fx.renew || r->fx.tell_at_risk || r->fx.tell_recovered);
+    assert_false(r->fx.renew || r->fx.notify_at_risk || r->fx.notify_recovered);
 }
 
 #endif

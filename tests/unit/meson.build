@@ -2,7 +2,7 @@
 # reach internals.
 unit_tests = [
   'backoff',
-  'baton',
+  'runner',
   'clock',
   'fence_sql',
   'fork',

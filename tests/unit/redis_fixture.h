@@ -23,7 +23,7 @@ struct fixture {
     int state;      /* the last one told; 1: none yet */
     int n_states;
     int64_t jump_ms;
-    bool inbox_up;
+    bool subscriber_up;
     uint64_t granted_token;
     char log[16384];
 };
@@ -50,11 +50,11 @@ static inline void fixture_jump(void *arg, int64_t by_ms)
     fx->jump_ms = by_ms;
 }
 
-static inline void fixture_inbox(void *arg, bool up)
+static inline void fixture_subscriber(void *arg, bool up)
 {
     struct fixture *fx = arg;
 
-    fx->inbox_up = up;
+    fx->subscriber_up = up;
 }
 
 static inline void fixture_freed(void *arg, const char *name, size_t name_len)
@@ -103,7 +103,7 @@ static inline void fixture_open(struct fixture *fx, const char *url)
 {
     const struct pawli_node_events events = { .state = fixture_state,
                                               .clock_jump = fixture_jump,
-                                              .inbox = fixture_inbox,
+                                              .subscriber = fixture_subscriber,
                                               .granted = fixture_granted,
                                               .freed = fixture_freed,
                                               .log = fixture_log,
@@ -163,7 +163,7 @@ static inline struct call *call_init(struct call *call, enum pawli_op op,
     call->req.hold_id = hold_id;
     call->req.who = "host 12 345 abcdef01";
     call->req.lease_ms = 30000;
-    call->req.span_ms = 180000;
+    call->req.max_lifetime_ms = 180000;
     call->req.done = call_done;
     return call;
 }

@@ -17,7 +17,7 @@ static void objects_are_apart_and_aligned(void **state)
     pawli_arena_init(&arena, LIMIT);
     for (int round = 0; round < 3; round++) {
         for (size_t i = 0; i < N_OF(object); i++) {
-            object[i] = pawli_arena_get(&arena, i % 100);
+            object[i] = pawli_arena_alloc(&arena, i % 100);
             assert_non_null(object[i]);
             assert_int_equal((uintptr_t)object[i] % alignof(max_align_t), 0);
             memset(object[i], (int)(i & 255), i % 100);
@@ -27,7 +27,7 @@ static void objects_are_apart_and_aligned(void **state)
                 assert_int_equal(object[i][k], i & 255);
         pawli_arena_reset(&arena);
     }
-    pawli_arena_done(&arena);
+    pawli_arena_destroy(&arena);
 }
 
 static void a_moderate_piece_is_kept(void **state)
@@ -37,13 +37,13 @@ static void a_moderate_piece_is_kept(void **state)
 
     (void)state;
     pawli_arena_init(&arena, LIMIT);
-    first = pawli_arena_get(&arena, 10);
+    first = pawli_arena_alloc(&arena, 10);
     pawli_arena_reset(&arena);
-    assert_ptr_equal(pawli_arena_get(&arena, 10), first);
-    assert_non_null(pawli_arena_get(&arena, LIMIT / 2));
+    assert_ptr_equal(pawli_arena_alloc(&arena, 10), first);
+    assert_non_null(pawli_arena_alloc(&arena, LIMIT / 2));
     pawli_arena_reset(&arena);
     assert_int_equal(arena.total, 0);
-    pawli_arena_done(&arena);
+    pawli_arena_destroy(&arena);
 }
 
 static void more_than_the_limit_is_refused(void **state)
@@ -53,14 +53,14 @@ static void more_than_the_limit_is_refused(void **state)
 
     (void)state;
     pawli_arena_init(&arena, LIMIT);
-    assert_null(pawli_arena_get(&arena, LIMIT + 1));
-    assert_null(pawli_arena_get(&arena, SIZE_MAX));
-    while (pawli_arena_get(&arena, 1000) != NULL)
+    assert_null(pawli_arena_alloc(&arena, LIMIT + 1));
+    assert_null(pawli_arena_alloc(&arena, SIZE_MAX));
+    while (pawli_arena_alloc(&arena, 1000) != NULL)
         n++;
     assert_in_range(n, LIMIT / 2000, LIMIT / 1000);
     pawli_arena_reset(&arena);
-    assert_non_null(pawli_arena_get(&arena, 1000));
-    pawli_arena_done(&arena);
+    assert_non_null(pawli_arena_alloc(&arena, 1000));
+    pawli_arena_destroy(&arena);
 }
 
 static void without_memory_there_is_no_object(void **state)
@@ -70,10 +70,10 @@ static void without_memory_there_is_no_object(void **state)
     (void)state;
     pawli_arena_init(&arena, LIMIT);
     failing_alloc_after(0);
-    assert_null(pawli_arena_get(&arena, 1));
+    assert_null(pawli_arena_alloc(&arena, 1));
     failing_alloc_after(-1);
-    assert_non_null(pawli_arena_get(&arena, 1));
-    pawli_arena_done(&arena);
+    assert_non_null(pawli_arena_alloc(&arena, 1));
+    pawli_arena_destroy(&arena);
 }
 
 int main(void)

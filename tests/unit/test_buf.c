@@ -14,7 +14,7 @@ static int append(struct pawli_buf *buf, const void *data, size_t len)
         return PAWL_ENOMEM;
     if (len > 0)
         memcpy(to, data, len);
-    pawli_buf_grew(buf, len);
+    pawli_buf_commit(buf, len);
     return 0;
 }
 
@@ -26,11 +26,11 @@ static void an_empty_buffer_has_nothing(void **state)
     pawli_buf_init(&buf);
     assert_int_equal(pawli_buf_len(&buf), 0);
     assert_null(pawli_buf_data(&buf));
-    pawli_buf_take(&buf, 0);
+    pawli_buf_consume(&buf, 0);
     pawli_buf_clear(&buf);
     assert_int_equal(append(&buf, NULL, 0), 0);
-    pawli_buf_done(&buf);
-    pawli_buf_done(&buf);
+    pawli_buf_destroy(&buf);
+    pawli_buf_destroy(&buf);
 }
 
 static void bytes_come_out_as_they_went_in(void **state)
@@ -55,11 +55,11 @@ static void bytes_come_out_as_they_went_in(void **state)
                 len = pawli_buf_len(&buf);
             for (size_t k = 0; k < len; k++)
                 assert_int_equal((unsigned char)pawli_buf_data(&buf)[k], out++);
-            pawli_buf_take(&buf, len);
+            pawli_buf_consume(&buf, len);
         }
         assert_int_equal((unsigned char)pawli_buf_len(&buf), (unsigned char)(in - out));
     }
-    pawli_buf_done(&buf);
+    pawli_buf_destroy(&buf);
 }
 
 static void taken_room_is_used_again(void **state)
@@ -73,11 +73,11 @@ static void taken_room_is_used_again(void **state)
     assert_int_equal(append(&buf, piece, sizeof piece), 0);
     room = buf.room;
     for (int i = 0; i < 100; i++) {
-        pawli_buf_take(&buf, sizeof piece - 1);
+        pawli_buf_consume(&buf, sizeof piece - 1);
         assert_int_equal(append(&buf, piece, sizeof piece - 1), 0);
     }
     assert_int_equal(buf.room, room);
-    pawli_buf_done(&buf);
+    pawli_buf_destroy(&buf);
 }
 
 static void reserved_room_counts_once_it_is_said(void **state)
@@ -91,10 +91,10 @@ static void reserved_room_counts_once_it_is_said(void **state)
     assert_non_null(to);
     memcpy(to, "abc", 3);
     assert_int_equal(pawli_buf_len(&buf), 0);
-    pawli_buf_grew(&buf, 3);
+    pawli_buf_commit(&buf, 3);
     assert_int_equal(pawli_buf_len(&buf), 3);
     assert_memory_equal(pawli_buf_data(&buf), "abc", 3);
-    pawli_buf_done(&buf);
+    pawli_buf_destroy(&buf);
 }
 
 static void clear_keeps_moderate_room_only(void **state)
@@ -112,7 +112,7 @@ static void clear_keeps_moderate_room_only(void **state)
     assert_int_equal(buf.room, 0);
     assert_int_equal(append(&buf, "y", 1), 0);
     assert_memory_equal(pawli_buf_data(&buf), "y", 1);
-    pawli_buf_done(&buf);
+    pawli_buf_destroy(&buf);
 }
 
 static void without_memory_the_buffer_is_unchanged(void **state)
@@ -131,7 +131,7 @@ static void without_memory_the_buffer_is_unchanged(void **state)
     assert_null(pawli_buf_reserve(&buf, SIZE_MAX - 3));
     assert_int_equal(pawli_buf_len(&buf), 3);
     assert_memory_equal(pawli_buf_data(&buf), "abc", 3);
-    pawli_buf_done(&buf);
+    pawli_buf_destroy(&buf);
 }
 
 int main(void)

@@ -61,13 +61,13 @@ static void standing_still_between_two_readings_is_no_jump(void **state)
 static void a_sum_sticks_at_never(void **state)
 {
     (void)state;
-    assert_true(pawli_after(5, 7) == 12);
-    assert_true(pawli_after(-5, 7) == 2);
-    assert_true(pawli_after(PAWLI_NEVER, 0) == PAWLI_NEVER);
-    assert_true(pawli_after(PAWLI_NEVER, 1) == PAWLI_NEVER);
-    assert_true(pawli_after(PAWLI_NEVER - 1, 1) == PAWLI_NEVER);
-    assert_true(pawli_after(PAWLI_NEVER - 1, PAWLI_NEVER) == PAWLI_NEVER);
-    assert_true(pawli_after(1, PAWLI_NEVER) == PAWLI_NEVER);
+    assert_true(pawli_add_ns(5, 7) == 12);
+    assert_true(pawli_add_ns(-5, 7) == 2);
+    assert_true(pawli_add_ns(PAWLI_NEVER, 0) == PAWLI_NEVER);
+    assert_true(pawli_add_ns(PAWLI_NEVER, 1) == PAWLI_NEVER);
+    assert_true(pawli_add_ns(PAWLI_NEVER - 1, 1) == PAWLI_NEVER);
+    assert_true(pawli_add_ns(PAWLI_NEVER - 1, PAWLI_NEVER) == PAWLI_NEVER);
+    assert_true(pawli_add_ns(1, PAWLI_NEVER) == PAWLI_NEVER);
 }
 
 int main(void)

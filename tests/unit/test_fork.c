@@ -9,7 +9,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include "engine/fork.h"
+#include "runtime/fork.h"
 
 static sem_t opening;
 static sem_t forked;

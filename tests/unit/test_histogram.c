@@ -1,7 +1,7 @@
 /* Duration histograms of the client statistics. */
 #include "unit.h"
 
-#include "engine/stats.h"
+#include "runtime/stats.h"
 
 static void sum_includes_sub_millisecond_samples(void **state)
 {

@@ -70,8 +70,8 @@ static void without_renewal_nothing_is_asked(void **state)
 
     (void)state;
     begin_with(&r, LEASE_MS, LEASE_MS, MAX_HOLD_MS, GRACE_MS, false);
-    happens(&r, PAWLI_HOLD_UP, 0);
-    happens(&r, PAWLI_HOLD_DOUBT, 0);
+    happens(&r, PAWLI_LEASE_UP, 0);
+    happens(&r, PAWLI_LEASE_REVALIDATE, 0);
     assert_false(r.fx.renew);
     assert_int_equal(r.fx.wake_ns, r.hold.valid_until_ns);
     tick_at(&r, r.hold.valid_until_ns - 1);
@@ -86,12 +86,12 @@ static void without_renewal_a_step_of_the_stores_clock_counts_as_time(void **sta
     (void)state;
     begin_with(&r, LEASE_MS, LEASE_MS, MAX_HOLD_MS, GRACE_MS, false);
     until_ns = r.hold.valid_until_ns;
-    feed(&r, (struct pawli_hold_event){ .kind = PAWLI_HOLD_DOUBT, .gone_ms = -1000 });
+    feed(&r, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_REVALIDATE, .gone_ms = -1000 });
     assert_int_equal(r.hold.valid_until_ns, until_ns);
-    feed(&r, (struct pawli_hold_event){ .kind = PAWLI_HOLD_DOUBT, .gone_ms = 1000 });
+    feed(&r, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_REVALIDATE, .gone_ms = 1000 });
     assert_int_equal(r.hold.valid_until_ns, until_ns - 1000 * MS);
     assert_false(tells(&r));
-    feed(&r, (struct pawli_hold_event){ .kind = PAWLI_HOLD_DOUBT, .gone_ms = INT64_MAX });
+    feed(&r, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_REVALIDATE, .gone_ms = INT64_MAX });
     loses(&r, PAWL_LOST_EXPIRED, true);
 }
 
@@ -105,9 +105,9 @@ static void never_two_in_flight(void **state)
     for (int i = 1; i < 10; i++) {
         tick_at(&r, r.now_ns + 100 * MS);
         assert_false(r.fx.renew);
-        happens(&r, PAWLI_HOLD_UP, 0);
+        happens(&r, PAWLI_LEASE_UP, 0);
         assert_false(r.fx.renew);
-        happens(&r, PAWLI_HOLD_DOUBT, 0);
+        happens(&r, PAWLI_LEASE_REVALIDATE, 0);
         assert_false(r.fx.renew);
     }
 }
@@ -120,10 +120,10 @@ static void a_failed_one_is_retried_with_backoff_until_valid_until(void **state)
     (void)state;
     begin(&r);
     to_renewal(&r);
-    while (!r.fx.tell_lost) {
+    while (!r.fx.notify_lost) {
         if (r.fx.renew) {
-            happens(&r, PAWLI_HOLD_FAILED, PAWL_ECONNECT);
-            assert_false(r.fx.renew || r.fx.tell_lost);
+            happens(&r, PAWLI_LEASE_FAILED, PAWL_ECONNECT);
+            assert_false(r.fx.renew || r.fx.notify_lost);
             assert_in_range(r.hold.renew_at_ns - r.now_ns, 25 * MS, 1000 * MS);
             n++;
         }
@@ -142,7 +142,7 @@ static void retries_are_at_most_a_sixth_of_the_lease_apart(void **state)
     begin_with(&r, 300, 300, MAX_HOLD_MS, 0, true);
     to_renewal(&r);
     for (int i = 0; i < 3; i++) {
-        happens(&r, PAWLI_HOLD_FAILED, PAWL_ELOADING);
+        happens(&r, PAWLI_LEASE_FAILED, PAWL_ELOADING);
         assert_true(r.fx.wake_ns - r.now_ns <= 300 * MS / 6);
         to_renewal(&r);
     }
@@ -155,12 +155,12 @@ static void one_failed_renewal_is_no_loss(void **state)
     (void)state;
     begin(&r);
     to_renewal(&r);
-    happens(&r, PAWLI_HOLD_FAILED, PAWL_ESCRIPTBUSY);
+    happens(&r, PAWLI_LEASE_FAILED, PAWL_ESCRIPTBUSY);
     assert_false(tells(&r));
     to_renewal(&r);
     renewed(&r, r.now_ns, LEASE_MS);
     assert_false(tells(&r));
-    assert_int_equal(r.hold.state, PAWLI_HOLD_HELD);
+    assert_int_equal(r.hold.state, PAWLI_LEASE_HELD);
 }
 
 static void up_retries_a_failed_one_at_once(void **state)
@@ -169,17 +169,17 @@ static void up_retries_a_failed_one_at_once(void **state)
 
     (void)state;
     begin(&r);
-    happens(&r, PAWLI_HOLD_UP, 0);
+    happens(&r, PAWLI_LEASE_UP, 0);
     assert_false(r.fx.renew); /* nothing failed */
     to_renewal(&r);
-    happens(&r, PAWLI_HOLD_FAILED, PAWL_ECONNECT);
-    happens(&r, PAWLI_HOLD_UP, 0);
+    happens(&r, PAWLI_LEASE_FAILED, PAWL_ECONNECT);
+    happens(&r, PAWLI_LEASE_UP, 0);
     assert_true(r.fx.renew);
-    happens(&r, PAWLI_HOLD_UP, 0); /* while one is in flight */
+    happens(&r, PAWLI_LEASE_UP, 0); /* while one is in flight */
     assert_false(r.fx.renew);
-    happens(&r, PAWLI_HOLD_FAILED, PAWL_EUNKNOWN);
+    happens(&r, PAWLI_LEASE_FAILED, PAWL_EINDETERMINATE);
     assert_true(r.fx.renew);
-    happens(&r, PAWLI_HOLD_UP, 0);
+    happens(&r, PAWLI_LEASE_UP, 0);
     renewed(&r, r.now_ns, LEASE_MS);
     assert_false(r.fx.renew); /* it succeeded: no need */
 }
@@ -190,14 +190,14 @@ static void doubt_renews_at_once(void **state)
 
     (void)state;
     begin(&r);
-    happens(&r, PAWLI_HOLD_DOUBT, 0);
+    happens(&r, PAWLI_LEASE_REVALIDATE, 0);
     assert_true(r.fx.renew);
-    happens(&r, PAWLI_HOLD_DOUBT, 0); /* while one is in flight, which was sent before */
+    happens(&r, PAWLI_LEASE_REVALIDATE, 0); /* while one is in flight, which was sent before */
     assert_false(r.fx.renew);
     renewed(&r, r.now_ns, LEASE_MS);
     assert_true(r.fx.renew);
-    happens(&r, PAWLI_HOLD_DOUBT, 0);
-    happens(&r, PAWLI_HOLD_FAILED, PAWL_ECONNECT);
+    happens(&r, PAWLI_LEASE_REVALIDATE, 0);
+    happens(&r, PAWLI_LEASE_FAILED, PAWL_ECONNECT);
     assert_true(r.fx.renew);
     renewed(&r, r.now_ns, LEASE_MS);
     assert_false(r.fx.renew);
@@ -211,14 +211,14 @@ static void a_success_forgets_what_failed_before(void **state)
     begin(&r);
     to_renewal(&r);
     for (int i = 0; i < 12; i++) {
-        happens(&r, PAWLI_HOLD_FAILED, PAWL_ECONNECT);
+        happens(&r, PAWLI_LEASE_FAILED, PAWL_ECONNECT);
         to_renewal(&r);
     }
     renewed(&r, r.now_ns, LEASE_MS);
-    happens(&r, PAWLI_HOLD_UP, 0);
+    happens(&r, PAWLI_LEASE_UP, 0);
     assert_false(r.fx.renew);
     to_renewal(&r);
-    happens(&r, PAWLI_HOLD_FAILED, PAWL_ECONNECT);
+    happens(&r, PAWLI_LEASE_FAILED, PAWL_ECONNECT);
     assert_true(r.fx.wake_ns - r.now_ns <= 50 * MS); /* and the delays begin again */
     to_renewal(&r);
     renewed(&r, r.now_ns, LEASE_MS);
@@ -234,17 +234,17 @@ static void what_came_while_one_was_in_flight_counts_for_that_one_only(void **st
     for (int fails = 0; fails < 2; fails++) {
         begin(&r);
         to_renewal(&r);
-        happens(&r, PAWLI_HOLD_UP, 0);
+        happens(&r, PAWLI_LEASE_UP, 0);
         if (fails) {
-            happens(&r, PAWLI_HOLD_DOUBT, 0);
-            happens(&r, PAWLI_HOLD_FAILED, PAWL_ECONNECT);
+            happens(&r, PAWLI_LEASE_REVALIDATE, 0);
+            happens(&r, PAWLI_LEASE_FAILED, PAWL_ECONNECT);
             assert_true(r.fx.renew);
         } else {
-            happens(&r, PAWLI_HOLD_DOUBT, 0);
+            happens(&r, PAWLI_LEASE_REVALIDATE, 0);
             renewed(&r, r.now_ns, LEASE_MS);
             assert_true(r.fx.renew);
         }
-        happens(&r, PAWLI_HOLD_FAILED, PAWL_ECONNECT);
+        happens(&r, PAWLI_LEASE_FAILED, PAWL_ECONNECT);
         assert_false(r.fx.renew);
         to_renewal(&r);
         renewed(&r, r.now_ns, LEASE_MS);
@@ -260,13 +260,13 @@ static void up_begins_with_short_delays_again(void **state)
     begin(&r);
     to_renewal(&r);
     for (int i = 0; i < 12; i++) {
-        happens(&r, PAWLI_HOLD_FAILED, PAWL_ECONNECT);
+        happens(&r, PAWLI_LEASE_FAILED, PAWL_ECONNECT);
         to_renewal(&r);
     }
-    happens(&r, PAWLI_HOLD_FAILED, PAWL_ECONNECT);
-    happens(&r, PAWLI_HOLD_UP, 0);
+    happens(&r, PAWLI_LEASE_FAILED, PAWL_ECONNECT);
+    happens(&r, PAWLI_LEASE_UP, 0);
     assert_true(r.fx.renew);
-    happens(&r, PAWLI_HOLD_FAILED, PAWL_ECONNECT);
+    happens(&r, PAWLI_LEASE_FAILED, PAWL_ECONNECT);
     assert_true(r.fx.wake_ns - r.now_ns <= 50 * MS);
 }
 
@@ -292,10 +292,10 @@ static void after_a_frozen_machine_a_renewal_says_exactly(void **state)
 
     (void)state;
     begin(&r);
-    happens(&r, PAWLI_HOLD_DOUBT, 0);
+    happens(&r, PAWLI_LEASE_REVALIDATE, 0);
     feed(&r,
-         (struct pawli_hold_event){
-             .kind = PAWLI_HOLD_RENEWED, .sent_ns = r.now_ns, .pttl_ms = 7000, .exact = true });
+         (struct pawli_lease_fsm_event){
+             .kind = PAWLI_LEASE_RENEWED, .sent_ns = r.now_ns, .ttl_ms = 7000, .exact = true });
     assert_int_equal(r.hold.valid_until_ns, r.now_ns + (7000 - MARGIN_MS) * MS);
 }
 

@@ -24,13 +24,13 @@ static void a_reentry_never_shortens(void **state)
     before_ns = r.hold.valid_until_ns;
     r.now_ns += 10 * MS;
     /* The engine sums up: largest lease, any wish to renew; the pttl may be of the shorter one. */
-    feed(&r, (struct pawli_hold_event){ .kind = PAWLI_HOLD_CHANGED,
+    feed(&r, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_CHANGED,
                                         .sent_ns = r.now_ns,
-                                        .pttl_ms = 3000,
+                                        .ttl_ms = 3000,
                                         .lease_ms = LEASE_MS,
                                         .renew = true });
     assert_int_equal(r.hold.valid_until_ns, before_ns);
-    assert_false(r.fx.tell_lost);
+    assert_false(r.fx.notify_lost);
 }
 
 static void renewal_goes_on_and_off_with_the_handles(void **state)
@@ -90,19 +90,19 @@ static void a_claim_is_confirmed_after_a_short_moment_also_without_renewal(void 
     for (int renew = 0; renew < 2; renew++) {
         begin_with(&r, 1500, LEASE_MS, MAX_HOLD_MS, GRACE_MS, renew != 0);
         r.hold.renewing = false;
-        pawli_hold_claimed(&r.hold, r.now_ns);
+        pawli_lease_fsm_set_provisional(&r.hold, r.now_ns);
         changes(&r, 0, LEASE_MS, renew != 0, false); /* the engine sums up its handles */
         assert_false(r.fx.renew);
         assert_int_equal(r.fx.wake_ns, r.now_ns + PAWLI_CONFIRM_NS);
         wake(&r);
         assert_true(r.fx.renew);
-        happens(&r, PAWLI_HOLD_FAILED, PAWL_ECONNECT);
-        happens(&r, PAWLI_HOLD_UP, 0);
+        happens(&r, PAWLI_LEASE_FAILED, PAWL_ECONNECT);
+        happens(&r, PAWLI_LEASE_UP, 0);
         assert_true(r.fx.renew);
         renewed(&r, r.now_ns, LEASE_MS);
         assert_false(r.fx.renew);
         assert_int_equal(r.hold.renew_at_ns == PAWLI_NEVER, !renew);
-        happens(&r, PAWLI_HOLD_DOUBT, 0); /* confirmed: with renewal off nothing is asked */
+        happens(&r, PAWLI_LEASE_REVALIDATE, 0); /* confirmed: with renewal off nothing is asked */
         assert_int_equal(r.fx.renew, renew);
     }
 }
@@ -113,11 +113,11 @@ static void a_reentry_with_a_shorter_lease_does_not_confirm_a_claim(void **state
 
     (void)state;
     begin_with(&r, 1500, LEASE_MS, MAX_HOLD_MS, GRACE_MS, false);
-    pawli_hold_claimed(&r.hold, r.now_ns);
+    pawli_lease_fsm_set_provisional(&r.hold, r.now_ns);
     r.now_ns += MS;
-    feed(&r, (struct pawli_hold_event){ .kind = PAWLI_HOLD_CHANGED,
+    feed(&r, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_CHANGED,
                                         .sent_ns = r.now_ns,
-                                        .pttl_ms = 3000,
+                                        .ttl_ms = 3000,
                                         .lease_ms = LEASE_MS });
     assert_true(r.fx.renew);
     renewed(&r, r.now_ns, LEASE_MS);
@@ -132,7 +132,7 @@ static void a_claim_that_is_nearly_over_is_confirmed_in_half_of_what_is_left(voi
     (void)state;
     begin_with(&r, 1500, LEASE_MS, MAX_HOLD_MS, GRACE_MS, false);
     r.now_ns = r.hold.valid_until_ns - 4 * MS;
-    pawli_hold_claimed(&r.hold, r.now_ns);
+    pawli_lease_fsm_set_provisional(&r.hold, r.now_ns);
     tick_at(&r, r.now_ns);
     assert_int_equal(r.fx.wake_ns, r.now_ns + 2 * MS);
 }

@@ -21,13 +21,13 @@ static void max_hold_is_told_and_after_the_grace_the_hold_is_lost(void **state)
     (void)state;
     begin(&r);
     live(&r);
-    assert_true(r.fx.tell_expiring);
-    assert_false(r.fx.tell_lost || r.fx.renew || r.fx.release_all);
+    assert_true(r.fx.notify_expiring);
+    assert_false(r.fx.notify_lost || r.fx.renew || r.fx.release_all);
     assert_int_equal(r.now_ns, (BASE_MS + MAX_HOLD_MS) * MS);
-    assert_int_equal(r.hold.state, PAWLI_HOLD_EXPIRING);
+    assert_int_equal(r.hold.state, PAWLI_LEASE_EXPIRING);
     wake(&r);
     loses(&r, PAWL_LOST_MAX_HOLD, true);
-    assert_false(r.fx.tell_expiring);
+    assert_false(r.fx.notify_expiring);
     assert_int_equal(r.now_ns, (BASE_MS + MAX_HOLD_MS + GRACE_MS) * MS);
 }
 
@@ -38,9 +38,9 @@ static void nothing_is_renewed_while_expiring(void **state)
     (void)state;
     begin(&r);
     live(&r);
-    happens(&r, PAWLI_HOLD_UP, 0);
+    happens(&r, PAWLI_LEASE_UP, 0);
     assert_false(r.fx.renew);
-    happens(&r, PAWLI_HOLD_DOUBT, 0);
+    happens(&r, PAWLI_LEASE_REVALIDATE, 0);
     assert_false(r.fx.renew);
     changes(&r, r.now_ns, 60000, true, false);
     assert_false(r.fx.renew || tells(&r));
@@ -54,7 +54,7 @@ static void a_renewal_never_passes_the_end_of_the_grace(void **state)
 
     (void)state;
     begin(&r);
-    while (r.hold.state == PAWLI_HOLD_HELD) {
+    while (r.hold.state == PAWLI_LEASE_HELD) {
         assert_true(r.hold.valid_until_ns <= end_ns);
         if (r.fx.renew)
             renewed(&r, r.now_ns, LEASE_MS);
@@ -74,7 +74,7 @@ static void the_grace_is_cut_by_a_third_of_the_lease_and_by_valid_until(void **s
 
     (void)state;
     begin_with(&r, 3000, 3000, 3000 * 2, GRACE_MS, true);
-    while (!r.fx.tell_lost) {
+    while (!r.fx.notify_lost) {
         if (r.fx.renew)
             renewed(&r, r.now_ns, 3000);
         else
@@ -89,9 +89,9 @@ static void the_grace_is_cut_by_a_third_of_the_lease_and_by_valid_until(void **s
     renewed(&r, BASE_MS * MS + 1000 * MS, LEASE_MS);
     to_renewal(&r);
     wake(&r);
-    assert_true(r.fx.tell_at_risk);
+    assert_true(r.fx.notify_at_risk);
     wake(&r);
-    assert_true(r.fx.tell_expiring);
+    assert_true(r.fx.notify_expiring);
     wake(&r);
     assert_int_equal(r.now_ns, (BASE_MS + 1000 + LEASE_MS - MARGIN_MS) * MS);
     loses(&r, PAWL_LOST_MAX_HOLD, true);
@@ -105,10 +105,10 @@ static void without_a_grace_expiring_and_lost_come_in_one_step(void **state)
     begin_with(&r, LEASE_MS, LEASE_MS, MAX_HOLD_MS, 0, true);
     live(&r);
     assert_int_equal(r.now_ns, (BASE_MS + MAX_HOLD_MS) * MS);
-    assert_true(r.fx.tell_lost);
+    assert_true(r.fx.notify_lost);
     assert_true(r.fx.release_all);
     assert_int_equal(r.fx.result, PAWL_LOST_MAX_HOLD);
-    assert_true(r.fx.tell_expiring);
+    assert_true(r.fx.notify_expiring);
 }
 
 static void a_tick_too_late_for_both_tells_both(void **state)
@@ -120,7 +120,7 @@ static void a_tick_too_late_for_both_tells_both(void **state)
     to_renewal(&r);
     renewed(&r, (BASE_MS + 20000) * MS, LEASE_MS);
     tick_at(&r, (BASE_MS + 2 * LEASE_MS) * MS);
-    assert_true(r.fx.tell_expiring);
+    assert_true(r.fx.notify_expiring);
     loses(&r, PAWL_LOST_MAX_HOLD, true);
 }
 
@@ -159,7 +159,7 @@ static void the_lease_ends_as_unreachable_if_a_renewal_is_unanswered(void **stat
     begin(&r);
     to_renewal(&r);
     wake(&r);
-    assert_true(r.fx.tell_at_risk);
+    assert_true(r.fx.notify_at_risk);
     wake(&r);
     assert_int_equal(r.now_ns, (BASE_MS + LEASE_MS - MARGIN_MS) * MS);
     loses(&r, PAWL_LOST_UNREACHABLE, true);
@@ -173,7 +173,7 @@ static void a_starved_engine_finds_the_hold_expired(void **state)
     begin(&r);
     tick_at(&r, (BASE_MS + 10 * LEASE_MS) * MS);
     loses(&r, PAWL_LOST_EXPIRED, true);
-    assert_false(r.fx.tell_expiring);
+    assert_false(r.fx.notify_expiring);
 }
 
 static void a_renewal_answered_after_a_pause_saves_the_hold(void **state)
@@ -187,8 +187,8 @@ static void a_renewal_answered_after_a_pause_saves_the_hold(void **state)
     sent_ns = r.now_ns;
     r.now_ns = (BASE_MS + LEASE_MS) * MS; /* past the old end; nobody has been told */
     renewed(&r, sent_ns, LEASE_MS);
-    assert_false(r.fx.tell_lost);
-    assert_int_equal(r.hold.state, PAWLI_HOLD_HELD);
+    assert_false(r.fx.notify_lost);
+    assert_int_equal(r.hold.state, PAWLI_LEASE_HELD);
 }
 
 static void a_renewal_answered_too_late_does_not(void **state)
@@ -217,7 +217,7 @@ static void refused_is_lost_with_its_code(void **state)
             to_renewal(&r);
         else
             live(&r); /* expiring */
-        happens(&r, PAWLI_HOLD_REFUSED, codes[i / 2]);
+        happens(&r, PAWLI_LEASE_REFUSED, codes[i / 2]);
         loses(&r, codes[i / 2], false); /* the store knows nothing of it */
     }
 }
@@ -230,9 +230,9 @@ static void a_loss_noticed_elsewhere_is_told_like_any_other(void **state)
     (void)state;
     for (size_t i = 0; i < N_OF(codes); i++) {
         begin(&r);
-        happens(&r, PAWLI_HOLD_LOST, codes[i]);
+        happens(&r, PAWLI_LEASE_LOST, codes[i]);
         loses(&r, codes[i], true);
-        assert_int_equal(r.fx.tell_expiring, codes[i] == PAWL_LOST_MAX_HOLD);
+        assert_int_equal(r.fx.notify_expiring, codes[i] == PAWL_LOST_MAX_HOLD);
     }
 }
 
@@ -243,18 +243,18 @@ static void nothing_comes_after_the_end(void **state)
     (void)state;
     begin(&r);
     to_renewal(&r);
-    happens(&r, PAWLI_HOLD_REFUSED, PAWL_LOST_TAKEN);
-    for (int kind = PAWLI_HOLD_TICK; kind <= PAWLI_HOLD_LOST; kind++) {
+    happens(&r, PAWLI_LEASE_REFUSED, PAWL_LOST_TAKEN);
+    for (int kind = PAWLI_LEASE_TICK; kind <= PAWLI_LEASE_LOST; kind++) {
         r.now_ns += 20000 * MS;
-        feed(&r, (struct pawli_hold_event){ .kind = (enum pawli_hold_event_kind)kind,
+        feed(&r, (struct pawli_lease_fsm_event){ .kind = (enum pawli_lease_fsm_event_kind)kind,
                                             .sent_ns = r.now_ns,
-                                            .pttl_ms = LEASE_MS,
+                                            .ttl_ms = LEASE_MS,
                                             .lease_ms = LEASE_MS,
                                             .code = PAWL_LOST_TAKEN,
                                             .renew = true });
         assert_false(tells(&r) || r.fx.renew || r.fx.release_all);
         assert_true(r.fx.wake_ns == PAWLI_NEVER);
-        assert_int_equal(r.hold.state, PAWLI_HOLD_ENDED);
+        assert_int_equal(r.hold.state, PAWLI_LEASE_ENDED);
     }
 }
 
@@ -271,18 +271,18 @@ static void while_releasing_nothing_is_told_or_renewed(void **state)
             live(&r);
         else
             to_renewal(&r);
-        happens(&r, PAWLI_HOLD_RELEASE, 0);
-        assert_int_equal(r.hold.state, PAWLI_HOLD_RELEASING);
+        happens(&r, PAWLI_LEASE_RELEASE, 0);
+        assert_int_equal(r.hold.state, PAWLI_LEASE_RELEASING);
         assert_true(r.fx.wake_ns == PAWLI_NEVER);
-        happens(&r, PAWLI_HOLD_FAILED, PAWL_ECONNECT); /* no loss: the release has begun */
+        happens(&r, PAWLI_LEASE_FAILED, PAWL_ECONNECT); /* no loss: the release has begun */
         assert_false(tells(&r) || r.fx.renew);
-        happens(&r, PAWLI_HOLD_REFUSED, PAWL_LOST_TAKEN);
+        happens(&r, PAWLI_LEASE_REFUSED, PAWL_LOST_TAKEN);
         assert_false(tells(&r) || r.fx.renew);
-        happens(&r, PAWLI_HOLD_UP, 0);
+        happens(&r, PAWLI_LEASE_UP, 0);
         assert_false(tells(&r) || r.fx.renew);
         tick_at(&r, r.hold.valid_until_ns);
         assert_false(tells(&r) || r.fx.renew || r.fx.release_all);
-        assert_int_equal(r.hold.state, PAWLI_HOLD_ENDED);
+        assert_int_equal(r.hold.state, PAWLI_LEASE_ENDED);
     }
 }
 

@@ -1,5 +1,5 @@
 /* What holds of every hold, whatever happens to it: random sequences of events against the
- * decisions in core/hold.h. */
+ * decisions in core/lease_fsm.h. */
 #include "hold_run.h"
 
 #define N_RUNS 10000
@@ -25,21 +25,21 @@ static uint64_t pick(struct world *w, uint64_t bound)
 
 static void check_told(struct world *w)
 {
-    const struct pawli_hold_effects *fx = &w->run.fx;
+    const struct pawli_lease_fsm_effects *fx = &w->run.fx;
 
     if (w->lost || w->releasing)
         assert_false(tells(&w->run) || fx->renew || fx->release_all);
-    assert_false(fx->tell_at_risk && (w->at_risk || w->expiring));
-    assert_false(fx->tell_recovered && (!w->at_risk || w->expiring));
-    assert_false(fx->tell_at_risk && fx->tell_recovered);
-    assert_false(fx->tell_expiring && w->expiring);
-    assert_false(fx->release_all && !fx->tell_lost);
-    assert_int_equal(fx->tell_lost, fx->tell_lost && pawl_is_lost(fx->result));
-    if (fx->tell_at_risk)
+    assert_false(fx->notify_at_risk && (w->at_risk || w->expiring));
+    assert_false(fx->notify_recovered && (!w->at_risk || w->expiring));
+    assert_false(fx->notify_at_risk && fx->notify_recovered);
+    assert_false(fx->notify_expiring && w->expiring);
+    assert_false(fx->release_all && !fx->notify_lost);
+    assert_int_equal(fx->notify_lost, fx->notify_lost && pawl_is_lost(fx->result));
+    if (fx->notify_at_risk)
         assert_true(fx->result < 0);
-    w->at_risk = (w->at_risk || fx->tell_at_risk) && !fx->tell_recovered;
-    w->expiring |= fx->tell_expiring;
-    if (fx->tell_lost) {
+    w->at_risk = (w->at_risk || fx->notify_at_risk) && !fx->notify_recovered;
+    w->expiring |= fx->notify_expiring;
+    if (fx->notify_lost) {
         w->lost = true;
         w->n_lost++;
         if (fx->result == PAWL_LOST_MAX_HOLD)
@@ -50,7 +50,7 @@ static void check_told(struct world *w)
 static void check(struct world *w, int64_t before_ns, bool may_shrink)
 {
     const struct run *r = &w->run;
-    const struct pawli_hold *h = &r->hold;
+    const struct pawli_lease_fsm *h = &r->hold;
 
     check_told(w);
     assert_false(r->fx.renew && (w->in_flight || w->expiring || !h->renew_on));
@@ -62,7 +62,7 @@ static void check(struct world *w, int64_t before_ns, bool may_shrink)
     if (h->max_end_ns != PAWLI_NEVER)
         assert_true(h->valid_until_ns <=
                     h->max_end_ns + pawli_grace_ns(GRACE_MS, PAWL_LEASE_MAX_MS));
-    assert_int_equal(h->state == PAWLI_HOLD_ENDED && !w->releasing, w->lost);
+    assert_int_equal(h->state == PAWLI_LEASE_ENDED && !w->releasing, w->lost);
     if (w->lost || w->releasing) {
         assert_true(r->fx.wake_ns == PAWLI_NEVER);
         return;
@@ -76,7 +76,7 @@ static void check(struct world *w, int64_t before_ns, bool may_shrink)
     }
 }
 
-static void feed_checked(struct world *w, struct pawli_hold_event ev)
+static void feed_checked(struct world *w, struct pawli_lease_fsm_event ev)
 {
     int64_t before_ns = w->run.hold.valid_until_ns;
 
@@ -86,16 +86,16 @@ static void feed_checked(struct world *w, struct pawli_hold_event ev)
 
 static void answer(struct world *w)
 {
-    static const int codes[] = { PAWL_ECONNECT, PAWL_EUNKNOWN, PAWL_ESCRIPTBUSY, PAWL_ENOPERM };
-    struct pawli_hold_event ev = { .kind = PAWLI_HOLD_RENEWED, .sent_ns = w->sent_ns };
+    static const int codes[] = { PAWL_ECONNECT, PAWL_EINDETERMINATE, PAWL_ESCRIPTBUSY, PAWL_ENOPERM };
+    struct pawli_lease_fsm_event ev = { .kind = PAWLI_LEASE_RENEWED, .sent_ns = w->sent_ns };
 
     w->in_flight = false;
-    ev.pttl_ms = pick(w, 10) == 0 ? (int64_t)pick(w, 3000) - 1 : w->lease_ms;
+    ev.ttl_ms = pick(w, 10) == 0 ? (int64_t)pick(w, 3000) - 1 : w->lease_ms;
     if (pick(w, 3) == 0) {
-        ev.kind = PAWLI_HOLD_FAILED;
+        ev.kind = PAWLI_LEASE_FAILED;
         ev.code = codes[pick(w, N_OF(codes))];
     } else if (pick(w, 100) == 0) {
-        ev.kind = PAWLI_HOLD_REFUSED;
+        ev.kind = PAWLI_LEASE_REFUSED;
         ev.code = pick(w, 2) == 0 ? PAWL_LOST_TAKEN : PAWL_LOST_REVOKED;
     } else {
         ev.exact = pick(w, 30) == 0;
@@ -106,13 +106,13 @@ static void answer(struct world *w)
 static void change(struct world *w)
 {
     int64_t lease_ms = 100 + (int64_t)pick(w, 20000);
-    struct pawli_hold_event ev = { .kind = PAWLI_HOLD_CHANGED, .renew = pick(w, 4) > 0 };
+    struct pawli_lease_fsm_event ev = { .kind = PAWLI_LEASE_CHANGED, .renew = pick(w, 4) > 0 };
 
     switch (pick(w, 3)) {
     case 0: /* a re-entry */
         ev.lease_ms = lease_ms > w->lease_ms ? lease_ms : w->lease_ms;
         ev.sent_ns = w->run.now_ns;
-        ev.pttl_ms = ev.lease_ms;
+        ev.ttl_ms = ev.lease_ms;
         break;
     case 1: /* a partial release */
         ev.lease_ms = lease_ms < w->lease_ms ? lease_ms : w->lease_ms;
@@ -120,7 +120,7 @@ static void change(struct world *w)
     default: /* an extend */
         ev.lease_ms = lease_ms;
         ev.sent_ns = w->run.now_ns;
-        ev.pttl_ms = ev.lease_ms;
+        ev.ttl_ms = ev.lease_ms;
         break;
     }
     w->lease_ms = ev.lease_ms;
@@ -129,7 +129,7 @@ static void change(struct world *w)
 
 static void rare(struct world *w)
 {
-    struct pawli_hold_event ev = { .kind = PAWLI_HOLD_LOST, .code = PAWL_LOST_EXPIRED };
+    struct pawli_lease_fsm_event ev = { .kind = PAWLI_LEASE_LOST, .code = PAWL_LOST_EXPIRED };
 
     switch (pick(w, 40)) {
     case 0:
@@ -139,7 +139,7 @@ static void rare(struct world *w)
         if (w->lost)
             break;
         w->releasing = true;
-        ev.kind = PAWLI_HOLD_RELEASE;
+        ev.kind = PAWLI_LEASE_RELEASE;
         feed_checked(w, ev);
         break;
     case 2:
@@ -149,7 +149,7 @@ static void rare(struct world *w)
         change(w);
         break;
     default:
-        ev.kind = pick(w, 2) == 0 ? PAWLI_HOLD_UP : PAWLI_HOLD_DOUBT;
+        ev.kind = pick(w, 2) == 0 ? PAWLI_LEASE_UP : PAWLI_LEASE_REVALIDATE;
         feed_checked(w, ev);
         break;
     }
@@ -158,7 +158,7 @@ static void rare(struct world *w)
 /* On to the next wake-up or less; seldom far past it, as when the engine was starved. */
 static void advance(struct world *w)
 {
-    struct pawli_hold_event ev = { .kind = PAWLI_HOLD_TICK };
+    struct pawli_lease_fsm_event ev = { .kind = PAWLI_LEASE_TICK };
     int64_t wake_ns = w->run.fx.wake_ns;
 
     if (wake_ns == PAWLI_NEVER || pick(w, 200) == 0)
@@ -180,9 +180,9 @@ static void run(uint64_t seed)
     max_hold_ms = pick(&w, 3) == 0 ? PAWL_UNLIMITED : w.lease_ms + (int64_t)pick(&w, 100000);
     pawli_backoff_init(&backoff, 50, 1000, seed);
     w.run.now_ns = BASE_MS * MS;
-    pawli_hold_init(&w.run.hold, w.run.now_ns, w.lease_ms, w.lease_ms, max_hold_ms,
+    pawli_lease_fsm_init(&w.run.hold, w.run.now_ns, w.lease_ms, w.lease_ms, max_hold_ms,
                     pick(&w, 3) == 0 ? 0 : GRACE_MS, pick(&w, 4) > 0, &backoff);
-    feed_checked(&w, (struct pawli_hold_event){ .kind = PAWLI_HOLD_TICK });
+    feed_checked(&w, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_TICK });
     for (int i = 0; i < N_EVENTS; i++) {
         if (w.in_flight && pick(&w, 3) > 0)
             answer(&w);

@@ -9,14 +9,14 @@ static void at_risk_is_told_once_when_renewals_fail_near_the_end(void **state)
     (void)state;
     begin(&r);
     to_renewal(&r);
-    while (!r.fx.tell_lost) {
-        if (r.fx.tell_at_risk) {
+    while (!r.fx.notify_lost) {
+        if (r.fx.notify_at_risk) {
             n++;
             assert_int_equal(r.fx.result, PAWL_ECONNECT);
             assert_int_equal(r.now_ns, (BASE_MS + LEASE_MS - MARGIN_MS - GRACE_MS) * MS);
         }
         if (r.fx.renew)
-            happens(&r, PAWLI_HOLD_FAILED, PAWL_ECONNECT);
+            happens(&r, PAWLI_LEASE_FAILED, PAWL_ECONNECT);
         else
             wake(&r);
     }
@@ -31,8 +31,8 @@ static void at_risk_is_told_when_a_renewal_stays_unanswered(void **state)
     begin(&r);
     to_renewal(&r);
     wake(&r);
-    assert_true(r.fx.tell_at_risk);
-    assert_int_equal(r.fx.result, PAWL_EUNKNOWN);
+    assert_true(r.fx.notify_at_risk);
+    assert_int_equal(r.fx.result, PAWL_EINDETERMINATE);
     assert_int_equal(r.now_ns, (BASE_MS + LEASE_MS - MARGIN_MS - GRACE_MS) * MS);
 
     /* Asked for late, it gets a sixth of the lease first. */
@@ -43,7 +43,7 @@ static void at_risk_is_told_when_a_renewal_stays_unanswered(void **state)
     tick_at(&r, r.fx.wake_ns - 1);
     assert_false(tells(&r));
     tick_at(&r, r.now_ns + 1);
-    assert_true(r.fx.tell_at_risk);
+    assert_true(r.fx.notify_at_risk);
 }
 
 static void a_success_withdraws_at_risk_and_it_may_be_told_again(void **state)
@@ -55,10 +55,10 @@ static void a_success_withdraws_at_risk_and_it_may_be_told_again(void **state)
     for (int i = 0; i < 3; i++) {
         to_renewal(&r);
         wake(&r);
-        assert_true(r.fx.tell_at_risk);
+        assert_true(r.fx.notify_at_risk);
         renewed(&r, r.now_ns, LEASE_MS);
-        assert_true(r.fx.tell_recovered);
-        assert_false(r.fx.tell_at_risk || r.fx.tell_lost);
+        assert_true(r.fx.notify_recovered);
+        assert_false(r.fx.notify_at_risk || r.fx.notify_lost);
     }
 }
 
@@ -70,10 +70,10 @@ static void a_reentry_withdraws_at_risk_too(void **state)
     begin(&r);
     to_renewal(&r);
     wake(&r);
-    assert_true(r.fx.tell_at_risk);
+    assert_true(r.fx.notify_at_risk);
     changes(&r, r.now_ns, LEASE_MS, true, false);
-    assert_true(r.fx.tell_recovered);
-    assert_false(r.fx.tell_at_risk);
+    assert_true(r.fx.notify_recovered);
+    assert_false(r.fx.notify_at_risk);
 }
 
 static void a_partial_release_does_not_withdraw_at_risk(void **state)
@@ -84,7 +84,7 @@ static void a_partial_release_does_not_withdraw_at_risk(void **state)
     begin(&r);
     to_renewal(&r);
     wake(&r);
-    assert_true(r.fx.tell_at_risk);
+    assert_true(r.fx.notify_at_risk);
     changes(&r, 0, 4000, true, false);
     assert_false(tells(&r)); /* the store has confirmed nothing */
 }

@@ -3,7 +3,7 @@
 
 #include <pawl.h>
 
-#include "core/key.h"
+#include "core/lock_name.h"
 #include "failing.h"
 
 #define NAME(text) (text), sizeof(text) - 1
@@ -233,7 +233,7 @@ static void prefixes_are_printable_without_braces(void **state)
     (void)state;
     for (size_t i = 0; i < N_OF(bad); i++) {
         detail[0] = '\0';
-        assert_int_equal(pawli_prefix_check(bad[i], detail, sizeof detail), PAWL_EUSAGE);
+        assert_int_equal(pawli_prefix_check(bad[i], detail, sizeof detail), PAWL_EINVAL);
         assert_memory_equal(detail, "prefix: must ", 13);
     }
     for (size_t i = 0; i < N_OF(fine); i++)
@@ -243,7 +243,7 @@ static void prefixes_are_printable_without_braces(void **state)
     assert_int_equal(pawli_prefix_check(text, detail, sizeof detail), 0);
     text[256] = 'p';
     text[257] = '\0';
-    assert_int_equal(pawli_prefix_check(text, detail, sizeof detail), PAWL_EUSAGE);
+    assert_int_equal(pawli_prefix_check(text, detail, sizeof detail), PAWL_EINVAL);
     assert_string_equal(detail, "prefix of 257 bytes: must have at most 256");
 }
 

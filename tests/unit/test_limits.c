@@ -3,7 +3,7 @@
 
 #include <pawl.h>
 
-#include "core/limits.h"
+#include "core/options.h"
 
 typedef struct pawl_client_options client_options;
 
@@ -50,21 +50,21 @@ struct row {
 static void client_times_have_their_ranges(void **state)
 {
     static const struct row rows[] = {
-        { C(connect_ms), 100, 0, "" },
-        { C(connect_ms), 60000, 0, "" },
-        { C(connect_ms), 99, PAWL_ERANGE, "connect_ms=99: must be 100 to 60000 (milliseconds)" },
-        { C(connect_ms), 60001, PAWL_ERANGE,
-          "connect_ms=60001: must be 100 to 60000 (milliseconds)" },
-        { C(command_ms), 50, 0, "" },
-        { C(command_ms), 60000, 0, "" },
-        { C(command_ms), 49, PAWL_ERANGE, "command_ms=49: must be 50 to 60000 (milliseconds)" },
-        { C(command_ms), 60001, PAWL_ERANGE,
-          "command_ms=60001: must be 50 to 60000 (milliseconds)" },
-        { C(release_ms), 0, 0, "" },
-        { C(release_ms), 60000, 0, "" },
-        { C(release_ms), -1, PAWL_ERANGE, "release_ms=-1: must be 0 to 60000 (milliseconds)" },
-        { C(release_ms), 60001, PAWL_ERANGE,
-          "release_ms=60001: must be 0 to 60000 (milliseconds)" },
+        { C(connect_timeout_ms), 100, 0, "" },
+        { C(connect_timeout_ms), 60000, 0, "" },
+        { C(connect_timeout_ms), 99, PAWL_ERANGE, "connect_timeout_ms=99: must be 100 to 60000 (milliseconds)" },
+        { C(connect_timeout_ms), 60001, PAWL_ERANGE,
+          "connect_timeout_ms=60001: must be 100 to 60000 (milliseconds)" },
+        { C(command_timeout_ms), 50, 0, "" },
+        { C(command_timeout_ms), 60000, 0, "" },
+        { C(command_timeout_ms), 49, PAWL_ERANGE, "command_timeout_ms=49: must be 50 to 60000 (milliseconds)" },
+        { C(command_timeout_ms), 60001, PAWL_ERANGE,
+          "command_timeout_ms=60001: must be 50 to 60000 (milliseconds)" },
+        { C(release_timeout_ms), 0, 0, "" },
+        { C(release_timeout_ms), 60000, 0, "" },
+        { C(release_timeout_ms), -1, PAWL_ERANGE, "release_timeout_ms=-1: must be 0 to 60000 (milliseconds)" },
+        { C(release_timeout_ms), 60001, PAWL_ERANGE,
+          "release_timeout_ms=60001: must be 0 to 60000 (milliseconds)" },
         { C(retry_min_ms), 10, 0, "" },
         { C(retry_min_ms), 1000, 0, "" },
         { C(retry_min_ms), 9, PAWL_ERANGE, "retry_min_ms=9: must be 10 to 60000 (milliseconds)" },
@@ -183,7 +183,7 @@ static void only_one_password_is_taken(void **state)
         memcpy((char *)&opts + at[i], &text, sizeof text);
         assert_int_equal(read_client(&opts, detail), 0);
         memcpy((char *)&opts + at[(i + 1) % 3], &text, sizeof text);
-        assert_int_equal(read_client(&opts, detail), PAWL_EUSAGE);
+        assert_int_equal(read_client(&opts, detail), PAWL_EINVAL);
         assert_string_equal(detail, "give only one of password, password_env and password_file");
     }
 }
@@ -195,12 +195,12 @@ static void certificate_and_key_come_together(void **state)
 
     (void)state;
     opts.cert_file = "c.pem";
-    assert_int_equal(read_client(&opts, detail), PAWL_EUSAGE);
+    assert_int_equal(read_client(&opts, detail), PAWL_EINVAL);
     assert_string_equal(detail, "cert_file: is given, so key_file must be too");
     opts.key_file = "k.pem";
     assert_int_equal(read_client(&opts, detail), 0);
     opts.cert_file = NULL;
-    assert_int_equal(read_client(&opts, detail), PAWL_EUSAGE);
+    assert_int_equal(read_client(&opts, detail), PAWL_EINVAL);
     assert_string_equal(detail, "key_file: is given, so cert_file must be too");
 }
 
@@ -213,13 +213,13 @@ static void a_name_is_printable_and_short(void **state)
     (void)state;
     for (size_t i = 0; i < N_OF(bad); i++) {
         opts.name = bad[i];
-        assert_int_equal(read_client(&opts, detail), PAWL_EUSAGE);
+        assert_int_equal(read_client(&opts, detail), PAWL_EINVAL);
         assert_memory_equal(detail, "name: must be printable ASCII without blanks", 44);
     }
     opts.name = "12345678901234567890123456789012";
     assert_int_equal(read_client(&opts, detail), 0);
     opts.name = "123456789012345678901234567890123";
-    assert_int_equal(read_client(&opts, detail), PAWL_EUSAGE);
+    assert_int_equal(read_client(&opts, detail), PAWL_EINVAL);
     assert_string_equal(detail, "name of 33 bytes: must have at most 32");
     opts.name = "";
     assert_int_equal(read_client(&opts, detail), 0);
@@ -243,13 +243,13 @@ static void unknown_flags_and_levels_are_refused(void **state)
     assert_int_equal(read_client(&opts, detail), PAWL_ERANGE);
     opts.log_level = 0;
     opts.flags = PAWL_TLS_INSECURE | 0x80u;
-    assert_int_equal(read_client(&opts, detail), PAWL_EUSAGE);
+    assert_int_equal(read_client(&opts, detail), PAWL_EINVAL);
     assert_string_equal(detail, "flags=0x81: 0x80 is no known flag");
     lock.flags = PAWL_NO_RENEW;
     assert_int_equal(read_lock(&lock, detail, &set), 0);
     assert_int_equal(set.flags, PAWL_NO_RENEW);
     lock.flags = 0x80;
-    assert_int_equal(read_lock(&lock, detail, &set), PAWL_EUSAGE);
+    assert_int_equal(read_lock(&lock, detail, &set), PAWL_EINVAL);
     assert_string_equal(detail, "flags=0x80: 0x80 is no known flag");
 }
 
@@ -286,16 +286,16 @@ static void sizes_below_the_first_release_are_refused(void **state)
 
     (void)state;
     opts.size = 0;
-    assert_int_equal(read_client(&opts, detail), PAWL_EUSAGE);
+    assert_int_equal(read_client(&opts, detail), PAWL_EINVAL);
     assert_memory_equal(detail, "size=0: must be the size of the struct", 38);
     opts.size = C(grace_ms);
-    assert_int_equal(read_client(&opts, detail), PAWL_EUSAGE);
+    assert_int_equal(read_client(&opts, detail), PAWL_EINVAL);
     opts.size = C(grace_ms) + sizeof opts.grace_ms;
     assert_int_equal(read_client(&opts, detail), 0);
     lock.size = 0;
-    assert_int_equal(read_lock(&lock, detail, &set), PAWL_EUSAGE);
+    assert_int_equal(read_lock(&lock, detail, &set), PAWL_EINVAL);
     lock.size = L(on_event_arg);
-    assert_int_equal(read_lock(&lock, detail, &set), PAWL_EUSAGE);
+    assert_int_equal(read_lock(&lock, detail, &set), PAWL_EINVAL);
 }
 
 static void larger_structs_pass_if_the_rest_is_zero(void **state)
@@ -312,7 +312,7 @@ static void larger_structs_pass_if_the_rest_is_zero(void **state)
     newer.opts.size = sizeof newer;
     assert_int_equal(read_client(&newer.opts, detail), 0);
     newer.next = INT64_C(1) << 56;
-    assert_int_equal(read_client(&newer.opts, detail), PAWL_EUSAGE);
+    assert_int_equal(read_client(&newer.opts, detail), PAWL_EINVAL);
     assert_non_null(strstr(detail, "that this version (" PAWL_VERSION ") does not know"));
 }
 
@@ -337,7 +337,7 @@ static void an_older_struct_leaves_the_newer_defaults(void **state)
     assert_int_equal(known.second, 20);
     assert_int_equal(pawli_struct_read(&older, older.size - 1, sizeof older, sizeof known, detail,
                                        sizeof detail, &known),
-                     PAWL_EUSAGE);
+                     PAWL_EINVAL);
 }
 
 static void a_lease_alone_is_checked_too(void **state)
@@ -345,10 +345,10 @@ static void a_lease_alone_is_checked_too(void **state)
     char detail[128] = "";
 
     (void)state;
-    assert_int_equal(pawli_lease_check(100, detail, sizeof detail), 0);
-    assert_int_equal(pawli_lease_check(3600000, detail, sizeof detail), 0);
-    assert_int_equal(pawli_lease_check(PAWL_DEFAULT, detail, sizeof detail), PAWL_ERANGE);
-    assert_int_equal(pawli_lease_check(99, detail, sizeof detail), PAWL_ERANGE);
+    assert_int_equal(pawli_lease_ms_validate(100, detail, sizeof detail), 0);
+    assert_int_equal(pawli_lease_ms_validate(3600000, detail, sizeof detail), 0);
+    assert_int_equal(pawli_lease_ms_validate(PAWL_DEFAULT, detail, sizeof detail), PAWL_ERANGE);
+    assert_int_equal(pawli_lease_ms_validate(99, detail, sizeof detail), PAWL_ERANGE);
     assert_string_equal(detail, "lease_ms=99: must be 100 to 3600000 (milliseconds)");
 }
 

@@ -68,7 +68,7 @@ static void what_is_added_is_found_until_it_is_removed(void **state)
         item->in = !item->in;
         assert_int_equal(map.n, n);
     }
-    pawli_map_done(&map);
+    pawli_map_destroy(&map);
 }
 
 static void without_memory_a_full_table_still_takes_more(void **state)
@@ -87,7 +87,7 @@ static void without_memory_a_full_table_still_takes_more(void **state)
     assert_int_equal(map.n_buckets, 16);
     for (unsigned i = 0; i < 17; i++)
         assert_ptr_equal(pawli_map_first(&map, i), &items[i].node);
-    pawli_map_done(&map);
+    pawli_map_destroy(&map);
 }
 
 int main(void)

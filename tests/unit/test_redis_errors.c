@@ -10,7 +10,7 @@
 
 #include <pawl.h>
 
-#include "backend/redis/errors.h"
+#include "backend/redis/conn/errors.h"
 
 struct row {
     const char *text;
@@ -69,10 +69,10 @@ static void replies_at_top_level(void **state)
 static void proxies_without_an_answer_prove_nothing(void **state)
 {
     static const struct row rows[] = {
-        { "upstream failure", PAWL_EUNKNOWN },
-        { "upstream protocol error", PAWL_EUNKNOWN },
-        { "ERR Connection timed out", PAWL_EUNKNOWN },
-        { "ERR Connection reset by peer", PAWL_EUNKNOWN },
+        { "upstream failure", PAWL_EINDETERMINATE },
+        { "upstream protocol error", PAWL_EINDETERMINATE },
+        { "ERR Connection timed out", PAWL_EINDETERMINATE },
+        { "ERR Connection reset by peer", PAWL_EINDETERMINATE },
     };
 
     (void)state;

@@ -7,48 +7,48 @@
 
 #include <cmocka.h>
 
-#include "backend/redis/offset.h"
+#include "backend/redis/conn/server_clock.h"
 
 #define MS INT64_C(1000000)
 
 static void a_round_trip_bounds_the_offset(void **state)
 {
-    struct pawli_offset offset = { 0 };
+    struct pawli_server_clock offset = { 0 };
 
     (void)state;
-    assert_int_equal(pawli_offset_server_us(&offset, 0, 1000), 0);
-    assert_int_equal(pawli_offset_saw(&offset, 1000000, 100 * MS, 110 * MS), 0);
+    assert_int_equal(pawli_server_clock_us(&offset, 0, 1000), 0);
+    assert_int_equal(pawli_server_clock_observe(&offset, 1000000, 100 * MS, 110 * MS), 0);
     /* At most 1000000 - 100000 ahead: the deadline is never too early. */
-    assert_int_equal(pawli_offset_server_us(&offset, 100 * MS, 0), 1000000);
+    assert_int_equal(pawli_server_clock_us(&offset, 100 * MS, 0), 1000000);
     /* A quicker trip narrows it, a slow one within it says nothing. */
-    assert_int_equal(pawli_offset_saw(&offset, 1099000, 200 * MS, 202 * MS), 0);
+    assert_int_equal(pawli_server_clock_observe(&offset, 1099000, 200 * MS, 202 * MS), 0);
     assert_int_equal(offset.low_us, 897000);
     assert_int_equal(offset.high_us, 899000);
-    assert_int_equal(pawli_offset_saw(&offset, 1400000, 300 * MS, 900 * MS), 0);
+    assert_int_equal(pawli_server_clock_observe(&offset, 1400000, 300 * MS, 900 * MS), 0);
     assert_int_equal(offset.high_us, 899000);
 }
 
 static void a_jump_is_told_drift_is_not(void **state)
 {
-    struct pawli_offset offset = { 0 };
+    struct pawli_server_clock offset = { 0 };
 
     (void)state;
-    (void)pawli_offset_saw(&offset, 1000000, 100 * MS, 101 * MS);
-    assert_int_equal(pawli_offset_saw(&offset, 1000000 + 49000, 100 * MS, 101 * MS), 0);
+    (void)pawli_server_clock_observe(&offset, 1000000, 100 * MS, 101 * MS);
+    assert_int_equal(pawli_server_clock_observe(&offset, 1000000 + 49000, 100 * MS, 101 * MS), 0);
     assert_int_equal(offset.high_us, 949000);
-    assert_int_equal(pawli_offset_saw(&offset, 5000000, 100 * MS, 101 * MS), 3950);
-    assert_int_equal(pawli_offset_saw(&offset, 1000000, 100 * MS, 101 * MS), -3999);
+    assert_int_equal(pawli_server_clock_observe(&offset, 5000000, 100 * MS, 101 * MS), 3950);
+    assert_int_equal(pawli_server_clock_observe(&offset, 1000000, 100 * MS, 101 * MS), -3999);
     /* As long as the trip was, it may have been the trip. */
-    assert_int_equal(pawli_offset_saw(&offset, 1000000, 100 * MS, 4000 * MS), 0);
+    assert_int_equal(pawli_server_clock_observe(&offset, 1000000, 100 * MS, 4000 * MS), 0);
 }
 
 static void the_latest_time_stays_when_the_clock_goes_back(void **state)
 {
-    struct pawli_offset offset = { 0 };
+    struct pawli_server_clock offset = { 0 };
 
     (void)state;
-    (void)pawli_offset_saw(&offset, 5000000, 100 * MS, 101 * MS);
-    (void)pawli_offset_saw(&offset, 1000000, 200 * MS, 201 * MS);
+    (void)pawli_server_clock_observe(&offset, 5000000, 100 * MS, 101 * MS);
+    (void)pawli_server_clock_observe(&offset, 1000000, 200 * MS, 201 * MS);
     assert_int_equal(offset.latest_us, 5000000);
 }
 

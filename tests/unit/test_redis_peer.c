@@ -114,8 +114,8 @@ static void log_in(struct fixture *fx, struct peer *peer)
 static void open_ready(struct fixture *fx, struct peer *peer)
 {
     fixture_init(fx);
-    fx->opts.command_ms = 200;
-    fx->opts.connect_ms = 300;
+    fx->opts.command_timeout_ms = 200;
+    fx->opts.connect_timeout_ms = 300;
     open_peer(fx, peer);
     log_in(fx, peer);
 }
@@ -192,7 +192,7 @@ static void a_cut_answer_is_unknown(void **state)
         assert_int_equal(send(peer.fd, granted, cut, MSG_NOSIGNAL), (ssize_t)cut);
         peer_hang_up(&peer);
         UNTIL(&fx, call.done);
-        assert_int_equal(call.req.answer.code, PAWL_EUNKNOWN);
+        assert_int_equal(call.req.answer.code, PAWL_EINDETERMINATE);
         assert_int_equal(fx.state, PAWL_ECONNECT);
         fixture_done(&fx);
         peer_done(&peer);
@@ -214,7 +214,7 @@ static void a_late_answer_is_never_read(void **state)
     asked_ns = pawli_loop_now_ns(fx.loop);
     ask(&fx, &peer, &call, key);
     UNTIL(&fx, call.done);
-    assert_int_equal(call.req.answer.code, PAWL_EUNKNOWN);
+    assert_int_equal(call.req.answer.code, PAWL_EINDETERMINATE);
     assert_in_range(pawli_loop_now_ns(fx.loop) - asked_ns, 190 * PAWLI_NS_PER_MS,
                     1000 * PAWLI_NS_PER_MS);
     UNTIL(&fx, peer_is_reset(&peer)); /* what comes now has nobody to read it */
@@ -265,7 +265,7 @@ static void malformed_answers_end_the_connection(void **state)
         ask(&fx, &peer, &call, key);
         peer_say(&peer, bad[i]);
         UNTIL(&fx, call.done);
-        if (call.req.answer.code != PAWL_EUNKNOWN || fx.state == 0)
+        if (call.req.answer.code != PAWL_EINDETERMINATE || fx.state == 0)
             fail_msg("%s gave %d", bad[i], call.req.answer.code);
         fixture_done(&fx);
         peer_done(&peer);
@@ -285,7 +285,7 @@ static void a_reply_without_end_is_cut_off(void **state)
     (void)state;
     memset(flood, 'x', sizeof flood);
     open_ready(&fx, &peer);
-    fx.opts.command_ms = 5000;
+    fx.opts.command_timeout_ms = 5000;
     ask(&fx, &peer, &call, key);
     peer_say(&peer, "$500000000\r\n");
     while (!call.done && sent < 20000000) {
@@ -394,7 +394,7 @@ static void late_is_tried_once_more(void **state)
     assert_non_null(strstr(peer.last, "\r\n17644321"));
     peer_say(&peer, "*2\r\n:-33\r\n:1764432121123456\r\n");
     UNTIL(&fx, call.done);
-    assert_int_equal(call.req.answer.code, PAWL_ELATE);
+    assert_int_equal(call.req.answer.code, PAWL_EDEADLINE);
     pawli_key_unref(key);
     fixture_done(&fx);
     peer_done(&peer);
@@ -504,7 +504,7 @@ static void login_fails(const char *says, int result, const char *word)
     struct pawli_key *key = key_of("k");
 
     fixture_init(&fx);
-    fx.opts.connect_ms = 200;
+    fx.opts.connect_timeout_ms = 200;
     open_peer(&fx, &peer);
     pawli_backend_redis.submit(fx.node, &call_init(&call, PAWLI_OP_INSPECT, key, NULL)->req);
     UNTIL(&fx, peer_accept(&peer));
@@ -670,7 +670,7 @@ static void a_waiting_request_can_be_withdrawn(void **state)
     assert_false(call.done);
     fixture_done(&fx); /* closing answers what is on its way */
     assert_true(sent.done);
-    assert_int_equal(sent.req.answer.code, PAWL_EUNKNOWN);
+    assert_int_equal(sent.req.answer.code, PAWL_EINDETERMINATE);
     pawli_key_unref(key);
     peer_done(&peer);
 }

@@ -63,7 +63,7 @@ static void a_lock_lives_its_life(void **state)
     token = call.req.answer.token;
     assert_true(token > UINT64_C(1000000000000000));
     assert_int_equal(call.req.answer.count, 1);
-    assert_int_equal(call.req.answer.pttl_ms, 30000);
+    assert_int_equal(call.req.answer.ttl_ms, 30000);
     assert_true(call.req.server_us > 0 && call.req.sent_ns > 0);
     assert_int_equal(call_run(&fx, call_init(&call, PAWLI_OP_ACQUIRE, key, ID2)), 0);
     assert_int_equal(call.req.answer.count, 2);
@@ -76,7 +76,7 @@ static void a_lock_lives_its_life(void **state)
     call.req.n_renewals = 1;
     assert_int_equal(call_run(&fx, &call), 0);
     assert_int_equal(renewal.code, 0);
-    assert_int_equal(renewal.pttl_ms, 30000);
+    assert_int_equal(renewal.ttl_ms, 30000);
     call.done = false;
     renewal.token++;
     assert_int_equal(call_run(&fx, &call), 0);
@@ -85,13 +85,13 @@ static void a_lock_lives_its_life(void **state)
     call_init(&call, PAWLI_OP_ACQUIRE, key, ID3);
     call.req.owner = "ff112233445566778899aabbccddeeff";
     assert_int_equal(call_run(&fx, &call), PAWL_BUSY);
-    assert_in_range(call.req.answer.pttl_ms, 20000, 30000);
+    assert_in_range(call.req.answer.ttl_ms, 20000, 30000);
 
     call_init(&call, PAWLI_OP_EXTEND, key, ID1);
     call.req.token = token;
     call.req.lease_ms = 60000;
     assert_int_equal(call_run(&fx, &call), 0);
-    assert_int_equal(call.req.answer.pttl_ms, 60000);
+    assert_int_equal(call.req.answer.ttl_ms, 60000);
 
     assert_int_equal(call_run(&fx, call_init(&call, PAWLI_OP_INSPECT, key, NULL)), 0);
     check_and_free(call.req.answer.info);
@@ -100,7 +100,7 @@ static void a_lock_lives_its_life(void **state)
     assert_int_equal(call.req.answer.count, 1);
     assert_int_equal(call_run(&fx, call_init(&call, PAWLI_OP_RELEASE, key, ID1)), 0);
     assert_int_equal(call_run(&fx, call_init(&call, PAWLI_OP_RELEASE, key, ID1)), PAWL_NOT_OWNER);
-    assert_int_equal(call_run(&fx, call_init(&call, PAWLI_OP_INSPECT, key, NULL)), PAWL_FREE);
+    assert_int_equal(call_run(&fx, call_init(&call, PAWLI_OP_INSPECT, key, NULL)), PAWL_NOT_LOCKED);
     pawli_key_unref(key);
     fixture_done(&fx);
 }
@@ -120,7 +120,7 @@ static void operators_and_owners_take_all_ids(void **state)
     call.req.flags = PAWL_FORCE_NOW;
     assert_int_equal(call_run(&fx, &call), 0);
     call.done = false;
-    assert_int_equal(call_run(&fx, &call), PAWL_FREE);
+    assert_int_equal(call_run(&fx, &call), PAWL_NOT_LOCKED);
     pawli_key_unref(key);
     fixture_done(&fx);
 }
@@ -139,7 +139,7 @@ static void a_resource_is_claimed_before_it_is_written(void **state)
     call.req.token = 7;
     call.req.value = "v1";
     call.req.value_len = 2;
-    assert_int_equal(call_run(&fx, &call), PAWL_STALE);
+    assert_int_equal(call_run(&fx, &call), PAWL_STALE_TOKEN);
     call_init(&call, PAWLI_OP_CLAIM, key, NULL);
     call.req.token = 7;
     assert_int_equal(call_run(&fx, &call), 0);
@@ -151,7 +151,7 @@ static void a_resource_is_claimed_before_it_is_written(void **state)
     assert_int_equal(server_int(server, "STRLEN res"), 2);
     call_init(&call, PAWLI_OP_CLAIM, key, NULL);
     call.req.token = 6;
-    assert_int_equal(call_run(&fx, &call), PAWL_STALE);
+    assert_int_equal(call_run(&fx, &call), PAWL_STALE_TOKEN);
     pawli_key_unref(key);
     fixture_done(&fx);
 }
@@ -182,7 +182,7 @@ static void a_killed_connection_comes_back_at_once(void **state)
     UNTIL(&fx, fx.state == 0);
     server_do(server, "CLIENT KILL TYPE normal SKIPME yes");
     UNTIL(&fx, fx.n_states >= 3 && fx.state == 0);
-    assert_int_equal(call_run(&fx, call_init(&call, PAWLI_OP_INSPECT, key, NULL)), PAWL_FREE);
+    assert_int_equal(call_run(&fx, call_init(&call, PAWLI_OP_INSPECT, key, NULL)), PAWL_NOT_LOCKED);
     pawli_key_unref(key);
     fixture_done(&fx);
 }
@@ -429,7 +429,7 @@ static void a_part_of_an_attempt_is_no_reason(void **state)
     (void)snprintf(url, sizeof url, "rediss://localhost:%d", ntohs(address.sin_port));
     also_at = "1";
     fixture_init(&fx);
-    fx.opts.connect_ms = 300;
+    fx.opts.connect_timeout_ms = 300;
     fixture_open(&fx, url);
     UNTIL(&fx, fx.n_states > 0);
     UNTIL(&fx,
@@ -482,12 +482,12 @@ static void a_name_that_moved_is_followed_though_looked_up_slowly(void **state)
     (void)snprintf(url, sizeof url, "redis://:geheim@localhost:%d", server->port);
     (void)snprintf(port, sizeof port, "%d", other->port);
     fixture_init(&fx);
-    fx.opts.connect_ms = 1000;
+    fx.opts.connect_timeout_ms = 1000;
     fixture_open(&fx, url);
     UNTIL(&fx, fx.state == 0);
     moved_to = port;
     server_pause(server);
-    assert_int_equal(call_run(&fx, call_init(&call, PAWLI_OP_INSPECT, key, ID1)), PAWL_EUNKNOWN);
+    assert_int_equal(call_run(&fx, call_init(&call, PAWLI_OP_INSPECT, key, ID1)), PAWL_EINDETERMINATE);
     UNTIL(&fx, fx.state == 0);
     moved_to = NULL;
     server_resume(server);
@@ -617,7 +617,7 @@ static void open_tls(struct fixture *fx, const char *scheme, const char *host)
 
     (void)snprintf(url, sizeof url, "%s://%s:%d", scheme, host, server->port);
     /* A handshake takes seconds under valgrind. */
-    fx->opts.connect_ms = getenv("PAWL_SANITIZE") == NULL ? 1000 : 8000;
+    fx->opts.connect_timeout_ms = getenv("PAWL_SANITIZE") == NULL ? 1000 : 8000;
     fixture_open(fx, url);
     UNTIL(fx, fx->n_states > 0);
 }

@@ -16,7 +16,7 @@
 #include <pawl.h>
 
 #include "backend/backend.h"
-#include "backend/redis/url.h"
+#include "backend/url.h"
 
 static struct pawli_redis_url parse(const char *text)
 {
@@ -41,7 +41,7 @@ static void the_parts_are_found(void **state)
     assert_string_equal(url.username, "us@er");
     assert_string_equal(url.password, "p:a/ss");
     assert_null(url.path);
-    pawli_redis_url_done(&url);
+    pawli_redis_url_destroy(&url);
 
     url = parse("rediss://:pw@[::1]");
     assert_true(url.tls);
@@ -50,20 +50,20 @@ static void the_parts_are_found(void **state)
     assert_int_equal(url.db, 0);
     assert_null(url.username);
     assert_string_equal(url.password, "pw");
-    pawli_redis_url_done(&url);
+    pawli_redis_url_destroy(&url);
 
     url = parse("redis://user@h");
     assert_string_equal(url.username, "user");
     assert_null(url.password);
-    pawli_redis_url_done(&url);
+    pawli_redis_url_destroy(&url);
 
     url = parse("redis+unix:///run/my%20redis/s?db=3");
     assert_string_equal(url.path, "/run/my redis/s");
     assert_null(url.host);
     assert_int_equal(url.db, 3);
-    pawli_redis_url_done(&url);
+    pawli_redis_url_destroy(&url);
     url = parse("REDIS://localhost/");
-    pawli_redis_url_done(&url);
+    pawli_redis_url_destroy(&url);
 }
 
 static void what_is_wrong_is_named(void **state)
@@ -129,7 +129,7 @@ static void redact_rebuilds_the_url_without_secrets(void **state)
     }
     assert_int_equal(pawl_url_redact("redis://host", buf, 10), 0);
     assert_string_equal(buf, "redis://h");
-    assert_int_equal(pawl_url_redact("redis://host", buf, 0), PAWL_EUSAGE);
+    assert_int_equal(pawl_url_redact("redis://host", buf, 0), PAWL_EINVAL);
 }
 
 static void a_long_socket_path_is_refused(void **state)
@@ -187,7 +187,7 @@ static void no_copy_of_the_password_stays_behind(void **state)
     parsed = parse(url);
     assert_string_equal(parsed.password, "the-password-And-how-it-goes-on-for-a-while");
     assert_true(is_in_heap("how-it-goes-on-for"));
-    pawli_redis_url_done(&parsed);
+    pawli_redis_url_destroy(&parsed);
     assert_false(is_in_heap("how-it-goes-on-for"));
 }
 

@@ -30,7 +30,7 @@ static void every_result_has_name_text_and_class(void **state)
     (void)state;
     for (size_t i = 0; i < N_ROWS; i++) {
         assert_string_equal(pawl_result_name(rows[i].number), rows[i].name);
-        assert_string_equal(pawl_result_text(rows[i].number), rows[i].text);
+        assert_string_equal(pawl_strerror(rows[i].number), rows[i].text);
         assert_int_equal(pawl_result_class(rows[i].number), rows[i].result_class);
     }
 }
@@ -51,7 +51,7 @@ static void answers_are_not_negative_and_failures_are(void **state)
 {
     (void)state;
     for (size_t i = 0; i < N_ROWS; i++)
-        assert_int_equal(rows[i].number < 0, rows[i].result_class != PAWL_CLASS_ANSWER);
+        assert_int_equal(rows[i].number < 0, rows[i].result_class != PAWL_CLASS_OK);
 }
 
 static void unknown_number_is_named_so(void **state)
@@ -61,7 +61,7 @@ static void unknown_number_is_named_so(void **state)
     (void)state;
     for (size_t i = 0; i < sizeof numbers / sizeof numbers[0]; i++) {
         assert_string_equal(pawl_result_name(numbers[i]), "PAWL_?");
-        assert_string_equal(pawl_result_text(numbers[i]), "unknown result");
+        assert_string_equal(pawl_strerror(numbers[i]), "unknown result");
         assert_int_equal(pawl_result_class(numbers[i]), PAWL_CLASS_USAGE);
     }
 }

@@ -65,7 +65,7 @@ static void what_is_due_fires_earliest_first(void **state)
     assert_int_equal(a[0].place, 2);
     assert_int_equal(a[3].fired, 0);
     assert_int_equal(pawli_timers_next_ns(&timers), 31);
-    pawli_timers_done(&timers);
+    pawli_timers_destroy(&timers);
     assert_int_equal(a[3].timer.pos, 0);
 }
 
@@ -83,7 +83,7 @@ static void a_timer_set_again_moves(void **state)
     pawli_timers_set(&timers, &a[0].timer, 5);
     assert_int_equal(pawli_timers_next_ns(&timers), 5);
     assert_int_equal(pawli_timers_run(&timers, 100), 2);
-    pawli_timers_done(&timers);
+    pawli_timers_destroy(&timers);
 }
 
 static void a_cleared_timer_does_not_fire(void **state)
@@ -98,7 +98,7 @@ static void a_cleared_timer_does_not_fire(void **state)
     pawli_timers_clear(&timers, &a[0].timer);
     pawli_timers_clear(&timers, &a[0].timer);
     assert_int_equal(pawli_timers_run(&timers, 100), 0);
-    pawli_timers_done(&timers);
+    pawli_timers_destroy(&timers);
 }
 
 static void a_timer_cleared_by_another_in_the_same_run_does_not_fire(void **state)
@@ -113,7 +113,7 @@ static void a_timer_cleared_by_another_in_the_same_run_does_not_fire(void **stat
     pawli_timers_set(&timers, &a[1].timer, 20);
     assert_int_equal(pawli_timers_run(&timers, 100), 1);
     assert_int_equal(a[1].fired, 0);
-    pawli_timers_done(&timers);
+    pawli_timers_destroy(&timers);
 }
 
 static void a_timer_that_sets_itself_waits_for_the_next_run(void **state)
@@ -131,7 +131,7 @@ static void a_timer_that_sets_itself_waits_for_the_next_run(void **state)
     assert_true(pawli_timers_next_ns(&timers) <= 101);
     assert_int_equal(pawli_timers_run(&timers, 101), 1);
     assert_int_equal(a[0].fired, 2);
-    pawli_timers_done(&timers);
+    pawli_timers_destroy(&timers);
 }
 
 static void reserving_fails_without_memory_and_leaves_what_is_set(void **state)
@@ -148,7 +148,7 @@ static void reserving_fails_without_memory_and_leaves_what_is_set(void **state)
     failing_alloc_after(-1);
     assert_int_equal(pawli_timers_reserve(&timers, 100000), 0);
     assert_int_equal(pawli_timers_run(&timers, 10), 1);
-    pawli_timers_done(&timers);
+    pawli_timers_destroy(&timers);
 }
 
 /* Random sets, moves, clears and runs against a plain array. */
@@ -188,7 +188,7 @@ static void agrees_with_a_plain_array(void **state)
         assert_int_equal(pawli_timers_run(&timers, now_ns), n_due);
         assert_true(pawli_timers_next_ns(&timers) == next_ns);
     }
-    pawli_timers_done(&timers);
+    pawli_timers_destroy(&timers);
 }
 
 int main(void)

@@ -132,11 +132,11 @@ static void late_is_retried_at_once_one_time(void **state)
     (void)state;
     for (int once = 0; once < 2; once++) {
         begin(&r, once != 0);
-        reply(&r, PAWL_ELATE);
+        reply(&r, PAWL_EDEADLINE);
         tries(&r);
-        reply(&r, PAWL_ELATE);
+        reply(&r, PAWL_EDEADLINE);
         if (once)
-            ends(&r, PAWL_ELATE);
+            ends(&r, PAWL_EDEADLINE);
         else
             sleeps(&r);
     }
@@ -149,13 +149,13 @@ static void late_after_the_limit_is_not_retried(void **state)
     (void)state;
     begin(&r, false);
     r.now_ns = LIMIT_MS * MS;
-    reply(&r, PAWL_ELATE);
-    ends(&r, PAWL_ELATE);
+    reply(&r, PAWL_EDEADLINE);
+    ends(&r, PAWL_EDEADLINE);
 }
 
 static void usage_and_denied_complete_at_once(void **state)
 {
-    static const int codes[] = { PAWL_EWRONGTYPE, PAWL_EUSAGE, PAWL_EAUTH, PAWL_ENOPERM,
+    static const int codes[] = { PAWL_EWRONGTYPE, PAWL_EINVAL, PAWL_EAUTH, PAWL_ENOPERM,
                                  PAWL_ENOSCRIPTING };
     struct run r;
 
@@ -209,7 +209,7 @@ static void up_ends_a_sleep_that_follows_a_failure(void **state)
     tries(&r);
     up(&r);
     assert_false(r.fx.send_acquire);
-    reply(&r, PAWL_EUNKNOWN);
+    reply(&r, PAWL_EINDETERMINATE);
     sleeps(&r);
     up(&r);
     tries(&r);
@@ -257,7 +257,7 @@ static void unknown_is_retried_also_by_a_single_try(void **state)
     (void)state;
     for (int once = 0; once < 2; once++) {
         begin(&r, once != 0);
-        reply(&r, PAWL_EUNKNOWN);
+        reply(&r, PAWL_EINDETERMINATE);
         sleeps(&r);
         wake(&r);
         tries(&r);
@@ -278,7 +278,7 @@ static void a_single_try_in_doubt_is_retried_over_passing_failures(void **state)
     reply(&r, PAWL_ECONNECT);
     sleeps(&r);
     tick_at(&r, LIMIT_MS * MS);
-    answers(&r, PAWL_EUNKNOWN); /* never "certainly not executed" */
+    answers(&r, PAWL_EINDETERMINATE); /* never "certainly not executed" */
     cancels(&r, true);
 }
 

@@ -24,7 +24,7 @@ static void cancel_answers_at_once_in_every_state(void **state)
     ends(&r, PAWL_ECLOSED);
 
     begin(&r, false);
-    reply(&r, PAWL_EUNKNOWN);
+    reply(&r, PAWL_EINDETERMINATE);
     cancel(&r);
     answers(&r, PAWL_CANCELED);
     cancels(&r, true);
@@ -69,7 +69,7 @@ static void a_grant_for_nobody_is_cancelled(void **state)
 static void an_orphan_that_was_refused_leaves_nothing(void **state)
 {
     static const int codes[] = { PAWL_BUSY,  PAWL_ECONNECT,   PAWL_ELOADING,
-                                 PAWL_ELATE, PAWL_EWRONGTYPE, PAWL_ENOPERM };
+                                 PAWL_EDEADLINE, PAWL_EWRONGTYPE, PAWL_ENOPERM };
     struct run r;
 
     (void)state;
@@ -84,17 +84,17 @@ static void an_orphan_that_was_refused_leaves_nothing(void **state)
 
 static void an_orphan_in_doubt_is_cleaned_up(void **state)
 {
-    static const int codes[] = { 0, PAWL_BUSY, PAWL_ECONNECT, PAWL_EUNKNOWN };
+    static const int codes[] = { 0, PAWL_BUSY, PAWL_ECONNECT, PAWL_EINDETERMINATE };
     struct run r;
 
     (void)state;
     begin(&r, false);
     cancel(&r);
-    reply(&r, PAWL_EUNKNOWN);
+    reply(&r, PAWL_EINDETERMINATE);
     cancels(&r, true);
     for (size_t i = 0; i < N_OF(codes); i++) { /* an earlier attempt was in doubt */
         begin(&r, false);
-        reply(&r, PAWL_EUNKNOWN);
+        reply(&r, PAWL_EINDETERMINATE);
         wake(&r);
         cancel(&r);
         assert_false(r.fx.send_cancel);
@@ -109,7 +109,7 @@ static void an_answer_in_doubt_is_cleaned_up_at_once(void **state)
 
     (void)state;
     begin(&r, true);
-    reply(&r, PAWL_EUNKNOWN);
+    reply(&r, PAWL_EINDETERMINATE);
     wake(&r);
     reply(&r, PAWL_BUSY);
     answers(&r, PAWL_BUSY);
@@ -125,12 +125,12 @@ static void a_failed_cancel_is_repeated_with_backoff(void **state)
     (void)state;
     begin(&r, false);
     cancel(&r);
-    reply(&r, PAWL_EUNKNOWN);
+    reply(&r, PAWL_EINDETERMINATE);
     for (int i = 0; i < 5; i++) {
         int64_t before_ns = r.now_ns;
 
         cancels(&r, true);
-        cleaned(&r, i % 2 == 0 ? PAWL_EUNKNOWN : PAWL_ENOPERM);
+        cleaned(&r, i % 2 == 0 ? PAWL_EINDETERMINATE : PAWL_ENOPERM);
         assert_false(r.fx.finished || r.fx.send_cancel);
         assert_in_range(r.fx.wake_ns - before_ns, MIN_MS * MS / 2, MAX_MS * MS);
         tick_at(&r, r.fx.wake_ns - 1);
@@ -150,7 +150,7 @@ static void up_repeats_a_failed_cancel_at_once(void **state)
     cancel(&r);
     up(&r);
     assert_false(r.fx.send_cancel || r.fx.send_acquire);
-    reply(&r, PAWL_EUNKNOWN);
+    reply(&r, PAWL_EINDETERMINATE);
     up(&r);
     assert_false(r.fx.send_cancel); /* one is in flight */
     cleaned(&r, PAWL_ECONNECT);
@@ -165,7 +165,7 @@ static void cleaning_ends_when_a_late_grant_is_over(void **state)
     (void)state;
     begin(&r, false);
     cancel(&r);
-    reply(&r, PAWL_EUNKNOWN);
+    reply(&r, PAWL_EINDETERMINATE);
     r.now_ns = (OVER_MS - 1) * MS;
     cleaned(&r, PAWL_ECONNECT);
     assert_int_equal(r.fx.wake_ns, OVER_MS * MS);
@@ -181,10 +181,10 @@ static void a_cancel_in_flight_is_waited_for_past_the_lease(void **state)
     (void)state;
     begin(&r, false);
     cancel(&r);
-    reply(&r, PAWL_EUNKNOWN);
+    reply(&r, PAWL_EINDETERMINATE);
     tick_at(&r, (OVER_MS + 5) * MS);
     assert_false(r.fx.finished); /* its answer would find nobody */
-    cleaned(&r, PAWL_EUNKNOWN);
+    cleaned(&r, PAWL_EINDETERMINATE);
     assert_true(r.fx.finished);
 }
 

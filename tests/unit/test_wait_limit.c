@@ -42,7 +42,7 @@ static void unknown_if_an_attempt_has_been_in_flight_for_long(void **state)
             tries(&r);
         }
         tick_at(&r, LIMIT_MS * MS);
-        answers(&r, PAWL_EUNKNOWN);
+        answers(&r, PAWL_EINDETERMINATE);
         assert_false(r.fx.finished);
     }
 }
@@ -67,7 +67,7 @@ static void unknown_if_the_first_attempt_is_in_flight(void **state)
     (void)state;
     begin_with(&r, false, 100 * MS);
     wake(&r);
-    answers(&r, PAWL_EUNKNOWN); /* it may be executed, however young it is */
+    answers(&r, PAWL_EINDETERMINATE); /* it may be executed, however young it is */
     assert_int_equal(r.wait.state, PAWLI_WAIT_ORPHANED);
 }
 
@@ -94,8 +94,8 @@ static void a_reply_past_the_limit_answers_as_the_limit_does(void **state)
     ends(&r, PAWL_TIMEOUT);
     begin(&r, false);
     r.now_ns = LIMIT_MS * MS;
-    reply(&r, PAWL_EUNKNOWN);
-    answers(&r, PAWL_EUNKNOWN);
+    reply(&r, PAWL_EINDETERMINATE);
+    answers(&r, PAWL_EINDETERMINATE);
     cancels(&r, true);
 }
 

@@ -2,13 +2,13 @@
 #include "wait_run.h"
 
 #define CLAIM_MARGIN_MS 50 /* of the lease used here */
-#define CONFIRM_MS (PAWLI_CLAIM_MS / 4) /* what must be left to set the whole lease */
+#define CONFIRM_MS (PAWLI_PROVISIONAL_MS / 4) /* what must be left to set the whole lease */
 
 /* An event with the send time of the request whose answer it is. */
 static void step_sent(struct run *r, enum pawli_wait_event_kind kind, int code, int64_t sent_ns)
 {
     struct pawli_wait_event ev = {
-        .kind = kind, .now_ns = r->now_ns, .code = code, .pttl_ms = LEASE_MS, .sent_ns = sent_ns
+        .kind = kind, .now_ns = r->now_ns, .code = code, .ttl_ms = LEASE_MS, .sent_ns = sent_ns
     };
 
     pawli_wait_step(&r->wait, &ev, &r->fx);
@@ -34,11 +34,11 @@ static void queue(struct run *r)
     assert_int_equal(r->fx.wake_ns, LIMIT_MS * MS);
 }
 
-static void granted_from(const struct run *r, int64_t base_ns, int64_t pttl_ms, bool claim)
+static void granted_from(const struct run *r, int64_t base_ns, int64_t ttl_ms, bool claim)
 {
     ends(r, 0);
     assert_int_equal(r->fx.base_ns, base_ns);
-    assert_int_equal(r->fx.pttl_ms, pttl_ms);
+    assert_int_equal(r->fx.ttl_ms, ttl_ms);
     assert_int_equal(r->fx.claim, claim);
 }
 
@@ -57,14 +57,14 @@ static void a_message_is_believed_from_the_last_answer_that_named_the_id(void **
     queue(&r);
     r.now_ns = 300 * MS;
     message(&r);
-    granted_from(&r, 0, PAWLI_CLAIM_MS, true);
+    granted_from(&r, 0, PAWLI_PROVISIONAL_MS, true);
 
     queue(&r);
     r.now_ns = 700 * MS;
     checked(&r, PAWLI_QUEUED, 700 * MS);
-    r.now_ns = (700 + PAWLI_CLAIM_MS - CLAIM_MARGIN_MS - CONFIRM_MS) * MS - 1;
+    r.now_ns = (700 + PAWLI_PROVISIONAL_MS - CLAIM_MARGIN_MS - CONFIRM_MS) * MS - 1;
     message(&r);
-    granted_from(&r, 700 * MS, PAWLI_CLAIM_MS, true);
+    granted_from(&r, 700 * MS, PAWLI_PROVISIONAL_MS, true);
 }
 
 /* In a crowd, or where the process gets no processor for a moment, the little that is left would be
@@ -75,7 +75,7 @@ static void a_message_too_late_is_confirmed_first(void **state)
 
     (void)state;
     queue(&r);
-    r.now_ns = (PAWLI_CLAIM_MS - CLAIM_MARGIN_MS - CONFIRM_MS) * MS;
+    r.now_ns = (PAWLI_PROVISIONAL_MS - CLAIM_MARGIN_MS - CONFIRM_MS) * MS;
     message(&r);
     asks_first(&r);
     checked(&r, 0, r.now_ns);
@@ -88,7 +88,7 @@ static void over_a_long_way_a_message_is_confirmed_sooner(void **state)
 {
     const int64_t took_ms = 300;
     const int64_t last_ns =
-        (700 + PAWLI_CLAIM_MS - CLAIM_MARGIN_MS - 2 * took_ms) * MS; /* there and back, twice */
+        (700 + PAWLI_PROVISIONAL_MS - CLAIM_MARGIN_MS - 2 * took_ms) * MS; /* there and back, twice */
     struct run r;
 
     (void)state;
@@ -101,7 +101,7 @@ static void over_a_long_way_a_message_is_confirmed_sooner(void **state)
         if (late)
             asks_first(&r);
         else
-            granted_from(&r, 700 * MS, PAWLI_CLAIM_MS, true);
+            granted_from(&r, 700 * MS, PAWLI_PROVISIONAL_MS, true);
     }
 }
 
@@ -115,7 +115,7 @@ static void a_message_before_the_answer_counts_when_that_says_queued(void **stat
     assert_false(r.fx.complete || r.fx.check_now);
     r.now_ns = 10 * MS;
     reply(&r, PAWLI_QUEUED);
-    granted_from(&r, 0, PAWLI_CLAIM_MS, true);
+    granted_from(&r, 0, PAWLI_PROVISIONAL_MS, true);
 }
 
 static void a_message_proves_that_an_unanswered_attempt_joined(void **state)
@@ -126,8 +126,8 @@ static void a_message_proves_that_an_unanswered_attempt_joined(void **state)
     begin(&r, false);
     message(&r);
     r.now_ns = 10 * MS;
-    reply(&r, PAWL_EUNKNOWN);
-    granted_from(&r, 0, PAWLI_CLAIM_MS, true);
+    reply(&r, PAWL_EINDETERMINATE);
+    granted_from(&r, 0, PAWLI_PROVISIONAL_MS, true);
 }
 
 static void a_message_while_asleep_is_followed_by_an_attempt_at_once(void **state)
@@ -136,7 +136,7 @@ static void a_message_while_asleep_is_followed_by_an_attempt_at_once(void **stat
 
     (void)state;
     begin(&r, false);
-    reply(&r, PAWL_EUNKNOWN);
+    reply(&r, PAWL_EINDETERMINATE);
     sleeps(&r);
     message(&r);
     tries(&r);
@@ -148,7 +148,7 @@ static void in_doubt_no_message_is_believed_unconfirmed(void **state)
 
     (void)state;
     begin(&r, false);
-    reply(&r, PAWL_EUNKNOWN);
+    reply(&r, PAWL_EINDETERMINATE);
     wake(&r);
     reply(&r, PAWLI_QUEUED);
     message(&r);
@@ -163,7 +163,7 @@ static void a_grant_in_another_answer_counts_from_that_request(void **state)
     queue(&r);
     r.now_ns = 2000 * MS;
     step_sent(&r, PAWLI_WAIT_GRANTED, 0, 1900 * MS);
-    granted_from(&r, 1900 * MS, PAWLI_CLAIM_MS, true);
+    granted_from(&r, 1900 * MS, PAWLI_PROVISIONAL_MS, true);
 }
 
 static void a_lost_place_is_taken_again_under_a_new_id(void **state)
@@ -174,11 +174,11 @@ static void a_lost_place_is_taken_again_under_a_new_id(void **state)
     for (int doubt = 0; doubt < 2; doubt++) {
         begin(&r, false);
         if (doubt) {
-            reply(&r, PAWL_EUNKNOWN);
+            reply(&r, PAWL_EINDETERMINATE);
             wake(&r);
         }
         reply(&r, PAWLI_QUEUED);
-        checked(&r, PAWL_FREE, r.now_ns);
+        checked(&r, PAWL_NOT_LOCKED, r.now_ns);
         tries(&r);
         assert_true(r.fx.new_id);
         assert_int_equal(r.fx.bury, doubt);
@@ -195,19 +195,19 @@ static void a_place_taken_again_begins_afresh(void **state)
 
     (void)state;
     begin(&r, false);
-    reply(&r, PAWL_EUNKNOWN);
+    reply(&r, PAWL_EINDETERMINATE);
     wake(&r);
     message(&r);
     reply(&r, PAWLI_QUEUED);
     asks_first(&r);
     r.now_ns = 3000 * MS;
-    checked(&r, PAWL_FREE, r.now_ns);
+    checked(&r, PAWL_NOT_LOCKED, r.now_ns);
     tries(&r);
     r.now_ns = 3010 * MS;
     reply(&r, PAWLI_QUEUED); /* nobody told of the new id */
     assert_false(r.fx.complete || r.fx.check_now);
     message(&r); /* and nothing of it is in doubt; it counts from the new attempt */
-    granted_from(&r, 3000 * MS, PAWLI_CLAIM_MS, true);
+    granted_from(&r, 3000 * MS, PAWLI_PROVISIONAL_MS, true);
 }
 
 static void a_lost_place_in_doubt_leaves_no_doubt_about_the_new_one(void **state)
@@ -216,10 +216,10 @@ static void a_lost_place_in_doubt_leaves_no_doubt_about_the_new_one(void **state
 
     (void)state;
     begin(&r, false);
-    reply(&r, PAWL_EUNKNOWN);
+    reply(&r, PAWL_EINDETERMINATE);
     wake(&r);
     reply(&r, PAWLI_QUEUED);
-    checked(&r, PAWL_FREE, r.now_ns);
+    checked(&r, PAWL_NOT_LOCKED, r.now_ns);
     assert_true(r.fx.bury);
     reply(&r, PAWL_BUSY);
     cancel(&r);
@@ -235,7 +235,7 @@ static void joining_forgets_what_failed_before(void **state)
     step_sent(&r, PAWLI_WAIT_CHECKING, 0, 1);
     checked(&r, PAWL_ECONNECT, 1);
     step_sent(&r, PAWLI_WAIT_CHECKING, 0, 1);
-    checked(&r, PAWL_FREE, 1);
+    checked(&r, PAWL_NOT_LOCKED, 1);
     tries(&r);
     step_sent(&r, PAWLI_WAIT_CHECKING, 0, 1); /* of others; late */
     reply(&r, PAWL_ECONNECT);
@@ -253,7 +253,7 @@ static void a_message_too_late_for_an_unanswered_attempt_is_asked_about_by_the_n
     begin(&r, false);
     message(&r);
     r.now_ns = 2000 * MS;
-    reply(&r, PAWL_EUNKNOWN);
+    reply(&r, PAWL_EINDETERMINATE);
     sleeps(&r);
     assert_false(r.fx.check_now);
 }
@@ -268,7 +268,7 @@ static void a_failed_recheck_changes_nothing_before_the_limit(void **state)
     assert_int_equal(r.wait.state, PAWLI_WAIT_QUEUED);
     assert_false(r.fx.complete || r.fx.send_acquire);
     tick_at(&r, LIMIT_MS * MS);
-    answers(&r, PAWL_EUNKNOWN);
+    answers(&r, PAWL_EINDETERMINATE);
     cancels(&r, false);
 }
 
@@ -304,7 +304,7 @@ static void at_the_limit_the_queue_is_left(void **state)
     r.now_ns = (LIMIT_MS - 200) * MS;
     step_sent(&r, PAWLI_WAIT_CHECKING, 0, r.now_ns);
     tick_at(&r, LIMIT_MS * MS);
-    answers(&r, PAWL_EUNKNOWN);
+    answers(&r, PAWL_EINDETERMINATE);
     cancels(&r, false);
 }
 
@@ -360,16 +360,16 @@ static void cleaning_lasts_until_what_may_come_of_the_last_place_is_over(void **
     assert_int_equal(r.fx.wake_ns, (OVER_MS + 900) * MS);
 }
 
-static void an_inbox_ends_the_sleep_of_a_wait_but_not_of_a_single_try(void **state)
+static void an_subscriber_ends_the_sleep_of_a_wait_but_not_of_a_single_try(void **state)
 {
     struct run r;
 
     (void)state;
     for (int once = 0; once < 2; once++) {
         begin(&r, once != 0);
-        reply(&r, once ? PAWL_EUNKNOWN : PAWL_BUSY);
+        reply(&r, once ? PAWL_EINDETERMINATE : PAWL_BUSY);
         sleeps(&r);
-        step_sent(&r, PAWLI_WAIT_INBOX, 0, 0);
+        step_sent(&r, PAWLI_WAIT_SUBSCRIBER, 0, 0);
         if (once)
             sleeps(&r);
         else
@@ -388,7 +388,7 @@ static void a_grant_that_was_over_when_it_was_read_is_none(void **state)
     r.now_ns = (300 + LEASE_MS) * MS;
     checked(&r, 0, 300 * MS);
     asks_first(&r);
-    checked(&r, PAWL_FREE, r.now_ns);
+    checked(&r, PAWL_NOT_LOCKED, r.now_ns);
     assert_true(r.fx.send_acquire && r.fx.new_id);
 }
 
@@ -416,7 +416,7 @@ int main(void)
         cmocka_unit_test(cancel_leaves_the_queue),
         cmocka_unit_test(an_orphan_that_joined_leaves_the_queue),
         cmocka_unit_test(cleaning_lasts_until_what_may_come_of_the_last_place_is_over),
-        cmocka_unit_test(an_inbox_ends_the_sleep_of_a_wait_but_not_of_a_single_try),
+        cmocka_unit_test(an_subscriber_ends_the_sleep_of_a_wait_but_not_of_a_single_try),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -1,10 +1,10 @@
 /* What holds of every acquire, whatever happens to it: random sequences of events against the
- * decisions in core/wait.h, with a store that knows what was really granted. */
+ * decisions in backend/redis/lock/acquire_fsm.h, with a store that knows what was really granted. */
 #include "unit.h"
 
 #include <pawl.h>
 
-#include "core/wait.h"
+#include "backend/redis/lock/acquire_fsm.h"
 #include "util/clock.h"
 
 #define N_RUNS 20000
@@ -48,7 +48,7 @@ static void check(struct world *w, enum pawli_wait_event_kind kind)
         w->result = fx->result;
         /* A failure of a class that says "certainly not executed" is never a guess. */
         if (w->in_doubt && kind == PAWLI_WAIT_TICK)
-            assert_true(fx->result == PAWL_TIMEOUT || fx->result == PAWL_EUNKNOWN);
+            assert_true(fx->result == PAWL_TIMEOUT || fx->result == PAWL_EINDETERMINATE);
         if (fx->result == PAWL_TIMEOUT)
             assert_true(w->told_busy_last);
     }
@@ -77,10 +77,10 @@ static void check(struct world *w, enum pawli_wait_event_kind kind)
     assert_true(fx->wake_ns > w->now_ns || kind == PAWLI_WAIT_START);
 }
 
-static void step(struct world *w, enum pawli_wait_event_kind kind, int code, int64_t pttl_ms)
+static void step(struct world *w, enum pawli_wait_event_kind kind, int code, int64_t ttl_ms)
 {
     struct pawli_wait_event ev = {
-        .kind = kind, .now_ns = w->now_ns, .code = code, .pttl_ms = pttl_ms
+        .kind = kind, .now_ns = w->now_ns, .code = code, .ttl_ms = ttl_ms
     };
 
     pawli_wait_step(&w->wait, &ev, &w->fx);
@@ -89,14 +89,14 @@ static void step(struct world *w, enum pawli_wait_event_kind kind, int code, int
 
 static void reply(struct world *w)
 {
-    static const int codes[] = { PAWL_BUSY,     PAWL_BUSY,     PAWL_BUSY,    PAWL_ELATE,
+    static const int codes[] = { PAWL_BUSY,     PAWL_BUSY,     PAWL_BUSY,    PAWL_EDEADLINE,
                                  PAWL_ECONNECT, PAWL_ELOADING, PAWL_ENOPERM, PAWL_EWRONGTYPE };
     int code = codes[pick(w, N_OF(codes))];
 
     if (w->granted_at_ns >= 0 && code != PAWL_ECONNECT)
         code = 0; /* its own id is recognised */
     if (pick(w, 4) == 0) {
-        code = PAWL_EUNKNOWN; /* and it may have been executed */
+        code = PAWL_EINDETERMINATE; /* and it may have been executed */
         w->in_doubt = true;
         if (pick(w, 2) == 0)
             w->granted_at_ns = w->now_ns;
@@ -111,7 +111,7 @@ static void reply(struct world *w)
 
 static void cleaned(struct world *w)
 {
-    static const int codes[] = { PAWL_ECONNECT, PAWL_EUNKNOWN, 0, PAWL_NOT_OWNER };
+    static const int codes[] = { PAWL_ECONNECT, PAWL_EINDETERMINATE, 0, PAWL_NOT_OWNER };
     int code = codes[pick(w, N_OF(codes))];
 
     if (code >= 0 || pick(w, 2) == 0)

@@ -6,7 +6,7 @@
 
 #include <pawl.h>
 
-#include "core/wait.h"
+#include "backend/redis/lock/acquire_fsm.h"
 #include "util/clock.h"
 
 #define LEASE_MS 30000
@@ -22,10 +22,10 @@ struct run {
     int64_t now_ns;
 };
 
-static inline void step(struct run *r, enum pawli_wait_event_kind kind, int code, int64_t pttl_ms)
+static inline void step(struct run *r, enum pawli_wait_event_kind kind, int code, int64_t ttl_ms)
 {
     struct pawli_wait_event ev = {
-        .kind = kind, .now_ns = r->now_ns, .code = code, .pttl_ms = pttl_ms
+        .kind = kind, .now_ns = r->now_ns, .code = code, .ttl_ms = ttl_ms
     };
 
     pawli_wait_step(&r->wait, &ev, &r->fx);

@@ -86,7 +86,7 @@ static struct want *find(const char *name)
     while (w != NULL && strcmp(w->name, name) != 0)
         w = w->next;
     if (w == NULL)
-        die(name, PAWL_EUSAGE);
+        die(name, PAWL_EINVAL);
     return w;
 }
 
@@ -416,7 +416,7 @@ static void obey(char *line)
     else if (strcmp(word[0], "quit") == 0)
         quit();
     else
-        die(line, PAWL_EUSAGE);
+        die(line, PAWL_EINVAL);
 }
 
 /* ---- the loop ---- */
@@ -462,14 +462,14 @@ static void read_option(struct pawl_client_options *o, char *arg)
     char *value = strchr(arg, '=');
 
     if (value == NULL)
-        die(arg, PAWL_EUSAGE);
+        die(arg, PAWL_EINVAL);
     *value++ = '\0';
-    if (strcmp(arg, "command_ms") == 0)
-        o->command_ms = number(value);
-    else if (strcmp(arg, "connect_ms") == 0)
-        o->connect_ms = number(value);
-    else if (strcmp(arg, "release_ms") == 0)
-        o->release_ms = number(value);
+    if (strcmp(arg, "command_timeout_ms") == 0)
+        o->command_timeout_ms = number(value);
+    else if (strcmp(arg, "connect_timeout_ms") == 0)
+        o->connect_timeout_ms = number(value);
+    else if (strcmp(arg, "release_timeout_ms") == 0)
+        o->release_timeout_ms = number(value);
     else if (strcmp(arg, "flags") == 0)
         o->flags = (unsigned)number(value);
     else if (strcmp(arg, "ready_ms") == 0)
@@ -477,7 +477,7 @@ static void read_option(struct pawl_client_options *o, char *arg)
     else if (strcmp(arg, "prefix") == 0)
         o->prefix = value;
     else
-        die(arg, PAWL_EUSAGE);
+        die(arg, PAWL_EINVAL);
 }
 
 static void on_log(void *arg, enum pawl_log_level level, const char *line)
@@ -498,7 +498,7 @@ int main(int argc, char **argv)
     for (int i = 2; i < argc; i++)
         read_option(&o, argv[i]);
     o.log = on_log;
-    rc = argc < 2 ? PAWL_EUSAGE : pawl_client_open(argv[1], &o, &client);
+    rc = argc < 2 ? PAWL_EINVAL : pawl_client_open(argv[1], &o, &client);
     if (rc != 0)
         die("open", rc);
     rc = pawl_client_ready(client, ready_ms);

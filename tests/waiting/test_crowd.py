@@ -63,7 +63,7 @@ class Crowd(harness.Case):
                     f"{tries[0]:.0f}/{tries[1]:.0f} us before, {during[0]:.0f}/{during[1]:.0f} "
                     f"during; extend {extends[0]:.0f}/{extends[1]:.0f} before, "
                     f"{extending[0]:.0f}/{extending[1]:.0f} during; {late} late renewals")
-        self.assertLessEqual(more, 1)  # one inbox
+        self.assertLessEqual(more, 1)  # one subscriber
         self.assertEqual(len(channels), 1)
         self.assertLess(memory / n, 6000 * SLOW)
         self.assert_in_time(during[1] / 1e6, 0.05 * SLOW, before)
@@ -81,7 +81,7 @@ class Crowd(harness.Case):
     def test_a_burst_leaves_the_rest_waiting_here(self):
         """So many requests may be unanswered, and no more; a release goes all the same."""
         relay = self.relay()
-        actor = self.actor("command_ms=20000", "release_ms=20000", url=relay.url)
+        actor = self.actor("command_timeout_ms=20000", "release_timeout_ms=20000", url=relay.url)
         actor.hold("h")
         sent, held_back = bytearray(), [True]
 

@@ -51,7 +51,7 @@ class Dead(harness.Case):
         self.assert_in_time(longest / 1000, 0.05 * SLOW, before)
 
     def test_more_dead_waiters_than_one_call_passes_over(self):
-        # Each with an inbox of its own: every one must be told to be found dead.
+        # Each with a subscriber of its own: every one must be told to be found dead.
         holder, live = self.actor(), self.actor()
         holder.hold("h")
         owner = "f" * 32
@@ -164,7 +164,7 @@ class Dead(harness.Case):
         relay.change = lambda number, to_server, data: data if to_server else time.sleep(60)
         holder.send("rel", "h")
         # To the releaser's own waiter, in an answer that nobody reads.
-        harness.await_true(lambda: self.n_queued() == 1, "the hand-over")
+        harness.await_true(lambda: self.n_queued() == 1, "the handoff")
         holder.kill()
         began = time.monotonic()
         got = live.got("w")
@@ -210,7 +210,7 @@ class Dead(harness.Case):
         names = self.db.command("KEYS", "*")
         self.assertEqual([name for name in names if not name.startswith(b"pawl:f:")], [])
         waiter.kill()
-        harness.await_true(lambda: self.db.command("PUBSUB", "CHANNELS") == [], "no inbox")
+        harness.await_true(lambda: self.db.command("PUBSUB", "CHANNELS") == [], "no subscriber")
 
     def test_every_write_leaves_the_queue_with_an_expiry(self):
         """Seen after every command of some traffic: no key without an expiry but counters."""

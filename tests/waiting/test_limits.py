@@ -10,7 +10,7 @@ from harness import SLOW, Case
 PROMISED_S = 0.02 * SLOW
 
 BUSY = "PAWL_TIMEOUT"
-TROUBLE = ("PAWL_EUNKNOWN", "PAWL_ECONNECT", "PAWL_ERESOLVE", "PAWL_ELOADING")
+TROUBLE = ("PAWL_EINDETERMINATE", "PAWL_ECONNECT", "PAWL_ERESOLVE", "PAWL_ELOADING")
 
 
 class Limits(Case):
@@ -66,7 +66,7 @@ class Limits(Case):
         self.addCleanup(listener.close)
         listener.bind(("127.0.0.1", 0))
         listener.listen(8)
-        waiter = self.actor("ready_ms=0", "connect_ms=300",
+        waiter = self.actor("ready_ms=0", "connect_timeout_ms=300",
                             url=f"redis://127.0.0.1:{listener.getsockname()[1]}")
         waiter.acq("w", wait=1000)
         self.assertIn(self.late(waiter, "w", 1), TROUBLE)
@@ -85,7 +85,7 @@ class Limits(Case):
             sock.setblocking(False)
             sock.connect_ex(address)
             fill.append(sock)
-        waiter = self.actor("ready_ms=0", "connect_ms=500", url=f"redis://127.0.0.1:{address[1]}")
+        waiter = self.actor("ready_ms=0", "connect_timeout_ms=500", url=f"redis://127.0.0.1:{address[1]}")
         waiter.acq("w", wait=1000)
         self.assertIn(self.late(waiter, "w", 1), TROUBLE)
 
@@ -95,7 +95,7 @@ class Limits(Case):
         self.assertEqual(self.late(waiter, "w", 0.7), "PAWL_ECONNECT")
 
     def test_with_a_name_that_does_not_resolve(self):
-        waiter = self.actor("ready_ms=0", "connect_ms=400", url="redis://no-such-host.invalid")
+        waiter = self.actor("ready_ms=0", "connect_timeout_ms=400", url="redis://no-such-host.invalid")
         waiter.acq("w", wait=800)
         self.assertIn(self.late(waiter, "w", 0.8), TROUBLE)
 

@@ -24,7 +24,7 @@ class Order(harness.Case):
         holder, waiter, newcomer = self.actor(), self.actor(), self.actor()
         holder.hold("h", lease=600)
         self.acq_queued(waiter, "first", hold=100)
-        newcomer.hold("warm", "other")  # its inbox is not what decides
+        newcomer.hold("warm", "other")  # its subscriber is not what decides
         holder.kill()
         # From here on the lock becomes free by itself, and the newcomer asks all the time.
         n = 0
@@ -82,7 +82,7 @@ class Order(harness.Case):
         counts = [len(actor.find("got")) for actor in actors]
         self.report(f"grants {counts}")
         self.assertGreater(min(counts), 20 / SLOW)
-        # The first round may begin unevenly: not all had an inbox.
+        # The first round may begin unevenly: not all had a subscriber.
         self.assertLessEqual(max(counts) - min(counts), 3)
         self.assert_no_overlap()
 
@@ -206,7 +206,7 @@ class Inspect(harness.Case):
 
 
 class Cost(harness.Case):
-    def test_a_hand_over_is_one_command_and_one_message(self):
+    def test_a_handoff_is_one_command_and_one_message(self):
         n = 200
         actors = [self.actor() for _ in range(3)]
         actors[0].hold("h")
@@ -224,7 +224,7 @@ class Cost(harness.Case):
         calls = {name: after.get(name, 0) - before.get(name, 0) for name in after}
         scripts = calls.get("evalsha", 0) + calls.get("eval", 0)
         published = calls.get("publish", 0)
-        self.report(f"{n} hand-overs: {scripts / n:.3f} scripts, {sent / n:.3f} commands of "
+        self.report(f"{n} handoffs: {scripts / n:.3f} scripts, {sent / n:.3f} commands of "
                     f"clients and {published / n:.3f} messages each")
         self.assertLessEqual(scripts / n, 1.1)
         # The waiters of the two processes alternate by their place; a grant to the releasing

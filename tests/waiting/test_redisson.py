@@ -63,7 +63,7 @@ class Redisson(harness.Case):
         holder.send("rel", "h")
         holder.wait("rel", "w1")
         took = waiter.wait("rel", "w2").at - holder.wait("out", "h").at
-        self.report(f"three hand-overs in {took * 1000:.1f} ms")
+        self.report(f"three handoffs in {took * 1000:.1f} ms")
         self.assert_in_time(took, 0.3 * SLOW)
         self.assertEqual([event.name for event in self.grants()], ["h", "w0", "w1", "w2"])
 

@@ -18,7 +18,7 @@ class Wakeups(harness.Case):
         self.assertEqual(got.result, "PAWL_OK")
         return got.at - holder.wait("out", "h").at
 
-    def test_a_hand_over_by_message_is_quick(self):
+    def test_a_handoff_by_message_is_quick(self):
         holder, waiter = self.actor(), self.actor()
         holder.hold("h")
         self.acq_queued(waiter, "w")
@@ -83,7 +83,7 @@ class Wakeups(harness.Case):
         # lock belongs to another.
         relay = self.relay()
         holder, other = self.actor(), self.actor()
-        waiter = self.actor("command_ms=6000", url=relay.url)
+        waiter = self.actor("command_timeout_ms=6000", url=relay.url)
         told = []
 
         def change(number, to_server, data):
@@ -109,7 +109,7 @@ class Wakeups(harness.Case):
 
     def test_a_grant_before_the_answer_to_the_join_is_kept(self):
         relay = self.relay()
-        holder, waiter = self.actor(), self.actor("command_ms=6000", url=relay.url)
+        holder, waiter = self.actor(), self.actor("command_timeout_ms=6000", url=relay.url)
         waiter.hold("warm", "other")
         told = threading.Event()
         told.set()
@@ -125,7 +125,7 @@ class Wakeups(harness.Case):
 
         relay.change = change
         holder.hold("h")
-        # An inbox first: a wait that ends.
+        # A subscriber first: a wait that ends.
         self.acq_queued(waiter, "first", wait=100)
         waiter.got("first")
         self.await_queued(0)
@@ -139,9 +139,9 @@ class Wakeups(harness.Case):
         holder, waiter = self.actor(), self.actor()
         holder.hold("h")
         self.acq_queued(waiter, "w", wait=1000)
-        inbox = self.db.command("PUBSUB", "CHANNELS", "pawl:i:*")[0]
+        subscriber = self.db.command("PUBSUB", "CHANNELS", "pawl:i:*")[0]
         for text in ("0" * 32 + " 5", "x", "", "0" * 32, "f" * 32 + " 0", "a" * 100000):
-            self.assertEqual(self.db.command("PUBLISH", inbox, text), 1)
+            self.assertEqual(self.db.command("PUBLISH", subscriber, text), 1)
         self.assertEqual(waiter.got("w").result, "PAWL_TIMEOUT")
         self.assertEqual(len(self.grants()), 1)
 
@@ -193,12 +193,12 @@ class Wakeups(harness.Case):
         self.acq_queued(blip, "blip")
         self.acq_queued(live, "live", hold=1200)
         self.acq_queued(live, "after")
-        # Its inbox is cut and cannot come back for a while; its commands go through.
+        # Its subscriber is cut and cannot come back for a while; its commands go through.
         relay.change = lambda number, to_server, data: (
             None if b"SUBSCRIBE" in data or b"pong" in data else data)
         self.db.command("CLIENT", "KILL", "TYPE", "pubsub")
-        harness.await_true(lambda: self.db.command("PUBSUB", "NUMSUB", self.inbox_of(blip))[1] == 0,
-                           "no inbox")
+        harness.await_true(lambda: self.db.command("PUBSUB", "NUMSUB", self.subscriber_of(blip))[1] == 0,
+                           "no subscriber")
         holder.send("rel", "h")
         self.assertEqual(live.got("live").result, "PAWL_OK")
         relay.change = lambda number, to_server, data: data
@@ -208,13 +208,13 @@ class Wakeups(harness.Case):
         blip.send("rel", "blip")
         self.assertEqual(live.got("after").result, "PAWL_OK")
 
-    def inbox_of(self, actor):
+    def subscriber_of(self, actor):
         """By its pid in its entries."""
         for entry in self.db.command("ZRANGEBYSCORE", self.queue_key(), 0, "3e15"):
             words = entry.split(b"\n")
             if words[7].split()[1] == b"%d" % actor.process.pid:
-                actor.inbox = words[1]
-        return actor.inbox
+                actor.subscriber = words[1]
+        return actor.subscriber
 
     def test_flushed_scripts_cost_nothing(self):
         holder, waiter = self.actor(), self.actor()
@@ -287,12 +287,12 @@ class OutputBuffer(harness.Case):
         holder, waiter = self.actor(), self.actor()
         holder.hold("h")
         self.acq_queued(waiter, "w")
-        inbox = self.db.command("PUBSUB", "CHANNELS", "pawl:i:*")[0]
+        subscriber = self.db.command("PUBSUB", "CHANNELS", "pawl:i:*")[0]
         waiter.stop()
         for _ in range(400):
-            if self.db.command("PUBLISH", inbox, "x" * 8000) == 0:
+            if self.db.command("PUBLISH", subscriber, "x" * 8000) == 0:
                 break
-        self.assertEqual(self.db.command("PUBSUB", "NUMSUB", inbox)[1], 0)
+        self.assertEqual(self.db.command("PUBSUB", "NUMSUB", subscriber)[1], 0)
         waiter.go_on()
         holder.send("rel", "h")
         got = waiter.got("w")
@@ -341,7 +341,7 @@ class Rights(harness.Case):
         took = waiter.got("w").at - holder.wait("out", "h").at
         self.assert_in_time(took, ONE_RECHECK)
 
-    def test_the_inbox_of_a_user_with_few_rights_is_not_made_again(self):
+    def test_the_subscriber_of_a_user_with_few_rights_is_not_made_again(self):
         """It is pinged every 5 s, and given up without an answer within a second."""
         holder, *waiters = self.actor(), *(self.actor(url=self.url_of(user))
                                            for user in ("deaf", "silent"))

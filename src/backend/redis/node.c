@@ -5,7 +5,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "backend/redis/secret.h"
+#include "backend/credentials.h"
 #include "util/random.h"
 
 void pawli_redis_log(struct pawli_node *node, enum pawl_log_level level, const char *format, ...)
@@ -85,9 +85,9 @@ void pawli_redis_node_free(struct pawli_node *node)
     pawli_loop_timer_unreserve(node->loop);
     pawli_resolve_free(node->resolve);
     pawli_resolve_free(node->known);
-    pawli_buf_done(&node->out);
-    pawli_redis_url_done(&node->url);
-    pawli_roots_done(&node->roots);
+    pawli_buf_destroy(&node->out);
+    pawli_redis_url_destroy(&node->url);
+    pawli_trust_store_destroy(&node->roots);
     free(node);
 }
 
@@ -123,7 +123,7 @@ static int check_secret(const struct pawli_node *node, char *detail, size_t deta
     (void)snprintf(detail, detail_len,
                    "a user name needs a password: by an option, or in the URL after ':' (for a "
                    "password alone write ':password@'; for an empty one 'user:@')");
-    return node->opts->username != NULL ? PAWL_EUSAGE : PAWL_EURL;
+    return node->opts->username != NULL ? PAWL_EINVAL : PAWL_EURL;
 }
 
 static int redis_open(const char *url, const struct pawl_client_options *opts,
@@ -147,7 +147,7 @@ static int redis_open(const char *url, const struct pawl_client_options *opts,
     }
     /* Here the caller's thread waits for it, later it would be the one that renews. */
     if (node->url.tls && opts->ca_file == NULL && (opts->flags & PAWL_TLS_INSECURE) == 0)
-        (void)pawli_roots_now(&node->roots);
+        (void)pawli_trust_store_get(&node->roots);
     *ret_node = node;
     return 0;
 }
@@ -160,8 +160,8 @@ static void redis_start(struct pawli_node *node)
 static void redis_flush(struct pawli_node *node)
 {
     pawli_redis_write(node);
-    if (node->inbox != NULL)
-        pawli_redis_write(node->inbox);
+    if (node->subscriber != NULL)
+        pawli_redis_write(node->subscriber);
 }
 
 static void redis_await(struct pawli_node *node)
@@ -176,7 +176,7 @@ static void redis_close(struct pawli_node *node)
 {
     if (node == NULL)
         return;
-    pawli_redis_inbox_close(node);
+    pawli_redis_subscriber_close(node);
     pawli_redis_cut(node);
     node->why = PAWL_ECLOSED;
     (void)pawli_redis_why(node, 0, "the client is closed");
@@ -193,7 +193,7 @@ static void redis_close(struct pawli_node *node)
 void pawli_redis_saw_time(struct pawli_node *node, int64_t server_us, int64_t sent_ns)
 {
     int64_t by_ms =
-        pawli_offset_saw(&node->offset, server_us, sent_ns, pawli_loop_now_ns(node->loop));
+        pawli_server_clock_observe(&node->offset, server_us, sent_ns, pawli_loop_now_ns(node->loop));
 
     if (by_ms == 0)
         return;
@@ -204,7 +204,7 @@ void pawli_redis_saw_time(struct pawli_node *node, int64_t server_us, int64_t se
 
 static int64_t redis_server_us(const struct pawli_node *node, int64_t at_ns)
 {
-    return pawli_offset_server_us(&node->offset, at_ns, 0);
+    return pawli_server_clock_us(&node->offset, at_ns, 0);
 }
 
 /* ---- the table ---- */
@@ -243,7 +243,7 @@ const struct pawli_backend pawli_backend_redis = {
     .flush = redis_flush,
     .await = redis_await,
     .withdraw = pawli_redis_withdraw,
-    .inbox = pawli_redis_inbox,
+    .subscriber = pawli_redis_subscriber,
     .listen = pawli_redis_listen,
     .server_us = redis_server_us,
     .one_slot = redis_one_slot,

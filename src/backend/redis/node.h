@@ -6,12 +6,12 @@
 #include <hiredis/hiredis.h>
 
 #include "backend/backend.h"
-#include "backend/redis/offset.h"
-#include "backend/redis/url.h"
-#include "backend/redis/wire.h"
+#include "backend/redis/conn/server_clock.h"
+#include "backend/url.h"
+#include "backend/redis/conn/resp.h"
 #include "core/backoff.h"
-#include "net/resolve.h"
-#include "net/roots.h"
+#include "net/resolver.h"
+#include "net/trust_store.h"
 #include "net/stream.h"
 #include "util/buf.h"
 
@@ -55,7 +55,7 @@ struct pawli_node {
     struct pawli_node_events events;
     struct pawli_redis_url url;
     const char *password_file; /* to be read at each login; NULL: the URL has what counts */
-    struct pawli_roots roots; /* for TLS; the inbox uses its parent's */
+    struct pawli_trust_store roots; /* for TLS; the subscriber uses its parent's */
 
     enum pawli_redis_state state;
     bool at_once;  /* the next attempt is due: requests wait for it */
@@ -107,18 +107,18 @@ struct pawli_node {
     unsigned n_moved;           /* answers in a row that the key lives elsewhere */
     struct pawli_list answered; /* done is called in the next turn */
     struct pawli_timer soon;
-    struct pawli_offset offset;
+    struct pawli_server_clock offset;
     int64_t last_not_after_us; /* the latest that was ever sent */
     struct pawli_node_stats stats;
 
-    /* the inbox, see inbox.c */
-    struct pawli_node *inbox;  /* NULL: not asked for yet */
+    /* the subscriber, see subscriber.c */
+    struct pawli_node *subscriber;  /* NULL: not asked for yet */
     char *polling_name;        /* '~' and the channel: identifies a client that cannot subscribe */
-    const char *inbox_name;    /* the channel; points into polling_name */
-    bool inbox_up;             /* subscribed, or refused on this connection */
-    bool inbox_refused;
-    struct pawli_node *parent; /* not NULL: this node is the inbox of that one */
-    int64_t inbox_deadline_ns; /* of the subscription or ping under way */
+    const char *subscriber_name;    /* the channel; points into polling_name */
+    bool subscriber_up;             /* subscribed, or refused on this connection */
+    bool subscriber_refused;
+    struct pawli_node *parent; /* not NULL: this node is the subscriber of that one */
+    int64_t subscriber_deadline_ns; /* of the subscription or ping under way */
 };
 
 /* ---- node.c: the table of functions ---- */
@@ -189,17 +189,17 @@ void pawli_redis_hang_up(struct pawli_node *node, bool reset);
 /* DOWN, until the next attempt is due. */
 void pawli_redis_retry_later(struct pawli_node *node);
 
-/* ---- inbox.c: what the server tells unasked ---- */
+/* ---- subscriber.c: what the server tells unasked ---- */
 
-/* The inbox' name once messages can be received, else NULL; begins to set it up. */
-const char *pawli_redis_inbox(struct pawli_node *node);
+/* The subscriber' name once messages can be received, else NULL; begins to set it up. */
+const char *pawli_redis_subscriber(struct pawli_node *node);
 /* See struct pawli_backend. */
 void pawli_redis_listen(struct pawli_node *node, const struct pawli_key *key, bool on);
-/* The commands have a new connection, perhaps to another server: the inbox must go there, too. */
-void pawli_redis_inbox_follow(struct pawli_node *node);
-void pawli_redis_inbox_close(struct pawli_node *node);
-/* What came on the inbox connection. 0, or why it must be dropped. */
-int pawli_redis_inbox_reply(struct pawli_node *inbox, const redisReply *reply);
+/* The commands have a new connection, perhaps to another server: the subscriber must go there, too. */
+void pawli_redis_subscriber_follow(struct pawli_node *node);
+void pawli_redis_subscriber_close(struct pawli_node *node);
+/* What came on the subscriber connection. 0, or why it must be dropped. */
+int pawli_redis_subscriber_reply(struct pawli_node *subscriber, const redisReply *reply);
 
 /* ---- login.c ---- */
 

@@ -1,0 +1,18 @@
+/* The clock for everything that has to do with a lease: it goes on while the machine sleeps. */
+#ifndef CLI_COMMON_CLOCK_H
+#define CLI_COMMON_CLOCK_H
+
+#include <stdint.h>
+#include <time.h>
+
+#define MS INT64_C(1000000) /* in ns */
+
+static inline int64_t boot_ns(void)
+{
+    struct timespec t;
+
+    (void)clock_gettime(CLOCK_BOOTTIME, &t);
+    return (int64_t)t.tv_sec * 1000000000 + t.tv_nsec;
+}
+
+#endif

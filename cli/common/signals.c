@@ -1,0 +1,71 @@
+/* Signals as events, and what they would do to a program. Decides nothing. */
+#include "common/signals.h"
+
+#include <stddef.h>
+#include <unistd.h>
+
+#include "common/exit_codes.h"
+#include "output/message.h"
+#include "output/i18n.h"
+
+/* What a mistake of our own raises. Not ABRT: abort() unblocks it, and a watchdog sends it to have
+ * a core of the job. */
+static bool is_fault(int sig)
+{
+    return sig == SIGSEGV || sig == SIGBUS || sig == SIGFPE || sig == SIGILL || sig == SIGTRAP ||
+           sig == SIGSYS;
+}
+
+int signals_init(struct signals *s)
+{
+    sigset_t all;
+
+    for (int sig = 1; sig < NSIG; sig++)
+        (void)sigaction(sig, NULL, &s->action[sig]);
+    sigfillset(&all);
+    for (int sig = 1; sig < NSIG; sig++)
+        if (is_fault(sig))
+            sigdelset(&all, sig);
+    (void)sigprocmask(SIG_BLOCK, &all, &s->mask);
+    /* With SIGCHLD ignored, as some parents leave it, there would be no exit code to wait for. */
+    (void)sigaction(SIGCHLD, &(struct sigaction){ .sa_handler = SIG_DFL }, NULL);
+    s->fd = signalfd(-1, &all, SFD_CLOEXEC | SFD_NONBLOCK);
+    if (s->fd < 0) {
+        say(_("the system gives no descriptor for signals"));
+        return EXIT_REFUSED;
+    }
+    return 0;
+}
+
+void signals_restore(const struct signals *s)
+{
+    (void)sigaction(SIGCHLD, &s->action[SIGCHLD], NULL);
+    (void)sigprocmask(SIG_SETMASK, &s->mask, NULL);
+}
+
+bool signals_ignored(const struct signals *s, int sig)
+{
+    return sig > 0 && sig < NSIG && s->action[sig].sa_handler == SIG_IGN;
+}
+
+bool signals_ends(int sig)
+{
+    switch (sig) {
+    case SIGCHLD:
+    case SIGCONT:
+    case SIGURG:
+    case SIGWINCH:
+    case SIGTSTP:
+    case SIGTTIN:
+    case SIGTTOU:
+        return false;
+    default:
+        return true;
+    }
+}
+
+bool signals_by_writing(const struct signalfd_siginfo *si)
+{
+    return (si->ssi_signo == SIGPIPE || si->ssi_signo == SIGXFSZ) &&
+           si->ssi_pid == (uint32_t)getpid();
+}

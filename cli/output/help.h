@@ -1,0 +1,14 @@
+/* The texts of --help and --version. */
+#ifndef CLI_OUTPUT_HELP_H
+#define CLI_OUTPUT_HELP_H
+
+#include <stdbool.h>
+
+/* The help of a subcommand, of "" the overview, on stdout. Returns an exit code. */
+int help_print(const char *command);
+int help_version(bool json);
+
+/* The commit that the program was built from, or "unknown". */
+extern const char *const cli_commit;
+
+#endif

@@ -1,0 +1,63 @@
+/* Looking up texts in the compiled catalogue. Reads the environment once, calls no locale. */
+#include "output/i18n.h"
+
+#include <stdbool.h>
+#include <stdlib.h>
+#include <string.h>
+#include <strings.h>
+
+static bool chinese;
+
+static bool is_set(const char *value)
+{
+    return value != NULL && value[0] != '\0';
+}
+
+/* As the texts are; a terminal of another code would show something else. */
+static bool is_utf8(const char *locale)
+{
+    const char *code = strchr(locale, '.');
+
+    return code == NULL || strncasecmp(code, ".UTF-8", 6) == 0 ||
+           strncasecmp(code, ".UTF8", 5) == 0;
+}
+
+void text_init(void)
+{
+    const char *value = getenv("LC_ALL");
+    const char *list = getenv("LANGUAGE");
+
+    if (!is_set(value))
+        value = getenv("LC_MESSAGES");
+    if (!is_set(value))
+        value = getenv("LANG");
+    if (!is_set(value) || strcmp(value, "C") == 0 || strcmp(value, "POSIX") == 0 ||
+        !is_utf8(value))
+        return;
+    /* A list of languages overrides the locale, but not the locale C. Of it, the first that we
+     * speak counts. */
+    for (; is_set(list); list += strcspn(list, ":"), list += *list == ':') {
+        if (strncmp(list, "zh", 2) == 0) {
+            chinese = true;
+            return;
+        }
+        if (strncmp(list, "en", 2) == 0)
+            return;
+    }
+    chinese = strncmp(value, "zh", 2) == 0;
+}
+
+static int compare(const void *key, const void *pair)
+{
+    return strcmp(key, ((const struct text_pair *)pair)->english);
+}
+
+const char *text_get(const char *text)
+{
+    const struct text_pair *found;
+
+    if (!chinese)
+        return text;
+    found = bsearch(text, text_zh, text_n_zh, sizeof text_zh[0], compare);
+    return found == NULL ? text : found->chinese;
+}

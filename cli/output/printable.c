@@ -1,0 +1,151 @@
+/* Bytes as text that a terminal can show, and its width there. Touches only its arguments. */
+#include "output/printable.h"
+
+#include <stdint.h>
+#include <stdio.h>
+#include <string.h>
+
+/* Bytes of the UTF-8 character at @s, 0 if broken, and its code point. */
+static size_t utf8_next(const unsigned char *s, size_t n, unsigned *ret_point)
+{
+    static const unsigned least[] = { 0, 0, 0x80, 0x800, 0x10000 };
+    size_t len = s[0] < 0x80 ? 1 : s[0] >= 0xf0 ? 4 : s[0] >= 0xe0 ? 3 : 2;
+    unsigned point = len == 1 ? s[0] : s[0] & (0x7fu >> len);
+
+    if (len > n || (s[0] >= 0x80 && s[0] < 0xc2) || s[0] > 0xf4)
+        return 0;
+    for (size_t i = 1; i < len; i++) {
+        if ((s[i] & 0xc0) != 0x80)
+            return 0;
+        point = point << 6 | (s[i] & 0x3fu);
+    }
+    if (point < least[len] || point > 0x10ffff || (point >= 0xd800 && point <= 0xdfff))
+        return 0;
+    *ret_point = point;
+    return len;
+}
+
+/* Would a terminal act on it, show it as something else, or not at all? Controls, line separators,
+ * marks that turn the direction of writing, and hyphens and blanks of no width. */
+static bool is_control(unsigned point)
+{
+    return point < 0x20 || (point >= 0x7f && point < 0xa0) ||
+           (point >= 0x2028 && point <= 0x202e) || (point >= 0x2060 && point <= 0x2069) ||
+           point == 0xad || point == 0x200b || point == 0x200e || point == 0x200f ||
+           point == 0xfeff;
+}
+
+/* As printable(); backslashes only if @slashes. */
+static const char *make_printable(const void *bytes, size_t n, bool slashes, char *buf, size_t len)
+{
+    const unsigned char *s = bytes;
+    size_t at = 0;
+
+    while (n > 0) {
+        char piece[16];
+        unsigned point = 0;
+        size_t used = utf8_next(s, n, &point);
+        size_t put = used;
+
+        if (used == 0 || is_control(point)) {
+            used = used == 0 ? 1 : used;
+            if (point == '\n' || point == '\t')
+                (void)snprintf(piece, sizeof piece, "\\%c", point == '\n' ? 'n' : 't');
+            else
+                for (size_t i = 0; i < used && i < 3; i++)
+                    (void)snprintf(piece + 4 * i, sizeof piece - 4 * i, "\\x%02x", s[i]);
+            put = strlen(piece);
+        } else if (point == '\\' && slashes) {
+            (void)snprintf(piece, sizeof piece, "\\\\");
+            put = 2;
+        } else {
+            memcpy(piece, s, used);
+        }
+        if (at + put + 4 > len && !(n == used && at + put + 1 <= len)) {
+            (void)snprintf(buf + at, len - at, "...");
+            return buf;
+        }
+        memcpy(buf + at, piece, put);
+        at += put;
+        s += used;
+        n -= used;
+    }
+    buf[at] = '\0';
+    return buf;
+}
+
+const char *printable(const void *bytes, size_t n, char *buf, size_t len)
+{
+    return make_printable(bytes, n, true, buf, len);
+}
+
+const char *printable_message(const char *text, char *buf, size_t len)
+{
+    return make_printable(text, strlen(text), false, buf, len);
+}
+
+bool is_clean(const void *bytes, size_t n)
+{
+    const unsigned char *s = bytes;
+
+    while (n > 0) {
+        unsigned point = 0;
+        size_t used = utf8_next(s, n, &point);
+
+        if (used == 0 || is_control(point))
+            return false;
+        s += used;
+        n -= used;
+    }
+    return true;
+}
+
+/* East Asian wide and emoji blocks take two columns, combining marks none; enough for columns
+ * that line up without a locale. */
+static size_t point_columns(unsigned point)
+{
+    if ((point >= 0x300 && point <= 0x36f) || point == 0x200d ||
+        (point >= 0xfe00 && point <= 0xfe0f))
+        return 0;
+    if ((point >= 0x1100 && point <= 0x115f) || (point >= 0x2e80 && point <= 0xa4cf) ||
+        (point >= 0xac00 && point <= 0xd7a3) || (point >= 0xf900 && point <= 0xfaff) ||
+        (point >= 0xfe30 && point <= 0xfe4f) || (point >= 0xff00 && point <= 0xff60) ||
+        (point >= 0xffe0 && point <= 0xffe6) || (point >= 0x1f300 && point <= 0x1faff) ||
+        (point >= 0x20000 && point <= 0x3fffd))
+        return 2;
+    return 1;
+}
+
+/* Goes on until the end, or until the next character would not fit. */
+static size_t walk_columns(const char *text, size_t most, size_t *ret_columns)
+{
+    size_t left = strlen(text);
+    size_t columns = 0;
+    size_t at = 0;
+
+    while (left > at) {
+        unsigned point = 0;
+        size_t used = utf8_next((const unsigned char *)text + at, left - at, &point);
+        size_t wide = point_columns(point);
+
+        if (columns + wide > most)
+            break;
+        columns += wide;
+        at += used == 0 ? 1 : used;
+    }
+    *ret_columns = columns;
+    return at;
+}
+
+size_t text_columns(const char *text)
+{
+    size_t columns;
+
+    (void)walk_columns(text, SIZE_MAX, &columns);
+    return columns;
+}
+
+size_t text_fit(const char *text, size_t columns)
+{
+    return walk_columns(text, columns, &columns);
+}

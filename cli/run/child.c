@@ -1,0 +1,357 @@
+/* The job: its environment and its start. The lock is the supervisor's business. */
+#include <errno.h>
+#include <fcntl.h>
+#include <inttypes.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/prctl.h>
+#include <sys/wait.h>
+#include <time.h>
+#include <unistd.h>
+
+#include "common/clock.h"
+#include "common/exit_codes.h"
+#include "output/message.h"
+#include "output/printable.h"
+#include "run/run.h"
+#include "output/i18n.h"
+
+extern char **environ;
+
+static int put(char **env, size_t *n, const char *name, const char *value)
+{
+    if (asprintf(&env[*n], "%s=%s", name, value) < 0)
+        return -1;
+    (*n)++;
+    return 0;
+}
+
+static void put_hex(char *to, const char *text)
+{
+    static const char digits[] = "0123456789abcdef";
+
+    for (; *text != '\0'; text++) {
+        *to++ = digits[(unsigned char)*text >> 4];
+        *to++ = digits[(unsigned char)*text & 15];
+    }
+    *to = '\0';
+}
+
+static int hex_digit(char c)
+{
+    return c >= '0' && c <= '9' ? c - '0' : c >= 'a' && c <= 'f' ? c - 'a' + 10 : 0;
+}
+
+/* PAWL_OUTER: for a job inside a job, "OWNER:KEY" of each lock around the innermost one, both in
+ * hex, with blanks between. So a lock is re-entered also when another one was taken in between,
+ * while a lock that nobody up the chain holds keeps the children of one job apart. */
+const char *job_outer_owner(const char *key)
+{
+    static char found[PAWL_OWNER_TEXT_MAX + 1];
+    const char *owner = getenv("PAWL_OWNER");
+    const char *inner = getenv("PAWL_KEY");
+    const char *list = getenv("PAWL_OUTER");
+    char hex[2 * PAWL_KEY_MAX + 1];
+    size_t hex_len = strlen(key) * 2;
+
+    if (owner != NULL && inner != NULL && strcmp(inner, key) == 0)
+        return owner;
+    if (list == NULL || hex_len >= sizeof hex)
+        return NULL;
+    put_hex(hex, key);
+    while (*list != '\0') {
+        size_t owner_len = strcspn(list, ": ");
+        const char *item = list + owner_len + (list[owner_len] == ':');
+        size_t item_len = strcspn(item, " ");
+
+        if (item_len == hex_len && strncmp(item, hex, hex_len) == 0 &&
+            owner_len / 2 < sizeof found) {
+            for (size_t i = 0; i < owner_len / 2; i++)
+                found[i] = (char)(hex_digit(list[2 * i]) << 4 | hex_digit(list[2 * i + 1]));
+            found[owner_len / 2] = '\0';
+            return found;
+        }
+        list = item + item_len + (item[item_len] == ' ');
+    }
+    return NULL;
+}
+
+/* The lock around this one, if any, joins the list. */
+static int put_outer(char **env, size_t *n, const char *key)
+{
+    const char *owner = getenv("PAWL_OWNER");
+    const char *inner = getenv("PAWL_KEY");
+    const char *list = getenv("PAWL_OUTER");
+    size_t owner_len;
+    size_t len;
+    char *value;
+    int rc;
+
+    if (owner == NULL || inner == NULL || strcmp(inner, key) == 0)
+        return list == NULL ? 0 : put(env, n, "PAWL_OUTER", list);
+    owner_len = strlen(owner) * 2;
+    len = owner_len + strlen(inner) * 2 + 3 + (list == NULL ? 0 : strlen(list));
+    value = malloc(len);
+    if (value == NULL)
+        return -1;
+    put_hex(value, owner);
+    value[owner_len] = ':';
+    put_hex(value + owner_len + 1, inner);
+    if (list != NULL && list[0] != '\0') {
+        size_t at = strlen(value);
+
+        (void)snprintf(value + at, len - at, " %s", list);
+    }
+    rc = put(env, n, "PAWL_OUTER", value);
+    free(value);
+    return rc;
+}
+
+/* What is set anew, or must not be passed on. */
+static bool is_ours(const struct run *run, const char *setting)
+{
+    /* The last one names the process that systemd started, as those of pid_name() do. */
+    static const char *const names[] = { "PAWL_KEY=",      "PAWL_FENCE=", "PAWL_OWNER=",
+                                         "PAWL_DEADLINE=", "PAWL_OUTER=", "LISTEN_PIDFDID=" };
+    const char *secret = run->opt.password_env;
+    size_t len = secret == NULL ? 0 : strlen(secret);
+
+    if (len > 0 && !run->pass_url && strncmp(setting, secret, len) == 0 && setting[len] == '=')
+        return true;
+
+    for (size_t i = 0; i < sizeof names / sizeof names[0]; i++)
+        if (strncmp(setting, names[i], strlen(names[i])) == 0)
+            return true;
+    return false;
+}
+
+/* Seconds since 1970; "" if there is no end. */
+static void deadline_text(int64_t left_ms, char *ret, size_t len)
+{
+    struct timespec now;
+
+    (void)clock_gettime(CLOCK_REALTIME, &now);
+    if (left_ms == PAWL_UNLIMITED)
+        ret[0] = '\0';
+    else
+        (void)snprintf(ret, len, "%lld",
+                       (long long)(now.tv_sec + (now.tv_nsec / 1000000 + left_ms) / 1000));
+}
+
+static int put_url(const struct run *run, char **env, size_t *n, const char *setting)
+{
+    char url[URL_TEXT];
+    /* A password cannot be located in text that does not parse, so none of it is passed on. */
+    const char *value = setting + strlen("PAWL_URL=");
+    bool withhold =
+        !run->pass_url && value[0] != '\0' && pawl_url_redact(value, url, sizeof url) < 0;
+    char *copy = strdup(withhold ? "PAWL_URL=(invalid URL)" : setting);
+    char *host;
+
+    if (copy == NULL)
+        return -1;
+    host = strstr(copy, "://");
+    /* The password stays here; a job that takes locks itself gets it by --pass-url, or better from
+     * the config file. */
+    if (!run->pass_url && host != NULL) {
+        char *end = host + 3 + strcspn(host + 3, "/?#");
+        char *at = memrchr(host, '@', (size_t)(end - host));
+        char *colon = at == NULL ? NULL : memchr(host + 3, ':', (size_t)(at - host - 3));
+
+        if (colon == host + 3)
+            memmove(colon, at + 1, strlen(at + 1) + 1);
+        else if (colon != NULL)
+            memmove(colon, at, strlen(at) + 1);
+    }
+    env[(*n)++] = copy;
+    return 0;
+}
+
+/* With these systemd says for which process its sockets and its watchdog are: for the one that it
+ * started. Under pawl that is the job. Returns the length of the name, 0: another setting. */
+static size_t pid_name(const char *setting)
+{
+    static const char *const names[] = { "LISTEN_PID=", "WATCHDOG_PID=" };
+
+    for (size_t i = 0; i < sizeof names / sizeof names[0]; i++)
+        if (strncmp(setting, names[i], strlen(names[i])) == 0)
+            return strlen(names[i]);
+    return 0;
+}
+
+#define PID_LATER "?          " /* the job's is known once it runs; room for its digits */
+
+static bool is_for_front(const char *setting)
+{
+    size_t len = pid_name(setting);
+
+    return len > 0 && strtol(setting + len, NULL, 10) == getppid();
+}
+
+static int put_pid_later(char **env, size_t *n, const char *setting)
+{
+    if (asprintf(&env[*n], "%.*s%s", (int)pid_name(setting), setting, PID_LATER) < 0)
+        return -1;
+    (*n)++;
+    return 0;
+}
+
+/* In the job's process, before exec. */
+static void fill_in_pids(char **env)
+{
+    for (; *env != NULL; env++) {
+        size_t len = pid_name(*env);
+        char *end = *env + len + sizeof PID_LATER - 1;
+        pid_t pid = getpid();
+        char *at = end;
+
+        if (len == 0 || strcmp(*env + len, PID_LATER) != 0)
+            continue;
+        for (; pid > 0; pid /= 10)
+            *--at = (char)('0' + pid % 10);
+        memmove(*env + len, at, (size_t)(end - at) + 1);
+    }
+}
+
+char **job_environment(const struct run *run, struct pawl_lock *lock, int64_t left_ms)
+{
+    char number[32];
+    char deadline[32];
+    size_t n = 0;
+    size_t n_env = 0;
+    char **env;
+    int rc = 0;
+
+    while (environ[n_env] != NULL)
+        n_env++;
+    env = calloc(n_env + 8, sizeof *env);
+    if (env == NULL)
+        return NULL;
+    for (size_t i = 0; i < n_env && rc == 0; i++) {
+        if (strncmp(environ[i], "PAWL_URL=", 9) == 0)
+            rc = put_url(run, env, &n, environ[i]);
+        else if (is_for_front(environ[i]))
+            rc = put_pid_later(env, &n, environ[i]);
+        else if (!is_ours(run, environ[i]))
+            env[n++] = environ[i];
+    }
+    (void)snprintf(number, sizeof number, "%" PRIu64, pawl_lock_token(lock));
+    deadline_text(left_ms, deadline, sizeof deadline);
+    if (rc != 0 || put(env, &n, "PAWL_KEY", run->key) < 0 ||
+        put(env, &n, "PAWL_FENCE", number) < 0 ||
+        put(env, &n, "PAWL_OWNER", pawl_lock_owner(lock)) < 0 ||
+        put(env, &n, "PAWL_DEADLINE", deadline) < 0 || put_outer(env, &n, run->key) < 0) {
+        free(env);
+        return NULL;
+    }
+    return env;
+}
+
+/* Tell the supervisor why, and end. */
+static _Noreturn void not_begun(int report, int error, int code)
+{
+    if (write(report, &error, sizeof error) < 0)
+        _exit(EXIT_NOT_EXECUTABLE);
+    _exit(code);
+}
+
+/* Between fork and exec of a process with threads: only calls that are safe in signal handlers. */
+static _Noreturn void child(const struct run *run, const struct signals *signals, char **env,
+                            pid_t supervisor, pid_t group, int report, int64_t begin_by_ns)
+{
+    /* The supervisor's death is the job's. It may have died before this call: then the parent is
+     * another one already. */
+    (void)prctl(PR_SET_PDEATHSIG, SIGKILL);
+    if (getppid() != supervisor)
+        _exit(EXIT_LOST);
+    if (group > 0)
+        (void)setpgid(0, group);
+    fill_in_pids(env);
+    signals_restore(signals);
+    /* All of this may have been stopped, or starved, since the grant. */
+    if (boot_ns() >= begin_by_ns)
+        not_begun(report, ETIME, run_exit(run, EXIT_LOST));
+    execvpe(run->argv[0], run->argv, env);
+    not_begun(report, errno,
+              errno == ENOENT || errno == ENOTDIR ? EXIT_NOT_FOUND : EXIT_NOT_EXECUTABLE);
+}
+
+/* Leads a new process group until the job is in it; the group outlives it. If the job led it,
+ * setsid(1) at its head would fork and end at once, and the setsid() of a program would fail. */
+static pid_t start_leader(void)
+{
+    pid_t supervisor = getpid();
+    pid_t pid = fork();
+
+    if (pid == 0) {
+        (void)prctl(PR_SET_PDEATHSIG, SIGKILL);
+        while (getppid() == supervisor)
+            (void)pause();
+        _exit(0);
+    }
+    if (pid > 0)
+        (void)setpgid(pid, pid);
+    return pid;
+}
+
+static void end_leader(pid_t leader)
+{
+    if (leader <= 0)
+        return;
+    (void)kill(leader, SIGKILL);
+    while (waitpid(leader, NULL, 0) < 0 && errno == EINTR)
+        ;
+}
+
+int job_start(const struct run *run, const struct signals *signals, char **env, pid_t group,
+              int64_t begin_by_ns, struct run_job *ret_job)
+{
+    pid_t supervisor = getpid();
+    pid_t leader = group == 0 ? start_leader() : 0;
+    int report[2];
+    pid_t pid = -1;
+    int error;
+
+    if (group == 0)
+        group = leader;
+    if (leader >= 0 && pipe2(report, O_CLOEXEC) == 0) {
+        pid = fork();
+        if (pid == 0)
+            child(run, signals, env, supervisor, group, report[1], begin_by_ns);
+        error = errno;
+        close(report[1]);
+        if (pid < 0)
+            close(report[0]);
+        errno = error;
+    }
+    if (pid < 0) {
+        say(_("cannot start the job: %s"), strerror(errno));
+        end_leader(leader);
+        return run_exit(run, EXIT_REFUSED);
+    }
+    /* The child does the same; whoever comes first. So it is in the group when we return. */
+    if (group > 0)
+        (void)setpgid(pid, group);
+    end_leader(leader);
+    *ret_job = (struct run_job){ pid, report[0] };
+    return 0;
+}
+
+bool job_say_error(const struct run *run, const struct run_job *job)
+{
+    char name[256];
+    int error = 0; /* of a job that began */
+
+    if (read(job->report, &error, sizeof error) == (ssize_t)sizeof error && error == ETIME) {
+        say(_("the lock was over before the job could begin"));
+    } else if (error != 0) {
+        say("%s: %s", printable(run->argv[0], strlen(run->argv[0]), name, sizeof name),
+            strerror(error));
+        if (error == ENOENT && strpbrk(run->argv[0], " \t\n=") != NULL)
+            say(_("no shell reads the command; for a line of one: -- sh -c 'LINE'"));
+    }
+    close(job->report);
+    return error != ETIME;
+}

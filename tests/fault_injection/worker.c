@@ -1,0 +1,226 @@
+/* A worker: one client and some callers that take locks, use the judge's resource and give back,
+ * until TERM. What happens goes into EVENTS. Uses the public header only.
+ *
+ *   worker URL JUDGE EVENTS NAME SEED LEASE_MS N_BLOCKING N_ASYNC
+ *
+ * USR1: a storm of forks; USR2: a second of timer signals, 10,000 a second. */
+#include "worker.h"
+
+#include <dirent.h>
+#include <errno.h>
+#include <pthread.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/prctl.h>
+#include <sys/time.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include "events.h"
+#include "judge.h"
+
+#define CALLERS_MAX 16
+#define EPOCH_NS INT64_C(6000000000)
+#define N_FORKS 40
+
+unsigned draw(struct caller *c, unsigned n)
+{
+    return n == 0 ? 0 : (unsigned)rand_r(&c->seed) % n;
+}
+
+void name_op(struct caller *c, char *ret_op, size_t len)
+{
+    (void)snprintf(ret_op, len, "%s.%u.%u", c->worker->prefix, c->number, c->n_ops++);
+}
+
+/* Two keys live as long as the run; four are new every six seconds, so that the whole history of
+ * each is short enough for the exhaustive checker; six are for those who hold for long. */
+void pick_key(struct caller *c, char *ret_key, size_t len)
+{
+    unsigned n = draw(c, 6);
+
+    if (holds_long(c))
+        (void)snprintf(ret_key, len, "held%u", n);
+    else if (n < 2)
+        (void)snprintf(ret_key, len, "always%u", n);
+    else
+        (void)snprintf(ret_key, len, "short%u.%lld", n, (long long)(boot_ns() / EPOCH_NS));
+}
+
+bool note_check(const char *op, struct pawl_lock *lock)
+{
+    /* The time before the question: pauses after it must not make the answer look later. */
+    int64_t at_ns = boot_ns();
+    int64_t left_ms = pawl_lock_remaining_ms(lock);
+    int rc = pawl_lock_check(lock);
+
+    event(at_ns, "chk %s %s %lld", op, pawl_result_name(rc), (long long)left_ms);
+    return rc == 0;
+}
+
+void note_ask(const char *op, const char *key, int64_t wait_ms, const char *owner)
+{
+    event(boot_ns(), "ask %s %s %lld %s", op, key, (long long)wait_ms, owner);
+}
+
+void note_got(const char *op, int result, struct pawl_lock *lock)
+{
+    int64_t at_ns = boot_ns();
+
+    if (result == 0)
+        event(at_ns, "got %s PAWL_OK %llu %lld %d", op, (unsigned long long)pawl_lock_token(lock),
+              (long long)pawl_lock_remaining_ms(lock), pawl_lock_hold_count(lock));
+    else
+        event(at_ns, "got %s %s 0 0 0", op, pawl_result_name(result));
+}
+
+/* ---- storms ---- */
+
+static void nothing(int number_of_signal)
+{
+    (void)number_of_signal;
+}
+
+static void signal_storm(void)
+{
+    struct itimerval often = { { 0, 100 }, { 0, 100 } };
+    struct itimerval never = { { 0, 0 }, { 0, 0 } };
+    int64_t end_ns = boot_ns() + 1000000000;
+
+    setitimer(ITIMER_REAL, &often, NULL);
+    while (boot_ns() < end_ns)
+        (void)usleep(10000);
+    setitimer(ITIMER_REAL, &never, NULL);
+}
+
+/* Children whose end must release nothing and disturb nobody. */
+static void fork_storm(struct worker *w)
+{
+    for (int i = 0; i < N_FORKS; i++) {
+        pid_t pid = fork();
+
+        if (pid == 0) {
+            bool forked;
+            const char *end;
+
+            pawl_client_close(w->client);
+            forked = pawl_client_ready(w->client, 0) == PAWL_EFORKED;
+            /* By another program: at the end of this one a checker would call lost what only the
+             * parent's other threads could reach, or wait for these threads. */
+            end = forked ? "true" : "false";
+            if (getenv("PAWL_SANITIZE") != NULL)
+                (void)execlp(end, end, (char *)NULL);
+            exit(forked ? 0 : 1);
+        }
+        if (pid < 0)
+            die("fork");
+    }
+    for (int i = 0; i < N_FORKS; i++) {
+        int status = 0;
+
+        while (wait(&status) < 0)
+            if (errno != EINTR)
+                die("wait");
+        if (status != 0)
+            event(boot_ns(), "bad a forked child ended with status %d", status);
+    }
+}
+
+static void obey(struct worker *w, const sigset_t *orders)
+{
+    int what = 0;
+
+    while (what != SIGTERM) {
+        if (sigwait(orders, &what) != 0)
+            continue;
+        if (what == SIGUSR1)
+            fork_storm(w);
+        else if (what == SIGUSR2)
+            signal_storm();
+    }
+    w->stop = true;
+}
+
+/* ---- life ---- */
+
+static int count_entries(const char *path)
+{
+    DIR *folder = opendir(path);
+    int n = 0;
+
+    if (folder == NULL)
+        die(path);
+    while (readdir(folder) != NULL)
+        n++;
+    closedir(folder);
+    return n;
+}
+
+static struct pawl_client *open_client(const char *url, const char *name, int64_t lease_ms)
+{
+    struct pawl_client_options o = PAWL_CLIENT_OPTIONS_INIT;
+    struct pawl_client *client = NULL;
+
+    o.name = name;
+    o.lease_ms = lease_ms;
+    o.connect_timeout_ms = 1000;
+    o.command_timeout_ms = 500;
+    o.release_timeout_ms = 500;
+    o.retry_max_ms = 300;
+    if (pawl_client_open(url, &o, &client) != 0)
+        die(pawl_error_detail());
+    return client;
+}
+
+static void run(struct worker *w, unsigned seed, int n_blocking, int n_async,
+                const sigset_t *orders)
+{
+    struct caller callers[CALLERS_MAX];
+    pthread_t threads[CALLERS_MAX];
+    int n = n_blocking + n_async;
+
+    for (int i = 0; i < n; i++) {
+        callers[i] =
+            (struct caller){ .worker = w, .seed = seed + (unsigned)i, .number = (unsigned)i };
+        if (pthread_create(&threads[i], NULL, i < n_blocking ? call_blocking : call_async,
+                           &callers[i]) != 0)
+            die("thread");
+    }
+    obey(w, orders);
+    for (int i = 0; i < n; i++)
+        pthread_join(threads[i], NULL);
+}
+
+int main(int argc, char **argv)
+{
+    struct sigaction ignore = { .sa_handler = nothing };
+    struct worker w = { 0 };
+    sigset_t orders;
+    int n_fds;
+
+    if (argc != 9 || number(argv[7]) + number(argv[8]) > CALLERS_MAX) {
+        errno = EINVAL;
+        die("usage: worker URL JUDGE EVENTS NAME SEED LEASE_MS N_BLOCKING N_ASYNC");
+    }
+    (void)prctl(PR_SET_PDEATHSIG, SIGKILL);
+    /* Without SA_RESTART: every call of every thread may end with EINTR. */
+    sigaction(SIGALRM, &ignore, NULL);
+    sigemptyset(&orders);
+    sigaddset(&orders, SIGTERM);
+    sigaddset(&orders, SIGUSR1);
+    sigaddset(&orders, SIGUSR2);
+    pthread_sigmask(SIG_BLOCK, &orders, NULL);
+    events_open(argv[3]);
+    w.judge = argv[2];
+    w.prefix = argv[4];
+    w.lease_ms = number(argv[6]);
+    n_fds = count_entries("/proc/self/fd");
+    w.client = open_client(argv[1], argv[4], w.lease_ms);
+    run(&w, (unsigned)number(argv[5]), (int)number(argv[7]), (int)number(argv[8]), &orders);
+    pawl_client_close(w.client);
+    event(boot_ns(), "bye %d %d", count_entries("/proc/self/fd") - n_fds,
+          count_entries("/proc/self/task") - 3);
+    return 0;
+}

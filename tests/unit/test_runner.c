@@ -1,0 +1,115 @@
+/* Who runs the loop: the engine's end waits for whoever stands in, and no wake-up is lost. */
+#include "unit.h"
+
+#include <pthread.h>
+#include <stdatomic.h>
+#include <time.h>
+
+#include "runtime/loop_runner.h"
+#include "net/loop.h"
+
+struct fixture {
+    struct pawli_loop *loop;
+    struct pawli_runner runner;
+    atomic_bool stopped;
+};
+
+static bool is_idle(void *arg)
+{
+    (void)arg;
+    return true;
+}
+
+static void pause_ms(long ms)
+{
+    const struct timespec time = { .tv_nsec = ms * 1000000 };
+
+    nanosleep(&time, NULL);
+}
+
+static void fixture_init(struct fixture *fx)
+{
+    assert_int_equal(pawli_loop_new(&pawli_system_clock, &fx->loop), 0);
+    assert_int_equal(pawli_runner_init(&fx->runner, fx->loop, is_idle, NULL), 0);
+    atomic_init(&fx->stopped, false);
+}
+
+static void fixture_done(struct fixture *fx)
+{
+    pawli_runner_destroy(&fx->runner);
+    pawli_loop_free(fx->loop);
+}
+
+/* The engine thread has the runner until a caller comes. */
+static void take(struct fixture *fx)
+{
+    bool took = false;
+
+    for (int i = 0; i < 2000 && !took; i++) {
+        took = pawli_runner_try_enter(&fx->runner);
+        if (!took) {
+            pawli_loop_wake(fx->loop);
+            pause_ms(1);
+        }
+    }
+    assert_true(took);
+}
+
+static void *stop(void *arg)
+{
+    struct fixture *fx = arg;
+
+    pawli_runner_stop(&fx->runner);
+    atomic_store(&fx->stopped, true);
+    return NULL;
+}
+
+static void stop_waits_for_who_stands_in(void **state)
+{
+    struct fixture fx;
+    pthread_t thread;
+
+    (void)state;
+    fixture_init(&fx);
+    assert_int_equal(pawli_runner_start(&fx.runner), 0);
+    take(&fx);
+    assert_int_equal(pthread_create(&thread, NULL, stop, &fx), 0);
+    /* Who stands in sleeps in the loop, and is woken to leave. */
+    while (!pawli_runner_stopping(&fx.runner))
+        pawli_loop_run(fx.loop, PAWLI_NEVER);
+    pause_ms(50);
+    assert_false(atomic_load(&fx.stopped));
+    pawli_runner_leave(&fx.runner);
+    pthread_join(thread, NULL);
+    assert_true(atomic_load(&fx.stopped));
+    assert_false(pawli_runner_try_enter(&fx.runner));
+    fixture_done(&fx);
+}
+
+static void a_wake_just_before_the_sleep_counts(void **state)
+{
+    struct fixture fx;
+    int64_t began_ns;
+
+    (void)state;
+    fixture_init(&fx);
+    began_ns = pawli_loop_now_ns(fx.loop);
+    pawli_loop_wake(fx.loop);
+    pawli_loop_run(fx.loop, began_ns + 2000 * PAWLI_NS_PER_MS);
+    assert_true(pawli_loop_now_ns(fx.loop) - began_ns < 1000 * PAWLI_NS_PER_MS);
+    /* It is used up: the next turn sleeps. */
+    began_ns = pawli_loop_now_ns(fx.loop);
+    pawli_loop_run(fx.loop, began_ns + 20 * PAWLI_NS_PER_MS);
+    assert_true(pawli_loop_now_ns(fx.loop) - began_ns >= 20 * PAWLI_NS_PER_MS);
+    fixture_done(&fx);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(stop_waits_for_who_stands_in),
+        cmocka_unit_test(a_wake_just_before_the_sleep_counts),
+    };
+
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
