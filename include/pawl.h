@@ -1,25 +1,20 @@
-/* pawl.h: a distributed lock whose life follows the work that it protects.
+/* pawl.h: a distributed lock whose lifetime follows the work it protects.
  *
- * This is the whole public interface of libpawl. Words used the same way everywhere:
- *   borrows  the library uses it, and says until when
- *   copies   it is yours again when the call returns
- *   takes    the library frees it, also on failure unless said
- *   gives    you free it, and the text says with what
+ * This is the whole public interface of libpawl. These rules apply to every function.
  *
- * Results: 0 is done, positive is an answer (PAWL_BUSY, PAWL_TIMEOUT, ...), negative is a failure.
- * What to do about a failure follows from its class, see pawl_result_class().
+ * Results. 0 is success, a positive value is a status (PAWL_BUSY, PAWL_TIMEOUT, ...) and a negative
+ * value is an error. pawl_error_detail() explains the last error. Besides the results it lists, a
+ * function that takes a client or a lock can return PAWL_EINVAL, PAWL_ENOMEM, PAWL_ECLOSED and
+ * PAWL_EFORKED. A function that contacts the store can also return any store error.
  *
- * Times are milliseconds in int64_t and their names end in _ms. Keys are bytes with a length.
+ * Time. Durations are milliseconds and their names end in _ms. A request without a timeout of its
+ * own takes at most connect_timeout_ms + command_timeout_ms.
  *
- * Threads: every call may be made from any thread unless it says otherwise. After fork() the
- * handles of the parent are dead in the child: calls answer PAWL_EFORKED and touch nothing.
- * No signal ends a call, and none is a cancellation point: pthread_cancel() waits for its end. To
- * end a wait early, use pawl_lock_acquire_async() and pawl_cancel(). No call may be made from a
- * signal handler, nor be left by a jump out of one. Callbacks return; they must neither throw nor
- * jump. A thread that calls needs 128 KiB of stack (32 without TLS), since it does pawl's work
- * while it waits.
- * A call that asks the store and has no limit of its own, such as pawl_inspect(), takes at most the
- * client's connect_timeout_ms + command_timeout_ms.
+ * Threads. A blocking call may do network I/O on the calling thread, which needs 128 KiB of stack.
+ * Calls are not interrupted by signals, are not cancellation points and are not async-signal-safe.
+ * Callbacks must return normally: no exceptions and no longjmp().
+ *
+ * fork(). A child cannot use its parent's clients or locks. It must open its own client.
  *
  * The library installs no signal handlers, raises no SIGPIPE, sets no locale and prints nothing.
  */
@@ -38,24 +33,27 @@ extern "C" {
 #define PAWL_VERSION_PATCH 0
 #define PAWL_VERSION "0.1.0"
 
-/* The version of the library that is running, as "major.minor.patch". Static text. */
+/**
+ * Get the version of the loaded library.
+ *
+ * @return "major.minor.patch", a static string.
+ * @note Thread-safe.
+ */
 const char *pawl_version(void);
 
-/* ---------------------------------------------------------------------------------------------
- * Results
- * ------------------------------------------------------------------------------------------- */
+/* ==== Results ==== */
 
-/* What a caller does about a result. */
+/* Groups results by how a caller should react. */
 enum pawl_class {
-    PAWL_CLASS_OK,      /* not a failure: the question was answered */
-    PAWL_CLASS_USAGE,       /* the program is wrong; trying again will not help */
-    PAWL_CLASS_RETRYABLE,     /* certainly not executed; may be tried again */
-    PAWL_CLASS_UNAVAILABLE, /* the store could not be reached; certainly not executed */
-    PAWL_CLASS_DENIED,      /* credentials or rights; an operator must act */
-    PAWL_CLASS_INDETERMINATE      /* may have executed; pawl cleans up by itself, see the call */
+    PAWL_CLASS_OK,           /* Success or a status, not an error. */
+    PAWL_CLASS_USAGE,        /* A bug or a wrong setting. Retrying does not help. */
+    PAWL_CLASS_RETRYABLE,    /* The request was not executed and can be retried. */
+    PAWL_CLASS_UNAVAILABLE,  /* The store is unreachable. The request was not executed. */
+    PAWL_CLASS_DENIED,       /* Wrong credentials or missing permissions. */
+    PAWL_CLASS_INDETERMINATE /* The request may have been executed. pawl cleans up by itself. */
 };
 
-/* Every result: X(name, number, class, sentence). Numbers never change once released. */
+/* All results, as X(name, number, class, message). Numbers never change after a release. */
 #define PAWL_RESULT_MAP(X)                                                                        \
     X(OK, 0, OK, "done")                                                                      \
     X(BUSY, 1, OK, "another owner holds the lock")                                            \
@@ -72,6 +70,7 @@ enum pawl_class {
     X(LOST_UNREACHABLE, 12, OK, "lost: the store could not be reached, or refused renewals")  \
     X(LOST_MAX_HOLD, 13, OK, "lost: the maximum hold time and its grace are over")            \
     X(LOST_REVOKED, 14, OK, "lost: an operator revoked the lock")                             \
+    X(ALREADY_COMPLETED, 15, OK, "the operation has already completed") \
     X(EINVAL, -1, USAGE, "an argument is missing or wrong")                                       \
     X(ERANGE, -2, USAGE, "a number is outside its range")                                         \
     X(EURL, -3, USAGE, "the URL cannot be used")                                                  \
@@ -80,6 +79,7 @@ enum pawl_class {
     X(EFORKED, -6, USAGE, "this handle belongs to the parent process")                            \
     X(ECLOSED, -7, USAGE, "the client is closed")                                                 \
     X(EWRONGTYPE, -8, USAGE, "the key holds something that is not a lock")                        \
+    X(ENOTSUP, -9, USAGE, "this store does not support the feature") \
     X(ESECRET, -10, USAGE, "the password could not be read")                                      \
     X(ENOMEM, -20, RETRYABLE, "out of memory")                                                      \
     X(ESYSTEM, -21, RETRYABLE, "the operating system refused a thread, descriptor or random bytes") \
@@ -116,43 +116,64 @@ enum pawl_result {
 #undef PAWL_RESULT_ENUM
 };
 
-/* The sentence, the name ("PAWL_BUSY") and the class of a result. Static text; a number that no
- * call returns gives "unknown result", "PAWL_?" and PAWL_CLASS_USAGE. */
+/**
+ * Describe a result in English.
+ *
+ * @return A static string; "unknown result" for an unknown number.
+ * @note Thread-safe.
+ */
 const char *pawl_strerror(int result);
+
+/**
+ * Get the symbolic name of a result, such as "PAWL_BUSY".
+ *
+ * @return A static string; "PAWL_?" for an unknown number.
+ * @note Thread-safe.
+ */
 const char *pawl_result_name(int result);
+
+/**
+ * Get the class of a result.
+ *
+ * @return The class; PAWL_CLASS_USAGE for an unknown number.
+ * @note Thread-safe.
+ */
 enum pawl_class pawl_result_class(int result);
 
-/* What was behind the last failure on this thread: names the value and the rule, or repeats what
- * the server said. Never contains a password or a hold id. Set by a call that fails, and just
- * before a completion with a failure runs; valid until the next pawl call on this thread. Never
- * NULL; "" after an answer (busy, lost, ...), and if nothing failed yet. */
+/**
+ * Test whether a result means that the lock was lost.
+ *
+ * @return 1 for every PAWL_LOST_* result, otherwise 0.
+ * @note Thread-safe.
+ */
+int pawl_is_lost(int result);
+
+/**
+ * Explain the last error on this thread.
+ *
+ * The text names the rejected value and the rule, or quotes the server. It never contains a secret.
+ * Inside a completion callback it explains the result passed to that callback.
+ *
+ * @return A string valid until the next pawl call on this thread; "" after a positive status.
+ * @note Thread-safe.
+ */
 const char *pawl_error_detail(void);
 
-/* True for every PAWL_LOST_... */
-static inline int pawl_is_lost(int result)
-{
-    return result >= PAWL_LOST_TAKEN && result <= PAWL_LOST_REVOKED;
-}
+/* ==== Limits ==== */
 
-/* ---------------------------------------------------------------------------------------------
- * Limits
- * ------------------------------------------------------------------------------------------- */
+#define PAWL_KEY_MAX 512 /* Bytes in a lock name, including the prefix. */
+#define PAWL_LABEL_MAX 96 /* Bytes in an owner's label. */
+#define PAWL_VALUE_MAX 1048576 /* Bytes in a value for pawl_fence_set(). */
+#define PAWL_LEASE_MIN_MS 100 /* Ordinary scheduling delays would end a shorter lease. */
+#define PAWL_LEASE_MAX_MS 3600000 /* 1 hour. */
+#define PAWL_WAIT_MAX_MS 604800000 /* 7 days. */
+#define PAWL_MAX_HOLD_MAX_MS 2592000000 /* 30 days. */
 
-#define PAWL_KEY_MAX 512           /* bytes of a lock name together with the prefix */
-#define PAWL_LABEL_MAX 96          /* bytes of an owner's label */
-#define PAWL_VALUE_MAX 1048576     /* bytes of a value for pawl_fence_set() */
-#define PAWL_LEASE_MIN_MS 100      /* a shorter lease dies of ordinary jitter */
-#define PAWL_LEASE_MAX_MS 3600000  /* 1 h */
-#define PAWL_WAIT_MAX_MS 604800000 /* 7 days; or PAWL_FOREVER */
-#define PAWL_MAX_HOLD_MAX_MS 2592000000 /* 30 days; or PAWL_UNLIMITED */
+#define PAWL_DEFAULT INT64_MIN /* In lock options: use the client's default. */
+#define PAWL_FOREVER (-1) /* For wait_ms: no timeout. */
+#define PAWL_UNLIMITED (-1) /* For max_hold_ms: no maximum hold time. */
 
-#define PAWL_DEFAULT INT64_MIN /* take the client's default */
-#define PAWL_FOREVER (-1)      /* wait_ms: no limit */
-#define PAWL_UNLIMITED (-1)    /* max_hold_ms: no limit; must be said */
-
-/* ---------------------------------------------------------------------------------------------
- * Client
- * ------------------------------------------------------------------------------------------- */
+/* ==== Client ==== */
 
 struct pawl_client;
 struct pawl_owner;
@@ -160,382 +181,529 @@ struct pawl_lock;
 
 enum pawl_log_level { PAWL_LOG_ERROR, PAWL_LOG_WARN, PAWL_LOG_INFO, PAWL_LOG_DEBUG };
 
-/* One line without a newline, without secrets. Runs on pawl's callback thread; @line is borrowed
- * by you until you return. Must not call pawl_client_close(). */
+/* Receives one log line, without a newline and without secrets, on pawl's callback thread. The line
+ * is valid until the callback returns. The callback must not call pawl_client_close(). */
 typedef void (*pawl_log_cb)(void *arg, enum pawl_log_level level, const char *line);
 
-/* Client flags. */
-#define PAWL_TLS_INSECURE 1u /* accept any certificate; logged as a warning at every connection */
-/* Share locks with Redisson's RLock so that both wake each other: a release frees the lock instead
- * of handing it to the first waiter, tells Redisson's channel and that waiter, and who comes first
- * has it; a waiter also listens on Redisson's channel. Order holds among pawl's waiters only. Set
- * it in all clients that share these locks. Source: docs/protocol.md, "Redisson". */
+/* Client flag: accept any TLS certificate. Every connection logs a warning. */
+#define PAWL_TLS_INSECURE 1u
+/* Client flag: wake Redisson's waiters on release, and be woken by Redisson's releases. A release
+ * then frees the lock instead of handing it off, so FIFO order holds only among pawl's waiters. Set
+ * it in all clients that share these locks. Protocol: docs/protocol.md, "Redisson". */
 #define PAWL_INTEROP_REDISSON 2u
 #define PAWL_CLIENT_FLAGS_ALL (PAWL_TLS_INSECURE | PAWL_INTEROP_REDISSON)
 
-/* All text is copied by pawl_client_open(). Start from PAWL_CLIENT_OPTIONS_INIT. Beside each number
- * stands its range, then its default. */
+/* Initialize with PAWL_CLIENT_OPTIONS_INIT or pawl_client_options_init(). Strings may be NULL. */
 struct pawl_client_options {
-    size_t size;              /* sizeof(struct pawl_client_options) */
-    const char *name;         /* shown by CLIENT LIST and to operators; printable ASCII without
-                                 blanks, at most 32 bytes; NULL: the program's name */
-    const char *prefix;       /* put before every lock name; printable ASCII without braces, at
-                                 most 256 bytes, not "pawl:..." or "~...".
-                                 NULL: none. The same in all
-                                 clients that share locks, as queues and token counters lie under
-                                 it: "a:" and "b" is the lock "a:b", but waits in another queue */
-    const char *username;     /* overrides the URL's; NULL: the URL's; "": the server's default
-                                 user. Needs a password */
-    const char *password;     /* overrides the URL's; wiped from memory at close */
-    const char *password_env; /* name of an environment variable whose first line is the password;
-                                 read by pawl_client_open(), and may be unset afterwards */
-    const char *password_file; /* a file whose first line is the password; read at each connect
-                                  (if it cannot be: what it said at open), but a pipe once, by
-                                  pawl_client_open(), which waits for it */
-    const char *ca_file;      /* PEM; NULL: the system's authorities. These three are read at each
-                                 connect, by the user that the program is then; only for rediss://,
-                                 they do not encrypt redis:// */
-    const char *cert_file;    /* PEM client certificate, with key_file */
-    const char *key_file;
-    const char *server_name;  /* name that the certificate must carry; NULL: the URL's host */
-    unsigned flags;           /* PAWL_TLS_INSECURE, PAWL_INTEROP_REDISSON */
-    int log_level;            /* least important level that is logged; PAWL_LOG_WARN */
-    pawl_log_cb log;          /* NULL: nothing is logged */
+    size_t size; /* sizeof(struct pawl_client_options) */
+
+    /* Shown to operators. Up to 32 bytes of printable ASCII, no spaces. Default: program name. */
+    const char *name;
+    /* Prepended to every lock name. Up to 256 bytes of printable ASCII, without braces and not
+     * starting with "pawl:" or "~". Clients that share locks must use the same prefix. */
+    const char *prefix;
+
+    const char *username; /* Overrides the URL. "" selects the server's default user. */
+    const char *password; /* Overrides the URL. The copy is wiped at close. */
+    const char *password_env; /* Environment variable with the password. Read once, at open. */
+    const char *password_file; /* Its first line is the password. Read again at each connect. */
+
+    /* TLS settings, used only with a TLS URL. The PEM files are read again at each connect. */
+    const char *ca_file; /* Default: the system's trust store. */
+    const char *cert_file; /* Client certificate. Needs key_file. */
+    const char *key_file; /* Private key of the client certificate. */
+    const char *server_name; /* Name expected in the server's certificate. Default: the host. */
+
+    unsigned flags; /* PAWL_TLS_INSECURE, PAWL_INTEROP_REDISSON */
+    int log_level; /* Most verbose level to log. Default PAWL_LOG_WARN. */
+    pawl_log_cb log; /* NULL disables logging. */
     void *log_arg;
-    int64_t connect_timeout_ms;       /* 100 to 60000; 2000. Name, connection, TLS, login together */
-    int64_t command_timeout_ms;       /* 50 to 60000; 1000. After that the connection is given up, and only
-                                 then a renewal is sent anew. So keep it, and retry_max_ms, below a
-                                 third of the shortest lease: else one silent connection costs the
-                                 lock */
-    int64_t release_timeout_ms;       /* 0 to 60000; 1000. How long a release waits for its answer */
-    int64_t retry_min_ms;     /* 10 to 60000; 50. First delay between two tries, with jitter */
-    int64_t retry_max_ms;     /* retry_min_ms to 60000; 1000. The delay grows up to this */
-    int64_t lease_ms;         /* these four: what a lock gets that does not say; ranges as in
-                                 struct pawl_lock_options. 30000 */
-    int64_t wait_ms;          /* 5000 */
-    int64_t max_hold_ms;      /* 180000 */
-    int64_t grace_ms;         /* 5000 */
+
+    /* DNS, TCP, TLS and authentication together. 100 to 60000, default 2000. */
+    int64_t connect_timeout_ms;
+    /* A connection that does not reply in this time is replaced. 50 to 60000, default 1000. Keep it
+     * and retry_max_ms below a third of the shortest lease, so that a renewal can be retried. */
+    int64_t command_timeout_ms;
+    /* How long a release waits for confirmation. 0 to 60000, default 1000. */
+    int64_t release_timeout_ms;
+    int64_t retry_min_ms; /* First retry delay. 10 to 60000, default 50. */
+    int64_t retry_max_ms; /* Longest retry delay. retry_min_ms to 60000, default 1000. */
+
+    /* Defaults for lock options set to PAWL_DEFAULT. Ranges: struct pawl_lock_options. */
+    int64_t lease_ms; /* Default 30000. */
+    int64_t wait_ms; /* Default 5000. */
+    int64_t max_hold_ms; /* Default 180000. */
+    int64_t grace_ms; /* Default 5000. */
 };
 
-#define PAWL_CLIENT_OPTIONS_INIT                                                                  \
-    {                                                                                             \
-        sizeof(struct pawl_client_options), NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, \
-            NULL, 0u, PAWL_LOG_WARN, NULL, NULL, 2000, 1000, 1000, 50, 1000, 30000, 5000, 180000, \
-            5000                                                                                  \
-    }
+#define PAWL_CLIENT_OPTIONS_INIT \
+    { sizeof(struct pawl_client_options), NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 0u, PAWL_LOG_WARN, NULL, NULL, 2000, 1000, 1000, 50, 1000, 30000, 5000, 180000, 5000 }
 
-/* Open a client. Checks the URL and the options, starts the engine thread, and begins to connect;
- * it does not wait for the server, so that a service can start while its store is down. To learn
- * whether the store can be used, call pawl_client_ready().
+/**
+ * Fill client options with their defaults, for languages that cannot use C macros.
  *
- * @url   copied. redis://[user[:password]@]host[:port][/db], rediss://... (TLS, certificate and
- *        host name checked), redis+unix:///path[?db=N]. Port 6379 and database 0 unless said.
- *        Percent-encode what is special in a user name or password.
- * @opts  copied; NULL: all defaults.
- *
- * Returns 0; PAWL_EURL, PAWL_ERANGE, PAWL_EINVAL (pawl_error_detail() names value and rule),
- * PAWL_ESECRET, PAWL_ENOMEM, PAWL_ESYSTEM. Gives *ret_client: free with pawl_client_close().
- * One client serves all threads of a process over one command connection. */
-int pawl_client_open(const char *url, const struct pawl_client_options *opts,
-                     struct pawl_client **ret_client);
+ * @param[out] opts The options to fill.
+ * @param size      Size of the caller's struct in bytes. Nothing is written beyond it.
+ * @note Thread-safe.
+ */
+void pawl_client_options_init(struct pawl_client_options *opts, size_t size);
 
-/* Write a form of a store URL that is safe to display or log. It is rebuilt from the parsed URL:
- * a password becomes "***", and so does a user name without a password, which other clients read
- * as a password. The default port and database are omitted. Text that does not parse is never
- * copied: the output is then "(invalid URL)".
+/**
+ * Create a client and start connecting in the background.
  *
- * @url   as for pawl_client_open(). NULL counts as invalid.
- * @buf   receives NUL-terminated text, truncated to fit. Must not overlap @url.
- * @size  size of @buf in bytes, at least 1.
+ * The call does not wait for the store, so a service can start while its store is down. Use
+ * pawl_client_ready() to wait. One client serves all threads of a process.
  *
- * Returns 0, PAWL_EURL or PAWL_ENOMEM, and @buf is safe to print in all three cases; PAWL_EINVAL if
- * @buf is NULL or @size is 0. Thread-safe. Does no I/O and does not change pawl_error_detail(). */
+ * @param url             Store address, such as "redis://user:password@host:6379/0". Copied.
+ * @param opts            NULL for the defaults. Copied, including all strings.
+ * @param[out] ret_client Set on success. Free with pawl_client_close().
+ * @retval PAWL_OK      The client is open.
+ * @retval PAWL_EURL    The URL is invalid.
+ * @retval PAWL_ERANGE  An option is out of range.
+ * @retval PAWL_ESECRET The password file or variable cannot be read.
+ * @retval PAWL_ESYSTEM A thread or file descriptor could not be created.
+ * @note Thread-safe. URL syntax: docs/urls.md.
+ */
+int pawl_client_open(const char *url, const struct pawl_client_options *opts, struct pawl_client **ret_client);
+
+/**
+ * Format a store URL without its secrets, for logs and messages.
+ *
+ * Passwords become "***". Text that does not parse is never copied: it becomes "(invalid URL)".
+ *
+ * @param[out] buf Receives a string, truncated to fit. Must not overlap url.
+ * @param size     Size of buf in bytes, at least 1.
+ * @return PAWL_OK, PAWL_EURL or PAWL_ENOMEM. In all three cases buf is safe to print.
+ * @note Thread-safe. Does not change pawl_error_detail().
+ */
 int pawl_url_redact(const char *url, char *buf, size_t size);
 
-/* Wait until the store is connected, logged in and known to be usable.
+/**
+ * Wait until the client is connected and authenticated.
  *
- * @wait_ms  0 to PAWL_WAIT_MAX_MS; 0 answers at once from what is known.
- * Returns 0, PAWL_ERANGE (wait_ms), or the reason why not: a failure of class UNAVAILABLE, DENIED
- * or REFUSED. What an operator must mend (DENIED) is told at once, the rest after @wait_ms. */
+ * @param wait_ms 0 to PAWL_WAIT_MAX_MS. With 0 the call reports the current state.
+ * @return PAWL_OK, or the reason why the store is not usable. An error of PAWL_CLASS_DENIED is
+ *         returned at once, any other after wait_ms.
+ * @note Thread-safe.
+ */
 int pawl_client_ready(struct pawl_client *client, int64_t wait_ms);
 
-/* Release what the client holds (within release_timeout_ms), end waits with PAWL_ECLOSED, stop its threads
- * and free it; so no other thread may begin a call with it any more. Completions that were not
- * dispatched run inside this call; a grant among them is given back, too, and told as PAWL_ECLOSED.
- * Lock handles stay valid memory until pawl_lock_free(), and answer PAWL_ECLOSED; until the last of
- * them is freed, some descriptors of the client stay open. NULL is allowed. In a forked child it
- * does nothing. Not from inside a callback of this client, nor from a signal's handler: one that
- * ends the program by exit() while a call is interrupted may rarely hang here, so use _exit(). */
+/**
+ * Release all locks of a client, stop its threads and free it.
+ *
+ * The call waits up to release_timeout_ms for the releases. Pending acquires end with PAWL_ECLOSED,
+ * and undispatched completions run inside this call. Lock handles still need pawl_lock_free();
+ * until then they report PAWL_ECLOSED. In a forked child the call does nothing.
+ *
+ * @param client May be NULL.
+ * @note No thread may start another call with this client. Do not call it from a callback.
+ */
 void pawl_client_close(struct pawl_client *client);
 
-/* A descriptor that is readable while there is something for pawl_client_dispatch() to do: answers
- * that wait, or bytes from the store, which the dispatch then reads without waking another
- * thread. For poll, epoll or any event loop, level-triggered; do not read from it. It belongs to
- * the client. Returns it, or PAWL_EFORKED, PAWL_ECLOSED. */
+/**
+ * Get a file descriptor that is readable while pawl_client_dispatch() has work to do.
+ *
+ * Add it to an event loop as level-triggered. Do not read from it or close it.
+ *
+ * @return The descriptor, owned by the client, or an error.
+ * @note Thread-safe.
+ */
 int pawl_client_fd(const struct pawl_client *client);
 
-/* Run the completions that are waiting, on this thread. Returns how many ran (also 0), or
- * PAWL_EFORKED, PAWL_ECLOSED. From inside a completion it runs nothing. A loop that is late with it
- * delays its own completions only: renewals and other callers have the engine thread. */
+/**
+ * Run pending completion callbacks on this thread.
+ *
+ * A late call delays only completions, never renewals. A nested call does nothing.
+ *
+ * @return The number of callbacks that ran, or an error.
+ * @note Thread-safe.
+ */
 int pawl_client_dispatch(struct pawl_client *client);
 
-/* ---------------------------------------------------------------------------------------------
- * Owner: who holds. Made once per request and passed down the call chain. The same owner may take
- * the same lock again, from any thread; only its last release frees the lock.
- * ------------------------------------------------------------------------------------------- */
+/* ==== Owner ====
+ *
+ * An owner is the identity that holds a lock. Create one per request and pass it down the call
+ * chain. The same owner can acquire a lock again from any thread. Its last release frees the lock.
+ */
 
 #define PAWL_OWNER_TEXT_MAX (32 + 1 + PAWL_LABEL_MAX)
 
-/* Make an owner: 128 random bits, and a label for people.
+/**
+ * Create an owner from 128 random bits and an optional label.
  *
- * @label  copied; NULL or "": none. UTF-8 without control characters and marks that turn the
- *         direction of writing, at most PAWL_LABEL_MAX bytes. Shown to operators: no secrets.
- * Returns 0, PAWL_EOWNER (label), PAWL_ENOMEM, PAWL_ESYSTEM. Gives *ret_owner, to be freed with
- * pawl_owner_free(). */
+ * @param label          NULL, or up to PAWL_LABEL_MAX bytes of UTF-8 without control or
+ *                       bidirectional characters. Copied. Operators can see it.
+ * @param[out] ret_owner Set on success. Free with pawl_owner_free().
+ * @retval PAWL_OK     The owner was created.
+ * @retval PAWL_EOWNER The label is invalid.
+ * @note Thread-safe.
+ */
 int pawl_owner_new(const char *label, struct pawl_owner **ret_owner);
 
-/* The owner that @text names, as pawl_owner_text() printed it: 32 hex digits, optionally ':' and
- * a label. For passing an owner to another process. Also accepts the text of pawl_lock_export(),
- * and returns the owner of that hold. Results as pawl_owner_new(). */
+/**
+ * Recreate an owner from its text form, usually in another process.
+ *
+ * @param text           Output of pawl_owner_text() or pawl_lock_export(). Copied.
+ * @param[out] ret_owner Set on success. Free with pawl_owner_free().
+ * @retval PAWL_OK     The owner was created.
+ * @retval PAWL_EOWNER The text is invalid.
+ * @note Thread-safe.
+ */
 int pawl_owner_parse(const char *text, struct pawl_owner **ret_owner);
 
-/* Another handle of the same owner. Returns 0 or PAWL_ENOMEM. Gives *ret_owner. */
+/**
+ * Get another reference to an owner.
+ *
+ * @param[out] ret_owner Set on success. Free with pawl_owner_free().
+ * @return PAWL_OK, or PAWL_EINVAL for a NULL argument.
+ * @note Thread-safe.
+ */
 int pawl_owner_copy(const struct pawl_owner *owner, struct pawl_owner **ret_owner);
 
-/* Its text; belongs to the owner. */
+/**
+ * Get the text form of an owner.
+ *
+ * @return 32 hex digits, then ':' and the label if there is one. Valid until the owner is freed.
+ * @note Thread-safe.
+ */
 const char *pawl_owner_text(const struct pawl_owner *owner);
 
-/* NULL is allowed. Locks that it holds are not touched. */
+/**
+ * Free an owner without releasing its locks.
+ *
+ * @param owner May be NULL.
+ * @note Thread-safe.
+ */
 void pawl_owner_free(struct pawl_owner *owner);
 
-/* The current owner of this thread, for code that cannot pass one: acquires without an owner use
- * it until the matching leave. Scopes nest, at most 32 deep. @owner is borrowed until the leave.
- * Trap: on an event loop one thread serves many requests, and the next one would inherit the
- * owner; pass owners explicitly there. A forked child is in no scope. Returns 0, PAWL_EINVAL (NULL,
- * or too deep) or PAWL_ESYSTEM. */
+/**
+ * Make an owner the default for acquires on this thread.
+ *
+ * Do not use it on an event loop: the next request on that thread would inherit the owner. A forked
+ * child starts without a default owner.
+ *
+ * @param owner Borrowed until the matching pawl_owner_pop().
+ * @retval PAWL_OK     The owner is now the default.
+ * @retval PAWL_EINVAL The owner is NULL, or 32 owners are already pushed.
+ * @note Affects only the calling thread.
+ */
 int pawl_owner_push(const struct pawl_owner *owner);
-/* Ends the innermost scope of this thread. PAWL_EINVAL if there is none. */
+
+/**
+ * Undo the last pawl_owner_push() on this thread.
+ *
+ * @return PAWL_OK, or PAWL_EINVAL if no owner is pushed.
+ * @note Affects only the calling thread.
+ */
 int pawl_owner_pop(void);
 
-/* ---------------------------------------------------------------------------------------------
- * Lock: one hold, from its grant to its release
- * ------------------------------------------------------------------------------------------- */
+/* ==== Lock ====
+ *
+ * Each successful acquire adds one hold to the lock and returns a handle for that hold.
+ */
 
-/* What happens to a hold, in this order, each at most once except AT_RISK and RECOVERED. */
+/* AT_RISK and RECOVERED can alternate. EXPIRING and LOST occur at most once, in this order. */
 enum pawl_event {
-    PAWL_EVENT_AT_RISK,   /* renewals fail and the lease nears its end; result is the failure */
-    PAWL_EVENT_RECOVERED, /* withdraws AT_RISK: a renewal succeeded; result is 0 */
-    PAWL_EVENT_EXPIRING,  /* maximum hold reached: stop; result is PAWL_EXPIRING */
-    PAWL_EVENT_LOST       /* the lock is gone; result is a PAWL_LOST_... */
+    PAWL_EVENT_AT_RISK, /* Renewals fail and the lease ends soon. The result is the error. */
+    PAWL_EVENT_RECOVERED, /* A renewal succeeded after AT_RISK. The result is PAWL_OK. */
+    PAWL_EVENT_EXPIRING, /* The maximum hold time is reached. The result is PAWL_EXPIRING. */
+    PAWL_EVENT_LOST /* The lock is lost. The result is a PAWL_LOST_* value. */
 };
 
-/* Runs on pawl's callback thread, never on the engine; not before the acquire has given @lock, but
- * perhaps while the completion that got it still runs, and not after pawl_lock_free() has returned.
- * @lock is borrowed. May call anything but pawl_client_close(). All signals are blocked there, and
- * so they are in a program that it starts, which SIGTERM then does not end: unblock them before
- * exec. */
-typedef void (*pawl_event_cb)(void *arg, struct pawl_lock *lock, enum pawl_event event,
-                              int result);
+/* Receives a lock's events on pawl's callback thread, from when the acquire delivers the handle
+ * until pawl_lock_free() returns. It may call any function except pawl_client_close(). Signals are
+ * blocked on that thread: unblock them in a child process before exec. */
+typedef void (*pawl_event_cb)(void *arg, struct pawl_lock *lock, enum pawl_event event, int result);
 
-/* Lock flags. */
-#define PAWL_NO_RENEW 1u /* no watchdog: the lease is the end */
-/* May take a lock that it finds free before those who wait for it. A release hands the lock to the
- * first waiter, so it is found free only after an expiry or a deletion: each of these lets one
- * caller overtake. Where the first waiter cannot be told (no right to SUBSCRIBE, or
- * PAWL_INTEROP_REDISSON), a release leaves the lock free as well, and there is no bound. */
+/* Lock flag: disable the watchdog. The lock ends with its lease. Implies PAWL_CONFIRM. */
+#define PAWL_NO_RENEW 1u
+/* Lock flag: acquire a free lock even if others are queued for it. A release normally hands the
+ * lock to the first waiter, so this matters mainly after an expiry. */
 #define PAWL_BARGING 2u
-/* Confirm a handoff before the acquire returns, so that the lock starts with its full lease. Costs
- * one round trip per handoff. Implied by PAWL_NO_RENEW. See pawl_lock_acquire(). */
+/* Lock flag: after a handoff, obtain the full lease before returning. Costs one round trip. */
 #define PAWL_CONFIRM 4u
 #define PAWL_LOCK_FLAGS_ALL (PAWL_NO_RENEW | PAWL_BARGING | PAWL_CONFIRM)
 
-/* Start from PAWL_LOCK_OPTIONS_INIT. */
+/* Initialize with PAWL_LOCK_OPTIONS_INIT or pawl_lock_options_init(). */
 struct pawl_lock_options {
-    size_t size;                    /* sizeof(struct pawl_lock_options) */
-    const struct pawl_owner *owner; /* copied; NULL: this thread's current owner, else a new one */
-    int64_t lease_ms;    /* PAWL_LEASE_MIN_MS to PAWL_LEASE_MAX_MS. Renewed every third of it. */
-    int64_t wait_ms;     /* 0: one try; to PAWL_WAIT_MAX_MS; or PAWL_FOREVER */
-    int64_t max_hold_ms; /* lease_ms to PAWL_MAX_HOLD_MAX_MS; or PAWL_UNLIMITED. Then the task is
-                            told, and after the grace the lock is released by force. The client's
-                            default grows to lease_ms if that is longer. */
-    int64_t grace_ms;    /* 0 to 60000; in effect never more than lease_ms / 3 */
-    unsigned flags;      /* PAWL_NO_RENEW, PAWL_BARGING, PAWL_CONFIRM */
-    pawl_event_cb on_event; /* NULL: none */
+    size_t size; /* sizeof(struct pawl_lock_options) */
+    /* Copied. NULL selects this thread's pushed owner, or else a new owner. */
+    const struct pawl_owner *owner;
+    /* PAWL_LEASE_MIN_MS to PAWL_LEASE_MAX_MS. The watchdog renews it every lease_ms / 3. */
+    int64_t lease_ms;
+    /* Wait timeout: 0 to try once, up to PAWL_WAIT_MAX_MS, or PAWL_FOREVER. */
+    int64_t wait_ms;
+    /* lease_ms to PAWL_MAX_HOLD_MAX_MS, or PAWL_UNLIMITED. After this time the holder gets
+     * PAWL_EVENT_EXPIRING. A client default shorter than lease_ms is raised to lease_ms. */
+    int64_t max_hold_ms;
+    /* Time from PAWL_EVENT_EXPIRING to the forced release. 0 to 60000, capped at lease_ms / 3. */
+    int64_t grace_ms;
+    unsigned flags; /* PAWL_NO_RENEW, PAWL_BARGING, PAWL_CONFIRM */
+    pawl_event_cb on_event; /* May be NULL. */
     void *on_event_arg;
 };
 
-#define PAWL_LOCK_OPTIONS_INIT                                                                    \
-    {                                                                                             \
-        sizeof(struct pawl_lock_options), NULL, PAWL_DEFAULT, PAWL_DEFAULT, PAWL_DEFAULT,         \
-            PAWL_DEFAULT, 0u, NULL, NULL                                                          \
-    }
+#define PAWL_LOCK_OPTIONS_INIT \
+    { sizeof(struct pawl_lock_options), NULL, PAWL_DEFAULT, PAWL_DEFAULT, PAWL_DEFAULT, PAWL_DEFAULT, 0u, NULL, NULL }
 
-/* Take the lock, waiting up to the wait limit.
+/**
+ * Fill lock options with their defaults, for languages that cannot use C macros.
  *
- * @key      copied; @key_len 1 to PAWL_KEY_MAX bytes with the prefix, any bytes, used literally;
- *           names that begin with "pawl:" are refused.
- * @opts     copied; NULL: all defaults.
- *
- * Returns 0 and gives *ret_lock (free with pawl_lock_free(), which also releases); else *ret_lock
- * is untouched: PAWL_BUSY (wait_ms 0), PAWL_TIMEOUT (busy until the limit), PAWL_ECLOSED, a usage
- * failure before anything is sent (PAWL_EKEY, PAWL_ERANGE, PAWL_EINVAL, PAWL_EWRONGTYPE after the
- * server looked), or, at the wait limit, the failure that stood in the way. If that is of class
- * UNKNOWN, a grant may exist for nobody; pawl gives it back by itself, at the latest when its lease
- * ends. PAWL_EINDETERMINATE also says that a grant was lost before this thread, or a late dispatch, came
- * to take it.
- * One try (wait_ms 0) takes at most connect_timeout_ms + command_timeout_ms. Trouble that may pass (class REFUSED
- * or UNAVAILABLE) is retried until the wait limit, but for PAWL_EQUEUEFULL, which comes at once.
- *
- * A waiter receives the lock by handoff, with a provisional lease of at most 1.5 s. By default the
- * call returns at once and pawl sets the full lease in the background. If the server or this
- * process stalls in between until the provisional lease ends, the lock is reported lost, whatever
- * lease_ms is. With PAWL_CONFIRM or PAWL_NO_RENEW the call returns only after the full lease is
- * set, and such a stall only prolongs the wait.
- *
- * The lease counts from the moment of sending, less a margin for clock drift, so that this side
- * gives up before the server does. Source: docs/protocol.md, "acquire". */
-int pawl_lock_acquire(struct pawl_client *client, const void *key, size_t key_len,
-                      const struct pawl_lock_options *opts, struct pawl_lock **ret_lock);
+ * @param[out] opts The options to fill.
+ * @param size      Size of the caller's struct in bytes. Nothing is written beyond it.
+ * @note Thread-safe.
+ */
+void pawl_lock_options_init(struct pawl_lock_options *opts, size_t size);
 
-/* Give this hold back. The lock is free when the owner's last hold is released.
+/**
+ * Acquire a lock, blocking until it is granted or the wait timeout expires.
  *
- * Waits up to the client's release_timeout_ms for the answer. Returns 0 (free), PAWL_STILL_HELD (outer
- * holds remain), PAWL_NOT_OWNER (already released), a PAWL_LOST_... if it was lost before, or a
- * failure: then the release is repeated in the background until the lease ends, and
- * pawl_error_detail() says when that is at the latest.
- * The handle stays valid; free it with pawl_lock_free(). */
+ * Temporary errors are retried until the wait timeout. If the store is still failing then, the call
+ * returns that error: an outage is never reported as a busy lock.
+ *
+ * By default a waiter on Redis returns as soon as the previous holder hands the lock to it. That
+ * grant is provisional: it lasts at most 1.5 s, and pawl obtains the full lease in the background.
+ * A store stall at that moment loses the lock. Set PAWL_CONFIRM to wait for the full lease.
+ *
+ * @param key           Lock name: any bytes, not starting with "pawl:". Copied.
+ * @param key_len       1 to PAWL_KEY_MAX, including the client's prefix.
+ * @param opts          NULL for the client's defaults. Copied.
+ * @param[out] ret_lock Set on success. Free with pawl_lock_free(), which also releases it.
+ * @retval PAWL_OK             The lock is held.
+ * @retval PAWL_BUSY           Another owner holds it, and wait_ms is 0.
+ * @retval PAWL_TIMEOUT        Another owner held it for the whole wait timeout.
+ * @retval PAWL_EKEY           The name is invalid.
+ * @retval PAWL_ERANGE         An option is out of range.
+ * @retval PAWL_EWRONGTYPE     The key holds data that is not a lock.
+ * @retval PAWL_EQUEUEFULL     Too many callers are already waiting.
+ * @retval PAWL_EINDETERMINATE No reply came in time. pawl releases a possible grant by itself.
+ * @note Thread-safe. Protocol: docs/protocol.md, "Acquire".
+ */
+int pawl_lock_acquire(struct pawl_client *client, const void *key, size_t key_len, const struct pawl_lock_options *opts, struct pawl_lock **ret_lock);
+
+/**
+ * Release this hold and wait up to release_timeout_ms for confirmation.
+ *
+ * After a store error the release is retried in the background. The handle stays valid until
+ * pawl_lock_free().
+ *
+ * @retval PAWL_OK         The owner no longer holds the lock.
+ * @retval PAWL_STILL_HELD The owner has other holds on the lock.
+ * @retval PAWL_NOT_OWNER  This handle was already released.
+ * @retval PAWL_LOST_*     The lock was lost before the release.
+ * @note Thread-safe. Protocol: docs/protocol.md, "Release".
+ */
 int pawl_lock_release(struct pawl_lock *lock);
 
-/* Release without waiting, if still held, and free the handle. No callback of this lock runs after
- * it has returned (called from inside one, after that one). NULL is allowed. In a forked child it
- * does nothing. */
+/**
+ * Free a handle, releasing it in the background if it is still held.
+ *
+ * The call waits for a running event callback of this lock, unless it is made from that callback.
+ * In a forked child it does nothing.
+ *
+ * @param lock May be NULL.
+ * @note No other thread may use the handle during or after this call.
+ */
 void pawl_lock_free(struct pawl_lock *lock);
 
-#define PAWL_EXPORT_SIZE 2048 /* bytes of a buffer for pawl_lock_export() */
-
-/* Write this hold as one line of text, to move it to another process: export it, call
- * pawl_lock_detach(), and call pawl_lock_attach() there before the lease expires.
+/**
+ * Check whether the lock is still held, without contacting the store.
  *
- * @text  receives the opaque, NUL-terminated text: name, owner, hold id, token and initial lease.
- *        It allows its reader to release the hold, so do not log it.
- * @size  bytes at @text, at least PAWL_EXPORT_SIZE.
+ * The process can be paused right after the check. Only a resource that checks the fencing token is
+ * safe against that.
  *
- * Returns 0, PAWL_EINVAL, or the result of pawl_lock_check() if the lock is no longer held.
- * Thread-safe; does not contact the store. */
-int pawl_lock_export(struct pawl_lock *lock, char *text, size_t size);
-
-/* Free the handle without releasing its hold. Renewal stops, and the hold remains for at least
- * pawl_lock_remaining_ms(); call pawl_lock_extend() first if that is too short. In all other
- * respects this is pawl_lock_free(). */
-void pawl_lock_detach(struct pawl_lock *lock);
-
-/* Get a handle for an exported hold. The store verifies the hold and renews its lease; no lock is
- * created and the hold count does not change. Thread-safe.
- *
- * A hold must have one handle at a time: a release through one copy does not notify another copy
- * in time. To share a lock between running processes, acquire it in each with the same owner.
- *
- * @client  must use the same store and prefix as the exporting client.
- * @key     the expected lock name, @key_len bytes; NULL accepts the name in @text.
- * @text    copied; the output of pawl_lock_export().
- * @opts    copied; NULL: defaults. The default lease is the exported one. The maximum hold counts
- *          from this call, and the store still enforces the original one. owner and wait_ms are
- *          not used.
- *
- * Returns 0 and sets *ret_lock (free with pawl_lock_free() or pawl_lock_detach()).
- * PAWL_LOST_REVOKED also sets it, to a handle that can only be released. Other results leave it
- * untouched: PAWL_NOT_OWNER (released, expired, or another name), another PAWL_LOST_... (the reply
- * came after the lease), PAWL_EINVAL (malformed text), or a store error, which is safe to retry. */
-int pawl_lock_attach(struct pawl_client *client, const void *key, size_t key_len, const char *text,
-                     const struct pawl_lock_options *opts, struct pawl_lock **ret_lock);
-
-/* Is it still mine, now? Reads the clock on this thread and no socket; costs tens of nanoseconds.
- * Returns 0 (held), PAWL_EXPIRING (held, but stop), PAWL_UNCONFIRMED, a PAWL_LOST_..., PAWL_NOT_OWNER
- * (released), PAWL_ECLOSED or PAWL_EFORKED. Between this answer and what you do next the process
- * may be paused: only the fencing token at the resource protects against that. */
+ * @retval PAWL_OK          The lock is held.
+ * @retval PAWL_EXPIRING    The lock is held, but the maximum hold time is reached: stop working.
+ * @retval PAWL_UNCONFIRMED The lock is being revalidated, for example after a clock jump.
+ * @retval PAWL_NOT_OWNER   This handle was released.
+ * @retval PAWL_LOST_*      The lock is lost. This is final.
+ * @note Thread-safe. Guarantee: docs/guarantees.md.
+ */
 int pawl_lock_check(struct pawl_lock *lock);
 
-/* Milliseconds for which the lock is certainly held if no renewal succeeds any more; 0 if lost or
- * released, and while pawl_lock_check() returns PAWL_UNCONFIRMED. */
+/**
+ * Get the time for which the lock stays held even if every further renewal fails.
+ *
+ * @return Milliseconds; 0 if the lock is lost, released or unconfirmed.
+ * @note Thread-safe.
+ */
 int64_t pawl_lock_remaining_ms(struct pawl_lock *lock);
 
-/* Milliseconds until the maximum hold time; PAWL_UNLIMITED if there is none. */
+/**
+ * Get the time left until the maximum hold time.
+ *
+ * @return Milliseconds, or PAWL_UNLIMITED.
+ * @note Thread-safe.
+ */
 int64_t pawl_lock_max_hold_remaining_ms(struct pawl_lock *lock);
 
-/* The fencing token: rises with every new grant of the lock, the same on re-entry; above 0 and
- * below 2^53. Source: docs/protocol.md, "fencing token". */
+/**
+ * Get the fencing token.
+ *
+ * Every new grant of a lock has a larger token. Re-entry keeps the token.
+ *
+ * @return A number from 1 to 2^53 - 1.
+ * @note Thread-safe. Guarantee: docs/guarantees.md.
+ */
 uint64_t pawl_lock_token(const struct pawl_lock *lock);
 
-/* How often this lock's owner holds it, as the store last told this client. */
+/**
+ * Get the number of holds that the owner has on this lock.
+ *
+ * @return The count that the store last reported to this client.
+ * @note Thread-safe.
+ */
 int pawl_lock_hold_count(const struct pawl_lock *lock);
 
-/* Owner text and key of the lock; belong to the lock. The key is as it was given, without the
- * prefix, and not terminated. */
+/**
+ * Get the text form of the lock's owner.
+ *
+ * @return A string valid until the handle is freed.
+ * @note Thread-safe.
+ */
 const char *pawl_lock_owner(const struct pawl_lock *lock);
+
+/**
+ * Get the lock name, without the client's prefix.
+ *
+ * @param[out] ret_len Receives the length in bytes. May be NULL.
+ * @return Bytes valid until the handle is freed.
+ * @note Thread-safe.
+ */
 const void *pawl_lock_key(const struct pawl_lock *lock, size_t *ret_len);
 
-/* A descriptor that becomes readable once the hold is expiring or lost, or pawl_client_close()
- * gives it back, and stays so. Made at the first call; belongs to the lock. Returns it, or
- * PAWL_ESYSTEM, PAWL_EFORKED, PAWL_ECLOSED. */
+/**
+ * Get a file descriptor that becomes readable when the holder must stop.
+ *
+ * It becomes and stays readable when the lock is expiring or lost, or the client is closed.
+ *
+ * @return The descriptor, owned by the handle, or an error such as PAWL_ESYSTEM.
+ * @note Thread-safe.
+ */
 int pawl_lock_fd(struct pawl_lock *lock);
 
 /**
- * Make the lock last at least @p lease_ms from now, up to its maximum hold.
+ * Make the lock last at least lease_ms from now.
  *
- * The expiry never moves earlier: if more time remains, the lock keeps it. On success @p lease_ms
- * also becomes this handle's lease for later renewals. Any handle of a reentrant lock may extend.
+ * The call never moves the expiry earlier, and never past the maximum hold time. After an error the
+ * previous deadline is still valid.
  *
- * @param lease_ms PAWL_LEASE_MIN_MS to PAWL_LEASE_MAX_MS, or PAWL_DEFAULT for the client's lease.
- * @retval PAWL_OK        Extended; see pawl_lock_remaining_ms().
- * @retval PAWL_EXPIRING  The maximum hold is reached.
- * @retval PAWL_NOT_OWNER The handle was released.
- * @return Otherwise PAWL_LOST_... or an error. After an error, including PAWL_EINDETERMINATE, the
- *         previous deadline still holds and it is safe to retry.
- * @note Thread-safe. Protocol: docs/protocol.md, "Expiry".
+ * @param lease_ms PAWL_LEASE_MIN_MS to PAWL_LEASE_MAX_MS, or PAWL_DEFAULT. Later renewals use it.
+ * @retval PAWL_OK        The lease was extended.
+ * @retval PAWL_EXPIRING  The maximum hold time is reached.
+ * @retval PAWL_NOT_OWNER This handle was released.
+ * @retval PAWL_LOST_*    The lock is lost.
+ * @note Thread-safe.
  */
 int pawl_lock_extend(struct pawl_lock *lock, int64_t lease_ms);
+
+#define PAWL_EXPORT_SIZE 2048 /* Buffer size for pawl_lock_export(). */
+
+/**
+ * Serialize a hold so that it can move to another process.
+ *
+ * Export it, call pawl_lock_detach(), and call pawl_lock_attach() there before the lease expires.
+ *
+ * @param[out] text Receives one opaque line. It allows releasing the hold, so do not log it.
+ * @param size      Size of text in bytes, at least PAWL_EXPORT_SIZE.
+ * @return PAWL_OK, or the result of pawl_lock_check() if the lock is no longer held.
+ * @note Thread-safe.
+ */
+int pawl_lock_export(struct pawl_lock *lock, char *text, size_t size);
+
+/**
+ * Free a handle without releasing its hold.
+ *
+ * Renewal stops. The hold remains for at least pawl_lock_remaining_ms().
+ *
+ * @note No other thread may use the handle during or after this call.
+ */
+void pawl_lock_detach(struct pawl_lock *lock);
+
+/**
+ * Get a handle for an exported hold.
+ *
+ * The store verifies the hold and renews its lease. The call never creates a lock. A hold must have
+ * one handle at a time. To share a lock, acquire it in each process with the same owner.
+ *
+ * @param client        Must use the same store and prefix as the exporting client.
+ * @param key           The expected lock name, or NULL to accept the exported name.
+ * @param text          Output of pawl_lock_export(). Copied.
+ * @param opts          NULL for the exported lease and the client's other defaults. owner and
+ *                      wait_ms are ignored. The original maximum hold time still applies.
+ * @param[out] ret_lock Set on success. Free with pawl_lock_free() or pawl_lock_detach().
+ * @retval PAWL_OK           The lock is held.
+ * @retval PAWL_NOT_OWNER    The hold was released, has expired or belongs to another lock.
+ * @retval PAWL_LOST_REVOKED The lock was revoked. ret_lock is set, and can only be released.
+ * @note Thread-safe.
+ */
+int pawl_lock_attach(struct pawl_client *client, const void *key, size_t key_len, const char *text, const struct pawl_lock_options *opts, struct pawl_lock **ret_lock);
 
 #if defined(__GNUC__) || defined(__clang__)
 static inline void pawl_lock_cleanup_(struct pawl_lock **lock)
 {
     pawl_lock_free(*lock);
 }
-/* PAWL_SCOPED struct pawl_lock *lock = NULL;
- * frees (and so releases) the lock when its block ends, on every path. To give it back earlier call
- * pawl_lock_release(), never pawl_lock_free(): that would free it twice. */
+
+/* "PAWL_SCOPED struct pawl_lock *lock = NULL;" frees and so releases the lock when its block ends.
+ * To release it earlier, call pawl_lock_release(), not pawl_lock_free(). */
 #define PAWL_SCOPED __attribute__((cleanup(pawl_lock_cleanup_)))
 #endif
 
-/* ---------------------------------------------------------------------------------------------
- * The same without blocking. Completions are delivered by pawl_client_dispatch(), exactly once
- * each, never from inside the call that asked. If a call returns a failure, its completion is not
- * called.
- * ------------------------------------------------------------------------------------------- */
+/* ==== Asynchronous calls ====
+ *
+ * If an asynchronous call returns PAWL_OK, pawl_client_dispatch() later runs its completion callback
+ * exactly once. Otherwise the callback never runs.
+ */
 
-/* @lock is given if @result is 0 (free with pawl_lock_free()), else NULL. */
+/* With PAWL_OK the callback owns the lock and must free it. Otherwise the lock is NULL. */
 typedef void (*pawl_acquire_cb)(void *arg, int result, struct pawl_lock *lock);
 typedef void (*pawl_done_cb)(void *arg, int result);
 
-/* Ask for the lock; arguments and results as pawl_lock_acquire(). @ret_id, if not NULL, gets a
- * number for pawl_cancel(). Returns 0 if asked, else a usage failure or PAWL_ENOMEM. */
-int pawl_lock_acquire_async(struct pawl_client *client, const void *key, size_t key_len,
-                            const struct pawl_lock_options *opts, pawl_acquire_cb cb, void *arg,
-                            uint64_t *ret_id);
+/**
+ * Start pawl_lock_acquire() without blocking.
+ *
+ * @param cb          Receives the result.
+ * @param[out] ret_id Receives an id for pawl_cancel(). May be NULL.
+ * @return PAWL_OK if the acquire has started, or an error.
+ * @note Thread-safe.
+ */
+int pawl_lock_acquire_async(struct pawl_client *client, const void *key, size_t key_len, const struct pawl_lock_options *opts, pawl_acquire_cb cb, void *arg, uint64_t *ret_id);
 
-/* Stop waiting: the completion gets PAWL_CANCELED at once, whatever the store does; a grant that
- * is on its way is given back. Returns 0, or PAWL_NOT_OWNER if the result is already on its way to
- * its completion (which then gets that result). */
+/**
+ * Cancel an asynchronous acquire.
+ *
+ * The call does not wait for the store. A grant that arrives later is released.
+ *
+ * @param id From pawl_lock_acquire_async().
+ * @retval PAWL_OK                The completion receives PAWL_CANCELED.
+ * @retval PAWL_ALREADY_COMPLETED Too late. The completion receives the real result.
+ * @note Thread-safe.
+ */
 int pawl_cancel(struct pawl_client *client, uint64_t id);
 
-/* As pawl_lock_release() and pawl_lock_extend(), whose results @cb gets. Return 0 if asked, else a
- * failure; extend also what pawl_lock_check() says of a hold that is lost, released or expiring.
- * @lock may be freed at once. @cb may be NULL for a release whose result nobody needs. */
+/**
+ * Start pawl_lock_release() without blocking.
+ *
+ * @param lock May be freed as soon as the call returns.
+ * @param cb   Receives the result. May be NULL.
+ * @return PAWL_OK if the release has started; PAWL_EINVAL if the handle was already released.
+ * @note Thread-safe.
+ */
 int pawl_lock_release_async(struct pawl_lock *lock, pawl_done_cb cb, void *arg);
+
+/**
+ * Start pawl_lock_extend() without blocking.
+ *
+ * @param lock May be freed as soon as the call returns.
+ * @param cb   Receives the result.
+ * @return PAWL_OK if the request has started, an error, or the status of a lock that is lost,
+ *         released or expiring.
+ * @note Thread-safe.
+ */
 int pawl_lock_extend_async(struct pawl_lock *lock, int64_t lease_ms, pawl_done_cb cb, void *arg);
 
-/* ---------------------------------------------------------------------------------------------
- * For operators
- * ------------------------------------------------------------------------------------------- */
+/* ==== Inspection and administration ==== */
 
 enum pawl_lock_kind {
     PAWL_KIND_PAWL,   /* taken by pawl */
@@ -577,111 +745,166 @@ struct pawl_lock_info {
     const struct pawl_waiter_info *waiters;
 };
 
-/* Who holds it, how often, since when, and who waits. Never shows hold ids.
- * Returns 0 and gives *ret_info (free with pawl_lock_info_free()), PAWL_NOT_LOCKED, or a failure. */
-int pawl_inspect(struct pawl_client *client, const void *key, size_t key_len,
-                 struct pawl_lock_info **ret_info);
+/**
+ * Get the holder and the waiters of a lock.
+ *
+ * @param[out] ret_info Set on success. Free with pawl_lock_info_free().
+ * @retval PAWL_OK         The lock is held.
+ * @retval PAWL_NOT_LOCKED Nobody holds it.
+ * @retval PAWL_EWRONGTYPE The key holds data that is not a lock.
+ * @note Thread-safe.
+ */
+int pawl_inspect(struct pawl_client *client, const void *key, size_t key_len, struct pawl_lock_info **ret_info);
+
+/**
+ * Free the result of pawl_inspect().
+ *
+ * @param info May be NULL.
+ * @note Thread-safe.
+ */
 void pawl_lock_info_free(struct pawl_lock_info *info);
 
-/* @info is given if @result is 0. */
+/* With PAWL_OK the callback owns the info and must free it. Otherwise the info is NULL. */
 typedef void (*pawl_inspect_cb)(void *arg, int result, struct pawl_lock_info *info);
-int pawl_inspect_async(struct pawl_client *client, const void *key, size_t key_len,
-                       pawl_inspect_cb cb, void *arg);
 
-/* Pass the lock on at once: the old holder may believe in it for up to a third of its lease more;
- * only fencing protects the resource then. */
+/**
+ * Start pawl_inspect() without blocking.
+ *
+ * @return PAWL_OK if the request has started, or an error.
+ * @note Thread-safe.
+ */
+int pawl_inspect_async(struct pawl_client *client, const void *key, size_t key_len, pawl_inspect_cb cb, void *arg);
+
+/* Free the lock immediately. The holder finds out only at its next renewal. Until then, only
+ * fencing protects the resource. */
 #define PAWL_FORCE_NOW 1u
-/* With PAWL_FORCE_NOW: also delete a key that pawl did not write but that may be another client's
- * lock (PAWL_KIND_STRING, PAWL_KIND_HASH). Application data can look the same. */
+/* With PAWL_FORCE_NOW: also delete another library's lock. Application data can look the same. */
 #define PAWL_FORCE_FOREIGN 2u
 
-/* Take the lock away from its holder. By default it is revoked: renewals are refused, the holder
- * learns of it at its next one, and the lock passes on when he releases it, at the latest when the
- * lease ends.
+/**
+ * Revoke a lock, or free it immediately.
  *
- * @token  only if the lock still has this token; 0: whatever it has.
- * @flags  0 or PAWL_FORCE_NOW. Another client's lock needs PAWL_FORCE_NOW | PAWL_FORCE_FOREIGN,
- *         else PAWL_EINVAL. A key that cannot be a lock is never deleted: PAWL_EWRONGTYPE.
- * Returns 0, PAWL_NOT_LOCKED, PAWL_NOT_OWNER (another token), or a failure. */
-int pawl_force_release(struct pawl_client *client, const void *key, size_t key_len, uint64_t token,
-                       unsigned flags);
-int pawl_force_release_async(struct pawl_client *client, const void *key, size_t key_len,
-                             uint64_t token, unsigned flags, pawl_done_cb cb, void *arg);
+ * A revoked lock cannot be renewed. It becomes free when its holder releases it or its lease ends,
+ * so revoking keeps mutual exclusion.
+ *
+ * @param token Act only if the lock has this fencing token; 0 for any.
+ * @param flags 0 to revoke, or PAWL_FORCE_NOW and optionally PAWL_FORCE_FOREIGN.
+ * @retval PAWL_OK         The lock was revoked or freed.
+ * @retval PAWL_NOT_LOCKED Nobody holds it.
+ * @retval PAWL_NOT_OWNER  The lock has a different token.
+ * @retval PAWL_EINVAL     Another library holds the lock, and PAWL_FORCE_FOREIGN is not set.
+ * @retval PAWL_EWRONGTYPE The key is not a lock. It is never deleted.
+ * @note Thread-safe.
+ */
+int pawl_force_release(struct pawl_client *client, const void *key, size_t key_len, uint64_t token, unsigned flags);
 
-/* ---------------------------------------------------------------------------------------------
- * Fencing at the resource: claim first, then read, then write if still mine. "Refuse lower tokens"
- * alone is not enough: a stale writer may slip in between the new holder's read and write.
- * ------------------------------------------------------------------------------------------- */
+/**
+ * Start pawl_force_release() without blocking.
+ *
+ * @return PAWL_OK if the request has started, or an error.
+ * @note Thread-safe.
+ */
+int pawl_force_release_async(struct pawl_client *client, const void *key, size_t key_len, uint64_t token, unsigned flags, pawl_done_cb cb, void *arg);
 
-/* For a resource in a SQL database: the statements, for you to prepare with your own driver.
- * Parameters in this order: resource name, token (64-bit integer), owner text.
- *   TABLE   creates the table pawl_fence (no parameters). Once, not by every instance as it starts:
- *           where two do so at the same time, PostgreSQL refuses one
- *   CLAIM   run first, in its own transaction or at the start of yours: 1 row changed means
- *           claimed, 0 rows a newer holder has claimed (PAWL_STALE_TOKEN)
- *   CHECK   run as the last statement before commit of the writing transaction: 1 row changed
- *           means still mine, 0 rows stale: roll back
- * Source: docs/guide.md, "Fencing". */
+/* ==== Fencing ====
+ *
+ * Claim the resource, read it, then write only if the claim is still yours. Rejecting lower tokens
+ * on write is not enough: a stale holder could write between the new holder's read and write.
+ */
+
 enum pawl_sql_dialect { PAWL_SQL_SQLITE, PAWL_SQL_POSTGRESQL };
-enum pawl_sql_statement { PAWL_SQL_TABLE, PAWL_SQL_CLAIM, PAWL_SQL_CHECK };
-/* Static text; NULL for a number that is none of the above. */
+
+enum pawl_sql_statement {
+    PAWL_SQL_TABLE, /* Creates the table pawl_fence. Run it once, as a migration. */
+    PAWL_SQL_CLAIM, /* Run it before reading. No changed row means that the token is stale. */
+    PAWL_SQL_CHECK /* Run it last before COMMIT. If no row changed, roll back. */
+};
+
+/**
+ * Get a SQL statement that fences a resource in a database.
+ *
+ * CLAIM and CHECK take three parameters: resource name, token (64-bit integer) and owner text.
+ *
+ * @return A static string, or NULL for an unknown dialect or statement.
+ * @note Thread-safe. Example: docs/guide.md, "Fencing".
+ */
 const char *pawl_fence_sql(enum pawl_sql_dialect dialect, enum pawl_sql_statement statement);
 
-/* For a resource in the same Redis: @resource is a string key that pawl_fence_set() writes; the
- * claim is kept beside it, in "pawl:c:{tag}:" + resource, without an expiry as long as the
- * resource may be written under a lock. Keys as in pawl_lock_acquire(), but not the lock's own.
- * The client's prefix comes before @resource, too: read it under that name.
- * Returns 0, PAWL_STALE_TOKEN, what pawl_lock_check() says of a hold that is lost or released (then the
- * store was not asked), or a failure. */
+/**
+ * Claim a resource that is stored in the same Redis as the lock.
+ *
+ * @param resource A string key other than the lock's, with the rules of a lock name. The client's
+ *                 prefix is prepended. Copied.
+ * @retval PAWL_OK          The resource is claimed with this lock's token.
+ * @retval PAWL_STALE_TOKEN A newer holder has claimed it.
+ * @retval PAWL_NOT_OWNER   This handle was released.
+ * @retval PAWL_LOST_*      The lock is lost.
+ * @note Thread-safe. Example: docs/guide.md, "Fencing".
+ */
 int pawl_fence_claim(struct pawl_lock *lock, const void *resource, size_t resource_len);
-/* SET @resource to @value if this lock's claim is still the newest. Same results; PAWL_STALE_TOKEN also
- * if it was never claimed. @value is copied; at most PAWL_VALUE_MAX bytes, since it goes over the
- * connection that renews. */
-int pawl_fence_set(struct pawl_lock *lock, const void *resource, size_t resource_len,
-                   const void *value, size_t value_len);
 
-/* ---------------------------------------------------------------------------------------------
- * Statistics
- * ------------------------------------------------------------------------------------------- */
+/**
+ * Write a claimed resource, unless a newer holder has claimed it.
+ *
+ * @param value Up to PAWL_VALUE_MAX bytes. Copied.
+ * @return As pawl_fence_claim(). PAWL_STALE_TOKEN also means that this lock never claimed it.
+ * @note Thread-safe.
+ */
+int pawl_fence_set(struct pawl_lock *lock, const void *resource, size_t resource_len, const void *value, size_t value_len);
 
-/* Histogram of durations: bucket i counts those up to pawl_hist_bound_ms(i), the last one the
- * rest. 1, 2, 5, 10, 20, 50, ... 500000 ms. */
+/* ==== Statistics ==== */
+
 #define PAWL_HIST_BUCKETS 19
+
+/* A histogram of durations. The buckets are not cumulative. */
 struct pawl_hist {
     uint64_t bucket[PAWL_HIST_BUCKETS];
     uint64_t count;
     uint64_t sum_ms;
 };
-/* -1 for the last bucket and beyond. */
+
+/**
+ * Get the inclusive upper bound of a histogram bucket.
+ *
+ * @param bucket 0 to PAWL_HIST_BUCKETS - 1.
+ * @return 1, 2, 5, 10, ... 500000 milliseconds; -1 for the last bucket, which has no bound.
+ * @note Thread-safe.
+ */
 int64_t pawl_hist_bound_ms(int bucket);
 
-/* Counters since the client was opened; held and waiting are of now. */
+/* Totals since the client was opened, except for the gauges held and waiting. */
 struct pawl_stats {
-    size_t size;
-    uint64_t acquires;      /* granted */
-    uint64_t reentries;     /* of these, while the owner already held the lock */
-    uint64_t waits;         /* acquires that met a busy lock */
-    uint64_t busy;          /* answered BUSY or TIMEOUT */
+    size_t size; /* sizeof(struct pawl_stats) */
+    uint64_t acquires; /* Successful acquires. */
+    uint64_t reentries; /* Successful acquires by an owner that already held the lock. */
+    uint64_t waits; /* Acquires that found the lock busy. */
+    uint64_t busy; /* Acquires that returned PAWL_BUSY or PAWL_TIMEOUT. */
     uint64_t canceled;
-    uint64_t failed;        /* acquires answered with a failure */
+    uint64_t failed; /* Acquires that returned an error. */
     uint64_t releases;
-    uint64_t renewals;      /* successful, counted per lock */
-    uint64_t late_renewals; /* successful after more than half of the lease */
+    uint64_t renewals; /* Successful renewals, counted per lock. */
+    uint64_t late_renewals; /* Renewals that succeeded after more than half of the lease. */
     uint64_t failed_renewals;
     uint64_t lost_taken;
     uint64_t lost_expired;
     uint64_t lost_unreachable;
     uint64_t lost_max_hold;
     uint64_t lost_revoked;
-    uint64_t connects;      /* connections that became usable */
-    uint64_t commands;      /* sent */
+    uint64_t connects; /* Connections established. */
+    uint64_t commands; /* Requests sent. */
     uint64_t held;
     uint64_t waiting;
-    struct pawl_hist wait_ms; /* from the call to its grant */
-    struct pawl_hist hold_ms; /* from the grant to release or loss */
+    struct pawl_hist wait_ms; /* From the acquire call to the grant. */
+    struct pawl_hist hold_ms; /* From the grant to the release or loss. */
 };
 
-/* Set @ret_stats->size before the call. Returns 0 or PAWL_EINVAL. */
+/**
+ * Read a client's statistics.
+ *
+ * @param[out] ret_stats Receives the values. Set its size member before the call.
+ * @return PAWL_OK, or PAWL_EINVAL if the size is not set.
+ * @note Thread-safe.
+ */
 int pawl_client_stats(struct pawl_client *client, struct pawl_stats *ret_stats);
 
 #ifdef __cplusplus

@@ -220,3 +220,21 @@ int pawli_lock_options_read(const struct pawl_lock_options *opts,
     *ret_settings = set;
     return 0;
 }
+
+void pawl_client_options_init(struct pawl_client_options *opts, size_t size)
+{
+    struct pawl_client_options defaults = PAWL_CLIENT_OPTIONS_INIT;
+
+    defaults.size = size;
+    memset(opts, 0, size);
+    memcpy(opts, &defaults, size < sizeof defaults ? size : sizeof defaults);
+}
+
+void pawl_lock_options_init(struct pawl_lock_options *opts, size_t size)
+{
+    struct pawl_lock_options defaults = PAWL_LOCK_OPTIONS_INIT;
+
+    defaults.size = size;
+    memset(opts, 0, size);
+    memcpy(opts, &defaults, size < sizeof defaults ? size : sizeof defaults);
+}

@@ -45,3 +45,8 @@ enum pawl_class pawl_result_class(int result)
         return PAWL_CLASS_USAGE;
     }
 }
+
+int pawl_is_lost(int result)
+{
+    return result >= PAWL_LOST_TAKEN && result <= PAWL_LOST_REVOKED;
+}

@@ -212,8 +212,8 @@ int pawl_cancel(struct pawl_client *client, uint64_t id)
         call = pawli_operation_ref(PAWLI_CONTAINER(node, struct pawli_operation, by_id));
     pthread_mutex_unlock(&client->calls.mu);
     if (call == NULL)
-        return pawli_status(PAWL_NOT_OWNER);
-    rc = pawli_status(PAWL_NOT_OWNER);
+        return pawli_status(PAWL_ALREADY_COMPLETED);
+    rc = pawli_status(PAWL_ALREADY_COMPLETED);
     if (pawli_operation_abandon(call, PAWL_CANCELED)) {
         rc = 0;
         pawli_operation_ref(call); /* for the task */

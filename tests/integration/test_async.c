@@ -154,7 +154,7 @@ static void cancel_is_answered_at_once(void **state)
     assert_true(now_ms() - start_ms < slack_ms(100));
     EXPECT_RESULT(done.result, PAWL_CANCELED);
     assert_null(done.lock);
-    EXPECT_RESULT(pawl_cancel(b, id), PAWL_NOT_OWNER);
+    EXPECT_RESULT(pawl_cancel(b, id), PAWL_ALREADY_COMPLETED);
     EVENTUALLY(1000, leftovers(s) == 1); /* it leaves the queue behind the answer */
     EXPECT_RESULT(give_back(lock), 0);
     ALWAYS(300, !exists(s, "job")); /* and nothing is acquired afterwards */

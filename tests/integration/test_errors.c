@@ -377,7 +377,7 @@ static void an_answer_has_no_detail_of_an_older_failure(void **state)
         if (i == 0)
             EXPECT_RESULT(pawl_lock_acquire(client, "job", 3, &opts, &other), PAWL_BUSY);
         else if (i == 1)
-            EXPECT_RESULT(pawl_cancel(client, 1), PAWL_NOT_OWNER);
+            EXPECT_RESULT(pawl_cancel(client, 1), PAWL_ALREADY_COMPLETED);
         else if (i == 2)
             EXPECT_RESULT(pawl_force_release(client, "none", 4, 0, 0), PAWL_NOT_LOCKED);
         else if (i == 3)

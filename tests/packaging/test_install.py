@@ -83,7 +83,7 @@ def test_man_pages_and_completions_are_installed():
     if shutil.which("man") is not None:
         text = run("man", "-M", os.path.join(share, "man"), "pawl_lock_release",
                    env=dict(os.environ, MANPAGER="cat", MANWIDTH="100", TERM="dumb"))
-        assert "Give this hold back" in text, text
+        assert "Release this hold" in text, text
     for path in ("bash-completion/completions/pawl", "zsh/site-functions/_pawl"):
         assert os.path.isfile(os.path.join(share, path)), path
 

@@ -56,7 +56,7 @@ static void answers_are_not_negative_and_failures_are(void **state)
 
 static void unknown_number_is_named_so(void **state)
 {
-    static const int numbers[] = { -1000, -999, 15, 1000, INT32_MAX, INT32_MIN };
+    static const int numbers[] = { -1000, -999, 99, 1000, INT32_MAX, INT32_MIN };
 
     (void)state;
     for (size_t i = 0; i < sizeof numbers / sizeof numbers[0]; i++) {
