@@ -435,8 +435,7 @@ static void run_w6(void)
     double cpu;
 
     for (active = 0; active < opt.n; active++) {
-        int rc =
-            pawl_lock_acquire_async(client, opt.key, strlen(opt.key), &o, pass_on, NULL, NULL);
+        int rc = pawl_lock_acquire_async(client, opt.key, strlen(opt.key), &o, pass_on, NULL, NULL);
 
         if (rc != 0)
             die("acquire", rc);

@@ -54,60 +54,61 @@ enum pawl_class {
 };
 
 /* All results, as X(name, number, class, message). Numbers never change after a release. */
-#define PAWL_RESULT_MAP(X)                                                                        \
-    X(OK, 0, OK, "done")                                                                      \
-    X(BUSY, 1, OK, "another owner holds the lock")                                            \
-    X(TIMEOUT, 2, OK, "the wait limit passed while another owner held the lock")              \
-    X(CANCELED, 3, OK, "the wait was canceled")                                               \
-    X(STILL_HELD, 4, OK, "released once; the same owner still holds the lock")                \
-    X(NOT_OWNER, 5, OK, "this handle does not hold the lock")                                 \
-    X(NOT_LOCKED, 6, OK, "nobody holds the lock")                                                   \
-    X(STALE_TOKEN, 7, OK, "a newer holder has claimed the resource, or this one has not")           \
+#define PAWL_RESULT_MAP(X)                                                                         \
+    X(OK, 0, OK, "done")                                                                           \
+    X(BUSY, 1, OK, "another owner holds the lock")                                                 \
+    X(TIMEOUT, 2, OK, "the wait limit passed while another owner held the lock")                   \
+    X(CANCELED, 3, OK, "the wait was canceled")                                                    \
+    X(STILL_HELD, 4, OK, "released once; the same owner still holds the lock")                     \
+    X(NOT_OWNER, 5, OK, "this handle does not hold the lock")                                      \
+    X(NOT_LOCKED, 6, OK, "nobody holds the lock")                                                  \
+    X(STALE_TOKEN, 7, OK, "a newer holder has claimed the resource, or this one has not")          \
     X(UNCONFIRMED, 8, OK, "a clock jumped; the lock is being confirmed with the store")            \
-    X(EXPIRING, 9, OK, "the maximum hold time is reached; stop now, the grace is running")    \
-    X(LOST_TAKEN, 10, OK, "lost: the store no longer knows this hold")                        \
-    X(LOST_EXPIRED, 11, OK, "lost: the lease ended before it was renewed")                    \
-    X(LOST_UNREACHABLE, 12, OK, "lost: the store could not be reached, or refused renewals")  \
-    X(LOST_MAX_HOLD, 13, OK, "lost: the maximum hold time and its grace are over")            \
-    X(LOST_REVOKED, 14, OK, "lost: an operator revoked the lock")                             \
-    X(ALREADY_COMPLETED, 15, OK, "the operation has already completed") \
-    X(EINVAL, -1, USAGE, "an argument is missing or wrong")                                       \
-    X(ERANGE, -2, USAGE, "a number is outside its range")                                         \
-    X(EURL, -3, USAGE, "the URL cannot be used")                                                  \
-    X(EKEY, -4, USAGE, "the lock name cannot be used")                                            \
-    X(EOWNER, -5, USAGE, "the owner cannot be used")                                              \
-    X(EFORKED, -6, USAGE, "this handle belongs to the parent process")                            \
-    X(ECLOSED, -7, USAGE, "the client is closed")                                                 \
-    X(EWRONGTYPE, -8, USAGE, "the key holds something that is not a lock")                        \
-    X(ENOTSUP, -9, USAGE, "this store does not support the feature") \
-    X(ESECRET, -10, USAGE, "the password could not be read")                                      \
-    X(ENOMEM, -20, RETRYABLE, "out of memory")                                                      \
-    X(ESYSTEM, -21, RETRYABLE, "the operating system refused a thread, descriptor or random bytes") \
-    X(ESCRIPTBUSY, -22, RETRYABLE, "the server is busy running a script")                           \
-    X(ELOADING, -23, RETRYABLE, "the server is loading its data")                                   \
-    X(EOOM, -24, RETRYABLE, "the server is at its memory limit")                                    \
-    X(EMISCONF, -25, RETRYABLE, "the server refuses writes because it cannot save")                 \
-    X(EREADONLY, -26, RETRYABLE, "the server has become a read-only replica")                       \
-    X(ENOREPLICAS, -27, RETRYABLE, "the server has too few replicas to accept writes")              \
-    X(EMOVED, -28, RETRYABLE, "the key lives on another cluster node")                              \
-    X(EASK, -29, RETRYABLE, "the key is moving to another cluster node")                            \
-    X(ETRYAGAIN, -30, RETRYABLE, "the keys are being moved between cluster nodes")                  \
-    X(ECLUSTERDOWN, -31, RETRYABLE, "the cluster is down")                                          \
-    X(EMASTERDOWN, -32, RETRYABLE, "the replica has lost its master")                               \
-    X(EDEADLINE, -33, RETRYABLE, "the request reached the server after its deadline")                   \
-    X(EQUEUEFULL, -34, RETRYABLE, "too many callers already wait for this lock")                    \
-    X(ESERVER, -35, RETRYABLE, "the server refused the request")                                    \
-    X(ECONNECT, -50, UNAVAILABLE, "the store cannot be reached")                                  \
-    X(ERESOLVE, -51, UNAVAILABLE, "the store's host name does not resolve")                       \
-    X(ETLS, -52, UNAVAILABLE, "the encrypted connection could not be set up")                     \
-    X(EREPLICA, -53, UNAVAILABLE, "the only address given is a replica")                          \
-    X(EVERSION, -54, UNAVAILABLE, "the server is older than Redis 6.0")                           \
-    X(EPROTOCOL, -55, UNAVAILABLE, "the peer does not speak the Redis protocol")                  \
-    X(EAUTH, -70, DENIED, "user name or password are wrong")                                      \
-    X(ENOAUTH, -71, DENIED, "the server asks for a password")                                     \
-    X(ENOPERM, -72, DENIED, "the user lacks a right that pawl needs")                             \
-    X(ENOSCRIPTING, -73, DENIED, "the server does not allow scripts")                             \
-    X(EINDETERMINATE, -90, INDETERMINATE, "no answer in time; the request may have been executed")            \
+    X(EXPIRING, 9, OK, "the maximum hold time is reached; stop now, the grace is running")         \
+    X(LOST_TAKEN, 10, OK, "lost: the store no longer knows this hold")                             \
+    X(LOST_EXPIRED, 11, OK, "lost: the lease ended before it was renewed")                         \
+    X(LOST_UNREACHABLE, 12, OK, "lost: the store could not be reached, or refused renewals")       \
+    X(LOST_MAX_HOLD, 13, OK, "lost: the maximum hold time and its grace are over")                 \
+    X(LOST_REVOKED, 14, OK, "lost: an operator revoked the lock")                                  \
+    X(ALREADY_COMPLETED, 15, OK, "the operation has already completed")                            \
+    X(EINVAL, -1, USAGE, "an argument is missing or wrong")                                        \
+    X(ERANGE, -2, USAGE, "a number is outside its range")                                          \
+    X(EURL, -3, USAGE, "the URL cannot be used")                                                   \
+    X(EKEY, -4, USAGE, "the lock name cannot be used")                                             \
+    X(EOWNER, -5, USAGE, "the owner cannot be used")                                               \
+    X(EFORKED, -6, USAGE, "this handle belongs to the parent process")                             \
+    X(ECLOSED, -7, USAGE, "the client is closed")                                                  \
+    X(EWRONGTYPE, -8, USAGE, "the key holds something that is not a lock")                         \
+    X(ENOTSUP, -9, USAGE, "this store does not support the feature")                               \
+    X(ESECRET, -10, USAGE, "the password could not be read")                                       \
+    X(ENOMEM, -20, RETRYABLE, "out of memory")                                                     \
+    X(ESYSTEM, -21, RETRYABLE,                                                                     \
+      "the operating system refused a thread, descriptor or random bytes")                         \
+    X(ESCRIPTBUSY, -22, RETRYABLE, "the server is busy running a script")                          \
+    X(ELOADING, -23, RETRYABLE, "the server is loading its data")                                  \
+    X(EOOM, -24, RETRYABLE, "the server is at its memory limit")                                   \
+    X(EMISCONF, -25, RETRYABLE, "the server refuses writes because it cannot save")                \
+    X(EREADONLY, -26, RETRYABLE, "the server has become a read-only replica")                      \
+    X(ENOREPLICAS, -27, RETRYABLE, "the server has too few replicas to accept writes")             \
+    X(EMOVED, -28, RETRYABLE, "the key lives on another cluster node")                             \
+    X(EASK, -29, RETRYABLE, "the key is moving to another cluster node")                           \
+    X(ETRYAGAIN, -30, RETRYABLE, "the keys are being moved between cluster nodes")                 \
+    X(ECLUSTERDOWN, -31, RETRYABLE, "the cluster is down")                                         \
+    X(EMASTERDOWN, -32, RETRYABLE, "the replica has lost its master")                              \
+    X(EDEADLINE, -33, RETRYABLE, "the request reached the server after its deadline")              \
+    X(EQUEUEFULL, -34, RETRYABLE, "too many callers already wait for this lock")                   \
+    X(ESERVER, -35, RETRYABLE, "the server refused the request")                                   \
+    X(ECONNECT, -50, UNAVAILABLE, "the store cannot be reached")                                   \
+    X(ERESOLVE, -51, UNAVAILABLE, "the store's host name does not resolve")                        \
+    X(ETLS, -52, UNAVAILABLE, "the encrypted connection could not be set up")                      \
+    X(EREPLICA, -53, UNAVAILABLE, "the only address given is a replica")                           \
+    X(EVERSION, -54, UNAVAILABLE, "the server is older than Redis 6.0")                            \
+    X(EPROTOCOL, -55, UNAVAILABLE, "the peer does not speak the Redis protocol")                   \
+    X(EAUTH, -70, DENIED, "user name or password are wrong")                                       \
+    X(ENOAUTH, -71, DENIED, "the server asks for a password")                                      \
+    X(ENOPERM, -72, DENIED, "the user lacks a right that pawl needs")                              \
+    X(ENOSCRIPTING, -73, DENIED, "the server does not allow scripts")                              \
+    X(EINDETERMINATE, -90, INDETERMINATE, "no answer in time; the request may have been executed") \
     X(ESCRIPT, -91, INDETERMINATE, "a script failed half-way on the server")
 
 enum pawl_result {
@@ -161,17 +162,17 @@ const char *pawl_error_detail(void);
 
 /* ==== Limits ==== */
 
-#define PAWL_KEY_MAX 512 /* Bytes in a lock name, including the prefix. */
-#define PAWL_LABEL_MAX 96 /* Bytes in an owner's label. */
-#define PAWL_VALUE_MAX 1048576 /* Bytes in a value for pawl_fence_set(). */
-#define PAWL_LEASE_MIN_MS 100 /* Ordinary scheduling delays would end a shorter lease. */
-#define PAWL_LEASE_MAX_MS 3600000 /* 1 hour. */
-#define PAWL_WAIT_MAX_MS 604800000 /* 7 days. */
+#define PAWL_KEY_MAX 512                /* Bytes in a lock name, including the prefix. */
+#define PAWL_LABEL_MAX 96               /* Bytes in an owner's label. */
+#define PAWL_VALUE_MAX 1048576          /* Bytes in a value for pawl_fence_set(). */
+#define PAWL_LEASE_MIN_MS 100           /* Ordinary scheduling delays would end a shorter lease. */
+#define PAWL_LEASE_MAX_MS 3600000       /* 1 hour. */
+#define PAWL_WAIT_MAX_MS 604800000      /* 7 days. */
 #define PAWL_MAX_HOLD_MAX_MS 2592000000 /* 30 days. */
 
 #define PAWL_DEFAULT INT64_MIN /* In lock options: use the client's default. */
-#define PAWL_FOREVER (-1) /* For wait_ms: no timeout. */
-#define PAWL_UNLIMITED (-1) /* For max_hold_ms: no maximum hold time. */
+#define PAWL_FOREVER (-1)      /* For wait_ms: no timeout. */
+#define PAWL_UNLIMITED (-1)    /* For max_hold_ms: no maximum hold time. */
 
 /* ==== Client ==== */
 
@@ -203,19 +204,19 @@ struct pawl_client_options {
      * starting with "pawl:" or "~". Clients that share locks must use the same prefix. */
     const char *prefix;
 
-    const char *username; /* Overrides the URL. "" selects the server's default user. */
-    const char *password; /* Overrides the URL. The copy is wiped at close. */
-    const char *password_env; /* Environment variable with the password. Read once, at open. */
+    const char *username;      /* Overrides the URL. "" selects the server's default user. */
+    const char *password;      /* Overrides the URL. The copy is wiped at close. */
+    const char *password_env;  /* Environment variable with the password. Read once, at open. */
     const char *password_file; /* Its first line is the password. Read again at each connect. */
 
     /* TLS settings, used only with a TLS URL. The PEM files are read again at each connect. */
-    const char *ca_file; /* Default: the system's trust store. */
-    const char *cert_file; /* Client certificate. Needs key_file. */
-    const char *key_file; /* Private key of the client certificate. */
+    const char *ca_file;     /* Default: the system's trust store. */
+    const char *cert_file;   /* Client certificate. Needs key_file. */
+    const char *key_file;    /* Private key of the client certificate. */
     const char *server_name; /* Name expected in the server's certificate. Default: the host. */
 
-    unsigned flags; /* PAWL_TLS_INSECURE, PAWL_INTEROP_REDISSON */
-    int log_level; /* Most verbose level to log. Default PAWL_LOG_WARN. */
+    unsigned flags;  /* PAWL_TLS_INSECURE, PAWL_INTEROP_REDISSON */
+    int log_level;   /* Most verbose level to log. Default PAWL_LOG_WARN. */
     pawl_log_cb log; /* NULL disables logging. */
     void *log_arg;
 
@@ -230,14 +231,18 @@ struct pawl_client_options {
     int64_t retry_max_ms; /* Longest retry delay. retry_min_ms to 60000, default 1000. */
 
     /* Defaults for lock options set to PAWL_DEFAULT. Ranges: struct pawl_lock_options. */
-    int64_t lease_ms; /* Default 30000. */
-    int64_t wait_ms; /* Default 5000. */
+    int64_t lease_ms;    /* Default 30000. */
+    int64_t wait_ms;     /* Default 5000. */
     int64_t max_hold_ms; /* Default 180000. */
-    int64_t grace_ms; /* Default 5000. */
+    int64_t grace_ms;    /* Default 5000. */
 };
 
-#define PAWL_CLIENT_OPTIONS_INIT \
-    { sizeof(struct pawl_client_options), NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, 0u, PAWL_LOG_WARN, NULL, NULL, 2000, 1000, 1000, 50, 1000, 30000, 5000, 180000, 5000 }
+#define PAWL_CLIENT_OPTIONS_INIT                                                                   \
+    {                                                                                              \
+        sizeof(struct pawl_client_options), NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL,  \
+            NULL, 0u, PAWL_LOG_WARN, NULL, NULL, 2000, 1000, 1000, 50, 1000, 30000, 5000, 180000,  \
+            5000                                                                                   \
+    }
 
 /**
  * Fill client options with their defaults, for languages that cannot use C macros.
@@ -264,7 +269,8 @@ void pawl_client_options_init(struct pawl_client_options *opts, size_t size);
  * @retval PAWL_ESYSTEM A thread or file descriptor could not be created.
  * @note Thread-safe. URL syntax: docs/urls.md.
  */
-int pawl_client_open(const char *url, const struct pawl_client_options *opts, struct pawl_client **ret_client);
+int pawl_client_open(const char *url, const struct pawl_client_options *opts,
+                     struct pawl_client **ret_client);
 
 /**
  * Format a store URL without its secrets, for logs and messages.
@@ -404,10 +410,10 @@ int pawl_owner_pop(void);
 
 /* AT_RISK and RECOVERED can alternate. EXPIRING and LOST occur at most once, in this order. */
 enum pawl_event {
-    PAWL_EVENT_AT_RISK, /* Renewals fail and the lease ends soon. The result is the error. */
+    PAWL_EVENT_AT_RISK,   /* Renewals fail and the lease ends soon. The result is the error. */
     PAWL_EVENT_RECOVERED, /* A renewal succeeded after AT_RISK. The result is PAWL_OK. */
-    PAWL_EVENT_EXPIRING, /* The maximum hold time is reached. The result is PAWL_EXPIRING. */
-    PAWL_EVENT_LOST /* The lock is lost. The result is a PAWL_LOST_* value. */
+    PAWL_EVENT_EXPIRING,  /* The maximum hold time is reached. The result is PAWL_EXPIRING. */
+    PAWL_EVENT_LOST       /* The lock is lost. The result is a PAWL_LOST_* value. */
 };
 
 /* Receives a lock's events on pawl's callback thread, from when the acquire delivers the handle
@@ -438,13 +444,16 @@ struct pawl_lock_options {
     int64_t max_hold_ms;
     /* Time from PAWL_EVENT_EXPIRING to the forced release. 0 to 60000, capped at lease_ms / 3. */
     int64_t grace_ms;
-    unsigned flags; /* PAWL_NO_RENEW, PAWL_BARGING, PAWL_CONFIRM */
+    unsigned flags;         /* PAWL_NO_RENEW, PAWL_BARGING, PAWL_CONFIRM */
     pawl_event_cb on_event; /* May be NULL. */
     void *on_event_arg;
 };
 
-#define PAWL_LOCK_OPTIONS_INIT \
-    { sizeof(struct pawl_lock_options), NULL, PAWL_DEFAULT, PAWL_DEFAULT, PAWL_DEFAULT, PAWL_DEFAULT, 0u, NULL, NULL }
+#define PAWL_LOCK_OPTIONS_INIT                                                                     \
+    {                                                                                              \
+        sizeof(struct pawl_lock_options), NULL, PAWL_DEFAULT, PAWL_DEFAULT, PAWL_DEFAULT,          \
+            PAWL_DEFAULT, 0u, NULL, NULL                                                           \
+    }
 
 /**
  * Fill lock options with their defaults, for languages that cannot use C macros.
@@ -479,7 +488,8 @@ void pawl_lock_options_init(struct pawl_lock_options *opts, size_t size);
  * @retval PAWL_EINDETERMINATE No reply came in time. pawl releases a possible grant by itself.
  * @note Thread-safe. Protocol: docs/protocol.md, "Acquire".
  */
-int pawl_lock_acquire(struct pawl_client *client, const void *key, size_t key_len, const struct pawl_lock_options *opts, struct pawl_lock **ret_lock);
+int pawl_lock_acquire(struct pawl_client *client, const void *key, size_t key_len,
+                      const struct pawl_lock_options *opts, struct pawl_lock **ret_lock);
 
 /**
  * Release this hold and wait up to release_timeout_ms for confirmation.
@@ -637,7 +647,8 @@ void pawl_lock_detach(struct pawl_lock *lock);
  * @retval PAWL_LOST_REVOKED The lock was revoked. ret_lock is set, and can only be released.
  * @note Thread-safe.
  */
-int pawl_lock_attach(struct pawl_client *client, const void *key, size_t key_len, const char *text, const struct pawl_lock_options *opts, struct pawl_lock **ret_lock);
+int pawl_lock_attach(struct pawl_client *client, const void *key, size_t key_len, const char *text,
+                     const struct pawl_lock_options *opts, struct pawl_lock **ret_lock);
 
 #if defined(__GNUC__) || defined(__clang__)
 static inline void pawl_lock_cleanup_(struct pawl_lock **lock)
@@ -652,8 +663,8 @@ static inline void pawl_lock_cleanup_(struct pawl_lock **lock)
 
 /* ==== Asynchronous calls ====
  *
- * If an asynchronous call returns PAWL_OK, pawl_client_dispatch() later runs its completion callback
- * exactly once. Otherwise the callback never runs.
+ * If an asynchronous call returns PAWL_OK, pawl_client_dispatch() later runs its completion
+ * callback exactly once. Otherwise the callback never runs.
  */
 
 /* With PAWL_OK the callback owns the lock and must free it. Otherwise the lock is NULL. */
@@ -668,7 +679,9 @@ typedef void (*pawl_done_cb)(void *arg, int result);
  * @return PAWL_OK if the acquire has started, or an error.
  * @note Thread-safe.
  */
-int pawl_lock_acquire_async(struct pawl_client *client, const void *key, size_t key_len, const struct pawl_lock_options *opts, pawl_acquire_cb cb, void *arg, uint64_t *ret_id);
+int pawl_lock_acquire_async(struct pawl_client *client, const void *key, size_t key_len,
+                            const struct pawl_lock_options *opts, pawl_acquire_cb cb, void *arg,
+                            uint64_t *ret_id);
 
 /**
  * Cancel an asynchronous acquire.
@@ -706,9 +719,9 @@ int pawl_lock_extend_async(struct pawl_lock *lock, int64_t lease_ms, pawl_done_c
 /* ==== Inspection and administration ==== */
 
 enum pawl_lock_kind {
-    PAWL_KIND_PAWL,   /* taken by pawl */
-    PAWL_KIND_HASH,   /* hash of owner and count by another client (Redisson, a Lua recipe) */
-    PAWL_KIND_STRING  /* SET NX PX by another client */
+    PAWL_KIND_PAWL,  /* taken by pawl */
+    PAWL_KIND_HASH,  /* hash of owner and count by another client (Redisson, a Lua recipe) */
+    PAWL_KIND_STRING /* SET NX PX by another client */
 };
 
 struct pawl_waiter_info {
@@ -724,24 +737,24 @@ struct pawl_waiter_info {
 struct pawl_lock_info {
     size_t size;
     enum pawl_lock_kind kind;
-    const char *owner;      /* its text; of a string lock the value, shortened */
-    int64_t count;          /* how often the owner holds it; of a foreign hash as it says */
-    int64_t n_owners;       /* more than 1 is a broken lock */
+    const char *owner; /* its text; of a string lock the value, shortened */
+    int64_t count;     /* how often the owner holds it; of a foreign hash as it says */
+    int64_t n_owners;  /* more than 1 is a broken lock */
     uint64_t token;
-    int64_t remaining_ms;   /* until the store frees it; -1: never (no expiry, an alarm) */
+    int64_t remaining_ms; /* until the store frees it; -1: never (no expiry, an alarm) */
     int64_t lease_ms;
-    int64_t since_ms;       /* server time of the grant, ms since 1970 */
+    int64_t since_ms; /* server time of the grant, ms since 1970 */
     int64_t held_ms;
-    int64_t hard_deadline_ms;  /* server time at which the store lets go at the latest: maximum hold
-                               and grace; 0: never while it is renewed */
-    int revoked;            /* force-released: goes when released, or when the lease ends */
+    int64_t hard_deadline_ms; /* server time at which the store lets go at the latest: maximum hold
+                              and grace; 0: never while it is renewed */
+    int revoked;              /* force-released: goes when released, or when the lease ends */
     const char *host;
     int64_t pid;
-    int64_t process_start;  /* ticks since boot, field 22 of /proc/PID/stat */
-    const char *boot_id;    /* first digits of the host's boot id; in a container '.' and the
-                               number of its PID namespace, in hex, follow: pid counts there */
+    int64_t process_start; /* ticks since boot, field 22 of /proc/PID/stat */
+    const char *boot_id;   /* first digits of the host's boot id; in a container '.' and the
+                              number of its PID namespace, in hex, follow: pid counts there */
     size_t n_waiters;
-    size_t n_listed;        /* of these, in order: at most 100 */
+    size_t n_listed; /* of these, in order: at most 100 */
     const struct pawl_waiter_info *waiters;
 };
 
@@ -754,7 +767,8 @@ struct pawl_lock_info {
  * @retval PAWL_EWRONGTYPE The key holds data that is not a lock.
  * @note Thread-safe.
  */
-int pawl_inspect(struct pawl_client *client, const void *key, size_t key_len, struct pawl_lock_info **ret_info);
+int pawl_inspect(struct pawl_client *client, const void *key, size_t key_len,
+                 struct pawl_lock_info **ret_info);
 
 /**
  * Free the result of pawl_inspect().
@@ -773,7 +787,8 @@ typedef void (*pawl_inspect_cb)(void *arg, int result, struct pawl_lock_info *in
  * @return PAWL_OK if the request has started, or an error.
  * @note Thread-safe.
  */
-int pawl_inspect_async(struct pawl_client *client, const void *key, size_t key_len, pawl_inspect_cb cb, void *arg);
+int pawl_inspect_async(struct pawl_client *client, const void *key, size_t key_len,
+                       pawl_inspect_cb cb, void *arg);
 
 /* Free the lock immediately. The holder finds out only at its next renewal. Until then, only
  * fencing protects the resource. */
@@ -796,7 +811,8 @@ int pawl_inspect_async(struct pawl_client *client, const void *key, size_t key_l
  * @retval PAWL_EWRONGTYPE The key is not a lock. It is never deleted.
  * @note Thread-safe.
  */
-int pawl_force_release(struct pawl_client *client, const void *key, size_t key_len, uint64_t token, unsigned flags);
+int pawl_force_release(struct pawl_client *client, const void *key, size_t key_len, uint64_t token,
+                       unsigned flags);
 
 /**
  * Start pawl_force_release() without blocking.
@@ -804,7 +820,8 @@ int pawl_force_release(struct pawl_client *client, const void *key, size_t key_l
  * @return PAWL_OK if the request has started, or an error.
  * @note Thread-safe.
  */
-int pawl_force_release_async(struct pawl_client *client, const void *key, size_t key_len, uint64_t token, unsigned flags, pawl_done_cb cb, void *arg);
+int pawl_force_release_async(struct pawl_client *client, const void *key, size_t key_len,
+                             uint64_t token, unsigned flags, pawl_done_cb cb, void *arg);
 
 /* ==== Fencing ====
  *
@@ -817,7 +834,7 @@ enum pawl_sql_dialect { PAWL_SQL_SQLITE, PAWL_SQL_POSTGRESQL };
 enum pawl_sql_statement {
     PAWL_SQL_TABLE, /* Creates the table pawl_fence. Run it once, as a migration. */
     PAWL_SQL_CLAIM, /* Run it before reading. No changed row means that the token is stale. */
-    PAWL_SQL_CHECK /* Run it last before COMMIT. If no row changed, roll back. */
+    PAWL_SQL_CHECK  /* Run it last before COMMIT. If no row changed, roll back. */
 };
 
 /**
@@ -850,7 +867,8 @@ int pawl_fence_claim(struct pawl_lock *lock, const void *resource, size_t resour
  * @return As pawl_fence_claim(). PAWL_STALE_TOKEN also means that this lock never claimed it.
  * @note Thread-safe.
  */
-int pawl_fence_set(struct pawl_lock *lock, const void *resource, size_t resource_len, const void *value, size_t value_len);
+int pawl_fence_set(struct pawl_lock *lock, const void *resource, size_t resource_len,
+                   const void *value, size_t value_len);
 
 /* ==== Statistics ==== */
 
@@ -874,15 +892,15 @@ int64_t pawl_hist_bound_ms(int bucket);
 
 /* Totals since the client was opened, except for the gauges held and waiting. */
 struct pawl_stats {
-    size_t size; /* sizeof(struct pawl_stats) */
-    uint64_t acquires; /* Successful acquires. */
+    size_t size;        /* sizeof(struct pawl_stats) */
+    uint64_t acquires;  /* Successful acquires. */
     uint64_t reentries; /* Successful acquires by an owner that already held the lock. */
-    uint64_t waits; /* Acquires that found the lock busy. */
-    uint64_t busy; /* Acquires that returned PAWL_BUSY or PAWL_TIMEOUT. */
+    uint64_t waits;     /* Acquires that found the lock busy. */
+    uint64_t busy;      /* Acquires that returned PAWL_BUSY or PAWL_TIMEOUT. */
     uint64_t canceled;
     uint64_t failed; /* Acquires that returned an error. */
     uint64_t releases;
-    uint64_t renewals; /* Successful renewals, counted per lock. */
+    uint64_t renewals;      /* Successful renewals, counted per lock. */
     uint64_t late_renewals; /* Renewals that succeeded after more than half of the lease. */
     uint64_t failed_renewals;
     uint64_t lost_taken;

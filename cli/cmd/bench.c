@@ -231,8 +231,8 @@ static int many(struct bench *b)
 
         all[i] = (struct many){ b, boot_ns(), &pending, NULL, 0 };
         pending++;
-        rc = pawl_lock_acquire_async(b->client, key, (size_t)len, NULL, many_granted, &all[i],
-                                     NULL);
+        rc =
+            pawl_lock_acquire_async(b->client, key, (size_t)len, NULL, many_granted, &all[i], NULL);
         if (rc < 0)
             pending--;
         client_wait(b->client, &pending, 255);

@@ -39,7 +39,7 @@ struct hand {
     int64_t pid;
     bool background;
     bool waiting; /* for the lock */
-    int report; /* in the background, to the process that was started; -1: there is none */
+    int report;   /* in the background, to the process that was started; -1: there is none */
 };
 
 /* clang-format off */
@@ -85,8 +85,8 @@ static int take_option(void *hand, int c, char *arg)
 }
 
 /* OPTIONS_DONE or an exit code. */
-static int take_arguments(struct hand *h, struct options *opt, const struct option *longs,
-                          int argc, char **argv, int n_args)
+static int take_arguments(struct hand *h, struct options *opt, const struct option *longs, int argc,
+                          char **argv, int n_args)
 {
     int rc;
 
@@ -370,10 +370,9 @@ static int report_not_held(const struct hand *h)
     pawl_lock_info_free(info);
     if (rc != PAWL_OK)
         return refused(h, rc);
-    say(same_owner
-            ? _("%s: not released: each hold needs the handle that its 'pawl acquire' "
-                "printed. See: %s")
-            : _("%s: another owner holds it, not the one given; nothing was done. Who: %s"),
+    say(same_owner ? _("%s: not released: each hold needs the handle that its 'pawl acquire' "
+                       "printed. See: %s")
+                   : _("%s: another owner holds it, not the one given; nothing was done. Who: %s"),
         printable(h->key, strlen(h->key), name, sizeof name),
         advice_command(h->opt, "show", h->key, command, sizeof command));
     return EXIT_NO;

@@ -27,7 +27,7 @@ struct holds {
     struct length *lengths;
     size_t n_lengths;
     size_t room;
-    size_t n; /* of holds */
+    size_t n;    /* of holds */
     size_t open; /* of them still going on at the end */
 };
 
@@ -181,8 +181,7 @@ static int report(const struct options *opt, struct holds *h)
     (void)printf(_("recommended: lease %s (2 to 3 times the P99, rounded up), maximum hold %s\n"),
                  duration_text(lease, text[3], DURATION_TEXT),
                  duration_text(most, text[4], DURATION_TEXT));
-    (void)printf(_("what it costs: after a crash the next one gets the lock within %s\n"),
-                 text[3]);
+    (void)printf(_("what it costs: after a crash the next one gets the lock within %s\n"), text[3]);
     (void)printf(_("what it stands: Redis may be away for %s (with pawl run less its "
                    "grace); take more if yours is longer\n"),
                  duration_text(lease * 2 / 3, text[5], DURATION_TEXT));

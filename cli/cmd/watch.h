@@ -5,9 +5,9 @@
 #include "common/scan.h"
 
 enum watch_kind {
-    WATCH_HELD, /* was there when we began */
+    WATCH_HELD,    /* was there when we began */
     WATCH_GRANTED, /* free before */
-    WATCH_HANDED, /* another token, without having been seen free */
+    WATCH_HANDED,  /* another token, without having been seen free */
     WATCH_REVOKED,
     WATCH_GONE
 };

@@ -16,7 +16,7 @@ enum cli_exit {
     EXIT_LOST = 249,
     EXIT_MAX_HOLD = 250,
     EXIT_REFUSED = 251, /* the store, or the system, refused; nothing was done */
-    EXIT_UNKNOWN = 252 /* no answer: it may have been done */
+    EXIT_UNKNOWN = 252  /* no answer: it may have been done */
 };
 
 /* The exit code that goes with a result of the library. */

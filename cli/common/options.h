@@ -13,8 +13,8 @@
 struct options {
     const char *command; /* the subcommand's name, for messages */
     const char *url;
-    bool url_given; /* by --url */
-    unsigned given; /* bits of the other texts that were given by options */
+    bool url_given;     /* by --url */
+    unsigned given;     /* bits of the other texts that were given by options */
     const char *config; /* --config */
     const char *prefix;
     const char *username;

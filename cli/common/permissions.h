@@ -20,7 +20,7 @@ enum loss {
 extern const char *const loss_text[N_LOSSES];
 
 struct right {
-    const char *acl; /* "+pexpire" */
+    const char *acl;   /* "+pexpire" */
     const char *probe; /* a command on the probe key %s, for store_command(); NULL: not tried */
     enum loss loss;
 };

@@ -10,7 +10,7 @@ struct process {
     pid_t pid;
     pid_t parent;
     unsigned long long start; /* ticks since boot: tells a reused number */
-    char state; /* 'T': stopped, 't': by a debugger, 'Z': a zombie, ... */
+    char state;               /* 'T': stopped, 't': by a debugger, 'Z': a zombie, ... */
 };
 
 /* 0, or -1: there is no such process, or /proc does not show it. */

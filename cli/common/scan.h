@@ -22,9 +22,9 @@ struct scan {
     size_t n;
     size_t room;
     const struct scan_row **by_key; /* after the inspection: for scan_find() */
-    bool strings; /* short strings too: any of them may be a SETNX lock */
-    size_t most_keys; /* stop after about so many keys of any kind; 0: look at all */
-    bool cut; /* there were more */
+    bool strings;                   /* short strings too: any of them may be a SETNX lock */
+    size_t most_keys;               /* stop after about so many keys of any kind; 0: look at all */
+    bool cut;                       /* there were more */
 };
 
 /* The two connections that looking takes: one to find keys, one to inspect locks. */

@@ -198,12 +198,12 @@ static int take_page(struct scan *scan, struct store *s, const redisReply *keys,
             list[n++] = (struct candidate){ key, scan->strings ? NO_LOCK : MAYBE_HASH, false };
     }
     for (size_t i = 0; rc == 0 && i < sizeof steps / sizeof steps[0]; i++)
-        rc = ask_each(s, list, n, steps[i].state, steps[i].command, steps[i].cb, scan->strings,
-                      why, why_len);
+        rc = ask_each(s, list, n, steps[i].state, steps[i].command, steps[i].cb, scan->strings, why,
+                      why_len);
     for (size_t i = 0; rc == 0 && i < n; i++)
         if (list[i].state == IS_LOCK)
-            rc = add_row(scan, list[i].key->str + prefix_len,
-                         (size_t)list[i].key->len - prefix_len);
+            rc =
+                add_row(scan, list[i].key->str + prefix_len, (size_t)list[i].key->len - prefix_len);
     free(list);
     return rc;
 }

@@ -384,7 +384,8 @@ static int open_one(struct store *s, const struct options *o, const struct store
     s->reader = store_reader();
     if (s->reader == NULL)
         return PAWL_ENOMEM;
-    s->fd = a->unix_socket ? connect_unix(a, connect_timeout_ms) : connect_tcp(next, connect_timeout_ms);
+    s->fd = a->unix_socket ? connect_unix(a, connect_timeout_ms)
+                           : connect_tcp(next, connect_timeout_ms);
     if (s->fd < 0) {
         (void)snprintf(why, why_len, "%s%s%s: %s", a->host, a->port == NULL ? "" : ":",
                        a->port == NULL ? "" : a->port,
@@ -400,8 +401,7 @@ static bool is_replica(struct store *s)
 {
     redisReply *r = store_command(s, "ROLE");
     bool is = r != NULL && r->type == REDIS_REPLY_ARRAY && r->elements > 0 &&
-              r->element[0]->type == REDIS_REPLY_STRING &&
-              strcmp(r->element[0]->str, "slave") == 0;
+              r->element[0]->type == REDIS_REPLY_STRING && strcmp(r->element[0]->str, "slave") == 0;
 
     freeReplyObject(r);
     return is;

@@ -15,7 +15,7 @@ struct store_address {
     bool unix_socket;
     char *host; /* or the socket's path */
     char *port;
-    char *user; /* "": none */
+    char *user;     /* "": none */
     char *password; /* NULL: none */
     int db;
 };

@@ -15,11 +15,10 @@
 enum same {
     SAME_NOT,
     SAME_PROCESS, /* or two requests of one service */
-    SAME_OWNER /* or a process that the holder started and waits for, as pawl run does */
+    SAME_OWNER    /* or a process that the holder started and waits for, as pawl run does */
 };
 
-static enum same same_request(const struct pawl_lock_info *holder,
-                              const struct pawl_waiter_info *w)
+static enum same same_request(const struct pawl_lock_info *holder, const struct pawl_waiter_info *w)
 {
     if (strcmp(w->owner, holder->owner) == 0)
         return SAME_OWNER;
@@ -101,7 +100,7 @@ struct walk {
     enum same sure; /* what counts as the same request */
     const struct scan_row *path[PATH_MOST];
     size_t depth;
-    size_t cycle; /* where in the path it comes back to */
+    size_t cycle;                              /* where in the path it comes back to */
     const struct scan_row *longest[PATH_MOST]; /* of the ways without a cycle */
     size_t n_longest;
     bool *seen;

@@ -59,8 +59,8 @@ void doctor_find(struct doctor *d, enum level level, const char *id, const char 
         return;
     }
     colour = colour_ok(STDOUT_FILENO);
-    (void)printf("  %s%s%s: %s\n", colour ? levels[level].colour : "",
-                 text_get(levels[level].mark), colour ? "\033[0m" : "", text);
+    (void)printf("  %s%s%s: %s\n", colour ? levels[level].colour : "", text_get(levels[level].mark),
+                 colour ? "\033[0m" : "", text);
     if (advice != NULL && advice[0] != '\0')
         (void)printf("      -> %s\n", advice);
 }
@@ -116,10 +116,9 @@ static void tell_symptom(struct doctor *d)
     } symptoms[] = {
         { "stuck", N_("stuck: a lock that nobody gives back. Look below at: no expiry, a dead "
                       "process, a holder that hangs, a cycle, a process waiting for itself.") },
-        { "oversold",
-          N_("oversold: two were in at once, or a late one wrote. Look below at: lease "
-             "against the work, eviction, no AOF, failover, several owners; and at "
-             "the resource: does it claim by the fencing token?") },
+        { "oversold", N_("oversold: two were in at once, or a late one wrote. Look below at: lease "
+                         "against the work, eviction, no AOF, failover, several owners; and at "
+                         "the resource: does it claim by the fencing token?") },
         { "twice", N_("twice: the same request was done twice, one after the other. A lock does "
                       "not prevent that; a record of what is done, kept with the effect, does.") },
         { "never", N_("never: a waiter that is never granted. Look below at: the queue, a holder "

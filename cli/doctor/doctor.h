@@ -17,20 +17,20 @@ enum level {
     LEVEL_OK,
     LEVEL_INFO,
     LEVEL_QUESTION, /* no tool can see it */
-    LEVEL_REFUSED, /* not permitted here: nothing to conclude */
+    LEVEL_REFUSED,  /* not permitted here: nothing to conclude */
     LEVEL_WARN,
     LEVEL_FAIL
 };
 
 struct doctor {
     struct options *opt;
-    const char *key; /* NULL: none */
+    const char *key;     /* NULL: none */
     const char *symptom; /* NULL: none */
     bool production;
     bool read_only;
-    struct store *store; /* NULL: the server cannot be reached */
+    struct store *store;        /* NULL: the server cannot be reached */
     struct pawl_client *client; /* NULL: pawl cannot use it */
-    char *info; /* the text of INFO; "" if refused */
+    char *info;                 /* the text of INFO; "" if refused */
     json_t *findings;
     enum level worst;
     char first[2048]; /* the first finding of that level; or what is wrong with the lock */
@@ -57,10 +57,10 @@ int doctor_config(struct doctor *d, const char *name, char *value, size_t len);
 /* The parts. */
 void doctor_writes(struct doctor *d); /* does the server write? */
 void doctor_server(struct doctor *d); /* version, role, persistence, memory, clients */
-void doctor_speed(struct doctor *d); /* latency, slow scripts, clock */
+void doctor_speed(struct doctor *d);  /* latency, slow scripts, clock */
 void doctor_rights(struct doctor *d); /* tries every command on a probe key */
-void doctor_lock(struct doctor *d); /* key, owner, renewal, chain */
+void doctor_lock(struct doctor *d);   /* key, owner, renewal, chain */
 void doctor_chain(struct doctor *d, const struct pawl_lock_info *info); /* who waits for whom */
-void doctor_questions(struct doctor *d); /* what no tool can see */
+void doctor_questions(struct doctor *d);                                /* what no tool can see */
 
 #endif

@@ -46,14 +46,13 @@ static void look_at_expiry(struct doctor *d, const struct pawl_lock_info *info)
         (void)advice_command(d->opt, "run -n", d->key, command, sizeof command);
     else
         (void)advice_break(d->opt, d->key, info, "", command, sizeof command);
-    (void)snprintf(
-        advice, sizeof advice,
-        info->kind == PAWL_KIND_PAWL
-            ? _("somebody ran PERSIST; the next pawl client that asks for the lock sets "
-                "it right, as this does: %s -- true")
-            : _("find what writes it without an expiry (SETNX, or EXPIRE in a second "
-                "command). Once its holder is surely gone: %s"),
-        command);
+    (void)snprintf(advice, sizeof advice,
+                   info->kind == PAWL_KIND_PAWL
+                       ? _("somebody ran PERSIST; the next pawl client that asks for the lock sets "
+                           "it right, as this does: %s -- true")
+                       : _("find what writes it without an expiry (SETNX, or EXPIRE in a second "
+                           "command). Once its holder is surely gone: %s"),
+                   command);
     doctor_find(d, LEVEL_FAIL, "no-expiry", advice,
                 _("ALARM: '%s' has no expiry: if its holder is gone it stays for ever"), name);
 }
@@ -302,8 +301,7 @@ void doctor_lock(struct doctor *d)
     int rc = pawl_inspect(d->client, d->key, strlen(d->key), &info);
     char name[2 * NAME_TEXT];
 
-    (void)snprintf(name, sizeof name, "%s%s", d->opt->prefix == NULL ? "" : d->opt->prefix,
-                   d->key);
+    (void)snprintf(name, sizeof name, "%s%s", d->opt->prefix == NULL ? "" : d->opt->prefix, d->key);
     if (rc == PAWL_OK) {
         look_at_key(d, info);
         if (asks_for_two(d)) {

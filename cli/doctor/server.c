@@ -249,10 +249,9 @@ static void check_connects(struct doctor *d)
     long long seconds = doctor_info_number(d, "uptime_in_seconds") + 1;
 
     if (n > CONNECTS_LEAST && n / seconds > CONNECTS_A_SECOND)
-        doctor_find(
-            d, LEVEL_WARN, "connects",
-            _("one client per process, not per request: connecting costs more than a lock"),
-            _("%lld new connections a second since it started"), n / seconds);
+        doctor_find(d, LEVEL_WARN, "connects",
+                    _("one client per process, not per request: connecting costs more than a lock"),
+                    _("%lld new connections a second since it started"), n / seconds);
 }
 
 static void check_uptime(struct doctor *d)

@@ -28,7 +28,6 @@ int help_version(bool json)
         (void)printf("{\"pawl\":\"%s\",\"commit\":\"%s\",\"library\":\"%s\"}\n", PAWL_VERSION,
                      cli_commit, pawl_version());
     else
-        (void)printf("pawl %s (commit %s), libpawl %s\n", PAWL_VERSION, cli_commit,
-                     pawl_version());
+        (void)printf("pawl %s (commit %s), libpawl %s\n", PAWL_VERSION, cli_commit, pawl_version());
     return end_output(EXIT_OK);
 }

@@ -96,8 +96,7 @@ const char *advice_command(const struct options *o, const char *words, const cha
 }
 
 const char *advice_break(const struct options *o, const char *key,
-                         const struct pawl_lock_info *info, const char *more, char *buf,
-                         size_t len)
+                         const struct pawl_lock_info *info, const char *more, char *buf, size_t len)
 {
     /* Another client's lock has no token to go by, and cannot be revoked. */
     bool pawl = info->kind == PAWL_KIND_PAWL;

@@ -31,8 +31,7 @@ void text_init(void)
         value = getenv("LC_MESSAGES");
     if (!is_set(value))
         value = getenv("LANG");
-    if (!is_set(value) || strcmp(value, "C") == 0 || strcmp(value, "POSIX") == 0 ||
-        !is_utf8(value))
+    if (!is_set(value) || strcmp(value, "C") == 0 || strcmp(value, "POSIX") == 0 || !is_utf8(value))
         return;
     /* A list of languages overrides the locale, but not the locale C. Of it, the first that we
      * speak counts. */

@@ -179,9 +179,7 @@ const char *verdict_text(enum verdict verdict, const struct pawl_lock_info *info
 
 const char *info_kind(const struct pawl_lock_info *info)
 {
-    return info->kind == PAWL_KIND_PAWL   ? "pawl"
-           : info->kind == PAWL_KIND_HASH ? "hash"
-                                          : "string";
+    return info->kind == PAWL_KIND_PAWL ? "pawl" : info->kind == PAWL_KIND_HASH ? "hash" : "string";
 }
 
 const char *info_holder(const struct pawl_lock_info *info, char *buf, size_t len)

@@ -10,13 +10,13 @@
 
 /* Ordered by how much it matters. */
 enum verdict {
-    VERDICT_FINE, /* renewed in time, or fresh */
-    VERDICT_FOREIGN, /* another client's: nothing is known of its renewals */
-    VERDICT_ENDING, /* maximum hold near: nothing is renewed any more, and that is right */
-    VERDICT_REVOKED, /* goes when its holder has stopped, or the lease ends */
-    VERDICT_LATE, /* a renewal is due and has not come */
-    VERDICT_DEAD, /* its process is on this host and does not exist any more */
-    VERDICT_SHARED, /* several owners: a broken lock */
+    VERDICT_FINE,     /* renewed in time, or fresh */
+    VERDICT_FOREIGN,  /* another client's: nothing is known of its renewals */
+    VERDICT_ENDING,   /* maximum hold near: nothing is renewed any more, and that is right */
+    VERDICT_REVOKED,  /* goes when its holder has stopped, or the lease ends */
+    VERDICT_LATE,     /* a renewal is due and has not come */
+    VERDICT_DEAD,     /* its process is on this host and does not exist any more */
+    VERDICT_SHARED,   /* several owners: a broken lock */
     VERDICT_NO_EXPIRY /* never ends by itself */
 };
 

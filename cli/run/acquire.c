@@ -1,5 +1,5 @@
-/* The supervisor of pawl run until the lock is granted: whose owner to use, asking, being stopped and
- * going on, giving up. */
+/* The supervisor of pawl run until the lock is granted: whose owner to use, asking, being stopped
+ * and going on, giving up. */
 #include <string.h>
 
 #include "common/clock.h"
@@ -169,8 +169,7 @@ void supervisor_ask(struct supervisor *k)
     o.owner = k->owner;
     o.flags = PAWL_CONFIRM | (k->run->no_renew ? PAWL_NO_RENEW : 0u);
     k->state = SUPERVISOR_ASKING;
-    rc =
-        pawl_lock_acquire_async(k->client, k->run->key, k->run->key_len, &o, asked, k, &k->ask_id);
+    rc = pawl_lock_acquire_async(k->client, k->run->key, k->run->key_len, &o, asked, k, &k->ask_id);
     if (rc < 0)
         supervisor_finish(k, wait_failed(k, rc));
 }

@@ -20,7 +20,7 @@ struct front {
     pid_t supervisor; /* 0 once it has been waited for */
     int socket;
     int timer;
-    int parent; /* see struct run; -1 once it has ended */
+    int parent;    /* see struct run; -1 once it has ended */
     bool with_job; /* the job is in our process group */
 };
 
@@ -155,8 +155,8 @@ static void parent_ended(struct front *f)
     (void)kill(getpid(), SIGTERM);
 }
 
-/* The supervisor did not move the time on: it is frozen, or starved; or it said why it stops the job,
- * whose processes take long to end, or cannot be killed. The lease may pass on now. */
+/* The supervisor did not move the time on: it is frozen, or starved; or it said why it stops the
+ * job, whose processes take long to end, or cannot be killed. The lease may pass on now. */
 static void check_deadline(struct front *f)
 {
     int64_t at = atomic_load(&f->shared->kill_by_ns);

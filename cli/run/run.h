@@ -5,9 +5,9 @@
  *   supervisor  its child, in a process group of its own: holds the lock, is the job's parent.
  *   job     the command.
  *
- * Front and supervisor are both subreapers and watch each other over a socket: if the supervisor dies or
- * is frozen, the front stops the job's processes before the lease can pass on; if the front dies,
- * the supervisor stops them and gives the lock back. */
+ * Front and supervisor are both subreapers and watch each other over a socket: if the supervisor
+ * dies or is frozen, the front stops the job's processes before the lease can pass on; if the front
+ * dies, the supervisor stops them and gives the lock back. */
 #ifndef CLI_RUN_RUN_H
 #define CLI_RUN_RUN_H
 
@@ -53,23 +53,23 @@ int run_exit(const struct run *run, int code);
 
 /* What front and supervisor share in memory. Written by the supervisor, read by the front. */
 struct run_shared {
-    pid_t front; /* written before the supervisor starts */
-    unsigned long long since; /* so is this: what started before is no part of the job */
-    struct terminal terminal; /* and this */
+    pid_t front;                /* written before the supervisor starts */
+    unsigned long long since;   /* so is this: what started before is no part of the job */
+    struct terminal terminal;   /* and this */
     _Atomic int64_t kill_by_ns; /* CLOCK_BOOTTIME at which the job must be gone; 0: no job */
-    atomic_int exit_code; /* of the whole; -1: not known yet */
+    atomic_int exit_code;       /* of the whole; -1: not known yet */
     atomic_int stop_code; /* what it will be, once the supervisor stops the job; -1: it does not */
-    atomic_int ended_by; /* the signal that ended the job or the wait; 0: none */
+    atomic_int ended_by;  /* the signal that ended the job or the wait; 0: none */
     struct late_messages late;
 };
 
 /* One message on the socket between them. */
 enum run_word {
-    RUN_SIGNAL, /* front to supervisor: the signal value came; job_has_it */
+    RUN_SIGNAL,  /* front to supervisor: the signal value came; job_has_it */
     RUN_GOES_ON, /* front to supervisor: no longer stopped after RUN_STOPPED, or never was */
     RUN_STOPPED, /* supervisor to front: stop as well, by the signal value */
     RUN_STARTED, /* supervisor to front: the job is in your group */
-    RUN_TIME /* supervisor to front: kill_by_ns has come closer */
+    RUN_TIME     /* supervisor to front: kill_by_ns has come closer */
 };
 struct run_message {
     uint8_t word;
@@ -83,7 +83,7 @@ int front_run(const struct run *run, const struct signals *signals, pid_t superv
 
 /* The supervisor: the whole life of one hold. Returns the exit code. */
 int supervisor_run(const struct run *run, const struct signals *signals, struct given_fds *fds,
-               int socket, struct run_shared *shared);
+                   int socket, struct run_shared *shared);
 
 /* Environment of the job; NULL without memory. Freed with free(). @left_ms: until the job is told
  * to stop; PAWL_UNLIMITED: never. */
@@ -93,7 +93,7 @@ const char *job_outer_owner(const char *key);
 
 /* The job as its parent has it. */
 struct run_job {
-    pid_t pid; /* 0 before the start, and once it has been waited for */
+    pid_t pid;  /* 0 before the start, and once it has been waited for */
     int report; /* why it could not be executed, if so */
 };
 

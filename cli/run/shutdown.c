@@ -210,9 +210,8 @@ void supervisor_kill(struct supervisor *k)
     if (n < 0 && k->job.pid > 0)
         (void)kill(k->job.pid, SIGKILL);
     if (n != 0 && !k->told_stuck && boot_ns() > k->kill_ns + STUCK_NS) {
-        say(_(
-            "processes of the job do not end by KILL (another user's, or waiting for a disk), or "
-            "/proc does not show them; waiting for their end"));
+        say(_("processes of the job do not end by KILL (another user's, or waiting for a disk), or "
+              "/proc does not show them; waiting for their end"));
         k->told_stuck = true;
     }
 }

@@ -1,5 +1,5 @@
-/* The supervisor of pawl run: starts the job once the lock is granted, passes signals to it, and gives
- * the lock back when all of the job's processes are gone. */
+/* The supervisor of pawl run: starts the job once the lock is granted, passes signals to it, and
+ * gives the lock back when all of the job's processes are gone. */
 #include "run/supervisor.h"
 
 #include <errno.h>
@@ -140,11 +140,13 @@ static void reap(struct supervisor *k)
             job_ended(k, status);
         }
     }
-    if (k->state != SUPERVISOR_RUNNING && k->state != SUPERVISOR_STOPPING && k->state != SUPERVISOR_LINGERING)
+    if (k->state != SUPERVISOR_RUNNING && k->state != SUPERVISOR_STOPPING &&
+        k->state != SUPERVISOR_LINGERING)
         return;
     if (pid < 0 && errno == ECHILD)
         supervisor_release(k);
-    else if (k->job.pid == 0 && k->state == SUPERVISOR_RUNNING && k->run->leftover == LEFTOVER_LEAVE)
+    else if (k->job.pid == 0 && k->state == SUPERVISOR_RUNNING &&
+             k->run->leftover == LEFTOVER_LEAVE)
         supervisor_release(k);
     else if (k->job.pid == 0 && k->state == SUPERVISOR_RUNNING)
         supervisor_linger(k);
@@ -326,17 +328,17 @@ static int open_all(struct supervisor *k)
 }
 
 int supervisor_run(const struct run *run, const struct signals *signals, struct given_fds *fds,
-               int socket, struct run_shared *shared)
+                   int socket, struct run_shared *shared)
 {
     struct supervisor k = { .run = run,
-                        .signals = signals,
-                        .fds = fds,
-                        .shared = shared,
-                        .socket = socket,
-                        .shell = -1,
-                        .timer = -1,
-                        .state = SUPERVISOR_PAUSED,
-                        .code = -1 };
+                            .signals = signals,
+                            .fds = fds,
+                            .shared = shared,
+                            .socket = socket,
+                            .shell = -1,
+                            .timer = -1,
+                            .state = SUPERVISOR_PAUSED,
+                            .code = -1 };
     int code = open_all(&k);
 
     if (code != 0) {

@@ -1,16 +1,16 @@
-/* The supervisor's state, shared by run_supervisor.c (what happens), run_ask.c (until the lock is granted)
- * and run_stop.c (ending the job). */
+/* The supervisor's state, shared by run_supervisor.c (what happens), run_ask.c (until the lock is
+ * granted) and run_stop.c (ending the job). */
 #ifndef CLI_RUN_SUPERVISOR_H
 #define CLI_RUN_SUPERVISOR_H
 
 #include "run/run.h"
 
 enum supervisor_state {
-    SUPERVISOR_LOOKING, /* does the owner of a pawl run around this one hold the lock? */
-    SUPERVISOR_ASKING, /* an acquire is under way */
-    SUPERVISOR_PAUSED, /* stopped while waiting: out of the queue until continued */
-    SUPERVISOR_RUNNING, /* the job runs */
-    SUPERVISOR_STOPPING, /* lost, maximum hold, or no front: TERM was sent, KILL follows */
+    SUPERVISOR_LOOKING,   /* does the owner of a pawl run around this one hold the lock? */
+    SUPERVISOR_ASKING,    /* an acquire is under way */
+    SUPERVISOR_PAUSED,    /* stopped while waiting: out of the queue until continued */
+    SUPERVISOR_RUNNING,   /* the job runs */
+    SUPERVISOR_STOPPING,  /* lost, maximum hold, or no front: TERM was sent, KILL follows */
     SUPERVISOR_LINGERING, /* the job has ended, processes that it started have not */
     SUPERVISOR_RELEASING, /* all are gone; the release is under way */
     SUPERVISOR_DONE
@@ -30,23 +30,23 @@ struct supervisor {
     struct pawl_lock *lock;
     struct pawl_owner *owner; /* NULL: to be found out by LOOKING */
     enum supervisor_state state;
-    uint64_t ask_id; /* 0: no acquire is under way */
+    uint64_t ask_id;  /* 0: no acquire is under way */
     int64_t asked_ns; /* the first ask: being stopped does not prolong the wait limit */
     int64_t again_ns; /* LOOKING: when to try again, or to give up. 0: not now */
     bool told_busy;
-    bool paused; /* the front is stopped, or asked to be */
+    bool paused;  /* the front is stopped, or asked to be */
     int ended_by; /* signal that ended the wait or the job; 0: none */
     struct run_job job;
-    int job_code; /* its exit code, 128 + n for a signal */
-    int code; /* exit code of the whole; -1: the job's */
-    bool given_back; /* the store has confirmed the release: nothing is left to do */
-    int64_t valid_ns; /* until when the lock is certainly ours, as last seen */
-    int64_t span_ns; /* the most that was ever left of it: near the lease, or less for a
-                             moment after a handoff, which gives a short claim first */
-    bool asked_why; /* the renewal is late, and the store was asked something to learn why */
+    int job_code;       /* its exit code, 128 + n for a signal */
+    int code;           /* exit code of the whole; -1: the job's */
+    bool given_back;    /* the store has confirmed the release: nothing is left to do */
+    int64_t valid_ns;   /* until when the lock is certainly ours, as last seen */
+    int64_t span_ns;    /* the most that was ever left of it: near the lease, or less for a
+                                moment after a handoff, which gives a short claim first */
+    bool asked_why;     /* the renewal is late, and the store was asked something to learn why */
     char why_late[256]; /* what came of it; "": nothing, or no failure */
-    int64_t term_ns; /* in LINGERING: until when they may end by themselves; 0: TERM was sent */
-    int64_t kill_ns; /* in STOPPING and LINGERING: when KILL follows */
+    int64_t term_ns;    /* in LINGERING: until when they may end by themselves; 0: TERM was sent */
+    int64_t kill_ns;    /* in STOPPING and LINGERING: when KILL follows */
     bool told_stuck;
 };
 

@@ -26,8 +26,8 @@ struct app {
     struct submit *submits; /* every submission that is not finished */
     size_t n_submits;
     size_t n_waiting; /* of these, before their grant */
-    size_t n_held; /* and inside the protected section */
-    size_t n_jobs; /* other database jobs and probes that are under way */
+    size_t n_held;    /* and inside the protected section */
+    size_t n_jobs;    /* other database jobs and probes that are under way */
     int stopping;
 };
 

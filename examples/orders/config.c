@@ -21,14 +21,13 @@ struct setting {
     const char *name;
     enum kind kind;
     size_t offset;
-    size_t size; /* of a text */
+    size_t size;      /* of a text */
     int64_t min, max; /* of a number */
     const char *initial;
     const char *help;
 };
 
-#define TEXT_AT(field)                                                                            \
-    TEXT, offsetof(struct config, field), sizeof((struct config *)0)->field, 0, 0
+#define TEXT_AT(field) TEXT, offsetof(struct config, field), sizeof((struct config *)0)->field, 0, 0
 #define NUMBER_AT(field, min, max) NUMBER, offsetof(struct config, field), 0, min, max
 #define FLAG_AT(field) FLAG, offsetof(struct config, field), 0, 0, 1
 
@@ -59,8 +58,7 @@ static const struct setting settings[] = {
     { "lease-ms", NUMBER_AT(lease_ms, 100, 3600000), "30000", "lease of the lock" },
     { "wait-ms", NUMBER_AT(wait_ms, 0, 600000), "5000", "how long a request waits for its lock" },
     { "max-hold-ms", NUMBER_AT(max_hold_ms, 100, 86400000), "180000", "longest hold of the lock" },
-    { "grace-ms", NUMBER_AT(grace_ms, 0, 60000), "5000",
-      "time to stop in after the longest hold" },
+    { "grace-ms", NUMBER_AT(grace_ms, 0, 60000), "5000", "time to stop in after the longest hold" },
     { "expected-hold-ms", NUMBER_AT(expected_hold_ms, 1, 3600000), "1000",
       "99 of 100 holds are shorter; longer ones are counted" },
     { "request-ms", NUMBER_AT(request_ms, 100, 600000), "10000",
@@ -70,8 +68,7 @@ static const struct setting settings[] = {
     { "max-header", NUMBER_AT(max_header, 256, 65536), "16384",
       "bytes of request line and header" },
     { "max-body", NUMBER_AT(max_body, 256, 1048576), "65536", "bytes of a body" },
-    { "max-connections", NUMBER_AT(max_connections, 1, 1000000), "10000",
-      "connections at a time" },
+    { "max-connections", NUMBER_AT(max_connections, 1, 1000000), "10000", "connections at a time" },
     { "log-level", TEXT_AT(log_level), "info", "error, warn, info or debug" },
     { "log-file", TEXT_AT(log_file), "", "appended to; stderr without it" },
     { "no-lock", FLAG_AT(no_lock), "0", "take no lock, keep the database's guards (benchmark)" },
@@ -158,11 +155,10 @@ static int set_value(struct config *config, size_t i, const char *value, enum so
     if (rc == 0)
         return 0;
     if (s->kind == TEXT)
-        fprintf(err, "pawl-orders: %s (%s): longer than %zu bytes\n", s->name,
-                source_names[source], s->size - 1);
+        fprintf(err, "pawl-orders: %s (%s): longer than %zu bytes\n", s->name, source_names[source],
+                s->size - 1);
     else if (s->kind == STOCK)
-        fprintf(err, "pawl-orders: stock (%s): \"%s\" is not SKU=N\n", source_names[source],
-                value);
+        fprintf(err, "pawl-orders: stock (%s): \"%s\" is not SKU=N\n", source_names[source], value);
     else
         fprintf(err, "pawl-orders: %s (%s): \"%s\" is not a number from %lld to %lld\n", s->name,
                 source_names[source], value, (long long)s->min, (long long)s->max);
@@ -442,9 +438,8 @@ void config_print(const struct config *config, FILE *out)
         if (s->kind == TEXT)
             snprintf(text, sizeof text, "%s", (const char *)config + s->offset);
         else
-            snprintf(
-                text, sizeof text, "%lld",
-                (long long)*(const int64_t *)(const void *)((const char *)config + s->offset));
+            snprintf(text, sizeof text, "%lld",
+                     (long long)*(const int64_t *)(const void *)((const char *)config + s->offset));
         if (strcmp(s->name, "url") == 0)
             (void)pawl_url_redact(config->url, text, sizeof text);
         if (strcmp(s->name, "db") == 0 && strncmp(text, "sqlite:", 7) != 0 &&

@@ -27,7 +27,7 @@ struct config {
     char ca_file[CONFIG_TEXT_MAX];
     char cert_file[CONFIG_TEXT_MAX];
     char key_file[CONFIG_TEXT_MAX];
-    int64_t port; /* shared by all instances of a host; 0: any free one */
+    int64_t port;     /* shared by all instances of a host; 0: any free one */
     int64_t own_port; /* this instance alone; 0: any free one; CONFIG_NO_PORT: none */
     int64_t work_ms;
     int64_t lease_ms;
@@ -36,7 +36,7 @@ struct config {
     int64_t grace_ms;
     int64_t db_busy_ms;
     int64_t request_ms; /* for header and body together */
-    int64_t idle_ms; /* between two requests of a connection */
+    int64_t idle_ms;    /* between two requests of a connection */
     int64_t max_header;
     int64_t max_body;
     int64_t max_connections;

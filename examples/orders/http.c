@@ -223,8 +223,7 @@ void http_reply(struct web *web, int status, const char *type, const char *text,
     struct http_conn *conn = web->conn;
     struct evkeyvalq *headers;
 
-    http->settings.answered(http->settings.arg, web->route, status,
-                            clock_run_us() - web->began_us);
+    http->settings.answered(http->settings.arg, web->route, status, clock_run_us() - web->began_us);
     log_line(LOG_DEBUG, "answered %s %s status=%d request=%s", web->method, web->path, status,
              web->request_id);
     if (conn != NULL) {

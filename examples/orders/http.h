@@ -45,8 +45,7 @@ struct http_settings {
     void *arg;
 };
 
-int http_new(struct event_base *base, const struct http_settings *settings,
-             struct http **ret_http);
+int http_new(struct event_base *base, const struct http_settings *settings, struct http **ret_http);
 
 /* Listen. @shared: other processes may listen on the same port too (SO_REUSEPORT).
  * Returns the port, or -1 with errno set. */

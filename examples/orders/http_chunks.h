@@ -9,10 +9,10 @@
 /* All zero but for @most: before the first byte. */
 struct http_chunks {
     enum { CHUNK_SIZE, CHUNK_DATA, CHUNK_LINE_END, CHUNK_LAST_LINE } part;
-    int n_chars; /* of the line or line end so far */
-    int64_t left; /* of the chunk's data */
+    int n_chars;   /* of the line or line end so far */
+    int64_t left;  /* of the chunk's data */
     int64_t total; /* bytes of data announced so far */
-    int64_t most; /* so many may be */
+    int64_t most;  /* so many may be */
 };
 
 /* Look at the next bytes. 1: the body ends after *ret_used of them; 0: it goes on; -1: this is no

@@ -13,17 +13,17 @@ struct http_conn {
     struct http *http;
     struct http_conn *next, *prev;
     struct http_conn *next_new; /* accepted, and evhttp has not yet told us its descriptor */
-    struct bufferevent *bev; /* borrowed from evhttp until on_close() */
+    struct bufferevent *bev;    /* borrowed from evhttp until on_close() */
     int fd;
     struct http_scan scan;
-    struct web *web; /* the request that waits for its answer */
-    int busy; /* from the whole request to its sent answer */
-    struct event *watch; /* sees a hang-up while it is served */
+    struct web *web;       /* the request that waits for its answer */
+    int busy;              /* from the whole request to its sent answer */
+    struct event *watch;   /* sees a hang-up while it is served */
     int64_t first_byte_us; /* of the request that is arriving; 0: none is */
     int64_t idle_since_us;
-    int complete; /* the scanner saw the request's end; evhttp hands it over next */
+    int complete;  /* the scanner saw the request's end; evhttp hands it over next */
     int pipelined; /* more bytes came behind it: answer and close */
-    int dead; /* refused: what still comes is thrown away */
+    int dead;      /* refused: what still comes is thrown away */
     int64_t dead_us;
 };
 
@@ -37,11 +37,11 @@ struct http {
     struct http_conn *first_new;
     struct http_conn **by_fd;
     size_t n_by_fd;
-    size_t n_conns; /* accepted and not yet closed */
+    size_t n_conns;   /* accepted and not yet closed */
     size_t n_settled; /* of these, known to us with their descriptor */
     int stopping;
     struct evhttp_bound_socket *sockets[4]; /* two ports, each perhaps on two addresses */
-    int ports[4]; /* of these sockets */
+    int ports[4];                           /* of these sockets */
     size_t n_sockets;
     int own_port; /* the one that no other process shares; 0: there is none */
 };

@@ -291,8 +291,7 @@ static int check_head(struct http_scan *scan)
 
         if (n_lines > MAX_HEADER_LINES)
             return refuse(scan, PROBLEM_HEADER_LARGE, "more than %d lines", MAX_HEADER_LINES);
-        rc =
-            n_lines++ == 0 ? check_request_line(scan, line, &f) : check_field_line(scan, line, &f);
+        rc = n_lines++ == 0 ? check_request_line(scan, line, &f) : check_field_line(scan, line, &f);
         p = cr + 2;
     }
     return rc < 0 ? rc : check_framing(scan, &f);
@@ -306,8 +305,7 @@ static int take_head_byte(struct http_scan *scan, char c)
     int after_cr = n > 0 && head[n - 1] == '\r';
 
     if (n == scan->max_header)
-        return refuse(scan,
-                      memchr(head, '\n', n) == NULL ? PROBLEM_URI_LONG : PROBLEM_HEADER_LARGE,
+        return refuse(scan, memchr(head, '\n', n) == NULL ? PROBLEM_URI_LONG : PROBLEM_HEADER_LARGE,
                       "more than %zu bytes (max-header)", n);
     if (after_cr != (c == '\n') || (n == 0 && c == '\r'))
         return refuse(scan, PROBLEM_BAD_REQUEST, "lines end in CR LF");

@@ -15,8 +15,8 @@
 #define HTTP_SCAN_DETAIL_MAX 160
 
 enum http_scan_answer {
-    SCAN_MORE, /* the request is not complete */
-    SCAN_DONE, /* it is; what follows belongs to the next one */
+    SCAN_MORE,   /* the request is not complete */
+    SCAN_DONE,   /* it is; what follows belongs to the next one */
     SCAN_REFUSED /* see problem and detail */
 };
 

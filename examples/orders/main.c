@@ -25,7 +25,7 @@
 struct run {
     struct app app;
     struct event *signals[3], *end_check;
-    int64_t idle_us; /* since when nothing is left to finish; 0: something is */
+    int64_t idle_us;  /* since when nothing is left to finish; 0: something is */
     int64_t asked_us; /* when the first signal came; 0: none has */
     int stock_failed;
 };
@@ -186,8 +186,8 @@ static int listen_to_signals(struct run *run)
     size_t i;
 
     for (i = 0; i < sizeof numbers / sizeof numbers[0]; i++) {
-        ignored = numbers[i] == SIGHUP && sigaction(SIGHUP, NULL, &now) == 0 &&
-                  now.sa_handler == SIG_IGN;
+        ignored =
+            numbers[i] == SIGHUP && sigaction(SIGHUP, NULL, &now) == 0 && now.sa_handler == SIG_IGN;
         run_it = numbers[i] == SIGHUP && is_for_log(&run->app.config, ignored) ? on_moved_log
                                                                                : on_signal;
         if (ignored && run_it == on_signal)
@@ -259,8 +259,8 @@ static int open_parts(struct run *run)
         fprintf(stderr, "pawl-orders: no event loop: %s\n", strerror(errno));
         return -1;
     }
-    if (store_open(c->db, c->db_busy_ms, strcmp(c->db_sync, "full") == 0, app->mailbox,
-                   &app->store, why) < 0) {
+    if (store_open(c->db, c->db_busy_ms, strcmp(c->db_sync, "full") == 0, app->mailbox, &app->store,
+                   why) < 0) {
         fprintf(stderr, "pawl-orders: db: %s\n", why);
         return -1;
     }
@@ -377,8 +377,7 @@ static int serve(struct run *run)
     sigaction(SIGPIPE, &ignore, NULL);
     sigaction(SIGXFSZ, &ignore, NULL);
     fit_limits(&app->config);
-    if (log_open(app->config.log_file, app->config.instance, level_of(app->config.log_level)) <
-        0) {
+    if (log_open(app->config.log_file, app->config.instance, level_of(app->config.log_level)) < 0) {
         fprintf(stderr, "pawl-orders: log-file %s: %s\n", app->config.log_file, strerror(errno));
         return status;
     }

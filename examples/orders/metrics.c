@@ -98,11 +98,9 @@ static void print_own(const struct app *app, FILE *out)
     head(out, "pawl_orders_http_answers_total", "counter", "Answers by route and status.");
     for (i = 0; i < m->n_answers; i++)
         fprintf(out, "pawl_orders_http_answers_total{route=\"%s\",status=\"%d\"} %llu\n",
-                m->answers[i].route, m->answers[i].status,
-                (unsigned long long)m->answers[i].count);
+                m->answers[i].route, m->answers[i].status, (unsigned long long)m->answers[i].count);
     head(out, "pawl_orders_submits_total", "counter", "Submissions by outcome.");
-    fprintf(out, "pawl_orders_submits_total{outcome=\"made\"} %llu\n",
-            (unsigned long long)m->made);
+    fprintf(out, "pawl_orders_submits_total{outcome=\"made\"} %llu\n", (unsigned long long)m->made);
     fprintf(out, "pawl_orders_submits_total{outcome=\"duplicate\"} %llu\n",
             (unsigned long long)m->repeated);
     /* Also those that never came: of a series that begins with 1, increase() sees no increase. */

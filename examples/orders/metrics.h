@@ -27,7 +27,7 @@ struct metrics {
     } answers[METRICS_ROUTES * 8];
     size_t n_answers;
     uint64_t outcome[N_PROBLEMS]; /* of submissions, refused */
-    uint64_t made, repeated; /* of submissions, 200 */
+    uint64_t made, repeated;      /* of submissions, 200 */
     uint64_t hangups_waiting, hangups_held;
     uint64_t holds_past_expected;
     struct metrics_hist request, wait, hold, transaction;

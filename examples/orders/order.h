@@ -17,8 +17,8 @@ struct order {
     char sku[ORDER_ID_MAX + 1];
     int quantity;
     /* Known once it is made: */
-    int64_t token; /* fencing token under which it was written; 0 without a lock */
-    int64_t created_us; /* wall clock */
+    int64_t token;         /* fencing token under which it was written; 0 without a lock */
+    int64_t created_us;    /* wall clock */
     char instance[64 + 1]; /* who wrote it */
 };
 
@@ -27,7 +27,7 @@ struct order {
 /* What is wrong with a body. */
 struct order_fault {
     enum problem problem;
-    char field[ORDER_ID_MAX + 1]; /* "": none in particular */
+    char field[ORDER_ID_MAX + 1];  /* "": none in particular */
     char detail[ORDER_DETAIL_MAX]; /* the value and its rule */
 };
 

@@ -17,7 +17,7 @@ struct file_id {
 struct sqlite_file {
     sqlite3 *db;
     int64_t busy_ms;
-    int64_t asked_us; /* since when the job at hand waits */
+    int64_t asked_us;   /* since when the job at hand waits */
     int64_t written_us; /* when this connection last got through to write */
     int broken;
     struct file_id ids[3]; /* FILE, FILE-wal and FILE-shm, as they were opened */

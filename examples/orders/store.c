@@ -88,8 +88,8 @@ static void tell_outage(struct store *store, const struct store_job *job)
 
     if (store->was_down ? !wrote : !down)
         return;
-    log_line(down ? LOG_ERROR : LOG_INFO, "database %s%s%s", down ? "down" : "up",
-             down ? ": " : "", down ? job->why : "");
+    log_line(down ? LOG_ERROR : LOG_INFO, "database %s%s%s", down ? "down" : "up", down ? ": " : "",
+             down ? job->why : "");
     store->was_down = down;
 }
 

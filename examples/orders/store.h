@@ -15,12 +15,12 @@
 enum store_result {
     STORE_OK = 0,
     STORE_DUPLICATE, /* the same order from the same user is there already */
-    STORE_CONFLICT, /* the order id is taken by another user or content */
+    STORE_CONFLICT,  /* the order id is taken by another user or content */
     STORE_SOLD_OUT,
     STORE_NO_SKU,
     STORE_NOT_FOUND,
     STORE_STALE, /* a newer holder has claimed the order: nothing was written */
-    STORE_LOST, /* the caller's own check said stop before the commit: rolled back */
+    STORE_LOST,  /* the caller's own check said stop before the commit: rolled back */
     STORE_EDOWN = -1,
     STORE_EINDETERMINATE = -2 /* the commit failed so late that it may stand all the same */
 };
@@ -47,8 +47,8 @@ struct store_settings {
 };
 
 /* All of it runs on the worker thread only and may block. SOLD_OUT and NO_SKU come with a sentence
- * in @why, and so do failures: STORE_EDOWN, or from submit() STORE_EINDETERMINATE. A connection that
- * is_broken() then is closed, and opened anew for the next job. */
+ * in @why, and so do failures: STORE_EDOWN, or from submit() STORE_EINDETERMINATE. A connection
+ * that is_broken() then is closed, and opened anew for the next job. */
 struct store_driver {
     const char *scheme;
     /* @create    1 the first time: an absent database is made. Later 0: a database that went away

@@ -79,8 +79,7 @@ static int run(struct store_conn *conn, enum statement which)
     return sqlite3_changes(conn->file.db);
 }
 
-static int run_fence(struct store_conn *conn, enum statement which,
-                     const struct store_claim *claim)
+static int run_fence(struct store_conn *conn, enum statement which, const struct store_claim *claim)
 {
     sqlite3_stmt *s = conn->statements[which];
 
@@ -246,8 +245,8 @@ static int may_stand(struct store_conn *conn)
     return conn->file.broken && code != SQLITE_IOERR_WRITE && code != SQLITE_READONLY;
 }
 
-static int try_submit(struct store_conn *conn, const struct store_claim *claim,
-                      struct order *order, char *why)
+static int try_submit(struct store_conn *conn, const struct store_claim *claim, struct order *order,
+                      char *why)
 {
     int rc;
 

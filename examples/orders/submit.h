@@ -22,7 +22,7 @@ struct submit {
     uint64_t acquire_id;
     int is_held;
     int client_gone;
-    enum problem refusal; /* while LOOKING: why there is no lock */
+    enum problem refusal;       /* while LOOKING: why there is no lock */
     const char *refusal_detail; /* static, or NULL */
     int64_t asked_us, granted_us;
     struct event *timer;

@@ -13,8 +13,7 @@ static const struct {
     const char *name;
     unsigned next;
 } states[N_STATES] = {
-    [LOCKING] = { "locking",
-                  TO(LOOKING) | TO(ENTERING) | TO(READING) | TO(WORKING) | TO(LEAVING) },
+    [LOCKING] = { "locking", TO(LOOKING) | TO(ENTERING) | TO(READING) | TO(WORKING) | TO(LEAVING) },
     [LOOKING] = { "looking", TO(LEAVING) },
     [ENTERING] = { "entering", TO(LOOKING) | TO(WORKING) | TO(LEAVING) },
     [READING] = { "reading", TO(WORKING) | TO(LEAVING) },
@@ -169,8 +168,7 @@ void submit_refuse_lost(struct submit *s)
 /* On the loop, after the callback thread's notice. */
 void submit_on_loss(struct mail *mail)
 {
-    struct submit *s =
-        (struct submit *)(void *)((char *)mail - offsetof(struct submit, loss_mail));
+    struct submit *s = (struct submit *)(void *)((char *)mail - offsetof(struct submit, loss_mail));
     int loss = atomic_load(&s->loss);
 
     log_line(LOG_WARN, "lock order=%s owner=%s state=%s result=%s", s->order.order_id,

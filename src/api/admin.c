@@ -177,8 +177,8 @@ static int make_force(struct pawl_client *client, const void *key, size_t key_le
     int rc;
 
     if ((flags & ~(PAWL_FORCE_NOW | PAWL_FORCE_FOREIGN)) != 0)
-        return pawli_fail(
-            PAWL_EINVAL, "flags=%#x: only PAWL_FORCE_NOW and PAWL_FORCE_FOREIGN are valid", flags);
+        return pawli_fail(PAWL_EINVAL,
+                          "flags=%#x: only PAWL_FORCE_NOW and PAWL_FORCE_FOREIGN are valid", flags);
     rc = make_for_key(client, key, key_len, PAWLI_OP_FORCE, kind, ret_simple);
     if (rc < 0)
         return rc;
@@ -278,8 +278,7 @@ static int make_claim(struct pawl_lock *lock, const void *resource, size_t len, 
 
     if (rc != 0)
         return rc;
-    rc =
-        pawli_claim_key_new(lock->client->opts.prefix, resource, len, detail, sizeof detail, &key);
+    rc = pawli_claim_key_new(lock->client->opts.prefix, resource, len, detail, sizeof detail, &key);
     if (rc < 0)
         return pawli_fail_text(rc, detail);
     if (key->name_len == lock->key->name_len &&

@@ -221,7 +221,8 @@ static void closing_start(struct pawli_task *task)
 static void give_back(struct pawl_client *client)
 {
     struct pawli_operation *closing = client->close_call;
-    int64_t limit_ns = pawli_loop_now_ns(client->loop) + client->opts.release_timeout_ms * PAWLI_NS_PER_MS;
+    int64_t limit_ns =
+        pawli_loop_now_ns(client->loop) + client->opts.release_timeout_ms * PAWLI_NS_PER_MS;
 
     client->close_call = NULL;
     /* Cannot fail: sem_init() refuses only values that are too large. */

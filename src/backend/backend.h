@@ -14,17 +14,18 @@
 #include "util/random.h"
 
 enum pawli_op {
-    PAWLI_OP_ACQUIRE,     /* key owner hold_id lease_ms max_lifetime_ms floor who; to queue: subscriber entry
-                             ticket; flags (PAWLI_BARGE) */
-    PAWLI_OP_RENEW,       /* renewals n_renewals */
-    PAWLI_OP_HEARTBEAT,       /* key floor subscriber checks n_checks: waiters of this client in the queue */
-    PAWLI_OP_RELEASE,     /* key owner hold_id tombstone floor subscriber */
-    PAWLI_OP_CANCEL,      /* as RELEASE, for a wait that ended, with its entry if it was queued */
-    PAWLI_OP_EXTEND,      /* key owner hold_id token lease_ms */
-    PAWLI_OP_INSPECT,     /* key */
-    PAWLI_OP_FORCE,       /* key token (0: any) flags (PAWL_FORCE_...) */
-    PAWLI_OP_CLAIM,       /* key (a claim key) owner token */
-    PAWLI_OP_SET_IF       /* key (a claim key), owner token value value_len */
+    PAWLI_OP_ACQUIRE, /* key owner hold_id lease_ms max_lifetime_ms floor who; to queue: subscriber
+                         entry ticket; flags (PAWLI_BARGE) */
+    PAWLI_OP_RENEW,   /* renewals n_renewals */
+    PAWLI_OP_HEARTBEAT, /* key floor subscriber checks n_checks: waiters of this client in the queue
+                         */
+    PAWLI_OP_RELEASE,   /* key owner hold_id tombstone floor subscriber */
+    PAWLI_OP_CANCEL,    /* as RELEASE, for a wait that ended, with its entry if it was queued */
+    PAWLI_OP_EXTEND,    /* key owner hold_id token lease_ms */
+    PAWLI_OP_INSPECT,   /* key */
+    PAWLI_OP_FORCE,     /* key token (0: any) flags (PAWL_FORCE_...) */
+    PAWLI_OP_CLAIM,     /* key (a claim key) owner token */
+    PAWLI_OP_SET_IF     /* key (a claim key), owner token value value_len */
 };
 
 /* One lock of a RENEW batch. */
@@ -33,7 +34,7 @@ struct pawli_renewal {
     const char *owner;
     uint64_t token;
     int64_t lease_ms;
-    void *arg;       /* the engine's */
+    void *arg; /* the engine's */
     /* answer: code 0 (renewed, ttl_ms), PAWL_LOST_TAKEN, PAWL_LOST_REVOKED */
     int code;
     int64_t ttl_ms;
@@ -46,7 +47,7 @@ struct pawli_check {
     const char *entry;
     size_t entry_len;
     int64_t lease_ms;
-    void *arg;      /* the engine's */
+    void *arg; /* the engine's */
     /* answer: PAWLI_QUEUED, 0 (granted, now with the whole lease: token), FREE (neither) */
     int code;
     uint64_t token;
@@ -56,9 +57,9 @@ struct pawli_check {
 #define PAWLI_BARGE 1u
 
 /* Codes in answers. ACQUIRE: 0 (token, count, ttl_ms, end_ms), BUSY (ttl_ms, and the ticket for
- * when it queues later), PAWLI_QUEUED (ttl_ms, ticket), EQUEUEFULL, EDEADLINE, EWRONGTYPE, NOT_OWNER
- * (a tombstone refused it), failures. CHECK: 0 (ttl_ms of the lock, -2: free; head: the next turn
- * is ours). RELEASE, CANCEL: 0 (free), STILL_HELD (count), NOT_OWNER, failures. EXTEND: 0
+ * when it queues later), PAWLI_QUEUED (ttl_ms, ticket), EQUEUEFULL, EDEADLINE, EWRONGTYPE,
+ * NOT_OWNER (a tombstone refused it), failures. CHECK: 0 (ttl_ms of the lock, -2: free; head: the
+ * next turn is ours). RELEASE, CANCEL: 0 (free), STILL_HELD (count), NOT_OWNER, failures. EXTEND: 0
  * (ttl_ms), NOT_OWNER, LOST_REVOKED. INSPECT: 0 (info), FREE.
  * FORCE: 0, FREE, NOT_OWNER. CLAIM, SET_IF: 0, STALE. */
 struct pawli_reply {
@@ -87,15 +88,15 @@ struct pawli_request {
     const char *hold_id; /* 32 hex digits; a secret */
     const char *who;     /* "host pid start boot" for operators */
     int64_t lease_ms;
-    int64_t max_lifetime_ms;     /* maximum hold from the grant; 0: none */
+    int64_t max_lifetime_ms; /* maximum hold from the grant; 0: none */
     uint64_t token;
     uint64_t floor;
     const void *value;
     size_t value_len;
-    const char *subscriber;   /* NULL: none */
-    const char *entry;   /* what stands in the queue; NULL: nothing does */
+    const char *subscriber; /* NULL: none */
+    const char *entry;      /* what stands in the queue; NULL: nothing does */
     size_t entry_len;
-    uint64_t ticket;     /* a place to be taken again; 0: a new one */
+    uint64_t ticket; /* a place to be taken again; 0: a new one */
     struct pawli_renewal *renewals;
     size_t n_renewals;
     struct pawli_check *checks;
@@ -105,13 +106,13 @@ struct pawli_request {
     void (*done)(struct pawli_request *req);
 
     /* filled in by the backend before done */
-    int64_t sent_ns; /* of the last attempt, before its bytes entered any buffer of ours */
+    int64_t sent_ns;   /* of the last attempt, before its bytes entered any buffer of ours */
     int64_t server_us; /* server time in the answer; 0: none */
     struct pawli_reply answer;
 
     /* the backend's own */
     struct pawli_list link;
-    uint64_t frame_end;   /* stream offset after its last byte */
+    uint64_t frame_end; /* stream offset after its last byte */
     int64_t deadline_ns;
     int stage;
 };
@@ -156,8 +157,8 @@ struct pawli_backend {
     /* Begin to connect; from then on the node reconnects by itself. On the loop. */
     void (*start)(struct pawli_node *node);
 
-    /* Send @req, or keep it while a connection attempt is under way (at most connect_timeout_ms), or
-     * answer with the reason why the store cannot be used. On the loop. Several submits of one
+    /* Send @req, or keep it while a connection attempt is under way (at most connect_timeout_ms),
+     * or answer with the reason why the store cannot be used. On the loop. Several submits of one
      * turn go out in one write. */
     void (*submit)(struct pawli_node *node, struct pawli_request *req);
 
@@ -174,9 +175,9 @@ struct pawli_backend {
     bool (*withdraw)(struct pawli_node *node, struct pawli_request *req);
 
     /* Where the store tells the waiters of this client of their grants; the same as long as the
-     * node lives. NULL while it cannot: the first call begins to set it up, and the subscriber event
-     * says when it is ready. Begins with '~' where the store cannot tell anybody: then waiters
-     * ask. */
+     * node lives. NULL while it cannot: the first call begins to set it up, and the subscriber
+     * event says when it is ready. Begins with '~' where the store cannot tell anybody: then
+     * waiters ask. */
     const char *(*subscriber)(struct pawli_node *node);
 
     /* Waiters for @key begin, or cease, to stand in the queue: listen to what other kinds of

@@ -16,8 +16,7 @@ int pawli_redis_secret(const char *password, const char *file, const char *kept,
 /* The password in the environment variable @name, or in the first line of @file; on the thread that
  * opens the client, to be kept. Same results, but always one. */
 int pawli_redis_env_secret(const char *name, char *detail, size_t detail_len, char **ret_password);
-int pawli_redis_file_secret(const char *file, char *detail, size_t detail_len,
-                            char **ret_password);
+int pawli_redis_file_secret(const char *file, char *detail, size_t detail_len, char **ret_password);
 
 /* Free a text after overwriting it. NULL is allowed. */
 void pawli_secret_free(char *secret);

@@ -8,8 +8,8 @@
 
 struct pawli_redis_url {
     bool tls;
-    char *host;     /* without brackets; NULL: a unix socket */
-    char *path;     /* of the unix socket; NULL: TCP */
+    char *host; /* without brackets; NULL: a unix socket */
+    char *path; /* of the unix socket; NULL: TCP */
     uint16_t port;
     long db;
     char *username; /* NULL: none */

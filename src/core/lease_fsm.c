@@ -77,9 +77,9 @@ static void schedule(struct pawli_lease_fsm *h, int64_t ttl_ms)
         h->renew_at_ns = h->last_renewed_ns + earlier(interval_ns(h), later(early_ns, 0));
 }
 
-void pawli_lease_fsm_init(struct pawli_lease_fsm *h, int64_t base_ns, int64_t ttl_ms, int64_t lease_ms,
-                     int64_t max_hold_ms, int64_t grace_ms, bool renew,
-                     const struct pawli_backoff *backoff)
+void pawli_lease_fsm_init(struct pawli_lease_fsm *h, int64_t base_ns, int64_t ttl_ms,
+                          int64_t lease_ms, int64_t max_hold_ms, int64_t grace_ms, bool renew,
+                          const struct pawli_backoff *backoff)
 {
     memset(h, 0, sizeof *h);
     h->lease_ms = lease_ms;
@@ -279,7 +279,8 @@ static void look_held(struct pawli_lease_fsm *h, int64_t now_ns, bool success,
     look_at_risk(h, now_ns, success, fx);
 }
 
-static void look(struct pawli_lease_fsm *h, int64_t now_ns, bool success, struct pawli_lease_fsm_effects *fx)
+static void look(struct pawli_lease_fsm *h, int64_t now_ns, bool success,
+                 struct pawli_lease_fsm_effects *fx)
 {
     if (h->state == PAWLI_LEASE_HELD)
         look_held(h, now_ns, success, fx);
@@ -336,7 +337,7 @@ static void take(struct pawli_lease_fsm *h, const struct pawli_lease_fsm_event *
 }
 
 void pawli_lease_fsm_step(struct pawli_lease_fsm *h, const struct pawli_lease_fsm_event *ev,
-                     struct pawli_lease_fsm_effects *ret_do)
+                          struct pawli_lease_fsm_effects *ret_do)
 {
     struct pawli_lease_fsm_effects fx = { .wake_ns = PAWLI_NEVER };
     bool success =

@@ -17,15 +17,15 @@ enum pawli_lease_fsm_state {
 
 enum pawli_lease_fsm_event_kind {
     PAWLI_LEASE_TICK,
-    PAWLI_LEASE_RENEWED,   /* sent_ns, ttl_ms */
-    PAWLI_LEASE_FAILED,    /* the renewal was not answered or refused for a passing reason: code */
-    PAWLI_LEASE_REFUSED,   /* "not yours": code is PAWL_LOST_TAKEN or PAWL_LOST_REVOKED */
-    PAWLI_LEASE_UP,        /* the store became usable */
-    PAWLI_LEASE_REVALIDATE,     /* a clock jumped: renew at once; gone_ms */
-    PAWLI_LEASE_CHANGED,   /* lease_ms, renew: after a re-entry, a partial release or an extend;
-                             sent_ns, ttl_ms and exact as with RENEWED */
-    PAWLI_LEASE_RELEASE,   /* the release of the last handle begins */
-    PAWLI_LEASE_LOST       /* the caller's thread noticed the loss: code */
+    PAWLI_LEASE_RENEWED,    /* sent_ns, ttl_ms */
+    PAWLI_LEASE_FAILED,     /* the renewal was not answered or refused for a passing reason: code */
+    PAWLI_LEASE_REFUSED,    /* "not yours": code is PAWL_LOST_TAKEN or PAWL_LOST_REVOKED */
+    PAWLI_LEASE_UP,         /* the store became usable */
+    PAWLI_LEASE_REVALIDATE, /* a clock jumped: renew at once; gone_ms */
+    PAWLI_LEASE_CHANGED,    /* lease_ms, renew: after a re-entry, a partial release or an extend;
+                              sent_ns, ttl_ms and exact as with RENEWED */
+    PAWLI_LEASE_RELEASE,    /* the release of the last handle begins */
+    PAWLI_LEASE_LOST        /* the caller's thread noticed the loss: code */
 };
 
 struct pawli_lease_fsm_event {
@@ -43,13 +43,13 @@ struct pawli_lease_fsm_event {
 /* What the caller must do, in this order. */
 struct pawli_lease_fsm_effects {
     bool renew;          /* send a renewal; answer with RENEWED, FAILED or REFUSED */
-    bool notify_at_risk;   /* result: the failure */
+    bool notify_at_risk; /* result: the failure */
     bool notify_recovered;
     bool notify_expiring;
-    bool notify_lost;      /* result: PAWL_LOST_... */
+    bool notify_lost; /* result: PAWL_LOST_... */
     int result;
-    bool release_all;    /* remove all ids of this token at the store, without waiting */
-    int64_t wake_ns;     /* send TICK then; PAWLI_NEVER: no need */
+    bool release_all; /* remove all ids of this token at the store, without waiting */
+    int64_t wake_ns;  /* send TICK then; PAWLI_NEVER: no need */
 };
 
 struct pawli_lease_fsm {
@@ -63,10 +63,10 @@ struct pawli_lease_fsm {
     int64_t last_renewed_ns; /* sent_ns of the last success */
     int64_t asked_ns;        /* when the renewal in flight was asked for */
     bool renew_on;
-    bool unconfirmed;        /* granted from the queue: what the store gave is only a claim */
-    bool renewing;           /* one in flight */
-    bool again;              /* UP came while one was in flight: if it fails, retry at once */
-    bool confirm;            /* DOUBT came while one was in flight: renew again in any case */
+    bool unconfirmed; /* granted from the queue: what the store gave is only a claim */
+    bool renewing;    /* one in flight */
+    bool again;       /* UP came while one was in flight: if it fails, retry at once */
+    bool confirm;     /* DOUBT came while one was in flight: renew again in any case */
     bool at_risk;
     int last_failure;
     struct pawli_backoff backoff;
@@ -74,9 +74,9 @@ struct pawli_lease_fsm {
 
 /* @base_ns  send time of the granting request (or the base of a queued grant): lease and maximum
  *           hold count from it. @max_hold_ms PAWL_UNLIMITED: none. */
-void pawli_lease_fsm_init(struct pawli_lease_fsm *h, int64_t base_ns, int64_t ttl_ms, int64_t lease_ms,
-                     int64_t max_hold_ms, int64_t grace_ms, bool renew,
-                     const struct pawli_backoff *backoff);
+void pawli_lease_fsm_init(struct pawli_lease_fsm *h, int64_t base_ns, int64_t ttl_ms,
+                          int64_t lease_ms, int64_t max_hold_ms, int64_t grace_ms, bool renew,
+                          const struct pawli_backoff *backoff);
 
 /* The grant came from the queue at @now_ns and is a short claim until it is confirmed. The confirm
  * is a renewal, sent also with renewal off, but not at once: a section that is over within
@@ -106,6 +106,6 @@ void pawli_lease_fsm_set_provisional(struct pawli_lease_fsm *h, int64_t now_ns);
  * - RELEASE: RELEASING; no renewal, nothing told any more.
  * - CHANGED: later renewals use the new lease; valid_until moves as with RENEWED. */
 void pawli_lease_fsm_step(struct pawli_lease_fsm *h, const struct pawli_lease_fsm_event *ev,
-                     struct pawli_lease_fsm_effects *ret_do);
+                          struct pawli_lease_fsm_effects *ret_do);
 
 #endif

@@ -211,8 +211,7 @@ int pawli_prefix_check(const char *prefix, char *detail, size_t detail_len)
     }
     /* Channel names begin with the prefix, and a leading '~' marks a client that polls. */
     if (strncmp(prefix, RESERVED, RESERVED_LEN) == 0 || prefix[0] == '~') {
-        (void)snprintf(detail, detail_len,
-                       "prefix: must not begin with \"" RESERVED "\" or \"~\"");
+        (void)snprintf(detail, detail_len, "prefix: must not begin with \"" RESERVED "\" or \"~\"");
         return PAWL_EINVAL;
     }
     return 0;

@@ -15,10 +15,10 @@ uint16_t pawli_slot(const void *key, size_t len);
 
 /* A lock's key with its companions, in one allocation, counted. */
 struct pawli_key {
-    atomic_uint refs;   /* handles are freed on any thread */
+    atomic_uint refs; /* handles are freed on any thread */
     uint16_t slot;
     size_t prefix_len;
-    size_t name_len;    /* prefix and name: the key in Redis */
+    size_t name_len; /* prefix and name: the key in Redis */
     size_t queue_len;
     size_t counter_len;
     size_t claim_len;

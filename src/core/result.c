@@ -10,8 +10,8 @@ const char *pawl_version(void)
 const char *pawl_strerror(int result)
 {
     switch (result) {
-#define RESULT_TEXT(name, number, class_, text)                                                   \
-    case (number):                                                                                \
+#define RESULT_TEXT(name, number, class_, text)                                                    \
+    case (number):                                                                                 \
         return text;
         PAWL_RESULT_MAP(RESULT_TEXT)
 #undef RESULT_TEXT
@@ -23,8 +23,8 @@ const char *pawl_strerror(int result)
 const char *pawl_result_name(int result)
 {
     switch (result) {
-#define RESULT_NAME(name, number, class_, text)                                                   \
-    case (number):                                                                                \
+#define RESULT_NAME(name, number, class_, text)                                                    \
+    case (number):                                                                                 \
         return "PAWL_" #name;
         PAWL_RESULT_MAP(RESULT_NAME)
 #undef RESULT_NAME
@@ -36,8 +36,8 @@ const char *pawl_result_name(int result)
 enum pawl_class pawl_result_class(int result)
 {
     switch (result) {
-#define RESULT_CLASS(name, number, class_, text)                                                  \
-    case (number):                                                                                \
+#define RESULT_CLASS(name, number, class_, text)                                                   \
+    case (number):                                                                                 \
         return PAWL_CLASS_##class_;
         PAWL_RESULT_MAP(RESULT_CLASS)
 #undef RESULT_CLASS

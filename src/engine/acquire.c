@@ -20,8 +20,7 @@
 
 #define REJOIN_NS (100 * PAWLI_NS_PER_MS)
 
-static void step(struct pawli_acquire *a, enum pawli_wait_event_kind kind, int code,
-                 int64_t ttl_ms)
+static void step(struct pawli_acquire *a, enum pawli_wait_event_kind kind, int code, int64_t ttl_ms)
 {
     struct pawli_wait_event ev = { .kind = kind, .code = code, .ttl_ms = ttl_ms };
 
@@ -38,12 +37,12 @@ void pawli_acquire_fired(struct pawli_timer *timer)
     else if (a->wait.state == PAWLI_WAIT_QUEUED)
         step(a, PAWLI_WAIT_CHECKED, PAWL_ENOMEM, -1); /* without a line nobody asks for it */
     /* At the limit an attempt that still waits for a connection, or behind others, is none. */
-    if (a->wait.state == PAWLI_WAIT_TRYING &&
-        pawli_loop_now_ns(client->loop) >= a->wait.limit_ns &&
+    if (a->wait.state == PAWLI_WAIT_TRYING && pawli_loop_now_ns(client->loop) >= a->wait.limit_ns &&
         client->backend->withdraw(client->node, &a->req)) {
         pawli_client_answered(client);
         if (client->node_up && !a->wait.maybe_granted)
-            pawli_operation_set_error(&a->call, "connected, but this request was not sent: too many others "
+            pawli_operation_set_error(&a->call,
+                                      "connected, but this request was not sent: too many others "
                                       "of this client are not answered yet");
         step(a, PAWLI_WAIT_REPLY, PAWL_ECONNECT, -1);
     } else {
@@ -72,10 +71,9 @@ static void acquired(struct pawli_request *req)
     pawli_client_answered(client);
     if (client->stopped)
         return; /* pawli_acquires_drop() ends it */
-    a->came_late =
-        code == 0 && pawli_valid_until_ns(req->sent_ns, req->lease_ms, answer.ttl_ms) <=
-                         pawli_loop_now_ns(client->loop) +
-                             pawli_client_frozen_ns(client, req->sent_ns, req->lease_ms);
+    a->came_late = code == 0 && pawli_valid_until_ns(req->sent_ns, req->lease_ms, answer.ttl_ms) <=
+                                    pawli_loop_now_ns(client->loop) +
+                                        pawli_client_frozen_ns(client, req->sent_ns, req->lease_ms);
     if (a->came_late)
         code = PAWL_EINDETERMINATE;
     if (code == PAWL_NOT_OWNER)
@@ -95,14 +93,15 @@ static void acquired(struct pawli_request *req)
         a->ticket = answer.ticket;
     pawli_wait_queue_passed_on(client, &answer, req->sent_ns);
     pawli_operation_ref(&a->call); /* the step may finish it */
-    pawli_acquire_step(
-        a, &(struct pawli_wait_event){ .kind = PAWLI_WAIT_REPLY,
-                                       .code = code,
-                                       .ttl_ms = answer.ttl_ms,
-                                       .provisional = may_be_provisional(a, &answer) });
+    pawli_acquire_step(a,
+                       &(struct pawli_wait_event){ .kind = PAWLI_WAIT_REPLY,
+                                                   .code = code,
+                                                   .ttl_ms = answer.ttl_ms,
+                                                   .provisional = may_be_provisional(a, &answer) });
     /* The subscriber came while this attempt was on its way without one: queue now, and not after a
      * pause of its own length, in which later callers would pass. */
-    if (code == PAWL_BUSY && before_subscriber && client->subscriber_up && !pawli_list_empty(&a->link))
+    if (code == PAWL_BUSY && before_subscriber && client->subscriber_up &&
+        !pawli_list_empty(&a->link))
         step(a, PAWLI_WAIT_SUBSCRIBER, 0, -1);
     pawli_operation_unref(&a->call);
 }
@@ -133,8 +132,7 @@ static int64_t extra_ms(const struct pawli_lock_settings *settings)
 
 static int64_t max_lifetime_ms(const struct pawli_lock_settings *settings)
 {
-    return settings->max_hold_ms == PAWL_UNLIMITED ? 0
-                                                   : settings->max_hold_ms + extra_ms(settings);
+    return settings->max_hold_ms == PAWL_UNLIMITED ? 0 : settings->max_hold_ms + extra_ms(settings);
 }
 
 /* The maximum hold of a grant. Who enters again through this client joins a hold that has one; what
@@ -144,8 +142,7 @@ static int64_t max_hold_ms(const struct pawli_lock_settings *settings, int64_t e
 {
     int64_t left_ms = end_ms > extra_ms(settings) ? end_ms - extra_ms(settings) : 0;
 
-    if (end_ms == 0 ||
-        (settings->max_hold_ms != PAWL_UNLIMITED && settings->max_hold_ms < left_ms))
+    if (end_ms == 0 || (settings->max_hold_ms != PAWL_UNLIMITED && settings->max_hold_ms < left_ms))
         return settings->max_hold_ms;
     return left_ms;
 }
@@ -356,7 +353,8 @@ void pawli_acquire_start(struct pawli_task *task)
     step(a, PAWLI_WAIT_START, 0, -1);
 }
 
-/* The caller is gone. If the grant came first it went to nobody: pawli_operation_finish() saw to it. */
+/* The caller is gone. If the grant came first it went to nobody: pawli_operation_finish() saw to
+ * it. */
 void pawli_acquire_cancel(struct pawli_task *task)
 {
     struct pawli_acquire *a = PAWLI_CONTAINER(task, struct pawli_acquire, call.cancel);

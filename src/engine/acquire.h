@@ -26,17 +26,17 @@ struct pawli_acquire {
     struct pawli_timer timer;
     struct pawli_request req;
     bool counted_wait;
-    bool came_late; /* the last answer was a grant whose lease was over */
-    bool before_subscriber;             /* the attempt was sent while there was no subscriber to queue with */
+    bool came_late;         /* the last answer was a grant whose lease was over */
+    bool before_subscriber; /* the attempt was sent while there was no subscriber to queue with */
     /* in the queue, see line.h */
-    struct pawli_wait_queue *line;       /* NULL: not queued */
+    struct pawli_wait_queue *line; /* NULL: not queued */
     struct pawli_list in_line;
     struct pawli_map_node by_id;
-    bool listed;                   /* by its hold id: can be told of a grant */
-    char *entry;                   /* what stands in the queue for it; NULL: nothing yet */
+    bool listed; /* by its hold id: can be told of a grant */
+    char *entry; /* what stands in the queue for it; NULL: nothing yet */
     size_t entry_len;
     uint64_t ticket;
-    uint64_t granted_token;        /* a grant told by message or re-check */
+    uint64_t granted_token; /* a grant told by message or re-check */
 };
 
 /* Starts an operation that acquire_call.c has made; task is its call's start or cancel. */

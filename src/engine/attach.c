@@ -78,7 +78,8 @@ static void attach_free(struct pawli_operation *call)
 static int attach_activate(struct pawl_lock *lock, const struct pawli_request *req)
 {
     bool revoked = req->answer.code == PAWL_LOST_REVOKED;
-    struct pawli_lease_fsm_event refusal = { .kind = PAWLI_LEASE_REFUSED, .code = PAWL_LOST_REVOKED };
+    struct pawli_lease_fsm_event refusal = { .kind = PAWLI_LEASE_REFUSED,
+                                             .code = PAWL_LOST_REVOKED };
     struct pawli_grant grant = { .base_ns = req->sent_ns,
                                  .ttl_ms = revoked ? req->lease_ms : req->answer.ttl_ms,
                                  .token = req->token,
@@ -125,9 +126,9 @@ static int attach_verify(struct pawl_lock *lock, uint64_t token)
     struct pawl_client *client = lock->client;
     int64_t limit_ns = pawli_loop_now_ns(client->loop) + pawli_client_request_timeout_ns(client);
     struct attach *a = calloc(1, sizeof *a);
-    int rc = a == NULL
-                 ? PAWL_ENOMEM
-                 : pawli_operation_init(&a->call, client, PAWLI_OPERATION_SYNC, attach_start, attach_free);
+    int rc = a == NULL ? PAWL_ENOMEM
+                       : pawli_operation_init(&a->call, client, PAWLI_OPERATION_SYNC, attach_start,
+                                              attach_free);
 
     if (rc < 0) {
         free(a);

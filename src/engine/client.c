@@ -125,8 +125,8 @@ static void node_state(void *arg, int code, const char *detail)
     pawli_wait_queues_check(client);
 }
 
-/* Messages may have been missed while there was no subscriber, so all are asked for; and who could not
- * queue can now. */
+/* Messages may have been missed while there was no subscriber, so all are asked for; and who could
+ * not queue can now. */
 static void node_subscriber(void *arg, bool up)
 {
     struct pawl_client *client = arg;

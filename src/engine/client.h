@@ -35,35 +35,35 @@ struct pawl_client {
     struct pawli_completions calls;
     struct pawli_notifier notifier;
     struct pawli_stats stats;
-    bool has_parts;          /* runner, calls and notifier are set up */
-    atomic_bool ended;       /* the engine thread is gone; see pawli_client_post() */
-    pthread_mutex_t end_mu;  /* runs the loop after that */
+    bool has_parts;                     /* runner, calls and notifier are set up */
+    atomic_bool ended;                  /* the engine thread is gone; see pawli_client_post() */
+    pthread_mutex_t end_mu;             /* runs the loop after that */
     struct pawli_operation *close_call; /* made at open, so that closing never needs memory */
 
     /* loop only */
     bool node_up;
     struct pawli_freeze freeze;
-    size_t n_outstanding;          /* requests handed to the backend and not answered */
-    int64_t crowded_until_ns;      /* several threads post: see read_answer() in run.c */
-    bool stopped;                  /* the engine has ended: every call is answered ECLOSED */
-    struct pawli_map holds;        /* struct pawli_lease by key and owner */
+    size_t n_outstanding;     /* requests handed to the backend and not answered */
+    int64_t crowded_until_ns; /* several threads post: see read_answer() in run.c */
+    bool stopped;             /* the engine has ended: every call is answered ECLOSED */
+    struct pawli_map holds;   /* struct pawli_lease by key and owner */
     struct pawli_list all_holds;
-    struct pawli_list revoked;     /* holds that ended so, while they have handles */
-    struct pawli_list waits;       /* struct pawli_acquire that are not finished */
-    struct pawli_list releases;    /* struct pawli_release that are not finished */
-    struct pawli_list readies;     /* struct pawli_ready that wait */
-    struct pawli_list rounds;      /* of renewals to come, see renew.c */
+    struct pawli_list revoked;  /* holds that ended so, while they have handles */
+    struct pawli_list waits;    /* struct pawli_acquire that are not finished */
+    struct pawli_list releases; /* struct pawli_release that are not finished */
+    struct pawli_list readies;  /* struct pawli_ready that wait */
+    struct pawli_list rounds;   /* of renewals to come, see renew.c */
     struct pawli_list renewals_due;
-    const char *subscriber;             /* NULL: waiters cannot queue yet; then the same for good */
+    const char *subscriber; /* NULL: waiters cannot queue yet; then the same for good */
     bool subscriber_up;
     struct pawli_map by_id;        /* struct pawli_acquire that can be told, by hold id */
     struct pawli_map lines_by_key; /* struct pawli_wait_queue */
     struct pawli_list lines;
     size_t n_lines;
     struct pawli_tokens fence;
-    bool told_ahead;               /* that a token is far ahead of our clock */
-    uint64_t seed;                 /* of jitter */
-    struct pawli_operation *closing;    /* answered when nothing is held any more */
+    bool told_ahead;                 /* that a token is far ahead of our clock */
+    uint64_t seed;                   /* of jitter */
+    struct pawli_operation *closing; /* answered when nothing is held any more */
 };
 
 struct pawl_client *pawli_client_ref(struct pawl_client *client);
@@ -91,8 +91,7 @@ void pawli_client_backoff(struct pawl_client *client, struct pawli_backoff *ret_
 uint64_t pawli_client_jitter(struct pawl_client *client, uint64_t bound);
 
 /* For how long the machine was frozen since the request whose sent_ns is @sent_ns; see freeze.h. */
-int64_t pawli_client_frozen_ns(const struct pawl_client *client, int64_t sent_ns,
-                               int64_t lease_ms);
+int64_t pawli_client_frozen_ns(const struct pawl_client *client, int64_t sent_ns, int64_t lease_ms);
 
 /* The longest that a request can take: to connect, to be answered, and a little. */
 int64_t pawli_client_request_timeout_ns(const struct pawl_client *client);

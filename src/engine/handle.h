@@ -18,25 +18,25 @@ struct pawli_lease;
 struct pawli_release;
 
 enum pawli_lock_state {
-    PAWLI_LOCK_NEW,      /* not granted yet */
+    PAWLI_LOCK_NEW, /* not granted yet */
     PAWLI_LOCK_HELD,
-    PAWLI_LOCK_RELEASED  /* its release has begun */
+    PAWLI_LOCK_RELEASED /* its release has begun */
 };
 
 struct pawl_lock {
     atomic_uint refs;
-    struct pawl_client *client;     /* one reference */
-    struct pawli_lease *held;        /* one reference; set before the user sees the handle */
+    struct pawl_client *client; /* one reference */
+    struct pawli_lease *held;   /* one reference; set before the user sees the handle */
     struct pawli_key *key;
     struct pawl_owner *owner;
     char hold_id[PAWLI_ID_LEN + 1]; /* a secret */
     struct pawli_release *release;  /* ready to go; whoever wins the release takes it */
     int64_t initial_lease_ms;       /* constant, so any thread may read it */
     _Atomic int state;
-    atomic_int fd;                  /* eventfd, -1: not asked for */
+    atomic_int fd; /* eventfd, -1: not asked for */
     struct pawli_pending_events note;
     /* loop only */
-    struct pawli_list link;         /* in the hold's handles */
+    struct pawli_list link; /* in the hold's handles */
     struct pawli_lock_settings settings;
     bool outermost;
     bool at_risk;   /* told so, and not withdrawn */

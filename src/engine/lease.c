@@ -1,5 +1,5 @@
-/* One hold on the loop: does what core/lease_fsm.h decides, tells the handles, and keeps the facts that
- * check reads. */
+/* One hold on the loop: does what core/lease_fsm.h decides, tells the handles, and keeps the facts
+ * that check reads. */
 #include "engine/lease.h"
 
 #include <stdlib.h>
@@ -75,8 +75,8 @@ static void lose(struct pawli_lease *held, int reason)
     held->loss_notified = true;
     pawli_count_loss(&client->stats, reason);
     pawli_log(&client->notifier, PAWL_LOG_ERROR, "lock %s %s; token %llu, owner %s",
-              pawli_printable(held->key->name, held->key->name_len, name),
-              pawl_strerror(reason), (unsigned long long)held->token, held->owner->text);
+              pawli_printable(held->key->name, held->key->name_len, name), pawl_strerror(reason),
+              (unsigned long long)held->token, held->owner->text);
     tell(held, PAWL_EVENT_LOST, reason);
 }
 
@@ -159,8 +159,8 @@ void pawli_lease_step(struct pawli_lease *held, struct pawli_lease_fsm_event *ev
         ev->now_ns = pawli_loop_now_ns(held->client->loop);
     if (lost != 0 && !held->loss_notified && held->sm.state != PAWLI_LEASE_RELEASING) {
         struct pawli_lease_fsm_event noticed = { .kind = PAWLI_LEASE_LOST,
-                                            .now_ns = ev->now_ns,
-                                            .code = lost };
+                                                 .now_ns = ev->now_ns,
+                                                 .code = lost };
 
         pawli_lease_fsm_step(&held->sm, &noticed, &fx);
         apply(held, &fx);
@@ -260,7 +260,7 @@ static void kicked(struct pawli_task *task)
 }
 
 int pawli_lease_new(const struct pawl_lock *lock, const struct pawli_grant *grant,
-                   struct pawli_lease **ret_held)
+                    struct pawli_lease **ret_held)
 {
     struct pawl_client *client = lock->client;
     const struct pawli_lock_settings *set = &lock->settings;
@@ -284,8 +284,9 @@ int pawli_lease_new(const struct pawl_lock *lock, const struct pawli_grant *gran
     pawli_list_init(&held->due);
     pawli_list_init(&held->handles);
     pawli_client_backoff(client, &backoff);
-    pawli_lease_fsm_init(&held->sm, grant->base_ns, grant->ttl_ms, set->lease_ms, grant->max_hold_ms,
-                    set->grace_ms, (set->flags & PAWL_NO_RENEW) == 0, &backoff);
+    pawli_lease_fsm_init(&held->sm, grant->base_ns, grant->ttl_ms, set->lease_ms,
+                         grant->max_hold_ms, set->grace_ms, (set->flags & PAWL_NO_RENEW) == 0,
+                         &backoff);
     if (grant->claim)
         pawli_lease_fsm_set_provisional(&held->sm, pawli_loop_now_ns(client->loop));
     rc = pawli_leases_add(held);

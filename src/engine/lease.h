@@ -34,24 +34,24 @@ struct pawli_lease {
     _Atomic int lost;          /* 0 or PAWL_LOST_...; set once, by whoever notices first */
     _Atomic int count;
     atomic_bool expiring;
-    atomic_bool failing;       /* the last renewal failed or is unanswered */
+    atomic_bool failing; /* the last renewal failed or is unanswered */
     atomic_bool renew_on;
-    atomic_bool doubt;         /* a clock jumped; not confirmed since */
+    atomic_bool doubt; /* a clock jumped; not confirmed since */
 
-    struct pawli_task kick;    /* check asks the engine to look */
+    struct pawli_task kick; /* check asks the engine to look */
     atomic_bool kicked;
 
     /* loop only */
     struct pawli_lease_fsm sm;
     struct pawli_timer timer;
     struct pawli_map_node by_owner;
-    struct pawli_list link;     /* in the client's all_holds while it lives */
-    struct pawli_list handles;  /* struct pawl_lock */
-    struct pawli_round *round;  /* in place of the timer: its next renewal is due with others */
-    size_t place;               /* in that */
-    struct pawli_list due;      /* in the client's renewals_due; once it has ended, in revoked */
+    struct pawli_list link;    /* in the client's all_holds while it lives */
+    struct pawli_list handles; /* struct pawl_lock */
+    struct pawli_round *round; /* in place of the timer: its next renewal is due with others */
+    size_t place;              /* in that */
+    struct pawli_list due;     /* in the client's renewals_due; once it has ended, in revoked */
     int64_t granted_ns;
-    int64_t extend_until_ns;    /* latest expiry requested by extend; bounds release retries */
+    int64_t extend_until_ns; /* latest expiry requested by extend; bounds release retries */
     bool loss_notified;
 };
 
@@ -60,15 +60,15 @@ struct pawli_grant {
     int64_t base_ns; /* the lease counts from here */
     int64_t ttl_ms;
     uint64_t token;
-    int count;  /* 0: not told */
+    int count;           /* 0: not told */
     int64_t max_hold_ms; /* from base_ns on; PAWL_UNLIMITED */
-    bool claim; /* handed over by the queue: ttl_ms is a claim that must be confirmed */
+    bool claim;          /* handed over by the queue: ttl_ms is a claim that must be confirmed */
 };
 
 /* The hold that a grant to @lock begins, among the client's but without a handle yet. One
  * reference. 0 or PAWL_ENOMEM. On the loop, as are all below but references and the last two. */
 int pawli_lease_new(const struct pawl_lock *lock, const struct pawli_grant *grant,
-                   struct pawli_lease **ret_held);
+                    struct pawli_lease **ret_held);
 struct pawli_lease *pawli_lease_ref(struct pawli_lease *held);
 void pawli_lease_unref(struct pawli_lease *held);
 
@@ -95,7 +95,8 @@ struct pawli_moment pawli_moment(const struct pawl_client *client);
 /* Look at the hold: something of it may be due. */
 void pawli_lease_evaluate(struct pawli_lease *held, const struct pawli_moment *now);
 
-/* From any thread: 0, PAWL_EXPIRING, PAWL_UNCONFIRMED or PAWL_LOST_...; notices a loss by the clock. */
+/* From any thread: 0, PAWL_EXPIRING, PAWL_UNCONFIRMED or PAWL_LOST_...; notices a loss by the
+ * clock. */
 int pawli_lease_check(struct pawli_lease *held);
 /* From any thread: for how long it is certainly held, as check judges it; may be negative. */
 int64_t pawli_lease_left_ns(const struct pawli_lease *held);

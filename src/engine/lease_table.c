@@ -86,7 +86,8 @@ void pawli_leases_forget(struct pawli_lease *held)
 
 /* ---- what concerns all ---- */
 
-static void step_all(struct pawl_client *client, enum pawli_lease_fsm_event_kind kind, int64_t gone_ms)
+static void step_all(struct pawl_client *client, enum pawli_lease_fsm_event_kind kind,
+                     int64_t gone_ms)
 {
     struct pawli_list *node = client->all_holds.next;
 

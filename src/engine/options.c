@@ -29,14 +29,13 @@ static char *whole_path(const char *path)
     return whole;
 }
 
-int pawli_options_copy(const struct pawl_client_options *opts,
-                       struct pawl_client_options *ret_copy)
+int pawli_options_copy(const struct pawl_client_options *opts, struct pawl_client_options *ret_copy)
 {
     struct pawl_client_options copy = *opts;
     int failed = 0;
 
-#define COPY(member, how)                                                                         \
-    copy.member = opts->member == NULL ? NULL : how(opts->member);                                \
+#define COPY(member, how)                                                                          \
+    copy.member = opts->member == NULL ? NULL : how(opts->member);                                 \
     failed |= opts->member != NULL && copy.member == NULL;
     TEXT_MAP(COPY)
 #undef COPY
@@ -52,8 +51,8 @@ void pawli_options_destroy(struct pawl_client_options *copy)
 {
     if (copy->password != NULL)
         explicit_bzero((char *)copy->password, strlen(copy->password));
-#define FREE(member, how)                                                                         \
-    free((char *)copy->member);                                                                   \
+#define FREE(member, how)                                                                          \
+    free((char *)copy->member);                                                                    \
     copy->member = NULL;
     TEXT_MAP(FREE)
 #undef FREE

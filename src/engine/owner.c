@@ -24,8 +24,7 @@ struct pawl_owner *pawli_owner_ref(const struct pawl_owner *owner)
     return shared;
 }
 
-static int make(const char *id, const char *colon, const char *label,
-                struct pawl_owner **ret_owner)
+static int make(const char *id, const char *colon, const char *label, struct pawl_owner **ret_owner)
 {
     size_t id_len = strlen(id);
     size_t colon_len = strlen(colon);

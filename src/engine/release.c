@@ -1,8 +1,8 @@
 /* Releases on their way; see release.h.
  *
- * The caller gets its answer after release_timeout_ms at the latest. The release itself is repeated with
- * backoff until the store has answered or the lease is over; the hold id makes it safe to repeat,
- * and "not held" after a try that was not answered means that this one did it. */
+ * The caller gets its answer after release_timeout_ms at the latest. The release itself is repeated
+ * with backoff until the store has answered or the lease is over; the hold id makes it safe to
+ * repeat, and "not held" after a try that was not answered means that this one did it. */
 #include "engine/release.h"
 
 #include <stdio.h>
@@ -25,20 +25,20 @@ struct pawli_release {
     struct pawli_timer timer;
     struct pawli_request req;
     struct pawli_backoff backoff;
-    enum pawli_op op;        /* RELEASE or CANCEL */
+    enum pawli_op op; /* RELEASE or CANCEL */
     struct pawli_key *key;
     struct pawl_owner *owner;
     char hold_id[PAWLI_ID_LEN + 1];
     bool tombstone;
-    char *entry;             /* what may stand in the queue under this id; NULL: nothing */
+    char *entry; /* what may stand in the queue under this id; NULL: nothing */
     size_t entry_len;
-    struct pawl_lock *lock;  /* NULL: no handle of a user */
+    struct pawl_lock *lock;   /* NULL: no handle of a user */
     struct pawli_lease *held; /* NULL: never a hold */
-    int64_t answer_by_ns;    /* the caller's patience; PAWLI_NEVER once answered */
-    int64_t next_ns;         /* next try; PAWLI_NEVER: one is in flight */
-    int64_t valid_ns;        /* the lease that was confirmed is over by then */
-    int64_t give_up_ns;      /* so is what the store may have made of it */
-    bool maybe_done;         /* a try was not answered: it may have been executed */
+    int64_t answer_by_ns;     /* the caller's patience; PAWLI_NEVER once answered */
+    int64_t next_ns;          /* next try; PAWLI_NEVER: one is in flight */
+    int64_t valid_ns;         /* the lease that was confirmed is over by then */
+    int64_t give_up_ns;       /* so is what the store may have made of it */
+    bool maybe_done;          /* a try was not answered: it may have been executed */
     int last_failure;
 };
 
@@ -406,7 +406,8 @@ void pawli_releases_up(struct pawl_client *client)
 void pawli_releases_drop(struct pawl_client *client)
 {
     while (!pawli_list_empty(&client->releases))
-        end(PAWLI_CONTAINER(client->releases.next, struct pawli_release, link), PAWL_EINDETERMINATE);
+        end(PAWLI_CONTAINER(client->releases.next, struct pawli_release, link),
+            PAWL_EINDETERMINATE);
 }
 
 /* ---- public ---- */
@@ -433,9 +434,10 @@ int pawl_lock_release(struct pawl_lock *lock)
         return rc;
     client = lock->client;
     r = take(lock, PAWLI_OPERATION_SYNC);
-    return pawli_client_run(
-        &r->call, pawli_loop_now_ns(client->loop) + client->opts.release_timeout_ms * PAWLI_NS_PER_MS,
-        PAWL_EINDETERMINATE, NULL, NULL);
+    return pawli_client_run(&r->call,
+                            pawli_loop_now_ns(client->loop) +
+                                client->opts.release_timeout_ms * PAWLI_NS_PER_MS,
+                            PAWL_EINDETERMINATE, NULL, NULL);
 }
 
 int pawl_lock_release_async(struct pawl_lock *lock, pawl_done_cb cb, void *arg)

@@ -179,10 +179,10 @@ static void renewed(struct pawli_lease *held, int64_t sent_ns, int64_t now_ns, i
                     int64_t ttl_ms)
 {
     struct pawli_lease_fsm_event ev = { .kind = PAWLI_LEASE_FAILED,
-                                   .now_ns = now_ns,
-                                   .sent_ns = sent_ns,
-                                   .ttl_ms = ttl_ms,
-                                   .code = code };
+                                        .now_ns = now_ns,
+                                        .sent_ns = sent_ns,
+                                        .ttl_ms = ttl_ms,
+                                        .code = code };
     bool late = is_late(&held->sm, now_ns);
     bool live = !pawli_list_empty(&held->link);
 

@@ -37,11 +37,11 @@ struct pawli_loop {
     void *flush_arg;
     void (*on_post)(void *arg);
     void *on_post_arg;
-    pthread_mutex_t mu;      /* guards the rest */
+    pthread_mutex_t mu; /* guards the rest */
     struct pawli_list tasks;
-    bool asleep;             /* a poster must write to the eventfd */
-    bool wanted;             /* pawli_loop_wake() was called since the last turn */
-    bool woken;              /* it has been written to and not been read */
+    bool asleep; /* a poster must write to the eventfd */
+    bool wanted; /* pawli_loop_wake() was called since the last turn */
+    bool woken;  /* it has been written to and not been read */
 };
 
 static void timer_ready(struct pawli_watch *watch, unsigned what)

@@ -340,8 +340,7 @@ static int make_ssl(struct pawli_stream *stream, struct tls *tls,
     if (tls->ctx == NULL || SSL_CTX_set_min_proto_version(tls->ctx, TLS1_2_VERSION) != 1)
         return PAWL_ENOMEM;
     /* The buffer may move between two tries to write the same bytes. */
-    SSL_CTX_set_mode(tls->ctx,
-                     SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER);
+    SSL_CTX_set_mode(tls->ctx, SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER);
     rc = load_files(stream, tls->ctx, config);
     if (rc < 0)
         return rc;

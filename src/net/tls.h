@@ -6,12 +6,12 @@
 #include "net/stream.h"
 
 struct pawli_tls_config {
-    const char *server_name; /* host name or address that the certificate must carry */
-    const char *ca_file;     /* NULL: the system's authorities */
+    const char *server_name;         /* host name or address that the certificate must carry */
+    const char *ca_file;             /* NULL: the system's authorities */
     struct pawli_trust_store *roots; /* these; used without ca_file only */
-    const char *cert_file;   /* with key_file; NULL: none */
+    const char *cert_file;           /* with key_file; NULL: none */
     const char *key_file;
-    bool insecure;           /* accept any certificate */
+    bool insecure; /* accept any certificate */
 };
 
 /* Turn a connected plain stream into a TLS one; then call step until it answers 1. The files are

@@ -47,7 +47,8 @@ fail_mutex:
  * that the callback has made and that returned from it, too: the rest is its parent's to tell. */
 static bool tell_one(struct pawli_notifier *n)
 {
-    struct pawli_pending_events *note = PAWLI_CONTAINER(n->notes.next, struct pawli_pending_events, link);
+    struct pawli_pending_events *note =
+        PAWLI_CONTAINER(n->notes.next, struct pawli_pending_events, link);
     pawl_event_cb cb = note->cb;
     enum pawl_event event;
     int result;
@@ -188,8 +189,8 @@ void pawli_pending_events_open(struct pawli_notifier *n, struct pawli_pending_ev
     pthread_mutex_unlock(&n->mu);
 }
 
-void pawli_notify(struct pawli_notifier *n, struct pawli_pending_events *note, enum pawl_event event,
-                  int result)
+void pawli_notify(struct pawli_notifier *n, struct pawli_pending_events *note,
+                  enum pawl_event event, int result)
 {
     if (!note->listens)
         return;

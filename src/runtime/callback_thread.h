@@ -13,8 +13,8 @@
 
 struct pawli_notifier {
     pthread_mutex_t mu;
-    pthread_cond_t todo;   /* something to tell, or stop */
-    pthread_cond_t idle;   /* a callback has returned */
+    pthread_cond_t todo; /* something to tell, or stop */
+    pthread_cond_t idle; /* a callback has returned */
     struct pawli_list notes;
     struct pawli_list lines;
     size_t n_lines;
@@ -39,8 +39,8 @@ void pawli_notifier_destroy(struct pawli_notifier *n);
 /* The user has the handle now. */
 void pawli_pending_events_open(struct pawli_notifier *n, struct pawli_pending_events *note);
 /* Tell @event soon. */
-void pawli_notify(struct pawli_notifier *n, struct pawli_pending_events *note, enum pawl_event event,
-                  int result);
+void pawli_notify(struct pawli_notifier *n, struct pawli_pending_events *note,
+                  enum pawl_event event, int result);
 /* Nothing is told to @note any more when this has returned; waits for a callback that runs, unless
  * this is called from inside it. */
 void pawli_pending_events_withdraw(struct pawli_notifier *n, struct pawli_pending_events *note);

@@ -32,8 +32,7 @@ static int map_page(atomic_uint **ret_page)
     if (map == MAP_FAILED)
         return PAWL_ESYSTEM;
     /* Before the page is known: no fork may come between. */
-    if (madvise(map, len, MADV_WIPEONFORK) != 0 &&
-        pthread_atfork(NULL, NULL, wipe_in_child) != 0) {
+    if (madvise(map, len, MADV_WIPEONFORK) != 0 && pthread_atfork(NULL, NULL, wipe_in_child) != 0) {
         munmap(map, len);
         return PAWL_ESYSTEM;
     }

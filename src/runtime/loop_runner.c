@@ -12,7 +12,7 @@
 static _Thread_local const struct pawli_runner *taken;
 
 int pawli_runner_init(struct pawli_runner *b, struct pawli_loop *loop, bool (*is_idle)(void *arg),
-                     void *arg)
+                      void *arg)
 {
     pthread_condattr_t attr;
     int err;

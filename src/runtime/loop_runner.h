@@ -28,10 +28,10 @@ struct pawli_runner {
     void *arg;
     pthread_t thread;
     pthread_mutex_t mu;
-    pthread_cond_t free; /* the runner became free, or the engine has work */
+    pthread_cond_t free;   /* the runner became free, or the engine has work */
     pthread_cond_t turned; /* a turn of the loop is over */
     enum pawli_runner_holder holder;
-    bool resting;        /* the engine thread sleeps until wakes_ns, the runner is free to take */
+    bool resting; /* the engine thread sleeps until wakes_ns, the runner is free to take */
     int64_t wakes_ns;
     int64_t stood_in_ns; /* when a caller last ran the loop, or wished to */
     int64_t driven_ns;   /* when a dispatch last did */
@@ -41,7 +41,7 @@ struct pawli_runner {
 };
 
 int pawli_runner_init(struct pawli_runner *b, struct pawli_loop *loop, bool (*is_idle)(void *arg),
-                     void *arg);
+                      void *arg);
 /* Start the engine thread. 0 or PAWL_ESYSTEM. */
 int pawli_runner_start(struct pawli_runner *b);
 /* End it, and wait for it and for a caller that stands in: then this thread may run the loop. */
@@ -51,8 +51,8 @@ void pawli_runner_destroy(struct pawli_runner *b);
 /* Wake the engine thread if nobody runs the loop: after work was posted. From any thread. */
 void pawli_runner_wake(struct pawli_runner *b);
 
-/* Take the runner for a synchronous call: true, and the caller runs the loop until it leaves; false:
- * somebody else runs it, so post and wait. */
+/* Take the runner for a synchronous call: true, and the caller runs the loop until it leaves;
+ * false: somebody else runs it, so post and wait. */
 bool pawli_runner_try_enter(struct pawli_runner *b);
 /* The same for a dispatch, whose thread will look at the sockets again. */
 bool pawli_runner_try_enter_dispatch(struct pawli_runner *b);

@@ -40,8 +40,9 @@ void pawli_completions_destroy(struct pawli_completions *calls)
     pthread_mutex_destroy(&calls->mu);
 }
 
-int pawli_operation_init(struct pawli_operation *call, struct pawl_client *client, enum pawli_operation_kind kind,
-                    void (*start)(struct pawli_task *task), void (*free_fn)(struct pawli_operation *))
+int pawli_operation_init(struct pawli_operation *call, struct pawl_client *client,
+                         enum pawli_operation_kind kind, void (*start)(struct pawli_task *task),
+                         void (*free_fn)(struct pawli_operation *))
 {
     if (kind == PAWLI_OPERATION_SYNC && sem_init(&call->answered, 0, 0) != 0)
         return PAWL_ESYSTEM;
@@ -134,7 +135,7 @@ static bool wants_completion(const struct pawli_operation *call)
 }
 
 void pawli_operation_finish(struct pawli_operation *call, int result, struct pawl_lock *lock,
-                       struct pawl_lock_info *info, const char *detail)
+                            struct pawl_lock_info *info, const char *detail)
 {
     int pending = PAWLI_OPERATION_PENDING;
 
@@ -171,8 +172,8 @@ bool pawli_operation_abandon(struct pawli_operation *call, int result)
 void pawli_operation_set_detail(const struct pawli_operation *call)
 {
     if (call->result < 0)
-        (void)pawli_fail_text(call->result, call->detail != NULL ? call->detail
-                                                                 : pawl_strerror(call->result));
+        (void)pawli_fail_text(call->result,
+                              call->detail != NULL ? call->detail : pawl_strerror(call->result));
     (void)pawli_status(call->result);
 }
 

@@ -19,7 +19,8 @@ enum pawli_operation_state {
     PAWLI_OPERATION_PENDING,
     PAWLI_OPERATION_ANSWERING, /* the engine is writing the answer */
     PAWLI_OPERATION_DONE,      /* the engine answered */
-    PAWLI_OPERATION_ABANDONED  /* the caller was answered without the engine: canceled, or it is late */
+    PAWLI_OPERATION_ABANDONED /* the caller was answered without the engine: canceled, or it is late
+                               */
 };
 
 enum pawli_operation_kind {
@@ -43,9 +44,9 @@ struct pawli_operation {
     void *arg;
     _Atomic int state;
     atomic_uint refs;
-    sem_t answered;            /* SYNC */
-    struct pawli_list link;    /* in the completion queue */
-    uint64_t id;               /* for pawl_cancel(); 0: none */
+    sem_t answered;         /* SYNC */
+    struct pawli_list link; /* in the completion queue */
+    uint64_t id;            /* for pawl_cancel(); 0: none */
     struct pawli_map_node by_id;
     int result;
     struct pawl_lock *lock;
@@ -58,7 +59,7 @@ struct pawli_operation {
 struct pawli_completions {
     pthread_mutex_t mu;
     struct pawli_list answered;
-    int fd; /* eventfd: readable while answers wait that no dispatch is going to look at */
+    int fd;     /* eventfd: readable while answers wait that no dispatch is going to look at */
     bool shown; /* it is */
     struct pawli_map by_id;
     uint64_t last_id;
@@ -70,8 +71,9 @@ void pawli_completions_destroy(struct pawli_completions *calls);
 int pawli_completions_register(struct pawli_completions *calls, int epoll_fd);
 
 /* One reference, the engine's. @client gets one that lasts as long as the call. */
-int pawli_operation_init(struct pawli_operation *call, struct pawl_client *client, enum pawli_operation_kind kind,
-                    void (*start)(struct pawli_task *task), void (*free_fn)(struct pawli_operation *));
+int pawli_operation_init(struct pawli_operation *call, struct pawl_client *client,
+                         enum pawli_operation_kind kind, void (*start)(struct pawli_task *task),
+                         void (*free_fn)(struct pawli_operation *));
 struct pawli_operation *pawli_operation_ref(struct pawli_operation *call);
 void pawli_operation_unref(struct pawli_operation *call);
 
@@ -85,7 +87,7 @@ void pawli_operation_set_error(struct pawli_operation *call, const char *detail)
 /* Answer with @result, and @lock or @info (given). Later calls do nothing but free what they are
  * given. @detail NULL: what was noted. On the loop. */
 void pawli_operation_finish(struct pawli_operation *call, int result, struct pawl_lock *lock,
-                       struct pawl_lock_info *info, const char *detail);
+                            struct pawl_lock_info *info, const char *detail);
 
 /* Set this thread's detail to what stood behind the failure of an answered call, if it is one. */
 void pawli_operation_set_detail(const struct pawli_operation *call);

@@ -3,7 +3,8 @@
 
 #include <string.h>
 
-void pawli_pending_events_init(struct pawli_pending_events *note, struct pawl_lock *lock, pawl_event_cb cb, void *arg)
+void pawli_pending_events_init(struct pawli_pending_events *note, struct pawl_lock *lock,
+                               pawl_event_cb cb, void *arg)
 {
     memset(note, 0, sizeof *note);
     pawli_list_init(&note->link);
@@ -42,7 +43,8 @@ bool pawli_pending_events_is_due(const struct pawli_pending_events *note)
     return any && note->open && note->cb != NULL;
 }
 
-bool pawli_pending_events_next(struct pawli_pending_events *note, enum pawl_event *ret_event, int *ret_result)
+bool pawli_pending_events_next(struct pawli_pending_events *note, enum pawl_event *ret_event,
+                               int *ret_result)
 {
     *ret_result = 0;
     if (note->at_risk) {

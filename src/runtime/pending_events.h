@@ -24,12 +24,14 @@ struct pawli_pending_events {
     int lost_result;
 };
 
-void pawli_pending_events_init(struct pawli_pending_events *note, struct pawl_lock *lock, pawl_event_cb cb, void *arg);
+void pawli_pending_events_init(struct pawli_pending_events *note, struct pawl_lock *lock,
+                               pawl_event_cb cb, void *arg);
 /* @event happened; AT_RISK and RECOVERED that meet before they were told cancel out. */
 void pawli_pending_events_add(struct pawli_pending_events *note, enum pawl_event event, int result);
 /* Is there something to tell, and somebody to be told? */
 bool pawli_pending_events_is_due(const struct pawli_pending_events *note);
 /* Take the next event, in the order in which they happen to a hold; false: there is none. */
-bool pawli_pending_events_next(struct pawli_pending_events *note, enum pawl_event *ret_event, int *ret_result);
+bool pawli_pending_events_next(struct pawli_pending_events *note, enum pawl_event *ret_event,
+                               int *ret_result);
 
 #endif

@@ -4,7 +4,7 @@
 #define PAWLI_UTIL_STD_FDS_H
 
 /* At the head of a function that makes descriptors: until it returns, none gets such a number. */
-#define PAWLI_ABOVE_STD_FDS                                                                       \
+#define PAWLI_ABOVE_STD_FDS                                                                        \
     __attribute__((unused, cleanup(pawli_std_fds_leave))) unsigned std_fds_ = pawli_std_fds_fill()
 
 /* Puts something into those that are closed, and says which: bit n for n. */

@@ -20,8 +20,8 @@ void pawli_signals_restore(const sigset_t *before);
 
 /* At the head of a call: until it returns, pthread_cancel() waits. In mid-call a thread would leave
  * a mutex locked, the loop to nobody, or a grant that is renewed for nobody. */
-#define PAWLI_NO_THREAD_CANCEL                                                                          \
-    __attribute__((unused, cleanup(pawli_cancel_restore))) int cancel_before_ =                 \
+#define PAWLI_NO_THREAD_CANCEL                                                                     \
+    __attribute__((unused, cleanup(pawli_cancel_restore))) int cancel_before_ =                    \
         pawli_cancel_disable()
 
 int pawli_cancel_disable(void);

@@ -99,19 +99,19 @@ static function next(const char *name)
 }
 
 /* One line each: the type, the name, its parameters, their names, what a failure returns. */
-#define WRAPPED(type, name, params, args, failure)                                                \
-    type name params                                                                              \
-    {                                                                                             \
-        static atomic_uint n;                                                                     \
-        int error = error_of(#name, &n, __builtin_return_address(0));                             \
-                                                                                                  \
-        if (error == 0) {                                                                         \
-            type(*original) params = (__typeof__(original))next(#name);                           \
-                                                                                                  \
-            return original args;                                                                 \
-        }                                                                                         \
-        errno = error;                                                                            \
-        return failure;                                                                           \
+#define WRAPPED(type, name, params, args, failure)                                                 \
+    type name params                                                                               \
+    {                                                                                              \
+        static atomic_uint n;                                                                      \
+        int error = error_of(#name, &n, __builtin_return_address(0));                              \
+                                                                                                   \
+        if (error == 0) {                                                                          \
+            type(*original) params = (__typeof__(original))next(#name);                            \
+                                                                                                   \
+            return original args;                                                                  \
+        }                                                                                          \
+        errno = error;                                                                             \
+        return failure;                                                                            \
     }
 
 WRAPPED(int, pipe2, (int fds[2], int flags), (fds, flags), -1)

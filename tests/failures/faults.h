@@ -9,10 +9,10 @@
 
 /* Only calls to which it can happen count as points. */
 enum fault {
-    FAULT_MEMORY,      /* no memory */
-    FAULT_REFUSED,     /* a system call fails with an error that it may have */
-    FAULT_SHORT,       /* one byte is read or written, whatever was asked for */
-    FAULT_INTERRUPTED  /* EINTR */
+    FAULT_MEMORY,     /* no memory */
+    FAULT_REFUSED,    /* a system call fails with an error that it may have */
+    FAULT_SHORT,      /* one byte is read or written, whatever was asked for */
+    FAULT_INTERRUPTED /* EINTR */
 };
 
 /* From now on point number @n (from 1) has @fault. @onwards: and all after it; an interrupted call

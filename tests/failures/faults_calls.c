@@ -18,17 +18,17 @@
 #include <unistd.h>
 
 /* One line each: the type, the name, its parameters, their names. */
-#define WRAPPED(type, name, params)                                                               \
-    type __real_##name params;                                                                    \
-    type __wrap_##name params;                                                                    \
+#define WRAPPED(type, name, params)                                                                \
+    type __real_##name params;                                                                     \
+    type __wrap_##name params;                                                                     \
     type __wrap_##name params
 
-#define FAIL_IF(fault, error)                                                                     \
-    do {                                                                                          \
-        if (STRIKES(fault)) {                                                                     \
-            errno = (error);                                                                      \
-            return -1;                                                                            \
-        }                                                                                         \
+#define FAIL_IF(fault, error)                                                                      \
+    do {                                                                                           \
+        if (STRIKES(fault)) {                                                                      \
+            errno = (error);                                                                       \
+            return -1;                                                                             \
+        }                                                                                          \
     } while (0)
 
 /* ---- descriptors ---- */

@@ -7,7 +7,7 @@
 /* Count this call as a point of @fault, and say whether it has it. */
 bool faults_strike(enum fault fault, const char *call, const void *from);
 
-#define STRIKES(fault)                                                                            \
+#define STRIKES(fault)                                                                             \
     faults_strike((fault), __func__ + sizeof "__wrap", __builtin_return_address(0))
 
 #endif

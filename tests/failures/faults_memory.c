@@ -21,8 +21,7 @@ void *__wrap_calloc(size_t n, size_t size);
 void *__wrap_realloc(void *old, size_t size);
 char *__wrap_strdup(const char *text);
 char *__wrap_strndup(const char *text, size_t len);
-int __wrap_asprintf(char **ret_text, const char *format, ...)
-    __attribute__((format(printf, 2, 3)));
+int __wrap_asprintf(char **ret_text, const char *format, ...) __attribute__((format(printf, 2, 3)));
 int __wrap___asprintf_chk(char **ret_text, int flag, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
 void __wrap_free(void *block);

@@ -11,7 +11,7 @@
 #include "lib/certs.h"
 
 #define PASSWORD "open sesame"
-#define HANG_S 20 /* no scene takes a tenth of it */
+#define HANG_S 20   /* no scene takes a tenth of it */
 #define SLOW_MAX 50 /* times that the machine may be too busy for short limits */
 #define LOOPS_MAX 8
 
@@ -30,7 +30,7 @@ static struct server *server;
 static struct relay *relay;
 static char certs[64]; /* a folder; "": none */
 static char password_file[128];
-static bool broken;         /* a failed test has left clients behind, so the next would fail too */
+static bool broken;       /* a failed test has left clients behind, so the next would fail too */
 static char playing[160]; /* for the log of a point that hangs */
 static unsigned n_played;
 

@@ -9,8 +9,7 @@ static void open_and_close(struct stage *stage)
     int64_t began_ms = now_ms();
     int rc;
 
-    if (!went(stage, LIMITED(stage, 100, pawl_client_open(stage->url, &stage->opts, &client)),
-              0)) {
+    if (!went(stage, LIMITED(stage, 100, pawl_client_open(stage->url, &stage->opts, &client)), 0)) {
         assert_null(client);
         return;
     }
@@ -105,10 +104,9 @@ static void write_fenced(struct stage *stage)
     if (lock == NULL)
         return;
     if (went(stage, LIMITED(stage, 2000, pawl_fence_claim(lock, "stock", 5)), 0) &&
-        went(
-            stage,
-            LIMITED(stage, 2000, pawl_fence_set(lock, "stock", 5, stage->key, strlen(stage->key))),
-            0)) {
+        went(stage,
+             LIMITED(stage, 2000, pawl_fence_set(lock, "stock", 5, stage->key, strlen(stage->key))),
+             0)) {
         assert_string_equal(value_at(stage, "stock", value, sizeof value), stage->key);
     }
     forget_resource(stage, "stock");
@@ -235,10 +233,9 @@ static void use_completions(struct stage *stage)
         (void)went(stage, done.result, 0);
     }
     memset(&done, 0, sizeof done);
-    if (went(
-            stage,
-            pawl_inspect_async(stage->client, stage->key, strlen(stage->key), on_inspected, &done),
-            0)) {
+    if (went(stage,
+             pawl_inspect_async(stage->client, stage->key, strlen(stage->key), on_inspected, &done),
+             0)) {
         hear(stage, &done);
         if (went(stage, done.result, 0))
             assert_string_equal(done.info->owner, pawl_lock_owner(lock));
@@ -284,11 +281,11 @@ static void hold_too_long(struct stage *stage)
     opts.grace_ms = 10;
     opts.on_event = on_event;
     opts.on_event_arg = &events;
-    if (!went(stage,
-              LIMITED(
-                  stage, 2000,
-                  pawl_lock_acquire(stage->client, stage->key, strlen(stage->key), &opts, &lock)),
-              0))
+    if (!went(
+            stage,
+            LIMITED(stage, 2000,
+                    pawl_lock_acquire(stage->client, stage->key, strlen(stage->key), &opts, &lock)),
+            0))
         return;
     (void)went(stage, pawl_lock_fd(lock) < 0 ? PAWL_ESYSTEM : 0, 0);
     while (events_count(&events, PAWL_EVENT_LOST) == 0) {

@@ -138,7 +138,8 @@ struct pawl_lock *get(struct stage *stage, struct pawl_client *client,
 {
     struct pawl_lock_options opts = lock_options(stage->lease_ms, wait_ms);
     struct pawl_lock *lock = NULL;
-    int64_t limit_ms = wait_ms > 0 ? wait_ms : stage->opts.connect_timeout_ms + stage->opts.command_timeout_ms;
+    int64_t limit_ms =
+        wait_ms > 0 ? wait_ms : stage->opts.connect_timeout_ms + stage->opts.command_timeout_ms;
     int rc;
 
     opts.owner = owner;

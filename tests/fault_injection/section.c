@@ -3,8 +3,7 @@
 
 #include <stdio.h>
 
-void section_begin(struct section *s, int judge, const char *key, uint64_t token,
-                   const char *owner)
+void section_begin(struct section *s, int judge, const char *key, uint64_t token, const char *owner)
 {
     *s = (struct section){ .judge = judge, .ask = { .token = token } };
     (void)snprintf(s->ask.key, sizeof s->ask.key, "%s", key);

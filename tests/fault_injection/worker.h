@@ -11,7 +11,7 @@
 
 struct worker {
     struct pawl_client *client;
-    const char *judge;  /* its socket */
+    const char *judge; /* its socket */
     int64_t lease_ms;
     const char *prefix; /* of operation names: unique among all workers ever started */
     atomic_bool stop;   /* finish what is held, then end */

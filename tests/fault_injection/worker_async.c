@@ -64,8 +64,8 @@ static void ask(struct slot *s)
     s->state = ASKED;
     s->due_ns = draw(s->caller, 3) == 0 ? in_ms(draw(s->caller, 300)) : 0;
     note_ask(s->op, s->key, o.wait_ms, pawl_owner_text(owner));
-    if (pawl_lock_acquire_async(s->caller->worker->client, s->key, strlen(s->key), &o, on_answer,
-                                s, &s->id) != 0)
+    if (pawl_lock_acquire_async(s->caller->worker->client, s->key, strlen(s->key), &o, on_answer, s,
+                                &s->id) != 0)
         die(pawl_error_detail());
     pawl_owner_free(owner);
 }

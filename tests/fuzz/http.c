@@ -78,8 +78,7 @@ static int read_one(struct http_scan *scan, struct fuzz_input *in, size_t piece,
     fuzz_note_int(&v->hash, in->at - from);
     if (http_scan_header(scan, "X", value, sizeof value) != NULL)
         fuzz_note_text(&v->hash, value);
-    check_one_meaning((const char *)from, scan->head_len,
-                      (size_t)(in->at - from) - scan->head_len);
+    check_one_meaning((const char *)from, scan->head_len, (size_t)(in->at - from) - scan->head_len);
     http_scan_reset(scan);
     return 1;
 }

@@ -10,8 +10,7 @@
 static unsigned slot_of(const char *key, size_t len)
 {
     const char *open = len == 0 ? NULL : memchr(key, '{', len);
-    const char *close =
-        open == NULL ? NULL : memchr(open + 1, '}', (size_t)(key + len - open - 1));
+    const char *close = open == NULL ? NULL : memchr(open + 1, '}', (size_t)(key + len - open - 1));
     unsigned crc = 0;
 
     if (close != NULL && close > open + 1) {

@@ -94,8 +94,8 @@ static void note_answer(uint64_t *hash, const struct pawli_request *req)
     fuzz_note(hash, a->granted_id, sizeof a->granted_id);
     for (size_t i = 0; i < req->n_renewals; i++) {
         fuzz_note_int(hash, req->renewals[i].code);
-        fuzz_note_int(
-            hash, pawli_valid_until_ns(0, req->renewals[i].lease_ms, req->renewals[i].ttl_ms));
+        fuzz_note_int(hash,
+                      pawli_valid_until_ns(0, req->renewals[i].lease_ms, req->renewals[i].ttl_ms));
     }
     for (size_t i = 0; i < req->n_checks; i++) {
         FUZZ_CHECK((req->checks[i].code == 0) == is_token(req->checks[i].token) || a->code != 0);

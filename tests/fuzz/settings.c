@@ -46,8 +46,7 @@ static int has_password(const char *url)
     const char *at = strrchr(url, '@');
 
     colon = colon == NULL ? NULL : strchr(colon + 3, ':');
-    return colon != NULL && found > colon && at != NULL && found < at &&
-           strstr(at, secret) == NULL;
+    return colon != NULL && found > colon && at != NULL && found < at && strstr(at, secret) == NULL;
 }
 
 static void check_print(const struct config *config)

@@ -43,8 +43,8 @@ void expect_result(int result, int wanted, const char *file, int line)
 {
     if (result == wanted)
         return;
-    print_error("%s:%d: %s (%d, \"%s\"), wanted %s\n", file, line, pawl_result_name(result),
-                result, pawl_error_detail(), pawl_result_name(wanted));
+    print_error("%s:%d: %s (%d, \"%s\"), wanted %s\n", file, line, pawl_result_name(result), result,
+                pawl_error_detail(), pawl_result_name(wanted));
     _fail(file, line);
 }
 

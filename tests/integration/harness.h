@@ -27,8 +27,8 @@
 
 /* ---- fixtures: *state is the file's server ---- */
 
-int server_up(void **state); /* group set-up */
-int server_down(void **state); /* group tear-down */
+int server_up(void **state);    /* group set-up */
+int server_down(void **state);  /* group tear-down */
 int server_clean(void **state); /* before each test: it runs, has no data and default settings */
 
 /* A test of the file's server. */
@@ -66,14 +66,14 @@ void expect_result(int result, int wanted, const char *file, int line);
 
 struct events {
     pthread_mutex_t mu;
-    int n[4]; /* by enum pawl_event */
+    int n[4];    /* by enum pawl_event */
     int last[4]; /* results */
     int64_t at_ms[4];
     char order[64]; /* a letter per event: R risk, C recovered, E expiring, L lost */
 };
-#define EVENTS_INIT                                                                               \
-    {                                                                                             \
-        .mu = PTHREAD_MUTEX_INITIALIZER                                                           \
+#define EVENTS_INIT                                                                                \
+    {                                                                                              \
+        .mu = PTHREAD_MUTEX_INITIALIZER                                                            \
     }
 /* For pawl_lock_options: on_event, with the events as its argument. */
 void on_event(void *events, struct pawl_lock *lock, enum pawl_event event, int result);

@@ -20,8 +20,8 @@ int clock_gettime(clockid_t id, struct timespec *ret_now)
     int rc = (int)syscall(SYS_clock_gettime, id, ret_now);
 
     if (rc == 0 && id == CLOCK_REALTIME) {
-        int64_t ns = (int64_t)ret_now->tv_sec * 1000000000 + ret_now->tv_nsec +
-                     atomic_load(&wall_offset_ns);
+        int64_t ns =
+            (int64_t)ret_now->tv_sec * 1000000000 + ret_now->tv_nsec + atomic_load(&wall_offset_ns);
 
         ret_now->tv_sec = ns / 1000000000;
         ret_now->tv_nsec = ns % 1000000000;

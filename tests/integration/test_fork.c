@@ -242,7 +242,8 @@ static void no_connection_outlives_its_client_in_a_child(void **state)
         }
         assert_int_equal(connections(s, "name=forker"), 1);
         server_pause(s);
-        EXPECT_RESULT(refuse(client, "job", 5000, 0), PAWL_EINDETERMINATE); /* gives up the connection */
+        EXPECT_RESULT(refuse(client, "job", 5000, 0),
+                      PAWL_EINDETERMINATE); /* gives up the connection */
         server_resume(s);
         EXPECT_RESULT(give_back(take(client, "job", 5000, 5000)), 0);
         assert_int_equal(connections(s, "name=forker"), 1); /* the new one */
@@ -310,7 +311,8 @@ static void every_descriptor_is_closed_on_exec(void **state)
     client = open_client(s->tcp_url, NULL);
     lock = take(client, "job", 5000, 0);
     assert_true(pawl_lock_fd(lock) >= 0);
-    EXPECT_RESULT(wait_in_vain(client, "job", 5000, 200), PAWL_TIMEOUT); /* the subscriber is open */
+    EXPECT_RESULT(wait_in_vain(client, "job", 5000, 200),
+                  PAWL_TIMEOUT); /* the subscriber is open */
     assert_int_equal(inherited(before, N_OF(before)), 0);
     EXPECT_RESULT(give_back(lock), 0);
     pawl_client_close(client);

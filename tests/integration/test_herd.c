@@ -137,8 +137,8 @@ static void note_order(void *arg, int result, struct pawl_lock *lock)
     pawl_lock_free(lock);
 }
 
-/* A client's first waiters come while its subscriber is being set up, and cannot queue at once. Their
- * places count from when they came all the same: also before a client that could. */
+/* A client's first waiters come while its subscriber is being set up, and cannot queue at once.
+ * Their places count from when they came all the same: also before a client that could. */
 static void first_waiters_of_a_client_keep_their_order(void **state)
 {
     struct server *s = *state;

@@ -66,7 +66,8 @@ static void expect_unavailable(struct pawl_client *client, const char *what)
     assert_true(strlen(pawl_error_detail()) > 0);
     start_ms = now_ms();
     rc = refuse(client, "job", 5000, 0);
-    assert_in_range(now_ms() - start_ms, 0, 1000 + slack_ms(300)); /* connect_timeout_ms + command_timeout_ms */
+    assert_in_range(now_ms() - start_ms, 0,
+                    1000 + slack_ms(300)); /* connect_timeout_ms + command_timeout_ms */
     assert_true(rc < 0);
 }
 

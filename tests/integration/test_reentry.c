@@ -15,7 +15,7 @@ static void same_owner_enters_again_and_the_last_release_frees(void **state)
         assert_int_equal(pawl_lock_token(locks[i]), pawl_lock_token(locks[0]));
     }
     EXPECT_RESULT(pawl_lock_release(locks[1]), PAWL_STILL_HELD); /* in any order */
-    EXPECT_RESULT(pawl_lock_release(locks[1]), PAWL_NOT_OWNER); /* and each once */
+    EXPECT_RESULT(pawl_lock_release(locks[1]), PAWL_NOT_OWNER);  /* and each once */
     EXPECT_RESULT(pawl_lock_release(locks[0]), PAWL_STILL_HELD);
     EXPECT_RESULT(pawl_lock_check(locks[2]), 0);
     assert_true(exists(s, "job"));

@@ -274,8 +274,7 @@ static struct server *start_that_cannot_save(void)
     char folder[64];
 
     make_folder(folder, sizeof folder);
-    snprintf(config, sizeof config, "dir %s\nsave 3600 1\nstop-writes-on-bgsave-error yes",
-             folder);
+    snprintf(config, sizeof config, "dir %s\nsave 3600 1\nstop-writes-on-bgsave-error yes", folder);
     s = server_start(&opts);
     server_do(s, "SET before 1");
     remove_folder(folder);

@@ -2,8 +2,8 @@
  * release, and never brings a key back. */
 #include "integration/harness.h"
 
-static struct pawl_lock *take_watched(struct pawl_client *client, const char *key,
-                                      int64_t lease_ms, struct events *events)
+static struct pawl_lock *take_watched(struct pawl_client *client, const char *key, int64_t lease_ms,
+                                      struct events *events)
 {
     struct pawl_lock_options opts = lock_options(lease_ms, 0);
 

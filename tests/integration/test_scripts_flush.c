@@ -92,8 +92,7 @@ static void flush_between_an_acquire_and_its_cancel(void **state)
 
         server_do(s, "SCRIPT FLUSH");
         relay_hold(relay, RELAY_DOWN, i % 2 == 0);
-        EXPECT_RESULT(pawl_lock_acquire_async(client, "job", 3, &opts, on_acquired, &done, &id),
-                      0);
+        EXPECT_RESULT(pawl_lock_acquire_async(client, "job", 3, &opts, on_acquired, &done, &id), 0);
         if (i % 4 < 2)
             pause_ms(20);
         if (pawl_cancel(client, id) != 0)

@@ -87,8 +87,7 @@ static struct authority make(const char *name, const char *alt_names, long from,
     X509_gmtime_adj(X509_getm_notBefore(made.cert), from);
     X509_gmtime_adj(X509_getm_notAfter(made.cert), to);
     X509_set_pubkey(made.cert, made.key);
-    X509_NAME_add_entry_by_txt(subject, "CN", MBSTRING_ASC, (const unsigned char *)name, -1, -1,
-                               0);
+    X509_NAME_add_entry_by_txt(subject, "CN", MBSTRING_ASC, (const unsigned char *)name, -1, -1, 0);
     X509_set_issuer_name(made.cert, X509_get_subject_name(issuer));
     extend(made.cert, issuer, NID_basic_constraints, by == NULL ? "critical,CA:TRUE" : "CA:FALSE");
     extend(made.cert, issuer, NID_subject_key_identifier, "hash");

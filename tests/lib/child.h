@@ -24,7 +24,7 @@ void child_say(struct child *c, const char *format, ...) __attribute__((format(p
 const char *child_hear(struct child *c, const char *start, int64_t ms);
 /* As child_hear(), and fails the test if none comes. */
 const char *child_expect(struct child *c, const char *start, int64_t ms);
-void child_pause(struct child *c); /* SIGSTOP, and waits until it stands still */
+void child_pause(struct child *c);  /* SIGSTOP, and waits until it stands still */
 void child_resume(struct child *c); /* SIGCONT */
 /* Closes its input and waits for its end; the exit code, or 128 + signal. */
 int child_end(struct child *c, int64_t ms);

@@ -59,9 +59,9 @@ char *relay_recorded(struct relay *r, size_t *ret_len);
 
 /* What has happened so far. */
 size_t relay_bytes(struct relay *r, enum relay_way way); /* passed on */
-size_t relay_held(struct relay *r); /* bytes kept now, both ways */
-unsigned relay_connections(struct relay *r); /* accepted */
-unsigned relay_open(struct relay *r); /* client side still there */
+size_t relay_held(struct relay *r);                      /* bytes kept now, both ways */
+unsigned relay_connections(struct relay *r);             /* accepted */
+unsigned relay_open(struct relay *r);                    /* client side still there */
 bool relay_idle(struct relay *r); /* no connection is left, on neither side */
 
 #endif

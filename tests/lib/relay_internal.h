@@ -21,13 +21,13 @@ struct chunk {
 struct stream {
     struct chunk *first;
     struct chunk **end;
-    bool held; /* relay_hold_present() */
+    bool held;  /* relay_hold_present() */
     bool ended; /* its source has closed */
 };
 
 struct pair {
-    int fd
-        [2]; /* by the way that ends there: [RELAY_UP] is the server's, [RELAY_DOWN] the client's */
+    int fd[2]; /* by the way that ends there: [RELAY_UP] is the server's, [RELAY_DOWN] the client's
+                */
     struct stream stream[2];
     int64_t ends_ms; /* of a replay, which has no client; 0: of a client's own connection */
 };
@@ -40,7 +40,7 @@ struct wishes {
     bool cut;
     size_t cut_after;
     unsigned mute_at; /* 0: never */
-    bool struck; /* the cut or the mute has come */
+    bool struck;      /* the cut or the mute has come */
     size_t bytes;
 };
 

@@ -20,25 +20,25 @@ void patience_begin(void);
 int64_t slack_ms(int64_t ms);
 
 /* Fails the test if @cond does not become true within @ms. Main thread only. */
-#define EVENTUALLY(ms, cond)                                                                      \
-    do {                                                                                          \
-        int64_t from_ms_ = now_ms();                                                              \
-        while (!(cond)) {                                                                         \
-            if (now_ms() >= from_ms_ + (ms) && now_ms() >= from_ms_ + slack_ms(ms))               \
-                fail_msg("not within %lld ms: %s", (long long)slack_ms(ms), #cond);               \
-            pause_ms(2);                                                                          \
-        }                                                                                         \
+#define EVENTUALLY(ms, cond)                                                                       \
+    do {                                                                                           \
+        int64_t from_ms_ = now_ms();                                                               \
+        while (!(cond)) {                                                                          \
+            if (now_ms() >= from_ms_ + (ms) && now_ms() >= from_ms_ + slack_ms(ms))                \
+                fail_msg("not within %lld ms: %s", (long long)slack_ms(ms), #cond);                \
+            pause_ms(2);                                                                           \
+        }                                                                                          \
     } while (0)
 
 /* Fails the test if @cond becomes false within @ms. */
-#define ALWAYS(ms, cond)                                                                          \
-    do {                                                                                          \
-        int64_t end_ms_ = now_ms() + (ms);                                                        \
-        while (now_ms() < end_ms_) {                                                              \
-            if (!(cond))                                                                          \
-                fail_msg("became false: %s", #cond);                                              \
-            pause_ms(5);                                                                          \
-        }                                                                                         \
+#define ALWAYS(ms, cond)                                                                           \
+    do {                                                                                           \
+        int64_t end_ms_ = now_ms() + (ms);                                                         \
+        while (now_ms() < end_ms_) {                                                               \
+            if (!(cond))                                                                           \
+                fail_msg("became false: %s", #cond);                                               \
+            pause_ms(5);                                                                           \
+        }                                                                                          \
     } while (0)
 
 #endif

@@ -35,14 +35,14 @@ struct sim_actor {
     int number;
     struct sim_rng rng;
     enum actor_state state;
-    unsigned step; /* the only event that counts */
+    unsigned step;                         /* the only event that counts */
     struct sim_handle handle[HANDLES_MAX]; /* of one lock and one owner */
     int n_handles;
     int want; /* handles that it wants this time */
     int64_t until_ns;
     struct pawl_owner *owner;
     struct sim_handle early; /* what was told of a lock whose completion has not run yet */
-    struct call *acquire; /* the one under way */
+    struct call *acquire;    /* the one under way */
     struct call call[CALLS_MAX];
 };
 
@@ -530,8 +530,8 @@ static void meddle(struct sim_actor *actor)
         rc = pawl_inspect_async(actor->client->pawl, name, strlen(name), inspected, call);
     else
         rc = pawl_force_release_async(actor->client->pawl, name, strlen(name), token,
-                                      sim_chance(&actor->rng, 500000) ? PAWL_FORCE_NOW : 0u,
-                                      forced, call);
+                                      sim_chance(&actor->rng, 500000) ? PAWL_FORCE_NOW : 0u, forced,
+                                      call);
     if (rc < 0)
         sim_fail(w, "an operator's call was refused: %s", pawl_result_name(rc));
 }

@@ -30,7 +30,7 @@ struct sim_handle {
     uint64_t token;
     int64_t max_end_ns; /* BOOTTIME; PAWLI_NEVER */
     bool no_renew;
-    bool shared; /* others hold it under the same owner, and may end it for all */
+    bool shared;   /* others hold it under the same owner, and may end it for all */
     bool released; /* its release has begun */
     bool told_expiring;
     bool loss_notified;

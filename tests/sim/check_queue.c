@@ -23,7 +23,8 @@ void sim_queue_init(struct sim_lock_state *lock)
     pawli_key_unref(key);
 }
 
-static bool is_heard(const struct fr_entry *queue, const struct fr_bytes *subscriber, int64_t now_ms)
+static bool is_heard(const struct fr_entry *queue, const struct fr_bytes *subscriber,
+                     int64_t now_ms)
 {
     for (size_t i = 0; i < queue->n; i++) {
         const struct fr_bytes *member = &queue->scored[i].member;

@@ -155,8 +155,7 @@ static int64_t left_ms_of(struct sim_world *w, int64_t expire_ms)
     return expire_ms == FR_NO_EXPIRE ? INT64_C(2592000000) : expire_ms - sim_server_us(w) / 1000;
 }
 
-void sim_grant_void(struct sim_world *w, const struct sim_lock_state *lock,
-                    struct sim_grant *grant)
+void sim_grant_void(struct sim_world *w, const struct sim_lock_state *lock, struct sim_grant *grant)
 {
     int64_t left_ms = left_ms_of(w, lock->snap.expire_ms);
 
@@ -204,9 +203,8 @@ static void check_tombs(struct sim_check *check, const char *id, const struct co
     }
 }
 
-static void check_ids(struct sim_check *check, struct sim_lock_state *lock,
-                      struct sim_grant *grant, const struct sim_snap *now,
-                      const struct command *cmd)
+static void check_ids(struct sim_check *check, struct sim_lock_state *lock, struct sim_grant *grant,
+                      const struct sim_snap *now, const struct command *cmd)
 {
     struct sim_world *w = check->w;
 

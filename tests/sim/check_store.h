@@ -18,10 +18,10 @@ struct sim_grant {
     char id[IDS_MAX][33]; /* every hold id it ever had */
     int n_ids;
     int64_t from_ns;
-    int64_t end_ns; /* when it was seen to be over; PAWLI_NEVER */
-    int64_t void_ns; /* a fault may have ended it early; 0 */
+    int64_t end_ns;      /* when it was seen to be over; PAWLI_NEVER */
+    int64_t void_ns;     /* a fault may have ended it early; 0 */
     int64_t true_end_ns; /* with void_ns: true time at which it would have ended without it */
-    int64_t lease_ms; /* the longest it ever had */
+    int64_t lease_ms;    /* the longest it ever had */
     bool revoked;
     bool unbelieved; /* an id entered again when it was all but over: see check_store.c */
 };

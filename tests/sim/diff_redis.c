@@ -35,7 +35,7 @@ struct diff {
     uint64_t n_errors;
     uint64_t n_resyncs;
     bool at_an_end; /* at any command of this step */
-    bool slept; /* a command took so long that the ends set by it are not known well enough */
+    bool slept;     /* a command took so long that the ends set by it are not known well enough */
     char history[HISTORY][200];
 };
 
@@ -231,8 +231,8 @@ static void entry(struct diff *d)
     bool told = sim_chance(&d->rng, 600000);
 
     (void)snprintf(text, sizeof text, "w%032llx\n%s\n%d\n%d\n%lld\n1\n%032llx:o\nhost 1 1 b",
-                   (long long)sim_between(&d->rng, 100, 106), told ? SUBSCRIBER : "pawl:i:deaf", 600000,
-                   sim_chance(&d->rng, 500000) ? 0 : 900000,
+                   (long long)sim_between(&d->rng, 100, 106), told ? SUBSCRIBER : "pawl:i:deaf",
+                   600000, sim_chance(&d->rng, 500000) ? 0 : 900000,
                    (long long)(sim_chance(&d->rng, 500000) ? 0 : now_us / 10000000 * 10000000),
                    (long long)sim_below(&d->rng, 3));
     plain(d, sim_chance(&d->rng, 200000) ? "" : text);
@@ -547,11 +547,10 @@ static void show(const struct diff *d, const char *what)
     for (size_t i = 0; i < d->argc; i++)
         printf(" [%.60s]", d->argv[i].data);
     printf("\nbefore:\n");
-    for (uint64_t i = d->n_commands < HISTORY ? 0 : d->n_commands - HISTORY; i < d->n_commands;
-         i++)
+    for (uint64_t i = d->n_commands < HISTORY ? 0 : d->n_commands - HISTORY; i < d->n_commands; i++)
         printf("  %s\n", d->history[i % HISTORY]);
-    printf("real: %.*s\nfake: %.*s\n", (int)d->real_out.len, d->real_out.data,
-           (int)d->fake_out.len, d->fake_out.data);
+    printf("real: %.*s\nfake: %.*s\n", (int)d->real_out.len, d->real_out.data, (int)d->fake_out.len,
+           d->fake_out.data);
 }
 
 /* The key that a command wrote to may just have ended for one, and not yet for the other. HSET and
@@ -643,10 +642,9 @@ int main(int argc, char **argv)
         if (d.n_commands % 1024 < 8)
             drain(&d);
     }
-    printf(
-        "%llu commands, of which %llu scripts; %llu answered by errors; begun anew %llu times\n",
-        (unsigned long long)d.n_commands, (unsigned long long)d.n_scripts,
-        (unsigned long long)d.n_errors, (unsigned long long)d.n_resyncs);
+    printf("%llu commands, of which %llu scripts; %llu answered by errors; begun anew %llu times\n",
+           (unsigned long long)d.n_commands, (unsigned long long)d.n_scripts,
+           (unsigned long long)d.n_errors, (unsigned long long)d.n_resyncs);
     printf("%d passed, %d failed, 0 skipped\n", ok, !ok);
     redisFree(d.real);
     redisFree(d.listener);

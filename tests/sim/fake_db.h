@@ -50,8 +50,8 @@ struct fr_db {
     struct fr_entry *bucket[FR_BUCKETS];
     size_t n_keys;
     int64_t now_us; /* set by the owner before each command */
-    bool oom;     /* at the memory limit */
-    bool misconf; /* cannot save, so it refuses writes */
+    bool oom;       /* at the memory limit */
+    bool misconf;   /* cannot save, so it refuses writes */
     uint64_t n_expired;
 };
 
@@ -66,7 +66,7 @@ struct fr_call {
     void *publish_arg;
 };
 
-#define FR_WRITE 1u    /* a script that ran it counts as having written */
+#define FR_WRITE 1u /* a script that ran it counts as having written */
 #define FR_DENYOOM 2u
 #define FR_NOSCRIPT 4u
 
@@ -125,7 +125,7 @@ void fr_double(struct fr_out *out, double n);
 #define FR_WRONGTYPE "WRONGTYPE Operation against a key holding the wrong kind of value"
 #define FR_SYNTAX "ERR syntax error"
 #define FR_NOT_INTEGER "ERR value is not an integer or out of range"
-#define FR_MISCONF                                                                                \
+#define FR_MISCONF                                                                                 \
     "MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to "  \
     "disk. Commands that may modify the data set are disabled."
 #define FR_OOM "OOM command not allowed when used memory > 'maxmemory'."

@@ -36,8 +36,7 @@ static bool parse_double(const char *text, size_t len, double *ret_n)
 static bool parse_bound(const struct fr_bytes *bytes, double *ret_n, bool *ret_open)
 {
     *ret_open = bytes->len > 0 && bytes->data[0] == '(';
-    return parse_double(bytes->data + (*ret_open ? 1 : 0), bytes->len - (*ret_open ? 1 : 0),
-                        ret_n);
+    return parse_double(bytes->data + (*ret_open ? 1 : 0), bytes->len - (*ret_open ? 1 : 0), ret_n);
 }
 
 /* Backwards ranges name the larger end first. */
@@ -85,8 +84,8 @@ static void insert(struct fr_entry *zset, struct fr_bytes member, double score)
 
     zset->scored = fr_grow(zset->scored, zset->n, &zset->room, sizeof *zset->scored);
     while (at < zset->n &&
-           (zset->scored[at].score < score || (zset->scored[at].score == score &&
-                                               fr_compare(&zset->scored[at].member, &member) < 0)))
+           (zset->scored[at].score < score ||
+            (zset->scored[at].score == score && fr_compare(&zset->scored[at].member, &member) < 0)))
         at++;
     memmove(&zset->scored[at + 1], &zset->scored[at], (zset->n - at) * sizeof *zset->scored);
     zset->scored[at].member = member;

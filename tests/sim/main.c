@@ -10,7 +10,7 @@ struct options {
     int64_t seeds;
     int64_t first;
     int64_t seconds; /* stop after that; 0: no limit */
-    int64_t seed; /* only this one, verbosely; -1 */
+    int64_t seed;    /* only this one, verbosely; -1 */
     int64_t mask;
     int64_t clients;
     int64_t actors;
@@ -126,8 +126,8 @@ static void shrink(struct sim_plan *plan, struct fr_lua *lua)
 }
 
 /* Shrinking takes many runs, so only the first failure is shrunk. */
-static void report(const struct sim_plan *plan, struct fr_lua *lua,
-                   const struct sim_result *result, bool first)
+static void report(const struct sim_plan *plan, struct fr_lua *lua, const struct sim_result *result,
+                   bool first)
 {
     struct sim_plan small = *plan;
     struct sim_result last;

@@ -33,15 +33,15 @@ struct sim_conn {
     unsigned life; /* of the client's process */
     int fd;
     enum conn_state state; /* as the client sees it */
-    bool closed; /* by the client */
-    bool attached; /* at the server */
-    bool gone; /* nothing more reaches the server */
-    bool over; /* cut: nothing more leaves either end */
-    bool silent; /* nothing more reaches the client, not even that it is over */
-    struct fr_out in; /* arrived at the client, not yet read */
+    bool closed;           /* by the client */
+    bool attached;         /* at the server */
+    bool gone;             /* nothing more reaches the server */
+    bool over;             /* cut: nothing more leaves either end */
+    bool silent;           /* nothing more reaches the client, not even that it is over */
+    struct fr_out in;      /* arrived at the client, not yet read */
     size_t n_read;
     struct fr_conn peer;
-    int64_t last_ns[2]; /* arrivals keep their order */
+    int64_t last_ns[2];       /* arrivals keep their order */
     int64_t delayed_until_ns; /* no new packet reaches the server earlier; 0: never delayed */
     struct packet *first[2];
     int64_t in_flight; /* events that name it */

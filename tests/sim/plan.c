@@ -20,15 +20,13 @@ const char *sim_fault_name(enum sim_fault_kind kind)
 
 /* How often each kind comes, by the temper of the run. */
 static const int weight[SIM_N_FAULTS] = {
-    [SIM_PAUSE] = 8,        [SIM_SUSPEND] = 3,        [SIM_FREEZE] = 4,
-    [SIM_STARVE] = 5,       [SIM_KILL] = 5,           [SIM_CLOSE] = 3,
-    [SIM_CLIENT_STEP] = 3,  [SIM_PARTITION] = 7,      [SIM_CUT] = 10,
-    [SIM_SILENT_CUT] = 5,   [SIM_SLOW] = 4,           [SIM_REPLAY] = 8,
-    [SIM_SERVER_PAUSE] = 8, [SIM_RESTART] = 4,        [SIM_RESTART_EMPTY] = 2,
-    [SIM_SCRIPT_FLUSH] = 4, [SIM_EVICT] = 2,          [SIM_DELETE] = 2,
-    [SIM_FLUSHALL] = 1,     [SIM_SERVER_FORWARD] = 2, [SIM_SERVER_BACK] = 3,
-    [SIM_OOM] = 2,          [SIM_MISCONF] = 2,        [SIM_PERSIST] = 2,
-    [SIM_FOREIGN] = 1,      [SIM_DELAY] = 16,         [SIM_DUPLICATE] = 8,
+    [SIM_PAUSE] = 8,        [SIM_SUSPEND] = 3,    [SIM_FREEZE] = 4,        [SIM_STARVE] = 5,
+    [SIM_KILL] = 5,         [SIM_CLOSE] = 3,      [SIM_CLIENT_STEP] = 3,   [SIM_PARTITION] = 7,
+    [SIM_CUT] = 10,         [SIM_SILENT_CUT] = 5, [SIM_SLOW] = 4,          [SIM_REPLAY] = 8,
+    [SIM_SERVER_PAUSE] = 8, [SIM_RESTART] = 4,    [SIM_RESTART_EMPTY] = 2, [SIM_SCRIPT_FLUSH] = 4,
+    [SIM_EVICT] = 2,        [SIM_DELETE] = 2,     [SIM_FLUSHALL] = 1,      [SIM_SERVER_FORWARD] = 2,
+    [SIM_SERVER_BACK] = 3,  [SIM_OOM] = 2,        [SIM_MISCONF] = 2,       [SIM_PERSIST] = 2,
+    [SIM_FOREIGN] = 1,      [SIM_DELAY] = 16,     [SIM_DUPLICATE] = 8,
 };
 
 static enum sim_fault_kind pick(struct sim_rng *rng, uint64_t allowed)
@@ -54,8 +52,7 @@ static void fill(struct sim_plan *plan, struct sim_rng *rng, struct sim_fault *f
     fault->at_ns = sim_between(rng, 100 * SIM_MS, plan->run_ns);
     fault->client = (int)sim_below(rng, SIM_CLIENTS_MAX) % plan->n_clients;
     fault->lock = (int)sim_below(rng, plan->n_locks);
-    fault->for_ns =
-        sim_between(rng, 2 * SIM_MS, sim_chance(rng, 300000) ? 3 * lease_ns : lease_ns);
+    fault->for_ns = sim_between(rng, 2 * SIM_MS, sim_chance(rng, 300000) ? 3 * lease_ns : lease_ns);
     switch (fault->kind) {
     case SIM_CUT:
     case SIM_SILENT_CUT:
@@ -149,8 +146,8 @@ void sim_plan_print(const struct sim_plan *plan)
         const struct sim_fault *f = &plan->fault[i];
 
         if ((plan->mask >> i & 1) == 0)
-            printf("  fault %2d at %9.3f ms: %s, client %d, lock %d, for %.3f ms, amount %lld\n",
-                   i, (double)f->at_ns / 1e6, names[f->kind], f->client, f->lock,
+            printf("  fault %2d at %9.3f ms: %s, client %d, lock %d, for %.3f ms, amount %lld\n", i,
+                   (double)f->at_ns / 1e6, names[f->kind], f->client, f->lock,
                    (double)f->for_ns / 1e6, (long long)f->amount);
     }
 }

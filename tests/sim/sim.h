@@ -18,7 +18,7 @@
 #define SIM_ACTORS_MAX 3
 #define SIM_LOCKS_MAX 3
 #define SIM_FAULTS_MAX 24
-#define SIM_LONG_LEASE 8 /* the longest lease, as a multiple of the plan's lease */
+#define SIM_LONG_LEASE 8                  /* the longest lease, as a multiple of the plan's lease */
 #define SIM_DELAY_MAX_NS (3 * SIM_SECOND) /* of a delayed or duplicated request */
 #define SIM_MS INT64_C(1000000)
 #define SIM_US INT64_C(1000)
@@ -32,25 +32,25 @@ struct sim_actor;
 /* ---- what a seed decides ---- */
 
 enum sim_fault_kind {
-    SIM_PAUSE, /* a client's process is stopped */
-    SIM_SUSPEND, /* its machine sleeps: BOOTTIME goes on */
-    SIM_FREEZE, /* its virtual machine is frozen: BOOTTIME stops, REALTIME jumps */
-    SIM_STARVE, /* its engine thread gets no CPU, the program does */
-    SIM_KILL, /* its process is killed; another is started */
-    SIM_CLOSE, /* it closes its client and opens another */
+    SIM_PAUSE,       /* a client's process is stopped */
+    SIM_SUSPEND,     /* its machine sleeps: BOOTTIME goes on */
+    SIM_FREEZE,      /* its virtual machine is frozen: BOOTTIME stops, REALTIME jumps */
+    SIM_STARVE,      /* its engine thread gets no CPU, the program does */
+    SIM_KILL,        /* its process is killed; another is started */
+    SIM_CLOSE,       /* it closes its client and opens another */
     SIM_CLIENT_STEP, /* its REALTIME is stepped */
-    SIM_PARTITION, /* nothing gets through, either or both ways */
-    SIM_CUT, /* its connection breaks within the next bytes */
-    SIM_SILENT_CUT, /* the same, and the client hears nothing of it */
-    SIM_SLOW, /* latency rises */
-    SIM_REPLAY, /* an old request is delivered once more */
-    SIM_DELAY, /* for a while, requests are held back and can outlive their connection */
-    SIM_DUPLICATE, /* for a while, requests are executed a second time after a delay */
+    SIM_PARTITION,   /* nothing gets through, either or both ways */
+    SIM_CUT,         /* its connection breaks within the next bytes */
+    SIM_SILENT_CUT,  /* the same, and the client hears nothing of it */
+    SIM_SLOW,        /* latency rises */
+    SIM_REPLAY,      /* an old request is delivered once more */
+    SIM_DELAY,       /* for a while, requests are held back and can outlive their connection */
+    SIM_DUPLICATE,   /* for a while, requests are executed a second time after a delay */
     SIM_SERVER_PAUSE,
-    SIM_RESTART, /* with its data */
+    SIM_RESTART,       /* with its data */
     SIM_RESTART_EMPTY, /* without */
     SIM_SCRIPT_FLUSH,
-    SIM_EVICT, /* a key vanishes */
+    SIM_EVICT,  /* a key vanishes */
     SIM_DELETE, /* an operator deletes a lock */
     SIM_FLUSHALL,
     SIM_SERVER_FORWARD, /* the server's clock is stepped */
@@ -80,14 +80,14 @@ struct sim_plan {
     int64_t lease_ms;
     int64_t latency_ns;
     int64_t preempt; /* of a million readings of the clock, how many stop the process */
-    int64_t late; /* of a million resets, how many do not stop what was sent before */
+    int64_t late;    /* of a million resets, how many do not stop what was sent before */
     int drift_ppm;
     bool checks; /* programs ask often */
     /* The workload. Each is a probability in parts per million. */
-    int64_t shared_ppm; /* an actor uses an owner that all clients share */
-    int64_t no_renew_ppm; /* an acquire disables renewal */
+    int64_t shared_ppm;     /* an actor uses an owner that all clients share */
+    int64_t no_renew_ppm;   /* an acquire disables renewal */
     int64_t long_lease_ppm; /* an acquire or extend requests the longest lease */
-    int64_t mutate_ppm; /* a holder's step is a mutating call */
+    int64_t mutate_ppm;     /* a holder's step is a mutating call */
     int n_faults;
     struct sim_fault fault[SIM_FAULTS_MAX];
     uint32_t mask; /* of faults that are left out, by the shrinker */
@@ -132,11 +132,11 @@ struct sim_client {
     int64_t real_minus_boot_ns;
     struct sim_rng rng;
     bool alive;
-    bool running; /* its engine thread runs */
-    bool closing; /* its program closes it just now */
+    bool running;  /* its engine thread runs */
+    bool closing;  /* its program closes it just now */
     bool blocking; /* its program is inside a synchronous call */
-    int on_stack; /* its code is being run, perhaps stopped half-way */
-    bool buried; /* dead: it runs on a private clock to free its memory */
+    int on_stack;  /* its code is being run, perhaps stopped half-way */
+    bool buried;   /* dead: it runs on a private clock to free its memory */
     int64_t buried_ns;
     int64_t frozen_ns; /* how long the freeze under way has lasted when it ends */
     int64_t paused_until_ns;
@@ -175,7 +175,7 @@ struct sim_world {
     char exported[PAWL_EXPORT_SIZE]; /* a detached hold that any actor may attach; "": none */
     int exported_lock;
     int last_fd;
-    int64_t delay_until_ns; /* end of SIM_DELAY */
+    int64_t delay_until_ns;     /* end of SIM_DELAY */
     int64_t duplicate_until_ns; /* end of SIM_DUPLICATE */
 
     /* the server */

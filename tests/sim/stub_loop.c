@@ -31,8 +31,8 @@ static void perhaps_stop(struct sim_client *client)
     struct sim_world *w = client->w;
     int64_t until_ns;
 
-    if (w->nested || w->current != client || client->buried || w->healing ||
-        w->plan.preempt == 0 || !sim_chance(&client->rng, w->plan.preempt))
+    if (w->nested || w->current != client || client->buried || w->healing || w->plan.preempt == 0 ||
+        !sim_chance(&client->rng, w->plan.preempt))
         return;
     until_ns = w->now_ns + sim_between(&client->rng, SIM_MS, w->plan.lease_ms * SIM_MS * 3 / 2);
     sim_log(w, "preempted", client->number, until_ns - w->now_ns);

@@ -14,7 +14,7 @@
 /* ---- the runner: the world runs the loop, or the caller of a close does ---- */
 
 int pawli_runner_init(struct pawli_runner *b, struct pawli_loop *loop, bool (*is_idle)(void *arg),
-                     void *arg)
+                      void *arg)
 {
     memset(b, 0, sizeof *b);
     b->loop = loop;
@@ -118,7 +118,8 @@ int pawli_notifier_start(struct pawli_notifier *n)
 void sim_notifier_run(struct pawli_notifier *n)
 {
     while (!pawli_list_empty(&n->notes)) {
-        struct pawli_pending_events *note = PAWLI_CONTAINER(n->notes.next, struct pawli_pending_events, link);
+        struct pawli_pending_events *note =
+            PAWLI_CONTAINER(n->notes.next, struct pawli_pending_events, link);
         enum pawl_event event;
         int result;
 
@@ -156,8 +157,8 @@ void pawli_pending_events_open(struct pawli_notifier *n, struct pawli_pending_ev
     enlist(n, note);
 }
 
-void pawli_notify(struct pawli_notifier *n, struct pawli_pending_events *note, enum pawl_event event,
-                  int result)
+void pawli_notify(struct pawli_notifier *n, struct pawli_pending_events *note,
+                  enum pawl_event event, int result)
 {
     pawli_pending_events_add(note, event, result);
     enlist(n, note);

@@ -34,14 +34,14 @@ static inline void tick_at(struct run *r, int64_t now_ns)
     feed(r, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_TICK });
 }
 
-static inline void begin_with(struct run *r, int64_t ttl_ms, int64_t lease_ms,
-                              int64_t max_hold_ms, int64_t grace_ms, bool renew)
+static inline void begin_with(struct run *r, int64_t ttl_ms, int64_t lease_ms, int64_t max_hold_ms,
+                              int64_t grace_ms, bool renew)
 {
     struct pawli_backoff backoff;
 
     pawli_backoff_init(&backoff, 50, 1000, 1);
     pawli_lease_fsm_init(&r->hold, BASE_MS * MS, ttl_ms, lease_ms, max_hold_ms, grace_ms, renew,
-                    &backoff);
+                         &backoff);
     tick_at(r, BASE_MS * MS);
 }
 
@@ -66,15 +66,14 @@ static inline void happens(struct run *r, enum pawli_lease_fsm_event_kind kind, 
     feed(r, (struct pawli_lease_fsm_event){ .kind = kind, .code = code });
 }
 
-static inline void changes(struct run *r, int64_t sent_ns, int64_t lease_ms, bool renew,
-                           bool exact)
+static inline void changes(struct run *r, int64_t sent_ns, int64_t lease_ms, bool renew, bool exact)
 {
     feed(r, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_CHANGED,
-                                       .sent_ns = sent_ns,
-                                       .ttl_ms = sent_ns > 0 ? lease_ms : 0,
-                                       .lease_ms = lease_ms,
-                                       .renew = renew,
-                                       .exact = exact });
+                                            .sent_ns = sent_ns,
+                                            .ttl_ms = sent_ns > 0 ? lease_ms : 0,
+                                            .lease_ms = lease_ms,
+                                            .renew = renew,
+                                            .exact = exact });
 }
 
 /* Wake up until a renewal is asked for. */
@@ -87,7 +86,8 @@ static inline void to_renewal(struct run *r)
 
 static inline bool tells(const struct run *r)
 {
-    return r->fx.notify_at_risk || r->fx.notify_recovered || r->fx.notify_expiring || r->fx.notify_lost;
+    return r->fx.notify_at_risk || r->fx.notify_recovered || r->fx.notify_expiring ||
+           r->fx.notify_lost;
 }
 
 static inline void loses(const struct run *r, int reason, bool release_all)

@@ -20,7 +20,7 @@ struct fixture {
     struct pawli_loop *loop;
     struct pawl_client_options opts;
     struct pawli_node *node;
-    int state;      /* the last one told; 1: none yet */
+    int state; /* the last one told; 1: none yet */
     int n_states;
     int64_t jump_ms;
     bool subscriber_up;
@@ -133,14 +133,14 @@ static inline void turn(struct fixture *fx)
 }
 
 /* Turns until @flag holds; fails after 10 s. */
-#define UNTIL(fx, flag)                                                                           \
-    do {                                                                                          \
-        int64_t limit_ns_ = pawli_loop_now_ns((fx)->loop) + INT64_C(10000000000);                 \
-        while (!(flag)) {                                                                         \
-            if (pawli_loop_now_ns((fx)->loop) > limit_ns_)                                        \
-                fail_msg("never: %s; log:\n%s", #flag, (fx)->log);                                \
-            turn(fx);                                                                             \
-        }                                                                                         \
+#define UNTIL(fx, flag)                                                                            \
+    do {                                                                                           \
+        int64_t limit_ns_ = pawli_loop_now_ns((fx)->loop) + INT64_C(10000000000);                  \
+        while (!(flag)) {                                                                          \
+            if (pawli_loop_now_ns((fx)->loop) > limit_ns_)                                         \
+                fail_msg("never: %s; log:\n%s", #flag, (fx)->log);                                 \
+            turn(fx);                                                                              \
+        }                                                                                          \
     } while (0)
 
 static inline void call_done(struct pawli_request *req)

@@ -32,7 +32,8 @@ static void impossible_tokens_are_refused_and_not_remembered(void **state)
 
     (void)state;
     assert_int_equal(pawli_tokens_observe(&fence, 5, 0, NOW_US), PAWL_EPROTOCOL);
-    assert_int_equal(pawli_tokens_observe(&fence, 5, PAWLI_TOKEN_MAX + 1, INT64_MAX), PAWL_EPROTOCOL);
+    assert_int_equal(pawli_tokens_observe(&fence, 5, PAWLI_TOKEN_MAX + 1, INT64_MAX),
+                     PAWL_EPROTOCOL);
     assert_int_equal(pawli_tokens_observe(&fence, 5, UINT64_MAX, INT64_MAX), PAWL_EPROTOCOL);
     assert_int_equal(pawli_tokens_minimum(&fence, 5), 0);
     assert_int_equal(pawli_tokens_observe(&fence, 5, PAWLI_TOKEN_MAX, INT64_MAX), 0);

@@ -91,7 +91,8 @@ static void without_renewal_a_step_of_the_stores_clock_counts_as_time(void **sta
     feed(&r, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_REVALIDATE, .gone_ms = 1000 });
     assert_int_equal(r.hold.valid_until_ns, until_ns - 1000 * MS);
     assert_false(tells(&r));
-    feed(&r, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_REVALIDATE, .gone_ms = INT64_MAX });
+    feed(&r,
+         (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_REVALIDATE, .gone_ms = INT64_MAX });
     loses(&r, PAWL_LOST_EXPIRED, true);
 }
 
@@ -293,9 +294,8 @@ static void after_a_frozen_machine_a_renewal_says_exactly(void **state)
     (void)state;
     begin(&r);
     happens(&r, PAWLI_LEASE_REVALIDATE, 0);
-    feed(&r,
-         (struct pawli_lease_fsm_event){
-             .kind = PAWLI_LEASE_RENEWED, .sent_ns = r.now_ns, .ttl_ms = 7000, .exact = true });
+    feed(&r, (struct pawli_lease_fsm_event){
+                 .kind = PAWLI_LEASE_RENEWED, .sent_ns = r.now_ns, .ttl_ms = 7000, .exact = true });
     assert_int_equal(r.hold.valid_until_ns, r.now_ns + (7000 - MARGIN_MS) * MS);
 }
 

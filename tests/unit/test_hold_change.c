@@ -25,10 +25,10 @@ static void a_reentry_never_shortens(void **state)
     r.now_ns += 10 * MS;
     /* The engine sums up: largest lease, any wish to renew; the pttl may be of the shorter one. */
     feed(&r, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_CHANGED,
-                                        .sent_ns = r.now_ns,
-                                        .ttl_ms = 3000,
-                                        .lease_ms = LEASE_MS,
-                                        .renew = true });
+                                             .sent_ns = r.now_ns,
+                                             .ttl_ms = 3000,
+                                             .lease_ms = LEASE_MS,
+                                             .renew = true });
     assert_int_equal(r.hold.valid_until_ns, before_ns);
     assert_false(r.fx.notify_lost);
 }
@@ -116,9 +116,9 @@ static void a_reentry_with_a_shorter_lease_does_not_confirm_a_claim(void **state
     pawli_lease_fsm_set_provisional(&r.hold, r.now_ns);
     r.now_ns += MS;
     feed(&r, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_CHANGED,
-                                        .sent_ns = r.now_ns,
-                                        .ttl_ms = 3000,
-                                        .lease_ms = LEASE_MS });
+                                             .sent_ns = r.now_ns,
+                                             .ttl_ms = 3000,
+                                             .lease_ms = LEASE_MS });
     assert_true(r.fx.renew);
     renewed(&r, r.now_ns, LEASE_MS);
     assert_int_equal(r.hold.valid_until_ns, r.now_ns + (LEASE_MS - MARGIN_MS) * MS);

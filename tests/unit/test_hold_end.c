@@ -247,11 +247,11 @@ static void nothing_comes_after_the_end(void **state)
     for (int kind = PAWLI_LEASE_TICK; kind <= PAWLI_LEASE_LOST; kind++) {
         r.now_ns += 20000 * MS;
         feed(&r, (struct pawli_lease_fsm_event){ .kind = (enum pawli_lease_fsm_event_kind)kind,
-                                            .sent_ns = r.now_ns,
-                                            .ttl_ms = LEASE_MS,
-                                            .lease_ms = LEASE_MS,
-                                            .code = PAWL_LOST_TAKEN,
-                                            .renew = true });
+                                                 .sent_ns = r.now_ns,
+                                                 .ttl_ms = LEASE_MS,
+                                                 .lease_ms = LEASE_MS,
+                                                 .code = PAWL_LOST_TAKEN,
+                                                 .renew = true });
         assert_false(tells(&r) || r.fx.renew || r.fx.release_all);
         assert_true(r.fx.wake_ns == PAWLI_NEVER);
         assert_int_equal(r.hold.state, PAWLI_LEASE_ENDED);

@@ -86,7 +86,8 @@ static void feed_checked(struct world *w, struct pawli_lease_fsm_event ev)
 
 static void answer(struct world *w)
 {
-    static const int codes[] = { PAWL_ECONNECT, PAWL_EINDETERMINATE, PAWL_ESCRIPTBUSY, PAWL_ENOPERM };
+    static const int codes[] = { PAWL_ECONNECT, PAWL_EINDETERMINATE, PAWL_ESCRIPTBUSY,
+                                 PAWL_ENOPERM };
     struct pawli_lease_fsm_event ev = { .kind = PAWLI_LEASE_RENEWED, .sent_ns = w->sent_ns };
 
     w->in_flight = false;
@@ -181,7 +182,7 @@ static void run(uint64_t seed)
     pawli_backoff_init(&backoff, 50, 1000, seed);
     w.run.now_ns = BASE_MS * MS;
     pawli_lease_fsm_init(&w.run.hold, w.run.now_ns, w.lease_ms, w.lease_ms, max_hold_ms,
-                    pick(&w, 3) == 0 ? 0 : GRACE_MS, pick(&w, 4) > 0, &backoff);
+                         pick(&w, 3) == 0 ? 0 : GRACE_MS, pick(&w, 4) > 0, &backoff);
     feed_checked(&w, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_TICK });
     for (int i = 0; i < N_EVENTS; i++) {
         if (w.in_flight && pick(&w, 3) > 0)

@@ -121,8 +121,7 @@ static void caught_errors_tell_the_truth(void **state)
         { "WRONGTYPE Operation against a key", PAWL_EWRONGTYPE },
         { "@user_script: 280: -READONLY You can't write against a read only replica.\r\n",
           PAWL_EREADONLY }, /* 6.2 */
-        { "@user_script: 29: -OOM command not allowed when used memory > 'maxmemory'.",
-          PAWL_EOOM },
+        { "@user_script: 29: -OOM command not allowed when used memory > 'maxmemory'.", PAWL_EOOM },
         { "@user_script: -READONLY", PAWL_ESERVER },
         { "@user_script: 7", PAWL_ESERVER },
     };

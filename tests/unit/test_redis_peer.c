@@ -241,13 +241,13 @@ static void malformed_answers_end_the_connection(void **state)
         "*0\r\n",
         "*1\r\n:0\r\n",
         "*2\r\n:0\r\n:1\r\n",
-        "*5\r\n:0\r\n:1\r\n:0\r\n:1\r\n:1\r\n", /* token 0 */
+        "*5\r\n:0\r\n:1\r\n:0\r\n:1\r\n:1\r\n",                /* token 0 */
         "*5\r\n:0\r\n:1\r\n:9007199254740992\r\n:1\r\n:1\r\n", /* token 2^53 */
-        "*5\r\n:0\r\n:1\r\n:7\r\n:0\r\n:1\r\n", /* count 0 */
-        "*5\r\n:0\r\n:1\r\n:7\r\n:1\r\n:-5\r\n", /* remaining below 0 */
-        "*5\r\n:0\r\n:1\r\n$1\r\n7\r\n:1\r\n:5\r\n", /* text for a number */
-        "*2\r\n:-77\r\n:1\r\n", /* no such code */
-        "*3\r\n:-35\r\n:1\r\n:1\r\n", /* no text */
+        "*5\r\n:0\r\n:1\r\n:7\r\n:0\r\n:1\r\n",                /* count 0 */
+        "*5\r\n:0\r\n:1\r\n:7\r\n:1\r\n:-5\r\n",               /* remaining below 0 */
+        "*5\r\n:0\r\n:1\r\n$1\r\n7\r\n:1\r\n:5\r\n",           /* text for a number */
+        "*2\r\n:-77\r\n:1\r\n",                                /* no such code */
+        "*3\r\n:-35\r\n:1\r\n:1\r\n",                          /* no text */
         "*1000000000\r\n",
         "*2147483647\r\n",
         "$2147483647\r\nxx",

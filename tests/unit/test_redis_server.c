@@ -331,7 +331,7 @@ static void a_password_file_is_read_at_each_connect(void **state)
     fixture_done(&fx);
 }
 
-static atomic_int no_names; /* what all lookups answer; 0: what is so */
+static atomic_int no_names;          /* what all lookups answer; 0: what is so */
 static const char *_Atomic moved_to; /* port of another server, told by a slow name server */
 static const char *_Atomic also_at;  /* port of another server, which the name leads to first */
 
@@ -339,8 +339,7 @@ static const char *_Atomic also_at;  /* port of another server, which the name l
 int getaddrinfo(const char *host, const char *service, const struct addrinfo *hints,
                 struct addrinfo **ret_list)
 {
-    typedef int (*real_fn)(const char *, const char *, const struct addrinfo *,
-                           struct addrinfo **);
+    typedef int (*real_fn)(const char *, const char *, const struct addrinfo *, struct addrinfo **);
     const struct timespec slowly = { .tv_nsec = 400000000 };
     real_fn real;
 
@@ -487,7 +486,8 @@ static void a_name_that_moved_is_followed_though_looked_up_slowly(void **state)
     UNTIL(&fx, fx.state == 0);
     moved_to = port;
     server_pause(server);
-    assert_int_equal(call_run(&fx, call_init(&call, PAWLI_OP_INSPECT, key, ID1)), PAWL_EINDETERMINATE);
+    assert_int_equal(call_run(&fx, call_init(&call, PAWLI_OP_INSPECT, key, ID1)),
+                     PAWL_EINDETERMINATE);
     UNTIL(&fx, fx.state == 0);
     moved_to = NULL;
     server_resume(server);

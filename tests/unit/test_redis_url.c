@@ -212,8 +212,7 @@ static void own_free(void *memory)
 
 static void *own_realloc(void *memory, size_t size)
 {
-    return behind_head(
-        realloc(memory == NULL ? NULL : (char *)memory - OWN_HEAD, size + OWN_HEAD));
+    return behind_head(realloc(memory == NULL ? NULL : (char *)memory - OWN_HEAD, size + OWN_HEAD));
 }
 
 int main(void)

@@ -1,7 +1,7 @@
 /* Tests of an acquire in the store's queue: the rules of wait.h. */
 #include "wait_run.h"
 
-#define CLAIM_MARGIN_MS 50 /* of the lease used here */
+#define CLAIM_MARGIN_MS 50                    /* of the lease used here */
 #define CONFIRM_MS (PAWLI_PROVISIONAL_MS / 4) /* what must be left to set the whole lease */
 
 /* An event with the send time of the request whose answer it is. */
@@ -87,8 +87,8 @@ static void a_message_too_late_is_confirmed_first(void **state)
 static void over_a_long_way_a_message_is_confirmed_sooner(void **state)
 {
     const int64_t took_ms = 300;
-    const int64_t last_ns =
-        (700 + PAWLI_PROVISIONAL_MS - CLAIM_MARGIN_MS - 2 * took_ms) * MS; /* there and back, twice */
+    const int64_t last_ns = (700 + PAWLI_PROVISIONAL_MS - CLAIM_MARGIN_MS - 2 * took_ms) *
+                            MS; /* there and back, twice */
     struct run r;
 
     (void)state;

@@ -1,5 +1,6 @@
 /* What holds of every acquire, whatever happens to it: random sequences of events against the
- * decisions in backend/redis/lock/acquire_fsm.h, with a store that knows what was really granted. */
+ * decisions in backend/redis/lock/acquire_fsm.h, with a store that knows what was really granted.
+ */
 #include "unit.h"
 
 #include <pawl.h>
@@ -20,7 +21,7 @@ struct world {
     bool cancel_in_flight;
     bool completed;
     bool finished;
-    bool in_doubt; /* an attempt ended as unknown */
+    bool in_doubt;       /* an attempt ended as unknown */
     bool told_busy_last; /* the last answer was BUSY */
     int result;
     int64_t granted_at_ns; /* at the store, for our id; -1: no */

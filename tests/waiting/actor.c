@@ -37,7 +37,7 @@ struct want {
     int64_t lease_ms;
     int64_t wait_ms;
     int64_t hold_ms;
-    int64_t until_ns;   /* of a loop; 0: none */
+    int64_t until_ns; /* of a loop; 0: none */
     int64_t asked_ns;
     int64_t release_ns; /* NEVER: kept, or not held */
     long grants;
@@ -181,8 +181,8 @@ static size_t read_key(const char *text, char *key)
     return len;
 }
 
-static struct want *want_new(const char *name, const char *key, const char *lease,
-                             const char *wait, const char *hold)
+static struct want *want_new(const char *name, const char *key, const char *lease, const char *wait,
+                             const char *hold)
 {
     struct want *w = must_alloc(1, sizeof *w);
 

@@ -127,8 +127,8 @@ static int check_secret(const struct pawli_node *node, char *detail, size_t deta
 }
 
 static int redis_open(const char *url, const struct pawl_client_options *opts,
-                      struct pawli_loop *loop, const struct pawli_node_events *events,
-                      char *detail, size_t detail_len, struct pawli_node **ret_node)
+                      struct pawli_loop *loop, const struct pawli_node_events *events, char *detail,
+                      size_t detail_len, struct pawli_node **ret_node)
 {
     struct pawli_node *node = pawli_redis_node_new(loop, opts);
     int rc;
@@ -192,8 +192,8 @@ static void redis_close(struct pawli_node *node)
 
 void pawli_redis_saw_time(struct pawli_node *node, int64_t server_us, int64_t sent_ns)
 {
-    int64_t by_ms =
-        pawli_server_clock_observe(&node->offset, server_us, sent_ns, pawli_loop_now_ns(node->loop));
+    int64_t by_ms = pawli_server_clock_observe(&node->offset, server_us, sent_ns,
+                                               pawli_loop_now_ns(node->loop));
 
     if (by_ms == 0)
         return;

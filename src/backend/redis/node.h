@@ -54,38 +54,38 @@ struct pawli_node {
     const struct pawl_client_options *opts;
     struct pawli_node_events events;
     struct pawli_redis_url url;
-    const char *password_file; /* to be read at each login; NULL: the URL has what counts */
+    const char *password_file;      /* to be read at each login; NULL: the URL has what counts */
     struct pawli_trust_store roots; /* for TLS; the subscriber uses its parent's */
 
     enum pawli_redis_state state;
-    bool at_once;  /* the next attempt is due: requests wait for it */
-    int why; /* not usable; PAWL_BUSY: not known yet */
-    int told; /* the failure to connect that was logged last, since it was usable */
+    bool at_once; /* the next attempt is due: requests wait for it */
+    int why;      /* not usable; PAWL_BUSY: not known yet */
+    int told;     /* the failure to connect that was logged last, since it was usable */
     char detail[PAWLI_REDIS_DETAIL];
     struct pawli_backoff backoff;
     struct pawli_timer timer; /* next attempt, or deadline of what is under way */
 
     /* the attempt */
     int64_t attempt_deadline_ns;
-    struct pawli_resolve *resolve;   /* kept over attempts until it has answered */
-    bool looked_up;                  /* this attempt has used its answer */
-    struct pawli_resolve *known;     /* what led to the last usable connection; NULL: none yet */
-    const struct addrinfo *addr;     /* the one being tried */
-    size_t n_addrs;                  /* it and those behind it */
-    int worst;                       /* of the addresses that failed, what counts; 0: none yet */
+    struct pawli_resolve *resolve; /* kept over attempts until it has answered */
+    bool looked_up;                /* this attempt has used its answer */
+    struct pawli_resolve *known;   /* what led to the last usable connection; NULL: none yet */
+    const struct addrinfo *addr;   /* the one being tried */
+    size_t n_addrs;                /* it and those behind it */
+    int worst;                     /* of the addresses that failed, what counts; 0: none yet */
     char worst_detail[PAWLI_REDIS_DETAIL];
     char last_detail[PAWLI_REDIS_DETAIL]; /* what came of the attempt before; "": nothing yet */
-    struct sockaddr_storage peer;    /* the address tried last, or in use */
+    struct sockaddr_storage peer;         /* the address tried last, or in use */
     socklen_t peer_len;
     enum pawli_redis_login_step steps[PAWLI_LOGIN_STEPS];
     size_t n_steps;
     size_t step;
     int64_t login_sent_ns;
-    int64_t login_us; /* the server's time */
-    char run_id[41];  /* of the server; "": it does not say */
+    int64_t login_us;          /* the server's time */
+    char run_id[41];           /* of the server; "": it does not say */
     int64_t one_slot_until_ns; /* until then, a renewal batch has keys of one slot only */
-    bool told_evicts; /* that the server may evict locks */
-    bool heard;    /* the peer has said something */
+    bool told_evicts;          /* that the server may evict locks */
+    bool heard;                /* the peer has said something */
 
     /* the connection */
     struct pawli_stream stream;
@@ -100,7 +100,7 @@ struct pawli_node {
 
     /* requests */
     struct pawli_list waiting[PAWLI_PRIORITIES]; /* for a connection, or for room in the window */
-    struct pawli_list inflight; /* in the order of their frames */
+    struct pawli_list inflight;                  /* in the order of their frames */
     size_t n_inflight;
     size_t window;              /* limit of n_inflight; 0 until pawli_redis_usable() */
     size_t n_since_slow;        /* answers since the window was made smaller */
@@ -112,12 +112,12 @@ struct pawli_node {
     struct pawli_node_stats stats;
 
     /* the subscriber, see subscriber.c */
-    struct pawli_node *subscriber;  /* NULL: not asked for yet */
-    char *polling_name;        /* '~' and the channel: identifies a client that cannot subscribe */
-    const char *subscriber_name;    /* the channel; points into polling_name */
-    bool subscriber_up;             /* subscribed, or refused on this connection */
+    struct pawli_node *subscriber; /* NULL: not asked for yet */
+    char *polling_name; /* '~' and the channel: identifies a client that cannot subscribe */
+    const char *subscriber_name; /* the channel; points into polling_name */
+    bool subscriber_up;          /* subscribed, or refused on this connection */
     bool subscriber_refused;
-    struct pawli_node *parent; /* not NULL: this node is the subscriber of that one */
+    struct pawli_node *parent;      /* not NULL: this node is the subscriber of that one */
     int64_t subscriber_deadline_ns; /* of the subscription or ping under way */
 };
 
@@ -195,7 +195,8 @@ void pawli_redis_retry_later(struct pawli_node *node);
 const char *pawli_redis_subscriber(struct pawli_node *node);
 /* See struct pawli_backend. */
 void pawli_redis_listen(struct pawli_node *node, const struct pawli_key *key, bool on);
-/* The commands have a new connection, perhaps to another server: the subscriber must go there, too. */
+/* The commands have a new connection, perhaps to another server: the subscriber must go there, too.
+ */
 void pawli_redis_subscriber_follow(struct pawli_node *node);
 void pawli_redis_subscriber_close(struct pawli_node *node);
 /* What came on the subscriber connection. 0, or why it must be dropped. */

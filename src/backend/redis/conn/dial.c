@@ -203,8 +203,8 @@ static void connect_unix(struct pawli_node *node)
         attempt_failed(node, rc);
 }
 
-/* The subscriber goes where the commands go: what a server tells is heard there only, and there may be
- * several behind a name. Without a connection for commands it waits for one. */
+/* The subscriber goes where the commands go: what a server tells is heard there only, and there may
+ * be several behind a name. Without a connection for commands it waits for one. */
 static void connect_subscriber(struct pawli_node *node)
 {
     const struct pawli_node *parent = node->parent;

@@ -331,8 +331,7 @@ static int read_probe(struct pawli_node *node, const redisReply *reply)
         code = PAWL_EREPLICA;
     if (disables(code))
         return refused(node, text, code, what);
-    pawli_redis_log(node, PAWL_LOG_WARN,
-                    "redis: locks will be refused for now; the server said %s",
+    pawli_redis_log(node, PAWL_LOG_WARN, "redis: locks will be refused for now; the server said %s",
                     said(text, printable));
     return 1;
 }

@@ -11,13 +11,13 @@
 
 /* Stages of a request. */
 #define STAGE_WAITING 1 /* for a connection */
-#define STAGE_FULL 2 /* sent with the script's text */
-#define STAGE_LATE 4 /* sent again after "late" */
-#define STAGE_PASSED 8 /* sent again since a release came behind it */
+#define STAGE_FULL 2    /* sent with the script's text */
+#define STAGE_LATE 4    /* sent again after "late" */
+#define STAGE_PASSED 8  /* sent again since a release came behind it */
 
 /* The window limits the requests in flight; the rest are queued by priority. Without it, a burst
- * would delay replies beyond command_timeout_ms and a healthy connection would be dropped. The size adapts
- * to the reply latency. */
+ * would delay replies beyond command_timeout_ms and a healthy connection would be dropped. The size
+ * adapts to the reply latency. */
 #define WINDOW_LEAST 16
 #define WINDOW_FIRST 64
 #define WINDOW_MOST 512
@@ -93,8 +93,7 @@ int64_t pawli_redis_deadline_ns(const struct pawli_node *node)
 {
     if (node->parent != NULL)
         return node->subscriber_deadline_ns;
-    return pawli_list_empty(&node->inflight) ? PAWLI_NEVER
-                                             : first_of(&node->inflight)->deadline_ns;
+    return pawli_list_empty(&node->inflight) ? PAWLI_NEVER : first_of(&node->inflight)->deadline_ns;
 }
 
 static struct pawli_redis_times times_for(struct pawli_node *node, int64_t now_ns)
@@ -257,7 +256,8 @@ void pawli_redis_cut(struct pawli_node *node)
     while ((link = pawli_list_pop(&node->inflight)) != NULL) {
         struct pawli_request *req = PAWLI_CONTAINER(link, struct pawli_request, link);
 
-        finish_soon(node, req, req->frame_end <= node->n_handed ? PAWL_EINDETERMINATE : PAWL_ECONNECT,
+        finish_soon(node, req,
+                    req->frame_end <= node->n_handed ? PAWL_EINDETERMINATE : PAWL_ECONNECT,
                     node->detail);
     }
 }

@@ -34,7 +34,7 @@ int pawli_command_end(struct pawli_command *cmd);
 struct pawli_replies {
     redisReader *reader;
     struct pawli_arena memory; /* of the reply that is being read or used */
-    size_t pending; /* bytes fed since the last whole reply */
+    size_t pending;            /* bytes fed since the last whole reply */
 };
 
 int pawli_replies_init(struct pawli_replies *replies);

@@ -3,8 +3,8 @@
 
 #include "backend/redis/lock/token.h"
 
-int64_t pawli_server_clock_observe(struct pawli_server_clock *offset, int64_t server_us, int64_t sent_ns,
-                         int64_t received_ns)
+int64_t pawli_server_clock_observe(struct pawli_server_clock *offset, int64_t server_us,
+                                   int64_t sent_ns, int64_t received_ns)
 {
     const int64_t jump_us = PAWLI_JUMP_MS * 1000;
     /* The server read its clock after we sent and before we received. */
@@ -32,7 +32,8 @@ int64_t pawli_server_clock_observe(struct pawli_server_clock *offset, int64_t se
     return gap > jump_us || gap < -jump_us ? gap / 1000 : 0;
 }
 
-int64_t pawli_server_clock_us(const struct pawli_server_clock *offset, int64_t at_ns, int64_t more_ms)
+int64_t pawli_server_clock_us(const struct pawli_server_clock *offset, int64_t at_ns,
+                              int64_t more_ms)
 {
     if (!offset->known)
         return 0;

@@ -17,11 +17,12 @@ struct pawli_server_clock {
  * moved against each other: 0, or more than PAWLI_JUMP_MS either way beyond what the round trips
  * leave open. */
 #define PAWLI_JUMP_MS 50
-int64_t pawli_server_clock_observe(struct pawli_server_clock *offset, int64_t server_us, int64_t sent_ns,
-                         int64_t received_ns);
+int64_t pawli_server_clock_observe(struct pawli_server_clock *offset, int64_t server_us,
+                                   int64_t sent_ns, int64_t received_ns);
 
 /* What the server's clock shows at most at BOOTTIME @at_ns + @more_ms, in us; 0 if nothing is known
  * yet. */
-int64_t pawli_server_clock_us(const struct pawli_server_clock *offset, int64_t at_ns, int64_t more_ms);
+int64_t pawli_server_clock_us(const struct pawli_server_clock *offset, int64_t at_ns,
+                              int64_t more_ms);
 
 #endif

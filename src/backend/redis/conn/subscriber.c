@@ -34,8 +34,8 @@ static int say(struct pawli_node *subscriber, const char *word, const char *arg,
         return PAWL_ENOMEM;
     if (subscriber->subscriber_deadline_ns != PAWLI_NEVER)
         return 0; /* an older one is unanswered: its time counts */
-    subscriber->subscriber_deadline_ns =
-        pawli_loop_now_ns(subscriber->loop) + subscriber->opts->command_timeout_ms * PAWLI_NS_PER_MS;
+    subscriber->subscriber_deadline_ns = pawli_loop_now_ns(subscriber->loop) +
+                                         subscriber->opts->command_timeout_ms * PAWLI_NS_PER_MS;
     pawli_loop_timer_set(subscriber->loop, &subscriber->timer, subscriber->subscriber_deadline_ns);
     return 0;
 }
@@ -139,7 +139,8 @@ static void answered(struct pawli_node *subscriber)
 {
     subscriber->subscriber_deadline_ns = PAWLI_NEVER;
     pawli_loop_timer_clear(subscriber->loop, &subscriber->timer);
-    pawli_loop_timer_set(subscriber->loop, &subscriber->soon, pawli_loop_now_ns(subscriber->loop) + PING_NS);
+    pawli_loop_timer_set(subscriber->loop, &subscriber->soon,
+                         pawli_loop_now_ns(subscriber->loop) + PING_NS);
 }
 
 /* Once it stands: to a ping, which is answered by that as well, or to a channel of Redisson's. */
@@ -256,7 +257,7 @@ void pawli_redis_subscriber_follow(struct pawli_node *node)
     struct pawli_node *subscriber = node->subscriber;
 
     if (subscriber == NULL || (subscriber->state == PAWLI_REDIS_READY && node->run_id[0] != '\0' &&
-                          strcmp(subscriber->run_id, node->run_id) == 0))
+                               strcmp(subscriber->run_id, node->run_id) == 0))
         return;
     pawli_redis_hang_up(subscriber, true);
     on_state(subscriber, PAWL_ECONNECT, "");
@@ -268,7 +269,8 @@ void pawli_redis_listen(struct pawli_node *node, const struct pawli_key *key, bo
     char channel[PAWLI_REDISSON_CHANNEL];
     size_t len;
 
-    if ((node->opts->flags & PAWL_INTEROP_REDISSON) == 0 || !node->subscriber_up || node->subscriber_refused)
+    if ((node->opts->flags & PAWL_INTEROP_REDISSON) == 0 || !node->subscriber_up ||
+        node->subscriber_refused)
         return;
     len = pawli_redisson_channel(key->name, key->name_len, channel);
     /* Without memory its waiters ask, as they do anyway. */

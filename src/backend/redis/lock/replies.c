@@ -49,8 +49,9 @@ static int read_usual(struct pawli_request *req, int64_t now_us)
         return PAWL_EPROTOCOL;
     req->answer.token = (uint64_t)now_us;
     req->answer.count = 1;
-    req->answer.ttl_ms =
-        req->max_lifetime_ms > 0 && req->max_lifetime_ms < req->lease_ms ? req->max_lifetime_ms : req->lease_ms;
+    req->answer.ttl_ms = req->max_lifetime_ms > 0 && req->max_lifetime_ms < req->lease_ms
+                             ? req->max_lifetime_ms
+                             : req->lease_ms;
     return 0;
 }
 
@@ -289,8 +290,7 @@ int pawli_redis_read_answer(struct pawli_request *req, const redisReply *reply, 
     if (code == PAWL_ESERVER) { /* with the server's text, which says more */
         if (reply->elements != 3 || reply->element[2]->type != REDIS_REPLY_STRING)
             return PAWL_EPROTOCOL;
-        req->answer.code =
-            pawli_redis_caught_error(reply->element[2]->str, reply->element[2]->len);
+        req->answer.code = pawli_redis_caught_error(reply->element[2]->str, reply->element[2]->len);
         snprintf(detail, detail_len, "the server said %s%s",
                  pawli_printable(reply->element[2]->str, reply->element[2]->len, text),
                  pawli_redis_error_hint(reply->element[2]->str, reply->element[2]->len));

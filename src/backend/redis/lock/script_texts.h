@@ -9,10 +9,10 @@
 #include <stddef.h>
 
 struct pawli_script_text {
-    const char *name;   /* file name without .lua */
-    const char *text;   /* comments and indentation stripped, line numbers kept; terminated */
-    size_t len;         /* bytes of text without the terminator */
-    const char *sha;    /* 40 lower-case hex digits: what EVALSHA takes */
+    const char *name; /* file name without .lua */
+    const char *text; /* comments and indentation stripped, line numbers kept; terminated */
+    size_t len;       /* bytes of text without the terminator */
+    const char *sha;  /* 40 lower-case hex digits: what EVALSHA takes */
 };
 
 extern const struct pawli_script_text pawli_script_acquire;

@@ -299,8 +299,8 @@ void pawli_wait_queues_listen(struct pawl_client *client)
     struct pawli_list *node;
 
     for (node = client->lines.next; node != &client->lines; node = node->next)
-        client->backend->listen(client->node, PAWLI_CONTAINER(node, struct pawli_wait_queue, link)->key,
-                                true);
+        client->backend->listen(client->node,
+                                PAWLI_CONTAINER(node, struct pawli_wait_queue, link)->key, true);
 }
 
 void pawli_wait_queue_news(struct pawli_acquire *a)
@@ -320,7 +320,8 @@ void pawli_wait_queue_news(struct pawli_acquire *a)
 
 /* ---- joining and leaving ---- */
 
-static struct pawli_wait_queue *line_of(struct pawl_client *client, const char *name, size_t name_len)
+static struct pawli_wait_queue *line_of(struct pawl_client *client, const char *name,
+                                        size_t name_len)
 {
     uint64_t hash = pawli_hash(PAWLI_HASH_START, name, name_len);
     struct pawli_map_node *node;
@@ -415,7 +416,7 @@ void pawli_wait_queue_leave(struct pawli_acquire *a)
 /* ---- grants ---- */
 
 void pawli_wait_queue_granted(struct pawl_client *client, const char *hold_id, uint64_t token,
-                        int64_t sent_ns)
+                              int64_t sent_ns)
 {
     struct pawli_wait_event ev = { .kind = PAWLI_WAIT_GRANTED, .sent_ns = sent_ns };
     struct pawli_acquire *a = find(client, hold_id);
@@ -438,7 +439,7 @@ void pawli_wait_queue_granted(struct pawl_client *client, const char *hold_id, u
 }
 
 void pawli_wait_queue_passed_on(struct pawl_client *client, const struct pawli_reply *answer,
-                          int64_t sent_ns)
+                                int64_t sent_ns)
 {
     if (answer->granted_id[0] != '\0')
         pawli_wait_queue_granted(client, answer->granted_id, answer->granted_token, sent_ns);

@@ -29,10 +29,10 @@ void pawli_wait_queue_news(struct pawli_acquire *a);
 /* The lock was handed to the waiter with @hold_id; @sent_ns: of the request whose answer says so,
  * 0: a message. */
 void pawli_wait_queue_granted(struct pawl_client *client, const char *hold_id, uint64_t token,
-                        int64_t sent_ns);
+                              int64_t sent_ns);
 /* The same from an answer, if it says so. */
 void pawli_wait_queue_passed_on(struct pawl_client *client, const struct pawli_reply *answer,
-                          int64_t sent_ns);
+                                int64_t sent_ns);
 
 /* The lock of this name in the store may be free: ask at once if somebody waits for it. */
 void pawli_wait_queue_freed(struct pawl_client *client, const char *name, size_t name_len);
