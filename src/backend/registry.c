@@ -1,5 +1,5 @@
 /* Which backend serves a URL. Knows the schemes, nothing of the stores. */
-#include "backend/backend.h"
+#include "backend/redis/request.h"
 
 #include <string.h>
 #include <strings.h>

@@ -5,7 +5,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-#include "backend/backend.h"
+#include "backend/redis/request.h"
 #include "backend/redis/lock/acquire_fsm.h"
 #include "runtime/operation.h"
 #include "util/list.h"

@@ -8,7 +8,7 @@
 
 #include <pawl.h>
 
-#include "backend/backend.h"
+#include "backend/redis/request.h"
 #include "core/backoff.h"
 #include "backend/redis/lock/token.h"
 #include "runtime/loop_runner.h"

@@ -3,7 +3,7 @@
  * submit, and nothing is left behind. Input: steps, each a byte and what it needs. */
 #include <pawl.h>
 
-#include "backend/backend.h"
+#include "backend/redis/request.h"
 #include "backend/redis/lock/acquire_fsm.h"
 #include "fuzz.h"
 #include "peer_world.h"

@@ -14,7 +14,7 @@
 
 #include <cmocka.h>
 
-#include "backend/backend.h"
+#include "backend/redis/request.h"
 
 struct fixture {
     struct pawli_loop *loop;

@@ -15,7 +15,7 @@
 
 #include <pawl.h>
 
-#include "backend/backend.h"
+#include "backend/redis/request.h"
 #include "backend/url.h"
 
 static struct pawli_redis_url parse(const char *text)

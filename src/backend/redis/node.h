@@ -5,7 +5,7 @@
 
 #include <hiredis/hiredis.h>
 
-#include "backend/backend.h"
+#include "backend/redis/request.h"
 #include "backend/redis/conn/server_clock.h"
 #include "backend/url.h"
 #include "backend/redis/conn/resp.h"

@@ -2,7 +2,7 @@
 #ifndef PAWLI_REDIS_LOCK_COMMANDS_H
 #define PAWLI_REDIS_LOCK_COMMANDS_H
 
-#include "backend/backend.h"
+#include "backend/redis/request.h"
 #include "util/buf.h"
 
 /* The times that go with a call, in server us. */

@@ -4,7 +4,7 @@
 
 #include <hiredis/hiredis.h>
 
-#include "backend/backend.h"
+#include "backend/redis/request.h"
 
 /* Fill in @req->answer and @req->server_us from an array reply. Returns 0 (whatever the answer
  * says), PAWL_EPROTOCOL if the shape is not what the script can answer, PAWL_ENOMEM. @detail says

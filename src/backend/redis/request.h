@@ -1,7 +1,7 @@
 /* What a lock store must offer to the engine: one table of functions, requests in, answers out.
  * Says nothing of Redis; the engine knows nothing else. */
-#ifndef PAWLI_BACKEND_BACKEND_H
-#define PAWLI_BACKEND_BACKEND_H
+#ifndef PAWLI_BACKEND_REDIS_REQUEST_H
+#define PAWLI_BACKEND_REDIS_REQUEST_H
 
 #include <stdbool.h>
 #include <stdint.h>
