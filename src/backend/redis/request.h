@@ -22,6 +22,7 @@ enum pawli_op {
     PAWLI_OP_RELEASE,   /* key owner hold_id tombstone floor subscriber */
     PAWLI_OP_CANCEL,    /* as RELEASE, for a wait that ended, with its entry if it was queued */
     PAWLI_OP_EXTEND,    /* key owner hold_id token lease_ms */
+    PAWLI_OP_COMMAND,   /* argc argv argv_len: a plain Redis command */
     PAWLI_OP_INSPECT,   /* key */
     PAWLI_OP_FORCE,     /* key token (0: any) flags (PAWL_FORCE_...) */
     PAWLI_OP_CLAIM,     /* key (a claim key) owner token */
@@ -71,6 +72,7 @@ struct pawli_reply {
     int count;
     uint64_t ticket;
     bool head;
+    const struct redisReply *raw; /* COMMAND: the reply, even an error; valid until done returns */
     /* The lock passed on to another waiter of this client: its hold id, "" if not, and token. */
     char granted_id[PAWLI_ID_LEN + 1];
     uint64_t granted_token;
@@ -101,6 +103,9 @@ struct pawli_request {
     size_t n_renewals;
     struct pawli_check *checks;
     size_t n_checks;
+    size_t argc;
+    const char *const *argv;
+    const size_t *argv_len; /* NULL: the arguments are C strings */
     /* Exactly once per submitted request, unless it was withdrawn; never from inside submit. The
      * request may be submitted again from here. */
     void (*done)(struct pawli_request *req);

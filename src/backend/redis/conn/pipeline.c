@@ -123,7 +123,9 @@ static void send_request(struct pawli_node *node, struct pawli_request *req)
     req->deadline_ns = now_ns + node->opts->command_timeout_ms * PAWLI_NS_PER_MS;
     if ((node->opts->flags & PAWL_INTEROP_REDISSON) != 0)
         how |= PAWLI_REDIS_REDISSON;
-    rc = pawli_redis_append(&node->out, req, &times, how);
+    rc = req->op == PAWLI_OP_COMMAND
+             ? pawli_command_append(&node->out, req->argc, req->argv, req->argv_len)
+             : pawli_redis_append(&node->out, req, &times, how);
     if (rc < 0) {
         finish_soon(node, req, rc, NULL);
         return;
@@ -350,8 +352,10 @@ int pawli_redis_replied(struct pawli_node *node, const redisReply *reply)
         return pawli_redis_why(node, PAWL_EPROTOCOL, "a reply to no request");
     req = first_of(&node->inflight);
     learn_window(node, req);
-    rc = reply->type == REDIS_REPLY_ERROR ? replied_error(node, req, reply)
-                                          : replied_answer(node, req, reply);
+    req->answer.raw = req->op == PAWLI_OP_COMMAND ? reply : NULL;
+    rc = req->answer.raw != NULL            ? finish(node, req, 0, "")
+         : reply->type == REDIS_REPLY_ERROR ? replied_error(node, req, reply)
+                                            : replied_answer(node, req, reply);
     if (rc == 0)
         send_kept(node);
     return rc;

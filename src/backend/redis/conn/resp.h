@@ -24,6 +24,9 @@ void pawli_command_text(struct pawli_command *cmd, const char *text);
 void pawli_command_int(struct pawli_command *cmd, int64_t number);
 /* 0 or PAWL_ENOMEM; then the buffer is as it was. */
 int pawli_command_end(struct pawli_command *cmd);
+/* Appends a whole command. @argv_len is NULL if the arguments are C strings. 0 or PAWL_ENOMEM. */
+int pawli_command_append(struct pawli_buf *buf, size_t argc, const char *const *argv,
+                         const size_t *argv_len);
 
 /* Replies of ours are below 100 kB; one that grows past this is an attack or an accident. */
 #define PAWLI_REPLY_MAX ((size_t)1024 * 1024)

@@ -225,6 +225,8 @@ int pawli_redis_append(struct pawli_buf *buf, const struct pawli_request *req,
         begin(&cmd, buf, full, &pawli_script_set_if, 2, 3);
         put_set_if(&cmd, req);
         break;
+    default:
+        return PAWL_EINVAL;
     }
     return pawli_command_end(&cmd);
 }

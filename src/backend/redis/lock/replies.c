@@ -246,6 +246,8 @@ static int read_by_op(struct pawli_request *req, const redisReply *reply)
     case PAWLI_OP_CLAIM:
     case PAWLI_OP_SET_IF:
         return read_code(req, PAWL_STALE_TOKEN, 0);
+    case PAWLI_OP_COMMAND:
+        break;
     }
     return PAWL_EPROTOCOL;
 }
