@@ -64,6 +64,7 @@ endif
 install_headers('include/pawl.h')
 subdir('src')
 
+subdir('support')
 subdir('cli')
 subdir('examples')
 subdir('tests')

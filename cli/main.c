@@ -4,7 +4,7 @@
 #include <unistd.h>
 
 #include "cmd/commands.h"
-#include "common/exit_codes.h"
+#include "output/exit_codes.h"
 #include "output/help.h"
 #include "output/message.h"
 #include "output/i18n.h"
@@ -60,10 +60,10 @@ int main(int argc, char **argv)
     int c;
 
     fill_standard_fds();
-    text_init();
+    i18n_init();
     options_init(&opt);
     while ((c = options_next(argc, argv, "+:" COMMON_SHORT, longs)) != -1) {
-        int rc = options_take(&opt, c, optarg);
+        int rc = options_apply(&opt, c, optarg);
 
         if (rc >= 0)
             return rc;

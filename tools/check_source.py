@@ -76,7 +76,7 @@ def check_include(path, number, line):
             report(path, number, f'{folder} must not include "{name}"')
         if not quoted and name in forbidden:
             report(path, number, f"{folder} must not include <{name}>")
-    elif path.split("/")[0] in PROGRAMS and quoted:
+    elif path.split("/")[0] in PROGRAMS and quoted and not name.startswith("support/"):
         # The nearest meson.build marks a program's own folder.
         base = os.path.dirname(path)
         while base and not os.path.exists(os.path.join(base, "meson.build")):

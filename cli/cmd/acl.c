@@ -3,7 +3,7 @@
 #include <string.h>
 
 #include "cmd/commands.h"
-#include "common/exit_codes.h"
+#include "output/exit_codes.h"
 #include "output/lock_info.h"
 #include "output/message.h"
 #include "common/permissions.h"
@@ -133,7 +133,7 @@ int command_acl(struct options *opt, int argc, char **argv)
         return rc;
     if (argc > optind || a.user[strcspn(a.user, " '\"\\\t\n")] != '\0' || a.user[0] == '\0')
         return usage_error("acl", _("only options; a user's name has no blanks and quotes"));
-    rc = options_settings(opt);
+    rc = options_load_defaults(opt);
     if (rc != 0)
         return rc;
     prefix = opt->prefix == NULL ? "" : opt->prefix;
@@ -143,5 +143,5 @@ int command_acl(struct options *opt, int argc, char **argv)
         (void)json_print(as_json(opt, a.user, prefix, a.operator_too), 0);
     else
         print(opt, a.user, prefix, a.operator_too);
-    return end_output(EXIT_OK);
+    return flush_output(EXIT_OK);
 }

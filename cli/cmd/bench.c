@@ -4,9 +4,9 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "common/clock.h"
+#include "sys/clock.h"
 #include "cmd/commands.h"
-#include "common/exit_codes.h"
+#include "output/exit_codes.h"
 #include "output/lock_info.h"
 #include "output/message.h"
 #include "common/scan.h"
@@ -260,9 +260,9 @@ static int bench(struct bench *b)
     int code;
 
     if (rc < 0) {
-        say("%s", eyes.why);
+        print_error("%s", eyes.why);
         eyes_close(&eyes);
-        return cli_exit_of(rc);
+        return exit_code_for(rc);
     }
     b->store = eyes.store;
     b->client = eyes.client;
@@ -280,7 +280,7 @@ static int bench(struct bench *b)
         if (rc == 0)
             rc = many(b);
         if (rc != 0)
-            code = say_result("bench", rc);
+            code = print_failure("bench", rc);
     }
     if (code == 0 && b->opt->json)
         (void)json_print(json_incref(b->results), 0);
@@ -288,7 +288,7 @@ static int bench(struct bench *b)
     free(b->ns);
     pawl_client_close(b->other);
     eyes_close(&eyes);
-    return end_output(code);
+    return flush_output(code);
 }
 
 static int take_option(void *bench, int code, char *value)
@@ -325,6 +325,7 @@ int command_bench(struct options *opt, int argc, char **argv)
     if (rc != 0)
         return rc;
     if (!store_is_local(opt->url))
-        say(_("WARNING: this is not a server on this machine; others there will feel the load"));
+        print_error(
+            _("WARNING: this is not a server on this machine; others there will feel the load"));
     return bench(&b);
 }

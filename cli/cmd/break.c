@@ -10,8 +10,8 @@
 
 #include "output/hints.h"
 #include "cmd/commands.h"
-#include "common/duration.h"
-#include "common/exit_codes.h"
+#include "support/duration.h"
+#include "output/exit_codes.h"
 #include "output/lock_info.h"
 #include "output/message.h"
 #include "output/printable.h"
@@ -78,7 +78,7 @@ static bool audit(const struct breaking *b, const struct pawl_lock_info *info, i
     (void)fprintf(stderr, "%s%s\n", b->opt->json ? "" : "audit: ", line);
     written = b->audit_fd < 0 || dprintf(b->audit_fd, "%s\n", line) >= 0;
     if (!written)
-        say(_("cannot write the audit file %s: %s"), b->opt->audit, strerror(errno));
+        print_error(_("cannot write the audit file %s: %s"), b->opt->audit, strerror(errno));
     free(line);
     return written;
 }
@@ -132,15 +132,15 @@ static int confirm(const struct breaking *b, const struct pawl_lock_info *info)
     if (b->yes)
         return 0;
     if (!asks) {
-        say(_("not confirmed: nothing was done. From a script: %s"),
-            advice_break(b->opt, b->key, info, b->now ? "--now --yes" : "--yes", command,
-                         sizeof command));
+        print_error(_("not confirmed: nothing was done. From a script: %s"),
+                    advice_break(b->opt, b->key, info, b->now ? "--now --yes" : "--yes", command,
+                                 sizeof command));
         return EXIT_USAGE;
     }
     (void)fputs(_("Take it away? [y/N] "), stderr);
     if (fgets(answer, sizeof answer, stdin) != NULL && (answer[0] == 'y' || answer[0] == 'Y'))
         return 0;
-    say(_("nothing was done"));
+    print_error(_("nothing was done"));
     return EXIT_NO;
 }
 
@@ -148,7 +148,7 @@ static int finish(const struct breaking *b, const struct pawl_lock_info *info, i
 {
     char name[NAME_TEXT];
     char command[ADVICE_TEXT];
-    int code = cli_exit_of(result);
+    int code = exit_code_for(result);
 
     (void)printable(b->key, strlen(b->key), name, sizeof name);
     if (!audit(b, info, result) && code == EXIT_OK)
@@ -162,20 +162,20 @@ static int finish(const struct breaking *b, const struct pawl_lock_info *info, i
         (void)json_print(o, 0);
     }
     if (result == PAWL_OK)
-        note(
+        print_notice(
             b->now
                 ? _("'%s' was taken away; it has passed on")
                 : _("'%s' is revoked; it passes on when its holder has stopped, at the latest when "
                     "its lease ends"),
             name);
     else if (result == PAWL_NOT_OWNER)
-        say(_("'%s' has another token by now; nothing was done"), name);
+        print_error(_("'%s' has another token by now; nothing was done"), name);
     else
-        (void)say_result(name, result);
+        (void)print_failure(name, result);
     if (result == PAWL_EOOM && !b->now)
-        say(_("revoking needs a little memory; this does not: %s"),
-            advice_break(b->opt, b->key, info, "--now", command, sizeof command));
-    return end_output(code);
+        print_error(_("revoking needs a little memory; this does not: %s"),
+                    advice_break(b->opt, b->key, info, "--now", command, sizeof command));
+    return flush_output(code);
 }
 
 /* Another client's lock has no token by which the store could tell a newer one from that which was
@@ -207,14 +207,14 @@ static int do_break(const struct breaking *b)
         return code;
     rc = pawl_inspect(client, b->key, strlen(b->key), &info);
     if (rc != PAWL_OK) {
-        code = say_result(printable(b->key, strlen(b->key), name, sizeof name), rc);
+        code = print_failure(printable(b->key, strlen(b->key), name, sizeof name), rc);
     } else if (b->token != 0 && (uint64_t)b->token != info->token) {
         code = EXIT_NO;
-        say(_("the token is %llu, not %lld; nothing was done"), (unsigned long long)info->token,
-            (long long)b->token);
+        print_error(_("the token is %llu, not %lld; nothing was done"),
+                    (unsigned long long)info->token, (long long)b->token);
     } else if (info->kind != PAWL_KIND_PAWL && !(b->now && b->foreign)) {
-        say(_("the key is not a pawl lock and may be application data; to delete it: %s"),
-            advice_break(b->opt, b->key, info, "", command, sizeof command));
+        print_error(_("the key is not a pawl lock and may be application data; to delete it: %s"),
+                    advice_break(b->opt, b->key, info, "", command, sizeof command));
         code = EXIT_USAGE;
     } else {
         code = confirm(b, info);
@@ -248,8 +248,8 @@ static int open_audit(struct breaking *b)
     b->audit_fd = path == NULL ? -1 : open(path, O_WRONLY | O_APPEND | O_CREAT | O_CLOEXEC, 0640);
     if (path == NULL || b->audit_fd >= 0)
         return 0;
-    say(_("cannot write the audit file %s: %s"), path, strerror(errno));
-    say(_("nothing was done"));
+    print_error(_("cannot write the audit file %s: %s"), path, strerror(errno));
+    print_error(_("nothing was done"));
     return EXIT_REFUSED;
 }
 

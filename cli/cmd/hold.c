@@ -11,16 +11,16 @@
 #include <unistd.h>
 
 #include "output/hints.h"
-#include "common/clock.h"
+#include "sys/clock.h"
 #include "cmd/commands.h"
-#include "common/duration.h"
-#include "common/exit_codes.h"
+#include "support/duration.h"
+#include "output/exit_codes.h"
 #include "output/lock_info.h"
 #include "output/message.h"
 #include "output/printable.h"
-#include "common/process.h"
+#include "sys/process.h"
 #include "common/scan.h"
-#include "common/signals.h"
+#include "sys/signals.h"
 #include "common/lock_options.h"
 #include "output/i18n.h"
 #include "output/wait_status.h"
@@ -112,7 +112,7 @@ static int open_all(struct hand *h)
                                    : pawl_owner_new(h->label, &h->owner);
 
     if (rc < 0)
-        return say_result(h->owner_text != NULL ? _("the owner") : _("the label"), rc);
+        return print_failure(h->owner_text != NULL ? _("the owner") : _("the label"), rc);
     return options_client(h->opt, &h->client);
 }
 
@@ -130,10 +130,10 @@ static int refused(const struct hand *h, int result)
 
     (void)printable(h->key, strlen(h->key), name, sizeof name);
     if (result != PAWL_BUSY && result != PAWL_TIMEOUT)
-        return say_result(name, result);
-    say(_("%s: another owner holds the lock. Who: %s"), name,
-        advice_command(h->opt, "show", h->key, command, sizeof command));
-    return cli_exit_of(result);
+        return print_failure(name, result);
+    print_error(_("%s: another owner holds the lock. Who: %s"), name,
+                advice_command(h->opt, "show", h->key, command, sizeof command));
+    return exit_code_for(result);
 }
 
 /* The exit code if a signal came that ends us, else 0. */
@@ -142,8 +142,8 @@ static int ended_by_signal(const struct signals *signals)
     struct signalfd_siginfo si;
 
     while (read(signals->fd, &si, sizeof si) == (ssize_t)sizeof si)
-        if (signals_ends((int)si.ssi_signo) && !signals_ignored(signals, (int)si.ssi_signo) &&
-            !signals_by_writing(&si))
+        if (signal_terminates((int)si.ssi_signo) && !signals_ignored(signals, (int)si.ssi_signo) &&
+            !signal_from_own_write(&si))
             return 128 + (int)si.ssi_signo;
     return 0;
 }
@@ -198,7 +198,8 @@ static int await_answer(struct hand *h, struct asked *a, uint64_t id, int pid_fd
         code = ended_by_signal(&h->signals);
         if (code == 0 && (fds[2].revents != 0 || fds[3].revents != 0)) {
             if (fds[2].revents != 0)
-                say(_("process %lld has ended; the lock is not taken for it"), (long long)h->pid);
+                print_error(_("process %lld has ended; the lock is not taken for it"),
+                            (long long)h->pid);
             code = EXIT_NO;
         }
     }
@@ -242,7 +243,7 @@ static int print_handle(const struct hand *h, const struct pawl_lock *lock, cons
 
     if (!h->opt->json) {
         (void)printf("%s\n", handle != NULL ? handle : pawl_owner_text(h->owner));
-        return end_output(EXIT_OK);
+        return flush_output(EXIT_OK);
     }
     o = json_object();
     json_set_key(o, h->key, strlen(h->key));
@@ -251,7 +252,7 @@ static int print_handle(const struct hand *h, const struct pawl_lock *lock, cons
         (void)json_object_set_new(o, "handle", json_string(handle));
     (void)json_object_set_new(o, "token", json_integer((json_int_t)pawl_lock_token(lock)));
     (void)json_object_set_new(o, "lease_ms", json_integer(h->terms.lease_ms));
-    return end_output(json_print(o, EXIT_OK));
+    return flush_output(json_print(o, EXIT_OK));
 }
 
 /* No lease goes past the maximum hold. Who renews by hand counts on the whole of it. */
@@ -271,7 +272,7 @@ static void tell_less(struct hand *h, struct pawl_lock *lock)
                    _("its maximum hold is near or over: no renewal goes past it; "
                      "it ends in %s at the latest"),
                    duration_text(left_ms, left, sizeof left));
-    note("%s: %s", printable(h->key, strlen(h->key), name, sizeof name), text);
+    print_notice("%s: %s", printable(h->key, strlen(h->key), name, sizeof name), text);
 }
 
 /* Entering again leaves the maximum hold as it was set when the lock was taken. Who asks for more
@@ -285,9 +286,9 @@ static void tell_end(const struct hand *h, struct pawl_lock *lock)
     if (pawl_lock_hold_count(lock) < 2 || most_ms == PAWL_UNLIMITED ||
         (h->terms.max_hold_ms != PAWL_UNLIMITED && most_ms >= h->terms.max_hold_ms / 4 * 3))
         return;
-    note(_("%s: the maximum hold is the one with which it was first taken: it ends in %s"),
-         printable(h->key, strlen(h->key), name, sizeof name),
-         duration_text(most_ms, left, sizeof left));
+    print_notice(_("%s: the maximum hold is the one with which it was first taken: it ends in %s"),
+                 printable(h->key, strlen(h->key), name, sizeof name),
+                 duration_text(most_ms, left, sizeof left));
 }
 
 /* Attaches to the hold that --owner names. A plain owner names none: PAWL_NOT_OWNER. */
@@ -370,11 +371,12 @@ static int report_not_held(const struct hand *h)
     pawl_lock_info_free(info);
     if (rc != PAWL_OK)
         return refused(h, rc);
-    say(same_owner ? _("%s: not released: each hold needs the handle that its 'pawl acquire' "
-                       "printed. See: %s")
-                   : _("%s: another owner holds it, not the one given; nothing was done. Who: %s"),
-        printable(h->key, strlen(h->key), name, sizeof name),
-        advice_command(h->opt, "show", h->key, command, sizeof command));
+    print_error(same_owner
+                    ? _("%s: not released: each hold needs the handle that its 'pawl acquire' "
+                        "printed. See: %s")
+                    : _("%s: another owner holds it, not the one given; nothing was done. Who: %s"),
+                printable(h->key, strlen(h->key), name, sizeof name),
+                advice_command(h->opt, "show", h->key, command, sizeof command));
     return EXIT_NO;
 }
 
@@ -394,7 +396,7 @@ int command_release(struct options *opt, int argc, char **argv)
         if (rc == PAWL_NOT_OWNER)
             code = report_not_held(&h);
         else if (rc == PAWL_STILL_HELD)
-            note("%s", result_text(rc));
+            print_notice("%s", result_text(rc));
         else if (rc != PAWL_OK)
             code = refused(&h, rc);
     }
@@ -447,14 +449,14 @@ static int go_to_background(struct hand *h)
     if (pipe2(report, O_CLOEXEC) == 0)
         pid = fork();
     if (pid < 0) {
-        say(_("cannot go to the background: %s"), strerror(errno));
+        print_error(_("cannot go to the background: %s"), strerror(errno));
         return EXIT_REFUSED;
     }
     if (pid > 0) {
         close(report[1]);
         if (read(report[0], &answer, 1) == 1)
             return answer;
-        say(_("the process in the background was killed"));
+        print_error(_("the process in the background was killed"));
         return EXIT_REFUSED;
     }
     close(report[0]);
@@ -465,17 +467,17 @@ static int go_to_background(struct hand *h)
 
 /* Then let go of all that a caller might wait for: a lock of flock(1), the end of a pipe, a folder
  * to unmount. Returns @code, or another one if nobody is there any more to hear it. */
-static int report(const struct hand *h, struct given_fds *fds, int code)
+static int report(const struct hand *h, struct inherited_fds *fds, int code)
 {
     unsigned char answer = (unsigned char)code;
     struct stat err;
     bool told;
 
     if (chdir("/") < 0)
-        say("/: %s", strerror(errno));
+        print_error("/: %s", strerror(errno));
     told = write(h->report, &answer, 1) == 1;
     close(h->report);
-    given_fds_drop(fds);
+    inherited_fds_close(fds);
     if (fstat(STDERR_FILENO, &err) == 0 && (S_ISFIFO(err.st_mode) || S_ISSOCK(err.st_mode)))
         (void)dup2(STDOUT_FILENO, STDERR_FILENO);
     return told ? code : EXIT_NO;
@@ -496,7 +498,7 @@ static int open_process(int64_t pid, int *ret_fd)
     if (fd < 0 && (error == EINVAL || error == ENOENT))
         return usage_error("hold", _("%lld is a thread, not a process"), (long long)pid);
     if (fd < 0) {
-        say(_("this system lets nobody watch a process (pidfd_open: %s)"), strerror(error));
+        print_error(_("this system lets nobody watch a process (pidfd_open: %s)"), strerror(error));
         return EXIT_REFUSED;
     }
     *ret_fd = fd;
@@ -505,7 +507,7 @@ static int open_process(int64_t pid, int *ret_fd)
 
 int command_hold(struct options *opt, int argc, char **argv)
 {
-    static struct given_fds fds; /* of use in the background only, so never freed elsewhere */
+    static struct inherited_fds fds; /* of use in the background only, so never freed elsewhere */
     static struct late_messages late;
     struct pawl_lock *lock = NULL;
     struct hand h;
@@ -516,7 +518,7 @@ int command_hold(struct options *opt, int argc, char **argv)
         return code;
     if (h.pid == 0)
         return usage_error("hold", _("--for-pid PID is needed"));
-    given_fds_init(&fds);
+    inherited_fds_init(&fds);
     code = open_process(h.pid, &pid_fd);
     if (code != 0)
         return code;

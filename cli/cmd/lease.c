@@ -5,10 +5,10 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "common/clock.h"
+#include "sys/clock.h"
 #include "cmd/commands.h"
-#include "common/duration.h"
-#include "common/exit_codes.h"
+#include "support/duration.h"
+#include "output/exit_codes.h"
 #include "output/lock_info.h"
 #include "output/message.h"
 #include "common/scan.h"
@@ -90,7 +90,7 @@ static int sample(const struct options *opt, const char *pattern, int64_t for_ms
         if (rc < 0) {
             scan_done(&now);
             if (!told)
-                say("%s", eyes.why);
+                print_error("%s", eyes.why);
             if (!begun)
                 break;
             rc = 0; /* an outage must not cost what was seen before */
@@ -115,7 +115,7 @@ static int sample(const struct options *opt, const char *pattern, int64_t for_ms
     }
     scan_done(&before);
     eyes_close(&eyes);
-    return cli_exit_of(rc);
+    return exit_code_for(rc);
 }
 
 static int by_size(const void *a, const void *b)
@@ -154,7 +154,7 @@ static int report(const struct options *opt, struct holds *h)
     char text[6][DURATION_TEXT];
 
     if (h->n == 0) {
-        say(_("no hold was seen; look for longer with --for, or when there is work"));
+        print_error(_("no hold was seen; look for longer with --for, or when there is work"));
         return EXIT_NO;
     }
     qsort(h->lengths, h->n_lengths, sizeof h->lengths[0], by_size);
@@ -172,7 +172,7 @@ static int report(const struct options *opt, struct holds *h)
                               (json_int_t)lease, "max_hold_ms", (json_int_t)most, "takeover_ms",
                               (json_int_t)lease, "outage_ms", (json_int_t)(lease * 2 / 3));
 
-        return end_output(json_print(o, 0));
+        return flush_output(json_print(o, 0));
     }
     (void)printf(_("seen: %zu holds (%zu still going on): median %s, P99 %s, longest %s\n"), h->n,
                  h->open, duration_text(p50, text[0], DURATION_TEXT),
@@ -188,7 +188,7 @@ static int report(const struct options *opt, struct holds *h)
     if (lease > 60000)
         (void)printf("%s\n", _("that is long; with renewal on, 30s is enough, since the watchdog "
                                "prolongs it as long as the work runs"));
-    return end_output(0);
+    return flush_output(0);
 }
 
 /* A histogram ..._hold_seconds of Prometheus text: each bucket's holds count as its bound, those
@@ -277,7 +277,7 @@ int command_lease(struct options *opt, int argc, char **argv)
     if (argc - optind != (l.metrics == NULL ? 1 : 0))
         return usage_error("lease", _("one lock name or pattern is needed, or --metrics FILE"));
     if (l.metrics != NULL) {
-        rc = options_settings(opt);
+        rc = options_load_defaults(opt);
         if (rc == 0)
             rc = read_metrics(l.metrics, &holds);
     } else {

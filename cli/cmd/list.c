@@ -4,7 +4,7 @@
 #include <unistd.h>
 
 #include "cmd/commands.h"
-#include "common/exit_codes.h"
+#include "output/exit_codes.h"
 #include "output/lock_info.h"
 #include "output/message.h"
 #include "common/scan.h"
@@ -28,12 +28,13 @@ static int print(const struct scan *scan, const struct options *o)
         return json_print(list, EXIT_OK);
     }
     if (scan->n == 0) {
-        note(scan->strings ? _("no locks") : _("no locks; --strings lists those of SET NX, too"));
+        print_notice(scan->strings ? _("no locks")
+                                   : _("no locks; --strings lists those of SET NX, too"));
         return EXIT_OK;
     }
     table_head(stdout, columns);
     for (size_t i = 0; i < scan->n; i++)
-        table_row(stdout, &scan->rows[i], columns, colour_ok(STDOUT_FILENO));
+        table_row(stdout, &scan->rows[i], columns, use_color(STDOUT_FILENO));
     return EXIT_OK;
 }
 
@@ -45,10 +46,10 @@ static int list(struct options *opt, const char *pattern, bool strings)
     int code;
 
     if (rc < 0) {
-        say("%s", eyes.why);
-        code = cli_exit_of(rc);
+        print_error("%s", eyes.why);
+        code = exit_code_for(rc);
     } else {
-        code = end_output(print(&scan, opt));
+        code = flush_output(print(&scan, opt));
     }
     scan_done(&scan);
     eyes_close(&eyes);

@@ -4,8 +4,8 @@
 #include <string.h>
 
 #include "cmd/commands.h"
-#include "common/duration.h"
-#include "common/exit_codes.h"
+#include "support/duration.h"
+#include "output/exit_codes.h"
 #include "output/lock_info.h"
 #include "output/message.h"
 #include "output/printable.h"
@@ -54,7 +54,7 @@ static void print_process(const struct pawl_lock_info *info)
     if (stopped != 0)
         (void)snprintf(state, sizeof state, _("its process %lld is stopped"), stopped);
     else
-        (void)snprintf(state, sizeof state, "%s", text_get(words[alive + 1]));
+        (void)snprintf(state, sizeof state, "%s", i18n_translate(words[alive + 1]));
     (void)snprintf(text, sizeof text, _("%s, pid %lld (%s)"), info->host, (long long)info->pid,
                    state);
     line(_("process"), text);
@@ -133,8 +133,8 @@ int command_show(struct options *opt, int argc, char **argv)
     else if (rc == PAWL_OK)
         print(key, info);
     else
-        rc = say_result(printable(key, strlen(key), name, sizeof name), rc);
+        rc = print_failure(printable(key, strlen(key), name, sizeof name), rc);
     pawl_lock_info_free(info);
     pawl_client_close(client);
-    return end_output(rc);
+    return flush_output(rc);
 }

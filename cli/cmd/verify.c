@@ -10,10 +10,10 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include "common/clock.h"
+#include "sys/clock.h"
 #include "cmd/commands.h"
-#include "common/duration.h"
-#include "common/exit_codes.h"
+#include "support/duration.h"
+#include "output/exit_codes.h"
 #include "output/lock_info.h"
 #include "output/message.h"
 #include "common/scan.h"
@@ -209,13 +209,13 @@ static int judge(struct verify *v)
         json_decref(counts);
     }
     if (v->failures > 0)
-        say(_("the last refusal: %s"), result_text(v->last_failure));
+        print_error(_("the last refusal: %s"), result_text(v->last_failure));
     if (v->n == 0 && v->last_failure < 0)
-        return end_output(cli_exit_of(v->last_failure));
+        return flush_output(exit_code_for(v->last_failure));
     /* Others held it all the time, which proves nothing against it. */
     if (v->n == 0 && v->failures == 0 && v->busy)
-        return end_output(EXIT_BUSY);
-    return end_output(good ? EXIT_OK : EXIT_NO);
+        return flush_output(EXIT_BUSY);
+    return flush_output(good ? EXIT_OK : EXIT_NO);
 }
 
 /* Whoever cannot connect says why once, and not in each contender. */
@@ -225,9 +225,9 @@ static int try_to_connect(const struct verify *v)
     int rc = eyes_open(&eyes);
 
     if (rc < 0)
-        say("%s", eyes.why);
+        print_error("%s", eyes.why);
     eyes_close(&eyes);
-    return cli_exit_of(rc);
+    return exit_code_for(rc);
 }
 
 static int verify(struct verify *v)
@@ -241,7 +241,7 @@ static int verify(struct verify *v)
     if (code != 0)
         return code;
     if (pipe(out) < 0) {
-        say("%s", strerror(errno));
+        print_error("%s", strerror(errno));
         return EXIT_REFUSED;
     }
     for (int i = 1; i <= v->n_clients; i++) {
@@ -253,7 +253,7 @@ static int verify(struct verify *v)
             _exit(getppid() == parent ? contend(v, i, out[1]) : 1);
         }
         if (pid < 0)
-            say(_("process %lld: %s"), (long long)i, strerror(errno));
+            print_error(_("process %lld: %s"), (long long)i, strerror(errno));
     }
     close(out[1]);
     /* A record is smaller than what a pipe takes in one piece. */

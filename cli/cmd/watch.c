@@ -10,12 +10,12 @@
 #include <time.h>
 #include <unistd.h>
 
-#include "common/clock.h"
+#include "sys/clock.h"
 #include "cmd/commands.h"
-#include "common/duration.h"
-#include "common/exit_codes.h"
+#include "support/duration.h"
+#include "output/exit_codes.h"
 #include "output/message.h"
-#include "common/signals.h"
+#include "sys/signals.h"
 #include "output/table.h"
 #include "output/i18n.h"
 #include "cmd/watch.h"
@@ -100,7 +100,7 @@ static void draw(struct watch *w)
     table_line(out, title, size.ws_col);
     table_head(out, size.ws_col);
     for (size_t i = 0; i < w->now.n && i < n_locks; i++)
-        table_row(out, &w->now.rows[i], size.ws_col, colour_ok(STDOUT_FILENO));
+        table_row(out, &w->now.rows[i], size.ws_col, use_color(STDOUT_FILENO));
     for (size_t i = w->now.n; i < n_locks; i++)
         (void)fputc('\n', out);
     watch_forget(&w->events, n_events);
@@ -143,9 +143,9 @@ static void print_lines(struct watch *w)
         watch_print(&w->events, i, w->opt->json);
     watch_forget(&w->events, 0);
     if (w->trouble && !w->told)
-        say("%s", w->eyes.why);
+        print_error("%s", w->eyes.why);
     w->told = w->trouble;
-    w->code = end_output(0);
+    w->code = flush_output(0);
     w->stop = w->stop || w->code != 0;
 }
 
@@ -162,7 +162,7 @@ static void take_signals(struct watch *w, const struct signals *signals)
             screen_off(w);
             (void)raise(SIGSTOP);
             screen_on(w);
-        } else if (signals_ends(sig) && !signals_ignored(signals, sig)) {
+        } else if (signal_terminates(sig) && !signals_ignored(signals, sig)) {
             w->stop = true;
             w->ended_by = sig;
         }
@@ -227,12 +227,13 @@ static int watch(struct watch *w)
 
     if (code != 0)
         return code;
-    w->plain = w->plain || w->opt->json || !screen_ok(STDOUT_FILENO) || isatty(STDIN_FILENO) != 1;
+    w->plain =
+        w->plain || w->opt->json || !is_smart_terminal(STDOUT_FILENO) || isatty(STDIN_FILENO) != 1;
     rc = look(w);
     if (rc < 0) {
         /* What does not work at the start is an answer; what fails later is waited for. */
-        say("%s", w->eyes.why);
-        code = cli_exit_of(rc);
+        print_error("%s", w->eyes.why);
+        code = exit_code_for(rc);
     } else {
         if (!w->plain)
             screen_on(w);

@@ -8,7 +8,7 @@
 #include <string.h>
 #include <time.h>
 
-#include "common/duration.h"
+#include "support/duration.h"
 #include "output/lock_info.h"
 #include "output/i18n.h"
 
@@ -97,7 +97,7 @@ static void text_of(const struct watch_event *e, char *buf, size_t len)
     char key[NAME_TEXT];
     char held[DURATION_TEXT];
     int n = snprintf(buf, len, "%s %s '%s' %s", time_text(e->at_ms, when, sizeof when),
-                     text_get(names[e->kind]), printable(e->key, e->key_len, key, sizeof key),
+                     i18n_translate(names[e->kind]), printable(e->key, e->key_len, key, sizeof key),
                      e->holder == NULL ? "?" : e->holder);
 
     /* Other clients' locks do not tell since when, and have no token. */

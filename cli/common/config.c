@@ -7,7 +7,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "common/exit_codes.h"
+#include "output/exit_codes.h"
 #include "common/string_pool.h"
 #include "output/message.h"
 #include "output/i18n.h"
@@ -65,7 +65,7 @@ static int said_before(struct said **all, const char *name, int number)
         return said->number;
     said = malloc(sizeof *said + size);
     if (said == NULL) {
-        say("%s", strerror(errno));
+        print_error("%s", strerror(errno));
         return -1;
     }
     memcpy(said->name, name, size);
@@ -99,12 +99,12 @@ static int take_line(const char *path, int number, char *line, struct said **all
     /* With a ':' or '@' it is a part of a URL without its name, perhaps of the password. */
     equals = line + strcspn(line, "=:@");
     if (*equals != '=') {
-        say(_("%s:%d: a line is 'name = value'"), path, number);
+        print_error(_("%s:%d: a line is 'name = value'"), path, number);
         return EXIT_USAGE;
     }
     *equals = '\0';
     line = trim(line);
-    value = keep_text(take_value(equals + 1));
+    value = string_pool_copy(take_value(equals + 1));
     before = value == NULL ? -1 : said_before(all, line, number);
     if (before < 0)
         return EXIT_REFUSED;
@@ -112,7 +112,7 @@ static int take_line(const char *path, int number, char *line, struct said **all
         (void)snprintf(why, sizeof why, _("line %d says it already"), before);
     else if (cb(arg, line, value, why, sizeof why) == 0)
         return 0;
-    say("%s:%d: %s: %s", path, number, line, why);
+    print_error("%s:%d: %s: %s", path, number, line, why);
     return EXIT_USAGE;
 }
 
@@ -120,8 +120,8 @@ static int unreadable(const char *path)
 {
     int error = errno;
 
-    say(_("cannot read the config file %s: %s"), path, strerror(error));
-    return cli_exit_of_file(error);
+    print_error(_("cannot read the config file %s: %s"), path, strerror(error));
+    return exit_code_for_errno(error);
 }
 
 static int read_lines(const char *path, FILE *file, config_cb cb, void *arg)
@@ -143,7 +143,7 @@ static int read_lines(const char *path, FILE *file, config_cb cb, void *arg)
     return rc;
 }
 
-const char *config_variable(const char *name)
+const char *getenv_nonempty(const char *name)
 {
     const char *value = getenv(name);
 
@@ -186,7 +186,7 @@ int config_read(const char *path, config_cb cb, void *arg)
     int rc;
 
     if (path == NULL)
-        path = config_variable("PAWL_CONFIG");
+        path = getenv_nonempty("PAWL_CONFIG");
     if (path != NULL) {
         (void)snprintf(found, sizeof found, "%s", path);
         file = fopen(found, "re");

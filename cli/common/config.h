@@ -9,7 +9,7 @@
 typedef int (*config_cb)(void *arg, const char *name, char *value, char *why, size_t why_len);
 
 /* A variable of the environment; an empty one is as good as none. */
-const char *config_variable(const char *name);
+const char *getenv_nonempty(const char *name);
 
 /* Read @path, or if it is NULL $PAWL_CONFIG, else the first there is of
  * $XDG_CONFIG_HOME/pawl/config (~/.config/pawl/config) and /etc/pawl.conf.

@@ -3,7 +3,7 @@
 
 #include <string.h>
 
-#include "common/duration.h"
+#include "support/duration.h"
 #include "output/message.h"
 #include "output/i18n.h"
 

@@ -10,8 +10,8 @@
 #include <unistd.h>
 
 #include "common/config.h"
-#include "common/duration.h"
-#include "common/exit_codes.h"
+#include "support/duration.h"
+#include "output/exit_codes.h"
 #include "output/help.h"
 #include "common/string_pool.h"
 #include "output/message.h"
@@ -39,7 +39,7 @@ void options_hide_password(char *url)
 
 static int take_url(struct options *o, char *arg)
 {
-    char *copy = keep_text(arg);
+    char *copy = string_pool_copy(arg);
 
     if (copy == NULL)
         return EXIT_REFUSED;
@@ -125,17 +125,17 @@ int options_next(int argc, char **argv, const char *shorts, const struct option 
         if (longs->val == optopt)
             (void)snprintf(name, sizeof name, "--%s", longs->name);
     if (code == ':')
-        say(_("%s needs a value"), name);
+        print_error(_("%s needs a value"), name);
     else if (optopt == 0)
-        say(_("'%s' is no option, or short for several"), argv[optind - 1]);
+        print_error(_("'%s' is no option, or short for several"), argv[optind - 1]);
     else if (name[1] == '-')
-        say(_("%s takes no value"), name);
+        print_error(_("%s takes no value"), name);
     else
-        say(_("there is no option %s"), name);
+        print_error(_("there is no option %s"), name);
     return code;
 }
 
-int options_take(struct options *o, int code, char *arg)
+int options_apply(struct options *o, int code, char *arg)
 {
     size_t i = place_of(code);
     int rc = 0;
@@ -143,7 +143,7 @@ int options_take(struct options *o, int code, char *arg)
     if (i < N_TEXTS) {
         *text_at(o, i) = arg;
         o->given |= 1u << i;
-        return OPTION_OURS;
+        return OPTION_HANDLED;
     }
     switch (code) {
     case 'u':
@@ -182,12 +182,12 @@ int options_take(struct options *o, int code, char *arg)
         break;
     case '?':
     case ':':
-        message_try(o->command);
+        print_help_hint(o->command);
         return EXIT_USAGE;
     default:
         return OPTION_OTHER;
     }
-    return rc == 0 ? OPTION_OURS : rc;
+    return rc == 0 ? OPTION_HANDLED : rc;
 }
 
 int options_parse(struct options *o, int argc, char **argv, const struct option *longs,
@@ -197,7 +197,7 @@ int options_parse(struct options *o, int argc, char **argv, const struct option 
 
     optind = 0;
     while ((c = options_next(argc, argv, ":" COMMON_SHORT, longs)) != -1) {
-        int rc = options_take(o, c, optarg);
+        int rc = options_apply(o, c, optarg);
 
         if (rc >= 0)
             return rc;
@@ -208,11 +208,22 @@ int options_parse(struct options *o, int argc, char **argv, const struct option 
     return o->version ? help_version(o->json) : OPTIONS_DONE;
 }
 
+static int parse_duration(const char *text, int64_t *ret_ms, char *why, size_t why_len)
+{
+    int rc = duration_parse(text, ret_ms);
+
+    if (rc == DURATION_NO_UNIT)
+        (void)snprintf(why, why_len, _("'%s' has no unit: write %ss or %sms"), text, text, text);
+    else if (rc < 0)
+        (void)snprintf(why, why_len, _("'%s' is no duration: write 500ms, 30s, 1h30m"), text);
+    return rc;
+}
+
 int options_duration(const struct options *o, const char *name, const char *text, int64_t *ret_ms)
 {
     char why[256];
 
-    if (duration_parse(text, ret_ms, why, sizeof why) == 0)
+    if (parse_duration(text, ret_ms, why, sizeof why) == 0)
         return 0;
     return usage_error(o->command, "%s: %s", name, why);
 }
@@ -248,7 +259,7 @@ static int take_duration(int64_t *ms, const char *value, char *why, size_t why_l
 
     if (value[0] == '\0')
         return 0;
-    if (duration_parse(value, &read_ms, why, why_len) < 0)
+    if (parse_duration(value, &read_ms, why, why_len) < 0)
         return -1;
     if (*ms < 0)
         *ms = read_ms;
@@ -271,8 +282,8 @@ static void tell_passed_over(const struct options *o, int code, const char *now,
     bool given = code == OPT_URL ? o->url_given : (o->given & 1u << place_of(code)) != 0;
 
     if (o->config != NULL && !given && now != NULL && value[0] != '\0' && strcmp(now, value) != 0)
-        note(_("%s counts, not what the config file says"),
-             code == OPT_URL ? "PAWL_URL" : "PAWL_PREFIX");
+        print_notice(_("%s counts, not what the config file says"),
+                     code == OPT_URL ? "PAWL_URL" : "PAWL_PREFIX");
 }
 
 /* A setting of the config file counts if no option said it before. */
@@ -323,13 +334,13 @@ static int read_pipe(struct options *o)
     if (o->password_file == NULL || !secret_flows(o->password_file))
         return 0;
     line = secret_read(o->password_file, why, sizeof why);
-    if (line == NULL && cli_exit_of_file(errno) != EXIT_USAGE) {
-        say("%s: %s", result_text(PAWL_ESECRET), why);
+    if (line == NULL && exit_code_for_errno(errno) != EXIT_USAGE) {
+        print_error("%s: %s", result_text(PAWL_ESECRET), why);
         return EXIT_REFUSED;
     }
     if (line == NULL)
         return usage_error(o->command, "%s: %s", result_text(PAWL_ESECRET), why);
-    o->password = keep_text(line);
+    o->password = string_pool_copy(line);
     o->password_file = NULL;
     explicit_bzero(line, strlen(line));
     free(line);
@@ -369,11 +380,11 @@ static int copy_pipe(const char **file)
     close(from);
     explicit_bzero(data, sizeof data);
     (void)snprintf(path, sizeof path, "/proc/self/fd/%d", copy);
-    *file = keep_text(path);
+    *file = string_pool_copy(path);
     return *file == NULL ? EXIT_REFUSED : 0;
 }
 
-int options_settings(struct options *o)
+int options_load_defaults(struct options *o)
 {
     const char *file;
     const char *variable;
@@ -383,13 +394,13 @@ int options_settings(struct options *o)
     int rc;
 
     if (o->url == NULL)
-        o->url = config_variable("PAWL_URL");
+        o->url = getenv_nonempty("PAWL_URL");
     if (o->prefix == NULL)
-        o->prefix = config_variable("PAWL_PREFIX");
+        o->prefix = getenv_nonempty("PAWL_PREFIX");
     if (o->password_file == NULL && o->password_env == NULL && !in_url)
-        o->password_file = config_variable("PAWL_PASSWORD_FILE");
+        o->password_file = getenv_nonempty("PAWL_PASSWORD_FILE");
     if (o->audit == NULL)
-        o->audit = config_variable("PAWL_AUDIT");
+        o->audit = getenv_nonempty("PAWL_AUDIT");
     file = o->password_file;
     variable = o->password_env;
     in_url = has_password(o, &user_in_url);
@@ -409,7 +420,7 @@ int options_settings(struct options *o)
 
 int options_finish(struct options *o)
 {
-    int rc = options_settings(o);
+    int rc = options_load_defaults(o);
 
     if (rc != 0)
         return rc;
@@ -429,7 +440,7 @@ static void log_line(void *arg, enum pawl_log_level level, const char *line)
 {
     (void)arg;
     (void)level;
-    say("%s", line);
+    print_error("%s", line);
 }
 
 int options_open(const struct options *o, struct pawl_client **ret_client)
@@ -462,5 +473,5 @@ int options_client(const struct options *o, struct pawl_client **ret_client)
 {
     int rc = options_open(o, ret_client);
 
-    return rc < 0 ? say_result(_("cannot open the store"), rc) : 0;
+    return rc < 0 ? print_failure(_("cannot open the store"), rc) : 0;
 }

@@ -88,12 +88,13 @@ void options_init(struct options *o);
  * so that it tells a missing value from other mistakes. */
 int options_next(int argc, char **argv, const char *shorts, const struct option *longs);
 
-/* One option that options_next() returned as @code, or '?' and ':'. Returns OPTION_OURS if it was
- * one of the common ones, OPTION_OTHER if it is the subcommand's, else the exit code (also 0, for
+/* One option that options_next() returned as @code, or '?' and ':'. Returns OPTION_HANDLED if it
+ * was one of the common ones, OPTION_OTHER if it is the subcommand's, else the exit code (also 0,
+ * for
  * --help and --version) with which to end. */
-#define OPTION_OURS (-1)
+#define OPTION_HANDLED (-1)
 #define OPTION_OTHER (-2)
-int options_take(struct options *o, int code, char *arg);
+int options_apply(struct options *o, int code, char *arg);
 
 /* All options of a subcommand: the common ones are taken here, the others given to @own, which
  * returns 0 or an exit code; NULL: there are none. Returns OPTIONS_DONE, and optind is the first
@@ -110,7 +111,7 @@ int options_number(const struct options *o, const char *name, const char *text, 
                    int64_t most, int64_t *ret_value);
 
 /* After the options: environment and config file for what was not given. 0 or an exit code. */
-int options_settings(struct options *o);
+int options_load_defaults(struct options *o);
 /* The same for a command that asks the store; no URL at all is a usage error. */
 int options_finish(struct options *o);
 

@@ -12,14 +12,14 @@ struct kept {
     char text[];
 };
 
-char *keep_text(const char *text)
+char *string_pool_copy(const char *text)
 {
     static struct kept *all;
     size_t size = strlen(text) + 1;
     struct kept *k = malloc(sizeof *k + size);
 
     if (k == NULL) {
-        say("%s", strerror(errno));
+        print_error("%s", strerror(errno));
         return NULL;
     }
     memcpy(k->text, text, size);

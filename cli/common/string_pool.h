@@ -3,6 +3,6 @@
 #define CLI_COMMON_STRING_POOL_H
 
 /* A copy that nobody frees, or NULL after a message. */
-char *keep_text(const char *text);
+char *string_pool_copy(const char *text);
 
 #endif

@@ -58,9 +58,9 @@ void doctor_find(struct doctor *d, enum level level, const char *id, const char 
                                               advice == NULL ? "" : advice));
         return;
     }
-    colour = colour_ok(STDOUT_FILENO);
-    (void)printf("  %s%s%s: %s\n", colour ? levels[level].colour : "", text_get(levels[level].mark),
-                 colour ? "\033[0m" : "", text);
+    colour = use_color(STDOUT_FILENO);
+    (void)printf("  %s%s%s: %s\n", colour ? levels[level].colour : "",
+                 i18n_translate(levels[level].mark), colour ? "\033[0m" : "", text);
     if (advice != NULL && advice[0] != '\0')
         (void)printf("      -> %s\n", advice);
 }
@@ -133,7 +133,7 @@ static void tell_symptom(struct doctor *d)
         if (strcmp(symptoms[i].name, d->symptom) == 0)
             doctor_find(d, LEVEL_INFO, symptoms[i].name,
                         _("docs/troubleshooting.md has the whole list"), "%s",
-                        text_get(symptoms[i].text));
+                        i18n_translate(symptoms[i].text));
 }
 
 static void read_info(struct doctor *d)
@@ -205,7 +205,7 @@ static void connect_all(struct doctor *d)
         return;
     doctor_find(d, LEVEL_FAIL, pawl_result_name(rc),
                 rc == PAWL_ENOPERM
-                    ? rights_advice()
+                    ? permission_hint()
                     : _("pawl cannot use this server as it is; the steps below say more"),
                 "%s (%s)", result_text(rc), why);
     pawl_client_close(d->client);
@@ -234,7 +234,7 @@ static int examine(struct doctor *d)
         (void)json_print(
             json_pack("{s:s,s:O}", "worst", levels[d->worst].name, "findings", d->findings), 0);
     } else if (d->worst >= LEVEL_WARN) {
-        (void)printf(_("\nResult: %s; begin with: %s\n"), text_get(levels[d->worst].mark),
+        (void)printf(_("\nResult: %s; begin with: %s\n"), i18n_translate(levels[d->worst].mark),
                      d->first);
     } else if (d->worst == LEVEL_REFUSED) {
         (void)printf("\n%s\n", _("Result: no problem found, but some checks could not be run"));
@@ -245,7 +245,7 @@ static int examine(struct doctor *d)
     pawl_client_close(d->client);
     store_close(d->store);
     free(d->info);
-    return end_output(d->worst >= LEVEL_WARN ? codes[d->worst] : 0);
+    return flush_output(d->worst >= LEVEL_WARN ? codes[d->worst] : 0);
 }
 
 static int take_option(void *doctor, int code, char *value)

@@ -6,7 +6,7 @@
 
 #include "output/hints.h"
 #include "doctor/doctor.h"
-#include "common/duration.h"
+#include "support/duration.h"
 #include "output/lock_info.h"
 #include "output/message.h"
 #include "output/printable.h"

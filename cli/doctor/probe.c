@@ -218,7 +218,8 @@ void doctor_rights(struct doctor *d)
                     : loss == LOSS_SIGHT ? LEVEL_REFUSED
                                          : LEVEL_WARN,
                     "right", _("pawl acl prints the line that grants it"),
-                    _("no right to %s; without it: %s"), missing[loss], text_get(loss_text[loss]));
+                    _("no right to %s; without it: %s"), missing[loss],
+                    i18n_translate(loss_text[loss]));
     }
     if (good)
         doctor_find(d, LEVEL_OK, "rights", NULL, _("all rights that locks need are granted"));
@@ -245,5 +246,5 @@ void doctor_questions(struct doctor *d)
 
     doctor_step(d, "questions", _("What no tool can see"));
     for (size_t i = 0; i < sizeof questions / sizeof questions[0]; i++)
-        doctor_find(d, LEVEL_QUESTION, "question", NULL, "%s", text_get(questions[i]));
+        doctor_find(d, LEVEL_QUESTION, "question", NULL, "%s", i18n_translate(questions[i]));
 }

@@ -4,7 +4,7 @@
 #include <string.h>
 
 #include "doctor/doctor.h"
-#include "common/duration.h"
+#include "support/duration.h"
 #include "output/i18n.h"
 
 static void check_version(struct doctor *d)

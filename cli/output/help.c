@@ -6,7 +6,7 @@
 
 #include <pawl.h>
 
-#include "common/exit_codes.h"
+#include "output/exit_codes.h"
 #include "output/help_texts.h"
 #include "output/message.h"
 #include "output/i18n.h"
@@ -16,8 +16,8 @@ int help_print(const char *command)
     for (size_t i = 0; i < n_help_texts; i++) {
         if (strcmp(help_texts[i].command, command) != 0)
             continue;
-        (void)fputs(text_get(help_texts[i].text), stdout);
-        return end_output(EXIT_OK);
+        (void)fputs(i18n_translate(help_texts[i].text), stdout);
+        return flush_output(EXIT_OK);
     }
     return EXIT_USAGE;
 }
@@ -29,5 +29,5 @@ int help_version(bool json)
                      cli_commit, pawl_version());
     else
         (void)printf("pawl %s (commit %s), libpawl %s\n", PAWL_VERSION, cli_commit, pawl_version());
-    return end_output(EXIT_OK);
+    return flush_output(EXIT_OK);
 }

@@ -49,7 +49,7 @@ static void put_word(struct text *t, const char *word)
     put(t, " ");
     if (word[0] != '\0' && word[strspn(word, plain)] == '\0') {
         put(t, word);
-    } else if (!is_clean(word, strlen(word))) {
+    } else if (!is_printable(word, strlen(word))) {
         put_bytes(t, word);
     } else {
         put(t, "'");

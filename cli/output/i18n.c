@@ -22,7 +22,7 @@ static bool is_utf8(const char *locale)
            strncasecmp(code, ".UTF8", 5) == 0;
 }
 
-void text_init(void)
+void i18n_init(void)
 {
     const char *value = getenv("LC_ALL");
     const char *list = getenv("LANGUAGE");
@@ -51,7 +51,7 @@ static int compare(const void *key, const void *pair)
     return strcmp(key, ((const struct text_pair *)pair)->english);
 }
 
-const char *text_get(const char *text)
+const char *i18n_translate(const char *text)
 {
     const struct text_pair *found;
 

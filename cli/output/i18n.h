@@ -6,16 +6,16 @@
 #include <stddef.h>
 
 /* Choose the language by LC_ALL, LC_MESSAGES, LANG and LANGUAGE, as gettext does. */
-void text_init(void);
+void i18n_init(void);
 
 /* The translation of @text, or @text. */
 #if defined(__GNUC__)
 __attribute__((format_arg(1)))
 #endif
 const char *
-text_get(const char *text);
+i18n_translate(const char *text);
 
-#define _(text) text_get(text)
+#define _(text) i18n_translate(text)
 #define N_(text) text /* translated where it is printed */
 
 /* Made by tools/po.py from po/zh_CN.po, sorted by the English text. */

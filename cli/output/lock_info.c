@@ -10,9 +10,9 @@
 #include <time.h>
 #include <unistd.h>
 
-#include "common/duration.h"
+#include "support/duration.h"
 #include "output/printable.h"
-#include "common/process.h"
+#include "sys/process.h"
 #include "output/i18n.h"
 
 bool info_is_this_host(const char *host)

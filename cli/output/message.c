@@ -12,7 +12,7 @@
 #include <jansson.h>
 #include <pawl.h>
 
-#include "common/exit_codes.h"
+#include "output/exit_codes.h"
 #include "output/printable.h"
 #include "output/i18n.h"
 
@@ -108,7 +108,7 @@ __attribute__((format(printf, 1, 0))) static void say_list(const char *fmt, va_l
     say_text(text);
 }
 
-void say(const char *fmt, ...)
+void print_error(const char *fmt, ...)
 {
     va_list ap;
 
@@ -117,7 +117,7 @@ void say(const char *fmt, ...)
     va_end(ap);
 }
 
-void note(const char *fmt, ...)
+void print_notice(const char *fmt, ...)
 {
     va_list ap;
 
@@ -128,10 +128,10 @@ void note(const char *fmt, ...)
     va_end(ap);
 }
 
-void message_try(const char *command)
+void print_help_hint(const char *command)
 {
     if (!as_json)
-        say(_("try: pawl %s%s--help"), command, command[0] == '\0' ? "" : " ");
+        print_error(_("try: pawl %s%s--help"), command, command[0] == '\0' ? "" : " ");
 }
 
 int usage_error(const char *command, const char *fmt, ...)
@@ -141,53 +141,53 @@ int usage_error(const char *command, const char *fmt, ...)
     va_start(ap, fmt);
     say_list(fmt, ap);
     va_end(ap);
-    message_try(command);
+    print_help_hint(command);
     return EXIT_USAGE;
 }
 
 const char *result_text(int result)
 {
-    return text_get(pawl_strerror(result));
+    return i18n_translate(pawl_strerror(result));
 }
 
-const char *rights_advice(void)
+const char *permission_hint(void)
 {
     return _("is --prefix the one that this user may use? pawl acl prints the rights");
 }
 
-int say_result(const char *what, int result)
+int print_failure(const char *what, int result)
 {
     const char *detail = result < 0 ? pawl_error_detail() : "";
 
     if (what[0] == '\0')
         what = "''"; /* an empty name */
     if (result == PAWL_ENOPERM)
-        say("%s: %s (%s); %s", what, result_text(result), detail, rights_advice());
+        print_error("%s: %s (%s); %s", what, result_text(result), detail, permission_hint());
     else if (detail[0] != '\0')
-        say("%s: %s (%s)", what, result_text(result), detail);
+        print_error("%s: %s (%s)", what, result_text(result), detail);
     else
-        say("%s: %s", what, result_text(result));
-    return cli_exit_of(result);
+        print_error("%s: %s", what, result_text(result));
+    return exit_code_for(result);
 }
 
-int end_output(int rc)
+int flush_output(int rc)
 {
     if (fflush(stdout) == 0 && !ferror(stdout))
         return rc;
-    say(_("cannot write the output: %s"), strerror(errno));
+    print_error(_("cannot write the output: %s"), strerror(errno));
     return EXIT_REFUSED;
 }
 
-bool screen_ok(int fd)
+bool is_smart_terminal(int fd)
 {
     const char *term = getenv("TERM");
 
     return term != NULL && term[0] != '\0' && strcmp(term, "dumb") != 0 && isatty(fd) == 1;
 }
 
-bool colour_ok(int fd)
+bool use_color(int fd)
 {
     const char *no = getenv("NO_COLOR");
 
-    return (no == NULL || no[0] == '\0') && screen_ok(fd);
+    return (no == NULL || no[0] == '\0') && is_smart_terminal(fd);
 }

@@ -10,9 +10,9 @@
 void message_init(bool json, bool quiet);
 
 /* "pawl: ..." on stderr, in one write; as {"message": ...} with --json. */
-void say(const char *fmt, ...) __attribute__((format(printf, 1, 2)));
+void print_error(const char *fmt, ...) __attribute__((format(printf, 1, 2)));
 /* The same, but not with --quiet. */
-void note(const char *fmt, ...) __attribute__((format(printf, 1, 2)));
+void print_notice(const char *fmt, ...) __attribute__((format(printf, 1, 2)));
 /* A usage error: the message, and where help is. Returns EXIT_USAGE. */
 int usage_error(const char *command, const char *fmt, ...) __attribute__((format(printf, 2, 3)));
 
@@ -30,21 +30,21 @@ bool message_is_late(void);
 void message_write_late(void);
 
 /* Where help for @command is. */
-void message_try(const char *command);
+void print_help_hint(const char *command);
 /* What to do where a right is missing. To Redis a name without its prefix is a missing right. */
-const char *rights_advice(void);
+const char *permission_hint(void);
 /* What failed and why, from a result of the library and its detail. Returns its exit code. */
-int say_result(const char *what, int result);
+int print_failure(const char *what, int result);
 /* The sentence of a result in the user's language. */
 const char *result_text(int result);
 
 /* End of anything that printed on stdout: a full disk or a closed pipe is a failure, not a
  * success. Returns @rc, or EXIT_REFUSED after a message. */
-int end_output(int rc);
+int flush_output(int rc);
 
 /* Is it a terminal that can do more than print lines? */
-bool screen_ok(int fd);
+bool is_smart_terminal(int fd);
 /* May this descriptor get colours? A terminal that is not dumb, and no NO_COLOR. */
-bool colour_ok(int fd);
+bool use_color(int fd);
 
 #endif

@@ -84,7 +84,7 @@ const char *printable_message(const char *text, char *buf, size_t len)
     return make_printable(text, strlen(text), false, buf, len);
 }
 
-bool is_clean(const void *bytes, size_t n)
+bool is_printable(const void *bytes, size_t n)
 {
     const unsigned char *s = bytes;
 

@@ -12,7 +12,7 @@ const char *printable(const void *bytes, size_t n, char *buf, size_t len);
 /* The same for a whole message, in which names have been made printable: backslashes stay. */
 const char *printable_message(const char *text, char *buf, size_t len);
 /* True if @bytes are UTF-8 without NUL and control characters. */
-bool is_clean(const void *bytes, size_t n);
+bool is_printable(const void *bytes, size_t n);
 /* How many columns of a terminal the text takes; wide characters count two. */
 size_t text_columns(const char *text);
 /* How many bytes of it fit into @columns. */

@@ -3,7 +3,7 @@
 
 #include <string.h>
 
-#include "common/duration.h"
+#include "support/duration.h"
 #include "output/lock_info.h"
 #include "output/printable.h"
 #include "output/i18n.h"

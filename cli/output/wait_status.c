@@ -5,7 +5,7 @@
 #include <string.h>
 #include <unistd.h>
 
-#include "common/duration.h"
+#include "support/duration.h"
 #include "output/lock_info.h"
 #include "output/message.h"
 #include "output/printable.h"
@@ -17,17 +17,18 @@ static void note_holder(const char *name, const struct pawl_lock_info *info)
     char text[512];
 
     if (info->kind != PAWL_KIND_PAWL)
-        note(_("waiting for '%s': held by %s: %s"), name, info->owner,
-             verdict_text(info_verdict(info), info, text, sizeof text));
+        print_notice(_("waiting for '%s': held by %s: %s"), name, info->owner,
+                     verdict_text(info_verdict(info), info, text, sizeof text));
     else
-        note(_("waiting for '%s': held by %s, pid %lld on %s, for %s"), name,
-             info->owner[0] == '\0' ? "?" : info->owner, (long long)info->pid,
-             info->host[0] == '\0' ? "?" : info->host,
-             duration_text(info->held_ms, held, sizeof held));
+        print_notice(_("waiting for '%s': held by %s, pid %lld on %s, for %s"), name,
+                     info->owner[0] == '\0' ? "?" : info->owner, (long long)info->pid,
+                     info->host[0] == '\0' ? "?" : info->host,
+                     duration_text(info->held_ms, held, sizeof held));
     /* sudo, su and env -i do not pass on what makes a nested run enter again. */
     if (info_process_alive(info) == 1 && info_process_below(getpid(), info->pid))
-        note(_("the holder started this command and may wait for it: say --owner with its "
-               "PAWL_OWNER (pawl run does so by itself, but sudo drops PAWL_KEY and PAWL_OWNER)"));
+        print_notice(
+            _("the holder started this command and may wait for it: say --owner with its "
+              "PAWL_OWNER (pawl run does so by itself, but sudo drops PAWL_KEY and PAWL_OWNER)"));
 }
 
 void waiting_note(const char *key, size_t key_len, int result, const struct pawl_lock_info *info)
@@ -38,8 +39,8 @@ void waiting_note(const char *key, size_t key_len, int result, const struct pawl
     if (result == PAWL_OK)
         note_holder(name, info);
     else /* with --quiet too: cron would wait for ever, and nobody would know */
-        say(_("waiting for '%s': %s (%s); trying on, --wait sets a limit"), name,
-            result_text(result), pawl_error_detail());
+        print_error(_("waiting for '%s': %s (%s); trying on, --wait sets a limit"), name,
+                    result_text(result), pawl_error_detail());
 }
 
 void waiting_gap(const struct pawl_lock *lock)
@@ -51,7 +52,7 @@ void waiting_gap(const struct pawl_lock *lock)
     if (pawl_lock_hold_count(lock) > 1)
         return;
     (void)printable(key, len, name, sizeof name);
-    note(_("%s: the owner given did not hold it (any more); taken anew"), name);
+    print_notice(_("%s: the owner given did not hold it (any more); taken anew"), name);
 }
 
 /* As lines of a CRLF file have it, or values of docker --env-file, which keeps the quotes. */
@@ -81,8 +82,9 @@ void waiting_name(const char *prefix, const char *key)
     (void)snprintf(whole, sizeof whole, "%s%s", prefix, key);
     (void)printable(whole, strlen(whole), name, sizeof name);
     if (has_rim(prefix) || has_rim(key))
-        note(_("'%s': a blank, line end or quote around a name or prefix makes it another lock"),
-             name);
+        print_notice(
+            _("'%s': a blank, line end or quote around a name or prefix makes it another lock"),
+            name);
     else if (is_unfilled(key))
-        note(_("'%s': was a variable not filled in? Others then take the same lock"), name);
+        print_notice(_("'%s': was a variable not filled in? Others then take the same lock"), name);
 }

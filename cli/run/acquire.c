@@ -2,8 +2,8 @@
  * and going on, giving up. */
 #include <string.h>
 
-#include "common/clock.h"
-#include "common/exit_codes.h"
+#include "sys/clock.h"
+#include "output/exit_codes.h"
 #include "output/message.h"
 #include "output/printable.h"
 #include "run/supervisor.h"
@@ -25,16 +25,16 @@ static int64_t wait_left_ms(const struct supervisor *k)
 static int wait_failed(const struct supervisor *k, int result)
 {
     char name[NAME_TEXT];
-    int code = cli_exit_of(result);
+    int code = exit_code_for(result);
 
     (void)printable(k->run->key, k->run->key_len, name, sizeof name);
     if (code == EXIT_BUSY && k->run->skip_if_busy) {
-        note(_("'%s' is held by somebody else; skipping the job"), name);
+        print_notice(_("'%s' is held by somebody else; skipping the job"), name);
         return 0;
     }
     /* The exit code says it as well, and cron mails every line. */
     if (code != EXIT_BUSY || !k->run->opt.quiet)
-        (void)say_result(name, result);
+        (void)print_failure(name, result);
     return run_exit(k->run, code);
 }
 
@@ -119,7 +119,7 @@ static void holder_seen(void *arg, int result, struct pawl_lock_info *info)
              : pawl_owner_new(k->run->label, &k->owner);
     pawl_lock_info_free(info);
     if (rc < 0)
-        supervisor_finish(k, run_exit(k->run, say_result(_("the owner"), rc)));
+        supervisor_finish(k, run_exit(k->run, print_failure(_("the owner"), rc)));
     else
         supervisor_ask(k);
 }
@@ -189,7 +189,7 @@ void supervisor_signal_waiting(struct supervisor *k, int sig)
         supervisor_go_on(k);
         return;
     }
-    if (signals_ignored(k->signals, sig) || (sig != SIGTSTP && !signals_ends(sig)))
+    if (signals_ignored(k->signals, sig) || (sig != SIGTSTP && !signal_terminates(sig)))
         return;
     if (sig == SIGTSTP) {
         /* Whoever is stopped must not be granted a lock and keep others out. */

@@ -11,8 +11,8 @@
 #include <time.h>
 #include <unistd.h>
 
-#include "common/clock.h"
-#include "common/exit_codes.h"
+#include "sys/clock.h"
+#include "output/exit_codes.h"
 #include "output/message.h"
 #include "output/printable.h"
 #include "run/run.h"
@@ -327,7 +327,7 @@ int job_start(const struct run *run, const struct signals *signals, char **env, 
         errno = error;
     }
     if (pid < 0) {
-        say(_("cannot start the job: %s"), strerror(errno));
+        print_error(_("cannot start the job: %s"), strerror(errno));
         end_leader(leader);
         return run_exit(run, EXIT_REFUSED);
     }
@@ -345,12 +345,12 @@ bool job_say_error(const struct run *run, const struct run_job *job)
     int error = 0; /* of a job that began */
 
     if (read(job->report, &error, sizeof error) == (ssize_t)sizeof error && error == ETIME) {
-        say(_("the lock was over before the job could begin"));
+        print_error(_("the lock was over before the job could begin"));
     } else if (error != 0) {
-        say("%s: %s", printable(run->argv[0], strlen(run->argv[0]), name, sizeof name),
-            strerror(error));
+        print_error("%s: %s", printable(run->argv[0], strlen(run->argv[0]), name, sizeof name),
+                    strerror(error));
         if (error == ENOENT && strpbrk(run->argv[0], " \t\n=") != NULL)
-            say(_("no shell reads the command; for a line of one: -- sh -c 'LINE'"));
+            print_error(_("no shell reads the command; for a line of one: -- sh -c 'LINE'"));
     }
     close(job->report);
     return error != ETIME;

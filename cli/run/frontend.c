@@ -7,8 +7,8 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include "common/clock.h"
-#include "common/exit_codes.h"
+#include "sys/clock.h"
+#include "output/exit_codes.h"
 #include "output/message.h"
 #include "run/run.h"
 #include "output/i18n.h"
@@ -82,7 +82,7 @@ static void take_signals(struct front *f)
 
         if (sig == SIGCHLD)
             reap(f);
-        else if (!signals_by_writing(&si))
+        else if (!signal_from_own_write(&si))
             tell_supervisor(f, RUN_SIGNAL, sig, f->with_job && is_for_group(&si));
     }
 }
@@ -144,7 +144,8 @@ static void arm(struct front *f)
 static void end_job(pid_t root, unsigned long long since)
 {
     if (!tree_kill(root, since))
-        say(_("processes of the job may be left: they do not end by KILL, or /proc does not show "
+        print_error(
+            _("processes of the job may be left: they do not end by KILL, or /proc does not show "
               "them"));
 }
 
@@ -165,7 +166,7 @@ static void check_deadline(struct front *f)
     if (f->supervisor <= 0 || at == 0 || boot_ns() < at)
         return;
     if (code < 0) {
-        say(_("the process that holds the lock does not answer; stopping the job"));
+        print_error(_("the process that holds the lock does not answer; stopping the job"));
         code = run_exit(f->run, EXIT_LOST);
     }
     end_job(f->supervisor, 0);
@@ -178,7 +179,7 @@ static void check_deadline(struct front *f)
 /* The supervisor ended without a word: killed. What it left behind is ours now. */
 static int without_supervisor(struct front *f)
 {
-    say(_("the process that holds the lock was killed; stopping the job"));
+    print_error(_("the process that holds the lock was killed; stopping the job"));
     end_job(getpid(), f->shared->since);
     atomic_store(&f->shared->ended_by, SIGKILL);
     reap(f);

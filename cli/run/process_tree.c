@@ -9,7 +9,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include "common/process.h"
+#include "sys/process.h"
 #include "run/run.h"
 
 enum place { UNKNOWN, OUTSIDE, BELOW };

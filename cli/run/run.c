@@ -13,7 +13,7 @@
 #include <unistd.h>
 
 #include "cmd/commands.h"
-#include "common/exit_codes.h"
+#include "output/exit_codes.h"
 #include "output/help.h"
 #include "output/message.h"
 #include "output/printable.h"
@@ -71,7 +71,7 @@ static int take_exits(struct run *run, const char *text)
         long value;
 
         if (p[name_len] == '=') {
-            code = cli_exit_by_name(p, name_len);
+            code = exit_code_by_name(p, name_len);
             p += name_len + 1;
         }
         value = strtol(p, &end, 10);
@@ -157,7 +157,7 @@ static int take_arguments(struct run *run, int argc, char **argv)
     optind = 0;
     while (at < argc) {
         while ((c = options_next(argc, argv, "+:" COMMON_SHORT "nw:E:", longs)) != -1) {
-            rc = options_take(&run->opt, c, optarg);
+            rc = options_apply(&run->opt, c, optarg);
             if (rc >= 0)
                 return rc;
             rc = rc == OPTION_OTHER ? take_option(run, c, optarg) : 0;
@@ -192,7 +192,7 @@ static void default_label(struct run *run)
     const char *slash = strrchr(run->argv[0], '/');
     const char *name = slash == NULL ? run->argv[0] : slash + 1;
 
-    if (run->label == NULL && strlen(name) <= PAWL_LABEL_MAX && is_clean(name, strlen(name)))
+    if (run->label == NULL && strlen(name) <= PAWL_LABEL_MAX && is_printable(name, strlen(name)))
         run->label = name;
 }
 
@@ -210,7 +210,7 @@ static unsigned long long job_begins(void)
     return now + 1;
 }
 
-static int start(const struct run *run, const struct signals *signals, struct given_fds *fds)
+static int start(const struct run *run, const struct signals *signals, struct inherited_fds *fds)
 {
     struct run_shared *shared =
         mmap(NULL, sizeof *shared, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
@@ -220,7 +220,7 @@ static int start(const struct run *run, const struct signals *signals, struct gi
 
     if (shared == MAP_FAILED ||
         socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, sockets) < 0) {
-        say(_("cannot start the job: %s"), strerror(errno));
+        print_error(_("cannot start the job: %s"), strerror(errno));
         return run_exit(run, EXIT_REFUSED);
     }
     shared->front = getpid();
@@ -237,7 +237,7 @@ static int start(const struct run *run, const struct signals *signals, struct gi
     (void)prctl(PR_SET_CHILD_SUBREAPER, 1);
     supervisor = fork();
     if (supervisor < 0) {
-        say(_("cannot start the job: %s"), strerror(errno));
+        print_error(_("cannot start the job: %s"), strerror(errno));
         return run_exit(run, EXIT_REFUSED);
     }
     if (supervisor == 0) {
@@ -246,7 +246,7 @@ static int start(const struct run *run, const struct signals *signals, struct gi
         _exit(code);
     }
     close(sockets[1]);
-    given_fds_drop(fds);
+    inherited_fds_close(fds);
     return front_run(run, signals, supervisor, sockets[0], shared);
 }
 
@@ -264,7 +264,7 @@ int command_run(struct options *opt, int argc, char **argv)
 {
     pid_t parent = getppid();
     struct signals signals;
-    struct given_fds fds;
+    struct inherited_fds fds;
     struct run run = { .opt = *opt, .parent = -1 };
     int rc;
 
@@ -283,7 +283,7 @@ int command_run(struct options *opt, int argc, char **argv)
         rc = options_finish(&run.opt);
     if (rc != 0)
         return run_exit(&run, rc);
-    given_fds_init(&fds);
+    inherited_fds_init(&fds);
     rc = signals_init(&signals);
     if (rc != 0)
         return run_exit(&run, rc);

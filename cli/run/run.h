@@ -20,8 +20,8 @@
 
 #include "output/message.h"
 #include "common/options.h"
-#include "common/process.h"
-#include "common/signals.h"
+#include "sys/process.h"
+#include "sys/signals.h"
 #include "run/terminal.h"
 #include "common/lock_options.h"
 
@@ -82,7 +82,7 @@ int front_run(const struct run *run, const struct signals *signals, pid_t superv
               struct run_shared *shared);
 
 /* The supervisor: the whole life of one hold. Returns the exit code. */
-int supervisor_run(const struct run *run, const struct signals *signals, struct given_fds *fds,
+int supervisor_run(const struct run *run, const struct signals *signals, struct inherited_fds *fds,
                    int socket, struct run_shared *shared);
 
 /* Environment of the job; NULL without memory. Freed with free(). @left_ms: until the job is told

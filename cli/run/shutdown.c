@@ -7,8 +7,8 @@
 #include <sys/timerfd.h>
 #include <unistd.h>
 
-#include "common/clock.h"
-#include "common/exit_codes.h"
+#include "sys/clock.h"
+#include "output/exit_codes.h"
 #include "output/message.h"
 #include "run/supervisor.h"
 #include "output/i18n.h"
@@ -142,9 +142,10 @@ static void stop_leftovers(struct supervisor *k)
     k->term_ns = 0;
     k->kill_ns = kill_time(k, k->run->terms.grace_ms * MS, boot_ns());
     if (n > 0)
-        note(_("the job left %d processes behind; stopping them (--keep-for-daemon holds the lock "
-               "for them)"),
-             n);
+        print_notice(
+            _("the job left %d processes behind; stopping them (--keep-for-daemon holds the lock "
+              "for them)"),
+            n);
 }
 
 void supervisor_look(struct supervisor *k)
@@ -199,7 +200,7 @@ void supervisor_stop(struct supervisor *k, int code, const char *why)
     if (n < 0 && k->job.pid > 0)
         (void)kill(k->job.pid, SIGTERM);
     k->kill_ns = kill_time(k, grace, now);
-    say(_("stopping the job: %s"), why);
+    print_error(_("stopping the job: %s"), why);
 }
 
 void supervisor_kill(struct supervisor *k)
@@ -210,7 +211,8 @@ void supervisor_kill(struct supervisor *k)
     if (n < 0 && k->job.pid > 0)
         (void)kill(k->job.pid, SIGKILL);
     if (n != 0 && !k->told_stuck && boot_ns() > k->kill_ns + STUCK_NS) {
-        say(_("processes of the job do not end by KILL (another user's, or waiting for a disk), or "
+        print_error(
+            _("processes of the job do not end by KILL (another user's, or waiting for a disk), or "
               "/proc does not show them; waiting for their end"));
         k->told_stuck = true;
     }
@@ -223,7 +225,8 @@ void supervisor_linger(struct supervisor *k)
 
     k->state = SUPERVISOR_LINGERING;
     if (k->run->leftover == LEFTOVER_WAIT) {
-        note(_("the job has ended; the lock stays held for the processes that it left behind"));
+        print_notice(
+            _("the job has ended; the lock stays held for the processes that it left behind"));
         return;
     }
     k->kill_ns = kill_time(k, k->run->terms.grace_ms * MS, now);

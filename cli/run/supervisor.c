@@ -14,8 +14,8 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include "common/clock.h"
-#include "common/exit_codes.h"
+#include "sys/clock.h"
+#include "output/exit_codes.h"
 #include "output/message.h"
 #include "output/i18n.h"
 
@@ -62,7 +62,7 @@ void supervisor_granted(struct supervisor *k)
      * pipelines work as without pawl. Without one it gets a group of its own, so that a signal to
      * pawl's group reaches it once, through pawl, and not twice. See open_all() for -1. */
     if (env == NULL)
-        say(_("cannot start the job: %s"), strerror(ENOMEM));
+        print_error(_("cannot start the job: %s"), strerror(ENOMEM));
     else
         code = job_start(k->run, k->signals, env, group, valid_ns, &k->job);
     free(env);
@@ -76,7 +76,7 @@ void supervisor_granted(struct supervisor *k)
     /* Closing a file may wait for its server: from now on the front knows until when the job may
      * live. */
     supervisor_look(k);
-    given_fds_drop(k->fds);
+    inherited_fds_close(k->fds);
 }
 
 /* --- releasing ---------------------------------------------------------------------------- */
@@ -90,14 +90,15 @@ static void released(void *arg, int result)
     k->given_back = result >= 0 && result != PAWL_LOST_REVOKED;
     if (pawl_is_lost(result) && code < 0) {
         /* The job ended by itself, but somebody else may have been in before. */
-        (void)say_result(_("the job ended, but the lock was lost before"), result);
-        code = run_exit(k->run, cli_exit_of(result));
+        (void)print_failure(_("the job ended, but the lock was lost before"), result);
+        code = run_exit(k->run, exit_code_for(result));
     } else if (result < 0) {
-        (void)say_result(_("the job ended, but the release was not confirmed"), result);
+        (void)print_failure(_("the job ended, but the release was not confirmed"), result);
     } else if (result == PAWL_STILL_HELD && k->run->outer == NULL && k->run->owner == NULL) {
         /* The next one waits, and sees nobody at work. */
-        note(_("the job ended, but its owner took the lock again (pawl acquire in the job?): it "
-               "stays held until that is given back or the lease ends"));
+        print_notice(
+            _("the job ended, but its owner took the lock again (pawl acquire in the job?): it "
+              "stays held until that is given back or the lease ends"));
     }
     supervisor_finish(k, code >= 0 ? code : k->job_code);
 }
@@ -199,7 +200,7 @@ static void take_signal(struct supervisor *k, int sig, bool job_has_it)
         }
         /* fall through */
     case SUPERVISOR_STOPPING:
-        if (signals_ends(sig) || sig == SIGCONT)
+        if (signal_terminates(sig) || sig == SIGCONT)
             (void)tree_signal(getpid(), 0, sig);
         return;
     default:
@@ -218,7 +219,7 @@ static void take_signals(struct supervisor *k)
 
         if (si.ssi_signo == SIGCHLD)
             reap(k);
-        else if (!front_has_it && !signals_by_writing(&si))
+        else if (!front_has_it && !signal_from_own_write(&si))
             take_signal(k, (int)si.ssi_signo, false);
     }
 }
@@ -315,7 +316,7 @@ static int open_all(struct supervisor *k)
     (void)prctl(PR_SET_CHILD_SUBREAPER, 1);
     k->timer = timerfd_create(CLOCK_BOOTTIME, TFD_CLOEXEC | TFD_NONBLOCK);
     if (k->timer < 0) {
-        say(_("cannot start the job: %s"), strerror(errno));
+        print_error(_("cannot start the job: %s"), strerror(errno));
         return EXIT_REFUSED;
     }
     if (k->run->owner != NULL)
@@ -323,11 +324,11 @@ static int open_all(struct supervisor *k)
     else if (k->run->outer == NULL)
         rc = pawl_owner_new(k->run->label, &k->owner);
     if (rc < 0)
-        return say_result(k->run->owner != NULL ? _("the owner") : _("the label"), rc);
+        return print_failure(k->run->owner != NULL ? _("the owner") : _("the label"), rc);
     return options_client(&k->run->opt, &k->client);
 }
 
-int supervisor_run(const struct run *run, const struct signals *signals, struct given_fds *fds,
+int supervisor_run(const struct run *run, const struct signals *signals, struct inherited_fds *fds,
                    int socket, struct run_shared *shared)
 {
     struct supervisor k = { .run = run,

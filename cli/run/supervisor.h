@@ -19,7 +19,7 @@ enum supervisor_state {
 struct supervisor {
     const struct run *run;
     const struct signals *signals;
-    struct given_fds *fds;
+    struct inherited_fds *fds;
     struct run_shared *shared;
     int socket; /* to the front; -1 once it is gone */
     pid_t front_group;

@@ -20,7 +20,7 @@ cli_tests = [
 
 tree_probe = executable('tree_probe',
   'tree_probe.c',
-  '../../cli/common/process.c',
+  '../../cli/sys/process.c',
   '../../cli/run/process_tree.c',
   include_directories: include_directories('../../cli'),
   dependencies: libpawl_dep)

@@ -26,11 +26,10 @@ def source(*names):
 
 def options_of(command):
     """As its source has them."""
-    name = {"ls": "list", "acquire": "hand", "release": "hand", "hold": "hand"}.get(command,
-                                                                                    command)
-    text = source("cli", name + ".c")
+    name = {"ls": "list", "acquire": "hold", "release": "hold"}.get(command, command)
+    text = source("cli", name if name in ("run", "doctor") else "cmd", name + ".c")
     if "TERMS_LONG" in text:
-        text += source("cli", "terms.h")
+        text += source("cli", "common", "lock_options.h")
     return set(re.findall(r'^\s*\{\s*"([a-z-]+)", (?:no|required)_argument', text, re.M))
 
 
@@ -146,7 +145,7 @@ def test_zsh_completion_names_every_command():
 
 def test_commands_in_the_documents_exist():
     common = set(re.findall(r'\{ "([a-z-]+)", (?:no|required)_argument',
-                            source("cli", "options.h")))
+                            source("cli", "common", "options.h")))
     found = 0
     for path in glob.glob(os.path.join(SOURCE, "docs", "*.md")):
         for command, rest in re.findall(r"`pawl ([a-z]+)([^`]*)`", read_file(path)):
@@ -161,7 +160,7 @@ def test_commands_in_the_documents_exist():
 
 def test_every_text_has_a_chinese_one_with_the_same_values():
     pairs = po.read_po(CATALOGUE)
-    for path in glob.glob(os.path.join(SOURCE, "cli", "*", "*.c")):
+    for path in glob.glob(os.path.join(SOURCE, "cli", "**", "*.c"), recursive=True):
         for text in po.texts_of(path):
             assert text in pairs, (path, text)
     values = re.compile(r"%[-+ #0]*[0-9.*]*(?:ll|z|l)?[a-zA-Z]")
@@ -172,7 +171,7 @@ def test_every_text_has_a_chinese_one_with_the_same_values():
     header = source("include", "pawl.h")
     results = re.findall(r'^    X\(\w+, -?\d+, \w+, "([^"]+)"\)', header, re.M)
     assert set(results) <= set(pairs)
-    sources = glob.glob(os.path.join(SOURCE, "cli", "*", "*.c"))
+    sources = glob.glob(os.path.join(SOURCE, "cli", "**", "*.c"), recursive=True)
     unused = set(pairs) - set(results) - {text for path in sources for text in po.texts_of(path)}
     assert not unused, unused
 

@@ -1,8 +1,8 @@
 /* Fuzz: arguments of the command: options that all subcommands have, durations and numbers. What
  * is taken is within its range, and a duration means the same when it is written out and read
  * again. Input: the arguments, one a line. */
-#include "../../cli/common/duration.h"
-#include "../../cli/common/exit_codes.h"
+#include "support/duration.h"
+#include "../../cli/output/exit_codes.h"
 #include "../../cli/common/options.h"
 #include "fuzz.h"
 
@@ -11,19 +11,17 @@
 
 static void check_duration(const char *text)
 {
-    char why[256] = "";
     char written[DURATION_TEXT];
     int64_t ms = -1;
     int64_t again = -1;
 
-    if (duration_parse(text, &ms, why, sizeof why) < 0) {
-        FUZZ_CHECK(why[0] != '\0' && ms == -1);
+    if (duration_parse(text, &ms) < 0) {
+        FUZZ_CHECK(ms == -1);
         return;
     }
     FUZZ_CHECK(ms >= 0 && ms <= CENTURY_MS && strspn(text, "0123456789.mshd") == strlen(text));
     /* Short texts round, downwards and by less than an hour in 48. */
-    FUZZ_CHECK(
-        duration_parse(duration_text(ms, written, sizeof written), &again, why, sizeof why) == 0);
+    FUZZ_CHECK(duration_parse(duration_text(ms, written, sizeof written), &again) == 0);
     FUZZ_CHECK(again <= ms && again >= ms - ms / 2);
     (void)duration_text(-ms, written, sizeof written);
     FUZZ_CHECK(ms == 0 || written[0] == '-');
@@ -47,9 +45,9 @@ static void read_options(struct options *o, int argc, char **argv)
 
     optind = 0;
     while ((c = getopt_long(argc, argv, "+" COMMON_SHORT, longs, NULL)) != -1) {
-        int rc = options_take(o, c, optarg);
+        int rc = options_apply(o, c, optarg);
 
-        FUZZ_CHECK(rc == OPTION_OURS || (rc >= 0 && rc <= 255));
+        FUZZ_CHECK(rc == OPTION_HANDLED || (rc >= 0 && rc <= 255));
         if (rc >= 0)
             return;
     }

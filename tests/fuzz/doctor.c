@@ -72,7 +72,7 @@ static void check_findings(const struct doctor *d)
         const char *seen = json_string_value(json_object_get(one, "seen"));
 
         FUZZ_CHECK(seen != NULL);
-        FUZZ_CHECK(is_clean(seen, strlen(seen)));
+        FUZZ_CHECK(is_printable(seen, strlen(seen)));
     }
 }
 
@@ -86,7 +86,7 @@ static void look(struct doctor *d)
     doctor_rights(d);
     check_findings(d);
     (void)scan_keys(&all, d->store, d->opt, "*", why, sizeof why);
-    FUZZ_CHECK(is_clean(why, strlen(why)));
+    FUZZ_CHECK(is_printable(why, strlen(why)));
     scan_done(&all);
 }
 

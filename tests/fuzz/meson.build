@@ -2,7 +2,7 @@
 # linked with libFuzzer, which ./dev fuzz runs.
 fuzz_cli = static_library('fuzz_cli', cli_sources, cli_texts, commit_c,
   include_directories: include_directories('../../cli'),
-  dependencies: [libpawl_internal_dep, jansson_dep])
+  dependencies: [libpawl_internal_dep, support_dep, jansson_dep])
 
 fuzz_orders = static_library('fuzz_orders',
   '../../examples/orders/config.c', '../../examples/orders/http.c',
@@ -11,7 +11,7 @@ fuzz_orders = static_library('fuzz_orders',
   '../../examples/orders/log.c',
   '../../examples/orders/order_json.c', '../../examples/orders/problem.c',
   '../../examples/orders/request_id.c',
-  dependencies: [libpawl_internal_dep, jansson_dep, event_core_dep, event_extra_dep])
+  dependencies: [libpawl_internal_dep, support_dep, jansson_dep, event_core_dep, event_extra_dep])
 
 # Target: what it is linked with, and further sources.
 fuzz_targets = {
@@ -41,7 +41,7 @@ foreach name, parts : fuzz_targets
     link_args: fuzz_link + fuzz_wraps.get(name, []),
     link_with: parts[0],
     include_directories: include_directories('../../cli'),
-    dependencies: [libpawl_internal_dep, jansson_dep, lua_dep])
+    dependencies: [libpawl_internal_dep, support_dep, jansson_dep, lua_dep])
   fuzz_programs += program
   test(name, program,
     args: [meson.current_source_dir() / 'corpus' / name + '.txt'],

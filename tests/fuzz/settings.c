@@ -3,7 +3,7 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
-#include "../../cli/common/exit_codes.h"
+#include "../../cli/output/exit_codes.h"
 #include "../../cli/common/options.h"
 #include "../../examples/orders/config.h"
 #include "fuzz.h"

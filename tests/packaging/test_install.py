@@ -125,7 +125,8 @@ def test_sources_from_an_archive_in_another_place():
     looks for no library."""
     top = os.path.join(FOLDER.name, "the other")
     sources, build, prefix = (os.path.join(top, name) for name in ("pawl 0.1", "out", "my pawl"))
-    for name in ("bench", "cli", "docs", "examples", "include", "po", "src", "tests", "tools"):
+    for name in ("bench", "cli", "docs", "examples", "include", "po", "src", "support",
+                 "tests", "tools"):
         shutil.copytree(os.path.join(SOURCE, name), os.path.join(sources, name))
     for name in ("meson.build", "meson_options.txt"):
         shutil.copy(os.path.join(SOURCE, name), sources)

@@ -1,10 +1,9 @@
-/* Durations with units, read and written. Touches nothing but its arguments. */
-#include "common/duration.h"
+/* Parses and formats durations. */
+#include "duration.h"
 
+#include <stdbool.h>
 #include <stdio.h>
 #include <string.h>
-
-#include "output/i18n.h"
 
 static const struct {
     const char *name;
@@ -12,7 +11,7 @@ static const struct {
 } units[] = { { "ms", 1 }, { "s", 1000 }, { "m", 60000 }, { "h", 3600000 }, { "d", 86400000 } };
 
 #define N_UNITS (sizeof units / sizeof units[0])
-#define MOST_MS INT64_C(3153600000000) /* 100 years */
+#define MAX_MS INT64_C(3153600000000) /* 100 years */
 
 static int64_t unit_of(const char *text, size_t len)
 {
@@ -22,9 +21,8 @@ static int64_t unit_of(const char *text, size_t len)
     return 0;
 }
 
-/* One number and its unit, from *@text on; in *@ret_ms what it adds. The number in thousandths,
- * so that 1.5s is exact. */
-static int parse_part(const char **text, int64_t *ret_ms, bool *ret_bare)
+/* Parses one number and its unit, and advances *@text. Fixed-point arithmetic keeps 1.5s exact. */
+static int parse_part(const char **text, int64_t *ret_ms, bool *ret_no_unit)
 {
     const char *p = *text;
     int64_t thousandths = 0;
@@ -41,7 +39,7 @@ static int parse_part(const char **text, int64_t *ret_ms, bool *ret_bare)
         if (after_dot) {
             place /= 10;
             thousandths += (*p - '0') * place;
-        } else if (thousandths > MOST_MS) {
+        } else if (thousandths > MAX_MS) {
             return -1;
         } else {
             thousandths = thousandths * 10 + (int64_t)(*p - '0') * 1000;
@@ -50,19 +48,19 @@ static int parse_part(const char **text, int64_t *ret_ms, bool *ret_bare)
     size_t unit_len = strspn(p, "abcdefghijklmnopqrstuvwxyz");
     int64_t unit = unit_of(p, unit_len);
 
-    *ret_bare = n_digits > 0 && p[unit_len] == '\0' && unit_len == 0;
-    if (n_digits == 0 || unit == 0 || thousandths > MOST_MS / unit * 1000)
+    *ret_no_unit = n_digits > 0 && p[unit_len] == '\0' && unit_len == 0;
+    if (n_digits == 0 || unit == 0 || thousandths > MAX_MS / unit * 1000)
         return -1;
     *ret_ms = thousandths / 1000 * unit + thousandths % 1000 * unit / 1000;
     *text = p + unit_len;
     return 0;
 }
 
-int duration_parse(const char *text, int64_t *ret_ms, char *why, size_t why_len)
+int duration_parse(const char *text, int64_t *ret_ms)
 {
     const char *p = text;
     int64_t total = 0;
-    bool bare = false;
+    bool no_unit = false;
 
     if (strcmp(text, "0") == 0) {
         *ret_ms = 0;
@@ -71,15 +69,8 @@ int duration_parse(const char *text, int64_t *ret_ms, char *why, size_t why_len)
     do {
         int64_t part = 0;
 
-        if (parse_part(&p, &part, &bare) < 0 || total > MOST_MS - part) {
-            if (bare && p == text)
-                (void)snprintf(why, why_len, _("'%s' has no unit: write %ss or %sms"), text, text,
-                               text);
-            else
-                (void)snprintf(why, why_len, _("'%s' is no duration: write 500ms, 30s, 1h30m"),
-                               text);
-            return -1;
-        }
+        if (parse_part(&p, &part, &no_unit) < 0 || total > MAX_MS - part)
+            return no_unit && p == text ? DURATION_NO_UNIT : DURATION_INVALID;
         total += part;
     } while (*p != '\0');
     *ret_ms = total;

@@ -1,5 +1,5 @@
 /* Exit codes: from a result of the library, and by name. Prints nothing. */
-#include "common/exit_codes.h"
+#include "output/exit_codes.h"
 
 #include <errno.h>
 #include <stddef.h>
@@ -25,7 +25,7 @@ static const struct {
 
 #define N_NAMES (sizeof names / sizeof names[0])
 
-int cli_exit_of(int result)
+int exit_code_for(int result)
 {
     if (result == PAWL_OK || result == PAWL_STILL_HELD)
         return EXIT_OK;
@@ -52,7 +52,7 @@ int cli_exit_of(int result)
     }
 }
 
-int cli_exit_of_file(int error)
+int exit_code_for_errno(int error)
 {
     switch (error) {
     case EMFILE:
@@ -65,7 +65,7 @@ int cli_exit_of_file(int error)
     }
 }
 
-int cli_exit_by_name(const char *name, unsigned long len)
+int exit_code_by_name(const char *name, unsigned long len)
 {
     for (size_t i = 0; i < N_NAMES; i++)
         if (strlen(names[i].name) == len && memcmp(names[i].name, name, len) == 0)

@@ -1,6 +1,6 @@
 /* Exit codes of every subcommand but doctor; documented in pawl(1) and never renumbered. */
-#ifndef CLI_COMMON_EXIT_CODES_H
-#define CLI_COMMON_EXIT_CODES_H
+#ifndef CLI_OUTPUT_EXIT_CODES_H
+#define CLI_OUTPUT_EXIT_CODES_H
 
 /* Above 128 + 64, the last signal, and below 255, which ssh and others use; away from 64-78
  * (sysexits), 124-127 (timeout, shells) and 200-243 (systemd). */
@@ -20,13 +20,13 @@ enum cli_exit {
 };
 
 /* The exit code that goes with a result of the library. */
-int cli_exit_of(int result);
+int exit_code_for(int result);
 
 /* The one for a file that was named and cannot be read, with this errno: a mistake, or the
  * system is short of something, and the same command may do later. */
-int cli_exit_of_file(int error);
+int exit_code_for_errno(int error);
 
 /* The code that --exit calls "busy", "lost", ...; -1: none has this name. */
-int cli_exit_by_name(const char *name, unsigned long len);
+int exit_code_by_name(const char *name, unsigned long len);
 
 #endif

@@ -1,5 +1,5 @@
 /* Processes as /proc shows them, and what this one was given at its start. Signals nobody. */
-#include "common/process.h"
+#include "sys/process.h"
 
 #include <dirent.h>
 #include <fcntl.h>
@@ -8,7 +8,7 @@
 #include <string.h>
 #include <unistd.h>
 
-#include "common/clock.h"
+#include "sys/clock.h"
 
 /* Field 2 is the program's name in parentheses and may hold anything; count from the last ')'. */
 int process_read(pid_t pid, struct process *ret_process)
@@ -55,7 +55,7 @@ unsigned long long process_ticks(void)
     return (unsigned long long)(boot_ns() / (1000000000 / sysconf(_SC_CLK_TCK)));
 }
 
-void given_fds_init(struct given_fds *fds)
+void inherited_fds_init(struct inherited_fds *fds)
 {
     DIR *dir = opendir("/proc/self/fd");
     struct dirent *entry;
@@ -83,7 +83,7 @@ void given_fds_init(struct given_fds *fds)
         (void)closedir(dir);
 }
 
-void given_fds_drop(struct given_fds *fds)
+void inherited_fds_close(struct inherited_fds *fds)
 {
     int null = open("/dev/null", O_RDWR | O_CLOEXEC);
 

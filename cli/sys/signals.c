@@ -1,10 +1,10 @@
 /* Signals as events, and what they would do to a program. Decides nothing. */
-#include "common/signals.h"
+#include "sys/signals.h"
 
 #include <stddef.h>
 #include <unistd.h>
 
-#include "common/exit_codes.h"
+#include "output/exit_codes.h"
 #include "output/message.h"
 #include "output/i18n.h"
 
@@ -31,7 +31,7 @@ int signals_init(struct signals *s)
     (void)sigaction(SIGCHLD, &(struct sigaction){ .sa_handler = SIG_DFL }, NULL);
     s->fd = signalfd(-1, &all, SFD_CLOEXEC | SFD_NONBLOCK);
     if (s->fd < 0) {
-        say(_("the system gives no descriptor for signals"));
+        print_error(_("the system gives no descriptor for signals"));
         return EXIT_REFUSED;
     }
     return 0;
@@ -48,7 +48,7 @@ bool signals_ignored(const struct signals *s, int sig)
     return sig > 0 && sig < NSIG && s->action[sig].sa_handler == SIG_IGN;
 }
 
-bool signals_ends(int sig)
+bool signal_terminates(int sig)
 {
     switch (sig) {
     case SIGCHLD:
@@ -64,7 +64,7 @@ bool signals_ends(int sig)
     }
 }
 
-bool signals_by_writing(const struct signalfd_siginfo *si)
+bool signal_from_own_write(const struct signalfd_siginfo *si)
 {
     return (si->ssi_signo == SIGPIPE || si->ssi_signo == SIGXFSZ) &&
            si->ssi_pid == (uint32_t)getpid();

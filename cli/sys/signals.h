@@ -1,6 +1,6 @@
 /* Signals as events: all are blocked and read from a descriptor. */
-#ifndef CLI_COMMON_SIGNALS_H
-#define CLI_COMMON_SIGNALS_H
+#ifndef CLI_SYS_SIGNALS_H
+#define CLI_SYS_SIGNALS_H
 
 #include <signal.h>
 #include <stdbool.h>
@@ -21,9 +21,9 @@ void signals_restore(const struct signals *s);
 /* Was it ignored when pawl was started? Then it neither cancels nor ends anything. */
 bool signals_ignored(const struct signals *s, int sig);
 /* Would it end a program that does nothing about it? */
-bool signals_ends(int sig);
+bool signal_terminates(int sig);
 /* Was it raised by a write of our own, to a closed stderr or to a log at the limit of its size?
  * Then nobody wants anything by it. */
-bool signals_by_writing(const struct signalfd_siginfo *si);
+bool signal_from_own_write(const struct signalfd_siginfo *si);
 
 #endif

@@ -1,6 +1,6 @@
 /* Processes as the system shows them, and what this one was given at its start. */
-#ifndef CLI_COMMON_PROCESS_H
-#define CLI_COMMON_PROCESS_H
+#ifndef CLI_SYS_PROCESS_H
+#define CLI_SYS_PROCESS_H
 
 #include <stdbool.h>
 #include <stddef.h>
@@ -23,12 +23,12 @@ bool has_terminal(void);
 
 /* The descriptors that pawl was started with, which the job inherits and pawl itself must not
  * keep open. */
-struct given_fds {
+struct inherited_fds {
     int *fd;
     size_t n;
 };
-void given_fds_init(struct given_fds *fds);
+void inherited_fds_init(struct inherited_fds *fds);
 /* Let go of them, of stdin and of stdout; stderr stays for messages. */
-void given_fds_drop(struct given_fds *fds);
+void inherited_fds_close(struct inherited_fds *fds);
 
 #endif

@@ -1,6 +1,6 @@
 /* The clock for everything that has to do with a lease: it goes on while the machine sleeps. */
-#ifndef CLI_COMMON_CLOCK_H
-#define CLI_COMMON_CLOCK_H
+#ifndef CLI_SYS_CLOCK_H
+#define CLI_SYS_CLOCK_H
 
 #include <stdint.h>
 #include <time.h>
