@@ -93,6 +93,8 @@ struct pawli_request {
     int64_t max_lifetime_ms; /* maximum hold from the grant; 0: none */
     uint64_t token;
     uint64_t floor;
+    int mode;  /* enum pawl_mode */
+    int limit; /* of a semaphore; otherwise 0 */
     const void *value;
     size_t value_len;
     const char *subscriber; /* NULL: none */

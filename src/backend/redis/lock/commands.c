@@ -2,6 +2,7 @@
 #include "backend/redis/lock/commands.h"
 
 #include <stdio.h>
+#include <string.h>
 
 #include "backend/redis/lock/redisson.h"
 #include "backend/redis/lock/script_texts.h"
@@ -240,4 +241,21 @@ int pawli_redis_append_probe(struct pawli_buf *buf, const char *prefix)
     begin(&cmd, buf, true, &pawli_script_probe, 1, 0);
     pawli_command_text(&cmd, key);
     return pawli_command_end(&cmd);
+}
+
+char *pawli_queue_entry_new(const struct pawli_request *req, const char *subscriber,
+                            int64_t deadline_us, int64_t requested_us)
+{
+    char *entry;
+
+    if (asprintf(&entry, "w%s\n%s\n%lld\n%lld\n%lld\n%lld\n%s\n%s", req->hold_id, subscriber,
+                 (long long)req->lease_ms, (long long)req->max_lifetime_ms, (long long)deadline_us,
+                 (long long)(requested_us / 1000), req->owner, req->who) < 0)
+        return NULL;
+    return entry;
+}
+
+bool pawli_queue_entry_is_stale(const char *entry, const char *subscriber)
+{
+    return strchr(entry, '\n')[1] == '~' && subscriber[0] != '~';
 }

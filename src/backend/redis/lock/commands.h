@@ -22,4 +22,14 @@ int pawli_redis_append(struct pawli_buf *buf, const struct pawli_request *req,
 /* Append the probe of the user's rights. */
 int pawli_redis_append_probe(struct pawli_buf *buf, const char *prefix);
 
+/* Formats the wait queue entry for an acquire request. The entry identifies the waiter, so every
+ * request under one hold id must reuse it. Times are server times; a @deadline_us of 0 means no
+ * wait timeout. Returns a string that the caller frees, or NULL if out of memory. */
+char *pawli_queue_entry_new(const struct pawli_request *req, const char *subscriber,
+                            int64_t deadline_us, int64_t requested_us);
+
+/* True if @entry was made for polling and the client has subscribed since. Such an entry gets no
+ * more heartbeats and is never granted the lock, so the caller can safely replace it. */
+bool pawli_queue_entry_is_stale(const char *entry, const char *subscriber);
+
 #endif
