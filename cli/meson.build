@@ -73,7 +73,7 @@ pawl_command = executable('pawl',
   include_directories: include_directories('.'),
   build_rpath: programs_rpath,
   install_rpath: installed_rpath,
-  dependencies: [libpawl_dep, hiredis_dep, openssl_calls, support_dep, jansson_dep, threads_dep],
+  dependencies: [libpawl_dep, hiredis_dep, openssl_dep, support_dep, jansson_dep, threads_dep],
   install: true)
 programs += pawl_command
 

@@ -30,39 +30,6 @@ slot_tags = custom_target('slot_tags.c',
   command: [python, files('../tools/slots.py'), '@OUTPUT@'],
   output: 'slot_tags.c')
 
-# How OpenSSL is called, see tools/openssl.py. The functions that library and command use; what is
-# missing here fails when they are linked.
-openssl_functions = []
-openssl_how = openssl_dep
-if get_option('openssl') == 'loaded'
-  openssl_functions = [
-    'BIO_clear_flags', 'BIO_get_data', 'BIO_meth_free', 'BIO_meth_new', 'BIO_meth_set_ctrl',
-    'BIO_meth_set_read', 'BIO_meth_set_write', 'BIO_new', 'BIO_set_data', 'BIO_set_flags',
-    'BIO_set_init', 'ERR_clear_error', 'ERR_peek_error', 'ERR_peek_last_error',
-    'ERR_reason_error_string', 'OPENSSL_atexit', 'OPENSSL_init_ssl', 'SSL_CTX_ctrl', 'SSL_CTX_free',
-    'SSL_CTX_load_verify_file', 'SSL_CTX_load_verify_locations', 'SSL_CTX_new',
-    'SSL_CTX_set1_cert_store', 'SSL_CTX_set_default_passwd_cb',
-    'SSL_CTX_set_default_passwd_cb_userdata', 'SSL_CTX_set_default_verify_paths',
-    'SSL_CTX_use_PrivateKey_file',
-    'SSL_CTX_use_certificate_chain_file', 'SSL_connect', 'SSL_ctrl', 'SSL_free', 'SSL_get0_param',
-    'SSL_get_error', 'SSL_get_verify_mode', 'SSL_get_verify_result', 'SSL_new', 'SSL_read',
-    'SSL_set1_host', 'SSL_set_bio', 'SSL_set_fd', 'SSL_set_verify', 'SSL_write',
-    'TLS_client_method', 'X509_STORE_free', 'X509_STORE_new', 'X509_STORE_set_default_paths',
-    'X509_VERIFY_PARAM_set1_host', 'X509_VERIFY_PARAM_set1_ip_asc',
-    'X509_VERIFY_PARAM_set_hostflags', 'X509_get_default_cert_dir',
-    'X509_get_default_cert_dir_env', 'X509_get_default_cert_file',
-    'X509_get_default_cert_file_env', 'X509_verify_cert_error_string',
-  ]
-  openssl_how = [openssl_dep.partial_dependency(compile_args: true, includes: true),
-    dependency('dl')]
-endif
-openssl_calls = declare_dependency(
-  sources: custom_target('openssl_calls.h',
-    command: [python, files('../tools/openssl.py'), '@OUTPUT@', openssl_functions],
-    output: 'openssl_calls.h'),
-  include_directories: include_directories('.'),
-  dependencies: openssl_how)
-
 sources = files(
   'backend/registry.c',
   'backend/redis/conn/dial.c',
@@ -137,7 +104,7 @@ sources = files(
   'util/utf8.c',
 )
 
-libpawl_deps = [event_core_dep, event_extra_dep, hiredis_dep, openssl_calls, threads_dep]
+libpawl_deps = [event_core_dep, event_extra_dep, hiredis_dep, openssl_dep, threads_dep]
 
 libpawl_static = static_library('pawl',
   sources, script_texts, slot_tags,
@@ -175,10 +142,8 @@ libpawl_internal_dep = declare_dependency(
 static_needs = [
   [event_extra_dep, ['-levent_extra', '-levent_core']],
   [hiredis_dep, ['-lhiredis']],
+  [openssl_dep, ['-lssl', '-lcrypto']],
 ]
-if get_option('openssl') == 'linked'
-  static_needs += [[openssl_dep, ['-lssl', '-lcrypto']]]
-endif
 static_flags = []
 foreach need : static_needs
   static_flags += ['-L' + need[0].get_variable('libdir')] + need[1]

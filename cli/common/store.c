@@ -15,7 +15,9 @@
 #include <time.h>
 #include <unistd.h>
 
-#include <openssl_calls.h>
+#include <openssl/err.h>
+#include <openssl/ssl.h>
+#include <openssl/x509v3.h>
 
 #include "common/secret.h"
 #include "output/i18n.h"
@@ -158,13 +160,9 @@ static int start_tls(struct store *s, const struct options *o, const struct stor
 {
     const char *given = o->server_name != NULL ? o->server_name : a->host;
     size_t len = strlen(given);
-    const char *reason = openssl_load();
+    const char *reason = NULL;
     char name[256];
 
-    if (reason != NULL) {
-        (void)snprintf(why, why_len, "TLS: %s", reason);
-        return PAWL_ETLS;
-    }
     /* Certificates do not carry the dot at the end of a full name. */
     (void)snprintf(name, sizeof name, "%.*s",
                    (int)(len > 1 && given[len - 1] == '.' ? len - 1 : len), given);

@@ -6,7 +6,7 @@
 #include <stdint.h>
 #include <time.h>
 
-#include <openssl_calls.h>
+#include <openssl/ssl.h>
 
 #include "util/thread.h"
 
@@ -57,18 +57,11 @@ static void begin(void)
     (void)pthread_atfork(before_fork, in_parent, in_child);
 }
 
-const char *pawli_openssl_begin(void)
-{
-    static pthread_once_t once = PTHREAD_ONCE_INIT;
-    const char *trouble = openssl_load();
-
-    if (trouble == NULL)
-        (void)pthread_once(&once, begin);
-    return trouble;
-}
-
 bool pawli_openssl_enter(void)
 {
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+
+    (void)pthread_once(&once, begin);
     (void)pthread_rwlock_rdlock(&use);
     if (!atomic_load(&ended))
         return true;

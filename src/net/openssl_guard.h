@@ -5,9 +5,6 @@
 
 #include <stdbool.h>
 
-/* Before the first call of OpenSSL; may be repeated. NULL, or why there is none here. */
-const char *pawli_openssl_begin(void);
-
 /* Round all that calls it. False: it has ended, for good; then there is nothing to leave. */
 bool pawli_openssl_enter(void);
 void pawli_openssl_leave(void);

@@ -9,7 +9,9 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include <openssl_calls.h>
+#include <openssl/err.h>
+#include <openssl/ssl.h>
+#include <openssl/x509v3.h>
 
 #include <pawl.h>
 
@@ -358,17 +360,9 @@ static int make_ssl(struct pawli_stream *stream, struct tls *tls,
 
 int pawli_tls_start(struct pawli_stream *stream, const struct pawli_tls_config *config)
 {
-    const char *trouble = openssl_load();
-    struct tls *tls;
+    struct tls *tls = calloc(1, sizeof *tls);
     int rc;
 
-    if (trouble == NULL)
-        trouble = pawli_openssl_begin();
-    if (trouble != NULL) {
-        snprintf(stream->reason, sizeof stream->reason, "%s", trouble);
-        return PAWL_ETLS;
-    }
-    tls = calloc(1, sizeof *tls);
     if (tls == NULL)
         return PAWL_ENOMEM;
     if (!pawli_openssl_enter()) {

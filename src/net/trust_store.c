@@ -7,7 +7,7 @@
 #include <string.h>
 #include <sys/stat.h>
 
-#include <openssl_calls.h>
+#include <openssl/x509.h>
 
 #include "net/openssl_guard.h"
 #include "util/clock.h"
@@ -34,8 +34,7 @@ static bool same(const struct pawli_trust_store_mark *a, const struct pawli_trus
 
 static void forget(struct pawli_trust_store *roots)
 {
-    if (roots->store != NULL) /* else OpenSSL may not even be loaded */
-        X509_STORE_free(roots->store);
+    X509_STORE_free(roots->store);
     memset(roots, 0, sizeof *roots);
 }
 
@@ -67,7 +66,7 @@ void *pawli_trust_store_get(struct pawli_trust_store *roots)
 {
     void *store;
 
-    if (openssl_load() != NULL || pawli_openssl_begin() != NULL || !pawli_openssl_enter())
+    if (!pawli_openssl_enter())
         return NULL;
     store = look(roots);
     pawli_openssl_leave();
@@ -76,7 +75,7 @@ void *pawli_trust_store_get(struct pawli_trust_store *roots)
 
 void pawli_trust_store_destroy(struct pawli_trust_store *roots)
 {
-    if (!pawli_openssl_enter())
+    if (roots->store == NULL || !pawli_openssl_enter())
         return;
     forget(roots);
     pawli_openssl_leave();

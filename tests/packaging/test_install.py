@@ -164,9 +164,6 @@ def test_a_program_without_any_shared_library_takes_locks():
     program = os.path.join(folder, "sample")
     with RedisServer(tcp=True) as redis:
         assert run(program, redis.url).startswith("mine, with token "), program
-        # dlopen() would bring a second C library along.
-        out = run(program, f"rediss://127.0.0.1:{redis.port}", ok=False)
-        assert "linked statically" in out, out
 
 
 def test_a_program_may_have_other_versions_of_what_pawl_uses():
@@ -177,8 +174,6 @@ def test_a_program_may_have_other_versions_of_what_pawl_uses():
     run(os.environ.get("CC", "cc"), "-rdynamic", "-o", program, source, *flags)
     with RedisServer(tcp=True) as redis:
         assert run(program, redis.url, env=ENVIRONMENT) == "PAWL_OK\n"
-        # OpenSSL was called: the server does not speak TLS.
-        assert run(program, f"rediss://127.0.0.1:{redis.port}", env=ENVIRONMENT) == "PAWL_ETLS\n"
 
 
 def test_cmake_sample_runs():

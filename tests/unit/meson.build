@@ -61,19 +61,6 @@ foreach name : unit_tests + failing_tests
     timeout: 60)
 endforeach
 
-# Without the library that is loaded at the first TLS connection.
-if get_option('openssl') == 'loaded'
-  test('openssl',
-    executable('test_openssl', 'test_openssl.c',
-      include_directories: inc_tests,
-      link_args: '-Wl,--wrap=dlopen',
-      dependencies: [libpawl_internal_dep, cmocka_dep]),
-    suite: 'unit',
-    protocol: 'exitcode',
-    env: test_env,
-    timeout: 60)
-endif
-
 # With a private redis-server, or with a server that the test plays itself.
 foreach name : ['redis_errors', 'redis_peer', 'redis_server', 'redis_url']
   test(name,

@@ -67,7 +67,6 @@ static void no_child_is_made_in_the_middle_of_openssl(void **state)
     pid_t pid;
 
     (void)state;
-    assert_null(pawli_openssl_begin());
     assert_int_equal(pthread_create(&thread, NULL, use_openssl, NULL), 0);
     while (!atomic_load(&inside))
         ;
@@ -88,7 +87,7 @@ static void nobody_enters_openssl_after_an_end_that_was_not_waited_for(void **st
 
     (void)state;
     if (pid == 0) {
-        if (pawli_openssl_begin() != NULL || !pawli_openssl_enter())
+        if (!pawli_openssl_enter())
             _exit(1);
         OPENSSL_cleanup();
         _exit(pawli_openssl_enter() ? 2 : 0);
