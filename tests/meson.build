@@ -1,22 +1,30 @@
-# Tests by folder: lib has helpers for the others, the rest are suites of the same name. A C test
-# uses cmocka; any other program ends with a line "N passed, N failed, N skipped" or counts as one.
-# A test skips as a whole by exit code 77.
+# Builds the test programs. Register a C test with test(); pytest then finds it too (lib/native.py).
+# Python tests need no registration.
 
-if not get_option('tests')
+cmocka = dependency('cmocka', required: false)
+if not get_option('tests') or not cmocka.found()
+  message('Not building the tests: they need -Dtests=true and cmocka')
   subdir_done()
 endif
 
-cmocka_dep = dependency('cmocka')
+cmocka_dep = declare_dependency(
+  link_with: static_library('select_case', 'lib/select_case.c', dependencies: cmocka),
+  link_args: '-Wl,--wrap=_cmocka_run_group_tests',
+  dependencies: cmocka)
 test_env = environment()
 test_env.set('PAWL_SOURCE', meson.project_source_root())
 test_env.set('PAWL_BUILD', meson.project_build_root())
-# The compiler itself where ccache stands before it.
-test_env.set('CC', cc.cmd_array()[cc.cmd_array()[0].endswith('ccache') ? 1 : 0])
 inc_tests = include_directories('.')
+add_test_setup('default', exclude_suites: 'slow', is_default: true)
 
-foreach dir : [
-    'lib', 'unit', 'script', 'integration', 'waiting', 'orders', 'cli', 'sim', 'fault_injection', 'soak',
-    'failures', 'fuzz', 'model', 'mutants', 'packaging', 'docs',
-  ]
-  subdir(dir)
-endforeach
+subdir('lib')
+subdir('unit')
+subdir('integration')
+subdir('waiting')
+subdir('orders')
+subdir('cli')
+subdir('sim')
+subdir('fault_injection')
+subdir('soak')
+subdir('failures')
+subdir('fuzz')

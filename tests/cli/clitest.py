@@ -283,25 +283,3 @@ class Terminal:
             os.kill(self.pid, signal.SIGKILL)
             os.waitpid(self.pid, 0)
         os.close(self.fd)
-
-
-def in_a_namespace():
-    """These tests try out how pawl ends processes. A mistake there must end nobody else's: go on
-    in a PID namespace of our own, whose first process takes all others with it. Without the right
-    to make one, nothing is tried."""
-    if os.environ.get("PAWL_CLI_NAMESPACE") == str(os.stat("/proc/self/ns/pid").st_ino):
-        return
-    program = shutil.which("unshare")
-    inner = 'export PAWL_CLI_NAMESPACE=$(stat -Lc %i /proc/self/ns/pid); exec "$@"'
-    for rights in (["--user", "--map-root-user"], []):
-        words = [program, *rights, "--fork", "--pid", "--mount-proc", "--kill-child"]
-        if program and subprocess.run([*words, "true"], stderr=subprocess.DEVNULL,
-                                      check=False).returncode == 0:
-            os.execvp(program, [*words, "sh", "-c", inner, "sh", sys.executable, *sys.argv])
-    print("no PID namespace of our own here")
-    sys.exit(77)
-
-
-def run_tests(names):
-    in_a_namespace()
-    cases.run_tests(names)

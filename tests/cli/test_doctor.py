@@ -8,7 +8,7 @@ import signal
 import subprocess
 
 from clitest import (BUSY, PAWL, SOURCE, USAGE, Redis, await_text, await_true, environment, folder,
-                     free_port, pawl, queued, read_file, run_tests, skip_unless_permitted,
+                     free_port, pawl, queued, read_file, skip_unless_permitted,
                      started, state_of)
 
 
@@ -408,7 +408,3 @@ def test_acl_gives_no_more_than_the_prefix_that_is_set():
             file.write("prefix = shop:\n")
         for env in (environment(PAWL_PREFIX="shop:"), environment(PAWL_CONFIG=config)):
             assert "~shop:*" in shlex.split(pawl(None, "acl", env=env).out)
-
-
-if __name__ == "__main__":
-    run_tests(globals())

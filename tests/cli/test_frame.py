@@ -8,7 +8,7 @@ import subprocess
 import unittest
 
 from clitest import (DENIED, PAWL, REFUSED, UNREACHABLE, USAGE, Redis, environment, folder, pawl,
-                     run_tests, skip_unless_permitted)
+                     skip_unless_permitted)
 
 COMMANDS = ["run", "ls", "show", "break", "acquire", "release", "hold", "doctor",
             "acl", "watch", "lease", "verify", "bench"]
@@ -354,7 +354,3 @@ def test_a_mistyped_password_is_not_repeated():
                      ["ls", "--config", path]):
             done = pawl(None, *args)
             assert done.code == USAGE and "secret77" not in done.err, done
-
-
-if __name__ == "__main__":
-    run_tests(globals())

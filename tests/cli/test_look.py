@@ -11,7 +11,7 @@ import subprocess
 import threading
 
 from clitest import (BUSY, DENIED, LOST, MAX_HOLD, PAWL, REFUSED, UNREACHABLE, USAGE, Redis,
-                     Terminal, await_true, environment, folder, pawl, read_file, run_tests,
+                     Terminal, await_true, environment, folder, pawl, read_file,
                      skip_unless_permitted, started)
 
 ODD = ("a b", "q'\"`$(id)", "l1\nl2", "tab\t", "замок-锁-🔒", "{a}b}", "%s%n")
@@ -695,7 +695,3 @@ def test_a_background_that_is_killed_is_told():
             waiter = json.loads(pawl(redis, "show", "--json", "k").out)["waiters"][0]
             os.kill(waiter["pid"], signal.SIGKILL)
             assert hold.wait(5) == REFUSED and b"was killed" in hold.stderr.read()
-
-
-if __name__ == "__main__":
-    run_tests(globals())

@@ -9,7 +9,7 @@ import signal
 import socket
 import threading
 
-from clitest import (BUILD, PAWL, SOURCE, Redis, await_true, folder, pawl, read_file, run_tests,
+from clitest import (BUILD, PAWL, SOURCE, Redis, await_true, folder, pawl, read_file,
                      started)
 
 PAGE = read_file(os.path.join(SOURCE, "docs", "troubleshooting.md"))
@@ -179,7 +179,3 @@ def test_what_no_tool_can_see():
         for number in QUESTIONS:
             for text in sections()[number]:
                 assert re.search(text, done.out), (number, text)
-
-
-if __name__ == "__main__":
-    run_tests(globals())

@@ -3,7 +3,7 @@
 import json
 import signal
 
-from clitest import BUSY, UNREACHABLE, USAGE, Redis, await_true, pawl, queued, run_tests, started
+from clitest import BUSY, UNREACHABLE, USAGE, Redis, await_true, pawl, queued, started
 
 
 def test_verify_finds_nothing_wrong_with_a_lock():
@@ -129,7 +129,3 @@ def test_lease_from_metrics():
     text += text.replace(" 50\n", " 200\n").replace(" 99\n", " 200\n").replace(" 100\n", " 200\n")
     done = pawl(None, "lease", "--metrics", "-", "--json", stdin=text.encode())
     assert json.loads(done.out)["holds"] == 300, done
-
-
-if __name__ == "__main__":
-    run_tests(globals())

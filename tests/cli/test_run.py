@@ -10,7 +10,7 @@ import unittest
 
 from clitest import (BUSY, PAWL, SLOW, UNREACHABLE, USAGE, Redis, alive, await_text, await_true,
                      environment, folder, full_pipe, held, supervisor_of, parent_of, pawl, queued,
-                     read_file, run_tests, start, started, state_of)
+                     read_file, start, started, state_of)
 
 SHOW = r"""
 import json, os, resource, signal, sys
@@ -472,7 +472,3 @@ def test_a_name_that_is_hardly_meant_is_told():
         with started(redis, "run", "job:", "--", "true", stderr=writer) as run:
             os.close(writer)
             assert run.wait(5) == 0, "nobody reads the note"
-
-
-if __name__ == "__main__":
-    run_tests(globals())

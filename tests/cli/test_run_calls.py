@@ -7,7 +7,7 @@ import signal
 import unittest
 
 from clitest import (BUILD, LOST, REFUSED, Redis, alive, await_true, environment, folder, held,
-                     supervisor_of, pids_in, read_file, run_tests, started, state_of)
+                     supervisor_of, pids_in, read_file, started, state_of)
 
 SHIM = os.path.join(BUILD, "tests", "cli", "libcalls_shim.so")
 # What may happen to them.
@@ -121,7 +121,3 @@ def test_a_job_does_not_begin_once_its_lock_is_over():
         told = b"lock" in err or b"lost" in err
         assert late.returncode == LOST and told, (late.returncode, err)
         assert not os.path.exists(mark)
-
-
-if __name__ == "__main__":
-    run_tests(globals())

@@ -10,7 +10,7 @@ import time
 
 from clitest import (LOST, MAX_HOLD, SLOW, Redis, alive, await_renewals, await_text, await_true,
                      folder, full_pipe, held, supervisor_of, pawl, pids_in, queued, read_file,
-                     run_tests, started, state_of)
+                     started, state_of)
 
 # Trees that get away from whoever kills one process or one group only.
 TREES = {
@@ -226,7 +226,3 @@ def test_revoked_by_an_operator():
             assert run.wait(5) == LOST
             # Given back, though this server has not seen the script for that before.
             assert not held(redis), "it stays until its lease ends"
-
-
-if __name__ == "__main__":
-    run_tests(globals())

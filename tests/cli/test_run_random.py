@@ -11,7 +11,7 @@ import threading
 import time
 
 from clitest import (SLOW, Redis, await_true, folder, held, supervisor_of, parent_of, read_file,
-                     run_tests, started)
+                     started)
 
 SECONDS = 120 if os.environ.get("PAWL_TEST_FULL") == "1" else 15
 SEED = int(os.environ.get("PAWL_TEST_SEED") or random.randrange(1 << 32))
@@ -77,7 +77,3 @@ def test_never_two_jobs_and_nothing_left():
         assert not read_file(f"{top}/wrong"), read_file(f"{top}/wrong")
         await_true(lambda: not held(redis), "the lock is free")
         assert subprocess.call(["flock", "-n", f"{top}/lock", "true"]) == 0, "a job lives on"
-
-
-if __name__ == "__main__":
-    run_tests(globals())

@@ -7,7 +7,7 @@ import subprocess
 import threading
 
 from clitest import (PAWL, Redis, alive, await_taken, await_text, await_true, environment, folder,
-                     held, supervisor_of, queued, read_file, run_tests, started, state_of)
+                     held, supervisor_of, queued, read_file, started, state_of)
 
 ENDING = (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM, signal.SIGUSR1,
           signal.SIGUSR2, signal.SIGALRM, signal.SIGPIPE)
@@ -256,7 +256,3 @@ def test_with_parent_lives_on_when_only_a_thread_of_it_ends():
         await_taken(run)
         run.communicate(b"go on\n")
         assert run.returncode == 7
-
-
-if __name__ == "__main__":
-    run_tests(globals())

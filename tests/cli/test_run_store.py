@@ -8,7 +8,7 @@ import threading
 
 from clitest import (BUSY, DENIED, LOST, REFUSED, UNREACHABLE, Redis, alive, await_renewals,
                      await_text, await_true, folder, held, pawl, pids_in, queued, read_file,
-                     run_tests, started)
+                     started)
 
 READ_ONLY = ("ACL", "SETUSER", "reader", "on", ">p", "~*", "&*", "+@read", "+@connection")
 
@@ -140,7 +140,3 @@ def test_a_key_in_the_way_of_pawl_s_own_is_told():
             assert done.code == REFUSED and "a key of pawl's own" in done.err, done
             assert "no answer" not in done.err, done
             redis("DEL", key)
-
-
-if __name__ == "__main__":
-    run_tests(globals())

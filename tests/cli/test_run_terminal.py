@@ -5,7 +5,7 @@ import signal
 import termios
 
 from clitest import (PAWL, Redis, Terminal, alive, await_renewals, await_text, await_true,
-                     environment, folder, held, supervisor_of, parent_of, queued, read_file, run_tests,
+                     environment, folder, held, supervisor_of, parent_of, queued, read_file,
                      started, state_of)
 from test_run_signals import RECORDER
 
@@ -254,7 +254,3 @@ def test_an_alarm_from_before_reaches_the_job():
         with Terminal("perl", "-e", "alarm 1; exec @ARGV", PAWL, "run", "k", "--", "sleep", "60",
                       env=environment(redis)) as run:
             assert run.end(10) == 128 + signal.SIGALRM
-
-
-if __name__ == "__main__":
-    run_tests(globals())

@@ -8,7 +8,7 @@ import struct
 import subprocess
 
 from clitest import (BUILD, LOST, PAWL, Redis, alive, await_text, await_true, environment, folder,
-                     supervisor_of, pids_in, read_file, run_tests, start, started)
+                     supervisor_of, pids_in, read_file, start, started)
 
 PROBE = os.path.join(BUILD, "tests", "cli", "tree_probe")
 # Three processes that have nothing to do with the job: one in the group of pawl, one in a session
@@ -148,7 +148,3 @@ def test_a_tree_that_forks_all_the_time_is_caught():
         with started(redis, "run", "k", "--", "sleep", "0.2") as other:
             assert other.wait(5) == 0
         assert len(read_file(f"{top}/log")) == size, "it goes on"
-
-
-if __name__ == "__main__":
-    run_tests(globals())

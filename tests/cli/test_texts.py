@@ -10,7 +10,7 @@ import sys
 import unittest
 
 from clitest import (BUILD, SOURCE, USAGE, Redis, Terminal, environment, folder, pawl,
-                     read_file, run_tests)
+                     read_file)
 
 sys.path.insert(0, os.path.join(SOURCE, "tools"))
 import po  # noqa: E402  pylint: disable=wrong-import-position
@@ -200,7 +200,3 @@ def test_chinese_help_fits_and_codes_do_not_change():
     report = json.loads(pawl(None, "doctor", "--json", env=env).out)
     assert report["worst"] == "fail" and report["findings"][0]["id"] == "PAWL_ECONNECT"
     assert "无法" in report["findings"][0]["seen"]
-
-
-if __name__ == "__main__":
-    run_tests(globals())

@@ -5,7 +5,7 @@ import socket
 import subprocess
 
 from clitest import (PAWL, UNREACHABLE, USAGE, Redis, await_renewals, await_true, environment,
-                     folder, free_port, held, pawl, run_tests, started)
+                     folder, free_port, held, pawl, started)
 
 # What a careless administrator may have written: then only the program can refuse old protocols.
 WEAK = """openssl_conf = main
@@ -125,7 +125,3 @@ def test_old_protocols_are_refused_though_the_system_allows_them():
                 assert not accepted(redis, "--ca-file", good + ".crt")
         finally:
             del os.environ["OPENSSL_CONF"]
-
-
-if __name__ == "__main__":
-    run_tests(globals())

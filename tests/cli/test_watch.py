@@ -10,7 +10,7 @@ import termios
 import unittest
 
 from clitest import (PAWL, UNREACHABLE, USAGE, Redis, Terminal, await_true, environment,
-                     folder, pawl, read_file, run_tests, started)
+                     folder, pawl, read_file, started)
 
 
 def screen(redis, *args, **kwargs):
@@ -202,7 +202,3 @@ def test_under_nohup_it_goes_on():
 def test_what_does_not_work_at_the_start_is_said():
     assert pawl("redis://127.0.0.1:1", "watch").code == UNREACHABLE
     assert pawl("redis://127.0.0.1:1", "watch", "--every", "1ms").code == USAGE
-
-
-if __name__ == "__main__":
-    run_tests(globals())

@@ -1,270 +1,138 @@
-#!/usr/bin/env python3
-"""The documents tell the truth as far as a machine can see: programs compile and run, statements
-and commands work, links resolve, and the two languages have the same sections and code.
+"""Checks the Markdown files: examples work, links resolve, and translations match the original.
 
-Blocks of code are marked behind the language:
-  c program       a whole program: compiled; "c program run" is also run, with a Redis as argument
-  c unit          one file of a program: compiled
-  sql sqlite      tried in SQLite
-  sh redis        redis-cli commands, tried in order on the server of the page
-Every C block must be one of these. Ends with "N passed, N failed, N skipped"."""
+The words after a code fence select the check. Every C block needs one.
+  c program       compile and link
+  c program run   also run it, with a Redis URL as the argument
+  c unit          compile only
+  sql sqlite      execute in SQLite
+  sh redis        run each redis-cli command, on one server per page
+"""
+import contextlib
+import ctypes
 import os
 import re
 import shlex
-import shutil
 import sqlite3
 import subprocess
-import sys
-import tempfile
-import unittest
+from pathlib import Path
 
-sys.path.append(os.path.realpath(os.path.join(__file__, "../../lib")))
+import pytest
 
-from cases import BUILD, SOURCE, finish  # noqa: E402
-from redis_server import RedisServer  # noqa: E402
-from server_choice import client_program  # noqa: E402
+from cases import BUILD, SOURCE
+from redis_server import RedisServer
+from server_choice import client_program
 
-FLAGS = ["-std=c11", "-Wall", "-Wextra", "-Wpedantic", "-Wshadow", "-Wconversion",
-         "-Werror"]
+FLAGS = ["-std=c11", "-Wall", "-Wextra", "-Wpedantic", "-Wshadow", "-Wconversion", "-Werror"]
 BLOCK = re.compile(r"^```([^\n]*)\n(.*?)^```$", re.M | re.S)
 HEADING = re.compile(r"^(#+) +(.+)$", re.M)
 LINK = re.compile(r"\]\(([^)\s]+)\)")
 
-failures = []
-n_passed = 0
-n_skipped = 0
 
-
-def check(name, problem):
-    """Count one case: @problem is empty if all is well."""
-    global n_passed
-    if problem:
-        failures.append(name)
-        print(f"FAILED {name}\n{problem.rstrip()}\n")
-    else:
-        n_passed += 1
-
-
-def skip(name, why):
-    global n_skipped
-    n_skipped += 1
-    print(f"skipped {name}: {why}")
-
-
-def a_server():
-    """None if there is none here."""
-    try:
-        return RedisServer().start()
-    except unittest.SkipTest:
-        return None
-
-
-def run(command, timeout=60):
-    """Empty if @command succeeds, else what it said."""
-    try:
-        done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True,
-                              timeout=timeout)
-    except subprocess.TimeoutExpired:
-        return f"{command[0]} did not end within {timeout} s"
-    if done.returncode == 0:
-        return ""
-    return f"{' '.join(command)}\nexit code {done.returncode}\n{done.stdout}{done.stderr}"
-
-
-def documents():
+def find_pages():
     for folder, subfolders, names in os.walk(SOURCE):
-        subfolders[:] = sorted(d for d in subfolders if d not in ("node_modules", "subprojects")
-                               and not d.startswith((".", "build")))
-        for name in sorted(names):
-            if name.endswith(".md"):
-                yield os.path.relpath(os.path.join(folder, name), SOURCE)
+        subfolders[:] = [name for name in subfolders if name not in ("node_modules", "subprojects")
+                         and not name.startswith((".", "build"))]
+        yield from (os.path.relpath(os.path.join(folder, name), SOURCE)
+                    for name in names if name.endswith(".md"))
 
 
-def pairs():
-    """Each page that has a translation, and that."""
-    for path in documents():
-        if path.endswith(".zh-CN.md"):
-            yield path.replace(".zh-CN.md", ".md"), path
+PAGES = sorted(find_pages())
+TRANSLATIONS = [page for page in PAGES if page.endswith(".zh-CN.md")]
+ORIGINALS = [page for page in PAGES if page not in TRANSLATIONS]
 
 
-def read(path):
-    with open(os.path.join(SOURCE, path), encoding="utf-8") as file:
-        return file.read()
+def read(page):
+    return Path(SOURCE, page).read_text("utf-8")
 
 
-def blocks(text):
-    """(marks, code, line) of each block of code."""
-    for match in BLOCK.finditer(text):
-        yield match.group(1).split(), match.group(2), text.count("\n", 0, match.start()) + 1
+def blocks(page, *tags):
+    """(tags, code) for each code block whose fence starts with the given tags."""
+    return [(fence.split(), code) for fence, code in BLOCK.findall(read(page))
+            if tuple(fence.split()[:len(tags)]) == tags]
 
 
-# ---- code ----
-
-def compile_c(code, folder, is_program):
-    source = os.path.join(folder, "snippet.c")
-    output = os.path.join(folder, "snippet")
-    with open(source, "w", encoding="utf-8") as file:
-        file.write(code)
-    command = shlex.split(os.environ.get("CC", "cc")) + FLAGS + ["-I", f"{SOURCE}/include"]
-    if '#include "' in code:
-        command += ["-I", f"{SOURCE}/src"]
-    command.append(source)
-    if not is_program:
-        return run(command + ["-c", "-o", output + ".o"])
-    command += ["-o", output, "-L", f"{BUILD}/src", f"-Wl,-rpath,{BUILD}/src", "-lpawl", "-pthread"]
-    if "<sqlite3.h>" in code:
-        command.append("-lsqlite3")
-    return run(command)
+def prose(page):
+    return BLOCK.sub("", read(page))
 
 
-def try_c(name, marks, code, folder, redis):
-    if "program" not in marks and "unit" not in marks:
-        check(name, "this C block is marked neither as a program nor as a unit")
-        return
-    problem = compile_c(code, folder, "program" in marks)
-    if problem or "run" not in marks:
-        check(name, problem)
-    elif redis is None:
-        skip(name, "compiled, but there is no Redis to run it with")
+def anchors(page):
+    """The anchors that GitHub generates for the page's headings."""
+    titles = (re.sub(r"\[([^\]]*)\]\([^)]*\)", r"\1", title).strip().lower()
+              for _, title in HEADING.findall(prose(page)))
+    return {re.sub(r"[^\w\- ]", "", title).replace(" ", "-") for title in titles}
+
+
+@pytest.mark.parametrize("tags, code", [
+    pytest.param(*block, id=f"{page}-{number}")
+    for page in ORIGINALS for number, block in enumerate(blocks(page, "c"), 1)])
+def test_c_example(tags, code, tmp_path):
+    assert "program" in tags or "unit" in tags
+    source, output = tmp_path / "example.c", tmp_path / "example"
+    source.write_text(code, "utf-8")
+    command = [*shlex.split(os.environ.get("CC", "cc")), *FLAGS, f"-I{SOURCE}/include",
+               "-iquote", f"{SOURCE}/src", source, "-o", output]
+    if "program" in tags:
+        command += [f"-L{BUILD}/src", f"-Wl,-rpath,{BUILD}/src", "-lpawl", "-lsqlite3", "-pthread"]
     else:
-        check(name, run([os.path.join(folder, "snippet"), redis.url], timeout=20))
+        command.append("-c")
+    subprocess.run(command, check=True)
+    if "run" in tags:
+        with RedisServer() as server:
+            subprocess.run([output, server.url], check=True, timeout=60)
 
 
-def try_sql(code, database):
-    """Parameters are any resource, token and owner."""
-    try:
-        for statement in filter(str.strip, code.split(";")):
-            database.execute(statement, ("r", 1, "o")[:statement.count("?")])
-        return ""
-    except sqlite3.Error as error:
-        return str(error)
+@pytest.mark.parametrize("page", [page for page in ORIGINALS if blocks(page, "sql", "sqlite")])
+def test_sql_examples(page):
+    with contextlib.closing(sqlite3.connect(":memory:")) as database:
+        for _, code in blocks(page, "sql", "sqlite"):
+            for statement in filter(str.strip, code.split(";")):
+                database.execute(statement, ("resource", 1, "owner")[:statement.count("?")])
 
 
-def try_redis_cli(code, redis):
-    for line in filter(str.strip, code.splitlines()):
-        words = shlex.split(line, comments=True)
-        if not words:
-            continue
-        if words[0] != "redis-cli":
-            return f"'{line}' does not begin with redis-cli"
-        problem = run([client_program(), "-e", "-s", redis.socket, *words[1:]])
-        if problem:
-            return problem
-    return ""
+@pytest.mark.parametrize("page", [page for page in ORIGINALS if blocks(page, "sh", "redis")])
+def test_redis_cli_examples(page):
+    lines = [line for _, code in blocks(page, "sh", "redis") for line in code.splitlines()]
+    with RedisServer() as server:
+        for program, *args in filter(None, (shlex.split(line, comments=True) for line in lines)):
+            assert program == "redis-cli"
+            subprocess.run([client_program(), "-e", "-s", server.socket, *args], check=True)
 
 
-def test_code(path, folder, redis):
-    database = sqlite3.connect(":memory:")
-    for marks, code, line in blocks(read(path)):
-        name = f"{path}:{line}"
-        if marks[:1] == ["c"]:
-            try_c(name, marks, code, folder, redis)
-        elif marks[:2] == ["sql", "sqlite"]:
-            check(name, try_sql(code, database))
-        elif marks[:2] == ["sh", "redis"]:
-            if redis is None:
-                skip(name, "there is no Redis")
-            else:
-                check(name, try_redis_cli(code, redis))
-    database.close()
-
-
-# ---- text ----
-
-def anchor(heading):
-    """GitHub's: lower case, punctuation away, blanks to hyphens."""
-    heading = re.sub(r"\[([^\]]*)\]\([^)]*\)", r"\1", heading).strip().lower()
-    return re.sub(r"[^\w\- ]", "", heading).replace(" ", "-")
-
-
-def anchors(text):
-    return {anchor(heading) for _, heading in HEADING.findall(BLOCK.sub("", text))}
-
-
-def test_links(path):
-    text = BLOCK.sub("", read(path))
-    text = re.sub(r"`[^`\n]*`", "", text)
-    wrong = []
-    for link in LINK.findall(text):
-        target, _, place = link.partition("#")
+@pytest.mark.parametrize("page", PAGES)
+def test_links_resolve(page):
+    for link in LINK.findall(re.sub(r"`[^`\n]*`", "", prose(page))):
+        target, _, anchor = link.partition("#")
         if re.match(r"[a-z]+:", target):
             continue
-        file = os.path.normpath(os.path.join(os.path.dirname(path), target)) if target else path
-        if not os.path.exists(os.path.join(SOURCE, file)):
-            wrong.append(f"{link}: there is no {file}")
-        elif place and file.endswith(".md") and place not in anchors(read(file)):
-            wrong.append(f"{link}: {file} has no such heading")
-    check(f"links of {path}", "\n".join(wrong))
+        path = Path(SOURCE, page).parent / target if target else Path(SOURCE, page)
+        assert path.exists(), link
+        if anchor and path.suffix == ".md":
+            assert anchor in anchors(path), link
 
 
-def test_pair(english, chinese):
-    texts = read(english), read(chinese)
-    levels = [[len(marks) for marks, _ in HEADING.findall(BLOCK.sub("", text))] for text in texts]
-    check(f"sections of {english} and {chinese}",
-          "" if levels[0] == levels[1] else f"heading levels differ: {levels[0]} {levels[1]}")
-    codes = [[(marks, code) for marks, code, _ in blocks(text)] for text in texts]
-    wrong = [f"block {i + 1}:\n{a[1]}--- against\n{b[1]}"
-             for i, (a, b) in enumerate(zip(*codes)) if a != b]
-    if len(codes[0]) != len(codes[1]):
-        wrong.append(f"{len(codes[0])} blocks against {len(codes[1])}")
-    check(f"code of {english} and {chinese}", "\n".join(wrong))
-    tables = [text.count("\n|") for text in texts]
-    check(f"tables of {english} and {chinese}",
-          "" if tables[0] == tables[1] else f"{tables[0]} lines against {tables[1]}")
+@pytest.mark.parametrize("page", TRANSLATIONS)
+def test_translation_has_the_same_code_sections_and_tables(page):
+    def heading_levels(name):
+        return [len(level) for level, _ in HEADING.findall(prose(name))]
+
+    original = page.replace(".zh-CN", "")
+    assert blocks(page) == blocks(original)
+    assert heading_levels(page) == heading_levels(original)
+    assert read(page).count("\n|") == read(original).count("\n|")
 
 
-def c_strings(path, macros):
-    """The literals of #define lines, joined as the preprocessor would."""
-    text = read(path).replace("\\\n", "\n")
-    for name, parameters in macros.items():
-        body = re.search(r"#define " + name + r"(?:\([^)]*\))?(.*?)(?:\n\n|\n/\*)", text, re.S)
-        parts = re.findall(r'"([^"]*)"|\b([abc])\b', body.group(1))
-        yield " ".join("".join(part if part else parameters[key] for part, key in parts).split())
+def test_guide_shows_the_fencing_sql_of_the_library():
+    fence_sql = ctypes.CDLL(f"{BUILD}/src/libpawl.so").pawl_fence_sql
+    fence_sql.restype = ctypes.c_char_p
+    sqlite_dialect = 0
+    shown = [code.split() for _, code in blocks("docs/guide.md", "sql", "sqlite")
+             if "pawl_fence" in code]
+    assert shown == [fence_sql(sqlite_dialect, number).decode().split() for number in range(3)]
 
 
-def test_fence_sql():
-    """The statements in the guide are the library's."""
-    numbered = {"a": "?1", "b": "?2", "c": "?3"}
-    shipped = list(c_strings("src/api/fence_sql.c", {
-        "TABLE_SQL": numbered, "CLAIM_SQL": numbered, "CHECK_SQL": numbered}))
-    shown = [" ".join(code.split()) for marks, code, _ in blocks(read("docs/guide.md"))
-             if marks[:2] == ["sql", "sqlite"] and "pawl_fence" in code]
-    check("the guide's fencing statements", "" if shipped == shown else
-          "\n".join(f"shipped: {a}\nshown:   {b}" for a, b in zip(shipped, shown) if a != b) or
-          f"{len(shipped)} shipped, {len(shown)} shown")
-
-
-def test_scripts():
-    """Each script has its section in the protocol, and no other does."""
-    folder = os.path.join(SOURCE, "src/backend/redis/lock/lua")
-    scripts = {name[:-len(".lua")] for name in os.listdir(folder)
-               if name.endswith(".lua") and not name.endswith(".inc.lua")}
+def test_protocol_page_has_a_section_for_each_script():
+    scripts = {path.stem for path in Path(SOURCE, "src/backend/redis/lock/lua").glob("*.lua")
+               if not path.name.endswith(".inc.lua")}
     text = read("docs/protocol.md").split("\n## Scripts\n")[1].split("\n## ")[0]
-    sections = {name for heading in re.findall(r"^### (.+)$", text, re.M)
-                for name in heading.split(", ")}
-    check("a section for each script",
-          "" if scripts == sections else f"these differ: {sorted(scripts ^ sections)}")
-
-
-def main():
-    folder = tempfile.mkdtemp(prefix="pawl-docs.")
-    redis = a_server()
-    try:
-        for path in documents():
-            test_links(path)
-            # The translation's code is the original's, byte for byte: test_pair() sees to it.
-            if path not in [chinese for _, chinese in pairs()]:
-                test_code(path, folder, redis)
-        for english, chinese in pairs():
-            test_pair(english, chinese)
-        test_fence_sql()
-        test_scripts()
-    finally:
-        if redis is not None:
-            redis.stop()
-        shutil.rmtree(folder)
-    finish(n_passed, len(failures), n_skipped)
-
-
-if __name__ == "__main__":
-    main()
+    assert scripts == {name for title in re.findall(r"^### (.+)$", text, re.M)
+                       for name in title.split(", ")}

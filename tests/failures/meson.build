@@ -35,7 +35,7 @@ foreach name : ['memory', 'calls', 'replies']
       link_with: [failures_lib, test_server_lib, libpawl_static],
       link_args: wrap_args,
       dependencies: failures_deps),
-    suite: 'failures',
+    suite: ['failures', 'slow'],
     protocol: 'exitcode',
     env: test_env,
     timeout: 300)

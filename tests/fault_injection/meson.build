@@ -15,18 +15,3 @@ fault_injection_programs = [
   executable('judge', 'judge.c', link_with: fault_injection_events, dependencies: threads_dep),
   executable('visit', 'visit.c', link_with: fault_injection_events),
 ]
-
-test('checks',
-  python,
-  args: files('test_checks.py'),
-  suite: 'fault_injection',
-  env: test_env,
-  timeout: 60)
-
-test('fault_injection',
-  python,
-  args: [files('fault_injection.py'), '--minutes', '2', '--seed', '589'],
-  depends: fault_injection_programs + programs + [clock_shim],
-  suite: 'fault_injection',
-  env: test_env,
-  timeout: 400)

@@ -219,10 +219,3 @@ class Test(unittest.TestCase):
                 lost = fault("one way lost", whom, 1, 2500)
                 found = checks.check_linear(record(*lines, faults=[lost]))
                 self.assertEqual(bool(found), whom == "w4", found)
-
-
-if __name__ == "__main__":
-    result = unittest.main(exit=False, verbosity=2).result
-    bad = len(result.failures) + len(result.errors)
-    print(f"{result.testsRun - bad} passed, {bad} failed, 0 skipped")
-    raise SystemExit(bad > 0)

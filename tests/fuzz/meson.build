@@ -1,5 +1,9 @@
 # Fuzz targets. In an ordinary build each replays the inputs kept in corpus/; with -Dfuzz=true it is
 # linked with libFuzzer, which ./dev fuzz runs.
+if not lua_dep.found()
+  subdir_done()
+endif
+
 fuzz_cli = static_library('fuzz_cli', cli_sources, cli_texts, commit_c,
   include_directories: include_directories('../../cli'),
   dependencies: [libpawl_internal_dep, support_dep, jansson_dep])

@@ -1,11 +1,5 @@
 # The library, or parts of it, against a real redis-server.
 slot_keys = executable('slot_keys', 'slot_keys.c', dependencies: libpawl_internal_dep)
-test('integration-slots',
-  python,
-  args: [files('test_slots.py'), slot_keys],
-  suite: 'integration',
-  env: test_env,
-  timeout: 120)
 
 # The whole library, through the public header only.
 integration_tests = [
@@ -70,28 +64,7 @@ test('integration-unload',
   env: test_env,
   timeout: 60)
 
-test('integration-recipe',
-  python,
-  args: [files('test_recipe.py'), holder],
-  suite: 'integration',
-  env: test_env,
-  timeout: 180)
-
 every_call = executable('every_call', 'every_call.c',
   include_directories: inc_tests,
   link_with: test_server_lib,
   dependencies: [libpawl_dep, threads_dep])
-test('integration-rights',
-  python,
-  args: [files('test_rights.py'), every_call],
-  depends: programs,
-  suite: 'integration',
-  env: test_env,
-  timeout: 180)
-
-test('integration-reach',
-  python,
-  args: [files('test_reach.py')],
-  suite: 'integration',
-  env: test_env,
-  timeout: 30)

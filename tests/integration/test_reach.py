@@ -48,10 +48,3 @@ class Reach(unittest.TestCase):
                     # said by a helper that the test calls
                     re.search(r"\b%s\b" % word, text) and "misuse_everything" in body(text, test))
                 self.assertTrue(found, f"{test} does not speak of {word}")
-
-
-if __name__ == "__main__":
-    program = unittest.main(exit=False)
-    n_failed = len(program.result.failures) + len(program.result.errors)
-    print(f"{program.result.testsRun - n_failed} passed, {n_failed} failed, 0 skipped")
-    sys.exit(n_failed != 0)

@@ -5,20 +5,17 @@ test_recipe.py HOLDER, the helper program of holder.c."""
 import os
 import select
 import subprocess
-import sys
 import tempfile
 import threading
 import time
 import unittest
 import uuid
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "lib"))
+from cases import await_true
+from recipe import ArticleLock, StringLock
+from redis_server import RedisServer
 
-from cases import await_true, run_cases  # noqa: E402
-from recipe import ArticleLock, StringLock  # noqa: E402
-from redis_server import RedisServer  # noqa: E402
-
-HOLDER = sys.argv.pop()
+HOLDER = os.path.join(os.environ["PAWL_BUILD"], "tests/integration/holder")
 SECTIONS = 25
 SLOW = "PAWL_SANITIZE" in os.environ
 
@@ -162,7 +159,3 @@ class Contention(unittest.TestCase):
             start = time.monotonic()
             self.assertIn("PAWL_OK", self.hear(holder, "took"))
             self.assertLess(time.monotonic() - start, 10 if SLOW else 3)
-
-
-if __name__ == "__main__":
-    run_cases(HOLDER)

@@ -7,16 +7,13 @@ test_rights.py EVERY_CALL, the helper program of every_call.c."""
 import os
 import shlex
 import subprocess
-import sys
 import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "lib"))
+from redis_server import RedisServer
 
-from redis_server import RedisServer  # noqa: E402
-
-EVERY_CALL = sys.argv.pop()
+EVERY_CALL = os.path.join(os.environ["PAWL_BUILD"], "tests/integration/every_call")
 BUILD = os.environ["PAWL_BUILD"]
 SLOW = 5 if os.environ.get("PAWL_SANITIZE") else 1
 # Those that ask for all that the library can, and do not set up users of their own.
@@ -79,7 +76,3 @@ class Rights(unittest.TestCase):
                 self.assertEqual(bool(failed), command not in OPTIONAL, (command, answers))
                 self.assertTrue(not failed or any("server said" in answer
                                                   for answer in failed.values()), failed)
-
-
-if __name__ == "__main__":
-    unittest.main()

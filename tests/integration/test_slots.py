@@ -4,15 +4,12 @@ SLOT_KEYS, the program that says what the library makes of a name."""
 import os
 import random
 import subprocess
-import sys
 import unittest
 
 HERE = os.path.dirname(os.path.realpath(__file__))
-sys.path.insert(0, os.path.join(HERE, "..", "lib"))
+from redis_server import RedisServer
 
-from redis_server import RedisServer  # noqa: E402 # pylint: disable=wrong-import-position
-
-PROGRAM = sys.argv[1]
+PROGRAM = os.path.join(os.environ["PAWL_BUILD"], "tests/integration/slot_keys")
 N_NAMES = 10000
 AT_ONCE = 1000
 ODD = [b"a}b", b"{}x", b"x{y}z", b"}", b"a{b}c}", b"{", b"{}", b"}{", b"{{}", b"{}}", b"foo{}{bar}",
@@ -89,15 +86,3 @@ class Slots(unittest.TestCase):
                 names.setdefault(slot, name)
                 missing.discard(slot)
         self.check(list(names.values()))
-
-
-def main():
-    suite = unittest.defaultTestLoader.loadTestsFromTestCase(Slots)
-    result = unittest.TextTestRunner(verbosity=2).run(suite)
-    failed, skipped = len(result.failures) + len(result.errors), len(result.skipped)
-    print(f"{result.testsRun - failed - skipped} passed, {failed} failed, {skipped} skipped")
-    return 1 if failed else 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())

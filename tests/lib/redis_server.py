@@ -1,36 +1,19 @@
-"""A private redis-server for tests: its own folder, a unix socket, gone when the test is."""
+"""A private Redis server with configurable options. Store-neutral tests use `stores` instead."""
 import os
 import shutil
-import signal
-import socket
 import subprocess
 import tempfile
 import time
 import unittest
 
+from cases import DIES_WITH_PARENT  # noqa: F401
 from resp import Client
 from server_choice import server_program
-
-# What is started must not outlive the test. Not by a function that runs in the child before exec:
-# where several threads start processes, that can stand still for ever.
-DIES_WITH_PARENT = ["setpriv", "--pdeathsig", "KILL"]
-
-
-def free_port(port=0):
-    """That one, or any: the system gives it to nobody else before our server has it. A connection
-    that was closed on that side keeps it for a minute, which a server that sets SO_REUSEADDR does
-    not mind. OSError if it is taken."""
-    with socket.socket() as listener, socket.socket() as client:
-        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        listener.bind(("127.0.0.1", port))
-        listener.listen()
-        client.connect(listener.getsockname())
-        listener.accept()[0].close()
-        return listener.getsockname()[1]
+from stores.base import Member, free_port
 
 
 def free_cluster_port():
-    """One whose cluster bus, 10000 above, is free as well."""
+    """Reserve a port together with its cluster bus port, which is 10000 higher."""
     while True:
         try:
             return free_port(free_port() - 10000)
@@ -39,7 +22,7 @@ def free_cluster_port():
 
 
 def make_certificates(folder):
-    """ca.crt, server.crt (localhost, 127.0.0.1) and client.crt with their keys, below folder."""
+    """Write ca.crt, server.crt (localhost, 127.0.0.1), client.crt and their keys to folder."""
     def openssl(*args):
         subprocess.run(["openssl", *args], check=True, cwd=folder, stdin=subprocess.DEVNULL,
                        stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
@@ -52,33 +35,32 @@ def make_certificates(folder):
                 "-out", f"{name}.crt")
 
 
-class RedisServer:
-    """with RedisServer(...) as server: server.client(), server.url, server.socket, server.port,
-    server.pid. Without a server program here the test is skipped.
+class RedisServer(Member):
+    """A Redis server, usable as a context manager. Skips the test if none is installed.
 
-    tcp: also listen on a free port of 127.0.0.1 (server.port).
-    tls: also listen with TLS on a free port (server.tls_port; files in server.folder).
-    cluster: cluster mode with all slots on this one server.
-    appendonly, maxmemory: as in redis.conf.  users: texts as after "user" in redis.conf.
-    more: further words of the command line.  env: variables added to the environment."""
+    unix, tcp, tls: listen on self.socket, self.port and self.tls_port. Certificates are in folder.
+    cluster: enable cluster mode and assign all slots to this server.
+    appendonly, maxmemory, users: as in redis.conf.
+    more, env: additional command-line arguments and environment variables.
+    folder: holds the data and the log; temporary by default. stop() removes it.
+    """
 
     def __init__(self, tcp=False, tls=False, cluster=False, appendonly=False, maxmemory=None,
-                 users=(), more=(), env=None, program=None):
+                 users=(), more=(), env=None, program=None, folder=None, unix=True):
         program = program or server_program()
         if program is None:
-            raise unittest.SkipTest("no redis-server and no valkey-server here")
-        self.folder = tempfile.mkdtemp(prefix="pawl-test-")
-        self.socket = os.path.join(self.folder, "s")
+            raise unittest.SkipTest("neither redis-server nor valkey-server is installed")
+        self.folder = str(folder or tempfile.mkdtemp(prefix="pawl-test-"))
+        self.socket = os.path.join(self.folder, "s") if unix else None
         self.port = free_cluster_port() if cluster else free_port() if tcp else None
         self.tls_port = free_port() if tls else None
         self.cluster = cluster
-        # Redis 7.2 and later end if the user's locale is not installed.
-        self.env = dict(os.environ, LC_ALL="C", **(env or {}))
-        self.process = None
         self.words = [program,
                       "--port", str(self.port or 0), "--bind", "127.0.0.1",
-                      "--unixsocket", self.socket, "--dir", self.folder, "--save", "",
+                      "--dir", self.folder, "--save", "",
                       "--appendonly", "yes" if appendonly else "no"]
+        if unix:
+            self.words += ["--unixsocket", self.socket]
         if maxmemory is not None:
             self.words += ["--maxmemory", str(maxmemory)]
         if tls:
@@ -92,41 +74,30 @@ class RedisServer:
         for user in users:
             self.words += ["--user", *user.split()]
         self.words += [str(word) for word in more]
+        super().__init__(self.words, self.path("log"), self.has_loaded, env)
 
     def path(self, name):
         return os.path.join(self.folder, name)
 
     @property
     def url(self):
-        return "redis+unix://" + self.socket
+        return f"redis+unix://{self.socket}" if self.socket else f"redis://127.0.0.1:{self.port}"
 
-    @property
-    def pid(self):
-        return self.process.pid
+    def has_loaded(self):
+        with self.client() as client:
+            if not os.path.exists(self.path("appendonlydir")):
+                return True
+            client.send("PING")
+            return "LOADING" not in str(client.read(raise_errors=False))
 
     def start(self):
-        with open(self.path("log"), "ab") as log:
-            self.process = subprocess.Popen(
-                DIES_WITH_PARENT + self.words, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-                env=self.env)
-        self.wait_ready()
+        self.argv = self.words  # tests may change the arguments between restarts
+        super().start()
         if self.cluster:
-            self.take_all_slots()
+            self.assign_all_slots()
         return self
 
-    def wait_ready(self):
-        end = time.monotonic() + 20
-        while True:
-            try:
-                self.client().close()
-                return
-            except OSError:
-                if self.process.poll() is not None or time.monotonic() > end:
-                    with open(self.path("log"), encoding="utf-8", errors="replace") as log:
-                        raise RuntimeError(f"redis-server did not start:\n{log.read()}") from None
-                time.sleep(0.01)
-
-    def take_all_slots(self):
+    def assign_all_slots(self):
         with self.client() as client:
             if b"cluster_slots_assigned:16384" not in client.command("CLUSTER", "INFO"):
                 client.command("CLUSTER", "ADDSLOTS", *range(16384))
@@ -137,20 +108,7 @@ class RedisServer:
                 time.sleep(0.02)
 
     def client(self, **kwargs):
-        return Client(self.socket, **kwargs)
-
-    def pause(self):
-        os.kill(self.pid, signal.SIGSTOP)
-
-    def resume(self):
-        os.kill(self.pid, signal.SIGCONT)
-
-    def kill(self):
-        """End it as by a crash; start() begins anew on the same folder."""
-        if self.process is not None and self.process.poll() is None:
-            self.process.kill()
-            self.process.wait()
-        self.process = None
+        return Client(self.socket or ("127.0.0.1", self.port), **kwargs)
 
     def stop(self):
         self.kill()

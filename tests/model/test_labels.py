@@ -7,7 +7,6 @@ other."""
 import glob
 import os
 import re
-import sys
 
 SOURCE = os.environ.get("PAWL_SOURCE") or os.path.realpath(os.path.join(__file__, "../../.."))
 STEP = r"[a-z_]+/[a-z-]+"
@@ -25,10 +24,9 @@ def labels(paths):
     return found
 
 
-def main():
+def test_models_and_code_have_the_same_labels():
     code = labels(path for ending in ("c", "lua")
                   for path in glob.glob(os.path.join(SOURCE, "src/**/*." + ending), recursive=True))
-    passed = failed = 0
     for path in sorted(glob.glob(os.path.join(SOURCE, "tests/model/*.pml"))):
         name = os.path.basename(path)[:-4]
         model = labels([path])
@@ -36,12 +34,4 @@ def main():
         lonely = [f"{place}: {label} is not on the other side" for label, place in
                   {**model, **ours}.items() if label not in model or label not in ours]
         lonely += [f"{path}: no labels"] if not model else []
-        print("\n".join(lonely + [f"{name}: {len(model)} labels"]))
-        passed += not lonely
-        failed += bool(lonely)
-    print(f"{passed} passed, {failed} failed, 0 skipped")
-    sys.exit(1 if failed else 0)
-
-
-if __name__ == "__main__":
-    main()
+        assert not lonely

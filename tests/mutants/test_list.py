@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 """Every planted bug still fits the sources."""
 import os
-import sys
+
+import pytest
 
 import mutants
 
@@ -19,20 +20,6 @@ def problem(mutant, source):
     return None
 
 
-def main():
-    source = os.environ["PAWL_SOURCE"]
-    everyone = mutants.read_all()
-    names = [mutant.name for mutant in everyone]
-    failed = 0
-    for mutant in everyone:
-        what = problem(mutant, source)
-        if names.count(mutant.name) > 1:
-            what = "there is another one of this name"
-        if what:
-            print(f"{mutant.name}: {what}", file=sys.stderr)
-            failed += 1
-    print(f"{len(everyone) - failed} passed, {failed} failed, 0 skipped")
-    return 1 if failed or not everyone else 0
-
-
-sys.exit(main())
+@pytest.mark.parametrize("mutant", mutants.read_all(), ids=lambda mutant: mutant.name)
+def test_mutant_applies(mutant):
+    assert problem(mutant, os.environ["PAWL_SOURCE"]) is None

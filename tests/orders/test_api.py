@@ -3,7 +3,7 @@
 import json
 import time
 
-import harness
+import orders_harness as harness
 
 
 class Submit(harness.Case):
@@ -247,7 +247,3 @@ class Others(harness.Case):
             self.assertEqual(json.loads(connection.getresponse().read())["orderId"], f"k{i}")
         connection.close()
         self.assertEqual(self.one.stock(), 80)
-
-
-if __name__ == "__main__":
-    harness.main()

@@ -11,7 +11,7 @@ import socket
 import struct
 import time
 
-import harness
+import orders_harness as harness
 
 COUNT = int(os.environ.get("PAWL_TEST_CLOSINGS", "3000"))
 
@@ -89,7 +89,3 @@ class Closings(harness.Case):
             s.settimeout(harness.PATIENCE)
             self.assertIn(b" 409 ", s.recv(4096)[:20])
             s.close()
-
-
-if __name__ == "__main__":
-    harness.main()

@@ -7,7 +7,7 @@ import socket
 import subprocess
 import sys
 
-import harness
+import orders_harness as harness
 
 # Words before a command that give it a terminal of its own.
 ON_TERMINAL = (sys.executable, "-c", """
@@ -297,7 +297,3 @@ class Metrics(harness.Case):
             text = docs.read()
         for name in names:
             self.assertIn("`" + name + "`", text)
-
-
-if __name__ == "__main__":
-    harness.main()

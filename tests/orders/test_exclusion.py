@@ -4,7 +4,7 @@ import os
 import shutil
 import subprocess
 
-import harness
+import orders_harness as harness
 
 
 class Exclusion(harness.Case):
@@ -107,7 +107,3 @@ class Exclusion(harness.Case):
                                        PAWL_ORDERS_LOG_LEVEL="error"),
                               capture_output=True, text=True, timeout=60, check=False)
         self.assertIn("VERIFIED", done.stdout, done.stderr)
-
-
-if __name__ == "__main__":
-    harness.main()

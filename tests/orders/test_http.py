@@ -7,7 +7,7 @@ import resource
 import socket
 import time
 
-import harness
+import orders_harness as harness
 
 BODY = b'{"orderId":"1","userId":"u"}'
 
@@ -446,7 +446,3 @@ class Limits(harness.Case):
                 return s.recv(100)
             except OSError:
                 return b""
-
-
-if __name__ == "__main__":
-    harness.main()

@@ -14,7 +14,7 @@ import subprocess
 import threading
 import time
 
-import harness
+import orders_harness as harness
 
 KILLED_ORDERS = int(os.environ.get("PAWL_TEST_KILLED_ORDERS", "60"))
 
@@ -354,7 +354,3 @@ class Death(Base):
             found = one.get("/api/order/" + order).json
             self.assertEqual((found["token"], found["instance"]),
                              (done[order]["token"], done[order]["instance"]))
-
-
-if __name__ == "__main__":
-    harness.main()

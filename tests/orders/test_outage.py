@@ -12,7 +12,7 @@ import sqlite3
 import subprocess
 import time
 
-import harness
+import orders_harness as harness
 
 
 class Repeated(harness.Case):
@@ -450,7 +450,3 @@ class Log(harness.Case):
         self.assertEqual(one.submit("read").status, 200)
         self.assertRegex(os.read(reader, 65536).decode(),
                          r"^\S+ us=\d+ WARN t1 \d+ log lines were dropped.*\n.* enter order=read ")
-
-
-if __name__ == "__main__":
-    harness.main()

@@ -6,7 +6,7 @@ import shutil
 import subprocess
 import unittest
 
-from harness import SOURCE, run, run_tests, started, temporary_folder, write
+from commands import SOURCE, run, started, temporary_folder, write
 
 DEV = os.path.join(SOURCE, "dev")
 
@@ -248,7 +248,3 @@ def test_every_package_line_is_understood():
         for line in packages:
             words = line.split("#")[0].split()
             assert len(words) in (0, 2) or (len(words) == 3 and words[2] == "optional"), line
-
-
-if __name__ == "__main__":
-    run_tests(globals())

@@ -3,7 +3,7 @@ import glob
 import hashlib
 import os
 
-from harness import BUILD, SOURCE, run, run_tests, run_tool, temporary_folder, write
+from commands import BUILD, SOURCE, run, run_tool, temporary_folder, write
 
 SCRIPT = """-- a comment of its own
 local a = "x\\\\y" -- kept: only whole lines go
@@ -100,7 +100,3 @@ def test_long_brackets_are_refused():
             out = run_tool("embed.py", os.path.join(folder, "out.c"), os.path.join(folder, "out.d"),
                            write(folder, "bad.lua", text), ok=False)
             assert "long brackets" in out, out
-
-
-if __name__ == "__main__":
-    run_tests(globals())

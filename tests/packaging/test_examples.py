@@ -1,7 +1,7 @@
 """Tests of the samples in examples/: they run against a real server and leave no lock behind."""
 import os
 
-from harness import BUILD, RedisServer, run, run_tests
+from commands import BUILD, RedisServer, run
 
 
 def sample(name):
@@ -33,7 +33,3 @@ def test_epoll_jobs_work_one_after_the_other():
         tokens = [int(line.split()[-1]) for line in lines]
         assert tokens == sorted(set(tokens)), lines
         assert keys_left(redis) == []
-
-
-if __name__ == "__main__":
-    run_tests(globals())

@@ -4,7 +4,7 @@ import json
 import os
 import shutil
 
-from harness import BUILD, run, run_tests, run_tool, temporary_folder, write
+from commands import BUILD, run, run_tool, temporary_folder, write
 
 SHARED = os.path.join(BUILD, "src", "libpawl.so")
 
@@ -56,7 +56,3 @@ def test_check_sees_a_soft_binary():
         out = run_tool("check_hardening.py", soft, ok=False)
         for problem in ("position independent", "RELRO", "lazily", "executable stack", "'lib'"):
             assert problem in out, out
-
-
-if __name__ == "__main__":
-    run_tests(globals())

@@ -3,7 +3,7 @@ import os
 import shutil
 import unittest
 
-from harness import BUILD, SOURCE, run, run_tests, temporary_folder, write
+from commands import BUILD, SOURCE, run, temporary_folder, write
 
 INCLUDE = os.path.join(SOURCE, "include")
 WARNINGS = ["-Wall", "-Wextra", "-Wpedantic", "-Wconversion", "-Wshadow", "-Wundef", "-Werror"]
@@ -70,7 +70,3 @@ def test_gxx_20():
 
 def test_clangxx_17():
     compile_with("clang++", "c++17", ".cc", True)
-
-
-if __name__ == "__main__":
-    run_tests(globals())

@@ -6,7 +6,7 @@ import shutil
 import subprocess
 import unittest
 
-from harness import BUILD, SOURCE, RedisServer, run, run_tests, temporary_folder, write
+from commands import BUILD, SOURCE, RedisServer, run, temporary_folder, write
 
 FOLDER = temporary_folder()
 DESTDIR = os.path.join(FOLDER.name, "dest")
@@ -192,7 +192,3 @@ def test_uninstalled_package_file_is_found():
     done = subprocess.run(["pkg-config", "--libs", "pawl"], check=True, capture_output=True,
                           text=True, env=dict(os.environ, PKG_CONFIG_PATH=folder))
     assert "-L" + os.path.join(BUILD, "src") in shlex.split(done.stdout), done.stdout
-
-
-if __name__ == "__main__":
-    run_tests(globals())

@@ -3,7 +3,7 @@ import os
 import shutil
 import unittest
 
-from harness import SOURCE, run_tests, run_tool, temporary_folder, tool, write
+from commands import SOURCE, run_tool, temporary_folder, tool, write
 
 FIRST = "/* what the file is */\n"
 
@@ -105,7 +105,3 @@ def test_format():
 
 def test_the_tools_are_there():
     assert os.access(tool("lint.sh"), os.R_OK)
-
-
-if __name__ == "__main__":
-    run_tests(globals())

@@ -8,8 +8,8 @@ import sqlite3
 import subprocess
 import unittest
 
-from harness import BUILD, SOURCE, await_true, fetch, free_ports, RedisServer, \
-    run_tests, started, temporary_folder, write
+from commands import BUILD, SOURCE, await_true, fetch, free_ports, RedisServer, \
+    started, temporary_folder, write
 
 ORDERS = os.path.join(BUILD, "bin", "pawl-orders")
 
@@ -92,7 +92,3 @@ def test_a_large_body_gets_its_answer_from_a_service():
     with two_services_behind_nginx() as (port, _, _):
         status, text = fetch(port, "/api/order/submit", {"orderId": "1" * 70000})
         assert status == 413 and "body_too_large" in text, (status, text)
-
-
-if __name__ == "__main__":
-    run_tests(globals())

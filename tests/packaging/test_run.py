@@ -7,7 +7,7 @@ import subprocess
 import unittest
 from unittest import mock
 
-from harness import BUILD, SOURCE, await_true, fetch, free_ports, run, run_tests, \
+from commands import BUILD, SOURCE, await_true, fetch, free_ports, run, \
     started, temporary_folder, write
 from server_choice import server_program
 
@@ -132,7 +132,3 @@ def test_stop_leaves_a_process_that_only_has_the_number():
             noted.write(f"orders-1 {stranger.pid} 1\nredis {stranger.pid} 1\n")
         assert "nothing is running" in run(DEV, "stop", env=environment(folder))
         assert alive(stranger.pid)
-
-
-if __name__ == "__main__":
-    run_tests(globals())

@@ -3,7 +3,7 @@ import itertools
 import os
 import re
 
-from harness import run_tests, run_tool, temporary_folder
+from commands import run_tool, temporary_folder
 
 DIGITS = "0123456789abcdefghijklmnopqrstuvwxyz"
 
@@ -58,7 +58,3 @@ def test_each_tag_is_the_first_of_its_slot():
             assert first[slot] == tag, (slot, tag)
         else:
             assert slot not in first, (slot, tag)
-
-
-if __name__ == "__main__":
-    run_tests(globals())

@@ -1,7 +1,7 @@
 """Tests of what the libraries define, and that the check sees a name that should not be there."""
 import os
 
-from harness import BUILD, SOURCE, run, run_tests, run_tool, temporary_folder, write
+from commands import BUILD, SOURCE, run, run_tool, temporary_folder, write
 
 HEADER = os.path.join(SOURCE, "include", "pawl.h")
 SHARED = os.path.join(BUILD, "src", "libpawl.so")
@@ -45,7 +45,3 @@ def test_check_sees_a_foreign_name_in_the_archive():
         bad = os.path.join(folder, "bad.a")
         run("ar", "rcs", bad, os.path.join(folder, "bad.o"))
         assert "helper" in run_tool("check_symbols.py", HEADER, SHARED, bad, ok=False)
-
-
-if __name__ == "__main__":
-    run_tests(globals())

@@ -853,15 +853,9 @@ class EveryScript(Case):
                                       "probe", "release", "renew", "set_if"})
 
 
-def main():
-    with SERVER:
-        suite = unittest.defaultTestLoader.loadTestsFromModule(sys.modules[__name__])
-        result = unittest.TextTestRunner(verbosity=1).run(suite)
-    bad = len(result.failures) + len(result.errors)
-    skipped = len(result.skipped)
-    print(f"{result.testsRun - bad - skipped} passed, {bad} failed, {skipped} skipped")
-    return 1 if bad else 0
+def setUpModule():
+    SERVER.start()
 
 
-if __name__ == "__main__":
-    sys.exit(main())
+def tearDownModule():
+    SERVER.stop()

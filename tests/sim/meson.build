@@ -1,7 +1,7 @@
 # The deterministic simulator: the real core, engine and Redis backend on a virtual clock. The
 # sub_*.c files and net.c define the symbols of src/net/loop.c, src/net/stream.c, the runner, the
 # callback thread, random bits and who.c; being linked before the archive, they take their place.
-lua_dep = dependency('lua5.1', 'lua-5.1', 'lua51')
+lua_dep = dependency('lua5.1', 'lua-5.1', 'lua51', required: false, disabler: true)
 crypto_dep = dependency('libcrypto')
 m_dep = cc.find_library('m', required: false)
 
@@ -17,12 +17,11 @@ sim = executable('sim', 'main.c', sim_world,
   link_with: fake_redis,
   dependencies: [libpawl_internal_dep, lua_dep])
 
-# 10,000 seeds, which take some five minutes; a slow machine stops earlier. ./dev sim runs more.
-test('sim', sim,
-  args: ['--seeds', '10000', '--seconds', '420'],
-  suite: 'sim',
-  protocol: 'exitcode',
-  env: test_env,
+# Each run stops at its seed count or its time limit, whichever comes first. ./dev sim runs more.
+test('sim', sim, args: ['--seeds', '300', '--seconds', '20'], suite: 'sim', timeout: 120)
+test('sim-long', sim,
+  args: ['--first', '301', '--seeds', '10000', '--seconds', '180'],
+  suite: ['sim', 'slow'],
   timeout: 600)
 
 # The in-memory Redis against a real one: a million commands, shorter in CI.
@@ -33,7 +32,7 @@ diff_redis = executable('diff_redis',
   dependencies: [libpawl_internal_dep, lua_dep, test_server_dep])
 test('fake_redis', diff_redis,
   args: ['1000000', '20'],
-  suite: 'sim',
+  suite: ['sim', 'slow'],
   protocol: 'exitcode',
   env: test_env,
   timeout: 120)

@@ -15,7 +15,7 @@ import types
 SOURCE = os.environ.get("PAWL_SOURCE") or os.path.dirname(
     os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 sys.path.append(os.path.join(SOURCE, "tests", "orders"))
-import harness  # noqa: E402
+import orders_harness as harness  # noqa: E402
 from redis_server import RedisServer  # noqa: E402
 from resp import ReplyError  # noqa: E402
 

@@ -8,7 +8,7 @@ import xml.dom.minidom
 SOURCE = os.environ.get("PAWL_SOURCE") or os.path.dirname(
     os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 sys.path.append(os.path.join(SOURCE, "tests", "orders"))
-import harness  # noqa: E402
+import orders_harness as harness  # noqa: E402
 import plot  # noqa: E402
 import verdict  # noqa: E402
 
@@ -81,6 +81,3 @@ class Plot(harness.unittest.TestCase):
         picture = xml.dom.minidom.parseString(plot.svg(record, "<title>"))
         self.assertEqual(len(picture.getElementsByTagName("polyline")), 3)
         self.assertEqual(len(plot.bars(record).splitlines()), 3)
-
-
-harness.main()

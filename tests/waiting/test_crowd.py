@@ -2,8 +2,8 @@
 """Very many waiters: on one lock, and on as many locks. PAWL_TEST_FULL=1 for the full size."""
 import time
 
-import harness
-from harness import FULL, SLOW
+import waiting_harness as harness
+from waiting_harness import FULL, SLOW
 
 
 class Crowd(harness.Case):
@@ -156,7 +156,3 @@ class Crowd(harness.Case):
                 if entry[3][0].upper() == b"EVALSHA"]
         self.report(f"{len(took)} scripts on a queue of 10,000, longest {max(took):.1f} ms")
         self.assert_in_time(max(took) / 1000, 0.05 * SLOW, before)
-
-
-if __name__ == "__main__":
-    harness.main()

@@ -2,8 +2,8 @@
 """Waiters that died, are stopped, or were granted and never came: what they cost the others."""
 import time
 
-import harness
-from harness import CLAIM_S, PERIOD_S, SLOW
+import waiting_harness as harness
+from waiting_harness import CLAIM_S, PERIOD_S, SLOW
 
 
 class Dead(harness.Case):
@@ -233,7 +233,3 @@ class Dead(harness.Case):
         self.assertGreater(n, 100 / SLOW)
         for i, actor in enumerate(actors):
             actor.wait("looped", f"l{i}")
-
-
-if __name__ == "__main__":
-    harness.main()

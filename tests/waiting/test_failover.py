@@ -3,8 +3,8 @@
 lives on, and so do connections to it."""
 import time
 
-import harness
-from harness import RedisServer, await_true
+import waiting_harness as harness
+from waiting_harness import RedisServer, await_true
 
 
 class Failover(harness.Case):
@@ -77,7 +77,3 @@ class Failover(harness.Case):
         self.assertEqual({event.result for actor in actors for event in actor.find("got")},
                          {"PAWL_OK"})
         self.assert_no_overlap()
-
-
-if __name__ == "__main__":
-    harness.main()

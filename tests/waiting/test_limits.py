@@ -4,8 +4,8 @@ import socket
 import threading
 import time
 
-import harness
-from harness import SLOW, Case
+import waiting_harness as harness
+from waiting_harness import SLOW, Case
 
 PROMISED_S = 0.02 * SLOW
 
@@ -360,7 +360,3 @@ class Outages(Case):
         self.addCleanup(monitor.close)
         monitor.command("MONITOR")
         return monitor
-
-
-if __name__ == "__main__":
-    harness.main()

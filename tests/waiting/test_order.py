@@ -2,8 +2,8 @@
 """First come, first served: across processes, against newcomers, whatever the names and limits."""
 import time
 
-import harness
-from harness import BARGING, CLAIM_S, PERIOD_S, SLOW
+import waiting_harness as harness
+from waiting_harness import BARGING, CLAIM_S, PERIOD_S, SLOW
 
 
 class Order(harness.Case):
@@ -263,7 +263,3 @@ class Cost(harness.Case):
         self.assertEqual(published, n)
         self.assertEqual([event.name for event in self.grants()],
                          ["h"] + [f"w{i}" for i in range(n)])
-
-
-if __name__ == "__main__":
-    harness.main()

@@ -3,9 +3,9 @@
 import threading
 import time
 
-import harness
+import waiting_harness as harness
 import redisson
-from harness import PERIOD_S, SLOW
+from waiting_harness import PERIOD_S, SLOW
 
 FLAG = "flags=2"
 
@@ -144,7 +144,3 @@ class Redisson(harness.Case):
         spans.sort()
         for (_, out), (got, _) in zip(spans, spans[1:]):
             self.assertLessEqual(out, got)
-
-
-if __name__ == "__main__":
-    harness.main()

@@ -3,8 +3,8 @@
 import threading
 import time
 
-import harness
-from harness import MESSAGE, PERIOD_S, SLOW
+import waiting_harness as harness
+from waiting_harness import MESSAGE, PERIOD_S, SLOW
 
 # One period of re-checks, and what a loaded machine takes for it.
 ONE_RECHECK = PERIOD_S + 0.25 * SLOW
@@ -370,7 +370,3 @@ class Rights(harness.Case):
         took = got.at - holder.wait("out", "h").at
         self.report(f"{took * 1000:.0f} ms")
         self.assert_in_time(took, ONE_RECHECK + 0.2)
-
-
-if __name__ == "__main__":
-    harness.main()

@@ -331,7 +331,3 @@ class Case(unittest.TestCase):
 
     def report(self, text):
         print(f"    {self.id().rpartition('.')[2]}: {text}", file=sys.stderr, flush=True)
-
-
-def main():
-    cases.run_cases(ACTOR)

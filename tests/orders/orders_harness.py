@@ -240,7 +240,3 @@ class Case(unittest.TestCase):
         self.assertEqual(answer.code, code, answer)
         self.assertTrue(answer.json["message"], answer)
         self.assertEqual(answer.json["status"], status, answer)
-
-
-def main():
-    cases.run_cases(PROGRAM)

@@ -12,7 +12,7 @@ import unittest
 
 sys.path.append(os.path.realpath(os.path.join(__file__, "../../lib")))
 
-from cases import BUILD, SOURCE, await_true, die_with_parent, run_tests  # noqa: E402,F401
+from cases import BUILD, SOURCE, await_true, die_with_parent  # noqa: E402,F401
 from redis_server import RedisServer  # noqa: E402,F401
 
 

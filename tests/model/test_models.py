@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Check the models with spin: run_model.py MODEL...
+"""Check the models with spin.
 
 The design as it is must hold, and each broken variant must be refuted. Prints states, depth and
 whether the search was exhaustive.
@@ -9,9 +9,10 @@ import os
 import re
 import shutil
 import subprocess
-import sys
 import tempfile
 import time
+
+import pytest
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 FULL = os.environ.get("PAWL_TEST_FULL") == "1"
@@ -95,15 +96,11 @@ def check(model, size, name, defines, holds):
     return good
 
 
-def main():
+@pytest.mark.slow
+@pytest.mark.parametrize("model, variant", [
+    pytest.param(model, variant, id="-".join([model, *variant[1]]))
+    for model, (_, variants) in MODELS.items() for variant in variants])
+def test_model(model, variant):
     if shutil.which("spin") is None:
-        print("spin is not installed: ./dev install")
-        sys.exit(77)
-    good = [check(model, MODELS[model][0], *variant)
-            for model in sys.argv[1:] or MODELS for variant in MODELS[model][1]]
-    print(f"{sum(good)} passed, {len(good) - sum(good)} failed, 0 skipped")
-    sys.exit(0 if all(good) else 1)
-
-
-if __name__ == "__main__":
-    main()
+        pytest.skip("spin is not installed; run ./dev install")
+    assert check(model, MODELS[model][0], *variant)

@@ -1,0 +1,73 @@
+"""pytest configuration for all suites. CONTRIBUTING.md explains how to run and select tests."""
+import fnmatch
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+import native
+import stores
+from cases import BUILD, SOURCE
+
+os.environ.update(PAWL_SOURCE=SOURCE, PAWL_BUILD=BUILD)
+
+
+@pytest.fixture(params=stores.names())
+def store(request):
+    """A running private store. The test runs once for each module in tests/lib/stores."""
+    with stores.create(request.param) as running:
+        yield running
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_cmdline_main(config):
+    """Restart pytest in a PID namespace, where the system allows one.
+
+    No test process can then outlive the run, and a bug in the way `pawl run` kills a process tree
+    cannot reach unrelated processes. The shell is PID 1 and reaps orphans.
+    """
+    if os.environ.get("PAWL_TEST_NO_UNSHARE"):
+        return
+    os.environ["PAWL_TEST_NO_UNSHARE"] = "1"
+    for user in ([], ["--map-current-user"]):
+        unshare = ["unshare", *user, "--fork", "--pid", "--mount-proc", "--kill-child"]
+        if subprocess.run([*unshare, "true"], capture_output=True, check=False).returncode == 0:
+            os.execvp("unshare", [*unshare, "sh", "-c", '"$@"; exit $?', "sh", sys.executable,
+                                  "-m", "pytest", *config.invocation_params.args])
+
+
+def pytest_collect_file(file_path, parent):
+    if file_path.suffix == ".c" and file_path.resolve() in native.meson_tests():
+        return native.Program.from_parent(parent, path=file_path)
+    return None
+
+
+def pytest_collectstart(collector):
+    """Let a test import the helper modules next to it. Helper names must be unique."""
+    if isinstance(collector, pytest.Module) and str(collector.path.parent) not in sys.path:
+        sys.path.insert(0, str(collector.path.parent))
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items):
+    lines = Path(SOURCE, "tests/slow.txt").read_text("utf-8").splitlines()
+    patterns = [f"tests/{line}*" for line in lines if line and not line.startswith("#")]
+    for item in items:
+        if any(fnmatch.fnmatchcase(item.nodeid, pattern) for pattern in patterns):
+            item.add_marker("slow")
+
+
+def pytest_unconfigure(config):
+    """End the output with the totals in a fixed format."""
+    reporter = config.pluginmanager.get_plugin("terminalreporter")
+    if reporter is None or hasattr(config, "workerinput") or config.option.collectonly:
+        return
+
+    def tests(*outcomes):
+        return {report.nodeid for name in outcomes for report in reporter.stats.get(name, [])}
+
+    failed = tests("failed", "error")
+    print(f"{len(tests('passed') - failed)} passed, {len(failed)} failed, "
+          f"{len(tests('skipped'))} skipped")

@@ -1,0 +1,185 @@
+"""Base classes: a Store is a group of server processes (Member) that clients reach by one URL."""
+import contextlib
+import os
+import shutil
+import signal
+import socket
+import subprocess
+import tempfile
+import time
+import unittest
+from pathlib import Path
+
+from cases import DIES_WITH_PARENT
+
+START_TIMEOUT_S = 60
+
+
+def free_port(port=0):
+    """Reserve a loopback port (any, by default). Raises OSError if it is in use.
+
+    The port is left in TIME_WAIT. For a minute the kernel does not assign it to anyone else, but a
+    server that sets SO_REUSEADDR can bind it.
+    """
+    with socket.socket() as listener, socket.socket() as client:
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        listener.bind(("127.0.0.1", port))
+        listener.listen()
+        client.connect(listener.getsockname())
+        listener.accept()[0].close()
+        return listener.getsockname()[1]
+
+
+def find_program(*names):
+    """Return the path of the first of these programs that is installed, or skip the test."""
+    for name in names:
+        if path := shutil.which(name, path=os.environ["PATH"] + ":/usr/sbin"):
+            return path
+    raise unittest.SkipTest(f"{' or '.join(names)} is not installed; run ./dev install")
+
+
+def process_tree(pid):
+    """Yield a process and then its descendants."""
+    yield pid
+    children = []
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+        for task in Path(f"/proc/{pid}/task").iterdir():
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+                children += (task / "children").read_text().split()
+    for child in children:
+        yield from process_tree(int(child))
+
+
+class Member:
+    """One server process. The kernel kills it when the thread that started it exits.
+
+    command: the program and its arguments. It must stay in the foreground.
+    log:     the file that receives its output.
+    ready:   returns true once the server accepts requests. OSError counts as "not yet".
+    env:     additional environment variables.
+    options: passed to subprocess.Popen, for example user= for a server that refuses root.
+    """
+
+    stop_signal = signal.SIGTERM
+
+    def __init__(self, command, log, ready, env=None, **options):
+        self.argv = [str(word) for word in command]
+        self.log = Path(log)
+        self.ready = ready
+        # Some servers, such as Redis 7.2, exit if the user's locale is not installed.
+        self.env = {**os.environ, "LC_ALL": "C", **(env or {})}
+        self.options = options
+        self.process = None
+
+    @property
+    def pid(self):
+        return self.process.pid
+
+    @property
+    def running(self):
+        return self.process is not None and self.process.poll() is None
+
+    def spawn(self):
+        with self.log.open("ab") as log:
+            self.process = subprocess.Popen(
+                DIES_WITH_PARENT + self.argv, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
+                env=self.env, start_new_session=True, **self.options)
+
+    def wait_ready(self):
+        deadline = time.monotonic() + START_TIMEOUT_S
+        while self.running and time.monotonic() < deadline:
+            with contextlib.suppress(OSError):
+                if self.ready():
+                    return
+            time.sleep(0.01)
+        raise RuntimeError(f"{self.argv[0]} did not start. End of {self.log}:\n"
+                           + self.log.read_text("utf-8", "replace")[-2000:])
+
+    def start(self):
+        """Start the server on its existing data and ports, and wait until it is ready."""
+        self.spawn()
+        self.wait_ready()
+        return self
+
+    def _signal_tree(self, number):
+        for pid in list(process_tree(self.pid)):
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, number)
+
+    def pause(self):
+        self._signal_tree(signal.SIGSTOP)
+
+    def resume(self):
+        self._signal_tree(signal.SIGCONT)
+
+    def kill(self):
+        """Simulate a crash."""
+        if self.running:
+            self._signal_tree(signal.SIGKILL)
+            self.process.wait()
+        self.process = None
+
+    def restart(self):
+        self.kill()
+        self.start()
+
+    def terminate(self, timeout_s=15):
+        """Shut the server down cleanly, or kill it after the timeout."""
+        if self.running:
+            self.resume()
+            self.process.send_signal(self.stop_signal)
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                self.process.wait(timeout_s)
+        self.kill()
+
+
+class Store:
+    """A private store, usable as a context manager.
+
+    folder:  holds data and logs, and is kept. The default is a temporary one that stop() removes.
+    url:     the URL for pawl clients. Set by start().
+    members: the server processes. Set by start().
+    """
+
+    def __init__(self, folder=None):
+        self.temporary = folder is None
+        self.folder = Path(folder or tempfile.mkdtemp(prefix="pawl-test-"))
+        self.url = None
+        self.members = []
+
+    def configure(self):
+        """Set self.url and self.members. self.folder may hold the data of an earlier run."""
+        raise NotImplementedError
+
+    def initialize(self):
+        """Finish the setup once all members are ready, for example by creating a database."""
+
+    def start(self):
+        try:
+            self.folder.mkdir(parents=True, exist_ok=True)
+            self.configure()
+            # A member of a quorum only becomes ready when its peers are running.
+            for member in self.members:
+                member.spawn()
+            for member in self.members:
+                member.wait_ready()
+            self.initialize()
+        except BaseException:
+            self.stop()
+            raise
+        return self
+
+    def stop(self):
+        for member in reversed(self.members):
+            if self.temporary:
+                member.kill()
+            else:
+                member.terminate()
+        if self.temporary:
+            shutil.rmtree(self.folder, ignore_errors=True)
+
+    def __enter__(self):
+        return self.start()
+
+    def __exit__(self, *_):
+        self.stop()
