@@ -7,6 +7,9 @@ import signal
 import struct
 import subprocess
 
+import pytest
+
+from cases import skip_unless_permitted
 from clitest import (BUILD, LOST, PAWL, Redis, alive, await_text, await_true, environment, folder,
                      supervisor_of, pids_in, read_file, start, started)
 
@@ -73,6 +76,7 @@ def test_bystanders_live_on_when_the_supervisor_is_killed_or_frozen():
             check()
 
 
+@pytest.mark.skipif("PAWL_CLI_NAMESPACE" not in os.environ, reason="needs a PID namespace")
 def test_only_itself_and_its_own_children_are_roots():
     with subprocess.Popen(["sleep", "300"]) as neighbour:
         for root in ("0", "1", "-1", "parent", "reaped", str(neighbour.pid)):
@@ -89,6 +93,7 @@ def without_proc(env):
 
 def test_numbers_of_another_namespace_are_not_used():
     """Without a /proc of its own, the numbers there are those of other processes."""
+    skip_unless_permitted("unshare", "--pid", "--fork", "--mount-proc", "true")
     done = subprocess.run(["unshare", "--pid", "--fork", "--kill-child", "sh", "-c",
                            '"$0" self; :', PROBE], env=without_proc(os.environ),
                           stdout=subprocess.PIPE, check=False)

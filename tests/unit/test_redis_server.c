@@ -453,6 +453,7 @@ static void a_program_without_descriptors_connects_again(void **state)
     open_as(&fx, ":geheim@");
     assert_int_equal(fx.state, 0);
     assert_int_equal(getrlimit(RLIMIT_NOFILE, &before), 0);
+    server_do(server, "PING"); /* connect while descriptors are still available */
     low = before;
     low.rlim_cur = 128;
     assert_int_equal(setrlimit(RLIMIT_NOFILE, &low), 0);
