@@ -1,4 +1,3 @@
-/* Growing delays with jitter, see backoff.h. Keeps no time. */
 #include "core/backoff.h"
 
 #include <assert.h>

@@ -1,4 +1,4 @@
-/* Growing delays with jitter between tries. Decides only; the caller keeps the time. */
+/* Exponential backoff with jitter. */
 #ifndef PAWLI_CORE_BACKOFF_H
 #define PAWLI_CORE_BACKOFF_H
 
@@ -13,8 +13,8 @@ struct pawli_backoff {
 
 void pawli_backoff_init(struct pawli_backoff *b, int64_t min_ms, int64_t max_ms, uint64_t seed);
 void pawli_backoff_reset(struct pawli_backoff *b);
-/* The next delay in ns: uniform in [1/2, 1] of the current step, which then grows by half. Never
- * below min/2, never above max. */
+/* Returns a delay chosen uniformly from [step/2, step], then multiplies the step by 1.5, up to
+ * max_ms. */
 int64_t pawli_backoff_next_ns(struct pawli_backoff *b);
 
 #endif

@@ -1,4 +1,3 @@
-/* Decisions of one hold, see hold.h. Touches no socket, clock or memory but its own. */
 #include "core/lease_fsm.h"
 
 #include <assert.h>
@@ -19,10 +18,10 @@ static const unsigned next_states[] = {
 };
 #undef TO
 
-static void move(struct pawli_lease_fsm *h, enum pawli_lease_fsm_state to)
+static void set_state(struct pawli_lease_fsm *fsm, enum pawli_lease_fsm_state to)
 {
-    assert((next_states[h->state] & (1u << to)) != 0);
-    h->state = to;
+    assert((next_states[fsm->state] & (1u << to)) != 0);
+    fsm->state = to;
 }
 
 static int64_t earlier(int64_t a, int64_t b)
@@ -35,322 +34,322 @@ static int64_t later(int64_t a, int64_t b)
     return a > b ? a : b;
 }
 
-static int64_t lease_ns(const struct pawli_lease_fsm *h)
+static int64_t lease_ns(const struct pawli_lease_fsm *fsm)
 {
-    return h->lease_ms * PAWLI_NS_PER_MS;
+    return fsm->lease_ms * PAWLI_NS_PER_MS;
 }
 
-static int64_t grace_ns(const struct pawli_lease_fsm *h)
+static int64_t grace_ns(const struct pawli_lease_fsm *fsm)
 {
-    return pawli_grace_ns(h->grace_ms, h->lease_ms);
+    return pawli_grace_ns(fsm->grace_ms, fsm->lease_ms);
 }
 
-static int64_t max_hold_over_ns(const struct pawli_lease_fsm *h)
+static int64_t grace_end_ns(const struct pawli_lease_fsm *fsm)
 {
-    return pawli_add_ns(h->max_end_ns, grace_ns(h));
+    return pawli_add_ns(fsm->max_end_ns, grace_ns(fsm));
 }
 
-static int64_t valid_until(const struct pawli_lease_fsm *h, int64_t sent_ns, int64_t ttl_ms)
+static int64_t valid_until(const struct pawli_lease_fsm *fsm, int64_t sent_ns, int64_t ttl_ms)
 {
-    int64_t until_ns = pawli_valid_until_ns(sent_ns, h->lease_ms, ttl_ms);
+    int64_t until_ns = pawli_valid_until_ns(sent_ns, fsm->lease_ms, ttl_ms);
 
-    return earlier(until_ns, max_hold_over_ns(h));
+    return earlier(until_ns, grace_end_ns(fsm));
 }
 
-/* A third of the lease, less up to a tenth of that, so that holds of one start drift apart. */
-static int64_t interval_ns(struct pawli_lease_fsm *h)
+/* A third of the lease, minus up to 10 % jitter to spread out locks acquired together. */
+static int64_t interval_ns(struct pawli_lease_fsm *fsm)
 {
-    int64_t third_ns = lease_ns(h) / 3;
+    int64_t third_ns = lease_ns(fsm) / 3;
 
-    return third_ns - (int64_t)pawli_jitter(&h->backoff.seed, (uint64_t)(third_ns / 10) + 1);
+    return third_ns - (int64_t)pawli_jitter(&fsm->backoff.seed, (uint64_t)(third_ns / 10) + 1);
 }
 
-/* After a grant with @ttl_ms left, which is less than the lease if the answer to an earlier
- * attempt was lost: two thirds of the lease before the end, as always, but not before the grant. */
-static void schedule(struct pawli_lease_fsm *h, int64_t ttl_ms)
+/* Renews when about two thirds of the lease remain. @ttl_ms is less than the lease if an earlier
+ * attempt was granted and its reply was lost. */
+static void schedule_renewal(struct pawli_lease_fsm *fsm, int64_t ttl_ms)
 {
-    int64_t left_ms = earlier(ttl_ms, h->lease_ms);
-    int64_t early_ns = left_ms * PAWLI_NS_PER_MS - lease_ns(h) / 3 * 2;
+    int64_t left_ms = earlier(ttl_ms, fsm->lease_ms);
+    int64_t early_ns = left_ms * PAWLI_NS_PER_MS - lease_ns(fsm) / 3 * 2;
 
-    h->renew_at_ns = PAWLI_NEVER;
-    if (h->renew_on)
-        h->renew_at_ns = h->last_renewed_ns + earlier(interval_ns(h), later(early_ns, 0));
+    fsm->renew_at_ns = PAWLI_NEVER;
+    if (fsm->renew_on)
+        fsm->renew_at_ns = fsm->last_renewed_ns + earlier(interval_ns(fsm), later(early_ns, 0));
 }
 
-void pawli_lease_fsm_init(struct pawli_lease_fsm *h, int64_t base_ns, int64_t ttl_ms,
+void pawli_lease_fsm_init(struct pawli_lease_fsm *fsm, int64_t base_ns, int64_t ttl_ms,
                           int64_t lease_ms, int64_t max_hold_ms, int64_t grace_ms, bool renew,
                           const struct pawli_backoff *backoff)
 {
-    memset(h, 0, sizeof *h);
-    h->lease_ms = lease_ms;
-    /* A re-entry with a longer lease must not make the grace longer, and the end later. */
-    h->grace_ms = pawli_grace_ns(grace_ms, lease_ms) / PAWLI_NS_PER_MS;
-    h->max_end_ns = PAWLI_NEVER;
+    memset(fsm, 0, sizeof *fsm);
+    fsm->lease_ms = lease_ms;
+    /* Fix the grace period now, so that reentry with a longer lease cannot extend it. */
+    fsm->grace_ms = pawli_grace_ns(grace_ms, lease_ms) / PAWLI_NS_PER_MS;
+    fsm->max_end_ns = PAWLI_NEVER;
     if (max_hold_ms != PAWL_UNLIMITED)
-        h->max_end_ns = pawli_add_ns(base_ns, max_hold_ms * PAWLI_NS_PER_MS);
-    h->renew_on = renew;
-    h->backoff = *backoff;
-    h->last_renewed_ns = base_ns;
-    h->valid_until_ns = valid_until(h, base_ns, ttl_ms);
-    schedule(h, ttl_ms);
+        fsm->max_end_ns = pawli_add_ns(base_ns, max_hold_ms * PAWLI_NS_PER_MS);
+    fsm->renew_on = renew;
+    fsm->backoff = *backoff;
+    fsm->last_renewed_ns = base_ns;
+    fsm->valid_until_ns = valid_until(fsm, base_ns, ttl_ms);
+    schedule_renewal(fsm, ttl_ms);
 }
 
-void pawli_lease_fsm_set_provisional(struct pawli_lease_fsm *h, int64_t now_ns)
+void pawli_lease_fsm_set_provisional(struct pawli_lease_fsm *fsm, int64_t now_ns)
 {
-    int64_t half_ns = later(h->valid_until_ns - now_ns, 0) / 2;
+    int64_t half_ns = later(fsm->valid_until_ns - now_ns, 0) / 2;
 
-    h->unconfirmed = true;
-    h->renew_at_ns = now_ns + earlier(PAWLI_CONFIRM_NS, half_ns);
+    fsm->provisional = true;
+    fsm->renew_at_ns = now_ns + earlier(PAWLI_CONFIRM_NS, half_ns);
 }
 
-/* Is the store to be asked at all? */
-static bool asks(const struct pawli_lease_fsm *h)
+static bool needs_renewal(const struct pawli_lease_fsm *fsm)
 {
-    return h->renew_on || h->unconfirmed;
+    return fsm->renew_on || fsm->provisional;
 }
 
-/* ---- what happened ---- */
+/* ---- Event handlers ---- */
 
-static void lose(struct pawli_lease_fsm *h, int reason, struct pawli_lease_fsm_effects *fx)
+static void mark_lost(struct pawli_lease_fsm *fsm, int reason, struct pawli_lease_fsm_effects *fx)
 {
-    /* What ends by the maximum has been expiring before, though perhaps for no time at all. */
-    if (h->state == PAWLI_LEASE_HELD && reason == PAWL_LOST_MAX_HOLD)
+    /* EXPIRING always precedes LOST_MAX_HOLD, even with a zero grace period. */
+    if (fsm->state == PAWLI_LEASE_HELD && reason == PAWL_LOST_MAX_HOLD)
         fx->notify_expiring = true;
-    move(h, PAWLI_LEASE_ENDED);
+    set_state(fsm, PAWLI_LEASE_ENDED);
     fx->notify_lost = true;
     fx->result = reason;
     fx->release_all = reason != PAWL_LOST_TAKEN && reason != PAWL_LOST_REVOKED;
 }
 
-/* The store confirmed the hold. */
-static void succeeded(struct pawli_lease_fsm *h, int64_t sent_ns)
+static void record_success(struct pawli_lease_fsm *fsm, int64_t sent_ns)
 {
-    h->last_renewed_ns = later(h->last_renewed_ns, sent_ns);
-    h->last_failure = 0;
-    h->gone_ns = 0;
-    pawli_backoff_reset(&h->backoff);
+    fsm->last_renewed_ns = later(fsm->last_renewed_ns, sent_ns);
+    fsm->last_failure = 0;
+    fsm->gone_ns = 0;
+    pawli_backoff_reset(&fsm->backoff);
 }
 
 /* model: watchdog/renewed */
-static void renewed(struct pawli_lease_fsm *h, const struct pawli_lease_fsm_event *ev)
+static void on_renewed(struct pawli_lease_fsm *fsm, const struct pawli_lease_fsm_event *ev)
 {
     int64_t until_ns;
 
-    h->renewing = false;
-    h->again = false;
-    h->unconfirmed = false;
-    until_ns = valid_until(h, ev->sent_ns, ev->ttl_ms);
-    h->valid_until_ns = ev->exact ? until_ns : later(h->valid_until_ns, until_ns);
-    succeeded(h, ev->sent_ns);
-    /* Not sooner if the time left is short: the latest end cuts it, and a renewal is no help. */
-    schedule(h, h->lease_ms);
-    if (h->confirm && h->renew_on)
-        h->renew_at_ns = ev->now_ns;
-    h->confirm = false;
+    fsm->renewing = false;
+    fsm->retry_now = false;
+    fsm->provisional = false;
+    until_ns = valid_until(fsm, ev->sent_ns, ev->ttl_ms);
+    fsm->valid_until_ns = ev->exact ? until_ns : later(fsm->valid_until_ns, until_ns);
+    record_success(fsm, ev->sent_ns);
+    /* Ignore a short TTL here: the maximum hold caps it, so renewing sooner cannot help. */
+    schedule_renewal(fsm, fsm->lease_ms);
+    if (fsm->revalidate && fsm->renew_on)
+        fsm->renew_at_ns = ev->now_ns;
+    fsm->revalidate = false;
 }
 
 /* model: watchdog/failed */
-static void failed(struct pawli_lease_fsm *h, const struct pawli_lease_fsm_event *ev)
+static void on_renewal_failed(struct pawli_lease_fsm *fsm, const struct pawli_lease_fsm_event *ev)
 {
-    int64_t delay_ns = earlier(pawli_backoff_next_ns(&h->backoff), lease_ns(h) / 6);
+    int64_t delay_ns = earlier(pawli_backoff_next_ns(&fsm->backoff), lease_ns(fsm) / 6);
 
-    h->renewing = false;
-    h->last_failure = ev->code;
-    if (asks(h))
-        h->renew_at_ns = pawli_add_ns(ev->now_ns, h->again || h->confirm ? 0 : delay_ns);
-    h->again = false;
-    h->confirm = false;
+    fsm->renewing = false;
+    fsm->last_failure = ev->code;
+    if (needs_renewal(fsm))
+        fsm->renew_at_ns =
+            pawli_add_ns(ev->now_ns, fsm->retry_now || fsm->revalidate ? 0 : delay_ns);
+    fsm->retry_now = false;
+    fsm->revalidate = false;
 }
 
-static void store_up(struct pawli_lease_fsm *h, int64_t now_ns)
+static void on_store_up(struct pawli_lease_fsm *fsm, int64_t now_ns)
 {
-    pawli_backoff_reset(&h->backoff);
-    if (h->renewing)
-        h->again = true;
-    else if (h->last_failure != 0 && asks(h))
-        h->renew_at_ns = now_ns;
+    pawli_backoff_reset(&fsm->backoff);
+    if (fsm->renewing)
+        fsm->retry_now = true;
+    else if (fsm->last_failure != 0 && needs_renewal(fsm))
+        fsm->renew_at_ns = now_ns;
 }
 
-static void doubted(struct pawli_lease_fsm *h, const struct pawli_lease_fsm_event *ev)
+static void on_revalidate(struct pawli_lease_fsm *fsm, const struct pawli_lease_fsm_event *ev)
 {
-    if (h->renewing)
-        h->confirm = true;
-    else if (asks(h))
-        h->renew_at_ns = ev->now_ns;
-    if (ev->gone_ms > 0 && (!asks(h) || h->state == PAWLI_LEASE_EXPIRING)) {
-        /* Nothing will confirm it. No lease is longer, and any number may have come. */
+    if (fsm->renewing)
+        fsm->revalidate = true;
+    else if (needs_renewal(fsm))
+        fsm->renew_at_ns = ev->now_ns;
+    if (ev->gone_ms > 0 && (!needs_renewal(fsm) || fsm->state == PAWLI_LEASE_EXPIRING)) {
+        /* No renewal will correct the deadline, so shorten it. The clamp prevents overflow. */
         int64_t gone_ns = earlier(ev->gone_ms, PAWL_LEASE_MAX_MS) * PAWLI_NS_PER_MS;
 
-        h->valid_until_ns -= gone_ns;
-        h->gone_ns += gone_ns;
+        fsm->valid_until_ns -= gone_ns;
+        fsm->gone_ns += gone_ns;
     }
 }
 
-static void changed(struct pawli_lease_fsm *h, const struct pawli_lease_fsm_event *ev)
+static void on_changed(struct pawli_lease_fsm *fsm, const struct pawli_lease_fsm_event *ev)
 {
-    bool was_on = h->renew_on;
+    bool was_on = fsm->renew_on;
 
     assert(ev->lease_ms > 0);
-    h->lease_ms = ev->lease_ms;
-    h->renew_on = ev->renew;
-    if (ev->sent_ns > 0) { /* a re-entry or an extend: the store answered */
-        int64_t until_ns = valid_until(h, ev->sent_ns, ev->ttl_ms);
+    fsm->lease_ms = ev->lease_ms;
+    fsm->renew_on = ev->renew;
+    if (ev->sent_ns > 0) { /* reply to a reentry or an extend */
+        int64_t until_ns = valid_until(fsm, ev->sent_ns, ev->ttl_ms);
 
-        h->valid_until_ns = ev->exact ? until_ns : later(h->valid_until_ns, until_ns);
-        succeeded(h, ev->sent_ns);
-        schedule(h, ev->ttl_ms);
-        /* A re-entry or an extend sets the lease, as a renewal does; but a re-entry only its own,
-         * which may be shorter: then the claim is still to be confirmed. */
-        h->unconfirmed = h->unconfirmed && ev->ttl_ms < h->lease_ms;
-        if (h->unconfirmed)
-            h->renew_at_ns = ev->now_ns;
-    } else if (h->unconfirmed) {
-        /* The confirm that is due stays due. */
-    } else if (!h->renew_on) {
-        h->renew_at_ns = PAWLI_NEVER;
+        fsm->valid_until_ns = ev->exact ? until_ns : later(fsm->valid_until_ns, until_ns);
+        record_success(fsm, ev->sent_ns);
+        schedule_renewal(fsm, ev->ttl_ms);
+        /* This confirms a provisional grant only if it set the full lease. A reentry may have
+         * requested a shorter one. */
+        fsm->provisional = fsm->provisional && ev->ttl_ms < fsm->lease_ms;
+        if (fsm->provisional)
+            fsm->renew_at_ns = ev->now_ns;
+    } else if (fsm->provisional) {
+        /* Keep the scheduled confirmation. */
+    } else if (!fsm->renew_on) {
+        fsm->renew_at_ns = PAWLI_NEVER;
     } else {
-        /* A partial release: by its own lease what remains may be due sooner, never later. */
-        int64_t due_ns = h->last_renewed_ns + interval_ns(h);
+        /* Partial release: the remaining lease may bring the renewal forward, but never delays
+         * it. */
+        int64_t due_ns = fsm->last_renewed_ns + interval_ns(fsm);
 
-        h->renew_at_ns = was_on ? earlier(h->renew_at_ns, due_ns) : due_ns;
+        fsm->renew_at_ns = was_on ? earlier(fsm->renew_at_ns, due_ns) : due_ns;
     }
 }
 
-/* ---- what follows ---- */
+/* ---- Deadlines ---- */
 
-/* Since when, or from when on, the renewals are in trouble. */
-static int64_t trouble_ns(const struct pawli_lease_fsm *h, int64_t now_ns)
+/* Returns the time from which renewal counts as failing. */
+static int64_t failing_from_ns(const struct pawli_lease_fsm *fsm, int64_t now_ns)
 {
-    if (h->last_failure != 0)
+    if (fsm->last_failure != 0)
         return now_ns;
-    return h->renewing ? h->asked_ns + lease_ns(h) / 6 : PAWLI_NEVER;
+    return fsm->renewing ? fsm->asked_ns + lease_ns(fsm) / 6 : PAWLI_NEVER;
 }
 
-static int64_t at_risk_ns(const struct pawli_lease_fsm *h, int64_t now_ns)
+static int64_t at_risk_ns(const struct pawli_lease_fsm *fsm, int64_t now_ns)
 {
-    return later(h->valid_until_ns - grace_ns(h), trouble_ns(h, now_ns));
+    return later(fsm->valid_until_ns - grace_ns(fsm), failing_from_ns(fsm, now_ns));
 }
 
-static void look_at_risk(struct pawli_lease_fsm *h, int64_t now_ns, bool success,
-                         struct pawli_lease_fsm_effects *fx)
+static void update_at_risk(struct pawli_lease_fsm *fsm, int64_t now_ns, bool success,
+                           struct pawli_lease_fsm_effects *fx)
 {
-    bool risk = now_ns >= at_risk_ns(h, now_ns);
+    bool risk = now_ns >= at_risk_ns(fsm, now_ns);
 
-    if (!h->at_risk && risk) {
-        h->at_risk = true;
+    if (!fsm->at_risk && risk) {
+        fsm->at_risk = true;
         fx->notify_at_risk = true;
-        fx->result = h->last_failure != 0 ? h->last_failure : PAWL_EINDETERMINATE;
-    } else if (h->at_risk && success && !risk) {
-        h->at_risk = false;
+        fx->result = fsm->last_failure != 0 ? fsm->last_failure : PAWL_EINDETERMINATE;
+    } else if (fsm->at_risk && success && !risk) {
+        fsm->at_risk = false;
         fx->notify_recovered = true;
     }
 }
 
-/* Why valid_until passed. A lease that grew since the grant has a larger margin than the store was
- * told to leave behind the maximum hold: then that is what ended it, a little early. */
-static int reason_at_end(const struct pawli_lease_fsm *h)
+/* If the lease grew after the grant, its larger drift margin can end the lock just before the
+ * maximum hold. That is still reported as LOST_MAX_HOLD. */
+static int expiry_reason(const struct pawli_lease_fsm *fsm)
 {
-    if (h->last_failure != 0 || h->renewing)
+    if (fsm->last_failure != 0 || fsm->renewing)
         return PAWL_LOST_UNREACHABLE;
-    if (h->renew_on &&
-        pawli_add_ns(h->valid_until_ns, pawli_margin_ns(h->lease_ms)) >= h->max_end_ns)
+    if (fsm->renew_on &&
+        pawli_add_ns(fsm->valid_until_ns, pawli_margin_ns(fsm->lease_ms)) >= fsm->max_end_ns)
         return PAWL_LOST_MAX_HOLD;
     return PAWL_LOST_EXPIRED;
 }
 
-static void look_held(struct pawli_lease_fsm *h, int64_t now_ns, bool success,
-                      struct pawli_lease_fsm_effects *fx)
+static void check_held_deadlines(struct pawli_lease_fsm *fsm, int64_t now_ns, bool success,
+                                 struct pawli_lease_fsm_effects *fx)
 {
-    /* Without a grace valid_until is cut to the very end: that is the maximum, no expiry. */
-    if (now_ns >= h->max_end_ns && h->max_end_ns <= h->valid_until_ns) {
-        move(h, PAWLI_LEASE_EXPIRING);
+    /* Check this first: with a zero grace period, both deadlines are equal. */
+    if (now_ns >= fsm->max_end_ns && fsm->max_end_ns <= fsm->valid_until_ns) {
+        set_state(fsm, PAWLI_LEASE_EXPIRING);
         fx->notify_expiring = true;
         return;
     }
-    if (now_ns >= h->valid_until_ns) {
-        lose(h, reason_at_end(h), fx);
+    if (now_ns >= fsm->valid_until_ns) {
+        mark_lost(fsm, expiry_reason(fsm), fx);
         return;
     }
-    if (!h->renewing && now_ns >= h->renew_at_ns) { /* model: watchdog/renew */
-        h->renewing = true;
-        h->asked_ns = now_ns;
+    if (!fsm->renewing && now_ns >= fsm->renew_at_ns) { /* model: watchdog/renew */
+        fsm->renewing = true;
+        fsm->asked_ns = now_ns;
         fx->renew = true;
     }
-    look_at_risk(h, now_ns, success, fx);
+    update_at_risk(fsm, now_ns, success, fx);
 }
 
-static void look(struct pawli_lease_fsm *h, int64_t now_ns, bool success,
-                 struct pawli_lease_fsm_effects *fx)
+static void check_deadlines(struct pawli_lease_fsm *fsm, int64_t now_ns, bool success,
+                            struct pawli_lease_fsm_effects *fx)
 {
-    if (h->state == PAWLI_LEASE_HELD)
-        look_held(h, now_ns, success, fx);
-    if (h->state == PAWLI_LEASE_EXPIRING &&
-        now_ns >= earlier(max_hold_over_ns(h), h->valid_until_ns))
-        lose(h, PAWL_LOST_MAX_HOLD, fx);
+    if (fsm->state == PAWLI_LEASE_HELD)
+        check_held_deadlines(fsm, now_ns, success, fx);
+    if (fsm->state == PAWLI_LEASE_EXPIRING &&
+        now_ns >= earlier(grace_end_ns(fsm), fsm->valid_until_ns))
+        mark_lost(fsm, PAWL_LOST_MAX_HOLD, fx);
 }
 
-static int64_t wake_at(const struct pawli_lease_fsm *h, int64_t now_ns)
+static int64_t next_wakeup_ns(const struct pawli_lease_fsm *fsm, int64_t now_ns)
 {
-    int64_t wake_ns = h->valid_until_ns;
+    int64_t wake_ns = fsm->valid_until_ns;
 
-    if (h->state == PAWLI_LEASE_EXPIRING)
-        return earlier(wake_ns, max_hold_over_ns(h));
-    if (h->state != PAWLI_LEASE_HELD)
+    if (fsm->state == PAWLI_LEASE_EXPIRING)
+        return earlier(wake_ns, grace_end_ns(fsm));
+    if (fsm->state != PAWLI_LEASE_HELD)
         return PAWLI_NEVER;
-    wake_ns = earlier(wake_ns, h->max_end_ns);
-    if (!h->renewing)
-        wake_ns = earlier(wake_ns, h->renew_at_ns);
-    if (!h->at_risk)
-        wake_ns = earlier(wake_ns, at_risk_ns(h, now_ns));
+    wake_ns = earlier(wake_ns, fsm->max_end_ns);
+    if (!fsm->renewing)
+        wake_ns = earlier(wake_ns, fsm->renew_at_ns);
+    if (!fsm->at_risk)
+        wake_ns = earlier(wake_ns, at_risk_ns(fsm, now_ns));
     return wake_ns;
 }
 
-static void take(struct pawli_lease_fsm *h, const struct pawli_lease_fsm_event *ev,
-                 struct pawli_lease_fsm_effects *fx)
+static void apply_event(struct pawli_lease_fsm *fsm, const struct pawli_lease_fsm_event *ev,
+                        struct pawli_lease_fsm_effects *fx)
 {
     switch (ev->kind) {
     case PAWLI_LEASE_TICK:
         break;
     case PAWLI_LEASE_RENEWED:
-        renewed(h, ev);
+        on_renewed(fsm, ev);
         break;
     case PAWLI_LEASE_FAILED:
-        failed(h, ev);
+        on_renewal_failed(fsm, ev);
         break;
     case PAWLI_LEASE_REFUSED: /* model: watchdog/refused */
     case PAWLI_LEASE_LOST:
-        lose(h, ev->code, fx);
+        mark_lost(fsm, ev->code, fx);
         break;
     case PAWLI_LEASE_UP:
-        store_up(h, ev->now_ns);
+        on_store_up(fsm, ev->now_ns);
         break;
     case PAWLI_LEASE_REVALIDATE:
-        doubted(h, ev);
+        on_revalidate(fsm, ev);
         break;
     case PAWLI_LEASE_CHANGED:
-        changed(h, ev);
+        on_changed(fsm, ev);
         break;
     case PAWLI_LEASE_RELEASE: /* model: watchdog/release */
-        move(h, PAWLI_LEASE_RELEASING);
+        set_state(fsm, PAWLI_LEASE_RELEASING);
         break;
     }
 }
 
-void pawli_lease_fsm_step(struct pawli_lease_fsm *h, const struct pawli_lease_fsm_event *ev,
-                          struct pawli_lease_fsm_effects *ret_do)
+void pawli_lease_fsm_step(struct pawli_lease_fsm *fsm, const struct pawli_lease_fsm_event *ev,
+                          struct pawli_lease_fsm_effects *ret_effects)
 {
     struct pawli_lease_fsm_effects fx = { .wake_ns = PAWLI_NEVER };
     bool success =
         ev->kind == PAWLI_LEASE_RENEWED || (ev->kind == PAWLI_LEASE_CHANGED && ev->sent_ns > 0);
 
-    if (h->state == PAWLI_LEASE_RELEASING) {
-        /* Nothing is told and nothing asked any more; the release has deadlines of its own. */
-        if (ev->now_ns >= h->valid_until_ns)
-            move(h, PAWLI_LEASE_ENDED);
-    } else if (h->state != PAWLI_LEASE_ENDED) {
-        take(h, ev, &fx);
-        look(h, ev->now_ns, success, &fx);
+    if (fsm->state == PAWLI_LEASE_RELEASING) {
+        /* No more renewals or notifications. The release has its own timeout. */
+        if (ev->now_ns >= fsm->valid_until_ns)
+            set_state(fsm, PAWLI_LEASE_ENDED);
+    } else if (fsm->state != PAWLI_LEASE_ENDED) {
+        apply_event(fsm, ev, &fx);
+        check_deadlines(fsm, ev->now_ns, success, &fx);
     }
-    fx.wake_ns = wake_at(h, ev->now_ns);
-    *ret_do = fx;
+    fx.wake_ns = next_wakeup_ns(fsm, ev->now_ns);
+    *ret_effects = fx;
 }

@@ -1,4 +1,3 @@
-/* Ranges of the options, see limits.h. Looks at numbers and texts, never at what they mean. */
 #include "core/options.h"
 
 #include <stdio.h>
@@ -7,7 +6,7 @@
 #define SECOND_MS INT64_C(1000)
 #define MINUTE_MS (60 * SECOND_MS)
 
-/* The structs as they were first released, without the padding behind the last member. */
+/* Struct sizes in the first release, without trailing padding. */
 #define END_OF(type, member) (offsetof(type, member) + sizeof(((type *)0)->member))
 #define CLIENT_FIRST_SIZE END_OF(struct pawl_client_options, grace_ms)
 #define LOCK_FIRST_SIZE END_OF(struct pawl_lock_options, on_event_arg)
@@ -16,11 +15,11 @@ struct range {
     const char *name;
     int64_t min_ms;
     int64_t max_ms;
-    const char *special; /* what PAWL_FOREVER and PAWL_UNLIMITED mean; NULL: not allowed */
+    const char *special; /* meaning of -1, or NULL if it is not allowed */
 };
 
 static const struct range lease_range = { "lease_ms", PAWL_LEASE_MIN_MS, PAWL_LEASE_MAX_MS, NULL };
-static const struct range wait_range = { "wait_ms", 0, PAWL_WAIT_MAX_MS, "for ever" };
+static const struct range wait_range = { "wait_ms", 0, PAWL_WAIT_MAX_MS, "forever" };
 static const struct range grace_range = { "grace_ms", 0, MINUTE_MS, NULL };
 
 static int range_check(const struct range *range, int64_t value, char *detail, size_t detail_len)
@@ -46,7 +45,7 @@ int pawli_lease_ms_validate(int64_t lease_ms, char *detail, size_t detail_len)
     return range_check(&lease_range, lease_ms, detail, detail_len);
 }
 
-/* What a client and a lock have in common. */
+/* Validates the durations shared by client and lock options. */
 static int hold_check(int64_t lease_ms, int64_t wait_ms, int64_t max_hold_ms, int64_t grace_ms,
                       char *detail, size_t detail_len)
 {
@@ -86,11 +85,12 @@ static int flags_check(unsigned flags, unsigned known, char *detail, size_t deta
 {
     if ((flags & ~known) == 0)
         return 0;
-    (void)snprintf(detail, detail_len, "flags=0x%x: 0x%x is no known flag", flags, flags & ~known);
+    (void)snprintf(detail, detail_len, "flags=0x%x: 0x%x is not a known flag", flags,
+                   flags & ~known);
     return PAWL_EINVAL;
 }
 
-/* CLIENT SETNAME refuses blanks too. */
+/* CLIENT SETNAME rejects spaces. */
 static int name_check(const char *name, char *detail, size_t detail_len)
 {
     size_t len = strlen(name);
@@ -102,7 +102,7 @@ static int name_check(const char *name, char *detail, size_t detail_len)
     for (size_t i = 0; i < len; i++) {
         if (name[i] <= 0x20 || name[i] > 0x7e) {
             (void)snprintf(detail, detail_len,
-                           "name: must be printable ASCII without blanks (byte %zu)", i + 1);
+                           "name: must be printable ASCII without spaces (byte %zu)", i + 1);
             return PAWL_EINVAL;
         }
     }
@@ -116,11 +116,11 @@ static int texts_check(const struct pawl_client_options *opts, char *detail, siz
 
     if (n_passwords > 1) {
         (void)snprintf(detail, detail_len,
-                       "give only one of password, password_env and password_file");
+                       "set only one of password, password_env and password_file");
         return PAWL_EINVAL;
     }
     if ((opts->cert_file == NULL) != (opts->key_file == NULL)) {
-        (void)snprintf(detail, detail_len, "%s: is given, so %s must be too",
+        (void)snprintf(detail, detail_len, "%s: requires %s",
                        opts->cert_file != NULL ? "cert_file" : "key_file",
                        opts->cert_file != NULL ? "key_file" : "cert_file");
         return PAWL_EINVAL;
@@ -135,8 +135,8 @@ int pawli_struct_read(const void *given, size_t given_size, size_t first_size, s
 
     if (given_size < first_size) {
         (void)snprintf(detail, detail_len,
-                       "size=%zu: must be the size of the struct, at least %zu; begin with "
-                       "its ..._INIT",
+                       "size=%zu: must be the size of the struct, at least %zu; initialize it with "
+                       "its _INIT macro",
                        given_size, first_size);
         return PAWL_EINVAL;
     }
@@ -206,7 +206,7 @@ int pawli_lock_options_read(const struct pawl_lock_options *opts,
     set.lease_ms = choose(all.lease_ms, client->lease_ms);
     set.wait_ms = choose(all.wait_ms, client->wait_ms);
     set.max_hold_ms = choose(all.max_hold_ms, client->max_hold_ms);
-    /* Who asks for a longer lease than the default maximum means to hold that long. */
+    /* A lease longer than the default maximum hold raises that maximum. */
     if (all.max_hold_ms == PAWL_DEFAULT && set.max_hold_ms != PAWL_UNLIMITED &&
         set.max_hold_ms < set.lease_ms)
         set.max_hold_ms = set.lease_ms;

@@ -1,4 +1,3 @@
-/* What an owner's text may look like, see owner_text.h. */
 #include "core/owner_text.h"
 
 #include <stdio.h>
@@ -46,7 +45,7 @@ int pawli_owner_text_check(const char *text, char *detail, size_t detail_len)
     if (text[n] == '\0')
         return 0;
     if (text[n + 1] == '\0') {
-        (void)snprintf(detail, detail_len, "owner: nothing follows the ':'");
+        (void)snprintf(detail, detail_len, "owner: the label after ':' is empty");
         return PAWL_EOWNER;
     }
     return pawli_label_check(text + n + 1, detail, detail_len);

@@ -1,11 +1,11 @@
-/* Owner texts: 32 lower-case hex digits, optionally ':' and a printable label. */
+/* Validates owner IDs: 32 lower-case hex digits, optionally followed by ':' and a label. */
 #ifndef PAWLI_CORE_OWNER_TEXT_H
 #define PAWLI_CORE_OWNER_TEXT_H
 
 #include <stddef.h>
 
-/* 0 or PAWL_EOWNER with @detail. Labels: at most PAWL_LABEL_MAX bytes of UTF-8 without what
- * pawli_utf8_is_control(), so that pawl_inspect() shows them as they are. */
+/* A label is at most PAWL_LABEL_MAX bytes of UTF-8 without control characters. Both functions
+ * return 0, or PAWL_EOWNER with a message in @detail. */
 int pawli_label_check(const char *label, char *detail, size_t detail_len);
 int pawli_owner_text_check(const char *text, char *detail, size_t detail_len);
 

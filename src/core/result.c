@@ -1,5 +1,4 @@
-/* Names, sentences and classes of results, all from the one map in pawl.h, and the
- * version. Must not know where a result came from. */
+/* Names, messages and classes of result codes, generated from PAWL_RESULT_MAP. */
 #include <pawl.h>
 
 const char *pawl_version(void)

@@ -1,12 +1,11 @@
-/* Until when a holder may believe, see validity.h. Reads no clock. */
 #include "core/validity.h"
 
 #include "util/clock.h"
 
 #define MARGIN_MS INT64_C(50)
 
-/* Clocks drift apart only while there is time left to count. Where the maximum hold cuts an hour's
- * lease to seconds, the drift of an hour would be more than what is left. */
+/* Drift depends on the remaining time, not on the lease. If the maximum hold caps a one-hour lease
+ * at a few seconds, an hour's drift would consume all of it. */
 static int64_t margin_ns(int64_t lease_ms, int64_t left_ms)
 {
     int64_t tenth_ns = lease_ms * PAWLI_NS_PER_MS / 10;

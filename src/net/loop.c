@@ -1,7 +1,5 @@
-/* The loop of a client on libevent; see loop.h. Knows descriptors and time, nothing of locks.
- *
- * Its timer is a timerfd on CLOCK_BOOTTIME and not libevent's: after a suspend it is due at once,
- * where one on CLOCK_MONOTONIC would sleep on for what was left before. */
+/* Timers use a timerfd on CLOCK_BOOTTIME instead of libevent's CLOCK_MONOTONIC timers, so they fire
+ * immediately after a suspend. */
 #include "net/loop.h"
 
 #include <fcntl.h>
@@ -20,28 +18,28 @@
 #include "util/event_fd.h"
 #include "util/std_fds.h"
 
-/* For a program that has closed all descriptors, ours too: nothing will work any more, but that is
- * no reason to take a whole CPU, and to fill stderr with what libevent says of it. */
-#define BLIND_MS 100
+/* Prevents a busy loop if polling fails, for example after the application closed our
+ * descriptors. */
+#define POLL_ERROR_DELAY_MS 100
 
 struct pawli_loop {
     const struct pawli_clock *clock;
     struct event_base *base;
-    int outer_fd; /* epoll: what is watched, for threads that do not sleep in the loop */
+    int external_fd; /* epoll set for external event loops */
     struct pawli_timers timers;
     size_t n_reserved;
-    int64_t armed_ns; /* when the timerfd fires; PAWLI_NEVER: it does not */
+    int64_t armed_ns; /* timerfd expiry, or PAWLI_NEVER */
     struct pawli_watch timer_watch;
     struct pawli_watch wake_watch;
     void (*flush)(void *arg);
     void *flush_arg;
     void (*on_post)(void *arg);
     void *on_post_arg;
-    pthread_mutex_t mu; /* guards the rest */
+    pthread_mutex_t mu; /* guards the members below */
     struct pawli_list tasks;
-    bool asleep; /* a poster must write to the eventfd */
-    bool wanted; /* pawli_loop_wake() was called since the last turn */
-    bool woken;  /* it has been written to and not been read */
+    bool asleep;         /* blocked in libevent; wake it through the eventfd */
+    bool wake_requested; /* pawli_loop_wake() was called in this iteration */
+    bool wake_signaled;  /* the eventfd is readable */
 };
 
 static void timer_ready(struct pawli_watch *watch, unsigned what)
@@ -58,11 +56,11 @@ static void wake_ready(struct pawli_watch *watch, unsigned what)
     (void)what;
     pthread_mutex_lock(&loop->mu);
     pawli_event_fd_clear(watch->fd);
-    loop->woken = false;
+    loop->wake_signaled = false;
     pthread_mutex_unlock(&loop->mu);
 }
 
-static int open_own_descriptors(struct pawli_loop *loop)
+static int open_internal_fds(struct pawli_loop *loop)
 {
     int timer = timerfd_create(CLOCK_BOOTTIME, TFD_NONBLOCK | TFD_CLOEXEC);
     int wake = pawli_event_fd();
@@ -80,9 +78,9 @@ static int open_own_descriptors(struct pawli_loop *loop)
     return pawli_loop_watch(loop, &loop->wake_watch, wake, PAWLI_IN);
 }
 
-/* libevent ends the whole process when a base gets no descriptors (its evsig_init_()), so see first
- * that there are some: an epoll, a pair for signals, and two to spare for other threads. */
-static bool has_descriptors(void)
+/* libevent exits the process if it runs out of descriptors in evsig_init_(), so check first. It
+ * needs three, and two more are headroom for other threads. */
+static bool has_spare_fds(void)
 {
     int fds[5];
     size_t n = 0;
@@ -98,7 +96,7 @@ static bool has_descriptors(void)
 
 static struct event_base *make_base(void)
 {
-    struct event_config *config = has_descriptors() ? event_config_new() : NULL;
+    struct event_config *config = has_spare_fds() ? event_config_new() : NULL;
     struct event_base *base = NULL;
 
     if (config == NULL)
@@ -118,21 +116,18 @@ int pawli_loop_new(const struct pawli_clock *clock, struct pawli_loop **ret_loop
 
     if (loop == NULL)
         return PAWL_ENOMEM;
-    if (pthread_mutex_init(&loop->mu, NULL) != 0) {
-        free(loop);
-        return PAWL_ESYSTEM;
-    }
+    loop->mu = (pthread_mutex_t)PTHREAD_MUTEX_INITIALIZER;
     loop->clock = clock;
     loop->armed_ns = PAWLI_NEVER;
-    loop->outer_fd = epoll_create1(EPOLL_CLOEXEC);
-    if (loop->outer_fd >= 0) /* nothing reads it, but loops that it is given to may look */
-        (void)fcntl(loop->outer_fd, F_SETFL, O_NONBLOCK);
+    loop->external_fd = epoll_create1(EPOLL_CLOEXEC);
+    if (loop->external_fd >= 0) /* external loops may require O_NONBLOCK */
+        (void)fcntl(loop->external_fd, F_SETFL, O_NONBLOCK);
     loop->timer_watch.fd = -1;
     loop->wake_watch.fd = -1;
     pawli_timers_init(&loop->timers);
     pawli_list_init(&loop->tasks);
     loop->base = make_base();
-    rc = loop->base == NULL || loop->outer_fd < 0 ? PAWL_ESYSTEM : open_own_descriptors(loop);
+    rc = loop->base == NULL || loop->external_fd < 0 ? PAWL_ESYSTEM : open_internal_fds(loop);
     if (rc < 0) {
         pawli_loop_free(loop);
         return rc;
@@ -151,8 +146,8 @@ void pawli_loop_free(struct pawli_loop *loop)
         close(loop->timer_watch.fd);
     if (loop->wake_watch.fd >= 0)
         close(loop->wake_watch.fd);
-    if (loop->outer_fd >= 0)
-        close(loop->outer_fd);
+    if (loop->external_fd >= 0)
+        close(loop->external_fd);
     if (loop->base != NULL)
         event_base_free(loop->base);
     pawli_timers_destroy(&loop->timers);
@@ -194,23 +189,23 @@ static short event_flags(unsigned what)
     return (short)flags;
 }
 
-/* The loop's own descriptors matter only to who sleeps in it. */
-static bool is_outside(const struct pawli_watch *watch)
+/* The timerfd and eventfd are not exposed through pawli_loop_fd(). */
+static bool is_external(const struct pawli_watch *watch)
 {
     return watch != &watch->loop->timer_watch && watch != &watch->loop->wake_watch;
 }
 
-static bool watch_outside(const struct pawli_watch *watch)
+static bool watch_externally(const struct pawli_watch *watch)
 {
     struct epoll_event ev = { 0 };
 
-    if (!is_outside(watch))
+    if (!is_external(watch))
         return true;
     if ((watch->what & PAWLI_IN) != 0)
         ev.events |= EPOLLIN;
     if ((watch->what & PAWLI_OUT) != 0)
         ev.events |= EPOLLOUT;
-    return epoll_ctl(watch->loop->outer_fd, EPOLL_CTL_ADD, watch->fd, &ev) == 0;
+    return epoll_ctl(watch->loop->external_fd, EPOLL_CTL_ADD, watch->fd, &ev) == 0;
 }
 
 /* A socket of ours may sleep in a read that is allowed to (stream.c). Where the program has turned
@@ -240,7 +235,7 @@ int pawli_loop_watch(struct pawli_loop *loop, struct pawli_watch *watch, int fd,
     watch->event = make_event(watch);
     if (watch->event == NULL)
         return PAWL_ENOMEM;
-    if (event_add(watch->event, NULL) != 0 || !watch_outside(watch)) {
+    if (event_add(watch->event, NULL) != 0 || !watch_externally(watch)) {
         pawli_loop_unwatch(watch);
         return PAWL_ESYSTEM;
     }
@@ -253,18 +248,18 @@ void pawli_loop_unwatch(struct pawli_watch *watch)
         return;
     event_free(watch->event);
     watch->event = NULL;
-    if (is_outside(watch))
-        (void)epoll_ctl(watch->loop->outer_fd, EPOLL_CTL_DEL, watch->fd, NULL);
+    if (is_external(watch))
+        (void)epoll_ctl(watch->loop->external_fd, EPOLL_CTL_DEL, watch->fd, NULL);
 }
 
 int pawli_loop_fd(const struct pawli_loop *loop)
 {
-    return loop->outer_fd;
+    return loop->external_fd;
 }
 
 bool pawli_loop_is_ready(const struct pawli_loop *loop)
 {
-    struct pollfd fd = { .fd = loop->outer_fd, .events = POLLIN };
+    struct pollfd fd = { .fd = loop->external_fd, .events = POLLIN };
 
     return poll(&fd, 1, 0) > 0;
 }
@@ -300,9 +295,9 @@ int64_t pawli_loop_next_timer_ns(const struct pawli_loop *loop)
 
 static void wake_locked(struct pawli_loop *loop)
 {
-    if (!loop->asleep || loop->woken)
+    if (!loop->asleep || loop->wake_signaled)
         return;
-    loop->woken = true;
+    loop->wake_signaled = true;
     pawli_event_fd_signal(loop->wake_watch.fd);
 }
 
@@ -319,7 +314,7 @@ void pawli_loop_post(struct pawli_loop *loop, struct pawli_task *task)
 void pawli_loop_wake(struct pawli_loop *loop)
 {
     pthread_mutex_lock(&loop->mu);
-    loop->wanted = true;
+    loop->wake_requested = true;
     wake_locked(loop);
     pthread_mutex_unlock(&loop->mu);
 }
@@ -346,9 +341,8 @@ void pawli_loop_on_post(struct pawli_loop *loop, void (*posted)(void *arg), void
     loop->on_post_arg = arg;
 }
 
-/* Make the timerfd fire at @at_ns at the latest. One that fires too early costs a turn; one system
- * call saved in every turn is worth more. */
-static void arm(struct pawli_loop *loop, int64_t at_ns)
+/* Only moves the timerfd earlier. A spurious wakeup is cheaper than a system call per iteration. */
+static void arm_timerfd(struct pawli_loop *loop, int64_t at_ns)
 {
     struct itimerspec when = { 0 };
 
@@ -360,10 +354,10 @@ static void arm(struct pawli_loop *loop, int64_t at_ns)
         loop->armed_ns = at_ns;
 }
 
-static bool fall_asleep(struct pawli_loop *loop)
+static bool prepare_to_block(struct pawli_loop *loop)
 {
     pthread_mutex_lock(&loop->mu);
-    loop->asleep = pawli_list_empty(&loop->tasks) && !loop->wanted;
+    loop->asleep = pawli_list_empty(&loop->tasks) && !loop->wake_requested;
     pthread_mutex_unlock(&loop->mu);
     return loop->asleep;
 }
@@ -376,7 +370,7 @@ static void run_tasks(struct pawli_loop *loop)
     pawli_list_init(&tasks);
     pthread_mutex_lock(&loop->mu);
     loop->asleep = false;
-    loop->wanted = false;
+    loop->wake_requested = false;
     pawli_list_splice(&tasks, &loop->tasks);
     pthread_mutex_unlock(&loop->mu);
     while ((node = pawli_list_pop(&tasks)) != NULL) {
@@ -405,14 +399,14 @@ void pawli_loop_run(struct pawli_loop *loop, int64_t until_ns)
     bool sleep;
 
     flush(loop);
-    next_ns = pawli_timers_next_ns(&loop->timers); /* a write that failed sets some */
+    next_ns = pawli_timers_next_ns(&loop->timers); /* a failed flush may have set timers */
     if (until_ns < next_ns)
         next_ns = until_ns;
-    sleep = next_ns > pawli_loop_now_ns(loop) && fall_asleep(loop);
+    sleep = next_ns > pawli_loop_now_ns(loop) && prepare_to_block(loop);
     if (sleep)
-        arm(loop, next_ns);
-    /* Once, also without sleeping: else it looks again until nothing is ready. */
+        arm_timerfd(loop, next_ns);
+    /* Without EVLOOP_ONCE, a non-blocking call repeats until no descriptor is ready. */
     if (event_base_loop(loop->base, sleep ? EVLOOP_ONCE : EVLOOP_ONCE | EVLOOP_NONBLOCK) < 0)
-        (void)poll(NULL, 0, BLIND_MS);
+        (void)poll(NULL, 0, POLL_ERROR_DELAY_MS);
     pawli_loop_work(loop);
 }

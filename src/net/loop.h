@@ -1,6 +1,5 @@
-/* The loop of a client: descriptors, timers and work from other threads, run by one thread at a
- * time. Wraps libevent; knows nothing of locks. Only pawli_loop_post() and pawli_loop_wake() may
- * be called by a thread that does not run the loop. */
+/* Event loop on libevent: descriptors, timers and tasks from other threads. One thread at a time
+ * runs it, and only that thread may call the functions not marked thread-safe. */
 #ifndef PAWLI_NET_LOOP_H
 #define PAWLI_NET_LOOP_H
 
@@ -16,16 +15,16 @@
 
 struct pawli_loop;
 
-/* A watched descriptor, embedded in what owns it. Zero-initialised is "not watched". */
+/* Embed in the descriptor's owner. A zero-initialized watch is inactive. */
 struct pawli_watch {
     struct pawli_loop *loop;
-    void *event; /* the loop's own */
+    void *event; /* libevent's struct event */
     int fd;
     unsigned what;
     void (*ready)(struct pawli_watch *watch, unsigned what);
 };
 
-/* Work posted from another thread; runs on the loop. Embedded, in one list at a time. */
+/* Work to run on the loop. Do not post a task that is still queued. */
 struct pawli_task {
     struct pawli_list link;
     void (*run)(struct pawli_task *task);
@@ -36,7 +35,7 @@ int pawli_loop_new(const struct pawli_clock *clock, struct pawli_loop **ret_loop
 /* Tasks that were posted and did not run are dropped. */
 void pawli_loop_free(struct pawli_loop *loop);
 
-/* CLOCK_BOOTTIME now, read afresh. */
+/* Reads CLOCK_BOOTTIME. The value is not cached. */
 int64_t pawli_loop_now_ns(const struct pawli_loop *loop);
 const struct pawli_clock *pawli_loop_clock(const struct pawli_loop *loop);
 
@@ -47,45 +46,42 @@ int pawli_loop_watch(struct pawli_loop *loop, struct pawli_watch *watch, int fd,
 /* Safe to call twice; call it before the descriptor is closed. */
 void pawli_loop_unwatch(struct pawli_watch *watch);
 
-/* Timers: see util/timers.h. reserve is called once per object that embeds a timer (+1), and
- * unreserve when it goes. */
+/* See util/timers.h. Reserve once for each timer when its owner is created, so that setting it
+ * cannot fail, and unreserve when the owner is freed. */
 int pawli_loop_timer_reserve(struct pawli_loop *loop);
 void pawli_loop_timer_unreserve(struct pawli_loop *loop);
 void pawli_loop_timer_set(struct pawli_loop *loop, struct pawli_timer *timer, int64_t at_ns);
 void pawli_loop_timer_clear(struct pawli_loop *loop, struct pawli_timer *timer);
 
-/* Run @task on the loop soon, in the order of posting. From any thread. The memory stays the
- * caller's. */
+/* Queues @task, which is borrowed until it runs. Tasks run in FIFO order. Thread-safe. */
 void pawli_loop_post(struct pawli_loop *loop, struct pawli_task *task);
 
-/* End the pawli_loop_run() under way early, or the next one: who is about to sleep must not miss
- * it. From any thread; coalesced. */
+/* Makes the current or next pawli_loop_run() return without blocking. Thread-safe. */
 void pawli_loop_wake(struct pawli_loop *loop);
 
-/* Sleep until a descriptor is ready, a timer is due, work is posted, or @until_ns, then do what
- * is to be done and return. @until_ns 0: do not sleep. */
+/* Runs one iteration. Blocks until a descriptor is ready, a timer is due, a task is posted or
+ * @until_ns passes. Pass 0 to poll without blocking. */
 void pawli_loop_run(struct pawli_loop *loop, int64_t until_ns);
 
-/* Do what was posted and what is due, and flush, without a look at the descriptors. */
+/* Runs tasks, due timers and the flush callback without polling descriptors. */
 void pawli_loop_work(struct pawli_loop *loop);
 
-/* When the earliest timer fires; PAWLI_NEVER. */
+/* Returns the earliest timer expiry, or PAWLI_NEVER. */
 int64_t pawli_loop_next_timer_ns(const struct pawli_loop *loop);
 
-/* A descriptor that is readable while a watched one is ready, for a thread that waits elsewhere and
- * then runs the loop with @until_ns 0. More may be added to it with EPOLL_CTL_ADD. */
+/* Returns an epoll descriptor for external event loops. It is readable while a watched descriptor
+ * is ready. The caller may add descriptors to it. */
 int pawli_loop_fd(const struct pawli_loop *loop);
-/* Is it readable now? From any thread. */
+/* True if pawli_loop_fd() is readable. Thread-safe. */
 bool pawli_loop_is_ready(const struct pawli_loop *loop);
 
-/* Called in the posting thread after each pawli_loop_post(): wakes a loop that nobody runs. */
+/* Sets a callback that pawli_loop_post() calls on the posting thread. */
 void pawli_loop_on_post(struct pawli_loop *loop, void (*posted)(void *arg), void *arg);
 
-/* Work was posted and has not run yet. From any thread. */
+/* Thread-safe. */
 bool pawli_loop_has_tasks(struct pawli_loop *loop);
 
-/* Called by pawli_loop_run() before it sleeps, after all callbacks of a turn: writes out what the
- * turn collected, in one go. */
+/* Sets a callback that runs before blocking and after each iteration, to batch writes. */
 void pawli_loop_on_flush(struct pawli_loop *loop, void (*flush)(void *arg), void *arg);
 
 #endif

@@ -1,4 +1,3 @@
-/* Knows when OpenSSL ends; see openssl_use.h. */
 #include "net/openssl_guard.h"
 
 #include <pthread.h>
@@ -10,66 +9,65 @@
 
 #include "util/thread.h"
 
-/* Read: somebody is in OpenSSL. */
-static pthread_rwlock_t use = PTHREAD_RWLOCK_INITIALIZER;
-static atomic_bool ended;
-static _Thread_local bool fork_waited;
+/* Read-locked by every thread that is inside OpenSSL. */
+static pthread_rwlock_t guard = PTHREAD_RWLOCK_INITIALIZER;
+static atomic_bool shut_down;
+static _Thread_local bool locked_for_fork;
 
-/* Wait until nobody is in it. The limit is for a signal's handler that calls exit() or fork() in
- * the middle of a call: whoever it interrupted never leaves. */
-static bool wait_for_all(int64_t limit_ns)
+/* Waits until no thread is inside OpenSSL. The timeout keeps exit() and fork() from hanging. */
+static bool lock_exclusive(int64_t timeout_ns)
 {
-    struct timespec limit = pawli_monotonic_after(limit_ns);
+    struct timespec deadline = pawli_monotonic_after(timeout_ns);
 
-    return pthread_rwlock_clockwrlock(&use, CLOCK_MONOTONIC, &limit) == 0;
+    return pthread_rwlock_clockwrlock(&guard, CLOCK_MONOTONIC, &deadline) == 0;
 }
 
 /* OpenSSL calls it before it frees anything. */
-static void end(void)
+static void on_openssl_cleanup(void)
 {
-    atomic_store(&ended, true);
-    if (wait_for_all(1000000000))
-        (void)pthread_rwlock_unlock(&use);
+    atomic_store(&shut_down, true);
+    if (lock_exclusive(1000000000))
+        (void)pthread_rwlock_unlock(&guard);
 }
 
-/* What OpenSSL has locked in a thread of ours would stay locked in the child for ever. */
+/* A lock held inside OpenSSL during fork() would never be released in the child. */
 static void before_fork(void)
 {
-    fork_waited = wait_for_all(100000000);
+    locked_for_fork = lock_exclusive(100000000);
 }
 
-static void in_parent(void)
+static void after_fork_parent(void)
 {
-    if (fork_waited)
-        (void)pthread_rwlock_unlock(&use);
+    if (locked_for_fork)
+        (void)pthread_rwlock_unlock(&guard);
 }
 
-static void in_child(void)
+static void after_fork_child(void)
 {
-    use = (pthread_rwlock_t)PTHREAD_RWLOCK_INITIALIZER;
+    guard = (pthread_rwlock_t)PTHREAD_RWLOCK_INITIALIZER;
 }
 
-static void begin(void)
+static void init_openssl(void)
 {
-    /* If nobody else has begun with it, it does not end at all. */
+    /* Disables cleanup at exit, unless the application has already initialized OpenSSL. */
     (void)OPENSSL_init_ssl(OPENSSL_INIT_NO_ATEXIT, NULL);
-    (void)OPENSSL_atexit(end);
-    (void)pthread_atfork(before_fork, in_parent, in_child);
+    (void)OPENSSL_atexit(on_openssl_cleanup);
+    (void)pthread_atfork(before_fork, after_fork_parent, after_fork_child);
 }
 
 bool pawli_openssl_enter(void)
 {
     static pthread_once_t once = PTHREAD_ONCE_INIT;
 
-    (void)pthread_once(&once, begin);
-    (void)pthread_rwlock_rdlock(&use);
-    if (!atomic_load(&ended))
+    (void)pthread_once(&once, init_openssl);
+    (void)pthread_rwlock_rdlock(&guard);
+    if (!atomic_load(&shut_down))
         return true;
-    (void)pthread_rwlock_unlock(&use);
+    (void)pthread_rwlock_unlock(&guard);
     return false;
 }
 
 void pawli_openssl_leave(void)
 {
-    (void)pthread_rwlock_unlock(&use);
+    (void)pthread_rwlock_unlock(&guard);
 }

@@ -1,11 +1,12 @@
-/* Whether OpenSSL may be called. Where the program uses it as well, it frees its tables in exit(),
- * while threads of ours go on: unguarded, one exit in ten during a handshake ended in a crash. */
+/* Serializes OpenSSL calls with exit() and fork(). If the application also uses OpenSSL, exit()
+ * frees its global state while our threads still run, which would crash a handshake. */
 #ifndef PAWLI_NET_OPENSSL_GUARD_H
 #define PAWLI_NET_OPENSSL_GUARD_H
 
 #include <stdbool.h>
 
-/* Round all that calls it. False: it has ended, for good; then there is nothing to leave. */
+/* Wrap OpenSSL calls in enter and leave. The first call initializes OpenSSL. If enter returns
+ * false, OpenSSL has been shut down: do not use it or call leave. */
 bool pawli_openssl_enter(void);
 void pawli_openssl_leave(void);
 

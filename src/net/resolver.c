@@ -1,7 +1,5 @@
-/* getaddrinfo on a helper thread; see resolve.h.
- *
- * The answer comes by an eventfd of the lookup's own and not by the loop's task queue: a lookup
- * may outlive the loop, and a descriptor that both sides hold needs nobody to be alive. */
+/* Runs getaddrinfo() on a helper thread. Completion is signaled through an eventfd instead of a
+ * loop task, because a lookup may outlive the loop. */
 #include "net/resolver.h"
 
 #include <errno.h>
@@ -17,7 +15,7 @@
 #include "util/event_fd.h"
 #include "util/thread.h"
 
-/* Shared by thread and loop; the last of them frees it. */
+/* Reference-counted and shared by the helper thread and the loop. */
 struct lookup {
     pthread_mutex_t mu;
     int refs;
@@ -34,45 +32,41 @@ struct pawli_resolve {
     struct lookup *lookup;
     void (*done)(void *arg);
     void *arg;
-    bool answered;
+    bool completed;
     char reason[160];
 };
 
-/* ---- a fork in the middle ----
- *
- * What getaddrinfo() has locked in a thread of ours stays locked in a child for ever: after a fork
- * right behind pawl_client_open(), one child in three could not look up any name. So a fork waits
- * for lookups, but not for a slow name server: whoever waits for that one has nothing locked. */
+/* A lock held inside getaddrinfo() during fork() would never be released in the child, so fork()
+ * waits for running lookups. The wait is bounded: a lookup that is blocked on a slow DNS server
+ * holds no locks. */
 
-#define FORK_WAITS_NS 100000000
+#define FORK_TIMEOUT_NS 100000000
 
-static pthread_rwlock_t looking = PTHREAD_RWLOCK_WRITER_NONRECURSIVE_INITIALIZER_NP;
-static _Thread_local bool fork_waited;
+static pthread_rwlock_t fork_guard = PTHREAD_RWLOCK_WRITER_NONRECURSIVE_INITIALIZER_NP;
+static _Thread_local bool locked_for_fork;
 
 static void before_fork(void)
 {
-    struct timespec limit = pawli_monotonic_after(FORK_WAITS_NS);
+    struct timespec deadline = pawli_monotonic_after(FORK_TIMEOUT_NS);
 
-    fork_waited = pthread_rwlock_clockwrlock(&looking, CLOCK_MONOTONIC, &limit) == 0;
+    locked_for_fork = pthread_rwlock_clockwrlock(&fork_guard, CLOCK_MONOTONIC, &deadline) == 0;
 }
 
-static void in_parent(void)
+static void after_fork_parent(void)
 {
-    if (fork_waited)
-        (void)pthread_rwlock_unlock(&looking);
+    if (locked_for_fork)
+        (void)pthread_rwlock_unlock(&fork_guard);
 }
 
-static void in_child(void)
+static void after_fork_child(void)
 {
-    looking = (pthread_rwlock_t)PTHREAD_RWLOCK_WRITER_NONRECURSIVE_INITIALIZER_NP;
+    fork_guard = (pthread_rwlock_t)PTHREAD_RWLOCK_WRITER_NONRECURSIVE_INITIALIZER_NP;
 }
 
-static void watch_forks(void)
+static void register_fork_handlers(void)
 {
-    (void)pthread_atfork(before_fork, in_parent, in_child);
+    (void)pthread_atfork(before_fork, after_fork_parent, after_fork_child);
 }
-
-/* ---- one lookup ---- */
 
 static void lookup_unref(struct lookup *lookup)
 {
@@ -99,21 +93,21 @@ static void look_up(struct lookup *lookup, int flags)
     int sys_error;
 
     hints.ai_flags = flags | AI_NUMERICSERV;
-    (void)pthread_rwlock_rdlock(&looking);
+    (void)pthread_rwlock_rdlock(&fork_guard);
     error = getaddrinfo(lookup->host, lookup->port, &hints, &list);
-    /* For AI_ADDRCONFIG 127.0.0.1 is no address: where all others are of IPv6, a name that leads
-     * there is not found. */
+    /* AI_ADDRCONFIG ignores loopback, so on an IPv6-only host it hides names that resolve to
+     * 127.0.0.1. */
     if ((error == EAI_NONAME || error == EAI_NODATA) && (flags & AI_ADDRCONFIG) != 0) {
         hints.ai_flags &= ~AI_ADDRCONFIG;
         error = getaddrinfo(lookup->host, lookup->port, &hints, &list);
     }
     sys_error = errno;
-    (void)pthread_rwlock_unlock(&looking);
+    (void)pthread_rwlock_unlock(&fork_guard);
     pthread_mutex_lock(&lookup->mu);
     lookup->list = error == 0 ? list : NULL;
     lookup->error = error;
     lookup->sys_error = sys_error;
-    pawli_event_fd_signal(lookup->fd); /* which the loop then closes, so not without the mutex */
+    pawli_event_fd_signal(lookup->fd); /* under the mutex: the loop closes it */
     pthread_mutex_unlock(&lookup->mu);
 }
 
@@ -137,9 +131,8 @@ static struct lookup *lookup_new(const char *host, uint16_t port)
     memcpy(lookup->host, host, len);
     snprintf(lookup->port, sizeof lookup->port, "%u", (unsigned)port);
     lookup->fd = pawli_event_fd();
-    if (lookup->fd < 0 || pthread_mutex_init(&lookup->mu, NULL) != 0) {
-        if (lookup->fd >= 0)
-            close(lookup->fd);
+    lookup->mu = (pthread_mutex_t)PTHREAD_MUTEX_INITIALIZER;
+    if (lookup->fd < 0) {
         free(lookup);
         return NULL;
     }
@@ -152,7 +145,7 @@ static int start_thread(struct lookup *lookup)
     pthread_t thread;
     int rc;
 
-    (void)pthread_once(&once, watch_forks);
+    (void)pthread_once(&once, register_fork_handlers);
     lookup->refs++;
     rc = pawli_thread_start(lookup_thread, lookup, &thread);
     if (rc == 0)
@@ -174,7 +167,7 @@ static bool is_literal(const char *host)
     return true;
 }
 
-static void answer_ready(struct pawli_watch *watch, unsigned what)
+static void on_lookup_done(struct pawli_watch *watch, unsigned what)
 {
     struct pawli_resolve *resolve = PAWLI_CONTAINER(watch, struct pawli_resolve, watch);
     struct lookup *lookup = resolve->lookup;
@@ -183,8 +176,7 @@ static void answer_ready(struct pawli_watch *watch, unsigned what)
     (void)what;
     pawli_loop_unwatch(watch);
     pthread_mutex_lock(&lookup->mu);
-    /* It has been raised and is not touched again: where a program has used up its descriptors, the
-     * socket for the answer needs this one. */
+    /* Close it now, so that a process at its descriptor limit can open the socket. */
     close(lookup->fd);
     lookup->fd = -1;
     if (lookup->error != 0)
@@ -192,7 +184,7 @@ static void answer_ready(struct pawli_watch *watch, unsigned what)
                  lookup->error == EAI_SYSTEM ? strerror_r(lookup->sys_error, text, sizeof text)
                                              : gai_strerror(lookup->error));
     pthread_mutex_unlock(&lookup->mu);
-    resolve->answered = true;
+    resolve->completed = true;
     resolve->done(resolve->arg);
 }
 
@@ -206,7 +198,7 @@ int pawli_resolve_start(struct pawli_loop *loop, const char *host, uint16_t port
         return PAWL_ENOMEM;
     resolve->done = done;
     resolve->arg = arg;
-    resolve->watch.ready = answer_ready;
+    resolve->watch.ready = on_lookup_done;
     resolve->lookup = lookup_new(host, port);
     rc = resolve->lookup == NULL ? PAWL_ESYSTEM : 0;
     if (rc == 0)
@@ -227,19 +219,19 @@ int pawli_resolve_start(struct pawli_loop *loop, const char *host, uint16_t port
 
 bool pawli_resolve_is_done(const struct pawli_resolve *resolve)
 {
-    return resolve->answered;
+    return resolve->completed;
 }
 
 const struct addrinfo *pawli_resolve_addresses(const struct pawli_resolve *resolve,
                                                const char **ret_reason)
 {
     *ret_reason = resolve->reason;
-    return resolve->answered ? resolve->lookup->list : NULL;
+    return resolve->completed ? resolve->lookup->list : NULL;
 }
 
 bool pawli_resolve_not_found(const struct pawli_resolve *resolve)
 {
-    int error = resolve->answered ? resolve->lookup->error : 0;
+    int error = resolve->completed ? resolve->lookup->error : 0;
 
     return error == EAI_NONAME || error == EAI_NODATA;
 }

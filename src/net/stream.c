@@ -1,4 +1,3 @@
-/* Plain sockets; see stream.h. Must not know what is said over them, nor raise SIGPIPE. */
 #include "net/stream.h"
 
 #include <errno.h>
@@ -114,7 +113,7 @@ void pawli_stream_init(struct pawli_stream *stream)
     stream->fd = -1;
 }
 
-/* Best effort: a peer that vanished without a word is noticed by the command deadline anyway. */
+/* Best effort: the command timeout also detects a dead peer. */
 static void tune_tcp(int fd)
 {
     const int on = 1;
@@ -150,7 +149,7 @@ int pawli_stream_open(struct pawli_stream *stream, const struct sockaddr *addr, 
     if (connect(fd, addr, len) != 0 && errno != EINPROGRESS && errno != EINTR) {
         err = errno;
         close(fd);
-        /* A unix socket whose backlog is full answers EAGAIN: as good as refused. */
+        /* Includes EAGAIN from a Unix socket whose backlog is full. */
         return fail_errno(stream, "connect", err);
     }
     stream->ops = &plain_ops;
@@ -162,16 +161,16 @@ int pawli_stream_open(struct pawli_stream *stream, const struct sockaddr *addr, 
 
 void pawli_stream_close(struct pawli_stream *stream, bool reset)
 {
-    const struct sockaddr nobody = { .sa_family = AF_UNSPEC };
+    const struct sockaddr unspecified = { .sa_family = AF_UNSPEC };
 
     stream->ops->done(stream);
     stream->ops = &plain_ops;
     if (stream->fd < 0)
         return;
-    /* A child that was forked meanwhile has the socket too: close() alone would leave the
-     * connection open for as long as that one lives. To connect TCP to nobody sends RST. */
+    /* close() alone leaves the connection open if a forked child has inherited the socket.
+     * Connecting to AF_UNSPEC sends a TCP RST. */
     if (reset)
-        (void)connect(stream->fd, &nobody, sizeof nobody);
+        (void)connect(stream->fd, &unspecified, sizeof unspecified);
     (void)shutdown(stream->fd, SHUT_RDWR);
     close(stream->fd);
     stream->fd = -1;

@@ -1,5 +1,5 @@
-/* One non-blocking byte stream: plain or TLS, behind one small table of functions. Knows no loop:
- * its owner watches @fd for what @want says. */
+/* Non-blocking byte stream, plain or TLS. The owner watches @fd for the events in @want. Writes
+ * never raise SIGPIPE. */
 #ifndef PAWLI_NET_STREAM_H
 #define PAWLI_NET_STREAM_H
 
@@ -11,9 +11,10 @@
 struct pawli_stream;
 
 struct pawli_stream_ops {
-    /* Go on with setting up: 1 usable, 0 wait for @want, negative failure. */
+    /* Continues connecting. Returns 1 when ready, 0 to wait for @want, or an error. */
     int (*step)(struct pawli_stream *stream);
-    /* Bytes moved, 0: wait for @want; PAWL_ECONNECT or PAWL_ETLS: over, @reason says why. */
+    /* Return the byte count, 0 to wait for @want, or PAWL_ECONNECT or PAWL_ETLS with @reason
+     * set. */
     ssize_t (*read)(struct pawli_stream *stream, void *data, size_t len);
     ssize_t (*write)(struct pawli_stream *stream, const void *data, size_t len);
     void (*done)(struct pawli_stream *stream);
@@ -26,16 +27,16 @@ struct pawli_stream {
     const struct pawli_stream_ops *ops;
     int fd;
     bool patient;     /* the next read may sleep for PAWLI_PATIENCE_MS; TLS never does */
-    unsigned want;    /* PAWLI_IN, PAWLI_OUT: what the last call that moved nothing waits for */
-    void *tls;        /* tls.c's */
-    char reason[256]; /* of the last failure, for people */
+    unsigned want;    /* PAWLI_IN or PAWLI_OUT, after a call returned 0 */
+    void *tls;        /* private to tls.c */
+    char reason[256]; /* last error message */
 };
 
 void pawli_stream_init(struct pawli_stream *stream);
-/* Begin to connect: TCP with TCP_NODELAY and keepalive, or a unix socket. Then call step.
- * 0 or a failure. */
+/* Starts a TCP or Unix socket connection. Complete it with pawli_stream_step(). Returns 0,
+ * PAWL_ECONNECT or PAWL_ESYSTEM. */
 int pawli_stream_open(struct pawli_stream *stream, const struct sockaddr *addr, socklen_t len);
-/* Close. @reset: with RST, so that nothing sent to it late is ever taken for an answer. */
+/* With @reset, aborts the connection with a TCP RST, which discards pending data. */
 void pawli_stream_close(struct pawli_stream *stream, bool reset);
 
 static inline int pawli_stream_step(struct pawli_stream *stream)

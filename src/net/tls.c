@@ -1,5 +1,4 @@
-/* TLS by OpenSSL on a non-blocking descriptor; see tls.h. Writes go through send() with
- * MSG_NOSIGNAL: OpenSSL's own socket BIO uses write(2), which raises SIGPIPE. */
+/* Uses a custom BIO because OpenSSL's socket BIO calls write(2), which can raise SIGPIPE. */
 #include "net/tls.h"
 
 #include <arpa/inet.h>
@@ -23,9 +22,10 @@ struct tls {
     SSL_CTX *ctx;
     BIO_METHOD *method;
     bool ready;
-    /* Data came, and before it all that the handshake brings behind. From then on OpenSSL needs
-     * nothing that it frees in exit(), so that the last releases still go out. */
-    bool settled;
+    /* Application data has arrived, so the post-handshake messages are processed. Reads and writes
+     * now need no global OpenSSL state and skip the guard. This lets locks be released during
+     * exit(). */
+    bool received_data;
 };
 
 static int bio_read(BIO *bio, char *data, int len)
@@ -80,15 +80,14 @@ static void tls_done(struct pawli_stream *stream)
     free(tls);
 }
 
-/* The program is in exit(). */
-static int fail_ended(struct pawli_stream *stream)
+static int fail_shut_down(struct pawli_stream *stream)
 {
-    snprintf(stream->reason, sizeof stream->reason, "OpenSSL has ended, as the program does");
+    snprintf(stream->reason, sizeof stream->reason, "OpenSSL has been shut down");
     return PAWL_ETLS;
 }
 
-/* The innermost reason of OpenSSL's error queue, which is its first, or what errno says. */
-static const char *queue_reason(char *text, size_t len)
+/* Returns the root cause, which is the first entry in OpenSSL's error queue. */
+static const char *openssl_error_text(char *text, size_t len)
 {
     unsigned long err = ERR_peek_error();
     const char *reason = err == 0 ? NULL : ERR_reason_error_string(err);
@@ -103,35 +102,35 @@ static int fail_file(struct pawli_stream *stream, const char *option, const char
     char text[96];
 
     snprintf(stream->reason, sizeof stream->reason, "%s=%.120s: %s", option, file,
-             queue_reason(text, sizeof text));
+             openssl_error_text(text, sizeof text));
     return PAWL_ETLS;
 }
 
-/* OpenSSL would ask on the terminal, and the thread that then waits is the one that renews. */
-static int no_pass_phrase(char *text, int room, int writing, void *asked)
+/* The default callback prompts on the terminal, which would block lease renewal. */
+static int reject_passphrase(char *text, int size, int writing, void *encrypted)
 {
     (void)text;
-    (void)room;
+    (void)size;
     (void)writing;
-    *(bool *)asked = true;
+    *(bool *)encrypted = true;
     return -1;
 }
 
 static int load_key(struct pawli_stream *stream, SSL_CTX *ctx, const char *key)
 {
-    bool asked = false;
+    bool encrypted = false;
     int rc;
 
-    SSL_CTX_set_default_passwd_cb(ctx, no_pass_phrase);
-    SSL_CTX_set_default_passwd_cb_userdata(ctx, &asked);
+    SSL_CTX_set_default_passwd_cb(ctx, reject_passphrase);
+    SSL_CTX_set_default_passwd_cb_userdata(ctx, &encrypted);
     rc = SSL_CTX_use_PrivateKey_file(ctx, key, SSL_FILETYPE_PEM);
     SSL_CTX_set_default_passwd_cb_userdata(ctx, NULL);
     if (rc == 1)
         return 0;
-    if (!asked)
+    if (!encrypted)
         return fail_file(stream, "key_file", key);
     snprintf(stream->reason, sizeof stream->reason,
-             "key_file=%.120s: it has a pass phrase; a key without one is needed", key);
+             "key_file=%.120s: keys with a passphrase are not supported", key);
     return PAWL_ETLS;
 }
 
@@ -149,7 +148,7 @@ static int load_files(struct pawli_stream *stream, SSL_CTX *ctx,
         if (roots == NULL)
             return PAWL_ENOMEM;
         SSL_CTX_set1_cert_store(ctx, roots);
-        ERR_clear_error(); /* of authorities that could not be read */
+        ERR_clear_error(); /* ignore unreadable system certificates */
     }
     if (config->cert_file == NULL)
         return 0;
@@ -167,9 +166,9 @@ static bool is_address(const char *name)
     return inet_pton(AF_INET, name, addr) == 1 || inet_pton(AF_INET6, name, addr) == 1;
 }
 
-/* The name as certificates carry it: without the dot at the end that keeps a name server from
- * trying other domains. One that begins with a dot would stand for all names below it. */
-static bool plain_name(const char *name, char ret_name[256])
+/* Strips the trailing dot, which certificates omit. Rejects a leading dot, which OpenSSL treats as
+ * matching every subdomain. */
+static bool normalize_host_name(const char *name, char ret_name[256])
 {
     size_t len = strlen(name);
 
@@ -187,7 +186,7 @@ static int set_identity(SSL *ssl, const struct pawli_tls_config *config)
     X509_VERIFY_PARAM *param = SSL_get0_param(ssl);
     char name[256];
 
-    if (!plain_name(config->server_name, name))
+    if (!normalize_host_name(config->server_name, name))
         return PAWL_ETLS;
 
     SSL_set_verify(ssl, config->insecure ? SSL_VERIFY_NONE : SSL_VERIFY_PEER, NULL);
@@ -224,7 +223,7 @@ static bool verify_failed(const struct tls *tls)
            SSL_get_verify_result(tls->ssl) != X509_V_OK;
 }
 
-/* What went wrong, in words; called right after the failed operation. */
+/* Sets the error message. Call directly after the failed operation. */
 static int fail_ssl(struct pawli_stream *stream, int kind)
 {
     struct tls *tls = stream->tls;
@@ -234,27 +233,29 @@ static int fail_ssl(struct pawli_stream *stream, int kind)
         snprintf(stream->reason, sizeof stream->reason, "the server's certificate is refused: %s",
                  X509_verify_cert_error_string(SSL_get_verify_result(tls->ssl)));
     } else if (kind == SSL_ERROR_SSL) {
-        const char *why = queue_reason(text, sizeof text);
+        const char *why = openssl_error_text(text, sizeof text);
         bool plain = !tls->ready && (strstr(why, "wrong version number") != NULL ||
                                      strstr(why, "packet length") != NULL);
 
         snprintf(stream->reason, sizeof stream->reason, "%s%s%s",
                  tls->ready ? "TLS: " : "TLS handshake: ", why,
-                 plain ? " (does the port speak plain Redis? then use redis://)" : "");
+                 plain ? " (if the port does not use TLS, use a non-TLS scheme such as redis://)"
+                       : "");
     } else {
         snprintf(stream->reason, sizeof stream->reason, "%s",
-                 tls->ready ? "the server closed the connection"
-                            : "the server closed the connection during the TLS handshake (is it "
-                              "down, behind a proxy? if the port speaks plain Redis, use "
-                              "redis://)");
+                 tls->ready
+                     ? "the server closed the connection"
+                     : "the server closed the connection during the TLS handshake (it may be "
+                       "down behind a proxy; if the port does not use TLS, use a "
+                       "non-TLS scheme such as redis://)");
         return tls->ready ? PAWL_ECONNECT : PAWL_ETLS;
     }
     return PAWL_ETLS;
 }
 
-/* After an operation that answered @n: 0 wait, negative over. The queue of errors is the thread's:
- * in what is left there, the program's own TLS would see a failure of its own. */
-static int judge(struct pawli_stream *stream, int n)
+/* Maps the return value @n to 0 (wait) or an error. Clears the thread's error queue, which is
+ * shared with the application's own use of OpenSSL. */
+static int handle_ssl_result(struct pawli_stream *stream, int n)
 {
     struct tls *tls = stream->tls;
     int kind = SSL_get_error(tls->ssl, n);
@@ -279,13 +280,13 @@ static int tls_step(struct pawli_stream *stream)
     int n;
 
     if (!pawli_openssl_enter())
-        return fail_ended(stream);
+        return fail_shut_down(stream);
     ERR_clear_error();
     n = SSL_connect(tls->ssl);
     if (n == 1)
         tls->ready = true;
     else
-        n = judge(stream, n);
+        n = handle_ssl_result(stream, n);
     pawli_openssl_leave();
     return n;
 }
@@ -293,18 +294,18 @@ static int tls_step(struct pawli_stream *stream)
 static ssize_t tls_read(struct pawli_stream *stream, void *data, size_t len)
 {
     struct tls *tls = stream->tls;
-    const bool settled = tls->settled;
+    const bool received_data = tls->received_data;
     int n;
 
-    if (!settled && !pawli_openssl_enter())
-        return fail_ended(stream);
+    if (!received_data && !pawli_openssl_enter())
+        return fail_shut_down(stream);
     ERR_clear_error();
     n = SSL_read(tls->ssl, data, len > INT_MAX ? INT_MAX : (int)len);
     if (n <= 0)
-        n = judge(stream, n);
+        n = handle_ssl_result(stream, n);
     else
-        tls->settled = true;
-    if (!settled)
+        tls->received_data = true;
+    if (!received_data)
         pawli_openssl_leave();
     return n;
 }
@@ -312,16 +313,16 @@ static ssize_t tls_read(struct pawli_stream *stream, void *data, size_t len)
 static ssize_t tls_write(struct pawli_stream *stream, const void *data, size_t len)
 {
     struct tls *tls = stream->tls;
-    const bool settled = tls->settled;
+    const bool received_data = tls->received_data;
     int n;
 
-    if (!settled && !pawli_openssl_enter())
-        return fail_ended(stream);
+    if (!received_data && !pawli_openssl_enter())
+        return fail_shut_down(stream);
     ERR_clear_error();
     n = SSL_write(tls->ssl, data, len > INT_MAX ? INT_MAX : (int)len);
     if (n <= 0)
-        n = judge(stream, n);
-    if (!settled)
+        n = handle_ssl_result(stream, n);
+    if (!received_data)
         pawli_openssl_leave();
     return n;
 }
@@ -341,7 +342,7 @@ static int make_ssl(struct pawli_stream *stream, struct tls *tls,
     tls->ctx = SSL_CTX_new(TLS_client_method());
     if (tls->ctx == NULL || SSL_CTX_set_min_proto_version(tls->ctx, TLS1_2_VERSION) != 1)
         return PAWL_ENOMEM;
-    /* The buffer may move between two tries to write the same bytes. */
+    /* The output buffer may be reallocated before a write is retried. */
     SSL_CTX_set_mode(tls->ctx, SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER);
     rc = load_files(stream, tls->ctx, config);
     if (rc < 0)
@@ -367,11 +368,11 @@ int pawli_tls_start(struct pawli_stream *stream, const struct pawli_tls_config *
         return PAWL_ENOMEM;
     if (!pawli_openssl_enter()) {
         free(tls);
-        return fail_ended(stream);
+        return fail_shut_down(stream);
     }
     ERR_clear_error();
     rc = make_ssl(stream, tls, config);
-    ERR_clear_error(); /* as in judge() */
+    ERR_clear_error();
     pawli_openssl_leave();
     stream->tls = tls;
     if (rc < 0) {

@@ -1,4 +1,4 @@
-/* TLS on a connected stream. Knows nothing of Redis. */
+/* TLS client layer for a connected stream. */
 #ifndef PAWLI_NET_TLS_H
 #define PAWLI_NET_TLS_H
 
@@ -6,18 +6,17 @@
 #include "net/stream.h"
 
 struct pawli_tls_config {
-    const char *server_name;         /* host name or address that the certificate must carry */
-    const char *ca_file;             /* NULL: the system's authorities */
-    struct pawli_trust_store *roots; /* these; used without ca_file only */
-    const char *cert_file;           /* with key_file; NULL: none */
+    const char *server_name;         /* host name or IP address to verify */
+    const char *ca_file;             /* NULL to use roots */
+    struct pawli_trust_store *roots; /* system CA certificates */
+    const char *cert_file;           /* client certificate, or NULL */
     const char *key_file;
     bool insecure; /* accept any certificate */
 };
 
-/* Turn a connected plain stream into a TLS one; then call step until it answers 1. The files are
- * read now, so a certificate renewed on disk is used from the next connection on. @config is
- * borrowed during the call. 0, PAWL_ETLS (@stream->reason names the file or the rule) or
- * PAWL_ENOMEM. */
+/* Starts TLS on a connected stream. Complete the handshake with pawli_stream_step(). Certificate
+ * files are read on every call, so rotation takes effect on the next connection. Returns 0,
+ * PAWL_ENOMEM, or PAWL_ETLS with @stream->reason set. */
 int pawli_tls_start(struct pawli_stream *stream, const struct pawli_tls_config *config);
 
 #endif

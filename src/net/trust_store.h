@@ -1,26 +1,26 @@
-/* The authorities that the system trusts. Reading them takes tens of milliseconds, too long for the
- * thread that renews; so they are read once, and again only when they change on disk. */
+/* Cache of the system CA certificates. Loading them blocks the loop for tens of milliseconds, so
+ * they are reloaded only when they change on disk. */
 #ifndef PAWLI_NET_TRUST_STORE_H
 #define PAWLI_NET_TRUST_STORE_H
 
 #include <stdint.h>
 
-/* What tells that a file or folder is another one than before. */
-struct pawli_trust_store_mark {
+/* Identifies one version of a file or directory. */
+struct pawli_file_version {
     uint64_t inode;
     int64_t size;
     int64_t changed_ns;
 };
 
-/* Zero-initialised is "nothing read yet". One thread at a time. */
+/* A zero-initialized cache is empty. Not thread-safe. */
 struct pawli_trust_store {
     void *store; /* OpenSSL's X509_STORE */
-    struct pawli_trust_store_mark file;
-    struct pawli_trust_store_mark folder;
+    struct pawli_file_version file;
+    struct pawli_file_version dir;
 };
 
-/* The authorities as they are on disk now, valid until the next call: an X509_STORE; NULL: out of
- * memory, or OpenSSL has ended. */
+/* Returns an X509_STORE that is valid until the next call, or NULL if out of memory or after
+ * OpenSSL has been shut down. */
 void *pawli_trust_store_get(struct pawli_trust_store *roots);
 void pawli_trust_store_destroy(struct pawli_trust_store *roots);
 

@@ -1,4 +1,3 @@
-/* The callback thread; see notify.h. Touches no engine state: only notes and log lines. */
 #include "runtime/callback_thread.h"
 
 #include <stdarg.h>
@@ -10,8 +9,7 @@
 #include "util/thread.h"
 
 #define LINES_MAX 1000 /* log lines kept for a slow callback */
-/* Of errors so many. In an outage thousands of locks may be lost at once, behind as many renewals
- * that failed, and nothing else says in the log which ones. */
+/* Errors have a higher limit, so that an outage still logs each of thousands of lost locks. */
 #define ERRORS_MAX (20 * LINES_MAX)
 
 struct line {
@@ -28,38 +26,29 @@ int pawli_notifier_init(struct pawli_notifier *n, pawl_log_cb log, void *log_arg
     n->log = log;
     n->log_arg = log_arg;
     n->log_level = log_level;
-    if (pthread_mutex_init(&n->mu, NULL) != 0)
-        return PAWL_ESYSTEM;
-    if (pthread_cond_init(&n->todo, NULL) != 0)
-        goto fail_mutex;
-    if (pthread_cond_init(&n->idle, NULL) != 0)
-        goto fail_todo;
+    n->mu = (pthread_mutex_t)PTHREAD_MUTEX_INITIALIZER;
+    n->work_ready = (pthread_cond_t)PTHREAD_COND_INITIALIZER;
+    n->idle = (pthread_cond_t)PTHREAD_COND_INITIALIZER;
     return 0;
-
-fail_todo:
-    pthread_cond_destroy(&n->todo);
-fail_mutex:
-    pthread_mutex_destroy(&n->mu);
-    return PAWL_ESYSTEM;
 }
 
-/* With the mutex held; it is given up while the callback runs. False, and without it, in the child
- * that the callback has made and that returned from it, too: the rest is its parent's to tell. */
-static bool tell_one(struct pawli_notifier *n)
+/* Both deliver functions unlock the mutex during the callback. They return false, with the mutex
+ * unlocked, in a child that the callback forked. */
+static bool deliver_event(struct pawli_notifier *n)
 {
-    struct pawli_pending_events *note =
+    struct pawli_pending_events *events =
         PAWLI_CONTAINER(n->notes.next, struct pawli_pending_events, link);
-    pawl_event_cb cb = note->cb;
+    pawl_event_cb cb = events->cb;
     enum pawl_event event;
     int result;
 
-    if (!pawli_pending_events_next(note, &event, &result)) {
-        pawli_list_remove(&note->link);
+    if (!pawli_pending_events_next(events, &event, &result)) {
+        pawli_list_remove(&events->link);
         return true;
     }
-    n->current = note;
+    n->current = events;
     pthread_mutex_unlock(&n->mu);
-    cb(note->arg, note->lock, event, result);
+    cb(events->arg, events->lock, event, result);
     if (pawli_forked(n->generation))
         return false;
     pthread_mutex_lock(&n->mu);
@@ -68,8 +57,7 @@ static bool tell_one(struct pawli_notifier *n)
     return true;
 }
 
-/* As tell_one(). */
-static bool log_one(struct pawli_notifier *n)
+static bool deliver_log_line(struct pawli_notifier *n)
 {
     struct line *line = PAWLI_CONTAINER(pawli_list_pop(&n->lines), struct line, link);
     size_t n_dropped = n->n_dropped;
@@ -93,45 +81,29 @@ static bool log_one(struct pawli_notifier *n)
 static void *notifier_main(void *arg)
 {
     struct pawli_notifier *n = arg;
-    bool here = true;
+    bool same_process = true;
 
     (void)pthread_setname_np(pthread_self(), "pawl-callbacks");
     pthread_mutex_lock(&n->mu);
-    while (here) {
+    while (same_process) {
         if (!pawli_list_empty(&n->notes))
-            here = tell_one(n);
+            same_process = deliver_event(n);
         else if (!pawli_list_empty(&n->lines))
-            here = log_one(n);
+            same_process = deliver_log_line(n);
         else if (n->stop)
             break;
         else
-            pthread_cond_wait(&n->todo, &n->mu);
+            pthread_cond_wait(&n->work_ready, &n->mu);
     }
-    if (here)
+    if (same_process)
         pthread_mutex_unlock(&n->mu);
-    return NULL; /* in a child this is the last thread, and ends it */
-}
-
-static bool needs_thread(struct pawli_notifier *n)
-{
-    bool needs;
-
-    pthread_mutex_lock(&n->mu);
-    needs = !n->running && !n->stop;
-    pthread_mutex_unlock(&n->mu);
-    return needs;
+    return NULL; /* in a forked child, this ends the process */
 }
 
 int pawli_notifier_start(struct pawli_notifier *n)
 {
-    sigset_t before;
     int rc = 0;
 
-    if (!needs_thread(n))
-        return 0;
-    /* A signal that comes while the thread is made waits for the mutex to be free, too: its handler
-     * may end the program by exit(), and that close the client, which takes the mutex. */
-    pawli_signals_block(&before);
     pthread_mutex_lock(&n->mu);
     if (!n->running && !n->stop) {
         rc = pawli_fork_watch(&n->generation);
@@ -140,7 +112,6 @@ int pawli_notifier_start(struct pawli_notifier *n)
         n->running = rc == 0;
     }
     pthread_mutex_unlock(&n->mu);
-    pawli_signals_restore(&before);
     return rc;
 }
 
@@ -152,7 +123,7 @@ void pawli_notifier_stop(struct pawli_notifier *n)
     n->stop = true;
     running = n->running;
     n->running = false;
-    pthread_cond_signal(&n->todo);
+    pthread_cond_signal(&n->work_ready);
     pthread_mutex_unlock(&n->mu);
     if (running)
         pthread_join(n->thread, NULL);
@@ -165,52 +136,52 @@ void pawli_notifier_destroy(struct pawli_notifier *n)
     while ((node = pawli_list_pop(&n->lines)) != NULL)
         free(PAWLI_CONTAINER(node, struct line, link));
     pthread_cond_destroy(&n->idle);
-    pthread_cond_destroy(&n->todo);
+    pthread_cond_destroy(&n->work_ready);
     pthread_mutex_destroy(&n->mu);
 }
 
-/* With the mutex held: have it told what has collected. */
-static void enlist(struct pawli_notifier *n, struct pawli_pending_events *note)
+/* Requires the mutex. */
+static void schedule_delivery(struct pawli_notifier *n, struct pawli_pending_events *events)
 {
-    if (!pawli_pending_events_is_due(note) || n->stop)
+    if (!pawli_pending_events_is_due(events) || n->stop)
         return;
-    if (pawli_list_empty(&note->link))
-        pawli_list_append(&n->notes, &note->link);
-    pthread_cond_signal(&n->todo);
+    if (pawli_list_empty(&events->link))
+        pawli_list_append(&n->notes, &events->link);
+    pthread_cond_signal(&n->work_ready);
 }
 
-void pawli_pending_events_open(struct pawli_notifier *n, struct pawli_pending_events *note)
+void pawli_pending_events_open(struct pawli_notifier *n, struct pawli_pending_events *events)
 {
-    if (!note->listens)
+    if (!events->has_callback)
         return;
     pthread_mutex_lock(&n->mu);
-    note->open = true;
-    enlist(n, note);
+    events->open = true;
+    schedule_delivery(n, events);
     pthread_mutex_unlock(&n->mu);
 }
 
-void pawli_notify(struct pawli_notifier *n, struct pawli_pending_events *note,
+void pawli_notify(struct pawli_notifier *n, struct pawli_pending_events *events,
                   enum pawl_event event, int result)
 {
-    if (!note->listens)
+    if (!events->has_callback)
         return;
     pthread_mutex_lock(&n->mu);
-    pawli_pending_events_add(note, event, result);
-    enlist(n, note);
+    pawli_pending_events_add(events, event, result);
+    schedule_delivery(n, events);
     pthread_mutex_unlock(&n->mu);
 }
 
-void pawli_pending_events_withdraw(struct pawli_notifier *n, struct pawli_pending_events *note)
+void pawli_pending_events_withdraw(struct pawli_notifier *n, struct pawli_pending_events *events)
 {
-    if (!note->listens)
+    if (!events->has_callback)
         return;
     pthread_mutex_lock(&n->mu);
-    note->cb = NULL; /* first: what happens while we wait must not put it on the list again */
-    pawli_list_remove(&note->link);
-    while (n->current == note && !pthread_equal(pthread_self(), n->thread))
+    events->cb = NULL; /* prevents requeueing during the wait below */
+    pawli_list_remove(&events->link);
+    while (n->current == events && !pthread_equal(pthread_self(), n->thread))
         pthread_cond_wait(&n->idle, &n->mu);
-    /* From inside its callback: that may go on for long, while another lock gets this memory. */
-    if (n->current == note)
+    /* Called from its own callback. Another lock may reuse this address before that returns. */
+    if (n->current == events)
         n->current = NULL;
     pthread_mutex_unlock(&n->mu);
 }
@@ -222,7 +193,7 @@ bool pawli_log_enabled(const struct pawli_notifier *n, enum pawl_log_level level
 
 void pawli_log(struct pawli_notifier *n, enum pawl_log_level level, const char *format, ...)
 {
-    const size_t most = level == PAWL_LOG_ERROR ? ERRORS_MAX : LINES_MAX;
+    const size_t max_lines = level == PAWL_LOG_ERROR ? ERRORS_MAX : LINES_MAX;
     char text[512];
     struct line *line;
     size_t len;
@@ -240,13 +211,13 @@ void pawli_log(struct pawli_notifier *n, enum pawl_log_level level, const char *
         memcpy(line->text, text, len);
     }
     pthread_mutex_lock(&n->mu);
-    if (line == NULL || n->n_lines >= most) {
+    if (line == NULL || n->n_lines >= max_lines) {
         n->n_dropped++;
         free(line);
     } else {
         pawli_list_append(&n->lines, &line->link);
         n->n_lines++;
-        pthread_cond_signal(&n->todo);
+        pthread_cond_signal(&n->work_ready);
     }
     pthread_mutex_unlock(&n->mu);
 }

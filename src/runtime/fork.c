@@ -1,6 +1,6 @@
-/* Fork detection by a page that the kernel wipes in the child (MADV_WIPEONFORK): it also sees a
- * child made by clone(2), which runs no atfork handlers, and costs one load to ask. No mutex: a
- * thread that held it at the fork would hold it for ever in the child. */
+/* The generation number is stored in a page that the kernel zeroes in a child (MADV_WIPEONFORK).
+ * Unlike atfork handlers, this also detects clone(2). The code is lock-free, because a mutex held
+ * during a fork would stay locked in the child. */
 #include "runtime/fork.h"
 
 #include <pthread.h>
@@ -11,16 +11,15 @@
 #include <pawl.h>
 
 static atomic_uint *_Atomic page;     /* holds 0 in a child that has opened no client yet */
-static atomic_uint newest_generation; /* ordinary memory: goes on counting in the child */
+static atomic_uint newest_generation; /* inherited by the child */
 
-/* Linux before 4.14 and gVisor know no MADV_WIPEONFORK. There a child of fork() does it itself; one
- * made by clone(2) is not seen. */
+/* Fallback for gVisor and Linux before 4.14. It does not detect clone(2). */
 static void wipe_in_child(void)
 {
-    atomic_uint *here = atomic_load(&page);
+    atomic_uint *current = atomic_load(&page);
 
-    if (here != NULL)
-        atomic_store(here, 0);
+    if (current != NULL)
+        atomic_store(current, 0);
 }
 
 static int map_page(atomic_uint **ret_page)
@@ -31,7 +30,7 @@ static int map_page(atomic_uint **ret_page)
 
     if (map == MAP_FAILED)
         return PAWL_ESYSTEM;
-    /* Before the page is known: no fork may come between. */
+    /* Set up wiping before publishing the page, because another thread may fork at any time. */
     if (madvise(map, len, MADV_WIPEONFORK) != 0 && pthread_atfork(NULL, NULL, wipe_in_child) != 0) {
         munmap(map, len);
         return PAWL_ESYSTEM;
@@ -46,17 +45,17 @@ static int map_page(atomic_uint **ret_page)
 
 int pawli_fork_watch(unsigned *ret_generation)
 {
-    atomic_uint *here = atomic_load(&page);
+    atomic_uint *current = atomic_load(&page);
     unsigned none = 0;
-    int rc = here == NULL ? map_page(&here) : 0;
+    int rc = current == NULL ? map_page(&current) : 0;
 
     if (rc < 0)
         return rc;
-    /* A number that is drawn for nothing does no harm. */
-    if (atomic_load(here) == 0)
-        (void)atomic_compare_exchange_strong(here, &none,
+    /* Losing this race only skips a number. */
+    if (atomic_load(current) == 0)
+        (void)atomic_compare_exchange_strong(current, &none,
                                              atomic_fetch_add(&newest_generation, 1) + 1);
-    *ret_generation = atomic_load(here);
+    *ret_generation = atomic_load(current);
     return 0;
 }
 

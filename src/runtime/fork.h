@@ -1,12 +1,12 @@
-/* Tells a forked child that the handles it inherited are its parent's. */
+/* Fork detection, which stops a child from using the handles it inherited. */
 #ifndef PAWLI_RUNTIME_FORK_H
 #define PAWLI_RUNTIME_FORK_H
 
-/* Called by pawl_client_open() and pawl_owner_push(). 0 or PAWL_ESYSTEM. Gives the number of this
- * process among its ancestors. */
+/* Gets this process's generation number, which differs from that of every ancestor. Returns 0 or
+ * PAWL_ESYSTEM. */
 int pawli_fork_watch(unsigned *ret_generation);
 
-/* 1 if the process forked since it was given @generation. A load, no system call. */
+/* Returns 1 if @generation belongs to an ancestor process. Makes no system call. */
 int pawli_forked(unsigned generation);
 
 #endif

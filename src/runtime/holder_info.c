@@ -1,4 +1,3 @@
-/* Who this process is; reads /proc once per client. */
 #include "runtime/holder_info.h"
 
 #include <fcntl.h>
@@ -8,7 +7,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-/* The first bytes of a small file as text; "" if it cannot be read. */
+/* Reads the start of a file, or "" on error. */
 static void read_text(const char *path, char *ret_text, size_t len)
 {
     int fd = open(path, O_RDONLY | O_CLOEXEC);
@@ -21,18 +20,18 @@ static void read_text(const char *path, char *ret_text, size_t len)
     ret_text[n > 0 ? n : 0] = '\0';
 }
 
-/* Field 22 of /proc/self/stat. The second field is the program's name in parentheses and may hold
- * anything, so count from the last ')'. Outside of a time namespace others see another number than
- * we do; that which the system began with has always the same number. */
+/* Reads the process start time, field 22 of /proc/self/stat. Fields are counted from the last ')'
+ * because the command name may contain spaces. Writes "-" inside a time namespace, where the value
+ * differs from what other processes see. */
 static void start_ticks(char *ret_text, size_t len)
 {
-    const ino_t first = 0xeffffffa;
+    const ino_t initial_ns_inode = 0xeffffffa;
     char text[1024] = "";
     struct stat st;
     char *field;
     char *end;
 
-    if (stat("/proc/self/ns/time", &st) != 0 || st.st_ino == first)
+    if (stat("/proc/self/ns/time", &st) != 0 || st.st_ino == initial_ns_inode)
         read_text("/proc/self/stat", text, sizeof text);
     field = strrchr(text, ')');
     for (int i = 2; field != NULL && i < 22; i++)
@@ -44,18 +43,18 @@ static void start_ticks(char *ret_text, size_t len)
         (void)snprintf(ret_text, len, "%.*s", (int)(end - field - 1), field + 1);
 }
 
-/* The boot, and in a container the PID namespace: process ids of two of them say nothing about each
- * other, though both may have the host's name. The first namespace has always the same number. */
-static void place(char *ret_text, size_t len)
+/* Identifies the scope in which the PID is meaningful: the boot ID and, in a container, the PID
+ * namespace. */
+static void pid_scope(char *ret_text, size_t len)
 {
-    const ino_t first = 0xeffffffc;
+    const ino_t initial_ns_inode = 0xeffffffc;
     struct stat st;
     char boot[64];
 
     read_text("/proc/sys/kernel/random/boot_id", boot, sizeof boot);
     if (boot[0] == '\0')
         (void)snprintf(ret_text, len, "-");
-    else if (stat("/proc/self/ns/pid", &st) == 0 && st.st_ino != first)
+    else if (stat("/proc/self/ns/pid", &st) == 0 && st.st_ino != initial_ns_inode)
         (void)snprintf(ret_text, len, "%.8s.%lx", boot, (unsigned long)st.st_ino & 0xfffffff);
     else
         (void)snprintf(ret_text, len, "%.8s", boot);
@@ -64,7 +63,7 @@ static void place(char *ret_text, size_t len)
 void pawli_holder_info(char *ret_text, size_t len)
 {
     char host[HOST_NAME_MAX + 1] = "-";
-    char where[24];
+    char scope[24];
     char start[24];
 
     if (gethostname(host, sizeof host) != 0)
@@ -73,7 +72,7 @@ void pawli_holder_info(char *ret_text, size_t len)
     for (char *c = host; *c != '\0'; c++)
         if (*c <= ' ' || *c > '~')
             *c = '?';
-    place(where, sizeof where);
+    pid_scope(scope, sizeof scope);
     start_ticks(start, sizeof start);
-    (void)snprintf(ret_text, len, "%s %ld %s %s", host, (long)getpid(), start, where);
+    (void)snprintf(ret_text, len, "%s %ld %s %s", host, (long)getpid(), start, scope);
 }

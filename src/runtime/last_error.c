@@ -1,4 +1,3 @@
-/* The thread's last failure in words; touches thread-local memory only. */
 #include "runtime/last_error.h"
 
 #include <stdarg.h>

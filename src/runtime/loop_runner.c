@@ -1,7 +1,5 @@
-/* Who runs the loop; see runner.h. Touches threads and the loop, decides nothing about locks. */
 #include "runtime/loop_runner.h"
 
-#include <string.h>
 #include <time.h>
 
 #include <pawl.h>
@@ -11,240 +9,225 @@
 /* The runner that this thread has as a caller. */
 static _Thread_local const struct pawli_runner *taken;
 
-int pawli_runner_init(struct pawli_runner *b, struct pawli_loop *loop, bool (*is_idle)(void *arg),
-                      void *arg)
+int pawli_runner_init(struct pawli_runner *runner, struct pawli_loop *loop,
+                      bool (*is_idle)(void *arg), void *arg)
 {
-    pthread_condattr_t attr;
-    int err;
-
-    memset(b, 0, sizeof *b);
-    b->loop = loop;
-    b->is_idle = is_idle;
-    b->arg = arg;
-    b->stood_in_ns = -PAWLI_PARK_NS;
-    b->driven_ns = -PAWLI_PARK_NS;
-    if (pthread_mutex_init(&b->mu, NULL) != 0)
-        return PAWL_ESYSTEM;
-    pthread_condattr_init(&attr);
-    pthread_condattr_setclock(&attr, CLOCK_MONOTONIC);
-    err = pthread_cond_init(&b->free, &attr);
-    if (err == 0 && pthread_cond_init(&b->turned, &attr) != 0) {
-        pthread_cond_destroy(&b->free);
-        err = -1;
-    }
-    pthread_condattr_destroy(&attr);
-    if (err != 0) {
-        pthread_mutex_destroy(&b->mu);
-        return PAWL_ESYSTEM;
-    }
+    *runner = (struct pawli_runner){
+        .loop = loop,
+        .is_idle = is_idle,
+        .arg = arg,
+        .mu = PTHREAD_MUTEX_INITIALIZER,
+        .wakeup = PTHREAD_COND_INITIALIZER,
+        .iteration_done = PTHREAD_COND_INITIALIZER,
+        .last_caller_ns = -PAWLI_PARK_NS,
+        .last_dispatch_ns = -PAWLI_PARK_NS,
+    };
     return 0;
 }
 
-void pawli_runner_destroy(struct pawli_runner *b)
+void pawli_runner_destroy(struct pawli_runner *runner)
 {
-    pthread_cond_destroy(&b->turned);
-    pthread_cond_destroy(&b->free);
-    pthread_mutex_destroy(&b->mu);
+    pthread_cond_destroy(&runner->iteration_done);
+    pthread_cond_destroy(&runner->wakeup);
+    pthread_mutex_destroy(&runner->mu);
 }
 
-/* Nobody need listen to the sockets now: nothing is under way, or a thread that dispatches
- * listens, and nobody sleeps who would have to wait for it. */
-static bool is_quiet(const struct pawli_runner *b, int64_t now_ns)
+/* True if the engine thread need not poll: either nothing is in flight, or the application's event
+ * loop is polling and no synchronous call is blocked. */
+static bool can_skip_polling(const struct pawli_runner *runner, int64_t now_ns)
 {
-    if (now_ns - b->driven_ns < PAWLI_PARK_NS && b->n_sleepers == 0)
+    if (now_ns - runner->last_dispatch_ns < PAWLI_PARK_NS && runner->n_blocked == 0)
         return true;
-    return b->is_idle(b->arg);
+    return runner->is_idle(runner->arg);
 }
 
-static bool may_rest(struct pawli_runner *b, int64_t now_ns)
+static bool can_park(struct pawli_runner *runner, int64_t now_ns)
 {
-    return now_ns - b->stood_in_ns < PAWLI_PARK_NS && !pawli_loop_has_tasks(b->loop) &&
-           pawli_loop_next_timer_ns(b->loop) > now_ns && is_quiet(b, now_ns);
+    return now_ns - runner->last_caller_ns < PAWLI_PARK_NS && !pawli_loop_has_tasks(runner->loop) &&
+           pawli_loop_next_timer_ns(runner->loop) > now_ns && can_skip_polling(runner, now_ns);
 }
 
-/* The engine thread rests for no longer than this at a stretch. So a caller that leaves a timer
- * behind need not wake it unless that is due very soon: a handoff sets one of 10 ms, and waking a
- * thread for each would cost more than the rest of it. */
-#define STRETCH_NS INT64_C(5000000)
-#define GIVE_WAY_NS INT64_C(1000000)
+/* The parked engine thread wakes at least this often. Callers therefore need not signal it for
+ * later timers, such as the 10 ms confirmation after each handoff. */
+#define PARK_SLICE_NS INT64_C(5000000)
+#define YIELD_NS INT64_C(1000000)
 
-/* With the mutex held: until @cond is signaled. */
-static void wait_for(struct pawli_runner *b, pthread_cond_t *cond, int64_t for_ns)
+/* Requires the mutex. */
+static void wait_for(struct pawli_runner *runner, pthread_cond_t *cond, int64_t timeout_ns)
 {
-    struct timespec when = pawli_monotonic_after(for_ns);
+    struct timespec when = pawli_monotonic_after(timeout_ns);
 
-    pthread_cond_timedwait(cond, &b->mu, &when);
+    pthread_cond_clockwait(cond, &runner->mu, CLOCK_MONOTONIC, &when);
 }
 
-/* Sleep with the runner free until the next timer, a poke, or the end of the stretch. The clock of
- * the condition variable stops while the machine sleeps, which costs one stretch. */
-static void rest(struct pawli_runner *b, int64_t now_ns)
+/* Sleeps without owning the loop. CLOCK_MONOTONIC stops during suspend, which delays timers by at
+ * most PARK_SLICE_NS. */
+static void park(struct pawli_runner *runner, int64_t now_ns)
 {
-    int64_t until_ns = pawli_loop_next_timer_ns(b->loop);
+    int64_t until_ns = pawli_loop_next_timer_ns(runner->loop);
 
-    if (until_ns > now_ns + STRETCH_NS)
-        until_ns = now_ns + STRETCH_NS;
-    b->resting = true;
-    b->wakes_ns = until_ns;
-    wait_for(b, &b->free, until_ns - now_ns);
-    b->resting = false;
+    if (until_ns > now_ns + PARK_SLICE_NS)
+        until_ns = now_ns + PARK_SLICE_NS;
+    runner->parked = true;
+    runner->unpark_ns = until_ns;
+    wait_for(runner, &runner->wakeup, until_ns - now_ns);
+    runner->parked = false;
 }
 
 static void *engine_main(void *arg)
 {
-    struct pawli_runner *b = arg;
+    struct pawli_runner *runner = arg;
 
     (void)pthread_setname_np(pthread_self(), "pawl-engine");
-    pthread_mutex_lock(&b->mu);
-    while (!b->stop) {
-        int64_t now_ns = pawli_loop_now_ns(b->loop);
+    pthread_mutex_lock(&runner->mu);
+    while (!runner->stop) {
+        int64_t now_ns = pawli_loop_now_ns(runner->loop);
 
-        if (b->holder != PAWLI_RUNNER_FREE) {
-            pthread_cond_wait(&b->free, &b->mu);
-        } else if (may_rest(b, now_ns)) {
-            rest(b, now_ns);
+        if (runner->owner != PAWLI_RUNNER_FREE) {
+            pthread_cond_wait(&runner->wakeup, &runner->mu);
+        } else if (can_park(runner, now_ns)) {
+            park(runner, now_ns);
         } else {
-            b->holder = PAWLI_RUNNER_ENGINE;
-            pthread_mutex_unlock(&b->mu);
-            pawli_loop_run(b->loop, PAWLI_NEVER);
-            pthread_mutex_lock(&b->mu);
-            b->holder = PAWLI_RUNNER_FREE;
-            pthread_cond_broadcast(&b->turned);
+            runner->owner = PAWLI_RUNNER_ENGINE;
+            pthread_mutex_unlock(&runner->mu);
+            pawli_loop_run(runner->loop, PAWLI_NEVER);
+            pthread_mutex_lock(&runner->mu);
+            runner->owner = PAWLI_RUNNER_FREE;
+            pthread_cond_broadcast(&runner->iteration_done);
         }
     }
-    pthread_mutex_unlock(&b->mu);
+    pthread_mutex_unlock(&runner->mu);
     return NULL;
 }
 
-int pawli_runner_start(struct pawli_runner *b)
+int pawli_runner_start(struct pawli_runner *runner)
 {
-    int rc = pawli_thread_start(engine_main, b, &b->thread);
+    int rc = pawli_thread_start(engine_main, runner, &runner->thread);
 
-    b->running = rc == 0;
+    runner->running = rc == 0;
     return rc;
 }
 
-void pawli_runner_stop(struct pawli_runner *b)
+void pawli_runner_stop(struct pawli_runner *runner)
 {
     bool running;
 
-    pthread_mutex_lock(&b->mu);
-    running = b->running;
-    b->stop = true;
-    pthread_cond_signal(&b->free);
-    pthread_mutex_unlock(&b->mu);
+    pthread_mutex_lock(&runner->mu);
+    running = runner->running;
+    runner->stop = true;
+    pthread_cond_signal(&runner->wakeup);
+    pthread_mutex_unlock(&runner->mu);
     if (!running)
         return;
-    pawli_loop_wake(b->loop);
-    pthread_join(b->thread, NULL);
-    pthread_mutex_lock(&b->mu);
-    while (b->holder != PAWLI_RUNNER_FREE)
-        pthread_cond_wait(&b->free, &b->mu);
-    b->running = false;
-    pthread_mutex_unlock(&b->mu);
+    pawli_loop_wake(runner->loop);
+    pthread_join(runner->thread, NULL);
+    pthread_mutex_lock(&runner->mu);
+    while (runner->owner != PAWLI_RUNNER_FREE)
+        pthread_cond_wait(&runner->wakeup, &runner->mu);
+    runner->running = false;
+    pthread_mutex_unlock(&runner->mu);
 }
 
-bool pawli_runner_stopping(struct pawli_runner *b)
+bool pawli_runner_stopping(struct pawli_runner *runner)
 {
     bool stop;
 
-    pthread_mutex_lock(&b->mu);
-    stop = b->stop;
-    pthread_mutex_unlock(&b->mu);
+    pthread_mutex_lock(&runner->mu);
+    stop = runner->stop;
+    pthread_mutex_unlock(&runner->mu);
     return stop;
 }
 
-void pawli_runner_wake(struct pawli_runner *b)
+void pawli_runner_wake(struct pawli_runner *runner)
 {
-    pthread_mutex_lock(&b->mu);
-    if (b->holder == PAWLI_RUNNER_FREE)
-        pthread_cond_signal(&b->free);
-    pthread_mutex_unlock(&b->mu);
+    pthread_mutex_lock(&runner->mu);
+    if (runner->owner == PAWLI_RUNNER_FREE)
+        pthread_cond_signal(&runner->wakeup);
+    pthread_mutex_unlock(&runner->mu);
 }
 
-/* With the mutex held: note that a caller came, and take the runner if it is free. */
-static bool take(struct pawli_runner *b, int64_t now_ns)
+/* Requires the mutex. */
+static bool try_own_loop(struct pawli_runner *runner, int64_t now_ns)
 {
-    b->stood_in_ns = now_ns;
-    if (b->holder != PAWLI_RUNNER_FREE || !b->running || b->stop)
+    runner->last_caller_ns = now_ns;
+    if (runner->owner != PAWLI_RUNNER_FREE || !runner->running || runner->stop)
         return false;
-    b->holder = PAWLI_RUNNER_CALLER;
-    taken = b;
+    runner->owner = PAWLI_RUNNER_CALLER;
+    taken = runner;
     return true;
 }
 
-bool pawli_runner_try_enter(struct pawli_runner *b)
+bool pawli_runner_try_enter(struct pawli_runner *runner)
 {
-    int64_t now_ns = pawli_loop_now_ns(b->loop);
+    int64_t now_ns = pawli_loop_now_ns(runner->loop);
     bool stale;
-    bool took;
+    bool owned;
 
-    pthread_mutex_lock(&b->mu);
-    stale = now_ns - b->stood_in_ns > PAWLI_PARK_NS / 5;
-    took = take(b, now_ns);
-    pthread_mutex_unlock(&b->mu);
-    /* What was posted before goes first: a release by pawl_lock_free() and then an acquire of the
-     * same lock are meant in this order. And when nobody listened to the sockets for a while, hear
-     * first whether they still stand. */
-    if (took && (stale || pawli_loop_has_tasks(b->loop)))
-        pawli_loop_run(b->loop, 0);
-    return took;
+    pthread_mutex_lock(&runner->mu);
+    stale = now_ns - runner->last_caller_ns > PAWLI_PARK_NS / 5;
+    owned = try_own_loop(runner, now_ns);
+    pthread_mutex_unlock(&runner->mu);
+    /* Run queued tasks first, so that a release by pawl_lock_free() precedes a later acquire. If
+     * the sockets have not been polled recently, this also detects closed connections. */
+    if (owned && (stale || pawli_loop_has_tasks(runner->loop)))
+        pawli_loop_run(runner->loop, 0);
+    return owned;
 }
 
-int64_t pawli_runner_until_ns(const struct pawli_runner *b, int64_t limit_ns)
+int64_t pawli_runner_until_ns(const struct pawli_runner *runner, int64_t limit_ns)
 {
-    int64_t until_ns = pawli_loop_now_ns(b->loop) + PAWLI_PARK_NS;
+    int64_t until_ns = pawli_loop_now_ns(runner->loop) + PAWLI_PARK_NS;
 
     return until_ns < limit_ns ? until_ns : limit_ns;
 }
 
-bool pawli_runner_try_enter_dispatch(struct pawli_runner *b)
+bool pawli_runner_try_enter_dispatch(struct pawli_runner *runner)
 {
-    int64_t now_ns = pawli_loop_now_ns(b->loop);
-    bool took;
+    int64_t now_ns = pawli_loop_now_ns(runner->loop);
+    bool owned;
 
-    pthread_mutex_lock(&b->mu);
-    b->driven_ns = now_ns;
-    took = take(b, now_ns);
-    pthread_mutex_unlock(&b->mu);
-    return took;
+    pthread_mutex_lock(&runner->mu);
+    runner->last_dispatch_ns = now_ns;
+    owned = try_own_loop(runner, now_ns);
+    pthread_mutex_unlock(&runner->mu);
+    return owned;
 }
 
-void pawli_runner_yield(struct pawli_runner *b)
+void pawli_runner_yield(struct pawli_runner *runner)
 {
-    pthread_mutex_lock(&b->mu);
-    if (b->holder != PAWLI_RUNNER_FREE)
-        wait_for(b, &b->turned, GIVE_WAY_NS);
-    pthread_mutex_unlock(&b->mu);
+    pthread_mutex_lock(&runner->mu);
+    if (runner->owner != PAWLI_RUNNER_FREE)
+        wait_for(runner, &runner->iteration_done, YIELD_NS);
+    pthread_mutex_unlock(&runner->mu);
 }
 
-void pawli_runner_set_blocked(struct pawli_runner *b, bool asleep)
+void pawli_runner_set_blocked(struct pawli_runner *runner, bool blocked)
 {
-    pthread_mutex_lock(&b->mu);
-    if (asleep)
-        b->n_sleepers++;
+    pthread_mutex_lock(&runner->mu);
+    if (blocked)
+        runner->n_blocked++;
     else
-        b->n_sleepers--;
-    pthread_mutex_unlock(&b->mu);
+        runner->n_blocked--;
+    pthread_mutex_unlock(&runner->mu);
 }
 
-bool pawli_runner_is_here(const struct pawli_runner *b)
+bool pawli_runner_is_here(const struct pawli_runner *runner)
 {
-    return taken == b;
+    return taken == runner;
 }
 
-void pawli_runner_leave(struct pawli_runner *b)
+void pawli_runner_leave(struct pawli_runner *runner)
 {
-    int64_t now_ns = pawli_loop_now_ns(b->loop);
-    int64_t next_ns = pawli_loop_next_timer_ns(b->loop);
+    int64_t now_ns = pawli_loop_now_ns(runner->loop);
+    int64_t next_ns = pawli_loop_next_timer_ns(runner->loop);
 
-    pthread_mutex_lock(&b->mu);
-    b->holder = PAWLI_RUNNER_FREE;
+    pthread_mutex_lock(&runner->mu);
+    runner->owner = PAWLI_RUNNER_FREE;
     taken = NULL;
-    pthread_cond_broadcast(&b->turned);
-    /* Tasks are looked at under the mutex: who posts later finds the runner free and pokes. */
-    if (!b->resting || next_ns < b->wakes_ns || pawli_loop_has_tasks(b->loop) ||
-        !is_quiet(b, now_ns))
-        pthread_cond_signal(&b->free);
-    pthread_mutex_unlock(&b->mu);
+    pthread_cond_broadcast(&runner->iteration_done);
+    /* Check for tasks under the mutex. A later poster finds the loop unowned and signals. */
+    if (!runner->parked || next_ns < runner->unpark_ns || pawli_loop_has_tasks(runner->loop) ||
+        !can_skip_polling(runner, now_ns))
+        pthread_cond_signal(&runner->wakeup);
+    pthread_mutex_unlock(&runner->mu);
 }

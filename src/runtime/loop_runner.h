@@ -1,13 +1,12 @@
-/* Who runs a client's loop: its engine thread, or a caller that stands in while that one rests.
+/* Decides which thread runs a client's event loop.
  *
- * Waking a sleeping thread is the dearest part of a short call. So a synchronous call that finds
- * the loop at rest takes the runner, sends, sleeps on the socket and reads by itself; the engine
- * thread takes over when the caller leaves something undone. A thread that runs an event loop of
- * its own stands in likewise, a moment at each dispatch: it sleeps on the same sockets through the
- * client's descriptor.
- * After such calls the engine thread rests on a condition variable instead of the loop, so that
- * the next caller can take the runner. It wakes for timers, and when no caller came for
- * PAWLI_PARK_NS it goes back to the loop, to hear what the sockets say. */
+ * Waking another thread is the main cost of a short call. A synchronous call or
+ * pawl_client_dispatch() therefore runs the loop on the calling thread if no thread owns it. The
+ * engine thread takes over any work that the caller leaves.
+ *
+ * After such a call the engine thread parks on a condition variable, which leaves the loop free for
+ * the next caller. It still wakes for timers, and it resumes polling after PAWLI_PARK_NS without a
+ * caller. */
 #ifndef PAWLI_RUNTIME_LOOP_RUNNER_H
 #define PAWLI_RUNTIME_LOOP_RUNNER_H
 
@@ -19,55 +18,54 @@
 
 #define PAWLI_PARK_NS INT64_C(50000000)
 
-enum pawli_runner_holder { PAWLI_RUNNER_FREE, PAWLI_RUNNER_ENGINE, PAWLI_RUNNER_CALLER };
+enum pawli_runner_owner { PAWLI_RUNNER_FREE, PAWLI_RUNNER_ENGINE, PAWLI_RUNNER_CALLER };
 
 struct pawli_runner {
     struct pawli_loop *loop;
-    /* Nothing is under way that needs the loop but timers. Asked by the holder. */
+    /* True if only timers are pending. Never called while another thread runs the loop. */
     bool (*is_idle)(void *arg);
     void *arg;
     pthread_t thread;
     pthread_mutex_t mu;
-    pthread_cond_t free;   /* the runner became free, or the engine has work */
-    pthread_cond_t turned; /* a turn of the loop is over */
-    enum pawli_runner_holder holder;
-    bool resting; /* the engine thread sleeps until wakes_ns, the runner is free to take */
-    int64_t wakes_ns;
-    int64_t stood_in_ns; /* when a caller last ran the loop, or wished to */
-    int64_t driven_ns;   /* when a dispatch last did */
-    unsigned n_sleepers; /* callers that wait for somebody else to run the loop */
+    pthread_cond_t wakeup; /* the loop was released, or work was posted */
+    pthread_cond_t iteration_done;
+    enum pawli_runner_owner owner;
+    bool parked; /* the engine thread sleeps until unpark_ns */
+    int64_t unpark_ns;
+    int64_t last_caller_ns; /* last attempt by a caller to own the loop */
+    int64_t last_dispatch_ns;
+    unsigned n_blocked; /* callers waiting while another thread runs the loop */
     bool stop;
     bool running;
 };
 
-int pawli_runner_init(struct pawli_runner *b, struct pawli_loop *loop, bool (*is_idle)(void *arg),
-                      void *arg);
+int pawli_runner_init(struct pawli_runner *runner, struct pawli_loop *loop,
+                      bool (*is_idle)(void *arg), void *arg);
 /* Start the engine thread. 0 or PAWL_ESYSTEM. */
-int pawli_runner_start(struct pawli_runner *b);
-/* End it, and wait for it and for a caller that stands in: then this thread may run the loop. */
-void pawli_runner_stop(struct pawli_runner *b);
-void pawli_runner_destroy(struct pawli_runner *b);
+int pawli_runner_start(struct pawli_runner *runner);
+/* Joins the engine thread and waits for any caller to leave. This thread may then run the loop. */
+void pawli_runner_stop(struct pawli_runner *runner);
+void pawli_runner_destroy(struct pawli_runner *runner);
 
-/* Wake the engine thread if nobody runs the loop: after work was posted. From any thread. */
-void pawli_runner_wake(struct pawli_runner *b);
+/* Wakes the engine thread if the loop is unowned. Call after posting a task. Thread-safe. */
+void pawli_runner_wake(struct pawli_runner *runner);
 
-/* Take the runner for a synchronous call: true, and the caller runs the loop until it leaves;
- * false: somebody else runs it, so post and wait. */
-bool pawli_runner_try_enter(struct pawli_runner *b);
-/* The same for a dispatch, whose thread will look at the sockets again. */
-bool pawli_runner_try_enter_dispatch(struct pawli_runner *b);
-/* When a caller should leave at the latest, though his call may last until @limit_ns: his thread
- * may be stopped, by a handler or a debugger, and the renewals of all others with it. */
-int64_t pawli_runner_until_ns(const struct pawli_runner *b, int64_t limit_ns);
-/* Who could not take it was woken for what the other one is about to read: let that one, and wait
- * a moment for the end of its turn. Polling on would keep it from the processor. */
-void pawli_runner_yield(struct pawli_runner *b);
-/* A caller that could not take it goes to sleep until its answer, and wakes. */
-void pawli_runner_set_blocked(struct pawli_runner *b, bool asleep);
+/* Tries to take ownership of the loop. On success, run it and call pawli_runner_leave(). Otherwise
+ * post a task and wait. */
+bool pawli_runner_try_enter(struct pawli_runner *runner);
+/* Variant for pawl_client_dispatch(), whose caller keeps polling the sockets afterwards. */
+bool pawli_runner_try_enter_dispatch(struct pawli_runner *runner);
+/* Returns when a caller must leave the loop, at most @limit_ns. Ownership is kept short, because a
+ * signal handler or debugger that stops the owner also stops all renewals. */
+int64_t pawli_runner_until_ns(const struct pawli_runner *runner, int64_t limit_ns);
+/* Waits briefly for the owner to finish its iteration, so that a dispatcher does not spin. */
+void pawli_runner_yield(struct pawli_runner *runner);
+/* Marks the start and end of a synchronous wait by a caller that does not own the loop. */
+void pawli_runner_set_blocked(struct pawli_runner *runner, bool blocked);
 /* Does this thread run the loop as a caller? Then it is in a signal's handler. */
-bool pawli_runner_is_here(const struct pawli_runner *b);
-/* The client closes: who stands in must leave, answered or not. */
-bool pawli_runner_stopping(struct pawli_runner *b);
-void pawli_runner_leave(struct pawli_runner *b);
+bool pawli_runner_is_here(const struct pawli_runner *runner);
+/* True if the client is closing. A caller must then leave the loop, even without a result. */
+bool pawli_runner_stopping(struct pawli_runner *runner);
+void pawli_runner_leave(struct pawli_runner *runner);
 
 #endif

@@ -1,4 +1,4 @@
-/* What is to be told to one handle of a lock: events collect here until they are told. */
+/* Undelivered events of one lock handle. The notifier's mutex guards them. */
 #ifndef PAWLI_RUNTIME_PENDING_EVENTS_H
 #define PAWLI_RUNTIME_PENDING_EVENTS_H
 
@@ -8,14 +8,14 @@
 
 #include "util/list.h"
 
-/* Embedded in the handle, so that telling needs no memory. */
+/* Embedded in the handle, so that a notification never allocates. */
 struct pawli_pending_events {
-    struct pawli_list link; /* in the notifier's notes */
+    struct pawli_list link; /* in the notifier's queue */
     struct pawl_lock *lock;
-    pawl_event_cb cb; /* NULL: withdrawn, or none */
+    pawl_event_cb cb; /* NULL if absent or withdrawn */
     void *arg;
-    bool listens; /* there was one */
-    bool open;    /* the user has the handle; before that nothing is told */
+    bool has_callback; /* constant, so readable without the mutex */
+    bool open;         /* delivery is enabled */
     bool at_risk;
     bool recovered;
     bool expiring;
@@ -24,14 +24,15 @@ struct pawli_pending_events {
     int lost_result;
 };
 
-void pawli_pending_events_init(struct pawli_pending_events *note, struct pawl_lock *lock,
+void pawli_pending_events_init(struct pawli_pending_events *events, struct pawl_lock *lock,
                                pawl_event_cb cb, void *arg);
-/* @event happened; AT_RISK and RECOVERED that meet before they were told cancel out. */
-void pawli_pending_events_add(struct pawli_pending_events *note, enum pawl_event event, int result);
-/* Is there something to tell, and somebody to be told? */
-bool pawli_pending_events_is_due(const struct pawli_pending_events *note);
-/* Take the next event, in the order in which they happen to a hold; false: there is none. */
-bool pawli_pending_events_next(struct pawli_pending_events *note, enum pawl_event *ret_event,
+/* Records @event. Undelivered AT_RISK and RECOVERED events cancel each other. */
+void pawli_pending_events_add(struct pawli_pending_events *events, enum pawl_event event,
+                              int result);
+/* True if an event is pending and can be delivered. */
+bool pawli_pending_events_is_due(const struct pawli_pending_events *events);
+/* Removes the next event in lifecycle order. Returns false if there is none. */
+bool pawli_pending_events_next(struct pawli_pending_events *events, enum pawl_event *ret_event,
                                int *ret_result);
 
 #endif

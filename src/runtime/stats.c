@@ -1,4 +1,3 @@
-/* Counters and histograms; see stats.h. Touches memory only. */
 #include "runtime/stats.h"
 
 #include <string.h>

@@ -1,4 +1,4 @@
-/* Counters of a client: written by the engine, read by anybody. */
+/* Client statistics. The engine writes them and any thread may read them. */
 #ifndef PAWLI_RUNTIME_STATS_H
 #define PAWLI_RUNTIME_STATS_H
 
@@ -39,10 +39,10 @@ static inline void pawli_stat_dec(_Atomic uint64_t *counter)
     atomic_fetch_sub_explicit(counter, 1, memory_order_relaxed);
 }
 
-/* Count one lost hold under its reason. */
+/* Increments the counter for the PAWL_LOST_* code @reason. */
 void pawli_count_loss(struct pawli_stats *stats, int reason);
 void pawli_hist_add(struct pawli_hist *hist, int64_t duration_ns);
-/* Copy to the public struct, as much of it as the caller knows; what only he knows is 0. */
+/* Fills @ret_stats->size bytes. Members unknown to this version are set to 0. */
 void pawli_stats_read(const struct pawli_stats *stats, struct pawl_stats *ret_stats);
 
 #endif

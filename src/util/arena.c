@@ -1,14 +1,13 @@
-/* Small objects in larger blocks, see arena.h. Touches nothing but memory. */
 #include "util/arena.h"
 
 #include <stdalign.h>
 #include <stdlib.h>
 
-#define BLOCK_ROOM ((size_t)4000)
+#define BLOCK_CAPACITY ((size_t)4000)
 
 struct pawli_arena_block {
     struct pawli_arena_block *next;
-    size_t room;
+    size_t capacity;
     size_t used;
     alignas(max_align_t) char data[];
 };
@@ -33,20 +32,20 @@ void pawli_arena_destroy(struct pawli_arena *arena)
 
 static struct pawli_arena_block *add_block(struct pawli_arena *arena, size_t size)
 {
-    size_t room = size > BLOCK_ROOM ? size : BLOCK_ROOM;
+    size_t capacity = size > BLOCK_CAPACITY ? size : BLOCK_CAPACITY;
     struct pawli_arena_block *block;
 
-    if (room > arena->limit - arena->total)
+    if (capacity > arena->limit - arena->total)
         return NULL;
-    block = malloc(sizeof *block + room);
+    block = malloc(sizeof *block + capacity);
     arena->starved = block == NULL;
     if (block == NULL)
         return NULL;
     block->next = arena->block;
-    block->room = room;
+    block->capacity = capacity;
     block->used = 0;
     arena->block = block;
-    arena->total += room;
+    arena->total += capacity;
     return block;
 }
 
@@ -58,7 +57,7 @@ void *pawli_arena_alloc(struct pawli_arena *arena, size_t size)
     if (size > arena->limit)
         return NULL;
     size = (size + alignof(max_align_t) - 1) / alignof(max_align_t) * alignof(max_align_t);
-    if (block == NULL || size > block->room - block->used)
+    if (block == NULL || size > block->capacity - block->used)
         block = add_block(arena, size);
     if (block == NULL)
         return NULL;
@@ -73,7 +72,7 @@ void pawli_arena_reset(struct pawli_arena *arena)
 
     if (block == NULL)
         return;
-    if (block->next != NULL || block->room > BLOCK_ROOM)
+    if (block->next != NULL || block->capacity > BLOCK_CAPACITY)
         pawli_arena_destroy(arena);
     else
         block->used = 0;

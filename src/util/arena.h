@@ -1,4 +1,4 @@
-/* Memory for many small objects that are given back together. */
+/* Arena allocator for small objects that are freed together. */
 #ifndef PAWLI_UTIL_ARENA_H
 #define PAWLI_UTIL_ARENA_H
 
@@ -6,18 +6,18 @@
 #include <stddef.h>
 
 struct pawli_arena {
-    struct pawli_arena_block *block; /* the one that is being filled; the others hang behind it */
-    size_t total;                    /* bytes of all blocks */
+    struct pawli_arena_block *block; /* current block, head of the list */
+    size_t total;                    /* bytes in all blocks */
     size_t limit;
-    bool starved; /* the system had no memory for a block */
+    bool starved; /* the last malloc() failed */
 };
 
-/* No memory is taken before the first object. */
+/* Allocates nothing. @limit is the maximum total size in bytes. */
 void pawli_arena_init(struct pawli_arena *arena, size_t limit);
 void pawli_arena_destroy(struct pawli_arena *arena);
 /* @size bytes, aligned for any type, not zeroed. NULL: out of memory, or past the limit. */
 void *pawli_arena_alloc(struct pawli_arena *arena, size_t size);
-/* Give all objects back; a moderate piece of memory is kept for the next ones. */
+/* Frees all objects. May keep one block for reuse. */
 void pawli_arena_reset(struct pawli_arena *arena);
 
 #endif

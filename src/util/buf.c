@@ -1,4 +1,3 @@
-/* A growing byte buffer, see buf.h. Touches nothing but memory. */
 #include "util/buf.h"
 
 #include <assert.h>
@@ -8,8 +7,8 @@
 
 #include <pawl.h>
 
-#define ROOM_FIRST ((size_t)512)
-#define ROOM_KEPT ((size_t)65536) /* an empty buffer keeps no more than that */
+#define INITIAL_CAPACITY ((size_t)512)
+#define RETAINED_CAPACITY ((size_t)65536) /* largest allocation that survives a clear */
 
 void pawli_buf_init(struct pawli_buf *buf)
 {
@@ -18,26 +17,26 @@ void pawli_buf_init(struct pawli_buf *buf)
 
 void pawli_buf_destroy(struct pawli_buf *buf)
 {
-    /* A login may have passed through. */
+    /* The buffer may have contained a password. */
     if (buf->data != NULL)
-        explicit_bzero(buf->data, buf->room);
+        explicit_bzero(buf->data, buf->capacity);
     free(buf->data);
     pawli_buf_init(buf);
 }
 
-/* Move what is not yet taken into a larger piece of memory, and leave no copy behind. */
+/* Avoids realloc(), which could leave a copy of a password in freed memory. */
 static int grow(struct pawli_buf *buf, size_t need)
 {
     size_t len = pawli_buf_len(buf);
-    size_t room = buf->room < ROOM_FIRST ? ROOM_FIRST : buf->room;
+    size_t capacity = buf->capacity < INITIAL_CAPACITY ? INITIAL_CAPACITY : buf->capacity;
     char *data;
 
-    while (room < need) {
-        if (room > SIZE_MAX / 2)
+    while (capacity < need) {
+        if (capacity > SIZE_MAX / 2)
             return PAWL_ENOMEM;
-        room *= 2;
+        capacity *= 2;
     }
-    data = malloc(room);
+    data = malloc(capacity);
     if (data == NULL)
         return PAWL_ENOMEM;
     if (len > 0)
@@ -45,18 +44,18 @@ static int grow(struct pawli_buf *buf, size_t need)
     pawli_buf_destroy(buf);
     buf->data = data;
     buf->end = len;
-    buf->room = room;
+    buf->capacity = capacity;
     return 0;
 }
 
-/* What pawli_buf_reserve() does when there is not enough room behind the data. */
+/* Slow path of pawli_buf_reserve(). */
 char *pawli_buf_grow(struct pawli_buf *buf, size_t len)
 {
     size_t used = pawli_buf_len(buf);
 
     if (len > SIZE_MAX - used)
         return NULL;
-    if (buf->data == NULL || len > buf->room - used) {
+    if (buf->data == NULL || len > buf->capacity - used) {
         if (grow(buf, used + len) < 0)
             return NULL;
     } else {
@@ -79,7 +78,7 @@ void pawli_buf_consume(struct pawli_buf *buf, size_t len)
 
 void pawli_buf_clear(struct pawli_buf *buf)
 {
-    if (buf->room > ROOM_KEPT)
+    if (buf->capacity > RETAINED_CAPACITY)
         pawli_buf_destroy(buf);
     buf->start = 0;
     buf->end = 0;

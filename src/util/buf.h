@@ -1,4 +1,4 @@
-/* A growing byte buffer with a read position, for bytes on their way to a socket. */
+/* Growable byte buffer with a read position, used for socket output. */
 #ifndef PAWLI_UTIL_BUF_H
 #define PAWLI_UTIL_BUF_H
 
@@ -7,29 +7,29 @@
 
 struct pawli_buf {
     char *data;
-    size_t start; /* first byte not yet taken */
+    size_t start; /* first unconsumed byte */
     size_t end;
-    size_t room;
+    size_t capacity;
 };
 
 void pawli_buf_init(struct pawli_buf *buf);
 void pawli_buf_destroy(struct pawli_buf *buf);
 char *pawli_buf_grow(struct pawli_buf *buf, size_t len);
 void pawli_buf_consume(struct pawli_buf *buf, size_t len);
-void pawli_buf_clear(struct pawli_buf *buf); /* empty, keeps a moderate allocation */
+void pawli_buf_clear(struct pawli_buf *buf); /* keeps a small allocation for reuse */
 
-/* Make room for @len more bytes and return where they go, NULL if out of memory: then the buffer is
- * unchanged. Say with pawli_buf_commit() how many were written. */
+/* Returns space for @len more bytes, or NULL if out of memory (the buffer is unchanged). Call
+ * pawli_buf_commit() after writing. */
 static inline char *pawli_buf_reserve(struct pawli_buf *buf, size_t len)
 {
-    if (buf->data != NULL && len <= buf->room - buf->end)
+    if (buf->data != NULL && len <= buf->capacity - buf->end)
         return buf->data + buf->end;
     return pawli_buf_grow(buf, len);
 }
 
 static inline void pawli_buf_commit(struct pawli_buf *buf, size_t len)
 {
-    assert(len <= buf->room - buf->end);
+    assert(len <= buf->capacity - buf->end);
     buf->end += len;
 }
 

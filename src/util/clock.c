@@ -1,4 +1,3 @@
-/* The system's clocks; the only file that reads them, see clock.h. */
 #include "util/clock.h"
 
 #include <time.h>
@@ -7,7 +6,7 @@ static int64_t read_ns(clockid_t id)
 {
     struct timespec now = { 0 };
 
-    /* Cannot fail: both clocks exist since Linux 2.6.39 and the address is good. */
+    /* Cannot fail: both clocks have existed since Linux 2.6.39. */
     (void)clock_gettime(id, &now);
     return (int64_t)now.tv_sec * INT64_C(1000000000) + (int64_t)now.tv_nsec;
 }

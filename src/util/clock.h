@@ -1,4 +1,4 @@
-/* The two clocks that pawl reads, behind a table so that tests own the time. */
+/* Clock interface. Tests substitute their own implementation. */
 #ifndef PAWLI_UTIL_CLOCK_H
 #define PAWLI_UTIL_CLOCK_H
 
@@ -9,19 +9,19 @@
 #define PAWLI_NEVER INT64_MAX
 
 struct pawli_clock {
-    /* CLOCK_BOOTTIME: counts while the machine sleeps. All deadlines are on this clock. */
+    /* CLOCK_BOOTTIME, which advances during suspend. All deadlines use this clock. */
     int64_t (*boot_ns)(const struct pawli_clock *clock);
-    /* CLOCK_REALTIME: only compared with the other, to notice a frozen virtual machine. */
+    /* CLOCK_REALTIME. Used only to detect a paused virtual machine (core/freeze.h). */
     int64_t (*real_ns)(const struct pawli_clock *clock);
 };
 
 extern const struct pawli_clock pawli_system_clock;
 
-/* REALTIME - BOOTTIME, read so that it does not matter if this thread stands still meanwhile. For
- * who has read them one after the other and found a jump: on a loaded machine that may be all. */
+/* Returns REALTIME - BOOTTIME. Repeats the measurement if the thread was preempted between the two
+ * reads, because that would look like a clock jump. */
 int64_t pawli_clock_offset_ns(const struct pawli_clock *clock);
 
-/* a + b that sticks at PAWLI_NEVER instead of overflowing; b >= 0. */
+/* Returns a + b, saturating at PAWLI_NEVER. Requires b >= 0. */
 static inline int64_t pawli_add_ns(int64_t a, int64_t b)
 {
     return a > PAWLI_NEVER - b ? PAWLI_NEVER : a + b;

@@ -1,4 +1,3 @@
-/* Eventfds as flags; see event_fd.h. Touches that descriptor and nothing else. */
 #include "util/event_fd.h"
 
 #include <errno.h>

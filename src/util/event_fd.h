@@ -1,13 +1,13 @@
-/* An eventfd as a flag that poll() can see: up is readable. */
+/* An eventfd used as a pollable flag: it is readable while signaled. */
 #ifndef PAWLI_UTIL_EVENT_FD_H
 #define PAWLI_UTIL_EVENT_FD_H
 
-/* Down; -1 with errno: none was to be had. */
+/* Returns a new unsignaled descriptor, or -1 with errno set. */
 int pawli_event_fd(void);
 
-/* Both may be called with a mutex held: a thread that is canceled does not end in them. */
+/* Neither function is a cancellation point, so both are safe with a mutex held. */
 void pawli_event_fd_signal(int fd);
-/* Also of a timerfd that has fired. */
+/* Also clears an expired timerfd. */
 void pawli_event_fd_clear(int fd);
 
 #endif

@@ -1,4 +1,4 @@
-/* Intrusive doubly linked list; the head is a node of its own. */
+/* Intrusive circular doubly linked list with a sentinel head. */
 #ifndef PAWLI_UTIL_LIST_H
 #define PAWLI_UTIL_LIST_H
 
@@ -10,7 +10,7 @@ struct pawli_list {
     struct pawli_list *prev;
 };
 
-/* The object of @type whose member @member is the node @node. */
+/* Returns the object of @type that contains @node as @member. */
 #define PAWLI_CONTAINER(node, type, member)                                                        \
     ((type *)(void *)(((char *)(node)) - offsetof(type, member)))
 
@@ -41,7 +41,7 @@ static inline void pawli_list_remove(struct pawli_list *node)
     pawli_list_init(node);
 }
 
-/* The first node, taken out; NULL if the list is empty. */
+/* Removes and returns the first node, or NULL if the list is empty. */
 static inline struct pawli_list *pawli_list_pop(struct pawli_list *list)
 {
     struct pawli_list *node = list->next;

@@ -1,4 +1,3 @@
-/* Intrusive hash map; see map.h. Touches nothing but memory. */
 #include "util/map.h"
 
 #include <stdlib.h>
@@ -27,7 +26,7 @@ uint64_t pawli_hash(uint64_t hash, const void *data, size_t len)
     return hash;
 }
 
-static size_t place(const struct pawli_map *map, uint64_t hash)
+static size_t bucket_index(const struct pawli_map *map, uint64_t hash)
 {
     /* The high bits of FNV mix better than the low ones. */
     return (size_t)((hash ^ (hash >> 32)) & (map->n_buckets - 1));
@@ -48,7 +47,7 @@ static int grow(struct pawli_map *map)
 
         while (node != NULL) {
             struct pawli_map_node *next = node->next;
-            size_t at = place(map, node->hash);
+            size_t at = bucket_index(map, node->hash);
 
             node->next = map->bucket[at];
             map->bucket[at] = node;
@@ -66,7 +65,7 @@ int pawli_map_add(struct pawli_map *map, struct pawli_map_node *node, uint64_t h
     if (map->n >= map->n_buckets && grow(map) < 0 && map->n_buckets == 0)
         return PAWL_ENOMEM;
     node->hash = hash;
-    at = place(map, hash);
+    at = bucket_index(map, hash);
     node->next = map->bucket[at];
     map->bucket[at] = node;
     map->n++;
@@ -75,7 +74,7 @@ int pawli_map_add(struct pawli_map *map, struct pawli_map_node *node, uint64_t h
 
 void pawli_map_remove(struct pawli_map *map, struct pawli_map_node *node)
 {
-    struct pawli_map_node **link = &map->bucket[place(map, node->hash)];
+    struct pawli_map_node **link = &map->bucket[bucket_index(map, node->hash)];
 
     while (*link != node)
         link = &(*link)->next;
@@ -90,7 +89,7 @@ struct pawli_map_node *pawli_map_first(const struct pawli_map *map, uint64_t has
 
     if (map->n_buckets == 0)
         return NULL;
-    node = map->bucket[place(map, hash)];
+    node = map->bucket[bucket_index(map, hash)];
     while (node != NULL && node->hash != hash)
         node = node->next;
     return node;

@@ -1,4 +1,4 @@
-/* Intrusive hash map of chained nodes; the owner compares, the map only finds candidates. */
+/* Intrusive chained hash map. Lookup is by hash only, so the caller compares the keys. */
 #ifndef PAWLI_UTIL_MAP_H
 #define PAWLI_UTIL_MAP_H
 
@@ -17,17 +17,17 @@ struct pawli_map {
 };
 
 void pawli_map_init(struct pawli_map *map);
-void pawli_map_destroy(struct pawli_map *map); /* the nodes are the caller's */
+void pawli_map_destroy(struct pawli_map *map); /* does not free the nodes */
 
-/* FNV-1a of @len bytes, going on from @hash; begin with PAWLI_HASH_START. */
+/* Incremental FNV-1a. Pass PAWLI_HASH_START as the first @hash. */
 #define PAWLI_HASH_START UINT64_C(0xcbf29ce484222325)
 uint64_t pawli_hash(uint64_t hash, const void *data, size_t len);
 
-/* 0 or PAWL_ENOMEM (only when there is no table yet; growing may fail silently). */
+/* Returns 0, or PAWL_ENOMEM if the first table cannot be allocated. A failed resize is harmless. */
 int pawli_map_add(struct pawli_map *map, struct pawli_map_node *node, uint64_t hash);
 void pawli_map_remove(struct pawli_map *map, struct pawli_map_node *node);
 
-/* The first node with @hash, and the next one after @node with the same hash; NULL: none. */
+/* Iterate over the nodes with the same hash. Both return NULL at the end. */
 struct pawli_map_node *pawli_map_first(const struct pawli_map *map, uint64_t hash);
 struct pawli_map_node *pawli_map_next(const struct pawli_map_node *node);
 

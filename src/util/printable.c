@@ -1,4 +1,3 @@
-/* Bytes as text for logs and details; see printable.h. */
 #include "util/printable.h"
 
 #include <stdio.h>
@@ -10,7 +9,7 @@ const char *pawli_printable(const void *data, size_t len, char ret_text[PAWLI_PR
     size_t i = 0;
 
     ret_text[at++] = '"';
-    /* Room for one escape, the dots, the quote and the NUL is kept at every step. */
+    /* Reserve space for one escape, the ellipsis, the closing quote and the NUL. */
     for (; i < len && at + 4 + 3 + 2 <= PAWLI_PRINTABLE_LEN; i++) {
         if (bytes[i] >= 0x20 && bytes[i] < 0x7f && bytes[i] != '"' && bytes[i] != '\\')
             ret_text[at++] = (char)bytes[i];

@@ -1,4 +1,4 @@
-/* Bytes of any kind as text for logs and details. */
+/* Escapes arbitrary bytes for log and error messages. */
 #ifndef PAWLI_UTIL_PRINTABLE_H
 #define PAWLI_UTIL_PRINTABLE_H
 
@@ -6,8 +6,7 @@
 
 #define PAWLI_PRINTABLE_LEN 96
 
-/* @data in quotes, what is not printable ASCII as \xNN, shortened with "..." if it does not fit.
- * Returns @ret_text. */
+/* Quotes @data, escapes non-printable bytes as \xNN and truncates with "...". Returns @ret_text. */
 const char *pawli_printable(const void *data, size_t len, char ret_text[PAWLI_PRINTABLE_LEN]);
 
 #endif

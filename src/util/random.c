@@ -1,4 +1,3 @@
-/* Random bits, see random.h. Touches the kernel's generator and nothing else. */
 #include "util/random.h"
 
 #include <assert.h>
@@ -29,7 +28,7 @@ int pawli_random_bytes(void *ret_bytes, size_t len)
     return 0;
 }
 
-static void put_id(const unsigned char *bytes, char *ret_id)
+static void format_id(const unsigned char *bytes, char *ret_id)
 {
     static const char digits[] = "0123456789abcdef";
 
@@ -46,7 +45,7 @@ int pawli_random_id(char ret_id[PAWLI_ID_LEN + 1])
     int rc = pawli_random_bytes(bytes, sizeof bytes);
 
     if (rc == 0)
-        put_id(bytes, ret_id);
+        format_id(bytes, ret_id);
     return rc;
 }
 
@@ -57,8 +56,8 @@ int pawli_random_two_ids(char ret_a[PAWLI_ID_LEN + 1], char ret_b[PAWLI_ID_LEN +
 
     if (rc < 0)
         return rc;
-    put_id(bytes, ret_a);
-    put_id(bytes + ID_BYTES, ret_b);
+    format_id(bytes, ret_a);
+    format_id(bytes + ID_BYTES, ret_b);
     return 0;
 }
 
@@ -67,8 +66,8 @@ uint64_t pawli_jitter(uint64_t *state, uint64_t bound)
     uint64_t x = *state;
 
     assert(x != 0 && bound > 0);
-    /* xorshift64* (Vigna, "An experimental exploration of Marsaglia's xorshift generators"); the
-     * product's high bits are the good ones. The remainder's bias does not matter to a delay. */
+    /* xorshift64* (Vigna, "An experimental exploration of Marsaglia's xorshift generators"). The
+     * high bits are the most random. Modulo bias is acceptable for jitter. */
     x ^= x >> 12;
     x ^= x << 25;
     x ^= x >> 27;

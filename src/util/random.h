@@ -1,4 +1,4 @@
-/* Random bits: secret ones from the kernel, cheap ones for jitter. */
+/* Cryptographically secure IDs, and a fast generator for jitter. */
 #ifndef PAWLI_UTIL_RANDOM_H
 #define PAWLI_UTIL_RANDOM_H
 
@@ -7,12 +7,12 @@
 
 #define PAWLI_ID_LEN 32 /* hex digits of 128 bits */
 
-/* getrandom(2), never a shorter read. 0 or PAWL_ESYSTEM. */
+/* Fills the whole buffer from getrandom(2). Returns 0 or PAWL_ESYSTEM. */
 int pawli_random_bytes(void *ret_bytes, size_t len);
-/* 128 secret bits as 32 lower-case hex digits and a NUL. 0 or PAWL_ESYSTEM. */
+/* Writes 32 random lower-case hex digits and a NUL. Returns 0 or PAWL_ESYSTEM. */
 int pawli_random_id(char ret_id[PAWLI_ID_LEN + 1]);
-/* The same twice for little more than the price of one: most of it is asking the kernel, which no
- * store of bits in advance may spare, because a copied machine would draw the same ones. */
+/* Generates two IDs with one system call. Random bytes are never buffered, because a cloned virtual
+ * machine would reuse them. */
 int pawli_random_two_ids(char ret_a[PAWLI_ID_LEN + 1], char ret_b[PAWLI_ID_LEN + 1]);
 
 /* xorshift for jitter; @state must not be 0. Returns a number in [0, bound), bound > 0. */

@@ -1,12 +1,10 @@
-/* Keeping our descriptors away from 0 to 2; see std_fds.h. */
 #include "util/std_fds.h"
 
 #include <errno.h>
 #include <sys/eventfd.h>
 #include <unistd.h>
 
-/* A new descriptor gets the lowest number that is free. Best effort: where there is none left,
- * neither is one for the caller. */
+/* Relies on the kernel allocating the lowest free descriptor number. */
 unsigned pawli_std_fds_fill(void)
 {
     unsigned filled = 0;
@@ -19,7 +17,7 @@ unsigned pawli_std_fds_fill(void)
     return filled;
 }
 
-void pawli_std_fds_leave(const unsigned *filled)
+void pawli_std_fds_restore(const unsigned *filled)
 {
     int err = errno;
 

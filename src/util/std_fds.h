@@ -1,14 +1,14 @@
-/* Numbers 0 to 2 are the program's, also while it has closed them: a daemon prints all the same,
- * and puts a log in their place later, by dup2(). Either would hit a descriptor of ours. */
+/* Keeps the library off descriptors 0 to 2. A daemon that has closed them may still write to them
+ * or replace them with dup2(), which would corrupt a connection. */
 #ifndef PAWLI_UTIL_STD_FDS_H
 #define PAWLI_UTIL_STD_FDS_H
 
-/* At the head of a function that makes descriptors: until it returns, none gets such a number. */
+/* Descriptors created in the enclosing scope get numbers above 2. */
 #define PAWLI_ABOVE_STD_FDS                                                                        \
-    __attribute__((unused, cleanup(pawli_std_fds_leave))) unsigned std_fds_ = pawli_std_fds_fill()
+    __attribute__((unused, cleanup(pawli_std_fds_restore))) unsigned std_fds_ = pawli_std_fds_fill()
 
-/* Puts something into those that are closed, and says which: bit n for n. */
+/* Opens a placeholder for each closed standard descriptor. Returns their bit mask. */
 unsigned pawli_std_fds_fill(void);
-void pawli_std_fds_leave(const unsigned *filled);
+void pawli_std_fds_restore(const unsigned *filled);
 
 #endif

@@ -1,16 +1,13 @@
-/* Threads, the library's own and others; see thread.h. */
 #include "util/thread.h"
 
 #include <signal.h>
 
 #include <pawl.h>
 
-/* What a fault of the thread itself raises. If that is blocked, the process ends past the handler
- * that would have reported it. */
+/* These signals stay unblocked so that the application's crash handler can run. */
 static const int faults[] = { SIGSEGV, SIGBUS, SIGFPE, SIGILL, SIGTRAP, SIGSYS };
 
-/* OpenSSL and callbacks of the program need that much, also where the program's own threads get by
- * with less and it has made theirs the default. */
+/* OpenSSL and user callbacks need this much stack, even if the process default is smaller. */
 #define STACK_MIN ((size_t)256 * 1024)
 
 static int create(pthread_t *ret_thread, void *(*run)(void *arg), void *arg)
@@ -29,32 +26,19 @@ static int create(pthread_t *ret_thread, void *(*run)(void *arg), void *arg)
     return err;
 }
 
-void pawli_signals_block(sigset_t *ret_before)
+int pawli_thread_start(void *(*run)(void *arg), void *arg, pthread_t *ret_thread)
 {
     sigset_t blocked;
+    sigset_t before;
+    int err;
 
     sigfillset(&blocked);
     for (size_t i = 0; i < sizeof faults / sizeof faults[0]; i++)
         sigdelset(&blocked, faults[i]);
-    pthread_sigmask(SIG_SETMASK, &blocked, ret_before);
-}
-
-void pawli_signals_restore(const sigset_t *before)
-{
-    pthread_sigmask(SIG_SETMASK, before, NULL);
-}
-
-int pawli_thread_start(void *(*run)(void *arg), void *arg, pthread_t *ret_thread)
-{
-    sigset_t before;
-    int err;
-
-    pawli_signals_block(&before);
+    pthread_sigmask(SIG_SETMASK, &blocked, &before);
     err = create(ret_thread, run, arg);
-    pawli_signals_restore(&before);
-    if (err != 0)
-        return PAWL_ESYSTEM;
-    return 0;
+    pthread_sigmask(SIG_SETMASK, &before, NULL);
+    return err == 0 ? 0 : PAWL_ESYSTEM;
 }
 
 int pawli_cancel_disable(void)

@@ -1,4 +1,3 @@
-/* Timers in a heap, see timers.h. Touches no clock. */
 #include "util/timers.h"
 
 #include <assert.h>
@@ -9,7 +8,7 @@
 
 #include "util/clock.h"
 
-#define WAYS 4 /* children of each place: four lie in one line of the cache */
+#define ARITY 4 /* four entries fill one cache line */
 
 void pawli_timers_init(struct pawli_timers *timers)
 {
@@ -26,48 +25,47 @@ void pawli_timers_destroy(struct pawli_timers *timers)
 
 int pawli_timers_reserve(struct pawli_timers *timers, size_t n)
 {
-    struct pawli_timer_place *heap;
-    size_t room = timers->room < 16 ? 16 : timers->room;
+    struct pawli_timer_entry *heap;
+    size_t capacity = timers->capacity < 16 ? 16 : timers->capacity;
 
-    if (n <= timers->room)
+    if (n <= timers->capacity)
         return 0;
-    while (room < n) {
-        if (room > SIZE_MAX / 2 / sizeof *heap)
+    while (capacity < n) {
+        if (capacity > SIZE_MAX / 2 / sizeof *heap)
             return PAWL_ENOMEM;
-        room *= 2;
+        capacity *= 2;
     }
-    heap = realloc(timers->heap, room * sizeof *heap);
+    heap = realloc(timers->heap, capacity * sizeof *heap);
     if (heap == NULL)
         return PAWL_ENOMEM;
     timers->heap = heap;
-    timers->room = room;
+    timers->capacity = capacity;
     return 0;
 }
 
-static void put(struct pawli_timers *timers, size_t at, struct pawli_timer_place place)
+static void put(struct pawli_timers *timers, size_t at, struct pawli_timer_entry entry)
 {
-    timers->heap[at] = place;
-    place.timer->pos = at + 1;
+    timers->heap[at] = entry;
+    entry.timer->pos = at + 1;
 }
 
-/* Move @place, which belongs at @at or above, to where nothing above is later. */
-static void sift_up(struct pawli_timers *timers, size_t at, struct pawli_timer_place place)
+static void sift_up(struct pawli_timers *timers, size_t at, struct pawli_timer_entry entry)
 {
     while (at > 0) {
-        size_t parent = (at - 1) / WAYS;
+        size_t parent = (at - 1) / ARITY;
 
-        if (timers->heap[parent].at_ns <= place.at_ns)
+        if (timers->heap[parent].at_ns <= entry.at_ns)
             break;
         put(timers, at, timers->heap[parent]);
         at = parent;
     }
-    put(timers, at, place);
+    put(timers, at, entry);
 }
 
 static size_t earliest_child(const struct pawli_timers *timers, size_t at)
 {
-    size_t first = WAYS * at + 1;
-    size_t end = first + WAYS < timers->n ? first + WAYS : timers->n;
+    size_t first = ARITY * at + 1;
+    size_t end = first + ARITY < timers->n ? first + ARITY : timers->n;
     size_t best = first;
 
     for (size_t child = first + 1; child < end; child++)
@@ -76,41 +74,39 @@ static size_t earliest_child(const struct pawli_timers *timers, size_t at)
     return best;
 }
 
-/* The same downwards. */
-static void sift_down(struct pawli_timers *timers, size_t at, struct pawli_timer_place place)
+static void sift_down(struct pawli_timers *timers, size_t at, struct pawli_timer_entry entry)
 {
-    while (WAYS * at + 1 < timers->n) {
+    while (ARITY * at + 1 < timers->n) {
         size_t child = earliest_child(timers, at);
 
-        if (timers->heap[child].at_ns >= place.at_ns)
+        if (timers->heap[child].at_ns >= entry.at_ns)
             break;
         put(timers, at, timers->heap[child]);
         at = child;
     }
-    put(timers, at, place);
+    put(timers, at, entry);
 }
 
-/* Put @place into the free place @at, or where it belongs. */
-static void settle(struct pawli_timers *timers, size_t at, struct pawli_timer_place place)
+/* Stores @entry at the vacant index @at and restores the heap order. */
+static void reheap(struct pawli_timers *timers, size_t at, struct pawli_timer_entry entry)
 {
-    if (at > 0 && timers->heap[(at - 1) / WAYS].at_ns > place.at_ns)
-        sift_up(timers, at, place);
+    if (at > 0 && timers->heap[(at - 1) / ARITY].at_ns > entry.at_ns)
+        sift_up(timers, at, entry);
     else
-        sift_down(timers, at, place);
+        sift_down(timers, at, entry);
 }
 
 void pawli_timers_set(struct pawli_timers *timers, struct pawli_timer *timer, int64_t at_ns)
 {
     assert(timer->fire != NULL);
-    /* Set while firing and due already: the smallest step past this run makes it wait for the
-     * next one, so that a timer that re-arms itself in the past cannot hold up the loop. */
+    /* Defer to the next run, so a timer that re-arms itself in the past cannot starve the loop. */
     if (timers->running && at_ns <= timers->run_ns)
         at_ns = pawli_add_ns(timers->run_ns, 1);
     if (timer->pos == 0) {
-        assert(timers->n < timers->room);
+        assert(timers->n < timers->capacity);
         timer->pos = ++timers->n;
     }
-    settle(timers, timer->pos - 1, (struct pawli_timer_place){ at_ns, timer });
+    reheap(timers, timer->pos - 1, (struct pawli_timer_entry){ at_ns, timer });
 }
 
 void pawli_timers_clear(struct pawli_timers *timers, struct pawli_timer *timer)
@@ -123,7 +119,7 @@ void pawli_timers_clear(struct pawli_timers *timers, struct pawli_timer *timer)
     timer->pos = 0;
     timers->n--;
     if (at < timers->n)
-        settle(timers, at, timers->heap[timers->n]);
+        reheap(timers, at, timers->heap[timers->n]);
 }
 
 int64_t pawli_timers_next_ns(const struct pawli_timers *timers)

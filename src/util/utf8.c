@@ -1,9 +1,8 @@
-/* Reading UTF-8; see utf8.h. Knows no locale. */
 #include "util/utf8.h"
 
 size_t pawli_utf8_read(const char *text, size_t len, uint32_t *ret_point)
 {
-    static const uint32_t least[] = { 0, 0, 0x80, 0x800, 0x10000 };
+    static const uint32_t min_point[] = { 0, 0, 0x80, 0x800, 0x10000 };
     const unsigned char *bytes = (const unsigned char *)text;
     uint32_t point = bytes[0];
     size_t n = point < 0x80 ? 1 : point < 0xe0 ? 2 : point < 0xf0 ? 3 : 4;
@@ -17,7 +16,7 @@ size_t pawli_utf8_read(const char *text, size_t len, uint32_t *ret_point)
             return 0;
         point = point << 6 | (bytes[i] & 0x3fu);
     }
-    if (point < least[n] || (point >= 0xd800 && point <= 0xdfff) || point > 0x10ffff)
+    if (point < min_point[n] || (point >= 0xd800 && point <= 0xdfff) || point > 0x10ffff)
         return 0;
     *ret_point = point;
     return n;

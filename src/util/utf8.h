@@ -1,4 +1,4 @@
-/* Characters of text that others wrote. */
+/* UTF-8 decoding for untrusted text. */
 #ifndef PAWLI_UTIL_UTF8_H
 #define PAWLI_UTIL_UTF8_H
 
@@ -6,12 +6,12 @@
 #include <stddef.h>
 #include <stdint.h>
 
-/* Bytes of the UTF-8 character at @text, of which there are @len, at least one. 0: it is none: cut
- * short, longer than need be, half of a surrogate pair, or above U+10FFFF (RFC 3629). */
+/* Decodes one character and returns its size in bytes. Requires @len >= 1. Returns 0 if it is
+ * truncated, overlong, a surrogate or above U+10FFFF (RFC 3629). */
 size_t pawli_utf8_read(const char *text, size_t len, uint32_t *ret_point);
 
-/* Would a terminal or a log act on it instead of showing it? Controls, ends of lines, and marks
- * that turn the direction of writing. */
+/* True for code points that are unsafe in a terminal or log: control characters, line separators
+ * and bidirectional marks. */
 bool pawli_utf8_is_control(uint32_t point);
 
 #endif

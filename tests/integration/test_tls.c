@@ -225,7 +225,7 @@ static void client_certificate_is_shown(void **state)
     snprintf(key, sizeof key, "%s", certs_path(p.folder, "locked.key"));
     client = open_only(p.server->tcp_url, &opts);
     EXPECT_RESULT(outcome(client), PAWL_ETLS); /* and nobody is asked for it */
-    assert_non_null(strstr(pawl_error_detail(), "it has a pass phrase"));
+    assert_non_null(strstr(pawl_error_detail(), "keys with a passphrase"));
     pawl_client_close(client);
     place_down(&p);
 }

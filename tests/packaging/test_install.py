@@ -38,8 +38,6 @@ int redisReaderFeed(void *reader, const char *data, size_t len)
 { (void)reader; (void)data; (void)len; abort(); }
 int redisReaderGetReply(void *reader, void **reply) { (void)reader; (void)reply; abort(); }
 void redisReaderFree(void *reader) { (void)reader; abort(); }
-/* Of OpenSSL. */
-void ERR_clear_error(void) { abort(); }
 /* Of a pawl: the program has one linked statically, and a plug-in brings this. */
 enum pawl_class pawl_result_class(int result) { (void)result; abort(); }
 

@@ -66,17 +66,17 @@ static void taken_room_is_used_again(void **state)
 {
     static const char piece[400];
     struct pawli_buf buf;
-    size_t room;
+    size_t capacity;
 
     (void)state;
     pawli_buf_init(&buf);
     assert_int_equal(append(&buf, piece, sizeof piece), 0);
-    room = buf.room;
+    capacity = buf.capacity;
     for (int i = 0; i < 100; i++) {
         pawli_buf_consume(&buf, sizeof piece - 1);
         assert_int_equal(append(&buf, piece, sizeof piece - 1), 0);
     }
-    assert_int_equal(buf.room, room);
+    assert_int_equal(buf.capacity, capacity);
     pawli_buf_destroy(&buf);
 }
 
@@ -106,10 +106,10 @@ static void clear_keeps_moderate_room_only(void **state)
     assert_int_equal(append(&buf, "x", 1), 0);
     pawli_buf_clear(&buf);
     assert_int_equal(pawli_buf_len(&buf), 0);
-    assert_true(buf.room > 0);
+    assert_true(buf.capacity > 0);
     assert_non_null(pawli_buf_reserve(&buf, 1000000));
     pawli_buf_clear(&buf);
-    assert_int_equal(buf.room, 0);
+    assert_int_equal(buf.capacity, 0);
     assert_int_equal(append(&buf, "y", 1), 0);
     assert_memory_equal(pawli_buf_data(&buf), "y", 1);
     pawli_buf_destroy(&buf);

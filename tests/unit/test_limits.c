@@ -83,7 +83,7 @@ static void client_times_have_their_ranges(void **state)
         { C(lease_ms), PAWL_DEFAULT, PAWL_ERANGE,
           "lease_ms=-9223372036854775808: must be 100 to 3600000 (milliseconds)" },
         { C(wait_ms), -2, PAWL_ERANGE,
-          "wait_ms=-2: must be 0 to 604800000 (milliseconds), or -1 (for ever)" },
+          "wait_ms=-2: must be 0 to 604800000 (milliseconds), or -1 (forever)" },
         { C(max_hold_ms), 29999, PAWL_ERANGE,
           "max_hold_ms=29999: must be 30000 to 2592000000 (milliseconds), or -1 (unlimited)" },
         { C(grace_ms), 60001, PAWL_ERANGE, "grace_ms=60001: must be 0 to 60000 (milliseconds)" },
@@ -113,9 +113,9 @@ static void lock_times_have_their_ranges(void **state)
         { L(wait_ms), PAWL_FOREVER, 0, "" },
         { L(wait_ms), 604800000, 0, "" },
         { L(wait_ms), 604800001, PAWL_ERANGE,
-          "wait_ms=604800001: must be 0 to 604800000 (milliseconds), or -1 (for ever)" },
+          "wait_ms=604800001: must be 0 to 604800000 (milliseconds), or -1 (forever)" },
         { L(wait_ms), INT64_MAX, PAWL_ERANGE,
-          "wait_ms=9223372036854775807: must be 0 to 604800000 (milliseconds), or -1 (for ever)" },
+          "wait_ms=9223372036854775807: must be 0 to 604800000 (milliseconds), or -1 (forever)" },
         { L(max_hold_ms), 30000, 0, "" },
         { L(max_hold_ms), PAWL_UNLIMITED, 0, "" },
         { L(max_hold_ms), 2592000000, 0, "" },
@@ -186,7 +186,7 @@ static void only_one_password_is_taken(void **state)
         assert_int_equal(read_client(&opts, detail), 0);
         memcpy((char *)&opts + at[(i + 1) % 3], &text, sizeof text);
         assert_int_equal(read_client(&opts, detail), PAWL_EINVAL);
-        assert_string_equal(detail, "give only one of password, password_env and password_file");
+        assert_string_equal(detail, "set only one of password, password_env and password_file");
     }
 }
 
@@ -198,12 +198,12 @@ static void certificate_and_key_come_together(void **state)
     (void)state;
     opts.cert_file = "c.pem";
     assert_int_equal(read_client(&opts, detail), PAWL_EINVAL);
-    assert_string_equal(detail, "cert_file: is given, so key_file must be too");
+    assert_string_equal(detail, "cert_file: requires key_file");
     opts.key_file = "k.pem";
     assert_int_equal(read_client(&opts, detail), 0);
     opts.cert_file = NULL;
     assert_int_equal(read_client(&opts, detail), PAWL_EINVAL);
-    assert_string_equal(detail, "key_file: is given, so cert_file must be too");
+    assert_string_equal(detail, "key_file: requires cert_file");
 }
 
 static void a_name_is_printable_and_short(void **state)
@@ -216,7 +216,7 @@ static void a_name_is_printable_and_short(void **state)
     for (size_t i = 0; i < N_OF(bad); i++) {
         opts.name = bad[i];
         assert_int_equal(read_client(&opts, detail), PAWL_EINVAL);
-        assert_memory_equal(detail, "name: must be printable ASCII without blanks", 44);
+        assert_memory_equal(detail, "name: must be printable ASCII without spaces", 44);
     }
     opts.name = "12345678901234567890123456789012";
     assert_int_equal(read_client(&opts, detail), 0);
@@ -246,13 +246,13 @@ static void unknown_flags_and_levels_are_refused(void **state)
     opts.log_level = 0;
     opts.flags = PAWL_TLS_INSECURE | 0x80u;
     assert_int_equal(read_client(&opts, detail), PAWL_EINVAL);
-    assert_string_equal(detail, "flags=0x81: 0x80 is no known flag");
+    assert_string_equal(detail, "flags=0x81: 0x80 is not a known flag");
     lock.flags = PAWL_NO_RENEW;
     assert_int_equal(read_lock(&lock, detail, &set), 0);
     assert_int_equal(set.flags, PAWL_NO_RENEW);
     lock.flags = 0x80;
     assert_int_equal(read_lock(&lock, detail, &set), PAWL_EINVAL);
-    assert_string_equal(detail, "flags=0x80: 0x80 is no known flag");
+    assert_string_equal(detail, "flags=0x80: 0x80 is not a known flag");
 }
 
 static void what_is_no_number_is_given_as_it_was(void **state)

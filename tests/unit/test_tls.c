@@ -118,7 +118,7 @@ static void nothing_calls_openssl_once_it_has_ended(void **state)
     assert_int_equal(pawli_stream_write(&open, "x", 1), PAWL_ETLS);
     pawli_stream_init(&late);
     assert_int_equal(pawli_tls_start(&late, &config), PAWL_ETLS);
-    assert_non_null(strstr(late.reason, "OpenSSL has ended"));
+    assert_non_null(strstr(late.reason, "OpenSSL has been shut down"));
     close(pair[1]);
 }
 
