@@ -53,7 +53,7 @@ def drivers():
 
 
 class Judge:
-    """One connection to build/tests/fault_injection/judge."""
+    """One connection to build/tests/fault_injection/resource_server."""
 
     def __init__(self, path):
         self.sock = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
@@ -221,7 +221,7 @@ def section():
     with tempfile.TemporaryDirectory(prefix="pawl-judge-") as folder:
         path = os.path.join(folder, "judge")
         process = subprocess.Popen(
-            [os.path.join(peers.SOURCE, "build", "tests", "fault_injection", "judge"), path,
+            [os.path.join(peers.SOURCE, "build", "tests", "fault_injection", "resource_server"), path,
              os.path.join(folder, "log")], stdin=subprocess.PIPE)
         while not os.path.exists(path):
             time.sleep(0.01)

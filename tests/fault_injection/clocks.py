@@ -1,11 +1,13 @@
-"""The wall clock against the one that never steps, all through a run. A machine that was frozen, as
-when a snapshot of it is taken, goes on with a step of the first: leases end by that one."""
+"""Tracks the offset between CLOCK_REALTIME and CLOCK_BOOTTIME.
+
+The wall clock, which expires leases, jumps when a frozen virtual machine resumes.
+"""
 import bisect
 import time
 
 from paths import boot_ns
 
-NOTED_NS = 10**6
+MIN_CHANGE_NS = 10**6
 STEP_NS = 50 * 10**6
 
 
@@ -19,16 +21,16 @@ class Clocks:
         self.times, self.offsets = times or [self.last_ns], offsets or [offset_ns()]
         self.steps = []  # (begin, end)
 
-    def look(self):
+    def sample(self):
         now_ns, offset = boot_ns(), offset_ns()
         moved = abs(offset - self.offsets[-1])
         if moved > STEP_NS:
             self.steps.append((self.last_ns, now_ns))
-        if moved > NOTED_NS:
+        if moved > MIN_CHANGE_NS:
             self.times.append(now_ns)
             self.offsets.append(offset)
         self.last_ns = now_ns
 
     def offset_at(self, at_ns):
-        """REALTIME - BOOTTIME as it was then."""
+        """Return REALTIME - BOOTTIME at the given time, in nanoseconds."""
         return self.offsets[max(0, bisect.bisect_right(self.times, at_ns) - 1)]

@@ -1,4 +1,3 @@
-/* Event lines of the fault_injection's programs; see events.h. */
 #include "events.h"
 
 #include <errno.h>
@@ -59,7 +58,7 @@ void event(int64_t at_ns, const char *format, ...)
     if (len > (int)sizeof line - 2)
         len = (int)sizeof line - 2;
     line[len++] = '\n';
-    /* One call, in append mode: lines of several threads and processes do not mix. */
+    /* A single O_APPEND write keeps concurrent lines from interleaving. */
     while (write(events_fd, line, (size_t)len) < 0)
         if (errno != EINTR)
             die("events");

@@ -1,5 +1,7 @@
-/* What worker, visit and judge write down: one line per event, stamped with CLOCK_BOOTTIME, whole
- * lines only, so that a SIGKILL at any moment leaves a file that can be read. */
+/*
+ * The event log: one line per event with a CLOCK_BOOTTIME timestamp. Lines are written whole, so
+ * the file stays readable after SIGKILL.
+ */
 #ifndef TESTS_FAULT_INJECTION_EVENTS_H
 #define TESTS_FAULT_INJECTION_EVENTS_H
 
@@ -7,16 +9,16 @@
 
 int64_t boot_ns(void);
 
-/* Appends to @path; ends the program if it cannot. */
+/* Opens @path for appending. Exits on failure. */
 void events_open(const char *path);
 
-/* Writes "@at_ns KIND ..." and a newline. Threads: any. */
+/* Writes the line "@at_ns KIND ...". Thread-safe. */
 void event(int64_t at_ns, const char *format, ...) __attribute__((format(printf, 2, 3)));
 
-/* Prints the reason to stderr and ends the program. */
+/* Prints @what and errno, then exits. */
 _Noreturn void die(const char *what);
 
-/* The number in @text; ends the program if it is none. */
+/* Parses a decimal integer. Exits on failure. */
 int64_t number(const char *text);
 
 #endif

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Real processes, real faults, one machine: ./dev fault_injection --minutes M --seed S
+"""Run real processes under injected faults, then check the recorded history.
 
-Starts the world, lets the injector loose on it, and has ten checkers judge what was written down.
-See README.md."""
+See README.md.
+"""
 import argparse
 import glob
 import os
@@ -17,27 +17,28 @@ import threading
 import time
 
 import checks
-import evidence
+import recording
 import paths
-import table
+import report
 from clocks import Clocks
-from cutoff import CutOff
+from netns import Namespace
 from injector import Fault, Injector
-from starve import Starver
+from throttle import Throttler
 from store import RedisStore
-from world import World
+from workload import Workload
 
-BAD_WORDS = re.compile(r"Sanitizer|runtime error:|^==\d+== |[Aa]ssert|double free|"
-                       r"stack smashing|Segmentation|REDIS BUG REPORT")
-LOOK_S = 0.25
+CRASH_PATTERN = re.compile(r"Sanitizer|runtime error:|^==\d+== |[Aa]ssert|double free|"
+                           r"stack smashing|Segmentation|REDIS BUG REPORT")
+SAMPLE_INTERVAL_S = 0.25
 
 
 def arguments():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--minutes", type=float, default=2)
-    parser.add_argument("--seed", type=int, default=None, help="of the schedule; printed if drawn")
-    parser.add_argument("--keep", action="store_true", help="keep the folder with all events")
-    parser.add_argument("--judge", metavar="FOLDER", help="judge a kept folder again, run nothing")
+    parser.add_argument("--seed", type=int, default=None,
+                        help="fault schedule seed (default: random)")
+    parser.add_argument("--keep", action="store_true", help="keep the events and logs")
+    parser.add_argument("--check", metavar="FOLDER", help="check a saved run again")
     options = parser.parse_args()
     if not 0.5 <= options.minutes <= 24 * 60:
         parser.error(f"--minutes {options.minutes}: from 0.5 to 1440")
@@ -47,25 +48,25 @@ def arguments():
 
 
 class Watcher:
-    """Looks at the locks in the store all the time, as a plain client that takes no part."""
+    """Samples the locks in the store periodically, using a plain Redis client."""
 
     def __init__(self, store):
-        self.store, self.looks, self.secrets = store, [], {store.secret}
+        self.store, self.samples, self.secrets = store, [], {store.secret}
         self.clocks = Clocks()
         self.stop = threading.Event()
         self.thread = threading.Thread(target=self.watch)
         self.thread.start()
 
     def watch(self):
-        while not self.stop.wait(LOOK_S):
-            self.clocks.look()
+        while not self.stop.wait(SAMPLE_INTERVAL_S):
+            self.clocks.sample()
             epoch = paths.boot_ns() // (6 * 10**9)
             keys = ["always0", "always1"] + [f"short{n}.{at}" for n in range(2, 6)
                                              for at in (epoch - 1, epoch)]
-            found, hold_ids = self.store.look(keys)
+            found, hold_ids = self.store.sample(keys)
             if len(self.secrets) < 10000:
                 self.secrets |= hold_ids
-            self.looks.append((paths.boot_ns(), found))
+            self.samples.append((paths.boot_ns(), found))
 
     def end(self):
         self.stop.set()
@@ -73,7 +74,7 @@ class Watcher:
 
 
 def processes_of(folder):
-    """Command lines of processes that name the run's folder."""
+    """Return the command lines that mention the run's folder."""
     found = []
     for path in glob.glob("/proc/[0-9]*/cmdline"):
         try:
@@ -87,7 +88,7 @@ def processes_of(folder):
 
 
 def leftovers(store, folder, limit_s=20):
-    """Keys and processes that do not go by themselves."""
+    """Return the keys and processes that remain after the run."""
     end = time.monotonic() + limit_s
     while (keys := store.leftovers()) and time.monotonic() < end:
         time.sleep(0.2)
@@ -97,74 +98,80 @@ def leftovers(store, folder, limit_s=20):
 
 
 def bad_output(folder, hidden, server_log):
-    """Lines of any output with a secret in it, or the traces of a crash."""
-    bad = [f"redis: {line}" for line in server_log.splitlines() if BAD_WORDS.search(line)]
+    """Report log lines that contain a secret or a crash message."""
+    violations = [
+        f"redis: {line}" for line in server_log.splitlines() if CRASH_PATTERN.search(line)
+    ]
     for path in glob.glob(os.path.join(folder, "*.log")):
-        if path.endswith("judge.log"):
+        if path.endswith("resource.log"):
             continue
         with open(path, encoding="utf-8", errors="replace") as file:
             for line in file:
                 words = set(re.findall(r"[0-9a-zA-Z]+", line))
                 if words & hidden:
-                    bad.append(f"{os.path.basename(path)}: a secret in the output")
-                elif BAD_WORDS.search(line):
-                    bad.append(f"{os.path.basename(path)}: {line.strip()}")
-    return bad
+                    violations.append(f"{os.path.basename(path)}: a secret in the output")
+                elif CRASH_PATTERN.search(line):
+                    violations.append(f"{os.path.basename(path)}: {line.strip()}")
+    return violations
 
 
-def run(options, folder, store, cut_off, starver):
-    """The world's life. What it leaves is in the folder."""
-    world = World(folder, store, options.seed, cut_off)
+def run(options, folder, store, namespace, throttler):
+    """Run the workload and the faults, and save the results in `folder`."""
+    workload = Workload(folder, store, options.seed, namespace)
     crowd = 5000 if options.minutes >= 5 else 500
-    injector = Injector(world, store, options.seed, crowd, starver)
+    injector = Injector(workload, store, options.seed, crowd, throttler)
     watcher = Watcher(store)
     try:
         injector.run(options.minutes * 60)
         watcher.end()
-        ended_badly = world.end()
+        exit_errors = workload.end()
     except BaseException:
         watcher.end()
-        world.abandon()
+        workload.abandon()
         raise
     for begin_ns, end_ns in watcher.clocks.steps:
         injector.faults.append(Fault("machine frozen", "all", begin_ns, end_ns))
         injector.faults[-1].end_ns = end_ns
-    evidence.write(folder, injector.faults, {
-        "seconds": options.minutes * 60,
-        "clocks": (watcher.clocks.times, watcher.clocks.offsets),
-        "odd_clock": store.odd_clock,
-        "calms": injector.calms,
-        "crowds": injector.crowds,
-        "looks": watcher.looks,
-        "workers": [f"w{worker.slot}" for worker in world.workers],
-        "problems": {
-            "leak": leftovers(store, folder),
-            "resource": [text for text in ended_badly if text.startswith("order")],
-            "crash": [text for text in ended_badly if not text.startswith("order")] +
-                     injector.crashes + bad_output(folder, watcher.secrets, store.log())}})
+    recording.write(
+        folder, injector.faults, {
+            "seconds": options.minutes * 60,
+            "clocks": (watcher.clocks.times, watcher.clocks.offsets),
+            "skewed_clock": store.skewed_clock,
+            "recoveries": injector.recoveries,
+            "mass_kills": injector.mass_kills,
+            "samples": watcher.samples,
+            "workers": [f"w{worker.slot}" for worker in workload.workers],
+            "problems": {
+                "leak":
+                leftovers(store, folder),
+                "resource": [text for text in exit_errors if text.startswith("order")],
+                "crash": [text for text in exit_errors if not text.startswith("order")] +
+                injector.crashes + bad_output(folder, watcher.secrets, store.log())
+            }
+        })
 
 
 def set_up(tool, what):
-    """The tool, or None with the reason told: the run goes on without it."""
+    """Set up an optional tool. If it is unavailable, print the reason and return None."""
     reason = tool.set_up()
     if reason:
-        print(f"fault_injection: no {what} here: {reason}", flush=True)
+        print(f"skipping {what}: {reason}", flush=True)
     return None if reason else tool
 
 
-def judge(folder):
-    """Shows everything; the number of checkers that found something."""
-    record, seconds = evidence.record_of(folder)
+def check_run(folder):
+    """Run the checkers, print the report, and return the number that failed."""
+    record, seconds = recording.load(folder)
     found = [(number, title, function(record)) for number, title, function in checks.CHECKS]
-    table.show(record, seconds)
+    report.show(record, seconds)
     print()
-    for number, title, bad in found:
-        print(f"{number:3} {'FAILED' if bad else 'ok':6} {title}")
-        for line in bad[:10]:
+    for number, title, violations in found:
+        print(f"{number:3} {'FAILED' if violations else 'ok':6} {title}")
+        for line in violations[:10]:
             print(f"             {line}")
-        if len(bad) > 10:
-            print(f"             and {len(bad) - 10} more")
-    return sum(bool(bad) for _, _, bad in found)
+        if len(violations) > 10:
+            print(f"             and {len(violations) - 10} more")
+    return sum(bool(violations) for _, _, violations in found)
 
 
 def finish(failed):
@@ -174,28 +181,29 @@ def finish(failed):
 
 def main():
     options = arguments()
-    if options.judge:
-        finish(judge(options.judge))
-    # Ended from outside, it still takes its disk, its network and its processes with it.
+    if options.check:
+        finish(check_run(options.check))
+    # Run the cleanup code on SIGTERM too.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
-    print(f"fault_injection: ./dev fault_injection --minutes {options.minutes:g} --seed {options.seed}", flush=True)
+    print(f"to repeat: ./dev fault_injection --minutes {options.minutes:g} --seed {options.seed}",
+          flush=True)
     folder = tempfile.mkdtemp(prefix="pawl-fault_injection-")
-    starver = set_up(Starver(), "processor to take away")
-    cut_off = set_up(CutOff(), "network of its own")
-    store = RedisStore(folder, secrets.token_hex(16), cut_off and cut_off.near)
+    throttler = set_up(Throttler(), "CPU throttling")
+    namespace = set_up(Namespace(), "network partitions")
+    store = RedisStore(folder, secrets.token_hex(16), namespace and namespace.near)
     if not store.own_disk:
-        print("fault_injection: no disk of its own here, so none gets full", flush=True)
+        print("skipping disk-full faults: cannot mount a tmpfs", flush=True)
     failed = 1
     try:
-        run(options, folder, store, cut_off, starver)
-        failed = judge(folder)
+        run(options, folder, store, namespace, throttler)
+        failed = check_run(folder)
     finally:
         store.end()
-        for tool in (starver, cut_off):
+        for tool in (throttler, namespace):
             if tool:
                 tool.end()
         if failed or options.keep:
-            print(f"fault_injection: events, logs and faults are in {folder}")
+            print(f"events, logs and faults are in {folder}")
         else:
             shutil.rmtree(folder, ignore_errors=True)
     finish(failed)

@@ -1,15 +1,18 @@
-"""What can go wrong: each fault is a generator that does it, yields (whom it hits, seconds), and
-undoes it when it is resumed. One that yields again goes on as something else.
+"""The fault types.
 
-Whom: names like "w3" or "orders-0"; "all". A fault declared with voids=True breaks what one
-server's promise never to grant twice depends on (docs/guarantees.md): two holders may follow from it,
-and only from it. needs="server": one at a time of those that stop, fill or change the server."""
+Each is a generator that injects the fault, yields (targets, seconds), and undoes the fault
+when resumed. A second yield starts another phase. Targets are names such as "w3", "orders-0"
+or "all".
+
+voids=True marks faults under which mutual exclusion is not guaranteed (docs/guarantees.md).
+Faults with the same `needs` value never overlap.
+"""
 import os
 import signal
 import subprocess
 
 from paths import BUILD, boot_ns
-from world import LEASE_MS, signal_all, tree
+from workload import LEASE_MS, signal_all, tree
 
 LEASE_S = LEASE_MS / 1000
 FAULTS = {}
@@ -21,8 +24,8 @@ class Kind:
         self.needs, self.voids = needs, voids
 
 
-class Refused(Exception):
-    """This fault cannot be done now."""
+class Unavailable(Exception):
+    """The fault cannot be injected in the current state."""
 
 
 def fault(weight=2, needs=None, voids=False):
@@ -37,32 +40,32 @@ def fault(weight=2, needs=None, voids=False):
 
 
 @fault(weight=6)
-def worker_stopped(n, rng):
-    worker = rng.choice(n.world.workers)
+def worker_stopped(injector, rng):
+    worker = rng.choice(injector.workload.workers)
     worker.signal(signal.SIGSTOP)
     yield f"w{worker.slot}", rng.uniform(0.2, 3) * LEASE_S
     worker.signal(signal.SIGCONT)
 
 
 @fault(weight=5)
-def worker_killed(n, rng):
-    worker = rng.choice(n.world.workers)
+def worker_killed(injector, rng):
+    worker = rng.choice(injector.workload.workers)
     worker.kill()
     yield f"w{worker.slot}", rng.uniform(0, 2)
     worker.restart()
 
 
-def run_pids(n, rng):
-    runner = rng.choice(n.world.runners)
+def run_pids(injector, rng):
+    runner = rng.choice(injector.workload.runners)
     pids = runner.pids()
     if not pids:
-        raise Refused
+        raise Unavailable
     return runner.name, pids
 
 
 @fault(weight=3)
-def pawl_run_stopped(n, rng):
-    name, pids = run_pids(n, rng)
+def pawl_run_stopped(injector, rng):
+    name, pids = run_pids(injector, rng)
     some = rng.choice([pids, [rng.choice(pids)]])
     signal_all(some, signal.SIGSTOP)
     yield name, rng.uniform(0.2, 2) * LEASE_S
@@ -70,69 +73,69 @@ def pawl_run_stopped(n, rng):
 
 
 @fault(weight=3)
-def pawl_run_killed(n, rng):
-    name, pids = run_pids(n, rng)
+def pawl_run_killed(injector, rng):
+    name, pids = run_pids(injector, rng)
     signal_all([rng.choice(pids)], signal.SIGKILL)
     yield name, 0
 
 
 @fault()
-def order_service_stopped(n, rng):
+def order_service_stopped(injector, rng):
     i = rng.randrange(2)
-    pid = n.world.orders.services[i].pid
+    pid = injector.workload.orders.services[i].pid
     signal_all([pid], signal.SIGSTOP)
     yield f"orders-{i}", rng.uniform(0.2, 2) * LEASE_S
     signal_all([pid], signal.SIGCONT)
 
 
 @fault(needs="orders")
-def order_service_killed(n, rng):
+def order_service_killed(injector, rng):
     i = rng.randrange(2)
-    n.world.orders.services[i].kill()
+    injector.workload.orders.services[i].kill()
     yield f"orders-{i}", rng.uniform(0, 1)
-    n.world.orders.restart(i)
+    injector.workload.orders.restart(i)
 
 
 @fault()
-def fork_storm(n, rng):
-    worker = rng.choice(n.world.workers)
+def fork_storm(injector, rng):
+    worker = rng.choice(injector.workload.workers)
     worker.signal(signal.SIGUSR1)
     yield f"w{worker.slot}", 1
 
 
 @fault()
-def signal_storm(n, rng):
-    worker = rng.choice(n.world.workers)
+def signal_storm(injector, rng):
+    worker = rng.choice(injector.workload.workers)
     worker.signal(signal.SIGUSR2)
     yield f"w{worker.slot}", 1.2
 
 
 @fault()
-def processor_taken_away(n, rng):
-    if n.starver is None:
-        raise Refused
-    worker = rng.choice(n.world.workers)
+def cpu_throttled(injector, rng):
+    if injector.throttler is None:
+        raise Unavailable
+    worker = rng.choice(injector.workload.workers)
     pids = tree(worker.process.pid)
-    n.starver.starve(pids)
+    injector.throttler.throttle(pids)
     yield f"w{worker.slot}", rng.uniform(0.5, 2) * LEASE_S
-    n.starver.feed(pids)
+    injector.throttler.unthrottle(pids)
 
 
 @fault(weight=1)
-def crowd_killed(n, rng):
-    """Many waiters of many processes die in one moment, with a lock among them."""
+def waiters_killed(injector, rng):
+    """Kill many waiters in several processes at once. One of them may hold the lock."""
     del rng
-    url = n.store.url()
+    url = injector.store.url()
     crowd = [subprocess.Popen([os.path.join(BUILD, "tests", "waiting", "actor"), url],
                               stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, text=True)
              for _ in range(10)]
     for i, process in enumerate(crowd):
-        process.stdin.write(f"line c{i}. {n.crowd // 10} always0 {LEASE_MS} 600000 30\n")
+        process.stdin.write(f"line c{i}. {injector.crowd // 10} always0 {LEASE_MS} 600000 30\n")
         process.stdin.flush()
     end_ns = boot_ns() + 5 * 10**9
-    while n.store.n_waiting("always0") < 0.8 * n.crowd and boot_ns() < end_ns:
+    while injector.store.n_waiting("always0") < 0.8 * injector.crowd and boot_ns() < end_ns:
         pass
-    n.crowds.append((boot_ns(), n.store.n_waiting("always0")))
+    injector.mass_kills.append((boot_ns(), injector.store.n_waiting("always0")))
     for process in crowd:
         process.kill()
     for process in crowd:
@@ -144,157 +147,157 @@ def crowd_killed(n, rng):
 # ---- the network
 
 
-def relayed(n, rng, *begin, end=None, seconds=(0.1, 3)):
-    i = rng.randrange(len(n.world.urls))
+def relayed(injector, rng, *begin, end=None, seconds=(0.1, 3)):
+    i = rng.randrange(len(injector.workload.urls))
     way = rng.choice(["up", "down"])
     words = [way if word == "way" else word for word in begin]
-    n.world.tell_relay(i, *words)
-    yield " ".join(n.world.users_of_relay(i)), rng.uniform(*seconds)
+    injector.workload.relay_command(i, *words)
+    yield " ".join(injector.workload.users_of_relay(i)), rng.uniform(*seconds)
     if end:
-        n.world.tell_relay(i, *[way if word == "way" else word for word in end])
+        injector.workload.relay_command(i, *[way if word == "way" else word for word in end])
 
 
 @fault(weight=3)
-def one_way_held_back(n, rng):
-    yield from relayed(n, rng, "hold", "way", 1, end=("hold", "way", 0))
+def one_way_held_back(injector, rng):
+    yield from relayed(injector, rng, "hold", "way", 1, end=("hold", "way", 0))
 
 
 @fault(weight=3)
-def one_way_lost(n, rng):
-    """A stream never goes on behind a gap: the connections end before anything passes again."""
-    i = rng.randrange(len(n.world.urls))
+def one_way_lost(injector, rng):
+    """TCP cannot continue after a gap, so close the connections before forwarding again."""
+    i = rng.randrange(len(injector.workload.urls))
     way = rng.choice(["up", "down"])
-    n.world.tell_relay(i, "drop", way, 1)
-    yield " ".join(n.world.users_of_relay(i)), rng.uniform(0.1, 3)
-    n.world.tell_relay(i, "break")
-    n.world.tell_relay(i, "drop", way, 0)
+    injector.workload.relay_command(i, "drop", way, 1)
+    yield " ".join(injector.workload.users_of_relay(i)), rng.uniform(0.1, 3)
+    injector.workload.relay_command(i, "break")
+    injector.workload.relay_command(i, "drop", way, 0)
 
 
 @fault(weight=3)
-def slow_and_uneven(n, rng):
-    yield from relayed(n, rng, "delay", "way", 1, rng.randrange(5, 200),
+def latency_jitter(injector, rng):
+    yield from relayed(injector, rng, "delay", "way", 1, rng.randrange(5, 200),
                        end=("delay", "way", 0, 0))
 
 
 @fault(weight=4)
-def cut_at_a_byte(n, rng):
-    yield from relayed(n, rng, "cut", "way", rng.randrange(1, 400), seconds=(0.1, 0.1))
+def cut_at_a_byte(injector, rng):
+    yield from relayed(injector, rng, "cut", "way", rng.randrange(1, 400), seconds=(0.1, 0.1))
 
 
 @fault(weight=4)
-def answers_late_then_none(n, rng):
-    """Who counts a lease from the arrival of an answer holds it for too long."""
-    i = rng.randrange(len(n.world.urls))
-    whom = " ".join(n.world.users_of_relay(i))
-    n.world.tell_relay(i, "delay", "down", 200, 400)
-    yield whom, 1
-    n.world.tell_relay(i, "hold", "up", 1)
-    yield whom, rng.uniform(1, 1.5) * LEASE_S
-    n.world.tell_relay(i, "hold", "up", 0)
-    n.world.tell_relay(i, "delay", "down", 0, 0)
+def replies_delayed_then_stalled(injector, rng):
+    """Catches a client that measures its lease from the arrival of the reply."""
+    i = rng.randrange(len(injector.workload.urls))
+    targets = " ".join(injector.workload.users_of_relay(i))
+    injector.workload.relay_command(i, "delay", "down", 200, 400)
+    yield targets, 1
+    injector.workload.relay_command(i, "hold", "up", 1)
+    yield targets, rng.uniform(1, 1.5) * LEASE_S
+    injector.workload.relay_command(i, "hold", "up", 0)
+    injector.workload.relay_command(i, "delay", "down", 0, 0)
 
 
 @fault()
-def connections_broken(n, rng):
-    yield from relayed(n, rng, "break", seconds=(0.1, 0.1))
+def connections_broken(injector, rng):
+    yield from relayed(injector, rng, "break", seconds=(0.1, 0.1))
 
 
 @fault()
-def connections_refused(n, rng):
-    i = rng.randrange(len(n.world.urls))
-    n.world.tell_relay(i, "refuse", 1)
-    n.world.tell_relay(i, "break")
-    yield " ".join(n.world.users_of_relay(i)), rng.uniform(0.1, 3)
-    n.world.tell_relay(i, "refuse", 0)
+def connections_refused(injector, rng):
+    i = rng.randrange(len(injector.workload.urls))
+    injector.workload.relay_command(i, "refuse", 1)
+    injector.workload.relay_command(i, "break")
+    yield " ".join(injector.workload.users_of_relay(i)), rng.uniform(0.1, 3)
+    injector.workload.relay_command(i, "refuse", 0)
 
 
 @fault(weight=3)
-def requests_arrive_late(n, rng):
-    """What is on its way stays there; the clients give up and connect anew; then it arrives."""
-    yield from relayed(n, rng, "late", end=("pass",), seconds=(0.5, 4))
+def requests_arrive_late(injector, rng):
+    """Delay in-flight requests until after the clients have reconnected."""
+    yield from relayed(injector, rng, "late", end=("pass",), seconds=(0.5, 4))
 
 
 @fault(weight=3)
-def request_repeated(n, rng):
-    yield from relayed(n, rng, "replay", seconds=(1, 1))
+def request_repeated(injector, rng):
+    yield from relayed(injector, rng, "replay", seconds=(1, 1))
 
 
 @fault(weight=3)
-def cable_pulled(n, rng):
-    if n.world.cut_off is None:
-        raise Refused
-    n.world.cut_off.pull()
+def network_partitioned(injector, rng):
+    if injector.workload.namespace is None:
+        raise Unavailable
+    injector.workload.namespace.link_down()
     yield "w7", rng.uniform(0.2, 3) * LEASE_S
-    n.world.cut_off.plug()
+    injector.workload.namespace.link_up()
 
 
 # ---- the server
 
 
 @fault(weight=3, needs="server")
-def server_stopped(n, rng):
-    n.store.pause()
+def server_stopped(injector, rng):
+    injector.store.pause()
     yield "all", rng.uniform(0.1, 2) * LEASE_S
-    n.store.resume()
+    injector.store.resume()
 
 
 @fault(weight=3, needs="server")
-def server_killed(n, rng):
-    """The injector adds how it persisted to the name: only "always" keeps every grant."""
-    n.store.kill()
+def server_killed(injector, rng):
+    """The injector appends the AOF mode to the name. Only "always" preserves every grant."""
+    injector.store.kill()
     yield "all", rng.choice([0, 0.5, 2]) * LEASE_S
-    n.start_store()
+    injector.start_store()
 
 
 @fault(needs="server")
-def disk_full(n, rng):
-    if not n.store.own_disk or n.store.persistence == "none":
-        raise Refused
-    n.store.fill_disk()
+def disk_full(injector, rng):
+    if not injector.store.own_disk or injector.store.persistence == "none":
+        raise Unavailable
+    injector.store.fill_disk()
     yield "all", rng.uniform(0.3, 2)
-    n.store.free_disk()
+    injector.store.free_disk()
 
 
 @fault(needs="server")
-def memory_full(n, rng):
-    n.store.limit_memory(evict=False)
+def memory_full(injector, rng):
+    injector.store.limit_memory(evict=False)
     yield "all", rng.uniform(0.1, 2)
-    n.store.unlimit_memory()
+    injector.store.unlimit_memory()
 
 
 @fault(weight=1, needs="server", voids=True)
-def locks_evicted(n, rng):
-    n.store.limit_memory(evict=True)
+def locks_evicted(injector, rng):
+    injector.store.limit_memory(evict=True)
     yield "all", rng.uniform(0.1, 0.5)
-    n.store.unlimit_memory()
+    injector.store.unlimit_memory()
 
 
 @fault(needs="server")
-def rights_taken_away(n, rng):
-    n.store.forbid(rng.choice(["off", "no scripts", "other password"]))
+def permissions_revoked(injector, rng):
+    injector.store.forbid(rng.choice(["off", "no scripts", "other password"]))
     yield "all", rng.uniform(0.1, 2)
-    n.store.allow()
+    injector.store.allow()
 
 
 @fault(needs="server", voids=True)
-def clock_stepped_forward(n, rng):
+def clock_stepped_forward(injector, rng):
     seconds = rng.uniform(0.5, 5)
-    n.store.step_clock(seconds)
+    injector.store.step_clock(seconds)
     yield "all", rng.uniform(0.5, 2) * LEASE_S
-    n.store.step_clock(-seconds)
+    injector.store.step_clock(-seconds)
 
 
 @fault(needs="server")
-def clock_stepped_back(n, rng):
-    """And forward again, which ends leases early as any step forward does: the injector knows."""
+def clock_stepped_back(injector, rng):
+    """Undoing this step expires leases early. The injector records it as a forward step."""
     seconds = rng.uniform(0.5, 5)
-    n.store.step_clock(-seconds)
+    injector.store.step_clock(-seconds)
     yield "all", rng.uniform(0.5, 2) * LEASE_S
-    n.store.step_clock(seconds)
+    injector.store.step_clock(seconds)
 
 
 @fault(needs="server")
-def scripts_forgotten(n, rng):
+def scripts_flushed(injector, rng):
     for _ in range(rng.randrange(1, 5)):
-        n.store.forget_scripts()
+        injector.store.flush_scripts()
     yield "all", 0

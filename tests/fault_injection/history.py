@@ -1,73 +1,83 @@
-"""The history of a run: every operation of every caller, out of the event files.
+"""Builds the history of all operations from the event files.
 
-Times are nanoseconds of CLOCK_BOOTTIME, which all processes of one machine share."""
+Times are CLOCK_BOOTTIME nanoseconds, which are comparable across processes.
+"""
 import bisect
 import glob
 import os
 
 NEVER = 1 << 62
-# After these a `pawl run` may be unable to end its job before the lease is over: see pawl-run(1).
-LOOSE_JOBS = ("pawl run stopped", "pawl run killed", "machine frozen")
+# These faults can prevent `pawl run` from stopping its job in time; see pawl-run(1).
+SUPERVISOR_FAULTS = ("pawl run stopped", "pawl run killed", "machine frozen")
 
 
 class Op:
-    """One acquire and what followed. ask <= got; rel: its release was asked for; end: answered."""
-    __slots__ = ("name", "who", "key", "wait_ms", "owner", "ask", "got", "result", "token", "until",
-                 "said", "rel", "end", "end_result", "lost", "count", "inner", "granted", "dead",
-                 "claims", "order")
+    """One acquire and its release.
 
-    def __init__(self, name, key="", ask=0):
-        self.name, self.key, self.ask = name, key, ask
-        self.who = name[:name.index("g")] if name[0] == "w" else name.split(".")[0]
+    The acquire runs from `start` to `got`, and the release from `rel` to `end`. `last_held`
+    is when the handle last reported held. `until` is the lease end that it reported.
+    """
+    __slots__ = ("name", "actor", "key", "wait_ms", "owner", "start", "got", "result", "token",
+                 "until", "last_held", "rel", "end", "end_result", "lost", "count", "inner",
+                 "granted", "dead", "claims", "order")
+
+    def __init__(self, name, key="", start=0):
+        self.name, self.key, self.start = name, key, start
+        self.actor = name[:name.index("g")] if name[0] == "w" else name.split(".")[0]
         self.wait_ms, self.owner = 0, ""
         self.got = self.rel = self.end = self.granted = self.dead = NEVER
         self.result = self.end_result = self.lost = None
-        self.token = self.until = self.said = self.count = 0
+        self.token = self.until = self.last_held = self.count = 0
         self.inner = []  # (result, token, count) of re-entries
-        self.claims = []  # when the job of a `pawl run` said that it lives
-        self.order = 0  # among the grants of its key, from 1
+        self.claims = []  # times at which a `pawl run` job was running
+        self.order = 0  # position among the grants of this key, from 1
 
     @property
     def process(self):
-        """Each job of a `pawl run` has one of its own."""
+        """The process name. Every `pawl run` is a separate process."""
         return self.name.split(".")[0] if self.name[0] == "w" else self.name
 
     @property
     def held(self):
         return self.result == "PAWL_OK"
 
-    def believe_until(self, loose_ns):
-        """A job holds because it lives; once nobody can end it, that says nothing any more. Nor
-        does the first word of one that was stopped as it began, after the last look at its lock."""
-        if loose_ns < self.said:
-            first = self.got if self.got <= loose_ns else self.granted
-            self.said = self.until = max([first] + [at for at in self.claims if at <= loose_ns])
+    def ignore_after(self, unsupervised_ns):
+        """Ignore a job's activity after `pawl run` became unable to stop it. This includes the
+        first event of a job that was paused while it started.
+        """
+        if unsupervised_ns < self.last_held:
+            first = self.got if self.got <= unsupervised_ns else self.granted
+            self.last_held = self.until = max([first] +
+                                              [at for at in self.claims if at <= unsupervised_ns])
 
 
 def is_late(op, before):
-    """Was @op granted before that one, though its answer came later? A lower token says so of two
-    that were asked for and held at once."""
-    return op.token < before.token and op.ask < before.got and \
+    """Return True if op was granted before `before` although its reply arrived later. For
+    overlapping operations, the lower token was granted first.
+    """
+    return op.token < before.token and op.start < before.got and \
         op.granted < min(before.rel, before.until)
 
 
-def place_of(grants, i):
-    """Where that grant belongs, whose answer may have come late, even after others had come and
-    gone: between those with a lower and a higher token, as far as it had been asked for by then. Is
-    its token lower than that of all before, then tokens had fallen, and it says nothing."""
+def grant_index(grants, i):
+    """Return the correct index of grants[i], whose reply may have been delayed.
+
+    Order by token, but never before the request started. A token below all earlier ones means
+    that the counter was reset, so it gives no order.
+    """
     op, place = grants[i], i
-    while place > 0 and op.token < grants[place - 1].token and op.ask < grants[place - 1].granted:
+    while place > 0 and op.token < grants[place - 1].token and op.start < grants[place - 1].granted:
         place -= 1
     if place == 0:
         return 0 if is_late(op, grants[0]) else i
     return place if grants[place - 1].token < op.token else i
 
 
-def put_in_order(grants):
-    """By time: tokens may fall where data and clock are lost, which C2 judges."""
+def sort_grants(grants):
+    """Sort grants by time. Tokens can decrease after data loss, which C2 checks."""
     grants.sort(key=lambda op: (op.granted, op.token))
     for i in range(1, len(grants)):
-        grants.insert(place_of(grants, i), grants.pop(i))
+        grants.insert(grant_index(grants, i), grants.pop(i))
     for i, op in enumerate(grants, 1):
         op.order = i
 
@@ -75,7 +85,7 @@ def put_in_order(grants):
 class History:
     def __init__(self):
         self.ops = {}
-        self.byes, self.bad = [], []
+        self.exits, self.violations = [], []
         self.by_key = {}
 
     def read(self, folder):
@@ -83,18 +93,18 @@ class History:
             with open(path, encoding="ascii") as file:
                 for line in file:
                     words = line.split()
-                    self.take(int(words[0]), words[1], words[2:])
+                    self.add_event(int(words[0]), words[1], words[2:])
         return self
 
-    def take(self, at, kind, words):
-        """One event. Lines of one operation come in order."""
+    def add_event(self, at, kind, words):
+        """Add one event. The events of an operation arrive in order."""
         if kind == "ask":
             op = self.ops[words[0]] = Op(words[0], words[1], at)
             op.wait_ms, op.owner = int(words[2]), words[3]
         elif kind in ("bye", "bad"):
-            getattr(self, "byes" if kind == "bye" else "bad").append(words)
+            getattr(self, "exits" if kind == "bye" else "violations").append(words)
         elif kind in ("in", "outof", "out"):
-            self.take_inner(at, kind, words)
+            self.add_reentry(at, kind, words)
         else:
             getattr(self, "on_" + kind)(self.ops[words[0]], at, words[1:])
 
@@ -102,14 +112,14 @@ class History:
     def on_got(op, at, words):
         op.got, op.result, op.token = at, words[0], int(words[1])
         if op.held:
-            op.said, op.until, op.count = at, at + int(words[2]) * 10**6, int(words[3])
+            op.last_held, op.until, op.count = at, at + int(words[2]) * 10**6, int(words[3])
 
     @staticmethod
     def on_chk(op, at, words):
         if words[0] == "PAWL_OK":
-            op.said = max(op.said, at)
+            op.last_held = max(op.last_held, at)
             op.until = max(op.until, at + int(words[1]) * 10**6)
-            if op.who[0] == "r":
+            if op.actor[0] == "r":
                 op.claims.append(at)
 
     @staticmethod
@@ -126,7 +136,7 @@ class History:
 
     @staticmethod
     def on_ran(op, at, words):
-        """`pawl run` has ended: its lock is given back, or it never had one."""
+        """`pawl run` exited, so it holds no lock."""
         code = int(words[0])
         if op.result is None and code == 246:
             op.got, op.result = at, "PAWL_TIMEOUT"
@@ -134,8 +144,8 @@ class History:
             op.rel = min(op.rel, at)
             op.end, op.end_result = at, "PAWL_OK" if code == 0 else f"code {code}"
 
-    def take_inner(self, at, kind, words):
-        """A re-entry. If the outer hold was lost before, it is a grant of its own."""
+    def add_reentry(self, at, kind, words):
+        """Add a re-entry event. If the outer lock was already lost, this is a new grant."""
         outer = self.ops[words[0]]
         name = words[0] + ".in"
         if kind == "in":
@@ -143,29 +153,33 @@ class History:
             outer.inner.append((result, token, count))
             if result == "PAWL_OK" and token != outer.token:
                 op = self.ops[name] = Op(name, outer.key, outer.got)
-                op.got, op.result, op.token, op.said, op.count = at, result, token, at, count
+                op.got, op.result, op.token, op.last_held, op.count = at, result, token, at, count
         elif name in self.ops:
             if kind == "outof":
                 self.ops[name].rel = at
             else:
                 self.ops[name].end, self.ops[name].end_result = at, words[1]
 
-    def arrange(self, offset_at, odd_clock, spans):
-        """Grants of each key in order, each dated as exactly as can be known: a token is the
-        server's time in microseconds, but where its clock was odd meanwhile."""
+    def arrange(self, offset_at, skewed_clock, spans):
+        """Date and sort the grants of each key. A token is the server time of the grant in
+        microseconds, except while the server's clock is skewed.
+        """
         for op in self.ops.values():
             if op.held:
                 self.by_key.setdefault(op.key, []).append(op)
                 at = op.token * 1000 - offset_at(op.got)
-                odd = any(begin <= op.got and op.ask <= end for begin, end in odd_clock)
-                op.granted = at if op.ask <= at <= op.got and not odd else op.got
+                odd = any(begin <= op.got and op.start <= end for begin, end in skewed_clock)
+                op.granted = at if op.start <= at <= op.got and not odd else op.got
             if op.end == NEVER:
-                op.dead = spans.after(op.who, op.ask)
-            if op.who[0] == "r" and op.held:
-                op.believe_until(min([fault.begin_ns for fault in spans.between(
-                    op.ask, op.said, op.who) if fault.name in LOOSE_JOBS], default=NEVER))
+                op.dead = spans.after(op.actor, op.start)
+            if op.actor[0] == "r" and op.held:
+                op.ignore_after(
+                    min([
+                        fault.begin_ns for fault in spans.between(op.start, op.last_held, op.actor)
+                        if fault.name in SUPERVISOR_FAULTS
+                    ], default=NEVER))
         for grants in self.by_key.values():
-            put_in_order(grants)
+            sort_grants(grants)
 
     def grants(self):
         for key, grants in self.by_key.items():
@@ -174,7 +188,7 @@ class History:
 
 
 class Spans:
-    """Faults by time: which of them hit @who between two moments?"""
+    """An index of faults by time and target."""
 
     def __init__(self, faults):
         self.faults = sorted((fault for fault in faults if fault.end_ns),
@@ -182,16 +196,16 @@ class Spans:
         self.begins = [fault.begin_ns for fault in self.faults]
         self.longest = max([fault.end_ns - fault.begin_ns for fault in self.faults], default=0)
 
-    def between(self, begin, end, who=None, tail_ns=0):
+    def between(self, begin, end, actor=None, tail_ns=0):
         first = bisect.bisect_left(self.begins, begin - self.longest - tail_ns)
         last = bisect.bisect_right(self.begins, end)
         return [fault for fault in self.faults[first:last]
-                if fault.end_ns + tail_ns >= begin and (who is None or fault.hits(who))]
+                if fault.end_ns + tail_ns >= begin and (actor is None or fault.hits(actor))]
 
-    def after(self, who, at):
-        """When did the process in this slot die after this moment?"""
+    def after(self, actor, at):
+        """Return when the process was first killed after `at`, or NEVER."""
         first = bisect.bisect_left(self.begins, at)
         for fault in self.faults[first:]:
-            if "killed" in fault.name and fault.hits(who) and fault.whom != "all":
+            if "killed" in fault.name and fault.hits(actor) and fault.targets != "all":
                 return fault.begin_ns
         return NEVER

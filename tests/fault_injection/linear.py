@@ -1,26 +1,26 @@
-"""Is the history of one lock linearizable? Two checkers that share nothing but the model.
+"""Two independent linearizability checkers for the history of one lock.
 
-The model: free, or held under a token; an acquire needs it free and a token above all before; a
-release or an expiry frees it. Nobody calls an expiry: the checker may put one in, but not before
-the moment until which the holder was told that it certainly holds, or a fault that took the lock
-away at the server. Without it every lock with a lease looks broken; without its bound every broken
-lock looks right."""
+In the model, a lock is free or held. An acquire needs a free lock and a token above all
+earlier ones. A release or an expiry frees it. Expiry is not a call, so the checker may insert
+one, but only after the lease end reported to the holder or after a fault that removed the
+lock. Without that bound, every history would pass.
+"""
 from history import NEVER
 
-PATIENCE = 200000
+MAX_STATES = 200000
 
 
-def end_of(op, excuse):
-    """The earliest moment at which the hold may have ended; excuse(op): when a fault ended it."""
-    return min(op.rel, max(op.until, op.said), excuse(op))
+def end_of(op, lost_at):
+    """Return the earliest possible end of the hold. lost_at(op) is when a fault ended it."""
+    return min(op.rel, max(op.until, op.last_held), lost_at(op))
 
 
-def fast(grants, excuse):
-    """Each grant, in order, is put as early as can be. The first pair that cannot be, or None."""
+def fast(grants, lost_at):
+    """Place each grant as early as possible. Return the first conflicting pair, or None."""
     at, last = 0, None
     for op in grants:
-        free = at if last is None else max(at, end_of(last, excuse))
-        at = max(free, op.ask)
+        free = at if last is None else max(at, end_of(last, lost_at))
+        at = max(free, op.start)
         if at > op.got:
             return last, op
         last = op
@@ -28,30 +28,30 @@ def fast(grants, excuse):
 
 
 class Step:
-    """One operation of the model: begin and end of the call; kind is acquire, release, expire or
-    busy. One with no end may also not happen."""
+    """A model operation: acquire, release, expire or busy. It is optional if end is NEVER."""
     __slots__ = ("begin", "end", "kind", "order")
 
     def __init__(self, begin, end, kind, order):
         self.begin, self.end, self.kind, self.order = begin, end, kind, order
 
 
-def steps_of(ops, excuse):
+def steps_of(ops, lost_at):
     steps = []
     for op in ops:
         if op.held:
-            steps.append(Step(op.ask, op.got, "acquire", op.order))
+            steps.append(Step(op.start, op.got, "acquire", op.order))
             if op.rel != NEVER:
                 done = op.end if op.end_result == "PAWL_OK" else NEVER
                 steps.append(Step(op.rel, done, "release", op.order))
-            steps.append(Step(min(max(op.until, op.said), excuse(op)), NEVER, "expire", op.order))
+            steps.append(
+                Step(min(max(op.until, op.last_held), lost_at(op)), NEVER, "expire", op.order))
         elif op.result == "PAWL_BUSY":
-            steps.append(Step(op.ask, op.got, "busy", 0))
+            steps.append(Step(op.start, op.got, "busy", 0))
     return sorted(steps, key=lambda step: step.begin)
 
 
 def after(step, held, highest):
-    """The state after this step, None if it cannot be now."""
+    """Return the state after the step, or None if the step is not enabled."""
     if step.kind == "acquire":
         return (step.order, step.order) if not held and step.order > highest else None
     if step.kind == "busy":
@@ -60,14 +60,15 @@ def after(step, held, highest):
 
 
 def exhaustive(steps):
-    """Tries every order that real time allows (Wing and Gong's search, with a memory of what was
-    tried). True, False, or None if it gave up."""
+    """Try every order consistent with real time (Wing and Gong's search, memoized). Return True,
+    False, or None if there are too many states.
+    """
     must = 0
     for i, step in enumerate(steps):
         if step.end != NEVER:
             must |= 1 << i
     seen = set()
-    stack = [(0, 0, 0, 0)]  # steps done, held, highest so far, first that is not done
+    stack = [(0, 0, 0, 0)]  # bitmap of done steps, holder, highest grant, first pending step
     while stack:
         done, held, highest, first = stack.pop()
         if done & must == must:
@@ -75,11 +76,11 @@ def exhaustive(steps):
         if (done, held) in seen:
             continue
         seen.add((done, held))
-        if len(seen) > PATIENCE:
+        if len(seen) > MAX_STATES:
             return None
         while done >> first & 1:
             first += 1
-        # Nothing may come before a call that had ended when it began.
+        # A step cannot precede a call that returned before the step began.
         limit, i, candidates = NEVER, first, []
         while i < len(steps) and steps[i].begin <= limit:
             if not done >> i & 1:

@@ -1,4 +1,4 @@
-"""Where the fault_injection's programs are, and the one clock that stamps everything."""
+"""Program paths and the clock used for all timestamps."""
 import os
 import sys
 import time
@@ -9,14 +9,13 @@ BUILD = os.environ.get("PAWL_BUILD") or os.path.join(SOURCE, "build")
 sys.path.append(os.path.join(SOURCE, "tests", "lib"))
 
 
-# What the workers run under, if anything: they are what is to be looked at.
+# Command prefix for the workers.
 CHECKER = [os.path.join(SOURCE, "tools", "valgrind.sh")] \
     if os.environ.get("PAWL_SANITIZE") == "valgrind" else []
-OWN_THREADS = 1 if os.environ.get("PAWL_SANITIZE") == "thread" else 0  # TSan's, in each process
+OWN_THREADS = 1 if os.environ.get("PAWL_SANITIZE") == "thread" else 0  # TSan's background thread
 
 
 def program(name):
-    """A program of the fault_injection."""
     return os.path.join(BUILD, "tests", "fault_injection", name)
 
 

@@ -1,11 +1,16 @@
-/* Relays between the workers and the server, one port each, told what to do by lines on stdin:
+/*
+ * Fault-injecting proxies between the workers and the server.
  *
- *   relays N SOCKET LOGIN       prints the ports; LOGIN: what a replayed request begins with
+ * `relays N SOCKET LOGIN` prints N ports. LOGIN is sent before a replayed request. In the commands
+ * on stdin, I is the relay index and DIR is "up" (to the server) or "down":
  *
- *   I hold|drop WAY 0|1      I late        keep what is under way now; I pass ends it
- *   I delay WAY MIN MAX      I cut WAY N   I break   I refuse|ignore 0|1   I replay
- *
- * I is the relay's number, WAY up (to the server) or down. */
+ * - I hold|drop DIR 0|1
+ * - I delay DIR MIN_MS MAX_MS
+ * - I cut DIR BYTES
+ * - I late (delay requests on the current connections until "I pass")
+ * - I refuse|ignore 0|1
+ * - I break|replay
+ */
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -16,7 +21,8 @@
 
 #define RELAYS_MAX 16
 
-static void obey_way(struct relay *r, const char *what, enum relay_way way, int a, int b)
+static void run_direction_command(struct relay *r, const char *what, enum relay_way way, int a,
+                                  int b)
 {
     if (strcmp(what, "hold") == 0)
         relay_hold(r, way, a != 0);
@@ -30,7 +36,7 @@ static void obey_way(struct relay *r, const char *what, enum relay_way way, int 
         die(what);
 }
 
-static void obey(struct relay *r, const char *what, int a, const char *login)
+static void run_command(struct relay *r, const char *what, int a, const char *login)
 {
     if (strcmp(what, "late") == 0)
         relay_hold_present(r, RELAY_UP);
@@ -72,9 +78,10 @@ int main(int argc, char **argv)
         if (sscanf(line, "%d", &i) != 1 || i < 0 || i >= n)
             die(line);
         if (sscanf(line, "%d %15s %15[a-z] %d %d", &i, what, way, &a, &b) >= 4)
-            obey_way(relays[i], what, strcmp(way, "up") == 0 ? RELAY_UP : RELAY_DOWN, a, b);
+            run_direction_command(relays[i], what, strcmp(way, "up") == 0 ? RELAY_UP : RELAY_DOWN,
+                                  a, b);
         else if (sscanf(line, "%d %15s %d", &i, what, &a) >= 2)
-            obey(relays[i], what, a, argv[3]);
+            run_command(relays[i], what, a, argv[3]);
         else
             die(line);
     }

@@ -1,24 +1,24 @@
-/* A visit at the judge's resource; see section.h. */
 #include "section.h"
 
 #include <stdio.h>
 
-void section_begin(struct section *s, int judge, const char *key, uint64_t token, const char *owner)
+void section_begin(struct section *s, int resource, const char *key, uint64_t token,
+                   const char *owner)
 {
-    *s = (struct section){ .judge = judge, .ask = { .token = token } };
-    (void)snprintf(s->ask.key, sizeof s->ask.key, "%s", key);
-    (void)snprintf(s->ask.owner, sizeof s->ask.owner, "%s", owner);
-    (void)judge_ask(judge, &s->ask, JUDGE_ENTER, 0, NULL);
-    /* Claimed before it is read: else a stale writer could slip in between. */
-    s->claimed = judge_ask(judge, &s->ask, JUDGE_CLAIM, 0, &s->fenced);
-    (void)judge_ask(judge, &s->ask, JUDGE_READ, 0, &s->unfenced);
+    *s = (struct section){ .resource = resource, .request = { .token = token } };
+    (void)snprintf(s->request.key, sizeof s->request.key, "%s", key);
+    (void)snprintf(s->request.owner, sizeof s->request.owner, "%s", owner);
+    (void)resource_call(resource, &s->request, RESOURCE_ENTER, 0, NULL);
+    /* Claim before reading, or a stale holder could write between the two. */
+    s->claimed = resource_call(resource, &s->request, RESOURCE_CLAIM, 0, &s->fenced);
+    (void)resource_call(resource, &s->request, RESOURCE_READ, 0, &s->unfenced);
 }
 
 void section_end(struct section *s, bool held)
 {
     if (held)
-        (void)judge_ask(s->judge, &s->ask, JUDGE_PUT, s->unfenced + 1, NULL);
+        (void)resource_call(s->resource, &s->request, RESOURCE_PUT, s->unfenced + 1, NULL);
     if (s->claimed)
-        (void)judge_ask(s->judge, &s->ask, JUDGE_WRITE, s->fenced + 1, NULL);
-    (void)judge_ask(s->judge, &s->ask, JUDGE_LEAVE, 0, NULL);
+        (void)resource_call(s->resource, &s->request, RESOURCE_WRITE, s->fenced + 1, NULL);
+    (void)resource_call(s->resource, &s->request, RESOURCE_LEAVE, 0, NULL);
 }

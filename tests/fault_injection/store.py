@@ -1,5 +1,7 @@
-"""The server's part of the fault_injection: one Redis whose persistence, disk, memory, rights and clock can
-be changed while it runs. Another store joins by a class with the same methods."""
+"""A Redis server whose persistence, disk, memory, ACL and clock can be changed at run time.
+
+To test another store, write a class with the same methods.
+"""
 import glob
 import mmap
 import os
@@ -14,18 +16,19 @@ from redis_server import RedisServer
 from resp import ReplyError
 
 USER = "fault_injection"
-RIGHTS = ("+eval +evalsha +time +client|setname +role +info +select +ping +subscribe +publish "
-          "+pubsub|numsub "
-          "+exists +type +del +pexpire +pttl +set +getset +getrange +hset +hmget +hgetall "
-          "+hlen +hscan +hdel +zadd +zscore +zcount +zrange +zrevrangebyscore +zrem "
-          "+zremrangebyscore")
+PERMISSIONS = ("+eval +evalsha +time +client|setname +role +info +select +ping +subscribe +publish "
+               "+pubsub|numsub "
+               "+exists +type +del +pexpire +pttl +set +getset +getrange +hset +hmget +hgetall "
+               "+hlen +hscan +hdel +zadd +zscore +zcount +zrange +zrevrangebyscore +zrem "
+               "+zremrangebyscore")
 DISK_MB = 256
-TROUBLE = (OSError, ReplyError, ValueError, IndexError)
+REQUEST_ERRORS = (OSError, ReplyError, ValueError, IndexError)
 
 
 class RedisStore:
-    """persistence: "none", "everysec" or "always". Only with the last does a kill leave every grant
-    that was answered: "everysec" may put off a write while the disk is busy."""
+    """`persistence` is "none", "everysec" or "always". Only "always" preserves every
+    acknowledged grant across a kill.
+    """
     name = "redis"
 
     def __init__(self, folder, secret, address=None):
@@ -38,29 +41,28 @@ class RedisStore:
             file.write(bytes(8))
         with open(clock, "r+b") as file:
             self.clock = mmap.mmap(file.fileno(), 8)
-        # LD_PRELOAD ends a path at a blank, which the project's may have.
+        # Copy the shim: LD_PRELOAD cannot handle a build path that contains spaces.
         shim = shutil.copy(os.path.join(BUILD, "tests", "integration", "libclock_shim.so"), folder)
         self.server = RedisServer(
-            tcp=True, users=[f"{USER} on >{secret} ~* &* -@all {RIGHTS}"],
+            tcp=True, users=[f"{USER} on >{secret} ~* &* -@all {PERMISSIONS}"],
             more=["--dir", self.data, "--protected-mode", "no", "--auto-aof-rewrite-min-size",
                   "16mb", "--bind", "127.0.0.1", *([address] if address else [])],
             env={"LD_PRELOAD": shim, "PAWL_CLOCK_FILE": clock})
         self.words = self.server.words
         self.persistence = "none"
-        # Spans in which tokens are not the time of their grant, the last one open.
-        self.odd_clock = []
-        self.most_ahead_ns = 0
+        # Intervals in which tokens do not equal the grant time. The last may be open-ended.
+        self.skewed_clock = []
+        self.max_ahead_ns = 0
         self.start()
 
     def mount(self):
-        """A small disk of its own, which can be filled; False without the right to mount."""
+        """Mount a small tmpfs for disk-full faults. Return False if that is not permitted."""
         return subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={DISK_MB}m", "tmpfs",
                                self.data], stderr=subprocess.DEVNULL, check=False).returncode == 0
 
-    # ---- life
 
     def start(self):
-        """True if data had to be thrown away for it: what it had written was damaged."""
+        """Start the server. Return True if a corrupt AOF had to be truncated."""
         on = "no" if self.persistence == "none" else "yes"
         fsync = "everysec" if self.persistence == "none" else self.persistence
         self.server.words = self.words + ["--appendonly", on, "--appendfsync", fsync]
@@ -73,24 +75,25 @@ class RedisStore:
             repaired = True
             self.repair()
             self.server.start()
-        self.await_true(self.has_loaded, "loads its data")
+        self.wait_until(self.has_loaded, "loads its data")
         return repaired
 
     def repair(self):
-        """Redis 7.0 may damage its append-only file on a full disk. An operator does this."""
+        """Repair the AOF, which Redis 7.0 can corrupt on a full disk."""
         for path in glob.glob(os.path.join(self.data, "appendonlydir", "*.manifest")):
             subprocess.run(["redis-check-aof", "--fix", path], input="y\n", text=True, check=True,
                            stdout=subprocess.DEVNULL)
 
-    def await_true(self, condition, what):
+    def wait_until(self, condition, what):
         end = time.monotonic() + 30
         while not condition():
             if time.monotonic() > end:
-                raise RuntimeError(f"in vain waited for: the server {what}\n{self.log()[-2000:]}")
+                raise RuntimeError(
+                    f"timed out waiting until the server {what}\n{self.log()[-2000:]}")
             time.sleep(0.01)
 
     def has_loaded(self):
-        return b"\nloading:0" in self.ask("INFO", "persistence")
+        return b"\nloading:0" in self.command("INFO", "persistence")
 
     def end(self):
         self.server.kill()
@@ -114,7 +117,6 @@ class RedisStore:
         with open(self.server.path("log"), encoding="utf-8", errors="replace") as log:
             return log.read()
 
-    # ---- addresses
 
     @property
     def socket(self):
@@ -125,32 +127,32 @@ class RedisStore:
 
     @property
     def login(self):
-        """What a connection begins with that sends a captured request again."""
+        """The handshake to send before a replayed request."""
         return f"AUTH {USER} {self.secret}\r\n"
 
-    # ---- what can be done to it
+    # ---- faults
 
-    def ask(self, *words, timeout=30):
+    def command(self, *words, timeout=30):
         with self.server.client(timeout=timeout) as client:
             return client.command(*words)
 
     def persist(self, mode):
-        """Change the mode and wait until it holds, so that a kill afterwards has one meaning."""
+        """Change the persistence mode and wait until it is in effect."""
         if mode == "none":
-            self.ask("CONFIG", "SET", "appendonly", "no")
+            self.command("CONFIG", "SET", "appendonly", "no")
         else:
-            self.ask("CONFIG", "SET", "appendfsync", mode)
-            self.ask("CONFIG", "SET", "appendonly", "yes")
-            self.await_true(self.is_persisting, "writes its append-only file")
+            self.command("CONFIG", "SET", "appendfsync", mode)
+            self.command("CONFIG", "SET", "appendonly", "yes")
+            self.wait_until(self.is_persisting, "writes its append-only file")
         self.persistence = mode
 
     def is_persisting(self):
-        info = self.ask("INFO", "persistence").decode()
+        info = self.command("INFO", "persistence").decode()
         return all(word in info for word in ("aof_enabled:1", "aof_rewrite_in_progress:0",
                                              "aof_rewrite_scheduled:0", "aof_last_write_status:ok"))
 
     def fill_disk(self):
-        """Until free_disk(). The server may end itself."""
+        """Fill the disk until free_disk(). The server may exit."""
         with open(os.path.join(self.data, "filler"), "wb", buffering=0) as file:
             block = bytes(1 << 20)
             try:
@@ -162,49 +164,51 @@ class RedisStore:
     def free_disk(self):
         os.unlink(os.path.join(self.data, "filler"))
         if not self.has_died():
-            self.ask("BGREWRITEAOF")  # see repair()
-            self.await_true(self.is_persisting, "writes its append-only file anew")
+            self.command("BGREWRITEAOF")  # see repair()
+            self.wait_until(self.is_persisting, "rewrites its append-only file")
 
     def limit_memory(self, evict):
-        self.ask("CONFIG", "SET", "maxmemory-policy", "allkeys-random" if evict else "noeviction")
-        self.ask("CONFIG", "SET", "maxmemory", "1")
+        self.command("CONFIG", "SET", "maxmemory-policy",
+                     "allkeys-random" if evict else "noeviction")
+        self.command("CONFIG", "SET", "maxmemory", "1")
 
     def unlimit_memory(self):
-        self.ask("CONFIG", "SET", "maxmemory", "0")
-        self.ask("CONFIG", "SET", "maxmemory-policy", "noeviction")
+        self.command("CONFIG", "SET", "maxmemory", "0")
+        self.command("CONFIG", "SET", "maxmemory-policy", "noeviction")
 
     def forbid(self, how):
         rule = {"off": "off", "no scripts": "-evalsha", "other password": f"<{self.secret}"}[how]
-        self.ask("ACL", "SETUSER", USER, rule)
+        self.command("ACL", "SETUSER", USER, rule)
         self.drop_connections()
 
     def allow(self):
-        self.ask("ACL", "SETUSER", USER, "on", f">{self.secret}", "+evalsha")
+        self.command("ACL", "SETUSER", USER, "on", f">{self.secret}", "+evalsha")
         self.drop_connections()
 
     def drop_connections(self):
-        self.ask("CLIENT", "KILL", "USER", USER)
+        self.command("CLIENT", "KILL", "USER", USER)
 
-    def forget_scripts(self):
-        self.ask("SCRIPT", "FLUSH")
+    def flush_scripts(self):
+        self.command("SCRIPT", "FLUSH")
 
     def step_clock(self, seconds):
-        """Its wall clock goes forward or back, from one moment to the next."""
+        """Step the server's wall clock forward or back."""
         ahead_ns = struct.unpack("q", self.clock[:])[0] + int(seconds * 1e9)
         now_ns = boot_ns()
-        if not self.odd_clock or self.odd_clock[-1][1] < now_ns:
-            self.odd_clock.append([now_ns, 0])
-            self.most_ahead_ns = 0
+        if not self.skewed_clock or self.skewed_clock[-1][1] < now_ns:
+            self.skewed_clock.append([now_ns, 0])
+            self.max_ahead_ns = 0
         self.clock[:] = struct.pack("q", ahead_ns)
-        self.most_ahead_ns = max(self.most_ahead_ns, ahead_ns)
-        # The counters stay ahead until the time has caught up.
-        self.odd_clock[-1][1] = (1 << 62) if ahead_ns else now_ns + self.most_ahead_ns
+        self.max_ahead_ns = max(self.max_ahead_ns, ahead_ns)
+        # Token counters stay ahead until the clock catches up.
+        self.skewed_clock[-1][1] = (1 << 62) if ahead_ns else now_ns + self.max_ahead_ns
 
-    # ---- what is seen from outside, by a plain client
+    # ---- inspection
 
-    def look(self, keys):
-        """[(key, {owner: count}, number of hold ids, remaining ms)] of those that are held, and the
-        hold ids, which are secrets. None if the server does not answer."""
+    def sample(self, keys):
+        """Return (locks, hold IDs). `locks` is [(key, {owner: count}, number of hold IDs, TTL in
+        ms)], or None if the server does not reply.
+        """
         found, secrets = [], set()
         try:
             with self.server.client(timeout=1) as client:
@@ -220,25 +224,27 @@ class RedisStore:
                     secrets.update(ids)
                     if fields:
                         found.append((key, owners, len(ids), ttl))
-        except TROUBLE:
+        except REQUEST_ERRORS:
             return None, secrets
         return found, secrets
 
     def n_waiting(self, key):
-        """0 as well while it does not answer."""
+        """Return the queue length, or 0 if the server does not reply."""
         try:
-            for queue in self.ask("KEYS", "pawl:q:*:" + key):
-                return self.ask("ZCOUNT", queue, 0, "3e15")
-        except TROUBLE:
+            for queue in self.command("KEYS", "pawl:q:*:" + key):
+                return self.command("ZCOUNT", queue, 0, "3e15")
+        except REQUEST_ERRORS:
             pass
         return 0
 
     def n_messages(self):
         found = re.search(r"cmdstat_publish:calls=(\d+)",
-                          self.ask("INFO", "commandstats").decode())
+                          self.command("INFO", "commandstats").decode())
         return int(found[1]) if found else 0
 
     def leftovers(self):
-        """Keys that should not be there when nobody has held or waited for a while."""
-        return [key.decode(errors="replace") for key in self.ask("KEYS", "*")
-                if not key.startswith(b"pawl:f:")]
+        """Return the keys that an idle store should not contain."""
+        return [
+            key.decode(errors="replace") for key in self.command("KEYS", "*")
+            if not key.startswith(b"pawl:f:")
+        ]

@@ -1,9 +1,9 @@
-/* A worker: one client and some callers that take locks, use the judge's resource and give back,
- * until TERM. What happens goes into EVENTS. Uses the public header only.
+/*
+ * A worker process: caller threads share one client, and acquire, use the resource and release
+ * until SIGTERM. Uses only the public API.
  *
- *   worker URL JUDGE EVENTS NAME SEED LEASE_MS N_BLOCKING N_ASYNC
- *
- * USR1: a storm of forks; USR2: a second of timer signals, 10,000 a second. */
+ * SIGUSR1 triggers a burst of forks. SIGUSR2 triggers one second of timer signals at 10 kHz.
+ */
 #include "worker.h"
 
 #include <dirent.h>
@@ -19,13 +19,13 @@
 #include <unistd.h>
 
 #include "events.h"
-#include "judge.h"
+#include "resource.h"
 
 #define CALLERS_MAX 16
 #define EPOCH_NS INT64_C(6000000000)
 #define N_FORKS 40
 
-unsigned draw(struct caller *c, unsigned n)
+unsigned random_below(struct caller *c, unsigned n)
 {
     return n == 0 ? 0 : (unsigned)rand_r(&c->seed) % n;
 }
@@ -35,11 +35,13 @@ void name_op(struct caller *c, char *ret_op, size_t len)
     (void)snprintf(ret_op, len, "%s.%u.%u", c->worker->prefix, c->number, c->n_ops++);
 }
 
-/* Two keys live as long as the run; four are new every six seconds, so that the whole history of
- * each is short enough for the exhaustive checker; six are for those who hold for long. */
+/*
+ * Two keys last for the whole run. Four change every six seconds, which keeps their histories short
+ * enough for the exhaustive checker. Six are for long holds.
+ */
 void pick_key(struct caller *c, char *ret_key, size_t len)
 {
-    unsigned n = draw(c, 6);
+    unsigned n = random_below(c, 6);
 
     if (holds_long(c))
         (void)snprintf(ret_key, len, "held%u", n);
@@ -49,9 +51,9 @@ void pick_key(struct caller *c, char *ret_key, size_t len)
         (void)snprintf(ret_key, len, "short%u.%lld", n, (long long)(boot_ns() / EPOCH_NS));
 }
 
-bool note_check(const char *op, struct pawl_lock *lock)
+bool log_check(const char *op, struct pawl_lock *lock)
 {
-    /* The time before the question: pauses after it must not make the answer look later. */
+    /* Read the time first, so that a pause cannot make the result appear more recent. */
     int64_t at_ns = boot_ns();
     int64_t left_ms = pawl_lock_remaining_ms(lock);
     int rc = pawl_lock_check(lock);
@@ -60,12 +62,12 @@ bool note_check(const char *op, struct pawl_lock *lock)
     return rc == 0;
 }
 
-void note_ask(const char *op, const char *key, int64_t wait_ms, const char *owner)
+void log_start(const char *op, const char *key, int64_t wait_ms, const char *owner)
 {
     event(boot_ns(), "ask %s %s %lld %s", op, key, (long long)wait_ms, owner);
 }
 
-void note_got(const char *op, int result, struct pawl_lock *lock)
+void log_result(const char *op, int result, struct pawl_lock *lock)
 {
     int64_t at_ns = boot_ns();
 
@@ -76,9 +78,7 @@ void note_got(const char *op, int result, struct pawl_lock *lock)
         event(at_ns, "got %s %s 0 0 0", op, pawl_result_name(result));
 }
 
-/* ---- storms ---- */
-
-static void nothing(int number_of_signal)
+static void ignore_signal(int number_of_signal)
 {
     (void)number_of_signal;
 }
@@ -95,7 +95,7 @@ static void signal_storm(void)
     setitimer(ITIMER_REAL, &never, NULL);
 }
 
-/* Children whose end must release nothing and disturb nobody. */
+/* A child that exits must not affect the parent's locks. */
 static void fork_storm(struct worker *w)
 {
     for (int i = 0; i < N_FORKS; i++) {
@@ -107,8 +107,10 @@ static void fork_storm(struct worker *w)
 
             pawl_client_close(w->client);
             forked = pawl_client_ready(w->client, 0) == PAWL_EFORKED;
-            /* By another program: at the end of this one a checker would call lost what only the
-             * parent's other threads could reach, or wait for these threads. */
+            /*
+             * Exit through exec: a sanitizer would wait for the parent's threads, or report their
+             * memory as leaked.
+             */
             end = forked ? "true" : "false";
             if (getenv("PAWL_SANITIZE") != NULL)
                 (void)execlp(end, end, (char *)NULL);
@@ -128,12 +130,12 @@ static void fork_storm(struct worker *w)
     }
 }
 
-static void obey(struct worker *w, const sigset_t *orders)
+static void handle_signals(struct worker *w, const sigset_t *signals)
 {
     int what = 0;
 
     while (what != SIGTERM) {
-        if (sigwait(orders, &what) != 0)
+        if (sigwait(signals, &what) != 0)
             continue;
         if (what == SIGUSR1)
             fork_storm(w);
@@ -142,8 +144,6 @@ static void obey(struct worker *w, const sigset_t *orders)
     }
     w->stop = true;
 }
-
-/* ---- life ---- */
 
 static int count_entries(const char *path)
 {
@@ -175,7 +175,7 @@ static struct pawl_client *open_client(const char *url, const char *name, int64_
 }
 
 static void run(struct worker *w, unsigned seed, int n_blocking, int n_async,
-                const sigset_t *orders)
+                const sigset_t *signals)
 {
     struct caller callers[CALLERS_MAX];
     pthread_t threads[CALLERS_MAX];
@@ -188,37 +188,37 @@ static void run(struct worker *w, unsigned seed, int n_blocking, int n_async,
                            &callers[i]) != 0)
             die("thread");
     }
-    obey(w, orders);
+    handle_signals(w, signals);
     for (int i = 0; i < n; i++)
         pthread_join(threads[i], NULL);
 }
 
 int main(int argc, char **argv)
 {
-    struct sigaction ignore = { .sa_handler = nothing };
+    struct sigaction ignore = { .sa_handler = ignore_signal };
     struct worker w = { 0 };
-    sigset_t orders;
+    sigset_t signals;
     int n_fds;
 
     if (argc != 9 || number(argv[7]) + number(argv[8]) > CALLERS_MAX) {
         errno = EINVAL;
-        die("usage: worker URL JUDGE EVENTS NAME SEED LEASE_MS N_BLOCKING N_ASYNC");
+        die("usage: worker URL RESOURCE EVENTS NAME SEED LEASE_MS N_BLOCKING N_ASYNC");
     }
     (void)prctl(PR_SET_PDEATHSIG, SIGKILL);
-    /* Without SA_RESTART: every call of every thread may end with EINTR. */
+    /* No SA_RESTART, so any system call can fail with EINTR. */
     sigaction(SIGALRM, &ignore, NULL);
-    sigemptyset(&orders);
-    sigaddset(&orders, SIGTERM);
-    sigaddset(&orders, SIGUSR1);
-    sigaddset(&orders, SIGUSR2);
-    pthread_sigmask(SIG_BLOCK, &orders, NULL);
+    sigemptyset(&signals);
+    sigaddset(&signals, SIGTERM);
+    sigaddset(&signals, SIGUSR1);
+    sigaddset(&signals, SIGUSR2);
+    pthread_sigmask(SIG_BLOCK, &signals, NULL);
     events_open(argv[3]);
-    w.judge = argv[2];
+    w.resource = argv[2];
     w.prefix = argv[4];
     w.lease_ms = number(argv[6]);
     n_fds = count_entries("/proc/self/fd");
     w.client = open_client(argv[1], argv[4], w.lease_ms);
-    run(&w, (unsigned)number(argv[5]), (int)number(argv[7]), (int)number(argv[8]), &orders);
+    run(&w, (unsigned)number(argv[5]), (int)number(argv[7]), (int)number(argv[8]), &signals);
     pawl_client_close(w.client);
     event(boot_ns(), "bye %d %d", count_entries("/proc/self/fd") - n_fds,
           count_entries("/proc/self/task") - 3);

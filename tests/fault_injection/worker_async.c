@@ -1,4 +1,4 @@
-/* A caller on an event loop: several acquires in flight, some canceled at any moment. */
+/* An event-loop caller with several acquires in flight, some canceled at random. */
 #include "worker.h"
 
 #include <poll.h>
@@ -10,17 +10,17 @@
 
 #define N_SLOTS 6
 
-enum state { IDLE, ASKED, HELD, RELEASING };
+enum state { IDLE, ACQUIRING, HELD, RELEASING };
 
 struct slot {
     struct caller *caller;
-    int judge;
+    int resource;
     enum state state;
-    int64_t due_ns; /* idle: ask then; asked: cancel then, 0: never; held: release then */
+    int64_t due_ns; /* when to acquire, cancel or release, depending on state; 0: never */
     uint64_t id;
     struct pawl_lock *lock;
     struct section section;
-    char key[JUDGE_KEY_MAX];
+    char key[RESOURCE_KEY_MAX];
     char op[64];
 };
 
@@ -29,28 +29,28 @@ static int64_t in_ms(unsigned ms)
     return boot_ns() + (int64_t)ms * 1000000;
 }
 
-static void rest(struct slot *s)
+static void become_idle(struct slot *s)
 {
     s->state = IDLE;
-    s->due_ns = in_ms(20 + draw(s->caller, 150));
+    s->due_ns = in_ms(20 + random_below(s->caller, 150));
 }
 
-static void on_answer(void *arg, int result, struct pawl_lock *lock)
+static void on_acquired(void *arg, int result, struct pawl_lock *lock)
 {
     struct slot *s = arg;
 
-    note_got(s->op, result, lock);
+    log_result(s->op, result, lock);
     if (result != 0) {
-        rest(s);
+        become_idle(s);
         return;
     }
     s->lock = lock;
     s->state = HELD;
-    s->due_ns = in_ms(draw(s->caller, 40));
-    section_begin(&s->section, s->judge, s->key, pawl_lock_token(lock), pawl_lock_owner(lock));
+    s->due_ns = in_ms(random_below(s->caller, 40));
+    section_begin(&s->section, s->resource, s->key, pawl_lock_token(lock), pawl_lock_owner(lock));
 }
 
-static void ask(struct slot *s)
+static void start_acquire(struct slot *s)
 {
     struct pawl_lock_options o = PAWL_LOCK_OPTIONS_INIT;
     struct pawl_owner *owner = NULL;
@@ -60,12 +60,12 @@ static void ask(struct slot *s)
     name_op(s->caller, s->op, sizeof s->op);
     pick_key(s->caller, s->key, sizeof s->key);
     o.owner = owner;
-    o.wait_ms = draw(s->caller, 3000);
-    s->state = ASKED;
-    s->due_ns = draw(s->caller, 3) == 0 ? in_ms(draw(s->caller, 300)) : 0;
-    note_ask(s->op, s->key, o.wait_ms, pawl_owner_text(owner));
-    if (pawl_lock_acquire_async(s->caller->worker->client, s->key, strlen(s->key), &o, on_answer, s,
-                                &s->id) != 0)
+    o.wait_ms = random_below(s->caller, 3000);
+    s->state = ACQUIRING;
+    s->due_ns = random_below(s->caller, 3) == 0 ? in_ms(random_below(s->caller, 300)) : 0;
+    log_start(s->op, s->key, o.wait_ms, pawl_owner_text(owner));
+    if (pawl_lock_acquire_async(s->caller->worker->client, s->key, strlen(s->key), &o, on_acquired,
+                                s, &s->id) != 0)
         die(pawl_error_detail());
     pawl_owner_free(owner);
 }
@@ -77,12 +77,12 @@ static void on_released(void *arg, int result)
     event(boot_ns(), "end %s %s", s->op, pawl_result_name(result));
     pawl_lock_free(s->lock);
     s->lock = NULL;
-    rest(s);
+    become_idle(s);
 }
 
 static void release(struct slot *s)
 {
-    section_end(&s->section, note_check(s->op, s->lock));
+    section_end(&s->section, log_check(s->op, s->lock));
     s->state = RELEASING;
     s->due_ns = 0;
     event(boot_ns(), "rel %s", s->op);
@@ -93,12 +93,12 @@ static void release(struct slot *s)
 static void on_time(struct slot *s)
 {
     s->due_ns = 0;
-    if (s->state == ASKED)
+    if (s->state == ACQUIRING)
         (void)pawl_cancel(s->caller->worker->client, s->id);
     else if (s->state == HELD)
         release(s);
     else if (s->state == IDLE && !s->caller->worker->stop)
-        ask(s);
+        start_acquire(s);
 }
 
 void *call_async(void *caller)
@@ -109,8 +109,8 @@ void *call_async(void *caller)
     bool busy = true;
 
     for (size_t i = 0; i < N_SLOTS; i++) {
-        slots[i] = (struct slot){ .caller = c, .judge = judge_connect(c->worker->judge) };
-        rest(&slots[i]);
+        slots[i] = (struct slot){ .caller = c, .resource = resource_connect(c->worker->resource) };
+        become_idle(&slots[i]);
     }
     while (busy || !c->worker->stop) {
         (void)poll(&fd, 1, 5);
@@ -124,6 +124,6 @@ void *call_async(void *caller)
         }
     }
     for (size_t i = 0; i < N_SLOTS; i++)
-        close(slots[i].judge);
+        close(slots[i].resource);
     return NULL;
 }

@@ -1,4 +1,4 @@
-/* Callers that block: plain holds, long ones, re-entry, one try; each with a visit at the judge. */
+/* Blocking callers: short and long holds, re-entry and try-acquire. */
 #include "worker.h"
 
 #include <poll.h>
@@ -8,9 +8,9 @@
 #include "events.h"
 #include "section.h"
 
-/* The same owner takes the lock again, and gives it back once. */
-static void enter_again(struct caller *c, const char *op, const char *key,
-                        const struct pawl_lock_options *o)
+/* Re-enters the lock and releases the inner hold. */
+static void reenter(struct caller *c, const char *op, const char *key,
+                    const struct pawl_lock_options *o)
 {
     struct pawl_lock *inner = NULL;
     int rc = pawl_lock_acquire(c->worker->client, key, strlen(key), o, &inner);
@@ -30,22 +30,23 @@ static void work(struct caller *c, const char *op, struct pawl_lock *lock, int64
 {
     int64_t end_ns = boot_ns() + hold_ms * 1000000;
 
-    while (note_check(op, lock) && boot_ns() < end_ns && !c->worker->stop)
+    while (log_check(op, lock) && boot_ns() < end_ns && !c->worker->stop)
         (void)poll(NULL, 0, hold_ms > 50 ? 50 : (int)hold_ms);
 }
 
 static void hold(struct caller *c, const char *op, const char *key, struct pawl_lock *lock,
-                 const struct pawl_lock_options *o, int judge)
+                 const struct pawl_lock_options *o, int resource)
 {
-    unsigned hold_ms = holds_long(c) ? draw(c, 4 * (unsigned)c->worker->lease_ms) : draw(c, 30);
+    unsigned hold_ms =
+        holds_long(c) ? random_below(c, 4 * (unsigned)c->worker->lease_ms) : random_below(c, 30);
     struct section section;
     int rc;
 
-    section_begin(&section, judge, key, pawl_lock_token(lock), pawl_lock_owner(lock));
-    if (draw(c, 4) == 0)
-        enter_again(c, op, key, o);
+    section_begin(&section, resource, key, pawl_lock_token(lock), pawl_lock_owner(lock));
+    if (random_below(c, 4) == 0)
+        reenter(c, op, key, o);
     work(c, op, lock, hold_ms);
-    section_end(&section, note_check(op, lock));
+    section_end(&section, log_check(op, lock));
     event(boot_ns(), "rel %s", op);
     rc = pawl_lock_release(lock);
     event(boot_ns(), "end %s %s", op, pawl_result_name(rc));
@@ -58,12 +59,12 @@ static void on_event(void *op, struct pawl_lock *lock, enum pawl_event what, int
         event(boot_ns(), "lost %s %s", (const char *)op, pawl_result_name(result));
 }
 
-static void one_round(struct caller *c, int judge)
+static void one_round(struct caller *c, int resource)
 {
     struct pawl_lock_options o = PAWL_LOCK_OPTIONS_INIT;
     struct pawl_owner *owner = NULL;
     struct pawl_lock *lock = NULL;
-    char key[JUDGE_KEY_MAX];
+    char key[RESOURCE_KEY_MAX];
     char op[64];
     int rc = pawl_owner_new(NULL, &owner);
 
@@ -72,29 +73,29 @@ static void one_round(struct caller *c, int judge)
     name_op(c, op, sizeof op);
     pick_key(c, key, sizeof key);
     o.owner = owner;
-    o.wait_ms = holds_long(c) ? 20000 : draw(c, 3) == 0 ? 0 : draw(c, 3000);
+    o.wait_ms = holds_long(c) ? 20000 : random_below(c, 3) == 0 ? 0 : random_below(c, 3000);
     o.on_event = on_event;
     o.on_event_arg = op;
-    note_ask(op, key, o.wait_ms, pawl_owner_text(owner));
+    log_start(op, key, o.wait_ms, pawl_owner_text(owner));
     rc = pawl_lock_acquire(c->worker->client, key, strlen(key), &o, &lock);
-    note_got(op, rc, lock);
+    log_result(op, rc, lock);
     if (rc == 0) {
-        /* A second waiter of one owner is nothing that this world looks at. */
+        /* Only the outer hold logs its loss. */
         o.on_event = NULL;
-        hold(c, op, key, lock, &o, judge);
+        hold(c, op, key, lock, &o, resource);
     }
     pawl_lock_free(lock);
     pawl_owner_free(owner);
-    (void)poll(NULL, 0, 20 + (int)draw(c, 100));
+    (void)poll(NULL, 0, 20 + (int)random_below(c, 100));
 }
 
 void *call_blocking(void *caller)
 {
     struct caller *c = caller;
-    int judge = judge_connect(c->worker->judge);
+    int resource = resource_connect(c->worker->resource);
 
     while (!c->worker->stop)
-        one_round(c, judge);
-    close(judge);
+        one_round(c, resource);
+    close(resource);
     return NULL;
 }

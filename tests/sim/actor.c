@@ -1,5 +1,4 @@
-/* Programs: each actor asks for locks, waits, changes its mind, works, enters again, extends,
- * releases, forgets to, and looks at locks as an operator; all from its own random stream. */
+/* The workload. Each actor is an application that makes random calls to the public API. */
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -11,17 +10,17 @@
 #define CALLS_MAX 16
 #define HANDLES_MAX 3
 
-enum actor_state { IDLE, ASKED, HOLDING, RELEASING };
+enum actor_state { IDLE, ACQUIRING, HOLDING, RELEASING };
 
-/* One asynchronous call, kept until its answer. */
+/* A pending asynchronous call. */
 struct call {
     struct sim_actor *actor;
-    unsigned life;
+    unsigned generation;
     bool used;
     bool canceled;
     int lock;
-    int64_t asked_ns;
-    int64_t asked_boot_ns;
+    int64_t started_ns;
+    int64_t started_boot_ns;
     int64_t wait_ms;
     bool no_renew;
     char owner[PAWL_OWNER_TEXT_MAX + 1];
@@ -35,14 +34,14 @@ struct sim_actor {
     int number;
     struct sim_rng rng;
     enum actor_state state;
-    unsigned step;                         /* the only event that counts */
-    struct sim_handle handle[HANDLES_MAX]; /* of one lock and one owner */
+    unsigned step;                         /* events with another number are stale */
+    struct sim_handle handle[HANDLES_MAX]; /* all for the same lock and owner */
     int n_handles;
-    int want; /* handles that it wants this time */
+    int want;
     int64_t until_ns;
     struct pawl_owner *owner;
-    struct sim_handle early; /* what was told of a lock whose completion has not run yet */
-    struct call *acquire;    /* the one under way */
+    struct sim_handle early; /* events delivered before the acquire completed */
+    struct call *acquire;    /* the pending acquire */
     struct call call[CALLS_MAX];
 };
 
@@ -82,7 +81,7 @@ static void next(struct sim_actor *actor, int64_t in_ns)
     sim_at(w, w->now_ns + in_ns, act, actor, ++actor->step);
 }
 
-static int64_t some(struct sim_actor *actor, int64_t max_ns)
+static int64_t random_ns(struct sim_actor *actor, int64_t max_ns)
 {
     return sim_between(&actor->rng, 10 * SIM_US, max_ns);
 }
@@ -94,10 +93,10 @@ static int64_t lease_ns(const struct sim_actor *actor)
 
 void sim_actor_start(struct sim_actor *actor)
 {
-    int64_t login_ns = actor->client->w->calm ? 300 * SIM_MS : 0;
+    int64_t login_ns = actor->client->w->fault_free ? 300 * SIM_MS : 0;
 
     actor->state = IDLE;
-    next(actor, login_ns + some(actor, lease_ns(actor)));
+    next(actor, login_ns + random_ns(actor, lease_ns(actor)));
 }
 
 bool sim_actor_idle(const struct sim_actor *actor)
@@ -146,8 +145,8 @@ void sim_actor_reset(struct sim_actor *actor)
 {
     actor->step++;
     for (int i = 0; i < CALLS_MAX; i++) {
-        if (actor->call[i].used && !actor->client->buried)
-            sim_fail(actor->client->w, "I7: a call was not answered by the close of its client");
+        if (actor->call[i].used && !actor->client->killed)
+            sim_fail(actor->client->w, "I7: a call was still pending after its client closed");
         actor->call[i].used = false;
     }
     drop_all(actor);
@@ -174,26 +173,26 @@ static struct call *new_call(struct sim_actor *actor, int lock)
         memset(call, 0, sizeof *call);
         call->used = true;
         call->actor = actor;
-        call->life = actor->client->life;
+        call->generation = actor->client->generation;
         call->lock = lock;
-        call->asked_ns = w->now_ns;
-        call->asked_boot_ns = sim_boot_ns(actor->client);
+        call->started_ns = w->now_ns;
+        call->started_boot_ns = sim_boot_ns(actor->client);
         return call;
     }
     return NULL;
 }
 
-/* The answer of @call: false if its process is gone, and nobody listens. */
-static bool answered(struct call *call, const char *what, int result)
+/* Marks @call complete. Returns false if the result should be ignored. */
+static bool complete_call(struct call *call, const char *what, int result)
 {
     struct sim_client *client = call->actor->client;
 
     if (!call->used) {
-        sim_fail(client->w, "I7: %s was answered twice", what);
+        sim_fail(client->w, "I7: %s completed twice", what);
         return false;
     }
     call->used = false;
-    if (client->buried)
+    if (client->killed)
         return false;
     sim_log(client->w, what, client->number, result);
     if (pawl_result_class(result) == PAWL_CLASS_INDETERMINATE)
@@ -203,14 +202,15 @@ static bool answered(struct call *call, const char *what, int result)
 
 /* ---- acquire ---- */
 
-static void note_early(struct sim_handle *early, struct pawl_lock *lock, enum pawl_event event)
+static void record_early_event(struct sim_handle *early, struct pawl_lock *lock,
+                               enum pawl_event event)
 {
     if (early->lock != lock)
         memset(early, 0, sizeof *early);
     early->lock = lock;
     if (event == PAWL_EVENT_AT_RISK || event == PAWL_EVENT_RECOVERED)
         early->at_risk = event == PAWL_EVENT_AT_RISK;
-    early->told_expiring |= event == PAWL_EVENT_EXPIRING;
+    early->expiring_notified |= event == PAWL_EVENT_EXPIRING;
     early->loss_notified |= event == PAWL_EVENT_LOST;
 }
 
@@ -220,36 +220,36 @@ static void on_event(void *arg, struct pawl_lock *lock, enum pawl_event event, i
     struct sim_actor *actor = call->actor;
     bool early = true;
 
-    if (actor->client->buried || call->life != actor->client->life)
+    if (actor->client->killed || call->generation != actor->client->generation)
         return;
     for (int i = 0; i < actor->n_handles; i++)
         if (actor->handle[i].lock == lock) {
             early = false;
             sim_log(actor->client->w, "event", actor->client->number, (int64_t)event);
-            sim_check_told(actor->client->w, &actor->handle[i], event, result);
+            sim_check_event(actor->client->w, &actor->handle[i], event, result);
             if (event == PAWL_EVENT_LOST || event == PAWL_EVENT_EXPIRING)
-                next(actor, some(actor, 5 * SIM_MS));
+                next(actor, random_ns(actor, 5 * SIM_MS));
         }
     if (early)
-        note_early(&actor->early, lock, event);
+        record_early_event(&actor->early, lock, event);
 }
 
 static void check_time(const struct call *call, int result)
 {
     struct sim_client *client = call->actor->client;
-    int64_t took_ns = sim_boot_ns(client) - call->asked_boot_ns;
+    int64_t took_ns = sim_boot_ns(client) - call->started_boot_ns;
     int64_t limit_ns = call->wait_ms == 0 ? 2100 * SIM_MS : call->wait_ms * SIM_MS;
 
     if (result == PAWL_TIMEOUT && took_ns < limit_ns - SIM_MS)
         sim_fail(client->w, "I7: TIMEOUT after %lld ms of %lld", (long long)(took_ns / SIM_MS),
                  (long long)call->wait_ms);
-    if (call->wait_ms != PAWL_FOREVER && client->disturbed_ns < call->asked_ns &&
+    if (call->wait_ms != PAWL_FOREVER && client->disturbed_ns < call->started_ns &&
         took_ns > limit_ns + 10 * SIM_MS)
-        sim_fail(client->w, "I7: an acquire with a limit of %lld ms was answered after %lld",
+        sim_fail(client->w, "I7: an acquire with a timeout of %lld ms took %lld ms",
                  (long long)call->wait_ms, (long long)(took_ns / SIM_MS));
 }
 
-static void check_answer(const struct call *call, int result)
+static void check_result(const struct call *call, int result)
 {
     struct sim_world *w = call->actor->client->w;
     bool busy = result == PAWL_BUSY || result == PAWL_TIMEOUT;
@@ -260,21 +260,21 @@ static void check_answer(const struct call *call, int result)
     if ((result == PAWL_BUSY && call->wait_ms != 0) ||
         (result == PAWL_TIMEOUT && call->wait_ms == 0) ||
         (result == PAWL_CANCELED && !call->canceled))
-        sim_fail(w, "I7: acquire answered %s", pawl_result_name(result));
-    /* The turn of another waiter with the same owner counts as busy as well. */
+        sim_fail(w, "I7: acquire returned %s", pawl_result_name(result));
+    /* Skip shared owners: a handoff to another waiter of the same owner also counts as busy. */
     if (busy && strstr(call->owner, ":actor") != NULL &&
-        !sim_check_was_busy(w, call->lock, call->owner, call->asked_ns))
-        sim_fail(w, "I7: acquire answered %s, but nobody held it", pawl_result_name(result));
+        !sim_check_was_busy(w, call->lock, call->owner, call->started_ns))
+        sim_fail(w, "I7: acquire returned %s, but the lock was free", pawl_result_name(result));
     if (result > 0 && !busy && result != PAWL_CANCELED)
-        sim_fail(w, "I7: acquire answered %s", pawl_result_name(result));
+        sim_fail(w, "I7: acquire returned %s", pawl_result_name(result));
     if (pawl_result_class(result) == PAWL_CLASS_USAGE)
-        sim_fail(w, "I7: acquire answered %s", pawl_result_name(result));
-    /* A limit of less than a round trip is too short for any answer. */
+        sim_fail(w, "I7: acquire returned %s", pawl_result_name(result));
+    /* A timeout shorter than a round trip cannot get a reply. */
     if (pawl_result_class(result) == PAWL_CLASS_INDETERMINATE && call->wait_ms > 0 &&
         call->wait_ms * SIM_MS < 6 * w->plan.latency_ns + 2 * SIM_MS)
         return;
-    if (result < 0 && w->calm)
-        sim_fail(w, "I7: acquire answered %s in a world without faults", pawl_result_name(result));
+    if (result < 0 && w->fault_free)
+        sim_fail(w, "I7: acquire returned %s without a fault", pawl_result_name(result));
     if (result == 0 && call->canceled)
         sim_fail(w, "I7: granted after its cancel was accepted");
 }
@@ -300,11 +300,11 @@ static void take_handle(struct sim_actor *actor, const struct call *call, struct
         actor->handle[0].shared = true;
     if (actor->early.lock == lock) {
         handle->at_risk = actor->early.at_risk;
-        handle->told_expiring = actor->early.told_expiring;
+        handle->expiring_notified = actor->early.expiring_notified;
         handle->loss_notified = actor->early.loss_notified;
     }
     actor->early.lock = NULL;
-    sim_check_granted(w, handle, call->asked_ns);
+    sim_check_granted(w, handle, call->started_ns);
     (void)sim_check_handle(w, handle);
 }
 
@@ -314,11 +314,11 @@ static void acquired(void *arg, int result, struct pawl_lock *lock)
     struct sim_actor *actor = call->actor;
     int64_t work_ns = sim_chance(&actor->rng, 200000) ? 6 * lease_ns(actor) : lease_ns(actor);
 
-    if (!answered(call, "acquired", result)) {
+    if (!complete_call(call, "acquired", result)) {
         pawl_lock_free(lock);
         return;
     }
-    check_answer(call, result);
+    check_result(call, result);
     actor->acquire = NULL;
     if (result == 0)
         take_handle(actor, call, lock);
@@ -327,13 +327,13 @@ static void acquired(void *arg, int result, struct pawl_lock *lock)
     if (actor->n_handles == 0) {
         actor->state = IDLE;
         drop_all(actor);
-        next(actor, some(actor, lease_ns(actor)));
+        next(actor, random_ns(actor, lease_ns(actor)));
         return;
     }
-    if (actor->state == ASKED && actor->n_handles == 1)
-        actor->until_ns = actor->client->w->now_ns + some(actor, work_ns);
+    if (actor->state == ACQUIRING && actor->n_handles == 1)
+        actor->until_ns = actor->client->w->now_ns + random_ns(actor, work_ns);
     actor->state = HOLDING;
-    next(actor, some(actor, lease_ns(actor) / 4));
+    next(actor, random_ns(actor, lease_ns(actor) / 4));
 }
 
 static int64_t choose_wait(struct sim_actor *actor)
@@ -374,7 +374,7 @@ static void choose_owner(struct sim_actor *actor)
     else
         rc = pawl_owner_new("actor", &actor->owner);
     if (rc < 0)
-        sim_fail(actor->client->w, "no owner: %s", pawl_result_name(rc));
+        sim_fail(actor->client->w, "cannot create an owner: %s", pawl_result_name(rc));
 }
 
 static struct pawl_lock_options choose_options(struct sim_actor *actor, struct call *call)
@@ -389,7 +389,8 @@ static struct pawl_lock_options choose_options(struct sim_actor *actor, struct c
     if (sim_chance(&actor->rng, 100000))
         opts.max_hold_ms = PAWL_UNLIMITED;
     opts.grace_ms = sim_below(&actor->rng, 500);
-    opts.flags = sim_chance(&actor->rng, w->plan.no_renew_ppm) && !w->calm ? PAWL_NO_RENEW : 0;
+    opts.flags =
+        sim_chance(&actor->rng, w->plan.no_renew_ppm) && !w->fault_free ? PAWL_NO_RENEW : 0;
     if (sim_chance(&actor->rng, 50000))
         opts.flags |= PAWL_BARGING;
     if (sim_chance(&actor->rng, 300000))
@@ -403,7 +404,7 @@ static struct pawl_lock_options choose_options(struct sim_actor *actor, struct c
     return opts;
 }
 
-static void ask(struct sim_actor *actor, int lock)
+static void start_acquire(struct sim_actor *actor, int lock)
 {
     struct sim_world *w = actor->client->w;
     struct pawl_lock_options opts;
@@ -422,14 +423,14 @@ static void ask(struct sim_actor *actor, int lock)
     actor->acquire = call;
 }
 
-/* ---- the rest of a hold's life ---- */
+/* ---- other operations ---- */
 
 static void released(void *arg, int result)
 {
     struct call *call = arg;
     struct sim_actor *actor = call->actor;
 
-    if (!answered(call, "released", result))
+    if (!complete_call(call, "released", result))
         return;
     if (result != PAWL_ECLOSED)
         sim_check_released(actor->client->w, call->lock, call->hold_id, call->owner, call->token,
@@ -438,14 +439,14 @@ static void released(void *arg, int result)
 
 static void extended(void *arg, int result)
 {
-    (void)answered(arg, "extended", result);
+    (void)complete_call(arg, "extended", result);
 }
 
 static void inspected(void *arg, int result, struct pawl_lock_info *info)
 {
     struct call *call = arg;
 
-    if (answered(call, "inspected", result) && result == 0 && info->n_owners > 1)
+    if (complete_call(call, "inspected", result) && result == 0 && info->n_owners > 1)
         sim_fail(call->actor->client->w, "I1: inspect shows %lld owners",
                  (long long)info->n_owners);
     pawl_lock_info_free(info);
@@ -453,7 +454,7 @@ static void inspected(void *arg, int result, struct pawl_lock_info *info)
 
 static void forced(void *arg, int result)
 {
-    (void)answered(arg, "forced", result);
+    (void)complete_call(arg, "forced", result);
 }
 
 /* Offers the hold to the other actors instead of releasing it. If none attaches it, it expires. */
@@ -472,7 +473,7 @@ static void release_one(struct sim_actor *actor)
     struct sim_world *w = actor->client->w;
     struct call *call = NULL;
 
-    if (!w->calm && !w->healing && sim_chance(&actor->rng, w->plan.mutate_ppm / 10) &&
+    if (!w->fault_free && !w->healing && sim_chance(&actor->rng, w->plan.mutate_ppm / 10) &&
         export_handle(w, handle)) {
         drop_handle(actor, (int)(handle - actor->handle), pawl_lock_detach);
         return;
@@ -495,12 +496,12 @@ static void end_work(struct sim_actor *actor)
 {
     release_one(actor);
     if (actor->n_handles > 0) {
-        next(actor, some(actor, lease_ns(actor) / 4));
+        next(actor, random_ns(actor, lease_ns(actor) / 4));
         return;
     }
     drop_all(actor);
     actor->state = IDLE;
-    next(actor, some(actor, lease_ns(actor)));
+    next(actor, random_ns(actor, lease_ns(actor)));
 }
 
 static void try_extend(struct sim_actor *actor)
@@ -514,8 +515,8 @@ static void try_extend(struct sim_actor *actor)
         call->used = false;
 }
 
-/* As an operator would. */
-static void meddle(struct sim_actor *actor)
+/* Inspects or force-releases a random lock. */
+static void admin_call(struct sim_actor *actor)
 {
     struct sim_world *w = actor->client->w;
     int lock = (int)sim_below(&actor->rng, w->plan.n_locks);
@@ -526,17 +527,17 @@ static void meddle(struct sim_actor *actor)
 
     if (call == NULL)
         return;
-    if (w->calm || w->healing || sim_chance(&actor->rng, 700000))
+    if (w->fault_free || w->healing || sim_chance(&actor->rng, 700000))
         rc = pawl_inspect_async(actor->client->pawl, name, strlen(name), inspected, call);
     else
         rc = pawl_force_release_async(actor->client->pawl, name, strlen(name), token,
                                       sim_chance(&actor->rng, 500000) ? PAWL_FORCE_NOW : 0u, forced,
                                       call);
     if (rc < 0)
-        sim_fail(w, "an operator's call was refused: %s", pawl_result_name(rc));
+        sim_fail(w, "inspect or force release failed: %s", pawl_result_name(rc));
 }
 
-static void change_mind(struct sim_actor *actor)
+static void cancel_acquire(struct sim_actor *actor)
 {
     struct call *call = actor->acquire;
 
@@ -550,7 +551,7 @@ static void change_mind(struct sim_actor *actor)
  * the client's completions, which a run without faults does not allow. */
 static bool begin_blocking(struct sim_client *client)
 {
-    if (client->w->nested || client->w->calm)
+    if (client->w->nested || client->w->fault_free)
         return false;
     client->w->nested = true;
     client->blocking = true;
@@ -563,7 +564,7 @@ static void end_blocking(struct sim_client *client, const char *what, int result
 
     w->nested = false;
     client->blocking = false;
-    if (client->buried)
+    if (client->killed)
         return;
     if (client->disturbed_ns < w->now_ns)
         client->disturbed_ns = w->now_ns;
@@ -615,7 +616,7 @@ static bool attach_exported(struct sim_actor *actor)
         memcpy(w->exported, text, sizeof text);
         w->exported_lock = call->lock;
     }
-    if (rc != 0 || client->buried) {
+    if (rc != 0 || client->killed) {
         pawl_lock_free(lock);
         return false;
     }
@@ -623,8 +624,8 @@ static bool attach_exported(struct sim_actor *actor)
         sim_fail(w, "an exported hold has no owner");
     take_handle(actor, call, lock);
     actor->state = HOLDING;
-    actor->until_ns = w->now_ns + some(actor, 2 * lease_ns(actor));
-    next(actor, some(actor, lease_ns(actor) / 4));
+    actor->until_ns = w->now_ns + random_ns(actor, 2 * lease_ns(actor));
+    next(actor, random_ns(actor, lease_ns(actor) / 4));
     return true;
 }
 
@@ -635,7 +636,7 @@ static void mutate(struct sim_actor *actor)
     if (percent < 10)
         use_resource(actor);
     else if (percent < 40 && actor->n_handles < HANDLES_MAX)
-        ask(actor, actor->handle[0].lock_number);
+        start_acquire(actor, actor->handle[0].lock_number);
     else if (percent < 75 && actor->n_handles > 1)
         release_one(actor);
     else
@@ -653,9 +654,9 @@ static void hold(struct sim_actor *actor)
         if (pawl_is_lost(rc))
             break;
     }
-    if (actor->acquire != NULL) { /* of the inner hold */
+    if (actor->acquire != NULL) { /* a re-entry is pending */
         if (pawl_is_lost(rc) || w->now_ns >= actor->until_ns)
-            change_mind(actor);
+            cancel_acquire(actor);
         return;
     }
     if (pawl_is_lost(rc) || rc == PAWL_EXPIRING || w->now_ns >= actor->until_ns) {
@@ -664,7 +665,7 @@ static void hold(struct sim_actor *actor)
     }
     if (sim_chance(&actor->rng, w->plan.mutate_ppm))
         mutate(actor);
-    next(actor, some(actor, lease_ns(actor) / 3));
+    next(actor, random_ns(actor, lease_ns(actor) / 3));
 }
 
 static void act(struct sim_world *w, void *arg, int64_t number)
@@ -687,22 +688,22 @@ static void act(struct sim_world *w, void *arg, int64_t number)
     sim_client_enter(client);
     switch (actor->state) {
     case IDLE:
-        if (w->healing || attach_exported(actor) || client->buried)
+        if (w->healing || attach_exported(actor) || client->killed)
             break;
         if (sim_chance(&actor->rng, 50000))
-            meddle(actor);
+            admin_call(actor);
         choose_owner(actor);
-        actor->state = ASKED;
-        ask(actor, (int)sim_below(&actor->rng, w->plan.n_locks));
+        actor->state = ACQUIRING;
+        start_acquire(actor, (int)sim_below(&actor->rng, w->plan.n_locks));
         if (actor->acquire == NULL) { /* too many calls are pending */
             drop_all(actor);
             actor->state = IDLE;
         }
         if (actor->state == IDLE || sim_chance(&actor->rng, 250000))
-            next(actor, some(actor, 2 * lease_ns(actor)));
+            next(actor, random_ns(actor, 2 * lease_ns(actor)));
         break;
-    case ASKED:
-        change_mind(actor);
+    case ACQUIRING:
+        cancel_acquire(actor);
         break;
     case HOLDING:
         hold(actor);

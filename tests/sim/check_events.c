@@ -1,5 +1,7 @@
-/* Invariants of what programs are told: held only while nobody else has been granted (I3), grants
- * and losses that are true (I7), events in their order and once each. */
+/*
+ * Checks what applications observe: loss notification (I3), accurate results (I7), and the order of
+ * events.
+ */
 #include "check_store.h"
 
 #include <stdlib.h>
@@ -97,7 +99,7 @@ void sim_check_replay(struct sim_world *w, int64_t which)
     check->replaying = false;
 }
 
-/* ---- questions ---- */
+/* ---- queries ---- */
 
 bool sim_check_was_busy(struct sim_world *w, int lock, const char *owner, int64_t from_ns)
 {
@@ -114,7 +116,7 @@ bool sim_check_was_busy(struct sim_world *w, int lock, const char *owner, int64_
     return false;
 }
 
-bool sim_check_lives(struct sim_world *w, int lock, const char *hold_id, uint64_t token)
+bool sim_check_hold_exists(struct sim_world *w, int lock, const char *hold_id, uint64_t token)
 {
     const struct sim_snap *snap = &w->check->lock[lock].snap;
     const struct fr_entry *entry;
@@ -143,7 +145,7 @@ bool sim_check_is_void(struct sim_world *w, int lock, uint64_t token)
 
 /* ---- handles ---- */
 
-void sim_check_granted(struct sim_world *w, struct sim_handle *handle, int64_t asked_ns)
+void sim_check_granted(struct sim_world *w, struct sim_handle *handle, int64_t started_ns)
 {
     struct sim_grant *grant = sim_grant_find(&w->check->lock[handle->lock_number], handle->token,
                                              pawl_lock_owner(handle->lock));
@@ -152,10 +154,10 @@ void sim_check_granted(struct sim_world *w, struct sim_handle *handle, int64_t a
     for (int i = 0; grant != NULL && i < grant->n_ids; i++)
         known = known || strcmp(grant->id[i], handle->lock->hold_id) == 0;
     if (!known)
-        sim_fail(w, "I7: a grant was told that the store never made (token %llu, id %.4s)",
+        sim_fail(w, "I7: acquire reported a grant that the store never made (token %llu, id %.4s)",
                  (unsigned long long)handle->token, handle->lock->hold_id);
-    else if (grant->end_ns < asked_ns)
-        sim_fail(w, "I7: a grant was told that was over before it was asked for");
+    else if (grant->end_ns < started_ns)
+        sim_fail(w, "I7: acquire reported a grant that ended before the call");
     pawli_list_append(&w->check->handles, &handle->link);
 }
 
@@ -177,7 +179,7 @@ static void check_deadline(struct sim_world *w, const struct sim_handle *handle)
                  handle->client->number, (long long)remaining_ms, (long long)ttl_ms);
 }
 
-/* "Held" is said now: has anybody else been granted, or is it long gone? */
+/* Verifies a handle that reports held. */
 static void check_held(struct sim_world *w, struct sim_handle *handle)
 {
     struct sim_lock_state *lock = &w->check->lock[handle->lock_number];
@@ -192,8 +194,10 @@ static void check_held(struct sim_world *w, struct sim_handle *handle)
     }
     if (handle->released)
         sim_fail(w, "I7: held after its release");
-    /* A fault took it away. The holder may believe until the end of the last lease that was
-     * confirmed before, and no longer. */
+    /*
+     * After a fault removes the lock, the handle may report held until its last confirmed lease
+     * ends.
+     */
     if (mine->void_ns != 0)
         late = w->now_ns > mine->void_ns + mine->lease_ms * SIM_MS + mine->lease_ms * SIM_US;
     if (late)
@@ -212,16 +216,16 @@ int sim_check_handle(struct sim_world *w, struct sim_handle *handle)
     struct sim_client *before = w->current;
     int rc;
 
-    w->current = NULL; /* not the process that runs: no preemption in here */
+    w->current = NULL; /* disable preemption during the check */
     rc = pawl_lock_check(handle->lock);
     w->n_checks++;
     if (rc == 0 || rc == PAWL_EXPIRING)
         check_held(w, handle);
     w->current = before;
     if ((rc == 0 || rc == PAWL_EXPIRING || rc == PAWL_UNCONFIRMED) && handle->loss_notified)
-        sim_fail(w, "I7: %s after it was told to be lost", pawl_result_name(rc));
+        sim_fail(w, "I7: %s after the LOST event", pawl_result_name(rc));
     if (rc < 0 && rc != PAWL_ECLOSED)
-        sim_fail(w, "I7: check answered %s", pawl_result_name(rc));
+        sim_fail(w, "I7: check returned %s", pawl_result_name(rc));
     return rc;
 }
 
@@ -245,38 +249,38 @@ static void check_lost(struct sim_world *w, struct sim_handle *handle, int resul
 
     w->n_lost++;
     if (result == PAWL_LOST_TAKEN &&
-        sim_check_lives(w, handle->lock_number, handle->lock->hold_id, handle->token))
-        sim_fail(w, "I7: told that it was taken, but the store still has it");
+        sim_check_hold_exists(w, handle->lock_number, handle->lock->hold_id, handle->token))
+        sim_fail(w, "I7: LOST_TAKEN, but the store still has the hold");
     if (result == PAWL_LOST_REVOKED && (mine == NULL || !mine->revoked))
-        sim_fail(w, "I7: told that it was revoked, which nobody did");
-    /* A margin early, if the lease grew since the grant. */
+        sim_fail(w, "I7: LOST_REVOKED without a revocation");
+    /* Allow for the safety margin, which grows when the lease is extended. */
     if (result == PAWL_LOST_MAX_HOLD &&
         sim_boot_ns(handle->client) < handle->max_end_ns - 60 * SIM_MS)
-        sim_fail(w, "I7: told that its maximum hold is over, %lld ms too early",
+        sim_fail(w, "I7: LOST_MAX_HOLD %lld ms too early",
                  (long long)((handle->max_end_ns - sim_boot_ns(handle->client)) / SIM_MS));
-    if (w->calm && result != PAWL_LOST_MAX_HOLD && result != PAWL_LOST_REVOKED &&
+    if (w->fault_free && result != PAWL_LOST_MAX_HOLD && result != PAWL_LOST_REVOKED &&
         !handle->no_renew && !handle->shared)
-        sim_fail(w, "I7: %s in a world without faults", pawl_result_name(result));
+        sim_fail(w, "I7: %s without a fault", pawl_result_name(result));
 }
 
-void sim_check_told(struct sim_world *w, struct sim_handle *handle, enum pawl_event event,
-                    int result)
+void sim_check_event(struct sim_world *w, struct sim_handle *handle, enum pawl_event event,
+                     int result)
 {
     if (handle->loss_notified)
-        sim_fail(w, "an event after the loss was told");
+        sim_fail(w, "an event followed LOST");
     switch (event) {
     case PAWL_EVENT_AT_RISK:
         if (handle->at_risk++ != 0)
-            sim_fail(w, "at risk was told twice");
+            sim_fail(w, "duplicate AT_RISK event");
         break;
     case PAWL_EVENT_RECOVERED:
         if (handle->at_risk-- != 1)
-            sim_fail(w, "recovered, but it was not at risk");
+            sim_fail(w, "RECOVERED without AT_RISK");
         break;
     case PAWL_EVENT_EXPIRING:
-        if (handle->told_expiring)
-            sim_fail(w, "expiring was told twice");
-        handle->told_expiring = true;
+        if (handle->expiring_notified)
+            sim_fail(w, "duplicate EXPIRING event");
+        handle->expiring_notified = true;
         break;
     case PAWL_EVENT_LOST:
         handle->loss_notified = true;
@@ -288,25 +292,25 @@ void sim_check_told(struct sim_world *w, struct sim_handle *handle, enum pawl_ev
 void sim_check_released(struct sim_world *w, int lock, const char *hold_id, const char *owner,
                         uint64_t token, int result)
 {
-    /* An old request that is delivered once more may bring an id back for a lease. */
-    bool lives = !w->check->keeps_frames && sim_check_lives(w, lock, hold_id, token);
+    /* A replayed acquire can restore a hold ID for one lease. */
+    bool lives = !w->check->keeps_frames && sim_check_hold_exists(w, lock, hold_id, token);
     const struct sim_snap *snap = &w->check->lock[lock].snap;
 
     if (lives && (result == 0 || result == PAWL_STILL_HELD || result == PAWL_LOST_TAKEN))
-        sim_fail(w, "I7: release answered %s, but the store still has the id",
+        sim_fail(w, "I7: release returned %s, but the store still has the id",
                  pawl_result_name(result));
     /* After a loss of data another owner may have been given the same token. */
     if (result == 0 && !w->check->keeps_frames && snap->live && snap->token == token &&
         strcmp(snap->owner, owner) == 0 &&
         fr_peek(&w->server.db, &w->check->lock[lock].key) != NULL)
-        sim_fail(w, "I7: release answered free, but the owner still holds the lock");
-    if (w->calm && result < 0)
-        sim_fail(w, "I7: release answered %s in a world without faults", pawl_result_name(result));
+        sim_fail(w, "I7: release returned OK, but the owner still holds the lock");
+    if (w->fault_free && result < 0)
+        sim_fail(w, "I7: release returned %s without a fault", pawl_result_name(result));
 }
 
-/* ---- the end ---- */
+/* ---- final checks ---- */
 
-/* Nobody asks for it any more, so nobody puts right what an operator did. */
+/* A key made permanent by PERSIST stays if no later request restores its TTL. */
 static bool was_persisted(const struct sim_world *w, const struct fr_bytes *key)
 {
     for (int i = 0; i < SIM_LOCKS_MAX; i++)

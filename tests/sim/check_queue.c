@@ -1,5 +1,4 @@
-/* First come, first served (I9): before each command the queue is read, and whoever is granted by
- * it must not have overtaken a waiter that lives. */
+/* FIFO order (I9): a grant must not overtake a live waiter. */
 #include "check_store.h"
 
 #include <stdlib.h>
@@ -7,7 +6,7 @@
 
 #include "core/lock_name.h"
 
-#define HEARD_MS 1500 /* a subscriber that was silent for longer may be passed over */
+#define HEARD_MS 1500 /* a subscriber without a heartbeat for this long may be skipped */
 #define HEARD_BASE 3e15
 
 void sim_queue_init(struct sim_lock_state *lock)
@@ -92,7 +91,7 @@ void sim_queue_granted(struct sim_check *check, const struct sim_lock_state *loc
 {
     double ticket = HEARD_BASE;
 
-    /* A handoff that the server refuses to write leaves the lock to whoever comes. */
+    /* If the server rejects the writes of a handoff, any client may acquire. */
     if (barging || check->w->server.db.oom || check->w->server.db.misconf)
         return;
     for (int i = 0; i < lock->n_waiters; i++)
@@ -103,5 +102,5 @@ void sim_queue_granted(struct sim_check *check, const struct sim_lock_state *loc
             sim_fail(check->w, "I9: ticket %.0f was overtaken by %.0f", lock->waiter[i].ticket,
                      ticket == HEARD_BASE ? 0 : ticket);
     if (lock->n_waiters > 0)
-        check->w->n_handovers++;
+        check->w->n_handoffs++;
 }

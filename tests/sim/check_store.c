@@ -1,5 +1,7 @@
-/* Invariants at the store, looked at after each command: one grant at a time (I1), counts equal the
- * ids (I4), ids go only when their release, a revocation or the clock says so, tokens rise. */
+/*
+ * Store invariants, checked after each command: one grant at a time (I1), hold count equals the
+ * number of hold IDs (I4), tokens increase, and holds end only by release, revocation or expiry.
+ */
 #include "check_store.h"
 
 #include <stdio.h>
@@ -11,9 +13,9 @@
 
 /* ---- reading the store ---- */
 
-static void copy_text(char *to, size_t room, const struct fr_bytes *from)
+static void copy_text(char *to, size_t capacity, const struct fr_bytes *from)
 {
-    size_t len = from->len < room - 1 ? from->len : room - 1;
+    size_t len = from->len < capacity - 1 ? from->len : capacity - 1;
 
     memcpy(to, from->data, len);
     to[len] = '\0';
@@ -70,7 +72,7 @@ static bool has_id(const struct sim_snap *snap, const char *id)
     return false;
 }
 
-/* ---- what the command was ---- */
+/* ---- classifying commands ---- */
 
 static const char *script_of(const struct fr_bytes *argv, size_t argc)
 {
@@ -100,11 +102,11 @@ static bool names(const struct fr_bytes *argv, size_t argc, const char *text)
 struct command {
     const struct fr_bytes *argv;
     size_t argc;
-    const char *script; /* "": none of ours */
+    const char *script; /* "" if not a pawl script */
     bool by_operator;
 };
 
-/* May this command end @id before its time? */
+/* Returns true if @cmd may remove @id before it expires. */
 static bool may_end(const struct command *cmd, const char *id)
 {
     if (cmd->by_operator || strcmp(cmd->script, "force") == 0)
@@ -114,7 +116,7 @@ static bool may_end(const struct command *cmd, const char *id)
     return false;
 }
 
-/* May it grant, by itself or by a handoff? */
+/* Returns true if @cmd may grant the lock, directly or by handoff. */
 static bool grants(const struct command *cmd)
 {
     static const char *const scripts[] = { "acquire", "release", "check", "force" };
@@ -149,7 +151,7 @@ struct sim_grant *sim_grant_of(struct sim_lock_state *lock, uint64_t token, cons
     return sim_grant_find(lock, token, owner);
 }
 
-/* A month for a key without expiry. */
+/* Treats a key without a TTL as expiring in 30 days. */
 static int64_t left_ms_of(struct sim_world *w, int64_t expire_ms)
 {
     return expire_ms == FR_NO_EXPIRE ? INT64_C(2592000000) : expire_ms - sim_server_us(w) / 1000;
@@ -161,7 +163,7 @@ void sim_grant_void(struct sim_world *w, const struct sim_lock_state *lock, stru
 
     if (grant->void_ns != 0)
         return;
-    /* Nobody was promised what a clock that went back, or PERSIST, has added. */
+    /* Ignore time added by PERSIST or a backward clock step. */
     if (left_ms > grant->lease_ms)
         left_ms = grant->lease_ms;
     grant->void_ns = w->now_ns;
@@ -179,8 +181,8 @@ static void check_ended(struct sim_world *w, struct sim_lock_state *lock,
     for (int i = 0; i < was->n_ids; i++)
         if ((other || !has_id(now, was->id[i])) && !expired && !may_end(cmd, was->id[i]))
             sim_fail(w, "a live hold vanished without its release (script '%s')", cmd->script);
-    if (expired && other && w->calm && (grant == NULL || !grant->unbelieved))
-        sim_fail(w, "a lock lapsed in a world without faults: nobody gave it back");
+    if (expired && other && w->fault_free && (grant == NULL || !grant->late_reentry))
+        sim_fail(w, "a lock expired unreleased without a fault");
     if (other && grant != NULL && grant->end_ns == PAWLI_NEVER) {
         grant->end_ns = w->now_ns;
         if (!expired && strcmp(cmd->script, "force") == 0)
@@ -188,8 +190,10 @@ static void check_ended(struct sim_world *w, struct sim_lock_state *lock,
     }
 }
 
-/* An attempt that comes late must be refused. An entry that it left in the queue before may still
- * be handed the lock: a claim for nobody, which ends by itself; those are counted. */
+/*
+ * An acquire that arrives after its tombstone must be rejected. Its earlier queue entry may still
+ * receive a provisional grant, which expires; these are only counted.
+ */
 static void check_tombs(struct sim_check *check, const char *id, const struct command *cmd)
 {
     struct sim_world *w = check->w;
@@ -198,8 +202,8 @@ static void check_tombs(struct sim_check *check, const char *id, const struct co
         if (strcmp(check->tomb[i].id, id) != 0 || check->tomb[i].until_us < w->server.db.now_us)
             continue;
         if (names(cmd->argv, cmd->argc, id))
-            sim_fail(w, "a ghost: an id was granted after its cancel had forbidden it");
-        w->n_ghosts++;
+            sim_fail(w, "a tombstoned hold ID was granted");
+        w->n_orphans++;
     }
 }
 
@@ -239,7 +243,7 @@ static struct sim_grant *new_grant(struct sim_check *check, struct sim_lock_stat
                  (unsigned long long)now->token);
     if (now->token > lock->max_token)
         lock->max_token = now->token;
-    lock->grant = fr_grow(lock->grant, lock->n_grants, &lock->room, sizeof *lock->grant);
+    lock->grant = fr_grow(lock->grant, lock->n_grants, &lock->capacity, sizeof *lock->grant);
     grant = &lock->grant[lock->n_grants++];
     memset(grant, 0, sizeof *grant);
     grant->token = now->token;
@@ -251,8 +255,10 @@ static struct sim_grant *new_grant(struct sim_check *check, struct sim_lock_stat
     return grant;
 }
 
-/* Who enters again when less than the margin is left until the latest end cannot believe it, and
- * asks again later: nobody gives that id back. */
+/*
+ * The client discards a re-entry granted within the safety margin of the hard deadline and retries.
+ * That hold ID is never released.
+ */
 static bool enters_too_late(const struct sim_world *w, const struct command *cmd, int64_t left_ms)
 {
     return strcmp(cmd->script, "acquire") == 0 && cmd->argc > 8 &&
@@ -261,7 +267,7 @@ static bool enters_too_late(const struct sim_world *w, const struct command *cmd
 }
 
 /* Checks every handle of @lock. Called when it is granted or its expiry moves earlier. */
-static void ask_others(struct sim_check *check, struct sim_lock_state *lock)
+static void check_handles(struct sim_check *check, struct sim_lock_state *lock)
 {
     struct pawli_list *node = check->handles.next;
 
@@ -312,9 +318,10 @@ static void check_lock(struct sim_check *check, struct sim_lock_state *lock,
     if (now.live) {
         if (fresh)
             grant = sim_grant_find(lock, now.token, now.owner);
-        /* A server whose clock steps back may see a key again that it had not deleted yet; but not
-         * if it has granted to somebody else since, or has lost its data: then a second
-         * attempt under the same id got the same floor as its token. */
+        /*
+         * A backward clock step can revive an expired key, which is not a new grant. It is new if
+         * another grant came in between, or if a retry after data loss got the same token.
+         */
         if (fresh &&
             (grant == NULL || !knows_ids(grant, &now) || grant != newest_of(lock) ||
              (w->data_lost && grant->void_ns != 0 && strcmp(cmd->script, "acquire") == 0))) {
@@ -329,13 +336,13 @@ static void check_lock(struct sim_check *check, struct sim_lock_state *lock,
             grant->lease_ms = left_ms;
         if (!cmd->by_operator && !fresh && now.expire_ms != FR_NO_EXPIRE &&
             w->now_ns + left_ms * SIM_MS >= grant->true_end_ns)
-            grant->void_ns = 0; /* confirmed for as long as the holder may believe */
+            grant->void_ns = 0; /* the TTL covers the holder's deadline again */
         if (grant->revoked && !fresh && !cmd->by_operator && !lock->persisted &&
             now.expire_ms > lock->snap.expire_ms + 1)
             sim_fail(w, "a revoked lock was given more time by '%s'", cmd->script);
         grant->revoked = grant->revoked || now.revoked;
         if (!fresh && now.n_ids > lock->snap.n_ids && enters_too_late(w, cmd, left_ms))
-            grant->unbelieved = true;
+            grant->late_reentry = true;
         check_ids(check, lock, grant, &now, cmd);
     }
     if (w->verbose && (now.live || lock->snap.live) && cmd->script[0] != 'i')
@@ -345,7 +352,7 @@ static void check_lock(struct sim_check *check, struct sim_lock_state *lock,
     shortened = now.expire_ms < lock->snap.expire_ms;
     lock->snap = now;
     if (fresh || shortened)
-        ask_others(check, lock);
+        check_handles(check, lock);
 }
 
 /* ---- after each command ---- */

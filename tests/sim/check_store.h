@@ -1,32 +1,32 @@
-/* What the checker remembers of each lock at the store. Private to check_*.c. */
+/* The checker's record of each lock. Private to check_*.c. */
 #ifndef SIM_CHECK_STORE_H
 #define SIM_CHECK_STORE_H
 
 #include "check.h"
 #include "core/lock_name.h"
 
-#define IDS_MAX 256 /* of one grant: nested holds come and go under one token */
+#define IDS_MAX 256 /* hold IDs over the lifetime of one grant */
 #define TEXT_MAX 136
 #define FRAMES_MAX 128
 #define DONE_MAX 64
 #define WAITERS_MAX 64
 
-/* One grant, from its first id to its end. */
+/* One period of ownership under one token. */
 struct sim_grant {
     uint64_t token;
     char owner[TEXT_MAX];
     char id[IDS_MAX][33]; /* every hold id it ever had */
     int n_ids;
     int64_t from_ns;
-    int64_t end_ns;      /* when it was seen to be over; PAWLI_NEVER */
-    int64_t void_ns;     /* a fault may have ended it early; 0 */
-    int64_t true_end_ns; /* with void_ns: true time at which it would have ended without it */
-    int64_t lease_ms;    /* the longest it ever had */
+    int64_t end_ns;      /* when its end was observed, or PAWLI_NEVER */
+    int64_t void_ns;     /* when a fault may have ended it early, or 0 */
+    int64_t true_end_ns; /* if void: when it would have expired without the fault */
+    int64_t lease_ms;    /* longest TTL observed */
     bool revoked;
-    bool unbelieved; /* an id entered again when it was all but over: see check_store.c */
+    bool late_reentry; /* see enters_too_late() */
 };
 
-/* What the store says now. */
+/* A snapshot of a lock in the store. */
 struct sim_snap {
     bool live;
     bool revoked;
@@ -57,7 +57,7 @@ struct sim_lock_state {
     struct sim_snap snap;
     struct sim_grant *grant;
     size_t n_grants;
-    size_t room;
+    size_t capacity;
     uint64_t max_token;
     struct pawli_key *resource;
     uint64_t claimed_token; /* of the resource's claim; 0: none */
@@ -78,28 +78,29 @@ struct sim_check {
     uint64_t n_scripts;
     struct sim_tomb tomb[DONE_MAX];
     size_t n_tombs;
-    bool tombs_void; /* what they were kept in may be gone */
+    bool tombs_void; /* a fault may have deleted the tombstones */
 };
 
-/* The newest with @token and @owner (NULL: any). A store that lost its data while its clock was
- * behind may give a token twice. */
+/*
+ * Finds the newest grant with @token and @owner (NULL: any). Tokens can repeat after data loss
+ * combined with a backward clock step.
+ */
 struct sim_grant *sim_grant_find(struct sim_lock_state *lock, uint64_t token, const char *owner);
-/* The one that a handle holds by: a server that lost its data and its time may give one owner the
- * same token twice. */
+/* Like sim_grant_find(), but uses the hold ID to distinguish repeated tokens. */
 struct sim_grant *sim_grant_of(struct sim_lock_state *lock, uint64_t token, const char *owner,
                                const char *id);
-/* It may end early from now on. */
+/* Records that a fault may end @grant early. */
 void sim_grant_void(struct sim_world *w, const struct sim_lock_state *lock,
                     struct sim_grant *grant);
 /* ---- check_queue.c ---- */
 void sim_queue_init(struct sim_lock_state *lock);
-/* Before a command. */
+/* Snapshots the wait queues before a command. */
 void sim_queue_before(void *arg, const struct fr_bytes *argv, size_t argc);
-/* @id was granted by it. */
+/* Checks that the grant to @id respected the queue order. */
 void sim_queue_granted(struct sim_check *check, const struct sim_lock_state *lock, const char *id,
                        bool barging);
 
-/* After a command: compare the store with what it was. */
+/* Checks the changes that a command made to the store. */
 void sim_watch(void *arg, const struct fr_bytes *argv, size_t argc);
 
 #endif

@@ -1,5 +1,4 @@
-/* Machines and processes: their clocks, how they stand still, start and end, and when their loop
- * and their program get their turns. */
+/* Simulated client processes: clocks, scheduling, pauses, start and exit. */
 #include <stdlib.h>
 #include <string.h>
 
@@ -12,7 +11,7 @@
 
 int64_t sim_boot_ns(const struct sim_client *client)
 {
-    return client->buried ? client->buried_ns : sim_clock_at(&client->boot, client->w->now_ns);
+    return client->killed ? client->killed_ns : sim_clock_at(&client->boot, client->w->now_ns);
 }
 
 int64_t sim_real_ns(const struct sim_client *client)
@@ -31,14 +30,14 @@ static void turn_event(struct sim_world *w, void *arg, int64_t number)
 {
     struct sim_client *client = arg;
 
-    if ((uint64_t)number != client->turn_seq || !client->running || client->buried)
+    if ((uint64_t)number != client->turn_seq || !client->running || client->killed)
         return;
     client->turn_at_ns = PAWLI_NEVER;
     if (sim_stopped(client)) {
         client->turn_pending = true;
         return;
     }
-    if (client->on_stack > 0) { /* its engine thread runs already, or its program closes it */
+    if (client->on_stack > 0) { /* the client's code is already on the stack */
         sim_loop_wake(client, w->now_ns + 100 * SIM_US);
         return;
     }
@@ -53,12 +52,12 @@ static void turn_event(struct sim_world *w, void *arg, int64_t number)
     sim_client_app_soon(client, sim_between(&client->rng, 1000, 100 * SIM_US));
 }
 
-/* Only the earliest wish counts; later ones come from the turn itself. */
+/* Only the earliest wake-up is kept. Each turn schedules the next one. */
 void sim_loop_wake(struct sim_client *client, int64_t at_ns)
 {
     struct sim_world *w = client->w;
 
-    if (client->buried || at_ns >= client->turn_at_ns)
+    if (client->killed || at_ns >= client->turn_at_ns)
         return;
     if (at_ns < w->now_ns)
         at_ns = w->now_ns;
@@ -71,10 +70,10 @@ static void app_event(struct sim_world *w, void *arg, int64_t number)
     struct sim_client *client = arg;
 
     (void)w;
-    if (number != (int64_t)client->life || client->pawl == NULL || !client->alive)
+    if (number != (int64_t)client->generation || client->pawl == NULL || !client->alive)
         return;
     if (sim_stopped(client))
-        return; /* sim_client_pause() has seen to it */
+        return; /* resume() reschedules this event */
     if (client->on_stack > 0) {
         sim_at(w, w->now_ns + 100 * SIM_US, app_event, client, number);
         return;
@@ -91,21 +90,21 @@ void sim_client_app_soon(struct sim_client *client, int64_t in_ns)
 {
     struct sim_world *w = client->w;
 
-    if (client->app_pending || client->pawl == NULL || !client->alive || client->buried ||
+    if (client->app_pending || client->pawl == NULL || !client->alive || client->killed ||
         (pawli_list_empty(&client->pawl->calls.answered) &&
          pawli_list_empty(&client->pawl->notifier.notes)))
         return;
     client->app_pending = true;
-    sim_at(w, w->now_ns + in_ns, app_event, client, (int64_t)client->life);
+    sim_at(w, w->now_ns + in_ns, app_event, client, (int64_t)client->generation);
 }
 
-/* ---- standing still ---- */
+/* ---- pauses ---- */
 
 static void resume(struct sim_world *w, void *arg, int64_t number)
 {
     struct sim_client *client = arg;
 
-    if (number != (int64_t)client->life || !client->alive || sim_stopped(client))
+    if (number != (int64_t)client->generation || !client->alive || sim_stopped(client))
         return;
     if (client->disturbed_ns < w->now_ns)
         client->disturbed_ns = w->now_ns;
@@ -118,7 +117,7 @@ static void resume(struct sim_world *w, void *arg, int64_t number)
     sim_log(w, "resumed", client->number, 0);
     client->turn_at_ns = PAWLI_NEVER;
     client->turn_pending = false;
-    /* Who runs first, the program or the engine, is up to the scheduler. */
+    /* Resume the application and the engine in random order. */
     sim_loop_wake(client, w->now_ns + sim_between(&client->rng, 1000, 500 * SIM_US));
     if (client->app_pending)
         sim_at(w, w->now_ns + sim_between(&client->rng, 1000, 500 * SIM_US), app_event, client,
@@ -135,10 +134,10 @@ void sim_client_pause(struct sim_client *client, int64_t until_ns)
     client->paused_until_ns = until_ns;
     if (client->disturbed_ns < until_ns)
         client->disturbed_ns = until_ns;
-    sim_at(client->w, until_ns, resume, client, (int64_t)client->life);
+    sim_at(client->w, until_ns, resume, client, (int64_t)client->generation);
 }
 
-/* ---- starting and ending ---- */
+/* ---- start and exit ---- */
 
 void sim_client_open(struct sim_client *client)
 {
@@ -147,9 +146,9 @@ void sim_client_open(struct sim_client *client)
     struct sim_client *before = w->current;
     int rc;
 
-    client->life++;
+    client->generation++;
     client->alive = true;
-    client->buried = false;
+    client->killed = false;
     client->turn_at_ns = PAWLI_NEVER;
     client->app_pending = false;
     client->turn_pending = false;
@@ -165,7 +164,7 @@ void sim_client_open(struct sim_client *client)
         sim_fail(w, "a client could not be opened: %s (%s)", pawl_result_name(rc),
                  pawl_error_detail());
     w->current = before;
-    sim_log(w, "open", client->number, client->life);
+    sim_log(w, "open", client->number, client->generation);
 }
 
 static void forget(struct sim_client *client)
@@ -186,8 +185,8 @@ void sim_client_enter(struct sim_client *client)
     client->w->current = client;
 }
 
-/* Free the memory of a process that is gone. */
-static void bury(struct sim_client *client)
+/* Frees the memory of a killed process. */
+static void reap(struct sim_client *client)
 {
     struct sim_world *w = client->w;
     struct sim_client *before = w->current;
@@ -201,8 +200,8 @@ static void bury(struct sim_client *client)
 
 void sim_client_leave(struct sim_client *client)
 {
-    if (--client->on_stack == 0 && client->buried && client->pawl != NULL)
-        bury(client);
+    if (--client->on_stack == 0 && client->killed && client->pawl != NULL)
+        reap(client);
 }
 
 void sim_client_close(struct sim_client *client)
@@ -221,12 +220,12 @@ void sim_client_kill(struct sim_client *client)
 {
     struct sim_world *w = client->w;
 
-    if (client->pawl == NULL || client->buried)
+    if (client->pawl == NULL || client->killed)
         return;
-    sim_log(w, "kill", client->number, client->life);
+    sim_log(w, "kill", client->number, client->generation);
     sim_client_disconnect(client, sim_chance(&w->net_rng, 500000));
-    client->buried_ns = sim_boot_ns(client);
-    client->buried = true;
+    client->killed_ns = sim_boot_ns(client);
+    client->killed = true;
     client->alive = false;
     if (client->boot.stopped) {
         client->boot.true_ns = w->now_ns;
@@ -237,5 +236,5 @@ void sim_client_kill(struct sim_client *client)
     client->paused_until_ns = 0;
     client->starved_until_ns = 0;
     if (client->on_stack == 0)
-        bury(client);
+        reap(client);
 }

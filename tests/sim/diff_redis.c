@@ -1,5 +1,7 @@
-/* The in-memory Redis against a real one: random commands and the shipped scripts with random
- * arguments, reply by reply, and the data now and then. */
+/*
+ * Differential test: runs random commands and scripts on the fake and on a real Redis, and compares
+ * the replies and the data.
+ */
 #include <hiredis/hiredis.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -16,7 +18,7 @@
 #define TEXT_MAX 256
 #define HISTORY 40
 #define SUBSCRIBER "pawl:i:told"
-#define SOME_TIME_US 1000000000000000 /* in 2001; no other number of a script is that large */
+#define SOME_TIME_US 1000000000000000 /* larger script results are timestamps */
 
 struct diff {
     struct sim_rng rng;
@@ -29,13 +31,13 @@ struct diff {
     size_t argc;
     struct fr_out real_out;
     struct fr_out fake_out;
-    char token[TEXT_MAX]; /* one that was given lately */
+    char token[TEXT_MAX]; /* a recently granted token */
     uint64_t n_commands;
     uint64_t n_scripts;
     uint64_t n_errors;
     uint64_t n_resyncs;
-    bool at_an_end; /* at any command of this step */
-    bool slept;     /* a command took so long that the ends set by it are not known well enough */
+    bool near_expiry; /* a key expired around this step */
+    bool slept;       /* a slow command made expiry times unreliable */
     char history[HISTORY][200];
 };
 
@@ -47,7 +49,7 @@ static int64_t clock_us(clockid_t clock)
     return (int64_t)ts.tv_sec * 1000000 + ts.tv_nsec / 1000;
 }
 
-/* ---- words of a command ---- */
+/* ---- command arguments ---- */
 
 __attribute__((format(printf, 2, 3))) static void word(struct diff *d, const char *format, ...)
 {
@@ -389,7 +391,7 @@ static bool same_grant(const char *a, const char *b)
     return true;
 }
 
-/* Lines are equal, or errors of the same kind, or times that differ by a moment. */
+/* Lines match if they are equal, errors with the same code, or nearly equal times. */
 static bool same_line(const char *a, size_t a_len, const char *b, size_t b_len, bool script)
 {
     long long x;
@@ -430,8 +432,8 @@ static bool same(const struct fr_out *real, const struct fr_out *fake, bool scri
     return a == a_end && b == b_end;
 }
 
-/* Something ends just now: which command is the first to see it is up to the clocks. */
-static bool at_an_end(const struct diff *d)
+/* Returns true if a key is so close to expiry that the servers may disagree about it. */
+static bool near_expiry(const struct diff *d)
 {
     for (int i = 0; i < FR_BUCKETS; i++)
         for (const struct fr_entry *e = d->fake.db.bucket[i]; e != NULL; e = e->next)
@@ -440,7 +442,7 @@ static bool at_an_end(const struct diff *d)
     return false;
 }
 
-static redisReply *ask_real(struct diff *d)
+static redisReply *call_real(struct diff *d)
 {
     const char *argv[ARGS_MAX];
     size_t len[ARGS_MAX];
@@ -452,13 +454,13 @@ static redisReply *ask_real(struct diff *d)
     }
     reply = redisCommandArgv(d->real, (int)d->argc, argv, len);
     if (reply == NULL) {
-        printf("the real server is gone: %s\n", d->real->errstr);
+        printf("lost the connection to Redis: %s\n", d->real->errstr);
         exit(1);
     }
     return reply;
 }
 
-/* The usual answer of acquire is the time alone, which is the token as well. */
+/* An uncontended acquire returns only the server time, which is also the token. */
 static void note_token(struct diff *d, const redisReply *reply)
 {
     if (reply->type == REDIS_REPLY_INTEGER && reply->integer > SOME_TIME_US)
@@ -479,13 +481,13 @@ static void note_history(struct diff *d)
                         i == 1 && d->argv[i].len > TEXT_MAX ? "script" : d->argv[i].data);
 }
 
-/* Run the same on both; the time of a script on the real one is the time for the other. */
+/* Runs the command on both servers. The fake uses the time that the real script reported. */
 static bool run_both(struct diff *d)
 {
     bool script = fr_is(&d->argv[0], "EVAL");
     bool timed = fr_is(&d->argv[0], "TTL") || fr_is(&d->argv[0], "PTTL");
     int64_t asked_us = clock_us(CLOCK_REALTIME);
-    redisReply *reply = ask_real(d);
+    redisReply *reply = call_real(d);
     int64_t now_us = clock_us(CLOCK_REALTIME);
 
     d->slept = d->slept || now_us - asked_us > 10000;
@@ -500,7 +502,7 @@ static bool run_both(struct diff *d)
     flatten(reply, &d->real_out);
     freeReplyObject(reply);
     d->fake.db.now_us = now_us;
-    d->at_an_end = d->at_an_end || at_an_end(d);
+    d->near_expiry = d->near_expiry || near_expiry(d);
     fr_execute(&d->fake, d->argv, d->argc, &d->fake_out);
     d->fake_listener.out.len = 0;
     note_history(d);
@@ -553,9 +555,11 @@ static void show(const struct diff *d, const char *what)
            d->fake_out.data);
 }
 
-/* The key that a command wrote to may just have ended for one, and not yet for the other. HSET and
- * its like say the same then, but leave a new key here, and there an old one that soon ends. */
-static bool ends_alike(struct diff *d)
+/*
+ * The key may have expired on only one server. Commands such as HSET can still give equal replies,
+ * so compare whether the key has a TTL.
+ */
+static bool same_persistence(struct diff *d)
 {
     char key[TEXT_MAX];
     bool real_stays;
@@ -576,7 +580,7 @@ static bool step(struct diff *d)
     bool data = d->n_commands % 50 == 0;
     bool ok;
 
-    d->at_an_end = false;
+    d->near_expiry = false;
     d->argc = 0;
     if (sim_chance(&d->rng, 1000))
         plain(d, "FLUSHALL");
@@ -584,15 +588,15 @@ static bool step(struct diff *d)
         make_script(d);
     else
         make_plain(d);
-    ok = run_both(d) && (!d->at_an_end || ends_alike(d));
+    ok = run_both(d) && (!d->near_expiry || same_persistence(d));
     if (ok && data)
         ok = compare_data(d);
-    if (d->slept || (!ok && d->at_an_end)) {
+    if (d->slept || (!ok && d->near_expiry)) {
         resync(d);
         ok = true;
     }
     if (!ok)
-        show(d, "they differ");
+        show(d, "replies differ");
     return ok;
 }
 
@@ -609,7 +613,7 @@ static void listen_on_both(struct diff *d, const char *path)
     d->fake_listener.n_channels = 1;
 }
 
-/* Read away what the listener got, lest the server's buffer for it grows. */
+/* Discards published messages so that the server's output buffer does not grow. */
 static void drain(struct diff *d)
 {
     struct timeval none = { 0, 1 };
@@ -642,7 +646,7 @@ int main(int argc, char **argv)
         if (d.n_commands % 1024 < 8)
             drain(&d);
     }
-    printf("%llu commands, of which %llu scripts; %llu answered by errors; begun anew %llu times\n",
+    printf("%llu commands, %llu scripts, %llu error replies, %llu resyncs\n",
            (unsigned long long)d.n_commands, (unsigned long long)d.n_scripts,
            (unsigned long long)d.n_errors, (unsigned long long)d.n_resyncs);
     printf("%d passed, %d failed, 0 skipped\n", ok, !ok);
@@ -650,7 +654,7 @@ int main(int argc, char **argv)
     redisFree(d.listener);
     fr_disconnect(&d.fake, &d.fake_listener);
     fr_lua_free(d.fake.lua);
-    fr_server_done(&d.fake);
+    fr_server_destroy(&d.fake);
     free(d.real_out.data);
     free(d.fake_out.data);
     server_free(server);

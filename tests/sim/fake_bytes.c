@@ -14,8 +14,7 @@ struct fr_bytes fr_text(const char *text)
     return bytes;
 }
 
-/* A test that is out of memory has nothing to say. */
-static void *must(void *memory)
+static void *check_alloc(void *memory)
 {
     if (memory == NULL)
         abort();
@@ -24,7 +23,7 @@ static void *must(void *memory)
 
 struct fr_bytes fr_copy(const struct fr_bytes *bytes)
 {
-    struct fr_bytes copy = { must(malloc(bytes->len + 1)), bytes->len };
+    struct fr_bytes copy = { check_alloc(malloc(bytes->len + 1)), bytes->len };
 
     if (bytes->len > 0)
         memcpy(copy.data, bytes->data, bytes->len);
@@ -85,24 +84,24 @@ bool fr_integer(const struct fr_bytes *bytes, int64_t *ret_n)
     return true;
 }
 
-void *fr_grow(void *old, size_t n, size_t *room, size_t size)
+void *fr_grow(void *old, size_t n, size_t *capacity, size_t size)
 {
-    if (n < *room)
+    if (n < *capacity)
         return old;
-    *room = *room == 0 ? 8 : *room * 2;
-    return must(realloc(old, *room * size));
+    *capacity = *capacity == 0 ? 8 : *capacity * 2;
+    return check_alloc(realloc(old, *capacity * size));
 }
 
 void fr_append(struct fr_out *out, const void *data, size_t len)
 {
-    if (out->len + len >= out->room) {
-        out->room = (out->len + len) * 2 + 64;
-        out->data = must(realloc(out->data, out->room));
+    if (out->len + len >= out->capacity) {
+        out->capacity = (out->len + len) * 2 + 64;
+        out->data = check_alloc(realloc(out->data, out->capacity));
     }
     if (len > 0)
         memcpy(out->data + out->len, data, len);
     out->len += len;
-    out->data[out->len] = '\0'; /* numbers at the end are read as text */
+    out->data[out->len] = '\0'; /* allows strtoll() on the buffer */
 }
 
 static void line(struct fr_out *out, char kind, const char *text, size_t len)
@@ -112,7 +111,7 @@ static void line(struct fr_out *out, char kind, const char *text, size_t len)
     fr_append(out, "\r\n", 2);
 }
 
-/* By hand: snprintf was a tenth of the whole run. */
+/* Avoids snprintf(), which took 10 % of the run time. */
 static void number_line(struct fr_out *out, char kind, int64_t n)
 {
     char text[24];
@@ -160,7 +159,7 @@ void fr_array(struct fr_out *out, size_t n)
     number_line(out, '*', (int64_t)n);
 }
 
-/* As the server prints scores: whole numbers as such, else 17 digits. */
+/* Formats a score as Redis does: an integer if possible, otherwise 17 digits. */
 void fr_double(struct fr_out *out, double n)
 {
     char text[64];

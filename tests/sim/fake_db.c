@@ -47,7 +47,7 @@ void fr_db_clear(struct fr_db *db)
     db->n_keys = 0;
 }
 
-static struct fr_entry **place_of(struct fr_db *db, const struct fr_bytes *key)
+static struct fr_entry **find_link(struct fr_db *db, const struct fr_bytes *key)
 {
     struct fr_entry **place = &db->bucket[bucket_of(key)];
 
@@ -65,17 +65,17 @@ static void drop(struct fr_db *db, struct fr_entry **place)
     db->n_keys--;
 }
 
-/* A key lives through the whole millisecond in which it ends, as in Redis 7.0. */
-static bool is_over(const struct fr_db *db, const struct fr_entry *entry)
+/* As in Redis 7.0, a key is still valid during the millisecond of its expiry. */
+static bool is_expired(const struct fr_db *db, const struct fr_entry *entry)
 {
     return fr_now_ms(db) > entry->expire_ms;
 }
 
 struct fr_entry *fr_lookup(struct fr_db *db, const struct fr_bytes *key)
 {
-    struct fr_entry **place = place_of(db, key);
+    struct fr_entry **place = find_link(db, key);
 
-    if (*place != NULL && is_over(db, *place)) {
+    if (*place != NULL && is_expired(db, *place)) {
         drop(db, place);
         db->n_expired++;
         return NULL;
@@ -89,12 +89,12 @@ const struct fr_entry *fr_peek(const struct fr_db *db, const struct fr_bytes *ke
 
     while (entry != NULL && !fr_same(&entry->key, key))
         entry = entry->next;
-    return entry == NULL || is_over(db, entry) ? NULL : entry;
+    return entry == NULL || is_expired(db, entry) ? NULL : entry;
 }
 
 struct fr_entry *fr_create(struct fr_db *db, const struct fr_bytes *key, enum fr_type type)
 {
-    struct fr_entry **place = place_of(db, key);
+    struct fr_entry **place = find_link(db, key);
     struct fr_entry *entry = calloc(1, sizeof *entry);
 
     if (entry == NULL)
@@ -114,7 +114,7 @@ bool fr_delete(struct fr_db *db, const struct fr_bytes *key)
 {
     if (fr_lookup(db, key) == NULL)
         return false;
-    drop(db, place_of(db, key));
+    drop(db, find_link(db, key));
     return true;
 }
 

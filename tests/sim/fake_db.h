@@ -1,5 +1,7 @@
-/* The data of the in-memory Redis of the simulator: strings, hashes and sorted sets with an exact
- * expiry, and the commands on them. Knows no connection and no script; the time is the caller's. */
+/*
+ * Keyspace and data commands of the fake Redis: strings, hashes and sorted sets with exact expiry.
+ * The caller supplies the time.
+ */
 #ifndef SIM_FAKE_DB_H
 #define SIM_FAKE_DB_H
 
@@ -12,21 +14,21 @@ struct fr_bytes {
     size_t len;
 };
 
-/* Replies are built as RESP2, as the real server does it for scripts too. */
+/* A growable buffer of RESP2 data. */
 struct fr_out {
     char *data;
     size_t len;
-    size_t room;
+    size_t capacity;
 };
 
 enum fr_type { FR_STRING, FR_HASH, FR_ZSET };
 
-struct fr_pair { /* of a hash, in the order of insertion */
+struct fr_pair { /* hash field, kept in insertion order */
     struct fr_bytes field;
     struct fr_bytes value;
 };
 
-struct fr_scored { /* of a sorted set, kept sorted */
+struct fr_scored { /* sorted set member */
     struct fr_bytes member;
     double score;
 };
@@ -35,12 +37,12 @@ struct fr_entry {
     struct fr_entry *next;
     struct fr_bytes key;
     enum fr_type type;
-    int64_t expire_ms; /* server time; FR_NO_EXPIRE */
+    int64_t expire_ms; /* server time, or FR_NO_EXPIRE */
     struct fr_bytes string;
     struct fr_pair *pair;
     struct fr_scored *scored;
     size_t n;
-    size_t room;
+    size_t capacity;
 };
 
 #define FR_NO_EXPIRE INT64_MAX
@@ -51,11 +53,11 @@ struct fr_db {
     size_t n_keys;
     int64_t now_us; /* set by the owner before each command */
     bool oom;       /* at the memory limit */
-    bool misconf;   /* cannot save, so it refuses writes */
+    bool misconf;   /* reject writes with MISCONF */
     uint64_t n_expired;
 };
 
-/* What the server sees of one command. */
+/* The context of one command. */
 struct fr_call {
     struct fr_db *db;
     size_t argc;
@@ -72,7 +74,7 @@ struct fr_call {
 
 struct fr_command {
     const char *name;
-    int arity; /* as Redis counts: with the name; negative: at least */
+    int arity; /* includes the name; negative means a minimum */
     unsigned flags;
     void (*run)(struct fr_call *call);
 };
@@ -81,7 +83,7 @@ struct fr_command {
 const struct fr_command *fr_find_command(const struct fr_bytes *name);
 bool fr_arity_ok(const struct fr_command *command, size_t argc);
 
-/* Tables of the three files, each ended by a name of NULL. */
+/* Each table ends with a NULL name. */
 extern const struct fr_command fr_key_commands[];
 extern const struct fr_command fr_hash_commands[];
 extern const struct fr_command fr_zset_commands[];
@@ -91,27 +93,29 @@ static inline int64_t fr_now_ms(const struct fr_db *db)
 {
     return db->now_us / 1000;
 }
-/* The live entry of @key; one whose time is over is deleted first. NULL: none. */
+/* Returns the entry for @key, or NULL. Deletes it if it has expired. */
 struct fr_entry *fr_lookup(struct fr_db *db, const struct fr_bytes *key);
-/* The same without deleting anything. */
+/* Like fr_lookup(), without side effects. */
 const struct fr_entry *fr_peek(const struct fr_db *db, const struct fr_bytes *key);
 struct fr_entry *fr_create(struct fr_db *db, const struct fr_bytes *key, enum fr_type type);
 bool fr_delete(struct fr_db *db, const struct fr_bytes *key);
-/* The live entry if it has @type; NULL with *ret_wrong set (and the error written) if it has
- * another, NULL if there is none. */
+/*
+ * Looks up the command's key. On a type mismatch, writes WRONGTYPE, sets *ret_wrong and returns
+ * NULL.
+ */
 struct fr_entry *fr_typed(struct fr_call *call, enum fr_type type, bool *ret_wrong);
 const struct fr_bytes *fr_hash_get(const struct fr_entry *hash, const struct fr_bytes *field);
 
 /* ---- bytes and replies ---- */
-struct fr_bytes fr_text(const char *text); /* borrows */
+struct fr_bytes fr_text(const char *text); /* does not copy */
 struct fr_bytes fr_copy(const struct fr_bytes *bytes);
 void fr_set(struct fr_bytes *to, const struct fr_bytes *from);
 bool fr_same(const struct fr_bytes *a, const struct fr_bytes *b);
-bool fr_is(const struct fr_bytes *bytes, const char *word); /* any case */
+bool fr_is(const struct fr_bytes *bytes, const char *word); /* case-insensitive */
 int fr_compare(const struct fr_bytes *a, const struct fr_bytes *b);
-/* A decimal number exactly as Redis accepts it. */
+/* Parses a decimal integer by the rules of Redis. */
 bool fr_integer(const struct fr_bytes *bytes, int64_t *ret_n);
-void *fr_grow(void *old, size_t n, size_t *room, size_t size);
+void *fr_grow(void *old, size_t n, size_t *capacity, size_t size);
 
 void fr_append(struct fr_out *out, const void *data, size_t len);
 void fr_status(struct fr_out *out, const char *text);

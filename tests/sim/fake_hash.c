@@ -1,5 +1,4 @@
-/* Hashes of the in-memory Redis, in the order of insertion. The real server gives large ones in
- * another order; scripts must not depend on it, and the comparison sorts. */
+/* Hash commands. Fields keep insertion order, which real Redis does only for small hashes. */
 #include "fake_db.h"
 
 #include <stdlib.h>
@@ -29,7 +28,7 @@ static bool put(struct fr_entry *hash, const struct fr_bytes *field, const struc
         fr_set(&hash->pair[i].value, value);
         return false;
     }
-    hash->pair = fr_grow(hash->pair, hash->n, &hash->room, sizeof *hash->pair);
+    hash->pair = fr_grow(hash->pair, hash->n, &hash->capacity, sizeof *hash->pair);
     hash->pair[hash->n].field = fr_copy(field);
     hash->pair[hash->n++].value = fr_copy(value);
     return true;
@@ -72,8 +71,8 @@ static void cmd_hsetnx(struct fr_call *call)
     fr_int(call->out, 1);
 }
 
-static void answer_field(struct fr_call *call, const struct fr_entry *hash,
-                         const struct fr_bytes *field)
+static void reply_field(struct fr_call *call, const struct fr_entry *hash,
+                        const struct fr_bytes *field)
 {
     const struct fr_bytes *value = hash == NULL ? NULL : fr_hash_get(hash, field);
 
@@ -89,7 +88,7 @@ static void cmd_hget(struct fr_call *call)
     const struct fr_entry *hash = fr_typed(call, FR_HASH, &wrong);
 
     if (!wrong)
-        answer_field(call, hash, &call->argv[2]);
+        reply_field(call, hash, &call->argv[2]);
 }
 
 static void cmd_hmget(struct fr_call *call)
@@ -101,10 +100,10 @@ static void cmd_hmget(struct fr_call *call)
         return;
     fr_array(call->out, call->argc - 2);
     for (size_t i = 2; i < call->argc; i++)
-        answer_field(call, hash, &call->argv[i]);
+        reply_field(call, hash, &call->argv[i]);
 }
 
-static void answer_all(struct fr_call *call, const struct fr_entry *hash, bool fields, bool values)
+static void reply_all(struct fr_call *call, const struct fr_entry *hash, bool fields, bool values)
 {
     size_t n = hash == NULL ? 0 : hash->n;
 
@@ -123,7 +122,7 @@ static void all_or_wrong(struct fr_call *call, bool fields, bool values)
     const struct fr_entry *hash = fr_typed(call, FR_HASH, &wrong);
 
     if (!wrong)
-        answer_all(call, hash, fields, values);
+        reply_all(call, hash, fields, values);
 }
 
 static void cmd_hgetall(struct fr_call *call)
@@ -141,7 +140,7 @@ static void cmd_hvals(struct fr_call *call)
     all_or_wrong(call, false, true);
 }
 
-/* One pass gives all: a hash here is never as large as the COUNT that scripts use. */
+/* Returns all fields at once: simulated hashes are smaller than the scripts' COUNT. */
 static void cmd_hscan(struct fr_call *call)
 {
     bool wrong;
@@ -157,7 +156,7 @@ static void cmd_hscan(struct fr_call *call)
         return;
     fr_array(call->out, 2);
     fr_bulk(call->out, "0", 1);
-    answer_all(call, hash, true, true);
+    reply_all(call, hash, true, true);
 }
 
 static void cmd_hlen(struct fr_call *call)

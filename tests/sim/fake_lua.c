@@ -12,11 +12,11 @@
 
 struct fr_lua {
     lua_State *state;
-    struct fr_call *call; /* of the script that runs */
+    struct fr_call *call; /* the running script's call */
     struct fr_out out;    /* reply of a command inside a script */
     struct fr_bytes argv[ARGS_MAX];
     bool wrote;
-    bool oom; /* at the limit when the script began */
+    bool oom; /* out of memory when the script started */
 };
 
 static struct fr_lua *host_of(lua_State *state)
@@ -55,7 +55,7 @@ static void push_line(lua_State *state, const char *field, const char *text, siz
     lua_setfield(state, -2, field);
 }
 
-/* One RESP2 reply of ours, so it is whole and well-formed. */
+/* Does not validate: the fake server generated this reply. */
 static const char *push_reply(lua_State *state, const char *p)
 {
     const char *end = strchr(p, '\r');
@@ -106,7 +106,7 @@ static bool write_special(lua_State *state, struct fr_out *out)
     return text != NULL;
 }
 
-/* The value on top of the stack, which it takes off. */
+/* Pops a Lua value and writes it as RESP2. */
 static void write_value(lua_State *state, struct fr_out *out)
 {
     size_t len;
@@ -130,7 +130,7 @@ static void write_value(lua_State *state, struct fr_out *out)
     case LUA_TTABLE:
         if (write_special(state, out))
             break;
-        /* Up to the first nil, as the server counts. */
+        /* As in Redis, an array ends at the first nil. */
         for (;; n++) {
             lua_rawgeti(state, -1, (int)n + 1);
             if (lua_isnil(state, -1))
@@ -288,7 +288,7 @@ static void open_libraries(lua_State *state)
     }
     luaL_register(state, "redis", redis);
     lua_settop(state, 0);
-    for (int i = 0; i < 2; i++) { /* so that setting them is no new global */
+    for (int i = 0; i < 2; i++) { /* define these before globals become read-only */
         lua_newtable(state);
         lua_setglobal(state, i == 0 ? "KEYS" : "ARGV");
     }
@@ -354,7 +354,7 @@ static void set_table(lua_State *state, const char *name, const struct fr_bytes 
     lua_rawset(state, LUA_GLOBALSINDEX);
 }
 
-/* As 7.0 words it: the command's own error first, then where. */
+/* Uses the Redis 7.0 format: the error, then the script location. */
 static void write_error(lua_State *state, const char *sha, struct fr_out *out)
 {
     char error[512];

@@ -1,5 +1,4 @@
-/* Runs Lua scripts for the in-memory Redis, with the server's rules for what redis.call and
- * redis.pcall take, answer and raise. Nothing is rolled back. */
+/* Lua scripting for the fake Redis. As in Redis, a failed script is not rolled back. */
 #ifndef SIM_FAKE_LUA_H
 #define SIM_FAKE_LUA_H
 
@@ -10,13 +9,14 @@ struct fr_lua;
 struct fr_lua *fr_lua_new(void);
 void fr_lua_free(struct fr_lua *lua);
 
-/* The number of a compiled script; its text is compiled once. -1: it does not compile, and the
- * error has been written to @out. */
+/* Compiles a script and returns its reference. On failure, writes to @out and returns -1. */
 int fr_lua_load(struct fr_lua *lua, const struct fr_bytes *text, const char *sha,
                 struct fr_out *out);
 
-/* Run script @ref for @call, whose argv is that of EVAL or EVALSHA: argv[2] keys from argv[3] on
- * have been counted by the caller. The reply goes to @call->out. */
+/*
+ * Runs script @ref with the EVAL or EVALSHA arguments in @call and replies to @call->out. The
+ * caller has validated @n_keys.
+ */
 void fr_lua_run(struct fr_lua *lua, int ref, const char *sha, struct fr_call *call, size_t n_keys);
 
 #endif

@@ -23,7 +23,7 @@ void fr_server_reset(struct fr_server *server)
     server->loading = false;
 }
 
-void fr_server_done(struct fr_server *server)
+void fr_server_destroy(struct fr_server *server)
 {
     fr_db_clear(&server->db);
     free(server->scratch.data);
@@ -147,9 +147,9 @@ static void sha_hex(const struct fr_bytes *text, char ret_sha[41])
         (void)snprintf(ret_sha + 2 * i, 3, "%02x", digest[i]);
 }
 
-/* Learn a script from its text; NULL if it does not compile. */
-static struct fr_script *learn(struct fr_server *server, const struct fr_bytes *text,
-                               struct fr_out *out)
+/* Compiles and caches a script. Returns NULL on a compile error. */
+static struct fr_script *load_script(struct fr_server *server, const struct fr_bytes *text,
+                                     struct fr_out *out)
 {
     char sha[41];
     struct fr_bytes name = { sha, 40 };
@@ -194,8 +194,8 @@ static void cmd_eval(struct fr_server *server, struct fr_call *call, bool by_sha
         fr_error(call->out, "ERR wrong number of arguments for 'eval' command");
         return;
     }
-    script =
-        by_sha ? find_script(server, &call->argv[1]) : learn(server, &call->argv[1], call->out);
+    script = by_sha ? find_script(server, &call->argv[1])
+                    : load_script(server, &call->argv[1], call->out);
     if (by_sha && (script == NULL || !script->known))
         fr_error(call->out, "NOSCRIPT No matching script. Please use EVAL.");
     else if (script != NULL)
@@ -206,7 +206,7 @@ static void cmd_script(struct fr_server *server, const struct fr_bytes *argv, si
                        struct fr_out *out)
 {
     if (argc == 3 && fr_is(&argv[1], "LOAD")) {
-        const struct fr_script *script = learn(server, &argv[2], out);
+        const struct fr_script *script = load_script(server, &argv[2], out);
 
         if (script != NULL)
             fr_bulk(out, script->sha, 40);
@@ -233,7 +233,7 @@ static void cmd_role(struct fr_out *out)
     fr_array(out, 0);
 }
 
-/* How a subscribed connection is answered. */
+/* The reply to PING in subscriber mode. */
 static void cmd_pong(struct fr_out *out)
 {
     fr_array(out, 2);
@@ -241,7 +241,7 @@ static void cmd_pong(struct fr_out *out)
     fr_bulk(out, "", 0);
 }
 
-/* What a client says about itself and asks about the server. */
+/* Handles connection and server commands. Returns false for other commands. */
 static bool run_admin(struct fr_server *server, struct fr_conn *conn, const struct fr_bytes *argv,
                       size_t argc, struct fr_out *out)
 {
@@ -336,7 +336,7 @@ void fr_execute(struct fr_server *server, const struct fr_bytes *argv, size_t ar
     run(server, NULL, argv, argc, out);
 }
 
-/* The number of a "*n" or "$n" line at @at; false if the line is not whole yet. */
+/* Parses a "*n" or "$n" line at @at. Returns false if it is incomplete. */
 static bool head(const struct fr_out *in, size_t *at, size_t *ret_n)
 {
     const char *end = memchr(in->data + *at, '\n', in->len - *at);

@@ -1,5 +1,4 @@
-/* The in-memory Redis: one server with its data, scripts, clock and connections. Bytes in, bytes
- * out; the network between is not its business. */
+/* A fake in-memory Redis server. It reads and writes byte buffers; net.c transports them. */
 #ifndef SIM_FAKE_REDIS_H
 #define SIM_FAKE_REDIS_H
 
@@ -12,10 +11,10 @@
 struct fr_script {
     char sha[41];
     int ref;
-    bool known; /* SCRIPT FLUSH and a restart forget it */
+    bool known; /* cleared by SCRIPT FLUSH and by a restart */
 };
 
-/* One connection as the server sees it. Embedded in what carries its bytes. */
+/* The server side of a connection. */
 struct fr_conn {
     struct fr_conn *next;
     struct fr_out in;  /* received, not yet executed */
@@ -24,7 +23,7 @@ struct fr_conn {
     size_t n_channels;
 };
 
-/* Before and after each command that touches data; for the checker. */
+/* Checker hook, called before or after each data command. */
 typedef void (*fr_watch_cb)(void *arg, const struct fr_bytes *argv, size_t argc);
 
 struct fr_server {
@@ -37,26 +36,25 @@ struct fr_server {
     fr_watch_cb before;
     fr_watch_cb watch;
     void *watch_arg;
-    bool loading; /* answers -LOADING */
+    bool loading; /* reply with -LOADING */
     uint64_t n_commands;
     uint64_t n_messages;
 };
 
 void fr_server_init(struct fr_server *server, struct fr_lua *lua);
-void fr_server_done(struct fr_server *server);
-/* For the next run in the same process; compiled scripts stay compiled. */
+void fr_server_destroy(struct fr_server *server);
+/* Resets the server for another run. Keeps compiled scripts. */
 void fr_server_reset(struct fr_server *server);
 void fr_script_flush(struct fr_server *server);
 
 void fr_connect(struct fr_server *server, struct fr_conn *conn);
 void fr_disconnect(struct fr_server *server, struct fr_conn *conn);
 
-/* Has a whole command arrived? */
+/* Returns true if a complete command is buffered. */
 bool fr_has_command(const struct fr_conn *conn);
-/* Execute one whole command that has arrived on @conn; the time is in server->db.now_us. False if
- * there is none. */
+/* Executes one buffered command at server->db.now_us. Returns false if there is none. */
 bool fr_execute_one(struct fr_server *server, struct fr_conn *conn);
-/* Execute a command given as words, for tests and operators; @out gets the reply. */
+/* Executes a command without a connection and writes the reply to @out. */
 void fr_execute(struct fr_server *server, const struct fr_bytes *argv, size_t argc,
                 struct fr_out *out);
 

@@ -17,7 +17,7 @@ struct range {
 struct limits {
     bool scores;
     int64_t skip;
-    int64_t most;
+    int64_t count;
 };
 
 static bool parse_double(const char *text, size_t len, double *ret_n)
@@ -39,7 +39,7 @@ static bool parse_bound(const struct fr_bytes *bytes, double *ret_n, bool *ret_o
     return parse_double(bytes->data + (*ret_open ? 1 : 0), bytes->len - (*ret_open ? 1 : 0), ret_n);
 }
 
-/* Backwards ranges name the larger end first. */
+/* Reverse ranges give the maximum first. */
 static bool parse_range(struct fr_call *call, struct range *ret, bool backwards)
 {
     size_t min = backwards ? 3 : 2;
@@ -82,14 +82,14 @@ static void insert(struct fr_entry *zset, struct fr_bytes member, double score)
 {
     size_t at = 0;
 
-    zset->scored = fr_grow(zset->scored, zset->n, &zset->room, sizeof *zset->scored);
+    zset->scored = fr_grow(zset->scored, zset->n, &zset->capacity, sizeof *zset->scored);
     while (at < zset->n &&
            (zset->scored[at].score < score ||
             (zset->scored[at].score == score && fr_compare(&zset->scored[at].member, &member) < 0)))
         at++;
     memmove(&zset->scored[at + 1], &zset->scored[at], (zset->n - at) * sizeof *zset->scored);
     zset->scored[at].member = member;
-    zset->scored[at].score = score == 0 ? 0 : score; /* a small set knows no -0 */
+    zset->scored[at].score = score == 0 ? 0 : score; /* Redis normalizes -0 in small sets */
     zset->n++;
 }
 
@@ -101,7 +101,7 @@ static void move_to(struct fr_entry *zset, size_t at, double score)
     insert(zset, member, score);
 }
 
-static void forget_if_empty(struct fr_call *call, const struct fr_entry *zset)
+static void delete_if_empty(struct fr_call *call, const struct fr_entry *zset)
 {
     if (zset != NULL && zset->n == 0)
         (void)fr_delete(call->db, &call->argv[1]);
@@ -187,7 +187,7 @@ static void cmd_zrem(struct fr_call *call)
             n++;
         }
     }
-    forget_if_empty(call, zset);
+    delete_if_empty(call, zset);
     fr_int(call->out, n);
 }
 
@@ -228,8 +228,8 @@ static void cmd_zrank(struct fr_call *call)
         fr_int(call->out, (int64_t)at);
 }
 
-static void answer(struct fr_call *call, const struct fr_entry *zset, size_t from, size_t n,
-                   bool scores, bool backwards)
+static void reply_range(struct fr_call *call, const struct fr_entry *zset, size_t from, size_t n,
+                        bool scores, bool backwards)
 {
     fr_array(call->out, n * (scores ? 2 : 1));
     for (size_t k = 0; k < n; k++) {
@@ -266,12 +266,13 @@ static void cmd_zrange(struct fr_call *call)
     end = end < 0 ? end + len : end;
     start = start < 0 ? 0 : start;
     end = end >= len ? len - 1 : end;
-    answer(call, zset, (size_t)start, start > end ? 0 : (size_t)(end - start + 1), scores, false);
+    reply_range(call, zset, (size_t)start, start > end ? 0 : (size_t)(end - start + 1), scores,
+                false);
 }
 
-/* Scores are in order, so a range is a run of places. */
-static void run_of(const struct fr_entry *zset, const struct range *range, size_t *ret_from,
-                   size_t *ret_n)
+/* Converts a score range to an index range. */
+static void index_range(const struct fr_entry *zset, const struct range *range, size_t *ret_from,
+                        size_t *ret_n)
 {
     size_t from = 0;
     size_t n = 0;
@@ -287,13 +288,13 @@ static void run_of(const struct fr_entry *zset, const struct range *range, size_
 static const char *read_limits(const struct fr_call *call, struct limits *ret)
 {
     memset(ret, 0, sizeof *ret);
-    ret->most = -1;
+    ret->count = -1;
     for (size_t i = 4; i < call->argc; i++) {
         if (fr_is(&call->argv[i], "WITHSCORES")) {
             ret->scores = true;
         } else if (fr_is(&call->argv[i], "LIMIT") && i + 2 < call->argc) {
             if (!fr_integer(&call->argv[i + 1], &ret->skip) ||
-                !fr_integer(&call->argv[i + 2], &ret->most))
+                !fr_integer(&call->argv[i + 2], &ret->count))
                 return FR_NOT_INTEGER;
             i += 2;
         } else {
@@ -322,18 +323,18 @@ static void by_score(struct fr_call *call, bool backwards)
     zset = fr_typed(call, FR_ZSET, &wrong);
     if (wrong)
         return;
-    run_of(zset, &range, &from, &n);
+    index_range(zset, &range, &from, &n);
     if (limits.skip < 0 || (uint64_t)limits.skip >= n) {
         fr_array(call->out, 0);
         return;
     }
     n -= (size_t)limits.skip;
-    if (limits.most >= 0 && (uint64_t)limits.most < n) {
-        from += backwards ? n - (size_t)limits.most : 0;
-        n = (size_t)limits.most;
+    if (limits.count >= 0 && (uint64_t)limits.count < n) {
+        from += backwards ? n - (size_t)limits.count : 0;
+        n = (size_t)limits.count;
     }
     from += backwards ? 0 : (size_t)limits.skip;
-    answer(call, zset, from, n, limits.scores, backwards);
+    reply_range(call, zset, from, n, limits.scores, backwards);
 }
 
 static void cmd_zrangebyscore(struct fr_call *call)
@@ -359,7 +360,7 @@ static void cmd_zcount(struct fr_call *call)
     zset = fr_typed(call, FR_ZSET, &wrong);
     if (wrong)
         return;
-    run_of(zset, &range, &from, &n);
+    index_range(zset, &range, &from, &n);
     fr_int(call->out, (int64_t)n);
 }
 
@@ -376,10 +377,10 @@ static void cmd_zremrangebyscore(struct fr_call *call)
     zset = fr_typed(call, FR_ZSET, &wrong);
     if (wrong)
         return;
-    run_of(zset, &range, &from, &n);
+    index_range(zset, &range, &from, &n);
     for (size_t i = 0; i < n; i++)
         drop(zset, from);
-    forget_if_empty(call, zset);
+    delete_if_empty(call, zset);
     fr_int(call->out, (int64_t)n);
 }
 
@@ -402,10 +403,10 @@ static void cmd_zpopmin(struct fr_call *call)
         return;
     if (zset == NULL || (uint64_t)n > zset->n)
         n = zset == NULL ? 0 : (int64_t)zset->n;
-    answer(call, zset, 0, (size_t)n, true, false);
+    reply_range(call, zset, 0, (size_t)n, true, false);
     for (int64_t i = 0; i < n; i++)
         drop(zset, 0);
-    forget_if_empty(call, zset);
+    delete_if_empty(call, zset);
 }
 
 const struct fr_command fr_zset_commands[] = {

@@ -1,10 +1,10 @@
-/* Faults as they happen, and how they heal. */
+/* Injects and clears faults. */
 #include "check.h"
 #include "sim.h"
 
-static void thaw_clock(struct sim_world *w, struct sim_client *client)
+static void rebase_clock(struct sim_world *w, struct sim_client *client)
 {
-    /* Fix where the clock is, so that its rate or state can change from here. */
+    /* Rebase the clock so that its rate or state can change. */
     sim_clock_set(&client->boot, w->now_ns, sim_clock_at(&client->boot, w->now_ns));
 }
 
@@ -13,7 +13,7 @@ static void pause(struct sim_world *w, struct sim_client *client, const struct s
     if (sim_stopped(client))
         return;
     if (fault->kind == SIM_FREEZE) {
-        thaw_clock(w, client);
+        rebase_clock(w, client);
         client->boot.stopped = true;
         client->frozen_ns = fault->for_ns;
     }
@@ -26,7 +26,7 @@ static void reopen(struct sim_world *w, void *arg, int64_t number)
 
     (void)number;
     if (client->pawl != NULL || client->on_stack > 0) {
-        if (client->buried || client->on_stack > 0)
+        if (client->killed || client->on_stack > 0)
             sim_at(w, w->now_ns + SIM_MS, reopen, client, 0);
         return;
     }
@@ -111,7 +111,7 @@ static void on_key(struct sim_world *w, const struct sim_fault *fault)
     const struct fr_entry *entry = fr_peek(&w->server.db, &name);
 
     if (fault->kind == SIM_PERSIST && entry != NULL && entry->type != FR_HASH)
-        return; /* what somebody else keeps for ever is not for us to take */
+        return; /* a foreign key without a TTL would block the lock forever */
     if (fault->kind != SIM_PERSIST)
         sim_check_void(w, fault->kind == SIM_FLUSHALL ? -1 : fault->lock);
     switch (fault->kind) {
@@ -175,8 +175,8 @@ static void on_server(struct sim_world *w, const struct sim_fault *fault)
     }
 }
 
-/* Those that last until somebody ends them. */
-static void over(struct sim_world *w, void *arg, int64_t number)
+/* Ends a fault that has no deadline of its own. */
+static void end_fault(struct sim_world *w, void *arg, int64_t number)
 {
     const struct sim_fault *fault = arg;
 
@@ -189,7 +189,7 @@ static void over(struct sim_world *w, void *arg, int64_t number)
         w->server.db.misconf = false;
 }
 
-static void strike(struct sim_world *w, void *arg, int64_t number)
+static void inject(struct sim_world *w, void *arg, int64_t number)
 {
     struct sim_fault *fault = arg;
 
@@ -202,20 +202,20 @@ static void strike(struct sim_world *w, void *arg, int64_t number)
     else
         on_server(w, fault);
     if (fault->kind == SIM_SLOW || fault->kind == SIM_OOM || fault->kind == SIM_MISCONF)
-        sim_at(w, w->now_ns + fault->for_ns, over, fault, 0);
+        sim_at(w, w->now_ns + fault->for_ns, end_fault, fault, 0);
 }
 
 void sim_faults_start(struct sim_world *w)
 {
-    w->calm = true;
+    w->fault_free = true;
     for (int i = 0; i < w->plan.n_faults; i++) {
         if ((w->plan.mask >> i & 1) != 0)
             continue;
-        w->calm = false;
-        sim_at(w, w->plan.fault[i].at_ns, strike, &w->plan.fault[i], i);
+        w->fault_free = false;
+        sim_at(w, w->plan.fault[i].at_ns, inject, &w->plan.fault[i], i);
     }
     if (w->plan.preempt > 0)
-        w->calm = false;
+        w->fault_free = false;
 }
 
 void sim_faults_heal(struct sim_world *w)
@@ -223,7 +223,7 @@ void sim_faults_heal(struct sim_world *w)
     w->healing = true;
     w->delay_until_ns = 0;
     w->duplicate_until_ns = 0;
-    for (int i = 0; i < w->plan.n_locks; i++) { /* others give back what they have */
+    for (int i = 0; i < w->plan.n_locks; i++) { /* delete foreign keys */
         struct fr_bytes name = fr_text(sim_lock_name(i));
         const struct fr_entry *entry = fr_peek(&w->server.db, &name);
 

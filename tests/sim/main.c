@@ -9,13 +9,13 @@
 struct options {
     int64_t seeds;
     int64_t first;
-    int64_t seconds; /* stop after that; 0: no limit */
-    int64_t seed;    /* only this one, verbosely; -1 */
+    int64_t seconds; /* time limit, or 0 */
+    int64_t seed;    /* the single seed to replay, or -1 */
     int64_t mask;
     int64_t clients;
     int64_t actors;
     int64_t run_ms;
-    int64_t stop; /* after so many failures */
+    int64_t stop; /* stop after this many failures */
     bool quiet;
 };
 
@@ -41,8 +41,8 @@ static void add(struct total *total, const struct sim_result *one)
     total->sum.simulated_ns += one->simulated_ns;
     total->sum.n_grants += one->n_grants;
     total->sum.n_checks += one->n_checks;
-    total->sum.n_handovers += one->n_handovers;
-    total->sum.n_ghosts += one->n_ghosts;
+    total->sum.n_handoffs += one->n_handoffs;
+    total->sum.n_orphans += one->n_orphans;
     total->sum.n_lost += one->n_lost;
     total->sum.n_unknown += one->n_unknown;
     total->sum.n_served += one->n_served;
@@ -50,7 +50,7 @@ static void add(struct total *total, const struct sim_result *one)
 
 /* ---- shrinking ---- */
 
-/* What was violated, without the time and the numbers of the case. */
+/* The failure message prefix that a shrunk plan must reproduce. */
 static char wanted[16];
 
 static void kind_of(const char *failure, char ret_kind[16])
@@ -166,7 +166,7 @@ static void run_one(uint64_t seed, struct fr_lua *lua, struct total *total)
         total->n_replayed++;
         if (again.hash != result.hash) {
             total->n_failed++;
-            printf("seed %llu did not replay bit-equal\n", (unsigned long long)seed);
+            printf("seed %llu is not deterministic\n", (unsigned long long)seed);
         }
     }
 }
@@ -189,12 +189,12 @@ static int run_many(const struct options *options, struct fr_lua *lua)
         (unsigned long long)total.n_seeds, took, (double)total.n_seeds / took,
         (unsigned long long)total.n_replayed, (double)total.sum.n_steps / took,
         (double)total.sum.simulated_ns / 1e9, (double)total.sum.simulated_ns / 1e9 / took);
-    printf("%llu commands, %llu grants, %llu of them from a queue, %llu checks, %llu losses told, "
-           "%llu unknown results, %llu claims for nobody\n",
+    printf("%llu commands, %llu grants, %llu handoffs, %llu checks, %llu losses, %llu "
+           "indeterminate results, %llu orphaned grants\n",
            (unsigned long long)total.sum.n_served, (unsigned long long)total.sum.n_grants,
-           (unsigned long long)total.sum.n_handovers, (unsigned long long)total.sum.n_checks,
+           (unsigned long long)total.sum.n_handoffs, (unsigned long long)total.sum.n_checks,
            (unsigned long long)total.sum.n_lost, (unsigned long long)total.sum.n_unknown,
-           (unsigned long long)total.sum.n_ghosts);
+           (unsigned long long)total.sum.n_orphans);
     printf("2 passed, %llu failed, 0 skipped\n", (unsigned long long)total.n_failed);
     return total.n_failed == 0 ? 0 : 1;
 }
@@ -224,7 +224,7 @@ static int run_seed(const struct options *options, struct fr_lua *lua)
     return result.failure[0] == '\0' && again.hash == result.hash ? 0 : 1;
 }
 
-static bool take(const char *name, int *i, int argc, char **argv, int64_t *ret_n)
+static bool parse_option(const char *name, int *i, int argc, char **argv, int64_t *ret_n)
 {
     if (strcmp(argv[*i], name) != 0 || *i + 1 >= argc)
         return false;
@@ -251,16 +251,16 @@ int main(int argc, char **argv)
     for (int i = 1; i < argc; i++) {
         if (strcmp(argv[i], "--quiet") == 0)
             options.quiet = true;
-        else if (!take("--seeds", &i, argc, argv, &options.seeds) &&
-                 !take("--first", &i, argc, argv, &options.first) &&
-                 !take("--seconds", &i, argc, argv, &options.seconds) &&
-                 !take("--hours", &i, argc, argv, &hours) &&
-                 !take("--seed", &i, argc, argv, &options.seed) &&
-                 !take("--mask", &i, argc, argv, &options.mask) &&
-                 !take("--clients", &i, argc, argv, &options.clients) &&
-                 !take("--stop", &i, argc, argv, &options.stop) &&
-                 !take("--actors", &i, argc, argv, &options.actors) &&
-                 !take("--ms", &i, argc, argv, &options.run_ms))
+        else if (!parse_option("--seeds", &i, argc, argv, &options.seeds) &&
+                 !parse_option("--first", &i, argc, argv, &options.first) &&
+                 !parse_option("--seconds", &i, argc, argv, &options.seconds) &&
+                 !parse_option("--hours", &i, argc, argv, &hours) &&
+                 !parse_option("--seed", &i, argc, argv, &options.seed) &&
+                 !parse_option("--mask", &i, argc, argv, &options.mask) &&
+                 !parse_option("--clients", &i, argc, argv, &options.clients) &&
+                 !parse_option("--stop", &i, argc, argv, &options.stop) &&
+                 !parse_option("--actors", &i, argc, argv, &options.actors) &&
+                 !parse_option("--ms", &i, argc, argv, &options.run_ms))
             return usage();
     }
     if (hours > 0) {

@@ -1,6 +1,5 @@
-# The deterministic simulator: the real core, engine and Redis backend on a virtual clock. The
-# sub_*.c files and net.c define the symbols of src/net/loop.c, src/net/stream.c, the runner, the
-# callback thread, random bits and who.c; being linked before the archive, they take their place.
+# The deterministic simulator. stub_*.c and net.c are linked before the library archive, so their
+# symbols replace the library's event loop, sockets, threads and randomness.
 lua_dep = dependency('lua5.1', 'lua-5.1', 'lua51', required: false, disabler: true)
 crypto_dep = dependency('libcrypto')
 m_dep = cc.find_library('m', required: false)

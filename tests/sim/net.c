@@ -1,5 +1,7 @@
-/* The network: connections between a client's stream and the server, with latency, jitter, cuts at
- * any byte, partitions, and what a reset leaves behind. Stands in for src/net/stream.c. */
+/*
+ * The simulated network: latency, jitter, partitions, resets, and cuts at any byte. Replaces
+ * src/net/stream.c.
+ */
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -16,8 +18,8 @@ enum conn_state { CONNECTING, OPEN, BROKEN };
 
 enum packet_kind {
     DATA,
-    CLOSE, /* by the client: what the server has not read yet is still read */
-    RESET, /* the other end learns that it is over */
+    CLOSE, /* graceful close: the server still executes buffered commands */
+    RESET, /* abortive close */
 };
 
 struct packet {
@@ -30,21 +32,21 @@ struct packet {
 struct sim_conn {
     struct sim_conn *next;
     struct sim_client *client;
-    unsigned life; /* of the client's process */
+    unsigned generation; /* of the client's process */
     int fd;
     enum conn_state state; /* as the client sees it */
     bool closed;           /* by the client */
     bool attached;         /* at the server */
     bool gone;             /* nothing more reaches the server */
-    bool over;             /* cut: nothing more leaves either end */
-    bool silent;           /* nothing more reaches the client, not even that it is over */
+    bool severed;          /* neither end can send */
+    bool silent;           /* nothing reaches the client, not even a reset */
     struct fr_out in;      /* arrived at the client, not yet read */
     size_t n_read;
     struct fr_conn peer;
-    int64_t last_ns[2];       /* arrivals keep their order */
+    int64_t last_ns[2];       /* latest arrival per direction, to preserve order */
     int64_t delayed_until_ns; /* no new packet reaches the server earlier; 0: never delayed */
     struct packet *first[2];
-    int64_t in_flight; /* events that name it */
+    int64_t in_flight; /* scheduled events that refer to this connection */
 };
 
 static struct sim_conn *find(const struct sim_world *w, int fd)
@@ -62,7 +64,7 @@ static int64_t latency(struct sim_conn *conn)
     int64_t base_ns = w->plan.latency_ns + conn->client->slow_ns;
     int64_t ns = base_ns / 2 + sim_below(&w->net_rng, base_ns + 1);
 
-    if (!w->calm && sim_chance(&w->net_rng, 10000)) /* a lost segment, sent again */
+    if (!w->fault_free && sim_chance(&w->net_rng, 10000)) /* TCP retransmission */
         ns += 200 * SIM_MS;
     return ns;
 }
@@ -85,7 +87,7 @@ static void wake(struct sim_conn *conn)
 {
     struct sim_world *w = conn->client->w;
 
-    if (conn->client->alive && conn->life == conn->client->life && !conn->closed)
+    if (conn->client->alive && conn->generation == conn->client->generation && !conn->closed)
         sim_loop_wake(conn->client, w->now_ns + sim_between(&w->net_rng, 1000, 60 * SIM_US));
 }
 
@@ -96,7 +98,7 @@ static void detach(struct sim_world *w, struct sim_conn *conn)
     conn->attached = false;
 }
 
-static void break_it(struct sim_conn *conn)
+static void mark_broken(struct sim_conn *conn)
 {
     if (conn->silent || conn->state == BROKEN)
         return;
@@ -104,10 +106,10 @@ static void break_it(struct sim_conn *conn)
     wake(conn);
 }
 
-/* ---- what arrives ---- */
+/* ---- receiving ---- */
 
-static bool held_up(struct sim_world *w, struct sim_conn *conn, int direction, sim_event_fn again,
-                    void *arg, int64_t number)
+static bool defer_if_blocked(struct sim_world *w, struct sim_conn *conn, int direction,
+                             sim_event_fn again, void *arg, int64_t number)
 {
     if (conn->client->blocked_until_ns[direction] <= w->now_ns)
         return false;
@@ -119,7 +121,7 @@ static void connected(struct sim_world *w, void *arg, int64_t number)
 {
     struct sim_conn *conn = arg;
 
-    if (held_up(w, conn, TO_CLIENT, connected, arg, number))
+    if (defer_if_blocked(w, conn, TO_CLIENT, connected, arg, number))
         return;
     conn->in_flight--;
     if (conn->state == CONNECTING)
@@ -131,9 +133,9 @@ static void syn(struct sim_world *w, void *arg, int64_t number)
 {
     struct sim_conn *conn = arg;
 
-    if (held_up(w, conn, TO_SERVER, syn, arg, number))
+    if (defer_if_blocked(w, conn, TO_SERVER, syn, arg, number))
         return;
-    /* The kernel accepts for a server that is stopped. */
+    /* The kernel accepts connections even while the server is paused. */
     if (!w->server_down && !conn->closed) {
         fr_connect(&w->server, &conn->peer);
         conn->attached = true;
@@ -168,21 +170,20 @@ static void at_server(struct sim_conn *conn, const struct packet *packet)
 static void at_client(struct sim_conn *conn, const struct packet *packet)
 {
     if (packet->kind != DATA) {
-        break_it(conn);
+        mark_broken(conn);
     } else if (!conn->closed && conn->state != BROKEN && !conn->silent) {
         fr_append(&conn->in, packet->data, packet->len);
         wake(conn);
     }
 }
 
-/* One event for each packet, but what is delivered is the first in line: a stream keeps its order,
- * whatever holds it up. */
+/* Always delivers the oldest packet, so that rescheduled events cannot reorder the stream. */
 static void deliver(struct sim_world *w, void *arg, int64_t direction)
 {
     struct sim_conn *conn = arg;
     struct packet *packet = conn->first[direction];
 
-    if (held_up(w, conn, (int)direction, deliver, arg, direction))
+    if (defer_if_blocked(w, conn, (int)direction, deliver, arg, direction))
         return;
     conn->first[direction] = packet->next;
     conn->in_flight--;
@@ -193,7 +194,7 @@ static void deliver(struct sim_world *w, void *arg, int64_t direction)
     free(packet);
 }
 
-/* ---- sending, with cuts ---- */
+/* ---- sending ---- */
 
 static void send_packet(struct sim_conn *conn, int direction, enum packet_kind kind,
                         const char *data, size_t len)
@@ -215,7 +216,7 @@ static void send_packet(struct sim_conn *conn, int direction, enum packet_kind k
     sim_at(conn->client->w, arrival(conn, direction), deliver, conn, direction);
 }
 
-/* The connection breaks now; what is on its way to the server still arrives. */
+/* Resets the connection. A cut toward the server still delivers the data already sent. */
 static void cut(struct sim_conn *conn, int direction)
 {
     sim_log(conn->client->w, "cut", conn->client->number, direction);
@@ -229,7 +230,7 @@ static void cut(struct sim_conn *conn, int direction)
 }
 
 /* Counts down to the byte at which the connection breaks; the two directions share the count. */
-static void carry(struct sim_conn *conn, int direction, const char *data, size_t len)
+static void transmit(struct sim_conn *conn, int direction, const char *data, size_t len)
 {
     struct sim_client *client = conn->client;
 
@@ -237,12 +238,12 @@ static void carry(struct sim_conn *conn, int direction, const char *data, size_t
         if (client->cut_in > 0)
             send_packet(conn, direction, DATA, data, (size_t)client->cut_in);
         cut(conn, direction);
-        conn->over = true; /* the rest never leaves */
+        conn->severed = true; /* drop the remaining bytes */
         return;
     }
     if (client->cut_in >= 0)
         client->cut_in -= (int64_t)len;
-    if (len > 0 && !conn->over)
+    if (len > 0 && !conn->severed)
         send_packet(conn, direction, DATA, data, len);
 }
 
@@ -271,7 +272,7 @@ void sim_conns_send(struct sim_world *w)
         if (!conn->attached || conn->peer.out.len == 0)
             continue;
         if (!conn->closed)
-            carry(conn, TO_CLIENT, conn->peer.out.data, conn->peer.out.len);
+            transmit(conn, TO_CLIENT, conn->peer.out.data, conn->peer.out.len);
         conn->peer.out.len = 0;
     }
 }
@@ -281,7 +282,7 @@ static bool has_frame(const struct sim_conn *conn)
     return conn->attached && conn->peer.in.len > 0 && fr_has_command(&conn->peer);
 }
 
-/* In a fair order: the connections take turns. */
+/* Returns the ready connection whose input arrived first. */
 struct sim_conn *sim_conn_with_input(struct sim_world *w)
 {
     struct sim_conn *last = NULL;
@@ -298,7 +299,7 @@ struct fr_conn *sim_conn_peer(struct sim_conn *conn)
     return &conn->peer;
 }
 
-/* ---- connections come and go ---- */
+/* ---- connection lifecycle ---- */
 
 static void sweep(struct sim_world *w)
 {
@@ -377,7 +378,7 @@ unsigned sim_conn_ready(const struct sim_world *w, int fd)
 
 /* ---- the stream ---- */
 
-static ssize_t over(struct pawli_stream *stream, const char *why)
+static ssize_t stream_fail(struct pawli_stream *stream, const char *why)
 {
     (void)snprintf(stream->reason, sizeof stream->reason, "%s", why);
     return PAWL_ECONNECT;
@@ -388,7 +389,7 @@ static int stream_step(struct pawli_stream *stream)
     const struct sim_conn *conn = find(sim, stream->fd);
 
     if (conn == NULL || conn->state == BROKEN)
-        return (int)over(stream, "connect: refused");
+        return (int)stream_fail(stream, "connect: refused");
     stream->want = PAWLI_OUT;
     return conn->state == OPEN;
 }
@@ -398,12 +399,12 @@ static ssize_t stream_read(struct pawli_stream *stream, void *data, size_t len)
     struct sim_conn *conn = find(sim, stream->fd);
     size_t n;
 
-    if (conn == NULL) /* of a process that is gone */
-        return over(stream, "closed");
+    if (conn == NULL) /* the process was killed */
+        return stream_fail(stream, "closed");
     n = conn->in.len - conn->n_read;
     if (n > len)
         n = len;
-    /* Sometimes the kernel gives less than there is. */
+    /* Simulate short reads. */
     if (n > 1 && sim_chance(&sim->net_rng, 50000))
         n = (size_t)sim_between(&sim->net_rng, 1, (int64_t)n);
     if (n > 0) {
@@ -414,7 +415,7 @@ static ssize_t stream_read(struct pawli_stream *stream, void *data, size_t len)
         return (ssize_t)n;
     }
     if (conn->state == BROKEN)
-        return over(stream, "the server closed the connection");
+        return stream_fail(stream, "the server closed the connection");
     stream->want = PAWLI_IN;
     return 0;
 }
@@ -424,13 +425,13 @@ static ssize_t stream_write(struct pawli_stream *stream, const void *data, size_
     struct sim_conn *conn = find(sim, stream->fd);
 
     if (conn == NULL || conn->state == BROKEN)
-        return over(stream, "write: reset");
+        return stream_fail(stream, "write: reset");
     if (len > 1 && sim_chance(&sim->net_rng, 20000))
         len = (size_t)sim_between(&sim->net_rng, 1, (int64_t)len);
     if (sim->now_ns < sim->delay_until_ns && sim_chance(&sim->net_rng, 150000))
         delay_requests(conn);
-    if (!conn->client->buried)
-        carry(conn, TO_SERVER, data, len);
+    if (!conn->client->killed)
+        transmit(conn, TO_SERVER, data, len);
     return (ssize_t)len;
 }
 
@@ -464,7 +465,7 @@ int pawli_stream_open(struct pawli_stream *stream, const struct sockaddr *addr, 
         abort();
     sweep(w);
     conn->client = w->current;
-    conn->life = conn->client->life;
+    conn->generation = conn->client->generation;
     conn->fd = FIRST_FD + w->last_fd++;
     conn->next = w->conns;
     w->conns = conn;
@@ -472,7 +473,7 @@ int pawli_stream_open(struct pawli_stream *stream, const struct sockaddr *addr, 
     stream->fd = conn->fd;
     stream->want = PAWLI_OUT;
     stream->reason[0] = '\0';
-    if (conn->client->buried) {
+    if (conn->client->killed) {
         conn->state = BROKEN;
         return 0;
     }
@@ -491,14 +492,14 @@ void pawli_stream_close(struct pawli_stream *stream, bool reset)
     if (conn == NULL || conn->closed)
         return;
     conn->closed = true;
-    if (conn->client->buried) {
-        /* The kernel told the server when the process ended. */
+    if (conn->client->killed) {
+        /* sim_client_kill() already closed the server side. */
         return;
     }
     if (reset && (conn->delayed_until_ns > w->now_ns || sim_chance(&w->net_rng, w->plan.late)))
         reset = false;
     sim_log(w, "close", conn->client->number, reset);
-    if (!reset) /* or its reset is lost: the server runs what it has, and notices later */
+    if (!reset) /* also models a lost reset: the server notices the close late */
         conn->last_ns[TO_SERVER] = w->now_ns + sim_below(&w->net_rng, 3 * SIM_SECOND);
     send_packet(conn, TO_SERVER, reset ? RESET : CLOSE, NULL, 0);
 }

@@ -1,5 +1,7 @@
-/* What a seed decides: how many clients, how fast, which faults and when. Made before the run, so
- * that the shrinker can leave parts out without changing the rest. */
+/*
+ * Derives the workload and the fault schedule from a seed. The plan is made in advance, so that the
+ * shrinker can remove parts without changing the rest.
+ */
 #include <stdio.h>
 #include <string.h>
 
@@ -18,7 +20,7 @@ const char *sim_fault_name(enum sim_fault_kind kind)
     return names[kind];
 }
 
-/* How often each kind comes, by the temper of the run. */
+/* Relative frequency of each fault kind. */
 static const int weight[SIM_N_FAULTS] = {
     [SIM_PAUSE] = 8,        [SIM_SUSPEND] = 3,    [SIM_FREEZE] = 4,        [SIM_STARVE] = 5,
     [SIM_KILL] = 5,         [SIM_CLOSE] = 3,      [SIM_CLIENT_STEP] = 3,   [SIM_PARTITION] = 7,
@@ -78,7 +80,7 @@ static void fill(struct sim_plan *plan, struct sim_rng *rng, struct sim_fault *f
         fault->for_ns = 4 * SIM_SECOND;
 }
 
-/* A run has only some kinds of faults, so that rare meetings of two kinds become frequent. */
+/* Most runs enable only a few fault kinds, which makes rare combinations frequent. */
 static uint64_t kinds(struct sim_rng *rng)
 {
     uint64_t allowed = 0;
@@ -125,7 +127,7 @@ void sim_plan_make(struct sim_plan *plan, uint64_t seed)
         plan->fault[i].kind = pick(&rng, allowed);
         fill(plan, &rng, &plan->fault[i]);
     }
-    if (plan->n_faults == 0) { /* nothing may be lost in a calm world that is fast enough */
+    if (plan->n_faults == 0) { /* keep fault-free runs fast enough that no lease expires */
         plan->preempt = 0;
         if (plan->latency_ns > plan->lease_ms * SIM_MS / 200)
             plan->latency_ns = plan->lease_ms * SIM_MS / 200;

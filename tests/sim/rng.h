@@ -1,4 +1,4 @@
-/* The simulator's random numbers: small, fast, and the same everywhere. */
+/* Deterministic random numbers (SplitMix64). */
 #ifndef SIM_RNG_H
 #define SIM_RNG_H
 
@@ -17,7 +17,7 @@ static inline uint64_t sim_mix(uint64_t z)
     return z ^ (z >> 31);
 }
 
-/* Streams of one seed do not disturb each other: dropping a client leaves the others' as it is. */
+/* Streams are independent, so removing one client does not change the others' choices. */
 static inline void sim_rng_init(struct sim_rng *rng, uint64_t seed, uint64_t stream)
 {
     rng->state = sim_mix(seed * UINT64_C(0x9e3779b97f4a7c15) + sim_mix(stream + 1));

@@ -1,5 +1,4 @@
-/* One run: a plan in, what happened out. Faults first, then everything heals and every live waiter
- * must get its turn; then nothing may be left. */
+/* Runs one plan: inject faults, clear them, wait for all actors, and check for leaks. */
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -61,7 +60,7 @@ static bool all_idle(const struct sim_world *w)
     return true;
 }
 
-/* I5 in its simplest form: nobody asks for more, so everybody must be served. */
+/* Liveness (I5): with no new acquires, every actor must finish. */
 static void settle(struct sim_world *w)
 {
     int64_t bound_ns = w->now_ns + 10 * SIM_SECOND +
@@ -70,32 +69,33 @@ static void settle(struct sim_world *w)
     while (!all_idle(w) && w->now_ns < bound_ns && !sim_failed(w))
         sim_run_until(w, w->now_ns + 50 * SIM_MS);
     if (!all_idle(w) && !sim_failed(w)) {
-        sim_fail(w, "I5: not everybody got a turn after the faults had healed");
+        sim_fail(w, "I5: an actor did not finish after the faults ended");
         for (int i = 0; w->verbose && i < w->plan.n_clients; i++)
             for (int a = 0; a < w->plan.n_actors; a++)
                 sim_actor_print(w->client[i].actor[a]);
     }
 }
 
-/* Nothing is held and nothing is on its way: then nobody has a reason to talk to the store. */
+/* Idle clients must not run scripts. */
 static void check_quiet(struct sim_world *w)
 {
     int64_t lease_ns = w->plan.lease_ms * SIM_MS;
     uint64_t n_scripts;
 
-    /* Releases that go on behind end with the longest lease, and a last command; what a lost reset
-     * left behind comes within 3 s. */
+    /*
+     * Wait out background releases (the longest lease plus one command) and delayed requests (3 s).
+     */
     sim_run_until(w, w->now_ns + (SIM_LONG_LEASE + 1) * lease_ns + 5 * SIM_SECOND);
     n_scripts = sim_check_n_scripts(w);
     sim_run_until(w, w->now_ns + 3 * lease_ns);
     if (sim_check_n_scripts(w) != n_scripts)
-        sim_fail(w, "I6: a client that holds nothing still asks the store");
+        sim_fail(w, "I6: an idle client still sends requests");
     for (int i = 0; i < w->plan.n_clients && !sim_failed(w); i++) {
         struct pawl_stats stats = { .size = sizeof stats };
 
         (void)pawl_client_stats(w->client[i].pawl, &stats);
         if (stats.held != 0 || stats.waiting != 0)
-            sim_fail(w, "I6: a client counts %llu held and %llu waiting, but has nothing",
+            sim_fail(w, "I6: an idle client reports %llu held and %llu waiting",
                      (unsigned long long)stats.held, (unsigned long long)stats.waiting);
     }
 }
@@ -124,7 +124,7 @@ static void tear_down(struct sim_world *w)
     free(w->heap);
 }
 
-/* Scripts are compiled once in a process; what the server knows of them is a run's own. */
+/* Reuses compiled scripts across runs. Each run still starts with an empty script cache. */
 static void share_scripts(struct sim_world *w, bool keep)
 {
     static struct fr_script script[FR_SCRIPTS_MAX];
@@ -161,7 +161,7 @@ void sim_run(const struct sim_plan *plan, struct fr_lua *lua, bool verbose,
     ret_result->simulated_ns = w->now_ns;
     end_clients(w);
     if (!sim_failed(w)) {
-        /* A tombstone lives as long as its request may be late, by the server's clock. */
+        /* Let all tombstones expire, even after a backward clock step. */
         sim_run_until(w, w->now_ns + 100000 * SIM_SECOND);
         sim_check_empty(w);
     }
@@ -170,8 +170,8 @@ void sim_run(const struct sim_plan *plan, struct fr_lua *lua, bool verbose,
     ret_result->n_steps = w->n_steps;
     ret_result->n_grants = w->n_grants;
     ret_result->n_checks = w->n_checks;
-    ret_result->n_handovers = w->n_handovers;
-    ret_result->n_ghosts = w->n_ghosts;
+    ret_result->n_handoffs = w->n_handoffs;
+    ret_result->n_orphans = w->n_orphans;
     ret_result->n_lost = w->n_lost;
     ret_result->n_unknown = w->n_unknown;
     ret_result->n_served = w->n_served;

@@ -1,4 +1,4 @@
-/* The server's process and clock: runs one command at a time, stands still, restarts, forgets. */
+/* The simulated server process: command scheduling, clock, pauses and restarts. */
 #include <stdlib.h>
 
 #include "check.h"
@@ -28,7 +28,7 @@ void sim_server_wake(struct sim_world *w)
     schedule(w, sim_between(&w->net_rng, 5 * SIM_US, 40 * SIM_US));
 }
 
-/* A connection that has only a part of a frame waits for the rest; the others go on. */
+/* Executes one complete command. */
 static void serve(struct sim_world *w, void *arg, int64_t number)
 {
     struct sim_conn *conn;
@@ -52,7 +52,7 @@ static void serve(struct sim_world *w, void *arg, int64_t number)
         schedule(w, sim_between(&w->net_rng, 10 * SIM_US, 60 * SIM_US));
 }
 
-static void come_back(struct sim_world *w, void *arg, int64_t number)
+static void finish_restart(struct sim_world *w, void *arg, int64_t number)
 {
     (void)arg;
     (void)number;
@@ -71,7 +71,7 @@ void sim_server_restart(struct sim_world *w, int64_t down_ns, bool keep_data)
         w->data_lost = true;
     }
     sim_conns_break(w);
-    sim_at(w, w->now_ns + down_ns, come_back, NULL, 0);
+    sim_at(w, w->now_ns + down_ns, finish_restart, NULL, 0);
 }
 
 void sim_operator(struct sim_world *w, const char *command, const char *key, const char *more)

@@ -1,6 +1,7 @@
-/* The fake world: one thread, one true time, machines with clocks of their own, a network, a
- * server, and clients that run the real core, engine and Redis backend. What the parts of the
- * simulator share. */
+/*
+ * Shared simulator types. One thread simulates the clocks, the network and the server. Clients run
+ * the real core, engine and Redis backend.
+ */
 #ifndef SIM_SIM_H
 #define SIM_SIM_H
 
@@ -29,26 +30,26 @@ struct sim_client;
 struct sim_conn;
 struct sim_actor;
 
-/* ---- what a seed decides ---- */
+/* ---- the plan derived from a seed ---- */
 
 enum sim_fault_kind {
     SIM_PAUSE,       /* a client's process is stopped */
-    SIM_SUSPEND,     /* its machine sleeps: BOOTTIME goes on */
+    SIM_SUSPEND,     /* its machine is suspended: BOOTTIME keeps running */
     SIM_FREEZE,      /* its virtual machine is frozen: BOOTTIME stops, REALTIME jumps */
-    SIM_STARVE,      /* its engine thread gets no CPU, the program does */
+    SIM_STARVE,      /* only its engine thread is stopped */
     SIM_KILL,        /* its process is killed; another is started */
     SIM_CLOSE,       /* it closes its client and opens another */
     SIM_CLIENT_STEP, /* its REALTIME is stepped */
-    SIM_PARTITION,   /* nothing gets through, either or both ways */
+    SIM_PARTITION,   /* traffic is blocked in one or both directions */
     SIM_CUT,         /* its connection breaks within the next bytes */
-    SIM_SILENT_CUT,  /* the same, and the client hears nothing of it */
+    SIM_SILENT_CUT,  /* like SIM_CUT, but the client sees no reset */
     SIM_SLOW,        /* latency rises */
     SIM_REPLAY,      /* an old request is delivered once more */
     SIM_DELAY,       /* for a while, requests are held back and can outlive their connection */
     SIM_DUPLICATE,   /* for a while, requests are executed a second time after a delay */
     SIM_SERVER_PAUSE,
-    SIM_RESTART,       /* with its data */
-    SIM_RESTART_EMPTY, /* without */
+    SIM_RESTART,       /* keeps the data */
+    SIM_RESTART_EMPTY, /* loses the data */
     SIM_SCRIPT_FLUSH,
     SIM_EVICT,  /* a key vanishes */
     SIM_DELETE, /* an operator deletes a lock */
@@ -57,8 +58,8 @@ enum sim_fault_kind {
     SIM_SERVER_BACK,
     SIM_OOM,
     SIM_MISCONF,
-    SIM_PERSIST, /* somebody takes the expiry away */
-    SIM_FOREIGN, /* somebody else writes a string at the lock's key */
+    SIM_PERSIST, /* an operator removes a lock's TTL */
+    SIM_FOREIGN, /* another client overwrites a lock with a string */
     SIM_N_FAULTS
 };
 
@@ -79,10 +80,10 @@ struct sim_plan {
     int64_t run_ns;
     int64_t lease_ms;
     int64_t latency_ns;
-    int64_t preempt; /* of a million readings of the clock, how many stop the process */
-    int64_t late;    /* of a million resets, how many do not stop what was sent before */
+    int64_t preempt; /* probability (ppm) of preemption at a clock read */
+    int64_t late;    /* probability (ppm) that sent data survives a reset */
     int drift_ppm;
-    bool checks; /* programs ask often */
+    bool checks; /* actors check all their handles at each step */
     /* The workload. Each is a probability in parts per million. */
     int64_t shared_ppm;     /* an actor uses an owner that all clients share */
     int64_t no_renew_ppm;   /* an acquire disables renewal */
@@ -90,7 +91,7 @@ struct sim_plan {
     int64_t mutate_ppm;     /* a holder's step is a mutating call */
     int n_faults;
     struct sim_fault fault[SIM_FAULTS_MAX];
-    uint32_t mask; /* of faults that are left out, by the shrinker */
+    uint32_t mask; /* faults disabled by the shrinker */
 };
 
 void sim_plan_make(struct sim_plan *plan, uint64_t seed);
@@ -111,21 +112,21 @@ struct sim_event {
 
 /* A clock that runs at its own rate. */
 struct sim_clock {
-    int64_t true_ns; /* at this true time ... */
-    int64_t base_ns; /* ... it showed this */
+    int64_t true_ns; /* reference point in true time */
+    int64_t base_ns; /* the clock's reading at true_ns */
     int64_t ppm;
     bool stopped;
 };
 
 int64_t sim_clock_at(const struct sim_clock *clock, int64_t true_ns);
-/* The first true time at which it shows @shown_ns. */
+/* Returns the first true time at which the clock reads @shown_ns. */
 int64_t sim_clock_when(const struct sim_clock *clock, int64_t shown_ns);
 void sim_clock_set(struct sim_clock *clock, int64_t true_ns, int64_t shown_ns);
 
 struct sim_client {
     struct sim_world *w;
     int number;
-    unsigned life; /* counts processes */
+    unsigned generation; /* incremented at each process start */
     struct pawl_client *pawl;
     struct pawli_loop *loop;
     struct sim_clock boot;
@@ -133,17 +134,17 @@ struct sim_client {
     struct sim_rng rng;
     bool alive;
     bool running;  /* its engine thread runs */
-    bool closing;  /* its program closes it just now */
-    bool blocking; /* its program is inside a synchronous call */
-    int on_stack;  /* its code is being run, perhaps stopped half-way */
-    bool buried;   /* dead: it runs on a private clock to free its memory */
-    int64_t buried_ns;
-    int64_t frozen_ns; /* how long the freeze under way has lasted when it ends */
+    bool closing;  /* inside pawl_client_close() */
+    bool blocking; /* inside a synchronous call */
+    int on_stack;  /* nesting depth of sim_client_enter() */
+    bool killed;   /* runs only to free its memory, on a private clock */
+    int64_t killed_ns;
+    int64_t frozen_ns; /* duration of the current freeze */
     int64_t paused_until_ns;
     int64_t starved_until_ns;
-    int64_t disturbed_ns; /* when the process last stood still for any reason */
+    int64_t disturbed_ns; /* end of the most recent stall */
     bool turn_pending;
-    uint64_t turn_seq; /* the only turn that counts */
+    uint64_t turn_seq; /* turn events with another number are stale */
     int64_t turn_at_ns;
     bool app_pending;
     bool notes_pending;
@@ -159,18 +160,18 @@ struct sim_world {
     int64_t now_ns;
     struct sim_event *heap;
     size_t n_events;
-    size_t room;
+    size_t capacity;
     uint64_t seq;
     uint64_t n_steps;
-    uint64_t hash; /* of everything that happened, in order */
+    uint64_t hash; /* hash of the event log */
     bool verbose;
     bool nested; /* inside a turn that was preempted */
     bool healing;
-    bool calm; /* the plan has no faults at all */
+    bool fault_free; /* the plan has no faults at all */
     struct sim_rng net_rng;
     struct sim_rng id_rng;
     struct sim_client client[SIM_CLIENTS_MAX];
-    struct sim_client *current; /* whose process runs */
+    struct sim_client *current; /* the client whose code is executing */
     struct sim_conn *conns;
     char exported[PAWL_EXPORT_SIZE]; /* a detached hold that any actor may attach; "": none */
     int exported_lock;
@@ -184,29 +185,29 @@ struct sim_world {
     int64_t server_paused_until_ns;
     bool server_down;
     bool server_scheduled;
-    int64_t server_max_us; /* largest time it has shown */
+    int64_t server_max_us; /* highest clock reading so far */
     bool data_lost;
     uint64_t n_served;
 
     struct sim_check *check;
-    char failure[400]; /* what was violated; "": nothing */
+    char failure[400]; /* the first violation, or "" */
     uint64_t n_grants;
     uint64_t n_checks;
-    uint64_t n_handovers;
-    uint64_t n_ghosts; /* claims for nobody */
+    uint64_t n_handoffs;
+    uint64_t n_orphans; /* handoffs to abandoned waiters */
     uint64_t n_lost;
     uint64_t n_unknown;
 };
 
-extern struct sim_world *sim; /* the one that runs: the library's calls come in here */
+extern struct sim_world *sim; /* the current run, for the stubs */
 
 void sim_at(struct sim_world *w, int64_t at_ns, sim_event_fn run, void *arg, int64_t number);
 /* Run the next event; false if none is left or something failed. */
 bool sim_step(struct sim_world *w);
 void sim_run_until(struct sim_world *w, int64_t until_ns);
-/* Goes into the hash, and out if verbose. */
+/* Adds an entry to the log hash, and prints it in verbose mode. */
 void sim_log(struct sim_world *w, const char *what, int64_t a, int64_t b);
-/* An invariant is broken: the first one is kept, and the run ends. */
+/* Records the first invariant violation and ends the run. */
 void sim_fail(struct sim_world *w, const char *format, ...) __attribute__((format(printf, 2, 3)));
 static inline bool sim_failed(const struct sim_world *w)
 {
@@ -220,8 +221,8 @@ struct sim_result {
     int64_t simulated_ns;
     uint64_t n_grants;
     uint64_t n_checks;
-    uint64_t n_handovers;
-    uint64_t n_ghosts; /* claims for nobody */
+    uint64_t n_handoffs;
+    uint64_t n_orphans; /* handoffs to abandoned waiters */
     uint64_t n_lost;
     uint64_t n_unknown;
     uint64_t n_served;
@@ -238,17 +239,16 @@ int64_t sim_real_ns(const struct sim_client *client);
 bool sim_stopped(const struct sim_client *client);
 void sim_client_open(struct sim_client *client);
 void sim_client_close(struct sim_client *client);
-/* The process is gone between two instructions. */
+/* Simulates SIGKILL. */
 void sim_client_kill(struct sim_client *client);
-/* Around everything that runs code of its process: a kill waits until its stack is gone. */
+/* These bracket all client code. Cleanup after a kill waits until the stack has unwound. */
 void sim_client_enter(struct sim_client *client);
 void sim_client_leave(struct sim_client *client);
-/* Stop the process until then. */
 void sim_client_pause(struct sim_client *client, int64_t until_ns);
-/* Its program has something to do: completions, questions. */
+/* Schedules the delivery of pending completions and events. */
 void sim_client_app_soon(struct sim_client *client, int64_t in_ns);
 
-/* sub_loop.c: the client's loop wants its turn at @at_ns. */
+/* Schedules an iteration of the client's event loop at @at_ns. */
 void sim_loop_wake(struct sim_client *client, int64_t at_ns);
 
 /* ---- network and server ---- */
@@ -256,16 +256,16 @@ void sim_loop_wake(struct sim_client *client, int64_t at_ns);
 /* A random delay for a request, on the scale of the lease. */
 int64_t sim_request_delay_ns(struct sim_world *w);
 void sim_conns_free(struct sim_world *w);
-/* Something of the client's connections may be ready. */
+/* Returns the PAWLI_IN and PAWLI_OUT readiness of @fd. */
 unsigned sim_conn_ready(const struct sim_world *w, int fd);
-/* Both ends hear of it, or only the server's. */
+/* Closes or resets all of the client's connections. */
 void sim_client_disconnect(struct sim_client *client, bool reset);
 void sim_server_wake(struct sim_world *w);
 void sim_server_restart(struct sim_world *w, int64_t down_ns, bool keep_data);
 int64_t sim_server_us(struct sim_world *w);
 /* Run a command as an operator on the server. */
 void sim_operator(struct sim_world *w, const char *command, const char *key, const char *more);
-/* net.c: what the server wrote goes on its way. */
+/* Sends the server's buffered output. */
 void sim_conns_send(struct sim_world *w);
 struct sim_conn *sim_conn_with_input(struct sim_world *w);
 struct fr_conn *sim_conn_peer(struct sim_conn *conn);
@@ -276,13 +276,13 @@ void sim_conns_break(struct sim_world *w);
 void sim_faults_start(struct sim_world *w);
 void sim_faults_heal(struct sim_world *w);
 
-/* ---- programs ---- */
+/* ---- actors ---- */
 
 struct sim_actor *sim_actor_new(struct sim_client *client, int number);
 void sim_actor_free(struct sim_actor *actor);
 bool sim_actor_idle(const struct sim_actor *actor);
 void sim_actor_start(struct sim_actor *actor);
-/* Its process died or its client was closed: what it knew is forgotten. */
+/* Discards the actor's state after its client was killed or closed. */
 void sim_actor_reset(struct sim_actor *actor);
 void sim_actor_print(const struct sim_actor *actor);
 const char *sim_lock_name(int lock);

@@ -1,5 +1,7 @@
-/* Stands in for src/net/loop.c: the same functions on the simulator's time. A loop gets turns from
- * the world; a call that runs it by itself (a close) runs the world meanwhile. */
+/*
+ * Replaces src/net/loop.c with a loop on simulated time. A blocking call that runs the loop itself
+ * also advances the simulation.
+ */
 #include <stdlib.h>
 #include <string.h>
 #include <sys/epoll.h>
@@ -25,13 +27,13 @@ struct pawli_loop {
 
 /* ---- clocks ---- */
 
-/* A process may be stopped between reading the clock and using what it read. */
-static void perhaps_stop(struct sim_client *client)
+/* Simulates preemption at a clock read. */
+static void maybe_preempt(struct sim_client *client)
 {
     struct sim_world *w = client->w;
     int64_t until_ns;
 
-    if (w->nested || w->current != client || client->buried || w->healing || w->plan.preempt == 0 ||
+    if (w->nested || w->current != client || client->killed || w->healing || w->plan.preempt == 0 ||
         !sim_chance(&client->rng, w->plan.preempt))
         return;
     until_ns = w->now_ns + sim_between(&client->rng, SIM_MS, w->plan.lease_ms * SIM_MS * 3 / 2);
@@ -46,7 +48,7 @@ static int64_t boot_ns(const struct pawli_clock *clock)
 {
     const struct pawli_loop *loop = (const struct pawli_loop *)(const void *)clock;
 
-    perhaps_stop(loop->client);
+    maybe_preempt(loop->client);
     return sim_boot_ns(loop->client);
 }
 
@@ -67,7 +69,7 @@ const struct pawli_clock *pawli_loop_clock(const struct pawli_loop *loop)
     return &loop->clock;
 }
 
-/* ---- making ---- */
+/* ---- lifecycle ---- */
 
 int pawli_loop_new(const struct pawli_clock *clock, struct pawli_loop **ret_loop)
 {
@@ -96,7 +98,7 @@ void pawli_loop_free(struct pawli_loop *loop)
 
 /* ---- descriptors ---- */
 
-/* Nobody sleeps on it; the calls want to add theirs. */
+/* Never waited on, but the library registers descriptors with it. */
 int pawli_loop_fd(const struct pawli_loop *loop)
 {
     static int fd = -1;
@@ -249,7 +251,7 @@ static void turn(struct pawli_loop *loop)
     w->current = before;
 }
 
-/* True time at which the loop has something to do; PAWLI_NEVER. */
+/* Returns the true time of the loop's next work, or PAWLI_NEVER. */
 static int64_t due_ns(const struct pawli_loop *loop)
 {
     int64_t next_ns = pawli_timers_next_ns(&loop->timers);
@@ -281,16 +283,16 @@ void sim_loop_turn(struct pawli_loop *loop)
     wake_next(loop);
 }
 
-/* Free the memory of a process that is gone: its private clock jumps from timer to timer. */
-static void run_buried(struct pawli_loop *loop, int64_t until_ns)
+/* Lets a killed process clean up. Its private clock jumps from timer to timer. */
+static void run_killed(struct pawli_loop *loop, int64_t until_ns)
 {
     struct sim_client *client = loop->client;
 
     turn(loop);
-    if (until_ns > client->buried_ns && until_ns != PAWLI_NEVER) {
+    if (until_ns > client->killed_ns && until_ns != PAWLI_NEVER) {
         int64_t next_ns = pawli_timers_next_ns(&loop->timers);
 
-        client->buried_ns = next_ns < until_ns ? next_ns : until_ns;
+        client->killed_ns = next_ns < until_ns ? next_ns : until_ns;
     }
 }
 
@@ -310,11 +312,11 @@ void pawli_loop_run(struct pawli_loop *loop, int64_t until_ns)
     struct sim_client *client = loop->client;
     struct sim_world *w = client->w;
 
-    if (client->buried || sim_failed(w)) {
-        client->buried_ns = sim_boot_ns(client);
-        client->buried = true;
+    if (client->killed || sim_failed(w)) {
+        client->killed_ns = sim_boot_ns(client);
+        client->killed = true;
         client->alive = false;
-        run_buried(loop, until_ns);
+        run_killed(loop, until_ns);
         return;
     }
     /* A synchronous call returns as soon as it has its reply, so it waits before the turn. */
@@ -322,7 +324,7 @@ void pawli_loop_run(struct pawli_loop *loop, int64_t until_ns)
         flush(loop);
     else
         turn(loop);
-    while (!client->buried && until_ns > sim_boot_ns(client) && !sim_failed(w) &&
+    while (!client->killed && until_ns > sim_boot_ns(client) && !sim_failed(w) &&
            (sim_stopped(client) || due_ns(loop) > w->now_ns)) {
         int64_t at_ns = sim_stopped(client) ? client->paused_until_ns : due_ns(loop);
         int64_t end_ns = until_ns == PAWLI_NEVER || client->boot.stopped

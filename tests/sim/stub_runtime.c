@@ -1,5 +1,7 @@
-/* Stands in for the parts of the engine that need threads or the system: the runner, the callback
- * thread, random bits, and who this process is. */
+/*
+ * Single-threaded, deterministic replacements for the runner, the callback thread, randomness and
+ * holder info.
+ */
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -11,7 +13,7 @@
 #include "stubs.h"
 #include "util/random.h"
 
-/* ---- the runner: the world runs the loop, or the caller of a close does ---- */
+/* ---- the runner ---- */
 
 int pawli_runner_init(struct pawli_runner *b, struct pawli_loop *loop, bool (*is_idle)(void *arg),
                       void *arg)
@@ -60,7 +62,7 @@ int64_t pawli_runner_until_ns(const struct pawli_runner *b, int64_t limit_ns)
     return limit_ns;
 }
 
-/* A dispatch may find the loop at rest or not. */
+/* Choose at random whether the loop is parked. */
 bool pawli_runner_try_enter_dispatch(struct pawli_runner *b)
 {
     struct sim_client *client = sim->current;
@@ -227,5 +229,5 @@ uint64_t pawli_jitter(uint64_t *state, uint64_t bound)
 void pawli_holder_info(char *ret_text, size_t len)
 {
     (void)snprintf(ret_text, len, "machine%d %u 1 sim", sim->current->number,
-                   1000 + sim->current->life);
+                   1000 + sim->current->generation);
 }

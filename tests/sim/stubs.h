@@ -1,10 +1,10 @@
-/* What the stand-ins for parts of the library offer to the rest of the simulator. */
+/* Simulator entry points into the library stubs. */
 #ifndef TESTS_SIM_STUBS_H
 #define TESTS_SIM_STUBS_H
 
 struct pawli_loop;
 
-/* One turn now; asks for the next. */
+/* Runs one loop iteration and schedules the next. */
 void sim_loop_turn(struct pawli_loop *loop);
 
 struct pawli_notifier;

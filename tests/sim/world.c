@@ -1,4 +1,4 @@
-/* True time, events in their order, clocks that run at rates of their own, and the log. */
+/* The event queue, drifting clocks and the log. */
 #include "sim.h"
 
 #include <stdarg.h>
@@ -48,7 +48,7 @@ void sim_at(struct sim_world *w, int64_t at_ns, sim_event_fn run, void *arg, int
 {
     struct sim_event *event;
 
-    w->heap = fr_grow(w->heap, w->n_events, &w->room, sizeof *w->heap);
+    w->heap = fr_grow(w->heap, w->n_events, &w->capacity, sizeof *w->heap);
     event = &w->heap[w->n_events];
     event->at_ns = at_ns < w->now_ns ? w->now_ns : at_ns;
     event->seq = ++w->seq;

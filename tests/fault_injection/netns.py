@@ -1,5 +1,4 @@
-"""A network namespace with one cable to this one: pulling it is a partition without any trick of a
-relay. Needs root."""
+"""Real network partitions, using a network namespace and a veth pair. Needs root."""
 import os
 import subprocess
 
@@ -9,8 +8,8 @@ def ip(*words):
                           stderr=subprocess.PIPE, text=True, check=False)
 
 
-class CutOff:
-    """near: the address of this side; prefix: what runs a program on the other side."""
+class Namespace:
+    """`near` is the host's address. `prefix` runs a command inside the namespace."""
 
     def __init__(self):
         pid = os.getpid()
@@ -21,7 +20,7 @@ class CutOff:
         self.prefix = ["ip", "netns", "exec", self.space]
 
     def set_up(self):
-        """None, or why it cannot be had."""
+        """Return None on success, or an error message."""
         for words in (["netns", "add", self.space],
                       ["link", "add", self.cable, "type", "veth", "peer", "name", "far", "netns",
                        self.space],
@@ -38,10 +37,10 @@ class CutOff:
                 return done.stderr.strip()
         return None
 
-    def pull(self):
+    def link_down(self):
         ip("link", "set", self.cable, "down")
 
-    def plug(self):
+    def link_up(self):
         ip("link", "set", self.cable, "up")
 
     def end(self):

@@ -1,7 +1,7 @@
-"""The processes of the fault_injection: judge, relays, workers, `pawl run` in a loop, order services.
+"""The processes under test: resource server, relays, workers, `pawl run` loops, order services.
 
-All die with the run: by a signal at their parent's death, or at the end of their stdin. Each is
-ended by its process id only."""
+Each exits when its parent dies or its stdin closes.
+"""
 import json
 import os
 import random
@@ -20,7 +20,7 @@ N_RELAYS = 4
 
 
 def kill(process):
-    """SIGKILL also ends what is stopped."""
+    """Kill and reap a process, even a stopped one."""
     if process.poll() is None:
         process.kill()
     process.wait()
@@ -35,7 +35,7 @@ def signal_all(pids, number):
 
 
 def tree(pid):
-    """The process and what it has started, parents first."""
+    """Return pid and its descendants, parents first."""
     found = [pid]
     for parent in found:
         try:
@@ -47,10 +47,10 @@ def tree(pid):
 
 
 class Worker:
-    """One slot; each process in it has a name of its own, which its operations begin with."""
+    """A restartable worker. Each generation has a unique name that prefixes its operations."""
 
-    def __init__(self, world, slot, url, n_blocking, n_async, prefix=()):
-        self.world, self.slot, self.url = world, slot, url
+    def __init__(self, workload, slot, url, n_blocking, n_async, prefix=()):
+        self.workload, self.slot, self.url = workload, slot, url
         self.callers, self.prefix = (n_blocking, n_async), list(prefix)
         self.generation = 0
         self.process = None
@@ -59,40 +59,42 @@ class Worker:
     def start(self):
         self.generation += 1
         self.name = f"w{self.slot}g{self.generation}"
-        seed = self.world.rng.randrange(1 << 30)
-        self.process = subprocess.Popen(
-            [*self.prefix, *CHECKER, program("worker"), self.url, self.world.judge_socket,
-             self.world.events_path(f"w{self.slot}"), self.name, str(seed), str(LEASE_MS),
-             *map(str, self.callers)],
-            stderr=self.world.open_log(f"w{self.slot}"))
+        seed = self.workload.rng.randrange(1 << 30)
+        self.process = subprocess.Popen([
+            *self.prefix, *CHECKER,
+            program("worker"), self.url, self.workload.resource_socket,
+            self.workload.events_path(f"w{self.slot}"), self.name,
+            str(seed),
+            str(LEASE_MS), *map(str, self.callers)
+        ], stderr=self.workload.open_log(f"w{self.slot}"))
 
     def signal(self, number):
-        self.process.send_signal(number)  # not if it has ended: its number may be another's by now
+        self.process.send_signal(number)  # a no-op after exit, so PID reuse is safe
 
     def kill(self):
         kill(self.process)
 
     def restart(self):
-        """After kill(); another fault may have done it already."""
+        """Restart after kill(), unless an overlapping fault already did."""
         if self.process.poll() is not None:
             self.start()
 
     def end(self):
-        """TERM: it gives everything back and says what it leaves behind. Its exit code."""
+        """Shut down gracefully and return the exit code."""
         self.signal(signal.SIGTERM)
         try:
             return self.process.wait(20)
         except subprocess.TimeoutExpired:
             kill(self.process)
-            return "did not end"
+            return "a shutdown timeout"
 
 
 class Runner:
-    """`pawl run KEY -- visit`, again and again."""
+    """Runs `pawl run KEY -- job` in a loop."""
 
-    def __init__(self, world, slot):
-        self.world, self.name = world, f"r{slot}"
-        self.rng = random.Random(world.rng.random())
+    def __init__(self, workload, slot):
+        self.workload, self.name = workload, f"r{slot}"
+        self.rng = random.Random(workload.rng.random())
         self.process = None
         self.stop = False
         self.thread = threading.Thread(target=self.loop)
@@ -103,9 +105,9 @@ class Runner:
         return tree(process.pid) if process else []
 
     def loop(self):
-        world = self.world
-        env = dict(os.environ, PAWL_URL=world.urls[0])
-        events = world.events_path(self.name)
+        workload = self.workload
+        env = dict(os.environ, PAWL_URL=workload.urls[0])
+        events = workload.events_path(self.name)
         n = 0
         with open(events, "a", encoding="ascii", buffering=1) as file:
             while not self.stop:
@@ -114,9 +116,9 @@ class Runner:
                 file.write(f"{boot_ns()} ask {op} {key} 2000 -\n")
                 self.process = subprocess.Popen(
                     [*DIES_WITH_PARENT, os.path.join(BUILD, "bin", "pawl"), "run", "--wait", "2s",
-                     "--lease", f"{LEASE_MS}ms", "--grace", "200ms", key, "--", program("visit"),
-                     world.judge_socket, events, op, str(self.rng.randrange(100))],
-                    env=env, stderr=world.open_log(self.name))
+                     "--lease", f"{LEASE_MS}ms", "--grace", "200ms", key, "--", program("job"),
+                     workload.resource_socket, events, op, str(self.rng.randrange(100))],
+                    env=env, stderr=workload.open_log(self.name))
                 code = self.process.wait()
                 self.process = None
                 file.write(f"{boot_ns()} ran {op} {code}\n")
@@ -129,12 +131,13 @@ class Runner:
 
 
 class Orders:
-    """Two order services on one database, and a customer who sends every order to both at once and
-    again until it is answered."""
+    """Two order services on one database, and a client that sends every order to both and
+    retries until it gets a response.
+    """
 
-    def __init__(self, world):
-        self.world = world
-        self.database = os.path.join(world.folder, "orders.db")
+    def __init__(self, workload):
+        self.workload = workload
+        self.database = os.path.join(workload.folder, "orders.db")
         self.services = [None, None]
         self.ports = [0, 0]
         self.made, self.wrong, self.stop = [], [], False
@@ -147,10 +150,10 @@ class Orders:
     def start(self, i):
         process = subprocess.Popen(
             [*DIES_WITH_PARENT, os.path.join(BUILD, "bin", "pawl-orders"), "--port", "0",
-             "--own-port", "0", "--url", self.world.urls[1 + i], "--db", self.database,
+             "--own-port", "0", "--url", self.workload.urls[1 + i], "--db", self.database,
              "--instance", f"orders-{i}", "--lease-ms", str(LEASE_MS), "--wait-ms", "2000",
              "--work-ms", "5"],
-            stdout=subprocess.PIPE, stderr=self.world.open_log(f"orders-{i}"), text=True)
+            stdout=subprocess.PIPE, stderr=self.workload.open_log(f"orders-{i}"), text=True)
         line = process.stdout.readline()
         process.stdout.close()
         if "own-port=" not in line:
@@ -163,7 +166,7 @@ class Orders:
         self.start(i)
 
     def fetch(self, i, path, body=None, limit=8):
-        """The answer as an object, None if there was none or a refusal that may pass."""
+        """Return the decoded response, or None on failure. Record errors that are not retryable."""
         request = urllib.request.Request(
             f"http://127.0.0.1:{self.ports[i]}{path}", data=body,
             headers={"Content-Type": "application/json"} if body else {})
@@ -193,7 +196,7 @@ class Orders:
                 answers.append(answer)
                 return
             time.sleep(0.05)
-        self.wrong.append(f"{order} was not answered for a minute")
+        self.wrong.append(f"{order} got no response for a minute")
 
     def loop(self):
         while not self.stop and len(self.made) < self.before:
@@ -209,12 +212,12 @@ class Orders:
             time.sleep(0.3)
 
     def end(self):
-        """What is wrong with the orders that were made."""
+        """Stop the services and return the violations."""
         self.stop = True
         self.thread.join()
         sold = self.before - self.stock()
         if sold != len(self.made):
-            self.wrong.append(f"{len(self.made)} orders, but {sold} pieces were taken")
+            self.wrong.append(f"{len(self.made)} orders, but stock decreased by {sold}")
         for process in self.services:
             process.terminate()
         for i, process in enumerate(self.services):
@@ -223,30 +226,31 @@ class Orders:
         return self.wrong
 
 
-class World:
-    """Everything that runs, but for the server."""
+class Workload:
+    """All processes except the store."""
 
-    def __init__(self, folder, store, seed, cut_off=None):
+    def __init__(self, folder, store, seed, namespace=None):
         self.folder, self.store = folder, store
-        self.rng = random.Random(f"{seed} world")
+        self.rng = random.Random(f"{seed} workload")
         self.logs = {}
-        self.judge_socket = os.path.join(folder, "judge")
-        self.judge_log = os.path.join(folder, "judge.log")
-        self.judge = subprocess.Popen([program("judge"), self.judge_socket, self.judge_log],
-                                      stdin=subprocess.PIPE, stderr=self.open_log("judge"))
+        self.resource_socket = os.path.join(folder, "resource")
+        self.resource_log_path = os.path.join(folder, "resource.log")
+        self.resource = subprocess.Popen(
+            [program("resource_server"), self.resource_socket, self.resource_log_path],
+            stdin=subprocess.PIPE, stderr=self.open_log("resource_server"))
         self.relays = subprocess.Popen(
             [program("relays"), str(N_RELAYS), store.socket, store.login], text=True,
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self.open_log("relays"))
         ports = [int(port) for port in self.relays.stdout.readline().split()]
         self.urls = [store.url(port) for port in ports]
-        while not os.path.exists(self.judge_socket):
+        while not os.path.exists(self.resource_socket):
             time.sleep(0.01)
         self.workers = [Worker(self, i, self.urls[i % N_RELAYS], 5, 0) for i in range(5)]
         self.workers += [Worker(self, i, self.urls[i % N_RELAYS], 0, 1) for i in (5, 6)]
-        self.cut_off = cut_off
-        if cut_off:
-            url = store.url(host=cut_off.near)
-            self.workers.append(Worker(self, 7, url, 5, 0, cut_off.prefix))
+        self.namespace = namespace
+        if namespace:
+            url = store.url(host=namespace.near)
+            self.workers.append(Worker(self, 7, url, 5, 0, namespace.prefix))
         self.runners = [Runner(self, i) for i in range(2)]
         self.orders = Orders(self)
 
@@ -258,40 +262,40 @@ class World:
             self.logs[name] = open(os.path.join(self.folder, name + ".log"), "ab")
         return self.logs[name]
 
-    def tell_relay(self, i, *words):
+    def relay_command(self, i, *words):
         self.relays.stdin.write(" ".join(map(str, (i, *words))) + "\n")
         self.relays.stdin.flush()
 
     def users_of_relay(self, i):
-        """Names of what is disturbed with it."""
+        """Return the names of the processes that connect through relay i."""
         names = [f"w{worker.slot}" for worker in self.workers if worker.url == self.urls[i]]
         return names + (["r0", "r1"] if i == 0 else [f"orders-{i - 1}"] if i < 3 else [])
 
     def end(self):
-        """[what ended badly]"""
-        bad = [f"order service: {text}" for text in self.orders.end()]
+        """Stop all processes and return the errors."""
+        violations = [f"order service: {text}" for text in self.orders.end()]
         for runner in self.runners:
             runner.end()
         for worker in self.workers:
             code = worker.end()
             if code != 0:
-                bad.append(f"{worker.name} ended with {code}")
+                violations.append(f"{worker.name} ended with {code}")
         self.relays.stdin.close()
         self.relays.stdout.close()
-        self.judge.stdin.close()
-        for name, process in (("relays", self.relays), ("judge", self.judge)):
+        self.resource.stdin.close()
+        for name, process in (("relays", self.relays), ("resource_server", self.resource)):
             if process.wait(20) != 0:
-                bad.append(f"{name} ended with {process.returncode}")
+                violations.append(f"{name} ended with {process.returncode}")
         for log in self.logs.values():
             log.close()
-        return bad
+        return violations
 
     def abandon(self):
-        """After a failure of the run itself: nothing may be left."""
+        """Kill all processes after a failure of the runner."""
         self.orders.stop = True
         for runner in self.runners:
             runner.stop = True
             signal_all(reversed(runner.pids()), signal.SIGKILL)
         for process in [worker.process for worker in self.workers] + self.orders.services + \
-                [self.relays, self.judge]:
+                [self.relays, self.resource]:
             kill(process)

@@ -1,10 +1,9 @@
-/* The judge: a resource that many want to change, one register of it fenced and one not.
+/*
+ * The resource that the locks protect: one fenced and one unfenced register per key.
  *
- *   judge SOCKET LOG
- *
- * Whoever claims with the highest token may write the fenced register; the unfenced one takes every
- * write. Everything asked goes into the log, in its order, with the answer. Beside it a ticker that
- * nobody disturbs says how late this machine runs a thread that is due. Ends when stdin closes. */
+ * Only the claim with the highest token may write the fenced register. Every request is logged with
+ * its result. A timer thread logs scheduling stalls. Exits when stdin closes.
+ */
 #include <errno.h>
 #include <poll.h>
 #include <pthread.h>
@@ -18,7 +17,7 @@
 #include <unistd.h>
 
 #include "events.h"
-#include "judge.h"
+#include "resource.h"
 
 #define CONNECTIONS_MAX 1000
 #define N_BUCKETS 4096
@@ -27,12 +26,12 @@
 
 struct resource {
     struct resource *next;
-    char key[JUDGE_KEY_MAX];
-    uint64_t token; /* of the claim that counts */
-    char owner[JUDGE_OWNER_MAX];
+    char key[RESOURCE_KEY_MAX];
+    uint64_t token; /* highest claim so far */
+    char owner[RESOURCE_OWNER_MAX];
     int64_t fenced;
     int64_t unfenced;
-    int inside; /* descriptor of the connection that is in the section; 0: nobody */
+    int inside; /* fd of the client in the critical section, or 0 */
 };
 
 static struct resource *buckets[N_BUCKETS];
@@ -65,12 +64,13 @@ static struct resource *resource_of(const char *key)
     return r;
 }
 
-static bool claim(struct resource *r, const struct judge_ask *ask)
+static bool claim(struct resource *r, const struct resource_request *request)
 {
-    if (ask->token < r->token || (ask->token == r->token && strcmp(ask->owner, r->owner) != 0))
+    if (request->token < r->token ||
+        (request->token == r->token && strcmp(request->owner, r->owner) != 0))
         return false;
-    r->token = ask->token;
-    memcpy(r->owner, ask->owner, sizeof r->owner);
+    r->token = request->token;
+    memcpy(r->owner, request->owner, sizeof r->owner);
     return true;
 }
 
@@ -82,29 +82,29 @@ static bool enter(struct resource *r, int fd)
     return alone;
 }
 
-static struct judge_answer answer_to(const struct judge_ask *ask, int fd)
+static struct resource_reply handle_request(const struct resource_request *request, int fd)
 {
-    struct resource *r = resource_of(ask->key);
-    struct judge_answer a = { .ok = 1 };
+    struct resource *r = resource_of(request->key);
+    struct resource_reply a = { .ok = 1 };
 
-    switch (ask->what) {
-    case JUDGE_ENTER:
+    switch (request->what) {
+    case RESOURCE_ENTER:
         a.ok = enter(r, fd);
         break;
-    case JUDGE_CLAIM:
-        a.ok = claim(r, ask);
+    case RESOURCE_CLAIM:
+        a.ok = claim(r, request);
         a.value = r->fenced;
         break;
-    case JUDGE_READ:
+    case RESOURCE_READ:
         a.value = r->unfenced;
         break;
-    case JUDGE_PUT:
-        r->unfenced = ask->value;
+    case RESOURCE_PUT:
+        r->unfenced = request->value;
         break;
-    case JUDGE_WRITE:
-        a.ok = ask->token == r->token && strcmp(ask->owner, r->owner) == 0;
+    case RESOURCE_WRITE:
+        a.ok = request->token == r->token && strcmp(request->owner, r->owner) == 0;
         if (a.ok)
-            r->fenced = ask->value;
+            r->fenced = request->value;
         break;
     default:
         if (r->inside == fd)
@@ -114,29 +114,30 @@ static struct judge_answer answer_to(const struct judge_ask *ask, int fd)
     return a;
 }
 
-/* False: the connection has ended. */
+/* Returns false if the connection closed. */
 static bool serve(int fd)
 {
-    struct judge_ask ask;
-    struct judge_answer answer;
-    ssize_t n = recv(fd, &ask, sizeof ask, MSG_DONTWAIT);
+    struct resource_request request;
+    struct resource_reply reply;
+    ssize_t n = recv(fd, &request, sizeof request, MSG_DONTWAIT);
 
     if (n < 0 && (errno == EAGAIN || errno == EINTR))
         return true;
-    if (n != (ssize_t)sizeof ask)
+    if (n != (ssize_t)sizeof request)
         return false;
-    ask.key[JUDGE_KEY_MAX - 1] = '\0';
-    ask.owner[JUDGE_OWNER_MAX - 1] = '\0';
-    answer = answer_to(&ask, fd);
-    printf(
-        "%lld %c %s %llu %s %d %lld\n", (long long)boot_ns(), ask.what, ask.key,
-        (unsigned long long)ask.token, ask.owner, answer.ok,
-        (long long)(ask.what == JUDGE_PUT || ask.what == JUDGE_WRITE ? ask.value : answer.value));
-    return send(fd, &answer, sizeof answer, MSG_NOSIGNAL) == (ssize_t)sizeof answer;
+    request.key[RESOURCE_KEY_MAX - 1] = '\0';
+    request.owner[RESOURCE_OWNER_MAX - 1] = '\0';
+    reply = handle_request(&request, fd);
+    printf("%lld %c %s %llu %s %d %lld\n", (long long)boot_ns(), request.what, request.key,
+           (unsigned long long)request.token, request.owner, reply.ok,
+           (long long)(request.what == RESOURCE_PUT || request.what == RESOURCE_WRITE
+                           ? request.value
+                           : reply.value));
+    return send(fd, &reply, sizeof reply, MSG_NOSIGNAL) == (ssize_t)sizeof reply;
 }
 
-/* A holder that died in the section is not in it any more. */
-static void forget(size_t i)
+/* A client that disconnects leaves its critical section. */
+static void drop_client(size_t i)
 {
     for (size_t b = 0; b < N_BUCKETS; b++)
         for (struct resource *r = buckets[b]; r != NULL; r = r->next)
@@ -180,11 +181,11 @@ static void listen_at(const char *path)
     n_polled = 2;
 }
 
-static void turn(void)
+static void handle_events(void)
 {
     for (size_t i = n_polled; i-- > 2;)
         if (polled[i].revents != 0 && !serve(polled[i].fd))
-            forget(i);
+            drop_client(i);
     if (polled[1].revents != 0 && n_polled < CONNECTIONS_MAX + 2) {
         int fd = accept4(polled[1].fd, NULL, NULL, SOCK_CLOEXEC);
 
@@ -198,15 +199,15 @@ int main(int argc, char **argv)
     pthread_t ticker;
 
     if (argc != 3 || freopen(argv[2], "w", stdout) == NULL)
-        die("usage: judge SOCKET LOG");
-    /* Its own lateness would be taken for that of a holder. Without the right it goes on as is. */
+        die("usage: resource_server SOCKET LOG");
+    /* Best effort: delays in this process would be blamed on lock holders. */
     (void)setpriority(PRIO_PROCESS, 0, -10);
     listen_at(argv[1]);
     if (pthread_create(&ticker, NULL, tick, NULL) != 0)
         die("thread");
     while ((polled[0].revents & (POLLIN | POLLHUP)) == 0) {
         if (poll(polled, n_polled, 1000) > 0)
-            turn();
+            handle_events();
     }
     return fflush(stdout) == 0 ? 0 : 1;
 }

@@ -1,5 +1,4 @@
-/* Asking the judge; see judge.h. */
-#include "judge.h"
+#include "resource.h"
 
 #include <errno.h>
 #include <stdio.h>
@@ -9,7 +8,7 @@
 
 #include "events.h"
 
-int judge_connect(const char *path)
+int resource_connect(const char *path)
 {
     struct sockaddr_un address = { .sun_family = AF_UNIX };
     int fd = socket(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0);
@@ -23,25 +22,25 @@ int judge_connect(const char *path)
     return fd;
 }
 
-bool judge_ask(int fd, struct judge_ask *ask, enum judge_what what, int64_t value,
-               int64_t *ret_value)
+bool resource_call(int fd, struct resource_request *request, enum resource_op what, int64_t value,
+                   int64_t *ret_value)
 {
-    struct judge_answer answer;
+    struct resource_reply reply;
     ssize_t n;
 
-    ask->what = (int)what;
-    ask->value = value;
+    request->what = (int)what;
+    request->value = value;
     do
-        n = send(fd, ask, sizeof *ask, MSG_NOSIGNAL);
+        n = send(fd, request, sizeof *request, MSG_NOSIGNAL);
     while (n < 0 && errno == EINTR);
-    if (n != (ssize_t)sizeof *ask)
-        die("the judge is gone");
+    if (n != (ssize_t)sizeof *request)
+        die("lost the connection to the resource server");
     do
-        n = recv(fd, &answer, sizeof answer, 0);
+        n = recv(fd, &reply, sizeof reply, 0);
     while (n < 0 && errno == EINTR);
-    if (n != (ssize_t)sizeof answer)
-        die("the judge is gone");
+    if (n != (ssize_t)sizeof reply)
+        die("lost the connection to the resource server");
     if (ret_value != NULL)
-        *ret_value = answer.value;
-    return answer.ok != 0;
+        *ret_value = reply.value;
+    return reply.ok != 0;
 }

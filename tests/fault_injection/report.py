@@ -1,4 +1,4 @@
-"""The table at the end of a run, from the figures of the checkers."""
+"""Prints the measurements of a run."""
 import collections
 
 from checks import MS
@@ -13,18 +13,17 @@ def counts(counter):
 
 
 def ambiguous(figures):
-    ghosts = figures["ghosts"]
-    left = [ghost for ghost in ghosts if ghost > 0]
-    text = f"{len(ghosts)} acquires: {len(ghosts) - len(left)} left nothing"
+    orphans = figures["orphans"]
+    left = [orphan for orphan in orphans if orphan > 0]
+    text = f"{len(orphans)} acquires: {len(orphans) - len(left)} left nothing"
     if left:
-        text += (f", {len(left)} a hold for nobody that went by itself, after "
-                 f"{max(left) // MS} ms at most")
-    releases = figures["unsure_releases"]
-    return f"{text}; {sum(releases.values())} releases, repeated behind ({counts(releases)})"
+        text += (f", {len(left)} left an orphaned lock for at most {max(left) // MS} ms")
+    releases = figures["unconfirmed_releases"]
+    return f"{text}; {sum(releases.values())} releases retried ({counts(releases)})"
 
 
 def rows(record, seconds):
-    """(what, value) of every line."""
+    """Yield (label, value) pairs."""
     figures = record.figures
     faults = collections.Counter(fault.name for fault in record.spans.faults)
     holds = sum(map(len, record.history.by_key.values()))
@@ -35,20 +34,20 @@ def rows(record, seconds):
     yield "holds", f"{holds} of {len(record.history.ops)} acquires"
     yield "results", counts(figures["results"])
     yield "ambiguous results", ambiguous(figures)
-    yield "two grants at once, explained", \
-        f"{sum(figures['explained'].values())} by a fault that voids promise A: " \
+    yield "overlapping grants", \
+        f"{sum(figures['explained'].values())} caused by faults outside the guarantee: " \
         f"{counts(figures['explained'])}"
-    yield "smallest margin told in time", f"{figures['margin_ms']:.1f} ms" \
-        if figures["margin_ms"] is not None else "no lease lapsed"
+    yield "smallest loss notification margin", f"{figures['margin_ms']:.1f} ms" \
+        if figures["margin_ms"] is not None else "no lease expired"
     yield "writes at the fenced register", f"{figures['written']}, {figures['fenced_lost']} lost"
     yield "stale writes", f"{figures['stale']} tried, {figures['blocked']} blocked"
     yield "unfenced register", f"{figures['unfenced_lost']} updates lost"
-    yield "two in the section at once", figures["together"]
+    yield "critical section overlaps", figures["together"]
     if takeovers:
         yield "takeover from a dead holder", (
             f"p50 {share(takeovers, 0.5):.2f}, p99 {share(takeovers, 0.99):.2f}, "
             f"max {takeovers[-1]:.2f} leases ({len(takeovers)})")
-    for n, leases in figures["crowds"]:
+    for n, leases in figures["mass_kills"]:
         yield f"takeover after {n} waiters died", f"{leases:.2f} leases"
     if figures["wakeups"] is not None:
         yield "wake-ups per handoff", f"{figures['wakeups']:.2f}"
@@ -57,8 +56,8 @@ def rows(record, seconds):
         f"{figures['histories']} ({figures['gave_up']} too long)"
     yield "leaks", f"{len(record.problems['leak'])} keys or processes"
     late = max(record.late_ns, default=0)
-    yield "machine", f"overloaded: a tick came {late // MS} ms late; waits are not judged" \
-        if late else "a 10 ms tick was never more than 200 ms late"
+    yield "machine", f"overloaded: stalled for {late // MS} ms; timing checks skipped" \
+        if late else "no stall longer than 200 ms"
 
 
 def show(record, seconds):

@@ -1,12 +1,11 @@
-"""Taking the processor away from a process, by a control group (version 1 or 2). Needs the right to
-make one."""
+"""Throttles the CPU of processes with a cgroup (v1 or v2). Needs permission to create one."""
 import os
 
 ROOT = "/sys/fs/cgroup"
 SHARE_PERCENT = 3
 
 
-class Starver:
+class Throttler:
     def __init__(self):
         self.is_v2 = os.path.exists(os.path.join(ROOT, "cgroup.controllers"))
         self.top = ROOT if self.is_v2 else os.path.join(ROOT, "cpu")
@@ -17,7 +16,7 @@ class Starver:
             file.write(text)
 
     def set_up(self):
-        """None, or why it cannot be had."""
+        """Return None on success, or an error message."""
         try:
             os.mkdir(self.group)
             if self.is_v2:
@@ -36,10 +35,10 @@ class Starver:
             except ProcessLookupError:
                 pass
 
-    def starve(self, pids):
+    def throttle(self, pids):
         self.move(self.group, pids)
 
-    def feed(self, pids):
+    def unthrottle(self, pids):
         self.move(self.top, pids)
 
     def end(self):

@@ -1,7 +1,7 @@
-/* The job of a `pawl run`: a visit at the judge's resource, for as long as told. While it lives, it
- * claims to hold the lock, since pawl run ends it before anybody else can have it.
- *
- *   visit JUDGE EVENTS OP HOLD_MS          with PAWL_KEY, PAWL_FENCE and PAWL_OWNER */
+/*
+ * The job for `pawl run`: stays in the critical section for HOLD_MS. It logs the lock as held while
+ * it runs, because `pawl run` must stop it before another owner can acquire.
+ */
 #include <errno.h>
 #include <poll.h>
 #include <stdlib.h>
@@ -11,7 +11,7 @@
 
 #define STEP_MS 10
 
-static const char *setting(const char *name)
+static const char *require_env(const char *name)
 {
     const char *value = getenv(name);
 
@@ -29,13 +29,13 @@ int main(int argc, char **argv)
 
     if (argc != 5) {
         errno = EINVAL;
-        die("usage: visit JUDGE EVENTS OP HOLD_MS");
+        die("usage: job RESOURCE EVENTS OP HOLD_MS");
     }
     left_ms = number(argv[4]);
     events_open(argv[2]);
-    event(boot_ns(), "got %s PAWL_OK %s 0 1", argv[3], setting("PAWL_FENCE"));
-    section_begin(&section, judge_connect(argv[1]), setting("PAWL_KEY"),
-                  (uint64_t)number(setting("PAWL_FENCE")), setting("PAWL_OWNER"));
+    event(boot_ns(), "got %s PAWL_OK %s 0 1", argv[3], require_env("PAWL_FENCE"));
+    section_begin(&section, resource_connect(argv[1]), require_env("PAWL_KEY"),
+                  (uint64_t)number(require_env("PAWL_FENCE")), require_env("PAWL_OWNER"));
     for (; left_ms > 0; left_ms -= STEP_MS) {
         event(boot_ns(), "chk %s PAWL_OK 0", argv[3]);
         (void)poll(NULL, 0, STEP_MS);
