@@ -1,5 +1,5 @@
-/* Which call fails; see faults.h. One fault is armed at a time, for all threads. */
-#include "failures/faults_inside.h"
+/* Selects the call that fails. One fault is armed at a time, for all threads. */
+#include "failures/faults_internal.h"
 
 #include <pthread.h>
 
@@ -8,23 +8,23 @@ extern const char __executable_start; /* by the linker */
 static pthread_mutex_t mu = PTHREAD_MUTEX_INITIALIZER;
 static bool armed;
 static enum fault kind;
-static bool lasting;
+static bool is_persistent;
 static unsigned target;
 static struct faults_seen seen;
-static _Thread_local int spared;
+static _Thread_local int exempt_depth;
 
-void faults_arm(enum fault fault, bool onwards, unsigned n)
+void faults_arm(enum fault fault, bool persistent, unsigned n)
 {
     pthread_mutex_lock(&mu);
     armed = true;
     kind = fault;
-    lasting = onwards;
+    is_persistent = persistent;
     target = n;
     seen = (struct faults_seen){ .call = "" };
     pthread_mutex_unlock(&mu);
 }
 
-struct faults_seen faults_look(void)
+struct faults_seen faults_status(void)
 {
     struct faults_seen copy;
 
@@ -39,32 +39,32 @@ struct faults_seen faults_disarm(void)
     pthread_mutex_lock(&mu);
     armed = false;
     pthread_mutex_unlock(&mu);
-    return faults_look();
+    return faults_status();
 }
 
-void faults_spare(bool on)
+void faults_exempt(bool on)
 {
-    spared += on ? 1 : -1;
+    exempt_depth += on ? 1 : -1;
 }
 
 static bool is_hit(unsigned n)
 {
     if (n == target)
         return true;
-    return lasting && n > target && (kind != FAULT_INTERRUPTED || (n - target) % 2 == 0);
+    return is_persistent && n > target && (kind != FAULT_INTERRUPTED || (n - target) % 2 == 0);
 }
 
-bool faults_strike(enum fault fault, const char *call, const void *from)
+bool faults_inject(enum fault fault, const char *call, const void *from)
 {
     bool hit;
 
-    if (spared > 0)
+    if (exempt_depth > 0)
         return false;
     pthread_mutex_lock(&mu);
     hit = armed && fault == kind && is_hit(++seen.n_points);
     if (hit && !seen.hit) {
         seen.hit = true;
-        seen.felt = kind == FAULT_MEMORY || kind == FAULT_REFUSED;
+        seen.may_fail = kind == FAULT_MEMORY || kind == FAULT_REFUSED;
         seen.call = call;
         seen.from = (size_t)((const char *)from - &__executable_start);
     }

@@ -1,42 +1,40 @@
-/* Calls that fail when told to: allocations and system calls of libpawl and of the libraries that
- * work for it (libevent, hiredis, OpenSSL). The programs of this folder are linked with --wrap, so
- * that every such call goes through faults_memory.c and faults_calls.c. */
+/* Injects failures into the allocations and system calls of libpawl, libevent and hiredis (through
+ * the linker's --wrap), and into the allocations of OpenSSL. */
 #ifndef TESTS_FAILURES_FAULTS_H
 #define TESTS_FAILURES_FAULTS_H
 
 #include <stdbool.h>
 #include <stddef.h>
 
-/* Only calls to which it can happen count as points. */
+/* An injection point is a call to which the armed fault applies. */
 enum fault {
     FAULT_MEMORY,     /* no memory */
-    FAULT_REFUSED,    /* a system call fails with an error that it may have */
-    FAULT_SHORT,      /* one byte is read or written, whatever was asked for */
+    FAULT_REFUSED,    /* a system call fails with a realistic errno */
+    FAULT_SHORT,      /* a read or write transfers only one byte */
     FAULT_INTERRUPTED /* EINTR */
 };
 
-/* From now on point number @n (from 1) has @fault. @onwards: and all after it; an interrupted call
- * is then let through when it is made again, since a signal does not last. */
-void faults_arm(enum fault fault, bool onwards, unsigned n);
+/* Injects @fault at point @n (from 1) and, if @persistent, at all later points. The retry of an
+ * interrupted call always succeeds. */
+void faults_arm(enum fault fault, bool persistent, unsigned n);
 
 struct faults_seen {
-    unsigned n_points; /* calls since the arming to which it could have happened */
-    bool hit;          /* it did happen */
-    bool felt;         /* and calls may fail; what is short or interrupted is done again */
-    const char *call;  /* the first that was hit; else "" */
-    size_t from;       /* where in the program it was called: for addr2line */
+    unsigned n_points; /* points reached since arming */
+    bool hit;          /* a fault was injected */
+    bool may_fail;     /* API calls may fail (not for short I/O or EINTR) */
+    const char *call;  /* first failed function, or "" */
+    size_t from;       /* its call site, for addr2line */
 };
 struct faults_seen faults_disarm(void);
-struct faults_seen faults_look(void);
+struct faults_seen faults_status(void);
 
-/* Calls by this thread do not count and do not fail, until it is turned off as often. For what the
- * test itself does meanwhile. */
-void faults_spare(bool on);
+/* Exempts this thread from injection while the test makes its own calls. Nests. */
+void faults_exempt(bool on);
 
-/* Blocks of memory that are allocated now. */
+/* Returns the number of live allocations. */
 long faults_blocks(void);
 
-/* OpenSSL's allocations too. Before anything else. */
+/* Installs the OpenSSL allocation hooks. Call it first. */
 void faults_init(void);
 
 #endif

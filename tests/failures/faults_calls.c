@@ -1,9 +1,6 @@
-/* System calls that can fail, be short or be interrupted; see faults.h.
- *
- * Each error is one that the call may really have. Calls that cannot fail with good arguments are
- * left alone: clock_gettime() and timerfd_settime(), and of an eventfd or timerfd read() and
- * write(), which can only be interrupted. */
-#include "failures/faults_inside.h"
+/* System call wrappers. Only realistic errors are injected: clock_gettime() and timerfd_settime()
+ * never fail, and I/O on an eventfd or timerfd can only be interrupted. */
+#include "failures/faults_internal.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -17,7 +14,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-/* One line each: the type, the name, its parameters, their names. */
+/* Macros that declare and define the wrappers. */
 #define WRAPPED(type, name, params)                                                                \
     type __real_##name params;                                                                     \
     type __wrap_##name params;                                                                     \
@@ -57,7 +54,7 @@ WRAPPED(int, epoll_create1, (int flags))
     return __real_epoll_create1(flags);
 }
 
-/* Only what adds something needs something. */
+/* Only adding a descriptor allocates kernel resources. */
 WRAPPED(int, epoll_ctl, (int epoll, int op, int fd, struct epoll_event *event))
 {
     if (op == EPOLL_CTL_ADD)
@@ -86,7 +83,7 @@ int __wrap_open64(const char *path, int flags, ...)
     return __real_open64(path, flags, mode);
 }
 
-/* ---- bytes ---- */
+/* ---- I/O ---- */
 
 WRAPPED(int, connect, (int fd, const struct sockaddr *address, socklen_t len))
 {
@@ -157,7 +154,7 @@ WRAPPED(ssize_t, getrandom, (void *to, size_t len, unsigned flags))
     return __real_getrandom(to, len > 0 && STRIKES(FAULT_SHORT) ? 1 : len, flags);
 }
 
-/* ---- the rest ---- */
+/* ---- other calls ---- */
 
 WRAPPED(int, pthread_create,
         (pthread_t * ret_thread, const pthread_attr_t *attr, void *(*run)(void *), void *arg))

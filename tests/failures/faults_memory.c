@@ -1,5 +1,5 @@
-/* Allocations that can fail, and a count of those that live; see faults.h. */
-#include "failures/faults_inside.h"
+/* Allocator wrappers that inject failures and count live allocations. */
+#include "failures/faults_internal.h"
 
 #include <errno.h>
 #include <stdarg.h>
@@ -99,7 +99,7 @@ int __wrap_asprintf(char **ret_text, const char *format, ...)
     return len;
 }
 
-/* What a fortified asprintf() is to the linker. */
+/* The symbol that asprintf() uses under _FORTIFY_SOURCE. */
 int __wrap___asprintf_chk(char **ret_text, int flag, const char *format, ...)
 {
     va_list args;
@@ -123,7 +123,7 @@ void __wrap_free(void *block)
 
 /* ---- OpenSSL: not counted, since it keeps tables and caches of its own ---- */
 
-#define SSL_STRIKES faults_strike(FAULT_MEMORY, "OpenSSL's malloc", __builtin_return_address(0))
+#define SSL_STRIKES faults_inject(FAULT_MEMORY, "OpenSSL's malloc", __builtin_return_address(0))
 
 static void *ssl_malloc(size_t size, const char *file, int line)
 {

@@ -14,7 +14,7 @@ foreach name : wrapped
 endforeach
 
 failures_lib = static_library('failures',
-  'crowd.c', 'faults.c', 'faults_calls.c', 'faults_memory.c', 'points.c', 'scenes.c', 'stage.c',
+  'parallel.c', 'faults.c', 'faults_calls.c', 'faults_memory.c', 'sweep.c', 'scenarios.c', 'fixture.c',
   '../integration/harness.c',
   include_directories: [inc_tests, inc_public],
   dependencies: [cmocka_dep, hiredis_dep, openssl_dep, threads_dep])

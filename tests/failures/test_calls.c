@@ -1,9 +1,9 @@
-/* Every system call fails, is short, or is interrupted: once, and from then on. */
-#include "failures/points.h"
+/* Injects errors, short I/O and EINTR at every system call, both once and persistently. */
+#include "failures/sweep.h"
 
 int main(int argc, char **argv)
 {
-    static const struct loop loops[] = {
+    static const struct sweep sweeps[] = {
         { "one call fails", FAULT_REFUSED, false, BREAKS_CALL, 1 },
         { "calls go on failing", FAULT_REFUSED, true, BREAKS_CALL, 1 },
         { "one call is short", FAULT_SHORT, false, BREAKS_CALL, 1 },
@@ -13,5 +13,5 @@ int main(int argc, char **argv)
     };
 
     faults_init();
-    return play_scenes(loops, sizeof loops / sizeof loops[0], argc > 1 ? argv[1] : NULL);
+    return run_sweeps(sweeps, sizeof sweeps / sizeof sweeps[0], argc > 1 ? argv[1] : NULL);
 }

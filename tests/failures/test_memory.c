@@ -1,13 +1,13 @@
-/* Every allocation fails: once, and from then on. */
-#include "failures/points.h"
+/* Fails every allocation, both once and persistently. */
+#include "failures/sweep.h"
 
 int main(int argc, char **argv)
 {
-    static const struct loop loops[] = {
+    static const struct sweep sweeps[] = {
         { "one allocation fails", FAULT_MEMORY, false, BREAKS_CALL, 1 },
         { "memory is used up", FAULT_MEMORY, true, BREAKS_CALL, 1 },
     };
 
     faults_init();
-    return play_scenes(loops, sizeof loops / sizeof loops[0], argc > 1 ? argv[1] : NULL);
+    return run_sweeps(sweeps, sizeof sweeps / sizeof sweeps[0], argc > 1 ? argv[1] : NULL);
 }

@@ -1,10 +1,10 @@
-/* Every request arrives once more, late: while the lock is held, when it is another's, right after
- * its release, and after a lease. */
+/* Replays every request while the lock is held, while another owner holds it, right after release,
+ * and one lease later. */
 #include "integration/harness.h"
 
 #define KEY "job"
 #define LEASE_MS 1500
-#define COMMAND_MS 500 /* a request that is later than this and a little is refused */
+#define COMMAND_MS 500 /* the server rejects requests delayed much longer than this */
 #define LATE_MS 150
 
 /* All requests that carry a script, in the order in which they were sent. */
@@ -61,20 +61,20 @@ static void send_again(redisContext *c, const redisReply *request)
     freeReplyObject(reply);
 }
 
-/* What the server has of the lock, as one text. */
-static void describe(struct server *s, char *text, size_t room)
+/* Serializes the lock's state on the server. */
+static void describe(struct server *s, char *text, size_t size)
 {
     redisReply *r = server_ask(s, "HGETALL " KEY);
     size_t len = 0;
 
     text[0] = '\0';
-    for (size_t i = 0; i < r->elements && len < room; i++)
-        len += (size_t)snprintf(text + len, room - len, "%s ", r->element[i]->str);
-    assert_true(len < room);
+    for (size_t i = 0; i < r->elements && len < size; i++)
+        len += (size_t)snprintf(text + len, size - len, "%s ", r->element[i]->str);
+    assert_true(len < size);
     freeReplyObject(r);
 }
 
-/* Sends all again, one after the other; none may change the lock. Returns how many. */
+/* Replays all requests and asserts that none changes the lock. Returns their number. */
 static size_t expect_no_effect(struct server *s, const struct requests *r)
 {
     redisContext *c = server_connect(s);
@@ -116,7 +116,7 @@ static void use_the_lock(struct pawl_client *client, const struct pawl_owner *ow
     EVENTUALLY(2 * LEASE_MS, renewals(client) > 0);
 }
 
-static struct pawl_client *open_impatient(const char *url)
+static struct pawl_client *open_with_short_timeout(const char *url)
 {
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
 
@@ -124,12 +124,12 @@ static struct pawl_client *open_impatient(const char *url)
     return open_client(url, &opts);
 }
 
-static void late_requests_change_no_lock(void **state)
+static void replayed_requests_have_no_effect(void **state)
 {
     struct server *s = *state;
     struct relay *relay = relay_start(s->socket);
-    struct pawl_client *client = open_impatient(relay_url(relay));
-    struct pawl_client *rival = open_client(s->url, NULL);
+    struct pawl_client *client = open_with_short_timeout(relay_url(relay));
+    struct pawl_client *peer = open_client(s->url, NULL);
     struct pawl_owner *owner = new_owner("first");
     struct pawl_lock *outer;
     struct pawl_lock *inner;
@@ -150,7 +150,7 @@ static void late_requests_change_no_lock(void **state)
     EXPECT_RESULT(give_back(inner), PAWL_STILL_HELD);
     EXPECT_RESULT(give_back(outer), 0);
     read_requests(&all, relay);
-    next = take(rival, KEY, 2 * LEASE_MS, 0);
+    next = take(peer, KEY, 2 * LEASE_MS, 0);
     n += expect_no_effect(s, &held);
     n += expect_no_effect(s, &all);
     EXPECT_RESULT(pawl_lock_check(next), 0);
@@ -167,17 +167,17 @@ static void late_requests_change_no_lock(void **state)
     free_requests(&all);
     pawl_owner_free(owner);
     pawl_client_close(client);
-    pawl_client_close(rival);
+    pawl_client_close(peer);
     relay_free(relay);
 }
 
-/* Right after the release an answered acquire that arrives once more is granted: only its deadline
- * tells it from a first one. No connection does that; a ghost of it ends with its lease. */
-static void a_repeated_acquire_ends_with_its_lease(void **state)
+/* An acquire replayed after the release but before its deadline looks new, so it is granted. TCP
+ * never duplicates requests in this way. The orphaned lock must still expire. */
+static void replayed_acquire_expires_with_its_lease(void **state)
 {
     struct server *s = *state;
     struct relay *relay = relay_start(s->socket);
-    struct pawl_client *client = open_impatient(relay_url(relay));
+    struct pawl_client *client = open_with_short_timeout(relay_url(relay));
     redisContext *c = server_connect(s);
     struct requests all;
 
@@ -201,8 +201,8 @@ static void a_repeated_acquire_ends_with_its_lease(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        SERVED(late_requests_change_no_lock),
-        SERVED(a_repeated_acquire_ends_with_its_lease),
+        SERVED(replayed_requests_have_no_effect),
+        SERVED(replayed_acquire_expires_with_its_lease),
     };
 
     return RUN_SERVED(tests);

@@ -1,14 +1,13 @@
-/* Every reply is cut at every byte, and is lost without a word; every request is cut at
- * every seventh byte. */
-#include "failures/points.h"
+/* Truncates replies at every byte and requests at every seventh byte, and drops every reply. */
+#include "failures/sweep.h"
 
 int main(int argc, char **argv)
 {
-    static const struct loop loops[] = {
+    static const struct sweep sweeps[] = {
         { "a reply is cut", 0, false, BREAKS_REPLY, 1 },
         { "a request is cut", 0, false, BREAKS_REQUEST, 7 },
         { "a reply is lost", 0, true, BREAKS_SILENTLY, 1 },
     };
 
-    return play_scenes(loops, sizeof loops / sizeof loops[0], argc > 1 ? argv[1] : NULL);
+    return run_sweeps(sweeps, sizeof sweeps / sizeof sweeps[0], argc > 1 ? argv[1] : NULL);
 }

@@ -1,4 +1,3 @@
-/* Certificates for tests; see certs.h. */
 #include "lib/certs.h"
 
 #include <setjmp.h>
@@ -42,8 +41,8 @@ static void save(const char *folder, const char *name, X509 *cert, EVP_PKEY *key
     fclose(f);
 }
 
-/* The same key once more, with a pass phrase. */
-static void save_locked(const char *folder, EVP_PKEY *key)
+/* Saves a passphrase-protected copy of the key. */
+static void save_encrypted_key(const char *folder, EVP_PKEY *key)
 {
     FILE *f = fopen(certs_path(folder, "locked.key"), "we");
 
@@ -54,7 +53,7 @@ static void save_locked(const char *folder, EVP_PKEY *key)
     fclose(f);
 }
 
-static void extend(X509 *cert, X509 *issuer, int nid, const char *value)
+static void add_extension(X509 *cert, X509 *issuer, int nid, const char *value)
 {
     X509V3_CTX context;
     X509_EXTENSION *extension;
@@ -72,9 +71,9 @@ struct authority {
     EVP_PKEY *key;
 };
 
-/* A certificate that @by signs, or itself if @by is NULL. Caller frees both. */
-static struct authority make(const char *name, const char *alt_names, long from, long to,
-                             const struct authority *by)
+/* Creates a certificate signed by @by, or self-signed if NULL. The caller frees it and its key. */
+static struct authority make_certificate(const char *name, const char *alt_names, long from,
+                                         long to, const struct authority *by)
 {
     static long serial = 1;
     struct authority made = { X509_new(), EVP_EC_gen("P-256") };
@@ -89,15 +88,16 @@ static struct authority make(const char *name, const char *alt_names, long from,
     X509_set_pubkey(made.cert, made.key);
     X509_NAME_add_entry_by_txt(subject, "CN", MBSTRING_ASC, (const unsigned char *)name, -1, -1, 0);
     X509_set_issuer_name(made.cert, X509_get_subject_name(issuer));
-    extend(made.cert, issuer, NID_basic_constraints, by == NULL ? "critical,CA:TRUE" : "CA:FALSE");
-    extend(made.cert, issuer, NID_subject_key_identifier, "hash");
+    add_extension(made.cert, issuer, NID_basic_constraints,
+                  by == NULL ? "critical,CA:TRUE" : "CA:FALSE");
+    add_extension(made.cert, issuer, NID_subject_key_identifier, "hash");
     if (alt_names != NULL)
-        extend(made.cert, issuer, NID_subject_alt_name, alt_names);
+        add_extension(made.cert, issuer, NID_subject_alt_name, alt_names);
     assert_true(X509_sign(made.cert, by == NULL ? made.key : by->key, EVP_sha256()) > 0);
     return made;
 }
 
-static void drop(struct authority *a)
+static void free_certificate(struct authority *a)
 {
     X509_free(a->cert);
     EVP_PKEY_free(a->key);
@@ -122,19 +122,19 @@ void certs_make(const char *folder)
     };
     struct authority by[2];
 
-    by[0] = make("pawl test authority", NULL, -3 * DAY, 3 * DAY, NULL);
-    by[1] = make("another authority", NULL, -3 * DAY, 3 * DAY, NULL);
+    by[0] = make_certificate("pawl test authority", NULL, -3 * DAY, 3 * DAY, NULL);
+    by[1] = make_certificate("another authority", NULL, -3 * DAY, 3 * DAY, NULL);
     save(folder, "ca", by[0].cert, by[0].key);
     save(folder, "other-ca", by[1].cert, by[1].key);
     for (size_t i = 0; i < sizeof rows / sizeof rows[0]; i++) {
-        struct authority made =
-            make(rows[i].name, rows[i].alt_names, rows[i].from, rows[i].to, &by[rows[i].by]);
+        struct authority made = make_certificate(rows[i].name, rows[i].alt_names, rows[i].from,
+                                                 rows[i].to, &by[rows[i].by]);
 
         save(folder, rows[i].name, made.cert, made.key);
         if (strcmp(rows[i].name, "client") == 0)
-            save_locked(folder, made.key);
-        drop(&made);
+            save_encrypted_key(folder, made.key);
+        free_certificate(&made);
     }
-    drop(&by[0]);
-    drop(&by[1]);
+    free_certificate(&by[0]);
+    free_certificate(&by[1]);
 }

@@ -1,13 +1,14 @@
-/* Certificates for tests, made anew by libcrypto, so that none lies in the repository. */
+/* Generates test certificates at run time, so that no private key is committed. */
 #ifndef TESTS_LIB_CERTS_H
 #define TESTS_LIB_CERTS_H
 
-/* Makes in @folder: ca.crt, other-ca.crt, and for each of
- *   good      for localhost and 127.0.0.1     client    for a client
- *   wrong     for another name                noip      for localhost, without the address
- *   expired   ended yesterday                 early     begins tomorrow
- *   stranger  for localhost by other-ca
- * NAME.crt and NAME.key; and locked.key, the client's with a pass phrase. */
+/* Creates ca.crt and other-ca.crt in @folder, and NAME.crt and NAME.key for these names:
+ * - good: valid for localhost and 127.0.0.1
+ * - noip: valid for localhost only
+ * - wrong: valid for another host
+ * - expired, early: outside their validity period
+ * - stranger: signed by other-ca
+ * - client: client certificate; locked.key is its key with a passphrase */
 void certs_make(const char *folder);
 
 /* "@folder/@file"; valid until called eight more times. */

@@ -1,4 +1,3 @@
-/* A helper program of a test; see child.h. */
 #include "lib/child.h"
 
 #include <errno.h>
@@ -100,7 +99,7 @@ const char *child_expect(struct child *c, const char *start, int64_t ms)
     const char *line = child_hear(c, start, ms);
 
     if (line == NULL)
-        fail_msg("the helper did not say '%s'; last line: '%s'", start, c->line);
+        fail_msg("the helper did not print '%s'; last line: '%s'", start, c->line);
     return line;
 }
 
@@ -127,7 +126,7 @@ int child_end(struct child *c, int64_t ms)
     c->to = -1;
     while ((pid = waitpid(c->pid, &status, WNOHANG)) == 0) {
         if (now_ms() > end_ms)
-            fail_msg("the helper does not end");
+            fail_msg("the helper did not exit");
         pause_ms(5);
     }
     c->pid = 0;

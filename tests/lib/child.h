@@ -1,4 +1,4 @@
-/* A helper program of a test: started with a pipe to its input and one from its output. */
+/* Runs a helper process with pipes to its stdin and stdout. */
 #ifndef TESTS_LIB_CHILD_H
 #define TESTS_LIB_CHILD_H
 
@@ -8,25 +8,25 @@
 #include <sys/types.h>
 
 struct child {
-    pid_t pid; /* 0: ended and reaped */
+    pid_t pid; /* 0 once reaped */
     int to;
     int from;
-    char text[4096]; /* output that was not read as a line yet */
+    char text[4096]; /* buffered output */
     size_t len;
     char line[1024]; /* the last line of child_expect() */
 };
 
-/* @argv[0] is looked up in PATH unless it has a slash; @env like "NAME=value", NULL: none more. */
+/* Searches PATH for @argv[0]. @env is one extra "NAME=value", or NULL. */
 struct child *child_start(const char *const argv[], const char *env);
 void child_say(struct child *c, const char *format, ...) __attribute__((format(printf, 2, 3)));
-/* Reads lines until one begins with @start, within @ms; the others are skipped. NULL if none
- * comes, else the line without its end. */
+/* Skips to the next line that begins with @start and returns it without the newline. Returns NULL
+ * after @ms. */
 const char *child_hear(struct child *c, const char *start, int64_t ms);
-/* As child_hear(), and fails the test if none comes. */
+/* Returns the next line that begins with @start, or fails the test after @ms. */
 const char *child_expect(struct child *c, const char *start, int64_t ms);
-void child_pause(struct child *c);  /* SIGSTOP, and waits until it stands still */
+void child_pause(struct child *c);  /* sends SIGSTOP and waits until stopped */
 void child_resume(struct child *c); /* SIGCONT */
-/* Closes its input and waits for its end; the exit code, or 128 + signal. */
+/* Closes stdin and waits for exit. Returns the exit code, or 128 + signal. */
 int child_end(struct child *c, int64_t ms);
 /* SIGKILL if it still runs, then frees. NULL is allowed. */
 void child_free(struct child *c);

@@ -1,4 +1,3 @@
-/* Folders and small files of tests; see files.h. */
 #include "lib/files.h"
 
 #include <ftw.h>
@@ -17,7 +16,7 @@ void make_folder(char *ret_path, size_t len)
 
     snprintf(ret_path, len, "%s/pawl-XXXXXX", base == NULL ? "/tmp" : base);
     if (mkdtemp(ret_path) == NULL)
-        fail_msg("no folder %s", ret_path);
+        fail_msg("cannot create %s", ret_path);
 }
 
 static int remove_one(const char *path, const struct stat *info, int type, struct FTW *walk)

@@ -54,7 +54,7 @@ struct monitor *monitor_start(struct server *s)
 
     assert_non_null(m);
     m->connection = server_connect(s);
-    redisSetTimeout(m->connection, (struct timeval){ .tv_sec = 0 }); /* silence is fine here */
+    redisSetTimeout(m->connection, (struct timeval){ .tv_sec = 0 }); /* no read timeout */
     r = redisCommand(m->connection, "MONITOR");
     assert_non_null(r);
     freeReplyObject(r);

@@ -1,5 +1,4 @@
-/* The relay's thread, which owns all sockets; see relay.h. The test only changes the wishes under
- * the mutex and wakes it. */
+/* The relay thread owns all sockets. Tests change its rules under the mutex and then wake it. */
 #include "lib/relay_internal.h"
 
 #include <errno.h>
@@ -47,7 +46,7 @@ static void clear(struct stream *stream)
 void relay_end_pair(struct relay *r, size_t i)
 {
     struct pair *p = r->pairs[i];
-    /* With a reset, as a crash or a middle box would do it. */
+    /* Close with a TCP RST. */
     struct linger reset = { .l_onoff = 1, .l_linger = 0 };
 
     for (int way = 0; way < 2; way++) {
@@ -61,13 +60,14 @@ void relay_end_pair(struct relay *r, size_t i)
     r->pairs[i] = r->pairs[--r->n_pairs];
 }
 
-/* True if the chunk was answered here. */
-static bool answered_here(struct relay *r, struct pair *p, char *bytes, size_t len)
+/* Returns true if the chunk matched and got the injected reply. */
+static bool inject_reply(struct relay *r, struct pair *p, char *bytes, size_t len)
 {
-    if (r->answer_times == 0 || memmem(bytes, len, r->answer_part, strlen(r->answer_part)) == NULL)
+    if (r->inject_count == 0 ||
+        memmem(bytes, len, r->inject_match, strlen(r->inject_match)) == NULL)
         return false;
-    r->answer_times--;
-    append(&p->stream[RELAY_DOWN], r->answer_text, strlen(r->answer_text), 0);
+    r->inject_count--;
+    append(&p->stream[RELAY_DOWN], r->inject_text, strlen(r->inject_text), 0);
     return true;
 }
 
@@ -80,7 +80,7 @@ static void replace(const struct relay *r, char *bytes, size_t len)
         memcpy(at, r->replace_to, n);
 }
 
-/* Scripts only: what else clients send changes nothing. */
+/* Only scripts are kept for replay, because other commands do not change locks. */
 static void keep_request(struct relay *r, const char *bytes, size_t len)
 {
     if (len > sizeof r->request || bytes[0] != '*' || bytes[len - 1] != '\n' ||
@@ -90,9 +90,9 @@ static void keep_request(struct relay *r, const char *bytes, size_t len)
     r->request_len = len;
 }
 
-static void take_in(struct relay *r, struct pair *p, enum relay_way way)
+static void receive_chunk(struct relay *r, struct pair *p, enum relay_way way)
 {
-    struct wishes *w = &r->wishes[way];
+    struct rules *w = &r->rules[way];
     char bytes[65536];
     ssize_t n = recv(p->fd[!way], bytes, sizeof bytes, MSG_DONTWAIT);
     int64_t due_ms = now_ms();
@@ -110,31 +110,31 @@ static void take_in(struct relay *r, struct pair *p, enum relay_way way)
     if (way == RELAY_UP && r->record != NULL)
         fwrite(bytes, 1, (size_t)n, r->record);
     if (w->mute_at > 0 && --w->mute_at == 0) {
-        w->struck = true;
+        w->triggered = true;
         p->stream[way].held = true;
     }
     if (w->delay_max_ms > 0)
         due_ms += w->delay_min_ms + rand_r(&r->seed) % (w->delay_max_ms - w->delay_min_ms + 1);
-    if (w->drop || (way == RELAY_UP && answered_here(r, p, bytes, (size_t)n)))
+    if (w->drop || (way == RELAY_UP && inject_reply(r, p, bytes, (size_t)n)))
         return;
     if (way == RELAY_DOWN)
         replace(r, bytes, (size_t)n);
     append(&p->stream[way], bytes, (size_t)n, due_ms);
 }
 
-static bool is_retryable(const struct relay *r, const struct pair *p, enum relay_way way)
+static bool can_forward(const struct relay *r, const struct pair *p, enum relay_way way)
 {
-    return !r->wishes[way].hold && !p->stream[way].held && p->stream[way].first != NULL &&
+    return !r->rules[way].hold && !p->stream[way].held && p->stream[way].first != NULL &&
            p->fd[way] >= 0;
 }
 
-/* False: break the pair off. */
-static bool pass_on(struct relay *r, struct pair *p, enum relay_way way, int64_t at_ms)
+/* Returns false if the connection must be reset. */
+static bool forward(struct relay *r, struct pair *p, enum relay_way way, int64_t at_ms)
 {
-    struct wishes *w = &r->wishes[way];
+    struct rules *w = &r->rules[way];
     struct stream *stream = &p->stream[way];
 
-    while (is_retryable(r, p, way) && stream->first->due_ms <= at_ms) {
+    while (can_forward(r, p, way) && stream->first->due_ms <= at_ms) {
         struct chunk *c = stream->first;
         size_t len = c->len - c->at;
         ssize_t n;
@@ -150,7 +150,7 @@ static bool pass_on(struct relay *r, struct pair *p, enum relay_way way, int64_t
             w->cut_after -= (size_t)n;
             if (w->cut_after == 0) {
                 w->cut = false;
-                w->struck = true;
+                w->triggered = true;
                 return false;
             }
         }
@@ -164,8 +164,8 @@ static bool pass_on(struct relay *r, struct pair *p, enum relay_way way, int64_t
     return true;
 }
 
-/* A side that closed: what it sent before still arrives, then the other side is closed too. */
-static bool over(const struct pair *p, int64_t at_ms)
+/* After one side closes, its pending data is delivered before the other side is closed. */
+static bool is_drained(const struct pair *p, int64_t at_ms)
 {
     if (p->ends_ms != 0)
         return at_ms >= p->ends_ms;
@@ -188,7 +188,7 @@ static int connect_up(const struct relay *r)
     return fd;
 }
 
-static void take_client(struct relay *r)
+static void accept_client(struct relay *r)
 {
     int fd = accept4(r->listener, NULL, NULL, SOCK_CLOEXEC);
     int on = 1;
@@ -196,7 +196,7 @@ static void take_client(struct relay *r)
 
     if (fd < 0)
         return;
-    /* Else the second of two answers waits up to 40 ms for the client's word on the first. */
+    /* Nagle's algorithm would delay consecutive replies by up to 40 ms. */
     (void)setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
     r->n_accepted++;
     p = r->refuse || r->n_pairs == PAIRS_MAX ? NULL : calloc(1, sizeof *p);
@@ -241,41 +241,41 @@ static int next_due_ms(const struct relay *r)
         if (r->pairs[i]->ends_ms != 0 && r->pairs[i]->ends_ms < next_ms)
             next_ms = r->pairs[i]->ends_ms;
         for (int way = 0; way < 2; way++)
-            if (is_retryable(r, r->pairs[i], (enum relay_way)way) &&
+            if (can_forward(r, r->pairs[i], (enum relay_way)way) &&
                 r->pairs[i]->stream[way].first->due_ms < next_ms)
                 next_ms = r->pairs[i]->stream[way].first->due_ms;
     }
     return next_ms <= at_ms ? 0 : (int)(next_ms - at_ms);
 }
 
-static void turn(struct relay *r, const struct pollfd *polled, size_t n_polled)
+static void handle_events(struct relay *r, const struct pollfd *polled, size_t n_polled)
 {
     int64_t at_ms = now_ms();
 
-    /* Downwards, because a pair that goes is replaced by the last one. */
+    /* Iterate backwards, because removal moves the last pair into the gap. */
     for (size_t i = r->n_pairs; i-- > 0;) {
         struct pair *p = r->pairs[i];
         bool ok = !r->break_all;
 
         if (ok && i < n_polled && polled[2 * i + 1].revents != 0)
-            take_in(r, p, RELAY_UP);
+            receive_chunk(r, p, RELAY_UP);
         if (ok && i < n_polled && polled[2 * i].revents != 0)
-            take_in(r, p, RELAY_DOWN);
-        ok = ok && pass_on(r, p, RELAY_UP, at_ms) && pass_on(r, p, RELAY_DOWN, at_ms);
-        if (!ok || over(p, at_ms))
+            receive_chunk(r, p, RELAY_DOWN);
+        ok = ok && forward(r, p, RELAY_UP, at_ms) && forward(r, p, RELAY_DOWN, at_ms);
+        if (!ok || is_drained(p, at_ms))
             relay_end_pair(r, i);
     }
     r->break_all = false;
 }
 
-static size_t fill(const struct relay *r, struct pollfd *polled)
+static size_t fill_pollfds(const struct relay *r, struct pollfd *polled)
 {
     polled[0] = (struct pollfd){ .fd = r->wake, .events = POLLIN };
     polled[1] = (struct pollfd){ .fd = r->listener, .events = POLLIN };
     for (size_t i = 0; i < r->n_pairs; i++)
         for (int way = 0; way < 2; way++) {
             const struct pair *p = r->pairs[i];
-            /* A source that has closed is not asked again. */
+            /* Stop polling a closed source. */
             int fd = p->stream[!way].ended ? -1 : p->fd[way];
 
             polled[2 + 2 * i + (size_t)way] = (struct pollfd){ .fd = fd, .events = POLLIN };
@@ -291,7 +291,7 @@ void *relay_main(void *relay)
 
     pthread_mutex_lock(&r->mu);
     while (!r->stop) {
-        size_t n_pairs = fill(r, polled);
+        size_t n_pairs = fill_pollfds(r, polled);
         int wait_ms = next_due_ms(r);
 
         pthread_mutex_unlock(&r->mu);
@@ -300,11 +300,11 @@ void *relay_main(void *relay)
         if (polled[0].revents != 0)
             while (read(r->wake, &n, sizeof n) < 0 && errno == EINTR)
                 ;
-        turn(r, polled + 2, n_pairs);
+        handle_events(r, polled + 2, n_pairs);
         if (r->replay)
             start_replay(r);
         if (polled[1].revents != 0)
-            take_client(r);
+            accept_client(r);
     }
     pthread_mutex_unlock(&r->mu);
     return NULL;

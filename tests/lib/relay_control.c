@@ -1,4 +1,5 @@
-/* What a test asks of a relay; see relay.h. Changes wishes under the mutex, touches no socket. */
+/* Control functions of the relay. They run on the test's thread and change rules under the
+ * mutex. */
 #include "lib/relay_internal.h"
 
 #include <errno.h>
@@ -76,7 +77,7 @@ const char *relay_url(const struct relay *r)
 void relay_hold(struct relay *r, enum relay_way way, bool on)
 {
     pthread_mutex_lock(&r->mu);
-    r->wishes[way].hold = on;
+    r->rules[way].hold = on;
     unlock(r);
 }
 
@@ -100,55 +101,55 @@ void relay_pass_held(struct relay *r)
 void relay_drop(struct relay *r, enum relay_way way, bool on)
 {
     pthread_mutex_lock(&r->mu);
-    r->wishes[way].drop = on;
+    r->rules[way].drop = on;
     unlock(r);
 }
 
 void relay_delay(struct relay *r, enum relay_way way, int min_ms, int max_ms)
 {
     pthread_mutex_lock(&r->mu);
-    r->wishes[way].delay_min_ms = min_ms;
-    r->wishes[way].delay_max_ms = max_ms;
+    r->rules[way].delay_min_ms = min_ms;
+    r->rules[way].delay_max_ms = max_ms;
     unlock(r);
 }
 
 void relay_cut_after(struct relay *r, enum relay_way way, size_t n)
 {
     pthread_mutex_lock(&r->mu);
-    r->wishes[way].cut = true;
-    r->wishes[way].cut_after = n;
-    r->wishes[way].struck = false;
+    r->rules[way].cut = true;
+    r->rules[way].cut_after = n;
+    r->rules[way].triggered = false;
     unlock(r);
 }
 
 void relay_mute_at(struct relay *r, enum relay_way way, unsigned n)
 {
     pthread_mutex_lock(&r->mu);
-    r->wishes[way].mute_at = n;
-    r->wishes[way].struck = false;
+    r->rules[way].mute_at = n;
+    r->rules[way].triggered = false;
     unlock(r);
 }
 
-bool relay_spare(struct relay *r, enum relay_way way)
+bool relay_disarm(struct relay *r, enum relay_way way)
 {
-    bool struck;
+    bool triggered;
 
     pthread_mutex_lock(&r->mu);
-    struck = r->wishes[way].struck;
-    r->wishes[way].cut = false;
-    r->wishes[way].mute_at = 0;
+    triggered = r->rules[way].triggered;
+    r->rules[way].cut = false;
+    r->rules[way].mute_at = 0;
     unlock(r);
-    return !struck;
+    return !triggered;
 }
 
-bool relay_struck(struct relay *r, enum relay_way way)
+bool relay_triggered(struct relay *r, enum relay_way way)
 {
-    bool struck;
+    bool triggered;
 
     pthread_mutex_lock(&r->mu);
-    struck = r->wishes[way].struck;
+    triggered = r->rules[way].triggered;
     pthread_mutex_unlock(&r->mu);
-    return struck;
+    return triggered;
 }
 
 void relay_record(struct relay *r)
@@ -201,9 +202,9 @@ void relay_ignore(struct relay *r, bool on)
 void relay_answer(struct relay *r, const char *part, const char *text, int times)
 {
     pthread_mutex_lock(&r->mu);
-    snprintf(r->answer_part, sizeof r->answer_part, "%s", part);
-    snprintf(r->answer_text, sizeof r->answer_text, "%s", text);
-    r->answer_times = times;
+    snprintf(r->inject_match, sizeof r->inject_match, "%s", part);
+    snprintf(r->inject_text, sizeof r->inject_text, "%s", text);
+    r->inject_count = times;
     unlock(r);
 }
 
@@ -221,7 +222,7 @@ size_t relay_bytes(struct relay *r, enum relay_way way)
     size_t n;
 
     pthread_mutex_lock(&r->mu);
-    n = r->wishes[way].bytes;
+    n = r->rules[way].bytes;
     pthread_mutex_unlock(&r->mu);
     return n;
 }

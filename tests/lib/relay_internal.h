@@ -1,4 +1,4 @@
-/* What the relay's thread and the functions for tests share. */
+/* State shared by the relay thread and the control functions. */
 #ifndef TESTS_LIB_RELAY_INTERNAL_H
 #define TESTS_LIB_RELAY_INTERNAL_H
 
@@ -26,13 +26,12 @@ struct stream {
 };
 
 struct pair {
-    int fd[2]; /* by the way that ends there: [RELAY_UP] is the server's, [RELAY_DOWN] the client's
-                */
+    int fd[2]; /* [RELAY_UP] is the server, [RELAY_DOWN] the client */
     struct stream stream[2];
-    int64_t ends_ms; /* of a replay, which has no client; 0: of a client's own connection */
+    int64_t ends_ms; /* when to close a replay connection; otherwise 0 */
 };
 
-struct wishes {
+struct rules {
     bool hold;
     bool drop;
     int delay_min_ms;
@@ -40,7 +39,7 @@ struct wishes {
     bool cut;
     size_t cut_after;
     unsigned mute_at; /* 0: never */
-    bool struck;      /* the cut or the mute has come */
+    bool triggered;   /* by cut_after or mute_at */
     size_t bytes;
 };
 
@@ -56,27 +55,27 @@ struct relay {
     bool break_all;
     bool refuse;
     bool ignore;
-    char answer_part[64];
-    char answer_text[512];
-    int answer_times;
+    char inject_match[64];
+    char inject_text[512];
+    int inject_count;
     char replace_from[64];
     char replace_to[64];
-    char request[8192]; /* the last whole one, for relay_replay() */
+    char request[8192]; /* last complete request, for relay_replay() */
     size_t request_len;
-    FILE *record; /* NULL: none is kept */
+    FILE *record; /* NULL unless recording */
     char *recorded;
     size_t recorded_len;
     char login[256];
     bool replay;
     unsigned n_accepted;
     unsigned seed;
-    struct wishes wishes[2];
+    struct rules rules[2];
     struct pair *pairs[PAIRS_MAX];
     size_t n_pairs;
 };
 
 void *relay_main(void *relay);
-/* Ends pair number @i with a reset on both sides. */
+/* Resets both sides of pair @i. */
 void relay_end_pair(struct relay *r, size_t i);
 
 #endif

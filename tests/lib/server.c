@@ -1,4 +1,3 @@
-/* A private redis-server for tests; see server.h. */
 #include "lib/server.h"
 
 #include <errno.h>
@@ -24,9 +23,8 @@
 
 static struct server *all_servers;
 
-/* @port, or any if that is 0, and the system gives it to nobody else before our server has it: a
- * connection that was closed on that side keeps it for a minute, which a server that sets
- * SO_REUSEADDR does not mind. 0: it is taken. */
+/* Reserves @port (0 for any) by leaving it in TIME_WAIT. The kernel then does not assign it, but a
+ * server with SO_REUSEADDR can bind it. Returns the port, or 0 if it is in use. */
 static int reserve_port(int port)
 {
     struct sockaddr_in address = { .sin_family = AF_INET, .sin_port = htons((uint16_t)port) };
@@ -49,7 +47,7 @@ static int reserve_port(int port)
     return reserved ? ntohs(address.sin_port) : 0;
 }
 
-/* The cluster's port lies 10,000 above and must be free, too. */
+/* The cluster bus port (port + 10000) must also be free. */
 static int free_port(void)
 {
     int port;
@@ -62,9 +60,9 @@ static int free_port(void)
 
 /* ---- configuration ---- */
 
-/* What the user of the tests' clients may do, where not everything: PAWL_TEST_RIGHTS, as in an ACL
- * line. The tests themselves log in as "admin" then. */
-static const char *rights_of(const struct server *s)
+/* PAWL_TEST_RIGHTS holds ACL rules that restrict the default user. The test's own connection then
+ * logs in as "admin". */
+static const char *acl_rules(const struct server *s)
 {
     return s->opts.acl != NULL || s->opts.password != NULL ? NULL : getenv("PAWL_TEST_RIGHTS");
 }
@@ -72,7 +70,7 @@ static const char *rights_of(const struct server *s)
 static void write_config(const struct server *s)
 {
     const struct server_options *o = &s->opts;
-    const char *rights = rights_of(s);
+    const char *rules = acl_rules(s);
     bool tls = o->cert_file != NULL;
     char path[128];
     FILE *f;
@@ -98,8 +96,8 @@ static void write_config(const struct server *s)
         write_file(acl, o->acl);
         fprintf(f, "aclfile %s\n", acl);
     }
-    if (rights != NULL)
-        fprintf(f, "user admin on >admin ~* &* +@all\nuser default on nopass %s\n", rights);
+    if (rules != NULL)
+        fprintf(f, "user admin on >admin ~* &* +@all\nuser default on nopass %s\n", rules);
     if (o->config != NULL)
         fprintf(f, "%s\n", o->config);
     fclose(f);
@@ -107,7 +105,7 @@ static void write_config(const struct server *s)
 
 /* ---- process ---- */
 
-/* By a link in our folder: LD_PRELOAD takes a blank or a colon in a path for the end of it. */
+/* Use a symlink, because LD_PRELOAD splits paths at spaces and colons. */
 static void preload(const struct server *s)
 {
     char *path = realpath(s->opts.preload, NULL);
@@ -130,7 +128,7 @@ static void run_server(const struct server *s, const char *program)
     dup2(null, 2);
     if (s->opts.preload != NULL)
         preload(s);
-    setenv("LC_ALL", "C", 1); /* Redis 7.2 and later end if the user's locale is not installed */
+    setenv("LC_ALL", "C", 1); /* Redis 7.2+ exits if the locale is not installed */
     snprintf(config, sizeof config, "%s/redis.conf", s->dir);
     execlp(program, program, config, (char *)NULL);
     _exit(127);
@@ -151,14 +149,14 @@ static redisContext *dial(const struct server *s)
         r = redisCommand(c, "AUTH %s", s->opts.password);
         freeReplyObject(r);
     }
-    if (rights_of(s) != NULL) {
+    if (acl_rules(s) != NULL) {
         r = redisCommand(c, "AUTH admin admin");
         freeReplyObject(r);
     }
     return c;
 }
 
-static bool answers(struct server *s)
+static bool responds_to_ping(struct server *s)
 {
     redisContext *c = dial(s);
     redisReply *r = c == NULL ? NULL : redisCommand(c, "PING");
@@ -169,7 +167,7 @@ static bool answers(struct server *s)
     return up;
 }
 
-static bool has_ended(struct server *s)
+static bool has_exited(struct server *s)
 {
     if (waitpid(s->pid, NULL, WNOHANG) != s->pid)
         return false;
@@ -187,13 +185,13 @@ void server_begin(struct server *s)
     if (s->pid == 0)
         run_server(s, program);
     assert_true(s->pid > 0);
-    while (!answers(s)) {
-        if (has_ended(s) || now_ms() > end_ms) {
+    while (!responds_to_ping(s)) {
+        if (has_exited(s) || now_ms() > end_ms) {
             char path[128];
 
             snprintf(path, sizeof path, "%s/log", s->dir);
             print_file(path);
-            fail_msg("redis-server does not start");
+            fail_msg("redis-server did not start");
         }
         pause_ms(5);
     }
@@ -290,7 +288,7 @@ redisContext *server_connect(const struct server *s)
     return c;
 }
 
-static redisReply *ask(struct server *s, const char *format, va_list args)
+static redisReply *run_command(struct server *s, const char *format, va_list args)
 {
     va_list again;
     redisReply *r;
@@ -306,7 +304,7 @@ static redisReply *ask(struct server *s, const char *format, va_list args)
     }
     va_end(again);
     if (r == NULL)
-        fail_msg("no answer to: %s", format);
+        fail_msg("no reply to: %s", format);
     return r;
 }
 
@@ -316,7 +314,7 @@ redisReply *server_ask(struct server *s, const char *format, ...)
     redisReply *r;
 
     va_start(args, format);
-    r = ask(s, format, args);
+    r = run_command(s, format, args);
     va_end(args);
     return r;
 }
@@ -327,7 +325,7 @@ void server_do(struct server *s, const char *format, ...)
     redisReply *r;
 
     va_start(args, format);
-    r = ask(s, format, args);
+    r = run_command(s, format, args);
     va_end(args);
     if (r->type == REDIS_REPLY_ERROR)
         fail_msg("%s: %s", format, r->str);
@@ -341,7 +339,7 @@ long long server_int(struct server *s, const char *format, ...)
     long long n;
 
     va_start(args, format);
-    r = ask(s, format, args);
+    r = run_command(s, format, args);
     va_end(args);
     if (r->type == REDIS_REPLY_ERROR)
         fail_msg("%s: %s", format, r->str);
@@ -358,7 +356,7 @@ const char *server_text(struct server *s, char *buf, size_t len, const char *for
     redisReply *r;
 
     va_start(args, format);
-    r = ask(s, format, args);
+    r = run_command(s, format, args);
     va_end(args);
     snprintf(buf, len, "%s", r->str == NULL ? "" : r->str);
     freeReplyObject(r);

@@ -1,4 +1,3 @@
-/* See server_choice.h. */
 #include "lib/server_choice.h"
 
 #include <stdbool.h>
@@ -7,7 +6,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-static bool tells_version(const char *program)
+static bool print_version(const char *program)
 {
     int status = 0;
     pid_t pid = fork();
@@ -29,7 +28,7 @@ const char *server_program(void)
     if (program == NULL || program[0] == '\0')
         program = "redis-server";
     fflush(NULL);
-    if (!tells_version(program))
+    if (!print_version(program))
         program = "valkey-server";
     return program;
 }

@@ -1,4 +1,3 @@
-/* Clock and pauses of tests; see patience.h. */
 #include "lib/timing.h"
 
 #include <dirent.h>
@@ -24,13 +23,12 @@ void pause_ms(int64_t ms)
         ;
 }
 
-/* ---- what other programs take ---- */
-
-static int64_t total_ms; /* never falls, though threads end */
+static int64_t total_ms; /* monotonic, even when threads exit */
 static int64_t begin_ms;
 
-/* One text of a thread; "" if it has ended. */
-static const char *read_of(const char *task, const char *thread, const char *name, char text[4096])
+/* Reads a thread's /proc file. Returns "" if the thread has exited. */
+static const char *read_thread_file(const char *task, const char *thread, const char *name,
+                                    char text[4096])
 {
     char path[512];
     size_t n = 0;
@@ -64,9 +62,9 @@ static int64_t waited_ns(const char *pid)
         if (thread->d_name[0] == '.')
             continue;
         /* "ns on a CPU, ns waiting for one, slices" */
-        (void)strtoll(read_of(task, thread->d_name, "schedstat", text), &rest, 10);
+        (void)strtoll(read_thread_file(task, thread->d_name, "schedstat", text), &rest, 10);
         sum_ns += strtoll(rest, NULL, 10);
-        (void)read_of(task, thread->d_name, "children", text);
+        (void)read_thread_file(task, thread->d_name, "children", text);
         rest = text;
         while ((child = strsep(&rest, " ")) != NULL)
             if (child[0] != '\0')
@@ -91,7 +89,7 @@ void patience_begin(void)
     begin_ms += starved_ms();
 }
 
-static int64_t times(int64_t ms)
+static int64_t scale_for_sanitizer(int64_t ms)
 {
     const char *kind = getenv("PAWL_SANITIZE");
 
@@ -104,5 +102,5 @@ static int64_t times(int64_t ms)
 
 int64_t slack_ms(int64_t ms)
 {
-    return times(ms) + starved_ms();
+    return scale_for_sanitizer(ms) + starved_ms();
 }

@@ -1,4 +1,4 @@
-/* Waiting in tests: a clock, and conditions that are polled until a deadline. */
+/* Clock and polling helpers for tests. */
 #ifndef TESTS_LIB_TIMING_H
 #define TESTS_LIB_TIMING_H
 
@@ -7,16 +7,15 @@
 /* CLOCK_BOOTTIME in milliseconds. */
 int64_t now_ms(void);
 
-/* Only between two looks at a condition, or where time itself is what is tested. */
+/* Use only between polls, or when elapsed time is the subject of the test. */
 void pause_ms(int64_t ms);
 
-/* What other programs have taken from this test: the ms for which threads of this process and of
- * its children could run and had no CPU, since patience_begin() or the start. */
+/* Time that this process and its children have spent waiting for a CPU since the last reset. */
 int64_t starved_ms(void);
 void patience_begin(void);
 
-/* @ms, or a multiple of it where a checker makes the program slow (PAWL_SANITIZE), and what other
- * programs have taken. For deadlines and for upper bounds: they can be as tight as the promise. */
+/* Adjusts a timeout or upper bound for a slow machine: scales @ms under PAWL_SANITIZE and adds
+ * starved_ms(). */
 int64_t slack_ms(int64_t ms);
 
 /* Fails the test if @cond does not become true within @ms. Main thread only. */

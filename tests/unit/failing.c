@@ -1,4 +1,4 @@
-/* The wrapped calls of failing.h: the linker sends malloc() and the others here. */
+/* Wrappers installed with the linker's --wrap option. */
 #include "failing.h"
 
 #include <errno.h>

@@ -1,4 +1,4 @@
-/* Tests of memory for many small objects. */
+/* Tests of the arena allocator. */
 #include "unit.h"
 
 #include <stdalign.h>
@@ -8,7 +8,7 @@
 
 #define LIMIT ((size_t)100000)
 
-static void objects_are_apart_and_aligned(void **state)
+static void objects_are_disjoint_and_aligned(void **state)
 {
     struct pawli_arena arena;
     unsigned char *object[500];
@@ -30,7 +30,7 @@ static void objects_are_apart_and_aligned(void **state)
     pawli_arena_destroy(&arena);
 }
 
-static void a_moderate_piece_is_kept(void **state)
+static void reset_keeps_a_small_block(void **state)
 {
     struct pawli_arena arena;
     const void *first;
@@ -63,7 +63,7 @@ static void more_than_the_limit_is_refused(void **state)
     pawli_arena_destroy(&arena);
 }
 
-static void without_memory_there_is_no_object(void **state)
+static void alloc_returns_null_when_out_of_memory(void **state)
 {
     struct pawli_arena arena;
 
@@ -79,10 +79,10 @@ static void without_memory_there_is_no_object(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(objects_are_apart_and_aligned),
-        cmocka_unit_test(a_moderate_piece_is_kept),
+        cmocka_unit_test(objects_are_disjoint_and_aligned),
+        cmocka_unit_test(reset_keeps_a_small_block),
         cmocka_unit_test(more_than_the_limit_is_refused),
-        cmocka_unit_test(without_memory_there_is_no_object),
+        cmocka_unit_test(alloc_returns_null_when_out_of_memory),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -1,4 +1,4 @@
-/* Tests of growing delays. */
+/* Tests of exponential backoff. */
 #include "unit.h"
 
 #include "core/backoff.h"
@@ -36,7 +36,7 @@ static void delays_are_jittered(void **state)
     assert_true(n_equal < 2);
 }
 
-static void reset_begins_again(void **state)
+static void reset_restores_the_minimum_delay(void **state)
 {
     struct pawli_backoff b;
 
@@ -67,7 +67,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(each_delay_is_between_half_and_all_of_its_step),
         cmocka_unit_test(delays_are_jittered),
-        cmocka_unit_test(reset_begins_again),
+        cmocka_unit_test(reset_restores_the_minimum_delay),
         cmocka_unit_test(smallest_and_equal_limits_work),
     };
 

@@ -62,7 +62,7 @@ static void bytes_come_out_as_they_went_in(void **state)
     pawli_buf_destroy(&buf);
 }
 
-static void taken_room_is_used_again(void **state)
+static void consumed_space_is_reused(void **state)
 {
     static const char piece[400];
     struct pawli_buf buf;
@@ -80,7 +80,7 @@ static void taken_room_is_used_again(void **state)
     pawli_buf_destroy(&buf);
 }
 
-static void reserved_room_counts_once_it_is_said(void **state)
+static void reserved_space_counts_after_commit(void **state)
 {
     struct pawli_buf buf;
     char *to;
@@ -97,7 +97,7 @@ static void reserved_room_counts_once_it_is_said(void **state)
     pawli_buf_destroy(&buf);
 }
 
-static void clear_keeps_moderate_room_only(void **state)
+static void clear_frees_large_allocations(void **state)
 {
     struct pawli_buf buf;
 
@@ -139,9 +139,9 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(an_empty_buffer_has_nothing),
         cmocka_unit_test(bytes_come_out_as_they_went_in),
-        cmocka_unit_test(taken_room_is_used_again),
-        cmocka_unit_test(reserved_room_counts_once_it_is_said),
-        cmocka_unit_test(clear_keeps_moderate_room_only),
+        cmocka_unit_test(consumed_space_is_reused),
+        cmocka_unit_test(reserved_space_counts_after_commit),
+        cmocka_unit_test(clear_frees_large_allocations),
         cmocka_unit_test(without_memory_the_buffer_is_unchanged),
     };
 

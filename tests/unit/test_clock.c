@@ -1,4 +1,4 @@
-/* Tests of the system's clocks and of sums that stick. */
+/* Tests of the system clock and saturating addition. */
 #include "unit.h"
 
 #include <time.h>
@@ -26,19 +26,19 @@ static void clocks_are_boottime_and_realtime(void **state)
     assert_true(real_ns >= real_before_ns - MS && real_ns <= now_of(CLOCK_REALTIME) + MS);
 }
 
-/* Time passes at each reading, and much before the readings whose numbers are in stands_still. */
-struct halting {
+/* A clock that simulates preemption before the reads selected by preempt_mask. */
+struct preempted_clock {
     struct pawli_clock clock;
     int64_t now_ns;
     unsigned n;
-    unsigned stands_still; /* a bit for each reading */
+    unsigned preempt_mask; /* a bit for each reading */
 };
 
 static int64_t read_halting(const struct pawli_clock *clock)
 {
-    struct halting *h = (struct halting *)(uintptr_t)clock;
+    struct preempted_clock *h = (struct preempted_clock *)(uintptr_t)clock;
 
-    h->now_ns += (h->stands_still >> h->n++ & 1u) != 0 ? 300 * MS : 50;
+    h->now_ns += (h->preempt_mask >> h->n++ & 1u) != 0 ? 300 * MS : 50;
     return h->now_ns;
 }
 
@@ -47,18 +47,18 @@ static int64_t read_wall(const struct pawli_clock *clock)
     return read_halting(clock) + 7000 * MS;
 }
 
-static void standing_still_between_two_readings_is_no_jump(void **state)
+static void preemption_between_reads_is_not_a_clock_jump(void **state)
 {
     (void)state;
-    for (unsigned stands_still = 0; stands_still < 64; stands_still++) {
-        struct halting h = { { read_halting, read_wall }, 1000 * MS, 0, stands_still };
+    for (unsigned preempt_mask = 0; preempt_mask < 64; preempt_mask++) {
+        struct preempted_clock h = { { read_halting, read_wall }, 1000 * MS, 0, preempt_mask };
         int64_t offset_ns = pawli_clock_offset_ns(&h.clock);
 
         assert_true(offset_ns >= 7000 * MS && offset_ns < 7001 * MS);
     }
 }
 
-static void a_sum_sticks_at_never(void **state)
+static void addition_saturates(void **state)
 {
     (void)state;
     assert_true(pawli_add_ns(5, 7) == 12);
@@ -74,8 +74,8 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(clocks_are_boottime_and_realtime),
-        cmocka_unit_test(standing_still_between_two_readings_is_no_jump),
-        cmocka_unit_test(a_sum_sticks_at_never),
+        cmocka_unit_test(preemption_between_reads_is_not_a_clock_jump),
+        cmocka_unit_test(addition_saturates),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -1,5 +1,4 @@
-/* Tests of the statements of fencing in a SQL database, run by SQLite, which also takes those for
- * PostgreSQL. */
+/* Runs the SQL fencing statements on SQLite, which also accepts the PostgreSQL dialect. */
 #include "unit.h"
 
 #include <pawl.h>
@@ -21,7 +20,7 @@ static void every_dialect_has_every_statement(void **state)
     }
 }
 
-static void there_are_no_others(void **state)
+static void unknown_dialect_or_statement_is_rejected(void **state)
 {
     (void)state;
     assert_null(pawl_fence_sql((enum pawl_sql_dialect)2, PAWL_SQL_TABLE));
@@ -35,7 +34,7 @@ struct base {
     enum pawl_sql_dialect dialect;
 };
 
-/* How many rows it changed. */
+/* Returns the number of changed rows. */
 static int run(const struct base *base, enum pawl_sql_statement which, int64_t token,
                const char *owner)
 {
@@ -79,7 +78,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(every_dialect_has_every_statement),
-        cmocka_unit_test(there_are_no_others),
+        cmocka_unit_test(unknown_dialect_or_statement_is_rejected),
         cmocka_unit_test(a_stale_holder_neither_claims_nor_writes),
     };
 

@@ -14,9 +14,9 @@
 static sem_t opening;
 static sem_t forked;
 static bool stops;
-static bool is_old; /* a kernel that does not know the advice */
+static bool is_old; /* simulate a kernel without MADV_WIPEONFORK */
 
-/* In place of libc's: the first client's opening thread stands still here. */
+/* Overrides libc to block the thread that opens the first client. */
 int madvise(void *addr, size_t len, int advice)
 {
     if (stops) {
@@ -53,7 +53,7 @@ static void child_opens_while_the_parent_was_opening(void **state)
     sem_wait(&opening);
     pid = fork();
     if (pid == 0) {
-        alarm(10); /* ends a child that waits for a thread which it does not have */
+        alarm(10); /* kills a deadlocked child */
         _exit(pawli_fork_watch(&of_child) != 0 || pawli_forked(of_child) != 0);
     }
     sem_post(&forked);
@@ -82,14 +82,14 @@ static bool child_knows(void)
     return waitpid(pid, &status, 0) == pid && status == 0 && pawli_forked(generation) == 0;
 }
 
-static void child_knows_that_it_is_one(void **state)
+static void fork_is_detected(void **state)
 {
     (void)state;
     assert_true(child_knows());
 }
 
-/* The first: only who opens the first client asks the kernel, so it is done in a process apart. */
-static void child_knows_it_on_an_old_kernel(void **state)
+/* Runs first and in its own process, because madvise() is called only once per process. */
+static void fork_is_detected_without_wipeonfork(void **state)
 {
     int status = -1;
     pid_t pid = fork();
@@ -106,9 +106,9 @@ static void child_knows_it_on_an_old_kernel(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(child_knows_it_on_an_old_kernel),
+        cmocka_unit_test(fork_is_detected_without_wipeonfork),
         cmocka_unit_test(child_opens_while_the_parent_was_opening),
-        cmocka_unit_test(child_knows_that_it_is_one),
+        cmocka_unit_test(fork_is_detected),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

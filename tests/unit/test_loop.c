@@ -1,4 +1,4 @@
-/* The loop on its real descriptors: what it sleeps for. */
+/* Tests of the event loop. */
 #include <fcntl.h>
 #include <sys/socket.h>
 #include <unistd.h>
@@ -21,7 +21,7 @@ static void fired(struct pawli_timer *timer)
     PAWLI_CONTAINER(timer, struct late, timer)->n_fired++;
 }
 
-/* As a write does that fails: it asks for the next attempt. */
+/* Sets a retry timer, as a failed write does. */
 static void flush(void *arg)
 {
     struct late *late = arg;
@@ -30,7 +30,7 @@ static void flush(void *arg)
         pawli_loop_timer_set(late->loop, &late->timer, pawli_loop_now_ns(late->loop) + 5 * MS);
 }
 
-static void timer_set_by_the_flush_is_not_overslept(void **state)
+static void timer_set_during_flush_wakes_the_loop(void **state)
 {
     struct late late = { .timer.fire = fired };
     int64_t begin_ns;
@@ -69,8 +69,8 @@ static void never(struct pawli_watch *watch, unsigned what)
     (void)what;
 }
 
-/* It ends the process at a descriptor that is not O_NONBLOCK. */
-static void debug_mode_of_libevent_stands_our_descriptors(void **state)
+/* In debug mode, libevent aborts on a descriptor without O_NONBLOCK. */
+static void works_in_libevent_debug_mode(void **state)
 {
     struct pawli_watch watch = { .ready = never };
     struct pawli_loop *loop;
@@ -91,9 +91,9 @@ static void debug_mode_of_libevent_stands_our_descriptors(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(timer_set_by_the_flush_is_not_overslept),
+        cmocka_unit_test(timer_set_during_flush_wakes_the_loop),
         cmocka_unit_test(a_loop_whose_descriptors_were_closed_does_not_spin),
-        cmocka_unit_test(debug_mode_of_libevent_stands_our_descriptors),
+        cmocka_unit_test(works_in_libevent_debug_mode),
     };
 
     event_enable_debug_mode();

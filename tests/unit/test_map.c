@@ -42,7 +42,7 @@ static void hash_is_fnv_1a(void **state)
                 UINT64_C(0x85944171f73967e8));
 }
 
-static void what_is_added_is_found_until_it_is_removed(void **state)
+static void nodes_are_found_until_removed(void **state)
 {
     static struct item items[N_ITEMS];
     uint64_t seed = test_seed("what_is_added_is_found_until_it_is_removed");
@@ -71,7 +71,7 @@ static void what_is_added_is_found_until_it_is_removed(void **state)
     pawli_map_destroy(&map);
 }
 
-static void without_memory_a_full_table_still_takes_more(void **state)
+static void add_succeeds_when_resize_fails(void **state)
 {
     struct pawli_map map;
     struct item items[20] = { 0 };
@@ -94,8 +94,8 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(hash_is_fnv_1a),
-        cmocka_unit_test(what_is_added_is_found_until_it_is_removed),
-        cmocka_unit_test(without_memory_a_full_table_still_takes_more),
+        cmocka_unit_test(nodes_are_found_until_removed),
+        cmocka_unit_test(add_succeeds_when_resize_fails),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

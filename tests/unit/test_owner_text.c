@@ -1,4 +1,4 @@
-/* Tests of what an owner's text may look like. */
+/* Tests of owner ID and label validation. */
 #include "unit.h"
 
 #include <pawl.h>
@@ -58,7 +58,7 @@ static void control_characters_are_refused(void **state)
     static const char *const bad[] = { "\n",           "a\tb",         "\x1b[31m", "\x01",
                                        "\x1f",         "\x7f",         "\xc2\x80", "\xc2\x9f",
                                        "\xe2\x80\xa8", "\xe2\x80\xa9", "ok\r" };
-    /* They turn the direction of writing. */
+    /* Bidirectional control characters. */
     static const char *const turns[] = { "\xe2\x80\x8e", "\xe2\x80\x8f", "\xe2\x80\xaa",
                                          "\xe2\x80\xae", "\xe2\x81\xa6", "\xe2\x81\xa9" };
 
@@ -69,7 +69,7 @@ static void control_characters_are_refused(void **state)
         assert_int_equal(label(turns[i]), PAWL_EOWNER);
 }
 
-static void what_is_not_utf8_is_refused(void **state)
+static void invalid_utf8_is_rejected(void **state)
 {
     static const char *const bad[] = {
         "\x80",
@@ -114,7 +114,7 @@ static void a_label_has_at_most_96_bytes(void **state)
     assert_string_equal(detail, "label of 97 bytes: must have at most 96");
 }
 
-static void an_owner_is_32_lower_case_digits_and_perhaps_a_label(void **state)
+static void owner_is_32_hex_digits_with_an_optional_label(void **state)
 {
     static const char *const bad[] = {
         "",
@@ -156,9 +156,9 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(printable_and_utf8_labels_pass),
         cmocka_unit_test(control_characters_are_refused),
-        cmocka_unit_test(what_is_not_utf8_is_refused),
+        cmocka_unit_test(invalid_utf8_is_rejected),
         cmocka_unit_test(a_label_has_at_most_96_bytes),
-        cmocka_unit_test(an_owner_is_32_lower_case_digits_and_perhaps_a_label),
+        cmocka_unit_test(owner_is_32_hex_digits_with_an_optional_label),
         cmocka_unit_test(the_detail_names_the_byte),
     };
 

@@ -20,7 +20,7 @@ static void printable_bytes_stay_and_others_are_escaped(void **state)
     check("q\"\\", 3, "\"q\\x22\\x5c\"");
 }
 
-static void what_is_too_long_is_cut(void **state)
+static void long_input_is_truncated(void **state)
 {
     char data[512];
     char text[PAWLI_PRINTABLE_LEN];
@@ -41,7 +41,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(printable_bytes_stay_and_others_are_escaped),
-        cmocka_unit_test(what_is_too_long_is_cut),
+        cmocka_unit_test(long_input_is_truncated),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

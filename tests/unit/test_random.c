@@ -1,4 +1,4 @@
-/* Tests of secret and of cheap random bits. */
+/* Tests of random IDs and jitter. */
 #include "unit.h"
 
 #include <pawl.h>
@@ -39,7 +39,7 @@ static void every_bit_of_an_id_takes_both_values(void **state)
     }
 }
 
-static void short_and_interrupted_reads_go_on(void **state)
+static void short_and_interrupted_reads_are_retried(void **state)
 {
     static const enum failing_random what[] = { RANDOM_INTERRUPTED, RANDOM_SHORT, RANDOM_SHORT,
                                                 RANDOM_INTERRUPTED };
@@ -54,7 +54,7 @@ static void short_and_interrupted_reads_go_on(void **state)
     assert_true(n_zero < 16);
 }
 
-static void no_random_bytes_is_a_failure_and_gives_no_id(void **state)
+static void getrandom_failure_is_reported(void **state)
 {
     static const enum failing_random what[] = { RANDOM_REFUSED, RANDOM_SHORT, RANDOM_REFUSED };
     char id[PAWLI_ID_LEN + 1] = "untouched";
@@ -101,8 +101,8 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(ids_are_32_hex_digits_and_differ),
         cmocka_unit_test(every_bit_of_an_id_takes_both_values),
-        cmocka_unit_test(short_and_interrupted_reads_go_on),
-        cmocka_unit_test(no_random_bytes_is_a_failure_and_gives_no_id),
+        cmocka_unit_test(short_and_interrupted_reads_are_retried),
+        cmocka_unit_test(getrandom_failure_is_reported),
         cmocka_unit_test(jitter_stays_below_its_bound_and_reaches_all_of_it),
         cmocka_unit_test(equal_seeds_give_equal_jitter),
     };

@@ -12,7 +12,7 @@ static void assert_channel(const char *name, const char *expected)
     assert_memory_equal(channel, expected, len);
 }
 
-static void braces_are_put_round_a_name_without_any(void **state)
+static void name_without_braces_is_wrapped_in_braces(void **state)
 {
     (void)state;
     assert_channel("k", "redisson_lock__channel:{k}");
@@ -44,7 +44,7 @@ static void assert_names(const char *channel, int n, const char *first, const ch
     }
 }
 
-static void a_channel_names_every_lock_that_it_may_be_of(void **state)
+static void channel_maps_to_all_candidate_locks(void **state)
 {
     (void)state;
     assert_names("redisson_lock__channel:{k}", 2, "{k}", "k");
@@ -54,7 +54,7 @@ static void a_channel_names_every_lock_that_it_may_be_of(void **state)
     assert_names("redisson_lock__channel:{}", 1, "{}", NULL);
 }
 
-static void other_channels_name_none(void **state)
+static void unrelated_channel_maps_to_no_lock(void **state)
 {
     (void)state;
     assert_names("redisson_lock__channel:", 0, NULL, NULL);
@@ -66,10 +66,10 @@ static void other_channels_name_none(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(braces_are_put_round_a_name_without_any),
+        cmocka_unit_test(name_without_braces_is_wrapped_in_braces),
         cmocka_unit_test(the_longest_name_fits),
-        cmocka_unit_test(a_channel_names_every_lock_that_it_may_be_of),
-        cmocka_unit_test(other_channels_name_none),
+        cmocka_unit_test(channel_maps_to_all_candidate_locks),
+        cmocka_unit_test(unrelated_channel_maps_to_no_lock),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -47,14 +47,14 @@ static void numbers_names_and_texts_are_unique(void **state)
     }
 }
 
-static void answers_are_not_negative_and_failures_are(void **state)
+static void only_errors_are_negative(void **state)
 {
     (void)state;
     for (size_t i = 0; i < N_ROWS; i++)
         assert_int_equal(rows[i].number < 0, rows[i].result_class != PAWL_CLASS_OK);
 }
 
-static void unknown_number_is_named_so(void **state)
+static void unknown_code_has_a_placeholder_name(void **state)
 {
     static const int numbers[] = { -1000, -999, 99, 1000, INT32_MAX, INT32_MIN };
 
@@ -66,7 +66,7 @@ static void unknown_number_is_named_so(void **state)
     }
 }
 
-static void lost_is_every_lost_result_and_no_other(void **state)
+static void is_lost_matches_only_loss_codes(void **state)
 {
     (void)state;
     for (size_t i = 0; i < N_ROWS; i++) {
@@ -92,9 +92,9 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(every_result_has_name_text_and_class),
         cmocka_unit_test(numbers_names_and_texts_are_unique),
-        cmocka_unit_test(answers_are_not_negative_and_failures_are),
-        cmocka_unit_test(unknown_number_is_named_so),
-        cmocka_unit_test(lost_is_every_lost_result_and_no_other),
+        cmocka_unit_test(only_errors_are_negative),
+        cmocka_unit_test(unknown_code_has_a_placeholder_name),
+        cmocka_unit_test(is_lost_matches_only_loss_codes),
         cmocka_unit_test(version_is_that_of_the_header),
     };
 

@@ -45,7 +45,7 @@ static void prepare(struct pawli_timers *timers, struct alarm *alarms, size_t n)
     }
 }
 
-static void what_is_due_fires_earliest_first(void **state)
+static void due_timers_fire_in_order(void **state)
 {
     struct pawli_timers timers;
     struct alarm a[4];
@@ -134,7 +134,7 @@ static void a_timer_that_sets_itself_waits_for_the_next_run(void **state)
     pawli_timers_destroy(&timers);
 }
 
-static void reserving_fails_without_memory_and_leaves_what_is_set(void **state)
+static void failed_reserve_keeps_existing_timers(void **state)
 {
     struct pawli_timers timers;
     struct alarm a[1];
@@ -194,12 +194,12 @@ static void agrees_with_a_plain_array(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(what_is_due_fires_earliest_first),
+        cmocka_unit_test(due_timers_fire_in_order),
         cmocka_unit_test(a_timer_set_again_moves),
         cmocka_unit_test(a_cleared_timer_does_not_fire),
         cmocka_unit_test(a_timer_cleared_by_another_in_the_same_run_does_not_fire),
         cmocka_unit_test(a_timer_that_sets_itself_waits_for_the_next_run),
-        cmocka_unit_test(reserving_fails_without_memory_and_leaves_what_is_set),
+        cmocka_unit_test(failed_reserve_keeps_existing_timers),
         cmocka_unit_test(agrees_with_a_plain_array),
     };
 

@@ -1,5 +1,5 @@
-/* OpenSSL's list of errors belongs to the thread, so to the program's own TLS as well: what pawl
- * leaves there, the program's next connection takes for its own failure. */
+/* Tests that pawl coexists with an application that also uses OpenSSL. They share the per-thread
+ * error queue and the global state. */
 #include "unit.h"
 
 #include <poll.h>
@@ -59,8 +59,8 @@ static void *use_openssl(void *arg)
     return arg;
 }
 
-/* What OpenSSL has locked for it would stay locked in the child, whose own TLS would hang. */
-static void no_child_is_made_in_the_middle_of_openssl(void **state)
+/* Otherwise the child would inherit OpenSSL's internal locks and deadlock. */
+static void fork_waits_for_threads_inside_openssl(void **state)
 {
     pthread_t thread;
     int status = 0;
@@ -78,9 +78,8 @@ static void no_child_is_made_in_the_middle_of_openssl(void **state)
     pthread_join(thread, NULL);
 }
 
-/* A signal's handler that calls exit() may have interrupted somebody who then never leaves. OpenSSL
- * frees its tables all the same, and other threads go on. */
-static void nobody_enters_openssl_after_an_end_that_was_not_waited_for(void **state)
+/* Cleanup proceeds after a timeout if a thread never leaves OpenSSL. */
+static void enter_fails_after_cleanup_timed_out(void **state)
 {
     pid_t pid = fork();
     int status;
@@ -96,9 +95,8 @@ static void nobody_enters_openssl_after_an_end_that_was_not_waited_for(void **st
     assert_int_equal(status, 0);
 }
 
-/* What exit() does where the program has used OpenSSL itself. The stream stays open: nobody may
- * free it any more. */
-static void nothing_calls_openssl_once_it_has_ended(void **state)
+/* Simulates exit(). The stream stays open because it cannot be freed after cleanup. */
+static void tls_calls_fail_after_openssl_cleanup(void **state)
 {
     const struct pawli_tls_config config = { .server_name = "localhost", .insecure = true };
     static struct pawli_stream open;
@@ -127,9 +125,9 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_missing_file_leaves_no_error_behind),
         cmocka_unit_test(a_failed_handshake_leaves_no_error_behind),
-        cmocka_unit_test(no_child_is_made_in_the_middle_of_openssl),
-        cmocka_unit_test(nobody_enters_openssl_after_an_end_that_was_not_waited_for),
-        cmocka_unit_test(nothing_calls_openssl_once_it_has_ended),
+        cmocka_unit_test(fork_waits_for_threads_inside_openssl),
+        cmocka_unit_test(enter_fails_after_cleanup_timed_out),
+        cmocka_unit_test(tls_calls_fail_after_openssl_cleanup),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

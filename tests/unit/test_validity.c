@@ -1,4 +1,4 @@
-/* Tests of promise B's arithmetic. */
+/* Tests of the local deadline calculation. */
 #include "unit.h"
 
 #include <pawl.h>
@@ -17,7 +17,7 @@ static void margin_is_a_tenth_then_50_ms_then_drift(void **state)
     assert_int_equal(pawli_margin_ns(PAWL_LEASE_MAX_MS), 3601 * MS);
 }
 
-static void validity_counts_from_sending_the_smaller_of_lease_and_pttl(void **state)
+static void deadline_is_send_time_plus_min_of_lease_and_ttl(void **state)
 {
     (void)state;
     assert_int_equal(pawli_valid_until_ns(7 * MS, 30000, 30000), (7 + 30000 - 50) * MS);
@@ -25,8 +25,8 @@ static void validity_counts_from_sending_the_smaller_of_lease_and_pttl(void **st
     assert_int_equal(pawli_valid_until_ns(7 * MS, 30000, 2000), (7 + 2000 - 50) * MS);
 }
 
-/* The maximum hold may leave seconds of an hour's lease: the drift of an hour is more than that. */
-static void drift_is_that_of_the_time_left(void **state)
+/* The maximum hold may cap a one-hour lease at less than one hour's drift margin. */
+static void drift_margin_scales_with_remaining_time(void **state)
 {
     (void)state;
     assert_int_equal(pawli_valid_until_ns(7 * MS, PAWL_LEASE_MAX_MS, 2000), (7 + 2000 - 50) * MS);
@@ -68,8 +68,8 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_freeze_is_noticed_within_the_margin),
         cmocka_unit_test(margin_is_a_tenth_then_50_ms_then_drift),
-        cmocka_unit_test(validity_counts_from_sending_the_smaller_of_lease_and_pttl),
-        cmocka_unit_test(drift_is_that_of_the_time_left),
+        cmocka_unit_test(deadline_is_send_time_plus_min_of_lease_and_ttl),
+        cmocka_unit_test(drift_margin_scales_with_remaining_time),
         cmocka_unit_test(no_time_left_is_never_valid),
         cmocka_unit_test(grace_is_at_most_a_third_of_the_lease),
     };

@@ -1,4 +1,4 @@
-/* What every unit test includes, and random numbers that a failure can be replayed with. */
+/* Common includes and reproducible random numbers for unit tests. */
 #ifndef TESTS_UNIT_UNIT_H
 #define TESTS_UNIT_UNIT_H
 
@@ -18,7 +18,7 @@
 #define N_OF(array) (sizeof(array) / sizeof((array)[0]))
 #define MS INT64_C(1000000)
 
-/* PAWL_SEED, else a new one; printed. Never 0. */
+/* Prints and returns PAWL_SEED or a new seed. Never returns 0. */
 static inline uint64_t test_seed(const char *what)
 {
     const char *given = getenv("PAWL_SEED");

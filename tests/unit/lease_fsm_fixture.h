@@ -1,6 +1,6 @@
-/* A hold under test: feeds it events and says in words what must follow. */
-#ifndef TESTS_UNIT_HOLD_RUN_H
-#define TESTS_UNIT_HOLD_RUN_H
+/* Fixture and assertions for the lease state machine. */
+#ifndef TESTS_UNIT_LEASE_FSM_FIXTURE_H
+#define TESTS_UNIT_LEASE_FSM_FIXTURE_H
 
 #include "unit.h"
 
@@ -10,7 +10,7 @@
 #include "core/validity.h"
 #include "util/clock.h"
 
-#define BASE_MS 1000 /* the grant was sent then */
+#define BASE_MS 1000 /* send time of the granted request */
 #define LEASE_MS 30000
 #define MARGIN_MS 50
 #define MAX_HOLD_MS 180000
@@ -61,12 +61,13 @@ static inline void renewed(struct run *r, int64_t sent_ns, int64_t ttl_ms)
                 .kind = PAWLI_LEASE_RENEWED, .sent_ns = sent_ns, .ttl_ms = ttl_ms });
 }
 
-static inline void happens(struct run *r, enum pawli_lease_fsm_event_kind kind, int code)
+static inline void send_event(struct run *r, enum pawli_lease_fsm_event_kind kind, int code)
 {
     feed(r, (struct pawli_lease_fsm_event){ .kind = kind, .code = code });
 }
 
-static inline void changes(struct run *r, int64_t sent_ns, int64_t lease_ms, bool renew, bool exact)
+static inline void change_lease(struct run *r, int64_t sent_ns, int64_t lease_ms, bool renew,
+                                bool exact)
 {
     feed(r, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_CHANGED,
                                             .sent_ns = sent_ns,
@@ -76,21 +77,21 @@ static inline void changes(struct run *r, int64_t sent_ns, int64_t lease_ms, boo
                                             .exact = exact });
 }
 
-/* Wake up until a renewal is asked for. */
-static inline void to_renewal(struct run *r)
+/* Advances time until a renewal is requested. */
+static inline void advance_to_renewal(struct run *r)
 {
     for (int i = 0; i < 10 && !r->fx.renew; i++)
         wake(r);
     assert_true(r->fx.renew);
 }
 
-static inline bool tells(const struct run *r)
+static inline bool notifies(const struct run *r)
 {
     return r->fx.notify_at_risk || r->fx.notify_recovered || r->fx.notify_expiring ||
            r->fx.notify_lost;
 }
 
-static inline void loses(const struct run *r, int reason, bool release_all)
+static inline void expect_lost(const struct run *r, int reason, bool release_all)
 {
     assert_true(r->fx.notify_lost);
     assert_int_equal(r->fx.result, reason);

@@ -1,14 +1,14 @@
-/* Tests of the notice that a hold is at risk: the rules of hold.h. */
-#include "hold_run.h"
+/* Lease state machine: AT_RISK and RECOVERED notifications. */
+#include "lease_fsm_fixture.h"
 
-static void at_risk_is_told_once_when_renewals_fail_near_the_end(void **state)
+static void at_risk_is_reported_once_near_the_deadline(void **state)
 {
     struct run r;
     int n = 0;
 
     (void)state;
     begin(&r);
-    to_renewal(&r);
+    advance_to_renewal(&r);
     while (!r.fx.notify_lost) {
         if (r.fx.notify_at_risk) {
             n++;
@@ -16,44 +16,44 @@ static void at_risk_is_told_once_when_renewals_fail_near_the_end(void **state)
             assert_int_equal(r.now_ns, (BASE_MS + LEASE_MS - MARGIN_MS - GRACE_MS) * MS);
         }
         if (r.fx.renew)
-            happens(&r, PAWLI_LEASE_FAILED, PAWL_ECONNECT);
+            send_event(&r, PAWLI_LEASE_FAILED, PAWL_ECONNECT);
         else
             wake(&r);
     }
     assert_int_equal(n, 1);
 }
 
-static void at_risk_is_told_when_a_renewal_stays_unanswered(void **state)
+static void pending_renewal_reports_at_risk(void **state)
 {
     struct run r;
 
     (void)state;
     begin(&r);
-    to_renewal(&r);
+    advance_to_renewal(&r);
     wake(&r);
     assert_true(r.fx.notify_at_risk);
     assert_int_equal(r.fx.result, PAWL_EINDETERMINATE);
     assert_int_equal(r.now_ns, (BASE_MS + LEASE_MS - MARGIN_MS - GRACE_MS) * MS);
 
-    /* Asked for late, it gets a sixth of the lease first. */
+    /* A renewal that starts late still gets lease/6 to complete. */
     begin(&r);
     tick_at(&r, (BASE_MS + LEASE_MS - 5500) * MS);
     assert_true(r.fx.renew);
     assert_int_equal(r.fx.wake_ns, r.now_ns + LEASE_MS * MS / 6);
     tick_at(&r, r.fx.wake_ns - 1);
-    assert_false(tells(&r));
+    assert_false(notifies(&r));
     tick_at(&r, r.now_ns + 1);
     assert_true(r.fx.notify_at_risk);
 }
 
-static void a_success_withdraws_at_risk_and_it_may_be_told_again(void **state)
+static void success_clears_at_risk_until_the_next_failure(void **state)
 {
     struct run r;
 
     (void)state;
     begin(&r);
     for (int i = 0; i < 3; i++) {
-        to_renewal(&r);
+        advance_to_renewal(&r);
         wake(&r);
         assert_true(r.fx.notify_at_risk);
         renewed(&r, r.now_ns, LEASE_MS);
@@ -62,41 +62,41 @@ static void a_success_withdraws_at_risk_and_it_may_be_told_again(void **state)
     }
 }
 
-static void a_reentry_withdraws_at_risk_too(void **state)
+static void reentry_clears_at_risk(void **state)
 {
     struct run r;
 
     (void)state;
     begin(&r);
-    to_renewal(&r);
+    advance_to_renewal(&r);
     wake(&r);
     assert_true(r.fx.notify_at_risk);
-    changes(&r, r.now_ns, LEASE_MS, true, false);
+    change_lease(&r, r.now_ns, LEASE_MS, true, false);
     assert_true(r.fx.notify_recovered);
     assert_false(r.fx.notify_at_risk);
 }
 
-static void a_partial_release_does_not_withdraw_at_risk(void **state)
+static void partial_release_does_not_clear_at_risk(void **state)
 {
     struct run r;
 
     (void)state;
     begin(&r);
-    to_renewal(&r);
+    advance_to_renewal(&r);
     wake(&r);
     assert_true(r.fx.notify_at_risk);
-    changes(&r, 0, 4000, true, false);
-    assert_false(tells(&r)); /* the store has confirmed nothing */
+    change_lease(&r, 0, 4000, true, false);
+    assert_false(notifies(&r)); /* the store has confirmed nothing */
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(at_risk_is_told_once_when_renewals_fail_near_the_end),
-        cmocka_unit_test(at_risk_is_told_when_a_renewal_stays_unanswered),
-        cmocka_unit_test(a_success_withdraws_at_risk_and_it_may_be_told_again),
-        cmocka_unit_test(a_reentry_withdraws_at_risk_too),
-        cmocka_unit_test(a_partial_release_does_not_withdraw_at_risk),
+        cmocka_unit_test(at_risk_is_reported_once_near_the_deadline),
+        cmocka_unit_test(pending_renewal_reports_at_risk),
+        cmocka_unit_test(success_clears_at_risk_until_the_next_failure),
+        cmocka_unit_test(reentry_clears_at_risk),
+        cmocka_unit_test(partial_release_does_not_clear_at_risk),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -1,4 +1,4 @@
-/* Who runs the loop: the engine's end waits for whoever stands in, and no wake-up is lost. */
+/* Tests of event loop ownership. */
 #include "unit.h"
 
 #include <pthread.h>
@@ -40,7 +40,7 @@ static void fixture_done(struct fixture *fx)
     pawli_loop_free(fx->loop);
 }
 
-/* The engine thread has the runner until a caller comes. */
+/* Takes loop ownership from the engine thread. */
 static void take(struct fixture *fx)
 {
     bool took = false;
@@ -64,7 +64,7 @@ static void *stop(void *arg)
     return NULL;
 }
 
-static void stop_waits_for_who_stands_in(void **state)
+static void stop_waits_for_the_loop_owner(void **state)
 {
     struct fixture fx;
     pthread_t thread;
@@ -74,7 +74,7 @@ static void stop_waits_for_who_stands_in(void **state)
     assert_int_equal(pawli_runner_start(&fx.runner), 0);
     take(&fx);
     assert_int_equal(pthread_create(&thread, NULL, stop, &fx), 0);
-    /* Who stands in sleeps in the loop, and is woken to leave. */
+    /* Stopping must wake a caller that is blocked in the loop. */
     while (!pawli_runner_stopping(&fx.runner))
         pawli_loop_run(fx.loop, PAWLI_NEVER);
     pause_ms(50);
@@ -86,7 +86,7 @@ static void stop_waits_for_who_stands_in(void **state)
     fixture_done(&fx);
 }
 
-static void a_wake_just_before_the_sleep_counts(void **state)
+static void wakeup_before_blocking_is_not_lost(void **state)
 {
     struct fixture fx;
     int64_t began_ns;
@@ -97,7 +97,7 @@ static void a_wake_just_before_the_sleep_counts(void **state)
     pawli_loop_wake(fx.loop);
     pawli_loop_run(fx.loop, began_ns + 2000 * PAWLI_NS_PER_MS);
     assert_true(pawli_loop_now_ns(fx.loop) - began_ns < 1000 * PAWLI_NS_PER_MS);
-    /* It is used up: the next turn sleeps. */
+    /* The wakeup was consumed, so the next iteration blocks. */
     began_ns = pawli_loop_now_ns(fx.loop);
     pawli_loop_run(fx.loop, began_ns + 20 * PAWLI_NS_PER_MS);
     assert_true(pawli_loop_now_ns(fx.loop) - began_ns >= 20 * PAWLI_NS_PER_MS);
@@ -107,8 +107,8 @@ static void a_wake_just_before_the_sleep_counts(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(stop_waits_for_who_stands_in),
-        cmocka_unit_test(a_wake_just_before_the_sleep_counts),
+        cmocka_unit_test(stop_waits_for_the_loop_owner),
+        cmocka_unit_test(wakeup_before_blocking_is_not_lost),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

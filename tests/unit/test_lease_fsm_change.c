@@ -1,6 +1,5 @@
-/* Tests of a hold that changes: re-entry, partial release, extend, the confirming of a claim. The
- * rules of hold.h. */
-#include "hold_run.h"
+/* Lease state machine: reentry, partial release, extend and provisional grants. */
+#include "lease_fsm_fixture.h"
 
 static void a_reentry_with_a_longer_lease_takes_effect(void **state)
 {
@@ -9,7 +8,7 @@ static void a_reentry_with_a_longer_lease_takes_effect(void **state)
     (void)state;
     begin_with(&r, 3000, 3000, PAWL_UNLIMITED, GRACE_MS, true);
     r.now_ns += 500 * MS;
-    changes(&r, r.now_ns, LEASE_MS, true, false);
+    change_lease(&r, r.now_ns, LEASE_MS, true, false);
     assert_int_equal(r.hold.valid_until_ns, r.now_ns + (LEASE_MS - MARGIN_MS) * MS);
     assert_in_range(r.fx.wake_ns - r.now_ns, LEASE_MS * MS / 3 * 9 / 10, LEASE_MS * MS / 3);
 }
@@ -23,7 +22,7 @@ static void a_reentry_never_shortens(void **state)
     begin(&r);
     before_ns = r.hold.valid_until_ns;
     r.now_ns += 10 * MS;
-    /* The engine sums up: largest lease, any wish to renew; the pttl may be of the shorter one. */
+    /* The engine passes the longest lease of all handles, but the TTL may be the shorter one's. */
     feed(&r, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_CHANGED,
                                              .sent_ns = r.now_ns,
                                              .ttl_ms = 3000,
@@ -39,18 +38,18 @@ static void renewal_goes_on_and_off_with_the_handles(void **state)
 
     (void)state;
     begin_with(&r, LEASE_MS, LEASE_MS, MAX_HOLD_MS, GRACE_MS, false);
-    changes(&r, r.now_ns, LEASE_MS, true, false); /* an inner hold wants it */
+    change_lease(&r, r.now_ns, LEASE_MS, true, false); /* an inner hold wants it */
     assert_true(r.hold.renew_at_ns < PAWLI_NEVER);
-    to_renewal(&r);
+    advance_to_renewal(&r);
     renewed(&r, r.now_ns, LEASE_MS);
-    changes(&r, 0, LEASE_MS, false, false); /* and is released */
+    change_lease(&r, 0, LEASE_MS, false, false); /* and is released */
     assert_true(r.hold.renew_at_ns == PAWLI_NEVER);
     assert_int_equal(r.fx.wake_ns, r.hold.valid_until_ns);
-    changes(&r, 0, LEASE_MS, true, false);
+    change_lease(&r, 0, LEASE_MS, true, false);
     assert_in_range(r.hold.renew_at_ns - r.now_ns, 1, LEASE_MS * MS / 3);
 }
 
-static void a_partial_release_keeps_what_is_valid_and_renews_no_later(void **state)
+static void partial_release_keeps_the_deadline_and_never_delays_renewal(void **state)
 {
     struct run r;
     int64_t before_ns;
@@ -61,7 +60,7 @@ static void a_partial_release_keeps_what_is_valid_and_renews_no_later(void **sta
     before_ns = r.hold.valid_until_ns;
     renew_at_ns = r.hold.renew_at_ns;
     r.now_ns += MS;
-    changes(&r, 0, 3000, true, false); /* the inner hold had the longer lease */
+    change_lease(&r, 0, 3000, true, false); /* the inner hold had the longer lease */
     assert_int_equal(r.hold.valid_until_ns, before_ns);
     assert_true(r.hold.renew_at_ns < renew_at_ns);
     assert_in_range(r.hold.renew_at_ns - BASE_MS * MS, 900 * MS, 1000 * MS);
@@ -74,15 +73,15 @@ static void an_extend_after_a_freeze_replaces_the_deadline(void **state)
     (void)state;
     begin(&r);
     r.now_ns += 100 * MS;
-    changes(&r, r.now_ns, 2000, true, true);
+    change_lease(&r, r.now_ns, 2000, true, true);
     assert_int_equal(r.hold.valid_until_ns, r.now_ns + (2000 - MARGIN_MS) * MS);
     assert_in_range(r.hold.renew_at_ns - r.now_ns, 600 * MS, 667 * MS);
     r.now_ns += 100 * MS;
-    changes(&r, r.now_ns, 60000, true, false);
+    change_lease(&r, r.now_ns, 60000, true, false);
     assert_int_equal(r.hold.valid_until_ns, r.now_ns + (60000 - 61) * MS);
 }
 
-static void a_claim_is_confirmed_after_a_short_moment_also_without_renewal(void **state)
+static void provisional_grant_is_confirmed_even_with_renewal_off(void **state)
 {
     struct run r;
 
@@ -91,23 +90,24 @@ static void a_claim_is_confirmed_after_a_short_moment_also_without_renewal(void 
         begin_with(&r, 1500, LEASE_MS, MAX_HOLD_MS, GRACE_MS, renew != 0);
         r.hold.renewing = false;
         pawli_lease_fsm_set_provisional(&r.hold, r.now_ns);
-        changes(&r, 0, LEASE_MS, renew != 0, false); /* the engine sums up its handles */
+        change_lease(&r, 0, LEASE_MS, renew != 0,
+                     false); /* the engine merges its handles' options */
         assert_false(r.fx.renew);
         assert_int_equal(r.fx.wake_ns, r.now_ns + PAWLI_CONFIRM_NS);
         wake(&r);
         assert_true(r.fx.renew);
-        happens(&r, PAWLI_LEASE_FAILED, PAWL_ECONNECT);
-        happens(&r, PAWLI_LEASE_UP, 0);
+        send_event(&r, PAWLI_LEASE_FAILED, PAWL_ECONNECT);
+        send_event(&r, PAWLI_LEASE_UP, 0);
         assert_true(r.fx.renew);
         renewed(&r, r.now_ns, LEASE_MS);
         assert_false(r.fx.renew);
         assert_int_equal(r.hold.renew_at_ns == PAWLI_NEVER, !renew);
-        happens(&r, PAWLI_LEASE_REVALIDATE, 0); /* confirmed: with renewal off nothing is asked */
+        send_event(&r, PAWLI_LEASE_REVALIDATE, 0); /* a confirmed fixed lease sends nothing */
         assert_int_equal(r.fx.renew, renew);
     }
 }
 
-static void a_reentry_with_a_shorter_lease_does_not_confirm_a_claim(void **state)
+static void shorter_reentry_does_not_confirm_a_provisional_grant(void **state)
 {
     struct run r;
 
@@ -125,7 +125,7 @@ static void a_reentry_with_a_shorter_lease_does_not_confirm_a_claim(void **state
     assert_true(r.hold.renew_at_ns == PAWLI_NEVER);
 }
 
-static void a_claim_that_is_nearly_over_is_confirmed_in_half_of_what_is_left(void **state)
+static void provisional_grant_is_confirmed_within_half_its_ttl(void **state)
 {
     struct run r;
 
@@ -143,11 +143,11 @@ int main(void)
         cmocka_unit_test(a_reentry_with_a_longer_lease_takes_effect),
         cmocka_unit_test(a_reentry_never_shortens),
         cmocka_unit_test(renewal_goes_on_and_off_with_the_handles),
-        cmocka_unit_test(a_partial_release_keeps_what_is_valid_and_renews_no_later),
+        cmocka_unit_test(partial_release_keeps_the_deadline_and_never_delays_renewal),
         cmocka_unit_test(an_extend_after_a_freeze_replaces_the_deadline),
-        cmocka_unit_test(a_claim_is_confirmed_after_a_short_moment_also_without_renewal),
-        cmocka_unit_test(a_reentry_with_a_shorter_lease_does_not_confirm_a_claim),
-        cmocka_unit_test(a_claim_that_is_nearly_over_is_confirmed_in_half_of_what_is_left),
+        cmocka_unit_test(provisional_grant_is_confirmed_even_with_renewal_off),
+        cmocka_unit_test(shorter_reentry_does_not_confirm_a_provisional_grant),
+        cmocka_unit_test(provisional_grant_is_confirmed_within_half_its_ttl),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -1,12 +1,12 @@
-/* Tests of how a hold ends: maximum hold, loss, release. The rules of hold.h, one by one. */
-#include "hold_run.h"
+/* Lease state machine: maximum hold, loss and release. */
+#include "lease_fsm_fixture.h"
 
 /* ---- maximum hold ---- */
 
-/* Renew whenever asked, up to the first thing told. */
-static void live(struct run *r)
+/* Completes renewals until the first notification. */
+static void renew_until_notified(struct run *r)
 {
-    while (!tells(r)) {
+    while (!notifies(r)) {
         if (r->fx.renew)
             renewed(r, r->now_ns, LEASE_MS);
         else
@@ -14,19 +14,19 @@ static void live(struct run *r)
     }
 }
 
-static void max_hold_is_told_and_after_the_grace_the_hold_is_lost(void **state)
+static void max_hold_reports_expiring_then_lost(void **state)
 {
     struct run r;
 
     (void)state;
     begin(&r);
-    live(&r);
+    renew_until_notified(&r);
     assert_true(r.fx.notify_expiring);
     assert_false(r.fx.notify_lost || r.fx.renew || r.fx.release_all);
     assert_int_equal(r.now_ns, (BASE_MS + MAX_HOLD_MS) * MS);
     assert_int_equal(r.hold.state, PAWLI_LEASE_EXPIRING);
     wake(&r);
-    loses(&r, PAWL_LOST_MAX_HOLD, true);
+    expect_lost(&r, PAWL_LOST_MAX_HOLD, true);
     assert_false(r.fx.notify_expiring);
     assert_int_equal(r.now_ns, (BASE_MS + MAX_HOLD_MS + GRACE_MS) * MS);
 }
@@ -37,13 +37,13 @@ static void nothing_is_renewed_while_expiring(void **state)
 
     (void)state;
     begin(&r);
-    live(&r);
-    happens(&r, PAWLI_LEASE_UP, 0);
+    renew_until_notified(&r);
+    send_event(&r, PAWLI_LEASE_UP, 0);
     assert_false(r.fx.renew);
-    happens(&r, PAWLI_LEASE_REVALIDATE, 0);
+    send_event(&r, PAWLI_LEASE_REVALIDATE, 0);
     assert_false(r.fx.renew);
-    changes(&r, r.now_ns, 60000, true, false);
-    assert_false(r.fx.renew || tells(&r));
+    change_lease(&r, r.now_ns, 60000, true, false);
+    assert_false(r.fx.renew || notifies(&r));
     assert_int_equal(r.fx.wake_ns, (BASE_MS + MAX_HOLD_MS + GRACE_MS) * MS);
 }
 
@@ -61,11 +61,12 @@ static void a_renewal_never_passes_the_end_of_the_grace(void **state)
         else
             wake(&r);
     }
-    changes(&r, r.now_ns, PAWL_LEASE_MAX_MS, true, false); /* a longer lease, a longer third */
+    change_lease(&r, r.now_ns, PAWL_LEASE_MAX_MS, true,
+                 false); /* must not extend the grace period */
     assert_true(r.hold.valid_until_ns <= end_ns);
     wake(&r);
     assert_int_equal(r.now_ns, end_ns);
-    loses(&r, PAWL_LOST_MAX_HOLD, true);
+    expect_lost(&r, PAWL_LOST_MAX_HOLD, true);
 }
 
 static void the_grace_is_cut_by_a_third_of_the_lease_and_by_valid_until(void **state)
@@ -81,20 +82,20 @@ static void the_grace_is_cut_by_a_third_of_the_lease_and_by_valid_until(void **s
             wake(&r);
     }
     assert_int_equal(r.now_ns, (BASE_MS + 6000 + 1000) * MS);
-    loses(&r, PAWL_LOST_MAX_HOLD, true);
+    expect_lost(&r, PAWL_LOST_MAX_HOLD, true);
 
     /* The last renewal's lease ends within the grace. */
     begin_with(&r, LEASE_MS, LEASE_MS, LEASE_MS, GRACE_MS, true);
-    to_renewal(&r);
+    advance_to_renewal(&r);
     renewed(&r, BASE_MS * MS + 1000 * MS, LEASE_MS);
-    to_renewal(&r);
+    advance_to_renewal(&r);
     wake(&r);
     assert_true(r.fx.notify_at_risk);
     wake(&r);
     assert_true(r.fx.notify_expiring);
     wake(&r);
     assert_int_equal(r.now_ns, (BASE_MS + 1000 + LEASE_MS - MARGIN_MS) * MS);
-    loses(&r, PAWL_LOST_MAX_HOLD, true);
+    expect_lost(&r, PAWL_LOST_MAX_HOLD, true);
 }
 
 static void without_a_grace_expiring_and_lost_come_in_one_step(void **state)
@@ -103,7 +104,7 @@ static void without_a_grace_expiring_and_lost_come_in_one_step(void **state)
 
     (void)state;
     begin_with(&r, LEASE_MS, LEASE_MS, MAX_HOLD_MS, 0, true);
-    live(&r);
+    renew_until_notified(&r);
     assert_int_equal(r.now_ns, (BASE_MS + MAX_HOLD_MS) * MS);
     assert_true(r.fx.notify_lost);
     assert_true(r.fx.release_all);
@@ -111,17 +112,17 @@ static void without_a_grace_expiring_and_lost_come_in_one_step(void **state)
     assert_true(r.fx.notify_expiring);
 }
 
-static void a_tick_too_late_for_both_tells_both(void **state)
+static void late_tick_reports_expiring_and_lost(void **state)
 {
     struct run r;
 
     (void)state;
     begin_with(&r, LEASE_MS, LEASE_MS, LEASE_MS, GRACE_MS, true);
-    to_renewal(&r);
+    advance_to_renewal(&r);
     renewed(&r, (BASE_MS + 20000) * MS, LEASE_MS);
     tick_at(&r, (BASE_MS + 2 * LEASE_MS) * MS);
     assert_true(r.fx.notify_expiring);
-    loses(&r, PAWL_LOST_MAX_HOLD, true);
+    expect_lost(&r, PAWL_LOST_MAX_HOLD, true);
 }
 
 static void unlimited_has_no_end(void **state)
@@ -131,9 +132,9 @@ static void unlimited_has_no_end(void **state)
     (void)state;
     begin_with(&r, LEASE_MS, LEASE_MS, PAWL_UNLIMITED, GRACE_MS, true);
     for (int i = 0; i < 1000; i++) {
-        to_renewal(&r);
+        advance_to_renewal(&r);
         renewed(&r, r.now_ns, LEASE_MS);
-        assert_false(tells(&r));
+        assert_false(notifies(&r));
     }
 }
 
@@ -146,23 +147,23 @@ static void the_lease_ends_as_expired_if_nothing_failed(void **state)
     (void)state;
     begin_with(&r, LEASE_MS, LEASE_MS, MAX_HOLD_MS, GRACE_MS, false);
     tick_at(&r, r.hold.valid_until_ns - 1);
-    assert_false(tells(&r));
+    assert_false(notifies(&r));
     wake(&r);
-    loses(&r, PAWL_LOST_EXPIRED, true);
+    expect_lost(&r, PAWL_LOST_EXPIRED, true);
 }
 
-static void the_lease_ends_as_unreachable_if_a_renewal_is_unanswered(void **state)
+static void pending_renewal_at_the_deadline_reports_unreachable(void **state)
 {
     struct run r;
 
     (void)state;
     begin(&r);
-    to_renewal(&r);
+    advance_to_renewal(&r);
     wake(&r);
     assert_true(r.fx.notify_at_risk);
     wake(&r);
     assert_int_equal(r.now_ns, (BASE_MS + LEASE_MS - MARGIN_MS) * MS);
-    loses(&r, PAWL_LOST_UNREACHABLE, true);
+    expect_lost(&r, PAWL_LOST_UNREACHABLE, true);
 }
 
 static void a_starved_engine_finds_the_hold_expired(void **state)
@@ -172,37 +173,37 @@ static void a_starved_engine_finds_the_hold_expired(void **state)
     (void)state;
     begin(&r);
     tick_at(&r, (BASE_MS + 10 * LEASE_MS) * MS);
-    loses(&r, PAWL_LOST_EXPIRED, true);
+    expect_lost(&r, PAWL_LOST_EXPIRED, true);
     assert_false(r.fx.notify_expiring);
 }
 
-static void a_renewal_answered_after_a_pause_saves_the_hold(void **state)
+static void renewal_reply_after_a_pause_keeps_the_lock(void **state)
 {
     struct run r;
     int64_t sent_ns;
 
     (void)state;
     begin(&r);
-    to_renewal(&r);
+    advance_to_renewal(&r);
     sent_ns = r.now_ns;
-    r.now_ns = (BASE_MS + LEASE_MS) * MS; /* past the old end; nobody has been told */
+    r.now_ns = (BASE_MS + LEASE_MS) * MS; /* past the old deadline; no loss reported yet */
     renewed(&r, sent_ns, LEASE_MS);
     assert_false(r.fx.notify_lost);
     assert_int_equal(r.hold.state, PAWLI_LEASE_HELD);
 }
 
-static void a_renewal_answered_too_late_does_not(void **state)
+static void expired_renewal_reply_loses_the_lock(void **state)
 {
     struct run r;
     int64_t sent_ns;
 
     (void)state;
     begin(&r);
-    to_renewal(&r);
+    advance_to_renewal(&r);
     sent_ns = r.now_ns;
     r.now_ns = sent_ns + LEASE_MS * MS;
     renewed(&r, sent_ns, LEASE_MS);
-    loses(&r, PAWL_LOST_EXPIRED, true);
+    expect_lost(&r, PAWL_LOST_EXPIRED, true);
 }
 
 static void refused_is_lost_with_its_code(void **state)
@@ -214,15 +215,15 @@ static void refused_is_lost_with_its_code(void **state)
     for (size_t i = 0; i < 2 * N_OF(codes); i++) {
         begin(&r);
         if (i % 2 == 0)
-            to_renewal(&r);
+            advance_to_renewal(&r);
         else
-            live(&r); /* expiring */
-        happens(&r, PAWLI_LEASE_REFUSED, codes[i / 2]);
-        loses(&r, codes[i / 2], false); /* the store knows nothing of it */
+            renew_until_notified(&r); /* expiring */
+        send_event(&r, PAWLI_LEASE_REFUSED, codes[i / 2]);
+        expect_lost(&r, codes[i / 2], false); /* nothing to release */
     }
 }
 
-static void a_loss_noticed_elsewhere_is_told_like_any_other(void **state)
+static void loss_detected_by_the_caller_is_reported(void **state)
 {
     static const int codes[] = { PAWL_LOST_EXPIRED, PAWL_LOST_UNREACHABLE, PAWL_LOST_MAX_HOLD };
     struct run r;
@@ -230,20 +231,20 @@ static void a_loss_noticed_elsewhere_is_told_like_any_other(void **state)
     (void)state;
     for (size_t i = 0; i < N_OF(codes); i++) {
         begin(&r);
-        happens(&r, PAWLI_LEASE_LOST, codes[i]);
-        loses(&r, codes[i], true);
+        send_event(&r, PAWLI_LEASE_LOST, codes[i]);
+        expect_lost(&r, codes[i], true);
         assert_int_equal(r.fx.notify_expiring, codes[i] == PAWL_LOST_MAX_HOLD);
     }
 }
 
-static void nothing_comes_after_the_end(void **state)
+static void events_after_the_end_are_ignored(void **state)
 {
     struct run r;
 
     (void)state;
     begin(&r);
-    to_renewal(&r);
-    happens(&r, PAWLI_LEASE_REFUSED, PAWL_LOST_TAKEN);
+    advance_to_renewal(&r);
+    send_event(&r, PAWLI_LEASE_REFUSED, PAWL_LOST_TAKEN);
     for (int kind = PAWLI_LEASE_TICK; kind <= PAWLI_LEASE_LOST; kind++) {
         r.now_ns += 20000 * MS;
         feed(&r, (struct pawli_lease_fsm_event){ .kind = (enum pawli_lease_fsm_event_kind)kind,
@@ -252,7 +253,7 @@ static void nothing_comes_after_the_end(void **state)
                                                  .lease_ms = LEASE_MS,
                                                  .code = PAWL_LOST_TAKEN,
                                                  .renew = true });
-        assert_false(tells(&r) || r.fx.renew || r.fx.release_all);
+        assert_false(notifies(&r) || r.fx.renew || r.fx.release_all);
         assert_true(r.fx.wake_ns == PAWLI_NEVER);
         assert_int_equal(r.hold.state, PAWLI_LEASE_ENDED);
     }
@@ -260,7 +261,7 @@ static void nothing_comes_after_the_end(void **state)
 
 /* ---- release ---- */
 
-static void while_releasing_nothing_is_told_or_renewed(void **state)
+static void release_stops_renewals_and_notifications(void **state)
 {
     struct run r;
 
@@ -268,20 +269,20 @@ static void while_releasing_nothing_is_told_or_renewed(void **state)
     for (int expiring = 0; expiring < 2; expiring++) {
         begin(&r);
         if (expiring)
-            live(&r);
+            renew_until_notified(&r);
         else
-            to_renewal(&r);
-        happens(&r, PAWLI_LEASE_RELEASE, 0);
+            advance_to_renewal(&r);
+        send_event(&r, PAWLI_LEASE_RELEASE, 0);
         assert_int_equal(r.hold.state, PAWLI_LEASE_RELEASING);
         assert_true(r.fx.wake_ns == PAWLI_NEVER);
-        happens(&r, PAWLI_LEASE_FAILED, PAWL_ECONNECT); /* no loss: the release has begun */
-        assert_false(tells(&r) || r.fx.renew);
-        happens(&r, PAWLI_LEASE_REFUSED, PAWL_LOST_TAKEN);
-        assert_false(tells(&r) || r.fx.renew);
-        happens(&r, PAWLI_LEASE_UP, 0);
-        assert_false(tells(&r) || r.fx.renew);
+        send_event(&r, PAWLI_LEASE_FAILED, PAWL_ECONNECT); /* no loss: the release has begun */
+        assert_false(notifies(&r) || r.fx.renew);
+        send_event(&r, PAWLI_LEASE_REFUSED, PAWL_LOST_TAKEN);
+        assert_false(notifies(&r) || r.fx.renew);
+        send_event(&r, PAWLI_LEASE_UP, 0);
+        assert_false(notifies(&r) || r.fx.renew);
         tick_at(&r, r.hold.valid_until_ns);
-        assert_false(tells(&r) || r.fx.renew || r.fx.release_all);
+        assert_false(notifies(&r) || r.fx.renew || r.fx.release_all);
         assert_int_equal(r.hold.state, PAWLI_LEASE_ENDED);
     }
 }
@@ -289,22 +290,22 @@ static void while_releasing_nothing_is_told_or_renewed(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(max_hold_is_told_and_after_the_grace_the_hold_is_lost),
+        cmocka_unit_test(max_hold_reports_expiring_then_lost),
         cmocka_unit_test(nothing_is_renewed_while_expiring),
         cmocka_unit_test(a_renewal_never_passes_the_end_of_the_grace),
         cmocka_unit_test(the_grace_is_cut_by_a_third_of_the_lease_and_by_valid_until),
         cmocka_unit_test(without_a_grace_expiring_and_lost_come_in_one_step),
-        cmocka_unit_test(a_tick_too_late_for_both_tells_both),
+        cmocka_unit_test(late_tick_reports_expiring_and_lost),
         cmocka_unit_test(unlimited_has_no_end),
         cmocka_unit_test(the_lease_ends_as_expired_if_nothing_failed),
-        cmocka_unit_test(the_lease_ends_as_unreachable_if_a_renewal_is_unanswered),
+        cmocka_unit_test(pending_renewal_at_the_deadline_reports_unreachable),
         cmocka_unit_test(a_starved_engine_finds_the_hold_expired),
-        cmocka_unit_test(a_renewal_answered_after_a_pause_saves_the_hold),
-        cmocka_unit_test(a_renewal_answered_too_late_does_not),
+        cmocka_unit_test(renewal_reply_after_a_pause_keeps_the_lock),
+        cmocka_unit_test(expired_renewal_reply_loses_the_lock),
         cmocka_unit_test(refused_is_lost_with_its_code),
-        cmocka_unit_test(a_loss_noticed_elsewhere_is_told_like_any_other),
-        cmocka_unit_test(nothing_comes_after_the_end),
-        cmocka_unit_test(while_releasing_nothing_is_told_or_renewed),
+        cmocka_unit_test(loss_detected_by_the_caller_is_reported),
+        cmocka_unit_test(events_after_the_end_are_ignored),
+        cmocka_unit_test(release_stops_renewals_and_notifications),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

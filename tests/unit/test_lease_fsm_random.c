@@ -1,6 +1,5 @@
-/* What holds of every hold, whatever happens to it: random sequences of events against the
- * decisions in core/lease_fsm.h. */
-#include "hold_run.h"
+/* Lease state machine: invariants under random event sequences. */
+#include "lease_fsm_fixture.h"
 
 #define N_RUNS 10000
 #define N_EVENTS 400
@@ -28,7 +27,7 @@ static void check_told(struct world *w)
     const struct pawli_lease_fsm_effects *fx = &w->run.fx;
 
     if (w->lost || w->releasing)
-        assert_false(tells(&w->run) || fx->renew || fx->release_all);
+        assert_false(notifies(&w->run) || fx->renew || fx->release_all);
     assert_false(fx->notify_at_risk && (w->at_risk || w->expiring));
     assert_false(fx->notify_recovered && (!w->at_risk || w->expiring));
     assert_false(fx->notify_at_risk && fx->notify_recovered);
@@ -67,7 +66,7 @@ static void check(struct world *w, int64_t before_ns, bool may_shrink)
         assert_true(r->fx.wake_ns == PAWLI_NEVER);
         return;
     }
-    /* Whoever is not told lost may believe, and nobody wakes too late or for nothing. */
+    /* A lock not reported lost is still valid, and wakeups are neither late nor redundant. */
     assert_true(r->now_ns < h->valid_until_ns);
     assert_true(r->fx.wake_ns > r->now_ns && r->fx.wake_ns <= h->valid_until_ns);
     if (!w->expiring) {
@@ -156,7 +155,7 @@ static void rare(struct world *w)
     }
 }
 
-/* On to the next wake-up or less; seldom far past it, as when the engine was starved. */
+/* Advances up to the next wakeup, or occasionally far past it to simulate CPU starvation. */
 static void advance(struct world *w)
 {
     struct pawli_lease_fsm_event ev = { .kind = PAWLI_LEASE_TICK };
@@ -197,7 +196,7 @@ static void run(uint64_t seed)
         assert_int_equal(w.n_lost, 1);
 }
 
-static void every_hold_ends_once_and_is_believed_no_longer_than_its_lease(void **state)
+static void every_lease_ends_once_and_never_outlives_its_ttl(void **state)
 {
     uint64_t seed = test_seed("every_hold_ends_once");
 
@@ -209,7 +208,7 @@ static void every_hold_ends_once_and_is_believed_no_longer_than_its_lease(void *
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(every_hold_ends_once_and_is_believed_no_longer_than_its_lease),
+        cmocka_unit_test(every_lease_ends_once_and_never_outlives_its_ttl),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);
