@@ -15,7 +15,7 @@ pkg = import('pkgconfig')
 python = import('python').find_installation('python3')
 cc = meson.get_compiler('c')
 
-# Feature macros are set here, once, because src/export.h is included before any file's own text.
+# Set here because src/export.h is force-included before the first line of each source file.
 add_project_arguments('-D_GNU_SOURCE=', language: 'c')
 add_project_arguments(cc.get_supported_arguments(
     '-Wshadow',
@@ -31,7 +31,7 @@ add_project_arguments(cc.get_supported_arguments(
 if get_option('fuzz')
   add_project_arguments('-fsanitize=fuzzer-no-link', language: 'c')
 endif
-# Unfortified with a sanitizer: its own checks are better and the two do not mix.
+# _FORTIFY_SOURCE needs optimisation and conflicts with the sanitizers.
 if get_option('b_sanitize') == 'none' and get_option('optimization') not in ['0', 'g']
   add_project_arguments('-U_FORTIFY_SOURCE', '-D_FORTIFY_SOURCE=2', language: 'c')
 endif
@@ -44,18 +44,18 @@ add_project_link_arguments(cc.get_supported_link_arguments(
 threads_dep = dependency('threads')
 event_core_dep = dependency('libevent_core', version: '>= 2.1.12')
 event_extra_dep = dependency('libevent_extra', version: '>= 2.1.12') # URLs
-# Inside the shared library, with its names hidden: a program may have another version of its own.
+# Linked statically with hidden symbols, so that a program can use a different hiredis version.
 hiredis_dep = dependency('hiredis', version: '>= 0.14', static: true)
 openssl_dep = dependency('openssl', version: '>= 3.0')
 
 inc_public = include_directories('include')
 inc_internal = include_directories('src')
 
-# What ends up in build/bin; folders below append their executables.
+# The executables to link into build/bin. Subfolders append to this list.
 programs = []
-# So that they also find the library in a copy of build/bin and build/lib; gone when installed.
+# Lets a copy of build/bin find a copy of build/lib. Meson removes it on installation.
 programs_rpath = '$ORIGIN/../lib'
-# The system looks for libraries below /usr and /usr/local, and ldconfig does not change that.
+# Installed programs need an rpath only outside the loader's default prefixes.
 installed_rpath = get_option('prefix') / get_option('libdir')
 if get_option('prefix') in ['/usr', '/usr/local']
   installed_rpath = ''
@@ -70,7 +70,7 @@ subdir('examples')
 subdir('tests')
 subdir('bench')
 
-# build/bin and build/lib: links to what lies in the folders' own build folders.
+# Fills build/bin and build/lib with symbolic links. ./dev run builds only this target.
 custom_target('bin-and-lib',
   command: [python, files('tools/link_outputs.py'), '@OUTPUT@', '@BUILD_ROOT@',
     '--lib', libpawl_shared, libpawl_static, '--bin', programs],

@@ -1,8 +1,7 @@
 #!/usr/bin/env python3
 """Check that binaries are hardened: check_hardening.py FILE...
 
-Position independent, all relocations read-only before main, no executable stack, no search path
-that an attacker could fill."""
+Each must have PIE, full RELRO, a non-executable stack, and no relative library search path."""
 import os
 import re
 import subprocess
@@ -10,7 +9,7 @@ import sys
 
 
 def readelf(path):
-    """In C, as it would speak the user's language."""
+    """readelf translates its output unless the locale is C."""
     return subprocess.run(["readelf", "--wide", "--file-header", "--program-headers", "--dynamic",
                            path], check=True, capture_output=True, text=True,
                           env=dict(os.environ, LC_ALL="C")).stdout

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Check what the libraries define for others: check_symbols.py HEADER libpawl.so libpawl.a
+"""Check the libraries' global symbols: check_symbols.py HEADER libpawl.so libpawl.a
 
-The shared library exports exactly the calls of the header; the archive, whose inside is visible to
-programs that link it, stays within the names that belong to pawl."""
+The shared library must export exactly the functions in the header. The static library cannot hide
+its internal symbols, so they must all start with pawl_ or pawli_."""
 import re
 import subprocess
 import sys
@@ -34,7 +34,7 @@ def main():
         problems.append(f"{shared} lacks {name}, which the header declares")
     for name in sorted(defined(archive)):
         if not name.startswith(("pawl_", "pawli_")):
-            problems.append(f"{archive} defines {name}, a name that is not pawl's")
+            problems.append(f"{archive} defines {name}, which lacks the pawl_ or pawli_ prefix")
     print("\n".join(problems), end="\n" if problems else "")
     print(f"{len(exported)} of {len(calls)} calls exported")
     sys.exit(1 if problems else 0)

@@ -1,6 +1,5 @@
-# dev-install.sh: the part of ./dev that installs packages; read by it, not run. The packages are
-# listed in packages.list. Touches the network only if something is missing.
-# shellcheck shell=sh disable=SC2154 # top, build: set by dev
+# Sourced by ./dev: installs the missing packages of packages.list, and logs apt's output.
+# shellcheck shell=sh disable=SC2154 # dev sets top
 
 packages_of()
 {
@@ -11,17 +10,17 @@ packages_of()
 
 is_installed()
 {
-    # A line for each architecture that has it.
+    # dpkg prints one line per architecture.
     dpkg-query -W -f='${db:Status-Status}\n' "$1" 2>/dev/null | grep -qx installed
 }
 
 is_offered()
 {
-    # In C, as apt would say it in the user's language.
+    # apt translates its output unless the locale is C.
     LC_ALL=C apt-cache policy "$1" 2>/dev/null | grep -q '^  Candidate: [^(]'
 }
 
-# choose A|B|C: the first that is offered; nothing if none is.
+# choose A|B|C: print the first package that apt offers, if any.
 choose()
 {
     for name in $(echo "$1" | tr '|' ' '); do
@@ -44,48 +43,60 @@ as_root()
 {
     if [ "$(id -u)" -eq 0 ]; then
         "$@"
-    elif command -v sudo >/dev/null 2>&1; then
-        sudo "$@"
     else
-        fail "this needs root and there is no sudo" "Run './dev install' as root, then come back."
+        sudo "$@"
     fi
+}
+
+# logged COMMAND...: show the output only if the command fails.
+logged()
+{
+    "$@" </dev/null >>"$top/install.log" 2>&1 && return 0
+    tail -n 15 "$top/install.log" >&2
+    return 1
+}
+
+require_root()
+{
+    as_root true ||
+        fail "installing packages needs root or sudo. Missing: $(echo "$1" | tr '\n?' '  ')" \
+            "Run './dev install' as root, then try again."
+    [ -w "$top/install.log" ] || rm -f "$top/install.log" # left by an earlier run as root
 }
 
 apt_update()
 {
     [ -n "${apt_is_fresh:-}" ] && return 0
     say "apt-get update"
-    as_root apt-get update -q >&2 ||
-        fail "apt-get update failed; its message is above" \
-            "If it was sudo that failed: run './dev install' as root once." \
-            "Else check the network, the proxy and /etc/apt/sources.list, then try again."
+    logged as_root apt-get update -q ||
+        fail "apt-get update failed; see $top/install.log" \
+            "Check the network, the proxy and /etc/apt/sources.list, then try again."
     apt_is_fresh=1
 }
 
-# Services that come with packages (redis-server, nginx) must not start on this machine by
-# themselves: ./dev starts its own, private ones.
+# A temporary policy-rc.d keeps packages from starting their system services. ./dev starts its own
+# private servers.
 apt_install()
 {
     policy=/usr/sbin/policy-rc.d
     guard=''
     if [ ! -e "$policy" ]; then
         guard=$policy
-        # Left behind by Ctrl-C, it would keep every service from starting that is installed later.
+        # If it were left behind, it would block the services of later installations too.
         trap 'as_root rm -f "$policy"; exit 130' INT TERM HUP
         # shellcheck disable=SC2016 # the inner shell's $1
         as_root sh -c 'printf "#!/bin/sh\nexit 101\n" >"$1" && chmod 755 "$1"' sh "$policy"
     fi
     status=0
-    as_root env DEBIAN_FRONTEND=noninteractive \
-        apt-get -o DPkg::Lock::Timeout=120 install -q -y --no-install-recommends "$@" \
-        </dev/null >&2 || status=$?
+    logged as_root env DEBIAN_FRONTEND=noninteractive \
+        apt-get -o DPkg::Lock::Timeout=120 install -q -y --no-install-recommends "$@" || status=$?
     [ -z "$guard" ] || as_root rm -f "$guard"
     trap - INT TERM HUP
     return "$status"
 }
 
-# Prints what of stdin's lines "PACKAGE[|...] [optional]" is to be installed; a line that no offered
-# package satisfies is printed as "?LINE".
+# Read lines of "PACKAGE[|...] [optional]" and print the packages to install. Print "?NAMES" for a
+# required package that apt does not offer.
 resolve()
 {
     while read -r names optional; do
@@ -103,11 +114,12 @@ resolve()
 install_groups()
 {
     if ! command -v dpkg-query >/dev/null 2>&1 || ! command -v apt-get >/dev/null 2>&1; then
-        say "no apt here: taking for granted that what tools/packages.list names is installed"
+        say "apt not found: assuming that the packages in tools/packages.list are installed"
         return 0
     fi
     missing=$(packages_of "$@" | resolve)
     [ -n "$missing" ] || return 0
+    require_root "$missing"
     case $missing in
     *\?*)
         apt_update
@@ -117,20 +129,20 @@ install_groups()
     case $missing in
     *\?*)
         fail "apt offers none of: $(echo "$missing" | sed -n 's/^?//p' | tr '\n' ' ')" \
-            "If apt could not fetch its lists (above): check network and /etc/apt/sources.list." \
-            "pawl is built on Debian 12 and 13; Ubuntu 24.04 (with universe) should do." \
+            "Check $top/install.log, the network and /etc/apt/sources.list." \
+            "pawl is built on Debian 12 and 13; Ubuntu 24.04 (with universe) should work." \
             "On another system install them by hand and list the names in tools/packages.list."
         ;;
     esac
     missing=$(echo "$missing" | tr '\n' ' ')
-    say "installing $missing"
+    say "installing $missing(log: $top/install.log)"
     # shellcheck disable=SC2086 # a list of words
     apt_install $missing && return 0
-    # Most often the lists are older than the mirror.
+    # The usual cause is an outdated package index.
     apt_update
     # shellcheck disable=SC2086
     apt_install $missing ||
-        fail "apt-get install failed; its message is above. Wanted: $missing" \
+        fail "apt-get install failed; see $top/install.log" \
             "Check network and disk space; if apt says that dpkg was interrupted," \
             "run 'dpkg --configure -a' as root; then run ./dev again."
 }

@@ -3,7 +3,7 @@
 
 link_outputs.py STAMP BUILD_ROOT --lib FILE... --bin FILE...
 
-Links, not copies: a program finds its library relative to where it really lies."""
+These are symbolic links because a program finds its library relative to its real path."""
 import glob
 import os
 import sys

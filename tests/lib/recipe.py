@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The locks that other programs use, as they are usually written, to contend with libpawl:
+"""Common Redis lock recipes, for testing that pawl and other clients exclude each other:
 
 ArticleLock  a hash of owner and count: exists/hset/pexpire, hexists/hincrby/pexpire; release by
              hincrby -1 and del at zero; renewal by hexists and pexpire. Redisson's layout.

@@ -38,7 +38,8 @@ def make_certificates(folder):
 class RedisServer(Member):
     """A Redis server, usable as a context manager. Skips the test if none is installed.
 
-    unix, tcp, tls: listen on self.socket, self.port and self.tls_port. Certificates are in folder.
+    unix: the path of self.socket, absolute or relative to folder. None for no socket.
+    tcp, tls: also listen on self.port and self.tls_port. Certificates are in folder.
     cluster: enable cluster mode and assign all slots to this server.
     appendonly, maxmemory, users: as in redis.conf.
     more, env: additional command-line arguments and environment variables.
@@ -46,12 +47,12 @@ class RedisServer(Member):
     """
 
     def __init__(self, tcp=False, tls=False, cluster=False, appendonly=False, maxmemory=None,
-                 users=(), more=(), env=None, program=None, folder=None, unix=True):
+                 users=(), more=(), env=None, program=None, folder=None, unix="s"):
         program = program or server_program()
         if program is None:
             raise unittest.SkipTest("neither redis-server nor valkey-server is installed")
         self.folder = str(folder or tempfile.mkdtemp(prefix="pawl-test-"))
-        self.socket = os.path.join(self.folder, "s") if unix else None
+        self.socket = os.path.join(self.folder, unix) if unix else None
         self.port = free_cluster_port() if cluster else free_port() if tcp else None
         self.tls_port = free_port() if tls else None
         self.cluster = cluster

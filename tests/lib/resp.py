@@ -8,8 +8,8 @@ class ReplyError(Exception):
 
 
 class Client:
-    """One connection: command() sends and reads one reply, send() and read() do it apart.
-    Bulk strings come as bytes, integers as int, arrays as lists, nil as None."""
+    """One connection: command() sends and reads one reply, send() and read() do these separately.
+    Bulk strings are returned as bytes, integers as int, arrays as lists, nil as None."""
 
     def __init__(self, address, timeout=10, context=None, server_hostname=None):
         """address: the path of a unix socket, or (host, port); context: an ssl.SSLContext."""

@@ -1,175 +1,111 @@
 #!/usr/bin/env python3
-"""Plant each bug of mutants.txt in a copy of the tree and see which suite notices it."""
+"""Apply each mutant to a copy of the source tree and check that its killing test fails."""
 import argparse
 import json
 import os
 import queue
 import re
-import shutil
-import signal
 import subprocess
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import mutants
 
-SIM = ["tests/sim/sim", "--quiet", "--seeds", "6000", "--seconds", "90"]
-SUITES = ["unit", "script", "sim", "integration", "waiting"]
-COPIES = int(os.environ.get("JOBS", "2"))
-LIMIT_S = 600
-STUMBLES_MAX = 3
+SOURCE = Path(__file__).resolve().parents[2]
+KILLERS = Path(__file__).with_name("killers.json")
 
 
-def run(command, folder, limit_s=LIMIT_S):
-    """Exit code and output; what hangs is ended with all that it started, and counts as failed."""
-    with subprocess.Popen(command, cwd=folder, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
-                          stderr=subprocess.STDOUT, start_new_session=True) as process:
-        try:
-            output = process.communicate(timeout=limit_s)[0]
-        except subprocess.TimeoutExpired:
-            os.killpg(process.pid, signal.SIGKILL)
-            output = process.communicate()[0] + b"\ntimed out"
-        return process.returncode, output.decode(errors="replace")
+class Tree:
+    """A copy of the sources with an unoptimised build. It is kept, so that builds are incremental."""
 
+    def __init__(self, number):
+        self.path = SOURCE / "build-mutants" / str(number)
+        self.path.mkdir(parents=True, exist_ok=True)
+        self.check("rsync", "-rlp", "--checksum", "--delete", "--exclude=/.git",
+                   f"--exclude-from={SOURCE}/.gitignore", f"{SOURCE}/", ".")
+        if not (self.path / "build/build.ninja").exists():
+            self.check("meson", "setup", "build", "-Doptimization=0", "-Ddebug=false")
+        self.check("ninja", "-C", "build")
+        targets = json.loads((self.path / "build/meson-info/intro-targets.json").read_bytes())
+        self.programs = {Path(target["target_sources"][0]["sources"][0]): target["filename"][0]
+                         for target in targets if target["type"] == "executable"}
 
-def case_of(test):
-    """Which case of a test program failed, as far as its output tells."""
-    said = test.get("stdout", "") + test.get("stderr", "")
-    case = re.search(r"^\[  FAILED  \] (?:.*: )?([a-z]\w+)$|^FAILED:? (\w+)", said, re.M)
-    return f", {case[1] or case[2]}" if case else ""
+    def run(self, *command):
+        env = dict(os.environ, PAWL_SOURCE=str(self.path), PAWL_BUILD=str(self.path / "build"))
+        return subprocess.run(command, cwd=self.path, env=env, stdin=subprocess.DEVNULL,
+                              capture_output=True, text=True, errors="replace", check=False)
 
+    def check(self, *command):
+        done = self.run(*command)
+        if done.returncode != 0:
+            raise RuntimeError(f"{command[0]} failed:\n{done.stdout[-1500:]}{done.stderr}")
 
-class Copy:
-    """A copy of the tree with a build folder, in which one bug at a time is planted."""
+    def first_failure(self, selection, *options):
+        """Build and run a test, file or folder. Return the id of the first failure, or None."""
+        path = self.path / selection.partition("::")[0]
+        scope = path.parent if path.suffix == ".py" else path
+        self.check("ninja", "-C", "build", "outputs.stamp", *(
+            os.path.relpath(program, self.path / "build")
+            for source, program in self.programs.items() if source.is_relative_to(scope)))
+        done = self.run(sys.executable, "-m", "pytest", "-qx", "-rf", *options, selection)
+        failed = re.findall(r"^(?:FAILED|.*SUBFAIL.*?) (tests/.+?)(?: - .*)?$", done.stdout, re.M)
+        return failed[0] if failed else None
 
-    def __init__(self, source, folder):
-        self.source = folder
-        self.build = os.path.join(folder, "build")
-        shutil.rmtree(folder, ignore_errors=True)
-        files = subprocess.run(["git", "ls-files", "-co", "--exclude-standard", "-z"], cwd=source,
-                               stdout=subprocess.PIPE, check=True).stdout.decode().split("\0")
-        for name in filter(None, files):
-            target = os.path.join(folder, name)
-            os.makedirs(os.path.dirname(target), exist_ok=True)
-            if os.path.exists(os.path.join(source, name)):
-                shutil.copy2(os.path.join(source, name), target)
-        code, output = run(["meson", "setup", self.build, folder, "-Doptimization=1"], folder)
-        if code == 0:  # some tests run the programs in build/bin, and do not say so
-            code, output = run(["ninja", "-C", self.build], folder)
-        if code != 0:
-            raise RuntimeError(output)
-
-    def compile(self):
-        return run(["ninja", "-j", "1", "-C", self.build, "src/libpawl.a"], self.source)
-
-    def sim(self):
-        run(["ninja", "-j", "1", "-C", self.build, SIM[0]], self.source)
-        code, output = run(SIM, self.build)
-        said = re.search(r" s: (.*)", output)
-        return f"sim: {said[1] if said else 'ended'}"[:76] if code != 0 else None
-
-    def first_failure(self, *which):
-        """The first test program that fails, as Meson logs it, or None."""
-        code, output = run(["meson", "test", "-C", self.build, "--maxfail", "1",
-                            "--num-processes", "1", *which], self.source)
-        if code == 0:
-            return None
-        with open(os.path.join(self.build, "meson-logs", "testlog.json"), encoding="utf-8") as log:
-            for test in map(json.loads, log):
-                if test["result"] not in ("OK", "SKIP"):
-                    return test
-        raise RuntimeError(output)
-
-    def notices(self, suite):
-        """What of this suite fails, twice running, or None: a test that only stumbled on a busy
-        machine has noticed nothing, and those behind it have not been asked yet."""
-        if suite == "sim":
-            return self.sim()
-        for _ in range(STUMBLES_MAX):
-            test = self.first_failure("--suite", suite)
-            if test is None:
-                return None
-            name = test["name"].rpartition(" / ")[2]
-            test = self.first_failure("--suite", suite, name)
-            if test is not None:
-                return f"{suite}: {name}{case_of(test)}"
-        return None
-
-    def who_notices(self, first):
-        for suite in [first] + [suite for suite in SUITES if suite != first]:
-            noticed = self.notices(suite)
-            if noticed:
-                return noticed
-        return None
-
-
-def judge(copy, mutant):
-    """Plant, build, test, and put back: (killed, what is to be said)."""
-    if mutant.times(copy.source) != 1:
-        return False, "DOES NOT FIT the sources: ./dev test mutants"
-    before = mutant.apply(copy.source)
-    try:
-        code, output = copy.compile()
-        if code != 0:
-            error = re.search(r"error: .*", output)
-            return False, f"DOES NOT BUILD: {error[0] if error else output[-200:]}"
-        noticed = copy.who_notices(mutant.facts["seen by"])
-        return (True, noticed) if noticed else (False, "SURVIVED")
-    finally:
-        with open(os.path.join(copy.source, mutant.path), "w", encoding="utf-8") as file:
-            file.write(before)
-
-
-def spread(function, copies, jobs):
-    """function(copy, job) of each job; each copy takes the next one when it is free."""
-    free = queue.SimpleQueue()
-    for copy in copies:
-        free.put(copy)
-
-    def one(job):
-        copy = free.get()
-        try:
-            return function(copy, job)
-        finally:
-            free.put(copy)
-
-    with ThreadPoolExecutor(len(copies)) as pool:
-        return list(pool.map(one, jobs))
-
-
-def report(copy, mutant):
-    begin = time.monotonic()
-    killed, said = judge(copy, mutant)
-    print(f"{mutant.name:34} {said}  ({time.monotonic() - begin:.0f} s)", flush=True)
-    return killed
-
-
-def arguments():
-    parser = argparse.ArgumentParser(prog="./dev mutants", description=__doc__)
-    parser.add_argument("source", help=argparse.SUPPRESS)
-    parser.add_argument("folder", help=argparse.SUPPRESS)
-    parser.add_argument("words", metavar="WORD", nargs="*",
-                        help="only bugs that have this in their names")
-    return parser.parse_args()
+    def find_killer(self, mutant, known, search):
+        """Return a test that fails with the mutant and passes without it, or None."""
+        with mutant.applied(self.path):
+            killer = known and self.first_failure(known)
+            if not killer and (search or not known):
+                suite = "tests/" + mutant.fields["seen by"]
+                found = self.first_failure(suite, "-n4", "--dist=loadgroup")
+                killer = found and self.first_failure(found)  # rules out a flaky failure
+        if killer and self.first_failure(killer):
+            raise RuntimeError(f"{killer} also fails without the mutant")
+        return killer
 
 
 def main():
-    options = arguments()
-    chosen = [mutant for mutant in mutants.read_all()
-              if not options.words or any(word in mutant.name for word in options.words)]
-    if not chosen:
-        sys.exit(f"no planted bug is called like {' '.join(options.words)}")
-    copies = [Copy(options.source, os.path.join(options.folder, str(i)))
-              for i in range(min(COPIES, len(chosen)))]
-    # What fails here unchanged would count as noticed.
-    needed = {mutant.facts["seen by"] for mutant in chosen} if options.words else SUITES
-    unchanged = [said for said in spread(Copy.notices, copies, needed) if said]
-    if unchanged:
-        sys.exit(f"the sources fail without any planted bug: {', '.join(unchanged)}")
-    killed = sum(spread(report, copies, chosen))
-    print(f"killed {killed} of {len(chosen)}")
-    sys.exit(0 if killed == len(chosen) else 1)
+    parser = argparse.ArgumentParser(prog="./dev mutants", description=__doc__)
+    parser.add_argument("words", metavar="WORD", nargs="*", help="select mutants by name")
+    parser.add_argument("--update", action="store_true",
+                        help="search for new killing tests where needed, and record them")
+    options = parser.parse_args()
+    known = json.loads(KILLERS.read_bytes())
+    killers = {mutant.name: known.get(mutant.name) for mutant in mutants.read_all()}
+    selected = [mutant for mutant in mutants.read_all()
+                if any(word in mutant.name for word in options.words or [""])]
+    if not selected:
+        sys.exit(f"no mutant matches {' '.join(options.words)}")
+    jobs = min(int(os.environ.get("JOBS", "2")), 4, len(selected))
+    trees = queue.SimpleQueue()
+    for number in range(jobs):
+        trees.put(Tree(number))
+
+    def test(mutant):
+        tree, start = trees.get(), time.monotonic()
+        try:
+            killer = tree.find_killer(mutant, killers[mutant.name], options.update)
+            result = killer or "SURVIVED"
+        except (OSError, RuntimeError, ValueError) as error:
+            killer, result = None, f"ERROR: {error}"
+        finally:
+            trees.put(tree)
+        print(f"{mutant.name}: {result} ({time.monotonic() - start:.0f} s)", flush=True)
+        return killer
+
+    killed = 0
+    with ThreadPoolExecutor(jobs) as pool:
+        for mutant, killer in zip(selected, pool.map(test, selected)):
+            killed += bool(killer)
+            if killer and options.update:
+                killers[mutant.name] = killer
+                KILLERS.write_text(json.dumps(killers, indent=2) + "\n")
+    print(f"killed {killed} of {len(selected)}")
+    if killed < len(selected):
+        sys.exit(1 if options.update else "If tests were renamed, run ./dev mutants --update.")
 
 
-main()
+if __name__ == "__main__":
+    main()

@@ -1,25 +1,18 @@
-#!/usr/bin/env python3
-"""Every planted bug still fits the sources."""
-import os
-
+"""Every mutant is well formed and still matches the source code."""
 import pytest
 
 import mutants
+from cases import SOURCE
 
-FACTS = {"breaks", "file", "seen by"}
-
-
-def problem(mutant, source):
-    if set(mutant.facts) != FACTS:
-        return f"has the facts {sorted(mutant.facts)}, wants {sorted(FACTS)}"
-    if not mutant.old or mutant.old == mutant.new:
-        return "changes nothing"
-    times = mutant.times(source)
-    if times != 1:
-        return f"its text stands {times} times in {mutant.path}, not once"
-    return None
+MUTANTS = mutants.read_all()
 
 
-@pytest.mark.parametrize("mutant", mutants.read_all(), ids=lambda mutant: mutant.name)
+def test_names_are_unique():
+    assert len({mutant.name for mutant in MUTANTS}) == len(MUTANTS) > 0
+
+
+@pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
 def test_mutant_applies(mutant):
-    assert problem(mutant, os.environ["PAWL_SOURCE"]) is None
+    assert set(mutant.fields) == {"breaks", "file", "seen by"}
+    assert mutant.old != mutant.new
+    mutant.mutate(SOURCE)

@@ -1,4 +1,4 @@
-"""What the tests of building, installing and starting share: commands, files, processes, ports."""
+"""Helpers for the packaging tests: commands, files, processes, ports."""
 import contextlib
 import http.client
 import json
@@ -10,19 +10,16 @@ import sys
 import tempfile
 import unittest
 
-sys.path.append(os.path.realpath(os.path.join(__file__, "../../lib")))
-
-from cases import BUILD, SOURCE, await_true, die_with_parent  # noqa: E402,F401
-from redis_server import RedisServer  # noqa: E402,F401
+from cases import BUILD, SOURCE, await_true, die_with_parent  # noqa: F401
+from redis_server import RedisServer  # noqa: F401
 
 
 def run(*args, ok=True, **kwargs):
-    """Run a command; its output as text. With ok=True it must succeed, with False fail, and with
-    None it may do either."""
+    """Run a command and return its output. ok: True must succeed, False must fail, None either."""
     done = subprocess.run(args, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
                           stderr=subprocess.STDOUT, text=True, check=False, **kwargs)
     if ok is not None and (done.returncode == 0) != ok:
-        raise AssertionError(f"{' '.join(args)}\nended with {done.returncode}:\n{done.stdout}")
+        raise AssertionError(f"{' '.join(args)}\nexited with {done.returncode}:\n{done.stdout}")
     return done.stdout
 
 
@@ -48,7 +45,7 @@ def temporary_folder():
 
 @contextlib.contextmanager
 def started(*args, **kwargs):
-    """A process that ends with the block."""
+    """Start a process and kill it at the end of the block."""
     process = subprocess.Popen(args, stdin=subprocess.DEVNULL, preexec_fn=die_with_parent, **kwargs)
     try:
         yield process
@@ -58,17 +55,17 @@ def started(*args, **kwargs):
 
 
 def fetch(port, path, body=None):
-    """GET, or POST of a JSON body; status and text. Never by a proxy that the machine has set."""
+    """Send a GET, or a POST with a JSON body, without a proxy. Return the status and text."""
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=15)
     with contextlib.closing(connection):
         connection.request("POST" if body else "GET", path, body and json.dumps(body),
                            {"Content-Type": "application/json"})
-        answer = connection.getresponse()
-        return answer.status, answer.read().decode()
+        response = connection.getresponse()
+        return response.status, response.read().decode()
 
 
 def free_ports(count):
-    """The first of as many ports in a row that nothing uses now."""
+    """Return the first of `count` consecutive free ports."""
     for first in random.sample(range(20000, 32000), 200):
         with contextlib.ExitStack() as stack:
             try:

@@ -1,4 +1,4 @@
-"""Tests of ./dev without a network: its words, and how it installs, with apt played by a stub."""
+"""./dev's argument handling, builds and package installation. A stub replaces apt."""
 import fcntl
 import os
 import re
@@ -10,8 +10,7 @@ from commands import SOURCE, run, started, temporary_folder, write
 
 DEV = os.path.join(SOURCE, "dev")
 
-# Stands in for the machine: $installed, $offered and $after_update are lists of packages; what is
-# done is printed.
+# $installed, $offered and $after_update are package lists. Commands run as root are printed.
 STUB = """
 set -eu
 top=$1
@@ -20,10 +19,12 @@ fail() { echo "fail $*"; exit 1; }
 . "$SOURCE/tools/dev-install.sh"
 has() { case " $1 " in *" $2 "*) return 0 ;; esac; return 1; }
 is_installed() { has "$installed" "$1"; }
+exec 3>&1
 is_offered() { has "$offered" "$1"; }
 as_root()
 {
-    echo "root $*"
+    echo "root $*" >&3
+    [ "$1" = true ] || [ "$1" = sh ] || [ "$1" = rm ] || echo "apt output"
     case "$*" in
     *update*) ! has "$broken" update || return 1; offered=$after_update ;;
     *install*) ! has "$broken" install || return 100 ;;
@@ -46,7 +47,6 @@ def install(groups="build", installed="", offered="", after_update="", broken=""
         environment = dict(os.environ, SOURCE=SOURCE, groups=groups, installed=installed,
                            offered=offered, after_update=after_update, broken=broken)
         out = run("sh", "-c", STUB, "sh", folder, env=environment, ok=ok)
-    # The guard against services that start by themselves is not what is looked at here.
     return [line for line in out.splitlines() if "policy-rc.d" not in line]
 
 
@@ -73,7 +73,12 @@ def test_missing_is_installed_without_update():
     assert not any("update" in line for line in out), out
 
 
-def test_first_alternative_on_offer_is_taken():
+def test_apt_output_is_shown_only_on_failure():
+    assert "apt output" not in install(after_update="gcc new")
+    assert "apt output" in install(offered="gcc new", broken="install", ok=False)
+
+
+def test_first_available_alternative_is_used():
     assert installs(install(offered="gcc old new")) == [["gcc", "new"]]
     assert installs(install(offered="gcc old")) == [["gcc", "old"]]
 
@@ -89,7 +94,7 @@ def test_a_package_that_does_not_exist_is_named():
     assert any(line.startswith("fail apt offers none of: new|old") for line in out), out
 
 
-def test_apt_may_speak_another_language():
+def test_translated_apt_output_is_handled():
     with temporary_folder() as folder:
         os.chmod(write(folder, "apt-cache", """#!/bin/sh
 [ "${LC_ALL:-}" = C ] && word='Candidate:' || word='候选：'
@@ -114,12 +119,12 @@ def test_failed_install_is_tried_once_more_with_new_lists():
     assert any(line.startswith("fail apt-get install failed") for line in out), out
 
 
-def test_services_may_start_again_after_an_interrupt():
+def test_interrupt_removes_the_service_policy():
     with temporary_folder() as folder:
         policy = os.path.join(folder, "policy-rc.d")
         with open(os.path.join(SOURCE, "tools/dev-install.sh"), encoding="utf-8") as part:
             text = part.read().replace("/usr/sbin/policy-rc.d", policy)
-        run("sh", "-c", '''. "$0"
+        run("sh", "-c", '''. "$0"; top=${0%/*}
             as_root() { case $* in *apt-get*) cat "$policy"; kill $$ ;; *) "$@" ;; esac; }
             apt_install gcc''', write(folder, "install.sh", text), ok=False)
         assert not os.path.exists(policy)
@@ -139,16 +144,16 @@ def test_help_from_any_folder_names_every_command():
     assert run(DEV) == out
 
 
-def test_a_link_to_it_works():
+def test_dev_works_through_a_symlink():
     with temporary_folder() as folder:
         link = os.path.join(folder, "a link")
         os.symlink(DEV, link)
         assert run(link, "help") == run(DEV, "help")
 
 
-def dev_alone(folder):
+def make_empty_checkout(folder):
     """A checkout with ./dev, no package to install and nothing to build."""
-    for name in ("dev", "tools/dev-install.sh", "tools/dev-run.sh"):
+    for name in ("dev", "tools/dev-install.sh"):
         with open(os.path.join(SOURCE, name), encoding="utf-8") as part:
             os.chmod(write(folder, name, part.read()), 0o755)
     write(folder, "tools/packages.list", "")
@@ -156,16 +161,16 @@ def dev_alone(folder):
         os.chmod(path, 0o755)
 
 
-def test_two_at_once_build_one_after_the_other():
+def test_concurrent_builds_are_serialised():
     with temporary_folder() as folder:
-        dev_alone(folder)
+        make_empty_checkout(folder)
         turn = os.open(folder, os.O_RDONLY)
         fcntl.flock(turn, fcntl.LOCK_EX)
         with started(os.path.join(folder, "dev"), "build", stderr=subprocess.PIPE,
                      text=True) as second:
             assert "waiting for another ./dev" in second.stderr.readline()
             os.close(turn)
-            assert "configuring" in second.stderr.read()  # its turn; there is nothing to build
+            assert "configuring" in second.stderr.read()  # it continued, and found no project
 
 
 def skip_unless_user_can_be_changed():
@@ -178,23 +183,22 @@ def skip_unless_user_can_be_changed():
         raise unittest.SkipTest(f"cannot become user nobody: {error}") from None
 
 
-def test_what_root_has_made_is_named():
-    """A build folder of another user; tried as one who may not write there."""
+def test_build_folder_owned_by_root_is_reported():
     skip_unless_user_can_be_changed()
     with temporary_folder() as folder:
-        dev_alone(folder)
+        make_empty_checkout(folder)
         for made in ("no build folder", "a build folder"):
             out = run(os.path.join(folder, "dev"), "build", ok=False, user="nobody")
-            for words in ("you may not write", "belongs to root", "sudo chown -R nobody"):
+            for words in ("cannot write", "belongs to root", "sudo chown -R nobody"):
                 assert words in out, (made, out)
             write(folder, "build/build.ninja", "")
 
 
 def test_a_user_without_a_home_can_build():
-    """As in a container: where ccache is installed, it has no place for its cache."""
+    """ccache, if installed, cannot create its cache."""
     skip_unless_user_can_be_changed()
     with temporary_folder() as folder:
-        dev_alone(folder)
+        make_empty_checkout(folder)
         write(folder, "x.c", "int main(void)\n{\n    return 0;\n}\n")
         write(folder, "meson.build", "project('x', 'c')\nexecutable('x', 'x.c')\n")
         for name in ("", "x.c", "meson.build"):  # root's umask may keep them from others
@@ -204,42 +208,38 @@ def test_a_user_without_a_home_can_build():
         assert os.path.exists(os.path.join(folder, "build", "x"))
 
 
-def test_programs_of_tests_run_where_tmp_forbids_it():
-    """As by "docker run --tmpfs /tmp"."""
+def test_noexec_tmpdir_is_avoided():
+    """For example, under "docker run --tmpfs /tmp"."""
     with temporary_folder() as folder:
-        dev_alone(folder)
-        shutil.copy(os.path.join(SOURCE, "tools/test_summary.py"), os.path.join(folder, "tools"))
+        make_empty_checkout(folder)
         os.chmod(write(folder, "x.sh", """#!/bin/sh
 program=$(mktemp) && cp /bin/true "$program" && chmod 700 "$program" && "$program" && rm "$program"
 """), 0o755)
-        write(folder, "meson.build", "project('x')\ntest('x', find_program('x.sh'))\n")
+        write(folder, "meson.build", "project('x')\n")
+        write(folder, "test_x.py", "import os\ndef test_x(): assert os.system('./x.sh') == 0\n")
         tmp = os.path.join(folder, "tmp")
         os.mkdir(tmp)
         inside = ["unshare", "--map-root-user", "--mount", "sh", "-c",
                   'mount -t tmpfs -o noexec tmp "$0" && TMPDIR=$0 exec "$@"', tmp]
         if subprocess.run([*inside, "true"], check=False).returncode != 0:
-            raise unittest.SkipTest("no right to mount anything here")
-        assert "\n1 passed, 0 failed" in run(*inside, os.path.join(folder, "dev"), "test")
+            raise unittest.SkipTest("mounting is not permitted")
+        assert "\n1 passed" in run(*inside, os.path.join(folder, "dev"), "test", "-n0")
 
 
-def test_wrong_words_are_refused():
-    assert "'nonsense' is no command" in run(DEV, "nonsense", ok=False)
-    assert "is none of address" in run(DEV, "sanitize", "nonsense", ok=False)
-    assert "needs one of" in run(DEV, "sanitize", ok=False)
-    for args in (["--port"], ["--port", "x"], ["--port", "0"], ["--port", "08080"],
-                 ["--port", "65534"], ["--nonsense"]):
-        assert "dev: run: " in run(DEV, "run", *args, ok=False), args
+def test_bad_arguments_are_rejected():
+    assert "unknown command 'nonsense'" in run(DEV, "nonsense", ok=False)
+    assert "expected address" in run(DEV, "sanitize", "nonsense", ok=False)
 
 
-def test_a_container_works_at_once_on_what_its_share_of_processors_allows():
+def test_cpu_count_respects_the_container_quota():
     with open(DEV, encoding="utf-8") as dev:
-        jobs = re.search(r"^jobs\(\)\n\{.*?^\}", dev.read(), re.M | re.S)[0]
+        jobs = re.search(r"^cpu_count\(\)\n\{.*?^\}", dev.read(), re.M | re.S)[0]
     environment = {name: value for name, value in os.environ.items() if name != "JOBS"}
     with temporary_folder() as folder:
         for limit, expected in (("max 100000", 64), ("150000 100000", 2), ("50000 100000", 1)):
             cpu_max = write(folder, "cpu.max", limit + "\n")
-            out = run("sh", "-euc", f"nproc() {{ echo 64; }}; cpu_max=$0\n{jobs}\njobs", cpu_max,
-                      env=environment)
+            out = run("sh", "-euc", f"nproc() {{ echo 64; }}; cpu_max=$0\n{jobs}\ncpu_count",
+                      cpu_max, env=environment)
             assert out == f"{expected}\n", (limit, out)
 
 

@@ -13,7 +13,7 @@ def keys_left(redis):
         return [key for key in client.command("KEYS", "*") if not key.startswith(b"pawl:f:")]
 
 
-def test_hello_takes_and_gives_back():
+def test_hello_acquires_and_releases():
     path = sample("hello")
     with RedisServer() as redis:
         assert run(path, redis.url).startswith("mine, with token ")
@@ -25,7 +25,7 @@ def test_hello_without_a_server_says_why():
     assert out.startswith("hello: ") and "/nonexistent/socket" in out, out
 
 
-def test_epoll_jobs_work_one_after_the_other():
+def test_epoll_jobs_run_one_at_a_time():
     path = sample("epoll")
     with RedisServer() as redis:
         lines = run(path, redis.url, timeout=30).splitlines()

@@ -1,4 +1,4 @@
-"""Tests of <pawl.h>: it stands alone, in C and in C++, for each compiler that is there."""
+"""<pawl.h> compiles on its own as C and C++ with each installed compiler."""
 import os
 import shutil
 import unittest
@@ -8,7 +8,7 @@ from commands import BUILD, SOURCE, run, temporary_folder, write
 INCLUDE = os.path.join(SOURCE, "include")
 WARNINGS = ["-Wall", "-Wextra", "-Wpedantic", "-Wconversion", "-Wshadow", "-Wundef", "-Werror"]
 
-# Uses what only a header can get wrong: initialisers, the enum, inline functions, the attribute.
+# Exercises the header's initialisers, enums, inline functions and cleanup attribute.
 PROGRAM = """
 #include <pawl.h>
 #include <pawl.h>

@@ -1,31 +1,37 @@
-"""Tests of an installed pawl: what lies where, and that two projects of others can use it."""
+"""An installed pawl has the expected files, and other projects can build against it."""
 import glob
+import json
 import os
 import shlex
 import shutil
 import subprocess
 import unittest
 
+import pytest
+
 from commands import BUILD, SOURCE, RedisServer, run, temporary_folder, write
+
+pytestmark = pytest.mark.xdist_group("install")
 
 FOLDER = temporary_folder()
 DESTDIR = os.path.join(FOLDER.name, "dest")
 
 
+@pytest.fixture(scope="module", autouse=True)
 def install():
     run("meson", "install", "-C", BUILD, "--no-rebuild", "--destdir", DESTDIR)
     pc_files = glob.glob(DESTDIR + "/**/pawl.pc", recursive=True)
     assert len(pc_files) == 1, pc_files
-    # As if DESTDIR were where it was configured for; a sysroot would move the other libraries too.
+    # Point the prefix at DESTDIR. A pkg-config sysroot would relocate the other libraries too.
     with open(pc_files[0], "r+", encoding="utf-8") as package:
         text = package.read()
         assert "prefix=/usr/local\n" in text, text
         package.seek(0)
         package.write(text.replace("prefix=/usr/local\n", f"prefix={DESTDIR}/usr/local\n"))
-    return pc_files[0]
 
 
-PC_FILE = install()
+with open(os.path.join(BUILD, "meson-info/intro-installed.json"), encoding="utf-8") as plan:
+    PC_FILE = next(DESTDIR + path for path in json.load(plan).values() if path.endswith("/pawl.pc"))
 LIBDIR = os.path.dirname(os.path.dirname(PC_FILE))
 OTHER_VERSIONS = """
 #include <stdio.h>
@@ -67,7 +73,7 @@ def needed(program):
     return run("readelf", "--dynamic", program)
 
 
-def test_files_are_where_they_belong():
+def test_header_and_libraries_are_installed():
     assert os.path.isfile(os.path.join(DESTDIR, "usr/local/include/pawl.h"))
     for name in ("libpawl.so", "libpawl.so.0", "libpawl.so.0.1.0", "libpawl.a"):
         assert os.path.exists(os.path.join(LIBDIR, name)), name
@@ -81,7 +87,7 @@ def test_man_pages_and_completions_are_installed():
     if shutil.which("man") is not None:
         text = run("man", "-M", os.path.join(share, "man"), "pawl_lock_release",
                    env=dict(os.environ, MANPAGER="cat", MANWIDTH="100", TERM="dumb"))
-        assert "Release this hold" in text, text
+        assert "pawl_lock_release(" in text, text
     for path in ("bash-completion/completions/pawl", "zsh/site-functions/_pawl"):
         assert os.path.isfile(os.path.join(share, path)), path
 
@@ -101,7 +107,7 @@ def test_library_has_no_search_path():
     assert "PATH)" not in needed(os.path.join(LIBDIR, "libpawl.so"))
 
 
-def test_version_of_the_package_is_that_of_the_library():
+def test_pkg_config_reports_the_version():
     assert run("pkg-config", "--modversion", "pawl", env=ENVIRONMENT).strip() == "0.1.0"
 
 
@@ -118,9 +124,9 @@ def test_a_program_needs_no_development_package_but_pawls():
     assert flags == [f"-I{DESTDIR}/usr/local/include", "-L" + LIBDIR, "-lpawl"], flags
 
 
-def test_sources_from_an_archive_in_another_place():
-    """Without a repository, but inside that of another project; to a folder in which the system
-    looks for no library."""
+@pytest.mark.slow
+def test_source_archive_installs_to_a_custom_prefix():
+    """The sources have no .git of their own and are inside another project's repository."""
     top = os.path.join(FOLDER.name, "the other")
     sources, build, prefix = (os.path.join(top, name) for name in ("pawl 0.1", "out", "my pawl"))
     for name in ("bench", "cli", "docs", "examples", "include", "po", "src", "support",
@@ -128,7 +134,7 @@ def test_sources_from_an_archive_in_another_place():
         shutil.copytree(os.path.join(SOURCE, name), os.path.join(sources, name))
     for name in ("meson.build", "meson_options.txt"):
         shutil.copy(os.path.join(SOURCE, name), sources)
-    if shutil.which("git") is not None:  # a container may do without
+    if shutil.which("git") is not None:
         run("git", "init", top)
         run("git", "-C", top, "-c", "user.name=a", "-c", "user.email=a@b", "commit",
             "--allow-empty", "--message", "another project")

@@ -32,7 +32,7 @@ def configuration(folder, first, second, front):
 
 @contextlib.contextmanager
 def two_services_behind_nginx():
-    """Gives the front port, the two services and their database."""
+    """Yield the nginx port, the two services and their database."""
     nginx = shutil.which("nginx", path=os.environ["PATH"] + ":/usr/sbin")
     if nginx is None:
         raise unittest.SkipTest("no nginx here")
@@ -59,7 +59,7 @@ def two_services_behind_nginx():
         front.wait(timeout=10)
 
 
-def test_one_order_through_nginx_and_on_when_a_service_dies():
+def test_duplicates_create_one_order_and_nginx_fails_over():
     order = {"orderId": "1001", "userId": "u001"}
     with two_services_behind_nginx() as (port, services, _):
         with concurrent.futures.ThreadPoolExecutor(10) as pool:
@@ -77,7 +77,7 @@ def test_one_order_through_nginx_and_on_when_a_service_dies():
             assert status == 200, (status, text)
 
 
-def test_an_order_that_is_refused_keeps_nobody_else_out():
+def test_rejected_order_does_not_mark_the_service_down():
     with two_services_behind_nginx() as (port, _, database):
         with contextlib.closing(sqlite3.connect(database)) as db, db:
             db.execute("INSERT INTO pawl_fence VALUES ('order:stale', 1 << 52, 'somebody')")
@@ -88,7 +88,7 @@ def test_an_order_that_is_refused_keeps_nobody_else_out():
                 assert status == expected, (name, status, text)
 
 
-def test_a_large_body_gets_its_answer_from_a_service():
+def test_oversized_body_is_rejected_by_the_service():
     with two_services_behind_nginx() as (port, _, _):
         status, text = fetch(port, "/api/order/submit", {"orderId": "1" * 70000})
         assert status == 413 and "body_too_large" in text, (status, text)

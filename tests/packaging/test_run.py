@@ -1,134 +1,108 @@
-"""Tests of ./dev run and ./dev stop with the real order service: what is started ends, and nothing
-else does."""
+"""./dev run and ./dev stop, and the private stores that they share with the tests."""
 import contextlib
+import json
 import os
 import signal
 import subprocess
-import unittest
-from unittest import mock
+import sys
+from pathlib import Path
 
-from commands import BUILD, SOURCE, await_true, fetch, free_ports, run, \
-    started, temporary_folder, write
-from server_choice import server_program
+import pytest
 
-DEV = os.path.join(SOURCE, "dev")
+import stores
+from commands import BUILD, await_true, fetch, free_ports, run, run_tool, started, tool
 
 
-def environment(folder):
-    return dict(os.environ, PAWL_RUN_DIR=os.path.join(folder, "run"))
+def launcher(folder, *args, **kwargs):
+    """Call the launcher directly: ./dev could rebuild programs that other tests are running."""
+    return run_tool("launcher.py", *args, env=dict(os.environ, PAWL_RUN_DIR=str(folder)), **kwargs)
 
 
 def pids(folder):
-    """Name to pid, of what a run noted; empty after its end."""
-    try:
-        with open(os.path.join(folder, "run", "pids"), encoding="ascii") as noted:
-            return {line.split()[0]: int(line.split()[1]) for line in noted}
-    except FileNotFoundError:
-        return {}
+    lines = (folder / "pids").read_text().splitlines()
+    return {name: int(pid) for name, pid in map(str.split, lines)}
 
 
 def alive(pid):
-    """A zombie is not, unless other threads of it still end: until then it has its ports."""
-    try:
-        with open(f"/proc/{pid}/stat", encoding="utf-8", errors="replace") as stat:
-            if stat.read().rsplit(")", 1)[1].split()[0] != "Z":
-                return True
-        return len(os.listdir(f"/proc/{pid}/task")) > 1
-    except FileNotFoundError:
-        return False
+    return Path(f"/proc/{pid}").exists()
 
 
-def need_service():
-    if os.path.realpath(BUILD) != os.path.realpath(os.path.join(SOURCE, "build")):
-        raise unittest.SkipTest("./dev run uses build/, and this is another build folder")
+def submit(port, order_id):
+    status, body = fetch(port, "/api/order/submit", {"orderId": order_id, "userId": "u001"})
+    assert status == 200, body
+    return json.loads(body)
 
 
 @contextlib.contextmanager
-def running(name=""):
-    """Three services, below a folder of this name; gives folder and port."""
-    need_service()
-    with temporary_folder() as outer:
-        folder = os.path.join(outer, name)
-        port = free_ports(4)
-        try:
-            run(DEV, "run", "--port", str(port), "--detach", env=environment(folder))
-            yield folder, port
-        finally:
-            run(DEV, "stop", env=environment(folder))
+def running(folder, *options):
+    port = free_ports(4)
+    try:
+        launcher(folder, "run", "--port", str(port), "--detach", *options)
+        yield port
+    finally:
+        launcher(folder, "stop")
 
 
-def test_three_services_share_a_port_and_stop_ends_all():
-    with running() as (folder, port):
-        noted = pids(folder)
-        assert sorted(noted) == ["orders-1", "orders-2", "orders-3", "redis"], noted
-        for own in (1, 2, 3):
-            assert fetch(port + own, "/readyz")[0] == 200
-        order = {"orderId": "1001", "userId": "u001"}
-        assert fetch(port, "/api/order/submit", order)[0] == 200
-        assert '"duplicate":true' in fetch(port, "/api/order/submit", order)[1].replace(" ", "")
-    for name, pid in noted.items():
-        assert not alive(pid), name
+@pytest.mark.parametrize("name", stores.names())
+def test_services_stop_and_restart_with_their_data(name, tmp_path):
+    for is_restart in (False, True):
+        with running(tmp_path, "--store", name) as port:
+            processes = pids(tmp_path).values()
+            assert bool(submit(port, "1001").get("duplicate")) == is_restart
+            assert all(submit(port + number, "1001")["duplicate"] for number in (1, 2, 3))
+        assert not any(map(alive, processes))
 
 
-def test_folders_may_have_any_name():
-    for name in ("a b%41@ü", "deep/" * 20):
-        with running(name) as (_, port):
-            assert fetch(port + 1, "/readyz")[0] == 200
+@pytest.mark.parametrize("name", ["a b%41@ü", "deep/" * 20], ids=["special", "long"])
+def test_run_folder_may_have_any_name(name, tmp_path):
+    with running(tmp_path / name) as port:
+        submit(port, "1001")
 
 
-def test_the_locale_of_the_user_need_not_be_installed():
-    """Redis 7.2 and later end then; ssh brings the names of locales along."""
-    need_service()
-    with temporary_folder() as folder:
-        picky = write(folder, "redis",
-                      f'#!/bin/sh\n[ "$LC_ALL" = C ] && exec {server_program()} "$@"\n')
-        os.chmod(picky, 0o755)
-        with mock.patch.dict(os.environ, LC_ALL="xx_XX.UTF-8", PAWL_REDIS_SERVER=picky), \
-                running() as (_, port):
-            assert fetch(port + 1, "/readyz")[0] == 200
+def test_second_run_is_refused(tmp_path):
+    with running(tmp_path) as port:
+        again = ("run", "--detach", "--port", str(port))
+        assert "already running" in launcher(tmp_path, *again, ok=False)
+        assert f"cannot use port {port}" in launcher(tmp_path / "other", *again, ok=False)
+        assert all(map(alive, pids(tmp_path).values()))
 
 
-def test_a_second_run_is_refused():
-    with running() as (folder, port):
-        out = run(DEV, "run", "--detach", "--port", str(port), env=environment(folder), ok=False)
-        assert "one is running already" in out, out
-        with temporary_folder() as other:
-            out = run(DEV, "run", "--detach", "--port", str(port), env=environment(other), ok=False)
-            assert f"port {port} is in use" in out, out
-            assert pids(other) == {}
-        assert all(map(alive, pids(folder).values()))
-
-
-def test_the_others_serve_when_one_is_killed():
-    with running() as (folder, port):
-        os.kill(pids(folder)["orders-2"], signal.SIGKILL)
-        await_true(lambda: not alive(pids(folder)["orders-2"]), "the end of orders-2")
+def test_other_services_continue_when_one_is_killed(tmp_path):
+    with running(tmp_path) as port:
+        victim = pids(tmp_path)["orders-2"]
+        os.kill(victim, signal.SIGKILL)
+        await_true(lambda: not alive(victim), "orders-2 exits")
         for number in range(20):
-            order = {"orderId": f"k{number}", "userId": "u001"}
-            assert fetch(port, "/api/order/submit", order)[0] == 200
+            submit(port, f"k{number}")
 
 
-def test_interrupt_ends_everything():
-    need_service()
-    with temporary_folder() as folder:
-        port = free_ports(4)
-        with started(DEV, "run", "--port", str(port), env=environment(folder),
-                     stdout=subprocess.PIPE, text=True, start_new_session=True) as process:
-            for line in process.stdout:
-                if "Ctrl-C" in line:
-                    break
-            noted = pids(folder)
-            assert len(noted) == 4 and all(map(alive, noted.values())), noted
-            os.killpg(process.pid, signal.SIGINT)  # as a terminal does
-            process.wait(timeout=20)
-        for name, pid in noted.items():
-            assert not alive(pid), name
+def test_ctrl_c_stops_everything(tmp_path):
+    with started(sys.executable, tool("launcher.py"), "run", "--port", str(free_ports(4)),
+                 env=dict(os.environ, PAWL_RUN_DIR=str(tmp_path)), stdout=subprocess.PIPE,
+                 text=True, start_new_session=True) as process:
+        assert any("Ctrl-C" in line for line in process.stdout)
+        processes = pids(tmp_path).values()
+        os.killpg(process.pid, signal.SIGINT)
+        assert process.wait() == 130
+    assert not any(map(alive, processes))
 
 
-def test_stop_leaves_a_process_that_only_has_the_number():
-    with temporary_folder() as folder, started("sleep", "60") as stranger:
-        os.makedirs(os.path.join(folder, "run"))
-        with open(os.path.join(folder, "run", "pids"), "w", encoding="ascii") as noted:
-            noted.write(f"orders-1 {stranger.pid} 1\nredis {stranger.pid} 1\n")
-        assert "nothing is running" in run(DEV, "stop", env=environment(folder))
-        assert alive(stranger.pid)
+def test_stop_ignores_a_stale_pid(tmp_path):
+    with started("sleep", "60") as unrelated:
+        (tmp_path / "lock").write_text(str(unrelated.pid))
+        assert "nothing is running" in launcher(tmp_path, "stop")
+        assert unrelated.poll() is None
+
+
+@pytest.mark.parametrize("option", ["--port=x", "--port=0", "--port=65534", "--store=x", "--db=x"])
+def test_bad_option_is_rejected(option, tmp_path):
+    assert "./dev run: error:" in launcher(tmp_path, "run", option, ok=False)
+
+
+def test_store_grants_locks_after_a_pause_and_a_restart(store):
+    member = store.members[0]
+    member.pause()
+    await_true(lambda: "(stopped)" in Path(f"/proc/{member.pid}/status").read_text(), "the pause")
+    member.resume()
+    member.restart()
+    run(f"{BUILD}/bin/pawl", "run", "--url", store.url, "--wait", "60s", "job", "--", "true")

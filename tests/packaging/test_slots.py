@@ -3,6 +3,8 @@ import itertools
 import os
 import re
 
+import pytest
+
 from commands import run_tool, temporary_folder
 
 DIGITS = "0123456789abcdefghijklmnopqrstuvwxyz"
@@ -18,15 +20,13 @@ def slot_of(text):
     return crc % 16384
 
 
-def generate():
+@pytest.fixture(scope="module")
+def tags():
     with temporary_folder() as folder:
         path = os.path.join(folder, "tags.c")
         run_tool("slots.py", path)
         with open(path, encoding="ascii") as source:
             return re.findall(r'"(\w+)"', source.read())
-
-
-TAGS = generate()
 
 
 def test_known_slots():
@@ -35,25 +35,25 @@ def test_known_slots():
         assert slot_of(text) == slot, text
 
 
-def test_one_tag_per_slot():
-    assert len(TAGS) == 16384
-    assert len(set(TAGS)) == 16384
-    for slot, tag in enumerate(TAGS):
+def test_one_tag_per_slot(tags):
+    assert len(tags) == 16384
+    assert len(set(tags)) == 16384
+    for slot, tag in enumerate(tags):
         assert slot_of(tag) == slot, (slot, tag)
 
 
-def test_tags_are_short_and_plain():
-    for tag in TAGS:
+def test_tags_are_short_and_plain(tags):
+    for tag in tags:
         assert 1 <= len(tag) <= 4 and set(tag) <= set(DIGITS), tag
 
 
-def test_each_tag_is_the_first_of_its_slot():
+def test_each_tag_is_the_first_of_its_slot(tags):
     first = {}
     for length in (1, 2, 3):
         for digits in itertools.product(DIGITS, repeat=length):
             tag = "".join(digits)
             first.setdefault(slot_of(tag), tag)
-    for slot, tag in enumerate(TAGS):
+    for slot, tag in enumerate(tags):
         if len(tag) <= 3:
             assert first[slot] == tag, (slot, tag)
         else:

@@ -1,4 +1,4 @@
-"""Tests of what the libraries define, and that the check sees a name that should not be there."""
+"""The libraries export only pawl's symbols, and the symbol check detects any other."""
 import os
 
 from commands import BUILD, SOURCE, run, run_tool, temporary_folder, write
@@ -21,7 +21,7 @@ def test_symbols_carry_a_version():
     assert "pawl_version@@PAWL_0" in run("nm", "--dynamic", "--with-symbol-versions", SHARED)
 
 
-def test_check_sees_a_foreign_export():
+def test_check_detects_a_foreign_export():
     with temporary_folder() as folder:
         source = write(folder, "bad.c", "int pawl_secret(void) { return 1; }\n")
         bad = os.path.join(folder, "bad.so")
@@ -29,7 +29,7 @@ def test_check_sees_a_foreign_export():
         assert "pawl_secret" in run_tool("check_symbols.py", HEADER, bad, ARCHIVE, ok=False)
 
 
-def test_check_sees_a_call_that_is_missing():
+def test_check_detects_a_call_that_is_missing():
     with temporary_folder() as folder:
         with open(HEADER, encoding="utf-8") as header:
             text = header.read()
@@ -38,7 +38,7 @@ def test_check_sees_a_call_that_is_missing():
         assert "lacks pawl_not_written" in out, out
 
 
-def test_check_sees_a_foreign_name_in_the_archive():
+def test_check_detects_a_foreign_name_in_the_archive():
     with temporary_folder() as folder:
         source = write(folder, "bad.c", "int helper(void) { return 1; }\n")
         run(CC, "-c", "-o", os.path.join(folder, "bad.o"), source)

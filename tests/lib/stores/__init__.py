@@ -7,11 +7,15 @@ import importlib
 import pkgutil
 
 
-def names():
-    return sorted(module.name.replace("_", "-") for module in pkgutil.iter_modules(__path__)
-                  if module.name != "base")
+def store_class(name):
+    return importlib.import_module(f"{__name__}.{name.replace('-', '_')}").STORE
+
+
+def names(kind="lock"):
+    modules = (module.name.replace("_", "-") for module in pkgutil.iter_modules(__path__))
+    return sorted(name for name in modules if name != "base" and store_class(name).kind == kind)
 
 
 def create(name, folder=None):
     """Return the named store, not yet started. See Store for `folder`."""
-    return importlib.import_module(f"{__name__}.{name.replace('-', '_')}").STORE(folder)
+    return store_class(name)(folder)

@@ -141,6 +141,8 @@ class Store:
     members: the server processes. Set by start().
     """
 
+    kind = "lock"  # or "database": offered by ./dev run --db, and not by the `store` fixture
+
     def __init__(self, folder=None):
         self.temporary = folder is None
         self.folder = Path(folder or tempfile.mkdtemp(prefix="pawl-test-"))
@@ -153,6 +155,10 @@ class Store:
 
     def initialize(self):
         """Finish the setup once all members are ready, for example by creating a database."""
+
+    def hints(self):
+        """Extra lines for ./dev run to print, such as a command that kills the primary."""
+        return []
 
     def start(self):
         try:

@@ -1,0 +1,118 @@
+#!/usr/bin/env python3
+"""Implements ./dev lint [CHECK...]. Each check yields its problems as text."""
+import hashlib
+import json
+import os
+import subprocess
+import sys
+import tempfile
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import check_source
+
+BUILD = Path("build")
+# Versions of clang-format break lines differently. Debian 12's is the reference.
+CLANG_FORMAT_VERSION = 14
+
+
+def files(*patterns):
+    """Source files that match. bench/peers holds drivers for other libraries and is not checked."""
+    listed = subprocess.check_output(
+        ["git", "-c", f"safe.directory={Path.cwd()}", "ls-files", "-co", "--exclude-standard",
+         *patterns, ":!bench/peers"], text=True)
+    return [path for path in listed.splitlines() if os.path.exists(path)]
+
+
+def compile_commands():
+    """Map each source file to its first compile command. Later ones are for test programs."""
+    entries = json.loads((BUILD / "compile_commands.json").read_bytes())
+    return {os.path.relpath(BUILD / entry["file"]): entry for entry in reversed(entries)}
+
+
+def run(*command):
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    return [done.stdout + done.stderr] if done.returncode else []
+
+
+def rules():
+    for path in files("*.[ch]"):
+        yield from check_source.check_file(path, Path(path).read_text("utf-8"))
+    for path in set(files("src/*.c", "cli/*.c", "support/*.c")) - set(compile_commands()):
+        yield f"{path}: not listed in any meson.build"
+
+
+def cycles():
+    for folder in ("src/", "cli/"):
+        yield from check_source.find_cycles({
+            path: BUILD / entry["output"] for path, entry in compile_commands().items()
+            if path.startswith(folder)})
+
+
+def clang_format():
+    version = subprocess.check_output(["clang-format", "--version"], text=True)
+    if f"version {CLANG_FORMAT_VERSION}." not in version:
+        print(f"lint: formatting is not checked: that needs clang-format {CLANG_FORMAT_VERSION}")
+        return []
+    return run("clang-format", "--dry-run", "-Werror", "--ferror-limit=1", *files("*.[ch]"))
+
+
+def shellcheck():
+    return run("shellcheck", "-x", *files("*.sh", "dev", ".ci/run"))
+
+
+def flake8():
+    # Errors only, not style. Helper modules re-export names (F401).
+    return run(sys.executable, "-m", "flake8", "--select=E9,F", "--per-file-ignores=tests/*:F401",
+               *files("*.py"))
+
+
+def luacheck():
+    with tempfile.TemporaryDirectory() as folder:
+        return (run(sys.executable, "tools/embed.py", "--expand", folder, *files("src/*.lua"))
+                or run("luacheck", "-q", "--no-color", "--std=lua51", "--no-max-line-length",
+                       "--read-globals", "redis", "KEYS", "ARGV", "--", folder))
+
+
+def clang_tidy():
+    """Check the shipped code. A file that passed is skipped until it, or any header, changes."""
+    cache = BUILD / "tidy"
+    cache.mkdir(exist_ok=True)
+    commands = compile_commands()
+    (cache / "compile_commands.json").write_text(json.dumps(list(commands.values())))
+    shared = b"".join(Path(path).read_bytes() for path in files("*.h", ".clang-tidy", ":!tests"))
+
+    def check(path):
+        inputs = shared + commands[path]["command"].encode() + Path(path).read_bytes()
+        passed = cache / hashlib.sha256(inputs).hexdigest()
+        problems = [] if passed.exists() else run("clang-tidy", "--quiet", "-p", cache, path)
+        if not problems:
+            passed.touch()
+        return problems
+
+    with ThreadPoolExecutor(int(os.environ.get("JOBS", "2"))) as pool:
+        for problems in pool.map(check, filter(commands.get, files("*.c", ":!tests"))):
+            yield from problems
+
+
+CHECKS = {check.__name__.replace("_", "-"): check
+          for check in (rules, cycles, clang_format, shellcheck, flake8, luacheck, clang_tidy)}
+
+
+def main(names):
+    if unknown := set(names) - set(CHECKS):
+        sys.exit(f"lint: unknown check {', '.join(unknown)}; choose from {', '.join(CHECKS)}")
+    os.chdir(Path(__file__).resolve().parents[1])
+    failed = False
+    for name in names or CHECKS:
+        start = time.monotonic()
+        problems = list(CHECKS[name]())
+        failed |= bool(problems)
+        print(*problems, f"lint: {name} {'FAILED' if problems else 'ok'} "
+              f"({time.monotonic() - start:.0f} s)", sep="\n", flush=True)
+    sys.exit(1 if failed else 0)
+
+
+if __name__ == "__main__":
+    main(sys.argv[1:])
