@@ -4,6 +4,7 @@ import os
 import signal
 import termios
 
+from cases import skip_unless_permitted
 from clitest import (PAWL, Redis, Terminal, alive, await_renewals, await_text, await_true,
                      environment, folder, held, supervisor_of, parent_of, queued, read_file,
                      started, state_of)
@@ -187,6 +188,7 @@ def test_reading_the_terminal_and_pipelines():
 
 def test_reading_the_terminal_in_a_pid_namespace():
     """There the process group of whoever made it has no number."""
+    skip_unless_permitted("unshare", "--pid", "--fork", "--mount-proc", "true")
     with Redis() as redis:
         inside = ("unshare", "--fork", "--pid", "--mount-proc", PAWL, "run", "k", "--")
         with Terminal(*inside, "sh", "-c", "read line; echo got $line",

@@ -101,6 +101,7 @@ def test_numbers_of_another_namespace_are_not_used():
 
 
 def test_the_job_ends_in_a_namespace_without_its_proc():
+    skip_unless_permitted("unshare", "--pid", "--fork", "--mount-proc", "true")
     with Redis() as redis, folder() as top:
         line = f'"{PAWL}" run --lease 600ms k -- sh -c "echo x >{top}/in; exec sleep 300"; ' \
                f'echo $? >{top}/code'

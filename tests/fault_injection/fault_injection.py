@@ -185,7 +185,7 @@ def main():
         finish(check_run(options.check))
     # Run the cleanup code on SIGTERM too.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
-    print(f"to repeat: ./dev fault_injection --minutes {options.minutes:g} --seed {options.seed}",
+    print(f"to repeat: ./dev fault-injection --minutes {options.minutes:g} --seed {options.seed}",
           flush=True)
     folder = tempfile.mkdtemp(prefix="pawl-fault_injection-")
     throttler = set_up(Throttler(), "CPU throttling")

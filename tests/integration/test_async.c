@@ -180,8 +180,9 @@ static void cancel_does_not_wait_for_a_silent_server(void **state)
     assert_true(now_ms() - start_ms < slack_ms(100));
     EXPECT_RESULT(done.result, PAWL_CANCELED);
     server_resume(s);
-    EVENTUALLY(6000, !exists(s, "job"));
-    ALWAYS(300, !exists(s, "job"));
+    /* The queued acquire may still be granted. It must be released before its lease ends. */
+    dispatch_for(client, 300);
+    EVENTUALLY(4000, !exists(s, "job"));
     pawl_client_close(client);
 }
 

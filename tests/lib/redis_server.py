@@ -75,7 +75,7 @@ class RedisServer(Member):
         for user in users:
             self.words += ["--user", *user.split()]
         self.words += [str(word) for word in more]
-        super().__init__(self.words, self.path("log"), self.has_loaded, env)
+        super().__init__(self.words, self.path("log"), self.accepts_connections, env)
 
     def path(self, name):
         return os.path.join(self.folder, name)
@@ -84,10 +84,12 @@ class RedisServer(Member):
     def url(self):
         return f"redis+unix://{self.socket}" if self.socket else f"redis://127.0.0.1:{self.port}"
 
+    def accepts_connections(self):
+        self.client().close()
+        return True
+
     def has_loaded(self):
         with self.client() as client:
-            if not os.path.exists(self.path("appendonlydir")):
-                return True
             client.send("PING")
             return "LOADING" not in str(client.read(raise_errors=False))
 

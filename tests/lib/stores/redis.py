@@ -13,6 +13,7 @@ class Redis(Store):
         unix = not self.temporary and re.fullmatch(r"[\w/.-]{1,100}", path, re.ASCII)
         server = RedisServer(folder=self.folder, tcp=not unix, unix=path if unix else None,
                              appendonly=True, more=["--unixsocketperm", "700"])
+        server.ready = server.has_loaded
         self.members = [server]
         self.url = server.url
 
