@@ -44,8 +44,6 @@ def check_file(path, text):
     """Yield the problems in one C file. `path` is relative to the repository, the current folder."""
     top, *rest = path.split("/")
     layer = rest[0] if top == "src" and len(rest) > 1 else None
-    if not text.startswith("/*"):
-        yield f"{path}:1: start the file with a comment that describes it"
     code = COMMENT_OR_LITERAL.sub(lambda match: re.sub(r"[^\n]", " ", match[0]), text)
     for number, (line, code_line) in enumerate(zip(text.splitlines(), code.splitlines()), 1):
         place = f"{path}:{number}"

@@ -21,8 +21,8 @@ from commands import SOURCE, run, write
 ])
 def test_rule(path, bad, good, monkeypatch):
     monkeypatch.chdir(SOURCE)
-    assert len(list(check_file(path, f"/* A file. */\n{bad}\n"))) == 1
-    assert not list(check_file(path, f"/* A file. */\n{good}\n"))
+    assert len(list(check_file(path, bad))) == 1
+    assert not list(check_file(path, good))
 
 
 def test_files_that_call_each_other_are_a_cycle(tmp_path):
