@@ -97,8 +97,8 @@ class Bench:
             raise RuntimeError(f"acquire answered {answer}")
 
     def entry(self, hold_id, owner, subscriber):
-        """As src/backend/redis/lock/wait_queue.c makes it."""
-        return f"w{hold_id}\n{subscriber}\n{LEASE}\n180000\n0\n1795000000000\n{owner}\n{WHO}"
+        """As src/backend/redis/lock/commands.c makes it."""
+        return f"w{hold_id}\n{subscriber}\nv1 0 0\n{LEASE}\n180000\n0\n1795000000000\n{owner}\n{WHO}"
 
     def pass_on(self, number, place, subscriber):
         """The holder, once waiter number @place, releases; one more waits."""

@@ -4,10 +4,10 @@
 # Lua scripts of the Redis backend, embedded as text; backend/redis/lock/script_texts.h declares them.
 script_names = [
   'acquire',
-  'check',
   'claim',
   'extend',
   'force',
+  'heartbeat',
   'inspect',
   'probe',
   'release',

@@ -87,7 +87,7 @@ def test_what_pawl_keeps_beside_its_locks_is_none():
 def test_a_clock_that_was_set_back_makes_no_negative_age():
     with Redis() as redis:
         assert pawl(redis, "acquire", "k").code == 0
-        token, since, lease, most = redis("HGET", "k", "@t").split()
+        token, since, lease, most = redis("HGET", "k", "@t").split(None, 3)
         redis("HSET", "k", "@t", b"%b %d %b %b" % (token, int(since) + 3600000, lease, most))
         assert rows(redis)[0]["held_ms"] == 0
 
@@ -95,7 +95,7 @@ def test_a_clock_that_was_set_back_makes_no_negative_age():
 def test_ls_of_many_locks():
     with Redis() as redis:
         for i in range(1500):
-            redis("HSET", f"m:{i}", "0" * 32, "1", "@t", f"{10 ** 15 + i} 1 30000 0",
+            redis("HSET", f"m:{i}", "0" * 32, "1", "@t", f"{10 ** 15 + i} 1 30000 0 v1",
                   "@w", "h 1 1 b")
             redis("PEXPIRE", f"m:{i}", "30000")
         assert len(rows(redis, "m:*")) == 1500

@@ -154,7 +154,7 @@ static void full_queue_is_told(void **state)
     server_do(s, "EVAL %s 0",
               "local q = redis.call('KEYS', 'pawl:q:*')[1] "
               "for i = 1, 10000 do redis.call('ZADD', q, i + 1, 'w' .. string.format('%032x', i) "
-              ".. '\\nnobody\\n1000\\n0\\n0\\n0\\nowner\\nwho') end "
+              ".. '\\nnobody\\nv1 0 0\\n1000\\n0\\n0\\n0\\nowner\\nwho') end "
               "local ms = redis.call('TIME')[1] * 1000 + 60000 "
               "redis.call('ZADD', q, string.format('%.0f', 3e15 + ms), 'inobody')");
     EXPECT_RESULT(refuse(b, "job", 1000, 0), PAWL_BUSY); /* a single try does not queue */

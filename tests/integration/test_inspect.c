@@ -267,7 +267,7 @@ static void inspect_ignores_out_of_range_metadata(void **state)
     struct pawl_client *client = open_client(s->url, NULL);
     struct pawl_lock_info *info;
 
-    server_do(s, "HSET job owner 1 @t %s", "1 9000000000000000000 1 9000000000000000000");
+    server_do(s, "HSET job owner 1 @t %s", "1 9000000000000000000 1 9000000000000000000 v1");
     info = look(client, "job");
     assert_int_equal(info->hard_deadline_ms, 0);
     pawl_lock_info_free(info);

@@ -1,4 +1,4 @@
-"""Tests of tools/embed.py: what a C program sees of a script is what the server will be sent."""
+"""Tests of tools/embed.py."""
 import glob
 import hashlib
 import os
@@ -12,12 +12,17 @@ local a = "x\\\\y" -- kept: only whole lines go
 \t-- indented comment
 return { a, "quote \\" %d", b }
 """
-STRIPPED = """
-local a = "x\\\\y" -- kept: only whole lines go
-
-local b = 'what??=' .. '\u63d0\u4ea4' .. '1'
-
+STRIPPED = """local a = "x\\\\y" -- kept: only whole lines go
+local b = 'what??=\u63d0\u4ea41'
 return { a, "quote \\" %d", b }
+"""
+LIBRARY = """local LIMIT = 2 + 3
+local function inner()
+  return LIMIT * PAWL_BUSY
+end
+local function outer()
+  return inner()
+end
 """
 PRINTER = """
 #include <stdio.h>
@@ -35,7 +40,7 @@ int main(void)
 
 
 def embedded(scripts):
-    """Embed scripts (name to text), and give what a C program prints of them."""
+    """Embed scripts (name to text), and return them as printed by a C program."""
     with temporary_folder() as folder:
         paths = [write(folder, name + ".lua", text) for name, text in scripts.items()]
         source = os.path.join(folder, "texts.c")
@@ -52,7 +57,7 @@ def expected(name, text):
     return f"{name} {len(data)} 1 {hashlib.sha1(data).hexdigest()}\n{text}"
 
 
-def test_comments_go_and_lines_stay():
+def test_comments_and_indentation_are_removed():
     assert embedded({"one": SCRIPT}) == expected("one", STRIPPED)
 
 
@@ -74,21 +79,34 @@ def test_a_long_script_passes():
     assert embedded({"long": text}) == expected("long", text)
 
 
-def test_an_included_part_stands_in_its_place():
-    with temporary_folder() as folder:
-        write(folder, "part.inc.lua", "-- of the part\nlocal p = 1\n")
-        script = write(folder, "one.lua", "local a = 1\n--@include part\nreturn a + p\n")
-        source = os.path.join(folder, "texts.c")
-        run_tool("embed.py", source, source + ".d", script)
-        with open(source, encoding="ascii") as made:
-            text = made.read()
-    sha = hashlib.sha1(b"local a = 1\n\nlocal p = 1\nreturn a + p\n").hexdigest()
-    assert sha in text, text
+def expand(folder, script, ok=True):
+    (folder / "lib").mkdir(exist_ok=True)
+    (folder / "lib/part.lua").write_text(LIBRARY)
+    output = run_tool("embed.py", "--expand", str(folder / "out"),
+                      write(str(folder), "one.lua", script), ok=ok)
+    return (folder / "out/one.lua").read_text() if ok else output
 
 
-def test_a_change_of_any_part_makes_the_texts_anew():
+def test_import_adds_callees_once_per_scope(tmp_path):
+    inner = "local function inner()\nreturn (2 + 3) * 1\nend\n"
+    outer = "local function outer()\nreturn inner()\nend\n"
+    assert expand(tmp_path, "do\n  --@import outer, inner\nend\n--@import inner\n") == \
+        f"do\n{inner}{outer}end\n{inner}"
+
+
+def test_constants_are_replaced_outside_strings(tmp_path):
+    assert expand(tmp_path, "return 'QUEUED ' .. tostring(QUEUED), 1-PAWL_EINVAL, KEYS\n") == \
+        "return 'QUEUED 100', 1-(-1), KEYS\n"
+
+
+def test_undefined_name_is_an_error(tmp_path):
+    assert "TYPO is not defined" in expand(tmp_path, "return TYPO\n", ok=False)
+    assert "typo is not defined" in expand(tmp_path, "--@import typo\n", ok=False)
+
+
+def test_build_depends_on_every_lua_file():
     known = run("ninja", "-C", BUILD, "-t", "deps", "src/script_texts.c")
-    parts = glob.glob(os.path.join(SOURCE, "src/backend/redis/lock/lua/*.lua"))
+    parts = glob.glob(os.path.join(SOURCE, "src/backend/redis/lock/lua/**/*.lua"), recursive=True)
     assert parts
     for part in parts:
         assert os.path.basename(part) in known, (part, known)

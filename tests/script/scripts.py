@@ -1,28 +1,29 @@
-"""The shipped scripts as functions, run on a real server exactly as they are embedded."""
+"""Calls the Lua scripts on a real server, exactly as they are embedded in the library."""
 import os
 import sys
 import time
+from pathlib import Path
 
-SOURCE = os.environ.get("PAWL_SOURCE") or os.path.realpath(os.path.join(__file__, "../../.."))
-FOLDER = os.path.join(SOURCE, "src", "backend", "redis", "lock", "lua")
-sys.path[:0] = [os.path.join(SOURCE, "tests", "lib"), os.path.join(SOURCE, "tools")]
+SOURCE = Path(os.environ.get("PAWL_SOURCE") or Path(__file__).resolve().parents[2])
+sys.path[:0] = [str(SOURCE / "tests/lib"), str(SOURCE / "tools")]
 
 import embed  # noqa: E402
 
-BUSY, STILL_HELD, NOT_OWNER, FREE, STALE = 1, 4, 5, 6, 7
-TAKEN, REVOKED, QUEUED = 10, 14, 100
-USAGE, WRONGTYPE, LATE, REFUSED = -1, -8, -33, -35
+
+def codes(names):
+    return [int(embed.c_constants()["PAWL_" + name]) for name in names.split()]
+
+
+BUSY, STILL_HELD, NOT_OWNER, NOT_LOCKED = codes("BUSY STILL_HELD NOT_OWNER NOT_LOCKED")
+STALE, TAKEN, REVOKED = codes("STALE_TOKEN LOST_TAKEN LOST_REVOKED")
+EINVAL, WRONGTYPE, EDEADLINE = codes("EINVAL EWRONGTYPE EDEADLINE")
+ESERVER, EVERSION = codes("ESERVER EVERSION")
+QUEUED = int(embed.c_constants()["QUEUED"])
 DAY_US = 86400 * 10**6
 ME = "00112233445566778899aabbccddeeff:me"
 OTHER = "ffeeddccbbaa99887766554433221100:other"
-
-
-def text_of(name):
-    return embed.strip_script(embed.read(os.path.join(FOLDER, name + ".lua"), []), name)
-
-
-TEXTS = {name[:-4]: text_of(name[:-4]) for name in sorted(os.listdir(FOLDER))
-         if name.endswith(".lua") and not name.endswith(".inc.lua")}
+TEXTS = {path.stem: embed.expand(path)
+         for path in sorted(SOURCE.glob("src/backend/redis/lock/lua/*.lua"))}
 
 
 def hold_id(number):
@@ -31,6 +32,10 @@ def hold_id(number):
 
 def now_us():
     return time.time_ns() // 1000
+
+
+def queue_entry(number, subscriber, deadline=0):
+    return f"w{hold_id(number)}\n{subscriber}\nv1 0 0\n30000\n0\n{deadline}\n1\n{OTHER}\nhost 1 2 3"
 
 
 class Scripts:
@@ -47,26 +52,25 @@ class Scripts:
         return [self.lock, self.queue, self.counter]
 
     def acquire(self, number=1, owner=ME, lease=30000, span=180000, not_after=None, floor=0):
-        """The usual answer, a number, is written out as the longer one."""
+        """An integer reply is converted to the equivalent array."""
         answer = self.run("acquire", self.keys(), owner, hold_id(number), lease, span,
                           now_us() + 5 * 10**6 if not_after is None else not_after, floor,
                           "host 12 345 abcdef01")
         if isinstance(answer, int):
-            return [0, answer, answer, 1, min(lease, span or lease)]
+            return [0, answer, answer, 1, min(lease, span or lease), 0]
         return answer
 
     def join(self, number, subscriber, deadline=0, ticket=0):
-        """OTHER queues for it."""
-        entry = "\n".join([f"w{hold_id(number)}", subscriber, "30000", "0", str(deadline), "1", OTHER,
-                           "host 1 2 3"])
+        """Queue a waiter of the owner OTHER."""
+        entry = queue_entry(number, subscriber, deadline)
         return self.run("acquire", self.keys(), OTHER, hold_id(number), 30000, 0,
                         now_us() + 5 * 10**6, 0, "host 1 2 3", subscriber, entry, ticket, 0)
 
     def release(self, number=1, owner=ME, tombstone=0, subscriber=""):
-        """The usual answer, a number, is written out as the longer one."""
+        """An integer reply is converted to the equivalent array."""
         more = (tombstone, "", "") if tombstone else ()
         answer = self.run("release", self.keys(), owner, hold_id(number), 0, subscriber, *more)
-        return [0, answer, 0] if isinstance(answer, int) else answer
+        return [0, answer, 0, b""] if isinstance(answer, int) else answer
 
     def extend(self, number, token, lease, owner=ME):
         return self.run("extend", [self.lock], owner, hold_id(number), token, lease)
@@ -83,8 +87,8 @@ class Scripts:
         return self.run("force", self.keys(), token, at_once, "", foreign)
 
     def terms(self):
-        """Token, granted at, lease, longest hold."""
-        return [int(word) for word in self.client.hgetall(self.lock)[b"@t"].split()]
+        """Token, grant time, longest lease and maximum lifetime."""
+        return [int(word) for word in self.client.hgetall(self.lock)[b"@t"].split()[:4]]
 
     def pttl(self):
         return self.client.command("PTTL", self.lock)

@@ -6,8 +6,9 @@ import sys
 import time
 import unittest
 
-from scripts import (BUSY, DAY_US, FREE, LATE, ME, NOT_OWNER, OTHER, QUEUED, REFUSED, REVOKED,
-                     STALE, STILL_HELD, TAKEN, TEXTS, USAGE, WRONGTYPE, Scripts, hold_id, now_us)
+from scripts import (BUSY, DAY_US, EDEADLINE, EINVAL, ESERVER, EVERSION, ME, NOT_LOCKED, NOT_OWNER,
+                     OTHER, QUEUED, REVOKED, STALE, STILL_HELD, TAKEN, TEXTS, WRONGTYPE, Scripts,
+                     hold_id, now_us, queue_entry)
 from redis_server import RedisServer
 import slots
 
@@ -39,7 +40,7 @@ class Case(unittest.TestCase):
         """As if the lock had been granted with another maximum."""
         token, _, lease, _ = self.s.terms()
         since = now_us() // 1000 - 1000
-        self.command("HSET", "k", "@t", f"{token} {since} {lease} {in_ms + 1000}")
+        self.command("HSET", "k", "@t", f"{token} {since} {lease} {in_ms + 1000} v1")
 
     def near(self, value, wanted, by=2000):
         self.assertLessEqual(value, wanted)
@@ -62,13 +63,13 @@ class Case(unittest.TestCase):
 class Acquire(Case):
     def test_a_free_lock_is_granted(self):
         before = now_us()
-        code, now, token, count, left = self.s.acquire()
+        code, now, token, count, left, _ = self.s.acquire()
         self.assertEqual((code, count, left), (0, 1, 30000))
         self.assertGreaterEqual(now, before)
         self.assertEqual(token, now)
         fields = self.client.hgetall("k")
         self.assertEqual(fields[ME.encode()], b"1")
-        self.assertEqual(fields[b"@t"], b"%d %d 30000 180000" % (token, now // 1000))
+        self.assertEqual(fields[b"@t"], b"%d %d 30000 180000 v1" % (token, now // 1000))
         self.assertEqual(fields[b"@w"], b"host 12 345 abcdef01")
         self.assertEqual(fields[b"@h" + hold_id(1).encode()], b"30000")
         self.near(self.s.pttl(), 30000)
@@ -86,7 +87,7 @@ class Acquire(Case):
 
     def test_another_owner_is_busy(self):
         self.s.acquire()
-        code, _, left = self.s.acquire(2, owner=OTHER)
+        code, _, left, *_ = self.s.acquire(2, owner=OTHER)
         self.assertEqual(code, BUSY)
         self.near(left, 30000)
         self.assertEqual(len(self.s.ids()), 1)
@@ -128,20 +129,20 @@ class Acquire(Case):
 
     def test_sequence_19_a_late_request_does_nothing(self):
         code, now = self.s.acquire(not_after=now_us() - 1)
-        self.assertEqual(code, LATE)
+        self.assertEqual(code, EDEADLINE)
         self.near(now, now_us(), 10**6)
         self.assertEqual(self.command("DBSIZE"), 0)
 
     def test_bad_arguments_write_nothing(self):
         for lease in ("0", "-1", "x", ""):
-            self.assertEqual(self.s.acquire(lease=lease)[0], USAGE)
-        self.assertEqual(self.s.acquire(span="x")[0], USAGE)
-        self.assertEqual(self.s.acquire(floor="")[0], USAGE)
+            self.assertEqual(self.s.acquire(lease=lease)[0], EINVAL)
+        self.assertEqual(self.s.acquire(span="x")[0], EINVAL)
+        self.assertEqual(self.s.acquire(floor="")[0], EINVAL)
         self.assertEqual(self.command("DBSIZE"), 0)
 
     def test_a_string_is_a_holder(self):
         self.command("SET", "k", "somebody", "PX", 5000)
-        code, _, left = self.s.acquire()
+        code, _, left, *_ = self.s.acquire()
         self.assertEqual(code, BUSY)
         self.near(left, 5000)
         self.command("SET", "k", "somebody")
@@ -175,7 +176,7 @@ class Acquire(Case):
                     self.command("PEXPIRE", "k", ttl_ms)
                 before = self.client.hgetall("k")
                 replies = [self.s.acquire(), self.s.join(2, "subscriber"), self.s.inspect(),
-                           self.s.run("check", self.s.keys(), 0, "subscriber"), self.s.force(),
+                           self.s.run("heartbeat", self.s.keys(), 0, "subscriber"), self.s.force(),
                            self.s.force(0, 1), self.s.force(0, 1, foreign=1)]
                 self.assertEqual([reply[0] for reply in replies], [WRONGTYPE] * 7, fields)
                 self.assertEqual(self.client.hgetall("k"), before)
@@ -260,7 +261,7 @@ class Token(Case):
     def test_a_counter_of_another_type_is_refused_before_any_write(self):
         self.put_other_type("list", "pawl:f:{0}")
         code, _, text = self.s.acquire()
-        self.assertEqual(code, REFUSED)
+        self.assertEqual(code, ESERVER)
         self.assertIn(b"WRONGTYPE", text)
         self.assertEqual(self.command("EXISTS", "k"), 0)
 
@@ -339,7 +340,7 @@ class Release(Case):
         token = self.s.terms()[0]
         self.command("CONFIG", "SET", "maxmemory", 1)
         code, _, text = self.s.acquire(4)
-        self.assertEqual(code, REFUSED)
+        self.assertEqual(code, ESERVER)
         self.assertIn(b"OOM", text)
         self.command("PEXPIRE", "k", 5000)
         self.assertEqual(self.s.renew(("k", token, 30000))[2:], [])
@@ -347,7 +348,7 @@ class Release(Case):
         self.assertEqual(self.s.release(3)[::2], [STILL_HELD, 2])
         self.assertEqual(self.s.release(2, tombstone=now_us() + 10**6)[0], STILL_HELD)
         self.assertEqual(self.s.release(1)[0], 0)
-        self.assertEqual(Scripts(self.client, "free").acquire()[0], REFUSED)
+        self.assertEqual(Scripts(self.client, "free").acquire()[0], ESERVER)
         self.assertEqual(self.command("EXISTS", "free"), 0)
 
 
@@ -358,7 +359,8 @@ class HandOver(Case):
 
     def handed_to(self, answer):
         """Which waiter got the lock, of the calling client."""
-        code, _, waiter, token = answer
+        code, _, _, notification = answer
+        waiter, token = notification.split()
         self.assertEqual((code, int(token)), (0, self.s.terms()[0]))
         self.assertEqual(self.s.ids(), [b"@h" + waiter])
         return int(waiter, 16)
@@ -414,8 +416,8 @@ class HandOver(Case):
         entry = self.command("ZRANGE", self.s.queue, 0, 0)[0]
         self.command("ZADD", self.s.queue, now_us() - 60 * 10**6, entry)
         self.command("CONFIG", "SET", "maxmemory", 1)
-        answer = self.s.run("check", self.s.keys(), 0, "pawl:i:me", hold_id(2), OTHER, 30000, entry)
-        self.assertEqual((answer[0], answer[4:]), (0, [-1]))
+        answer = self.s.run("heartbeat", self.s.keys(), 0, "pawl:i:me", hold_id(2), OTHER, 30000, entry)
+        self.assertEqual((answer[0], answer[5:]), (0, [-1]))
         with SERVER.client() as listener:
             listener.command("SUBSCRIBE", "pawl:i:me")
             self.assertEqual(self.s.release(1)[0], 0)
@@ -434,6 +436,30 @@ class HandOver(Case):
             listener.command("SUBSCRIBE", "pawl:i:other")
             self.assertEqual(self.s.acquire(3)[0], BUSY)
         self.assertEqual(self.s.ids(), [b"@h" + hold_id(2).encode()])
+
+
+class FormatVersion(Case):
+    def test_unknown_record_is_an_error_and_unchanged(self):
+        self.command("HSET", "k", ME, 1, "@t", "7 1 30000 0 new v2")
+        before = self.client.hgetall("k")
+        replies = [self.s.acquire(), self.s.join(2, "pawl:i:me"), self.s.inspect(), self.s.force(),
+                   self.s.run("heartbeat", self.s.keys(), 0, "pawl:i:me"), self.s.force(0, 1, 1)]
+        self.assertEqual([reply[0] for reply in replies], [EVERSION] * 6)
+        self.assertEqual(self.s.renew(("k", 7, 30000))[3], TAKEN)
+        self.assertEqual((self.client.hgetall("k"), self.s.pttl()), (before, -1))
+
+    def test_unknown_waiter_keeps_its_turn_while_its_client_is_alive(self):
+        for header in ("v2 anything", "v1 9 0"):
+            self.command("FLUSHALL")
+            entry = queue_entry(2, "pawl:i:new").replace("v1 0 0", header)
+            self.s.acquire(1)
+            self.command("ZADD", self.s.queue, now_us(), entry)
+            self.s.release(1)
+            self.assertEqual(self.s.acquire(3)[0], BUSY)
+            self.assertEqual(self.command("ZRANGE", self.s.queue, 0, -1), [entry.encode()])
+            self.assertEqual(self.command("EXISTS", "k"), 0)
+            self.command("ZADD", self.s.queue, now_us() - 10**7, entry)
+            self.assertEqual(self.s.acquire(3)[0], 0)
 
 
 class Renew(Case):
@@ -498,8 +524,8 @@ class Renew(Case):
     def test_bad_arguments_renew_nothing(self):
         token = self.s.acquire()[2]
         self.command("PEXPIRE", "k", 5000)
-        self.assertEqual(self.s.run("renew", ["k"], ME, token)[0], USAGE)
-        self.assertEqual(self.s.renew(("k", token, "x"))[0], USAGE)
+        self.assertEqual(self.s.run("renew", ["k"], ME, token)[0], EINVAL)
+        self.assertEqual(self.s.renew(("k", token, "x"))[0], EINVAL)
         self.near(self.s.pttl(), 5000)
 
 
@@ -527,7 +553,7 @@ class Extend(Case):
         self.assertEqual(self.s.extend(2, token, 1000)[0], NOT_OWNER)
         self.assertEqual(self.s.extend(1, token + 1, 1000)[0], NOT_OWNER)
         self.assertEqual(self.s.extend(1, token, 1000, owner=OTHER)[0], NOT_OWNER)
-        self.assertEqual(self.s.extend(1, token, 0)[0], USAGE)
+        self.assertEqual(self.s.extend(1, token, 0)[0], EINVAL)
         self.s.force()
         self.assertEqual(self.s.extend(1, token, 1000)[0], REVOKED)
 
@@ -544,7 +570,7 @@ class Expiry(Case):
             "long re-entry": lambda _: s.acquire(4, lease=90000),
             "partial release": lambda _: s.release(2),
             "contender": lambda _: s.acquire(9, owner=OTHER),
-            "check": lambda _: s.run("check", s.keys(), 0, "pawl:i:me", hold_id(1), ME, 10000, "w"),
+            "heartbeat": lambda _: s.run("heartbeat", s.keys(), 0, "pawl:i:me", hold_id(1), ME, 10000, "w"),
             "revoke": s.force,
             "persist": lambda _: self.command("PERSIST", "k"),
         }
@@ -587,7 +613,7 @@ class Cluster(unittest.TestCase):
 
 class Inspect(Case):
     def test_each_kind(self):
-        self.assertEqual(self.s.inspect()[0], FREE)
+        self.assertEqual(self.s.inspect()[0], NOT_LOCKED)
         self.s.acquire(1)
         self.s.acquire(2)
         code, _, kind, left, holds, owners, *rest = self.s.inspect()
@@ -642,7 +668,7 @@ class Force(Case):
         self.assertEqual(self.s.force(token)[0], 0)
         self.assertEqual(self.client.hgetall("k")[b"@r"], b"1")
         self.assertEqual(self.s.force(token, 1)[0], 0)
-        self.assertEqual(self.s.force(token, 1)[0], FREE)
+        self.assertEqual(self.s.force(token, 1)[0], NOT_LOCKED)
 
     def test_a_revoked_lock_ends_even_if_persisted(self):
         self.s.acquire()
@@ -654,10 +680,10 @@ class Force(Case):
         for put in (("SET", "k", "v"), ("HSET", "k", "somebody", 1)):
             self.command("DEL", "k")
             self.command(*put)
-            self.assertEqual(self.s.force()[0], USAGE)
+            self.assertEqual(self.s.force()[0], EINVAL)
             self.assertEqual(self.s.force(5, 1)[0], NOT_OWNER)
-            self.assertEqual(self.s.force(0, 1)[0], USAGE)
-            self.assertEqual(self.s.force(0, 0, foreign=1)[0], USAGE)
+            self.assertEqual(self.s.force(0, 1)[0], EINVAL)
+            self.assertEqual(self.s.force(0, 0, foreign=1)[0], EINVAL)
             self.assertEqual(self.s.force(0, 1, foreign=1)[0], 0)
         self.put_other_type("list")
         self.assertEqual(self.s.force(0, 1)[0], WRONGTYPE)
@@ -707,19 +733,19 @@ class Rights(Case):
 
     def test_sequence_20_a_refusal_inside_leaves_no_endless_lock(self):
         code, _, text = self.as_user("noexpire").acquire()
-        self.assertEqual(code, REFUSED)
+        self.assertEqual(code, ESERVER)
         # 7.0 says the former, 8.0 and Valkey 8 the latter.
         self.assertRegex(text, b"can.t run this|no permissions to run the .pexpire. command")
         self.assertEqual(self.command("EXISTS", "k"), 0)
 
     def test_a_refused_counter_writes_nothing(self):
-        self.assertEqual(self.as_user("noset").acquire()[0], REFUSED)
+        self.assertEqual(self.as_user("noset").acquire()[0], ESERVER)
         self.assertEqual(self.command("DBSIZE"), 0)
 
     def test_the_probe_finds_it_before(self):
         self.assertEqual(self.s.run("probe", ["pawl:q:probe"])[0], 0)
         code, _, _, command = self.as_user("noexpire").run("probe", ["pawl:q:probe"])
-        self.assertEqual(code, REFUSED)
+        self.assertEqual(code, ESERVER)
         self.assertEqual(command, b"PEXPIRE")
         self.assertEqual(self.command("DBSIZE"), 0)
 
@@ -741,7 +767,7 @@ class Rights(Case):
 
     def test_renew_is_refused_as_a_whole(self):
         token = self.s.acquire()[2]
-        self.assertEqual(self.as_user("noexpire").renew(("k", token, 30000))[0], REFUSED)
+        self.assertEqual(self.as_user("noexpire").renew(("k", token, 30000))[0], ESERVER)
 
 
 class Neighbours(Case):
@@ -766,7 +792,7 @@ class Neighbours(Case):
         self.s.release()
         self.assertIsNone(self.theirs(self.ACQUIRE))
         self.assertIsNone(self.theirs(self.ACQUIRE))
-        code, _, left = self.s.acquire(2)
+        code, _, left, *_ = self.s.acquire(2)
         self.assertEqual(code, BUSY)
         self.near(left, 20000)
         self.assertEqual(self.theirs(self.RELEASE), 0)
@@ -799,7 +825,7 @@ class EveryScript(Case):
                 self.assertEqual(s.release(1, tombstone=now_us() + 10**6)[0], STILL_HELD)
                 self.assertEqual(s.force()[0], 0)
                 self.assertEqual(s.release(2)[0], 0)
-                self.assertEqual(s.inspect()[0], FREE)
+                self.assertEqual(s.inspect()[0], NOT_LOCKED)
 
     def test_nothing_but_counters_stays(self):
         for number in range(20):
@@ -810,11 +836,10 @@ class EveryScript(Case):
         self.assertEqual(self.command("KEYS", "*"), [b"pawl:f:{0}"])
 
     def entry(self, number, client):
-        return "\n".join([f"w{hold_id(number)}", f"pawl:i:{client}", "30000", "0", "0", "1", OTHER,
-                          "host 1 2 3"])
+        return queue_entry(number, f"pawl:i:{client}")
 
     def check(self):
-        return self.s.run("check", self.s.keys(), 0, "pawl:i:me")
+        return self.s.run("heartbeat", self.s.keys(), 0, "pawl:i:me")
 
     def test_who_died_leaves_the_queue_though_the_lock_is_held(self):
         self.s.acquire(1)
@@ -849,7 +874,7 @@ class EveryScript(Case):
             self.assertEqual(self.command("ZCOUNT", queue, 0, 3e15), left, age_ms)
 
     def test_all_of_them_are_known_here(self):
-        self.assertEqual(set(TEXTS), {"acquire", "check", "claim", "extend", "force", "inspect",
+        self.assertEqual(set(TEXTS), {"acquire", "heartbeat", "claim", "extend", "force", "inspect",
                                       "probe", "release", "renew", "set_if"})
 
 

@@ -44,7 +44,7 @@ static bool is_subscribed(const struct fr_server *server, const struct fr_bytes 
     return false;
 }
 
-/* "w<id>\n<subscriber>\n<lease>\n<span>\n<deadline us>\n..." */
+/* "w<id>\n<subscriber>\n<version mode limit>\n<lease>\n<span>\n<deadline us>\n..." */
 static void read_waiter(const struct fr_server *server, const struct fr_entry *queue,
                         const struct fr_scored *scored, struct sim_waiter *ret)
 {
@@ -55,7 +55,7 @@ static void read_waiter(const struct fr_server *server, const struct fr_entry *q
     memcpy(ret->id, scored->member.data + 1, 32);
     ret->id[32] = '\0';
     ret->ticket = scored->score;
-    for (int i = 0; i < 3; i++) {
+    for (int i = 0; i < 4; i++) {
         const char *end = strchr(line, '\n');
 
         line = end == NULL ? line + strlen(line) : end + 1;

@@ -119,7 +119,7 @@ static bool may_end(const struct command *cmd, const char *id)
 /* Returns true if @cmd may grant the lock, directly or by handoff. */
 static bool grants(const struct command *cmd)
 {
-    static const char *const scripts[] = { "acquire", "release", "check", "force" };
+    static const char *const scripts[] = { "acquire", "release", "heartbeat", "force" };
 
     for (size_t i = 0; i < sizeof scripts / sizeof *scripts; i++)
         if (strcmp(cmd->script, scripts[i]) == 0)

@@ -232,7 +232,7 @@ static void entry(struct diff *d)
     char text[TEXT_MAX];
     bool told = sim_chance(&d->rng, 600000);
 
-    (void)snprintf(text, sizeof text, "w%032llx\n%s\n%d\n%d\n%lld\n1\n%032llx:o\nhost 1 1 b",
+    (void)snprintf(text, sizeof text, "w%032llx\n%s\nv1 0 0\n%d\n%d\n%lld\n1\n%032llx:o\nhost 1 1 b",
                    (long long)sim_between(&d->rng, 100, 106), told ? SUBSCRIBER : "pawl:i:deaf",
                    600000, sim_chance(&d->rng, 500000) ? 0 : 900000,
                    (long long)(sim_chance(&d->rng, 500000) ? 0 : now_us / 10000000 * 10000000),
@@ -311,7 +311,7 @@ static void make_script(struct diff *d)
         make_acquire(d);
     } else if (strcmp(text->name, "release") == 0) {
         make_release(d);
-    } else if (strcmp(text->name, "check") == 0) {
+    } else if (strcmp(text->name, "heartbeat") == 0) {
         make_check(d);
     } else if (strcmp(text->name, "renew") == 0) {
         keys(d, 1);
@@ -382,7 +382,7 @@ static bool same_grant(const char *a, const char *b)
         long long x = strtoll(a, &a_end, 10);
         long long y = strtoll(b, &b_end, 10);
 
-        if (a_end == a || b_end == b || *a_end != *b_end || *a_end != (i < 3 ? ' ' : '\r') ||
+        if (a_end == a || b_end == b || *a_end != *b_end || *a_end != ' ' ||
             llabs(x - y) > (i == 2 ? 20 : 0))
             return false;
         a = a_end;

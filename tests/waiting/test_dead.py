@@ -61,7 +61,7 @@ class Dead(harness.Case):
         self.db.command("ZREM", queue, b"\n".join(entry))
         now_s = time.time()
         for i in range(70):
-            words = [b"w%032x" % i, b"pawl:i:%032x" % i, b"30000", b"0", b"0",
+            words = [b"w%032x" % i, b"pawl:i:%032x" % i, b"v1 0 0", b"30000", b"0", b"0",
                      b"%d" % (now_s * 1000), owner.encode(), b"host 1 2 3"]
             self.db.command("ZADD", queue, i + 1, b"\n".join(words), 3e15 + now_s * 1000,
                             b"i" + words[1])

@@ -212,7 +212,7 @@ class Wakeups(harness.Case):
         """By its pid in its entries."""
         for entry in self.db.command("ZRANGEBYSCORE", self.queue_key(), 0, "3e15"):
             words = entry.split(b"\n")
-            if words[7].split()[1] == b"%d" % actor.process.pid:
+            if words[-1].split()[1] == b"%d" % actor.process.pid:
                 actor.subscriber = words[1]
         return actor.subscriber
 

@@ -7,15 +7,8 @@
 #include <stdbool.h>
 #include <stdint.h>
 
+#include "backend/redis/lock/format.h"
 #include "core/backoff.h"
-
-/* An answer to an attempt beside the results of pawl.h: the lock is busy, and the wait stands in
- * its queue at the store. */
-#define PAWLI_QUEUED 100
-
-/* How long a waiter that was handed the lock may take to confirm, at most its lease; the scripts
- * know the same number. */
-#define PAWLI_PROVISIONAL_MS INT64_C(1500)
 
 /* How long after the last word of a wait the store may still begin a hold for it: a place turns
  * into a claim while its client is taken for alive, and a network that was cut delivers, once it

@@ -1,15 +1,16 @@
-/* One function per script, in the order of KEYS and ARGV that its file states; see script.h. */
+/* Encodes script calls. The top of each script in lua/ names its KEYS and ARGV. */
 #include "backend/redis/lock/commands.h"
 
 #include <stdio.h>
 #include <string.h>
 
+#include "backend/redis/lock/format.h"
 #include "backend/redis/lock/redisson.h"
 #include "backend/redis/lock/script_texts.h"
 #include "backend/redis/conn/resp.h"
 
-static void begin(struct pawli_command *cmd, struct pawli_buf *buf, bool full,
-                  const struct pawli_script_text *script, size_t n_keys, size_t n_args)
+static void begin_script(struct pawli_command *cmd, struct pawli_buf *buf, bool full,
+                         const struct pawli_script_text *script, size_t n_keys, size_t n_args)
 {
     pawli_command_begin(cmd, buf, 3 + n_keys + n_args);
     if (full) {
@@ -22,27 +23,27 @@ static void begin(struct pawli_command *cmd, struct pawli_buf *buf, bool full,
     pawli_command_int(cmd, (int64_t)n_keys);
 }
 
-static void lock_key(struct pawli_command *cmd, const struct pawli_key *key)
+static void put_lock_key(struct pawli_command *cmd, const struct pawli_key *key)
 {
     pawli_command_arg(cmd, key->name, key->name_len);
 }
 
-static void lock_and_queue(struct pawli_command *cmd, const struct pawli_key *key)
+static void put_lock_and_queue(struct pawli_command *cmd, const struct pawli_key *key)
 {
-    lock_key(cmd, key);
+    put_lock_key(cmd, key);
     pawli_command_arg(cmd, key->queue, key->queue_len);
 }
 
-static void all_keys(struct pawli_command *cmd, const struct pawli_key *key)
+static void put_all_keys(struct pawli_command *cmd, const struct pawli_key *key)
 {
-    lock_and_queue(cmd, key);
+    put_lock_and_queue(cmd, key);
     pawli_command_arg(cmd, key->counter, key->counter_len);
 }
 
-/* The new token must be above each that is known, and above the server's latest time: others got
- * theirs by that. It matters when the server has lost its data, and its clock has gone back. */
-static void put_floor(struct pawli_command *cmd, const struct pawli_request *req,
-                      const struct pawli_redis_times *times)
+/* A new token must exceed every token and every server time that this client has seen. This keeps
+ * tokens increasing when the server loses its data and its clock steps back. */
+static void put_min_token(struct pawli_command *cmd, const struct pawli_request *req,
+                          const struct pawli_redis_times *times)
 {
     int64_t floor = (int64_t)req->floor;
 
@@ -61,14 +62,13 @@ static void put_entry(struct pawli_command *cmd, const struct pawli_request *req
     pawli_command_arg(cmd, req->entry == NULL ? "" : req->entry, req->entry_len);
 }
 
-/* The last arguments of acquire and release are left out where they say nothing: each costs the
- * server as much as a small part of a command. */
-static bool joins(const struct pawli_request *req)
+/* Optional arguments are omitted when unused, because each one costs server time. */
+static bool has_queue_args(const struct pawli_request *req)
 {
     return req->subscriber != NULL || (req->flags & PAWLI_BARGE) != 0;
 }
 
-static bool only_releases(const struct pawli_request *req, unsigned how)
+static bool is_plain_release(const struct pawli_request *req, unsigned how)
 {
     return !req->tombstone && req->entry == NULL && (how & PAWLI_REDIS_REDISSON) == 0;
 }
@@ -86,15 +86,15 @@ static void put_channel(struct pawli_command *cmd, const struct pawli_request *r
 static void put_acquire(struct pawli_command *cmd, const struct pawli_request *req,
                         const struct pawli_redis_times *times)
 {
-    all_keys(cmd, req->key);
+    put_all_keys(cmd, req->key);
     pawli_command_text(cmd, req->owner);
     pawli_command_text(cmd, req->hold_id);
     pawli_command_int(cmd, req->lease_ms);
     pawli_command_int(cmd, req->max_lifetime_ms);
     pawli_command_int(cmd, times->not_after_us);
-    put_floor(cmd, req, times);
+    put_min_token(cmd, req, times);
     pawli_command_text(cmd, req->who);
-    if (!joins(req))
+    if (!has_queue_args(req))
         return;
     put_subscriber(cmd, req);
     put_entry(cmd, req);
@@ -102,13 +102,13 @@ static void put_acquire(struct pawli_command *cmd, const struct pawli_request *r
     pawli_command_int(cmd, (req->flags & PAWLI_BARGE) != 0);
 }
 
-static void put_check(struct pawli_command *cmd, const struct pawli_request *req,
-                      const struct pawli_redis_times *times)
+static void put_heartbeat(struct pawli_command *cmd, const struct pawli_request *req,
+                          const struct pawli_redis_times *times)
 {
     size_t i;
 
-    all_keys(cmd, req->key);
-    put_floor(cmd, req, times);
+    put_all_keys(cmd, req->key);
+    put_min_token(cmd, req, times);
     pawli_command_text(cmd, req->subscriber);
     for (i = 0; i < req->n_checks; i++) {
         const struct pawli_check *check = &req->checks[i];
@@ -125,7 +125,7 @@ static void put_renew(struct pawli_command *cmd, const struct pawli_request *req
     size_t i;
 
     for (i = 0; i < req->n_renewals; i++)
-        lock_key(cmd, req->renewals[i].key);
+        put_lock_key(cmd, req->renewals[i].key);
     for (i = 0; i < req->n_renewals; i++) {
         pawli_command_text(cmd, req->renewals[i].owner);
         pawli_command_int(cmd, (int64_t)req->renewals[i].token);
@@ -136,12 +136,12 @@ static void put_renew(struct pawli_command *cmd, const struct pawli_request *req
 static void put_release(struct pawli_command *cmd, const struct pawli_request *req,
                         const struct pawli_redis_times *times, unsigned how)
 {
-    all_keys(cmd, req->key);
+    put_all_keys(cmd, req->key);
     pawli_command_text(cmd, req->owner);
     pawli_command_text(cmd, req->hold_id);
-    put_floor(cmd, req, times);
+    put_min_token(cmd, req, times);
     put_subscriber(cmd, req);
-    if (only_releases(req, how))
+    if (is_plain_release(req, how))
         return;
     pawli_command_int(cmd, req->tombstone ? times->tombstone_us : 0);
     put_entry(cmd, req);
@@ -150,7 +150,7 @@ static void put_release(struct pawli_command *cmd, const struct pawli_request *r
 
 static void put_extend(struct pawli_command *cmd, const struct pawli_request *req)
 {
-    lock_key(cmd, req->key);
+    put_lock_key(cmd, req->key);
     pawli_command_text(cmd, req->owner);
     pawli_command_text(cmd, req->hold_id);
     pawli_command_int(cmd, (int64_t)req->token);
@@ -159,7 +159,7 @@ static void put_extend(struct pawli_command *cmd, const struct pawli_request *re
 
 static void put_force(struct pawli_command *cmd, const struct pawli_request *req, unsigned how)
 {
-    all_keys(cmd, req->key);
+    put_all_keys(cmd, req->key);
     pawli_command_int(cmd, (int64_t)req->token);
     pawli_command_int(cmd, (req->flags & PAWL_FORCE_NOW) != 0);
     put_channel(cmd, req, how);
@@ -176,7 +176,7 @@ static void put_claim(struct pawli_command *cmd, const struct pawli_request *req
 static void put_set_if(struct pawli_command *cmd, const struct pawli_request *req)
 {
     pawli_command_arg(cmd, req->key->claim, req->key->claim_len);
-    lock_key(cmd, req->key);
+    put_lock_key(cmd, req->key);
     pawli_command_text(cmd, req->owner);
     pawli_command_int(cmd, (int64_t)req->token);
     pawli_command_arg(cmd, req->value, req->value_len);
@@ -190,40 +190,40 @@ int pawli_redis_append(struct pawli_buf *buf, const struct pawli_request *req,
 
     switch (req->op) {
     case PAWLI_OP_ACQUIRE:
-        begin(&cmd, buf, full, &pawli_script_acquire, 3, joins(req) ? 11 : 7);
+        begin_script(&cmd, buf, full, &pawli_script_acquire, 3, has_queue_args(req) ? 11 : 7);
         put_acquire(&cmd, req, times);
         break;
     case PAWLI_OP_HEARTBEAT:
-        begin(&cmd, buf, full, &pawli_script_check, 3, 2 + 4 * req->n_checks);
-        put_check(&cmd, req, times);
+        begin_script(&cmd, buf, full, &pawli_script_heartbeat, 3, 2 + 4 * req->n_checks);
+        put_heartbeat(&cmd, req, times);
         break;
     case PAWLI_OP_RENEW:
-        begin(&cmd, buf, full, &pawli_script_renew, req->n_renewals, 3 * req->n_renewals);
+        begin_script(&cmd, buf, full, &pawli_script_renew, req->n_renewals, 3 * req->n_renewals);
         put_renew(&cmd, req);
         break;
     case PAWLI_OP_RELEASE:
     case PAWLI_OP_CANCEL:
-        begin(&cmd, buf, full, &pawli_script_release, 3, only_releases(req, how) ? 4 : 7);
+        begin_script(&cmd, buf, full, &pawli_script_release, 3, is_plain_release(req, how) ? 4 : 7);
         put_release(&cmd, req, times, how);
         break;
     case PAWLI_OP_EXTEND:
-        begin(&cmd, buf, full, &pawli_script_extend, 1, 4);
+        begin_script(&cmd, buf, full, &pawli_script_extend, 1, 4);
         put_extend(&cmd, req);
         break;
     case PAWLI_OP_INSPECT:
-        begin(&cmd, buf, full, &pawli_script_inspect, 2, 0);
-        lock_and_queue(&cmd, req->key);
+        begin_script(&cmd, buf, full, &pawli_script_inspect, 2, 0);
+        put_lock_and_queue(&cmd, req->key);
         break;
     case PAWLI_OP_FORCE:
-        begin(&cmd, buf, full, &pawli_script_force, 3, 4);
+        begin_script(&cmd, buf, full, &pawli_script_force, 3, 4);
         put_force(&cmd, req, how);
         break;
     case PAWLI_OP_CLAIM:
-        begin(&cmd, buf, full, &pawli_script_claim, 1, 2);
+        begin_script(&cmd, buf, full, &pawli_script_claim, 1, 2);
         put_claim(&cmd, req);
         break;
     case PAWLI_OP_SET_IF:
-        begin(&cmd, buf, full, &pawli_script_set_if, 2, 3);
+        begin_script(&cmd, buf, full, &pawli_script_set_if, 2, 3);
         put_set_if(&cmd, req);
         break;
     default:
@@ -238,7 +238,7 @@ int pawli_redis_append_probe(struct pawli_buf *buf, const char *prefix)
     char key[256 + 16];
 
     (void)snprintf(key, sizeof key, "%spawl:q:probe", prefix == NULL ? "" : prefix);
-    begin(&cmd, buf, true, &pawli_script_probe, 1, 0);
+    begin_script(&cmd, buf, true, &pawli_script_probe, 1, 0);
     pawli_command_text(&cmd, key);
     return pawli_command_end(&cmd);
 }
@@ -248,7 +248,9 @@ char *pawli_queue_entry_new(const struct pawli_request *req, const char *subscri
 {
     char *entry;
 
-    if (asprintf(&entry, "w%s\n%s\n%lld\n%lld\n%lld\n%lld\n%s\n%s", req->hold_id, subscriber,
+    /* Parsed with ENTRY_PATTERN in lua/lib/queue.lua. */
+    if (asprintf(&entry, PAWLI_WAITER_PREFIX "%s\n%s\n%s %d %d\n%lld\n%lld\n%lld\n%lld\n%s\n%s",
+                 req->hold_id, subscriber, PAWLI_FORMAT_VERSION, req->mode, req->limit,
                  (long long)req->lease_ms, (long long)req->max_lifetime_ms, (long long)deadline_us,
                  (long long)(requested_us / 1000), req->owner, req->who) < 0)
         return NULL;
@@ -257,5 +259,6 @@ char *pawli_queue_entry_new(const struct pawli_request *req, const char *subscri
 
 bool pawli_queue_entry_is_stale(const char *entry, const char *subscriber)
 {
-    return strchr(entry, '\n')[1] == '~' && subscriber[0] != '~';
+    return strchr(entry, '\n')[1] == PAWLI_POLLING_PREFIX[0] &&
+           subscriber[0] != PAWLI_POLLING_PREFIX[0];
 }

@@ -1,4 +1,4 @@
-/* Names of Redisson's channels; see redisson.h. Touches no connection. */
+/* Converts between lock names and Redisson's channel names. */
 #include "backend/redis/lock/redisson.h"
 
 #include <string.h>
@@ -29,7 +29,7 @@ int pawli_redisson_names(const char *channel, size_t len, struct pawli_redisson_
     channel += prefix_len;
     len -= prefix_len;
     if (memchr(channel, '{', len) == NULL)
-        return 0; /* Redisson would have put braces round it */
+        return 0; /* Redisson channels always contain a brace */
     ret_names[n++] = (struct pawli_redisson_name){ channel, len };
     if (len > 2 && channel[0] == '{' && channel[len - 1] == '}' &&
         memchr(channel + 1, '{', len - 2) == NULL)

@@ -1,4 +1,4 @@
-/* How Redisson's RLock says that a lock was released: the name of its channel for a lock. */
+/* The channels on which Redisson's RLock announces a release. */
 #ifndef PAWLI_REDIS_LOCK_REDISSON_H
 #define PAWLI_REDIS_LOCK_REDISSON_H
 
@@ -10,7 +10,7 @@
 #define PAWLI_REDISSON_PREFIX "redisson_lock__channel:"
 #define PAWLI_REDISSON_CHANNEL (sizeof PAWLI_REDISSON_PREFIX + PAWL_KEY_MAX + 2)
 
-/* Fills in @ret_channel, PAWLI_REDISSON_CHANNEL bytes, not terminated; returns its length. */
+/* Writes at most PAWLI_REDISSON_CHANNEL bytes, without a NUL. Returns the length. */
 size_t pawli_redisson_channel(const char *name, size_t name_len, char *ret_channel);
 
 /* The lock names of a channel: at most two, since "x" and "{x}" share one. Returns how many; they

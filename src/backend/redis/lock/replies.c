@@ -1,4 +1,4 @@
-/* Strict readers of script answers, see reply.h; the shapes stand at the top of each script. */
+/* Decodes script replies. The top of each script in lua/ lists its reply shapes. */
 #include "backend/redis/lock/replies.h"
 
 #include <stdbool.h>
@@ -9,7 +9,7 @@
 
 #include "backend/redis/conn/errors.h"
 #include "backend/redis/lock/token.h"
-#include "backend/redis/lock/acquire_fsm.h"
+#include "backend/redis/lock/format.h"
 #include "util/printable.h"
 #include "util/random.h"
 
@@ -38,8 +38,8 @@ static bool only_ints(const redisReply *array)
     return true;
 }
 
-/* The usual answers are one number, the server's time: released, or granted with it as token. */
-static int read_usual(struct pawli_request *req, int64_t now_us)
+/* An integer reply is the server time. It means released, or granted with that time as token. */
+static int read_integer(struct pawli_request *req, int64_t now_us)
 {
     memset(&req->answer, 0, sizeof req->answer);
     req->server_us = now_us;
@@ -55,66 +55,66 @@ static int read_usual(struct pawli_request *req, int64_t now_us)
     return 0;
 }
 
-static int read_acquired(struct pawli_reply *answer, const redisReply *reply)
+static bool is_count(const redisReply *array, size_t i)
 {
-    if (reply->elements < 5 || reply->elements > 6 || !only_ints(reply))
+    return is_int(array, i) && int_at(array, i) >= 0 && int_at(array, i) <= INT32_MAX;
+}
+
+/* "<hold id> <token>" if the script handed the lock to a waiter of this client, otherwise "". */
+static int read_notification(struct pawli_reply *out, const redisReply *text)
+{
+    int64_t token;
+
+    if (text->type != REDIS_REPLY_STRING)
         return PAWL_EPROTOCOL;
-    if (!is_token(int_at(reply, 2)) || int_at(reply, 3) < 1 || int_at(reply, 3) > INT32_MAX ||
-        int_at(reply, 4) < 0)
+    if (text->len == 0)
+        return 0;
+    if (text->len <= PAWLI_ID_LEN || text->str[PAWLI_ID_LEN] != ' ')
         return PAWL_EPROTOCOL;
-    answer->token = (uint64_t)int_at(reply, 2);
-    answer->count = (int)int_at(reply, 3);
-    answer->ttl_ms = int_at(reply, 4);
-    if (reply->elements == 6) /* it lives through the last millisecond of its expiry */
-        answer->end_ms = int_at(reply, 5) < 1 ? 1 : int_at(reply, 5);
+    token = strtoll(text->str + PAWLI_ID_LEN, NULL, 10);
+    if (!is_token(token))
+        return PAWL_EPROTOCOL;
+    memcpy(out->granted_id, text->str, PAWLI_ID_LEN);
+    out->granted_token = (uint64_t)token;
     return 0;
 }
 
-/* At @i the answer ends, or two more elements name a waiter of ours that was handed the lock. */
-static int read_granted(struct pawli_reply *answer, const redisReply *reply, size_t i)
+static int read_grant(struct pawli_reply *out, const redisReply *reply)
 {
-    const redisReply *id;
-    long long token;
+    enum { TOKEN = 2, COUNT, TTL, LIFETIME, LENGTH };
 
-    if (reply->elements == i)
-        return 0;
-    if (reply->elements != i + 2 || reply->element[i]->type != REDIS_REPLY_STRING ||
-        reply->element[i + 1]->type != REDIS_REPLY_STRING)
+    if (reply->elements != LENGTH || !only_ints(reply) || !is_token(int_at(reply, TOKEN)) ||
+        !is_count(reply, COUNT) || int_at(reply, COUNT) == 0 || int_at(reply, TTL) < 0 ||
+        int_at(reply, LIFETIME) < 0)
         return PAWL_EPROTOCOL;
-    id = reply->element[i];
-    token = strtoll(reply->element[i + 1]->str, NULL, 10);
-    if (id->len != PAWLI_ID_LEN || !is_token(token))
-        return PAWL_EPROTOCOL;
-    memcpy(answer->granted_id, id->str, PAWLI_ID_LEN);
-    answer->granted_token = (uint64_t)token;
+    out->token = (uint64_t)int_at(reply, TOKEN);
+    out->count = (int)int_at(reply, COUNT);
+    out->ttl_ms = int_at(reply, TTL);
+    out->end_ms = int_at(reply, LIFETIME);
     return 0;
+}
+
+static int read_busy(struct pawli_reply *out, const redisReply *reply)
+{
+    enum { TTL = 2, TICKET, FIRST, NOTIFICATION, LENGTH };
+
+    if (reply->elements != LENGTH || !is_int(reply, TTL) || int_at(reply, TTL) < -2 ||
+        !is_int(reply, TICKET) || int_at(reply, TICKET) < 1 || !is_int(reply, FIRST))
+        return PAWL_EPROTOCOL;
+    out->ttl_ms = int_at(reply, TTL);
+    out->ticket = (uint64_t)int_at(reply, TICKET);
+    out->head = int_at(reply, FIRST) == 1;
+    return read_notification(out, reply->element[NOTIFICATION]);
 }
 
 static int read_acquire(struct pawli_request *req, const redisReply *reply)
 {
-    struct pawli_reply *answer = &req->answer;
-
-    switch (answer->code) {
-    case 0:
-        return read_acquired(answer, reply);
+    switch (req->answer.code) {
+    case PAWL_OK:
+        return read_grant(&req->answer, reply);
     case PAWL_BUSY:
     case PAWLI_QUEUED:
-        if (!is_int(reply, 2) || int_at(reply, 2) < -2 || int_at(reply, 1) < 1)
-            return PAWL_EPROTOCOL;
-        answer->ttl_ms = int_at(reply, 2);
-        if (answer->code == PAWL_BUSY) {
-            answer->ticket = (uint64_t)int_at(reply, 1);
-            return read_granted(answer, reply, 3);
-        }
-        if (reply->elements == 3) { /* behind others, and came just now */
-            answer->ticket = (uint64_t)int_at(reply, 1);
-            return 0;
-        }
-        if (!is_int(reply, 3) || int_at(reply, 3) < 1 || !is_int(reply, 4))
-            return PAWL_EPROTOCOL;
-        answer->ticket = (uint64_t)int_at(reply, 3);
-        answer->head = int_at(reply, 4) == 1;
-        return read_granted(answer, reply, 5);
+        return read_busy(&req->answer, reply);
     case PAWL_EQUEUEFULL:
     case PAWL_NOT_OWNER:
     case PAWL_EDEADLINE:
@@ -125,34 +125,38 @@ static int read_acquire(struct pawli_request *req, const redisReply *reply)
     }
 }
 
-static int read_check(struct pawli_request *req, const redisReply *reply)
+static int read_heartbeat(struct pawli_request *req, const redisReply *reply)
 {
-    size_t i;
+    enum { TTL = 2, MUST_POLL, NOTIFICATION, STATES };
 
     if (req->answer.code == PAWL_EWRONGTYPE)
         return 0;
-    if (req->answer.code != 0 || !is_int(reply, 2) || !is_int(reply, 3))
+    if (req->answer.code != 0 || reply->elements != STATES + req->n_checks || !is_int(reply, TTL) ||
+        !is_int(reply, MUST_POLL))
         return PAWL_EPROTOCOL;
-    req->answer.ttl_ms = int_at(reply, 2);
-    req->answer.head = int_at(reply, 3) == 1;
-    for (i = 0; i < req->n_checks; i++) {
-        struct pawli_check *check = &req->checks[i];
+    req->answer.ttl_ms = int_at(reply, TTL);
+    req->answer.head = int_at(reply, MUST_POLL) == 1;
+    for (size_t i = 0; i < req->n_checks; i++) {
+        struct pawli_check *waiter = &req->checks[i];
+        int64_t state;
 
-        if (!is_int(reply, 4 + i))
+        if (!is_int(reply, STATES + i))
             return PAWL_EPROTOCOL;
-        check->token = 0;
-        check->code = int_at(reply, 4 + i) < 0 ? PAWLI_QUEUED : PAWL_NOT_LOCKED;
-        if (int_at(reply, 4 + i) > 0) {
-            if (!is_token(int_at(reply, 4 + i)))
-                return PAWL_EPROTOCOL;
-            check->code = 0;
-            check->token = (uint64_t)int_at(reply, 4 + i);
-        }
+        state = int_at(reply, STATES + i);
+        waiter->token = is_token(state) ? (uint64_t)state : 0;
+        if (is_token(state))
+            waiter->code = PAWL_OK;
+        else if (state == PAWLI_WAITER_QUEUED)
+            waiter->code = PAWLI_QUEUED;
+        else if (state == PAWLI_WAITER_ABSENT)
+            waiter->code = PAWL_NOT_LOCKED;
+        else
+            return PAWL_EPROTOCOL;
     }
-    return read_granted(&req->answer, reply, 4 + req->n_checks);
+    return read_notification(&req->answer, reply->element[NOTIFICATION]);
 }
 
-/* The answer names only locks that differ from the usual. */
+/* The reply lists only the locks that did not get exactly their lease. */
 static int read_renew(struct pawli_request *req, const redisReply *reply)
 {
     size_t i;
@@ -164,36 +168,28 @@ static int read_renew(struct pawli_request *req, const redisReply *reply)
         req->renewals[i].ttl_ms = req->renewals[i].lease_ms;
     }
     for (i = 2; i < reply->elements; i += 3) {
-        int64_t place = int_at(reply, i);
+        int64_t index = int_at(reply, i);
         int64_t code = int_at(reply, i + 1);
 
-        if (place < 1 || (uint64_t)place > req->n_renewals ||
+        if (index < 1 || (uint64_t)index > req->n_renewals ||
             (code != 0 && code != PAWL_LOST_TAKEN && code != PAWL_LOST_REVOKED))
             return PAWL_EPROTOCOL;
-        req->renewals[place - 1].code = (int)code;
-        req->renewals[place - 1].ttl_ms = int_at(reply, i + 2);
+        req->renewals[index - 1].code = (int)code;
+        req->renewals[index - 1].ttl_ms = int_at(reply, i + 2);
     }
     return 0;
 }
 
-/* How many holds are left stands at @i. */
-static bool is_count(const redisReply *reply, size_t i)
-{
-    return is_int(reply, i) && int_at(reply, i) >= 0 && int_at(reply, i) <= INT32_MAX;
-}
-
 static int read_release(struct pawli_request *req, const redisReply *reply)
 {
+    enum { COUNT = 2, NOTIFICATION, LENGTH };
     int code = req->answer.code;
 
-    if (code == 0)
-        return read_granted(&req->answer, reply, 2);
-    if (!is_count(reply, 2))
+    if (reply->elements != LENGTH || !is_count(reply, COUNT) ||
+        (code != PAWL_OK && code != PAWL_STILL_HELD && code != PAWL_NOT_OWNER))
         return PAWL_EPROTOCOL;
-    if (reply->elements != 3 || (code != PAWL_STILL_HELD && code != PAWL_NOT_OWNER))
-        return PAWL_EPROTOCOL;
-    req->answer.count = (int)int_at(reply, 2);
-    return 0;
+    req->answer.count = (int)int_at(reply, COUNT);
+    return read_notification(&req->answer, reply->element[NOTIFICATION]);
 }
 
 static int read_extend(struct pawli_request *req, const redisReply *reply)
@@ -215,7 +211,7 @@ static int read_inspect(struct pawli_request *req, const redisReply *reply)
     return pawli_redis_read_info(reply, &req->answer.info);
 }
 
-/* Scripts without anything but a code; @positive is the answer that is no failure. */
+/* For replies that are only a code. @positive and @other are the statuses that the script uses. */
 static int read_code(const struct pawli_request *req, int positive, int other)
 {
     int code = req->answer.code;
@@ -231,7 +227,7 @@ static int read_by_op(struct pawli_request *req, const redisReply *reply)
     case PAWLI_OP_ACQUIRE:
         return read_acquire(req, reply);
     case PAWLI_OP_HEARTBEAT:
-        return read_check(req, reply);
+        return read_heartbeat(req, reply);
     case PAWLI_OP_RENEW:
         return read_renew(req, reply);
     case PAWLI_OP_RELEASE:
@@ -252,21 +248,26 @@ static int read_by_op(struct pawli_request *req, const redisReply *reply)
     return PAWL_EPROTOCOL;
 }
 
-static void say(const struct pawli_request *req, char *detail, size_t detail_len)
+static void describe_error(const struct pawli_request *req, char *detail, size_t detail_len)
 {
     char name[PAWLI_PRINTABLE_LEN];
 
     if (req->answer.code == PAWL_EWRONGTYPE)
         snprintf(detail, detail_len,
-                 req->key->claim == NULL ? "key %s holds something that is not a lock"
-                                         : "resource %s is not a string, or its claim not a claim",
+                 req->key->claim == NULL
+                     ? "key %s holds something that is not a lock"
+                     : "resource %s is not a string, or its claim key holds other data",
                  pawli_printable(req->key->name, req->key->name_len, name));
     else if (req->answer.code == PAWL_EINVAL)
         snprintf(detail, detail_len, "%s",
                  req->op == PAWLI_OP_FORCE
                      ? "flags: the key is not a pawl lock; deleting it requires "
                        "PAWL_FORCE_NOW | PAWL_FORCE_FOREIGN"
-                     : "the script refused its arguments");
+                     : "the script rejected its arguments");
+    else if (req->answer.code == PAWL_EVERSION)
+        snprintf(detail, detail_len,
+                 "the lock was written in another data format than " PAWLI_FORMAT_VERSION
+                 "; upgrade all pawl clients that share it");
     else if (req->answer.code == PAWL_EDEADLINE)
         snprintf(detail, detail_len, "the request reached the server after its deadline");
 }
@@ -280,7 +281,7 @@ int pawli_redis_read_answer(struct pawli_request *req, const redisReply *reply, 
 
     detail[0] = '\0';
     if (reply->type == REDIS_REPLY_INTEGER)
-        return read_usual(req, reply->integer);
+        return read_integer(req, reply->integer);
     if (reply->type != REDIS_REPLY_ARRAY || !is_int(reply, 0) || !is_int(reply, 1))
         return PAWL_EPROTOCOL;
     code = int_at(reply, 0);
@@ -289,7 +290,7 @@ int pawli_redis_read_answer(struct pawli_request *req, const redisReply *reply, 
     memset(&req->answer, 0, sizeof req->answer);
     req->answer.code = (int)code;
     req->server_us = int_at(reply, 1);
-    if (code == PAWL_ESERVER) { /* with the server's text, which says more */
+    if (code == PAWL_ESERVER) {
         if (reply->elements != 3 || reply->element[2]->type != REDIS_REPLY_STRING)
             return PAWL_EPROTOCOL;
         req->answer.code = pawli_redis_caught_error(reply->element[2]->str, reply->element[2]->len);
@@ -298,9 +299,9 @@ int pawli_redis_read_answer(struct pawli_request *req, const redisReply *reply, 
                  pawli_redis_error_hint(reply->element[2]->str, reply->element[2]->len));
         return 0;
     }
-    if (code != PAWL_EINVAL)
+    if (code != PAWL_EINVAL && code != PAWL_EVERSION)
         rc = read_by_op(req, reply);
     if (rc == 0)
-        say(req, detail, detail_len);
+        describe_error(req, detail, detail_len);
     return rc;
 }

@@ -1,4 +1,4 @@
-/* What the scripts answered, checked strictly and turned into the engine's answer. */
+/* Validates and decodes script replies. */
 #ifndef PAWLI_REDIS_LOCK_REPLIES_H
 #define PAWLI_REDIS_LOCK_REPLIES_H
 
@@ -6,9 +6,8 @@
 
 #include "backend/redis/request.h"
 
-/* Fill in @req->answer and @req->server_us from an array reply. Returns 0 (whatever the answer
- * says), PAWL_EPROTOCOL if the shape is not what the script can answer, PAWL_ENOMEM. @detail says
- * what the server refused, "" if nothing. */
+/* Sets @req->answer and @req->server_us. Returns 0 for any well-formed reply, even one that reports
+ * an error; otherwise PAWL_EPROTOCOL or PAWL_ENOMEM. @detail receives the error message, or "". */
 int pawli_redis_read_answer(struct pawli_request *req, const redisReply *reply, char *detail,
                             size_t detail_len);
 

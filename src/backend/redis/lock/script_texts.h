@@ -1,8 +1,5 @@
-/* The Lua scripts of scripts/, embedded at build time by tools/embed.py. Must not
- * know how they are sent.
- *
- * scripts/NAME.lua becomes pawli_script_NAME (a '-' in the name becomes '_'). To add a script, add
- * its name to script_names in src/meson.build and a line here. */
+/* The Lua scripts, embedded by tools/embed.py: lua/NAME.lua becomes pawli_script_NAME. To add one,
+ * declare it here and list it in script_names in src/meson.build. */
 #ifndef PAWLI_REDIS_LOCK_SCRIPT_TEXTS_H
 #define PAWLI_REDIS_LOCK_SCRIPT_TEXTS_H
 
@@ -10,13 +7,13 @@
 
 struct pawli_script_text {
     const char *name; /* file name without .lua */
-    const char *text; /* comments and indentation stripped, line numbers kept; terminated */
+    const char *text; /* expanded source, NUL-terminated */
     size_t len;       /* bytes of text without the terminator */
-    const char *sha;  /* 40 lower-case hex digits: what EVALSHA takes */
+    const char *sha;  /* SHA-1 for EVALSHA, 40 hex digits */
 };
 
 extern const struct pawli_script_text pawli_script_acquire;
-extern const struct pawli_script_text pawli_script_check;
+extern const struct pawli_script_text pawli_script_heartbeat;
 extern const struct pawli_script_text pawli_script_renew;
 extern const struct pawli_script_text pawli_script_release;
 extern const struct pawli_script_text pawli_script_extend;
@@ -26,7 +23,7 @@ extern const struct pawli_script_text pawli_script_claim;
 extern const struct pawli_script_text pawli_script_set_if;
 extern const struct pawli_script_text pawli_script_probe;
 
-/* All of them, ended by NULL, in the order of script_names. */
+/* All scripts, NULL-terminated. */
 extern const struct pawli_script_text *const pawli_script_texts[];
 
 #endif

@@ -5,6 +5,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "backend/redis/lock/commands.h"
 #include "engine/acquire.h"
 #include "engine/client.h"
 #include "engine/lease.h"
@@ -80,24 +81,16 @@ void pawli_wait_queue_unlist(struct pawli_acquire *a)
 static int make_entry(struct pawli_acquire *a)
 {
     const struct pawl_client *client = a->call.client;
-    const struct pawl_lock *lock = a->lock;
-    const struct pawli_lock_settings *set = &lock->settings;
     int64_t limit_ns = a->wait.limit_ns;
     int64_t deadline_us = 0;
     int64_t asked_us = client->backend->server_us(client->node, a->asked_ns);
-    int len;
 
     if (limit_ns != PAWLI_NEVER)
         deadline_us = client->backend->server_us(client->node, limit_ns);
-    len = asprintf(&a->entry, "w%s\n%s\n%lld\n%lld\n%lld\n%lld\n%s\n%s", lock->hold_id,
-                   client->subscriber, (long long)set->lease_ms, (long long)a->req.max_lifetime_ms,
-                   (long long)deadline_us, (long long)(asked_us / 1000), lock->owner->text,
-                   client->who);
-    if (len < 0) {
-        a->entry = NULL;
+    a->entry = pawli_queue_entry_new(&a->req, client->subscriber, deadline_us, asked_us);
+    if (a->entry == NULL)
         return PAWL_ENOMEM;
-    }
-    a->entry_len = (size_t)len;
+    a->entry_len = strlen(a->entry);
     return 0;
 }
 

@@ -1,19 +1,22 @@
--- claim: the holder of a token claims a resource before it reads it.
--- KEYS: claim   ARGV: owner, token
--- Answer: {0, 0} claimed   {7, 0} a newer holder has claimed it   {-8, 0} not a claim
---         {-1, 0} bad arguments   {-35, 0, text} refused
-local C, owner, token = KEYS[1], ARGV[1], tonumber(ARGV[2])
-if not (owner and token) then return {-1, 0} end
-local h = redis.pcall('HMGET', C, 'token', 'owner')
-if h.err then
-  if string.find(h.err, 'WRONGTYPE', 1, true) then return {-8, 0} end
-  return {-35, 0, h.err}
-end
-local stored = tonumber(h[1] or 0)
-if not stored then return {-8, 0} end
+-- Fencing: a holder claims a resource before reading it. Holders of older tokens can then no
+-- longer write it (see set_if.lua).
+--
+-- Replies: {PAWL_OK, PAWL_STALE_TOKEN or an error code, 0}, {PAWL_ESERVER, 0, message}
+local claim = KEYS[1]
+local owner, token_text = ARGV[1], ARGV[2]
+
+local token = tonumber(token_text)
+if not (owner and token) then return {PAWL_EINVAL, 0} end
+
+--@import is_wrong_type
+local fields = redis.pcall('HMGET', claim, 'token', 'owner')
+if fields.err and not is_wrong_type(fields.err) then return {PAWL_ESERVER, 0, fields.err} end
+local claimed_token, claimed_owner = tonumber(fields[1] or 0), fields[2]
+if fields.err or not claimed_token then return {PAWL_EWRONGTYPE, 0} end
+
 -- model: lease/claim
-if token == stored and owner == h[2] then return {0, 0} end
-if token <= stored then return {7, 0} end
-local r = redis.pcall('HSET', C, 'token', ARGV[2], 'owner', owner)
-if type(r) == 'table' then return {-35, 0, r.err} end
-return {0, 0}
+if token == claimed_token and owner == claimed_owner then return {PAWL_OK, 0} end
+if token <= claimed_token then return {PAWL_STALE_TOKEN, 0} end
+local reply = redis.pcall('HSET', claim, 'token', token_text, 'owner', owner)
+if type(reply) == 'table' then return {PAWL_ESERVER, 0, reply.err} end
+return {PAWL_OK, 0}

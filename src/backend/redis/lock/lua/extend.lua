@@ -1,22 +1,25 @@
--- extend: make the lock last at least the given lease from now. Never shortens it.
--- KEYS: lock   ARGV: owner, hold id, token, lease ms
--- Answer: {0, now us, remaining ms}
---         {5, now} not held   {14, now} revoked
---         {-1, now} bad arguments
---         {-35, now, text} refused, nothing written
-local K, owner, field, lease = KEYS[1], ARGV[1], '@h' .. ARGV[2], tonumber(ARGV[4])
-local pcall = redis.pcall
-local time = redis.call('TIME')
-local now = time[1] * 1000000 + time[2]
-if not (lease and lease >= 1) then return {-1, now} end
-local h = pcall('HMGET', K, owner, field, '@t', '@r')
-if h.err and not string.find(h.err, 'WRONGTYPE', 1, true) then return {-35, now, h.err} end
-local token, since, longest, most = string.match(h[3] or '', '^(%d+) (%d+) (%d+) (%d+)$')
-if h.err or not (h[1] and h[2]) or token ~= ARGV[3] then return {5, now} end
-if h[4] then return {14, now} end
---@include expiry
-local ttl, err = raise_expiry(K, math.floor(now / 1000), lease, token, since, longest, most)
-if err then return {-35, now, err} end
--- Only inspect reads this value, so a refusal at the memory limit does not fail the request.
-pcall('HSET', K, field, ARGV[4])
-return {0, now, ttl}
+-- Makes a held lock last at least lease_ms from now. Never shortens it.
+--
+-- Replies:
+--   {PAWL_OK, now_us, ttl_ms}
+--   {PAWL_NOT_OWNER, PAWL_LOST_REVOKED or PAWL_EINVAL, now_us}, {PAWL_ESERVER, now_us, message}
+local lock = KEYS[1]
+local owner, hold_id, token, lease_ms = ARGV[1], ARGV[2], ARGV[3], tonumber(ARGV[4])
+
+--@import server_time, is_wrong_type, parse_grant, raise_ttl
+local now_us = server_time()
+if not (lease_ms and lease_ms >= 1) then return {PAWL_EINVAL, now_us} end
+
+local fields = redis.pcall('HMGET', lock, FIELD_GRANT, owner, HOLD_PREFIX .. hold_id, FIELD_REVOKED)
+if fields.err and not is_wrong_type(fields.err) then return {PAWL_ESERVER, now_us, fields.err} end
+local grant, count, is_held, revoked = parse_grant(fields[1]), fields[2], fields[3], fields[4]
+if not (grant and count and is_held and grant.token == token) then
+  return {PAWL_NOT_OWNER, now_us}
+end
+if revoked then return {PAWL_LOST_REVOKED, now_us} end
+
+local ttl_ms, err = raise_ttl(lock, grant, lease_ms, math.floor(now_us / 1000))
+if err then return {PAWL_ESERVER, now_us, err} end
+-- Only inspect reads this value, so a failure at maxmemory does not fail the request.
+redis.pcall('HSET', lock, HOLD_PREFIX .. hold_id, string.format(INTEGER, lease_ms))
+return {PAWL_OK, now_us, ttl_ms}

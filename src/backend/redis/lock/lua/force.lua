@@ -1,39 +1,41 @@
--- force: an operator takes the lock away. Revokes by default: renewals are refused, and the lock
--- passes on when its holder releases it or its lease ends, so that he knows before. With "now" it
--- passes on at once.
--- KEYS: lock, queue, counter of the slot   ARGV: token (0: any), now (1 or 0),
---       channel (as in release), foreign (1: another client's lock may be deleted)
--- Answer: {0, now us}   {6, now} free   {5, now} another token   {-8, now} not a lock
---         {-1, now} another client's lock needs now and foreign   {-35, now, text} refused
-local K, want, at_once, foreign = KEYS[1], ARGV[1], ARGV[2] == '1', ARGV[4] == '1'
-local pcall = redis.pcall
-local time = redis.call('TIME')
-local now = time[1] * 1000000 + time[2]
---@include tidy
---@include handoff
---@include is_lock
-local kind = redis.call('TYPE', K).ok
-if kind == 'none' then return {6, now} end
-if not is_lock(K, kind) then return {-8, now} end
-local terms = kind == 'hash' and redis.call('HMGET', K, '@t')[1] or ''
-local token, since, longest, most = string.match(terms, '^(%d+) (%d+) (%d+) (%d+)$')
-if want ~= '0' and token ~= want then return {5, now} end
-if not token and not (at_once and foreign) then return {-1, now} end
-local r
-if at_once then
-  r = pcall('DEL', K)
-else
-  -- An expiry that was taken away comes back first, else a revoked lock would stay for ever.
-  --@include expiry
-  local _, err = raise_expiry(K, math.floor(now / 1000), 0, token, since, longest, most)
-  if err then return {-35, now, err} end
-  r = pcall('HSET', K, '@r', '1')
+-- An operator takes a lock from its holder. By default the lock is revoked: renewals fail, so the
+-- holder learns of the loss before the lock expires. An immediate force-release deletes it.
+--
+-- Replies:
+--   {PAWL_OK or PAWL_NOT_LOCKED, now_us}
+--   {PAWL_NOT_OWNER, now_us}   the lock has another token
+--   {PAWL_EINVAL, now_us}      another client's lock requires immediate and allow_foreign
+--   {error code, now_us}, {PAWL_ESERVER, now_us, message}
+local lock, queue, counter = KEYS[1], KEYS[2], KEYS[3]
+-- A token of 0 matches any lock.
+local token, immediate = ARGV[1], ARGV[2] == '1'
+local redisson_channel, allow_foreign = ARGV[3] or '', ARGV[4] == '1'
+
+--@import server_time, check_key, parse_grant, raise_ttl, announce_release, serve_queue
+local now_us, now_text = server_time()
+local key_type = redis.call('TYPE', lock).ok
+if key_type == 'none' then return {PAWL_NOT_LOCKED, now_us} end
+local code = check_key(lock, key_type)
+if code then return {code, now_us} end
+
+local grant = key_type == 'hash' and parse_grant(redis.call('HMGET', lock, FIELD_GRANT)[1])
+if token ~= '0' and not (grant and grant.token == token) then return {PAWL_NOT_OWNER, now_us} end
+if not grant and not (immediate and allow_foreign) then return {PAWL_EINVAL, now_us} end
+
+if not immediate then
+  -- Without a TTL, a revoked lock would never end.
+  local _, err = raise_ttl(lock, grant, REPAIR_ONLY, math.floor(now_us / 1000))
+  if err then return {PAWL_ESERVER, now_us, err} end
+  local reply = redis.pcall('HSET', lock, FIELD_REVOKED, '1')
+  if type(reply) == 'table' then return {PAWL_ESERVER, now_us, reply.err} end
+  return {PAWL_OK, now_us}
 end
-if type(r) == 'table' then return {-35, now, r.err} end
-if at_once and ARGV[3] and ARGV[3] ~= '' then
-  --@include wake
-  wake(K, KEYS[2], ARGV[3], now)
-elseif at_once and redis.call('EXISTS', KEYS[2]) == 1 then
-  handoff(K, KEYS[2], KEYS[3], time, 0, '')
+
+local reply = redis.pcall('DEL', lock)
+if type(reply) == 'table' then return {PAWL_ESERVER, now_us, reply.err} end
+if redisson_channel ~= '' then
+  announce_release(lock, queue, redisson_channel, now_us)
+elseif redis.call('EXISTS', queue) == 1 then
+  serve_queue(lock, queue, counter, '', 0, now_us, now_text)
 end
-return {0, now}
+return {PAWL_OK, now_us}

@@ -8,17 +8,18 @@
 local K, Q = KEYS[1], KEYS[2]
 local time = redis.call('TIME')
 local now = time[1] * 1000000 + time[2]
---@include is_lock
+--@import check_key
 local kind = redis.call('TYPE', K).ok
 if kind == 'none' then return {6, now} end
-if not is_lock(K, kind) then return {-8, now} end
+local code = check_key(K, kind)
+if code then return {code, now} end
 local waiters = {0}
 if redis.call('TYPE', Q).ok == 'zset' then
   waiters[1] = redis.call('ZCOUNT', Q, 0, 3e15)
   local entries = redis.call('ZRANGE', Q, 0, 99)
   for i = 1, #entries do
     local asked, owner, who = string.match(entries[i],
-      '^w%x+\n[^\n]*\n%d+\n%d+\n%d+\n(%d+)\n([^\n]*)\n(.*)$')
+      '^w%x+\n[^\n]*\n[^\n]*\n%d+\n%d+\n%d+\n(%d+)\n([^\n]*)\n(.*)$')
     if not asked then break end
     local n = #waiters
     waiters[n + 1], waiters[n + 2], waiters[n + 3] = asked, owner, who
@@ -58,8 +59,9 @@ for i = 1, #all, 2 do
   end
 end
 local token, since, longest, most = string.match(terms and answer[terms] or '',
-                                                 '^(%d+) (%d+) (%d+) (%d+)$')
-if token and lease > 0 and answer[4] >= 0 then
+                                                 GRANT_PATTERN)
+if token then
+  if lease == 0 or answer[4] < 0 then lease = longest end
   -- The lease there may be that of a hold that has ended (see release). By it the renewals of the
   -- others would seem to come late.
   lease = math.min(tonumber(longest), math.max(lease, answer[4]))

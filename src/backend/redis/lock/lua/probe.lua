@@ -1,17 +1,22 @@
--- probe: may this user do what a release and a handoff need? Run at each login on a key that does
--- not exist, so that a missing right shows then and not when a lock is to be given back. Who may
--- join a queue but not take the first out of it would leave a lock free that nobody gets.
--- KEYS: a key under the user's prefix that nobody writes
--- Answer: {0, now us}   {-35, now us, text, command} the first refusal
-local K = KEYS[1]
-local time = redis.call('TIME')
-local now = time[1] * 1000000 + time[2]
-local tries = {{'EXISTS', K}, {'PTTL', K}, {'HMGET', K, 'x'}, {'HGETALL', K}, {'HDEL', K, 'x'},
-               {'DEL', K}, {'PEXPIRE', K, '1'}, {'TYPE', K}, {'ZRANGE', K, '0', '0'},
-               {'ZSCORE', K, 'x'}, {'ZCOUNT', K, '0', '1'}, {'ZREVRANGEBYSCORE', K, '1', '0'},
-               {'ZREM', K, 'x'}, {'ZREMRANGEBYSCORE', K, '0', '1'}}
-for i = 1, #tries do
-  local r = redis.pcall(unpack(tries[i]))
-  if type(r) == 'table' and r.err then return {-35, now, r.err, tries[i][1]} end
+-- Checks that the user may run the commands of a release and a handoff. It runs during the
+-- handshake, so that a missing permission is reported before a lock is held.
+--
+-- Replies: {PAWL_OK, now_us}, {PAWL_ESERVER, now_us, message, the first rejected command}
+-- The key has the client's prefix and does not exist, so the commands change nothing.
+local key = KEYS[1]
+
+--@import server_time
+local now_us = server_time()
+local commands = {
+  {'EXISTS', key}, {'PTTL', key}, {'HMGET', key, 'x'}, {'HGETALL', key}, {'HDEL', key, 'x'},
+  {'DEL', key}, {'PEXPIRE', key, '1'}, {'TYPE', key}, {'ZRANGE', key, '0', '0'},
+  {'ZSCORE', key, 'x'}, {'ZCOUNT', key, '0', '1'}, {'ZREVRANGEBYSCORE', key, '1', '0'},
+  {'ZREM', key, 'x'}, {'ZREMRANGEBYSCORE', key, '0', '1'},
+}
+for _, command in ipairs(commands) do
+  local reply = redis.pcall(unpack(command))
+  if type(reply) == 'table' and reply.err then
+    return {PAWL_ESERVER, now_us, reply.err, command[1]}
+  end
 end
-return {0, now}
+return {PAWL_OK, now_us}

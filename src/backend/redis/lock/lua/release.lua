@@ -1,87 +1,65 @@
--- release, and cancel of a wait that may have been granted: give one hold id back.
--- KEYS: lock, queue, counter of the slot
--- ARGV: owner, hold id, floor, subscriber, and only if one of them says something: tombstone until us
---       (0: none), entry ('': was not queued), channel ('': hand over; else free it for everybody
---       and say so there)
--- Answer: now us or 0, alone: free   {4, now, count} still held
---         {5, now, count} not held by this id, but so often by its owner
---         {-35, now, text} refused, nothing written
---         {0, now, id, token} the lock was handed to another waiter of subscriber
--- The first write is DEL or HDEL: only so a release goes through at the server's memory limit.
-local K, Q, owner, field = KEYS[1], KEYS[2], ARGV[1], '@h' .. ARGV[2]
-local pcall, entry, channel = redis.pcall, ARGV[6] or '', ARGV[7] or ''
-local tomb, time, now = 0, nil, 0
-if ARGV[5] then
-  tomb, time = tonumber(ARGV[5]) or 0, redis.call('TIME')
-  now = time[1] * 1000000 + time[2]
-end
-local h = pcall('HMGET', K, field, owner)
-if h.err then
-  if not string.find(h.err, 'WRONGTYPE', 1, true) then return {-35, now, h.err} end
-  h = {}
-end
+-- Releases one hold, or cancels a wait that may already have been granted. Idempotent.
+--
+-- Replies (now_us is 0 if the script did not need the time):
+--   now_us   released, and there is no notification for the caller
+--   {PAWL_OK, PAWL_STILL_HELD or PAWL_NOT_OWNER, now_us, owner's hold count, handoff notification}
+--   {PAWL_ESERVER, now_us, message}
+local lock, queue, counter = KEYS[1], KEYS[2], KEYS[3]
+local owner, hold_id, min_token, subscriber = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
+-- Optional arguments.
+local tombstone_until_us, entry, redisson_channel = ARGV[5] or '0', ARGV[6] or '', ARGV[7] or ''
 
-local answer = 0
+local hold_field = HOLD_PREFIX .. hold_id
+local fields = redis.pcall('HMGET', lock, hold_field, owner)
+local is_held, stored_count = fields[1], fields[2]
+local code, now_us, count, notification = PAWL_OK, 0, 0, ''
+
 -- model: lease/release, exactly_once/by-id, handoff/release
-if h[1] then
-  local last = h[2] == '1'
-  local r
-  if last then r = pcall('DEL', K) else r = pcall('HDEL', K, field) end
-  if type(r) == 'table' then return {-35, now, r.err} end
-  if not last then
-    local all, count = redis.call('HGETALL', K), 0
-    for i = 1, #all, 2 do
-      if string.sub(all[i], 1, 2) == '@h' then count = count + 1 end
-    end
-    if count == 0 then
-      pcall('DEL', K)
-      last = true
-    else
-      -- The TTL and the longest lease stay: the remaining holds may rely on them.
-      pcall('HSET', K, owner, string.format('%.0f', count))
-      answer = {4, now, count}
-    end
-  end
-  if last and channel ~= '' then
-    --@include wake
-    wake(K, Q, channel, now)
-  elseif last then
-    -- Who may not wait may release all the same.
-    local first = pcall('ZRANGE', Q, '0', '0', 'WITHSCORES')
-    if first[1] then
-      --@include tidy
-      --@include handoff
-      time = time or redis.call('TIME')
-      local id, token = handoff(K, Q, KEYS[3], time, tonumber(ARGV[3]) or 0, ARGV[4], first)
-      answer = time[1] * 1000000 + time[2]
-      if id then answer = {0, answer, id, token} end
-    end
+if is_held then
+  -- Delete first, so that a release works at maxmemory.
+  local is_last = stored_count == '1'
+  local reply = is_last and redis.pcall('DEL', lock) or redis.pcall('HDEL', lock, hold_field)
+  if reply ~= 1 then return {PAWL_ESERVER, now_us, reply.err} end
+  if not is_last then
+    --@import recount_holds
+    count = recount_holds(lock, owner)
+    if count > 0 then code = PAWL_STILL_HELD end
   end
 else
-  -- What its owner holds all the same, so that a release sent again can tell.
-  answer = {5, now, tonumber(h[2] or 0) or 0}
+  --@import is_wrong_type, delete_queue_if_unused
+  if fields.err and not is_wrong_type(fields.err) then return {PAWL_ESERVER, now_us, fields.err} end
+  code, count = PAWL_NOT_OWNER, tonumber(stored_count or 0) or 0
   -- model: handoff/leave
-  if entry ~= '' and pcall('ZREM', Q, entry) == 1 then
-    --@include tidy
-    tidy(Q)
+  if entry ~= '' and redis.pcall('ZREM', queue, entry) == 1 then delete_queue_if_unused(queue) end
+end
+
+if code == PAWL_OK and redisson_channel ~= '' then
+  --@import server_time, announce_release
+  now_us = server_time()
+  announce_release(lock, queue, redisson_channel, now_us)
+elseif code == PAWL_OK then
+  --@import waiter_at
+  local first, ticket, has_bookkeeping = waiter_at(queue, '0')
+  local outcome, now_text
+  if first then
+    --@import server_time, hand_off
+    now_us, now_text = server_time()
+    outcome, notification = hand_off(lock, queue, counter, first, ticket, subscriber,
+                                     tonumber(min_token) or 0, now_us, now_text)
+  end
+  if has_bookkeeping or outcome == NO_WAITER then
+    --@import delete_queue_if_unused
+    delete_queue_if_unused(queue)
   end
 end
 
-if tomb > 0 then
-  -- An earlier attempt with this id may still be on its way: it must not grant to nobody.
-  -- model: exactly_once/tombstone
-  local r = pcall('ZADD', Q, string.format('%.0f', 4e15 + tomb), 'x' .. ARGV[2])
-  if type(r) == 'table' then
-    if type(answer) == 'table' and answer[1] == 5 then return {-35, now, r.err} end
-    return answer
-  end
-  local ttl = math.max(10000, math.ceil((tomb - now) / 1000))
-  local left = redis.call('PTTL', Q)
-  if left < ttl and type(pcall('PEXPIRE', Q, string.format('%.0f', ttl))) == 'table' and
-     left < 0 then
-    pcall('DEL', Q)
-  end
-  -- Each write refreshes the expiry, so a hot key must sweep its old tombstones.
-  pcall('ZREMRANGEBYSCORE', Q, 4e15, string.format('%.0f', 4e15 + now))
+if tombstone_until_us ~= '0' then
+  -- An earlier acquire with this hold id may still be in flight. It must not be granted.
+  --@import server_time, write_tombstone
+  if now_us == 0 then now_us = server_time() end
+  local err = write_tombstone(queue, hold_id, tombstone_until_us, now_us)
+  if err and not is_held then return {PAWL_ESERVER, now_us, err} end
 end
-return answer
+
+if code == PAWL_OK and notification == '' then return now_us end
+return {code, now_us, count, notification}

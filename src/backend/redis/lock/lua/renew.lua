@@ -1,40 +1,39 @@
--- renew: set the full lease again, for many locks, each on its own. Never creates a key, never
--- shortens an expiry and never passes the latest end.
--- KEYS: locks   ARGV: owner, token and lease ms of each
--- The token alone does not name a holder: a server that has lost its data and whose clock went back
--- may give the same one to two owners.
--- Answer: {0, now us, place, code, remaining ms, ...}: only the locks that differ from "renewed,
---         the whole lease remains". Codes: 0 renewed, 10 taken, 14 revoked.
---         {-1, now} bad arguments   {-35, now, text} refused by the server
-local time = redis.call('TIME')
-local now = time[1] * 1000000 + time[2]
-local ms = math.floor(now / 1000)
-local pcall, match, KEYS, ARGV = redis.pcall, string.match, KEYS, ARGV
-if #ARGV ~= 3 * #KEYS then return {-1, now} end
-for i = 3, #ARGV, 3 do
-  if not ((tonumber(ARGV[i]) or 0) >= 1) then return {-1, now} end
-end
---@include expiry
-local answer, n = {0, now}, 2
-for i = 1, #KEYS do
+-- Renews a batch of locks, each independently. Never creates a lock.
+--
+-- Replies:
+--   {PAWL_OK, now_us, then for each lock that did not get exactly its lease:
+--    its 1-based index, PAWL_OK, PAWL_LOST_TAKEN or PAWL_LOST_REVOKED, and ttl_ms}
+--   {PAWL_EINVAL, now_us}, {PAWL_ESERVER, now_us, message}
+--@import server_time, is_wrong_type, parse_grant, raise_ttl
+local now_us = server_time()
+local now_ms = math.floor(now_us / 1000)
+local locks, args = KEYS, ARGV
+if #args ~= 3 * #locks then return {PAWL_EINVAL, now_us} end
+
+local reply = {PAWL_OK, now_us}
+for i = 1, #locks do
+  local lock, owner, token = locks[i], args[3 * i - 2], args[3 * i - 1]
+  local lease_ms = tonumber(args[3 * i])
+  if not (lease_ms and lease_ms >= 1) then return {PAWL_EINVAL, now_us} end
+
   -- model: lease/renew, watchdog/script
-  local K, lease = KEYS[i], tonumber(ARGV[3 * i])
-  local h = pcall('HMGET', K, ARGV[3 * i - 2], '@t', '@r')
-  local code, left = 0, lease
-  if h.err and not string.find(h.err, 'WRONGTYPE', 1, true) then return {-35, now, h.err} end
-  local token, since, longest, most = match(h[2] or '', '^(%d+) (%d+) (%d+) (%d+)$')
-  if h.err or not h[1] or token ~= ARGV[3 * i - 1] then
-    code, left = 10, 0
-  elseif h[3] then
-    code, left = 14, redis.call('PTTL', K)
+  local fields = redis.pcall('HMGET', lock, FIELD_GRANT, owner, FIELD_REVOKED)
+  if fields.err and not is_wrong_type(fields.err) then return {PAWL_ESERVER, now_us, fields.err} end
+  local grant, owner_holds, revoked = parse_grant(fields[1]), fields[2], fields[3]
+  local code = PAWL_OK
+  local ttl_ms, err
+  -- Check the owner too: after data loss and a backward clock step, a token can repeat.
+  if not (grant and owner_holds and grant.token == token) then
+    code, ttl_ms = PAWL_LOST_TAKEN, 0
+  elseif revoked then
+    code, ttl_ms = PAWL_LOST_REVOKED, redis.call('PTTL', lock)
   else
-    local err
-    left, err = raise_expiry(K, ms, lease, token, since, longest, most)
-    if err then return {-35, now, err} end
+    ttl_ms, err = raise_ttl(lock, grant, lease_ms, now_ms)
+    if err then return {PAWL_ESERVER, now_us, err} end
   end
-  if code ~= 0 or left ~= lease then
-    answer[n + 1], answer[n + 2], answer[n + 3] = i, code, left
-    n = n + 3
+  if code ~= PAWL_OK or ttl_ms ~= lease_ms then
+    local n = #reply
+    reply[n + 1], reply[n + 2], reply[n + 3] = i, code, ttl_ms
   end
 end
-return answer
+return reply

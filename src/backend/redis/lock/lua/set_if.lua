@@ -1,18 +1,20 @@
--- set_if: write a resource if the claim on it is still this holder's.
--- KEYS: claim, resource   ARGV: owner, token, value
--- Answer: {0, 0} written   {7, 0} the claim is another's   {-8, 0} not a claim, or the resource is
---         not a string   {-1, 0} bad arguments   {-35, 0, text} refused
-local C, R, owner, token, value = KEYS[1], KEYS[2], ARGV[1], ARGV[2], ARGV[3]
-if not (R and owner and token and value) then return {-1, 0} end
-local h = redis.pcall('HMGET', C, 'token', 'owner')
-if h.err then
-  if string.find(h.err, 'WRONGTYPE', 1, true) then return {-8, 0} end
-  return {-35, 0, h.err}
-end
+-- Fencing: writes a string resource if the caller still has the claim on it (see claim.lua).
+--
+-- Replies: {PAWL_OK, PAWL_STALE_TOKEN or an error code, 0}, {PAWL_ESERVER, 0, message}
+local claim, resource = KEYS[1], KEYS[2]
+local owner, token, value = ARGV[1], ARGV[2], ARGV[3]
+if not (resource and owner and token and value) then return {PAWL_EINVAL, 0} end
+
+--@import is_wrong_type
+local fields = redis.pcall('HMGET', claim, 'token', 'owner')
+if fields.err and is_wrong_type(fields.err) then return {PAWL_EWRONGTYPE, 0} end
+if fields.err then return {PAWL_ESERVER, 0, fields.err} end
+
 -- model: lease/set-if
-if h[1] ~= token or h[2] ~= owner then return {7, 0} end
-local kind = redis.call('TYPE', R).ok
-if kind ~= 'none' and kind ~= 'string' then return {-8, 0} end
-local r = redis.pcall('SET', R, value)
-if r.err then return {-35, 0, r.err} end
-return {0, 0}
+local claimed_token, claimed_owner = fields[1], fields[2]
+if claimed_token ~= token or claimed_owner ~= owner then return {PAWL_STALE_TOKEN, 0} end
+local key_type = redis.call('TYPE', resource).ok
+if key_type ~= 'none' and key_type ~= 'string' then return {PAWL_EWRONGTYPE, 0} end
+local reply = redis.pcall('SET', resource, value)
+if reply.err then return {PAWL_ESERVER, 0, reply.err} end
+return {PAWL_OK, 0}

@@ -1,0 +1,25 @@
+/* Constants that the C code and the Lua scripts share. tools/embed.py makes each PAWLI_NAME
+ * available to the scripts as NAME, so values must be plain literals. See docs/protocol.md. */
+#ifndef PAWLI_REDIS_LOCK_FORMAT_H
+#define PAWLI_REDIS_LOCK_FORMAT_H
+
+#include <stdint.h>
+
+/* Stored in every lock record and wait queue entry. */
+#define PAWLI_FORMAT_VERSION "v1"
+
+/* Result code, in addition to those of pawl.h: the request is in the wait queue. */
+#define PAWLI_QUEUED 100
+
+/* TTL of a lock that was handed off, until its new holder confirms the grant. */
+#define PAWLI_PROVISIONAL_MS INT64_C(1500)
+
+#define PAWLI_WAITER_PREFIX "w"  /* starts a wait queue entry */
+#define PAWLI_POLLING_PREFIX "~" /* starts the subscriber name of a client that cannot subscribe   \
+                                  */
+
+/* Waiter states in a heartbeat reply. A positive value is the token of a grant. */
+#define PAWLI_WAITER_QUEUED (-1)
+#define PAWLI_WAITER_ABSENT 0
+
+#endif

@@ -1,0 +1,175 @@
+-- The wait queue: a sorted set of waiters, followed by their bookkeeping. Each kind of member has
+-- its own score range, so one ZRANGE finds the first waiter or shows that there are no tombstones.
+-- The scores are times; only this file knows how they are encoded.
+
+-- A waiter. Its score is its ticket, normally the time when it joined, in us.
+local MAX_TICKET = 3e15
+-- "i<subscriber>": the client's last heartbeat, in ms.
+local HEARTBEAT_PREFIX = 'i'
+local HEARTBEAT_BASE = MAX_TICKET
+-- When dead waiters were last swept, in ms.
+local SWEEP_MEMBER = 's'
+local SWEEP_BASE = 3.5e15
+-- "x<hold id>", a tombstone, and the end of a pause in handoffs: when they expire, in us.
+local TOMBSTONE_PREFIX = 'x'
+local PAUSE_MEMBER = 'f'
+local EXPIRING_BASE = 4e15
+
+-- Waiter entries are made by commands.c. In every format version they start with the hold id and
+-- the subscriber, so any version can tell whether a waiter is alive.
+local SUBSCRIBER_PATTERN = '^' .. WAITER_PREFIX .. '%x+\n([^\n]*)\n'
+local ENTRY_PATTERN = '^' .. WAITER_PREFIX .. '(%x+)\n([^\n]*)\n' .. FORMAT_VERSION ..
+                      ' (%d+) (%d+)\n(%d+)\n(%d+)\n(%d+)\n(%d+)\n([^\n]*)\n(.*)$'
+
+local MAX_WAITERS = 10000
+local QUEUE_TTL_MS = 10000
+local SWEEP_INTERVAL_MS = 5000
+-- One join in this many removes expired bookkeeping.
+local PRUNE_ONE_IN = 64
+-- A ticket this far in the future shows that the clock has stepped back.
+local CLOCK_STEP_US = 1000000
+local PAUSE_US = 20000
+local SECOND_US = 1000000
+
+-- Returns the highest score (0 if the queue is empty), or nil and the server's error.
+local function top_score(queue)
+  local last = redis.pcall('ZRANGE', queue, '-1', '-1', 'WITHSCORES')
+  if last.err then return nil, last.err end
+  return tonumber(last[2] or 0)
+end
+
+-- Returns the entry and ticket at a 0-based position. If there are fewer waiters, returns nil, nil
+-- and whether a bookkeeping member is at that position.
+local function waiter_at(queue, position)
+  -- Use pcall: a user without ZRANGE permission must still be able to release.
+  local member = redis.pcall('ZRANGE', queue, position, position, 'WITHSCORES')
+  local ticket = member[2] and tonumber(member[2])
+  if ticket and ticket < MAX_TICKET then return member[1], ticket end
+  return nil, nil, ticket ~= nil
+end
+
+-- Makes the queue last at least ttl_ms.
+local function keep_queue(queue, ttl_ms)
+  local current_ms = redis.call('PTTL', queue)
+  if current_ms >= ttl_ms then return end
+  local reply = redis.pcall('PEXPIRE', queue, string.format(INTEGER, ttl_ms))
+  if type(reply) == 'table' and current_ms < 0 then redis.pcall('DEL', queue) end
+end
+
+-- Deletes a queue that has no waiters, tombstones or pause left.
+local function delete_queue_if_unused(queue)
+  if not waiter_at(queue, '0') and redis.call('ZCOUNT', queue, EXPIRING_BASE, '+inf') == 0 then
+    redis.call('DEL', queue)
+  end
+end
+
+-- Records that a client is alive. Returns the server's error, if any.
+local function record_heartbeat(queue, subscriber, now_us)
+  local score = HEARTBEAT_BASE + math.floor(now_us / 1000)
+  -- Delete first, so that waiters stay alive at maxmemory.
+  local reply = redis.pcall('ZREMRANGEBYSCORE', queue, HEARTBEAT_BASE, score - QUEUE_TTL_MS)
+  if type(reply) == 'number' then
+    reply = redis.pcall('ZADD', queue, score, HEARTBEAT_PREFIX .. subscriber)
+  end
+  return type(reply) == 'table' and reply.err or nil
+end
+
+-- Whether a waiter joined, or its client sent a heartbeat, within window_ms. A time further in the
+-- future was written before a backward clock step, and counts only with accept_future.
+local function seen_within(queue, subscriber, ticket, window_ms, accept_future, now_us)
+  local age_ms = (now_us - ticket) / 1000
+  if age_ms <= window_ms and (accept_future or age_ms >= -window_ms) then return true end
+  local score = redis.call('ZSCORE', queue, HEARTBEAT_PREFIX .. subscriber)
+  if not score then return false end
+  age_ms = math.floor(now_us / 1000) - (score - HEARTBEAT_BASE)
+  return age_ms <= window_ms and (accept_future or age_ms >= -window_ms)
+end
+
+-- Adds a waiter, or keeps its position if it is already queued. old_ticket is a position to resume
+-- (0: none), and top is the result of top_score.
+-- Returns the ticket and whether the queue had no waiters, or nil, nil and an error reply.
+local function enqueue(queue, entry, subscriber, old_ticket, top, now_us, now_text)
+  -- model: handoff/join
+  if top > 0 and redis.call('ZCOUNT', queue, '0', tostring(MAX_TICKET)) >= MAX_WAITERS and
+     not redis.call('ZSCORE', queue, entry) then
+    return nil, nil, {PAWL_EQUEUEFULL, now_us}
+  end
+  local heartbeat = HEARTBEAT_BASE + (now_us - now_us % 1000) / 1000
+  local last_ticket = top
+  if top >= MAX_TICKET then
+    last_ticket = tonumber(redis.call('ZREVRANGEBYSCORE', queue, tostring(MAX_TICKET), '0',
+                                      'WITHSCORES', 'LIMIT', '0', '1')[2] or 0)
+    if now_us % PRUNE_ONE_IN == 0 then
+      redis.call('ZREMRANGEBYSCORE', queue, HEARTBEAT_BASE, heartbeat - QUEUE_TTL_MS)
+      redis.call('ZREMRANGEBYSCORE', queue, EXPIRING_BASE, EXPIRING_BASE + now_us)
+    end
+  end
+
+  -- After a backward clock step, recent tickets would sort before older waiters: append instead.
+  local ticket = last_ticket < now_us and now_us or last_ticket + 1
+  if old_ticket > 0 and (old_ticket > now_us or last_ticket - now_us <= CLOCK_STEP_US) then
+    ticket = old_ticket
+  end
+  local added = redis.pcall('ZADD', queue, 'NX', ticket == now_us and now_text or ticket, entry)
+  if added == 0 then
+    ticket = tonumber(redis.call('ZSCORE', queue, entry))
+  elseif added ~= 1 then
+    return nil, nil, {PAWL_ESERVER, now_us, added.err}
+  end
+
+  -- Only a ticket near the current time shows that its client is alive.
+  if old_ticket > 0 or ticket - now_us > CLOCK_STEP_US then
+    redis.call('ZADD', queue, heartbeat, HEARTBEAT_PREFIX .. subscriber)
+  end
+  -- The first join in each second refreshes the TTL, unless a tombstone needs a longer one.
+  if (last_ticket < now_us - now_us % SECOND_US or last_ticket > now_us) and
+     (top < EXPIRING_BASE or redis.call('PTTL', queue) < QUEUE_TTL_MS) then
+    redis.call('PEXPIRE', queue, tostring(QUEUE_TTL_MS))
+  end
+  return ticket, last_ticket == 0
+end
+
+-- Removes the waiters of clients that have been silent for QUEUE_TTL_MS, so that they do not fill
+-- the queue of a long-held lock. Call it after record_heartbeat, which drops old heartbeats.
+-- It reads the whole queue, so it runs at most once per SWEEP_INTERVAL_MS.
+local function sweep_dead_waiters(queue, now_us)
+  local score = SWEEP_BASE + math.floor(now_us / 1000)
+  local elapsed_ms = score - (redis.call('ZSCORE', queue, SWEEP_MEMBER) or 0)
+  if elapsed_ms >= 0 and elapsed_ms < SWEEP_INTERVAL_MS then return end
+  redis.call('ZADD', queue, score, SWEEP_MEMBER)
+  local alive = {}
+  for _, member in ipairs(redis.call('ZREVRANGEBYSCORE', queue, SWEEP_BASE, HEARTBEAT_BASE)) do
+    alive[string.sub(member, #HEARTBEAT_PREFIX + 1)] = true
+  end
+  for _, entry in ipairs(redis.call('ZREVRANGEBYSCORE', queue, now_us - QUEUE_TTL_MS * 1000, 0)) do
+    local subscriber = string.match(entry, SUBSCRIBER_PATTERN)
+    if subscriber and not alive[subscriber] then redis.call('ZREM', queue, entry) end
+  end
+end
+
+-- Makes acquire reject a hold id until until_us. Returns the server's error, if any.
+local function write_tombstone(queue, hold_id, until_us, now_us)
+  -- model: exactly_once/tombstone
+  local reply = redis.pcall('ZADD', queue, EXPIRING_BASE + until_us, TOMBSTONE_PREFIX .. hold_id)
+  if type(reply) == 'table' then return reply.err end
+  keep_queue(queue, math.max(QUEUE_TTL_MS, math.ceil((until_us - now_us) / 1000)))
+  redis.pcall('ZREMRANGEBYSCORE', queue, EXPIRING_BASE, EXPIRING_BASE + now_us)
+  return nil
+end
+
+-- top is the result of top_score.
+local function has_tombstone(queue, hold_id, top)
+  return top >= EXPIRING_BASE and redis.call('ZSCORE', queue, TOMBSTONE_PREFIX .. hold_id)
+end
+
+-- Keeps pawl clients from taking the free lock for PAUSE_US.
+local function pause_queue(queue, now_us)
+  redis.pcall('ZADD', queue, EXPIRING_BASE + now_us + PAUSE_US, PAUSE_MEMBER)
+  keep_queue(queue, SECOND_US / 1000)
+end
+
+-- Returns the rest of the pause in ms, or nil. A backward clock step ends the pause.
+local function remaining_pause_ms(queue, now_us)
+  local remaining_us = (redis.call('ZSCORE', queue, PAUSE_MEMBER) or 0) - EXPIRING_BASE - now_us
+  return remaining_us > 0 and remaining_us <= PAUSE_US and math.ceil(remaining_us / 1000) or nil
+end

@@ -1,0 +1,24 @@
+-- Fencing tokens. All locks in a hash slot share one counter.
+
+-- 2^53 - 1, the largest integer that Lua can increment exactly.
+local MAX_TOKEN = 9007199254740991
+-- A minimum that is more than a day ahead of both the clock and the counter is ignored, so that
+-- one wrong clock cannot move every counter into the far future.
+local MAX_TOKEN_LEAD = 86400000000
+
+-- Sets the counter to max(counter + 1, now_us, min_token).
+-- Returns the token as a string, or nil and the server's error.
+local function next_token(counter, min_token, now_us, now_text)
+  -- model: lease/token
+  local previous = redis.pcall('GETSET', counter, now_text) or '0'
+  if previous.err then return nil, previous.err end
+  if min_token <= now_us and #previous == #now_text and previous < now_text then return now_text end
+
+  local last = tonumber(previous) or 0
+  local token = now_us
+  if last >= token and last < MAX_TOKEN then token = last + 1 end
+  if min_token > token and min_token <= token + MAX_TOKEN_LEAD then token = min_token end
+  local text = string.format(INTEGER, token)
+  if text ~= now_text then redis.call('GETSET', counter, text) end
+  return text
+end
