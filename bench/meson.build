@@ -1,4 +1,4 @@
-# Drivers of the benchmarks; public header only, and a raw one without a library.
+# Benchmark drivers. rawloop and rawpub measure Redis without libpawl.
 
 programs += executable('pawl-peer', 'pawl_peer.c',
   build_rpath: programs_rpath,

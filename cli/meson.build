@@ -1,8 +1,8 @@
 # The pawl command: <pawl.h> only, and hiredis for what the library does not offer (store*.c).
 jansson_dep = dependency('jansson', version: '>= 2.13')
 
-# By the name of its folder: from within sources without one git would tell of a repository around
-# them, and it refuses one that belongs to another user, as under "su -c 'ninja install'".
+# With --git-dir, git ignores any enclosing repository and accepts one owned by another user, as
+# happens under "sudo ninja install".
 commit_c = vcs_tag(
   command: ['git', '--git-dir', meson.project_source_root() / '.git', 'rev-parse', '--short=12',
     'HEAD'],

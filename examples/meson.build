@@ -1,5 +1,5 @@
-# Programs that use pawl as any user would: the public header and the shared library. pkgconfig and
-# cmake are projects of their own, built against an installed pawl by tests/packaging.
+# The examples use only the public header. pkgconfig/ and cmake/ are separate projects, which
+# tests/packaging builds against an installed pawl.
 
 subdir('hello')
 subdir('epoll')

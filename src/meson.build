@@ -1,5 +1,5 @@
-# One archive holds every object. The shared library is that archive linked whole, so that unit
-# tests, which link the archive, reach what the shared library does not export.
+# The shared library is linked from the static one. Unit tests link the static library to reach
+# internal functions.
 
 # Lua scripts of the Redis backend, embedded as text; backend/redis/lock/script_texts.h declares them.
 script_names = [
@@ -118,9 +118,8 @@ libpawl_static = static_library('pawl',
 symbols = meson.current_source_dir() / 'libpawl.sym'
 libpawl_shared = shared_library('pawl',
   link_whole: libpawl_static,
-  # A thread that waits for a name server may outlast the last client: its code must stay, also
-  # when the program unloads the plug-in that brought us.
-  # It calls its own functions, not those of another pawl that is linked into the program.
+  # nodelete: a resolver thread can outlive the last client, so dlclose() must not unmap its code.
+  # Bsymbolic: internal calls must not bind to another copy of pawl in the same program.
   link_args: ['-Wl,--version-script,' + symbols, '-Wl,-z,nodelete', '-Wl,-Bsymbolic-functions'],
   link_depends: files('libpawl.sym'),
   dependencies: libpawl_deps,
@@ -137,8 +136,8 @@ libpawl_internal_dep = declare_dependency(
   include_directories: [inc_public, inc_internal],
   dependencies: libpawl_deps)
 
-# What a static link needs, in its order: extra calls core. Named as libraries: every program would
-# be asked for packages, and get their folders as well: hiredis has a net.h as others have, too.
+# Libraries for static linking, in link order. They are not listed as pkg-config requirements, which
+# would make every user install their development packages and inherit their include paths.
 static_needs = [
   [event_extra_dep, ['-levent_extra', '-levent_core']],
   [hiredis_dep, ['-lhiredis']],
@@ -155,8 +154,8 @@ pkg.generate(libpawl_shared,
   description: 'Distributed lock whose life follows the work that it protects',
   libraries_private: static_flags + ['-ldl', '-lpthread'])
 
-# Man pages of the calls, made from the header's comments. Their names follow from it as well, so a
-# changed header is read again when the build is configured.
+# Section 3 man pages are generated from pawl.h. fs.read() makes Meson reconfigure when the header
+# changes, because the list of pages may change too.
 header = files('../include/pawl.h')
 fs.read(header)
 man3 = files('../tools/man3.py')

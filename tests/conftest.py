@@ -3,6 +3,7 @@ import fnmatch
 import os
 import subprocess
 import sys
+import warnings
 from pathlib import Path
 
 import pytest
@@ -55,6 +56,9 @@ def pytest_collectstart(collector):
 def pytest_collection_modifyitems(items):
     lines = Path(SOURCE, "tests/slow.txt").read_text("utf-8").splitlines()
     patterns = [f"tests/{line}*" for line in lines if line and not line.startswith("#")]
+    for path in (pattern.partition("::")[0] for pattern in patterns):
+        if not any(Path(SOURCE).glob(path)):
+            warnings.warn(f"tests/slow.txt: no file matches {path}")
     for item in items:
         if any(fnmatch.fnmatchcase(item.nodeid, pattern) for pattern in patterns):
             item.add_marker("slow")

@@ -1,4 +1,4 @@
-# The pawl command as users run it: real processes, signals and servers.
+# Helper programs for the CLI tests.
 
 tree_probe = executable('tree_probe',
   'tree_probe.c',
@@ -7,5 +7,5 @@ tree_probe = executable('tree_probe',
   include_directories: include_directories('../../cli'),
   dependencies: libpawl_dep)
 
-# Preloaded into the command: never with a sanitizer's run-time.
+# Loaded with LD_PRELOAD, so it must not depend on a sanitizer runtime.
 calls_shim = shared_module('calls_shim', 'calls_shim.c', override_options: ['b_sanitize=none'])

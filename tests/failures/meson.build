@@ -1,7 +1,5 @@
-# Exhaustive loops: every allocation and system call fails, every reply is cut, lost or late.
-#
-# Calls are wrapped by the linker, which sees only what it links: so libevent and hiredis come as
-# archives too, and their calls fail like the library's own.
+# Fails each allocation and system call in turn, and truncates, drops or delays each reply.
+# libevent and hiredis are linked statically so that --wrap also intercepts their calls.
 wrapped = [
   'malloc', 'calloc', 'realloc', 'strdup', 'strndup', 'asprintf', '__asprintf_chk', 'free',
   'socket', 'eventfd', 'timerfd_create', 'epoll_create1', 'epoll_ctl', 'epoll_wait', 'open64',

@@ -1,4 +1,4 @@
-# Helpers of tests that run against a real server: linked by the suites that need them.
+# Helpers for the C tests that use a real server.
 test_server_lib = static_library('test_server',
   'certs.c', 'child.c', 'files.c', 'monitor.c', 'timing.c', 'relay.c', 'relay_control.c',
   'server.c', 'server_choice.c',

@@ -23,7 +23,7 @@ test('sim-long', sim,
   suite: ['sim', 'slow'],
   timeout: 600)
 
-# The in-memory Redis against a real one: a million commands, shorter in CI.
+# Compares the in-memory Redis with a real one, for a million commands or 20 seconds.
 diff_redis = executable('diff_redis',
   'diff_redis.c',
   link_with: fake_redis,
