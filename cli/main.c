@@ -1,4 +1,4 @@
-/* pawl: finds the subcommand and runs it. */
+/* The pawl command: parses global options and runs a subcommand. */
 #include <fcntl.h>
 #include <string.h>
 #include <unistd.h>
@@ -43,9 +43,8 @@ static int command_help(int argc, char **argv)
     return unknown_command(argv[1]);
 }
 
-/* What was started with a closed stdout or stderr must not print into the socket that would take
- * its number. Opened the wrong way round, so that using them still fails, as if they were closed;
- * close-on-exec, so that for the job of pawl run they are. */
+/* Occupies closed standard descriptors so that a socket cannot reuse their numbers. The reversed
+ * access mode keeps I/O on them failing, and O_CLOEXEC keeps them closed for the job. */
 static void fill_standard_fds(void)
 {
     for (int fd = 0; fd <= STDERR_FILENO; fd++)

@@ -1,5 +1,5 @@
-/* The subcommands. Each gets the options said before its name, and its own arguments with its name
- * as argv[0]; it returns the exit code. */
+/* Command entry points. @opt contains the options given before the command name, and argv[0] is
+ * that name. Each function returns the exit code. */
 #ifndef CLI_CMD_COMMANDS_H
 #define CLI_CMD_COMMANDS_H
 

@@ -9,7 +9,7 @@
 #include "output/lock_info.h"
 #include "output/message.h"
 #include "output/printable.h"
-#include "run/run.h"
+#include "sys/process_tree.h"
 #include "output/i18n.h"
 
 static void line(const char *name, const char *value)

@@ -1,4 +1,4 @@
-/* Reading the terms of a lock and checking their ranges. Asks for no lock. */
+/* Parses and validates the arguments shared by run, acquire and hold. */
 #include "common/lock_options.h"
 
 #include <string.h>
@@ -7,70 +7,73 @@
 #include "output/message.h"
 #include "output/i18n.h"
 
-#define LEASE_MS 30000
+#define DEFAULT_LEASE_MS 30000
 
-void terms_init(struct terms *t)
+void lock_args_init(struct lock_args *args)
 {
-    *t = (struct terms){ .wait_ms = PAWL_FOREVER,
-                         .lease_ms = PAWL_DEFAULT,
-                         .max_hold_ms = INT64_C(24) * 3600 * 1000,
-                         .grace_ms = 5000 };
+    *args = (struct lock_args){ .options = PAWL_LOCK_OPTIONS_INIT };
+    args->options.wait_ms = PAWL_FOREVER;
+    args->options.max_hold_ms = INT64_C(24) * 3600 * 1000;
+    args->options.grace_ms = 5000;
+    args->options.flags = PAWL_CONFIRM;
 }
 
-/* A duration, or the @word that means @meaning. */
-static int take(const struct options *o, const char *name, const char *value, const char *word,
-                int64_t meaning, int64_t *ret_ms)
+/* Parses a duration, or @keyword, which stands for @keyword_ms. */
+static int parse_limit(const struct options *o, const char *name, const char *value,
+                       const char *keyword, int64_t keyword_ms, int64_t *ret_ms)
 {
-    if (strcmp(value, word) != 0)
+    if (strcmp(value, keyword) != 0)
         return options_duration(o, name, value, ret_ms);
-    *ret_ms = meaning;
+    *ret_ms = keyword_ms;
     return 0;
 }
 
-int terms_take(struct terms *t, const struct options *o, int code, const char *value)
+int lock_args_apply(struct lock_args *args, const struct options *o, int code, const char *value)
 {
+    struct pawl_lock_options *lock = &args->options;
+
     switch (code) {
+    case OPT_LABEL:
+        args->label = value;
+        return 0;
+    case OPT_OWNER:
+        args->owner = value;
+        return 0;
     case OPT_WAIT:
-        return take(o, "--wait", value, "forever", PAWL_FOREVER, &t->wait_ms);
+        return parse_limit(o, "--wait", value, "forever", PAWL_FOREVER, &lock->wait_ms);
     case OPT_LEASE:
-        return options_duration(o, "--lease", value, &t->lease_ms);
+        return options_duration(o, "--lease", value, &lock->lease_ms);
     case OPT_MAX_HOLD:
-        return take(o, "--max-hold", value, "none", PAWL_UNLIMITED, &t->max_hold_ms);
+        return parse_limit(o, "--max-hold", value, "none", PAWL_UNLIMITED, &lock->max_hold_ms);
     default:
-        return options_duration(o, "--grace", value, &t->grace_ms);
+        return options_duration(o, "--grace", value, &lock->grace_ms);
     }
 }
 
-int terms_finish(struct terms *t, const struct options *o)
+int lock_args_finish(struct lock_args *args, const struct options *o)
 {
+    struct pawl_lock_options *lock = &args->options;
     char text[DURATION_TEXT];
 
-    /* A short maximum alone is enough to say. */
-    if (t->lease_ms == PAWL_DEFAULT) {
-        t->lease_ms = LEASE_MS;
-        if (t->max_hold_ms >= PAWL_LEASE_MIN_MS && t->max_hold_ms < LEASE_MS)
-            t->lease_ms = t->max_hold_ms;
+    (void)printable(args->key, strlen(args->key), args->display_name, sizeof args->display_name);
+    /* A short --max-hold also shortens the default lease. */
+    if (lock->lease_ms == PAWL_DEFAULT) {
+        lock->lease_ms = DEFAULT_LEASE_MS;
+        if (lock->max_hold_ms >= PAWL_LEASE_MIN_MS && lock->max_hold_ms < DEFAULT_LEASE_MS)
+            lock->lease_ms = lock->max_hold_ms;
     }
-    if (t->lease_ms < PAWL_LEASE_MIN_MS || t->lease_ms > PAWL_LEASE_MAX_MS)
+    if (lock->lease_ms < PAWL_LEASE_MIN_MS || lock->lease_ms > PAWL_LEASE_MAX_MS)
         return usage_error(o->command, _("--lease is from 100ms to 1h, not %s"),
-                           duration_text(t->lease_ms, text, sizeof text));
-    if (t->max_hold_ms != PAWL_UNLIMITED &&
-        (t->max_hold_ms < t->lease_ms || t->max_hold_ms > PAWL_MAX_HOLD_MAX_MS))
+                           duration_text(lock->lease_ms, text, sizeof text));
+    if (lock->max_hold_ms != PAWL_UNLIMITED &&
+        (lock->max_hold_ms < lock->lease_ms || lock->max_hold_ms > PAWL_MAX_HOLD_MAX_MS))
         return usage_error(o->command, _("--max-hold is from the lease to 30d, or 'none', not %s"),
-                           duration_text(t->max_hold_ms, text, sizeof text));
-    if (t->wait_ms != PAWL_FOREVER && t->wait_ms > PAWL_WAIT_MAX_MS)
+                           duration_text(lock->max_hold_ms, text, sizeof text));
+    if (lock->wait_ms != PAWL_FOREVER && lock->wait_ms > PAWL_WAIT_MAX_MS)
         return usage_error(o->command, _("--wait is from 0 to 7d, or 'forever', not %s"),
-                           duration_text(t->wait_ms, text, sizeof text));
-    if (t->grace_ms > 60000)
+                           duration_text(lock->wait_ms, text, sizeof text));
+    if (lock->grace_ms > 60000)
         return usage_error(o->command, _("--grace is from 0 to 60s, not %s"),
-                           duration_text(t->grace_ms, text, sizeof text));
+                           duration_text(lock->grace_ms, text, sizeof text));
     return 0;
-}
-
-void terms_put(const struct terms *t, struct pawl_lock_options *lock_options)
-{
-    lock_options->wait_ms = t->wait_ms;
-    lock_options->lease_ms = t->lease_ms;
-    lock_options->max_hold_ms = t->max_hold_ms;
-    lock_options->grace_ms = t->grace_ms;
 }

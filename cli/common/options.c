@@ -1,23 +1,62 @@
-/* The options that every subcommand has, and the client that they open. */
+/* Options shared by all commands. */
 #include "common/options.h"
 
 #include <errno.h>
 #include <fcntl.h>
+#include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
-#include "common/config.h"
-#include "support/duration.h"
+#include "common/string_pool.h"
 #include "output/exit_codes.h"
 #include "output/help.h"
-#include "common/string_pool.h"
-#include "output/message.h"
-#include "common/secret.h"
-#include "common/store.h"
 #include "output/i18n.h"
+#include "output/message.h"
+#include "support/config.h"
+#include "support/duration.h"
+
+enum setting_type { SETTING_STRING, SETTING_FLAG, SETTING_DURATION };
+
+static const struct setting {
+    const char *name;
+    int code; /* getopt code, or 0 */
+    enum setting_type type;
+    size_t offset;
+} settings[] = {
+    { "url", OPT_URL, SETTING_STRING, offsetof(struct options, url) },
+    { "config", OPT_CONFIG, SETTING_STRING, offsetof(struct options, config) },
+    { "prefix", OPT_PREFIX, SETTING_STRING, offsetof(struct options, prefix) },
+    { "username", OPT_USERNAME, SETTING_STRING, offsetof(struct options, username) },
+    { "password-file", OPT_PASSWORD_FILE, SETTING_STRING, offsetof(struct options, password_file) },
+    { "password-env", OPT_PASSWORD_ENV, SETTING_STRING, offsetof(struct options, password_env) },
+    { "ca-file", OPT_CA, SETTING_STRING, offsetof(struct options, ca_file) },
+    { "cert-file", OPT_CERT, SETTING_STRING, offsetof(struct options, cert_file) },
+    { "key-file", OPT_KEY, SETTING_STRING, offsetof(struct options, key_file) },
+    { "server-name", OPT_SERVER_NAME, SETTING_STRING, offsetof(struct options, server_name) },
+    { "audit", 0, SETTING_STRING, offsetof(struct options, audit) },
+    { "insecure", OPT_INSECURE, SETTING_FLAG, offsetof(struct options, insecure) },
+    { "redisson", OPT_REDISSON, SETTING_FLAG, offsetof(struct options, redisson) },
+    { "json", OPT_JSON, SETTING_FLAG, offsetof(struct options, json) },
+    { "quiet", 'q', SETTING_FLAG, offsetof(struct options, quiet) },
+    { "verbose", 'v', SETTING_FLAG, offsetof(struct options, verbose) },
+    { "version", OPT_VERSION, SETTING_FLAG, offsetof(struct options, version) },
+    { "connect-timeout", OPT_CONNECT, SETTING_DURATION,
+      offsetof(struct options, connect_timeout_ms) },
+    { "command-timeout", OPT_COMMAND, SETTING_DURATION,
+      offsetof(struct options, command_timeout_ms) },
+};
+
+#define N_SETTINGS (sizeof settings / sizeof settings[0])
+#define FD_PATH "/proc/self/fd/"
+
+static void *setting_field(struct options *o, const struct setting *setting)
+{
+    return (char *)o + setting->offset;
+}
 
 void options_init(struct options *o)
 {
@@ -37,77 +76,24 @@ void options_hide_password(char *url)
     memcpy(url, redacted, strnlen(redacted, size - 1));
 }
 
-static int take_url(struct options *o, char *arg)
-{
-    char *copy = string_pool_copy(arg);
-
-    if (copy == NULL)
-        return EXIT_REFUSED;
-    options_hide_password(arg);
-    o->url = copy;
-    o->url_given = true;
-    return 0;
-}
-
-static const struct {
-    int code;
-    size_t offset;
-} texts[] = {
-    { OPT_CONFIG, offsetof(struct options, config) },
-    { OPT_PREFIX, offsetof(struct options, prefix) },
-    { OPT_USERNAME, offsetof(struct options, username) },
-    { OPT_PASSWORD_FILE, offsetof(struct options, password_file) },
-    { OPT_PASSWORD_ENV, offsetof(struct options, password_env) },
-    { OPT_CA, offsetof(struct options, ca_file) },
-    { OPT_CERT, offsetof(struct options, cert_file) },
-    { OPT_KEY, offsetof(struct options, key_file) },
-    { OPT_SERVER_NAME, offsetof(struct options, server_name) },
-};
-
-#define N_TEXTS (sizeof texts / sizeof texts[0])
-
-/* N_TEXTS: the option is no text. */
-static size_t place_of(int code)
-{
-    size_t i = 0;
-
-    while (i < N_TEXTS && texts[i].code != code)
-        i++;
-    return i;
-}
-
-static const char **text_at(struct options *o, size_t i)
-{
-    return i == N_TEXTS ? NULL : (const char **)(void *)((char *)o + texts[i].offset);
-}
-
-static const struct option commons[] = { COMMON_LONG, { NULL, 0, NULL, 0 } };
-
-static const char *name_of(int code)
-{
-    size_t i = 0;
-
-    while (commons[i].val != code)
-        i++;
-    return commons[i].name;
-}
-
 const char *options_given(const struct options *o, size_t *at, const char **ret_name)
 {
-    struct options copy = *o;
+    while (*at < N_SETTINGS) {
+        const struct setting *setting = &settings[*at];
+        bool given = (o->given & 1u << (*at)++) != 0;
+        const char *value;
 
-    while (*at < N_TEXTS) {
-        size_t i = (*at)++;
-
-        if ((o->given & 1u << i) == 0 || *text_at(&copy, i) == NULL || texts[i].code == OPT_PREFIX)
+        if (!given || setting->type != SETTING_STRING || setting->code == OPT_URL ||
+            setting->code == OPT_PREFIX)
             continue;
-        *ret_name = name_of(texts[i].code);
-        return *text_at(&copy, i);
+        memcpy(&value, (const char *)o + setting->offset, sizeof value);
+        *ret_name = setting->name;
+        if (strncmp(value, FD_PATH, strlen(FD_PATH)) != 0) /* useless to another process */
+            return value;
     }
     return NULL;
 }
 
-/* optopt names the option: 0 for a long one that is not known, else its code. */
 int options_next(int argc, char **argv, const char *shorts, const struct option *longs)
 {
     int code;
@@ -117,7 +103,7 @@ int options_next(int argc, char **argv, const char *shorts, const struct option 
     code = getopt_long(argc, argv, shorts, longs, NULL);
     if (code != '?' && code != ':')
         return code;
-    /* Without its value: there is no --password=WORD, but whoever tries it has a secret there. */
+    /* Omit the value of an unknown long option: it could be a password. */
     if (optopt == 0)
         argv[optind - 1][strcspn(argv[optind - 1], "=: ")] = '\0';
     (void)snprintf(name, sizeof name, "-%c", optopt);
@@ -137,57 +123,37 @@ int options_next(int argc, char **argv, const char *shorts, const struct option 
 
 int options_apply(struct options *o, int code, char *arg)
 {
-    size_t i = place_of(code);
-    int rc = 0;
+    const struct setting *setting = settings;
+    char name[32];
 
-    if (i < N_TEXTS) {
-        *text_at(o, i) = arg;
-        o->given |= 1u << i;
-        return OPTION_HANDLED;
-    }
-    switch (code) {
-    case 'u':
-    case OPT_URL:
-        rc = take_url(o, arg);
-        break;
-    case OPT_INSECURE:
-        o->insecure = true;
-        break;
-    case OPT_REDISSON:
-        o->redisson = true;
-        break;
-    case 'j':
-    case OPT_JSON:
-        o->json = true;
-        message_init(o->json, o->quiet);
-        break;
-    case 'q':
-        o->quiet = true;
-        message_init(o->json, o->quiet);
-        break;
-    case 'v':
-        o->verbose = true;
-        break;
-    case OPT_CONNECT:
-        rc = options_duration(o, "--connect-timeout", arg, &o->connect_timeout_ms);
-        break;
-    case OPT_COMMAND:
-        rc = options_duration(o, "--command-timeout", arg, &o->command_timeout_ms);
-        break;
-    case 'h':
-    case OPT_HELP:
+    if (code == 'h' || code == OPT_HELP)
         return help_print(o->command);
-    case OPT_VERSION:
-        o->version = true;
-        break;
-    case '?':
-    case ':':
+    if (code == '?' || code == ':') {
         print_help_hint(o->command);
         return EXIT_USAGE;
-    default:
-        return OPTION_OTHER;
     }
-    return rc == 0 ? OPTION_HANDLED : rc;
+    code = code == 'u' ? OPT_URL : code == 'j' ? OPT_JSON : code;
+    while (setting->code != code)
+        if (++setting == settings + N_SETTINGS)
+            return OPTION_OTHER;
+    o->given |= 1u << (setting - settings);
+    if (code == OPT_URL) {
+        o->url = string_pool_copy(arg);
+        o->url_given = true;
+        options_hide_password(arg);
+        if (o->url == NULL)
+            return EXIT_REFUSED;
+    } else if (setting->type == SETTING_STRING) {
+        *(const char **)setting_field(o, setting) = arg;
+    } else if (setting->type == SETTING_FLAG) {
+        *(bool *)setting_field(o, setting) = true;
+        message_init(o->json, o->quiet);
+    } else {
+        (void)snprintf(name, sizeof name, "--%s", setting->name);
+        if (options_duration(o, name, arg, setting_field(o, setting)) != 0)
+            return EXIT_USAGE;
+    }
+    return OPTION_HANDLED;
 }
 
 int options_parse(struct options *o, int argc, char **argv, const struct option *longs,
@@ -208,189 +174,131 @@ int options_parse(struct options *o, int argc, char **argv, const struct option 
     return o->version ? help_version(o->json) : OPTIONS_DONE;
 }
 
-static int parse_duration(const char *text, int64_t *ret_ms, char *why, size_t why_len)
+int options_duration(const struct options *o, const char *name, const char *text, int64_t *ret_ms)
 {
     int rc = duration_parse(text, ret_ms);
 
     if (rc == DURATION_NO_UNIT)
-        (void)snprintf(why, why_len, _("'%s' has no unit: write %ss or %sms"), text, text, text);
-    else if (rc < 0)
-        (void)snprintf(why, why_len, _("'%s' is no duration: write 500ms, 30s, 1h30m"), text);
-    return rc;
+        return usage_error(o->command, _("%s: '%s' has no unit: write %ss or %sms"), name, text,
+                           text, text);
+    if (rc < 0)
+        return usage_error(o->command, _("%s: '%s' is not a duration such as 500ms, 30s or 1h30m"),
+                           name, text);
+    return 0;
 }
 
-int options_duration(const struct options *o, const char *name, const char *text, int64_t *ret_ms)
-{
-    char why[256];
-
-    if (parse_duration(text, ret_ms, why, sizeof why) == 0)
-        return 0;
-    return usage_error(o->command, "%s: %s", name, why);
-}
-
-int options_number(const struct options *o, const char *name, const char *text, int64_t least,
-                   int64_t most, int64_t *ret_value)
+int options_number(const struct options *o, const char *name, const char *text, int64_t min,
+                   int64_t max, int64_t *ret_value)
 {
     char *end = NULL;
     long long value = strtoll(text, &end, 10);
 
-    if (text[0] == '\0' || *end != '\0' || value < least || value > most)
+    if (text[0] == '\0' || *end != '\0' || value < min || value > max)
         return usage_error(o->command, _("%s: '%s' is no number from %lld to %lld"), name, text,
-                           (long long)least, (long long)most);
+                           (long long)min, (long long)max);
     *ret_value = value;
     return 0;
 }
 
-static int take_flag(bool *flag, const char *value, char *why, size_t why_len)
+/* Validates an entry, and applies it if the option is still unset. Returns 0 or an exit code. */
+static int apply_config_entry(struct options *o, const char *path, const struct config_entry *entry)
 {
-    if (value[0] == '\0')
-        return 0;
-    if (strcmp(value, "yes") != 0 && strcmp(value, "no") != 0) {
-        (void)snprintf(why, why_len, _("'%s' is neither yes nor no"), value);
-        return -1;
-    }
-    *flag = *flag || value[0] == 'y';
-    return 0;
-}
-
-static int take_duration(int64_t *ms, const char *value, char *why, size_t why_len)
-{
-    int64_t read_ms = 0;
-
-    if (value[0] == '\0')
-        return 0;
-    if (parse_duration(value, &read_ms, why, why_len) < 0)
-        return -1;
-    if (*ms < 0)
-        *ms = read_ms;
-    return 0;
-}
-
-/* The code of the option of that name; 0: there is none. */
-static int code_of(const char *name)
-{
-    for (size_t i = 0; commons[i].name != NULL; i++)
-        if (strcmp(commons[i].name, name) == 0)
-            return commons[i].val;
-    return 0;
-}
-
-/* Whoever names a file means what it says. With a variable on one host only, that one takes other
- * locks than the rest. */
-static void tell_passed_over(const struct options *o, int code, const char *now, const char *value)
-{
-    bool given = code == OPT_URL ? o->url_given : (o->given & 1u << place_of(code)) != 0;
-
-    if (o->config != NULL && !given && now != NULL && value[0] != '\0' && strcmp(now, value) != 0)
-        print_notice(_("%s counts, not what the config file says"),
-                     code == OPT_URL ? "PAWL_URL" : "PAWL_PREFIX");
-}
-
-/* A setting of the config file counts if no option said it before. */
-static int take_setting(void *arg, const char *name, char *value, char *why, size_t why_len)
-{
-    struct options *o = arg;
-    int code = code_of(name);
+    const struct setting *setting = settings;
+    const char *value = entry->value;
+    char where[1024];
     const char **text;
+    bool given;
 
-    switch (code) {
-    case OPT_CONNECT:
-        return take_duration(&o->connect_timeout_ms, value, why, why_len);
-    case OPT_COMMAND:
-        return take_duration(&o->command_timeout_ms, value, why, why_len);
-    case OPT_INSECURE:
-        return take_flag(&o->insecure, value, why, why_len);
-    case OPT_REDISSON:
-        return take_flag(&o->redisson, value, why, why_len);
-    case OPT_JSON:
-        return take_flag(&o->json, value, why, why_len);
-    case 'q':
-        return take_flag(&o->quiet, value, why, why_len);
-    case 'v':
-        return take_flag(&o->verbose, value, why, why_len);
-    default:
-        text = code == OPT_URL              ? &o->url
-               : strcmp(name, "audit") == 0 ? &o->audit
-                                            : text_at(o, place_of(code));
-    }
-    if (text == NULL || code == OPT_CONFIG) {
-        (void)snprintf(why, why_len, "%s", _("there is no such setting"));
-        return -1;
-    }
-    if (code == OPT_URL || code == OPT_PREFIX)
-        tell_passed_over(o, code, *text, value);
-    /* As with variables, empty is as good as not set: a template may have nothing to fill in. */
-    if (*text == NULL && value[0] != '\0')
-        *text = value;
-    return 0;
-}
-
-/* Library and store.c log in each for itself, and again after an outage. */
-static int read_pipe(struct options *o)
-{
-    char why[256];
-    char *line;
-
-    if (o->password_file == NULL || !secret_flows(o->password_file))
+    (void)snprintf(where, sizeof where, "%.900s:%d: %s", path, entry->line, entry->name);
+    while (strcmp(setting->name, entry->name) != 0 || setting->code == OPT_CONFIG ||
+           setting->code == OPT_VERSION)
+        if (++setting == settings + N_SETTINGS)
+            return usage_error(o->command, _("%s: unknown setting"), where);
+    if (value[0] == '\0')
         return 0;
-    line = secret_read(o->password_file, why, sizeof why);
-    if (line == NULL && exit_code_for_errno(errno) != EXIT_USAGE) {
-        print_error("%s: %s", result_text(PAWL_ESECRET), why);
-        return EXIT_REFUSED;
+    given = (o->given & 1u << (setting - settings)) != 0;
+    if (setting->type == SETTING_DURATION) {
+        int64_t unused;
+
+        return options_duration(o, where, value, given ? &unused : setting_field(o, setting));
     }
-    if (line == NULL)
-        return usage_error(o->command, "%s: %s", result_text(PAWL_ESECRET), why);
-    o->password = string_pool_copy(line);
-    o->password_file = NULL;
-    explicit_bzero(line, strlen(line));
-    free(line);
-    return o->password == NULL ? EXIT_REFUSED : 0;
-}
-
-/* Does the URL, as far as it is known, name a password, and for which user? An empty one is none: a
- * template may have had nothing to fill in, and a user without a password may come with any. */
-static bool has_password(const struct options *o, bool *ret_user)
-{
-    struct store_address a = { 0 };
-    bool has = o->url != NULL && store_address_parse(o->url, &a) == 0 && a.password != NULL &&
-               a.password[0] != '\0';
-
-    *ret_user = has && a.user != NULL && a.user[0] != '\0';
-    store_address_done(&a);
-    return has;
-}
-
-/* The files for TLS are read at each connect, and a pipe, as of <(...), has nothing more to say
- * then: what it says now is put where it can be read again. If it cannot be, @file stays. */
-static int copy_pipe(const char **file)
-{
-    int copy = *file == NULL || !secret_flows(*file) ? -1 : memfd_create("pawl", MFD_CLOEXEC);
-    int from = copy < 0 ? -1 : open(*file, O_RDONLY | O_CLOEXEC);
-    char data[4096];
-    char path[64];
-    ssize_t n;
-
-    if (from < 0) {
-        if (copy >= 0)
-            close(copy);
+    if (setting->type == SETTING_FLAG) {
+        if (strcmp(value, "yes") == 0)
+            *(bool *)setting_field(o, setting) = true;
+        else if (strcmp(value, "no") != 0)
+            return usage_error(o->command, _("%s: expected 'yes' or 'no', not '%s'"), where, value);
         return 0;
     }
-    while ((n = read(from, data, sizeof data)) > 0 && write(copy, data, (size_t)n) == n)
-        ;
-    close(from);
-    explicit_bzero(data, sizeof data);
-    (void)snprintf(path, sizeof path, "/proc/self/fd/%d", copy);
-    *file = string_pool_copy(path);
-    return *file == NULL ? EXIT_REFUSED : 0;
+    text = setting_field(o, setting);
+    /* A stray variable on one host would make that host use different locks. */
+    if (*text != NULL && o->config != NULL && !given && strcmp(*text, value) != 0 &&
+        (setting->code == OPT_URL || setting->code == OPT_PREFIX))
+        print_notice(_("%s overrides the config file"),
+                     setting->code == OPT_URL ? "PAWL_URL" : "PAWL_PREFIX");
+    if (*text == NULL)
+        *text = string_pool_copy(value);
+    return *text == NULL ? EXIT_REFUSED : 0;
+}
+
+/* Returns the user's or the system's configuration file, or NULL if neither exists. */
+static const char *default_config_path(char *buf, size_t len)
+{
+    static const char system_path[] = "/etc/pawl.conf";
+    const char *xdg = getenv("XDG_CONFIG_HOME");
+    bool use_xdg = xdg != NULL && xdg[0] == '/';
+    const char *base = use_xdg ? xdg : getenv("HOME");
+
+    if (base != NULL && base[0] == '/') {
+        (void)snprintf(buf, len, "%s%s/pawl/config", base, use_xdg ? "" : "/.config");
+        /* EACCES is normal under sudo, where HOME may belong to another user. */
+        if (access(buf, R_OK) == 0 || (errno != ENOENT && errno != ENOTDIR && errno != EACCES))
+            return buf;
+    }
+    return access(system_path, F_OK) < 0 && errno == ENOENT ? NULL : system_path;
+}
+
+/* An unreadable file is an error: without its URL or prefix, pawl would use different locks. */
+static int load_config(struct options *o)
+{
+    const char *path = o->config != NULL ? o->config : getenv_nonempty("PAWL_CONFIG");
+    struct config_file config;
+    char buf[PATH_MAX];
+    int rc;
+
+    if (path == NULL)
+        path = default_config_path(buf, sizeof buf);
+    if (path == NULL)
+        return 0;
+    rc = config_file_read(path, &config);
+    if (config.syntax_error != NULL)
+        print_error("%s:%d: %s", path, config.line, i18n_translate(config.syntax_error));
+    else if (rc < 0)
+        print_error(_("cannot read the config file %s: %s"), path, strerror(-rc));
+    if (rc < 0)
+        rc = exit_code_for_errno(-rc);
+    for (size_t i = 0; rc == 0 && i < config.count; i++)
+        rc = apply_config_entry(o, path, &config.entries[i]);
+    config_file_free(&config);
+    return rc;
+}
+
+/* True if @url has a non-empty password. *@ret_has_user reports a user name with that password. */
+static bool url_has_password(const char *url, bool *ret_has_user)
+{
+    const char *start = url == NULL ? NULL : strstr(url, "://");
+    const char *at = start == NULL ? NULL : memrchr(start + 3, '@', strcspn(start + 3, "/?#"));
+    const char *colon = at == NULL ? NULL : strchr(start + 3, ':');
+    bool found = colon != NULL && colon + 1 < at;
+
+    *ret_has_user = found && colon > start + 3;
+    return found;
 }
 
 int options_load_defaults(struct options *o)
 {
-    const char *file;
-    const char *variable;
-    const char *user = o->username;
+    struct options before;
     bool user_in_url;
-    bool in_url = has_password(o, &user_in_url);
+    bool in_url = url_has_password(o->url, &user_in_url);
     int rc;
 
     if (o->url == NULL)
@@ -401,39 +309,67 @@ int options_load_defaults(struct options *o)
         o->password_file = getenv_nonempty("PAWL_PASSWORD_FILE");
     if (o->audit == NULL)
         o->audit = getenv_nonempty("PAWL_AUDIT");
-    file = o->password_file;
-    variable = o->password_env;
-    in_url = has_password(o, &user_in_url);
-    rc = config_read(o->config, take_setting, o);
-    /* There is one password: a place that was named nearer counts alone, of whichever kind. That of
-     * the usual store is not for another one, whose URL has its own. */
-    if (file != NULL || variable != NULL || in_url) {
-        /* Nor is its user, whom this password would not let in. */
-        if (user_in_url || (in_url && (o->password_file != file || o->password_env != variable)))
-            o->username = user;
-        o->password_file = file;
-        o->password_env = variable;
+    before = *o;
+    in_url = url_has_password(o->url, &user_in_url);
+    rc = load_config(o);
+    /* A password from a higher-precedence source replaces the file's password, whatever its form. A
+     * password in a URL also replaces the user that the file's password belongs to. */
+    if (before.password_file != NULL || before.password_env != NULL || in_url) {
+        if (user_in_url || (in_url && (o->password_file != before.password_file ||
+                                       o->password_env != before.password_env)))
+            o->username = before.username;
+        o->password_file = before.password_file;
+        o->password_env = before.password_env;
     }
+    if (o->url == NULL)
+        o->url = getenv_nonempty("REDIS_URL");
     message_init(o->json, o->quiet);
     return rc;
 }
 
+/* The library rereads credential files when it reconnects, but a pipe such as <(command) can be
+ * read only once. Replaces such a *@path with an in-memory copy. Returns 0 or an exit code. */
+static int buffer_pipe(const char **path)
+{
+    char data[4096];
+    struct stat st;
+    ssize_t n;
+    int copy;
+    int source;
+
+    if (*path == NULL || stat(*path, &st) < 0 || !S_ISFIFO(st.st_mode))
+        return 0;
+    copy = memfd_create("pawl", MFD_CLOEXEC);
+    source = copy < 0 ? -1 : open(*path, O_RDONLY | O_CLOEXEC);
+    if (source < 0)
+        return print_system_error(*path);
+    while ((n = read(source, data, sizeof data)) > 0 && write(copy, data, (size_t)n) == n)
+        ;
+    close(source);
+    explicit_bzero(data, sizeof data);
+    if (n != 0)
+        return print_system_error(*path);
+    (void)snprintf(data, sizeof data, FD_PATH "%d", copy);
+    *path = string_pool_copy(data);
+    return *path == NULL ? EXIT_REFUSED : 0;
+}
+
 int options_finish(struct options *o)
 {
+    const char **files[] = { &o->password_file, &o->ca_file, &o->cert_file, &o->key_file };
     int rc = options_load_defaults(o);
 
     if (rc != 0)
         return rc;
     if ((o->cert_file == NULL) != (o->key_file == NULL))
-        return usage_error(o->command, _("--cert-file and --key-file go together"));
+        return usage_error(o->command, _("--cert-file and --key-file must be used together"));
     if (o->url == NULL)
-        return usage_error(o->command,
-                           _("no store is named: --url redis://HOST, PAWL_URL, or 'url = ' in "
-                             "~/.config/pawl/config"));
-    if (copy_pipe(&o->ca_file) != 0 || copy_pipe(&o->cert_file) != 0 ||
-        copy_pipe(&o->key_file) != 0)
-        return EXIT_REFUSED;
-    return read_pipe(o);
+        return usage_error(
+            o->command,
+            _("no store is configured: use --url redis://HOST, PAWL_URL, REDIS_URL, or 'url = ' in ~/.config/pawl/config"));
+    for (size_t i = 0; rc == 0 && i < sizeof files / sizeof files[0]; i++)
+        rc = buffer_pipe(files[i]);
+    return rc;
 }
 
 static void log_line(void *arg, enum pawl_log_level level, const char *line)
@@ -451,7 +387,6 @@ int options_open(const struct options *o, struct pawl_client **ret_client)
     c.prefix = o->prefix;
     c.username = o->username;
     c.password_file = o->password_file;
-    c.password = o->password;
     c.password_env = o->password_env;
     c.ca_file = o->ca_file;
     c.cert_file = o->cert_file;

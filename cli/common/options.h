@@ -1,4 +1,4 @@
-/* Options that every subcommand has, the config file behind them, and the client they open. */
+/* Options shared by all commands. Precedence: command line, environment, configuration file. */
 #ifndef CLI_COMMON_OPTIONS_H
 #define CLI_COMMON_OPTIONS_H
 
@@ -8,18 +8,17 @@
 
 #include <pawl.h>
 
-/* What was asked for. Text is the program's arguments, its environment, or from the config file,
- * and lives as long as the program. */
+/* Strings remain valid until the program exits. */
 struct options {
     const char *command; /* the subcommand's name, for messages */
     const char *url;
-    bool url_given;     /* by --url */
-    unsigned given;     /* bits of the other texts that were given by options */
-    const char *config; /* --config */
+    bool url_given; /* the URL came from the command line */
+    unsigned given; /* bit mask of settings that came from the command line */
+    const char *config;
     const char *prefix;
     const char *username;
     const char *password_file;
-    const char *password; /* what a pipe said that was named as file: it says it once */
+    const char *password;
     const char *password_env;
     const char *ca_file;
     const char *cert_file;
@@ -27,11 +26,11 @@ struct options {
     const char *server_name;
     const char *audit;
     bool insecure;
-    bool redisson; /* its waiters are to be woken */
+    bool redisson; /* also notify Redisson waiters */
     bool json;
     bool quiet;
     bool verbose;
-    bool version; /* is asked for; --json may stand behind it */
+    bool version;
     int64_t connect_timeout_ms;
     int64_t command_timeout_ms;
 };
@@ -54,10 +53,10 @@ enum {
     OPT_COMMAND,
     OPT_HELP,
     OPT_VERSION,
-    OPT_OWN /* a subcommand's own begin here */
+    OPT_OWN /* first code for a command's own options */
 };
 
-#define COMMON_SHORT "hqvu:j" /* for options_next() */
+#define COMMON_SHORT "hqvu:j"
 /* clang-format off */
 #define COMMON_LONG                                                                               \
     { "url", required_argument, NULL, OPT_URL },                                                  \
@@ -81,47 +80,44 @@ enum {
     { "version", no_argument, NULL, OPT_VERSION }
 /* clang-format on */
 
-/* Options from the start of the program on. */
 void options_init(struct options *o);
 
-/* getopt_long(), whose complaints become messages like all others. @shorts begins with ":" or "+:",
- * so that it tells a missing value from other mistakes. */
+/* Calls getopt_long() and prints its errors in pawl's format. @shorts must start with ":" or "+:".
+ */
 int options_next(int argc, char **argv, const char *shorts, const struct option *longs);
 
-/* One option that options_next() returned as @code, or '?' and ':'. Returns OPTION_HANDLED if it
- * was one of the common ones, OPTION_OTHER if it is the subcommand's, else the exit code (also 0,
- * for
- * --help and --version) with which to end. */
+/* Applies a result of options_next(). Returns OPTION_HANDLED, OPTION_OTHER for a command's own
+ * option, or an exit code (0 after --help). */
 #define OPTION_HANDLED (-1)
 #define OPTION_OTHER (-2)
 int options_apply(struct options *o, int code, char *arg);
 
-/* All options of a subcommand: the common ones are taken here, the others given to @own, which
- * returns 0 or an exit code; NULL: there are none. Returns OPTIONS_DONE, and optind is the first
- * argument; or the exit code with which to end. */
+/* Parses a command's options. Its own options go to @own (may be NULL), which returns 0 or an exit
+ * code. Returns OPTIONS_DONE with optind at the first operand, or an exit code. */
 #define OPTIONS_DONE (-1)
 typedef int (*option_cb)(void *arg, int code, char *value);
 int options_parse(struct options *o, int argc, char **argv, const struct option *longs,
                   option_cb own, void *arg);
 
-/* A duration of an option: 0, or the exit code after the message. */
+/* These parse the value of option @name. They return 0, or print an error and return an exit code.
+ */
 int options_duration(const struct options *o, const char *name, const char *text, int64_t *ret_ms);
-/* A number from @least to @most. */
-int options_number(const struct options *o, const char *name, const char *text, int64_t least,
-                   int64_t most, int64_t *ret_value);
+int options_number(const struct options *o, const char *name, const char *text, int64_t min,
+                   int64_t max, int64_t *ret_value);
 
-/* After the options: environment and config file for what was not given. 0 or an exit code. */
+/* Fills unset options from the environment and the configuration file. Returns 0 or an exit code.
+ */
 int options_load_defaults(struct options *o);
-/* The same for a command that asks the store; no URL at all is a usage error. */
+/* Like options_load_defaults(), and also requires a store URL. */
 int options_finish(struct options *o);
 
-/* Open a client. 0, or a failure that pawl_error_detail() explains. */
+/* Opens a client. Returns the result of pawl_client_open(). */
 int options_open(const struct options *o, struct pawl_client **ret_client);
-/* The same: 0 or an exit code, after the message. */
+/* Opens a client. Returns 0, or prints an error and returns an exit code. */
 int options_client(const struct options *o, struct pawl_client **ret_client);
 
-/* The next text but URL and prefix that was given by an option, and the option's name; *@at is 0
- * first. NULL: there are no more. */
+/* Iterates over the string options from the command line, except the URL and the prefix. Start with
+ * *@at = 0. Returns the value, or NULL at the end. */
 const char *options_given(const struct options *o, size_t *at, const char **ret_name);
 
 /* Buffer size for pawl_url_redact(). */

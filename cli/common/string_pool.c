@@ -1,4 +1,4 @@
-/* Texts of options: asked for until the end, so never freed, but known, so no leak. */
+/* Keeps the strings in a list so that leak checkers see them as reachable. */
 #include "common/string_pool.h"
 
 #include <errno.h>
@@ -7,23 +7,23 @@
 
 #include "output/message.h"
 
-struct kept {
-    struct kept *next;
+struct pool_entry {
+    struct pool_entry *next;
     char text[];
 };
 
 char *string_pool_copy(const char *text)
 {
-    static struct kept *all;
+    static struct pool_entry *pool;
     size_t size = strlen(text) + 1;
-    struct kept *k = malloc(sizeof *k + size);
+    struct pool_entry *entry = malloc(sizeof *entry + size);
 
-    if (k == NULL) {
+    if (entry == NULL) {
         print_error("%s", strerror(errno));
         return NULL;
     }
-    memcpy(k->text, text, size);
-    k->next = all;
-    all = k;
-    return k->text;
+    memcpy(entry->text, text, size);
+    entry->next = pool;
+    pool = entry;
+    return entry->text;
 }

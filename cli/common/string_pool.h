@@ -1,8 +1,8 @@
-/* Copies of texts that live as long as the program. */
+/* Strings that live until the program exits. */
 #ifndef CLI_COMMON_STRING_POOL_H
 #define CLI_COMMON_STRING_POOL_H
 
-/* A copy that nobody frees, or NULL after a message. */
+/* Returns a copy owned by the pool, or prints an error and returns NULL. */
 char *string_pool_copy(const char *text);
 
 #endif

@@ -10,7 +10,7 @@
 #include "output/lock_info.h"
 #include "output/message.h"
 #include "output/printable.h"
-#include "run/run.h"
+#include "sys/process_tree.h"
 #include "common/scan.h"
 #include "output/i18n.h"
 

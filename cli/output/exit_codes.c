@@ -1,4 +1,4 @@
-/* Exit codes: from a result of the library, and by name. Prints nothing. */
+/* Maps results and names to exit codes. */
 #include "output/exit_codes.h"
 
 #include <errno.h>
@@ -11,16 +11,9 @@ static const struct {
     int code;
     const char *name;
 } names[] = {
-    { EXIT_OK, "ok" },
-    { EXIT_NO, "no" },
-    { EXIT_USAGE, "usage" },
-    { EXIT_BUSY, "busy" },
-    { EXIT_UNREACHABLE, "unreachable" },
-    { EXIT_DENIED, "denied" },
-    { EXIT_LOST, "lost" },
-    { EXIT_MAX_HOLD, "max-hold" },
-    { EXIT_REFUSED, "refused" },
-    { EXIT_UNKNOWN, "unknown" },
+    { EXIT_USAGE, "usage" },     { EXIT_BUSY, "busy" },       { EXIT_UNREACHABLE, "unreachable" },
+    { EXIT_DENIED, "denied" },   { EXIT_LOST, "lost" },       { EXIT_MAX_HOLD, "max-hold" },
+    { EXIT_REFUSED, "refused" }, { EXIT_UNKNOWN, "unknown" },
 };
 
 #define N_NAMES (sizeof names / sizeof names[0])
@@ -39,7 +32,7 @@ int exit_code_for(int result)
         return EXIT_NO;
     switch (pawl_result_class(result)) {
     case PAWL_CLASS_USAGE:
-        /* The key is fine; what lies there is not. */
+        /* The command line is valid, but the key contains other data. */
         return result == PAWL_EWRONGTYPE ? EXIT_REFUSED : EXIT_USAGE;
     case PAWL_CLASS_UNAVAILABLE:
         return EXIT_UNREACHABLE;

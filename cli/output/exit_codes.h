@@ -1,12 +1,12 @@
-/* Exit codes of every subcommand but doctor; documented in pawl(1) and never renumbered. */
+/* Exit codes of every command except doctor. They are stable and are documented in pawl(1). */
 #ifndef CLI_OUTPUT_EXIT_CODES_H
 #define CLI_OUTPUT_EXIT_CODES_H
 
-/* Above 128 + 64, the last signal, and below 255, which ssh and others use; away from 64-78
- * (sysexits), 124-127 (timeout, shells) and 200-243 (systemd). */
+/* 245-252 avoid the codes of sysexits (64-78), timeout (124-127), signals (129-192), systemd
+ * (200-243) and ssh (255). */
 enum cli_exit {
     EXIT_OK = 0,
-    EXIT_NO = 1, /* the answer is no: free, not found, not the owner */
+    EXIT_NO = 1, /* negative result: not locked, not found or not the owner */
     EXIT_NOT_EXECUTABLE = 126,
     EXIT_NOT_FOUND = 127,
     EXIT_USAGE = 245,
@@ -15,18 +15,17 @@ enum cli_exit {
     EXIT_DENIED = 248,
     EXIT_LOST = 249,
     EXIT_MAX_HOLD = 250,
-    EXIT_REFUSED = 251, /* the store, or the system, refused; nothing was done */
-    EXIT_UNKNOWN = 252  /* no answer: it may have been done */
+    EXIT_REFUSED = 251, /* the store or the system rejected the operation */
+    EXIT_UNKNOWN = 252  /* no reply: the operation may have taken effect */
 };
 
-/* The exit code that goes with a result of the library. */
+/* Maps a library result to an exit code. */
 int exit_code_for(int result);
 
-/* The one for a file that was named and cannot be read, with this errno: a mistake, or the
- * system is short of something, and the same command may do later. */
+/* Maps a file error to EXIT_REFUSED if it may be temporary, otherwise to EXIT_USAGE. */
 int exit_code_for_errno(int error);
 
-/* The code that --exit calls "busy", "lost", ...; -1: none has this name. */
+/* Looks up a name accepted by --exit, such as "busy". Returns -1 if it is unknown. */
 int exit_code_by_name(const char *name, unsigned long len);
 
 #endif

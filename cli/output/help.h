@@ -1,10 +1,10 @@
-/* The texts of --help and --version. */
+/* Prints --help and --version. */
 #ifndef CLI_OUTPUT_HELP_H
 #define CLI_OUTPUT_HELP_H
 
 #include <stdbool.h>
 
-/* The help of a subcommand, of "" the overview, on stdout. Returns an exit code. */
+/* Prints help for @command, or the overview for "". Returns an exit code. */
 int help_print(const char *command);
 int help_version(bool json);
 

@@ -1,4 +1,4 @@
-/* Looking up texts in the compiled catalogue. Reads the environment once, calls no locale. */
+/* Looks up messages in the built-in catalog. */
 #include "output/i18n.h"
 
 #include <stdbool.h>
@@ -13,7 +13,7 @@ static bool is_set(const char *value)
     return value != NULL && value[0] != '\0';
 }
 
-/* As the texts are; a terminal of another code would show something else. */
+/* The catalog is UTF-8 and is not converted to other encodings. */
 static bool is_utf8(const char *locale)
 {
     const char *code = strchr(locale, '.');
@@ -33,8 +33,7 @@ void i18n_init(void)
         value = getenv("LANG");
     if (!is_set(value) || strcmp(value, "C") == 0 || strcmp(value, "POSIX") == 0 || !is_utf8(value))
         return;
-    /* A list of languages overrides the locale, but not the locale C. Of it, the first that we
-     * speak counts. */
+    /* The first supported language in LANGUAGE overrides the locale. */
     for (; is_set(list); list += strcspn(list, ":"), list += *list == ':') {
         if (strncmp(list, "zh", 2) == 0) {
             chinese = true;

@@ -1,4 +1,4 @@
-/* Messages on stderr, and whether stdout took what was printed. Asks no store. */
+/* Messages on stderr, and checks on stdout. */
 #include "output/message.h"
 
 #include <errno.h>
@@ -20,7 +20,7 @@
 
 static bool as_json;
 static bool be_quiet;
-static struct late_messages *kept; /* NULL: wait for the reader */
+static struct deferred_messages *deferred; /* NULL: writes may block */
 
 void message_init(bool json, bool quiet)
 {
@@ -28,35 +28,30 @@ void message_init(bool json, bool quiet)
     be_quiet = quiet;
 }
 
-void message_keep_late(struct late_messages *late)
+void message_defer(struct deferred_messages *buffer)
 {
-    kept = late;
+    deferred = buffer;
 }
 
-bool message_is_late(void)
+static void defer_line(const char *line, size_t len)
 {
-    return kept != NULL && atomic_load(&kept->n) > 0;
+    size_t at = atomic_fetch_add(&deferred->n, len);
+
+    if (at < sizeof deferred->text && len < sizeof deferred->text - at)
+        memcpy(deferred->text + at, line, len);
 }
 
-static void keep_line(const char *line, size_t len)
-{
-    size_t at = atomic_fetch_add(&kept->n, len);
-
-    if (at < sizeof kept->text && len < sizeof kept->text - at)
-        memcpy(kept->text + at, line, len);
-}
-
-/* One write, so that lines of several processes on one terminal do not mix. */
+/* Writes the line in one call if possible, so that output from several processes does not mix. */
 static void write_line(const char *line, size_t len)
 {
-    struct pollfd room = { STDERR_FILENO, POLLOUT, 0 };
+    struct pollfd writable = { STDERR_FILENO, POLLOUT, 0 };
 
     while (len > 0) {
         ssize_t n;
 
-        /* Not in write(): whoever shares the terminal or the pipe may have made it non-blocking. */
-        if (poll(&room, 1, kept == NULL ? -1 : 0) == 0 && kept != NULL) {
-            keep_line(line, len);
+        /* Wait in poll(): another process may have made stderr non-blocking. */
+        if (poll(&writable, 1, deferred == NULL ? -1 : 0) == 0 && deferred != NULL) {
+            defer_line(line, len);
             return;
         }
         n = write(STDERR_FILENO, line, len);
@@ -69,17 +64,21 @@ static void write_line(const char *line, size_t len)
     }
 }
 
-void message_write_late(void)
+void message_flush_deferred(const struct signals *signals)
 {
-    const char *text = kept->text;
+    const char *text = deferred->text;
 
-    kept = NULL;
+    deferred = NULL;
+    if (text[0] == '\0')
+        return;
+    (void)sigaction(SIGPIPE, &(struct sigaction){ .sa_handler = SIG_IGN }, NULL);
+    signals_restore(signals);
     write_line(text, strlen(text));
 }
 
-static void say_text(const char *text)
+static void print_text(const char *text)
 {
-    char line[MESSAGE_TEXT * 2 + 32]; /* in JSON a quote or a backslash takes two */
+    char line[MESSAGE_TEXT * 2 + 32]; /* JSON escaping can double the length */
     int n;
 
     if (as_json) {
@@ -96,16 +95,14 @@ static void say_text(const char *text)
         write_line(line, (size_t)n);
 }
 
-/* An argument that is repeated in a message may hold anything. Names have been made printable
- * before, so backslashes stay as they are. */
-__attribute__((format(printf, 1, 0))) static void say_list(const char *fmt, va_list ap)
+__attribute__((format(printf, 1, 0))) static void print_formatted(const char *fmt, va_list ap)
 {
     char raw[MESSAGE_TEXT];
     char text[MESSAGE_TEXT];
 
     (void)vsnprintf(raw, sizeof raw, fmt, ap);
     (void)printable_message(raw, text, sizeof text);
-    say_text(text);
+    print_text(text);
 }
 
 void print_error(const char *fmt, ...)
@@ -113,7 +110,7 @@ void print_error(const char *fmt, ...)
     va_list ap;
 
     va_start(ap, fmt);
-    say_list(fmt, ap);
+    print_formatted(fmt, ap);
     va_end(ap);
 }
 
@@ -124,7 +121,7 @@ void print_notice(const char *fmt, ...)
     if (be_quiet)
         return;
     va_start(ap, fmt);
-    say_list(fmt, ap);
+    print_formatted(fmt, ap);
     va_end(ap);
 }
 
@@ -139,7 +136,7 @@ int usage_error(const char *command, const char *fmt, ...)
     va_list ap;
 
     va_start(ap, fmt);
-    say_list(fmt, ap);
+    print_formatted(fmt, ap);
     va_end(ap);
     print_help_hint(command);
     return EXIT_USAGE;
@@ -160,7 +157,7 @@ int print_failure(const char *what, int result)
     const char *detail = result < 0 ? pawl_error_detail() : "";
 
     if (what[0] == '\0')
-        what = "''"; /* an empty name */
+        what = "''";
     if (result == PAWL_ENOPERM)
         print_error("%s: %s (%s); %s", what, result_text(result), detail, permission_hint());
     else if (detail[0] != '\0')
@@ -168,6 +165,12 @@ int print_failure(const char *what, int result)
     else
         print_error("%s: %s", what, result_text(result));
     return exit_code_for(result);
+}
+
+int print_system_error(const char *what)
+{
+    print_error("%s: %s", what, strerror(errno));
+    return EXIT_REFUSED;
 }
 
 int flush_output(int rc)

@@ -1,14 +1,14 @@
-/* Bytes as text that a terminal can show, and its width there. Touches only its arguments. */
+/* Escapes untrusted text for terminals and measures its display width. */
 #include "output/printable.h"
 
 #include <stdint.h>
 #include <stdio.h>
 #include <string.h>
 
-/* Bytes of the UTF-8 character at @s, 0 if broken, and its code point. */
+/* Decodes one UTF-8 character. Returns its length, or 0 if it is invalid. */
 static size_t utf8_next(const unsigned char *s, size_t n, unsigned *ret_point)
 {
-    static const unsigned least[] = { 0, 0, 0x80, 0x800, 0x10000 };
+    static const unsigned min_point[] = { 0, 0, 0x80, 0x800, 0x10000 };
     size_t len = s[0] < 0x80 ? 1 : s[0] >= 0xf0 ? 4 : s[0] >= 0xe0 ? 3 : 2;
     unsigned point = len == 1 ? s[0] : s[0] & (0x7fu >> len);
 
@@ -19,14 +19,13 @@ static size_t utf8_next(const unsigned char *s, size_t n, unsigned *ret_point)
             return 0;
         point = point << 6 | (s[i] & 0x3fu);
     }
-    if (point < least[len] || point > 0x10ffff || (point >= 0xd800 && point <= 0xdfff))
+    if (point < min_point[len] || point > 0x10ffff || (point >= 0xd800 && point <= 0xdfff))
         return 0;
     *ret_point = point;
     return len;
 }
 
-/* Would a terminal act on it, show it as something else, or not at all? Controls, line separators,
- * marks that turn the direction of writing, and hyphens and blanks of no width. */
+/* True for control characters, line separators, bidirectional marks and invisible characters. */
 static bool is_control(unsigned point)
 {
     return point < 0x20 || (point >= 0x7f && point < 0xa0) ||
@@ -35,8 +34,8 @@ static bool is_control(unsigned point)
            point == 0xfeff;
 }
 
-/* As printable(); backslashes only if @slashes. */
-static const char *make_printable(const void *bytes, size_t n, bool slashes, char *buf, size_t len)
+static const char *make_printable(const void *bytes, size_t n, bool escape_backslash, char *buf,
+                                  size_t len)
 {
     const unsigned char *s = bytes;
     size_t at = 0;
@@ -45,7 +44,7 @@ static const char *make_printable(const void *bytes, size_t n, bool slashes, cha
         char piece[16];
         unsigned point = 0;
         size_t used = utf8_next(s, n, &point);
-        size_t put = used;
+        size_t piece_len = used;
 
         if (used == 0 || is_control(point)) {
             used = used == 0 ? 1 : used;
@@ -54,19 +53,19 @@ static const char *make_printable(const void *bytes, size_t n, bool slashes, cha
             else
                 for (size_t i = 0; i < used && i < 3; i++)
                     (void)snprintf(piece + 4 * i, sizeof piece - 4 * i, "\\x%02x", s[i]);
-            put = strlen(piece);
-        } else if (point == '\\' && slashes) {
+            piece_len = strlen(piece);
+        } else if (point == '\\' && escape_backslash) {
             (void)snprintf(piece, sizeof piece, "\\\\");
-            put = 2;
+            piece_len = 2;
         } else {
             memcpy(piece, s, used);
         }
-        if (at + put + 4 > len && !(n == used && at + put + 1 <= len)) {
+        if (at + piece_len + 4 > len && !(n == used && at + piece_len + 1 <= len)) {
             (void)snprintf(buf + at, len - at, "...");
             return buf;
         }
-        memcpy(buf + at, piece, put);
-        at += put;
+        memcpy(buf + at, piece, piece_len);
+        at += piece_len;
         s += used;
         n -= used;
     }
@@ -100,8 +99,7 @@ bool is_printable(const void *bytes, size_t n)
     return true;
 }
 
-/* East Asian wide and emoji blocks take two columns, combining marks none; enough for columns
- * that line up without a locale. */
+/* Approximates wcwidth(), which needs an installed locale. */
 static size_t point_columns(unsigned point)
 {
     if ((point >= 0x300 && point <= 0x36f) || point == 0x200d ||
@@ -116,8 +114,8 @@ static size_t point_columns(unsigned point)
     return 1;
 }
 
-/* Goes on until the end, or until the next character would not fit. */
-static size_t walk_columns(const char *text, size_t most, size_t *ret_columns)
+/* Returns the length in bytes of the longest prefix that fits in @max_columns. */
+static size_t walk_columns(const char *text, size_t max_columns, size_t *ret_columns)
 {
     size_t left = strlen(text);
     size_t columns = 0;
@@ -126,11 +124,11 @@ static size_t walk_columns(const char *text, size_t most, size_t *ret_columns)
     while (left > at) {
         unsigned point = 0;
         size_t used = utf8_next((const unsigned char *)text + at, left - at, &point);
-        size_t wide = point_columns(point);
+        size_t width = point_columns(point);
 
-        if (columns + wide > most)
+        if (columns + width > max_columns)
             break;
-        columns += wide;
+        columns += width;
         at += used == 0 ? 1 : used;
     }
     *ret_columns = columns;

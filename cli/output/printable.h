@@ -1,21 +1,21 @@
-/* Names and other people's texts, fit for a terminal. */
+/* Escapes untrusted text for terminals and measures its display width. */
 #ifndef CLI_OUTPUT_PRINTABLE_H
 #define CLI_OUTPUT_PRINTABLE_H
 
 #include <stdbool.h>
 #include <stddef.h>
 
-/* @bytes as text that a terminal can show: control characters, broken UTF-8 and backslashes as
- * \n, \t, \xNN. Cut with "..." if @len is too short. Returns @buf. */
+/* Escapes control characters, invalid UTF-8 and backslashes. Truncates with "..." if @len is too
+ * small. Returns @buf. NAME_TEXT bytes are enough for any lock name. */
 #define NAME_TEXT (512 * 4 + 1)
 const char *printable(const void *bytes, size_t n, char *buf, size_t len);
-/* The same for a whole message, in which names have been made printable: backslashes stay. */
+/* Like printable(), but keeps backslashes so that names are not escaped twice. */
 const char *printable_message(const char *text, char *buf, size_t len);
 /* True if @bytes are UTF-8 without NUL and control characters. */
 bool is_printable(const void *bytes, size_t n);
-/* How many columns of a terminal the text takes; wide characters count two. */
+/* Returns the display width in columns. */
 size_t text_columns(const char *text);
-/* How many bytes of it fit into @columns. */
+/* Returns how many bytes of @text fit in @columns. */
 size_t text_fit(const char *text, size_t columns);
 
 #endif

@@ -1,4 +1,6 @@
-/* The job: its environment and its start. The lock is the supervisor's business. */
+/* Builds the job's environment and starts the job. */
+#include "run/child.h"
+
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
@@ -15,12 +17,11 @@
 #include "output/exit_codes.h"
 #include "output/message.h"
 #include "output/printable.h"
-#include "run/run.h"
 #include "output/i18n.h"
 
 extern char **environ;
 
-static int put(char **env, size_t *n, const char *name, const char *value)
+static int env_add(char **env, size_t *n, const char *name, const char *value)
 {
     if (asprintf(&env[*n], "%s=%s", name, value) < 0)
         return -1;
@@ -28,7 +29,7 @@ static int put(char **env, size_t *n, const char *name, const char *value)
     return 0;
 }
 
-static void put_hex(char *to, const char *text)
+static void hex_encode(char *to, const char *text)
 {
     static const char digits[] = "0123456789abcdef";
 
@@ -44,9 +45,8 @@ static int hex_digit(char c)
     return c >= '0' && c <= '9' ? c - '0' : c >= 'a' && c <= 'f' ? c - 'a' + 10 : 0;
 }
 
-/* PAWL_OUTER: for a job inside a job, "OWNER:KEY" of each lock around the innermost one, both in
- * hex, with blanks between. So a lock is re-entered also when another one was taken in between,
- * while a lock that nobody up the chain holds keeps the children of one job apart. */
+/* PAWL_KEY and PAWL_OWNER describe the innermost enclosing run. PAWL_OUTER lists the other
+ * enclosing runs as space-separated OWNER:KEY pairs, both in hex. */
 const char *job_outer_owner(const char *key)
 {
     static char found[PAWL_OWNER_TEXT_MAX + 1];
@@ -60,7 +60,7 @@ const char *job_outer_owner(const char *key)
         return owner;
     if (list == NULL || hex_len >= sizeof hex)
         return NULL;
-    put_hex(hex, key);
+    hex_encode(hex, key);
     while (*list != '\0') {
         size_t owner_len = strcspn(list, ": ");
         const char *item = list + owner_len + (list[owner_len] == ':');
@@ -78,8 +78,8 @@ const char *job_outer_owner(const char *key)
     return NULL;
 }
 
-/* The lock around this one, if any, joins the list. */
-static int put_outer(char **env, size_t *n, const char *key)
+/* Adds the innermost enclosing run, if any, to PAWL_OUTER. */
+static int env_add_outer(char **env, size_t *n, const char *key)
 {
     const char *owner = getenv("PAWL_OWNER");
     const char *inner = getenv("PAWL_KEY");
@@ -90,29 +90,29 @@ static int put_outer(char **env, size_t *n, const char *key)
     int rc;
 
     if (owner == NULL || inner == NULL || strcmp(inner, key) == 0)
-        return list == NULL ? 0 : put(env, n, "PAWL_OUTER", list);
+        return list == NULL ? 0 : env_add(env, n, "PAWL_OUTER", list);
     owner_len = strlen(owner) * 2;
     len = owner_len + strlen(inner) * 2 + 3 + (list == NULL ? 0 : strlen(list));
     value = malloc(len);
     if (value == NULL)
         return -1;
-    put_hex(value, owner);
+    hex_encode(value, owner);
     value[owner_len] = ':';
-    put_hex(value + owner_len + 1, inner);
+    hex_encode(value + owner_len + 1, inner);
     if (list != NULL && list[0] != '\0') {
         size_t at = strlen(value);
 
         (void)snprintf(value + at, len - at, " %s", list);
     }
-    rc = put(env, n, "PAWL_OUTER", value);
+    rc = env_add(env, n, "PAWL_OUTER", value);
     free(value);
     return rc;
 }
 
-/* What is set anew, or must not be passed on. */
-static bool is_ours(const struct run *run, const char *setting)
+/* True for variables that the job does not inherit. */
+static bool is_withheld(const struct run *run, const char *setting)
 {
-    /* The last one names the process that systemd started, as those of pid_name() do. */
+    /* systemd's LISTEN_PIDFDID identifies the frontend and would not match the job. */
     static const char *const names[] = { "PAWL_KEY=",      "PAWL_FENCE=", "PAWL_OWNER=",
                                          "PAWL_DEADLINE=", "PAWL_OUTER=", "LISTEN_PIDFDID=" };
     const char *secret = run->opt.password_env;
@@ -127,7 +127,7 @@ static bool is_ours(const struct run *run, const char *setting)
     return false;
 }
 
-/* Seconds since 1970; "" if there is no end. */
+/* Formats Unix time in seconds, or "" if there is no deadline. */
 static void deadline_text(int64_t left_ms, char *ret, size_t len)
 {
     struct timespec now;
@@ -140,7 +140,7 @@ static void deadline_text(int64_t left_ms, char *ret, size_t len)
                        (long long)(now.tv_sec + (now.tv_nsec / 1000000 + left_ms) / 1000));
 }
 
-static int put_url(const struct run *run, char **env, size_t *n, const char *setting)
+static int env_add_url(const struct run *run, char **env, size_t *n, const char *setting)
 {
     char url[URL_TEXT];
     /* A password cannot be located in text that does not parse, so none of it is passed on. */
@@ -153,8 +153,7 @@ static int put_url(const struct run *run, char **env, size_t *n, const char *set
     if (copy == NULL)
         return -1;
     host = strstr(copy, "://");
-    /* The password stays here; a job that takes locks itself gets it by --pass-url, or better from
-     * the config file. */
+    /* Remove the password unless --pass-url was given. */
     if (!run->pass_url && host != NULL) {
         char *end = host + 3 + strcspn(host + 3, "/?#");
         char *at = memrchr(host, '@', (size_t)(end - host));
@@ -169,9 +168,9 @@ static int put_url(const struct run *run, char **env, size_t *n, const char *set
     return 0;
 }
 
-/* With these systemd says for which process its sockets and its watchdog are: for the one that it
- * started. Under pawl that is the job. Returns the length of the name, 0: another setting. */
-static size_t pid_name(const char *setting)
+/* systemd's socket activation and watchdog variables must name the job's PID, not the frontend's.
+ * Returns the length of "NAME=" for those variables, otherwise 0. */
+static size_t pid_variable_len(const char *setting)
 {
     static const char *const names[] = { "LISTEN_PID=", "WATCHDOG_PID=" };
 
@@ -181,33 +180,33 @@ static size_t pid_name(const char *setting)
     return 0;
 }
 
-#define PID_LATER "?          " /* the job's is known once it runs; room for its digits */
+#define PID_PLACEHOLDER "?          " /* reserves space for the digits */
 
-static bool is_for_front(const char *setting)
+static bool names_frontend_pid(const char *setting)
 {
-    size_t len = pid_name(setting);
+    size_t len = pid_variable_len(setting);
 
     return len > 0 && strtol(setting + len, NULL, 10) == getppid();
 }
 
-static int put_pid_later(char **env, size_t *n, const char *setting)
+static int env_add_pid_placeholder(char **env, size_t *n, const char *setting)
 {
-    if (asprintf(&env[*n], "%.*s%s", (int)pid_name(setting), setting, PID_LATER) < 0)
+    if (asprintf(&env[*n], "%.*s%s", (int)pid_variable_len(setting), setting, PID_PLACEHOLDER) < 0)
         return -1;
     (*n)++;
     return 0;
 }
 
-/* In the job's process, before exec. */
+/* Runs between fork and exec, where snprintf() is not safe. */
 static void fill_in_pids(char **env)
 {
     for (; *env != NULL; env++) {
-        size_t len = pid_name(*env);
-        char *end = *env + len + sizeof PID_LATER - 1;
+        size_t len = pid_variable_len(*env);
+        char *end = *env + len + sizeof PID_PLACEHOLDER - 1;
         pid_t pid = getpid();
         char *at = end;
 
-        if (len == 0 || strcmp(*env + len, PID_LATER) != 0)
+        if (len == 0 || strcmp(*env + len, PID_PLACEHOLDER) != 0)
             continue;
         for (; pid > 0; pid /= 10)
             *--at = (char)('0' + pid % 10);
@@ -231,38 +230,37 @@ char **job_environment(const struct run *run, struct pawl_lock *lock, int64_t le
         return NULL;
     for (size_t i = 0; i < n_env && rc == 0; i++) {
         if (strncmp(environ[i], "PAWL_URL=", 9) == 0)
-            rc = put_url(run, env, &n, environ[i]);
-        else if (is_for_front(environ[i]))
-            rc = put_pid_later(env, &n, environ[i]);
-        else if (!is_ours(run, environ[i]))
+            rc = env_add_url(run, env, &n, environ[i]);
+        else if (names_frontend_pid(environ[i]))
+            rc = env_add_pid_placeholder(env, &n, environ[i]);
+        else if (!is_withheld(run, environ[i]))
             env[n++] = environ[i];
     }
     (void)snprintf(number, sizeof number, "%" PRIu64, pawl_lock_token(lock));
     deadline_text(left_ms, deadline, sizeof deadline);
-    if (rc != 0 || put(env, &n, "PAWL_KEY", run->key) < 0 ||
-        put(env, &n, "PAWL_FENCE", number) < 0 ||
-        put(env, &n, "PAWL_OWNER", pawl_lock_owner(lock)) < 0 ||
-        put(env, &n, "PAWL_DEADLINE", deadline) < 0 || put_outer(env, &n, run->key) < 0) {
+    if (rc != 0 || env_add(env, &n, "PAWL_KEY", run->lock.key) < 0 ||
+        env_add(env, &n, "PAWL_FENCE", number) < 0 ||
+        env_add(env, &n, "PAWL_OWNER", pawl_lock_owner(lock)) < 0 ||
+        env_add(env, &n, "PAWL_DEADLINE", deadline) < 0 ||
+        env_add_outer(env, &n, run->lock.key) < 0) {
         free(env);
         return NULL;
     }
     return env;
 }
 
-/* Tell the supervisor why, and end. */
-static _Noreturn void not_begun(int report, int error, int code)
+static _Noreturn void fail_exec(int error_pipe, int error, int code)
 {
-    if (write(report, &error, sizeof error) < 0)
+    if (write(error_pipe, &error, sizeof error) < 0)
         _exit(EXIT_NOT_EXECUTABLE);
     _exit(code);
 }
 
-/* Between fork and exec of a process with threads: only calls that are safe in signal handlers. */
-static _Noreturn void child(const struct run *run, const struct signals *signals, char **env,
-                            pid_t supervisor, pid_t group, int report, int64_t begin_by_ns)
+/* The parent has threads, so only async-signal-safe calls are allowed here. */
+static _Noreturn void exec_job(const struct run *run, const struct signals *signals, char **env,
+                               pid_t supervisor, pid_t group, int error_pipe, int64_t begin_by_ns)
 {
-    /* The supervisor's death is the job's. It may have died before this call: then the parent is
-     * another one already. */
+    /* Die with the supervisor. getppid() detects a death before the prctl() call. */
     (void)prctl(PR_SET_PDEATHSIG, SIGKILL);
     if (getppid() != supervisor)
         _exit(EXIT_LOST);
@@ -270,17 +268,17 @@ static _Noreturn void child(const struct run *run, const struct signals *signals
         (void)setpgid(0, group);
     fill_in_pids(env);
     signals_restore(signals);
-    /* All of this may have been stopped, or starved, since the grant. */
+    /* The lease may have expired if the process was suspended after the grant. */
     if (boot_ns() >= begin_by_ns)
-        not_begun(report, ETIME, run_exit(run, EXIT_LOST));
+        fail_exec(error_pipe, ETIME, run_exit(run, EXIT_LOST));
     execvpe(run->argv[0], run->argv, env);
-    not_begun(report, errno,
+    fail_exec(error_pipe, errno,
               errno == ENOENT || errno == ENOTDIR ? EXIT_NOT_FOUND : EXIT_NOT_EXECUTABLE);
 }
 
-/* Leads a new process group until the job is in it; the group outlives it. If the job led it,
- * setsid(1) at its head would fork and end at once, and the setsid() of a program would fail. */
-static pid_t start_leader(void)
+/* Forks a temporary leader for the job's process group. If the job were the leader, its setsid()
+ * calls would fail. */
+static pid_t start_group_leader(void)
 {
     pid_t supervisor = getpid();
     pid_t pid = fork();
@@ -296,7 +294,7 @@ static pid_t start_leader(void)
     return pid;
 }
 
-static void end_leader(pid_t leader)
+static void stop_group_leader(pid_t leader)
 {
     if (leader <= 0)
         return;
@@ -309,49 +307,47 @@ int job_start(const struct run *run, const struct signals *signals, char **env, 
               int64_t begin_by_ns, struct run_job *ret_job)
 {
     pid_t supervisor = getpid();
-    pid_t leader = group == 0 ? start_leader() : 0;
-    int report[2];
+    pid_t leader = group == 0 ? start_group_leader() : 0;
+    int error_pipe[2];
     pid_t pid = -1;
     int error;
 
     if (group == 0)
         group = leader;
-    if (leader >= 0 && pipe2(report, O_CLOEXEC) == 0) {
+    if (leader >= 0 && pipe2(error_pipe, O_CLOEXEC) == 0) {
         pid = fork();
         if (pid == 0)
-            child(run, signals, env, supervisor, group, report[1], begin_by_ns);
+            exec_job(run, signals, env, supervisor, group, error_pipe[1], begin_by_ns);
         error = errno;
-        close(report[1]);
+        close(error_pipe[1]);
         if (pid < 0)
-            close(report[0]);
+            close(error_pipe[0]);
         errno = error;
     }
     if (pid < 0) {
         print_error(_("cannot start the job: %s"), strerror(errno));
-        end_leader(leader);
+        stop_group_leader(leader);
         return run_exit(run, EXIT_REFUSED);
     }
-    /* The child does the same; whoever comes first. So it is in the group when we return. */
+    /* Parent and child both set the group, because either may run first. */
     if (group > 0)
         (void)setpgid(pid, group);
-    end_leader(leader);
-    *ret_job = (struct run_job){ pid, report[0] };
+    stop_group_leader(leader);
+    *ret_job = (struct run_job){ pid, error_pipe[0] };
     return 0;
 }
 
-bool job_say_error(const struct run *run, const struct run_job *job)
+bool job_report_error(const struct run *run, const struct run_job *job)
 {
-    char name[256];
-    int error = 0; /* of a job that began */
+    int error = 0;
 
-    if (read(job->report, &error, sizeof error) == (ssize_t)sizeof error && error == ETIME) {
+    if (read(job->error_fd, &error, sizeof error) == (ssize_t)sizeof error && error == ETIME) {
         print_error(_("the lock was over before the job could begin"));
     } else if (error != 0) {
-        print_error("%s: %s", printable(run->argv[0], strlen(run->argv[0]), name, sizeof name),
-                    strerror(error));
+        print_error("%s: %s", run->argv[0], strerror(error));
         if (error == ENOENT && strpbrk(run->argv[0], " \t\n=") != NULL)
             print_error(_("no shell reads the command; for a line of one: -- sh -c 'LINE'"));
     }
-    close(job->report);
+    close(job->error_fd);
     return error != ETIME;
 }

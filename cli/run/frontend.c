@@ -1,5 +1,7 @@
-/* The front of pawl run: passes signals to the supervisor and stops with the job. It holds no
- * connection; it ends the job only if the supervisor cannot. */
+/* The frontend of pawl run. It forwards signals to the supervisor, suspends itself with the job,
+ * and kills the job if the supervisor dies or hangs. */
+#include "run/frontend.h"
+
 #include <poll.h>
 #include <sys/signalfd.h>
 #include <sys/socket.h>
@@ -10,29 +12,30 @@
 #include "sys/clock.h"
 #include "output/exit_codes.h"
 #include "output/message.h"
-#include "run/run.h"
+#include "sys/process_tree.h"
 #include "output/i18n.h"
 
-struct front {
+struct frontend {
     const struct run *run;
     const struct signals *signals;
     struct run_shared *shared;
-    pid_t supervisor; /* 0 once it has been waited for */
+    pid_t supervisor; /* 0 after it is reaped */
     int socket;
     int timer;
-    int parent;    /* see struct run; -1 once it has ended */
-    bool with_job; /* the job is in our process group */
+    int parent; /* pidfd for --with-parent, or -1 */
+    bool job_in_group;
 };
 
-static void tell_supervisor(struct front *f, enum run_word word, int sig, bool job_has_it)
+static void notify_supervisor(struct frontend *f, enum run_message_type type, int sig,
+                              bool sent_to_group)
 {
-    struct run_message m = { (uint8_t)word, (uint8_t)sig, job_has_it };
+    struct run_message m = { (uint8_t)type, (uint8_t)sig, sent_to_group };
 
     (void)send(f->socket, &m, sizeof m, MSG_NOSIGNAL);
 }
 
-/* All children: the supervisor, and orphans if we are process 1 or the supervisor is gone. */
-static void reap(struct front *f)
+/* Also reaps orphans, which arrive if pawl is PID 1 or the supervisor has died. */
+static void reap(struct frontend *f)
 {
     pid_t pid;
 
@@ -41,10 +44,9 @@ static void reap(struct front *f)
             f->supervisor = 0;
 }
 
-/* What a terminal sends, it sends to the whole foreground group. But its hangup goes to the leader
- * of the session alone; and other signals of the kernel, as that of an alarm set before pawl was
- * started, to one process. */
-static bool is_for_group(const struct signalfd_siginfo *si)
+/* True if the terminal sent the signal to the whole foreground process group. A hangup goes only to
+ * the session leader. */
+static bool was_sent_to_group(const struct signalfd_siginfo *si)
 {
     if (si->ssi_code != SI_KERNEL)
         return false;
@@ -64,76 +66,74 @@ static bool is_for_group(const struct signalfd_siginfo *si)
     }
 }
 
-/* A supervisor that is frozen takes nothing, and waiting for it would let the deadline pass. So a
- * signal for which there is no room is not taken either: the system keeps one of each kind. */
-static bool has_room(const struct front *f)
+/* Blocking on a hung supervisor would miss the kill deadline. Signals therefore stay pending while
+ * the socket is full. */
+static bool can_send(const struct frontend *f)
 {
     struct pollfd p = { f->socket, POLLOUT, 0 };
 
     return f->socket < 0 || poll(&p, 1, 0) != 0;
 }
 
-static void take_signals(struct front *f)
+static void read_signals(struct frontend *f)
 {
     struct signalfd_siginfo si;
 
-    while (has_room(f) && read(f->signals->fd, &si, sizeof si) == (ssize_t)sizeof si) {
+    while (can_send(f) && read(f->signals->fd, &si, sizeof si) == (ssize_t)sizeof si) {
         int sig = (int)si.ssi_signo;
 
         if (sig == SIGCHLD)
             reap(f);
         else if (!signal_from_own_write(&si))
-            tell_supervisor(f, RUN_SIGNAL, sig, f->with_job && is_for_group(&si));
+            notify_supervisor(f, RUN_SIGNAL, sig, f->job_in_group && was_sent_to_group(&si));
     }
 }
 
-/* Do as the job did, so that the shell sees it. If that is to stop, goes on when the shell
- * continues us. */
-static void act_as_job(int sig)
+/* Raises @sig with its default action, so that the shell sees what happened to the job. */
+static void raise_default(int sig)
 {
-    struct sigaction was;
+    struct sigaction previous;
     sigset_t only;
 
     sigemptyset(&only);
     sigaddset(&only, sig);
-    (void)sigaction(sig, &(struct sigaction){ .sa_handler = SIG_DFL }, &was);
+    (void)sigaction(sig, &(struct sigaction){ .sa_handler = SIG_DFL }, &previous);
     (void)raise(sig);
     (void)sigprocmask(SIG_UNBLOCK, &only, NULL);
     (void)sigprocmask(SIG_BLOCK, &only, NULL);
-    (void)sigaction(sig, &was, NULL);
+    (void)sigaction(sig, &previous, NULL);
 }
 
-/* Where nobody could continue it, as below ssh -t, the kernel lets Ctrl-Z stop no program. But for
- * it our supervisor looks like a shell that could. */
-static void stopped(int sig)
+/* Without a job-control shell (ssh -t), nothing could resume the job, so undo Ctrl-Z. */
+static void suspend(int sig)
 {
     if (sig != SIGTSTP || tree_find_shell() != 0)
-        act_as_job(sig);
+        raise_default(sig);
     else
         (void)kill(0, SIGCONT);
 }
 
-static void take_words(struct front *f)
+static void read_messages(struct frontend *f)
 {
     struct run_message m;
     ssize_t n;
 
-    /* RUN_TIME needs nothing: the timer is set anew after every word. */
+    /* RUN_DEADLINE only wakes the main loop, which resets the timer. */
     while ((n = recv(f->socket, &m, sizeof m, MSG_DONTWAIT)) == (ssize_t)sizeof m) {
-        if (m.word == RUN_STARTED) {
-            /* A Ctrl-C from before the job was in the group is not lost. */
-            take_signals(f);
-            f->with_job = true;
-        } else if (m.word == RUN_STOPPED) {
-            stopped(m.value);
-            tell_supervisor(f, RUN_GOES_ON, 0, false);
+        if (m.type == RUN_STARTED) {
+            /* First forward signals that arrived before the job joined the group. */
+            read_signals(f);
+            f->job_in_group = true;
+        } else if (m.type == RUN_STOPPED) {
+            suspend(m.signo);
+            notify_supervisor(f, RUN_RESUMED, 0, false);
         }
     }
     if (n == 0)
-        f->socket = -1; /* closed by exit; poll() leaves negative numbers out */
+        f->socket = -1; /* poll() ignores negative descriptors */
 }
 
-static void arm(struct front *f)
+static void set_timer(struct frontend *f)
 {
     int64_t at = atomic_load(&f->shared->kill_by_ns);
     struct itimerspec when = { { 0, 0 }, { at / 1000000000, at % 1000000000 } };
@@ -141,7 +141,7 @@ static void arm(struct front *f)
     (void)timerfd_settime(f->timer, TFD_TIMER_ABSTIME, &when, NULL);
 }
 
-static void end_job(pid_t root, unsigned long long since)
+static void kill_job(pid_t root, unsigned long long since)
 {
     if (!tree_kill(root, since))
         print_error(
@@ -149,16 +149,14 @@ static void end_job(pid_t root, unsigned long long since)
               "them"));
 }
 
-/* As if whoever ended it had ended us too. */
-static void parent_ended(struct front *f)
+static void on_parent_exit(struct frontend *f)
 {
     f->parent = -1;
     (void)kill(getpid(), SIGTERM);
 }
 
-/* The supervisor did not move the time on: it is frozen, or starved; or it said why it stops the
- * job, whose processes take long to end, or cannot be killed. The lease may pass on now. */
-static void check_deadline(struct front *f)
+/* Kills the job if the lease is about to expire and the supervisor has not finished stopping it. */
+static void check_deadline(struct frontend *f)
 {
     int64_t at = atomic_load(&f->shared->kill_by_ns);
     int code = atomic_load(&f->shared->stop_code);
@@ -169,66 +167,61 @@ static void check_deadline(struct front *f)
         print_error(_("the process that holds the lock does not answer; stopping the job"));
         code = run_exit(f->run, EXIT_LOST);
     }
-    end_job(f->supervisor, 0);
+    kill_job(f->supervisor, 0);
     atomic_store(&f->shared->kill_by_ns, 0);
     atomic_store(&f->shared->exit_code, code);
-    atomic_store(&f->shared->ended_by, SIGKILL);
-    (void)kill(f->supervisor, SIGKILL); /* ours and not waited for: no reused number */
+    atomic_store(&f->shared->exit_signal, SIGKILL);
+    (void)kill(f->supervisor, SIGKILL); /* not reaped yet, so the PID cannot have been reused */
 }
 
-/* The supervisor ended without a word: killed. What it left behind is ours now. */
-static int without_supervisor(struct front *f)
+/* The job's processes have been reparented to the frontend. */
+static int on_supervisor_killed(struct frontend *f)
 {
     print_error(_("the process that holds the lock was killed; stopping the job"));
-    end_job(getpid(), f->shared->since);
-    atomic_store(&f->shared->ended_by, SIGKILL);
+    kill_job(getpid(), f->shared->start_ticks);
+    atomic_store(&f->shared->exit_signal, SIGKILL);
     reap(f);
     return run_exit(f->run, EXIT_LOST);
 }
 
-/* A shell that runs a script goes on with its next command unless this one died of Ctrl-C. */
-static void die_as_job(const struct run_shared *shared, int code)
+/* A shell aborts a script on Ctrl-C only if the command was killed by SIGINT. */
+static void propagate_sigint(const struct run_shared *shared, int code)
 {
-    if (code == 128 + SIGINT && atomic_load(&shared->ended_by) == SIGINT && has_terminal())
-        act_as_job(SIGINT);
+    if (code == 128 + SIGINT && atomic_load(&shared->exit_signal) == SIGINT && has_terminal())
+        raise_default(SIGINT);
 }
 
-int front_run(const struct run *run, const struct signals *signals, pid_t supervisor, int socket,
-              struct run_shared *shared)
+int frontend_run(const struct run *run, const struct signals *signals, pid_t supervisor, int socket,
+                 struct run_shared *shared)
 {
-    struct front f = { run, signals, shared, supervisor, socket, -1, run->parent, false };
+    struct frontend f = { run, signals, shared, supervisor, socket, -1, run->parent_fd, false };
     int code;
 
     f.timer = timerfd_create(CLOCK_BOOTTIME, TFD_CLOEXEC | TFD_NONBLOCK);
     while (f.supervisor > 0) {
-        bool room = has_room(&f);
-        struct pollfd fds[] = { { room ? signals->fd : -1, POLLIN, 0 },
-                                { f.socket, room ? POLLIN : POLLIN | POLLOUT, 0 },
+        bool writable = can_send(&f);
+        struct pollfd fds[] = { { writable ? signals->fd : -1, POLLIN, 0 },
+                                { f.socket, writable ? POLLIN : POLLIN | POLLOUT, 0 },
                                 { f.timer, POLLIN, 0 },
                                 { f.parent, POLLIN, 0 } };
 
-        arm(&f);
-        /* If the system had no timer for us, look often. */
+        set_timer(&f);
+        /* Fall back to polling if the timer could not be created. */
         (void)poll(fds, 4, f.timer < 0 ? 50 : -1);
         if (fds[3].revents != 0)
-            parent_ended(&f);
-        take_signals(&f);
+            on_parent_exit(&f);
+        read_signals(&f);
         if (f.socket >= 0)
-            take_words(&f);
+            read_messages(&f);
         check_deadline(&f);
     }
     code = atomic_load(&shared->exit_code);
     if (code < 0)
-        code = without_supervisor(&f);
-    /* A shell does this for a program that died of a signal, but we do not die. */
-    if (atomic_load(&shared->ended_by) != 0)
-        terminal_give_back(&shared->terminal);
-    /* Job and lock are gone: now there is time for a slow reader, and a signal may end that. */
-    if (message_is_late()) {
-        (void)sigaction(SIGPIPE, &(struct sigaction){ .sa_handler = SIG_IGN }, NULL);
-        signals_restore(signals);
-        message_write_late();
-    }
-    die_as_job(shared, code);
+        code = on_supervisor_killed(&f);
+    /* The shell restores the terminal only after a command that was killed by a signal. */
+    if (atomic_load(&shared->exit_signal) != 0)
+        terminal_restore(&shared->terminal);
+    message_flush_deferred(signals);
+    propagate_sigint(shared, code);
     return code;
 }

@@ -1,6 +1,4 @@
-/* pawl run: its options, and the start of its two processes. */
-#include "run/run.h"
-
+/* pawl run: parses the command line and forks the supervisor. See context.h for the design. */
 #include <errno.h>
 #include <poll.h>
 #include <stdlib.h>
@@ -18,16 +16,14 @@
 #include "output/message.h"
 #include "output/printable.h"
 #include "output/i18n.h"
-#include "output/wait_status.h"
-
-#define GO_ON (-1)
+#include "run/child.h"
+#include "run/frontend.h"
+#include "run/supervisor.h"
 
 enum {
-    OPT_NO_RENEW = OPT_BEHIND_TERMS,
-    OPT_LABEL,
+    OPT_NO_RENEW = OPT_LOCK_END,
     OPT_ON_BUSY,
     OPT_EXIT,
-    OPT_OWNER,
     OPT_NEW_OWNER,
     OPT_WITH_PARENT,
     OPT_PASS_URL,
@@ -38,13 +34,11 @@ enum {
 /* clang-format off */
 static const struct option longs[] = {
     COMMON_LONG,
-    TERMS_LONG,
+    LOCK_LONG,
     { "grace", required_argument, NULL, OPT_GRACE },
     { "no-renew", no_argument, NULL, OPT_NO_RENEW },
-    { "label", required_argument, NULL, OPT_LABEL },
     { "on-busy", required_argument, NULL, OPT_ON_BUSY },
     { "exit", required_argument, NULL, OPT_EXIT },
-    { "owner", required_argument, NULL, OPT_OWNER },
     { "new-owner", no_argument, NULL, OPT_NEW_OWNER },
     { "with-parent", no_argument, NULL, OPT_WITH_PARENT },
     { "pass-url", no_argument, NULL, OPT_PASS_URL },
@@ -54,13 +48,8 @@ static const struct option longs[] = {
 };
 /* clang-format on */
 
-int run_exit(const struct run *run, int code)
-{
-    return run->exit_for[code & 255] >= 0 ? run->exit_for[code & 255] : code;
-}
-
-/* "75" is for busy, as with flock -E; "busy=75,lost=3" names them. */
-static int take_exits(struct run *run, const char *text)
+/* Parses "busy=75,lost=3". A bare code applies to "busy", like flock -E. */
+static int parse_exit_map(struct run *run, const char *text)
 {
     const char *p = text;
     char *end;
@@ -82,16 +71,16 @@ static int take_exits(struct run *run, const char *text)
                                  "names: busy, unreachable, denied, lost, max-hold, refused, "
                                  "unknown, usage"),
                                text);
-        run->exit_for[code] = (int)value;
+        run->exit_map[code] = (uint8_t)value;
         p = *end == ',' ? end + 1 : end;
     } while (*p != '\0');
     return 0;
 }
 
-static int take_word(struct run *run, int code, const char *arg)
+static int parse_choice(struct run *run, int code, const char *arg)
 {
     if (code == OPT_ON_BUSY && (strcmp(arg, "fail") == 0 || strcmp(arg, "skip") == 0)) {
-        run->on_busy = true;
+        run->on_busy_given = true;
         run->skip_if_busy = arg[0] == 's';
         return 0;
     }
@@ -108,17 +97,11 @@ static int take_word(struct run *run, int code, const char *arg)
     return 0;
 }
 
-static int take_option(struct run *run, int code, char *arg)
+static int apply_option(struct run *run, int code, char *arg)
 {
     switch (code) {
     case OPT_NO_RENEW:
-        run->no_renew = true;
-        return 0;
-    case OPT_LABEL:
-        run->label = arg;
-        return 0;
-    case OPT_OWNER:
-        run->owner = arg;
+        run->lock.options.flags |= PAWL_NO_RENEW;
         return 0;
     case OPT_NEW_OWNER:
         run->new_owner = true;
@@ -133,22 +116,21 @@ static int take_option(struct run *run, int code, char *arg)
         run->leftover = LEFTOVER_WAIT;
         return 0;
     case 'n':
-        run->terms.wait_ms = 0;
+        run->lock.options.wait_ms = 0;
         return 0;
     case 'E':
     case OPT_EXIT:
-        return take_exits(run, arg);
+        return parse_exit_map(run, arg);
     case OPT_ON_BUSY:
     case OPT_LEFTOVER:
-        return take_word(run, code, arg);
+        return parse_choice(run, code, arg);
     default:
-        return terms_take(&run->terms, &run->opt, code == 'w' ? OPT_WAIT : code, arg);
+        return lock_args_apply(&run->lock, &run->opt, code == 'w' ? OPT_WAIT : code, arg);
     }
 }
 
-/* Options may stand before and after KEY, up to "--" or, without one, up to the command. Returns
- * GO_ON, or the exit code with which to end. */
-static int take_arguments(struct run *run, int argc, char **argv)
+/* Options may appear before and after KEY. Returns OPTIONS_DONE or an exit code. */
+static int parse_arguments(struct run *run, int argc, char **argv)
 {
     int at = 1;
     int rc;
@@ -160,16 +142,16 @@ static int take_arguments(struct run *run, int argc, char **argv)
             rc = options_apply(&run->opt, c, optarg);
             if (rc >= 0)
                 return rc;
-            rc = rc == OPTION_OTHER ? take_option(run, c, optarg) : 0;
+            rc = rc == OPTION_OTHER ? apply_option(run, c, optarg) : 0;
             if (rc != 0)
                 return rc;
         }
         at = optind;
-        if (run->key != NULL || at >= argc)
+        if (run->lock.key != NULL || at >= argc)
             break;
-        run->key = argv[at];
+        run->lock.key = argv[at];
         optind = ++at;
-        /* After one "--" getopt knows no second one. */
+        /* getopt handles only the first "--". */
         if (at < argc && strcmp(argv[at], "--") == 0)
             at++;
         else if (at >= argc || argv[at][0] == '-')
@@ -179,26 +161,26 @@ static int take_arguments(struct run *run, int argc, char **argv)
     run->argv = argv + at;
     if (run->opt.version)
         return help_version(run->opt.json);
-    if (run->key == NULL)
+    if (run->lock.key == NULL)
         return usage_error("run", _("the name of the lock is missing"));
     if (at >= argc)
         return usage_error("run", _("the command is missing: pawl run KEY -- COMMAND"));
-    return GO_ON;
+    return OPTIONS_DONE;
 }
 
-/* The job's name as label, for whoever looks at the lock, unless another was given. */
-static void default_label(struct run *run)
+static void set_default_label(struct run *run)
 {
     const char *slash = strrchr(run->argv[0], '/');
     const char *name = slash == NULL ? run->argv[0] : slash + 1;
 
-    if (run->label == NULL && strlen(name) <= PAWL_LABEL_MAX && is_printable(name, strlen(name)))
-        run->label = name;
+    if (run->lock.label == NULL && strlen(name) <= PAWL_LABEL_MAX &&
+        is_printable(name, strlen(name)))
+        run->lock.label = name;
 }
 
-/* A shell that becomes pawl by exec can leave children to it. Their start tells them from the job's
- * processes, but only to a hundredth of a second: so wait for the next one. */
-static unsigned long long job_begins(void)
+/* After "exec pawl", the shell's children belong to this process but not to the job. Start times
+ * distinguish them, so wait for the next clock tick if there are any. */
+static unsigned long long job_start_ticks(void)
 {
     unsigned long long now = process_ticks();
     siginfo_t info;
@@ -210,7 +192,8 @@ static unsigned long long job_begins(void)
     return now + 1;
 }
 
-static int start(const struct run *run, const struct signals *signals, struct inherited_fds *fds)
+static int fork_supervisor(const struct run *run, const struct signals *signals,
+                           struct inherited_fds *fds)
 {
     struct run_shared *shared =
         mmap(NULL, sizeof *shared, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
@@ -223,17 +206,15 @@ static int start(const struct run *run, const struct signals *signals, struct in
         print_error(_("cannot start the job: %s"), strerror(errno));
         return run_exit(run, EXIT_REFUSED);
     }
-    shared->front = getpid();
-    shared->since = job_begins();
-    terminal_note(&shared->terminal);
-    atomic_init(&shared->ended_by, 0);
+    shared->frontend = getpid();
+    shared->start_ticks = job_start_ticks();
+    terminal_save(&shared->terminal);
+    atomic_init(&shared->exit_signal, 0);
     atomic_init(&shared->kill_by_ns, 0);
     atomic_init(&shared->exit_code, -1);
     atomic_init(&shared->stop_code, -1);
-    message_keep_late(&shared->late);
-    /* Not before: a reader of stderr that has gone, or does not read, must not stop the job. */
-    waiting_name(run->opt.prefix, run->key);
-    /* If the supervisor is killed, what it kept comes to the front. */
+    message_defer(&shared->messages);
+    /* Adopt the job's processes if the supervisor is killed. */
     (void)prctl(PR_SET_CHILD_SUBREAPER, 1);
     supervisor = fork();
     if (supervisor < 0) {
@@ -247,15 +228,15 @@ static int start(const struct run *run, const struct signals *signals, struct in
     }
     close(sockets[1]);
     inherited_fds_close(fds);
-    return front_run(run, signals, supervisor, sockets[0], shared);
+    return frontend_run(run, signals, supervisor, sockets[0], shared);
 }
 
-/* False: it has ended already. By PR_SET_PDEATHSIG the signal would come at the end of the thread
- * that started us, while the program lives on; so that is for systems without pidfds only. */
-static bool tie_to_parent(struct run *run, pid_t parent)
+/* Returns false if the parent has already exited. PR_SET_PDEATHSIG is only a fallback, because it
+ * fires when the parent thread exits, not the parent process. */
+static bool watch_parent(struct run *run, pid_t parent)
 {
-    run->parent = pidfd_open(parent, 0);
-    if (run->parent < 0)
+    run->parent_fd = pidfd_open(parent, 0);
+    if (run->parent_fd < 0)
         (void)prctl(PR_SET_PDEATHSIG, SIGTERM);
     return getppid() == parent;
 }
@@ -265,36 +246,35 @@ int command_run(struct options *opt, int argc, char **argv)
     pid_t parent = getppid();
     struct signals signals;
     struct inherited_fds fds;
-    struct run run = { .opt = *opt, .parent = -1 };
+    struct run run = { .opt = *opt, .parent_fd = -1 };
     int rc;
 
-    terms_init(&run.terms);
-    run.terms.wait_ms = PAWL_DEFAULT;
+    lock_args_init(&run.lock);
+    run.lock.options.wait_ms = PAWL_DEFAULT;
     for (size_t i = 0; i < 256; i++)
-        run.exit_for[i] = -1;
-    rc = take_arguments(&run, argc, argv);
-    if (rc != GO_ON)
+        run.exit_map[i] = (uint8_t)i;
+    rc = parse_arguments(&run, argc, argv);
+    if (rc != OPTIONS_DONE)
         return run_exit(&run, rc);
-    /* A wait for ever has no end at which it is busy: the job would run after the other one. */
-    if (run.terms.wait_ms == PAWL_DEFAULT)
-        run.terms.wait_ms = run.on_busy ? 0 : PAWL_FOREVER;
-    rc = terms_finish(&run.terms, &run.opt);
+    /* --on-busy would have no effect with an unlimited wait. */
+    if (run.lock.options.wait_ms == PAWL_DEFAULT)
+        run.lock.options.wait_ms = run.on_busy_given ? 0 : PAWL_FOREVER;
+    rc = lock_args_finish(&run.lock, &run.opt);
     if (rc == 0)
         rc = options_finish(&run.opt);
     if (rc != 0)
         return run_exit(&run, rc);
     inherited_fds_init(&fds);
-    rc = signals_init(&signals);
+    rc = signals_init(&signals) < 0 ? print_system_error("signalfd") : 0;
     if (rc != 0)
         return run_exit(&run, rc);
-    run.key_len = strlen(run.key);
-    if (run.owner == NULL && !run.new_owner)
-        run.outer = job_outer_owner(run.key);
-    default_label(&run);
-    if (run.with_parent && !tie_to_parent(&run, parent))
+    if (run.lock.owner == NULL && !run.new_owner)
+        run.outer_owner = job_outer_owner(run.lock.key);
+    set_default_label(&run);
+    if (run.with_parent && !watch_parent(&run, parent))
         return 128 + SIGTERM;
-    /* Its end comes as a TERM: that ends the wait also where others may not. */
+    /* The parent's exit arrives as SIGTERM, which must end the wait even if it was ignored. */
     if (run.with_parent)
         signals.action[SIGTERM].sa_handler = SIG_DFL;
-    return start(&run, &signals, &fds);
+    return fork_supervisor(&run, &signals, &fds);
 }

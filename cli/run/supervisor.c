@@ -1,9 +1,10 @@
-/* The supervisor of pawl run: starts the job once the lock is granted, passes signals to it, and
- * gives the lock back when all of the job's processes are gone. */
+/* The supervisor of pawl run. It starts the job when the lock is granted, stops the job before the
+ * lease expires, and releases the lock after the job's last process has exited. */
 #include "run/supervisor.h"
 
 #include <errno.h>
 #include <poll.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/pidfd.h>
@@ -18,183 +19,516 @@
 #include "output/exit_codes.h"
 #include "output/message.h"
 #include "output/i18n.h"
+#include "common/acquire.h"
+#include "run/child.h"
+#include "sys/process_tree.h"
 
-void supervisor_finish(struct supervisor *k, int code)
+#define KILL_WARNING_NS (2000 * MS)
+#define LEFTOVER_DRAIN_NS (1000 * MS)
+
+enum supervisor_state {
+    SUPERVISOR_ACQUIRING,
+    SUPERVISOR_PAUSED, /* suspended while waiting, and not in the wait queue */
+    SUPERVISOR_RUNNING,
+    SUPERVISOR_STOPPING,  /* SIGTERM was sent, and SIGKILL follows */
+    SUPERVISOR_LINGERING, /* the job has exited, but some descendants have not */
+    SUPERVISOR_RELEASING,
+    SUPERVISOR_DONE
+};
+
+/* Times are on CLOCK_BOOTTIME, which includes system suspend. */
+struct supervisor {
+    const struct run *run;
+    const struct signals *signals;
+    struct inherited_fds *fds;
+    struct run_shared *shared;
+    int socket; /* -1 after the frontend has died */
+    int shell;  /* pidfd of the job-control shell, or -1 */
+    int timer;
+    pid_t frontend_group;
+    bool terminal;
+    bool paused; /* the frontend is suspended, or is about to be */
+
+    enum supervisor_state state;
+    struct acquire acquire;
+    struct pawl_lock *lock;
+    int64_t valid_ns; /* the lock is known to be held until this time */
+    int64_t lease_ns; /* longest remaining validity seen: the effective lease */
+    bool renewal_overdue;
+    char renewal_error[256];
+    bool release_confirmed;
+
+    struct run_job job;
+    int64_t term_ns; /* when leftover processes receive SIGTERM, or 0 */
+    int64_t kill_ns; /* when SIGKILL is due, or 0 */
+    bool kill_warning_printed;
+    int exit_signal; /* signal that ended the job or the wait, or 0 */
+    int job_code;
+    int code; /* overrides job_code unless it is -1 */
+};
+
+static void finish(struct supervisor *s, int code)
 {
-    k->code = code;
-    k->state = SUPERVISOR_DONE;
+    s->code = code;
+    s->state = SUPERVISOR_DONE;
 }
 
-static void tell_front(const struct supervisor *k, enum run_word word, int value)
+static void notify_frontend(const struct supervisor *s, enum run_message_type type, int value)
 {
-    struct run_message m = { (uint8_t)word, (uint8_t)value, 0 };
+    struct run_message m = { (uint8_t)type, (uint8_t)value, 0 };
 
-    /* Without a terminal the job has a group of its own, and there is no shell to tell. */
-    if (k->terminal && k->socket >= 0)
-        (void)send(k->socket, &m, sizeof m, MSG_NOSIGNAL);
+    /* Job control applies only with a terminal. */
+    if (s->terminal && s->socket >= 0)
+        (void)send(s->socket, &m, sizeof m, MSG_NOSIGNAL);
 }
 
-void supervisor_tell_stopped(struct supervisor *k, int sig)
+static void on_released(void *arg, int result)
 {
-    tell_front(k, RUN_STOPPED, sig);
-}
+    struct supervisor *s = arg;
+    int code = s->code;
 
-/* Until the job is told to stop: at the maximum hold, or before the end of a lease that nobody
- * renews. */
-static int64_t time_left_ms(const struct supervisor *k)
-{
-    int64_t left = pawl_lock_max_hold_remaining_ms(k->lock);
-    int64_t lease = k->run->terms.lease_ms;
-
-    lease -= supervisor_before_end_ns(k, lease * MS) / MS;
-    return k->run->no_renew && (left == PAWL_UNLIMITED || lease < left) ? lease : left;
-}
-
-void supervisor_granted(struct supervisor *k)
-{
-    int64_t now = boot_ns(); /* before we ask for how long */
-    int64_t valid_ns = now + pawl_lock_remaining_ms(k->lock) * MS;
-    char **env = job_environment(k->run, k->lock, time_left_ms(k));
-    int code = run_exit(k->run, EXIT_REFUSED);
-    pid_t group = !k->terminal ? 0 : k->front_group > 0 ? k->front_group : -1;
-
-    /* With a terminal the job belongs to the front's group, so that Ctrl-C, Ctrl-Z, fg and
-     * pipelines work as without pawl. Without one it gets a group of its own, so that a signal to
-     * pawl's group reaches it once, through pawl, and not twice. See open_all() for -1. */
-    if (env == NULL)
-        print_error(_("cannot start the job: %s"), strerror(ENOMEM));
-    else
-        code = job_start(k->run, k->signals, env, group, valid_ns, &k->job);
-    free(env);
-    if (code != 0) {
-        k->code = code;
-        supervisor_release(k);
-        return;
-    }
-    tell_front(k, RUN_STARTED, 0);
-    k->state = SUPERVISOR_RUNNING;
-    /* Closing a file may wait for its server: from now on the front knows until when the job may
-     * live. */
-    supervisor_look(k);
-    inherited_fds_close(k->fds);
-}
-
-/* --- releasing ---------------------------------------------------------------------------- */
-
-static void released(void *arg, int result)
-{
-    struct supervisor *k = arg;
-    int code = k->code;
-
-    /* What was revoked is told as lost at once, and given back behind that: the close waits. */
-    k->given_back = result >= 0 && result != PAWL_LOST_REVOKED;
+    /* A revoked lock is released in the background, and closing the client waits for that. */
+    s->release_confirmed = result >= 0 && result != PAWL_LOST_REVOKED;
     if (pawl_is_lost(result) && code < 0) {
-        /* The job ended by itself, but somebody else may have been in before. */
+        /* Another holder may have overlapped with the job. */
         (void)print_failure(_("the job ended, but the lock was lost before"), result);
-        code = run_exit(k->run, exit_code_for(result));
+        code = run_exit(s->run, exit_code_for(result));
     } else if (result < 0) {
         (void)print_failure(_("the job ended, but the release was not confirmed"), result);
-    } else if (result == PAWL_STILL_HELD && k->run->outer == NULL && k->run->owner == NULL) {
-        /* The next one waits, and sees nobody at work. */
+    } else if (result == PAWL_STILL_HELD && s->run->outer_owner == NULL &&
+               s->run->lock.owner == NULL) {
         print_notice(
             _("the job ended, but its owner took the lock again (pawl acquire in the job?): it "
               "stays held until that is given back or the lease ends"));
     }
-    supervisor_finish(k, code >= 0 ? code : k->job_code);
+    finish(s, code >= 0 ? code : s->job_code);
 }
 
-void supervisor_release(struct supervisor *k)
+static void release_lock(struct supervisor *s)
 {
-    k->state = SUPERVISOR_RELEASING;
-    if (k->lock == NULL || pawl_lock_release_async(k->lock, released, k) < 0)
-        supervisor_finish(k, k->code >= 0 ? k->code : k->job_code);
+    s->state = SUPERVISOR_RELEASING;
+    if (s->lock == NULL || pawl_lock_release_async(s->lock, on_released, s) < 0)
+        finish(s, s->code >= 0 ? s->code : s->job_code);
 }
 
-/* --- the job's processes ------------------------------------------------------------------- */
-
-static void job_ended(struct supervisor *k, int status)
+/* The library also caps the grace period at a third of the lease. */
+static int64_t grace_ns(const struct supervisor *s, int64_t lease_ns)
 {
-    bool had_lock = job_say_error(k->run, &k->job);
+    int64_t grace = s->run->lock.options.grace_ms * MS;
 
-    k->job.pid = 0;
-    k->ended_by = WIFSIGNALED(status) ? WTERMSIG(status) : 0;
-    k->job_code = k->ended_by != 0 ? 128 + k->ended_by : WEXITSTATUS(status);
-    if (!had_lock && k->code < 0)
-        k->code = k->job_code;
+    return grace < lease_ns / 3 ? grace : lease_ns / 3;
 }
 
-/* Everything that ended, orphans too, which come to us because we are a subreaper. */
-static void reap(struct supervisor *k)
+/* Time reserved at the end of the lease for SIGKILL to take effect. */
+static int64_t kill_margin_ns(int64_t lease_ns)
+{
+    return lease_ns / 10 < 500 * MS ? lease_ns / 10 : 500 * MS;
+}
+
+static int64_t shutdown_time_ns(const struct supervisor *s, int64_t lease_ns)
+{
+    return grace_ns(s, lease_ns) + kill_margin_ns(lease_ns);
+}
+
+static bool is_fixed_lease(const struct supervisor *s)
+{
+    return (s->run->lock.options.flags & PAWL_NO_RENEW) != 0;
+}
+
+static bool has_processes(const struct supervisor *s)
+{
+    return s->state == SUPERVISOR_RUNNING || s->state == SUPERVISOR_STOPPING ||
+           s->state == SUPERVISOR_LINGERING;
+}
+
+/* Publishes the time at which the frontend kills the job if this process hangs. The frontend is
+ * woken only if that time moves earlier by more than rounding jitter. */
+static void publish_deadline(struct supervisor *s, int64_t kill_by)
+{
+    struct run_message m = { RUN_DEADLINE, 0, 0 };
+    int64_t before = atomic_exchange(&s->shared->kill_by_ns, kill_by);
+
+    if (s->socket >= 0 && kill_by != 0 &&
+        (before == 0 || kill_by < before - kill_margin_ns(s->lease_ns) / 4))
+        (void)send(s->socket, &m, sizeof m, MSG_NOSIGNAL | MSG_DONTWAIT);
+}
+
+static void set_timer(struct supervisor *s, int64_t at)
+{
+    struct itimerspec when = { { 0, 0 }, { at / 1000000000, at % 1000000000 } };
+
+    (void)timerfd_settime(s->timer, TFD_TIMER_ABSTIME, &when, NULL);
+}
+
+/* SIGKILL is due after the grace period, or earlier if the lease requires it. */
+static int64_t kill_time(const struct supervisor *s, int64_t grace_ns, int64_t now)
+{
+    int64_t latest = s->valid_ns - kill_margin_ns(s->lease_ns);
+    int64_t at = now + grace_ns;
+
+    at = at < latest ? at : latest;
+    return at > now ? at : now;
+}
+
+static void stop_job(struct supervisor *s, int code, const char *reason)
+{
+    int64_t now = boot_ns();
+    int64_t grace = grace_ns(s, s->lease_ns);
+    int n;
+
+    if (s->state == SUPERVISOR_STOPPING)
+        return;
+    /* At the maximum hold the library releases the lock when the grace period ends. Finish first.
+     */
+    grace =
+        grace > 2 * kill_margin_ns(s->lease_ns) ? grace - kill_margin_ns(s->lease_ns) : grace / 2;
+    s->state = SUPERVISOR_STOPPING;
+    s->term_ns = 0;
+    s->code = code;
+    atomic_store(&s->shared->stop_code, code);
+    n = tree_signal(getpid(), 0, SIGTERM);
+    if (n < 0 && s->job.pid > 0)
+        (void)kill(s->job.pid, SIGTERM);
+    s->kill_ns = kill_time(s, grace, now);
+    print_error(_("stopping the job: %s"), reason);
+}
+
+static void kill_job(struct supervisor *s)
+{
+    int n = tree_signal(getpid(), 0, SIGKILL);
+
+    /* Without /proc, only the direct child can be signaled. */
+    if (n < 0 && s->job.pid > 0)
+        (void)kill(s->job.pid, SIGKILL);
+    if (n != 0 && !s->kill_warning_printed && boot_ns() > s->kill_ns + KILL_WARNING_NS) {
+        print_error(
+            _("processes of the job do not end by KILL (another user's, or waiting for a disk), or "
+              "/proc does not show them; waiting for their end"));
+        s->kill_warning_printed = true;
+    }
+}
+
+static void stop_after_loss(struct supervisor *s, int result)
+{
+    int code = result == PAWL_EXPIRING || result == PAWL_LOST_MAX_HOLD ? EXIT_MAX_HOLD : EXIT_LOST;
+    bool has_detail = result == PAWL_LOST_UNREACHABLE && s->renewal_error[0] != '\0';
+    char reason[512];
+
+    (void)snprintf(reason, sizeof reason, "%s%s%s%s", result_text(result), has_detail ? " (" : "",
+                   has_detail ? s->renewal_error : "", has_detail ? ")" : "");
+    stop_job(s, run_exit(s->run, code), reason);
+}
+
+static void on_renewal_diagnosed(void *arg, int result, struct pawl_lock_info *info)
+{
+    struct supervisor *s = arg;
+
+    (void)snprintf(s->renewal_error, sizeof s->renewal_error, "%s",
+                   result < 0 ? pawl_error_detail() : "");
+    pawl_lock_info_free(info);
+}
+
+/* When a renewal is overdue, queries the store so that the loss message can name the cause. */
+static void diagnose_renewal(struct supervisor *s, bool overdue)
+{
+    if (overdue && !s->renewal_overdue) {
+        s->renewal_error[0] = '\0';
+        (void)pawl_inspect_async(s->acquire.client, s->run->lock.key, strlen(s->run->lock.key),
+                                 on_renewal_diagnosed, s);
+    }
+    s->renewal_overdue = overdue;
+}
+
+/* Returns the reason why the lease is about to expire. */
+static int expiry_reason(const struct supervisor *s, int64_t shutdown_ns)
+{
+    int64_t left_ms = pawl_lock_max_hold_remaining_ms(s->lock);
+    /* Latency varies, so the final lease may end slightly before the maximum hold. */
+    int64_t early = is_fixed_lease(s) ? 0 : kill_margin_ns(s->lease_ns);
+
+    if (left_ms != PAWL_UNLIMITED && left_ms * MS <= shutdown_ns + early)
+        return PAWL_EXPIRING;
+    return is_fixed_lease(s) ? PAWL_LOST_EXPIRED : PAWL_LOST_UNREACHABLE;
+}
+
+/* Stops the job if the lock is lost or about to expire. Returns the time of the next check. */
+static int64_t check_lease(struct supervisor *s, int64_t now)
+{
+    int64_t shutdown_ns = shutdown_time_ns(s, s->lease_ns);
+    int64_t half = s->lease_ns / 2;
+    int result = pawl_lock_check(s->lock);
+
+    if (result != PAWL_OK && result != PAWL_UNCONFIRMED && result > 0) {
+        stop_after_loss(s, result);
+        return s->kill_ns;
+    }
+    if (now >= s->valid_ns - shutdown_ns) {
+        stop_after_loss(s, expiry_reason(s, shutdown_ns));
+        return s->kill_ns;
+    }
+    /* A renewal is due after a third of the lease and is overdue after half of it. */
+    diagnose_renewal(s, now >= s->valid_ns - half);
+    return now < s->valid_ns - half ? s->valid_ns - half : s->valid_ns - shutdown_ns;
+}
+
+static void stop_leftovers(struct supervisor *s)
+{
+    int n = tree_signal(getpid(), 0, SIGTERM);
+
+    s->term_ns = 0;
+    s->kill_ns = kill_time(s, s->run->lock.options.grace_ms * MS, boot_ns());
+    if (n > 0)
+        print_notice(
+            _("the job left %d processes behind; stopping them (--keep-for-daemon holds the lock "
+              "for them)"),
+            n);
+}
+
+static void check_deadlines(struct supervisor *s)
+{
+    int64_t now = boot_ns();
+    int64_t left = s->lock == NULL ? 0 : pawl_lock_remaining_ms(s->lock);
+    int64_t at = 0;
+
+    if (!has_processes(s)) {
+        publish_deadline(s, 0);
+        set_timer(s, 0);
+        return;
+    }
+    if (left > 0)
+        s->valid_ns = now + left * MS;
+    if (left * MS > s->lease_ns)
+        s->lease_ns = left * MS;
+    if (s->state == SUPERVISOR_RUNNING)
+        at = check_lease(s, now);
+    else if (s->state == SUPERVISOR_LINGERING && s->run->leftover == LEFTOVER_WAIT)
+        at = check_lease(s, now);
+    else
+        at = s->term_ns != 0 ? s->term_ns : s->kill_ns;
+    if (s->term_ns != 0 && now >= s->term_ns) {
+        stop_leftovers(s);
+        at = s->kill_ns;
+    }
+    /* Repeat SIGKILL until every process has exited. */
+    if (s->state != SUPERVISOR_RUNNING && s->kill_ns != 0 && now >= s->kill_ns) {
+        kill_job(s);
+        at = now + 20 * MS;
+    }
+    publish_deadline(s, s->valid_ns - kill_margin_ns(s->lease_ns) / 2);
+    set_timer(s, at);
+}
+
+static void handle_leftovers(struct supervisor *s)
+{
+    int64_t now = boot_ns();
+    int64_t left;
+
+    s->state = SUPERVISOR_LINGERING;
+    if (s->run->leftover == LEFTOVER_WAIT) {
+        print_notice(
+            _("the job has ended; the lock stays held for the processes that it left behind"));
+        return;
+    }
+    s->kill_ns = kill_time(s, s->run->lock.options.grace_ms * MS, now);
+    /* Bash does not wait for filters such as >(gzip >FILE). Give them time to finish writing. */
+    left = (s->kill_ns - now) / 2;
+    s->term_ns = now + (left < LEFTOVER_DRAIN_NS ? left : LEFTOVER_DRAIN_NS);
+    if (s->exit_signal != 0)
+        stop_leftovers(s);
+}
+
+/* Time until the job receives SIGTERM, for PAWL_DEADLINE. */
+static int64_t time_left_ms(const struct supervisor *s)
+{
+    int64_t left = pawl_lock_max_hold_remaining_ms(s->lock);
+    int64_t lease = s->run->lock.options.lease_ms;
+
+    lease -= shutdown_time_ns(s, lease * MS) / MS;
+    return is_fixed_lease(s) && (left == PAWL_UNLIMITED || lease < left) ? lease : left;
+}
+
+static void start_job(struct supervisor *s)
+{
+    int64_t now = boot_ns(); /* read first, so that a delay can only shorten valid_ns */
+    int64_t valid_ns = now + pawl_lock_remaining_ms(s->lock) * MS;
+    char **env = job_environment(s->run, s->lock, time_left_ms(s));
+    int code = run_exit(s->run, EXIT_REFUSED);
+    pid_t group = !s->terminal ? 0 : s->frontend_group > 0 ? s->frontend_group : -1;
+
+    /* With a terminal, the job joins the frontend's process group so that job control works.
+     * Without one, it gets a new group so that a signal to pawl's group reaches it only once. See
+     * supervisor_init() for -1. */
+    if (env == NULL)
+        print_error(_("cannot start the job: %s"), strerror(ENOMEM));
+    else
+        code = job_start(s->run, s->signals, env, group, valid_ns, &s->job);
+    free(env);
+    if (code != 0) {
+        s->code = code;
+        release_lock(s);
+        return;
+    }
+    notify_frontend(s, RUN_STARTED, 0);
+    s->state = SUPERVISOR_RUNNING;
+    /* Publish the deadline first: close() can block on a network file system. */
+    check_deadlines(s);
+    inherited_fds_close(s->fds);
+}
+
+static int report_acquire_failure(const struct run *run, int result)
+{
+    int code = exit_code_for(result);
+
+    if (code == EXIT_BUSY && run->skip_if_busy) {
+        print_notice(_("'%s' is held by another owner; skipping the job"), run->lock.display_name);
+        return EXIT_OK;
+    }
+    if (code != EXIT_BUSY || !run->opt.quiet)
+        (void)print_failure(run->lock.display_name, result);
+    return run_exit(run, code);
+}
+
+static void start_waiting(struct supervisor *s)
+{
+    s->state = s->paused ? SUPERVISOR_PAUSED : SUPERVISOR_ACQUIRING;
+    if (!s->paused)
+        acquire_start(&s->acquire);
+}
+
+static void on_acquired(void *arg, int result, struct pawl_lock *lock)
+{
+    struct supervisor *s = arg;
+    /* A grant can expire unused while this process is suspended. */
+    bool missed = result == PAWL_EINDETERMINATE && acquire_remaining_ms(&s->acquire) != 0;
+
+    if (s->code >= 0) { /* see abort_wait() */
+        s->lock = lock;
+        release_lock(s);
+        return;
+    }
+    /* The frontend cannot forward SIGSTOP, so check its state. */
+    if ((lock != NULL || missed) && tree_is_stopped(s->shared->frontend))
+        s->paused = true;
+    if (result == PAWL_CANCELED || missed || (lock != NULL && s->paused)) {
+        pawl_lock_free(lock);
+        start_waiting(s);
+    } else if (result == PAWL_OK) {
+        s->lock = lock;
+        start_job(s);
+    } else {
+        finish(s, report_acquire_failure(s->run, result));
+    }
+}
+
+static void abort_wait(struct supervisor *s, int code)
+{
+    s->code = code;
+    if (s->state == SUPERVISOR_PAUSED)
+        s->state = SUPERVISOR_DONE;
+    else
+        acquire_cancel(&s->acquire);
+}
+
+static void resume_waiting(struct supervisor *s)
+{
+    s->paused = false;
+    if (s->state == SUPERVISOR_PAUSED)
+        start_waiting(s);
+}
+
+static void handle_signal_while_waiting(struct supervisor *s, int sig)
+{
+    if (sig == SIGCONT)
+        resume_waiting(s);
+    if (signals_ignored(s->signals, sig))
+        return;
+    if (sig == SIGTSTP) {
+        /* Leave the wait queue: a suspended waiter must not block others. */
+        s->paused = true;
+        notify_frontend(s, RUN_STOPPED, sig);
+        acquire_cancel(&s->acquire);
+    } else if (signal_terminates(sig)) {
+        s->exit_signal = sig;
+        abort_wait(s, 128 + sig);
+    }
+}
+
+static void on_job_exit(struct supervisor *s, int status)
+{
+    bool had_lock = job_report_error(s->run, &s->job);
+
+    s->job.pid = 0;
+    s->exit_signal = WIFSIGNALED(status) ? WTERMSIG(status) : 0;
+    s->job_code = s->exit_signal != 0 ? 128 + s->exit_signal : WEXITSTATUS(status);
+    if (!had_lock && s->code < 0)
+        s->code = s->job_code;
+}
+
+/* Reaps the job and its orphans. Releases the lock when no child remains. */
+static void reap(struct supervisor *s)
 {
     int status;
     pid_t pid;
 
     while ((pid = waitpid(-1, &status, WNOHANG | WUNTRACED | WCONTINUED)) > 0) {
         if (WIFSTOPPED(status)) {
-            if (pid == k->job.pid)
-                supervisor_tell_stopped(k, WSTOPSIG(status));
+            if (pid == s->job.pid)
+                notify_frontend(s, RUN_STOPPED, WSTOPSIG(status));
         } else if (WIFCONTINUED(status)) {
-            /* Continued by somebody else than the shell: the front goes on too. */
-            if (pid == k->job.pid && k->terminal && getppid() == k->shared->front)
-                (void)kill(k->shared->front, SIGCONT);
-        } else if (pid == k->job.pid) {
-            job_ended(k, status);
+            /* If something other than the shell resumed the job, resume the frontend too. */
+            if (pid == s->job.pid && s->terminal && getppid() == s->shared->frontend)
+                (void)kill(s->shared->frontend, SIGCONT);
+        } else if (pid == s->job.pid) {
+            on_job_exit(s, status);
         }
     }
-    if (k->state != SUPERVISOR_RUNNING && k->state != SUPERVISOR_STOPPING &&
-        k->state != SUPERVISOR_LINGERING)
+    if (!has_processes(s))
         return;
     if (pid < 0 && errno == ECHILD)
-        supervisor_release(k);
-    else if (k->job.pid == 0 && k->state == SUPERVISOR_RUNNING &&
-             k->run->leftover == LEFTOVER_LEAVE)
-        supervisor_release(k);
-    else if (k->job.pid == 0 && k->state == SUPERVISOR_RUNNING)
-        supervisor_linger(k);
+        release_lock(s);
+    else if (s->job.pid == 0 && s->state == SUPERVISOR_RUNNING &&
+             s->run->leftover == LEFTOVER_LEAVE)
+        release_lock(s);
+    else if (s->job.pid == 0 && s->state == SUPERVISOR_RUNNING)
+        handle_leftovers(s);
 }
 
-/* --- signals ------------------------------------------------------------------------------- */
-
-/* The job's pid is not reused as long as we have not waited for it. A job that left the front's
- * group, as timeout(1) and setsid(1) do, got nothing from the terminal. That tells a whole group,
- * and all that it stopped must go on again. */
-static void pass_on(const struct supervisor *k, int sig, bool job_has_it)
+/* Forwards a signal unless the job already received it from the terminal. A job that leads its own
+ * group, like timeout(1), receives terminal signals and SIGCONT as a group. */
+static void forward_signal(const struct supervisor *s, int sig, bool sent_to_group)
 {
-    pid_t job = k->job.pid;
+    pid_t job = s->job.pid;
     pid_t group = getpgid(job);
 
-    if (!job_has_it || group != k->front_group)
-        (void)kill(group == job && (job_has_it || sig == SIGCONT) ? -job : job, sig);
+    if (!sent_to_group || group != s->frontend_group)
+        (void)kill(group == job && (sent_to_group || sig == SIGCONT) ? -job : job, sig);
 }
 
-static void take_signal(struct supervisor *k, int sig, bool job_has_it)
+static void handle_signal(struct supervisor *s, int sig, bool sent_to_group)
 {
-    switch (k->state) {
-    case SUPERVISOR_LOOKING:
-    case SUPERVISOR_ASKING:
+    switch (s->state) {
+    case SUPERVISOR_ACQUIRING:
     case SUPERVISOR_PAUSED:
-        supervisor_signal_waiting(k, sig);
+        handle_signal_while_waiting(s, sig);
         return;
     case SUPERVISOR_RUNNING:
-        if (k->job.pid > 0)
-            pass_on(k, sig, job_has_it);
-        /* Who wants it to end does not mean: once somebody continues it. */
-        if (k->job.pid > 0 && sig == SIGTERM && tree_is_stopped(k->job.pid))
-            (void)kill(k->job.pid, SIGCONT);
+        if (s->job.pid > 0)
+            forward_signal(s, sig, sent_to_group);
+        /* A stopped job cannot handle SIGTERM. */
+        if (s->job.pid > 0 && sig == SIGTERM && tree_is_stopped(s->job.pid))
+            (void)kill(s->job.pid, SIGCONT);
         return;
     case SUPERVISOR_LINGERING:
-        /* Who waits for a daemon and is told to end, does not wait any more. Anything else is for
-         * the daemon itself: the end of the login that started it must not end it. Nor must the
-         * Ctrl-C of a script that started us by '&': there the shell has INT ignored. Ctrl-Z may
-         * have stopped the daemon, and only a shell that sees us stop continues it. */
-        if (k->kill_ns == 0) {
-            if (signals_ignored(k->signals, sig))
+        /* With --keep-for-daemon, only SIGINT, SIGQUIT and SIGTERM end the daemon, so it survives a
+         * logout. */
+        if (s->kill_ns == 0) {
+            if (signals_ignored(s->signals, sig))
                 return;
             if (sig == SIGTSTP)
-                supervisor_tell_stopped(k, sig);
+                notify_frontend(s, RUN_STOPPED, sig);
             if (sig == SIGINT || sig == SIGQUIT || sig == SIGTERM) {
-                k->ended_by = sig;
-                supervisor_stop(k, 128 + sig, strsignal(sig));
+                s->exit_signal = sig;
+                stop_job(s, 128 + sig, strsignal(sig));
             }
             return;
         }
@@ -204,134 +538,121 @@ static void take_signal(struct supervisor *k, int sig, bool job_has_it)
             (void)tree_signal(getpid(), 0, sig);
         return;
     default:
-        /* Releasing: at most a second more, and the job's own code is the answer. */
+        /* The job has exited, and its exit code stands. */
         return;
     }
 }
 
-static void take_signals(struct supervisor *k)
+static void read_signals(struct supervisor *s)
 {
     struct signalfd_siginfo si;
 
-    while (read(k->signals->fd, &si, sizeof si) == (ssize_t)sizeof si) {
-        /* In the front's group, see open_all(): the front has it too, and passes it on. */
-        bool front_has_it = si.ssi_code == SI_KERNEL && getpgrp() == k->front_group;
+    while (read(s->signals->fd, &si, sizeof si) == (ssize_t)sizeof si) {
+        /* In a shared process group, the frontend also receives the signal and forwards it. */
+        bool duplicate = si.ssi_code == SI_KERNEL && getpgrp() == s->frontend_group;
 
         if (si.ssi_signo == SIGCHLD)
-            reap(k);
-        else if (!front_has_it && !signal_from_own_write(&si))
-            take_signal(k, (int)si.ssi_signo, false);
+            reap(s);
+        else if (!duplicate && !signal_from_own_write(&si))
+            handle_signal(s, (int)si.ssi_signo, false);
     }
 }
 
-/* The front was killed: nobody waits for the job's result, and whoever killed it wanted the job
- * gone. */
-static void front_gone(struct supervisor *k)
+static void on_frontend_exit(struct supervisor *s)
 {
-    k->socket = -1;
-    if (k->ask_id != 0)
-        (void)pawl_cancel(k->client, k->ask_id);
-    else if (k->state == SUPERVISOR_PAUSED || k->state == SUPERVISOR_LOOKING)
-        supervisor_finish(k, EXIT_LOST);
-    else if (k->state == SUPERVISOR_RUNNING || k->state == SUPERVISOR_LINGERING) {
-        supervisor_stop(k, EXIT_LOST, _("pawl itself was killed"));
-        k->kill_ns = boot_ns();
+    s->socket = -1;
+    if (s->state == SUPERVISOR_ACQUIRING || s->state == SUPERVISOR_PAUSED) {
+        abort_wait(s, EXIT_LOST);
+    } else if (s->state == SUPERVISOR_RUNNING || s->state == SUPERVISOR_LINGERING) {
+        stop_job(s, EXIT_LOST, _("pawl itself was killed"));
+        s->kill_ns = boot_ns();
     }
 }
 
-/* What is stopped when its shell ends would stay so, and hold the lock. The kernel ends such a
- * group by a hangup, but not this one: to it we look like a shell that the job still has. */
-static void shell_ended(struct supervisor *k)
+/* A stopped job whose shell has exited would keep the lock. The kernel sends SIGHUP to orphaned
+ * process groups, but the supervisor keeps this group from being orphaned. */
+static void on_shell_exit(struct supervisor *s)
 {
-    close(k->shell);
-    k->shell = -1;
-    if (getppid() != k->shared->front || !tree_is_stopped(k->shared->front))
+    close(s->shell);
+    s->shell = -1;
+    if (getppid() != s->shared->frontend || !tree_is_stopped(s->shared->frontend))
         return;
-    (void)kill(-k->front_group, SIGHUP);
-    (void)kill(-k->front_group, SIGCONT);
+    (void)kill(-s->frontend_group, SIGHUP);
+    (void)kill(-s->frontend_group, SIGCONT);
 }
 
-static void take_words(struct supervisor *k)
+static void read_messages(struct supervisor *s)
 {
     struct run_message m;
     ssize_t n;
 
-    while ((n = recv(k->socket, &m, sizeof m, MSG_DONTWAIT)) == (ssize_t)sizeof m)
-        if (m.word == RUN_SIGNAL)
-            take_signal(k, m.value, m.job_has_it != 0);
-        else if (m.word == RUN_GOES_ON)
-            supervisor_go_on(k);
+    while ((n = recv(s->socket, &m, sizeof m, MSG_DONTWAIT)) == (ssize_t)sizeof m)
+        if (m.type == RUN_SIGNAL)
+            handle_signal(s, m.signo, m.sent_to_group != 0);
+        else if (m.type == RUN_RESUMED)
+            resume_waiting(s);
     if (n == 0 || (n < 0 && errno != EAGAIN && errno != EINTR))
-        front_gone(k);
+        on_frontend_exit(s);
 }
 
-/* --- the loop ------------------------------------------------------------------------------ */
-
-static void one_turn(struct supervisor *k)
+static void poll_once(struct supervisor *s)
 {
     struct pollfd fds[] = {
-        { k->shell, POLLIN, 0 },
-        { k->signals->fd, POLLIN, 0 },
-        { k->socket, POLLIN, 0 },
-        { k->timer, POLLIN, 0 },
-        { pawl_client_fd(k->client), POLLIN, 0 },
-        /* Readable for good once lost: no news while the job is being stopped. */
-        { k->state == SUPERVISOR_RUNNING || (k->state == SUPERVISOR_LINGERING && k->kill_ns == 0)
-              ? pawl_lock_fd(k->lock)
+        { s->shell, POLLIN, 0 },
+        { s->signals->fd, POLLIN, 0 },
+        { s->socket, POLLIN, 0 },
+        { s->timer, POLLIN, 0 },
+        { pawl_client_fd(s->acquire.client), POLLIN, 0 },
+        /* This descriptor stays readable after a loss, so skip it during shutdown. */
+        { s->state == SUPERVISOR_RUNNING || (s->state == SUPERVISOR_LINGERING && s->kill_ns == 0)
+              ? pawl_lock_fd(s->lock)
               : -1,
           POLLIN, 0 },
     };
 
-    supervisor_look(k);
-    (void)poll(fds, sizeof fds / sizeof fds[0], supervisor_say_waiting(k));
-    /* The lock before everything else: after a suspend the first thing to know is that it went. */
-    supervisor_look(k);
+    check_deadlines(s);
+    (void)poll(fds, sizeof fds / sizeof fds[0], acquire_poll_timeout(&s->acquire));
+    /* Check the lock first: it may have expired during a system suspend. */
+    check_deadlines(s);
     if (fds[0].revents != 0)
-        shell_ended(k);
-    take_signals(k);
-    if (k->socket >= 0)
-        take_words(k);
-    supervisor_ask_again(k);
-    if (k->state != SUPERVISOR_DONE)
-        (void)pawl_client_dispatch(k->client);
-    reap(k);
+        on_shell_exit(s);
+    read_signals(s);
+    if (s->socket >= 0)
+        read_messages(s);
+    acquire_tick(&s->acquire);
+    if (s->state != SUPERVISOR_DONE)
+        (void)pawl_client_dispatch(s->acquire.client);
+    reap(s);
 }
 
-static int open_all(struct supervisor *k)
+static int supervisor_init(struct supervisor *s)
 {
-    int rc = 0;
-
-    /* Gone before we looked: the number may be somebody else's. */
-    if (getppid() != k->shared->front)
+    /* The frontend has already died. */
+    if (getppid() != s->shared->frontend)
         return EXIT_LOST;
-    k->front_group = getpgrp();
-    k->terminal = has_terminal();
-    if (k->terminal && k->front_group > 1)
-        k->shell = pidfd_open(tree_find_shell(), 0);
-    /* A group of our own: Ctrl-C and a KILL of the group are not for us. But one from outside of
-     * our PID namespace (unshare, nsenter) has no number here, 0: who leaves it cannot put the job
-     * into it, which then could not read the terminal. */
-    if (!k->terminal || k->front_group > 0)
+    s->frontend_group = getpgrp();
+    s->terminal = has_terminal();
+    if (s->terminal && s->frontend_group > 1)
+        s->shell = pidfd_open(tree_find_shell(), 0);
+    /* Leave the frontend's process group to survive a SIGKILL sent to it. A group from another PID
+     * namespace has ID 0 and cannot be rejoined: stay in it so that the job can use the terminal.
+     */
+    if (!s->terminal || s->frontend_group > 0)
         (void)setpgid(0, 0);
     (void)prctl(PR_SET_CHILD_SUBREAPER, 1);
-    k->timer = timerfd_create(CLOCK_BOOTTIME, TFD_CLOEXEC | TFD_NONBLOCK);
-    if (k->timer < 0) {
-        print_error(_("cannot start the job: %s"), strerror(errno));
-        return EXIT_REFUSED;
-    }
-    if (k->run->owner != NULL)
-        rc = pawl_owner_parse(k->run->owner, &k->owner);
-    else if (k->run->outer == NULL)
-        rc = pawl_owner_new(k->run->label, &k->owner);
-    if (rc < 0)
-        return print_failure(k->run->owner != NULL ? _("the owner") : _("the label"), rc);
-    return options_client(&k->run->opt, &k->client);
+    s->timer = timerfd_create(CLOCK_BOOTTIME, TFD_CLOEXEC | TFD_NONBLOCK);
+    if (s->timer < 0)
+        return print_system_error("timerfd_create");
+    s->acquire = (struct acquire){
+        .args = &s->run->lock, .inherited_owner = s->run->outer_owner, .done = on_acquired, .arg = s
+    };
+    return acquire_open(&s->acquire, &s->run->opt);
 }
 
 int supervisor_run(const struct run *run, const struct signals *signals, struct inherited_fds *fds,
                    int socket, struct run_shared *shared)
 {
-    struct supervisor k = { .run = run,
+    struct supervisor s = { .run = run,
                             .signals = signals,
                             .fds = fds,
                             .shared = shared,
@@ -340,24 +661,23 @@ int supervisor_run(const struct run *run, const struct signals *signals, struct 
                             .timer = -1,
                             .state = SUPERVISOR_PAUSED,
                             .code = -1 };
-    int code = open_all(&k);
+    int code = supervisor_init(&s);
 
     if (code != 0) {
         code = run_exit(run, code);
     } else {
-        supervisor_ask(&k);
-        while (k.state != SUPERVISOR_DONE)
-            one_turn(&k);
-        code = k.code;
+        start_waiting(&s);
+        while (s.state != SUPERVISOR_DONE)
+            poll_once(&s);
+        code = s.code;
     }
     atomic_store(&shared->kill_by_ns, 0);
-    atomic_store(&shared->ended_by, k.ended_by);
+    atomic_store(&shared->exit_signal, s.exit_signal);
     atomic_store(&shared->exit_code, code);
-    /* Else it ends with the process, which is faster. */
-    if (!k.given_back) {
-        pawl_lock_free(k.lock);
-        pawl_client_close(k.client);
-        pawl_owner_free(k.owner);
+    /* After a confirmed release, process exit does the remaining cleanup. */
+    if (!s.release_confirmed) {
+        pawl_lock_free(s.lock);
+        acquire_close(&s.acquire);
     }
     return code;
 }

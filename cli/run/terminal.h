@@ -1,4 +1,4 @@
-/* The terminal as pawl found it, for when a job was ended before it could tidy up. */
+/* Restores the terminal after a job was killed before it could do so itself. */
 #ifndef CLI_RUN_TERMINAL_H
 #define CLI_RUN_TERMINAL_H
 
@@ -7,12 +7,11 @@
 
 struct terminal {
     struct termios modes;
-    bool ours; /* there is one, our process group was in its foreground, and stdout is no pipe */
+    bool saved; /* false without a terminal, in the background, or in a pipeline */
 };
 
-void terminal_note(struct terminal *ret_terminal);
-/* Its modes and its foreground as they were, unless others are in the foreground now. Signals are
- * blocked, else this would stop us. */
-void terminal_give_back(const struct terminal *terminal);
+void terminal_save(struct terminal *ret_terminal);
+/* Restores the modes unless another live group is in the foreground. SIGTTOU must be blocked. */
+void terminal_restore(const struct terminal *terminal);
 
 #endif

@@ -1,11 +1,11 @@
-/* The clock for everything that has to do with a lease: it goes on while the machine sleeps. */
+/* The clock for lease deadlines. It keeps running during system suspend. */
 #ifndef CLI_SYS_CLOCK_H
 #define CLI_SYS_CLOCK_H
 
 #include <stdint.h>
 #include <time.h>
 
-#define MS INT64_C(1000000) /* in ns */
+#define MS INT64_C(1000000) /* nanoseconds per millisecond */
 
 static inline int64_t boot_ns(void)
 {

@@ -1,4 +1,4 @@
-/* Processes as /proc shows them, and what this one was given at its start. Signals nobody. */
+/* Process information from /proc, and inherited file descriptors. */
 #include "sys/process.h"
 
 #include <dirent.h>
@@ -10,7 +10,7 @@
 
 #include "sys/clock.h"
 
-/* Field 2 is the program's name in parentheses and may hold anything; count from the last ')'. */
+/* See proc(5). Field 2, the command name, may contain any character, so count from the last ')'. */
 int process_read(pid_t pid, struct process *ret_process)
 {
     char path[64];
@@ -41,7 +41,7 @@ int process_read(pid_t pid, struct process *ret_process)
     }
     if (field == NULL)
         return -1;
-    /* Only its first thread has ended; the others work on. */
+    /* The main thread has exited, but other threads are still running. */
     if (state == 'Z' && threads > 1)
         state = 'S';
     *ret_process = (struct process){
@@ -59,23 +59,23 @@ void inherited_fds_init(struct inherited_fds *fds)
 {
     DIR *dir = opendir("/proc/self/fd");
     struct dirent *entry;
-    size_t room = 0;
+    size_t capacity = 0;
 
     fds->fd = NULL;
     fds->n = 0;
     while (dir != NULL && (entry = readdir(dir)) != NULL) {
         int fd = (int)strtol(entry->d_name, NULL, 10);
 
-        /* What closes at exec was opened here, not given. */
+        /* A close-on-exec descriptor cannot have been inherited. */
         if (fd <= STDERR_FILENO || fcntl(fd, F_GETFD) != 0)
             continue;
-        if (fds->n == room) {
-            int *more = reallocarray(fds->fd, room + 64, sizeof *more);
+        if (fds->n == capacity) {
+            int *grown = reallocarray(fds->fd, capacity + 64, sizeof *grown);
 
-            if (more == NULL)
+            if (grown == NULL)
                 break;
-            fds->fd = more;
-            room += 64;
+            fds->fd = grown;
+            capacity += 64;
         }
         fds->fd[fds->n++] = fd;
     }

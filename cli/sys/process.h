@@ -1,4 +1,4 @@
-/* Processes as the system shows them, and what this one was given at its start. */
+/* Process information from /proc, and inherited file descriptors. */
 #ifndef CLI_SYS_PROCESS_H
 #define CLI_SYS_PROCESS_H
 
@@ -9,26 +9,25 @@
 struct process {
     pid_t pid;
     pid_t parent;
-    unsigned long long start; /* ticks since boot: tells a reused number */
-    char state;               /* 'T': stopped, 't': by a debugger, 'Z': a zombie, ... */
+    unsigned long long start; /* clock ticks since boot; detects PID reuse */
+    char state;               /* as in proc(5): 'T' stopped, 't' traced, 'Z' zombie */
 };
 
-/* 0, or -1: there is no such process, or /proc does not show it. */
+/* Returns 0, or -1 if the process does not exist or is hidden. */
 int process_read(pid_t pid, struct process *ret_process);
-/* Now, in the unit of process.start. */
+/* Returns the current time in the unit of process.start. */
 unsigned long long process_ticks(void);
 
-/* Is there a terminal that controls this process? */
+/* True if this process has a controlling terminal. */
 bool has_terminal(void);
 
-/* The descriptors that pawl was started with, which the job inherits and pawl itself must not
- * keep open. */
+/* Descriptors above stderr that pawl inherited. Keeping them open would delay EOF on pipes. */
 struct inherited_fds {
     int *fd;
     size_t n;
 };
 void inherited_fds_init(struct inherited_fds *fds);
-/* Let go of them, of stdin and of stdout; stderr stays for messages. */
+/* Closes them, and redirects stdin and stdout to /dev/null. */
 void inherited_fds_close(struct inherited_fds *fds);
 
 #endif

@@ -1,15 +1,10 @@
-/* Signals as events, and what they would do to a program. Decides nothing. */
+/* Receives signals through a signalfd. */
 #include "sys/signals.h"
 
 #include <stddef.h>
 #include <unistd.h>
 
-#include "output/exit_codes.h"
-#include "output/message.h"
-#include "output/i18n.h"
-
-/* What a mistake of our own raises. Not ABRT: abort() unblocks it, and a watchdog sends it to have
- * a core of the job. */
+/* SIGABRT is not listed: service managers send it to get a core dump of the job. */
 static bool is_fault(int sig)
 {
     return sig == SIGSEGV || sig == SIGBUS || sig == SIGFPE || sig == SIGILL || sig == SIGTRAP ||
@@ -27,14 +22,10 @@ int signals_init(struct signals *s)
         if (is_fault(sig))
             sigdelset(&all, sig);
     (void)sigprocmask(SIG_BLOCK, &all, &s->mask);
-    /* With SIGCHLD ignored, as some parents leave it, there would be no exit code to wait for. */
+    /* If SIGCHLD stayed ignored, the kernel would discard the job's exit status. */
     (void)sigaction(SIGCHLD, &(struct sigaction){ .sa_handler = SIG_DFL }, NULL);
     s->fd = signalfd(-1, &all, SFD_CLOEXEC | SFD_NONBLOCK);
-    if (s->fd < 0) {
-        print_error(_("the system gives no descriptor for signals"));
-        return EXIT_REFUSED;
-    }
-    return 0;
+    return s->fd < 0 ? -1 : 0;
 }
 
 void signals_restore(const struct signals *s)

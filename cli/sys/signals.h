@@ -1,4 +1,4 @@
-/* Signals as events: all are blocked and read from a descriptor. */
+/* Receives signals through a signalfd. */
 #ifndef CLI_SYS_SIGNALS_H
 #define CLI_SYS_SIGNALS_H
 
@@ -6,24 +6,22 @@
 #include <stdbool.h>
 #include <sys/signalfd.h>
 
-/* How signals were when pawl was started; the job of pawl run gets them back. */
+/* The signal state at startup, which the job inherits. */
 struct signals {
-    sigset_t mask; /* blocked at the start */
+    sigset_t mask;
     struct sigaction action[NSIG];
-    int fd; /* signalfd of everything that can be passed on */
+    int fd; /* signalfd */
 };
 
-/* Block and watch all signals but faults.
- * 0 or an exit code after the message. */
+/* Blocks all signals except faults and opens the signalfd. Returns 0, or -1 with errno set. */
 int signals_init(struct signals *s);
-/* In the job between fork and exec: everything as it was. */
+/* Restores the startup state. Async-signal-safe. */
 void signals_restore(const struct signals *s);
-/* Was it ignored when pawl was started? Then it neither cancels nor ends anything. */
+/* True if @sig was ignored at startup, for example by nohup. */
 bool signals_ignored(const struct signals *s, int sig);
-/* Would it end a program that does nothing about it? */
+/* True if the default action of @sig terminates a process. */
 bool signal_terminates(int sig);
-/* Was it raised by a write of our own, to a closed stderr or to a log at the limit of its size?
- * Then nobody wants anything by it. */
+/* True for a SIGPIPE or SIGXFSZ caused by this process's own write. */
 bool signal_from_own_write(const struct signalfd_siginfo *si);
 
 #endif

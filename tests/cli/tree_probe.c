@@ -1,4 +1,4 @@
-/* Asks cli/run/process_tree.c to kill what is below a root, and prints its answer. Only for
+/* Asks cli/sys/process_tree.c to kill what is below a root, and prints its answer. Only for
  * test_run_tree.py, in a PID namespace of its own: a mistake would end every process there. */
 #include <stdio.h>
 #include <stdlib.h>
@@ -6,7 +6,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include "run/run.h"
+#include "sys/process_tree.h"
 
 /* A number that was our child's and is free now. */
 static pid_t reaped_child(void)

@@ -1,4 +1,6 @@
-/* The processes below one process, found in /proc, and signals to them. Waits for nobody. */
+/* Finds and signals the descendants of a process through /proc. */
+#include "sys/process_tree.h"
+
 #include <ctype.h>
 #include <dirent.h>
 #include <errno.h>
@@ -10,13 +12,12 @@
 #include <unistd.h>
 
 #include "sys/process.h"
-#include "run/run.h"
 
-enum place { UNKNOWN, OUTSIDE, BELOW };
+enum relation { UNKNOWN, UNRELATED, DESCENDANT };
 
 struct node {
     struct process process;
-    enum place place;
+    enum relation relation;
 };
 
 static int by_pid(const void *a, const void *b)
@@ -27,8 +28,8 @@ static int by_pid(const void *a, const void *b)
     return (left > right) - (left < right);
 }
 
-/* In a PID namespace that has the /proc of another one, the numbers there are other processes'. */
-static bool proc_is_ours(void)
+/* If /proc belongs to another PID namespace, its PIDs name unrelated processes. */
+static bool proc_matches_namespace(void)
 {
     char self[32];
     ssize_t n = readlink("/proc/self", self, sizeof self - 1);
@@ -37,51 +38,51 @@ static bool proc_is_ours(void)
     return strtol(self, NULL, 10) == getpid();
 }
 
-/* No descriptor or no memory is left, as when a job eats them up: it may be over in a moment. */
-static bool is_shortage(int error)
+/* A job can temporarily exhaust descriptors or memory. */
+static bool is_resource_error(int error)
 {
     return error == EMFILE || error == ENFILE || error == ENOMEM;
 }
 
-/* Is it worth another try? Then a moment has passed. */
-static bool is_retryable(int error, int *tries)
+/* Sleeps briefly and returns true if the caller should retry. */
+static bool wait_for_retry(int error, int *tries)
 {
-    if (!is_shortage(error) || ++*tries > 20)
+    if (!is_resource_error(error) || ++*tries > 20)
         return false;
     (void)poll(NULL, 0, 1);
     return true;
 }
 
-/* What /proc lists. 0, or the error for which that is not all: one left out would live on. */
+/* Returns 0 or an errno value. A partial list is an error: a missed process would survive. */
 static int read_list(DIR *proc, struct node **all, size_t *ret_n)
 {
     size_t n = 0;
-    size_t room = 0;
+    size_t capacity = 0;
     struct dirent *entry;
 
     while (errno = 0, (entry = readdir(proc)) != NULL) {
         if (!isdigit((unsigned char)entry->d_name[0]))
             continue;
-        if (n == room) {
-            struct node *more;
+        if (n == capacity) {
+            struct node *grown;
 
-            room = room == 0 ? 256 : room * 2;
-            more = reallocarray(*all, room, sizeof **all);
-            if (more == NULL)
+            capacity = capacity == 0 ? 256 : capacity * 2;
+            grown = reallocarray(*all, capacity, sizeof **all);
+            if (grown == NULL)
                 return ENOMEM;
-            *all = more;
+            *all = grown;
         }
         if (process_read((pid_t)strtol(entry->d_name, NULL, 10), &(*all)[n].process) == 0)
-            (*all)[n++].place = UNKNOWN;
-        else if (is_shortage(errno))
+            (*all)[n++].relation = UNKNOWN;
+        else if (is_resource_error(errno))
             return errno;
     }
     *ret_n = n;
     return errno;
 }
 
-/* All processes there are, by number; NULL, with errno, if /proc does not say. */
-static struct node *read_all(size_t *ret_n)
+/* Returns all processes sorted by PID, or NULL with errno set. */
+static struct node *list_processes(size_t *ret_n)
 {
     struct node *all = NULL;
     int tries = 0;
@@ -91,12 +92,12 @@ static struct node *read_all(size_t *ret_n)
         DIR *proc = NULL;
 
         errno = 0;
-        if (proc_is_ours())
+        if (proc_matches_namespace())
             proc = opendir("/proc");
         error = proc == NULL ? errno : read_list(proc, &all, ret_n);
         if (proc != NULL)
             (void)closedir(proc);
-    } while (is_retryable(error, &tries));
+    } while (wait_for_retry(error, &tries));
     if (error != 0) {
         free(all);
         all = NULL;
@@ -114,41 +115,38 @@ static struct node *find(struct node *all, size_t n, pid_t pid)
     return bsearch(&key, all, n, sizeof *all, by_pid);
 }
 
-/* Up from @p to @root, to somebody whose place is known, or to one that was there before @since;
- * then the same way again, to note the answer. */
-static bool is_below(struct node *all, size_t n, struct node *p, pid_t root,
-                     unsigned long long since)
+/* Follows parent links toward @root and caches the result along the path. */
+static bool is_descendant(struct node *all, size_t n, struct node *p, pid_t root,
+                          unsigned long long since)
 {
-    enum place place = OUTSIDE;
-    struct node *up = p;
+    enum relation relation = UNRELATED;
+    struct node *ancestor = p;
 
-    while (up != NULL && up->place == UNKNOWN && up->process.start >= since) {
-        up->place = OUTSIDE; /* for now; also ends a loop, which a list made in passing may have */
-        if (up->process.parent == root) {
-            place = BELOW;
+    while (ancestor != NULL && ancestor->relation == UNKNOWN && ancestor->process.start >= since) {
+        ancestor->relation = UNRELATED; /* provisional; also breaks cycles in a racy snapshot */
+        if (ancestor->process.parent == root) {
+            relation = DESCENDANT;
             break;
         }
-        up = find(all, n, up->process.parent);
+        ancestor = find(all, n, ancestor->process.parent);
     }
-    if (up != NULL && up->place == BELOW)
-        place = BELOW;
-    for (struct node *i = p; place == BELOW && i != NULL && i->place != BELOW;
+    if (ancestor != NULL && ancestor->relation == DESCENDANT)
+        relation = DESCENDANT;
+    for (struct node *i = p; relation == DESCENDANT && i != NULL && i->relation != DESCENDANT;
          i = i->process.parent == root ? NULL : find(all, n, i->process.parent))
-        i->place = BELOW;
-    return p->place == BELOW;
+        i->relation = DESCENDANT;
+    return p->relation == DESCENDANT;
 }
 
-/* Kernels before 5.3 and the filters of old container engines know no pidfd: then by number, right
- * after the look at whose it is. */
-static void send_to(int fd, pid_t pid, int sig)
+/* Falls back to kill() where pidfds are unavailable (Linux before 5.3, old seccomp filters). */
+static void send_signal(int fd, pid_t pid, int sig)
 {
     if (pidfd_send_signal(fd, sig, NULL, 0) < 0 && errno != ESRCH)
         (void)kill(pid, sig);
 }
 
-/* Between reading /proc and opening the pidfd the number may have passed to another process; the
- * same start time afterwards says that it has not. */
-static void signal_same(const struct process *p, int sig)
+/* Compares the start time after opening the pidfd, in case the PID has been reused. */
+static void signal_process(const struct process *p, int sig)
 {
     struct process now;
     int fd = pidfd_open(p->pid, 0);
@@ -158,18 +156,18 @@ static void signal_same(const struct process *p, int sig)
     do {
         errno = 0;
         rc = process_read(p->pid, &now);
-    } while (rc < 0 && is_retryable(errno, &tries));
+    } while (rc < 0 && wait_for_retry(errno, &tries));
     if (rc == 0 && now.start == p->start) {
-        send_to(fd, p->pid, sig);
-        /* What is stopped would not see it. */
+        send_signal(fd, p->pid, sig);
+        /* A stopped process cannot handle the signal. */
         if (sig != SIGKILL && (now.state == 'T' || now.state == 't'))
-            send_to(fd, p->pid, SIGCONT);
+            send_signal(fd, p->pid, SIGCONT);
     }
     if (fd >= 0)
         close(fd);
 }
 
-/* A zombie too: its number is not free before it has been waited for. */
+/* Includes zombies, whose PIDs cannot be reused yet. */
 static bool is_own_child(pid_t pid)
 {
     siginfo_t info;
@@ -181,18 +179,18 @@ bool tree_is_stopped(pid_t pid)
 {
     struct process p;
 
-    return proc_is_ours() && process_read(pid, &p) == 0 && p.state == 'T';
+    return proc_matches_namespace() && process_read(pid, &p) == 0 && p.state == 'T';
 }
 
 pid_t tree_find_stopped(pid_t root)
 {
     size_t n = 0;
-    struct node *all = read_all(&n);
+    struct node *all = list_processes(&n);
     pid_t found = 0;
 
     for (size_t i = 0; i < n && found == 0; i++)
         if ((all[i].process.state == 'T' || all[i].process.state == 't') &&
-            (all[i].process.pid == root || is_below(all, n, &all[i], root, 0)))
+            (all[i].process.pid == root || is_descendant(all, n, &all[i], root, 0)))
             found = all[i].process.pid;
     free(all);
     return found;
@@ -202,7 +200,8 @@ pid_t tree_find_shell(void)
 {
     struct process p = { .parent = getppid() };
 
-    while (getpgid(p.parent) == getpgrp() && proc_is_ours() && process_read(p.parent, &p) == 0)
+    while (getpgid(p.parent) == getpgrp() && proc_matches_namespace() &&
+           process_read(p.parent, &p) == 0)
         ;
     return getsid(p.parent) == getsid(0) && getpgid(p.parent) != getpgrp() ? p.parent : 0;
 }
@@ -213,21 +212,20 @@ int tree_signal(pid_t root, unsigned long long since, int sig)
     struct node *all;
     int count = 0;
 
-    /* Below 0 and 1 lies the whole machine. Only ever ourselves, or a child that we have not
-     * waited for. */
+    /* A wrong root, such as 0 or 1, could signal every process on the machine. */
     if (root != getpid() && !is_own_child(root))
         return 0;
-    all = read_all(&n);
+    all = list_processes(&n);
     if (all == NULL)
         return -1;
     for (size_t i = 0; i < n; i++) {
         const struct process *p = &all[i].process;
 
-        if (p->state == 'Z' || p->state == 'X' || !is_below(all, n, &all[i], root, since))
+        if (p->state == 'Z' || p->state == 'X' || !is_descendant(all, n, &all[i], root, since))
             continue;
         count++;
         if (sig != 0)
-            signal_same(p, sig);
+            signal_process(p, sig);
     }
     free(all);
     return count;
@@ -235,11 +233,11 @@ int tree_signal(pid_t root, unsigned long long since, int sig)
 
 bool tree_kill(pid_t root, unsigned long long since)
 {
-    /* A process may fork while it is being found; its children are there in the next round. */
+    /* Processes can fork during a scan, so repeat it. */
     for (int round = 0; round < 200; round++) {
         int n = tree_signal(root, since, SIGKILL);
 
-        if (n == 0 || (n < 0 && !is_shortage(errno)))
+        if (n == 0 || (n < 0 && !is_resource_error(errno)))
             return n == 0;
         (void)poll(NULL, 0, round < 10 ? 1 : 10);
     }

@@ -1,0 +1,230 @@
+/* Waits for a lock and explains a long wait. */
+#include "common/acquire.h"
+
+#include <string.h>
+#include <unistd.h>
+
+#include "output/i18n.h"
+#include "output/lock_info.h"
+#include "output/message.h"
+#include "support/duration.h"
+#include "sys/clock.h"
+
+#define REPORT_AFTER_MS 2000
+#define RECHECK_INTERVAL_MS 200
+
+/* CRLF files and docker --env-file often leave whitespace or quotes around a value. */
+static bool has_stray_characters(const char *text)
+{
+    static const char stray[] = " \t\r\n\"'";
+
+    return text[0] != '\0' &&
+           (strchr(stray, text[0]) != NULL || strchr(stray, text[strlen(text) - 1]) != NULL);
+}
+
+/* A mistyped name is a different lock, so the mistake would otherwise go unnoticed. */
+static void warn_about_name(const char *prefix, const struct lock_args *args)
+{
+    const char *colon = strrchr(args->key, ':');
+
+    if (has_stray_characters(prefix) || has_stray_characters(args->key))
+        print_notice(_("'%s%s': the surrounding whitespace or quotes are part of the lock name"),
+                     prefix, args->display_name);
+    else if ((colon != NULL && colon[1] == '\0') || strstr(args->key, ":$") != NULL)
+        print_notice(_("'%s%s': the lock name may contain an empty or unexpanded variable"), prefix,
+                     args->display_name);
+}
+
+int acquire_open(struct acquire *a, const struct options *opt)
+{
+    const char *owner = a->args->owner;
+    int rc = owner != NULL ? pawl_owner_parse(owner, &a->owner)
+                           : pawl_owner_new(a->args->label, &a->owner);
+
+    if (rc < 0)
+        return print_failure(owner != NULL ? _("invalid owner") : _("invalid label"), rc);
+    warn_about_name(opt->prefix == NULL ? "" : opt->prefix, a->args);
+    return options_client(opt, &a->client);
+}
+
+void acquire_close(struct acquire *a)
+{
+    pawl_client_close(a->client);
+    pawl_owner_free(a->owner);
+}
+
+int64_t acquire_remaining_ms(const struct acquire *a)
+{
+    int64_t wait_ms = a->args->options.wait_ms;
+    int64_t elapsed_ms = boot_ns() / MS - a->started_ms;
+
+    if (wait_ms == PAWL_FOREVER)
+        return PAWL_FOREVER;
+    return elapsed_ms < wait_ms ? wait_ms - elapsed_ms : 0;
+}
+
+static void finish(void *arg, int result, struct pawl_lock *lock)
+{
+    struct acquire *a = arg;
+
+    a->state = ACQUIRE_IDLE;
+    a->recheck_ms = 0;
+    if (lock != NULL && a->args->owner != NULL && pawl_lock_hold_count(lock) == 1)
+        print_notice(_("%s: the given owner did not hold the lock; acquired it again"),
+                     a->args->display_name);
+    a->done(a->arg, result, lock);
+}
+
+static bool is_transient(int result)
+{
+    enum pawl_class class = pawl_result_class(result);
+
+    return class == PAWL_CLASS_UNAVAILABLE || class == PAWL_CLASS_RETRYABLE ||
+           class == PAWL_CLASS_INDETERMINATE;
+}
+
+/* An inherited owner is used only while it holds the lock. Otherwise two processes that outlived
+ * the enclosing run would share an owner and would not exclude each other. */
+static void on_owner_checked(void *arg, int result, struct pawl_lock_info *info)
+{
+    struct acquire *a = arg;
+    bool checking = a->state == ACQUIRE_CHECKING_OWNER;
+    bool holds = checking && result == PAWL_OK && strcmp(info->owner, a->inherited_owner) == 0;
+
+    pawl_lock_info_free(info);
+    if (!checking)
+        return;
+    if (holds) {
+        pawl_owner_free(a->owner);
+        a->owner = NULL;
+        result = pawl_owner_parse(a->inherited_owner, &a->owner);
+    }
+    if (result >= 0) {
+        a->inherited_owner = NULL;
+        acquire_start(a);
+    } else if (!holds && is_transient(result) && acquire_remaining_ms(a) != 0) {
+        a->recheck_ms = boot_ns() / MS + RECHECK_INTERVAL_MS;
+    } else {
+        finish(a, result, NULL);
+    }
+}
+
+void acquire_start(struct acquire *a)
+{
+    struct pawl_lock_options options = a->args->options;
+    const char *key = a->args->key;
+    int rc;
+
+    if (a->started_ms == 0)
+        a->started_ms = boot_ns() / MS;
+    options.wait_ms = acquire_remaining_ms(a);
+    options.owner = a->owner;
+    if (a->inherited_owner != NULL) {
+        a->state = ACQUIRE_CHECKING_OWNER;
+        a->recheck_ms = options.wait_ms > 0 ? a->started_ms + a->args->options.wait_ms : 0;
+        rc = pawl_inspect_async(a->client, key, strlen(key), on_owner_checked, a);
+    } else {
+        a->state = ACQUIRE_WAITING;
+        a->recheck_ms = 0;
+        rc = pawl_lock_acquire_async(a->client, key, strlen(key), &options, finish, a,
+                                     &a->request_id);
+    }
+    if (rc < 0)
+        finish(a, rc, NULL);
+}
+
+void acquire_cancel(struct acquire *a)
+{
+    if (a->state == ACQUIRE_WAITING)
+        (void)pawl_cancel(a->client, a->request_id);
+    else if (a->state == ACQUIRE_CHECKING_OWNER)
+        finish(a, PAWL_CANCELED, NULL);
+}
+
+static void report_holder(const char *name, const struct pawl_lock_info *info)
+{
+    char text[512];
+
+    if (info->kind != PAWL_KIND_PAWL)
+        print_notice(_("waiting for '%s': held by %s: %s"), name, info->owner,
+                     verdict_text(info_verdict(info), info, text, sizeof text));
+    else
+        print_notice(_("waiting for '%s': held by %s, pid %lld on %s, for %s"), name, info->owner,
+                     (long long)info->pid, info->host,
+                     duration_text(info->held_ms, text, sizeof text));
+    if (info_process_alive(info) == 1 && info_process_below(getpid(), info->pid))
+        print_notice(_(
+            "possible deadlock: the holder started this command; pass its PAWL_OWNER with --owner (sudo removes PAWL_KEY and PAWL_OWNER)"));
+}
+
+/* Ignores --quiet: otherwise a cron job could wait forever unnoticed. */
+static void report_store_error(void *arg, int result, struct pawl_lock *lock)
+{
+    const struct acquire *a = arg;
+
+    if (a->state != ACQUIRE_IDLE && result < 0)
+        print_error(_("waiting for '%s': %s (%s); retrying, use --wait to set a timeout"),
+                    a->args->display_name, result_text(result), pawl_error_detail());
+    pawl_lock_free(lock);
+}
+
+/* If a free lock is not granted, the store is probably rejecting writes. A single attempt by a new
+ * owner returns the reason. */
+static void probe_store(struct acquire *a)
+{
+    struct pawl_lock_options options = PAWL_LOCK_OPTIONS_INIT;
+    struct pawl_owner *owner = NULL;
+
+    if (pawl_owner_new("pawl", &owner) < 0)
+        return;
+    options.owner = owner;
+    options.wait_ms = 0;
+    (void)pawl_lock_acquire_async(a->client, a->args->key, strlen(a->args->key), &options,
+                                  report_store_error, a, NULL);
+    pawl_owner_free(owner);
+}
+
+static void report_wait(void *arg, int result, struct pawl_lock_info *info)
+{
+    struct acquire *a = arg;
+
+    if (result < 0)
+        report_store_error(a, result, NULL);
+    else if (a->state == ACQUIRE_WAITING && result == PAWL_OK)
+        report_holder(a->args->display_name, info);
+    else if (a->state == ACQUIRE_WAITING)
+        probe_store(a);
+    pawl_lock_info_free(info);
+}
+
+int acquire_poll_timeout(const struct acquire *a)
+{
+    int64_t now_ms = boot_ns() / MS;
+    int64_t due_ms = a->wait_reported ? INT64_MAX : a->started_ms + REPORT_AFTER_MS;
+
+    if (a->recheck_ms != 0 && a->recheck_ms < due_ms)
+        due_ms = a->recheck_ms;
+    if (a->state == ACQUIRE_IDLE || due_ms == INT64_MAX)
+        return -1;
+    return due_ms > now_ms ? (int)(due_ms - now_ms) : 0;
+}
+
+void acquire_tick(struct acquire *a)
+{
+    int64_t now_ms = boot_ns() / MS;
+
+    if (a->state != ACQUIRE_IDLE && !a->wait_reported &&
+        now_ms >= a->started_ms + REPORT_AFTER_MS) {
+        a->wait_reported = true;
+        (void)pawl_inspect_async(a->client, a->args->key, strlen(a->args->key), report_wait, a);
+    }
+    if (a->recheck_ms == 0 || now_ms < a->recheck_ms)
+        return;
+    if (acquire_remaining_ms(a) != 0) {
+        acquire_start(a);
+    } else {
+        int rc = pawl_client_ready(a->client, 0);
+
+        finish(a, rc < 0 ? rc : PAWL_EINDETERMINATE, NULL);
+    }
+}

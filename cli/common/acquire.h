@@ -1,0 +1,45 @@
+/* Waits for a lock on behalf of run, acquire and hold, and explains a long wait on stderr.
+ * The caller's event loop dispatches the client and calls acquire_tick(). */
+#ifndef CLI_COMMON_ACQUIRE_H
+#define CLI_COMMON_ACQUIRE_H
+
+#include <stdbool.h>
+
+#include "common/lock_options.h"
+
+enum acquire_state { ACQUIRE_IDLE, ACQUIRE_CHECKING_OWNER, ACQUIRE_WAITING };
+
+struct acquire {
+    /* Set by the caller. */
+    const struct lock_args *args;
+    const char *inherited_owner; /* owner of an enclosing pawl run, or NULL */
+    void (*done)(void *arg, int result, struct pawl_lock *lock); /* takes ownership of @lock */
+    void *arg;
+
+    struct pawl_client *client;
+    struct pawl_owner *owner;
+    enum acquire_state state;
+    uint64_t request_id;
+    int64_t started_ms;
+    int64_t recheck_ms; /* when the owner check is retried or times out; 0: never */
+    bool wait_reported;
+};
+
+/* Creates the owner and the client. Returns 0, or prints an error and returns an exit code. */
+int acquire_open(struct acquire *a, const struct options *opt);
+void acquire_close(struct acquire *a);
+
+/* Starts an attempt, which calls done() once, possibly before this function returns. All attempts
+ * share one wait timeout. */
+void acquire_start(struct acquire *a);
+/* Ends the current attempt early. done() may still receive a lock. */
+void acquire_cancel(struct acquire *a);
+
+/* Returns the poll() timeout after which acquire_tick() is due. */
+int acquire_poll_timeout(const struct acquire *a);
+void acquire_tick(struct acquire *a);
+
+/* Returns what is left of the wait timeout, or PAWL_FOREVER. */
+int64_t acquire_remaining_ms(const struct acquire *a);
+
+#endif

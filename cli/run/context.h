@@ -1,0 +1,71 @@
+/* State shared by the three processes of pawl run.
+ *
+ *   frontend    The process that the user started. It forwards signals, takes part in shell job
+ *               control and returns the exit code. It has no connection to the store.
+ *   supervisor  The frontend's child, in its own process group. It holds the lock.
+ *   job         The supervisor's child: the user's command.
+ *
+ * The frontend and the supervisor are subreapers and monitor each other. If either dies, or the
+ * supervisor hangs, the other kills the job's process tree before the lease expires. */
+#ifndef CLI_RUN_CONTEXT_H
+#define CLI_RUN_CONTEXT_H
+
+#include "common/lock_options.h"
+#include "output/message.h"
+#include "run/terminal.h"
+#include "sys/process.h"
+#include "sys/signals.h"
+
+/* What to do with processes that outlive the job. */
+enum leftover { LEFTOVER_STOP, LEFTOVER_WAIT, LEFTOVER_LEAVE };
+
+/* The parsed command line. */
+struct run {
+    struct options opt;
+    struct lock_args lock;
+    char **argv;             /* the job, NULL-terminated */
+    const char *outer_owner; /* owner of an enclosing pawl run of this lock, or NULL */
+    bool new_owner;
+    bool on_busy_given;
+    bool skip_if_busy;
+    bool with_parent;
+    int parent_fd; /* pidfd for --with-parent, or -1 */
+    bool pass_url;
+    enum leftover leftover;
+    uint8_t exit_map[256];
+};
+
+/* Applies --exit to one of pawl's own exit codes. */
+static inline int run_exit(const struct run *run, int code)
+{
+    return run->exit_map[code & 255];
+}
+
+/* Shared memory. The first three members are set before the supervisor is forked. */
+struct run_shared {
+    pid_t frontend;
+    unsigned long long start_ticks; /* older processes are not part of the job */
+    struct terminal terminal;
+    _Atomic int64_t kill_by_ns; /* CLOCK_BOOTTIME at which the frontend kills the job; 0: no job */
+    atomic_int exit_code;       /* -1 until the supervisor finishes */
+    atomic_int stop_code;   /* exit code once the supervisor is stopping the job, otherwise -1 */
+    atomic_int exit_signal; /* signal that ended the job or the wait, or 0 */
+    struct deferred_messages messages;
+};
+
+/* Messages on the socket between the frontend and the supervisor. */
+enum run_message_type {
+    RUN_SIGNAL,  /* to the supervisor: the frontend received a signal */
+    RUN_RESUMED, /* to the supervisor: the frontend is running again after RUN_STOPPED */
+    RUN_STOPPED, /* to the frontend: suspend yourself with this signal */
+    RUN_STARTED, /* to the frontend: the job has joined your process group */
+    RUN_DEADLINE /* to the frontend: kill_by_ns has moved earlier */
+};
+
+struct run_message {
+    uint8_t type;
+    uint8_t signo;
+    uint8_t sent_to_group; /* the terminal sent the signal to the whole foreground group */
+};
+
+#endif
