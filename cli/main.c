@@ -30,7 +30,7 @@ static int unknown_command(const char *word)
         (void)pawl_url_redact(word, url, sizeof url);
         word = url;
     }
-    return usage_error("", _("there is no command '%s'"), word);
+    return usage_error("", _("unknown command '%s'"), word);
 }
 
 static int command_help(int argc, char **argv)

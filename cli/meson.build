@@ -29,7 +29,6 @@ cli_sources = files(
   'output/exit_codes.c',
   'cmd/hold.c',
   'output/help.c',
-  'output/help_texts.c',
   'output/lock_info.c',
   'common/string_pool.c',
   'cmd/lease.c',
@@ -74,22 +73,21 @@ pawl_command = executable('pawl',
   install: true)
 programs += pawl_command
 
-install_man(
-  '../docs/man/pawl.1',
-  '../docs/man/pawl-acl.1',
-  '../docs/man/pawl-acquire.1',
-  '../docs/man/pawl-bench.1',
-  '../docs/man/pawl-break.1',
-  '../docs/man/pawl-doctor.1',
-  '../docs/man/pawl-hold.1',
-  '../docs/man/pawl-lease.1',
-  '../docs/man/pawl-ls.1',
-  '../docs/man/pawl-release.1',
-  '../docs/man/pawl-run.1',
-  '../docs/man/pawl-show.1',
-  '../docs/man/pawl-verify.1',
-  '../docs/man/pawl-watch.1',
-)
+scdoc = find_program('scdoc', required: false, native: true)
+if scdoc.found()
+  foreach suffix : ['', '-acl', '-acquire', '-bench', '-break', '-doctor', '-hold', '-lease', '-ls',
+      '-release', '-run', '-show', '-verify', '-watch']
+    custom_target(
+      input: '../docs/man/pawl' + suffix + '.1.scd',
+      output: '@BASENAME@',
+      command: scdoc,
+      feed: true,
+      capture: true,
+      install: true,
+      install_dir: get_option('mandir') / 'man1')
+  endforeach
+endif
+
 install_data('completion/pawl.bash',
   rename: 'pawl',
   install_dir: get_option('datadir') / 'bash-completion' / 'completions')

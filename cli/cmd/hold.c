@@ -77,7 +77,7 @@ static int parse_arguments(struct hold *h, struct options *opt, const struct opt
     if (rc != OPTIONS_DONE)
         return rc;
     if (argc - optind < 1 || argc - optind > n_args)
-        return usage_error(opt->command, _("one lock name is needed"));
+        return usage_error(opt->command, _("expected exactly one lock name"));
     h->args.key = argv[optind];
     if (argc - optind == 2)
         h->args.owner = argv[optind + 1];
@@ -94,7 +94,7 @@ static int report_result(const struct hold *h, int result)
 
     if (result != PAWL_BUSY && result != PAWL_TIMEOUT)
         return print_failure(h->args.display_name, result);
-    print_error(_("%s: another owner holds the lock. Who: %s"), h->args.display_name,
+    print_error(_("%s: another owner holds the lock. See: %s"), h->args.display_name,
                 advice_command(h->opt, "show", h->args.key, command, sizeof command));
     return exit_code_for(result);
 }
@@ -266,7 +266,7 @@ static int report_not_held(const struct hold *h)
     print_error(
         same_owner ? _("%s: not released: each hold needs the handle that its 'pawl acquire' "
                        "printed. See: %s")
-                   : _("%s: another owner holds it, not the one given; nothing was done. Who: %s"),
+                   : _("%s: not released: another owner holds the lock. See: %s"),
         h->args.display_name, advice_command(h->opt, "show", h->args.key, command, sizeof command));
     return EXIT_NO;
 }
@@ -280,7 +280,7 @@ int command_release(struct options *opt, int argc, char **argv)
     if (code != OPTIONS_DONE)
         return code;
     if (h.args.owner == NULL)
-        return usage_error("release", _("the handle that 'pawl acquire' printed is needed"));
+        return usage_error("release", _("missing the handle that 'pawl acquire' printed"));
     code = acquire_open(&h.acquire, opt);
     if (code == 0) {
         rc = release_handle(&h);
@@ -342,7 +342,7 @@ static int fork_background(struct hold *h)
         close(status_pipe[1]);
         if (read(status_pipe[0], &status, 1) == 1)
             return status;
-        print_error(_("the process in the background was killed"));
+        print_error(_("the background process was killed"));
         return EXIT_REFUSED;
     }
     close(status_pipe[0]);
@@ -380,7 +380,7 @@ int command_hold(struct options *opt, int argc, char **argv)
     if (code != OPTIONS_DONE)
         return code;
     if (h.pid == 0)
-        return usage_error("hold", _("--for-pid PID is needed"));
+        return usage_error("hold", _("--for-pid PID is required"));
     inherited_fds_init(&fds);
     pid_fd = pidfd_open((pid_t)h.pid, 0);
     if (pid_fd < 0 && (errno == ESRCH || errno == EINVAL || errno == ENOENT))

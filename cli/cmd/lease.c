@@ -154,7 +154,7 @@ static int report(const struct options *opt, struct holds *h)
     char text[6][DURATION_TEXT];
 
     if (h->n == 0) {
-        print_error(_("no hold was seen; look for longer with --for, or when there is work"));
+        print_error(_("no held lock was observed; increase --for, or retry under load"));
         return EXIT_NO;
     }
     qsort(h->lengths, h->n_lengths, sizeof h->lengths[0], by_size);
@@ -174,20 +174,20 @@ static int report(const struct options *opt, struct holds *h)
 
         return flush_output(json_print(o, 0));
     }
-    (void)printf(_("seen: %zu holds (%zu still going on): median %s, P99 %s, longest %s\n"), h->n,
+    (void)printf(_("observed: %zu holds (%zu still active): median %s, P99 %s, longest %s\n"), h->n,
                  h->open, duration_text(p50, text[0], DURATION_TEXT),
                  duration_text(p99, text[1], DURATION_TEXT),
                  duration_text(longest, text[2], DURATION_TEXT));
     (void)printf(_("recommended: lease %s (2 to 3 times the P99, rounded up), maximum hold %s\n"),
                  duration_text(lease, text[3], DURATION_TEXT),
                  duration_text(most, text[4], DURATION_TEXT));
-    (void)printf(_("what it costs: after a crash the next one gets the lock within %s\n"), text[3]);
-    (void)printf(_("what it stands: Redis may be away for %s (with pawl run less its "
-                   "grace); take more if yours is longer\n"),
-                 duration_text(lease * 2 / 3, text[5], DURATION_TEXT));
+    (void)printf(_("recovery: after a crash, the next waiter acquires the lock within %s\n"),
+                 text[3]);
+    (void)printf(
+        _("outage tolerance: the lock survives a store outage of %s (minus the grace period with pawl run)\n"),
+        duration_text(lease * 2 / 3, text[5], DURATION_TEXT));
     if (lease > 60000)
-        (void)printf("%s\n", _("that is long; with renewal on, 30s is enough, since the watchdog "
-                               "prolongs it as long as the work runs"));
+        (void)printf("%s\n", _("with automatic renewal, a 30s lease is enough even for long jobs"));
     return flush_output(0);
 }
 
@@ -272,10 +272,10 @@ int command_lease(struct options *opt, int argc, char **argv)
     if (rc != OPTIONS_DONE)
         return rc;
     if (l.every_ms < 50 || l.every_ms > 60000)
-        return usage_error("lease", _("--every is from 50ms to 60s, not %s"),
+        return usage_error("lease", _("--every must be from 50ms to 60s, not %s"),
                            duration_text(l.every_ms, text, sizeof text));
     if (argc - optind != (l.metrics == NULL ? 1 : 0))
-        return usage_error("lease", _("one lock name or pattern is needed, or --metrics FILE"));
+        return usage_error("lease", _("expected one lock name or pattern, or --metrics FILE"));
     if (l.metrics != NULL) {
         rc = options_load_defaults(opt);
         if (rc == 0)

@@ -63,17 +63,18 @@ int lock_args_finish(struct lock_args *args, const struct options *o)
             lock->lease_ms = lock->max_hold_ms;
     }
     if (lock->lease_ms < PAWL_LEASE_MIN_MS || lock->lease_ms > PAWL_LEASE_MAX_MS)
-        return usage_error(o->command, _("--lease is from 100ms to 1h, not %s"),
+        return usage_error(o->command, _("--lease must be from 100ms to 1h, not %s"),
                            duration_text(lock->lease_ms, text, sizeof text));
     if (lock->max_hold_ms != PAWL_UNLIMITED &&
         (lock->max_hold_ms < lock->lease_ms || lock->max_hold_ms > PAWL_MAX_HOLD_MAX_MS))
-        return usage_error(o->command, _("--max-hold is from the lease to 30d, or 'none', not %s"),
+        return usage_error(o->command,
+                           _("--max-hold must be from the lease to 30d, or 'none', not %s"),
                            duration_text(lock->max_hold_ms, text, sizeof text));
     if (lock->wait_ms != PAWL_FOREVER && lock->wait_ms > PAWL_WAIT_MAX_MS)
-        return usage_error(o->command, _("--wait is from 0 to 7d, or 'forever', not %s"),
+        return usage_error(o->command, _("--wait must be from 0 to 7d, or 'forever', not %s"),
                            duration_text(lock->wait_ms, text, sizeof text));
     if (lock->grace_ms > 60000)
-        return usage_error(o->command, _("--grace is from 0 to 60s, not %s"),
+        return usage_error(o->command, _("--grace must be from 0 to 60s, not %s"),
                            duration_text(lock->grace_ms, text, sizeof text));
     return 0;
 }

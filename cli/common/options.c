@@ -113,11 +113,11 @@ int options_next(int argc, char **argv, const char *shorts, const struct option 
     if (code == ':')
         print_error(_("%s needs a value"), name);
     else if (optopt == 0)
-        print_error(_("'%s' is no option, or short for several"), argv[optind - 1]);
+        print_error(_("unknown or ambiguous option '%s'"), argv[optind - 1]);
     else if (name[1] == '-')
         print_error(_("%s takes no value"), name);
     else
-        print_error(_("there is no option %s"), name);
+        print_error(_("unknown option %s"), name);
     return code;
 }
 
@@ -194,8 +194,8 @@ int options_number(const struct options *o, const char *name, const char *text, 
     long long value = strtoll(text, &end, 10);
 
     if (text[0] == '\0' || *end != '\0' || value < min || value > max)
-        return usage_error(o->command, _("%s: '%s' is no number from %lld to %lld"), name, text,
-                           (long long)min, (long long)max);
+        return usage_error(o->command, _("%s: '%s' is not an integer from %lld to %lld"), name,
+                           text, (long long)min, (long long)max);
     *ret_value = value;
     return 0;
 }

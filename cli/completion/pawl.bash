@@ -1,9 +1,8 @@
 # bash completion for pawl: commands, options, and the names of locks that are held now.
 # shellcheck shell=bash
 
-# Locks whose names begin with what was typed. For bash a colon ends a word, so of order:42 only
-# what follows it may be answered. JSON has 订 as \u8BA2, which stays as it is where the locale has
-# no such letter; controls and the like are never one.
+# Completes lock names. Bash splits words at ':', so only the part after the last ':' is returned.
+# Names with JSON escapes that cannot be decoded in this locale are skipped.
 _pawl_keys()
 {
     local line=${COMP_LINE:0:COMP_POINT} typed before key

@@ -1,4 +1,4 @@
-/* Printing --help and --version. The texts are in help_texts.c. */
+/* Prints --help and --version. */
 #include "output/help.h"
 
 #include <stdio.h>
@@ -7,13 +7,208 @@
 #include <pawl.h>
 
 #include "output/exit_codes.h"
-#include "output/help_texts.h"
 #include "output/message.h"
 #include "output/i18n.h"
 
+/* clang-format off */
+static const struct {
+    const char *command;
+    const char *text;
+} help_texts[] = {
+{ "", N_(
+"usage: pawl [OPTION...] COMMAND [ARG...]\n"
+"\n"
+"Run jobs under distributed locks, and inspect and diagnose the locks.\n"
+"\n"
+"  run KEY -- CMD...       run a command while holding a lock\n"
+"  ls [PATTERN]            list locks\n"
+"  show KEY                show a lock's holder, lease and wait queue\n"
+"  watch [PATTERN]         monitor locks\n"
+"  doctor [KEY]            diagnose a lock or the store\n"
+"  break KEY               revoke or force-release a lock\n"
+"  acquire, release, hold  lock and unlock from a script\n"
+"  lease PATTERN           recommend a lease and a maximum hold\n"
+"  acl                     print the Redis ACL rule that pawl needs\n"
+"  verify KEY              test mutual exclusion\n"
+"  bench                   measure lock performance\n"
+"\n"
+"The store is the first of: --url, PAWL_URL, 'url = ...' in ~/.config/pawl/config, REDIS_URL.\n"
+"  redis://[user[:password]@]host[:port][/db], rediss://..., redis+unix:///path[?db=N]\n"
+"Common options: --prefix PREFIX, --password-file FILE, --json, --quiet, --verbose, --version.\n"
+"See pawl COMMAND --help for examples, and pawl(1) for all options and exit codes.\n") },
+{ "run", N_(
+"usage: pawl run [OPTION...] KEY -- COMMAND [ARG...]\n"
+"\n"
+"Acquire the lock KEY, run COMMAND, and release the lock when COMMAND and its descendants have\n"
+"exited. If the lock cannot be renewed, they are stopped before the lease expires.\n"
+"\n"
+"  -w, --wait TIME|forever  wait timeout (default: forever); 0 or -n tries once\n"
+"  --lease TIME             how long the lock outlives a crash (default: 30s)\n"
+"  --max-hold TIME|none     stop COMMAND after this time (default: 24h)\n"
+"  --grace TIME             time from SIGTERM to SIGKILL, at most lease/3 (default: 5s)\n"
+"  --no-renew               do not renew; stop COMMAND before the lease expires\n"
+"  --label TEXT             label shown by ls and show (default: the command name)\n"
+"  --on-busy fail|skip      exit with 246 or 0 if the lock is busy; --wait defaults to 0\n"
+"  -E, --exit CODE          exit code for a busy lock; NAME=CODE,... sets the others\n"
+"  --leftover POLICY        for processes that outlive COMMAND: stop (default), wait or leave\n"
+"  --keep-for-daemon        same as --leftover wait\n"
+"  --owner OWNER            reenter the lock as OWNER\n"
+"  --new-owner              do not reenter the lock of an enclosing pawl run\n"
+"  --with-parent            stop when the parent process exits\n"
+"  --pass-url               keep the password in COMMAND's PAWL_URL\n"
+"\n"
+"COMMAND receives PAWL_KEY, PAWL_FENCE (the fencing token), PAWL_OWNER and PAWL_DEADLINE.\n"
+"The exit code is COMMAND's, with 126, 127 and 128+N as in a shell, or one of: usage 245,\n"
+"busy 246, unreachable 247, denied 248, lost 249, max-hold 250, refused 251, unknown 252.\n"
+"\n"
+"Your shell handles > FILE, $(...) and && outside the lock. To protect them: -- sh -c 'LINE'.\n"
+"\n"
+"  pawl run --on-busy skip nightly -- /usr/local/bin/backup --full\n"
+"  pawl run --wait 30s --max-hold 10m order:42 -- ./settle 42\n") },
+{ "ls", N_(
+"usage: pawl ls [OPTION...] [PATTERN]\n"
+"\n"
+"List the locks that match the glob PATTERN (default: all), longest held first.\n"
+"Locks of compatible clients, such as Redisson, are included. Listing does not block the store.\n"
+"\n"
+"  --strings  include string keys that may be SET NX locks\n"
+"  --json     print a JSON array\n"
+"\n"
+"  pawl ls 'order:*'\n"
+"  pawl ls --json\n") },
+{ "show", N_(
+"usage: pawl show [OPTION...] KEY\n"
+"\n"
+"Show a lock's holder, fencing token, lease, renewal status and wait queue.\n"
+"The exit code is 1 if the lock is free.\n"
+"\n"
+"  pawl show order:42\n"
+"  pawl show --json order:42\n") },
+{ "break", N_(
+"usage: pawl break [OPTION...] KEY\n"
+"\n"
+"Revoke a lock. Renewals fail, and the lock is freed when the holder releases it or the lease\n"
+"expires. A newer holder is never affected. An audit record is written to stderr.\n"
+"\n"
+"  --token N     act only if the fencing token is N\n"
+"  --now         release immediately, although the holder may still be working\n"
+"  --foreign     with --now: also delete a key that is not a pawl lock; it may be data\n"
+"  --yes         skip the confirmation; required if stdin is not a terminal\n"
+"  --audit FILE  append the audit record to FILE as JSON (default: PAWL_AUDIT)\n"
+"\n"
+"The exit code is 1 if the lock is free, the token differs, or you decline.\n"
+"\n"
+"  pawl break order:42\n"
+"  pawl break --token 1795968566096149 --yes order:42\n") },
+{ "acquire", N_(
+"usage: pawl acquire [OPTION...] KEY\n"
+"\n"
+"Acquire a lock, print a handle for pawl release and pawl hold, and exit.\n"
+"The lock is not renewed automatically. Prefer pawl run where possible.\n"
+"\n"
+"  --wait TIME|forever   wait timeout (default: forever)\n"
+"  --lease TIME          time until the lock expires (default: 30s)\n"
+"  --max-hold TIME|none  maximum hold, including later renewals (default: 24h)\n"
+"  --label TEXT          label shown by ls and show\n"
+"  --owner OWNER         reenter as OWNER; given a handle, renew it\n"
+"\n"
+"  handle=$(pawl acquire --lease 5m --wait 1m nightly) || exit\n"
+"  pawl release nightly \"$handle\"\n") },
+{ "release", N_(
+"usage: pawl release [OPTION...] KEY HANDLE\n"
+"\n"
+"Release the hold for which pawl acquire printed HANDLE. The owner's other holds remain.\n"
+"The exit code is 1 if HANDLE does not hold the lock.\n"
+"\n"
+"  --owner HANDLE  alternative way to pass HANDLE\n"
+"\n"
+"  pawl release nightly \"$handle\"\n") },
+{ "hold", N_(
+"usage: pawl hold --for-pid PID [OPTION...] KEY\n"
+"\n"
+"Acquire a lock, renew it while process PID runs, and release it when PID exits.\n"
+"Unlike pawl run, this does not stop the process if the lock is lost.\n"
+"\n"
+"  --for-pid PID             the process: $$ in a script, $BASHPID in a subshell\n"
+"  --background              print the owner and return once the lock is held\n"
+"  --owner OWNER             reenter as OWNER; a handle is also released when PID exits\n"
+"  --max-hold TIME|none      release after this time even if PID is running (default: 24h)\n"
+"  --wait, --lease, --label  as for pawl acquire\n"
+"\n"
+"  pawl hold --for-pid $$ --background nightly || exit\n") },
+{ "doctor", N_(
+"usage: pawl doctor [OPTION...] [KEY]\n"
+"\n"
+"Check the store and suggest fixes. With KEY, also check the holder, renewals and deadlocks.\n"
+"The exit code is 0 if all checks pass, 1 for warnings and 2 for failures.\n"
+"\n"
+"  --symptom NAME  start with the usual causes of: stuck, oversold, twice or never\n"
+"  --production    run the production checklist\n"
+"  --read-only     do not write temporary probe keys\n"
+"  --json          print the findings as JSON\n"
+"\n"
+"  pawl doctor --symptom stuck order:42\n"
+"  pawl doctor --production --json > report.json\n") },
+{ "acl", N_(
+"usage: pawl acl [--prefix PREFIX] [--user NAME] [--operator]\n"
+"\n"
+"Print a Redis ACL rule with the minimum permissions for pawl. Replace PASSWORD before use.\n"
+"\n"
+"  --user NAME  name of the Redis user\n"
+"  --operator   add the permissions for ls, watch and doctor\n"
+"\n"
+"  pawl acl --prefix shop: --user shop\n") },
+{ "watch", N_(
+"usage: pawl watch [OPTION...] [PATTERN]\n"
+"\n"
+"Show locks and recent events in a live view. Press q to quit. If stdout is not a terminal,\n"
+"print one line per event. Locks held for less than the polling interval may be missed.\n"
+"\n"
+"  --every TIME  polling interval (default: 1s)\n"
+"  --plain       print one line per event even on a terminal\n"
+"  --json        print one JSON object per event\n"
+"  --strings     include string keys that may be SET NX locks\n"
+"\n"
+"  pawl watch 'order:*'\n"
+"  pawl watch --json --every 200ms > events.log\n") },
+{ "lease", N_(
+"usage: pawl lease [OPTION...] KEY|PATTERN\n"
+"\n"
+"Measure how long locks are held. Recommend a lease (2 to 3 times the P99) and a maximum hold.\n"
+"\n"
+"  --for TIME      sampling time (default: 60s)\n"
+"  --every TIME    polling interval (default: 200ms)\n"
+"  --metrics FILE  read Prometheus metrics instead of sampling; - is stdin\n"
+"\n"
+"  pawl lease --for 10m 'order:*'\n"
+"  curl -s http://127.0.0.1:5001/metrics | pawl lease --metrics -\n") },
+{ "verify", N_(
+"usage: pawl verify [OPTION...] KEY\n"
+"\n"
+"Run clients that compete for the lock KEY. Check that their critical sections never overlap\n"
+"and that fencing tokens increase. The exit code is 1 if a check fails.\n"
+"\n"
+"  --clients N  number of clients (default: 4)\n"
+"  --seconds N  test duration (default: 5)\n"
+"  --hold TIME  time in each critical section (default: 2ms)\n"
+"\n"
+"  pawl verify --clients 16 --seconds 30 test:verify\n") },
+{ "bench", N_(
+"usage: pawl bench [OPTION...]\n"
+"\n"
+"Measure inspection, acquire and release, handoff to a waiter, and holding many locks.\n"
+"This puts load on the store. Lock names start with \"pawl-bench:\".\n"
+"\n"
+"  --seconds N  duration of each measurement (default: 2)\n"
+"  --locks N    number of locks held at once (default: 1000)\n"
+"\n"
+"  pawl bench --url redis://127.0.0.1\n") },
+};
+/* clang-format on */
+
 int help_print(const char *command)
 {
-    for (size_t i = 0; i < n_help_texts; i++) {
+    for (size_t i = 0; i < sizeof help_texts / sizeof help_texts[0]; i++) {
         if (strcmp(help_texts[i].command, command) != 0)
             continue;
         (void)fputs(i18n_translate(help_texts[i].text), stdout);

@@ -342,11 +342,12 @@ bool job_report_error(const struct run *run, const struct run_job *job)
     int error = 0;
 
     if (read(job->error_fd, &error, sizeof error) == (ssize_t)sizeof error && error == ETIME) {
-        print_error(_("the lock was over before the job could begin"));
+        print_error(_("the lock expired before the job could start"));
     } else if (error != 0) {
         print_error("%s: %s", run->argv[0], strerror(error));
         if (error == ENOENT && strpbrk(run->argv[0], " \t\n=") != NULL)
-            print_error(_("no shell reads the command; for a line of one: -- sh -c 'LINE'"));
+            print_error(
+                _("the command runs without a shell; for shell syntax use: -- sh -c 'LINE'"));
     }
     close(job->error_fd);
     return error != ETIME;

@@ -144,9 +144,8 @@ static void set_timer(struct frontend *f)
 static void kill_job(pid_t root, unsigned long long since)
 {
     if (!tree_kill(root, since))
-        print_error(
-            _("processes of the job may be left: they do not end by KILL, or /proc does not show "
-              "them"));
+        print_error(_(
+            "some job processes may still be running: they survived SIGKILL or are not visible in /proc"));
 }
 
 static void on_parent_exit(struct frontend *f)
@@ -164,7 +163,7 @@ static void check_deadline(struct frontend *f)
     if (f->supervisor <= 0 || at == 0 || boot_ns() < at)
         return;
     if (code < 0) {
-        print_error(_("the process that holds the lock does not answer; stopping the job"));
+        print_error(_("the supervisor process is not responding; stopping the job"));
         code = run_exit(f->run, EXIT_LOST);
     }
     kill_job(f->supervisor, 0);
@@ -177,7 +176,7 @@ static void check_deadline(struct frontend *f)
 /* The job's processes have been reparented to the frontend. */
 static int on_supervisor_killed(struct frontend *f)
 {
-    print_error(_("the process that holds the lock was killed; stopping the job"));
+    print_error(_("the supervisor process was killed; stopping the job"));
     kill_job(getpid(), f->shared->start_ticks);
     atomic_store(&f->shared->exit_signal, SIGKILL);
     reap(f);

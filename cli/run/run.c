@@ -85,7 +85,7 @@ static int parse_choice(struct run *run, int code, const char *arg)
         return 0;
     }
     if (code == OPT_ON_BUSY)
-        return usage_error("run", _("--on-busy is 'fail' or 'skip', not '%s'"), arg);
+        return usage_error("run", _("--on-busy must be 'fail' or 'skip', not '%s'"), arg);
     if (strcmp(arg, "stop") == 0)
         run->leftover = LEFTOVER_STOP;
     else if (strcmp(arg, "wait") == 0)
@@ -93,7 +93,7 @@ static int parse_choice(struct run *run, int code, const char *arg)
     else if (strcmp(arg, "leave") == 0)
         run->leftover = LEFTOVER_LEAVE;
     else
-        return usage_error("run", _("--leftover is 'stop', 'wait' or 'leave', not '%s'"), arg);
+        return usage_error("run", _("--leftover must be 'stop', 'wait' or 'leave', not '%s'"), arg);
     return 0;
 }
 
@@ -162,7 +162,7 @@ static int parse_arguments(struct run *run, int argc, char **argv)
     if (run->opt.version)
         return help_version(run->opt.json);
     if (run->lock.key == NULL)
-        return usage_error("run", _("the name of the lock is missing"));
+        return usage_error("run", _("the lock name is missing"));
     if (at >= argc)
         return usage_error("run", _("the command is missing: pawl run KEY -- COMMAND"));
     return OPTIONS_DONE;

@@ -91,15 +91,14 @@ static void on_released(void *arg, int result)
     s->release_confirmed = result >= 0 && result != PAWL_LOST_REVOKED;
     if (pawl_is_lost(result) && code < 0) {
         /* Another holder may have overlapped with the job. */
-        (void)print_failure(_("the job ended, but the lock was lost before"), result);
+        (void)print_failure(_("the lock was lost before the job exited"), result);
         code = run_exit(s->run, exit_code_for(result));
     } else if (result < 0) {
-        (void)print_failure(_("the job ended, but the release was not confirmed"), result);
+        (void)print_failure(_("the job exited, but the release was not confirmed"), result);
     } else if (result == PAWL_STILL_HELD && s->run->outer_owner == NULL &&
                s->run->lock.owner == NULL) {
-        print_notice(
-            _("the job ended, but its owner took the lock again (pawl acquire in the job?): it "
-              "stays held until that is given back or the lease ends"));
+        print_notice(_(
+            "the job reentered the lock without releasing it; it stays held until it is released or its lease expires"));
     }
     finish(s, code >= 0 ? code : s->job_code);
 }
@@ -201,9 +200,8 @@ static void kill_job(struct supervisor *s)
     if (n < 0 && s->job.pid > 0)
         (void)kill(s->job.pid, SIGKILL);
     if (n != 0 && !s->kill_warning_printed && boot_ns() > s->kill_ns + KILL_WARNING_NS) {
-        print_error(
-            _("processes of the job do not end by KILL (another user's, or waiting for a disk), or "
-              "/proc does not show them; waiting for their end"));
+        print_error(_(
+            "waiting for job processes that survived SIGKILL (another user's, or blocked on I/O) or are not visible in /proc"));
         s->kill_warning_printed = true;
     }
 }
@@ -325,8 +323,7 @@ static void handle_leftovers(struct supervisor *s)
 
     s->state = SUPERVISOR_LINGERING;
     if (s->run->leftover == LEFTOVER_WAIT) {
-        print_notice(
-            _("the job has ended; the lock stays held for the processes that it left behind"));
+        print_notice(_("the job has exited; holding the lock until its background processes exit"));
         return;
     }
     s->kill_ns = kill_time(s, s->run->lock.options.grace_ms * MS, now);

@@ -86,7 +86,8 @@ def await_renewals(redis, n, key="k"):
 
 def environment(redis=None, **more):
     env = {name: value for name, value in os.environ.items()
-           if not name.startswith(("PAWL_", "LC_", "LANG", "NO_COLOR")) or name == "PAWL_SANITIZE"}
+           if not name.startswith(("PAWL_", "REDIS_URL", "LC_", "LANG", "NO_COLOR"))
+           or name == "PAWL_SANITIZE"}
     env["PAWL_CONFIG"] = os.devnull
     if redis is not None:
         env["PAWL_URL"] = redis if isinstance(redis, str) else redis.url

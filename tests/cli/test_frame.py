@@ -66,7 +66,7 @@ def test_a_bare_number_is_refused_with_a_hint():
 def test_ranges_are_named():
     def refused(command, option, value, word):
         done = pawl("redis://127.0.0.1:1", command[0], option, value, *command[1:])
-        assert done.code == USAGE and f"{option} is" in done.err, done
+        assert done.code == USAGE and f"{option} must be" in done.err, done
         assert word in done.err and value in done.err, done
     run = ["run", "k", "--", "true"]
     for command in (run, ["acquire", "k"], ["hold", "--for-pid", str(os.getpid()), "k"]):
@@ -96,13 +96,35 @@ def test_url_from_option_environment_or_config_file():
         assert pawl(None, "run", "--config", path, "k", "--", "true").code == 0
         for url, told in ((redis.url, False), (redis.url + "?db=1", True)):
             done = pawl(url, "run", "--config", path, "k", "--", "true")
-            assert done.code == 0 and ("PAWL_URL counts" in done.err) == told, done
+            assert done.code == 0 and ("PAWL_URL overrides" in done.err) == told, done
         os.makedirs(os.path.join(top, "pawl"))
         os.rename(path, os.path.join(top, "pawl", "config"))
         env = environment(None, PAWL_CONFIG=None, XDG_CONFIG_HOME=top)
         assert pawl(None, "run", "k", "--", "true", env=env).code == 0
         seen = redis("KEYS", "*")
         assert any(b"app:k" in key or b"{" in key for key in seen), seen
+
+
+def test_redis_url_is_the_last_fallback(tmp_path):
+    dead = "redis://127.0.0.1:1"
+    config = tmp_path / "config"
+    config.write_text(f"url = {dead}\n")
+    with Redis() as redis:
+        env = environment(None, REDIS_URL=redis.url)
+        assert pawl(None, "ls", env=env).code == 0
+        assert pawl(None, "ls", "--config", str(config), env=env).code == UNREACHABLE
+        assert pawl(None, "ls", env={**env, "PAWL_URL": dead}).code == UNREACHABLE
+
+
+def test_config_values_are_never_truncated(tmp_path):
+    config = tmp_path / "config"
+    config.write_text("quiet = no\n  prefix =" + " " * 300 + "'a ;b #c' # comment\n")
+    with Redis() as redis:
+        assert pawl(redis, "acquire", "--config", str(config), "k").code == 0
+        assert redis("EXISTS", "a ;b #ck") == 1
+        config.write_text("prefix = " + "x" * 10000 + "\n")
+        done = pawl(redis, "ls", "--config", str(config))
+        assert done.code == USAGE and "too long" in done.err, done
 
 
 def test_config_mistakes_name_file_and_line():
@@ -128,7 +150,7 @@ def test_a_setting_that_is_said_twice_is_a_mistake():
         with open(path, "w", encoding="utf-8") as out:
             out.write("url = redis://old\nquiet = no\n url=redis://new\n")
         done = pawl(None, "run", "--config", path, "k", "--", "true")
-        assert done.code == USAGE and f"{path}:3: url: line 1 says it" in done.err, done
+        assert done.code == USAGE and f"{path}:3: this setting is already set" in done.err, done
 
 
 def test_a_file_that_the_system_cannot_read_now_is_no_mistake():
@@ -181,7 +203,7 @@ def test_empty_variables_are_as_good_as_none():
             out.write("url =\npassword-file =\nprefix = ''\nca-file = # none\n")
         assert pawl(redis, "ls", "--config", path).code == 0
         done = pawl(None, "ls", "--config", path)
-        assert done.code == USAGE and "no store is named" in done.err, done
+        assert done.code == USAGE and "no store is configured" in done.err, done
 
 
 def test_a_password_named_by_an_option_counts_alone():

@@ -464,12 +464,12 @@ def test_renewing_by_hand_too_late_is_told():
         again = ("acquire", "--owner", owner, "k")
         assert pawl(redis, *again).err == ""
         redis("DEL", "k")
-        assert "taken anew" in pawl(redis, *again).err
+        assert "acquired it again" in pawl(redis, *again).err
         redis("DEL", "k")
         assert pawl(redis, "--quiet", *again).err == ""
         redis("DEL", "k")
         done = pawl(redis, "run", "--owner", owner, "k", "--", "true")
-        assert done.code == 0 and "taken anew" in done.err, done
+        assert done.code == 0 and "acquired it again" in done.err, done
 
 
 def test_renewing_by_hand_ends_with_the_maximum_hold():
@@ -504,7 +504,7 @@ def test_hold_as_long_as_a_process_lives():
     thread.start()
     done = pawl("redis://127.0.0.1:1", "hold", "--for-pid", str(thread.native_id), "k")
     end.set()
-    assert done.code == USAGE and "is a thread" in done.err, done
+    assert done.code == USAGE and "no process has" in done.err, done
 
 
 def test_hold_leaves_the_lock_to_the_holder_around_it():
@@ -614,7 +614,7 @@ def test_hold_says_that_it_cannot_go_past_the_first_maximum():
             assert hold.stdout.readline()
             job.kill()
             job.wait()
-            assert hold.wait(5) == 0 and b"first taken" in hold.stderr.read()
+            assert hold.wait(5) == 0 and b"original maximum hold" in hold.stderr.read()
 
 
 def test_hold_that_is_ended_before_its_process_gives_nothing_back():
@@ -649,7 +649,7 @@ def test_waiting_ends_by_a_signal_or_with_its_process():
             await_true(lambda: rows(redis)[0]["n_waiters"] == 1, "it waits")
             job.kill()
             job.wait()
-            assert waiter.wait(5) == 1 and b"has ended" in waiter.stderr.read()
+            assert waiter.wait(5) == 1 and b"exited before" in waiter.stderr.read()
 
 
 def test_hold_in_the_background():

@@ -187,7 +187,7 @@ def test_a_lock_that_the_job_took_again_and_kept_is_told():
         for command, told in (("acquire", True), ("hold --background --for-pid $$", False)):
             line = f'"$0" {command} --owner "$PAWL_OWNER" k; true'
             done = pawl(redis, "run", "k", "--", "sh", "-c", line, PAWL)
-            assert done.code == 0 and ("took the lock again" in done.err) == told, done
+            assert done.code == 0 and ("reentered the lock" in done.err) == told, done
             assert redis("EXISTS", "k") == told
             redis("DEL", "k")
 
@@ -298,7 +298,7 @@ def test_keep_for_daemon_holds_until_it_ends():
         line = f"setsid sleep 300 & echo $! >{pids}; exit 6"
         with started(redis, "run", "--keep-for-daemon", "k", "--", "sh", "-c", line) as run:
             pid = int(await_text(pids))
-            assert b"stays held" in run.stderr.readline()
+            assert b"holding the lock" in run.stderr.readline()
             assert run.poll() is None and held(redis) and alive(pid)
             os.kill(pid, signal.SIGTERM)
             assert run.wait(5) == 6
@@ -408,7 +408,7 @@ def test_a_message_waits_for_room_also_where_writes_do_not():
         os.set_blocking(stderr, False)
         with started(None, "release", stderr=stderr) as process:
             await_true(lambda: state_of(process.pid) in "SZ", "it waits, or has ended")
-            assert "one lock name is needed" in read_all()
+            assert "exactly one lock name" in read_all()
 
 
 def test_a_log_at_the_limit_of_its_size_ends_no_wait():
@@ -459,9 +459,9 @@ def test_who_waits_for_the_command_around_it_is_told():
 def test_a_name_that_is_hardly_meant_is_told():
     """Whoever says it rightly takes another lock, and both jobs run at once."""
     with Redis() as redis:
-        for words, told in ((["order:1\r"], "another lock"), ([" order:1"], "another lock"),
-                            (["--prefix", '"shop:"', "order:1"], "another lock"),
-                            (["order:"], "a variable"), (["order:$ID"], "a variable"),
+        for words, told in ((["order:1\r"], "part of the lock name"), ([" order:1"], "part of the lock name"),
+                            (["--prefix", '"shop:"', "order:1"], "part of the lock name"),
+                            (["order:"], "variable"), (["order:$ID"], "variable"),
                             (["--prefix", "shop:", "order: 1"], None)):
             for done in (pawl(redis, "run", *words, "--", "true"), pawl(redis, "acquire", *words)):
                 assert done.code == 0 and (told or "") in done.err, (words, done)

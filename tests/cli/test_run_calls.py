@@ -90,7 +90,7 @@ def test_while_the_lock_is_lost():
 
 
 def test_while_the_supervisor_is_killed():
-    each_call_fails(LOST, "the process that holds the lock was killed",
+    each_call_fails(LOST, "the supervisor process was killed",
                     lambda redis, job: os.kill(supervisor_of(redis), signal.SIGKILL))
 
 

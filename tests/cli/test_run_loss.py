@@ -64,7 +64,7 @@ def test_a_job_whose_first_thread_has_ended_is_stopped():
             await_text(pids)
             redis("DEL", "k")
             assert run.wait(5) == LOST
-            assert b"does not answer" not in run.stderr.read()  # the supervisor could end it
+            assert b"not responding" not in run.stderr.read()  # the supervisor could end it
 
 
 def test_the_whole_tree_goes_before_the_lease_when_the_store_does():

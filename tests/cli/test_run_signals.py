@@ -203,7 +203,7 @@ def test_who_is_frozen_while_waiting_starts_no_job():
 def test_a_daemon_that_is_waited_for():
     with Redis() as redis:
         with job(redis, "--keep-for-daemon", line="setsid sleep 60 & exit 6") as (run, _):
-            assert b"stays held" in run.stderr.readline()
+            assert b"holding the lock" in run.stderr.readline()
             run.send_signal(signal.SIGHUP)  # a logout is no reason to end it
             await_taken(run)
             supervisor = supervisor_of(redis)
@@ -217,7 +217,7 @@ def test_a_daemon_that_is_waited_for_where_a_signal_is_ignored():
         was = signal.signal(signal.SIGQUIT, signal.SIG_IGN)
         try:
             with job(redis, "--keep-for-daemon", line="setsid sleep 60 &") as (run, _):
-                assert b"stays held" in run.stderr.readline()
+                assert b"holding the lock" in run.stderr.readline()
                 run.send_signal(signal.SIGQUIT)
                 await_taken(run)
                 run.send_signal(signal.SIGTERM)

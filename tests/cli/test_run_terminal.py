@@ -93,7 +93,7 @@ def test_ctrl_z_fg_and_bg():
 def test_ctrl_z_and_bg_while_a_daemon_is_waited_for():
     with Redis() as redis, folder() as top, shell_on(redis) as shell:
         shell.type(f"$PAWL run --keep-for-daemon k -- sh -c 'sleep 60 & echo $! >{top}/pid'\n")
-        shell.await_text("stays held")
+        shell.await_text("holding the lock")
         pid = int(read_file(f"{top}/pid"))
         shell.type("\x1a")
         shell.await_text("Stopped")

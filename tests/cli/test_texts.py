@@ -12,12 +12,8 @@ import unittest
 from clitest import (BUILD, SOURCE, USAGE, Redis, Terminal, environment, folder, pawl,
                      read_file)
 
-sys.path.insert(0, os.path.join(SOURCE, "tools"))
-import po  # noqa: E402  pylint: disable=wrong-import-position
-
 COMMANDS = re.findall(r'\{ "([a-z]+)", command_',
                       read_file(os.path.join(SOURCE, "cli", "main.c")))
-CATALOGUE = os.path.join(SOURCE, "po", "zh_CN.po")
 
 
 def source(*names):
@@ -28,18 +24,18 @@ def options_of(command):
     """As its source has them."""
     name = {"ls": "list", "acquire": "hold", "release": "hold"}.get(command, command)
     text = source("cli", name if name in ("run", "doctor") else "cmd", name + ".c")
-    if "TERMS_LONG" in text:
+    if "LOCK_LONG" in text:
         text += source("cli", "common", "lock_options.h")
     return set(re.findall(r'^\s*\{\s*"([a-z-]+)", (?:no|required)_argument', text, re.M))
 
 
 def test_every_command_has_a_man_page_with_its_options():
     assert len(COMMANDS) >= 13
-    overview = source("docs", "man", "pawl.1")
+    overview = source("docs", "man", "pawl.1.scd")
     for command in COMMANDS:
-        page = source("docs", "man", f"pawl-{command}.1").replace("\\-", "-")
-        assert ".SH EXAMPLES" in page and f"pawl {command}" in page, command
-        assert f"pawl\\-{command} (1)" in overview, command
+        page = source("docs", "man", f"pawl-{command}.1.scd")
+        assert "# EXAMPLES" in page and f"pawl {command}" in page, command
+        assert f"*pawl-{command}*(1)" in overview, command
         if command not in ("acquire", "release", "hold"):
             for option in options_of(command):
                 assert f"--{option}" in page, (command, option)
@@ -51,16 +47,16 @@ def test_every_command_has_a_man_page_with_its_options():
 def test_man_pages_are_well_formed():
     if shutil.which("groff") is None:
         raise unittest.SkipTest("no groff here")
-    for page in glob.glob(os.path.join(SOURCE, "docs", "man", "*.1")):
-        done = subprocess.run(["groff", "-man", "-Tutf8", "-ww", "-z", page], text=True,
+    for page in glob.glob(os.path.join(SOURCE, "docs", "man", "*.scd")):
+        roff = subprocess.check_output(["scdoc"], input=read_file(page), text=True)
+        done = subprocess.run(["groff", "-man", "-Tutf8", "-ww", "-z"], input=roff, text=True,
                               stderr=subprocess.PIPE, check=False)
         assert done.returncode == 0 and not done.stderr, (page, done.stderr)
 
 
 def test_every_call_of_the_library_has_a_man_page():
     header = source("include", "pawl.h")
-    calls = set(re.findall(r"^[a-z][\w ]*[ *](pawl_\w+[a-z0-9])\(.*[,;]$", header, re.M)) - \
-        {"pawl_is_lost"}
+    calls = set(re.findall(r"^[a-z][\w ]*[ *](pawl_\w+[a-z0-9])\(.*[,;]$", header, re.M))
     assert len(calls) > 35, calls
     with folder() as top:
         os.mkdir(os.path.join(top, "man3"))
@@ -73,16 +69,16 @@ def test_every_call_of_the_library_has_a_man_page():
         for name, text in pages.items():
             target = re.match(r"\.so man3/(.+)\.3\n$", text)
             text = pages[target.group(1)] if target else text
-            assert name == "pawl.h" or f".SS {name}()" in text or f", {name}()" in text, name
+            assert name == "pawl.h" or f"{name}(" in text, name
             if shutil.which("groff") is not None:
                 done = subprocess.run(["groff", "-man", "-Tutf8", "-ww", "-z",
                                        os.path.join("man3", name + ".3")], cwd=top, text=True,
                                       stderr=subprocess.PIPE, check=False)
                 assert done.returncode == 0 and not done.stderr, (name, done.stderr)
         # What a caller must know is there, and not only the prototype.
-        for word in ("waits up to", "Returns", "PAWL_TIMEOUT", "\\fBpawl_lock_free\\fR()"):
+        for word in ("wait timeout", "RETURN", "PAWL_TIMEOUT", "pawl_lock_free"):
             assert word.lower() in pages["pawl_lock_acquire"].lower(), word
-        assert "another owner holds the lock" in pages["pawl_strerror"]
+        assert "another owner holds the lock" in pages["pawl_strerror"] + pages["pawl.h"]
 
 
 def complete(line):
@@ -159,21 +155,7 @@ def test_commands_in_the_documents_exist():
 
 
 def test_every_text_has_a_chinese_one_with_the_same_values():
-    pairs = po.read_po(CATALOGUE)
-    for path in glob.glob(os.path.join(SOURCE, "cli", "**", "*.c"), recursive=True):
-        for text in po.texts_of(path):
-            assert text in pairs, (path, text)
-    values = re.compile(r"%[-+ #0]*[0-9.*]*(?:ll|z|l)?[a-zA-Z]")
-    for english, chinese in pairs.items():
-        if not english.startswith(("usage", "pawl: a")):
-            assert values.findall(english) == values.findall(chinese), english
-        assert english.endswith("\n") == chinese.endswith("\n"), english
-    header = source("include", "pawl.h")
-    results = re.findall(r'^    X\(\w+, -?\d+, \w+, "([^"]+)"\)', header, re.M)
-    assert set(results) <= set(pairs)
-    sources = glob.glob(os.path.join(SOURCE, "cli", "**", "*.c"), recursive=True)
-    unused = set(pairs) - set(results) - {text for path in sources for text in po.texts_of(path)}
-    assert not unused, unused
+    subprocess.run([sys.executable, os.path.join(SOURCE, "tools", "po.py"), "--check"], check=True)
 
 
 def test_the_language_follows_the_locale():

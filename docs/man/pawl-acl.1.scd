@@ -1,0 +1,31 @@
+pawl-acl(1)
+
+# NAME
+
+pawl-acl - print the Redis ACL rule that pawl needs
+
+# SYNOPSIS
+
+pawl acl [--prefix PREFIX] [--user NAME] [--operator]
+
+# DESCRIPTION
+
+Print a Redis ACL rule with the minimum permissions for pawl. Replace PASSWORD before use.
+
+# OPTIONS
+
+*--user NAME*
+	Name of the Redis user.
+
+*--operator*
+	Add the permissions for ls, watch and doctor.
+
+# EXAMPLES
+
+```
+pawl acl --prefix shop: --user shop
+```
+
+# SEE ALSO
+
+*pawl*(1) for common options and exit codes.

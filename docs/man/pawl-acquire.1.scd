@@ -1,0 +1,48 @@
+pawl-acquire(1)
+
+# NAME
+
+pawl-acquire - acquire a lock and print a handle
+
+# SYNOPSIS
+
+pawl acquire [OPTION...] KEY
+
+# DESCRIPTION
+
+Acquire a lock, print a handle for pawl release and pawl hold, and exit.
+The lock is not renewed automatically. Prefer pawl run where possible.
+
+# OPTIONS
+
+*--wait TIME|forever*
+	Wait timeout (default: forever).
+
+*--lease TIME*
+	Time until the lock expires (default: 30s).
+
+*--max-hold TIME|none*
+	Maximum hold, including later renewals (default: 24h).
+
+*--label TEXT*
+	Label shown by ls and show.
+
+*--owner OWNER*
+	Reenter as OWNER; given a handle, renew it.
+
+# NOTES
+
+Each reentry has its own handle, and the lock is free when all handles are released. A renewal
+prints only the owner, so keep the handle. If the lease had already expired, pawl warns,
+acquires the lock again and prints a new handle. Others may have held the lock in between.
+
+# EXAMPLES
+
+```
+handle=$(pawl acquire --lease 5m --wait 1m nightly) || exit
+pawl release nightly "$handle"
+```
+
+# SEE ALSO
+
+*pawl*(1) for common options and exit codes.

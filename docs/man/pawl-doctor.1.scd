@@ -1,0 +1,39 @@
+pawl-doctor(1)
+
+# NAME
+
+pawl-doctor - diagnose a lock or the store
+
+# SYNOPSIS
+
+pawl doctor [OPTION...] [KEY]
+
+# DESCRIPTION
+
+Check the store and suggest fixes. With KEY, also check the holder, renewals and deadlocks.
+The exit code is 0 if all checks pass, 1 for warnings and 2 for failures.
+
+# OPTIONS
+
+*--symptom NAME*
+	Start with the usual causes of: stuck, oversold, twice or never.
+
+*--production*
+	Run the production checklist.
+
+*--read-only*
+	Do not write temporary probe keys.
+
+*--json*
+	Print the findings as JSON.
+
+# EXAMPLES
+
+```
+pawl doctor --symptom stuck order:42
+pawl doctor --production --json > report.json
+```
+
+# SEE ALSO
+
+*pawl*(1) for common options and exit codes.

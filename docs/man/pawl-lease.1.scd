@@ -1,0 +1,35 @@
+pawl-lease(1)
+
+# NAME
+
+pawl-lease - recommend a lease and a maximum hold
+
+# SYNOPSIS
+
+pawl lease [OPTION...] KEY|PATTERN
+
+# DESCRIPTION
+
+Measure how long locks are held. Recommend a lease (2 to 3 times the P99) and a maximum hold.
+
+# OPTIONS
+
+*--for TIME*
+	Sampling time (default: 60s).
+
+*--every TIME*
+	Polling interval (default: 200ms).
+
+*--metrics FILE*
+	Read Prometheus metrics instead of sampling; - is stdin.
+
+# EXAMPLES
+
+```
+pawl lease --for 10m 'order:*'
+curl -s http://127.0.0.1:5001/metrics | pawl lease --metrics -
+```
+
+# SEE ALSO
+
+*pawl*(1) for common options and exit codes.

@@ -1,0 +1,115 @@
+pawl-run(1)
+
+# NAME
+
+pawl-run - run a command while holding a lock
+
+# SYNOPSIS
+
+pawl run [OPTION...] KEY -- COMMAND [ARG...]
+
+# DESCRIPTION
+
+Acquire the lock KEY, run COMMAND, and release the lock when COMMAND and its descendants have
+exited. If the lock cannot be renewed, they are stopped before the lease expires.
+
+COMMAND receives PAWL_KEY, PAWL_FENCE (the fencing token), PAWL_OWNER and PAWL_DEADLINE.
+The exit code is COMMAND's, with 126, 127 and 128+N as in a shell, or one of: usage 245,
+busy 246, unreachable 247, denied 248, lost 249, max-hold 250, refused 251, unknown 252.
+
+Your shell handles > FILE, $(...) and && outside the lock. To protect them: -- sh -c 'LINE'.
+
+# OPTIONS
+
+*-w, --wait TIME|forever*
+	Wait timeout (default: forever); 0 or -n tries once.
+
+*--lease TIME*
+	How long the lock outlives a crash (default: 30s).
+
+*--max-hold TIME|none*
+	Stop COMMAND after this time (default: 24h).
+
+*--grace TIME*
+	Time from SIGTERM to SIGKILL, at most lease/3 (default: 5s).
+
+*--no-renew*
+	Do not renew; stop COMMAND before the lease expires.
+
+*--label TEXT*
+	Label shown by ls and show (default: the command name).
+
+*--on-busy fail|skip*
+	Exit with 246 or 0 if the lock is busy; --wait defaults to 0.
+
+*-E, --exit CODE*
+	Exit code for a busy lock; NAME=CODE,... sets the others.
+
+*--leftover POLICY*
+	For processes that outlive COMMAND: stop (default), wait or leave.
+
+*--keep-for-daemon*
+	Same as --leftover wait.
+
+*--owner OWNER*
+	Reenter the lock as OWNER.
+
+*--new-owner*
+	Do not reenter the lock of an enclosing pawl run.
+
+*--with-parent*
+	Stop when the parent process exits.
+
+*--pass-url*
+	Keep the password in COMMAND's PAWL_URL.
+
+# ENVIRONMENT
+
+PAWL_DEADLINE is the Unix time at which the job will receive SIGTERM, or empty if there is no limit.
+PAWL_OUTER lists enclosing runs. Without --pass-url, pawl removes the password from PAWL_URL and
+unsets the variable named by --password-env. REDIS_URL belongs to the job and is passed unchanged.
+
+# SUPERVISION
+
+pawl runs as two processes. If one is killed, or the one that holds the lock hangs, the other kills
+the job before the lease expires. After a loss or at the maximum hold, every descendant receives
+SIGTERM and then SIGKILL, whatever its process group or session.
+
+pawl cannot stop processes that a service starts for the job (docker run, systemd-run, at) or,
+unless it is root, processes of another user. If both pawl processes are killed at once, or /proc
+belongs to another PID namespace, only the job's main process is stopped. A deleted lock is noticed
+at the next renewal, and a suspended machine can resume after the lease has expired. Check
+PAWL_FENCE at the resource to be safe in these cases.
+
+Processes that outlive COMMAND get up to one second to finish and are then stopped. With --leftover
+wait, the lock is held until they exit. With --leftover leave, they continue without the lock.
+
+# SIGNALS
+
+Signals are forwarded to the job, and shell job control works as usual. A suspended job keeps the
+lock. While pawl is waiting, a terminating signal cancels the wait, and SIGTSTP removes pawl from the
+wait queue until it is resumed.
+
+# NESTED RUNS
+
+A nested run of the same lock reenters it while the inherited PAWL_OWNER holds it. Such runs do not
+exclude each other. Use --new-owner in work that the job submits without waiting for it.
+
+# CRON AND SYSTEMD
+
+A lock prevents overlap, not repetition. If several hosts schedule a short job, make it hold the
+lock for longer than their clock skew. Use --quiet to avoid mail about skipped jobs.
+
+A service needs --max-hold none, KillMode=mixed and SuccessExitStatus=143. With Type=notify, add
+NotifyAccess=all and TimeoutStartSec=infinity. A standby that uses WatchdogSec needs Type=notify.
+
+# EXAMPLES
+
+```
+pawl run --on-busy skip nightly -- /usr/local/bin/backup --full
+pawl run --wait 30s --max-hold 10m order:42 -- ./settle 42
+```
+
+# SEE ALSO
+
+*pawl*(1) for common options and exit codes.

@@ -1,0 +1,25 @@
+pawl-show(1)
+
+# NAME
+
+pawl-show - show a lock's holder, lease and wait queue
+
+# SYNOPSIS
+
+pawl show [OPTION...] KEY
+
+# DESCRIPTION
+
+Show a lock's holder, fencing token, lease, renewal status and wait queue.
+The exit code is 1 if the lock is free.
+
+# EXAMPLES
+
+```
+pawl show order:42
+pawl show --json order:42
+```
+
+# SEE ALSO
+
+*pawl*(1) for common options and exit codes.
