@@ -135,4 +135,4 @@ def test_protocol_page_has_a_section_for_each_script():
                if not path.name.endswith(".inc.lua")}
     text = read("docs/protocol.md").split("\n## Scripts\n")[1].split("\n## ")[0]
     assert scripts == {name for title in re.findall(r"^### (.+)$", text, re.M)
-                       for name in title.split(", ")}
+                       for name in title.lower().split(", ")}

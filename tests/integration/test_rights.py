@@ -21,7 +21,7 @@ SUITE = ["acquire", "async", "fence", "inspect", "reentry", "release", "scripts_
          "threads"]
 CALLS = ["ready", "acquire", "renewal", "extend", "inspect", "claim", "set", "inspect-string",
          "wait", "wait-behind", "release", "force"]
-# Without these nothing fails here: see "Rights" in docs/protocol.md. The last is for large hashes.
+# Without these nothing fails here: see "Permissions" in docs/protocol.md. The last is for large hashes.
 OPTIONAL = {"client|setname", "role", "info", "select", "ping", "subscribe", "publish",
             "pubsub|numsub", "hscan"}
 

@@ -1,34 +1,34 @@
-/* Each hold counts once, whatever is sent again or arrives late. One owner enters a lock twice, by
- * two hold ids. An attempt may be lost, executed late, or executed with its answer lost; then it is
- * sent again, or the caller gives up. Old attempts stay on their way until their "not after".
+/* Idempotence: each hold counts once, however requests are retried or delayed. One owner acquires
+ * a lock twice, with two hold ids. A request may be lost or delayed until its deadline, or its reply
+ * may be lost. The client then retries or cancels.
  *
- * Always: what was answered as granted and is not given back stays held. In the end, when nothing
- * is on its way any more, nothing is held.
+ * Safety: a hold that was reported as granted stays held until it is released. Once no request is
+ * in flight, nothing is held.
  *
  * Broken variants that must fail:
- *   -DCOUNTER     a count in place of the set of ids
- *   -DOWNER_ONLY  a release looks for the owner only, not for its id
- *   -DNO_TOMB     giving up leaves no tombstone
- *   -DSHORT_TOMB  the tombstone ends before the attempts that it is for
+ *   -DCOUNTER     a count replaces the set of hold ids
+ *   -DOWNER_ONLY  release checks the owner but not the hold id
+ *   -DNO_TOMB     cancel writes no tombstone
+ *   -DSHORT_TOMB  the tombstone expires while a request is still in flight
  */
 #define N 2                     /* hold ids 0 and 1 */
 #ifndef ATTEMPTS
 #define ATTEMPTS 2              /* of each acquire */
 #endif
-#define REPEATS 2               /* of each release that was not answered */
+#define REPEATS 2               /* of each release that got no reply */
 #define bit_of(id) (1 << id)
 
 /* At the server. */
 byte held;                      /* set of ids */
 byte count;                     /* COUNTER */
-byte buried;                    /* set of ids with a tombstone */
+byte tombstoned;                /* set of ids with a tombstone */
 
-/* On their way. */
+/* In flight. */
 byte attempts[N];               /* requests to acquire, by number: bit 0 the first */
-byte releases[N];               /* requests to release that were given up for lost */
+byte releases[N];               /* release requests that timed out */
 
 /* The client. */
-byte answered;                  /* ids whose grant was answered and that are not given back */
+byte granted;                   /* ids reported as granted and not yet released */
 byte finished;
 
 #ifdef COUNTER
@@ -51,7 +51,7 @@ inline acquire(id, got) {
 #ifndef COUNTER
     :: is_held(id) -> got = 1                   /* model: exactly_once/known-id */
 #endif
-    :: (buried & bit_of(id)) != 0               /* model: exactly_once/buried */
+    :: (tombstoned & bit_of(id)) != 0           /* model: exactly_once/tombstoned */
     :: else ->
         held = held | bit_of(id);               /* model: exactly_once/new-id */
         count++;
@@ -63,21 +63,21 @@ inline release(id, tomb) {
     if
     :: is_held(id) -> held = held & ~bit_of(id); count-- /* model: exactly_once/by-id */
 #ifdef OWNER_ONLY
-    :: !is_held(id) -> held = 0                 /* "it is the owner's" */
+    :: !is_held(id) -> held = 0                 /* only the owner matches */
 #endif
     :: else
     fi;
 #ifndef NO_TOMB
     if
-    :: tomb -> buried = buried | bit_of(id)     /* model: exactly_once/tombstone */
+    :: tomb -> tombstoned = tombstoned | bit_of(id) /* model: exactly_once/tombstone */
     :: else
     fi;
 #endif
-    assert((answered & 1) == 0 || is_held(0));
-    assert((answered & 2) == 0 || is_held(1))
+    assert((granted & 1) == 0 || is_held(0));
+    assert((granted & 2) == 0 || is_held(1))
 }
 
-/* Old requests arrive at any time, or too late. A tombstone goes when none is left. */
+/* Delivers or expires delayed requests. A tombstone expires after the last of them. */
 active proctype network() {
     byte id, got;
 
@@ -92,7 +92,7 @@ end:
             :: attempts[id] = 0                 /* model: exactly_once/late */
             fi
         :: releases[id] != 0 -> releases[id]--; release(id, 0)
-        :: (buried & finished & bit_of(id)) != 0 && may_end(id) -> buried = buried & ~bit_of(id)
+        :: (tombstoned & finished & bit_of(id)) != 0 && may_end(id) -> tombstoned = tombstoned & ~bit_of(id)
         :: else
         fi;
         id = 0; got = 0
@@ -102,27 +102,27 @@ end:
 
 proctype user(byte id) {
     byte n, got;
-    bit unanswered;
+    bit no_reply;
 
     do                                          /* model: exactly_once/attempt */
     :: n < ATTEMPTS ->
         n++;
         if
-        :: atomic { acquire(id, got); if :: got -> answered = answered | bit_of(id) :: else fi };
+        :: atomic { acquire(id, got); if :: got -> granted = granted | bit_of(id) :: else fi };
            break
-        :: atomic { acquire(id, got); unanswered = 1 }
-        :: atomic { attempts[id] = attempts[id] | (1 << (n - 1)); unanswered = 1 }
+        :: atomic { acquire(id, got); no_reply = 1 }
+        :: atomic { attempts[id] = attempts[id] | (1 << (n - 1)); no_reply = 1 }
         fi
-    :: n > 0 -> got = 0; break                  /* gives up */
+    :: n > 0 -> got = 0; break                  /* cancel */
     od;
-    /* Work, if it is held; then give back, until that is answered. */
-    answered = answered & ~bit_of(id);
+    /* Release or cancel, and retry until there is a reply. */
+    granted = granted & ~bit_of(id);
     n = 0;
     do                                          /* model: exactly_once/cancel */
     :: n < REPEATS -> n++; releases[id]++
-    :: atomic { release(id, unanswered) }; break
+    :: atomic { release(id, no_reply) }; break
     od;
-    atomic { finished = finished | bit_of(id); n = 0; got = 0; unanswered = 0 }
+    atomic { finished = finished | bit_of(id); n = 0; got = 0; no_reply = 0 }
 }
 
 init {

@@ -1,23 +1,20 @@
-/* The queue: a lock that is handed over by its releaser to waiters who may miss the message, be
- * canceled, or be slow. Two waiters, one holder at the start.
+/* Handoff from one holder to two waiters, which may miss the notification, cancel or be slow.
+ * Time advances in ticks, and any interleaving is possible between two ticks. A provisional grant
+ * lasts PROVISIONAL ticks.
  *
- * Time is counted in ticks; between two ticks everything may happen in any order. A claim lasts
- * CLAIM ticks at the server.
- *
- * Safety (always): who believes holds; a canceled waiter is never left owning the lock by a grant
- * that came after its cancel was answered.
- * Liveness (-DLIVE): a waiter that stays is served in the end although messages are lost.
+ * Safety: a waiter that considers the lock valid owns it, and a canceled waiter does not own it.
+ * Liveness (-DLIVE): a waiter that does not cancel gets the lock, even if notifications are lost.
  *
  * Broken variants that must fail:
- *   -DARRIVAL     the lease of a granted waiter is counted from the arrival of the message
- *   -DNO_RECHECK  waiters rely on the message alone (fails only with -DLIVE)
- *   -DTWO_STEP_CANCEL  leaving the queue and giving back a grant are two requests
- *   -DRETRACT     a grant is deleted when PUBLISH counts no receiver, although it was delivered
- *   -DSAME_ID     a waiter whose claim ended joins again under its old hold id: the message of the
- *                 ended claim, still on its way, is then dated from the new place in the queue
+ *   -DARRIVAL          validity is counted from the arrival of the notification
+ *   -DNO_HEARTBEAT     waiters rely on the notification alone (fails only with -DLIVE)
+ *   -DTWO_STEP_CANCEL  leaving the queue and releasing a grant are separate requests
+ *   -DRETRACT          a delivered grant is deleted because PUBLISH counted no receiver
+ *   -DSAME_ID          a waiter rejoins with its old hold id, and accepts the delayed notification
+ *                      of an expired grant
  */
-#ifndef CLAIM
-#define CLAIM 3
+#ifndef PROVISIONAL
+#define PROVISIONAL 3
 #endif
 #ifndef TMAX
 #define TMAX 9
@@ -29,20 +26,20 @@
 byte now;
 byte owner = HOLDER;            /* at the server */
 byte until = 200;               /* end of the owner's lease; 200: renewed, does not end */
-byte queue[2];                  /* first come first */
-bit message[4];                 /* a grant on its way to this waiter */
-bit canceled[4];                /* its cancel was answered */
-byte believes[4];               /* the waiter thinks it holds until then */
-byte base[4];                   /* send time of the last answer that named it as queued */
+byte queue[2];                  /* FIFO */
+bit message[4];                 /* a notification is in flight */
+bit canceled[4];                /* its cancel has completed */
+byte deadline[4];               /* the waiter's local deadline */
+byte base[4];                   /* send time of the last request that reported it as queued */
 byte served;                    /* bit per waiter */
 
-inline handoff() {            /* model: handoff/handoff */
+inline handoff() {              /* model: handoff/handoff */
     if
     :: queue[0] != NOBODY ->
         owner = queue[0];
         queue[0] = queue[1];
         queue[1] = NOBODY;
-        until = now + CLAIM;
+        until = now + PROVISIONAL;
         if
         :: message[owner] = 1
 #ifdef RETRACT
@@ -78,7 +75,7 @@ active proctype holder() {
 }
 
 #ifndef LIVE
-/* The server's clock. A claim that was not confirmed ends; nobody is woken by that. */
+/* The server's clock. An unconfirmed grant expires without any notification. */
 active proctype clock() {
     do
     :: atomic {
@@ -88,18 +85,18 @@ active proctype clock() {
         :: owner >= 2 && now >= until -> owner = NOBODY
         :: else
         fi;
-        assert(now >= believes[2] || owner == 2);
-        assert(now >= believes[3] || owner == 3)
+        assert(now >= deadline[2] || owner == 2);
+        assert(now >= deadline[3] || owner == 3)
     }
     :: now == TMAX -> break
     od
 }
 #else
-/* Without a clock: a claim may end whenever its waiter has not noticed it. */
-active proctype lapse() {
+/* Without a clock: a provisional grant may expire whenever its waiter has not noticed it. */
+active proctype expiry() {
 end:
     do
-    :: atomic { owner >= 2 && believes[owner] == 0 && !message[owner] -> owner = NOBODY }
+    :: atomic { owner >= 2 && deadline[owner] == 0 && !message[owner] -> owner = NOBODY }
     od
 }
 #endif
@@ -114,36 +111,36 @@ proctype waiter(byte me; bit may_cancel) {
         atomic {
             message[me] = 0;
 #ifdef ARRIVAL
-            believes[me] = now + CLAIM;
+            deadline[me] = now + PROVISIONAL;
 #elif defined(LIVE)
             if
-            :: owner == me -> believes[me] = 1
-            :: else                             /* late: the re-check decides */
+            :: owner == me -> deadline[me] = 1
+            :: else                             /* late: the heartbeat decides */
             fi;
 #else
             if
-            :: now < base[me] + CLAIM -> believes[me] = base[me] + CLAIM
-            :: else                             /* too late to believe: confirm first */
+            :: now < base[me] + PROVISIONAL -> deadline[me] = base[me] + PROVISIONAL
+            :: else                             /* possibly expired: confirm first */
             fi;
 #endif
-            assert(now >= believes[me] || owner == me)
+            assert(now >= deadline[me] || owner == me)
         }
         if
-        :: believes[me] > now -> goto work
+        :: deadline[me] > now -> goto work
         :: else
         fi
-#ifndef NO_RECHECK
+#ifndef NO_HEARTBEAT
     :: true ->                                  /* model: handoff/re-check */
         sent = now;
         atomic {
             if
-            :: owner == NOBODY -> leave(me); owner = me; until = sent + CLAIM
+            :: owner == NOBODY -> leave(me); owner = me; until = sent + PROVISIONAL
             :: else
             fi;
             if
             :: owner == me ->                   /* model: handoff/confirm */
-                until = now + CLAIM;
-                believes[me] = sent + CLAIM
+                until = now + PROVISIONAL;
+                deadline[me] = sent + PROVISIONAL
             :: owner != me && queued(me) ->
                 base[me] = sent
             :: else ->                          /* model: handoff/rejoin, under a new hold id */
@@ -155,7 +152,7 @@ proctype waiter(byte me; bit may_cancel) {
             fi
         }
         if
-        :: believes[me] > now -> goto work
+        :: deadline[me] > now -> goto work
         :: else
         fi
 #endif
@@ -181,7 +178,7 @@ proctype waiter(byte me; bit may_cancel) {
     od;
 work:
     atomic {                                    /* model: handoff/release */
-        believes[me] = 0;
+        deadline[me] = 0;
         served = served | (1 << me);
         if
         :: owner == me -> handoff()
@@ -200,5 +197,5 @@ init {
 }
 
 #ifdef LIVE
-ltl stays_is_served { <> (served & 4) }
+ltl waiter_is_served { <> (served & 4) }
 #endif

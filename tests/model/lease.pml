@@ -1,15 +1,14 @@
-/* The lease: one server, two clients that may be stopped anywhere, requests that arrive late, and a
- * resource that takes part. Time is counted in ticks; between two ticks everything may happen in
- * any order. The server's clock may step back once, which promises A and C must survive.
+/* Leases and fencing: one server, two clients that may pause anywhere, delayed requests and a
+ * fenced resource. Time advances in ticks, and any interleaving is possible between two ticks. The
+ * server's clock may step back once.
  *
- * Always: who finds its hold valid owns the lock at the server; tokens rise; who writes the
- * resource writes what it has read.
+ * Safety: a client whose lease is valid owns the lock, tokens increase, and no update is lost.
  *
  * Broken variants that must fail:
- *   -DARRIVAL    a lease is counted from the answer, not from the sending
- *   -DNO_CLAIM   the resource refuses lower tokens, but nobody claims it before reading
- *   -DNO_FENCE   the holder looks whether it holds, then writes
- *   -DKEY_FENCE  the last token is kept in the lock, which expires
+ *   -DARRIVAL    validity is counted from the reply instead of the send time
+ *   -DNO_CLAIM   the resource rejects lower tokens, but is not claimed before the read
+ *   -DNO_FENCE   the holder checks its lease and then writes without a token
+ *   -DKEY_FENCE  the last token is stored in the lock record, which expires
  */
 #ifndef TMAX
 #define TMAX 7
@@ -19,7 +18,7 @@
 #define N 2
 #define NOBODY N
 #ifndef ROUNDS
-#define ROUNDS 2                /* how often the first client asks; the other once */
+#define ROUNDS 2                /* acquires by the first client; the other makes one */
 #endif
 
 byte now;
@@ -28,8 +27,8 @@ byte ahead = BACK;              /* server time is now + ahead */
 /* At the server. */
 byte owner = NOBODY;
 byte token;                     /* of the owner */
-byte last;                      /* ever minted */
-byte newest;                    /* largest ever given out, for the check */
+byte last;                      /* the token counter */
+byte newest;                    /* highest token issued, for the assertion */
 byte until;                     /* end of the lease, in server time */
 
 /* The resource. */
@@ -100,7 +99,7 @@ proctype client(byte me; byte left) {
 #else
             valid = sent + LEASE;               /* model: lease/valid-until */
 #endif
-            if                                  /* perhaps the watchdog had its turn */
+            if                                  /* an optional renewal */
             :: true ->
                 sent = now;
                 atomic { renew(me, mine, ok); renewed = mine; renewer = me };
@@ -140,7 +139,7 @@ proctype client(byte me; byte left) {
                     fi
                 }
 #endif
-            :: now >= valid                     /* told that it is lost */
+            :: now >= valid                     /* loss is reported */
             fi;
 release:
             atomic {                            /* model: lease/release */

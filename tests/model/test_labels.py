@@ -1,9 +1,8 @@
 #!/usr/bin/env python3
-"""The models and the code name the same steps.
+"""Checks that the Spin models and the code label the same steps.
 
-A comment "model: NAME/STEP" stands at each line of a script, and at each move of the library, that
-tests/model/NAME.pml has as a step, and there at the step. Who changes one side looks at the
-other."""
+A comment "model: NAME/STEP" marks a step in NAME.pml and the code that implements it. When you
+change one of them, review the other."""
 import glob
 import os
 import re
@@ -31,7 +30,7 @@ def test_models_and_code_have_the_same_labels():
         name = os.path.basename(path)[:-4]
         model = labels([path])
         ours = {label: place for label, place in code.items() if label.startswith(name + "/")}
-        lonely = [f"{place}: {label} is not on the other side" for label, place in
+        errors = [f"{place}: {label} has no counterpart" for label, place in
                   {**model, **ours}.items() if label not in model or label not in ours]
-        lonely += [f"{path}: no labels"] if not model else []
-        assert not lonely
+        errors += [f"{path}: no labels"] if not model else []
+        assert not errors

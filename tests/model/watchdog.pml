@@ -1,15 +1,14 @@
-/* The watchdog of one hold against everything that ends or disturbs it: failed renewals, a release
- * that may be lost, the close of the client, a fork. Time is counted in ticks; the engine runs what
- * is due before the next one, so a renewal takes less than a tick.
+/* The watchdog of one lease, with failed renewals, a lost release, client close and fork. Time
+ * advances in ticks, and a renewal takes less than one tick.
  *
- * Always: a hold is not lost while its renewals fail no more than twice in a row. Once a release
- * has begun the lock is over after one lease at the latest, whatever became of the request.
+ * Safety: the lock survives two consecutive failed renewals. It ends at most one lease after the
+ * release starts, even if the request is lost.
  *
  * Broken variants that must fail:
- *   -DOUTLIVES      the answer of a renewal sets the next one without a look at the release
- *   -DSTOPS         the first failed renewal is the last
- *   -DFORK_RENEWS   the child of a fork goes on renewing what it inherited
- *   -DFORK_RELEASES the child gives back what it inherited when it ends
+ *   -DOUTLIVES       a renewal reply schedules the next renewal after the release has started
+ *   -DSTOPS          renewal stops at the first failure
+ *   -DFORK_RENEWS    a forked child renews the inherited lock
+ *   -DFORK_RELEASES  a forked child releases the inherited lock when it exits
  */
 #ifndef TMAX
 #define TMAX 16
@@ -19,13 +18,13 @@
 #define FAILURES 2              /* in a row */
 #define NEVER 255
 
-mtype = { HELD, RELEASING, ENDED };     /* of the hold, as in core/lease_fsm.c */
+mtype = { HELD, RELEASING, ENDED };             /* of the hold, as in core/lease_fsm.c */
 mtype = { NOTHING, RENEWED, FAILED, REFUSED };
 
 byte now;
 
 /* At the server. */
-bit stands = 1;                 /* the lock, under our token */
+bit exists = 1;                 /* the lock, under our token */
 byte until = LEASE;
 
 /* The hold. */
@@ -34,7 +33,7 @@ byte valid = LEASE;
 byte renew_at = THIRD;
 bit renewing;
 byte sent;
-mtype answer = NOTHING;
+mtype reply = NOTHING;
 byte failures;
 byte began = NEVER;             /* when the release began */
 bit closed;
@@ -49,52 +48,52 @@ bit child;                      /* a fork has copied all of this */
 
 inline execute() {              /* model: watchdog/script */
     if
-    :: stands -> until = now + LEASE; answer = RENEWED; failures = 0
-    :: !stands -> answer = REFUSED
-    :: failures < FAILURES -> failures++; answer = FAILED
-    :: stands && failures < FAILURES -> until = now + LEASE; failures++; answer = FAILED
+    :: exists -> until = now + LEASE; reply = RENEWED; failures = 0
+    :: !exists -> reply = REFUSED
+    :: failures < FAILURES -> failures++; reply = FAILED
+    :: exists && failures < FAILURES -> until = now + LEASE; failures++; reply = FAILED
     fi
 }
 
-inline take_answer() {
+inline handle_reply() {
     if
-    :: answer == RENEWED ->                     /* model: watchdog/renewed */
+    :: reply == RENEWED ->                      /* model: watchdog/renewed */
         valid = sent + LEASE;
         renew_at = sent + THIRD
-    :: answer == FAILED ->                      /* model: watchdog/failed */
+    :: reply == FAILED ->                       /* model: watchdog/failed */
 #ifdef STOPS
         renew_at = NEVER
 #else
         renew_at = now + 1
 #endif
-    :: answer == REFUSED ->                     /* model: watchdog/refused */
+    :: reply == REFUSED ->                      /* model: watchdog/refused */
         assert(state != HELD);
         renew_at = NEVER
     fi;
     renewing = 0;
-    answer = NOTHING
+    reply = NOTHING
 }
 
 active proctype engine() {
 end:
     do
-    :: atomic { due -> renewing = 1; sent = now; execute() }    /* model: watchdog/renew */
-    :: atomic { answer != NOTHING && renews -> take_answer() }
-    :: atomic { answer != NOTHING && !renews -> answer = NOTHING; renewing = 0 }
+    :: atomic { due -> renewing = 1; sent = now; execute() } /* model: watchdog/renew */
+    :: atomic { reply != NOTHING && renews -> handle_reply() }
+    :: atomic { reply != NOTHING && !renews -> reply = NOTHING; renewing = 0 }
     od
 }
 
 active proctype clock() {
     do
     :: atomic {
-        now < TMAX && !due && answer == NOTHING ->
+        now < TMAX && !due && reply == NOTHING ->
         now++;
         if
-        :: stands && now >= until -> stands = 0
+        :: exists && now >= until -> exists = 0
         :: else
         fi;
-        assert(state != HELD || (stands && now < valid));
-        assert(began == NEVER || now <= began + LEASE || !stands)
+        assert(state != HELD || (exists && now < valid));
+        assert(began == NEVER || now <= began + LEASE || !exists)
     }
     :: now == TMAX -> break
     od
@@ -107,8 +106,8 @@ active proctype program() {
     fi;
     atomic { state = RELEASING; began = now };  /* model: watchdog/release */
     if
-    :: stands = 0                               /* executed */
-    :: true                                     /* lost for good */
+    :: exists = 0                               /* executed */
+    :: true                                     /* never executed */
     fi;
     if
     :: atomic { closed = 1; state = ENDED }     /* model: watchdog/close */
@@ -116,18 +115,18 @@ active proctype program() {
     fi
 }
 
-/* What the child might do; in the library its handles are dead. */
+/* In the library, inherited handles are invalid in the child. */
 active proctype forked() {
 end:
     child;
 #ifdef FORK_RENEWS
     do
-    :: atomic { now < TMAX && stands -> until = now + LEASE }
+    :: atomic { now < TMAX && exists -> until = now + LEASE }
     :: now == TMAX -> break
     od
 #endif
 #ifdef FORK_RELEASES
-    stands = 0;
+    exists = 0;
 #endif
     skip
 }

@@ -51,14 +51,14 @@ class Scripts:
     def keys(self):
         return [self.lock, self.queue, self.counter]
 
-    def acquire(self, number=1, owner=ME, lease=30000, span=180000, not_after=None, floor=0):
+    def acquire(self, number=1, owner=ME, lease=30000, lifetime=180000, not_after=None, min_token=0):
         """An integer reply is converted to the equivalent array."""
-        answer = self.run("acquire", self.keys(), owner, hold_id(number), lease, span,
-                          now_us() + 5 * 10**6 if not_after is None else not_after, floor,
+        reply = self.run("acquire", self.keys(), owner, hold_id(number), lease, lifetime,
+                          now_us() + 5 * 10**6 if not_after is None else not_after, min_token,
                           "host 12 345 abcdef01")
-        if isinstance(answer, int):
-            return [0, answer, answer, 1, min(lease, span or lease), 0]
-        return answer
+        if isinstance(reply, int):
+            return [0, reply, reply, 1, min(lease, lifetime or lease), 0]
+        return reply
 
     def join(self, number, subscriber, deadline=0, ticket=0):
         """Queue a waiter of the owner OTHER."""
@@ -69,8 +69,8 @@ class Scripts:
     def release(self, number=1, owner=ME, tombstone=0, subscriber=""):
         """An integer reply is converted to the equivalent array."""
         more = (tombstone, "", "") if tombstone else ()
-        answer = self.run("release", self.keys(), owner, hold_id(number), 0, subscriber, *more)
-        return [0, answer, 0, b""] if isinstance(answer, int) else answer
+        reply = self.run("release", self.keys(), owner, hold_id(number), 0, subscriber, *more)
+        return [0, reply, 0, b""] if isinstance(reply, int) else reply
 
     def extend(self, number, token, lease, owner=ME):
         return self.run("extend", [self.lock], owner, hold_id(number), token, lease)
@@ -83,10 +83,10 @@ class Scripts:
     def inspect(self):
         return self.run("inspect", [self.lock, self.queue])
 
-    def force(self, token=0, at_once=0, foreign=0):
-        return self.run("force", self.keys(), token, at_once, "", foreign)
+    def force(self, token=0, immediate=0, foreign=0):
+        return self.run("force", self.keys(), token, immediate, "", foreign)
 
-    def terms(self):
+    def grant(self):
         """Token, grant time, longest lease and maximum lifetime."""
         return [int(word) for word in self.client.hgetall(self.lock)[b"@t"].split()[:4]]
 

@@ -1,6 +1,5 @@
 #!/usr/bin/env python3
-"""Every script against a real redis-server: key types, counts, clocks, and the
-sequences that once broke them."""
+"""Runs each Lua script directly on a real redis-server."""
 import itertools
 import sys
 import time
@@ -16,7 +15,7 @@ SERVER = RedisServer(users=["default on nopass ~* &* +@all",
                             "noexpire on nopass ~* &* +@all -pexpire",
                             "noset on nopass ~* &* +@all -getset",
                             "nopubsub on nopass ~* &* +@all -pubsub",
-                            "mute on nopass ~* +@all resetchannels"])
+                            "nopublish on nopass ~* +@all resetchannels"])
 OTHER_TYPES = {"list": ("RPUSH", "a"), "set": ("SADD", "a"), "zset": ("ZADD", 1, "a"),
                "stream": ("XADD", "*", "f", "v")}
 
@@ -36,9 +35,9 @@ class Case(unittest.TestCase):
         name, *args = OTHER_TYPES[kind]
         self.command(name, key, *args)
 
-    def set_latest_end(self, in_ms):
-        """As if the lock had been granted with another maximum."""
-        token, _, lease, _ = self.s.terms()
+    def set_lifetime_end(self, in_ms):
+        """Rewrite the grant so that its maximum lifetime ends in in_ms."""
+        token, _, lease, _ = self.s.grant()
         since = now_us() // 1000 - 1000
         self.command("HSET", "k", "@t", f"{token} {since} {lease} {in_ms + 1000} v1")
 
@@ -46,8 +45,8 @@ class Case(unittest.TestCase):
         self.assertLessEqual(value, wanted)
         self.assertGreater(value, wanted - by)
 
-    def check_whole(self):
-        """What must hold of any lock at any time."""
+    def check_invariants(self):
+        """One owner, a count equal to the number of hold ids, and a TTL on every key."""
         fields = self.client.hgetall("k")
         if fields:
             ids = self.s.ids()
@@ -75,14 +74,14 @@ class Acquire(Case):
         self.near(self.s.pttl(), 30000)
         self.assertEqual(self.command("GET", "pawl:f:{0}"), b"%d" % token)
         self.assertEqual(self.command("EXISTS", self.s.queue), 0)
-        self.check_whole()
+        self.check_invariants()
 
-    def test_without_a_latest_end(self):
-        self.s.acquire(span=0)
-        self.assertEqual(self.s.terms()[3], 0)
+    def test_unlimited_lifetime(self):
+        self.s.acquire(lifetime=0)
+        self.assertEqual(self.s.grant()[3], 0)
 
-    def test_a_span_shorter_than_the_lease_bounds_it(self):
-        self.assertEqual(self.s.acquire(lease=30000, span=1000)[4], 1000)
+    def test_lifetime_limits_the_first_ttl(self):
+        self.assertEqual(self.s.acquire(lease=30000, lifetime=1000)[4], 1000)
         self.near(self.s.pttl(), 1000)
 
     def test_another_owner_is_busy(self):
@@ -92,34 +91,34 @@ class Acquire(Case):
         self.near(left, 30000)
         self.assertEqual(len(self.s.ids()), 1)
 
-    def test_the_same_owner_enters_again(self):
+    def test_same_owner_reenters(self):
         token = self.s.acquire()[2]
         code, _, again, count, _, end = self.s.acquire(2)
         self.assertEqual((code, again, count), (0, token, 2))
         self.near(end, 180000)
-        self.check_whole()
+        self.check_invariants()
 
-    def test_a_known_id_gets_the_same_answer(self):
+    def test_retry_returns_the_same_grant(self):
         first = self.s.acquire()
         self.command("PEXPIRE", "k", 5000)
         code, _, token, count, left, end = self.s.acquire()
         self.assertEqual((code, token, count), (0, first[2], 1))
         self.near(end, 180000)
         self.near(left, 5000)
-        self.check_whole()
+        self.check_invariants()
 
-    def test_sequence_1_reentry_never_shortens(self):
+    def test_reentry_never_shortens(self):
         token = self.s.acquire(1, lease=10000)[2]
         self.assertEqual(self.s.acquire(2, lease=60000)[4], 60000)
         self.near(self.s.acquire(3, lease=10000)[4], 60000)
-        self.assertEqual(self.s.terms()[2], 60000)
-        answer = self.s.renew(("k", token, 10000))
-        self.near(answer[4], 60000)
+        self.assertEqual(self.s.grant()[2], 60000)
+        reply = self.s.renew(("k", token, 10000))
+        self.near(reply[4], 60000)
         self.near(self.s.pttl(), 60000)
 
-    def test_sequence_6_reentry_never_passes_the_latest_end(self):
-        self.s.acquire(1, lease=1000, span=2000)
-        code, _, _, _, left, end = self.s.acquire(2, lease=60000, span=180000)
+    def test_reentry_respects_the_lifetime(self):
+        self.s.acquire(1, lease=1000, lifetime=2000)
+        code, _, _, _, left, end = self.s.acquire(2, lease=60000, lifetime=180000)
         self.assertEqual(code, 0)
         self.near(left, 2000)
         self.near(end, 2000)
@@ -127,7 +126,7 @@ class Acquire(Case):
             self.near(Scripts(second).acquire(3, lease=60000)[4], 2000)
         self.near(self.s.pttl(), 2000)
 
-    def test_sequence_19_a_late_request_does_nothing(self):
+    def test_a_late_request_does_nothing(self):
         code, now = self.s.acquire(not_after=now_us() - 1)
         self.assertEqual(code, EDEADLINE)
         self.near(now, now_us(), 10**6)
@@ -136,8 +135,8 @@ class Acquire(Case):
     def test_bad_arguments_write_nothing(self):
         for lease in ("0", "-1", "x", ""):
             self.assertEqual(self.s.acquire(lease=lease)[0], EINVAL)
-        self.assertEqual(self.s.acquire(span="x")[0], EINVAL)
-        self.assertEqual(self.s.acquire(floor="")[0], EINVAL)
+        self.assertEqual(self.s.acquire(lifetime="x")[0], EINVAL)
+        self.assertEqual(self.s.acquire(min_token="")[0], EINVAL)
         self.assertEqual(self.command("DBSIZE"), 0)
 
     def test_a_string_is_a_holder(self):
@@ -182,24 +181,24 @@ class Acquire(Case):
                 self.assertEqual(self.client.hgetall("k"), before)
                 self.assertEqual(self.command("KEYS", "*"), [b"k"])
 
-    def test_sequence_22_persist_is_undone(self):
+    def test_persist_is_undone(self):
         for owner, number in ((ME, 1), (ME, 2), (OTHER, 3)):
             self.command("DEL", "k")
             self.s.acquire()
             self.command("PERSIST", "k")
-            answer = self.s.acquire(number, owner=owner)
-            left = answer[4 if answer[0] == 0 else 2]
+            reply = self.s.acquire(number, owner=owner)
+            left = reply[4 if reply[0] == 0 else 2]
             self.near(left, 30000)
             self.near(self.s.pttl(), 30000)
 
-    def test_an_expiry_above_the_lease_is_cut(self):
+    def test_ttl_above_the_longest_lease_is_repaired(self):
         self.s.acquire()
         self.command("PEXPIRE", "k", 3600000)
         self.near(self.s.acquire(2, owner=OTHER)[2], 30000)
 
-    def test_rearming_does_not_pass_the_latest_end(self):
+    def test_ttl_repair_respects_the_lifetime(self):
         self.s.acquire()
-        self.set_latest_end(3000)
+        self.set_lifetime_end(3000)
         self.command("PERSIST", "k")
         self.near(self.s.acquire(2, owner=OTHER)[2], 3000)
 
@@ -211,7 +210,7 @@ class Acquire(Case):
 
 
 class Token(Case):
-    def test_it_rises_with_every_grant(self):
+    def test_increases_with_every_grant(self):
         last = 0
         for number in range(50):
             token = self.s.acquire(number)[2]
@@ -219,40 +218,40 @@ class Token(Case):
             self.s.release(number)
             last = token
 
-    def test_the_counter_carries_it_when_the_clock_steps_back(self):
+    def test_increases_after_backward_clock_step(self):
         ahead = now_us() + 3600 * 10**6
         self.command("SET", "pawl:f:{0}", ahead)
         self.assertEqual(self.s.acquire()[2], ahead + 1)
         self.assertEqual(self.command("GET", "pawl:f:{0}"), b"%d" % (ahead + 1))
 
-    def test_time_carries_it_when_the_data_is_gone(self):
+    def test_increases_after_data_loss(self):
         first = self.s.acquire()[2]
         self.command("FLUSHALL")
         self.assertGreater(self.s.acquire(2)[2], first)
 
-    def test_the_floor_carries_it_when_both_are_gone(self):
-        floor = now_us() + 3600 * 10**6
-        self.assertEqual(self.s.acquire(floor=floor)[2], floor)
+    def test_respects_the_minimum(self):
+        min_token = now_us() + 3600 * 10**6
+        self.assertEqual(self.s.acquire(min_token=min_token)[2], min_token)
         self.s.release()
-        self.assertEqual(self.s.acquire(floor=floor)[2], floor + 1)
+        self.assertEqual(self.s.acquire(min_token=min_token)[2], min_token + 1)
 
-    def test_sequence_18_a_floor_far_ahead_is_ignored(self):
-        self.near(self.s.acquire(floor=now_us() + 2 * DAY_US)[2], now_us(), 10**6)
+    def test_minimum_far_ahead_is_ignored(self):
+        self.near(self.s.acquire(min_token=now_us() + 2 * DAY_US)[2], now_us(), 10**6)
 
-    def test_sequence_18_a_floor_near_the_counter_counts(self):
+    def test_minimum_near_the_counter_applies(self):
         ahead = now_us() + 2 * DAY_US
         self.command("SET", "pawl:f:{0}", ahead)
-        self.assertEqual(self.s.acquire(floor=ahead + 1000)[2], ahead + 1000)
+        self.assertEqual(self.s.acquire(min_token=ahead + 1000)[2], ahead + 1000)
 
     def test_sixteen_digits_stay_exact(self):
         self.command("SET", "pawl:f:{0}", 9007199254740000)
         self.assertEqual(self.s.acquire()[2], 9007199254740001)
-        self.assertEqual(self.s.terms()[0], 9007199254740001)
+        self.assertEqual(self.s.grant()[0], 9007199254740001)
         self.assertEqual(self.command("GET", "pawl:f:{0}"), b"9007199254740001")
         self.assertEqual(self.s.renew(("k", 9007199254740001, 30000))[2:], [])
         self.assertEqual(self.s.renew(("k", 9007199254740000, 30000))[3], TAKEN)
 
-    def test_a_spoilt_counter_is_replaced(self):
+    def test_corrupt_counter_is_replaced(self):
         for value in ("", "abc", "-5", "nan", "inf", "9007199254740993"):
             self.command("DEL", "k")
             self.command("SET", "pawl:f:{0}", value)
@@ -267,31 +266,31 @@ class Token(Case):
 
 
 class Release(Case):
-    def test_the_last_one_frees(self):
+    def test_last_release_deletes_the_lock(self):
         self.s.acquire(1)
         self.s.acquire(2)
         self.assertEqual(self.s.release(2)[::2], [STILL_HELD, 1])
-        self.check_whole()
+        self.check_invariants()
         self.assertEqual(self.s.release(1)[::2], [0, 0])
         self.assertEqual(self.command("EXISTS", "k", self.s.queue), 0)
 
-    def test_sequence_8_a_resend_counts_once(self):
+    def test_a_resend_counts_once(self):
         self.s.acquire(1)
         self.s.acquire(2)
         self.s.release(2)
         self.assertEqual(self.s.release(2)[0], NOT_OWNER)
-        self.check_whole()
+        self.check_invariants()
         self.s.release(1)
         self.assertEqual(self.s.release(1)[0], NOT_OWNER)
 
-    def test_it_leaves_the_expiry_of_the_rest(self):
+    def test_partial_release_keeps_the_ttl(self):
         self.s.acquire(1, lease=10000)
         self.s.acquire(2, lease=60000)
         self.s.release(2)
         self.near(self.s.pttl(), 60000)
-        longest = self.s.terms()[2]
+        longest = self.s.grant()[2]
         self.near(longest, 60000)
-        # Nor may the next one who asks cut what the first hold was promised.
+        # A contender's TTL repair must not shorten it either.
         self.near(self.s.acquire(3, owner=OTHER)[2], 60000)
 
     def test_another_id_or_owner_releases_nothing(self):
@@ -299,7 +298,7 @@ class Release(Case):
         self.assertEqual(self.s.release(2)[0], NOT_OWNER)
         self.assertEqual(len(self.s.ids()), 1)
 
-    def test_other_types_hold_nothing(self):
+    def test_other_key_types_report_not_owner(self):
         for kind in OTHER_TYPES:
             self.command("DEL", "k")
             self.put_other_type(kind)
@@ -308,19 +307,19 @@ class Release(Case):
         self.command("SET", "k", "v")
         self.assertEqual(self.s.release()[0], NOT_OWNER)
 
-    def test_sequence_3_no_ghost(self):
-        """Try 1 is delayed, try 2 granted and released; then try 1 arrives."""
+    def test_delayed_acquire_after_release_is_rejected(self):
+        """The first attempt arrives after its retry was granted and released."""
         self.s.acquire(1)
         until = now_us() + 3 * 10**6
         self.assertEqual(self.s.release(1, tombstone=until)[0], 0)
-        self.check_whole()
+        self.check_invariants()
         self.assertEqual(self.s.acquire(1)[0], NOT_OWNER)
         self.assertEqual(self.command("EXISTS", "k"), 0)
         self.near(self.command("PTTL", self.s.queue), 10000)
         self.assertEqual(self.s.acquire(2)[0], 0)
         self.assertEqual(self.s.acquire(1)[0], NOT_OWNER)
 
-    def test_a_cancel_of_nothing_leaves_a_tombstone(self):
+    def test_cancel_before_acquire_leaves_a_tombstone(self):
         self.assertEqual(self.s.release(1, tombstone=now_us() + 60 * 10**6)[0], NOT_OWNER)
         self.near(self.command("PTTL", self.s.queue), 60000)
         self.assertEqual(self.s.acquire(1)[0], NOT_OWNER)
@@ -333,11 +332,11 @@ class Release(Case):
         self.s.release(999, tombstone=now_us() + 10**6)
         self.assertLess(self.command("ZCARD", self.s.queue), 5)
 
-    def test_sequence_21_it_goes_through_at_the_memory_limit(self):
+    def test_release_and_renew_work_at_maxmemory(self):
         self.s.acquire(1)
         self.s.acquire(2)
         self.s.acquire(3)
-        token = self.s.terms()[0]
+        token = self.s.grant()[0]
         self.command("CONFIG", "SET", "maxmemory", 1)
         code, _, text = self.s.acquire(4)
         self.assertEqual(code, ESERVER)
@@ -352,78 +351,75 @@ class Release(Case):
         self.assertEqual(self.command("EXISTS", "free"), 0)
 
 
-class HandOver(Case):
+class Handoff(Case):
     def setUp(self):
         super().setUp()
         self.s.acquire(1)
 
-    def handed_to(self, answer):
-        """Which waiter got the lock, of the calling client."""
-        code, _, _, notification = answer
+    def handed_to(self, reply):
+        """Return the number of the caller's waiter that got the lock."""
+        code, _, _, notification = reply
         waiter, token = notification.split()
-        self.assertEqual((code, int(token)), (0, self.s.terms()[0]))
+        self.assertEqual((code, int(token)), (0, self.s.grant()[0]))
         self.assertEqual(self.s.ids(), [b"@h" + waiter])
         return int(waiter, 16)
 
-    def test_the_first_gets_it_with_a_short_claim(self):
+    def test_first_waiter_gets_a_provisional_grant(self):
         for number in (2, 3):
             self.assertEqual(self.s.join(number, "pawl:i:me")[0], QUEUED)
         self.assertEqual(self.handed_to(self.s.release(1, subscriber="pawl:i:me")), 2)
         self.near(self.s.pttl(), 1500)
-        self.assertEqual(self.s.terms()[2], 30000)
+        self.assertEqual(self.s.grant()[2], 30000)
 
-    def test_who_cannot_be_told_is_passed_over(self):
-        self.s.join(2, "pawl:i:deaf")
+    def test_unsubscribed_waiter_is_skipped(self):
+        self.s.join(2, "pawl:i:unsubscribed")
         self.s.join(3, "pawl:i:me")
         self.assertEqual(self.handed_to(self.s.release(1, subscriber="pawl:i:me")), 3)
 
-    def test_who_no_longer_waits_is_passed_over(self):
+    def test_timed_out_waiter_is_skipped(self):
         self.s.join(2, "pawl:i:me", deadline=now_us() - 1)
         self.s.join(3, "pawl:i:me")
         self.assertEqual(self.handed_to(self.s.release(1, subscriber="pawl:i:me")), 3)
 
-    def test_what_cannot_be_read_is_passed_over(self):
-        """Another version's waiters, or what somebody wrote by hand."""
+    def test_malformed_entry_is_skipped(self):
         for i, entry in enumerate(("w", f"w{hold_id(7)}\nnew\nform", "v2 " + hold_id(8), "x")):
             self.command("ZADD", self.s.queue, i + 1, entry)
         self.s.join(2, "pawl:i:me")
         self.assertEqual(self.handed_to(self.s.release(1, subscriber="pawl:i:me")), 2)
 
-    def test_the_turn_of_others_ends_though_the_clock_steps_back(self):
-        """The mark of a release that Redisson's clients heard, from before the step."""
+    def test_backward_clock_step_ends_the_redisson_pause(self):
         self.s.release(1)
         self.command("ZADD", self.s.queue, 4 * 10**15 + now_us() + 3600 * 10**6, "f")
         self.assertEqual(self.s.acquire(2)[0], 0)
 
-    def test_who_died_before_the_clock_stepped_back_has_no_turn(self):
-        """One who is not told but asks, for whom a free lock waits."""
+    def test_dead_polling_waiter_is_skipped_after_backward_clock_step(self):
         self.s.join(2, "~awl:i:dead")
         entry, ticket = self.command("ZRANGE", self.s.queue, 0, 0, "WITHSCORES")
         self.command("ZADD", self.s.queue, int(ticket) + 3600 * 10**6, entry)
-        self.s.join(3, "pawl:i:me")  # behind it, though it comes an hour earlier by the clock
+        self.s.join(3, "pawl:i:me")  # Queued second, although the clock is an hour earlier.
         self.assertEqual(self.handed_to(self.s.release(1, subscriber="pawl:i:me")), 3)
 
-    def test_a_newcomer_does_not_overtake_though_the_clock_stepped_back(self):
-        """It comes back with the time of its first try, when it had no subscriber yet."""
+    def test_order_survives_backward_clock_step(self):
+        """Waiter 3 joins with the ticket of its first attempt, made before it subscribed."""
         self.s.join(2, "pawl:i:me")
         entry, ticket = self.command("ZRANGE", self.s.queue, 0, 0, "WITHSCORES")
         self.command("ZADD", self.s.queue, int(ticket) + 3600 * 10**6, entry)
         self.s.join(3, "pawl:i:me", ticket=now_us() - 1000)
         self.assertEqual(self.handed_to(self.s.release(1, subscriber="pawl:i:me")), 2)
 
-    def test_who_waits_long_gets_it_at_the_memory_limit(self):
+    def test_heartbeat_and_handoff_work_at_maxmemory(self):
         self.s.join(2, "pawl:i:me")
         entry = self.command("ZRANGE", self.s.queue, 0, 0)[0]
         self.command("ZADD", self.s.queue, now_us() - 60 * 10**6, entry)
         self.command("CONFIG", "SET", "maxmemory", 1)
-        answer = self.s.run("heartbeat", self.s.keys(), 0, "pawl:i:me", hold_id(2), OTHER, 30000, entry)
-        self.assertEqual((answer[0], answer[5:]), (0, [-1]))
+        reply = self.s.run("heartbeat", self.s.keys(), 0, "pawl:i:me", hold_id(2), OTHER, 30000, entry)
+        self.assertEqual((reply[0], reply[5:]), (0, [-1]))
         with SERVER.client() as listener:
             listener.command("SUBSCRIBE", "pawl:i:me")
             self.assertEqual(self.s.release(1)[0], 0)
         self.assertEqual(self.s.ids(), [b"@h" + hold_id(2).encode()])
 
-    def test_what_is_given_back_goes_on(self):
+    def test_canceled_grant_goes_to_the_next_waiter(self):
         self.s.join(2, "pawl:i:me")
         self.s.join(3, "pawl:i:me")
         self.s.release(1, subscriber="pawl:i:me")
@@ -463,23 +459,23 @@ class FormatVersion(Case):
 
 
 class Renew(Case):
-    def test_the_usual_answer_is_tiny(self):
+    def test_reply_omits_fully_renewed_locks(self):
         locks = []
         for i in range(20):
             lock = Scripts(self.client, f"k{i}")
             locks.append((f"k{i}", lock.acquire()[2], 30000))
             self.command("PEXPIRE", f"k{i}", 100)
-        answer = self.s.renew(*locks)
-        self.assertEqual((answer[0], len(answer)), (0, 2))
+        reply = self.s.renew(*locks)
+        self.assertEqual((reply[0], len(reply)), (0, 2))
         for name, _, _ in locks:
             self.near(self.command("PTTL", name), 30000)
 
-    def test_sequence_4_each_lock_on_its_own(self):
+    def test_lost_lock_does_not_fail_the_batch(self):
         tokens = [Scripts(self.client, f"k{i}").acquire()[2] for i in range(4)]
         self.command("SET", "k1", "string")
         self.command("DEL", "k2")
-        answer = self.s.renew(*[(f"k{i}", tokens[i], 30000) for i in range(4)])
-        self.assertEqual(answer[2:], [2, TAKEN, 0, 3, TAKEN, 0])
+        reply = self.s.renew(*[(f"k{i}", tokens[i], 30000) for i in range(4)])
+        self.assertEqual(reply[2:], [2, TAKEN, 0, 3, TAKEN, 0])
         self.assertEqual(self.command("EXISTS", "k2"), 0)
         self.near(self.command("PTTL", "k3"), 30000)
 
@@ -492,7 +488,7 @@ class Renew(Case):
         self.assertEqual(self.s.renew(("k", token, 60000), owner=OTHER)[2:], [1, TAKEN, 0])
         self.near(self.s.pttl(), 30000)
 
-    def test_sequence_7_a_revoked_lock_is_not_renewed(self):
+    def test_a_revoked_lock_is_not_renewed(self):
         token = self.s.acquire()[2]
         self.assertEqual(self.s.force()[0], 0)
         place, code, left = self.s.renew(("k", token, 60000))[2:]
@@ -501,15 +497,15 @@ class Renew(Case):
         self.near(self.s.pttl(), 30000)
         self.assertEqual(self.s.release()[0], 0)
 
-    def test_it_does_not_pass_the_latest_end(self):
-        token = self.s.acquire(lease=1000, span=3000)[2]
-        answer = self.s.renew(("k", token, 60000))
-        self.near(answer[4], 3000)
+    def test_respects_the_lifetime(self):
+        token = self.s.acquire(lease=1000, lifetime=3000)[2]
+        reply = self.s.renew(("k", token, 60000))
+        self.near(reply[4], 3000)
         self.near(self.s.pttl(), 3000)
 
-    def test_past_the_latest_end_nothing_is_added(self):
+    def test_ttl_is_unchanged_after_the_lifetime(self):
         token = self.s.acquire()[2]
-        self.set_latest_end(-10)
+        self.set_lifetime_end(-10)
         self.command("PEXPIRE", "k", 5000)
         self.near(self.s.renew(("k", token, 30000))[4], 5000)
         self.near(self.s.pttl(), 5000)
@@ -536,19 +532,19 @@ class Extend(Case):
         self.near(self.s.extend(1, token, 1000)[2], 60000)
         self.near(self.s.pttl(), 60000)
 
-    def test_others_keep_what_they_have(self):
+    def test_longer_lease_of_another_hold_is_kept(self):
         token = self.s.acquire(1, lease=10000)[2]
         self.s.acquire(2, lease=60000)
         code, _, left = self.s.extend(1, token, 1000)
         self.assertEqual(code, 0)
         self.near(left, 60000)
-        self.assertEqual(self.s.terms()[2], 60000)
+        self.assertEqual(self.s.grant()[2], 60000)
 
-    def test_not_past_the_latest_end(self):
-        token = self.s.acquire(span=40000)[2]
+    def test_respects_the_lifetime(self):
+        token = self.s.acquire(lifetime=40000)[2]
         self.near(self.s.extend(1, token, 60000)[2], 40000)
 
-    def test_only_the_holder(self):
+    def test_only_the_holder_can_extend(self):
         token = self.s.acquire()[2]
         self.assertEqual(self.s.extend(2, token, 1000)[0], NOT_OWNER)
         self.assertEqual(self.s.extend(1, token + 1, 1000)[0], NOT_OWNER)
@@ -622,8 +618,8 @@ class Inspect(Case):
         fields = dict(zip(rest[:-1:2], rest[1:-1:2]))
         self.assertEqual(fields[ME.encode()], b"2")
         self.command("SET", "k", "v" * 200)
-        answer = self.s.inspect()
-        self.assertEqual((answer[2], answer[3], answer[4]), (b"string", -1, b"v" * 128))
+        reply = self.s.inspect()
+        self.assertEqual((reply[2], reply[3], reply[4]), (b"string", -1, b"v" * 128))
         self.command("DEL", "k")
         self.put_other_type("list")
         self.assertEqual(self.s.inspect()[0], WRONGTYPE)
@@ -662,7 +658,7 @@ class Inspect(Case):
 
 
 class Force(Case):
-    def test_revoke_then_now(self):
+    def test_revoke_then_delete(self):
         token = self.s.acquire()[2]
         self.assertEqual(self.s.force(token + 1)[0], NOT_OWNER)
         self.assertEqual(self.s.force(token)[0], 0)
@@ -676,7 +672,7 @@ class Force(Case):
         self.s.force()
         self.near(self.s.pttl(), 30000)
 
-    def test_locks_of_others(self):
+    def test_foreign_lock_requires_both_flags(self):
         for put in (("SET", "k", "v"), ("HSET", "k", "somebody", 1)):
             self.command("DEL", "k")
             self.command(*put)
@@ -705,7 +701,7 @@ class Fence(Case):
         self.assertEqual(self.set_if(7, "v\0\r\n"), 0)
         self.assertEqual(self.command("GET", "r"), b"v\0\r\n")
 
-    def test_a_newer_claim_shuts_out_the_older(self):
+    def test_newer_claim_rejects_the_older_token(self):
         self.claim(1764428521123456)
         self.assertEqual(self.claim(1764428521123457, OTHER), 0)
         self.assertEqual(self.claim(1764428521123456), STALE)
@@ -724,14 +720,14 @@ class Fence(Case):
         self.assertEqual(self.command("TYPE", "r"), b"list")
 
 
-class Rights(Case):
+class Permissions(Case):
     def as_user(self, name):
         client = SERVER.client()
         self.addCleanup(client.close)
         client.command("AUTH", name, "x")
         return Scripts(client)
 
-    def test_sequence_20_a_refusal_inside_leaves_no_endless_lock(self):
+    def test_denied_pexpire_leaves_no_lock(self):
         code, _, text = self.as_user("noexpire").acquire()
         self.assertEqual(code, ESERVER)
         # 7.0 says the former, 8.0 and Valkey 8 the latter.
@@ -742,20 +738,20 @@ class Rights(Case):
         self.assertEqual(self.as_user("noset").acquire()[0], ESERVER)
         self.assertEqual(self.command("DBSIZE"), 0)
 
-    def test_the_probe_finds_it_before(self):
+    def test_probe_names_the_denied_command(self):
         self.assertEqual(self.s.run("probe", ["pawl:q:probe"])[0], 0)
         code, _, _, command = self.as_user("noexpire").run("probe", ["pawl:q:probe"])
         self.assertEqual(code, ESERVER)
         self.assertEqual(command, b"PEXPIRE")
         self.assertEqual(self.command("DBSIZE"), 0)
 
-    def test_who_may_not_publish_hands_over_all_the_same(self):
+    def test_handoff_works_without_publish_permission(self):
         self.s.acquire(1)
-        self.s.join(2, "pawl:i:him")
-        self.s.join(3, "~awl:i:asks")
+        self.s.join(2, "pawl:i:other")
+        self.s.join(3, "~awl:i:polling")
         with SERVER.client() as listener:
-            listener.command("SUBSCRIBE", "pawl:i:him")
-            self.as_user("mute").release(1)
+            listener.command("SUBSCRIBE", "pawl:i:other")
+            self.as_user("nopublish").release(1)
         self.assertEqual(self.s.ids(), [b"@h" + hold_id(2).encode()])
         self.near(self.s.pttl(), 1500)
 
@@ -765,12 +761,12 @@ class Rights(Case):
         self.as_user("nopubsub").release(1)
         self.assertEqual(self.s.ids(), [b"@h" + hold_id(2).encode()])
 
-    def test_renew_is_refused_as_a_whole(self):
+    def test_denied_pexpire_fails_the_renewal_batch(self):
         token = self.s.acquire()[2]
         self.assertEqual(self.as_user("noexpire").renew(("k", token, 30000))[0], ESERVER)
 
 
-class Neighbours(Case):
+class OtherClients(Case):
     """Other recipes on the same key."""
     ACQUIRE = ("if redis.call('exists',KEYS[1])==0 then redis.call('hset',KEYS[1],ARGV[1],1) "
                "redis.call('pexpire',KEYS[1],ARGV[2]) return nil end "
@@ -811,8 +807,8 @@ class Neighbours(Case):
 
 
 class EveryScript(Case):
-    def test_it_touches_declared_keys_only(self):
-        """Names in odd slots on a cluster server, which refuses what is not declared."""
+    def test_keys_stay_in_one_slot(self):
+        """A cluster node rejects cross-slot access, whatever braces the name has."""
         tags = slots.make_tags()
         with RedisServer(cluster=True) as server, server.client() as client:
             for name in ("a}b", "{}x", "x{y}z", "}", "a{b}c}", "{a}b", "a{b", "{{a}}", "{}", "}a{"):
@@ -827,7 +823,7 @@ class EveryScript(Case):
                 self.assertEqual(s.release(2)[0], 0)
                 self.assertEqual(s.inspect()[0], NOT_LOCKED)
 
-    def test_nothing_but_counters_stays(self):
+    def test_only_counters_remain_after_release(self):
         for number in range(20):
             self.s.acquire(number)
             self.s.acquire(number + 100)
@@ -838,42 +834,42 @@ class EveryScript(Case):
     def entry(self, number, client):
         return queue_entry(number, f"pawl:i:{client}")
 
-    def check(self):
+    def heartbeat(self):
         return self.s.run("heartbeat", self.s.keys(), 0, "pawl:i:me")
 
-    def test_who_died_leaves_the_queue_though_the_lock_is_held(self):
+    def test_dead_waiters_are_swept_while_the_lock_is_held(self):
         self.s.acquire(1)
         queue, now = self.s.queue, now_us()
-        self.command("ZADD", queue, now - 10**8, self.entry(1, "lives"),
-                     3 * 10**15 + now // 1000 - 400, "ipawl:i:lives")
+        self.command("ZADD", queue, now - 10**8, self.entry(1, "alive"),
+                     3 * 10**15 + now // 1000 - 400, "ipawl:i:alive")
         for number in range(2, 2502):
             self.command("ZADD", queue, now - 60 * 10**6 + number, self.entry(number, "dead"))
-        self.command("ZADD", queue, now - 5 * 10**6, self.entry(2502, "came just now"),
+        self.command("ZADD", queue, now - 5 * 10**6, self.entry(2502, "recent"),
                      3 * 10**15 + now // 1000 - 11000, "ipawl:i:dead")
-        self.check()
+        self.heartbeat()
         left = self.command("ZRANGE", queue, 0, -1)
         self.assertEqual([member[:1] for member in left], [b"w", b"w", b"i", b"i", b"s"])
-        self.assertIn(b"lives", left[0])
-        self.assertIn(b"came just now", left[1])
+        self.assertIn(b"alive", left[0])
+        self.assertIn(b"recent", left[1])
 
-    def test_who_died_right_after_joining_leaves_it_too(self):
+    def test_waiter_without_any_heartbeat_is_swept(self):
         self.s.acquire(1)
         self.command("ZADD", self.s.queue, now_us() - 11 * 10**6, self.entry(2, "dead"))
-        self.check()
+        self.heartbeat()
         self.assertEqual(self.command("ZRANGE", self.s.queue, 0, -1), [b"ipawl:i:me", b"s"])
 
-    def test_the_whole_queue_is_looked_at_every_5_s_only(self):
-        """Else ten thousand waiters, who all ask, keep the server busy with nothing else."""
+    def test_sweep_runs_at_most_every_5_s(self):
+        """A sweep on every heartbeat would saturate the server when the queue is long."""
         self.s.acquire(1)
         queue, now = self.s.queue, now_us()
         self.command("ZADD", queue, now - 11 * 10**6, self.entry(2, "dead"))
-        for age_ms, left in ((4000, 1), (5000, 0), (-1000, 0)):  # the last: the clock went back
+        for age_ms, left in ((4000, 1), (5000, 0), (-1000, 0)):  # Negative: a backward clock step.
             self.command("ZADD", queue, now - 11 * 10**6, self.entry(2, "dead"),
                          3.5e15 + now // 1000 - age_ms, "s")
-            self.check()
+            self.heartbeat()
             self.assertEqual(self.command("ZCOUNT", queue, 0, 3e15), left, age_ms)
 
-    def test_all_of_them_are_known_here(self):
+    def test_list_of_tested_scripts_is_complete(self):
         self.assertEqual(set(TEXTS), {"acquire", "heartbeat", "claim", "extend", "force", "inspect",
                                       "probe", "release", "renew", "set_if"})
 

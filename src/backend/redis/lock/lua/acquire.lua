@@ -35,7 +35,7 @@ local ttl_ms, notification = redis.call('PTTL', lock), ''
 local top, err = 0, nil
 if existing_keys == 2 or ttl_ms == NO_KEY then top, err = top_score(queue) end
 if err then return {PAWL_ESERVER, now_us, err} end
--- model: exactly_once/buried
+-- model: exactly_once/tombstoned
 if has_tombstone(queue, hold.id, top) then return {PAWL_NOT_OWNER, now_us} end
 
 if ttl_ms == NO_KEY then
