@@ -93,8 +93,9 @@ struct pawli_request {
     int64_t max_lifetime_ms; /* maximum hold from the grant; 0: none */
     uint64_t token;
     uint64_t floor;
-    int mode;  /* enum pawl_mode */
-    int limit; /* of a semaphore; otherwise 0 */
+    const char *old_hold_id; /* EXTEND: an exported hold id that hold_id replaces, or NULL */
+    int mode;                /* enum pawl_mode */
+    int limit;               /* of a semaphore; otherwise 0 */
     const void *value;
     size_t value_len;
     const char *subscriber; /* NULL: none */

@@ -9,17 +9,16 @@
 local lock, queue, counter = KEYS[1], KEYS[2], KEYS[3]
 local hold = {owner = ARGV[1], id = ARGV[2], lease_ms = ARGV[3], max_lifetime_ms = ARGV[4],
               holder_info = ARGV[7]}
-local not_after_us, min_token = tonumber(ARGV[5]), tonumber(ARGV[6])
+local not_after_us, min_token = ARGV[5], tonumber(ARGV[6])
 
 --@import server_time, grant_free_lock
 local now_us, now_text = server_time()
 local lease_ms = tonumber(hold.lease_ms) or 0
-if not (lease_ms >= 1 and tonumber(hold.max_lifetime_ms) and not_after_us and min_token and
-        hold.holder_info) then
+if not (lease_ms >= 1 and tonumber(hold.max_lifetime_ms) and min_token and hold.holder_info) then
   return {PAWL_EINVAL, now_us}
 end
 -- model: exactly_once/late
-if now_us > not_after_us then return {PAWL_EDEADLINE, now_us} end
+if now_us - not_after_us > 0 then return {PAWL_EDEADLINE, now_us} end
 
 local existing_keys = redis.call('EXISTS', lock, queue)
 if existing_keys == 0 then

@@ -1,10 +1,14 @@
 -- Makes a held lock last at least lease_ms from now. Never shortens it.
 --
+-- With old_hold_id it first attaches an exported hold: hold_id replaces the old id, which can
+-- therefore be used only once. A retry finds hold_id and succeeds again.
+--
 -- Replies:
 --   {PAWL_OK, now_us, ttl_ms}
 --   {PAWL_NOT_OWNER, PAWL_LOST_REVOKED or PAWL_EINVAL, now_us}, {PAWL_ESERVER, now_us, message}
 local lock = KEYS[1]
 local owner, hold_id, token, lease_ms = ARGV[1], ARGV[2], ARGV[3], tonumber(ARGV[4])
+local old_hold_id = ARGV[5]
 
 --@import server_time, is_wrong_type, parse_grant, raise_ttl
 local now_us = server_time()
@@ -13,13 +17,18 @@ if not (lease_ms and lease_ms >= 1) then return {PAWL_EINVAL, now_us} end
 local fields = redis.pcall('HMGET', lock, FIELD_GRANT, owner, HOLD_PREFIX .. hold_id, FIELD_REVOKED)
 if fields.err and not is_wrong_type(fields.err) then return {PAWL_ESERVER, now_us, fields.err} end
 local grant, count, is_held, revoked = parse_grant(fields[1]), fields[2], fields[3], fields[4]
-if not (grant and count and is_held and grant.token == token) then
-  return {PAWL_NOT_OWNER, now_us}
+if not (grant and count and grant.token == token) then return {PAWL_NOT_OWNER, now_us} end
+local lease_text = string.format(INTEGER, lease_ms)
+if not is_held then
+  local removed = old_hold_id and redis.pcall('HDEL', lock, HOLD_PREFIX .. old_hold_id) or 0
+  if removed == 0 then return {PAWL_NOT_OWNER, now_us} end
+  if removed ~= 1 then return {PAWL_ESERVER, now_us, removed.err} end
+  redis.call('HSET', lock, HOLD_PREFIX .. hold_id, lease_text)
 end
 if revoked then return {PAWL_LOST_REVOKED, now_us} end
 
 local ttl_ms, err = raise_ttl(lock, grant, lease_ms, math.floor(now_us / 1000))
 if err then return {PAWL_ESERVER, now_us, err} end
 -- Only inspect reads this value, so a failure at maxmemory does not fail the request.
-redis.pcall('HSET', lock, HOLD_PREFIX .. hold_id, string.format(INTEGER, lease_ms))
+redis.pcall('HSET', lock, HOLD_PREFIX .. hold_id, lease_text)
 return {PAWL_OK, now_us, ttl_ms}

@@ -35,7 +35,7 @@ local SECOND_US = 1000000
 local function top_score(queue)
   local last = redis.pcall('ZRANGE', queue, '-1', '-1', 'WITHSCORES')
   if last.err then return nil, last.err end
-  return tonumber(last[2] or 0)
+  return (last[2] or 0) + 0
 end
 
 -- Returns the entry and ticket at a 0-based position. If there are fewer waiters, returns nil, nil
@@ -43,7 +43,7 @@ end
 local function waiter_at(queue, position)
   -- Use pcall: a user without ZRANGE permission must still be able to release.
   local member = redis.pcall('ZRANGE', queue, position, position, 'WITHSCORES')
-  local ticket = member[2] and tonumber(member[2])
+  local ticket = member[2] and member[2] + 0
   if ticket and ticket < MAX_TICKET then return member[1], ticket end
   return nil, nil, ticket ~= nil
 end

@@ -11,7 +11,8 @@ local NO_KEY = -2
 local INTEGER = '%.0f'
 
 -- Returns the server time in microseconds, as a number and as a string. The scripts pass numbers
--- on as strings where they can: formatting one costs about half as much as a command.
+-- on as strings where they can: formatting one costs about half as much as a command. Hot paths
+-- convert strings by arithmetic, which is cheaper than tonumber.
 local function server_time()
   local time = redis.call('TIME')
   local seconds, micros = time[1], time[2]

@@ -12,7 +12,7 @@ local REPAIR_ONLY = 0
 --
 -- Returns the TTL in ms, or nil and the server's error. Keeps grant equal to the stored field.
 local function raise_ttl(lock, grant, lease_ms, now_ms)
-  local longest_ms = tonumber(grant.longest_lease_ms)
+  local longest_ms = grant.longest_lease_ms + 0
   local limit_ms = grant.max_lifetime_ms ~= '0' and
                    grant.granted_ms + grant.max_lifetime_ms - now_ms
   local ttl_ms = limit_ms and limit_ms < lease_ms and limit_ms or lease_ms
