@@ -1,6 +1,7 @@
-/* Fuzz: arguments of the command: options that all subcommands have, durations and numbers. What
- * is taken is within its range, and a duration means the same when it is written out and read
- * again. Input: the arguments, one a line. */
+/*
+ * Fuzzes the common CLI options, durations and numbers. Accepted values must be in range, and
+ * durations must survive formatting and parsing. Input: one argument per line.
+ */
 #include "support/duration.h"
 #include "../../cli/output/exit_codes.h"
 #include "../../cli/common/options.h"
@@ -20,7 +21,7 @@ static void check_duration(const char *text)
         return;
     }
     FUZZ_CHECK(ms >= 0 && ms <= CENTURY_MS && strspn(text, "0123456789.mshd") == strlen(text));
-    /* Short texts round, downwards and by less than an hour in 48. */
+    /* Formatting rounds down. */
     FUZZ_CHECK(duration_parse(duration_text(ms, written, sizeof written), &again) == 0);
     FUZZ_CHECK(again <= ms && again >= ms - ms / 2);
     (void)duration_text(-ms, written, sizeof written);
@@ -37,7 +38,7 @@ static void check_number(const struct options *o, const char *text)
         FUZZ_CHECK(number == 0);
 }
 
-/* As main() and then a subcommand read them. */
+/* Parses the options as main() and the subcommands do. */
 static void read_options(struct options *o, int argc, char **argv)
 {
     static const struct option longs[] = { COMMON_LONG, { NULL, 0, NULL, 0 } };
@@ -70,7 +71,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t len)
         check_number(&o, argv[i]);
     }
     read_options(&o, argc, argv);
-    /* getopt moves them, so each still stands in argv once. */
+    /* getopt only permutes argv, so each pointer is freed once. */
     for (int i = 1; i < argc; i++)
         free(argv[i]);
     return 0;

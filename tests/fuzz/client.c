@@ -1,12 +1,12 @@
-/* Fuzz: whole clients in the simulator's world, see tests/sim: the input is the plan of what goes
- * wrong when. The oracle is the simulator's: one grant at a time, counts equal the ids, "held" only
- * while it is true, each call answered once and truly, everybody served after the faults, nothing
- * left behind. Input: the world in 8 bytes, then 8 bytes a fault. */
+/*
+ * Fuzzes the fault schedule of the simulator (tests/sim), which checks the invariants. Input: 8
+ * bytes of configuration, then 8 bytes per fault.
+ */
 #include "../sim/fake_lua.h"
 #include "../sim/sim.h"
 #include "fuzz.h"
 
-/* @fraction of 65536 of the way from @least to @most. */
+/* Interpolates between @least and @most by @fraction / 65536. */
 static int64_t between(unsigned fraction, int64_t least, int64_t most)
 {
     return least + (most - least) / 65536 * fraction;
@@ -29,7 +29,7 @@ static void read_world(struct sim_plan *plan, struct fuzz_input *in)
     plan->checks = true;
 }
 
-/* As far as the plans of seeds go, tests/sim/plan.c: worse is not promised to be survived. */
+/* Stays within the ranges of tests/sim/plan.c, which the checks assume. */
 static void read_fault(const struct sim_plan *plan, struct sim_fault *fault, struct fuzz_input *in)
 {
     int64_t lease_ns = plan->lease_ms * SIM_MS;
@@ -79,7 +79,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t len)
     read_world(&plan, &in);
     while (in.left > 0 && plan.n_faults < SIM_FAULTS_MAX)
         read_fault(&plan, &plan.fault[plan.n_faults++], &in);
-    if (plan.n_faults == 0) { /* then not even a slow network may cost a lock */
+    if (plan.n_faults == 0) { /* a fault-free run allows no loss, so use a fast network */
         plan.late = 0;
         plan.latency_ns = 50 * SIM_US;
     }

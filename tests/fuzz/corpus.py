@@ -1,7 +1,8 @@
-"""Kept inputs of a fuzz target: one file of text, an input a line.
+"""Reads and writes corpus files, which have one input per line.
 
-What is not printable ASCII is written as \\n, \\r, \\t or \\xNN; a line that begins with '#' is a
-comment. Above the line MARK stand inputs that people chose, below it what the fuzzer found."""
+Unprintable bytes are escaped as \\n, \\r, \\t or \\xNN. Lines starting with '#' are comments.
+Hand-written inputs come before MARK, and generated ones after it.
+"""
 import os
 import re
 
@@ -25,7 +26,7 @@ def unescape(line):
 
 
 def read(path):
-    """Lines that people wrote, and all inputs."""
+    """Return (hand-written lines, all inputs)."""
     with open(path, encoding="ascii") as file:
         lines = file.read().splitlines()
     own = lines[:lines.index(MARK)] if MARK in lines else lines
@@ -40,7 +41,7 @@ def unpack(path, folder):
 
 
 def pack(folder, path):
-    """Replace what the fuzzer found before by the inputs in @folder."""
+    """Replace the generated inputs in `path` with those in `folder`."""
     own, _ = read(path)
     known = {unescape(line) for line in own if not line.startswith("#")}
     found = set()

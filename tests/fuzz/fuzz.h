@@ -1,4 +1,4 @@
-/* What the fuzz targets share: the entry point, reading an input, and checks that end the run. */
+/* Helpers for fuzz targets. */
 #ifndef TESTS_FUZZ_FUZZ_H
 #define TESTS_FUZZ_FUZZ_H
 
@@ -8,20 +8,19 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* Each target defines it: libFuzzer calls it, and so does replay.c for each kept input. */
+/* The entry point of each target, called by libFuzzer or replay.c. */
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t len);
 
-/* A broken promise ends the process, which is how a fuzzer notices it. */
+/* Aborts on failure, so that the fuzzer saves the input. */
 #define FUZZ_CHECK(condition)                                                                      \
     do {                                                                                           \
         if (!(condition)) {                                                                        \
-            (void)fprintf(stderr, "%s:%d: not so: %s\n", __FILE__, __LINE__, #condition);          \
+            (void)fprintf(stderr, "%s:%d: check failed: %s\n", __FILE__, __LINE__, #condition);    \
             abort();                                                                               \
         }                                                                                          \
     } while (0)
 
-/* What is left of an input. Reading past its end gives zeros, so that every input means something.
- */
+/* The unread part of an input. Reads past the end return zeros. */
 struct fuzz_input {
     const uint8_t *at;
     size_t left;
@@ -45,7 +44,7 @@ static inline unsigned fuzz_below(struct fuzz_input *in, unsigned bound)
     return number % bound;
 }
 
-/* The next bytes up to @end or the end of the input, as text of its own: free(). */
+/* Reads a string up to the delimiter @end. The caller frees it. */
 static inline char *fuzz_text(struct fuzz_input *in, char end)
 {
     const uint8_t *stop = in->left == 0 ? NULL : memchr(in->at, end, in->left);
@@ -62,7 +61,7 @@ static inline char *fuzz_text(struct fuzz_input *in, char end)
     return text;
 }
 
-/* Comparing what two ways of reading gave: all that was said, in one number. */
+/* Adds data to an FNV-1a hash, used to compare the results of two parses. */
 static inline void fuzz_note(uint64_t *hash, const void *data, size_t len)
 {
     const unsigned char *bytes = data;

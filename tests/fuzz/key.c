@@ -1,12 +1,13 @@
-/* Fuzz: lock names to keys. Of every name: refused by the rules alone; else it and its companions
- * in one slot, as CRC16 written anew says, the name literally in them, and so no two names with
- * the same keys. Input: a prefix and a NUL, then the name. */
+/*
+ * Fuzzes the mapping from lock names to keys. All keys of a lock must be in one hash slot, and
+ * different names must not collide. Input: prefix, NUL, name.
+ */
 #include <pawl.h>
 
 #include "core/lock_name.h"
 #include "fuzz.h"
 
-/* The slot as the cluster specification describes it. */
+/* An independent implementation of the Redis Cluster hash slot. */
 static unsigned slot_of(const char *key, size_t len)
 {
     const char *open = len == 0 ? NULL : memchr(key, '{', len);
@@ -25,23 +26,24 @@ static unsigned slot_of(const char *key, size_t len)
     return crc % 16384;
 }
 
-/* @companion is PREFIX "pawl:" KIND ":{" TAG "}", and ":" KEY if @whole. The tag has no brace, so
- * what follows the first "}" behind the prefix is the key, whatever bytes it has: two names with
- * the same companion would be the same name. */
-static void check_companion(const struct pawli_key *key, const char *companion, size_t len,
-                            char kind, int whole)
+/*
+ * Checks the format PREFIX "pawl:" KIND ":{" TAG "}", followed by ":" KEY if @whole. TAG has no
+ * braces, so the name can be recovered and collisions are impossible.
+ */
+static void check_aux_key(const struct pawli_key *key, const char *aux_key, size_t len, char kind,
+                          int whole)
 {
-    const char *at = companion + key->prefix_len;
+    const char *at = aux_key + key->prefix_len;
     size_t rest = len - key->prefix_len;
     const char *close;
 
-    FUZZ_CHECK(len > key->prefix_len && companion[len] == '\0');
-    FUZZ_CHECK(memcmp(companion, key->name, key->prefix_len) == 0);
+    FUZZ_CHECK(len > key->prefix_len && aux_key[len] == '\0');
+    FUZZ_CHECK(memcmp(aux_key, key->name, key->prefix_len) == 0);
     FUZZ_CHECK(rest > 9 && memcmp(at, "pawl:", 5) == 0 && at[5] == kind && at[6] == ':');
     FUZZ_CHECK(at[7] == '{');
     close = memchr(at, '}', rest);
     FUZZ_CHECK(close != NULL && close > at + 8 && close <= at + 12);
-    FUZZ_CHECK(slot_of(companion, len) == key->slot);
+    FUZZ_CHECK(slot_of(aux_key, len) == key->slot);
     rest -= (size_t)(close + 1 - at);
     if (!whole) {
         FUZZ_CHECK(rest == 0);
@@ -71,7 +73,7 @@ static void check_claim(const char *prefix, const struct fuzz_input *in)
 
     FUZZ_CHECK(pawli_claim_key_new(prefix, in->at, in->left, detail, sizeof detail, &key) == 0);
     FUZZ_CHECK(key->slot == slot_of(key->name, key->name_len));
-    check_companion(key, key->claim, key->claim_len, 'c', 1);
+    check_aux_key(key, key->claim, key->claim_len, 'c', 1);
     pawli_key_unref(key);
 }
 
@@ -97,8 +99,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t len)
     FUZZ_CHECK(memcmp(key->name, prefix, key->prefix_len) == 0);
     FUZZ_CHECK(memcmp(key->name + key->prefix_len, in.at, in.left) == 0);
     FUZZ_CHECK(key->slot == slot_of(key->name, key->name_len));
-    check_companion(key, key->queue, key->queue_len, 'q', 1);
-    check_companion(key, key->counter, key->counter_len, 'f', 0);
+    check_aux_key(key, key->queue, key->queue_len, 'q', 1);
+    check_aux_key(key, key->counter, key->counter_len, 'f', 0);
     pawli_key_unref(key);
     check_claim(prefix, &in);
     free(prefix);

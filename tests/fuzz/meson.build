@@ -17,7 +17,7 @@ fuzz_orders = static_library('fuzz_orders',
   '../../examples/orders/request_id.c',
   dependencies: [libpawl_internal_dep, support_dep, jansson_dep, event_core_dep, event_extra_dep])
 
-# Target: what it is linked with, and further sources.
+# name: [libraries, extra sources]
 fuzz_targets = {
   'args': [[fuzz_cli], []],
   'client': [[fake_redis], sim_world],
@@ -32,7 +32,7 @@ fuzz_targets = {
   'url': [[fuzz_cli], []],
 }
 
-# What a target has in the place of the real one.
+# Functions replaced at link time.
 fuzz_wraps = {
   'peer': ['-Wl,--wrap=pawli_random_id'],
 }

@@ -1,6 +1,8 @@
-/* Fuzz: the Redis backend against a server that says anything at any time. Whatever it says, and
- * whenever the connection breaks or stalls: each request is answered once, never from inside
- * submit, and nothing is left behind. Input: steps, each a byte and what it needs. */
+/*
+ * Fuzzes the Redis backend with arbitrary server replies, disconnects and stalls. Each request must
+ * complete exactly once, never inside submit, and nothing may leak. Input: a sequence of opcodes
+ * with arguments.
+ */
 #include <pawl.h>
 
 #include "backend/redis/request.h"
@@ -12,7 +14,7 @@
 #define ID "115f33757fd23752866bd023f0fc7db9"
 #define NOW "1795968769000000"
 
-/* What a server does say, so that the input need not find it byte by byte. */
+/* Valid replies, so that the fuzzer does not have to discover them. */
 static const char *const said[] = {
     "+OK\r\n",
     "*2\r\n$10\r\n1795968769\r\n$1\r\n0\r\n",
@@ -35,7 +37,7 @@ static const char *const said[] = {
     "*3\r\n$9\r\nsubscribe\r\n$39\r\npawl:i:" ID "\r\n:1\r\n",
     "*3\r\n$7\r\nmessage\r\n$39\r\npawl:i:" ID "\r\n$49\r\n" ID " " NOW "\r\n",
     "*2\r\n$4\r\npong\r\n$0\r\n\r\n",
-    /* a whole login */
+    /* a complete handshake */
     "+OK\r\n*2\r\n$10\r\n1795968769\r\n$1\r\n0\r\n*3\r\n$6\r\nmaster\r\n:0\r\n*0\r\n"
     "$21\r\nredis_version:7.0.15\n\r\n$28\r\nmaxmemory_policy:noeviction\n\r\n"
     "*2\r\n:0\r\n:" NOW "\r\n",
@@ -46,7 +48,7 @@ struct one {
     struct pawli_request req;
     struct pawli_renewal renewal;
     struct pawli_check check;
-    bool open; /* submitted, and neither answered nor withdrawn */
+    bool open; /* submitted and still pending */
 };
 
 static struct {
@@ -58,7 +60,7 @@ static struct {
     bool submitting;
 } w;
 
-/* Everywhere but here the library's own; see tests/fuzz/meson.build. */
+/* Makes IDs predictable. Linked with --wrap in meson.build. */
 int __wrap_pawli_random_id(char *ret_id);
 int __wrap_pawli_random_id(char *ret_id)
 {
@@ -66,7 +68,7 @@ int __wrap_pawli_random_id(char *ret_id)
     return 0;
 }
 
-/* ---- what the backend tells ---- */
+/* ---- backend events ---- */
 
 static void on_state(void *arg, int code, const char *detail)
 {
@@ -97,7 +99,7 @@ static void on_freed(void *arg, const char *name, size_t len)
     uint64_t hash = 0;
 
     (void)arg;
-    fuzz_note(&hash, name, len); /* reads all of it */
+    fuzz_note(&hash, name, len); /* lets the sanitizer check the bounds */
 }
 
 static void on_log(void *arg, enum pawl_log_level level, const char *line)

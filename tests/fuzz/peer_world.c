@@ -1,4 +1,3 @@
-/* See peer_world.h. */
 #include "peer_world.h"
 
 #include <pawl.h>
@@ -30,7 +29,7 @@ static struct peer_conn *conn_of(int fd)
 
     while (i < PEER_CONNS && peer_conns[i].fd != fd)
         i++;
-    FUZZ_CHECK(i < PEER_CONNS); /* else it is not open */
+    FUZZ_CHECK(i < PEER_CONNS); /* fd must be open */
     return &peer_conns[i];
 }
 

@@ -1,5 +1,4 @@
-/* In place of src/net/loop.c and src/net/stream.c: one loop on a clock that the input moves, and
- * connections whose other end is the input. */
+/* Replaces src/net/loop.c and src/net/stream.c. The fuzz input controls the clock and the peers. */
 #ifndef TESTS_FUZZ_PEER_WORLD_H
 #define TESTS_FUZZ_PEER_WORLD_H
 
@@ -7,7 +6,7 @@
 
 #define PEER_CONNS 2
 
-/* The other end of the connections: [0] was opened first. */
+/* The server side of a connection. */
 struct peer_conn {
     int fd; /* 0: none */
     bool refuses;
@@ -19,7 +18,7 @@ struct peer_conn {
 
 extern struct peer_conn peer_conns[PEER_CONNS];
 
-/* Everything that is due, at a time @by_ns later. */
+/* Advances the clock by @by_ns and runs one loop iteration. */
 void peer_turn(struct pawli_loop *loop, int64_t by_ns);
 
 #endif

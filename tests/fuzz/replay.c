@@ -1,6 +1,7 @@
-/* Runs a fuzz target over the inputs that are kept for it, without a fuzzer: each is a test. They
- * stand in one file, an input a line, as corpus.py writes them; a line that begins with '#' is a
- * comment. The number of the line is printed first, so that the last one tells what crashed. */
+/*
+ * Runs a fuzz target on a corpus file (see corpus.py) without libFuzzer. Prints each line number
+ * first, to identify an input that crashes.
+ */
 #include "fuzz.h"
 
 static int hex(char c)
@@ -8,7 +9,7 @@ static int hex(char c)
     return c <= '9' ? c - '0' : (c | 0x20) - 'a' + 10;
 }
 
-/* \\, \n, \r, \t and \xNN. In place; returns the length. */
+/* Decodes \\, \n, \r, \t and \xNN in place and returns the new length. */
 static size_t unescape(char *line, size_t len)
 {
     size_t n = 0;
@@ -34,7 +35,7 @@ static void replay(char *line, size_t len)
     uint8_t *input;
 
     len = unescape(line, len);
-    /* In memory of its own length, so that a sanitizer sees a read past the end. */
+    /* Allocate the exact size, so that a sanitizer detects over-reads. */
     input = malloc(len == 0 ? 1 : len);
     FUZZ_CHECK(input != NULL);
     memcpy(input, line, len);
@@ -51,7 +52,7 @@ int main(int argc, char **argv)
     int passed = 0;
 
     if (file == NULL) {
-        (void)fprintf(stderr, "usage: %s FILE, with an input a line\n", argv[0]);
+        (void)fprintf(stderr, "usage: %s CORPUS_FILE\n", argv[0]);
         return 2;
     }
     for (int number = 1; (len = getline(&line, &room, file)) > 0; number++) {

@@ -1,6 +1,7 @@
-/* Fuzz: bytes of a server to typed answers of each script. Read whole and byte by byte they must
- * mean the same; and what is taken for an answer keeps to the ranges that the engine counts on.
- * Input: which script, how many locks or waiters it was asked about, then RESP. */
+/*
+ * Fuzzes script reply decoding. Parsing all at once and byte by byte must agree, and decoded values
+ * must be in range. Input: operation, number of locks or waiters, RESP data.
+ */
 #include <jansson.h>
 #include <pawl.h>
 
@@ -41,7 +42,7 @@ static void ask(struct question *q, unsigned op, unsigned n)
         q->renewals[i].lease_ms = LEASE_MS;
 }
 
-/* A terminal and JSON can show it. */
+/* The text must be valid UTF-8 without control characters. */
 static void note_shown(uint64_t *hash, const char *text)
 {
     json_t *shown = json_string(text);
@@ -131,7 +132,7 @@ static void take(uint64_t *hash, unsigned op, unsigned n, const redisReply *repl
     free(q.req.answer.info);
 }
 
-/* All replies in @data, which arrives in pieces of @piece bytes. */
+/* Parses the input in chunks of @piece bytes and returns a hash of the results. */
 static uint64_t read_all(struct fuzz_input in, unsigned op, unsigned n, size_t piece)
 {
     struct pawli_replies replies;

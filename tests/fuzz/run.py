@@ -1,10 +1,9 @@
 #!/usr/bin/env python3
 """Run fuzz targets with libFuzzer: run.py BUILD [--minutes M] [--keep] [TARGET...]
 
-Each target runs for M minutes (1), from its kept inputs and what earlier runs left in BUILD. A line
-for each tells the executions, the edges of code that they reached and the faults. An input that
-breaks something is printed as a line for corpus/TARGET.txt. --keep writes the smallest set of
-inputs that reaches what was reached back to that file."""
+Each target starts from its corpus and the inputs of earlier runs in BUILD. A failing input is
+printed as a line for corpus/TARGET.txt. --keep saves a minimized corpus to that file.
+"""
 import argparse
 import glob
 import os
@@ -27,7 +26,7 @@ def number(regex, text):
 class Target:
     def __init__(self, build, name):
         self.name = name
-        self.kept = os.path.join(HERE, "corpus", name + ".txt")
+        self.corpus_file = os.path.join(HERE, "corpus", name + ".txt")
         self.program = os.path.join(build, "tests", "fuzz", "fuzz_" + name)
         self.folder = os.path.join(build, "fuzz", name)
         self.faults = os.path.join(self.folder, "faults", "")
@@ -40,10 +39,10 @@ class Target:
                               errors="replace", check=False).stdout
 
     def run(self, minutes):
-        """True if nothing broke."""
+        """Return True if the fuzzer found no failure."""
         shutil.rmtree(self.faults, ignore_errors=True)
         os.makedirs(self.faults)
-        corpus.unpack(self.kept, self.inputs)
+        corpus.unpack(self.corpus_file, self.inputs)
         words = os.path.join(HERE, "words", self.name + ".dict")
         out = self.call(*LIMITS, f"-max_total_time={int(minutes * 60)}", "-print_final_stats=1",
                         "-max_len=2048", f"-artifact_prefix={self.faults}", "-reload=0",
@@ -53,37 +52,37 @@ class Target:
               f"executions, {number(r'cov: ([0-9]+)', out):5} edges, "
               f"{len(os.listdir(self.inputs)):5} inputs, {len(faults)} faults", flush=True)
         for path in faults:
-            self.tell(path)
+            self.print_failure(path)
         if "stat::number_of_executed_units" not in out:
             print(out[-4000:])
         return not faults and "stat::number_of_executed_units" in out
 
-    def tell(self, path):
-        """What broke, from a run of its own: the fuzzer's hides what the target prints."""
+    def print_failure(self, path):
+        """Rerun a failing input to show the output that the fuzzer suppressed."""
         with open(path, "rb") as file:
             print("  " + corpus.escape(file.read()))
         print("\n".join("  " + line for line in self.call(path).splitlines()[-60:]), flush=True)
 
     def keep(self):
-        least = os.path.join(self.folder, "least")
-        shutil.rmtree(least, ignore_errors=True)
-        os.makedirs(least)
-        self.call("-merge=1", "-use_counters=0", *LIMITS, least, self.inputs)
-        corpus.pack(least, self.kept)
+        minimized = os.path.join(self.folder, "least")
+        shutil.rmtree(minimized, ignore_errors=True)
+        os.makedirs(minimized)
+        self.call("-merge=1", "-use_counters=0", *LIMITS, minimized, self.inputs)
+        corpus.pack(minimized, self.corpus_file)
 
 
 def main():
     names = sorted(os.path.basename(path)[:-4] for path in glob.glob(HERE + "/corpus/*.txt"))
     parser = argparse.ArgumentParser(prog="./dev fuzz", description="Run fuzz targets.")
     parser.add_argument("build", help=argparse.SUPPRESS)
-    parser.add_argument("--minutes", type=float, default=1, help="for each target (1)")
+    parser.add_argument("--minutes", type=float, default=1, help="per target (default: 1)")
     parser.add_argument("--keep", action="store_true",
-                        help="write the inputs that reach something new to tests/fuzz/corpus")
+                        help="save the minimized corpus in tests/fuzz/corpus")
     parser.add_argument("targets", nargs="*", metavar="TARGET", help="of: " + " ".join(names))
     options = parser.parse_intermixed_args()
     for name in options.targets:
         if name not in names:
-            parser.error(f"there is no target '{name}'; there are: {' '.join(names)}")
+            parser.error(f"unknown target '{name}'; choose from: {' '.join(names)}")
     good = True
     for name in options.targets or names:
         target = Target(os.path.abspath(options.build), name)

@@ -1,5 +1,7 @@
-/* Fuzz: the config files of the command and of the order service. Whatever is in them: a sentence
- * and a refusal, or settings within their ranges; and no password in what is printed. */
+/*
+ * Fuzzes the config files of the CLI and the order service. Accepted settings must be in range, and
+ * printed settings must not contain the password.
+ */
 #include <sys/mman.h>
 #include <unistd.h>
 
@@ -38,7 +40,7 @@ static void read_command(void)
         FUZZ_CHECK(o.url != NULL && o.connect_timeout_ms >= -1 && o.command_timeout_ms >= -1);
 }
 
-/* Does the URL have the kept inputs' password, and nowhere else? */
+/* Returns true if the corpus secret appears only in the URL's password. */
 static int has_password(const char *url)
 {
     const char *colon = strstr(url, "://");

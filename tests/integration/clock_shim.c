@@ -1,9 +1,10 @@
-/* Preloaded into a server by tests: adds to its wall clock the nanoseconds that lie in the file
- * PAWL_CLOCK_FILE, which the test changes while the server runs.
+/*
+ * LD_PRELOAD library that offsets a server's wall clock by the nanoseconds stored in the file
+ * PAWL_CLOCK_FILE, which tests change at run time.
  *
- * The clock steps between two commands and never within one. Redis before 7.2 deletes a key whose
- * expiry a script sets while the clock goes back by more than that: a moment of microseconds, which
- * no client can do anything about (docs/guarantees.md). */
+ * The offset changes only between commands. Redis before 7.2 can delete a key if the clock steps
+ * while a script sets its TTL, and no client can prevent that (docs/guarantees.md).
+ */
 #include <fcntl.h>
 #include <stdint.h>
 #include <stdlib.h>
@@ -15,9 +16,9 @@
 #include <unistd.h>
 
 static const volatile int64_t *given_ns;
-static int64_t offset_ns; /* as it was before this command */
+static int64_t offset_ns; /* constant during a command */
 
-static void look(void)
+static void load_offset(void)
 {
     const char *path;
 
@@ -35,7 +36,7 @@ int epoll_wait(int epoll, struct epoll_event *events, int n, int timeout_ms)
 {
     int rc = (int)syscall(SYS_epoll_pwait, epoll, events, n, timeout_ms, NULL, (size_t)8);
 
-    look();
+    load_offset();
     return rc;
 }
 
@@ -44,7 +45,7 @@ static int64_t wall_ns(void)
     struct timespec now;
 
     if (given_ns == NULL)
-        look();
+        load_offset();
     syscall(SYS_clock_gettime, CLOCK_REALTIME, &now);
     return (int64_t)now.tv_sec * 1000000000 + now.tv_nsec + offset_ns;
 }

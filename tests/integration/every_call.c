@@ -1,5 +1,7 @@
-/* Makes every kind of request to the store once and prints what each answered: every_call URL.
- * "NAME RESULT DETAIL" a line. Ends by itself whatever the store refuses. */
+/*
+ * every_call URL: makes each kind of store request and prints "NAME RESULT DETAIL" for it.
+ * Terminates even if the store rejects requests.
+ */
 #include <poll.h>
 #include <stdio.h>
 #include <string.h>
@@ -10,27 +12,27 @@
 
 #define KEY "every", 5
 
-static void tell(const char *name, int result)
+static void print_result(const char *name, int result)
 {
     (void)printf("%s %s %s\n", name, pawl_result_name(result),
                  result < 0 ? pawl_error_detail() : "");
 }
 
-struct answer {
+struct completion {
     const char *name;
     int done;
     int result;
     struct pawl_lock *lock;
 };
 
-static void on_answer(void *arg, int result, struct pawl_lock *lock)
+static void on_acquired(void *arg, int result, struct pawl_lock *lock)
 {
-    struct answer *a = arg;
+    struct completion *a = arg;
 
     a->done = 1;
     a->result = result;
     a->lock = lock;
-    tell(a->name, result);
+    print_result(a->name, result);
 }
 
 static void await(struct pawl_client *client, const int *done, int64_t limit_ms)
@@ -44,7 +46,7 @@ static void await(struct pawl_client *client, const int *done, int64_t limit_ms)
     }
 }
 
-/* Until the lease was renewed once, or could not be. */
+/* Waits for the first renewal to succeed or fail. */
 static void await_renewal(struct pawl_client *client, struct pawl_lock *lock)
 {
     struct pawl_stats stats = { .size = sizeof stats };
@@ -55,9 +57,12 @@ static void await_renewal(struct pawl_client *client, struct pawl_lock *lock)
     (void)printf("renewal %s\n", stats.renewals > 0 ? "PAWL_OK" : "PAWL_ENOPERM");
 }
 
-/* Join the queue as its @place-th, or be answered; where looking is refused, wait a while. */
+/*
+ * Starts an acquire and waits until it completes or @place waiters are queued. Gives up after 500
+ * ms, because inspection may be denied.
+ */
 static void join(struct pawl_client *first, struct pawl_client *second, size_t place,
-                 struct answer *waiter)
+                 struct completion *waiter)
 {
     struct pawl_lock_options opts = PAWL_LOCK_OPTIONS_INIT;
     int64_t end_ms = now_ms() + 500;
@@ -65,7 +70,7 @@ static void join(struct pawl_client *first, struct pawl_client *second, size_t p
 
     opts.lease_ms = 900;
     opts.wait_ms = 3000;
-    waiter->done = pawl_lock_acquire_async(second, KEY, &opts, on_answer, waiter, NULL) != 0;
+    waiter->done = pawl_lock_acquire_async(second, KEY, &opts, on_acquired, waiter, NULL) != 0;
     while (!waiter->done && n < place && now_ms() < end_ms) {
         struct pawl_lock_info *info = NULL;
 
@@ -75,19 +80,19 @@ static void join(struct pawl_client *first, struct pawl_client *second, size_t p
     }
 }
 
-/* What the holder of a lock may ask for. */
+/* Makes the calls that need a held lock. */
 static void use(struct pawl_client *client, struct pawl_lock *lock)
 {
     struct pawl_lock_info *info = NULL;
 
     await_renewal(client, lock);
-    tell("extend", pawl_lock_extend(lock, 900));
-    tell("inspect", pawl_inspect(client, KEY, &info));
+    print_result("extend", pawl_lock_extend(lock, 900));
+    print_result("inspect", pawl_inspect(client, KEY, &info));
     pawl_lock_info_free(info);
-    tell("claim", pawl_fence_claim(lock, "thing", 5));
-    tell("set", pawl_fence_set(lock, "thing", 5, "x", 1));
+    print_result("claim", pawl_fence_claim(lock, "thing", 5));
+    print_result("set", pawl_fence_set(lock, "thing", 5, "x", 1));
     info = NULL;
-    tell("inspect-string", pawl_inspect(client, "thing", 5, &info));
+    print_result("inspect-string", pawl_inspect(client, "thing", 5, &info));
     pawl_lock_info_free(info);
 }
 
@@ -97,26 +102,26 @@ int main(int argc, char **argv)
     struct pawl_client *first = NULL;
     struct pawl_client *second = NULL;
     struct pawl_lock *lock = NULL;
-    struct answer waiters[] = { { .name = "wait" }, { .name = "wait-behind" } };
+    struct completion waiters[] = { { .name = "wait" }, { .name = "wait-behind" } };
     int rc;
 
     if (argc != 2 || pawl_client_open(argv[1], NULL, &first) != 0 ||
         pawl_client_open(argv[1], NULL, &second) != 0)
         return 2;
-    tell("ready", pawl_client_ready(first, 2000));
+    print_result("ready", pawl_client_ready(first, 2000));
     opts.lease_ms = 900;
     opts.wait_ms = 0;
     rc = pawl_lock_acquire(first, KEY, &opts, &lock);
-    tell("acquire", rc);
+    print_result("acquire", rc);
     if (rc == 0) {
         use(first, lock);
         join(first, second, 1, &waiters[0]);
         join(first, second, 2, &waiters[1]);
-        tell("release", pawl_lock_release(lock));
+        print_result("release", pawl_lock_release(lock));
         await(second, &waiters[0].done, 5000);
         pawl_lock_free(waiters[0].lock);
         await(second, &waiters[1].done, 5000);
-        tell("force", pawl_force_release(first, KEY, 0, PAWL_FORCE_NOW));
+        print_result("force", pawl_force_release(first, KEY, 0, PAWL_FORCE_NOW));
     }
     pawl_lock_free(waiters[1].lock);
     pawl_lock_free(lock);

@@ -1,4 +1,3 @@
-/* What the integration tests share; see harness.h. */
 #include "integration/harness.h"
 
 #include <errno.h>
@@ -102,7 +101,7 @@ struct pawl_lock *take_as(struct pawl_client *client, const char *key,
 int refuse(struct pawl_client *client, const char *key, int64_t lease_ms, int64_t wait_ms)
 {
     struct pawl_lock_options opts = lock_options(lease_ms, wait_ms);
-    struct pawl_lock *none = (struct pawl_lock *)&opts; /* must stay as it is */
+    struct pawl_lock *none = (struct pawl_lock *)&opts; /* must not be modified on failure */
     int rc = pawl_lock_acquire(client, key, strlen(key), &opts, &none);
 
     assert_int_not_equal(rc, 0);
@@ -266,7 +265,7 @@ bool book_has(struct book *b, const char *part)
     return book_count(b, part) > 0;
 }
 
-/* ---- the server's side ---- */
+/* ---- server state ---- */
 
 bool exists(struct server *s, const char *key)
 {

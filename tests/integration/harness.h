@@ -1,5 +1,7 @@
-/* What the integration tests share: a server per file, clients, locks, and counters for events,
- * completions and log lines. Uses the public header only. */
+/*
+ * Integration test helpers: one server per test file, clients, locks, and recorders for events,
+ * completions and log lines. Uses only the public API.
+ */
 #ifndef TESTS_INTEGRATION_HARNESS_H
 #define TESTS_INTEGRATION_HARNESS_H
 
@@ -29,17 +31,17 @@
 
 int server_up(void **state);    /* group set-up */
 int server_down(void **state);  /* group tear-down */
-int server_clean(void **state); /* before each test: it runs, has no data and default settings */
+int server_clean(void **state); /* per-test setup: a running, empty server */
 
-/* A test of the file's server. */
+/* A test that uses the file's server. */
 #define SERVED(test) cmocka_unit_test_setup(test, server_clean)
 #define RUN_SERVED(tests) cmocka_run_group_tests(tests, server_up, server_down)
 
 /* ---- clients and locks ---- */
 
-/* Opens, and waits until it is ready. @opts NULL: all defaults. */
+/* Opens a client and waits until it is ready. @opts may be NULL. */
 struct pawl_client *open_client(const char *url, const struct pawl_client_options *opts);
-/* Opens and waits for nothing. */
+/* Opens a client without waiting for the connection. */
 struct pawl_client *open_only(const char *url, const struct pawl_client_options *opts);
 
 struct pawl_lock_options lock_options(int64_t lease_ms, int64_t wait_ms);
@@ -52,13 +54,15 @@ struct pawl_lock *take_with(struct pawl_client *client, const char *key,
                             const struct pawl_lock_options *opts);
 /* Acquires and expects no grant; returns the result. */
 int refuse(struct pawl_client *client, const char *key, int64_t lease_ms, int64_t wait_ms);
-/* The same for a wait up to its limit. A checker (PAWL_SANITIZE) can keep the engine from answering
- * then, which is said so: the wait is repeated. */
+/*
+ * Like acquire_fails(), for an expected timeout. Under a sanitizer, retries an indeterminate result
+ * caused by a slow engine.
+ */
 int wait_in_vain(struct pawl_client *client, const char *key, int64_t lease_ms, int64_t wait_ms);
 /* Releases, frees and returns the result of the release. */
 int give_back(struct pawl_lock *lock);
 struct pawl_owner *new_owner(const char *label);
-/* Its fields compared by name, so that a failure names both. */
+/* Asserts a result code. A failure prints both names and the error detail. */
 #define EXPECT_RESULT(result, wanted) expect_result((result), (wanted), __FILE__, __LINE__)
 void expect_result(int result, int wanted, const char *file, int line);
 
@@ -67,7 +71,7 @@ void expect_result(int result, int wanted, const char *file, int line);
 struct events {
     pthread_mutex_t mu;
     int n[4];    /* by enum pawl_event */
-    int last[4]; /* results */
+    int last[4]; /* most recent result of each event type */
     int64_t at_ms[4];
     char order[64]; /* a letter per event: R risk, C recovered, E expiring, L lost */
 };
@@ -75,7 +79,7 @@ struct events {
     {                                                                                              \
         .mu = PTHREAD_MUTEX_INITIALIZER                                                            \
     }
-/* For pawl_lock_options: on_event, with the events as its argument. */
+/* An on_event callback that records into a struct events. */
 void on_event(void *events, struct pawl_lock *lock, enum pawl_event event, int result);
 int events_count(struct events *e, enum pawl_event event);
 bool fd_readable(int fd);
@@ -109,26 +113,28 @@ void book_write(void *book, enum pawl_log_level level, const char *line);
 bool book_has(struct book *b, const char *part);
 size_t book_count(struct book *b, const char *part);
 
-/* ---- the server's side ---- */
+/* ---- server state ---- */
 
 bool exists(struct server *s, const char *key);
 long long pttl(struct server *s, const char *key);
-/* Keys other than token counters. */
+/* Counts the keys other than token counters. */
 size_t leftovers(struct server *s);
-/* Of these, keys that never expire. */
+/* Counts the keys without a TTL, other than token counters. */
 size_t immortals(struct server *s);
-/* The hash of a recipe of another client: owner and count. */
+/* Creates a lock as another library would: a hash from owner to hold count. */
 void foreign_hash(struct server *s, const char *key, const char *owner, int64_t lease_ms);
 
-/* How often a test repeats what goes wrong only now and then: @usual times, @checked with a checker
- * (PAWL_SANITIZE), @full if PAWL_FULL_ROUNDS is set. */
+/*
+ * Iteration count for tests of rare races: @usual by default, @checked with PAWL_SANITIZE, and
+ * @full with PAWL_FULL_ROUNDS.
+ */
 int rounds_of(int usual, int checked, int full);
 
 /* ---- helper programs ---- */
 
-/* The holder, a program that uses libpawl; see holder.c. @env NULL: none. */
+/* Starts the program in holder.c. @env may be NULL. */
 struct child *holder_start(const char *url, const char *env);
-/* A file that the build made, "NAME" below tests/integration; valid until the next call. */
+/* Returns the path of a build output of this directory. Valid until the next call. */
 const char *built(const char *name);
 
 #endif

@@ -1,15 +1,18 @@
-/* A program that uses libpawl and does what it is told on its input, so that tests can stop, kill
- * or disguise it: holder URL. One command a line, one answer a line:
- *   take KEY LEASE WAIT [FLAGS] -> took RESULT TOKEN       (lock handle: the last one taken)
- *   check                       -> check RESULT REMAINING
- *   release                     -> released RESULT
- *   churn KEY LEASE             -> takes and releases until it is killed, no answer
- *   sections KEY N FILE         -> N protected sections that append to FILE, then "done FAILURES"
- *   owner                       -> owner TEXT
- *   exit MS                     -> after that time exits as it is, without closing anything
- *   interrupt KEY               -> waits for KEY, and SIGALRM's handler exits;
- *                                  the client is closed by atexit()
- * and unasked "event N RESULT MS" for each event of a lock, MS being CLOCK_BOOTTIME. */
+/*
+ * holder URL: a lock holder in a separate process, so that tests can pause or kill it. Commands on
+ * stdin, and their replies:
+ *
+ * - take KEY LEASE WAIT [FLAGS]: "took RESULT TOKEN". Replaces the current lock.
+ * - check: "check RESULT REMAINING"
+ * - release: "released RESULT"
+ * - owner: "owner TEXT"
+ * - churn KEY LEASE: acquires and releases until killed.
+ * - sections KEY N FILE: logs N critical sections to FILE, then prints "done FAILURES".
+ * - exit MS: exits after MS without cleanup.
+ * - interrupt KEY: waits for KEY until SIGALRM calls exit(), which closes the client.
+ *
+ * Lock events are printed as "event N RESULT BOOTTIME_MS".
+ */
 #include <fcntl.h>
 #include <inttypes.h>
 #include <signal.h>
@@ -46,7 +49,7 @@ static int acquire(struct pawl_client *client, const char *key, long lease_ms, l
     return pawl_lock_acquire(client, key, strlen(key), &opts, &lock);
 }
 
-static void note(int fd, const char *what, int i)
+static void log_step(int fd, const char *what, int i)
 {
     char line[64];
     int len = snprintf(line, sizeof line, "%ld %s %d\n", (long)getpid(), what, i);
@@ -65,9 +68,9 @@ static void sections(struct pawl_client *client, const char *key, int n, const c
             n_failed++;
             continue;
         }
-        note(fd, "enter", i);
+        log_step(fd, "enter", i);
         pause_ms(1);
-        note(fd, "leave", i);
+        log_step(fd, "leave", i);
         if (pawl_lock_release(lock) != 0)
             n_failed++;
     }
@@ -80,7 +83,7 @@ static void close_at_exit(void)
     pawl_client_close(closed_at_exit);
 }
 
-/* As programs do, though they should not. */
+/* exit() is not async-signal-safe, but real programs call it from handlers. */
 static void exit_by_signal(int number)
 {
     (void)number;
@@ -97,7 +100,7 @@ static void be_interrupted(struct pawl_client *client, const char *key)
     (void)acquire(client, key, 1000, PAWL_FOREVER, 0);
 }
 
-static void obey(struct pawl_client *client, const char *line)
+static void run_command(struct pawl_client *client, const char *line)
 {
     char key[256] = "";
     char path[256] = "";
@@ -152,7 +155,7 @@ int main(int argc, char **argv)
     if (rc != 0)
         return 1;
     while (fgets(line, sizeof line, stdin) != NULL)
-        obey(client, line);
+        run_command(client, line);
     pawl_lock_free(lock);
     pawl_client_close(client);
     return 0;

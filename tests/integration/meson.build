@@ -33,7 +33,7 @@ holder = executable('holder', 'holder.c',
   link_with: test_server_lib,
   dependencies: [libpawl_dep, threads_dep])
 
-# Preloaded into a redis-server: never with a sanitizer's run-time.
+# Preloaded into redis-server, so it must not need a sanitizer runtime.
 clock_shim = shared_module('clock_shim', 'clock_shim.c', override_options: ['b_sanitize=none'])
 
 integration_lib = static_library('integration', 'harness.c',

@@ -1,5 +1,7 @@
-/* Says for each lock name on stdin, in hex and one a line, what the library makes of it: slot,
- * queue, counter and claim key, the keys in hex too. For test_slots.py. */
+/*
+ * Helper for test_slots.py. Reads one hex-encoded lock name per line, and prints its slot and its
+ * hex-encoded queue, counter and claim keys.
+ */
 #include <assert.h>
 #include <stdio.h>
 #include <string.h>

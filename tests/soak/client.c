@@ -1,12 +1,12 @@
-/* One client process of the soak: callers that take locks and give them back until the input ends.
- * Uses the public header only.
+/*
+ * A soak test client: acquires and releases locks until stdin closes.
  *
- *   client URL CA NUMBER TOKENS    CA: authorities for rediss://, or ""; NUMBER: from 0, of the
- *                                  process; TOKENS: a file in which all processes keep the last
- *                                  token of each lock
+ * Usage: client URL CA NUMBER TOKENS. CA is a CA file or "", NUMBER is the process index, and
+ * TOKENS is a shared file with the last token of each lock.
  *
- * Each line on the input is answered by a line of JSON: counters since the start, and in "us" how
- * long each grant took, since the line before, that did not have to wait for anybody. */
+ * For each input line it prints a JSON line with cumulative counters and, in "us", the latencies of
+ * uncontended acquires since the previous line.
+ */
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
@@ -24,14 +24,16 @@
 #include <pawl.h>
 
 #define LEASE_MS 10000
-#define CLAIM_MS 2000 /* 1500, and the time that the news takes */
+#define CLAIM_MS 2000 /* provisional grant (1500 ms) plus notification delay */
 #define N_PROCESSES 4
-#define N_OWN 500 /* locks that only this process takes: free but for long holds */
+#define N_OWN 500 /* locks used only by this process */
 #define N_SHARED 8
 #define N_LOCKS (N_PROCESSES * N_OWN + N_SHARED)
 
-/* The first clients live as long as the process and serve many callers on one event loop; each of
- * the others serves a thread and is closed and opened again and again. */
+/*
+ * Lasting clients share one event loop for the life of the process. Each brief client has its own
+ * thread and is reopened periodically.
+ */
 #define N_LASTING 3
 #define N_BRIEF 4
 #define N_CLIENTS (N_LASTING + N_BRIEF)
@@ -40,7 +42,7 @@
 
 #define N_TIMES 16384
 
-struct wish {
+struct request {
     int lock;
     int64_t wait_ms;
     int64_t hold_ms;
@@ -48,10 +50,10 @@ struct wish {
 
 struct loop_caller {
     struct pawl_client *client;
-    struct wish wish;
+    struct request request;
     struct pawl_lock *lock; /* held until due_us */
-    int64_t asked_us;
-    int64_t due_us; /* 0: an answer is awaited */
+    int64_t started_us;
+    int64_t due_us; /* 0 while an acquire is pending */
 };
 
 static const char *url;
@@ -59,14 +61,14 @@ static const char *ca_file;
 static int number;
 static _Atomic uint64_t *tokens;
 
-/* What follows is guarded by the mutex. */
+/* The mutex guards the variables below. */
 static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
 static pthread_cond_t ended = PTHREAD_COND_INITIALIZER;
 static bool end;
 static struct pawl_client *clients[N_CLIENTS];
 static struct {
     uint64_t granted, failed, fallen_tokens, lost, lapsed;
-    uint64_t late; /* of closed clients */
+    uint64_t late; /* late renewals of closed clients */
 } total;
 static uint32_t times_us[N_TIMES];
 static size_t n_times;
@@ -87,43 +89,45 @@ static int64_t now_us(void)
     return t.tv_sec * INT64_C(1000000) + t.tv_nsec / 1000;
 }
 
-/* From @min to below @max. With the mutex. */
-static int draw(int min, int max)
+/* Returns a random number in [min, max). The caller holds the mutex. */
+static int random_between(int min, int max)
 {
     return min + rand_r(&seed) % (max - min);
 }
 
-static struct wish make_wish(void)
+static struct request random_request(void)
 {
-    struct wish wish = { 0 };
+    struct request request = { 0 };
     int kind;
 
     pthread_mutex_lock(&mutex);
-    kind = draw(0, 100);
+    kind = random_between(0, 100);
     if (kind < 27) {
-        wish.lock = N_PROCESSES * N_OWN + draw(0, N_SHARED);
-        wish.wait_ms = 5000;
-        wish.hold_ms = draw(0, 400);
+        request.lock = N_PROCESSES * N_OWN + random_between(0, N_SHARED);
+        request.wait_ms = 5000;
+        request.hold_ms = random_between(0, 400);
     } else {
-        wish.lock = number * N_OWN + (int)(next_own++ % N_OWN);
-        wish.hold_ms = kind < 97 ? draw(0, 100) : draw(5000, 30000);
+        request.lock = number * N_OWN + (int)(next_own++ % N_OWN);
+        request.hold_ms = kind < 97 ? random_between(0, 100) : random_between(5000, 30000);
     }
     pthread_mutex_unlock(&mutex);
-    return wish;
+    return request;
 }
 
-static int64_t rest_ms(void)
+static int64_t idle_ms(void)
 {
     int64_t ms;
 
     pthread_mutex_lock(&mutex);
-    ms = draw(200, 2000);
+    ms = random_between(200, 2000);
     pthread_mutex_unlock(&mutex);
     return ms;
 }
 
-/* A lock that was handed over has a short claim until it is confirmed, which an outage of a second
- * can prevent. Whatever is lost later had a whole lease. The token is the time of the grant. */
+/*
+ * A short outage can expire a provisional grant before it is confirmed, so count that separately
+ * from the loss of a full lease. The token is the time of the grant.
+ */
 static void on_event(void *arg, struct pawl_lock *lock, enum pawl_event event, int result)
 {
     struct timespec now;
@@ -146,13 +150,13 @@ static void on_event(void *arg, struct pawl_lock *lock, enum pawl_event event, i
     pthread_mutex_unlock(&mutex);
 }
 
-static struct pawl_lock_options options(const struct wish *wish)
+static struct pawl_lock_options options(const struct request *request)
 {
     struct pawl_lock_options o = PAWL_LOCK_OPTIONS_INIT;
 
     o.on_event = on_event;
     o.lease_ms = LEASE_MS;
-    o.wait_ms = wish->wait_ms;
+    o.wait_ms = request->wait_ms;
     return o;
 }
 
@@ -161,23 +165,23 @@ static size_t name_of(int lock, char *ret_name, size_t size)
     return (size_t)snprintf(ret_name, size, "soak:%d", lock);
 }
 
-static void note_answer(const struct wish *wish, int result, const struct pawl_lock *lock,
-                        int64_t asked_us)
+static void record_result(const struct request *request, int result, const struct pawl_lock *lock,
+                          int64_t started_us)
 {
-    int64_t took_us = now_us() - asked_us;
+    int64_t took_us = now_us() - started_us;
     bool fell = false;
 
-    /* Who has the lock is alone here, so the tokens come in the order of the grants. */
+    /* The lock serializes this exchange, so tokens arrive in grant order. */
     if (result == 0) {
         uint64_t token = pawl_lock_token(lock);
 
-        fell = atomic_exchange(&tokens[wish->lock], token) >= token;
+        fell = atomic_exchange(&tokens[request->lock], token) >= token;
     }
     pthread_mutex_lock(&mutex);
     total.granted += result == 0;
     total.failed += result < 0;
     total.fallen_tokens += fell;
-    if (result == 0 && wish->wait_ms == 0 && n_times < N_TIMES)
+    if (result == 0 && request->wait_ms == 0 && n_times < N_TIMES)
         times_us[n_times++] = (uint32_t)took_us;
     pthread_mutex_unlock(&mutex);
 }
@@ -221,11 +225,11 @@ static void close_client(int i)
 
 /* ---- callers that block ---- */
 
-/* False if the process is to end. */
-static bool pass_time(int64_t ms)
+/* Sleeps. Returns false if the process is shutting down. */
+static bool sleep_ms(int64_t ms)
 {
     struct timespec until;
-    bool go_on;
+    bool running;
 
     clock_gettime(CLOCK_REALTIME, &until);
     until.tv_sec += ms / 1000;
@@ -235,26 +239,26 @@ static bool pass_time(int64_t ms)
     pthread_mutex_lock(&mutex);
     while (!end && pthread_cond_timedwait(&ended, &mutex, &until) == 0)
         ;
-    go_on = !end;
+    running = !end;
     pthread_mutex_unlock(&mutex);
-    return go_on;
+    return running;
 }
 
 static void hold_once(struct pawl_client *client)
 {
-    struct wish wish = make_wish();
-    struct pawl_lock_options o = options(&wish);
+    struct request request = random_request();
+    struct pawl_lock_options o = options(&request);
     struct pawl_lock *lock = NULL;
     char name[32];
-    size_t len = name_of(wish.lock, name, sizeof name);
-    int64_t asked_us = now_us();
+    size_t len = name_of(request.lock, name, sizeof name);
+    int64_t started_us = now_us();
     int rc = pawl_lock_acquire(client, name, len, &o, &lock);
 
-    note_answer(&wish, rc, lock, asked_us);
+    record_result(&request, rc, lock, started_us);
     if (rc != 0)
         return;
-    (void)pass_time(wish.hold_ms);
-    (void)pawl_lock_release(lock); /* a loss is in the statistics */
+    (void)sleep_ms(request.hold_ms);
+    (void)pawl_lock_release(lock); /* on_event() counts losses */
     pawl_lock_free(lock);
 }
 
@@ -262,7 +266,7 @@ static void *call_blocking(void *index)
 {
     int i = *(const int *)index;
 
-    for (int cycle = 1; pass_time(rest_ms()); cycle++) {
+    for (int cycle = 1; sleep_ms(idle_ms()); cycle++) {
         hold_once(clients[i]);
         if (cycle % CYCLES_PER_BRIEF_CLIENT == 0) {
             close_client(i);
@@ -274,22 +278,22 @@ static void *call_blocking(void *index)
 
 /* ---- callers on the event loop ---- */
 
-static void rest(struct loop_caller *c)
+static void become_idle(struct loop_caller *c)
 {
-    c->due_us = now_us() + rest_ms() * 1000;
+    c->due_us = now_us() + idle_ms() * 1000;
 }
 
-static void on_answer(void *arg, int result, struct pawl_lock *lock)
+static void on_acquired(void *arg, int result, struct pawl_lock *lock)
 {
     struct loop_caller *c = arg;
 
     if (result != PAWL_ECLOSED)
-        note_answer(&c->wish, result, lock, c->asked_us);
+        record_result(&c->request, result, lock, c->started_us);
     c->lock = lock;
     if (result == 0)
-        c->due_us = now_us() + c->wish.hold_ms * 1000;
+        c->due_us = now_us() + c->request.hold_ms * 1000;
     else
-        rest(c);
+        become_idle(c);
 }
 
 static void on_time(struct loop_caller *c)
@@ -300,19 +304,19 @@ static void on_time(struct loop_caller *c)
     if (c->lock != NULL) {
         pawl_lock_free(c->lock);
         c->lock = NULL;
-        rest(c);
+        become_idle(c);
         return;
     }
-    c->wish = make_wish();
-    c->asked_us = now_us();
+    c->request = random_request();
+    c->started_us = now_us();
     c->due_us = 0;
-    o = options(&c->wish);
-    if (pawl_lock_acquire_async(c->client, name, name_of(c->wish.lock, name, sizeof name), &o,
-                                on_answer, c, NULL) != 0)
+    o = options(&c->request);
+    if (pawl_lock_acquire_async(c->client, name, name_of(c->request.lock, name, sizeof name), &o,
+                                on_acquired, c, NULL) != 0)
         die("acquire", pawl_error_detail());
 }
 
-/* Serves those whose time has come. Returns the milliseconds until the next one. */
+/* Runs the callers that are due. Returns the poll timeout in ms. */
 static int serve(struct loop_caller *callers)
 {
     int64_t next_us = INT64_MAX;
@@ -326,8 +330,6 @@ static int serve(struct loop_caller *callers)
     }
     return next_us == INT64_MAX ? -1 : next_us <= at_us ? 0 : (int)((next_us - at_us) / 1000) + 1;
 }
-
-/* ---- what it says ---- */
 
 static void report(void)
 {
@@ -351,7 +353,7 @@ static void report(void)
 }
 
 /* False at the end of the input. */
-static bool answer_input(void)
+static bool handle_input(void)
 {
     char line[64];
     ssize_t n = read(STDIN_FILENO, line, sizeof line);
@@ -376,7 +378,7 @@ static void run_loop(struct loop_caller *callers)
         for (int i = 0; i < N_LASTING; i++)
             if (pawl_client_dispatch(clients[i]) < 0)
                 die("dispatch", pawl_error_detail());
-    } while (fds[N_LASTING].revents == 0 || answer_input());
+    } while (fds[N_LASTING].revents == 0 || handle_input());
 }
 
 static void map_tokens(const char *path)
@@ -413,7 +415,7 @@ int main(int argc, char **argv)
     }
     for (int i = 0; i < N_LOOP_CALLERS; i++) {
         callers[i].client = clients[i % N_LASTING];
-        rest(&callers[i]);
+        become_idle(&callers[i]);
     }
     run_loop(callers);
     pthread_mutex_lock(&mutex);

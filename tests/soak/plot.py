@@ -1,4 +1,4 @@
-"""Draws a record of the soak: as one SVG, and as lines of text."""
+"""Plots a soak record as SVG and as text sparklines."""
 import math
 from xml.sax.saxutils import escape
 
@@ -8,24 +8,24 @@ BARS = "▁▂▃▄▅▆▇█"
 N_POINTS = 400
 N_BARS = 60
 
-# Title, the columns' first word, logarithmic?, relative to the end of the warm-up?
+# (title, column prefix, logarithmic, relative to the end of the warm-up)
 PANELS = [
     ("Resident memory, MB above the end of the warm-up", "rss", False, True),
     ("Open descriptors", "fds", False, False),
     ("Threads", "threads", False, False),
     ("Redis keys", "keys", False, False),
-    ("Fencing counters in Redis, which stay", "counters", False, False),
+    ("Token counters in Redis", "counters", False, False),
     ("Redis data, MB", "data", False, False),
     ("Acquire of a free lock, ms", "acquire", True, False),
     ("Order request, ms", "order", True, False),
-    ("Wait for a processor, ms each time", "processor", True, False),
-    ("Late renewals, claims not confirmed in time and losses so far", "trouble", False, False),
-    ("Acquires and order requests that failed so far", "failures", False, False),
+    ("Mean scheduling delay, ms", "processor", True, False),
+    ("Late renewals, expired provisional grants and losses (cumulative)", "trouble", False, False),
+    ("Failed acquires and orders (cumulative)", "failures", False, False),
 ]
 
 
-def thin(points, n):
-    """At most @n points: means of neighbours."""
+def downsample(points, n):
+    """Downsample to at most n points by averaging."""
     size = max(1, math.ceil(len(points) / n))
     groups = [points[i:i + size] for i in range(0, len(points), size)]
     return [(sum(at for at, _ in group) / len(group), sum(v for _, v in group) / len(group))
@@ -47,7 +47,7 @@ def lines_of(record, word, relative):
             base = next((v for at, v in points if at >= record.warm_up_s), points[-1][1])
             points = [(at, v - base) for at, v in points]
         if points:
-            found[name.partition(" ")[2]] = thin(points, N_POINTS)
+            found[name.partition(" ")[2]] = downsample(points, N_POINTS)
     return found
 
 
@@ -92,7 +92,7 @@ class Panel:
         return out + self.labels(sorted(ends))
 
     def labels(self, ends):
-        """At the end of each line, but below one another."""
+        """Place a label at the end of each line, without overlap."""
         step = min(13, (HEIGHT + 13) / len(ends))
         y, out = self.y - step, []
         for i, (wanted, colour, label) in enumerate(ends):
@@ -137,14 +137,14 @@ def svg(record, title):
 
 
 def bars(record):
-    """A line per column: its course, and its least, last and greatest value."""
+    """Return one sparkline per column, with its minimum, maximum and last value."""
     out = []
     for name in record.columns:
-        values = [v for _, v in thin(seen(record, name), N_BARS)]
+        values = [v for _, v in downsample(seen(record, name), N_BARS)]
         if values:
             low, high = min(values), max(values)
             step = (high - low) / (len(BARS) - 1) or 1
-            course = "".join(BARS[round((v - low) / step)] for v in values)
+            sparkline = "".join(BARS[round((v - low) / step)] for v in values)
             out.append(f"{name:26} {course:{N_BARS}} {number(low):>7} to {number(high):>7}, "
                        f"last {number(values[-1])}")
     return "\n".join(out)

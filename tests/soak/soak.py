@@ -1,9 +1,8 @@
 #!/usr/bin/env python3
-"""Does anything grow or get slower? ./dev soak --hours H: the order API and 200 clients under light
-faults, looked at all the time.
+"""Run a long workload with light faults, and check for leaks and slowdowns.
 
-At the end a plot, a table of slopes and a verdict per rule. A run of less than ten minutes after
-its warm-up (a quarter of it, at most an hour) says nothing about slopes."""
+See README.md.
+"""
 import argparse
 import collections
 import os
@@ -14,93 +13,93 @@ import threading
 import time
 import traceback
 
-import crowd
+import processes
 import plot
 import report
 import verdict
 
 FAULT_EVERY_S = 60
-LEASE_S = 10  # of the clients
+LEASE_S = 10  # must match client.c
 TICK_S = 0.1
-STALL_S = 0.3  # a command has a second for its way, and several threads take part in it
-LOOKS = 600  # about so many, but one every 5 s at most and one a minute at least
+STALL_S = 0.3  # long enough to endanger the 1 s command timeout
+N_SAMPLES = 600  # target count; the interval is clamped to 5..60 s
 
 
 def arguments():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--hours", type=float, default=1, help="fractions are allowed; 1")
-    parser.add_argument("--svg", default=os.path.join(crowd.harness.BUILD, "soak.svg"),
-                        help="file of the plot; build/soak.svg")
+    parser.add_argument("--hours", type=float, default=1, help="duration (default: 1)")
+    parser.add_argument("--svg", default=os.path.join(processes.harness.BUILD, "soak.svg"),
+                        help="plot file (default: build/soak.svg)")
     options = parser.parse_args()
     if not 0.001 <= options.hours <= 24 * 31:
         parser.error(f"--hours {options.hours:g}: from 0.001 to 744")
     return options
 
 
-# ---- faults: much shorter than a lease, so none excuses the loss of a lock that had a whole one
+# ---- faults, all much shorter than a lease
 
 
-def connections_refused(world):
-    world.store.tell_relays("refuse", 1)
-    world.store.tell_relays("break")
+def connections_refused(workload):
+    workload.store.relay_command("refuse", 1)
+    workload.store.relay_command("break")
     time.sleep(1)
-    world.store.tell_relays("refuse", 0)
+    workload.store.relay_command("refuse", 0)
 
 
-def redis_restarted(world):
-    world.store.restart()
+def redis_restarted(workload):
+    workload.store.restart()
 
 
-def connections_killed(world):
+def connections_killed(workload):
     for kind in ("normal", "pubsub"):
-        world.store.ask("CLIENT", "KILL", "TYPE", kind)
+        workload.store.execute("CLIENT", "KILL", "TYPE", kind)
 
 
-def scripts_forgotten(world):
-    world.store.ask("SCRIPT", "FLUSH")
+def scripts_flushed(workload):
+    workload.store.execute("SCRIPT", "FLUSH")
 
 
-def client_killed(world):
-    world.clients[0].restart()
+def client_killed(workload):
+    workload.clients[0].restart()
 
 
-def reconnect_storm(world):
+def reconnect_storm(workload):
     for _ in range(10):
-        connections_killed(world)
+        connections_killed(workload)
         time.sleep(0.2)
 
 
-FAULTS = 2 * [connections_refused, redis_restarted, connections_killed, scripts_forgotten,
-              client_killed] + [reconnect_storm]
+FAULTS = 2 * [
+    connections_refused, redis_restarted, connections_killed, scripts_flushed, client_killed
+] + [reconnect_storm]
 
 
-# ---- what is seen
 
 
 def percentile(values, part):
     return sorted(values)[int(len(values) * part)] if values else None
 
 
-def look_at_processes(pids):
+def sample_processes(pids):
     row = {}
     for name, pid in pids.items():
         with open(f"/proc/{pid}/status", encoding="ascii", errors="replace") as file:
             status = dict(line.split(":", 1) for line in file)
         row[f"rss {name}"] = int(status["VmRSS"].split()[0]) / 1024
-        # Which of the services has a customer's connection is chance; all together have all.
+        # Connections are spread randomly over the services, so only the sum is stable.
         group = "fds orders" if name.startswith("orders") else f"fds {name}"
         row[group] = row.get(group, 0) + len(os.listdir(f"/proc/{pid}/fd"))
         row[f"threads {name}"] = int(status["Threads"])
     return row
 
 
-class Processor:
-    """How long the processes wait for a processor each time they are ready to run."""
+class SchedulingDelay:
+    """Measures the mean scheduling delay in ms."""
 
     def __init__(self):
         self.last = {}
 
-    def look(self, pids):
+    def sample(self, pids):
         waited_ns, times = 0, 0
         for pid in pids:
             with open(f"/proc/{pid}/schedstat", encoding="ascii") as file:
@@ -113,7 +112,7 @@ class Processor:
 
 
 class Ticker:
-    """Notices when the machine ran nobody for a while: then others are late as well."""
+    """Records machine stalls."""
 
     def __init__(self, record, begun):
         self.stop = threading.Event()
@@ -128,7 +127,7 @@ class Ticker:
                 first = last - begun
                 if record.stalls and record.stalls[-1][1] == first:
                     first = record.stalls.pop()[0]
-                record.stalls.append((first, now - begun, "nobody ran"))
+                record.stalls.append((first, now - begun, "machine stalled"))
             last = now
 
     def end(self):
@@ -137,92 +136,92 @@ class Ticker:
 
 
 class Watcher:
-    def __init__(self, world, record):
-        self.world, self.record = world, record
-        self.processor = Processor()
+    def __init__(self, workload, record):
+        self.workload, self.record = workload, record
+        self.processor = SchedulingDelay()
 
-    def look(self, at_s):
+    def sample(self, at_s):
         times_us, totals = [], collections.Counter()
-        for client in self.world.clients:
-            counters, times = client.look()
+        for client in self.workload.clients:
+            counters, times = client.sample()
             times_us += times
             totals.update(counters)
-        times_ms = self.world.customers.take_times()
-        pids = self.world.processes()
-        row = look_at_processes(pids)
-        row.update(self.world.store.look())
+        times_ms = self.workload.customers.take_times()
+        pids = self.workload.processes()
+        row = sample_processes(pids)
+        row.update(self.workload.store.sample())
         row["acquire p50"] = (percentile(times_us, 0.5) or 0) / 1000 or None
         row["acquire p99"] = (percentile(times_us, 0.99) or 0) / 1000 or None
         row["order p50"] = percentile(times_ms, 0.5)
         row["order p99"] = percentile(times_ms, 0.99)
-        row["processor ms"] = self.processor.look(pids.values())
+        row["processor ms"] = self.processor.sample(pids.values())
         row["trouble late renewals"] = totals["late"]
         row["trouble lapsed claims"] = totals["lapsed"]
         row["trouble losses"] = totals["lost"]
         row["failures acquires"] = totals["failed"]
-        row["failures orders"] = self.world.customers.n_refused
+        row["failures orders"] = self.workload.customers.n_refused
         row["done acquires"] = totals["granted"]
-        row["done orders"] = self.world.customers.n_made
+        row["done orders"] = self.workload.customers.n_made
         row["fallen tokens"] = totals["fallen_tokens"]
         self.record.add(at_s, row)
 
 
-def live(world, seconds, record):
-    """The world's life: a look every few seconds, a fault every minute."""
-    watcher = Watcher(world, record)
-    look_every = min(60, max(5, seconds / LOOKS)) if seconds > 60 else seconds / 20
+def drive(workload, seconds, record):
+    """Take samples and inject faults for the given time."""
+    watcher = Watcher(workload, record)
+    sample_every = min(60, max(5, seconds / N_SAMPLES)) if seconds > 60 else seconds / 20
     fault_every = min(FAULT_EVERY_S, seconds / 6)
     begun = time.monotonic()
     ticker = Ticker(record, begun)
-    next_look, next_fault, n_faults = 0, fault_every, 0
+    next_sample, next_fault, n_faults = 0, fault_every, 0
     while (now := time.monotonic() - begun) < seconds:
         if now >= next_fault:
             fault = FAULTS[n_faults % len(FAULTS)]
-            fault(world)
+            fault(workload)
             record.faults.append((now, time.monotonic() - begun, fault.__name__.replace("_", " ")))
             n_faults += 1
             next_fault += fault_every
-        elif now >= next_look:
-            watcher.look(now)
-            next_look = now + look_every
+        elif now >= next_sample:
+            watcher.sample(now)
+            next_sample = now + sample_every
         else:
-            time.sleep(min(next_look, next_fault) - now)
-    watcher.look(time.monotonic() - begun)
+            time.sleep(min(next_sample, next_fault) - now)
+    watcher.sample(time.monotonic() - begun)
     ticker.end()
 
 
-def run(world, seconds):
+def run(workload, seconds):
     record = verdict.Record(min(3600, seconds / 4))
     try:
-        live(world, seconds, record)
-        record.bad = world.end()
+        drive(workload, seconds, record)
+        record.bad = workload.end()
         end = time.monotonic() + 2 * LEASE_S + 5
-        while (left := world.store.leftovers()) and time.monotonic() < end:
+        while (left := workload.store.leftovers()) and time.monotonic() < end:
             time.sleep(0.2)
         record.left = left
     except (Exception, KeyboardInterrupt) as error:
-        world.abandon()
+        workload.abandon()
         if len(record.times) < 2:
             raise
-        # What was seen in the hours until then is worth a plot.
+        # Still plot the samples collected so far.
         traceback.print_exc()
-        record.bad.append(f"the run itself: {error!r}")
+        record.bad.append(f"the runner failed: {error!r}")
     return record
 
 
 def main():
     options = arguments()
     folder = tempfile.mkdtemp(prefix="pawl-soak-")
-    world = crowd.Crowd(folder)
+    workload = processes.Workload(folder)
     try:
-        record = run(world, options.hours * 3600)
+        record = run(workload, options.hours * 3600)
     finally:
-        world.store.end()
+        workload.store.end()
         shutil.rmtree(folder, ignore_errors=True)
     with open(options.svg, "w", encoding="utf-8") as file:
         file.write(plot.svg(record, f"pawl soak, {options.hours:g} h"))
     print(f"plot: {options.svg}\n\n{plot.bars(record)}\n")
-    passed, failed, skipped = report.judge(record, LEASE_S)
+    passed, failed, skipped = report.check(record, LEASE_S)
     print(f"{passed} passed, {failed} failed, {skipped} skipped", flush=True)
     sys.exit(1 if failed else 0)
 

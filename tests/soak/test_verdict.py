@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The rules of the soak against made-up records: a leak or a slowdown is seen, noise is not."""
+"""Tests the soak rules on synthetic records: they detect leaks and slowdowns, and ignore noise."""
 import os
 import random
 import sys
@@ -16,7 +16,7 @@ HOURS = 0.75
 
 
 def record_of(**functions):
-    """A look every 5 s; each function gets hours and a source of chance."""
+    """Sample each function(hours, rng) every 5 s."""
     record, rng = verdict.Record(HOURS * 900), random.Random(1)
     for at in range(0, int(HOURS * 3600), 5):
         record.add(at, {name.replace("_", " "): function(at / 3600, rng)
@@ -29,24 +29,24 @@ def grown(**functions):
 
 
 def busy(hours, rng):
-    """A machine that has more and more to do."""
+    """Scheduling delay on a machine with increasing load."""
     return 0.1 * (1 + hours) * rng.uniform(0.5, 2)
 
 
 class Growth(harness.unittest.TestCase):
-    def test_a_leak_of_memory_is_seen(self):
+    def test_detects_memory_leak(self):
         self.assertEqual(grown(rss_a=lambda h, rng: 10 + 1.5 * h + rng.gauss(0, 0.2),
                                rss_b=lambda h, rng: 10 + 0.3 * h + rng.gauss(0, 0.2)), ["rss a"])
 
-    def test_what_came_during_the_warm_up_is_none(self):
+    def test_ignores_warm_up(self):
         self.assertEqual(grown(rss_a=lambda h, rng: 10 + min(8 * h, 1.4)), [])
 
-    def test_one_more_descriptor_is_seen_and_a_moving_number_is_not(self):
+    def test_detects_descriptor_leak_but_not_noise(self):
         self.assertEqual(grown(fds_a=lambda h, rng: 20 + (h > 0.5),
                                fds_b=lambda h, rng: 20 + rng.randrange(4),
                                threads_a=lambda h, rng: 7), ["fds a"])
 
-    def test_keys_that_stay_are_seen(self):
+    def test_detects_key_leak(self):
         self.assertEqual(grown(keys_locks=lambda h, rng: 100 + rng.randrange(20) + 20 * h,
                                keys_queues=lambda h, rng: rng.randrange(20)), ["keys locks"])
 
@@ -58,15 +58,15 @@ class Slowdown(harness.unittest.TestCase):
         self.assertAlmostEqual(verdict.slowdown(record, "x"), 1, delta=0.1)
         record.columns["x"] = [5 * wait * (1 + at / 3600) for wait, at in
                                zip(record.columns["processor ms"], record.times)]
-        self.assertGreater(verdict.slowdown(record, "x"), verdict.SLOWER)
+        self.assertGreater(verdict.slowdown(record, "x"), verdict.MAX_SLOWDOWN)
 
-    def test_is_not_told_if_it_never_was(self):
+    def test_skipped_without_comparable_load(self):
         record = record_of(processor_ms=lambda h, rng: 1 + 10 * (h > 0.4), x=lambda h, rng: 1)
         self.assertIsNone(verdict.slowdown(record, "x"))
 
 
 class Trouble(harness.unittest.TestCase):
-    def test_only_a_fault_excuses_it(self):
+    def test_counts_increases_outside_faults(self):
         record = record_of(late=lambda h, rng: (h > 0.2) + (h > 0.5))
         record.faults = [(715, 716, "restart")]
         self.assertEqual(verdict.unexplained(record, "late", record.faults, 10), 1)

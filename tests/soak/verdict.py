@@ -1,25 +1,25 @@
-"""Judges a record of the soak: slopes, and whether anything grows. Touches nothing."""
+"""Pure functions that detect growth and slowdown in a soak record."""
 import math
 import statistics
 
 N_BLOCKS = 20
 T_95, T_999 = 2.101, 3.922  # Student's t for N_BLOCKS - 2 degrees of freedom, two-sided
 RSS_MB_PER_HOUR = 1
-SLOWER = 1.2  # the 99th percentile may rise by this factor
-LEAST_S = 600  # a shorter run says nothing about slopes
+MAX_SLOWDOWN = 1.2  # the 99th percentile may rise by this factor
+MIN_DURATION_S = 600  # minimum duration for trend analysis
 
 
 class Record:
-    """What was seen: one value per column and look. None where there was nothing to see."""
+    """One value per column and sample, or None if there was no data."""
 
     def __init__(self, warm_up_s):
         self.warm_up_s = warm_up_s
         self.times = []
         self.columns = {}
         self.faults = []  # (begin, end, name)
-        self.stalls = []  # the same: when the machine ran nobody for a while
-        self.bad = []  # what ended badly
-        self.left = None  # keys that stay when all have left, once these have
+        self.stalls = []  # (begin, end, name)
+        self.bad = []
+        self.left = None  # leaked keys; None until checked
 
     def add(self, at_s, row):
         self.times.append(at_s)
@@ -33,7 +33,7 @@ class Record:
 
 
 class Slope:
-    """Least squares over the means of equal stretches: single looks are not independent."""
+    """Least-squares fit over block means, because consecutive samples are correlated."""
 
     def __init__(self, points):
         size = len(points) / N_BLOCKS
@@ -46,19 +46,20 @@ class Slope:
         rest = sum((b - self.mean - self.per_hour * (a - middle)) ** 2 for a, b in zip(x, y))
         error = math.sqrt(rest / (N_BLOCKS - 2) / spread)
         self.low, self.high = self.per_hour - T_95 * error, self.per_hour + T_95 * error
-        self.surely_rises = self.per_hour > T_999 * error
+        self.significant = self.per_hour > T_999 * error
         self.growth = self.per_hour * (points[-1][0] - points[0][0]) / 3600
 
 
 def grows_in_memory(slope):
-    """Of a process, in MB."""
+    """The rule for memory, in MB."""
     return slope.per_hour >= RSS_MB_PER_HOUR or (slope.low > 0 and slope.high >= RSS_MB_PER_HOUR)
 
 
 def grows_in_number(slope):
-    """Of descriptors, threads or keys: by half of one, or by a hundredth. Of a dozen of them one
-    would often leave its 95 % interval by chance."""
-    return slope.surely_rises and slope.growth > max(0.5, slope.mean / 100)
+    """The rule for counts: growth above 0.5 and above 1 %. Uses 99.9 % confidence, because a
+    dozen series at 95 % would give frequent false positives.
+    """
+    return slope.significant and slope.growth > max(0.5, slope.mean / 100)
 
 
 RULES = {"rss": grows_in_memory, "data": grows_in_memory, "fds": grows_in_number,
@@ -66,7 +67,7 @@ RULES = {"rss": grows_in_memory, "data": grows_in_memory, "fds": grows_in_number
 
 
 def slopes(record):
-    """[(column, Slope, does it grow)] where there is a rule; "rss orders-1" has that of rss."""
+    """Return [(column, Slope, grows)]. A column's first word selects its rule."""
     found = []
     for name in record.columns:
         grows = RULES.get(name.split()[0])
@@ -77,8 +78,9 @@ def slopes(record):
 
 
 def slowdown(record, name):
-    """How much slower the last third was than the first, comparing looks at which the machine kept
-    everybody waiting alike; None if there are too few of these."""
+    """Return the ratio of the last third to the first, pairing samples with similar scheduling
+    delay. Return None if there are too few pairs.
+    """
     points = [(wait, value) for wait, value, at in
               zip(record.columns["processor ms"], record.columns[name], record.times)
               if at >= record.warm_up_s and value is not None and wait is not None]
@@ -96,7 +98,7 @@ def slowdown(record, name):
 
 
 def unexplained(record, name, reasons, after_s):
-    """By how much a counter rose with none of the reasons at work, or in the last @after_s."""
+    """Return a counter's increase outside the `reasons` intervals, each extended by after_s."""
     found, last_at, last = 0, 0, 0
     for at, value in zip(record.times, record.columns[name]):
         if value > last and not any(begin < at and last_at < end + after_s

@@ -1,17 +1,16 @@
-/* A program that waits for locks as it is told on its standard input, one command a line, and
- * prints one line per answer with its time on CLOCK_MONOTONIC. The tests of waiting run many of
- * them, stop them and kill them. Uses the public header only.
+/*
+ * A client process for the wait queue tests. It reads one command per line from stdin and prints
+ * one line per result, with CLOCK_MONOTONIC timestamps. In keys, %XX encodes a byte.
  *
- * Words are separated by blanks; in keys %XX stands for a byte. Commands:
- *   acq NAME KEY LEASE WAIT HOLD FLAGS OWNER   HOLD: ms after which it is released, -1: kept;
- *                                              OWNER: a text, or - for a new one
- *   line PREFIX N KEY LEASE WAIT HOLD   N of them on one key, named PREFIX0, PREFIX1, ...
- *   each PREFIX N KEY LEASE WAIT HOLD   the same with a key each: KEY0, KEY1, ...
- *   loop NAME KEY LEASE HOLD UNTIL_NS   take, hold, release, again, until then
- *   rel NAME | cancel NAME | check NAME | owner LABEL | inspect KEY | force KEY |
- *   stats | rss | quit
- *   tries KEY N      N free locks taken with wait 0 and released: latencies
- *   extends NAME N   N times the lease of one hold set anew: latencies */
+ * - acq NAME KEY LEASE WAIT HOLD FLAGS OWNER: acquire. OWNER "-" creates a new owner.
+ * - line PREFIX N KEY LEASE WAIT HOLD: N acquires of KEY, named PREFIX0, PREFIX1, ...
+ * - each PREFIX N KEY LEASE WAIT HOLD: the same on KEY0, KEY1, ...
+ * - loop NAME KEY LEASE HOLD UNTIL_NS: acquire and release repeatedly.
+ * - tries KEY N, extends NAME N: print the latency of N try-acquires or extends.
+ * - rel NAME, cancel NAME, check NAME, owner LABEL, inspect KEY, force KEY, stats, rss, quit
+ *
+ * HOLD is the time in ms until the lock is released, or -1 to keep it.
+ */
 #include <errno.h>
 #include <poll.h>
 #include <stdint.h>
@@ -29,26 +28,26 @@
 #define WORDS 10
 #define NEVER INT64_MAX
 
-struct want {
-    struct want *next;
+struct request {
+    struct request *next;
     char name[NAME_LEN];
     char key[PAWL_KEY_MAX];
     size_t key_len;
     int64_t lease_ms;
     int64_t wait_ms;
     int64_t hold_ms;
-    int64_t until_ns; /* of a loop; 0: none */
-    int64_t asked_ns;
-    int64_t release_ns; /* NEVER: kept, or not held */
+    int64_t until_ns; /* end of a loop command, or 0 */
+    int64_t started_ns;
+    int64_t release_ns; /* NEVER if no release is scheduled */
     long grants;
     unsigned flags;
-    char owner[PAWL_OWNER_TEXT_MAX + 1]; /* "-": a new one */
+    char owner[PAWL_OWNER_TEXT_MAX + 1]; /* "-" for a new owner */
     uint64_t id;
     struct pawl_lock *lock;
 };
 
 static struct pawl_client *client;
-static struct want *wants;
+static struct request *requests;
 static int64_t ready_ms = 5000;
 
 static int64_t now_ns(void)
@@ -79,9 +78,9 @@ static void *must_alloc(size_t n, size_t size)
     return p;
 }
 
-static struct want *find(const char *name)
+static struct request *find(const char *name)
 {
-    struct want *w = wants;
+    struct request *w = requests;
 
     while (w != NULL && strcmp(w->name, name) != 0)
         w = w->next;
@@ -90,13 +89,11 @@ static struct want *find(const char *name)
     return w;
 }
 
-/* ---- one want ---- */
-
-static void ask(struct want *w);
+static void start_acquire(struct request *w);
 
 static void on_released(void *arg, int result)
 {
-    struct want *w = arg;
+    struct request *w = arg;
 
     if (w->until_ns == 0 || result != 0)
         printf("rel %s %s %lld\n", w->name, pawl_result_name(result), (long long)now_ns());
@@ -105,12 +102,12 @@ static void on_released(void *arg, int result)
     if (w->until_ns == 0)
         return;
     if (now_ns() < w->until_ns)
-        ask(w);
+        start_acquire(w);
     else
         printf("looped %s %ld\n", w->name, w->grants);
 }
 
-static void release(struct want *w)
+static void release(struct request *w)
 {
     int rc;
 
@@ -123,11 +120,11 @@ static void release(struct want *w)
 
 static void on_granted(void *arg, int result, struct pawl_lock *lock)
 {
-    struct want *w = arg;
+    struct request *w = arg;
     int64_t at_ns = now_ns();
 
     printf("got %s %s %lld %lld %llu\n", w->name, pawl_result_name(result), (long long)at_ns,
-           (long long)(at_ns - w->asked_ns),
+           (long long)(at_ns - w->started_ns),
            result == 0 ? (unsigned long long)pawl_lock_token(lock) : 0);
     if (result != 0)
         return;
@@ -139,7 +136,7 @@ static void on_granted(void *arg, int result, struct pawl_lock *lock)
         w->release_ns = at_ns + w->hold_ms * 1000000;
 }
 
-static void ask(struct want *w)
+static void start_acquire(struct request *w)
 {
     struct pawl_lock_options o = PAWL_LOCK_OPTIONS_INIT;
     struct pawl_owner *owner = NULL;
@@ -157,7 +154,7 @@ static void ask(struct want *w)
     o.max_hold_ms = PAWL_UNLIMITED;
     o.flags = w->flags;
     w->release_ns = NEVER;
-    w->asked_ns = now_ns();
+    w->started_ns = now_ns();
     rc = pawl_lock_acquire_async(client, w->key, w->key_len, &o, on_granted, w, &w->id);
     if (rc != 0)
         die("acquire", rc);
@@ -181,10 +178,10 @@ static size_t read_key(const char *text, char *key)
     return len;
 }
 
-static struct want *want_new(const char *name, const char *key, const char *lease, const char *wait,
-                             const char *hold)
+static struct request *request_new(const char *name, const char *key, const char *lease,
+                                   const char *wait, const char *hold)
 {
-    struct want *w = must_alloc(1, sizeof *w);
+    struct request *w = must_alloc(1, sizeof *w);
 
     (void)snprintf(w->name, sizeof w->name, "%s", name);
     (void)snprintf(w->owner, sizeof w->owner, "-");
@@ -192,8 +189,8 @@ static struct want *want_new(const char *name, const char *key, const char *leas
     w->lease_ms = number(lease);
     w->wait_ms = number(wait);
     w->hold_ms = number(hold);
-    w->next = wants;
-    wants = w;
+    w->next = requests;
+    requests = w;
     return w;
 }
 
@@ -201,11 +198,11 @@ static struct want *want_new(const char *name, const char *key, const char *leas
 
 static void do_acq(char **word)
 {
-    struct want *w = want_new(word[1], word[2], word[3], word[4], word[5]);
+    struct request *w = request_new(word[1], word[2], word[3], word[4], word[5]);
 
     w->flags = (unsigned)number(word[6]);
     (void)snprintf(w->owner, sizeof w->owner, "%s", word[7]);
-    ask(w);
+    start_acquire(w);
 }
 
 static void do_many(char **word, int each)
@@ -221,17 +218,17 @@ static void do_many(char **word, int each)
             (void)snprintf(key, sizeof key, "%s%d", word[3], i);
         else
             (void)snprintf(key, sizeof key, "%s", word[3]);
-        ask(want_new(name, key, word[4], word[5], word[6]));
+        start_acquire(request_new(name, key, word[4], word[5], word[6]));
     }
     printf("asked %s %d %lld\n", word[1], n, (long long)now_ns());
 }
 
 static void do_loop(char **word)
 {
-    struct want *w = want_new(word[1], word[2], word[3], "-1", word[4]);
+    struct request *w = request_new(word[1], word[2], word[3], "-1", word[4]);
 
     w->until_ns = number(word[5]);
-    ask(w);
+    start_acquire(w);
 }
 
 static void do_cancel(char **word)
@@ -243,7 +240,7 @@ static void do_cancel(char **word)
 
 static void do_check(char **word)
 {
-    struct want *w = find(word[1]);
+    struct request *w = find(word[1]);
 
     printf("check %s %s %lld\n", word[1],
            w->lock == NULL ? "none" : pawl_result_name(pawl_lock_check(w->lock)),
@@ -356,7 +353,7 @@ static void do_extends(char **word)
 {
     int n = (int)number(word[2]);
     int64_t *took_ns = must_alloc((size_t)n, sizeof *took_ns);
-    struct want *w = find(word[1]);
+    struct request *w = find(word[1]);
 
     for (int i = 0; i < n; i++) {
         int64_t at_ns = now_ns();
@@ -377,7 +374,7 @@ static void quit(void)
     exit(0);
 }
 
-static void obey(char *line)
+static void run_command(char *line)
 {
     char *word[WORDS] = { NULL };
     char *rest = line;
@@ -436,19 +433,19 @@ static void read_commands(void)
     text[len] = '\0';
     while ((end = strchr(text, '\n')) != NULL) {
         *end = '\0';
-        obey(text);
+        run_command(text);
         len -= (size_t)(end + 1 - text);
         memmove(text, end + 1, len + 1);
     }
 }
 
-/* Release what is due; returns the ms until the next. */
+/* Releases the locks that are due. Returns the poll timeout in ms. */
 static int release_due(void)
 {
     int64_t next_ns = NEVER;
     int64_t at_ns = now_ns();
 
-    for (struct want *w = wants; w != NULL; w = w->next) {
+    for (struct request *w = requests; w != NULL; w = w->next) {
         if (w->release_ns <= at_ns)
             release(w);
         else if (w->release_ns < next_ns)

@@ -1,2 +1,2 @@
-# Waiting, the queue, from outside: real servers, and processes that are stopped and killed.
+# Wait queue tests, with real servers and client processes that are paused and killed.
 waiting_actor = executable('actor', 'actor.c', dependencies: libpawl_dep)

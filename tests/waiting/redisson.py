@@ -1,12 +1,13 @@
-"""An imitation of Redisson's RLock for tests: its scripts' meaning, and its way of waiting:
-subscribe, try, sleep until a message or the remaining time, try again. Written from a description
-of the layout; no line of Redisson's."""
+"""Emulates Redisson's RLock: subscribe, try, wait for a message or the TTL, and retry.
+
+Written from a description of the data layout. Contains no Redisson code.
+"""
 import secrets
 import threading
 import time
 import uuid
 
-TAKE = """
+ACQUIRE = """
 if redis.call('EXISTS', KEYS[1]) == 1 and redis.call('HEXISTS', KEYS[1], ARGV[2]) == 0 then
   return redis.call('PTTL', KEYS[1])
 end
@@ -14,7 +15,7 @@ redis.call('HINCRBY', KEYS[1], ARGV[2], 1)
 redis.call('PEXPIRE', KEYS[1], ARGV[1])
 return nil
 """
-GIVE = """
+RELEASE = """
 local known = redis.call('GET', KEYS[3])
 if known then return tonumber(known) end
 if redis.call('HEXISTS', KEYS[1], ARGV[3]) == 0 then return nil end
@@ -36,7 +37,7 @@ def channel_of(name):
 
 
 class RLock:
-    """One thread of one such client. spans: when it held the lock, by time.monotonic()."""
+    """One client thread. `spans` lists its hold intervals on time.monotonic()."""
 
     def __init__(self, server, name, lease_ms=30000):
         self.db, self.sub = server.client(), server.client(timeout=0.05)
@@ -50,11 +51,11 @@ class RLock:
         self.sub.close()
 
     def take(self):
-        """None if taken, else the remaining ms."""
-        return self.db.command("EVAL", TAKE, 1, self.name, self.lease_ms, self.field)
+        """Try once. Return None on success, otherwise the lock's TTL in ms."""
+        return self.db.command("EVAL", ACQUIRE, 1, self.name, self.lease_ms, self.field)
 
     def lock(self, wait_s):
-        """Its loop; True if taken within wait_s."""
+        """Return True if the lock was acquired within wait_s."""
         end = time.monotonic() + wait_s
         if self.take() is None:
             return self.taken()
@@ -82,11 +83,11 @@ class RLock:
         try:
             message = self.sub.read()
         except TimeoutError:
-            # A file that timed out cannot be read any more: begin with a new one.
+            # A socket file object is unusable after a timeout.
             self.sub.file = self.sub.sock.makefile("rb")
             return
         assert message[0] == b"message", message
-        assert int(message[2]) == 0  # Redisson reads the whole of it as a number
+        assert int(message[2]) == 0  # Redisson parses the message as a number
         self.messages += 1
 
     def taken(self):
@@ -96,7 +97,7 @@ class RLock:
     def unlock(self):
         self.spans[-1][1] = time.monotonic()
         latch = f"redisson_unlock_latch:{{{self.name}}}:{secrets.token_hex(16)}"
-        done = self.db.command("EVAL", GIVE, 3, self.name, channel_of(self.name), latch, 0,
+        done = self.db.command("EVAL", RELEASE, 3, self.name, channel_of(self.name), latch, 0,
                                self.lease_ms, self.field, 16000)
         self.db.command("DEL", latch)
         return done

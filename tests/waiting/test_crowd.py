@@ -43,22 +43,22 @@ class Crowd(harness.Case):
         # Some holds of the waiting process itself, renewed often.
         for i in range(20):
             waiter.hold(f"r{i}", f"renewed{i}", lease=1500)
-        tries = [int(x) / 1e3 for x in waiter.ask("tries", "free", 1000)]
-        extends = [int(x) / 1e3 for x in waiter.ask("extends", "r0", 1000)]
+        tries = [int(x) / 1e3 for x in waiter.query("tries", "free", 1000)]
+        extends = [int(x) / 1e3 for x in waiter.query("extends", "r0", 1000)]
         clients = len(self.db.command("CLIENT", "LIST").splitlines())
-        memory = int(waiter.ask("rss")[0])
-        asked = self.starved()
+        memory = int(waiter.query("rss")[0])
+        asked = self.cpu_wait()
         waiter.send("each", "w", n, "k", 30000, 600000, 0)
-        harness.await_true(lambda: int(waiter.ask("stats")[4]) >= n, f"{n} waiters", 60)
+        harness.await_true(lambda: int(waiter.query("stats")[4]) >= n, f"{n} waiters", 60)
         began = time.monotonic()
         harness.await_true(lambda: time.monotonic() > began + 2, "a time")
-        memory = int(waiter.ask("rss")[0]) - memory
-        before = self.starved()
-        during = [int(x) / 1e3 for x in waiter.ask("tries", "free", 1000)]
-        extending = [int(x) / 1e3 for x in waiter.ask("extends", "r0", 1000)]
+        memory = int(waiter.query("rss")[0]) - memory
+        before = self.cpu_wait()
+        during = [int(x) / 1e3 for x in waiter.query("tries", "free", 1000)]
+        extending = [int(x) / 1e3 for x in waiter.query("extends", "r0", 1000)]
         more = len(self.db.command("CLIENT", "LIST").splitlines()) - clients
         channels = self.db.command("PUBSUB", "CHANNELS")
-        late = int(waiter.ask("stats")[3])
+        late = int(waiter.query("stats")[3])
         self.report(f"{n} waiters: {memory / n:.0f} bytes each; zero-wait try p50/p99 "
                     f"{tries[0]:.0f}/{tries[1]:.0f} us before, {during[0]:.0f}/{during[1]:.0f} "
                     f"during; extend {extends[0]:.0f}/{extends[1]:.0f} before, "
@@ -68,10 +68,10 @@ class Crowd(harness.Case):
         self.assertLess(memory / n, 6000 * SLOW)
         self.assert_in_time(during[1] / 1e6, 0.05 * SLOW, before)
         self.assert_in_time(extending[1] / 1e6, 0.05 * SLOW, before)
-        if self.starved() - asked < 0.25 and SLOW == 1:  # late is a sixth of the lease
+        if self.cpu_wait() - asked < 0.25 and SLOW == 1:  # late is a sixth of the lease
             self.assertEqual(late, 0)
         for i in range(20):
-            self.assertEqual(waiter.ask("check", f"r{i}")[1], "PAWL_OK")
+            self.assertEqual(waiter.query("check", f"r{i}")[1], "PAWL_OK")
         # All are served when all is released.
         for i in range(n):
             holder.send("rel", f"h{i}")
@@ -139,7 +139,7 @@ class Crowd(harness.Case):
             end""", 1, queue, entry, ticket)
         self.db.command("CONFIG", "SET", "slowlog-log-slower-than", 0)
         self.db.command("SLOWLOG", "RESET")
-        before = self.starved()
+        before = self.cpu_wait()
         late.acq("late", wait=10000)
         got = late.got("late")
         self.assertEqual(got.result, "PAWL_EQUEUEFULL")

@@ -40,7 +40,7 @@ class Dead(harness.Case):
         for actor in ghosts:
             actor.kill()
         self.db.command("SLOWLOG", "RESET")
-        before = self.starved()
+        before = self.cpu_wait()
         holder.send("rel", "h")
         got = live.got("w")
         took = got.at - holder.wait("out", "h").at
@@ -88,12 +88,12 @@ class Dead(harness.Case):
         self.assert_in_time(took, CLAIM_S + PERIOD_S * SLOW)
         # On waking it knows that its turn is over, and takes its place again.
         live.wait("rel", "w")
-        frozen.go_on()
+        frozen.resume()
         first = frozen.wait("got")
         self.assertEqual(first.result, "PAWL_OK")
         self.assertGreater(first.token, got.token)
         self.assertGreater(first.at, live.wait("out", "w").at)
-        self.assertEqual(frozen.ask("check", first.name)[1], "PAWL_OK")
+        self.assertEqual(frozen.query("check", first.name)[1], "PAWL_OK")
         self.assertEqual(self.db.command("HEXISTS", "k", "@t"), 1)
         self.assert_no_overlap()
 
@@ -110,7 +110,7 @@ class Dead(harness.Case):
         self.report(f"{took:.2f} s for {len(frozen)} clients")
         self.assert_in_time(took, CLAIM_S + PERIOD_S * SLOW)
         for actor in frozen:
-            actor.go_on()
+            actor.resume()
         self.await_queued(len(frozen))
         live.send("rel", "w")
         for i, actor in enumerate(frozen):  # each keeps its place
@@ -130,7 +130,7 @@ class Dead(harness.Case):
         holder.send("rel", "h")  # handed over and told, but never confirmed
         got = live.got("w")
         self.assert_in_time(got.at - holder.wait("out", "h").at, CLAIM_S + PERIOD_S * SLOW)
-        frozen.go_on()
+        frozen.resume()
         began = time.monotonic()
         while time.monotonic() < began + 0.7:
             self.assertFalse(frozen.find("got", "f"))  # the other holds it
@@ -187,7 +187,7 @@ class Dead(harness.Case):
         own = holder.got("own")
         self.assertEqual(own.result, "PAWL_OK")
         self.assertEqual(holder.wait("rel", "h").result, "PAWL_OK")  # by the one that was cut
-        self.assertEqual(holder.ask("check", "own")[1], "PAWL_OK")
+        self.assertEqual(holder.query("check", "own")[1], "PAWL_OK")
         self.assertFalse(live.find("got", "w"))
         holder.send("rel", "own")
         self.assertEqual(live.got("w").result, "PAWL_OK")

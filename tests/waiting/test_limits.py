@@ -19,7 +19,7 @@ class Limits(Case):
         late = event.took - limit_s
         self.report(f"{event.result} {late * 1000:+.1f} ms")
         self.assertGreaterEqual(late, -0.002)
-        self.assertLess(late, PROMISED_S + harness.starved(actor.process.pid))
+        self.assertLess(late, PROMISED_S + harness.cpu_wait(actor.process.pid))
         return event.result
 
     def test_with_a_busy_lock(self):
@@ -85,7 +85,8 @@ class Limits(Case):
             sock.setblocking(False)
             sock.connect_ex(address)
             fill.append(sock)
-        waiter = self.actor("ready_ms=0", "connect_timeout_ms=500", url=f"redis://127.0.0.1:{address[1]}")
+        waiter = self.actor("ready_ms=0", "connect_timeout_ms=500",
+                            url=f"redis://127.0.0.1:{address[1]}")
         waiter.acq("w", wait=1000)
         self.assertIn(self.late(waiter, "w", 1), TROUBLE)
 
@@ -95,7 +96,8 @@ class Limits(Case):
         self.assertEqual(self.late(waiter, "w", 0.7), "PAWL_ECONNECT")
 
     def test_with_a_name_that_does_not_resolve(self):
-        waiter = self.actor("ready_ms=0", "connect_timeout_ms=400", url="redis://no-such-host.invalid")
+        waiter = self.actor("ready_ms=0", "connect_timeout_ms=400",
+                            url="redis://no-such-host.invalid")
         waiter.acq("w", wait=800)
         self.assertIn(self.late(waiter, "w", 0.8), TROUBLE)
 
@@ -132,7 +134,7 @@ class Cancel(Case):
         self.assertEqual(got.result, "PAWL_CANCELED")
         took = got.at - asked.at
         self.report(f"{took * 1000:.2f} ms")
-        self.assertLess(took, PROMISED_S + harness.starved(actor.process.pid))
+        self.assertLess(took, PROMISED_S + harness.cpu_wait(actor.process.pid))
 
     def test_cancel_answers_at_once_and_leaves_no_trace(self):
         holder, waiter, other = self.actor(), self.actor(), self.actor()
@@ -248,13 +250,12 @@ class Outages(Case):
             waiter.send("line", f"w{i}.", 100, "k", 30000, 60000, -1)
         self.await_queued(200)
         seconds = 30 if harness.FULL else 3
-        cpu = [int(waiter.ask("rss")[1]) for waiter in waiters]
+        cpu = [int(waiter.query("rss")[1]) for waiter in waiters]
         before = self.stats()
         began = time.monotonic()
         harness.await_true(lambda: time.monotonic() > began + seconds, "the time", 60)
         calls = self.stats().get("evalsha", 0) - before.get("evalsha", 0)
-        used = [int(waiter.ask("rss")[1]) - before_ns
-                for waiter, before_ns in zip(waiters, cpu)]
+        used = [int(waiter.query("rss")[1]) - before_ns for waiter, before_ns in zip(waiters, cpu)]
         rate = calls / seconds / len(waiters)
         self.report(f"{rate:.1f} commands/s per client, {max(used) / seconds / 1e7:.2f} % CPU")
         # Every 500 ms less up to a fifth, per client and key, whatever the number of waiters.
@@ -263,10 +264,10 @@ class Outages(Case):
         self.assertLess(max(used) / seconds / 1e9, 0.05 * SLOW)
 
     def attempts(self, waiters, seconds):
-        asked = [int(waiter.ask("stats")[0]) for waiter in waiters]
+        asked = [int(waiter.query("stats")[0]) for waiter in waiters]
         began = time.monotonic()
         harness.await_true(lambda: time.monotonic() > began + seconds, "the time", 60)
-        return (sum(int(waiter.ask("stats")[0]) for waiter in waiters) - sum(asked)) / seconds
+        return (sum(int(waiter.query("stats")[0]) for waiter in waiters) - sum(asked)) / seconds
 
     def test_a_read_only_server_is_not_flooded(self):
         waiter = self.actor()
@@ -274,9 +275,9 @@ class Outages(Case):
         self.db.command("REPLICAOF", "127.0.0.1", harness.free_port())
         waiter.send("line", "w", 50, "k", 30000, 60000, -1)
         rates = [self.attempts([waiter], 1) for _ in range(3)]
-        cpu = int(waiter.ask("rss")[1])
+        cpu = int(waiter.query("rss")[1])
         self.attempts([waiter], 1)
-        cpu = int(waiter.ask("rss")[1]) - cpu
+        cpu = int(waiter.query("rss")[1]) - cpu
         self.report(f"commands/s of 50 waiters: {rates}, CPU {cpu / 1e7:.1f} %")
         self.assertLess(rates[-1], 150)
         self.assertLess(cpu / 1e9, 0.3 * SLOW)
@@ -292,10 +293,10 @@ class Outages(Case):
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # see free_port()
         self.addCleanup(listener.close)
         seconds = 2
-        cpu = int(waiter.ask("rss")[1])
+        cpu = int(waiter.query("rss")[1])
         began = time.monotonic()
         harness.await_true(lambda: time.monotonic() > began + seconds, "the time")
-        cpu = int(waiter.ask("rss")[1]) - cpu
+        cpu = int(waiter.query("rss")[1]) - cpu
         # Now let connections through and cut each at once: count them.
         listener.bind(("127.0.0.1", port))
         listener.listen(64)
@@ -324,7 +325,7 @@ class Outages(Case):
         for i in range(300):
             self.assertEqual(holder.got(f"h{i}").result, "PAWL_OK")
         waiter.send("each", "w", 300, "k", 6000, 60000, -1)
-        harness.await_true(lambda: int(waiter.ask("stats")[1]) == 300, "all wait")
+        harness.await_true(lambda: int(waiter.query("stats")[1]) == 300, "all wait")
         harness.await_true(lambda: len(self.db.command("KEYS", "pawl:q:*")) == 300, "300 queues")
         self.redis.pause()
         began = time.monotonic()

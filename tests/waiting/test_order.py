@@ -46,7 +46,7 @@ class Order(harness.Case):
         self.db.command("DEL", "k")
         newcomer.acq("barger", wait=0, hold=300, flags=BARGING)
         self.assertEqual(newcomer.got("barger").result, "PAWL_OK")
-        waiter.go_on()
+        waiter.resume()
         first = waiter.got("first", limit=2)
         self.assertEqual(first.result, "PAWL_OK")
         self.assertGreater(first.token, newcomer.got("barger").token)
@@ -106,7 +106,7 @@ class Order(harness.Case):
 
     def test_two_waiters_of_one_owner_enter_together(self):
         holder, waiter, other = self.actor(), self.actor(), self.actor()
-        owner = waiter.ask("owner", "twice")[0]
+        owner = waiter.query("owner", "twice")[0]
         holder.hold("h")
         self.acq_queued(waiter, "one", owner=owner)
         self.acq_queued(other, "two", owner=owner)
@@ -149,7 +149,7 @@ class Order(harness.Case):
         holder.send("rel", "h")
         out = holder.wait("out", "h")
         self.assert_in_time(live.got("live").at - out.at, 0.3 * SLOW)
-        stopped.go_on()
+        stopped.resume()
         self.assertEqual(stopped.got("stopped").result, "PAWL_TIMEOUT")
 
     def test_a_lease_is_not_a_wait_limit(self):
@@ -175,7 +175,7 @@ class Names(harness.Case):
                                  "a%20b"]):
             holder.hold(f"h{n}", key)
             waiter.acq(f"w{n}", key, hold=0)
-            harness.await_true(lambda: int(waiter.ask("stats")[1]) == 1, "a wait")
+            harness.await_true(lambda: int(waiter.query("stats")[1]) == 1, "a wait")
             harness.await_true(lambda: self.db.command("KEYS", "pawl:q:*"), "a queue")
             holder.send("rel", f"h{n}")
             self.assertEqual(waiter.got(f"w{n}").result, "PAWL_OK", key)
@@ -186,12 +186,12 @@ class Inspect(harness.Case):
     def test_inspect_shows_the_queue_with_ages(self):
         holder, waiter = self.actor(), self.actor()
         holder.hold("h")
-        owners = [waiter.ask("owner", f"o{i}")[0] for i in range(3)]
+        owners = [waiter.query("owner", f"o{i}")[0] for i in range(3)]
         for i, owner in enumerate(owners):
             self.acq_queued(waiter, f"w{i}", owner=owner)
             began = time.monotonic()
             harness.await_true(lambda: time.monotonic() > began + 0.2, "a little time")
-        result, _, held_ms, n, listed, *waiters = holder.ask("inspect", "k")
+        result, _, held_ms, n, listed, *waiters = holder.query("inspect", "k")
         self.assertEqual((result, n, listed), ("PAWL_OK", "3", "3"))
         shown = [text.split(",") for text in waiters]
         self.assertEqual([words[0] for words in shown], owners)
@@ -214,12 +214,12 @@ class Cost(harness.Case):
             actor.send("line", f"a{i}.", n // 2, "k", 30000, 60000, 0)
         self.await_queued(n)
         before = self.stats()
-        asked = [int(actor.ask("stats")[0]) for actor in actors]
+        asked = [int(actor.query("stats")[0]) for actor in actors]
         actors[0].send("rel", "h")
         for i, actor in enumerate(actors[1:]):
             for j in range(n // 2):
                 actor.wait("rel", f"a{i}.{j}")
-        sent = sum(int(actor.ask("stats")[0]) for actor in actors) - sum(asked)
+        sent = sum(int(actor.query("stats")[0]) for actor in actors) - sum(asked)
         after = self.stats()
         calls = {name: after.get(name, 0) - before.get(name, 0) for name in after}
         scripts = calls.get("evalsha", 0) + calls.get("eval", 0)
@@ -239,8 +239,8 @@ class Cost(harness.Case):
             holder.hold(f"h{hold}")
             self.acq_queued(waiter, f"w{hold}", hold=hold)
             # Between two re-checks, so that none falls into the count.
-            asked = int(waiter.ask("stats")[0])
-            harness.await_true(lambda: int(waiter.ask("stats")[0]) > asked, "a re-check")
+            asked = int(waiter.query("stats")[0])
+            harness.await_true(lambda: int(waiter.query("stats")[0]) > asked, "a re-check")
             before = self.stats()["evalsha"]
             holder.send("rel", f"h{hold}")
             if hold > 0:

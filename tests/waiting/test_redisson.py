@@ -73,7 +73,7 @@ class Redisson(harness.Case):
         thread = self.in_thread(other.lock, 20)
         self.await_subscribed("k", 1)
         began = time.monotonic()
-        holder.ask("force", "k")
+        holder.query("force", "k")
         thread.join(10)
         self.assert_in_time(other.spans[0][0] - began, 0.15 * SLOW)
 

@@ -54,13 +54,13 @@ class Wakeups(harness.Case):
         self.report(f"{took * 1000:.0f} ms")
         self.assert_in_time(took, ONE_RECHECK)
         self.assertGreater(int(self.db.command("PTTL", "k")), 20000)  # the whole lease, not a claim
-        self.assertEqual(waiter.ask("check", "w")[1], "PAWL_OK")
+        self.assertEqual(waiter.query("check", "w")[1], "PAWL_OK")
 
     def test_a_late_message_ends_no_newer_hold(self):
         # The lock that it tells of was deleted, and its owner has it anew by another call.
         relay = self.relay()
         holder, waiter = self.actor(), self.actor(url=relay.url)
-        owner = waiter.ask("owner", "twice")[0]
+        owner = waiter.query("owner", "twice")[0]
 
         def change(number, to_server, data):
             if not to_server and b"message" in data:
@@ -75,7 +75,7 @@ class Wakeups(harness.Case):
         holder.send("rel", "h")
         old, new = waiter.got("w"), waiter.got("new")
         self.assertEqual((old.result, new.result), ("PAWL_OK", "PAWL_OK"))
-        self.assertEqual(waiter.ask("check", "new")[1], "PAWL_OK")
+        self.assertEqual(waiter.query("check", "new")[1], "PAWL_OK")
         self.assertEqual(old.token, new.token)
 
     def test_a_late_message_is_not_believed(self):
@@ -133,7 +133,7 @@ class Wakeups(harness.Case):
         waiter.acq("w")
         self.await_queued(1)
         self.assert_in_time(self.released_and_got(holder, waiter), 0.3 + 0.1 * SLOW)
-        self.assertEqual(waiter.ask("check", "w")[1], "PAWL_OK")
+        self.assertEqual(waiter.query("check", "w")[1], "PAWL_OK")
 
     def test_forged_messages_grant_nothing(self):
         holder, waiter = self.actor(), self.actor()
@@ -197,8 +197,9 @@ class Wakeups(harness.Case):
         relay.change = lambda number, to_server, data: (
             None if b"SUBSCRIBE" in data or b"pong" in data else data)
         self.db.command("CLIENT", "KILL", "TYPE", "pubsub")
-        harness.await_true(lambda: self.db.command("PUBSUB", "NUMSUB", self.subscriber_of(blip))[1] == 0,
-                           "no subscriber")
+        harness.await_true(
+            lambda: self.db.command("PUBSUB", "NUMSUB", self.subscriber_of(blip))[1] == 0,
+            "no subscriber")
         holder.send("rel", "h")
         self.assertEqual(live.got("live").result, "PAWL_OK")
         relay.change = lambda number, to_server, data: data
@@ -293,7 +294,7 @@ class OutputBuffer(harness.Case):
             if self.db.command("PUBLISH", subscriber, "x" * 8000) == 0:
                 break
         self.assertEqual(self.db.command("PUBSUB", "NUMSUB", subscriber)[1], 0)
-        waiter.go_on()
+        waiter.resume()
         holder.send("rel", "h")
         got = waiter.got("w")
         self.assertEqual(got.result, "PAWL_OK")

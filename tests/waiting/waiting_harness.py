@@ -1,9 +1,7 @@
-"""What the tests of waiting share: a private Redis, actors (actor.c), a relay between them.
+"""Helpers for the wait queue tests: a private Redis, actor processes (actor.c) and a relay.
 
-Everything that is started is ended by its process id and dies with the test. Nothing sleeps where
-it can wait for a condition. Limits that are the subject of a test are written in the test, and grow
-by what other programs took from it (starved); what merely waits for a test's own preparation uses
-PATIENCE."""
+Time bounds under test are extended by the measured CPU wait (see cpu_wait).
+"""
 import glob
 import os
 import re
@@ -23,7 +21,7 @@ from cases import BUILD, PATIENCE, await_true  # noqa: E402
 from redis_server import RedisServer, free_port  # noqa: E402,F401
 
 ACTOR = os.path.join(BUILD, "tests", "waiting", "actor")
-# A sanitized or valgrinded library is slower: limits that a test judges grow with it.
+# Scales time bounds under a sanitizer or Valgrind.
 SLOW = 5 if os.environ.get("PAWL_SANITIZE") else 1
 FULL = os.environ.get("PAWL_TEST_FULL") == "1"
 CLAIM_S = 1.5
@@ -31,8 +29,8 @@ PERIOD_S = 0.5
 BARGING = 2
 
 
-def starved(*pids):
-    """Seconds for which threads of these processes could have run and got no CPU."""
+def cpu_wait(*pids):
+    """Return the seconds that these processes' threads have spent waiting for a CPU."""
     total = 0
     for pid in pids:
         for path in glob.glob(f"/proc/{pid}/task/*/schedstat"):
@@ -40,12 +38,12 @@ def starved(*pids):
                 with open(path, encoding="ascii") as file:
                     total += int(file.read().split()[1])
             except (FileNotFoundError, ProcessLookupError):
-                pass  # a thread that has ended
+                pass  # the thread exited
     return total / 1e9
 
 
 class Event:
-    """One line of an actor: kind name result time_ns ..."""
+    """One line of actor output: kind name result time_ns ..."""
 
     def __init__(self, words):
         self.words = words
@@ -73,7 +71,7 @@ class Event:
 class Actor:
     def __init__(self, url, *options):
         self.events = []
-        self.news = threading.Condition()
+        self.changed = threading.Condition()
         self.sent = 0
         self.process = subprocess.Popen([ACTOR, url, *options], stdin=subprocess.PIPE,
                                         stdout=subprocess.PIPE, text=True, bufsize=1)
@@ -83,25 +81,25 @@ class Actor:
 
     def read(self):
         for line in self.process.stdout:
-            with self.news:
+            with self.changed:
                 self.events.append(Event(line.split()))
-                self.news.notify_all()
-        with self.news:
-            self.news.notify_all()
+                self.changed.notify_all()
+        with self.changed:
+            self.changed.notify_all()
 
     def send(self, *words):
         self.process.stdin.write(" ".join(str(word) for word in words) + "\n")
         self.process.stdin.flush()
 
     def find(self, kind, name=None):
-        with self.news:
+        with self.changed:
             return [event for event in self.events
                     if event.kind == kind and name in (None, event.name)]
 
     def wait(self, kind, name=None, n=1, limit=None):
-        """The n-th event of this kind and name."""
+        """Wait for the n-th event with this kind and name, and return it."""
         end = time.monotonic() + (limit or PATIENCE)
-        with self.news:
+        with self.changed:
             while True:
                 found = [event for event in self.events
                          if event.kind == kind and name in (None, event.name)]
@@ -109,12 +107,12 @@ class Actor:
                     return found[n - 1]
                 left = end - time.monotonic()
                 if left <= 0:
-                    raise AssertionError(f"no {kind} of {name or 'any'}; the last: "
-                                         f"{self.events[-5:]}")
-                self.news.wait(min(left, 0.5))
+                    raise AssertionError(f"timed out waiting for {kind} of {name or 'any'}; last"
+                                         f" events: {self.events[-5:]}")
+                self.changed.wait(min(left, 0.5))
 
-    def ask(self, *words):
-        """A command that is answered by one line of the same kind."""
+    def query(self, *words):
+        """Send a command and return the words of its reply."""
         n = len(self.find(words[0]))
         self.send(*words)
         return self.wait(words[0], n=n + 1).words[1:]
@@ -123,7 +121,7 @@ class Actor:
         self.send("acq", name, key, lease, wait, hold, flags, owner)
 
     def hold(self, name, key="k", lease=30000, hold=-1, owner="-"):
-        """Take a lock that is free."""
+        """Acquire a free lock."""
         self.acq(name, key, lease, 5000, hold, 0, owner)
         event = self.wait("got", name)
         assert event.result == "PAWL_OK", event
@@ -134,10 +132,10 @@ class Actor:
 
     def stop(self):
         os.kill(self.process.pid, signal.SIGSTOP)
-        # It may still run for a while where others are busy; and it stays ours to wait for.
+        # SIGSTOP is asynchronous. WNOWAIT leaves the child to be reaped later.
         os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
 
-    def go_on(self):
+    def resume(self):
         os.kill(self.process.pid, signal.SIGCONT)
 
     def kill(self):
@@ -154,8 +152,9 @@ class Actor:
 
 
 class Relay:
-    """Between clients and a server, on a unix socket. change(connection number, to server, data)
-    may hold the data back, by sleeping, or answer what is to be passed on; None: cut."""
+    """A Unix socket proxy. change(connection number, to_server, data) returns the data to
+    forward, or None to close the connection. It may sleep to add delay.
+    """
 
     def __init__(self, folder, target):
         self.path = os.path.join(folder, f"relay{id(self)}")
@@ -231,7 +230,7 @@ MESSAGE = re.compile(rb"\*3\r\n\$7\r\nmessage\r\n.*", re.S)
 
 
 class Case(unittest.TestCase):
-    """A test with a server of its own, self.redis, and a connection to it, self.db."""
+    """A test with a private server (self.redis) and a connection to it (self.db)."""
     server_args = {}
 
     def setUp(self):
@@ -279,13 +278,13 @@ class Case(unittest.TestCase):
         await_true(lambda: self.n_queued(key) == n, f"{n} waiters in the queue of {key}")
 
     def acq_queued(self, actor, name, key="k", **kwargs):
-        """Ask, and see it in the queue before going on."""
+        """Start an acquire and wait until it is queued."""
         n = self.n_queued(key)
         actor.acq(name, key, **kwargs)
         await_true(lambda: self.n_queued(key) == n + 1, f"{name} in the queue of {key}")
 
     def stats(self):
-        """Calls by command, and messages published."""
+        """Return the server's call count for each command."""
         calls = {}
         for line in self.db.command("INFO", "commandstats").decode().splitlines():
             match = re.match(r"cmdstat_(\S+?):calls=(\d+)", line)
@@ -300,7 +299,7 @@ class Case(unittest.TestCase):
         return sorted(found, key=lambda event: event.token)
 
     def assert_no_overlap(self):
-        """Between grant and the asking for its release nobody else is granted."""
+        """Assert that no grant falls between another grant and the start of its release."""
         spans = []
         for actor in self.actors:
             outs = {}
@@ -318,16 +317,15 @@ class Case(unittest.TestCase):
             if end is not None:
                 self.assertLessEqual(end, begin, f"{one} and {other} overlap")
 
-    def starved(self):
-        """What other programs have taken from this test so far. Never less than before, though
-        threads end."""
+    def cpu_wait(self):
+        """Return this test's total CPU wait in seconds. It never decreases."""
         actors = [actor.process.pid for actor in self.actors]
-        self.taken = max(self.taken, starved(os.getpid(), self.redis.pid, *actors))
+        self.taken = max(self.taken, cpu_wait(os.getpid(), self.redis.pid, *actors))
         return self.taken
 
-    def assert_in_time(self, took, promised, before=0):
-        """In seconds. before: starved() at the beginning, if preparing takes much time."""
-        self.assertLess(took, promised + self.starved() - before)
+    def assert_in_time(self, took, bound, before=0):
+        """Assert a bound in seconds, allowing for CPU wait since cpu_wait() returned `before`."""
+        self.assertLess(took, bound + self.cpu_wait() - before)
 
     def report(self, text):
         print(f"    {self.id().rpartition('.')[2]}: {text}", file=sys.stderr, flush=True)

@@ -1,5 +1,6 @@
-"""The processes of the soak: Redis with TLS and an append-only file, relays, three order services
-on one port, client processes, and customers who order over HTTP."""
+"""The soak test's processes: Redis with TLS and AOF, relays, three order services on one port,
+client processes, and HTTP customers.
+"""
 import binascii
 import http.client
 import json
@@ -26,61 +27,61 @@ KINDS = {b"q": "keys queues", b"f": "counters fencing"}
 
 
 class Store:
-    """The server, and the relays before it."""
+    """The server and its relays."""
 
     def __init__(self):
-        # It is ended in order, so its file need not be forced to the disk, which others keep busy;
-        # and a small file is soon read again.
+        # Restarts are graceful, so fsync is unnecessary. A small AOF reloads quickly.
         self.server = RedisServer(tls=True, appendonly=True, more=[
             "--tls-auth-clients", "no", "--appendfsync", "no",
             "--auto-aof-rewrite-min-size", "8mb"]).start()
-        self.relays = subprocess.Popen(
-            [os.path.join(harness.BUILD, "tests", "fault_injection", "relays"), "2", self.server.socket,
-             ""], text=True, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
-            preexec_fn=harness.die_with_parent)
+        self.relays = subprocess.Popen([
+            os.path.join(harness.BUILD, "tests", "fault_injection", "relays"), "2",
+            self.server.socket, ""
+        ], text=True, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+                                       preexec_fn=harness.die_with_parent)
         ports = self.relays.stdout.readline().split()
         self.ca_file = self.server.path("ca.crt")
-        # Two ways through the relays, and one with TLS.
+        # Two URLs through the relays, and a direct one with TLS.
         self.urls = [f"redis://127.0.0.1:{port}" for port in ports] + \
             [f"rediss://127.0.0.1:{self.server.tls_port}"]
 
     def ca_of(self, url):
         return self.ca_file if url.startswith("rediss:") else ""
 
-    def ask(self, *words):
+    def execute(self, *words):
         with self.server.client(timeout=harness.PATIENCE) as client:
             return client.command(*words)
 
-    def answers(self):
+    def is_ready(self):
         try:
-            return self.ask("PING") == b"PONG"
+            return self.execute("PING") == b"PONG"
         except (OSError, ReplyError):
             return False
 
     def restart(self):
-        """In order: what it has answered is in its file."""
+        """Restart gracefully, without data loss."""
         self.server.process.terminate()
         self.server.process.wait()
         self.server.start()
-        harness.await_true(self.answers, "redis-server has loaded its data")
+        harness.await_true(self.is_ready, "redis-server has loaded its data")
 
-    def tell_relays(self, *words):
+    def relay_command(self, *words):
         for i in (0, 1):
             self.relays.stdin.write(" ".join(map(str, (i, *words))) + "\n")
         self.relays.stdin.flush()
 
-    def look(self):
-        """Keys by kind, and MB of data."""
+    def sample(self):
+        """Return key counts by kind, and the dataset size in MB."""
         row = dict.fromkeys(["keys locks", *KINDS.values()], 0)
-        for key in self.ask("KEYS", "*"):
+        for key in self.execute("KEYS", "*"):
             kind = KINDS.get(key[5:6], "keys others") if key.startswith(b"pawl:") else "keys locks"
             row[kind] = row.get(kind, 0) + 1
-        memory = self.ask("INFO", "memory").decode()
+        memory = self.execute("INFO", "memory").decode()
         row["data redis"] = int(re.search(r"used_memory_dataset:(\d+)", memory)[1]) / 1e6
         return row
 
     def leftovers(self):
-        return [key for key in self.ask("KEYS", "*") if not key.startswith(b"pawl:f:")]
+        return [key for key in self.execute("KEYS", "*") if not key.startswith(b"pawl:f:")]
 
     def end(self):
         self.relays.stdin.close()
@@ -90,7 +91,7 @@ class Store:
 
 
 class Client:
-    """One client process; its counters go on when it is started anew."""
+    """A client process. Its counters accumulate across restarts."""
 
     def __init__(self, store, folder, number):
         url = store.urls[number % len(store.urls)]
@@ -101,14 +102,14 @@ class Client:
 
     def start(self):
         self.now = {}
-        # The caches that glibc keeps for each thread fill up for hours, and look like a leak.
+        # glibc's per-thread caches grow for hours and would look like a leak.
         env = dict(os.environ, GLIBC_TUNABLES="glibc.malloc.tcache_count=0")
         self.process = subprocess.Popen(self.command, text=True, stdin=subprocess.PIPE,
                                         stdout=subprocess.PIPE, env=env,
                                         preexec_fn=harness.die_with_parent)
 
-    def look(self):
-        """The counters so far, and the times since the last look."""
+    def sample(self):
+        """Return the cumulative counters and the latencies since the previous sample."""
         self.process.stdin.write("\n")
         self.process.stdin.flush()
         self.now = json.loads(self.process.stdout.readline())
@@ -122,14 +123,14 @@ class Client:
         self.start()
 
     def close(self):
-        """Its exit code."""
+        """Stop the process and return its exit code."""
         self.process.stdin.close()
         self.process.stdout.close()
         return self.process.wait(harness.PATIENCE)
 
 
 class Customers:
-    """Each sends one order after the other, and each order until it is made."""
+    """Threads that submit orders and retry each until it succeeds."""
 
     def __init__(self, port):
         self.port = port
@@ -142,8 +143,9 @@ class Customers:
 
     @staticmethod
     def order_ids(i):
-        """Only those whose locks share a few of the 16,384 slots: there is a fencing counter per
-        slot, which stays for ever, and their number must not grow for the whole run."""
+        """Yield IDs in 256 hash slots. Each slot has a permanent token counter, so using all
+        16,384 would look like a key leak.
+        """
         n = 0
         while True:
             n += 1
@@ -169,8 +171,8 @@ class Customers:
         begun = time.monotonic()
         try:
             connection.request("POST", "/api/order/submit", body, harness.JSON)
-            answer = connection.getresponse()
-            text = answer.read()
+            response = connection.getresponse()
+            text = response.read()
         except (OSError, http.client.HTTPException) as error:
             with self.lock:
                 self.errors.append(repr(error))
@@ -178,13 +180,13 @@ class Customers:
             return False
         with self.lock:
             self.times_ms.append((time.monotonic() - begun) * 1000)
-            if answer.status == 200:
+            if response.status == 200:
                 self.n_made += 1
-            elif answer.status == 503:
+            elif response.status == 503:
                 self.n_refused += 1
             else:
-                self.errors.append(f"{answer.status} {text[:200]}")
-        return answer.status == 200
+                self.errors.append(f"{response.status} {text[:200]}")
+        return response.status == 200
 
     def take_times(self):
         with self.lock:
@@ -197,7 +199,7 @@ class Customers:
             thread.join()
 
 
-class Crowd:
+class Workload:
     def __init__(self, folder):
         self.store = Store()
         self.port = harness.free_port()
@@ -212,18 +214,18 @@ class Crowd:
         self.customers = Customers(self.port)
 
     def processes(self):
-        """{name: pid} of those that live as long as the run."""
+        """Return {name: pid} for the processes that are never restarted."""
         found = {one.name: one.process.pid for one in self.orders}
         found.update({f"client-{i}": one.process.pid for i, one in enumerate(self.clients) if i})
         return found
 
     def end(self):
-        """[what ended badly]; every order was made exactly once."""
+        """Stop all processes, check that each order was placed once, and return the errors."""
         self.customers.end()
         bad = self.customers.errors
         sold = STOCK - self.orders[0].stock()
         if sold != self.customers.n_made:
-            bad.append(f"{self.customers.n_made} orders were made, and {sold} pieces sold")
+            bad.append(f"{self.customers.n_made} orders, but stock decreased by {sold}")
         for i, client in enumerate(self.clients):
             code = client.close()
             if code != 0:
@@ -233,7 +235,7 @@ class Crowd:
         return bad
 
     def abandon(self):
-        """After a failure of the run itself."""
+        """Kill all processes after a failure of the runner."""
         self.customers.end()
         for one in self.clients + self.orders:
             one.process.send_signal(signal.SIGKILL)
