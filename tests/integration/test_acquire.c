@@ -1,5 +1,4 @@
-/* Taking a lock: what lies in Redis, who is refused, how long a wait lasts, which names and numbers
- * are taken. */
+/* Acquire: stored data, contention, wait timeouts and argument validation. */
 #include "integration/harness.h"
 
 /* ---- what a grant writes ---- */
@@ -28,7 +27,7 @@ static void grant_is_a_hash_of_owner_and_count_with_expiry(void **state)
     pawl_client_close(client);
 }
 
-/* Everything in one script: nothing can lie between setting a key and its expiry. */
+/* A single script creates the key and sets its TTL atomically. */
 static void acquire_and_release_are_one_command_each(void **state)
 {
     struct server *s = *state;
@@ -41,13 +40,13 @@ static void acquire_and_release_are_one_command_each(void **state)
     EVENTUALLY(2000, monitor_count(m, "EVALSHA") == 2);
     server_do(s, "PING mark");
     EVENTUALLY(2000, monitor_count(m, "\"mark\"") == 1);
-    /* What scripts call is marked "lua"; the rest came over the wire: two calls and the mark. */
+    /* Excluding commands run by scripts, expect two EVALSHAs and the marker. */
     assert_int_equal(monitor_count(m, NULL) - monitor_count(m, " lua]"), 3);
     monitor_stop(m);
     pawl_client_close(client);
 }
 
-static void every_cut_leaves_no_key_without_expiry(void **state)
+static void disconnect_leaves_no_key_without_ttl(void **state)
 {
     struct server *s = *state;
     struct relay *relay = relay_start(s->socket);
@@ -69,7 +68,7 @@ static void every_cut_leaves_no_key_without_expiry(void **state)
         pawl_client_close(client);
     }
     EVENTUALLY(3000, !exists(s, "job"));
-    assert_int_equal(immortals(s), 0); /* tombstones end by themselves */
+    assert_int_equal(immortals(s), 0); /* tombstones expire */
     relay_free(relay);
 }
 
@@ -92,7 +91,7 @@ static void held_lock_is_busy_for_others(void **state)
     pawl_client_close(b);
 }
 
-static void wait_ends_at_its_limit(void **state)
+static void wait_ends_at_timeout(void **state)
 {
     struct server *s = *state;
     struct pawl_client *a = open_client(s->url, NULL);
@@ -100,7 +99,7 @@ static void wait_ends_at_its_limit(void **state)
     struct pawl_lock *lock = take(a, "job", 10000, 0);
     int64_t start_ms = now_ms();
 
-    /* The lease is no limit of the wait: 60 s of lease, 400 ms of waiting. */
+    /* The wait timeout is independent of the lease. */
     EXPECT_RESULT(wait_in_vain(b, "job", 60000, 400), PAWL_TIMEOUT);
     assert_in_range(now_ms() - start_ms, 395, 400 + slack_ms(300));
     EXPECT_RESULT(give_back(lock), 0);
@@ -134,7 +133,7 @@ static void wait_may_be_longer_than_the_lease(void **state)
     pawl_client_close(b);
 }
 
-static void wait_for_ever_ends_with_the_grant(void **state)
+static void unlimited_wait_ends_with_grant(void **state)
 {
     struct server *s = *state;
     struct pawl_client *a = open_client(s->url, NULL);
@@ -149,7 +148,7 @@ static void wait_for_ever_ends_with_the_grant(void **state)
     pawl_client_close(a);
 }
 
-static void only_the_stored_lease_counts(void **state)
+static void waiter_lease_does_not_affect_holder(void **state)
 {
     struct server *s = *state;
     struct pawl_client *a = open_client(s->url, NULL);
@@ -164,7 +163,7 @@ static void only_the_stored_lease_counts(void **state)
     pawl_client_close(b);
 }
 
-/* ---- holders of another make ---- */
+/* ---- locks of other libraries ---- */
 
 static void string_lock_is_waited_for_and_never_overwritten(void **state)
 {
@@ -199,7 +198,7 @@ static void hash_of_another_client_is_busy(void **state)
     pawl_client_close(client);
 }
 
-static void key_that_is_no_lock_is_an_error_at_once(void **state)
+static void wrong_key_type_fails_immediately(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -213,9 +212,9 @@ static void key_that_is_no_lock_is_an_error_at_once(void **state)
     pawl_client_close(client);
 }
 
-/* ---- names and numbers ---- */
+/* ---- argument validation ---- */
 
-static void any_bytes_are_a_name(void **state)
+static void names_are_binary_safe(void **state)
 {
     static const struct {
         const char *bytes;
@@ -265,7 +264,7 @@ static void any_bytes_are_a_name(void **state)
     pawl_client_close(client);
 }
 
-static void names_that_cannot_be_are_refused_before_sending(void **state)
+static void invalid_names_are_rejected_locally(void **state)
 {
     static char longest[PAWL_KEY_MAX + 1];
     struct server *s = *state;
@@ -324,7 +323,7 @@ static void lease_is_exact_to_the_millisecond(void **state)
     pawl_client_close(client);
 }
 
-static void numbers_out_of_range_name_the_rule(void **state)
+static void invalid_lock_options_are_rejected(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -359,19 +358,19 @@ int main(void)
     const struct CMUnitTest tests[] = {
         SERVED(grant_is_a_hash_of_owner_and_count_with_expiry),
         SERVED(acquire_and_release_are_one_command_each),
-        SERVED(every_cut_leaves_no_key_without_expiry),
+        SERVED(disconnect_leaves_no_key_without_ttl),
         SERVED(held_lock_is_busy_for_others),
-        SERVED(wait_ends_at_its_limit),
+        SERVED(wait_ends_at_timeout),
         SERVED(wait_may_be_longer_than_the_lease),
-        SERVED(wait_for_ever_ends_with_the_grant),
-        SERVED(only_the_stored_lease_counts),
+        SERVED(unlimited_wait_ends_with_grant),
+        SERVED(waiter_lease_does_not_affect_holder),
         SERVED(string_lock_is_waited_for_and_never_overwritten),
         SERVED(hash_of_another_client_is_busy),
-        SERVED(key_that_is_no_lock_is_an_error_at_once),
-        SERVED(any_bytes_are_a_name),
-        SERVED(names_that_cannot_be_are_refused_before_sending),
+        SERVED(wrong_key_type_fails_immediately),
+        SERVED(names_are_binary_safe),
+        SERVED(invalid_names_are_rejected_locally),
         SERVED(lease_is_exact_to_the_millisecond),
-        SERVED(numbers_out_of_range_name_the_rule),
+        SERVED(invalid_lock_options_are_rejected),
     };
 
     return RUN_SERVED(tests);

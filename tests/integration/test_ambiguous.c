@@ -1,8 +1,7 @@
-/* Lost, late and repeated answers: whatever was executed, counts are right and nobody is locked
- * out by a ghost. */
+/* Lost, delayed and repeated requests must not corrupt hold counts or leave orphaned locks. */
 #include "integration/harness.h"
 
-static struct pawl_client *open_impatient(const char *url)
+static struct pawl_client *open_with_short_timeouts(const char *url)
 {
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
 
@@ -11,12 +10,12 @@ static struct pawl_client *open_impatient(const char *url)
     return open_client(url, &opts);
 }
 
-/* The server granted and the answer was cut off: the same call finds its own grant. */
-static void call_recognises_its_own_grant(void **state)
+/* The reply to a successful acquire is lost. The retry finds the existing grant. */
+static void retry_finds_its_own_grant(void **state)
 {
     struct server *s = *state;
     struct relay *relay = relay_start(s->socket);
-    struct pawl_client *client = open_impatient(relay_url(relay));
+    struct pawl_client *client = open_with_short_timeouts(relay_url(relay));
 
     for (int i = 0; i < 5; i++) {
         struct pawl_owner *owner = new_owner(NULL);
@@ -39,18 +38,18 @@ static void resent_acquire_counts_once(void **state)
 {
     struct server *s = *state;
     struct relay *relay = relay_start(s->socket);
-    struct pawl_client *client = open_impatient(relay_url(relay));
+    struct pawl_client *client = open_with_short_timeouts(relay_url(relay));
     struct pawl_owner *owner = new_owner(NULL);
     struct pawl_lock *lock;
 
-    relay_hold_present(relay, RELAY_DOWN); /* executed, answered, never heard */
+    relay_hold_present(relay, RELAY_DOWN); /* the request runs, but its reply is blocked */
     lock = take_as(client, "job", owner, 20000, slack_ms(5000));
     relay_pass_held(relay);
     assert_int_equal(pawl_lock_hold_count(lock), 1);
     assert_int_equal(server_int(s, "HGET job %s", pawl_owner_text(owner)), 1);
     EXPECT_RESULT(give_back(lock), 0);
     assert_false(exists(s, "job"));
-    server_do(s, "CLIENT PAUSE 500"); /* longer than the command's time */
+    server_do(s, "CLIENT PAUSE 500"); /* longer than the command timeout */
     lock = take_as(client, "job", owner, 20000, slack_ms(5000));
     assert_int_equal(server_int(s, "HGET job %s", pawl_owner_text(owner)), 1);
     EXPECT_RESULT(give_back(lock), 0);
@@ -60,12 +59,12 @@ static void resent_acquire_counts_once(void **state)
     relay_free(relay);
 }
 
-/* Try 1 is delayed, try 2 granted and released, then try 1 arrives. */
-static void delayed_first_try_is_no_ghost(void **state)
+/* The first attempt arrives after the second was granted and released. */
+static void delayed_attempt_leaves_no_orphan(void **state)
 {
     struct server *s = *state;
     struct relay *relay = relay_start(s->socket);
-    struct pawl_client *client = open_impatient(relay_url(relay));
+    struct pawl_client *client = open_with_short_timeouts(relay_url(relay));
     struct pawl_client *b = open_client(s->url, NULL);
     struct pawl_lock *lock;
 
@@ -84,12 +83,12 @@ static void delayed_first_try_is_no_ghost(void **state)
     relay_free(relay);
 }
 
-/* A call that ends without a grant gives back what may have been granted. */
+/* A failed acquire releases any lock that it may have obtained. */
 static void failed_call_leaves_the_lock_to_others(void **state)
 {
     struct server *s = *state;
     struct relay *relay = relay_start(s->socket);
-    struct pawl_client *client = open_impatient(relay_url(relay));
+    struct pawl_client *client = open_with_short_timeouts(relay_url(relay));
     struct pawl_client *b = open_client(s->url, NULL);
     int64_t start_ms;
 
@@ -109,12 +108,12 @@ static void failed_call_leaves_the_lock_to_others(void **state)
     relay_free(relay);
 }
 
-/* A worker loop under one owner, one of its releases is lost. */
+/* One owner acquires in a loop, and one of its releases is lost. */
 static void lost_release_does_not_fake_a_nested_hold(void **state)
 {
     struct server *s = *state;
     struct relay *relay = relay_start(s->socket);
-    struct pawl_client *client = open_impatient(relay_url(relay));
+    struct pawl_client *client = open_with_short_timeouts(relay_url(relay));
     struct pawl_client *b = open_client(s->url, NULL);
     struct pawl_owner *owner = new_owner("worker");
 
@@ -140,7 +139,7 @@ static void lost_release_does_not_fake_a_nested_hold(void **state)
     relay_free(relay);
 }
 
-static void lease_shorter_than_the_way_to_the_store_is_named(void **state)
+static void lease_shorter_than_round_trip_is_reported(void **state)
 {
     struct server *s = *state;
     struct relay *relay = relay_start(s->socket);
@@ -153,13 +152,13 @@ static void lease_shorter_than_the_way_to_the_store_is_named(void **state)
     relay_free(relay);
 }
 
-/* ---- a late answer is never read as the next one's ---- */
+/* ---- matching replies to requests ---- */
 
-static void late_answer_is_nobody_elses(void **state)
+static void late_reply_is_not_matched_to_another_request(void **state)
 {
     struct server *s = *state;
     struct relay *relay = relay_start(s->socket);
-    struct pawl_client *client = open_impatient(relay_url(relay));
+    struct pawl_client *client = open_with_short_timeouts(relay_url(relay));
     char key[16];
 
     foreign_hash(s, "busy", "stranger", 60000);
@@ -171,7 +170,7 @@ static void late_answer_is_nobody_elses(void **state)
 
         EXPECT_RESULT(give_back(take(client, "warm", 1000, slack_ms(5000))), 0);
         relay_hold_present(relay, RELAY_DOWN);
-        rc = refuse(client, "busy", 1000, 300); /* its answer comes when nobody waits any more */
+        rc = refuse(client, "busy", 1000, 300); /* the reply arrives after the timeout */
         assert_true(rc == PAWL_TIMEOUT || rc < 0);
         relay_pass_held(relay);
         for (int j = 0; j < 5; j++) {
@@ -220,8 +219,7 @@ static void *use_own_key(void *arg)
     return NULL;
 }
 
-/* One slow command among many threads: the connection's limit is not the callers', and answers
- * find their askers. */
+/* After a server stall, each thread must still receive its own reply. */
 static void slow_command_among_many_threads(void **state)
 {
     enum { N = 20 };
@@ -234,7 +232,7 @@ static void slow_command_among_many_threads(void **state)
         users[i] = (struct user){ client, i, 0 };
         pthread_create(&threads[i], NULL, use_own_key, &users[i]);
     }
-    server_do(s, "DEBUG SLEEP 0.5"); /* half of the command's time */
+    server_do(s, "DEBUG SLEEP 0.5"); /* half the command timeout */
     for (int i = 0; i < N; i++)
         pthread_join(threads[i], NULL);
     for (int i = 0; i < N; i++)
@@ -269,13 +267,13 @@ static void killed_client_leaves_no_key_without_expiry(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        SERVED(call_recognises_its_own_grant),
+        SERVED(retry_finds_its_own_grant),
         SERVED(resent_acquire_counts_once),
-        SERVED(delayed_first_try_is_no_ghost),
+        SERVED(delayed_attempt_leaves_no_orphan),
         SERVED(failed_call_leaves_the_lock_to_others),
         SERVED(lost_release_does_not_fake_a_nested_hold),
-        SERVED(lease_shorter_than_the_way_to_the_store_is_named),
-        SERVED(late_answer_is_nobody_elses),
+        SERVED(lease_shorter_than_round_trip_is_reported),
+        SERVED(late_reply_is_not_matched_to_another_request),
         SERVED(slow_command_among_many_threads),
         SERVED(killed_client_leaves_no_key_without_expiry),
     };

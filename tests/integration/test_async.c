@@ -1,4 +1,4 @@
-/* Calls with completions: exactly once, only by dispatch, cancelable at any instant. */
+/* The asynchronous API: completions run exactly once, only in dispatch, and can be canceled. */
 #include "integration/harness.h"
 
 #include <poll.h>
@@ -6,8 +6,8 @@
 #include <stdatomic.h>
 #include <unistd.h>
 
-static int ask(struct pawl_client *client, const char *key, int64_t lease_ms, int64_t wait_ms,
-               struct done *done, uint64_t *ret_id)
+static int start_acquire(struct pawl_client *client, const char *key, int64_t lease_ms,
+                         int64_t wait_ms, struct done *done, uint64_t *ret_id)
 {
     struct pawl_lock_options opts = lock_options(lease_ms, wait_ms);
 
@@ -15,14 +15,14 @@ static int ask(struct pawl_client *client, const char *key, int64_t lease_ms, in
     return pawl_lock_acquire_async(client, key, strlen(key), &opts, on_acquired, done, ret_id);
 }
 
-static void whole_life_without_blocking(void **state)
+static void async_lock_lifecycle(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
     struct done done;
     struct pawl_lock *lock;
 
-    EXPECT_RESULT(ask(client, "job", 5000, 0, &done, NULL), 0);
+    EXPECT_RESULT(start_acquire(client, "job", 5000, 0, &done, NULL), 0);
     EVENTUALLY(2000, fd_readable(pawl_client_fd(client)));
     assert_int_equal(done.n, 0); /* not before dispatch */
     await_done(client, &done, 2000);
@@ -82,7 +82,7 @@ struct nested {
     int ran_inside;
 };
 
-/* Completions of two clients that dispatch each other. */
+/* Dispatches both clients from inside a completion. */
 static void dispatch_both(void *arg, int result)
 {
     struct nested *nested = arg;
@@ -93,7 +93,7 @@ static void dispatch_both(void *arg, int result)
     nested->ran_inside += pawl_client_dispatch(nested->outer);
 }
 
-static void nothing_runs_inside_a_completion_though_another_client_was_dispatched(void **state)
+static void nested_dispatch_runs_no_completions(void **state)
 {
     struct server *s = *state;
     struct nested nested = { .outer = open_client(s->url, NULL) };
@@ -102,7 +102,7 @@ static void nothing_runs_inside_a_completion_though_another_client_was_dispatche
     for (int i = 0; i < 2; i++)
         EXPECT_RESULT(
             pawl_force_release_async(nested.outer, "job", 3, 0, 0, dispatch_both, &nested), 0);
-    pause_ms(300); /* both answers wait */
+    pause_ms(300); /* let both replies arrive */
     for (int i = 0; i < 1000 && nested.n < 2; i++) {
         assert_true(pawl_client_dispatch(nested.outer) >= 0);
         pause_ms(1);
@@ -131,7 +131,7 @@ static void missing_completion_is_a_usage_error(void **state)
 
 /* ---- cancel ---- */
 
-static void cancel_is_answered_at_once(void **state)
+static void cancel_completes_immediately(void **state)
 {
     struct server *s = *state;
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
@@ -142,10 +142,10 @@ static void cancel_is_answered_at_once(void **state)
     int64_t start_ms;
     uint64_t id;
 
-    opts.retry_min_ms = 10000; /* between two tries nothing may keep the answer back */
+    opts.retry_min_ms = 10000; /* backoff must not delay the cancellation */
     opts.retry_max_ms = 10000;
     b = open_client(s->url, &opts);
-    EXPECT_RESULT(ask(b, "job", 5000, PAWL_FOREVER, &done, &id), 0);
+    EXPECT_RESULT(start_acquire(b, "job", 5000, PAWL_FOREVER, &done, &id), 0);
     dispatch_for(b, 200);
     assert_int_equal(done.n, 0);
     start_ms = now_ms();
@@ -155,7 +155,7 @@ static void cancel_is_answered_at_once(void **state)
     EXPECT_RESULT(done.result, PAWL_CANCELED);
     assert_null(done.lock);
     EXPECT_RESULT(pawl_cancel(b, id), PAWL_ALREADY_COMPLETED);
-    EVENTUALLY(1000, leftovers(s) == 1); /* it leaves the queue behind the answer */
+    EVENTUALLY(1000, leftovers(s) == 1); /* the queue entry is removed in the background */
     EXPECT_RESULT(give_back(lock), 0);
     ALWAYS(300, !exists(s, "job")); /* and nothing is acquired afterwards */
     assert_int_equal(done.n, 1);
@@ -172,7 +172,7 @@ static void cancel_does_not_wait_for_a_silent_server(void **state)
     uint64_t id;
 
     server_pause(s);
-    EXPECT_RESULT(ask(client, "job", 5000, 5000, &done, &id), 0);
+    EXPECT_RESULT(start_acquire(client, "job", 5000, 5000, &done, &id), 0);
     dispatch_for(client, 50);
     start_ms = now_ms();
     EXPECT_RESULT(pawl_cancel(client, id), 0);
@@ -186,11 +186,11 @@ static void cancel_does_not_wait_for_a_silent_server(void **state)
     pawl_client_close(client);
 }
 
-/* Before, while and after the answer passes a slow relay. */
+/* Cancels before, during and after the round trip. */
 static void cancel_at_any_instant_leaves_nothing(void **state)
 {
     int rounds = getenv("PAWL_SANITIZE") == NULL ? 200 : 50;
-    int64_t longest_ms = slack_ms(20); /* once: it grows with each round on a busy machine */
+    int64_t longest_ms = slack_ms(20); /* computed once: slack grows on a busy machine */
     struct server *s = *state;
     struct relay *relay = relay_start(s->socket);
     struct pawl_client *client = open_client(relay_url(relay), NULL);
@@ -204,7 +204,7 @@ static void cancel_at_any_instant_leaves_nothing(void **state)
         struct done done;
         uint64_t id;
 
-        EXPECT_RESULT(ask(client, "job", 1000, 3000, &done, &id), 0);
+        EXPECT_RESULT(start_acquire(client, "job", 1000, 3000, &done, &id), 0);
         if (i % 4 != 0)
             dispatch_for(client, rand_r(&seed) % longest_ms);
         if (pawl_cancel(client, id) == 0)
@@ -216,11 +216,11 @@ static void cancel_at_any_instant_leaves_nothing(void **state)
         n_granted += done.result == 0;
         pawl_lock_free(done.lock);
     }
-    assert_in_range(n_granted, 1, rounds - 1); /* both ends of the race were met */
+    assert_in_range(n_granted, 1, rounds - 1); /* both outcomes occurred */
     relay_delay(relay, RELAY_UP, 0, 0);
     relay_delay(relay, RELAY_DOWN, 0, 0);
     EVENTUALLY(2000, !exists(s, "job"));
-    pause_ms(slack_ms(300)); /* what was on its way is given back by now */
+    pause_ms(slack_ms(300)); /* let background releases finish */
     m = monitor_start(s);
     pause_ms(800);
     if (monitor_count(m, "\"job\"") > 0)
@@ -232,8 +232,8 @@ static void cancel_at_any_instant_leaves_nothing(void **state)
     relay_free(relay);
 }
 
-/* The loop was blocked for longer than the lease; somebody else has the lock by now. */
-static void a_grant_that_lay_too_long_is_none(void **state)
+/* The application dispatches after the lease expired and another owner acquired. */
+static void grant_that_expires_before_dispatch_fails(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -257,7 +257,7 @@ static void a_grant_that_lay_too_long_is_none(void **state)
     pawl_client_close(b);
 }
 
-/* ---- callbacks that do things ---- */
+/* ---- API calls from callbacks ---- */
 
 struct chain {
     struct pawl_client *client;
@@ -274,12 +274,12 @@ static void next_in_chain(void *arg, int result, struct pawl_lock *lock)
     if (result == 0)
         chain->n_dispatched++;
     pawl_lock_free(lock);
-    chain->n_nested += pawl_client_dispatch(chain->client); /* runs nothing from in here */
+    chain->n_nested += pawl_client_dispatch(chain->client); /* a nested dispatch does nothing */
     if (--chain->n_left > 0)
         (void)pawl_lock_acquire_async(chain->client, "job", 3, &opts, next_in_chain, chain, NULL);
 }
 
-static void completions_may_ask_for_more(void **state)
+static void completion_can_start_another_acquire(void **state)
 {
     struct server *s = *state;
     struct chain chain = { open_client(s->url, NULL), 100, 0, 0 };
@@ -296,36 +296,39 @@ static void completions_may_ask_for_more(void **state)
     pawl_client_close(chain.client);
 }
 
-struct staying {
+struct slow_context {
     struct pawl_client *client;
     int n;
     struct done behind;
 };
 
-static void stay(void *arg, int result)
+static void slow_completion(void *arg, int result)
 {
-    struct staying *staying = arg;
+    struct slow_context *slow_context = arg;
 
     (void)result;
-    /* The second one waits for its answer, and reads that of the first on the way. */
-    EXPECT_RESULT(
-        pawl_force_release_async(staying->client, "job", 3, 0, 0, on_done, &staying->behind), 0);
-    EXPECT_RESULT(pawl_force_release(staying->client, "job", 3, 0, 0), PAWL_NOT_LOCKED);
-    EVENTUALLY(2000, fd_readable(pawl_client_fd(staying->client)));
-    staying->n++;
+    /* The blocking call also reads the reply to the asynchronous one. */
+    EXPECT_RESULT(pawl_force_release_async(slow_context->client, "job", 3, 0, 0, on_done,
+                                           &slow_context->behind),
+                  0);
+    EXPECT_RESULT(pawl_force_release(slow_context->client, "job", 3, 0, 0), PAWL_NOT_LOCKED);
+    EVENTUALLY(2000, fd_readable(pawl_client_fd(slow_context->client)));
+    slow_context->n++;
 }
 
-/* Where several threads dispatch, another one can run what waits meanwhile. */
-static void answers_behind_a_long_completion_are_shown(void **state)
+/* This lets another thread dispatch them in the meantime. */
+static void fd_signals_results_during_slow_completion(void **state)
 {
     struct server *s = *state;
-    struct staying staying = { .client = open_client(s->url, NULL) };
+    struct slow_context slow_context = { .client = open_client(s->url, NULL) };
 
-    EXPECT_RESULT(pawl_force_release_async(staying.client, "job", 3, 0, 0, stay, &staying), 0);
-    await_done(staying.client, &staying.behind, 5000);
-    assert_int_equal(staying.n, 1);
-    EXPECT_RESULT(staying.behind.result, PAWL_NOT_LOCKED);
-    pawl_client_close(staying.client);
+    EXPECT_RESULT(pawl_force_release_async(slow_context.client, "job", 3, 0, 0, slow_completion,
+                                           &slow_context),
+                  0);
+    await_done(slow_context.client, &slow_context.behind, 5000);
+    assert_int_equal(slow_context.n, 1);
+    EXPECT_RESULT(slow_context.behind.result, PAWL_NOT_LOCKED);
+    pawl_client_close(slow_context.client);
 }
 
 struct freed {
@@ -347,7 +350,7 @@ static void free_in_event(void *arg, struct pawl_lock *lock, enum pawl_event eve
         (void)pawl_lock_release(lock);
         pawl_lock_free(lock);
     } else {
-        f->after++; /* nothing may come after that */
+        f->after++; /* no event may follow the free */
     }
     pthread_mutex_unlock(&f->mu);
 }
@@ -384,7 +387,7 @@ static void free_from_inside_an_event(void **state)
     pawl_client_close(client);
 }
 
-/* After pawl_lock_free() has returned no event runs: the memory of @arg may go. */
+/* The application may free the callback argument once pawl_lock_free() returns. */
 static void no_event_after_free(void **state)
 {
     struct server *s = *state;
@@ -414,7 +417,7 @@ struct slow {
     int64_t ms;
 };
 
-static void take_time(void *arg, struct pawl_lock *lock, enum pawl_event event, int result)
+static void slow_event(void *arg, struct pawl_lock *lock, enum pawl_event event, int result)
 {
     struct slow *slow = arg;
 
@@ -425,7 +428,7 @@ static void take_time(void *arg, struct pawl_lock *lock, enum pawl_event event, 
     pause_ms(slow->ms);
 }
 
-/* While pawl_lock_free() waits for a callback, more happens to this lock and to others. */
+/* More events are queued while pawl_lock_free() waits for a running callback. */
 static void no_event_after_a_free_that_had_to_wait(void **state)
 {
     struct server *s = *state;
@@ -435,7 +438,7 @@ static void no_event_after_a_free_that_had_to_wait(void **state)
     struct slow other = { .ms = 100 };
     struct pawl_lock *locks[2];
 
-    opts.on_event = take_time;
+    opts.on_event = slow_event;
     opts.on_event_arg = &slow;
     locks[0] = take_with(client, "slow", &opts);
     opts.lease_ms = 1200;
@@ -451,7 +454,7 @@ static void no_event_after_a_free_that_had_to_wait(void **state)
     pawl_client_close(client);
 }
 
-/* A program whose loop is busy learns of the lock before it learns that its time is over. */
+/* Even if the application dispatches late, it gets the handle before any event for it. */
 static void no_event_before_the_completion(void **state)
 {
     struct server *s = *state;
@@ -460,7 +463,7 @@ static void no_event_before_the_completion(void **state)
     struct events events = EVENTS_INIT;
     struct done done = { 0 };
 
-    opts.max_hold_ms = opts.lease_ms; /* and a third of it as grace */
+    opts.max_hold_ms = opts.lease_ms; /* the grace period is a third of the lease */
     opts.on_event = on_event;
     opts.on_event_arg = &events;
     EXPECT_RESULT(pawl_lock_acquire_async(client, "job", 3, &opts, on_acquired, &done, NULL), 0);
@@ -478,7 +481,7 @@ struct worker {
     int n;
 };
 
-/* The job is done in the completion, and must hear that it has lost its lock. */
+/* Work done inside the completion must still be notified of a loss. */
 static void work_until_lost(void *arg, int result, struct pawl_lock *lock)
 {
     struct worker *w = arg;
@@ -489,7 +492,7 @@ static void work_until_lost(void *arg, int result, struct pawl_lock *lock)
     w->n++;
 }
 
-static void events_come_while_the_completion_works(void **state)
+static void events_are_delivered_during_completion(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -504,9 +507,9 @@ static void events_come_while_the_completion_works(void **state)
     pawl_client_close(client);
 }
 
-/* ---- many, and the end ---- */
+/* ---- scale and shutdown ---- */
 
-static void thousand_waits_at_once_each_answered_once(void **state)
+static void concurrent_acquires_each_complete_once(void **state)
 {
     enum { N = 1000 };
     struct server *s = *state;
@@ -518,7 +521,7 @@ static void thousand_waits_at_once_each_answered_once(void **state)
 
     for (int i = 0; i < N; i++) {
         snprintf(key, sizeof key, "job%d", i % 500);
-        EXPECT_RESULT(ask(client, key, 5000, slack_ms(15000), &all[i], NULL), 0);
+        EXPECT_RESULT(start_acquire(client, key, 5000, slack_ms(15000), &all[i], NULL), 0);
     }
     while (n < N && now_ms() < end_ms) {
         dispatch_for(client, 20);
@@ -539,7 +542,7 @@ static void thousand_waits_at_once_each_answered_once(void **state)
     free(all);
 }
 
-static void close_runs_what_was_not_dispatched(void **state)
+static void close_runs_pending_completions(void **state)
 {
     struct server *s = *state;
     struct pawl_client *a = open_client(s->url, NULL);
@@ -548,15 +551,15 @@ static void close_runs_what_was_not_dispatched(void **state)
     struct done granted;
     struct done waiting;
 
-    EXPECT_RESULT(ask(b, "free", 20000, 0, &granted, NULL), 0);
-    EXPECT_RESULT(ask(b, "job", 5000, PAWL_FOREVER, &waiting, NULL), 0);
+    EXPECT_RESULT(start_acquire(b, "free", 20000, 0, &granted, NULL), 0);
+    EXPECT_RESULT(start_acquire(b, "job", 5000, PAWL_FOREVER, &waiting, NULL), 0);
     EVENTUALLY(2000, fd_readable(pawl_client_fd(b)));
     pawl_client_close(b);
     assert_int_equal(granted.n, 1);
     assert_int_equal(waiting.n, 1);
     EXPECT_RESULT(waiting.result, PAWL_ECLOSED);
     assert_null(waiting.lock);
-    /* It was granted, but is free by now: nobody may begin to work. */
+    /* Closing released the lock, so the completion must not report success. */
     EXPECT_RESULT(granted.result, PAWL_ECLOSED);
     assert_null(granted.lock);
     assert_false(exists(s, "free"));
@@ -579,8 +582,8 @@ static void *poll_without_a_break(void *arg)
     while (atomic_load(&polling->rounds) < 20) {
         struct done done;
 
-        pause_ms(60); /* so that the engine's own thread is back at the sockets */
-        EXPECT_RESULT(ask(client, "job", 5000, 0, &done, NULL), 0);
+        pause_ms(60); /* let the engine thread take the loop back */
+        EXPECT_RESULT(start_acquire(client, "job", 5000, 0, &done, NULL), 0);
         while (done.n == 0) {
             (void)poll(&fd, 1, -1);
             (void)pawl_client_dispatch(client);
@@ -593,8 +596,7 @@ static void *poll_without_a_break(void *arg)
     return NULL;
 }
 
-/* Both threads of the client at real-time priority on one processor: neither gets it while the
- * other goes on. */
+/* With SCHED_FIFO on one CPU, a spinning application thread would starve the engine. */
 static void polling_does_not_keep_the_engine_from_reading(void **state)
 {
     struct polling polling = { .server = *state };
@@ -616,7 +618,7 @@ static void polling_does_not_keep_the_engine_from_reading(void **state)
     err = pthread_create(&thread, &attr, poll_without_a_break, &polling);
     pthread_attr_destroy(&attr);
     if (err != 0)
-        skip(); /* no right to real-time priority */
+        skip(); /* real-time priority is not permitted */
     EVENTUALLY(10000, atomic_load(&polling.rounds) == 20);
     pthread_join(thread, NULL);
 }
@@ -624,23 +626,23 @@ static void polling_does_not_keep_the_engine_from_reading(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        SERVED(whole_life_without_blocking),
+        SERVED(async_lock_lifecycle),
         SERVED(release_without_a_completion),
         SERVED(missing_completion_is_a_usage_error),
-        SERVED(cancel_is_answered_at_once),
+        SERVED(cancel_completes_immediately),
         SERVED(cancel_does_not_wait_for_a_silent_server),
         SERVED(cancel_at_any_instant_leaves_nothing),
-        SERVED(completions_may_ask_for_more),
-        SERVED(answers_behind_a_long_completion_are_shown),
-        SERVED(nothing_runs_inside_a_completion_though_another_client_was_dispatched),
+        SERVED(completion_can_start_another_acquire),
+        SERVED(fd_signals_results_during_slow_completion),
+        SERVED(nested_dispatch_runs_no_completions),
         SERVED(free_from_inside_an_event),
         SERVED(no_event_after_free),
         SERVED(no_event_after_a_free_that_had_to_wait),
         SERVED(no_event_before_the_completion),
-        SERVED(events_come_while_the_completion_works),
-        SERVED(thousand_waits_at_once_each_answered_once),
-        SERVED(a_grant_that_lay_too_long_is_none),
-        SERVED(close_runs_what_was_not_dispatched),
+        SERVED(events_are_delivered_during_completion),
+        SERVED(concurrent_acquires_each_complete_once),
+        SERVED(grant_that_expires_before_dispatch_fails),
+        SERVED(close_runs_pending_completions),
         SERVED(polling_does_not_keep_the_engine_from_reading),
     };
 

@@ -1,5 +1,4 @@
-/* Clocks that jump: the server's, by a preloaded shim, and our own wall clock, by a function of
- * this program that takes the place of libc's. */
+/* Clock steps on the server (clock_shim.c) and on the client (an interposed clock_gettime). */
 #include "integration/harness.h"
 
 #include <fcntl.h>
@@ -11,7 +10,7 @@
 
 #define HOUR_NS (INT64_C(3600) * 1000000000)
 
-/* ---- our wall clock ---- */
+/* ---- the client's wall clock ---- */
 
 static _Atomic int64_t wall_offset_ns;
 
@@ -29,14 +28,14 @@ int clock_gettime(clockid_t id, struct timespec *ret_now)
     return rc;
 }
 
-/* As after a freeze that the other clock did not count. */
-static void frozen_machine_confirms_before_it_believes(void **state)
+/* Simulates a VM freeze, which advances REALTIME but not BOOTTIME. */
+static void lock_is_unconfirmed_after_freeze(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
     struct pawl_lock *lock = take(client, "job", 20000, 0);
 
-    server_pause(s); /* so that the doubt can be seen */
+    server_pause(s); /* blocks the confirmation */
     atomic_fetch_add(&wall_offset_ns, HOUR_NS);
     EXPECT_RESULT(pawl_lock_check(lock), PAWL_UNCONFIRMED);
     EXPECT_RESULT(pawl_lock_check(lock), PAWL_UNCONFIRMED);
@@ -46,7 +45,7 @@ static void frozen_machine_confirms_before_it_believes(void **state)
     assert_true(pawl_lock_remaining_ms(lock) > 0);
     assert_int_equal(server_int(s, "EXISTS job"), 1);
     atomic_fetch_add(&wall_offset_ns, HOUR_NS);
-    server_do(s, "DEL job"); /* somebody took it in the meantime */
+    server_do(s, "DEL job"); /* lost during the freeze */
     EVENTUALLY(5000, pawl_lock_check(lock) == PAWL_LOST_TAKEN);
     pawl_lock_free(lock);
     pawl_client_close(client);
@@ -70,8 +69,8 @@ static void unrenewed_hold_counts_a_freeze_as_time(void **state)
     atomic_store(&wall_offset_ns, 0);
 }
 
-/* Nothing is renewed any more then, so nothing could make it sure. */
-static void freeze_within_the_grace_leaves_the_order_to_stop(void **state)
+/* There are no renewals during the grace period, so the lock cannot be confirmed. */
+static void freeze_during_grace_still_reports_expiring(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -136,7 +135,7 @@ static void shifted_down(struct shifted *sh)
     unsetenv("PAWL_CLOCK_FILE");
 }
 
-static void step_forward_is_told_and_tokens_rise(void **state)
+static void forward_step_reports_loss_and_tokens_increase(void **state)
 {
     struct events events = EVENTS_INIT;
     struct pawl_lock_options opts = lock_options(3000, 0);
@@ -154,7 +153,7 @@ static void step_forward_is_told_and_tokens_rise(void **state)
     opts.on_event_arg = &events;
     lock = take_with(a, "job", &opts);
     shift(&sh, HOUR_NS);
-    next = take(b, "job", 3000, 0); /* its "late" is answered by looking at the clock again */
+    next = take(b, "job", 3000, 0); /* retries with a corrected request deadline */
     assert_true(pawl_lock_token(next) > pawl_lock_token(lock));
     EVENTUALLY(4000, events_count(&events, PAWL_EVENT_LOST) == 1);
     assert_int_equal(events.last[PAWL_EVENT_LOST], PAWL_LOST_TAKEN);
@@ -166,8 +165,8 @@ static void step_forward_is_told_and_tokens_rise(void **state)
     shifted_down(&sh);
 }
 
-/* The expiry of a dead holder lies an hour ahead: the lease is the most that anybody waits. */
-static void step_back_keeps_nobody_out_for_long(void **state)
+/* The step adds an hour to a dead holder's TTL. Waiters must cap it at the lease. */
+static void backward_step_does_not_prolong_dead_holder(void **state)
 {
     struct pawl_client *b;
     struct pawl_lock *next;
@@ -189,15 +188,14 @@ static void step_back_keeps_nobody_out_for_long(void **state)
     start_ms = now_ms();
     next = take(b, "job", 1000, 10000);
     assert_true(now_ms() - start_ms < slack_ms(4000));
-    assert_true(pawl_lock_token(next) > token); /* the counter carries it, the time does not */
+    assert_true(pawl_lock_token(next) > token); /* from the counter, not the clock */
     EXPECT_RESULT(give_back(next), 0);
     pawl_client_close(b);
     shifted_down(&sh);
 }
 
-/* Neither the counter nor the time carries the token; a client that has never held this lock has
- * seen how late it was. */
-static void tokens_rise_when_the_data_is_lost_and_the_clock_set_back(void **state)
+/* The minimum token comes from the server time that the client saw on another lock. */
+static void tokens_increase_after_data_loss_and_backward_step(void **state)
 {
     struct pawl_client *a;
     struct pawl_client *b;
@@ -234,7 +232,7 @@ static void step_back_does_not_disturb_a_holder(void **state)
     a = open_client(sh.server->url, NULL);
     lock = take(a, "job", 900, 0);
     shift(&sh, -HOUR_NS);
-    EVENTUALLY(3000, pttl(sh.server, "job") <= 900); /* the next renewal mends it */
+    EVENTUALLY(3000, pttl(sh.server, "job") <= 900); /* the next renewal corrects the TTL */
     pause_ms(900);
     EVENTUALLY(2000, pawl_lock_check(lock) == 0);
     EXPECT_RESULT(give_back(lock), 0);
@@ -270,18 +268,18 @@ static void clock_far_ahead_for_a_moment(void **state)
         last = pawl_lock_token(lock);
         EXPECT_RESULT(give_back(lock), 0);
     }
-    /* Once the counter is gone too, a client that saw the far token must not impose it. */
+    /* After the counter is lost, a far-future minimum token must be ignored. */
     server_do(sh.server, "FLUSHALL");
     EXPECT_RESULT(give_back(take(a, "job", 1000, 1000)), 0);
     EXPECT_RESULT(give_back(take(b, "job", 1000, 1000)), 0);
     pawl_client_close(a);
     pawl_client_close(b);
-    assert_int_equal(book_count(&book, "a day ahead"), 1); /* not with each grant */
+    assert_int_equal(book_count(&book, "a day ahead"), 1); /* logged only once */
     shifted_down(&sh);
 }
 
-/* That time can be no floor: the store would ignore it, and with it the token that is one. */
-static void time_far_ahead_hides_no_token(void **state)
+/* The store ignores a far-future minimum token, so that value must not replace a valid one. */
+static void far_future_time_keeps_minimum_token(void **state)
 {
     struct pawl_lock_info *info = NULL;
     struct pawl_client *client;
@@ -307,15 +305,15 @@ static void time_far_ahead_hides_no_token(void **state)
     shifted_down(&sh);
 }
 
-static bool client_is_heard_of(struct server *s)
+static bool has_heartbeat(struct server *s)
 {
     return server_int(s, "EVAL %s 0",
                       "local q = redis.call('KEYS', 'pawl:q:*')[1] "
                       "return q and redis.call('ZCOUNT', q, '(3e15', '+inf') or 0") > 0;
 }
 
-/* A ticket is a time in microseconds, and must stay apart from other marks. */
-static void order_holds_in_years_to_come(void **state)
+/* Tickets are timestamps, and must not grow into the queue's other score ranges. */
+static void queue_order_holds_in_twenty_years(void **state)
 {
     struct pawl_lock_options opts = lock_options(5000, 20000);
     struct done first = { 0 };
@@ -330,7 +328,7 @@ static void order_holds_in_years_to_come(void **state)
     client = open_client(sh.server->url, NULL);
     lock = take(client, "job", 5000, 0);
     EXPECT_RESULT(pawl_lock_acquire_async(client, "job", 3, &opts, on_acquired, &first, NULL), 0);
-    EVENTUALLY(5000, client_is_heard_of(sh.server));
+    EVENTUALLY(5000, has_heartbeat(sh.server));
     shift(&sh, -HOUR_NS);
     EXPECT_RESULT(pawl_lock_acquire_async(client, "job", 3, &opts, on_acquired, &second, NULL), 0);
     EXPECT_RESULT(give_back(lock), 0);
@@ -343,9 +341,8 @@ static void order_holds_in_years_to_come(void **state)
     shifted_down(&sh);
 }
 
-/* "Late" is tried again at once, with the time that the answer told; late again and again is a
- * refusal. */
-static void always_late_is_told(void **state)
+/* A missed request deadline is retried with the updated server time. A repeated miss fails. */
+static void repeatedly_missed_deadline_is_reported(void **state)
 {
     struct pawl_lock_options opts = lock_options(1000, 0);
     struct pawl_client *client;
@@ -364,7 +361,7 @@ static void always_late_is_told(void **state)
         size_t n = relay_bytes(relay, RELAY_UP);
 
         dispatch_for(client, 50);
-        shift(&sh, HOUR_NS); /* while the attempt is on its way */
+        shift(&sh, HOUR_NS); /* while the request is in flight */
         EVENTUALLY(2000, relay_bytes(relay, RELAY_UP) != n || fd_readable(pawl_client_fd(client)));
         dispatch_for(client, 20);
     }
@@ -382,17 +379,17 @@ static void always_late_is_told(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        SERVED(frozen_machine_confirms_before_it_believes),
+        SERVED(lock_is_unconfirmed_after_freeze),
         SERVED(unrenewed_hold_counts_a_freeze_as_time),
-        SERVED(freeze_within_the_grace_leaves_the_order_to_stop),
-        cmocka_unit_test(step_forward_is_told_and_tokens_rise),
-        cmocka_unit_test(tokens_rise_when_the_data_is_lost_and_the_clock_set_back),
-        cmocka_unit_test(step_back_keeps_nobody_out_for_long),
+        SERVED(freeze_during_grace_still_reports_expiring),
+        cmocka_unit_test(forward_step_reports_loss_and_tokens_increase),
+        cmocka_unit_test(tokens_increase_after_data_loss_and_backward_step),
+        cmocka_unit_test(backward_step_does_not_prolong_dead_holder),
         cmocka_unit_test(step_back_does_not_disturb_a_holder),
         cmocka_unit_test(clock_far_ahead_for_a_moment),
-        cmocka_unit_test(time_far_ahead_hides_no_token),
-        cmocka_unit_test(order_holds_in_years_to_come),
-        cmocka_unit_test(always_late_is_told),
+        cmocka_unit_test(far_future_time_keeps_minimum_token),
+        cmocka_unit_test(queue_order_holds_in_twenty_years),
+        cmocka_unit_test(repeatedly_missed_deadline_is_reported),
     };
 
     return RUN_SERVED(tests);

@@ -1,13 +1,15 @@
-/* Every kind of trouble has its own code, and "certainly not executed" is told apart from "may have
- * been". What no real server says on demand is said by the relay in its place. */
+/*
+ * Error codes and classes. The relay injects the errors that a real server cannot produce on
+ * demand.
+ */
 #include "integration/harness.h"
 
 #include <errno.h>
 #include <sys/resource.h>
 
-/* ---- what the server answers at the top level ---- */
+/* ---- server errors ---- */
 
-static void refusals_have_their_own_codes(void **state)
+static void server_errors_map_to_result_codes(void **state)
 {
     static const struct {
         const char *text;
@@ -54,7 +56,6 @@ static void refusals_have_their_own_codes(void **state)
     relay_free(relay);
 }
 
-/* The detail tells of this failure, and not of one that another call met before. */
 static void each_failure_has_its_own_detail(void **state)
 {
     struct server *s = *state;
@@ -73,7 +74,7 @@ static void each_failure_has_its_own_detail(void **state)
     pawl_client_close(client);
 }
 
-static void key_that_turns_into_something_else_ends_a_wait(void **state)
+static void key_type_change_ends_wait(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -82,7 +83,7 @@ static void key_that_turns_into_something_else_ends_a_wait(void **state)
     struct done done = { 0 };
 
     EXPECT_RESULT(pawl_lock_acquire_async(client, "job", 3, &opts, on_acquired, &done, NULL), 0);
-    EVENTUALLY(5000, (pawl_client_dispatch(client), server_int(s, "DBSIZE")) >= 3); /* it queues */
+    EVENTUALLY(5000, (pawl_client_dispatch(client), server_int(s, "DBSIZE")) >= 3); /* queued */
     server_do(s, "DEL job");
     server_do(s, "RPUSH job x");
     await_done(client, &done, 5000);
@@ -92,8 +93,7 @@ static void key_that_turns_into_something_else_ends_a_wait(void **state)
     pawl_client_close(client);
 }
 
-/* Passing trouble is sat out within the wait limit. */
-static void refusals_are_retried_within_the_wait(void **state)
+static void transient_errors_are_retried(void **state)
 {
     static const char *const texts[] = {
         "-LOADING Redis is loading the dataset in memory\r\n",
@@ -116,7 +116,7 @@ static void refusals_are_retried_within_the_wait(void **state)
     relay_free(relay);
 }
 
-static void error_inside_a_script_is_unknown(void **state)
+static void script_error_is_indeterminate(void **state)
 {
     struct server *s = *state;
     struct relay *relay = relay_start(s->socket);
@@ -130,16 +130,15 @@ static void error_inside_a_script_is_unknown(void **state)
     rc = pawl_force_release(client, "job", 3, 0, 0);
     EXPECT_RESULT(rc, PAWL_ESCRIPT);
     assert_int_equal(pawl_result_class(rc), PAWL_CLASS_INDETERMINATE);
-    rc = refuse(client, "job", 1000, 300); /* tried again, until the limit: unknown for good */
+    rc = refuse(client, "job", 1000, 300); /* retried until the timeout */
     relay_answer(relay, "EVAL", "", 0);
     EXPECT_RESULT(rc, PAWL_ESCRIPT);
     pawl_client_close(client);
     relay_free(relay);
 }
 
-/* A queue of ten thousand, nearly all of them made up. Their client was just heard of: else the
- * next re-check would sweep them away. */
-static void full_queue_is_told(void **state)
+/* Fills the queue with fake waiters. Their heartbeat is recent, so they are not pruned. */
+static void full_queue_is_reported(void **state)
 {
     struct server *s = *state;
     struct pawl_client *a = open_client(s->url, NULL);
@@ -166,8 +165,8 @@ static void full_queue_is_told(void **state)
     pawl_client_close(b);
 }
 
-/* Real ones, so that the texts above are no invention. */
-static void replica_refusals_of_a_real_server(void **state)
+/* Verifies the injected error texts against a real server. */
+static void replication_errors_from_real_server(void **state)
 {
     struct server_options opts = { .config = "min-replicas-to-write 1" };
     struct server *s = server_start(&opts);
@@ -226,9 +225,9 @@ static void loading_server_is_waited_for(void **state)
     server_free(s);
 }
 
-/* ---- what this side finds ---- */
+/* ---- client errors ---- */
 
-static void url_that_cannot_be_used_is_refused(void **state)
+static void invalid_url_is_rejected(void **state)
 {
     static const char *const urls[] = {
         "",
@@ -262,7 +261,7 @@ static void url_that_cannot_be_used_is_refused(void **state)
     assert_null(client);
 }
 
-static void client_options_out_of_range_name_the_rule(void **state)
+static void invalid_client_options_are_rejected(void **state)
 {
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
     struct pawl_client *client = NULL;
@@ -283,8 +282,8 @@ static void client_options_out_of_range_name_the_rule(void **state)
     assert_null(client);
 }
 
-/* A hundred megabytes took so long to send that the renewals behind them came too late. */
-static void value_that_would_hold_up_renewals_is_refused(void **state)
+/* Sending a huge value would delay the renewals queued behind it. */
+static void oversized_fenced_value_is_rejected(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -299,8 +298,8 @@ static void value_that_would_hold_up_renewals_is_refused(void **state)
     pawl_client_close(client);
 }
 
-/* No new address space, and what is free already has no room for a copy of the largest value. */
-static void memory_that_is_not_there_is_told(void **state)
+/* Forbids new mappings and exhausts the heap, so that copying the value fails. */
+static void out_of_memory_is_reported(void **state)
 {
     static const char value[PAWL_VALUE_MAX];
     struct server *s = *state;
@@ -308,11 +307,11 @@ static void memory_that_is_not_there_is_told(void **state)
     struct pawl_lock *lock = take(client, "job", 5000, 0);
     struct rlimit before;
     struct rlimit none;
-    void **taken = NULL; /* each block names the one before it */
+    void **taken = NULL; /* linked list of allocations */
     void **more;
     int rc;
 
-    if (getenv("PAWL_SANITIZE") == NULL) { /* checkers need address space themselves */
+    if (getenv("PAWL_SANITIZE") == NULL) { /* sanitizers need address space */
         getrlimit(RLIMIT_AS, &before);
         none = before;
         none.rlim_cur = 0;
@@ -334,7 +333,7 @@ static void memory_that_is_not_there_is_told(void **state)
     pawl_client_close(client);
 }
 
-static void descriptors_that_are_not_there_are_told(void **state)
+static void descriptor_exhaustion_is_reported(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -362,8 +361,8 @@ static void descriptors_that_are_not_there_are_told(void **state)
     pawl_client_close(client);
 }
 
-/* "Another owner holds the lock (connection refused)" would send its reader the wrong way. */
-static void an_answer_has_no_detail_of_an_older_failure(void **state)
+/* A stale detail would give messages like "Another owner holds the lock (connection refused)". */
+static void status_result_clears_error_detail(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -390,7 +389,7 @@ static void an_answer_has_no_detail_of_an_older_failure(void **state)
     pawl_client_close(client);
 }
 
-static void closed_client_answers_so(void **state)
+static void calls_after_close_return_eclosed(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -410,22 +409,22 @@ static void closed_client_answers_so(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        SERVED(refusals_have_their_own_codes),
+        SERVED(server_errors_map_to_result_codes),
         SERVED(each_failure_has_its_own_detail),
-        SERVED(key_that_turns_into_something_else_ends_a_wait),
-        SERVED(refusals_are_retried_within_the_wait),
-        SERVED(error_inside_a_script_is_unknown),
-        SERVED(full_queue_is_told),
-        cmocka_unit_test(replica_refusals_of_a_real_server),
+        SERVED(key_type_change_ends_wait),
+        SERVED(transient_errors_are_retried),
+        SERVED(script_error_is_indeterminate),
+        SERVED(full_queue_is_reported),
+        cmocka_unit_test(replication_errors_from_real_server),
         cmocka_unit_test(cluster_without_slots_is_down),
         cmocka_unit_test(loading_server_is_waited_for),
-        cmocka_unit_test(url_that_cannot_be_used_is_refused),
-        cmocka_unit_test(client_options_out_of_range_name_the_rule),
-        SERVED(value_that_would_hold_up_renewals_is_refused),
-        SERVED(memory_that_is_not_there_is_told),
-        SERVED(descriptors_that_are_not_there_are_told),
-        SERVED(an_answer_has_no_detail_of_an_older_failure),
-        SERVED(closed_client_answers_so),
+        cmocka_unit_test(invalid_url_is_rejected),
+        cmocka_unit_test(invalid_client_options_are_rejected),
+        SERVED(oversized_fenced_value_is_rejected),
+        SERVED(out_of_memory_is_reported),
+        SERVED(descriptor_exhaustion_is_reported),
+        SERVED(status_result_clears_error_detail),
+        SERVED(calls_after_close_return_eclosed),
     };
 
     return RUN_SERVED(tests);

@@ -1,5 +1,4 @@
-/* Fencing: tokens rise through everything that happens to the store, and a resource that takes part
- * refuses the writer that woke up too late. */
+/* Fencing: tokens keep increasing, and a fenced resource rejects stale writers. */
 #include "integration/harness.h"
 
 static uint64_t next_token(struct pawl_client *client, const char *key)
@@ -11,7 +10,7 @@ static uint64_t next_token(struct pawl_client *client, const char *key)
     return token;
 }
 
-static void token_is_one_per_hold_and_rises_with_each(void **state)
+static void token_changes_only_between_grants(void **state)
 {
     struct server *s = *state;
     struct relay *relay = relay_start(s->socket);
@@ -46,7 +45,7 @@ static void token_is_one_per_hold_and_rises_with_each(void **state)
     relay_free(relay);
 }
 
-static void tokens_rise_through_loss_of_all_data(void **state)
+static void tokens_increase_after_data_loss(void **state)
 {
     struct server *s = *state;
     struct pawl_client *a = open_client(s->url, NULL);
@@ -87,7 +86,7 @@ static void counters_are_bounded(void **state)
     pawl_client_close(client);
 }
 
-/* ---- the resource's side in Redis ---- */
+/* ---- fenced resources in Redis ---- */
 
 static void stale_writer_is_refused(void **state)
 {
@@ -115,7 +114,7 @@ static void stale_writer_is_refused(void **state)
     pawl_client_close(b);
 }
 
-/* A writer that still believes in its lock: the resource knows better. */
+/* The resource rejects a writer that has not yet noticed its loss. */
 static void newer_claim_makes_the_older_stale(void **state)
 {
     struct server *s = *state;
@@ -126,8 +125,8 @@ static void newer_claim_makes_the_older_stale(void **state)
     char text[32];
 
     EXPECT_RESULT(pawl_fence_claim(old, "stock", 5), 0);
-    EXPECT_RESULT(pawl_fence_claim(old, "stock", 5), 0); /* may be repeated */
-    server_do(s, "DEL job");                             /* A learns of it in 6 s */
+    EXPECT_RESULT(pawl_fence_claim(old, "stock", 5), 0); /* idempotent */
+    server_do(s, "DEL job"); /* A does not notice until its next renewal */
     young = take(b, "job", 20000, 0);
     EXPECT_RESULT(pawl_lock_check(old), 0);
     EXPECT_RESULT(pawl_fence_set(old, "stock", 5, "1", 1), 0); /* not claimed by B yet */
@@ -177,7 +176,7 @@ static void released_lock_writes_nothing(void **state)
     pawl_client_close(client);
 }
 
-static void statements_for_databases_are_there(void **state)
+static void fence_sql_covers_each_dialect(void **state)
 {
     (void)state;
     for (int dialect = 0; dialect < 2; dialect++)
@@ -192,14 +191,14 @@ static void statements_for_databases_are_there(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        SERVED(token_is_one_per_hold_and_rises_with_each),
-        SERVED(tokens_rise_through_loss_of_all_data),
+        SERVED(token_changes_only_between_grants),
+        SERVED(tokens_increase_after_data_loss),
         SERVED(counters_are_bounded),
         SERVED(stale_writer_is_refused),
         SERVED(newer_claim_makes_the_older_stale),
         SERVED(write_without_claim_is_stale),
         SERVED(released_lock_writes_nothing),
-        cmocka_unit_test(statements_for_databases_are_there),
+        cmocka_unit_test(fence_sql_covers_each_dialect),
     };
 
     return RUN_SERVED(tests);

@@ -1,5 +1,4 @@
-/* After fork() the child's handles are dead and the parent's are unharmed; and which descriptors
- * the library keeps. */
+/* fork() and descriptor handling. Inherited handles are unusable, and the parent is unaffected. */
 #include "integration/harness.h"
 
 #include <dirent.h>
@@ -18,8 +17,7 @@ static int wait_for(pid_t pid)
     return WIFEXITED(status) ? WEXITSTATUS(status) : 128 + WTERMSIG(status);
 }
 
-/* By another program: valgrind would call lost, at an exit, what only the parent's other threads
- * could reach. */
+/* Exits through exec, or Valgrind would report the parent's thread memory as leaked. */
 static _Noreturn void end_child(int code)
 {
     char text[32];
@@ -29,7 +27,7 @@ static _Noreturn void end_child(int code)
     _exit(127);
 }
 
-/* All calls in the child; returns the number of the first wrong one. */
+/* Calls the API in the child. Returns the index of the first wrong result, or 0. */
 static int misuse_everything(struct pawl_client *client, struct pawl_lock *lock)
 {
     struct pawl_stats stats = { .size = sizeof stats };
@@ -75,7 +73,7 @@ static void child_can_do_nothing_to_the_parents_lock(void **state)
     if (pid == 0)
         end_child(misuse_everything(client, lock));
     assert_int_equal(wait_for(pid), 0);
-    ALWAYS(1500, pttl(s, "job") > 0); /* the parent goes on renewing over its own connection */
+    ALWAYS(1500, pttl(s, "job") > 0); /* the parent keeps renewing */
     EXPECT_RESULT(pawl_lock_check(lock), 0);
     EXPECT_RESULT(give_back(lock), 0);
     assert_false(exists(s, "job"));
@@ -92,7 +90,7 @@ static void child_may_open_its_own_client(void **state)
     pid_t pid;
 
     if (kind != NULL && strcmp(kind, "thread") == 0)
-        skip(); /* it allows no threads in a child of a program with threads */
+        skip(); /* TSan does not support threads after a multithreaded fork */
     owner = new_owner("of the parent");
     client = open_client(s->url, NULL);
     EXPECT_RESULT(pawl_owner_push(owner), 0);
@@ -126,7 +124,7 @@ static void child_may_open_its_own_client(void **state)
     pawl_client_close(client);
 }
 
-/* Or all workers that a server forks would be one owner, and enter each other's locks. */
+/* Otherwise all workers of a prefork server would share one owner. */
 static void child_begins_without_a_current_owner(void **state)
 {
     struct pawl_owner *owner = new_owner("of the parent");
@@ -170,8 +168,8 @@ static void ignore_log(void *arg, enum pawl_log_level level, const char *line)
     (void)line;
 }
 
-/* The child returns from the completion that made it, into a dispatch that is its parent's. */
-static void child_of_a_completion_runs_no_other(void **state)
+/* A child forked in a completion returns into the parent's dispatch loop. */
+static void fork_in_completion_stops_dispatch_in_child(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -190,15 +188,15 @@ static void child_of_a_completion_runs_no_other(void **state)
     pawl_client_close(client);
 }
 
-/* The same where the completions run inside the close. */
-static void child_of_a_completion_does_not_close_its_parents_client(void **state)
+/* As above, for completions run by pawl_client_close(). */
+static void fork_during_close_does_not_affect_parent(void **state)
 {
     struct server *s = *state;
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
     struct pawl_client *client;
     struct forker f = { .pid = -1 };
 
-    opts.log = ignore_log; /* so that there is a callback thread to end */
+    opts.log = ignore_log; /* starts the callback thread */
     client = open_client(s->url, &opts);
     for (int i = 0; i < 3; i++)
         EXPECT_RESULT(pawl_force_release_async(client, "none", 4, 0, 0, fork_once, &f), 0);
@@ -223,7 +221,7 @@ static int connections(struct server *s, const char *name)
     return n;
 }
 
-/* A server that forks its workers: they have the parent's sockets too, for as long as they live. */
+/* A child's copy of the socket must not keep the connection open. */
 static void no_connection_outlives_its_client_in_a_child(void **state)
 {
     struct server *s = *state;
@@ -242,8 +240,7 @@ static void no_connection_outlives_its_client_in_a_child(void **state)
         }
         assert_int_equal(connections(s, "name=forker"), 1);
         server_pause(s);
-        EXPECT_RESULT(refuse(client, "job", 5000, 0),
-                      PAWL_EINDETERMINATE); /* gives up the connection */
+        EXPECT_RESULT(refuse(client, "job", 5000, 0), PAWL_EINDETERMINATE); /* disconnects */
         server_resume(s);
         EXPECT_RESULT(give_back(take(client, "job", 5000, 5000)), 0);
         assert_int_equal(connections(s, "name=forker"), 1); /* the new one */
@@ -273,7 +270,7 @@ static void child_that_exits_releases_nothing(void **state)
     pawl_client_close(client);
 }
 
-/* Descriptors that would outlive an exec, other than those that were open at @before. */
+/* Counts descriptors without O_CLOEXEC, ignoring those in @before. */
 static size_t inherited(const bool *before, size_t n)
 {
     DIR *dir = opendir("/proc/self/fd");
@@ -318,8 +315,8 @@ static void every_descriptor_is_closed_on_exec(void **state)
     pawl_client_close(client);
 }
 
-/* A daemon closes its standard descriptors, prints all the same, and opens a log in their place. */
-static void nothing_becomes_a_standard_descriptor(void **state)
+/* A daemon may close descriptors 0 to 2, and later write to or replace them. */
+static void standard_descriptors_are_never_used(void **state)
 {
     struct server *s = *state;
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
@@ -348,12 +345,12 @@ int main(void)
         SERVED(child_can_do_nothing_to_the_parents_lock),
         SERVED(child_may_open_its_own_client),
         cmocka_unit_test(child_begins_without_a_current_owner),
-        SERVED(child_of_a_completion_runs_no_other),
-        SERVED(child_of_a_completion_does_not_close_its_parents_client),
+        SERVED(fork_in_completion_stops_dispatch_in_child),
+        SERVED(fork_during_close_does_not_affect_parent),
         SERVED(no_connection_outlives_its_client_in_a_child),
         SERVED(child_that_exits_releases_nothing),
         SERVED(every_descriptor_is_closed_on_exec),
-        SERVED(nothing_becomes_a_standard_descriptor),
+        SERVED(standard_descriptors_are_never_used),
     };
 
     return RUN_SERVED(tests);

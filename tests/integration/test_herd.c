@@ -1,5 +1,4 @@
-/* Many waiters and many clients: a release wakes one waiter, the first; and nobody keeps step with
- * the others. */
+/* Thundering herds: a release wakes one waiter, and jitter keeps clients from synchronizing. */
 #include "integration/harness.h"
 
 enum { N = 20 };
@@ -27,8 +26,10 @@ static long long connections(struct server *s)
     return n;
 }
 
-/* The largest share of what @count rose by within @ms that fell into one window of @window_ms. Of
- * a window that took longer, the machine being busy, as much counts as in @window_ms of it. */
+/*
+ * Samples @count for @ms and returns the largest fraction of its increase in one window. Windows
+ * that overrun are scaled to @window_ms.
+ */
 static double largest_share(struct server *s, long long (*count)(struct server *), int64_t ms,
                             int64_t window_ms, long long *ret_total)
 {
@@ -95,8 +96,10 @@ static void one_release_wakes_one_waiter(void **state)
     before = scripts_run(s);
     EXPECT_RESULT(give_back(lock), 0);
     pause_ms(100);
-    /* The release and the winner's confirm, each once more in full if the server does not know its
-     * script yet; and of each client a re-check in 400 ms or more. */
+    /*
+     * Allow the release and the confirmation, a NOSCRIPT retry of each, and one heartbeat per
+     * client every 400 ms.
+     */
     before = scripts_run(s) - before;
     assert_true(before <= 4 + N * (1 + (now_ms() - from_ms) / 400));
     for (int i = 0; i < N; i++) {
@@ -137,8 +140,10 @@ static void note_order(void *arg, int result, struct pawl_lock *lock)
     pawl_lock_free(lock);
 }
 
-/* A client's first waiters come while its subscriber is being set up, and cannot queue at once.
- * Their places count from when they came all the same: also before a client that could. */
+/*
+ * Waiters cannot queue until their client has subscribed. Their position must still reflect their
+ * arrival time.
+ */
 static void first_waiters_of_a_client_keep_their_order(void **state)
 {
     struct server *s = *state;
@@ -177,7 +182,7 @@ static void first_waiters_of_a_client_keep_their_order(void **state)
     relay_free(relay);
 }
 
-static void waiters_do_not_ask_in_step_after_a_pause(void **state)
+static void heartbeats_are_jittered_after_pause(void **state)
 {
     struct server *s = *state;
     struct pawl_client *holder = open_client(s->url, NULL);
@@ -196,7 +201,7 @@ static void waiters_do_not_ask_in_step_after_a_pause(void **state)
     pause_ms(1000);
     share = largest_share(s, scripts_run, 3000, 20, &total);
     print_message("%lld scripts in 3 s, at most %.0f %% of them in 20 ms\n", total, share * 100);
-    assert_true(total > N); /* they do ask */
+    assert_true(total > N); /* heartbeats continue */
     assert_true(share < 0.25);
     pawl_lock_free(lock);
     close_all(clients);
@@ -205,7 +210,7 @@ static void waiters_do_not_ask_in_step_after_a_pause(void **state)
     pawl_client_close(holder);
 }
 
-static void clients_do_not_come_back_in_step(void **state)
+static void reconnects_are_jittered(void **state)
 {
     struct server *s = *state;
     struct pawl_client *clients[N];
@@ -225,7 +230,7 @@ static void clients_do_not_come_back_in_step(void **state)
     close_all(clients);
 }
 
-static void renewals_of_one_start_drift_apart(void **state)
+static void renewals_are_jittered(void **state)
 {
     struct server *s = *state;
     struct pawl_client *clients[N];
@@ -254,9 +259,9 @@ int main(void)
     const struct CMUnitTest tests[] = {
         SERVED(one_release_wakes_one_waiter),
         SERVED(first_waiters_of_a_client_keep_their_order),
-        SERVED(waiters_do_not_ask_in_step_after_a_pause),
-        SERVED(clients_do_not_come_back_in_step),
-        SERVED(renewals_of_one_start_drift_apart),
+        SERVED(heartbeats_are_jittered_after_pause),
+        SERVED(reconnects_are_jittered),
+        SERVED(renewals_are_jittered),
     };
 
     return RUN_SERVED(tests);

@@ -1,4 +1,4 @@
-/* What operators see and may do: inspect and force-release. */
+/* Inspection and force release. */
 #include "integration/harness.h"
 
 #include <malloc.h>
@@ -21,7 +21,7 @@ static struct pawl_lock_info *look(struct pawl_client *client, const char *key)
     return info;
 }
 
-static void inspect_tells_who_since_when_and_how_long(void **state)
+static void inspect_reports_holder_and_lease(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -45,7 +45,7 @@ static void inspect_tells_who_since_when_and_how_long(void **state)
     assert_true(info->process_start > 0);
     assert_true(strlen(info->boot_id) > 0);
     assert_false(info->revoked);
-    assert_in_range(malloc_usable_size(info), 1, 1000); /* "pawl ls" keeps one of each lock */
+    assert_in_range(malloc_usable_size(info), 1, 1000); /* "pawl ls" keeps one per lock */
     pawl_lock_info_free(info);
     EXPECT_RESULT(give_back(inner), PAWL_STILL_HELD);
     EXPECT_RESULT(give_back(outer), 0);
@@ -58,7 +58,7 @@ static void inspect_tells_who_since_when_and_how_long(void **state)
     pawl_client_close(client);
 }
 
-static void inspect_tells_of_locks_of_other_makes(void **state)
+static void inspect_reports_foreign_locks(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -75,7 +75,7 @@ static void inspect_tells_of_locks_of_other_makes(void **state)
     assert_int_equal(info->kind, PAWL_KIND_HASH);
     assert_string_equal(info->owner, "someone:7");
     assert_int_equal(info->count, 3);
-    assert_int_equal(info->remaining_ms, -1); /* no expiry: an alarm */
+    assert_int_equal(info->remaining_ms, -1); /* no TTL */
     pawl_lock_info_free(info);
     server_do(s, "HSET hash other:9 1");
     EXPECT_RESULT(pawl_inspect(client, "hash", 4, &info), PAWL_EWRONGTYPE);
@@ -86,7 +86,7 @@ static void inspect_tells_of_locks_of_other_makes(void **state)
     pawl_client_close(client);
 }
 
-static void inspect_is_printable_whatever_lies_there(void **state)
+static void inspect_escapes_control_characters(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -146,8 +146,8 @@ static void inspect_shows_the_waiters(void **state)
 
 /* ---- force-release ---- */
 
-/* By default the holder knows before the lock passes on. */
-static void revoked_lock_passes_on_when_its_lease_ends(void **state)
+/* By default the holder is notified before another owner can acquire. */
+static void revoked_lock_is_free_after_its_lease(void **state)
 {
     struct server *s = *state;
     struct pawl_client *a = open_client(s->url, NULL);
@@ -167,7 +167,7 @@ static void revoked_lock_passes_on_when_its_lease_ends(void **state)
     assert_true(info->revoked);
     pawl_lock_info_free(info);
     next = take(b, "job", 5000, 5000);
-    /* The grant comes after the notice, and the notice is one. */
+    /* Exactly one notification precedes the grant. */
     assert_int_equal(events_count(&events, PAWL_EVENT_LOST), 1);
     assert_int_equal(events.last[PAWL_EVENT_LOST], PAWL_LOST_REVOKED);
     EXPECT_RESULT(pawl_lock_check(lock), PAWL_LOST_REVOKED);
@@ -180,7 +180,7 @@ static void revoked_lock_passes_on_when_its_lease_ends(void **state)
     pawl_client_close(b);
 }
 
-/* Who knows that the lock is revoked, and stops, need not keep others waiting for its lease. */
+/* Waiters need not wait for the lease to expire. */
 static void revoked_lock_is_free_once_its_holder_has_released_it(void **state)
 {
     struct server *s = *state;
@@ -189,14 +189,13 @@ static void revoked_lock_is_free_once_its_holder_has_released_it(void **state)
 
     EXPECT_RESULT(pawl_force_release(client, "job", 3, 0, 0), 0);
     EXPECT_RESULT(pawl_lock_extend(lock, 20000), PAWL_LOST_REVOKED);
-    assert_true(exists(s, "job")); /* it may be at work still */
+    assert_true(exists(s, "job")); /* the holder may still be working */
     EXPECT_RESULT(pawl_lock_release(lock), PAWL_LOST_REVOKED);
     EVENTUALLY(5000, !exists(s, "job"));
     pawl_lock_free(lock);
     pawl_client_close(client);
 }
 
-/* Closing a client gives back what it holds; what it knows to be revoked too. */
 static void revoked_lock_is_free_once_its_client_is_closed(void **state)
 {
     struct server *s = *state;
@@ -210,7 +209,7 @@ static void revoked_lock_is_free_once_its_client_is_closed(void **state)
     pawl_lock_free(lock);
 }
 
-/* What an extend learns counts at once, and not from the next renewal on. */
+/* The loss takes effect immediately, without waiting for a renewal. */
 static void extend_that_finds_the_lock_gone_ends_the_hold(void **state)
 {
     struct server *s = *state;
@@ -230,7 +229,7 @@ static void extend_that_finds_the_lock_gone_ends_the_hold(void **state)
     pawl_client_close(client);
 }
 
-static void force_now_passes_on_at_once(void **state)
+static void force_now_frees_lock_immediately(void **state)
 {
     struct server *s = *state;
     struct pawl_client *a = open_client(s->url, NULL);
@@ -247,7 +246,7 @@ static void force_now_passes_on_at_once(void **state)
     next = take(b, "job", 5000, 0);
     EVENTUALLY(2000, events_count(&events, PAWL_EVENT_LOST) == 1); /* at its next renewal */
     assert_int_equal(events.last[PAWL_EVENT_LOST], PAWL_LOST_TAKEN);
-    ALWAYS(1500, exists(s, "job")); /* and what it does then leaves the new holder alone */
+    ALWAYS(1500, exists(s, "job")); /* the old holder does not affect the new one */
     EXPECT_RESULT(pawl_lock_check(next), 0);
     pawl_lock_free(lock);
     EXPECT_RESULT(give_back(next), 0);
@@ -277,16 +276,16 @@ static void inspect_ignores_out_of_range_metadata(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        SERVED(inspect_tells_who_since_when_and_how_long),
-        SERVED(inspect_tells_of_locks_of_other_makes),
-        SERVED(inspect_is_printable_whatever_lies_there),
+        SERVED(inspect_reports_holder_and_lease),
+        SERVED(inspect_reports_foreign_locks),
+        SERVED(inspect_escapes_control_characters),
         SERVED(inspect_shows_the_waiters),
         SERVED(inspect_ignores_out_of_range_metadata),
-        SERVED(revoked_lock_passes_on_when_its_lease_ends),
+        SERVED(revoked_lock_is_free_after_its_lease),
         SERVED(revoked_lock_is_free_once_its_holder_has_released_it),
         SERVED(revoked_lock_is_free_once_its_client_is_closed),
         SERVED(extend_that_finds_the_lock_gone_ends_the_hold),
-        SERVED(force_now_passes_on_at_once),
+        SERVED(force_now_frees_lock_immediately),
     };
 
     return RUN_SERVED(tests);

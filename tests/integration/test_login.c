@@ -1,5 +1,4 @@
-/* Getting in: passwords, rights, encryption; and clear words within the limit when it does not
- * work. */
+/* The connection handshake: authentication, permissions and server checks. */
 #include "integration/harness.h"
 
 #include <netinet/in.h>
@@ -8,7 +7,7 @@
 
 #define PASSWORD "correct horse"
 
-/* Opens, waits at most 2 s and returns what it learned; within the time, with words. */
+/* Returns the result of connecting. A failure must be prompt and have an error detail. */
 static int try_url(const char *url, const struct pawl_client_options *base)
 {
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
@@ -64,7 +63,7 @@ static void password_comes_from_url_option_environment_or_file(void **state)
     server_free(s);
 }
 
-/* Programs clean their environment; the client must get in again all the same. */
+/* Reconnecting must work after the application has cleared its environment. */
 static void password_of_the_environment_is_read_once(void **state)
 {
     struct server_options server_opts = { .password = PASSWORD };
@@ -84,7 +83,7 @@ static void password_of_the_environment_is_read_once(void **state)
     server_free(s);
 }
 
-static void password_that_cannot_be_read_is_told_at_open(void **state)
+static void unreadable_password_fails_open(void **state)
 {
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
     struct pawl_client *client = NULL;
@@ -93,7 +92,7 @@ static void password_that_cannot_be_read_is_told_at_open(void **state)
     opts.password_env = "PAWL_TEST_NOT_SET";
     EXPECT_RESULT(pawl_client_open("redis://localhost", &opts, &client), PAWL_ESECRET);
     assert_non_null(strstr(pawl_error_detail(), "PAWL_TEST_NOT_SET"));
-    opts.password_env = "secret77"; /* not the name of a variable, by mistake */
+    opts.password_env = "secret77"; /* a password passed as the variable name */
     EXPECT_RESULT(pawl_client_open("redis://localhost", &opts, &client), PAWL_ESECRET);
     assert_null(strstr(pawl_error_detail(), "secret77"));
     opts.password_env = NULL;
@@ -103,8 +102,8 @@ static void password_that_cannot_be_read_is_told_at_open(void **state)
     assert_null(client);
 }
 
-/* The URL names the user, and the password stays in a file. */
-static void user_of_the_url_goes_with_any_password(void **state)
+/* The user name and the password can come from different sources. */
+static void url_user_combines_with_password_option(void **state)
 {
     struct server_options server_opts = { .password = PASSWORD };
     struct server *s = server_start(&server_opts);
@@ -116,7 +115,7 @@ static void user_of_the_url_goes_with_any_password(void **state)
     snprintf(url, sizeof url, "redis+unix://default@%s", s->socket);
     opts.password = PASSWORD;
     EXPECT_RESULT(try_url(url, &opts), 0);
-    opts.username = ""; /* of a template that had nothing to fill in */
+    opts.username = ""; /* treated as unset */
     EXPECT_RESULT(try_url(url, &opts), 0);
     EXPECT_RESULT(pawl_client_open(url, NULL, &client), PAWL_EURL);
     assert_non_null(strstr(pawl_error_detail(), "user name needs a password"));
@@ -127,7 +126,7 @@ static void user_of_the_url_goes_with_any_password(void **state)
     server_free(s);
 }
 
-static void wrong_and_missing_password_are_told_apart(void **state)
+static void wrong_or_missing_password_is_reported(void **state)
 {
     struct server_options server_opts = { .password = PASSWORD };
     struct server *s = server_start(&server_opts);
@@ -146,7 +145,7 @@ static void wrong_and_missing_password_are_told_apart(void **state)
     server_free(s);
 }
 
-/* A wrong password is no reason for a hot loop, and the right one is used once it is there. */
+/* Failed authentication backs off, and each attempt rereads the password file. */
 static void rotated_password_is_read_again(void **state)
 {
     struct server_options server_opts = { .password = PASSWORD };
@@ -180,7 +179,7 @@ static void rotated_password_is_read_again(void **state)
     server_free(s);
 }
 
-static void login_is_redone_after_a_restart(void **state)
+static void handshake_is_repeated_after_restart(void **state)
 {
     struct server_options server_opts = { .password = PASSWORD,
                                           .appendonly = true,
@@ -208,11 +207,11 @@ static void login_is_redone_after_a_restart(void **state)
     server_free(s);
 }
 
-/* ---- rights ---- */
+/* ---- permissions ---- */
 
 #define ADMIN "user default on nopass ~* &* +@all\n"
 
-static void restricted_user_with_the_documented_rights(void **state)
+static void documented_permissions_are_sufficient(void **state)
 {
     struct server_options server_opts = {
         .acl = ADMIN "user app on >pw resetchannels &app:* ~app:* -@all +@scripting +@connection "
@@ -238,13 +237,13 @@ static void restricted_user_with_the_documented_rights(void **state)
     EXPECT_RESULT(give_back(take(b, "job", 900, 2000)), 0);
     pawl_client_close(a);
     pawl_client_close(b);
-    opts.prefix = NULL; /* outside of its keys */
+    opts.prefix = NULL; /* outside the ACL's key pattern */
     EXPECT_RESULT(try_url(s->url, &opts), PAWL_ENOPERM);
     server_free(s);
 }
 
-/* What is missing is found at the start or at the acquire, never first at the release. */
-static void missing_right_is_found_before_the_release(void **state)
+/* A user who can acquire must also be able to release. */
+static void missing_permission_is_detected_before_release(void **state)
 {
     static const char *const missing[] = { "-hset",  "-pexpire", "-del",   "-hdel",
                                            "-hmget", "-evalsha", "-getset" };
@@ -278,7 +277,7 @@ static void missing_right_is_found_before_the_release(void **state)
     server_free(s);
 }
 
-static void refused_side_commands_do_not_matter(void **state)
+static void optional_commands_may_be_denied(void **state)
 {
     static const char *const refused[] = {
         "-client",
@@ -302,7 +301,7 @@ static void refused_side_commands_do_not_matter(void **state)
         struct pawl_client *a;
         struct pawl_client *b;
         struct pawl_lock *lock;
-        char command[256]; /* hiredis splits the format, so the words go in one by one */
+        char command[256]; /* Format first: hiredis would send a %s value as a single argument. */
 
         snprintf(command, sizeof command, "ACL SETUSER app reset on >pw ~* &* +@all %s",
                  refused[i]);
@@ -321,7 +320,7 @@ static void refused_side_commands_do_not_matter(void **state)
     server_free(s);
 }
 
-/* As a missing right: found at the login, not when the lock is to be given back. */
+/* Like a missing permission, this is detected during the handshake. */
 static void disabled_command_is_named(void **state)
 {
     static const char *const disabled[] = { "DEL", "HDEL", "PEXPIRE", "ZREM", "ZSCORE" };
@@ -352,7 +351,7 @@ static void forbidden_scripting_is_named(void **state)
     server_free(s);
 }
 
-/* ---- what else may stand at an address ---- */
+/* ---- unsuitable servers ---- */
 
 static void replica_as_the_only_address_is_refused(void **state)
 {
@@ -367,11 +366,11 @@ static void replica_as_the_only_address_is_refused(void **state)
     server_free(replica);
 }
 
-/* It closes right after its word, often before the login is written. */
-static void full_server_is_told(void **state)
+/* The server sends its error and closes, often before the handshake is written. */
+static void maxclients_error_is_reported(void **state)
 {
     struct server *s = *state;
-    int rounds = rounds_of(30, 4, 30); /* each lasts as long as a client may take to get ready */
+    int rounds = rounds_of(30, 4, 30); /* each round takes the full ready timeout */
     int i;
 
     server_do(s, "CONFIG SET maxclients 1");
@@ -383,7 +382,7 @@ static void full_server_is_told(void **state)
     EXPECT_RESULT(try_url(s->url, NULL), 0);
 }
 
-static void name_that_does_not_resolve_is_told(void **state)
+static void dns_failure_is_reported(void **state)
 {
     (void)state;
     EXPECT_RESULT(try_url("redis://no-such-host.invalid:6379", NULL), PAWL_ERESOLVE);
@@ -402,7 +401,7 @@ static void *talk_nonsense(void *arg)
     return NULL;
 }
 
-static void other_protocol_is_told(void **state)
+static void other_protocol_is_reported(void **state)
 {
     struct sockaddr_in address = { .sin_family = AF_INET };
     socklen_t len = sizeof address;
@@ -446,20 +445,20 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(password_comes_from_url_option_environment_or_file),
         cmocka_unit_test(password_of_the_environment_is_read_once),
-        cmocka_unit_test(password_that_cannot_be_read_is_told_at_open),
-        cmocka_unit_test(user_of_the_url_goes_with_any_password),
-        cmocka_unit_test(wrong_and_missing_password_are_told_apart),
+        cmocka_unit_test(unreadable_password_fails_open),
+        cmocka_unit_test(url_user_combines_with_password_option),
+        cmocka_unit_test(wrong_or_missing_password_is_reported),
         cmocka_unit_test(rotated_password_is_read_again),
-        cmocka_unit_test(login_is_redone_after_a_restart),
-        cmocka_unit_test(restricted_user_with_the_documented_rights),
-        cmocka_unit_test(missing_right_is_found_before_the_release),
-        cmocka_unit_test(refused_side_commands_do_not_matter),
+        cmocka_unit_test(handshake_is_repeated_after_restart),
+        cmocka_unit_test(documented_permissions_are_sufficient),
+        cmocka_unit_test(missing_permission_is_detected_before_release),
+        cmocka_unit_test(optional_commands_may_be_denied),
         cmocka_unit_test(disabled_command_is_named),
         cmocka_unit_test(forbidden_scripting_is_named),
         SERVED(replica_as_the_only_address_is_refused),
-        SERVED(full_server_is_told),
-        cmocka_unit_test(name_that_does_not_resolve_is_told),
-        cmocka_unit_test(other_protocol_is_told),
+        SERVED(maxclients_error_is_reported),
+        cmocka_unit_test(dns_failure_is_reported),
+        cmocka_unit_test(other_protocol_is_reported),
         SERVED(old_server_is_refused),
     };
 

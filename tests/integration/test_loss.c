@@ -1,5 +1,4 @@
-/* The loss of a lock: told exactly once on every path, before the lease can pass on, whatever the
- * store, the process or the engine thread do. */
+/* Loss notification: delivered exactly once, and before the lease expires if the store is down. */
 #include "integration/harness.h"
 
 #include <dlfcn.h>
@@ -8,7 +7,7 @@
 #include <sys/prctl.h>
 #include <unistd.h>
 
-/* ---- a starved engine: while the gate is shut, threads of the engine stand still ---- */
+/* ---- a gate that blocks the engine thread ---- */
 
 static atomic_bool gate_shut;
 static atomic_int at_gate;
@@ -21,7 +20,7 @@ static bool is_engine(void)
     return strncmp(name, "pawl-engine", 11) == 0;
 }
 
-/* Takes the place of libc's for the whole program. */
+/* Interposes the libc function. */
 int epoll_wait(int fd, struct epoll_event *events, int n, int timeout)
 {
     static int (*real)(int, struct epoll_event *, int, int);
@@ -46,7 +45,7 @@ struct watched {
     struct events events;
     struct pawl_client *client;
     struct pawl_lock *lock;
-    int64_t taken_ms; /* before it was asked for */
+    int64_t taken_ms; /* just before the acquire */
     int64_t lease_ms;
     int fd;
 };
@@ -71,7 +70,7 @@ static void watch(struct watched *w, const char *url, int64_t lease_ms)
     assert_false(fd_readable(w->fd));
 }
 
-/* Told within @within_ms, once, by callback, descriptor and check alike. */
+/* Expects one loss within @within_ms, visible through the callback, the descriptor and a check. */
 static void expect_loss(struct watched *w, int reason, int64_t within_ms)
 {
     EVENTUALLY(within_ms, events_count(&w->events, PAWL_EVENT_LOST) == 1);
@@ -81,7 +80,7 @@ static void expect_loss(struct watched *w, int reason, int64_t within_ms)
     EXPECT_RESULT(pawl_lock_check(w->lock), reason);
     assert_int_equal(pawl_lock_remaining_ms(w->lock), 0);
     ALWAYS(w->lease_ms, w->events.n[PAWL_EVENT_LOST] == 1);
-    assert_true(fd_readable(w->fd)); /* and stays so */
+    assert_true(fd_readable(w->fd)); /* level-triggered */
 }
 
 static void unwatch(struct watched *w, int reason)
@@ -92,15 +91,15 @@ static void unwatch(struct watched *w, int reason)
     assert_int_equal(w->events.n[PAWL_EVENT_LOST], 1);
 }
 
-/* The last renewal that can have succeeded was sent before @cut_ms. Who gets no CPU tells late. */
-static void expect_told_in_time(const struct watched *w, int64_t cut_ms)
+/* No renewal succeeded after @cut_ms. Allows for time spent waiting for a CPU. */
+static void expect_timely_loss(const struct watched *w, int64_t cut_ms)
 {
-    int64_t told_ms = w->events.at_ms[PAWL_EVENT_LOST];
+    int64_t notified_ms = w->events.at_ms[PAWL_EVENT_LOST];
 
-    assert_true(told_ms <= cut_ms + w->lease_ms + starved_ms());
+    assert_true(notified_ms <= cut_ms + w->lease_ms + starved_ms());
 }
 
-static void deleted_key_is_told_once(void **state)
+static void deleted_key_is_reported_once(void **state)
 {
     struct server *s = *state;
     struct watched w;
@@ -112,8 +111,8 @@ static void deleted_key_is_told_once(void **state)
     unwatch(&w, PAWL_LOST_TAKEN);
 }
 
-/* Long before the next renewal: an answer that shows the loss tells all who believe. */
-static void loss_that_a_release_finds_is_told_to_the_rest(void **state)
+/* Any reply that reveals a loss updates all handles, without waiting for a renewal. */
+static void loss_found_by_release_updates_other_handles(void **state)
 {
     struct server *s = *state;
     struct pawl_owner *owner = new_owner(NULL);
@@ -129,7 +128,7 @@ static void loss_that_a_release_finds_is_told_to_the_rest(void **state)
     pawl_client_close(client);
 }
 
-static void loss_that_a_nested_acquire_finds_is_told(void **state)
+static void loss_found_by_reentry_is_reported(void **state)
 {
     struct server *s = *state;
     struct pawl_owner *owner = new_owner(NULL);
@@ -153,8 +152,8 @@ static void loss_that_a_nested_acquire_finds_is_told(void **state)
     pawl_client_close(b);
 }
 
-/* First an error, then another owner's lock, then that owner's renewals. */
-static void foreign_owner_is_told_once_even_after_an_error(void **state)
+/* The first renewal fails with an error, and the retry finds another owner. */
+static void foreign_owner_is_reported_once_even_after_an_error(void **state)
 {
     struct server *s = *state;
     struct pawl_client *b = open_client(s->url, NULL);
@@ -174,9 +173,9 @@ static void foreign_owner_is_told_once_even_after_an_error(void **state)
     relay_free(relay);
 }
 
-/* ---- a silent store ---- */
+/* ---- an unresponsive store ---- */
 
-static void stopped_server_is_told_in_time(void **state)
+static void stopped_server_is_reported_in_time(void **state)
 {
     struct server *s = *state;
     struct watched w;
@@ -187,12 +186,12 @@ static void stopped_server_is_told_in_time(void **state)
     server_kill(s);
     cut_ms = now_ms();
     expect_loss(&w, PAWL_LOST_UNREACHABLE, 2000);
-    expect_told_in_time(&w, cut_ms);
+    expect_timely_loss(&w, cut_ms);
     assert_string_equal(w.events.order, "RL");
     unwatch(&w, PAWL_LOST_UNREACHABLE);
 }
 
-static void frozen_server_is_told_in_time(void **state)
+static void frozen_server_is_reported_in_time(void **state)
 {
     struct server *s = *state;
     struct watched w;
@@ -203,18 +202,18 @@ static void frozen_server_is_told_in_time(void **state)
     server_pause(s);
     cut_ms = now_ms();
     expect_loss(&w, PAWL_LOST_UNREACHABLE, 2000);
-    expect_told_in_time(&w, cut_ms);
+    expect_timely_loss(&w, cut_ms);
     server_resume(s);
     unwatch(&w, PAWL_LOST_UNREACHABLE);
     EVENTUALLY(3000, !exists(s, "job"));
 }
 
-static void unreachable_server_is_told_in_time(void **state)
+static void unreachable_server_is_reported_in_time(void **state)
 {
     struct server *s = *state;
     struct relay *relay = relay_start(s->socket);
 
-    for (int way = 0; way < 2; way++) { /* our packets are lost, or theirs */
+    for (int way = 0; way < 2; way++) { /* drop requests, then replies */
         struct watched w;
         int64_t cut_ms;
 
@@ -222,8 +221,8 @@ static void unreachable_server_is_told_in_time(void **state)
         relay_drop(relay, (enum relay_way)way, true);
         cut_ms = now_ms();
         expect_loss(&w, PAWL_LOST_UNREACHABLE, 2500);
-        /* With only the answers lost the server may have renewed once more, which is no harm. */
-        expect_told_in_time(&w, cut_ms);
+        /* If only replies are lost, the server may have renewed again, which is harmless. */
+        expect_timely_loss(&w, cut_ms);
         relay_drop(relay, (enum relay_way)way, false);
         relay_break(relay);
         unwatch(&w, PAWL_LOST_UNREACHABLE);
@@ -232,7 +231,7 @@ static void unreachable_server_is_told_in_time(void **state)
     relay_free(relay);
 }
 
-static void risk_is_withdrawn_when_the_store_comes_back(void **state)
+static void lock_recovers_when_store_returns(void **state)
 {
     struct server *s = *state;
     struct watched w;
@@ -255,14 +254,14 @@ static void risk_is_withdrawn_when_the_store_comes_back(void **state)
 
 /* ---- a starved engine ---- */
 
-static void starved_engine_does_not_deceive_check(void **state)
+static void check_reports_loss_while_engine_is_blocked(void **state)
 {
     struct server *s = *state;
     struct watched w;
     int64_t shut_ms;
 
     watch(&w, s->url, 900);
-    pause_ms(700); /* past the time in which callers stand in for the engine */
+    pause_ms(700); /* let the engine thread take the loop back */
     atomic_store(&gate_shut, true);
     EVENTUALLY(2000, atomic_load(&at_gate) > 0);
     shut_ms = now_ms();
@@ -270,7 +269,7 @@ static void starved_engine_does_not_deceive_check(void **state)
     assert_true(now_ms() <= shut_ms + 900 + slack_ms(100));
     assert_true(pawl_is_lost(pawl_lock_check(w.lock)));
     assert_int_equal(pawl_lock_remaining_ms(w.lock), 0);
-    assert_int_equal(events_count(&w.events, PAWL_EVENT_LOST), 0); /* nobody could tell it yet */
+    assert_int_equal(events_count(&w.events, PAWL_EVENT_LOST), 0); /* the engine is still blocked */
     atomic_store(&gate_shut, false);
     expect_loss(&w, pawl_lock_check(w.lock), 2000);
     unwatch(&w, pawl_lock_check(w.lock));
@@ -278,7 +277,7 @@ static void starved_engine_does_not_deceive_check(void **state)
 
 /* ---- a paused process ---- */
 
-static void paused_process_knows_before_anything_else(void **state)
+static void first_check_after_pause_reports_loss(void **state)
 {
     struct server *s = *state;
     struct pawl_client *b = open_client(s->url, NULL);
@@ -290,7 +289,7 @@ static void paused_process_knows_before_anything_else(void **state)
     child_expect(holder, "took PAWL_OK", 5000);
     child_pause(holder);
     next = take(b, "job", 30000, 10000);
-    child_say(holder, "check\n"); /* the first thing that it does when it wakes */
+    child_say(holder, "check\n"); /* its first action after resuming */
     child_resume(holder);
     child_expect(holder, "check PAWL_LOST_", 3000);
     child_say(holder, "check\nrelease\n");
@@ -304,8 +303,8 @@ static void paused_process_knows_before_anything_else(void **state)
     pawl_client_close(b);
 }
 
-/* The answer waits in the socket of a frozen client until its lease is over. */
-static void grant_that_is_read_too_late_is_none(void **state)
+/* The reply stays in a paused client's socket until the lease expires. */
+static void grant_read_after_expiry_is_discarded(void **state)
 {
     struct server *s = *state;
     struct relay *relay = relay_start(s->socket);
@@ -323,7 +322,6 @@ static void grant_that_is_read_too_late_is_none(void **state)
     relay_hold(relay, RELAY_DOWN, false);
     next = take(b, "job", 60000, 10000);
     child_resume(holder);
-    /* It went on waiting, like anybody. */
     assert_string_equal(child_expect(holder, "took", 6000), "took PAWL_TIMEOUT 0");
     EXPECT_RESULT(pawl_lock_check(next), 0);
     EXPECT_RESULT(give_back(next), 0);
@@ -336,17 +334,17 @@ static void grant_that_is_read_too_late_is_none(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        SERVED(deleted_key_is_told_once),
-        SERVED(loss_that_a_release_finds_is_told_to_the_rest),
-        SERVED(loss_that_a_nested_acquire_finds_is_told),
-        SERVED(foreign_owner_is_told_once_even_after_an_error),
-        SERVED(stopped_server_is_told_in_time),
-        SERVED(frozen_server_is_told_in_time),
-        SERVED(unreachable_server_is_told_in_time),
-        SERVED(risk_is_withdrawn_when_the_store_comes_back),
-        SERVED(starved_engine_does_not_deceive_check),
-        SERVED(paused_process_knows_before_anything_else),
-        SERVED(grant_that_is_read_too_late_is_none),
+        SERVED(deleted_key_is_reported_once),
+        SERVED(loss_found_by_release_updates_other_handles),
+        SERVED(loss_found_by_reentry_is_reported),
+        SERVED(foreign_owner_is_reported_once_even_after_an_error),
+        SERVED(stopped_server_is_reported_in_time),
+        SERVED(frozen_server_is_reported_in_time),
+        SERVED(unreachable_server_is_reported_in_time),
+        SERVED(lock_recovers_when_store_returns),
+        SERVED(check_reports_loss_while_engine_is_blocked),
+        SERVED(first_check_after_pause_reports_loss),
+        SERVED(grant_read_after_expiry_is_discarded),
     };
 
     return RUN_SERVED(tests);

@@ -1,4 +1,4 @@
-/* The maximum hold time: a bound for every lock, told first, enforced after the grace. */
+/* Maximum hold time: the holder gets EXPIRING, and loses the lock after the grace period. */
 #include "integration/harness.h"
 
 #include <poll.h>
@@ -14,8 +14,7 @@ static struct pawl_lock *take_bounded(struct pawl_client *client, int64_t lease_
     return take_with(client, "job", &opts);
 }
 
-/* A job that hangs for ever: told, then the lock is taken from it. */
-static void hanging_job_is_told_then_loses_the_lock(void **state)
+static void hung_holder_gets_expiring_then_lost(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -50,7 +49,7 @@ static void hanging_job_is_told_then_loses_the_lock(void **state)
     pawl_client_close(b);
 }
 
-static void release_within_the_grace_is_a_release(void **state)
+static void release_during_grace_succeeds(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -59,7 +58,7 @@ static void release_within_the_grace_is_a_release(void **state)
 
     EVENTUALLY(5000, events_count(&events, PAWL_EVENT_EXPIRING) == 1);
     EXPECT_RESULT(pawl_lock_check(lock), PAWL_EXPIRING);
-    EXPECT_RESULT(pawl_lock_extend(lock, 3000), PAWL_EXPIRING); /* else a loop would go on */
+    EXPECT_RESULT(pawl_lock_extend(lock, 3000), PAWL_EXPIRING); /* so that extend loops terminate */
     assert_int_equal(events.last[PAWL_EVENT_EXPIRING], PAWL_EXPIRING);
     EXPECT_RESULT(pawl_lock_release(lock), 0);
     assert_false(exists(s, "job"));
@@ -68,14 +67,14 @@ static void release_within_the_grace_is_a_release(void **state)
     pawl_client_close(client);
 }
 
-/* Told in one go that it is expiring and lost: who is woken by the first must hear the reason. */
-static void without_a_grace_the_maximum_is_the_reason(void **state)
+/* EXPIRING and LOST coincide. A thread woken by the first must see the final result. */
+static void zero_grace_reports_lost_max_hold(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
     struct pawl_lock_options opts = lock_options(600, 0);
 
-    /* Between two renewals: one that is unanswered at the end would be the reason. */
+    /* Falls between renewals: a pending renewal would change the loss reason. */
     opts.max_hold_ms = 710;
     opts.grace_ms = 0;
     for (int i = 0; i < 3; i++) {
@@ -100,7 +99,7 @@ static void nothing_is_renewed_past_the_maximum(void **state)
     while (exists(s, "job")) {
         long long left = pttl(s, "job");
 
-        /* Never an expiry beyond the latest end: maximum hold, grace and margin. */
+        /* The TTL never passes the hard deadline: maximum hold + grace + margin. */
         assert_true(now_ms() + left - start_ms <= 1300 + 300 + 50 + slack_ms(100));
         pause_ms(10);
     }
@@ -108,9 +107,8 @@ static void nothing_is_renewed_past_the_maximum(void **state)
     pawl_client_close(client);
 }
 
-/* An hour's lease asked for within a short maximum: by an extend, and by a nested call that knows
- * nothing of the outer one. */
-static void longest_lease_is_cut_to_the_maximum(void **state)
+/* Requests a one-hour lease by re-entry and by extend. */
+static void lease_is_capped_at_max_hold(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -133,7 +131,7 @@ static void longest_lease_is_cut_to_the_maximum(void **state)
     pawl_client_close(client);
 }
 
-static void default_is_finite_and_unlimited_must_be_said(void **state)
+static void max_hold_is_finite_by_default(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -156,9 +154,8 @@ static void default_is_finite_and_unlimited_must_be_said(void **state)
     pawl_client_close(client);
 }
 
-/* Re-entry gives no more time: neither through the same client nor through another one, in another
- * process say; and whoever comes in is told to stop as well. */
-static void who_enters_again_has_the_same_maximum(void **state)
+/* Re-entry from any client inherits the deadline and receives the same events. */
+static void reentry_inherits_max_hold(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -200,11 +197,11 @@ static void *die_holding(void *arg)
     opts.max_hold_ms = 1200;
     if (pawl_lock_acquire(client, "job", 3, &opts, &lock) != 0)
         return NULL;
-    return lock; /* nobody will ever touch it, as if the thread had crashed */
+    return lock; /* abandoned, as if the thread had crashed */
 }
 
-/* The library cannot know that a thread died: the maximum is the bound. */
-static void lock_of_a_dead_thread_is_free_in_the_end(void **state)
+/* The library cannot detect a dead thread, so only the maximum hold time frees its lock. */
+static void abandoned_lock_ends_at_max_hold(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -221,7 +218,7 @@ static void lock_of_a_dead_thread_is_free_in_the_end(void **state)
     pawl_client_close(client);
 }
 
-static void maximum_holds_with_a_silent_server_too(void **state)
+static void max_hold_applies_while_server_is_paused(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -239,7 +236,7 @@ static void maximum_holds_with_a_silent_server_too(void **state)
     pawl_client_close(client);
 }
 
-static void count_and_end_do_not_move_on_reentry(void **state)
+static void reentry_does_not_extend_max_hold(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -279,7 +276,7 @@ static long long n_expired(struct server *s)
     return n;
 }
 
-/* What remains after a release may have a shorter lease, and so a shorter grace, which is over. */
+/* The remaining handle has a shorter lease, so its grace period has already ended. */
 static void release_that_ends_the_grace_leaves_nothing_behind(void **state)
 {
     struct server *s = *state;
@@ -298,12 +295,12 @@ static void release_that_ends_the_grace_leaves_nothing_behind(void **state)
     outer = take_with(client, "job", &opts);
     inner = take_as(client, "job", owner, 150, 0);
     EVENTUALLY(5000, events_count(&events, PAWL_EVENT_EXPIRING) == 1);
-    pause_ms(100); /* of 800, and of 50 without the outer one */
+    pause_ms(100); /* grace is 800 ms with the outer handle, 50 ms without */
     before = n_expired(s);
     EXPECT_RESULT(pawl_lock_release(outer), PAWL_LOST_MAX_HOLD);
     EXPECT_RESULT(pawl_lock_release(inner), PAWL_LOST_MAX_HOLD);
     EVENTUALLY(3000, !exists(s, "job"));
-    assert_int_equal(n_expired(s), before); /* given back, not left to its lease */
+    assert_int_equal(n_expired(s), before); /* released, not expired */
     pawl_lock_free(inner);
     pawl_lock_free(outer);
     pawl_owner_free(owner);
@@ -313,16 +310,16 @@ static void release_that_ends_the_grace_leaves_nothing_behind(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        SERVED(hanging_job_is_told_then_loses_the_lock),
-        SERVED(release_within_the_grace_is_a_release),
-        SERVED(without_a_grace_the_maximum_is_the_reason),
+        SERVED(hung_holder_gets_expiring_then_lost),
+        SERVED(release_during_grace_succeeds),
+        SERVED(zero_grace_reports_lost_max_hold),
         SERVED(nothing_is_renewed_past_the_maximum),
-        SERVED(default_is_finite_and_unlimited_must_be_said),
-        SERVED(longest_lease_is_cut_to_the_maximum),
-        SERVED(who_enters_again_has_the_same_maximum),
-        SERVED(lock_of_a_dead_thread_is_free_in_the_end),
-        SERVED(maximum_holds_with_a_silent_server_too),
-        SERVED(count_and_end_do_not_move_on_reentry),
+        SERVED(max_hold_is_finite_by_default),
+        SERVED(lease_is_capped_at_max_hold),
+        SERVED(reentry_inherits_max_hold),
+        SERVED(abandoned_lock_ends_at_max_hold),
+        SERVED(max_hold_applies_while_server_is_paused),
+        SERVED(reentry_does_not_extend_max_hold),
         SERVED(release_that_ends_the_grace_leaves_nothing_behind),
     };
 

@@ -1,4 +1,4 @@
-/* The store is gone, silent or restarts: limits hold, nothing dies, everything comes back. */
+/* Store outages and restarts: timeouts are respected and clients recover. */
 #include "integration/harness.h"
 
 #include <dlfcn.h>
@@ -11,14 +11,14 @@
 #include <time.h>
 #include <unistd.h>
 
-/* ---- a name server that takes its time ---- */
+/* ---- a slow resolver ---- */
 
 #define SLOW_HOST "slow.invalid"
 #define BRIEF_HOST "brief.invalid"
 
 static atomic_bool looks_up;
 
-/* Takes the place of libc's for the whole program. */
+/* Interposes the libc function. */
 int getaddrinfo(const char *host, const char *port, const struct addrinfo *hints,
                 struct addrinfo **list)
 {
@@ -40,7 +40,7 @@ int getaddrinfo(const char *host, const char *port, const struct addrinfo *hints
     return real(host, port, hints, list);
 }
 
-/* ---- the wait limit ---- */
+/* ---- wait timeouts ---- */
 
 static struct pawl_client *open_short(const char *url)
 {
@@ -51,7 +51,7 @@ static struct pawl_client *open_short(const char *url)
     return open_only(url, &opts);
 }
 
-/* One second of waiting on a store that cannot be used, then on a single try. */
+/* Expects a timely error from both a one-second wait and a try-acquire. */
 static void expect_unavailable(struct pawl_client *client, const char *what)
 {
     int64_t start_ms = now_ms();
@@ -86,7 +86,7 @@ static int silent_port(int *ret_fd)
     return ntohs(address.sin_port);
 }
 
-static void limit_holds_from_the_start(void **state)
+static void timeout_applies_before_first_connection(void **state)
 {
     struct server *s = *state;
     struct relay *relay = relay_start(s->socket);
@@ -111,7 +111,7 @@ static void limit_holds_from_the_start(void **state)
     expect_unavailable(client, "resolves slowly");
     close_ms = now_ms();
     pawl_client_close(client);
-    assert_in_range(now_ms() - close_ms, 0, slack_ms(300)); /* nor does closing wait for it */
+    assert_in_range(now_ms() - close_ms, 0, slack_ms(300)); /* close does not wait for DNS */
     relay_drop(relay, RELAY_UP, true);
     client = open_short(relay_url(relay));
     expect_unavailable(client, "black hole");
@@ -123,7 +123,7 @@ static void limit_holds_from_the_start(void **state)
     pawl_client_close(client);
 }
 
-static void limit_holds_when_the_outage_comes_later(void **state)
+static void timeout_applies_after_connection_loss(void **state)
 {
     struct server *s = *state;
     struct relay *relay = relay_start(s->socket);
@@ -172,7 +172,7 @@ static void *wait_two_seconds(void *arg)
     return NULL;
 }
 
-static void limit_holds_when_the_outage_comes_in_mid_wait(void **state)
+static void timeout_applies_to_outage_during_wait(void **state)
 {
     struct server *s = *state;
     struct pawl_client *a = open_client(s->url, NULL);
@@ -189,7 +189,7 @@ static void limit_holds_when_the_outage_comes_in_mid_wait(void **state)
     server_resume(s);
     pawl_lock_free(lock);
     EVENTUALLY(6000, !exists(s, "job"));
-    ALWAYS(300, !exists(s, "job")); /* what the waiter left at the server grants nothing */
+    ALWAYS(300, !exists(s, "job")); /* the abandoned waiter gets no grant */
     pawl_client_close(a);
     pawl_client_close(w.client);
 }
@@ -236,8 +236,8 @@ static struct sigaction pipe_action(void)
     return action;
 }
 
-/* A broken connection must not end the program; its signal set-up is its own. */
-static void restarts_under_load_kill_nobody(void **state)
+/* The library must neither raise SIGPIPE nor change its disposition. */
+static void restarts_under_load_raise_no_sigpipe(void **state)
 {
     struct server *s = *state;
     struct sigaction before = pipe_action();
@@ -246,7 +246,7 @@ static void restarts_under_load_kill_nobody(void **state)
     int restarts = rounds_of(10, 10, 50);
     int n_good = 0;
 
-    assert_ptr_equal(before.sa_handler, SIG_DFL); /* SIGPIPE would be deadly here */
+    assert_ptr_equal(before.sa_handler, SIG_DFL); /* SIGPIPE would kill the test */
     for (size_t i = 0; i < N_OF(threads); i++)
         pthread_create(&threads[i], NULL, take_and_release, &load);
     for (int i = 0; i < restarts; i++) {
@@ -262,7 +262,7 @@ static void restarts_under_load_kill_nobody(void **state)
     assert_ptr_equal(pipe_action().sa_handler, SIG_DFL);
     pawl_client_close(load.client);
     EVENTUALLY(3000, load_keys(s) == 0);
-    assert_int_equal(immortals(s), 0); /* tombstones end by themselves */
+    assert_int_equal(immortals(s), 0); /* tombstones expire */
 }
 
 static void pause_in_mid_load_leaves_no_key_and_no_renewal(void **state)
@@ -282,7 +282,7 @@ static void pause_in_mid_load_leaves_no_key_and_no_renewal(void **state)
     server_do(s, "CLIENT PAUSE 1200");
     pause_ms(1300);
     n_good = atomic_load(&load.n_good);
-    EVENTUALLY(10000, atomic_load(&load.n_good) > n_good + 50); /* they came back by themselves */
+    EVENTUALLY(10000, atomic_load(&load.n_good) > n_good + 50); /* recovered */
     atomic_store(&load.stop, true);
     for (size_t i = 0; i < N_OF(threads); i++)
         pthread_join(threads[i], NULL);
@@ -312,7 +312,7 @@ static void lock_survives_a_restart_with_its_data(void **state)
     server_free(s);
 }
 
-static void restart_without_data_is_a_loss_and_tokens_still_rise(void **state)
+static void empty_restart_loses_lock_and_tokens_increase(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -347,7 +347,7 @@ static int64_t cpu_ms(void)
     return (int64_t)used.tv_sec * 1000 + used.tv_nsec / 1000000;
 }
 
-static void waiters_burn_neither_side(void **state)
+static void waiting_uses_little_cpu_and_few_commands(void **state)
 {
     enum { N = 100 };
     struct server *s = *state;
@@ -373,9 +373,9 @@ static void waiters_burn_neither_side(void **state)
     dispatch_for(client, 2000);
     EXPECT_RESULT(pawl_client_stats(client, &stats), 0);
     assert_int_equal(stats.waiting, N);
-    assert_true(stats.commands - commands < 2 * N * 3); /* three a second and waiter at most */
+    assert_true(stats.commands - commands < 2 * N * 3); /* under 3 per waiter per second */
     assert_true(cpu_ms() - start_cpu_ms < slack_ms(500));
-    server_pause(s); /* refused and unanswered connections are no reason to spin either */
+    server_pause(s); /* no busy loop during an outage either */
     start_cpu_ms = cpu_ms();
     dispatch_for(client, 2000);
     assert_true(cpu_ms() - start_cpu_ms < slack_ms(500));
@@ -390,7 +390,7 @@ static void waiters_burn_neither_side(void **state)
     pawl_client_close(a);
 }
 
-static void first_attempt_under_way_is_said_so(void **state)
+static void pending_connection_is_reported(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client;
@@ -404,15 +404,15 @@ static void first_attempt_under_way_is_said_so(void **state)
     pawl_client_close(client);
 }
 
-/* What libc has locked for it would stay locked in the child, which could look up nothing. */
-static void no_child_is_made_in_the_middle_of_a_lookup(void **state)
+/* The child would inherit libc's resolver locks in the locked state. */
+static void fork_waits_for_dns_lookup(void **state)
 {
     struct pawl_client *client = open_only("redis://" BRIEF_HOST, NULL);
     int status = 0;
     pid_t pid;
 
     (void)state;
-    while (!atomic_load(&looks_up)) /* it tries again and again */
+    while (!atomic_load(&looks_up)) /* the client keeps retrying */
         ;
     pid = fork();
     if (pid == 0)
@@ -425,16 +425,16 @@ static void no_child_is_made_in_the_middle_of_a_lookup(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        SERVED(first_attempt_under_way_is_said_so),
-        SERVED(limit_holds_from_the_start),
-        SERVED(limit_holds_when_the_outage_comes_later),
-        SERVED(limit_holds_when_the_outage_comes_in_mid_wait),
-        SERVED(restarts_under_load_kill_nobody),
+        SERVED(pending_connection_is_reported),
+        SERVED(timeout_applies_before_first_connection),
+        SERVED(timeout_applies_after_connection_loss),
+        SERVED(timeout_applies_to_outage_during_wait),
+        SERVED(restarts_under_load_raise_no_sigpipe),
         SERVED(pause_in_mid_load_leaves_no_key_and_no_renewal),
         cmocka_unit_test(lock_survives_a_restart_with_its_data),
-        SERVED(restart_without_data_is_a_loss_and_tokens_still_rise),
-        SERVED(waiters_burn_neither_side),
-        cmocka_unit_test(no_child_is_made_in_the_middle_of_a_lookup),
+        SERVED(empty_restart_loses_lock_and_tokens_increase),
+        SERVED(waiting_uses_little_cpu_and_few_commands),
+        cmocka_unit_test(fork_waits_for_dns_lookup),
     };
 
     return RUN_SERVED(tests);

@@ -1,6 +1,5 @@
 #!/usr/bin/env python3
-"""Every result of PAWL_RESULT_MAP is reached by a test of this folder: reached.txt says by which,
-and this looks whether that test exists, is run, and speaks of the result."""
+"""Checks that reached.txt names a registered test for every result in PAWL_RESULT_MAP."""
 import os
 import re
 import sys
@@ -45,6 +44,6 @@ class Reach(unittest.TestCase):
                 self.assertRegex(text, r"(SERVED|cmocka_unit_test)\(%s\)" % test)
                 word = "PAWL_" + result if result != "OK" else "EXPECT_RESULT"
                 found = re.search(r"\b%s\b" % word, body(text, test)) or (
-                    # said by a helper that the test calls
+                    # checked in a helper
                     re.search(r"\b%s\b" % word, text) and "misuse_everything" in body(text, test))
-                self.assertTrue(found, f"{test} does not speak of {word}")
+                self.assertTrue(found, f"{test} does not mention {word}")

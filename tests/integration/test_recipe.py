@@ -1,7 +1,5 @@
 #!/usr/bin/env python3
-"""libpawl and the recipes of other clients contend for one key: no overlap, no lock left.
-
-test_recipe.py HOLDER, the helper program of holder.c."""
+"""Mutual exclusion between pawl and common hand-written Redis locks on the same key."""
 import os
 import select
 import subprocess
@@ -25,7 +23,7 @@ def note(fd, text):
 
 
 def python_sections(server, kind, path, failed):
-    """As the helper's sections, in a thread."""
+    """The Python equivalent of the "sections" command in holder.c."""
     fd = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT)
     with server.client() as client:
         for i in range(SECTIONS):
@@ -43,7 +41,7 @@ def python_sections(server, kind, path, failed):
 
 
 def overlaps(path):
-    """Lines that are not the leave of the enter before them."""
+    """Return (log lines that show an overlap, number of critical sections)."""
     wrong, inside, n = [], None, 0
     with open(path, encoding="ascii") as log:
         for line in log:
@@ -93,7 +91,7 @@ class Contention(unittest.TestCase):
         for line in holder.stdout:
             if line.startswith(start):
                 return line.strip()
-        self.fail("the helper ended")
+        self.fail("the holder process exited")
 
     def contend(self, kind):
         path = os.path.join(self.folder, "log")

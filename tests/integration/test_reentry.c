@@ -1,7 +1,7 @@
-/* The same owner again: counts, tokens, leases and ends that nesting must not disturb. */
+/* Re-entry: hold counts, tokens, leases and deadlines. */
 #include "integration/harness.h"
 
-static void same_owner_enters_again_and_the_last_release_frees(void **state)
+static void last_release_frees_reentered_lock(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -118,7 +118,7 @@ static void current_owner_scope_nests_and_ends(void **state)
     pawl_client_close(client);
 }
 
-static void owners_that_cannot_be_are_refused(void **state)
+static void invalid_owners_are_rejected(void **state)
 {
     static const char *const texts[] = { "",
                                          "short",
@@ -144,7 +144,7 @@ static void owners_that_cannot_be_are_refused(void **state)
     pawl_owner_free(NULL);
 }
 
-/* ---- what nesting must not disturb ---- */
+/* ---- leases and deadlines ---- */
 
 static void outer_renewal_keeps_the_longer_lease_of_an_inner_hold(void **state)
 {
@@ -177,8 +177,8 @@ static void shorter_or_unrenewed_inner_hold_changes_nothing(void **state)
     opts.flags = PAWL_NO_RENEW;
     inner = take_with(client, "job", &opts);
     assert_true(pttl(s, "job") > 1500);
-    assert_true(pawl_lock_remaining_ms(inner) > 1500); /* the hold is one, and the outer's */
-    /* Renewal goes on: after 1.5 leases the lock still stands. */
+    assert_true(pawl_lock_remaining_ms(inner) > 1500); /* shares the outer lease */
+    /* Still renewed after 1.5 leases. */
     ALWAYS(4500, pttl(s, "job") > 500);
     EXPECT_RESULT(pawl_lock_check(outer), 0);
     EXPECT_RESULT(pawl_lock_check(inner), 0);
@@ -188,7 +188,7 @@ static void shorter_or_unrenewed_inner_hold_changes_nothing(void **state)
     pawl_client_close(client);
 }
 
-static void reentry_never_passes_the_latest_end(void **state)
+static void reentry_respects_hard_deadline(void **state)
 {
     struct server *s = *state;
     struct pawl_client *a = open_client(s->url, NULL);
@@ -206,13 +206,13 @@ static void reentry_never_passes_the_latest_end(void **state)
     opts.on_event = on_event;
     opts.on_event_arg = &events;
     outer = take_with(a, "job", &opts);
-    inner[0] = take_as(a, "job", owner, 60000, 0); /* asks for more, and for 180 s at most */
+    inner[0] = take_as(a, "job", owner, 60000, 0); /* longer lease and maximum hold */
     assert_true(pttl(s, "job") <= 900 + 300 + 50); /* the maximum, grace, margin */
     EVENTUALLY(3000, events_count(&events, PAWL_EVENT_EXPIRING) == 1);
     inner[1] = NULL;
     opts = lock_options(60000, 0);
     opts.owner = owner;
-    /* While expiring, from a second client too: granted or not, the end stands. */
+    /* Re-entry from another client during the grace period must not move the deadline. */
     (void)pawl_lock_acquire(b, "job", 3, &opts, &inner[1]);
     assert_true(pttl(s, "job") <= 900 + 300 + 50); /* the maximum, grace, margin */
     EVENTUALLY(3000, !exists(s, "job"));
@@ -273,7 +273,7 @@ static void extend_works_on_any_handle_and_never_shortens(void **state)
 }
 
 /* A task that was started under a hold and outlives it. */
-static void extend_is_for_the_hold_that_is_left(void **state)
+static void extend_works_after_outer_release(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -333,7 +333,7 @@ static void delayed_extend_does_not_shorten_a_later_one(void **state)
 
 /* ---- afterwards ---- */
 
-static void nothing_mentions_the_key_after_the_last_release(void **state)
+static void no_requests_after_last_release(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -362,7 +362,7 @@ static long resident_pages(void)
     return pages;
 }
 
-static void nesting_for_long_takes_no_memory(void **state)
+static void repeated_reentry_does_not_leak(void **state)
 {
     int rounds = rounds_of(3000, 200, 100000);
     struct server *s = *state;
@@ -398,8 +398,8 @@ static size_t waiters(struct pawl_client *client, const char *key)
     return n;
 }
 
-/* The message of a handoff is lost, and the owner has entered again before a re-check tells. */
-static void grant_that_is_told_late_counts_the_reentry(void **state)
+/* The handoff message is lost, and the owner re-enters before a heartbeat finds the grant. */
+static void late_handoff_counts_reentry(void **state)
 {
     struct server *s = *state;
     struct relay *relay = relay_start(s->socket);
@@ -433,22 +433,22 @@ static void grant_that_is_told_late_counts_the_reentry(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        SERVED(same_owner_enters_again_and_the_last_release_frees),
+        SERVED(last_release_frees_reentered_lock),
         SERVED(hold_follows_the_owner_across_clients),
         SERVED(hold_does_not_follow_the_thread),
         SERVED(current_owner_scope_nests_and_ends),
-        SERVED(owners_that_cannot_be_are_refused),
+        SERVED(invalid_owners_are_rejected),
         SERVED(outer_renewal_keeps_the_longer_lease_of_an_inner_hold),
         SERVED(shorter_or_unrenewed_inner_hold_changes_nothing),
-        SERVED(reentry_never_passes_the_latest_end),
+        SERVED(reentry_respects_hard_deadline),
         SERVED(extend_that_cannot_be_sent_leaves_the_lease_as_before),
         SERVED(extend_works_on_any_handle_and_never_shortens),
-        SERVED(extend_is_for_the_hold_that_is_left),
+        SERVED(extend_works_after_outer_release),
         SERVED(extend_keeps_the_deadline_of_another_client),
         SERVED(delayed_extend_does_not_shorten_a_later_one),
-        SERVED(nothing_mentions_the_key_after_the_last_release),
-        SERVED(nesting_for_long_takes_no_memory),
-        SERVED(grant_that_is_told_late_counts_the_reentry),
+        SERVED(no_requests_after_last_release),
+        SERVED(repeated_reentry_does_not_leak),
+        SERVED(late_handoff_counts_reentry),
     };
 
     return RUN_SERVED(tests);

@@ -1,4 +1,4 @@
-/* Giving a lock back: once, late, twice, without an answer, and while the server refuses writes. */
+/* Release: repeated, late, without a reply, and while the server rejects writes. */
 #include "integration/harness.h"
 
 #include <sys/stat.h>
@@ -58,7 +58,7 @@ static void attached_hold_is_renewed_and_released(void **state)
     pawl_client_close(client);
 }
 
-/* The flash sale: work longer than the lease, then a release that hits somebody else's lock. */
+/* The work outlasts the lease, and another owner acquires before the release. */
 static void late_release_leaves_the_next_holder_alone(void **state)
 {
     struct server *s = *state;
@@ -76,7 +76,7 @@ static void late_release_leaves_the_next_holder_alone(void **state)
     pawl_client_close(b);
 }
 
-static void late_release_asks_at_most_once_and_is_quick(void **state)
+static void late_release_sends_at_most_one_request(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -112,7 +112,7 @@ static void *take_in_thread(void *arg)
     return NULL;
 }
 
-static void every_end_of_a_release_lets_other_threads_in(void **state)
+static void failed_release_does_not_block_other_threads(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -138,9 +138,9 @@ static void every_end_of_a_release_lets_other_threads_in(void **state)
     pawl_client_close(client);
 }
 
-/* ---- no answer ---- */
+/* ---- lost replies ---- */
 
-static void release_without_answer_goes_on_behind(void **state)
+static void timed_out_release_continues_in_background(void **state)
 {
     struct server *s = *state;
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
@@ -158,7 +158,7 @@ static void release_without_answer_goes_on_behind(void **state)
     rc = pawl_lock_release(lock);
     assert_true(now_ms() - start_ms < 200 + slack_ms(400));
     assert_int_equal(pawl_result_class(rc), PAWL_CLASS_INDETERMINATE);
-    assert_non_null(strstr(pawl_error_detail(), " ms")); /* when it is free at the latest */
+    assert_non_null(strstr(pawl_error_detail(), " ms")); /* states when the lease expires */
     EXPECT_RESULT(pawl_lock_check(lock), PAWL_NOT_OWNER);
     server_resume(s);
     EVENTUALLY(5000, !exists(s, "job"));
@@ -166,8 +166,8 @@ static void release_without_answer_goes_on_behind(void **state)
     pawl_client_close(client);
 }
 
-/* The first release is executed, its answer lost; the second finds nothing and knows why. */
-static void resent_release_is_done(void **state)
+/* The first release runs but its reply is lost. The retry must report success. */
+static void resent_release_succeeds(void **state)
 {
     struct server *s = *state;
     struct relay *relay = relay_start(s->socket);
@@ -189,8 +189,8 @@ static void resent_release_is_done(void **state)
     relay_free(relay);
 }
 
-/* No try was executed, and the server came back without its data: that was no release. */
-static void release_repeated_after_refusals_only_tells_the_loss(void **state)
+/* No attempt ran before the data was lost, so the missing key means a loss. */
+static void release_after_data_loss_reports_lost(void **state)
 {
     struct server *s = *state;
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
@@ -290,7 +290,7 @@ static bool save_fails(struct server *s)
     return fails;
 }
 
-static void release_that_is_refused_says_so_and_is_repeated(void **state)
+static void rejected_release_is_reported_and_retried(void **state)
 {
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
     struct server *s = start_that_cannot_save();
@@ -314,7 +314,7 @@ static void release_that_is_refused_says_so_and_is_repeated(void **state)
     EXPECT_RESULT(refuse(client, "third", 1000, 0), PAWL_EMISCONF);
     EXPECT_RESULT(pawl_lock_release(lock), PAWL_EMISCONF);
     assert_non_null(strstr(pawl_error_detail(), " ms"));
-    /* Whoever holds another lock is warned, then told, before its lease can pass on. */
+    /* Renewals also fail, so the other lock gets AT_RISK and then LOST. */
     EVENTUALLY(5000, events_count(&events, PAWL_EVENT_LOST) == 1);
     assert_string_equal(events.order, "RL");
     assert_true(events.at_ms[PAWL_EVENT_LOST] >= taken_ms);
@@ -349,7 +349,7 @@ static void close_releases_what_is_held(void **state)
     assert_int_equal(server_int(s, "EXISTS job0 job17 twice"), 3);
     assert_false(fd_readable(fd));
     pawl_client_close(client);
-    assert_true(fd_readable(fd)); /* a worker that sleeps on it must not go on believing */
+    assert_true(fd_readable(fd)); /* wakes threads that poll the lock */
     assert_int_equal(leftovers(s), 0);
     for (size_t i = 0; i < N_OF(locks); i++) {
         EXPECT_RESULT(pawl_lock_check(locks[i]), PAWL_ECLOSED);
@@ -359,7 +359,7 @@ static void close_releases_what_is_held(void **state)
     pawl_owner_free(owner);
 }
 
-static void close_ends_within_its_limit_though_the_server_hangs(void **state)
+static void close_times_out_when_server_hangs(void **state)
 {
     struct server *s = *state;
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
@@ -404,16 +404,16 @@ int main(void)
         SERVED(second_release_is_not_owner),
         SERVED(attached_hold_is_renewed_and_released),
         SERVED(late_release_leaves_the_next_holder_alone),
-        SERVED(late_release_asks_at_most_once_and_is_quick),
-        SERVED(every_end_of_a_release_lets_other_threads_in),
-        SERVED(release_without_answer_goes_on_behind),
-        SERVED(resent_release_is_done),
-        SERVED(release_repeated_after_refusals_only_tells_the_loss),
+        SERVED(late_release_sends_at_most_one_request),
+        SERVED(failed_release_does_not_block_other_threads),
+        SERVED(timed_out_release_continues_in_background),
+        SERVED(resent_release_succeeds),
+        SERVED(release_after_data_loss_reports_lost),
         SERVED(resent_release_of_one_of_two_counts_once),
         SERVED(release_works_at_the_memory_limit),
-        cmocka_unit_test(release_that_is_refused_says_so_and_is_repeated),
+        cmocka_unit_test(rejected_release_is_reported_and_retried),
         SERVED(close_releases_what_is_held),
-        SERVED(close_ends_within_its_limit_though_the_server_hangs),
+        SERVED(close_times_out_when_server_hangs),
         SERVED(scoped_lock_is_released_on_every_path),
     };
 

@@ -1,5 +1,4 @@
-/* The watchdog: keeps a lock while its work lives, survives passing trouble, ends with the
- * release, and never brings a key back. */
+/* The watchdog: renews through transient errors, stops at release, and never recreates a key. */
 #include "integration/harness.h"
 
 static struct pawl_lock *take_watched(struct pawl_client *client, const char *key, int64_t lease_ms,
@@ -20,7 +19,7 @@ static uint64_t renewals(struct pawl_client *client)
     return stats.renewals;
 }
 
-static void lock_lives_as_long_as_its_work(void **state)
+static void lock_is_renewed_while_held(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -35,13 +34,13 @@ static void lock_lives_as_long_as_its_work(void **state)
         EXPECT_RESULT(pawl_lock_check(lock), 0);
         pause_ms(20);
     }
-    assert_true(lowest > 300); /* renewed every third, not at the last moment */
+    assert_true(lowest > 300); /* renewed every third of the lease */
     assert_in_range(renewals(client), 7, 16);
     EXPECT_RESULT(give_back(lock), 0);
     pawl_client_close(client);
 }
 
-static void without_renewal_the_lease_is_the_end(void **state)
+static void lock_without_renewal_expires(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -55,7 +54,7 @@ static void without_renewal_the_lease_is_the_end(void **state)
     opts.on_event_arg = &events;
     lock = take_with(client, "job", &opts);
     EVENTUALLY(2000, events_count(&events, PAWL_EVENT_LOST) == 1);
-    assert_true(exists(s, "job") || now_ms() - start_ms >= 400); /* told before it can pass on */
+    assert_true(exists(s, "job") || now_ms() - start_ms >= 400); /* notified before expiry */
     assert_int_equal(events.last[PAWL_EVENT_LOST], PAWL_LOST_EXPIRED);
     EXPECT_RESULT(pawl_lock_check(lock), PAWL_LOST_EXPIRED);
     assert_int_equal(renewals(client), 0);
@@ -64,7 +63,7 @@ static void without_renewal_the_lease_is_the_end(void **state)
     pawl_client_close(client);
 }
 
-/* ---- passing trouble ---- */
+/* ---- transient errors ---- */
 
 static void *loop_in_script(void *server)
 {
@@ -99,7 +98,7 @@ static void busy_script_does_not_end_renewal(void **state)
     pawl_client_close(client);
 }
 
-static void killed_connection_alone_is_no_loss(void **state)
+static void lock_survives_reconnect(void **state)
 {
     struct server *s = *state;
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
@@ -150,7 +149,7 @@ static void reconnect_does_not_hide_a_loss(void **state)
     pawl_client_close(b);
 }
 
-/* After an outage that cost the lock, the next one is renewed like the first. */
+/* A loss must not disable renewal of the owner's next lock. */
 static void lock_after_a_loss_is_renewed(void **state)
 {
     struct server *s = *state;
@@ -184,7 +183,7 @@ static void lock_after_a_loss_is_renewed(void **state)
     relay_free(relay);
 }
 
-/* ---- renewal that must end ---- */
+/* ---- stopping renewal ---- */
 
 static void no_key_and_no_renewal_after_ten_thousand_rounds(void **state)
 {
@@ -259,7 +258,7 @@ static void deleted_key_stays_deleted(void **state)
     pawl_client_close(client);
 }
 
-/* ---- odd states of the key ---- */
+/* ---- batches and modified keys ---- */
 
 static void one_bad_key_of_a_batch_is_lost_alone(void **state)
 {
@@ -292,7 +291,7 @@ static void one_bad_key_of_a_batch_is_lost_alone(void **state)
     pawl_client_close(client);
 }
 
-static void renewals_that_fall_due_together_are_few_commands(void **state)
+static void renewals_are_batched(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -313,8 +312,7 @@ static void renewals_that_fall_due_together_are_few_commands(void **state)
     pawl_client_close(client);
 }
 
-/* A node of a cluster refuses a request with keys of several slots; a proxy before one does so in
- * words of its own. */
+/* Cluster nodes reject multi-slot requests. A proxy may use a different error text. */
 static void locks_of_many_slots_are_renewed_on_a_cluster(void **state)
 {
     struct server_options opts = { .tcp = true,
@@ -347,7 +345,7 @@ static void locks_of_many_slots_are_renewed_on_a_cluster(void **state)
     server_free(s);
 }
 
-static void lost_expiry_is_set_again(void **state)
+static void renewal_restores_missing_ttl(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -357,7 +355,7 @@ static void lost_expiry_is_set_again(void **state)
     server_do(s, "PERSIST job");
     EVENTUALLY(2000, pttl(s, "job") > 0);
     assert_true(pttl(s, "job") <= 900);
-    /* A contender mends it too, when the holder is dead. */
+    /* A contender also restores the TTL if the holder is dead. */
     server_do(s, "HSET orphan 00000000000000000000000000000000 1 @l 800");
     (void)refuse(other, "orphan", 900, 0);
     EXPECT_RESULT(give_back(lock), 0);
@@ -368,19 +366,19 @@ static void lost_expiry_is_set_again(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        SERVED(lock_lives_as_long_as_its_work),
-        SERVED(without_renewal_the_lease_is_the_end),
+        SERVED(lock_is_renewed_while_held),
+        SERVED(lock_without_renewal_expires),
         SERVED(busy_script_does_not_end_renewal),
-        SERVED(killed_connection_alone_is_no_loss),
+        SERVED(lock_survives_reconnect),
         SERVED(reconnect_does_not_hide_a_loss),
         SERVED(lock_after_a_loss_is_renewed),
         SERVED(no_key_and_no_renewal_after_ten_thousand_rounds),
         SERVED(release_beside_a_renewal_in_flight_leaves_nothing),
         SERVED(deleted_key_stays_deleted),
         SERVED(one_bad_key_of_a_batch_is_lost_alone),
-        SERVED(renewals_that_fall_due_together_are_few_commands),
+        SERVED(renewals_are_batched),
         cmocka_unit_test(locks_of_many_slots_are_renewed_on_a_cluster),
-        SERVED(lost_expiry_is_set_again),
+        SERVED(renewal_restores_missing_ttl),
     };
 
     return RUN_SERVED(tests);

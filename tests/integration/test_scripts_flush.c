@@ -1,8 +1,7 @@
-/* The server forgets scripts or evicts keys, and after all of it nothing may be left: callers see
- * nothing of it, or are told. */
+/* Script cache flushes, eviction and key cleanup. */
 #include "integration/harness.h"
 
-static void flush_is_seen_by_nobody(void **state)
+static void script_flush_is_transparent(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -40,7 +39,7 @@ static void flush_is_seen_by_nobody(void **state)
     pawl_client_close(b);
 }
 
-static void waiter_is_served_though_the_release_was_forgotten(void **state)
+static void handoff_works_after_script_flush(void **state)
 {
     struct server *s = *state;
     struct pawl_client *a = open_client(s->url, NULL);
@@ -96,21 +95,23 @@ static void flush_between_an_acquire_and_its_cancel(void **state)
         if (i % 4 < 2)
             pause_ms(20);
         if (pawl_cancel(client, id) != 0)
-            assert_int_not_equal(i % 2, 0); /* while the answer was held back it was too early */
+            assert_int_not_equal(i % 2, 0); /* cancel cannot lose while the reply is blocked */
         relay_hold(relay, RELAY_DOWN, false);
         await_done(client, &done, 2000);
         pawl_lock_free(done.lock);
         EVENTUALLY(2000, !exists(s, "job"));
     }
-    pause_ms(slack_ms(200)); /* a grant that was on its way may come yet, and is given back */
+    pause_ms(slack_ms(200)); /* let an in-flight grant be released */
     ALWAYS(300, !exists(s, "job"));
     pawl_client_close(client);
     relay_free(relay);
 }
 
-/* The server knows the script that acquires, but not yet the one that releases: as after its start.
- * The release is sent again, and must not come behind the next acquire. */
-static void given_back_and_asked_for_at_once(void **state)
+/*
+ * Only the acquire script is cached. The NOSCRIPT retry of the release must still run before the
+ * next acquire.
+ */
+static void release_then_acquire_stay_ordered_after_flush(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -127,9 +128,8 @@ static void given_back_and_asked_for_at_once(void **state)
     pawl_client_close(client);
 }
 
-/* The server knows the script that releases, but not yet the one that extends: the extend is sent
- * again, mostly behind the release, and no loss may be told. */
-static void extended_and_given_back_at_once(void **state)
+/* The NOSCRIPT retry of the extend may run after the release. That is not a loss. */
+static void extend_then_release_reports_no_loss(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -155,8 +155,8 @@ static void extended_and_given_back_at_once(void **state)
     pawl_client_close(client);
 }
 
-/* The server stands still for a moment, so that all releases are on their way at once. */
-static void thousands_given_back_after_a_flush(void **state)
+/* Pauses the server so that the releases accumulate. */
+static void release_burst_after_flush(void **state)
 {
     static struct pawl_lock *locks[10000];
     int n = getenv("PAWL_SANITIZE") == NULL ? 10000 : 500;
@@ -177,9 +177,9 @@ static void thousands_given_back_after_a_flush(void **state)
     pawl_client_close(client);
 }
 
-/* ---- a cache that evicts ---- */
+/* ---- eviction ---- */
 
-static void evicted_lock_is_told_and_the_policy_is_warned_of(void **state)
+static void eviction_reports_loss_and_policy_warning(void **state)
 {
     static struct book book;
     struct server *s = *state;
@@ -200,7 +200,7 @@ static void evicted_lock_is_told_and_the_policy_is_warned_of(void **state)
     lock_opts.on_event_arg = &events;
     lock = take_with(client, "job", &lock_opts);
     token = pawl_lock_token(lock);
-    server_do(s, "CONFIG SET maxmemory 1"); /* everything must go */
+    server_do(s, "CONFIG SET maxmemory 1");
     EVENTUALLY(3000, server_int(s, "DBSIZE") == 0);
     server_do(s, "CONFIG SET maxmemory 0");
     EVENTUALLY(3000, events_count(&events, PAWL_EVENT_LOST) == 1);
@@ -212,7 +212,7 @@ static void evicted_lock_is_told_and_the_policy_is_warned_of(void **state)
     pawl_client_close(client);
 }
 
-/* ---- nothing is left ---- */
+/* ---- key cleanup ---- */
 
 static void many_names_leave_only_counters(void **state)
 {
@@ -273,14 +273,14 @@ static void crashed_waiters_leave_nothing_for_long(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        SERVED(flush_is_seen_by_nobody),
-        SERVED(waiter_is_served_though_the_release_was_forgotten),
+        SERVED(script_flush_is_transparent),
+        SERVED(handoff_works_after_script_flush),
         SERVED(renewal_is_never_skipped_for_a_flush),
         SERVED(flush_between_an_acquire_and_its_cancel),
-        SERVED(given_back_and_asked_for_at_once),
-        SERVED(extended_and_given_back_at_once),
-        SERVED(thousands_given_back_after_a_flush),
-        SERVED(evicted_lock_is_told_and_the_policy_is_warned_of),
+        SERVED(release_then_acquire_stay_ordered_after_flush),
+        SERVED(extend_then_release_reports_no_loss),
+        SERVED(release_burst_after_flush),
+        SERVED(eviction_reports_loss_and_policy_warning),
         SERVED(many_names_leave_only_counters),
         SERVED(crashed_waiters_leave_nothing_for_long),
     };

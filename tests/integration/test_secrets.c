@@ -1,5 +1,4 @@
-/* Passwords and hold ids appear nowhere: not in logs, details, process lists or what operators
- * see. */
+/* Logging, and keeping passwords and hold IDs out of logs, errors, argv and inspection results. */
 #include "integration/harness.h"
 
 #define MARK "xyzzy-MARK-4711"
@@ -24,7 +23,7 @@ static void expect_hidden(struct book *book, const char *secret)
     free(line);
 }
 
-static void passwords_are_never_told(void **state)
+static void passwords_are_never_exposed(void **state)
 {
     static struct book book;
     struct server_options server_opts = { .password = MARK };
@@ -40,10 +39,10 @@ static void passwords_are_never_told(void **state)
     opts.log_level = PAWL_LOG_DEBUG;
     opts.name = "secretive";
     snprintf(url, sizeof url, "redis+unix://:%s@%s", MARK, s->socket);
-    client = open_client(url, &opts); /* right */
+    client = open_client(url, &opts);
     EXPECT_RESULT(give_back(take(client, "job", 1000, 0)), 0);
     expect_hidden(&book, MARK);
-    server_do(s, "CONFIG SET requirepass other"); /* and now wrong */
+    server_do(s, "CONFIG SET requirepass other");
     assert_true(server_drop_clients(s, "secretive") > 0);
     EVENTUALLY(5000, pawl_client_ready(client, 0) == PAWL_EAUTH);
     expect_hidden(&book, MARK);
@@ -52,8 +51,7 @@ static void passwords_are_never_told(void **state)
     server_free(s);
 }
 
-/* What is wrong is explained without being repeated. */
-static void malformed_urls_are_not_repeated(void **state)
+static void url_errors_omit_password(void **state)
 {
     static const char *const urls[] = {
         "redis://user:" MARK "@host:99999", MARK "://host",
@@ -110,7 +108,7 @@ static char *hold_id(struct server *s, const char *key)
     return id;
 }
 
-static void hold_ids_are_never_told(void **state)
+static void hold_ids_are_never_exposed(void **state)
 {
     static struct book book;
     struct server *s = *state;
@@ -133,7 +131,7 @@ static void hold_ids_are_never_told(void **state)
     assert_null(strstr(info->boot_id, id));
     pawl_lock_info_free(info);
     assert_null(strstr(pawl_lock_owner(lock), id));
-    /* So that there is something to search. */
+    /* Make sure that the log is not empty. */
     EVENTUALLY(3000, book_has(&book, "renewal of \"job\""));
     server_do(s, "DEL job");
     EVENTUALLY(3000, pawl_lock_check(lock) == PAWL_LOST_TAKEN);
@@ -185,7 +183,7 @@ static void each_failed_renewal_is_one_line(void **state)
     lock = take(client, "job", 1500, 0);
     relay_answer(relay, "EVAL", "-LOADING Redis is loading the dataset in memory\r\n", 1);
     EVENTUALLY(3000, book_has(&book, "renewal of"));
-    assert_true(book_has(&book, "ms left")); /* what is left of the lease */
+    assert_true(book_has(&book, "ms left"));
     assert_true(book_has(&book, "failed"));
     pause_ms(1500);
     assert_int_equal(book_count(&book, "renewal of"), 1);
@@ -194,8 +192,8 @@ static void each_failed_renewal_is_one_line(void **state)
     relay_free(relay);
 }
 
-/* Every attempt to connect fails; the operator reads it once, and once more after the next loss. */
-static void outage_is_told_once(void **state)
+/* Repeated connection failures give one warning per outage. */
+static void outage_is_logged_once(void **state)
 {
     static struct book book;
     struct server *s = *state;
@@ -220,7 +218,7 @@ static void outage_is_told_once(void **state)
 static void slow_log_hides_no_loss(void **state)
 {
     static struct book book;
-    static struct pawl_lock *locks[1100]; /* more than there are other lines kept */
+    static struct pawl_lock *locks[1100]; /* more than the log queue holds */
     struct server *s = *state;
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
     struct pawl_stats stats = { .size = sizeof stats };
@@ -235,7 +233,7 @@ static void slow_log_hides_no_loss(void **state)
         snprintf(key, sizeof key, "job-%zu", i);
         locks[i] = take(client, key, 3000, 0);
     }
-    pthread_mutex_lock(&book.mu); /* the callback waits for it */
+    pthread_mutex_lock(&book.mu); /* blocks the log callback */
     server_do(s, "FLUSHALL");
     EVENTUALLY(10000, pawl_client_stats(client, &stats) == 0 && stats.held == 0);
     pthread_mutex_unlock(&book.mu);
@@ -246,7 +244,7 @@ static void slow_log_hides_no_loss(void **state)
     assert_false(book_has(&book, "were dropped"));
 }
 
-static void closed_for_being_idle_is_no_warning(void **state)
+static void idle_disconnect_logs_no_warning(void **state)
 {
     static struct book book;
     struct server *s = *state;
@@ -262,7 +260,7 @@ static void closed_for_being_idle_is_no_warning(void **state)
     client = open_client(s->url, &opts);
     /* The test's own connection is never idle. */
     EVENTUALLY(10000, server_int(s, "DBSIZE") == 0 && book_count(&book, "connection lost") >= 2);
-    assert_int_equal(book_count(&book, "W redis"), 1); /* of the policy, and only once */
+    assert_int_equal(book_count(&book, "W redis"), 1); /* the eviction policy warning */
     server_do(s, "CONFIG SET timeout 0");
     EXPECT_RESULT(give_back(take(client, "job", 5000, 5000)), 0);
     pawl_client_close(client);
@@ -271,15 +269,15 @@ static void closed_for_being_idle_is_no_warning(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(passwords_are_never_told),
-        cmocka_unit_test(malformed_urls_are_not_repeated),
+        cmocka_unit_test(passwords_are_never_exposed),
+        cmocka_unit_test(url_errors_omit_password),
         cmocka_unit_test(password_of_a_helper_is_not_in_its_command_line),
-        SERVED(hold_ids_are_never_told),
+        SERVED(hold_ids_are_never_exposed),
         SERVED(names_are_escaped_in_logs),
         SERVED(each_failed_renewal_is_one_line),
-        SERVED(outage_is_told_once),
+        SERVED(outage_is_logged_once),
         SERVED(slow_log_hides_no_loss),
-        SERVED(closed_for_being_idle_is_no_warning),
+        SERVED(idle_disconnect_logs_no_warning),
     };
 
     return RUN_SERVED(tests);

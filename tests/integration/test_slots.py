@@ -1,6 +1,5 @@
 #!/usr/bin/env python3
-"""The slots of keys and companions against CLUSTER KEYSLOT of a real server: test_slots.py
-SLOT_KEYS, the program that says what the library makes of a name."""
+"""Compares the library's hash slots with CLUSTER KEYSLOT on a real server."""
 import os
 import random
 import subprocess
@@ -17,7 +16,7 @@ ODD = [b"a}b", b"{}x", b"x{y}z", b"}", b"a{b}c}", b"{", b"{}", b"}{", b"{{}", b"
 
 
 def keys_of(names, prefix):
-    """For each name (slot, [queue, counter, claim]), as the library has them."""
+    """Return the library's (slot, [queue, counter, claim]) for each name."""
     text = "".join(name.hex() + "\n" for name in names)
     args = [PROGRAM] if prefix is None else [PROGRAM, prefix]
     done = subprocess.run(args, input=text, stdout=subprocess.PIPE, text=True, check=True)
@@ -30,7 +29,7 @@ def keys_of(names, prefix):
 
 
 def slots_of(client, keys):
-    """What the server says, many questions in one go."""
+    """Return the server's slot for each key, using a pipeline."""
     slots = []
     for start in range(0, len(keys), AT_ONCE):
         some = keys[start:start + AT_ONCE]
@@ -76,7 +75,7 @@ class Slots(unittest.TestCase):
         self.check([name for name in names if not name.startswith(b"pawl:")])
 
     def test_every_tag(self):
-        """One name per slot: all companions of all slots."""
+        """Check the auxiliary keys of one name in every slot."""
         names, missing = {}, set(range(16384))
         number = 0
         while missing:

@@ -1,4 +1,4 @@
-/* Statistics of a client: counters of what happened, histograms of how long it took. */
+/* Client statistics: counters and histograms. */
 #include "integration/harness.h"
 
 static struct pawl_stats stats_of(struct pawl_client *client)
@@ -28,7 +28,7 @@ static void statistics_count_what_happened(void **state)
     st = stats_of(client);
     assert_int_equal(st.acquires, 3);
     assert_int_equal(st.reentries, 1);
-    assert_int_equal(st.held, 1); /* one hold, whatever the nesting */
+    assert_int_equal(st.held, 1); /* re-entry does not count */
     assert_int_equal(st.connects, 1);
     assert_true(st.commands >= 4);
     assert_int_equal(st.wait_ms.count, 3);
@@ -83,7 +83,7 @@ static void late_renewal_is_counted_and_warned_of(void **state)
     opts.log = book_write;
     opts.log_arg = &book;
     client = open_client(relay_url(relay), &opts);
-    lock = take(client, "warm", 300, 0); /* the server knows the script afterwards */
+    lock = take(client, "warm", 300, 0); /* loads the renew script */
     EVENTUALLY(2000, stats_of(client).renewals > 0);
     EXPECT_RESULT(give_back(lock), 0);
     lock = take(client, "job", 2000, 0);
@@ -155,7 +155,7 @@ static void histograms_have_their_bounds(void **state)
     pawl_client_close(client);
 }
 
-/* A program built against an older, shorter struct gets what it knows. */
+/* A caller with an older, shorter struct gets only the fields that fit. */
 static void struct_may_grow(void **state)
 {
     struct server *s = *state;

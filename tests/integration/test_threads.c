@@ -1,4 +1,4 @@
-/* One client for all threads of a process; and threads that come, go and are canceled. */
+/* Thread safety, thread cancellation and signals. */
 #include "integration/harness.h"
 
 #include <dirent.h>
@@ -8,7 +8,7 @@
 
 struct shared {
     struct pawl_client *clients[2];
-    atomic_uint n_started; /* every other thread uses the other client */
+    atomic_uint n_started;
     atomic_int inside;
     atomic_int n_overlaps;
     atomic_int n_sections;
@@ -127,7 +127,7 @@ static size_t entries(const char *path)
     return n;
 }
 
-static void clients_that_come_and_go_leave_nothing(void **state)
+static void open_and_close_leak_nothing(void **state)
 {
     enum { N = 8 };
     struct server *s = *state;
@@ -149,7 +149,6 @@ static void clients_that_come_and_go_leave_nothing(void **state)
     assert_int_equal(leftovers(s), 0);
 }
 
-/* The client goes away under waiting threads. */
 static void *wait_for_ever(void *arg)
 {
     struct pawl_lock_options opts = lock_options(5000, PAWL_FOREVER);
@@ -185,7 +184,7 @@ static void close_ends_the_waits_of_all_threads(void **state)
     pawl_client_close(a);
 }
 
-/* A server that is killed under connects: nothing is used after it was freed. */
+/* Cuts connections at many byte offsets, to expose use-after-free bugs. */
 static void connections_that_die_at_any_step(void **state)
 {
     int rounds = rounds_of(150, 40, 10000);
@@ -231,7 +230,7 @@ static void *wait_and_be_canceled(void *client)
     return NULL;
 }
 
-/* A thread that ended in mid-call would leave its grant to nobody, and pawl would renew it. */
+/* A thread canceled inside a call would orphan a lock that is still renewed. */
 static void canceled_threads_finish_their_calls(void **state)
 {
     enum { N = 3 };
@@ -264,7 +263,7 @@ struct canceled {
     int results[3];
 };
 
-/* It is canceled already, and ends where it may. */
+/* Calls the API with a cancellation request pending. */
 static void *call_while_canceled(void *arg)
 {
     struct canceled *c = arg;
@@ -313,8 +312,8 @@ static void *dispatch_one(void *client)
     return NULL;
 }
 
-/* A worker that dispatches is still in a completion when the program closes the client. */
-static void dispatch_under_way_outlives_the_close(void **state)
+/* The client is closed while another thread is running a completion. */
+static void close_during_dispatch_is_safe(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -349,9 +348,11 @@ static void *wait_for_job(void *client)
     return lock;
 }
 
-/* A thread that waits for a lock may be stopped by a signal's handler, a debugger, a collector of
- * garbage, or for want of a processor: the locks of the others are renewed all the same. */
-static void waiter_that_is_held_up_delays_no_renewal(void **state)
+/*
+ * A signal handler, debugger or garbage collector can stall a waiting thread. Other locks must
+ * still be renewed.
+ */
+static void stalled_waiter_does_not_delay_renewal(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -363,7 +364,7 @@ static void waiter_that_is_held_up_delays_no_renewal(void **state)
 
     sigaction(SIGUSR1, &slow, &before);
     pthread_create(&thread, NULL, wait_for_job, client);
-    EVENTUALLY(5000, leftovers(s) == 2); /* it queues */
+    EVENTUALLY(5000, leftovers(s) == 2); /* queued */
     pause_ms(200);
     pthread_kill(thread, SIGUSR1);
     ALWAYS(1500, pawl_lock_check(lock) == 0);
@@ -390,7 +391,7 @@ static void crash_once(void *crashed, enum pawl_log_level level, const char *lin
         raise(SIGSEGV);
 }
 
-/* The program's crash reporter works for what its callbacks do, too. */
+/* Library threads must not block SIGSEGV, or the application's handler would not run. */
 static void crash_in_a_callback_is_reported(void **state)
 {
     struct server *s = *state;
@@ -420,10 +421,11 @@ static size_t waiters(struct pawl_client *client, const char *key)
     return n;
 }
 
-/* Many programs do that on SIGTERM, and atexit() closes the client: on the thread that is in the
- * middle of a call, and has what the close waits for. While it sleeps this works; at the wrong
- * moment it may not, as pawl.h says. */
-static void exit_by_a_signals_handler_ends_a_wait(void **state)
+/*
+ * A signal handler calls exit() during an acquire, and atexit() closes the client on the same
+ * thread. This is supported only while the call is sleeping.
+ */
+static void exit_from_signal_handler_during_wait(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
@@ -432,7 +434,7 @@ static void exit_by_a_signals_handler_ends_a_wait(void **state)
 
     child_say(holder, "interrupt job\n");
     EVENTUALLY(5000, waiters(client, "job") == 1);
-    pause_ms(100); /* the answer that says so has been read, and the next re-check is far */
+    pause_ms(100); /* let the waiter go to sleep */
     assert_int_equal(kill(holder->pid, SIGALRM), 0);
     assert_int_equal(child_end(holder, 5000), 0);
     child_free(holder);
@@ -450,8 +452,8 @@ static void need_stack(void *arg, enum pawl_log_level level, const char *line)
     atomic_store((atomic_bool *)arg, room[0] == line[0]);
 }
 
-/* A program with thousands of threads makes all their stacks small, but not for what it calls. */
-static void callbacks_have_room_where_threads_are_small(void **state)
+/* The callback thread needs enough stack even if the process default is small. */
+static void callback_stack_ignores_small_default(void **state)
 {
     struct server *s = *state;
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
@@ -478,16 +480,16 @@ int main(void)
     const struct CMUnitTest tests[] = {
         SERVED(hundred_threads_one_client_no_overlap),
         SERVED(two_clients_of_many_threads_exclude_each_other),
-        SERVED(clients_that_come_and_go_leave_nothing),
+        SERVED(open_and_close_leak_nothing),
         SERVED(close_ends_the_waits_of_all_threads),
         SERVED(connections_that_die_at_any_step),
         SERVED(canceled_threads_finish_their_calls),
         SERVED(no_call_is_a_cancellation_point),
-        SERVED(dispatch_under_way_outlives_the_close),
-        SERVED(waiter_that_is_held_up_delays_no_renewal),
+        SERVED(close_during_dispatch_is_safe),
+        SERVED(stalled_waiter_does_not_delay_renewal),
         SERVED(crash_in_a_callback_is_reported),
-        SERVED(exit_by_a_signals_handler_ends_a_wait),
-        SERVED(callbacks_have_room_where_threads_are_small),
+        SERVED(exit_from_signal_handler_during_wait),
+        SERVED(callback_stack_ignores_small_default),
     };
 
     return RUN_SERVED(tests);

@@ -1,5 +1,4 @@
-/* Encrypted connections: the right server and no other, and words when the two sides do not speak
- * the same. */
+/* TLS: certificate verification, rotation and protocol mismatches. */
 #include "integration/harness.h"
 
 #include <dlfcn.h>
@@ -14,7 +13,7 @@
 #define TEXT_(x) #x
 #define TEXT(x) TEXT_(x)
 
-struct place {
+struct fixture {
     char folder[64];
     struct server *server;
     char crt[128];
@@ -22,7 +21,7 @@ struct place {
     char ca[128];
 };
 
-static void place_up(struct place *p, const char *cert, const char *config)
+static void fixture_start(struct fixture *p, const char *cert, const char *config)
 {
     struct server_options opts = { .config = config };
     char name[32];
@@ -40,22 +39,22 @@ static void place_up(struct place *p, const char *cert, const char *config)
     p->server = server_start(&opts);
 }
 
-static void place_down(struct place *p)
+static void fixture_stop(struct fixture *p)
 {
     server_free(p->server);
     remove_folder(p->folder);
 }
 
-static struct pawl_client_options trusting(const struct place *p)
+static struct pawl_client_options trusting(const struct fixture *p)
 {
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
 
     opts.ca_file = p->ca;
-    opts.connect_timeout_ms = 10000; /* a busy machine takes its time for a handshake */
+    opts.connect_timeout_ms = 10000; /* handshakes are slow on a busy machine */
     return opts;
 }
 
-/* Why the first attempt to connect failed, or 0. */
+/* Returns the result of the first connection attempt. */
 static int outcome(struct pawl_client *client)
 {
     int rc;
@@ -77,15 +76,15 @@ static int try_url(const char *url, const struct pawl_client_options *opts)
     return rc;
 }
 
-static void lock_lives_over_tls(void **state)
+static void lock_works_over_tls(void **state)
 {
-    struct place p;
+    struct fixture p;
     struct pawl_client_options opts;
     struct pawl_client *client;
     struct pawl_lock *lock;
 
     (void)state;
-    place_up(&p, "good", NULL);
+    fixture_start(&p, "good", NULL);
     opts = trusting(&p);
     client = open_client(p.server->tcp_url, &opts);
     lock = take(client, "job", 900, 0);
@@ -94,40 +93,40 @@ static void lock_lives_over_tls(void **state)
     EXPECT_RESULT(wait_in_vain(client, "job", 1000, 200), PAWL_TIMEOUT);
     EXPECT_RESULT(give_back(lock), 0);
     pawl_client_close(client);
-    place_down(&p);
+    fixture_stop(&p);
 }
 
-static void only_the_right_certificate_is_accepted(void **state)
+static void invalid_certificates_are_rejected(void **state)
 {
     static const char *const certs[] = { "wrong", "expired", "early", "stranger" };
 
     (void)state;
     for (size_t i = 0; i < N_OF(certs); i++) {
         struct pawl_client_options opts;
-        struct place p;
+        struct fixture p;
 
-        place_up(&p, certs[i], NULL);
+        fixture_start(&p, certs[i], NULL);
         opts = trusting(&p);
         EXPECT_RESULT(try_url(p.server->tcp_url, &opts), PAWL_ETLS);
-        opts.ca_file = NULL;                 /* an authority that the system does not know */
-        if (getenv("PAWL_SANITIZE") == NULL) /* reading the system's takes checkers seconds */
+        opts.ca_file = NULL;                 /* the system does not trust the test CA */
+        if (getenv("PAWL_SANITIZE") == NULL) /* loading system CAs is too slow there */
             EXPECT_RESULT(try_url(p.server->tcp_url, &opts), PAWL_ETLS);
         opts.flags = PAWL_TLS_INSECURE;
         EXPECT_RESULT(try_url(p.server->tcp_url, &opts), 0);
-        place_down(&p);
+        fixture_stop(&p);
     }
 }
 
-static void files_are_found_from_another_folder(void **state)
+static void relative_paths_survive_chdir(void **state)
 {
     char *before = getcwd(NULL, 0);
     struct pawl_client_options opts;
     struct pawl_client *client;
-    struct place p;
+    struct fixture p;
 
     (void)state;
     assert_non_null(before);
-    place_up(&p, "good", NULL);
+    fixture_start(&p, "good", NULL);
     opts = trusting(&p);
     opts.ca_file = "ca.crt";
     opts.name = "mover";
@@ -139,17 +138,17 @@ static void files_are_found_from_another_folder(void **state)
     assert_int_equal(chdir(before), 0);
     free(before);
     pawl_client_close(client);
-    place_down(&p);
+    fixture_stop(&p);
 }
 
 static void missing_file_is_named(void **state)
 {
     struct pawl_client_options opts;
     struct pawl_client *client;
-    struct place p;
+    struct fixture p;
 
     (void)state;
-    place_up(&p, "good", NULL);
+    fixture_start(&p, "good", NULL);
     opts = trusting(&p);
     opts.ca_file = "/nonexistent/ca.pem";
     client = open_only(p.server->tcp_url, &opts);
@@ -157,7 +156,7 @@ static void missing_file_is_named(void **state)
     assert_non_null(
         strstr(pawl_error_detail(), "ca_file=/nonexistent/ca.pem: No such file or directory"));
     pawl_client_close(client);
-    place_down(&p);
+    fixture_stop(&p);
 }
 
 static void reason_is_in_the_detail(void **state)
@@ -171,16 +170,16 @@ static void reason_is_in_the_detail(void **state)
     for (size_t i = 0; i < N_OF(rows); i++) {
         struct pawl_client_options opts;
         struct pawl_client *client;
-        struct place p;
+        struct fixture p;
 
-        place_up(&p, rows[i].cert, NULL);
+        fixture_start(&p, rows[i].cert, NULL);
         opts = trusting(&p);
         client = open_only(p.server->tcp_url, &opts);
         EXPECT_RESULT(outcome(client), PAWL_ETLS);
         if (strstr(pawl_error_detail(), rows[i].word) == NULL)
             fail_msg("'%s' does not say '%s'", pawl_error_detail(), rows[i].word);
         pawl_client_close(client);
-        place_down(&p);
+        fixture_stop(&p);
     }
 }
 
@@ -188,33 +187,33 @@ static void address_must_be_in_the_certificate(void **state)
 {
     struct pawl_client_options opts;
     char url[64];
-    struct place p;
+    struct fixture p;
 
     (void)state;
-    place_up(&p, "noip", NULL);
+    fixture_start(&p, "noip", NULL);
     opts = trusting(&p);
     snprintf(url, sizeof url, "rediss://127.0.0.1:%d", p.server->port);
     EXPECT_RESULT(try_url(p.server->tcp_url, &opts), 0);
     EXPECT_RESULT(try_url(url, &opts), PAWL_ETLS);
-    opts.server_name = "localhost"; /* said by the user */
+    opts.server_name = "localhost";
     EXPECT_RESULT(try_url(url, &opts), 0);
-    opts.server_name = "localhost."; /* as a name server has it */
+    opts.server_name = "localhost."; /* absolute DNS name */
     EXPECT_RESULT(try_url(url, &opts), 0);
     opts.server_name = "elsewhere.example";
     EXPECT_RESULT(try_url(url, &opts), PAWL_ETLS);
-    place_down(&p);
+    fixture_stop(&p);
 }
 
-static void client_certificate_is_shown(void **state)
+static void client_certificate_is_sent(void **state)
 {
     struct pawl_client_options opts;
     struct pawl_client *client;
     char cert[128];
     char key[128];
-    struct place p;
+    struct fixture p;
 
     (void)state;
-    place_up(&p, "good", "tls-auth-clients yes");
+    fixture_start(&p, "good", "tls-auth-clients yes");
     opts = trusting(&p);
     assert_int_not_equal(try_url(p.server->tcp_url, &opts), 0);
     snprintf(cert, sizeof cert, "%s", certs_path(p.folder, "client.crt"));
@@ -224,10 +223,10 @@ static void client_certificate_is_shown(void **state)
     EXPECT_RESULT(try_url(p.server->tcp_url, &opts), 0);
     snprintf(key, sizeof key, "%s", certs_path(p.folder, "locked.key"));
     client = open_only(p.server->tcp_url, &opts);
-    EXPECT_RESULT(outcome(client), PAWL_ETLS); /* and nobody is asked for it */
+    EXPECT_RESULT(outcome(client), PAWL_ETLS); /* without prompting */
     assert_non_null(strstr(pawl_error_detail(), "keys with a passphrase"));
     pawl_client_close(client);
-    place_down(&p);
+    fixture_stop(&p);
 }
 
 static void insecure_is_logged(void **state)
@@ -235,10 +234,10 @@ static void insecure_is_logged(void **state)
     static struct book book;
     struct pawl_client_options opts;
     struct pawl_client *client;
-    struct place p;
+    struct fixture p;
 
     (void)state;
-    place_up(&p, "wrong", NULL);
+    fixture_start(&p, "wrong", NULL);
     book_init(&book);
     opts = trusting(&p);
     opts.flags = PAWL_TLS_INSECURE;
@@ -248,19 +247,19 @@ static void insecure_is_logged(void **state)
     EVENTUALLY(2000, book_has(&book, "W "));
     assert_true(book_has(&book, "certificate"));
     pawl_client_close(client);
-    place_down(&p);
+    fixture_stop(&p);
 }
 
-/* The certificate changes on disk; a lock outlives the change. */
+/* A held lock survives rotation of the CA file. */
 static void rotate_authority(bool system)
 {
     struct pawl_client_options opts;
     struct pawl_client *client;
     struct pawl_lock *lock;
-    struct place p;
+    struct fixture p;
     char *other;
 
-    place_up(&p, "good", NULL);
+    fixture_start(&p, "good", NULL);
     opts = trusting(&p);
     opts.name = "rotated-tls";
     if (system) {
@@ -280,33 +279,33 @@ static void rotate_authority(bool system)
     EXPECT_RESULT(give_back(lock), 0);
     assert_false(exists(p.server, "job"));
     pawl_client_close(client);
-    place_down(&p);
+    fixture_stop(&p);
 }
 
-static void rotated_authority_is_used_from_the_next_connection(void **state)
+static void ca_file_is_reloaded_on_reconnect(void **state)
 {
     (void)state;
     rotate_authority(false);
 }
 
-static void rotated_authority_of_the_system_is_too(void **state)
+static void system_cas_are_reloaded_on_reconnect(void **state)
 {
     (void)state;
     if (getenv("PAWL_SANITIZE") != NULL)
-        skip(); /* their folder of authorities takes checkers seconds */
+        skip(); /* loading system CAs is too slow under sanitizers */
     rotate_authority(true);
     unsetenv("SSL_CERT_FILE");
 }
 
 /* As after a chroot(). */
-static void authorities_of_the_system_that_are_gone_still_count(void **state)
+static void system_cas_are_kept_if_files_disappear(void **state)
 {
     struct pawl_client_options opts;
     struct pawl_client *client;
-    struct place p;
+    struct fixture p;
 
     (void)state;
-    place_up(&p, "good", NULL);
+    fixture_start(&p, "good", NULL);
     opts = trusting(&p);
     opts.name = "jailed-tls";
     opts.ca_file = NULL;
@@ -319,12 +318,12 @@ static void authorities_of_the_system_that_are_gone_still_count(void **state)
     unsetenv("SSL_CERT_FILE");
     unsetenv("SSL_CERT_DIR");
     pawl_client_close(client);
-    place_down(&p);
+    fixture_stop(&p);
 }
 
-/* ---- the two do not speak the same ---- */
+/* ---- protocol mismatches ---- */
 
-static void tls_to_a_plain_port_is_told(void **state)
+static void tls_to_a_plain_port_is_reported(void **state)
 {
     struct server *s = *state;
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
@@ -335,16 +334,16 @@ static void tls_to_a_plain_port_is_told(void **state)
     EXPECT_RESULT(try_url(url, &opts), PAWL_ETLS);
 }
 
-static void plain_to_a_tls_port_is_told(void **state)
+static void plain_to_a_tls_port_is_reported(void **state)
 {
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
     struct pawl_client *client;
     char url[64];
-    struct place p;
+    struct fixture p;
     int rc;
 
     (void)state;
-    place_up(&p, "good", NULL);
+    fixture_start(&p, "good", NULL);
     snprintf(url, sizeof url, "redis://localhost:%d", p.server->port);
     client = open_only(url, &opts);
     EVENTUALLY(10000, (rc = pawl_client_ready(client, 0)) != 0 &&
@@ -352,10 +351,10 @@ static void plain_to_a_tls_port_is_told(void **state)
     assert_int_equal(pawl_result_class(rc), PAWL_CLASS_UNAVAILABLE);
     print_message("%s: %s\n", pawl_result_name(rc), pawl_error_detail());
     pawl_client_close(client);
-    place_down(&p);
+    fixture_stop(&p);
 }
 
-static void silent_port_ends_within_the_limit(void **state)
+static void tls_handshake_times_out(void **state)
 {
     struct sockaddr_in address = { .sin_family = AF_INET };
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
@@ -370,7 +369,7 @@ static void silent_port_ends_within_the_limit(void **state)
     assert_int_equal(bind(fd, (struct sockaddr *)&address, sizeof address), 0);
     assert_int_equal(listen(fd, 4), 0);
     getsockname(fd, (struct sockaddr *)&address, &len);
-    opts.connect_timeout_ms = slack_ms(500); /* the system's authorities are read within it */
+    opts.connect_timeout_ms = slack_ms(500); /* includes loading the system CAs */
     snprintf(url, sizeof url, "rediss://localhost:%d", ntohs(address.sin_port));
     client = open_only(url, &opts);
     start_ms = now_ms();
@@ -400,52 +399,54 @@ static void exit_with_an_open_client_is_harmless(void **state)
     relay_free(relay);
 }
 
-/* What exit() does first where the program has used OpenSSL itself; a static destructor that closes
- * the client comes behind. Nothing in this process can speak TLS afterwards. */
-static void locks_are_given_back_after_the_end_of_openssl(void **state)
+/*
+ * At exit, a static destructor can close the client after OPENSSL_cleanup(). This test must run
+ * last, because it disables TLS for the process.
+ */
+static void release_works_after_openssl_cleanup(void **state)
 {
     void *library = dlopen("libssl.so." TEXT(OPENSSL_SHLIB_VERSION), RTLD_NOW | RTLD_NOLOAD);
     void (*cleanup)(void) = NULL;
     struct pawl_client_options opts;
     struct pawl_client *client;
     struct pawl_lock *lock;
-    struct place p;
+    struct fixture p;
 
     (void)state;
     if (getenv("PAWL_SANITIZE") != NULL)
-        skip(); /* what OpenSSL's end keeps us from freeing is a leak to them */
+        skip(); /* sanitizers would report OpenSSL's objects as leaks */
     assert_non_null(library);
     *(void **)&cleanup = dlsym(library, "OPENSSL_cleanup");
     assert_non_null(cleanup);
-    place_up(&p, "good", NULL);
+    fixture_start(&p, "good", NULL);
     opts = trusting(&p);
     client = open_client(p.server->tcp_url, &opts);
     lock = take(client, "job", 5000, 0);
     cleanup();
     EXPECT_RESULT(give_back(lock), 0);
     pawl_client_close(client);
-    place_down(&p);
+    fixture_stop(&p);
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(lock_lives_over_tls),
-        cmocka_unit_test(only_the_right_certificate_is_accepted),
-        cmocka_unit_test(files_are_found_from_another_folder),
+        cmocka_unit_test(lock_works_over_tls),
+        cmocka_unit_test(invalid_certificates_are_rejected),
+        cmocka_unit_test(relative_paths_survive_chdir),
         cmocka_unit_test(missing_file_is_named),
         cmocka_unit_test(reason_is_in_the_detail),
         cmocka_unit_test(address_must_be_in_the_certificate),
-        cmocka_unit_test(client_certificate_is_shown),
+        cmocka_unit_test(client_certificate_is_sent),
         cmocka_unit_test(insecure_is_logged),
-        cmocka_unit_test(rotated_authority_is_used_from_the_next_connection),
-        cmocka_unit_test(rotated_authority_of_the_system_is_too),
-        cmocka_unit_test(authorities_of_the_system_that_are_gone_still_count),
+        cmocka_unit_test(ca_file_is_reloaded_on_reconnect),
+        cmocka_unit_test(system_cas_are_reloaded_on_reconnect),
+        cmocka_unit_test(system_cas_are_kept_if_files_disappear),
         SERVED(exit_with_an_open_client_is_harmless),
-        SERVED(tls_to_a_plain_port_is_told),
-        cmocka_unit_test(plain_to_a_tls_port_is_told),
-        cmocka_unit_test(silent_port_ends_within_the_limit),
-        cmocka_unit_test(locks_are_given_back_after_the_end_of_openssl), /* the last one */
+        SERVED(tls_to_a_plain_port_is_reported),
+        cmocka_unit_test(plain_to_a_tls_port_is_reported),
+        cmocka_unit_test(tls_handshake_times_out),
+        cmocka_unit_test(release_works_after_openssl_cleanup),
     };
 
     return RUN_SERVED(tests);

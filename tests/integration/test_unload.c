@@ -1,5 +1,4 @@
-/* The library as part of a plug-in that its host unloads, while a name server still keeps one of
- * the library's threads waiting. Its code must be there when that one goes on. */
+/* dlclose() while a library thread is blocked in DNS resolution must not unmap its code. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -22,7 +21,7 @@ static const char *path;
 static sem_t asked;
 static sem_t answered;
 
-/* Takes the system's place for the library too: no name server answers, and that takes its time. */
+/* Interposes the libc function, and blocks until the test releases it. */
 int getaddrinfo(const char *name, const char *service, const struct addrinfo *hints,
                 struct addrinfo **ret_list)
 {
@@ -49,7 +48,7 @@ static size_t threads(void)
     return n - 2; /* . and .. */
 }
 
-/* This one, and the one that TSan keeps. */
+/* The main thread, plus TSan's background thread. */
 static size_t usual_threads(void)
 {
     const char *checker = getenv("PAWL_SANITIZE");
@@ -57,7 +56,7 @@ static size_t usual_threads(void)
     return checker != NULL && strcmp(checker, "thread") == 0 ? 2 : 1;
 }
 
-static void the_last_thread_outlives_the_unloading(void **state)
+static void resolver_thread_survives_dlclose(void **state)
 {
     int (*client_open)(const char *, const struct pawl_client_options *, struct pawl_client **);
     void (*client_close)(struct pawl_client *);
@@ -77,11 +76,11 @@ static void the_last_thread_outlives_the_unloading(void **state)
     EVENTUALLY(5000, threads() == usual_threads());
 }
 
-/* Not linked with the library, or it would never be unloaded. The argument is its file. */
+/* Takes the library path as its argument. Linking the library would prevent unloading. */
 int main(int argc, char **argv)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(the_last_thread_outlives_the_unloading),
+        cmocka_unit_test(resolver_thread_survives_dlclose),
     };
 
     if (argc != 2)

@@ -145,6 +145,6 @@ def bars(record):
             low, high = min(values), max(values)
             step = (high - low) / (len(BARS) - 1) or 1
             sparkline = "".join(BARS[round((v - low) / step)] for v in values)
-            out.append(f"{name:26} {course:{N_BARS}} {number(low):>7} to {number(high):>7}, "
+            out.append(f"{name:26} {sparkline:{N_BARS}} {number(low):>7} to {number(high):>7}, "
                        f"last {number(values[-1])}")
     return "\n".join(out)

@@ -1,12 +1,12 @@
 #!/usr/bin/env python3
-"""Very many waiters: on one lock, and on as many locks. PAWL_TEST_FULL=1 for the full size."""
+"""Thousands of waiters on one lock or on many. Set PAWL_TEST_FULL=1 for the full size."""
 import time
 
 import waiting_harness as harness
 from waiting_harness import FULL, SLOW
 
 
-class Crowd(harness.Case):
+class Scale(harness.Case):
     def test_one_release_wakes_one_of_five_thousand(self):
         n = 5000 if FULL else 1000
         self.db.command("CONFIG", "SET", "slowlog-log-slower-than", 1000)
@@ -34,13 +34,13 @@ class Crowd(harness.Case):
                     f"{max(slow, default=0):.1f} ms")
         self.assertLess(scripts, 6 * 3 * seconds * SLOW)
 
-    def test_waiters_on_as_many_locks_in_one_process(self):
+    def test_waiters_on_many_locks(self):
         n = 10000 if FULL else 2000
         holder, waiter = self.actor(), self.actor()
         holder.send("each", "h", n, "k", 600000, 60000, -1)
         for i in range(n):
             self.assertEqual(holder.got(f"h{i}", limit=60).result, "PAWL_OK")
-        # Some holds of the waiting process itself, renewed often.
+        # The waiting process also holds locks with short leases.
         for i in range(20):
             waiter.hold(f"r{i}", f"renewed{i}", lease=1500)
         tries = [int(x) / 1e3 for x in waiter.query("tries", "free", 1000)]
@@ -68,18 +68,18 @@ class Crowd(harness.Case):
         self.assertLess(memory / n, 6000 * SLOW)
         self.assert_in_time(during[1] / 1e6, 0.05 * SLOW, before)
         self.assert_in_time(extending[1] / 1e6, 0.05 * SLOW, before)
-        if self.cpu_wait() - asked < 0.25 and SLOW == 1:  # late is a sixth of the lease
+        if self.cpu_wait() - asked < 0.25 and SLOW == 1:  # 0.25 s makes a renewal late
             self.assertEqual(late, 0)
         for i in range(20):
             self.assertEqual(waiter.query("check", f"r{i}")[1], "PAWL_OK")
-        # All are served when all is released.
+        # Every waiter acquires once the locks are released.
         for i in range(n):
             holder.send("rel", f"h{i}")
         for i in range(n):
             self.assertEqual(waiter.got(f"w{i}", limit=60).result, "PAWL_OK")
 
-    def test_a_burst_leaves_the_rest_waiting_here(self):
-        """So many requests may be unanswered, and no more; a release goes all the same."""
+    def test_burst_respects_in_flight_window(self):
+        """The in-flight window limits acquires but does not block a release."""
         relay = self.relay()
         actor = self.actor("command_timeout_ms=20000", "release_timeout_ms=20000", url=relay.url)
         actor.hold("h")
@@ -125,12 +125,12 @@ class Crowd(harness.Case):
             self.assertEqual(actor.got(f"w{i}").result, "PAWL_OK")
         self.assertEqual(len(relay.pairs), connections)
 
-    def test_the_queue_has_a_bound_with_its_own_error(self):
+    def test_full_queue_is_reported(self):
         holder, waiter, late = self.actor(), self.actor(), self.actor()
         holder.hold("h")
         self.acq_queued(waiter, "first", hold=0)
         queue = self.queue_key()
-        # The rest of the 10,000 are written by hand, behind it.
+        # Fill the rest of the queue directly.
         entry, ticket = self.db.command("ZRANGE", queue, 0, 0, "WITHSCORES")
         self.db.command("EVAL", """
             for i = 1, 9999 do
@@ -143,13 +143,13 @@ class Crowd(harness.Case):
         late.acq("late", wait=10000)
         got = late.got("late")
         self.assertEqual(got.result, "PAWL_EQUEUEFULL")
-        self.assert_in_time(got.took, 1 * SLOW)  # at once, not at the limit
+        self.assert_in_time(got.took, 1 * SLOW)  # fails without waiting
         late.acq("try", wait=0)
         self.assertEqual(late.got("try").result, "PAWL_BUSY")
         self.db.command("ZREMRANGEBYRANK", queue, 9999, 9999)
         late.acq("again", wait=300)
         self.assertEqual(late.got("again").result, "PAWL_TIMEOUT")
-        # Joining, asking, leaving and handing over with 10,000 in the queue hold up nobody.
+        # Scripts stay fast on a full queue.
         holder.send("rel", "h")
         self.assertEqual(waiter.got("first").result, "PAWL_OK")
         took = [entry[2] / 1000 for entry in self.db.command("SLOWLOG", "GET", 128)

@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""Waiters that died, are stopped, or were granted and never came: what they cost the others."""
+"""The delay that dead or paused waiters cause for live ones."""
 import time
 
 import waiting_harness as harness
-from waiting_harness import CLAIM_S, PERIOD_S, SLOW
+from waiting_harness import PROVISIONAL_S, HEARTBEAT_S, SLOW
 
 
 class Dead(harness.Case):
@@ -11,12 +11,12 @@ class Dead(harness.Case):
         return max((entry[2] for entry in self.db.command("SLOWLOG", "GET", 1000)
                     if entry[3][0].upper().startswith(b"EVAL")), default=0) / 1000
 
-    def test_a_hundred_ghosts_and_a_dead_holder(self):
-        holder, ghosts, live = self.actor(), self.actor(), self.actor()
+    def test_dead_holder_and_dead_waiters(self):
+        holder, dead, live = self.actor(), self.actor(), self.actor()
         holder.hold("h", lease=2000)
-        ghosts.send("line", "g", 100, "k", 30000, 60000, -1)
+        dead.send("line", "g", 100, "k", 30000, 60000, -1)
         self.await_queued(100)
-        ghosts.kill()
+        dead.kill()
         holder.kill()
         left = self.db.command("PTTL", "k") / 1000
         began = time.monotonic()
@@ -24,20 +24,20 @@ class Dead(harness.Case):
         got = live.got("w")
         self.assertEqual(got.result, "PAWL_OK")
         self.report(f"{got.at - began - left:.3f} s after the lease")
-        self.assert_in_time(got.at - began, left + CLAIM_S + PERIOD_S * SLOW)
+        self.assert_in_time(got.at - began, left + PROVISIONAL_S + HEARTBEAT_S * SLOW)
 
-    def test_five_thousand_ghosts_cost_less_than_a_second(self):
+    def test_thousands_of_dead_waiters_are_skipped(self):
         n = 5000
         self.db.command("CONFIG", "SET", "slowlog-log-slower-than", 1000)
         holder = self.actor()
         holder.hold("h")
-        ghosts = [self.actor() for _ in range(5)]
-        for i, actor in enumerate(ghosts):
+        dead = [self.actor() for _ in range(5)]
+        for i, actor in enumerate(dead):
             actor.send("line", f"g{i}.", n // 5, "k", 30000, 60000, -1)
         self.await_queued(n)
         live = self.actor()
         self.acq_queued(live, "w")
-        for actor in ghosts:
+        for actor in dead:
             actor.kill()
         self.db.command("SLOWLOG", "RESET")
         before = self.cpu_wait()
@@ -50,8 +50,8 @@ class Dead(harness.Case):
         self.assert_in_time(took, 1 * SLOW, before)
         self.assert_in_time(longest / 1000, 0.05 * SLOW, before)
 
-    def test_more_dead_waiters_than_one_call_passes_over(self):
-        # Each with a subscriber of its own: every one must be told to be found dead.
+    def test_more_dead_waiters_than_one_script_skips(self):
+        # Each has its own subscriber, so each must be detected separately.
         holder, live = self.actor(), self.actor()
         holder.hold("h")
         owner = "f" * 32
@@ -71,9 +71,9 @@ class Dead(harness.Case):
         took = got.at - holder.wait("out", "h").at
         self.report(f"{took * 1000:.0f} ms")
         self.assertEqual(got.result, "PAWL_OK")
-        self.assert_in_time(took, PERIOD_S + 0.25 * SLOW)
+        self.assert_in_time(took, HEARTBEAT_S + 0.25 * SLOW)
 
-    def test_a_stopped_client_with_many_waiters_costs_one_claim(self):
+    def test_paused_client_costs_one_provisional_grant(self):
         holder, frozen, live = self.actor(), self.actor(), self.actor()
         holder.hold("h")
         for i in range(5):
@@ -85,8 +85,8 @@ class Dead(harness.Case):
         took = got.at - holder.wait("out", "h").at
         self.report(f"{took:.2f} s for all five")
         self.assertEqual(got.result, "PAWL_OK")
-        self.assert_in_time(took, CLAIM_S + PERIOD_S * SLOW)
-        # On waking it knows that its turn is over, and takes its place again.
+        self.assert_in_time(took, PROVISIONAL_S + HEARTBEAT_S * SLOW)
+        # After resuming, it discards the expired grant and rejoins the queue.
         live.wait("rel", "w")
         frozen.resume()
         first = frozen.wait("got")
@@ -97,7 +97,7 @@ class Dead(harness.Case):
         self.assertEqual(self.db.command("HEXISTS", "k", "@t"), 1)
         self.assert_no_overlap()
 
-    def test_clients_that_are_stopped_together_cost_one_claim(self):
+    def test_several_paused_clients_cost_one_provisional_grant(self):
         holder, live, *frozen = [self.actor() for _ in range(6)]
         holder.hold("h")
         for i, actor in enumerate(frozen):
@@ -108,12 +108,12 @@ class Dead(harness.Case):
         holder.send("rel", "h")
         took = live.got("w").at - holder.wait("out", "h").at
         self.report(f"{took:.2f} s for {len(frozen)} clients")
-        self.assert_in_time(took, CLAIM_S + PERIOD_S * SLOW)
+        self.assert_in_time(took, PROVISIONAL_S + HEARTBEAT_S * SLOW)
         for actor in frozen:
             actor.resume()
         self.await_queued(len(frozen))
         live.send("rel", "w")
-        for i, actor in enumerate(frozen):  # each keeps its place
+        for i, actor in enumerate(frozen):  # queue positions are preserved
             actor.got(f"f{i}")
             actor.send("rel", f"f{i}")
             actor.wait("rel", f"f{i}")
@@ -121,15 +121,15 @@ class Dead(harness.Case):
                          ["h", "w", "f0", "f1", "f2", "f3"])
         self.assert_no_overlap()
 
-    def test_a_client_stopped_after_its_grant_believes_nothing_on_waking(self):
+    def test_resumed_client_discards_expired_grant(self):
         holder, frozen, live = self.actor(), self.actor(), self.actor()
         holder.hold("h")
         self.acq_queued(frozen, "f", lease=3000)
         self.acq_queued(live, "w", hold=1500)
         frozen.stop()
-        holder.send("rel", "h")  # handed over and told, but never confirmed
+        holder.send("rel", "h")  # the handoff is never confirmed
         got = live.got("w")
-        self.assert_in_time(got.at - holder.wait("out", "h").at, CLAIM_S + PERIOD_S * SLOW)
+        self.assert_in_time(got.at - holder.wait("out", "h").at, PROVISIONAL_S + HEARTBEAT_S * SLOW)
         frozen.resume()
         began = time.monotonic()
         while time.monotonic() < began + 0.7:
@@ -137,7 +137,7 @@ class Dead(harness.Case):
         self.assertEqual(frozen.got("f").result, "PAWL_OK")
         self.assert_no_overlap()
 
-    def test_granted_and_killed_before_the_claim(self):
+    def test_waiter_killed_before_confirmation(self):
         relay = self.relay()
         holder, doomed, live = self.actor(), self.actor(url=relay.url), self.actor()
         holder.hold("h")
@@ -151,31 +151,31 @@ class Dead(harness.Case):
         took = got.at - holder.wait("out", "h").at
         self.report(f"{took:.2f} s")
         self.assertEqual(got.result, "PAWL_OK")
-        self.assert_in_time(took, CLAIM_S + PERIOD_S * SLOW)
+        self.assert_in_time(took, PROVISIONAL_S + HEARTBEAT_S * SLOW)
 
-    def test_a_releaser_dies_before_its_answer_that_carries_a_grant(self):
+    def test_releaser_dies_during_local_handoff(self):
         relay = self.relay()
         holder, live = self.actor(url=relay.url), self.actor()
-        holder.hold("warm", hold=0)  # the server knows the scripts
+        holder.hold("warm", hold=0)  # loads the scripts
         holder.wait("rel", "warm")
         holder.hold("h")
         self.acq_queued(holder, "own")
         self.acq_queued(live, "w")
         relay.change = lambda number, to_server, data: data if to_server else time.sleep(60)
         holder.send("rel", "h")
-        # To the releaser's own waiter, in an answer that nobody reads.
+        # The handoff to the releaser's own waiter is in the blocked reply.
         harness.await_true(lambda: self.n_queued() == 1, "the handoff")
         holder.kill()
         began = time.monotonic()
         got = live.got("w")
         self.report(f"{got.at - began:.2f} s")
         self.assertEqual(got.result, "PAWL_OK")
-        self.assert_in_time(got.at - began, CLAIM_S + PERIOD_S * SLOW)
+        self.assert_in_time(got.at - began, PROVISIONAL_S + HEARTBEAT_S * SLOW)
 
-    def test_a_releaser_that_is_cut_before_its_answer_finds_its_own_grant(self):
+    def test_local_handoff_survives_lost_reply(self):
         relay = self.relay()
         holder, live = self.actor(url=relay.url), self.actor()
-        holder.hold("warm", hold=0)  # the server knows the scripts
+        holder.hold("warm", hold=0)  # loads the scripts
         holder.wait("rel", "warm")
         holder.hold("h")
         self.acq_queued(holder, "own")
@@ -186,20 +186,20 @@ class Dead(harness.Case):
         holder.send("rel", "h")
         own = holder.got("own")
         self.assertEqual(own.result, "PAWL_OK")
-        self.assertEqual(holder.wait("rel", "h").result, "PAWL_OK")  # by the one that was cut
+        self.assertEqual(holder.wait("rel", "h").result, "PAWL_OK")  # despite the lost reply
         self.assertEqual(holder.query("check", "own")[1], "PAWL_OK")
         self.assertFalse(live.find("got", "w"))
         holder.send("rel", "own")
         self.assertEqual(live.got("w").result, "PAWL_OK")
 
-    def test_nothing_of_a_queue_outlives_its_waiters(self):
-        holder, waiter, ghost = self.actor(), self.actor(), self.actor()
+    def test_abandoned_queue_expires(self):
+        holder, waiter, doomed_waiter = self.actor(), self.actor(), self.actor()
         holder.hold("h", lease=1000)
         self.acq_queued(waiter, "w", wait=700)
-        self.acq_queued(ghost, "g")
+        self.acq_queued(doomed_waiter, "g")
         queue = self.queue_key()
         waiter.got("w")
-        ghost.kill()
+        doomed_waiter.kill()
         holder.kill()
         began = time.monotonic()
         while time.monotonic() < began + 3:
@@ -213,7 +213,7 @@ class Dead(harness.Case):
         harness.await_true(lambda: self.db.command("PUBSUB", "CHANNELS") == [], "no subscriber")
 
     def test_every_write_leaves_the_queue_with_an_expiry(self):
-        """Seen after every command of some traffic: no key without an expiry but counters."""
+        """Under load, only token counters may lack a TTL."""
         actors = [self.actor() for _ in range(3)]
         for i, actor in enumerate(actors):
             actor.send("loop", f"l{i}", "k", 1000, 1, time.monotonic_ns() + 10**9)

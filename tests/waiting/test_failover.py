@@ -1,6 +1,5 @@
 #!/usr/bin/env python3
-"""The master becomes a replica of its replica while locks are held and waited for. The old one
-lives on, and so do connections to it."""
+"""Primary and replica swap roles under load. Connections to the old primary stay open."""
 import time
 
 import waiting_harness as harness
@@ -18,23 +17,23 @@ class Failover(harness.Case):
         self.addCleanup(self.second.stop)
         self.second_db = self.second.client()
         self.addCleanup(self.second_db.close)
-        self.await_copy(self.second_db)
+        self.await_sync(self.second_db)
 
-    def await_copy(self, db):
+    def await_sync(self, db):
         await_true(lambda: b"master_link_status:up" in db.command("INFO", "replication"),
                    "the replica is up to date")
 
     def swap(self, relay):
-        """Make the replica, once it has all, the master, and lead new connections there."""
+        """Promote the synchronized replica and route new connections to it."""
         self.db.command("SET", "last", "write")
         self.assertEqual(self.db.command("WAIT", 1, 0), 1)
         self.second_db.command("REPLICAOF", "NO", "ONE")
         self.db.command("REPLICAOF", "127.0.0.1", self.second.port)
         relay.target = self.second.socket
-        self.await_copy(self.db)
+        self.await_sync(self.db)
 
-    def await_heard(self, n):
-        """So many clients listen at the new master and have asked there."""
+    def await_heartbeats(self, n):
+        """Wait until n clients have subscribed and sent a heartbeat to the new primary."""
         seconds = int(self.second_db.command("TIME")[0])
         await_true(lambda: len(self.second_db.command("PUBSUB", "CHANNELS", "pawl:i:*")) == n and
                    self.second_db.command("ZCOUNT", self.queue_key(), 3 * 10**15 + seconds * 1000,
@@ -47,7 +46,7 @@ class Failover(harness.Case):
         for i, waiter in enumerate(waiters):
             self.acq_queued(waiter, f"w{i}", hold=300)
         self.swap(relay)
-        self.await_heard(3)
+        self.await_heartbeats(3)
         holder.send("rel", "h")
         for i, waiter in enumerate(waiters):
             self.assertEqual(waiter.got(f"w{i}").result, "PAWL_OK")
@@ -55,8 +54,8 @@ class Failover(harness.Case):
         self.assertEqual([event.name for event in self.grants()], ["h", "w0", "w1", "w2"])
         self.assert_no_overlap()
 
-    def test_nobody_overlaps_while_servers_change_places(self):
-        """FAILOVER loses no write, so that no lock may be granted twice."""
+    def test_mutual_exclusion_during_failover(self):
+        """FAILOVER loses no writes, so mutual exclusion must hold."""
         relay = self.relay()
         actors = [self.actor(url=relay.url) for _ in range(4)]
         until = time.monotonic_ns() + 5 * 10**9
@@ -70,7 +69,7 @@ class Failover(harness.Case):
             await_true(lambda db=new[1]: b"role:master" in db.command("INFO", "replication"),
                        "the replica is the master")
             relay.target = new[0].socket
-            self.await_copy(old[1])
+            self.await_sync(old[1])
             old, new = new, old
         for i, actor in enumerate(actors):
             actor.wait("looped", f"l{i}")

@@ -1,5 +1,7 @@
 #!/usr/bin/env python3
-"""The wait limit and cancel: answered in time whatever Redis does, and nothing is left behind."""
+"""Wait timeouts and cancellation: prompt in any server state, and without leftover queue
+entries.
+"""
 import socket
 import threading
 import time
@@ -7,19 +9,19 @@ import time
 import waiting_harness as harness
 from waiting_harness import SLOW, Case
 
-PROMISED_S = 0.02 * SLOW
+TOLERANCE_S = 0.02 * SLOW
 
 BUSY = "PAWL_TIMEOUT"
 TROUBLE = ("PAWL_EINDETERMINATE", "PAWL_ECONNECT", "PAWL_ERESOLVE", "PAWL_ELOADING")
 
 
-class Limits(Case):
+class Timeouts(Case):
     def late(self, actor, name, limit_s):
         event = actor.got(name)
         late = event.took - limit_s
         self.report(f"{event.result} {late * 1000:+.1f} ms")
         self.assertGreaterEqual(late, -0.002)
-        self.assertLess(late, PROMISED_S + harness.cpu_wait(actor.process.pid))
+        self.assertLess(late, TOLERANCE_S + harness.cpu_wait(actor.process.pid))
         return event.result
 
     def test_with_a_busy_lock(self):
@@ -58,7 +60,7 @@ class Limits(Case):
         self.redis.pause()
         self.assertIn(self.late(waiter, "w", 2), TROUBLE)
         self.redis.resume()
-        # The clean-up goes on behind: nothing of it stays in the queue.
+        # The queue entry is removed in the background.
         self.await_queued(0)
 
     def test_with_a_peer_that_accepts_and_is_silent(self):
@@ -72,7 +74,7 @@ class Limits(Case):
         self.assertIn(self.late(waiter, "w", 1), TROUBLE)
 
     def test_with_packets_dropped(self):
-        # A backlog that is full: connecting gets no answer at all.
+        # With a full listen backlog, the kernel drops SYN packets.
         listener = socket.socket()
         self.addCleanup(listener.close)
         listener.bind(("127.0.0.1", 0))
@@ -111,13 +113,13 @@ class Limits(Case):
         relay.silent = False
         self.await_queued(0)
 
-    def test_a_grant_at_the_limit_is_given_back(self):
+    def test_grant_at_timeout_is_released(self):
         relay = self.relay()
         holder, waiter, next_one = self.actor(), self.actor(url=relay.url), self.actor()
         holder.hold("h")
         self.acq_queued(waiter, "w", wait=600)
         self.acq_queued(next_one, "n")
-        relay.silent = True  # the grant is on its way when the limit passes
+        relay.silent = True  # the grant is in flight at the timeout
         holder.send("rel", "h")
         self.assertIn(self.late(waiter, "w", 0.6), TROUBLE + (BUSY,))
         relay.silent = False
@@ -134,9 +136,9 @@ class Cancel(Case):
         self.assertEqual(got.result, "PAWL_CANCELED")
         took = got.at - asked.at
         self.report(f"{took * 1000:.2f} ms")
-        self.assertLess(took, PROMISED_S + harness.cpu_wait(actor.process.pid))
+        self.assertLess(took, TOLERANCE_S + harness.cpu_wait(actor.process.pid))
 
-    def test_cancel_answers_at_once_and_leaves_no_trace(self):
+    def test_cancel_is_immediate_and_leaves_queue(self):
         holder, waiter, other = self.actor(), self.actor(), self.actor()
         holder.hold("h")
         self.acq_queued(waiter, "w")
@@ -160,7 +162,7 @@ class Cancel(Case):
         self.canceled(waiter, "x")
         holder.send("rel", "h")
         self.redis.resume()
-        # The attempt in flight may still be executed; it must end at once then.
+        # If the in-flight acquire succeeds, it must be released immediately.
         harness.await_true(lambda: self.db.command("EXISTS", "k") == 0 and self.n_queued() == 0,
                            "neither lock nor waiter", 5)
         began = time.monotonic()
@@ -181,7 +183,7 @@ class Cancel(Case):
             asked = waiter.wait("asked-cancel", f"w{i}")
             got = waiter.got(f"w{i}")
             if got.result == "PAWL_OK":
-                self.assertEqual(asked.result, "PAWL_NOT_OWNER")
+                self.assertEqual(asked.result, "PAWL_ALREADY_COMPLETED")
                 granted += 1
                 waiter.send("rel", f"w{i}")
                 waiter.wait("rel", f"w{i}")
@@ -211,7 +213,7 @@ class Cancel(Case):
 
 
 class Outages(Case):
-    def test_pauses_leave_every_call_with_one_answer(self):
+    def test_calls_complete_once_across_server_pauses(self):
         rounds = 10 if harness.FULL else 2
         pause_ms = 6000 if harness.FULL else 1500
         holder, waiter = self.actor(), self.actor()
@@ -258,7 +260,7 @@ class Outages(Case):
         used = [int(waiter.query("rss")[1]) - before_ns for waiter, before_ns in zip(waiters, cpu)]
         rate = calls / seconds / len(waiters)
         self.report(f"{rate:.1f} commands/s per client, {max(used) / seconds / 1e7:.2f} % CPU")
-        # Every 500 ms less up to a fifth, per client and key, whatever the number of waiters.
+        # One heartbeat per client and key every 400 to 500 ms, for any number of waiters.
         self.assertLess(rate, 3)
         self.assertGreater(rate, 1.5 / SLOW)
         self.assertLess(max(used) / seconds / 1e9, 0.05 * SLOW)
@@ -297,7 +299,7 @@ class Outages(Case):
         began = time.monotonic()
         harness.await_true(lambda: time.monotonic() > began + seconds, "the time")
         cpu = int(waiter.query("rss")[1]) - cpu
-        # Now let connections through and cut each at once: count them.
+        # Count reconnects by accepting and closing each connection.
         listener.bind(("127.0.0.1", port))
         listener.listen(64)
         n = []
@@ -344,7 +346,7 @@ class Outages(Case):
             kind = "check" if n_keys == 3 and words[9].startswith(b"pawl:q:") else "renew"
             times[kind].append((at, n_keys))
             seen[kind] = seen.get(kind, 0) + 1
-        # After the first second, which must ask for everything at once, in slices of 10 ms.
+        # Count requests per 10 ms, skipping the catch-up burst in the first second.
         first = times["check"][0][0]
         slices = {}
         for at, _ in times["check"]:

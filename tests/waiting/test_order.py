@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""First come, first served: across processes, against newcomers, whatever the names and limits."""
+"""FIFO order across processes, and the cost of a handoff."""
 import time
 
 import waiting_harness as harness
-from waiting_harness import BARGING, CLAIM_S, PERIOD_S, SLOW
+from waiting_harness import BARGING, PROVISIONAL_S, HEARTBEAT_S, SLOW
 
 
 class Order(harness.Case):
@@ -24,9 +24,9 @@ class Order(harness.Case):
         holder, waiter, newcomer = self.actor(), self.actor(), self.actor()
         holder.hold("h", lease=600)
         self.acq_queued(waiter, "first", hold=100)
-        newcomer.hold("warm", "other")  # its subscriber is not what decides
+        newcomer.hold("warm", "other")  # warms up the connection
         holder.kill()
-        # From here on the lock becomes free by itself, and the newcomer asks all the time.
+        # The newcomer keeps trying while the lease expires.
         n = 0
         while not waiter.find("got"):
             newcomer.acq(f"n{n}", wait=0, hold=0)
@@ -38,11 +38,11 @@ class Order(harness.Case):
                          ["h", "first", "last"])
         self.report(f"{n} tries of the newcomer")
 
-    def test_barging_takes_what_it_finds_free_once(self):
+    def test_barging_acquires_free_lock_ahead_of_queue(self):
         holder, waiter, newcomer = self.actor(), self.actor(), self.actor()
         holder.hold("h")
         self.acq_queued(waiter, "first")
-        waiter.stop()  # so that it does not look when the lock becomes free
+        waiter.stop()  # so that it cannot notice the free lock
         self.db.command("DEL", "k")
         newcomer.acq("barger", wait=0, hold=300, flags=BARGING)
         self.assertEqual(newcomer.got("barger").result, "PAWL_OK")
@@ -51,7 +51,7 @@ class Order(harness.Case):
         self.assertEqual(first.result, "PAWL_OK")
         self.assertGreater(first.token, newcomer.got("barger").token)
 
-    def test_barging_overtakes_once_for_each_time_that_the_lock_was_left_free(self):
+    def test_barging_cannot_overtake_handoff(self):
         holder, barger, *actors = [self.actor() for _ in range(4)]
         holder.hold("h")
         n = 60
@@ -61,7 +61,7 @@ class Order(harness.Case):
         holder.send("rel", "h")
         while not actors[(n - 1) % 2].find("rel", f"w{n - 1}"):
             if tries % 50 == 49 and deleted < 3:
-                deleted += self.db.command("DEL", "k")  # a release says nothing of this to anybody
+                deleted += self.db.command("DEL", "k")  # frees it without a handoff
             barger.acq(f"b{tries}", wait=0, hold=0, flags=BARGING)
             barger.got(f"b{tries}")
             tries += 1
@@ -72,7 +72,7 @@ class Order(harness.Case):
         self.assertLessEqual(len(overtook), deleted)
         self.assertGreater(deleted, 0)
 
-    def test_who_releases_and_asks_again_goes_to_the_end(self):
+    def test_reacquire_joins_end_of_queue(self):
         actors = [self.actor() for _ in range(4)]
         end = time.monotonic_ns() + 3 * 10**9
         for i, actor in enumerate(actors):
@@ -82,11 +82,11 @@ class Order(harness.Case):
         counts = [len(actor.find("got")) for actor in actors]
         self.report(f"grants {counts}")
         self.assertGreater(min(counts), 20 / SLOW)
-        # The first round may begin unevenly: not all had a subscriber.
+        # The first round can be uneven while clients subscribe.
         self.assertLessEqual(max(counts) - min(counts), 3)
         self.assert_no_overlap()
 
-    def test_who_comes_back_to_its_place_is_served_there_among_many(self):
+    def test_rejoined_waiter_keeps_position_in_long_queue(self):
         holder, waiters = self.actor(), self.actor()
         holder.hold("h")
         waiters.send("line", "w", 100, "k", 30000, 60000, 0)
@@ -94,9 +94,11 @@ class Order(harness.Case):
         queue = self.queue_key()
         self.db.command("ZREM", queue, self.db.command("ZRANGE", queue, 0, 0)[0])
         self.await_queued(100)
-        # So late that its client must ask before it believes the message, for its first waiters.
+        # After this long, the client must confirm a handoff with a heartbeat, which covers only its
+        # first waiters.
         back = time.monotonic()
-        harness.await_true(lambda: time.monotonic() > back + CLAIM_S, "the time of a claim")
+        harness.await_true(lambda: time.monotonic() > back + PROVISIONAL_S,
+                           "the provisional grant period")
         holder.send("rel", "h")
         out = holder.wait("out", "h")
         self.assert_in_time(waiters.got("w0").at - out.at, 0.3 * SLOW)
@@ -113,8 +115,8 @@ class Order(harness.Case):
         self.acq_queued(other, "three")
         holder.send("rel", "h")
         one = waiter.got("one")
-        # Its owner holds the lock now: no need to wait for the release.
-        two = other.got("two", limit=3 * PERIOD_S * SLOW)
+        # The second waiter re-enters without waiting for a release.
+        two = other.got("two", limit=3 * HEARTBEAT_S * SLOW)
         self.assertEqual((one.result, two.result), ("PAWL_OK", "PAWL_OK"))
         self.assertEqual(one.token, two.token)
         waiter.send("rel", "one")
@@ -123,7 +125,7 @@ class Order(harness.Case):
         other.send("rel", "two")
         self.assertEqual(other.got("three").result, "PAWL_OK")
 
-    def test_a_short_and_a_long_limit_in_one_queue(self):
+    def test_mixed_timeouts_in_one_queue(self):
         holder, short, long = self.actor(), self.actor(), self.actor()
         holder.hold("h")
         self.acq_queued(long, "before", wait=600000, hold=50)
@@ -138,21 +140,21 @@ class Order(harness.Case):
         long.wait("rel", "after")
         self.assertEqual([event.name for event in self.grants()], ["h", "before", "after"])
 
-    def test_a_waiter_whose_limit_passed_while_it_was_stopped_is_passed_over(self):
+    def test_timed_out_paused_waiter_is_skipped(self):
         holder, stopped, live = self.actor(), self.actor(), self.actor()
         holder.hold("h")
         self.acq_queued(stopped, "stopped", wait=300)
         self.acq_queued(live, "live")
         stopped.stop()
         asked = time.monotonic()
-        harness.await_true(lambda: time.monotonic() > asked + 0.5, "its limit")
+        harness.await_true(lambda: time.monotonic() > asked + 0.5, "the wait timeout")
         holder.send("rel", "h")
         out = holder.wait("out", "h")
         self.assert_in_time(live.got("live").at - out.at, 0.3 * SLOW)
         stopped.resume()
         self.assertEqual(stopped.got("stopped").result, "PAWL_TIMEOUT")
 
-    def test_a_lease_is_not_a_wait_limit(self):
+    def test_lease_and_wait_timeout_are_independent(self):
         holder, waiter = self.actor(), self.actor()
         holder.hold("h", lease=400, hold=1500)
         waiter.acq("short", lease=60000, wait=300)
@@ -227,20 +229,19 @@ class Cost(harness.Case):
         self.report(f"{n} handoffs: {scripts / n:.3f} scripts, {sent / n:.3f} commands of "
                     f"clients and {published / n:.3f} messages each")
         self.assertLessEqual(scripts / n, 1.1)
-        # The waiters of the two processes alternate by their place; a grant to the releasing
-        # client's own waiter comes with the answer and needs no message.
+        # A handoff to the releaser's own waiter is in the reply and needs no message.
         self.assertLessEqual(published, n)
         self.assertEqual([event.result for event in self.grants()], ["PAWL_OK"] * (n + 1))
         self.assert_no_overlap()
 
-    def test_a_claim_is_confirmed_only_if_the_work_goes_on(self):
+    def test_short_hold_skips_confirmation(self):
         holder, waiter = self.actor(), self.actor()
-        for hold, scripts in ((0, 2), (200, 3)):  # both releases; and the confirm
+        for hold, scripts in ((0, 2), (200, 3)):  # two releases, plus the confirmation
             holder.hold(f"h{hold}")
             self.acq_queued(waiter, f"w{hold}", hold=hold)
-            # Between two re-checks, so that none falls into the count.
+            # Start just after a heartbeat, so that none is counted.
             asked = int(waiter.query("stats")[0])
-            harness.await_true(lambda: int(waiter.query("stats")[0]) > asked, "a re-check")
+            harness.await_true(lambda: int(waiter.query("stats")[0]) > asked, "a heartbeat")
             before = self.stats()["evalsha"]
             holder.send("rel", f"h{hold}")
             if hold > 0:

@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
-"""PAWL_INTEROP_REDISSON: pawl and Redisson's RLock on one key wake each other, neither starves."""
+"""PAWL_INTEROP_REDISSON: pawl and RLock waiters wake each other, and neither starves."""
 import threading
 import time
 
 import waiting_harness as harness
 import redisson
-from waiting_harness import PERIOD_S, SLOW
+from waiting_harness import HEARTBEAT_S, SLOW
 
 FLAG = "flags=2"
 
@@ -77,7 +77,7 @@ class Redisson(harness.Case):
         thread.join(10)
         self.assert_in_time(other.spans[0][0] - began, 0.15 * SLOW)
 
-    def test_after_a_reconnect_the_channel_is_heard_again(self):
+    def test_resubscribes_after_reconnect(self):
         waiter, other = self.actor(FLAG), self.rlock()
         self.assertTrue(other.lock(1))
         self.acq_queued(waiter, "w")
@@ -87,7 +87,7 @@ class Redisson(harness.Case):
         other.unlock()
         self.assert_in_time(waiter.got("w").at - other.spans[0][1], 0.15 * SLOW)
 
-    def test_a_release_while_the_channel_is_not_heard_costs_one_recheck(self):
+    def test_missed_release_costs_one_heartbeat(self):
         relay = self.relay()
         relay.change = lambda number, to_server, data: (
             data if to_server or b"redisson" not in data else b"")
@@ -95,7 +95,7 @@ class Redisson(harness.Case):
         self.assertTrue(other.lock(1))
         self.acq_queued(waiter, "w")
         other.unlock()
-        self.assert_in_time(waiter.got("w").at - other.spans[0][1], PERIOD_S + 0.25 * SLOW)
+        self.assert_in_time(waiter.got("w").at - other.spans[0][1], HEARTBEAT_S + 0.25 * SLOW)
 
     def test_without_the_flag_nothing_is_published(self):
         holder, waiter, other = self.actor(), self.actor(), self.rlock()

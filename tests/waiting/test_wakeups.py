@@ -1,18 +1,18 @@
 #!/usr/bin/env python3
-"""Messages are lost, late, forged, or come before their time: at most one re-check is lost."""
+"""Lost, late, early and forged handoff messages delay a waiter by at most one heartbeat."""
 import threading
 import time
 
 import waiting_harness as harness
-from waiting_harness import MESSAGE, PERIOD_S, SLOW
+from waiting_harness import MESSAGE, HEARTBEAT_S, SLOW
 
-# One period of re-checks, and what a loaded machine takes for it.
-ONE_RECHECK = PERIOD_S + 0.25 * SLOW
+# One heartbeat interval plus scheduling slack.
+ONE_HEARTBEAT = HEARTBEAT_S + 0.25 * SLOW
 
 
 class Wakeups(harness.Case):
     def released_and_got(self, holder, waiter, name="w"):
-        """Seconds from asking for the release to the waiter's answer."""
+        """Release the lock and return the seconds until the waiter acquires."""
         holder.send("rel", "h")
         got = waiter.got(name)
         self.assertEqual(got.result, "PAWL_OK")
@@ -44,7 +44,7 @@ class Wakeups(harness.Case):
         self.report(f"{took * 1000:.0f} ms after the release")
         self.assert_in_time(took, 1)
 
-    def test_a_lost_message_costs_one_recheck(self):
+    def test_a_lost_message_costs_one_heartbeat(self):
         relay = self.relay()
         relay.change = lambda number, to_server, data: data if to_server else MESSAGE.sub(b"", data)
         holder, waiter = self.actor(), self.actor(url=relay.url)
@@ -52,12 +52,12 @@ class Wakeups(harness.Case):
         self.acq_queued(waiter, "w")
         took = self.released_and_got(holder, waiter)
         self.report(f"{took * 1000:.0f} ms")
-        self.assert_in_time(took, ONE_RECHECK)
-        self.assertGreater(int(self.db.command("PTTL", "k")), 20000)  # the whole lease, not a claim
+        self.assert_in_time(took, ONE_HEARTBEAT)
+        self.assertGreater(int(self.db.command("PTTL", "k")), 20000)  # the full lease
         self.assertEqual(waiter.query("check", "w")[1], "PAWL_OK")
 
     def test_a_late_message_ends_no_newer_hold(self):
-        # The lock that it tells of was deleted, and its owner has it anew by another call.
+        # Before the message arrives, the lock is deleted and the same owner acquires again.
         relay = self.relay()
         holder, waiter = self.actor(), self.actor(url=relay.url)
         owner = waiter.query("owner", "twice")[0]
@@ -78,20 +78,20 @@ class Wakeups(harness.Case):
         self.assertEqual(waiter.query("check", "new")[1], "PAWL_OK")
         self.assertEqual(old.token, new.token)
 
-    def test_a_late_message_is_not_believed(self):
-        # The message outlives its claim, while re-checks are held back as well: when it comes, the
-        # lock belongs to another.
+    def test_expired_handoff_message_is_ignored(self):
+        # Delay the message and the heartbeats until the provisional grant has expired and another
+        # owner holds the lock.
         relay = self.relay()
         holder, other = self.actor(), self.actor()
         waiter = self.actor("command_timeout_ms=6000", url=relay.url)
-        told = []
+        notified = []
 
         def change(number, to_server, data):
-            if not to_server and b"message" in data and not told:
-                told.append(time.monotonic())
+            if not to_server and b"message" in data and not notified:
+                notified.append(time.monotonic())
                 time.sleep(2.2)
             elif to_server:
-                while not told or time.monotonic() < told[0] + 3:
+                while not notified or time.monotonic() < notified[0] + 3:
                     time.sleep(0.02)
             return data
 
@@ -107,29 +107,29 @@ class Wakeups(harness.Case):
         self.assertGreater(waiter.got("w").token, other.got("o").token)
         self.assert_no_overlap()
 
-    def test_a_grant_before_the_answer_to_the_join_is_kept(self):
+    def test_handoff_before_acquire_reply_is_kept(self):
         relay = self.relay()
         holder, waiter = self.actor(), self.actor("command_timeout_ms=6000", url=relay.url)
         waiter.hold("warm", "other")
-        told = threading.Event()
-        told.set()
+        notified = threading.Event()
+        notified.set()
 
         def change(number, to_server, data):
-            """The commands' answers, behind the message on the other connection."""
+            """Delay command replies until after the subscriber's message."""
             if number > 0 and b"message" in data:
-                told.set()
-            elif number == 0 and not to_server and not told.is_set():
-                told.wait()
+                notified.set()
+            elif number == 0 and not to_server and not notified.is_set():
+                notified.wait()
                 time.sleep(0.1)
             return data
 
         relay.change = change
         holder.hold("h")
-        # A subscriber first: a wait that ends.
+        # A first wait opens the subscriber connection.
         self.acq_queued(waiter, "first", wait=100)
         waiter.got("first")
         self.await_queued(0)
-        told.clear()
+        notified.clear()
         waiter.acq("w")
         self.await_queued(1)
         self.assert_in_time(self.released_and_got(holder, waiter), 0.3 + 0.1 * SLOW)
@@ -145,7 +145,7 @@ class Wakeups(harness.Case):
         self.assertEqual(waiter.got("w").result, "PAWL_TIMEOUT")
         self.assertEqual(len(self.grants()), 1)
 
-    def test_killed_subscriptions_cost_one_recheck(self):
+    def test_killed_subscriptions_cost_one_heartbeat(self):
         actors = [self.actor() for _ in range(3)]
         holder = actors[0]
         holder.hold("h")
@@ -160,10 +160,10 @@ class Wakeups(harness.Case):
         took = last.at - began
         self.report(f"{n} sections in {took:.2f} s, {killed} subscriptions killed")
         self.assertGreater(killed, 0)
-        self.assert_in_time(took, (n * 0.01 + 0.3) * SLOW + 2 * ONE_RECHECK)
+        self.assert_in_time(took, (n * 0.01 + 0.3) * SLOW + 2 * ONE_HEARTBEAT)
         self.assert_no_overlap()
 
-    def test_twelve_waiters_need_no_lease_each(self):
+    def test_handoffs_do_not_wait_for_expiry(self):
         actors = [self.actor() for _ in range(3)]
         actors[0].hold("h")
         for i in range(12):
@@ -180,20 +180,20 @@ class Wakeups(harness.Case):
         self.acq_queued(other, "o", hold=10)
         self.db.command("CLIENT", "KILL", "TYPE", "pubsub")
         holder.send("rel", "h")
-        # Whoever is reached again first has the turn.
+        # The first waiter to reconnect acquires.
         first = min(waiter.got("w").at, other.got("o").at)
         took = first - holder.wait("out", "h").at
-        self.assert_in_time(took, ONE_RECHECK)
+        self.assert_in_time(took, ONE_HEARTBEAT)
         self.report(f"{took * 1000:.0f} ms")
 
-    def test_a_waiter_passed_over_though_alive_rejoins_at_its_place(self):
+    def test_skipped_waiter_keeps_position(self):
         relay = self.relay()
         holder, blip, live = self.actor(), self.actor(url=relay.url), self.actor()
         holder.hold("h")
         self.acq_queued(blip, "blip")
         self.acq_queued(live, "live", hold=1200)
         self.acq_queued(live, "after")
-        # Its subscriber is cut and cannot come back for a while; its commands go through.
+        # Block its subscriber connection but not its commands.
         relay.change = lambda number, to_server, data: (
             None if b"SUBSCRIBE" in data or b"pong" in data else data)
         self.db.command("CLIENT", "KILL", "TYPE", "pubsub")
@@ -203,14 +203,14 @@ class Wakeups(harness.Case):
         holder.send("rel", "h")
         self.assertEqual(live.got("live").result, "PAWL_OK")
         relay.change = lambda number, to_server, data: data
-        # Back at its ticket, before "after".
+        # It rejoins with its original ticket, ahead of "after".
         self.assertEqual(blip.got("blip").result, "PAWL_OK")
         self.assertFalse(live.find("got", "after"))
         blip.send("rel", "blip")
         self.assertEqual(live.got("after").result, "PAWL_OK")
 
     def subscriber_of(self, actor):
-        """By its pid in its entries."""
+        """Find the actor's channel by the PID in its queue entries."""
         for entry in self.db.command("ZRANGEBYSCORE", self.queue_key(), 0, "3e15"):
             words = entry.split(b"\n")
             if words[-1].split()[1] == b"%d" % actor.process.pid:
@@ -225,7 +225,7 @@ class Wakeups(harness.Case):
         took = self.released_and_got(holder, waiter)
         self.assert_in_time(took, 0.2 * SLOW)
 
-    def test_cut_connections_cost_one_recheck(self):
+    def test_cut_connections_cost_one_heartbeat(self):
         relay = self.relay()
         holder, waiter = self.actor(), self.actor(url=relay.url)
         holder.hold("h")
@@ -233,9 +233,9 @@ class Wakeups(harness.Case):
         relay.cut()
         took = self.released_and_got(holder, waiter)
         self.report(f"{took * 1000:.0f} ms")
-        self.assert_in_time(took, ONE_RECHECK)
+        self.assert_in_time(took, ONE_HEARTBEAT)
 
-    def test_a_queue_that_was_lost_is_made_again(self):
+    def test_deleted_queue_is_rebuilt(self):
         holder, waiter, other = self.actor(), self.actor(), self.actor()
         holder.hold("h")
         self.acq_queued(waiter, "w0", hold=0)
@@ -244,12 +244,12 @@ class Wakeups(harness.Case):
         self.db.command("DEL", self.queue_key())
         self.await_queued(3)
         took = self.released_and_got(holder, waiter, "w0")
-        self.assert_in_time(took, ONE_RECHECK)
+        self.assert_in_time(took, ONE_HEARTBEAT)
         other.wait("rel", "w1")
         waiter.wait("rel", "w2")
         self.assertEqual([event.name for event in self.grants()], ["h", "w0", "w1", "w2"])
 
-    def test_another_clients_plain_recipe_is_waited_for(self):
+    def test_waits_for_foreign_lock(self):
         waiter, other = self.actor(), self.actor()
         recipe = ("redis.call('HINCRBY', KEYS[1], ARGV[1], 1) "
                   "return redis.call('PEXPIRE', KEYS[1], ARGV[2])")
@@ -257,17 +257,17 @@ class Wakeups(harness.Case):
         self.acq_queued(waiter, "w", hold=0)
         self.acq_queued(other, "o", hold=0)
         began = time.monotonic()
-        self.db.command("DEL", "k")  # its release, with no message at all
+        self.db.command("DEL", "k")  # releases without a message
         took = waiter.got("w").at - began
-        self.assert_in_time(took, ONE_RECHECK)
+        self.assert_in_time(took, ONE_HEARTBEAT)
         took = other.got("o").at - began
-        self.assert_in_time(took, ONE_RECHECK + 0.1 * SLOW)
+        self.assert_in_time(took, ONE_HEARTBEAT + 0.1 * SLOW)
         self.report(f"both within {took * 1000:.0f} ms")
         self.db.command("SET", "k", "by a string", "PX", 30000)
         self.acq_queued(waiter, "w2", hold=0)
         began = time.monotonic()
         self.db.command("DEL", "k")
-        self.assert_in_time(waiter.got("w2").at - began, ONE_RECHECK)
+        self.assert_in_time(waiter.got("w2").at - began, ONE_HEARTBEAT)
 
     def test_the_first_waiter_wakes_when_the_lock_expires(self):
         holder, waiter = self.actor(), self.actor()
@@ -284,7 +284,7 @@ class Wakeups(harness.Case):
 class OutputBuffer(harness.Case):
     server_args = {"more": ["--client-output-buffer-limit", "pubsub", "256kb", "128kb", "1"]}
 
-    def test_a_cut_by_the_output_buffer_limit_costs_one_recheck(self):
+    def test_a_cut_by_the_output_buffer_limit_costs_one_heartbeat(self):
         holder, waiter = self.actor(), self.actor()
         holder.hold("h")
         self.acq_queued(waiter, "w")
@@ -298,10 +298,10 @@ class OutputBuffer(harness.Case):
         holder.send("rel", "h")
         got = waiter.got("w")
         self.assertEqual(got.result, "PAWL_OK")
-        self.assert_in_time(got.at - holder.wait("out", "h").at, ONE_RECHECK)
+        self.assert_in_time(got.at - holder.wait("out", "h").at, ONE_HEARTBEAT)
 
 
-class Rights(harness.Case):
+class Permissions(harness.Case):
     server_args = {"users": ["deaf on >p ~* +@all -subscribe resetchannels &*",
                              "mute on >p ~* +@all resetchannels &none",
                              "silent on >p ~* +@all -ping resetchannels &*"]}
@@ -309,7 +309,7 @@ class Rights(harness.Case):
     def url_of(self, user):
         return f"redis+unix://{user}:p@{self.redis.socket}"
 
-    def test_a_user_without_subscribe_asks_instead(self):
+    def test_polls_without_subscribe_permission(self):
         holder, waiter = self.actor(), self.actor(url=self.url_of("deaf"))
         holder.hold("h")
         self.acq_queued(waiter, "w0", hold=0)
@@ -317,7 +317,7 @@ class Rights(harness.Case):
         holder.send("rel", "h")
         waiter.wait("rel", "w1")
         took = waiter.got("w0").at - holder.wait("out", "h").at
-        self.assert_in_time(took, ONE_RECHECK)
+        self.assert_in_time(took, ONE_HEARTBEAT)
         self.assertEqual([event.name for event in self.grants()], ["h", "w0", "w1"])
 
     def test_polling_ends_when_subscribe_succeeds_after_a_reconnect(self):
@@ -332,7 +332,7 @@ class Rights(harness.Case):
         holder.send("rel", "h")
         self.assertEqual([waiter.got(name).result for name in ("w0", "w1")], ["PAWL_OK"] * 2)
 
-    def test_behind_a_proxy_without_channels_waiters_ask_instead(self):
+    def test_polls_behind_proxy_without_pubsub(self):
         relay = self.relay()
         relay.change = lambda number, to_server, data: data.replace(b"-NOPERM", b"-unsupported")
         holder, waiter = self.actor(), self.actor(url=f"redis+unix://deaf:p@{relay.path}")
@@ -340,10 +340,10 @@ class Rights(harness.Case):
         self.acq_queued(waiter, "w")
         holder.send("rel", "h")
         took = waiter.got("w").at - holder.wait("out", "h").at
-        self.assert_in_time(took, ONE_RECHECK)
+        self.assert_in_time(took, ONE_HEARTBEAT)
 
-    def test_the_subscriber_of_a_user_with_few_rights_is_not_made_again(self):
-        """It is pinged every 5 s, and given up without an answer within a second."""
+    def test_restricted_subscriber_does_not_reconnect(self):
+        """The subscriber is pinged every 5 s, with a 1 s timeout."""
         holder, *waiters = self.actor(), *(self.actor(url=self.url_of(user))
                                            for user in ("deaf", "silent"))
         holder.hold("h")
@@ -355,12 +355,12 @@ class Rights(harness.Case):
                     if b"user=deaf" in line or b"user=silent" in line}
 
         before, began = connections(), time.monotonic()
-        harness.await_true(lambda: time.monotonic() > began + 6.5, "a ping and its time")
+        harness.await_true(lambda: time.monotonic() > began + 6.5, "one ping and its timeout")
         self.assertEqual(connections(), before)
         self.assertEqual(len(before), 4)
 
-    def test_a_releaser_that_may_not_publish(self):
-        # Its message to the first waiter is refused: that one finds the grant when it asks.
+    def test_handoff_without_publish_permission(self):
+        # PUBLISH is denied, so the waiter finds the grant with its next heartbeat.
         holder, waiter = self.actor(url=self.url_of("mute")), self.actor()
         holder.hold("h")
         self.acq_queued(waiter, "w")
@@ -370,4 +370,4 @@ class Rights(harness.Case):
         self.assertEqual(got.result, "PAWL_OK")
         took = got.at - holder.wait("out", "h").at
         self.report(f"{took * 1000:.0f} ms")
-        self.assert_in_time(took, ONE_RECHECK + 0.2)
+        self.assert_in_time(took, ONE_HEARTBEAT + 0.2)

@@ -24,8 +24,8 @@ ACTOR = os.path.join(BUILD, "tests", "waiting", "actor")
 # Scales time bounds under a sanitizer or Valgrind.
 SLOW = 5 if os.environ.get("PAWL_SANITIZE") else 1
 FULL = os.environ.get("PAWL_TEST_FULL") == "1"
-CLAIM_S = 1.5
-PERIOD_S = 0.5
+PROVISIONAL_S = 1.5
+HEARTBEAT_S = 0.5
 BARGING = 2
 
 
