@@ -2,7 +2,6 @@
 """Checks that reached.txt names a registered test for every result in PAWL_RESULT_MAP."""
 import os
 import re
-import sys
 import unittest
 
 HERE = os.path.dirname(os.path.abspath(__file__))
