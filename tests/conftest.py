@@ -62,6 +62,13 @@ def pytest_collection_modifyitems(items):
     for item in items:
         if any(fnmatch.fnmatchcase(item.nodeid, pattern) for pattern in patterns):
             item.add_marker("slow")
+    items.sort(key=runs_for_minutes, reverse=True)
+
+
+def runs_for_minutes(item):
+    """Tests with a raised timeout start first, so that the others run alongside them."""
+    timeout = item.get_closest_marker("timeout")
+    return timeout is not None and timeout.args[0] > float(item.config.getini("timeout"))
 
 
 def pytest_unconfigure(config):

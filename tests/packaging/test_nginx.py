@@ -49,9 +49,11 @@ def two_services_behind_nginx():
             for i in (0, 1)]
         for i in (0, 1):
             await_true(lambda port=first + i: is_ready(port), f"service {i}")
+        # A single process that keeps its user needs no privileges.
+        directives = "daemon off; master_process off;" + ("user root;" if os.getuid() == 0 else "")
         front = stack.enter_context(started(
             nginx, "-p", folder, "-c", configuration(folder, first, first + 1, first + 2),
-            "-g", "daemon off;", stdout=subprocess.DEVNULL, stderr=log))
+            "-g", directives, stdout=subprocess.DEVNULL, stderr=log))
         stack.callback(front.terminate)
         await_true(lambda: is_ready(first + 2, "/api/stock/default"), "nginx")
         yield first + 2, services, os.path.join(folder, "orders.db")
