@@ -165,6 +165,7 @@ const char *pawl_error_detail(void);
 #define PAWL_KEY_MAX 512                /* Bytes in a lock name, including the prefix. */
 #define PAWL_LABEL_MAX 96               /* Bytes in an owner's label. */
 #define PAWL_VALUE_MAX 1048576          /* Bytes in a value for pawl_fence_set(). */
+#define PAWL_LIMIT_MAX 10000            /* Holders of a semaphore. */
 #define PAWL_LEASE_MIN_MS 100           /* Ordinary scheduling delays would end a shorter lease. */
 #define PAWL_LEASE_MAX_MS 3600000       /* 1 hour. */
 #define PAWL_WAIT_MAX_MS 604800000      /* 7 days. */
@@ -295,11 +296,40 @@ int pawl_url_redact(const char *url, char *buf, size_t size);
 int pawl_client_ready(struct pawl_client *client, int64_t wait_ms);
 
 /**
+ * Get the name of the client's backend, such as "redis".
+ *
+ * @return A static string.
+ * @note Thread-safe.
+ */
+const char *pawl_client_backend(const struct pawl_client *client);
+
+#define PAWL_CAP_FIFO 0x001u         /* Waiters get the lock in order of arrival. */
+#define PAWL_CAP_SHARED 0x002u       /* PAWL_MODE_SHARED */
+#define PAWL_CAP_SEMAPHORE 0x004u    /* PAWL_MODE_SEMAPHORE */
+#define PAWL_CAP_MIN_HOLD 0x008u     /* min_hold_ms */
+#define PAWL_CAP_SHARED_OWNER 0x010u /* An owner can re-enter a lock through another client. */
+#define PAWL_CAP_ATTACH 0x020u       /* pawl_lock_export() and pawl_lock_attach() */
+#define PAWL_CAP_EXTEND 0x040u       /* pawl_lock_extend() */
+#define PAWL_CAP_REVOKE 0x080u       /* pawl_force_release() without PAWL_FORCE_NOW */
+#define PAWL_CAP_FENCED_SET 0x100u   /* pawl_fence_claim() and pawl_fence_set() */
+
+/**
+ * Get the optional features that the client's store supports.
+ *
+ * A call that needs a missing feature returns PAWL_ENOTSUP.
+ *
+ * @return A set of PAWL_CAP_* bits. It depends only on the URL and the client options.
+ * @note Thread-safe.
+ */
+unsigned pawl_client_capabilities(const struct pawl_client *client);
+
+/**
  * Release all locks of a client, stop its threads and free it.
  *
- * The call waits up to release_timeout_ms for the releases. Pending acquires end with PAWL_ECLOSED,
- * and undispatched completions run inside this call. Lock handles still need pawl_lock_free();
- * until then they report PAWL_ECLOSED. In a forked child the call does nothing.
+ * The call waits for the releases until the store has confirmed none for release_timeout_ms.
+ * Pending acquires end with PAWL_ECLOSED, and undispatched completions run inside this call. Lock
+ * handles still need pawl_lock_free(); until then they report PAWL_ECLOSED. In a forked child the
+ * call does nothing.
  *
  * @param client May be NULL.
  * @note No thread may start another call with this client. Do not call it from a callback.
@@ -430,6 +460,12 @@ typedef void (*pawl_event_cb)(void *arg, struct pawl_lock *lock, enum pawl_event
 #define PAWL_CONFIRM 4u
 #define PAWL_LOCK_FLAGS_ALL (PAWL_NO_RENEW | PAWL_BARGING | PAWL_CONFIRM)
 
+enum pawl_mode {
+    PAWL_MODE_EXCLUSIVE, /* One owner. */
+    PAWL_MODE_SHARED,    /* Any number of owners, but no exclusive one. Needs PAWL_CAP_SHARED. */
+    PAWL_MODE_SEMAPHORE  /* Up to `limit` owners. Needs PAWL_CAP_SEMAPHORE. */
+};
+
 /* Initialize with PAWL_LOCK_OPTIONS_INIT or pawl_lock_options_init(). */
 struct pawl_lock_options {
     size_t size; /* sizeof(struct pawl_lock_options) */
@@ -447,12 +483,17 @@ struct pawl_lock_options {
     unsigned flags;         /* PAWL_NO_RENEW, PAWL_BARGING, PAWL_CONFIRM */
     pawl_event_cb on_event; /* May be NULL. */
     void *on_event_arg;
+    enum pawl_mode mode;
+    int limit; /* With PAWL_MODE_SEMAPHORE, 1 to PAWL_LIMIT_MAX. Otherwise 0. */
+    /* The lock stays taken for this long after the grant, even if it is released earlier. 0 to
+     * PAWL_MAX_HOLD_MAX_MS. A value above 0 needs PAWL_CAP_MIN_HOLD. */
+    int64_t min_hold_ms;
 };
 
 #define PAWL_LOCK_OPTIONS_INIT                                                                     \
     {                                                                                              \
         sizeof(struct pawl_lock_options), NULL, PAWL_DEFAULT, PAWL_DEFAULT, PAWL_DEFAULT,          \
-            PAWL_DEFAULT, 0u, NULL, NULL                                                           \
+            PAWL_DEFAULT, 0u, NULL, NULL, PAWL_MODE_EXCLUSIVE, 0, 0                                \
     }
 
 /**
@@ -484,6 +525,7 @@ void pawl_lock_options_init(struct pawl_lock_options *opts, size_t size);
  * @retval PAWL_EKEY           The name is invalid.
  * @retval PAWL_ERANGE         An option is out of range.
  * @retval PAWL_EWRONGTYPE     The key holds data that is not a lock.
+ * @retval PAWL_ENOTSUP        The store does not support the mode or min_hold_ms.
  * @retval PAWL_EQUEUEFULL     Too many callers are already waiting.
  * @retval PAWL_EINDETERMINATE No reply came in time. pawl releases a possible grant by itself.
  * @note Thread-safe. Protocol: docs/protocol.md, "Acquire".
@@ -538,6 +580,16 @@ int pawl_lock_check(struct pawl_lock *lock);
  * @note Thread-safe.
  */
 int64_t pawl_lock_remaining_ms(struct pawl_lock *lock);
+
+/**
+ * Get the effective lease of a handle.
+ *
+ * A store may round or cap the requested lease. pawl_lock_extend() changes it.
+ *
+ * @return Milliseconds.
+ * @note Thread-safe.
+ */
+int64_t pawl_lock_lease_ms(const struct pawl_lock *lock);
 
 /**
  * Get the time left until the maximum hold time.
@@ -633,8 +685,10 @@ void pawl_lock_detach(struct pawl_lock *lock);
 /**
  * Get a handle for an exported hold.
  *
- * The store verifies the hold and renews its lease. The call never creates a lock. A hold must have
- * one handle at a time. To share a lock, acquire it in each process with the same owner.
+ * The store verifies the hold and renews its lease. The call never creates a lock. A text can be
+ * attached only once: export the new handle to pass the hold on. After PAWL_EINDETERMINATE the text
+ * may be used up, and the hold then ends with its lease. To share a lock, acquire it in each
+ * process with the same owner.
  *
  * @param client        Must use the same store and prefix as the exporting client.
  * @param key           The expected lock name, or NULL to accept the exported name.
@@ -642,8 +696,9 @@ void pawl_lock_detach(struct pawl_lock *lock);
  * @param opts          NULL for the exported lease and the client's other defaults. owner and
  *                      wait_ms are ignored. The original maximum hold time still applies.
  * @param[out] ret_lock Set on success. Free with pawl_lock_free() or pawl_lock_detach().
+ *                      With NULL the call only renews the hold, and the text stays valid.
  * @retval PAWL_OK           The lock is held.
- * @retval PAWL_NOT_OWNER    The hold was released, has expired or belongs to another lock.
+ * @retval PAWL_NOT_OWNER    The hold was attached or released, expired, or has another name.
  * @retval PAWL_LOST_REVOKED The lock was revoked. ret_lock is set, and can only be released.
  * @note Thread-safe.
  */

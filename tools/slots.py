@@ -2,7 +2,7 @@
 """Write the table of hash tags, one per Redis Cluster slot, as C: slots.py OUTPUT.c
 
 Tags are tried by length, then in the order 0-9a-z; each slot gets the first one that falls into it,
-so the table never changes. Declared in src/core/slot_tags.h."""
+so the table never changes. Declared in src/backend/redis/lock/slot_tags.h."""
 import itertools
 import sys
 
@@ -47,7 +47,7 @@ def main():
     assert max(map(len, tags)) <= 4
     with open(sys.argv[1], "w", encoding="ascii") as out:
         out.write("/* Made by tools/slots.py; not to be edited. */\n")
-        out.write('#include "core/slot_tags.h"\n\n')
+        out.write('#include "backend/redis/lock/slot_tags.h"\n\n')
         out.write("const char pawli_slot_tags[PAWLI_N_SLOTS][5] = {\n")
         for start in range(0, N_SLOTS, 8):
             row = ", ".join(f'"{tag}"' for tag in tags[start:start + 8])

@@ -213,11 +213,9 @@ static int release_handle(const struct hold *h)
 static int export_hold(const struct hold *h, struct pawl_lock **lock)
 {
     char handle[PAWL_EXPORT_SIZE];
-    struct pawl_lock *renewed = NULL;
-    int rc = attach_handle(h, &renewed);
+    int rc = attach_handle(h, NULL);
     int code;
 
-    pawl_lock_detach(renewed);
     if (rc == PAWL_OK)
         return print_handle(h, *lock, NULL);
     if (rc == PAWL_NOT_OWNER)

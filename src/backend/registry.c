@@ -1,11 +1,13 @@
-/* Which backend serves a URL. Knows the schemes, nothing of the stores. */
-#include "backend/redis/request.h"
+/* Finds the backend for a URL. */
+#include "backend/registry.h"
 
 #include <string.h>
 #include <strings.h>
 
+#include "backend/redis/backend.h"
+
 static const struct pawli_backend *const backends[] = {
-    &pawli_backend_redis,
+    &pawli_redis_backend,
 };
 
 static bool serves(const struct pawli_backend *backend, const char *url, size_t scheme_len)

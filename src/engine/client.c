@@ -1,211 +1,293 @@
-/* What the parts of a client share, and what the store tells them; see client.h. */
+/* The life cycle of a client. */
 #include "engine/client.h"
 
-#include <stdlib.h>
+#include <errno.h>
+#include <string.h>
 
-#include "engine/acquire.h"
-#include "api/dispatch.h"
-#include "runtime/fork.h"
-#include "engine/lease_table.h"
-#include "backend/redis/lock/wait_queue.h"
+#include "engine/hold.h"
 #include "engine/options.h"
-#include "engine/ready.h"
-#include "engine/release.h"
-#include "engine/renew.h"
-#include "util/random.h"
+#include "runtime/fork.h"
+#include "runtime/holder_info.h"
 
-struct pawl_client *pawli_client_ref(struct pawl_client *client)
+/* ---- Waiting until the store is usable ---- */
+
+struct ready_call {
+    struct pawli_call call;
+    struct pawli_list link;
+    struct pawli_timer timer;
+};
+
+static bool ends_ready_wait(int result)
 {
-    atomic_fetch_add_explicit(&client->refs, 1, memory_order_relaxed);
-    return client;
+    return result == 0 || pawl_result_class(result) == PAWL_CLASS_DENIED;
 }
 
-void pawli_client_unref(struct pawl_client *client)
+static void end_ready_call(struct ready_call *ready, int result, const char *detail)
 {
-    if (atomic_fetch_sub_explicit(&client->refs, 1, memory_order_acq_rel) != 1)
-        return;
-    if (client->has_parts) {
-        pawli_notifier_destroy(&client->notifier);
-        pawli_completions_destroy(&client->calls);
-        pawli_runner_destroy(&client->runner);
-    }
-    pawli_loop_free(client->loop);
-    pawli_map_destroy(&client->holds);
-    pawli_map_destroy(&client->by_id);
-    pawli_map_destroy(&client->lines_by_key);
-    pawli_tokens_destroy(&client->fence);
-    pawli_options_destroy(&client->opts);
-    pthread_mutex_destroy(&client->end_mu);
-    free(client->close_call);
-    free(client);
+    pawli_list_remove(&ready->link);
+    pawli_loop_timer_clear(ready->call.client->loop, &ready->timer);
+    pawli_loop_timer_unreserve(ready->call.client->loop);
+    pawli_operation_end(&ready->call.op, result, detail);
 }
 
-int pawli_client_check(const struct pawl_client *client)
+static void end_ready_calls(struct pawl_client *client, int result, const char *detail)
 {
-    if (client == NULL)
-        return pawli_fail(PAWL_EINVAL, "client is NULL");
-    if (pawli_forked(client->generation))
-        return pawli_fail(PAWL_EFORKED, "the client was opened before fork(); open one here");
-    if (atomic_load_explicit(&client->closed, memory_order_acquire))
-        return pawli_fail(PAWL_ECLOSED, "the client is closed");
-    return 0;
+    struct pawli_list *link;
+
+    while ((link = pawli_list_pop(&client->ready_calls)) != NULL)
+        end_ready_call(PAWLI_CONTAINER(link, struct ready_call, link), result, detail);
 }
 
-/* ---- requests ---- */
-
-void pawli_client_submit(struct pawl_client *client, struct pawli_request *req)
+static void check_ready(struct pawli_timer *timer)
 {
-    pawli_freeze_sample(&client->freeze, pawli_loop_clock(client->loop));
-    client->n_outstanding++;
-    client->backend->submit(client->node, req);
-}
+    struct ready_call *ready = PAWLI_CONTAINER(timer, struct ready_call, timer);
+    struct pawl_client *client = ready->call.client;
+    char detail[PAWLI_DETAIL_LEN] = "";
+    int result = client->backend->status(client->store, detail, sizeof detail);
 
-void pawli_client_answered(struct pawl_client *client)
-{
-    struct pawli_node_stats node;
-
-    client->n_outstanding--;
-    if (client->stopped)
-        return;
-    client->backend->stats(client->node, &node);
-    atomic_store_explicit(&client->stats.connects, node.connects, memory_order_relaxed);
-    atomic_store_explicit(&client->stats.commands, node.commands, memory_order_relaxed);
-}
-
-const char *pawli_client_detail(const struct pawl_client *client)
-{
-    const char *detail;
-
-    if (client->stopped)
-        return "the client is closed";
-    detail = client->backend->detail(client->node);
-    return detail[0] == '\0' ? NULL : detail;
-}
-
-void pawli_client_backoff(struct pawl_client *client, struct pawli_backoff *ret_backoff)
-{
-    pawli_backoff_init(ret_backoff, client->opts.retry_min_ms, client->opts.retry_max_ms,
-                       pawli_client_jitter(client, UINT64_MAX - 1) + 1);
-}
-
-uint64_t pawli_client_jitter(struct pawl_client *client, uint64_t bound)
-{
-    return pawli_jitter(&client->seed, bound);
-}
-
-int64_t pawli_client_request_timeout_ns(const struct pawl_client *client)
-{
-    return (client->opts.connect_timeout_ms + client->opts.command_timeout_ms) * PAWLI_NS_PER_MS;
-}
-
-int64_t pawli_client_frozen_ns(const struct pawl_client *client, int64_t sent_ns, int64_t lease_ms)
-{
-    return pawli_freeze_since_ns(&client->freeze, pawli_loop_clock(client->loop), sent_ns,
-                                 lease_ms);
-}
-
-/* ---- what the node tells ---- */
-
-static void node_state(void *arg, int code, const char *detail)
-{
-    struct pawl_client *client = arg;
-
-    client->node_up = code == 0;
-    if (code == 0)
-        pawli_log(&client->notifier, PAWL_LOG_INFO, "store connected");
+    if (!ends_ready_wait(result) && pawli_loop_now_ns(client->loop) < ready->call.op.deadline_ns)
+        pawli_loop_timer_set(client->loop, timer, ready->call.op.deadline_ns);
+    else if (result == PAWL_BUSY)
+        end_ready_call(ready, PAWL_ECONNECT, "the first connection attempt is still in progress");
     else
+        end_ready_call(ready, result, detail);
+}
+
+static void start_ready_call(struct pawli_task *task)
+{
+    struct ready_call *ready = PAWLI_CONTAINER(task, struct ready_call, call.op.start);
+    struct pawl_client *client = ready->call.client;
+    int rc = client->stopped ? PAWL_ECLOSED : pawli_loop_timer_reserve(client->loop);
+
+    if (rc < 0) {
+        pawli_operation_end(&ready->call.op, rc, NULL);
+        return;
+    }
+    ready->timer.fire = check_ready;
+    pawli_list_append(&client->ready_calls, &ready->link);
+    check_ready(&ready->timer);
+}
+
+int pawli_client_wait_ready(struct pawl_client *client, int64_t wait_ms)
+{
+    struct ready_call *ready = pawli_call_new(client, sizeof *ready, start_ready_call);
+
+    if (ready == NULL)
+        return PAWL_ENOMEM;
+    return pawli_client_run(client, &ready->call.op, pawli_client_after_ns(client, wait_ms),
+                            PAWL_ECONNECT);
+}
+
+/* ---- Events of the store and the loop ---- */
+
+static void copy_store_stats(struct pawl_client *client)
+{
+    struct pawli_store_stats stats = client->backend->stats(client->store);
+
+    atomic_store_explicit(&client->stats.connects, stats.connects, memory_order_relaxed);
+    atomic_store_explicit(&client->stats.commands, stats.commands, memory_order_relaxed);
+}
+
+static void on_store_state(void *arg, int result, const char *detail)
+{
+    struct pawl_client *client = arg;
+
+    if (result == 0) {
+        pawli_log(&client->notifier, PAWL_LOG_INFO, "store connected");
+        copy_store_stats(client);
+        pawli_leases_store_up(client);
+    } else {
         pawli_log(&client->notifier, PAWL_LOG_DEBUG, "store not usable: %s (%s)",
-                  pawl_strerror(code), detail == NULL ? "" : detail);
-    pawli_ready_notify(client, code, detail);
-    if (code != 0)
-        return;
-    pawli_leases_up(client);
-    pawli_releases_up(client);
-    pawli_acquires_up(client);
-    pawli_wait_queues_check(client);
+                  pawl_strerror(result), detail == NULL ? "" : detail);
+    }
+    if (ends_ready_wait(result))
+        end_ready_calls(client, result, detail);
 }
 
-/* Messages may have been missed while there was no subscriber, so all are asked for; and who could
- * not queue can now. */
-static void node_subscriber(void *arg, bool up)
+static void on_store_suspect(void *arg, int64_t clock_step_ms)
 {
-    struct pawl_client *client = arg;
-
-    client->subscriber_up = up;
-    if (!up)
-        return;
-    client->subscriber = client->backend->subscriber(client->node);
-    pawli_wait_queues_listen(client);
-    pawli_wait_queues_check(client);
-    pawli_acquires_subscriber(client);
+    pawli_leases_suspect(arg, clock_step_ms);
 }
 
-static void node_granted(void *arg, const char *hold_id, uint64_t token)
-{
-    pawli_wait_queue_granted(arg, hold_id, token, 0);
-}
-
-static void node_freed(void *arg, const char *name, size_t name_len)
-{
-    pawli_wait_queue_freed(arg, name, name_len);
-}
-
-static void node_clock_jump(void *arg, int64_t by_ms)
-{
-    struct pawl_client *client = arg;
-
-    pawli_log(&client->notifier, PAWL_LOG_WARN,
-              "the server's clock moved by %lld ms against ours; all locks are confirmed now",
-              (long long)by_ms);
-    pawli_leases_revalidate(client, by_ms);
-}
-
-static void node_log(void *arg, enum pawl_log_level level, const char *line)
+static void on_store_log(void *arg, enum pawl_log_level level, const char *line)
 {
     struct pawl_client *client = arg;
 
     pawli_log(&client->notifier, level, "%s", line);
 }
 
-const struct pawli_node_events *pawli_client_events(void)
-{
-    static const struct pawli_node_events events = {
-        .state = node_state,
-        .clock_jump = node_clock_jump,
-        .subscriber = node_subscriber,
-        .granted = node_granted,
-        .freed = node_freed,
-        .log = node_log,
-    };
-
-    return &events;
-}
-
-void pawli_client_flush(void *arg)
+static void on_flush(void *arg)
 {
     struct pawl_client *client = arg;
 
-    pawli_renewals_flush(client);
-    client->backend->flush(client->node);
-    /* What a dispatch has read and does not come to, because a completion takes long, is for the
-     * other threads that watch the descriptor. */
-    if (!pawli_dispatching(client))
-        pawli_completions_signal(&client->calls);
+    pawli_leases_send_renewals(client);
+    client->backend->flush(client->store);
+    copy_store_stats(client);
+    /* Let other threads take the completions that are queued behind a slow callback. */
+    if (!pawli_dispatching(&client->completions))
+        pawli_completions_signal(&client->completions);
 }
 
-void pawli_client_posted(void *arg)
+static void on_post(void *arg)
 {
     struct pawl_client *client = arg;
 
-    /* A dispatch that is under way on this thread sees to what its completions ask for. */
-    if (!pawli_dispatching(client))
+    if (!pawli_dispatching(&client->completions)) /* a dispatch runs its callbacks' tasks itself */
         pawli_runner_wake(&client->runner);
 }
 
-bool pawli_client_is_idle(void *arg)
+static bool is_idle(void *arg)
 {
     const struct pawl_client *client = arg;
 
-    return client->node_up && client->n_outstanding == 0 && pawli_list_empty(&client->waits) &&
-           pawli_list_empty(&client->readies);
+    return pawli_list_empty(&client->ready_calls) && client->backend->is_idle(client->store);
+}
+
+/* ---- Start ---- */
+
+static int init_runtime(struct pawl_client *client)
+{
+    int rc = pawli_fork_watch(&client->generation);
+
+    if (rc == 0)
+        rc = pawli_loop_new(&pawli_system_clock, &client->loop);
+    if (rc == 0)
+        rc = pawli_random_bytes(&client->jitter_seed, sizeof client->jitter_seed);
+    if (rc == 0)
+        rc = pawli_runner_init(&client->runner, client->loop, is_idle, client);
+    if (rc < 0)
+        return rc;
+    client->jitter_seed |= 1;
+    rc = pawli_completions_init(&client->completions, pawli_loop_fd(client->loop));
+    if (rc == 0) {
+        rc = pawli_notifier_init(&client->notifier, client->opts.log, client->opts.log_arg,
+                                 client->opts.log_level);
+        if (rc < 0)
+            pawli_completions_destroy(&client->completions);
+    }
+    if (rc < 0)
+        pawli_runner_destroy(&client->runner);
+    client->has_runtime = rc == 0;
+    return rc;
+}
+
+static int open_store(struct pawl_client *client, const char *url)
+{
+    char detail[PAWLI_DETAIL_LEN] = "out of memory";
+    int rc;
+
+    pawli_holder_info(client->holder_info, sizeof client->holder_info);
+    client->env = (struct pawli_store_env){ .loop = client->loop,
+                                            .options = &client->opts,
+                                            .holder_info = client->holder_info,
+                                            .freeze = &client->freeze,
+                                            .state = on_store_state,
+                                            .suspect = on_store_suspect,
+                                            .log = on_store_log,
+                                            .arg = client };
+    rc = client->backend->open(url, &client->env, detail, sizeof detail, &client->store);
+    if (rc < 0)
+        return pawli_fail_text(rc, detail);
+    client->capabilities = client->store->capabilities;
+    client->hold_size = client->store->hold_size;
+    pawli_loop_on_flush(client->loop, on_flush, client);
+    pawli_loop_on_post(client->loop, on_post, client);
+    return 0;
+}
+
+static void close_store(struct pawl_client *client)
+{
+    pawli_holds_abandon(client);
+    pawli_leases_drop(client);
+    client->stopped = true;
+    pawli_loop_on_flush(client->loop, NULL, NULL);
+    client->backend->close(client->store);
+    client->store = NULL;
+    end_ready_calls(client, PAWL_ECLOSED, NULL);
+}
+
+static int start_threads(struct pawl_client *client)
+{
+    int rc = client->opts.log == NULL ? 0 : pawli_notifier_start(&client->notifier);
+
+    if (rc == 0) {
+        client->backend->start(client->store); /* no other thread runs the loop yet */
+        rc = pawli_runner_start(&client->runner);
+    }
+    return rc < 0 ? pawli_fail(rc, "a thread could not be started") : 0;
+}
+
+int pawli_client_start(const struct pawli_backend *backend, const char *url,
+                       const struct pawl_client_options *opts, struct pawl_client **ret_client)
+{
+    struct pawl_client *client = malloc(sizeof *client);
+    char text[64];
+    int rc;
+
+    if (client == NULL)
+        return pawli_fail(PAWL_ENOMEM, "out of memory");
+    *client = (struct pawl_client){ .refs = 1,
+                                    .backend = backend,
+                                    .ended_mutex = PTHREAD_MUTEX_INITIALIZER };
+    pawli_map_init(&client->lease_table);
+    pawli_list_init(&client->active_locks);
+    pawli_list_init(&client->leases);
+    pawli_list_init(&client->renewals_due);
+    pawli_list_init(&client->ready_calls);
+    rc = pawli_options_copy(opts, &client->opts);
+    errno = 0;
+    if (rc == 0)
+        rc = init_runtime(client);
+    if (rc < 0)
+        pawli_set_detail("the client could not be set up: %s",
+                         errno == 0 ? pawl_strerror(rc) : strerror_r(errno, text, sizeof text));
+    if (rc == 0)
+        rc = open_store(client, url);
+    if (rc == 0)
+        rc = start_threads(client);
+    if (rc == 0) {
+        *ret_client = client;
+        return 0;
+    }
+    if (client->store != NULL)
+        close_store(client);
+    if (client->has_runtime)
+        pawli_notifier_stop(&client->notifier);
+    pawli_client_unref(client);
+    return rc;
+}
+
+/* ---- Stop ---- */
+
+static void start_drain(struct pawli_task *task)
+{
+    pawli_holds_drain(PAWLI_CONTAINER(task, struct pawl_client, close_op.start));
+}
+
+static void close_op_destroy(struct pawli_operation *op)
+{
+    pawli_client_unref(PAWLI_CONTAINER(op, struct pawl_client, close_op));
+}
+
+/* model: watchdog/close */
+void pawli_client_stop(struct pawl_client *client)
+{
+    pawli_operation_init(&pawli_client_ref(client)->close_op, &client->completions, start_drain,
+                         close_op_destroy);
+    (void)pawli_client_run(client, &client->close_op,
+                           pawli_client_after_ns(client, client->opts.release_timeout_ms),
+                           PAWL_EINDETERMINATE);
+    pawli_runner_stop(&client->runner);
+
+    pthread_mutex_lock(&client->ended_mutex);
+    close_store(client);
+    atomic_store(&client->ended, true);
+    pawli_loop_run(client->loop, 0); /* tasks that are still queued end with PAWL_ECLOSED */
+    pthread_mutex_unlock(&client->ended_mutex);
+
+    while (pawli_completions_run_one(&client->completions))
+        if (pawli_forked(client->generation))
+            return; /* a callback forked, and this is the child */
+    pawli_notifier_stop(&client->notifier);
+    pawli_client_unref(client);
 }

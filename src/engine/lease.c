@@ -1,380 +1,584 @@
-/* One hold on the loop: does what core/lease_fsm.h decides, tells the handles, and keeps the facts
- * that check reads. */
+/* Carries out the decisions of core/lease_fsm.h: renews leases and notifies their handles. */
 #include "engine/lease.h"
 
-#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
 
 #include "core/validity.h"
-#include "engine/client.h"
-#include "engine/lease_table.h"
-#include "engine/handle.h"
-#include "engine/release.h"
-#include "engine/renew.h"
+#include "util/event_fd.h"
 #include "util/printable.h"
 
-#define BATCH_NS_MAX (100 * PAWLI_NS_PER_MS)
+#define RENEWAL_GRID_MAX_NS (100 * PAWLI_NS_PER_MS)
 
-struct pawli_lease *pawli_lease_ref(struct pawli_lease *held)
+#define LOAD_RELAXED(member) atomic_load_explicit(&(member), memory_order_relaxed)
+#define STORE_RELAXED(member, value) atomic_store_explicit(&(member), value, memory_order_relaxed)
+
+/* ---- References ---- */
+
+static struct pawli_lease *lease_ref(struct pawli_lease *lease)
 {
-    atomic_fetch_add_explicit(&held->refs, 1, memory_order_relaxed);
-    return held;
+    atomic_fetch_add_explicit(&lease->refs, 1, memory_order_relaxed);
+    return lease;
 }
 
-void pawli_lease_unref(struct pawli_lease *held)
+static void lease_unref(struct pawli_lease *lease)
 {
-    if (held == NULL || atomic_fetch_sub_explicit(&held->refs, 1, memory_order_acq_rel) != 1)
+    if (lease == NULL || atomic_fetch_sub_explicit(&lease->refs, 1, memory_order_acq_rel) != 1)
         return;
-    pawli_key_unref(held->key);
-    pawl_owner_free(held->owner);
-    free(held);
+    pawli_name_unref(lease->name);
+    pawli_owner_unref(lease->owner);
+    free(lease);
 }
 
-static void publish(struct pawli_lease *held)
+struct pawl_lock *pawli_lock_ref(struct pawl_lock *lock)
 {
-    const struct pawli_lease_fsm *sm = &held->sm;
-    bool expiring = sm->state == PAWLI_LEASE_EXPIRING;
-
-    atomic_store_explicit(&held->failing, sm->renewing || sm->last_failure != 0,
-                          memory_order_relaxed);
-    atomic_store_explicit(&held->renew_on, sm->renew_on, memory_order_relaxed);
-    atomic_store_explicit(&held->jump_ns, pawli_jump_ns(sm->lease_ms), memory_order_relaxed);
-    atomic_store_explicit(&held->max_end_ns, sm->max_end_ns, memory_order_relaxed);
-    /* In one order with the descriptor of pawl_lock_fd(): one of both sides sees the other. */
-    if (atomic_load_explicit(&held->expiring, memory_order_relaxed) != expiring)
-        atomic_store(&held->expiring, expiring);
-    atomic_store_explicit(&held->whole_until_ns, sm->valid_until_ns + sm->gone_ns,
-                          memory_order_relaxed);
-    atomic_store_explicit(&held->valid_until_ns, sm->valid_until_ns, memory_order_release);
+    atomic_fetch_add_explicit(&lock->refs, 1, memory_order_relaxed);
+    return lock;
 }
 
-static void tell(struct pawli_lease *held, enum pawl_event event, int result)
+void pawli_lock_unref(struct pawl_lock *lock)
 {
-    struct pawli_list *node;
+    if (atomic_fetch_sub_explicit(&lock->refs, 1, memory_order_acq_rel) != 1)
+        return;
+    if (lock->fd >= 0)
+        close(lock->fd);
+    free(lock->release.detail);
+    lease_unref(lock->lease);
+    pawli_name_unref(lock->hold.name);
+    pawli_owner_unref(lock->owner);
+    pawli_client_unref(lock->client);
+    free(lock);
+}
 
-    for (node = held->handles.next; node != &held->handles; node = node->next) {
-        struct pawl_lock *lock = PAWLI_CONTAINER(node, struct pawl_lock, link);
+static struct pawl_lock *lock_at(struct pawli_list *link)
+{
+    return PAWLI_CONTAINER(link, struct pawl_lock, hold.link);
+}
 
-        /* A handle that joined while the hold was at risk was not told so. */
-        if (event == PAWL_EVENT_RECOVERED && !lock->at_risk)
-            continue;
-        if (event == PAWL_EVENT_AT_RISK || event == PAWL_EVENT_RECOVERED)
-            lock->at_risk = event == PAWL_EVENT_AT_RISK;
-        pawli_lock_notify(lock, event, result);
+/* ---- The lease table ---- */
+
+static uint64_t table_hash(const struct pawl_lock *lock)
+{
+    uint64_t hash = pawli_hash(PAWLI_HASH_START, lock->hold.name->text, lock->hold.name->len);
+
+    return pawli_hash(hash, lock->owner->text, strlen(lock->owner->text));
+}
+
+struct pawli_lease *pawli_lease_find(const struct pawl_lock *lock)
+{
+    struct pawli_map_node *node = pawli_map_first(&lock->client->lease_table, table_hash(lock));
+
+    for (; node != NULL; node = pawli_map_next(node)) {
+        struct pawli_lease *lease = PAWLI_CONTAINER(node, struct pawli_lease, table_node);
+
+        if (lease->mode == lock->hold.mode && pawli_name_equal(lease->name, lock->hold.name) &&
+            strcmp(lease->owner->text, lock->owner->text) == 0)
+            return lease;
     }
+    return NULL;
 }
 
-static void lose(struct pawli_lease *held, int reason)
+static void lease_end(struct pawli_lease *lease)
 {
-    struct pawl_client *client = held->client;
-    char name[PAWLI_PRINTABLE_LEN];
-    int none = 0;
+    struct pawl_client *client = lease->client;
 
-    /* check may have noticed first, on its own thread: its reason stands, and is told once. */
-    if (!atomic_compare_exchange_strong(&held->lost, &none, reason))
-        reason = none;
-    held->loss_notified = true;
-    pawli_count_loss(&client->stats, reason);
-    pawli_log(&client->notifier, PAWL_LOG_ERROR, "lock %s %s; token %llu, owner %s",
-              pawli_printable(held->key->name, held->key->name_len, name), pawl_strerror(reason),
-              (unsigned long long)held->token, held->owner->text);
-    tell(held, PAWL_EVENT_LOST, reason);
+    if (!pawli_lease_is_live(lease))
+        return;
+    pawli_map_remove(&client->lease_table, &lease->table_node);
+    pawli_list_remove(&lease->link);
+    pawli_list_remove(&lease->due_link);
+    pawli_loop_timer_clear(client->loop, &lease->timer);
+    pawli_loop_timer_unreserve(client->loop);
+    pawli_stat_dec(&client->stats.held);
+    pawli_hist_add(&client->stats.hold_ms, pawli_loop_now_ns(client->loop) - lease->granted_ns);
 }
 
-/* Renewals may come up to a hundredth of the lease late, so that those due close together meet in
- * one request. Nothing else is rounded. */
-static int64_t rounded(const struct pawli_lease *held, int64_t renew_ns)
+void pawli_leases_drop(struct pawl_client *client)
 {
-    int64_t grid_ns = held->sm.lease_ms * PAWLI_NS_PER_MS / 100;
-
-    if (grid_ns > BATCH_NS_MAX)
-        grid_ns = BATCH_NS_MAX;
-    return (renew_ns / grid_ns + 1) * grid_ns;
+    while (!pawli_list_empty(&client->leases))
+        lease_end(PAWLI_CONTAINER(client->leases.next, struct pawli_lease, link));
 }
 
-/* Have the hold looked at at @wake_ns. */
-static void arm(struct pawli_lease *held, int64_t wake_ns)
+/* ---- Effects of the state machine ---- */
+
+void pawli_lock_signal_fd(struct pawl_lock *lock)
 {
-    struct pawli_loop *loop = held->client->loop;
-    const struct pawli_lease_fsm *sm = &held->sm;
-    int64_t end_ns = sm->valid_until_ns < sm->max_end_ns ? sm->valid_until_ns : sm->max_end_ns;
+    int fd = atomic_load(&lock->fd);
 
-    pawli_round_leave(held);
-    if (wake_ns != PAWLI_NEVER && wake_ns == sm->renew_at_ns) {
-        int64_t at_ns = rounded(held, wake_ns);
+    if (fd >= 0)
+        pawli_event_fd_signal(fd);
+}
 
-        /* Not at the end: then it would be lost without having asked. */
-        if (at_ns < end_ns)
-            wake_ns = at_ns;
-        /* Most holds end before their first renewal: rounds are for those that last. */
-        if (wake_ns == at_ns && sm->last_renewed_ns > held->granted_ns &&
-            pawli_round_join(held, wake_ns))
-            wake_ns = PAWLI_NEVER;
-    }
-    if (wake_ns == PAWLI_NEVER)
-        pawli_loop_timer_clear(loop, &held->timer);
+static void notify_handle(struct pawl_lock *lock, enum pawl_event event, int result)
+{
+    if (event == PAWL_EVENT_RECOVERED && !lock->at_risk)
+        return; /* it joined the lease after PAWL_EVENT_AT_RISK */
+    if (event == PAWL_EVENT_EXPIRING || event == PAWL_EVENT_LOST)
+        pawli_lock_signal_fd(lock);
     else
-        pawli_loop_timer_set(loop, &held->timer, wake_ns);
+        lock->at_risk = event == PAWL_EVENT_AT_RISK;
+    pawli_notify(&lock->client->notifier, &lock->events, event, result);
 }
 
-static void apply(struct pawli_lease *held, const struct pawli_lease_fsm_effects *fx)
+static void notify_handles(struct pawli_lease *lease, enum pawl_event event, int result)
 {
-    struct pawl_client *client = held->client;
-    int none = 0;
-
-    /* First: who is woken by what is told here asks at once, and must not find a reason of its own.
-     * Without a grace it is told in one go that the hold is expiring and that it is lost. */
-    if (fx->notify_lost)
-        (void)atomic_compare_exchange_strong(&held->lost, &none, fx->result);
-    publish(held);
-    if (fx->renew && pawli_list_empty(&held->due))
-        pawli_list_append(&client->renewals_due, &held->due);
-    if (fx->notify_at_risk)
-        tell(held, PAWL_EVENT_AT_RISK, fx->result);
-    if (fx->notify_recovered)
-        tell(held, PAWL_EVENT_RECOVERED, 0);
-    if (fx->notify_expiring)
-        tell(held, PAWL_EVENT_EXPIRING, PAWL_EXPIRING);
-    if (fx->notify_lost)
-        lose(held, fx->result);
-    if (fx->release_all)
-        pawli_release_all(held);
-    if (held->sm.state == PAWLI_LEASE_ENDED) {
-        if (fx->notify_lost)
-            pawli_hist_add(&client->stats.hold_ms,
-                           pawli_loop_now_ns(client->loop) - held->granted_ns);
-        pawli_leases_remove(held);
-        pawli_client_settled(client);
-    } else {
-        arm(held, fx->wake_ns);
-    }
+    for (struct pawli_list *link = lease->holds.next; link != &lease->holds; link = link->next)
+        notify_handle(lock_at(link), event, result);
 }
 
-void pawli_lease_step(struct pawli_lease *held, struct pawli_lease_fsm_event *ev)
+/* Returns the reason that counts: the first one that any thread recorded. */
+static int record_loss(struct pawli_lease *lease, int reason)
 {
-    struct pawli_lease_fsm_effects fx;
-    int lost = atomic_load_explicit(&held->lost, memory_order_acquire);
+    int recorded = 0;
 
-    pawli_lease_ref(held); /* the step may end it */
-    if (ev->now_ns == 0)
-        ev->now_ns = pawli_loop_now_ns(held->client->loop);
-    if (lost != 0 && !held->loss_notified && held->sm.state != PAWLI_LEASE_RELEASING) {
-        struct pawli_lease_fsm_event noticed = { .kind = PAWLI_LEASE_LOST,
-                                                 .now_ns = ev->now_ns,
-                                                 .code = lost };
-
-        pawli_lease_fsm_step(&held->sm, &noticed, &fx);
-        apply(held, &fx);
-    }
-    pawli_lease_fsm_step(&held->sm, ev, &fx);
-    apply(held, &fx);
-    pawli_lease_unref(held);
+    return atomic_compare_exchange_strong(&lease->lost, &recorded, reason) ? reason : recorded;
 }
 
-void pawli_lease_revalidate(struct pawli_lease *held)
+int64_t pawli_lock_expiry_ns(const struct pawl_lock *lock)
 {
-    struct pawli_lease_fsm_event ev = { .kind = PAWLI_LEASE_REVALIDATE };
+    const struct pawli_lease *lease = lock->lease;
+    int64_t confirmed_ns;
 
-    pawli_lease_step(held, &ev);
+    if (lease == NULL)
+        return pawli_client_after_ns(lock->client, lock->lease_ms);
+    confirmed_ns = lease->fsm.valid_until_ns + pawli_margin_ns(lease->fsm.lease_ms);
+    return confirmed_ns > lease->requested_until_ns ? confirmed_ns : lease->requested_until_ns;
 }
 
-void pawli_lease_missed(struct pawli_lease *held, int others, int result)
-{
-    struct pawli_lease_fsm_event gone = { .kind = PAWLI_LEASE_REFUSED, .code = PAWL_LOST_TAKEN };
-
-    if (pawli_list_empty(&held->link)) {
-        if (pawl_is_lost(result) && !held->loss_notified)
-            lose(held, result);
-    } else if (others > 0) {
-        pawli_lease_revalidate(held); /* the others may be of a later grant */
-    } else {
-        pawli_lease_step(held, &gone);
-    }
-}
-
-static int64_t difference_at(const struct pawl_client *client, int64_t sent_ns)
-{
-    return pawli_freeze_difference_ns(&client->freeze, pawli_loop_clock(client->loop), sent_ns);
-}
-
-bool pawli_lease_confirmed(struct pawli_lease *held, int64_t sent_ns)
-{
-    int64_t offset_ns = difference_at(held->client, sent_ns);
-    int64_t before_ns = atomic_load_explicit(&held->offset_ns, memory_order_relaxed);
-
-    atomic_store_explicit(&held->offset_ns, offset_ns, memory_order_relaxed);
-    return offset_ns > before_ns;
-}
-
-struct pawli_moment pawli_moment(const struct pawl_client *client)
-{
-    const struct pawli_clock *clock = pawli_loop_clock(client->loop);
-    int64_t now_ns = clock->boot_ns(clock);
-
-    return (struct pawli_moment){ now_ns, clock->real_ns(clock) - now_ns };
-}
-
-/* The machine may have been frozen where BOOTTIME did not see it: confirm before believing. */
-static bool has_jumped(const struct pawli_lease *held, int64_t offset_ns)
-{
-    int64_t then_ns = atomic_load_explicit(&held->offset_ns, memory_order_relaxed);
-
-    return pawli_freeze_grown_ns(pawli_loop_clock(held->client->loop), offset_ns, then_ns,
-                                 pawli_jump_ns(held->sm.lease_ms)) > 0;
-}
-
-void pawli_lease_evaluate(struct pawli_lease *held, const struct pawli_moment *now)
-{
-    struct pawli_lease_fsm_event ev = { .kind = PAWLI_LEASE_TICK, .now_ns = now->now_ns };
-
-    if (has_jumped(held, now->offset_ns) && !atomic_exchange(&held->doubt, true))
-        ev.kind = PAWLI_LEASE_REVALIDATE;
-    pawli_lease_step(held, &ev);
-}
-
-static void look(struct pawli_lease *held)
-{
-    struct pawli_moment now = pawli_moment(held->client);
-
-    pawli_lease_evaluate(held, &now);
-}
-
-static void timer_fired(struct pawli_timer *timer)
-{
-    look(PAWLI_CONTAINER(timer, struct pawli_lease, timer));
-}
-
-static void kicked(struct pawli_task *task)
-{
-    struct pawli_lease *held = PAWLI_CONTAINER(task, struct pawli_lease, kick);
-
-    atomic_store(&held->kicked, false);
-    if (!pawli_list_empty(&held->link)) {
-        struct pawli_lease_fsm_event ev = { .kind = PAWLI_LEASE_REVALIDATE };
-
-        if (atomic_load(&held->doubt))
-            pawli_lease_step(held, &ev);
-        else
-            look(held);
-    }
-    pawli_lease_unref(held);
-}
-
-int pawli_lease_new(const struct pawl_lock *lock, const struct pawli_grant *grant,
-                    struct pawli_lease **ret_held)
+void pawli_lock_release_hold(struct pawl_lock *lock, int lost)
 {
     struct pawl_client *client = lock->client;
-    const struct pawli_lock_settings *set = &lock->settings;
-    struct pawli_lease *held = malloc(sizeof *held);
-    struct pawli_backoff backoff;
-    int rc;
 
-    if (held == NULL)
-        return PAWL_ENOMEM;
-    *held = (struct pawli_lease){ 0 };
-    atomic_init(&held->refs, 1);
-    held->client = client;
-    held->key = pawli_key_ref(lock->key);
-    held->owner = pawli_owner_ref(lock->owner);
-    held->token = grant->token;
-    held->granted_ns = grant->base_ns;
-    atomic_init(&held->offset_ns, difference_at(client, grant->base_ns));
-    held->timer.fire = timer_fired;
-    held->kick.run = kicked;
-    pawli_list_init(&held->link);
-    pawli_list_init(&held->due);
-    pawli_list_init(&held->handles);
-    pawli_client_backoff(client, &backoff);
-    pawli_lease_fsm_init(&held->sm, grant->base_ns, grant->ttl_ms, set->lease_ms,
-                         grant->max_hold_ms, set->grace_ms, (set->flags & PAWL_NO_RENEW) == 0,
-                         &backoff);
-    if (grant->claim)
-        pawli_lease_fsm_set_provisional(&held->sm, pawli_loop_now_ns(client->loop));
-    rc = pawli_leases_add(held);
-    if (rc < 0) {
-        pawli_lease_unref(held);
-        return rc;
+    if (lock->state != PAWLI_HOLD_GRANTED)
+        return;
+    lock->state = PAWLI_HOLD_ENDING;
+    client->backend->release(client->store, &lock->hold, lost, pawli_lock_expiry_ns(lock));
+}
+
+static void handle_loss(struct pawli_lease *lease, int reason)
+{
+    struct pawl_client *client = lease->client;
+    char name[PAWLI_PRINTABLE_LEN];
+
+    lease->loss_notified = true;
+    pawli_count_loss(&client->stats, reason);
+    pawli_log(&client->notifier, PAWL_LOG_ERROR, "lock %s %s; token %llu, owner %s",
+              pawli_printable(lease->name->text, lease->name->len, name), pawl_strerror(reason),
+              (unsigned long long)lease->token, lease->owner->text);
+    notify_handles(lease, PAWL_EVENT_LOST, reason);
+    if (reason == PAWL_LOST_REVOKED)
+        return; /* the lock keeps excluding others until the holder has stopped and released it */
+    for (struct pawli_list *link = lease->holds.next; link != &lease->holds; link = link->next)
+        pawli_lock_release_hold(lock_at(link), reason);
+}
+
+/* Copies the state that other threads read. */
+static void publish_state(struct pawli_lease *lease)
+{
+    const struct pawli_lease_fsm *fsm = &lease->fsm;
+    bool expiring = fsm->state == PAWLI_LEASE_EXPIRING;
+
+    STORE_RELAXED(lease->failing, fsm->renewing || fsm->last_failure != 0);
+    STORE_RELAXED(lease->auto_renew, fsm->renew_on);
+    STORE_RELAXED(lease->freeze_threshold_ns, pawli_jump_ns(fsm->lease_ms));
+    STORE_RELAXED(lease->max_end_ns, fsm->max_end_ns);
+    /* Sequentially consistent: either pawl_lock_fd() sees the flag, or the loop sees the fd. */
+    if (LOAD_RELAXED(lease->expiring) != expiring)
+        atomic_store(&lease->expiring, expiring);
+    STORE_RELAXED(lease->unstepped_until_ns, fsm->valid_until_ns + fsm->gone_ns);
+    atomic_store_explicit(&lease->valid_until_ns, fsm->valid_until_ns, memory_order_release);
+}
+
+/* Delays a renewal by up to 1 % of the lease, so that renewals coincide and can be batched. */
+static int64_t align_renewal_ns(const struct pawli_lease_fsm *fsm, int64_t wake_ns)
+{
+    int64_t grid_ns = fsm->lease_ms * PAWLI_NS_PER_MS / 100;
+    int64_t aligned_ns;
+
+    if (wake_ns != fsm->renew_at_ns)
+        return wake_ns;
+    if (grid_ns > RENEWAL_GRID_MAX_NS)
+        grid_ns = RENEWAL_GRID_MAX_NS;
+    aligned_ns = (wake_ns / grid_ns + 1) * grid_ns;
+    return aligned_ns < fsm->valid_until_ns && aligned_ns < fsm->max_end_ns ? aligned_ns : wake_ns;
+}
+
+static void lease_step(struct pawli_lease *lease, struct pawli_lease_fsm_event event)
+{
+    struct pawl_client *client = lease->client;
+    struct pawli_lease_fsm_effects effects;
+    int lost = atomic_load(&lease->lost);
+
+    if (!pawli_lease_is_live(lease))
+        return;
+    if (lost != 0) /* another thread noticed a loss, which is final */
+        event = (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_LOST, .code = lost };
+    event.now_ns = pawli_loop_now_ns(client->loop);
+    pawli_lease_fsm_step(&lease->fsm, &event, &effects);
+    /* Record the reason first: a thread that is woken below must not derive a different one. */
+    if (effects.notify_lost)
+        lost = record_loss(lease, effects.result);
+    publish_state(lease);
+    if (effects.renew)
+        pawli_list_append(&client->renewals_due, &lease->due_link);
+    if (effects.notify_at_risk)
+        notify_handles(lease, PAWL_EVENT_AT_RISK, effects.result);
+    if (effects.notify_recovered)
+        notify_handles(lease, PAWL_EVENT_RECOVERED, 0);
+    if (effects.notify_expiring)
+        notify_handles(lease, PAWL_EVENT_EXPIRING, PAWL_EXPIRING);
+    if (effects.wake_ns == PAWLI_NEVER)
+        lease_end(lease);
+    else
+        pawli_loop_timer_set(client->loop, &lease->timer,
+                             align_renewal_ns(&lease->fsm, effects.wake_ns));
+    if (effects.notify_lost)
+        handle_loss(lease, lost);
+}
+
+/* ---- Events ---- */
+
+void pawli_lease_revalidate(struct pawli_lease *lease)
+{
+    lease_step(lease, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_REVALIDATE });
+}
+
+void pawli_lease_lose(struct pawli_lease *lease, int reason)
+{
+    lease_step(lease,
+               (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_REFUSED, .code = reason });
+    if (!lease->loss_notified) /* the lease had ended, and its last release found it gone */
+        handle_loss(lease, record_loss(lease, reason));
+}
+
+static void step_all(struct pawl_client *client, struct pawli_lease_fsm_event event)
+{
+    struct pawli_list *link = client->leases.next;
+
+    while (link != &client->leases) {
+        struct pawli_lease *lease = PAWLI_CONTAINER(link, struct pawli_lease, link);
+
+        link = link->next; /* the step may end this lease */
+        if (event.kind == PAWLI_LEASE_REVALIDATE)
+            atomic_store(&lease->suspect, true);
+        lease_step(lease, event);
     }
-    *ret_held = held;
+}
+
+void pawli_leases_store_up(struct pawl_client *client)
+{
+    step_all(client, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_UP });
+}
+
+void pawli_leases_suspect(struct pawl_client *client, int64_t clock_step_ms)
+{
+    step_all(client, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_REVALIDATE,
+                                                     .gone_ms = clock_step_ms });
+}
+
+/* How long the machine was frozen since the store last confirmed the lease. Any thread. */
+static int64_t frozen_ns(const struct pawli_lease *lease, int64_t now_ns)
+{
+    const struct pawli_clock *clock = pawli_loop_clock(lease->client->loop);
+
+    return pawli_freeze_grown_ns(clock, clock->real_ns(clock) - now_ns,
+                                 LOAD_RELAXED(lease->clock_offset_ns),
+                                 LOAD_RELAXED(lease->freeze_threshold_ns));
+}
+
+/* Records that a request sent at sent_ns confirmed the lease. Returns true if the machine may have
+ * been frozen since the previous confirmation, which makes the previous deadline too late. */
+static bool record_confirmation(struct pawli_lease *lease, int64_t sent_ns)
+{
+    const struct pawl_client *client = lease->client;
+    int64_t previous_ns = LOAD_RELAXED(lease->clock_offset_ns);
+    int64_t offset_ns =
+        pawli_freeze_difference_ns(&client->freeze, pawli_loop_clock(client->loop), sent_ns);
+
+    STORE_RELAXED(lease->clock_offset_ns, offset_ns);
+    return offset_ns > previous_ns;
+}
+
+static void lease_tick(struct pawli_lease *lease)
+{
+    if (frozen_ns(lease, pawli_loop_now_ns(lease->client->loop)) > 0 &&
+        !atomic_exchange(&lease->suspect, true))
+        pawli_lease_revalidate(lease);
+    else
+        lease_step(lease, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_TICK });
+}
+
+static void on_timer(struct pawli_timer *timer)
+{
+    lease_tick(PAWLI_CONTAINER(timer, struct pawli_lease, timer));
+}
+
+static void on_wake(struct pawli_task *task)
+{
+    struct pawli_lease *lease = PAWLI_CONTAINER(task, struct pawli_lease, wake);
+
+    atomic_store(&lease->wake_posted, false);
+    if (atomic_load(&lease->suspect))
+        pawli_lease_revalidate(lease);
+    else
+        lease_tick(lease);
+    lease_unref(lease);
+}
+
+/* ---- Renewal ---- */
+
+static void report_renewal(struct pawli_lease *lease, int result, bool late, int64_t now_ns)
+{
+    struct pawl_client *client = lease->client;
+    enum pawl_log_level level = result != 0 || late ? PAWL_LOG_WARN : PAWL_LOG_DEBUG;
+    char name[PAWLI_PRINTABLE_LEN];
+
+    pawli_stat_inc(result == 0 ? &client->stats.renewals : &client->stats.failed_renewals);
+    if (result == 0 && late)
+        pawli_stat_inc(&client->stats.late_renewals);
+    if (!pawli_log_enabled(&client->notifier, level))
+        return;
+    pawli_log(&client->notifier, level, "renewal of %s %s%s; %lld ms of %lld ms left",
+              pawli_printable(lease->name->text, lease->name->len, name),
+              result == 0 ? (late ? "came late" : "done") : "failed: ",
+              result == 0 ? "" : pawl_strerror(result),
+              (long long)((lease->fsm.valid_until_ns - now_ns) / PAWLI_NS_PER_MS),
+              (long long)lease->fsm.lease_ms);
+}
+
+static void on_renewed(struct pawli_renewal *renewal, int result, int64_t sent_ns, int64_t ttl_ms,
+                       const char *detail)
+{
+    struct pawli_lease *lease = PAWLI_CONTAINER(renewal, struct pawli_lease, renewal);
+    struct pawli_lease_fsm_event event = {
+        .kind = PAWLI_LEASE_FAILED, .sent_ns = sent_ns, .ttl_ms = ttl_ms, .code = result
+    };
+    int64_t now_ns = pawli_loop_now_ns(lease->client->loop);
+    int64_t half_ns = lease->fsm.lease_ms * PAWLI_NS_PER_MS / 2;
+    bool late = now_ns - lease->fsm.last_renewed_ns > half_ns &&
+                lease->fsm.valid_until_ns - now_ns < half_ns;
+    bool live = pawli_lease_is_live(lease);
+
+    (void)detail;
+    if (result == 0) {
+        event.kind = PAWLI_LEASE_RENEWED;
+        event.exact = record_confirmation(lease, sent_ns);
+        atomic_store(&lease->suspect, false);
+    } else if (pawl_is_lost(result)) {
+        event.kind = PAWLI_LEASE_REFUSED;
+    }
+    lease_step(lease, event);
+    if (live && !pawl_is_lost(result))
+        report_renewal(lease, result, late, now_ns);
+    pawli_lock_unref(pawli_lock_of(renewal->hold));
+}
+
+void pawli_lease_prepare_renewal(struct pawl_lock *lock, int64_t lease_ms,
+                                 struct pawli_renewal *ret_renewal)
+{
+    struct pawli_lease *lease = lock->lease;
+    int64_t until_ns = pawli_client_after_ns(lock->client, lease_ms);
+
+    if (until_ns > lease->requested_until_ns)
+        lease->requested_until_ns = until_ns;
+    *ret_renewal = (struct pawli_renewal){ .hold = &lock->hold,
+                                           .holds = &lease->holds,
+                                           .valid_until_ns = lease->fsm.valid_until_ns,
+                                           .token = lease->token,
+                                           .lease_ms = lease_ms };
+}
+
+void pawli_leases_send_renewals(struct pawl_client *client)
+{
+    struct pawli_list *link;
+
+    while ((link = pawli_list_pop(&client->renewals_due)) != NULL) {
+        struct pawli_lease *lease = PAWLI_CONTAINER(link, struct pawli_lease, due_link);
+        struct pawl_lock *lock = pawli_lock_ref(lock_at(lease->holds.next));
+        int rc;
+
+        pawli_lease_prepare_renewal(lock, lease->fsm.lease_ms, &lease->renewal);
+        lease->renewal.done = on_renewed;
+        rc = client->backend->renew(client->store, &lease->renewal);
+        if (rc < 0)
+            on_renewed(&lease->renewal, rc, 0, 0, NULL);
+    }
+}
+
+/* ---- Handles that join and leave ---- */
+
+/* A lease is as long as that of its longest handle, and is renewed if any handle wants that. */
+static struct pawli_lease_fsm_event combine_handles(struct pawli_lease *lease,
+                                                    const struct pawl_lock *except)
+{
+    struct pawli_lease_fsm_event event = { .kind = PAWLI_LEASE_CHANGED };
+
+    for (struct pawli_list *link = lease->holds.next; link != &lease->holds; link = link->next) {
+        const struct pawl_lock *lock = lock_at(link);
+
+        if (lock == except)
+            continue;
+        if (lock->lease_ms > event.lease_ms)
+            event.lease_ms = lock->lease_ms;
+        if ((lock->hold.flags & PAWL_NO_RENEW) == 0)
+            event.renew = true;
+    }
+    return event;
+}
+
+void pawli_lease_extended(struct pawli_lease *lease, int64_t sent_ns, int64_t ttl_ms)
+{
+    struct pawli_lease_fsm_event event = combine_handles(lease, NULL);
+
+    event.sent_ns = sent_ns;
+    event.ttl_ms = ttl_ms;
+    event.exact = record_confirmation(lease, sent_ns);
+    lease_step(lease, event);
+}
+
+/* The new lease has no references. A live lease always has a handle, which keeps it allocated. */
+static struct pawli_lease *lease_new(const struct pawl_lock *lock, const struct pawli_grant *grant,
+                                     int64_t max_hold_ms)
+{
+    struct pawl_client *client = lock->client;
+    struct pawli_lease *lease = malloc(sizeof *lease);
+    struct pawli_backoff backoff;
+
+    if (lease == NULL || pawli_loop_timer_reserve(client->loop) < 0) {
+        free(lease);
+        return NULL;
+    }
+    *lease = (struct pawli_lease){ .client = client,
+                                   .mode = lock->hold.mode,
+                                   .token = grant->token,
+                                   .granted_ns = grant->sent_ns,
+                                   .timer.fire = on_timer,
+                                   .wake.run = on_wake };
+    if (pawli_map_add(&client->lease_table, &lease->table_node, table_hash(lock)) < 0) {
+        pawli_loop_timer_unreserve(client->loop);
+        free(lease);
+        return NULL;
+    }
+    lease->name = pawli_name_ref(lock->hold.name);
+    lease->owner = pawli_owner_ref(lock->owner);
+    pawli_list_init(&lease->due_link);
+    pawli_list_init(&lease->holds);
+    pawli_list_append(&client->leases, &lease->link);
+    pawli_stat_inc(&client->stats.held);
+    pawli_backoff_init(&backoff, client->opts.retry_min_ms, client->opts.retry_max_ms,
+                       pawli_jitter(&client->jitter_seed, UINT64_MAX - 1) + 1);
+    pawli_lease_fsm_init(&lease->fsm, grant->sent_ns, grant->ttl_ms, lock->lease_ms, max_hold_ms,
+                         lock->settings.grace_ms, (lock->hold.flags & PAWL_NO_RENEW) == 0,
+                         &backoff);
+    if (grant->provisional)
+        pawli_lease_fsm_set_provisional(&lease->fsm, pawli_loop_now_ns(client->loop));
+    (void)record_confirmation(lease, grant->sent_ns);
+    publish_state(lease);
+    return lease;
+}
+
+static void add_handle(struct pawli_lease *lease, struct pawl_lock *lock, int hold_count)
+{
+    lock->lease = lease_ref(lease);
+    pawli_list_append(&lease->holds, &pawli_lock_ref(lock)->hold.link);
+    if (hold_count == 0) {
+        for (struct pawli_list *link = lease->holds.next; link != &lease->holds; link = link->next)
+            hold_count++;
+        if (hold_count < lease->hold_count)
+            return; /* the reply to a re-entry has already counted this hold */
+    }
+    STORE_RELAXED(lease->hold_count, hold_count);
+}
+
+int pawli_lease_join(struct pawl_lock *lock, const struct pawli_grant *grant, int64_t max_hold_ms)
+{
+    struct pawli_lease *lease = pawli_lease_find(lock);
+
+    if (lease != NULL && lease->token == grant->token) {
+        add_handle(lease, lock, grant->hold_count);
+        if (lease->fsm.state == PAWLI_LEASE_EXPIRING)
+            notify_handle(lock, PAWL_EVENT_EXPIRING, PAWL_EXPIRING);
+        pawli_lease_extended(lease, grant->sent_ns, grant->ttl_ms);
+        return 0;
+    }
+    if (lease != NULL) /* a new token means that the owner's earlier grant is gone */
+        pawli_lease_lose(lease, PAWL_LOST_TAKEN);
+    lease = lease_new(lock, grant, max_hold_ms);
+    if (lease == NULL)
+        return PAWL_ENOMEM;
+    add_handle(lease, lock, grant->hold_count);
+    lease_tick(lease);
     return 0;
 }
 
-/* ---- from any thread ---- */
-
-int pawli_lease_lost(const struct pawli_lease *held)
+void pawli_lease_leave(struct pawl_lock *lock)
 {
-    return atomic_load_explicit(&held->lost, memory_order_acquire);
+    struct pawli_lease_fsm_event event = combine_handles(lock->lease, lock);
+
+    if (event.lease_ms == 0) /* no other handle */
+        event.kind = PAWLI_LEASE_RELEASE;
+    lease_step(lock->lease, event); /* first, so that a pending loss still reaches this handle */
+    pawli_list_remove(&lock->hold.link);
+    pawli_lock_unref(lock);
 }
 
-/* Ask the engine to look at the hold now; at most one question is on its way. */
-static void kick(struct pawli_lease *held)
+/* ---- Checks from any thread ---- */
+
+static void wake_loop(struct pawli_lease *lease)
 {
-    if (atomic_exchange(&held->kicked, true))
-        return;
-    pawli_client_post(held->client, &pawli_lease_ref(held)->kick);
+    if (!atomic_exchange(&lease->wake_posted, true))
+        pawli_client_post(lease->client, &lease_ref(lease)->wake);
 }
 
-/* The clock says that the lease is over: the first to notice fixes the reason. */
-static int lose_by_clock(struct pawli_lease *held)
+static int expire(struct pawli_lease *lease)
 {
-    int reason = atomic_load_explicit(&held->failing, memory_order_relaxed) ? PAWL_LOST_UNREACHABLE
-                                                                            : PAWL_LOST_EXPIRED;
-    int none = 0;
+    int reason = LOAD_RELAXED(lease->failing) ? PAWL_LOST_UNREACHABLE : PAWL_LOST_EXPIRED;
 
-    if (atomic_load_explicit(&held->expiring, memory_order_relaxed))
-        reason = PAWL_LOST_MAX_HOLD;
-    if (!atomic_compare_exchange_strong(&held->lost, &none, reason))
-        reason = none;
-    kick(held);
+    reason = record_loss(lease, LOAD_RELAXED(lease->expiring) ? PAWL_LOST_MAX_HOLD : reason);
+    wake_loop(lease);
     return reason;
 }
 
-static bool renews(const struct pawli_lease *held)
+static bool will_renew(const struct pawli_lease *lease)
 {
-    return !atomic_load_explicit(&held->expiring, memory_order_relaxed) &&
-           atomic_load_explicit(&held->renew_on, memory_order_relaxed);
+    return !LOAD_RELAXED(lease->expiring) && LOAD_RELAXED(lease->auto_renew);
 }
 
-/* How long the lease still lasts, and in *ret_jump_ns for how long the machine was frozen since the
- * store confirmed the hold. */
-static int64_t left_ns(const struct pawli_lease *held, int64_t *ret_jump_ns)
+static int64_t remaining_ns(const struct pawli_lease *lease, int64_t *ret_frozen_ns)
 {
-    const struct pawli_clock *clock = pawli_loop_clock(held->client->loop);
-    int64_t now_ns = clock->boot_ns(clock);
-    int64_t then_ns = atomic_load_explicit(&held->offset_ns, memory_order_relaxed);
-    int64_t most_ns = atomic_load_explicit(&held->jump_ns, memory_order_relaxed);
-    int64_t left = atomic_load_explicit(&held->valid_until_ns, memory_order_acquire) - now_ns;
-    int64_t frozen;
+    int64_t now_ns = pawli_loop_now_ns(lease->client->loop);
+    int64_t left_ns, after_freeze_ns;
 
-    *ret_jump_ns = pawli_freeze_grown_ns(clock, clock->real_ns(clock) - now_ns, then_ns, most_ns);
-    if (renews(held))
-        return left;
-    /* Nothing will confirm the hold: count the jump as time that passed. The store's clock may have
-     * shown the same one, so not on top of that. */
-    frozen =
-        atomic_load_explicit(&held->whole_until_ns, memory_order_relaxed) - now_ns - *ret_jump_ns;
-    return frozen < left ? frozen : left;
+    *ret_frozen_ns = frozen_ns(lease, now_ns);
+    left_ns = atomic_load_explicit(&lease->valid_until_ns, memory_order_acquire) - now_ns;
+    if (will_renew(lease))
+        return left_ns;
+    /* No renewal will revalidate the lease, so count the freeze as elapsed time. It may also have
+     * shown as a step of the store's clock: do not subtract it twice. */
+    after_freeze_ns = LOAD_RELAXED(lease->unstepped_until_ns) - now_ns - *ret_frozen_ns;
+    return after_freeze_ns < left_ns ? after_freeze_ns : left_ns;
 }
 
-int64_t pawli_lease_left_ns(const struct pawli_lease *held)
+int64_t pawli_lease_remaining_ns(const struct pawli_lease *lease)
 {
-    int64_t jump_ns;
+    int64_t freeze_ns;
 
-    return left_ns(held, &jump_ns);
+    return remaining_ns(lease, &freeze_ns);
 }
 
-int pawli_lease_check(struct pawli_lease *held)
+int pawli_lease_check(struct pawli_lease *lease)
 {
-    int lost = pawli_lease_lost(held);
-    int64_t jump_ns;
+    int lost = atomic_load(&lease->lost);
+    int64_t freeze_ns;
 
     if (lost != 0)
         return lost;
-    if (left_ns(held, &jump_ns) <= 0)
-        return lose_by_clock(held);
-    if (renews(held) && (jump_ns > 0 || atomic_load(&held->doubt))) {
-        atomic_store(&held->doubt, true);
-        kick(held);
+    if (remaining_ns(lease, &freeze_ns) <= 0)
+        return expire(lease);
+    if (will_renew(lease) && (freeze_ns > 0 || atomic_load(&lease->suspect))) {
+        atomic_store(&lease->suspect, true);
+        wake_loop(lease);
         return PAWL_UNCONFIRMED;
     }
-    return atomic_load_explicit(&held->expiring, memory_order_relaxed) ? PAWL_EXPIRING : 0;
+    return LOAD_RELAXED(lease->expiring) ? PAWL_EXPIRING : 0;
 }

@@ -1,106 +1,140 @@
-/* One hold: what an owner holds of one lock through this client, whatever the number of handles.
- * Drives core/lease_fsm.h; its facts are read by check on any thread. */
+/* Lock handles and leases. A handle stands for one hold. All handles of a client with the same
+ * name, owner and mode share one lease, which has the deadline and the watchdog. */
 #ifndef PAWLI_ENGINE_LEASE_H
 #define PAWLI_ENGINE_LEASE_H
 
-#include <stdatomic.h>
-#include <stdbool.h>
-#include <stdint.h>
-
 #include "core/lease_fsm.h"
-#include "core/lock_name.h"
+#include "core/options.h"
+#include "engine/context.h"
 #include "engine/owner.h"
-#include "net/loop.h"
-#include "util/list.h"
-#include "util/map.h"
 
-struct pawl_client;
-struct pawl_lock;
-struct pawli_round;
+/* What the backend is doing with a handle's hold. */
+enum pawli_hold_state {
+    PAWLI_HOLD_NEW,
+    PAWLI_HOLD_ACQUIRING,
+    PAWLI_HOLD_GRANTED,
+    PAWLI_HOLD_ENDING /* canceled, failed, released or detached */
+};
+
+struct pawl_lock {
+    atomic_uint refs;
+    struct pawl_client *client;
+    struct pawl_owner *owner;
+    struct pawli_lease *lease; /* set before the user gets the handle */
+    _Atomic int64_t lease_ms;  /* effective lease */
+    atomic_bool released;      /* the thread that sets it starts release_op */
+    atomic_int fd;             /* eventfd of pawl_lock_fd(), or -1 */
+    struct pawli_pending_events events;
+    struct pawli_lock_settings settings;
+    struct pawli_operation acquire_op;
+    struct pawli_operation release_op;  /* embedded, so that releasing needs no memory */
+    char exported_id[PAWLI_ID_LEN + 1]; /* of the hold to attach; "" for an acquire */
+    uint64_t exported_token;
+
+    /* Loop only. */
+    enum pawli_hold_state state;
+    struct pawli_list active_link; /* in client->active_locks */
+    bool waited;                   /* the acquire found the lock busy */
+    bool at_risk;                  /* got PAWL_EVENT_AT_RISK, and no PAWL_EVENT_RECOVERED yet */
+    struct {
+        bool pending;        /* release_op waits for the store */
+        bool caller_waiting; /* and so does its caller, until the timer fires */
+        bool maybe_executed; /* an attempt got no reply */
+        int error;           /* of the last attempt */
+        char *detail;
+        int64_t confirmed_ns; /* end of the last confirmed lease */
+        struct pawli_timer timer;
+    } release;
+    struct pawli_hold hold; /* must be last: the backend's state follows it */
+};
 
 struct pawli_lease {
     atomic_uint refs;
-    struct pawl_client *client; /* borrowed: the handles keep it */
-    struct pawli_key *key;
+    struct pawl_client *client; /* kept alive by the handles */
+    struct pawli_name *name;
     struct pawl_owner *owner;
+    enum pawl_mode mode;
     uint64_t token;
 
-    /* written by the engine, read by check on any thread */
+    /* Read by pawl_lock_check() on any thread, without a mutex. */
     _Atomic int64_t valid_until_ns;
-    _Atomic int64_t whole_until_ns; /* the same without what the store's clock went on by */
+    _Atomic int64_t unstepped_until_ns; /* valid_until_ns, ignoring steps of the store's clock */
     _Atomic int64_t max_end_ns;
-    _Atomic int64_t offset_ns; /* REALTIME - BOOTTIME when the store last confirmed */
-    _Atomic int64_t jump_ns;   /* a change of that difference which means a freeze */
-    _Atomic int lost;          /* 0 or PAWL_LOST_...; set once, by whoever notices first */
-    _Atomic int count;
+    _Atomic int64_t clock_offset_ns;     /* REALTIME - BOOTTIME at the last confirmation */
+    _Atomic int64_t freeze_threshold_ns; /* more growth of that offset means a VM freeze */
+    _Atomic int lost;                    /* 0 or PAWL_LOST_*; the first thread to notice sets it */
+    _Atomic int hold_count;
     atomic_bool expiring;
-    atomic_bool failing; /* the last renewal failed or is unanswered */
-    atomic_bool renew_on;
-    atomic_bool doubt; /* a clock jumped; not confirmed since */
+    atomic_bool failing; /* the last renewal failed or has no reply yet */
+    atomic_bool auto_renew;
+    atomic_bool suspect; /* needs a renewal before it can be trusted again */
+    atomic_bool wake_posted;
+    struct pawli_task wake;
 
-    struct pawli_task kick; /* check asks the engine to look */
-    atomic_bool kicked;
-
-    /* loop only */
-    struct pawli_lease_fsm sm;
+    /* Loop only. */
+    struct pawli_lease_fsm fsm;
     struct pawli_timer timer;
-    struct pawli_map_node by_owner;
-    struct pawli_list link;    /* in the client's all_holds while it lives */
-    struct pawli_list handles; /* struct pawl_lock */
-    struct pawli_round *round; /* in place of the timer: its next renewal is due with others */
-    size_t place;              /* in that */
-    struct pawli_list due;     /* in the client's renewals_due; once it has ended, in revoked */
+    struct pawli_renewal renewal;
+    struct pawli_map_node table_node;
+    struct pawli_list link;     /* in client->leases until it ends */
+    struct pawli_list due_link; /* in client->renewals_due */
+    struct pawli_list holds;    /* each entry owns a reference to its handle */
     int64_t granted_ns;
-    int64_t extend_until_ns; /* latest expiry requested by extend; bounds release retries */
+    int64_t requested_until_ns; /* latest expiry that a renewal or extend asked for */
     bool loss_notified;
 };
 
-/* What a grant says. */
-struct pawli_grant {
-    int64_t base_ns; /* the lease counts from here */
-    int64_t ttl_ms;
-    uint64_t token;
-    int count;           /* 0: not told */
-    int64_t max_hold_ms; /* from base_ns on; PAWL_UNLIMITED */
-    bool claim;          /* handed over by the queue: ttl_ms is a claim that must be confirmed */
-};
+/* ---- Any thread ---- */
 
-/* The hold that a grant to @lock begins, among the client's but without a handle yet. One
- * reference. 0 or PAWL_ENOMEM. On the loop, as are all below but references and the last two. */
-int pawli_lease_new(const struct pawl_lock *lock, const struct pawli_grant *grant,
-                    struct pawli_lease **ret_held);
-struct pawli_lease *pawli_lease_ref(struct pawli_lease *held);
-void pawli_lease_unref(struct pawli_lease *held);
+static inline struct pawl_lock *pawli_lock_of(struct pawli_hold *hold)
+{
+    return PAWLI_CONTAINER(hold, struct pawl_lock, hold);
+}
 
-/* A request that was sent at @sent_ns confirmed the hold. True if the machine may have been frozen
- * since the confirmation before: what was believed until now is too long. */
-bool pawli_lease_confirmed(struct pawli_lease *held, int64_t sent_ns);
-/* Feed one event and do what it asks for; without a time in it, now. */
-void pawli_lease_step(struct pawli_lease *held, struct pawli_lease_fsm_event *ev);
+struct pawl_lock *pawli_lock_ref(struct pawl_lock *lock);
+void pawli_lock_unref(struct pawl_lock *lock);
+void pawli_lock_signal_fd(struct pawl_lock *lock);
 
-/* The store did not know a hold id that was given back, whose caller is told @result; its owner
- * held the lock so often under @others. Whoever else believes in this hold must hear of it now, and
- * not at the next renewal. */
-void pawli_lease_missed(struct pawli_lease *held, int others, int result);
-/* The store said "busy" to its owner: ask for the hold itself. */
-void pawli_lease_revalidate(struct pawli_lease *held);
+/* Returns 0, PAWL_EXPIRING, PAWL_UNCONFIRMED or PAWL_LOST_*. Reads the clock itself, so it detects
+ * an expiry even if the loop is stalled. */
+int pawli_lease_check(struct pawli_lease *lease);
+/* Time until the local deadline. May be negative. */
+int64_t pawli_lease_remaining_ns(const struct pawli_lease *lease);
 
-/* Clocks that were read once for many holds. */
-struct pawli_moment {
-    int64_t now_ns;
-    int64_t offset_ns; /* REALTIME - BOOTTIME */
-};
-struct pawli_moment pawli_moment(const struct pawl_client *client);
+/* ---- Loop only ---- */
 
-/* Look at the hold: something of it may be due. */
-void pawli_lease_evaluate(struct pawli_lease *held, const struct pawli_moment *now);
+static inline bool pawli_lease_is_live(const struct pawli_lease *lease)
+{
+    return !pawli_list_empty(&lease->link);
+}
 
-/* From any thread: 0, PAWL_EXPIRING, PAWL_UNCONFIRMED or PAWL_LOST_...; notices a loss by the
- * clock. */
-int pawli_lease_check(struct pawli_lease *held);
-/* From any thread: for how long it is certainly held, as check judges it; may be negative. */
-int64_t pawli_lease_left_ns(const struct pawli_lease *held);
-/* From any thread: is it lost already? 0 or the reason. */
-int pawli_lease_lost(const struct pawli_lease *held);
+/* The live lease with the name, owner and mode of this handle, or NULL. */
+struct pawli_lease *pawli_lease_find(const struct pawl_lock *lock);
+/* Adds a granted handle to its lease. max_hold_ms applies if the lease is new. Returns 0 or
+ * PAWL_ENOMEM. */
+int pawli_lease_join(struct pawl_lock *lock, const struct pawli_grant *grant, int64_t max_hold_ms);
+/* Removes a handle from its lease. The lease ends with its last handle. */
+void pawli_lease_leave(struct pawl_lock *lock);
+/* Renews the lease now, to find out whether it still exists. */
+void pawli_lease_revalidate(struct pawli_lease *lease);
+/* Records a loss that the store reported, unless one is already recorded. */
+void pawli_lease_lose(struct pawli_lease *lease, int reason);
+
+/* Fills in a renewal or extend request, except for its callback. */
+void pawli_lease_prepare_renewal(struct pawl_lock *lock, int64_t lease_ms,
+                                 struct pawli_renewal *ret_renewal);
+/* Applies a successful re-entry or extend. */
+void pawli_lease_extended(struct pawli_lease *lease, int64_t sent_ns, int64_t ttl_ms);
+
+/* When the hold expires in the store at the latest, if every request that was sent took effect. */
+int64_t pawli_lock_expiry_ns(const struct pawl_lock *lock);
+/* Passes the hold to the backend's release, if it is still granted. lost is 0 or PAWL_LOST_*. */
+void pawli_lock_release_hold(struct pawl_lock *lock, int lost);
+
+void pawli_leases_send_renewals(struct pawl_client *client);
+void pawli_leases_store_up(struct pawl_client *client);
+void pawli_leases_suspect(struct pawl_client *client, int64_t clock_step_ms);
+/* Ends all leases without notifying their handles. */
+void pawli_leases_drop(struct pawl_client *client);
 
 #endif

@@ -1,4 +1,4 @@
-/* A client's own copy of its options; see options.h. */
+/* Copies and frees the strings in client options. */
 #include "engine/options.h"
 
 #include <stdio.h>
@@ -6,27 +6,26 @@
 #include <string.h>
 #include <unistd.h>
 
-/* X(member, how to copy it): every text among the options. */
+/* X(member, how to copy it): every string option. */
 /* clang-format off */
-#define TEXT_MAP(X)                                                                               \
+#define STRING_OPTIONS(X)                                                                               \
     X(name, strdup) X(prefix, strdup) X(username, strdup) X(password, strdup)                     \
-    X(password_env, strdup) X(password_file, whole_path) X(ca_file, whole_path)                   \
-    X(cert_file, whole_path) X(key_file, whole_path) X(server_name, strdup)
+    X(password_env, strdup) X(password_file, absolute_path) X(ca_file, absolute_path)                   \
+    X(cert_file, absolute_path) X(key_file, absolute_path) X(server_name, strdup)
 /* clang-format on */
 
-/* A copy of @path that means the same file when the program has gone to another folder: files are
- * read at each connect. */
-static char *whole_path(const char *path)
+/* Files are read at each connect, possibly after a chdir(). */
+static char *absolute_path(const char *path)
 {
-    char *here = path[0] == '/' || path[0] == '\0' ? NULL : getcwd(NULL, 0);
-    char *whole = NULL;
+    char *cwd = path[0] == '/' || path[0] == '\0' ? NULL : getcwd(NULL, 0);
+    char *absolute = NULL;
 
-    if (here == NULL || here[0] != '/')
-        whole = strdup(path);
-    else if (asprintf(&whole, "%s/%s", here, path) < 0)
-        whole = NULL;
-    free(here);
-    return whole;
+    if (cwd == NULL || cwd[0] != '/')
+        absolute = strdup(path);
+    else if (asprintf(&absolute, "%s/%s", cwd, path) < 0)
+        absolute = NULL;
+    free(cwd);
+    return absolute;
 }
 
 int pawli_options_copy(const struct pawl_client_options *opts, struct pawl_client_options *ret_copy)
@@ -37,7 +36,7 @@ int pawli_options_copy(const struct pawl_client_options *opts, struct pawl_clien
 #define COPY(member, how)                                                                          \
     copy.member = opts->member == NULL ? NULL : how(opts->member);                                 \
     failed |= opts->member != NULL && copy.member == NULL;
-    TEXT_MAP(COPY)
+    STRING_OPTIONS(COPY)
 #undef COPY
     if (failed) {
         pawli_options_destroy(&copy);
@@ -54,6 +53,6 @@ void pawli_options_destroy(struct pawl_client_options *copy)
 #define FREE(member, how)                                                                          \
     free((char *)copy->member);                                                                    \
     copy->member = NULL;
-    TEXT_MAP(FREE)
+    STRING_OPTIONS(FREE)
 #undef FREE
 }

@@ -4,10 +4,10 @@
 
 #include <pawl.h>
 
-/* Copy all texts of @opts. 0 or PAWL_ENOMEM, and then nothing is left. */
+/* Makes a deep copy. Returns 0 or PAWL_ENOMEM. */
 int pawli_options_copy(const struct pawl_client_options *opts,
                        struct pawl_client_options *ret_copy);
-/* Free the copies; the password is wiped first. */
+/* Wipes the password and frees the strings. */
 void pawli_options_destroy(struct pawl_client_options *copy);
 
 #endif

@@ -1,24 +1,27 @@
-/* Owners as objects: counted texts. */
+/* An owner is an immutable, reference-counted string. */
 #ifndef PAWLI_ENGINE_OWNER_H
 #define PAWLI_ENGINE_OWNER_H
 
 #include <stdatomic.h>
-
-#include <pawl.h>
-
-#include "util/random.h"
+#include <stdlib.h>
 
 struct pawl_owner {
     atomic_uint refs;
     char text[];
 };
 
-struct pawl_owner *pawli_owner_ref(const struct pawl_owner *owner);
+static inline struct pawl_owner *pawli_owner_ref(const struct pawl_owner *owner)
+{
+    struct pawl_owner *shared = (struct pawl_owner *)owner; /* only the count changes */
 
-/* The owner for an acquire: @given, else this thread's current one, else a new one without a
- * label; and a new hold id, drawn together with that. Gives one reference. 0, PAWL_ENOMEM or
- * PAWL_ESYSTEM. */
-int pawli_owner_choose(const struct pawl_owner *given, struct pawl_owner **ret_owner,
-                       char ret_hold_id[PAWLI_ID_LEN + 1]);
+    atomic_fetch_add_explicit(&shared->refs, 1, memory_order_relaxed);
+    return shared;
+}
+
+static inline void pawli_owner_unref(struct pawl_owner *owner)
+{
+    if (owner != NULL && atomic_fetch_sub_explicit(&owner->refs, 1, memory_order_acq_rel) == 1)
+        free(owner);
+}
 
 #endif

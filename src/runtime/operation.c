@@ -1,4 +1,4 @@
-/* Calls and their answers, on the way to who asked; see call.h. Touches no engine state. */
+/* Operations and the completion queue. */
 #include "runtime/operation.h"
 
 #include <stdlib.h>
@@ -6,220 +6,195 @@
 #include <sys/epoll.h>
 #include <unistd.h>
 
-#include "engine/client.h"
-#include "api/dispatch.h"
+#include "runtime/last_error.h"
 #include "util/event_fd.h"
-#include "util/thread.h"
 
-int pawli_completions_init(struct pawli_completions *calls)
+static _Thread_local const struct pawli_dispatch_scope *current_scope;
+
+void pawli_dispatch_enter(struct pawli_dispatch_scope *scope, const struct pawli_completions *queue)
 {
-    memset(calls, 0, sizeof *calls);
-    pawli_list_init(&calls->answered);
-    pawli_map_init(&calls->by_id);
-    calls->fd = pawli_event_fd();
-    if (calls->fd < 0)
+    *scope = (struct pawli_dispatch_scope){ queue, current_scope };
+    current_scope = scope;
+}
+
+void pawli_dispatch_leave(const struct pawli_dispatch_scope *scope)
+{
+    current_scope = scope->outer;
+}
+
+bool pawli_dispatching(const struct pawli_completions *queue)
+{
+    const struct pawli_dispatch_scope *scope = current_scope;
+
+    while (scope != NULL && scope->queue != queue)
+        scope = scope->outer;
+    return scope != NULL;
+}
+
+int pawli_completions_init(struct pawli_completions *queue, int epoll_fd)
+{
+    struct epoll_event event = { .events = EPOLLIN };
+
+    *queue = (struct pawli_completions){ .mutex = PTHREAD_MUTEX_INITIALIZER };
+    pawli_list_init(&queue->ready);
+    pawli_map_init(&queue->by_id);
+    queue->fd = pawli_event_fd();
+    if (queue->fd < 0)
         return PAWL_ESYSTEM;
-    if (pthread_mutex_init(&calls->mu, NULL) != 0) {
-        close(calls->fd);
+    if (epoll_ctl(epoll_fd, EPOLL_CTL_ADD, queue->fd, &event) != 0) {
+        close(queue->fd);
         return PAWL_ESYSTEM;
     }
     return 0;
 }
 
-int pawli_completions_register(struct pawli_completions *calls, int epoll_fd)
+void pawli_completions_destroy(struct pawli_completions *queue)
 {
-    struct epoll_event ev = { .events = EPOLLIN };
-
-    return epoll_ctl(epoll_fd, EPOLL_CTL_ADD, calls->fd, &ev) == 0 ? 0 : PAWL_ESYSTEM;
+    close(queue->fd);
+    pawli_map_destroy(&queue->by_id);
+    pthread_mutex_destroy(&queue->mutex);
 }
 
-void pawli_completions_destroy(struct pawli_completions *calls)
+static void signal_locked(struct pawli_completions *queue)
 {
-    close(calls->fd);
-    pawli_map_destroy(&calls->by_id);
-    pthread_mutex_destroy(&calls->mu);
-}
-
-int pawli_operation_init(struct pawli_operation *call, struct pawl_client *client,
-                         enum pawli_operation_kind kind, void (*start)(struct pawli_task *task),
-                         void (*free_fn)(struct pawli_operation *))
-{
-    if (kind == PAWLI_OPERATION_SYNC && sem_init(&call->answered, 0, 0) != 0)
-        return PAWL_ESYSTEM;
-    call->kind = kind;
-    call->start.run = start;
-    call->free = free_fn;
-    call->client = pawli_client_ref(client);
-    pawli_list_init(&call->link);
-    atomic_init(&call->state, PAWLI_OPERATION_PENDING);
-    atomic_init(&call->refs, 1);
-    return 0;
-}
-
-struct pawli_operation *pawli_operation_ref(struct pawli_operation *call)
-{
-    atomic_fetch_add_explicit(&call->refs, 1, memory_order_relaxed);
-    return call;
-}
-
-void pawli_operation_unref(struct pawli_operation *call)
-{
-    struct pawl_client *client = call->client;
-
-    if (atomic_fetch_sub_explicit(&call->refs, 1, memory_order_acq_rel) != 1)
+    if (queue->signaled || pawli_list_empty(&queue->ready))
         return;
-    if (call->kind == PAWLI_OPERATION_SYNC)
-        sem_destroy(&call->answered);
-    free(call->detail);
-    call->free(call);
-    pawli_client_unref(client);
+    queue->signaled = true;
+    pawli_event_fd_signal(queue->fd);
 }
 
-int pawli_operation_assign_id(struct pawli_operation *call, uint64_t *ret_id)
+void pawli_completions_signal(struct pawli_completions *queue)
 {
-    struct pawli_completions *calls = &call->client->calls;
-    int rc;
-
-    pthread_mutex_lock(&calls->mu);
-    call->id = ++calls->last_id;
-    rc = pawli_map_add(&calls->by_id, &call->by_id, call->id);
-    if (rc < 0)
-        call->id = 0;
-    else
-        *ret_id = call->id;
-    pthread_mutex_unlock(&calls->mu);
-    return rc;
+    pthread_mutex_lock(&queue->mutex);
+    signal_locked(queue);
+    pthread_mutex_unlock(&queue->mutex);
 }
 
-/* With the mutex held: wake who watches the descriptor, if answers wait and it does not say so. */
-static void show(struct pawli_completions *calls)
+static void enqueue(struct pawli_operation *op)
 {
-    if (calls->shown || pawli_list_empty(&calls->answered))
-        return;
-    calls->shown = true;
-    pawli_event_fd_signal(calls->fd);
+    struct pawli_completions *queue = op->queue;
+
+    pthread_mutex_lock(&queue->mutex);
+    if (op->id != 0)
+        pawli_map_remove(&queue->by_id, &op->by_id);
+    pawli_list_append(&queue->ready, &pawli_operation_ref(op)->link);
+    if (!pawli_dispatching(queue))
+        signal_locked(queue);
+    pthread_mutex_unlock(&queue->mutex);
 }
 
-/* Queue the completion, and let the number go. The queue holds a reference. */
-static void answer(struct pawli_operation *call)
+bool pawli_completions_run_one(struct pawli_completions *queue)
 {
-    struct pawli_completions *calls = &call->client->calls;
+    struct pawli_operation *op;
+    struct pawli_list *link;
 
-    pthread_mutex_lock(&calls->mu);
-    if (call->id != 0)
-        pawli_map_remove(&calls->by_id, &call->by_id);
-    call->id = 0;
-    pawli_list_append(&calls->answered, &pawli_operation_ref(call)->link);
-    if (!pawli_dispatching(call->client))
-        show(calls);
-    pthread_mutex_unlock(&calls->mu);
-}
-
-static void set_detail(struct pawli_operation *call, const char *detail)
-{
-    free(call->detail);
-    call->detail = detail == NULL ? NULL : strdup(detail);
-}
-
-void pawli_operation_set_error(struct pawli_operation *call, const char *detail)
-{
-    /* Once it is answered, another thread reads it. */
-    if (atomic_load_explicit(&call->state, memory_order_relaxed) == PAWLI_OPERATION_PENDING)
-        set_detail(call, detail);
-}
-
-static bool wants_completion(const struct pawli_operation *call)
-{
-    return call->kind != PAWLI_OPERATION_SYNC &&
-           !(call->kind == PAWLI_OPERATION_DONE_CB && call->cb.done == NULL);
-}
-
-void pawli_operation_finish(struct pawli_operation *call, int result, struct pawl_lock *lock,
-                            struct pawl_lock_info *info, const char *detail)
-{
-    int pending = PAWLI_OPERATION_PENDING;
-
-    if (!atomic_compare_exchange_strong(&call->state, &pending, PAWLI_OPERATION_ANSWERING)) {
-        pawl_lock_free(lock); /* a grant that nobody took */
-        pawl_lock_info_free(info);
-        return;
+    pthread_mutex_lock(&queue->mutex);
+    link = pawli_list_pop(&queue->ready);
+    if (queue->signaled && pawli_list_empty(&queue->ready)) {
+        queue->signaled = false;
+        pawli_event_fd_clear(queue->fd);
     }
-    call->lock = lock;
-    call->info = info;
-    call->result = result;
-    if (detail != NULL)
-        set_detail(call, detail);
-    atomic_store_explicit(&call->state, PAWLI_OPERATION_DONE, memory_order_release);
-    if (call->kind == PAWLI_OPERATION_SYNC)
-        sem_post(&call->answered);
-    else if (wants_completion(call))
-        answer(call);
-}
-
-bool pawli_operation_abandon(struct pawli_operation *call, int result)
-{
-    int pending = PAWLI_OPERATION_PENDING;
-
-    if (!atomic_compare_exchange_strong(&call->state, &pending, PAWLI_OPERATION_ABANDONED))
+    pthread_mutex_unlock(&queue->mutex);
+    if (link == NULL)
         return false;
-    if (wants_completion(call)) {
-        call->result = result;
-        answer(call);
-    }
+    op = PAWLI_CONTAINER(link, struct pawli_operation, link);
+    op->deliver(op);
+    pawli_operation_unref(op);
     return true;
 }
 
-void pawli_operation_set_detail(const struct pawli_operation *call)
+struct pawli_operation *pawli_completions_find(struct pawli_completions *queue, uint64_t id)
 {
-    if (call->result < 0)
-        (void)pawli_fail_text(call->result,
-                              call->detail != NULL ? call->detail : pawl_strerror(call->result));
-    (void)pawli_status(call->result);
-}
-
-struct pawli_operation *pawli_completions_pop(struct pawli_completions *calls)
-{
-    struct pawli_list *node;
-
-    pthread_mutex_lock(&calls->mu);
-    node = pawli_list_pop(&calls->answered);
-    if (calls->shown && pawli_list_empty(&calls->answered)) {
-        calls->shown = false;
-        pawli_event_fd_clear(calls->fd);
-    }
-    pthread_mutex_unlock(&calls->mu);
-    return node == NULL ? NULL : PAWLI_CONTAINER(node, struct pawli_operation, link);
-}
-
-void pawli_completions_signal(struct pawli_completions *calls)
-{
-    pthread_mutex_lock(&calls->mu);
-    show(calls);
-    pthread_mutex_unlock(&calls->mu);
-}
-
-int pawl_cancel(struct pawl_client *client, uint64_t id)
-{
-    PAWLI_NO_THREAD_CANCEL;
+    struct pawli_operation *op = NULL;
     struct pawli_map_node *node;
-    struct pawli_operation *call = NULL;
-    int rc = pawli_client_check(client);
 
-    if (rc < 0)
-        return rc;
-    pthread_mutex_lock(&client->calls.mu);
-    node = pawli_map_first(&client->calls.by_id, id);
+    pthread_mutex_lock(&queue->mutex);
+    node = pawli_map_first(&queue->by_id, id);
     if (node != NULL)
-        call = pawli_operation_ref(PAWLI_CONTAINER(node, struct pawli_operation, by_id));
-    pthread_mutex_unlock(&client->calls.mu);
-    if (call == NULL)
-        return pawli_status(PAWL_ALREADY_COMPLETED);
-    rc = pawli_status(PAWL_ALREADY_COMPLETED);
-    if (pawli_operation_abandon(call, PAWL_CANCELED)) {
-        rc = 0;
-        pawli_operation_ref(call); /* for the task */
-        pawli_client_post(client, &call->cancel);
-    }
-    pawli_operation_unref(call);
+        op = pawli_operation_ref(PAWLI_CONTAINER(node, struct pawli_operation, by_id));
+    pthread_mutex_unlock(&queue->mutex);
+    return op;
+}
+
+void pawli_operation_init(struct pawli_operation *op, struct pawli_completions *queue,
+                          void (*start)(struct pawli_task *task),
+                          void (*destroy)(struct pawli_operation *op))
+{
+    (void)sem_init(&op->finished, 0, 0); /* fails only if the value is too large */
+    op->queue = queue;
+    op->start.run = start;
+    op->destroy = destroy;
+    atomic_init(&op->refs, 1);
+}
+
+struct pawli_operation *pawli_operation_ref(struct pawli_operation *op)
+{
+    atomic_fetch_add_explicit(&op->refs, 1, memory_order_relaxed);
+    return op;
+}
+
+void pawli_operation_unref(struct pawli_operation *op)
+{
+    if (atomic_fetch_sub_explicit(&op->refs, 1, memory_order_acq_rel) != 1)
+        return;
+    sem_destroy(&op->finished);
+    free(op->detail);
+    op->destroy(op);
+}
+
+static void deliver_result(struct pawli_operation *op)
+{
+    op->cb.done(op->arg, pawli_operation_result(op));
+}
+
+void pawli_operation_on_done(struct pawli_operation *op, pawl_done_cb cb, void *arg)
+{
+    op->deliver = cb != NULL ? deliver_result : NULL;
+    op->cb.done = cb;
+    op->arg = arg;
+}
+
+int pawli_operation_assign_id(struct pawli_operation *op, uint64_t *ret_id)
+{
+    struct pawli_completions *queue = op->queue;
+    int rc;
+
+    pthread_mutex_lock(&queue->mutex);
+    rc = pawli_map_add(&queue->by_id, &op->by_id, ++queue->last_id);
+    if (rc == 0)
+        op->id = queue->last_id;
+    pthread_mutex_unlock(&queue->mutex);
+    if (rc == 0 && ret_id != NULL)
+        *ret_id = op->id;
     return rc;
+}
+
+bool pawli_operation_finish(struct pawli_operation *op, int result, const char *detail)
+{
+    int pending = PAWLI_OPERATION_PENDING;
+
+    if (!atomic_compare_exchange_strong(&op->state, &pending, PAWLI_OPERATION_FINISHING))
+        return false;
+    op->result = result;
+    if (result < 0 && detail != NULL && detail[0] != '\0')
+        op->detail = strdup(detail);
+    atomic_store_explicit(&op->state, PAWLI_OPERATION_DONE, memory_order_release);
+    if (op->blocking)
+        sem_post(&op->finished);
+    else if (op->deliver != NULL)
+        enqueue(op);
+    return true;
+}
+
+void pawli_operation_end(struct pawli_operation *op, int result, const char *detail)
+{
+    (void)pawli_operation_finish(op, result, detail);
+    pawli_operation_unref(op);
+}
+
+int pawli_operation_result(const struct pawli_operation *op)
+{
+    if (op->result >= 0)
+        return pawli_status(op->result);
+    return pawli_fail_text(op->result, op->detail != NULL ? op->detail : pawl_strerror(op->result));
 }

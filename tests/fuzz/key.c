@@ -4,7 +4,7 @@
  */
 #include <pawl.h>
 
-#include "core/lock_name.h"
+#include "backend/redis/lock/keys.h"
 #include "fuzz.h"
 
 /* An independent implementation of the Redis Cluster hash slot. */

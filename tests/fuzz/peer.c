@@ -46,7 +46,7 @@ static const char *const said[] = {
 
 struct one {
     struct pawli_request req;
-    struct pawli_renewal renewal;
+    struct pawli_renew_item renewal;
     struct pawli_check check;
     bool open; /* submitted and still pending */
 };
@@ -138,7 +138,7 @@ static void submit(unsigned op)
     w.n++;
     memset(one, 0, sizeof *one);
     one->renewal =
-        (struct pawli_renewal){ .key = w.key, .owner = "owner", .token = 1, .lease_ms = 30000 };
+        (struct pawli_renew_item){ .key = w.key, .owner = "owner", .token = 1, .lease_ms = 30000 };
     one->check = (struct pawli_check){ ID, "owner", "wx", 2, 30000, NULL, 0, 0 };
     one->req = (struct pawli_request){
         .op = (enum pawli_op)op,

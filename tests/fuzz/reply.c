@@ -19,7 +19,7 @@
 
 struct question {
     struct pawli_request req;
-    struct pawli_renewal renewals[N_MAX];
+    struct pawli_renew_item renewals[N_MAX];
     struct pawli_check checks[N_MAX];
 };
 

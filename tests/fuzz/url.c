@@ -3,7 +3,7 @@
 #include <pawl.h>
 
 #include "../../cli/common/store.h"
-#include "backend/redis/request.h"
+#include "backend/registry.h"
 #include "backend/url.h"
 #include "fuzz.h"
 

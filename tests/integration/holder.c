@@ -9,7 +9,6 @@
  * - churn KEY LEASE: acquires and releases until killed.
  * - sections KEY N FILE: logs N critical sections to FILE, then prints "done FAILURES".
  * - exit MS: exits after MS without cleanup.
- * - interrupt KEY: waits for KEY until SIGALRM calls exit(), which closes the client.
  *
  * Lock events are printed as "event N RESULT BOOTTIME_MS".
  */
@@ -26,7 +25,6 @@
 #include "lib/timing.h"
 
 static struct pawl_lock *lock;
-static struct pawl_client *closed_at_exit;
 
 static void on_event(void *arg, struct pawl_lock *of, enum pawl_event event, int result)
 {
@@ -78,28 +76,6 @@ static void sections(struct pawl_client *client, const char *key, int n, const c
     printf("done %d\n", n_failed);
 }
 
-static void close_at_exit(void)
-{
-    pawl_client_close(closed_at_exit);
-}
-
-/* exit() is not async-signal-safe, but real programs call it from handlers. */
-static void exit_by_signal(int number)
-{
-    (void)number;
-    exit(0); /* NOLINT(bugprone-signal-handler,cert-sig30-c) */
-}
-
-static void be_interrupted(struct pawl_client *client, const char *key)
-{
-    const struct sigaction action = { .sa_handler = exit_by_signal };
-
-    closed_at_exit = client;
-    if (atexit(close_at_exit) != 0 || sigaction(SIGALRM, &action, NULL) != 0)
-        exit(3);
-    (void)acquire(client, key, 1000, PAWL_FOREVER, 0);
-}
-
 static void run_command(struct pawl_client *client, const char *line)
 {
     char key[256] = "";
@@ -129,8 +105,6 @@ static void run_command(struct pawl_client *client, const char *line)
     } else if (sscanf(line, "exit %ld", &wait_ms) == 1) {
         pause_ms(wait_ms);
         exit(0);
-    } else if (sscanf(line, "interrupt %255s", key) == 1) {
-        be_interrupted(client, key);
     } else if (strncmp(line, "owner", 5) == 0) {
         printf("owner %s\n", pawl_lock_owner(lock));
     } else {

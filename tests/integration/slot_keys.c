@@ -8,7 +8,7 @@
 
 #include <pawl.h>
 
-#include "core/lock_name.h"
+#include "backend/redis/lock/keys.h"
 
 static size_t read_hex(const char *text, unsigned char *to)
 {

@@ -45,7 +45,10 @@ static void attached_hold_is_renewed_and_released(void **state)
 
     client = open_client(s->url, NULL);
     EXPECT_RESULT(pawl_lock_attach(client, "other", 5, text, NULL, &lock), PAWL_NOT_OWNER);
+    EXPECT_RESULT(pawl_lock_attach(client, NULL, 0, text, NULL, NULL), 0); /* only renews */
     EXPECT_RESULT(pawl_lock_attach(client, NULL, 0, text, NULL, &lock), 0);
+    EXPECT_RESULT(pawl_lock_attach(client, NULL, 0, text, NULL, &lock), PAWL_NOT_OWNER);
+    assert_int_equal(pawl_lock_lease_ms(lock), 1500);
     assert_int_equal(pawl_lock_token(lock), token);
     EXPECT_RESULT(refuse(client, "job.\xff", 1000, 2000), PAWL_TIMEOUT);
     EXPECT_RESULT(give_back(lock), 0);
@@ -398,6 +401,34 @@ static void scoped_lock_is_released_on_every_path(void **state)
     pawl_client_close(client);
 }
 
+static void close_releases_more_locks_than_fit_in_one_timeout(void **state)
+{
+    static struct done done[60000];
+    struct server *s = *state;
+    struct pawl_client_options client_opts = PAWL_CLIENT_OPTIONS_INIT;
+    struct pawl_lock_options opts = lock_options(120000, 60000);
+    struct pawl_client *client;
+
+    client_opts.release_timeout_ms = 300;
+    client = open_client(s->url, &client_opts);
+    for (size_t i = 0; i < N_OF(done); i++) {
+        char key[32];
+
+        (void)snprintf(key, sizeof key, "{job}%zu", i);
+        EXPECT_RESULT(
+            pawl_lock_acquire_async(client, key, strlen(key), &opts, on_acquired, &done[i], NULL),
+            0);
+    }
+    for (size_t i = 0; i < N_OF(done); i++) {
+        await_done(client, &done[i], 60000);
+        EXPECT_RESULT(done[i].result, 0);
+    }
+    pawl_client_close(client);
+    assert_int_equal(leftovers(s), 0);
+    for (size_t i = 0; i < N_OF(done); i++)
+        pawl_lock_free(done[i].lock);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -413,6 +444,7 @@ int main(void)
         SERVED(release_works_at_the_memory_limit),
         cmocka_unit_test(rejected_release_is_reported_and_retried),
         SERVED(close_releases_what_is_held),
+        SERVED(close_releases_more_locks_than_fit_in_one_timeout),
         SERVED(close_times_out_when_server_hangs),
         SERVED(scoped_lock_is_released_on_every_path),
     };

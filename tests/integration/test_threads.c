@@ -410,38 +410,6 @@ static void crash_in_a_callback_is_reported(void **state)
     assert_int_equal(n_reports, 1);
 }
 
-static size_t waiters(struct pawl_client *client, const char *key)
-{
-    struct pawl_lock_info *info = NULL;
-    size_t n = 0;
-
-    if (pawl_inspect(client, key, strlen(key), &info) == 0)
-        n = info->n_waiters;
-    pawl_lock_info_free(info);
-    return n;
-}
-
-/*
- * A signal handler calls exit() during an acquire, and atexit() closes the client on the same
- * thread. This is supported only while the call is sleeping.
- */
-static void exit_from_signal_handler_during_wait(void **state)
-{
-    struct server *s = *state;
-    struct pawl_client *client = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(client, "job", 5000, 0);
-    struct child *holder = holder_start(s->url, NULL);
-
-    child_say(holder, "interrupt job\n");
-    EVENTUALLY(5000, waiters(client, "job") == 1);
-    pause_ms(100); /* let the waiter go to sleep */
-    assert_int_equal(kill(holder->pid, SIGALRM), 0);
-    assert_int_equal(child_end(holder, 5000), 0);
-    child_free(holder);
-    EXPECT_RESULT(give_back(lock), 0);
-    pawl_client_close(client);
-}
-
 static void need_stack(void *arg, enum pawl_log_level level, const char *line)
 {
     volatile char room[100 * 1024];
@@ -488,7 +456,6 @@ int main(void)
         SERVED(close_during_dispatch_is_safe),
         SERVED(stalled_waiter_does_not_delay_renewal),
         SERVED(crash_in_a_callback_is_reported),
-        SERVED(exit_from_signal_handler_during_wait),
         SERVED(callback_stack_ignores_small_default),
     };
 

@@ -4,7 +4,7 @@
 #include <string.h>
 
 #include "check.h"
-#include "engine/handle.h"
+#include "engine/lease.h"
 #include "sim.h"
 
 #define CALLS_MAX 16
@@ -481,7 +481,7 @@ static void release_one(struct sim_actor *actor)
     if (sim_chance(&actor->rng, 600000))
         call = new_call(actor, handle->lock_number);
     if (call != NULL) {
-        memcpy(call->hold_id, handle->lock->hold_id, sizeof call->hold_id);
+        memcpy(call->hold_id, handle->lock->hold.id, sizeof call->hold_id);
         call->token = handle->token;
         (void)snprintf(call->owner, sizeof call->owner, "%s", pawl_lock_owner(handle->lock));
         handle->released = true;
@@ -612,7 +612,7 @@ static bool attach_exported(struct sim_actor *actor)
     opts = choose_options(actor, call);
     rc = pawl_lock_attach(client->pawl, NULL, 0, text, &opts, &lock);
     end_blocking(client, "attach", rc);
-    if (rc < 0) { /* a failed attach is safe to retry */
+    if (rc < 0 || (rc == 0 && sim_chance(&actor->rng, 300000))) { /* reuse must be harmless */
         memcpy(w->exported, text, sizeof text);
         w->exported_lock = call->lock;
     }

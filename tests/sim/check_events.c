@@ -8,7 +8,7 @@
 #include <string.h>
 
 #include "engine/lease.h"
-#include "engine/handle.h"
+#include "engine/lease.h"
 
 struct sim_check *sim_check_new(struct sim_world *w)
 {
@@ -152,10 +152,10 @@ void sim_check_granted(struct sim_world *w, struct sim_handle *handle, int64_t s
     bool known = false;
 
     for (int i = 0; grant != NULL && i < grant->n_ids; i++)
-        known = known || strcmp(grant->id[i], handle->lock->hold_id) == 0;
+        known = known || strcmp(grant->id[i], handle->lock->hold.id) == 0;
     if (!known)
         sim_fail(w, "I7: acquire reported a grant that the store never made (token %llu, id %.4s)",
-                 (unsigned long long)handle->token, handle->lock->hold_id);
+                 (unsigned long long)handle->token, handle->lock->hold.id);
     else if (grant->end_ns < started_ns)
         sim_fail(w, "I7: acquire reported a grant that ended before the call");
     pawli_list_append(&w->check->handles, &handle->link);
@@ -184,7 +184,7 @@ static void check_held(struct sim_world *w, struct sim_handle *handle)
 {
     struct sim_lock_state *lock = &w->check->lock[handle->lock_number];
     const struct sim_grant *mine =
-        sim_grant_of(lock, handle->token, pawl_lock_owner(handle->lock), handle->lock->hold_id);
+        sim_grant_of(lock, handle->token, pawl_lock_owner(handle->lock), handle->lock->hold.id);
     const struct sim_grant *newest = lock->n_grants == 0 ? NULL : &lock->grant[lock->n_grants - 1];
     bool late = false;
 
@@ -249,7 +249,7 @@ static void check_lost(struct sim_world *w, struct sim_handle *handle, int resul
 
     w->n_lost++;
     if (result == PAWL_LOST_TAKEN &&
-        sim_check_hold_exists(w, handle->lock_number, handle->lock->hold_id, handle->token))
+        sim_check_hold_exists(w, handle->lock_number, handle->lock->hold.id, handle->token))
         sim_fail(w, "I7: LOST_TAKEN, but the store still has the hold");
     if (result == PAWL_LOST_REVOKED && (mine == NULL || !mine->revoked))
         sim_fail(w, "I7: LOST_REVOKED without a revocation");

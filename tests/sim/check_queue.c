@@ -4,7 +4,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "core/lock_name.h"
+#include "backend/redis/lock/keys.h"
 
 #define HEARD_MS 1500 /* a subscriber without a heartbeat for this long may be skipped */
 #define HEARD_BASE 3e15

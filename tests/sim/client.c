@@ -81,7 +81,7 @@ static void app_event(struct sim_world *w, void *arg, int64_t number)
     client->app_pending = false;
     sim_client_enter(client);
     sim_notifier_run(&client->pawl->notifier);
-    if (!pawli_list_empty(&client->pawl->calls.answered))
+    if (!pawli_list_empty(&client->pawl->completions.ready))
         (void)pawl_client_dispatch(client->pawl);
     sim_client_leave(client);
 }
@@ -91,7 +91,7 @@ void sim_client_app_soon(struct sim_client *client, int64_t in_ns)
     struct sim_world *w = client->w;
 
     if (client->app_pending || client->pawl == NULL || !client->alive || client->killed ||
-        (pawli_list_empty(&client->pawl->calls.answered) &&
+        (pawli_list_empty(&client->pawl->completions.ready) &&
          pawli_list_empty(&client->pawl->notifier.notes)))
         return;
     client->app_pending = true;

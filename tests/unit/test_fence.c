@@ -4,7 +4,7 @@
 #include <pawl.h>
 
 #include "backend/redis/lock/token.h"
-#include "core/lock_name.h"
+#include "backend/redis/lock/keys.h"
 #include "failing.h"
 
 #define NOW_US INT64_C(1790000000000000)

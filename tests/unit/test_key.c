@@ -3,7 +3,7 @@
 
 #include <pawl.h>
 
-#include "core/lock_name.h"
+#include "backend/redis/lock/keys.h"
 #include "failing.h"
 
 #define NAME(text) (text), sizeof(text) - 1
@@ -203,7 +203,7 @@ static void names_are_bytes(void **state)
 
 static void names_under_pawl_are_refused(void **state)
 {
-    static const char why[] = "key: must not begin with \"pawl:\"; such names are pawl's own";
+    static const char why[] = "key: must not begin with \"pawl:\"; such names are reserved";
     static const char *const fine[] = { "pawl", "pawls:", "paw", "p", "Pawl:", "xpawl:" };
 
     (void)state;
@@ -271,7 +271,7 @@ static void without_memory_no_key_is_given(void **state)
     assert_int_equal(pawli_claim_key_new(NULL, NAME("k"), detail, sizeof detail, &key),
                      PAWL_ENOMEM);
     assert_null(key);
-    assert_string_equal(detail, "no memory for a key");
+    assert_string_equal(detail, "out of memory");
 }
 
 int main(void)

@@ -52,9 +52,9 @@ static void a_lock_lives_its_life(void **state)
     struct fixture fx;
     struct call call;
     struct pawli_key *key = key_of("life");
-    struct pawli_renewal renewal = { .key = key,
-                                     .owner = "00112233445566778899aabbccddeeff:u1",
-                                     .lease_ms = 30000 };
+    struct pawli_renew_item renewal = { .key = key,
+                                        .owner = "00112233445566778899aabbccddeeff:u1",
+                                        .lease_ms = 30000 };
     uint64_t token;
 
     (void)state;
@@ -716,7 +716,7 @@ static void batching_resumes_after_an_unknown_renewal_error(void **state)
     struct pawli_clock clock = pawli_system_clock;
     struct pawli_key *a = key_of("batch-a");
     struct pawli_key *b = key_of("batch-b");
-    struct pawli_renewal renewals[] = { { .key = a, .owner = ID1 }, { .key = b, .owner = ID1 } };
+    struct pawli_renew_item renewals[] = { { .key = a, .owner = ID1 }, { .key = b, .owner = ID1 } };
     struct fixture fx;
     struct call call;
 

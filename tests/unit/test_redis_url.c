@@ -15,7 +15,8 @@
 
 #include <pawl.h>
 
-#include "backend/redis/request.h"
+#include "backend/redis/backend.h"
+#include "backend/registry.h"
 #include "backend/url.h"
 
 static struct pawli_redis_url parse(const char *text)
@@ -146,9 +147,9 @@ static void a_long_socket_path_is_refused(void **state)
 static void schemes_find_their_backend(void **state)
 {
     (void)state;
-    assert_ptr_equal(pawli_backend_for("redis://h"), &pawli_backend_redis);
-    assert_ptr_equal(pawli_backend_for("rediss://h"), &pawli_backend_redis);
-    assert_ptr_equal(pawli_backend_for("redis+unix:///s"), &pawli_backend_redis);
+    assert_ptr_equal(pawli_backend_for("redis://h"), &pawli_redis_backend);
+    assert_ptr_equal(pawli_backend_for("rediss://h"), &pawli_redis_backend);
+    assert_ptr_equal(pawli_backend_for("redis+unix:///s"), &pawli_redis_backend);
     assert_null(pawli_backend_for("redi://h"));
     assert_null(pawli_backend_for("redisss://h"));
     assert_null(pawli_backend_for("redis:/h"));

@@ -234,7 +234,7 @@ static void redis_stats(const struct pawli_node *node, struct pawli_node_stats *
 
 static const char *const schemes[] = { "redis", "rediss", "redis+unix", NULL };
 
-const struct pawli_backend pawli_backend_redis = {
+const struct pawli_node_ops pawli_backend_redis = {
     .schemes = schemes,
     .redact_url = pawli_redis_url_redact,
     .open = redis_open,

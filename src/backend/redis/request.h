@@ -8,7 +8,7 @@
 
 #include <pawl.h>
 
-#include "core/lock_name.h"
+#include "backend/redis/lock/keys.h"
 #include "net/loop.h"
 #include "util/list.h"
 #include "util/random.h"
@@ -30,7 +30,7 @@ enum pawli_op {
 };
 
 /* One lock of a RENEW batch. */
-struct pawli_renewal {
+struct pawli_renew_item {
     const struct pawli_key *key;
     const char *owner;
     uint64_t token;
@@ -102,7 +102,7 @@ struct pawli_request {
     const char *entry;      /* what stands in the queue; NULL: nothing does */
     size_t entry_len;
     uint64_t ticket; /* a place to be taken again; 0: a new one */
-    struct pawli_renewal *renewals;
+    struct pawli_renew_item *renewals;
     size_t n_renewals;
     struct pawli_check *checks;
     size_t n_checks;
@@ -149,7 +149,7 @@ struct pawli_node_stats {
     uint64_t commands;
 };
 
-struct pawli_backend {
+struct pawli_node_ops {
     const char *const *schemes; /* URL schemes it serves, NULL-terminated */
 
     /* Implements pawl_url_redact(). Leaves @buf unchanged on failure. */
@@ -213,9 +213,6 @@ struct pawli_backend {
     void (*close)(struct pawli_node *node);
 };
 
-/* The backend that serves the URL's scheme, NULL if none does. */
-const struct pawli_backend *pawli_backend_for(const char *url);
-
-extern const struct pawli_backend pawli_backend_redis;
+extern const struct pawli_node_ops pawli_backend_redis;
 
 #endif

@@ -6,7 +6,7 @@
 
 #include <pawl.h>
 
-#include "core/lock_name.h"
+#include "backend/redis/lock/keys.h"
 
 void pawli_tokens_destroy(struct pawli_tokens *fence)
 {

@@ -1,11 +1,12 @@
-/* Owners and the thread's current owner; touches no engine and no store. */
-#include "engine/owner.h"
+/* The public functions for owners. */
+#include "api/owner.h"
 
 #include <stdlib.h>
 #include <string.h>
 
 #include "core/owner_text.h"
-#include "engine/attach.h"
+#include "core/export_text.h"
+#include "engine/owner.h"
 #include "runtime/last_error.h"
 #include "runtime/fork.h"
 #include "util/random.h"
@@ -14,17 +15,10 @@
 
 static _Thread_local const struct pawl_owner *scope[SCOPES_MAX];
 static _Thread_local unsigned n_scopes;
-static _Thread_local unsigned generation; /* of the process that entered them */
+static _Thread_local unsigned generation; /* of the process that pushed them */
 
-struct pawl_owner *pawli_owner_ref(const struct pawl_owner *owner)
-{
-    struct pawl_owner *shared = (struct pawl_owner *)owner; /* only the count changes */
-
-    atomic_fetch_add_explicit(&shared->refs, 1, memory_order_relaxed);
-    return shared;
-}
-
-static int make(const char *id, const char *colon, const char *label, struct pawl_owner **ret_owner)
+static int owner_new(const char *id, const char *colon, const char *label,
+                     struct pawl_owner **ret_owner)
 {
     size_t id_len = strlen(id);
     size_t colon_len = strlen(colon);
@@ -32,7 +26,7 @@ static int make(const char *id, const char *colon, const char *label, struct paw
     struct pawl_owner *owner = malloc(sizeof *owner + id_len + colon_len + label_len + 1);
 
     if (owner == NULL)
-        return pawli_fail(PAWL_ENOMEM, "no memory for an owner");
+        return pawli_fail(PAWL_ENOMEM, "out of memory");
     atomic_init(&owner->refs, 1);
     memcpy(owner->text, id, id_len);
     memcpy(owner->text + id_len, colon, colon_len);
@@ -56,8 +50,8 @@ int pawl_owner_new(const char *label, struct pawl_owner **ret_owner)
         return pawli_fail_text(rc, detail);
     rc = pawli_random_id(id);
     if (rc < 0)
-        return pawli_fail(rc, "the system gave no random bytes");
-    return make(id, label[0] == '\0' ? "" : ":", label, ret_owner);
+        return pawli_fail(rc, "getrandom() failed");
+    return owner_new(id, label[0] == '\0' ? "" : ":", label, ret_owner);
 }
 
 int pawl_owner_parse(const char *text, struct pawl_owner **ret_owner)
@@ -73,7 +67,7 @@ int pawl_owner_parse(const char *text, struct pawl_owner **ret_owner)
     rc = pawli_owner_text_check(text, detail, sizeof detail);
     if (rc < 0)
         return pawli_fail_text(rc, detail);
-    return make(text, "", "", ret_owner);
+    return owner_new(text, "", "", ret_owner);
 }
 
 int pawl_owner_copy(const struct pawl_owner *owner, struct pawl_owner **ret_owner)
@@ -91,15 +85,12 @@ const char *pawl_owner_text(const struct pawl_owner *owner)
 
 void pawl_owner_free(struct pawl_owner *owner)
 {
-    if (owner == NULL)
-        return;
-    if (atomic_fetch_sub_explicit(&owner->refs, 1, memory_order_acq_rel) == 1)
-        free(owner);
+    pawli_owner_unref(owner);
 }
 
-/* This thread's scopes. A forked child begins with none: with the parent's owner all children of
- * one server would walk into each other's locks. */
-static unsigned depth(void)
+/* A forked child starts without pushed owners. Otherwise all workers of a prefork server would
+ * share one owner and re-enter each other's locks. */
+static unsigned scope_depth(void)
 {
     if (n_scopes > 0 && pawli_forked(generation))
         n_scopes = 0;
@@ -110,8 +101,8 @@ int pawl_owner_push(const struct pawl_owner *owner)
 {
     if (owner == NULL)
         return pawli_fail(PAWL_EINVAL, "owner is NULL");
-    if (depth() == 0 && pawli_fork_watch(&generation) < 0)
-        return pawli_fail(PAWL_ESYSTEM, "no memory that tells of a fork");
+    if (scope_depth() == 0 && pawli_fork_watch(&generation) < 0)
+        return pawli_fail(PAWL_ESYSTEM, "fork detection could not be set up");
     if (n_scopes == SCOPES_MAX)
         return pawli_fail(PAWL_EINVAL, "owner scopes nest at most %d deep", SCOPES_MAX);
     scope[n_scopes++] = owner;
@@ -120,8 +111,8 @@ int pawl_owner_push(const struct pawl_owner *owner)
 
 int pawl_owner_pop(void)
 {
-    if (depth() == 0)
-        return pawli_fail(PAWL_EINVAL, "this thread is in no owner scope");
+    if (scope_depth() == 0)
+        return pawli_fail(PAWL_EINVAL, "no owner is pushed on this thread");
     n_scopes--;
     return 0;
 }
@@ -132,13 +123,13 @@ int pawli_owner_choose(const struct pawl_owner *given, struct pawl_owner **ret_o
     char id[PAWLI_ID_LEN + 1];
     int rc;
 
-    if (given == NULL && depth() > 0)
+    if (given == NULL && scope_depth() > 0)
         given = scope[n_scopes - 1];
     rc = given != NULL ? pawli_random_id(ret_hold_id) : pawli_random_two_ids(id, ret_hold_id);
     if (rc < 0)
-        return pawli_fail(rc, "the system gave no random bytes");
+        return pawli_fail(rc, "getrandom() failed");
     if (given == NULL)
-        return make(id, "", "", ret_owner);
+        return owner_new(id, "", "", ret_owner);
     *ret_owner = pawli_owner_ref(given);
     return 0;
 }

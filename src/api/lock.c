@@ -1,0 +1,466 @@
+/* The public functions for lock handles. */
+#include <errno.h>
+#include <string.h>
+#include <unistd.h>
+
+#include "api/owner.h"
+#include "core/export_text.h"
+#include "engine/hold.h"
+#include "runtime/fork.h"
+#include "util/event_fd.h"
+#include "util/thread.h"
+
+/* ---- Acquire ---- */
+
+static int check_mode(const struct pawl_client *client, const struct pawl_lock_options *opts)
+{
+    if (opts->mode != PAWL_MODE_SEMAPHORE && opts->limit != 0)
+        return pawli_fail(PAWL_EINVAL, "limit=%d: requires PAWL_MODE_SEMAPHORE", opts->limit);
+    switch (opts->mode) {
+    case PAWL_MODE_EXCLUSIVE:
+        return 0;
+    case PAWL_MODE_SHARED:
+        return pawli_client_require(client, PAWL_CAP_SHARED, "shared locks");
+    case PAWL_MODE_SEMAPHORE:
+        if (opts->limit < 1 || opts->limit > PAWL_LIMIT_MAX)
+            return pawli_fail(PAWL_ERANGE, "limit=%d: must be 1 to %d", opts->limit,
+                              PAWL_LIMIT_MAX);
+        return pawli_client_require(client, PAWL_CAP_SEMAPHORE, "semaphores");
+    }
+    return pawli_fail(PAWL_EINVAL, "mode=%d: must be a PAWL_MODE_* value", (int)opts->mode);
+}
+
+static int check_min_hold(const struct pawl_client *client, int64_t min_hold_ms)
+{
+    if (min_hold_ms == 0)
+        return 0;
+    if (min_hold_ms < 0 || min_hold_ms > PAWL_MAX_HOLD_MAX_MS)
+        return pawli_fail(PAWL_ERANGE, "min_hold_ms=%lld: must be 0 to %lld (milliseconds)",
+                          (long long)min_hold_ms, (long long)PAWL_MAX_HOLD_MAX_MS);
+    return pawli_client_require(client, PAWL_CAP_MIN_HOLD, "a minimum hold time");
+}
+
+/* Creates a handle from options that pawli_lock_options_read() has accepted. */
+static int create_handle(struct pawl_client *client, const void *key, size_t key_len,
+                         const struct pawl_lock_options *opts,
+                         const struct pawli_lock_settings *settings, struct pawl_lock **ret_lock)
+{
+    char detail[PAWLI_DETAIL_LEN];
+    struct pawl_lock *lock;
+    int rc = check_mode(client, opts);
+
+    if (rc == 0)
+        rc = check_min_hold(client, opts->min_hold_ms);
+    if (rc < 0)
+        return rc;
+    if (opts->on_event != NULL && pawli_notifier_start(&client->notifier) < 0)
+        return pawli_fail(PAWL_ESYSTEM, "the callback thread could not be started");
+    lock = pawli_lock_new(client, opts, settings);
+    if (lock == NULL)
+        return pawli_fail(PAWL_ENOMEM, "out of memory");
+    rc = pawli_name_new(client->opts.prefix, key, key_len, detail, sizeof detail, &lock->hold.name);
+    rc = rc < 0 ? pawli_fail_text(rc, detail)
+                : pawli_owner_choose(opts->owner, &lock->owner, lock->hold.id);
+    if (rc < 0) {
+        pawli_lock_unref(lock);
+        return rc;
+    }
+    *ret_lock = lock;
+    return 0;
+}
+
+static int prepare_acquire(struct pawl_client *client, const void *key, size_t key_len,
+                           const struct pawl_lock_options *opts, struct pawl_lock **ret_lock)
+{
+    char detail[PAWLI_DETAIL_LEN];
+    struct pawl_lock_options all;
+    struct pawli_lock_settings settings;
+    int rc = pawli_client_check(client);
+
+    if (rc < 0)
+        return rc;
+    rc = pawli_lock_options_read(opts, &client->opts, detail, sizeof detail, &all, &settings);
+    if (rc < 0)
+        return pawli_fail_text(rc, detail);
+    return create_handle(client, key, key_len, &all, &settings, ret_lock);
+}
+
+/* Gives the handle to the user, or frees it. The lock may have been lost, or the client closed,
+ * while the result waited for the user's thread. */
+static int deliver_handle(struct pawl_lock *lock, int result, struct pawl_lock **ret_lock)
+{
+    if (result != 0) {
+        pawli_lock_unref(lock);
+        return result;
+    }
+    result = pawl_lock_check(lock);
+    if (result == PAWL_NOT_OWNER) /* only close can have released it */
+        result = pawli_client_check(lock->client);
+    if (pawl_is_lost(result))
+        result = pawli_fail(PAWL_EINDETERMINATE, "the grant ended before it was delivered; %s",
+                            pawl_strerror(result));
+    if (result < 0) {
+        pawl_lock_free(lock);
+        return result;
+    }
+    *ret_lock = lock; /* before events start: the callback may read this variable */
+    pawli_pending_events_open(&lock->client->notifier, &lock->events);
+    return 0;
+}
+
+static int run_acquire(struct pawl_lock *lock)
+{
+    struct pawli_operation *op = pawli_lock_acquire_op(lock);
+
+    return pawli_client_run(lock->client, op, lock->hold.deadline_ns, PAWL_EINDETERMINATE);
+}
+
+int pawl_lock_acquire(struct pawl_client *client, const void *key, size_t key_len,
+                      const struct pawl_lock_options *opts, struct pawl_lock **ret_lock)
+{
+    PAWLI_NO_THREAD_CANCEL;
+    struct pawl_lock *lock = NULL;
+    int rc;
+
+    if (ret_lock == NULL)
+        return pawli_fail(PAWL_EINVAL, "ret_lock is NULL");
+    rc = prepare_acquire(client, key, key_len, opts, &lock);
+    return rc < 0 ? rc : deliver_handle(lock, run_acquire(lock), ret_lock);
+}
+
+static void deliver_acquire(struct pawli_operation *op)
+{
+    struct pawl_lock *lock = NULL;
+    int result = deliver_handle(PAWLI_CONTAINER(op, struct pawl_lock, acquire_op),
+                                pawli_operation_result(op), &lock);
+
+    op->cb.acquire(op->arg, result, lock);
+}
+
+int pawl_lock_acquire_async(struct pawl_client *client, const void *key, size_t key_len,
+                            const struct pawl_lock_options *opts, pawl_acquire_cb cb, void *arg,
+                            uint64_t *ret_id)
+{
+    struct pawli_operation *op;
+    struct pawl_lock *lock = NULL;
+    int rc;
+
+    if (cb == NULL)
+        return pawli_fail(PAWL_EINVAL, "cb is NULL");
+    rc = prepare_acquire(client, key, key_len, opts, &lock);
+    if (rc < 0)
+        return rc;
+    op = pawli_lock_acquire_op(lock);
+    op->deliver = deliver_acquire;
+    op->cb.acquire = cb;
+    op->arg = arg;
+    if (pawli_operation_assign_id(op, ret_id) < 0) {
+        pawli_operation_unref(op);
+        pawli_lock_unref(lock);
+        return pawli_fail(PAWL_ENOMEM, "out of memory");
+    }
+    pawli_client_post(client, &op->start);
+    return 0;
+}
+
+int pawl_cancel(struct pawl_client *client, uint64_t id)
+{
+    PAWLI_NO_THREAD_CANCEL;
+    struct pawli_operation *op;
+    int rc = pawli_client_check(client);
+
+    if (rc < 0)
+        return rc;
+    op = pawli_completions_find(&client->completions, id);
+    if (op == NULL)
+        return pawli_status(PAWL_ALREADY_COMPLETED);
+    rc = pawli_client_abort(client, op, PAWL_CANCELED) ? 0 : PAWL_ALREADY_COMPLETED;
+    pawli_operation_unref(op);
+    return pawli_status(rc);
+}
+
+/* ---- Release ---- */
+
+static int check_handle(const struct pawl_lock *lock)
+{
+    return lock == NULL ? pawli_fail(PAWL_EINVAL, "lock is NULL")
+                        : pawli_client_check(lock->client);
+}
+
+int pawl_lock_release(struct pawl_lock *lock)
+{
+    struct pawli_operation *op;
+    int64_t deadline_ns;
+    int rc = check_handle(lock);
+
+    if (rc < 0)
+        return rc;
+    op = pawli_lock_release_op(lock, false);
+    if (op == NULL)
+        return pawli_status(PAWL_NOT_OWNER);
+    deadline_ns = pawli_client_after_ns(lock->client, lock->client->opts.release_timeout_ms);
+    return pawli_client_run(lock->client, op, deadline_ns, PAWL_EINDETERMINATE);
+}
+
+int pawl_lock_release_async(struct pawl_lock *lock, pawl_done_cb cb, void *arg)
+{
+    struct pawli_operation *op;
+    int rc = check_handle(lock);
+
+    if (rc < 0)
+        return rc;
+    op = pawli_lock_release_op(lock, false);
+    if (op == NULL)
+        return pawli_fail(PAWL_EINVAL, "the lock was already released");
+    pawli_operation_on_done(op, cb, arg);
+    pawli_client_post(lock->client, &op->start);
+    return 0;
+}
+
+static void free_handle(struct pawl_lock *lock, bool detach)
+{
+    PAWLI_NO_THREAD_CANCEL;
+    struct pawli_operation *op;
+
+    if (lock == NULL || pawli_forked(lock->client->generation))
+        return;
+    pawli_pending_events_withdraw(&lock->client->notifier, &lock->events);
+    op = pawli_lock_release_op(lock, detach);
+    if (op != NULL)
+        pawli_client_post(lock->client, &op->start);
+    pawli_lock_unref(lock);
+}
+
+void pawl_lock_free(struct pawl_lock *lock)
+{
+    free_handle(lock, false);
+}
+
+void pawl_lock_detach(struct pawl_lock *lock)
+{
+    free_handle(lock, true);
+}
+
+/* ---- State of a handle ---- */
+
+/* model: lease/check */
+int pawl_lock_check(struct pawl_lock *lock)
+{
+    int rc = check_handle(lock);
+
+    if (rc < 0)
+        return rc;
+    if (atomic_load(&lock->released) && atomic_load(&lock->lease->lost) == 0)
+        return pawli_status(PAWL_NOT_OWNER);
+    return pawli_status(pawli_lease_check(lock->lease));
+}
+
+static int64_t clamp_to_ms(int64_t duration_ns)
+{
+    return duration_ns <= 0 ? 0 : duration_ns / PAWLI_NS_PER_MS;
+}
+
+int64_t pawl_lock_remaining_ms(struct pawl_lock *lock)
+{
+    int rc = pawl_lock_check(lock);
+
+    return rc == 0 || rc == PAWL_EXPIRING ? clamp_to_ms(pawli_lease_remaining_ns(lock->lease)) : 0;
+}
+
+int64_t pawl_lock_max_hold_remaining_ms(struct pawl_lock *lock)
+{
+    if (lock == NULL)
+        return 0;
+    if (lock->lease->max_end_ns == PAWLI_NEVER)
+        return PAWL_UNLIMITED;
+    return clamp_to_ms(lock->lease->max_end_ns - pawli_loop_now_ns(lock->client->loop));
+}
+
+int64_t pawl_lock_lease_ms(const struct pawl_lock *lock)
+{
+    return lock == NULL ? 0 : atomic_load(&lock->lease_ms);
+}
+
+uint64_t pawl_lock_token(const struct pawl_lock *lock)
+{
+    return lock == NULL ? 0 : lock->lease->token;
+}
+
+int pawl_lock_hold_count(const struct pawl_lock *lock)
+{
+    return lock == NULL ? 0 : atomic_load(&lock->lease->hold_count);
+}
+
+const char *pawl_lock_owner(const struct pawl_lock *lock)
+{
+    return lock == NULL ? "" : lock->owner->text;
+}
+
+const void *pawl_lock_key(const struct pawl_lock *lock, size_t *ret_len)
+{
+    if (lock == NULL)
+        return NULL;
+    if (ret_len != NULL)
+        *ret_len = lock->hold.name->len - lock->hold.name->prefix_len;
+    return lock->hold.name->text + lock->hold.name->prefix_len;
+}
+
+int pawl_lock_fd(struct pawl_lock *lock)
+{
+    PAWLI_NO_THREAD_CANCEL;
+    char text[64];
+    int existing, fd;
+    int rc = check_handle(lock);
+
+    if (rc < 0)
+        return rc;
+    existing = atomic_load(&lock->fd);
+    if (existing >= 0)
+        return existing;
+    fd = pawli_event_fd();
+    if (fd < 0)
+        return pawli_fail(PAWL_ESYSTEM, "cannot create a file descriptor: %s",
+                          strerror_r(errno, text, sizeof text));
+    if (!atomic_compare_exchange_strong(&lock->fd, &existing, fd)) {
+        close(fd);
+        return existing;
+    }
+    /* Report what happened before the descriptor existed. */
+    if (lock->lease->lost != 0 || lock->lease->expiring || lock->client->closed)
+        pawli_event_fd_signal(fd);
+    return fd;
+}
+
+/* ---- Extend ---- */
+
+static int prepare_extend(struct pawl_lock *lock, int64_t lease_ms, struct pawli_operation **ret_op)
+{
+    char detail[PAWLI_DETAIL_LEN];
+    int rc = pawl_lock_check(lock);
+
+    if (rc == 0 || rc == PAWL_UNCONFIRMED)
+        rc = pawli_client_require(lock->client, PAWL_CAP_EXTEND, "extending a lease");
+    if (rc != 0)
+        return rc;
+    if (lease_ms == PAWL_DEFAULT)
+        lease_ms = lock->client->opts.lease_ms;
+    rc = pawli_lease_ms_validate(lease_ms, detail, sizeof detail);
+    if (rc < 0)
+        return pawli_fail_text(rc, detail);
+    *ret_op = pawli_lock_extend_op(lock, lease_ms);
+    return *ret_op == NULL ? PAWL_ENOMEM : 0;
+}
+
+int pawl_lock_extend(struct pawl_lock *lock, int64_t lease_ms)
+{
+    struct pawli_operation *op;
+    int rc = prepare_extend(lock, lease_ms, &op);
+
+    if (rc != 0)
+        return rc;
+    return pawli_client_run(lock->client, op, pawli_client_request_deadline_ns(lock->client),
+                            PAWL_EINDETERMINATE);
+}
+
+int pawl_lock_extend_async(struct pawl_lock *lock, int64_t lease_ms, pawl_done_cb cb, void *arg)
+{
+    struct pawli_operation *op;
+    int rc =
+        cb == NULL ? pawli_fail(PAWL_EINVAL, "cb is NULL") : prepare_extend(lock, lease_ms, &op);
+
+    if (rc != 0)
+        return rc;
+    pawli_operation_on_done(op, cb, arg);
+    pawli_client_post(lock->client, &op->start);
+    return 0;
+}
+
+/* ---- Export and attach ---- */
+
+int pawl_lock_export(struct pawl_lock *lock, char *text, size_t size)
+{
+    struct pawli_export exported;
+    const void *key;
+    int rc;
+
+    if (text == NULL || size < PAWL_EXPORT_SIZE)
+        return pawli_fail(PAWL_EINVAL, "text must be a buffer of at least %d bytes",
+                          PAWL_EXPORT_SIZE);
+    rc = pawl_lock_check(lock);
+    if (rc == 0 || rc == PAWL_UNCONFIRMED || rc == PAWL_EXPIRING)
+        rc = pawli_client_require(lock->client, PAWL_CAP_ATTACH, "moving a hold between processes");
+    if (rc != 0)
+        return rc;
+    exported = (struct pawli_export){ .token = lock->lease->token,
+                                      .lease_ms = lock->settings.lease_ms,
+                                      .mode = lock->hold.mode,
+                                      .limit = lock->hold.limit,
+                                      .owner = lock->owner->text };
+    memcpy(exported.hold_id, lock->hold.id, sizeof exported.hold_id);
+    key = pawl_lock_key(lock, &exported.key_len);
+    memcpy(exported.key, key, exported.key_len);
+    pawli_export_format(&exported, text, size);
+    return 0;
+}
+
+static int prepare_attach(struct pawl_client *client, const struct pawli_export *exported,
+                          const struct pawl_lock_options *opts, struct pawl_lock **ret_lock)
+{
+    char detail[PAWLI_DETAIL_LEN];
+    struct pawl_client_options defaults = client->opts;
+    struct pawl_lock_options all;
+    struct pawli_lock_settings settings;
+    struct pawl_owner *owner;
+    int rc;
+
+    defaults.lease_ms = exported->lease_ms;
+    rc = pawli_lock_options_read(opts, &defaults, detail, sizeof detail, &all, &settings);
+    if (rc < 0)
+        return pawli_fail_text(rc, detail);
+    rc = pawl_owner_parse(exported->owner, &owner);
+    if (rc < 0)
+        return rc;
+    all.owner = owner;
+    all.mode = exported->mode;
+    all.limit = exported->limit;
+    rc = create_handle(client, exported->key, exported->key_len, &all, &settings, ret_lock);
+    pawl_owner_free(owner);
+    return rc;
+}
+
+int pawl_lock_attach(struct pawl_client *client, const void *key, size_t key_len, const char *text,
+                     const struct pawl_lock_options *opts, struct pawl_lock **ret_lock)
+{
+    struct pawli_export exported;
+    struct pawl_lock *lock = NULL;
+    int rc = pawli_client_check(client);
+
+    if (rc == 0)
+        rc = pawli_client_require(client, PAWL_CAP_ATTACH, "moving a hold between processes");
+    if (rc < 0)
+        return rc;
+    if (text == NULL || !pawli_export_parse(text, &exported))
+        return pawli_fail(PAWL_EINVAL, "text must be the output of pawl_lock_export()");
+    if (key != NULL && (key_len != exported.key_len || memcmp(key, exported.key, key_len) != 0))
+        return pawli_status(PAWL_NOT_OWNER);
+    rc = prepare_attach(client, &exported, opts, &lock);
+    if (rc < 0)
+        return rc;
+    lock->exported_token = exported.token;
+    memcpy(lock->exported_id, exported.hold_id, sizeof lock->exported_id);
+    if (ret_lock == NULL) /* renew only: the hold keeps its id, so the text stays valid */
+        memcpy(lock->hold.id, exported.hold_id, sizeof lock->hold.id);
+    rc = run_acquire(lock);
+    if (rc != 0) {
+        pawli_lock_unref(lock);
+        return rc;
+    }
+    rc = atomic_load(&lock->lease->lost);
+    if (ret_lock == NULL || (rc != 0 && rc != PAWL_LOST_REVOKED)) {
+        pawl_lock_detach(lock);
+        return rc;
+    }
+    *ret_lock = lock;
+    pawli_pending_events_open(&client->notifier, &lock->events);
+    return rc;
+}

@@ -1,0 +1,216 @@
+/* The public functions that make one request: inspect, force-release and fenced writes. */
+#include <string.h>
+
+#include "engine/lease.h"
+
+struct query_call {
+    struct pawli_call call;
+    struct pawli_query query;
+    struct pawl_owner *owner;
+    char value[];
+};
+
+static void on_query_done(struct pawli_query *query, int result, const char *detail)
+{
+    pawli_operation_end(&PAWLI_CONTAINER(query, struct query_call, query)->call.op, result, detail);
+}
+
+static void start_query(struct pawli_task *task)
+{
+    struct query_call *q = PAWLI_CONTAINER(task, struct query_call, call.op.start);
+    struct pawl_client *client = q->call.client;
+    int rc = client->stopped ? PAWL_ECLOSED : client->backend->query(client->store, &q->query);
+
+    if (rc < 0)
+        pawli_operation_end(&q->call.op, rc, NULL);
+}
+
+static void query_cleanup(struct pawli_call *call)
+{
+    struct query_call *q = PAWLI_CONTAINER(call, struct query_call, call);
+
+    pawl_lock_info_free(q->query.info);
+    pawli_name_unref(q->query.name);
+    pawli_owner_unref(q->owner);
+}
+
+/* Copies the query and its value, and adds the name. */
+static int query_new(struct pawl_client *client, const void *key, size_t key_len,
+                     struct pawli_query query, struct query_call **ret_call)
+{
+    char detail[PAWLI_DETAIL_LEN];
+    struct query_call *q;
+    int rc = pawli_client_check(client);
+
+    if (rc == 0 && query.kind == PAWLI_QUERY_REVOKE && (query.flags & PAWL_FORCE_NOW) == 0)
+        rc = pawli_client_require(client, PAWL_CAP_REVOKE, "revoking a lock");
+    if (rc < 0)
+        return rc;
+    rc = pawli_name_new(client->opts.prefix, key, key_len, detail, sizeof detail, &query.name);
+    if (rc < 0)
+        return pawli_fail_text(rc, detail);
+    q = pawli_call_new(client, sizeof *q + query.value_len, start_query);
+    if (q == NULL) {
+        pawli_name_unref(query.name);
+        return PAWL_ENOMEM;
+    }
+    if (query.value_len > 0)
+        memcpy(q->value, query.value, query.value_len);
+    q->call.cleanup = query_cleanup;
+    q->query = query;
+    q->query.value = q->value;
+    q->query.done = on_query_done;
+    *ret_call = q;
+    return 0;
+}
+
+static int run_query(struct query_call *q)
+{
+    struct pawl_client *client = q->call.client;
+
+    return pawli_client_run(client, &q->call.op, pawli_client_request_deadline_ns(client),
+                            PAWL_EINDETERMINATE);
+}
+
+/* ---- Inspect ---- */
+
+static const struct pawli_query inspect_query = { .kind = PAWLI_QUERY_INSPECT };
+
+static struct pawl_lock_info *take_info(struct query_call *q)
+{
+    struct pawl_lock_info *info = q->query.info;
+
+    q->query.info = NULL;
+    return info;
+}
+
+int pawl_inspect(struct pawl_client *client, const void *key, size_t key_len,
+                 struct pawl_lock_info **ret_info)
+{
+    struct query_call *q;
+    int rc;
+
+    if (ret_info == NULL)
+        return pawli_fail(PAWL_EINVAL, "ret_info is NULL");
+    rc = query_new(client, key, key_len, inspect_query, &q);
+    if (rc < 0)
+        return rc;
+    pawli_operation_ref(&q->call.op);
+    rc = run_query(q);
+    if (rc == 0)
+        *ret_info = take_info(q);
+    pawli_operation_unref(&q->call.op);
+    return rc;
+}
+
+static void deliver_info(struct pawli_operation *op)
+{
+    op->cb.inspect(op->arg, pawli_operation_result(op),
+                   take_info(PAWLI_CONTAINER(op, struct query_call, call.op)));
+}
+
+int pawl_inspect_async(struct pawl_client *client, const void *key, size_t key_len,
+                       pawl_inspect_cb cb, void *arg)
+{
+    struct query_call *q;
+    int rc;
+
+    if (cb == NULL)
+        return pawli_fail(PAWL_EINVAL, "cb is NULL");
+    rc = query_new(client, key, key_len, inspect_query, &q);
+    if (rc < 0)
+        return rc;
+    q->call.op.deliver = deliver_info;
+    q->call.op.cb.inspect = cb;
+    q->call.op.arg = arg;
+    pawli_client_post(client, &q->call.op.start);
+    return 0;
+}
+
+void pawl_lock_info_free(struct pawl_lock_info *info)
+{
+    free(info);
+}
+
+/* ---- Force-release ---- */
+
+static int revoke_new(struct pawl_client *client, const void *key, size_t key_len, uint64_t token,
+                      unsigned flags, struct query_call **ret_call)
+{
+    struct pawli_query query = { .kind = PAWLI_QUERY_REVOKE, .token = token, .flags = flags };
+
+    if ((flags & ~(PAWL_FORCE_NOW | PAWL_FORCE_FOREIGN)) != 0)
+        return pawli_fail(PAWL_EINVAL,
+                          "flags=%#x: only PAWL_FORCE_NOW and PAWL_FORCE_FOREIGN are valid", flags);
+    return query_new(client, key, key_len, query, ret_call);
+}
+
+int pawl_force_release(struct pawl_client *client, const void *key, size_t key_len, uint64_t token,
+                       unsigned flags)
+{
+    struct query_call *q = NULL;
+    int rc = revoke_new(client, key, key_len, token, flags, &q);
+
+    return rc < 0 ? rc : run_query(q);
+}
+
+int pawl_force_release_async(struct pawl_client *client, const void *key, size_t key_len,
+                             uint64_t token, unsigned flags, pawl_done_cb cb, void *arg)
+{
+    struct query_call *q = NULL;
+    int rc;
+
+    if (cb == NULL)
+        return pawli_fail(PAWL_EINVAL, "cb is NULL");
+    rc = revoke_new(client, key, key_len, token, flags, &q);
+    if (rc < 0)
+        return rc;
+    pawli_operation_on_done(&q->call.op, cb, arg);
+    pawli_client_post(client, &q->call.op.start);
+    return 0;
+}
+
+/* ---- Fenced writes ---- */
+
+static int run_fenced(struct pawl_lock *lock, const void *resource, size_t resource_len,
+                      struct pawli_query query)
+{
+    struct query_call *q = NULL;
+    int rc = pawl_lock_check(lock);
+
+    if (rc == 0 || rc == PAWL_EXPIRING || rc == PAWL_UNCONFIRMED)
+        rc = pawli_client_require(lock->client, PAWL_CAP_FENCED_SET, "storing fenced values");
+    if (rc == 0)
+        rc = query_new(lock->client, resource, resource_len, query, &q);
+    if (rc != 0)
+        return rc;
+    if (pawli_name_equal(q->query.name, lock->hold.name)) {
+        pawli_operation_unref(&q->call.op);
+        return pawli_fail(PAWL_EKEY, "resource: must differ from the name of the lock");
+    }
+    q->owner = pawli_owner_ref(lock->owner);
+    q->query.owner = q->owner->text;
+    q->query.token = lock->lease->token;
+    return run_query(q);
+}
+
+int pawl_fence_claim(struct pawl_lock *lock, const void *resource, size_t resource_len)
+{
+    return run_fenced(lock, resource, resource_len,
+                      (struct pawli_query){ .kind = PAWLI_QUERY_FENCE_CLAIM });
+}
+
+int pawl_fence_set(struct pawl_lock *lock, const void *resource, size_t resource_len,
+                   const void *value, size_t value_len)
+{
+    struct pawli_query query = { .kind = PAWLI_QUERY_FENCE_SET,
+                                 .value = value,
+                                 .value_len = value_len };
+
+    if (value == NULL && value_len > 0)
+        return pawli_fail(PAWL_EINVAL, "value is NULL");
+    if (value_len > PAWL_VALUE_MAX)
+        return pawli_fail(PAWL_ERANGE, "value of %zu bytes: must have at most %d", value_len,
+                          PAWL_VALUE_MAX);
+    return run_fenced(lock, resource, resource_len, query);
+}

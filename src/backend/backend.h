@@ -1,0 +1,197 @@
+/* The interface between the engine and a lock store.
+ *
+ * The engine owns handles, renewal scheduling, the maximum hold time and user callbacks. A backend
+ * owns everything that depends on the store: connections, how to wait, retries and cleanup.
+ *
+ * Every backend must follow two rules:
+ * 1. No request may move a lock's expiry earlier than a deadline that a live handle may have been
+ *    given, even if the request is delayed, duplicated or reordered.
+ * 2. A grant that may have been announced is never retracted.
+ *
+ * Functions run on the event loop unless marked otherwise. A function that starts an operation
+ * either returns an error, or returns 0 and completes the operation later, exactly once. Callbacks
+ * may call the backend again. A `detail` argument explains an error, may be NULL, and is valid only
+ * during the callback. Times that end in _ns are on CLOCK_BOOTTIME.
+ *
+ * Nothing here refers to the engine, so one backend can be built from stores of another. */
+#ifndef PAWLI_BACKEND_BACKEND_H
+#define PAWLI_BACKEND_BACKEND_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+#include <pawl.h>
+
+#include "core/freeze.h"
+#include "core/lock_name.h"
+#include "net/loop.h"
+#include "util/list.h"
+#include "util/random.h"
+
+/* First member of a backend's per-client state. Constant after open. */
+struct pawli_store {
+    const struct pawli_backend *backend;
+    unsigned capabilities; /* PAWL_CAP_*; the engine rejects calls that need a missing one */
+    size_t hold_size;      /* of the backend's struct that begins with struct pawli_hold */
+};
+
+/* What the engine provides to a store. Valid until close returns. */
+struct pawli_store_env {
+    struct pawli_loop *loop;
+    const struct pawl_client_options *options;
+    const char *holder_info; /* identifies this process to operators */
+    /* Call pawli_freeze_sample() before sending a request that can grant or renew a lock. */
+    struct pawli_freeze *freeze;
+
+    /* The store became usable (0) or unusable (an error). With 0, failed renewals are retried. */
+    void (*state)(void *arg, int result, const char *detail);
+    /* A failover (0) or a step of the store's clock puts all leases in doubt. They are renewed at
+     * once, and report PAWL_UNCONFIRMED until then. */
+    void (*suspect)(void *arg, int64_t clock_step_ms);
+    void (*log)(void *arg, enum pawl_log_level level, const char *line);
+    void *arg;
+};
+
+/* The local deadline is sent_ns + min(ttl_ms, lease_ms) - drift margin. A store that can only vouch
+ * for a time before the request subtracts the difference from ttl_ms. So does a renewal. */
+struct pawli_grant {
+    uint64_t token;           /* holds with the same name, owner, mode and token share one lease */
+    int hold_count;           /* 0: unknown */
+    int64_t sent_ns;          /* when the request that proves the grant was sent */
+    int64_t ttl_ms;           /* the store keeps the lock for at least this long after sent_ns */
+    int64_t lease_ms;         /* effective lease, if the store rounded or capped it; otherwise 0 */
+    int64_t hard_deadline_ms; /* inherited from an outer hold, counted from sent_ns; 0: none */
+    bool provisional;         /* renew soon to get the full lease, even with PAWL_NO_RENEW */
+};
+
+/* One acquisition of one lock. The caller allocates hold_size zeroed bytes with this struct first,
+ * so that cancel and release need no memory. The life of a hold is one of:
+ *
+ *     acquire or attach -> acquired(no grant)                  -> finished
+ *     acquire or attach -> acquired(grant) -> release or detach -> finished
+ */
+struct pawli_hold {
+    const struct pawli_hold_events *events;
+    struct pawli_name *name;
+    const char *owner;
+    char id[PAWLI_ID_LEN + 1]; /* random and secret; the backend may replace it before the grant */
+    bool try_once;             /* report PAWL_BUSY instead of waiting */
+    unsigned flags;            /* lock flags of pawl.h */
+    enum pawl_mode mode;
+    int limit;        /* of a semaphore */
+    int64_t lease_ms; /* as requested */
+    int64_t min_hold_ms;
+    /* The store should drop the lock this long after the grant; 0: never. Enforcing it is optional:
+     * the engine releases the hold before that. */
+    int64_t max_lifetime_ms;
+    int64_t started_ns;
+    int64_t deadline_ns;    /* report the result by then; PAWLI_NEVER: no timeout */
+    struct pawli_list link; /* the caller's: in pawli_renewal.holds */
+};
+
+struct pawli_hold_events {
+    /* The acquire found the lock busy. May repeat. */
+    void (*waiting)(struct pawli_hold *hold);
+    /* Returns the token with which the same owner already holds the lock in this client, or 0. */
+    uint64_t (*owner_token)(struct pawli_hold *hold);
+    /* Result of acquire or attach. grant is set with 0, and with PAWL_LOST_REVOKED from attach. */
+    void (*acquired)(struct pawli_hold *hold, int result, const struct pawli_grant *grant,
+                     const char *detail);
+    /* For a store that watches its locks: the lease ended with this PAWL_LOST_* reason. */
+    void (*lost)(struct pawli_hold *hold, int reason);
+    /* One release attempt failed. */
+    void (*release_failed)(struct pawli_hold *hold, int error, const char *detail);
+    /* The store replied to the release: 0, PAWL_STILL_HELD, or PAWL_NOT_OWNER if it did not know
+     * the hold. hold_count is what the owner has left. Not called if the backend gives up. */
+    void (*released)(struct pawli_hold *hold, int result, int hold_count);
+    /* Cleanup is over and the hold may be freed. May run inside cancel, release and detach. */
+    void (*finished)(struct pawli_hold *hold);
+};
+
+/* Renews or extends one lease. */
+struct pawli_renewal {
+    /* A granted hold of the lease. It may be released meanwhile, but stays allocated until done. */
+    struct pawli_hold *hold;
+    /* All current holds of the lease, for a backend that reclaims them after a failover. The list
+     * can change between turns of the loop. A reclaim must arrive before valid_until_ns. */
+    const struct pawli_list *holds;
+    int64_t valid_until_ns;
+    uint64_t token;
+    int64_t lease_ms; /* extend may overwrite it with the effective lease */
+    /* result: 0, PAWL_LOST_*, or an error. The engine retries a failed renewal. */
+    void (*done)(struct pawli_renewal *renewal, int result, int64_t sent_ns, int64_t ttl_ms,
+                 const char *detail);
+    struct pawli_list link; /* for the backend's use */
+};
+
+/* Each kind has the results of the public function named here. */
+enum pawli_query_kind {
+    PAWLI_QUERY_INSPECT,     /* pawl_inspect: name */
+    PAWLI_QUERY_REVOKE,      /* pawl_force_release: name, token, flags */
+    PAWLI_QUERY_FENCE_CLAIM, /* pawl_fence_claim: name of the resource, owner, token */
+    PAWLI_QUERY_FENCE_SET    /* pawl_fence_set: the same, and value */
+};
+
+/* A one-shot request that needs no hold. */
+struct pawli_query {
+    enum pawli_query_kind kind;
+    struct pawli_name *name;
+    const char *owner;
+    uint64_t token;
+    unsigned flags;
+    const void *value;
+    size_t value_len;
+    struct pawl_lock_info *info; /* set by a successful inspect; the caller frees it */
+    void (*done)(struct pawli_query *query, int result, const char *detail);
+};
+
+struct pawli_store_stats {
+    uint64_t connects;
+    uint64_t commands;
+};
+
+struct pawli_backend {
+    const char *name;
+    const char *const *schemes; /* NULL-terminated */
+
+    /* Creates a store without network I/O, on the caller's thread. Writes an error to detail. */
+    int (*open)(const char *url, const struct pawli_store_env *env, char *detail, size_t detail_len,
+                struct pawli_store **ret_store);
+    /* Starts connecting. From then on the store reconnects by itself. */
+    void (*start)(struct pawli_store *store);
+    /* Called at the end of every turn of the loop: send what was batched. */
+    void (*flush)(struct pawli_store *store);
+    /* True if no input is expected, so that the sockets may go unwatched for up to 50 ms. */
+    bool (*is_idle)(const struct pawli_store *store);
+    /* 0 if usable, PAWL_BUSY during the first connection attempt, otherwise the error. */
+    int (*status)(const struct pawli_store *store, char *detail, size_t detail_len);
+    struct pawli_store_stats (*stats)(const struct pawli_store *store);
+    /* Fails all operations, finishes all holds and frees the store, without waiting. Every granted
+     * hold has been passed to release or detach before. */
+    void (*close)(struct pawli_store *store);
+
+    /* Waits for the lock: queues, retries, resolves unknown outcomes and times out. */
+    int (*acquire)(struct pawli_store *store, struct pawli_hold *hold);
+    /* Ends a pending acquire with this result and cleans up, including a late grant. acquired may
+     * run inside the call. Called at most once per hold. */
+    void (*cancel)(struct pawli_store *store, struct pawli_hold *hold, int result);
+    /* With PAWL_CAP_ATTACH. Verifies an exported hold, renews it and atomically replaces its id by
+     * hold->id, which may be the same. Reports PAWL_NOT_OWNER if the hold does not exist. */
+    int (*attach)(struct pawli_store *store, struct pawli_hold *hold, const char *exported_id,
+                  uint64_t token);
+    /* Forgets a granted hold and leaves it in the store. Required: close uses it too. */
+    void (*detach)(struct pawli_store *store, struct pawli_hold *hold);
+    /* Removes a granted hold. Also called after every loss, with the reason in lost (otherwise 0).
+     * The backend retries and decides when it may stop. All leases that were requested end by
+     * expiry_ns, so a store whose locks expire by themselves can stop then. */
+    void (*release)(struct pawli_store *store, struct pawli_hold *hold, int lost,
+                    int64_t expiry_ns);
+
+    /* A lease has at most one renewal in flight. All due renewals come right before flush. */
+    int (*renew)(struct pawli_store *store, struct pawli_renewal *renewal);
+    /* With PAWL_CAP_EXTEND. Like renew, but on behalf of one hold, and several may be in flight. */
+    int (*extend)(struct pawli_store *store, struct pawli_renewal *renewal);
+    int (*query)(struct pawli_store *store, struct pawli_query *query);
+};
+
+#endif

@@ -1,0 +1,221 @@
+/* Implements the backend interface for Redis, and passes node events to the lock protocol. */
+#include "backend/redis/backend.h"
+
+#include <stdlib.h>
+
+#include "backend/redis/lock/acquire.h"
+#include "backend/redis/lock/release.h"
+#include "backend/redis/lock/renew.h"
+
+#define CAPABILITIES                                                                               \
+    (PAWL_CAP_FIFO | PAWL_CAP_SHARED_OWNER | PAWL_CAP_ATTACH | PAWL_CAP_EXTEND | PAWL_CAP_REVOKE | \
+     PAWL_CAP_FENCED_SET)
+
+/* ---- Node events ---- */
+
+static void on_state(void *arg, int result, const char *detail)
+{
+    struct pawli_redis_store *store = arg;
+
+    store->env->state(store->env->arg, result, detail);
+    if (result != 0)
+        return;
+    pawli_redis_releases_retry(store);
+    pawli_redis_acquires_node_up(store);
+}
+
+static void on_clock_jump(void *arg, int64_t by_ms)
+{
+    const struct pawli_redis_store *store = arg;
+
+    store->env->suspect(store->env->arg, by_ms);
+}
+
+static void on_subscriber(void *arg, bool up)
+{
+    if (up)
+        pawli_redis_acquires_subscribed(arg);
+}
+
+static void on_granted(void *arg, const char *hold_id, uint64_t token)
+{
+    pawli_redis_handoff(arg, hold_id, token, 0);
+}
+
+static void on_freed(void *arg, const char *key, size_t key_len)
+{
+    pawli_redis_lock_freed(arg, key, key_len);
+}
+
+static void on_log(void *arg, enum pawl_log_level level, const char *line)
+{
+    const struct pawli_redis_store *store = arg;
+
+    store->env->log(store->env->arg, level, line);
+}
+
+/* ---- The store ---- */
+
+static int redis_open(const char *url, const struct pawli_store_env *env, char *detail,
+                      size_t detail_len, struct pawli_store **ret_store)
+{
+    struct pawli_redis_store *store = calloc(1, sizeof *store);
+    struct pawli_node_events events = { .state = on_state,
+                                        .clock_jump = on_clock_jump,
+                                        .subscriber = on_subscriber,
+                                        .granted = on_granted,
+                                        .freed = on_freed,
+                                        .log = on_log,
+                                        .arg = store };
+    int rc;
+
+    if (store == NULL)
+        return PAWL_ENOMEM;
+    store->base =
+        (struct pawli_store){ &pawli_redis_backend, CAPABILITIES, sizeof(struct pawli_redis_hold) };
+    store->env = env;
+    store->loop = env->loop;
+    store->jitter_seed = (uint64_t)pawli_loop_now_ns(env->loop) | 1;
+    store->on_handoff = pawli_redis_handoff;
+    pawli_list_init(&store->acquiring);
+    pawli_list_init(&store->releasing);
+    pawli_list_init(&store->queues);
+    pawli_map_init(&store->waiters);
+    pawli_map_init(&store->queue_table);
+    rc = pawli_backend_redis.open(url, env->options, env->loop, &events, detail, detail_len,
+                                  &store->node);
+    if (rc < 0) {
+        free(store);
+        return rc;
+    }
+    *ret_store = &store->base;
+    return 0;
+}
+
+static void redis_start(struct pawli_store *base)
+{
+    pawli_backend_redis.start(pawli_redis_store_of(base)->node);
+}
+
+static void redis_flush(struct pawli_store *base)
+{
+    struct pawli_redis_store *store = pawli_redis_store_of(base);
+
+    pawli_redis_renewals_flush(store);
+    pawli_backend_redis.flush(store->node);
+}
+
+static int redis_status(const struct pawli_store *base, char *detail, size_t detail_len)
+{
+    return pawli_backend_redis.status(pawli_redis_store_of(base)->node, detail, detail_len);
+}
+
+static bool redis_is_idle(const struct pawli_store *base)
+{
+    const struct pawli_redis_store *store = pawli_redis_store_of(base);
+
+    return store->n_requests == 0 && pawli_list_empty(&store->acquiring) &&
+           store->node->state == PAWLI_REDIS_READY;
+}
+
+static struct pawli_store_stats redis_stats(const struct pawli_store *base)
+{
+    struct pawli_node_stats stats;
+
+    pawli_backend_redis.stats(pawli_redis_store_of(base)->node, &stats);
+    return (struct pawli_store_stats){ stats.connects, stats.commands };
+}
+
+static void redis_close(struct pawli_store *base)
+{
+    struct pawli_redis_store *store = pawli_redis_store_of(base);
+
+    pawli_redis_renewals_flush(store);
+    store->closing = true;
+    pawli_backend_redis.close(store->node);
+    pawli_redis_acquires_drop(store);
+    pawli_redis_releases_drop(store);
+    pawli_map_destroy(&store->waiters);
+    pawli_map_destroy(&store->queue_table);
+    pawli_tokens_destroy(&store->tokens);
+    free(store);
+}
+
+static void redis_detach(struct pawli_store *base, struct pawli_hold *hold)
+{
+    (void)base;
+    pawli_redis_hold_unref(pawli_redis_hold_of(hold));
+}
+
+/* ---- Queries ---- */
+
+struct query_request {
+    struct pawli_request req;
+    struct pawli_redis_store *store;
+    struct pawli_query *query;
+    struct pawli_key *key;
+};
+
+static void on_query_reply(struct pawli_request *req)
+{
+    struct query_request *request = PAWLI_CONTAINER(req, struct query_request, req);
+
+    pawli_redis_request_done(request->store, req);
+    request->query->info = req->answer.info;
+    request->query->done(request->query, req->answer.code, req->answer.detail);
+    pawli_key_unref(request->key);
+    free(request);
+}
+
+static int redis_query(struct pawli_store *base, struct pawli_query *query)
+{
+    static const enum pawli_op ops[] = {
+        [PAWLI_QUERY_INSPECT] = PAWLI_OP_INSPECT,
+        [PAWLI_QUERY_REVOKE] = PAWLI_OP_FORCE,
+        [PAWLI_QUERY_FENCE_CLAIM] = PAWLI_OP_CLAIM,
+        [PAWLI_QUERY_FENCE_SET] = PAWLI_OP_SET_IF,
+    };
+    bool resource = query->kind == PAWLI_QUERY_FENCE_CLAIM || query->kind == PAWLI_QUERY_FENCE_SET;
+    struct pawli_key *key = pawli_key_from_name(query->name, resource);
+    struct query_request *request = key != NULL ? malloc(sizeof *request) : NULL;
+
+    if (request == NULL) {
+        pawli_key_unref(key);
+        return PAWL_ENOMEM;
+    }
+    request->store = pawli_redis_store_of(base);
+    request->query = query;
+    request->key = key;
+    request->req = (struct pawli_request){ .op = ops[query->kind],
+                                           .key = key,
+                                           .owner = query->owner,
+                                           .token = query->token,
+                                           .flags = query->flags,
+                                           .value = query->value,
+                                           .value_len = query->value_len,
+                                           .done = on_query_reply };
+    (void)pawli_redis_send(request->store, &request->req);
+    return 0;
+}
+
+static const char *const schemes[] = { "redis", "rediss", "redis+unix", NULL };
+
+const struct pawli_backend pawli_redis_backend = {
+    .name = "redis",
+    .schemes = schemes,
+    .open = redis_open,
+    .start = redis_start,
+    .flush = redis_flush,
+    .is_idle = redis_is_idle,
+    .status = redis_status,
+    .stats = redis_stats,
+    .close = redis_close,
+    .acquire = pawli_redis_acquire,
+    .cancel = pawli_redis_cancel,
+    .attach = pawli_redis_attach,
+    .detach = redis_detach,
+    .release = pawli_redis_release,
+    .renew = pawli_redis_renew,
+    .extend = pawli_redis_extend,
+    .query = redis_query,
+};

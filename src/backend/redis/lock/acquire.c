@@ -1,0 +1,660 @@
+/* Carries out the decisions of acquire_fsm.h.
+ *
+ * A waiter joins the lock's queue on the server and normally learns of its grant from a pub/sub
+ * message. The client also sends a periodic heartbeat per lock. It shows the server that the
+ * waiters are alive, and it detects lost messages and expired holders. */
+#include "backend/redis/lock/acquire.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "backend/redis/lock/commands.h"
+#include "backend/redis/lock/release.h"
+#include "core/validity.h"
+
+#define HEARTBEAT_NS (500 * PAWLI_NS_PER_MS)
+#define HEARTBEAT_WAITERS_MAX 64 /* a heartbeat asks about this many waiters */
+#define MANY_QUEUES 1000         /* above this, heartbeats are sent half as often */
+#define REJOINS_WITH_TICKET 3    /* a waiter that drops out more often loses its position */
+#define NO_MEMORY_RETRY_NS (100 * PAWLI_NS_PER_MS)
+
+/* This client's waiters for one lock. */
+struct pawli_wait_queue {
+    struct pawli_redis_store *store;
+    struct pawli_key *key;
+    struct pawli_map_node table_node;
+    struct pawli_list link;
+    struct pawli_list waiters;
+    struct pawli_timer timer;
+    int64_t period_ns;
+    struct heartbeat *heartbeat; /* in flight, or NULL */
+    bool repeat;                 /* send another one as soon as it completes */
+    int last_error;
+};
+
+/* Has references to its waiters and copies of their entries, because they may leave meanwhile. */
+struct heartbeat {
+    struct pawli_redis_store *store;
+    struct pawli_wait_queue *queue; /* NULL once the queue is freed */
+    int64_t started_ns;
+    struct pawli_request req;
+    struct pawli_check waiters[]; /* followed by the entries */
+};
+
+static void step(struct pawli_redis_hold *hold, struct pawli_wait_event event);
+static void send_heartbeat(struct pawli_wait_queue *queue);
+
+static void step_with(struct pawli_redis_hold *hold, enum pawli_wait_event_kind kind, int code)
+{
+    step(hold, (struct pawli_wait_event){ .kind = kind, .code = code, .ttl_ms = -1 });
+}
+
+static void set_detail(struct pawli_redis_hold *hold, const char *detail)
+{
+    free(hold->detail);
+    hold->detail = detail != NULL ? strdup(detail) : NULL;
+}
+
+/* How long this machine was frozen since a request was sent. */
+static int64_t frozen_ns(const struct pawli_redis_hold *hold, int64_t sent_ns)
+{
+    return pawli_freeze_since_ns(hold->store->env->freeze, pawli_loop_clock(hold->store->loop),
+                                 sent_ns, hold->base.lease_ms);
+}
+
+/* ---- Queue entries ---- */
+
+static uint64_t id_hash(const char *hold_id)
+{
+    return pawli_hash(PAWLI_HASH_START, hold_id, PAWLI_ID_LEN);
+}
+
+static struct pawli_redis_hold *find_waiter(struct pawli_redis_store *store, const char *hold_id)
+{
+    struct pawli_map_node *node = pawli_map_first(&store->waiters, id_hash(hold_id));
+
+    for (; node != NULL; node = pawli_map_next(node)) {
+        struct pawli_redis_hold *hold = PAWLI_CONTAINER(node, struct pawli_redis_hold, waiter_node);
+
+        if (memcmp(hold->base.id, hold_id, PAWLI_ID_LEN) == 0)
+            return hold;
+    }
+    return NULL;
+}
+
+static void drop_entry(struct pawli_redis_hold *hold)
+{
+    if (hold->entry == NULL)
+        return;
+    pawli_map_remove(&hold->store->waiters, &hold->waiter_node);
+    free(hold->entry);
+    hold->entry = NULL;
+}
+
+/* Creates the entry, which all attempts with one hold id share. Returns false without memory. */
+static bool ensure_entry(struct pawli_redis_hold *hold, const struct pawli_route *route)
+{
+    int64_t deadline_us = 0;
+    char *entry;
+
+    if (hold->entry != NULL && !pawli_queue_entry_is_stale(hold->entry, route->subscriber))
+        return true;
+    drop_entry(hold);
+    if (hold->base.deadline_ns != PAWLI_NEVER)
+        deadline_us = pawli_backend_redis.server_us(route->node, hold->base.deadline_ns);
+    entry =
+        pawli_queue_entry_new(&hold->req, route->subscriber, deadline_us,
+                              pawli_backend_redis.server_us(route->node, hold->base.started_ns));
+    if (entry == NULL ||
+        pawli_map_add(&hold->store->waiters, &hold->waiter_node, id_hash(hold->base.id)) < 0) {
+        free(entry);
+        return false;
+    }
+    hold->entry = entry;
+    return true;
+}
+
+/* ---- Heartbeats ---- */
+
+static struct pawli_redis_hold *waiter_at(struct pawli_list *link)
+{
+    return PAWLI_CONTAINER(link, struct pawli_redis_hold, queue_link);
+}
+
+/* reply is the latest one about this lock, or NULL. */
+static void schedule_heartbeat(struct pawli_wait_queue *queue, const struct pawli_reply *reply)
+{
+    struct pawli_redis_store *store = queue->store;
+    int64_t delay_ns = queue->period_ns;
+
+    /* Still within the 1.5 s after which the server considers a client dead. */
+    if (store->queue_table.n > MANY_QUEUES && delay_ns == HEARTBEAT_NS)
+        delay_ns *= 2;
+    delay_ns -= (int64_t)pawli_jitter(&store->jitter_seed, (uint64_t)delay_ns / 5 + 1);
+    /* An expiry triggers no handoff, so the first waiter polls right after it. */
+    if (reply != NULL && reply->head && reply->ttl_ms >= 0 &&
+        reply->ttl_ms < delay_ns / PAWLI_NS_PER_MS)
+        delay_ns = (reply->ttl_ms + 1) * PAWLI_NS_PER_MS;
+    pawli_loop_timer_set(store->loop, &queue->timer, pawli_loop_now_ns(store->loop) + delay_ns);
+}
+
+static void apply_heartbeat(const struct pawli_request *req, const struct pawli_check *waiter)
+{
+    struct pawli_redis_hold *hold = waiter->arg;
+    int code = req->answer.code < 0 ? req->answer.code : waiter->code;
+
+    if (code == 0 && frozen_ns(hold, req->sent_ns) > 0)
+        code = PAWL_EINDETERMINATE; /* the grant may have expired: the next heartbeat decides */
+    if (code == 0)
+        hold->token = waiter->token;
+    if (code == PAWL_NOT_LOCKED)
+        hold->queue->repeat = true; /* the waiters behind it may have dropped out too */
+    set_detail(hold, req->answer.detail);
+    step(hold, (struct pawli_wait_event){ .kind = PAWLI_WAIT_CHECKED,
+                                          .code = code,
+                                          .ttl_ms = req->answer.ttl_ms,
+                                          .sent_ns = req->sent_ns });
+}
+
+static void on_heartbeat_reply(struct pawli_request *req)
+{
+    struct heartbeat *heartbeat = PAWLI_CONTAINER(req, struct heartbeat, req);
+    struct pawli_redis_store *store = heartbeat->store;
+    struct pawli_wait_queue *queue;
+
+    pawli_redis_request_done(store, req);
+    for (size_t i = 0; i < req->n_checks; i++) {
+        const struct pawli_check *waiter = &heartbeat->waiters[i];
+        struct pawli_redis_hold *hold = waiter->arg;
+
+        if (!store->closing && hold->queue != NULL && hold->queue == heartbeat->queue &&
+            strcmp(hold->base.id, waiter->hold_id) == 0)
+            apply_heartbeat(req, waiter);
+        pawli_redis_hold_unref(hold);
+    }
+    queue = heartbeat->queue;
+    if (queue != NULL) {
+        queue->heartbeat = NULL;
+        queue->last_error = req->answer.code;
+        schedule_heartbeat(queue, &req->answer);
+        if (queue->repeat && !store->closing)
+            send_heartbeat(queue);
+    }
+    free(heartbeat);
+}
+
+static struct heartbeat *heartbeat_new(struct pawli_wait_queue *queue, const char *subscriber)
+{
+    struct pawli_list *link = queue->waiters.next;
+    struct heartbeat *heartbeat;
+    size_t size = sizeof *heartbeat;
+    size_t n = 0;
+    char *text;
+
+    for (; link != &queue->waiters && n < HEARTBEAT_WAITERS_MAX; link = link->next, n++)
+        size += sizeof *heartbeat->waiters + strlen(waiter_at(link)->entry);
+    heartbeat = malloc(size);
+    if (heartbeat == NULL)
+        return NULL;
+    link = queue->waiters.next;
+    heartbeat->store = queue->store;
+    heartbeat->queue = queue;
+    heartbeat->started_ns = pawli_loop_now_ns(queue->store->loop);
+    heartbeat->req = (struct pawli_request){ .op = PAWLI_OP_HEARTBEAT,
+                                             .key = waiter_at(link)->key,
+                                             .subscriber = subscriber,
+                                             .checks = heartbeat->waiters,
+                                             .n_checks = n,
+                                             .done = on_heartbeat_reply };
+    text = (char *)&heartbeat->waiters[n];
+    for (size_t i = 0; i < n; i++, link = link->next) {
+        struct pawli_redis_hold *hold = waiter_at(link);
+        struct pawli_check *waiter = &heartbeat->waiters[i];
+
+        *waiter = (struct pawli_check){ .owner = hold->base.owner,
+                                        .entry = text,
+                                        .entry_len = strlen(hold->entry),
+                                        .lease_ms = hold->base.lease_ms,
+                                        .arg = hold };
+        memcpy(waiter->hold_id, hold->base.id, sizeof waiter->hold_id);
+        text = mempcpy(text, hold->entry, waiter->entry_len);
+        hold->refs++;
+    }
+    return heartbeat;
+}
+
+static void send_heartbeat(struct pawli_wait_queue *queue)
+{
+    struct pawli_route route = pawli_redis_route(queue->store, queue->key);
+
+    queue->repeat = queue->heartbeat != NULL;
+    if (queue->repeat)
+        return;
+    if (route.subscriber != NULL)
+        queue->heartbeat = heartbeat_new(queue, route.subscriber);
+    else /* the key has moved to a node without a subscriber: start one */
+        (void)pawli_backend_redis.subscriber(route.node);
+    if (queue->heartbeat != NULL) {
+        (void)pawli_redis_send(queue->store, &queue->heartbeat->req);
+        return;
+    }
+    queue->last_error = route.subscriber != NULL ? PAWL_ENOMEM : PAWL_ECONNECT;
+    schedule_heartbeat(queue, NULL);
+}
+
+static void on_heartbeat_timer(struct pawli_timer *timer)
+{
+    send_heartbeat(PAWLI_CONTAINER(timer, struct pawli_wait_queue, timer));
+}
+
+/* Asks about one waiter now. It moves to the front, because a heartbeat covers only the first. */
+static void poll_waiter(struct pawli_redis_hold *hold)
+{
+    if (hold->queue == NULL)
+        return;
+    pawli_list_remove(&hold->queue_link);
+    pawli_list_append(hold->queue->waiters.next, &hold->queue_link);
+    send_heartbeat(hold->queue);
+}
+
+/* ---- Joining and leaving a queue ---- */
+
+static struct pawli_wait_queue *find_queue(struct pawli_redis_store *store, const char *key,
+                                           size_t key_len)
+{
+    struct pawli_map_node *node =
+        pawli_map_first(&store->queue_table, pawli_hash(PAWLI_HASH_START, key, key_len));
+
+    for (; node != NULL; node = pawli_map_next(node)) {
+        struct pawli_wait_queue *queue = PAWLI_CONTAINER(node, struct pawli_wait_queue, table_node);
+
+        if (queue->key->name_len == key_len && memcmp(queue->key->name, key, key_len) == 0)
+            return queue;
+    }
+    return NULL;
+}
+
+static void watch_foreign_releases(const struct pawli_wait_queue *queue, bool on)
+{
+    if (!queue->store->closing)
+        pawli_backend_redis.listen(pawli_redis_route(queue->store, queue->key).node, queue->key,
+                                   on);
+}
+
+static struct pawli_wait_queue *queue_new(struct pawli_redis_store *store, struct pawli_key *key)
+{
+    struct pawli_wait_queue *queue = calloc(1, sizeof *queue);
+    uint64_t hash = pawli_hash(PAWLI_HASH_START, key->name, key->name_len);
+
+    if (queue == NULL || pawli_loop_timer_reserve(store->loop) < 0) {
+        free(queue);
+        return NULL;
+    }
+    if (pawli_map_add(&store->queue_table, &queue->table_node, hash) < 0) {
+        pawli_loop_timer_unreserve(store->loop);
+        free(queue);
+        return NULL;
+    }
+    queue->store = store;
+    queue->key = pawli_key_ref(key);
+    queue->timer.fire = on_heartbeat_timer;
+    queue->period_ns = HEARTBEAT_NS;
+    pawli_list_init(&queue->waiters);
+    pawli_list_append(&store->queues, &queue->link);
+    watch_foreign_releases(queue, true);
+    return queue;
+}
+
+/* Leaves hold->queue NULL if there is no memory. */
+static void join_queue(struct pawli_redis_hold *hold)
+{
+    struct pawli_wait_queue *queue = find_queue(hold->store, hold->key->name, hold->key->name_len);
+    int64_t quarter_lease_ns = hold->base.lease_ms * PAWLI_NS_PER_MS / 4;
+
+    if (queue == NULL)
+        queue = queue_new(hold->store, hold->key);
+    if (queue == NULL)
+        return;
+    if (quarter_lease_ns < queue->period_ns)
+        queue->period_ns = quarter_lease_ns;
+    if (pawli_list_empty(&queue->waiters))
+        schedule_heartbeat(queue, &hold->req.answer);
+    hold->queue = queue;
+    pawli_list_append(&queue->waiters, &hold->queue_link);
+}
+
+static void leave_queue(struct pawli_redis_hold *hold)
+{
+    struct pawli_wait_queue *queue = hold->queue;
+    struct pawli_redis_store *store = hold->store;
+
+    if (queue == NULL)
+        return;
+    hold->queue = NULL;
+    pawli_list_remove(&hold->queue_link);
+    if (!pawli_list_empty(&queue->waiters))
+        return;
+    if (queue->heartbeat != NULL)
+        queue->heartbeat->queue = NULL;
+    watch_foreign_releases(queue, false);
+    pawli_map_remove(&store->queue_table, &queue->table_node);
+    pawli_list_remove(&queue->link);
+    pawli_loop_timer_clear(store->loop, &queue->timer);
+    pawli_loop_timer_unreserve(store->loop);
+    pawli_key_unref(queue->key);
+    free(queue);
+}
+
+/* ---- Acquire and cancel requests ---- */
+
+/* Returns the result of an attempt for the state machine, and records its detail. */
+static int attempt_result(struct pawli_redis_hold *hold, const struct pawli_request *req)
+{
+    int code = req->answer.code;
+    char detail[96];
+
+    set_detail(hold, req->answer.detail);
+    if (code == PAWL_NOT_OWNER) /* our own tombstone rejected the request */
+        return PAWL_EDEADLINE;
+    if (code == PAWLI_QUEUED && hold->entry == NULL)
+        return PAWL_EPROTOCOL;
+    if (code != 0 || pawli_valid_until_ns(req->sent_ns, req->lease_ms, req->answer.ttl_ms) >
+                         pawli_loop_now_ns(hold->store->loop) + frozen_ns(hold, req->sent_ns))
+        return code;
+    (void)snprintf(detail, sizeof detail, "the grant arrived after its lease of %lld ms was over",
+                   (long long)req->lease_ms);
+    set_detail(hold, detail);
+    return PAWL_EINDETERMINATE;
+}
+
+/* An attempt without a reply may have joined the wait queue. Its retry then finds the handoff. */
+static bool may_be_provisional(const struct pawli_redis_hold *hold, const struct pawli_reply *reply)
+{
+    return hold->fsm.maybe_granted && hold->entry != NULL && reply->count == 1 &&
+           reply->ttl_ms <= PAWLI_PROVISIONAL_MS && reply->ttl_ms < hold->base.lease_ms;
+}
+
+static void on_acquire_reply(struct pawli_request *req)
+{
+    struct pawli_redis_hold *hold = PAWLI_CONTAINER(req, struct pawli_redis_hold, req);
+    bool can_queue_now = false;
+    int code;
+
+    pawli_redis_request_done(hold->store, req);
+    if (hold->store->closing)
+        return;
+    code = attempt_result(hold, req);
+    if (code == PAWL_BUSY || code == PAWLI_QUEUED)
+        hold->base.events->waiting(&hold->base);
+    /* The first wait starts the subscriber. The ticket keeps the position until it can queue. */
+    if (code == PAWL_BUSY && !hold->base.try_once)
+        can_queue_now = pawli_backend_redis.subscriber(
+                            pawli_redis_route(hold->store, hold->key).node) != NULL &&
+                        hold->sent_unsubscribed;
+    if (code == PAWLI_QUEUED || (code == PAWL_BUSY && hold->ticket == 0))
+        hold->ticket = req->answer.ticket;
+    hold->refs++;
+    step(hold, (struct pawli_wait_event){ .kind = PAWLI_WAIT_REPLY,
+                                          .code = code,
+                                          .ttl_ms = req->answer.ttl_ms,
+                                          .provisional = may_be_provisional(hold, &req->answer) });
+    if (can_queue_now) /* skip the backoff, during which later callers would overtake */
+        step_with(hold, PAWLI_WAIT_SUBSCRIBER, 0);
+    pawli_redis_hold_unref(hold);
+}
+
+static void send_acquire(struct pawli_redis_hold *hold)
+{
+    struct pawli_route route = pawli_redis_route(hold->store, hold->key);
+
+    set_detail(hold, NULL);
+    hold->sent_unsubscribed = !route.subscribed;
+    hold->req = pawli_redis_hold_request(hold, PAWLI_OP_ACQUIRE, on_acquire_reply);
+    hold->req.flags = (hold->base.flags & PAWL_BARGING) != 0 ? PAWLI_BARGE : 0;
+    if (!hold->base.try_once && route.subscribed && ensure_entry(hold, &route)) {
+        hold->req.subscriber = route.subscriber;
+        hold->req.entry = hold->entry;
+        hold->req.ticket = hold->fsm.missed > REJOINS_WITH_TICKET ? 0 : hold->ticket;
+    }
+    hold->node = pawli_redis_send(hold->store, &hold->req);
+}
+
+static void on_cancel_reply(struct pawli_request *req)
+{
+    struct pawli_redis_hold *hold = PAWLI_CONTAINER(req, struct pawli_redis_hold, req);
+
+    pawli_redis_request_done(hold->store, req);
+    if (!hold->store->closing)
+        step_with(hold, PAWLI_WAIT_CLEANED, req->answer.code);
+}
+
+static void send_cancel(struct pawli_redis_hold *hold, bool tombstone)
+{
+    hold->req = pawli_redis_hold_request(hold, PAWLI_OP_CANCEL, on_cancel_reply);
+    hold->req.subscriber = pawli_redis_route(hold->store, hold->key).subscriber;
+    hold->req.entry = hold->entry;
+    hold->req.tombstone = tombstone;
+    hold->node = pawli_redis_send(hold->store, &hold->req);
+}
+
+/* Fails the current attempt if it has not been sent yet. */
+static void withdraw_attempt(struct pawli_redis_hold *hold)
+{
+    if (!pawli_backend_redis.withdraw(hold->node, &hold->req))
+        return;
+    hold->store->n_requests--;
+    if (pawli_redis_route(hold->store, hold->key).up && !hold->fsm.maybe_granted)
+        set_detail(
+            hold,
+            "connected, but the request was not sent: too many earlier requests of this client have no reply yet");
+    step_with(hold, PAWLI_WAIT_REPLY, PAWL_ECONNECT);
+}
+
+/* ---- Effects of the state machine ---- */
+
+static void stop_acquiring(struct pawli_redis_hold *hold)
+{
+    leave_queue(hold);
+    drop_entry(hold);
+    pawli_loop_timer_clear(hold->store->loop, &hold->timer);
+    pawli_list_remove(&hold->link);
+}
+
+static void report_grant(struct pawli_redis_hold *hold, const struct pawli_wait_effects *effects)
+{
+    const struct pawli_reply *reply = &hold->req.answer;
+    struct pawli_grant grant = { .token = hold->token,
+                                 .sent_ns = effects->base_ns,
+                                 .ttl_ms = effects->ttl_ms,
+                                 .provisional = effects->claim };
+
+    if (effects->base_ns == 0) {
+        grant = (struct pawli_grant){ .token = reply->token,
+                                      .hold_count = reply->count,
+                                      .sent_ns = hold->req.sent_ns,
+                                      .ttl_ms = reply->ttl_ms,
+                                      .hard_deadline_ms = reply->end_ms };
+        /* A short TTL may be a handoff whose message was lost. The watchdog would renew it. */
+        grant.provisional =
+            (hold->base.flags & PAWL_NO_RENEW) != 0 && reply->ttl_ms < hold->base.lease_ms;
+    }
+    hold->tombstone = hold->fsm.maybe_granted;
+    pawli_redis_hold_granted(hold, 0, &grant);
+}
+
+static void report_failure(struct pawli_redis_hold *hold, int result)
+{
+    const char *detail = hold->detail;
+
+    if (detail == NULL)
+        detail = pawli_backend_redis.detail(pawli_redis_route(hold->store, hold->key).node);
+    hold->base.events->acquired(&hold->base, result, NULL, detail);
+    if (hold->fsm.state == PAWLI_WAIT_ANSWERED)
+        pawli_redis_hold_unref(hold);
+    else if (hold->fsm.state == PAWLI_WAIT_ORPHANED)
+        withdraw_attempt(hold);
+}
+
+static int replace_id(struct pawli_redis_hold *hold, bool tombstone)
+{
+    if (tombstone)
+        pawli_redis_tombstone_id(hold);
+    drop_entry(hold);
+    return pawli_random_id(hold->base.id);
+}
+
+/* May free the hold. */
+static void step(struct pawli_redis_hold *hold, struct pawli_wait_event event)
+{
+    struct pawli_loop *loop = hold->store->loop;
+    struct pawli_wait_effects effects;
+
+    if (hold->fsm.state == PAWLI_WAIT_ANSWERED)
+        return;
+    event.now_ns = pawli_loop_now_ns(loop);
+    pawli_wait_step(&hold->fsm, &event, &effects);
+    if (hold->fsm.state != PAWLI_WAIT_QUEUED) {
+        leave_queue(hold);
+    } else if (hold->queue == NULL) {
+        join_queue(hold);
+        if (hold->queue == NULL && effects.wake_ns > event.now_ns + NO_MEMORY_RETRY_NS)
+            effects.wake_ns = event.now_ns + NO_MEMORY_RETRY_NS;
+    }
+    if (effects.new_id && replace_id(hold, effects.bury) < 0) {
+        hold->fsm.state = PAWLI_WAIT_SLEEPING; /* nothing was sent */
+        step_with(hold, PAWLI_WAIT_CANCEL, PAWL_ESYSTEM);
+        return;
+    }
+    if (effects.send_acquire)
+        send_acquire(hold);
+    if (effects.check_now)
+        poll_waiter(hold);
+    if (effects.send_cancel)
+        send_cancel(hold, effects.tombstone);
+    if (effects.finished)
+        stop_acquiring(hold);
+    else if (effects.wake_ns == PAWLI_NEVER)
+        pawli_loop_timer_clear(loop, &hold->timer);
+    else
+        pawli_loop_timer_set(loop, &hold->timer, effects.wake_ns);
+
+    /* Last, because the engine may release the hold from its callback. */
+    if (effects.complete && effects.result == 0)
+        report_grant(hold, &effects);
+    else if (effects.complete)
+        report_failure(hold, effects.result);
+    else if (effects.finished)
+        pawli_redis_hold_unref(hold);
+}
+
+/* ---- Events ---- */
+
+static void on_timer(struct pawli_timer *timer)
+{
+    struct pawli_redis_hold *hold = PAWLI_CONTAINER(timer, struct pawli_redis_hold, timer);
+    const struct pawli_wait_queue *queue = hold->queue;
+
+    hold->refs++;
+    /* To tell a timeout from an outage, the state machine must know whether the server replies. */
+    if (queue != NULL && queue->heartbeat != NULL)
+        step(hold, (struct pawli_wait_event){ .kind = PAWLI_WAIT_CHECKING,
+                                              .sent_ns = queue->heartbeat->started_ns });
+    else if (queue != NULL && queue->last_error < 0)
+        step_with(hold, PAWLI_WAIT_CHECKED, queue->last_error);
+    else if (queue == NULL && hold->fsm.state == PAWLI_WAIT_QUEUED)
+        step_with(hold, PAWLI_WAIT_CHECKED, PAWL_ENOMEM);
+    else if (hold->fsm.state == PAWLI_WAIT_TRYING) /* in this state the timer is the deadline */
+        withdraw_attempt(hold);
+    step_with(hold, PAWLI_WAIT_TICK, 0);
+    pawli_redis_hold_unref(hold);
+}
+
+int pawli_redis_acquire(struct pawli_store *store, struct pawli_hold *base)
+{
+    struct pawli_redis_hold *hold = pawli_redis_hold_of(base);
+    int rc = pawli_redis_hold_init(pawli_redis_store_of(store), hold);
+
+    if (rc < 0)
+        return rc;
+    hold->timer.fire = on_timer;
+    pawli_wait_init(&hold->fsm, base->try_once, base->deadline_ns, base->lease_ms, &hold->backoff);
+    hold->fsm.confirm = (base->flags & (PAWL_CONFIRM | PAWL_NO_RENEW)) != 0;
+    pawli_list_append(&hold->store->acquiring, &hold->link);
+    step_with(hold, PAWLI_WAIT_START, 0);
+    return 0;
+}
+
+void pawli_redis_cancel(struct pawli_store *store, struct pawli_hold *base, int result)
+{
+    (void)store;
+    step_with(pawli_redis_hold_of(base), PAWLI_WAIT_CANCEL, result);
+}
+
+void pawli_redis_handoff(struct pawli_redis_store *store, const char *hold_id, uint64_t token,
+                         int64_t sent_ns)
+{
+    struct pawli_redis_hold *hold = find_waiter(store, hold_id);
+
+    if (hold == NULL)
+        return; /* the waiter has left, and its provisional grant expires by itself */
+    if (token < hold->base.events->owner_token(&hold->base)) {
+        poll_waiter(hold); /* a stale message: the owner has a newer grant */
+        return;
+    }
+    hold->token = token;
+    if (hold->queue != NULL &&
+        frozen_ns(hold, sent_ns > hold->fsm.base_ns ? sent_ns : hold->fsm.base_ns) > 0)
+        poll_waiter(hold); /* the grant may have expired during the freeze */
+    else
+        step(hold, (struct pawli_wait_event){ .kind = PAWLI_WAIT_GRANTED, .sent_ns = sent_ns });
+}
+
+void pawli_redis_lock_freed(struct pawli_redis_store *store, const char *key, size_t key_len)
+{
+    struct pawli_wait_queue *queue = find_queue(store, key, key_len);
+
+    if (queue != NULL)
+        send_heartbeat(queue);
+}
+
+/* Polls every queue, because messages may have been missed, and retries what can be retried. */
+static void resume_all(struct pawli_redis_store *store, enum pawli_wait_event_kind kind)
+{
+    struct pawli_list *link, *next;
+
+    for (link = store->queues.next; link != &store->queues; link = link->next) {
+        struct pawli_wait_queue *queue = PAWLI_CONTAINER(link, struct pawli_wait_queue, link);
+
+        if (kind == PAWLI_WAIT_SUBSCRIBER)
+            watch_foreign_releases(queue, true);
+        send_heartbeat(queue);
+    }
+    for (link = store->acquiring.next; link != &store->acquiring; link = next) {
+        next = link->next;
+        step_with(PAWLI_CONTAINER(link, struct pawli_redis_hold, link), kind, 0);
+    }
+}
+
+void pawli_redis_acquires_node_up(struct pawli_redis_store *store)
+{
+    resume_all(store, PAWLI_WAIT_UP);
+}
+
+void pawli_redis_acquires_subscribed(struct pawli_redis_store *store)
+{
+    resume_all(store, PAWLI_WAIT_SUBSCRIBER);
+}
+
+void pawli_redis_acquires_drop(struct pawli_redis_store *store)
+{
+    while (!pawli_list_empty(&store->acquiring)) {
+        struct pawli_redis_hold *hold =
+            PAWLI_CONTAINER(store->acquiring.next, struct pawli_redis_hold, link);
+
+        stop_acquiring(hold);
+        if (hold->fsm.state != PAWLI_WAIT_ORPHANED && hold->fsm.state != PAWLI_WAIT_CLEANING)
+            hold->base.events->acquired(&hold->base, PAWL_ECLOSED, NULL, NULL);
+        pawli_redis_hold_unref(hold);
+    }
+}

@@ -1,0 +1,24 @@
+/* Acquires locks in Redis and waits in their queues. Protocol: docs/protocol.md, "Acquire". */
+#ifndef PAWLI_REDIS_LOCK_ACQUIRE_H
+#define PAWLI_REDIS_LOCK_ACQUIRE_H
+
+#include "backend/redis/store.h"
+
+/* See struct pawli_backend. */
+int pawli_redis_acquire(struct pawli_store *store, struct pawli_hold *base);
+void pawli_redis_cancel(struct pawli_store *store, struct pawli_hold *base, int result);
+
+/* The lock was handed to this waiter. sent_ns belongs to the request whose reply said so, and is 0
+ * for a pub/sub message. */
+void pawli_redis_handoff(struct pawli_redis_store *store, const char *hold_id, uint64_t token,
+                         int64_t sent_ns);
+/* Another library announced that it released this key. */
+void pawli_redis_lock_freed(struct pawli_redis_store *store, const char *key, size_t key_len);
+
+/* A node, or its subscriber, has connected. */
+void pawli_redis_acquires_node_up(struct pawli_redis_store *store);
+void pawli_redis_acquires_subscribed(struct pawli_redis_store *store);
+/* Ends all acquires, after the nodes were closed. */
+void pawli_redis_acquires_drop(struct pawli_redis_store *store);
+
+#endif

@@ -1,0 +1,126 @@
+/* Computes hash slots and auxiliary key names. */
+#include "backend/redis/lock/keys.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <pawl.h>
+
+#define AUXILIARY_EXTRA sizeof "pawl:q:{abcd}:"
+
+/* CRC16-XMODEM, half a byte at a time: fast enough for names of up to 512 bytes. */
+static uint16_t crc16(const unsigned char *data, size_t len)
+{
+    static const uint16_t table[16] = { 0x0000, 0x1021, 0x2042, 0x3063, 0x4084, 0x50a5,
+                                        0x60c6, 0x70e7, 0x8108, 0x9129, 0xa14a, 0xb16b,
+                                        0xc18c, 0xd1ad, 0xe1ce, 0xf1ef };
+    unsigned crc = 0;
+
+    for (size_t i = 0; i < len; i++) {
+        crc = ((crc << 4) ^ table[((crc >> 12) ^ (data[i] >> 4)) & 15u]) & 0xffffu;
+        crc = ((crc << 4) ^ table[((crc >> 12) ^ (data[i] & 15u)) & 15u]) & 0xffffu;
+    }
+    return (uint16_t)crc;
+}
+
+/* Redis Cluster specification, "Hash tags": hash the text between the first { and the first } after
+ * it, unless that is empty. */
+uint16_t pawli_slot(const void *key, size_t len)
+{
+    const unsigned char *text = key;
+    const unsigned char *open = len == 0 ? NULL : memchr(text, '{', len);
+
+    if (open != NULL) {
+        const unsigned char *tag = open + 1;
+        const unsigned char *end = memchr(tag, '}', (size_t)(text + len - tag));
+
+        if (end != NULL && end > tag)
+            return crc16(tag, (size_t)(end - tag)) % PAWLI_SLOTS;
+    }
+    return crc16(text, len) % PAWLI_SLOTS;
+}
+
+/* Writes <prefix>pawl:<kind>:{tag}[:<name>] and a NUL. Returns the length. */
+static size_t write_auxiliary(char *out, const struct pawli_key *key, char kind, bool with_name)
+{
+    char *at = stpcpy(mempcpy(out, key->name, key->prefix_len), PAWLI_RESERVED);
+
+    *at++ = kind;
+    at = stpcpy(stpcpy(at, ":{"), pawli_slot_tags[key->slot]);
+    *at++ = '}';
+    if (with_name) {
+        *at++ = ':';
+        at = mempcpy(at, key->name + key->prefix_len, key->name_len - key->prefix_len);
+    }
+    *at = '\0';
+    return (size_t)(at - out);
+}
+
+struct pawli_key *pawli_key_from_name(const struct pawli_name *name, bool resource)
+{
+    struct pawli_key *key =
+        malloc(sizeof *key + 2 * (name->len + AUXILIARY_EXTRA) + name->prefix_len + 1);
+    char *at;
+
+    if (key == NULL)
+        return NULL;
+    at = (char *)(key + 1);
+    *key = (struct pawli_key){ .refs = 1,
+                               .slot = pawli_slot(name->text, name->len),
+                               .prefix_len = name->prefix_len,
+                               .name = at,
+                               .name_len = name->len };
+    at = mempcpy(at, name->text, name->len + 1);
+    if (resource) {
+        key->claim = at;
+        key->claim_len = write_auxiliary(at, key, 'c', true);
+        return key;
+    }
+    key->queue = at;
+    key->queue_len = write_auxiliary(at, key, 'q', true);
+    at += key->queue_len + 1;
+    key->counter = at;
+    key->counter_len = write_auxiliary(at, key, 'f', false);
+    return key;
+}
+
+static int key_new(const char *prefix, const void *text, size_t len, bool resource, char *detail,
+                   size_t detail_len, struct pawli_key **ret_key)
+{
+    struct pawli_name *name;
+    int rc = pawli_name_new(prefix, text, len, detail, detail_len, &name);
+
+    if (rc < 0)
+        return rc;
+    *ret_key = pawli_key_from_name(name, resource);
+    pawli_name_unref(name);
+    if (*ret_key != NULL)
+        return 0;
+    (void)snprintf(detail, detail_len, "out of memory");
+    return PAWL_ENOMEM;
+}
+
+int pawli_key_new(const char *prefix, const void *name, size_t name_len, char *detail,
+                  size_t detail_len, struct pawli_key **ret_key)
+{
+    return key_new(prefix, name, name_len, false, detail, detail_len, ret_key);
+}
+
+int pawli_claim_key_new(const char *prefix, const void *name, size_t name_len, char *detail,
+                        size_t detail_len, struct pawli_key **ret_key)
+{
+    return key_new(prefix, name, name_len, true, detail, detail_len, ret_key);
+}
+
+struct pawli_key *pawli_key_ref(struct pawli_key *key)
+{
+    atomic_fetch_add_explicit(&key->refs, 1, memory_order_relaxed);
+    return key;
+}
+
+void pawli_key_unref(struct pawli_key *key)
+{
+    if (key != NULL && atomic_fetch_sub_explicit(&key->refs, 1, memory_order_acq_rel) == 1)
+        free(key);
+}

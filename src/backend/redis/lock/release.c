@@ -1,0 +1,111 @@
+/* A release names its hold id, so repeating it is safe. */
+#include "backend/redis/lock/release.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+static void finish_release(struct pawli_redis_hold *hold)
+{
+    pawli_list_remove(&hold->link);
+    pawli_loop_timer_clear(hold->store->loop, &hold->timer);
+    pawli_redis_hold_unref(hold);
+}
+
+static void on_reply(struct pawli_request *req)
+{
+    struct pawli_redis_hold *hold = PAWLI_CONTAINER(req, struct pawli_redis_hold, req);
+    struct pawli_loop *loop = hold->store->loop;
+    int result = req->answer.code == PAWL_EWRONGTYPE ? PAWL_NOT_OWNER : req->answer.code;
+
+    pawli_redis_request_done(hold->store, req);
+    if (hold->parent == NULL && result >= 0)
+        hold->base.events->released(&hold->base, result, req->answer.count);
+    else if (hold->parent == NULL)
+        hold->base.events->release_failed(&hold->base, result, req->answer.detail);
+    if (result >= 0 || pawli_loop_now_ns(loop) >= hold->give_up_ns) {
+        finish_release(hold);
+        return;
+    }
+    hold->retry_scheduled = true;
+    pawli_loop_timer_set(loop, &hold->timer,
+                         pawli_loop_now_ns(loop) + pawli_backoff_next_ns(&hold->backoff));
+}
+
+static void send_release(struct pawli_redis_hold *hold)
+{
+    hold->retry_scheduled = false;
+    pawli_loop_timer_clear(hold->store->loop, &hold->timer);
+    hold->req = pawli_redis_hold_request(hold, PAWLI_OP_RELEASE, on_reply);
+    hold->req.subscriber = pawli_redis_route(hold->store, hold->key).subscriber;
+    hold->req.tombstone = hold->tombstone;
+    hold->req.entry = hold->entry;
+    hold->node = pawli_redis_send(hold->store, &hold->req);
+}
+
+static void on_retry_timer(struct pawli_timer *timer)
+{
+    struct pawli_redis_hold *hold = PAWLI_CONTAINER(timer, struct pawli_redis_hold, timer);
+
+    if (pawli_loop_now_ns(hold->store->loop) >= hold->give_up_ns)
+        finish_release(hold);
+    else
+        send_release(hold);
+}
+
+void pawli_redis_release(struct pawli_store *store, struct pawli_hold *base, int lost,
+                         int64_t expiry_ns)
+{
+    struct pawli_redis_hold *hold = pawli_redis_hold_of(base);
+
+    if (lost == PAWL_LOST_TAKEN) { /* the server no longer has the hold */
+        finish_release(hold);
+        return;
+    }
+    hold->give_up_ns = expiry_ns;
+    hold->timer.fire = on_retry_timer;
+    pawli_list_append(&pawli_redis_store_of(store)->releasing, &hold->link);
+    send_release(hold);
+}
+
+static void on_tombstone_finished(struct pawli_hold *base)
+{
+    pawli_redis_hold_unref(pawli_redis_hold_of(base)->parent);
+    free(base);
+}
+
+void pawli_redis_tombstone_id(struct pawli_redis_hold *hold)
+{
+    static const struct pawli_hold_events events = { .finished = on_tombstone_finished };
+    struct pawli_redis_store *store = hold->store;
+    struct pawli_redis_hold *old = malloc(sizeof *old);
+
+    if (old == NULL)
+        return;
+    *old = (struct pawli_redis_hold){ .base = hold->base, .tombstone = true, .parent = hold };
+    old->base.events = &events;
+    if (pawli_redis_hold_init(store, old) < 0) {
+        free(old);
+        return;
+    }
+    old->entry = hold->entry != NULL ? strdup(hold->entry) : NULL;
+    hold->refs++;
+    pawli_redis_release(&store->base, &old->base, 0,
+                        pawli_loop_now_ns(store->loop) + hold->base.lease_ms * PAWLI_NS_PER_MS);
+}
+
+void pawli_redis_releases_retry(struct pawli_redis_store *store)
+{
+    for (struct pawli_list *link = store->releasing.next; link != &store->releasing;
+         link = link->next) {
+        struct pawli_redis_hold *hold = PAWLI_CONTAINER(link, struct pawli_redis_hold, link);
+
+        if (hold->retry_scheduled)
+            send_release(hold);
+    }
+}
+
+void pawli_redis_releases_drop(struct pawli_redis_store *store)
+{
+    while (!pawli_list_empty(&store->releasing))
+        finish_release(PAWLI_CONTAINER(store->releasing.next, struct pawli_redis_hold, link));
+}

@@ -1,0 +1,99 @@
+/* Routes requests and manages the lifetime of holds. */
+#include "backend/redis/store.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+struct pawli_route pawli_redis_route(const struct pawli_redis_store *store,
+                                     const struct pawli_key *key)
+{
+    struct pawli_node *node = store->node;
+
+    (void)key;
+    return (struct pawli_route){ .node = node,
+                                 .up = node->state == PAWLI_REDIS_READY,
+                                 .subscribed = node->subscriber_up,
+                                 .subscriber = node->subscriber_refused ? node->polling_name
+                                                                        : node->subscriber_name };
+}
+
+struct pawli_node *pawli_redis_send(struct pawli_redis_store *store, struct pawli_request *req)
+{
+    struct pawli_node *node = pawli_redis_route(store, req->key).node;
+
+    pawli_freeze_sample(store->env->freeze, pawli_loop_clock(store->loop));
+    req->floor = pawli_tokens_minimum(&store->tokens, req->key->slot);
+    req->entry_len = req->entry != NULL ? strlen(req->entry) : 0;
+    store->n_requests++;
+    pawli_backend_redis.submit(node, req);
+    return node;
+}
+
+void pawli_redis_request_done(struct pawli_redis_store *store, const struct pawli_request *req)
+{
+    store->n_requests--;
+    if (!store->closing && req->answer.granted_id[0] != '\0')
+        store->on_handoff(store, req->answer.granted_id, req->answer.granted_token, req->sent_ns);
+}
+
+int pawli_redis_hold_init(struct pawli_redis_store *store, struct pawli_redis_hold *hold)
+{
+    const struct pawl_client_options *options = store->env->options;
+
+    hold->key = pawli_key_from_name(hold->base.name, false);
+    if (hold->key == NULL || pawli_loop_timer_reserve(store->loop) < 0) {
+        pawli_key_unref(hold->key);
+        return PAWL_ENOMEM;
+    }
+    hold->store = store;
+    hold->refs = 1;
+    pawli_list_init(&hold->link);
+    pawli_backoff_init(&hold->backoff, options->retry_min_ms, options->retry_max_ms,
+                       pawli_hash(PAWLI_HASH_START, hold->base.id, PAWLI_ID_LEN) | 1);
+    return 0;
+}
+
+void pawli_redis_hold_unref(struct pawli_redis_hold *hold)
+{
+    if (--hold->refs > 0)
+        return;
+    pawli_loop_timer_unreserve(hold->store->loop);
+    pawli_key_unref(hold->key);
+    free(hold->detail);
+    free(hold->entry);
+    hold->base.events->finished(&hold->base);
+}
+
+struct pawli_request pawli_redis_hold_request(const struct pawli_redis_hold *hold, enum pawli_op op,
+                                              void (*done)(struct pawli_request *req))
+{
+    return (struct pawli_request){ .op = op,
+                                   .key = hold->key,
+                                   .owner = hold->base.owner,
+                                   .hold_id = hold->base.id,
+                                   .who = hold->store->env->holder_info,
+                                   .mode = (int)hold->base.mode,
+                                   .limit = hold->base.limit,
+                                   .lease_ms = hold->base.lease_ms,
+                                   .max_lifetime_ms = hold->base.max_lifetime_ms,
+                                   .token = hold->token,
+                                   .done = done };
+}
+
+void pawli_redis_hold_granted(struct pawli_redis_hold *hold, int result,
+                              const struct pawli_grant *grant)
+{
+    struct pawli_redis_store *store = hold->store;
+    const struct pawli_clock *clock = pawli_loop_clock(store->loop);
+    int64_t now_us = clock->real_ns(clock) / PAWLI_NS_PER_US;
+
+    hold->token = grant->token;
+    if (pawli_tokens_observe(&store->tokens, hold->key->slot, grant->token, now_us) < 0 &&
+        !store->warned_token_ahead) {
+        store->warned_token_ahead = true;
+        store->env->log(store->env->arg, PAWL_LOG_WARN,
+                        "redis: fencing tokens are more than a day ahead of the local clock; "
+                        "they can decrease if the server loses its data");
+    }
+    hold->base.events->acquired(&hold->base, result, grant, NULL);
+}

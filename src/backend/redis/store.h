@@ -1,0 +1,98 @@
+/* The state that the parts of the Redis lock protocol share, and how they reach a server. */
+#ifndef PAWLI_REDIS_STORE_H
+#define PAWLI_REDIS_STORE_H
+
+#include "backend/backend.h"
+#include "backend/redis/lock/acquire_fsm.h"
+#include "backend/redis/lock/token.h"
+#include "backend/redis/node.h"
+#include "util/map.h"
+
+struct pawli_redis_store {
+    struct pawli_store base;
+    const struct pawli_store_env *env;
+    struct pawli_loop *loop;
+    struct pawli_node *node;
+    bool closing;      /* requests are failing for good: do not use a node */
+    size_t n_requests; /* submitted and not done */
+    uint64_t jitter_seed;
+    struct pawli_tokens tokens;
+    bool warned_token_ahead;
+    struct pawli_list acquiring; /* holds */
+    struct pawli_list releasing; /* holds */
+    struct pawli_map waiters;    /* holds that have a queue entry, by id */
+    struct pawli_list queues;
+    struct pawli_map queue_table;      /* the same queues, by key */
+    struct pawli_renewal_batch *batch; /* not submitted yet; may be NULL */
+    /* Receives a handoff to a waiter of this client that a reply announced. */
+    void (*on_handoff)(struct pawli_redis_store *store, const char *hold_id, uint64_t token,
+                       int64_t sent_ns);
+};
+
+/* A hold has one request in flight at a time, so a cancel cannot overtake its acquire. */
+struct pawli_redis_hold {
+    struct pawli_hold base;
+    struct pawli_redis_store *store;
+    struct pawli_key *key;
+    unsigned refs;          /* the hold finishes with the last one */
+    struct pawli_list link; /* in store->acquiring or store->releasing */
+    struct pawli_timer timer;
+    struct pawli_request req;
+    struct pawli_node *node; /* that req was submitted to */
+    uint64_t token;
+
+    /* Acquire. */
+    struct pawli_wait fsm;
+    char *detail; /* of the last failed request */
+    bool sent_unsubscribed;
+    char *entry; /* its member of the server's wait queue, or NULL */
+    uint64_t ticket;
+    struct pawli_map_node waiter_node;
+    struct pawli_wait_queue *queue; /* NULL unless it is queued */
+    struct pawli_list queue_link;
+
+    /* Release. */
+    bool tombstone; /* an acquire got no reply and may still arrive */
+    bool retry_scheduled;
+    int64_t give_up_ns;
+    struct pawli_backoff backoff;
+    struct pawli_redis_hold *parent; /* set if this only removes an id that the parent gave up */
+};
+
+/* The server that is responsible for a key, and its current state. */
+struct pawli_route {
+    struct pawli_node *node;
+    bool up;
+    bool subscribed;        /* waiters can join the queue */
+    const char *subscriber; /* this client's name in queue entries; NULL before the first wait */
+};
+
+static inline struct pawli_redis_store *pawli_redis_store_of(const struct pawli_store *store)
+{
+    return (struct pawli_redis_store *)store;
+}
+
+static inline struct pawli_redis_hold *pawli_redis_hold_of(struct pawli_hold *hold)
+{
+    return (struct pawli_redis_hold *)hold;
+}
+
+struct pawli_route pawli_redis_route(const struct pawli_redis_store *store,
+                                     const struct pawli_key *key);
+
+/* Submits a request to the node for req->key and returns that node. req->done must call
+ * pawli_redis_request_done(), which also delivers a handoff that the reply announces. */
+struct pawli_node *pawli_redis_send(struct pawli_redis_store *store, struct pawli_request *req);
+void pawli_redis_request_done(struct pawli_redis_store *store, const struct pawli_request *req);
+
+/* Prepares a hold with one reference. Returns 0 or PAWL_ENOMEM. */
+int pawli_redis_hold_init(struct pawli_redis_store *store, struct pawli_redis_hold *hold);
+void pawli_redis_hold_unref(struct pawli_redis_hold *hold);
+/* A request with everything that identifies the hold. */
+struct pawli_request pawli_redis_hold_request(const struct pawli_redis_hold *hold, enum pawli_op op,
+                                              void (*done)(struct pawli_request *req));
+/* Records the token and passes the grant to the engine. */
+void pawli_redis_hold_granted(struct pawli_redis_hold *hold, int result,
+                              const struct pawli_grant *grant);
+
+#endif
