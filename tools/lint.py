@@ -69,8 +69,9 @@ def flake8():
 
 
 def luacheck():
+    scripts = Path("src/backend/redis/lock/lua").glob("*.lua")
     with tempfile.TemporaryDirectory() as folder:
-        return (run(sys.executable, "tools/embed.py", "--expand", folder, *files("src/*.lua"))
+        return (run(sys.executable, "tools/embed.py", "--expand", folder, *scripts)
                 or run("luacheck", "-q", "--no-color", "--std=lua51", "--no-max-line-length",
                        "--ignore=431",  # library functions may shadow a script's names
                        "--read-globals", "redis", "KEYS", "ARGV", "--", folder))

@@ -137,7 +137,7 @@ static void deadline_text(int64_t left_ms, char *ret, size_t len)
         ret[0] = '\0';
     else
         (void)snprintf(ret, len, "%lld",
-                       (long long)(now.tv_sec + (now.tv_nsec / 1000000 + left_ms) / 1000));
+                       (long long)now.tv_sec + (now.tv_nsec / 1000000 + left_ms) / 1000);
 }
 
 static int env_add_url(const struct run *run, char **env, size_t *n, const char *setting)

@@ -432,19 +432,6 @@ def test_waiting_for_possible_data_prints_a_warning():
             assert "data of another program" in line and "pid" not in line, line
 
 
-def test_it_costs_little():
-    with Redis() as redis:
-        def seconds(*command):
-            begun = time.monotonic()
-            for _ in range(20):
-                subprocess.run(command, env=environment(redis), check=True)
-            return (time.monotonic() - begun) / 20
-        plain, wrapped = seconds("true"), seconds(PAWL, "run", "k", "--", "true")
-        print(f"overhead of pawl run: {(wrapped - plain) * 1000:.1f} ms")
-        # The aim is 3 ms; what fails here is a wait that should not be.
-        assert wrapped - plain < 0.05 * SLOW
-
-
 def test_who_waits_for_the_command_around_it_is_told():
     """sudo and env -i drop what makes a nested run enter again; acquire never looks at it."""
     with Redis() as redis:

@@ -232,7 +232,8 @@ static void entry(struct diff *d)
     char text[TEXT_MAX];
     bool told = sim_chance(&d->rng, 600000);
 
-    (void)snprintf(text, sizeof text, "w%032llx\n%s\nv1 0 0\n%d\n%d\n%lld\n1\n%032llx:o\nhost 1 1 b",
+    (void)snprintf(text, sizeof text,
+                   "w%032llx\n%s\nv1 0 0\n%d\n%d\n%lld\n1\n%032llx:o\nhost 1 1 b",
                    (long long)sim_between(&d->rng, 100, 106), told ? SUBSCRIBER : "pawl:i:deaf",
                    600000, sim_chance(&d->rng, 500000) ? 0 : 900000,
                    (long long)(sim_chance(&d->rng, 500000) ? 0 : now_us / 10000000 * 10000000),

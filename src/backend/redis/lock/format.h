@@ -14,9 +14,10 @@
 /* TTL of a lock that was handed off, until its new holder confirms the grant. */
 #define PAWLI_PROVISIONAL_MS INT64_C(1500)
 
-#define PAWLI_WAITER_PREFIX "w"  /* starts a wait queue entry */
-#define PAWLI_POLLING_PREFIX "~" /* starts the subscriber name of a client that cannot subscribe   \
-                                  */
+#define PAWLI_WAITER_PREFIX "w" /* starts a wait queue entry */
+#define PAWLI_POLLING_PREFIX                                                                       \
+    "~" /* starts the subscriber name of a client that cannot subscribe                            \
+         */
 
 /* Waiter states in a heartbeat reply. A positive value is the token of a grant. */
 #define PAWLI_WAITER_QUEUED (-1)
