@@ -23,17 +23,6 @@ static int fail_errno(struct pawli_stream *stream, const char *what, int err)
     return PAWL_ECONNECT;
 }
 
-/* From now on only calls with MSG_DONTWAIT do not wait. Best effort: if it fails, a patient read
- * returns at once, and its caller waits in the loop. */
-static void allow_patience(int fd)
-{
-    const struct timeval limit = { .tv_usec = PAWLI_PATIENCE_MS * 1000 };
-    int flags = fcntl(fd, F_GETFL);
-
-    if (flags >= 0 && setsockopt(fd, SOL_SOCKET, SO_RCVTIMEO, &limit, sizeof limit) == 0)
-        (void)fcntl(fd, F_SETFL, flags & ~O_NONBLOCK);
-}
-
 static int plain_step(struct pawli_stream *stream)
 {
     int err = 0;
@@ -45,10 +34,8 @@ static int plain_step(struct pawli_stream *stream)
         err = errno;
     if (err != 0)
         return fail_errno(stream, "connect", err);
-    if (getpeername(stream->fd, (struct sockaddr *)&peer, &peer_len) == 0) {
-        allow_patience(stream->fd);
+    if (getpeername(stream->fd, (struct sockaddr *)&peer, &peer_len) == 0)
         return 1;
-    }
     if (errno != ENOTCONN)
         return fail_errno(stream, "connect", errno);
     stream->want = PAWLI_OUT;
@@ -57,18 +44,15 @@ static int plain_step(struct pawli_stream *stream)
 
 static ssize_t plain_read(struct pawli_stream *stream, void *data, size_t len)
 {
-    bool patient = stream->patient;
+
     ssize_t n;
 
-    stream->patient = false;
-    /* A patient read that a signal ends is not begun anew: signals that come again and again would
-     * make it last for ever. */
     do {
-        n = recv(stream->fd, data, len, patient ? 0 : MSG_DONTWAIT);
-    } while (n < 0 && errno == EINTR && !patient);
+        n = recv(stream->fd, data, len, MSG_DONTWAIT);
+    } while (n < 0 && errno == EINTR);
     if (n > 0)
         return n;
-    if (n < 0 && (errno == EAGAIN || errno == EWOULDBLOCK || errno == EINTR)) {
+    if (n < 0 && (errno == EAGAIN || errno == EWOULDBLOCK)) {
         stream->want = PAWLI_IN;
         return 0;
     }

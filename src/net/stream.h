@@ -20,13 +20,9 @@ struct pawli_stream_ops {
     void (*done)(struct pawli_stream *stream);
 };
 
-/* How long a read may sleep that is allowed to; the kernel rounds it up to its ticks. */
-#define PAWLI_PATIENCE_MS 5
-
 struct pawli_stream {
     const struct pawli_stream_ops *ops;
     int fd;
-    bool patient;     /* the next read may sleep for PAWLI_PATIENCE_MS; TLS never does */
     unsigned want;    /* PAWLI_IN or PAWLI_OUT, after a call returned 0 */
     void *tls;        /* private to tls.c */
     char reason[256]; /* last error message */
