@@ -16,37 +16,62 @@
 
 int pawl_url_redact(const char *url, char *buf, size_t size)
 {
-    if (buf == NULL || size == 0)
-        return PAWL_EINVAL;
-    (void)snprintf(buf, size, "(invalid URL)");
-    if (url == NULL || pawli_backend_for(url) == NULL)
-        return PAWL_EURL;
-    return pawli_redis_url_redact(url, buf, size);
-}
-
-int pawl_client_open(const char *url, const struct pawl_client_options *opts,
-                     struct pawl_client **ret_client)
-{
-    PAWLI_NO_THREAD_CANCEL;
-    char detail[PAWLI_DETAIL_LEN];
-    const struct pawli_backend *backend;
-    struct pawl_client_options all;
+    struct pawli_url parsed;
     int rc;
 
-    if (url == NULL || ret_client == NULL)
-        return pawli_fail(PAWL_EINVAL, "url or ret_client is NULL");
-    rc = pawli_client_options_read(opts, detail, sizeof detail, &all);
+    if (buf == NULL || size == 0)
+        return PAWL_EINVAL;
+    rc = pawli_url_parse(&parsed, url != NULL ? url : "");
+    if (rc == 0)
+        pawli_url_format(&parsed, buf, size);
+    else
+        (void)snprintf(buf, size, "(invalid URL)");
+    pawli_url_destroy(&parsed);
+    return rc;
+}
+
+static int open_client(struct pawli_url *url, const struct pawl_client_options *opts,
+                       struct pawl_client **ret_client)
+{
+    const struct pawli_backend *backend = pawli_backend_for(url);
+    char detail[PAWLI_DETAIL_LEN];
+    struct pawl_client_options all;
+    int rc = pawli_client_options_read(opts, detail, sizeof detail, &all);
+
+    if (rc < 0)
+        return pawli_fail_text(rc, detail);
+    if (backend == NULL)
+        return pawli_fail(PAWL_EURL, "url: this build does not support %s://", url->scheme);
+    rc = pawli_url_apply_options(url, &all);
+    if (rc < 0)
+        return pawli_fail_text(rc, url->error);
+    /* Validate again, now with the URL's values. */
+    rc = pawli_client_options_read(&all, detail, sizeof detail, &all);
     if (rc == 0 && all.prefix != NULL)
         rc = pawli_prefix_check(all.prefix, detail, sizeof detail);
     if (rc < 0)
         return pawli_fail_text(rc, detail);
     if (all.name == NULL)
         all.name = program_invocation_short_name;
-    backend = pawli_backend_for(url);
-    if (backend == NULL)
-        return pawli_fail(PAWL_EURL, "the URL must begin with redis://, rediss:// or "
-                                     "redis+unix://, as in rediss://:PASSWORD@HOST:PORT");
     return pawli_client_start(backend, url, &all, ret_client);
+}
+
+int pawl_client_open(const char *url, const struct pawl_client_options *opts,
+                     struct pawl_client **ret_client)
+{
+    PAWLI_NO_THREAD_CANCEL;
+    struct pawli_url parsed;
+    int rc;
+
+    if (url == NULL || ret_client == NULL)
+        return pawli_fail(PAWL_EINVAL, "url or ret_client is NULL");
+    rc = pawli_url_parse(&parsed, url);
+    if (rc == 0)
+        rc = open_client(&parsed, opts, ret_client);
+    else
+        (void)pawli_fail_text(rc, rc == PAWL_ENOMEM ? "out of memory" : parsed.error);
+    pawli_url_destroy(&parsed);
+    return rc;
 }
 
 void pawl_client_close(struct pawl_client *client)

@@ -22,6 +22,7 @@
 
 #include <pawl.h>
 
+#include "backend/url.h"
 #include "core/freeze.h"
 #include "core/lock_name.h"
 #include "net/loop.h"
@@ -154,9 +155,10 @@ struct pawli_backend {
     const char *name;
     const char *const *schemes; /* NULL-terminated */
 
-    /* Creates a store without network I/O, on the caller's thread. Writes an error to detail. */
-    int (*open)(const char *url, const struct pawli_store_env *env, char *detail, size_t detail_len,
-                struct pawli_store **ret_store);
+    /* Creates a store without network I/O, on the caller's thread. Writes an error to detail.
+     * Takes its own parameters from url, which is valid only during the call. */
+    int (*open)(struct pawli_url *url, const struct pawli_store_env *env, char *detail,
+                size_t detail_len, struct pawli_store **ret_store);
     /* Starts connecting. From then on the store reconnects by itself. */
     void (*start)(struct pawli_store *store);
     /* Called at the end of every turn of the loop: send what was batched. */

@@ -1,9 +1,4 @@
-/* Where the password comes from, in this order: option, file, environment, URL. A file is read
- * anew for each login, so that a rotated password is used from the next connection on. What it said
- * at open serves where it cannot be read then: a daemon may have become another user since, or the
- * file is just being replaced. Read once, at open, are a pipe, which has nothing more to say later,
- * and the environment: a program may take its secrets out of there, and getenv() on another thread
- * would meet that half-way. */
+/* See credentials.h. */
 #include "backend/credentials.h"
 
 #include <errno.h>
@@ -21,10 +16,10 @@
 #include "util/clock.h"
 
 #define SECRET_MAX 4096
-#define WRITER_NS (30000 * PAWLI_NS_PER_MS) /* for whoever writes into a pipe */
+#define PIPE_TIMEOUT_NS (30000 * PAWLI_NS_PER_MS)
 
-/* read(), once there is something or @until_ns has passed, whatever signals the program gets. */
-static ssize_t await_bytes(int fd, char *ret_bytes, size_t room, int64_t until_ns)
+/* Like read(), but returns 0 if nothing arrives by @until_ns. */
+static ssize_t read_until(int fd, char *ret_bytes, size_t size, int64_t until_ns)
 {
     const struct pawli_clock *clock = &pawli_system_clock;
     struct pollfd watched = { fd, POLLIN, 0 };
@@ -35,13 +30,13 @@ static ssize_t await_bytes(int fd, char *ret_bytes, size_t room, int64_t until_n
 
         ready = poll(&watched, 1, left_ns > 0 ? (int)(left_ns / PAWLI_NS_PER_MS) : 0);
     } while (ready < 0 && errno == EINTR);
-    return ready > 0 ? read(fd, ret_bytes, room) : ready;
+    return ready > 0 ? read(fd, ret_bytes, size) : ready;
 }
 
-/* Read the file's first line. open() and read() because stdio would keep a copy in its buffer. */
-static int read_line(const char *file, char *line, size_t room)
+/* Reads the first line; returns 0 or an errno. Avoids stdio, whose buffer would keep a copy. */
+static int read_line(const char *file, char *line, size_t size)
 {
-    int64_t until_ns = pawli_system_clock.boot_ns(&pawli_system_clock) + WRITER_NS;
+    int64_t until_ns = pawli_system_clock.boot_ns(&pawli_system_clock) + PIPE_TIMEOUT_NS;
     int fd = open(file, O_RDONLY | O_CLOEXEC | O_NOCTTY | O_NONBLOCK);
     size_t len = 0;
     ssize_t n = 1;
@@ -49,8 +44,8 @@ static int read_line(const char *file, char *line, size_t room)
 
     if (fd < 0)
         return errno;
-    while (err == 0 && n != 0 && len < room - 1 && memchr(line, '\n', len) == NULL) {
-        n = await_bytes(fd, line + len, room - 1 - len, until_ns);
+    while (err == 0 && n != 0 && len < size - 1 && memchr(line, '\n', len) == NULL) {
+        n = read_until(fd, line + len, size - 1 - len, until_ns);
         if (n > 0)
             len += (size_t)n;
         else if (n < 0 && errno != EINTR)
@@ -62,87 +57,80 @@ static int read_line(const char *file, char *line, size_t room)
     return err;
 }
 
-/* The next try may go better. */
-static bool is_retryable(int err)
+static int set_password(struct pawli_credentials *credentials, const char *text, size_t len)
 {
-    return err == EMFILE || err == ENFILE || err == ENOMEM || err == EIO;
-}
+    char *password = strndup(text, len);
 
-bool pawli_redis_secret_flows(const char *file)
-{
-    struct stat st;
-
-    return stat(file, &st) == 0 && !S_ISREG(st.st_mode);
-}
-
-int pawli_redis_file_secret(const char *file, char *detail, size_t detail_len, char **ret_password)
-{
-    char line[SECRET_MAX] = "";
-    char text[96];
-    char *password = NULL;
-    int err = read_line(file, line, sizeof line);
-    int rc = 0;
-
-    if (err != 0) {
-        (void)snprintf(detail, detail_len, "password_file=%.120s: %s", file,
-                       strerror_r(err, text, sizeof text));
-        rc = is_retryable(err) ? PAWL_ESYSTEM : PAWL_ESECRET;
-    } else if (line[0] == '\0') {
-        (void)snprintf(detail, detail_len, "password_file=%.120s: its first line is empty", file);
-        rc = PAWL_ESECRET;
-    } else {
-        password = strdup(line);
-        rc = password == NULL ? PAWL_ENOMEM : 0;
-    }
-    explicit_bzero(line, sizeof line);
-    if (rc == 0)
-        *ret_password = password;
-    return rc;
-}
-
-int pawli_redis_env_secret(const char *name, char *detail, size_t detail_len, char **ret_password)
-{
-    const char *value = getenv(name);
-    /* As of a file: a secret that was made by echo ends in a newline wherever it is handed on. */
-    size_t len = value == NULL ? 0 : strcspn(value, "\r\n");
-    /* Some give the password itself here. */
-    bool is_name = name[strspn(name, "ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_")] == '\0';
-    char *password;
-
-    if (len == 0) {
-        (void)snprintf(detail, detail_len,
-                       "password_env=%.120s: this variable is not set, or its first line is empty",
-                       is_name ? name : "...");
-        return PAWL_ESECRET;
-    }
-    password = strndup(value, len);
     if (password == NULL)
         return PAWL_ENOMEM;
-    *ret_password = password;
+    pawli_credentials_destroy(credentials);
+    credentials->password = password;
     return 0;
 }
 
-int pawli_redis_secret(const char *password, const char *file, const char *kept, char *detail,
-                       size_t detail_len, char **ret_password)
+static int load_file(struct pawli_credentials *credentials, const char *file, char *detail,
+                     size_t detail_len)
 {
-    int rc;
+    char line[SECRET_MAX] = "";
+    char text[96];
+    int err = read_line(file, line, sizeof line);
+    bool retryable = err == EMFILE || err == ENFILE || err == ENOMEM || err == EIO;
+    int rc = retryable ? PAWL_ESYSTEM : PAWL_ESECRET;
 
-    if (password == NULL && file != NULL) {
-        rc = pawli_redis_file_secret(file, detail, detail_len, ret_password);
-        if (rc == 0 || kept == NULL)
-            return rc;
-        detail[0] = '\0';
-    }
-    if (password == NULL)
-        password = kept;
-    *ret_password = password == NULL ? NULL : strdup(password);
-    return password != NULL && *ret_password == NULL ? PAWL_ENOMEM : 0;
+    if (err == 0 && line[0] != '\0')
+        rc = set_password(credentials, line, strlen(line));
+    else
+        (void)snprintf(detail, detail_len, "password_file=%.120s: %s", file,
+                       err != 0 ? strerror_r(err, text, sizeof text) : "its first line is empty");
+    explicit_bzero(line, sizeof line);
+    return rc;
 }
 
-void pawli_secret_free(char *secret)
+static int load_env(struct pawli_credentials *credentials, const char *name, char *detail,
+                    size_t detail_len)
 {
-    if (secret == NULL)
-        return;
-    explicit_bzero(secret, strlen(secret));
-    free(secret);
+    const char *value = getenv(name);
+    size_t len = value == NULL ? 0 : strcspn(value, "\r\n");
+    /* Anything else may be the password itself, passed by mistake. */
+    bool is_name = name[strspn(name, "ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_")] == '\0';
+
+    if (len > 0)
+        return set_password(credentials, value, len);
+    (void)snprintf(detail, detail_len,
+                   "password_env=%.120s: this variable is not set, or its first line is empty",
+                   is_name ? name : "...");
+    return PAWL_ESECRET;
+}
+
+int pawli_credentials_init(struct pawli_credentials *credentials,
+                           const struct pawl_client_options *opts, char *detail, size_t detail_len)
+{
+    struct stat st;
+
+    *credentials = (struct pawli_credentials){ 0 };
+    if (opts->username != NULL && opts->username[0] != '\0')
+        credentials->username = opts->username;
+    if (opts->password != NULL)
+        return set_password(credentials, opts->password, strlen(opts->password));
+    if (opts->password_env != NULL)
+        return load_env(credentials, opts->password_env, detail, detail_len);
+    if (opts->password_file == NULL)
+        return 0;
+    if (stat(opts->password_file, &st) == 0 && S_ISREG(st.st_mode))
+        credentials->file = opts->password_file;
+    return load_file(credentials, opts->password_file, detail, detail_len);
+}
+
+void pawli_credentials_refresh(struct pawli_credentials *credentials)
+{
+    if (credentials->file != NULL)
+        (void)load_file(credentials, credentials->file, NULL, 0);
+}
+
+void pawli_credentials_destroy(struct pawli_credentials *credentials)
+{
+    if (credentials->password != NULL)
+        explicit_bzero(credentials->password, strlen(credentials->password));
+    free(credentials->password);
+    credentials->password = NULL;
 }

@@ -1,27 +1,26 @@
-/* The password: from options, environment, file or URL. */
+/* The user name and password for a store, from a literal, a file or the environment. */
 #ifndef PAWLI_BACKEND_CREDENTIALS_H
 #define PAWLI_BACKEND_CREDENTIALS_H
 
-#include <stdbool.h>
-#include <stddef.h>
+#include <pawl.h>
 
-/* The password for a login: @password if there is one, else the first line of @file, else, or if it
- * cannot be read, @kept. Each may be NULL; @kept is what was found out at open. Gives
- * *ret_password (NULL: none), to be freed with pawli_secret_free(). 0 or PAWL_ENOMEM; PAWL_ESECRET,
- * or PAWL_ESYSTEM if the system was short of something: then @detail names the source and never its
- * content. */
-int pawli_redis_secret(const char *password, const char *file, const char *kept, char *detail,
-                       size_t detail_len, char **ret_password);
+struct pawli_credentials {
+    const char *username; /* NULL: the default user */
+    char *password;       /* NULL: do not authenticate */
+    const char *file;     /* NULL unless the password comes from a regular file */
+};
 
-/* The password in the environment variable @name, or in the first line of @file; on the thread that
- * opens the client, to be kept. Same results, but always one. */
-int pawli_redis_env_secret(const char *name, char *detail, size_t detail_len, char **ret_password);
-int pawli_redis_file_secret(const char *file, char *detail, size_t detail_len, char **ret_password);
+/* Reads the password source named in @opts, whose strings must outlive @credentials. Call it on the
+ * thread that opens the client: it uses getenv() and may wait for a pipe. Returns 0, PAWL_ESECRET,
+ * PAWL_ESYSTEM or PAWL_ENOMEM. @detail names the source, never its content. */
+int pawli_credentials_init(struct pawli_credentials *credentials,
+                           const struct pawl_client_options *opts, char *detail, size_t detail_len);
 
-/* Free a text after overwriting it. NULL is allowed. */
-void pawli_secret_free(char *secret);
+/* Reads the password file again, to pick up a rotated password. The previous password is kept if
+ * the file is unreadable, for example after a daemon has dropped its privileges. */
+void pawli_credentials_refresh(struct pawli_credentials *credentials);
 
-/* Is @file one that can be read only once: a pipe, as "<(...)" in a shell, or a terminal? */
-bool pawli_redis_secret_flows(const char *file);
+/* Wipes and frees the password. */
+void pawli_credentials_destroy(struct pawli_credentials *credentials);
 
 #endif

@@ -2,7 +2,6 @@
 #include "backend/registry.h"
 
 #include <string.h>
-#include <strings.h>
 
 #include "backend/redis/backend.h"
 
@@ -10,25 +9,11 @@ static const struct pawli_backend *const backends[] = {
     &pawli_redis_backend,
 };
 
-static bool serves(const struct pawli_backend *backend, const char *url, size_t scheme_len)
+const struct pawli_backend *pawli_backend_for(const struct pawli_url *url)
 {
-    const char *const *scheme;
-
-    for (scheme = backend->schemes; *scheme != NULL; scheme++)
-        if (strlen(*scheme) == scheme_len && strncasecmp(*scheme, url, scheme_len) == 0)
-            return true;
-    return false;
-}
-
-const struct pawli_backend *pawli_backend_for(const char *url)
-{
-    const char *end = strstr(url, "://");
-    size_t i;
-
-    if (end == NULL)
-        return NULL;
-    for (i = 0; i < sizeof backends / sizeof backends[0]; i++)
-        if (serves(backends[i], url, (size_t)(end - url)))
-            return backends[i];
+    for (size_t i = 0; i < sizeof backends / sizeof backends[0]; i++)
+        for (const char *const *scheme = backends[i]->schemes; *scheme != NULL; scheme++)
+            if (strcmp(*scheme, url->scheme) == 0)
+                return backends[i];
     return NULL;
 }

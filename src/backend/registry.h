@@ -5,6 +5,6 @@
 #include "backend/backend.h"
 
 /* Returns the backend for the URL's scheme, or NULL. */
-const struct pawli_backend *pawli_backend_for(const char *url);
+const struct pawli_backend *pawli_backend_for(const struct pawli_url *url);
 
 #endif

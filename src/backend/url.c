@@ -1,10 +1,9 @@
-/* URLs by libevent's parser, then our own rules; see url.h. Error messages state the rule and
- * never quote the input: any part of text that fails to parse may be a password. */
+/* See url.h. The parser splits one private copy of the text in place. It is strict because a
+ * misplaced password must never be taken for a host or a path, which appear in logs. */
 #include "backend/url.h"
 
-#include <assert.h>
+#include <arpa/inet.h>
 #include <ctype.h>
-#include <errno.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -12,326 +11,586 @@
 #include <strings.h>
 #include <sys/un.h>
 
-#include <event2/http.h>
+#define COUNT(array) (sizeof(array) / sizeof((array)[0]))
+#define DIGITS "0123456789"
+#define UNRESERVED "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz" DIGITS "-._~"
+#define URL_FORM "redis[s]://[user:password@]host[:port][/db]"
+#define REDIS_TLS_PORT 6380 /* StackExchange.Redis' default with ssl=true */
 
-#include <pawl.h>
-
-#include "backend/credentials.h"
-
-#define BLANKS " \t\r\n"
-#define UNRESERVED "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-._~"
-#define TCP_FORM "redis[s]://[user:password@]host[:port][/db]"
-#define DEFAULT_PORT 6379
-#define DB_MAX 1000000 /* the server has the last word */
-
-struct out {
-    char *text;
-    size_t len;
+static const struct scheme {
+    const char *name;
+    const char *tls_name;
+    const char *canonical;
+    uint16_t port; /* 0: a Unix socket */
+} schemes[] = {
+    { "redis", "rediss", "redis", 6379 },
+    { "valkey", "valkeys", "redis", 6379 },
+    { "redis+unix", NULL, "redis", 0 },
+    { "valkey+unix", NULL, "redis", 0 },
+    { "unix", NULL, "redis", 0 },
+    { "redis+sentinel", "rediss+sentinel", "redis+sentinel", 26379 },
+    { "redis+cluster", "rediss+cluster", "redis+cluster", 6379 },
+    { "redlock", "redlocks", "redlock", 6379 },
+    { "etcd", "etcds", "etcd", 2379 },
+    { "zookeeper", NULL, "zookeeper", 2181 },
 };
 
-__attribute__((format(printf, 2, 3))) static int refuse(const struct out *out, const char *format,
-                                                        ...)
+/* Parameter names of StackExchange.Redis, redis-py and go-redis. */
+static const struct {
+    const char *alias;
+    const char *name;
+    int unit_ms;
+} aliases[] = {
+    { "user", "username", 0 },
+    { "ssl", "tls", 0 },
+    { "sslHost", "server_name", 0 },
+    { "defaultDatabase", "db", 0 },
+    { "connectTimeout", "connect_timeout", 1 },
+    { "ssl_ca_certs", "ca_file", 0 },
+    { "ssl_certfile", "cert_file", 0 },
+    { "ssl_keyfile", "key_file", 0 },
+    { "client_name", "name", 0 },
+    { "socket_connect_timeout", "connect_timeout", 1000 },
+    { "dial_timeout", "connect_timeout", 1000 },
+    { "skip_verify", "insecure", 0 },
+};
+
+/* These only tune those libraries. Accepting them lets an application share its address. */
+static const char *const ignored[] = {
+    "abortConnect",
+    "allowAdmin",
+    "asyncTimeout",
+    "syncTimeout",
+    "responseTimeout",
+    "connectRetry",
+    "keepAlive",
+    "resolveDns",
+    "sslProtocols",
+    "channelPrefix",
+    "configChannel",
+    "configCheckSeconds",
+    "tieBreaker",
+    "version",
+    "protocol",
+    "socket_timeout",
+    "socket_keepalive",
+    "retry_on_timeout",
+    "health_check_interval",
+    "decode_responses",
+};
+
+__attribute__((format(printf, 2, 3))) static int fail(struct pawli_url *url, const char *format,
+                                                      ...)
 {
+    size_t len = (size_t)snprintf(url->error, sizeof url->error, "url: ");
     va_list args;
 
     va_start(args, format);
-    (void)vsnprintf(out->text, out->len, format, args);
+    (void)vsnprintf(url->error + len, sizeof url->error - len, format, args);
     va_end(args);
     return PAWL_EURL;
 }
 
-/* Percent-decode; an encoded NUL cannot be passed on in C text and is refused. Not by libevent: its
- * text may be memory of the program's event_set_mem_functions(), which free() does not take. */
-static int decode(const char *text, const char *what, const struct out *out, char **ret_text)
+/* ---- Text ---- */
+
+static bool consists_of(const char *text, const char *allowed)
 {
-    char *decoded = malloc(strlen(text) + 1);
-    size_t len = 0;
-
-    if (decoded == NULL)
-        return PAWL_ENOMEM;
-    for (; *text != '\0'; text++) {
-        char hex[3] = "";
-
-        decoded[len] = *text;
-        if (text[0] == '%' && isxdigit((unsigned char)text[1]) &&
-            isxdigit((unsigned char)text[2])) {
-            memcpy(hex, text + 1, 2);
-            decoded[len] = (char)strtol(hex, NULL, 16);
-            text += 2;
-        }
-        if (decoded[len++] == '\0') {
-            pawli_secret_free(decoded);
-            return refuse(out, "url: %s: %%00 is not allowed", what);
-        }
-    }
-    decoded[len] = '\0';
-    *ret_text = decoded;
-    return 0;
+    return text[0] != '\0' && text[strspn(text, allowed)] == '\0';
 }
 
-/* Where user and password stand in the URL, which has them before an '@' in its authority; *ret_len
- * is 0 if it has none. */
-static const char *find_user(const char *text, size_t *ret_len)
+static bool is_word(const char *text, const char *word)
 {
-    const char *slashes = strstr(text, "://");
-    const char *info = slashes == NULL ? text : slashes + 3;
-    const char *at = memchr(info, '@', strcspn(info, "/?#"));
-
-    *ret_len = slashes == NULL || at == NULL ? 0 : (size_t)(at - info);
-    return info;
+    return word != NULL && strcasecmp(text, word) == 0;
 }
 
-/* libevent's parser leaves copies of what it is given in freed memory. So it gets the URL with 0
- * for each hex digit of user and password, and z for each other letter: what is allowed there and
- * what not, "%zz" for one, is seen all the same. Free with free(); NULL: out of memory. */
-static char *without_secrets(const char *text)
+/* Returns -1 unless @text is a decimal number from 0 to @max. */
+static int64_t parse_number(const char *text, int64_t max)
 {
-    size_t len;
-    size_t begin = (size_t)(find_user(text, &len) - text);
-    size_t text_len = strlen(text);
-    char *copy = malloc(text_len + 1);
+    int64_t number = consists_of(text, DIGITS) && strlen(text) <= 18 ? strtoll(text, NULL, 10) : -1;
 
-    if (copy == NULL)
+    return number <= max ? number : -1;
+}
+
+/* Ends @text at the first @separator and returns the rest, or NULL if there is no separator. */
+static char *split(char *text, char separator)
+{
+    char *rest = strchr(text, separator);
+
+    if (rest != NULL)
+        *rest++ = '\0';
+    return rest;
+}
+
+static char *trim(char *text)
+{
+    for (size_t len = strlen(text); len > 0 && text[len - 1] == ' '; len--)
+        text[len - 1] = '\0';
+    return text + strspn(text, " ");
+}
+
+/* Decodes in place; passes NULL through. check_url_characters() has validated the escapes. */
+static char *percent_decode(char *text)
+{
+    char *to = text;
+
+    if (text == NULL)
         return NULL;
-    memcpy(copy, text, text_len + 1);
-    for (size_t i = begin; i < begin + len; i++)
-        if (isalnum((unsigned char)text[i]))
-            copy[i] = isxdigit((unsigned char)text[i]) ? '0' : 'z';
-    return copy;
-}
-
-static int parse_user(const char *info, const struct out *out, struct pawli_redis_url *url)
-{
-    const char *colon;
-    char *user;
-    int rc = 0;
-
-    colon = strchr(info, ':');
-    user = colon == NULL ? strdup(info) : strndup(info, (size_t)(colon - info));
-    if (user == NULL)
-        return PAWL_ENOMEM;
-    if (user[0] != '\0')
-        rc = decode(user, "user name", out, &url->username);
-    free(user);
-    if (rc == 0 && colon != NULL)
-        rc = decode(colon + 1, "password", out, &url->password);
-    return rc;
-}
-
-static int read_user(const char *text, const struct out *out, struct pawli_redis_url *url)
-{
-    size_t len;
-    const char *begin = find_user(text, &len);
-    char *info = strndup(begin, len);
-    int rc = info == NULL ? PAWL_ENOMEM : parse_user(info, out, url);
-
-    pawli_secret_free(info);
-    return rc;
-}
-
-static int parse_db(const char *text, const struct out *out, struct pawli_redis_url *url)
-{
-    char *end;
-    long db;
-
-    errno = 0;
-    db = strtol(text, &end, 10);
-    if (!isdigit((unsigned char)text[0]) || *end != '\0' || errno != 0 || db > DB_MAX)
-        return refuse(out,
-                      "url: the database must be a number from 0 to %d; in a password "
-                      "percent-encode '/'",
-                      DB_MAX);
-    url->db = db;
-    return 0;
-}
-
-static int parse_query(const char *query, bool is_unix, const struct out *out,
-                       struct pawli_redis_url *url)
-{
-    if (query == NULL || query[0] == '\0')
-        return 0;
-    if (!is_unix)
-        return refuse(out, "url: no options are supported after '?'; use " TCP_FORM);
-    if (strncmp(query, "db=", 3) != 0 || strchr(query, '&') != NULL)
-        return refuse(out, "url: only ?db=N is supported after the socket path");
-    return parse_db(query + 3, out, url);
-}
-
-static int parse_tcp(const struct evhttp_uri *uri, const struct out *out,
-                     struct pawli_redis_url *url)
-{
-    const char *host = evhttp_uri_get_host(uri);
-    const char *path = evhttp_uri_get_path(uri);
-    int port = evhttp_uri_get_port(uri);
-    size_t len = host == NULL ? 0 : strlen(host);
-    int rc;
-
-    if (len == 0)
-        return refuse(out, "url: a host is missing");
-    if (port == 0 || port > 65535)
-        return refuse(out, "url: the port must be from 1 to 65535");
-    url->port = (uint16_t)(port < 0 ? DEFAULT_PORT : port);
-    if (host[0] == '[' && host[len - 1] == ']') {
-        url->host = strndup(host + 1, len - 2);
-        rc = url->host == NULL ? PAWL_ENOMEM : 0;
-    } else {
-        rc = decode(host, "host", out, &url->host);
+    for (const char *from = text; *from != '\0'; to++) {
+        *to = *from++;
+        if (*to == '%') {
+            *to = (char)strtol((char[]){ from[0], from[1], '\0' }, NULL, 16);
+            from += 2;
+        }
     }
-    /* RFC 3986 allows "host,password=x" as a host. It must not reach DNS or a log. */
-    if (rc == 0 &&
-        url->host[strspn(url->host, host[0] == '[' ? UNRESERVED ":" : UNRESERVED)] != '\0')
-        return refuse(out, "url: the host must be a host name or an IP address; use " TCP_FORM);
-    if (rc < 0 || path == NULL || path[0] == '\0' || strcmp(path, "/") == 0)
-        return rc;
-    return parse_db(path + 1, out, url);
+    *to = '\0';
+    return text;
 }
 
-static int parse_unix(const struct evhttp_uri *uri, const struct out *out,
-                      struct pawli_redis_url *url)
-{
-    const struct sockaddr_un *addr = NULL;
-    const char *host = evhttp_uri_get_host(uri);
-    const char *path = evhttp_uri_get_path(uri);
-    int rc;
+/* ---- Parameters ---- */
 
-    if (host != NULL && host[0] != '\0')
-        return refuse(out, "url: redis+unix needs three slashes: redis+unix:///path");
-    if (path == NULL || path[0] != '/' || path[1] == '\0')
-        return refuse(out, "url: redis+unix:///path: the path is missing");
-    /* These indicate misplaced options or credentials, and the path appears in messages. */
-    if (strpbrk(path, "=:") != NULL || strstr(path, "@/") != NULL)
-        return refuse(out, "url: percent-encode '=', ':' and '@' in a socket path; use "
-                           "redis+unix://[user:password@]/path");
-    rc = decode(path, "path", out, &url->path);
-    if (rc < 0)
-        return rc;
-    assert(url->path != NULL);
-    if (strlen(url->path) >= sizeof addr->sun_path)
-        return refuse(out, "url: the socket's path is longer than %zu bytes",
-                      sizeof addr->sun_path - 1);
+static struct pawli_url_param *find_param(struct pawli_url *url, const char *name)
+{
+    for (size_t i = 0; i < url->n_params; i++)
+        if (is_word(url->params[i].name, name))
+            return &url->params[i];
+    return NULL;
+}
+
+static bool is_password(const char *name)
+{
+    return strcasestr(name, "password") != NULL;
+}
+
+static int add_param(struct pawli_url *url, const char *name, const char *value)
+{
+    struct pawli_url_param param = { .name = name, .value = value };
+
+    if (value == NULL || !consists_of(name, UNRESERVED))
+        return fail(url, "a parameter must have the form name=value");
+    for (size_t i = 0; i < COUNT(aliases); i++) {
+        if (is_word(name, aliases[i].alias)) {
+            param.name = aliases[i].name;
+            param.unit_ms = aliases[i].unit_ms;
+        }
+    }
+    for (size_t i = 0; i < COUNT(ignored); i++)
+        param.taken |= is_word(name, ignored[i]);
+    if (find_param(url, param.name) != NULL)
+        return fail(url, "parameter \"%.40s\" is given twice", param.name);
+    if (url->n_params == PAWLI_URL_PARAMS_MAX)
+        return fail(url, "more than %d parameters", PAWLI_URL_PARAMS_MAX);
+    url->params[url->n_params++] = param;
     return 0;
 }
 
-static int parse_parts(const char *text, const struct evhttp_uri *uri, const struct out *out,
-                       struct pawli_redis_url *url)
+const char *pawli_url_take(struct pawli_url *url, const char *name)
 {
-    const char *scheme = evhttp_uri_get_scheme(uri);
-    const char *fragment = evhttp_uri_get_fragment(uri);
-    bool is_unix;
+    struct pawli_url_param *param = find_param(url, name);
+
+    if (param == NULL)
+        return NULL;
+    param->taken = true;
+    return param->value;
+}
+
+int pawli_url_take_bool(struct pawli_url *url, const char *name, bool *value)
+{
+    const char *text = pawli_url_take(url, name);
+
+    if (text == NULL)
+        return 0;
+    *value = is_word(text, "true") || is_word(text, "yes") || is_word(text, "1");
+    if (*value || is_word(text, "false") || is_word(text, "no") || is_word(text, "0"))
+        return 0;
+    return fail(url, "%s must be true or false", name);
+}
+
+int pawli_url_take_int(struct pawli_url *url, const char *name, int64_t max, int64_t *value)
+{
+    const char *text = pawli_url_take(url, name);
+
+    if (text == NULL)
+        return 0;
+    *value = parse_number(text, max);
+    return *value < 0 ? fail(url, "%s must be a number from 0 to %lld", name, (long long)max) : 0;
+}
+
+int pawli_url_take_duration(struct pawli_url *url, const char *name, int64_t *value_ms)
+{
+    static const struct {
+        const char *suffix;
+        int ms;
+    } units[] = { { "ms", 1 }, { "s", 1000 }, { "m", 60000 }, { "h", 3600000 } };
+    struct pawli_url_param *param = find_param(url, name);
+    size_t n_digits;
+    int unit_ms;
+
+    if (param == NULL)
+        return 0;
+    param->taken = true;
+    n_digits = strspn(param->value, DIGITS);
+    unit_ms = param->value[n_digits] == '\0' ? param->unit_ms : 0;
+    for (size_t i = 0; i < COUNT(units); i++)
+        if (is_word(param->value + n_digits, units[i].suffix))
+            unit_ms = units[i].ms;
+    if (n_digits == 0 || n_digits > 10 || (unit_ms == 0 && !is_word(param->value, "0")))
+        return fail(url, "%s must be a whole number with a unit (ms, s, m or h), such as 500ms",
+                    name);
+    *value_ms = strtoll(param->value, NULL, 10) * unit_ms;
+    return 0;
+}
+
+int pawli_url_check_unused(struct pawli_url *url)
+{
+    for (size_t i = 0; i < url->n_params; i++) {
+        if (url->params[i].taken)
+            continue;
+        /* It may be the rest of a password that contains the separator. */
+        if (i > 0 && is_password(url->params[i - 1].name))
+            return fail(url, "unknown parameter after \"%s\"", url->params[i - 1].name);
+        return fail(url, "unknown parameter \"%.40s\"", url->params[i].name);
+    }
+    return 0;
+}
+
+/* ---- Parsing ---- */
+
+static const struct scheme *find_scheme(const char *name)
+{
+    for (size_t i = 0; i < COUNT(schemes); i++)
+        if (is_word(name, schemes[i].name) || is_word(name, schemes[i].tls_name))
+            return &schemes[i];
+    return NULL;
+}
+
+/* Parses "host[:port]" or "[IPv6][:port]". */
+static int add_endpoint(struct pawli_url *url, char *host, uint16_t default_port)
+{
+    struct pawli_endpoint *endpoint = &url->endpoints[url->n_endpoints];
+    char *after_ipv6 = host[0] == '[' ? split(host, ']') : NULL;
+    const char *port_text = split(after_ipv6 != NULL ? after_ipv6 : host, ':');
+    int64_t port = port_text != NULL ? parse_number(port_text, UINT16_MAX) : default_port;
+    bool valid = consists_of(host, UNRESERVED) && strlen(host) < sizeof endpoint->host;
+    struct in6_addr ipv6;
+
+    if (after_ipv6 != NULL) {
+        host++;
+        valid = after_ipv6[0] == '\0' && inet_pton(AF_INET6, host, &ipv6) == 1;
+    }
+    if (!valid)
+        return fail(url, "the host must be a host name or an IP address; use " URL_FORM);
+    if (port_text != NULL && port < 1)
+        return fail(url, "the port must be from 1 to 65535; use " URL_FORM);
+    if (url->n_endpoints == PAWLI_URL_ENDPOINTS_MAX)
+        return fail(url, "more than %d hosts", PAWLI_URL_ENDPOINTS_MAX);
+    memcpy(endpoint->host, host, strlen(host) + 1);
+    endpoint->port = (uint16_t)port;
+    url->n_endpoints++;
+    return 0;
+}
+
+static int add_socket(struct pawli_url *url, const char *hosts, char *path)
+{
+    const size_t max_len = sizeof((struct sockaddr_un *)NULL)->sun_path - 1;
+
+    if (hosts[0] != '\0' || path == NULL || path[0] == '\0')
+        return fail(url, "a socket needs three slashes and a path: redis+unix:///path");
+    if (strpbrk(path, "=:") != NULL || strstr(path, "@/") != NULL)
+        return fail(url, "percent-encode '=', ':' and '@' in a socket path; use "
+                         "redis+unix://[user:password@]/path");
+    if (1 + strlen(percent_decode(path)) > max_len)
+        return fail(url, "the socket path is longer than %zu bytes", max_len);
+    (void)snprintf(url->endpoints[0].host, sizeof url->endpoints[0].host, "/%s", path);
+    url->n_endpoints = 1;
+    return 0;
+}
+
+static int parse_location(struct pawli_url *url, const struct scheme *scheme, char *hosts,
+                          char *path)
+{
+    bool is_redis = is_word(url->scheme, "redis");
+    bool has_path = path != NULL && path[0] != '\0';
     int rc = 0;
+
+    if (scheme->port == 0 ||
+        (is_redis && hosts[0] == '\0' && has_path && !consists_of(path, DIGITS)))
+        return add_socket(url, hosts, path);
+    if (has_path && strpbrk(path, "@=") != NULL)
+        return fail(url, "the path contains '@' or '='; in a password, write '/' as %%2F");
+    while (rc == 0 && hosts != NULL)
+        rc = add_endpoint(url, strsep(&hosts, ","), scheme->port);
+    if (rc < 0 || !has_path)
+        return rc;
+    if (is_redis)
+        return add_param(url, "db", path);
+    url->path = percent_decode(path);
+    return 0;
+}
+
+static int check_url_characters(struct pawli_url *url, const char *text)
+{
+    if (strpbrk(text, " #") != NULL)
+        return fail(url, "write a space as %%20 and '#' as %%23");
+    /* In "host,password=a@b", the end of the password would parse as the host. */
+    if (strcasestr(text, ",password=") != NULL || strcasestr(text, ";password=") != NULL)
+        return fail(url, "write a connection string without a scheme, or use " URL_FORM);
+    for (const char *at = strchr(text, '%'); at != NULL; at = strchr(at + 1, '%'))
+        if (!isxdigit((unsigned char)at[1]) || !isxdigit((unsigned char)at[2]) ||
+            strncmp(at, "%00", 3) == 0)
+            return fail(url, "write '%%' as %%25; %%00 is not allowed");
+    return 0;
+}
+
+/* @rest is the text after "://". */
+static int parse_url(struct pawli_url *url, const char *scheme_name, char *rest)
+{
+    const struct scheme *scheme = find_scheme(scheme_name);
+    int rc = check_url_characters(url, rest);
+    char *query = split(rest, '?');
+    char *path = split(rest, '/');
+    char *hosts = split(rest, '@');
 
     if (scheme == NULL)
-        return refuse(out, "url: a scheme is missing: redis://, rediss:// or redis+unix://");
-    is_unix = strcasecmp(scheme, "redis+unix") == 0;
-    url->tls = strcasecmp(scheme, "rediss") == 0;
-    if (!is_unix && !url->tls && strcasecmp(scheme, "redis") != 0)
-        return refuse(out, "url: the scheme must be redis, rediss or redis+unix");
-    if (fragment != NULL)
-        return refuse(out, "url: a '#' must be written as %%23");
-    if (evhttp_uri_get_userinfo(uri) != NULL)
-        rc = read_user(text, out, url);
-    if (rc == 0)
-        rc = is_unix ? parse_unix(uri, out, url) : parse_tcp(uri, out, url);
-    if (rc == 0)
-        rc = parse_query(evhttp_uri_get_query(uri), is_unix, out, url);
+        return fail(url, "unknown scheme; use for example redis://, rediss:// or redis+unix://");
+    if (rc < 0)
+        return rc;
+    if ((query != NULL && strchr(query, '@') != NULL) ||
+        (hosts != NULL && strchr(hosts, '@') != NULL))
+        return fail(url, "percent-encode passwords and parameters: '@' is %%40 and '?' is %%3F");
+    url->scheme = scheme->canonical;
+    url->tls = is_word(scheme_name, scheme->tls_name);
+    if (hosts != NULL) {
+        url->password = percent_decode(split(rest, ':'));
+        url->username = rest[0] != '\0' ? percent_decode(rest) : NULL;
+    }
+    rc = parse_location(url, scheme, hosts != NULL ? hosts : rest, path);
+    while (rc == 0 && query != NULL && query[0] != '\0') {
+        char *name = strsep(&query, "&");
+
+        rc = add_param(url, name, percent_decode(split(name, '=')));
+    }
     return rc;
 }
 
-int pawli_redis_url_parse(const char *text, struct pawli_redis_url *ret_url, char *detail,
-                          size_t detail_len)
+/* StackExchange.Redis syntax: "host:port,name=value,...", without any escaping. */
+static int parse_connection_string(struct pawli_url *url, char *rest)
 {
-    const struct out out = { detail, detail_len };
-    struct pawli_redis_url url = { 0 };
-    size_t blank = strcspn(text, BLANKS);
-    char *harmless;
-    struct evhttp_uri *uri;
-    bool starved;
-    int rc;
+    const char *service;
+    int rc = 0;
 
-    if (text[blank] != '\0')
-        return refuse(&out,
-                      text[blank + strspn(text + blank, BLANKS)] == '\0'
-                          ? "url: it ends in a blank or a line end, as the text of a file may"
-                          : "url: it has a blank or a line end in it; write %%20 for a blank");
-    /* In "host:6380,password=a@b", the end of the password would parse as a valid host. */
-    if (strcasestr(text, ",password=") != NULL || strcasestr(text, ";password=") != NULL)
-        return refuse(&out, "url: connection string options are not supported; use " TCP_FORM);
-    harmless = without_secrets(text);
-    if (harmless == NULL)
-        return PAWL_ENOMEM;
-    errno = 0;
-    uri = evhttp_uri_parse_with_flags(harmless, 0);
-    starved = uri == NULL && errno == ENOMEM;
-    free(harmless);
-    if (starved)
-        return PAWL_ENOMEM;
-    if (uri == NULL)
-        return refuse(&out, "url: not of the form scheme://[user[:password]@]host[:port][/db]; "
-                            "percent-encode special characters; a port is 1 to 65535");
-    rc = parse_parts(text, uri, &out, &url);
-    evhttp_uri_free(uri);
-    if (rc < 0) {
-        pawli_redis_url_destroy(&url);
-        return rc;
+    /* A single word may be a password that was put into the wrong setting. */
+    if (strpbrk(rest, ":,") == NULL && !is_word(rest, "localhost"))
+        return fail(url, "the scheme is missing; use host:port or " URL_FORM);
+    if (strcasestr(rest, ";password=") != NULL)
+        return fail(url, "separate options with commas, or use " URL_FORM);
+    while (rc == 0 && rest != NULL) {
+        char *item = trim(strsep(&rest, ","));
+        char *value = split(item, '=');
+
+        if (value != NULL)
+            rc = add_param(url, trim(item), trim(value));
+        else if (item[0] != '\0' && find_param(url, "password") != NULL)
+            rc = fail(url, "hosts must precede the password; if it has a comma, use " URL_FORM);
+        else if (item[0] != '\0')
+            rc = add_endpoint(url, item, 0);
     }
-    *ret_url = url;
+    if (rc == 0 && url->n_endpoints == 0)
+        return fail(url, "the host is missing; use host:port or " URL_FORM);
+    service = pawli_url_take(url, "serviceName");
+    url->scheme = service != NULL ? "redis+sentinel" : "redis";
+    url->path = service != NULL ? service : "";
+    return rc;
+}
+
+/* Applies the parameters that are part of the address, and the rules common to both syntaxes. */
+static int complete_address(struct pawli_url *url)
+{
+    const char *username = pawli_url_take(url, "username");
+    const char *password = pawli_url_take(url, "password");
+    const struct pawli_url_param *db = find_param(url, "db");
+    const struct scheme *scheme = find_scheme(url->scheme);
+    bool is_redis = is_word(url->scheme, "redis");
+    bool tls_scheme = url->tls;
+
+    if (username != NULL)
+        url->username = username;
+    if (password != NULL)
+        url->password = password[0] != '\0' || url->username != NULL ? password : NULL;
+    if (pawli_url_take_bool(url, "tls", &url->tls) < 0)
+        return PAWL_EURL;
+    if (tls_scheme && !url->tls)
+        return fail(url, "the scheme requires TLS, but a parameter disables it");
+    if (url->tls && (scheme->tls_name == NULL || pawli_endpoint_is_unix(&url->endpoints[0])))
+        return fail(url, "TLS is not supported for this kind of address");
+    if (is_redis && url->n_endpoints > 1)
+        return fail(url, "a standalone server has one host; use " URL_FORM);
+    if (db != NULL && parse_number(db->value, INT32_MAX) < 0)
+        return fail(url, "the database must be a number from 0 to %d", INT32_MAX);
+    for (size_t i = 0; i < url->n_endpoints; i++)
+        if (url->endpoints[i].port == 0)
+            url->endpoints[i].port = is_redis && url->tls ? REDIS_TLS_PORT : scheme->port;
     return 0;
 }
 
-/* Appends to a NUL-terminated buffer, truncating when it is full. */
-__attribute__((format(printf, 2, 3))) static void append(const struct out *out, const char *format,
+int pawli_url_parse(struct pawli_url *url, const char *text)
+{
+    size_t scheme_len = strspn(text, UNRESERVED "+ ");
+    int rc;
+
+    *url = (struct pawli_url){ .path = "", .storage = strdup(text), .storage_len = strlen(text) };
+    if (url->storage == NULL)
+        return PAWL_ENOMEM;
+    if (strpbrk(text, "\t\r\n") != NULL)
+        return fail(url, "it contains a line break or a tab");
+    if (strncmp(text + scheme_len, "://", 3) == 0) {
+        url->storage[scheme_len] = '\0';
+        rc = parse_url(url, url->storage, url->storage + scheme_len + 3);
+    } else {
+        rc = parse_connection_string(url, url->storage);
+    }
+    return rc < 0 ? rc : complete_address(url);
+}
+
+void pawli_url_destroy(struct pawli_url *url)
+{
+    if (url->storage != NULL)
+        explicit_bzero(url->storage, url->storage_len);
+    free(url->storage);
+    url->storage = NULL;
+}
+
+/* ---- Client options ---- */
+
+/* Uses the parameter unless the option is already set. Returns whether the URL has it. */
+static bool take_default(struct pawli_url *url, const char *name, const char **option)
+{
+    const char *value = pawli_url_take(url, name);
+
+    if (*option == NULL)
+        *option = value;
+    return value != NULL;
+}
+
+static bool has_password(const struct pawl_client_options *opts)
+{
+    return opts->password != NULL || opts->password_env != NULL || opts->password_file != NULL;
+}
+
+static int apply_credentials(struct pawli_url *url, struct pawl_client_options *opts)
+{
+    const char *env = pawli_url_take(url, "password_env");
+    const char *file = pawli_url_take(url, "password_file");
+    bool user_from_url = opts->username == NULL;
+
+    if (user_from_url)
+        opts->username = url->username;
+    if (!has_password(opts)) {
+        opts->password = url->password;
+        opts->password_env = env;
+        opts->password_file = file;
+    }
+    if (opts->username == NULL || has_password(opts))
+        return 0;
+    /* Without this check the client would silently connect as the default user. */
+    (void)snprintf(url->error, sizeof url->error,
+                   "a user name needs a password: write 'user:password@', ':password@' for a "
+                   "password alone, or 'user:@' for an empty one");
+    return user_from_url ? PAWL_EURL : PAWL_EINVAL;
+}
+
+static int apply_tls(struct pawli_url *url, struct pawl_client_options *opts)
+{
+    const char *verify = pawli_url_take(url, "ssl_cert_reqs");
+    bool needs_tls = take_default(url, "ca_file", &opts->ca_file);
+    bool insecure = false;
+
+    needs_tls |= take_default(url, "cert_file", &opts->cert_file);
+    needs_tls |= take_default(url, "key_file", &opts->key_file);
+    needs_tls |= take_default(url, "server_name", &opts->server_name);
+    if (verify != NULL) {
+        if (strncasecmp(verify, "CERT_", 5) == 0)
+            verify += 5;
+        insecure = is_word(verify, "none");
+        if (!insecure && !is_word(verify, "required") && !is_word(verify, "optional"))
+            return fail(url, "ssl_cert_reqs must be none, optional or required");
+        needs_tls |= !insecure;
+    }
+    if (needs_tls && !url->tls)
+        return fail(url, "certificate parameters need a TLS scheme, such as rediss://");
+    if (pawli_url_take_bool(url, "insecure", &insecure) < 0)
+        return PAWL_EURL;
+    if (insecure)
+        opts->flags |= PAWL_TLS_INSECURE;
+    return 0;
+}
+
+int pawli_url_apply_options(struct pawli_url *url, struct pawl_client_options *opts)
+{
+    const char *prefix = pawli_url_take(url, "prefix");
+
+    if (prefix != NULL) {
+        /* Preferring either one would let clients that should exclude each other run together. */
+        if (opts->prefix != NULL && opts->prefix[0] != '\0' && strcmp(opts->prefix, prefix) != 0)
+            return fail(url, "the prefix parameter differs from the prefix option");
+        opts->prefix = prefix;
+    }
+    (void)take_default(url, "name", &opts->name);
+    if (pawli_url_take_duration(url, "connect_timeout", &opts->connect_timeout_ms) < 0 ||
+        pawli_url_take_duration(url, "command_timeout", &opts->command_timeout_ms) < 0 ||
+        pawli_url_take_duration(url, "release_timeout", &opts->release_timeout_ms) < 0 ||
+        apply_tls(url, opts) < 0)
+        return PAWL_EURL;
+    return apply_credentials(url, opts);
+}
+
+/* ---- Formatting ---- */
+
+__attribute__((format(printf, 3, 4))) static void append(char *buf, size_t size, const char *format,
                                                          ...)
 {
-    size_t used = strlen(out->text);
+    size_t used = strlen(buf);
     va_list args;
 
     va_start(args, format);
-    (void)vsnprintf(out->text + used, out->len - used, format, args);
+    (void)vsnprintf(buf + used, size - used, format, args);
     va_end(args);
 }
 
-static void append_encoded(const struct out *out, const char *text, const char *allowed)
+static void append_encoded(char *buf, size_t size, const char *text, const char *allowed)
 {
     for (; *text != '\0'; text++)
-        append(out, strchr(allowed, *text) != NULL ? "%c" : "%%%02X", (unsigned char)*text);
+        append(buf, size, strchr(allowed, *text) != NULL ? "%c" : "%%%02X", (unsigned char)*text);
 }
 
-int pawli_redis_url_redact(const char *text, char *buf, size_t size)
+void pawli_url_format(struct pawli_url *url, char *buf, size_t size)
 {
-    const struct out out = { buf, size };
-    struct pawli_redis_url url = { 0 };
-    int rc = pawli_redis_url_parse(text, &url, NULL, 0);
+    const struct scheme *scheme = find_scheme(url->scheme);
+    const struct pawli_url_param *db = find_param(url, "db");
+    const struct pawli_url_param *prefix = find_param(url, "prefix");
+    bool is_unix = pawli_endpoint_is_unix(&url->endpoints[0]);
 
-    if (rc < 0)
-        return rc;
-    (void)snprintf(buf, size, "%s://",
-                   url.path != NULL ? "redis+unix"
-                   : url.tls        ? "rediss"
-                                    : "redis");
-    if (url.password != NULL) {
-        append_encoded(&out, url.username == NULL ? "" : url.username, UNRESERVED);
-        append(&out, ":%s@", url.password[0] == '\0' ? "" : "***");
-    } else if (url.username != NULL) {
-        append(&out, "***@"); /* redis-cli reads "redis://word@host" as a password */
+    (void)snprintf(buf, size, "%s%s://", url->tls ? scheme->tls_name : scheme->name,
+                   is_unix ? "+unix" : "");
+    if (url->password != NULL) {
+        append_encoded(buf, size, url->username != NULL ? url->username : "", UNRESERVED);
+        append(buf, size, ":%s@", url->password[0] == '\0' ? "" : "***");
+    } else if (url->username != NULL) {
+        append(buf, size, "***@"); /* redis-cli reads "redis://word@host" as a password. */
     }
-    if (url.host != NULL) {
-        append(&out, strchr(url.host, ':') != NULL ? "[%s]" : "%s", url.host);
-        if (url.port != DEFAULT_PORT)
-            append(&out, ":%u", (unsigned)url.port);
-    } else if (url.path != NULL) {
-        append_encoded(&out, url.path, UNRESERVED "/");
-    }
-    if (url.db != 0)
-        append(&out, url.path != NULL ? "?db=%ld" : "/%ld", url.db);
-    pawli_redis_url_destroy(&url);
-    return 0;
-}
+    for (size_t i = 0; !is_unix && i < url->n_endpoints; i++) {
+        const char *host = url->endpoints[i].host;
 
-void pawli_redis_url_destroy(struct pawli_redis_url *url)
-{
-    free(url->host);
-    free(url->path);
-    free(url->username);
-    pawli_secret_free(url->password);
-    memset(url, 0, sizeof *url);
+        append(buf, size, strchr(host, ':') != NULL ? "%s[%s]" : "%s%s", i > 0 ? "," : "", host);
+        if (url->endpoints[i].port != scheme->port)
+            append(buf, size, ":%u", (unsigned)url->endpoints[i].port);
+    }
+    if (url->path[0] != '\0')
+        append(buf, size, "/");
+    append_encoded(buf, size, is_unix ? url->endpoints[0].host : url->path, UNRESERVED "/");
+    if (db != NULL && !consists_of(db->value, "0"))
+        append(buf, size, is_unix ? "?db=%s" : "/%s", db->value);
+    if (prefix != NULL) {
+        append(buf, size, "%cprefix=", strchr(buf, '?') != NULL ? '&' : '?');
+        append_encoded(buf, size, prefix->value, UNRESERVED ":/");
+    }
 }

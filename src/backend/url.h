@@ -1,27 +1,61 @@
-/* redis://, rediss:// and redis+unix:// URLs taken apart. Opens nothing. */
+/* Parses store URLs and connection strings (docs/urls.md) for all backends.
+ *
+ * Each layer takes the parameters it knows, and pawli_url_check_unused() rejects the rest. A
+ * function that returns PAWL_EURL explains it in url->error, which never quotes a value. */
 #ifndef PAWLI_BACKEND_URL_H
 #define PAWLI_BACKEND_URL_H
 
-#include <stdbool.h>
-#include <stddef.h>
-#include <stdint.h>
+#include <pawl.h>
 
-struct pawli_redis_url {
-    bool tls;
-    char *host; /* without brackets; NULL: a unix socket */
-    char *path; /* of the unix socket; NULL: TCP */
-    uint16_t port;
-    long db;
-    char *username; /* NULL: none */
-    char *password; /* NULL: none */
+#include "net/endpoint.h"
+
+#define PAWLI_URL_ENDPOINTS_MAX 16
+#define PAWLI_URL_PARAMS_MAX 32
+
+struct pawli_url_param {
+    const char *name; /* aliases are replaced by pawl's name */
+    const char *value;
+    int unit_ms; /* of a duration without a suffix; 0: the suffix is required */
+    bool taken;
 };
 
-/* 0; PAWL_EURL, then @detail names the rule and quotes no input; PAWL_ENOMEM. */
-int pawli_redis_url_parse(const char *text, struct pawli_redis_url *ret_url, char *detail,
-                          size_t detail_len);
-/* Implements pawl_url_redact(). Leaves @buf unchanged on failure. */
-int pawli_redis_url_redact(const char *text, char *buf, size_t size);
-/* Wipes the password. */
-void pawli_redis_url_destroy(struct pawli_redis_url *url);
+/* Strings are percent-decoded and valid until pawli_url_destroy(). */
+struct pawli_url {
+    const char *scheme; /* canonical: "redis" also for rediss://, valkey:// and unix:// */
+    bool tls;
+    const char *username; /* NULL if absent */
+    const char *password; /* NULL if absent */
+    struct pawli_endpoint endpoints[PAWLI_URL_ENDPOINTS_MAX];
+    size_t n_endpoints; /* at least 1 */
+    const char *path;   /* without the leading '/', or "". Redis' /N becomes the parameter db. */
+    struct pawli_url_param params[PAWLI_URL_PARAMS_MAX];
+    size_t n_params;
+    char error[256];
+    char *storage;
+    size_t storage_len;
+};
+
+/* Returns 0, PAWL_EURL or PAWL_ENOMEM. Call pawli_url_destroy() in every case. */
+int pawli_url_parse(struct pawli_url *url, const char *text);
+/* Wipes and frees the strings. */
+void pawli_url_destroy(struct pawli_url *url);
+
+/* Marks a parameter as known and returns its value, or NULL if it is absent. */
+const char *pawli_url_take(struct pawli_url *url, const char *name);
+/* These leave the value unchanged if the parameter is absent. They return 0 or PAWL_EURL. */
+int pawli_url_take_bool(struct pawli_url *url, const char *name, bool *value);
+int pawli_url_take_int(struct pawli_url *url, const char *name, int64_t max, int64_t *value);
+int pawli_url_take_duration(struct pawli_url *url, const char *name, int64_t *value_ms);
+
+/* Merges the credentials and the parameters common to all stores into @opts, which then borrows
+ * strings from @url. The caller validates ranges. Returns 0, PAWL_EURL or PAWL_EINVAL. */
+int pawli_url_apply_options(struct pawli_url *url, struct pawl_client_options *opts);
+
+/* Returns PAWL_EURL if a parameter has not been taken. */
+int pawli_url_check_unused(struct pawli_url *url);
+
+/* Writes the address without the password, truncated to fit. Of the parameters, only those that
+ * select the set of locks (db and prefix) are included. @size is at least 1. */
+void pawli_url_format(struct pawli_url *url, char *buf, size_t size);
 
 #endif

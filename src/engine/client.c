@@ -171,7 +171,7 @@ static int init_runtime(struct pawl_client *client)
     return rc;
 }
 
-static int open_store(struct pawl_client *client, const char *url)
+static int open_store(struct pawl_client *client, struct pawli_url *url)
 {
     char detail[PAWLI_DETAIL_LEN] = "out of memory";
     int rc;
@@ -217,7 +217,7 @@ static int start_threads(struct pawl_client *client)
     return rc < 0 ? pawli_fail(rc, "a thread could not be started") : 0;
 }
 
-int pawli_client_start(const struct pawli_backend *backend, const char *url,
+int pawli_client_start(const struct pawli_backend *backend, struct pawli_url *url,
                        const struct pawl_client_options *opts, struct pawl_client **ret_client)
 {
     struct pawl_client *client = malloc(sizeof *client);
@@ -243,6 +243,8 @@ int pawli_client_start(const struct pawli_backend *backend, const char *url,
                          errno == 0 ? pawl_strerror(rc) : strerror_r(errno, text, sizeof text));
     if (rc == 0)
         rc = open_store(client, url);
+    if (rc == 0 && pawli_url_check_unused(url) < 0)
+        rc = pawli_fail_text(PAWL_EURL, url->error);
     if (rc == 0)
         rc = start_threads(client);
     if (rc == 0) {

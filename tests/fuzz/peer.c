@@ -5,7 +5,7 @@
  */
 #include <pawl.h>
 
-#include "backend/redis/request.h"
+#include "backend/redis/topology/topology.h"
 #include "backend/redis/lock/acquire_fsm.h"
 #include "fuzz.h"
 #include "peer_world.h"
@@ -53,6 +53,7 @@ struct one {
 
 static struct {
     struct pawli_loop *loop;
+    struct pawli_topology *topology;
     struct pawli_node *node;
     struct pawli_key *key;
     struct one one[REQUESTS_MAX];
@@ -113,7 +114,7 @@ static void on_log(void *arg, enum pawl_log_level level, const char *line)
 static void on_flush(void *arg)
 {
     (void)arg;
-    pawli_backend_redis.flush(w.node);
+    pawli_node_flush(w.node);
 }
 
 /* ---- requests ---- */
@@ -158,7 +159,7 @@ static void submit(unsigned op)
     };
     one->open = true;
     w.submitting = true;
-    pawli_backend_redis.submit(w.node, &one->req);
+    pawli_node_submit(w.node, &one->req);
     w.submitting = false;
 }
 
@@ -166,7 +167,7 @@ static void withdraw(unsigned i)
 {
     struct one *one = &w.one[i % REQUESTS_MAX];
 
-    if (one->open && pawli_backend_redis.withdraw(w.node, &one->req))
+    if (one->open && pawli_request_withdraw(&one->req))
         one->open = false;
 }
 
@@ -213,7 +214,7 @@ static void step(struct fuzz_input *in)
         if ((what & 8u) != 0)
             withdraw(fuzz_byte(in));
         else
-            (void)pawli_backend_redis.subscriber(w.node);
+            (void)pawli_node_subscriber(w.node);
         break;
     default:
         peer_turn(w.loop, (int64_t)fuzz_below(in, 65536) * 100000);
@@ -229,6 +230,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t len)
                                                      on_freed, on_log,  NULL };
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
     struct fuzz_input in = { data, len };
+    struct pawli_url url = { .endpoints = { { .host = "/s" } }, .n_endpoints = 1 };
     char detail[256] = "";
 
     memset(&w, 0, sizeof w);
@@ -236,14 +238,15 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t len)
     opts.log_level = PAWL_LOG_DEBUG;
     FUZZ_CHECK(pawli_key_new(NULL, "k", 1, detail, sizeof detail, &w.key) == 0);
     FUZZ_CHECK(pawli_loop_new(NULL, &w.loop) == 0);
-    FUZZ_CHECK(pawli_backend_redis.open("redis+unix:///s", &opts, w.loop, &events, detail,
-                                        sizeof detail, &w.node) == 0);
+    FUZZ_CHECK(pawli_standalone_open(&url, &opts, w.loop, &events, detail, sizeof detail,
+                                     &w.topology) == 0);
+    w.node = w.topology->ops->primary(w.topology, 0);
     pawli_loop_on_flush(w.loop, on_flush, NULL);
-    pawli_backend_redis.start(w.node);
+    w.topology->ops->start(w.topology);
     while (in.left > 0)
         step(&in);
     pawli_loop_on_flush(w.loop, NULL, NULL);
-    pawli_backend_redis.close(w.node);
+    w.topology->ops->close(w.topology);
     for (int i = 0; i < REQUESTS_MAX; i++)
         FUZZ_CHECK(!w.one[i].open);
     FUZZ_CHECK(peer_conns[0].fd == 0 && peer_conns[1].fd == 0);

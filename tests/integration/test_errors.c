@@ -69,7 +69,7 @@ static void each_failure_has_its_own_detail(void **state)
     assert_string_equal(pawl_error_detail(), pawl_strerror(PAWL_EINDETERMINATE));
     EXPECT_RESULT(pawl_inspect(client, "list", 4, &(struct pawl_lock_info *){ NULL }),
                   PAWL_EINDETERMINATE);
-    assert_non_null(strstr(pawl_error_detail(), "no answer within 1000 ms"));
+    assert_non_null(strstr(pawl_error_detail(), "no reply within 1000 ms"));
     server_resume(s);
     pawl_client_close(client);
 }

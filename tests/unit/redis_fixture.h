@@ -14,11 +14,13 @@
 
 #include <cmocka.h>
 
-#include "backend/redis/request.h"
+#include "backend/redis/topology/topology.h"
 
 struct fixture {
     struct pawli_loop *loop;
     struct pawl_client_options opts;
+    struct pawli_url url;
+    struct pawli_topology *topology;
     struct pawli_node *node;
     int state; /* the last one told; 1: none yet */
     int n_states;
@@ -85,7 +87,7 @@ static inline void fixture_flush(void *arg)
 {
     struct fixture *fx = arg;
 
-    pawli_backend_redis.flush(fx->node);
+    pawli_node_flush(fx->node);
 }
 
 static inline void fixture_init(struct fixture *fx)
@@ -109,20 +111,26 @@ static inline void fixture_open(struct fixture *fx, const char *url)
                                               .log = fixture_log,
                                               .arg = fx };
     char detail[256] = "";
-    int rc = pawli_backend_redis.open(url, &fx->opts, fx->loop, &events, detail, sizeof detail,
-                                      &fx->node);
+    int rc;
+
+    assert_int_equal(pawli_url_parse(&fx->url, url), 0);
+    assert_int_equal(pawli_url_apply_options(&fx->url, &fx->opts), 0);
+    rc = pawli_standalone_open(&fx->url, &fx->opts, fx->loop, &events, detail, sizeof detail,
+                               &fx->topology);
 
     if (rc != 0)
         fail_msg("open: %d %s", rc, detail);
+    fx->node = fx->topology->ops->primary(fx->topology, 0);
     pawli_loop_on_flush(fx->loop, fixture_flush, fx);
-    pawli_backend_redis.start(fx->node);
+    fx->topology->ops->start(fx->topology);
 }
 
 static inline void fixture_done(struct fixture *fx)
 {
     pawli_loop_on_flush(fx->loop, NULL, NULL);
     if (fx->node != NULL)
-        pawli_backend_redis.close(fx->node);
+        fx->topology->ops->close(fx->topology);
+    pawli_url_destroy(&fx->url);
     pawli_loop_free(fx->loop);
 }
 
@@ -170,7 +178,7 @@ static inline struct call *call_init(struct call *call, enum pawli_op op,
 
 static inline int call_run(struct fixture *fx, struct call *call)
 {
-    pawli_backend_redis.submit(fx->node, &call->req);
+    pawli_node_submit(fx->node, &call->req);
     assert_false(call->done);
     UNTIL(fx, call->done);
     return call->req.answer.code;

@@ -130,17 +130,23 @@ static void caught_errors_tell_the_truth(void **state)
     check(rows, sizeof rows / sizeof rows[0], pawli_redis_caught_error);
 }
 
-static void only_some_end_the_connection(void **state)
+static void errors_have_a_kind(void **state)
 {
+    static const struct row rows[] = {
+        { "ERR Error running script: -READONLY You can't write against", PAWLI_ERROR_REPLICA },
+        { "MASTERDOWN Link with MASTER is down", PAWLI_ERROR_REPLICA },
+        { "NOAUTH Authentication required.", PAWLI_ERROR_NOAUTH },
+        { "MOVED 3999 127.0.0.1:6381", PAWLI_ERROR_MOVED },
+        { "ASK 3999 127.0.0.1:6381", PAWLI_ERROR_ASK },
+        { "NOSCRIPT No", PAWLI_ERROR_NOSCRIPT },
+        { "NOSCRIP", PAWLI_ERROR_OTHER },
+        { "MISCONF Redis is configured", PAWLI_ERROR_OTHER },
+    };
+
     (void)state;
-    assert_true(pawli_redis_error_drops(PAWL_EREADONLY));
-    assert_true(pawli_redis_error_drops(PAWL_EMASTERDOWN));
-    assert_true(pawli_redis_error_drops(PAWL_ENOAUTH));
-    assert_false(pawli_redis_error_drops(PAWL_EOOM));
-    assert_false(pawli_redis_error_drops(PAWL_ESCRIPTBUSY));
-    assert_false(pawli_redis_error_drops(0));
-    assert_true(pawli_redis_is_noscript("NOSCRIPT No", 11));
-    assert_false(pawli_redis_is_noscript("NOSCRIP", 7));
+    for (size_t i = 0; i < sizeof rows / sizeof rows[0]; i++)
+        assert_int_equal(pawli_redis_error_kind(rows[i].text, strlen(rows[i].text)),
+                         rows[i].result);
 }
 
 int main(void)
@@ -150,7 +156,7 @@ int main(void)
         cmocka_unit_test(proxies_without_an_answer_prove_nothing),
         cmocka_unit_test(errors_raised_inside_prove_nothing),
         cmocka_unit_test(caught_errors_tell_the_truth),
-        cmocka_unit_test(only_some_end_the_connection),
+        cmocka_unit_test(errors_have_a_kind),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

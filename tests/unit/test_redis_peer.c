@@ -123,7 +123,7 @@ static void open_ready(struct fixture *fx, struct peer *peer)
 /* Submit an acquire and wait until the peer has it. */
 static void ask(struct fixture *fx, struct peer *peer, struct call *call, struct pawli_key *key)
 {
-    pawli_backend_redis.submit(fx->node, &call_init(call, PAWLI_OP_ACQUIRE, key, ID1)->req);
+    pawli_node_submit(fx->node, &call_init(call, PAWLI_OP_ACQUIRE, key, ID1)->req);
     UNTIL(fx, peer_heard(peer, ID1));
     UNTIL(fx, peer_heard(peer, "host 12 345"));
 }
@@ -331,7 +331,7 @@ static void half_a_frame_was_not_executed(void **state)
     call.req.token = 7;
     call.req.value = value;
     call.req.value_len = len;
-    pawli_backend_redis.submit(fx.node, &call.req);
+    pawli_node_submit(fx.node, &call.req);
     UNTIL(&fx, call.done);
     assert_int_equal(call.req.answer.code, PAWL_ECONNECT);
     free(value);
@@ -351,7 +351,7 @@ static void ask_behind(struct pawli_request *req)
     struct call_behind *both = (struct call_behind *)(void *)req;
 
     call_done(req);
-    pawli_backend_redis.submit(both->fx->node, &both->behind.req);
+    pawli_node_submit(both->fx->node, &both->behind.req);
 }
 
 /* Asked between the answer that ends the connection and its end. */
@@ -366,7 +366,7 @@ static void what_was_not_written_was_not_executed(void **state)
     open_ready(&fx, &peer);
     call_init(&both.behind, PAWLI_OP_ACQUIRE, key, ID2);
     call_init(&both.call, PAWLI_OP_ACQUIRE, key, ID1)->req.done = ask_behind;
-    pawli_backend_redis.submit(fx.node, &both.call.req);
+    pawli_node_submit(fx.node, &both.call.req);
     UNTIL(&fx, peer_heard(&peer, "host 12 345"));
     peer_say(&peer, "-READONLY You can't write against a read only replica.\r\n");
     UNTIL(&fx, both.behind.done);
@@ -462,9 +462,7 @@ static void readonly_drops_the_connection(void **state)
     pawli_key_unref(key);
 }
 
-/* As the master of a small cluster does, once it is a replica. One key that lives elsewhere, among
- * others that do not, ends nothing. */
-static void who_sends_everybody_on_is_left(void **state)
+static void moved_fails_only_the_request(void **state)
 {
     static const char moved[] = "-MOVED 7629 127.0.0.3:7001\r\n";
     struct pawli_key *key = key_of("k");
@@ -478,18 +476,9 @@ static void who_sends_everybody_on_is_left(void **state)
         ask(&fx, &peer, &call, key);
         peer_say(&peer, i % 2 == 0 ? moved : granted);
         UNTIL(&fx, call.done);
+        assert_int_equal(call.req.answer.code, i % 2 == 0 ? PAWL_ENOTREADY : 0);
     }
     assert_int_equal(fx.state, 0);
-    for (int i = 0; i < 4; i++) {
-        assert_int_equal(fx.state, 0);
-        ask(&fx, &peer, &call, key);
-        peer_say(&peer, moved);
-        UNTIL(&fx, call.done);
-        assert_int_equal(call.req.answer.code, PAWL_EMOVED);
-    }
-    UNTIL(&fx, fx.state == PAWL_EMOVED);
-    peer_hang_up(&peer);
-    UNTIL(&fx, peer_accept(&peer));
     fixture_done(&fx);
     peer_done(&peer);
     pawli_key_unref(key);
@@ -506,7 +495,7 @@ static void login_fails(const char *says, int result, const char *word)
     fixture_init(&fx);
     fx.opts.connect_timeout_ms = 200;
     open_peer(&fx, &peer);
-    pawli_backend_redis.submit(fx.node, &call_init(&call, PAWLI_OP_INSPECT, key, NULL)->req);
+    pawli_node_submit(fx.node, &call_init(&call, PAWLI_OP_INSPECT, key, NULL)->req);
     UNTIL(&fx, peer_accept(&peer));
     UNTIL(&fx, peer_heard(&peer, "probe"));
     if (says == NULL)
@@ -516,8 +505,8 @@ static void login_fails(const char *says, int result, const char *word)
     UNTIL(&fx, call.done);
     assert_int_equal(call.req.answer.code, result);
     assert_int_equal(fx.state, result);
-    if (strstr(pawli_backend_redis.detail(fx.node), word) == NULL)
-        fail_msg("no '%s' in: %s", word, pawli_backend_redis.detail(fx.node));
+    if (strstr(pawli_node_detail(fx.node), word) == NULL)
+        fail_msg("no '%s' in: %s", word, pawli_node_detail(fx.node));
     pawli_key_unref(key);
     fixture_done(&fx);
     peer_done(&peer);
@@ -545,8 +534,8 @@ static void a_refused_login_shows_no_password(void **state)
         UNTIL(&fx, peer_heard(&peer, "probe"));
         peer_say(&peer, says[i]);
         UNTIL(&fx, fx.state == PAWL_EAUTH);
-        assert_non_null(strstr(pawli_backend_redis.detail(fx.node), "ERR"));
-        assert_null(strstr(pawli_backend_redis.detail(fx.node), "geheim"));
+        assert_non_null(strstr(pawli_node_detail(fx.node), "ERR"));
+        assert_null(strstr(pawli_node_detail(fx.node), "geheim"));
         fixture_done(&fx);
         peer_done(&peer);
     }
@@ -590,7 +579,7 @@ static void peers_that_are_no_redis(void **state)
     (void)state;
     login_fails("HTTP/1.1 400 Bad Request\r\n\r\n", PAWL_EPROTOCOL, "HTTP/1.1 400");
     login_fails("\x15\x03\x01", PAWL_EPROTOCOL, "rediss://");
-    login_fails("", PAWL_ECONNECT, "not answered within 200 ms (if the port expects TLS");
+    login_fails("", PAWL_ECONNECT, "no reply within 200 ms (if the port expects TLS");
     login_fails(NULL, PAWL_ECONNECT, "behind it is down");
     login_fails(NULL, PAWL_ECONNECT, "rediss://");
     login_fails("-ERR max number of clients reached\r\n", PAWL_ESERVER, "max number");
@@ -619,7 +608,7 @@ static void a_port_where_nobody_listens(void **state)
     fixture_open(&fx, url);
     UNTIL(&fx, fx.n_states > 1); /* and it goes on trying */
     assert_int_equal(fx.state, PAWL_ECONNECT);
-    assert_non_null(strstr(pawli_backend_redis.detail(fx.node), "refused"));
+    assert_non_null(strstr(pawli_node_detail(fx.node), "refused"));
     fixture_done(&fx);
 }
 
@@ -632,7 +621,7 @@ static void a_name_that_does_not_resolve(void **state)
     fixture_open(&fx, "redis://no-such-host.invalid");
     UNTIL(&fx, fx.n_states > 0);
     assert_int_equal(fx.state, PAWL_ERESOLVE);
-    assert_non_null(strstr(pawli_backend_redis.detail(fx.node), "no-such-host.invalid"));
+    assert_non_null(strstr(pawli_node_detail(fx.node), "no-such-host.invalid"));
     fixture_done(&fx);
 }
 
@@ -661,12 +650,12 @@ static void a_waiting_request_can_be_withdrawn(void **state)
     (void)state;
     fixture_init(&fx);
     open_peer(&fx, &peer);
-    pawli_backend_redis.submit(fx.node, &call_init(&call, PAWLI_OP_ACQUIRE, key, ID2)->req);
-    assert_true(pawli_backend_redis.withdraw(fx.node, &call.req));
+    pawli_node_submit(fx.node, &call_init(&call, PAWLI_OP_ACQUIRE, key, ID2)->req);
+    assert_true(pawli_request_withdraw(&call.req));
     log_in(&fx, &peer);
     ask(&fx, &peer, &sent, key);
     assert_null(strstr(peer.last, ID2));
-    assert_false(pawli_backend_redis.withdraw(fx.node, &sent.req));
+    assert_false(pawli_request_withdraw(&sent.req));
     assert_false(call.done);
     fixture_done(&fx); /* closing answers what is on its way */
     assert_true(sent.done);
@@ -685,10 +674,10 @@ static void a_request_that_was_never_sent_can_be_withdrawn_to_the_last(void **st
     (void)state;
     fixture_init(&fx);
     open_peer(&fx, &peer);
-    pawli_backend_redis.submit(fx.node, &call_init(&call, PAWLI_OP_ACQUIRE, key, ID2)->req);
+    pawli_node_submit(fx.node, &call_init(&call, PAWLI_OP_ACQUIRE, key, ID2)->req);
     UNTIL(&fx, fx.n_states > 0); /* the login was not answered: its answer is due, and not given */
     assert_false(call.done);
-    assert_true(pawli_backend_redis.withdraw(fx.node, &call.req));
+    assert_true(pawli_request_withdraw(&call.req));
     fixture_done(&fx);
     assert_false(call.done);
     pawli_key_unref(key);
@@ -705,10 +694,10 @@ static void what_is_under_way_is_told(void **state)
     open_peer(&fx, &peer);
     UNTIL(&fx, peer_accept(&peer));
     UNTIL(&fx, peer_heard(&peer, "probe"));
-    assert_non_null(strstr(pawli_backend_redis.detail(fx.node), "login is not answered yet"));
+    assert_non_null(strstr(pawli_node_detail(fx.node), "connected, but no reply yet"));
     peer_say(&peer, login_reply);
     UNTIL(&fx, fx.state == 0);
-    assert_string_equal(pawli_backend_redis.detail(fx.node), "");
+    assert_string_equal(pawli_node_detail(fx.node), "");
     fixture_done(&fx);
     peer_done(&peer);
 }
@@ -723,7 +712,7 @@ static void requests_of_one_turn_go_out_together(void **state)
     (void)state;
     open_ready(&fx, &peer);
     for (int i = 0; i < 8; i++)
-        pawli_backend_redis.submit(fx.node, &call_init(&call[i], PAWLI_OP_ACQUIRE, key, ID1)->req);
+        pawli_node_submit(fx.node, &call_init(&call[i], PAWLI_OP_ACQUIRE, key, ID1)->req);
     UNTIL(&fx, peer_heard(&peer, ID1));
     for (int i = 0; i < 8; i++)
         peer_say(&peer, i % 2 == 0 ? granted : "*3\r\n:1\r\n:1764428521200000\r\n:500\r\n");
@@ -750,7 +739,7 @@ int main(void)
         cmocka_unit_test(late_is_tried_once_more),
         cmocka_unit_test(noscript_is_answered_with_the_text),
         cmocka_unit_test(readonly_drops_the_connection),
-        cmocka_unit_test(who_sends_everybody_on_is_left),
+        cmocka_unit_test(moved_fails_only_the_request),
         cmocka_unit_test(a_refused_login_shows_no_password),
         cmocka_unit_test(a_full_server_is_heard_though_the_login_cannot_be_written),
         cmocka_unit_test(peers_that_are_no_redis),

@@ -198,7 +198,7 @@ static void a_list_is_no_lock(void **state)
     server_do(server, "RPUSH list a");
     assert_int_equal(call_run(&fx, call_init(&call, PAWLI_OP_ACQUIRE, key, ID1)), PAWL_EWRONGTYPE);
     assert_non_null(strstr(call.detail, "list"));
-    assert_string_equal(pawli_backend_redis.detail(fx.node), ""); /* the connection is well */
+    assert_string_equal(pawli_node_detail(fx.node), ""); /* the connection is well */
     pawli_key_unref(key);
     fixture_done(&fx);
 }
@@ -212,7 +212,7 @@ static void a_replica_names_its_master(void **state)
     open_unix(&fx);
     UNTIL(&fx, fx.n_states > 0);
     assert_int_equal(fx.state, PAWL_EREPLICA);
-    assert_non_null(strstr(pawli_backend_redis.detail(fx.node), "\"127.0.0.1\" port 1"));
+    assert_non_null(strstr(pawli_node_detail(fx.node), "\"127.0.0.1\" port 1"));
     fixture_done(&fx);
     server_do(server, "REPLICAOF NO ONE");
 }
@@ -245,7 +245,7 @@ static void open_as(struct fixture *fx, const char *user)
     assert_null(strstr(fx->log, "geheim"));
     assert_null(strstr(fx->log, "falsch"));
     assert_null(strstr(fx->log, "pa@ss"));
-    assert_null(strstr(pawli_backend_redis.detail(fx->node), "falsch"));
+    assert_null(strstr(pawli_node_detail(fx->node), "falsch"));
 }
 
 static void passwords_are_told_apart(void **state)
@@ -299,7 +299,7 @@ static void a_missing_right_shows_at_connect(void **state)
     fixture_init(&fx);
     open_as(&fx, "weak:weak@");
     assert_int_equal(fx.state, PAWL_ENOPERM);
-    assert_non_null(strstr(pawli_backend_redis.detail(fx.node), "trying PEXPIRE"));
+    assert_non_null(strstr(pawli_node_detail(fx.node), "trying PEXPIRE"));
     fixture_done(&fx);
     fixture_init(&fx);
     open_as(&fx, "mute:mute@");
@@ -404,7 +404,7 @@ static void a_name_may_lead_to_a_replica_first(void **state)
     fixture_open(&fx, url);
     UNTIL(&fx, fx.n_states > 0);
     assert_int_equal(fx.state, PAWL_EREPLICA);
-    assert_non_null(strstr(pawli_backend_redis.detail(fx.node), "its master is"));
+    assert_non_null(strstr(pawli_node_detail(fx.node), "its primary is"));
     fixture_done(&fx);
     also_at = NULL;
     server_free(replica);
@@ -431,8 +431,7 @@ static void a_part_of_an_attempt_is_no_reason(void **state)
     fx.opts.connect_timeout_ms = 300;
     fixture_open(&fx, url);
     UNTIL(&fx, fx.n_states > 0);
-    UNTIL(&fx,
-          fx.n_states > 1 || strstr(pawli_backend_redis.detail(fx.node), "TLS handshake") == NULL);
+    UNTIL(&fx, fx.n_states > 1 || strstr(pawli_node_detail(fx.node), "TLS handshake") == NULL);
     assert_int_equal(fx.n_states, 2);
     fixture_done(&fx);
     also_at = NULL;
@@ -659,8 +658,8 @@ static void tls_fails(const char *ca_file, const char *server_name, bool with_ce
     fx.opts.key_file = with_cert ? client_key : NULL;
     open_tls(&fx, "rediss", "localhost");
     assert_int_equal(fx.state, PAWL_ETLS);
-    if (strstr(pawli_backend_redis.detail(fx.node), word) == NULL)
-        fail_msg("no '%s' in: %s", word, pawli_backend_redis.detail(fx.node));
+    if (strstr(pawli_node_detail(fx.node), word) == NULL)
+        fail_msg("no '%s' in: %s", word, pawli_node_detail(fx.node));
     fixture_done(&fx);
 }
 
@@ -698,55 +697,68 @@ static void plain_to_a_tls_port_hints(void **state)
     fixture_init(&fx);
     open_tls(&fx, "redis", "127.0.0.1");
     assert_true(fx.state == PAWL_EPROTOCOL || fx.state == PAWL_ECONNECT);
-    if (strstr(pawli_backend_redis.detail(fx.node), "rediss://") == NULL)
-        fail_msg("%s", pawli_backend_redis.detail(fx.node));
+    if (strstr(pawli_node_detail(fx.node), "rediss://") == NULL)
+        fail_msg("%s", pawli_node_detail(fx.node));
     fixture_done(&fx);
 }
 
-static int64_t skipped_ns;
-
-static int64_t skipping_boot_ns(const struct pawli_clock *clock)
+static void only_crossslot_restricts_batches(void **state)
 {
-    return pawli_system_clock.boot_ns(clock) + skipped_ns;
-}
-
-static void batching_resumes_after_an_unknown_renewal_error(void **state)
-{
+    static const char *const errors[] = { "-ERR overloaded\r\n", "-CROSSSLOT Keys in request\r\n" };
     struct relay *relay = relay_start(server->socket);
-    struct pawli_clock clock = pawli_system_clock;
-    struct pawli_key *a = key_of("batch-a");
-    struct pawli_key *b = key_of("batch-b");
-    struct pawli_renew_item renewals[] = { { .key = a, .owner = ID1 }, { .key = b, .owner = ID1 } };
+    struct pawli_key *key = key_of("batch-a");
     struct fixture fx;
     struct call call;
 
     (void)state;
-    clock.boot_ns = skipping_boot_ns;
     fixture_init(&fx);
-    pawli_loop_free(fx.loop);
-    assert_int_equal(pawli_loop_new(&clock, &fx.loop), 0);
     fixture_open(&fx, relay_url(relay));
-    relay_answer(relay, "batch-a", "-ERR overloaded\r\n", 2);
-    for (size_t n = 1; n <= 2; n++) {
-        call_init(&call, PAWLI_OP_RENEW, NULL, NULL);
-        call.req.renewals = renewals;
-        call.req.n_renewals = n;
-        assert_int_equal(call_run(&fx, &call), PAWL_ESERVER);
-        assert_int_equal(pawli_backend_redis.one_slot(fx.node), n == 2);
+    for (size_t i = 0; i < 2; i++) {
+        relay_answer(relay, "batch-a", errors[i], 1);
+        assert_int_equal(call_run(&fx, call_init(&call, PAWLI_OP_ACQUIRE, key, ID1)), PAWL_ESERVER);
+        assert_int_equal(pawli_node_one_slot(fx.node), i == 1);
     }
-    skipped_ns = 60000 * PAWLI_NS_PER_MS;
-    UNTIL(&fx, !pawli_backend_redis.one_slot(fx.node));
     fixture_done(&fx);
-    pawli_key_unref(a);
-    pawli_key_unref(b);
+    pawli_key_unref(key);
     relay_free(relay);
+}
+
+static void retarget_moves_commands_and_subscriber(void **state)
+{
+    struct server *other = server_start(NULL);
+    struct pawli_key *key = key_of("retarget");
+    struct pawli_endpoint endpoint = { 0 };
+    const char *publish[] = { "PUBLISH", NULL, ID1 " 77" };
+    struct fixture fx;
+    struct call call;
+
+    (void)state;
+    fixture_init(&fx);
+    fixture_open(&fx, server->url);
+    UNTIL(&fx, pawli_node_subscriber(fx.node) != NULL);
+    assert_int_equal(call_run(&fx, call_init(&call, PAWLI_OP_ACQUIRE, key, ID1)), 0);
+
+    memcpy(endpoint.host, other->socket, strlen(other->socket));
+    pawli_conn_retarget(pawli_node_conn(fx.node), &endpoint);
+    assert_int_equal(call_run(&fx, call_init(&call, PAWLI_OP_INSPECT, key, NULL)), PAWL_NOT_LOCKED);
+    UNTIL(&fx, fx.subscriber_up);
+    publish[1] = pawli_node_subscriber(fx.node);
+    call_init(&call, PAWLI_OP_COMMAND, NULL, NULL);
+    call.req.argc = 3;
+    call.req.argv = publish;
+    assert_int_equal(call_run(&fx, &call), 0);
+    UNTIL(&fx, fx.granted_token == 77);
+    fixture_done(&fx);
+    pawli_key_unref(key);
+    server_free(other);
 }
 
 int main(void)
 {
     const struct CMUnitTest plain[] = {
         cmocka_unit_test(a_lock_lives_its_life),
-        cmocka_unit_test(batching_resumes_after_an_unknown_renewal_error),
+        cmocka_unit_test(only_crossslot_restricts_batches),
+        cmocka_unit_test(retarget_moves_commands_and_subscriber),
         cmocka_unit_test(operators_and_owners_take_all_ids),
         cmocka_unit_test(a_resource_is_claimed_before_it_is_written),
         cmocka_unit_test(a_flushed_script_is_sent_again),

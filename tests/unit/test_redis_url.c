@@ -1,4 +1,4 @@
-/* URLs of the Redis backend: what they mean, what is refused, and how. */
+/* Store URLs and connection strings. */
 #include <inttypes.h>
 #include <stdarg.h>
 #include <stdbool.h>
@@ -11,152 +11,118 @@
 #include <setjmp.h>
 
 #include <cmocka.h>
-#include <event2/event.h>
 
-#include <pawl.h>
-
-#include "backend/redis/backend.h"
-#include "backend/registry.h"
 #include "backend/url.h"
 
-static struct pawli_redis_url parse(const char *text)
-{
-    struct pawli_redis_url url;
-    char detail[256] = "";
-    int rc = pawli_redis_url_parse(text, &url, detail, sizeof detail);
-
-    if (rc != 0)
-        fail_msg("%s: %s", text, detail);
-    return url;
-}
-
-static void the_parts_are_found(void **state)
-{
-    struct pawli_redis_url url = parse("redis://us%40er:p%3Aa%2Fss@example.com:7000/12");
-
-    (void)state;
-    assert_false(url.tls);
-    assert_string_equal(url.host, "example.com");
-    assert_int_equal(url.port, 7000);
-    assert_int_equal(url.db, 12);
-    assert_string_equal(url.username, "us@er");
-    assert_string_equal(url.password, "p:a/ss");
-    assert_null(url.path);
-    pawli_redis_url_destroy(&url);
-
-    url = parse("rediss://:pw@[::1]");
-    assert_true(url.tls);
-    assert_string_equal(url.host, "::1");
-    assert_int_equal(url.port, 6379);
-    assert_int_equal(url.db, 0);
-    assert_null(url.username);
-    assert_string_equal(url.password, "pw");
-    pawli_redis_url_destroy(&url);
-
-    url = parse("redis://user@h");
-    assert_string_equal(url.username, "user");
-    assert_null(url.password);
-    pawli_redis_url_destroy(&url);
-
-    url = parse("redis+unix:///run/my%20redis/s?db=3");
-    assert_string_equal(url.path, "/run/my redis/s");
-    assert_null(url.host);
-    assert_int_equal(url.db, 3);
-    pawli_redis_url_destroy(&url);
-    url = parse("REDIS://localhost/");
-    pawli_redis_url_destroy(&url);
-}
-
-static void what_is_wrong_is_named(void **state)
-{
-    static const char *const bad[][2] = {
-        { "", "scheme" },
-        { "localhost:6379", "" },
-        { "http://h", "scheme" },
-        { "redis://", "host" },
-        { "redis://h:0", "port" },
-        { "redis://h:70000", "" },
-        { "redis://h:port", "" },
-        { "redis://h/x", "database" },
-        { "redis://h/-1", "database" },
-        { "redis://h/1/2", "database" },
-        { "redis://h/99999999999999999999", "database" },
-        { "redis://h?db=1", "no options" },
-        { "redis://h#f", "#" },
-        { "redis://:geheim%00@h", "%00" },
-        { "redis+unix://h/path", "three slashes" },
-        { "redis+unix:///", "path" },
-        { "redis+unix:///s?timeout=1", "?db=N" },
-        { "redis+unix:///s?db=1&x=2", "?db=N" },
-        { "redis://h\n", "ends in a blank or a line end" },
-        { "redis://h\r\n", "ends in a blank or a line end" },
-        { "redis://geheim:geheim geheim@h", "has a blank" },
-        { "redis://u:12/geheim@h", "database" },
-        { "redis://u:12?geheim@h", "no options" },
-        { "redis+unix:///s?geheim@h", "?db=N" },
-        { "redis://h?password=geheim", "no options" },
-        { "redis+unix:///s?db=1&auth=geheim", "?db=N" },
-    };
-    struct pawli_redis_url url;
-    char detail[256];
-
-    (void)state;
-    for (size_t i = 0; i < sizeof bad / sizeof bad[0]; i++) {
-        detail[0] = '\0';
-        assert_int_equal(pawli_redis_url_parse(bad[i][0], &url, detail, sizeof detail), PAWL_EURL);
-        if (strstr(detail, bad[i][1]) == NULL || detail[0] == '\0')
-            fail_msg("%s: %s", bad[i][0], detail);
-        assert_null(strstr(detail, "geheim"));
-    }
-}
-
-static void redact_rebuilds_the_url_without_secrets(void **state)
+static void accepted_forms_are_normalized_and_redacted(void **state)
 {
     static const char *const cases[][2] = {
-        { "REDISS://a%40b:secret@[::1]:7000/2", "rediss://a%40b:***@[::1]:7000/2" },
-        { "redis://secret@h:6379/0", "redis://***@h" },
-        { "redis+unix://:secret@/a%0Ab?db=1", "redis+unix://:***@/a%0Ab?db=1" },
-        { "redis://h%2Cpwd%3Dsecret", "(invalid URL)" },
-        { "h,password=secret", "(invalid URL)" },
-        { NULL, "(invalid URL)" },
+        { "REDISS://a%40b:S3cret@[::1]:7000/2", "rediss://a%40b:***@[::1]:7000/2" },
+        { "redis://S3cret@h:6379/0", "redis://***@h" },
+        { "redis+unix://:S3cret@/a%0Ab?db=1&prefix=a:", "redis+unix://:***@/a%0Ab?db=1&prefix=a:" },
+        { "unix:///run/r.sock", "redis+unix:///run/r.sock" },
+        { "redis:///run/r.sock", "redis+unix:///run/r.sock" },
+        { "valkeys://h/", "rediss://h" },
+        { "h:7000", "redis://h:7000" },
+        { "localhost", "redis://localhost" },
+        { "h,password=S3/c@r://et=,ssl=True,abortConnect=False", "rediss://:***@h:6380" },
+        { "h:1, defaultDatabase = 3, password=,", "redis://h:1/3" },
+        { "redis://h/0?password=S3cret&ssl=True&auth=S3cret", "rediss://:***@h" },
+        { "a,b:1,serviceName=main", "redis+sentinel://a,b:1/main" },
+        { "etcds://a:2379,[::1]:2/x/y", "etcds://a,[::1]:2/x/y" },
     };
     char buf[64];
 
     (void)state;
     for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
-        assert_int_equal(pawl_url_redact(cases[i][0], buf, sizeof buf),
-                         cases[i][1][0] == '(' ? PAWL_EURL : 0);
+        assert_int_equal(pawl_url_redact(cases[i][0], buf, sizeof buf), 0);
         assert_string_equal(buf, cases[i][1]);
     }
     assert_int_equal(pawl_url_redact("redis://host", buf, 10), 0);
     assert_string_equal(buf, "redis://h");
     assert_int_equal(pawl_url_redact("redis://host", buf, 0), PAWL_EINVAL);
+    assert_int_equal(pawl_url_redact(NULL, buf, sizeof buf), PAWL_EURL);
+    assert_string_equal(buf, "(invalid URL)");
 }
 
-static void a_long_socket_path_is_refused(void **state)
+static void errors_name_the_rule_and_no_secret(void **state)
 {
-    struct pawli_redis_url url;
-    char text[200] = "redis+unix:///";
-    char detail[256];
+    static const char *const cases[][2] = {
+        { "", "scheme" },
+        { "S3cret", "scheme" },
+        { "http://h", "scheme" },
+        { "redis://", "host must" },
+        { "redis://h:0", "port must" },
+        { "redis://h:70000", "port must" },
+        { "redis://h:S3cret", "port must" },
+        { "redis://h/S3cret", "database" },
+        { "redis://h/-1", "database" },
+        { "redis://h/99999999999999999999", "database" },
+        { "redis://h/1?db=2", "twice" },
+        { "redis://h#S3cret", "#" },
+        { "redis://:S3cret%00@h", "%00" },
+        { "redis://h/%", "%25" },
+        { "redis+unix://h/path", "three slashes" },
+        { "redis+unix:///", "path" },
+        { "redis://h\n", "line break" },
+        { "redis://u:S3cret x@h", "space" },
+        { "redis://u:12/S3cret@h", "%2F" },
+        { "redis://u:12?S3cret=x@h", "%3F" },
+        { "redis://h%2Cpwd%3DS3cret", "host must" },
+        { "redis://h,S3cret", "one host" },
+        { "redis://h,password=a@S3cret", "without a scheme" },
+        { "h:1,password=a,S3cret", "comma" },
+        { "h:1,password=a,S3cret=", "after \"password\"" },
+        { "redis://h?auth=S3cret", "\"auth\"" },
+        { "redis://h?command_timeout=5", "unit" },
+        { "rediss://h?insecure=S3cret", "true or false" },
+        { "rediss://h?ssl=false", "requires TLS" },
+        { "redis://h?ca_file=/ca.pem", "rediss://" },
+    };
+    struct pawl_client *client;
+    char buf[200];
 
     (void)state;
-    memset(text + 14, 'x', 108);
-    assert_int_equal(pawli_redis_url_parse(text, &url, detail, sizeof detail), PAWL_EURL);
+    for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
+        int rc = pawl_client_open(cases[i][0], NULL, &client);
+
+        if (rc != PAWL_EURL || strstr(pawl_error_detail(), cases[i][1]) == NULL)
+            fail_msg("%s: %d %s", cases[i][0], rc, pawl_error_detail());
+        assert_null(strstr(pawl_error_detail(), "S3cret"));
+        (void)pawl_url_redact(cases[i][0], buf, sizeof buf);
+        assert_null(strstr(buf, "S3cret"));
+    }
+    (void)snprintf(buf, sizeof buf, "unix:///%0107d", 0);
+    assert_int_equal(pawl_client_open(buf, NULL, &client), PAWL_EURL);
+    assert_int_equal(pawl_client_open("redis://h?command_timeout=1ms", NULL, &client), PAWL_ERANGE);
 }
 
-static void schemes_find_their_backend(void **state)
+static void parameters_become_options(void **state)
 {
+    struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
+    struct pawli_url url;
+
     (void)state;
-    assert_ptr_equal(pawli_backend_for("redis://h"), &pawli_redis_backend);
-    assert_ptr_equal(pawli_backend_for("rediss://h"), &pawli_redis_backend);
-    assert_ptr_equal(pawli_backend_for("redis+unix:///s"), &pawli_redis_backend);
-    assert_null(pawli_backend_for("redi://h"));
-    assert_null(pawli_backend_for("redisss://h"));
-    assert_null(pawli_backend_for("redis:/h"));
-    assert_null(pawli_backend_for(""));
+    opts.server_name = "option";
+    assert_int_equal(
+        pawli_url_parse(&url, "rediss://h:p%3Aw@h?username=&ssl_cert_reqs=CERT_NONE&sslHost=url"
+                              "&connectTimeout=750&command_timeout=2s&prefix=a:"),
+        0);
+    assert_int_equal(pawli_url_apply_options(&url, &opts), 0);
+    assert_int_equal(pawli_url_check_unused(&url), 0);
+    assert_string_equal(opts.username, "");
+    assert_string_equal(opts.password, "p:w");
+    assert_string_equal(opts.server_name, "option");
+    assert_string_equal(opts.prefix, "a:");
+    assert_int_equal(opts.flags, PAWL_TLS_INSECURE);
+    assert_int_equal(opts.connect_timeout_ms, 750);
+    assert_int_equal(opts.command_timeout_ms, 2000);
+    opts.prefix = "b:";
+    assert_int_equal(pawli_url_apply_options(&url, &opts), PAWL_EURL);
+    pawli_url_destroy(&url);
 }
 
-/* Is @text anywhere in the heap, freed pieces included? */
+/* Searches the whole heap, including freed memory. */
 static bool is_in_heap(const char *text)
 {
     FILE *maps = fopen("/proc/self/maps", "re");
@@ -177,56 +143,27 @@ static bool is_in_heap(const char *text)
     return found;
 }
 
-static void no_copy_of_the_password_stays_behind(void **state)
+static void destroy_wipes_the_password(void **state)
 {
-    char url[] = "redis://someone:the-password-%41nd-how-it-goes-on-for-a-while@localhost:7000/1";
-    struct pawli_redis_url parsed;
+    struct pawli_url url;
 
     (void)state;
     if (getenv("PAWL_SANITIZE") != NULL)
-        skip(); /* their heaps are elsewhere */
-    parsed = parse(url);
-    assert_string_equal(parsed.password, "the-password-And-how-it-goes-on-for-a-while");
-    assert_true(is_in_heap("how-it-goes-on-for"));
-    pawli_redis_url_destroy(&parsed);
-    assert_false(is_in_heap("how-it-goes-on-for"));
-}
-
-/* Memory of a program's own, as libevent may be given it: free() ends the test if it gets any. */
-#define OWN_HEAD 16
-
-static void *behind_head(char *block)
-{
-    return block == NULL ? NULL : block + OWN_HEAD;
-}
-
-static void *own_malloc(size_t size)
-{
-    return behind_head(malloc(size + OWN_HEAD));
-}
-
-static void own_free(void *memory)
-{
-    if (memory != NULL)
-        free((char *)memory - OWN_HEAD);
-}
-
-static void *own_realloc(void *memory, size_t size)
-{
-    return behind_head(realloc(memory == NULL ? NULL : (char *)memory - OWN_HEAD, size + OWN_HEAD));
+        skip(); /* Sanitizers use their own heap. */
+    assert_int_equal(pawli_url_parse(&url, "redis://someone:%41-rather-long-password@h"), 0);
+    assert_true(is_in_heap("long-password"));
+    pawli_url_destroy(&url);
+    assert_false(is_in_heap("long-password"));
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(the_parts_are_found),
-        cmocka_unit_test(what_is_wrong_is_named),
-        cmocka_unit_test(redact_rebuilds_the_url_without_secrets),
-        cmocka_unit_test(a_long_socket_path_is_refused),
-        cmocka_unit_test(no_copy_of_the_password_stays_behind),
-        cmocka_unit_test(schemes_find_their_backend),
+        cmocka_unit_test(accepted_forms_are_normalized_and_redacted),
+        cmocka_unit_test(errors_name_the_rule_and_no_secret),
+        cmocka_unit_test(parameters_become_options),
+        cmocka_unit_test(destroy_wipes_the_password),
     };
 
-    event_set_mem_functions(own_malloc, own_realloc, own_free);
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -1,6 +1,7 @@
 /* Implements the backend interface for Redis, and passes node events to the lock protocol. */
 #include "backend/redis/backend.h"
 
+#include <stdio.h>
 #include <stdlib.h>
 
 #include "backend/redis/lock/acquire.h"
@@ -56,7 +57,7 @@ static void on_log(void *arg, enum pawl_log_level level, const char *line)
 
 /* ---- The store ---- */
 
-static int redis_open(const char *url, const struct pawli_store_env *env, char *detail,
+static int redis_open(struct pawli_url *url, const struct pawli_store_env *env, char *detail,
                       size_t detail_len, struct pawli_store **ret_store)
 {
     struct pawli_redis_store *store = calloc(1, sizeof *store);
@@ -82,8 +83,8 @@ static int redis_open(const char *url, const struct pawli_store_env *env, char *
     pawli_list_init(&store->queues);
     pawli_map_init(&store->waiters);
     pawli_map_init(&store->queue_table);
-    rc = pawli_backend_redis.open(url, env->options, env->loop, &events, detail, detail_len,
-                                  &store->node);
+    rc = pawli_standalone_open(url, env->options, env->loop, &events, detail, detail_len,
+                               &store->topology);
     if (rc < 0) {
         free(store);
         return rc;
@@ -94,7 +95,9 @@ static int redis_open(const char *url, const struct pawli_store_env *env, char *
 
 static void redis_start(struct pawli_store *base)
 {
-    pawli_backend_redis.start(pawli_redis_store_of(base)->node);
+    struct pawli_topology *topology = pawli_redis_store_of(base)->topology;
+
+    topology->ops->start(topology);
 }
 
 static void redis_flush(struct pawli_store *base)
@@ -102,28 +105,42 @@ static void redis_flush(struct pawli_store *base)
     struct pawli_redis_store *store = pawli_redis_store_of(base);
 
     pawli_redis_renewals_flush(store);
-    pawli_backend_redis.flush(store->node);
+    store->topology->ops->flush(store->topology);
 }
 
 static int redis_status(const struct pawli_store *base, char *detail, size_t detail_len)
 {
-    return pawli_backend_redis.status(pawli_redis_store_of(base)->node, detail, detail_len);
+    struct pawli_topology *topology = pawli_redis_store_of(base)->topology;
+    const char *text;
+    int rc = topology->ops->status(topology, &text);
+
+    (void)snprintf(detail, detail_len, "%s", text);
+    return rc;
 }
 
 static bool redis_is_idle(const struct pawli_store *base)
 {
     const struct pawli_redis_store *store = pawli_redis_store_of(base);
+    const char *detail;
 
     return store->n_requests == 0 && pawli_list_empty(&store->acquiring) &&
-           store->node->state == PAWLI_REDIS_READY;
+           store->topology->ops->status(store->topology, &detail) == 0;
 }
 
 static struct pawli_store_stats redis_stats(const struct pawli_store *base)
 {
-    struct pawli_node_stats stats;
+    struct pawli_topology *topology = pawli_redis_store_of(base)->topology;
+    struct pawli_store_stats total = { 0 };
+    const struct pawli_node *node;
 
-    pawli_backend_redis.stats(pawli_redis_store_of(base)->node, &stats);
-    return (struct pawli_store_stats){ stats.connects, stats.commands };
+    for (size_t i = 0; (node = topology->ops->primary(topology, i)) != NULL; i++) {
+        struct pawli_node_stats stats;
+
+        pawli_node_stats(node, &stats);
+        total.connects += stats.connects;
+        total.commands += stats.commands;
+    }
+    return total;
 }
 
 static void redis_close(struct pawli_store *base)
@@ -132,7 +149,7 @@ static void redis_close(struct pawli_store *base)
 
     pawli_redis_renewals_flush(store);
     store->closing = true;
-    pawli_backend_redis.close(store->node);
+    store->topology->ops->close(store->topology);
     pawli_redis_acquires_drop(store);
     pawli_redis_releases_drop(store);
     pawli_map_destroy(&store->waiters);
@@ -198,7 +215,7 @@ static int redis_query(struct pawli_store *base, struct pawli_query *query)
     return 0;
 }
 
-static const char *const schemes[] = { "redis", "rediss", "redis+unix", NULL };
+static const char *const schemes[] = { "redis", NULL };
 
 const struct pawli_backend pawli_redis_backend = {
     .name = "redis",

@@ -1,254 +1,438 @@
-/* The backend's table for Redis, and how a node is made and closed. */
+/* See node.h. */
 #include "backend/redis/node.h"
 
-#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 
-#include "backend/credentials.h"
-#include "util/random.h"
+#include "backend/redis/conn/server_clock.h"
+#include "backend/redis/conn/subscriber.h"
+#include "backend/redis/lock/commands.h"
+#include "backend/redis/lock/redisson.h"
+#include "backend/redis/lock/replies.h"
+#include "backend/redis/preflight.h"
+#include "util/printable.h"
 
-void pawli_redis_log(struct pawli_node *node, enum pawl_log_level level, const char *format, ...)
+/* Added to the deadline that the acquire script checks, for errors of the clock estimate. */
+#define DEADLINE_SLACK_MS 100
+
+/* Reasons to send a request again. Each applies at most once. */
+#define RESENT_NOSCRIPT 1u
+#define RESENT_DEADLINE 2u
+#define RESENT_REORDERED 4u
+
+enum subscription {
+    SUBSCRIPTION_UNUSED,
+    SUBSCRIPTION_PENDING,
+    SUBSCRIPTION_ACTIVE,
+    SUBSCRIPTION_REFUSED
+};
+
+struct pawli_node {
+    const struct pawli_conn_config *config;
+    struct pawli_node_events events;
+    struct pawli_error_hook hook;
+
+    struct pawli_pipeline pipeline;
+    struct pawli_preflight server;
+    struct pawli_server_clock clock;
+    int64_t max_deadline_us;        /* of all requests sent so far, in server time */
+    uint64_t resent_release_offset; /* end_offset of the last release resent after NOSCRIPT */
+    uint64_t n_connects;
+    bool saw_crossslot; /* Sharding proxies enforce hash slots without reporting cluster mode. */
+
+    struct pawli_subscriber subscriber;
+    enum subscription subscription;
+    char subscriber_run_id[PAWLI_RUN_ID_SIZE];
+    char polling_name[PAWL_KEY_MAX]; /* '~' followed by the channel */
+    const char *channel;             /* points into polling_name */
+    const char *subscriber_name;     /* whichever of the two applied last */
+};
+
+static bool uses_redisson(const struct pawli_node *node)
 {
-    char line[PAWLI_REDIS_DETAIL + 128];
-    va_list args;
+    return (node->config->opts->flags & PAWL_INTEROP_REDISSON) != 0;
+}
 
-    if (node->events.log == NULL || (int)level > node->opts->log_level)
+static void observe_time(struct pawli_node *node, int64_t server_us, int64_t sent_ns)
+{
+    int64_t jump_ms = pawli_server_clock_observe(&node->clock, server_us, sent_ns,
+                                                 pawli_loop_now_ns(node->config->loop));
+
+    if (jump_ms == 0)
         return;
-    va_start(args, format);
-    (void)vsnprintf(line, sizeof line, format, args);
-    va_end(args);
-    node->events.log(node->events.arg, level, line);
+    pawli_conn_log(&node->pipeline.conn, PAWL_LOG_WARN,
+                   "the server's clock moved by %lld ms relative to the local clock",
+                   (long long)jump_ms);
+    node->events.clock_jump(node->events.arg, jump_ms);
 }
 
-static void soon_fired(struct pawli_timer *timer)
+/* ---- Requests ---- */
+
+static int encode_request(struct pawli_pipeline_call *call, struct pawli_buf *out)
 {
-    pawli_redis_answer(PAWLI_CONTAINER(timer, struct pawli_node, soon));
+    struct pawli_node *node = PAWLI_CONTAINER(call->pipeline, struct pawli_node, pipeline);
+    struct pawli_request *req = PAWLI_CONTAINER(call, struct pawli_request, call);
+    unsigned flags = uses_redisson(node) ? PAWLI_REDIS_REDISSON : 0;
+    struct pawli_redis_times times;
+
+    req->sent_ns = call->sent_ns;
+    if (req->op == PAWLI_OP_COMMAND)
+        return pawli_command_append(out, req->argc, req->argv, req->argv_len);
+    times.not_after_us = pawli_server_clock_us(
+        &node->clock, call->sent_ns, node->config->opts->command_timeout_ms + DEADLINE_SLACK_MS);
+    /* A tombstone must outlast earlier attempts, which may have used a larger clock offset. */
+    if (times.not_after_us > node->max_deadline_us)
+        node->max_deadline_us = times.not_after_us;
+    times.tombstone_us = node->max_deadline_us;
+    times.latest_us = node->clock.latest_us;
+    if ((req->resent & RESENT_NOSCRIPT) != 0)
+        flags |= PAWLI_REDIS_FULL;
+    return pawli_redis_append(out, req, &times, flags);
 }
 
-static int reserve_timers(struct pawli_node *node)
+static void complete(struct pawli_request *req, const char *detail)
 {
-    int rc = pawli_loop_timer_reserve(node->loop);
-
-    if (rc < 0)
-        return rc;
-    rc = pawli_loop_timer_reserve(node->loop);
-    if (rc < 0)
-        pawli_loop_timer_unreserve(node->loop);
-    return rc;
+    req->answer.detail = detail[0] != '\0' ? detail : NULL;
+    req->done(req);
 }
 
-static void node_init(struct pawli_node *node)
+static void on_request_failure(struct pawli_pipeline_call *call, int code)
 {
-    uint64_t seed = 0;
+    struct pawli_request *req = PAWLI_CONTAINER(call, struct pawli_request, call);
 
-    if (pawli_random_bytes(&seed, sizeof seed) < 0 || seed == 0)
-        seed = (uint64_t)(uintptr_t)node;
-    pawli_backoff_init(&node->backoff, node->opts->retry_min_ms, node->opts->retry_max_ms, seed);
-    pawli_stream_init(&node->stream);
-    pawli_buf_init(&node->out);
-    for (int priority = 0; priority < PAWLI_PRIORITIES; priority++)
-        pawli_list_init(&node->waiting[priority]);
-    pawli_list_init(&node->inflight);
-    pawli_list_init(&node->answered);
-    node->watch.ready = pawli_redis_ready;
-    node->timer.fire = pawli_redis_timer;
-    node->soon.fire = soon_fired;
-    node->why = PAWL_BUSY;
-    node->at_once = true;
+    req->answer = (struct pawli_reply){ .code = code };
+    complete(req, pawli_conn_detail(&call->pipeline->conn));
 }
 
-struct pawli_node *pawli_redis_node_new(struct pawli_loop *loop,
-                                        const struct pawl_client_options *opts)
+static bool resend_once(struct pawli_request *req, unsigned reason)
 {
-    struct pawli_node *node = calloc(1, sizeof *node);
-
-    if (node == NULL)
-        return NULL;
-    node->loop = loop;
-    node->opts = opts;
-    node_init(node);
-    if (reserve_timers(node) < 0) {
-        free(node);
-        return NULL;
-    }
-    return node;
+    if ((req->resent & reason) != 0)
+        return false;
+    req->resent |= reason;
+    req->answer = (struct pawli_reply){ 0 };
+    pawli_pipeline_resend(&req->call);
+    return true;
 }
 
-void pawli_redis_node_free(struct pawli_node *node)
+static int on_server_error(struct pawli_node *node, struct pawli_request *req, const char *detail)
 {
-    if (node == NULL)
-        return;
-    pawli_loop_timer_clear(node->loop, &node->timer);
-    pawli_loop_timer_clear(node->loop, &node->soon);
-    pawli_loop_timer_unreserve(node->loop);
-    pawli_loop_timer_unreserve(node->loop);
-    pawli_resolve_free(node->resolve);
-    pawli_resolve_free(node->known);
-    pawli_buf_destroy(&node->out);
-    pawli_redis_url_destroy(&node->url);
-    pawli_trust_store_destroy(&node->roots);
-    free(node);
-}
+    const char *text = req->answer.server_error;
+    enum pawli_redis_error_kind kind = pawli_redis_error_kind(text, strlen(text));
+    enum pawli_error_action action = PAWLI_ACTION_RECONNECT;
+    int code = kind == PAWLI_ERROR_REPLICA ? PAWL_EREADONLY : req->answer.code;
 
-/* From here on what the environment or the file says now stands in place of the URL's password. A
- * pipe can be read only once. */
-static int keep_secret(struct pawli_node *node, char *detail, size_t detail_len)
-{
-    const char *env = node->opts->password_env;
-    const char *file = node->opts->password_file;
-    char *password = NULL;
-    int rc = 0;
-
-    if (env != NULL)
-        rc = pawli_redis_env_secret(env, detail, detail_len, &password);
-    else if (file != NULL)
-        rc = pawli_redis_file_secret(file, detail, detail_len, &password);
-    if (file != NULL && !pawli_redis_secret_flows(file))
-        node->password_file = file;
-    if (password != NULL) {
-        pawli_secret_free(node->url.password);
-        node->url.password = password;
-    }
-    return rc;
-}
-
-/* A user without a password would be left out of the login, which then were somebody else's; and
- * some write redis://password@host. */
-static int check_secret(const struct pawli_node *node, char *detail, size_t detail_len)
-{
-    if ((node->opts->username == NULL && node->url.username == NULL) ||
-        node->opts->password != NULL || node->url.password != NULL)
+    if (kind == PAWLI_ERROR_NOSCRIPT && resend_once(req, RESENT_NOSCRIPT)) {
+        if (req->op == PAWLI_OP_RELEASE || req->op == PAWLI_OP_CANCEL)
+            node->resent_release_offset = req->call.end_offset;
         return 0;
-    (void)snprintf(detail, detail_len,
-                   "a user name needs a password: by an option, or in the URL after ':' (for a "
-                   "password alone write ':password@'; for an empty one 'user:@')");
-    return node->opts->username != NULL ? PAWL_EINVAL : PAWL_EURL;
+    }
+    if (kind == PAWLI_ERROR_CROSSSLOT)
+        node->saw_crossslot = true;
+    if (kind != PAWLI_ERROR_NOAUTH)
+        action = node->hook.decide(node->hook.arg, node, req, kind);
+    if (action != PAWLI_ACTION_REROUTED)
+        complete(req, detail);
+    return action == PAWLI_ACTION_RECONNECT
+               ? pawli_conn_error(&node->pipeline.conn, code, "%s", detail)
+               : 0;
 }
 
-static int redis_open(const char *url, const struct pawl_client_options *opts,
-                      struct pawli_loop *loop, const struct pawli_node_events *events, char *detail,
-                      size_t detail_len, struct pawli_node **ret_node)
+/* A resent release runs after the acquires already in flight, so these may find the client's own
+ * released lock busy. Keys are not compared, because that search would be quadratic. */
+static bool overtook_release(const struct pawli_node *node, const struct pawli_request *req)
 {
-    struct pawli_node *node = pawli_redis_node_new(loop, opts);
-    int rc;
+    return req->op == PAWLI_OP_ACQUIRE && req->answer.code == PAWL_BUSY &&
+           req->answer.granted_id[0] == '\0' && req->call.end_offset < node->resent_release_offset;
+}
 
-    if (node == NULL)
-        return PAWL_ENOMEM;
-    node->events = *events;
-    rc = pawli_redis_url_parse(url, &node->url, detail, detail_len);
-    if (rc == 0)
-        rc = keep_secret(node, detail, detail_len);
-    if (rc == 0)
-        rc = check_secret(node, detail, detail_len);
-    if (rc < 0) {
-        pawli_redis_node_free(node);
-        return rc;
+static int on_script_reply(struct pawli_node *node, struct pawli_request *req,
+                           const redisReply *reply)
+{
+    char detail[PAWLI_REDIS_DETAIL];
+    int rc = pawli_redis_read_answer(req, reply, detail, sizeof detail);
+
+    if (rc == PAWL_EPROTOCOL) {
+        pawli_pipeline_fail(&req->call, PAWL_EINDETERMINATE);
+        return pawli_conn_error(&node->pipeline.conn, rc, "malformed reply from a script");
     }
-    /* Here the caller's thread waits for it, later it would be the one that renews. */
-    if (node->url.tls && opts->ca_file == NULL && (opts->flags & PAWL_TLS_INSECURE) == 0)
-        (void)pawli_trust_store_get(&node->roots);
-    *ret_node = node;
+    if (rc < 0)
+        req->answer.code = rc;
+    if (req->server_us > 0)
+        observe_time(node, req->server_us, req->sent_ns);
+    if (req->answer.server_error != NULL)
+        return on_server_error(node, req, detail);
+    /* This reply has just corrected the clock estimate that the deadline is based on. */
+    if (req->answer.code == PAWL_EDEADLINE && resend_once(req, RESENT_DEADLINE))
+        return 0;
+    if (overtook_release(node, req) && resend_once(req, RESENT_REORDERED))
+        return 0;
+    complete(req, detail);
     return 0;
 }
 
-static void redis_start(struct pawli_node *node)
+static int on_request_reply(struct pawli_pipeline_call *call, const redisReply *reply)
 {
-    pawli_redis_attempt(node);
+    struct pawli_node *node = PAWLI_CONTAINER(call->pipeline, struct pawli_node, pipeline);
+    struct pawli_request *req = PAWLI_CONTAINER(call, struct pawli_request, call);
+    char detail[PAWLI_REDIS_DETAIL];
+    char text[PAWLI_PRINTABLE_LEN];
+
+    if (req->op == PAWLI_OP_COMMAND) {
+        req->answer.raw = reply;
+        complete(req, "");
+        return 0;
+    }
+    if (reply->type != REDIS_REPLY_ERROR)
+        return on_script_reply(node, req, reply);
+    req->answer.code = pawli_redis_error(reply->str, reply->len);
+    req->answer.server_error = reply->str;
+    (void)snprintf(detail, sizeof detail, "the server replied %s%s",
+                   pawli_printable(reply->str, reply->len, text),
+                   pawli_redis_error_hint(reply->str, reply->len));
+    return on_server_error(node, req, detail);
 }
 
-static void redis_flush(struct pawli_node *node)
+static enum pawli_priority priority_of(enum pawli_op op)
 {
-    pawli_redis_write(node);
-    if (node->subscriber != NULL)
-        pawli_redis_write(node->subscriber);
+    switch (op) {
+    case PAWLI_OP_RENEW:
+        return PAWLI_PRIORITY_RENEW;
+    case PAWLI_OP_EXTEND:
+        return PAWLI_PRIORITY_EXTEND;
+    case PAWLI_OP_RELEASE:
+    case PAWLI_OP_CANCEL:
+        return PAWLI_PRIORITY_RELEASE;
+    default:
+        return PAWLI_PRIORITY_OTHER;
+    }
 }
 
-static void redis_await(struct pawli_node *node)
+void pawli_node_submit(struct pawli_node *node, struct pawli_request *req)
 {
-    if (node->state != PAWLI_REDIS_READY || node->blocked)
+    req->resent = 0;
+    req->server_us = 0;
+    req->answer = (struct pawli_reply){ 0 };
+    req->call.encode = encode_request;
+    req->call.on_reply = on_request_reply;
+    req->call.on_failure = on_request_failure;
+    pawli_pipeline_submit(&node->pipeline, &req->call, priority_of(req->op));
+}
+
+bool pawli_request_withdraw(struct pawli_request *req)
+{
+    return pawli_pipeline_withdraw(&req->call);
+}
+
+/* ---- Notifications ---- */
+
+static void set_subscription(struct pawli_node *node, enum subscription subscription)
+{
+    if (node->subscription == subscription)
         return;
-    node->stream.patient = true;
-    pawli_redis_ready(&node->watch, PAWLI_IN);
+    node->subscription = subscription;
+    if (subscription != SUBSCRIPTION_PENDING)
+        node->subscriber_name =
+            subscription == SUBSCRIPTION_ACTIVE ? node->channel : node->polling_name;
+    node->events.subscriber(node->events.arg, subscription != SUBSCRIPTION_PENDING);
 }
 
-static void redis_close(struct pawli_node *node)
+static void on_subscriber_state(struct pawli_subscriber *subscriber, int code)
 {
-    if (node == NULL)
-        return;
-    pawli_redis_subscriber_close(node);
-    pawli_redis_cut(node);
-    node->why = PAWL_ECLOSED;
-    (void)pawli_redis_why(node, 0, "the client is closed");
-    pawli_redis_unusable(node);
-    pawli_redis_hang_up(node, false);
-    pawli_redis_enter(node, PAWLI_REDIS_CLOSED);
-    while (!pawli_list_empty(&node->answered))
-        pawli_redis_answer(node);
-    pawli_redis_node_free(node);
+    struct pawli_node *node = PAWLI_CONTAINER(subscriber, struct pawli_node, subscriber);
+
+    if (code == 0)
+        pawli_subscriber_send(subscriber, "SUBSCRIBE", node->channel, strlen(node->channel));
+    else
+        set_subscription(node, SUBSCRIPTION_PENDING);
 }
 
-/* ---- the server's clock ---- */
-
-void pawli_redis_saw_time(struct pawli_node *node, int64_t server_us, int64_t sent_ns)
+/* "<hold id> <token>" is a grant; "try <key>" asks for a new attempt. Anything else is ignored. */
+static void read_notification(struct pawli_node *node, const char *text, size_t len)
 {
-    int64_t by_ms = pawli_server_clock_observe(&node->offset, server_us, sent_ns,
-                                               pawli_loop_now_ns(node->loop));
+    if (len > 4 && memcmp(text, "try ", 4) == 0) {
+        node->events.freed(node->events.arg, text + 4, len - 4);
+    } else if (len > PAWLI_ID_LEN + 1 && text[PAWLI_ID_LEN] == ' ') {
+        char hold_id[PAWLI_ID_LEN + 1] = "";
+        char *end;
+        uint64_t token = strtoull(text + PAWLI_ID_LEN + 1, &end, 10);
 
-    if (by_ms == 0)
-        return;
-    pawli_redis_log(node, PAWL_LOG_WARN, "redis: the server's clock moved by %lld ms against ours",
-                    (long long)by_ms);
-    node->events.clock_jump(node->events.arg, by_ms);
+        memcpy(hold_id, text, PAWLI_ID_LEN);
+        if (*end == '\0' && token > 0)
+            node->events.granted(node->events.arg, hold_id, token);
+    }
 }
 
-static int64_t redis_server_us(const struct pawli_node *node, int64_t at_ns)
+static void on_message(struct pawli_subscriber *subscriber, const redisReply *channel,
+                       const redisReply *payload)
 {
-    return pawli_server_clock_us(&node->offset, at_ns, 0);
+    struct pawli_node *node = PAWLI_CONTAINER(subscriber, struct pawli_node, subscriber);
+
+    if (strcmp(channel->str, node->channel) != 0) {
+        /* A Redisson client released the lock, or may have done so before the subscription. */
+        struct pawli_redisson_name names[2];
+        int n = pawli_redisson_names(channel->str, channel->len, names);
+
+        for (int i = 0; i < n; i++)
+            node->events.freed(node->events.arg, names[i].at, names[i].len);
+    } else if (payload == NULL) {
+        set_subscription(node, SUBSCRIPTION_ACTIVE);
+    } else {
+        read_notification(node, payload->str, payload->len);
+    }
 }
 
-/* ---- the table ---- */
-
-static bool redis_one_slot(const struct pawli_node *node)
+static int on_subscriber_error(struct pawli_subscriber *subscriber, const redisReply *reply)
 {
-    return node->one_slot_until_ns != 0 && pawli_loop_now_ns(node->loop) < node->one_slot_until_ns;
+    struct pawli_node *node = PAWLI_CONTAINER(subscriber, struct pawli_node, subscriber);
+    struct pawli_conn *conn = &subscriber->conn;
+    int code = pawli_conn_rejected(conn, "SUBSCRIBE is not permitted", reply);
+
+    if (node->subscription != SUBSCRIPTION_PENDING) {
+        /* Otherwise this is a refused PING, which still proves that the server is alive. */
+        if (uses_redisson(node))
+            pawli_conn_log(conn, PAWL_LOG_WARN, "Redisson's channels: %s; waiters will poll",
+                           conn->reason);
+        return 0;
+    }
+    /* Proxies without pub/sub use their own error texts, which map to PAWL_ESERVER. */
+    if (code != PAWL_ENOPERM && code != PAWL_ESERVER)
+        return code;
+    pawli_conn_log(conn, PAWL_LOG_WARN, "%s; waiters will poll", conn->reason);
+    set_subscription(node, SUBSCRIPTION_REFUSED);
+    return 0;
 }
 
-static int redis_status(const struct pawli_node *node, char *detail, size_t detail_len)
+/* After a failover the old primary may stay reachable, but grants are published on the new one. */
+static void move_subscriber(struct pawli_node *node)
 {
-    int code = node->state == PAWLI_REDIS_READY ? 0 : node->why;
+    const char *run_id = node->server.run_id;
+    bool same_server = run_id[0] != '\0' && strcmp(run_id, node->subscriber_run_id) == 0;
 
-    (void)snprintf(detail, detail_len, "%s", code < 0 ? node->detail : "");
-    return code;
+    memcpy(node->subscriber_run_id, run_id, sizeof node->subscriber_run_id);
+    if (node->subscription != SUBSCRIPTION_UNUSED &&
+        !(same_server && node->subscriber.conn.state == PAWLI_CONN_READY))
+        pawli_conn_retarget(&node->subscriber.conn, &node->pipeline.conn.dialer.endpoint);
 }
 
-static const char *redis_detail(const struct pawli_node *node)
+const char *pawli_node_subscriber(struct pawli_node *node)
 {
-    return node->detail;
+    const char *prefix = node->config->opts->prefix;
+    char id[PAWLI_ID_LEN + 1];
+
+    if (node->subscription == SUBSCRIPTION_UNUSED && pawli_random_id(id) == 0) {
+        (void)snprintf(node->polling_name, sizeof node->polling_name, "~%spawl:i:%s",
+                       prefix != NULL ? prefix : "", id);
+        node->channel = node->polling_name + 1;
+        node->subscription = SUBSCRIPTION_PENDING;
+        pawli_conn_start(&node->subscriber.conn);
+    }
+    return pawli_node_is_subscribed(node) ? node->subscriber_name : NULL;
 }
 
-static void redis_stats(const struct pawli_node *node, struct pawli_node_stats *ret_stats)
+bool pawli_node_is_subscribed(const struct pawli_node *node)
 {
-    *ret_stats = node->stats;
+    return node->subscription == SUBSCRIPTION_ACTIVE || node->subscription == SUBSCRIPTION_REFUSED;
 }
 
-static const char *const schemes[] = { "redis", "rediss", "redis+unix", NULL };
+const char *pawli_node_subscriber_name(const struct pawli_node *node)
+{
+    return node->subscriber_name;
+}
 
-const struct pawli_node_ops pawli_backend_redis = {
-    .schemes = schemes,
-    .redact_url = pawli_redis_url_redact,
-    .open = redis_open,
-    .start = redis_start,
-    .submit = pawli_redis_submit,
-    .flush = redis_flush,
-    .await = redis_await,
-    .withdraw = pawli_redis_withdraw,
-    .subscriber = pawli_redis_subscriber,
-    .listen = pawli_redis_listen,
-    .server_us = redis_server_us,
-    .one_slot = redis_one_slot,
-    .status = redis_status,
-    .detail = redis_detail,
-    .stats = redis_stats,
-    .close = redis_close,
-};
+void pawli_node_listen(struct pawli_node *node, const struct pawli_key *key, bool on)
+{
+    char channel[PAWLI_REDISSON_CHANNEL];
+
+    if (uses_redisson(node) && node->subscription == SUBSCRIPTION_ACTIVE)
+        pawli_subscriber_send(&node->subscriber, on ? "SUBSCRIBE" : "UNSUBSCRIBE", channel,
+                              pawli_redisson_channel(key->name, key->name_len, channel));
+}
+
+/* ---- Lifetime and status ---- */
+
+static void on_pipeline_state(struct pawli_pipeline *pipeline, int code)
+{
+    struct pawli_node *node = PAWLI_CONTAINER(pipeline, struct pawli_node, pipeline);
+
+    if (code == 0) {
+        node->n_connects++;
+        node->resent_release_offset = 0;
+        observe_time(node, node->server.time_us, pipeline->conn.handshake_sent_ns);
+        move_subscriber(node);
+    }
+    node->events.state(node->events.arg, code, pawli_node_detail(node));
+}
+
+struct pawli_node *pawli_node_new(struct pawli_conn_config *config,
+                                  const struct pawli_endpoint *endpoint,
+                                  const struct pawli_node_events *events,
+                                  struct pawli_error_hook hook)
+{
+    struct pawli_node *node = calloc(1, sizeof *node);
+
+    if (node == NULL || pawli_pipeline_init(&node->pipeline, config, endpoint) < 0)
+        goto fail;
+    if (pawli_subscriber_init(&node->subscriber, config, endpoint) < 0) {
+        pawli_pipeline_destroy(&node->pipeline);
+        goto fail;
+    }
+    node->config = config;
+    node->events = *events;
+    node->hook = hook;
+    node->pipeline.on_state = on_pipeline_state;
+    pawli_preflight_install(&node->pipeline.conn, &node->server);
+    node->subscriber.conn.follows = &node->pipeline.conn;
+    node->subscriber.on_state = on_subscriber_state;
+    node->subscriber.on_message = on_message;
+    node->subscriber.on_error = on_subscriber_error;
+    return node;
+
+fail:
+    free(node);
+    return NULL;
+}
+
+void pawli_node_free(struct pawli_node *node)
+{
+    pawli_pipeline_destroy(&node->pipeline);
+    pawli_subscriber_destroy(&node->subscriber);
+    free(node);
+}
+
+struct pawli_conn *pawli_node_conn(struct pawli_node *node)
+{
+    return &node->pipeline.conn;
+}
+
+void pawli_node_flush(struct pawli_node *node)
+{
+    pawli_conn_flush(&node->pipeline.conn);
+    pawli_conn_flush(&node->subscriber.conn);
+}
+
+int64_t pawli_node_server_us(const struct pawli_node *node, int64_t at_ns)
+{
+    return pawli_server_clock_us(&node->clock, at_ns, 0);
+}
+
+bool pawli_node_one_slot(const struct pawli_node *node)
+{
+    return node->server.cluster || node->saw_crossslot;
+}
+
+bool pawli_node_is_up(const struct pawli_node *node)
+{
+    return node->pipeline.conn.state == PAWLI_CONN_READY;
+}
+
+const char *pawli_node_detail(const struct pawli_node *node)
+{
+    return pawli_conn_detail(&node->pipeline.conn);
+}
+
+void pawli_node_stats(const struct pawli_node *node, struct pawli_node_stats *ret_stats)
+{
+    ret_stats->connects = node->n_connects;
+    ret_stats->commands = node->pipeline.n_sent;
+}

@@ -8,6 +8,7 @@
 
 #include <pawl.h>
 
+#include "backend/redis/conn/pipeline.h"
 #include "backend/redis/lock/keys.h"
 #include "net/loop.h"
 #include "util/list.h"
@@ -72,6 +73,7 @@ struct pawli_reply {
     int count;
     uint64_t ticket;
     bool head;
+    const char *server_error;     /* the raw error text, or NULL; valid until done returns */
     const struct redisReply *raw; /* COMMAND: the reply, even an error; valid until done returns */
     /* The lock passed on to another waiter of this client: its hold id, "" if not, and token. */
     char granted_id[PAWLI_ID_LEN + 1];
@@ -119,10 +121,8 @@ struct pawli_request {
     struct pawli_reply answer;
 
     /* the backend's own */
-    struct pawli_list link;
-    uint64_t frame_end; /* stream offset after its last byte */
-    int64_t deadline_ns;
-    int stage;
+    struct pawli_pipeline_call call;
+    unsigned resent;
 };
 
 struct pawli_node;
@@ -148,71 +148,5 @@ struct pawli_node_stats {
     uint64_t connects;
     uint64_t commands;
 };
-
-struct pawli_node_ops {
-    const char *const *schemes; /* URL schemes it serves, NULL-terminated */
-
-    /* Implements pawl_url_redact(). Leaves @buf unchanged on failure. */
-    int (*redact_url)(const char *url, char *buf, size_t size);
-
-    /* Parse the URL and make a node; does not touch the network. @opts has been checked and
-     * stays valid as long as the node. @detail names value and rule on failure: PAWL_EURL,
-     * PAWL_EINVAL, PAWL_ESECRET, PAWL_ENOMEM. */
-    int (*open)(const char *url, const struct pawl_client_options *opts, struct pawli_loop *loop,
-                const struct pawli_node_events *events, char *detail, size_t detail_len,
-                struct pawli_node **ret_node);
-
-    /* Begin to connect; from then on the node reconnects by itself. On the loop. */
-    void (*start)(struct pawli_node *node);
-
-    /* Send @req, or keep it while a connection attempt is under way (at most connect_timeout_ms),
-     * or answer with the reason why the store cannot be used. On the loop. Several submits of one
-     * turn go out in one write. */
-    void (*submit)(struct pawli_node *node, struct pawli_request *req);
-
-    /* Write out what was submitted in this turn of the loop. */
-    void (*flush)(struct pawli_node *node);
-
-    /* Sleep for the answer to what was written out, and use it: a shorter way than through the loop
-     * for who waits for this one answer and knows of nothing else to do. Returns after some
-     * milliseconds at the latest, with or without an answer. */
-    void (*await)(struct pawli_node *node);
-
-    /* Forget a request that was not sent yet: true, and done will not be called. False: it is on
-     * its way and will be answered. */
-    bool (*withdraw)(struct pawli_node *node, struct pawli_request *req);
-
-    /* Where the store tells the waiters of this client of their grants; the same as long as the
-     * node lives. NULL while it cannot: the first call begins to set it up, and the subscriber
-     * event says when it is ready. Begins with '~' where the store cannot tell anybody: then
-     * waiters ask. */
-    const char *(*subscriber)(struct pawli_node *node);
-
-    /* Waiters for @key begin, or cease, to stand in the queue: listen to what other kinds of
-     * clients say of it, told by the freed event. Begins anew with each subscriber event. */
-    void (*listen)(struct pawli_node *node, const struct pawli_key *key, bool on);
-
-    /* What the store's clock shows at @at_ns on BOOTTIME, in us, rather more than less; 0: not
-     * known yet. */
-    int64_t (*server_us)(const struct pawli_node *node, int64_t at_ns);
-
-    /* Does the store take only locks of one slot in a RENEW, as a node of a cluster does? */
-    bool (*one_slot)(const struct pawli_node *node);
-
-    /* 0 if usable, PAWL_BUSY while the first attempt is under way, else why not; @detail as with
-     * pawl_error_detail(). */
-    int (*status)(const struct pawli_node *node, char *detail, size_t detail_len);
-
-    /* What is wrong with the connection, for people; "" if nothing. */
-    const char *(*detail)(const struct pawli_node *node);
-
-    void (*stats)(const struct pawli_node *node, struct pawli_node_stats *ret_stats);
-
-    /* Close the connections at once; outstanding requests are answered ECLOSED (never sent) or
-     * EINDETERMINATE. Then free. On the loop. */
-    void (*close)(struct pawli_node *node);
-};
-
-extern const struct pawli_node_ops pawli_backend_redis;
 
 #endif

@@ -7,14 +7,12 @@
 struct pawli_route pawli_redis_route(const struct pawli_redis_store *store,
                                      const struct pawli_key *key)
 {
-    struct pawli_node *node = store->node;
+    struct pawli_node *node = store->topology->ops->node_for_key(store->topology, key);
 
-    (void)key;
     return (struct pawli_route){ .node = node,
-                                 .up = node->state == PAWLI_REDIS_READY,
-                                 .subscribed = node->subscriber_up,
-                                 .subscriber = node->subscriber_refused ? node->polling_name
-                                                                        : node->subscriber_name };
+                                 .up = pawli_node_is_up(node),
+                                 .subscribed = pawli_node_is_subscribed(node),
+                                 .subscriber = pawli_node_subscriber_name(node) };
 }
 
 struct pawli_node *pawli_redis_send(struct pawli_redis_store *store, struct pawli_request *req)
@@ -25,7 +23,7 @@ struct pawli_node *pawli_redis_send(struct pawli_redis_store *store, struct pawl
     req->floor = pawli_tokens_minimum(&store->tokens, req->key->slot);
     req->entry_len = req->entry != NULL ? strlen(req->entry) : 0;
     store->n_requests++;
-    pawli_backend_redis.submit(node, req);
+    pawli_node_submit(node, req);
     return node;
 }
 

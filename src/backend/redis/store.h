@@ -5,14 +5,14 @@
 #include "backend/backend.h"
 #include "backend/redis/lock/acquire_fsm.h"
 #include "backend/redis/lock/token.h"
-#include "backend/redis/node.h"
+#include "backend/redis/topology/topology.h"
 #include "util/map.h"
 
 struct pawli_redis_store {
     struct pawli_store base;
     const struct pawli_store_env *env;
     struct pawli_loop *loop;
-    struct pawli_node *node;
+    struct pawli_topology *topology;
     bool closing;      /* requests are failing for good: do not use a node */
     size_t n_requests; /* submitted and not done */
     uint64_t jitter_seed;

@@ -1,298 +1,539 @@
-/* A connection: its state, bytes in and out, its end, and when the next attempt is due. What
- * requests mean is request.c's. */
-#include <assert.h>
+/* See connection.h. */
+#include "backend/redis/conn/connection.h"
+
+#include <errno.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
 
-#include "backend/redis/node.h"
+#include "backend/redis/conn/errors.h"
 #include "util/printable.h"
+#include "util/random.h"
 
 #define READ_SIZE 16384
+#define TLS_ALERT 0x15 /* first byte of a TLS alert record */
 
-int pawli_redis_why(struct pawli_node *node, int code, const char *format, ...)
+int pawli_conn_config_init(struct pawli_conn_config *config, char *detail, size_t detail_len)
+{
+    const struct pawl_client_options *opts = config->opts;
+    int rc = pawli_credentials_init(&config->credentials, opts, detail, detail_len);
+
+    config->tls = (struct pawli_tls_config){
+        .server_name = opts->server_name,
+        .ca_file = opts->ca_file,
+        .roots = &config->roots,
+        .cert_file = opts->cert_file,
+        .key_file = opts->key_file,
+        .insecure = (opts->flags & PAWL_TLS_INSECURE) != 0,
+    };
+    /* Loading takes tens of milliseconds, so keep it off the loop. */
+    if (rc == 0 && config->use_tls && opts->ca_file == NULL && !config->tls.insecure)
+        (void)pawli_trust_store_get(&config->roots);
+    return rc;
+}
+
+void pawli_conn_config_destroy(struct pawli_conn_config *config)
+{
+    pawli_credentials_destroy(&config->credentials);
+    pawli_trust_store_destroy(&config->roots);
+}
+
+/* ---- Messages ---- */
+
+void pawli_conn_log(const struct pawli_conn *conn, enum pawl_log_level level, const char *format,
+                    ...)
+{
+    const struct pawli_conn_config *config = conn->config;
+    char line[PAWLI_REDIS_DETAIL + 128] = "redis: ";
+    size_t len = strlen(line);
+    va_list args;
+
+    if (config->log == NULL || (int)level > config->opts->log_level)
+        return;
+    va_start(args, format);
+    (void)vsnprintf(line + len, sizeof line - len, format, args);
+    va_end(args);
+    config->log(config->log_arg, level, line);
+}
+
+int pawli_conn_error(struct pawli_conn *conn, int code, const char *format, ...)
 {
     va_list args;
 
     va_start(args, format);
-    (void)vsnprintf(node->detail, sizeof node->detail, format, args);
+    (void)vsnprintf(conn->reason, sizeof conn->reason, format, args);
     va_end(args);
     return code;
 }
 
-void pawli_redis_enter(struct pawli_node *node, enum pawli_redis_state state)
-{
-    static const char *const names[] = { "down",  "resolving", "connecting", "tls",
-                                         "login", "ready",     "closed" };
-
-    assert(node->state != PAWLI_REDIS_CLOSED);
-    pawli_redis_log(node, PAWL_LOG_DEBUG, "redis: %s, was %s", names[state], names[node->state]);
-    node->state = state;
-}
-
-void pawli_redis_close_stream(struct pawli_node *node, bool reset)
-{
-    pawli_loop_unwatch(&node->watch);
-    pawli_stream_close(&node->stream, reset);
-    pawli_replies_destroy(&node->replies);
-    pawli_buf_clear(&node->out);
-    node->n_queued = 0;
-    node->n_handed = 0;
-    node->n_passed = 0;
-    node->blocked = false;
-    node->heard = false;
-}
-
-void pawli_redis_hang_up(struct pawli_node *node, bool reset)
-{
-    pawli_redis_close_stream(node, reset);
-    pawli_loop_timer_clear(node->loop, &node->timer);
-    node->addr = NULL;
-    /* An answered lookup has served; one under way goes on, a slow name server must not be asked
-     * anew for each attempt. Nor for the next one, if its answer came while this one was busy with
-     * an old address. */
-    if (node->resolve != NULL && pawli_resolve_is_done(node->resolve) &&
-        (node->looked_up || node->state == PAWLI_REDIS_READY)) {
-        pawli_resolve_free(node->resolve);
-        node->resolve = NULL;
-    }
-}
-
-void pawli_redis_retry_later(struct pawli_node *node)
-{
-    int64_t delay_ns = pawli_backoff_next_ns(&node->backoff);
-
-    pawli_redis_enter(node, PAWLI_REDIS_DOWN);
-    pawli_loop_timer_set(node->loop, &node->timer, pawli_loop_now_ns(node->loop) + delay_ns);
-}
-
-/* The usable connection is lost; @node->detail says why. Tried again at once, unless it did not
- * live long: a server that drops each login must not be hammered. */
-static void connection_lost(struct pawli_node *node, int code)
-{
-    int64_t lived_ns = pawli_loop_now_ns(node->loop) - node->ready_ns;
-    /* Many servers close what is idle. If there is more to it, the next attempt says so. */
-    bool idle = pawli_redis_deadline_ns(node) == PAWLI_NEVER;
-
-    pawli_redis_cut(node);
-    pawli_redis_hang_up(node, true);
-    node->why = code;
-    if (lived_ns >= node->opts->retry_max_ms * PAWLI_NS_PER_MS) {
-        pawli_backoff_reset(&node->backoff);
-        pawli_redis_enter(node, PAWLI_REDIS_DOWN);
-        node->at_once = true;
-        pawli_loop_timer_set(node->loop, &node->timer, pawli_loop_now_ns(node->loop));
-    } else {
-        pawli_redis_retry_later(node);
-        pawli_redis_unusable(node);
-    }
-    pawli_redis_log(node, idle ? PAWL_LOG_INFO : PAWL_LOG_WARN, "redis: connection lost: %s",
-                    node->detail);
-    node->events.state(node->events.arg, code, node->detail);
-}
-
-static void failed(struct pawli_node *node, int code)
-{
-    if (node->state == PAWLI_REDIS_READY)
-        connection_lost(node, code);
-    else
-        pawli_redis_address_failed(node, code);
-}
-
-int pawli_redis_watch(struct pawli_node *node, unsigned what)
-{
-    int rc = pawli_loop_watch(node->loop, &node->watch, node->stream.fd, what);
-
-    return rc < 0 ? pawli_redis_why(node, rc, "the connection cannot be watched") : 0;
-}
-
-/* ---- bytes ---- */
-
-/* A read or write failed. Before the peer has said a word, the likely reason is a proxy or tunnel
- * whose server is down, or TLS: a server that wants a client certificate says so only after the
- * handshake, and the alert may be lost in RST. */
-static int stream_failed(struct pawli_node *node, int code)
-{
-    const char *hint = "";
-
-    if (!node->heard && node->url.tls && code == PAWL_ECONNECT) {
-        hint = " right after the TLS handshake (is the server behind a proxy down? if it asks "
-               "for a client certificate, set cert_file)";
-        code = PAWL_ETLS;
-    } else if (!node->heard && !node->url.tls && node->url.path == NULL) {
-        hint = " (a proxy closes so if the server behind it is down, or at an unknown command; "
-               "if the port expects TLS, use rediss://)";
-    }
-    return pawli_redis_why(node, code, "%s%s", node->stream.reason, hint);
-}
-
-int pawli_redis_write_out(struct pawli_node *node)
-{
-    ssize_t n = 1;
-
-    while (n > 0 && pawli_buf_len(&node->out) > 0) {
-        n = pawli_stream_write(&node->stream, pawli_buf_data(&node->out),
-                               pawli_buf_len(&node->out));
-        if (n < 0)
-            return stream_failed(node, (int)n);
-        pawli_buf_consume(&node->out, (size_t)n);
-        node->n_handed += (uint64_t)n;
-    }
-    if (pawli_buf_len(&node->out) == 0)
-        pawli_buf_clear(&node->out);
-    node->blocked = n == 0;
-    return pawli_redis_watch(node, PAWLI_IN | (node->blocked ? node->stream.want : 0u));
-}
-
-void pawli_redis_write(struct pawli_node *node)
-{
-    int rc;
-
-    if (node->state != PAWLI_REDIS_READY || node->blocked || pawli_buf_len(&node->out) == 0)
-        return;
-    rc = pawli_redis_write_out(node);
-    if (rc < 0)
-        failed(node, rc);
-}
-
-static int logged_in(struct pawli_node *node)
-{
-    pawli_redis_enter(node, PAWLI_REDIS_READY);
-    pawli_redis_keep_addresses(node);
-    node->ready_ns = pawli_loop_now_ns(node->loop);
-    node->stats.connects++;
-    node->why = 0;
-    node->told = 0;
-    node->detail[0] = '\0';
-    pawli_loop_timer_clear(node->loop, &node->timer);
-    /* A jump may end holds, which are given back at once: the timer is theirs from here. */
-    pawli_redis_saw_time(node, node->login_us, node->login_sent_ns);
-    pawli_redis_subscriber_follow(node);
-    /* The engine resubmits failed renewals and releases here. Open the window afterwards, so that
-     * they precede the acquires that were queued during the reconnect. */
-    node->events.state(node->events.arg, 0, "");
-    pawli_redis_usable(node);
-    return 0;
-}
-
-static int use_reply(struct pawli_node *node, redisReply *reply)
-{
-    int rc;
-
-    if (node->state == PAWLI_REDIS_READY)
-        return pawli_redis_replied(node, reply);
-    rc = pawli_redis_login_reply(node, reply);
-    return rc == 1 ? logged_in(node) : rc;
-}
-
-static int use_replies(struct pawli_node *node)
-{
-    redisReply *reply;
-    int rc;
-
-    for (;;) {
-        rc = pawli_replies_next(&node->replies, &reply);
-        if (rc < 0)
-            return pawli_redis_why(node, rc,
-                                   rc == PAWL_ENOMEM
-                                       ? "no memory for a reply"
-                                       : "the peer does not speak the Redis protocol");
-        if (reply == NULL)
-            return 0;
-        rc = use_reply(node, reply);
-        pawli_replies_drop(&node->replies);
-        if (rc < 0)
-            return rc;
-    }
-}
-
-/* The first bytes tell what sits behind a port. */
-static int check_first(struct pawli_node *node, const char *data, size_t len)
+int pawli_conn_rejected(struct pawli_conn *conn, const char *command, const redisReply *reply)
 {
     char text[PAWLI_PRINTABLE_LEN];
 
-    if (node->heard)
-        return 0;
-    node->heard = true;
-    if (strchr("+-:$*", data[0]) != NULL && data[0] != '\0')
-        return 0;
-    if (data[0] == 0x15 && !node->url.tls)
-        return pawli_redis_why(node, PAWL_EPROTOCOL, "the port speaks TLS; use rediss://");
-    return pawli_redis_why(node, PAWL_EPROTOCOL,
-                           "the peer does not speak the Redis protocol; it said %s",
-                           pawli_printable(data, len < 24 ? len : 24, text));
+    return pawli_conn_error(conn, pawli_redis_caught_error(reply->str, reply->len),
+                            "%s: the server replied %s", command,
+                            pawli_printable(reply->str, reply->len, text));
 }
 
-int pawli_redis_read_in(struct pawli_node *node)
+const char *pawli_conn_detail(const struct pawli_conn *conn)
+{
+    return conn->status == PAWL_BUSY ? conn->dialer.detail : conn->detail;
+}
+
+static const char *tls_hint(const struct pawli_conn *conn)
+{
+    if (conn->received_data || conn->config->use_tls ||
+        pawli_endpoint_is_unix(&conn->dialer.endpoint))
+        return "";
+    return " (if the port expects TLS, use rediss://)";
+}
+
+static int stream_error(struct pawli_conn *conn, int code)
+{
+    if (conn->received_data || code != PAWL_ECONNECT)
+        return pawli_conn_error(conn, code, "%s", conn->stream.reason);
+    /* TLS 1.3 reports a missing client certificate after the handshake, and RST can hide that. */
+    if (conn->config->use_tls)
+        return pawli_conn_error(conn, PAWL_ETLS,
+                                "%s right after the TLS handshake (the server may need a client "
+                                "certificate in cert_file, or be down behind a proxy)",
+                                conn->stream.reason);
+    return pawli_conn_error(conn, code,
+                            "%s; a proxy does this if the server behind it is down or a "
+                            "command is unsupported%s",
+                            conn->stream.reason, tls_hint(conn));
+}
+
+/* ---- Failures and reconnecting ---- */
+
+static void set_status(struct pawli_conn *conn, int code, const char *detail)
+{
+    conn->status = code;
+    (void)snprintf(conn->detail, sizeof conn->detail, "%s", detail);
+}
+
+/* Keeps conn->replies, because a callback may still be using a reply. */
+static void close_socket(struct pawli_conn *conn, bool reset)
+{
+    pawli_loop_timer_clear(conn->config->loop, &conn->timer);
+    pawli_loop_unwatch(&conn->watch);
+    pawli_stream_close(&conn->stream, reset);
+    pawli_buf_clear(&conn->out);
+    conn->write_blocked = false;
+    conn->reply_deadline_ns = PAWLI_NEVER;
+    conn->deadline_armed = false;
+}
+
+static void schedule_dial(struct pawli_conn *conn, bool immediately)
+{
+    int64_t at_ns = pawli_loop_now_ns(conn->config->loop);
+
+    if (immediately)
+        pawli_backoff_reset(&conn->backoff);
+    else
+        at_ns += pawli_backoff_next_ns(&conn->backoff);
+    conn->state = immediately ? PAWLI_CONN_DIALING : PAWLI_CONN_DOWN;
+    pawli_loop_timer_set(conn->config->loop, &conn->timer, at_ns);
+}
+
+/* Closes the socket after the error in conn->reason. */
+static void fail_socket(struct pawli_conn *conn, int code)
+{
+    int64_t uptime_ns = pawli_loop_now_ns(conn->config->loop) - conn->ready_ns;
+    bool idle = conn->reply_deadline_ns == PAWLI_NEVER;
+
+    close_socket(conn, true);
+    if (conn->state == PAWLI_CONN_HANDSHAKE) {
+        conn->state = PAWLI_CONN_DIALING;
+        pawli_dialer_reject(&conn->dialer, code, conn->reason);
+        return;
+    }
+    set_status(conn, code, conn->reason);
+    /* Back off from a server that drops every new connection. */
+    schedule_dial(conn, uptime_ns >= conn->config->opts->retry_max_ms * PAWLI_NS_PER_MS);
+    /* Many servers close idle connections routinely. */
+    pawli_conn_log(conn, idle ? PAWL_LOG_INFO : PAWL_LOG_WARN, "connection lost: %s", conn->detail);
+    conn->on_state(conn, code);
+}
+
+static void fail_attempt(struct pawli_conn *conn, int code)
+{
+    set_status(conn, code, conn->dialer.detail);
+    schedule_dial(conn, false);
+    pawli_conn_log(conn, conn->logged_error == code ? PAWL_LOG_DEBUG : PAWL_LOG_WARN,
+                   "cannot connect: %s (%s)", conn->detail, pawl_strerror(code));
+    conn->logged_error = code;
+    conn->on_state(conn, code);
+}
+
+void pawli_conn_retarget(struct pawli_conn *conn, const struct pawli_endpoint *endpoint)
+{
+    bool was_ready = conn->state == PAWLI_CONN_READY;
+
+    pawli_dialer_reset(&conn->dialer);
+    conn->dialer.endpoint = *endpoint;
+    close_socket(conn, true);
+    schedule_dial(conn, true);
+    if (was_ready) {
+        set_status(conn, PAWL_ECONNECT, "switching to another server");
+        conn->on_state(conn, PAWL_ECONNECT);
+    }
+}
+
+/* ---- Handshake ---- */
+
+static int encode_auth(struct pawli_conn *conn)
+{
+    struct pawli_credentials *credentials = &conn->config->credentials;
+    const char *argv[3] = { "AUTH", credentials->username };
+    size_t argc = credentials->username != NULL ? 3 : 2;
+
+    pawli_credentials_refresh(credentials);
+    argv[argc - 1] = credentials->password;
+    return pawli_command_append(&conn->out, argc, argv, NULL);
+}
+
+static int check_auth(struct pawli_conn *conn, const redisReply *reply)
+{
+    redisReply truncated = *reply;
+
+    if (reply->type != REDIS_REPLY_ERROR)
+        return 0;
+    if (pawli_redis_caught_error(reply->str, reply->len) != PAWL_ESERVER)
+        return pawli_conn_rejected(conn, "AUTH", reply);
+    /* An unknown error may quote the arguments, including the password. */
+    truncated.len = strcspn(reply->str, "'`\",:");
+    (void)pawli_conn_rejected(conn, "AUTH", &truncated);
+    /* AUTH takes no user name before Redis 6.0. */
+    return strstr(reply->str, "wrong number of arg") != NULL ? PAWL_EVERSION : PAWL_EAUTH;
+}
+
+static int encode_select(struct pawli_conn *conn)
+{
+    char db[24];
+
+    (void)snprintf(db, sizeof db, "%lld", (long long)conn->config->db);
+    return pawli_command_append(&conn->out, 2, (const char *[]){ "SELECT", db }, NULL);
+}
+
+static int check_select(struct pawli_conn *conn, const redisReply *reply)
+{
+    char what[32];
+
+    (void)snprintf(what, sizeof what, "database %lld", (long long)conn->config->db);
+    return reply->type == REDIS_REPLY_ERROR ? pawli_conn_rejected(conn, what, reply) : 0;
+}
+
+static int encode_setname(struct pawli_conn *conn)
+{
+    const char *name = conn->config->opts->name;
+    char text[33];
+
+    (void)snprintf(text, sizeof text, "%s", name != NULL ? name : program_invocation_short_name);
+    for (char *c = text; *c != '\0'; c++)
+        if (*c <= ' ' || *c > '~')
+            *c = '_';
+    return pawli_command_append(&conn->out, 3, (const char *[]){ "CLIENT", "SETNAME", text }, NULL);
+}
+
+static int check_setname(struct pawli_conn *conn, const redisReply *reply)
+{
+    if (reply->type == REDIS_REPLY_ERROR)
+        pawli_conn_log(conn, PAWL_LOG_INFO, "CLIENT is refused: CLIENT LIST will not show a name");
+    return 0;
+}
+
+/* Returns NULL after the last step. */
+static const struct pawli_handshake_step *handshake_step(const struct pawli_conn *conn,
+                                                         size_t index)
+{
+    static const struct pawli_handshake_step common[] = {
+        { .encode = encode_auth, .check = check_auth },
+        { .encode = encode_select, .check = check_select },
+        { .encode = encode_setname, .check = check_setname },
+    };
+    const bool needed[] = { conn->config->credentials.password != NULL,
+                            conn->config->db != 0 && conn->follows == NULL, true };
+
+    for (size_t i = 0; i < sizeof common / sizeof common[0]; i++) {
+        if (!needed[i])
+            continue;
+        if (index == 0)
+            return &common[i];
+        index--;
+    }
+    return index < conn->n_steps ? &conn->steps[index] : NULL;
+}
+
+static int encode_handshake(struct pawli_conn *conn)
+{
+    const struct pawli_handshake_step *step;
+    int rc = 0;
+
+    for (size_t i = 0; rc == 0 && (step = handshake_step(conn, i)) != NULL; i++) {
+        const char *argv[] = { step->command, step->argument };
+
+        if (step->command != NULL)
+            rc = pawli_command_append(&conn->out, step->argument != NULL ? 2 : 1, argv, NULL);
+        else
+            rc = step->encode(conn);
+    }
+    return rc;
+}
+
+static int on_handshake_reply(struct pawli_conn *conn, const redisReply *reply)
+{
+    int rc;
+
+    /* These errors reject the connection itself, even in reply to an optional step. */
+    if (reply->type == REDIS_REPLY_ERROR) {
+        if (pawli_redis_error_kind(reply->str, reply->len) == PAWLI_ERROR_NOAUTH)
+            return pawli_conn_rejected(conn, "no password was given", reply);
+        if (strncmp(reply->str, "DENIED", 6) == 0 ||
+            strncmp(reply->str, "ERR max number of clients", 25) == 0)
+            return pawli_conn_rejected(conn, "handshake", reply);
+    }
+    rc = handshake_step(conn, conn->step++)->check(conn, reply);
+    if (rc < 0 || handshake_step(conn, conn->step) != NULL)
+        return rc;
+    pawli_dialer_accept(&conn->dialer);
+    pawli_loop_timer_clear(conn->config->loop, &conn->timer);
+    conn->state = PAWLI_CONN_READY;
+    conn->ready_ns = pawli_loop_now_ns(conn->config->loop);
+    conn->logged_error = 0;
+    set_status(conn, 0, "");
+    pawli_conn_log(conn, PAWL_LOG_DEBUG, "ready");
+    conn->on_state(conn, 0);
+    return 0;
+}
+
+/* ---- I/O ---- */
+
+static bool is_open(const struct pawli_conn *conn)
+{
+    return conn->state == PAWLI_CONN_READY || conn->state == PAWLI_CONN_HANDSHAKE;
+}
+
+static int write_socket(struct pawli_conn *conn)
+{
+    ssize_t n = 1;
+    int rc;
+
+    while (n > 0 && pawli_buf_len(&conn->out) > 0) {
+        n = pawli_stream_write(&conn->stream, pawli_buf_data(&conn->out),
+                               pawli_buf_len(&conn->out));
+        if (n < 0)
+            return stream_error(conn, (int)n);
+        pawli_buf_consume(&conn->out, (size_t)n);
+        conn->n_written += (uint64_t)n;
+    }
+    conn->write_blocked = n == 0;
+    if (!conn->write_blocked)
+        pawli_buf_clear(&conn->out);
+    rc = pawli_loop_watch(conn->config->loop, &conn->watch, conn->stream.fd,
+                          PAWLI_IN | (conn->write_blocked ? conn->stream.want : 0u));
+    return rc < 0 ? pawli_conn_error(conn, rc, "cannot poll the socket") : 0;
+}
+
+static int check_first_bytes(struct pawli_conn *conn, const char *data, size_t len)
+{
+    char text[PAWLI_PRINTABLE_LEN];
+
+    conn->received_data = true;
+    if (data[0] != '\0' && strchr("+-:$*", data[0]) != NULL)
+        return 0;
+    if (data[0] == TLS_ALERT && !conn->config->use_tls)
+        return pawli_conn_error(conn, PAWL_EPROTOCOL, "the port expects TLS; use rediss://");
+    return pawli_conn_error(conn, PAWL_EPROTOCOL, "this is not a Redis server; it sent %s",
+                            pawli_printable(data, len < 24 ? len : 24, text));
+}
+
+static int dispatch_replies(struct pawli_conn *conn, const char *data, size_t len)
+{
+    int rc = pawli_replies_feed(&conn->replies, data, len);
+    redisReply *reply;
+
+    while (rc == 0 && (rc = pawli_replies_next(&conn->replies, &reply)) == 0) {
+        if (reply == NULL)
+            return 0;
+        rc = conn->state == PAWLI_CONN_READY ? conn->on_reply(conn, reply)
+                                             : on_handshake_reply(conn, reply);
+        pawli_replies_drop(&conn->replies);
+        if (rc < 0 || !is_open(conn))
+            return rc;
+    }
+    return pawli_conn_error(conn, rc,
+                            rc == PAWL_ENOMEM
+                                ? "no memory for a reply"
+                                : "a reply is too large or violates the Redis protocol");
+}
+
+static int read_socket(struct pawli_conn *conn)
 {
     char data[READ_SIZE];
     ssize_t n;
     int rc;
 
-    for (;;) {
-        n = pawli_stream_read(&node->stream, data, sizeof data);
-        if (n == 0)
-            return 0;
-        if (n < 0)
-            return stream_failed(node, (int)n);
-        rc = check_first(node, data, (size_t)n);
-        if (rc == 0) {
-            rc = pawli_replies_feed(&node->replies, data, (size_t)n);
-            if (rc < 0)
-                pawli_redis_why(node, rc,
-                                rc == PAWL_ENOMEM ? "no memory for a reply"
-                                                  : "a reply is larger than any that pawl asks "
-                                                    "for");
-        }
+    /* Polling is level-triggered, but it does not see bytes that OpenSSL has buffered. */
+    do {
+        n = pawli_stream_read(&conn->stream, data, sizeof data);
+        if (n <= 0)
+            return n == 0 ? 0 : stream_error(conn, (int)n);
+        rc = conn->received_data ? 0 : check_first_bytes(conn, data, (size_t)n);
         if (rc == 0)
-            rc = use_replies(node);
-        if (rc < 0)
-            return rc;
-        if ((size_t)n < sizeof data && node->stream.tls == NULL)
-            return 0; /* drained; level-triggered if not */
-    }
+            rc = dispatch_replies(conn, data, (size_t)n);
+    } while (rc == 0 && is_open(conn) && (n == READ_SIZE || conn->config->use_tls));
+    return rc;
 }
 
-/* ---- what the loop tells ---- */
-
-static void check_deadline(struct pawli_node *node)
+void pawli_conn_flush(struct pawli_conn *conn)
 {
-    int64_t deadline_ns = pawli_redis_deadline_ns(node);
-
-    if (deadline_ns > pawli_loop_now_ns(node->loop)) {
-        if (deadline_ns != PAWLI_NEVER)
-            pawli_loop_timer_set(node->loop, &node->timer, deadline_ns);
-        return;
-    }
-    connection_lost(node, pawli_redis_why(node, PAWL_ECONNECT, "no answer within %lld ms",
-                                          (long long)node->opts->command_timeout_ms));
-}
-
-void pawli_redis_timer(struct pawli_timer *timer)
-{
-    struct pawli_node *node = PAWLI_CONTAINER(timer, struct pawli_node, timer);
-
-    if (node->state == PAWLI_REDIS_DOWN)
-        pawli_redis_attempt(node);
-    else if (node->state == PAWLI_REDIS_READY)
-        check_deadline(node);
-    else
-        pawli_redis_attempt_late(node);
-}
-
-void pawli_redis_ready(struct pawli_watch *watched, unsigned what)
-{
-    struct pawli_node *node = PAWLI_CONTAINER(watched, struct pawli_node, watch);
     int rc = 0;
 
+    if (conn->state == PAWLI_CONN_READY && !conn->write_blocked && pawli_buf_len(&conn->out) > 0)
+        rc = write_socket(conn);
+    if (rc < 0)
+        fail_socket(conn, rc);
+}
+
+static void on_socket_ready(struct pawli_watch *watch, unsigned what)
+{
+    struct pawli_conn *conn = PAWLI_CONTAINER(watch, struct pawli_conn, watch);
+    int rc = read_socket(conn);
+
     (void)what;
-    if (node->state == PAWLI_REDIS_CONNECTING || node->state == PAWLI_REDIS_TLS) {
-        pawli_redis_go_on(node);
+    if (rc == 0 && conn->write_blocked)
+        rc = write_socket(conn);
+    if (rc < 0 && is_open(conn))
+        fail_socket(conn, rc);
+}
+
+static int start_handshake(struct pawli_conn *conn)
+{
+    int rc;
+
+    conn->state = PAWLI_CONN_HANDSHAKE;
+    conn->step = 0;
+    conn->n_written = 0;
+    conn->received_data = false;
+    conn->handshake_sent_ns = pawli_loop_now_ns(conn->config->loop);
+    pawli_loop_timer_set(conn->config->loop, &conn->timer, conn->dialer.step_deadline_ns);
+    pawli_dialer_progress(&conn->dialer, "connected, but no reply yet", tls_hint(conn));
+    if (conn->config->use_tls && conn->config->tls.insecure)
+        pawli_conn_log(conn, PAWL_LOG_WARN,
+                       "PAWL_TLS_INSECURE: the server's certificate is not checked");
+    pawli_replies_destroy(&conn->replies);
+    if (pawli_replies_init(&conn->replies) < 0 || encode_handshake(conn) < 0)
+        return pawli_conn_error(conn, PAWL_ENOMEM, "no memory for the handshake");
+    rc = write_socket(conn);
+    if (rc != PAWL_ECONNECT)
+        return rc;
+    /* A server at maxclients sends an error and closes without reading. Prefer that error. */
+    rc = read_socket(conn);
+    return rc < 0 ? rc : PAWL_ECONNECT;
+}
+
+static void on_dialed(struct pawli_dialer *dialer, int code)
+{
+    struct pawli_conn *conn = PAWLI_CONTAINER(dialer, struct pawli_conn, dialer);
+
+    if (code < 0) {
+        fail_attempt(conn, code);
         return;
     }
-    rc = pawli_redis_read_in(node);
-    if (rc == 0 && node->blocked)
-        rc = pawli_redis_write_out(node);
-    if (rc < 0)
-        failed(node, rc);
+    code = start_handshake(conn);
+    if (code < 0 && is_open(conn))
+        fail_socket(conn, code);
+}
+
+/* ---- Deadlines and lifetime ---- */
+
+/* Deadlines only move later, so the timer is moved when it fires instead of after every reply. */
+static void arm_deadline(struct pawli_conn *conn)
+{
+    conn->deadline_armed = conn->reply_deadline_ns != PAWLI_NEVER;
+    if (conn->deadline_armed)
+        pawli_loop_timer_set(conn->config->loop, &conn->timer, conn->reply_deadline_ns);
+}
+
+void pawli_conn_expect_reply(struct pawli_conn *conn, int64_t sent_ns)
+{
+    int64_t timeout_ns = conn->config->opts->command_timeout_ms * PAWLI_NS_PER_MS;
+
+    conn->reply_deadline_ns = sent_ns == PAWLI_NEVER ? PAWLI_NEVER : sent_ns + timeout_ns;
+    if (!conn->deadline_armed)
+        arm_deadline(conn);
+}
+
+static void on_timer(struct pawli_timer *timer)
+{
+    struct pawli_conn *conn = PAWLI_CONTAINER(timer, struct pawli_conn, timer);
+    const struct pawl_client_options *opts = conn->config->opts;
+
+    if (!is_open(conn))
+        pawli_conn_start(conn);
+    else if (conn->state == PAWLI_CONN_HANDSHAKE)
+        fail_socket(conn, pawli_conn_error(conn, PAWL_ECONNECT,
+                                           "connected, but no reply within %lld ms%s",
+                                           (long long)opts->connect_timeout_ms, tls_hint(conn)));
+    else if (conn->reply_deadline_ns > pawli_loop_now_ns(conn->config->loop))
+        arm_deadline(conn);
+    else
+        fail_socket(conn, pawli_conn_error(conn, PAWL_ECONNECT, "no reply within %lld ms",
+                                           (long long)opts->command_timeout_ms));
+}
+
+void pawli_conn_start(struct pawli_conn *conn)
+{
+    if (conn->follows != NULL && conn->follows->state != PAWLI_CONN_READY) {
+        conn->state = PAWLI_CONN_DOWN; /* until the owner calls pawli_conn_retarget() */
+        return;
+    }
+    conn->state = PAWLI_CONN_DIALING;
+    pawli_conn_log(conn, PAWL_LOG_DEBUG, "connecting");
+    pawli_dialer_start(&conn->dialer, conn->follows != NULL ? &conn->follows->dialer : NULL);
+}
+
+int pawli_conn_init(struct pawli_conn *conn, struct pawli_conn_config *config,
+                    const struct pawli_endpoint *endpoint)
+{
+    uint64_t seed = 0;
+
+    if (pawli_random_bytes(&seed, sizeof seed) < 0 || seed == 0)
+        seed = (uint64_t)(uintptr_t)conn;
+    pawli_backoff_init(&conn->backoff, config->opts->retry_min_ms, config->opts->retry_max_ms,
+                       seed);
+    pawli_stream_init(&conn->stream);
+    pawli_buf_init(&conn->out);
+    conn->config = config;
+    conn->status = PAWL_BUSY;
+    conn->reply_deadline_ns = PAWLI_NEVER;
+    conn->watch.ready = on_socket_ready;
+    conn->timer.fire = on_timer;
+    conn->dialer = (struct pawli_dialer){
+        .loop = config->loop,
+        .endpoint = *endpoint,
+        .stream = &conn->stream,
+        .tls = config->use_tls ? &config->tls : NULL,
+        .timeout_ms = config->opts->connect_timeout_ms,
+        .tls_hint = " (if the port does not use TLS, use redis://)",
+        .done = on_dialed,
+    };
+    if (pawli_dialer_init(&conn->dialer) < 0)
+        return PAWL_ENOMEM;
+    if (pawli_loop_timer_reserve(config->loop) == 0)
+        return 0;
+    pawli_dialer_destroy(&conn->dialer);
+    return PAWL_ENOMEM;
+}
+
+void pawli_conn_destroy(struct pawli_conn *conn)
+{
+    pawli_dialer_destroy(&conn->dialer);
+    close_socket(conn, false);
+    pawli_loop_timer_unreserve(conn->config->loop);
+    pawli_replies_destroy(&conn->replies);
+    pawli_buf_destroy(&conn->out);
+    conn->state = PAWLI_CONN_DOWN;
+    set_status(conn, PAWL_ECLOSED, "the client is closed");
 }

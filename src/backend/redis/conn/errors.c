@@ -1,6 +1,7 @@
-/* The table of error texts; see errors.h. Texts of Redis 6.0 to 8.0 and Valkey 7.2 to 8.1. */
+/* See errors.h. */
 #include "backend/redis/conn/errors.h"
 
+#include <stdbool.h>
 #include <string.h>
 
 #include <pawl.h>
@@ -8,41 +9,43 @@
 struct row {
     const char *prefix;
     int result;
+    enum pawli_redis_error_kind kind;
 };
 
-/* Compared in this order. */
 static const struct row rows[] = {
-    { "NOSCRIPT", PAWL_ESERVER },
-    { "BUSY ", PAWL_ESCRIPTBUSY },
-    { "LOADING", PAWL_ELOADING },
-    { "OOM", PAWL_EOOM },
-    { "MISCONF", PAWL_EMISCONF },
-    { "READONLY", PAWL_EREADONLY },
-    { "NOREPLICAS", PAWL_ENOREPLICAS },
-    { "MOVED", PAWL_EMOVED },
-    { "ASK ", PAWL_EASK },
-    { "TRYAGAIN", PAWL_ETRYAGAIN },
-    { "CLUSTERDOWN", PAWL_ECLUSTERDOWN },
-    { "MASTERDOWN", PAWL_EMASTERDOWN },
-    { "WRONGPASS", PAWL_EAUTH },
-    { "ERR invalid password", PAWL_EAUTH },
-    { "ERR Client sent AUTH", PAWL_EAUTH },
-    { "ERR AUTH <password> called without any password", PAWL_EAUTH },
-    { "NOAUTH", PAWL_ENOAUTH },
-    { "NOPERM", PAWL_ENOPERM },
-    { "DENIED", PAWL_ENOPERM }, /* protected mode */
-    { "ERR unknown command 'EVAL", PAWL_ENOSCRIPTING },
-    { "ERR unknown command `EVAL", PAWL_ENOSCRIPTING },
-    { "ERR unknown command 'SCRIPT", PAWL_ENOSCRIPTING },
-    { "ERR command 'EVAL", PAWL_ENOSCRIPTING },
-    { "WRONGTYPE", PAWL_EWRONGTYPE },
+    { "NOSCRIPT", PAWL_ESERVER, PAWLI_ERROR_NOSCRIPT },
+    { "BUSY ", PAWL_ESCRIPTBUSY, PAWLI_ERROR_BUSY },
+    { "LOADING", PAWL_ELOADING, PAWLI_ERROR_BUSY },
+    { "OOM", PAWL_EOOM, PAWLI_ERROR_OTHER },
+    { "MISCONF", PAWL_EMISCONF, PAWLI_ERROR_OTHER },
+    { "READONLY", PAWL_EREADONLY, PAWLI_ERROR_REPLICA },
+    { "NOREPLICAS", PAWL_ENOREPLICAS, PAWLI_ERROR_OTHER },
+    { "MOVED", PAWL_EMOVED, PAWLI_ERROR_MOVED },
+    { "ASK ", PAWL_EASK, PAWLI_ERROR_ASK },
+    { "TRYAGAIN", PAWL_ETRYAGAIN, PAWLI_ERROR_TRYAGAIN },
+    { "CLUSTERDOWN", PAWL_ECLUSTERDOWN, PAWLI_ERROR_CLUSTERDOWN },
+    { "MASTERDOWN", PAWL_EMASTERDOWN, PAWLI_ERROR_REPLICA },
+    { "CROSSSLOT", PAWL_ESERVER, PAWLI_ERROR_CROSSSLOT },
+    { "ERR CROSSSLOT", PAWL_ESERVER, PAWLI_ERROR_CROSSSLOT },
+    { "WRONGPASS", PAWL_EAUTH, PAWLI_ERROR_OTHER },
+    { "ERR invalid password", PAWL_EAUTH, PAWLI_ERROR_OTHER },
+    { "ERR Client sent AUTH", PAWL_EAUTH, PAWLI_ERROR_OTHER },
+    { "ERR AUTH <password> called without any password", PAWL_EAUTH, PAWLI_ERROR_OTHER },
+    { "NOAUTH", PAWL_ENOAUTH, PAWLI_ERROR_NOAUTH },
+    { "NOPERM", PAWL_ENOPERM, PAWLI_ERROR_OTHER },
+    { "DENIED", PAWL_ENOPERM, PAWLI_ERROR_OTHER }, /* protected mode */
+    { "ERR unknown command 'EVAL", PAWL_ENOSCRIPTING, PAWLI_ERROR_OTHER },
+    { "ERR unknown command `EVAL", PAWL_ENOSCRIPTING, PAWLI_ERROR_OTHER },
+    { "ERR unknown command 'SCRIPT", PAWL_ENOSCRIPTING, PAWLI_ERROR_OTHER },
+    { "ERR command 'EVAL", PAWL_ENOSCRIPTING, PAWLI_ERROR_OTHER },
+    { "WRONGTYPE", PAWL_EWRONGTYPE, PAWLI_ERROR_OTHER },
     /* An error caught inside a script has no prefix on 6.0. */
-    { "The user executing the script can't", PAWL_ENOPERM },
-    { "ERR The user executing the script can't", PAWL_ENOPERM },
-    { "ERR ACL failure in script", PAWL_ENOPERM },
+    { "The user executing the script can't", PAWL_ENOPERM, PAWLI_ERROR_OTHER },
+    { "ERR The user executing the script can't", PAWL_ENOPERM, PAWLI_ERROR_OTHER },
+    { "ERR ACL failure in script", PAWL_ENOPERM, PAWLI_ERROR_OTHER },
 };
 
-static bool starts(const char *text, size_t len, const char *prefix)
+static bool starts_with(const char *text, size_t len, const char *prefix)
 {
     size_t n = strlen(prefix);
 
@@ -54,14 +57,14 @@ static bool contains(const char *text, size_t len, const char *part)
     return memmem(text, len, part, strlen(part)) != NULL;
 }
 
-/* Before 7.0 scripts see "@user_script: 12: -READONLY ...": the line, and the protocol's mark. */
-static void skip_line(const char **text, size_t *len)
+/* Before 7.0, a caught error looks like "@user_script: 12: -READONLY ...". */
+static void skip_script_location(const char **text, size_t *len)
 {
     static const char name[] = "@user_script: ";
     const char *end = *text + *len;
     const char *at = *text;
 
-    if (starts(*text, *len, name)) {
+    if (starts_with(*text, *len, name)) {
         at += sizeof name - 1;
         while (at < end && *at >= '0' && *at <= '9')
             at++;
@@ -75,72 +78,63 @@ static void skip_line(const char **text, size_t *len)
     *len = (size_t)(end - at);
 }
 
+static struct row classify(const char *text, size_t len)
+{
+    struct row unlisted = { "", PAWL_ESERVER, PAWLI_ERROR_OTHER };
+
+    skip_script_location(&text, &len);
+    for (size_t i = 0; i < sizeof rows / sizeof rows[0]; i++)
+        if (starts_with(text, len, rows[i].prefix))
+            return rows[i];
+    /* A command was disabled with rename-command. The text before this part varies by version. */
+    if (contains(text, len, " command called from "))
+        unlisted.result = PAWL_ENOPERM;
+    return unlisted;
+}
+
 int pawli_redis_caught_error(const char *text, size_t len)
 {
-    size_t i;
-
-    skip_line(&text, &len);
-    for (i = 0; i < sizeof rows / sizeof rows[0]; i++)
-        if (starts(text, len, rows[i].prefix))
-            return rows[i].result;
-    /* Disabled by rename-command. Valkey leaves out "Redis"; 6.0 begins with the line. */
-    if (contains(text, len, " command called from "))
-        return PAWL_ENOPERM;
-    return PAWL_ESERVER;
+    return classify(text, len).result;
 }
 
 /* 7.0 and later: "... script: <sha>, on @user_script:12."; before: "Error running script (call to
- * f_<sha>): @user_script:12: ...". The refusals of EVAL itself carry neither. */
+ * f_<sha>): @user_script:12: ...". Errors of EVAL itself have neither form. */
 static bool raised_inside(const char *text, size_t len)
 {
     return contains(text, len, " script: ") || contains(text, len, "@user_script") ||
-           starts(text, len, "ERR Error running script") ||
-           starts(text, len, "ERR The user executing the script can't") ||
-           starts(text, len, "ERR ACL failure in script") || starts(text, len, "UNKILLABLE") ||
-           starts(text, len, "ERR Error compiling script");
+           starts_with(text, len, "ERR Error running script") ||
+           starts_with(text, len, "ERR The user executing the script can't") ||
+           starts_with(text, len, "ERR ACL failure in script") ||
+           starts_with(text, len, "UNKILLABLE") ||
+           starts_with(text, len, "ERR Error compiling script");
 }
 
-/* What a proxy says when the server behind it did not answer it: Envoy, then twemproxy. */
-static bool unanswered(const char *text, size_t len)
+/* Envoy or twemproxy forwarded the request and got no reply. */
+static bool is_proxy_failure(const char *text, size_t len)
 {
-    return starts(text, len, "upstream ") || starts(text, len, "ERR Connection ");
+    return starts_with(text, len, "upstream ") || starts_with(text, len, "ERR Connection ");
 }
 
 int pawli_redis_error(const char *text, size_t len)
 {
     if (raised_inside(text, len))
         return PAWL_ESCRIPT;
-    if (unanswered(text, len))
+    if (is_proxy_failure(text, len))
         return PAWL_EINDETERMINATE;
     return pawli_redis_caught_error(text, len);
 }
 
 const char *pawli_redis_error_hint(const char *text, size_t len)
 {
-    /* A lock of a wrong type is no error of the server's, but an answer of the script. */
-    return starts(text, len, "WRONGTYPE")
-               ? " (a key of pawl's own, pawl:..., holds something else: delete it)"
+    /* The scripts check the type of the lock key, so this error is about an auxiliary key. */
+    return starts_with(text, len, "WRONGTYPE")
+               ? " (an internal pawl:* key has the wrong type: delete it)"
                : "";
 }
 
-bool pawli_redis_error_drops(int result)
+enum pawli_redis_error_kind pawli_redis_error_kind(const char *text, size_t len)
 {
-    switch (result) {
-    case PAWL_EREADONLY:
-    case PAWL_EMASTERDOWN:
-    case PAWL_ENOAUTH:
-        return true;
-    default:
-        return false;
-    }
-}
-
-bool pawli_redis_is_readonly(const char *text, size_t len)
-{
-    return contains(text, len, "READONLY You can't write");
-}
-
-bool pawli_redis_is_noscript(const char *text, size_t len)
-{
-    return starts(text, len, "NOSCRIPT");
+    if (contains(text, len, "READONLY You can't write"))
+        return PAWLI_ERROR_REPLICA;
+    return classify(text, len).kind;
 }

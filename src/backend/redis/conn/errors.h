@@ -1,28 +1,33 @@
-/* What an error text of the server means: executed for sure not, perhaps, or forbidden. */
+/* Classifies the error replies of Redis 6.0 to 8.0 and Valkey 7.2 to 8.1. */
 #ifndef PAWLI_REDIS_CONN_ERRORS_H
 #define PAWLI_REDIS_CONN_ERRORS_H
 
-#include <stdbool.h>
 #include <stddef.h>
 
-/* The result for an error reply to a command of ours. An error raised inside a script is
- * PAWL_ESCRIPT whatever its prefix says: writes may have gone before it. */
+/* Distinctions that nodes and topologies need and the public result codes do not make. */
+enum pawli_redis_error_kind {
+    PAWLI_ERROR_OTHER,
+    PAWLI_ERROR_NOSCRIPT,
+    PAWLI_ERROR_NOAUTH,
+    PAWLI_ERROR_BUSY,    /* BUSY or LOADING */
+    PAWLI_ERROR_REPLICA, /* READONLY, even from inside a script, or MASTERDOWN */
+    PAWLI_ERROR_MOVED,
+    PAWLI_ERROR_ASK,
+    PAWLI_ERROR_TRYAGAIN,
+    PAWLI_ERROR_CLUSTERDOWN,
+    PAWLI_ERROR_CROSSSLOT
+};
+
+enum pawli_redis_error_kind pawli_redis_error_kind(const char *text, size_t len);
+
+/* Returns the result code for an error reply. An error raised inside a script is always
+ * PAWL_EPARTIAL, because the script may already have written. */
 int pawli_redis_error(const char *text, size_t len);
 
-/* The same for an error that a script caught before it wrote anything and answered as text: the
- * prefix tells the truth. */
+/* Returns the result code for an error that is known to precede any write. */
 int pawli_redis_caught_error(const char *text, size_t len);
 
-/* What to do about it, to be put behind the server's words; "" if they say it. */
+/* Returns advice to append to the server's message, or "". */
 const char *pawli_redis_error_hint(const char *text, size_t len);
-
-/* Is this connection of no more use after @result: another server must be looked for, or the
- * login must be done again? */
-bool pawli_redis_error_drops(int result);
-
-/* The server is a replica, whether it says so itself or in what a script failed by. */
-bool pawli_redis_is_readonly(const char *text, size_t len);
-
-bool pawli_redis_is_noscript(const char *text, size_t len);
 
 #endif

@@ -1,4 +1,4 @@
-/* See wire.h. Lengths are formatted by hand: hiredis 0.14 takes them as int. */
+/* See resp.h. Commands are encoded here because hiredis 0.14 limits lengths to int. */
 #include "backend/redis/conn/resp.h"
 
 #include <stdlib.h>
@@ -6,11 +6,10 @@
 
 #include <pawl.h>
 
-#define DIGITS_MAX 20             /* of 64 bits */
-#define HEAD_MAX (DIGITS_MAX + 3) /* mark, number, CR, LF */
+#define DIGITS_MAX 20               /* of a 64-bit number */
+#define HEADER_MAX (DIGITS_MAX + 3) /* type byte, number, CR, LF */
 
-/* Write @number in decimal digits to @to; returns the place behind them. Formatting is a good part
- * of what a call costs here, and snprintf() takes ten times as long. */
+/* Writes @number in decimal and returns the end. snprintf() is ten times slower. */
 static char *put_digits(char *to, uint64_t number)
 {
     char text[DIGITS_MAX];
@@ -27,24 +26,24 @@ static char *put_digits(char *to, uint64_t number)
     return to + len;
 }
 
-static char *put_end(char *to)
+static char *put_crlf(char *to)
 {
     to[0] = '\r';
     to[1] = '\n';
     return to + 2;
 }
 
-static char *put_head(char *to, char mark, uint64_t number)
+static char *put_header(char *to, char type, uint64_t number)
 {
-    *to = mark;
+    *to = type;
     if (number > 9)
-        return put_end(put_digits(to + 1, number));
+        return put_crlf(put_digits(to + 1, number));
     to[1] = (char)('0' + number);
-    return put_end(to + 2);
+    return put_crlf(to + 2);
 }
 
-/* Where the next part of the command goes, with room for @len bytes; NULL: it has failed. */
-static char *room_for(struct pawli_command *cmd, size_t len)
+/* Reserves @len bytes. Returns NULL if this or an earlier reservation failed. */
+static char *reserve(struct pawli_command *cmd, size_t len)
 {
     char *to = cmd->rc < 0 ? NULL : pawli_buf_reserve(cmd->buf, len);
 
@@ -53,7 +52,7 @@ static char *room_for(struct pawli_command *cmd, size_t len)
     return to;
 }
 
-static void wrote(struct pawli_command *cmd, const char *from, const char *to)
+static void commit(struct pawli_command *cmd, const char *from, const char *to)
 {
     pawli_buf_commit(cmd->buf, (size_t)(to - from));
 }
@@ -65,23 +64,23 @@ void pawli_command_begin(struct pawli_command *cmd, struct pawli_buf *buf, size_
     cmd->buf = buf;
     cmd->before = pawli_buf_len(buf);
     cmd->rc = 0;
-    to = room_for(cmd, HEAD_MAX);
+    to = reserve(cmd, HEADER_MAX);
     if (to != NULL)
-        wrote(cmd, to, put_head(to, '*', n_args));
+        commit(cmd, to, put_header(to, '*', n_args));
 }
 
 void pawli_command_arg(struct pawli_command *cmd, const void *data, size_t len)
 {
-    /* A length near SIZE_MAX is asked for as it is, and refused. */
-    char *to = room_for(cmd, len > SIZE_MAX / 2 ? len : HEAD_MAX + len + 2);
+    /* Avoid overflow: a huge length is passed unchanged, and the reservation fails. */
+    char *to = reserve(cmd, len > SIZE_MAX / 2 ? len : HEADER_MAX + len + 2);
     char *at;
 
     if (to == NULL)
         return;
-    at = put_head(to, '$', len);
+    at = put_header(to, '$', len);
     if (len > 0)
         memcpy(at, data, len);
-    wrote(cmd, to, put_end(at + len));
+    commit(cmd, to, put_crlf(at + len));
 }
 
 void pawli_command_text(struct pawli_command *cmd, const char *text)
@@ -120,7 +119,7 @@ int pawli_command_append(struct pawli_buf *buf, size_t argc, const char *const *
     return pawli_command_end(&cmd);
 }
 
-/* ---- replies: hiredis parses, the objects are ours ---- */
+/* ---- Replies: parsed by hiredis, allocated from a bounded arena ---- */
 
 #if HIREDIS_MAJOR >= 1
 typedef size_t array_len;
@@ -128,7 +127,7 @@ typedef size_t array_len;
 typedef int array_len;
 #endif
 
-/* A new object of a reply, put into the array that it belongs to. NULL: hiredis gives up. */
+/* Allocates a reply and links it into its parent array. NULL makes hiredis fail. */
 static redisReply *add_object(const redisReadTask *task)
 {
     struct pawli_replies *replies = task->privdata;
@@ -160,7 +159,7 @@ static void *add_string(const redisReadTask *task, char *text, size_t len)
     return reply;
 }
 
-/* hiredis 0.14 passes on whatever length an array claims to have. */
+/* hiredis 0.14 does not limit the declared length of an array. */
 static void *add_array(const redisReadTask *task, array_len len)
 {
     struct pawli_replies *replies = task->privdata;
@@ -185,7 +184,7 @@ static void *add_integer(const redisReadTask *task, long long number)
     return reply;
 }
 
-/* Of a text or an array that is none: the task's type is what it would have been. */
+/* For a null string or array, hiredis passes the type of the non-null value. */
 static void *add_nil(const redisReadTask *task)
 {
     redisReply *reply = add_object(task);
@@ -195,15 +194,15 @@ static void *add_nil(const redisReadTask *task)
     return reply;
 }
 
-/* They go together, with pawli_replies_drop(). */
+/* pawli_replies_drop() frees all objects at once. */
 static void free_none(void *reply)
 {
     (void)reply;
 }
 
 #if HIREDIS_MAJOR >= 1
-/* RESP2, which is all that pawl asks for, does not have these. */
-static void *refuse_double(const redisReadTask *task, double number, char *text, size_t len)
+/* These types exist only in RESP3, which pawl does not request. */
+static void *reject_double(const redisReadTask *task, double number, char *text, size_t len)
 {
     (void)task;
     (void)number;
@@ -212,7 +211,7 @@ static void *refuse_double(const redisReadTask *task, double number, char *text,
     return NULL;
 }
 
-static void *refuse_bool(const redisReadTask *task, int value)
+static void *reject_bool(const redisReadTask *task, int value)
 {
     (void)task;
     (void)value;
@@ -222,8 +221,8 @@ static void *refuse_bool(const redisReadTask *task, int value)
 
 static redisReplyObjectFunctions functions = {
 #if HIREDIS_MAJOR >= 1
-    .createDouble = refuse_double,
-    .createBool = refuse_bool,
+    .createDouble = reject_double,
+    .createBool = reject_bool,
 #endif
     .createString = add_string,
     .createArray = add_array,

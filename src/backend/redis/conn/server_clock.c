@@ -1,9 +1,9 @@
-/* Interval arithmetic over round trips; see offset.h. */
+/* See server_clock.h. */
 #include "backend/redis/conn/server_clock.h"
 
-#include "backend/redis/lock/token.h"
+#define DAY_US INT64_C(86400000000)
 
-int64_t pawli_server_clock_observe(struct pawli_server_clock *offset, int64_t server_us,
+int64_t pawli_server_clock_observe(struct pawli_server_clock *clock, int64_t server_us,
                                    int64_t sent_ns, int64_t received_ns)
 {
     const int64_t jump_us = PAWLI_JUMP_MS * 1000;
@@ -12,30 +12,29 @@ int64_t pawli_server_clock_observe(struct pawli_server_clock *offset, int64_t se
     int64_t high = server_us - sent_ns / 1000;
     int64_t gap = 0;
 
-    /* A clock that was more than a day ahead, and came back, told nothing: the store would ignore
-     * such a floor, and with it the tokens that are one. */
-    if (server_us > offset->latest_us || offset->latest_us - server_us > PAWLI_DAY_US)
-        offset->latest_us = server_us;
-    if (offset->known && low > offset->high_us)
-        gap = low - offset->high_us;
-    else if (offset->known && high < offset->low_us)
-        gap = high - offset->low_us;
-    if (!offset->known || gap != 0) {
-        /* First sample, a jump, or slow drift out of a narrow interval: begin again. */
-        offset->known = true;
-        offset->low_us = low;
-        offset->high_us = high;
+    /* Forget a maximum that is over a day ahead: the scripts ignore such a minimum token. */
+    if (server_us > clock->latest_us || clock->latest_us - server_us > DAY_US)
+        clock->latest_us = server_us;
+    if (clock->known && low > clock->high_us)
+        gap = low - clock->high_us;
+    else if (clock->known && high < clock->low_us)
+        gap = high - clock->low_us;
+    if (!clock->known || gap != 0) {
+        /* Restart the interval after the first sample, a jump or accumulated drift. */
+        clock->known = true;
+        clock->low_us = low;
+        clock->high_us = high;
     } else {
-        offset->low_us = low > offset->low_us ? low : offset->low_us;
-        offset->high_us = high < offset->high_us ? high : offset->high_us;
+        clock->low_us = low > clock->low_us ? low : clock->low_us;
+        clock->high_us = high < clock->high_us ? high : clock->high_us;
     }
     return gap > jump_us || gap < -jump_us ? gap / 1000 : 0;
 }
 
-int64_t pawli_server_clock_us(const struct pawli_server_clock *offset, int64_t at_ns,
+int64_t pawli_server_clock_us(const struct pawli_server_clock *clock, int64_t at_ns,
                               int64_t more_ms)
 {
-    if (!offset->known)
+    if (!clock->known)
         return 0;
-    return at_ns / 1000 + offset->high_us + more_ms * 1000;
+    return at_ns / 1000 + clock->high_us + more_ms * 1000;
 }

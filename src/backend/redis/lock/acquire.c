@@ -102,10 +102,9 @@ static bool ensure_entry(struct pawli_redis_hold *hold, const struct pawli_route
         return true;
     drop_entry(hold);
     if (hold->base.deadline_ns != PAWLI_NEVER)
-        deadline_us = pawli_backend_redis.server_us(route->node, hold->base.deadline_ns);
-    entry =
-        pawli_queue_entry_new(&hold->req, route->subscriber, deadline_us,
-                              pawli_backend_redis.server_us(route->node, hold->base.started_ns));
+        deadline_us = pawli_node_server_us(route->node, hold->base.deadline_ns);
+    entry = pawli_queue_entry_new(&hold->req, route->subscriber, deadline_us,
+                                  pawli_node_server_us(route->node, hold->base.started_ns));
     if (entry == NULL ||
         pawli_map_add(&hold->store->waiters, &hold->waiter_node, id_hash(hold->base.id)) < 0) {
         free(entry);
@@ -234,7 +233,7 @@ static void send_heartbeat(struct pawli_wait_queue *queue)
     if (route.subscriber != NULL)
         queue->heartbeat = heartbeat_new(queue, route.subscriber);
     else /* the key has moved to a node without a subscriber: start one */
-        (void)pawli_backend_redis.subscriber(route.node);
+        (void)pawli_node_subscriber(route.node);
     if (queue->heartbeat != NULL) {
         (void)pawli_redis_send(queue->store, &queue->heartbeat->req);
         return;
@@ -278,8 +277,7 @@ static struct pawli_wait_queue *find_queue(struct pawli_redis_store *store, cons
 static void watch_foreign_releases(const struct pawli_wait_queue *queue, bool on)
 {
     if (!queue->store->closing)
-        pawli_backend_redis.listen(pawli_redis_route(queue->store, queue->key).node, queue->key,
-                                   on);
+        pawli_node_listen(pawli_redis_route(queue->store, queue->key).node, queue->key, on);
 }
 
 static struct pawli_wait_queue *queue_new(struct pawli_redis_store *store, struct pawli_key *key)
@@ -389,9 +387,9 @@ static void on_acquire_reply(struct pawli_request *req)
         hold->base.events->waiting(&hold->base);
     /* The first wait starts the subscriber. The ticket keeps the position until it can queue. */
     if (code == PAWL_BUSY && !hold->base.try_once)
-        can_queue_now = pawli_backend_redis.subscriber(
-                            pawli_redis_route(hold->store, hold->key).node) != NULL &&
-                        hold->sent_unsubscribed;
+        can_queue_now =
+            pawli_node_subscriber(pawli_redis_route(hold->store, hold->key).node) != NULL &&
+            hold->sent_unsubscribed;
     if (code == PAWLI_QUEUED || (code == PAWL_BUSY && hold->ticket == 0))
         hold->ticket = req->answer.ticket;
     hold->refs++;
@@ -441,7 +439,7 @@ static void send_cancel(struct pawli_redis_hold *hold, bool tombstone)
 /* Fails the current attempt if it has not been sent yet. */
 static void withdraw_attempt(struct pawli_redis_hold *hold)
 {
-    if (!pawli_backend_redis.withdraw(hold->node, &hold->req))
+    if (!pawli_request_withdraw(&hold->req))
         return;
     hold->store->n_requests--;
     if (pawli_redis_route(hold->store, hold->key).up && !hold->fsm.maybe_granted)
@@ -488,7 +486,7 @@ static void report_failure(struct pawli_redis_hold *hold, int result)
     const char *detail = hold->detail;
 
     if (detail == NULL)
-        detail = pawli_backend_redis.detail(pawli_redis_route(hold->store, hold->key).node);
+        detail = pawli_node_detail(pawli_redis_route(hold->store, hold->key).node);
     hold->base.events->acquired(&hold->base, result, NULL, detail);
     if (hold->fsm.state == PAWLI_WAIT_ANSWERED)
         pawli_redis_hold_unref(hold);

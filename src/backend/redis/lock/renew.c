@@ -54,7 +54,7 @@ static bool batch_accepts(const struct pawli_renewal_batch *batch, const struct 
     if (batch->req.n_renewals == BATCH_MAX)
         return false;
     return key->slot == batch->req.key->slot ||
-           (!pawli_backend_redis.one_slot(node) &&
+           (!pawli_node_one_slot(node) &&
             node == pawli_redis_route(batch->store, batch->req.key).node);
 }
 

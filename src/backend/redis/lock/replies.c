@@ -293,6 +293,7 @@ int pawli_redis_read_answer(struct pawli_request *req, const redisReply *reply, 
     if (code == PAWL_ESERVER) {
         if (reply->elements != 3 || reply->element[2]->type != REDIS_REPLY_STRING)
             return PAWL_EPROTOCOL;
+        req->answer.server_error = reply->element[2]->str;
         req->answer.code = pawli_redis_caught_error(reply->element[2]->str, reply->element[2]->len);
         snprintf(detail, detail_len, "the server said %s%s",
                  pawli_printable(reply->element[2]->str, reply->element[2]->len, text),

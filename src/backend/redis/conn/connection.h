@@ -1,0 +1,116 @@
+/* A RESP connection to a data server or a sentinel. It authenticates, runs its owner's handshake
+ * steps and reconnects with backoff. Pipelines and subscribers are built on it. Except for the
+ * config functions, everything runs on the loop. */
+#ifndef PAWLI_REDIS_CONN_CONNECTION_H
+#define PAWLI_REDIS_CONN_CONNECTION_H
+
+#include <pawl.h>
+
+#include "backend/credentials.h"
+#include "backend/redis/conn/resp.h"
+#include "core/backoff.h"
+#include "net/dialer.h"
+
+#define PAWLI_REDIS_DETAIL 256
+
+/* Settings shared by all connections to one group of servers. It must outlive them. */
+struct pawli_conn_config {
+    /* Set before pawli_conn_config_init(). All other members start as zero. */
+    struct pawli_loop *loop;
+    const struct pawl_client_options *opts;
+    bool use_tls;
+    int64_t db;
+    pawl_log_cb log;
+    void *log_arg;
+
+    struct pawli_credentials credentials;
+    struct pawli_tls_config tls;
+    struct pawli_trust_store roots;
+};
+
+/* Loads the password and the trust store, and may block. Fails like pawli_credentials_init(). */
+int pawli_conn_config_init(struct pawli_conn_config *config, char *detail, size_t detail_len);
+void pawli_conn_config_destroy(struct pawli_conn_config *config);
+
+struct pawli_conn;
+
+/* One command of the handshake. All steps are sent in one write. */
+struct pawli_handshake_step {
+    const char *command; /* NULL: call encode, which appends one command to conn->out */
+    const char *argument;
+    int (*encode)(struct pawli_conn *conn);
+    /* Returns 0, or pawli_conn_error() to reject this server. */
+    int (*check)(struct pawli_conn *conn, const redisReply *reply);
+};
+
+enum pawli_conn_state {
+    PAWLI_CONN_DIALING, /* an attempt is running or about to start */
+    PAWLI_CONN_HANDSHAKE,
+    PAWLI_CONN_READY,
+    PAWLI_CONN_DOWN /* waiting to retry, or closed */
+};
+
+struct pawli_conn {
+    /* Set by the owner before pawli_conn_start(). All other members start as zero. */
+    const struct pawli_handshake_step *steps; /* run after AUTH, SELECT and CLIENT SETNAME */
+    size_t n_steps;
+    void *steps_arg;
+    /* If set, dial only while that connection is ready, use its IP address and skip SELECT. */
+    const struct pawli_conn *follows;
+    /* Code 0: ready. Otherwise the connection was lost or an attempt failed. */
+    void (*on_state)(struct pawli_conn *conn, int code);
+    /* Returns 0, or pawli_conn_error() to drop the connection. */
+    int (*on_reply)(struct pawli_conn *conn, const redisReply *reply);
+
+    /* Used by the owner. */
+    struct pawli_conn_config *config;
+    enum pawli_conn_state state;
+    int status;           /* 0 if ready, PAWL_BUSY during the first attempt, else the last error */
+    struct pawli_buf out; /* append commands here while ready */
+    uint64_t n_written;   /* bytes that the kernel has accepted on the latest socket */
+    int64_t handshake_sent_ns;
+
+    struct pawli_dialer dialer;
+    struct pawli_stream stream;
+    struct pawli_watch watch;
+    struct pawli_replies replies;
+    struct pawli_backoff backoff;
+    struct pawli_timer timer; /* next attempt, handshake deadline or reply deadline */
+    int64_t reply_deadline_ns;
+    bool deadline_armed;
+    int64_t ready_ns;
+    size_t step; /* the handshake step whose reply is next */
+    bool write_blocked;
+    bool received_data;
+    int logged_error;
+    char reason[PAWLI_REDIS_DETAIL]; /* set by pawli_conn_error() */
+    char detail[PAWLI_REDIS_DETAIL]; /* explains status */
+};
+
+/* Returns 0 or PAWL_ENOMEM. Does no I/O. */
+int pawli_conn_init(struct pawli_conn *conn, struct pawli_conn_config *config,
+                    const struct pawli_endpoint *endpoint);
+/* Closes without calling on_state and sets status to PAWL_ECLOSED. Not from its own callbacks. */
+void pawli_conn_destroy(struct pawli_conn *conn);
+
+void pawli_conn_start(struct pawli_conn *conn);
+/* Abandons the current socket and dials @endpoint without delay. Allowed in on_reply, and in
+ * on_state after a failure; the caller must then limit the rate of attempts. */
+void pawli_conn_retarget(struct pawli_conn *conn, const struct pawli_endpoint *endpoint);
+/* Writes conn->out. Call it once per loop iteration. */
+void pawli_conn_flush(struct pawli_conn *conn);
+/* Sets the send time of the oldest command without a reply, or PAWLI_NEVER if there is none. The
+ * connection is dropped command_timeout_ms after that time. */
+void pawli_conn_expect_reply(struct pawli_conn *conn, int64_t sent_ns);
+
+/* Explains why the connection is not ready; "" if it is. */
+const char *pawli_conn_detail(const struct pawli_conn *conn);
+/* Records the reason for an error that a callback is about to return. Returns @code. */
+int pawli_conn_error(struct pawli_conn *conn, int code, const char *format, ...)
+    __attribute__((format(printf, 3, 4)));
+/* Like pawli_conn_error(), with the code and text of an error reply to @command. */
+int pawli_conn_rejected(struct pawli_conn *conn, const char *command, const redisReply *reply);
+void pawli_conn_log(const struct pawli_conn *conn, enum pawl_log_level level, const char *format,
+                    ...) __attribute__((format(printf, 3, 4)));
+
+#endif

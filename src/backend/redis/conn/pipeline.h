@@ -1,0 +1,67 @@
+/* Pipelines arbitrary commands on one connection, with priorities and flow control. After a failure
+ * it reports for each command whether the server may have executed it. Runs on the loop. */
+#ifndef PAWLI_REDIS_CONN_PIPELINE_H
+#define PAWLI_REDIS_CONN_PIPELINE_H
+
+#include "backend/redis/conn/connection.h"
+
+/* Queued calls are sent in this order, and first in, first out within one priority. */
+enum pawli_priority {
+    PAWLI_PRIORITY_RENEW,
+    PAWLI_PRIORITY_EXTEND,
+    PAWLI_PRIORITY_RELEASE, /* before acquires: a client must not find its own released lock busy */
+    PAWLI_PRIORITY_OTHER,
+    PAWLI_PRIORITIES
+};
+
+/* One command. The submitter sets the callbacks and keeps the memory until the call completes. */
+struct pawli_pipeline_call {
+    /* Appends exactly one command, just before it is sent. Returns 0 or an error for on_failure. */
+    int (*encode)(struct pawli_pipeline_call *call, struct pawli_buf *out);
+    /* Gets any reply, including errors. Returns 0, or pawli_conn_error() to drop the connection. */
+    int (*on_reply)(struct pawli_pipeline_call *call, const redisReply *reply);
+    /* PAWL_EINDETERMINATE: the command may have been executed. Any other code: it was not. */
+    void (*on_failure)(struct pawli_pipeline_call *call, int code);
+
+    struct pawli_pipeline *pipeline;
+    struct pawli_list link;
+    int64_t sent_ns;     /* taken before encode */
+    uint64_t end_offset; /* position in the stream after the command's last byte */
+    int error;
+    bool withdrawable;
+};
+
+struct pawli_pipeline {
+    struct pawli_conn conn;
+    /* Set by the owner. Like conn.on_state, which the pipeline uses itself. */
+    void (*on_state)(struct pawli_pipeline *pipeline, int code);
+
+    struct pawli_list queued[PAWLI_PRIORITIES];
+    struct pawli_list in_flight;
+    struct pawli_list failed; /* reported when failure_timer fires */
+    struct pawli_timer failure_timer;
+    size_t n_in_flight;
+    size_t window; /* limit of n_in_flight; 0 while disconnected */
+    size_t replies_since_shrink;
+    uint64_t n_sent;
+};
+
+/* @pipeline must be zeroed. Start and flush it through its conn. Returns 0 or PAWL_ENOMEM. */
+int pawli_pipeline_init(struct pawli_pipeline *pipeline, struct pawli_conn_config *config,
+                        const struct pawli_endpoint *endpoint);
+/* Fails all outstanding calls before it returns. */
+void pawli_pipeline_destroy(struct pawli_pipeline *pipeline);
+
+/* Queues a call. It waits for a running connection attempt, but fails between attempts. Exactly one
+ * of on_reply and on_failure follows, never from inside this function. */
+void pawli_pipeline_submit(struct pawli_pipeline *pipeline, struct pawli_pipeline_call *call,
+                           enum pawli_priority priority);
+/* Cancels a call without a callback. Returns false if the server may have received it. */
+bool pawli_pipeline_withdraw(struct pawli_pipeline_call *call);
+
+/* For on_reply: sends the call again, ahead of all queued calls. */
+void pawli_pipeline_resend(struct pawli_pipeline_call *call);
+/* For on_reply: passes the call to on_failure in the next loop iteration. */
+void pawli_pipeline_fail(struct pawli_pipeline_call *call, int code);
+
+#endif

@@ -1,0 +1,21 @@
+/* Handshake steps that verify that a server can hold locks: a primary, version 6.0 or later, with
+ * scripting and the necessary permissions. ROLE and INFO may be disabled. */
+#ifndef PAWLI_REDIS_PREFLIGHT_H
+#define PAWLI_REDIS_PREFLIGHT_H
+
+#include "backend/redis/conn/connection.h"
+
+#define PAWLI_RUN_ID_SIZE 41
+
+/* Describes the server while the connection is ready. */
+struct pawli_preflight {
+    int64_t time_us;                /* during the handshake */
+    char run_id[PAWLI_RUN_ID_SIZE]; /* "" if unknown */
+    bool cluster;
+    bool evicts;
+};
+
+/* Makes every handshake of @conn run the checks and fill in @result. */
+void pawli_preflight_install(struct pawli_conn *conn, struct pawli_preflight *result);
+
+#endif

@@ -1,0 +1,40 @@
+/* A topology finds the primaries of a deployment and maps keys to them. It reacts to redirects and
+ * demotions through each node's error hook. Except for opening, everything runs on the loop. */
+#ifndef PAWLI_REDIS_TOPOLOGY_TOPOLOGY_H
+#define PAWLI_REDIS_TOPOLOGY_TOPOLOGY_H
+
+#include "backend/redis/node.h"
+#include "backend/url.h"
+
+/* Embedded in each implementation's own struct. */
+struct pawli_topology {
+    const struct pawli_topology_ops *ops;
+};
+
+struct pawli_topology_ops {
+    /* Starts connecting. Nodes reconnect by themselves afterwards. */
+    void (*start)(struct pawli_topology *topology);
+    /* Never returns NULL: a disconnected node queues or fails the request. */
+    struct pawli_node *(*node_for_key)(struct pawli_topology *topology,
+                                       const struct pawli_key *key);
+    /* Enumerates the primaries, of which there is at least one. Returns NULL after the last. */
+    struct pawli_node *(*primary)(struct pawli_topology *topology, size_t index);
+    /* Returns 0 if usable, PAWL_BUSY during the first attempt, or an error. *ret_detail explains
+     * it and is valid until the loop runs again. */
+    int (*status)(struct pawli_topology *topology, const char **ret_detail);
+    /* Writes the output of all connections. */
+    void (*flush)(struct pawli_topology *topology);
+    /* Fails all outstanding requests and frees the topology. */
+    void (*close)(struct pawli_topology *topology);
+};
+
+/* Creates a topology without network I/O and takes its parameters from @url, which is valid only
+ * during the call. @opts must outlive the topology. @detail explains an error. */
+typedef int pawli_topology_open_fn(struct pawli_url *url, const struct pawl_client_options *opts,
+                                   struct pawli_loop *loop, const struct pawli_node_events *events,
+                                   char *detail, size_t detail_len,
+                                   struct pawli_topology **ret_topology);
+
+pawli_topology_open_fn pawli_standalone_open;
+
+#endif

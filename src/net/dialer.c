@@ -1,0 +1,286 @@
+/* See dialer.h. */
+#include "net/dialer.h"
+
+#include <stdio.h>
+#include <string.h>
+#include <sys/un.h>
+
+#include <pawl.h>
+
+#include "util/printable.h"
+
+static void set_detail(struct pawli_dialer *dialer, const char *text, const char *hint)
+{
+    const struct pawli_endpoint *endpoint = &dialer->endpoint;
+    char host[PAWLI_PRINTABLE_LEN];
+    char port[16] = "";
+
+    if (!pawli_endpoint_is_unix(endpoint))
+        (void)snprintf(port, sizeof port, " port %u", (unsigned)endpoint->port);
+    if (snprintf(dialer->detail, sizeof dialer->detail, "%s%s: %s%s",
+                 pawli_printable(endpoint->host, strlen(endpoint->host), host), port, text,
+                 hint) < 0)
+        dialer->detail[0] = '\0';
+}
+
+void pawli_dialer_progress(struct pawli_dialer *dialer, const char *step, const char *hint)
+{
+    if (dialer->error == 0)
+        set_detail(dialer, step, hint);
+}
+
+/* When several addresses fail, a wrong password explains more than a refused connection. */
+static int error_rank(int code)
+{
+    if (code == 0 || code == PAWL_ECONNECT || code == PAWL_ESYSTEM)
+        return 0;
+    return code == PAWL_ENOTPRIMARY ? 1 : 2;
+}
+
+static void record_error(struct pawli_dialer *dialer, int code, const char *reason)
+{
+    if (error_rank(code) < error_rank(dialer->error))
+        return;
+    dialer->error = code;
+    set_detail(dialer, reason, "");
+}
+
+/* Gives the next step one of @shares equal parts of the remaining time. */
+static void begin_step(struct pawli_dialer *dialer, enum pawli_dial_state state, int shares)
+{
+    int64_t now_ns = pawli_loop_now_ns(dialer->loop);
+
+    dialer->state = state;
+    dialer->step_deadline_ns = now_ns + (dialer->deadline_ns - now_ns) / shares;
+    pawli_loop_timer_set(dialer->loop, &dialer->timer, dialer->step_deadline_ns);
+}
+
+static void stop_waiting(struct pawli_dialer *dialer)
+{
+    dialer->state = PAWLI_DIAL_IDLE;
+    pawli_loop_unwatch(&dialer->watch);
+    pawli_loop_timer_clear(dialer->loop, &dialer->timer);
+}
+
+static void free_lookup(struct pawli_resolve **lookup)
+{
+    pawli_resolve_free(*lookup);
+    *lookup = NULL;
+}
+
+static void fail_attempt(struct pawli_dialer *dialer)
+{
+    stop_waiting(dialer);
+    if (dialer->lookup_used)
+        free_lookup(&dialer->lookup);
+    dialer->done(dialer, dialer->error);
+}
+
+/* ---- Connecting ---- */
+
+static int watch_stream(struct pawli_dialer *dialer, unsigned what)
+{
+    struct pawli_stream *stream = dialer->stream;
+    int rc = pawli_loop_watch(dialer->loop, &dialer->watch, stream->fd, what);
+
+    if (rc < 0)
+        (void)snprintf(stream->reason, sizeof stream->reason, "cannot poll the socket");
+    return rc;
+}
+
+static int connect_address(struct pawli_dialer *dialer, const void *address, socklen_t len)
+{
+    int rc = pawli_stream_open(dialer->stream, address, len);
+    int n_addresses = 1;
+
+    if (rc == 0)
+        rc = watch_stream(dialer, PAWLI_OUT);
+    if (rc < 0) {
+        /* A local failure, such as missing IPv6 support, must not hide a server's error. */
+        if (dialer->error == 0)
+            record_error(dialer, rc, dialer->stream->reason);
+        pawli_loop_unwatch(&dialer->watch);
+        pawli_stream_close(dialer->stream, true);
+        return rc;
+    }
+    memcpy(&dialer->address, address, len);
+    dialer->address_len = len;
+    for (const struct addrinfo *next = dialer->untried; next != NULL; next = next->ai_next)
+        n_addresses++;
+    begin_step(dialer, PAWLI_DIAL_CONNECTING, n_addresses);
+    pawli_dialer_progress(dialer, "still connecting", "");
+    return 0;
+}
+
+static void try_next_address(struct pawli_dialer *dialer)
+{
+    while (dialer->untried != NULL) {
+        const struct addrinfo *next = dialer->untried;
+
+        dialer->untried = next->ai_next;
+        if (connect_address(dialer, next->ai_addr, next->ai_addrlen) == 0)
+            return;
+    }
+    fail_attempt(dialer);
+}
+
+void pawli_dialer_reject(struct pawli_dialer *dialer, int code, const char *reason)
+{
+    record_error(dialer, code, reason);
+    stop_waiting(dialer);
+    pawli_stream_close(dialer->stream, true);
+    try_next_address(dialer);
+}
+
+static int start_tls(struct pawli_dialer *dialer)
+{
+    struct pawli_tls_config config = *dialer->tls;
+    int rc;
+
+    if (config.server_name == NULL)
+        config.server_name = dialer->endpoint.host;
+    pawli_dialer_progress(dialer, "waiting for the TLS handshake", dialer->tls_hint);
+    rc = pawli_tls_start(dialer->stream, &config);
+    return rc < 0 ? rc : pawli_stream_step(dialer->stream);
+}
+
+static void on_socket_ready(struct pawli_watch *watch, unsigned what)
+{
+    struct pawli_dialer *dialer = PAWLI_CONTAINER(watch, struct pawli_dialer, watch);
+    int shares = dialer->untried != NULL ? 2 : 1;
+    int rc = pawli_stream_step(dialer->stream);
+
+    (void)what;
+    if (rc == 1 && dialer->state == PAWLI_DIAL_CONNECTING && dialer->tls != NULL) {
+        begin_step(dialer, PAWLI_DIAL_TLS, shares);
+        rc = start_tls(dialer);
+    }
+    if (rc == 0)
+        rc = watch_stream(dialer, dialer->stream->want);
+    if (rc < 0) {
+        pawli_dialer_reject(dialer, rc, dialer->stream->reason);
+    } else if (rc == 1) {
+        begin_step(dialer, PAWLI_DIAL_IDLE, shares);
+        stop_waiting(dialer);
+        dialer->done(dialer, 0);
+    }
+}
+
+/* ---- Resolving ---- */
+
+static void lookup_failed(struct pawli_dialer *dialer, int code, const char *reason)
+{
+    if (dialer->last_good != NULL)
+        dialer->untried = pawli_resolve_addresses(dialer->last_good, &reason);
+    else
+        record_error(dialer, code, reason);
+    try_next_address(dialer);
+}
+
+static void on_resolved(void *arg)
+{
+    struct pawli_dialer *dialer = arg;
+    const char *reason;
+
+    if (dialer->state != PAWLI_DIAL_RESOLVING)
+        return; /* The next attempt uses this late result. */
+    dialer->lookup_used = true;
+    /* The address of a deleted name may already belong to another server. */
+    if (pawli_resolve_not_found(dialer->lookup))
+        free_lookup(&dialer->last_good);
+    dialer->untried = pawli_resolve_addresses(dialer->lookup, &reason);
+    if (dialer->untried == NULL)
+        lookup_failed(dialer, PAWL_ERESOLVE, reason);
+    else
+        try_next_address(dialer);
+}
+
+static void resolve_host(struct pawli_dialer *dialer)
+{
+    begin_step(dialer, PAWLI_DIAL_RESOLVING, dialer->last_good != NULL ? 4 : 1);
+    pawli_dialer_progress(dialer, "waiting for the DNS lookup", "");
+    if (dialer->lookup == NULL) {
+        int rc = pawli_resolve_start(dialer->loop, dialer->endpoint.host, dialer->endpoint.port,
+                                     on_resolved, dialer, &dialer->lookup);
+
+        if (rc < 0)
+            lookup_failed(dialer, rc, "cannot start the DNS lookup");
+    } else if (pawli_resolve_is_done(dialer->lookup)) {
+        on_resolved(dialer);
+    }
+}
+
+/* ---- Attempts ---- */
+
+static void on_timeout(struct pawli_timer *timer)
+{
+    static const char *const steps[] = { [PAWLI_DIAL_RESOLVING] = "DNS lookup",
+                                         [PAWLI_DIAL_CONNECTING] = "connect",
+                                         [PAWLI_DIAL_TLS] = "TLS handshake" };
+    struct pawli_dialer *dialer = PAWLI_CONTAINER(timer, struct pawli_dialer, timer);
+    bool in_tls = dialer->state == PAWLI_DIAL_TLS;
+    char reason[160];
+
+    (void)snprintf(reason, sizeof reason, "%s: no reply within %lld ms%s", steps[dialer->state],
+                   (long long)dialer->timeout_ms, in_tls ? dialer->tls_hint : "");
+    if (dialer->state == PAWLI_DIAL_RESOLVING)
+        lookup_failed(dialer, PAWL_ERESOLVE, reason);
+    else
+        pawli_dialer_reject(dialer, in_tls ? PAWL_ETLS : PAWL_ECONNECT, reason);
+}
+
+void pawli_dialer_start(struct pawli_dialer *dialer, const struct pawli_dialer *same_as)
+{
+    int rc = 0;
+
+    dialer->deadline_ns = pawli_loop_now_ns(dialer->loop) + dialer->timeout_ms * PAWLI_NS_PER_MS;
+    dialer->error = 0;
+    dialer->lookup_used = false;
+    dialer->untried = NULL;
+    if (same_as != NULL) {
+        dialer->endpoint = same_as->endpoint;
+        rc = connect_address(dialer, &same_as->address, same_as->address_len);
+    } else if (pawli_endpoint_is_unix(&dialer->endpoint)) {
+        struct sockaddr_un address = { .sun_family = AF_UNIX };
+
+        memcpy(address.sun_path, dialer->endpoint.host, sizeof address.sun_path - 1);
+        rc = connect_address(dialer, &address, sizeof address);
+    } else {
+        resolve_host(dialer);
+    }
+    if (rc < 0)
+        fail_attempt(dialer);
+}
+
+void pawli_dialer_accept(struct pawli_dialer *dialer)
+{
+    const char *reason;
+
+    dialer->detail[0] = '\0';
+    if (dialer->lookup_used && pawli_resolve_addresses(dialer->lookup, &reason) != NULL) {
+        pawli_resolve_free(dialer->last_good);
+        dialer->last_good = dialer->lookup;
+        dialer->lookup = NULL;
+    }
+    free_lookup(&dialer->lookup); /* Its result would be stale by the next attempt. */
+}
+
+void pawli_dialer_reset(struct pawli_dialer *dialer)
+{
+    stop_waiting(dialer);
+    free_lookup(&dialer->lookup);
+    free_lookup(&dialer->last_good);
+}
+
+int pawli_dialer_init(struct pawli_dialer *dialer)
+{
+    dialer->timer.fire = on_timeout;
+    dialer->watch.ready = on_socket_ready;
+    return pawli_loop_timer_reserve(dialer->loop);
+}
+
+void pawli_dialer_destroy(struct pawli_dialer *dialer)
+{
+    pawli_dialer_reset(dialer);
+    pawli_loop_timer_unreserve(dialer->loop);
+}

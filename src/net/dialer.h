@@ -1,0 +1,65 @@
+/* Opens a stream to an endpoint: resolves the host, tries each address in turn and sets up TLS.
+ * The owner then runs its own protocol handshake and accepts or rejects the address. All functions
+ * run on the loop. */
+#ifndef PAWLI_NET_DIALER_H
+#define PAWLI_NET_DIALER_H
+
+#include "net/endpoint.h"
+#include "net/loop.h"
+#include "net/resolver.h"
+#include "net/stream.h"
+#include "net/tls.h"
+
+enum pawli_dial_state {
+    PAWLI_DIAL_IDLE, /* also during the owner's handshake */
+    PAWLI_DIAL_RESOLVING,
+    PAWLI_DIAL_CONNECTING,
+    PAWLI_DIAL_TLS
+};
+
+struct pawli_dialer {
+    /* Set by the owner before pawli_dialer_init(). All other members start as zero. */
+    struct pawli_loop *loop;
+    struct pawli_endpoint endpoint;
+    struct pawli_stream *stream;
+    const struct pawli_tls_config *tls; /* NULL: plain text. server_name defaults to the host. */
+    int64_t timeout_ms;                 /* for one attempt, over all addresses */
+    const char *tls_hint;               /* appended to the message if the peer ignores TLS */
+    /* Code 0: the stream is open; accept or reject it by step_deadline_ns. Otherwise the attempt
+     * has failed. May be called from inside the start and reject functions. */
+    void (*done)(struct pawli_dialer *dialer, int code);
+
+    /* Read by the owner. */
+    int64_t step_deadline_ns;
+    char detail[256]; /* the endpoint and its most useful error, or else the current step */
+
+    enum pawli_dial_state state;
+    int error; /* the code that belongs to detail; 0: no address has failed yet */
+    int64_t deadline_ns;
+    struct pawli_timer timer;
+    struct pawli_watch watch;
+    struct pawli_resolve *lookup; /* may outlive an attempt, so that slow DNS still succeeds */
+    bool lookup_used;
+    struct pawli_resolve *last_good; /* fallback during a DNS outage */
+    const struct addrinfo *untried;
+    struct sockaddr_storage address; /* being tried, or in use */
+    socklen_t address_len;
+};
+
+/* Returns 0 or PAWL_ENOMEM. */
+int pawli_dialer_init(struct pawli_dialer *dialer);
+void pawli_dialer_destroy(struct pawli_dialer *dialer);
+
+/* Starts an attempt. If @same_as is not NULL, only the address it is connected to is tried. */
+void pawli_dialer_start(struct pawli_dialer *dialer, const struct pawli_dialer *same_as);
+/* Abandons the attempt and forgets all cached addresses. The owner closes the stream. */
+void pawli_dialer_reset(struct pawli_dialer *dialer);
+
+/* Records the current step in detail, for callers that time out before the attempt ends. */
+void pawli_dialer_progress(struct pawli_dialer *dialer, const char *step, const char *hint);
+/* Ends the attempt successfully. */
+void pawli_dialer_accept(struct pawli_dialer *dialer);
+/* Closes the stream, which the owner must no longer watch, and tries the next address. */
+void pawli_dialer_reject(struct pawli_dialer *dialer, int code, const char *reason);
+
+#endif
