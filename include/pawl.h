@@ -55,61 +55,50 @@ enum pawl_class {
 
 /* All results, as X(name, number, class, message). Numbers never change after a release. */
 #define PAWL_RESULT_MAP(X)                                                                         \
-    X(OK, 0, OK, "done")                                                                           \
+    X(OK, 0, OK, "success")                                                                        \
     X(BUSY, 1, OK, "another owner holds the lock")                                                 \
-    X(TIMEOUT, 2, OK, "the wait limit passed while another owner held the lock")                   \
+    X(TIMEOUT, 2, OK, "timed out waiting for the lock")                                            \
     X(CANCELED, 3, OK, "the wait was canceled")                                                    \
     X(STILL_HELD, 4, OK, "released once; the same owner still holds the lock")                     \
     X(NOT_OWNER, 5, OK, "this handle does not hold the lock")                                      \
-    X(NOT_LOCKED, 6, OK, "nobody holds the lock")                                                  \
-    X(STALE_TOKEN, 7, OK, "a newer holder has claimed the resource, or this one has not")          \
+    X(NOT_LOCKED, 6, OK, "the lock is not held")                                                   \
+    X(STALE_TOKEN, 7, OK, "the fencing token is stale or has not claimed the resource")            \
     X(UNCONFIRMED, 8, OK, "a clock jumped; the lock is being confirmed with the store")            \
-    X(EXPIRING, 9, OK, "the maximum hold time is reached; stop now, the grace is running")         \
-    X(LOST_TAKEN, 10, OK, "lost: the store no longer knows this hold")                             \
-    X(LOST_EXPIRED, 11, OK, "lost: the lease ended before it was renewed")                         \
-    X(LOST_UNREACHABLE, 12, OK, "lost: the store could not be reached, or refused renewals")       \
-    X(LOST_MAX_HOLD, 13, OK, "lost: the maximum hold time and its grace are over")                 \
+    X(EXPIRING, 9, OK, "the maximum hold time is reached; stop within the grace period")           \
+    X(LOST_TAKEN, 10, OK, "lost: the lock was deleted or has another owner")                       \
+    X(LOST_EXPIRED, 11, OK, "lost: the lease expired before it was renewed")                       \
+    X(LOST_UNREACHABLE, 12, OK, "lost: the store was unreachable or rejected renewals")            \
+    X(LOST_MAX_HOLD, 13, OK, "lost: the maximum hold time and grace period have passed")           \
     X(LOST_REVOKED, 14, OK, "lost: an operator revoked the lock")                                  \
     X(ALREADY_COMPLETED, 15, OK, "the operation has already completed")                            \
-    X(EINVAL, -1, USAGE, "an argument is missing or wrong")                                        \
-    X(ERANGE, -2, USAGE, "a number is outside its range")                                          \
-    X(EURL, -3, USAGE, "the URL cannot be used")                                                   \
-    X(EKEY, -4, USAGE, "the lock name cannot be used")                                             \
-    X(EOWNER, -5, USAGE, "the owner cannot be used")                                               \
+    X(EINVAL, -1, USAGE, "invalid argument")                                                       \
+    X(ERANGE, -2, USAGE, "value out of range")                                                     \
+    X(EURL, -3, USAGE, "invalid store URL")                                                        \
+    X(EKEY, -4, USAGE, "invalid lock name")                                                        \
+    X(EOWNER, -5, USAGE, "invalid owner")                                                          \
     X(EFORKED, -6, USAGE, "this handle belongs to the parent process")                             \
     X(ECLOSED, -7, USAGE, "the client is closed")                                                  \
-    X(EWRONGTYPE, -8, USAGE, "the key holds something that is not a lock")                         \
+    X(EWRONGTYPE, -8, USAGE, "the key exists but is not a lock")                                   \
     X(ENOTSUP, -9, USAGE, "this store does not support the feature")                               \
     X(ESECRET, -10, USAGE, "the password could not be read")                                       \
     X(ENOMEM, -20, RETRYABLE, "out of memory")                                                     \
-    X(ESYSTEM, -21, RETRYABLE,                                                                     \
-      "the operating system refused a thread, descriptor or random bytes")                         \
-    X(ESCRIPTBUSY, -22, RETRYABLE, "the server is busy running a script")                          \
-    X(ELOADING, -23, RETRYABLE, "the server is loading its data")                                  \
-    X(EOOM, -24, RETRYABLE, "the server is at its memory limit")                                   \
-    X(EMISCONF, -25, RETRYABLE, "the server refuses writes because it cannot save")                \
-    X(EREADONLY, -26, RETRYABLE, "the server has become a read-only replica")                      \
-    X(ENOREPLICAS, -27, RETRYABLE, "the server has too few replicas to accept writes")             \
-    X(EMOVED, -28, RETRYABLE, "the key lives on another cluster node")                             \
-    X(EASK, -29, RETRYABLE, "the key is moving to another cluster node")                           \
-    X(ETRYAGAIN, -30, RETRYABLE, "the keys are being moved between cluster nodes")                 \
-    X(ECLUSTERDOWN, -31, RETRYABLE, "the cluster is down")                                         \
-    X(EMASTERDOWN, -32, RETRYABLE, "the replica has lost its master")                              \
+    X(ESYSTEM, -21, RETRYABLE, "a system resource is unavailable")                                 \
+    X(ENOTREADY, -22, RETRYABLE, "the store is not ready to serve the request")                    \
+    X(ENOSPACE, -24, RETRYABLE, "the store has reached its memory or storage limit")               \
+    X(EREADONLY, -26, RETRYABLE, "the store is not accepting writes")                              \
     X(EDEADLINE, -33, RETRYABLE, "the request reached the server after its deadline")              \
-    X(EQUEUEFULL, -34, RETRYABLE, "too many callers already wait for this lock")                   \
-    X(ESERVER, -35, RETRYABLE, "the server refused the request")                                   \
+    X(EQUEUEFULL, -34, RETRYABLE, "the lock's wait queue is full")                                 \
+    X(ESERVER, -35, RETRYABLE, "the server rejected the request")                                  \
     X(ECONNECT, -50, UNAVAILABLE, "the store cannot be reached")                                   \
     X(ERESOLVE, -51, UNAVAILABLE, "the store's host name does not resolve")                        \
-    X(ETLS, -52, UNAVAILABLE, "the encrypted connection could not be set up")                      \
-    X(EREPLICA, -53, UNAVAILABLE, "the only address given is a replica")                           \
-    X(EVERSION, -54, UNAVAILABLE, "the server is older than Redis 6.0")                            \
-    X(EPROTOCOL, -55, UNAVAILABLE, "the peer does not speak the Redis protocol")                   \
-    X(EAUTH, -70, DENIED, "user name or password are wrong")                                       \
-    X(ENOAUTH, -71, DENIED, "the server asks for a password")                                      \
-    X(ENOPERM, -72, DENIED, "the user lacks a right that pawl needs")                              \
-    X(ENOSCRIPTING, -73, DENIED, "the server does not allow scripts")                              \
-    X(EINDETERMINATE, -90, INDETERMINATE, "no answer in time; the request may have been executed") \
-    X(ESCRIPT, -91, INDETERMINATE, "a script failed half-way on the server")
+    X(ETLS, -52, UNAVAILABLE, "the TLS connection failed")                                         \
+    X(ENOTPRIMARY, -53, UNAVAILABLE, "the server is a replica, not the primary")                   \
+    X(EVERSION, -54, UNAVAILABLE, "unsupported server version or data format")                     \
+    X(EPROTOCOL, -55, UNAVAILABLE, "the server sent an invalid reply")                             \
+    X(EAUTH, -70, DENIED, "the user name or password is wrong or missing")                         \
+    X(ENOPERM, -72, DENIED, "a required command is disabled or not permitted")                     \
+    X(EINDETERMINATE, -90, INDETERMINATE, "no reply; the request may have been executed")          \
+    X(EPARTIAL, -91, INDETERMINATE, "the request failed and may be partly executed")
 
 enum pawl_result {
 #define PAWL_RESULT_ENUM(name, number, class_, text) PAWL_##name = (number),

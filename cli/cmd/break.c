@@ -172,7 +172,7 @@ static int finish(const struct breaking *b, const struct pawl_lock_info *info, i
         print_error(_("'%s' has another token by now; nothing was done"), name);
     else
         (void)print_failure(name, result);
-    if (result == PAWL_EOOM && !b->now)
+    if (result == PAWL_ENOSPACE && !b->now)
         print_error(_("revoking needs a little memory; this does not: %s"),
                     advice_break(b->opt, b->key, info, "--now", command, sizeof command));
     return flush_output(code);

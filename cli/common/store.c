@@ -344,7 +344,7 @@ static int log_in(struct store *s, const struct options *o, const struct store_a
     if (r == NULL)
         rc = PAWL_ECONNECT;
     else if (store_is_error(r, "NOAUTH"))
-        rc = PAWL_ENOAUTH;
+        rc = PAWL_EAUTH;
     else if (store_is_error(r, "ERR max number of clients"))
         rc = PAWL_ESERVER;
     else if (store_is_error(r, "") && a->db != 0)

@@ -146,14 +146,14 @@ static void read_info(struct doctor *d)
 
 static const char *connect_advice(int rc)
 {
-    if (rc == PAWL_EAUTH || rc == PAWL_ENOAUTH || rc == PAWL_ESECRET)
+    if (rc == PAWL_EAUTH || rc == PAWL_ESECRET)
         return _("user and password: --username, --password-file, or in the URL");
     if (pawl_result_class(rc) == PAWL_CLASS_USAGE)
         return NULL; /* nothing was asked of any server, and the failure names its rule */
     if (rc == PAWL_ETLS)
         return _("--ca-file: who signed the server's certificate; --server-name: the name in it; "
                  "--cert-file and --key-file: ours, if it asks for one");
-    if (rc == PAWL_ESCRIPTBUSY)
+    if (rc == PAWL_ENOTREADY)
         return _("redis-cli SCRIPT KILL ends the script, unless it has written");
     if (rc == PAWL_ESERVER)
         return _("it answers nothing else: the server's log and redis-cli CLIENT LIST say more");

@@ -143,7 +143,7 @@ def test_one_answer_to_everything_is_told_once():
         assert len(found) == 1 and "max number of clients" in found[0]["seen"], found
     with Redis("--busy-reply-threshold", "1") as redis:
         redis.connection.send("EVAL", "while true do end", "0")
-        await_true(lambda: examine(redis)[0]["id"] == "PAWL_ESCRIPTBUSY", "the script is noticed")
+        await_true(lambda: examine(redis)[0]["id"] == "PAWL_ENOTREADY", "the script is noticed")
         found = examine(redis, code=2)
         assert len(found) == 1 and "SCRIPT KILL" in found[0]["advice"], found
         with redis.client() as other:
@@ -214,7 +214,7 @@ def test_what_cannot_be_reached_is_said():
     found = examine("http://127.0.0.1:1", code=2)  # no firewall is to blame for it
     assert "must begin with redis://" in found[0]["seen"] and not found[0]["advice"], found
     with Redis("--requirepass", "x") as redis:
-        assert examine(redis, code=2)[0]["id"] == "PAWL_ENOAUTH"
+        assert examine(redis, code=2)[0]["id"] == "PAWL_EAUTH"
         wrong = redis.url.replace("redis+unix://", "redis+unix://:bad@")
         assert examine(wrong, code=2)[0]["id"] == "PAWL_EAUTH"
     assert pawl("redis://127.0.0.1:1", "doctor", "--symptom", "x").code == USAGE

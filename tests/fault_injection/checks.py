@@ -265,7 +265,7 @@ def check_results(record):
             too_short = 0 < op.wait_ms * MS < round_trip_ns and op.got - op.start >= op.wait_ms * MS
             if not too_short and not record.spans.between(op.start, op.got, tail_ns=2 * S):
                 violations.append(f"{op.name}: {op.result} without a fault")
-            if op.result in ("PAWL_EINDETERMINATE", "PAWL_ESCRIPT"):
+            if op.result in ("PAWL_EINDETERMINATE", "PAWL_EPARTIAL"):
                 orphans.append(max(0, last_seen.get(op.owner, 0) - op.got))
                 # A lock orphaned by a lost reply must be released or expire. A backward clock step
                 # delays the expiry.

@@ -16,25 +16,25 @@ static void server_errors_map_to_result_codes(void **state)
         int result;
         enum pawl_class class;
     } rows[] = {
-        { "-BUSY Redis is busy running a script.\r\n", PAWL_ESCRIPTBUSY, PAWL_CLASS_RETRYABLE },
-        { "-LOADING Redis is loading the dataset in memory\r\n", PAWL_ELOADING,
+        { "-BUSY Redis is busy running a script.\r\n", PAWL_ENOTREADY, PAWL_CLASS_RETRYABLE },
+        { "-LOADING Redis is loading the dataset in memory\r\n", PAWL_ENOTREADY,
           PAWL_CLASS_RETRYABLE },
-        { "-OOM command not allowed when used memory > 'maxmemory'.\r\n", PAWL_EOOM,
+        { "-OOM command not allowed when used memory > 'maxmemory'.\r\n", PAWL_ENOSPACE,
           PAWL_CLASS_RETRYABLE },
-        { "-MISCONF Redis is configured to save RDB snapshots\r\n", PAWL_EMISCONF,
+        { "-MISCONF Redis is configured to save RDB snapshots\r\n", PAWL_EREADONLY,
           PAWL_CLASS_RETRYABLE },
         { "-READONLY You can't write against a read only replica.\r\n", PAWL_EREADONLY,
           PAWL_CLASS_RETRYABLE },
-        { "-NOREPLICAS Not enough good replicas to write.\r\n", PAWL_ENOREPLICAS,
+        { "-NOREPLICAS Not enough good replicas to write.\r\n", PAWL_EREADONLY,
           PAWL_CLASS_RETRYABLE },
-        { "-MOVED 3999 127.0.0.1:6381\r\n", PAWL_EMOVED, PAWL_CLASS_RETRYABLE },
-        { "-ASK 3999 127.0.0.1:6381\r\n", PAWL_EASK, PAWL_CLASS_RETRYABLE },
-        { "-TRYAGAIN Multiple keys request during rehashing of slot\r\n", PAWL_ETRYAGAIN,
+        { "-MOVED 3999 127.0.0.1:6381\r\n", PAWL_ENOTREADY, PAWL_CLASS_RETRYABLE },
+        { "-ASK 3999 127.0.0.1:6381\r\n", PAWL_ENOTREADY, PAWL_CLASS_RETRYABLE },
+        { "-TRYAGAIN Multiple keys request during rehashing of slot\r\n", PAWL_ENOTREADY,
           PAWL_CLASS_RETRYABLE },
-        { "-CLUSTERDOWN The cluster is down\r\n", PAWL_ECLUSTERDOWN, PAWL_CLASS_RETRYABLE },
-        { "-MASTERDOWN Link with MASTER is down\r\n", PAWL_EMASTERDOWN, PAWL_CLASS_RETRYABLE },
+        { "-CLUSTERDOWN The cluster is down\r\n", PAWL_ENOTREADY, PAWL_CLASS_RETRYABLE },
+        { "-MASTERDOWN Link with MASTER is down\r\n", PAWL_ENOTREADY, PAWL_CLASS_RETRYABLE },
         { "-ERR something new\r\n", PAWL_ESERVER, PAWL_CLASS_RETRYABLE },
-        { "-NOAUTH Authentication required.\r\n", PAWL_ENOAUTH, PAWL_CLASS_DENIED },
+        { "-NOAUTH Authentication required.\r\n", PAWL_EAUTH, PAWL_CLASS_DENIED },
         { "-NOPERM this user has no permissions to run the 'evalsha' command\r\n", PAWL_ENOPERM,
           PAWL_CLASS_DENIED },
     };
@@ -128,11 +128,11 @@ static void script_error_is_indeterminate(void **state)
                  "0123456789abcdef0123456789abcdef01234567, on @user_script:31.\r\n",
                  100);
     rc = pawl_force_release(client, "job", 3, 0, 0);
-    EXPECT_RESULT(rc, PAWL_ESCRIPT);
+    EXPECT_RESULT(rc, PAWL_EPARTIAL);
     assert_int_equal(pawl_result_class(rc), PAWL_CLASS_INDETERMINATE);
     rc = refuse(client, "job", 1000, 300); /* retried until the timeout */
     relay_answer(relay, "EVAL", "", 0);
-    EXPECT_RESULT(rc, PAWL_ESCRIPT);
+    EXPECT_RESULT(rc, PAWL_EPARTIAL);
     pawl_client_close(client);
     relay_free(relay);
 }
@@ -174,7 +174,7 @@ static void replication_errors_from_real_server(void **state)
     struct pawl_lock *lock;
 
     (void)state;
-    EXPECT_RESULT(refuse(client, "job", 1000, 0), PAWL_ENOREPLICAS);
+    EXPECT_RESULT(refuse(client, "job", 1000, 0), PAWL_EREADONLY);
     server_do(s, "CONFIG SET min-replicas-to-write 0");
     lock = take(client, "job", 1500, slack_ms(5000));
     server_do(s, "REPLICAOF 127.0.0.1 1");
@@ -193,7 +193,7 @@ static void cluster_without_slots_is_down(void **state)
     struct pawl_client *client = open_only(s->url, NULL);
 
     (void)state;
-    EXPECT_RESULT(refuse(client, "job", 1000, 0), PAWL_ECLUSTERDOWN);
+    EXPECT_RESULT(refuse(client, "job", 1000, 0), PAWL_ENOTREADY);
     pawl_client_close(client);
     server_free(s);
 }
@@ -218,7 +218,7 @@ static void loading_server_is_waited_for(void **state)
     server_restart(s);
     client = open_only(s->url, NULL);
     start_ms = now_ms();
-    EXPECT_RESULT(refuse(client, "job", 1000, 0), PAWL_ELOADING);
+    EXPECT_RESULT(refuse(client, "job", 1000, 0), PAWL_ENOTREADY);
     EXPECT_RESULT(give_back(take(client, "job", 1000, 60000)), 0);
     assert_true(now_ms() - start_ms > 200);
     pawl_client_close(client);

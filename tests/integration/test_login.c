@@ -134,7 +134,7 @@ static void wrong_or_missing_password_is_reported(void **state)
     struct pawl_client *client;
 
     (void)state;
-    EXPECT_RESULT(try_url(s->url, NULL), PAWL_ENOAUTH);
+    EXPECT_RESULT(try_url(s->url, NULL), PAWL_EAUTH);
     opts.password = "wrong";
     EXPECT_RESULT(try_url(s->url, &opts), PAWL_EAUTH);
     assert_null(strstr(pawl_error_detail(), "wrong"));
@@ -347,7 +347,7 @@ static void forbidden_scripting_is_named(void **state)
     struct server *s = server_start(&server_opts);
 
     (void)state;
-    EXPECT_RESULT(try_url(s->url, NULL), PAWL_ENOSCRIPTING);
+    EXPECT_RESULT(try_url(s->url, NULL), PAWL_ENOPERM);
     server_free(s);
 }
 
@@ -360,7 +360,7 @@ static void replica_as_the_only_address_is_refused(void **state)
     struct server *replica = server_start(&opts);
 
     server_do(replica, "REPLICAOF 127.0.0.1 %d", s->port);
-    EXPECT_RESULT(try_url(replica->url, NULL), PAWL_EREPLICA);
+    EXPECT_RESULT(try_url(replica->url, NULL), PAWL_ENOTPRIMARY);
     server_do(replica, "REPLICAOF NO ONE");
     EXPECT_RESULT(try_url(replica->url, NULL), 0);
     server_free(replica);

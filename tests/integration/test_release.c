@@ -257,7 +257,7 @@ static void release_works_at_the_memory_limit(void **state)
     struct pawl_lock *inner = take_as(client, "job", owner, 600, 0);
 
     server_do(s, "CONFIG SET maxmemory 1");
-    EXPECT_RESULT(refuse(client, "other", 1000, 0), PAWL_EOOM);
+    EXPECT_RESULT(refuse(client, "other", 1000, 0), PAWL_ENOSPACE);
     pause_ms(900); /* renewals go through as well */
     EXPECT_RESULT(pawl_lock_check(outer), 0);
     EXPECT_RESULT(give_back(inner), PAWL_STILL_HELD);
@@ -314,8 +314,8 @@ static void rejected_release_is_reported_and_retried(void **state)
     taken_ms = now_ms();
     server_do(s, "BGSAVE");
     EVENTUALLY(5000, save_fails(s));
-    EXPECT_RESULT(refuse(client, "third", 1000, 0), PAWL_EMISCONF);
-    EXPECT_RESULT(pawl_lock_release(lock), PAWL_EMISCONF);
+    EXPECT_RESULT(refuse(client, "third", 1000, 0), PAWL_EREADONLY);
+    EXPECT_RESULT(pawl_lock_release(lock), PAWL_EREADONLY);
     assert_non_null(strstr(pawl_error_detail(), " ms"));
     /* Renewals also fail, so the other lock gets AT_RISK and then LOST. */
     EVENTUALLY(5000, events_count(&events, PAWL_EVENT_LOST) == 1);

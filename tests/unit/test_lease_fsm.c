@@ -142,7 +142,7 @@ static void retries_are_at_most_a_sixth_of_the_lease_apart(void **state)
     begin_with(&r, 300, 300, MAX_HOLD_MS, 0, true);
     advance_to_renewal(&r);
     for (int i = 0; i < 3; i++) {
-        send_event(&r, PAWLI_LEASE_FAILED, PAWL_ELOADING);
+        send_event(&r, PAWLI_LEASE_FAILED, PAWL_ENOTREADY);
         assert_true(r.fx.wake_ns - r.now_ns <= 300 * MS / 6);
         advance_to_renewal(&r);
     }
@@ -155,7 +155,7 @@ static void one_failed_renewal_is_no_loss(void **state)
     (void)state;
     begin(&r);
     advance_to_renewal(&r);
-    send_event(&r, PAWLI_LEASE_FAILED, PAWL_ESCRIPTBUSY);
+    send_event(&r, PAWLI_LEASE_FAILED, PAWL_ENOTREADY);
     assert_false(notifies(&r));
     advance_to_renewal(&r);
     renewed(&r, r.now_ns, LEASE_MS);

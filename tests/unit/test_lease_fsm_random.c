@@ -85,8 +85,7 @@ static void feed_checked(struct world *w, struct pawli_lease_fsm_event ev)
 
 static void answer(struct world *w)
 {
-    static const int codes[] = { PAWL_ECONNECT, PAWL_EINDETERMINATE, PAWL_ESCRIPTBUSY,
-                                 PAWL_ENOPERM };
+    static const int codes[] = { PAWL_ECONNECT, PAWL_EINDETERMINATE, PAWL_ENOTREADY, PAWL_ENOPERM };
     struct pawli_lease_fsm_event ev = { .kind = PAWLI_LEASE_RENEWED, .sent_ns = w->sent_ns };
 
     w->in_flight = false;

@@ -32,30 +32,30 @@ static void replies_at_top_level(void **state)
 {
     static const struct row rows[] = {
         { "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.",
-          PAWL_ESCRIPTBUSY },
-        { "LOADING Redis is loading the dataset in memory", PAWL_ELOADING },
-        { "OOM command not allowed when used memory > 'maxmemory'.", PAWL_EOOM },
-        { "MISCONF Redis is configured to save RDB snapshots, but", PAWL_EMISCONF },
+          PAWL_ENOTREADY },
+        { "LOADING Redis is loading the dataset in memory", PAWL_ENOTREADY },
+        { "OOM command not allowed when used memory > 'maxmemory'.", PAWL_ENOSPACE },
+        { "MISCONF Redis is configured to save RDB snapshots, but", PAWL_EREADONLY },
         { "READONLY You can't write against a read only replica.", PAWL_EREADONLY },
-        { "NOREPLICAS Not enough good replicas to write.", PAWL_ENOREPLICAS },
-        { "MOVED 3999 127.0.0.1:6381", PAWL_EMOVED },
-        { "ASK 3999 127.0.0.1:6381", PAWL_EASK },
-        { "TRYAGAIN Multiple keys request during rehashing of slot", PAWL_ETRYAGAIN },
-        { "CLUSTERDOWN The cluster is down", PAWL_ECLUSTERDOWN },
+        { "NOREPLICAS Not enough good replicas to write.", PAWL_EREADONLY },
+        { "MOVED 3999 127.0.0.1:6381", PAWL_ENOTREADY },
+        { "ASK 3999 127.0.0.1:6381", PAWL_ENOTREADY },
+        { "TRYAGAIN Multiple keys request during rehashing of slot", PAWL_ENOTREADY },
+        { "CLUSTERDOWN The cluster is down", PAWL_ENOTREADY },
         { "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.",
-          PAWL_EMASTERDOWN },
+          PAWL_ENOTREADY },
         { "WRONGPASS invalid username-password pair or user is disabled.", PAWL_EAUTH },
         { "ERR invalid password", PAWL_EAUTH },
         { "ERR AUTH <password> called without any password configured for the default user. Are "
           "you sure your configuration is correct?",
           PAWL_EAUTH },
-        { "NOAUTH Authentication required.", PAWL_ENOAUTH },
+        { "NOAUTH Authentication required.", PAWL_EAUTH },
         { "NOPERM this user has no permissions to run the 'evalsha' command", PAWL_ENOPERM },
         { "NOPERM User weak has no permissions to access one of the keys used as arguments",
           PAWL_ENOPERM },
         { "DENIED Redis is running in protected mode because", PAWL_ENOPERM },
-        { "ERR unknown command 'EVALSHA', with args beginning with: ", PAWL_ENOSCRIPTING },
-        { "ERR unknown command `EVALSHA`, with args beginning with: ", PAWL_ENOSCRIPTING },
+        { "ERR unknown command 'EVALSHA', with args beginning with: ", PAWL_ENOPERM },
+        { "ERR unknown command `EVALSHA`, with args beginning with: ", PAWL_ENOPERM },
         { "NOSCRIPT No matching script. Please use EVAL.", PAWL_ESERVER },
         { "ERR something new", PAWL_ESERVER },
         { "", PAWL_ESERVER },
@@ -84,23 +84,23 @@ static void errors_raised_inside_prove_nothing(void **state)
     static const struct row rows[] = {
         { "OOM command not allowed when used memory > 'maxmemory'. script: 0123456789, on "
           "@user_script:12.",
-          PAWL_ESCRIPT },
+          PAWL_EPARTIAL },
         { "WRONGTYPE Operation against a key holding the wrong kind of value script: "
           "8f3e2a, on @user_script:1.",
-          PAWL_ESCRIPT },
+          PAWL_EPARTIAL },
         { "READONLY You can't write against a read only replica. script: 8f3e2a, on "
           "@user_script:1.",
-          PAWL_ESCRIPT },
+          PAWL_EPARTIAL },
         { "ERR The user executing the script can't run this command or subcommand script: 8f3e",
-          PAWL_ESCRIPT },
+          PAWL_EPARTIAL },
         { "ERR The user executing the script can't access at least one of the keys mentioned in "
           "the command arguments",
-          PAWL_ESCRIPT },
+          PAWL_EPARTIAL },
         { "ERR Error running script (call to f_8f3e2a): @user_script:1: WRONGTYPE Operation",
-          PAWL_ESCRIPT },
+          PAWL_EPARTIAL },
         { "ERR user_script:3: Script attempted to access nonexistent global variable 'x' script: "
           "8f3e2a, on @user_script:3.",
-          PAWL_ESCRIPT },
+          PAWL_EPARTIAL },
     };
 
     (void)state;
@@ -110,8 +110,8 @@ static void errors_raised_inside_prove_nothing(void **state)
 static void caught_errors_tell_the_truth(void **state)
 {
     static const struct row rows[] = {
-        { "OOM command not allowed when used memory > 'maxmemory'.", PAWL_EOOM },
-        { "-OOM command not allowed when used memory > 'maxmemory'.\r\n", PAWL_EOOM },
+        { "OOM command not allowed when used memory > 'maxmemory'.", PAWL_ENOSPACE },
+        { "-OOM command not allowed when used memory > 'maxmemory'.\r\n", PAWL_ENOSPACE },
         { "ERR Unknown Redis command called from script", PAWL_ENOPERM },
         { "ERR Unknown command called from script", PAWL_ENOPERM },
         { "@user_script: 9: Unknown Redis command called from Lua script", PAWL_ENOPERM },
@@ -121,7 +121,8 @@ static void caught_errors_tell_the_truth(void **state)
         { "WRONGTYPE Operation against a key", PAWL_EWRONGTYPE },
         { "@user_script: 280: -READONLY You can't write against a read only replica.\r\n",
           PAWL_EREADONLY }, /* 6.2 */
-        { "@user_script: 29: -OOM command not allowed when used memory > 'maxmemory'.", PAWL_EOOM },
+        { "@user_script: 29: -OOM command not allowed when used memory > 'maxmemory'.",
+          PAWL_ENOSPACE },
         { "@user_script: -READONLY", PAWL_ESERVER },
         { "@user_script: 7", PAWL_ESERVER },
     };

@@ -434,10 +434,10 @@ static void readonly_drops_the_connection(void **state)
           PAWL_EREADONLY },
         { "-READONLY You can't write against a read only replica. script: 8f3e2a, on "
           "@user_script:1.\r\n",
-          PAWL_ESCRIPT },
+          PAWL_EPARTIAL },
         { "-ERR Error running script (call to f_8f3e2a): @user_script:1: @user_script: 1: "
           "-READONLY You can't write against a read only replica. \r\n",
-          PAWL_ESCRIPT }, /* 6.2 */
+          PAWL_EPARTIAL }, /* 6.2 */
     };
     struct pawli_key *key = key_of("k");
 
@@ -583,7 +583,7 @@ static void peers_that_are_no_redis(void **state)
     login_fails(NULL, PAWL_ECONNECT, "behind it is down");
     login_fails(NULL, PAWL_ECONNECT, "rediss://");
     login_fails("-ERR max number of clients reached\r\n", PAWL_ESERVER, "max number");
-    login_fails("-NOAUTH Authentication required.\r\n", PAWL_ENOAUTH, "password");
+    login_fails("-NOAUTH Authentication required.\r\n", PAWL_EAUTH, "password");
     login_fails("-DENIED Redis is running in protected mode\r\n", PAWL_ENOPERM, "protected");
     login_fails("+OK\r\n+OK\r\n", PAWL_EPROTOCOL, "TIME");
     login_fails("+OK\r\n-ERR unknown command 'TIME'\r\n", PAWL_ESERVER, "a Sentinel");

@@ -211,7 +211,7 @@ static void a_replica_names_its_master(void **state)
     server_do(server, "REPLICAOF 127.0.0.1 1");
     open_unix(&fx);
     UNTIL(&fx, fx.n_states > 0);
-    assert_int_equal(fx.state, PAWL_EREPLICA);
+    assert_int_equal(fx.state, PAWL_ENOTPRIMARY);
     assert_non_null(strstr(pawli_node_detail(fx.node), "\"127.0.0.1\" port 1"));
     fixture_done(&fx);
     server_do(server, "REPLICAOF NO ONE");
@@ -264,7 +264,7 @@ static void passwords_are_told_apart(void **state)
     fixture_done(&fx);
     fixture_init(&fx);
     open_as(&fx, "");
-    assert_int_equal(fx.state, PAWL_ENOAUTH);
+    assert_int_equal(fx.state, PAWL_EAUTH);
     fixture_done(&fx);
 }
 
@@ -403,7 +403,7 @@ static void a_name_may_lead_to_a_replica_first(void **state)
     fixture_init(&fx);
     fixture_open(&fx, url);
     UNTIL(&fx, fx.n_states > 0);
-    assert_int_equal(fx.state, PAWL_EREPLICA);
+    assert_int_equal(fx.state, PAWL_ENOTPRIMARY);
     assert_non_null(strstr(pawli_node_detail(fx.node), "its primary is"));
     fixture_done(&fx);
     also_at = NULL;

@@ -156,7 +156,7 @@ static void late_after_the_limit_is_not_retried(void **state)
 static void usage_and_denied_complete_at_once(void **state)
 {
     static const int codes[] = { PAWL_EWRONGTYPE, PAWL_EINVAL, PAWL_EAUTH, PAWL_ENOPERM,
-                                 PAWL_ENOSCRIPTING };
+                                 PAWL_ENOPERM };
     struct run r;
 
     (void)state;
@@ -169,8 +169,8 @@ static void usage_and_denied_complete_at_once(void **state)
 
 static void a_passing_failure_ends_a_single_try_and_is_retried_otherwise(void **state)
 {
-    static const int codes[] = { PAWL_ELOADING, PAWL_EOOM,     PAWL_ESERVER,
-                                 PAWL_ECONNECT, PAWL_ERESOLVE, PAWL_ENOMEM };
+    static const int codes[] = { PAWL_ENOTREADY, PAWL_ENOSPACE, PAWL_ESERVER,
+                                 PAWL_ECONNECT,  PAWL_ERESOLVE, PAWL_ENOMEM };
     struct run r;
 
     (void)state;
@@ -272,7 +272,7 @@ static void a_single_try_in_doubt_is_retried_over_passing_failures(void **state)
 
     (void)state;
     begin(&r, true);
-    reply(&r, PAWL_ESCRIPT);
+    reply(&r, PAWL_EPARTIAL);
     sleeps(&r);
     wake(&r);
     reply(&r, PAWL_ECONNECT);
@@ -288,10 +288,10 @@ static void a_script_that_always_fails_is_told_as_that(void **state)
 
     (void)state;
     begin(&r, true);
-    reply(&r, PAWL_ESCRIPT);
+    reply(&r, PAWL_EPARTIAL);
     sleeps(&r);
     tick_at(&r, LIMIT_MS * MS);
-    answers(&r, PAWL_ESCRIPT); /* and not as a lack of answers */
+    answers(&r, PAWL_EPARTIAL); /* and not as a lack of answers */
     cancels(&r, true);
 }
 

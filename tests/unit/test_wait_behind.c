@@ -68,7 +68,7 @@ static void a_grant_for_nobody_is_cancelled(void **state)
 
 static void an_orphan_that_was_refused_leaves_nothing(void **state)
 {
-    static const int codes[] = { PAWL_BUSY,      PAWL_ECONNECT,   PAWL_ELOADING,
+    static const int codes[] = { PAWL_BUSY,      PAWL_ECONNECT,   PAWL_ENOTREADY,
                                  PAWL_EDEADLINE, PAWL_EWRONGTYPE, PAWL_ENOPERM };
     struct run r;
 

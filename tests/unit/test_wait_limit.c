@@ -55,9 +55,9 @@ static void the_last_failure_if_nothing_is_in_doubt(void **state)
     begin(&r, false);
     reply(&r, PAWL_BUSY);
     wake(&r);
-    reply(&r, PAWL_ELOADING);
+    reply(&r, PAWL_ENOTREADY);
     tick_at(&r, LIMIT_MS * MS);
-    ends(&r, PAWL_ELOADING);
+    ends(&r, PAWL_ENOTREADY);
 }
 
 static void unknown_if_the_first_attempt_is_in_flight(void **state)

@@ -90,8 +90,8 @@ static void step(struct world *w, enum pawli_wait_event_kind kind, int code, int
 
 static void reply(struct world *w)
 {
-    static const int codes[] = { PAWL_BUSY,     PAWL_BUSY,     PAWL_BUSY,    PAWL_EDEADLINE,
-                                 PAWL_ECONNECT, PAWL_ELOADING, PAWL_ENOPERM, PAWL_EWRONGTYPE };
+    static const int codes[] = { PAWL_BUSY,     PAWL_BUSY,      PAWL_BUSY,    PAWL_EDEADLINE,
+                                 PAWL_ECONNECT, PAWL_ENOTREADY, PAWL_ENOPERM, PAWL_EWRONGTYPE };
     int code = codes[pick(w, N_OF(codes))];
 
     if (w->granted_at_ns >= 0 && code != PAWL_ECONNECT)

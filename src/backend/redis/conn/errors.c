@@ -14,30 +14,30 @@ struct row {
 
 static const struct row rows[] = {
     { "NOSCRIPT", PAWL_ESERVER, PAWLI_ERROR_NOSCRIPT },
-    { "BUSY ", PAWL_ESCRIPTBUSY, PAWLI_ERROR_BUSY },
-    { "LOADING", PAWL_ELOADING, PAWLI_ERROR_BUSY },
-    { "OOM", PAWL_EOOM, PAWLI_ERROR_OTHER },
-    { "MISCONF", PAWL_EMISCONF, PAWLI_ERROR_OTHER },
+    { "BUSY ", PAWL_ENOTREADY, PAWLI_ERROR_BUSY },
+    { "LOADING", PAWL_ENOTREADY, PAWLI_ERROR_BUSY },
+    { "OOM", PAWL_ENOSPACE, PAWLI_ERROR_OTHER },
+    { "MISCONF", PAWL_EREADONLY, PAWLI_ERROR_OTHER },
     { "READONLY", PAWL_EREADONLY, PAWLI_ERROR_REPLICA },
-    { "NOREPLICAS", PAWL_ENOREPLICAS, PAWLI_ERROR_OTHER },
-    { "MOVED", PAWL_EMOVED, PAWLI_ERROR_MOVED },
-    { "ASK ", PAWL_EASK, PAWLI_ERROR_ASK },
-    { "TRYAGAIN", PAWL_ETRYAGAIN, PAWLI_ERROR_TRYAGAIN },
-    { "CLUSTERDOWN", PAWL_ECLUSTERDOWN, PAWLI_ERROR_CLUSTERDOWN },
-    { "MASTERDOWN", PAWL_EMASTERDOWN, PAWLI_ERROR_REPLICA },
+    { "NOREPLICAS", PAWL_EREADONLY, PAWLI_ERROR_OTHER },
+    { "MOVED", PAWL_ENOTREADY, PAWLI_ERROR_MOVED },
+    { "ASK ", PAWL_ENOTREADY, PAWLI_ERROR_ASK },
+    { "TRYAGAIN", PAWL_ENOTREADY, PAWLI_ERROR_TRYAGAIN },
+    { "CLUSTERDOWN", PAWL_ENOTREADY, PAWLI_ERROR_CLUSTERDOWN },
+    { "MASTERDOWN", PAWL_ENOTREADY, PAWLI_ERROR_REPLICA },
     { "CROSSSLOT", PAWL_ESERVER, PAWLI_ERROR_CROSSSLOT },
     { "ERR CROSSSLOT", PAWL_ESERVER, PAWLI_ERROR_CROSSSLOT },
     { "WRONGPASS", PAWL_EAUTH, PAWLI_ERROR_OTHER },
     { "ERR invalid password", PAWL_EAUTH, PAWLI_ERROR_OTHER },
     { "ERR Client sent AUTH", PAWL_EAUTH, PAWLI_ERROR_OTHER },
     { "ERR AUTH <password> called without any password", PAWL_EAUTH, PAWLI_ERROR_OTHER },
-    { "NOAUTH", PAWL_ENOAUTH, PAWLI_ERROR_NOAUTH },
+    { "NOAUTH", PAWL_EAUTH, PAWLI_ERROR_NOAUTH },
     { "NOPERM", PAWL_ENOPERM, PAWLI_ERROR_OTHER },
     { "DENIED", PAWL_ENOPERM, PAWLI_ERROR_OTHER }, /* protected mode */
-    { "ERR unknown command 'EVAL", PAWL_ENOSCRIPTING, PAWLI_ERROR_OTHER },
-    { "ERR unknown command `EVAL", PAWL_ENOSCRIPTING, PAWLI_ERROR_OTHER },
-    { "ERR unknown command 'SCRIPT", PAWL_ENOSCRIPTING, PAWLI_ERROR_OTHER },
-    { "ERR command 'EVAL", PAWL_ENOSCRIPTING, PAWLI_ERROR_OTHER },
+    { "ERR unknown command 'EVAL", PAWL_ENOPERM, PAWLI_ERROR_OTHER },
+    { "ERR unknown command `EVAL", PAWL_ENOPERM, PAWLI_ERROR_OTHER },
+    { "ERR unknown command 'SCRIPT", PAWL_ENOPERM, PAWLI_ERROR_OTHER },
+    { "ERR command 'EVAL", PAWL_ENOPERM, PAWLI_ERROR_OTHER },
     { "WRONGTYPE", PAWL_EWRONGTYPE, PAWLI_ERROR_OTHER },
     /* An error caught inside a script has no prefix on 6.0. */
     { "The user executing the script can't", PAWL_ENOPERM, PAWLI_ERROR_OTHER },
@@ -118,7 +118,7 @@ static bool is_proxy_failure(const char *text, size_t len)
 int pawli_redis_error(const char *text, size_t len)
 {
     if (raised_inside(text, len))
-        return PAWL_ESCRIPT;
+        return PAWL_EPARTIAL;
     if (is_proxy_failure(text, len))
         return PAWL_EINDETERMINATE;
     return pawli_redis_caught_error(text, len);

@@ -101,8 +101,8 @@ static void answer_at_limit(struct pawli_wait *w, int64_t now_ns, struct pawli_w
         old = w->last_failure != 0 || (w->checking_ns != 0 && now_ns - w->checking_ns >= YOUNG_NS);
     if (w->saw_busy && !old)
         result = PAWL_TIMEOUT;
-    else if (!in_flight && w->last_failure == PAWL_ESCRIPT)
-        result = PAWL_ESCRIPT;
+    else if (!in_flight && w->last_failure == PAWL_EPARTIAL)
+        result = PAWL_EPARTIAL;
     else if (in_flight || queued || w->maybe_granted)
         result = PAWL_EINDETERMINATE; /* all other failures say that nothing was executed */
     else if (w->last_failure != 0)
