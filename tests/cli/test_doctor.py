@@ -212,7 +212,7 @@ def test_what_cannot_be_reached_is_said():
     assert found[0]["id"] == "PAWL_ECONNECT" and found[0]["advice"]
     assert examine("redis://no.such.host.invalid", code=2)[0]["id"] == "PAWL_ERESOLVE"
     found = examine("http://127.0.0.1:1", code=2)  # no firewall is to blame for it
-    assert "must begin with redis://" in found[0]["seen"] and not found[0]["advice"], found
+    assert "unknown scheme" in found[0]["seen"] and not found[0]["advice"], found
     with Redis("--requirepass", "x") as redis:
         assert examine(redis, code=2)[0]["id"] == "PAWL_EAUTH"
         wrong = redis.url.replace("redis+unix://", "redis+unix://:bad@")

@@ -87,7 +87,7 @@ def test_a_silent_port_is_told():
     with socket.create_server(("127.0.0.1", 0)) as silent:
         url = f"rediss://127.0.0.1:{silent.getsockname()[1]}"
         done = pawl(url, "ls", "--connect-timeout", "200ms")
-        assert done.code == UNREACHABLE and "TLS handshake was not answered" in done.err, done
+        assert done.code == UNREACHABLE and "TLS handshake: no reply" in done.err, done
         # Also to who gives up before, or in the same moment: it was certainly not executed.
         for wait in ("100ms", "2s"):
             done = pawl(url, "run", "--wait", wait, "k", "--", "true")

@@ -73,5 +73,5 @@ class Permissions(unittest.TestCase):
                           if result.split()[0] != "PAWL_OK"}
                 self.assertEqual(bool(failed), command not in OPTIONAL, (command, results))
                 self.assertTrue(
-                    not failed or any("server said" in result for result in failed.values()),
+                    not failed or any("server replied" in result for result in failed.values()),
                     failed)

@@ -231,7 +231,7 @@ static void invalid_url_is_rejected(void **state)
 {
     static const char *const urls[] = {
         "",
-        "localhost",
+        "host",
         "http://localhost",
         "redis://",
         "redis://host:0",

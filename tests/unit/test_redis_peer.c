@@ -128,8 +128,8 @@ static void ask(struct fixture *fx, struct peer *peer, struct call *call, struct
     UNTIL(fx, peer_heard(peer, "host 12 345"));
 }
 
-static const char granted[] = "*5\r\n:0\r\n:1764428521123999\r\n:1764428521123999\r\n:1\r\n"
-                              ":30000\r\n";
+static const char granted[] = "*6\r\n:0\r\n:1764428521123999\r\n:1764428521123999\r\n:1\r\n"
+                              ":30000\r\n:0\r\n";
 
 static void a_login_may_come_in_single_bytes(void **state)
 {
@@ -222,7 +222,7 @@ static void a_late_answer_is_never_read(void **state)
     peer_hang_up(&peer);
     log_in(&fx, &peer);
     ask(&fx, &peer, &other, key);
-    peer_say(&peer, "*3\r\n:1\r\n:1764428521200000\r\n:500\r\n");
+    peer_say(&peer, "*6\r\n:1\r\n:1764428521200000\r\n:500\r\n:7\r\n:0\r\n$0\r\n\r\n");
     UNTIL(&fx, other.done);
     assert_int_equal(other.req.answer.code, PAWL_BUSY);
     pawli_key_unref(key);
@@ -241,13 +241,13 @@ static void malformed_answers_end_the_connection(void **state)
         "*0\r\n",
         "*1\r\n:0\r\n",
         "*2\r\n:0\r\n:1\r\n",
-        "*5\r\n:0\r\n:1\r\n:0\r\n:1\r\n:1\r\n",                /* token 0 */
-        "*5\r\n:0\r\n:1\r\n:9007199254740992\r\n:1\r\n:1\r\n", /* token 2^53 */
-        "*5\r\n:0\r\n:1\r\n:7\r\n:0\r\n:1\r\n",                /* count 0 */
-        "*5\r\n:0\r\n:1\r\n:7\r\n:1\r\n:-5\r\n",               /* remaining below 0 */
-        "*5\r\n:0\r\n:1\r\n$1\r\n7\r\n:1\r\n:5\r\n",           /* text for a number */
-        "*2\r\n:-77\r\n:1\r\n",                                /* no such code */
-        "*3\r\n:-35\r\n:1\r\n:1\r\n",                          /* no text */
+        "*6\r\n:0\r\n:1\r\n:0\r\n:1\r\n:1\r\n:0\r\n",                /* token 0 */
+        "*6\r\n:0\r\n:1\r\n:9007199254740992\r\n:1\r\n:1\r\n:0\r\n", /* token 2^53 */
+        "*6\r\n:0\r\n:1\r\n:7\r\n:0\r\n:1\r\n:0\r\n",                /* count 0 */
+        "*6\r\n:0\r\n:1\r\n:7\r\n:1\r\n:-5\r\n:0\r\n",               /* remaining below 0 */
+        "*6\r\n:0\r\n:1\r\n$1\r\n7\r\n:1\r\n:5\r\n:0\r\n",           /* text for a number */
+        "*2\r\n:-77\r\n:1\r\n",                                      /* no such code */
+        "*3\r\n:-35\r\n:1\r\n:1\r\n",                                /* no text */
         "*1000000000\r\n",
         "*2147483647\r\n",
         "$2147483647\r\nxx",
@@ -715,7 +715,9 @@ static void requests_of_one_turn_go_out_together(void **state)
         pawli_node_submit(fx.node, &call_init(&call[i], PAWLI_OP_ACQUIRE, key, ID1)->req);
     UNTIL(&fx, peer_heard(&peer, ID1));
     for (int i = 0; i < 8; i++)
-        peer_say(&peer, i % 2 == 0 ? granted : "*3\r\n:1\r\n:1764428521200000\r\n:500\r\n");
+        peer_say(&peer, i % 2 == 0
+                            ? granted
+                            : "*6\r\n:1\r\n:1764428521200000\r\n:500\r\n:7\r\n:0\r\n$0\r\n\r\n");
     UNTIL(&fx, call[7].done);
     for (int i = 0; i < 8; i++)
         assert_int_equal(call[i].req.answer.code, i % 2 == 0 ? 0 : PAWL_BUSY);

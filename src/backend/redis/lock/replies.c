@@ -295,7 +295,7 @@ int pawli_redis_read_answer(struct pawli_request *req, const redisReply *reply, 
             return PAWL_EPROTOCOL;
         req->answer.server_error = reply->element[2]->str;
         req->answer.code = pawli_redis_caught_error(reply->element[2]->str, reply->element[2]->len);
-        snprintf(detail, detail_len, "the server said %s%s",
+        snprintf(detail, detail_len, "the server replied %s%s",
                  pawli_printable(reply->element[2]->str, reply->element[2]->len, text),
                  pawli_redis_error_hint(reply->element[2]->str, reply->element[2]->len));
         return 0;
