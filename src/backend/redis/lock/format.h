@@ -15,9 +15,8 @@
 #define PAWLI_PROVISIONAL_MS INT64_C(1500)
 
 #define PAWLI_WAITER_PREFIX "w" /* starts a wait queue entry */
-#define PAWLI_POLLING_PREFIX                                                                       \
-    "~" /* starts the subscriber name of a client that cannot subscribe                            \
-         */
+/* starts the subscriber name of a client that cannot subscribe */
+#define PAWLI_POLLING_PREFIX "~"
 
 /* Waiter states in a heartbeat reply. A positive value is the token of a grant. */
 #define PAWLI_WAITER_QUEUED (-1)
