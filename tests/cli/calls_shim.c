@@ -1,11 +1,8 @@
-/* Preloaded into pawl by a test: notes the system calls that the program itself makes, and lets
- * one of them fail. Those of the library have a loop of their own.
- *
- * PAWL_CALLS names the file to which "PROCESS CALL N" is appended for each. PROCESS is 0 for the
- * one that was started, 0.1 for its first child, and so on. PAWL_CALL_FAILS="PROCESS CALL N ERROR"
- * gives that call this errno, and its line ends in "failed". With "stop" as ERROR the process is
- * stopped before the call, which is made once somebody continues it. */
-#undef _FORTIFY_SOURCE /* with it, headers have bodies of poll() and readlink() */
+/* LD_PRELOAD shim that logs the system calls made by the pawl executable and can fail one. It
+ * appends "PROCESS CALL N" to the file PAWL_CALLS, where PROCESS is 0 for the first process, 0.1
+ * for its first child, and so on. PAWL_CALL_FAILS="PROCESS CALL N ERROR" fails that call with errno
+ * ERROR and logs "failed". If ERROR is "stop", the process suspends itself before the call. */
+#undef _FORTIFY_SOURCE /* it defines poll() and readlink() inline */
 #include <dirent.h>
 #include <dlfcn.h>
 #include <errno.h>
@@ -32,7 +29,7 @@ static uintptr_t program_end;
 static char process[64] = "0";
 static unsigned n_children;
 
-/* The first object is the program; a job that it starts is none of ours. */
+/* The first object is the executable. Jobs started by pawl are not instrumented. */
 static int find_program(struct dl_phdr_info *info, size_t size, void *arg)
 {
     (void)size;
@@ -54,7 +51,7 @@ __attribute__((constructor)) static void begin(void)
         (void)dl_iterate_phdr(find_program, NULL);
 }
 
-/* By number: the calls of this file are not to be counted. */
+/* Uses raw system calls so that logging is not logged. */
 static void append(const char *line)
 {
     int flags = O_WRONLY | O_APPEND | O_CREAT | O_CLOEXEC;
@@ -98,7 +95,7 @@ static function next(const char *name)
     return result;
 }
 
-/* One line each: the type, the name, its parameters, their names, what a failure returns. */
+/* Arguments: return type, name, parameters, parameter names, failure value. */
 #define WRAPPED(type, name, params, args, failure)                                                 \
     type name params                                                                               \
     {                                                                                              \
@@ -134,7 +131,7 @@ WRAPPED(void *, reallocarray, (void *old, size_t n_items, size_t size), (old, n_
 WRAPPED(void *, mmap64, (void *at, size_t len, int prot, int flags, int fd, off64_t offset),
         (at, len, prot, flags, fd, offset), MAP_FAILED)
 
-/* Not by __typeof__: glibc 2.41 declares it twice for clang. */
+/* __typeof__ does not work here: glibc 2.41 declares this function twice for clang. */
 typedef int (*opening)(const char *path, int flags, ...);
 
 int open64(const char *path, int flags, ...)
@@ -142,7 +139,7 @@ int open64(const char *path, int flags, ...)
     static atomic_uint n;
     int error = error_of("open64", &n, __builtin_return_address(0));
 
-    /* The program makes no files: there is no mode. */
+    /* pawl run creates no files, so there is no mode argument. */
     if (error == 0)
         return ((opening)next("open64"))(path, flags);
     errno = error;

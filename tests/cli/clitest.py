@@ -1,5 +1,4 @@
-"""What the tests of the pawl command share: a private Redis, the command, jobs that log when they
-are inside, and a terminal."""
+"""Helpers for CLI tests: a private Redis, process control, overlap logs and a terminal."""
 import contextlib
 import os
 import pty
@@ -22,12 +21,12 @@ PAWL = os.path.join(BUILD, "bin", "pawl")
 if not os.path.exists(PAWL):
     PAWL = os.path.join(BUILD, "cli", "pawl")
 
-# Who started the tests may have had signals ignored (nohup does), and a job would inherit that.
+# Jobs would inherit signals that the test runner ignores, for example under nohup.
 for ending in (signal.SIGHUP, signal.SIGQUIT, signal.SIGTERM, signal.SIGUSR1, signal.SIGUSR2,
                signal.SIGALRM):
     signal.signal(ending, signal.SIG_DFL)
 
-# What a test judges may take longer under a sanitizer.
+# Sanitizer builds need longer timeouts.
 SLOW = 5 if os.environ.get("PAWL_SANITIZE") else 1
 
 USAGE, BUSY, UNREACHABLE, DENIED, LOST, MAX_HOLD, REFUSED, UNKNOWN = range(245, 253)
@@ -60,18 +59,18 @@ def held(redis, key="k"):
 
 
 def queued(redis, key="k"):
-    """How many wait for the lock?"""
+    """Return the number of waiters."""
     names = [name for name in redis("KEYS", "pawl:q:*") if name.endswith(b":" + key.encode())]
     return sum(redis("ZCOUNT", name, 0, "3e15") for name in names)
 
 
 def supervisor_of(redis, key="k"):
-    """The process of pawl run that holds the lock: the child of the one that was started."""
+    """Return the PID of the supervisor process of pawl run."""
     return int(redis("HGET", key, "@w").split()[1])
 
 
 def await_renewals(redis, n, key="k"):
-    """Until the lock was renewed n times; it must be there all the while."""
+    """Wait for n renewals and check that the lock stays held."""
     last = redis("PTTL", key)
 
     def renewed():
@@ -108,7 +107,7 @@ class Result:
 
 
 def pawl(redis, *args, stdin=None, env=None, seconds=20, **kwargs):
-    """Run to the end; its code and what it printed."""
+    """Run pawl and return its exit code and output."""
     process = subprocess.Popen([PAWL, *args], env=env or environment(redis),
                                stdin=subprocess.PIPE if stdin is not None else subprocess.DEVNULL,
                                stdout=subprocess.PIPE, stderr=subprocess.PIPE,
@@ -124,7 +123,7 @@ def pawl(redis, *args, stdin=None, env=None, seconds=20, **kwargs):
 
 
 def start(redis, *args, env=None, setsid=True, **kwargs):
-    """In the background, in a session of its own as cron and CI do it."""
+    """Start pawl in a new session, as cron does."""
     def before():
         die_with_parent()
         if setsid:
@@ -148,7 +147,7 @@ def started(redis, *args, **kwargs):
 
 
 def alive(pid):
-    """Exists and is no zombie."""
+    """Return whether the process exists and is not a zombie."""
     try:
         with open(f"/proc/{pid}/stat", encoding="utf-8", errors="replace") as stat:
             return stat.read().rsplit(")", 1)[1].split()[0] not in "ZX"
@@ -167,7 +166,7 @@ def parent_of(pid):
 
 
 def await_taken(process):
-    """Until the program has seen the signals that were sent to it."""
+    """Wait until the process has no pending signals."""
     def seen():
         text = read_file(f"/proc/{process.pid}/status")
         return not text or int(text.split("ShdPnd:")[1].split()[0], 16) == 0
@@ -184,8 +183,7 @@ def read_file(path):
 
 @contextlib.contextmanager
 def full_pipe():
-    """Its writing end, which takes no byte more, and a function that reads all and goes on reading,
-    to the end."""
+    """Return the write end of a full pipe and a function that drains it to EOF."""
     reader, writer = os.pipe()
     filling = b"." * 4096
     os.set_blocking(writer, False)
@@ -223,7 +221,7 @@ def folder():
 
 
 class Terminal:
-    """A program on a terminal of its own, as a login shell has it."""
+    """A program that runs on its own pseudo-terminal."""
 
     def __init__(self, *args, env=None, rows=24, columns=80):
         self.pid, self.fd = pty.fork()
@@ -265,7 +263,7 @@ class Terminal:
         os.write(self.fd, text.encode())
 
     def end(self, seconds=10):
-        """Wait for the end; the exit status as a shell's."""
+        """Wait for exit and return the status as a shell reports it."""
         deadline = time.monotonic() + seconds
         while time.monotonic() < deadline:
             self.read(0.02)

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""pawl run: what the job gets, what comes back, and who else may be in."""
+"""pawl run: the job's environment, exit codes and mutual exclusion."""
 import json
 import os
 import resource
@@ -33,7 +33,7 @@ print(json.dumps({
 """
 
 
-def test_the_job_gets_what_it_gets_without_pawl():
+def test_job_inherits_the_process_state():
     with Redis() as redis, folder() as top:
         env = environment(redis, X="1", EMPTY="")
         extra = os.open("/dev/null", os.O_RDONLY)
@@ -70,8 +70,8 @@ def test_the_job_gets_what_it_gets_without_pawl():
         assert 86300 < int(added["PAWL_DEADLINE"]) - time.time() < 86402
 
 
-def test_a_job_may_begin_with_setsid():
-    """setsid(1) forks if it leads a process group, and its own end is not the job's."""
+def test_job_can_call_setsid():
+    """setsid(1) forks and exits early if it is a process group leader."""
     with Redis() as redis:
         done = pawl(redis, "run", "k", "--", "setsid", "sh", "-c", "sleep 0.2; echo done; exit 7")
         assert (done.code, done.out, done.err) == (7, "done\n", ""), done
@@ -81,8 +81,8 @@ def test_a_job_may_begin_with_setsid():
                 assert run.wait(20) == 0, run.stderr.read()
 
 
-def test_sockets_and_watchdog_of_systemd_are_the_jobs():
-    """By their pid they are meant for the program that systemd started."""
+def test_job_receives_systemd_sockets_and_watchdog():
+    """LISTEN_PID and WATCHDOG_PID must name the job."""
     with Redis() as redis:
         line = 'export LISTEN_PID=$$ LISTEN_FDS=1 WATCHDOG_PID=$$ LISTEN_PIDFDID=7; exec "$@"'
         job = 'echo $((LISTEN_PID - $$)) $((WATCHDOG_PID - $$)) $LISTEN_FDS ${LISTEN_PIDFDID-none}'
@@ -103,7 +103,7 @@ def test_a_closed_stdin_stays_closed():
             assert done.returncode == 0, fd
 
 
-def test_exit_codes_are_the_jobs():
+def test_returns_the_job_exit_code():
     with Redis() as redis:
         for code in (0, 1, 2, 125, 126, 127, 130, 255):
             assert pawl(redis, "run", "k", "--", "sh", "-c", f"exit {code}").code == code
@@ -129,7 +129,7 @@ def test_not_found_and_not_executable_as_in_a_shell():
         assert redis("EXISTS", "k") == 0
 
 
-def test_busy_runs_nothing_and_codes_can_be_set():
+def test_busy_lock_skips_the_job_with_a_configurable_exit_code():
     with Redis() as redis, folder() as top:
         mark = os.path.join(top, "mark")
         with started(redis, "run", "k", "--", "sleep", "30"):
@@ -153,7 +153,7 @@ def test_busy_runs_nothing_and_codes_can_be_set():
         assert not os.path.exists(mark)
 
 
-def test_one_job_at_a_time():
+def test_jobs_never_overlap():
     with Redis() as redis, folder() as top:
         log = os.path.join(top, "log")
         line = f"echo in >>{log}; sleep 0.02; echo out >>{log}"
@@ -164,14 +164,14 @@ def test_one_job_at_a_time():
         assert read_file(log).split() == ["in", "out"] * 12
 
 
-def test_nested_run_enters_again_and_other_locks_do_not():
+def test_nested_run_reenters_only_the_same_lock():
     with Redis() as redis:
         inner = '"$0" run -n k -- sh -c \'echo $PAWL_OWNER $PAWL_FENCE\'; echo $PAWL_OWNER ' \
                 '$PAWL_FENCE'
         done = pawl(redis, "run", "k", "--", "sh", "-c", inner, PAWL)
         lines = done.out.splitlines()
         assert done.code == 0 and len(lines) == 2 and lines[0] == lines[1], done
-        # Through another lock in between, too.
+        # Reentry also works through an intermediate lock.
         chain = '"$0" run -n b -- "$0" run -n k -- sh -c \'echo $PAWL_KEY\''
         done = pawl(redis, "run", "k", "--", "sh", "-c", chain, PAWL)
         assert done.code == 0 and done.out == "k\n", done
@@ -182,18 +182,18 @@ def test_nested_run_enters_again_and_other_locks_do_not():
         assert pawl(redis, "run", "k", "--", "sh", "-c", both, PAWL).code == BUSY
 
 
-def test_a_lock_that_the_job_took_again_and_kept_is_told():
+def test_unreleased_reentry_is_reported():
     with Redis() as redis:
-        for command, told in (("acquire", True), ("hold --background --for-pid $$", False)):
+        for command, expected in (("acquire", True), ("hold --background --for-pid $$", False)):
             line = f'"$0" {command} --owner "$PAWL_OWNER" k; true'
             done = pawl(redis, "run", "k", "--", "sh", "-c", line, PAWL)
-            assert done.code == 0 and ("reentered the lock" in done.err) == told, done
-            assert redis("EXISTS", "k") == told
+            assert done.code == 0 and ("reentered the lock" in done.err) == expected, done
+            assert redis("EXISTS", "k") == expected
             redis("DEL", "k")
 
 
-def test_an_inherited_owner_counts_only_while_it_holds():
-    """Two programs that outlived the run whose environment they have do not both enter."""
+def test_inherited_owner_is_used_only_while_it_holds_the_lock():
+    """Two processes that outlive the enclosing run still exclude each other."""
     with Redis() as redis, Redis() as elsewhere, folder() as top:
         line = f"env | grep ^PAWL_O >{top}/env"
         assert pawl(redis, "run", "k", "--", "sh", "-c", line).code == 0
@@ -209,15 +209,15 @@ def test_an_inherited_owner_counts_only_while_it_holds():
         assert done.code == BUSY, done
 
 
-def test_the_deadline_is_when_the_job_is_told_to_stop():
+def test_deadline_variable_matches_sigterm():
     with Redis() as redis:
         def left(*options):
             done = pawl(redis, "run", *options, "k", "--", "sh", "-c", "echo $PAWL_DEADLINE")
             return float(done.out) - time.time() if done.out.strip() else None
         assert 86300 < left() < 86401
-        assert 9 - 2 < left("--max-hold", "9s") < 9.1  # and the lease is shorter by itself
+        assert 9 - 2 < left("--max-hold", "9s") < 9.1  # also shortens the default lease
         assert left("--max-hold", "none") is None
-        # A lease of 30 s less the grace of 5 s, also after a handoff, which begins with less.
+        # 30 s lease minus 5 s grace, even after a handoff.
         assert 22 < left("--no-renew") < 25
         with started(redis, "run", "k", "--", "sleep", "60") as first:
             await_true(lambda: held(redis), "held")
@@ -228,7 +228,7 @@ def test_the_deadline_is_when_the_job_is_told_to_stop():
                 assert 22 < float(second.communicate()[0]) - time.time() < 25
 
 
-def test_the_password_stays_here():
+def test_password_is_withheld_from_the_job():
     with Redis("--requirepass", "secret77") as redis:
         url = redis.url.replace("redis+unix://", "redis+unix://:secret77@")
         env = environment(url, THEPASS="secret77")
@@ -237,7 +237,7 @@ def test_the_password_stays_here():
         assert f"PAWL_URL={redis.url}" in done.out, done
         done = pawl(None, "run", "--pass-url", "k", "--", "env", env=env)
         assert "secret77@" in done.out
-        # Also where it is no URL that pawl could use itself.
+        # The password is also withheld if the URL is invalid.
         env = environment("redis://:secret/77@host/0")
         done = pawl(None, "run", "--url", url, "k", "--", "env", env=env)
         assert done.code == 0 and "77@" not in done.out and "secret/" not in done.out, done
@@ -266,8 +266,8 @@ def test_background_processes_are_stopped_before_the_release():
         assert redis("EXISTS", "k") == 0
 
 
-def test_a_filter_reads_the_job_s_last_words():
-    """Bash does not wait for it: it was stopped with the end of the output unread."""
+def test_output_filter_can_finish_after_the_job():
+    """Bash does not wait for process substitutions."""
     with Redis() as redis, folder() as top:
         log = os.path.join(top, "log")
         line = f"seq 999 > >(while read -r line; do echo $line; done >{log})"
@@ -276,7 +276,7 @@ def test_a_filter_reads_the_job_s_last_words():
             done = pawl(redis, "run", "k", "--", "bash", "-c", line)
             assert done.code == 0, done
             return done.err == "" and read_file(log).endswith("\n999\n")
-        # It has a second for that, which a busy machine may not give it each time.
+        # The filter has one second, which a busy machine can miss.
         assert any(is_read() for _ in range(5)), read_file(log)[-20:]
 
 
@@ -287,7 +287,7 @@ def test_a_background_process_that_ignores_term_is_killed():
                f"until [ -s {pids} ]; do :; done"
         begun = time.monotonic()
         assert pawl(redis, "run", "--grace", "1s", "k", "--", "sh", "-c", line).code == 0
-        # Half a second to end by itself; then TERM, and the whole grace.
+        # Half a second to exit, then SIGTERM and the full grace period.
         assert 1.5 <= time.monotonic() - begun < 5
         assert redis("EXISTS", "k") == 0
 
@@ -308,7 +308,7 @@ def test_keep_for_daemon_holds_until_it_ends():
             os.kill(int(read_file(pids)), signal.SIGKILL)
 
 
-def test_exit_codes_right_among_orphans():
+def test_orphans_do_not_change_the_exit_code():
     with Redis() as redis:
         line = "i=0; while [ $i -lt 60 ]; do (true & true) & i=$((i+1)); done; exit 9"
         for _ in range(5):
@@ -316,13 +316,13 @@ def test_exit_codes_right_among_orphans():
 
 
 def supervisor_outside(outer):
-    """The supervisor's number as it is here, not in the namespace below unshare."""
+    """Return the supervisor's PID as seen from outside its namespace."""
     def child(pid):
         return int(read_file(f"/proc/{pid}/task/{pid}/children").split()[0])
     return child(child(outer.pid))
 
 
-def test_as_process_1_it_reaps():
+def test_reaps_orphans_as_pid_1():
     with Redis() as redis:
         # Ends once there is no zombie left.
         line = "i=0; while [ $i -lt 200 ]; do (true & true) & i=$((i+1)); done; wait; " \
@@ -333,7 +333,7 @@ def test_as_process_1_it_reaps():
         if "unshare" in done.stderr:
             raise unittest.SkipTest(done.stderr.strip())
         assert done.returncode == 0 and int(done.stdout) == 0, done
-        # And what would be ignored by a process 1 that did not ask for it ends the job.
+        # PID 1 ignores unhandled signals, but pawl must still forward them.
         with folder() as top, subprocess.Popen(
                 ["unshare", "--fork", "--pid", "--mount-proc", PAWL, "run", "k", "--", "sh", "-c",
                  f"echo x >{top}/in; exec sleep 60"], env=environment(redis)) as outer:
@@ -342,7 +342,7 @@ def test_as_process_1_it_reaps():
             assert outer.wait(5) == 143 and not held(redis)
 
 
-def test_stdout_and_stdin_end_with_the_job():
+def test_stdin_and_stdout_close_with_the_job():
     with Redis() as redis:
         command = f'("{PAWL}" run k -- sh -c "exec >&-; sleep 30" &) | cat; ' \
                   f'"{PAWL}" run -n k -- true'
@@ -355,7 +355,7 @@ def test_stdout_and_stdin_end_with_the_job():
         await_true(lambda: redis("EXISTS", "k") == 0, "the job ended")
 
 
-def test_output_cut_by_the_reader_is_no_trouble():
+def test_survives_a_closed_output_pipe():
     with Redis() as redis:
         done = subprocess.run(["bash", "-c", f'"{PAWL}" run k -- yes | head -1; '
                                'echo ${PIPESTATUS[0]}'], env=environment(redis),
@@ -369,11 +369,11 @@ def waiters(redis):
 
 
 def await_note(redis):
-    """Who waits for the lock says so after two seconds."""
-    await_true(lambda: [w for w in waiters(redis) if w["waiting_ms"] > 2200], "it has told")
+    """A waiter prints a notice after two seconds."""
+    await_true(lambda: [w for w in waiters(redis) if w["waiting_ms"] > 2200], "it has expected")
 
 
-def test_a_note_that_nobody_reads_keeps_no_job_from_its_turn():
+def test_unread_stderr_does_not_delay_the_job():
     with Redis() as redis, full_pipe() as (stderr, read_all), \
             started(redis, "run", "k", "--", "cat", stdin=subprocess.PIPE) as first:
         await_true(lambda: held(redis), "held")
@@ -386,8 +386,8 @@ def test_a_note_that_nobody_reads_keeps_no_job_from_its_turn():
             assert second.wait(5) == 0
 
 
-def test_a_note_that_nobody_reads_keeps_no_lock_held():
-    """pawl hold stood there with it, long after its process, and TERM did not end it."""
+def test_unread_stderr_does_not_delay_the_release():
+    """pawl hold must release and exit even if stderr is blocked."""
     with Redis() as redis, full_pipe() as (stderr, read_all), \
             started(redis, "run", "k", "--", "cat", stdin=subprocess.PIPE) as first, \
             subprocess.Popen(["cat"], stdin=subprocess.PIPE) as work:
@@ -402,7 +402,7 @@ def test_a_note_that_nobody_reads_keeps_no_lock_held():
             hold.wait(5)
 
 
-def test_a_message_waits_for_room_also_where_writes_do_not():
+def test_messages_wait_on_a_full_nonblocking_stderr():
     """Another program on the same pipe or terminal may have made it non-blocking."""
     with full_pipe() as (stderr, read_all):
         os.set_blocking(stderr, False)
@@ -411,7 +411,7 @@ def test_a_message_waits_for_room_also_where_writes_do_not():
             assert "exactly one lock name" in read_all()
 
 
-def test_a_log_at_the_limit_of_its_size_ends_no_wait():
+def test_log_size_limit_does_not_cancel_the_wait():
     with Redis() as redis, folder() as top, open(os.path.join(top, "log"), "wb") as log, \
             started(redis, "run", "k", "--", "cat", stdin=subprocess.PIPE) as first:
         await_true(lambda: held(redis), "held")
@@ -432,8 +432,8 @@ def test_waiting_for_possible_data_prints_a_warning():
             assert "data of another program" in line and "pid" not in line, line
 
 
-def test_who_waits_for_the_command_around_it_is_told():
-    """sudo and env -i drop what makes a nested run enter again; acquire never looks at it."""
+def test_warns_when_waiting_for_an_ancestor():
+    """sudo and env -i remove PAWL_OWNER, and pawl acquire never reads it."""
     with Redis() as redis:
         bare = ["env", "-i", f"PAWL_URL={redis.url}"]
         for inner in ([*bare, PAWL, "run", "k", "--", "true"],
@@ -443,16 +443,16 @@ def test_who_waits_for_the_command_around_it_is_told():
                 assert b"PAWL_OWNER" in run.stderr.readline()
 
 
-def test_a_name_that_is_hardly_meant_is_told():
-    """Whoever says it rightly takes another lock, and both jobs run at once."""
+def test_warns_about_suspicious_lock_names():
+    """A mistyped name is a different lock, so jobs could overlap."""
     with Redis() as redis:
-        for words, told in ((["order:1\r"], "part of the lock name"), ([" order:1"], "part of the lock name"),
+        for words, expected in ((["order:1\r"], "part of the lock name"), ([" order:1"], "part of the lock name"),
                             (["--prefix", '"shop:"', "order:1"], "part of the lock name"),
                             (["order:"], "variable"), (["order:$ID"], "variable"),
                             (["--prefix", "shop:", "order: 1"], None)):
             for done in (pawl(redis, "run", *words, "--", "true"), pawl(redis, "acquire", *words)):
-                assert done.code == 0 and (told or "") in done.err, (words, done)
-                assert told is not None or done.err == "", (words, done)
+                assert done.code == 0 and (expected or "") in done.err, (words, done)
+                assert expected is not None or done.err == "", (words, done)
             assert pawl(redis, "run", "-q", "-n", *words, "--", "true").err == "", words
         reader, writer = os.pipe()
         os.close(reader)

@@ -1,6 +1,5 @@
 #!/usr/bin/env python3
-"""pawl run: the lock is lost, the store goes, the maximum is reached, processes are killed or
-frozen: the job is gone before anybody else can be in."""
+"""pawl run stops the job after lock loss, an outage, the maximum hold or a crash."""
 import contextlib
 import os
 import signal
@@ -12,7 +11,7 @@ from clitest import (LOST, MAX_HOLD, SLOW, Redis, alive, await_renewals, await_t
                      folder, full_pipe, held, supervisor_of, pawl, pids_in, queued, read_file,
                      started, state_of)
 
-# Trees that get away from whoever kills one process or one group only.
+# Process trees that survive a signal to one process or one group.
 TREES = {
     "program in a shell": "sleep 300 & echo $! >>{pids}; wait",
     "pipeline": "sleep 300 | sleep 300 & echo $! >>{pids}; jobs -p >>{pids}; wait",
@@ -22,7 +21,7 @@ TREES = {
 }
 
 
-# Looks like a zombie from outside, and works on.
+# Appears as a zombie while another thread keeps running.
 WITHOUT_FIRST_THREAD = """
 import ctypes, os, sys, threading, time
 def work():
@@ -36,7 +35,7 @@ ctypes.CDLL(None).pthread_exit(None)
 
 
 def each_tree(redis, *options):
-    """Runs every tree under the lock; gives the process, the file of pids, and its name."""
+    """Run each tree under the lock. Yield the process, the PID file and the tree name."""
     for name, line in TREES.items():
         with folder() as top:
             pids = os.path.join(top, "pids")
@@ -64,10 +63,10 @@ def test_a_job_whose_first_thread_has_ended_is_stopped():
             await_text(pids)
             redis("DEL", "k")
             assert run.wait(5) == LOST
-            assert b"not responding" not in run.stderr.read()  # the supervisor could end it
+            assert b"not responding" not in run.stderr.read()  # the supervisor stopped it
 
 
-def test_the_whole_tree_goes_before_the_lease_when_the_store_does():
+def test_store_outage_stops_the_tree_before_the_lease_expires():
     for name, line in TREES.items():
         with Redis() as redis, folder() as top:
             pids = os.path.join(top, "pids")
@@ -82,8 +81,8 @@ def test_the_whole_tree_goes_before_the_lease_when_the_store_does():
                 assert run.wait(5) == LOST, name
 
 
-def test_a_reader_that_reads_no_more_saves_no_job():
-    """A pager, a stuck log collector: pawl's own messages must not wait for it."""
+def test_blocked_stderr_does_not_delay_shutdown():
+    """A pager or a stuck log collector can block stderr."""
     for lose in (lambda redis: redis.pause(), lambda redis: redis("DEL", "k")):
         with Redis() as redis, folder() as top, full_pipe() as (stderr, read_all):
             pids = os.path.join(top, "pids")
@@ -97,7 +96,7 @@ def test_a_reader_that_reads_no_more_saves_no_job():
                 assert run.wait(5) == LOST
 
 
-def test_max_hold_stops_the_job_before_the_lock_passes_on():
+def test_max_hold_stops_the_job_before_the_next_grant():
     with Redis() as redis:
         options = ("--lease", "900ms", "--max-hold", "1s", "--grace", "250ms")
         for run, pids, name in each_tree(redis, *options):
@@ -107,7 +106,7 @@ def test_max_hold_stops_the_job_before_the_lock_passes_on():
             assert run.wait(5) == MAX_HOLD, name
 
 
-def test_without_a_grace_the_maximum_is_no_loss():
+def test_max_hold_without_grace_is_not_reported_as_a_loss():
     with Redis() as redis, contextlib.ExitStack() as stack:
         options = ("--lease", "900ms", "--max-hold", "1s", "--grace", "0")
         runs = [stack.enter_context(started(redis, "run", *options, f"k{i}", "--", "sleep", "30"))
@@ -124,7 +123,7 @@ def test_no_renew_ends_with_the_lease():
         assert done.code == 0
 
 
-def test_renewed_for_longer_than_the_lease():
+def test_renewal_outlasts_the_lease():
     with Redis() as redis, started(redis, "run", "--lease", "300ms", "k", "--", "cat",
                                    stdin=subprocess.PIPE) as run:
         await_true(lambda: held(redis), "held")
@@ -133,7 +132,7 @@ def test_renewed_for_longer_than_the_lease():
         assert run.returncode == 0
 
 
-def test_an_ending_job_is_not_called_lost_after_a_restart():
+def test_restart_at_job_exit_is_not_reported_as_a_loss():
     with Redis() as redis:
         with started(redis, "run", "--lease", "10s", "k", "--", "cat",
                      stdin=subprocess.PIPE) as run:
@@ -144,7 +143,7 @@ def test_an_ending_job_is_not_called_lost_after_a_restart():
             assert run.returncode in (0, LOST)
 
 
-def test_sigkill_of_pawl_takes_the_whole_tree():
+def test_sigkill_of_the_frontend_kills_the_tree():
     with Redis() as redis:
         for run, pids, name in each_tree(redis):
             run.kill()
@@ -152,7 +151,7 @@ def test_sigkill_of_pawl_takes_the_whole_tree():
             await_true(lambda: not redis("EXISTS", "k"), "the lock is given back", 3)
 
 
-def test_sigkill_of_the_supervisor_takes_the_whole_tree():
+def test_sigkill_of_the_supervisor_kills_the_tree():
     with Redis() as redis:
         for run, pids, name in each_tree(redis):
             os.kill(supervisor_of(redis), signal.SIGKILL)
@@ -161,7 +160,7 @@ def test_sigkill_of_the_supervisor_takes_the_whole_tree():
             redis("DEL", "k")
 
 
-def test_sigkill_of_both_takes_the_job():
+def test_sigkill_of_both_processes_kills_the_job():
     with Redis() as redis, folder() as top:
         pids = os.path.join(top, "pids")
         with started(redis, "run", "k", "--", "sh", "-c",
@@ -174,7 +173,7 @@ def test_sigkill_of_both_takes_the_job():
             await_true(lambda: not alive(pids_in(pids)[0]), "the job went", 3)
 
 
-def test_pawl_stopped_the_lock_stays_held():
+def test_suspended_frontend_keeps_the_lock():
     with Redis() as redis, folder() as top:
         pids = os.path.join(top, "pids")
         with started(redis, "run", "--lease", "600ms", "k", "--", "sh", "-c",
@@ -188,7 +187,7 @@ def test_pawl_stopped_the_lock_stays_held():
             assert run.wait(5) == 143
 
 
-def test_supervisor_frozen_the_job_goes_before_the_next_one_starts():
+def test_hung_supervisor_cannot_cause_an_overlap():
     with Redis() as redis, folder() as top:
         pids, log = os.path.join(top, "pids"), os.path.join(top, "log")
         with started(redis, "run", "--lease", "1s", "k", "--", "bash", "-c",
@@ -204,8 +203,8 @@ def test_supervisor_frozen_the_job_goes_before_the_next_one_starts():
                 assert run.wait(5) == LOST
 
 
-def test_signals_that_a_frozen_supervisor_does_not_take_save_no_job():
-    """As from a terminal while the mouse pulls at its edge."""
+def test_signal_flood_with_a_hung_supervisor_does_not_delay_shutdown():
+    """Resizing a terminal window causes such a flood."""
     with Redis() as redis, folder() as top:
         pids = os.path.join(top, "pids")
         with started(redis, "run", "--lease", "3s", "k", "--", "sh", "-c",
@@ -218,11 +217,11 @@ def test_signals_that_a_frozen_supervisor_does_not_take_save_no_job():
             assert run.wait(5) == LOST
 
 
-def test_revoked_by_an_operator():
+def test_revocation_stops_the_job():
     with Redis() as redis:
         with started(redis, "run", "--lease", "900ms", "k", "--", "sleep", "60") as run:
             await_true(lambda: redis("EXISTS", "k"), "held")
             redis("HSET", "k", "@r", "1")
             assert run.wait(5) == LOST
-            # Given back, though this server has not seen the script for that before.
+            # The release succeeds although the server has not cached its script.
             assert not held(redis), "it stays until its lease ends"

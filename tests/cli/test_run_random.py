@@ -1,7 +1,6 @@
 #!/usr/bin/env python3
-"""pawl run while its processes get random signals and its store stands still at random: never two
-jobs at a time, and nothing of them is left behind. PAWL_TEST_SEED repeats a run as far as the
-machine allows; PAWL_TEST_FULL=1 takes two minutes."""
+"""pawl run under random signals and store pauses. PAWL_TEST_SEED selects the random sequence,
+and PAWL_TEST_FULL=1 runs for two minutes."""
 import contextlib
 import os
 import random
@@ -16,7 +15,7 @@ from clitest import (SLOW, Redis, await_true, folder, held, supervisor_of, paren
 SECONDS = 120 if os.environ.get("PAWL_TEST_FULL") == "1" else 15
 SEED = int(os.environ.get("PAWL_TEST_SEED") or random.randrange(1 << 32))
 LEASE_S = SLOW
-# Whatever it starts inherits the descriptor, and so the lock of the file.
+# Descendants inherit the descriptor and therefore the file lock.
 JOB = """
 exec 9>>"$1/lock"
 flock -n 9 || echo "$$ came in beside another" >>"$1/wrong"
@@ -41,7 +40,7 @@ def run_and_run(redis, top, dice, end, stuck):
 
 
 def harm_the_holder(redis, dice):
-    """Only one of the two processes of a run: together they are the machine, and nobody watches."""
+    """Signal only one process of a run: the guarantee needs the other one."""
     with contextlib.suppress(ProcessLookupError, FileNotFoundError, AttributeError):
         pid = supervisor_of(redis)
         pid = dice.choice((pid, parent_of(pid)))
@@ -52,7 +51,7 @@ def harm_the_holder(redis, dice):
             os.kill(pid, signal.SIGCONT)
 
 
-def test_never_two_jobs_and_nothing_left():
+def test_random_faults_cause_no_overlap_or_leftover_process():
     print(f"seed {SEED}")
     dice = random.Random(SEED)
     with Redis() as redis, folder() as top:

@@ -30,13 +30,13 @@ while True:
 
 @contextlib.contextmanager
 def job(redis, *options, line="exec sleep 60"):
-    """A job under the lock that has begun; gives pawl and the job's pid."""
+    """Start a job under the lock. Return the pawl process and the job's PID."""
     with folder() as top, started(redis, "run", *options, "k", "--", "sh", "-c",
                                   f"echo $$ >{top}/pid; {line}") as run:
         yield run, int(await_text(f"{top}/pid"))
 
 
-def test_waiting():
+def test_signal_cancels_the_wait():
     with Redis() as redis, folder() as top, job(redis):
         mark = os.path.join(top, "mark")
         for sig in ALL:
@@ -57,7 +57,7 @@ def test_waiting():
         assert not os.path.exists(mark)
 
 
-def test_just_granted():
+def test_signal_right_after_the_grant_is_not_lost():
     """Sent as soon as the lock is seen: before, while or after the job starts."""
     for sig in ALL * 2:
         with Redis() as redis, started(redis, "run", "k", "--", "sleep", "60") as run:
@@ -75,7 +75,7 @@ def test_just_granted():
             assert not held(redis)
 
 
-def test_running():
+def test_signal_is_forwarded_to_the_job():
     with Redis() as redis:
         for sig in ALL:
             with job(redis) as (run, pid):
@@ -91,8 +91,8 @@ def test_running():
                 assert not held(redis)
 
 
-def test_releasing():
-    """The job has ended by itself; its code is the answer, whatever comes now."""
+def test_signal_during_release_keeps_the_exit_code():
+    """The job has already exited, so its exit code stands."""
     with Redis() as redis, folder() as top:
         for sig in ALL:
             go = os.path.join(top, "go")
@@ -110,7 +110,7 @@ def test_releasing():
             await_true(lambda: not held(redis), "free")
 
 
-def test_running_signals_reach_the_job_once_and_again():
+def test_each_signal_is_forwarded_exactly_once():
     with Redis() as redis, folder() as top:
         log, ready = os.path.join(top, "log"), os.path.join(top, "ready")
         names = "SIGHUP,SIGINT,SIGQUIT,SIGUSR1,SIGUSR2,SIGALRM,SIGWINCH,SIGABRT,SIGTERM"
@@ -141,18 +141,18 @@ def test_a_job_that_ignores_term_keeps_the_lock_until_killed():
         await_true(lambda: not held(redis), "the lock is free", 3)
 
 
-def test_waiting_for_a_dead_store_ends_at_once_too():
+def test_signal_cancels_a_wait_for_an_unreachable_store():
     outer = {"PAWL_KEY": "k", "PAWL_OWNER": "0" * 32}
     for sig, env in ((signal.SIGINT, {}), (signal.SIGTERM, outer)):
         with started(None, "run", "k", "--", "true",
                      env=environment("redis://127.0.0.1:1", **env)) as waiter:
-            # It says what it waits for: so it does wait.
+            # The notice shows that pawl is waiting.
             assert "waiting for 'k'" in waiter.stderr.readline().decode()
             waiter.send_signal(sig)
             assert waiter.wait(1) == 128 + sig
 
 
-def test_waiting_ignored_signals_stay_ignored():
+def test_ignored_signal_does_not_cancel_the_wait():
     with Redis() as redis, job(redis), \
             subprocess.Popen(["nohup", PAWL, "run", "k", "--", "true"], env=environment(redis),
                              stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL,
@@ -168,7 +168,7 @@ def test_waiting_ignored_signals_stay_ignored():
             waiter.kill()
 
 
-def test_a_stopped_job_ends_too():
+def test_sigterm_ends_a_suspended_job():
     with Redis() as redis, job(redis) as (run, pid):
         os.kill(pid, signal.SIGSTOP)
         await_true(lambda: state_of(pid) == "T", "stopped")
@@ -176,8 +176,8 @@ def test_a_stopped_job_ends_too():
         assert run.wait(5) == 143 and not held(redis)
 
 
-def test_who_is_frozen_while_waiting_starts_no_job():
-    """The front alone, the supervisor alone: by a signal that nobody can see."""
+def test_suspended_waiter_does_not_start_the_job():
+    """Send SIGSTOP to the frontend or to the supervisor."""
     for who in ("front", "supervisor"):
         with Redis() as redis, folder() as top:
             mark = os.path.join(top, "mark")
@@ -191,7 +191,7 @@ def test_who_is_frozen_while_waiting_starts_no_job():
                 await_true(lambda pid=frozen: state_of(pid) == "T", "frozen")
                 holder.terminate()
                 holder.wait(5)
-                # Somebody else gets it, at the latest when the claim of the frozen one is over.
+                # Another client acquires the lock once the unconfirmed grant expires.
                 with job(redis) as (other, _):
                     os.kill(frozen, signal.SIGCONT)
                     await_true(lambda: queued(redis), "waits again")
@@ -200,19 +200,19 @@ def test_who_is_frozen_while_waiting_starts_no_job():
                 assert waiter.wait(5) == 0 and os.path.exists(mark)
 
 
-def test_a_daemon_that_is_waited_for():
+def test_kept_daemon_survives_hangup_but_not_termination():
     with Redis() as redis:
         with job(redis, "--keep-for-daemon", line="setsid sleep 60 & exit 6") as (run, _):
             assert b"holding the lock" in run.stderr.readline()
-            run.send_signal(signal.SIGHUP)  # a logout is no reason to end it
+            run.send_signal(signal.SIGHUP)  # a logout must not stop it
             await_taken(run)
             supervisor = supervisor_of(redis)
             run.send_signal(signal.SIGTERM)
             assert run.wait(5) == 143 and not alive(supervisor) and not held(redis)
 
 
-def test_a_daemon_that_is_waited_for_where_a_signal_is_ignored():
-    """As a shell has INT and QUIT ignored for what a script starts by '&'."""
+def test_ignored_signal_does_not_stop_a_kept_daemon():
+    """A shell ignores SIGINT and SIGQUIT for background commands in a script."""
     with Redis() as redis:
         was = signal.signal(signal.SIGQUIT, signal.SIG_IGN)
         try:
@@ -237,8 +237,8 @@ def test_with_parent_ends_when_the_parent_does():
         await_true(lambda: not alive(pid) and not held(redis), "job and lock went", 5)
 
 
-def test_with_parent_lives_on_when_only_a_thread_of_it_ends():
-    """Pools of threads start programs, and let threads end that have nothing to do."""
+def test_with_parent_survives_the_exit_of_a_parent_thread():
+    """A thread pool may end the thread that started pawl."""
     begun = []
 
     def begin(redis):

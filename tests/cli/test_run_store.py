@@ -1,6 +1,5 @@
 #!/usr/bin/env python3
-"""pawl run and a store in trouble: before the job, nothing runs; during it, the job goes on as long
-as the lock is certainly held, and is gone before anybody else can be in."""
+"""pawl run with store failures before and during the job."""
 import os
 import socket
 import subprocess
@@ -14,8 +13,7 @@ READ_ONLY = ("ACL", "SETUSER", "reader", "on", ">p", "~*", "&*", "+@read", "+@co
 
 
 class Relay:
-    """Between pawl and the server. After cut() it takes bytes and passes none on, as a network does
-    that drops packets."""
+    """A relay between pawl and the server that drops all data after cut()."""
 
     def __init__(self, redis):
         self.path = os.path.join(redis.folder, "relay.sock")
@@ -50,7 +48,7 @@ class Relay:
             pass
 
 
-def test_what_is_wrong_is_said_and_nothing_runs():
+def test_store_error_is_reported_and_the_job_does_not_run():
     with folder() as top, Redis("--requirepass", "right") as closed, Redis() as redis, \
             Redis(tcp=True) as master, Redis("--replicaof", f"127.0.0.1 {master.port}") as replica:
         redis(*READ_ONLY)
@@ -73,7 +71,7 @@ def test_what_is_wrong_is_said_and_nothing_runs():
         assert not os.path.exists(f"{top}/mark")
 
 
-def test_a_full_server_keeps_and_gives_back_the_lock():
+def test_renews_and_releases_on_a_full_server():
     with Redis() as redis, started(redis, "run", "--lease", "600ms", "k", "--", "cat",
                                    stdin=subprocess.PIPE) as run:
         await_true(lambda: held(redis), "held")
@@ -83,15 +81,15 @@ def test_a_full_server_keeps_and_gives_back_the_lock():
         assert run.returncode == 0 and not held(redis)
 
 
-def test_who_waits_for_a_server_that_refuses_to_write_is_told():
-    """With --quiet too, which is for busy locks: else a job of cron waits, and no mail says so."""
+def test_waiter_reports_rejected_writes():
+    """--quiet must not hide this, or a cron job could wait unnoticed."""
     with Redis("--maxmemory", "1") as redis, started(redis, "run", "-q", "k", "--", "true") as run:
         assert b"at its memory limit" in run.stderr.readline()
         redis("CONFIG", "SET", "maxmemory", "0")
         assert run.wait(10) == 0 and not held(redis)
 
 
-def test_a_lock_that_is_lost_by_a_new_password_says_so():
+def test_loss_message_names_a_changed_password():
     with Redis() as redis, started(redis, "run", "--lease", "2s", "k", "--", "sleep", "60") as run:
         await_true(lambda: held(redis), "held")
         redis("CONFIG", "SET", "requirepass", "new")
@@ -100,7 +98,7 @@ def test_a_lock_that_is_lost_by_a_new_password_says_so():
         assert b"stopping the job" in (line := run.stderr.readline()) and b"NOAUTH" in line, line
 
 
-def test_cut_off_the_job_ends_before_the_next_one_starts():
+def test_partition_stops_the_job_before_the_next_one_starts():
     with Redis() as redis, folder() as top:
         relay = Relay(redis)
         line = f"setsid sh -c 'echo $$ >{top}/pids; exec sleep 300' & wait"
@@ -116,7 +114,7 @@ def test_cut_off_the_job_ends_before_the_next_one_starts():
                 assert not any(map(alive, pids_in(f"{top}/pids")))
 
 
-def test_a_server_that_restarts_all_the_time_ends_nobody_by_a_signal():
+def test_repeated_restarts_cause_no_fatal_signal():
     with Redis("--appendonly", "yes", "--appendfsync", "always") as redis, \
             started(redis, "run", "--lease", "10s", "k", "--", "cat",
                     stdin=subprocess.PIPE) as run:
@@ -129,14 +127,14 @@ def test_a_server_that_restarts_all_the_time_ends_nobody_by_a_signal():
         assert run.returncode == 0
 
 
-def test_a_key_in_the_way_of_pawl_s_own_is_told():
+def test_conflict_with_an_internal_key_is_reported():
     with Redis() as redis:
         assert pawl(redis, "run", "k", "--", "true").code == 0
         counter = redis("KEYS", "pawl:f:*")[0].decode()
         for key in counter, counter.replace(":f:", ":q:") + ":k":
             redis("DEL", key)
             redis("RPUSH", key, "x")
-            done = pawl(redis, "run", "k", "--", "true")  # at once, though it may wait for ever
+            done = pawl(redis, "run", "k", "--", "true")  # despite the unlimited wait
             assert done.code == REFUSED and "a key of pawl's own" in done.err, done
             assert "no answer" not in done.err, done
             redis("DEL", key)

@@ -18,7 +18,7 @@ def shell_on(redis):
     return shell
 
 
-def test_ctrl_c_reaches_the_job_once_and_again():
+def test_each_ctrl_c_reaches_the_job_exactly_once():
     with Redis() as redis, folder() as top, shell_on(redis) as shell:
         log, ready = os.path.join(top, "log"), os.path.join(top, "ready")
         script = os.path.join(top, "recorder.py")
@@ -29,7 +29,7 @@ def test_ctrl_c_reaches_the_job_once_and_again():
         for presses in (1, 2):
             shell.type("\x03")
             await_true(lambda: read_file(log).count("SIGINT") == presses, "INT")
-            # Takes the way by which a second INT would have come.
+            # A duplicate SIGINT would arrive before this signal.
             os.kill(parent_of(supervisor_of(redis)), signal.SIGUSR1)
             await_true(lambda: read_file(log).count("SIGUSR1") == presses, "USR1")
             assert read_file(log) == "SIGINT\nSIGUSR1\n" * presses
@@ -40,7 +40,7 @@ def test_ctrl_c_reaches_the_job_once_and_again():
 
 
 def test_ctrl_c_ends_job_and_script():
-    """Bash goes on with a loop if what Ctrl-C was for exits by itself."""
+    """Bash continues a loop unless the command was killed by SIGINT."""
     with Redis() as redis, shell_on(redis) as shell:
         with folder() as top:
             shell.type(f"for i in 1 2; do $PAWL run k -- sh -c 'echo $$ >{top}/in; exec sleep 60'; "
@@ -53,7 +53,7 @@ def test_ctrl_c_ends_job_and_script():
         assert not held(redis)
 
 
-def test_ctrl_c_at_any_moment():
+def test_ctrl_c_during_startup_is_not_lost():
     """Before, while and after the job is started; none may be lost."""
     for _ in range(20):
         with Redis() as redis, Terminal(PAWL, "run", "k", "--", "sleep", "60",
@@ -140,8 +140,8 @@ def test_ctrl_z_while_waiting_leaves_the_queue():
         shell.await_text("ready> ")
 
 
-def test_ctrl_z_without_a_shell_to_go_back_to():
-    """As by ssh -t: nobody could continue it, so nothing stops."""
+def test_ctrl_z_has_no_effect_without_job_control():
+    """Under ssh -t, no shell could resume the job."""
     with Redis() as redis, started(redis, "run", "k", "--", "sleep", "60") as holder:
         await_true(lambda: held(redis), "held")
         with Terminal(PAWL, "run", "k", "--", "true", env=environment(redis)) as run:
@@ -187,7 +187,7 @@ def test_reading_the_terminal_and_pipelines():
 
 
 def test_reading_the_terminal_in_a_pid_namespace():
-    """There the process group of whoever made it has no number."""
+    """The inherited process group has no ID inside the namespace."""
     skip_unless_permitted("unshare", "--pid", "--fork", "--mount-proc", "true")
     with Redis() as redis:
         inside = ("unshare", "--fork", "--pid", "--mount-proc", PAWL, "run", "k", "--")
@@ -203,7 +203,7 @@ def test_reading_the_terminal_in_a_pid_namespace():
 
 
 def test_a_closed_terminal_ends_the_job():
-    """With a shell in between, and as by ssh -t, where the hangup goes to pawl alone."""
+    """Test with a shell, and without one (ssh -t), where only pawl receives SIGHUP."""
     for with_shell in (True, False):
         with Redis() as redis, folder() as top:
             line = f"echo $$ >{top}/pid; exec sleep 60"
@@ -219,8 +219,8 @@ def test_a_closed_terminal_ends_the_job():
             os.waitpid(terminal.pid, 0)
 
 
-def test_a_job_that_is_stopped_leaves_a_terminal_that_can_be_used():
-    """What reads passwords, and an interactive shell, tidy up at their end; here they have none."""
+def test_terminal_is_restored_after_the_job_is_killed():
+    """Killed password prompts and shells cannot restore the terminal themselves."""
     with Redis() as redis, folder() as top, shell_on(redis) as shell:
         for job in ("sh -c 'stty -echo -icanon; sleep 60'", "bash --norc -i"):
             with open(f"{top}/script", "w", encoding="utf-8") as script:
@@ -235,7 +235,7 @@ def test_a_job_that_is_stopped_leaves_a_terminal_that_can_be_used():
             shell.await_text("ready> ")
 
 
-def test_a_pager_behind_a_job_that_is_stopped_keeps_its_modes():
+def test_pager_keeps_its_terminal_modes_after_the_job_is_killed():
     with Redis() as redis, folder() as top, shell_on(redis) as shell:
         with open(f"{top}/pager", "w", encoding="utf-8") as pager:
             pager.write(f"read pid; stty -echo -icanon </dev/tty; echo $pid >{top}/pid; cat\n"
@@ -251,7 +251,7 @@ def test_a_pager_behind_a_job_that_is_stopped_keeps_its_modes():
         shell.await_text("ready> ")
 
 
-def test_an_alarm_from_before_reaches_the_job():
+def test_inherited_alarm_reaches_the_job():
     with Redis() as redis:
         with Terminal("perl", "-e", "alarm 1; exec @ARGV", PAWL, "run", "k", "--", "sleep", "60",
                       env=environment(redis)) as run:

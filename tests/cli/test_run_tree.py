@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""pawl run ends the job's processes and nobody else's, whatever happens to it."""
+"""pawl run signals the job's processes and no others."""
 import contextlib
 import errno
 import os
@@ -14,9 +14,8 @@ from clitest import (BUILD, LOST, PAWL, Redis, alive, await_text, await_true, en
                      supervisor_of, pids_in, read_file, start, started)
 
 PROBE = os.path.join(BUILD, "tests", "cli", "tree_probe")
-# Three processes that have nothing to do with the job: one in the group of pawl, one in a session
-# of its own, and a loop that starts new ones all the time. They are children of the shell that
-# becomes pawl, so pawl cannot tell them by their parent.
+# Three unrelated processes: one in pawl's group, one in its own session, and one that keeps
+# forking. The shell starts them and then execs pawl, so they are pawl's children too.
 BYSTANDERS = "sleep 300 & echo $! >>{top}/others; setsid sh -c 'echo $$ >>{top}/others; " \
              "exec sleep 300' & (while sleep 0.01; do :; done; echo x >{top}/hurt) & " \
              "echo $! >>{top}/others; while [ $(wc -l <{top}/others) -lt 3 ]; do :; done; " \
@@ -26,7 +25,7 @@ JOB = "sleep 300 & echo $! >>{top}/job; setsid sh -c 'echo $$ >>{top}/job; exec 
 
 @contextlib.contextmanager
 def job_among_bystanders(redis, *options):
-    """The process of pawl run, and a check that all of the job went and nobody else."""
+    """Provide the pawl process, and check that only the job's processes exited."""
     with folder() as top, \
             subprocess.Popen(["sleep", "300"]) as neighbour, \
             subprocess.Popen(["bash", "-c", BYSTANDERS.format(top=top), "bash", PAWL, "run",
@@ -50,26 +49,26 @@ def job_among_bystanders(redis, *options):
                     os.kill(pid, signal.SIGKILL)
 
 
-def test_bystanders_live_on_when_the_lock_is_lost():
+def test_unrelated_processes_survive_lock_loss():
     with Redis() as redis, job_among_bystanders(redis, "--lease", "600ms") as (_, check):
         redis("DEL", "k")
         check()
 
 
-def test_bystanders_live_on_at_the_maximum_hold():
+def test_unrelated_processes_survive_the_maximum_hold():
     with Redis() as redis, \
             job_among_bystanders(redis, "--lease", "500ms", "--max-hold", "1s") as (_, check):
         check()
 
 
-def test_bystanders_live_on_when_pawl_is_ended_or_killed():
+def test_unrelated_processes_survive_termination_of_pawl():
     for sig in (signal.SIGTERM, signal.SIGKILL):
         with Redis() as redis, job_among_bystanders(redis) as (run, check):
             run.send_signal(sig)
             check()
 
 
-def test_bystanders_live_on_when_the_supervisor_is_killed_or_frozen():
+def test_unrelated_processes_survive_a_killed_or_hung_supervisor():
     for sig in (signal.SIGKILL, signal.SIGSTOP):
         with Redis() as redis, job_among_bystanders(redis, "--lease", "600ms") as (_, check):
             os.kill(supervisor_of(redis), sig)
@@ -77,7 +76,7 @@ def test_bystanders_live_on_when_the_supervisor_is_killed_or_frozen():
 
 
 @pytest.mark.skipif("PAWL_CLI_NAMESPACE" not in os.environ, reason="needs a PID namespace")
-def test_only_itself_and_its_own_children_are_roots():
+def test_tree_root_must_be_the_caller_or_its_child():
     with subprocess.Popen(["sleep", "300"]) as neighbour:
         for root in ("0", "1", "-1", "parent", "reaped", str(neighbour.pid)):
             done = subprocess.run([PROBE, root], stdout=subprocess.PIPE, check=False)
@@ -87,12 +86,12 @@ def test_only_itself_and_its_own_children_are_roots():
 
 
 def without_proc(env):
-    """LeakSanitizer looks for its threads in /proc, where these numbers are other processes'."""
+    """LeakSanitizer needs a /proc that matches the PID namespace."""
     return dict(env, ASAN_OPTIONS=env.get("ASAN_OPTIONS", "") + ":detect_leaks=0")
 
 
-def test_numbers_of_another_namespace_are_not_used():
-    """Without a /proc of its own, the numbers there are those of other processes."""
+def test_pids_from_another_namespace_are_not_signaled():
+    """/proc belongs to the parent namespace, so its PIDs name other processes."""
     skip_unless_permitted("unshare", "--pid", "--fork", "--mount-proc", "true")
     done = subprocess.run(["unshare", "--pid", "--fork", "--kill-child", "sh", "-c",
                            '"$0" self; :', PROBE], env=without_proc(os.environ),
@@ -115,7 +114,7 @@ def test_the_job_ends_in_a_namespace_without_its_proc():
 
 
 def without_pidfds():
-    """As in a container whose engine filters what it does not know, or on an old kernel."""
+    """Simulates an old kernel or a restrictive seccomp filter."""
     import ctypes
     libc = ctypes.CDLL(None, use_errno=True)
     load, equal, answer = 0x20, 0x15, 0x06  # BPF_LD|W|ABS, BPF_JMP|JEQ|K, BPF_RET|K
@@ -128,7 +127,7 @@ def without_pidfds():
     assert libc.prctl(22, 2, program) == 0  # PR_SET_SECCOMP, SECCOMP_MODE_FILTER
 
 
-def test_the_tree_is_stopped_where_pidfds_are_refused():
+def test_tree_is_stopped_without_pidfds():
     with Redis() as redis, folder() as top:
         line = f"sleep 300 & echo $! $$ >{top}/pids; wait"
         job = ("run", "--lease", "600ms", "k", "--", "sh", "-c", line)
@@ -142,7 +141,7 @@ def test_the_tree_is_stopped_where_pidfds_are_refused():
             assert err.count(b"\n") == 1, err
 
 
-def test_a_tree_that_forks_all_the_time_is_caught():
+def test_continuously_forking_tree_is_killed():
     with Redis() as redis, folder() as top:
         line = f"f() {{ echo x >>{top}/log; f & }}; f; sleep 300"
         options = ("--lease", "2s", "--grace", "100ms")

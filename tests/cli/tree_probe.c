@@ -1,5 +1,5 @@
-/* Asks cli/sys/process_tree.c to kill what is below a root, and prints its answer. Only for
- * test_run_tree.py, in a PID namespace of its own: a mistake would end every process there. */
+/* Calls tree_signal(ROOT, SIGKILL) and prints the result. Run it only in a private PID namespace: a
+ * bug could kill every visible process. */
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -8,7 +8,7 @@
 
 #include "sys/process_tree.h"
 
-/* A number that was our child's and is free now. */
+/* Returns a PID that is no longer in use. */
 static pid_t reaped_child(void)
 {
     pid_t pid = fork();

@@ -46,7 +46,7 @@ def test_unknown_commands_and_options_are_usage_errors():
 
 
 def test_options_of_other_commands_are_refused():
-    """Taken and ignored, they would promise what does not happen."""
+    """Ignoring them would mislead the user."""
     for args in (["acquire", "--background", "k"], ["acquire", "--for-pid", "1", "k"],
                  ["acquire", "--grace", "1s", "k"], ["release", "--lease", "5s", "k", "0" * 32]):
         done = pawl("redis://127.0.0.1:1", *args)
@@ -63,7 +63,7 @@ def test_a_bare_number_is_refused_with_a_hint():
         assert "write 1h2s" not in done.err, "the hint would be another time than was meant"
 
 
-def test_ranges_are_named():
+def test_range_errors_name_the_option():
     def refused(command, option, value, word):
         done = pawl("redis://127.0.0.1:1", command[0], option, value, *command[1:])
         assert done.code == USAGE and f"{option} must be" in done.err, done
@@ -77,7 +77,7 @@ def test_ranges_are_named():
     refused(run, "--grace", "2m", "60s")
 
 
-def test_without_a_store_it_says_how_to_name_one():
+def test_missing_store_error_explains_the_configuration():
     done = pawl(None, "run", "k", "--", "true")
     assert done.code == USAGE and "PAWL_URL" in done.err, done
 
@@ -94,9 +94,9 @@ def test_url_from_option_environment_or_config_file():
         env = environment(None, PAWL_CONFIG=path)
         assert pawl(None, "run", "k", "--", "true", env=env).code == 0
         assert pawl(None, "run", "--config", path, "k", "--", "true").code == 0
-        for url, told in ((redis.url, False), (redis.url + "?db=1", True)):
+        for url, expected in ((redis.url, False), (redis.url + "?db=1", True)):
             done = pawl(url, "run", "--config", path, "k", "--", "true")
-            assert done.code == 0 and ("PAWL_URL overrides" in done.err) == told, done
+            assert done.code == 0 and ("PAWL_URL overrides" in done.err) == expected, done
         os.makedirs(os.path.join(top, "pawl"))
         os.rename(path, os.path.join(top, "pawl", "config"))
         env = environment(None, PAWL_CONFIG=None, XDG_CONFIG_HOME=top)
@@ -127,7 +127,7 @@ def test_config_values_are_never_truncated(tmp_path):
         assert done.code == USAGE and "too long" in done.err, done
 
 
-def test_config_mistakes_name_file_and_line():
+def test_config_errors_name_the_file_and_line():
     with folder() as top:
         for text, rule in (("url redis://x", "name = value"), ("nonsense = 1", "nonsense"),
                            ("connect-timeout = 5", "5s"), ("insecure = true", "yes"),
@@ -143,8 +143,8 @@ def test_config_mistakes_name_file_and_line():
             assert done.code == USAGE and f"cannot read the config file {path}" in done.err, done
 
 
-def test_a_setting_that_is_said_twice_is_a_mistake():
-    """Who appends a line to move to another store must not go on with the old one."""
+def test_duplicate_setting_is_rejected():
+    """An appended URL must not be silently ignored."""
     with folder() as top:
         path = os.path.join(top, "config")
         with open(path, "w", encoding="utf-8") as out:
@@ -153,25 +153,25 @@ def test_a_setting_that_is_said_twice_is_a_mistake():
         assert done.code == USAGE and f"{path}:3: this setting is already set" in done.err, done
 
 
-def test_a_file_that_the_system_cannot_read_now_is_no_mistake():
-    """Whoever wrote the command need not look for one; it may do later."""
-    broken = "/proc/self/mem"  # opens, and gives EIO, as a disk does
+def test_config_io_error_is_not_a_usage_error():
+    """The same command may succeed later."""
+    broken = "/proc/self/mem"  # reads fail with EIO
     done = pawl(None, "run", "--config", broken, "k", "--", "true")
     assert done.code == REFUSED and f"{broken}: {os.strerror(errno.EIO)}" in done.err, done
 
 
-def test_a_config_file_that_is_there_is_never_passed_over():
-    """Without its prefix the lock would be another one."""
+def test_unreadable_user_config_is_an_error():
+    """Ignoring its prefix would select a different lock."""
     with Redis() as redis, folder() as top:
         path = os.path.join(top, "pawl", "config")
         os.makedirs(os.path.dirname(path))
-        os.symlink(path, path)  # no file can be opened there, as without a descriptor
+        os.symlink(path, path)  # open() fails with ELOOP
         env = environment(redis, PAWL_CONFIG=None, XDG_CONFIG_HOME=top)
         done = pawl(None, "run", "k", "--", "true", env=env)
         assert done.code == USAGE and f"cannot read the config file {path}" in done.err, done
 
 
-def test_who_may_not_read_the_host_s_config_file_takes_no_other_locks():
+def test_unreadable_system_config_is_an_error():
     skip_unless_permitted("unshare", "--mount", "mount", "-t", "tmpfs", "none", "/etc")
     line = "mount -t tmpfs none /etc && touch /etc/pawl.conf && chmod 0 /etc/pawl.conf && " \
            'exec setpriv --bounding-set=-all "$0" ls'
@@ -179,13 +179,13 @@ def test_who_may_not_read_the_host_s_config_file_takes_no_other_locks():
         env = environment(redis, PAWL_CONFIG=None, XDG_CONFIG_HOME=None, HOME="/none")
         done = subprocess.run(["unshare", "--mount", "sh", "-c", line, PAWL], env=env, check=False,
                               capture_output=True, text=True)
-        # 126, 127: without its rights root cannot start pawl below a home that is closed to others.
+        # 126, 127: without capabilities, root cannot run pawl from a private home directory.
         if done.stderr.startswith("unshare:") or done.returncode in (126, 127):
             raise unittest.SkipTest(done.stderr.strip())
         assert done.returncode == USAGE and "config file /etc/pawl.conf" in done.stderr, done
 
 
-def test_switches_in_the_config_file():
+def test_config_file_sets_flags():
     with folder() as top:
         path = os.path.join(top, "config")
         with open(path, "w", encoding="utf-8") as out:
@@ -194,7 +194,7 @@ def test_switches_in_the_config_file():
         assert done.code == UNREACHABLE and "message" in json.loads(done.err), done
 
 
-def test_empty_variables_are_as_good_as_none():
+def test_empty_values_count_as_unset():
     with Redis() as redis, folder() as top:
         empty = {"PAWL_" + name: "" for name in ("CONFIG", "PREFIX", "PASSWORD_FILE", "AUDIT")}
         assert pawl(None, "ls", env=environment(redis, HOME="/none", **empty)).code == 0
@@ -206,7 +206,7 @@ def test_empty_variables_are_as_good_as_none():
         assert done.code == USAGE and "no store is configured" in done.err, done
 
 
-def test_a_password_named_by_an_option_counts_alone():
+def test_password_option_overrides_other_sources():
     with folder() as top:
         with open(f"{top}/config", "w", encoding="utf-8") as out:
             out.write("password-file = /nowhere\n")
@@ -216,7 +216,7 @@ def test_a_password_named_by_an_option_counts_alone():
             assert done.code == UNREACHABLE, done
 
 
-def test_a_password_in_the_url_counts_before_one_named_farther_away():
+def test_url_password_overrides_lower_precedence_sources():
     with Redis("--requirepass", "right") as redis, folder() as top:
         with open(f"{top}/config", "w", encoding="utf-8") as out:
             out.write("password-file = /nowhere\nusername = app\n")
@@ -227,7 +227,7 @@ def test_a_password_in_the_url_counts_before_one_named_farther_away():
                 assert done.code == 0, done
 
 
-def test_the_user_of_the_usual_store_is_not_for_a_url_with_its_own():
+def test_url_credentials_override_the_configured_user():
     with Redis("--requirepass", "right") as redis, folder() as top:
         for name, text in (("config", "username = somebody\n"), ("password", "right\n")):
             with open(f"{top}/{name}", "w", encoding="utf-8") as out:
@@ -235,7 +235,7 @@ def test_the_user_of_the_usual_store_is_not_for_a_url_with_its_own():
         url = redis.url.replace("://", "://default:right@", 1)
         done = pawl(None, "ls", "--url", url, env=environment(PAWL_CONFIG=f"{top}/config"))
         assert done.code == 0, done
-        # An empty password, as of a template, is none.
+        # An empty password counts as unset.
         url = redis.url.replace("://", "://:@", 1)
         done = pawl(None, "ls", "--url", url, env=environment(PAWL_PASSWORD_FILE=f"{top}/password"))
         assert done.code == 0, done
@@ -256,7 +256,7 @@ def test_passwords_from_files_and_pipes():
                 assert good or file in done.stdout, (command, done)
 
 
-def test_config_file_from_another_system():
+def test_config_accepts_bom_crlf_quotes_and_comments():
     with Redis() as redis, folder() as top:
         path = os.path.join(top, "config")
         with open(path, "wb") as out:
@@ -274,7 +274,7 @@ def test_config_file_from_another_system():
         assert done.code == 0 and "\na#b:k " in done.out, done
 
 
-def test_codes_per_cause():
+def test_exit_code_identifies_the_cause():
     with Redis("--requirepass", "right") as redis:
         assert pawl(redis, "run", "-n", "k", "--", "true").code == DENIED
         wrong = redis.url.replace("redis+unix://", "redis+unix://:wrong@")
@@ -298,7 +298,7 @@ def test_messages_as_json():
         assert "message" in json.loads(line)
 
 
-def test_messages_stay_whole_whatever_they_repeat():
+def test_messages_escape_untrusted_arguments():
     for value in (b"\xff", "\x01" * 900, "\x1b[31m", '"\\' * 500, "锁" * 900):
         for args in (["run", "--lease", value], ["run", "--exit", value], [value]):
             done = pawl(None, *args, "k", "--", "true")
@@ -308,7 +308,7 @@ def test_messages_stay_whole_whatever_they_repeat():
             assert len(json.loads(done.err)["message"]) > 20, done
 
 
-def test_option_mistakes_are_messages_like_all_others():
+def test_option_errors_use_the_common_message_format():
     for args, words in ((["--nonsense"], "'--nonsense'"), (["--con", "x"], "'--con'"),
                         (["-X"], "-X"), (["--url"], "--url"), (["-u"], "-u"),
                         (["--quiet=5"], "--quiet")):
@@ -329,7 +329,7 @@ def test_full_or_closed_output_is_a_failure():
     assert code == REFUSED, code
 
 
-def test_every_command_without_a_stdout_fails_and_prints_into_no_socket():
+def test_closed_stdout_fails_without_writing_to_a_socket():
     with Redis() as redis:
         assert pawl(redis, "acquire", "held").code == 0
         for command in ("ls", "show held", "watch", "doctor held", "acquire free", "acl",
@@ -367,7 +367,7 @@ def test_unparsed_connection_strings_are_never_printed():
                 assert done.out + done.err and "S3cret" not in done.out + done.err, (args, done)
 
 
-def test_a_mistyped_password_is_not_repeated():
+def test_mistyped_password_option_is_not_echoed():
     with folder() as top:
         path = os.path.join(top, "config")
         with open(path, "w", encoding="utf-8") as file:

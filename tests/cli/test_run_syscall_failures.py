@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""pawl run: every system call of its own fails once, and the job still ends with the lock."""
+"""Fails each system call of pawl run once and checks that the job never outlives the lock."""
 import collections
 import errno
 import os
@@ -10,7 +10,7 @@ from clitest import (BUILD, LOST, REFUSED, Redis, alive, await_true, environment
                      supervisor_of, pids_in, read_file, started, state_of)
 
 SHIM = os.path.join(BUILD, "tests", "cli", "libcalls_shim.so")
-# What may happen to them.
+# Errors to inject for each call.
 ERRORS = {
     "dup2": ["EMFILE"],
     "execvpe": ["ENOMEM"],
@@ -30,12 +30,12 @@ ERRORS = {
     "timerfd_create": ["ENFILE"],
     "write": ["EINTR", "EAGAIN"],
 }
-EACH = 20  # so many of a kind, in each process
-Played = collections.namedtuple("Played", "code err pids calls")
+EACH = 20  # per call and process
+Outcome = collections.namedtuple("Outcome", "code err pids calls")
 
 
 def play(redis, lease_ms, disturb, fails=""):
-    """One run: how it ended, the job's processes, and the calls that pawl made."""
+    """Run once and return the result, the job PIDs and the call log."""
     with folder() as top:
         pids, calls = os.path.join(top, "pids"), os.path.join(top, "calls")
         job = f"echo $$ >>{pids}; sleep 300 >&- 2>&- & echo $! >>{pids}; wait"
@@ -48,11 +48,11 @@ def play(redis, lease_ms, disturb, fails=""):
             _, err = run.communicate(timeout=10)
             left = [pid for pid in pids_in(pids) if alive(pid)]
             assert not left, f"{fails}: the job outlived pawl, which said: {err}"
-            return Played(run.returncode, err.decode(), pids_in(pids), read_file(calls))
+            return Outcome(run.returncode, err.decode(), pids_in(pids), read_file(calls))
 
 
 def points(calls):
-    """Each call that may fail, and with what."""
+    """List each call with the errors to inject."""
     for line in sorted(set(calls.splitlines())):
         _, call, n = line.split()
         if int(n) <= EACH:
@@ -80,22 +80,22 @@ def each_call_fails(code, message, disturb, lease_ms=30000):
     assert n_hit > 30, n_hit
 
 
-def test_while_the_job_ends_and_leaves_a_process_behind():
+def test_syscall_failures_during_leftover_cleanup():
     each_call_fails(128 + signal.SIGTERM, "left 1 processes behind; stopping them",
                     lambda redis, job: os.kill(job, signal.SIGTERM))
 
 
-def test_while_the_lock_is_lost():
+def test_syscall_failures_during_lock_loss():
     each_call_fails(LOST, "stopping the job: ", lambda redis, job: redis("DEL", "k"), lease_ms=600)
 
 
-def test_while_the_supervisor_is_killed():
+def test_syscall_failures_after_the_supervisor_is_killed():
     each_call_fails(LOST, "the supervisor process was killed",
                     lambda redis, job: os.kill(supervisor_of(redis), signal.SIGKILL))
 
 
-def test_a_job_does_not_begin_once_its_lock_is_over():
-    """The supervisor stands still between the grant and the job."""
+def test_job_does_not_start_after_the_lock_expired():
+    """The supervisor is suspended between the grant and the start of the job."""
     if os.environ.get("PAWL_SANITIZE"):
         raise unittest.SkipTest("nothing can be preloaded before a sanitizer")
     with Redis() as redis, folder() as top:
@@ -117,7 +117,7 @@ def test_a_job_does_not_begin_once_its_lock_is_over():
             await_true(lambda: not held(redis), "the lease is over")
             os.kill(supervisor, signal.SIGCONT)
             _, err = late.communicate(timeout=10)
-        # Who notices first, the child or the supervisor, has his own words for it.
-        told = b"lock" in err or b"lost" in err
-        assert late.returncode == LOST and told, (late.returncode, err)
+        # The message depends on whether the child or the supervisor notices first.
+        reported = b"lock" in err or b"lost" in err
+        assert late.returncode == LOST and reported, (late.returncode, err)
         assert not os.path.exists(mark)

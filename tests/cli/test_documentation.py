@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Man pages, completions and the Chinese texts go with the program."""
+"""Man pages, completions and translations match the program."""
 import glob
 import json
 import os
@@ -21,7 +21,7 @@ def source(*names):
 
 
 def options_of(command):
-    """As its source has them."""
+    """Return the long options declared in the source of a command."""
     name = {"ls": "list", "acquire": "hold", "release": "hold"}.get(command, command)
     text = source("cli", name if name in ("run", "doctor") else "cmd", name + ".c")
     if "LOCK_LONG" in text:
@@ -54,7 +54,7 @@ def test_man_pages_are_well_formed():
         assert done.returncode == 0 and not done.stderr, (page, done.stderr)
 
 
-def test_every_call_of_the_library_has_a_man_page():
+def test_every_public_function_has_a_man_page():
     header = source("include", "pawl.h")
     calls = set(re.findall(r"^[a-z][\w ]*[ *](pawl_\w+[a-z0-9])\(.*[,;]$", header, re.M))
     assert len(calls) > 35, calls
@@ -75,7 +75,7 @@ def test_every_call_of_the_library_has_a_man_page():
                                        os.path.join("man3", name + ".3")], cwd=top, text=True,
                                       stderr=subprocess.PIPE, check=False)
                 assert done.returncode == 0 and not done.stderr, (name, done.stderr)
-        # What a caller must know is there, and not only the prototype.
+        # Pages include the description as well as the prototype.
         for word in ("wait timeout", "RETURN", "PAWL_TIMEOUT", "pawl_lock_free"):
             assert word.lower() in pages["pawl_lock_acquire"].lower(), word
         assert "another owner holds the lock" in pages["pawl_strerror"] + pages["pawl.h"]
@@ -154,7 +154,7 @@ def test_commands_in_the_documents_exist():
     assert found > 40, found
 
 
-def test_every_text_has_a_chinese_one_with_the_same_values():
+def test_translations_are_complete_and_format_strings_match():
     subprocess.run([sys.executable, os.path.join(SOURCE, "tools", "po.py"), "--check"], check=True)
 
 
