@@ -153,8 +153,8 @@ static void report_holder(const char *name, const struct pawl_lock_info *info)
                      (long long)info->pid, info->host,
                      duration_text(info->held_ms, text, sizeof text));
     if (info_process_alive(info) == 1 && info_process_below(getpid(), info->pid))
-        print_notice(_(
-            "possible deadlock: the holder started this command; pass its PAWL_OWNER with --owner (sudo removes PAWL_KEY and PAWL_OWNER)"));
+        print_notice(_("possible deadlock: the holder started this command; pass its "
+                       "PAWL_OWNER with --owner (sudo removes PAWL_KEY and PAWL_OWNER)"));
 }
 
 /* Ignores --quiet: otherwise a cron job could wait forever unnoticed. */

@@ -364,9 +364,9 @@ int options_finish(struct options *o)
     if ((o->cert_file == NULL) != (o->key_file == NULL))
         return usage_error(o->command, _("--cert-file and --key-file must be used together"));
     if (o->url == NULL)
-        return usage_error(
-            o->command,
-            _("no store is configured: use --url redis://HOST, PAWL_URL, REDIS_URL, or 'url = ' in ~/.config/pawl/config"));
+        return usage_error(o->command,
+                           _("no store is configured: use --url redis://HOST, PAWL_URL, REDIS_URL, "
+                             "or 'url = ' in ~/.config/pawl/config"));
     for (size_t i = 0; rc == 0 && i < sizeof files / sizeof files[0]; i++)
         rc = buffer_pipe(files[i]);
     return rc;

@@ -149,8 +149,8 @@ const char *result_text(int result)
 
 const char *permission_hint(void)
 {
-    return _(
-        "check that this user may access the --prefix; pawl acl prints the required permissions");
+    return _("check that this user may access the --prefix; pawl acl prints the "
+             "required permissions");
 }
 
 int print_failure(const char *what, int result)

@@ -144,8 +144,8 @@ static void set_timer(struct frontend *f)
 static void kill_job(pid_t root, unsigned long long since)
 {
     if (!tree_kill(root, since))
-        print_error(_(
-            "some job processes may still be running: they survived SIGKILL or are not visible in /proc"));
+        print_error(_("some job processes may still be running: they survived SIGKILL or are "
+                      "not visible in /proc"));
 }
 
 static void on_parent_exit(struct frontend *f)

@@ -97,8 +97,8 @@ static void on_released(void *arg, int result)
         (void)print_failure(_("the job exited, but the release was not confirmed"), result);
     } else if (result == PAWL_STILL_HELD && s->run->outer_owner == NULL &&
                s->run->lock.owner == NULL) {
-        print_notice(_(
-            "the job reentered the lock without releasing it; it stays held until it is released or its lease expires"));
+        print_notice(_("the job reentered the lock without releasing it; it stays held until "
+                       "it is released or its lease expires"));
     }
     finish(s, code >= 0 ? code : s->job_code);
 }
@@ -177,8 +177,7 @@ static void stop_job(struct supervisor *s, int code, const char *reason)
 
     if (s->state == SUPERVISOR_STOPPING)
         return;
-    /* At the maximum hold the library releases the lock when the grace period ends. Finish first.
-     */
+    /* Finish early: at the maximum hold, the library releases the lock after the grace period. */
     grace =
         grace > 2 * kill_margin_ns(s->lease_ns) ? grace - kill_margin_ns(s->lease_ns) : grace / 2;
     s->state = SUPERVISOR_STOPPING;
@@ -200,8 +199,8 @@ static void kill_job(struct supervisor *s)
     if (n < 0 && s->job.pid > 0)
         (void)kill(s->job.pid, SIGKILL);
     if (n != 0 && !s->kill_warning_printed && boot_ns() > s->kill_ns + KILL_WARNING_NS) {
-        print_error(_(
-            "waiting for job processes that survived SIGKILL (another user's, or blocked on I/O) or are not visible in /proc"));
+        print_error(_("waiting for job processes that survived SIGKILL (another user's, or "
+                      "blocked on I/O) or are not visible in /proc"));
         s->kill_warning_printed = true;
     }
 }

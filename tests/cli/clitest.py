@@ -165,7 +165,7 @@ def parent_of(pid):
         return int(stat.read().rsplit(")", 1)[1].split()[1])
 
 
-def await_taken(process):
+def await_signals_read(process):
     """Wait until the process has no pending signals."""
     def seen():
         text = read_file(f"/proc/{process.pid}/status")

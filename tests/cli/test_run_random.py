@@ -25,7 +25,7 @@ sleep "$2"
 """
 
 
-def run_and_run(redis, top, dice, end, stuck):
+def run_repeatedly(redis, top, dice, end, stuck):
     while time.monotonic() < end:
         options = dice.choice(([], ["--no-renew"], ["--max-hold", f"{2 * LEASE_S}s"]))
         with started(redis, "run", "--lease", f"{LEASE_S}s", "--grace", "200ms", *options,
@@ -39,7 +39,7 @@ def run_and_run(redis, top, dice, end, stuck):
                 return
 
 
-def harm_the_holder(redis, dice):
+def signal_holder(redis, dice):
     """Signal only one process of a run: the guarantee needs the other one."""
     with contextlib.suppress(ProcessLookupError, FileNotFoundError, AttributeError):
         pid = supervisor_of(redis)
@@ -57,7 +57,7 @@ def test_random_faults_cause_no_overlap_or_leftover_process():
     with Redis() as redis, folder() as top:
         stuck = []
         end = time.monotonic() + SECONDS
-        threads = [threading.Thread(target=run_and_run,
+        threads = [threading.Thread(target=run_repeatedly,
                                     args=(redis, top, random.Random(dice.random()), end, stuck))
                    for _ in range(3)]
         for thread in threads:
@@ -65,7 +65,7 @@ def test_random_faults_cause_no_overlap_or_leftover_process():
         while time.monotonic() < end:
             time.sleep(dice.random() * LEASE_S / 2)
             if dice.random() < 0.7:
-                harm_the_holder(redis, dice)
+                signal_holder(redis, dice)
             else:
                 redis.pause()
                 time.sleep(dice.random() * 1.5 * LEASE_S)

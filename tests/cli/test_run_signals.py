@@ -6,7 +6,7 @@ import signal
 import subprocess
 import threading
 
-from clitest import (PAWL, Redis, alive, await_taken, await_text, await_true, environment, folder,
+from clitest import (PAWL, Redis, alive, await_signals_read, await_text, await_true, environment, folder,
                      held, supervisor_of, queued, read_file, started, state_of)
 
 ENDING = (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM, signal.SIGUSR1,
@@ -47,7 +47,7 @@ def test_signal_cancels_the_wait():
                     assert waiter.wait(1) == 128 + sig, sig
                     await_true(lambda: queued(redis) == 0, f"out of the queue after {sig}")
                     continue
-                await_taken(waiter)
+                await_signals_read(waiter)
                 if sig == signal.SIGTSTP:
                     await_true(lambda: queued(redis) == 0, "whoever is stopped does not wait")
                     waiter.send_signal(signal.SIGCONT)
@@ -64,10 +64,10 @@ def test_signal_right_after_the_grant_is_not_lost():
             await_true(lambda: held(redis), "held")
             run.send_signal(sig)
             if sig == signal.SIGTSTP:
-                await_taken(run)
+                await_signals_read(run)
                 run.send_signal(signal.SIGCONT)
             if sig not in ENDING:
-                await_taken(run)
+                await_signals_read(run)
                 await_true(lambda: held(redis), "held")
                 run.send_signal(signal.SIGTERM)
                 sig = signal.SIGTERM
@@ -103,7 +103,7 @@ def test_signal_during_release_keeps_the_exit_code():
                     fifo.write("\n")
                 await_true(lambda: not alive(pid), "the job has ended")
                 run.send_signal(sig)
-                await_taken(run)
+                await_signals_read(run)
                 redis("CLIENT", "UNPAUSE")
                 assert run.wait(5) == 7, sig
             os.unlink(go)
@@ -134,7 +134,7 @@ def test_a_job_that_ignores_term_keeps_the_lock_until_killed():
             as (run, pid):
         for _ in range(2):
             run.send_signal(signal.SIGTERM)
-            await_taken(run)
+            await_signals_read(run)
         assert run.poll() is None and alive(pid) and held(redis)
         run.kill()
         await_true(lambda: not alive(pid), "the job went with pawl", 3)
@@ -161,7 +161,7 @@ def test_ignored_signal_does_not_cancel_the_wait():
             await_true(lambda: queued(redis), "in the queue")
             waiter.send_signal(signal.SIGHUP)
             waiter.send_signal(signal.SIGWINCH)
-            await_taken(waiter)
+            await_signals_read(waiter)
             waiter.send_signal(signal.SIGTERM)
             assert waiter.wait(5) == 128 + signal.SIGTERM
         finally:
@@ -205,7 +205,7 @@ def test_kept_daemon_survives_hangup_but_not_termination():
         with job(redis, "--keep-for-daemon", line="setsid sleep 60 & exit 6") as (run, _):
             assert b"holding the lock" in run.stderr.readline()
             run.send_signal(signal.SIGHUP)  # a logout must not stop it
-            await_taken(run)
+            await_signals_read(run)
             supervisor = supervisor_of(redis)
             run.send_signal(signal.SIGTERM)
             assert run.wait(5) == 143 and not alive(supervisor) and not held(redis)
@@ -219,7 +219,7 @@ def test_ignored_signal_does_not_stop_a_kept_daemon():
             with job(redis, "--keep-for-daemon", line="setsid sleep 60 &") as (run, _):
                 assert b"holding the lock" in run.stderr.readline()
                 run.send_signal(signal.SIGQUIT)
-                await_taken(run)
+                await_signals_read(run)
                 run.send_signal(signal.SIGTERM)
                 assert run.wait(5) == 143 and not held(redis)
         finally:
@@ -253,6 +253,6 @@ def test_with_parent_survives_the_exit_of_a_parent_thread():
         thread.join()
         run, number = begun
         await_true(lambda: not os.path.exists(f"/proc/self/task/{number}"), "the thread is gone")
-        await_taken(run)
+        await_signals_read(run)
         run.communicate(b"go on\n")
         assert run.returncode == 7

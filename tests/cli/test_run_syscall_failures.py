@@ -34,7 +34,7 @@ EACH = 20  # per call and process
 Outcome = collections.namedtuple("Outcome", "code err pids calls")
 
 
-def play(redis, lease_ms, disturb, fails=""):
+def run_once(redis, lease_ms, disturb, fails=""):
     """Run once and return the result, the job PIDs and the call log."""
     with folder() as top:
         pids, calls = os.path.join(top, "pids"), os.path.join(top, "calls")
@@ -51,7 +51,7 @@ def play(redis, lease_ms, disturb, fails=""):
             return Outcome(run.returncode, err.decode(), pids_in(pids), read_file(calls))
 
 
-def points(calls):
+def failure_points(calls):
     """List each call with the errors to inject."""
     for line in sorted(set(calls.splitlines())):
         _, call, n = line.split()
@@ -66,17 +66,17 @@ def each_call_fails(code, message, disturb, lease_ms=30000):
         raise unittest.SkipTest("nothing can be preloaded before a sanitizer")
     n_hit = 0
     with Redis() as redis:
-        whole = play(redis, lease_ms, disturb)
+        whole = run_once(redis, lease_ms, disturb)
         assert whole.code == code and message in whole.err, whole
-        for fails in points(whole.calls):
+        for fails in failure_points(whole.calls):
             redis("DEL", "k")
-            played = play(redis, lease_ms, disturb, fails)
-            n_hit += "failed" in played.calls
+            outcome = run_once(redis, lease_ms, disturb, fails)
+            n_hit += "failed" in outcome.calls
             assert redis("PTTL", "k") != -1, f"{fails}: held for ever"
-            if played.pids:
-                assert played.code == code and message in played.err, (fails, played)
+            if outcome.pids:
+                assert outcome.code == code and message in outcome.err, (fails, outcome)
             else:
-                assert played.code in (126, REFUSED) and played.err, (fails, played)
+                assert outcome.code in (126, REFUSED) and outcome.err, (fails, outcome)
     assert n_hit > 30, n_hit
 
 
