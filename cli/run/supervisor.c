@@ -345,19 +345,23 @@ static int64_t time_left_ms(const struct supervisor *s)
 
 static void start_job(struct supervisor *s)
 {
-    int64_t now = boot_ns(); /* read first, so that a delay can only shorten valid_ns */
-    int64_t valid_ns = now + pawl_lock_remaining_ms(s->lock) * MS;
+    int64_t now = boot_ns(); /* read first, so that a delay can only shorten the deadline */
+    int64_t left_ns = pawl_lock_remaining_ms(s->lock) * MS;
+    int64_t kill_by_ns = now + left_ns - kill_margin_ns(left_ns) / 2;
     char **env = job_environment(s->run, s->lock, time_left_ms(s));
     int code = run_exit(s->run, EXIT_REFUSED);
     pid_t group = !s->terminal ? 0 : s->frontend_group > 0 ? s->frontend_group : -1;
 
+    /* Publish before the fork: this process could hang at any point after it. */
+    if (left_ns > 0)
+        publish_deadline(s, kill_by_ns);
     /* With a terminal, the job joins the frontend's process group so that job control works.
      * Without one, it gets a new group so that a signal to pawl's group reaches it only once. See
      * supervisor_init() for -1. */
     if (env == NULL)
         print_error(_("cannot start the job: %s"), strerror(ENOMEM));
     else
-        code = job_start(s->run, s->signals, env, group, valid_ns, &s->job);
+        code = job_start(s->run, s->signals, env, group, kill_by_ns, &s->job);
     free(env);
     if (code != 0) {
         s->code = code;
@@ -366,8 +370,7 @@ static void start_job(struct supervisor *s)
     }
     notify_frontend(s, RUN_STARTED, 0);
     s->state = SUPERVISOR_RUNNING;
-    /* Publish the deadline first: close() can block on a network file system. */
-    check_deadlines(s);
+    check_deadlines(s); /* sets valid_ns before the job can be reaped */
     inherited_fds_close(s->fds);
 }
 

@@ -87,8 +87,8 @@ wait, the lock is held until they exit. With --leftover leave, they continue wit
 # SIGNALS
 
 Signals are forwarded to the job, and shell job control works as usual. A suspended job keeps the
-lock. While pawl is waiting, a terminating signal cancels the wait, and SIGTSTP removes pawl from the
-wait queue until it is resumed.
+lock. While pawl is waiting, a terminating signal cancels the wait, and SIGTSTP removes pawl from
+the wait queue until it is resumed.
 
 # NESTED RUNS
 

@@ -25,6 +25,7 @@ ERRORS = {
     "readdir64": ["ENOMEM"],
     "readlink": ["ENOMEM"],
     "reallocarray": ["ENOMEM"],
+    "setpgid": [],  # only used as a place to stop
     "signalfd": ["ENFILE"],
     "socketpair": ["ENFILE"],
     "timerfd_create": ["ENFILE"],
@@ -114,10 +115,27 @@ def test_job_does_not_start_after_the_lock_expired():
             await_true(lambda: held(redis), "granted")
             supervisor = supervisor_of(redis)
             await_true(lambda: state_of(supervisor) == "T", "stopped")
-            await_true(lambda: not held(redis), "the lease is over")
+            late.send_signal(signal.SIGSTOP)  # otherwise the frontend would kill the supervisor
+            await_true(lambda: not held(redis), "the lease expires")
             os.kill(supervisor, signal.SIGCONT)
+            await_true(lambda: not alive(supervisor), "the supervisor exits")
+            late.send_signal(signal.SIGCONT)
             _, err = late.communicate(timeout=10)
         # The message depends on whether the child or the supervisor notices first.
         reported = b"lock" in err or b"lost" in err
         assert late.returncode == LOST and reported, (late.returncode, err)
         assert not os.path.exists(mark)
+
+
+def test_job_is_killed_if_the_supervisor_hangs_right_after_the_fork():
+    with Redis() as redis, folder() as top:
+        calls, pids = os.path.join(top, "calls"), os.path.join(top, "pids")
+        # The supervisor calls setpgid() for itself, for the group leader and then for the job.
+        env = environment(redis, LD_PRELOAD=SHIM, PAWL_CALLS=calls,
+                          PAWL_CALL_FAILS="0.1 setpgid 3 stop")
+        with started(redis, "run", "--lease", "3s", "k", "--", "sh", "-c",
+                     f"echo $$ >{pids}; exec sleep 300", env=env) as run:
+            await_true(lambda: read_file(pids), "the job starts")
+            await_true(lambda: not held(redis), "the lease expires")
+            assert not alive(int(read_file(pids))), "the job ran without the lock"
+            assert run.wait(5) == LOST
