@@ -22,7 +22,7 @@ struct fixture {
     struct pawli_url url;
     struct pawli_topology *topology;
     struct pawli_node *node;
-    int state; /* the last one told; 1: none yet */
+    int state; /* last reported; 1: none yet */
     int n_states;
     int64_t jump_ms;
     bool subscriber_up;
@@ -140,7 +140,7 @@ static inline void turn(struct fixture *fx)
     pawli_loop_run(fx->loop, pawli_loop_now_ns(fx->loop) + 2 * PAWLI_NS_PER_MS);
 }
 
-/* Turns until @flag holds; fails after 10 s. */
+/* Runs the loop until @flag is true; fails after 10 s. */
 #define UNTIL(fx, flag)                                                                            \
     do {                                                                                           \
         int64_t limit_ns_ = pawli_loop_now_ns((fx)->loop) + INT64_C(10000000000);                  \

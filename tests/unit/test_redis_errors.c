@@ -65,8 +65,8 @@ static void replies_at_top_level(void **state)
     check(rows, sizeof rows / sizeof rows[0], pawli_redis_error);
 }
 
-/* The proxy has sent the request on; what became of it, it does not know either. */
-static void proxies_without_an_answer_prove_nothing(void **state)
+/* The proxy forwarded the request and does not know the outcome. */
+static void proxy_failures_are_indeterminate(void **state)
 {
     static const struct row rows[] = {
         { "upstream failure", PAWL_EINDETERMINATE },
@@ -79,7 +79,7 @@ static void proxies_without_an_answer_prove_nothing(void **state)
     check(rows, sizeof rows / sizeof rows[0], pawli_redis_error);
 }
 
-static void errors_raised_inside_prove_nothing(void **state)
+static void script_errors_are_indeterminate(void **state)
 {
     static const struct row rows[] = {
         { "OOM command not allowed when used memory > 'maxmemory'. script: 0123456789, on "
@@ -107,7 +107,7 @@ static void errors_raised_inside_prove_nothing(void **state)
     check(rows, sizeof rows / sizeof rows[0], pawli_redis_error);
 }
 
-static void caught_errors_tell_the_truth(void **state)
+static void caught_errors_are_classified_by_prefix(void **state)
 {
     static const struct row rows[] = {
         { "OOM command not allowed when used memory > 'maxmemory'.", PAWL_ENOSPACE },
@@ -154,9 +154,9 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(replies_at_top_level),
-        cmocka_unit_test(proxies_without_an_answer_prove_nothing),
-        cmocka_unit_test(errors_raised_inside_prove_nothing),
-        cmocka_unit_test(caught_errors_tell_the_truth),
+        cmocka_unit_test(proxy_failures_are_indeterminate),
+        cmocka_unit_test(script_errors_are_indeterminate),
+        cmocka_unit_test(caught_errors_are_classified_by_prefix),
         cmocka_unit_test(errors_have_a_kind),
     };
 

@@ -1,4 +1,4 @@
-/* The server's clock against ours, from round trips. */
+/* Estimating the server's clock from round trips. */
 #include <stdarg.h>
 #include <stddef.h>
 #include <stdint.h>
@@ -20,7 +20,7 @@ static void a_round_trip_bounds_the_offset(void **state)
     assert_int_equal(pawli_server_clock_observe(&offset, 1000000, 100 * MS, 110 * MS), 0);
     /* At most 1000000 - 100000 ahead: the deadline is never too early. */
     assert_int_equal(pawli_server_clock_us(&offset, 100 * MS, 0), 1000000);
-    /* A quicker trip narrows it, a slow one within it says nothing. */
+    /* A faster round trip narrows the interval; a slower one leaves it unchanged. */
     assert_int_equal(pawli_server_clock_observe(&offset, 1099000, 200 * MS, 202 * MS), 0);
     assert_int_equal(offset.low_us, 897000);
     assert_int_equal(offset.high_us, 899000);
@@ -28,7 +28,7 @@ static void a_round_trip_bounds_the_offset(void **state)
     assert_int_equal(offset.high_us, 899000);
 }
 
-static void a_jump_is_told_drift_is_not(void **state)
+static void jump_is_reported_but_drift_is_not(void **state)
 {
     struct pawli_server_clock offset = { 0 };
 
@@ -38,7 +38,7 @@ static void a_jump_is_told_drift_is_not(void **state)
     assert_int_equal(offset.high_us, 949000);
     assert_int_equal(pawli_server_clock_observe(&offset, 5000000, 100 * MS, 101 * MS), 3950);
     assert_int_equal(pawli_server_clock_observe(&offset, 1000000, 100 * MS, 101 * MS), -3999);
-    /* As long as the trip was, it may have been the trip. */
+    /* A difference within the round-trip time is not a jump. */
     assert_int_equal(pawli_server_clock_observe(&offset, 1000000, 100 * MS, 4000 * MS), 0);
 }
 
@@ -56,7 +56,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_round_trip_bounds_the_offset),
-        cmocka_unit_test(a_jump_is_told_drift_is_not),
+        cmocka_unit_test(jump_is_reported_but_drift_is_not),
         cmocka_unit_test(the_latest_time_stays_when_the_clock_goes_back),
     };
 

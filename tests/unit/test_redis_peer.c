@@ -1,5 +1,4 @@
-/* The Redis backend against a peer that the test plays itself: replies cut at every byte, stalls,
- * garbage, half frames, peers that are no Redis. */
+/* A node against a scripted peer: split replies, stalls, partial writes and other protocols. */
 #include <arpa/inet.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -56,7 +55,7 @@ static bool peer_accept(struct peer *peer)
     return peer->fd >= 0;
 }
 
-/* Has anything that contains @word been read? */
+/* Tests whether the peer has received @word. */
 static bool peer_heard(struct peer *peer, const char *word)
 {
     ssize_t n = recv(peer->fd, peer->last + peer->n_read, sizeof peer->last - 1 - peer->n_read, 0);
@@ -67,7 +66,7 @@ static bool peer_heard(struct peer *peer, const char *word)
     return strstr(peer->last, word) != NULL;
 }
 
-/* By RST, not FIN: what a stopped server has not read yet goes with the connection. */
+/* Expects RST instead of FIN, which discards data that a paused server has not read. */
 static bool peer_is_reset(struct peer *peer)
 {
     char byte;
@@ -131,7 +130,7 @@ static void ask(struct fixture *fx, struct peer *peer, struct call *call, struct
 static const char granted[] = "*6\r\n:0\r\n:1764428521123999\r\n:1764428521123999\r\n:1\r\n"
                               ":30000\r\n:0\r\n";
 
-static void a_login_may_come_in_single_bytes(void **state)
+static void handshake_replies_may_arrive_bytewise(void **state)
 {
     struct fixture fx;
     struct peer peer;
@@ -152,7 +151,7 @@ static void a_login_may_come_in_single_bytes(void **state)
     peer_done(&peer);
 }
 
-static void an_answer_may_come_in_two_parts(void **state)
+static void reply_may_be_split_anywhere(void **state)
 {
     struct pawli_key *key = key_of("k");
     struct fixture fx;
@@ -177,7 +176,7 @@ static void an_answer_may_come_in_two_parts(void **state)
     peer_done(&peer);
 }
 
-static void a_cut_answer_is_unknown(void **state)
+static void truncated_reply_is_indeterminate(void **state)
 {
     struct pawli_key *key = key_of("k");
 
@@ -200,7 +199,7 @@ static void a_cut_answer_is_unknown(void **state)
     pawli_key_unref(key);
 }
 
-static void a_late_answer_is_never_read(void **state)
+static void late_reply_is_never_read(void **state)
 {
     struct pawli_key *key = key_of("k");
     struct fixture fx;
@@ -217,7 +216,7 @@ static void a_late_answer_is_never_read(void **state)
     assert_int_equal(call.req.answer.code, PAWL_EINDETERMINATE);
     assert_in_range(pawli_loop_now_ns(fx.loop) - asked_ns, 190 * PAWLI_NS_PER_MS,
                     1000 * PAWLI_NS_PER_MS);
-    UNTIL(&fx, peer_is_reset(&peer)); /* what comes now has nobody to read it */
+    UNTIL(&fx, peer_is_reset(&peer)); /* a late reply can no longer be read */
     (void)send(peer.fd, granted, sizeof granted - 1, MSG_NOSIGNAL);
     peer_hang_up(&peer);
     log_in(&fx, &peer);
@@ -230,8 +229,8 @@ static void a_late_answer_is_never_read(void **state)
     peer_done(&peer);
 }
 
-/* Each is an answer to an acquire that ends the connection; the request is unknown. */
-static void malformed_answers_end_the_connection(void **state)
+/* Each reply drops the connection and leaves the acquire indeterminate. */
+static void malformed_reply_drops_the_connection(void **state)
 {
     static const char *const bad[] = {
         "HTTP/1.1 400 Bad Request\r\n\r\n",
@@ -273,7 +272,7 @@ static void malformed_answers_end_the_connection(void **state)
     pawli_key_unref(key);
 }
 
-static void a_reply_without_end_is_cut_off(void **state)
+static void oversized_reply_drops_the_connection(void **state)
 {
     static char flood[65536];
     struct pawli_key *key = key_of("k");
@@ -301,7 +300,7 @@ static void a_reply_without_end_is_cut_off(void **state)
     peer_done(&peer);
 }
 
-static void a_reply_to_nothing_ends_the_connection(void **state)
+static void unsolicited_reply_drops_the_connection(void **state)
 {
     struct fixture fx;
     struct peer peer;
@@ -314,7 +313,7 @@ static void a_reply_to_nothing_ends_the_connection(void **state)
     peer_done(&peer);
 }
 
-static void half_a_frame_was_not_executed(void **state)
+static void partly_written_request_was_not_executed(void **state)
 {
     struct pawli_key *key = NULL;
     struct fixture fx;
@@ -354,8 +353,8 @@ static void ask_behind(struct pawli_request *req)
     pawli_node_submit(both->fx->node, &both->behind.req);
 }
 
-/* Asked between the answer that ends the connection and its end. */
-static void what_was_not_written_was_not_executed(void **state)
+/* Submits a request after the fatal reply, but before the connection is closed. */
+static void unwritten_request_was_not_executed(void **state)
 {
     struct pawli_key *key = key_of("k");
     struct fixture fx;
@@ -376,7 +375,7 @@ static void what_was_not_written_was_not_executed(void **state)
     peer_done(&peer);
 }
 
-static void late_is_tried_once_more(void **state)
+static void missed_deadline_is_retried_once(void **state)
 {
     struct pawli_key *key = key_of("k");
     struct fixture fx;
@@ -400,7 +399,7 @@ static void late_is_tried_once_more(void **state)
     peer_done(&peer);
 }
 
-static void noscript_is_answered_with_the_text(void **state)
+static void noscript_falls_back_to_eval(void **state)
 {
     struct pawli_key *key = key_of("k");
     struct fixture fx;
@@ -484,7 +483,7 @@ static void moved_fails_only_the_request(void **state)
     pawli_key_unref(key);
 }
 
-/* What a peer says instead of a login, and what comes of it. */
+/* Replies to the handshake with @says and checks the resulting error. */
 static void login_fails(const char *says, int result, const char *word)
 {
     struct fixture fx;
@@ -512,7 +511,7 @@ static void login_fails(const char *says, int result, const char *word)
     peer_done(&peer);
 }
 
-/* Where AUTH was renamed, the server repeats what it was given. */
+/* If AUTH is renamed, the error quotes its arguments. */
 static void a_refused_login_shows_no_password(void **state)
 {
     static const char *const says[] = {
@@ -541,9 +540,8 @@ static void a_refused_login_shows_no_password(void **state)
     }
 }
 
-/* A server without room says so and closes, often before the login is written. Only on a unix
- * socket does that first write fail. */
-static void a_full_server_is_heard_though_the_login_cannot_be_written(void **state)
+/* A server at maxclients sends an error and closes. On a Unix socket the first write then fails. */
+static void maxclients_is_reported_after_a_failed_write(void **state)
 {
     struct sockaddr_un addr = { .sun_family = AF_UNIX };
     struct peer peer = { .fd = -1 };
@@ -562,7 +560,7 @@ static void a_full_server_is_heard_though_the_login_cannot_be_written(void **sta
     fixture_open(&fx, url);
     while (!peer_accept(&peer))
         pawli_loop_run(fx.loop, 0);
-    assert_false(peer_heard(&peer, "TIME")); /* else this test shows nothing */
+    assert_false(peer_heard(&peer, "TIME")); /* precondition: nothing was written yet */
     peer_say(&peer, "-ERR max number of clients reached\r\n");
     peer_hang_up(&peer);
     UNTIL(&fx, fx.state != 1);
@@ -574,7 +572,7 @@ static void a_full_server_is_heard_though_the_login_cannot_be_written(void **sta
     assert_int_equal(rmdir(folder), 0);
 }
 
-static void peers_that_are_no_redis(void **state)
+static void handshake_failures_are_explained(void **state)
 {
     (void)state;
     login_fails("HTTP/1.1 400 Bad Request\r\n\r\n", PAWL_EPROTOCOL, "HTTP/1.1 400");
@@ -594,7 +592,7 @@ static void peers_that_are_no_redis(void **state)
                 PAWL_EVERSION, "5.0.7");
 }
 
-static void a_port_where_nobody_listens(void **state)
+static void refused_connection_is_retried(void **state)
 {
     struct fixture fx;
     struct peer peer;
@@ -606,7 +604,7 @@ static void a_port_where_nobody_listens(void **state)
     fixture_init(&fx);
     (void)snprintf(url, sizeof url, "redis://127.0.0.1:%d", peer.port);
     fixture_open(&fx, url);
-    UNTIL(&fx, fx.n_states > 1); /* and it goes on trying */
+    UNTIL(&fx, fx.n_states > 1); /* it retries */
     assert_int_equal(fx.state, PAWL_ECONNECT);
     assert_non_null(strstr(pawli_node_detail(fx.node), "refused"));
     fixture_done(&fx);
@@ -657,14 +655,14 @@ static void a_waiting_request_can_be_withdrawn(void **state)
     assert_null(strstr(peer.last, ID2));
     assert_false(pawli_request_withdraw(&sent.req));
     assert_false(call.done);
-    fixture_done(&fx); /* closing answers what is on its way */
+    fixture_done(&fx); /* closing completes the request in flight */
     assert_true(sent.done);
     assert_int_equal(sent.req.answer.code, PAWL_EINDETERMINATE);
     pawli_key_unref(key);
     peer_done(&peer);
 }
 
-static void a_request_that_was_never_sent_can_be_withdrawn_to_the_last(void **state)
+static void failed_unsent_request_can_be_withdrawn(void **state)
 {
     struct pawli_key *key = key_of("k");
     struct fixture fx;
@@ -675,7 +673,7 @@ static void a_request_that_was_never_sent_can_be_withdrawn_to_the_last(void **st
     fixture_init(&fx);
     open_peer(&fx, &peer);
     pawli_node_submit(fx.node, &call_init(&call, PAWLI_OP_ACQUIRE, key, ID2)->req);
-    UNTIL(&fx, fx.n_states > 0); /* the login was not answered: its answer is due, and not given */
+    UNTIL(&fx, fx.n_states > 0); /* the handshake timed out; the failure is not delivered yet */
     assert_false(call.done);
     assert_true(pawli_request_withdraw(&call.req));
     fixture_done(&fx);
@@ -684,7 +682,7 @@ static void a_request_that_was_never_sent_can_be_withdrawn_to_the_last(void **st
     peer_done(&peer);
 }
 
-static void what_is_under_way_is_told(void **state)
+static void detail_shows_connection_progress(void **state)
 {
     struct fixture fx;
     struct peer peer;
@@ -702,7 +700,7 @@ static void what_is_under_way_is_told(void **state)
     peer_done(&peer);
 }
 
-static void requests_of_one_turn_go_out_together(void **state)
+static void requests_are_pipelined(void **state)
 {
     struct pawli_key *key = key_of("k");
     struct fixture fx;
@@ -729,29 +727,29 @@ static void requests_of_one_turn_go_out_together(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(a_login_may_come_in_single_bytes),
-        cmocka_unit_test(an_answer_may_come_in_two_parts),
-        cmocka_unit_test(a_cut_answer_is_unknown),
-        cmocka_unit_test(a_late_answer_is_never_read),
-        cmocka_unit_test(malformed_answers_end_the_connection),
-        cmocka_unit_test(a_reply_without_end_is_cut_off),
-        cmocka_unit_test(a_reply_to_nothing_ends_the_connection),
-        cmocka_unit_test(half_a_frame_was_not_executed),
-        cmocka_unit_test(what_was_not_written_was_not_executed),
-        cmocka_unit_test(late_is_tried_once_more),
-        cmocka_unit_test(noscript_is_answered_with_the_text),
+        cmocka_unit_test(handshake_replies_may_arrive_bytewise),
+        cmocka_unit_test(reply_may_be_split_anywhere),
+        cmocka_unit_test(truncated_reply_is_indeterminate),
+        cmocka_unit_test(late_reply_is_never_read),
+        cmocka_unit_test(malformed_reply_drops_the_connection),
+        cmocka_unit_test(oversized_reply_drops_the_connection),
+        cmocka_unit_test(unsolicited_reply_drops_the_connection),
+        cmocka_unit_test(partly_written_request_was_not_executed),
+        cmocka_unit_test(unwritten_request_was_not_executed),
+        cmocka_unit_test(missed_deadline_is_retried_once),
+        cmocka_unit_test(noscript_falls_back_to_eval),
         cmocka_unit_test(readonly_drops_the_connection),
         cmocka_unit_test(moved_fails_only_the_request),
         cmocka_unit_test(a_refused_login_shows_no_password),
-        cmocka_unit_test(a_full_server_is_heard_though_the_login_cannot_be_written),
-        cmocka_unit_test(peers_that_are_no_redis),
-        cmocka_unit_test(a_port_where_nobody_listens),
+        cmocka_unit_test(maxclients_is_reported_after_a_failed_write),
+        cmocka_unit_test(handshake_failures_are_explained),
+        cmocka_unit_test(refused_connection_is_retried),
         cmocka_unit_test(a_name_that_does_not_resolve),
         cmocka_unit_test(a_node_may_close_while_a_name_is_looked_up),
         cmocka_unit_test(a_waiting_request_can_be_withdrawn),
-        cmocka_unit_test(a_request_that_was_never_sent_can_be_withdrawn_to_the_last),
-        cmocka_unit_test(what_is_under_way_is_told),
-        cmocka_unit_test(requests_of_one_turn_go_out_together),
+        cmocka_unit_test(failed_unsent_request_can_be_withdrawn),
+        cmocka_unit_test(detail_shows_connection_progress),
+        cmocka_unit_test(requests_are_pipelined),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -47,7 +47,7 @@ static void check_and_free(struct pawl_lock_info *info)
     free(info);
 }
 
-static void a_lock_lives_its_life(void **state)
+static void lock_lifecycle(void **state)
 {
     struct fixture fx;
     struct call call;
@@ -171,7 +171,7 @@ static void a_flushed_script_is_sent_again(void **state)
     fixture_done(&fx);
 }
 
-static void a_killed_connection_comes_back_at_once(void **state)
+static void killed_connection_is_restored(void **state)
 {
     struct fixture fx;
     struct call call;
@@ -187,7 +187,7 @@ static void a_killed_connection_comes_back_at_once(void **state)
     fixture_done(&fx);
 }
 
-static void a_list_is_no_lock(void **state)
+static void list_key_is_wrong_type(void **state)
 {
     struct fixture fx;
     struct call call;
@@ -198,12 +198,12 @@ static void a_list_is_no_lock(void **state)
     server_do(server, "RPUSH list a");
     assert_int_equal(call_run(&fx, call_init(&call, PAWLI_OP_ACQUIRE, key, ID1)), PAWL_EWRONGTYPE);
     assert_non_null(strstr(call.detail, "list"));
-    assert_string_equal(pawli_node_detail(fx.node), ""); /* the connection is well */
+    assert_string_equal(pawli_node_detail(fx.node), ""); /* still connected */
     pawli_key_unref(key);
     fixture_done(&fx);
 }
 
-static void a_replica_names_its_master(void **state)
+static void replica_error_names_the_primary(void **state)
 {
     struct fixture fx;
 
@@ -217,7 +217,7 @@ static void a_replica_names_its_master(void **state)
     server_do(server, "REPLICAOF NO ONE");
 }
 
-/* ---- password and rights ---- */
+/* ---- Passwords and permissions ---- */
 
 static int start_acl(void **state)
 {
@@ -248,7 +248,7 @@ static void open_as(struct fixture *fx, const char *user)
     assert_null(strstr(pawli_node_detail(fx->node), "falsch"));
 }
 
-static void passwords_are_told_apart(void **state)
+static void only_the_correct_password_connects(void **state)
 {
     struct fixture fx;
 
@@ -268,7 +268,7 @@ static void passwords_are_told_apart(void **state)
     fixture_done(&fx);
 }
 
-static void a_server_that_refuses_extras_still_serves(void **state)
+static void optional_commands_may_be_refused(void **state)
 {
     struct fixture fx;
     struct call call;
@@ -291,7 +291,7 @@ static void a_server_that_refuses_extras_still_serves(void **state)
     fixture_done(&fx);
 }
 
-static void a_missing_right_shows_at_connect(void **state)
+static void missing_permission_fails_the_handshake(void **state)
 {
     struct fixture fx;
 
@@ -331,11 +331,11 @@ static void a_password_file_is_read_at_each_connect(void **state)
     fixture_done(&fx);
 }
 
-static atomic_int no_names;          /* what all lookups answer; 0: what is so */
-static const char *_Atomic moved_to; /* port of another server, told by a slow name server */
-static const char *_Atomic also_at;  /* port of another server, which the name leads to first */
+static atomic_int no_names;          /* error for all lookups; 0: resolve normally */
+static const char *_Atomic moved_to; /* port returned by a slow lookup */
+static const char *_Atomic also_at;  /* port of an additional first address */
 
-/* For the whole program, and so for the library inside. */
+/* Overrides the C library's function, also for libpawl. */
 int getaddrinfo(const char *host, const char *service, const struct addrinfo *hints,
                 struct addrinfo **ret_list)
 {
@@ -356,7 +356,7 @@ int getaddrinfo(const char *host, const char *service, const struct addrinfo *hi
     return no_names != 0 ? no_names : real(host, service, hints, ret_list);
 }
 
-static void an_outage_of_names_cuts_nobody_off(void **state)
+static void dns_outage_uses_the_last_good_address(void **state)
 {
     struct fixture fx;
     char url[96];
@@ -369,7 +369,7 @@ static void an_outage_of_names_cuts_nobody_off(void **state)
     no_names = EAI_AGAIN;
     server_do(server, "CLIENT KILL TYPE normal SKIPME yes");
     UNTIL(&fx, fx.n_states >= 3 && fx.state == 0);
-    /* No outage: the name is gone, and its address may be somebody else's by now. */
+    /* The name was deleted, so its old address must not be used. */
     no_names = EAI_NONAME;
     server_do(server, "CLIENT KILL TYPE normal SKIPME yes");
     UNTIL(&fx, fx.state == PAWL_ERESOLVE);
@@ -378,7 +378,7 @@ static void an_outage_of_names_cuts_nobody_off(void **state)
     fixture_done(&fx);
 }
 
-/* As the name of all servers of a set does. */
+/* For example, a name that resolves to all members of a replica set. */
 static void a_name_may_lead_to_a_replica_first(void **state)
 {
     const struct server_options opts = { .tcp = true, .password = "geheim" };
@@ -398,7 +398,7 @@ static void a_name_may_lead_to_a_replica_first(void **state)
     assert_int_equal(fx.state, 0);
     fixture_done(&fx);
 
-    /* A master whose port is closed tells less than its replica. */
+    /* The replica's error is preferred to the primary's refused connection. */
     (void)snprintf(url, sizeof url, "redis://:geheim@localhost:1");
     fixture_init(&fx);
     fixture_open(&fx, url);
@@ -410,9 +410,8 @@ static void a_name_may_lead_to_a_replica_first(void **state)
     server_free(replica);
 }
 
-/* Whoever gives up in the middle of an attempt is told what came of the one before, and not that
- * the first of two addresses has refused again. */
-static void a_part_of_an_attempt_is_no_reason(void **state)
+/* A failure of the first address must not replace the result of the previous attempt. */
+static void detail_describes_the_last_complete_attempt(void **state)
 {
     struct sockaddr_in address = { .sin_family = AF_INET };
     socklen_t len = sizeof address;
@@ -438,7 +437,7 @@ static void a_part_of_an_attempt_is_no_reason(void **state)
     close(silent);
 }
 
-/* The one that the lost connection gives back must do. */
+/* Reconnecting must need only the descriptor that the lost connection freed. */
 static void a_program_without_descriptors_connects_again(void **state)
 {
     struct rlimit before;
@@ -466,8 +465,8 @@ static void a_program_without_descriptors_connects_again(void **state)
     fixture_done(&fx);
 }
 
-/* The old address takes all the time that the name server has left. */
-static void a_name_that_moved_is_followed_though_looked_up_slowly(void **state)
+/* The lookup completes while the attempt is still trying the old address. */
+static void slow_lookup_is_used_by_the_next_attempt(void **state)
 {
     const struct server_options opts = { .tcp = true, .password = "geheim" };
     struct server *other = server_start(&opts);
@@ -497,7 +496,7 @@ static void a_name_that_moved_is_followed_though_looked_up_slowly(void **state)
 }
 
 /* A daemon that is no longer root, or a file that is just being replaced. */
-static void a_password_file_that_is_gone_has_been_read(void **state)
+static void missing_password_file_keeps_the_password(void **state)
 {
     struct fixture fx;
     char file[96];
@@ -622,7 +621,7 @@ static void open_tls(struct fixture *fx, const char *scheme, const char *host)
     UNTIL(fx, fx->n_states > 0);
 }
 
-static void tls_with_everything_right(void **state)
+static void tls_connects(void **state)
 {
     struct fixture fx;
     struct call call;
@@ -663,7 +662,7 @@ static void tls_fails(const char *ca_file, const char *server_name, bool with_ce
     fixture_done(&fx);
 }
 
-static void tls_says_what_is_wrong(void **state)
+static void tls_failures_are_explained(void **state)
 {
     (void)state;
     tls_fails(NULL, NULL, true, "certificate is refused");
@@ -756,33 +755,33 @@ static void retarget_moves_commands_and_subscriber(void **state)
 int main(void)
 {
     const struct CMUnitTest plain[] = {
-        cmocka_unit_test(a_lock_lives_its_life),
+        cmocka_unit_test(lock_lifecycle),
         cmocka_unit_test(only_crossslot_restricts_batches),
         cmocka_unit_test(retarget_moves_commands_and_subscriber),
         cmocka_unit_test(operators_and_owners_take_all_ids),
         cmocka_unit_test(a_resource_is_claimed_before_it_is_written),
         cmocka_unit_test(a_flushed_script_is_sent_again),
-        cmocka_unit_test(a_killed_connection_comes_back_at_once),
-        cmocka_unit_test(a_list_is_no_lock),
-        cmocka_unit_test(a_replica_names_its_master),
+        cmocka_unit_test(killed_connection_is_restored),
+        cmocka_unit_test(list_key_is_wrong_type),
+        cmocka_unit_test(replica_error_names_the_primary),
     };
     const struct CMUnitTest acl[] = {
-        cmocka_unit_test(passwords_are_told_apart),
-        cmocka_unit_test(a_server_that_refuses_extras_still_serves),
-        cmocka_unit_test(a_missing_right_shows_at_connect),
+        cmocka_unit_test(only_the_correct_password_connects),
+        cmocka_unit_test(optional_commands_may_be_refused),
+        cmocka_unit_test(missing_permission_fails_the_handshake),
         cmocka_unit_test(a_password_file_is_read_at_each_connect),
-        cmocka_unit_test(an_outage_of_names_cuts_nobody_off),
+        cmocka_unit_test(dns_outage_uses_the_last_good_address),
         cmocka_unit_test(a_name_may_lead_to_a_replica_first),
-        cmocka_unit_test(a_part_of_an_attempt_is_no_reason),
+        cmocka_unit_test(detail_describes_the_last_complete_attempt),
         cmocka_unit_test(a_program_without_descriptors_connects_again),
-        cmocka_unit_test(a_name_that_moved_is_followed_though_looked_up_slowly),
-        cmocka_unit_test(a_password_file_that_is_gone_has_been_read),
+        cmocka_unit_test(slow_lookup_is_used_by_the_next_attempt),
+        cmocka_unit_test(missing_password_file_keeps_the_password),
         cmocka_unit_test(a_password_from_a_pipe_serves_every_connect),
         cmocka_unit_test(signals_do_not_end_the_wait_for_a_password),
     };
     const struct CMUnitTest tls[] = {
-        cmocka_unit_test(tls_with_everything_right),
-        cmocka_unit_test(tls_says_what_is_wrong),
+        cmocka_unit_test(tls_connects),
+        cmocka_unit_test(tls_failures_are_explained),
         cmocka_unit_test(tls_unchecked_is_logged),
         cmocka_unit_test(plain_to_a_tls_port_hints),
     };
