@@ -6,9 +6,6 @@
 
 #include "util/thread.h"
 
-/* The runner that this thread has as a caller. */
-static _Thread_local const struct pawli_runner *taken;
-
 int pawli_runner_init(struct pawli_runner *runner, struct pawli_loop *loop,
                       bool (*is_idle)(void *arg), void *arg)
 {
@@ -153,7 +150,6 @@ static bool try_own_loop(struct pawli_runner *runner, int64_t now_ns)
     if (runner->owner != PAWLI_RUNNER_FREE || !runner->running || runner->stop)
         return false;
     runner->owner = PAWLI_RUNNER_CALLER;
-    taken = runner;
     return true;
 }
 
@@ -211,11 +207,6 @@ void pawli_runner_set_blocked(struct pawli_runner *runner, bool blocked)
     pthread_mutex_unlock(&runner->mu);
 }
 
-bool pawli_runner_is_here(const struct pawli_runner *runner)
-{
-    return taken == runner;
-}
-
 void pawli_runner_leave(struct pawli_runner *runner)
 {
     int64_t now_ns = pawli_loop_now_ns(runner->loop);
@@ -223,7 +214,6 @@ void pawli_runner_leave(struct pawli_runner *runner)
 
     pthread_mutex_lock(&runner->mu);
     runner->owner = PAWLI_RUNNER_FREE;
-    taken = NULL;
     pthread_cond_broadcast(&runner->iteration_done);
     /* Check for tasks under the mutex. A later poster finds the loop unowned and signals. */
     if (!runner->parked || next_ns < runner->unpark_ns || pawli_loop_has_tasks(runner->loop) ||

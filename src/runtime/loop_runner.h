@@ -62,8 +62,6 @@ int64_t pawli_runner_until_ns(const struct pawli_runner *runner, int64_t limit_n
 void pawli_runner_yield(struct pawli_runner *runner);
 /* Marks the start and end of a synchronous wait by a caller that does not own the loop. */
 void pawli_runner_set_blocked(struct pawli_runner *runner, bool blocked);
-/* Does this thread run the loop as a caller? Then it is in a signal's handler. */
-bool pawli_runner_is_here(const struct pawli_runner *runner);
 /* True if the client is closing. A caller must then leave the loop, even without a result. */
 bool pawli_runner_stopping(struct pawli_runner *runner);
 void pawli_runner_leave(struct pawli_runner *runner);

@@ -86,12 +86,6 @@ void pawli_runner_leave(struct pawli_runner *b)
     (void)b;
 }
 
-bool pawli_runner_is_here(const struct pawli_runner *b)
-{
-    (void)b;
-    return false;
-}
-
 bool pawli_runner_stopping(struct pawli_runner *b)
 {
     (void)b;

@@ -93,7 +93,7 @@ struct pawli_wait {
 void pawli_wait_init(struct pawli_wait *w, bool once, int64_t limit_ns, int64_t lease_ms,
                      const struct pawli_backoff *backoff);
 
-/* Rules, each with its test in tests/unit/test_wait.c:
+/* Rules, each with its test in tests/unit/test_acquire_fsm.c:
  * - START sends at once. A grant completes with 0. BUSY: once completes BUSY, else sleeps for the
  *   backoff (growing, jittered), but wakes when the holder's pttl ends if that is sooner, and
  *   never past the limit.

@@ -1,4 +1,4 @@
-/* Tests of the floor of fencing tokens. */
+/* Tests of the per-slot lower bound for fencing tokens. */
 #include "unit.h"
 
 #include <pawl.h>
@@ -40,7 +40,7 @@ static void impossible_tokens_are_refused_and_not_remembered(void **state)
     pawli_tokens_destroy(&fence);
 }
 
-static void more_than_a_day_ahead_of_clock_and_slot_is_refused(void **state)
+static void token_over_a_day_ahead_is_rejected(void **state)
 {
     struct pawli_tokens fence = { NULL };
     uint64_t day_ahead = (uint64_t)(NOW_US + PAWLI_DAY_US);
@@ -48,7 +48,7 @@ static void more_than_a_day_ahead_of_clock_and_slot_is_refused(void **state)
     (void)state;
     assert_int_equal(pawli_tokens_observe(&fence, 1, day_ahead + 1, NOW_US), PAWL_EPROTOCOL);
     assert_int_equal(pawli_tokens_observe(&fence, 1, day_ahead, NOW_US), 0);
-    /* The slot has been there: the counter carries it on. */
+    /* The slot's counter has already reached this range. */
     assert_int_equal(pawli_tokens_observe(&fence, 1, day_ahead + 1, NOW_US), 0);
     assert_int_equal(pawli_tokens_observe(&fence, 2, day_ahead + 1, NOW_US), PAWL_EPROTOCOL);
     assert_int_equal(pawli_tokens_minimum(&fence, 2), 0);
@@ -84,7 +84,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(the_floor_is_the_highest_token_of_its_slot),
         cmocka_unit_test(impossible_tokens_are_refused_and_not_remembered),
-        cmocka_unit_test(more_than_a_day_ahead_of_clock_and_slot_is_refused),
+        cmocka_unit_test(token_over_a_day_ahead_is_rejected),
         cmocka_unit_test(an_unknown_time_counts_as_none),
         cmocka_unit_test(without_memory_only_the_floor_is_lost),
     };

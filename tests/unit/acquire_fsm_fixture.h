@@ -1,6 +1,6 @@
-/* A wait under test: feeds it events and says in words what must follow. */
-#ifndef TESTS_UNIT_WAIT_RUN_H
-#define TESTS_UNIT_WAIT_RUN_H
+/* Fixture and assertions for the acquire state machine. */
+#ifndef TESTS_UNIT_ACQUIRE_FSM_FIXTURE_H
+#define TESTS_UNIT_ACQUIRE_FSM_FIXTURE_H
 
 #include "unit.h"
 
@@ -13,9 +13,9 @@
 #define LIMIT_MS 5000
 #define MIN_MS 50
 #define MAX_MS 1000
-#define OVER_MS (LEASE_MS + PAWLI_WAIT_LATE_MS) /* whatever the store granted late has expired */
+#define EXPIRED_MS (LEASE_MS + PAWLI_WAIT_LATE_MS) /* any late grant has expired by then */
 
-/* A wait that begins at time 0, and what its last step asked for. */
+/* An acquire that starts at time 0, and the effects of its last step. */
 struct run {
     struct pawli_wait wait;
     struct pawli_wait_effects fx;
@@ -73,22 +73,22 @@ static inline void tick_at(struct run *r, int64_t now_ns)
     step(r, PAWLI_WAIT_TICK, 0, -1);
 }
 
-/* The next attempt, when it is due. */
+/* Advances time to the next attempt. */
 static inline void wake(struct run *r)
 {
     tick_at(r, r->fx.wake_ns);
 }
 
-static inline void answers(const struct run *r, int result)
+static inline void expect_result(const struct run *r, int result)
 {
     assert_true(r->fx.complete);
     assert_int_equal(r->fx.result, result);
 }
 
-/* Answered, and nothing is left to do. */
-static inline void ends(const struct run *r, int result)
+/* Asserts completion with no cleanup pending. */
+static inline void expect_finished(const struct run *r, int result)
 {
-    answers(r, result);
+    expect_result(r, result);
     assert_true(r->fx.finished);
     assert_false(r->fx.send_cancel);
     assert_true(r->fx.wake_ns == PAWLI_NEVER);

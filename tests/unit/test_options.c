@@ -1,4 +1,4 @@
-/* Tests of the options' ranges and of options structs of other versions. */
+/* Tests of option validation and size-versioned structs. */
 #include "unit.h"
 
 #include <pawl.h>
@@ -47,7 +47,7 @@ struct row {
 #define C(member) offsetof(client_options, member)
 #define L(member) offsetof(struct pawl_lock_options, member)
 
-static void client_times_have_their_ranges(void **state)
+static void client_durations_are_range_checked(void **state)
 {
     static const struct row rows[] = {
         { C(connect_timeout_ms), 100, 0, "" },
@@ -100,7 +100,7 @@ static void client_times_have_their_ranges(void **state)
     }
 }
 
-static void lock_times_have_their_ranges(void **state)
+static void lock_durations_are_range_checked(void **state)
 {
     static const struct row rows[] = {
         { L(lease_ms), 100, 0, "" },
@@ -172,7 +172,7 @@ static void defaults_are_those_of_the_header(void **state)
     assert_int_equal(all.lease_ms, PAWL_DEFAULT); /* as it was given */
 }
 
-static void only_one_password_is_taken(void **state)
+static void password_sources_are_mutually_exclusive(void **state)
 {
     static const size_t at[] = { C(password), C(password_env), C(password_file) };
     const char *text = "secret";
@@ -255,7 +255,7 @@ static void unknown_flags_and_levels_are_refused(void **state)
     assert_string_equal(detail, "flags=0x80: 0x80 is not a known flag");
 }
 
-static void what_is_no_number_is_given_as_it_was(void **state)
+static void non_numeric_options_are_copied(void **state)
 {
     client_options opts = client_defaults;
     client_options all;
@@ -342,7 +342,7 @@ static void an_older_struct_leaves_the_newer_defaults(void **state)
                      PAWL_EINVAL);
 }
 
-static void a_lease_alone_is_checked_too(void **state)
+static void extend_lease_is_range_checked(void **state)
 {
     char detail[128] = "";
 
@@ -357,18 +357,18 @@ static void a_lease_alone_is_checked_too(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(client_times_have_their_ranges),
-        cmocka_unit_test(lock_times_have_their_ranges),
+        cmocka_unit_test(client_durations_are_range_checked),
+        cmocka_unit_test(lock_durations_are_range_checked),
         cmocka_unit_test(defaults_are_those_of_the_header),
-        cmocka_unit_test(only_one_password_is_taken),
+        cmocka_unit_test(password_sources_are_mutually_exclusive),
         cmocka_unit_test(certificate_and_key_come_together),
         cmocka_unit_test(a_name_is_printable_and_short),
         cmocka_unit_test(unknown_flags_and_levels_are_refused),
-        cmocka_unit_test(what_is_no_number_is_given_as_it_was),
+        cmocka_unit_test(non_numeric_options_are_copied),
         cmocka_unit_test(sizes_below_the_first_release_are_refused),
         cmocka_unit_test(larger_structs_pass_if_the_rest_is_zero),
         cmocka_unit_test(an_older_struct_leaves_the_newer_defaults),
-        cmocka_unit_test(a_lease_alone_is_checked_too),
+        cmocka_unit_test(extend_lease_is_range_checked),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

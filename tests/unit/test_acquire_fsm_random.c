@@ -1,6 +1,4 @@
-/* What holds of every acquire, whatever happens to it: random sequences of events against the
- * decisions in backend/redis/lock/acquire_fsm.h, with a store that knows what was really granted.
- */
+/* Acquire state machine: invariants under random event sequences, checked against a model store. */
 #include "unit.h"
 
 #include <pawl.h>
@@ -21,8 +19,8 @@ struct world {
     bool cancel_in_flight;
     bool completed;
     bool finished;
-    bool in_doubt;       /* an attempt ended as unknown */
-    bool told_busy_last; /* the last answer was BUSY */
+    bool in_doubt;        /* an attempt was indeterminate */
+    bool last_reply_busy; /* the last reply was BUSY */
     int result;
     int64_t granted_at_ns; /* at the store, for our id; -1: no */
     int64_t last_sent_ns;
@@ -47,11 +45,11 @@ static void check(struct world *w, enum pawli_wait_event_kind kind)
         w->n_completions++;
         w->completed = true;
         w->result = fx->result;
-        /* A failure of a class that says "certainly not executed" is never a guess. */
+        /* After an indeterminate attempt, the result must not claim that nothing was executed. */
         if (w->in_doubt && kind == PAWLI_WAIT_TICK)
             assert_true(fx->result == PAWL_TIMEOUT || fx->result == PAWL_EINDETERMINATE);
         if (fx->result == PAWL_TIMEOUT)
-            assert_true(w->told_busy_last);
+            assert_true(w->last_reply_busy);
     }
     assert_int_equal(w->n_completions, w->completed ? 1 : 0);
     if (fx->send_acquire) {
@@ -64,13 +62,13 @@ static void check(struct world *w, enum pawli_wait_event_kind kind)
         w->cancel_in_flight = true;
         w->n_cancels++;
     }
-    /* Whatever is still to come finds somebody. */
+    /* The state must outlive every pending reply. */
     if (fx->finished) {
         w->finished = true;
         assert_true(w->completed && !w->acquire_in_flight && !w->cancel_in_flight);
         assert_true(fx->wake_ns == PAWLI_NEVER);
     }
-    /* The caller has its answer by the limit, and nobody wakes for nothing. */
+    /* The acquire completes by its deadline, and no wakeup is redundant. */
     if (!w->completed) {
         assert_true(fx->wake_ns <= w->limit_ns);
         assert_true(kind == PAWLI_WAIT_START || w->now_ns < w->limit_ns);
@@ -106,7 +104,7 @@ static void reply(struct world *w)
         w->granted_at_ns = w->now_ns;
     }
     w->acquire_in_flight = false;
-    w->told_busy_last = code == PAWL_BUSY;
+    w->last_reply_busy = code == PAWL_BUSY;
     step(w, PAWLI_WAIT_REPLY, code, (int64_t)pick(w, 2000) - 1);
 }
 
@@ -116,7 +114,7 @@ static void cleaned(struct world *w)
     int code = codes[pick(w, N_OF(codes))];
 
     if (code >= 0 || pick(w, 2) == 0)
-        w->granted_at_ns = -1; /* executed, whatever the answer said */
+        w->granted_at_ns = -1; /* executed, regardless of the reply */
     w->cancel_in_flight = false;
     step(w, PAWLI_WAIT_CLEANED, code, -1);
 }
@@ -125,7 +123,7 @@ static void advance(struct world *w)
 {
     int64_t step_ns = (int64_t)pick(w, 300) * MS;
 
-    /* A wake-up that is due is never much late here; the engine's timers see to that. */
+    /* Deliver wakeups on time, as the engine's timers do. */
     if (w->fx.wake_ns != PAWLI_NEVER && (pick(w, 2) == 0 || w->now_ns + step_ns > w->fx.wake_ns)) {
         if (w->fx.wake_ns > w->now_ns)
             w->now_ns = w->fx.wake_ns;
@@ -163,14 +161,14 @@ static void run(uint64_t seed)
     }
     assert_true(w.finished);
     assert_int_equal(w.n_completions, 1);
-    /* No grant for nobody: given back, or over with its lease. */
+    /* An orphaned grant must have been released or have expired. */
     if (w.result != 0 && w.granted_at_ns >= 0)
         assert_true(w.n_cancels > 0 &&
                     w.now_ns >= w.last_sent_ns + w.lease_ns + PAWLI_WAIT_LATE_MS * MS);
     step(&w, PAWLI_WAIT_TICK, 0, -1);
 }
 
-static void every_wait_is_answered_once_and_leaves_nothing(void **state)
+static void every_acquire_completes_once_and_leaks_no_grant(void **state)
 {
     uint64_t seed = test_seed("every_wait_is_answered_once_and_leaves_nothing");
 
@@ -182,7 +180,7 @@ static void every_wait_is_answered_once_and_leaves_nothing(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(every_wait_is_answered_once_and_leaves_nothing),
+        cmocka_unit_test(every_acquire_completes_once_and_leaks_no_grant),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

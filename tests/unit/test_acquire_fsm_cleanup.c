@@ -1,7 +1,7 @@
-/* Tests of what an acquire still does when its caller has been answered: the rules of wait.h. */
-#include "wait_run.h"
+/* Acquire state machine: cancellation and cleanup after the caller has its result. */
+#include "acquire_fsm_fixture.h"
 
-static void cancel_answers_at_once_in_every_state(void **state)
+static void cancel_completes_immediately_in_every_state(void **state)
 {
     struct pawli_backoff backoff;
     struct run r = { .now_ns = 0 };
@@ -10,23 +10,23 @@ static void cancel_answers_at_once_in_every_state(void **state)
     pawli_backoff_init(&backoff, MIN_MS, MAX_MS, 1);
     pawli_wait_init(&r.wait, false, LIMIT_MS * MS, LEASE_MS, &backoff);
     cancel(&r); /* before it began */
-    ends(&r, PAWL_CANCELED);
+    expect_finished(&r, PAWL_CANCELED);
 
     begin(&r, false);
     cancel(&r);
-    answers(&r, PAWL_CANCELED);
+    expect_result(&r, PAWL_CANCELED);
     assert_int_equal(r.wait.state, PAWLI_WAIT_ORPHANED);
     assert_true(r.fx.wake_ns == PAWLI_NEVER);
 
     begin(&r, false);
     reply(&r, PAWL_BUSY);
     step(&r, PAWLI_WAIT_CANCEL, PAWL_ECLOSED, -1);
-    ends(&r, PAWL_ECLOSED);
+    expect_finished(&r, PAWL_ECLOSED);
 
     begin(&r, false);
     reply(&r, PAWL_EINDETERMINATE);
     cancel(&r);
-    answers(&r, PAWL_CANCELED);
+    expect_result(&r, PAWL_CANCELED);
     cancels(&r, true);
 }
 
@@ -50,7 +50,7 @@ static void a_second_cancel_changes_nothing(void **state)
     assert_false(r.fx.complete || r.fx.send_cancel || r.fx.finished);
 }
 
-static void a_grant_for_nobody_is_cancelled(void **state)
+static void grant_after_cancel_is_released(void **state)
 {
     struct run r;
 
@@ -66,7 +66,7 @@ static void a_grant_for_nobody_is_cancelled(void **state)
     assert_int_equal(r.wait.state, PAWLI_WAIT_ANSWERED);
 }
 
-static void an_orphan_that_was_refused_leaves_nothing(void **state)
+static void rejected_orphan_needs_no_cleanup(void **state)
 {
     static const int codes[] = { PAWL_BUSY,      PAWL_ECONNECT,   PAWL_ENOTREADY,
                                  PAWL_EDEADLINE, PAWL_EWRONGTYPE, PAWL_ENOPERM };
@@ -82,7 +82,7 @@ static void an_orphan_that_was_refused_leaves_nothing(void **state)
     }
 }
 
-static void an_orphan_in_doubt_is_cleaned_up(void **state)
+static void indeterminate_orphan_is_cleaned_up(void **state)
 {
     static const int codes[] = { 0, PAWL_BUSY, PAWL_ECONNECT, PAWL_EINDETERMINATE };
     struct run r;
@@ -92,7 +92,7 @@ static void an_orphan_in_doubt_is_cleaned_up(void **state)
     cancel(&r);
     reply(&r, PAWL_EINDETERMINATE);
     cancels(&r, true);
-    for (size_t i = 0; i < N_OF(codes); i++) { /* an earlier attempt was in doubt */
+    for (size_t i = 0; i < N_OF(codes); i++) { /* an earlier attempt was indeterminate */
         begin(&r, false);
         reply(&r, PAWL_EINDETERMINATE);
         wake(&r);
@@ -103,7 +103,7 @@ static void an_orphan_in_doubt_is_cleaned_up(void **state)
     }
 }
 
-static void an_answer_in_doubt_is_cleaned_up_at_once(void **state)
+static void indeterminate_result_starts_cleanup(void **state)
 {
     struct run r;
 
@@ -112,7 +112,7 @@ static void an_answer_in_doubt_is_cleaned_up_at_once(void **state)
     reply(&r, PAWL_EINDETERMINATE);
     wake(&r);
     reply(&r, PAWL_BUSY);
-    answers(&r, PAWL_BUSY);
+    expect_result(&r, PAWL_BUSY);
     cancels(&r, true);
     cleaned(&r, PAWL_NOT_OWNER);
     assert_true(r.fx.finished);
@@ -141,7 +141,7 @@ static void a_failed_cancel_is_repeated_with_backoff(void **state)
     assert_true(r.fx.finished);
 }
 
-static void up_repeats_a_failed_cancel_at_once(void **state)
+static void reconnect_retries_a_failed_cancel(void **state)
 {
     struct run r;
 
@@ -158,7 +158,7 @@ static void up_repeats_a_failed_cancel_at_once(void **state)
     cancels(&r, true);
 }
 
-static void cleaning_ends_when_a_late_grant_is_over(void **state)
+static void cleanup_ends_once_any_late_grant_has_expired(void **state)
 {
     struct run r;
 
@@ -166,9 +166,9 @@ static void cleaning_ends_when_a_late_grant_is_over(void **state)
     begin(&r, false);
     cancel(&r);
     reply(&r, PAWL_EINDETERMINATE);
-    r.now_ns = (OVER_MS - 1) * MS;
+    r.now_ns = (EXPIRED_MS - 1) * MS;
     cleaned(&r, PAWL_ECONNECT);
-    assert_int_equal(r.fx.wake_ns, OVER_MS * MS);
+    assert_int_equal(r.fx.wake_ns, EXPIRED_MS * MS);
     wake(&r);
     assert_true(r.fx.finished);
     assert_false(r.fx.send_cancel);
@@ -182,8 +182,8 @@ static void a_cancel_in_flight_is_waited_for_past_the_lease(void **state)
     begin(&r, false);
     cancel(&r);
     reply(&r, PAWL_EINDETERMINATE);
-    tick_at(&r, (OVER_MS + 5) * MS);
-    assert_false(r.fx.finished); /* its answer would find nobody */
+    tick_at(&r, (EXPIRED_MS + 5) * MS);
+    assert_false(r.fx.finished); /* the reply still refers to this state */
     cleaned(&r, PAWL_EINDETERMINATE);
     assert_true(r.fx.finished);
 }
@@ -195,12 +195,12 @@ static void the_first_cancel_is_sent_even_after_the_lease(void **state)
     (void)state;
     begin(&r, false);
     cancel(&r);
-    r.now_ns = (OVER_MS + 5) * MS;
+    r.now_ns = (EXPIRED_MS + 5) * MS;
     reply(&r, 0);
     cancels(&r, false);
 }
 
-static void a_key_of_another_type_needs_no_more_cleaning(void **state)
+static void wrong_key_type_ends_cleanup(void **state)
 {
     struct run r;
 
@@ -212,7 +212,7 @@ static void a_key_of_another_type_needs_no_more_cleaning(void **state)
     assert_true(r.fx.finished);
 }
 
-static void nothing_comes_after_the_end(void **state)
+static void events_after_the_end_are_ignored(void **state)
 {
     struct run r;
 
@@ -229,19 +229,19 @@ static void nothing_comes_after_the_end(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(cancel_answers_at_once_in_every_state),
+        cmocka_unit_test(cancel_completes_immediately_in_every_state),
         cmocka_unit_test(a_second_cancel_changes_nothing),
-        cmocka_unit_test(a_grant_for_nobody_is_cancelled),
-        cmocka_unit_test(an_orphan_that_was_refused_leaves_nothing),
-        cmocka_unit_test(an_orphan_in_doubt_is_cleaned_up),
-        cmocka_unit_test(an_answer_in_doubt_is_cleaned_up_at_once),
+        cmocka_unit_test(grant_after_cancel_is_released),
+        cmocka_unit_test(rejected_orphan_needs_no_cleanup),
+        cmocka_unit_test(indeterminate_orphan_is_cleaned_up),
+        cmocka_unit_test(indeterminate_result_starts_cleanup),
         cmocka_unit_test(a_failed_cancel_is_repeated_with_backoff),
-        cmocka_unit_test(up_repeats_a_failed_cancel_at_once),
-        cmocka_unit_test(cleaning_ends_when_a_late_grant_is_over),
+        cmocka_unit_test(reconnect_retries_a_failed_cancel),
+        cmocka_unit_test(cleanup_ends_once_any_late_grant_has_expired),
         cmocka_unit_test(a_cancel_in_flight_is_waited_for_past_the_lease),
         cmocka_unit_test(the_first_cancel_is_sent_even_after_the_lease),
-        cmocka_unit_test(a_key_of_another_type_needs_no_more_cleaning),
-        cmocka_unit_test(nothing_comes_after_the_end),
+        cmocka_unit_test(wrong_key_type_ends_cleanup),
+        cmocka_unit_test(events_after_the_end_are_ignored),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -1,9 +1,7 @@
-/* Tests of the decisions of one acquire up to its answer: the rules of wait.h, one by one. The
- * limit, the queue and what comes behind the answer have files of their own; test_wait_random.c has
- * what holds of every sequence. */
-#include "wait_run.h"
+/* Acquire state machine: attempts, retries and results. */
+#include "acquire_fsm_fixture.h"
 
-static void start_sends_at_once_and_wakes_at_the_limit(void **state)
+static void start_sends_and_wakes_at_the_deadline(void **state)
 {
     struct run r;
 
@@ -13,7 +11,7 @@ static void start_sends_at_once_and_wakes_at_the_limit(void **state)
     assert_int_equal(r.fx.wake_ns, LIMIT_MS * MS);
 }
 
-static void start_sends_even_if_the_limit_has_passed(void **state)
+static void start_sends_even_after_the_deadline(void **state)
 {
     struct run r;
 
@@ -21,7 +19,7 @@ static void start_sends_even_if_the_limit_has_passed(void **state)
     begin_with(&r, false, -1);
     tries(&r);
     reply(&r, 0);
-    ends(&r, 0);
+    expect_finished(&r, 0);
 }
 
 static void a_grant_completes_with_0(void **state)
@@ -32,11 +30,11 @@ static void a_grant_completes_with_0(void **state)
     for (int once = 0; once < 2; once++) {
         begin(&r, once != 0);
         reply(&r, 0);
-        ends(&r, 0);
+        expect_finished(&r, 0);
     }
 }
 
-static void a_grant_after_the_limit_still_counts(void **state)
+static void grant_after_the_deadline_is_accepted(void **state)
 {
     struct run r;
 
@@ -44,17 +42,17 @@ static void a_grant_after_the_limit_still_counts(void **state)
     begin(&r, false);
     r.now_ns = (LIMIT_MS + 1) * MS;
     reply(&r, 0);
-    ends(&r, 0);
+    expect_finished(&r, 0);
 }
 
-static void busy_answers_a_single_try(void **state)
+static void busy_completes_a_try_acquire(void **state)
 {
     struct run r;
 
     (void)state;
     begin(&r, true);
     reply(&r, PAWL_BUSY);
-    ends(&r, PAWL_BUSY);
+    expect_finished(&r, PAWL_BUSY);
 }
 
 static void busy_sleeps_for_growing_jittered_delays(void **state)
@@ -83,7 +81,7 @@ static void a_sleep_ends_when_the_holders_lease_does(void **state)
     begin(&r, false);
     step(&r, PAWLI_WAIT_REPLY, PAWL_BUSY, 3);
     sleeps(&r);
-    /* The store lets go after the last millisecond, not in it. */
+    /* The key expires only after its last millisecond. */
     assert_int_equal(r.fx.wake_ns, 4 * MS);
     wake(&r);
     tries(&r);
@@ -95,7 +93,7 @@ static void a_sleep_ends_when_the_holders_lease_does(void **state)
     assert_true(r.fx.wake_ns - r.now_ns <= 113 * MS);
 }
 
-static void a_sleep_never_passes_the_limit(void **state)
+static void backoff_never_passes_the_deadline(void **state)
 {
     struct run r;
 
@@ -105,10 +103,10 @@ static void a_sleep_never_passes_the_limit(void **state)
     sleeps(&r);
     assert_int_equal(r.fx.wake_ns, 10 * MS);
     wake(&r);
-    ends(&r, PAWL_TIMEOUT);
+    expect_finished(&r, PAWL_TIMEOUT);
 }
 
-static void a_wait_for_ever_has_no_limit(void **state)
+static void infinite_wait_has_no_deadline(void **state)
 {
     struct run r;
 
@@ -122,7 +120,7 @@ static void a_wait_for_ever_has_no_limit(void **state)
         tries(&r);
     }
     reply(&r, 0);
-    ends(&r, 0);
+    expect_finished(&r, 0);
 }
 
 static void late_is_retried_at_once_one_time(void **state)
@@ -136,7 +134,7 @@ static void late_is_retried_at_once_one_time(void **state)
         tries(&r);
         reply(&r, PAWL_EDEADLINE);
         if (once)
-            ends(&r, PAWL_EDEADLINE);
+            expect_finished(&r, PAWL_EDEADLINE);
         else
             sleeps(&r);
     }
@@ -150,7 +148,7 @@ static void late_after_the_limit_is_not_retried(void **state)
     begin(&r, false);
     r.now_ns = LIMIT_MS * MS;
     reply(&r, PAWL_EDEADLINE);
-    ends(&r, PAWL_EDEADLINE);
+    expect_finished(&r, PAWL_EDEADLINE);
 }
 
 static void usage_and_denied_complete_at_once(void **state)
@@ -163,11 +161,11 @@ static void usage_and_denied_complete_at_once(void **state)
     for (size_t i = 0; i < 2 * N_OF(codes); i++) {
         begin(&r, i % 2 == 0);
         reply(&r, codes[i / 2]);
-        ends(&r, codes[i / 2]);
+        expect_finished(&r, codes[i / 2]);
     }
 }
 
-static void a_passing_failure_ends_a_single_try_and_is_retried_otherwise(void **state)
+static void transient_error_is_retried_except_by_try_acquire(void **state)
 {
     static const int codes[] = { PAWL_ENOTREADY, PAWL_ENOSPACE, PAWL_ESERVER,
                                  PAWL_ECONNECT,  PAWL_ERESOLVE, PAWL_ENOMEM };
@@ -177,7 +175,7 @@ static void a_passing_failure_ends_a_single_try_and_is_retried_otherwise(void **
     for (size_t i = 0; i < N_OF(codes); i++) {
         begin(&r, true);
         reply(&r, codes[i]);
-        ends(&r, codes[i]);
+        expect_finished(&r, codes[i]);
         begin(&r, false);
         reply(&r, codes[i]);
         sleeps(&r);
@@ -187,17 +185,17 @@ static void a_passing_failure_ends_a_single_try_and_is_retried_otherwise(void **
     }
 }
 
-static void a_full_queue_is_told_at_once(void **state)
+static void full_queue_fails_immediately(void **state)
 {
     struct run r;
 
     (void)state;
     begin(&r, false);
     reply(&r, PAWL_EQUEUEFULL);
-    ends(&r, PAWL_EQUEUEFULL);
+    expect_finished(&r, PAWL_EQUEUEFULL);
 }
 
-static void up_ends_a_sleep_that_follows_a_failure(void **state)
+static void reconnect_ends_backoff_after_a_failure(void **state)
 {
     struct run r;
 
@@ -215,7 +213,7 @@ static void up_ends_a_sleep_that_follows_a_failure(void **state)
     tries(&r);
 }
 
-static void up_does_not_end_a_sleep_that_follows_busy(void **state)
+static void reconnect_keeps_backoff_after_busy(void **state)
 {
     struct run r;
     int64_t wake_ns;
@@ -235,7 +233,7 @@ static void up_does_not_end_a_sleep_that_follows_busy(void **state)
     sleeps(&r);
 }
 
-static void up_begins_with_short_delays_again(void **state)
+static void reconnect_resets_acquire_backoff(void **state)
 {
     struct run r;
 
@@ -250,7 +248,7 @@ static void up_begins_with_short_delays_again(void **state)
     assert_in_range(r.fx.wake_ns - r.now_ns, MIN_MS * MS / 2, MIN_MS * MS);
 }
 
-static void unknown_is_retried_also_by_a_single_try(void **state)
+static void try_acquire_retries_an_indeterminate_attempt(void **state)
 {
     struct run r;
 
@@ -262,11 +260,11 @@ static void unknown_is_retried_also_by_a_single_try(void **state)
         wake(&r);
         tries(&r);
         reply(&r, 0); /* the same hold id: its own grant */
-        ends(&r, 0);
+        expect_finished(&r, 0);
     }
 }
 
-static void a_single_try_in_doubt_is_retried_over_passing_failures(void **state)
+static void indeterminate_try_acquire_retries_transient_errors(void **state)
 {
     struct run r;
 
@@ -278,11 +276,11 @@ static void a_single_try_in_doubt_is_retried_over_passing_failures(void **state)
     reply(&r, PAWL_ECONNECT);
     sleeps(&r);
     tick_at(&r, LIMIT_MS * MS);
-    answers(&r, PAWL_EINDETERMINATE); /* never "certainly not executed" */
+    expect_result(&r, PAWL_EINDETERMINATE); /* never "certainly not executed" */
     cancels(&r, true);
 }
 
-static void a_script_that_always_fails_is_told_as_that(void **state)
+static void persistent_script_error_is_reported(void **state)
 {
     struct run r;
 
@@ -291,33 +289,33 @@ static void a_script_that_always_fails_is_told_as_that(void **state)
     reply(&r, PAWL_EPARTIAL);
     sleeps(&r);
     tick_at(&r, LIMIT_MS * MS);
-    answers(&r, PAWL_EPARTIAL); /* and not as a lack of answers */
+    expect_result(&r, PAWL_EPARTIAL); /* not reported as a timeout */
     cancels(&r, true);
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(a_script_that_always_fails_is_told_as_that),
-        cmocka_unit_test(start_sends_at_once_and_wakes_at_the_limit),
-        cmocka_unit_test(start_sends_even_if_the_limit_has_passed),
+        cmocka_unit_test(persistent_script_error_is_reported),
+        cmocka_unit_test(start_sends_and_wakes_at_the_deadline),
+        cmocka_unit_test(start_sends_even_after_the_deadline),
         cmocka_unit_test(a_grant_completes_with_0),
-        cmocka_unit_test(a_grant_after_the_limit_still_counts),
-        cmocka_unit_test(busy_answers_a_single_try),
+        cmocka_unit_test(grant_after_the_deadline_is_accepted),
+        cmocka_unit_test(busy_completes_a_try_acquire),
         cmocka_unit_test(busy_sleeps_for_growing_jittered_delays),
         cmocka_unit_test(a_sleep_ends_when_the_holders_lease_does),
-        cmocka_unit_test(a_sleep_never_passes_the_limit),
-        cmocka_unit_test(a_wait_for_ever_has_no_limit),
+        cmocka_unit_test(backoff_never_passes_the_deadline),
+        cmocka_unit_test(infinite_wait_has_no_deadline),
         cmocka_unit_test(late_is_retried_at_once_one_time),
         cmocka_unit_test(late_after_the_limit_is_not_retried),
         cmocka_unit_test(usage_and_denied_complete_at_once),
-        cmocka_unit_test(a_passing_failure_ends_a_single_try_and_is_retried_otherwise),
-        cmocka_unit_test(a_full_queue_is_told_at_once),
-        cmocka_unit_test(up_ends_a_sleep_that_follows_a_failure),
-        cmocka_unit_test(up_does_not_end_a_sleep_that_follows_busy),
-        cmocka_unit_test(up_begins_with_short_delays_again),
-        cmocka_unit_test(unknown_is_retried_also_by_a_single_try),
-        cmocka_unit_test(a_single_try_in_doubt_is_retried_over_passing_failures),
+        cmocka_unit_test(transient_error_is_retried_except_by_try_acquire),
+        cmocka_unit_test(full_queue_fails_immediately),
+        cmocka_unit_test(reconnect_ends_backoff_after_a_failure),
+        cmocka_unit_test(reconnect_keeps_backoff_after_busy),
+        cmocka_unit_test(reconnect_resets_acquire_backoff),
+        cmocka_unit_test(try_acquire_retries_an_indeterminate_attempt),
+        cmocka_unit_test(indeterminate_try_acquire_retries_transient_errors),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

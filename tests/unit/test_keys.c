@@ -31,8 +31,8 @@ static void refused(const char *prefix, const void *name, size_t len, const char
     assert_null(key);
 }
 
-/* Where Redis looks for a hash tag, written as in its specification, to check the faster one. */
-static uint16_t slot_by_the_book(const unsigned char *key, size_t len)
+/* Reference implementation of the Redis Cluster hash tag rule. */
+static uint16_t reference_slot(const unsigned char *key, size_t len)
 {
     size_t s = 0;
     size_t e;
@@ -57,7 +57,7 @@ static uint16_t slot_by_the_book(const unsigned char *key, size_t len)
 static void same_slot(const struct pawli_key *key)
 {
     assert_int_equal(key->slot, pawli_slot(key->name, key->name_len));
-    assert_int_equal(key->slot, slot_by_the_book((const void *)key->name, key->name_len));
+    assert_int_equal(key->slot, reference_slot((const void *)key->name, key->name_len));
     if (key->queue != NULL) {
         assert_int_equal(key->slot, pawli_slot(key->queue, key->queue_len));
         assert_int_equal(key->slot, pawli_slot(key->counter, key->counter_len));
@@ -81,7 +81,7 @@ static void slots_are_those_of_cluster_keyslot(void **state)
     assert_int_equal(pawli_slot(NAME("foo{}{bar}")), 8363);
     assert_int_equal(pawli_slot(NAME("foo{{bar}}zap")), pawli_slot(NAME("{bar")));
     assert_int_equal(pawli_slot(NAME("foo{bar}{zap}")), 5061);
-    assert_int_equal(pawli_slot(NAME("{}x")), slot_by_the_book((const void *)"{}x", 3));
+    assert_int_equal(pawli_slot(NAME("{}x")), reference_slot((const void *)"{}x", 3));
 }
 
 static void companions_share_the_slot_of_odd_names(void **state)
@@ -144,7 +144,7 @@ static void a_key_has_its_name_and_companions(void **state)
     pawli_key_unref(key);
 }
 
-static void a_claim_lies_beside_its_resource(void **state)
+static void claim_key_shares_the_slot_of_its_resource(void **state)
 {
     struct pawli_key *key = NULL;
     char detail[128];
@@ -160,7 +160,7 @@ static void a_claim_lies_beside_its_resource(void **state)
     pawli_key_unref(key);
 }
 
-static void lengths_count_with_the_prefix(void **state)
+static void length_limit_includes_the_prefix(void **state)
 {
     char name[PAWL_KEY_MAX + 1];
     struct pawli_key *key;
@@ -254,12 +254,12 @@ static void references_are_counted(void **state)
     (void)state;
     assert_ptr_equal(pawli_key_ref(key), key);
     pawli_key_unref(key);
-    assert_string_equal(key->name, "k"); /* still there: a sanitizer would say */
+    assert_string_equal(key->name, "k"); /* a sanitizer detects a premature free */
     pawli_key_unref(key);
     pawli_key_unref(NULL);
 }
 
-static void without_memory_no_key_is_given(void **state)
+static void key_creation_reports_out_of_memory(void **state)
 {
     struct pawli_key *key = NULL;
     char detail[128] = "";
@@ -281,13 +281,13 @@ int main(void)
         cmocka_unit_test(companions_share_the_slot_of_odd_names),
         cmocka_unit_test(companions_share_the_slot_of_random_names),
         cmocka_unit_test(a_key_has_its_name_and_companions),
-        cmocka_unit_test(a_claim_lies_beside_its_resource),
-        cmocka_unit_test(lengths_count_with_the_prefix),
+        cmocka_unit_test(claim_key_shares_the_slot_of_its_resource),
+        cmocka_unit_test(length_limit_includes_the_prefix),
         cmocka_unit_test(names_are_bytes),
         cmocka_unit_test(names_under_pawl_are_refused),
         cmocka_unit_test(prefixes_are_printable_without_braces),
         cmocka_unit_test(references_are_counted),
-        cmocka_unit_test(without_memory_no_key_is_given),
+        cmocka_unit_test(key_creation_reports_out_of_memory),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);
