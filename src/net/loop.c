@@ -208,22 +208,6 @@ static bool watch_externally(const struct pawli_watch *watch)
     return epoll_ctl(watch->loop->external_fd, EPOLL_CTL_ADD, watch->fd, &ev) == 0;
 }
 
-/* A socket of ours may sleep in a read that is allowed to (stream.c). Where the program has turned
- * on libevent's debug mode, that ends the process at a descriptor that is not O_NONBLOCK, so this
- * one is while the event is made. */
-static struct event *make_event(struct pawli_watch *watch)
-{
-    int flags = fcntl(watch->fd, F_GETFL);
-    bool sleeps = flags >= 0 && (flags & O_NONBLOCK) == 0 &&
-                  fcntl(watch->fd, F_SETFL, flags | O_NONBLOCK) == 0;
-    struct event *event =
-        event_new(watch->loop->base, watch->fd, event_flags(watch->what), event_ready, watch);
-
-    if (sleeps)
-        (void)fcntl(watch->fd, F_SETFL, flags);
-    return event;
-}
-
 int pawli_loop_watch(struct pawli_loop *loop, struct pawli_watch *watch, int fd, unsigned what)
 {
     if (watch->event != NULL && watch->fd == fd && watch->what == what)
@@ -232,7 +216,7 @@ int pawli_loop_watch(struct pawli_loop *loop, struct pawli_watch *watch, int fd,
     watch->loop = loop;
     watch->fd = fd;
     watch->what = what;
-    watch->event = make_event(watch);
+    watch->event = event_new(loop->base, fd, event_flags(what), event_ready, watch);
     if (watch->event == NULL)
         return PAWL_ENOMEM;
     if (event_add(watch->event, NULL) != 0 || !watch_externally(watch)) {

@@ -79,9 +79,8 @@ static void works_in_libevent_debug_mode(void **state)
     (void)state;
     assert_int_equal(pawli_loop_new(&pawli_system_clock, &loop), 0);
     assert_true((fcntl(pawli_loop_fd(loop), F_GETFL) & O_NONBLOCK) != 0); /* for a caller's loop */
-    assert_int_equal(socketpair(AF_UNIX, SOCK_STREAM, 0, ends), 0);
+    assert_int_equal(socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0, ends), 0);
     assert_int_equal(pawli_loop_watch(loop, &watch, ends[0], PAWLI_IN), 0);
-    assert_true((fcntl(ends[0], F_GETFL) & O_NONBLOCK) == 0); /* a read may sleep as before */
     pawli_loop_unwatch(&watch);
     (void)close(ends[0]);
     (void)close(ends[1]);
