@@ -124,7 +124,7 @@ static void record_success(struct pawli_lease_fsm *fsm, int64_t sent_ns)
 {
     fsm->last_renewed_ns = later(fsm->last_renewed_ns, sent_ns);
     fsm->last_failure = 0;
-    fsm->gone_ns = 0;
+    fsm->clock_step_ns = 0;
     pawli_backoff_reset(&fsm->backoff);
 }
 
@@ -175,12 +175,12 @@ static void on_revalidate(struct pawli_lease_fsm *fsm, const struct pawli_lease_
         fsm->revalidate = true;
     else if (needs_renewal(fsm))
         fsm->renew_at_ns = ev->now_ns;
-    if (ev->gone_ms > 0 && (!needs_renewal(fsm) || fsm->state == PAWLI_LEASE_EXPIRING)) {
+    if (ev->clock_step_ms > 0 && (!needs_renewal(fsm) || fsm->state == PAWLI_LEASE_EXPIRING)) {
         /* No renewal will correct the deadline, so shorten it. The clamp prevents overflow. */
-        int64_t gone_ns = earlier(ev->gone_ms, PAWL_LEASE_MAX_MS) * PAWLI_NS_PER_MS;
+        int64_t clock_step_ns = earlier(ev->clock_step_ms, PAWL_LEASE_MAX_MS) * PAWLI_NS_PER_MS;
 
-        fsm->valid_until_ns -= gone_ns;
-        fsm->gone_ns += gone_ns;
+        fsm->valid_until_ns -= clock_step_ns;
+        fsm->clock_step_ns += clock_step_ns;
     }
 }
 
@@ -222,7 +222,7 @@ static int64_t failing_from_ns(const struct pawli_lease_fsm *fsm, int64_t now_ns
 {
     if (fsm->last_failure != 0)
         return now_ns;
-    return fsm->renewing ? fsm->asked_ns + lease_ns(fsm) / 6 : PAWLI_NEVER;
+    return fsm->renewing ? fsm->renew_started_ns + lease_ns(fsm) / 6 : PAWLI_NEVER;
 }
 
 static int64_t at_risk_ns(const struct pawli_lease_fsm *fsm, int64_t now_ns)
@@ -272,7 +272,7 @@ static void check_held_deadlines(struct pawli_lease_fsm *fsm, int64_t now_ns, bo
     }
     if (!fsm->renewing && now_ns >= fsm->renew_at_ns) { /* model: watchdog/renew */
         fsm->renewing = true;
-        fsm->asked_ns = now_ns;
+        fsm->renew_started_ns = now_ns;
         fx->renew = true;
     }
     update_at_risk(fsm, now_ns, success, fx);

@@ -21,7 +21,7 @@ enum pawli_lease_fsm_event_kind {
     PAWLI_LEASE_FAILED,     /* renewal timed out or failed temporarily: code */
     PAWLI_LEASE_REFUSED,    /* code is PAWL_LOST_TAKEN or PAWL_LOST_REVOKED */
     PAWLI_LEASE_UP,         /* the store became usable */
-    PAWLI_LEASE_REVALIDATE, /* a clock jumped: renew at once; gone_ms */
+    PAWLI_LEASE_REVALIDATE, /* a clock jumped: renew at once; clock_step_ms */
     PAWLI_LEASE_CHANGED, /* reentry, partial release or extend: lease_ms, renew, and the fields of
                             RENEWED if the store replied */
     PAWLI_LEASE_RELEASE, /* the release of the last handle begins */
@@ -34,7 +34,7 @@ struct pawli_lease_fsm_event {
     int64_t sent_ns;
     int64_t ttl_ms;
     int64_t lease_ms;
-    int64_t gone_ms; /* size of a forward step of the store's clock */
+    int64_t clock_step_ms; /* size of a forward step of the store's clock */
     int code;
     bool renew;
     bool exact; /* after a freeze: replace the deadline even with an earlier one */
@@ -55,13 +55,13 @@ struct pawli_lease_fsm_effects {
 struct pawli_lease_fsm {
     enum pawli_lease_fsm_state state;
     int64_t lease_ms;
-    int64_t grace_ms;        /* already at most a third of the first lease */
-    int64_t valid_until_ns;  /* only moves forward, except after a clock jump */
-    int64_t gone_ns;         /* deducted for store clock steps since the last success */
-    int64_t max_end_ns;      /* end of the maximum hold, or PAWLI_NEVER */
-    int64_t renew_at_ns;     /* PAWLI_NEVER: renewal is off */
-    int64_t last_renewed_ns; /* sent_ns of the last success */
-    int64_t asked_ns;        /* start of the renewal in flight */
+    int64_t grace_ms;         /* already at most a third of the first lease */
+    int64_t valid_until_ns;   /* only moves forward, except after a clock jump */
+    int64_t clock_step_ns;    /* deducted for store clock steps since the last success */
+    int64_t max_end_ns;       /* end of the maximum hold, or PAWLI_NEVER */
+    int64_t renew_at_ns;      /* PAWLI_NEVER: renewal is off */
+    int64_t last_renewed_ns;  /* sent_ns of the last success */
+    int64_t renew_started_ns; /* start of the renewal in flight */
     bool renew_on;
     bool provisional; /* handed off with a short TTL and not yet renewed */
     bool renewing;    /* a renewal is in flight */

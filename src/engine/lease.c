@@ -185,7 +185,7 @@ static void publish_state(struct pawli_lease *lease)
     /* Sequentially consistent: either pawl_lock_fd() sees the flag, or the loop sees the fd. */
     if (LOAD_RELAXED(lease->expiring) != expiring)
         atomic_store(&lease->expiring, expiring);
-    STORE_RELAXED(lease->unstepped_until_ns, fsm->valid_until_ns + fsm->gone_ns);
+    STORE_RELAXED(lease->unstepped_until_ns, fsm->valid_until_ns + fsm->clock_step_ns);
     atomic_store_explicit(&lease->valid_until_ns, fsm->valid_until_ns, memory_order_release);
 }
 
@@ -273,7 +273,7 @@ void pawli_leases_store_up(struct pawl_client *client)
 void pawli_leases_suspect(struct pawl_client *client, int64_t clock_step_ms)
 {
     step_all(client, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_REVALIDATE,
-                                                     .gone_ms = clock_step_ms });
+                                                     .clock_step_ms = clock_step_ms });
 }
 
 /* How long the machine was frozen since the store last confirmed the lease. Any thread. */

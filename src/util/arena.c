@@ -38,7 +38,7 @@ static struct pawli_arena_block *add_block(struct pawli_arena *arena, size_t siz
     if (capacity > arena->limit - arena->total)
         return NULL;
     block = malloc(sizeof *block + capacity);
-    arena->starved = block == NULL;
+    arena->out_of_memory = block == NULL;
     if (block == NULL)
         return NULL;
     block->next = arena->block;

@@ -9,7 +9,7 @@ struct pawli_arena {
     struct pawli_arena_block *block; /* current block, head of the list */
     size_t total;                    /* bytes in all blocks */
     size_t limit;
-    bool starved; /* the last malloc() failed */
+    bool out_of_memory; /* the last malloc() failed */
 };
 
 /* Allocates nothing. @limit is the maximum total size in bytes. */

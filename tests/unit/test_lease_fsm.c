@@ -85,13 +85,15 @@ static void store_clock_step_shortens_a_fixed_lease(void **state)
     (void)state;
     begin_with(&r, LEASE_MS, LEASE_MS, MAX_HOLD_MS, GRACE_MS, false);
     until_ns = r.hold.valid_until_ns;
-    feed(&r, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_REVALIDATE, .gone_ms = -1000 });
+    feed(&r,
+         (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_REVALIDATE, .clock_step_ms = -1000 });
     assert_int_equal(r.hold.valid_until_ns, until_ns);
-    feed(&r, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_REVALIDATE, .gone_ms = 1000 });
+    feed(&r,
+         (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_REVALIDATE, .clock_step_ms = 1000 });
     assert_int_equal(r.hold.valid_until_ns, until_ns - 1000 * MS);
     assert_false(notifies(&r));
-    feed(&r,
-         (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_REVALIDATE, .gone_ms = INT64_MAX });
+    feed(&r, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_REVALIDATE,
+                                             .clock_step_ms = INT64_MAX });
     expect_lost(&r, PAWL_LOST_EXPIRED, true);
 }
 

@@ -263,7 +263,7 @@ int pawli_replies_next(struct pawli_replies *replies, redisReply **ret_reply)
     void *reply = NULL;
 
     if (redisReaderGetReply(replies->reader, &reply) != REDIS_OK)
-        return replies->memory.starved ? PAWL_ENOMEM : PAWL_EPROTOCOL;
+        return replies->memory.out_of_memory ? PAWL_ENOMEM : PAWL_EPROTOCOL;
     if (reply != NULL)
         replies->pending = 0;
     *ret_reply = reply;
