@@ -406,6 +406,39 @@ static void calls_after_close_return_eclosed(void **state)
     pawl_client_close(NULL);
 }
 
+static void lock_modes_are_validated_and_need_a_capability(void **state)
+{
+    static const struct {
+        int mode, limit, min_hold_ms, result;
+        unsigned capability; /* that turns the result into success */
+    } cases[] = {
+        { 3, 0, 0, PAWL_EINVAL, 0 },
+        { PAWL_MODE_EXCLUSIVE, 2, 0, PAWL_EINVAL, 0 },
+        { PAWL_MODE_SEMAPHORE, 0, 0, PAWL_ERANGE, 0 },
+        { PAWL_MODE_EXCLUSIVE, 0, -1, PAWL_ERANGE, 0 },
+        { PAWL_MODE_SHARED, 0, 0, PAWL_ENOTSUP, PAWL_CAP_SHARED },
+        { PAWL_MODE_SEMAPHORE, 2, 0, PAWL_ENOTSUP, PAWL_CAP_SEMAPHORE },
+        { PAWL_MODE_EXCLUSIVE, 0, 100, PAWL_ENOTSUP, PAWL_CAP_MIN_HOLD },
+    };
+    struct server *s = *state;
+    struct pawl_client *client = open_client(s->url, NULL);
+
+    assert_string_equal(pawl_client_backend(client), "redis");
+    for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
+        bool supported = (pawl_client_capabilities(client) & cases[i].capability) != 0;
+        struct pawl_lock_options opts = PAWL_LOCK_OPTIONS_INIT;
+        struct pawl_lock *lock = NULL;
+
+        opts.mode = (enum pawl_mode)cases[i].mode;
+        opts.limit = cases[i].limit;
+        opts.min_hold_ms = cases[i].min_hold_ms;
+        EXPECT_RESULT(pawl_lock_acquire(client, "job", 3, &opts, &lock),
+                      supported ? 0 : cases[i].result);
+        pawl_lock_free(lock);
+    }
+    pawl_client_close(client);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -425,6 +458,7 @@ int main(void)
         SERVED(descriptor_exhaustion_is_reported),
         SERVED(status_result_clears_error_detail),
         SERVED(calls_after_close_return_eclosed),
+        SERVED(lock_modes_are_validated_and_need_a_capability),
     };
 
     return RUN_SERVED(tests);

@@ -398,7 +398,7 @@ static void pending_connection_is_reported(void **state)
     server_pause(s);
     client = open_only(s->url, NULL);
     EXPECT_RESULT(pawl_client_ready(client, 0), PAWL_ECONNECT);
-    assert_non_null(strstr(pawl_error_detail(), "still under way"));
+    assert_non_null(strstr(pawl_error_detail(), "still in progress"));
     server_resume(s);
     EXPECT_RESULT(pawl_client_ready(client, slack_ms(10000)), 0);
     pawl_client_close(client);

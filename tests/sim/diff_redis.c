@@ -225,7 +225,7 @@ static void subscriber(struct diff *d)
     plain(d, names[sim_below(&d->rng, 4)]);
 }
 
-/* As src/backend/redis/lock/wait_queue.c makes it. */
+/* The format of pawli_queue_entry_new(). */
 static void entry(struct diff *d)
 {
     int64_t now_us = clock_us(CLOCK_REALTIME);

@@ -123,15 +123,13 @@ static void infinite_wait_has_no_deadline(void **state)
     expect_finished(&r, 0);
 }
 
-static void late_is_retried_at_once_one_time(void **state)
+static void late_request_is_a_temporary_error(void **state)
 {
     struct run r;
 
     (void)state;
     for (int once = 0; once < 2; once++) {
         begin(&r, once != 0);
-        reply(&r, PAWL_EDEADLINE);
-        tries(&r);
         reply(&r, PAWL_EDEADLINE);
         if (once)
             expect_finished(&r, PAWL_EDEADLINE);
@@ -306,7 +304,7 @@ int main(void)
         cmocka_unit_test(a_sleep_ends_when_the_holders_lease_does),
         cmocka_unit_test(backoff_never_passes_the_deadline),
         cmocka_unit_test(infinite_wait_has_no_deadline),
-        cmocka_unit_test(late_is_retried_at_once_one_time),
+        cmocka_unit_test(late_request_is_a_temporary_error),
         cmocka_unit_test(late_after_the_limit_is_not_retried),
         cmocka_unit_test(usage_and_denied_complete_at_once),
         cmocka_unit_test(transient_error_is_retried_except_by_try_acquire),

@@ -63,7 +63,7 @@ static void grant_after_cancel_is_released(void **state)
     cancels(&r, false);
     cleaned(&r, 0);
     assert_true(r.fx.finished);
-    assert_int_equal(r.wait.state, PAWLI_WAIT_ANSWERED);
+    assert_int_equal(r.wait.state, PAWLI_WAIT_FINISHED);
 }
 
 static void rejected_orphan_needs_no_cleanup(void **state)

@@ -21,7 +21,7 @@ static void handoff(struct run *r)
 
 static void checked(struct run *r, int code, int64_t sent_ns)
 {
-    step_sent(r, PAWLI_WAIT_CHECKED, code, sent_ns);
+    step_sent(r, PAWLI_WAIT_HEARTBEAT_REPLY, code, sent_ns);
 }
 
 /* Starts an acquire that joins the queue at time 0. */
@@ -39,12 +39,12 @@ static void granted_from(const struct run *r, int64_t base_ns, int64_t ttl_ms, b
     expect_finished(r, 0);
     assert_int_equal(r->fx.base_ns, base_ns);
     assert_int_equal(r->fx.ttl_ms, ttl_ms);
-    assert_int_equal(r->fx.claim, claim);
+    assert_int_equal(r->fx.provisional, claim);
 }
 
 static void asks_first(const struct run *r)
 {
-    assert_true(r->fx.check_now);
+    assert_true(r->fx.send_heartbeat);
     assert_false(r->fx.complete || r->fx.finished || r->fx.send_acquire);
     assert_int_equal(r->wait.state, PAWLI_WAIT_QUEUED);
 }
@@ -110,7 +110,7 @@ static void handoff_before_the_queued_reply_is_accepted(void **state)
     (void)state;
     begin(&r, false);
     handoff(&r);
-    assert_false(r.fx.complete || r.fx.check_now);
+    assert_false(r.fx.complete || r.fx.send_heartbeat);
     r.now_ns = 10 * MS;
     reply(&r, PAWLI_QUEUED);
     granted_from(&r, 0, PAWLI_PROVISIONAL_MS, true);
@@ -179,8 +179,8 @@ static void dropped_waiter_rejoins_with_a_new_id(void **state)
         checked(&r, PAWL_NOT_LOCKED, r.now_ns);
         tries(&r);
         assert_true(r.fx.new_id);
-        assert_int_equal(r.fx.bury, doubt);
-        assert_int_equal(r.wait.missed, 1);
+        assert_int_equal(r.fx.tombstone_old_id, doubt);
+        assert_int_equal(r.wait.rejoins, 1);
         reply(&r, 0);
         expect_finished(&r, 0);
         assert_int_equal(r.fx.base_ns, 0);
@@ -203,7 +203,7 @@ static void rejoin_resets_handoff_state(void **state)
     tries(&r);
     r.now_ns = 3010 * MS;
     reply(&r, PAWLI_QUEUED); /* no handoff for the new ID yet */
-    assert_false(r.fx.complete || r.fx.check_now);
+    assert_false(r.fx.complete || r.fx.send_heartbeat);
     handoff(&r); /* validity starts at the new attempt */
     granted_from(&r, 3000 * MS, PAWLI_PROVISIONAL_MS, true);
 }
@@ -218,7 +218,7 @@ static void rejoin_clears_indeterminate_state(void **state)
     wake(&r);
     reply(&r, PAWLI_QUEUED);
     checked(&r, PAWL_NOT_LOCKED, r.now_ns);
-    assert_true(r.fx.bury);
+    assert_true(r.fx.tombstone_old_id);
     reply(&r, PAWL_BUSY);
     cancel(&r);
     expect_finished(&r, PAWL_CANCELED); /* the old ID has a tombstone; the new one needs none */
@@ -230,12 +230,12 @@ static void joining_clears_earlier_failures(void **state)
 
     (void)state;
     queue(&r);
-    step_sent(&r, PAWLI_WAIT_CHECKING, 0, 1);
+    step_sent(&r, PAWLI_WAIT_HEARTBEAT_PENDING, 0, 1);
     checked(&r, PAWL_ECONNECT, 1);
-    step_sent(&r, PAWLI_WAIT_CHECKING, 0, 1);
+    step_sent(&r, PAWLI_WAIT_HEARTBEAT_PENDING, 0, 1);
     checked(&r, PAWL_NOT_LOCKED, 1);
     tries(&r);
-    step_sent(&r, PAWLI_WAIT_CHECKING, 0, 1); /* a late heartbeat for other waiters */
+    step_sent(&r, PAWLI_WAIT_HEARTBEAT_PENDING, 0, 1); /* a late heartbeat for other waiters */
     reply(&r, PAWL_ECONNECT);
     wake(&r);
     reply(&r, PAWLI_QUEUED);
@@ -253,7 +253,7 @@ static void late_handoff_is_confirmed_by_the_next_attempt(void **state)
     r.now_ns = 2000 * MS;
     reply(&r, PAWL_EINDETERMINATE);
     sleeps(&r);
-    assert_false(r.fx.check_now);
+    assert_false(r.fx.send_heartbeat);
 }
 
 static void failed_heartbeat_keeps_waiting(void **state)
@@ -293,14 +293,14 @@ static void timeout_leaves_the_queue(void **state)
     (void)state;
     queue(&r);
     r.now_ns = (LIMIT_MS - 199) * MS;
-    step_sent(&r, PAWLI_WAIT_CHECKING, 0, r.now_ns);
+    step_sent(&r, PAWLI_WAIT_HEARTBEAT_PENDING, 0, r.now_ns);
     tick_at(&r, LIMIT_MS * MS);
     expect_result(&r, PAWL_TIMEOUT);
     cancels(&r, false);
 
     queue(&r);
     r.now_ns = (LIMIT_MS - 200) * MS;
-    step_sent(&r, PAWLI_WAIT_CHECKING, 0, r.now_ns);
+    step_sent(&r, PAWLI_WAIT_HEARTBEAT_PENDING, 0, r.now_ns);
     tick_at(&r, LIMIT_MS * MS);
     expect_result(&r, PAWL_EINDETERMINATE);
     cancels(&r, false);
@@ -312,7 +312,7 @@ static void completed_heartbeat_is_no_longer_pending(void **state)
 
     (void)state;
     queue(&r);
-    step_sent(&r, PAWLI_WAIT_CHECKING, 0, 1);
+    step_sent(&r, PAWLI_WAIT_HEARTBEAT_PENDING, 0, 1);
     checked(&r, PAWLI_QUEUED, 1);
     tick_at(&r, LIMIT_MS * MS);
     expect_result(&r, PAWL_TIMEOUT);

@@ -70,8 +70,8 @@ static void check(struct world *w, enum pawli_wait_event_kind kind)
     }
     /* The acquire completes by its deadline, and no wakeup is redundant. */
     if (!w->completed) {
-        assert_true(fx->wake_ns <= w->limit_ns);
-        assert_true(kind == PAWLI_WAIT_START || w->now_ns < w->limit_ns);
+        assert_true(fx->wake_ns <= w->deadline_ns);
+        assert_true(kind == PAWLI_WAIT_START || w->now_ns < w->deadline_ns);
     }
     assert_true(fx->wake_ns > w->now_ns || kind == PAWLI_WAIT_START);
 }
@@ -140,10 +140,11 @@ static void run(uint64_t seed)
     bool once = pick(&w, 3) == 0;
 
     w.now_ns = (int64_t)pick(&w, 1000000) * MS;
-    w.limit_ns = !once && pick(&w, 4) == 0 ? PAWLI_NEVER : w.now_ns + (int64_t)pick(&w, 6000) * MS;
+    w.deadline_ns =
+        !once && pick(&w, 4) == 0 ? PAWLI_NEVER : w.now_ns + (int64_t)pick(&w, 6000) * MS;
     w.lease_ns = (int64_t)(100 + pick(&w, 5000)) * MS;
     pawli_backoff_init(&backoff, 50, 1000, seed);
-    pawli_wait_init(&w.wait, once, w.limit_ns, w.lease_ns / MS, &backoff);
+    pawli_wait_init(&w.wait, once, w.deadline_ns, w.lease_ns / MS, &backoff);
     step(&w, PAWLI_WAIT_START, 0, -1);
     for (int i = 0; i < 10000 && !w.finished; i++) {
         if (w.fx.wake_ns <= w.now_ns)

@@ -211,7 +211,7 @@ static int redis_query(struct pawli_store *base, struct pawli_query *query)
                                            .value = query->value,
                                            .value_len = query->value_len,
                                            .done = on_query_reply };
-    (void)pawli_redis_send(request->store, &request->req);
+    pawli_redis_send(request->store, &request->req);
     return 0;
 }
 

@@ -1,5 +1,4 @@
-/* What a lock store must offer to the engine: one table of functions, requests in, answers out.
- * Says nothing of Redis; the engine knows nothing else. */
+/* The interface between the Redis lock protocol and a node: requests, replies and events. */
 #ifndef PAWLI_BACKEND_REDIS_REQUEST_H
 #define PAWLI_BACKEND_REDIS_REQUEST_H
 
@@ -14,20 +13,24 @@
 #include "util/list.h"
 #include "util/random.h"
 
+/* Each comment gives "request members -> reply codes (reply members)". Any request can also fail
+ * with an error. All but COMMAND have a key, which selects the node. */
 enum pawli_op {
-    PAWLI_OP_ACQUIRE, /* key owner hold_id lease_ms max_lifetime_ms floor who; to queue: subscriber
-                         entry ticket; flags (PAWLI_BARGE) */
-    PAWLI_OP_RENEW,   /* renewals n_renewals */
-    PAWLI_OP_HEARTBEAT, /* key floor subscriber checks n_checks: waiters of this client in the queue
-                         */
-    PAWLI_OP_RELEASE,   /* key owner hold_id tombstone floor subscriber */
-    PAWLI_OP_CANCEL,    /* as RELEASE, for a wait that ended, with its entry if it was queued */
-    PAWLI_OP_EXTEND,    /* key owner hold_id token lease_ms */
-    PAWLI_OP_COMMAND,   /* argc argv argv_len: a plain Redis command */
-    PAWLI_OP_INSPECT,   /* key */
-    PAWLI_OP_FORCE,     /* key token (0: any) flags (PAWL_FORCE_...) */
-    PAWLI_OP_CLAIM,     /* key (a claim key) owner token */
-    PAWLI_OP_SET_IF     /* key (a claim key), owner token value value_len */
+    /* owner, hold_id, holder_info, mode, limit, lease_ms, max_lifetime_ms, min_token, flags; to
+     * queue also subscriber, entry, ticket -> 0 (token, count, ttl_ms, hard_deadline_ms), BUSY or
+     * PAWLI_QUEUED (ttl_ms, ticket), NOT_OWNER if the id has a tombstone */
+    PAWLI_OP_ACQUIRE,
+    PAWLI_OP_RENEW,     /* renewals -> 0 */
+    PAWLI_OP_HEARTBEAT, /* subscriber, min_token, waiters -> 0 (ttl_ms, head) */
+    /* owner, hold_id, tombstone, min_token, subscriber -> 0, STILL_HELD or NOT_OWNER (count) */
+    PAWLI_OP_RELEASE,
+    PAWLI_OP_CANCEL,  /* as RELEASE, with the entry of a waiter */
+    PAWLI_OP_EXTEND,  /* owner, hold_id, token, lease_ms -> 0 (ttl_ms), NOT_OWNER, LOST_REVOKED */
+    PAWLI_OP_COMMAND, /* a plain command: argc, argv, argv_len -> 0 (raw) */
+    PAWLI_OP_INSPECT, /* -> 0 (info), NOT_LOCKED */
+    PAWLI_OP_FORCE,   /* token (0: any), flags (PAWL_FORCE_*) -> 0, NOT_LOCKED, NOT_OWNER */
+    PAWLI_OP_CLAIM,   /* owner, token -> 0, STALE_TOKEN */
+    PAWLI_OP_SET_IF   /* owner, token, value -> 0, STALE_TOKEN */
 };
 
 /* One lock of a RENEW batch. */
@@ -36,54 +39,48 @@ struct pawli_renew_item {
     const char *owner;
     uint64_t token;
     int64_t lease_ms;
-    void *arg; /* the engine's */
-    /* answer: code 0 (renewed, ttl_ms), PAWL_LOST_TAKEN, PAWL_LOST_REVOKED */
+    void *arg; /* for the caller */
+    /* Result: 0 (with ttl_ms), PAWL_LOST_TAKEN or PAWL_LOST_REVOKED. */
     int code;
     int64_t ttl_ms;
 };
 
-/* One waiter of a CHECK. */
+/* One waiter of a HEARTBEAT. */
 struct pawli_check {
     char hold_id[PAWLI_ID_LEN + 1];
     const char *owner;
     const char *entry;
     size_t entry_len;
     int64_t lease_ms;
-    void *arg; /* the engine's */
-    /* answer: PAWLI_QUEUED, 0 (granted, now with the whole lease: token), FREE (neither) */
+    void *arg; /* for the caller */
+    /* Result: PAWLI_QUEUED, 0 (granted the full lease, with token) or PAWL_NOT_LOCKED. */
     int code;
     uint64_t token;
 };
 
-/* The flag of an ACQUIRE that may take a lock found free before those who wait for it. */
+/* ACQUIRE flag: acquire a free lock even if others are queued. */
 #define PAWLI_BARGE 1u
 
-/* Codes in answers. ACQUIRE: 0 (token, count, ttl_ms, end_ms), BUSY (ttl_ms, and the ticket for
- * when it queues later), PAWLI_QUEUED (ttl_ms, ticket), EQUEUEFULL, EDEADLINE, EWRONGTYPE,
- * NOT_OWNER (a tombstone refused it), failures. CHECK: 0 (ttl_ms of the lock, -2: free; head: the
- * next turn is ours). RELEASE, CANCEL: 0 (free), STILL_HELD (count), NOT_OWNER, failures. EXTEND: 0
- * (ttl_ms), NOT_OWNER, LOST_REVOKED. INSPECT: 0 (info), FREE.
- * FORCE: 0, FREE, NOT_OWNER. CLAIM, SET_IF: 0, STALE. */
 struct pawli_reply {
     int code;
-    const char *detail; /* what stood behind a failure, for people, until done returns; or NULL */
+    const char *detail; /* explains an error, or NULL; valid until done returns */
     int64_t ttl_ms;
-    int64_t end_ms; /* to the latest end of a lock that was granted before; 0: not told */
+    int64_t end_ms; /* time left of an earlier grant; 0: not reported */
     uint64_t token;
     int count;
     uint64_t ticket;
-    bool head;
+    bool head;                    /* the first waiter belongs to this client */
     const char *server_error;     /* the raw error text, or NULL; valid until done returns */
     const struct redisReply *raw; /* COMMAND: the reply, even an error; valid until done returns */
-    /* The lock passed on to another waiter of this client: its hold id, "" if not, and token. */
+    /* A handoff to another waiter of this client; "" if there was none. */
     char granted_id[PAWLI_ID_LEN + 1];
     uint64_t granted_token;
-    struct pawl_lock_info *info; /* one allocation, texts included; given */
+    struct pawl_lock_info *info; /* the caller frees it */
 };
 
-/* Owned by the engine, which keeps it and all that it points to until @done has run. */
+/* The caller keeps it, and everything it points to, until done has run. */
 struct pawli_request {
-    /* filled in by the engine */
+    /* Set by the caller. */
     enum pawli_op op;
     unsigned flags;
     bool tombstone;
@@ -92,7 +89,7 @@ struct pawli_request {
     const char *hold_id; /* 32 hex digits; a secret */
     const char *who;     /* "host pid start boot" for operators */
     int64_t lease_ms;
-    int64_t max_lifetime_ms; /* maximum hold from the grant; 0: none */
+    int64_t max_lifetime_ms; /* counted from the grant; 0: unlimited */
     uint64_t token;
     uint64_t floor;
     const char *old_hold_id; /* EXTEND: an exported hold id that hold_id replaces, or NULL */
@@ -101,9 +98,9 @@ struct pawli_request {
     const void *value;
     size_t value_len;
     const char *subscriber; /* NULL: none */
-    const char *entry;      /* what stands in the queue; NULL: nothing does */
+    const char *entry;      /* member of the wait queue, or NULL */
     size_t entry_len;
-    uint64_t ticket; /* a place to be taken again; 0: a new one */
+    uint64_t ticket; /* queue position to resume; 0: join at the end */
     struct pawli_renew_item *renewals;
     size_t n_renewals;
     struct pawli_check *checks;
@@ -115,29 +112,29 @@ struct pawli_request {
      * request may be submitted again from here. */
     void (*done)(struct pawli_request *req);
 
-    /* filled in by the backend before done */
-    int64_t sent_ns;   /* of the last attempt, before its bytes entered any buffer of ours */
-    int64_t server_us; /* server time in the answer; 0: none */
+    /* Set by the node before done. */
+    int64_t sent_ns;   /* taken before the last attempt was written to a buffer */
+    int64_t server_us; /* server time in the reply, or 0 */
     struct pawli_reply answer;
 
-    /* the backend's own */
+    /* Private to the node. */
     struct pawli_pipeline_call call;
     unsigned resent;
 };
 
 struct pawli_node;
 
-/* What a node tells the engine; all on the loop. */
+/* Callbacks of a node. They run on the loop. */
 struct pawli_node_events {
-    /* The store became usable (code 0), or stopped being so (why). @detail is for people. */
+    /* The node became usable (0) or unusable (an error). */
     void (*state)(void *arg, int code, const char *detail);
-    /* Server time against BOOTTIME moved by more than the margin allows: hold nothing for sure. */
+    /* The server's clock stepped, so leases may end earlier than expected. */
     void (*clock_jump)(void *arg, int64_t by_ms);
-    /* Messages can be received now, or not any more. */
+    /* The subscriber connected or disconnected. */
     void (*subscriber)(void *arg, bool up);
     /* The lock was handed to the waiter with this hold id. */
     void (*granted)(void *arg, const char *hold_id, uint64_t token);
-    /* The lock of this name in the store may be free: a waiter should ask at once. */
+    /* A release was announced without a handoff: waiters should poll this key now. */
     void (*freed)(void *arg, const char *name, size_t name_len);
     void (*log)(void *arg, enum pawl_log_level level, const char *line);
     void *arg;

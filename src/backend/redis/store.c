@@ -15,7 +15,7 @@ struct pawli_route pawli_redis_route(const struct pawli_redis_store *store,
                                  .subscriber = pawli_node_subscriber_name(node) };
 }
 
-struct pawli_node *pawli_redis_send(struct pawli_redis_store *store, struct pawli_request *req)
+void pawli_redis_send(struct pawli_redis_store *store, struct pawli_request *req)
 {
     struct pawli_node *node = pawli_redis_route(store, req->key).node;
 
@@ -24,7 +24,6 @@ struct pawli_node *pawli_redis_send(struct pawli_redis_store *store, struct pawl
     req->entry_len = req->entry != NULL ? strlen(req->entry) : 0;
     store->n_requests++;
     pawli_node_submit(node, req);
-    return node;
 }
 
 void pawli_redis_request_done(struct pawli_redis_store *store, const struct pawli_request *req)

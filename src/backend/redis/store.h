@@ -38,7 +38,6 @@ struct pawli_redis_hold {
     struct pawli_list link; /* in store->acquiring or store->releasing */
     struct pawli_timer timer;
     struct pawli_request req;
-    struct pawli_node *node; /* that req was submitted to */
     uint64_t token;
 
     /* Acquire. */
@@ -80,9 +79,9 @@ static inline struct pawli_redis_hold *pawli_redis_hold_of(struct pawli_hold *ho
 struct pawli_route pawli_redis_route(const struct pawli_redis_store *store,
                                      const struct pawli_key *key);
 
-/* Submits a request to the node for req->key and returns that node. req->done must call
+/* Submits a request to the node for req->key. req->done must call
  * pawli_redis_request_done(), which also delivers a handoff that the reply announces. */
-struct pawli_node *pawli_redis_send(struct pawli_redis_store *store, struct pawli_request *req);
+void pawli_redis_send(struct pawli_redis_store *store, struct pawli_request *req);
 void pawli_redis_request_done(struct pawli_redis_store *store, const struct pawli_request *req);
 
 /* Prepares a hold with one reference. Returns 0 or PAWL_ENOMEM. */

@@ -150,7 +150,7 @@ static void apply_heartbeat(const struct pawli_request *req, const struct pawli_
     if (code == PAWL_NOT_LOCKED)
         hold->queue->repeat = true; /* the waiters behind it may have dropped out too */
     set_detail(hold, req->answer.detail);
-    step(hold, (struct pawli_wait_event){ .kind = PAWLI_WAIT_CHECKED,
+    step(hold, (struct pawli_wait_event){ .kind = PAWLI_WAIT_HEARTBEAT_REPLY,
                                           .code = code,
                                           .ttl_ms = req->answer.ttl_ms,
                                           .sent_ns = req->sent_ns });
@@ -235,7 +235,7 @@ static void send_heartbeat(struct pawli_wait_queue *queue)
     else /* the key has moved to a node without a subscriber: start one */
         (void)pawli_node_subscriber(route.node);
     if (queue->heartbeat != NULL) {
-        (void)pawli_redis_send(queue->store, &queue->heartbeat->req);
+        pawli_redis_send(queue->store, &queue->heartbeat->req);
         return;
     }
     queue->last_error = route.subscriber != NULL ? PAWL_ENOMEM : PAWL_ECONNECT;
@@ -413,9 +413,9 @@ static void send_acquire(struct pawli_redis_hold *hold)
     if (!hold->base.try_once && route.subscribed && ensure_entry(hold, &route)) {
         hold->req.subscriber = route.subscriber;
         hold->req.entry = hold->entry;
-        hold->req.ticket = hold->fsm.missed > REJOINS_WITH_TICKET ? 0 : hold->ticket;
+        hold->req.ticket = hold->fsm.rejoins > REJOINS_WITH_TICKET ? 0 : hold->ticket;
     }
-    hold->node = pawli_redis_send(hold->store, &hold->req);
+    pawli_redis_send(hold->store, &hold->req);
 }
 
 static void on_cancel_reply(struct pawli_request *req)
@@ -433,7 +433,7 @@ static void send_cancel(struct pawli_redis_hold *hold, bool tombstone)
     hold->req.subscriber = pawli_redis_route(hold->store, hold->key).subscriber;
     hold->req.entry = hold->entry;
     hold->req.tombstone = tombstone;
-    hold->node = pawli_redis_send(hold->store, &hold->req);
+    pawli_redis_send(hold->store, &hold->req);
 }
 
 /* Fails the current attempt if it has not been sent yet. */
@@ -465,7 +465,7 @@ static void report_grant(struct pawli_redis_hold *hold, const struct pawli_wait_
     struct pawli_grant grant = { .token = hold->token,
                                  .sent_ns = effects->base_ns,
                                  .ttl_ms = effects->ttl_ms,
-                                 .provisional = effects->claim };
+                                 .provisional = effects->provisional };
 
     if (effects->base_ns == 0) {
         grant = (struct pawli_grant){ .token = reply->token,
@@ -488,7 +488,7 @@ static void report_failure(struct pawli_redis_hold *hold, int result)
     if (detail == NULL)
         detail = pawli_node_detail(pawli_redis_route(hold->store, hold->key).node);
     hold->base.events->acquired(&hold->base, result, NULL, detail);
-    if (hold->fsm.state == PAWLI_WAIT_ANSWERED)
+    if (hold->fsm.state == PAWLI_WAIT_FINISHED)
         pawli_redis_hold_unref(hold);
     else if (hold->fsm.state == PAWLI_WAIT_ORPHANED)
         withdraw_attempt(hold);
@@ -508,7 +508,7 @@ static void step(struct pawli_redis_hold *hold, struct pawli_wait_event event)
     struct pawli_loop *loop = hold->store->loop;
     struct pawli_wait_effects effects;
 
-    if (hold->fsm.state == PAWLI_WAIT_ANSWERED)
+    if (hold->fsm.state == PAWLI_WAIT_FINISHED)
         return;
     event.now_ns = pawli_loop_now_ns(loop);
     pawli_wait_step(&hold->fsm, &event, &effects);
@@ -519,14 +519,14 @@ static void step(struct pawli_redis_hold *hold, struct pawli_wait_event event)
         if (hold->queue == NULL && effects.wake_ns > event.now_ns + NO_MEMORY_RETRY_NS)
             effects.wake_ns = event.now_ns + NO_MEMORY_RETRY_NS;
     }
-    if (effects.new_id && replace_id(hold, effects.bury) < 0) {
+    if (effects.new_id && replace_id(hold, effects.tombstone_old_id) < 0) {
         hold->fsm.state = PAWLI_WAIT_SLEEPING; /* nothing was sent */
         step_with(hold, PAWLI_WAIT_CANCEL, PAWL_ESYSTEM);
         return;
     }
     if (effects.send_acquire)
         send_acquire(hold);
-    if (effects.check_now)
+    if (effects.send_heartbeat)
         poll_waiter(hold);
     if (effects.send_cancel)
         send_cancel(hold, effects.tombstone);
@@ -556,12 +556,12 @@ static void on_timer(struct pawli_timer *timer)
     hold->refs++;
     /* To tell a timeout from an outage, the state machine must know whether the server replies. */
     if (queue != NULL && queue->heartbeat != NULL)
-        step(hold, (struct pawli_wait_event){ .kind = PAWLI_WAIT_CHECKING,
+        step(hold, (struct pawli_wait_event){ .kind = PAWLI_WAIT_HEARTBEAT_PENDING,
                                               .sent_ns = queue->heartbeat->started_ns });
     else if (queue != NULL && queue->last_error < 0)
-        step_with(hold, PAWLI_WAIT_CHECKED, queue->last_error);
+        step_with(hold, PAWLI_WAIT_HEARTBEAT_REPLY, queue->last_error);
     else if (queue == NULL && hold->fsm.state == PAWLI_WAIT_QUEUED)
-        step_with(hold, PAWLI_WAIT_CHECKED, PAWL_ENOMEM);
+        step_with(hold, PAWLI_WAIT_HEARTBEAT_REPLY, PAWL_ENOMEM);
     else if (hold->fsm.state == PAWLI_WAIT_TRYING) /* in this state the timer is the deadline */
         withdraw_attempt(hold);
     step_with(hold, PAWLI_WAIT_TICK, 0);

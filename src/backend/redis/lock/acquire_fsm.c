@@ -1,4 +1,4 @@
-/* Decisions of one acquire, see wait.h. Touches no socket, clock or memory but its own. */
+/* The state machine of one acquire. */
 #include "backend/redis/lock/acquire_fsm.h"
 
 #include <assert.h>
@@ -9,45 +9,45 @@
 #include "core/validity.h"
 #include "util/clock.h"
 
-/* An attempt younger than this at the limit is ordinary traffic; the last answer still stands. */
-#define YOUNG_NS (200 * PAWLI_NS_PER_MS)
+/* A request that has had no reply for this long suggests an outage. */
+#define STALLED_NS (200 * PAWLI_NS_PER_MS)
 
 #define TO(state) (1u << (PAWLI_WAIT_##state))
 static const unsigned next_states[] = {
     [PAWLI_WAIT_TRYING] =
-        TO(TRYING) | TO(SLEEPING) | TO(QUEUED) | TO(ANSWERED) | TO(ORPHANED) | TO(CLEANING),
-    [PAWLI_WAIT_SLEEPING] = TO(TRYING) | TO(ANSWERED) | TO(CLEANING),
-    [PAWLI_WAIT_QUEUED] = TO(TRYING) | TO(ANSWERED) | TO(CLEANING),
-    [PAWLI_WAIT_ANSWERED] = 0,
-    [PAWLI_WAIT_ORPHANED] = TO(ANSWERED) | TO(CLEANING),
-    [PAWLI_WAIT_CLEANING] = TO(ANSWERED),
+        TO(TRYING) | TO(SLEEPING) | TO(QUEUED) | TO(FINISHED) | TO(ORPHANED) | TO(CLEANING),
+    [PAWLI_WAIT_SLEEPING] = TO(TRYING) | TO(FINISHED) | TO(CLEANING),
+    [PAWLI_WAIT_QUEUED] = TO(TRYING) | TO(FINISHED) | TO(CLEANING),
+    [PAWLI_WAIT_FINISHED] = 0,
+    [PAWLI_WAIT_ORPHANED] = TO(FINISHED) | TO(CLEANING),
+    [PAWLI_WAIT_CLEANING] = TO(FINISHED),
 };
 #undef TO
 
-static void move(struct pawli_wait *w, enum pawli_wait_state to)
+static void set_state(struct pawli_wait *w, enum pawli_wait_state to)
 {
     assert((next_states[w->state] & (1u << to)) != 0);
     w->state = to;
 }
 
-void pawli_wait_init(struct pawli_wait *w, bool once, int64_t limit_ns, int64_t lease_ms,
+void pawli_wait_init(struct pawli_wait *w, bool once, int64_t deadline_ns, int64_t lease_ms,
                      const struct pawli_backoff *backoff)
 {
     memset(w, 0, sizeof *w);
     w->state = PAWLI_WAIT_SLEEPING; /* until START */
     w->once = once;
-    w->limit_ns = limit_ns;
+    w->deadline_ns = deadline_ns;
     w->next_ns = PAWLI_NEVER;
     w->lease_ns = lease_ms * PAWLI_NS_PER_MS;
     w->backoff = *backoff;
 }
 
-/* ---- before the answer ---- */
+/* ---- Before the result ---- */
 
 /* model: exactly_once/attempt */
-static void try_now(struct pawli_wait *w, int64_t now_ns, struct pawli_wait_effects *fx)
+static void send_attempt(struct pawli_wait *w, int64_t now_ns, struct pawli_wait_effects *fx)
 {
-    move(w, PAWLI_WAIT_TRYING);
+    set_state(w, PAWLI_WAIT_TRYING);
     w->sent_ns = now_ns;
     w->next_ns = PAWLI_NEVER;
     fx->send_acquire = true;
@@ -55,70 +55,73 @@ static void try_now(struct pawli_wait *w, int64_t now_ns, struct pawli_wait_effe
 
 static void finish(struct pawli_wait *w, struct pawli_wait_effects *fx)
 {
-    move(w, PAWLI_WAIT_ANSWERED);
+    set_state(w, PAWLI_WAIT_FINISHED);
     fx->finished = true;
 }
 
 /* model: exactly_once/cancel, handoff/cancel */
-static void cancel_now(struct pawli_wait *w, struct pawli_wait_effects *fx)
+static void send_cancel(struct pawli_wait *w, struct pawli_wait_effects *fx)
 {
     w->next_ns = PAWLI_NEVER; /* in flight */
     fx->send_cancel = true;
     fx->tombstone = w->maybe_granted;
 }
 
-static void clean(struct pawli_wait *w, struct pawli_wait_effects *fx)
+static void start_cleanup(struct pawli_wait *w, struct pawli_wait_effects *fx)
 {
     int64_t since_ns = w->base_ns > w->sent_ns ? w->base_ns : w->sent_ns;
 
-    move(w, PAWLI_WAIT_CLEANING);
+    set_state(w, PAWLI_WAIT_CLEANING);
     w->give_up_ns = pawli_add_ns(since_ns, PAWLI_WAIT_LATE_MS * PAWLI_NS_PER_MS + w->lease_ns);
     pawli_backoff_reset(&w->backoff);
-    cancel_now(w, fx);
+    send_cancel(w, fx);
 }
 
-/* The caller gets its one answer; what may be left at the store decides what follows. */
-static void answer(struct pawli_wait *w, int result, bool in_flight, struct pawli_wait_effects *fx)
+/* Reports the result, and starts the cleanup if the server may still know the hold id. */
+static void complete(struct pawli_wait *w, int result, bool in_flight,
+                     struct pawli_wait_effects *fx)
 {
     fx->complete = true;
     fx->result = result;
     if (result != 0 && in_flight)
-        move(w, PAWLI_WAIT_ORPHANED);
+        set_state(w, PAWLI_WAIT_ORPHANED);
     else if (result != 0 && (w->maybe_granted || w->state == PAWLI_WAIT_QUEUED))
-        clean(w, fx);
+        start_cleanup(w, fx);
     else
         finish(w, fx);
 }
 
-static void answer_at_limit(struct pawli_wait *w, int64_t now_ns, struct pawli_wait_effects *fx)
+static void complete_at_deadline(struct pawli_wait *w, int64_t now_ns,
+                                 struct pawli_wait_effects *fx)
 {
     bool in_flight = w->state == PAWLI_WAIT_TRYING;
     bool queued = w->state == PAWLI_WAIT_QUEUED;
-    bool old = in_flight && now_ns - w->sent_ns >= YOUNG_NS;
+    bool stalled = in_flight && now_ns - w->sent_ns >= STALLED_NS;
     int result;
 
     if (queued)
-        old = w->last_failure != 0 || (w->checking_ns != 0 && now_ns - w->checking_ns >= YOUNG_NS);
-    if (w->saw_busy && !old)
+        stalled = w->last_failure != 0 ||
+                  (w->heartbeat_ns != 0 && now_ns - w->heartbeat_ns >= STALLED_NS);
+    if (w->saw_busy && !stalled)
         result = PAWL_TIMEOUT;
     else if (!in_flight && w->last_failure == PAWL_EPARTIAL)
         result = PAWL_EPARTIAL;
     else if (in_flight || queued || w->maybe_granted)
-        result = PAWL_EINDETERMINATE; /* all other failures say that nothing was executed */
+        result = PAWL_EINDETERMINATE; /* any other error would promise that nothing was executed */
     else if (w->last_failure != 0)
         result = w->last_failure;
     else
         result = PAWL_ECONNECT;
-    answer(w, result, in_flight, fx);
+    complete(w, result, in_flight, fx);
 }
 
-/* Sleep for the backoff, or less: until the holder's lease has run out by then. */
-static void sleep_on(struct pawli_wait *w, const struct pawli_wait_event *ev)
+/* Sleeps for the backoff, or until the holder's lease ends if that is sooner. */
+static void schedule_retry(struct pawli_wait *w, const struct pawli_wait_event *ev)
 {
-    move(w, PAWLI_WAIT_SLEEPING);
+    set_state(w, PAWLI_WAIT_SLEEPING);
     w->next_ns = pawli_add_ns(ev->now_ns, pawli_backoff_next_ns(&w->backoff));
     if (ev->code == PAWL_BUSY && ev->ttl_ms >= 0 && ev->ttl_ms < w->backoff.max_ms) {
-        /* The store's keys live through the last millisecond of their expiry. */
+        /* A Redis key lives through the last millisecond of its TTL. */
         int64_t free_ns = pawli_add_ns(ev->now_ns, (ev->ttl_ms + 1) * PAWLI_NS_PER_MS);
 
         if (free_ns < w->next_ns)
@@ -126,66 +129,65 @@ static void sleep_on(struct pawli_wait *w, const struct pawli_wait_event *ev)
     }
 }
 
-/* ---- the queue ---- */
+/* ---- In the queue ---- */
 
-static int64_t claim_ms(const struct pawli_wait *w)
+static int64_t provisional_ms(const struct pawli_wait *w)
 {
     int64_t lease_ms = w->lease_ns / PAWLI_NS_PER_MS;
 
     return lease_ms < PAWLI_PROVISIONAL_MS ? lease_ms : PAWLI_PROVISIONAL_MS;
 }
 
-/* The lock was handed to us at some moment after @base_ns: believe, or ask first. If an earlier
- * attempt under this id was not answered, it may have joined before, been handed the lock and
- * missed it, and its message be late: then @base_ns says nothing of the grant that is told. Who
- * believes has to set the whole lease before the claim ends: over a long way there is less time for
- * it, and in a crowd or without a processor it takes a moment. model: handoff/told */
-static void granted_since(struct pawli_wait *w, int64_t base_ns, int64_t now_ns,
-                          struct pawli_wait_effects *fx)
+/* The lock was handed to this waiter at some time after base_ns. Accept the provisional grant if
+ * enough of it is left to renew it, and otherwise confirm it first. Also confirm after an attempt
+ * without a reply: the message may then be about an older grant, which base_ns does not date.
+ * model: handoff/told */
+static void accept_handoff(struct pawli_wait *w, int64_t base_ns, int64_t now_ns,
+                           struct pawli_wait_effects *fx)
 {
-    int64_t claim = claim_ms(w);
-    int64_t needed_ns = claim * PAWLI_NS_PER_MS / 4;
+    int64_t ttl_ms = provisional_ms(w);
+    int64_t needed_ns = ttl_ms * PAWLI_NS_PER_MS / 4;
 
-    if (needed_ns < 2 * w->took_ns)
-        needed_ns = 2 * w->took_ns;
+    if (needed_ns < 2 * w->round_trip_ns)
+        needed_ns = 2 * w->round_trip_ns;
     if (!w->confirm && !w->maybe_granted &&
-        pawli_valid_until_ns(base_ns, w->lease_ns / PAWLI_NS_PER_MS, claim) > now_ns + needed_ns) {
+        pawli_valid_until_ns(base_ns, w->lease_ns / PAWLI_NS_PER_MS, ttl_ms) > now_ns + needed_ns) {
         fx->base_ns = base_ns;
-        fx->ttl_ms = claim;
-        fx->claim = true;
-        answer(w, 0, false, fx);
+        fx->ttl_ms = ttl_ms;
+        fx->provisional = true;
+        complete(w, 0, false, fx);
     } else {
-        fx->check_now = true;
+        fx->send_heartbeat = true;
     }
 }
 
 /* model: handoff/queued */
-static void replied_queued(struct pawli_wait *w, const struct pawli_wait_event *ev,
-                           struct pawli_wait_effects *fx)
+static void on_queued(struct pawli_wait *w, const struct pawli_wait_event *ev,
+                      struct pawli_wait_effects *fx)
 {
-    move(w, PAWLI_WAIT_QUEUED);
+    set_state(w, PAWLI_WAIT_QUEUED);
     if (ev->code == PAWLI_QUEUED) /* an unconfirmed grant does not show that the lock was busy */
         w->saw_busy = true;
     w->last_failure = 0;
     w->base_ns = w->sent_ns;
-    w->took_ns = ev->now_ns - w->sent_ns;
-    w->checking_ns = 0;
-    if (w->told || ev->code == 0)
-        granted_since(w, w->base_ns, ev->now_ns, fx);
+    w->round_trip_ns = ev->now_ns - w->sent_ns;
+    w->heartbeat_ns = 0;
+    if (w->notified || ev->code == 0)
+        accept_handoff(w, w->base_ns, ev->now_ns, fx);
 }
 
-static void told(struct pawli_wait *w, const struct pawli_wait_event *ev,
-                 struct pawli_wait_effects *fx)
+static void on_handoff(struct pawli_wait *w, const struct pawli_wait_event *ev,
+                       struct pawli_wait_effects *fx)
 {
     if (w->state == PAWLI_WAIT_QUEUED)
-        granted_since(w, ev->sent_ns > w->base_ns ? ev->sent_ns : w->base_ns, ev->now_ns, fx);
+        accept_handoff(w, ev->sent_ns > w->base_ns ? ev->sent_ns : w->base_ns, ev->now_ns, fx);
     else if (w->state == PAWLI_WAIT_TRYING)
-        w->told = true;
+        w->notified = true;
     else
-        w->next_ns = ev->now_ns; /* the attempt that was not answered did join: ask again */
+        w->next_ns = ev->now_ns; /* the attempt without a reply did queue: retry now */
 }
 
-/* Will waiting help? The rest is the program's or an operator's to mend. */
+/* Usage and permission errors do not go away by waiting. */
 static bool is_retryable(int code)
 {
     enum pawl_class kind = pawl_result_class(code);
@@ -193,139 +195,134 @@ static bool is_retryable(int code)
     return kind != PAWL_CLASS_USAGE && kind != PAWL_CLASS_DENIED;
 }
 
-/* Its place is gone: a dead subscriber, a claim that ended, or a queue that was lost.
+/* The waiter dropped out of the queue. It rejoins with a new hold id, because a late message about
+ * an expired grant to the old id would be dated from the new entry.
  * model: handoff/rejoin */
 static void rejoin(struct pawli_wait *w, int64_t now_ns, struct pawli_wait_effects *fx)
 {
-    w->missed++;
+    w->rejoins++;
     w->base_ns = 0;
-    w->told = false;
+    w->notified = false;
     fx->new_id = true;
-    fx->bury = w->maybe_granted;
-    w->maybe_granted = false; /* of the new id nothing is known */
-    try_now(w, now_ns, fx);
+    fx->tombstone_old_id = w->maybe_granted;
+    w->maybe_granted = false; /* the new id has not been sent yet */
+    send_attempt(w, now_ns, fx);
 }
 
-static void checked(struct pawli_wait *w, const struct pawli_wait_event *ev,
-                    struct pawli_wait_effects *fx)
+static void on_heartbeat_reply(struct pawli_wait *w, const struct pawli_wait_event *ev,
+                               struct pawli_wait_effects *fx)
 {
-    w->checking_ns = 0;
+    w->heartbeat_ns = 0;
     w->last_failure = ev->code < 0 ? ev->code : 0;
     if (ev->code == PAWLI_QUEUED) {
         w->base_ns = ev->sent_ns;
-        w->took_ns = ev->now_ns - ev->sent_ns;
+        w->round_trip_ns = ev->now_ns - ev->sent_ns;
     } else if (ev->code == 0 && pawli_valid_until_ns(ev->sent_ns, w->lease_ns / PAWLI_NS_PER_MS,
                                                      ev->ttl_ms) <= ev->now_ns) {
-        fx->check_now = true; /* over before it was read: this process was stopped meanwhile */
+        fx->send_heartbeat = true; /* the grant expired while this process was paused */
     } else if (ev->code == 0) {
         fx->base_ns = ev->sent_ns;
         fx->ttl_ms = ev->ttl_ms;
-        answer(w, 0, false, fx);
+        complete(w, 0, false, fx);
     } else if (ev->code == PAWL_NOT_LOCKED) {
         rejoin(w, ev->now_ns, fx);
     } else if (!is_retryable(ev->code)) {
-        answer(w, ev->code, false, fx);
+        complete(w, ev->code, false, fx);
     }
 }
 
-/* ---- replies ---- */
+/* ---- Replies ---- */
 
-static void replied_busy(struct pawli_wait *w, const struct pawli_wait_event *ev,
-                         struct pawli_wait_effects *fx)
+static void on_busy(struct pawli_wait *w, const struct pawli_wait_event *ev,
+                    struct pawli_wait_effects *fx)
 {
     w->saw_busy = true;
     w->last_failure = 0;
     if (w->once)
-        answer(w, PAWL_BUSY, false, fx);
+        complete(w, PAWL_BUSY, false, fx);
     else
-        sleep_on(w, ev);
+        schedule_retry(w, ev);
 }
 
-static void replied_failure(struct pawli_wait *w, const struct pawli_wait_event *ev,
-                            struct pawli_wait_effects *fx)
+static void on_failure(struct pawli_wait *w, const struct pawli_wait_event *ev,
+                       struct pawli_wait_effects *fx)
 {
     w->saw_busy = false;
     w->last_failure = ev->code;
     switch (pawl_result_class(ev->code)) {
     case PAWL_CLASS_INDETERMINATE:
-        if (w->told) /* the message proves that the attempt joined, or an earlier one */
-            granted_since(w, w->sent_ns, ev->now_ns, fx);
+        if (w->notified) /* the message proves that this or an earlier attempt queued */
+            accept_handoff(w, w->sent_ns, ev->now_ns, fx);
         w->maybe_granted = true;
         if (!fx->complete)
-            sleep_on(w, ev);
-        fx->check_now = false; /* not queued for sure: the next attempt asks */
+            schedule_retry(w, ev);
+        fx->send_heartbeat = false; /* it may not be queued: the next attempt finds out */
         break;
     case PAWL_CLASS_RETRYABLE:
     case PAWL_CLASS_UNAVAILABLE:
-        if (ev->code == PAWL_EQUEUEFULL)
-            answer(w, ev->code, false, fx);
-        else if (ev->code == PAWL_EDEADLINE && !w->told_late && ev->now_ns < w->limit_ns) {
-            w->told_late = true; /* the answer carried the time: now we know better */
-            try_now(w, ev->now_ns, fx);
-        } else if (w->once && !w->maybe_granted) {
-            answer(w, ev->code, false, fx);
-        } else {
-            sleep_on(w, ev); /* once: to learn what became of the earlier attempt */
-        }
+        if (ev->code == PAWL_EQUEUEFULL || (w->once && !w->maybe_granted))
+            complete(w, ev->code, false, fx);
+        else
+            schedule_retry(w, ev);
         break;
     default:
-        answer(w, ev->code, false, fx);
+        complete(w, ev->code, false, fx);
         break;
     }
 }
 
-static void replied(struct pawli_wait *w, const struct pawli_wait_event *ev,
-                    struct pawli_wait_effects *fx)
+static void on_reply(struct pawli_wait *w, const struct pawli_wait_event *ev,
+                     struct pawli_wait_effects *fx)
 {
     assert(w->state == PAWLI_WAIT_TRYING);
     if (ev->code == 0 && !(w->confirm && ev->provisional))
-        answer(w, 0, false, fx);
+        complete(w, 0, false, fx);
     else if (ev->code == 0 || ev->code == PAWLI_QUEUED)
-        replied_queued(w, ev, fx);
+        on_queued(w, ev, fx);
     else if (ev->code == PAWL_BUSY)
-        replied_busy(w, ev, fx);
+        on_busy(w, ev, fx);
     else
-        replied_failure(w, ev, fx);
+        on_failure(w, ev, fx);
 }
 
-/* Before the answer: is it time to answer, or to try again? */
-static void look(struct pawli_wait *w, int64_t now_ns, struct pawli_wait_effects *fx)
+/* Times out or retries, if either is due. */
+static void check_timers(struct pawli_wait *w, int64_t now_ns, struct pawli_wait_effects *fx)
 {
-    if (now_ns >= w->limit_ns)
-        answer_at_limit(w, now_ns, fx);
+    if (now_ns >= w->deadline_ns)
+        complete_at_deadline(w, now_ns, fx);
     else if (w->state == PAWLI_WAIT_SLEEPING && now_ns >= w->next_ns)
-        try_now(w, now_ns, fx);
+        send_attempt(w, now_ns, fx);
 }
 
-static void step_open(struct pawli_wait *w, const struct pawli_wait_event *ev,
-                      struct pawli_wait_effects *fx)
+static void step_pending(struct pawli_wait *w, const struct pawli_wait_event *ev,
+                         struct pawli_wait_effects *fx)
 {
     assert(ev->kind != PAWLI_WAIT_CLEANED);
     switch (ev->kind) {
     case PAWLI_WAIT_START:
-        try_now(w, ev->now_ns, fx);
-        return; /* the first try is made even if the limit is nothing */
+        send_attempt(w, ev->now_ns, fx);
+        return; /* the first attempt is sent even after the deadline */
     case PAWLI_WAIT_CANCEL:
-        answer(w, ev->code, w->state == PAWLI_WAIT_TRYING, fx);
+        complete(w, ev->code, w->state == PAWLI_WAIT_TRYING, fx);
         return;
     case PAWLI_WAIT_REPLY:
-        replied(w, ev, fx);
+        on_reply(w, ev, fx);
         break;
     case PAWLI_WAIT_GRANTED:
-        told(w, ev, fx);
+        on_handoff(w, ev, fx);
         break;
-    case PAWLI_WAIT_CHECKING:
-        w->checking_ns = ev->sent_ns;
+    case PAWLI_WAIT_HEARTBEAT_PENDING:
+        w->heartbeat_ns = ev->sent_ns;
         break;
     case PAWLI_WAIT_SUBSCRIBER:
         if (w->state == PAWLI_WAIT_SLEEPING && !w->once)
             w->next_ns = ev->now_ns;
         break;
-    case PAWLI_WAIT_CHECKED:
-        checked(w, ev, fx);
+    case PAWLI_WAIT_HEARTBEAT_REPLY:
+        on_heartbeat_reply(w, ev, fx);
         break;
     case PAWLI_WAIT_UP:
-        /* Delays grown while the store was away say nothing about the lock. */
+        /* The backoff grew because of the outage, not because of contention. */
         pawli_backoff_reset(&w->backoff);
         if (w->state == PAWLI_WAIT_SLEEPING && w->last_failure != 0)
             w->next_ns = ev->now_ns;
@@ -334,13 +331,12 @@ static void step_open(struct pawli_wait *w, const struct pawli_wait_event *ev,
         break;
     }
     if (!fx->complete && !fx->send_acquire)
-        look(w, ev->now_ns, fx);
+        check_timers(w, ev->now_ns, fx);
 }
 
-/* ---- behind the answer ---- */
+/* ---- After the result ---- */
 
-/* The attempt that was in flight when the caller was answered. What is told meanwhile changes
- * nothing: its reply will say that it joined, and then it leaves. */
+/* Waits for the reply to the last attempt. A handoff can be ignored: the cancel releases it. */
 static void step_orphaned(struct pawli_wait *w, const struct pawli_wait_event *ev,
                           struct pawli_wait_effects *fx)
 {
@@ -349,12 +345,12 @@ static void step_orphaned(struct pawli_wait *w, const struct pawli_wait_event *e
     if (pawl_result_class(ev->code) == PAWL_CLASS_INDETERMINATE)
         w->maybe_granted = true;
     if (ev->code == 0 || ev->code == PAWLI_QUEUED || w->maybe_granted)
-        clean(w, fx);
+        start_cleanup(w, fx);
     else
         finish(w, fx);
 }
 
-/* A failure of class USAGE, a key of another type say, means that nothing of ours is there. */
+/* A usage error, such as a key of the wrong type, means that there is nothing to remove. */
 static bool is_clean(int code)
 {
     return code >= 0 || pawl_result_class(code) == PAWL_CLASS_USAGE;
@@ -378,7 +374,7 @@ static void step_cleaning(struct pawli_wait *w, const struct pawli_wait_event *e
     if (ev->now_ns >= w->give_up_ns)
         finish(w, fx);
     else if (ev->now_ns >= w->next_ns || ev->kind == PAWLI_WAIT_UP)
-        cancel_now(w, fx);
+        send_cancel(w, fx);
 }
 
 static int64_t earlier(int64_t a, int64_t b)
@@ -386,16 +382,16 @@ static int64_t earlier(int64_t a, int64_t b)
     return a < b ? a : b;
 }
 
-static int64_t wake_at(const struct pawli_wait *w)
+static int64_t next_wake_ns(const struct pawli_wait *w)
 {
     switch (w->state) {
     case PAWLI_WAIT_TRYING:
     case PAWLI_WAIT_QUEUED:
-        return w->limit_ns;
+        return w->deadline_ns;
     case PAWLI_WAIT_SLEEPING:
-        return earlier(w->next_ns, w->limit_ns);
+        return earlier(w->next_ns, w->deadline_ns);
     case PAWLI_WAIT_CLEANING:
-        /* A cancel in flight is answered by whatever happens to its connection. */
+        /* A cancel in flight ends by the connection's timeout. */
         return w->next_ns == PAWLI_NEVER ? PAWLI_NEVER : earlier(w->next_ns, w->give_up_ns);
     default:
         return PAWLI_NEVER;
@@ -403,7 +399,7 @@ static int64_t wake_at(const struct pawli_wait *w)
 }
 
 void pawli_wait_step(struct pawli_wait *w, const struct pawli_wait_event *ev,
-                     struct pawli_wait_effects *ret_do)
+                     struct pawli_wait_effects *ret_effects)
 {
     struct pawli_wait_effects fx = { .wake_ns = PAWLI_NEVER };
 
@@ -411,7 +407,7 @@ void pawli_wait_step(struct pawli_wait *w, const struct pawli_wait_event *ev,
     case PAWLI_WAIT_TRYING:
     case PAWLI_WAIT_SLEEPING:
     case PAWLI_WAIT_QUEUED:
-        step_open(w, ev, &fx);
+        step_pending(w, ev, &fx);
         break;
     case PAWLI_WAIT_ORPHANED:
         step_orphaned(w, ev, &fx);
@@ -419,9 +415,9 @@ void pawli_wait_step(struct pawli_wait *w, const struct pawli_wait_event *ev,
     case PAWLI_WAIT_CLEANING:
         step_cleaning(w, ev, &fx);
         break;
-    case PAWLI_WAIT_ANSWERED:
+    case PAWLI_WAIT_FINISHED:
         break;
     }
-    fx.wake_ns = wake_at(w);
-    *ret_do = fx;
+    fx.wake_ns = next_wake_ns(w);
+    *ret_effects = fx;
 }

@@ -39,7 +39,7 @@ static void send_release(struct pawli_redis_hold *hold)
     hold->req.subscriber = pawli_redis_route(hold->store, hold->key).subscriber;
     hold->req.tombstone = hold->tombstone;
     hold->req.entry = hold->entry;
-    hold->node = pawli_redis_send(hold->store, &hold->req);
+    pawli_redis_send(hold->store, &hold->req);
 }
 
 static void on_retry_timer(struct pawli_timer *timer)

@@ -43,7 +43,7 @@ static void on_batch_reply(struct pawli_request *req)
 void pawli_redis_renewals_flush(struct pawli_redis_store *store)
 {
     if (store->batch != NULL)
-        (void)pawli_redis_send(store, &store->batch->req);
+        pawli_redis_send(store, &store->batch->req);
     store->batch = NULL;
 }
 
@@ -107,7 +107,7 @@ int pawli_redis_extend(struct pawli_store *base, struct pawli_renewal *renewal)
     extend->req = pawli_redis_hold_request(hold, PAWLI_OP_EXTEND, on_extend_reply);
     extend->req.token = renewal->token;
     extend->req.lease_ms = renewal->lease_ms;
-    (void)pawli_redis_send(pawli_redis_store_of(base), &extend->req);
+    pawli_redis_send(pawli_redis_store_of(base), &extend->req);
     return 0;
 }
 
@@ -141,6 +141,6 @@ int pawli_redis_attach(struct pawli_store *store, struct pawli_hold *base, const
     hold->req = pawli_redis_hold_request(hold, PAWLI_OP_EXTEND, on_attach_reply);
     hold->req.old_hold_id = exported_id;
     hold->req.token = token;
-    hold->node = pawli_redis_send(hold->store, &hold->req);
+    pawli_redis_send(hold->store, &hold->req);
     return 0;
 }

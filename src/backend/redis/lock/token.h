@@ -1,4 +1,5 @@
-/* The highest fencing token seen per slot: the floor that goes with each acquire. */
+/* The highest fencing token seen in each slot. Requests carry it as a minimum, so that tokens keep
+ * increasing after the server loses its data. */
 #ifndef PAWLI_REDIS_LOCK_TOKEN_H
 #define PAWLI_REDIS_LOCK_TOKEN_H
 
@@ -8,16 +9,16 @@
 #define PAWLI_DAY_US INT64_C(86400000000)
 
 struct pawli_tokens {
-    uint64_t *seen; /* [PAWLI_SLOTS], made at the first token */
+    uint64_t *seen; /* PAWLI_SLOTS entries, allocated on first use */
 };
 
-void pawli_tokens_destroy(struct pawli_tokens *fence);
-uint64_t pawli_tokens_minimum(const struct pawli_tokens *fence, uint16_t slot);
+void pawli_tokens_destroy(struct pawli_tokens *tokens);
+uint64_t pawli_tokens_minimum(const struct pawli_tokens *tokens, uint16_t slot);
 
-/* A token arrived when this machine's wall clock showed @now_us. 0 and remembered; PAWL_EPROTOCOL
- * and ignored if it is 0, above 2^53, or more than a day above both the last one of the slot and
- * that time: one server's clock in the far future must not drag the counters up for ever. Out of
- * memory only loses the floor, which is an optimisation of safety at new servers: 0 then. */
-int pawli_tokens_observe(struct pawli_tokens *fence, uint16_t slot, uint64_t token, int64_t now_us);
+/* Records a token. now_us is the local wall clock. Returns PAWL_EPROTOCOL and ignores the token if
+ * it is out of range, or more than a day ahead of both the clock and the slot's last token: one
+ * wrong server clock must not raise all counters for good. Without memory it returns 0. */
+int pawli_tokens_observe(struct pawli_tokens *tokens, uint16_t slot, uint64_t token,
+                         int64_t now_us);
 
 #endif
