@@ -47,7 +47,7 @@ static const char *const said[] = {
 struct one {
     struct pawli_request req;
     struct pawli_renew_item renewal;
-    struct pawli_check check;
+    struct pawli_heartbeat_item check;
     bool open; /* submitted and still pending */
 };
 
@@ -124,10 +124,10 @@ static void done(struct pawli_request *req)
     struct one *one = (struct one *)(void *)req;
 
     FUZZ_CHECK(one->open && !w.submitting);
-    FUZZ_CHECK(req->answer.code >= -100 && req->answer.code <= PAWLI_QUEUED);
+    FUZZ_CHECK(req->reply.code >= -100 && req->reply.code <= PAWLI_QUEUED);
     one->open = false;
-    free(req->answer.info);
-    req->answer.info = NULL;
+    free(req->reply.info);
+    req->reply.info = NULL;
 }
 
 static void submit(unsigned op)
@@ -140,13 +140,13 @@ static void submit(unsigned op)
     memset(one, 0, sizeof *one);
     one->renewal =
         (struct pawli_renew_item){ .key = w.key, .owner = "owner", .token = 1, .lease_ms = 30000 };
-    one->check = (struct pawli_check){ ID, "owner", "wx", 2, 30000, NULL, 0, 0 };
+    one->check = (struct pawli_heartbeat_item){ ID, "owner", "wx", 2, 30000, NULL, 0, 0 };
     one->req = (struct pawli_request){
         .op = (enum pawli_op)op,
         .key = w.key,
         .owner = "owner",
         .hold_id = ID,
-        .who = "h 1 2 b",
+        .holder_info = "h 1 2 b",
         .lease_ms = 30000,
         .subscriber = "pawl:i:x",
         .entry = "wx",
@@ -154,8 +154,8 @@ static void submit(unsigned op)
         .done = done,
         .renewals = &one->renewal,
         .n_renewals = op == PAWLI_OP_RENEW,
-        .checks = &one->check,
-        .n_checks = op == PAWLI_OP_HEARTBEAT,
+        .waiters = &one->check,
+        .n_waiters = op == PAWLI_OP_HEARTBEAT,
     };
     one->open = true;
     w.submitting = true;

@@ -20,7 +20,7 @@
 struct question {
     struct pawli_request req;
     struct pawli_renew_item renewals[N_MAX];
-    struct pawli_check checks[N_MAX];
+    struct pawli_heartbeat_item waiters[N_MAX];
 };
 
 static void ask(struct question *q, unsigned op, unsigned n)
@@ -35,9 +35,9 @@ static void ask(struct question *q, unsigned op, unsigned n)
     q->req.key = key;
     q->req.lease_ms = LEASE_MS;
     q->req.renewals = q->renewals;
-    q->req.checks = q->checks;
+    q->req.waiters = q->waiters;
     q->req.n_renewals = op == PAWLI_OP_RENEW ? n : 0;
-    q->req.n_checks = op == PAWLI_OP_HEARTBEAT ? n : 0;
+    q->req.n_waiters = op == PAWLI_OP_HEARTBEAT ? n : 0;
     for (unsigned i = 0; i < N_MAX; i++)
         q->renewals[i].lease_ms = LEASE_MS;
 }
@@ -79,7 +79,7 @@ static int is_token(uint64_t token)
 
 static void note_answer(uint64_t *hash, const struct pawli_request *req)
 {
-    const struct pawli_reply *a = &req->answer;
+    const struct pawli_reply *a = &req->reply;
 
     FUZZ_CHECK(req->server_us >= 0 && a->count >= 0);
     FUZZ_CHECK(a->token == 0 || is_token(a->token));
@@ -98,9 +98,9 @@ static void note_answer(uint64_t *hash, const struct pawli_request *req)
         fuzz_note_int(hash,
                       pawli_valid_until_ns(0, req->renewals[i].lease_ms, req->renewals[i].ttl_ms));
     }
-    for (size_t i = 0; i < req->n_checks; i++) {
-        FUZZ_CHECK((req->checks[i].code == 0) == is_token(req->checks[i].token) || a->code != 0);
-        fuzz_note_int(hash, req->checks[i].code);
+    for (size_t i = 0; i < req->n_waiters; i++) {
+        FUZZ_CHECK((req->waiters[i].code == 0) == is_token(req->waiters[i].token) || a->code != 0);
+        fuzz_note_int(hash, req->waiters[i].code);
     }
     if (a->info != NULL)
         note_info(hash, a->info);
@@ -126,10 +126,10 @@ static void take(uint64_t *hash, unsigned op, unsigned n, const redisReply *repl
     fuzz_note_int(hash, rc);
     note_shown(hash, detail);
     if (rc == 0) {
-        fuzz_note_int(hash, q.req.answer.code);
+        fuzz_note_int(hash, q.req.reply.code);
         note_answer(hash, &q.req);
     }
-    free(q.req.answer.info);
+    free(q.req.reply.info);
 }
 
 /* Parses the input in chunks of @piece bytes and returns a hash of the results. */

@@ -157,8 +157,8 @@ static inline void call_done(struct pawli_request *req)
 
     assert_false(call->done);
     call->done = true;
-    if (req->answer.detail != NULL)
-        (void)snprintf(call->detail, sizeof call->detail, "%s", req->answer.detail);
+    if (req->reply.detail != NULL)
+        (void)snprintf(call->detail, sizeof call->detail, "%s", req->reply.detail);
 }
 
 static inline struct call *call_init(struct call *call, enum pawli_op op,
@@ -169,7 +169,7 @@ static inline struct call *call_init(struct call *call, enum pawli_op op,
     call->req.key = key;
     call->req.owner = "00112233445566778899aabbccddeeff:u1";
     call->req.hold_id = hold_id;
-    call->req.who = "host 12 345 abcdef01";
+    call->req.holder_info = "host 12 345 abcdef01";
     call->req.lease_ms = 30000;
     call->req.max_lifetime_ms = 180000;
     call->req.done = call_done;
@@ -181,7 +181,7 @@ static inline int call_run(struct fixture *fx, struct call *call)
     pawli_node_submit(fx->node, &call->req);
     assert_false(call->done);
     UNTIL(fx, call->done);
-    return call->req.answer.code;
+    return call->req.reply.code;
 }
 
 static inline struct pawli_key *key_of(const char *name)

@@ -13,7 +13,7 @@ struct world {
     struct pawli_wait_effects fx;
     uint64_t seed;
     int64_t now_ns;
-    int64_t limit_ns;
+    int64_t deadline_ns;
     int64_t lease_ns;
     bool acquire_in_flight;
     bool cancel_in_flight;

@@ -167,8 +167,8 @@ static void reply_may_be_split_anywhere(void **state)
         assert_false(call.done);
         peer_say(&peer, granted + cut);
         UNTIL(&fx, call.done);
-        assert_int_equal(call.req.answer.code, 0);
-        assert_int_equal(call.req.answer.token, 1764428521123999);
+        assert_int_equal(call.req.reply.code, 0);
+        assert_int_equal(call.req.reply.token, 1764428521123999);
         assert_int_equal(call.req.server_us, 1764428521123999);
     }
     pawli_key_unref(key);
@@ -191,7 +191,7 @@ static void truncated_reply_is_indeterminate(void **state)
         assert_int_equal(send(peer.fd, granted, cut, MSG_NOSIGNAL), (ssize_t)cut);
         peer_hang_up(&peer);
         UNTIL(&fx, call.done);
-        assert_int_equal(call.req.answer.code, PAWL_EINDETERMINATE);
+        assert_int_equal(call.req.reply.code, PAWL_EINDETERMINATE);
         assert_int_equal(fx.state, PAWL_ECONNECT);
         fixture_done(&fx);
         peer_done(&peer);
@@ -213,7 +213,7 @@ static void late_reply_is_never_read(void **state)
     asked_ns = pawli_loop_now_ns(fx.loop);
     ask(&fx, &peer, &call, key);
     UNTIL(&fx, call.done);
-    assert_int_equal(call.req.answer.code, PAWL_EINDETERMINATE);
+    assert_int_equal(call.req.reply.code, PAWL_EINDETERMINATE);
     assert_in_range(pawli_loop_now_ns(fx.loop) - asked_ns, 190 * PAWLI_NS_PER_MS,
                     1000 * PAWLI_NS_PER_MS);
     UNTIL(&fx, peer_is_reset(&peer)); /* a late reply can no longer be read */
@@ -223,7 +223,7 @@ static void late_reply_is_never_read(void **state)
     ask(&fx, &peer, &other, key);
     peer_say(&peer, "*6\r\n:1\r\n:1764428521200000\r\n:500\r\n:7\r\n:0\r\n$0\r\n\r\n");
     UNTIL(&fx, other.done);
-    assert_int_equal(other.req.answer.code, PAWL_BUSY);
+    assert_int_equal(other.req.reply.code, PAWL_BUSY);
     pawli_key_unref(key);
     fixture_done(&fx);
     peer_done(&peer);
@@ -264,8 +264,8 @@ static void malformed_reply_drops_the_connection(void **state)
         ask(&fx, &peer, &call, key);
         peer_say(&peer, bad[i]);
         UNTIL(&fx, call.done);
-        if (call.req.answer.code != PAWL_EINDETERMINATE || fx.state == 0)
-            fail_msg("%s gave %d", bad[i], call.req.answer.code);
+        if (call.req.reply.code != PAWL_EINDETERMINATE || fx.state == 0)
+            fail_msg("%s gave %d", bad[i], call.req.reply.code);
         fixture_done(&fx);
         peer_done(&peer);
     }
@@ -332,7 +332,7 @@ static void partly_written_request_was_not_executed(void **state)
     call.req.value_len = len;
     pawli_node_submit(fx.node, &call.req);
     UNTIL(&fx, call.done);
-    assert_int_equal(call.req.answer.code, PAWL_ECONNECT);
+    assert_int_equal(call.req.reply.code, PAWL_ECONNECT);
     free(value);
     pawli_key_unref(key);
     fixture_done(&fx);
@@ -369,7 +369,7 @@ static void unwritten_request_was_not_executed(void **state)
     UNTIL(&fx, peer_heard(&peer, "host 12 345"));
     peer_say(&peer, "-READONLY You can't write against a read only replica.\r\n");
     UNTIL(&fx, both.behind.done);
-    assert_int_equal(both.behind.req.answer.code, PAWL_ECONNECT);
+    assert_int_equal(both.behind.req.reply.code, PAWL_ECONNECT);
     pawli_key_unref(key);
     fixture_done(&fx);
     peer_done(&peer);
@@ -393,7 +393,7 @@ static void missed_deadline_is_retried_once(void **state)
     assert_non_null(strstr(peer.last, "\r\n17644321"));
     peer_say(&peer, "*2\r\n:-33\r\n:1764432121123456\r\n");
     UNTIL(&fx, call.done);
-    assert_int_equal(call.req.answer.code, PAWL_EDEADLINE);
+    assert_int_equal(call.req.reply.code, PAWL_EDEADLINE);
     pawli_key_unref(key);
     fixture_done(&fx);
     peer_done(&peer);
@@ -415,7 +415,7 @@ static void noscript_falls_back_to_eval(void **state)
     assert_non_null(strstr(peer.last, "$4\r\nEVAL\r\n"));
     peer_say(&peer, "-NOSCRIPT No matching script. Please use EVAL.\r\n");
     UNTIL(&fx, call.done);
-    assert_int_equal(call.req.answer.code, PAWL_ESERVER);
+    assert_int_equal(call.req.reply.code, PAWL_ESERVER);
     pawli_key_unref(key);
     fixture_done(&fx);
     peer_done(&peer);
@@ -450,7 +450,7 @@ static void readonly_drops_the_connection(void **state)
         ask(&fx, &peer, &call, key);
         peer_say(&peer, ways[i].says);
         UNTIL(&fx, call.done);
-        assert_int_equal(call.req.answer.code, ways[i].result);
+        assert_int_equal(call.req.reply.code, ways[i].result);
         UNTIL(&fx, fx.state == PAWL_EREADONLY);
         peer_hang_up(&peer);
         UNTIL(&fx, peer_accept(&peer));
@@ -475,7 +475,7 @@ static void moved_fails_only_the_request(void **state)
         ask(&fx, &peer, &call, key);
         peer_say(&peer, i % 2 == 0 ? moved : granted);
         UNTIL(&fx, call.done);
-        assert_int_equal(call.req.answer.code, i % 2 == 0 ? PAWL_ENOTREADY : 0);
+        assert_int_equal(call.req.reply.code, i % 2 == 0 ? PAWL_ENOTREADY : 0);
     }
     assert_int_equal(fx.state, 0);
     fixture_done(&fx);
@@ -502,7 +502,7 @@ static void login_fails(const char *says, int result, const char *word)
     else if (says[0] != '\0')
         peer_say(&peer, says);
     UNTIL(&fx, call.done);
-    assert_int_equal(call.req.answer.code, result);
+    assert_int_equal(call.req.reply.code, result);
     assert_int_equal(fx.state, result);
     if (strstr(pawli_node_detail(fx.node), word) == NULL)
         fail_msg("no '%s' in: %s", word, pawli_node_detail(fx.node));
@@ -657,7 +657,7 @@ static void a_waiting_request_can_be_withdrawn(void **state)
     assert_false(call.done);
     fixture_done(&fx); /* closing completes the request in flight */
     assert_true(sent.done);
-    assert_int_equal(sent.req.answer.code, PAWL_EINDETERMINATE);
+    assert_int_equal(sent.req.reply.code, PAWL_EINDETERMINATE);
     pawli_key_unref(key);
     peer_done(&peer);
 }
@@ -718,7 +718,7 @@ static void requests_are_pipelined(void **state)
                             : "*6\r\n:1\r\n:1764428521200000\r\n:500\r\n:7\r\n:0\r\n$0\r\n\r\n");
     UNTIL(&fx, call[7].done);
     for (int i = 0; i < 8; i++)
-        assert_int_equal(call[i].req.answer.code, i % 2 == 0 ? 0 : PAWL_BUSY);
+        assert_int_equal(call[i].req.reply.code, i % 2 == 0 ? 0 : PAWL_BUSY);
     pawli_key_unref(key);
     fixture_done(&fx);
     peer_done(&peer);

@@ -60,14 +60,14 @@ static void lock_lifecycle(void **state)
     (void)state;
     open_unix(&fx);
     assert_int_equal(call_run(&fx, call_init(&call, PAWLI_OP_ACQUIRE, key, ID1)), 0);
-    token = call.req.answer.token;
+    token = call.req.reply.token;
     assert_true(token > UINT64_C(1000000000000000));
-    assert_int_equal(call.req.answer.count, 1);
-    assert_int_equal(call.req.answer.ttl_ms, 30000);
+    assert_int_equal(call.req.reply.count, 1);
+    assert_int_equal(call.req.reply.ttl_ms, 30000);
     assert_true(call.req.server_us > 0 && call.req.sent_ns > 0);
     assert_int_equal(call_run(&fx, call_init(&call, PAWLI_OP_ACQUIRE, key, ID2)), 0);
-    assert_int_equal(call.req.answer.count, 2);
-    assert_int_equal(call.req.answer.token, token);
+    assert_int_equal(call.req.reply.count, 2);
+    assert_int_equal(call.req.reply.token, token);
 
     call_init(&call, PAWLI_OP_RENEW, NULL, NULL);
     renewal.token = token;
@@ -85,19 +85,19 @@ static void lock_lifecycle(void **state)
     call_init(&call, PAWLI_OP_ACQUIRE, key, ID3);
     call.req.owner = "ff112233445566778899aabbccddeeff";
     assert_int_equal(call_run(&fx, &call), PAWL_BUSY);
-    assert_in_range(call.req.answer.ttl_ms, 20000, 30000);
+    assert_in_range(call.req.reply.ttl_ms, 20000, 30000);
 
     call_init(&call, PAWLI_OP_EXTEND, key, ID1);
     call.req.token = token;
     call.req.lease_ms = 60000;
     assert_int_equal(call_run(&fx, &call), 0);
-    assert_int_equal(call.req.answer.ttl_ms, 60000);
+    assert_int_equal(call.req.reply.ttl_ms, 60000);
 
     assert_int_equal(call_run(&fx, call_init(&call, PAWLI_OP_INSPECT, key, NULL)), 0);
-    check_and_free(call.req.answer.info);
+    check_and_free(call.req.reply.info);
 
     assert_int_equal(call_run(&fx, call_init(&call, PAWLI_OP_RELEASE, key, ID2)), PAWL_STILL_HELD);
-    assert_int_equal(call.req.answer.count, 1);
+    assert_int_equal(call.req.reply.count, 1);
     assert_int_equal(call_run(&fx, call_init(&call, PAWLI_OP_RELEASE, key, ID1)), 0);
     assert_int_equal(call_run(&fx, call_init(&call, PAWLI_OP_RELEASE, key, ID1)), PAWL_NOT_OWNER);
     assert_int_equal(call_run(&fx, call_init(&call, PAWLI_OP_INSPECT, key, NULL)), PAWL_NOT_LOCKED);

@@ -178,8 +178,8 @@ static void on_query_reply(struct pawli_request *req)
     struct query_request *request = PAWLI_CONTAINER(req, struct query_request, req);
 
     pawli_redis_request_done(request->store, req);
-    request->query->info = req->answer.info;
-    request->query->done(request->query, req->answer.code, req->answer.detail);
+    request->query->info = req->reply.info;
+    request->query->done(request->query, req->reply.code, req->reply.detail);
     pawli_key_unref(request->key);
     free(request);
 }

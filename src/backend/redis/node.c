@@ -93,7 +93,7 @@ static int encode_request(struct pawli_pipeline_call *call, struct pawli_buf *ou
 
 static void complete(struct pawli_request *req, const char *detail)
 {
-    req->answer.detail = detail[0] != '\0' ? detail : NULL;
+    req->reply.detail = detail[0] != '\0' ? detail : NULL;
     req->done(req);
 }
 
@@ -101,7 +101,7 @@ static void on_request_failure(struct pawli_pipeline_call *call, int code)
 {
     struct pawli_request *req = PAWLI_CONTAINER(call, struct pawli_request, call);
 
-    req->answer = (struct pawli_reply){ .code = code };
+    req->reply = (struct pawli_reply){ .code = code };
     complete(req, pawli_conn_detail(&call->pipeline->conn));
 }
 
@@ -110,17 +110,17 @@ static bool resend_once(struct pawli_request *req, unsigned reason)
     if ((req->resent & reason) != 0)
         return false;
     req->resent |= reason;
-    req->answer = (struct pawli_reply){ 0 };
+    req->reply = (struct pawli_reply){ 0 };
     pawli_pipeline_resend(&req->call);
     return true;
 }
 
 static int on_server_error(struct pawli_node *node, struct pawli_request *req, const char *detail)
 {
-    const char *text = req->answer.server_error;
+    const char *text = req->reply.server_error;
     enum pawli_redis_error_kind kind = pawli_redis_error_kind(text, strlen(text));
     enum pawli_error_action action = PAWLI_ACTION_RECONNECT;
-    int code = kind == PAWLI_ERROR_REPLICA ? PAWL_EREADONLY : req->answer.code;
+    int code = kind == PAWLI_ERROR_REPLICA ? PAWL_EREADONLY : req->reply.code;
 
     if (kind == PAWLI_ERROR_NOSCRIPT && resend_once(req, RESENT_NOSCRIPT)) {
         if (req->op == PAWLI_OP_RELEASE || req->op == PAWLI_OP_CANCEL)
@@ -142,8 +142,8 @@ static int on_server_error(struct pawli_node *node, struct pawli_request *req, c
  * released lock busy. Keys are not compared, because that search would be quadratic. */
 static bool overtook_release(const struct pawli_node *node, const struct pawli_request *req)
 {
-    return req->op == PAWLI_OP_ACQUIRE && req->answer.code == PAWL_BUSY &&
-           req->answer.granted_id[0] == '\0' && req->call.end_offset < node->resent_release_offset;
+    return req->op == PAWLI_OP_ACQUIRE && req->reply.code == PAWL_BUSY &&
+           req->reply.granted_id[0] == '\0' && req->call.end_offset < node->resent_release_offset;
 }
 
 static int on_script_reply(struct pawli_node *node, struct pawli_request *req,
@@ -157,13 +157,13 @@ static int on_script_reply(struct pawli_node *node, struct pawli_request *req,
         return pawli_conn_error(&node->pipeline.conn, rc, "malformed reply from a script");
     }
     if (rc < 0)
-        req->answer.code = rc;
+        req->reply.code = rc;
     if (req->server_us > 0)
         observe_time(node, req->server_us, req->sent_ns);
-    if (req->answer.server_error != NULL)
+    if (req->reply.server_error != NULL)
         return on_server_error(node, req, detail);
     /* This reply has just corrected the clock estimate that the deadline is based on. */
-    if (req->answer.code == PAWL_EDEADLINE && resend_once(req, RESENT_DEADLINE))
+    if (req->reply.code == PAWL_EDEADLINE && resend_once(req, RESENT_DEADLINE))
         return 0;
     if (overtook_release(node, req) && resend_once(req, RESENT_REORDERED))
         return 0;
@@ -179,14 +179,14 @@ static int on_request_reply(struct pawli_pipeline_call *call, const redisReply *
     char text[PAWLI_PRINTABLE_LEN];
 
     if (req->op == PAWLI_OP_COMMAND) {
-        req->answer.raw = reply;
+        req->reply.raw = reply;
         complete(req, "");
         return 0;
     }
     if (reply->type != REDIS_REPLY_ERROR)
         return on_script_reply(node, req, reply);
-    req->answer.code = pawli_redis_error(reply->str, reply->len);
-    req->answer.server_error = reply->str;
+    req->reply.code = pawli_redis_error(reply->str, reply->len);
+    req->reply.server_error = reply->str;
     (void)snprintf(detail, sizeof detail, "the server replied %s%s",
                    pawli_printable(reply->str, reply->len, text),
                    pawli_redis_error_hint(reply->str, reply->len));
@@ -212,7 +212,7 @@ void pawli_node_submit(struct pawli_node *node, struct pawli_request *req)
 {
     req->resent = 0;
     req->server_us = 0;
-    req->answer = (struct pawli_reply){ 0 };
+    req->reply = (struct pawli_reply){ 0 };
     req->call.encode = encode_request;
     req->call.on_reply = on_request_reply;
     req->call.on_failure = on_request_failure;

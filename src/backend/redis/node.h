@@ -44,8 +44,8 @@ enum pawli_error_action {
     PAWLI_ACTION_REROUTED   /* the hook has taken over the request and will submit it again */
 };
 
-/* Decides what follows a server error, whose text is in req->answer.server_error. Rerouting is safe
- * only if the class of req->answer.code is not PAWL_CLASS_INDETERMINATE. */
+/* Decides what follows a server error, whose text is in req->reply.server_error. Rerouting is safe
+ * only if the class of req->reply.code is not PAWL_CLASS_INDETERMINATE. */
 struct pawli_error_hook {
     enum pawli_error_action (*decide)(void *arg, struct pawli_node *node, struct pawli_request *req,
                                       enum pawli_redis_error_kind kind);

@@ -46,7 +46,7 @@ struct pawli_renew_item {
 };
 
 /* One waiter of a HEARTBEAT. */
-struct pawli_check {
+struct pawli_heartbeat_item {
     char hold_id[PAWLI_ID_LEN + 1];
     const char *owner;
     const char *entry;
@@ -65,7 +65,7 @@ struct pawli_reply {
     int code;
     const char *detail; /* explains an error, or NULL; valid until done returns */
     int64_t ttl_ms;
-    int64_t end_ms; /* time left of an earlier grant; 0: not reported */
+    int64_t hard_deadline_ms; /* time left of an earlier grant; 0: not reported */
     uint64_t token;
     int count;
     uint64_t ticket;
@@ -85,13 +85,13 @@ struct pawli_request {
     unsigned flags;
     bool tombstone;
     const struct pawli_key *key;
-    const char *owner;   /* text */
-    const char *hold_id; /* 32 hex digits; a secret */
-    const char *who;     /* "host pid start boot" for operators */
+    const char *owner;       /* text */
+    const char *hold_id;     /* 32 hex digits; a secret */
+    const char *holder_info; /* "host pid start boot" for operators */
     int64_t lease_ms;
     int64_t max_lifetime_ms; /* counted from the grant; 0: unlimited */
     uint64_t token;
-    uint64_t floor;
+    uint64_t min_token;
     const char *old_hold_id; /* EXTEND: an exported hold id that hold_id replaces, or NULL */
     int mode;                /* enum pawl_mode */
     int limit;               /* of a semaphore; otherwise 0 */
@@ -103,8 +103,8 @@ struct pawli_request {
     uint64_t ticket; /* queue position to resume; 0: join at the end */
     struct pawli_renew_item *renewals;
     size_t n_renewals;
-    struct pawli_check *checks;
-    size_t n_checks;
+    struct pawli_heartbeat_item *waiters;
+    size_t n_waiters;
     size_t argc;
     const char *const *argv;
     const size_t *argv_len; /* NULL: the arguments are C strings */
@@ -115,7 +115,7 @@ struct pawli_request {
     /* Set by the node before done. */
     int64_t sent_ns;   /* taken before the last attempt was written to a buffer */
     int64_t server_us; /* server time in the reply, or 0 */
-    struct pawli_reply answer;
+    struct pawli_reply reply;
 
     /* Private to the node. */
     struct pawli_pipeline_call call;

@@ -20,7 +20,7 @@ void pawli_redis_send(struct pawli_redis_store *store, struct pawli_request *req
     struct pawli_node *node = pawli_redis_route(store, req->key).node;
 
     pawli_freeze_sample(store->env->freeze, pawli_loop_clock(store->loop));
-    req->floor = pawli_tokens_minimum(&store->tokens, req->key->slot);
+    req->min_token = pawli_tokens_minimum(&store->tokens, req->key->slot);
     req->entry_len = req->entry != NULL ? strlen(req->entry) : 0;
     store->n_requests++;
     pawli_node_submit(node, req);
@@ -29,8 +29,8 @@ void pawli_redis_send(struct pawli_redis_store *store, struct pawli_request *req
 void pawli_redis_request_done(struct pawli_redis_store *store, const struct pawli_request *req)
 {
     store->n_requests--;
-    if (!store->closing && req->answer.granted_id[0] != '\0')
-        store->on_handoff(store, req->answer.granted_id, req->answer.granted_token, req->sent_ns);
+    if (!store->closing && req->reply.granted_id[0] != '\0')
+        store->on_handoff(store, req->reply.granted_id, req->reply.granted_token, req->sent_ns);
 }
 
 int pawli_redis_hold_init(struct pawli_redis_store *store, struct pawli_redis_hold *hold)
@@ -68,7 +68,7 @@ struct pawli_request pawli_redis_hold_request(const struct pawli_redis_hold *hol
                                    .key = hold->key,
                                    .owner = hold->base.owner,
                                    .hold_id = hold->base.id,
-                                   .who = hold->store->env->holder_info,
+                                   .holder_info = hold->store->env->holder_info,
                                    .mode = (int)hold->base.mode,
                                    .limit = hold->base.limit,
                                    .lease_ms = hold->base.lease_ms,

@@ -39,7 +39,7 @@ struct heartbeat {
     struct pawli_wait_queue *queue; /* NULL once the queue is freed */
     int64_t started_ns;
     struct pawli_request req;
-    struct pawli_check waiters[]; /* followed by the entries */
+    struct pawli_heartbeat_item waiters[]; /* followed by the entries */
 };
 
 static void step(struct pawli_redis_hold *hold, struct pawli_wait_event event);
@@ -138,10 +138,11 @@ static void schedule_heartbeat(struct pawli_wait_queue *queue, const struct pawl
     pawli_loop_timer_set(store->loop, &queue->timer, pawli_loop_now_ns(store->loop) + delay_ns);
 }
 
-static void apply_heartbeat(const struct pawli_request *req, const struct pawli_check *waiter)
+static void apply_heartbeat(const struct pawli_request *req,
+                            const struct pawli_heartbeat_item *waiter)
 {
     struct pawli_redis_hold *hold = waiter->arg;
-    int code = req->answer.code < 0 ? req->answer.code : waiter->code;
+    int code = req->reply.code < 0 ? req->reply.code : waiter->code;
 
     if (code == 0 && frozen_ns(hold, req->sent_ns) > 0)
         code = PAWL_EINDETERMINATE; /* the grant may have expired: the next heartbeat decides */
@@ -149,10 +150,10 @@ static void apply_heartbeat(const struct pawli_request *req, const struct pawli_
         hold->token = waiter->token;
     if (code == PAWL_NOT_LOCKED)
         hold->queue->repeat = true; /* the waiters behind it may have dropped out too */
-    set_detail(hold, req->answer.detail);
+    set_detail(hold, req->reply.detail);
     step(hold, (struct pawli_wait_event){ .kind = PAWLI_WAIT_HEARTBEAT_REPLY,
                                           .code = code,
-                                          .ttl_ms = req->answer.ttl_ms,
+                                          .ttl_ms = req->reply.ttl_ms,
                                           .sent_ns = req->sent_ns });
 }
 
@@ -163,8 +164,8 @@ static void on_heartbeat_reply(struct pawli_request *req)
     struct pawli_wait_queue *queue;
 
     pawli_redis_request_done(store, req);
-    for (size_t i = 0; i < req->n_checks; i++) {
-        const struct pawli_check *waiter = &heartbeat->waiters[i];
+    for (size_t i = 0; i < req->n_waiters; i++) {
+        const struct pawli_heartbeat_item *waiter = &heartbeat->waiters[i];
         struct pawli_redis_hold *hold = waiter->arg;
 
         if (!store->closing && hold->queue != NULL && hold->queue == heartbeat->queue &&
@@ -175,8 +176,8 @@ static void on_heartbeat_reply(struct pawli_request *req)
     queue = heartbeat->queue;
     if (queue != NULL) {
         queue->heartbeat = NULL;
-        queue->last_error = req->answer.code;
-        schedule_heartbeat(queue, &req->answer);
+        queue->last_error = req->reply.code;
+        schedule_heartbeat(queue, &req->reply);
         if (queue->repeat && !store->closing)
             send_heartbeat(queue);
     }
@@ -203,19 +204,19 @@ static struct heartbeat *heartbeat_new(struct pawli_wait_queue *queue, const cha
     heartbeat->req = (struct pawli_request){ .op = PAWLI_OP_HEARTBEAT,
                                              .key = waiter_at(link)->key,
                                              .subscriber = subscriber,
-                                             .checks = heartbeat->waiters,
-                                             .n_checks = n,
+                                             .waiters = heartbeat->waiters,
+                                             .n_waiters = n,
                                              .done = on_heartbeat_reply };
     text = (char *)&heartbeat->waiters[n];
     for (size_t i = 0; i < n; i++, link = link->next) {
         struct pawli_redis_hold *hold = waiter_at(link);
-        struct pawli_check *waiter = &heartbeat->waiters[i];
+        struct pawli_heartbeat_item *waiter = &heartbeat->waiters[i];
 
-        *waiter = (struct pawli_check){ .owner = hold->base.owner,
-                                        .entry = text,
-                                        .entry_len = strlen(hold->entry),
-                                        .lease_ms = hold->base.lease_ms,
-                                        .arg = hold };
+        *waiter = (struct pawli_heartbeat_item){ .owner = hold->base.owner,
+                                                 .entry = text,
+                                                 .entry_len = strlen(hold->entry),
+                                                 .lease_ms = hold->base.lease_ms,
+                                                 .arg = hold };
         memcpy(waiter->hold_id, hold->base.id, sizeof waiter->hold_id);
         text = mempcpy(text, hold->entry, waiter->entry_len);
         hold->refs++;
@@ -317,7 +318,7 @@ static void join_queue(struct pawli_redis_hold *hold)
     if (quarter_lease_ns < queue->period_ns)
         queue->period_ns = quarter_lease_ns;
     if (pawli_list_empty(&queue->waiters))
-        schedule_heartbeat(queue, &hold->req.answer);
+        schedule_heartbeat(queue, &hold->req.reply);
     hold->queue = queue;
     pawli_list_append(&queue->waiters, &hold->queue_link);
 }
@@ -349,15 +350,15 @@ static void leave_queue(struct pawli_redis_hold *hold)
 /* Returns the result of an attempt for the state machine, and records its detail. */
 static int attempt_result(struct pawli_redis_hold *hold, const struct pawli_request *req)
 {
-    int code = req->answer.code;
+    int code = req->reply.code;
     char detail[96];
 
-    set_detail(hold, req->answer.detail);
+    set_detail(hold, req->reply.detail);
     if (code == PAWL_NOT_OWNER) /* our own tombstone rejected the request */
         return PAWL_EDEADLINE;
     if (code == PAWLI_QUEUED && hold->entry == NULL)
         return PAWL_EPROTOCOL;
-    if (code != 0 || pawli_valid_until_ns(req->sent_ns, req->lease_ms, req->answer.ttl_ms) >
+    if (code != 0 || pawli_valid_until_ns(req->sent_ns, req->lease_ms, req->reply.ttl_ms) >
                          pawli_loop_now_ns(hold->store->loop) + frozen_ns(hold, req->sent_ns))
         return code;
     (void)snprintf(detail, sizeof detail, "the grant arrived after its lease of %lld ms was over",
@@ -391,12 +392,12 @@ static void on_acquire_reply(struct pawli_request *req)
             pawli_node_subscriber(pawli_redis_route(hold->store, hold->key).node) != NULL &&
             hold->sent_unsubscribed;
     if (code == PAWLI_QUEUED || (code == PAWL_BUSY && hold->ticket == 0))
-        hold->ticket = req->answer.ticket;
+        hold->ticket = req->reply.ticket;
     hold->refs++;
     step(hold, (struct pawli_wait_event){ .kind = PAWLI_WAIT_REPLY,
                                           .code = code,
-                                          .ttl_ms = req->answer.ttl_ms,
-                                          .provisional = may_be_provisional(hold, &req->answer) });
+                                          .ttl_ms = req->reply.ttl_ms,
+                                          .provisional = may_be_provisional(hold, &req->reply) });
     if (can_queue_now) /* skip the backoff, during which later callers would overtake */
         step_with(hold, PAWLI_WAIT_SUBSCRIBER, 0);
     pawli_redis_hold_unref(hold);
@@ -424,7 +425,7 @@ static void on_cancel_reply(struct pawli_request *req)
 
     pawli_redis_request_done(hold->store, req);
     if (!hold->store->closing)
-        step_with(hold, PAWLI_WAIT_CLEANED, req->answer.code);
+        step_with(hold, PAWLI_WAIT_CLEANED, req->reply.code);
 }
 
 static void send_cancel(struct pawli_redis_hold *hold, bool tombstone)
@@ -461,7 +462,7 @@ static void stop_acquiring(struct pawli_redis_hold *hold)
 
 static void report_grant(struct pawli_redis_hold *hold, const struct pawli_wait_effects *effects)
 {
-    const struct pawli_reply *reply = &hold->req.answer;
+    const struct pawli_reply *reply = &hold->req.reply;
     struct pawli_grant grant = { .token = hold->token,
                                  .sent_ns = effects->base_ns,
                                  .ttl_ms = effects->ttl_ms,
@@ -472,7 +473,7 @@ static void report_grant(struct pawli_redis_hold *hold, const struct pawli_wait_
                                       .hold_count = reply->count,
                                       .sent_ns = hold->req.sent_ns,
                                       .ttl_ms = reply->ttl_ms,
-                                      .hard_deadline_ms = reply->end_ms };
+                                      .hard_deadline_ms = reply->hard_deadline_ms };
         /* A short TTL may be a handoff whose message was lost. The watchdog would renew it. */
         grant.provisional =
             (hold->base.flags & PAWL_NO_RENEW) != 0 && reply->ttl_ms < hold->base.lease_ms;

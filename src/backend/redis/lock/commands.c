@@ -45,7 +45,7 @@ static void put_all_keys(struct pawli_command *cmd, const struct pawli_key *key)
 static void put_min_token(struct pawli_command *cmd, const struct pawli_request *req,
                           const struct pawli_redis_times *times)
 {
-    int64_t floor = (int64_t)req->floor;
+    int64_t floor = (int64_t)req->min_token;
 
     if (floor < times->latest_us)
         floor = times->latest_us;
@@ -93,7 +93,7 @@ static void put_acquire(struct pawli_command *cmd, const struct pawli_request *r
     pawli_command_int(cmd, req->max_lifetime_ms);
     pawli_command_int(cmd, times->not_after_us);
     put_min_token(cmd, req, times);
-    pawli_command_text(cmd, req->who);
+    pawli_command_text(cmd, req->holder_info);
     if (!has_queue_args(req))
         return;
     put_subscriber(cmd, req);
@@ -110,8 +110,8 @@ static void put_heartbeat(struct pawli_command *cmd, const struct pawli_request 
     put_all_keys(cmd, req->key);
     put_min_token(cmd, req, times);
     pawli_command_text(cmd, req->subscriber);
-    for (i = 0; i < req->n_checks; i++) {
-        const struct pawli_check *check = &req->checks[i];
+    for (i = 0; i < req->n_waiters; i++) {
+        const struct pawli_heartbeat_item *check = &req->waiters[i];
 
         pawli_command_text(cmd, check->hold_id);
         pawli_command_text(cmd, check->owner);
@@ -196,7 +196,7 @@ int pawli_redis_append(struct pawli_buf *buf, const struct pawli_request *req,
         put_acquire(&cmd, req, times);
         break;
     case PAWLI_OP_HEARTBEAT:
-        begin_script(&cmd, buf, full, &pawli_script_heartbeat, 3, 2 + 4 * req->n_checks);
+        begin_script(&cmd, buf, full, &pawli_script_heartbeat, 3, 2 + 4 * req->n_waiters);
         put_heartbeat(&cmd, req, times);
         break;
     case PAWLI_OP_RENEW:
@@ -254,7 +254,7 @@ char *pawli_queue_entry_new(const struct pawli_request *req, const char *subscri
     if (asprintf(&entry, PAWLI_WAITER_PREFIX "%s\n%s\n%s %d %d\n%lld\n%lld\n%lld\n%lld\n%s\n%s",
                  req->hold_id, subscriber, PAWLI_FORMAT_VERSION, req->mode, req->limit,
                  (long long)req->lease_ms, (long long)req->max_lifetime_ms, (long long)deadline_us,
-                 (long long)(requested_us / 1000), req->owner, req->who) < 0)
+                 (long long)(requested_us / 1000), req->owner, req->holder_info) < 0)
         return NULL;
     return entry;
 }

@@ -15,13 +15,13 @@ static void on_reply(struct pawli_request *req)
 {
     struct pawli_redis_hold *hold = PAWLI_CONTAINER(req, struct pawli_redis_hold, req);
     struct pawli_loop *loop = hold->store->loop;
-    int result = req->answer.code == PAWL_EWRONGTYPE ? PAWL_NOT_OWNER : req->answer.code;
+    int result = req->reply.code == PAWL_EWRONGTYPE ? PAWL_NOT_OWNER : req->reply.code;
 
     pawli_redis_request_done(hold->store, req);
     if (hold->parent == NULL && result >= 0)
-        hold->base.events->released(&hold->base, result, req->answer.count);
+        hold->base.events->released(&hold->base, result, req->reply.count);
     else if (hold->parent == NULL)
-        hold->base.events->release_failed(&hold->base, result, req->answer.detail);
+        hold->base.events->release_failed(&hold->base, result, req->reply.detail);
     if (result >= 0 || pawli_loop_now_ns(loop) >= hold->give_up_ns) {
         finish_release(hold);
         return;

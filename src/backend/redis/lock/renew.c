@@ -22,14 +22,14 @@ static void complete_renewal(struct pawli_renewal *renewal, const struct pawli_r
 {
     struct pawli_redis_hold *hold = pawli_redis_hold_of(renewal->hold);
 
-    renewal->done(renewal, result, req->sent_ns, ttl_ms, req->answer.detail);
+    renewal->done(renewal, result, req->sent_ns, ttl_ms, req->reply.detail);
     pawli_redis_hold_unref(hold);
 }
 
 static void on_batch_reply(struct pawli_request *req)
 {
     struct pawli_renewal_batch *batch = PAWLI_CONTAINER(req, struct pawli_renewal_batch, req);
-    int error = req->answer.code;
+    int error = req->reply.code;
 
     pawli_redis_request_done(batch->store, req);
     for (size_t i = 0; i < req->n_renewals; i++) {
@@ -88,10 +88,10 @@ int pawli_redis_renew(struct pawli_store *base, struct pawli_renewal *renewal)
 static void on_extend_reply(struct pawli_request *req)
 {
     struct extend_request *extend = PAWLI_CONTAINER(req, struct extend_request, req);
-    int result = req->answer.code == PAWL_NOT_OWNER ? PAWL_LOST_TAKEN : req->answer.code;
+    int result = req->reply.code == PAWL_NOT_OWNER ? PAWL_LOST_TAKEN : req->reply.code;
 
     pawli_redis_request_done(pawli_redis_hold_of(extend->renewal->hold)->store, req);
-    complete_renewal(extend->renewal, req, result, req->answer.ttl_ms);
+    complete_renewal(extend->renewal, req, result, req->reply.ttl_ms);
     free(extend);
 }
 
@@ -114,18 +114,18 @@ int pawli_redis_extend(struct pawli_store *base, struct pawli_renewal *renewal)
 static void on_attach_reply(struct pawli_request *req)
 {
     struct pawli_redis_hold *hold = PAWLI_CONTAINER(req, struct pawli_redis_hold, req);
-    int result = req->answer.code;
+    int result = req->reply.code;
     /* For a revoked lock, the TTL only bounds the retries of its release. */
     struct pawli_grant grant = { .token = req->token,
                                  .sent_ns = req->sent_ns,
-                                 .ttl_ms = result == 0 ? req->answer.ttl_ms : req->lease_ms };
+                                 .ttl_ms = result == 0 ? req->reply.ttl_ms : req->lease_ms };
 
     pawli_redis_request_done(hold->store, req);
     if (result == 0 || result == PAWL_LOST_REVOKED) {
         pawli_redis_hold_granted(hold, result, &grant);
         return;
     }
-    hold->base.events->acquired(&hold->base, result, NULL, req->answer.detail);
+    hold->base.events->acquired(&hold->base, result, NULL, req->reply.detail);
     pawli_redis_hold_unref(hold);
 }
 

@@ -41,17 +41,17 @@ static bool only_ints(const redisReply *array)
 /* An integer reply is the server time. It means released, or granted with that time as token. */
 static int read_integer(struct pawli_request *req, int64_t now_us)
 {
-    memset(&req->answer, 0, sizeof req->answer);
+    memset(&req->reply, 0, sizeof req->reply);
     req->server_us = now_us;
     if (req->op == PAWLI_OP_RELEASE || req->op == PAWLI_OP_CANCEL)
         return now_us < 0 ? PAWL_EPROTOCOL : 0;
     if (req->op != PAWLI_OP_ACQUIRE || !is_token(now_us))
         return PAWL_EPROTOCOL;
-    req->answer.token = (uint64_t)now_us;
-    req->answer.count = 1;
-    req->answer.ttl_ms = req->max_lifetime_ms > 0 && req->max_lifetime_ms < req->lease_ms
-                             ? req->max_lifetime_ms
-                             : req->lease_ms;
+    req->reply.token = (uint64_t)now_us;
+    req->reply.count = 1;
+    req->reply.ttl_ms = req->max_lifetime_ms > 0 && req->max_lifetime_ms < req->lease_ms
+                            ? req->max_lifetime_ms
+                            : req->lease_ms;
     return 0;
 }
 
@@ -90,7 +90,7 @@ static int read_grant(struct pawli_reply *out, const redisReply *reply)
     out->token = (uint64_t)int_at(reply, TOKEN);
     out->count = (int)int_at(reply, COUNT);
     out->ttl_ms = int_at(reply, TTL);
-    out->end_ms = int_at(reply, LIFETIME);
+    out->hard_deadline_ms = int_at(reply, LIFETIME);
     return 0;
 }
 
@@ -109,12 +109,12 @@ static int read_busy(struct pawli_reply *out, const redisReply *reply)
 
 static int read_acquire(struct pawli_request *req, const redisReply *reply)
 {
-    switch (req->answer.code) {
+    switch (req->reply.code) {
     case PAWL_OK:
-        return read_grant(&req->answer, reply);
+        return read_grant(&req->reply, reply);
     case PAWL_BUSY:
     case PAWLI_QUEUED:
-        return read_busy(&req->answer, reply);
+        return read_busy(&req->reply, reply);
     case PAWL_EQUEUEFULL:
     case PAWL_NOT_OWNER:
     case PAWL_EDEADLINE:
@@ -129,15 +129,15 @@ static int read_heartbeat(struct pawli_request *req, const redisReply *reply)
 {
     enum { TTL = 2, MUST_POLL, NOTIFICATION, STATES };
 
-    if (req->answer.code == PAWL_EWRONGTYPE)
+    if (req->reply.code == PAWL_EWRONGTYPE)
         return 0;
-    if (req->answer.code != 0 || reply->elements != STATES + req->n_checks || !is_int(reply, TTL) ||
+    if (req->reply.code != 0 || reply->elements != STATES + req->n_waiters || !is_int(reply, TTL) ||
         !is_int(reply, MUST_POLL))
         return PAWL_EPROTOCOL;
-    req->answer.ttl_ms = int_at(reply, TTL);
-    req->answer.head = int_at(reply, MUST_POLL) == 1;
-    for (size_t i = 0; i < req->n_checks; i++) {
-        struct pawli_check *waiter = &req->checks[i];
+    req->reply.ttl_ms = int_at(reply, TTL);
+    req->reply.head = int_at(reply, MUST_POLL) == 1;
+    for (size_t i = 0; i < req->n_waiters; i++) {
+        struct pawli_heartbeat_item *waiter = &req->waiters[i];
         int64_t state;
 
         if (!is_int(reply, STATES + i))
@@ -153,7 +153,7 @@ static int read_heartbeat(struct pawli_request *req, const redisReply *reply)
         else
             return PAWL_EPROTOCOL;
     }
-    return read_notification(&req->answer, reply->element[NOTIFICATION]);
+    return read_notification(&req->reply, reply->element[NOTIFICATION]);
 }
 
 /* The reply lists only the locks that did not get exactly their lease. */
@@ -161,7 +161,7 @@ static int read_renew(struct pawli_request *req, const redisReply *reply)
 {
     size_t i;
 
-    if (req->answer.code != 0 || !only_ints(reply) || reply->elements % 3 != 2)
+    if (req->reply.code != 0 || !only_ints(reply) || reply->elements % 3 != 2)
         return PAWL_EPROTOCOL;
     for (i = 0; i < req->n_renewals; i++) {
         req->renewals[i].code = 0;
@@ -183,38 +183,38 @@ static int read_renew(struct pawli_request *req, const redisReply *reply)
 static int read_release(struct pawli_request *req, const redisReply *reply)
 {
     enum { COUNT = 2, NOTIFICATION, LENGTH };
-    int code = req->answer.code;
+    int code = req->reply.code;
 
     if (reply->elements != LENGTH || !is_count(reply, COUNT) ||
         (code != PAWL_OK && code != PAWL_STILL_HELD && code != PAWL_NOT_OWNER))
         return PAWL_EPROTOCOL;
-    req->answer.count = (int)int_at(reply, COUNT);
-    return read_notification(&req->answer, reply->element[NOTIFICATION]);
+    req->reply.count = (int)int_at(reply, COUNT);
+    return read_notification(&req->reply, reply->element[NOTIFICATION]);
 }
 
 static int read_extend(struct pawli_request *req, const redisReply *reply)
 {
-    if (req->answer.code == PAWL_NOT_OWNER || req->answer.code == PAWL_LOST_REVOKED)
+    if (req->reply.code == PAWL_NOT_OWNER || req->reply.code == PAWL_LOST_REVOKED)
         return 0;
-    if (req->answer.code != 0 || reply->elements != 3 || !is_int(reply, 2) || int_at(reply, 2) < 0)
+    if (req->reply.code != 0 || reply->elements != 3 || !is_int(reply, 2) || int_at(reply, 2) < 0)
         return PAWL_EPROTOCOL;
-    req->answer.ttl_ms = int_at(reply, 2);
+    req->reply.ttl_ms = int_at(reply, 2);
     return 0;
 }
 
 static int read_inspect(struct pawli_request *req, const redisReply *reply)
 {
-    if (req->answer.code == PAWL_NOT_LOCKED || req->answer.code == PAWL_EWRONGTYPE)
+    if (req->reply.code == PAWL_NOT_LOCKED || req->reply.code == PAWL_EWRONGTYPE)
         return 0;
-    if (req->answer.code != 0)
+    if (req->reply.code != 0)
         return PAWL_EPROTOCOL;
-    return pawli_redis_read_info(reply, &req->answer.info);
+    return pawli_redis_read_info(reply, &req->reply.info);
 }
 
 /* For replies that are only a code. @positive and @other are the statuses that the script uses. */
 static int read_code(const struct pawli_request *req, int positive, int other)
 {
-    int code = req->answer.code;
+    int code = req->reply.code;
 
     return code == 0 || code == positive || code == other || code == PAWL_EWRONGTYPE
                ? 0
@@ -252,23 +252,23 @@ static void describe_error(const struct pawli_request *req, char *detail, size_t
 {
     char name[PAWLI_PRINTABLE_LEN];
 
-    if (req->answer.code == PAWL_EWRONGTYPE)
+    if (req->reply.code == PAWL_EWRONGTYPE)
         snprintf(detail, detail_len,
                  req->key->claim == NULL
                      ? "key %s holds something that is not a lock"
                      : "resource %s is not a string, or its claim key holds other data",
                  pawli_printable(req->key->name, req->key->name_len, name));
-    else if (req->answer.code == PAWL_EINVAL)
+    else if (req->reply.code == PAWL_EINVAL)
         snprintf(detail, detail_len, "%s",
                  req->op == PAWLI_OP_FORCE
                      ? "flags: the key is not a pawl lock; deleting it requires "
                        "PAWL_FORCE_NOW | PAWL_FORCE_FOREIGN"
                      : "the script rejected its arguments");
-    else if (req->answer.code == PAWL_EVERSION)
+    else if (req->reply.code == PAWL_EVERSION)
         snprintf(detail, detail_len,
                  "the lock was written in another data format than " PAWLI_FORMAT_VERSION
                  "; upgrade all pawl clients that share it");
-    else if (req->answer.code == PAWL_EDEADLINE)
+    else if (req->reply.code == PAWL_EDEADLINE)
         snprintf(detail, detail_len, "the request reached the server after its deadline");
 }
 
@@ -287,14 +287,14 @@ int pawli_redis_read_answer(struct pawli_request *req, const redisReply *reply, 
     code = int_at(reply, 0);
     if (code < -100 || code > PAWLI_QUEUED || int_at(reply, 1) < 0)
         return PAWL_EPROTOCOL;
-    memset(&req->answer, 0, sizeof req->answer);
-    req->answer.code = (int)code;
+    memset(&req->reply, 0, sizeof req->reply);
+    req->reply.code = (int)code;
     req->server_us = int_at(reply, 1);
     if (code == PAWL_ESERVER) {
         if (reply->elements != 3 || reply->element[2]->type != REDIS_REPLY_STRING)
             return PAWL_EPROTOCOL;
-        req->answer.server_error = reply->element[2]->str;
-        req->answer.code = pawli_redis_caught_error(reply->element[2]->str, reply->element[2]->len);
+        req->reply.server_error = reply->element[2]->str;
+        req->reply.code = pawli_redis_caught_error(reply->element[2]->str, reply->element[2]->len);
         snprintf(detail, detail_len, "the server replied %s%s",
                  pawli_printable(reply->element[2]->str, reply->element[2]->len, text),
                  pawli_redis_error_hint(reply->element[2]->str, reply->element[2]->len));
