@@ -763,47 +763,53 @@ int pawl_lock_extend_async(struct pawl_lock *lock, int64_t lease_ms, pawl_done_c
 /* ==== Inspection and administration ==== */
 
 enum pawl_lock_kind {
-    PAWL_KIND_PAWL,  /* taken by pawl */
-    PAWL_KIND_HASH,  /* hash of owner and count by another client (Redisson, a Lua recipe) */
-    PAWL_KIND_STRING /* SET NX PX by another client */
+    PAWL_KIND_PAWL,     /* Acquired through pawl. */
+    PAWL_KIND_FOREIGN,  /* Acquired through another library, such as Redisson. */
+    PAWL_KIND_AMBIGUOUS /* Another library's lock or application data, such as any Redis string. */
 };
 
-struct pawl_waiter_info {
-    const char *owner;
+#define PAWL_INFO_LIST_MAX 100 /* Entries in the holders array, and in the waiters array. */
+
+/* A holder or a waiter. Strings are printable UTF-8: other bytes appear as \xNN. An unknown value
+ * is "" or 0 unless stated otherwise. Later versions may append members. */
+struct pawl_owner_info {
+    const char *owner; /* Text form of the owner. A foreign owner may be truncated. */
+    enum pawl_mode mode;
     const char *host;
     int64_t pid;
-    int64_t process_start; /* these two as in struct pawl_lock_info */
+    int64_t process_start; /* Clock ticks since boot: field 22 of /proc/PID/stat. */
+    /* Start of the host's boot id. In a container, followed by "." and the PID namespace in hex. */
     const char *boot_id;
-    int64_t waiting_ms;
+    int64_t waiting_ms; /* Waiters only. The remaining members are for holders only. */
+
+    int64_t count; /* Hold count. */
+    uint64_t token;
+    int64_t remaining_ms; /* Until the lease expires; -1 if it never expires. */
+    int64_t lease_ms;
+    int64_t since_ms;         /* Time of the grant, as Unix time on the store's clock. */
+    int64_t held_ms;          /* -1 if unknown. */
+    int64_t hard_deadline_ms; /* End of maximum hold and grace, on the same clock; 0 if none. */
+    int revoked;              /* 1 after pawl_force_release(). */
 };
 
-/* Text belongs to the info and is printable. What is not known is "", 0 or -1. */
+/* A snapshot of a held lock. It owns everything it points to. Later versions may append members. */
 struct pawl_lock_info {
-    size_t size;
+    const char *name; /* Without the prefix. Arbitrary bytes, followed by a NUL. */
+    size_t name_len;
     enum pawl_lock_kind kind;
-    const char *owner; /* its text; of a string lock the value, shortened */
-    int64_t count;     /* how often the owner holds it; of a foreign hash as it says */
-    int64_t n_owners;  /* more than 1 is a broken lock */
-    uint64_t token;
-    int64_t remaining_ms; /* until the store frees it; -1: never (no expiry, an alarm) */
-    int64_t lease_ms;
-    int64_t since_ms; /* server time of the grant, ms since 1970 */
-    int64_t held_ms;
-    int64_t hard_deadline_ms; /* server time at which the store lets go at the latest: maximum hold
-                              and grace; 0: never while it is renewed */
-    int revoked;              /* force-released: goes when released, or when the lease ends */
-    const char *host;
-    int64_t pid;
-    int64_t process_start; /* ticks since boot, field 22 of /proc/PID/stat */
-    const char *boot_id;   /* first digits of the host's boot id; in a container '.' and the
-                              number of its PID namespace, in hex, follow: pid counts there */
-    size_t n_waiters;
-    size_t n_listed; /* of these, in order: at most 100 */
-    const struct pawl_waiter_info *waiters;
+    const char *layout; /* For display: "pawl", or how a foreign lock is stored, such as "hash". */
+    enum pawl_mode mode;
+    int limit;          /* Holders allowed at once; 0 for no limit. */
+    size_t n_holders;   /* Total. More than limit means that another client corrupted the lock. */
+    size_t n_waiters;   /* Total. */
+    size_t holders_len; /* 1 to PAWL_INFO_LIST_MAX. */
+    size_t waiters_len; /* 0 to PAWL_INFO_LIST_MAX. */
+    struct pawl_owner_info **holders;
+    struct pawl_owner_info **waiters; /* In queue order. */
 };
 
 /**
- * Get the holder and the waiters of a lock.
+ * Get the holders and the waiters of a lock.
  *
  * @param[out] ret_info Set on success. Free with pawl_lock_info_free().
  * @retval PAWL_OK         The lock is held.
@@ -833,6 +839,89 @@ typedef void (*pawl_inspect_cb)(void *arg, int result, struct pawl_lock_info *in
  */
 int pawl_inspect_async(struct pawl_client *client, const void *key, size_t key_len,
                        pawl_inspect_cb cb, void *arg);
+
+#define PAWL_LIST_AMBIGUOUS 1u /* Also list keys of PAWL_KIND_AMBIGUOUS. */
+
+/* The list owns its locks. Later versions may append members. */
+struct pawl_lock_list {
+    size_t n_locks;
+    struct pawl_lock_info **locks; /* Sorted by name, bytewise. */
+    int truncated;                 /* 1 if the scan stopped at max_keys. */
+};
+
+/**
+ * List the held locks whose names match a pattern, on all servers of the store.
+ *
+ * The scan is incremental and does not block the store. It is not atomic: a lock that is held for
+ * only part of the call may be missing. Each request has a timeout, but the whole call has none.
+ *
+ * @param pattern       A glob with *, ? and [...], matched without the prefix. NULL matches all.
+ * @param flags         0 or PAWL_LIST_AMBIGUOUS.
+ * @param max_keys      Stop after scanning about this many keys, locks or not; 0 for no limit.
+ * @param[out] ret_list Set on success. Free with pawl_lock_list_free().
+ * @return PAWL_OK, or an error. An unreachable server is an error, never a shorter list.
+ * @note Thread-safe.
+ */
+int pawl_list(struct pawl_client *client, const char *pattern, unsigned flags, size_t max_keys,
+              struct pawl_lock_list **ret_list);
+
+/**
+ * Free the result of pawl_list(), including its locks.
+ *
+ * @param list May be NULL.
+ * @note Thread-safe.
+ */
+void pawl_lock_list_free(struct pawl_lock_list *list);
+
+/* In increasing order of importance. */
+enum pawl_severity {
+    PAWL_SEVERITY_OK,
+    PAWL_SEVERITY_INFO,
+    PAWL_SEVERITY_SKIPPED, /* The check could not be run. */
+    PAWL_SEVERITY_WARN,
+    PAWL_SEVERITY_FAIL
+};
+
+/* The result of one check. Strings are printable UTF-8. Later versions may append members. */
+struct pawl_finding {
+    enum pawl_severity severity;
+    const char *id;      /* Stable name of the check, such as "eviction". */
+    const char *server;  /* Address of the server concerned; "" for the store as a whole. */
+    const char *message; /* What was observed, in English. */
+    const char *fix;     /* What to do, in English, or "". Constant, so it can be translated. */
+    /* For translation: message is this constant with each %s replaced by the next of args. */
+    const char *format;
+    size_t n_args;
+    const char *const *args;
+};
+
+/* The report owns its findings. Later versions may append members. */
+struct pawl_report {
+    enum pawl_severity worst;
+    size_t n_findings;
+    struct pawl_finding **findings;
+};
+
+#define PAWL_DIAGNOSE_READ_ONLY 1u  /* Skip the checks that write a temporary key. */
+#define PAWL_DIAGNOSE_PRODUCTION 2u /* Require TLS, and warn if a safety check is skipped. */
+
+/**
+ * Check whether the store is configured safely for locks.
+ *
+ * @param flags           PAWL_DIAGNOSE_READ_ONLY and PAWL_DIAGNOSE_PRODUCTION, or 0.
+ * @param[out] ret_report Set on success. Free with pawl_report_free().
+ * @return PAWL_OK whatever the findings are, or an error if no server could be checked.
+ * @note Thread-safe. Checks: docs/production-checklist.md.
+ */
+int pawl_diagnose(struct pawl_client *client, unsigned flags, struct pawl_report **ret_report);
+
+/**
+ * Free the result of pawl_diagnose().
+ *
+ * @param report May be NULL.
+ * @note Thread-safe.
+ */
+void pawl_report_free(struct pawl_report *report);
 
 /* Free the lock immediately. The holder finds out only at its next renewal. Until then, only
  * fencing protects the resource. */

@@ -1,4 +1,4 @@
-/* pawl break: take a lock away from its holder, knowingly. */
+/* pawl break: revoke or force-release a lock, with confirmation and an audit record. */
 #include <errno.h>
 #include <fcntl.h>
 #include <pwd.h>
@@ -8,71 +8,64 @@
 #include <time.h>
 #include <unistd.h>
 
-#include "output/hints.h"
 #include "cmd/commands.h"
-#include "support/duration.h"
+#include "common/client.h"
+#include "common/hints.h"
 #include "output/exit_codes.h"
+#include "output/i18n.h"
 #include "output/lock_info.h"
 #include "output/message.h"
 #include "output/printable.h"
-#include "output/i18n.h"
+#include "support/duration.h"
 
 enum { OPT_TOKEN = OPT_OWN, OPT_YES, OPT_NOW, OPT_FOREIGN, OPT_AUDIT };
 
-struct breaking {
+struct break_command {
     struct options *opt;
-    const char *key;
-    int64_t token; /* 0: whatever it is when we look */
+    int64_t token; /* --token, or 0. */
     bool yes;
     bool now;
     bool foreign;
-    int audit_fd; /* -1: no file */
+    int audit_fd;         /* -1 without an audit file. */
+    char name[NAME_TEXT]; /* Printable. */
+    struct pawl_client *client;
+    struct pawl_lock_info *info;
+    const struct pawl_owner_info *holder; /* The grant to break. */
 };
 
-/* The same name may be a lock on several servers, and under several prefixes. */
-static void set_place(json_t *o, const struct options *opt)
+static json_t *current_user(void)
 {
-    char url[URL_TEXT];
-
-    (void)pawl_url_redact(opt->url, url, sizeof url);
-    (void)json_object_set_new(o, "store", json_string(url));
-    (void)json_object_set_new(o, "prefix", json_string(opt->prefix == NULL ? "" : opt->prefix));
-}
-
-/* In a container the number often has no name. */
-static const char *user_name(char *buf, size_t len)
-{
-    const char *sudo = getenv("SUDO_USER");
+    const char *sudo_user = getenv("SUDO_USER");
     const struct passwd *user = getpwuid(getuid());
 
-    if (sudo != NULL || user != NULL)
-        return sudo != NULL ? sudo : user->pw_name;
-    (void)snprintf(buf, len, "%lu", (unsigned long)getuid());
-    return buf;
+    if (sudo_user != NULL)
+        return json_string(sudo_user);
+    return user != NULL ? json_string(user->pw_name) : json_sprintf("%u", getuid());
 }
 
-/* Who, when, what was seen, what came of it: on stderr, and in the audit file if there is one.
- * False: the file did not take it. */
-static bool audit(const struct breaking *b, const struct pawl_lock_info *info, int result)
+/* Writes to stderr and to the audit file. Returns false on failure. */
+static bool write_audit_record(const struct break_command *b, int result)
 {
-    char host[256] = "";
-    char user[32];
-    char when[32];
+    char host[256] = "", now[32], url[URL_TEXT];
+    const char *fields[][2] = {
+        { "time", time_text((int64_t)time(NULL) * 1000, now, sizeof now) },
+        { "from", host },
+        { "action", b->now ? "break-now" : "revoke" },
+        { "result", pawl_result_name(result) },
+        { "store", url },
+        { "prefix", b->opt->prefix == NULL ? "" : b->opt->prefix },
+    };
+    json_t *record = info_json(b->info);
     char *line;
-    json_t *o = info_json(b->key, strlen(b->key), info);
-    json_t *more;
     bool written;
 
     (void)gethostname(host, sizeof host - 1);
-    more = json_pack("{s:s,s:s,s:s,s:s,s:s}", "time",
-                     time_text((int64_t)time(NULL) * 1000, when, sizeof when), "by",
-                     user_name(user, sizeof user), "from", host, "action",
-                     b->now ? "break-now" : "revoke", "result", pawl_result_name(result));
-    (void)json_object_update_missing(o, more);
-    json_decref(more);
-    set_place(o, b->opt);
-    line = json_dumps(o, JSON_COMPACT | JSON_ENSURE_ASCII);
-    json_decref(o);
+    (void)pawl_url_redact(b->opt->url, url, sizeof url);
+    (void)json_object_set_new(record, "by", current_user());
+    for (size_t i = 0; i < sizeof fields / sizeof fields[0]; i++)
+        (void)json_object_set_new(record, fields[i][0], json_string(fields[i][1]));
+    line = json_dumps(record, JSON_COMPACT | JSON_ENSURE_ASCII);
+    json_decref(record);
     if (line == NULL)
         return false;
     (void)fprintf(stderr, "%s%s\n", b->opt->json ? "" : "audit: ", line);
@@ -83,165 +76,127 @@ static bool audit(const struct breaking *b, const struct pawl_lock_info *info, i
     return written;
 }
 
-static void tell_what(const struct breaking *b, const struct pawl_lock_info *info)
+static void print_consequences(const struct break_command *b)
 {
-    char name[NAME_TEXT];
-    char text[512];
+    const struct pawl_owner_info *holder = b->holder;
+    char state[512], left[DURATION_TEXT], interval[DURATION_TEXT];
 
-    (void)fprintf(stderr, _("'%s' is held by %s: %s\n"),
-                  printable(b->key, strlen(b->key), name, sizeof name), info->owner,
-                  verdict_text(info_verdict(info), info, text, sizeof text));
-}
-
-static void tell_danger(const struct breaking *b, const struct pawl_lock_info *info)
-{
-    char left[DURATION_TEXT];
-    char third[DURATION_TEXT];
-
-    /* Revoking gives a lock without an expiry its lease again. */
-    (void)duration_text(info->remaining_ms < 0 ? info->lease_ms : info->remaining_ms, left,
+    /* Revoking restores a missing expiry. */
+    (void)duration_text(holder->remaining_ms < 0 ? holder->lease_ms : holder->remaining_ms, left,
                         sizeof left);
-    (void)duration_text(info->lease_ms / 3, third, sizeof third);
+    (void)duration_text(holder->lease_ms / 3, interval, sizeof interval);
+    (void)fprintf(stderr, _("'%s' is held by %s: %s\n"), b->name, holder->owner,
+                  verdict_text(b->info, holder, state, sizeof state));
     if (!b->now)
-        (void)fprintf(stderr,
-                      _("Its renewals will be refused. The holder learns of it within %s; the "
-                        "next waiter gets the lock in %s at the latest.\n"),
-                      third, left);
-    else if (info->kind == PAWL_KIND_PAWL)
-        (void)fprintf(stderr,
-                      _("DANGER: the next waiter gets the lock at once, while the holder may "
-                        "believe in it for up to %s more. Only fencing protects the resource "
-                        "then.\n"),
-                      third);
+        (void)fprintf(
+            stderr,
+            _("Its renewals will be refused. The holder is notified within %s, and the lock is free within %s.\n"),
+            interval, left);
+    else if (b->info->kind == PAWL_KIND_PAWL)
+        (void)fprintf(
+            stderr,
+            _("DANGER: the next waiter gets the lock immediately, while the holder may keep working for %s. Only fencing protects the resource.\n"),
+            interval);
     else
-        (void)fprintf(stderr, "%s\n",
-                      _("DANGER: this is another client's lock; its holder will not be told."));
+        (void)fputs(_("DANGER: this is another client's lock; its holder will not be notified.\n"),
+                    stderr);
 }
 
-/* On a terminal the user answers; elsewhere --yes must have been said. 0 or an exit code. */
-static int confirm(const struct breaking *b, const struct pawl_lock_info *info)
+/* Prompts on a terminal, and requires --yes elsewhere. Returns 0 or an exit code. */
+static int confirm(const struct break_command *b)
 {
-    char answer[16] = "";
-    char command[ADVICE_TEXT];
-    bool asks = !b->yes && isatty(STDIN_FILENO) == 1;
+    bool prompt = !b->yes && isatty(STDIN_FILENO) == 1;
+    char answer[16], hint[HINT_SIZE];
 
-    if (asks || !b->opt->json) {
-        tell_what(b, info);
-        tell_danger(b, info);
-    }
+    if (prompt || !b->opt->json)
+        print_consequences(b);
     if (b->yes)
         return 0;
-    if (!asks) {
-        print_error(_("not confirmed: nothing was done. From a script: %s"),
-                    advice_break(b->opt, b->key, info, b->now ? "--now --yes" : "--yes", command,
-                                 sizeof command));
+    if (!prompt) {
+        print_error(
+            _("not confirmed; nothing was done. In a script, use: %s"),
+            hint_break(b->opt, b->info, b->now ? " --now --yes" : " --yes", hint, sizeof hint));
         return EXIT_USAGE;
     }
-    (void)fputs(_("Take it away? [y/N] "), stderr);
+    (void)fputs(_("Break the lock? [y/N] "), stderr);
     if (fgets(answer, sizeof answer, stdin) != NULL && (answer[0] == 'y' || answer[0] == 'Y'))
         return 0;
     print_error(_("nothing was done"));
     return EXIT_NO;
 }
 
-static int finish(const struct breaking *b, const struct pawl_lock_info *info, int result)
-{
-    char name[NAME_TEXT];
-    char command[ADVICE_TEXT];
-    int code = exit_code_for(result);
-
-    (void)printable(b->key, strlen(b->key), name, sizeof name);
-    if (!audit(b, info, result) && code == EXIT_OK)
-        code = EXIT_REFUSED;
-    if (b->opt->json) {
-        json_t *o = json_object();
-
-        json_set_key(o, b->key, strlen(b->key));
-        (void)json_object_set_new(o, "token", json_integer((json_int_t)info->token));
-        (void)json_object_set_new(o, "result", json_string(pawl_result_name(result)));
-        (void)json_print(o, 0);
-    }
-    if (result == PAWL_OK)
-        print_notice(
-            b->now
-                ? _("'%s' was taken away; it has passed on")
-                : _("'%s' is revoked; it passes on when its holder has stopped, at the latest when "
-                    "its lease ends"),
-            name);
-    else if (result == PAWL_NOT_OWNER)
-        print_error(_("'%s' has another token by now; nothing was done"), name);
-    else
-        (void)print_failure(name, result);
-    if (result == PAWL_ENOSPACE && !b->now)
-        print_error(_("revoking needs a little memory; this does not: %s"),
-                    advice_break(b->opt, b->key, info, "--now", command, sizeof command));
-    return flush_output(code);
-}
-
-/* Another client's lock has no token by which the store could tell a newer one from that which was
- * seen, and who is asked takes his time: look again. */
-static int take_away(const struct breaking *b, struct pawl_client *client,
-                     const struct pawl_lock_info *info)
+/* The holder may have changed during the prompt. The store detects that by the token. A foreign
+ * lock has none, so inspect it again. */
+static int force_release(const struct break_command *b)
 {
     unsigned flags = (b->now ? PAWL_FORCE_NOW : 0u) | (b->foreign ? PAWL_FORCE_FOREIGN : 0u);
-    struct pawl_lock_info *now = NULL;
-    int rc = info->token != 0 ? PAWL_OK : pawl_inspect(client, b->key, strlen(b->key), &now);
 
-    if (now != NULL && (now->token != 0 || strcmp(now->owner, info->owner) != 0))
-        rc = PAWL_NOT_OWNER;
-    pawl_lock_info_free(now);
-    return rc != PAWL_OK ? rc
-                         : pawl_force_release(client, b->key, strlen(b->key), info->token, flags);
-}
+    if (b->holder->token == 0) {
+        struct pawl_lock_info *current = NULL;
+        int rc = pawl_inspect(b->client, b->info->name, b->info->name_len, &current);
 
-static int do_break(const struct breaking *b)
-{
-    struct pawl_lock_info *info = NULL;
-    struct pawl_client *client = NULL;
-    char name[NAME_TEXT];
-    char command[ADVICE_TEXT];
-    int code = options_client(b->opt, &client);
-    int rc;
-
-    if (code != 0)
-        return code;
-    rc = pawl_inspect(client, b->key, strlen(b->key), &info);
-    if (rc != PAWL_OK) {
-        code = print_failure(printable(b->key, strlen(b->key), name, sizeof name), rc);
-    } else if (b->token != 0 && (uint64_t)b->token != info->token) {
-        code = EXIT_NO;
-        print_error(_("the token is %llu, not %lld; nothing was done"),
-                    (unsigned long long)info->token, (long long)b->token);
-    } else if (info->kind != PAWL_KIND_PAWL && !(b->now && b->foreign)) {
-        print_error(_("the key is not a pawl lock and may be application data; to delete it: %s"),
-                    advice_break(b->opt, b->key, info, "", command, sizeof command));
-        code = EXIT_USAGE;
-    } else {
-        code = confirm(b, info);
-        if (code == 0)
-            code = finish(b, info, take_away(b, client, info));
+        if (rc == PAWL_OK && lock_find_holder(current, b->holder) == NULL)
+            rc = PAWL_NOT_OWNER;
+        pawl_lock_info_free(current);
+        if (rc != PAWL_OK)
+            return rc;
     }
-    pawl_lock_info_free(info);
-    pawl_client_close(client);
-    return code;
+    return pawl_force_release(b->client, b->info->name, b->info->name_len, b->holder->token, flags);
 }
 
-static int take_option(void *breaking, int code, char *value)
+static int report_result(const struct break_command *b, int result)
 {
-    struct breaking *b = breaking;
+    bool audited = write_audit_record(b, result);
+    char hint[HINT_SIZE];
 
-    if (code == OPT_TOKEN)
-        return options_number(b->opt, "--token", value, 1, INT64_C(9007199254740991), &b->token);
-    if (code == OPT_AUDIT)
-        b->opt->audit = value;
-    b->yes = b->yes || code == OPT_YES;
-    b->now = b->now || code == OPT_NOW;
-    b->foreign = b->foreign || code == OPT_FOREIGN;
-    return 0;
+    if (b->opt->json) {
+        json_t *object = json_pack("{s:I,s:s}", "token", (json_int_t)b->holder->token, "result",
+                                   pawl_result_name(result));
+
+        json_set_key(object, b->info->name, b->info->name_len);
+        (void)json_print(object, 0);
+    }
+    if (result == PAWL_OK && b->now)
+        print_notice(_("'%s' was force-released"), b->name);
+    else if (result == PAWL_OK)
+        print_notice(_("'%s' is revoked; it is free when its holder stops or its lease expires"),
+                     b->name);
+    else if (result == PAWL_NOT_OWNER)
+        print_error(_("'%s' has a new holder; nothing was done"), b->name);
+    else
+        (void)print_failure(b->name, result);
+    if (result == PAWL_ENOSPACE && !b->now)
+        print_error(_("revoking needs free space in the store, but this does not: %s"),
+                    hint_break(b->opt, b->info, " --now", hint, sizeof hint));
+    return result == PAWL_OK && !audited ? EXIT_REFUSED : exit_code_for(result);
 }
 
-/* Nothing is done that could not be written down. */
-static int open_audit(struct breaking *b)
+static int break_lock(struct break_command *b, const char *key)
+{
+    char hint[HINT_SIZE];
+    int rc = pawl_inspect(b->client, key, strlen(key), &b->info);
+
+    (void)printable(key, strlen(key), b->name, sizeof b->name);
+    if (rc != PAWL_OK)
+        return print_failure(b->name, rc);
+    for (size_t i = 0; b->holder == NULL && i < b->info->holders_len; i++)
+        if (b->token == 0 || b->info->holders[i]->token == (uint64_t)b->token)
+            b->holder = b->info->holders[i];
+    if (b->holder == NULL) {
+        print_error(_("no holder has token %lld; nothing was done"), (long long)b->token);
+        return EXIT_NO;
+    }
+    if (b->info->kind != PAWL_KIND_PAWL && !(b->now && b->foreign)) {
+        print_error(_("the key is not a pawl lock and may be application data; to delete it: %s"),
+                    hint_break(b->opt, b->info, "", hint, sizeof hint));
+        return EXIT_USAGE;
+    }
+    rc = confirm(b);
+    return rc != 0 ? rc : report_result(b, force_release(b));
+}
+
+/* Opened first, so that no lock is broken without a record. */
+static int open_audit_file(struct break_command *b)
 {
     const char *path = b->opt->audit;
 
@@ -253,9 +208,22 @@ static int open_audit(struct breaking *b)
     return EXIT_REFUSED;
 }
 
+static int parse_option(void *arg, int code, char *value)
+{
+    struct break_command *b = arg;
+
+    if (code == OPT_TOKEN)
+        return options_number(b->opt, "--token", value, 1, (INT64_C(1) << 53) - 1, &b->token);
+    if (code == OPT_AUDIT)
+        b->opt->audit = value;
+    b->yes |= code == OPT_YES;
+    b->now |= code == OPT_NOW;
+    b->foreign |= code == OPT_FOREIGN;
+    return 0;
+}
+
 int command_break(struct options *opt, int argc, char **argv)
 {
-    /* clang-format off */
     static const struct option longs[] = {
         COMMON_LONG,
         { "token", required_argument, NULL, OPT_TOKEN },
@@ -263,19 +231,20 @@ int command_break(struct options *opt, int argc, char **argv)
         { "now", no_argument, NULL, OPT_NOW },
         { "foreign", no_argument, NULL, OPT_FOREIGN },
         { "audit", required_argument, NULL, OPT_AUDIT },
-        { NULL, 0, NULL, 0 }
+        { NULL, 0, NULL, 0 },
     };
-    /* clang-format on */
-    struct breaking b = { .opt = opt };
-    int rc = options_parse(opt, argc, argv, longs, take_option, &b);
+    struct break_command b = { .opt = opt };
+    int rc = options_parse(opt, argc, argv, longs, parse_option, &b);
 
     if (rc != OPTIONS_DONE)
         return rc;
     if (argc - optind != 1)
-        return usage_error("break", _("one lock name is needed"));
-    b.key = argv[optind];
-    rc = options_finish(opt);
-    if (rc == 0)
-        rc = open_audit(&b);
-    return rc != 0 ? rc : do_break(&b);
+        return usage_error("break", _("expected one lock name"));
+    if ((rc = options_finish(opt)) != 0 || (rc = open_audit_file(&b)) != 0 ||
+        (rc = options_client(opt, &b.client)) != 0)
+        return rc;
+    rc = break_lock(&b, argv[optind]);
+    pawl_lock_info_free(b.info);
+    pawl_client_close(b.client);
+    return flush_output(rc);
 }

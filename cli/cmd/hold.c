@@ -10,7 +10,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "output/hints.h"
+#include "common/hints.h"
 #include "cmd/commands.h"
 #include "support/duration.h"
 #include "output/exit_codes.h"
@@ -90,12 +90,12 @@ static int parse_arguments(struct hold *h, struct options *opt, const struct opt
 /* Prints @result and returns its exit code. */
 static int report_result(const struct hold *h, int result)
 {
-    char command[ADVICE_TEXT];
+    char command[HINT_SIZE];
 
     if (result != PAWL_BUSY && result != PAWL_TIMEOUT)
         return print_failure(h->args.display_name, result);
     print_error(_("%s: another owner holds the lock. See: %s"), h->args.display_name,
-                advice_command(h->opt, "show", h->args.key, command, sizeof command));
+                hint_command(h->opt, "show", h->args.key, command, sizeof command));
     return exit_code_for(result);
 }
 
@@ -254,9 +254,10 @@ int command_acquire(struct options *opt, int argc, char **argv)
 static int report_not_held(const struct hold *h)
 {
     struct pawl_lock_info *info = NULL;
-    char command[ADVICE_TEXT];
+    char command[HINT_SIZE];
     int rc = pawl_inspect(h->acquire.client, h->args.key, strlen(h->args.key), &info);
-    bool same_owner = rc == PAWL_OK && strcmp(info->owner, pawl_owner_text(h->acquire.owner)) == 0;
+    bool same_owner =
+        rc == PAWL_OK && strcmp(info->holders[0]->owner, pawl_owner_text(h->acquire.owner)) == 0;
 
     pawl_lock_info_free(info);
     if (rc != PAWL_OK)
@@ -265,7 +266,7 @@ static int report_not_held(const struct hold *h)
         same_owner ? _("%s: not released: each hold needs the handle that its 'pawl acquire' "
                        "printed. See: %s")
                    : _("%s: not released: another owner holds the lock. See: %s"),
-        h->args.display_name, advice_command(h->opt, "show", h->args.key, command, sizeof command));
+        h->args.display_name, hint_command(h->opt, "show", h->args.key, command, sizeof command));
     return EXIT_NO;
 }
 

@@ -11,7 +11,7 @@
 #include "output/exit_codes.h"
 #include "output/lock_info.h"
 #include "output/message.h"
-#include "common/scan.h"
+#include "common/client.h"
 #include "output/i18n.h"
 
 enum { OPT_FOR = OPT_OWN, OPT_EVERY, OPT_METRICS };
@@ -56,66 +56,60 @@ static int64_t ms_at(const struct holds *h, size_t at)
     return length->ms;
 }
 
-static bool still_there(const struct scan *now, const struct scan_row *row)
+/* Records the holds in `before` that are missing from `after`, which may be NULL. Returns how many.
+ */
+static size_t record_ended(struct holds *holds, const struct pawl_lock_list *before,
+                           const struct pawl_lock_list *after, int64_t extra_ms)
 {
-    const struct scan_row *there = scan_find(now, row);
+    size_t n = 0;
 
-    return there != NULL && there->info->token == row->info->token;
+    for (size_t i = 0; i < before->n_locks; i++) {
+        const struct pawl_lock_info *lock = before->locks[i], *current = list_find(after, lock);
+
+        for (size_t j = 0; j < lock->holders_len; j++) {
+            if (lock->holders[j]->held_ms < 0 ||
+                lock_find_holder(current, lock->holders[j]) != NULL)
+                continue;
+            add(holds, lock->holders[j]->held_ms + extra_ms, 1);
+            n++;
+        }
+    }
+    return n;
 }
 
-/* What has ended since, at the length at which it was last seen and half a period. */
-static void take_ended(struct holds *holds, const struct scan *before, const struct scan *now,
-                       int64_t every_ms)
-{
-    for (size_t i = 0; i < before->n; i++)
-        if (before->rows[i].info->held_ms >= 0 && !still_there(now, &before->rows[i]))
-            add(holds, before->rows[i].info->held_ms + every_ms / 2, 1);
-}
-
+/* Polls the locks. Only a failure of the first poll is fatal. Returns an exit code. */
 static int sample(const struct options *opt, const char *pattern, int64_t for_ms, int64_t every_ms,
                   struct holds *holds)
 {
-    int64_t end = boot_ns() / MS + for_ms;
-    struct eyes eyes = { .opt = opt };
-    struct scan before = { 0 };
-    bool begun = false;
-    bool told = false;
-    int64_t left_ms;
-    int rc;
+    int64_t end_ms = boot_ns() / MS + for_ms, left_ms;
+    struct pawl_client *client = NULL;
+    struct pawl_lock_list *before = NULL, *after = NULL;
+    int rc, code = options_client(opt, &client);
 
-    for (;;) {
-        struct scan now = { 0 };
+    if (code != 0)
+        return code;
+    rc = pawl_list(client, pattern, 0, 0, &before);
+    if (rc < 0)
+        code = print_list_failure(rc);
+    while (before != NULL && (left_ms = end_ms - boot_ns() / MS) > 0) {
+        bool was_failing = rc < 0;
 
-        rc = scan_locks(&now, &eyes, pattern);
-        if (rc < 0) {
-            scan_done(&now);
-            if (!told)
-                print_error("%s", eyes.why);
-            if (!begun)
-                break;
-            rc = 0; /* an outage must not cost what was seen before */
-            told = true;
-        } else {
-            take_ended(holds, &before, &now, every_ms);
-            scan_done(&before);
-            before = now;
-            begun = true;
-            told = false;
-        }
-        left_ms = end - boot_ns() / MS;
-        if (left_ms <= 0)
-            break;
         (void)poll(NULL, 0, (int)(left_ms < every_ms ? left_ms : every_ms));
+        rc = pawl_list(client, pattern, 0, 0, &after);
+        if (rc == 0) {
+            /* On average, a hold ends halfway between two polls. */
+            (void)record_ended(holds, before, after, every_ms / 2);
+            pawl_lock_list_free(before);
+            before = after;
+        } else if (!was_failing) {
+            (void)print_list_failure(rc);
+        }
     }
-    for (size_t i = 0; rc == 0 && i < before.n; i++) {
-        if (before.rows[i].info->held_ms < 0)
-            continue;
-        add(holds, before.rows[i].info->held_ms, 1);
-        holds->open++;
-    }
-    scan_done(&before);
-    eyes_close(&eyes);
-    return exit_code_for(rc);
+    if (before != NULL)
+        holds->open = record_ended(holds, before, NULL, 0);
+    pawl_lock_list_free(before);
+    pawl_client_close(client);
+    return code;
 }
 
 static int by_size(const void *a, const void *b)

@@ -1,111 +1,105 @@
-/* pawl show: everything about one lock. */
+/* pawl show: print the holders and waiters of one lock. */
 #include <inttypes.h>
+#include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
 
 #include "cmd/commands.h"
-#include "support/duration.h"
 #include "output/exit_codes.h"
+#include "output/i18n.h"
 #include "output/lock_info.h"
 #include "output/message.h"
 #include "output/printable.h"
+#include "support/duration.h"
 #include "sys/process_tree.h"
-#include "output/i18n.h"
 
-static void line(const char *name, const char *value)
+#define LABEL_WIDTH 12
+
+__attribute__((format(printf, 2, 3))) static void print_field(const char *label, const char *format,
+                                                              ...)
 {
-    size_t columns = text_columns(name);
+    va_list ap;
 
-    (void)printf("%s", name);
-    for (; columns < 12; columns++)
-        (void)putchar(' ');
-    (void)printf("%s\n", value);
+    (void)printf("%s%*s", label, LABEL_WIDTH - (int)text_columns(label), "");
+    va_start(ap, format);
+    (void)vprintf(format, ap);
+    va_end(ap);
+    (void)putchar('\n');
 }
 
-static void print_queue(const struct pawl_lock_info *info)
+static void print_grant(const struct pawl_owner_info *holder)
 {
-    char text[512];
-    char age[DURATION_TEXT];
+    static const char *const states[] = {
+        [LIVENESS_UNKNOWN] = N_("not visible from here"),
+        [LIVENESS_EXITED] = N_("exited"),
+        [LIVENESS_ALIVE] = N_("alive"),
+    };
+    enum liveness liveness = owner_liveness(holder);
+    long long stopped_pid = liveness == LIVENESS_ALIVE ? tree_find_stopped((pid_t)holder->pid) : 0;
+    char stopped[128], time[32], held[DURATION_TEXT];
 
-    (void)snprintf(text, sizeof text, "%zu", info->n_waiters);
-    line(_("waiting"), text);
-    for (size_t i = 0; i < info->n_listed; i++) {
-        const struct pawl_waiter_info *w = &info->waiters[i];
-
-        (void)printf("  %zu. %s  %s:%lld  %s\n", i + 1,
-                     duration_text(w->waiting_ms, age, sizeof age), w->host, (long long)w->pid,
-                     w->owner);
-    }
-    if (info->n_waiters > info->n_listed && info->n_listed > 0) {
-        (void)snprintf(text, sizeof text, _("  and %zu behind them"),
-                       info->n_waiters - info->n_listed);
-        (void)printf("%s\n", text);
-    }
+    (void)snprintf(stopped, sizeof stopped, _("process %lld is stopped"), stopped_pid);
+    print_field(_("token"), "%" PRIu64, holder->token);
+    print_field(_("process"), _("%s, pid %lld (%s)"), holder->host, (long long)holder->pid,
+                stopped_pid != 0 ? stopped : i18n_translate(states[liveness]));
+    if (holder->held_ms >= 0)
+        print_field(_("held for"), _("%s, since %s"),
+                    duration_text(holder->held_ms, held, sizeof held),
+                    time_text(holder->since_ms, time, sizeof time));
+    print_field(_("deadline"), "%s",
+                holder->hard_deadline_ms > 0
+                    ? time_text(holder->hard_deadline_ms, time, sizeof time)
+                    : _("no maximum hold time"));
 }
 
-static void print_process(const struct pawl_lock_info *info)
+static void print_holder(const struct pawl_lock_info *info, const struct pawl_owner_info *holder)
 {
-    static const char *const words[] = { N_("not known from here"), N_("gone"), N_("alive") };
-    int alive = info_process_alive(info);
-    long long stopped = alive == 1 ? tree_find_stopped((pid_t)info->pid) : 0;
-    char text[512];
-    char state[128];
+    char text[512], left[DURATION_TEXT];
 
-    if (stopped != 0)
-        (void)snprintf(state, sizeof state, _("its process %lld is stopped"), stopped);
-    else
-        (void)snprintf(state, sizeof state, "%s", i18n_translate(words[alive + 1]));
-    (void)snprintf(text, sizeof text, _("%s, pid %lld (%s)"), info->host, (long long)info->pid,
-                   state);
-    line(_("process"), text);
-}
-
-static void print_pawl(const struct pawl_lock_info *info)
-{
-    char text[512];
-    char when[32];
-    char held[DURATION_TEXT];
-
-    (void)snprintf(text, sizeof text, "%" PRIu64, info->token);
-    line(_("token"), text);
-    print_process(info);
-    (void)snprintf(text, sizeof text, _("%s, since %s"),
-                   duration_text(info->held_ms, held, sizeof held),
-                   time_text(info->since_ms, when, sizeof when));
-    line(_("held for"), text);
-    if (info->hard_deadline_ms > 0)
-        line(_("until"), time_text(info->hard_deadline_ms, when, sizeof when));
-    else
-        line(_("until"), _("no maximum hold was set"));
-}
-
-static void print(const char *key, const struct pawl_lock_info *info)
-{
-    enum verdict verdict = info_verdict(info);
-    char text[NAME_TEXT];
-    char left[DURATION_TEXT];
-    char lease[DURATION_TEXT];
-
-    line(_("lock"), printable(key, strlen(key), text, sizeof text));
-    line(_("kind"), info->kind == PAWL_KIND_PAWL   ? "pawl"
-                    : info->kind == PAWL_KIND_HASH ? _("hash of another client")
-                                                   : _("string of another client"));
-    line(_("owner"), info->owner);
-    (void)snprintf(text, sizeof text, "%lld", (long long)info->count);
-    line(_("count"), text);
+    print_field(_("owner"), "%s", holder->owner);
+    print_field(_("count"), "%" PRId64, holder->count);
     if (info->kind == PAWL_KIND_PAWL)
-        print_pawl(info);
-    (void)duration_text(info->lease_ms, lease, sizeof lease);
-    if (info->remaining_ms < 0)
-        (void)snprintf(text, sizeof text, "%s", _("never ends"));
-    else if (info->kind == PAWL_KIND_PAWL)
-        (void)snprintf(text, sizeof text, _("%s of a lease of %s"),
-                       duration_text(info->remaining_ms, left, sizeof left), lease);
+        print_grant(holder);
+    (void)duration_text(holder->remaining_ms, left, sizeof left);
+    if (holder->remaining_ms >= 0 && holder->lease_ms > 0)
+        print_field(_("remaining"), _("%s of a lease of %s"), left,
+                    duration_text(holder->lease_ms, text, sizeof text));
     else
-        (void)duration_text(info->remaining_ms, text, sizeof text);
-    line(_("remaining"), text);
-    line(_("state"), verdict_text(verdict, info, text, sizeof text));
-    print_queue(info);
+        print_field(_("remaining"), "%s", holder->remaining_ms < 0 ? _("no expiry") : left);
+    print_field(_("state"), "%s", verdict_text(info, holder, text, sizeof text));
+}
+
+static void print_omitted(size_t total, size_t listed)
+{
+    if (total > listed)
+        (void)printf(_("  and %zu more\n"), total - listed);
+}
+
+static void print_lock(const char *name, const struct pawl_lock_info *info)
+{
+    char waited[DURATION_TEXT];
+
+    print_field(_("lock"), "%s", name);
+    print_field(_("kind"), info->kind == PAWL_KIND_PAWL ? "%s" : _("%s of another client"),
+                info->layout);
+    print_field(_("mode"), "%s", mode_name(info->mode));
+    if (info->mode == PAWL_MODE_SEMAPHORE)
+        print_field(_("limit"), "%d", info->limit);
+    for (size_t i = 0; i < info->holders_len; i++) {
+        if (info->holders_len > 1)
+            (void)putchar('\n');
+        print_holder(info, info->holders[i]);
+    }
+    print_omitted(info->n_holders, info->holders_len);
+    print_field(_("waiting"), "%zu", info->n_waiters);
+    for (size_t i = 0; i < info->waiters_len; i++) {
+        const struct pawl_owner_info *waiter = info->waiters[i];
+
+        (void)printf("  %zu. %s  %s:%" PRId64 "  %s\n", i + 1,
+                     duration_text(waiter->waiting_ms, waited, sizeof waited), waiter->host,
+                     waiter->pid, waiter->owner);
+    }
+    print_omitted(info->n_waiters, info->waiters_len);
 }
 
 int command_show(struct options *opt, int argc, char **argv)
@@ -114,26 +108,22 @@ int command_show(struct options *opt, int argc, char **argv)
     struct pawl_lock_info *info = NULL;
     struct pawl_client *client = NULL;
     char name[NAME_TEXT];
-    const char *key;
     int rc = options_parse(opt, argc, argv, longs, NULL, NULL);
 
     if (rc != OPTIONS_DONE)
         return rc;
     if (argc - optind != 1)
-        return usage_error("show", _("one lock name is needed"));
-    key = argv[optind];
-    rc = options_finish(opt);
-    if (rc == 0)
-        rc = options_client(opt, &client);
-    if (rc != 0)
+        return usage_error("show", _("expected one lock name"));
+    if ((rc = options_finish(opt)) != 0 || (rc = options_client(opt, &client)) != 0)
         return rc;
-    rc = pawl_inspect(client, key, strlen(key), &info);
-    if (rc == PAWL_OK && opt->json)
-        rc = json_print(info_json(key, strlen(key), info), EXIT_OK);
-    else if (rc == PAWL_OK)
-        print(key, info);
+    (void)printable(argv[optind], strlen(argv[optind]), name, sizeof name);
+    rc = pawl_inspect(client, argv[optind], strlen(argv[optind]), &info);
+    if (rc != PAWL_OK)
+        rc = print_failure(name, rc);
+    else if (opt->json)
+        (void)json_print(info_json(info), 0);
     else
-        rc = print_failure(printable(key, strlen(key), name, sizeof name), rc);
+        print_lock(name, info);
     pawl_lock_info_free(info);
     pawl_client_close(client);
     return flush_output(rc);

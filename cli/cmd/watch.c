@@ -1,288 +1,300 @@
-/* pawl watch: the locks, live; on a terminal full screen, elsewhere one line per event. */
-#include <errno.h>
+/* pawl watch: poll the locks. Full screen on a terminal, otherwise one line per event. */
+#include <inttypes.h>
 #include <poll.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/ioctl.h>
-#include <sys/signalfd.h>
 #include <termios.h>
 #include <time.h>
 #include <unistd.h>
 
-#include "sys/clock.h"
 #include "cmd/commands.h"
-#include "support/duration.h"
+#include "common/client.h"
 #include "output/exit_codes.h"
-#include "output/message.h"
-#include "sys/signals.h"
-#include "output/table.h"
 #include "output/i18n.h"
-#include "cmd/watch.h"
+#include "output/lock_info.h"
+#include "output/message.h"
+#include "output/printable.h"
+#include "output/table.h"
+#include "support/duration.h"
+#include "sys/clock.h"
+#include "sys/signals.h"
 
 enum { OPT_EVERY = OPT_OWN, OPT_PLAIN, OPT_STRINGS };
+
+#define RECENT_EVENTS 5
+#define EVENT_SIZE (2 * NAME_TEXT + 128)
+#define KEEP_RUNNING (-1) /* In place of an exit code. */
 
 struct watch {
     struct options *opt;
     const char *pattern;
-    int64_t every_ms;
+    unsigned list_flags;
+    int64_t interval_ms;
     bool plain;
-    bool strings;
-    bool stop;
-    bool told; /* in lines, once for each outage */
-    int ended_by;
-    int code; /* of writing the lines */
-    struct eyes eyes;
-    struct scan now;
-    struct watch_events events;
-    bool trouble; /* the last poll failed; eyes.why tells */
-    struct termios saved;
+    struct pawl_client *client;
+    struct pawl_lock_list *list;            /* From the last successful poll. */
+    char error[512];                        /* "" if the last poll succeeded. */
+    char events[RECENT_EVENTS][EVENT_SIZE]; /* Ring buffer. */
+    size_t n_events;
+    struct termios saved_terminal;
 };
 
-/* One poll; the events since the one before. A store that is away is shown, not an end. */
-static int look(struct watch *w)
+static int64_t unix_ms(void)
 {
-    struct scan next = { .strings = w->strings };
-    int rc = scan_locks(&next, &w->eyes, w->pattern);
+    struct timespec now;
 
-    w->trouble = rc < 0;
+    (void)clock_gettime(CLOCK_REALTIME, &now);
+    return (int64_t)now.tv_sec * 1000 + now.tv_nsec / MS;
+}
+
+static void emit_event(struct watch *w, const char *event, const struct pawl_lock_info *lock,
+                       const struct pawl_owner_info *holder)
+{
+    char *line = w->events[w->n_events++ % RECENT_EVENTS];
+    char time[32], name[NAME_TEXT], owner[NAME_TEXT], held[DURATION_TEXT], grant[64] = "";
+
+    (void)owner_summary(holder, owner, sizeof owner);
+    if (w->opt->json) {
+        json_t *object = json_pack(
+            "{s:s,s:I,s:s,s:I,s:I}", "event", event, "time_ms", (json_int_t)unix_ms(), "holder",
+            owner, "token", (json_int_t)holder->token, "held_ms", (json_int_t)holder->held_ms);
+
+        json_set_key(object, lock->name, lock->name_len);
+        (void)json_print(object, 0);
+        return;
+    }
+    if (holder->held_ms >= 0)
+        (void)snprintf(grant, sizeof grant, " %s (%" PRIu64 ")",
+                       duration_text(holder->held_ms, held, sizeof held), holder->token);
+    (void)snprintf(line, EVENT_SIZE, "%s %s '%s' %s%s", time_text(unix_ms(), time, sizeof time),
+                   i18n_translate(event), printable(lock->name, lock->name_len, name, sizeof name),
+                   owner, grant);
+    if (w->plain)
+        (void)puts(line);
+}
+
+/* Either snapshot may be NULL. A new holder of an exclusive lock is one event, not two. */
+static void emit_changes(struct watch *w, const struct pawl_lock_info *before,
+                         const struct pawl_lock_info *after)
+{
+    bool handoff = before != NULL && after != NULL && before->limit == 1 && after->limit == 1;
+
+    for (size_t i = 0; before != NULL && !handoff && i < before->holders_len; i++)
+        if (lock_find_holder(after, before->holders[i]) == NULL)
+            emit_event(w, N_("gone"), before, before->holders[i]);
+    for (size_t i = 0; after != NULL && i < after->holders_len; i++) {
+        const struct pawl_owner_info *holder = after->holders[i];
+        const struct pawl_owner_info *previous = lock_find_holder(before, holder);
+
+        if (w->list == NULL)
+            emit_event(w, N_("held"), after, holder);
+        else if (previous == NULL)
+            emit_event(w, handoff ? N_("handed-over") : N_("granted"), after, holder);
+        else if (holder->revoked && !previous->revoked)
+            emit_event(w, N_("revoked"), after, holder);
+    }
+}
+
+/* After a failure, the previous list stays on display. */
+static int poll_locks(struct watch *w)
+{
+    struct pawl_lock_list *next = NULL, *previous = w->list;
+    int rc = pawl_list(w->client, w->pattern, w->list_flags, 0, &next);
+
     if (rc < 0) {
-        scan_done(&next);
+        if (previous == NULL || (w->plain && w->error[0] == '\0'))
+            (void)print_list_failure(rc);
+        (void)snprintf(w->error, sizeof w->error, "%s (%s)", result_text(rc), pawl_error_detail());
         return rc;
     }
-    watch_compare(&w->events, &w->now, &next);
-    scan_done(&w->now);
-    w->now = next;
+    if (previous != NULL && previous->n_locks > 0) {
+        /* Undo table_sort(): list_find() needs name order. */
+        qsort(previous->locks, previous->n_locks, sizeof *previous->locks, info_compare_names);
+        for (size_t i = 0; i < previous->n_locks; i++)
+            if (list_find(next, previous->locks[i]) == NULL)
+                emit_changes(w, previous->locks[i], NULL);
+    }
+    table_sort(next);
+    for (size_t i = 0; i < next->n_locks; i++)
+        emit_changes(w, list_find(previous, next->locks[i]), next->locks[i]);
+    pawl_lock_list_free(previous);
+    w->list = next;
+    w->error[0] = '\0';
     return 0;
 }
 
-static void clock_text(char *buf, size_t len)
-{
-    time_t now = time(NULL);
-    struct tm tm;
-
-    if (localtime_r(&now, &tm) == NULL || strftime(buf, len, "%H:%M:%S", &tm) == 0)
-        (void)snprintf(buf, len, "?");
-}
-
-/* --- full screen --------------------------------------------------------------------------- */
-
-/* A serial line, and some containers' terminals, do not know their size and say 0. */
-static struct winsize screen_size(void)
+static void render_screen(const struct watch *w, FILE *out)
 {
     struct winsize size = { 0 };
+    size_t rows, event_rows, first_event;
+    char time[32], title[1024];
+    int columns;
 
+    /* Serial consoles and some containers report a size of 0. */
     (void)ioctl(STDOUT_FILENO, TIOCGWINSZ, &size);
-    size.ws_row = size.ws_row == 0 ? 24 : size.ws_row < 4 ? 4 : size.ws_row;
-    size.ws_col = size.ws_col == 0 ? 80 : size.ws_col;
-    return size;
+    rows = size.ws_row == 0 ? 24u : size.ws_row < 4 ? 4u : size.ws_row;
+    columns = size.ws_col == 0 ? 80 : size.ws_col;
+    event_rows = (rows - 1) / 3 < RECENT_EVENTS ? (rows - 1) / 3 : RECENT_EVENTS;
+    first_event = w->n_events > event_rows ? w->n_events - event_rows : 0;
+
+    (void)snprintf(title, sizeof title, "pawl watch %s  %s  %zu  %s", w->pattern,
+                   time_text(unix_ms(), time, sizeof time), w->list->n_locks,
+                   w->error[0] != '\0' ? w->error : _("q: quit"));
+    table_line(out, title, columns);
+    table_header(out, columns);
+    for (size_t i = 0; i < rows - 2 - event_rows; i++) {
+        if (i < w->list->n_locks)
+            table_row(out, w->list->locks[i], columns, use_color(STDOUT_FILENO));
+        else
+            (void)fputc('\n', out);
+    }
+    for (size_t i = 0; i < event_rows; i++)
+        table_line(out, w->events[(first_event + i) % RECENT_EVENTS], columns);
 }
 
-/* Everything in one write: over ssh half a screen is ugly. "\033[K" ends each line, so that
- * nothing of the one before stays. */
-static void draw(struct watch *w)
+/* Overwrites each line and erases its remainder. Clearing the screen first would flicker. */
+static void draw_screen(const struct watch *w)
 {
-    struct winsize size = screen_size();
-    /* On a small screen the locks matter more than what was. */
-    size_t n_events = size.ws_row < 17 ? (size.ws_row - 1u) / 3 : 5;
-    size_t n_locks = size.ws_row - 2u - n_events;
     char *text = NULL;
     size_t len = 0;
-    char when[16];
-    char title[1024];
     FILE *out = open_memstream(&text, &len);
 
     if (out == NULL)
         return;
-    clock_text(when, sizeof when);
-    (void)snprintf(title, sizeof title, "pawl watch %s  %s  %zu  %s", w->pattern, when, w->now.n,
-                   w->trouble ? w->eyes.why : _("q: quit"));
-    table_line(out, title, size.ws_col);
-    table_head(out, size.ws_col);
-    for (size_t i = 0; i < w->now.n && i < n_locks; i++)
-        table_row(out, &w->now.rows[i], size.ws_col, use_color(STDOUT_FILENO));
-    for (size_t i = w->now.n; i < n_locks; i++)
-        (void)fputc('\n', out);
-    watch_forget(&w->events, n_events);
-    for (size_t i = 0; i < n_events; i++)
-        table_line(out, watch_event_text(&w->events, i), size.ws_col);
-    if (fclose(out) == 0) {
-        text[len - 1] = '\0'; /* a newline in the last row would scroll */
+    render_screen(w, out);
+    if (fclose(out) == 0 && len > 0) {
+        text[len - 1] = '\0'; /* A newline in the last row would scroll. */
         (void)fputs("\033[H", stdout);
-        for (const char *at = text; *at != '\0'; at++)
-            (void)fputs(*at == '\n' ? "\033[K\r\n" : (char[]){ *at, '\0' }, stdout);
-        (void)fputs("\033[K\033[J", stdout);
-        (void)fflush(stdout);
+        for (char *rest = text; rest != NULL;) {
+            const char *line = strsep(&rest, "\n");
+
+            (void)printf("%s\033[K%s", line, rest != NULL ? "\r\n" : "\033[J");
+        }
     }
     free(text);
 }
 
-static void screen_on(struct watch *w)
+static void enter_full_screen(struct watch *w)
 {
     struct termios raw;
 
-    (void)tcgetattr(STDIN_FILENO, &w->saved);
-    raw = w->saved;
+    if (w->plain)
+        return;
+    (void)tcgetattr(STDIN_FILENO, &w->saved_terminal);
+    raw = w->saved_terminal;
     raw.c_lflag &= ~(tcflag_t)(ICANON | ECHO);
     (void)tcsetattr(STDIN_FILENO, TCSANOW, &raw);
     (void)fputs("\033[?1049h\033[?25l\033[2J", stdout);
 }
 
-static void screen_off(const struct watch *w)
+static void leave_full_screen(const struct watch *w)
 {
+    if (w->plain)
+        return;
     (void)fputs("\033[?25h\033[?1049l", stdout);
     (void)fflush(stdout);
-    (void)tcsetattr(STDIN_FILENO, TCSANOW, &w->saved);
+    (void)tcsetattr(STDIN_FILENO, TCSANOW, &w->saved_terminal);
 }
 
-/* --- lines --------------------------------------------------------------------------------- */
-
-static void print_lines(struct watch *w)
+/* Waits for a signal, a key, or a closed output pipe. Returns an exit code or KEEP_RUNNING. */
+static int handle_input(struct watch *w, const struct signals *signals, int timeout_ms)
 {
-    for (size_t i = 0; i < w->events.n; i++)
-        watch_print(&w->events, i, w->opt->json);
-    watch_forget(&w->events, 0);
-    if (w->trouble && !w->told)
-        print_error("%s", w->eyes.why);
-    w->told = w->trouble;
-    w->code = flush_output(0);
-    w->stop = w->stop || w->code != 0;
-}
-
-/* --- the loop ------------------------------------------------------------------------------ */
-
-static void take_signals(struct watch *w, const struct signals *signals)
-{
-    struct signalfd_siginfo si;
-
-    while (read(signals->fd, &si, sizeof si) == (ssize_t)sizeof si) {
-        int sig = (int)si.ssi_signo;
-
-        if (sig == SIGTSTP && !w->plain) {
-            screen_off(w);
-            (void)raise(SIGSTOP);
-            screen_on(w);
-        } else if (signal_terminates(sig) && !signals_ignored(signals, sig)) {
-            w->stop = true;
-            w->ended_by = sig;
-        }
-    }
-}
-
-static void take_keys(struct watch *w)
-{
+    struct pollfd fds[] = {
+        { signals->fd, POLLIN, 0 },
+        { w->plain ? -1 : STDIN_FILENO, POLLIN, 0 },
+        { w->plain ? STDOUT_FILENO : -1, 0, 0 },
+    };
+    struct signalfd_siginfo info;
     char key;
 
-    /* Also at the end of input: a terminal that has hung up is readable for ever. */
-    if (read(STDIN_FILENO, &key, 1) != 1 || key == 'q' || key == 'Q')
-        w->stop = true;
-}
+    (void)poll(fds, 3, timeout_ms);
+    while (read(signals->fd, &info, sizeof info) == (ssize_t)sizeof info) {
+        int sig = (int)info.ssi_signo;
 
-static int64_t now_ms(void)
-{
-    return boot_ns() / MS;
-}
-
-static void loop(struct watch *w, const struct signals *signals)
-{
-    int64_t next = now_ms();
-
-    while (!w->stop) {
-        /* Of stdout only that its reader has gone, which without events no write would tell. */
-        struct pollfd fds[] = { { signals->fd, POLLIN, 0 },
-                                { w->plain ? STDOUT_FILENO : STDIN_FILENO, w->plain ? 0 : POLLIN,
-                                  0 } };
-        int64_t left;
-
-        if (now_ms() >= next) {
-            int64_t begun = now_ms();
-            int64_t took;
-
-            (void)look(w);
-            took = now_ms() - begun;
-            /* Among millions of keys a look takes long: a fifth of the time is enough. */
-            next = begun + took + (took * 4 > w->every_ms ? took * 4 : w->every_ms);
-        }
-        if (w->plain)
-            print_lines(w);
-        else
-            draw(w);
-        left = next - now_ms();
-        (void)poll(fds, 2, left < 0 ? 0 : (int)left);
-        take_signals(w, signals);
-        if (w->plain && (fds[1].revents & POLLERR) != 0) {
-            w->stop = true;
-            w->ended_by = SIGPIPE;
-        } else if (fds[1].revents != 0 && !w->plain) {
-            take_keys(w);
+        if (sig == SIGTSTP) {
+            leave_full_screen(w);
+            (void)raise(SIGSTOP);
+            enter_full_screen(w);
+        } else if (signal_terminates(sig) && !signals_ignored(signals, sig)) {
+            return 128 + sig;
         }
     }
+    if (fds[1].revents != 0 && (read(STDIN_FILENO, &key, 1) != 1 || key == 'q' || key == 'Q'))
+        return EXIT_OK;
+    return fds[2].revents != 0 ? 128 + SIGPIPE : KEEP_RUNNING;
 }
 
-static int watch(struct watch *w)
+static int run_loop(struct watch *w, const struct signals *signals)
 {
-    struct signals signals;
-    int code = signals_init(&signals);
-    int rc;
+    int64_t next_poll_ms = boot_ns() / MS + w->interval_ms;
+    int code = KEEP_RUNNING;
 
-    if (code != 0)
-        return code;
-    w->plain =
-        w->plain || w->opt->json || !is_smart_terminal(STDOUT_FILENO) || isatty(STDIN_FILENO) != 1;
-    rc = look(w);
-    if (rc < 0) {
-        /* What does not work at the start is an answer; what fails later is waited for. */
-        print_error("%s", w->eyes.why);
-        code = exit_code_for(rc);
-    } else {
+    enter_full_screen(w);
+    while (code == KEEP_RUNNING) {
+        int64_t now_ms = boot_ns() / MS;
+        int64_t wait_ms = next_poll_ms - now_ms;
+
+        if (wait_ms <= 0) {
+            (void)poll_locks(w);
+            /* On a large store, spend at most a fifth of the time scanning. */
+            wait_ms = 4 * (boot_ns() / MS - now_ms);
+            wait_ms = wait_ms > w->interval_ms ? wait_ms : w->interval_ms;
+            next_poll_ms = boot_ns() / MS + wait_ms;
+        }
         if (!w->plain)
-            screen_on(w);
-        loop(w, &signals);
-        if (!w->plain)
-            screen_off(w);
-        code = w->ended_by != 0 ? 128 + w->ended_by : w->code;
+            draw_screen(w);
+        code = flush_output(KEEP_RUNNING);
+        if (code == KEEP_RUNNING)
+            code = handle_input(w, signals, (int)wait_ms);
     }
-    scan_done(&w->now);
-    watch_events_done(&w->events);
-    eyes_close(&w->eyes);
+    leave_full_screen(w);
     return code;
 }
 
-static int take_option(void *watch, int code, char *value)
+static int parse_option(void *arg, int code, char *value)
 {
-    struct watch *w = watch;
+    struct watch *w = arg;
 
     if (code == OPT_EVERY)
-        return options_duration(w->opt, "--every", value, &w->every_ms);
-    w->plain = w->plain || code == OPT_PLAIN;
-    w->strings = w->strings || code == OPT_STRINGS;
+        return options_duration(w->opt, "--every", value, &w->interval_ms);
+    if (code == OPT_STRINGS)
+        w->list_flags |= PAWL_LIST_AMBIGUOUS;
+    w->plain |= code == OPT_PLAIN;
     return 0;
 }
 
 int command_watch(struct options *opt, int argc, char **argv)
 {
-    /* clang-format off */
     static const struct option longs[] = {
         COMMON_LONG,
         { "every", required_argument, NULL, OPT_EVERY },
         { "plain", no_argument, NULL, OPT_PLAIN },
         { "strings", no_argument, NULL, OPT_STRINGS },
-        { NULL, 0, NULL, 0 }
+        { NULL, 0, NULL, 0 },
     };
-    /* clang-format on */
-    struct watch w = { .opt = opt, .eyes.opt = opt, .pattern = "*", .every_ms = 1000 };
+    struct watch w = { .opt = opt, .interval_ms = 1000 };
+    struct signals signals;
     char text[DURATION_TEXT];
-    int rc = options_parse(opt, argc, argv, longs, take_option, &w);
+    int rc = options_parse(opt, argc, argv, longs, parse_option, &w);
 
     if (rc != OPTIONS_DONE)
         return rc;
-    if (w.every_ms < 100 || w.every_ms > 3600000)
-        return usage_error("watch", _("--every is from 100ms to 1h, not %s"),
-                           duration_text(w.every_ms, text, sizeof text));
+    if (w.interval_ms < 100 || w.interval_ms > 3600000)
+        return usage_error("watch", _("--every must be from 100ms to 1h, not %s"),
+                           duration_text(w.interval_ms, text, sizeof text));
     if (argc - optind > 1)
-        return usage_error("watch", _("one pattern at most; quote it: '%s'"), "order:*");
-    if (argc > optind)
-        w.pattern = argv[optind];
-    rc = options_finish(opt);
-    return rc != 0 ? rc : watch(&w);
+        return usage_error("watch", _("expected at most one pattern; quote it, as in 'order:*'"));
+    w.pattern = argc > optind ? argv[optind] : "*";
+    if ((rc = options_finish(opt)) != 0 || (rc = signals_init(&signals)) != 0 ||
+        (rc = options_client(opt, &w.client)) != 0)
+        return rc;
+    w.plain |= opt->json || !is_smart_terminal(STDOUT_FILENO) || isatty(STDIN_FILENO) != 1;
+    /* Only a failure of the first poll is fatal. */
+    rc = poll_locks(&w);
+    rc = rc < 0 ? exit_code_for(rc) : run_loop(&w, &signals);
+    pawl_lock_list_free(w.list);
+    pawl_client_close(w.client);
+    return rc;
 }

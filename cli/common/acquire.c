@@ -89,7 +89,8 @@ static void on_owner_checked(void *arg, int result, struct pawl_lock_info *info)
 {
     struct acquire *a = arg;
     bool checking = a->state == ACQUIRE_CHECKING_OWNER;
-    bool holds = checking && result == PAWL_OK && strcmp(info->owner, a->inherited_owner) == 0;
+    bool holds =
+        checking && result == PAWL_OK && strcmp(info->holders[0]->owner, a->inherited_owner) == 0;
 
     pawl_lock_info_free(info);
     if (!checking)
@@ -146,13 +147,14 @@ static void report_holder(const char *name, const struct pawl_lock_info *info)
     char text[512];
 
     if (info->kind != PAWL_KIND_PAWL)
-        print_notice(_("waiting for '%s': held by %s: %s"), name, info->owner,
-                     verdict_text(info_verdict(info), info, text, sizeof text));
+        print_notice(_("waiting for '%s': held by %s: %s"), name, info->holders[0]->owner,
+                     verdict_text(info, info->holders[0], text, sizeof text));
     else
-        print_notice(_("waiting for '%s': held by %s, pid %lld on %s, for %s"), name, info->owner,
-                     (long long)info->pid, info->host,
-                     duration_text(info->held_ms, text, sizeof text));
-    if (info_process_alive(info) == 1 && info_process_below(getpid(), info->pid))
+        print_notice(_("waiting for '%s': held by %s, pid %lld on %s, for %s"), name,
+                     info->holders[0]->owner, (long long)info->holders[0]->pid,
+                     info->holders[0]->host,
+                     duration_text(info->holders[0]->held_ms, text, sizeof text));
+    if (owner_is_ancestor(info->holders[0], getpid()))
         print_notice(_("possible deadlock: the holder started this command; pass its "
                        "PAWL_OWNER with --owner (sudo removes PAWL_KEY and PAWL_OWNER)"));
 }

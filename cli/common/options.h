@@ -18,7 +18,6 @@ struct options {
     const char *prefix;
     const char *username;
     const char *password_file;
-    const char *password;
     const char *password_env;
     const char *ca_file;
     const char *cert_file;

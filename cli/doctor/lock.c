@@ -1,325 +1,229 @@
-/* Doctor: one lock: its key, its owner and its renewals. Only reads. */
+#include "doctor/lock.h"
+
 #include <ctype.h>
 #include <stdio.h>
-#include <stdlib.h>
 #include <string.h>
 
-#include "output/hints.h"
-#include "doctor/doctor.h"
-#include "support/duration.h"
+#include "common/hints.h"
+#include "doctor/deadlock.h"
+#include "output/i18n.h"
 #include "output/lock_info.h"
 #include "output/message.h"
 #include "output/printable.h"
+#include "support/duration.h"
 #include "sys/process_tree.h"
-#include "common/scan.h"
-#include "output/i18n.h"
 
-/* Shorter than any random owner: somebody chose it, and others choose the same. */
-#define OWNER_LEAST 16
+#define MIN_RANDOM_OWNER_LEN 16
+#define SUSPICIOUS_HOLD_COUNT 20
+#define EXPIRY_TOLERANCE_MS 1000
 
-static void look_at_expiry(struct doctor *d, const struct pawl_lock_info *info)
+static void check_expiry(struct report *report, const struct options *opt,
+                         const struct pawl_lock_info *info, const char *name)
 {
-    char name[NAME_TEXT];
-    char left[DURATION_TEXT];
-    char lease[DURATION_TEXT];
-    char command[ADVICE_TEXT];
-    char advice[ADVICE_TEXT + 256];
+    const struct pawl_owner_info *holder = info_worst_holder(info);
+    bool is_pawl = info->kind == PAWL_KIND_PAWL;
+    char left[DURATION_TEXT], lease[DURATION_TEXT], hint[HINT_SIZE];
 
-    (void)printable(d->key, strlen(d->key), name, sizeof name);
-    (void)duration_text(info->remaining_ms, left, sizeof left);
-    if (info->kind == PAWL_KIND_PAWL && info->remaining_ms > info->lease_ms + 1000) {
-        (void)advice_command(d->opt, "run -n", d->key, command, sizeof command);
-        (void)snprintf(advice, sizeof advice,
-                       _("the next renewal sets it right, or the next pawl client that asks for "
-                         "the lock, as this does: %s -- true"),
-                       command);
-        doctor_find(d, LEVEL_WARN, "long-expiry", advice,
-                    _("'%s' ends in %s, but its lease is %s: was the server's clock set back?"),
-                    name, left, duration_text(info->lease_ms, lease, sizeof lease));
-        return;
-    }
-    if (info->remaining_ms >= 0) {
-        doctor_find(d, LEVEL_OK, "expiry", NULL, _("'%s' ends in %s unless renewed"), name, left);
-        return;
-    }
-    if (info->kind == PAWL_KIND_PAWL)
-        (void)advice_command(d->opt, "run -n", d->key, command, sizeof command);
-    else
-        (void)advice_break(d->opt, d->key, info, "", command, sizeof command);
-    (void)snprintf(advice, sizeof advice,
-                   info->kind == PAWL_KIND_PAWL
-                       ? _("somebody ran PERSIST; the next pawl client that asks for the lock sets "
-                           "it right, as this does: %s -- true")
-                       : _("find what writes it without an expiry (SETNX, or EXPIRE in a second "
-                           "command). Once its holder is surely gone: %s"),
-                   command);
-    doctor_find(d, LEVEL_FAIL, "no-expiry", advice,
-                _("ALARM: '%s' has no expiry: if its holder is gone it stays for ever"), name);
-}
-
-static void look_at_key(struct doctor *d, const struct pawl_lock_info *info)
-{
-    doctor_step(d, "key", _("2. The key"));
-    look_at_expiry(d, info);
-    if (info->kind == PAWL_KIND_PAWL)
-        doctor_find(d, LEVEL_OK, "layout", NULL, _("taken by pawl, token %llu"),
-                    (unsigned long long)info->token);
-    else
-        doctor_find(d, LEVEL_INFO, "layout",
-                    _("that client's renewals, queue and tokens cannot be seen from here"),
-                    info->kind == PAWL_KIND_HASH ? _("a hash of another client (Redisson, a Lua "
-                                                     "recipe)")
-                                                 : _("a string of another client (SET NX)"));
-    if (strchr(d->key, ':') == NULL && (d->opt->prefix == NULL || d->opt->prefix[0] == '\0'))
-        doctor_find(d, LEVEL_INFO, "prefix", _("name it like order:42, or use --prefix"),
-                    _("the name has no business prefix; another program may use the same"));
-}
-
-/* The holder's process, or one that it started: it keeps the lock, and does nothing. */
-static void look_for_stopped(struct doctor *d, const struct pawl_lock_info *info)
-{
-    long long pid = tree_find_stopped((pid_t)info->pid);
-    char advice[256];
-
-    if (pid == 0)
-        return;
-    (void)snprintf(advice, sizeof advice,
-                   _("by Ctrl-Z, a signal or a debugger. It goes on by: kill -CONT %lld"), pid);
-    doctor_find(d, LEVEL_WARN, "stopped", advice, _("its process %lld is stopped"), pid);
-}
-
-static void look_at_process(struct doctor *d, const struct pawl_lock_info *info)
-{
-    int alive = info_process_alive(info);
-
-    doctor_find(d, alive == 0 ? LEVEL_WARN : LEVEL_OK, "process",
-                alive == 0
-                    ? _("it crashed, or was pawl acquire: the lock passes on when the lease ends; "
-                        "or it gave its owner to another process, which renews it")
-                    : NULL,
-                alive == 0   ? _("%s, pid %lld: does not exist")
-                : alive == 1 ? _("%s, pid %lld: alive")
-                             : _("%s, pid %lld: cannot be seen from this host"),
-                info->host, (long long)info->pid);
-    if (alive == 1)
-        look_for_stopped(d, info);
-    if (info->count > 20)
-        doctor_find(d, LEVEL_WARN, "count", _("is a release missed on some path?"),
-                    _("held %lld times over"), (long long)info->count);
-}
-
-static void look_at_owner(struct doctor *d, const struct pawl_lock_info *info)
-{
-    char command[ADVICE_TEXT];
-    char advice[ADVICE_TEXT + 256];
-
-    doctor_step(d, "owner", _("3. The owner"));
-    if (info->n_owners > 1) {
-        (void)advice_break(d->opt, d->key, info, "", command, sizeof command);
-        (void)snprintf(advice, sizeof advice,
-                       _("some client adds itself without looking; stop it, then: %s"), command);
-        doctor_find(d, LEVEL_FAIL, "owners", advice, _("%lld owners at once: not a lock any more"),
-                    (long long)info->n_owners);
+    (void)duration_text(holder->remaining_ms, left, sizeof left);
+    if (holder->remaining_ms < 0) {
+        report_add(report, LEVEL_FAIL, "no-expiry",
+                   _("'%s' has no expiry: it is stuck if its holder dies"), name);
+    } else if (is_pawl && holder->remaining_ms > holder->lease_ms + EXPIRY_TOLERANCE_MS) {
+        report_add(
+            report, LEVEL_WARN, "long-expiry",
+            _("'%s' expires in %s, but its lease is %s: the server's clock may have been set back"),
+            name, left, duration_text(holder->lease_ms, lease, sizeof lease));
     } else {
-        doctor_find(d, LEVEL_OK, "owners", NULL, _("one owner, %s, with a count of %lld"),
-                    info->owner, (long long)info->count);
+        report_add(report, LEVEL_OK, "expiry", _("'%s' expires in %s unless renewed"), name, left);
+        return;
     }
+    if (is_pawl)
+        report_fix(report, _("the next attempt to acquire the lock repairs its expiry: %s -- true"),
+                   hint_command(opt, "run -n", info->name, hint, sizeof hint));
+    else
+        report_fix(
+            report,
+            _("fix the client that sets no expiry (SETNX, or a separate EXPIRE). Once the holder is gone, run: %s"),
+            hint_break(opt, info, "", hint, sizeof hint));
+}
+
+static void check_layout(struct report *report, const struct pawl_lock_info *info, const char *name)
+{
     if (info->kind == PAWL_KIND_PAWL)
-        look_at_process(d, info);
-    else if (strlen(info->owner) < OWNER_LEAST)
-        doctor_find(d, LEVEL_WARN, "weak-owner",
-                    _("make an owner per request, of random bytes: who writes the same one "
-                      "releases, or enters, the locks of others"),
-                    _("'%s' is no unique owner: a constant, a thread or a host?"), info->owner);
-}
-
-/* Even a healthy lock is called for: when its holder hangs, and its watchdog does not. */
-static void look_at_age(struct doctor *d, const struct pawl_lock_info *info)
-{
-    char command[ADVICE_TEXT];
-    char advice[ADVICE_TEXT + 512];
-    char held[DURATION_TEXT];
-    char lease[DURATION_TEXT];
-    char where[160];
-    long long pid = (long long)info->pid;
-    /* It may have its host's name, and there the number is some other process's. */
-    bool hidden = strchr(info->boot_id, '.') != NULL && info_process_alive(info) < 0;
-
-    (void)duration_text(info->held_ms, held, sizeof held);
-    (void)duration_text(info->lease_ms, lease, sizeof lease);
-    if (info->hard_deadline_ms == 0)
-        doctor_find(d, LEVEL_WARN, "max-hold",
-                    _("set a maximum hold: a hung holder that still "
-                      "renews blocks for ever"),
-                    _("held for %s, without a maximum hold"), held);
-    if (info->held_ms <= info->lease_ms && d->symptom == NULL)
-        return;
-    (void)snprintf(where, sizeof where, hidden ? _("%s, inside its container") : "%s", info->host);
-    (void)advice_break(d->opt, d->key, info, "", command, sizeof command);
-    (void)snprintf(
-        advice, sizeof advice,
-        _("does its work go on, or hang? On %s: ps -lfp %lld --ppid %lld; kill %lld ends it, with "
-          "all that it holds (of a pawl hold, end the process of its --for-pid instead). If it "
-          "does not end, or serves others too: %s"),
-        where, pid, pid, pid, command);
-    doctor_find(d, LEVEL_INFO, "held", advice, _("held for %s with a lease of %s"), held, lease);
-}
-
-static void look_at_renewal(struct doctor *d, const struct pawl_lock_info *info)
-{
-    enum verdict verdict = info_verdict(info);
-    enum level level = verdict == VERDICT_FINE || verdict == VERDICT_ENDING       ? LEVEL_OK
-                       : verdict == VERDICT_FOREIGN || verdict == VERDICT_REVOKED ? LEVEL_INFO
-                       : verdict >= VERDICT_SHARED                                ? LEVEL_FAIL
-                                                                                  : LEVEL_WARN;
-    char text[512];
-
-    doctor_step(d, "renewal", _("4. Renewal"));
-    doctor_find(d, level, verdict_name(verdict),
-                verdict == VERDICT_LATE ? _("look at that process: a stopped debugger, a full "
-                                            "disk, a long pause, a lost network?")
-                                        : NULL,
-                "%s", verdict_text(verdict, info, text, sizeof text));
-    if (info->kind == PAWL_KIND_PAWL && verdict != VERDICT_DEAD && verdict != VERDICT_REVOKED)
-        look_at_age(d, info);
-}
-
-/* Does @name end in @end, as a whole part of it? */
-static bool ends_in(const char *name, size_t name_len, const char *end, size_t end_len)
-{
-    return end_len <= name_len && memcmp(name + name_len - end_len, end, end_len) == 0 &&
-           (end_len == name_len || !isalnum((unsigned char)name[name_len - end_len - 1]));
-}
-
-/* Without what the eye misses, a case or a blank, as files and forms bring them in. */
-static size_t fold(const char *name, size_t len, char ret_name[PAWL_KEY_MAX])
-{
-    size_t at = 0;
-
-    for (size_t i = 0; i < len && at < PAWL_KEY_MAX; i++) {
-        if (!isspace((unsigned char)name[i]))
-            ret_name[at++] = (char)tolower((unsigned char)name[i]);
+        report_add(report, LEVEL_OK, "layout", _("acquired through pawl, token %llu"),
+                   (unsigned long long)info->holders[0]->token);
+    else
+        report_add(report, LEVEL_INFO, "layout", _("%s of another client"), info->layout);
+    if (strchr(name, ':') == NULL) {
+        report_add(report, LEVEL_INFO, "prefix",
+                   _("the name has no prefix, so it may collide with another application's"));
+        report_fix(report, _("use a name such as order:42, or --prefix"));
     }
-    return at;
 }
 
-static bool is_similar(const char *a, size_t a_len, const char *b, size_t b_len)
+static void check_process(struct report *report, const struct pawl_owner_info *holder)
 {
-    char one[PAWL_KEY_MAX];
-    char other[PAWL_KEY_MAX];
-    size_t one_len = fold(a, a_len, one);
-    size_t other_len = fold(b, b_len, other);
+    enum liveness liveness = owner_liveness(holder);
+    long long pid = holder->pid;
+    long long stopped = liveness == LIVENESS_ALIVE ? tree_find_stopped((pid_t)pid) : 0;
 
-    return one_len > 0 && other_len > 0 &&
-           (ends_in(one, one_len, other, other_len) || ends_in(other, other_len, one, one_len));
+    if (liveness == LIVENESS_EXITED) {
+        report_add(report, LEVEL_WARN, "process", _("%s, pid %lld (%s)"), holder->host, pid,
+                   _("exited"));
+        report_fix(report, _("wait for the lease to expire"));
+    } else {
+        report_add(report, LEVEL_OK, "process", _("%s, pid %lld (%s)"), holder->host, pid,
+                   liveness == LIVENESS_ALIVE ? _("alive") : _("not visible from here"));
+    }
+    if (stopped != 0) {
+        report_add(report, LEVEL_WARN, "stopped", _("process %lld is stopped"), stopped);
+        report_fix(report, _("resume it: kill -CONT %lld"), stopped);
+    }
 }
 
-/* The name with another prefix, or without it, or written a little differently: two programs that
- * say it in two ways do not exclude each other, and who looks with the wrong one sees nothing.
- * @whole: with the prefix. */
-static void look_for_namesake(struct doctor *d, const char *whole)
+static void check_holders(struct report *report, const struct options *opt,
+                          const struct pawl_lock_info *info)
 {
-    struct options bare = *d->opt;
-    struct eyes eyes = { .opt = &bare };
-    struct scan all = { .most_keys = DOCTOR_KEYS };
-    size_t len = strlen(d->key);
-    char name[NAME_TEXT];
-    char command[ADVICE_TEXT];
-    char advice[ADVICE_TEXT + 256];
+    char hint[HINT_SIZE];
 
-    /* An empty one is said in the advice: else the environment's would count again. */
-    bare.prefix = d->opt->prefix == NULL ? NULL : "";
-    if (scan_locks(&all, &eyes, "*") == 0) {
-        for (size_t i = 0; i < all.n; i++) {
-            const struct scan_row *row = &all.rows[i];
+    report_section(report, "owner", _("Holders"));
+    if (info->limit > 0 && info->n_holders > (size_t)info->limit) {
+        report_add(report, LEVEL_FAIL, "owners",
+                   _("%zu holders, but the limit is %d: another client has corrupted the lock"),
+                   info->n_holders, info->limit);
+        report_fix(report, _("stop that client, then run: %s"),
+                   hint_break(opt, info, "", hint, sizeof hint));
+        return;
+    }
+    for (size_t i = 0; i < info->holders_len; i++) {
+        const struct pawl_owner_info *holder = info->holders[i];
 
-            if (strcmp(row->key, whole) == 0 || !is_similar(row->key, row->key_len, d->key, len))
-                continue;
-            (void)snprintf(advice, sizeof advice,
-                           _("is it meant? Prefix, case or blanks differ: %s"),
-                           advice_command(&bare, "doctor", row->key, command, sizeof command));
-            doctor_find(d, LEVEL_INFO, "namesake", advice, _("held, under a similar name: '%s'"),
-                        printable(row->key, row->key_len, name, sizeof name));
-            break;
+        report_add(report, LEVEL_OK, "owners", _("owner %s, hold count %lld"), holder->owner,
+                   (long long)holder->count);
+        if (holder->count > SUSPICIOUS_HOLD_COUNT)
+            report_add(report, LEVEL_WARN, "count",
+                       _("the hold count is high: a code path may be missing a release"));
+        if (info->kind == PAWL_KIND_PAWL) {
+            check_process(report, holder);
+        } else if (strlen(holder->owner) < MIN_RANDOM_OWNER_LEN) {
+            report_add(report, LEVEL_WARN, "weak-owner", _("owner '%s' is too short to be unique"),
+                       holder->owner);
+            report_fix(
+                report,
+                _("use a random owner per request, or clients can release each other's locks"));
         }
     }
-    scan_done(&all);
-    eyes_close(&eyes);
 }
 
-/* The name in another database of the server, where it excludes nobody who uses this one. */
-static void look_in_other_databases(struct doctor *d, const char *name)
+static void check_renewal(struct report *report, const struct options *opt,
+                          const struct pawl_lock_info *info, bool has_symptom)
 {
-    struct store_address at;
-    long found = -1;
+    static const enum level levels[] = {
+        [VERDICT_HEALTHY] = LEVEL_OK,   [VERDICT_FOREIGN] = LEVEL_INFO,
+        [VERDICT_ENDING] = LEVEL_OK,    [VERDICT_REVOKED] = LEVEL_INFO,
+        [VERDICT_LATE] = LEVEL_WARN,    [VERDICT_DEAD] = LEVEL_WARN,
+        [VERDICT_CORRUPT] = LEVEL_FAIL, [VERDICT_NO_EXPIRY] = LEVEL_FAIL,
+    };
+    const struct pawl_owner_info *holder = info_worst_holder(info);
+    enum verdict verdict = holder_verdict(info, holder);
+    bool other_container =
+        strchr(holder->boot_id, '.') != NULL && owner_liveness(holder) == LIVENESS_UNKNOWN;
+    long long pid = holder->pid;
+    char text[512], held[DURATION_TEXT], hint[HINT_SIZE];
 
-    if (store_address_parse(d->opt->url, &at) != 0)
+    report_section(report, "renewal", _("Renewal"));
+    report_add(report, levels[verdict], verdict_name(verdict), "%s",
+               verdict_text(info, holder, text, sizeof text));
+    if (info->kind != PAWL_KIND_PAWL || verdict == VERDICT_DEAD || verdict == VERDICT_REVOKED)
         return;
-    for (const char *line = strstr(d->info, "\ndb"); line != NULL && found < 0;
-         line = strstr(line + 1, "\ndb")) {
-        long db = strtol(line + 3, NULL, 10);
-        redisReply *r = db == at.db ? NULL : store_command(d->store, "SELECT %ld", db);
-
-        if (r != NULL && !store_is_error(r, "")) {
-            freeReplyObject(r);
-            r = store_command(d->store, "EXISTS %s", name);
-            if (r != NULL && r->type == REDIS_REPLY_INTEGER && r->integer == 1)
-                found = db;
-        }
-        freeReplyObject(r);
+    if (holder->hard_deadline_ms == 0) {
+        report_add(report, LEVEL_WARN, "max-hold", _("no maximum hold time"));
+        report_fix(report,
+                   _("set a maximum hold time: the watchdog renews a hung holder's lock forever"));
     }
-    freeReplyObject(store_command(d->store, "SELECT %d", at.db));
-    if (found >= 0)
-        doctor_find(d, LEVEL_INFO, "other-database",
-                    _("each database has locks of its own: is the URL the same everywhere?"),
-                    _("database %ld has a key of this name"), found);
-    store_address_done(&at);
+    if (holder->held_ms <= holder->lease_ms && !has_symptom)
+        return;
+    report_add(report, LEVEL_INFO, "held", _("held for %s with a lease of %s"),
+               duration_text(holder->held_ms, held, sizeof held),
+               duration_text(holder->lease_ms, text, sizeof text));
+    (void)snprintf(text, sizeof text, other_container ? _("%s, inside its container") : "%s",
+                   holder->host);
+    report_fix(
+        report,
+        _("check whether the work is hung. On %s: ps -lfp %lld --ppid %lld. To revoke the lock: %s"),
+        text, pid, pid, hint_break(opt, info, "", hint, sizeof hint));
 }
 
-/* With its prefix: a wrong one is seen at once. */
-static void tell_free(struct doctor *d, const char *name)
+/* Compares from the end, ignoring case, whitespace and an extra prefix such as "shop:". */
+static bool names_are_similar(const char *a, const char *b)
 {
-    char text[NAME_TEXT];
+    size_t i = strlen(a), j = strlen(b);
 
-    doctor_find(d, LEVEL_OK, pawl_result_name(PAWL_NOT_LOCKED),
-                _("if it should be held: was it lost, evicted, or never taken?"), "%s: '%s'",
-                result_text(PAWL_NOT_LOCKED), printable(name, strlen(name), text, sizeof text));
-    look_for_namesake(d, name);
-    look_in_other_databases(d, name);
+    while (i > 0 && j > 0) {
+        if (isspace((unsigned char)a[i - 1]))
+            i--;
+        else if (isspace((unsigned char)b[j - 1]))
+            j--;
+        else if (strncasecmp(&a[--i], &b[--j], 1) != 0)
+            return false;
+    }
+    return i + j == 0 || !isalnum((unsigned char)(i > 0 ? a[i - 1] : b[j - 1]));
 }
 
-/* Two were in at once: this lock may be held by one of them, and a namesake by the other. */
-static bool asks_for_two(const struct doctor *d)
+/* Programs that spell a name differently do not exclude each other. This is only a hint, so it is
+ * omitted if the user may not list keys outside the prefix. */
+static void suggest_similar_name(struct report *report, const struct options *opt, const char *key,
+                                 const char *full_name)
 {
-    return d->symptom != NULL &&
-           (strcmp(d->symptom, "oversold") == 0 || strcmp(d->symptom, "twice") == 0);
+    struct options unprefixed = *opt;
+    struct pawl_client *client = NULL;
+    struct pawl_lock_list *list = NULL;
+    char name[NAME_TEXT], hint[HINT_SIZE];
+
+    /* "" makes the suggested command override PAWL_PREFIX. */
+    unprefixed.prefix = opt->prefix == NULL ? NULL : "";
+    if (options_open(&unprefixed, &client) == 0)
+        (void)pawl_list(client, NULL, 0, DOCTOR_MAX_KEYS, &list);
+    for (size_t i = 0; list != NULL && i < list->n_locks; i++) {
+        const struct pawl_lock_info *other = list->locks[i];
+
+        if (strcmp(other->name, full_name) == 0 || !names_are_similar(other->name, key))
+            continue;
+        report_add(report, LEVEL_INFO, "namesake", _("a lock with a similar name is held: '%s'"),
+                   printable(other->name, other->name_len, name, sizeof name));
+        report_fix(report, _("prefix, case or whitespace differ: %s"),
+                   hint_command(&unprefixed, "doctor", other->name, hint, sizeof hint));
+        break;
+    }
+    pawl_lock_list_free(list);
+    pawl_client_close(client);
 }
 
-void doctor_lock(struct doctor *d)
+void doctor_check_lock(struct report *report, const struct options *opt, struct pawl_client *client,
+                       const char *key, bool has_symptom)
 {
     struct pawl_lock_info *info = NULL;
-    int rc = pawl_inspect(d->client, d->key, strlen(d->key), &info);
-    char name[2 * NAME_TEXT];
+    char full_name[PAWL_KEY_MAX + 1], name[NAME_TEXT];
+    int rc = pawl_inspect(client, key, strlen(key), &info);
 
-    (void)snprintf(name, sizeof name, "%s%s", d->opt->prefix == NULL ? "" : d->opt->prefix, d->key);
-    if (rc == PAWL_OK) {
-        look_at_key(d, info);
-        if (asks_for_two(d)) {
-            look_for_namesake(d, name);
-            look_in_other_databases(d, name);
-        }
-        look_at_owner(d, info);
-        look_at_renewal(d, info);
-        doctor_chain(d, info);
+    (void)snprintf(full_name, sizeof full_name, "%s%s", opt->prefix == NULL ? "" : opt->prefix,
+                   key);
+    (void)printable(full_name, strlen(full_name), name, sizeof name);
+    report_section(report, "key", _("Lock"));
+    if (rc < 0) {
+        report_add(report, LEVEL_FAIL, pawl_result_name(rc), "%s: %s", result_text(rc),
+                   pawl_error_detail());
+    } else if (rc == PAWL_NOT_LOCKED) {
+        report_add(report, LEVEL_OK, pawl_result_name(rc), "%s: '%s'", result_text(rc), name);
+        suggest_similar_name(report, opt, key, full_name);
+    } else {
+        check_expiry(report, opt, info, name);
+        check_layout(report, info, name);
+        if (has_symptom)
+            suggest_similar_name(report, opt, key, full_name);
+        check_holders(report, opt, info);
+        check_renewal(report, opt, info, has_symptom);
+        doctor_check_waiters(report, opt, client, info);
         pawl_lock_info_free(info);
-        return;
     }
-    doctor_step(d, "key", _("2. The key"));
-    if (rc == PAWL_NOT_LOCKED)
-        tell_free(d, name);
-    else
-        doctor_find(d, LEVEL_FAIL, pawl_result_name(rc),
-                    rc == PAWL_EWRONGTYPE ? _("some other program uses the name; rename one")
-                                          : NULL,
-                    "%s: %s", result_text(rc), pawl_error_detail());
 }

@@ -1,4 +1,3 @@
-/* Verdict, words and JSON of one lock's state. Asks the store nothing. */
 #include "output/lock_info.h"
 
 #include <errno.h>
@@ -10,203 +9,195 @@
 #include <time.h>
 #include <unistd.h>
 
-#include "support/duration.h"
-#include "output/printable.h"
-#include "sys/process.h"
 #include "output/i18n.h"
+#include "output/printable.h"
+#include "support/duration.h"
+#include "sys/process.h"
 
-bool info_is_this_host(const char *host)
+/* Inode numbers of the initial namespaces, from linux/proc_ns.h. */
+#define INITIAL_PID_NAMESPACE 0xeffffffc
+#define INITIAL_TIME_NAMESPACE 0xeffffffa
+#define NAMESPACE_MASK 0xfffffff /* The bits that the library records. */
+
+/* Whether the owner's pid and start time can be compared with our /proc. */
+static bool is_local(const struct pawl_owner_info *owner)
 {
-    char here[256] = "";
+    const char *id = owner->boot_id;
+    size_t len = strcspn(id, ".");
+    unsigned long pid_namespace =
+        id[len] == '\0' ? INITIAL_PID_NAMESPACE : strtoul(id + len + 1, NULL, 16);
+    char text[256] = "";
+    struct stat st;
+    bool same_boot;
+    FILE *file;
 
-    (void)gethostname(here, sizeof here - 1);
-    return host[0] != '\0' && strcmp(here, host) == 0;
+    if (len == 0 || gethostname(text, sizeof text - 1) != 0 || strcmp(text, owner->host) != 0)
+        return false;
+    if (stat("/proc/self/ns/pid", &st) != 0 || ((st.st_ino ^ pid_namespace) & NAMESPACE_MASK) != 0)
+        return false;
+    if (stat("/proc/self/ns/time", &st) == 0 && st.st_ino != INITIAL_TIME_NAMESPACE)
+        return false;
+    file = fopen("/proc/sys/kernel/random/boot_id", "re");
+    if (file == NULL)
+        return false;
+    same_boot = fgets(text, sizeof text, file) != NULL && strncmp(text, id, len) == 0;
+    (void)fclose(file);
+    return same_boot;
 }
 
-/* @id as the library writes it: digits of the boot id, and in a container a dot and those of the
- * number of its PID namespace. The first namespace has always the same number. */
-static bool is_here(const char *id)
+enum liveness owner_liveness(const struct pawl_owner_info *owner)
 {
-    const unsigned long digits = 0xfffffff;
-    const char *dot = strchr(id, '.');
-    unsigned long space = dot == NULL ? 0xeffffffc : strtoul(dot + 1, NULL, 16);
-    size_t len = dot == NULL ? strlen(id) : (size_t)(dot - id);
-    FILE *file = fopen("/proc/sys/kernel/random/boot_id", "re");
-    char boot[64] = "";
-    struct stat st;
+    struct process p;
 
-    if (file != NULL) {
-        if (fgets(boot, sizeof boot, file) == NULL)
-            boot[0] = '\0';
-        (void)fclose(file);
+    if (owner->pid <= 0 || owner->process_start <= 0 || !is_local(owner))
+        return LIVENESS_UNKNOWN;
+    if (process_read((pid_t)owner->pid, &p) == 0) {
+        bool zombie = p.state == 'Z' || p.state == 'X';
+
+        return (int64_t)p.start != owner->process_start || zombie ? LIVENESS_EXITED
+                                                                  : LIVENESS_ALIVE;
     }
-    return len > 0 && strncmp(boot, id, len) == 0 && stat("/proc/self/ns/pid", &st) == 0 &&
-           (st.st_ino & digits) == (space & digits);
+    /* With hidepid, /proc does not show other users' processes. */
+    return kill((pid_t)owner->pid, 0) < 0 && errno == ESRCH ? LIVENESS_EXITED : LIVENESS_UNKNOWN;
 }
 
-/* In a time namespace processes seem to have started at another time. */
-static bool sees_starts(void)
-{
-    struct stat st;
-
-    return stat("/proc/self/ns/time", &st) != 0 || st.st_ino == 0xeffffffa;
-}
-
-int info_alive(const char *host, const char *boot_id, int64_t pid, int64_t start)
+bool owner_is_ancestor(const struct pawl_owner_info *owner, int64_t pid)
 {
     struct process p;
 
-    if (pid <= 0 || start <= 0 || !info_is_this_host(host) || !is_here(boot_id) || !sees_starts())
-        return -1;
-    /* Where nobody waits for orphans, as in many containers, they stay as zombies. */
-    if (process_read((pid_t)pid, &p) == 0)
-        return (int64_t)p.start == start && p.state != 'Z' && p.state != 'X';
-    /* /proc may hide the processes of other users. */
-    return kill((pid_t)pid, 0) < 0 && errno == ESRCH ? 0 : -1;
-}
-
-int info_process_alive(const struct pawl_lock_info *info)
-{
-    return info_alive(info->host, info->boot_id, info->pid, info->process_start);
-}
-
-bool info_process_below(int64_t pid, int64_t ancestor)
-{
-    struct process p;
-
-    while (pid > 1 && pid != ancestor)
+    if (owner_liveness(owner) != LIVENESS_ALIVE)
+        return false;
+    while (pid > 1 && pid != owner->pid)
         pid = process_read((pid_t)pid, &p) == 0 ? p.parent : 0;
     return pid > 1;
 }
 
-/* How long ago the last renewal was, as the remaining time tells. */
-static int64_t renewed_ago(const struct pawl_lock_info *info)
+const char *owner_summary(const struct pawl_owner_info *owner, char *buf, size_t size)
 {
-    return info->lease_ms > info->remaining_ms ? info->lease_ms - info->remaining_ms : 0;
+    const char *label = strchr(owner->owner, ':');
+
+    if (owner->pid == 0)
+        (void)snprintf(buf, size, "%s", owner->owner);
+    else
+        (void)snprintf(buf, size, label == NULL ? "%.8s@%s:%lld" : "%s@%s:%lld",
+                       label == NULL ? owner->owner : label + 1, owner->host,
+                       (long long)owner->pid);
+    return buf;
 }
 
-enum verdict info_verdict(const struct pawl_lock_info *info)
+static int64_t since_renewal_ms(const struct pawl_owner_info *holder)
 {
-    int64_t end_ms = info->hard_deadline_ms - info->since_ms - info->held_ms;
-    int64_t ago = renewed_ago(info);
+    return holder->lease_ms > holder->remaining_ms ? holder->lease_ms - holder->remaining_ms : 0;
+}
 
-    if (info->remaining_ms < 0)
+enum verdict holder_verdict(const struct pawl_lock_info *info, const struct pawl_owner_info *holder)
+{
+    int64_t to_deadline_ms = holder->hard_deadline_ms - holder->since_ms - holder->held_ms;
+    int64_t idle_ms = since_renewal_ms(holder);
+    /* A handoff starts with a short provisional lease, which looks like a missed renewal. */
+    bool provisional = holder->held_ms <= 2000 && idle_ms > holder->held_ms + 50;
+
+    if (holder->remaining_ms < 0)
         return VERDICT_NO_EXPIRY;
-    if (info->n_owners > 1)
-        return VERDICT_SHARED;
+    if (info->limit > 0 && info->n_holders > (size_t)info->limit)
+        return VERDICT_CORRUPT;
     if (info->kind != PAWL_KIND_PAWL)
         return VERDICT_FOREIGN;
-    if (info->revoked)
+    if (holder->revoked)
         return VERDICT_REVOKED;
-    if (info_process_alive(info) == 0)
+    if (owner_liveness(holder) == LIVENESS_EXITED)
         return VERDICT_DEAD;
-    if (info->hard_deadline_ms > 0 && end_ms <= info->lease_ms)
+    if (holder->hard_deadline_ms > 0 && to_deadline_ms <= holder->lease_ms)
         return VERDICT_ENDING;
-    /* Due after a third of the lease; a tenth more for a slow moment. A lock that was handed over
-     * has a short claim until it is confirmed, and so seems to be renewed before it was taken. */
-    if (ago > info->lease_ms * 13 / 30 && (info->held_ms > 2000 || ago <= info->held_ms + 50))
+    /* A renewal is due after a third of the lease. Allow another tenth for delays. */
+    if (idle_ms > holder->lease_ms / 3 + holder->lease_ms / 10 && !provisional)
         return VERDICT_LATE;
-    return VERDICT_FINE;
+    return VERDICT_HEALTHY;
 }
 
-static const char *const names[] = { "fine", "foreign", "ending", "revoked",
-                                     "late", "dead",    "shared", "no-expiry" };
+const struct pawl_owner_info *info_worst_holder(const struct pawl_lock_info *info)
+{
+    const struct pawl_owner_info *worst = info->holders[0];
+
+    for (size_t i = 1; i < info->holders_len; i++)
+        if (holder_verdict(info, info->holders[i]) > holder_verdict(info, worst))
+            worst = info->holders[i];
+    return worst;
+}
 
 const char *verdict_name(enum verdict verdict)
 {
+    static const char *const names[] = { "fine", "foreign", "ending",  "revoked",
+                                         "late", "dead",    "corrupt", "no-expiry" };
+
     return names[verdict];
 }
 
-const char *verdict_text(enum verdict verdict, const struct pawl_lock_info *info, char *buf,
-                         size_t len)
+const char *verdict_text(const struct pawl_lock_info *info, const struct pawl_owner_info *holder,
+                         char *buf, size_t size)
 {
-    char ago[DURATION_TEXT];
-    char left[DURATION_TEXT];
-    char interval[DURATION_TEXT];
+    char idle[DURATION_TEXT], left[DURATION_TEXT], interval[DURATION_TEXT];
 
-    (void)duration_text(renewed_ago(info), ago, sizeof ago);
-    (void)duration_text(info->remaining_ms, left, sizeof left);
-    (void)duration_text(info->lease_ms / 3, interval, sizeof interval);
-    switch (verdict) {
-    case VERDICT_FINE:
-        (void)snprintf(buf, len,
-                       _("its watchdog keeps up: last renewed about %s ago, due every %s"), ago,
-                       interval);
+    (void)duration_text(since_renewal_ms(holder), idle, sizeof idle);
+    (void)duration_text(holder->remaining_ms, left, sizeof left);
+    (void)duration_text(holder->lease_ms / 3, interval, sizeof interval);
+    switch (holder_verdict(info, holder)) {
+    case VERDICT_HEALTHY:
+        (void)snprintf(buf, size, _("healthy: renewed about %s ago, due every %s"), idle, interval);
         break;
     case VERDICT_FOREIGN:
-        (void)snprintf(buf, len,
-                       _("taken by another client, not pawl; it ends in %s unless that "
-                         "client renews it"),
-                       left);
+        (void)snprintf(buf, size,
+                       _("held by another client, not pawl; expires in %s unless renewed"), left);
         break;
     case VERDICT_ENDING:
-        (void)snprintf(buf, len,
-                       _("its maximum hold is near or over: no renewal goes past it; "
-                         "it ends in %s at the latest"),
+        (void)snprintf(buf, size, _("near or past its maximum hold time; the lease expires in %s"),
                        left);
         break;
     case VERDICT_REVOKED:
-        (void)snprintf(buf, len, _("revoked by an operator: passes on in %s at the latest"), left);
+        (void)snprintf(buf, size, _("revoked by an operator; free within %s"), left);
         break;
     case VERDICT_LATE:
-        (void)snprintf(buf, len,
-                       _("not renewed for %s, due every %s: its process hangs or is cut off, or "
-                         "it was taken without renewal; it ends in %s"),
-                       ago, interval, left);
+        (void)snprintf(
+            buf, size,
+            _("not renewed for %s, due every %s: the holder is hung, disconnected or has renewal disabled; expires in %s"),
+            idle, interval, left);
         break;
     case VERDICT_DEAD:
-        (void)snprintf(buf, len,
-                       _("its process %lld on this host is gone: crashed, or it was pawl acquire, "
-                         "or another process renews it as the same owner; else it ends in %s"),
-                       (long long)info->pid, left);
+        (void)snprintf(
+            buf, size,
+            _("process %lld has exited (normal after pawl acquire); expires in %s unless another process renews it"),
+            (long long)holder->pid, left);
         break;
-    case VERDICT_SHARED:
-        (void)snprintf(buf, len,
-                       _("%lld owners at once: not a lock any more; some client writes "
-                         "it without looking"),
-                       (long long)info->n_owners);
+    case VERDICT_CORRUPT:
+        (void)snprintf(buf, size,
+                       _("%zu holders, but the limit is %d: another client has corrupted the lock"),
+                       info->n_holders, info->limit);
         break;
-    default:
-        (void)snprintf(buf, len, "%s",
-                       info->kind == PAWL_KIND_PAWL
-                           ? _("ALARM: no expiry; if its holder is gone it stays for ever")
-                           : _("ALARM: no expiry: data of another program, or a lock that stays "
-                               "for ever if its holder is gone"));
+    case VERDICT_NO_EXPIRY:
+        (void)snprintf(
+            buf, size, "%s",
+            info->kind == PAWL_KIND_PAWL
+                ? _("ALARM: no expiry; the lock is stuck if its holder dies")
+                : _("ALARM: no expiry; either application data, or a lock that is stuck if its holder dies"));
         break;
     }
     return buf;
 }
 
-const char *info_kind(const struct pawl_lock_info *info)
+const char *mode_name(enum pawl_mode mode)
 {
-    return info->kind == PAWL_KIND_PAWL ? "pawl" : info->kind == PAWL_KIND_HASH ? "hash" : "string";
+    if (mode == PAWL_MODE_EXCLUSIVE)
+        return "exclusive";
+    return mode == PAWL_MODE_SHARED ? "shared" : "semaphore";
 }
 
-const char *info_holder(const struct pawl_lock_info *info, char *buf, size_t len)
+int info_compare_names(const void *a, const void *b)
 {
-    const char *colon = info->kind == PAWL_KIND_PAWL ? strchr(info->owner, ':') : NULL;
-    char owner[16];
+    const struct pawl_lock_info *x = *(const struct pawl_lock_info *const *)a;
+    const struct pawl_lock_info *y = *(const struct pawl_lock_info *const *)b;
+    int order = memcmp(x->name, y->name, x->name_len < y->name_len ? x->name_len : y->name_len);
 
-    (void)snprintf(owner, sizeof owner, "%.8s", info->owner);
-    if (info->kind != PAWL_KIND_PAWL)
-        (void)snprintf(buf, len, "%s", info->owner);
-    else
-        (void)snprintf(buf, len, "%s@%s:%lld", colon == NULL ? owner : colon + 1, info->host,
-                       (long long)info->pid);
-    return buf;
-}
-
-void json_set_key(json_t *object, const void *key, size_t key_len)
-{
-    char text[NAME_TEXT];
-
-    (void)printable(key, key_len, text, sizeof text);
-    (void)json_object_set_new(object, "key", json_string(text));
-    if (strlen(text) == key_len && memcmp(text, key, key_len) == 0)
-        return;
-    for (size_t i = 0; i < key_len && 2 * i + 2 < sizeof text; i++)
-        (void)snprintf(text + 2 * i, 3, "%02x", ((const unsigned char *)key)[i]);
-    (void)json_object_set_new(object, "key_hex", json_string(text));
+    return order != 0 ? order : (int)x->name_len - (int)y->name_len;
 }
 
 static void set_int(json_t *object, const char *name, int64_t value)
@@ -219,49 +210,70 @@ static void set_text(json_t *object, const char *name, const char *value)
     (void)json_object_set_new(object, name, json_string(value));
 }
 
-static json_t *waiters_json(const struct pawl_lock_info *info)
+void json_set_key(json_t *object, const void *key, size_t key_len)
 {
-    json_t *list = json_array();
+    char text[NAME_TEXT];
 
-    for (size_t i = 0; i < info->n_listed; i++) {
-        json_t *one = json_object();
-
-        set_text(one, "owner", info->waiters[i].owner);
-        set_text(one, "host", info->waiters[i].host);
-        set_int(one, "pid", info->waiters[i].pid);
-        set_int(one, "waiting_ms", info->waiters[i].waiting_ms);
-        (void)json_array_append_new(list, one);
-    }
-    return list;
+    set_text(object, "key", printable(key, key_len, text, sizeof text));
+    if (strlen(text) == key_len && memcmp(text, key, key_len) == 0)
+        return;
+    for (size_t i = 0; i < key_len && 2 * i + 2 < sizeof text; i++)
+        (void)snprintf(text + 2 * i, 3, "%02x", ((const unsigned char *)key)[i]);
+    set_text(object, "key_hex", text);
 }
 
-json_t *info_json(const void *key, size_t key_len, const struct pawl_lock_info *info)
+static json_t *set_owner(json_t *object, const struct pawl_owner_info *owner)
 {
-    json_t *o = json_object();
+    set_text(object, "owner", owner->owner);
+    set_text(object, "mode", mode_name(owner->mode));
+    set_text(object, "host", owner->host);
+    set_int(object, "pid", owner->pid);
+    return object;
+}
 
-    json_set_key(o, key, key_len);
-    set_text(o, "kind", info_kind(info));
-    set_text(o, "owner", info->owner);
-    set_int(o, "count", info->count);
-    set_int(o, "owners", info->n_owners);
-    set_int(o, "token", (int64_t)info->token);
-    set_int(o, "remaining_ms", info->remaining_ms);
-    set_int(o, "lease_ms", info->lease_ms);
-    set_int(o, "since_ms", info->since_ms);
-    set_int(o, "held_ms", info->held_ms);
-    set_int(o, "hard_deadline_ms", info->hard_deadline_ms);
-    (void)json_object_set_new(o, "revoked", json_boolean(info->revoked));
-    set_text(o, "host", info->host);
-    set_int(o, "pid", info->pid);
-    set_text(o, "verdict", verdict_name(info_verdict(info)));
-    set_int(o, "n_waiters", (int64_t)info->n_waiters);
-    (void)json_object_set_new(o, "waiters", waiters_json(info));
-    return o;
+static json_t *set_holder(json_t *object, const struct pawl_lock_info *info,
+                          const struct pawl_owner_info *holder)
+{
+    (void)set_owner(object, holder);
+    set_int(object, "count", holder->count);
+    set_int(object, "token", (int64_t)holder->token);
+    set_int(object, "remaining_ms", holder->remaining_ms);
+    set_int(object, "lease_ms", holder->lease_ms);
+    set_int(object, "since_ms", holder->since_ms);
+    set_int(object, "held_ms", holder->held_ms);
+    set_int(object, "hard_deadline_ms", holder->hard_deadline_ms);
+    (void)json_object_set_new(object, "revoked", json_boolean(holder->revoked));
+    set_text(object, "verdict", verdict_name(holder_verdict(info, holder)));
+    return object;
+}
+
+json_t *info_json(const struct pawl_lock_info *info)
+{
+    json_t *object = json_object(), *holders = json_array(), *waiters = json_array();
+
+    for (size_t i = 0; i < info->holders_len; i++)
+        (void)json_array_append_new(holders, set_holder(json_object(), info, info->holders[i]));
+    for (size_t i = 0; i < info->waiters_len; i++) {
+        json_t *waiter = set_owner(json_object(), info->waiters[i]);
+
+        set_int(waiter, "waiting_ms", info->waiters[i]->waiting_ms);
+        (void)json_array_append_new(waiters, waiter);
+    }
+    json_set_key(object, info->name, info->name_len);
+    set_text(object, "kind", info->layout);
+    /* Most locks have one holder, so scripts find its fields at the top level too. */
+    (void)set_holder(object, info, info_worst_holder(info));
+    set_text(object, "mode", mode_name(info->mode));
+    set_int(object, "limit", info->limit);
+    set_int(object, "owners", (int64_t)info->n_holders);
+    (void)json_object_set_new(object, "holders", holders);
+    set_int(object, "n_waiters", (int64_t)info->n_waiters);
+    (void)json_object_set_new(object, "waiters", waiters);
+    return object;
 }
 
 int json_print(json_t *value, int rc)
 {
-    /* ASCII only: whatever reads it, and whatever the name was, it stays one line. */
     if (value != NULL)
         (void)json_dumpf(value, stdout, JSON_COMPACT | JSON_ENSURE_ASCII);
     (void)putchar('\n');
@@ -269,12 +281,12 @@ int json_print(json_t *value, int rc)
     return rc;
 }
 
-const char *time_text(int64_t ms, char *buf, size_t len)
+const char *time_text(int64_t ms, char *buf, size_t size)
 {
     time_t seconds = (time_t)(ms / 1000);
     struct tm tm;
 
-    if (gmtime_r(&seconds, &tm) == NULL || strftime(buf, len, "%Y-%m-%dT%H:%M:%SZ", &tm) == 0)
-        (void)snprintf(buf, len, "?");
+    if (gmtime_r(&seconds, &tm) == NULL || strftime(buf, size, "%Y-%m-%dT%H:%M:%SZ", &tm) == 0)
+        (void)snprintf(buf, size, "?");
     return buf;
 }

@@ -1,4 +1,4 @@
-/* What is known of one lock, in words, columns and JSON: the same verdict everywhere. */
+/* Assesses the health of a lock and formats it, so that all commands agree. */
 #ifndef CLI_OUTPUT_LOCK_INFO_H
 #define CLI_OUTPUT_LOCK_INFO_H
 
@@ -8,49 +8,48 @@
 #include <jansson.h>
 #include <pawl.h>
 
-/* Ordered by how much it matters. */
+/* In increasing order of importance. */
 enum verdict {
-    VERDICT_FINE,     /* renewed in time, or fresh */
-    VERDICT_FOREIGN,  /* another client's: nothing is known of its renewals */
-    VERDICT_ENDING,   /* maximum hold near: nothing is renewed any more, and that is right */
-    VERDICT_REVOKED,  /* goes when its holder has stopped, or the lease ends */
-    VERDICT_LATE,     /* a renewal is due and has not come */
-    VERDICT_DEAD,     /* its process is on this host and does not exist any more */
-    VERDICT_SHARED,   /* several owners: a broken lock */
-    VERDICT_NO_EXPIRY /* never ends by itself */
+    VERDICT_HEALTHY,
+    VERDICT_FOREIGN, /* Held through another library, so its renewals are unknown. */
+    VERDICT_ENDING,  /* Within one lease of its hard deadline. */
+    VERDICT_REVOKED,
+    VERDICT_LATE,    /* A renewal is overdue. */
+    VERDICT_DEAD,    /* The holder ran on this host and has exited. */
+    VERDICT_CORRUPT, /* More holders than the limit. */
+    VERDICT_NO_EXPIRY
 };
 
-enum verdict info_verdict(const struct pawl_lock_info *info);
-/* Its name in JSON: "fine", "late", ... */
+enum verdict holder_verdict(const struct pawl_lock_info *info,
+                            const struct pawl_owner_info *holder);
+/* The holder with the worst verdict, which represents the lock in one-line summaries. */
+const struct pawl_owner_info *info_worst_holder(const struct pawl_lock_info *info);
+/* The stable name of a verdict in JSON. */
 const char *verdict_name(enum verdict verdict);
-/* A sentence about it, with the numbers. */
-const char *verdict_text(enum verdict verdict, const struct pawl_lock_info *info, char *buf,
-                         size_t len);
+/* Explains a holder's verdict. Returns buf. */
+const char *verdict_text(const struct pawl_lock_info *info, const struct pawl_owner_info *holder,
+                         char *buf, size_t size);
 
-/* Is @host, as the library gives it, this machine? */
-bool info_is_this_host(const char *host);
-/* Is this process, as the library describes it, alive? 0: gone; -1: not known, since it is on
- * another host, in another container or hidden, or there is nothing to compare with. */
-int info_alive(const char *host, const char *boot_id, int64_t pid, int64_t start);
-/* The same for the holder. */
-int info_process_alive(const struct pawl_lock_info *info);
-/* Both on this host: was process @pid started by @ancestor, or by one that it started? */
-bool info_process_below(int64_t pid, int64_t ancestor);
+enum liveness { LIVENESS_UNKNOWN, LIVENESS_EXITED, LIVENESS_ALIVE };
 
-/* "order:42@web1:4711" in short: label or owner, host, pid. */
-const char *info_holder(const struct pawl_lock_info *info, char *buf, size_t len);
-/* "pawl", "hash", "string". */
-const char *info_kind(const struct pawl_lock_info *info);
+/* Unknown for a process on another host or in another container. */
+enum liveness owner_liveness(const struct pawl_owner_info *owner);
+/* Whether the local process `pid` is the owner's live process or one of its descendants. */
+bool owner_is_ancestor(const struct pawl_owner_info *owner, int64_t pid);
+/* Returns "label@host:pid" in buf, or only the owner if its process is unknown. */
+const char *owner_summary(const struct pawl_owner_info *owner, char *buf, size_t size);
 
-/* Everything, with keys that never change. NULL without memory. */
-json_t *info_json(const void *key, size_t key_len, const struct pawl_lock_info *info);
-/* A name as JSON members "key" (made printable) and, if that is not the name itself, "key_hex". */
+const char *mode_name(enum pawl_mode mode);
+/* Compares elements of pawl_lock_list.locks in the order of pawl_list(). */
+int info_compare_names(const void *a, const void *b);
+
+json_t *info_json(const struct pawl_lock_info *info);
+/* Sets "key" to the printable name, and also "key_hex" if that changed it. */
 void json_set_key(json_t *object, const void *key, size_t key_len);
-
-/* Print a JSON value and a newline, and release it. Returns an exit code. */
+/* Prints the value as one ASCII line and releases it. Returns rc. */
 int json_print(json_t *value, int rc);
 
-/* "2026-11-29T15:54:43Z" of ms since 1970. */
-const char *time_text(int64_t ms, char *buf, size_t len);
+/* Formats Unix milliseconds as "2026-11-29T15:54:43Z". Returns buf. */
+const char *time_text(int64_t ms, char *buf, size_t size);
 
 #endif

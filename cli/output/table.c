@@ -1,106 +1,100 @@
-/* Rows of locks in columns. */
 #include "output/table.h"
 
+#include <stdlib.h>
 #include <string.h>
 
-#include "support/duration.h"
+#include "output/i18n.h"
 #include "output/lock_info.h"
 #include "output/printable.h"
-#include "output/i18n.h"
+#include "support/duration.h"
 
-#define NUMBERS_WIDTH 36 /* all columns but lock and holder, with the blanks between */
-#define ROW_TEXT (2 * NAME_TEXT + 128)
+#define FIXED_WIDTH 36 /* All columns except lock and holder. */
+#define MIN_NAMES_WIDTH 20
+#define FIXED_SIZE 128
+#define ROW_SIZE (4 * NAME_TEXT + FIXED_SIZE)
 
-struct widths {
-    int key;
-    int holder;
-    bool cut;
-};
-
-/* Lock and holder share what the numbers leave; in a pipe every name is whole. A terminal may say
- * that it has 65535 columns, as after "stty cols"; a row has room for NAME_TEXT of them. */
-static struct widths widths_of(int columns)
+static int compare_age(const void *a, const void *b)
 {
-    int most = columns < NAME_TEXT ? columns : NAME_TEXT;
-    int both = (most > NUMBERS_WIDTH + 20 ? most - NUMBERS_WIDTH : 20) - 1;
+    int64_t x = (*(struct pawl_lock_info *const *)a)->holders[0]->held_ms;
+    int64_t y = (*(struct pawl_lock_info *const *)b)->holders[0]->held_ms;
 
-    if (columns == 0)
-        return (struct widths){ 36, 28, false };
-    return (struct widths){ both * 11 / 20, both - both * 11 / 20, true };
+    return x == y ? info_compare_names(a, b) : x < y ? 1 : -1;
 }
 
-/* @text filled, and if need be cut, to @width columns. Returns the end of @to. */
-static char *put_cell(char *to, const char *text, int width, bool cut)
+void table_sort(struct pawl_lock_list *list)
 {
-    size_t columns = text_columns(text);
-    size_t most = (size_t)width;
-    size_t n = cut && columns > most ? text_fit(text, most - 1) : strlen(text);
+    if (list->n_locks > 1)
+        qsort(list->locks, list->n_locks, sizeof *list->locks, compare_age);
+}
 
-    memcpy(to, text, n);
-    to += n;
-    if (text[n] != '\0') {
-        *to++ = '~';
-        columns = text_columns(text) - text_columns(text + n) + 1;
+/* Writes a padded cell and a separator. Returns the end of the output. */
+static char *write_cell(char *out, const char *text, size_t width, bool truncate)
+{
+    size_t used = text_columns(text);
+    size_t len = truncate && used > width ? text_fit(text, width - 1) : strlen(text);
+
+    out = mempcpy(out, text, len);
+    if (text[len] != '\0') {
+        *out++ = '~';
+        used = used - text_columns(text + len) + 1;
     }
-    for (; columns < most; columns++)
-        *to++ = ' ';
-    *to = '\0';
-    return to;
+    for (; used < width; used++)
+        *out++ = ' ';
+    return stpcpy(out, " ");
+}
+
+/* The lock and the holder share the width that the fixed columns leave. */
+static char *write_names(char *out, const char *lock, const char *holder, int columns)
+{
+    int available = columns == 0 ? 66 : (columns < NAME_TEXT ? columns : NAME_TEXT) - FIXED_WIDTH;
+    size_t width = (size_t)(available > MIN_NAMES_WIDTH ? available : MIN_NAMES_WIDTH) - 1;
+    size_t lock_width = width * 11 / 20;
+
+    out = write_cell(out, lock, lock_width, columns != 0);
+    return write_cell(out, holder, width - lock_width, columns != 0);
 }
 
 void table_line(FILE *out, const char *text, int columns)
 {
-    size_t n = columns == 0 ? strlen(text) : text_fit(text, (size_t)columns);
+    size_t len = columns == 0 ? strlen(text) : text_fit(text, (size_t)columns);
 
-    (void)fprintf(out, "%.*s\n", (int)n, text);
+    (void)fprintf(out, "%.*s\n", (int)len, text);
 }
 
-void table_head(FILE *out, int columns)
+void table_header(FILE *out, int columns)
 {
-    struct widths w = widths_of(columns);
-    char line[ROW_TEXT];
-    char *to = put_cell(line, _("LOCK"), w.key, w.cut);
+    char line[ROW_SIZE];
 
-    *to++ = ' ';
-    to = put_cell(to, _("HOLDER"), w.holder, w.cut);
-    (void)snprintf(to, 100, " %3s %7s %7s %4s  %s", "N", _("HELD"), _("LEFT"), _("WAIT"),
-                   _("STATE"));
+    (void)snprintf(write_names(line, _("LOCK"), _("HOLDER"), columns), FIXED_SIZE,
+                   "%3s %7s %7s %4s  %s", "N", _("HELD"), _("LEFT"), _("WAIT"), _("STATE"));
     table_line(out, line, columns);
 }
 
-static const char *colour_of(enum verdict verdict, const struct pawl_lock_info *info)
+void table_row(FILE *out, const struct pawl_lock_info *info, int columns, bool color)
 {
-    if (verdict >= VERDICT_LATE)
-        return "\033[31m";
-    if (verdict != VERDICT_FINE)
-        return "\033[33m";
-    return info->lease_ms > 0 && info->remaining_ms * 2 < info->lease_ms ? "\033[33m" : "\033[32m";
-}
+    const struct pawl_owner_info *holder = info_worst_holder(info);
+    enum verdict verdict = holder_verdict(info, holder);
+    char line[ROW_SIZE], name[NAME_TEXT], owner[NAME_TEXT];
+    char held[DURATION_TEXT] = "-", left[DURATION_TEXT];
 
-void table_row(FILE *out, const struct scan_row *row, int columns, bool colour)
-{
-    const struct pawl_lock_info *info = row->info;
-    enum verdict verdict = info_verdict(info);
-    struct widths w = widths_of(columns);
-    char line[ROW_TEXT];
-    char text[NAME_TEXT];
-    char held[DURATION_TEXT] = "-";
-    char left[DURATION_TEXT];
-    char *to = put_cell(line, printable(row->key, row->key_len, text, sizeof text), w.key, w.cut);
-
-    *to++ = ' ';
-    to = put_cell(to, info_holder(info, text, sizeof text), w.holder, w.cut);
-    if (info->kind == PAWL_KIND_PAWL)
-        (void)duration_text(info->held_ms / 1000 * 1000, held, sizeof held);
-    if (info->remaining_ms < 0)
-        (void)snprintf(left, sizeof left, "%s", _("never"));
+    (void)printable(info->name, info->name_len, name, sizeof name);
+    if (info->n_holders > 1)
+        (void)snprintf(owner, sizeof owner, _("%zu holders (%s)"), info->n_holders,
+                       mode_name(info->mode));
     else
-        (void)duration_text(info->remaining_ms, left, sizeof left);
-    (void)snprintf(to, 100, " %3lld %7s %7s %4zu  %s", (long long)info->count, held, left,
+        (void)owner_summary(holder, owner, sizeof owner);
+    if (holder->held_ms >= 0)
+        (void)duration_text(holder->held_ms / 1000 * 1000, held, sizeof held);
+    (void)duration_text(holder->remaining_ms, left, sizeof left);
+    (void)snprintf(write_names(line, name, owner, columns), FIXED_SIZE, "%3lld %7s %7s %4zu  %s",
+                   (long long)holder->count, held, holder->remaining_ms < 0 ? _("never") : left,
                    info->n_waiters, verdict_name(verdict));
-    if (colour)
-        (void)fputs(colour_of(verdict, info), out);
+    if (color) /* Green, yellow or red. */
+        (void)fprintf(out, "\033[%dm",
+                      verdict == VERDICT_HEALTHY ? 32
+                      : verdict < VERDICT_LATE   ? 33
+                                                 : 31);
     table_line(out, line, columns);
-    if (colour)
+    if (color)
         (void)fputs("\033[0m", out);
 }

@@ -1,17 +1,17 @@
-/* Rows of locks for ls and watch. */
+/* The lock table of ls and watch. `columns` is the terminal's width; 0 disables truncation. */
 #ifndef CLI_OUTPUT_TABLE_H
 #define CLI_OUTPUT_TABLE_H
 
 #include <stdbool.h>
 #include <stdio.h>
 
-#include "common/scan.h"
+#include <pawl.h>
 
-/* The heading, and one row. @columns: of the terminal, which no line exceeds; 0: no terminal, and
- * then no name is cut. */
-void table_head(FILE *out, int columns);
-void table_row(FILE *out, const struct scan_row *row, int columns, bool colour);
-/* Any line of text, cut to the terminal, with its newline. */
+/* Sorts into display order: longest held first. */
+void table_sort(struct pawl_lock_list *list);
+void table_header(FILE *out, int columns);
+void table_row(FILE *out, const struct pawl_lock_info *info, int columns, bool color);
+/* Prints any text as one line. */
 void table_line(FILE *out, const char *text, int columns);
 
 #endif

@@ -127,11 +127,6 @@ int pawl_inspect_async(struct pawl_client *client, const void *key, size_t key_l
     return 0;
 }
 
-void pawl_lock_info_free(struct pawl_lock_info *info)
-{
-    free(info);
-}
-
 /* ---- Force-release ---- */
 
 static int revoke_new(struct pawl_client *client, const void *key, size_t key_len, uint64_t token,

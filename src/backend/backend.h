@@ -23,6 +23,7 @@
 #include <pawl.h>
 
 #include "backend/url.h"
+#include "backend/admin.h"
 #include "core/freeze.h"
 #include "core/lock_name.h"
 #include "net/loop.h"
@@ -142,7 +143,7 @@ struct pawli_query {
     unsigned flags;
     const void *value;
     size_t value_len;
-    struct pawl_lock_info *info; /* set by a successful inspect; the caller frees it */
+    struct pawl_lock_info *info; /* from inspect (backend/lock_info.h); the caller frees it */
     void (*done)(struct pawli_query *query, int result, const char *detail);
 };
 
@@ -194,6 +195,11 @@ struct pawli_backend {
     /* With PAWL_CAP_EXTEND. Like renew, but on behalf of one hold, and several may be in flight. */
     int (*extend)(struct pawli_store *store, struct pawli_renewal *renewal);
     int (*query)(struct pawli_store *store, struct pawli_query *query);
+
+    /* Blocking, on the caller's thread: see backend/admin.h. */
+    int (*list)(struct pawli_admin *admin, struct pawli_scan *scan);
+    /* Reports an unreachable server as a finding. Fails only if no server could be checked. */
+    int (*diagnose)(struct pawli_admin *admin, struct pawli_report *report);
 };
 
 #endif

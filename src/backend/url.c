@@ -594,3 +594,17 @@ void pawli_url_format(struct pawli_url *url, char *buf, size_t size)
         append_encoded(buf, size, prefix->value, UNRESERVED ":/");
     }
 }
+
+bool pawli_url_is_local(const struct pawli_url *url)
+{
+    for (size_t i = 0; i < url->n_endpoints; i++) {
+        const char *host = url->endpoints[i].host;
+        unsigned char ipv4[4];
+        bool loopback = (inet_pton(AF_INET, host, ipv4) == 1 && ipv4[0] == IN_LOOPBACKNET) ||
+                        strcmp(host, "::1") == 0 || strcmp(host, "localhost") == 0;
+
+        if (!loopback && !pawli_endpoint_is_unix(&url->endpoints[i]))
+            return false;
+    }
+    return true;
+}

@@ -51,6 +51,9 @@ int pawli_url_take_duration(struct pawli_url *url, const char *name, int64_t *va
  * strings from @url. The caller validates ranges. Returns 0, PAWL_EURL or PAWL_EINVAL. */
 int pawli_url_apply_options(struct pawli_url *url, struct pawl_client_options *opts);
 
+/* True if every endpoint is a Unix socket or a loopback address. */
+bool pawli_url_is_local(const struct pawli_url *url);
+
 /* Returns PAWL_EURL if a parameter has not been taken. */
 int pawli_url_check_unused(struct pawli_url *url);
 

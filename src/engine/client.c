@@ -176,6 +176,8 @@ static int open_store(struct pawl_client *client, struct pawli_url *url)
     char detail[PAWLI_DETAIL_LEN] = "out of memory";
     int rc;
 
+    client->uses_tls = url->tls;
+    client->is_local = pawli_url_is_local(url);
     pawli_holder_info(client->holder_info, sizeof client->holder_info);
     client->env = (struct pawli_store_env){ .loop = client->loop,
                                             .options = &client->opts,

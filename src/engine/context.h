@@ -16,6 +16,8 @@ struct pawl_client {
     unsigned generation;             /* see runtime/fork.h */
     struct pawl_client_options opts; /* owns its strings */
     char holder_info[PAWLI_HOLDER_INFO_LEN];
+    bool uses_tls;
+    bool is_local; /* the store is on this host */
     const struct pawli_backend *backend;
     unsigned capabilities; /* these two are copies: other threads may outlive the store */
     size_t hold_size;

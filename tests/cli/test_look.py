@@ -30,8 +30,8 @@ def rows(redis, *args):
     return json.loads(done.out)
 
 
-def test_ls_goes_on_after_it_was_stopped():
-    """Ctrl-Z and fg, while it waits for an answer."""
+def test_ls_survives_stop_and_continue():
+    """Simulates Ctrl-Z and fg during a scan."""
     with Redis() as redis:
         redis("EVAL", "for i = 1, 300000 do redis.call('SET', 'key:' .. i, '') end", "0")
         with started(redis, "ls") as ls:
@@ -62,6 +62,8 @@ def test_ls_lists_locks_and_nothing_else():
                 assert [row["key"] for row in found] == ["first", "second", "redisson", "rw"], found
                 assert found[0]["verdict"] == "fine" and found[0]["count"] == 1
                 assert found[2]["kind"] == "hash" and found[2]["count"] == 2
+                assert (found[3]["mode"], found[3]["verdict"]) == ("shared", "foreign")
+                assert [h["owner"] for h in found[3]["holders"]] == ["6b1f:57", "6b1f:58"]
                 assert [row["key"] for row in rows(redis, "sec*")] == ["second"]
                 redis("CONFIG", "RESETSTAT")
                 assert [row["key"] for row in rows(redis, "second")] == ["second"]
@@ -75,8 +77,8 @@ def test_ls_lists_locks_and_nothing_else():
         assert b"cmdstat_keys" not in redis("INFO", "commandstats")
 
 
-def test_what_pawl_keeps_beside_its_locks_is_none():
-    """Also for whoever looks without the prefix: a counter has no expiry, and must stay."""
+def test_ls_hides_auxiliary_keys():
+    """Even without the prefix, a token counter must not look like a stuck lock."""
     with Redis() as redis, started(redis, "--prefix", "shop:", "run", "k", "--", "sleep", "60"):
         await_true(lambda: redis("EXISTS", "shop:k"), "a holder")
         with started(redis, "--prefix", "shop:", "run", "k", "--", "true"):
@@ -84,7 +86,7 @@ def test_what_pawl_keeps_beside_its_locks_is_none():
             assert [row["key"] for row in rows(redis, "--strings")] == ["shop:k"]
 
 
-def test_a_clock_that_was_set_back_makes_no_negative_age():
+def test_backward_clock_step_gives_no_negative_age():
     with Redis() as redis:
         assert pawl(redis, "acquire", "k").code == 0
         token, since, lease, most = redis("HGET", "k", "@t").split(None, 3)
@@ -94,11 +96,11 @@ def test_a_clock_that_was_set_back_makes_no_negative_age():
 
 def test_ls_of_many_locks():
     with Redis() as redis:
-        for i in range(1500):
+        for i in range(10000):
             redis("HSET", f"m:{i}", "0" * 32, "1", "@t", f"{10 ** 15 + i} 1 30000 0 v1",
                   "@w", "h 1 1 b")
             redis("PEXPIRE", f"m:{i}", "30000")
-        assert len(rows(redis, "m:*")) == 1500
+        assert len(rows(redis, "m:*")) == 10000
 
 
 def test_prefix_and_odd_names():
@@ -118,20 +120,20 @@ def test_prefix_and_odd_names():
             assert done.code == 0 and json.loads(done.out)["kind"] == "pawl", done
 
 
-def test_show_in_words():
+def test_show_prints_holder_and_waiters():
     with Redis() as redis, held(redis), started(redis, "run", "--label", "next", "k", "--",
                                                 "true"):
         await_true(lambda: json.loads(pawl(redis, "show", "--json", "k").out)["n_waiters"] == 1,
                    "one waits")
         done = pawl(redis, "show", "k")
         assert done.code == 0
-        for word in ("owner", "token", "alive", "keeps up", "of a lease of 30s", ":next",
+        for word in ("owner", "token", "alive", "healthy", "of a lease of 30s", ":next",
                      "waiting     1"):
             assert word in done.out, (word, done)
         assert "@h" not in done.out
 
 
-def test_show_of_a_queue_that_somebody_else_wrote():
+def test_show_tolerates_malformed_queue_entries():
     with Redis() as redis, held(redis):
         with started(redis, "run", "k", "--", "true"):
             queue = await_true(lambda: redis("KEYS", "pawl:q:*"), "one waits")[0]
@@ -158,7 +160,7 @@ def test_show_verdicts():
             run.wait(5)
             assert verdict() == "dead"
             redis("HSET", "k", "f" * 32, "1")
-            assert verdict() == "shared"
+            assert verdict() == "corrupt"
             redis("HSET", "k", "@r", "1")
         redis("DEL", "k")
         redis("SET", "k", "x", "PX", "5000")
@@ -168,7 +170,7 @@ def test_show_verdicts():
         assert pawl(redis, "show", "k").code == REFUSED
 
 
-def test_a_short_lease_is_called_late_before_it_ends():
+def test_short_lease_is_reported_late_before_it_expires():
     with Redis() as redis, started(redis, "hold", "--for-pid", str(os.getpid()), "--lease",
                                    "1900ms", "k") as hold:
         await_true(lambda: redis("EXISTS", "k") == 1, "held")
@@ -177,8 +179,8 @@ def test_a_short_lease_is_called_late_before_it_ends():
         assert found == {"late"}
 
 
-def test_a_holder_in_another_container_is_not_called_dead():
-    """Its numbers mean nothing here, though host name and boot are the same."""
+def test_holder_in_another_container_is_not_reported_dead():
+    """Its pid or start time is meaningless here, although host name and boot id match."""
     for inner in (["--pid", "--mount-proc"], ["--time", "--boottime", "100000"]):
         skip_unless_permitted("unshare", *inner, "--fork", "true")
         with Redis() as redis:
@@ -189,7 +191,7 @@ def test_a_holder_in_another_container_is_not_called_dead():
                 await_true(lambda db=redis: db("EXISTS", "k") == 1, "held")
                 shown = json.loads(pawl(redis, "show", "--json", "k").out)
                 assert shown["verdict"] == "fine", shown
-                assert "not known" in pawl(redis, "show", "k").out
+                assert "not visible" in pawl(redis, "show", "k").out
                 if "--pid" in inner:
                     advice = pawl(redis, "doctor", "--symptom", "stuck", "k").out
                     assert "inside its container: ps" in advice, advice
@@ -198,7 +200,7 @@ def test_a_holder_in_another_container_is_not_called_dead():
                 inside.wait()
 
 
-def test_a_wrong_url_has_one_answer_from_all():
+def test_all_commands_reject_a_bad_url_alike():
     with Redis() as redis:
         for url in ("redis://127.0.0.1:x", "redis://127.0.0.1:99999", "redis://",
                     "redis://127.0.0.1:1?db=3", "redis://:%zz@127.0.0.1:1", redis.url + "?db=99"):
@@ -209,7 +211,7 @@ def test_a_wrong_url_has_one_answer_from_all():
                 assert done.code == shown.code and why in done.err, (command, shown, done)
 
 
-def test_looking_fails_by_cause():
+def test_exit_code_reflects_the_cause():
     for command in (["ls"], ["show", "k"], ["break", "--yes", "k"], ["release", "k", "0" * 32]):
         assert pawl("redis://127.0.0.1:1", *command).code == UNREACHABLE, command
         assert pawl("nonsense:", *command).code == USAGE, command
@@ -220,8 +222,8 @@ def test_looking_fails_by_cause():
         assert pawl("redis://127.0.0.1:1", *command).code == USAGE, command
 
 
-def test_one_verdict_everywhere():
-    """ls, show, doctor and break judge alike, whatever lies at the key."""
+def test_commands_agree_on_the_verdict():
+    """ls, show, doctor and break report the same verdict."""
     with Redis() as redis:
         def compare(verdict):
             shown = json.loads(pawl(redis, "show", "--json", "k").out)
@@ -246,7 +248,7 @@ def test_one_verdict_everywhere():
         owner = json.loads(pawl(redis, "acquire", "--json", "k").out)["owner"]
         compare("dead")
         redis("HSET", "k", "f" * 32, "1")
-        compare("shared")
+        compare("corrupt")
         redis("HDEL", "k", owner)
         assert pawl(redis, "break", "--yes", "k").code == 0
         compare("revoked")
@@ -288,7 +290,7 @@ EVERY = [["ls"], ["show", "k"], ["break", "--yes", "k"], ["acquire", "--wait", "
          ["verify", "--seconds", "1", "k"], ["bench", "--seconds", "1"]]
 
 
-def test_every_command_says_why_a_server_is_no_use():
+def test_every_command_explains_an_unusable_server():
     def refused(redis, word, code, commands=None):
         for command in commands or EVERY:
             done = pawl(redis, *command)
@@ -301,16 +303,16 @@ def test_every_command_says_why_a_server_is_no_use():
         refused(redis.url.replace("//", "//looker:x@", 1), "'time' command", DENIED)
         refused(redis.url.replace("//", "//looker:y@", 1), "WRONGPASS", DENIED)
         redis("CONFIG", "SET", "maxmemory", "1kb")
-        refused(redis, "memory limit", REFUSED, [c for c in EVERY if "new" in c or "verify" in c])
+        refused(redis, "memory", REFUSED, [c for c in EVERY if "new" in c or "verify" in c])
         assert rows(redis)[0]["key"] == "k" and pawl(redis, "show", "k").code == 0
-        # Revoking writes a field; the way that works then is said, and works.
+        # Revoking needs memory. The suggested alternative does not.
         done = pawl(redis, "break", "--yes", "k")
         advice = shlex.split(done.err.rsplit(": ", 1)[1])
         assert done.code == REFUSED and pawl(redis, *advice[1:], "--yes").code == 0, done
         assert redis("EXISTS", "k") == 0
 
 
-def test_break_revokes_what_was_seen_and_writes_an_audit_line():
+def test_break_revokes_the_inspected_grant_and_audits():
     with Redis() as redis, folder() as top:
         audit = os.path.join(top, "audit")
         assert pawl(redis, "break", "--yes", "k").code == 1
@@ -351,7 +353,7 @@ def test_audit_line_has_the_uid_of_a_user_without_a_name():
         assert json.loads(done.stderr.splitlines()[0])["by"] == "54321", done
 
 
-def test_break_now_lets_the_next_one_in():
+def test_break_now_hands_off_to_the_next_waiter():
     with Redis() as redis, folder() as top, held(redis):
         mark = os.path.join(top, "mark")
         with started(redis, "run", "k", "--", "touch", mark) as waiter:
@@ -366,7 +368,7 @@ def test_break_now_lets_the_next_one_in():
             assert told[0]["action"] == "break-now" and "message" in told[-1], told
 
 
-def test_break_asks_on_a_terminal():
+def test_break_prompts_on_a_terminal():
     with Redis() as redis, held(redis, "k", "--lease", "900ms") as run:
         for answer, code in (("n\n", 1), ("\n", 1), ("y\n", 0)):
             with Terminal(PAWL, "break", "--now", "k", env=environment(redis)) as terminal:
@@ -376,7 +378,7 @@ def test_break_asks_on_a_terminal():
         assert run.wait(5) == LOST
 
 
-def test_break_of_another_clients_lock_spares_the_next_one():
+def test_foreign_break_spares_a_new_holder():
     with Redis() as redis:
         redis("SET", "k", "old", "PX", "60000")
         with Terminal(PAWL, "break", "--now", "--foreign", "k",
@@ -400,7 +402,7 @@ def test_break_of_another_clients_lock():
         assert redis("EXISTS", "k") == 0
 
 
-def test_advice_asks_the_same_store():
+def test_suggested_command_uses_the_same_store():
     with Redis() as redis, folder() as top:
         path = os.path.join(top, "config")
         with open(path, "w", encoding="utf-8") as file:

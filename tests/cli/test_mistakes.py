@@ -1,6 +1,5 @@
 #!/usr/bin/env python3
-"""docs/troubleshooting.md: each classic mistake is made here, and pawl doctor must print what the
-page says that it prints."""
+"""Reproduces each mistake in docs/troubleshooting.md and checks the quoted doctor output."""
 import contextlib
 import ctypes
 import os
@@ -14,7 +13,7 @@ from clitest import (BUILD, PAWL, SOURCE, Redis, await_true, folder, pawl, read_
 
 PAGE = read_file(os.path.join(SOURCE, "docs", "troubleshooting.md"))
 QUESTIONS = {9, 26, 27, 28, 30}
-LEVEL = r"(?:FAIL|WARN|note|ok|ask): "
+LEVEL = r"(?:FAIL|WARN|note|ok|check): "
 
 
 def sections():
@@ -22,15 +21,15 @@ def sections():
     found = {}
     for number, text in re.findall(r"^### (\d+)\. (.*?)(?=^##|\Z)", PAGE, re.M | re.S):
         seen = re.search(r"\*\*Doctor:\*\*(.*?)\*\*Remedy:\*\*", text, re.S)
-        assert seen, f"section {number} does not say how it looks"
+        assert seen, f"section {number} has no Doctor paragraph"
         quoted = re.findall(f"`({LEVEL}[^`]+)`", seen.group(1).replace("\n", " "))
         assert quoted, f"section {number} quotes nothing that doctor prints"
         found[int(number)] = [re.sub(r"\\\.\\\.\\\.", ".*", re.escape(text)) for text in quoted]
     return found
 
 
-def look(redis, number, *args):
-    """Until doctor prints all that the section quotes."""
+def expect_section(redis, number, *args):
+    """Wait until doctor prints everything that the section quotes."""
     wanted = sections()[number]
     done = None
 
@@ -46,72 +45,72 @@ def look(redis, number, *args):
 
 @contextlib.contextmanager
 def held(redis, *args):
-    """A holder, and the pid that the lock names."""
+    """Yield a running holder and the pid recorded in its lock."""
     with started(redis, "run", *args, "--", "sleep", "60") as run:
         yield run, int(await_true(lambda: redis("HGET", args[-1], "@w"), "held").split()[1])
 
 
-def test_every_section_is_tried():
+def test_every_section_is_covered():
     text = read_file(__file__)
-    tried = {int(n) for n in re.findall(r"look\([a-z]+, ([0-9]+)", text)} | {19} | QUESTIONS
+    tried = {int(n) for n in re.findall(r"expect_section\([a-z]+, ([0-9]+)", text)} | {19} | QUESTIONS
     assert set(sections()) == set(range(1, 31)) == tried, set(sections()) ^ tried
 
 
-def test_taking_and_giving_back():
+def test_acquire_and_release_mistakes():
     with Redis() as redis:
         redis("SETNX", "order:1", "1")
-        look(redis, 1, "order:1")
-        look(redis, 2, "order:1")
+        expect_section(redis, 1, "order:1")
+        expect_section(redis, 2, "order:1")
         redis("SET", "order:1", "web-1", "PX", "60000")
-        look(redis, 5, "order:1")
+        expect_section(redis, 5, "order:1")
         redis("DEL", "order:1")
         redis("HSET", "order:1", "12", "3")
         redis("PEXPIRE", "order:1", "60000")
-        look(redis, 7, "order:1")
+        expect_section(redis, 7, "order:1")
         with held(redis, "order:2"):
             redis("DEL", "order:2")
-            look(redis, 3, "order:2")
-            look(redis, 4, "order:2")
+            expect_section(redis, 3, "order:2")
+            expect_section(redis, 4, "order:2")
         with started(redis, "run", "order:3", "--", PAWL, "run", "--new-owner", "order:3",
                      "--", "true"):
-            look(redis, 6, "order:3")
+            expect_section(redis, 6, "order:3")
 
 
-def test_a_release_that_is_missed():
+def test_missed_release():
     with Redis() as redis, held(redis, "--lease", "300ms", "order:1"):
         owner = [field for field in redis("HKEYS", "order:1") if not field.startswith(b"@")][0]
         for _ in range(25):
             assert pawl(redis, "acquire", "--lease", "200ms", "--owner", owner.decode(),
                         "order:1").code == 0
-        look(redis, 8, "order:1")
+        expect_section(redis, 8, "order:1")
 
 
 def test_queues():
     with Redis() as redis, contextlib.ExitStack() as stack:
         stack.enter_context(held(redis, "order:1"))
-        look(redis, 17, "order:1")
+        expect_section(redis, 17, "order:1")
         for _ in range(3):
             stack.enter_context(started(redis, "run", "order:1", "--", "true"))
-        look(redis, 10, "order:1")
-        look(redis, 18, "order:1")
+        expect_section(redis, 10, "order:1")
+        expect_section(redis, 18, "order:1")
 
 
-def test_how_long():
+def test_lease_mistakes():
     with Redis() as redis:
         with held(redis, "--max-hold", "none", "order:1"):
-            look(redis, 12, "order:1")
+            expect_section(redis, 12, "order:1")
         with held(redis, "--lease", "300ms", "order:2"):
-            look(redis, 13, "order:2")
+            expect_section(redis, 13, "order:2")
         with held(redis, "order:3") as (run, supervisor):
             os.kill(supervisor, signal.SIGKILL)
             run.wait(10)
-            look(redis, 15, "order:3")
+            expect_section(redis, 15, "order:3")
         with started(redis, "hold", "--for-pid", str(os.getpid()), "--lease", "8s",
                      "order:4") as hold:
             await_true(lambda: redis("EXISTS", "order:4"), "held")
             os.kill(hold.pid, signal.SIGSTOP)
-            look(redis, 11, "order:4")
-            look(redis, 14, "order:4")
+            expect_section(redis, 11, "order:4")
+            expect_section(redis, 14, "order:4")
             os.kill(hold.pid, signal.SIGCONT)
 
 
@@ -122,10 +121,10 @@ def test_clock_steps():
         with open(path, "wb") as out:
             out.write(bytes(ctypes.c_int64(90 * 10 ** 9)))
         with Redis(env={"LD_PRELOAD": shim, "PAWL_CLOCK_FILE": path}) as redis:
-            look(redis, 16)
+            expect_section(redis, 16)
             with open(path, "r+b") as out:
                 out.write(bytes(ctypes.c_int64(-90 * 10 ** 9)))
-            assert re.search("clock is [0-9]+ ms behind ours", pawl(redis, "doctor").out)
+            assert re.search("clock is [0-9]+ ms behind this host", pawl(redis, "doctor").out)
 
 
 def test_names_and_connections():
@@ -138,25 +137,25 @@ def test_names_and_connections():
         for _ in range(1100):
             with socket.socket(socket.AF_UNIX) as one:
                 one.connect(redis.socket)
-        look(redis, 20)
+        expect_section(redis, 20)
 
 
-def test_the_server():
+def test_server_mistakes():
     at_once = ("--repl-diskless-sync-delay", "0")
     with Redis(*at_once, tcp=True) as redis, Redis(*at_once, tcp=True) as replica:
-        look(redis, 21)
+        expect_section(redis, 21)
         redis("CONFIG", "SET", "maxmemory", "100mb", "maxmemory-policy", "allkeys-lru")
-        look(redis, 22)
+        expect_section(redis, 22)
         replica("REPLICAOF", "127.0.0.1", redis.port)
         await_true(lambda: b"master_link_status:up" in replica("INFO", "replication"), "in step")
-        look(replica, 23)
+        expect_section(replica, 23)
         replica("REPLICAOF", "NO", "ONE")
         redis("REPLICAOF", "127.0.0.1", replica.port)
         await_true(lambda: b"connected_slaves:1" in replica("INFO", "replication"), "a replica")
-        look(replica, 24)
+        expect_section(replica, 24)
 
 
-def test_far_away():
+def test_high_latency():
     with Redis("--enable-debug-command", "yes") as redis:
         slow = True
 
@@ -166,15 +165,15 @@ def test_far_away():
         thread = threading.Thread(target=delay)
         thread.start()
         try:
-            look(redis, 25, "--read-only")
+            expect_section(redis, 25, "--read-only")
         finally:
             slow = False
             thread.join()
 
 
-def test_what_no_tool_can_see():
+def test_manual_checks():
     with Redis() as redis:
-        look(redis, 29, "--symptom", "twice")
+        expect_section(redis, 29, "--symptom", "twice")
         done = pawl(redis, "doctor", "--production")
         for number in QUESTIONS:
             for text in sections()[number]:

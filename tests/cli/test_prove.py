@@ -6,7 +6,7 @@ import signal
 from clitest import BUSY, UNREACHABLE, USAGE, Redis, await_true, pawl, queued, started
 
 
-def test_verify_finds_nothing_wrong_with_a_lock():
+def test_verify_passes_on_a_healthy_store():
     with Redis() as redis:
         done = pawl(redis, "verify", "--clients", "4", "--seconds", "1", "--json", "k")
         report = json.loads(done.out)
@@ -14,11 +14,11 @@ def test_verify_finds_nothing_wrong_with_a_lock():
         assert report["sections"] > 20 and report["overlaps"] == 0 and report["disorders"] == 0
         assert len(report["per_client"]) == 4 and min(report["per_client"]) > 0, report
         done = pawl(redis, "verify", "--seconds", "1", "k")
-        assert done.code == 0 and "it excludes" in done.out and "#" in done.out, done
+        assert done.code == 0 and "mutual exclusion held" in done.out and "#" in done.out, done
 
 
-def test_verify_finds_a_lock_that_is_taken_away():
-    # A saboteur lets everybody in: what verify must not call exclusion.
+def test_verify_detects_overlapping_holders():
+    # Deleting the key lets several workers in at once.
     with Redis() as redis, started(redis, "verify", "--clients", "4", "--seconds", "2", "--hold",
                                    "20ms", "--json", "k") as verify:
         while verify.poll() is None:
@@ -27,7 +27,7 @@ def test_verify_finds_a_lock_that_is_taken_away():
         assert verify.returncode == 1 and report["overlaps"] > 0, report
 
 
-def test_verify_goes_on_after_its_connections_were_cut():
+def test_verify_survives_a_reconnect():
     with Redis() as redis, started(redis, "verify", "--seconds", "2", "--json", "k") as verify:
         await_true(lambda: redis("EXISTS", "k"), "begun")
         redis("CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes")
@@ -35,7 +35,7 @@ def test_verify_goes_on_after_its_connections_were_cut():
         assert report["excludes"] and report["failures"] <= 4, report
 
 
-def test_verify_cut_short_blocks_the_lock_for_a_moment_only():
+def test_interrupted_verify_leaves_a_short_lease():
     with Redis() as redis, started(redis, "verify", "--hold", "60s", "k") as verify:
         await_true(lambda: redis("EXISTS", "k"), "held")
         verify.send_signal(signal.SIGTERM)
@@ -43,7 +43,7 @@ def test_verify_cut_short_blocks_the_lock_for_a_moment_only():
         assert redis("PTTL", "k") <= 5000
 
 
-def test_verify_of_a_lock_that_is_in_use_calls_it_busy():
+def test_verify_reports_a_busy_lock():
     with Redis() as redis:
         assert pawl(redis, "acquire", "k").code == 0
         assert pawl(redis, "verify", "--seconds", "1", "k").code == BUSY
@@ -67,21 +67,21 @@ def test_verify_without_a_store():
     assert pawl("redis://127.0.0.1:1", "verify").code == USAGE
 
 
-def test_bench_measures_beside_the_raw_limits():
+def test_bench_reports_each_measurement():
     with Redis() as redis:
         done = pawl(redis, "bench", "--seconds", "1", "--locks", "200", "--json")
         rows = {row["what"]: row for row in json.loads(done.out)}
-        assert done.code == 0 and set(rows) == {"ping", "set-del", "pair", "handoff", "many"}
+        assert done.code == 0 and set(rows) == {"inspect", "pair", "handoff", "many"}
         assert all(row["n"] > 10 and row["p50_ms"] <= row["p99_ms"] for row in rows.values())
         assert rows["many"]["n"] == 200
         done = pawl(redis, "bench", "--seconds", "1", "--locks", "10")
-        assert done.code == 0 and "#" in done.out and "WARNING" not in done.err
+        assert done.code == 0 and "#" in done.out and "load" in done.err
         assert not [key for key in redis("KEYS", "*") if b":f:" not in key]
-    done = pawl("redis://192.0.2.1", "bench", "--connect-timeout", "200ms")
-    assert "WARNING" in done.err and done.code == UNREACHABLE
+    done = pawl("redis://127.0.0.1:1", "bench")
+    assert done.code == UNREACHABLE
 
 
-def test_lease_from_what_is_seen():
+def test_lease_from_sampled_holds():
     with Redis() as redis:
         with started(redis, "run", "k", "--", "sleep", "0.8"):
             done = pawl(redis, "lease", "--for", "1500ms", "--every", "50ms", "--json", "k")
@@ -93,14 +93,14 @@ def test_lease_from_what_is_seen():
         assert pawl(redis, "lease", "--for", "100ms", "--every", "60s", "k", seconds=5).code == 1
 
 
-def test_lease_goes_on_after_a_restart():
+def test_lease_sampling_survives_a_restart():
     with Redis() as redis:
         assert pawl(redis, "acquire", "--lease", "1h", "k").code == 0
         with started(redis, "lease", "--for", "3s", "--every", "50ms", "--json", "*") as lease:
-            def has_looked():
+            def has_scanned():
                 stats = redis("INFO", "commandstats")
                 return b"cmdstat_scan:" in stats and b"cmdstat_scan:calls=1," not in stats
-            await_true(has_looked, "a whole look")
+            await_true(has_scanned, "a complete scan")
             redis.kill()
             redis.start()
             report = json.loads(lease.stdout.read())
@@ -116,7 +116,7 @@ def test_lease_from_metrics():
     assert report["p50_ms"] == 1000 and report["p99_ms"] == 1000 and report["longest_ms"] == 10000
     done = pawl(None, "lease", "--metrics", "-", stdin=text.encode())
     assert "2 to 3 times" in done.out and "crash" in done.out, done
-    # The order service tells its holds twice.
+    # The order service exports two histograms of the same holds.
     twice = text + text.replace("pawld_", "pawl_client_")
     done = pawl(None, "lease", "--metrics", "-", "--json", stdin=twice.encode())
     assert json.loads(done.out)["holds"] == 100, done
@@ -125,7 +125,7 @@ def test_lease_from_metrics():
     busy = busy.replace(" 100\n", " 10000000\n")
     done = pawl(None, "lease", "--metrics", "-", "--json", stdin=busy.encode())
     assert json.loads(done.out)["p99_ms"] == 100, done
-    # The next series begins anew, also where it has more from its first bucket on.
+    # A second series counts separately, even if its first bucket is larger.
     text += text.replace(" 50\n", " 200\n").replace(" 99\n", " 200\n").replace(" 100\n", " 200\n")
     done = pawl(None, "lease", "--metrics", "-", "--json", stdin=text.encode())
     assert json.loads(done.out)["holds"] == 300, done

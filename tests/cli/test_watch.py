@@ -17,7 +17,7 @@ def screen(redis, *args, **kwargs):
     return Terminal(PAWL, "watch", *args, env=environment(redis, TERM="xterm"), **kwargs)
 
 
-def test_lines_where_stdout_is_no_terminal():
+def test_prints_events_without_a_terminal():
     with Redis() as redis, folder() as top:
         path = os.path.join(top, "events")
         with open(path, "wb") as out, \
@@ -36,7 +36,7 @@ def test_lines_where_stdout_is_no_terminal():
                     await_true(lambda: ("handed-over", "a1") in events(), "the handoff")
                     waiter.send_signal(signal.SIGTERM)
                     await_true(lambda: ("gone", "a1") in events(), "gone")
-            # Who renews gives back at once what is revoked: too soon to be seen for sure.
+            # A renewing holder would release a revoked lock before watch could see it.
             assert pawl(redis, "acquire", "a2").code == 0
             await_true(lambda: ("granted", "a2") in events(), "granted")
             assert pawl(redis, "break", "--yes", "a2").code == 0
@@ -52,7 +52,7 @@ def test_another_clients_lock_has_no_age_and_no_token():
         assert watch.stdout.readline().decode().endswith(f"'order:1' {'f' * 32}\n")
 
 
-def test_every_lock_has_its_line_and_its_whole_name():
+def test_every_lock_is_printed_with_its_full_name():
     names = [f"{i:04}" for i in range(5000)] + ["long" * 100, "锁" * 100, "l1\nl2"]
     with Redis() as redis, folder() as top:
         for name in names:
@@ -71,7 +71,7 @@ def test_every_lock_has_its_line_and_its_whole_name():
         assert sorted(seen) == sorted(names)
 
 
-def test_a_reader_that_goes_ends_it():
+def test_exits_when_the_pipe_closes():
     with Redis() as redis, started(redis, "run", "k", "--", "sleep", "60"):
         await_true(lambda: redis("EXISTS", "k"), "held")
         done = subprocess.run(["sh", "-c", f'"{PAWL}" watch --every 100ms | head -1'], timeout=20,
@@ -79,7 +79,7 @@ def test_a_reader_that_goes_ends_it():
         assert b"'k'" in done.stdout
 
 
-def test_lines_on_a_terminal_that_is_dumb():
+def test_prints_events_on_a_dumb_terminal():
     with Redis() as redis, started(redis, "run", "k", "--", "sleep", "60"):
         await_true(lambda: redis("EXISTS", "k"), "held")
         with Terminal(PAWL, "watch", env=environment(redis, TERM="dumb")) as terminal:
@@ -108,9 +108,9 @@ def test_full_screen():
             assert terminal.end() == 130
 
 
-def test_small_screens_and_those_of_no_known_size():
+def test_small_and_unknown_screen_sizes():
     def lines(terminal):
-        """Of the last whole screen."""
+        """Return the lines of the last complete screen."""
         terminal.read()
         screens = [s for s in terminal.text.split("\x1b[H") if s.endswith("\x1b[J")]
         return screens[-1].split("\r\n") if screens else []
@@ -127,7 +127,7 @@ def test_small_screens_and_those_of_no_known_size():
                 assert terminal.end() == 0
 
 
-def test_no_colour_when_asked():
+def test_no_color_is_respected():
     with Redis() as redis, started(redis, "run", "k", "--", "sleep", "60"):
         await_true(lambda: redis("EXISTS", "k"), "held")
         with Terminal(PAWL, "watch", "--every", "100ms",
@@ -138,7 +138,7 @@ def test_no_colour_when_asked():
             assert terminal.end() == 0
 
 
-def test_a_lost_store_is_shown_and_found_again():
+def test_shows_an_outage_and_recovers():
     with Redis() as redis, screen(redis, "--every", "100ms") as terminal:
         terminal.await_text("q: quit")
         redis.kill()
@@ -149,7 +149,7 @@ def test_a_lost_store_is_shown_and_found_again():
         assert terminal.end() == 0
 
 
-def test_a_connection_closed_between_two_looks_is_no_trouble():
+def test_reconnects_silently_between_polls():
     with Redis() as redis, started(redis, "watch", "--every", "500ms") as watch:
         for name in ("a", "b"):
             assert pawl(redis, "acquire", name).code == 0
@@ -180,12 +180,12 @@ def test_in_tmux():
             lines = shown().splitlines()
             assert lines[0].startswith("pawl watch") and len(lines) <= 24, lines
             subprocess.run([*tmux, "send-keys", "q"], env=env, check=True)
-            await_true(lambda: "LOCK" not in shown(), "the screen is given back")
+            await_true(lambda: "LOCK" not in shown(), "the screen is restored")
         finally:
             subprocess.run([*tmux, "kill-server"], env=env, check=False)
 
 
-def test_under_nohup_it_goes_on():
+def test_ignores_sighup_under_nohup():
     with Redis() as redis, subprocess.Popen(
             ["nohup", PAWL, "watch", "--json", "--every", "100ms"], env=environment(redis),
             stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as watch:
@@ -199,6 +199,6 @@ def test_under_nohup_it_goes_on():
             watch.kill()
 
 
-def test_what_does_not_work_at_the_start_is_said():
+def test_startup_errors_are_fatal():
     assert pawl("redis://127.0.0.1:1", "watch").code == UNREACHABLE
     assert pawl("redis://127.0.0.1:1", "watch", "--every", "1ms").code == USAGE

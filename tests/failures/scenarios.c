@@ -28,9 +28,9 @@ static void inspect(struct fixture *fx, const struct pawl_lock *lock)
     int rc = TIMED(fx, 2000, pawl_inspect(fx->client, fx->key, strlen(fx->key), &info));
 
     if (check_result(fx, rc, 0)) {
-        assert_string_equal(info->owner, pawl_lock_owner(lock));
-        assert_int_equal(info->count, pawl_lock_hold_count(lock));
-        assert_int_equal(info->token, pawl_lock_token(lock));
+        assert_string_equal(info->holders[0]->owner, pawl_lock_owner(lock));
+        assert_int_equal(info->holders[0]->count, pawl_lock_hold_count(lock));
+        assert_int_equal(info->holders[0]->token, pawl_lock_token(lock));
     }
     pawl_lock_info_free(info);
 }
@@ -234,7 +234,7 @@ static void use_completions(struct fixture *fx)
             fx, pawl_inspect_async(fx->client, fx->key, strlen(fx->key), on_inspected, &done), 0)) {
         await_completion(fx, &done);
         if (check_result(fx, done.result, 0))
-            assert_string_equal(done.info->owner, pawl_lock_owner(lock));
+            assert_string_equal(done.info->holders[0]->owner, pawl_lock_owner(lock));
         pawl_lock_info_free(done.info);
     }
     memset(&done, 0, sizeof done);

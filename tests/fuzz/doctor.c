@@ -1,110 +1,89 @@
-/* Fuzz: what pawl doctor makes of a server's answers: INFO, CONFIG, SLOWLOG, TIME and refusals by
- * ACL. Any of them may come in any form. Input: the text of INFO up to a NUL, then the replies. */
-#include <hiredis/hiredis.h>
+/* Fuzzes the Redis backend's diagnose and list functions with arbitrary replies.
+ * Input: the INFO text up to a NUL, then the other replies in RESP. */
+#include <jansson.h>
 
-#include "../../cli/doctor/doctor.h"
-#include "../../cli/output/printable.h"
-#include "../../cli/common/scan.h"
+#include "backend/redis/admin/admin.h"
+#include "backend/redis/admin/session.h"
+#include "backend/redis/conn/resp.h"
+#include "backend/report.h"
 #include "fuzz.h"
 
-struct store {
-    redisReader *reader;
-};
+static char empty_string[1];
+static struct pawli_replies replies;
+static redisReply info_reply, *last_reply;
 
-/* ---- in place of cli/common/store.c: the next reply, whatever was asked ---- */
+bool __wrap_pawli_session_open(struct pawli_session *session, struct pawli_admin *admin,
+                               size_t primary);
+const redisReply *__wrap_pawli_session_send(struct pawli_session *session, const char *const *argv);
 
-static redisReply *next(struct store *s)
+bool __wrap_pawli_session_open(struct pawli_session *session, struct pawli_admin *admin,
+                               size_t primary)
 {
-    void *reply = NULL;
-
-    return redisReaderGetReply(s->reader, &reply) == REDIS_OK ? reply : NULL;
+    *session = (struct pawli_session){ .admin = admin };
+    return primary == 0;
 }
 
-redisReply *store_command(struct store *s, const char *fmt, ...)
+/* A session never returns a NULL string. */
+static const redisReply *fill_strings(redisReply *reply)
 {
-    (void)fmt;
-    return next(s);
+    if (reply->str == NULL)
+        reply->str = empty_string;
+    for (size_t i = 0; i < reply->elements; i++)
+        (void)fill_strings(reply->element[i]);
+    return reply;
 }
 
-redisReply *store_argv(struct store *s, int argc, const char **argv, const size_t *lens)
+const redisReply *__wrap_pawli_session_send(struct pawli_session *session, const char *const *argv)
 {
-    for (int i = 0; i < argc; i++)
-        FUZZ_CHECK(strlen(argv[i]) == lens[i]);
-    return next(s);
+    if (strcmp(argv[0], "INFO") == 0)
+        return &info_reply;
+    if (last_reply != NULL)
+        pawli_replies_drop(&replies);
+    last_reply = NULL;
+    if (pawli_replies_next(&replies, &last_reply) == 0 && last_reply != NULL)
+        return fill_strings(last_reply);
+    session->error = PAWL_ECONNECT;
+    return pawli_reply_at(&info_reply, 0);
 }
 
-redisReply *store_receive(struct store *s)
+static int check_name(struct pawli_scan *scan, const char *name, size_t len)
 {
-    return next(s);
-}
-
-int store_send(struct store *s, const char *fmt, ...)
-{
-    (void)s;
-    (void)fmt;
+    (void)scan;
+    FUZZ_CHECK(len > 0 && name[len] == '\0');
     return 0;
 }
 
-int store_open(const struct options *o, struct store **ret_store, char *why, size_t why_len)
+static void check_printable(const char *text)
 {
-    (void)o;
-    (void)ret_store;
-    (void)snprintf(why, why_len, "not here");
-    return PAWL_ECONNECT;
-}
+    json_t *utf8 = json_string(text);
 
-void store_close(struct store *s)
-{
-    (void)s;
-}
-
-/* ---- the target ---- */
-
-/* Each finding is complete, and a terminal can show it. */
-static void check_findings(const struct doctor *d)
-{
-    const json_t *one;
-    size_t i;
-
-    FUZZ_CHECK(json_array_size(d->findings) > 0);
-    json_array_foreach(d->findings, i, one)
-    {
-        const char *seen = json_string_value(json_object_get(one, "seen"));
-
-        FUZZ_CHECK(seen != NULL);
-        FUZZ_CHECK(is_printable(seen, strlen(seen)));
-    }
-}
-
-static void look(struct doctor *d)
-{
-    struct scan all = { .strings = true };
-    char why[256] = "";
-
-    doctor_server(d);
-    doctor_speed(d);
-    doctor_rights(d);
-    check_findings(d);
-    (void)scan_keys(&all, d->store, d->opt, "*", why, sizeof why);
-    FUZZ_CHECK(is_printable(why, strlen(why)));
-    scan_done(&all);
+    FUZZ_CHECK(utf8 != NULL);
+    json_decref(utf8);
+    for (; *text != '\0'; text++)
+        FUZZ_CHECK((unsigned char)*text >= ' ' && *text != '\x7f');
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t len)
 {
     struct fuzz_input in = { data, len };
-    struct options opt = { .url = "redis://example", .json = true, .prefix = "p:" };
-    struct store store = { store_reader() };
-    struct doctor d = { .opt = &opt, .store = &store, .production = true };
+    struct pawl_client_options options = { .prefix = "p:" };
+    struct pawli_admin admin = { .options = &options };
+    struct pawli_scan scan = { .pattern = "*", .max_keys = SIZE_MAX, .add = check_name };
+    struct pawli_report *report = calloc(1, sizeof *report);
 
-    FUZZ_CHECK(store.reader != NULL);
-    d.info = fuzz_text(&in, '\0');
-    d.findings = json_array();
+    FUZZ_CHECK(report != NULL && pawli_replies_init(&replies) == 0);
+    last_reply = NULL;
+    info_reply = (redisReply){ .type = REDIS_REPLY_STRING, .str = fuzz_text(&in, '\0') };
     if (in.left > 0)
-        (void)redisReaderFeed(store.reader, (const char *)in.at, in.left);
-    look(&d);
-    json_decref(d.findings);
-    free(d.info);
-    redisReaderFree(store.reader);
+        (void)pawli_replies_feed(&replies, in.at, in.left);
+    (void)pawli_redis_diagnose(&admin, report);
+    FUZZ_CHECK(report->result.n_findings > 0);
+    for (size_t i = 0; i < report->result.n_findings; i++)
+        check_printable(report->result.findings[i]->message);
+    (void)pawli_redis_list(&admin, &scan);
+    check_printable(admin.detail);
+    pawl_report_free(&report->result);
+    pawli_replies_destroy(&replies);
+    free(info_reply.str);
     return 0;
 }

@@ -21,7 +21,7 @@ fuzz_orders = static_library('fuzz_orders',
 fuzz_targets = {
   'args': [[fuzz_cli], []],
   'client': [[fake_redis], sim_world],
-  'doctor': [[fuzz_cli], []], # has store.c's functions itself
+  'doctor': [[], []],
   'http': [[fuzz_orders], []],
   'key': [[], []],
   'order': [[fuzz_orders], []],
@@ -34,6 +34,7 @@ fuzz_targets = {
 
 # Functions replaced at link time.
 fuzz_wraps = {
+  'doctor': ['-Wl,--wrap=pawli_session_open,--wrap=pawli_session_send'],
   'peer': ['-Wl,--wrap=pawli_random_id'],
 }
 

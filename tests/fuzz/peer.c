@@ -126,7 +126,7 @@ static void done(struct pawli_request *req)
     FUZZ_CHECK(one->open && !w.submitting);
     FUZZ_CHECK(req->reply.code >= -100 && req->reply.code <= PAWLI_QUEUED);
     one->open = false;
-    free(req->reply.info);
+    pawl_lock_info_free(req->reply.info);
     req->reply.info = NULL;
 }
 

@@ -56,19 +56,19 @@ static void note_shown(uint64_t *hash, const char *text)
 
 static void note_info(uint64_t *hash, const struct pawl_lock_info *info)
 {
-    FUZZ_CHECK(info->count >= 0 && info->lease_ms >= 0 && info->n_owners >= 0);
-    FUZZ_CHECK(info->n_listed <= info->n_waiters);
-    note_shown(hash, info->owner);
-    note_shown(hash, info->host);
-    note_shown(hash, info->boot_id);
-    fuzz_note_int(hash, info->remaining_ms);
-    fuzz_note_int(hash, info->count);
-    fuzz_note_int(hash, (int64_t)info->token);
+    FUZZ_CHECK(info->holders[0]->count >= 0 && info->holders[0]->lease_ms >= 0);
+    FUZZ_CHECK(info->waiters_len <= info->n_waiters);
+    note_shown(hash, info->holders[0]->owner);
+    note_shown(hash, info->holders[0]->host);
+    note_shown(hash, info->holders[0]->boot_id);
+    fuzz_note_int(hash, info->holders[0]->remaining_ms);
+    fuzz_note_int(hash, info->holders[0]->count);
+    fuzz_note_int(hash, (int64_t)info->holders[0]->token);
     fuzz_note_int(hash, (int64_t)info->n_waiters);
-    for (size_t i = 0; i < info->n_listed; i++) {
-        note_shown(hash, info->waiters[i].owner);
-        note_shown(hash, info->waiters[i].host);
-        FUZZ_CHECK(info->waiters[i].waiting_ms >= 0);
+    for (size_t i = 0; i < info->waiters_len; i++) {
+        note_shown(hash, info->waiters[i]->owner);
+        note_shown(hash, info->waiters[i]->host);
+        FUZZ_CHECK(info->waiters[i]->waiting_ms >= 0);
     }
 }
 
@@ -129,7 +129,7 @@ static void take(uint64_t *hash, unsigned op, unsigned n, const redisReply *repl
         fuzz_note_int(hash, q.req.reply.code);
         note_answer(hash, &q.req);
     }
-    free(q.req.reply.info);
+    pawl_lock_info_free(q.req.reply.info);
 }
 
 /* Parses the input in chunks of @piece bytes and returns a hash of the results. */

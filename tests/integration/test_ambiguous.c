@@ -181,8 +181,8 @@ static void late_reply_is_not_matched_to_another_request(void **state)
         }
         EXPECT_RESULT(refuse(client, "job1", 1000, 0), PAWL_BUSY);
         EXPECT_RESULT(pawl_inspect(client, "job3", 4, &info), 0);
-        assert_true(info->token == tokens[3]);
-        assert_string_equal(info->owner, pawl_lock_owner(locks[3]));
+        assert_true(info->holders[0]->token == tokens[3]);
+        assert_string_equal(info->holders[0]->owner, pawl_lock_owner(locks[3]));
         pawl_lock_info_free(info);
         for (int j = 0; j < 5; j++)
             EXPECT_RESULT(give_back(locks[j]), 0);
@@ -210,8 +210,9 @@ static void *use_own_key(void *arg)
 
         if (pawl_lock_acquire(u->client, key, strlen(key), &opts, &lock) != 0 ||
             pawl_inspect(u->client, key, strlen(key), &info) != 0 ||
-            info->token != pawl_lock_token(lock) ||
-            strcmp(info->owner, pawl_lock_owner(lock)) != 0 || pawl_lock_release(lock) != 0)
+            info->holders[0]->token != pawl_lock_token(lock) ||
+            strcmp(info->holders[0]->owner, pawl_lock_owner(lock)) != 0 ||
+            pawl_lock_release(lock) != 0)
             u->n_bad++;
         pawl_lock_info_free(info);
         pawl_lock_free(lock);

@@ -42,7 +42,7 @@ static void async_lock_lifecycle(void **state)
     EXPECT_RESULT(pawl_inspect_async(client, "job", 3, on_inspected, &done), 0);
     await_done(client, &done, 2000);
     EXPECT_RESULT(done.result, 0);
-    assert_string_equal(done.info->owner, pawl_lock_owner(lock));
+    assert_string_equal(done.info->holders[0]->owner, pawl_lock_owner(lock));
     pawl_lock_info_free(done.info);
 
     memset(&done, 0, sizeof done);

@@ -32,19 +32,19 @@ static void inspect_reports_holder_and_lease(void **state)
     struct pawl_lock_info *none = NULL;
 
     assert_int_equal(info->kind, PAWL_KIND_PAWL);
-    assert_string_equal(info->owner, pawl_owner_text(owner));
-    assert_int_equal(info->count, 2);
-    assert_int_equal(info->n_owners, 1);
-    assert_true(info->token == pawl_lock_token(outer));
-    assert_in_range(info->remaining_ms, 1, 5000);
-    assert_int_equal(info->lease_ms, 5000);
-    assert_in_range(info->held_ms, 0, slack_ms(3000));
-    assert_true(info->since_ms > INT64_C(1700000000000));
-    assert_int_equal(info->pid, getpid());
-    assert_string_equal(info->host, POD_NAME);
-    assert_true(info->process_start > 0);
-    assert_true(strlen(info->boot_id) > 0);
-    assert_false(info->revoked);
+    assert_string_equal(info->holders[0]->owner, pawl_owner_text(owner));
+    assert_int_equal(info->holders[0]->count, 2);
+    assert_int_equal(info->n_holders, 1);
+    assert_true(info->holders[0]->token == pawl_lock_token(outer));
+    assert_in_range(info->holders[0]->remaining_ms, 1, 5000);
+    assert_int_equal(info->holders[0]->lease_ms, 5000);
+    assert_in_range(info->holders[0]->held_ms, 0, slack_ms(3000));
+    assert_true(info->holders[0]->since_ms > INT64_C(1700000000000));
+    assert_int_equal(info->holders[0]->pid, getpid());
+    assert_string_equal(info->holders[0]->host, POD_NAME);
+    assert_true(info->holders[0]->process_start > 0);
+    assert_true(strlen(info->holders[0]->boot_id) > 0);
+    assert_false(info->holders[0]->revoked);
     assert_in_range(malloc_usable_size(info), 1, 1000); /* "pawl ls" keeps one per lock */
     pawl_lock_info_free(info);
     EXPECT_RESULT(give_back(inner), PAWL_STILL_HELD);
@@ -66,16 +66,16 @@ static void inspect_reports_foreign_locks(void **state)
 
     server_do(s, "SET text stranger PX 5000");
     info = look(client, "text");
-    assert_int_equal(info->kind, PAWL_KIND_STRING);
-    assert_string_equal(info->owner, "stranger");
-    assert_in_range(info->remaining_ms, 1, 5000);
+    assert_int_equal(info->kind, PAWL_KIND_AMBIGUOUS);
+    assert_string_equal(info->holders[0]->owner, "stranger");
+    assert_in_range(info->holders[0]->remaining_ms, 1, 5000);
     pawl_lock_info_free(info);
     server_do(s, "HSET hash someone:7 3");
     info = look(client, "hash");
-    assert_int_equal(info->kind, PAWL_KIND_HASH);
-    assert_string_equal(info->owner, "someone:7");
-    assert_int_equal(info->count, 3);
-    assert_int_equal(info->remaining_ms, -1); /* no TTL */
+    assert_string_equal(info->layout, "hash");
+    assert_string_equal(info->holders[0]->owner, "someone:7");
+    assert_int_equal(info->holders[0]->count, 3);
+    assert_int_equal(info->holders[0]->remaining_ms, -1); /* no TTL */
     pawl_lock_info_free(info);
     server_do(s, "HSET hash other:9 1");
     EXPECT_RESULT(pawl_inspect(client, "hash", 4, &info), PAWL_EWRONGTYPE);
@@ -94,7 +94,7 @@ static void inspect_escapes_control_characters(void **state)
 
     server_do(s, "SET text %b", "esc\x1b[2J\nnew\0line", (size_t)16);
     info = look(client, "text");
-    for (const char *c = info->owner; *c != '\0'; c++)
+    for (const char *c = info->holders[0]->owner; *c != '\0'; c++)
         assert_true((unsigned char)*c >= ' ' && *c != 0x7f);
     pawl_lock_info_free(info);
     pawl_client_close(client);
@@ -122,8 +122,8 @@ static void inspect_shows_the_waiters(void **state)
         info = look(a, "job");
         n_waiters = info->n_waiters;
         if (n_waiters == 3) {
-            assert_int_equal(info->waiters[0].pid, getpid());
-            assert_int_equal(strspn(info->waiters[0].owner, "0123456789abcdef"), 32);
+            assert_int_equal(info->waiters[0]->pid, getpid());
+            assert_int_equal(strspn(info->waiters[0]->owner, "0123456789abcdef"), 32);
         }
         pawl_lock_info_free(info);
     } while (n_waiters < 3);
@@ -164,7 +164,7 @@ static void revoked_lock_is_free_after_its_lease(void **state)
     EXPECT_RESULT(pawl_force_release(b, "job", 3, pawl_lock_token(lock) + 1, 0), PAWL_NOT_OWNER);
     EXPECT_RESULT(pawl_force_release(b, "job", 3, pawl_lock_token(lock), 0), 0);
     info = look(b, "job");
-    assert_true(info->revoked);
+    assert_true(info->holders[0]->revoked);
     pawl_lock_info_free(info);
     next = take(b, "job", 5000, 5000);
     /* Exactly one notification precedes the grant. */
@@ -268,9 +268,56 @@ static void inspect_ignores_out_of_range_metadata(void **state)
 
     server_do(s, "HSET job owner 1 @t %s", "1 9000000000000000000 1 9000000000000000000 v1");
     info = look(client, "job");
-    assert_int_equal(info->hard_deadline_ms, 0);
+    assert_int_equal(info->holders[0]->hard_deadline_ms, 0);
     pawl_lock_info_free(info);
     pawl_client_close(client);
+}
+
+static void list_is_sorted_filtered_and_without_the_prefix(void **state)
+{
+    struct server *s = *state;
+    struct pawl_client_options options = PAWL_CLIENT_OPTIONS_INIT;
+    struct pawl_client *client;
+    struct pawl_lock_list *list;
+    struct pawl_lock *lock;
+
+    options.prefix = "p*:";
+    EXPECT_RESULT(pawl_client_open(s->url, &options, &client), 0);
+    EXPECT_RESULT(pawl_lock_acquire(client, "b\0c", 3, NULL, &lock), 0);
+    server_do(s, "SET p*:a x");
+    server_do(s, "SET pp:b x");
+    EXPECT_RESULT(pawl_list(client, NULL, PAWL_LIST_AMBIGUOUS, 0, &list), 0);
+    assert_int_equal(list->n_locks, 2);
+    assert_string_equal(list->locks[0]->name, "a");
+    assert_int_equal(list->locks[1]->name_len, 3);
+    assert_true(list->locks[1]->holders[0]->token == pawl_lock_token(lock));
+    assert_false(list->truncated);
+    pawl_lock_list_free(list);
+    EXPECT_RESULT(pawl_list(client, "a*", 0, 0, &list), 0);
+    assert_int_equal(list->n_locks, 0);
+    pawl_lock_list_free(list);
+    EXPECT_RESULT(pawl_list(client, NULL, ~0u, 0, &list), PAWL_EINVAL);
+    pawl_lock_free(lock);
+    pawl_client_close(client);
+}
+
+static void diagnose_returns_the_message_and_its_arguments(void **state)
+{
+    struct server *s = *state;
+    struct pawl_client *client = open_client(s->url, NULL);
+    struct pawl_report *report;
+    size_t i = 0;
+
+    server_do(s, "CONFIG SET maxmemory-policy allkeys-lru");
+    EXPECT_RESULT(pawl_diagnose(client, PAWL_DIAGNOSE_READ_ONLY, &report), 0);
+    pawl_client_close(client);
+    while (i < report->n_findings && strcmp(report->findings[i]->id, "eviction") != 0)
+        i++;
+    assert_true(i < report->n_findings);
+    assert_int_equal(report->findings[i]->severity, PAWL_SEVERITY_WARN);
+    assert_non_null(strstr(report->findings[i]->message, "policy allkeys-lru: a held lock"));
+    assert_string_equal(report->findings[i]->args[0], "allkeys-lru");
+    pawl_report_free(report);
 }
 
 int main(void)
@@ -281,6 +328,8 @@ int main(void)
         SERVED(inspect_escapes_control_characters),
         SERVED(inspect_shows_the_waiters),
         SERVED(inspect_ignores_out_of_range_metadata),
+        SERVED(list_is_sorted_filtered_and_without_the_prefix),
+        SERVED(diagnose_returns_the_message_and_its_arguments),
         SERVED(revoked_lock_is_free_after_its_lease),
         SERVED(revoked_lock_is_free_once_its_holder_has_released_it),
         SERVED(revoked_lock_is_free_once_its_client_is_closed),

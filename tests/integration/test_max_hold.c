@@ -141,14 +141,15 @@ static void max_hold_is_finite_by_default(void **state)
 
     assert_in_range(pawl_lock_max_hold_remaining_ms(lock), 170000, 180000);
     EXPECT_RESULT(pawl_inspect(client, "job", 3, &info), 0);
-    assert_in_range(info->hard_deadline_ms - info->since_ms, 179000, 186000);
+    assert_in_range(info->holders[0]->hard_deadline_ms - info->holders[0]->since_ms, 179000,
+                    186000);
     pawl_lock_info_free(info);
     EXPECT_RESULT(give_back(lock), 0);
     opts.max_hold_ms = PAWL_UNLIMITED;
     lock = take_with(client, "job", &opts);
     assert_int_equal(pawl_lock_max_hold_remaining_ms(lock), PAWL_UNLIMITED);
     EXPECT_RESULT(pawl_inspect(client, "job", 3, &info), 0);
-    assert_int_equal(info->hard_deadline_ms, 0);
+    assert_int_equal(info->holders[0]->hard_deadline_ms, 0);
     pawl_lock_info_free(info);
     EXPECT_RESULT(give_back(lock), 0);
     pawl_client_close(client);

@@ -126,9 +126,9 @@ static void hold_ids_are_never_exposed(void **state)
     lock = take(client, "job", 600, 0);
     id = hold_id(s, "job");
     EXPECT_RESULT(pawl_inspect(client, "job", 3, &info), 0);
-    assert_null(strstr(info->owner, id));
-    assert_null(strstr(info->host, id));
-    assert_null(strstr(info->boot_id, id));
+    assert_null(strstr(info->holders[0]->owner, id));
+    assert_null(strstr(info->holders[0]->host, id));
+    assert_null(strstr(info->holders[0]->boot_id, id));
     pawl_lock_info_free(info);
     assert_null(strstr(pawl_lock_owner(lock), id));
     /* Make sure that the log is not empty. */

@@ -623,53 +623,52 @@ class Cluster(unittest.TestCase):
 
 
 class Inspect(Case):
-    def test_each_kind(self):
+    def test_each_layout(self):
         self.assertEqual(self.s.inspect()[0], NOT_LOCKED)
         self.s.acquire(1)
         self.s.acquire(2)
-        code, _, kind, left, holds, owners, *rest = self.s.inspect()
-        self.assertEqual((code, kind, holds, owners), (0, b"hash", 2, 1))
-        self.near(left, 30000)
-        fields = dict(zip(rest[:-1:2], rest[1:-1:2]))
-        self.assertEqual(fields[ME.encode()], b"2")
+        code, _, layout, mode, limit, n_holders, [holder], *_ = self.s.inspect()
+        self.assertEqual((code, layout, mode, limit, n_holders), (0, b"pawl", b"0", 1, 1))
+        owner, _, count, ttl_ms, *_ = holder
+        self.assertEqual((owner, count), (ME.encode(), 2))
+        self.near(ttl_ms, 30000)
         self.command("SET", "k", "v" * 200)
-        reply = self.s.inspect()
-        self.assertEqual((reply[2], reply[3], reply[4]), (b"string", -1, b"v" * 128))
+        self.assertEqual(self.s.inspect()[2:7],
+                         [b"string", b"0", 1, 1, [[b"v" * 128, b"", 1, -1]]])
         self.command("DEL", "k")
         self.put_other_type("list")
         self.assertEqual(self.s.inspect()[0], WRONGTYPE)
 
-    def test_no_hold_id_is_shown(self):
+    def test_hold_ids_are_not_returned(self):
         self.s.acquire(0x1234abcd)
         self.assertNotIn("1234abcd", repr(self.s.inspect()))
 
-    def test_the_lease_is_not_that_of_a_hold_that_has_ended(self):
+    def test_lease_of_a_released_hold_is_ignored(self):
         self.s.acquire(1, lease=2000)
         self.s.acquire(2, lease=30000)
         self.s.release(2)
         self.command("PEXPIRE", "k", 1000)
-        rest = self.s.inspect()[6:-1]
-        self.assertEqual(dict(zip(rest[::2], rest[1::2]))[b"@t"].split()[2], b"2000")
+        [[*_, lease_ms, _, _]] = self.s.inspect()[6]
+        self.assertEqual(lease_ms, 2000)
 
-    def test_a_read_write_lock_of_redisson_may_have_many_owners(self):
+    def test_redisson_read_lock_is_shared(self):
         self.command("HSET", "k", "mode", "read", "u1:1", 1, "u2:7", 2)
-        _, _, _, _, _, owners, *rest = self.s.inspect()
-        self.assertEqual((owners, rest[:2]), (1, [b"u1:1", b"1"]))
+        self.assertEqual(self.s.inspect()[2:7],
+                         [b"hash", b"1", 0, 2, [[b"u1:1", b"", 1, -1], [b"u2:7", b"", 2, -1]]])
 
-    def test_a_lock_entered_very_often_is_still_its_owners(self):
+    def test_owner_is_found_among_many_holds(self):
         for number in range(600):
             self.s.acquire(number)
-        _, _, _, _, holds, owners, *rest = self.s.inspect()
-        fields = dict(zip(rest[:-1:2], rest[1:-1:2]))
-        self.assertEqual((holds, owners, fields[ME.encode()]), (600, 1, b"600"))
-        self.assertIn(b"@t", fields)
+        [[owner, _, count, *_]] = self.s.inspect()[6]
+        self.assertEqual((owner, count), (ME.encode(), 600))
 
-    def test_a_large_foreign_hash_is_cut(self):
+    def test_large_foreign_hash_is_sampled(self):
         for i in range(0, 5000, 500):
             self.command("HSET", "k", *[x for j in range(i, i + 500) for x in (f"f{j}", 1)])
         self.command("HSET", "k", "mode", "read")
-        self.assertEqual(self.s.inspect()[0], 0)
-        self.assertLess(len(self.s.inspect()), 200)
+        n_holders, holders = self.s.inspect()[5:7]
+        self.assertEqual(n_holders, 5000)
+        self.assertLessEqual(len(holders), 100)
 
 
 class Force(Case):

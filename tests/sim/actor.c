@@ -446,9 +446,9 @@ static void inspected(void *arg, int result, struct pawl_lock_info *info)
 {
     struct call *call = arg;
 
-    if (complete_call(call, "inspected", result) && result == 0 && info->n_owners > 1)
+    if (complete_call(call, "inspected", result) && result == 0 && info->n_holders > 1)
         sim_fail(call->actor->client->w, "I1: inspect shows %lld owners",
-                 (long long)info->n_owners);
+                 (long long)info->n_holders);
     pawl_lock_info_free(info);
 }
 

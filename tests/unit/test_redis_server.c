@@ -39,12 +39,12 @@ static void open_unix(struct fixture *fx)
 
 static void check_and_free(struct pawl_lock_info *info)
 {
-    assert_string_equal(info->owner, "00112233445566778899aabbccddeeff:u1");
-    assert_int_equal(info->count, 2);
-    assert_string_equal(info->host, "host");
-    assert_int_equal(info->pid, 12);
-    assert_string_equal(info->boot_id, "abcdef01");
-    free(info);
+    assert_string_equal(info->holders[0]->owner, "00112233445566778899aabbccddeeff:u1");
+    assert_int_equal(info->holders[0]->count, 2);
+    assert_string_equal(info->holders[0]->host, "host");
+    assert_int_equal(info->holders[0]->pid, 12);
+    assert_string_equal(info->holders[0]->boot_id, "abcdef01");
+    pawl_lock_info_free(info);
 }
 
 static void lock_lifecycle(void **state)

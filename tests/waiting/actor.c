@@ -269,11 +269,11 @@ static void do_inspect(char **word)
         printf("inspect %s\n", pawl_result_name(rc));
         return;
     }
-    printf("inspect PAWL_OK %s %lld %zu %zu", info->owner, (long long)info->held_ms,
-           info->n_waiters, info->n_listed);
-    for (size_t i = 0; i < info->n_listed; i++)
-        printf(" %s,%lld,%lld", info->waiters[i].owner, (long long)info->waiters[i].pid,
-               (long long)info->waiters[i].waiting_ms);
+    printf("inspect PAWL_OK %s %lld %zu %zu", info->holders[0]->owner,
+           (long long)info->holders[0]->held_ms, info->n_waiters, info->waiters_len);
+    for (size_t i = 0; i < info->waiters_len; i++)
+        printf(" %s,%lld,%lld", info->waiters[i]->owner, (long long)info->waiters[i]->pid,
+               (long long)info->waiters[i]->waiting_ms);
     printf("\n");
     pawl_lock_info_free(info);
 }

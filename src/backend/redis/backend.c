@@ -4,6 +4,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "backend/redis/admin/admin.h"
 #include "backend/redis/lock/acquire.h"
 #include "backend/redis/lock/release.h"
 #include "backend/redis/lock/renew.h"
@@ -235,4 +236,6 @@ const struct pawli_backend pawli_redis_backend = {
     .renew = pawli_redis_renew,
     .extend = pawli_redis_extend,
     .query = redis_query,
+    .list = pawli_redis_list,
+    .diagnose = pawli_redis_diagnose,
 };

@@ -7,6 +7,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "backend/redis/admin/inspect.h"
 #include "backend/redis/conn/errors.h"
 #include "backend/redis/lock/token.h"
 #include "backend/redis/lock/format.h"
@@ -208,7 +209,8 @@ static int read_inspect(struct pawli_request *req, const redisReply *reply)
         return 0;
     if (req->reply.code != 0)
         return PAWL_EPROTOCOL;
-    return pawli_redis_read_info(reply, &req->reply.info);
+    return pawli_redis_read_info(reply, req->key->name + req->key->prefix_len,
+                                 req->key->name_len - req->key->prefix_len, &req->reply.info);
 }
 
 /* For replies that are only a code. @positive and @other are the statuses that the script uses. */

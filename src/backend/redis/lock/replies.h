@@ -11,7 +11,4 @@
 int pawli_redis_read_answer(struct pawli_request *req, const redisReply *reply, char *detail,
                             size_t detail_len);
 
-/* The rest of an INSPECT reply that began with code 0. Gives *ret_info, one allocation. */
-int pawli_redis_read_info(const redisReply *reply, struct pawl_lock_info **ret_info);
-
 #endif

@@ -1,72 +1,68 @@
--- inspect: what an operator may see. Writes nothing and never answers a hold id.
--- KEYS: lock, queue
--- Answer: {0, now us, 'hash', remaining ms, number of holds, owners, field, value, ...}
---         {0, now us, 'string', remaining ms, value, shortened}
---         {6, now} free   {-8, now} not a lock
---         The first two end in an array: number of waiters, and of the first 100 of them: asked
---         ms, owner, who.
-local K, Q = KEYS[1], KEYS[2]
-local time = redis.call('TIME')
-local now = time[1] * 1000000 + time[2]
---@import check_key
-local kind = redis.call('TYPE', K).ok
-if kind == 'none' then return {6, now} end
-local code = check_key(K, kind)
-if code then return {code, now} end
-local waiters = {0}
-if redis.call('TYPE', Q).ok == 'zset' then
-  waiters[1] = redis.call('ZCOUNT', Q, 0, 3e15)
-  local entries = redis.call('ZRANGE', Q, 0, 99)
-  for i = 1, #entries do
-    local asked, owner, who = string.match(entries[i],
-      '^w%x+\n[^\n]*\n[^\n]*\n%d+\n%d+\n%d+\n(%d+)\n([^\n]*)\n(.*)$')
-    if not asked then break end
-    local n = #waiters
-    waiters[n + 1], waiters[n + 2], waiters[n + 3] = asked, owner, who
+-- Describes a lock's holders and waiters. It writes nothing and never returns a hold id.
+--
+-- Replies: {PAWL_NOT_LOCKED | PAWL_EWRONGTYPE | PAWL_EVERSION, now_us}
+--          {PAWL_OK, now_us, layout, mode, limit, n_holders, holders, n_waiters, waiters}
+-- layout:  'pawl', or the Redis type of another client's lock
+-- holder:  {owner, holder_info, count, ttl_ms, token, granted_ms, lease_ms, lifetime_ms, revoked}
+--          Another client's holder ends after ttl_ms.
+-- waiter:  {owner, holder_info, mode, requested_ms}
+local lock, queue = KEYS[1], KEYS[2]
+
+--@import server_time, check_key
+local now_us = server_time()
+local key_type = redis.call('TYPE', lock).ok
+local code = key_type == 'none' and PAWL_NOT_LOCKED or check_key(lock, key_type)
+if code then return {code, now_us} end
+
+local ttl_ms = redis.call('PTTL', lock)
+local n_waiters, waiters = 0, {}
+if redis.call('TYPE', queue).ok == 'zset' then
+  n_waiters = redis.call('ZCOUNT', queue, 0, MAX_TICKET)
+  for _, entry in ipairs(redis.call('ZRANGE', queue, 0, MAX_LISTED - 1)) do
+    local _, _, mode, _, _, _, _, requested_ms, owner, info = string.match(entry, ENTRY_PATTERN)
+    if owner then waiters[#waiters + 1] = {owner, info, mode, requested_ms} end
   end
 end
-if kind == 'string' then
-  return {0, now, kind, redis.call('PTTL', K), redis.call('GETRANGE', K, 0, 127),
-          waiters}
+if key_type == 'string' then
+  local holder = {redis.call('GETRANGE', lock, 0, MAX_VALUE - 1), '', 1, ttl_ms}
+  return {PAWL_OK, now_us, key_type, EXCLUSIVE_MODE, 1, 1, {holder}, n_waiters, waiters}
 end
-local all
--- Somebody else's large hash must not hold up the server. A lock that its owner has entered so
--- often is large as well, and of a part of it one would not see whose it is.
-if redis.call('HLEN', K) > 512 and not redis.call('HMGET', K, '@t')[1] then
-  all = redis.call('HSCAN', K, '0', 'COUNT', 64)[2]
-else
-  all = redis.call('HGETALL', K)
+
+--@import parse_grant
+local grant_text, holder_info, revoked, redisson_mode =
+  unpack(redis.call('HMGET', lock, FIELD_GRANT, FIELD_HOLDER_INFO, FIELD_REVOKED, 'mode'))
+local grant = parse_grant(grant_text)
+-- Only sample another client's hash: reading a large one would block the server.
+local fields = grant and redis.call('HGETALL', lock) or
+               redis.call('HSCAN', lock, '0', 'COUNT', MAX_LISTED)[2]
+local owners, live_lease_ms = {}, 0
+for i = 1, #fields, 2 do
+  local name, value = fields[i], tonumber(fields[i + 1]) or 0
+  if string.sub(name, 1, string.len(HOLD_PREFIX)) == HOLD_PREFIX then
+    live_lease_ms = math.max(live_lease_ms, value)
+  elseif string.sub(name, 1, 1) ~= '@' and name ~= 'mode' then
+    owners[#owners + 1] = {name = string.sub(name, 1, MAX_TEXT), count = value}
+  end
 end
-local answer = {0, now, kind, redis.call('PTTL', K), 0, 0}
-local holds, owners, n, shared, lease, terms = 0, 0, 6, false, 0, nil
-for i = 1, #all, 2 do
-  local field = all[i]
-  if string.sub(field, 1, 2) == '@h' then
-    holds = holds + 1
-    lease = math.max(lease, tonumber(all[i + 1]) or 0)
-  elseif field == 'mode' then
-    -- A read-write lock of Redisson's: several who read are no fault.
-    shared = true
+-- A damaged record without an owner still blocks acquires, so show it.
+owners[1] = owners[1] or {name = '', count = 0}
+
+-- The longest lease may belong to a released hold, and would make renewals look overdue.
+local lease_ms = grant and tonumber(grant.longest_lease_ms)
+if grant and live_lease_ms > 0 and ttl_ms >= 0 then
+  lease_ms = math.min(lease_ms, math.max(live_lease_ms, ttl_ms))
+end
+local holders = {}
+for i = 1, math.min(#owners, MAX_LISTED) do
+  local name, count = owners[i].name, owners[i].count
+  if grant then
+    holders[i] = {name, string.sub(holder_info or '', 1, MAX_TEXT), count, ttl_ms, grant.token,
+                  grant.granted_ms, lease_ms, grant.max_lifetime_ms, revoked and 1 or 0}
   else
-    local owner = string.sub(field, 1, 1) ~= '@'
-    if owner then owners = owners + 1 end
-    if not owner or owners == 1 then
-      answer[n + 1], answer[n + 2] = string.sub(field, 1, 256), string.sub(all[i + 1], 1, 256)
-      n = n + 2
-      if field == '@t' then terms = n end
-    end
-    if n >= 64 then break end
+    holders[i] = {name, '', count, ttl_ms}
   end
 end
-local token, since, longest, most = string.match(terms and answer[terms] or '',
-                                                 GRANT_PATTERN)
-if token then
-  if lease == 0 or answer[4] < 0 then lease = longest end
-  -- The lease there may be that of a hold that has ended (see release). By it the renewals of the
-  -- others would seem to come late.
-  lease = math.min(tonumber(longest), math.max(lease, answer[4]))
-  answer[terms] = token .. ' ' .. since .. ' ' .. string.format('%.0f', lease) .. ' ' .. most
-end
-answer[5], answer[6] = holds, shared and math.min(owners, 1) or owners
-answer[n + 1] = waiters
-return answer
+-- A Redisson read-write lock has no limit: even its writer may also appear as a reader.
+return {PAWL_OK, now_us, grant and 'pawl' or key_type,
+        redisson_mode == 'read' and SHARED_MODE or EXCLUSIVE_MODE, redisson_mode and 0 or 1,
+        redisson_mode and redis.call('HLEN', lock) - 1 or #owners, holders, n_waiters, waiters}

@@ -1,0 +1,268 @@
+/* pawl_list() and pawl_diagnose(), which run a blocking backend function on the caller's thread. */
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "backend/admin.h"
+#include "backend/report.h"
+#include "engine/context.h"
+
+#define BATCH_SIZE 256 /* Inspections in flight at once. */
+
+struct admin {
+    struct pawli_admin base;
+    struct pawl_client *client;
+};
+
+struct job_call {
+    struct pawli_call call;
+    struct pawli_job *job;
+};
+
+struct inspection {
+    struct pawli_query query;
+    struct listing *listing;
+};
+
+struct listing {
+    struct admin admin;
+    struct pawli_scan scan;
+    struct pawli_job job;
+    struct pawl_lock_list *list;
+    struct inspection batch[BATCH_SIZE];
+    size_t batch_len;
+    size_t n_pending;
+    int error; /* The first error in the batch. */
+    char detail[PAWLI_DETAIL_LEN];
+};
+
+static void finish_job(struct pawli_job *job, int result, const char *detail)
+{
+    pawli_operation_end(job->finish_arg, result, detail);
+}
+
+static void start_job(struct pawli_task *task)
+{
+    struct job_call *c = PAWLI_CONTAINER(task, struct job_call, call.op.start);
+
+    if (c->call.client->stopped)
+        finish_job(c->job, PAWL_ECLOSED, NULL);
+    else
+        c->job->start(c->job, c->call.client->store);
+}
+
+static int run_job(struct pawli_admin *base, struct pawli_job *job)
+{
+    struct pawl_client *client = PAWLI_CONTAINER(base, struct admin, base)->client;
+    struct job_call *c = pawli_call_new(client, sizeof *c, start_job);
+    int rc = PAWL_ENOMEM;
+
+    if (c != NULL) {
+        c->job = job;
+        job->finish = finish_job;
+        job->finish_arg = &c->call.op;
+        rc = pawli_client_run(client, &c->call.op, PAWLI_NEVER, PAWL_EINDETERMINATE);
+    }
+    if (rc < 0)
+        (void)snprintf(base->detail, sizeof base->detail, "%s", pawl_error_detail());
+    return rc;
+}
+
+static int check_arguments(struct pawl_client *client, unsigned flags, unsigned valid_flags,
+                           const void *ret)
+{
+    if (ret == NULL)
+        return pawli_fail(PAWL_EINVAL, "the output pointer is NULL");
+    if ((flags & ~valid_flags) != 0)
+        return pawli_fail(PAWL_EINVAL, "flags=%#x: the valid bits are %#x", flags, valid_flags);
+    return pawli_client_check(client);
+}
+
+/* The reference keeps the client's options valid if another thread closes it. */
+static struct admin admin_begin(struct pawl_client *client)
+{
+    return (struct admin){ { .options = &client->opts, .run = run_job }, pawli_client_ref(client) };
+}
+
+static int admin_end(struct admin *admin, int rc)
+{
+    pawli_client_unref(admin->client);
+    return rc < 0 ? pawli_fail_text(rc, rc == PAWL_ENOMEM ? pawl_strerror(rc) : admin->base.detail)
+                  : 0;
+}
+
+static void on_inspected(struct pawli_query *query, int result, const char *detail)
+{
+    struct listing *l = PAWLI_CONTAINER(query, struct inspection, query)->listing;
+
+    if (result < 0 && result != PAWL_EWRONGTYPE && result != PAWL_EKEY && l->error == 0) {
+        l->error = result;
+        (void)snprintf(l->detail, sizeof l->detail, "%s",
+                       detail != NULL ? detail : pawl_strerror(result));
+    }
+    if (--l->n_pending == 0)
+        l->job.finish(&l->job, l->error, l->detail);
+}
+
+static void start_batch(struct pawli_job *job, struct pawli_store *store)
+{
+    struct listing *l = PAWLI_CONTAINER(job, struct listing, job);
+
+    l->n_pending = l->batch_len;
+    /* The listing may be gone after the last completion, so copy the length. */
+    for (size_t i = 0, n = l->batch_len; i < n; i++) {
+        int rc = store->backend->query(store, &l->batch[i].query);
+
+        if (rc < 0)
+            on_inspected(&l->batch[i].query, rc, NULL);
+    }
+}
+
+/* Inspects the batch and moves its locks to the list. If rc is an error, only frees the batch. */
+static int flush_batch(struct listing *l, int rc)
+{
+    struct pawl_lock_list *list = l->list;
+    bool keep_ambiguous = (l->scan.flags & PAWL_LIST_AMBIGUOUS) != 0;
+
+    if (rc == 0 && l->batch_len > 0) {
+        struct pawl_lock_info **grown =
+            reallocarray(list->locks, list->n_locks + l->batch_len, sizeof *grown);
+
+        if (grown != NULL)
+            list->locks = grown;
+        rc = grown == NULL ? PAWL_ENOMEM : run_job(&l->admin.base, &l->job);
+    }
+    while (l->batch_len > 0) {
+        struct pawli_query *query = &l->batch[--l->batch_len].query;
+
+        if (rc == 0 && query->info != NULL &&
+            (keep_ambiguous || query->info->kind != PAWL_KIND_AMBIGUOUS))
+            list->locks[list->n_locks++] = query->info;
+        else
+            pawl_lock_info_free(query->info);
+        pawli_name_unref(query->name);
+    }
+    return rc;
+}
+
+static int add_name(struct pawli_scan *scan, const char *name, size_t len)
+{
+    struct listing *l = PAWLI_CONTAINER(scan, struct listing, scan);
+    struct inspection next = { { .kind = PAWLI_QUERY_INSPECT, .done = on_inspected }, l };
+    char detail[PAWLI_DETAIL_LEN];
+    int rc = pawli_name_new(l->admin.client->opts.prefix, name, len, detail, sizeof detail,
+                            &next.query.name);
+
+    if (rc < 0)
+        return rc == PAWL_EKEY ? 0 : rc; /* A key with an invalid name is not a lock. */
+    l->batch[l->batch_len++] = next;
+    return l->batch_len == BATCH_SIZE ? flush_batch(l, 0) : 0;
+}
+
+static int compare_names(const void *a, const void *b)
+{
+    const struct pawl_lock_info *x = *(struct pawl_lock_info *const *)a;
+    const struct pawl_lock_info *y = *(struct pawl_lock_info *const *)b;
+    int order = memcmp(x->name, y->name, x->name_len < y->name_len ? x->name_len : y->name_len);
+
+    return order != 0 ? order : (int)x->name_len - (int)y->name_len;
+}
+
+static void sort_and_deduplicate(struct pawl_lock_list *list)
+{
+    size_t n = 1;
+
+    if (list->n_locks == 0)
+        return;
+    qsort(list->locks, list->n_locks, sizeof *list->locks, compare_names);
+    for (size_t i = 1; i < list->n_locks; i++) {
+        if (compare_names(&list->locks[n - 1], &list->locks[i]) == 0)
+            pawl_lock_info_free(list->locks[i]);
+        else
+            list->locks[n++] = list->locks[i];
+    }
+    list->n_locks = n;
+}
+
+int pawl_list(struct pawl_client *client, const char *pattern, unsigned flags, size_t max_keys,
+              struct pawl_lock_list **ret_list)
+{
+    struct listing *l;
+    int rc = check_arguments(client, flags, PAWL_LIST_AMBIGUOUS, ret_list);
+
+    if (rc < 0)
+        return rc;
+    l = calloc(1, sizeof *l);
+    if (l == NULL || (l->list = calloc(1, sizeof *l->list)) == NULL) {
+        free(l);
+        return pawli_fail(PAWL_ENOMEM, "no memory for the list");
+    }
+    l->admin = admin_begin(client);
+    l->job.start = start_batch;
+    l->scan.pattern = pattern == NULL ? "*" : pattern;
+    l->scan.flags = flags;
+    l->scan.max_keys = max_keys == 0 ? SIZE_MAX : max_keys;
+    l->scan.add = add_name;
+    if (pattern != NULL && strpbrk(pattern, "*?[\\") == NULL)
+        rc = add_name(&l->scan, pattern, strlen(pattern));
+    else
+        rc = client->backend->list(&l->admin.base, &l->scan);
+    rc = admin_end(&l->admin, flush_batch(l, rc));
+    if (rc == 0) {
+        sort_and_deduplicate(l->list);
+        l->list->truncated = l->scan.truncated;
+        *ret_list = l->list;
+    } else {
+        pawl_lock_list_free(l->list);
+    }
+    free(l);
+    return rc;
+}
+
+void pawl_lock_list_free(struct pawl_lock_list *list)
+{
+    if (list == NULL)
+        return;
+    for (size_t i = 0; i < list->n_locks; i++)
+        pawl_lock_info_free(list->locks[i]);
+    free(list->locks);
+    free(list);
+}
+
+static void check_encryption(const struct pawl_client *client, struct pawli_report *report)
+{
+    const char *fix = N_("use a TLS URL with certificate verification");
+
+    report->server[0] = '\0';
+    if (!client->uses_tls && !client->is_local)
+        pawli_report_add(report, PAWL_SEVERITY_WARN, "tls", fix,
+                         N_("the connection is not encrypted: passwords are sent in clear text"));
+    if (client->uses_tls && (client->opts.flags & PAWL_TLS_INSECURE) != 0)
+        pawli_report_add(report, PAWL_SEVERITY_WARN, "tls", fix,
+                         N_("the server certificate is not verified"));
+}
+
+int pawl_diagnose(struct pawl_client *client, unsigned flags, struct pawl_report **ret_report)
+{
+    struct pawli_report *report;
+    struct admin admin;
+    int rc = check_arguments(client, flags, PAWL_DIAGNOSE_READ_ONLY | PAWL_DIAGNOSE_PRODUCTION,
+                             ret_report);
+
+    if (rc < 0)
+        return rc;
+    report = calloc(1, sizeof *report);
+    if (report == NULL)
+        return pawli_fail(PAWL_ENOMEM, "no memory for the report");
+    report->flags = flags;
+    admin = admin_begin(client);
+    rc = client->backend->diagnose(&admin.base, report);
+    if ((flags & PAWL_DIAGNOSE_PRODUCTION) != 0)
+        check_encryption(client, report);
+    rc = admin_end(&admin, report->out_of_memory ? PAWL_ENOMEM : rc);
+    if (rc == 0)
+        *ret_report = &report->result;
+    else
+        pawl_report_free(&report->result);
+    return rc;
+}

@@ -1,0 +1,40 @@
+/* What the blocking backend functions (list, diagnose) work with. They run on the caller's thread
+ * and may touch the store only from inside a job. */
+#ifndef PAWLI_BACKEND_ADMIN_H
+#define PAWLI_BACKEND_ADMIN_H
+
+#include <stdbool.h>
+
+#include <pawl.h>
+
+struct pawli_report;
+struct pawli_store;
+
+/* Asynchronous work on the event loop, usually one request. It may live on the caller's stack,
+ * because the caller waits without a timeout. The requests' own timeouts bound the wait. */
+struct pawli_job {
+    void (*start)(struct pawli_job *job, struct pawli_store *store);
+    /* Set by run. Call it exactly once, possibly from start, and do not touch the job afterwards.
+     */
+    void (*finish)(struct pawli_job *job, int result, const char *detail);
+    void *finish_arg;
+};
+
+struct pawli_admin {
+    const struct pawl_client_options *options;
+    /* Runs a job and returns its result. After an error, `detail` explains it. */
+    int (*run)(struct pawli_admin *admin, struct pawli_job *job);
+    char detail[256]; /* Becomes pawl_error_detail() if the backend function fails. */
+};
+
+/* The backend only finds names. pawl_list() inspects them, and drops duplicates and non-locks. */
+struct pawli_scan {
+    const char *pattern; /* A glob, without the prefix. */
+    unsigned flags;      /* PAWL_LIST_* */
+    size_t max_keys;     /* SIZE_MAX for no limit. */
+    bool truncated;      /* Set by the backend if it stops at max_keys. */
+    /* Takes a matching name without the prefix. Blocking. An error must end the scan. */
+    int (*add)(struct pawli_scan *scan, const char *name, size_t len);
+};
+
+#endif

@@ -1,0 +1,78 @@
+#include "backend/lock_info.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "util/escape.h"
+
+struct pawl_lock_info *pawli_lock_info_new(const char *name, size_t name_len)
+{
+    struct pawl_lock_info *info = calloc(1, sizeof *info + name_len + 1);
+
+    if (info == NULL)
+        return NULL;
+    info->name = memcpy(info + 1, name, name_len);
+    info->name_len = name_len;
+    info->kind = PAWL_KIND_PAWL;
+    info->layout = "pawl";
+    info->mode = PAWL_MODE_EXCLUSIVE;
+    info->limit = 1;
+    return info;
+}
+
+static struct pawl_owner_info *append_entry(struct pawl_owner_info ***array, size_t *len,
+                                            enum pawl_mode mode, const char *owner,
+                                            size_t owner_len, const char *process)
+{
+    struct pawl_owner_info **grown = reallocarray(*array, *len + 1, sizeof *grown);
+    struct pawl_owner_info *entry;
+    char host[256] = "", pid[32] = "", start[32] = "", boot_id[32] = "";
+    char *text;
+
+    if (grown == NULL)
+        return NULL;
+    *array = grown;
+    (void)sscanf(process, "%255s %31s %31s %31s", host, pid, start, boot_id);
+    entry = calloc(1, sizeof *entry + PAWLI_ESCAPED_SIZE(owner_len) +
+                          PAWLI_ESCAPED_SIZE(strlen(host)) + PAWLI_ESCAPED_SIZE(strlen(boot_id)));
+    if (entry == NULL)
+        return NULL;
+    entry->owner = text = (char *)(entry + 1);
+    entry->host = text = pawli_escape(text, owner, owner_len);
+    entry->boot_id = text = pawli_escape(text, host, strlen(host));
+    (void)pawli_escape(text, boot_id, strlen(boot_id));
+    entry->pid = strtoll(pid, NULL, 10);
+    entry->process_start = strtoll(start, NULL, 10);
+    entry->mode = mode;
+    entry->held_ms = -1;
+    grown[(*len)++] = entry;
+    return entry;
+}
+
+struct pawl_owner_info *pawli_lock_info_add_holder(struct pawl_lock_info *info, const char *owner,
+                                                   size_t owner_len, const char *process)
+{
+    info->n_holders++;
+    return append_entry(&info->holders, &info->holders_len, info->mode, owner, owner_len, process);
+}
+
+struct pawl_owner_info *pawli_lock_info_add_waiter(struct pawl_lock_info *info, const char *owner,
+                                                   size_t owner_len, const char *process)
+{
+    info->n_waiters++;
+    return append_entry(&info->waiters, &info->waiters_len, info->mode, owner, owner_len, process);
+}
+
+void pawl_lock_info_free(struct pawl_lock_info *info)
+{
+    if (info == NULL)
+        return;
+    for (size_t i = 0; i < info->holders_len; i++)
+        free(info->holders[i]);
+    for (size_t i = 0; i < info->waiters_len; i++)
+        free(info->waiters[i]);
+    free(info->holders);
+    free(info->waiters);
+    free(info);
+}

@@ -1,0 +1,463 @@
+/* Checks whether each Redis primary is configured safely for locks. */
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <time.h>
+
+#include "backend/redis/admin/admin.h"
+#include "backend/redis/admin/session.h"
+#include "backend/report.h"
+
+#define OK PAWL_SEVERITY_OK
+#define INFO PAWL_SEVERITY_INFO
+#define WARN PAWL_SEVERITY_WARN
+#define FAIL PAWL_SEVERITY_FAIL
+
+#define VALUE_SIZE 128
+#define NUMBER_MAX 1000000000000000 /* Keeps arithmetic on untrusted numbers from overflowing. */
+#define LATENCY_SAMPLES 20
+#define SLOW_US 100000
+#define MAX_CLOCK_SKEW_MS 1000
+#define RECENT_RESTART_S 600
+#define MEGABYTE 1000000
+
+struct server {
+    struct pawli_session session;
+    struct pawli_report *report;
+    char *info; /* Reply to INFO ALL; "" if denied. */
+    char probe_key[PAWL_KEY_MAX];
+    char probe_channel[PAWL_KEY_MAX];
+};
+
+#define REPORT(s, ...) pawli_report_add((s)->report, __VA_ARGS__)
+#define SEND(s, ...) PAWLI_SEND(&(s)->session, __VA_ARGS__)
+
+/* Returns the text from after `prefix` to the end of the INFO line that starts with it, or "". */
+static const char *info_text(const struct server *s, const char *prefix, char value[VALUE_SIZE])
+{
+    const char *found;
+
+    (void)snprintf(value, VALUE_SIZE, "\n%s", prefix);
+    found = strstr(s->info, value);
+    found = found == NULL ? "" : found + strlen(value);
+    (void)snprintf(value, VALUE_SIZE, "%.*s", (int)strcspn(found, "\r\n"), found);
+    return value;
+}
+
+static long long parse_number(const char *text)
+{
+    long long number = strtoll(text, NULL, 10);
+
+    return number < 0 ? 0 : number > NUMBER_MAX ? NUMBER_MAX : number;
+}
+
+static long long info_number(const struct server *s, const char *prefix)
+{
+    char value[VALUE_SIZE];
+
+    return parse_number(info_text(s, prefix, value));
+}
+
+static bool info_equals(const struct server *s, const char *prefix, const char *expected)
+{
+    char value[VALUE_SIZE];
+
+    return strcmp(info_text(s, prefix, value), expected) == 0;
+}
+
+/* Returns "" if CONFIG is denied. Valid until the next command. */
+static const char *config_get(struct server *s, const char *name)
+{
+    return pawli_reply_at(SEND(s, "CONFIG", "GET", name), 1)->str;
+}
+
+static bool is_error(const redisReply *reply, const char *prefix)
+{
+    return reply->type == REDIS_REPLY_ERROR && strncasecmp(reply->str, prefix, strlen(prefix)) == 0;
+}
+
+/* Managed services disable commands by renaming them. */
+static bool is_denied(const redisReply *reply)
+{
+    return is_error(reply, "NOPERM") || is_error(reply, "ERR unknown");
+}
+
+/* Redis 6.2.6 was observed to let scripts write despite min-replicas-to-write; 7.0 does not. */
+static bool is_redis_6(const struct server *s)
+{
+    return info_number(s, "redis_version:") == 6;
+}
+
+static int64_t now_us(clockid_t clock)
+{
+    struct timespec now;
+
+    (void)clock_gettime(clock, &now);
+    return (int64_t)now.tv_sec * 1000000 + now.tv_nsec / 1000;
+}
+
+static void check_writes(struct server *s)
+{
+    const redisReply *reply;
+
+    if ((s->report->flags & PAWL_DIAGNOSE_READ_ONLY) != 0)
+        return;
+    reply = SEND(s, "SET", s->probe_key, "x", "PX", "1");
+    if (is_error(reply, "") && !is_denied(reply) && !is_error(reply, "MOVED") &&
+        !(is_error(reply, "NOREPLICAS") && is_redis_6(s)))
+        REPORT(s, FAIL, "writes", N_("fix this first: no lock is granted, and renewals may fail"),
+               N_("the server refuses to write: %s"), reply->str);
+}
+
+static void check_version(struct server *s)
+{
+    bool valkey = info_equals(s, "server_name:", "valkey");
+    char version[VALUE_SIZE];
+
+    if (*info_text(s, valkey ? "valkey_version:" : "redis_version:", version) == '\0')
+        pawli_report_unverified(s->report, "version", "redis_version");
+    else
+        REPORT(s, is_redis_6(s) ? WARN : OK, "version", N_("upgrade to Redis 7 or Valkey"), "%s %s",
+               valkey ? "Valkey" : "Redis", version);
+}
+
+static void check_min_replicas(struct server *s, long long connected)
+{
+    const char *id = "min-replicas";
+    const char *fix = N_(
+        "set min-replicas-to-write 1 and min-replicas-max-lag 10, so that an isolated primary stops granting locks");
+    long long required = parse_number(config_get(s, "min-replicas-to-write"));
+    const char *max_lag = config_get(s, "min-replicas-max-lag");
+
+    if (connected == 0 && required == 0)
+        REPORT(s, INFO, "replicas", NULL, N_("no replicas: failover is not possible"));
+    else if (is_redis_6(s))
+        REPORT(
+            s, required > 0 ? FAIL : WARN, id, N_("upgrade to Redis 7 or Valkey"),
+            N_("before Redis 7, scripts can ignore min-replicas-to-write: an isolated primary keeps granting locks"));
+    else if (*max_lag == '\0')
+        pawli_report_unverified(s->report, id, "min-replicas-to-write");
+    else if (strcmp(max_lag, "0") == 0)
+        REPORT(s, WARN, id, fix,
+               N_("min-replicas-max-lag is 0, which disables min-replicas-to-write"));
+    else if (required > connected)
+        REPORT(s, FAIL, id, N_("restore a replica, or lower min-replicas-to-write"),
+               N_("min-replicas-to-write is %s with %s replicas: no lock is granted"),
+               PAWLI_NUMBER(required), PAWLI_NUMBER(connected));
+    else
+        REPORT(s, required > 0 ? OK : WARN, id, fix,
+               N_("min-replicas-to-write is %s with %s replicas"), PAWLI_NUMBER(required),
+               PAWLI_NUMBER(connected));
+}
+
+static void check_replication(struct server *s)
+{
+    char line[VALUE_SIZE];
+
+    if (*info_text(s, "role:", line) == '\0') {
+        pawli_report_unverified(s->report, "role", "INFO replication");
+        return;
+    }
+    REPORT(s, strcmp(line, "master") == 0 ? OK : FAIL, "role", N_("connect to the primary"),
+           N_("the server's role is %s"), line);
+    if (info_number(s, "second_repl_offset:") > 0)
+        REPORT(s, INFO, "failover", NULL,
+               N_("the server was promoted from a replica: the failover may have lost locks"));
+    for (int i = 0;; i++) {
+        char prefix[32];
+        const char *lag;
+
+        (void)snprintf(prefix, sizeof prefix, "slave%d:", i);
+        lag = strstr(info_text(s, prefix, line), "lag=");
+        if (lag == NULL)
+            break;
+        REPORT(s, parse_number(lag + 4) > 1 ? WARN : OK, "replica-lag", NULL, N_("replica %s"),
+               line);
+    }
+    check_min_replicas(s, info_number(s, "connected_slaves:"));
+}
+
+/* pawl does not follow MOVED, so a cluster node is usable only if it serves every slot. */
+static void check_cluster(struct server *s)
+{
+    const char *fix = N_("use a standalone server or a cluster with one shard");
+    const char *self, *all_slots;
+
+    if (info_number(s, "cluster_enabled:") != 1)
+        return;
+    self = strstr(SEND(s, "CLUSTER", "NODES")->str, " myself,");
+    all_slots = self == NULL ? NULL : strstr(self, " 0-16383\n");
+    if (self == NULL)
+        REPORT(s, WARN, "cluster", fix, N_("cannot check %s"), "CLUSTER NODES");
+    else if (all_slots == NULL || all_slots > strchr(self, '\n'))
+        REPORT(s, FAIL, "cluster", fix,
+               N_("this cluster node does not serve all hash slots: some locks will fail"));
+    else
+        REPORT(s, INFO, "cluster", NULL, N_("this cluster node serves all hash slots"));
+}
+
+static void check_memory(struct server *s)
+{
+    const char *fix = N_("set maxmemory-policy noeviction, or use a separate server for locks");
+    long long limit = info_number(s, "maxmemory:");
+    long long used = info_number(s, "used_memory:");
+    long long evicted = info_number(s, "evicted_keys:");
+    char policy[VALUE_SIZE];
+
+    if (*info_text(s, "maxmemory_policy:", policy) == '\0')
+        pawli_report_unverified(s->report, "eviction", "maxmemory-policy");
+    else if (strcmp(policy, "noeviction") == 0)
+        REPORT(s, OK, "eviction", NULL, "maxmemory-policy noeviction");
+    else
+        REPORT(s, limit > 0 ? FAIL : WARN, "eviction", fix,
+               N_("maxmemory-policy %s: a held lock may be evicted when memory is full"), policy);
+    if (evicted > 0)
+        REPORT(s, WARN, "evicted", fix,
+               N_("%s keys were evicted since startup, possibly including locks"),
+               PAWLI_NUMBER(evicted));
+    if (limit > 0) {
+        enum pawl_severity severity = used * 10 > limit * 9 ? WARN : OK;
+
+        REPORT(s, used >= limit ? FAIL : severity, "memory",
+               N_("raise maxmemory or delete data: no lock is granted at the limit"),
+               N_("%s of %s MB used"), PAWLI_NUMBER(used / MEGABYTE),
+               PAWLI_NUMBER(limit / MEGABYTE));
+    }
+}
+
+static void check_fsync(struct server *s)
+{
+    const char *policy = config_get(s, "appendfsync");
+
+    if (*policy == '\0')
+        pawli_report_unverified(s->report, "appendfsync", "appendfsync");
+    else if (strcmp(policy, "always") == 0)
+        REPORT(s, OK, "appendfsync", NULL, "appendfsync always");
+    else
+        REPORT(s, strcmp(policy, "everysec") == 0 ? WARN : FAIL, "appendfsync",
+               N_("set appendfsync always, or protect the resource with fencing tokens"),
+               N_("appendfsync %s: a power failure loses recently granted locks"), policy);
+    if (strcmp(config_get(s, "no-appendfsync-on-rewrite"), "yes") == 0)
+        REPORT(s, WARN, "fsync-on-rewrite", "CONFIG SET no-appendfsync-on-rewrite no",
+               N_("fsync is suspended during background saves: a power failure can lose locks"));
+}
+
+static void check_persistence(struct server *s)
+{
+    const char *disk_fix = N_("check the server's free disk space and its log");
+
+    /* A server reports aof_enabled:0 while it is loading its AOF. */
+    if (info_equals(s, "loading:", "1")) {
+        REPORT(s, WARN, "loading", NULL, N_("the server is loading its data"));
+    } else if (info_equals(s, "aof_enabled:", "1")) {
+        REPORT(s, OK, "aof", NULL, N_("AOF is enabled"));
+        check_fsync(s);
+    } else if (info_equals(s, "aof_enabled:", "0")) {
+        REPORT(s, FAIL, "aof", N_("run CONFIG SET appendonly yes, and also set it in redis.conf"),
+               N_("AOF is disabled: a restart loses held locks"));
+    } else {
+        pawli_report_unverified(s->report, "aof", "appendonly");
+    }
+    if (info_equals(s, "aof_last_write_status:", "err"))
+        REPORT(s, FAIL, "aof-write", disk_fix, N_("the last %s write failed"), "AOF");
+    if (info_equals(s, "rdb_last_bgsave_status:", "err"))
+        REPORT(s, FAIL, "rdb", disk_fix, N_("the last %s write failed"), "RDB");
+}
+
+static void check_clients(struct server *s)
+{
+    const char *fix = N_("open one client per process, not one per request");
+    long long connected = info_number(s, "connected_clients:");
+    long long limit = info_number(s, "maxclients:");
+    long long total = info_number(s, "total_connections_received:");
+    long long per_second = total / (info_number(s, "uptime_in_seconds:") + 1);
+
+    if (limit > 0)
+        REPORT(s, connected * 5 > limit * 4 ? WARN : OK, "clients", fix,
+               N_("%s of %s connections in use"), PAWLI_NUMBER(connected), PAWLI_NUMBER(limit));
+    if (total > 1000 && per_second > 10)
+        REPORT(s, WARN, "connects", fix, N_("%s new connections per second since startup"),
+               PAWLI_NUMBER(per_second));
+}
+
+/* Past events that would explain a lock that vanished. */
+static void check_history(struct server *s)
+{
+    long long flushes =
+        info_number(s, "cmdstat_flushall:calls=") + info_number(s, "cmdstat_flushdb:calls=");
+    char uptime[VALUE_SIZE];
+
+    if (*info_text(s, "uptime_in_seconds:", uptime) != '\0' &&
+        parse_number(uptime) < RECENT_RESTART_S)
+        REPORT(s, INFO, "uptime", NULL,
+               N_("the server restarted %s s ago, which may have lost locks"), uptime);
+    if (flushes > 0)
+        REPORT(s, INFO, "flushed", NULL,
+               N_("FLUSHALL or FLUSHDB ran %s times since startup, deleting any held locks"),
+               PAWLI_NUMBER(flushes));
+}
+
+static void check_latency_and_clock(struct server *s)
+{
+    const redisReply *time = NULL;
+    int64_t total_us = 0, max_us = 0, skew_ms;
+
+    for (int i = 0; i < LATENCY_SAMPLES; i++) {
+        int64_t elapsed_us, start_us = now_us(CLOCK_MONOTONIC);
+
+        time = SEND(s, "TIME");
+        elapsed_us = now_us(CLOCK_MONOTONIC) - start_us;
+        total_us += elapsed_us;
+        max_us = elapsed_us > max_us ? elapsed_us : max_us;
+    }
+    if (time->elements != 2) {
+        pawli_session_fail(&s->session, time);
+        return;
+    }
+    skew_ms = parse_number(time->element[0]->str) * 1000 +
+              (parse_number(time->element[1]->str) - now_us(CLOCK_REALTIME)) / 1000;
+    REPORT(s, max_us > SLOW_US ? WARN : OK, "latency",
+           N_("use a lease of at least 100 times the latency"),
+           N_("round trip: %s us on average, %s us at most"),
+           PAWLI_NUMBER(total_us / LATENCY_SAMPLES), PAWLI_NUMBER(max_us));
+    REPORT(s, llabs(skew_ms) > MAX_CLOCK_SKEW_MS ? WARN : OK, "clock",
+           N_("run NTP in slew mode on both hosts: a forward step on the server ends leases early"),
+           skew_ms < 0 ? N_("the server's clock is %s ms behind this host")
+                       : N_("the server's clock is %s ms ahead of this host"),
+           PAWLI_NUMBER(llabs(skew_ms)));
+}
+
+static void check_slow_scripts(struct server *s)
+{
+    enum { ENTRY_DURATION = 2, ENTRY_COMMAND = 3 };
+    const redisReply *log = SEND(s, "SLOWLOG", "GET", "32");
+    long long max_us = 0;
+
+    for (size_t i = 0; i < log->elements; i++) {
+        const redisReply *command = pawli_reply_at(log->element[i], ENTRY_COMMAND);
+        long long us = pawli_reply_at(log->element[i], ENTRY_DURATION)->integer;
+
+        if (strncasecmp(pawli_reply_at(command, 0)->str, "eval", 4) == 0 && us > max_us)
+            max_us = us;
+    }
+    if (log->type != REDIS_REPLY_ARRAY)
+        REPORT(s, PAWL_SEVERITY_SKIPPED, "slow", NULL, N_("cannot check %s"), "SLOWLOG");
+    else if (max_us == 0)
+        REPORT(s, OK, "slow", NULL, N_("no scripts in the slow log"));
+    else
+        REPORT(s, max_us > SLOW_US ? WARN : INFO, "slow",
+               N_("see SLOWLOG GET: a slow script delays all renewals"),
+               N_("the slowest script in the slow log took %s us"), PAWLI_NUMBER(max_us));
+}
+
+enum feature { LOCKING, QUEUEING, NOTIFICATION, INSPECTION };
+
+static void report_denied(struct server *s, const char *command, enum feature feature)
+{
+    const char *fix = N_("pawl acl prints the required ACL rule");
+
+    if (feature == LOCKING)
+        REPORT(s, FAIL, "right", fix, N_("no permission for %s: locks do not work"), command);
+    else if (feature == QUEUEING)
+        REPORT(s, WARN, "right", fix, N_("no permission for %s: clients cannot wait for a lock"),
+               command);
+    else if (feature == NOTIFICATION)
+        REPORT(s, WARN, "right", fix, N_("no permission for %s: waiters are notified late"),
+               command);
+    else
+        REPORT(s, WARN, "right", fix, N_("no permission for %s: some locks cannot be inspected"),
+               command);
+}
+
+/* Tries the commands that the connection handshake has not already verified. */
+static void check_permissions(struct server *s)
+{
+    /* A real SUBSCRIBE would take over the connection. Redis 6 has no other way to test it. */
+    static const char test_subscribe[] =
+        "if redis.acl_check_cmd and not redis.acl_check_cmd('SUBSCRIBE', ARGV[1]) then "
+        "return {err = 'NOPERM SUBSCRIBE'} end";
+    const char *key = s->probe_key;
+    const struct {
+        const char *name;
+        enum feature feature;
+        const char *argv[6];
+    } probes[] = {
+        { "evalsha", LOCKING, { "EVALSHA", "0", "0" } },
+        { "set", LOCKING, { "SET", key, "x", "PX", "1000" } },
+        { "hset", LOCKING, { "HSET", key, "x", "1" } },
+        { "zadd", QUEUEING, { "ZADD", key, "1", "x" } },
+        { "getset", LOCKING, { "GETSET", key, "x" } },
+        { "del", LOCKING, { "DEL", key } },
+        { "getrange", INSPECTION, { "GETRANGE", key, "0", "1" } },
+        { "hlen", INSPECTION, { "HLEN", key } },
+        { "hscan", INSPECTION, { "HSCAN", key, "0" } },
+        { "ping", NOTIFICATION, { "PING" } },
+        { "publish", NOTIFICATION, { "PUBLISH", s->probe_channel, "x" } },
+        { "pubsub|numsub", NOTIFICATION, { "PUBSUB", "NUMSUB", s->probe_channel } },
+        { "subscribe", NOTIFICATION, { "EVAL", test_subscribe, "0", s->probe_channel } },
+    };
+    size_t n_before = s->report->result.n_findings;
+
+    if ((s->report->flags & PAWL_DIAGNOSE_READ_ONLY) != 0) {
+        pawli_report_unverified(s->report, "rights", "ACL (read-only)");
+        return;
+    }
+    for (size_t i = 0; i < sizeof probes / sizeof probes[0]; i++)
+        if (is_denied(pawli_session_send(&s->session, probes[i].argv)))
+            report_denied(s, probes[i].name, probes[i].feature);
+    if ((s->session.admin->options->flags & PAWL_INTEROP_REDISSON) != 0 &&
+        is_denied(SEND(s, "PUBLISH", "redisson_lock__channel:{pawl-doctor}", "x")))
+        REPORT(s, WARN, "redisson", "pawl acl --redisson",
+               N_("no permission for Redisson's channels: its waiters are not notified"));
+    if (s->report->result.n_findings == n_before && s->session.error == 0)
+        REPORT(s, OK, "rights", NULL, N_("the user has the required permissions"));
+}
+
+static void check_server(struct server *s)
+{
+    /* Problems that stop all grants come first. */
+    static void (*const checks[])(struct server *) = {
+        check_writes,       check_version,     check_replication,
+        check_cluster,      check_memory,      check_persistence,
+        check_clients,      check_history,     check_latency_and_clock,
+        check_slow_scripts, check_permissions,
+    };
+    const redisReply *info = SEND(s, "INFO", "ALL");
+
+    if (info->type != REDIS_REPLY_STRING && !is_denied(info))
+        pawli_session_fail(&s->session, info);
+    s->info = strdup(is_denied(info) ? "" : info->str);
+    if (s->info == NULL) {
+        s->report->out_of_memory = true;
+        return;
+    }
+    for (size_t i = 0; i < sizeof checks / sizeof checks[0] && s->session.error == 0; i++)
+        checks[i](s);
+    free(s->info);
+}
+
+int pawli_redis_diagnose(struct pawli_admin *admin, struct pawli_report *report)
+{
+    const char *prefix = admin->options->prefix == NULL ? "" : admin->options->prefix;
+    struct server s = { .report = report };
+    bool checked_any = false;
+    int error = 0;
+
+    (void)snprintf(s.probe_key, sizeof s.probe_key, "%s{pawl-doctor}", prefix);
+    (void)snprintf(s.probe_channel, sizeof s.probe_channel, "%spawl:i:doctor", prefix);
+    for (size_t i = 0;
+         error != PAWL_ECLOSED && error != PAWL_ENOMEM && pawli_session_open(&s.session, admin, i);
+         i++) {
+        size_t n_before = report->result.n_findings;
+
+        (void)snprintf(report->server, sizeof report->server, "%s", s.session.address);
+        check_server(&s);
+        checked_any |= report->result.n_findings > n_before;
+        error = s.session.error;
+        if (error != 0)
+            REPORT(&s, FAIL, pawl_result_name(error), NULL, N_("cannot check the server: %s"),
+                   admin->detail);
+        pawli_session_close(&s.session);
+    }
+    return checked_any ? 0 : error;
+}

@@ -1,0 +1,86 @@
+/* Finds candidate lock names with SCAN. KEYS would block the server. */
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "backend/redis/admin/admin.h"
+#include "backend/redis/admin/session.h"
+
+#define PAGE_KEYS 1000
+#define PAGE_KEYS_TEXT "1000"
+
+/* Matches "pawl:X:{" under any prefix. A token counter looks like a lock without an expiry, and an
+ * operator who deleted it would reset the fencing tokens. */
+static bool is_auxiliary_key(const char *key)
+{
+    for (key = strstr(key, "pawl:"); key != NULL; key = strstr(key + 1, "pawl:"))
+        if (key[5] != '\0' && strncmp(key + 6, ":{", 2) == 0)
+            return true;
+    return false;
+}
+
+static char *build_glob(const char *prefix, const char *pattern)
+{
+    char *glob = malloc(strlen(prefix) * 2 + strlen(pattern) + 1);
+    char *out = glob;
+
+    if (glob == NULL)
+        return NULL;
+    for (; *prefix != '\0'; prefix++) {
+        if (strchr("*?[]\\", *prefix) != NULL)
+            *out++ = '\\';
+        *out++ = *prefix;
+    }
+    (void)stpcpy(out, pattern);
+    return glob;
+}
+
+static int scan_primary(struct pawli_session *session, struct pawli_scan *scan, const char *glob,
+                        size_t prefix_len, size_t *n_scanned)
+{
+    /* NULL ends the command before the type filter. */
+    const char *type_option = (scan->flags & PAWL_LIST_AMBIGUOUS) != 0 ? NULL : "TYPE";
+    char cursor[32] = "0";
+    int rc = 0;
+
+    do {
+        const redisReply *reply, *keys;
+
+        if (*n_scanned >= scan->max_keys) {
+            scan->truncated = true;
+            break;
+        }
+        reply = PAWLI_SEND(session, "SCAN", cursor, "MATCH", glob, "COUNT", PAGE_KEYS_TEXT,
+                           type_option, "hash");
+        keys = pawli_reply_at(reply, 1);
+        if (keys->type != REDIS_REPLY_ARRAY) {
+            pawli_session_fail(session, reply);
+            return session->error;
+        }
+        for (size_t i = 0; rc == 0 && i < keys->elements; i++) {
+            const redisReply *key = keys->element[i];
+
+            if (key->len > prefix_len && !is_auxiliary_key(key->str))
+                rc = scan->add(scan, key->str + prefix_len, key->len - prefix_len);
+        }
+        (void)snprintf(cursor, sizeof cursor, "%s", pawli_reply_at(reply, 0)->str);
+        *n_scanned += PAGE_KEYS;
+    } while (rc == 0 && strcmp(cursor, "0") != 0);
+    return rc;
+}
+
+int pawli_redis_list(struct pawli_admin *admin, struct pawli_scan *scan)
+{
+    const char *prefix = admin->options->prefix == NULL ? "" : admin->options->prefix;
+    char *glob = build_glob(prefix, scan->pattern);
+    struct pawli_session session;
+    size_t n_scanned = 0;
+    int rc = glob == NULL ? PAWL_ENOMEM : 0;
+
+    for (size_t i = 0; rc == 0 && pawli_session_open(&session, admin, i); i++) {
+        rc = scan_primary(&session, scan, glob, strlen(prefix), &n_scanned);
+        pawli_session_close(&session);
+    }
+    free(glob);
+    return rc;
+}

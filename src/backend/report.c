@@ -1,0 +1,95 @@
+#include "backend/report.h"
+
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "util/escape.h"
+
+#define MAX_ARGS 4
+#define MAX_ARG_LEN 256
+#define ARG_SIZE PAWLI_ESCAPED_SIZE(MAX_ARG_LEN)
+
+struct finding {
+    struct pawl_finding result;
+    const char *args[MAX_ARGS];
+    char arg_texts[MAX_ARGS][ARG_SIZE];
+    char server[ARG_SIZE];
+    char message[];
+};
+
+const char *pawli_format_number(long long number, char *buf)
+{
+    (void)snprintf(buf, PAWLI_NUMBER_SIZE, "%lld", number);
+    return buf;
+}
+
+static const char *copy_escaped(char buf[ARG_SIZE], const char *text)
+{
+    (void)pawli_escape(buf, text, strnlen(text, MAX_ARG_LEN));
+    return buf;
+}
+
+void pawli_report_add(struct pawli_report *report, enum pawl_severity severity, const char *id,
+                      const char *fix, const char *format, ...)
+{
+    struct pawl_report *result = &report->result;
+    struct finding *f = malloc(sizeof *f + strlen(format) + sizeof f->arg_texts);
+    struct pawl_finding **grown =
+        f == NULL ? NULL : reallocarray(result->findings, result->n_findings + 1, sizeof *grown);
+    size_t n = 0;
+    char *out;
+    va_list ap;
+
+    if (grown == NULL) {
+        free(f);
+        report->out_of_memory = true;
+        return;
+    }
+    out = f->message;
+    va_start(ap, format);
+    for (const char *in = format; *in != '\0';) {
+        if (strncmp(in, "%s", 2) == 0 && n < MAX_ARGS) {
+            f->args[n] = copy_escaped(f->arg_texts[n], va_arg(ap, const char *));
+            out = stpcpy(out, f->args[n++]);
+            in += 2;
+        } else {
+            *out++ = *in++;
+        }
+    }
+    va_end(ap);
+    *out = '\0';
+    f->result = (struct pawl_finding){
+        .severity = severity,
+        .id = id,
+        .server = copy_escaped(f->server, report->server),
+        .message = f->message,
+        .fix = fix == NULL || severity == PAWL_SEVERITY_OK ? "" : fix,
+        .format = format,
+        .n_args = n,
+        .args = f->args,
+    };
+    result->findings = grown;
+    result->findings[result->n_findings++] = &f->result;
+    if (severity > result->worst)
+        result->worst = severity;
+}
+
+void pawli_report_unverified(struct pawli_report *report, const char *id, const char *setting)
+{
+    bool production = (report->flags & PAWL_DIAGNOSE_PRODUCTION) != 0;
+
+    pawli_report_add(report, production ? PAWL_SEVERITY_WARN : PAWL_SEVERITY_SKIPPED, id, NULL,
+                     N_("cannot check %s"), setting);
+}
+
+void pawl_report_free(struct pawl_report *report)
+{
+    if (report == NULL)
+        return;
+    for (size_t i = 0; i < report->n_findings; i++)
+        free(report->findings[i]);
+    free(report->findings);
+    free(report);
+}
