@@ -244,7 +244,7 @@ static void run_sweep(void **state)
         if (n_slow > SLOW_MAX)
             fail_msg("%s: fails repeatedly without an injected fault", fx.key);
     } while ((seen.hit || fx.slow) && only_point == 0);
-    assert_int_equal(immortals(server), 0);
+    assert_int_equal(keys_without_ttl(server), 0);
     broken = false;
     if (only_point > 0)
         print_message("%s: %s() called from %#zx\n", fx.key, seen.call, seen.from);

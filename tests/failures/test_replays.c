@@ -105,10 +105,10 @@ static void use_the_lock(struct pawl_client *client, const struct pawl_owner *ow
 {
     struct pawl_lock_info *info;
 
-    *ret_outer = take_as(client, KEY, owner, LEASE_MS, 0);
-    *ret_inner = take_as(client, KEY, owner, LEASE_MS, 0);
-    EXPECT_RESULT(refuse(client, KEY, LEASE_MS, 0), PAWL_BUSY);
-    EXPECT_RESULT(refuse(client, KEY, LEASE_MS, 100), PAWL_TIMEOUT); /* queues, and leaves */
+    *ret_outer = acquire_as(client, KEY, owner, LEASE_MS, 0);
+    *ret_inner = acquire_as(client, KEY, owner, LEASE_MS, 0);
+    EXPECT_RESULT(acquire_fails(client, KEY, LEASE_MS, 0), PAWL_BUSY);
+    EXPECT_RESULT(acquire_fails(client, KEY, LEASE_MS, 100), PAWL_TIMEOUT); /* queues, and leaves */
     EXPECT_RESULT(pawl_inspect(client, KEY, strlen(KEY), &info), 0);
     pawl_lock_info_free(info);
     EXPECT_RESULT(pawl_fence_claim(*ret_outer, "stock", 5), 0);
@@ -147,14 +147,14 @@ static void replayed_requests_have_no_effect(void **state)
     EXPECT_RESULT(pawl_lock_check(outer), 0);
 
     relay_record(relay);
-    EXPECT_RESULT(give_back(inner), PAWL_STILL_HELD);
-    EXPECT_RESULT(give_back(outer), 0);
+    EXPECT_RESULT(release_and_free(inner), PAWL_STILL_HELD);
+    EXPECT_RESULT(release_and_free(outer), 0);
     read_requests(&all, relay);
-    next = take(peer, KEY, 2 * LEASE_MS, 0);
+    next = acquire_ok(peer, KEY, 2 * LEASE_MS, 0);
     n += expect_no_effect(s, &held);
     n += expect_no_effect(s, &all);
     EXPECT_RESULT(pawl_lock_check(next), 0);
-    EXPECT_RESULT(give_back(next), 0);
+    EXPECT_RESULT(release_and_free(next), 0);
 
     pause_ms(LEASE_MS);
     assert_false(exists(s, KEY));
@@ -182,14 +182,14 @@ static void replayed_acquire_expires_with_its_lease(void **state)
     struct requests all;
 
     relay_record(relay);
-    EXPECT_RESULT(give_back(take(client, KEY, LEASE_MS, 0)), 0);
+    EXPECT_RESULT(release_and_free(acquire_ok(client, KEY, LEASE_MS, 0)), 0);
     read_requests(&all, relay);
     for (size_t i = 0; i < all.n; i++) {
         int64_t began_ms = now_ms();
 
         send_again(c, all.all[i]);
         assert_int_not_equal(pttl(s, KEY), -1);
-        EXPECT_RESULT(give_back(take(client, KEY, LEASE_MS, slack_ms(5000))), 0);
+        EXPECT_RESULT(release_and_free(acquire_ok(client, KEY, LEASE_MS, slack_ms(5000))), 0);
         assert_true(now_ms() - began_ms <= LEASE_MS + slack_ms(LATE_MS));
     }
     free_requests(&all);

@@ -341,10 +341,10 @@ def check_linear(record):
         unclear += repeated
         ops = [op for op in ops if op.result != "PAWL_BUSY" or
                not any(begin < op.got and op.start < end for begin, end in unclear)]
-        answer = linear.exhaustive(linear.steps_of(ops, record.lost_at))
+        verdict = linear.exhaustive(linear.steps_of(ops, record.lost_at))
         n += 1
-        gave_up += answer is None
-        if answer is False:
+        gave_up += verdict is None
+        if verdict is False:
             violations.append(f"exhaustive: no order explains the history of {key}")
     record.figures.update(histories=n, gave_up=gave_up)
     return violations

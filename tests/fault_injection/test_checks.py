@@ -193,15 +193,15 @@ class Test(unittest.TestCase):
         self.assert_found(checks.check_leaks, run, "1 descriptors")
 
     def test_exhaustive_search_agrees_with_the_fast_check(self):
-        answers = collections.Counter()
+        verdicts = collections.Counter()
         for shift in range(0, 300, 10):
             run = record(hold("w1g1.0.1", 1, 0, 5, 200), hold("w2g1.0.1", 2, 10, 12 + shift, 400),
                          hold("w3g1.0.1", 3, 20, 401, 410))
             fast = linear.fast(run.history.by_key["always0"], run.lost_at)
             steps = linear.steps_of(run.history.ops.values(), run.lost_at)
             self.assertEqual(linear.exhaustive(steps), fast is None)
-            answers[fast is None] += 1
-        self.assertEqual(len(answers), 2)
+            verdicts[fast is None] += 1
+        self.assertEqual(len(verdicts), 2)
 
     def test_busy_needs_a_holder(self):
         busy = ["50 ask w3g1.0.1 always0 0 o", "52 got w3g1.0.1 PAWL_BUSY 0 0 0"]

@@ -182,32 +182,32 @@ class Orders:
             return None
 
     def stock(self):
-        answer = None
-        while answer is None:
-            answer = self.fetch(0, "/api/stock/default")
-        return answer["quantity"]
+        result = None
+        while result is None:
+            result = self.fetch(0, "/api/stock/default")
+        return result["quantity"]
 
-    def submit(self, order, i, answers):
+    def submit(self, order, i, results):
         body = json.dumps({"orderId": order, "userId": "u"}).encode()
         last_ns = boot_ns() + 60 * 10**9
         while boot_ns() < last_ns:
-            answer = self.fetch(i, "/api/order/submit", body)
-            if answer is not None or self.wrong:
-                answers.append(answer)
+            result = self.fetch(i, "/api/order/submit", body)
+            if result is not None or self.wrong:
+                results.append(result)
                 return
             time.sleep(0.05)
         self.wrong.append(f"{order} got no response for a minute")
 
     def loop(self):
         while not self.stop and len(self.made) < self.before:
-            order, answers = f"o{len(self.made)}", []
-            both = [threading.Thread(target=self.submit, args=(order, i, answers)) for i in (0, 1)]
+            order, results = f"o{len(self.made)}", []
+            both = [threading.Thread(target=self.submit, args=(order, i, results)) for i in (0, 1)]
             for thread in both:
                 thread.start()
             for thread in both:
                 thread.join()
-            if len({answer and answer["token"] for answer in answers}) != 1:
-                self.wrong.append(f"{order}: {answers}")
+            if len({result and result["token"] for result in results}) != 1:
+                self.wrong.append(f"{order}: {results}")
             self.made.append(order)
             time.sleep(0.3)
 

@@ -15,7 +15,7 @@
 #define NOW "1795968769000000"
 
 /* Valid replies, so that the fuzzer does not have to discover them. */
-static const char *const said[] = {
+static const char *const canned[] = {
     "+OK\r\n",
     "*2\r\n$10\r\n1795968769\r\n$1\r\n0\r\n",
     "*3\r\n$6\r\nmaster\r\n:0\r\n*0\r\n",
@@ -42,7 +42,7 @@ static const char *const said[] = {
     "$21\r\nredis_version:7.0.15\n\r\n$28\r\nmaxmemory_policy:noeviction\n\r\n"
     "*2\r\n:0\r\n:" NOW "\r\n",
 };
-#define N_SAID (sizeof said / sizeof said[0])
+#define N_CANNED (sizeof canned / sizeof canned[0])
 
 struct one {
     struct pawli_request req;
@@ -173,7 +173,7 @@ static void withdraw(unsigned i)
 
 /* ---- steps ---- */
 
-static void say(struct peer_conn *conn, const void *data, size_t len)
+static void feed(struct peer_conn *conn, const void *data, size_t len)
 {
     if (conn->fd == 0 || conn->broken || conn->n_in + len > sizeof conn->in)
         return;
@@ -193,13 +193,13 @@ static void step(struct fuzz_input *in)
         break;
     case 1:
     case 2:
-        more = fuzz_below(in, N_SAID);
-        say(conn, said[more], strlen(said[more]));
+        more = fuzz_below(in, N_CANNED);
+        feed(conn, canned[more], strlen(canned[more]));
         break;
     case 3:
         more = fuzz_below(in, 64);
         more = more < in->left ? more : (unsigned)in->left;
-        say(conn, in->at, more);
+        feed(conn, in->at, more);
         in->at += more;
         in->left -= more;
         break;

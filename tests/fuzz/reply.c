@@ -17,13 +17,13 @@
 #define N_MAX 8
 #define LEASE_MS 30000
 
-struct question {
+struct pending {
     struct pawli_request req;
     struct pawli_renew_item renewals[N_MAX];
     struct pawli_heartbeat_item waiters[N_MAX];
 };
 
-static void ask(struct question *q, unsigned op, unsigned n)
+static void init_request(struct pending *q, unsigned op, unsigned n)
 {
     static struct pawli_key *key;
     char detail[64];
@@ -106,13 +106,13 @@ static void note_answer(uint64_t *hash, const struct pawli_request *req)
         note_info(hash, a->info);
 }
 
-static void take(uint64_t *hash, unsigned op, unsigned n, const redisReply *reply)
+static void decode(uint64_t *hash, unsigned op, unsigned n, const redisReply *reply)
 {
-    struct question q;
+    struct pending q;
     char detail[256];
     int rc;
 
-    ask(&q, op, n);
+    init_request(&q, op, n);
     fuzz_note_int(hash, reply->type);
     if (reply->type == REDIS_REPLY_ERROR) {
         int code = pawli_redis_error(reply->str, reply->len);
@@ -148,7 +148,7 @@ static uint64_t read_all(struct fuzz_input in, unsigned op, unsigned n, size_t p
         in.at += len;
         in.left -= len;
         while (rc == 0 && (rc = pawli_replies_next(&replies, &reply)) == 0 && reply != NULL) {
-            take(&hash, op, n, reply);
+            decode(&hash, op, n, reply);
             pawli_replies_drop(&replies);
         }
     }

@@ -73,8 +73,8 @@ struct pawl_lock_options lock_options(int64_t lease_ms, int64_t wait_ms)
     return opts;
 }
 
-struct pawl_lock *take_with(struct pawl_client *client, const char *key,
-                            const struct pawl_lock_options *opts)
+struct pawl_lock *acquire_with(struct pawl_client *client, const char *key,
+                               const struct pawl_lock_options *opts)
 {
     struct pawl_lock *lock = NULL;
 
@@ -83,22 +83,22 @@ struct pawl_lock *take_with(struct pawl_client *client, const char *key,
     return lock;
 }
 
-struct pawl_lock *take(struct pawl_client *client, const char *key, int64_t lease_ms,
-                       int64_t wait_ms)
+struct pawl_lock *acquire_ok(struct pawl_client *client, const char *key, int64_t lease_ms,
+                             int64_t wait_ms)
 {
-    return take_as(client, key, NULL, lease_ms, wait_ms);
+    return acquire_as(client, key, NULL, lease_ms, wait_ms);
 }
 
-struct pawl_lock *take_as(struct pawl_client *client, const char *key,
-                          const struct pawl_owner *owner, int64_t lease_ms, int64_t wait_ms)
+struct pawl_lock *acquire_as(struct pawl_client *client, const char *key,
+                             const struct pawl_owner *owner, int64_t lease_ms, int64_t wait_ms)
 {
     struct pawl_lock_options opts = lock_options(lease_ms, wait_ms);
 
     opts.owner = owner;
-    return take_with(client, key, &opts);
+    return acquire_with(client, key, &opts);
 }
 
-int refuse(struct pawl_client *client, const char *key, int64_t lease_ms, int64_t wait_ms)
+int acquire_fails(struct pawl_client *client, const char *key, int64_t lease_ms, int64_t wait_ms)
 {
     struct pawl_lock_options opts = lock_options(lease_ms, wait_ms);
     struct pawl_lock *none = (struct pawl_lock *)&opts; /* must not be modified on failure */
@@ -109,18 +109,19 @@ int refuse(struct pawl_client *client, const char *key, int64_t lease_ms, int64_
     return rc;
 }
 
-int wait_in_vain(struct pawl_client *client, const char *key, int64_t lease_ms, int64_t wait_ms)
+int acquire_times_out(struct pawl_client *client, const char *key, int64_t lease_ms,
+                      int64_t wait_ms)
 {
     int rounds = rounds_of(1, 10, 1);
     int rc;
 
     do
-        rc = refuse(client, key, lease_ms, wait_ms);
+        rc = acquire_fails(client, key, lease_ms, wait_ms);
     while (rc == PAWL_EINDETERMINATE && --rounds > 0);
     return rc;
 }
 
-int give_back(struct pawl_lock *lock)
+int release_and_free(struct pawl_lock *lock)
 {
     int rc = pawl_lock_release(lock);
 
@@ -230,16 +231,16 @@ void dispatch_for(struct pawl_client *client, int64_t ms)
 
 /* ---- log ---- */
 
-void book_init(struct book *b)
+void log_buffer_init(struct log_buffer *b)
 {
     pthread_mutex_init(&b->mu, NULL);
     b->len = 0;
     b->text[0] = '\0';
 }
 
-void book_write(void *book, enum pawl_log_level level, const char *line)
+void log_buffer_write(void *logs, enum pawl_log_level level, const char *line)
 {
-    struct book *b = book;
+    struct log_buffer *b = logs;
     int n;
 
     pthread_mutex_lock(&b->mu);
@@ -249,7 +250,7 @@ void book_write(void *book, enum pawl_log_level level, const char *line)
     pthread_mutex_unlock(&b->mu);
 }
 
-size_t book_count(struct book *b, const char *part)
+size_t log_buffer_count(struct log_buffer *b, const char *part)
 {
     size_t n = 0;
 
@@ -260,9 +261,9 @@ size_t book_count(struct book *b, const char *part)
     return n;
 }
 
-bool book_has(struct book *b, const char *part)
+bool log_buffer_has(struct log_buffer *b, const char *part)
 {
-    return book_count(b, part) > 0;
+    return log_buffer_count(b, part) > 0;
 }
 
 /* ---- server state ---- */
@@ -277,7 +278,7 @@ long long pttl(struct server *s, const char *key)
     return server_int(s, "PTTL %s", key);
 }
 
-static size_t count_keys(struct server *s, bool immortal)
+static size_t count_keys(struct server *s, bool without_ttl)
 {
     redisReply *r = server_ask(s, "KEYS *");
     size_t n = 0;
@@ -286,7 +287,7 @@ static size_t count_keys(struct server *s, bool immortal)
         const redisReply *key = r->element[i];
 
         if (strstr(key->str, "pawl:f:") != NULL ||
-            (immortal && server_int(s, "PTTL %b", key->str, key->len) != -1))
+            (without_ttl && server_int(s, "PTTL %b", key->str, key->len) != -1))
             continue;
         n++;
         print_message("left over: %s\n", key->str);
@@ -300,7 +301,7 @@ size_t leftovers(struct server *s)
     return count_keys(s, false);
 }
 
-size_t immortals(struct server *s)
+size_t keys_without_ttl(struct server *s)
 {
     return count_keys(s, true);
 }
@@ -320,7 +321,7 @@ int rounds_of(int usual, int checked, int full)
 
 /* ---- helper programs ---- */
 
-const char *built(const char *name)
+const char *build_path(const char *name)
 {
     static char path[512];
     const char *build = getenv("PAWL_BUILD");
@@ -331,7 +332,7 @@ const char *built(const char *name)
 
 struct child *holder_start(const char *url, const char *env)
 {
-    const char *argv[] = { built("holder"), url, NULL };
+    const char *argv[] = { build_path("holder"), url, NULL };
 
     return child_start(argv, env);
 }

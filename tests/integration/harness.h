@@ -46,21 +46,22 @@ struct pawl_client *open_only(const char *url, const struct pawl_client_options 
 
 struct pawl_lock_options lock_options(int64_t lease_ms, int64_t wait_ms);
 /* Acquires and expects a grant. */
-struct pawl_lock *take(struct pawl_client *client, const char *key, int64_t lease_ms,
-                       int64_t wait_ms);
-struct pawl_lock *take_as(struct pawl_client *client, const char *key,
-                          const struct pawl_owner *owner, int64_t lease_ms, int64_t wait_ms);
-struct pawl_lock *take_with(struct pawl_client *client, const char *key,
-                            const struct pawl_lock_options *opts);
+struct pawl_lock *acquire_ok(struct pawl_client *client, const char *key, int64_t lease_ms,
+                             int64_t wait_ms);
+struct pawl_lock *acquire_as(struct pawl_client *client, const char *key,
+                             const struct pawl_owner *owner, int64_t lease_ms, int64_t wait_ms);
+struct pawl_lock *acquire_with(struct pawl_client *client, const char *key,
+                               const struct pawl_lock_options *opts);
 /* Acquires and expects no grant; returns the result. */
-int refuse(struct pawl_client *client, const char *key, int64_t lease_ms, int64_t wait_ms);
+int acquire_fails(struct pawl_client *client, const char *key, int64_t lease_ms, int64_t wait_ms);
 /*
  * Like acquire_fails(), for an expected timeout. Under a sanitizer, retries an indeterminate result
  * caused by a slow engine.
  */
-int wait_in_vain(struct pawl_client *client, const char *key, int64_t lease_ms, int64_t wait_ms);
+int acquire_times_out(struct pawl_client *client, const char *key, int64_t lease_ms,
+                      int64_t wait_ms);
 /* Releases, frees and returns the result of the release. */
-int give_back(struct pawl_lock *lock);
+int release_and_free(struct pawl_lock *lock);
 struct pawl_owner *new_owner(const char *label);
 /* Asserts a result code. A failure prints both names and the error detail. */
 #define EXPECT_RESULT(result, wanted) expect_result((result), (wanted), __FILE__, __LINE__)
@@ -103,15 +104,15 @@ void dispatch_for(struct pawl_client *client, int64_t ms);
 
 /* ---- log ---- */
 
-struct book {
+struct log_buffer {
     pthread_mutex_t mu;
     size_t len;
     char text[1 << 17];
 };
-void book_init(struct book *b);
-void book_write(void *book, enum pawl_log_level level, const char *line);
-bool book_has(struct book *b, const char *part);
-size_t book_count(struct book *b, const char *part);
+void log_buffer_init(struct log_buffer *b);
+void log_buffer_write(void *logs, enum pawl_log_level level, const char *line);
+bool log_buffer_has(struct log_buffer *b, const char *part);
+size_t log_buffer_count(struct log_buffer *b, const char *part);
 
 /* ---- server state ---- */
 
@@ -120,7 +121,7 @@ long long pttl(struct server *s, const char *key);
 /* Counts the keys other than token counters. */
 size_t leftovers(struct server *s);
 /* Counts the keys without a TTL, other than token counters. */
-size_t immortals(struct server *s);
+size_t keys_without_ttl(struct server *s);
 /* Creates a lock as another library would: a hash from owner to hold count. */
 void foreign_hash(struct server *s, const char *key, const char *owner, int64_t lease_ms);
 
@@ -135,6 +136,6 @@ int rounds_of(int usual, int checked, int full);
 /* Starts the program in holder.c. @env may be NULL. */
 struct child *holder_start(const char *url, const char *env);
 /* Returns the path of a build output of this directory. Valid until the next call. */
-const char *built(const char *name);
+const char *build_path(const char *name);
 
 #endif

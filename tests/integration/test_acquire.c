@@ -8,7 +8,7 @@ static void grant_is_a_hash_of_owner_and_count_with_expiry(void **state)
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
     struct pawl_owner *owner = new_owner("order 7");
-    struct pawl_lock *lock = take_as(client, "job", owner, 5000, 0);
+    struct pawl_lock *lock = acquire_as(client, "job", owner, 5000, 0);
     long long left_ms = pttl(s, "job");
     char text[64];
 
@@ -20,7 +20,7 @@ static void grant_is_a_hash_of_owner_and_count_with_expiry(void **state)
     assert_int_equal(pawl_lock_hold_count(lock), 1);
     assert_string_equal(pawl_lock_owner(lock), pawl_owner_text(owner));
     assert_true(pawl_lock_token(lock) > 0 && pawl_lock_token(lock) < UINT64_C(1) << 53);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     assert_false(exists(s, "job"));
     assert_int_equal(leftovers(s), 0);
     pawl_owner_free(owner);
@@ -34,9 +34,9 @@ static void acquire_and_release_are_one_command_each(void **state)
     struct pawl_client *client = open_client(s->url, NULL);
     struct monitor *m;
 
-    EXPECT_RESULT(give_back(take(client, "warm", 5000, 0)), 0);
+    EXPECT_RESULT(release_and_free(acquire_ok(client, "warm", 5000, 0)), 0);
     m = monitor_start(s);
-    EXPECT_RESULT(give_back(take(client, "job", 5000, 0)), 0);
+    EXPECT_RESULT(release_and_free(acquire_ok(client, "job", 5000, 0)), 0);
     EVENTUALLY(2000, monitor_count(m, "EVALSHA") == 2);
     server_do(s, "PING mark");
     EVENTUALLY(2000, monitor_count(m, "\"mark\"") == 1);
@@ -68,7 +68,7 @@ static void disconnect_leaves_no_key_without_ttl(void **state)
         pawl_client_close(client);
     }
     EVENTUALLY(3000, !exists(s, "job"));
-    assert_int_equal(immortals(s), 0); /* tombstones expire */
+    assert_int_equal(keys_without_ttl(s), 0); /* tombstones expire */
     relay_free(relay);
 }
 
@@ -79,14 +79,15 @@ static void held_lock_is_busy_for_others(void **state)
     struct server *s = *state;
     struct pawl_client *a = open_client(s->url, NULL);
     struct pawl_client *b = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(a, "job", 5000, 0);
+    struct pawl_lock *lock = acquire_ok(a, "job", 5000, 0);
     int64_t start_ms = now_ms();
 
-    EXPECT_RESULT(refuse(b, "job", 5000, 0), PAWL_BUSY);
-    EXPECT_RESULT(refuse(a, "job", 5000, 0), PAWL_BUSY); /* another owner of the same client */
+    EXPECT_RESULT(acquire_fails(b, "job", 5000, 0), PAWL_BUSY);
+    EXPECT_RESULT(acquire_fails(a, "job", 5000, 0),
+                  PAWL_BUSY); /* another owner of the same client */
     assert_true(now_ms() - start_ms < slack_ms(1000));
-    EXPECT_RESULT(give_back(lock), 0);
-    EXPECT_RESULT(give_back(take(b, "job", 5000, 0)), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
+    EXPECT_RESULT(release_and_free(acquire_ok(b, "job", 5000, 0)), 0);
     pawl_client_close(a);
     pawl_client_close(b);
 }
@@ -96,18 +97,18 @@ static void wait_ends_at_timeout(void **state)
     struct server *s = *state;
     struct pawl_client *a = open_client(s->url, NULL);
     struct pawl_client *b = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(a, "job", 10000, 0);
+    struct pawl_lock *lock = acquire_ok(a, "job", 10000, 0);
     int64_t start_ms = now_ms();
 
     /* The wait timeout is independent of the lease. */
-    EXPECT_RESULT(wait_in_vain(b, "job", 60000, 400), PAWL_TIMEOUT);
+    EXPECT_RESULT(acquire_times_out(b, "job", 60000, 400), PAWL_TIMEOUT);
     assert_in_range(now_ms() - start_ms, 395, 400 + slack_ms(300));
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     pawl_client_close(a);
     pawl_client_close(b);
 }
 
-static void *give_back_later(void *lock)
+static void *release_later(void *lock)
 {
     pause_ms(1500);
     pawl_lock_free(lock);
@@ -119,16 +120,16 @@ static void wait_may_be_longer_than_the_lease(void **state)
     struct server *s = *state;
     struct pawl_client *a = open_client(s->url, NULL);
     struct pawl_client *b = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(a, "job", 600, 0); /* renewed */
+    struct pawl_lock *lock = acquire_ok(a, "job", 600, 0); /* renewed */
     int64_t start_ms = now_ms();
     pthread_t thread;
 
-    pthread_create(&thread, NULL, give_back_later, lock);
-    lock = take(b, "job", 500, 15000);
+    pthread_create(&thread, NULL, release_later, lock);
+    lock = acquire_ok(b, "job", 500, 15000);
     assert_in_range(now_ms() - start_ms, 1490, 1500 + slack_ms(1500));
     assert_in_range(pttl(s, "job"), 1, 500);
     pthread_join(thread, NULL);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     pawl_client_close(a);
     pawl_client_close(b);
 }
@@ -137,14 +138,14 @@ static void unlimited_wait_ends_with_grant(void **state)
 {
     struct server *s = *state;
     struct pawl_client *a = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(a, "job", 600, 0);
+    struct pawl_lock *lock = acquire_ok(a, "job", 600, 0);
     pthread_t thread;
 
-    pthread_create(&thread, NULL, give_back_later, lock);
-    lock = take(a, "job", 500, PAWL_FOREVER);
+    pthread_create(&thread, NULL, release_later, lock);
+    lock = acquire_ok(a, "job", 500, PAWL_FOREVER);
     EXPECT_RESULT(pawl_lock_check(lock), 0);
     pthread_join(thread, NULL);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     pawl_client_close(a);
 }
 
@@ -153,12 +154,12 @@ static void waiter_lease_does_not_affect_holder(void **state)
     struct server *s = *state;
     struct pawl_client *a = open_client(s->url, NULL);
     struct pawl_client *b = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(a, "job", 60000, 0);
+    struct pawl_lock *lock = acquire_ok(a, "job", 60000, 0);
 
-    EXPECT_RESULT(wait_in_vain(b, "job", 100, 800), PAWL_TIMEOUT);
+    EXPECT_RESULT(acquire_times_out(b, "job", 100, 800), PAWL_TIMEOUT);
     assert_true(pttl(s, "job") > 50000);
     EXPECT_RESULT(pawl_lock_check(lock), 0);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     pawl_client_close(a);
     pawl_client_close(b);
 }
@@ -175,11 +176,11 @@ static void string_lock_is_waited_for_and_never_overwritten(void **state)
 
     server_do(s, "SET job stranger NX PX 700");
     start_ms = now_ms();
-    EXPECT_RESULT(refuse(client, "job", 5000, 0), PAWL_BUSY);
+    EXPECT_RESULT(acquire_fails(client, "job", 5000, 0), PAWL_BUSY);
     assert_string_equal(server_text(s, text, sizeof text, "GET job"), "stranger");
-    lock = take(client, "job", 5000, 10000);
+    lock = acquire_ok(client, "job", 5000, 10000);
     assert_true(now_ms() - start_ms >= 600);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     pawl_client_close(client);
 }
 
@@ -190,11 +191,11 @@ static void hash_of_another_client_is_busy(void **state)
     struct pawl_lock *lock;
 
     foreign_hash(s, "job", "8743c9c0-0795-4907-87fd-6c719a6b4586:1", 600);
-    EXPECT_RESULT(refuse(client, "job", 5000, 0), PAWL_BUSY);
+    EXPECT_RESULT(acquire_fails(client, "job", 5000, 0), PAWL_BUSY);
     assert_int_equal(server_int(s, "HLEN job"), 1);
-    lock = take(client, "job", 5000, 10000);
+    lock = acquire_ok(client, "job", 5000, 10000);
     assert_int_equal(server_int(s, "HEXISTS job 8743c9c0-0795-4907-87fd-6c719a6b4586:1"), 0);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     pawl_client_close(client);
 }
 
@@ -205,7 +206,7 @@ static void wrong_key_type_fails_immediately(void **state)
     int64_t start_ms = now_ms();
 
     server_do(s, "RPUSH job x");
-    EXPECT_RESULT(refuse(client, "job", 5000, 5000), PAWL_EWRONGTYPE);
+    EXPECT_RESULT(acquire_fails(client, "job", 5000, 5000), PAWL_EWRONGTYPE);
     assert_true(now_ms() - start_ms < slack_ms(2000));
     assert_int_equal(server_int(s, "LLEN job"), 1);
     assert_true(strlen(pawl_error_detail()) > 0);
@@ -257,7 +258,7 @@ static void names_are_binary_safe(void **state)
         assert_int_equal(server_int(s, "EXISTS %b", names[i].bytes, names[i].len), 1);
         assert_memory_equal(pawl_lock_key(lock, &len), names[i].bytes, names[i].len);
         assert_int_equal(len, names[i].len);
-        EXPECT_RESULT(give_back(lock), 0);
+        EXPECT_RESULT(release_and_free(lock), 0);
     }
     assert_true(exists(s, "canary"));
     assert_int_equal(leftovers(s), 1);
@@ -276,7 +277,7 @@ static void invalid_names_are_rejected_locally(void **state)
 
     memset(longest, 'k', sizeof longest);
     EXPECT_RESULT(pawl_lock_acquire(client, longest, PAWL_KEY_MAX, &opts, &lock), 0);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     server_forget_calls(s);
     EXPECT_RESULT(pawl_lock_acquire(client, longest, PAWL_KEY_MAX + 1, &opts, &lock), PAWL_EKEY);
     EXPECT_RESULT(pawl_lock_acquire(client, huge, 10 << 20, &opts, &lock), PAWL_EKEY);
@@ -287,9 +288,9 @@ static void invalid_names_are_rejected_locally(void **state)
     client_opts.prefix = "app:";
     client = open_client(s->url, &client_opts);
     EXPECT_RESULT(pawl_lock_acquire(client, longest, PAWL_KEY_MAX - 3, &opts, &lock), PAWL_EKEY);
-    lock = take(client, "job", 5000, 0);
+    lock = acquire_ok(client, "job", 5000, 0);
     assert_true(exists(s, "app:job"));
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     pawl_client_close(client);
     free(huge);
 }
@@ -308,14 +309,14 @@ static void lease_is_exact_to_the_millisecond(void **state)
 
         opts.max_hold_ms = PAWL_UNLIMITED;
         opts.flags = PAWL_NO_RENEW;
-        lock = take_with(client, "job", &opts);
+        lock = acquire_with(client, "job", &opts);
         assert_in_range(pttl(s, "job"), good[i] > 400 ? good[i] - 400 : 1, good[i]);
         pawl_lock_free(lock);
         EVENTUALLY(2000, !exists(s, "job"));
     }
     m = monitor_start(s);
     for (size_t i = 0; i < N_OF(bad); i++) {
-        EXPECT_RESULT(refuse(client, "job", bad[i], 0), PAWL_ERANGE);
+        EXPECT_RESULT(acquire_fails(client, "job", bad[i], 0), PAWL_ERANGE);
         assert_non_null(strstr(pawl_error_detail(), "lease_ms"));
     }
     assert_int_equal(monitor_count(m, "EVALSHA"), 0);
@@ -330,9 +331,9 @@ static void invalid_lock_options_are_rejected(void **state)
     struct pawl_lock_options opts = lock_options(5000, 0);
     struct pawl_lock *lock = NULL;
 
-    EXPECT_RESULT(refuse(client, "job", 5000, -2), PAWL_ERANGE);
+    EXPECT_RESULT(acquire_fails(client, "job", 5000, -2), PAWL_ERANGE);
     assert_non_null(strstr(pawl_error_detail(), "wait_ms"));
-    EXPECT_RESULT(refuse(client, "job", 5000, INT64_C(604800001)), PAWL_ERANGE);
+    EXPECT_RESULT(acquire_fails(client, "job", 5000, INT64_C(604800001)), PAWL_ERANGE);
     opts.max_hold_ms = 4999; /* shorter than the lease */
     EXPECT_RESULT(pawl_lock_acquire(client, "job", 3, &opts, &lock), PAWL_ERANGE);
     assert_non_null(strstr(pawl_error_detail(), "max_hold_ms"));

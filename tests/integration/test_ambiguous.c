@@ -21,12 +21,12 @@ static void retry_finds_its_own_grant(void **state)
         struct pawl_owner *owner = new_owner(NULL);
         struct pawl_lock *lock;
 
-        EXPECT_RESULT(give_back(take(client, "warm", 1000, 5000)), 0);
+        EXPECT_RESULT(release_and_free(acquire_ok(client, "warm", 1000, 5000)), 0);
         relay_cut_after(relay, RELAY_DOWN, 1);
-        lock = take_as(client, "job", owner, 20000, slack_ms(5000));
+        lock = acquire_as(client, "job", owner, 20000, slack_ms(5000));
         assert_int_equal(pawl_lock_hold_count(lock), 1);
         assert_int_equal(server_int(s, "HGET job %s", pawl_owner_text(owner)), 1);
-        EXPECT_RESULT(give_back(lock), 0);
+        EXPECT_RESULT(release_and_free(lock), 0);
         assert_false(exists(s, "job"));
         pawl_owner_free(owner);
     }
@@ -43,16 +43,16 @@ static void resent_acquire_counts_once(void **state)
     struct pawl_lock *lock;
 
     relay_hold_present(relay, RELAY_DOWN); /* the request runs, but its reply is blocked */
-    lock = take_as(client, "job", owner, 20000, slack_ms(5000));
+    lock = acquire_as(client, "job", owner, 20000, slack_ms(5000));
     relay_pass_held(relay);
     assert_int_equal(pawl_lock_hold_count(lock), 1);
     assert_int_equal(server_int(s, "HGET job %s", pawl_owner_text(owner)), 1);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     assert_false(exists(s, "job"));
     server_do(s, "CLIENT PAUSE 500"); /* longer than the command timeout */
-    lock = take_as(client, "job", owner, 20000, slack_ms(5000));
+    lock = acquire_as(client, "job", owner, 20000, slack_ms(5000));
     assert_int_equal(server_int(s, "HGET job %s", pawl_owner_text(owner)), 1);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     assert_false(exists(s, "job"));
     pawl_owner_free(owner);
     pawl_client_close(client);
@@ -68,16 +68,16 @@ static void delayed_attempt_leaves_no_orphan(void **state)
     struct pawl_client *b = open_client(s->url, NULL);
     struct pawl_lock *lock;
 
-    EXPECT_RESULT(give_back(take(client, "warm", 1000, 5000)), 0);
+    EXPECT_RESULT(release_and_free(acquire_ok(client, "warm", 1000, 5000)), 0);
     relay_hold_present(relay, RELAY_UP);
-    lock = take(client, "job", 30000, slack_ms(5000));
-    EXPECT_RESULT(give_back(lock), 0);
+    lock = acquire_ok(client, "job", 30000, slack_ms(5000));
+    EXPECT_RESULT(release_and_free(lock), 0);
     assert_true(relay_held(relay) > 0);
     assert_false(exists(s, "job"));
     relay_pass_held(relay);
     EVENTUALLY(2000, relay_held(relay) == 0);
     ALWAYS(300, !exists(s, "job"));
-    EXPECT_RESULT(give_back(take(b, "job", 5000, 0)), 0);
+    EXPECT_RESULT(release_and_free(acquire_ok(b, "job", 5000, 0)), 0);
     pawl_client_close(client);
     pawl_client_close(b);
     relay_free(relay);
@@ -93,14 +93,14 @@ static void failed_call_leaves_the_lock_to_others(void **state)
     int64_t start_ms;
 
     for (int i = 0; i < 2; i++) {
-        EXPECT_RESULT(give_back(take(client, "warm", 1000, 5000)), 0);
+        EXPECT_RESULT(release_and_free(acquire_ok(client, "warm", 1000, 5000)), 0);
         relay_hold(relay, RELAY_DOWN, true); /* all connections, for longer than the wait */
-        EXPECT_RESULT(refuse(client, "job", 60000, i * 700), PAWL_EINDETERMINATE);
+        EXPECT_RESULT(acquire_fails(client, "job", 60000, i * 700), PAWL_EINDETERMINATE);
         assert_true(exists(s, "job"));
         assert_true(strlen(pawl_error_detail()) > 0);
         relay_hold(relay, RELAY_DOWN, false);
         start_ms = now_ms();
-        EXPECT_RESULT(give_back(take(b, "job", 5000, 20000)), 0);
+        EXPECT_RESULT(release_and_free(acquire_ok(b, "job", 5000, 20000)), 0);
         assert_true(now_ms() - start_ms < slack_ms(5000)); /* not the lease of 60 s */
     }
     pawl_client_close(client);
@@ -118,7 +118,7 @@ static void lost_release_does_not_fake_a_nested_hold(void **state)
     struct pawl_owner *owner = new_owner("worker");
 
     for (int i = 0; i < 8; i++) {
-        struct pawl_lock *lock = take_as(client, "job", owner, 2000, slack_ms(5000));
+        struct pawl_lock *lock = acquire_as(client, "job", owner, 2000, slack_ms(5000));
 
         assert_int_equal(pawl_lock_hold_count(lock), 1);
         if (i == 2) {
@@ -130,7 +130,8 @@ static void lost_release_does_not_fake_a_nested_hold(void **state)
             EXPECT_RESULT(pawl_lock_release(lock), 0);
         }
         pawl_lock_free(lock);
-        EXPECT_RESULT(give_back(take(b, "job", 2000, 5000)), 0); /* B has its turn each time */
+        EXPECT_RESULT(release_and_free(acquire_ok(b, "job", 2000, 5000)),
+                      0); /* B has its turn each time */
     }
     EVENTUALLY(2000, !exists(s, "job"));
     pawl_owner_free(owner);
@@ -146,7 +147,7 @@ static void lease_shorter_than_round_trip_is_reported(void **state)
     struct pawl_client *client = open_client(relay_url(relay), NULL);
 
     relay_delay(relay, RELAY_DOWN, 150, 150);
-    EXPECT_RESULT(refuse(client, "job", 100, 0), PAWL_EINDETERMINATE);
+    EXPECT_RESULT(acquire_fails(client, "job", 100, 0), PAWL_EINDETERMINATE);
     assert_non_null(strstr(pawl_error_detail(), "after its lease of 100 ms"));
     pawl_client_close(client);
     relay_free(relay);
@@ -168,24 +169,24 @@ static void late_reply_is_not_matched_to_another_request(void **state)
         struct pawl_lock *locks[5];
         int rc;
 
-        EXPECT_RESULT(give_back(take(client, "warm", 1000, slack_ms(5000))), 0);
+        EXPECT_RESULT(release_and_free(acquire_ok(client, "warm", 1000, slack_ms(5000))), 0);
         relay_hold_present(relay, RELAY_DOWN);
-        rc = refuse(client, "busy", 1000, 300); /* the reply arrives after the timeout */
+        rc = acquire_fails(client, "busy", 1000, 300); /* the reply arrives after the timeout */
         assert_true(rc == PAWL_TIMEOUT || rc < 0);
         relay_pass_held(relay);
         for (int j = 0; j < 5; j++) {
             snprintf(key, sizeof key, "job%d", j);
-            locks[j] = take(client, key, 20000, slack_ms(5000));
+            locks[j] = acquire_ok(client, key, 20000, slack_ms(5000));
             tokens[j] = pawl_lock_token(locks[j]);
             assert_int_equal(server_int(s, "HGET %s %s", key, pawl_lock_owner(locks[j])), 1);
         }
-        EXPECT_RESULT(refuse(client, "job1", 1000, 0), PAWL_BUSY);
+        EXPECT_RESULT(acquire_fails(client, "job1", 1000, 0), PAWL_BUSY);
         EXPECT_RESULT(pawl_inspect(client, "job3", 4, &info), 0);
         assert_true(info->holders[0]->token == tokens[3]);
         assert_string_equal(info->holders[0]->owner, pawl_lock_owner(locks[3]));
         pawl_lock_info_free(info);
         for (int j = 0; j < 5; j++)
-            EXPECT_RESULT(give_back(locks[j]), 0);
+            EXPECT_RESULT(release_and_free(locks[j]), 0);
     }
     pawl_client_close(client);
     relay_free(relay);
@@ -259,7 +260,7 @@ static void killed_client_leaves_no_key_without_expiry(void **state)
         child_say(holder, "churn job 500\n");
         pause_ms(30 + rand_r(&seed) % 60);
         child_free(holder); /* SIGKILL */
-        assert_int_equal(immortals(s), 0);
+        assert_int_equal(keys_without_ttl(s), 0);
     }
     EVENTUALLY(3000, !exists(s, "job"));
     relay_free(relay);

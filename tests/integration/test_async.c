@@ -65,7 +65,7 @@ static void release_without_a_completion(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(client, "job", 5000, 0);
+    struct pawl_lock *lock = acquire_ok(client, "job", 5000, 0);
 
     EXPECT_RESULT(pawl_lock_release_async(lock, NULL, NULL), 0);
     EXPECT_RESULT(pawl_lock_check(lock), PAWL_NOT_OWNER);
@@ -117,7 +117,7 @@ static void missing_completion_is_a_usage_error(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(client, "job", 5000, 0);
+    struct pawl_lock *lock = acquire_ok(client, "job", 5000, 0);
 
     EXPECT_RESULT(pawl_lock_acquire_async(client, "x", 1, NULL, NULL, NULL, NULL), PAWL_EINVAL);
     EXPECT_RESULT(pawl_inspect_async(client, "x", 1, NULL, NULL), PAWL_EINVAL);
@@ -125,7 +125,7 @@ static void missing_completion_is_a_usage_error(void **state)
     EXPECT_RESULT(pawl_force_release_async(client, "x", 1, 0, 0, NULL, NULL), PAWL_EINVAL);
     EXPECT_RESULT(pawl_client_dispatch(NULL), PAWL_EINVAL);
     EXPECT_RESULT(pawl_client_fd(NULL), PAWL_EINVAL);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     pawl_client_close(client);
 }
 
@@ -137,7 +137,7 @@ static void cancel_completes_immediately(void **state)
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
     struct pawl_client *a = open_client(s->url, NULL);
     struct pawl_client *b;
-    struct pawl_lock *lock = take(a, "job", 20000, 0);
+    struct pawl_lock *lock = acquire_ok(a, "job", 20000, 0);
     struct done done;
     int64_t start_ms;
     uint64_t id;
@@ -156,7 +156,7 @@ static void cancel_completes_immediately(void **state)
     assert_null(done.lock);
     EXPECT_RESULT(pawl_cancel(b, id), PAWL_ALREADY_COMPLETED);
     EVENTUALLY(1000, leftovers(s) == 1); /* the queue entry is removed in the background */
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     ALWAYS(300, !exists(s, "job")); /* and nothing is acquired afterwards */
     assert_int_equal(done.n, 1);
     pawl_client_close(a);
@@ -227,7 +227,7 @@ static void cancel_at_any_instant_leaves_nothing(void **state)
         monitor_print(m);
     assert_int_equal(monitor_count(m, "\"job\""), 0);
     monitor_stop(m);
-    assert_int_equal(immortals(s), 0);
+    assert_int_equal(keys_without_ttl(s), 0);
     pawl_client_close(client);
     relay_free(relay);
 }
@@ -245,14 +245,14 @@ static void grant_that_expires_before_dispatch_fails(void **state)
     opts.flags = PAWL_NO_RENEW;
     EXPECT_RESULT(pawl_lock_acquire_async(client, "job", 3, &opts, on_acquired, &done, NULL), 0);
     EVENTUALLY(3000, exists(s, "job"));
-    next = take(b, "job", 20000, 5000);
+    next = acquire_ok(b, "job", 20000, 5000);
     pause_ms(400);
     dispatch_for(client, 20);
     assert_int_equal(done.n, 1);
     EXPECT_RESULT(done.result, PAWL_EINDETERMINATE);
     assert_null(done.lock);
     EXPECT_RESULT(pawl_lock_check(next), 0);
-    EXPECT_RESULT(give_back(next), 0);
+    EXPECT_RESULT(release_and_free(next), 0);
     pawl_client_close(client);
     pawl_client_close(b);
 }
@@ -375,10 +375,10 @@ static void free_from_inside_an_event(void **state)
 
     opts.on_event = free_in_event;
     opts.on_event_arg = &lost;
-    lost.lock = take_with(client, "lost", &opts);
+    lost.lock = acquire_with(client, "lost", &opts);
     opts.max_hold_ms = 700;
     opts.on_event_arg = &expiring;
-    expiring.lock = take_with(client, "expiring", &opts);
+    expiring.lock = acquire_with(client, "expiring", &opts);
     server_do(s, "DEL lost");
     EVENTUALLY(3000, freed_count(&lost) == 1 && freed_count(&expiring) == 1);
     EVENTUALLY(1000, !exists(s, "expiring"));
@@ -401,7 +401,7 @@ static void no_event_after_free(void **state)
         pthread_mutex_init(&events->mu, NULL);
         opts.on_event = on_event;
         opts.on_event_arg = events;
-        lock = take_with(client, "job", &opts);
+        lock = acquire_with(client, "job", &opts);
         server_do(s, "DEL job");
         pause_ms(25 + i);
         pawl_lock_free(lock);
@@ -440,10 +440,10 @@ static void no_event_after_a_free_that_had_to_wait(void **state)
 
     opts.on_event = slow_event;
     opts.on_event_arg = &slow;
-    locks[0] = take_with(client, "slow", &opts);
+    locks[0] = acquire_with(client, "slow", &opts);
     opts.lease_ms = 1200;
     opts.on_event_arg = &other;
-    locks[1] = take_with(client, "other", &opts);
+    locks[1] = acquire_with(client, "other", &opts);
     server_pause(s);
     EVENTUALLY(5000, atomic_load(&slow.n) == 1); /* at risk; both are lost before it returns */
     pawl_lock_free(locks[0]);
@@ -547,7 +547,7 @@ static void close_runs_pending_completions(void **state)
     struct server *s = *state;
     struct pawl_client *a = open_client(s->url, NULL);
     struct pawl_client *b = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(a, "job", 20000, 0);
+    struct pawl_lock *lock = acquire_ok(a, "job", 20000, 0);
     struct done granted;
     struct done waiting;
 
@@ -563,7 +563,7 @@ static void close_runs_pending_completions(void **state)
     EXPECT_RESULT(granted.result, PAWL_ECLOSED);
     assert_null(granted.lock);
     assert_false(exists(s, "free"));
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     ALWAYS(200, !exists(s, "job"));
     pawl_client_close(a);
 }

@@ -29,12 +29,12 @@ static void release_burst_keeps_the_connection_and_other_locks(void **state)
     }
     for (int i = 0; i < n; i++)
         await_done(client, &grants[i], 60000);
-    other = take(client, "other", slack_ms(1500), 0);
+    other = acquire_ok(client, "other", slack_ms(1500), 0);
     connects_before = connects(client);
     for (int i = 0; i < n; i++)
         pawl_lock_free(grants[i].lock);
-    EXPECT_RESULT(give_back(take(client, key, 30000, 60000)), 0);
-    EXPECT_RESULT(give_back(other), 0);
+    EXPECT_RESULT(release_and_free(acquire_ok(client, key, 30000, 60000)), 0);
+    EXPECT_RESULT(release_and_free(other), 0);
     assert_int_equal(connects(client), connects_before);
     assert_int_equal(leftovers(s), 0);
     free(grants);
@@ -56,10 +56,11 @@ static void renewal_overtakes_queued_releases(void **state)
     client = open_client(relay_url(relay), &opts);
     for (size_t i = 0; i < N_OF(locks); i++) {
         snprintf(key, sizeof key, "job%zu", i);
-        locks[i] = take(client, key, 600000, 0);
+        locks[i] = acquire_ok(client, key, 600000, 0);
     }
-    EXPECT_RESULT(give_back(take(client, "other", 3000, 0)), 0); /* loads the release script */
-    other = take(client, "other", 3000, 0);
+    EXPECT_RESULT(release_and_free(acquire_ok(client, "other", 3000, 0)),
+                  0); /* loads the release script */
+    other = acquire_ok(client, "other", 3000, 0);
     monitor = monitor_start(s);
     relay_hold(relay, RELAY_DOWN, true);
     for (size_t i = 0; i < N_OF(locks); i++)
@@ -87,7 +88,7 @@ static void lost_release_is_resent_before_the_next_acquire(void **state)
     opts.retry_min_ms = 1000;
     opts.retry_max_ms = 1000;
     client = open_client(relay_url(relay), &opts);
-    lock = take(client, "job", 30000, 0);
+    lock = acquire_ok(client, "job", 30000, 0);
     pause_ms(opts.retry_max_ms); /* a connection of this age is replaced without a backoff */
     relay_hold(relay, RELAY_DOWN, true); /* the acquire is submitted during the next login */
     relay_cut_after(relay, RELAY_UP, 1);
@@ -98,7 +99,7 @@ static void lost_release_is_resent_before_the_next_acquire(void **state)
     relay_hold(relay, RELAY_DOWN, false);
     await_done(client, &done, 10000);
     EXPECT_RESULT(done.result, 0);
-    EXPECT_RESULT(give_back(done.lock), 0);
+    EXPECT_RESULT(release_and_free(done.lock), 0);
     pawl_client_close(client);
     relay_free(relay);
 }

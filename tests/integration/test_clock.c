@@ -33,7 +33,7 @@ static void lock_is_unconfirmed_after_freeze(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(client, "job", 20000, 0);
+    struct pawl_lock *lock = acquire_ok(client, "job", 20000, 0);
 
     server_pause(s); /* blocks the confirmation */
     atomic_fetch_add(&wall_offset_ns, HOUR_NS);
@@ -60,7 +60,7 @@ static void unrenewed_hold_counts_a_freeze_as_time(void **state)
     struct pawl_lock *lock;
 
     opts.flags = PAWL_NO_RENEW;
-    lock = take_with(client, "job", &opts);
+    lock = acquire_with(client, "job", &opts);
     EXPECT_RESULT(pawl_lock_check(lock), 0);
     atomic_fetch_add(&wall_offset_ns, HOUR_NS);
     EXPECT_RESULT(pawl_lock_check(lock), PAWL_LOST_EXPIRED);
@@ -78,7 +78,7 @@ static void freeze_during_grace_still_reports_expiring(void **state)
     struct pawl_lock *lock;
 
     opts.max_hold_ms = 3000;
-    lock = take_with(client, "job", &opts);
+    lock = acquire_with(client, "job", &opts);
     EVENTUALLY(4000, pawl_lock_check(lock) == PAWL_EXPIRING);
     atomic_fetch_add(&wall_offset_ns, HOUR_NS / 36000); /* 100 ms of 1 s */
     EXPECT_RESULT(pawl_lock_check(lock), PAWL_EXPIRING);
@@ -105,7 +105,7 @@ static void shifted_up(struct shifted *sh)
     int fd;
 
     make_folder(sh->folder, sizeof sh->folder);
-    snprintf(shim, sizeof shim, "%s", built("libclock_shim.so"));
+    snprintf(shim, sizeof shim, "%s", build_path("libclock_shim.so"));
     snprintf(path, sizeof path, "%s/offset", sh->folder);
     fd = open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
     assert_int_equal(ftruncate(fd, sizeof(int64_t)), 0);
@@ -151,15 +151,15 @@ static void forward_step_reports_loss_and_tokens_increase(void **state)
     b = open_client(sh.server->url, NULL);
     opts.on_event = on_event;
     opts.on_event_arg = &events;
-    lock = take_with(a, "job", &opts);
+    lock = acquire_with(a, "job", &opts);
     shift(&sh, HOUR_NS);
-    next = take(b, "job", 3000, 0); /* retries with a corrected request deadline */
+    next = acquire_ok(b, "job", 3000, 0); /* retries with a corrected request deadline */
     assert_true(pawl_lock_token(next) > pawl_lock_token(lock));
     EVENTUALLY(4000, events_count(&events, PAWL_EVENT_LOST) == 1);
     assert_int_equal(events.last[PAWL_EVENT_LOST], PAWL_LOST_TAKEN);
-    EXPECT_RESULT(give_back(lock), PAWL_LOST_TAKEN);
+    EXPECT_RESULT(release_and_free(lock), PAWL_LOST_TAKEN);
     EXPECT_RESULT(pawl_lock_check(next), 0);
-    EXPECT_RESULT(give_back(next), 0);
+    EXPECT_RESULT(release_and_free(next), 0);
     pawl_client_close(a);
     pawl_client_close(b);
     shifted_down(&sh);
@@ -186,10 +186,10 @@ static void backward_step_does_not_prolong_dead_holder(void **state)
     shift(&sh, -HOUR_NS);
     assert_true(pttl(sh.server, "job") > 3000000);
     start_ms = now_ms();
-    next = take(b, "job", 1000, 10000);
+    next = acquire_ok(b, "job", 1000, 10000);
     assert_true(now_ms() - start_ms < slack_ms(4000));
     assert_true(pawl_lock_token(next) > token); /* from the counter, not the clock */
-    EXPECT_RESULT(give_back(next), 0);
+    EXPECT_RESULT(release_and_free(next), 0);
     pawl_client_close(b);
     shifted_down(&sh);
 }
@@ -207,15 +207,15 @@ static void tokens_increase_after_data_loss_and_backward_step(void **state)
     shifted_up(&sh);
     a = open_client(sh.server->url, NULL);
     b = open_client(sh.server->url, NULL);
-    lock = take(a, "job", 1000, 0);
+    lock = acquire_ok(a, "job", 1000, 0);
     token = pawl_lock_token(lock);
-    EXPECT_RESULT(give_back(lock), 0);
-    EXPECT_RESULT(give_back(take(b, "another", 1000, 0)), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
+    EXPECT_RESULT(release_and_free(acquire_ok(b, "another", 1000, 0)), 0);
     server_do(sh.server, "FLUSHALL");
     shift(&sh, -HOUR_NS);
-    lock = take(b, "job", 1000, 0);
+    lock = acquire_ok(b, "job", 1000, 0);
     assert_true(pawl_lock_token(lock) > token);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     pawl_client_close(a);
     pawl_client_close(b);
     shifted_down(&sh);
@@ -230,19 +230,19 @@ static void step_back_does_not_disturb_a_holder(void **state)
     (void)state;
     shifted_up(&sh);
     a = open_client(sh.server->url, NULL);
-    lock = take(a, "job", 900, 0);
+    lock = acquire_ok(a, "job", 900, 0);
     shift(&sh, -HOUR_NS);
     EVENTUALLY(3000, pttl(sh.server, "job") <= 900); /* the next renewal corrects the TTL */
     pause_ms(900);
     EVENTUALLY(2000, pawl_lock_check(lock) == 0);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     pawl_client_close(a);
     shifted_down(&sh);
 }
 
 static void clock_far_ahead_for_a_moment(void **state)
 {
-    static struct book book;
+    static struct log_buffer logs;
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
     struct pawl_client *a;
     struct pawl_client *b;
@@ -251,9 +251,9 @@ static void clock_far_ahead_for_a_moment(void **state)
 
     (void)state;
     shifted_up(&sh);
-    book_init(&book);
-    opts.log = book_write;
-    opts.log_arg = &book;
+    log_buffer_init(&logs);
+    opts.log = log_buffer_write;
+    opts.log_arg = &logs;
     a = open_client(sh.server->url, &opts);
     b = open_client(sh.server->url, NULL);
     for (int i = 0; i < 6; i++) {
@@ -263,18 +263,18 @@ static void clock_far_ahead_for_a_moment(void **state)
             shift(&sh, 48 * HOUR_NS);
         if (i == 4)
             shift(&sh, -48 * HOUR_NS);
-        lock = take(i % 2 == 0 ? a : b, "job", 1000, slack_ms(3000));
+        lock = acquire_ok(i % 2 == 0 ? a : b, "job", 1000, slack_ms(3000));
         assert_true(pawl_lock_token(lock) > last);
         last = pawl_lock_token(lock);
-        EXPECT_RESULT(give_back(lock), 0);
+        EXPECT_RESULT(release_and_free(lock), 0);
     }
     /* After the counter is lost, a far-future minimum token must be ignored. */
     server_do(sh.server, "FLUSHALL");
-    EXPECT_RESULT(give_back(take(a, "job", 1000, 1000)), 0);
-    EXPECT_RESULT(give_back(take(b, "job", 1000, 1000)), 0);
+    EXPECT_RESULT(release_and_free(acquire_ok(a, "job", 1000, 1000)), 0);
+    EXPECT_RESULT(release_and_free(acquire_ok(b, "job", 1000, 1000)), 0);
     pawl_client_close(a);
     pawl_client_close(b);
-    assert_int_equal(book_count(&book, "a day ahead"), 1); /* logged only once */
+    assert_int_equal(log_buffer_count(&logs, "a day ahead"), 1); /* logged only once */
     shifted_down(&sh);
 }
 
@@ -293,14 +293,14 @@ static void far_future_time_keeps_minimum_token(void **state)
     shift(&sh, 48 * HOUR_NS);
     EXPECT_RESULT(pawl_inspect(client, "job", 3, &info), PAWL_NOT_LOCKED);
     shift(&sh, -48 * HOUR_NS);
-    lock = take(client, "job", 1000, 3000);
+    lock = acquire_ok(client, "job", 1000, 3000);
     token = pawl_lock_token(lock);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     server_do(sh.server, "FLUSHALL");
     shift(&sh, -HOUR_NS);
-    lock = take(client, "job", 1000, 3000);
+    lock = acquire_ok(client, "job", 1000, 3000);
     assert_true(pawl_lock_token(lock) > token);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     pawl_client_close(client);
     shifted_down(&sh);
 }
@@ -326,12 +326,12 @@ static void queue_order_holds_in_twenty_years(void **state)
     shifted_up(&sh);
     shift(&sh, INT64_C(20) * 365 * 24 * HOUR_NS);
     client = open_client(sh.server->url, NULL);
-    lock = take(client, "job", 5000, 0);
+    lock = acquire_ok(client, "job", 5000, 0);
     EXPECT_RESULT(pawl_lock_acquire_async(client, "job", 3, &opts, on_acquired, &first, NULL), 0);
     EVENTUALLY(5000, has_heartbeat(sh.server));
     shift(&sh, -HOUR_NS);
     EXPECT_RESULT(pawl_lock_acquire_async(client, "job", 3, &opts, on_acquired, &second, NULL), 0);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     EVENTUALLY(5000, pawl_client_dispatch(client) >= 0 && first.n + second.n == 1);
     assert_int_equal(first.n, 1);
     pawl_lock_free(first.lock);
@@ -354,7 +354,7 @@ static void repeatedly_missed_deadline_is_reported(void **state)
     shifted_up(&sh);
     relay = relay_start(sh.server->socket);
     client = open_client(relay_url(relay), NULL);
-    EXPECT_RESULT(give_back(take(client, "warm", 1000, 0)), 0);
+    EXPECT_RESULT(release_and_free(acquire_ok(client, "warm", 1000, 0)), 0);
     relay_delay(relay, RELAY_UP, 300, 300);
     EXPECT_RESULT(pawl_lock_acquire_async(client, "job", 3, &opts, on_acquired, &done, NULL), 0);
     for (int i = 0; i < 8 && done.n == 0; i++) {
@@ -370,7 +370,7 @@ static void repeatedly_missed_deadline_is_reported(void **state)
     assert_int_equal(pawl_result_class(PAWL_EDEADLINE), PAWL_CLASS_RETRYABLE);
     relay_delay(relay, RELAY_UP, 0, 0);
     assert_false(exists(sh.server, "job"));
-    EXPECT_RESULT(give_back(take(client, "job", 1000, 3000)), 0);
+    EXPECT_RESULT(release_and_free(acquire_ok(client, "job", 1000, 3000)), 0);
     pawl_client_close(client);
     relay_free(relay);
     shifted_down(&sh);

@@ -24,20 +24,20 @@ static void stall_after_handoff(struct server *s, unsigned flags)
     struct relay *relay = relay_start(s->socket);
     struct pawl_client *holder = open_client(s->url, NULL);
     struct pawl_client *waiter = open_client(relay_url(relay), NULL);
-    struct pawl_lock *lock = take(holder, "job", LEASE_MS, 0);
+    struct pawl_lock *lock = acquire_ok(holder, "job", LEASE_MS, 0);
     struct done done = { 0 };
 
     acquire_async(waiter, flags, &done);
     EVENTUALLY(5000, has_waiter(s));
     relay_hold(relay, RELAY_UP, true);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     dispatch_for(waiter, PROVISIONAL_MS + 500);
     assert_int_equal(done.n, 0);
     relay_hold(relay, RELAY_UP, false);
     await_done(waiter, &done, 10000);
     EXPECT_RESULT(done.result, 0);
     assert_true(pawl_lock_remaining_ms(done.lock) > PROVISIONAL_MS);
-    EXPECT_RESULT(give_back(done.lock), 0);
+    EXPECT_RESULT(release_and_free(done.lock), 0);
     pawl_client_close(waiter);
     pawl_client_close(holder);
     relay_free(relay);
@@ -60,22 +60,22 @@ static void handoff_found_by_a_retry_is_confirmed(void **state)
     struct relay *relay = relay_start(s->socket);
     struct pawl_client *holder = open_client(s->url, NULL);
     struct pawl_client *waiter = open_client(relay_url(relay), NULL);
-    struct pawl_lock *lock = take(holder, "job", LEASE_MS, 0);
+    struct pawl_lock *lock = acquire_ok(holder, "job", LEASE_MS, 0);
     struct done first = { 0 };
     struct done done = { 0 };
 
     acquire_async(waiter, PAWL_CONFIRM, &first); /* opens the subscriber connection */
     EVENTUALLY(5000, has_waiter(s));
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     await_done(waiter, &first, 10000);
     assert_true(pawl_lock_remaining_ms(first.lock) > PROVISIONAL_MS);
-    EXPECT_RESULT(give_back(first.lock), 0);
+    EXPECT_RESULT(release_and_free(first.lock), 0);
 
-    lock = take(holder, "job", LEASE_MS, 0);
+    lock = acquire_ok(holder, "job", LEASE_MS, 0);
     relay_hold_present(relay, RELAY_DOWN);
     acquire_async(waiter, PAWL_CONFIRM, &done);
     EVENTUALLY(5000, has_waiter(s));
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     relay_delay(relay, RELAY_UP, 50, 50); /* a background renewal must not hide the result */
     relay_break(relay);
     await_done(waiter, &done, 10000);

@@ -46,7 +46,7 @@ static void server_errors_map_to_result_codes(void **state)
         int rc;
 
         relay_answer(relay, "EVAL", rows[i].text, 2);
-        rc = refuse(client, "job", 1000, 0);
+        rc = acquire_fails(client, "job", 1000, 0);
         relay_answer(relay, "EVAL", "", 0);
         EXPECT_RESULT(rc, rows[i].result);
         assert_int_equal(pawl_result_class(rc), rows[i].class);
@@ -62,10 +62,10 @@ static void each_failure_has_its_own_detail(void **state)
     struct pawl_client *client = open_client(s->url, NULL);
 
     server_do(s, "RPUSH list x");
-    EXPECT_RESULT(refuse(client, "list", 1000, 300), PAWL_EWRONGTYPE);
+    EXPECT_RESULT(acquire_fails(client, "list", 1000, 300), PAWL_EWRONGTYPE);
     assert_non_null(strstr(pawl_error_detail(), "\"list\""));
     server_pause(s);
-    EXPECT_RESULT(refuse(client, "job", 1000, 300), PAWL_EINDETERMINATE);
+    EXPECT_RESULT(acquire_fails(client, "job", 1000, 300), PAWL_EINDETERMINATE);
     assert_string_equal(pawl_error_detail(), pawl_strerror(PAWL_EINDETERMINATE));
     EXPECT_RESULT(pawl_inspect(client, "list", 4, &(struct pawl_lock_info *){ NULL }),
                   PAWL_EINDETERMINATE);
@@ -79,7 +79,7 @@ static void key_type_change_ends_wait(void **state)
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
     struct pawl_lock_options opts = lock_options(10000, PAWL_FOREVER);
-    struct pawl_lock *lock = take(client, "job", 30000, 0);
+    struct pawl_lock *lock = acquire_ok(client, "job", 30000, 0);
     struct done done = { 0 };
 
     EXPECT_RESULT(pawl_lock_acquire_async(client, "job", 3, &opts, on_acquired, &done, NULL), 0);
@@ -109,7 +109,7 @@ static void transient_errors_are_retried(void **state)
         struct pawl_client *client = open_client(relay_url(relay), NULL);
 
         relay_answer(relay, "EVAL", texts[i], 2);
-        EXPECT_RESULT(give_back(take(client, "job", 1000, slack_ms(5000))), 0);
+        EXPECT_RESULT(release_and_free(acquire_ok(client, "job", 1000, slack_ms(5000))), 0);
         relay_answer(relay, "EVAL", "", 0);
         pawl_client_close(client);
     }
@@ -130,7 +130,7 @@ static void script_error_is_indeterminate(void **state)
     rc = pawl_force_release(client, "job", 3, 0, 0);
     EXPECT_RESULT(rc, PAWL_EPARTIAL);
     assert_int_equal(pawl_result_class(rc), PAWL_CLASS_INDETERMINATE);
-    rc = refuse(client, "job", 1000, 300); /* retried until the timeout */
+    rc = acquire_fails(client, "job", 1000, 300); /* retried until the timeout */
     relay_answer(relay, "EVAL", "", 0);
     EXPECT_RESULT(rc, PAWL_EPARTIAL);
     pawl_client_close(client);
@@ -143,7 +143,7 @@ static void full_queue_is_reported(void **state)
     struct server *s = *state;
     struct pawl_client *a = open_client(s->url, NULL);
     struct pawl_client *b = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(a, "job", 30000, 0);
+    struct pawl_lock *lock = acquire_ok(a, "job", 30000, 0);
     struct pawl_lock_options opts = lock_options(1000, 20000);
     struct done done = { 0 };
     uint64_t id;
@@ -156,11 +156,11 @@ static void full_queue_is_reported(void **state)
               ".. '\\nnobody\\nv1 0 0\\n1000\\n0\\n0\\n0\\nowner\\nwho') end "
               "local ms = redis.call('TIME')[1] * 1000 + 60000 "
               "redis.call('ZADD', q, string.format('%.0f', 3e15 + ms), 'inobody')");
-    EXPECT_RESULT(refuse(b, "job", 1000, 0), PAWL_BUSY); /* a single try does not queue */
-    EXPECT_RESULT(refuse(b, "job", 1000, 20000), PAWL_EQUEUEFULL);
+    EXPECT_RESULT(acquire_fails(b, "job", 1000, 0), PAWL_BUSY); /* a single try does not queue */
+    EXPECT_RESULT(acquire_fails(b, "job", 1000, 20000), PAWL_EQUEUEFULL);
     EXPECT_RESULT(pawl_cancel(a, id), 0);
     await_done(a, &done, 2000);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     pawl_client_close(a);
     pawl_client_close(b);
 }
@@ -174,13 +174,13 @@ static void replication_errors_from_real_server(void **state)
     struct pawl_lock *lock;
 
     (void)state;
-    EXPECT_RESULT(refuse(client, "job", 1000, 0), PAWL_EREADONLY);
+    EXPECT_RESULT(acquire_fails(client, "job", 1000, 0), PAWL_EREADONLY);
     server_do(s, "CONFIG SET min-replicas-to-write 0");
-    lock = take(client, "job", 1500, slack_ms(5000));
+    lock = acquire_ok(client, "job", 1500, slack_ms(5000));
     server_do(s, "REPLICAOF 127.0.0.1 1");
     EVENTUALLY(5000, pawl_is_lost(pawl_lock_check(lock)));
     server_do(s, "REPLICAOF NO ONE");
-    EXPECT_RESULT(give_back(take(client, "job", 1000, slack_ms(10000))), 0);
+    EXPECT_RESULT(release_and_free(acquire_ok(client, "job", 1000, slack_ms(10000))), 0);
     pawl_lock_free(lock);
     pawl_client_close(client);
     server_free(s);
@@ -193,7 +193,7 @@ static void cluster_without_slots_is_down(void **state)
     struct pawl_client *client = open_only(s->url, NULL);
 
     (void)state;
-    EXPECT_RESULT(refuse(client, "job", 1000, 0), PAWL_ENOTREADY);
+    EXPECT_RESULT(acquire_fails(client, "job", 1000, 0), PAWL_ENOTREADY);
     pawl_client_close(client);
     server_free(s);
 }
@@ -218,8 +218,8 @@ static void loading_server_is_waited_for(void **state)
     server_restart(s);
     client = open_only(s->url, NULL);
     start_ms = now_ms();
-    EXPECT_RESULT(refuse(client, "job", 1000, 0), PAWL_ENOTREADY);
-    EXPECT_RESULT(give_back(take(client, "job", 1000, 60000)), 0);
+    EXPECT_RESULT(acquire_fails(client, "job", 1000, 0), PAWL_ENOTREADY);
+    EXPECT_RESULT(release_and_free(acquire_ok(client, "job", 1000, 60000)), 0);
     assert_true(now_ms() - start_ms > 200);
     pawl_client_close(client);
     server_free(s);
@@ -287,14 +287,14 @@ static void oversized_fenced_value_is_rejected(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(client, "job", 5000, 0);
+    struct pawl_lock *lock = acquire_ok(client, "job", 5000, 0);
     static const char value[PAWL_VALUE_MAX + 1];
 
     EXPECT_RESULT(pawl_fence_claim(lock, "r", 1), 0);
     EXPECT_RESULT(pawl_fence_set(lock, "r", 1, value, PAWL_VALUE_MAX), 0);
     EXPECT_RESULT(pawl_fence_set(lock, "r", 1, value, sizeof value), PAWL_ERANGE);
     assert_non_null(strstr(pawl_error_detail(), "value of 1048577 bytes"));
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     pawl_client_close(client);
 }
 
@@ -304,7 +304,7 @@ static void out_of_memory_is_reported(void **state)
     static const char value[PAWL_VALUE_MAX];
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(client, "job", 5000, 0);
+    struct pawl_lock *lock = acquire_ok(client, "job", 5000, 0);
     struct rlimit before;
     struct rlimit none;
     void **taken = NULL; /* linked list of allocations */
@@ -329,7 +329,7 @@ static void out_of_memory_is_reported(void **state)
         }
         EXPECT_RESULT(rc, PAWL_ENOMEM);
     }
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     pawl_client_close(client);
 }
 
@@ -337,7 +337,7 @@ static void descriptor_exhaustion_is_reported(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(client, "job", 5000, 0);
+    struct pawl_lock *lock = acquire_ok(client, "job", 5000, 0);
     struct pawl_client *none = NULL;
     struct rlimit before;
     struct rlimit few;
@@ -357,7 +357,7 @@ static void descriptor_exhaustion_is_reported(void **state)
     assert_non_null(strstr(pawl_error_detail(), strerror(EMFILE)));
     assert_null(none);
     assert_true(pawl_lock_fd(lock) >= 0);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     pawl_client_close(client);
 }
 
@@ -367,7 +367,7 @@ static void status_result_clears_error_detail(void **state)
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
     struct pawl_lock_options opts = lock_options(5000, 0);
-    struct pawl_lock *lock = take(client, "job", 5000, 0);
+    struct pawl_lock *lock = acquire_ok(client, "job", 5000, 0);
     struct pawl_lock *other = NULL;
 
     for (int i = 0; i < 5; i++) {
@@ -393,7 +393,7 @@ static void calls_after_close_return_eclosed(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(client, "job", 5000, 0);
+    struct pawl_lock *lock = acquire_ok(client, "job", 5000, 0);
 
     pawl_client_close(client);
     EXPECT_RESULT(pawl_lock_check(lock), PAWL_ECLOSED);

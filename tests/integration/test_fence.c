@@ -3,10 +3,10 @@
 
 static uint64_t next_token(struct pawl_client *client, const char *key)
 {
-    struct pawl_lock *lock = take(client, key, 1000, 2000);
+    struct pawl_lock *lock = acquire_ok(client, key, 1000, 2000);
     uint64_t token = pawl_lock_token(lock);
 
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     return token;
 }
 
@@ -25,19 +25,19 @@ static void token_changes_only_between_grants(void **state)
     opts.command_timeout_ms = 250;
     client = open_client(relay_url(relay), &opts);
     relay_hold_present(relay, RELAY_DOWN); /* so that the acquire is sent again */
-    outer = take_as(client, "job", owner, 1500, slack_ms(5000));
+    outer = acquire_as(client, "job", owner, 1500, slack_ms(5000));
     relay_pass_held(relay);
     token = pawl_lock_token(outer);
     assert_true(token > 0 && token < UINT64_C(1) << 53);
     assert_true((uint64_t)server_int(s, "HGET job @t") == token);
-    inner = take_as(client, "job", owner, 1500, 0);
+    inner = acquire_as(client, "job", owner, 1500, 0);
     assert_true(pawl_lock_token(inner) == token);
     EXPECT_RESULT(pawl_lock_extend(outer, 900), 0);
     pause_ms(800); /* renewed in between */
     assert_true(pawl_lock_token(outer) == token);
     assert_true((uint64_t)server_int(s, "HGET job @t") == token);
-    EXPECT_RESULT(give_back(inner), PAWL_STILL_HELD);
-    EXPECT_RESULT(give_back(outer), 0);
+    EXPECT_RESULT(release_and_free(inner), PAWL_STILL_HELD);
+    EXPECT_RESULT(release_and_free(outer), 0);
     assert_true(next_token(b, "job") > token);
     pawl_owner_free(owner);
     pawl_client_close(client);
@@ -82,7 +82,7 @@ static void counters_are_bounded(void **state)
         (void)next_token(client, key);
     }
     assert_int_equal(server_int(s, "DBSIZE"), 1);
-    assert_int_equal(immortals(s), 0);
+    assert_int_equal(keys_without_ttl(s), 0);
     pawl_client_close(client);
 }
 
@@ -99,17 +99,17 @@ static void stale_writer_is_refused(void **state)
     char text[32];
 
     opts.flags = PAWL_NO_RENEW;
-    late = take_with(a, "job", &opts);
+    late = acquire_with(a, "job", &opts);
     EXPECT_RESULT(pawl_fence_claim(late, "stock", 5), 0);
     EXPECT_RESULT(pawl_fence_set(late, "stock", 5, "10", 2), 0);
-    next = take(b, "job", 20000, 5000);
+    next = acquire_ok(b, "job", 20000, 5000);
     EXPECT_RESULT(pawl_fence_claim(next, "stock", 5), 0); /* before it reads */
     assert_string_equal(server_text(s, text, sizeof text, "GET stock"), "10");
     assert_true(pawl_is_lost(pawl_fence_set(late, "stock", 5, "99", 2)));
     EXPECT_RESULT(pawl_fence_set(next, "stock", 5, "9", 1), 0);
     assert_string_equal(server_text(s, text, sizeof text, "GET stock"), "9");
     pawl_lock_free(late);
-    EXPECT_RESULT(give_back(next), 0);
+    EXPECT_RESULT(release_and_free(next), 0);
     pawl_client_close(a);
     pawl_client_close(b);
 }
@@ -120,14 +120,14 @@ static void newer_claim_makes_the_older_stale(void **state)
     struct server *s = *state;
     struct pawl_client *a = open_client(s->url, NULL);
     struct pawl_client *b = open_client(s->url, NULL);
-    struct pawl_lock *old = take(a, "job", 20000, 0);
+    struct pawl_lock *old = acquire_ok(a, "job", 20000, 0);
     struct pawl_lock *young;
     char text[32];
 
     EXPECT_RESULT(pawl_fence_claim(old, "stock", 5), 0);
     EXPECT_RESULT(pawl_fence_claim(old, "stock", 5), 0); /* idempotent */
     server_do(s, "DEL job"); /* A does not notice until its next renewal */
-    young = take(b, "job", 20000, 0);
+    young = acquire_ok(b, "job", 20000, 0);
     EXPECT_RESULT(pawl_lock_check(old), 0);
     EXPECT_RESULT(pawl_fence_set(old, "stock", 5, "1", 1), 0); /* not claimed by B yet */
     EXPECT_RESULT(pawl_fence_claim(young, "stock", 5), 0);
@@ -137,7 +137,7 @@ static void newer_claim_makes_the_older_stale(void **state)
     assert_int_equal(server_int(s, "STRLEN stock"), 3);
     assert_string_equal(server_text(s, text, sizeof text, "GET stock"), "3");
     pawl_lock_free(old);
-    EXPECT_RESULT(give_back(young), 0);
+    EXPECT_RESULT(release_and_free(young), 0);
     pawl_client_close(a);
     pawl_client_close(b);
 }
@@ -146,7 +146,7 @@ static void write_without_claim_is_stale(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(client, "job", 20000, 0);
+    struct pawl_lock *lock = acquire_ok(client, "job", 20000, 0);
 
     EXPECT_RESULT(pawl_fence_set(lock, "stock", 5, "1", 1), PAWL_STALE_TOKEN);
     assert_false(exists(s, "stock"));
@@ -158,7 +158,7 @@ static void write_without_claim_is_stale(void **state)
     assert_non_null(strstr(pawl_error_detail(), "not a string"));
     EXPECT_RESULT(pawl_fence_set(lock, "stock", 5, NULL, 1), PAWL_EINVAL);
     EXPECT_RESULT(pawl_fence_claim(NULL, "stock", 5), PAWL_EINVAL);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     pawl_client_close(client);
 }
 
@@ -166,7 +166,7 @@ static void released_lock_writes_nothing(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(client, "job", 20000, 0);
+    struct pawl_lock *lock = acquire_ok(client, "job", 20000, 0);
 
     EXPECT_RESULT(pawl_fence_claim(lock, "stock", 5), 0);
     EXPECT_RESULT(pawl_lock_release(lock), 0);

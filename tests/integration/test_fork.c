@@ -67,7 +67,7 @@ static void child_can_do_nothing_to_the_parents_lock(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(client, "job", 900, 0);
+    struct pawl_lock *lock = acquire_ok(client, "job", 900, 0);
     pid_t pid = fork();
 
     if (pid == 0)
@@ -75,7 +75,7 @@ static void child_can_do_nothing_to_the_parents_lock(void **state)
     assert_int_equal(wait_for(pid), 0);
     ALWAYS(1500, pttl(s, "job") > 0); /* the parent keeps renewing */
     EXPECT_RESULT(pawl_lock_check(lock), 0);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     assert_false(exists(s, "job"));
     pawl_client_close(client);
 }
@@ -94,7 +94,7 @@ static void child_may_open_its_own_client(void **state)
     owner = new_owner("of the parent");
     client = open_client(s->url, NULL);
     EXPECT_RESULT(pawl_owner_push(owner), 0);
-    lock = take(client, "job", 5000, 0);
+    lock = acquire_ok(client, "job", 5000, 0);
     pid = fork();
     if (pid == 0) {
         struct pawl_client *own = NULL;
@@ -118,7 +118,7 @@ static void child_may_open_its_own_client(void **state)
     }
     assert_int_equal(wait_for(pid), 0);
     EXPECT_RESULT(pawl_lock_check(lock), 0);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     EXPECT_RESULT(pawl_owner_pop(), 0);
     pawl_owner_free(owner);
     pawl_client_close(client);
@@ -240,9 +240,9 @@ static void no_connection_outlives_its_client_in_a_child(void **state)
         }
         assert_int_equal(connections(s, "name=forker"), 1);
         server_pause(s);
-        EXPECT_RESULT(refuse(client, "job", 5000, 0), PAWL_EINDETERMINATE); /* disconnects */
+        EXPECT_RESULT(acquire_fails(client, "job", 5000, 0), PAWL_EINDETERMINATE); /* disconnects */
         server_resume(s);
-        EXPECT_RESULT(give_back(take(client, "job", 5000, 5000)), 0);
+        EXPECT_RESULT(release_and_free(acquire_ok(client, "job", 5000, 5000)), 0);
         assert_int_equal(connections(s, "name=forker"), 1); /* the new one */
         pawl_client_close(client);
         EVENTUALLY(2000, connections(s, "name=forker") == 0);
@@ -256,7 +256,7 @@ static void child_that_exits_releases_nothing(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(client, "job", 5000, 0);
+    struct pawl_lock *lock = acquire_ok(client, "job", 5000, 0);
     pid_t pid = fork();
 
     if (pid == 0) {
@@ -266,7 +266,7 @@ static void child_that_exits_releases_nothing(void **state)
     }
     assert_int_equal(wait_for(pid), 0);
     assert_true(exists(s, "job"));
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     pawl_client_close(client);
 }
 
@@ -306,12 +306,12 @@ static void every_descriptor_is_closed_on_exec(void **state)
     for (int fd = 0; fd < (int)N_OF(before); fd++)
         before[fd] = fcntl(fd, F_GETFD) != -1;
     client = open_client(s->tcp_url, NULL);
-    lock = take(client, "job", 5000, 0);
+    lock = acquire_ok(client, "job", 5000, 0);
     assert_true(pawl_lock_fd(lock) >= 0);
-    EXPECT_RESULT(wait_in_vain(client, "job", 5000, 200),
+    EXPECT_RESULT(acquire_times_out(client, "job", 5000, 200),
                   PAWL_TIMEOUT); /* the subscriber is open */
     assert_int_equal(inherited(before, N_OF(before)), 0);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     pawl_client_close(client);
 }
 
@@ -330,10 +330,10 @@ static void standard_descriptors_are_never_used(void **state)
     client = open_client(s->url, &opts);
     assert_int_equal(fstat(STDIN_FILENO, &status), -1);
     assert_true(server_drop_clients(s, "daemon") > 0);
-    lock = take(client, "job", 5000, 5000);
+    lock = acquire_ok(client, "job", 5000, 5000);
     assert_true(pawl_lock_fd(lock) >= 0);
     assert_int_equal(fstat(STDIN_FILENO, &status), -1);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     assert_int_equal(dup2(before, STDIN_FILENO), STDIN_FILENO);
     close(before);
     pawl_client_close(client);

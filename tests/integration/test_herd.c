@@ -82,7 +82,7 @@ static void one_release_wakes_one_waiter(void **state)
 {
     struct server *s = *state;
     struct pawl_client *holder = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(holder, "job", 30000, 0);
+    struct pawl_lock *lock = acquire_ok(holder, "job", 30000, 0);
     struct pawl_client *clients[N];
     struct done done[N];
     long long before;
@@ -94,7 +94,7 @@ static void one_release_wakes_one_waiter(void **state)
     pause_ms(800);
     from_ms = now_ms();
     before = scripts_run(s);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     pause_ms(100);
     /*
      * Allow the release and the confirmation, a NOSCRIPT retry of each, and one heartbeat per
@@ -152,7 +152,7 @@ static void first_waiters_of_a_client_keep_their_order(void **state)
 
     relay_delay(relay, RELAY_DOWN, 10, 10);
     for (int round = 0; round < 8; round++) {
-        struct pawl_lock *lock = take(holder, "job", 30000, 5000);
+        struct pawl_lock *lock = acquire_ok(holder, "job", 30000, 5000);
         struct pawl_client *client = open_client(relay_url(relay), NULL);
         struct queue queue = { { 0 }, 0 };
         struct place places[N];
@@ -168,7 +168,7 @@ static void first_waiters_of_a_client_keep_their_order(void **state)
             EVENTUALLY(5000, waits_of(client) + waits_of(holder) - n_waits > (uint64_t)i);
         }
         EVENTUALLY(5000, n_queued(s, "job") == N);
-        EXPECT_RESULT(give_back(lock), 0);
+        EXPECT_RESULT(release_and_free(lock), 0);
         for (int64_t end_ms = now_ms() + slack_ms(10000); queue.n < N && now_ms() < end_ms;) {
             dispatch_for(client, 2);
             dispatch_for(holder, 2);
@@ -186,7 +186,7 @@ static void heartbeats_are_jittered_after_pause(void **state)
 {
     struct server *s = *state;
     struct pawl_client *holder = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(holder, "job", 30000, 0);
+    struct pawl_lock *lock = acquire_ok(holder, "job", 30000, 0);
     struct pawl_client *clients[N];
     struct done done[N];
     long long total;
@@ -242,7 +242,7 @@ static void renewals_are_jittered(void **state)
     open_all(clients, s->url);
     for (int i = 0; i < N; i++) {
         snprintf(key, sizeof key, "job%d", i);
-        locks[i] = take(clients[i], key, 6000, 0);
+        locks[i] = acquire_ok(clients[i], key, 6000, 0);
     }
     pause_ms(1000);
     share = largest_share(s, scripts_run, 4000, 20, &total); /* two renewals each */
@@ -250,7 +250,7 @@ static void renewals_are_jittered(void **state)
     assert_true(total >= N);
     assert_true(share < 0.5);
     for (int i = 0; i < N; i++)
-        EXPECT_RESULT(give_back(locks[i]), 0);
+        EXPECT_RESULT(release_and_free(locks[i]), 0);
     close_all(clients);
 }
 

@@ -13,7 +13,7 @@ __attribute__((visibility("default"))) int gethostname(char *name, size_t len)
     return 0;
 }
 
-static struct pawl_lock_info *look(struct pawl_client *client, const char *key)
+static struct pawl_lock_info *inspect(struct pawl_client *client, const char *key)
 {
     struct pawl_lock_info *info = NULL;
 
@@ -26,9 +26,9 @@ static void inspect_reports_holder_and_lease(void **state)
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
     struct pawl_owner *owner = new_owner("user u001");
-    struct pawl_lock *outer = take_as(client, "job", owner, 5000, 0);
-    struct pawl_lock *inner = take_as(client, "job", owner, 5000, 0);
-    struct pawl_lock_info *info = look(client, "job");
+    struct pawl_lock *outer = acquire_as(client, "job", owner, 5000, 0);
+    struct pawl_lock *inner = acquire_as(client, "job", owner, 5000, 0);
+    struct pawl_lock_info *info = inspect(client, "job");
     struct pawl_lock_info *none = NULL;
 
     assert_int_equal(info->kind, PAWL_KIND_PAWL);
@@ -47,8 +47,8 @@ static void inspect_reports_holder_and_lease(void **state)
     assert_false(info->holders[0]->revoked);
     assert_in_range(malloc_usable_size(info), 1, 1000); /* "pawl ls" keeps one per lock */
     pawl_lock_info_free(info);
-    EXPECT_RESULT(give_back(inner), PAWL_STILL_HELD);
-    EXPECT_RESULT(give_back(outer), 0);
+    EXPECT_RESULT(release_and_free(inner), PAWL_STILL_HELD);
+    EXPECT_RESULT(release_and_free(outer), 0);
     EXPECT_RESULT(pawl_inspect(client, "job", 3, &none), PAWL_NOT_LOCKED);
     assert_null(none);
     EXPECT_RESULT(pawl_inspect(client, "job", 3, NULL), PAWL_EINVAL);
@@ -65,13 +65,13 @@ static void inspect_reports_foreign_locks(void **state)
     struct pawl_lock_info *info;
 
     server_do(s, "SET text stranger PX 5000");
-    info = look(client, "text");
+    info = inspect(client, "text");
     assert_int_equal(info->kind, PAWL_KIND_AMBIGUOUS);
     assert_string_equal(info->holders[0]->owner, "stranger");
     assert_in_range(info->holders[0]->remaining_ms, 1, 5000);
     pawl_lock_info_free(info);
     server_do(s, "HSET hash someone:7 3");
-    info = look(client, "hash");
+    info = inspect(client, "hash");
     assert_string_equal(info->layout, "hash");
     assert_string_equal(info->holders[0]->owner, "someone:7");
     assert_int_equal(info->holders[0]->count, 3);
@@ -93,7 +93,7 @@ static void inspect_escapes_control_characters(void **state)
     struct pawl_lock_info *info;
 
     server_do(s, "SET text %b", "esc\x1b[2J\nnew\0line", (size_t)16);
-    info = look(client, "text");
+    info = inspect(client, "text");
     for (const char *c = info->holders[0]->owner; *c != '\0'; c++)
         assert_true((unsigned char)*c >= ' ' && *c != 0x7f);
     pawl_lock_info_free(info);
@@ -105,7 +105,7 @@ static void inspect_shows_the_waiters(void **state)
     struct server *s = *state;
     struct pawl_client *a = open_client(s->url, NULL);
     struct pawl_client *b = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(a, "job", 20000, 0);
+    struct pawl_lock *lock = acquire_ok(a, "job", 20000, 0);
     struct done done[3];
     struct pawl_lock_info *info;
     size_t n_waiters;
@@ -119,7 +119,7 @@ static void inspect_shows_the_waiters(void **state)
     }
     do {
         pause_ms(10);
-        info = look(a, "job");
+        info = inspect(a, "job");
         n_waiters = info->n_waiters;
         if (n_waiters == 3) {
             assert_int_equal(info->waiters[0]->pid, getpid());
@@ -127,7 +127,7 @@ static void inspect_shows_the_waiters(void **state)
         }
         pawl_lock_info_free(info);
     } while (n_waiters < 3);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     start_ms = now_ms();
     for (int n = 0; n < 3;) { /* in the order of the queue */
         struct done *next = done[0].lock != NULL   ? &done[0]
@@ -160,20 +160,20 @@ static void revoked_lock_is_free_after_its_lease(void **state)
 
     opts.on_event = on_event;
     opts.on_event_arg = &events;
-    lock = take_with(a, "job", &opts);
+    lock = acquire_with(a, "job", &opts);
     EXPECT_RESULT(pawl_force_release(b, "job", 3, pawl_lock_token(lock) + 1, 0), PAWL_NOT_OWNER);
     EXPECT_RESULT(pawl_force_release(b, "job", 3, pawl_lock_token(lock), 0), 0);
-    info = look(b, "job");
+    info = inspect(b, "job");
     assert_true(info->holders[0]->revoked);
     pawl_lock_info_free(info);
-    next = take(b, "job", 5000, 5000);
+    next = acquire_ok(b, "job", 5000, 5000);
     /* Exactly one notification precedes the grant. */
     assert_int_equal(events_count(&events, PAWL_EVENT_LOST), 1);
     assert_int_equal(events.last[PAWL_EVENT_LOST], PAWL_LOST_REVOKED);
     EXPECT_RESULT(pawl_lock_check(lock), PAWL_LOST_REVOKED);
-    EXPECT_RESULT(give_back(lock), PAWL_LOST_REVOKED);
+    EXPECT_RESULT(release_and_free(lock), PAWL_LOST_REVOKED);
     EXPECT_RESULT(pawl_lock_check(next), 0);
-    EXPECT_RESULT(give_back(next), 0);
+    EXPECT_RESULT(release_and_free(next), 0);
     EXPECT_RESULT(pawl_force_release(b, "job", 3, 0, 0), PAWL_NOT_LOCKED);
     EXPECT_RESULT(pawl_force_release(b, "job", 3, 0, 0x40), PAWL_EINVAL);
     pawl_client_close(a);
@@ -185,7 +185,7 @@ static void revoked_lock_is_free_once_its_holder_has_released_it(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(client, "job", 30000, 0);
+    struct pawl_lock *lock = acquire_ok(client, "job", 30000, 0);
 
     EXPECT_RESULT(pawl_force_release(client, "job", 3, 0, 0), 0);
     EXPECT_RESULT(pawl_lock_extend(lock, 20000), PAWL_LOST_REVOKED);
@@ -200,7 +200,7 @@ static void revoked_lock_is_free_once_its_client_is_closed(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(client, "job", 30000, 0);
+    struct pawl_lock *lock = acquire_ok(client, "job", 30000, 0);
 
     EXPECT_RESULT(pawl_force_release(client, "job", 3, 0, 0), 0);
     EXPECT_RESULT(pawl_lock_extend(lock, 20000), PAWL_LOST_REVOKED);
@@ -214,14 +214,14 @@ static void extend_that_finds_the_lock_gone_ends_the_hold(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(client, "job", 30000, 0);
+    struct pawl_lock *lock = acquire_ok(client, "job", 30000, 0);
 
     EXPECT_RESULT(pawl_force_release(client, "job", 3, 0, 0), 0);
     EXPECT_RESULT(pawl_lock_extend(lock, 20000), PAWL_LOST_REVOKED);
     EXPECT_RESULT(pawl_lock_check(lock), PAWL_LOST_REVOKED);
     pawl_lock_free(lock);
     server_do(s, "DEL job");
-    lock = take(client, "job", 30000, 0);
+    lock = acquire_ok(client, "job", 30000, 0);
     server_do(s, "DEL job");
     EXPECT_RESULT(pawl_lock_extend(lock, 20000), PAWL_LOST_TAKEN);
     EXPECT_RESULT(pawl_lock_check(lock), PAWL_LOST_TAKEN);
@@ -241,15 +241,15 @@ static void force_now_frees_lock_immediately(void **state)
 
     opts.on_event = on_event;
     opts.on_event_arg = &events;
-    lock = take_with(a, "job", &opts);
+    lock = acquire_with(a, "job", &opts);
     EXPECT_RESULT(pawl_force_release(b, "job", 3, 0, PAWL_FORCE_NOW), 0);
-    next = take(b, "job", 5000, 0);
+    next = acquire_ok(b, "job", 5000, 0);
     EVENTUALLY(2000, events_count(&events, PAWL_EVENT_LOST) == 1); /* at its next renewal */
     assert_int_equal(events.last[PAWL_EVENT_LOST], PAWL_LOST_TAKEN);
     ALWAYS(1500, exists(s, "job")); /* the old holder does not affect the new one */
     EXPECT_RESULT(pawl_lock_check(next), 0);
     pawl_lock_free(lock);
-    EXPECT_RESULT(give_back(next), 0);
+    EXPECT_RESULT(release_and_free(next), 0);
     server_do(s, "SET job stranger");
     assert_true(pawl_force_release(b, "job", 3, 0, 0) < 0);
     EXPECT_RESULT(pawl_force_release(b, "job", 3, 0, PAWL_FORCE_NOW), PAWL_EINVAL);
@@ -267,7 +267,7 @@ static void inspect_ignores_out_of_range_metadata(void **state)
     struct pawl_lock_info *info;
 
     server_do(s, "HSET job owner 1 @t %s", "1 9000000000000000000 1 9000000000000000000 v1");
-    info = look(client, "job");
+    info = inspect(client, "job");
     assert_int_equal(info->holders[0]->hard_deadline_ms, 0);
     pawl_lock_info_free(info);
     pawl_client_close(client);

@@ -23,7 +23,7 @@ static int try_url(const char *url, const struct pawl_client_options *base)
     rc = pawl_client_ready(client, slack_ms(1000));
     assert_true(now_ms() - start_ms < slack_ms(1500));
     if (rc == 0)
-        EXPECT_RESULT(give_back(take(client, "job", 1000, slack_ms(2000))), 0);
+        EXPECT_RESULT(release_and_free(acquire_ok(client, "job", 1000, slack_ms(2000))), 0);
     else
         assert_true(strlen(pawl_error_detail()) > 0);
     pawl_client_close(client);
@@ -78,7 +78,7 @@ static void password_of_the_environment_is_read_once(void **state)
     client = open_client(s->url, &opts);
     unsetenv("PAWL_TEST_SECRET");
     assert_true(server_drop_clients(s, "clean") > 0);
-    EXPECT_RESULT(give_back(take(client, "job", 5000, 5000)), 0);
+    EXPECT_RESULT(release_and_free(acquire_ok(client, "job", 5000, 5000)), 0);
     pawl_client_close(client);
     server_free(s);
 }
@@ -140,7 +140,7 @@ static void wrong_or_missing_password_is_reported(void **state)
     assert_null(strstr(pawl_error_detail(), "wrong"));
     assert_int_equal(pawl_result_class(PAWL_EAUTH), PAWL_CLASS_DENIED);
     client = open_only(s->url, &opts);
-    EXPECT_RESULT(refuse(client, "job", 1000, 2000), PAWL_EAUTH);
+    EXPECT_RESULT(acquire_fails(client, "job", 1000, 2000), PAWL_EAUTH);
     pawl_client_close(client);
     server_free(s);
 }
@@ -162,7 +162,7 @@ static void rotated_password_is_read_again(void **state)
     opts.password_file = file;
     opts.name = "rotated";
     client = open_client(s->url, &opts);
-    lock = take(client, "job", 6000, 0);
+    lock = acquire_ok(client, "job", 6000, 0);
     server_do(s, "CONFIG SET requirepass new-secret");
     assert_int_equal(server_drop_clients(s, "rotated") > 0, 1);
     pause_ms(200);
@@ -173,7 +173,7 @@ static void rotated_password_is_read_again(void **state)
     write_file(file, "new-secret\n");
     EVENTUALLY(5000, pawl_client_ready(client, 0) == 0);
     EXPECT_RESULT(pawl_lock_check(lock), 0);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     assert_false(exists(s, "job"));
     pawl_client_close(client);
     server_free(s);
@@ -194,7 +194,7 @@ static void handshake_is_repeated_after_restart(void **state)
     opts.password = PASSWORD;
     snprintf(url, sizeof url, "%s?db=3", s->url);
     client = open_client(url, &opts);
-    lock = take(client, "job", 3000, 0);
+    lock = acquire_ok(client, "job", 3000, 0);
     server_restart(s);
     EVENTUALLY(5000, pawl_client_ready(client, 0) == 0);
     pause_ms(2500);
@@ -202,7 +202,7 @@ static void handshake_is_repeated_after_restart(void **state)
     assert_false(exists(s, "job")); /* in database 0 */
     server_do(s, "SELECT 3");
     assert_true(exists(s, "job"));
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     pawl_client_close(client);
     server_free(s);
 }
@@ -229,12 +229,12 @@ static void documented_permissions_are_sufficient(void **state)
     opts.prefix = "app:";
     a = open_client(s->url, &opts);
     b = open_client(s->url, &opts);
-    lock = take(a, "job", 900, 0);
+    lock = acquire_ok(a, "job", 900, 0);
     assert_true(exists(s, "app:job"));
-    EXPECT_RESULT(wait_in_vain(b, "job", 900, 300), PAWL_TIMEOUT);
+    EXPECT_RESULT(acquire_times_out(b, "job", 900, 300), PAWL_TIMEOUT);
     pause_ms(900);
-    EXPECT_RESULT(give_back(lock), 0);
-    EXPECT_RESULT(give_back(take(b, "job", 900, 2000)), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
+    EXPECT_RESULT(release_and_free(acquire_ok(b, "job", 900, 2000)), 0);
     pawl_client_close(a);
     pawl_client_close(b);
     opts.prefix = NULL; /* outside the ACL's key pattern */
@@ -308,12 +308,12 @@ static void optional_commands_may_be_denied(void **state)
         server_do(s, command);
         a = open_client(s->url, &opts);
         b = open_client(s->url, &opts);
-        lock = take(a, "job", 900, 0);
-        EXPECT_RESULT(wait_in_vain(b, "job", 900, 200), PAWL_TIMEOUT);
+        lock = acquire_ok(a, "job", 900, 0);
+        EXPECT_RESULT(acquire_times_out(b, "job", 900, 200), PAWL_TIMEOUT);
         pause_ms(500);
         EXPECT_RESULT(pawl_lock_check(lock), 0);
-        EXPECT_RESULT(give_back(lock), 0);
-        EXPECT_RESULT(give_back(take(b, "job", 900, 3000)), 0);
+        EXPECT_RESULT(release_and_free(lock), 0);
+        EXPECT_RESULT(release_and_free(acquire_ok(b, "job", 900, 3000)), 0);
         pawl_client_close(a);
         pawl_client_close(b);
     }

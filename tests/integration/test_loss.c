@@ -64,7 +64,7 @@ static void watch(struct watched *w, const char *url, int64_t lease_ms)
     lock_opts.on_event_arg = &w->events;
     w->lease_ms = lease_ms;
     w->taken_ms = now_ms();
-    w->lock = take_with(w->client, "job", &lock_opts);
+    w->lock = acquire_with(w->client, "job", &lock_opts);
     w->fd = pawl_lock_fd(w->lock);
     assert_true(w->fd >= 0);
     assert_false(fd_readable(w->fd));
@@ -117,13 +117,13 @@ static void loss_found_by_release_updates_other_handles(void **state)
     struct server *s = *state;
     struct pawl_owner *owner = new_owner(NULL);
     struct pawl_client *client = open_client(s->url, NULL);
-    struct pawl_lock *outer = take_as(client, "job", owner, 60000, 0);
-    struct pawl_lock *inner = take_as(client, "job", owner, 60000, 0);
+    struct pawl_lock *outer = acquire_as(client, "job", owner, 60000, 0);
+    struct pawl_lock *inner = acquire_as(client, "job", owner, 60000, 0);
 
     server_do(s, "DEL job");
-    EXPECT_RESULT(give_back(inner), PAWL_LOST_TAKEN);
+    EXPECT_RESULT(release_and_free(inner), PAWL_LOST_TAKEN);
     EXPECT_RESULT(pawl_lock_check(outer), PAWL_LOST_TAKEN);
-    EXPECT_RESULT(give_back(outer), PAWL_LOST_TAKEN);
+    EXPECT_RESULT(release_and_free(outer), PAWL_LOST_TAKEN);
     pawl_owner_free(owner);
     pawl_client_close(client);
 }
@@ -134,19 +134,19 @@ static void loss_found_by_reentry_is_reported(void **state)
     struct pawl_owner *owner = new_owner(NULL);
     struct pawl_client *client = open_client(s->url, NULL);
     struct pawl_client *b = open_client(s->url, NULL);
-    struct pawl_lock *outer = take_as(client, "job", owner, 60000, 0);
+    struct pawl_lock *outer = acquire_as(client, "job", owner, 60000, 0);
     struct pawl_lock *inner = NULL;
     struct pawl_lock_options opts = PAWL_LOCK_OPTIONS_INIT;
     struct pawl_lock *next;
 
     server_do(s, "DEL job");
-    next = take(b, "job", 60000, 0);
+    next = acquire_ok(b, "job", 60000, 0);
     opts.owner = owner;
     opts.wait_ms = 0;
     EXPECT_RESULT(pawl_lock_acquire(client, "job", 3, &opts, &inner), PAWL_BUSY);
     EVENTUALLY(3000, pawl_lock_check(outer) == PAWL_LOST_TAKEN);
-    EXPECT_RESULT(give_back(outer), PAWL_LOST_TAKEN);
-    EXPECT_RESULT(give_back(next), 0);
+    EXPECT_RESULT(release_and_free(outer), PAWL_LOST_TAKEN);
+    EXPECT_RESULT(release_and_free(next), 0);
     pawl_owner_free(owner);
     pawl_client_close(client);
     pawl_client_close(b);
@@ -164,11 +164,11 @@ static void foreign_owner_is_reported_once_even_after_an_error(void **state)
     watch(&w, relay_url(relay), 900);
     relay_answer(relay, "EVAL", "-LOADING Redis is loading the dataset in memory\r\n", 1);
     server_do(s, "DEL job");
-    next = take(b, "job", 900, 0);
+    next = acquire_ok(b, "job", 900, 0);
     expect_loss(&w, PAWL_LOST_TAKEN, 3000);
     unwatch(&w, PAWL_LOST_TAKEN);
     EXPECT_RESULT(pawl_lock_check(next), 0);
-    EXPECT_RESULT(give_back(next), 0);
+    EXPECT_RESULT(release_and_free(next), 0);
     pawl_client_close(b);
     relay_free(relay);
 }
@@ -288,7 +288,7 @@ static void first_check_after_pause_reports_loss(void **state)
     child_say(holder, "take job 900 0\n");
     child_expect(holder, "took PAWL_OK", 5000);
     child_pause(holder);
-    next = take(b, "job", 30000, 10000);
+    next = acquire_ok(b, "job", 30000, 10000);
     child_say(holder, "check\n"); /* its first action after resuming */
     child_resume(holder);
     child_expect(holder, "check PAWL_LOST_", 3000);
@@ -297,7 +297,7 @@ static void first_check_after_pause_reports_loss(void **state)
     child_expect(holder, "released PAWL_LOST_", 3000);
     EXPECT_RESULT(pawl_lock_check(next), 0);
     assert_true(pttl(s, "job") > 20000);
-    EXPECT_RESULT(give_back(next), 0);
+    EXPECT_RESULT(release_and_free(next), 0);
     assert_int_equal(child_end(holder, 5000), 0);
     child_free(holder);
     pawl_client_close(b);
@@ -320,11 +320,11 @@ static void grant_read_after_expiry_is_discarded(void **state)
     EVENTUALLY(3000, exists(s, "job"));
     child_pause(holder);
     relay_hold(relay, RELAY_DOWN, false);
-    next = take(b, "job", 60000, 10000);
+    next = acquire_ok(b, "job", 60000, 10000);
     child_resume(holder);
     assert_string_equal(child_expect(holder, "took", 6000), "took PAWL_TIMEOUT 0");
     EXPECT_RESULT(pawl_lock_check(next), 0);
-    EXPECT_RESULT(give_back(next), 0);
+    EXPECT_RESULT(release_and_free(next), 0);
     assert_int_equal(child_end(holder, 5000), 0);
     child_free(holder);
     pawl_client_close(b);

@@ -3,15 +3,15 @@
 
 #include <poll.h>
 
-static struct pawl_lock *take_bounded(struct pawl_client *client, int64_t lease_ms,
-                                      int64_t max_hold_ms, struct events *events)
+static struct pawl_lock *acquire_bounded(struct pawl_client *client, int64_t lease_ms,
+                                         int64_t max_hold_ms, struct events *events)
 {
     struct pawl_lock_options opts = lock_options(lease_ms, 0);
 
     opts.max_hold_ms = max_hold_ms;
     opts.on_event = on_event;
     opts.on_event_arg = events;
-    return take_with(client, "job", &opts);
+    return acquire_with(client, "job", &opts);
 }
 
 static void hung_holder_gets_expiring_then_lost(void **state)
@@ -21,7 +21,7 @@ static void hung_holder_gets_expiring_then_lost(void **state)
     struct pawl_client *b = open_client(s->url, NULL);
     struct events events = EVENTS_INIT;
     int64_t start_ms = now_ms();
-    struct pawl_lock *lock = take_bounded(client, 900, 1500, &events);
+    struct pawl_lock *lock = acquire_bounded(client, 900, 1500, &events);
     int fd = pawl_lock_fd(lock);
     struct pawl_lock *next;
     struct monitor *m;
@@ -32,7 +32,7 @@ static void hung_holder_gets_expiring_then_lost(void **state)
     assert_true(fd_readable(fd));
     assert_int_equal(pawl_lock_max_hold_remaining_ms(lock), 0);
     m = monitor_start(s);
-    next = take(b, "job", 5000, 5000);
+    next = acquire_ok(b, "job", 5000, 5000);
     /* Free by the end of the grace: a third of the lease. */
     assert_true(now_ms() - start_ms <= 1500 + 300 + slack_ms(1000));
     EVENTUALLY(2000, events_count(&events, PAWL_EVENT_LOST) == 1);
@@ -44,7 +44,7 @@ static void hung_holder_gets_expiring_then_lost(void **state)
     ALWAYS(600, events.n[PAWL_EVENT_LOST] == 1);
     monitor_stop(m);
     pawl_lock_free(lock);
-    EXPECT_RESULT(give_back(next), 0);
+    EXPECT_RESULT(release_and_free(next), 0);
     pawl_client_close(client);
     pawl_client_close(b);
 }
@@ -54,7 +54,7 @@ static void release_during_grace_succeeds(void **state)
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
     struct events events = EVENTS_INIT;
-    struct pawl_lock *lock = take_bounded(client, 3000, 3000, &events);
+    struct pawl_lock *lock = acquire_bounded(client, 3000, 3000, &events);
 
     EVENTUALLY(5000, events_count(&events, PAWL_EVENT_EXPIRING) == 1);
     EXPECT_RESULT(pawl_lock_check(lock), PAWL_EXPIRING);
@@ -78,10 +78,10 @@ static void zero_grace_reports_lost_max_hold(void **state)
     opts.max_hold_ms = 710;
     opts.grace_ms = 0;
     for (int i = 0; i < 3; i++) {
-        struct pawl_lock *lock = take_with(client, "job", &opts);
-        struct pollfd told = { pawl_lock_fd(lock), POLLIN, 0 };
+        struct pawl_lock *lock = acquire_with(client, "job", &opts);
+        struct pollfd notified = { pawl_lock_fd(lock), POLLIN, 0 };
 
-        assert_int_equal(poll(&told, 1, 5000), 1);
+        assert_int_equal(poll(&notified, 1, 5000), 1);
         EXPECT_RESULT(pawl_lock_check(lock), PAWL_LOST_MAX_HOLD);
         pawl_lock_free(lock);
     }
@@ -94,7 +94,7 @@ static void nothing_is_renewed_past_the_maximum(void **state)
     struct pawl_client *client = open_client(s->url, NULL);
     struct events events = EVENTS_INIT;
     int64_t start_ms = now_ms();
-    struct pawl_lock *lock = take_bounded(client, 900, 1300, &events);
+    struct pawl_lock *lock = acquire_bounded(client, 900, 1300, &events);
 
     while (exists(s, "job")) {
         long long left = pttl(s, "job");
@@ -119,14 +119,14 @@ static void lease_is_capped_at_max_hold(void **state)
 
     opts.owner = owner;
     opts.max_hold_ms = 3000;
-    outer = take_with(client, "job", &opts);
-    inner = take_as(client, "job", owner, PAWL_LEASE_MAX_MS, 0);
+    outer = acquire_with(client, "job", &opts);
+    inner = acquire_as(client, "job", owner, PAWL_LEASE_MAX_MS, 0);
     assert_in_range(pawl_lock_remaining_ms(inner), 1000, 3000 + 300);
-    EXPECT_RESULT(give_back(inner), PAWL_STILL_HELD);
+    EXPECT_RESULT(release_and_free(inner), PAWL_STILL_HELD);
     EXPECT_RESULT(pawl_lock_extend(outer, PAWL_LEASE_MAX_MS), 0);
     assert_in_range(pawl_lock_remaining_ms(outer), 1000, 3000 + 300);
     EXPECT_RESULT(pawl_lock_check(outer), 0);
-    EXPECT_RESULT(give_back(outer), 0);
+    EXPECT_RESULT(release_and_free(outer), 0);
     pawl_owner_free(owner);
     pawl_client_close(client);
 }
@@ -135,7 +135,7 @@ static void max_hold_is_finite_by_default(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(client, "job", 1000, 0);
+    struct pawl_lock *lock = acquire_ok(client, "job", 1000, 0);
     struct pawl_lock_options opts = lock_options(1000, 0);
     struct pawl_lock_info *info = NULL;
 
@@ -144,14 +144,14 @@ static void max_hold_is_finite_by_default(void **state)
     assert_in_range(info->holders[0]->hard_deadline_ms - info->holders[0]->since_ms, 179000,
                     186000);
     pawl_lock_info_free(info);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     opts.max_hold_ms = PAWL_UNLIMITED;
-    lock = take_with(client, "job", &opts);
+    lock = acquire_with(client, "job", &opts);
     assert_int_equal(pawl_lock_max_hold_remaining_ms(lock), PAWL_UNLIMITED);
     EXPECT_RESULT(pawl_inspect(client, "job", 3, &info), 0);
     assert_int_equal(info->holders[0]->hard_deadline_ms, 0);
     pawl_lock_info_free(info);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     pawl_client_close(client);
 }
 
@@ -170,19 +170,19 @@ static void reentry_inherits_max_hold(void **state)
     opts.on_event = on_event;
     opts.on_event_arg = &events[0];
     opts.max_hold_ms = 3000;
-    locks[0] = take_with(client, "job", &opts);
+    locks[0] = acquire_with(client, "job", &opts);
     opts.max_hold_ms = PAWL_DEFAULT;
     opts.on_event_arg = &events[1];
-    locks[1] = take_with(other, "job", &opts);
+    locks[1] = acquire_with(other, "job", &opts);
     assert_in_range(pawl_lock_max_hold_remaining_ms(locks[1]), 1, 3000);
     EVENTUALLY(5000, events_count(&events[0], PAWL_EVENT_EXPIRING) == 1);
     opts.on_event_arg = &events[2]; /* within the grace */
-    locks[2] = take_with(client, "job", &opts);
+    locks[2] = acquire_with(client, "job", &opts);
     EXPECT_RESULT(pawl_lock_check(locks[2]), PAWL_EXPIRING);
     for (size_t i = 0; i < N_OF(locks); i++) {
         EVENTUALLY(2000, events_count(&events[i], PAWL_EVENT_LOST) == 1);
         assert_string_equal(events[i].order, "EL");
-        EXPECT_RESULT(give_back(locks[i]), PAWL_LOST_MAX_HOLD);
+        EXPECT_RESULT(release_and_free(locks[i]), PAWL_LOST_MAX_HOLD);
     }
     pawl_owner_free(owner);
     pawl_client_close(client);
@@ -224,7 +224,7 @@ static void max_hold_applies_while_server_is_paused(void **state)
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
     struct events events = EVENTS_INIT;
-    struct pawl_lock *lock = take_bounded(client, 1000, 1000, &events);
+    struct pawl_lock *lock = acquire_bounded(client, 1000, 1000, &events);
 
     server_pause(s);
     EVENTUALLY(3000, events_count(&events, PAWL_EVENT_LOST) == 1);
@@ -252,10 +252,10 @@ static void reentry_does_not_extend_max_hold(void **state)
     opts.max_hold_ms = 1200;
     opts.on_event = on_event;
     opts.on_event_arg = &events;
-    outer = take_with(client, "job", &opts);
+    outer = acquire_with(client, "job", &opts);
     pause_ms(300);
     opts.max_hold_ms = 100000;
-    inner = take_with(client, "job", &opts);
+    inner = acquire_with(client, "job", &opts);
     left_ms = pawl_lock_max_hold_remaining_ms(inner);
     assert_true(left_ms <= 900);
     assert_true(llabs(left_ms - pawl_lock_max_hold_remaining_ms(outer)) < 20);
@@ -293,8 +293,8 @@ static void release_that_ends_the_grace_leaves_nothing_behind(void **state)
     opts.max_hold_ms = 2400;
     opts.on_event = on_event;
     opts.on_event_arg = &events;
-    outer = take_with(client, "job", &opts);
-    inner = take_as(client, "job", owner, 150, 0);
+    outer = acquire_with(client, "job", &opts);
+    inner = acquire_as(client, "job", owner, 150, 0);
     EVENTUALLY(5000, events_count(&events, PAWL_EVENT_EXPIRING) == 1);
     pause_ms(100); /* grace is 800 ms with the outer handle, 50 ms without */
     before = n_expired(s);

@@ -55,7 +55,7 @@ static struct pawl_client *open_short(const char *url)
 static void expect_unavailable(struct pawl_client *client, const char *what)
 {
     int64_t start_ms = now_ms();
-    int rc = refuse(client, "job", 5000, 1000);
+    int rc = acquire_fails(client, "job", 5000, 1000);
     int64_t took_ms = now_ms() - start_ms;
 
     print_message("%s: %s after %lld ms\n", what, pawl_result_name(rc), (long long)took_ms);
@@ -65,7 +65,7 @@ static void expect_unavailable(struct pawl_client *client, const char *what)
                 pawl_result_class(rc) == PAWL_CLASS_INDETERMINATE);
     assert_true(strlen(pawl_error_detail()) > 0);
     start_ms = now_ms();
-    rc = refuse(client, "job", 5000, 0);
+    rc = acquire_fails(client, "job", 5000, 0);
     assert_in_range(now_ms() - start_ms, 0,
                     1000 + slack_ms(300)); /* connect_timeout_ms + command_timeout_ms */
     assert_true(rc < 0);
@@ -102,7 +102,7 @@ static void timeout_applies_before_first_connection(void **state)
     close(fd);
     client = open_short(url);
     expect_unavailable(client, "refuses");
-    EXPECT_RESULT(refuse(client, "job", 5000, 300), PAWL_ECONNECT);
+    EXPECT_RESULT(acquire_fails(client, "job", 5000, 300), PAWL_ECONNECT);
     pawl_client_close(client);
     client = open_short("redis://no-such-host.invalid");
     expect_unavailable(client, "does not resolve");
@@ -147,7 +147,7 @@ static void timeout_applies_after_connection_loss(void **state)
         else
             relay_drop(relay, RELAY_DOWN, false);
         EVENTUALLY(10000, pawl_client_ready(client, 0) == 0);
-        pawl_lock_free(take(client, "other", 5000, slack_ms(10000)));
+        pawl_lock_free(acquire_ok(client, "other", 5000, slack_ms(10000)));
         pawl_client_close(client);
     }
     relay_free(relay);
@@ -177,7 +177,7 @@ static void timeout_applies_to_outage_during_wait(void **state)
     struct server *s = *state;
     struct pawl_client *a = open_client(s->url, NULL);
     struct waiter w = { open_client(s->url, NULL), 0, 0 };
-    struct pawl_lock *lock = take(a, "job", 30000, 0);
+    struct pawl_lock *lock = acquire_ok(a, "job", 30000, 0);
     pthread_t thread;
 
     pthread_create(&thread, NULL, wait_two_seconds, &w);
@@ -262,7 +262,7 @@ static void restarts_under_load_raise_no_sigpipe(void **state)
     assert_ptr_equal(pipe_action().sa_handler, SIG_DFL);
     pawl_client_close(load.client);
     EVENTUALLY(3000, load_keys(s) == 0);
-    assert_int_equal(immortals(s), 0); /* tombstones expire */
+    assert_int_equal(keys_without_ttl(s), 0); /* tombstones expire */
 }
 
 static void pause_in_mid_load_leaves_no_key_and_no_renewal(void **state)
@@ -299,14 +299,14 @@ static void lock_survives_a_restart_with_its_data(void **state)
     struct server_options opts = { .appendonly = true, .config = "appendfsync always" };
     struct server *s = server_start(&opts);
     struct pawl_client *client = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(client, "job", 3000, 0);
+    struct pawl_lock *lock = acquire_ok(client, "job", 3000, 0);
 
     (void)state;
     server_restart(s);
     assert_true(exists(s, "job"));
     ALWAYS(3500, pawl_lock_check(lock) == 0);
     assert_true(pttl(s, "job") > 0);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     assert_false(exists(s, "job"));
     pawl_client_close(client);
     server_free(s);
@@ -324,15 +324,15 @@ static void empty_restart_loses_lock_and_tokens_increase(void **state)
 
     opts.on_event = on_event;
     opts.on_event_arg = &events;
-    lock = take_with(client, "job", &opts);
+    lock = acquire_with(client, "job", &opts);
     server_restart(s);
     b = open_client(s->url, NULL);
-    next = take(b, "job", 5000, 0);
+    next = acquire_ok(b, "job", 5000, 0);
     assert_true(pawl_lock_token(next) > pawl_lock_token(lock));
     EVENTUALLY(3000, events_count(&events, PAWL_EVENT_LOST) == 1);
     assert_int_equal(events.last[PAWL_EVENT_LOST], PAWL_LOST_TAKEN);
-    EXPECT_RESULT(give_back(lock), PAWL_LOST_TAKEN);
-    EXPECT_RESULT(give_back(next), 0);
+    EXPECT_RESULT(release_and_free(lock), PAWL_LOST_TAKEN);
+    EXPECT_RESULT(release_and_free(next), 0);
     pawl_client_close(client);
     pawl_client_close(b);
 }
@@ -353,7 +353,7 @@ static void waiting_uses_little_cpu_and_few_commands(void **state)
     struct server *s = *state;
     struct pawl_client *a = open_client(s->url, NULL);
     struct pawl_client *client = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(a, "job", 30000, 0);
+    struct pawl_lock *lock = acquire_ok(a, "job", 30000, 0);
     struct pawl_stats stats = { .size = sizeof stats };
     struct done all[N];
     int64_t start_cpu_ms;

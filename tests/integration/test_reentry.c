@@ -9,7 +9,7 @@ static void last_release_frees_reentered_lock(void **state)
     struct pawl_lock *locks[3];
 
     for (int i = 0; i < 3; i++) {
-        locks[i] = take_as(client, "job", owner, 5000, 0);
+        locks[i] = acquire_as(client, "job", owner, 5000, 0);
         assert_int_equal(pawl_lock_hold_count(locks[i]), i + 1);
         assert_int_equal(server_int(s, "HGET job %s", pawl_owner_text(owner)), i + 1);
         assert_int_equal(pawl_lock_token(locks[i]), pawl_lock_token(locks[0]));
@@ -35,16 +35,16 @@ static void hold_follows_the_owner_across_clients(void **state)
     struct pawl_client *b = open_client(s->url, NULL);
     struct pawl_owner *owner = new_owner("request 9");
     struct pawl_owner *same = NULL;
-    struct pawl_lock *outer = take_as(a, "job", owner, 5000, 0);
+    struct pawl_lock *outer = acquire_as(a, "job", owner, 5000, 0);
     struct pawl_lock *inner;
 
     EXPECT_RESULT(pawl_owner_parse(pawl_owner_text(owner), &same), 0);
-    inner = take_as(b, "job", same, 5000, 0);
+    inner = acquire_as(b, "job", same, 5000, 0);
     assert_int_equal(pawl_lock_hold_count(inner), 2);
     assert_int_equal(pawl_lock_token(inner), pawl_lock_token(outer));
-    EXPECT_RESULT(give_back(outer), PAWL_STILL_HELD);
+    EXPECT_RESULT(release_and_free(outer), PAWL_STILL_HELD);
     EXPECT_RESULT(pawl_lock_check(inner), 0);
-    EXPECT_RESULT(give_back(inner), 0);
+    EXPECT_RESULT(release_and_free(inner), 0);
     pawl_owner_free(owner);
     pawl_owner_free(same);
     pawl_client_close(a);
@@ -74,10 +74,11 @@ static void hold_does_not_follow_the_thread(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
-    struct passed p = { client, NULL, take(client, "job", 5000, 0), { -1, -1 } };
+    struct passed p = { client, NULL, acquire_ok(client, "job", 5000, 0), { -1, -1 } };
     pthread_t thread;
 
-    EXPECT_RESULT(refuse(client, "job", 5000, 0), PAWL_BUSY); /* the same thread, another task */
+    EXPECT_RESULT(acquire_fails(client, "job", 5000, 0),
+                  PAWL_BUSY); /* the same thread, another task */
     pthread_create(&thread, NULL, other_thread, &p);
     pthread_join(thread, NULL);
     EXPECT_RESULT(p.results[0], PAWL_BUSY);
@@ -98,16 +99,16 @@ static void current_owner_scope_nests_and_ends(void **state)
     EXPECT_RESULT(pawl_owner_pop(), PAWL_EINVAL);
     EXPECT_RESULT(pawl_owner_push(NULL), PAWL_EINVAL);
     EXPECT_RESULT(pawl_owner_push(one), 0);
-    outer = take(client, "job", 5000, 0);
+    outer = acquire_ok(client, "job", 5000, 0);
     assert_string_equal(pawl_lock_owner(outer), pawl_owner_text(one));
     EXPECT_RESULT(pawl_owner_push(two), 0);
-    EXPECT_RESULT(refuse(client, "job", 5000, 0), PAWL_BUSY);
+    EXPECT_RESULT(acquire_fails(client, "job", 5000, 0), PAWL_BUSY);
     EXPECT_RESULT(pawl_owner_pop(), 0);
-    inner = take(client, "job", 5000, 0);
-    EXPECT_RESULT(give_back(inner), PAWL_STILL_HELD);
+    inner = acquire_ok(client, "job", 5000, 0);
+    EXPECT_RESULT(release_and_free(inner), PAWL_STILL_HELD);
     EXPECT_RESULT(pawl_owner_pop(), 0);
-    EXPECT_RESULT(refuse(client, "job", 5000, 0), PAWL_BUSY);
-    EXPECT_RESULT(give_back(outer), 0);
+    EXPECT_RESULT(acquire_fails(client, "job", 5000, 0), PAWL_BUSY);
+    EXPECT_RESULT(release_and_free(outer), 0);
     for (int i = 0; i < 32; i++)
         EXPECT_RESULT(pawl_owner_push(one), 0);
     EXPECT_RESULT(pawl_owner_push(one), PAWL_EINVAL);
@@ -151,15 +152,15 @@ static void outer_renewal_keeps_the_longer_lease_of_an_inner_hold(void **state)
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
     struct pawl_owner *owner = new_owner(NULL);
-    struct pawl_lock *outer = take_as(client, "job", owner, 600, 0);
-    struct pawl_lock *inner = take_as(client, "job", owner, 20000, 0);
+    struct pawl_lock *outer = acquire_as(client, "job", owner, 600, 0);
+    struct pawl_lock *inner = acquire_as(client, "job", owner, 20000, 0);
 
     assert_true(pttl(s, "job") > 15000);
     ALWAYS(1000, pttl(s, "job") > 15000);
-    EXPECT_RESULT(give_back(inner), PAWL_STILL_HELD);
+    EXPECT_RESULT(release_and_free(inner), PAWL_STILL_HELD);
     assert_true(pttl(s, "job") > 0);
     EXPECT_RESULT(pawl_lock_check(outer), 0);
-    EXPECT_RESULT(give_back(outer), 0);
+    EXPECT_RESULT(release_and_free(outer), 0);
     pawl_owner_free(owner);
     pawl_client_close(client);
 }
@@ -169,21 +170,21 @@ static void shorter_or_unrenewed_inner_hold_changes_nothing(void **state)
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
     struct pawl_owner *owner = new_owner(NULL);
-    struct pawl_lock *outer = take_as(client, "job", owner, 3000, 0);
+    struct pawl_lock *outer = acquire_as(client, "job", owner, 3000, 0);
     struct pawl_lock_options opts = lock_options(100, 0);
     struct pawl_lock *inner;
 
     opts.owner = owner;
     opts.flags = PAWL_NO_RENEW;
-    inner = take_with(client, "job", &opts);
+    inner = acquire_with(client, "job", &opts);
     assert_true(pttl(s, "job") > 1500);
     assert_true(pawl_lock_remaining_ms(inner) > 1500); /* shares the outer lease */
     /* Still renewed after 1.5 leases. */
     ALWAYS(4500, pttl(s, "job") > 500);
     EXPECT_RESULT(pawl_lock_check(outer), 0);
     EXPECT_RESULT(pawl_lock_check(inner), 0);
-    EXPECT_RESULT(give_back(inner), PAWL_STILL_HELD);
-    EXPECT_RESULT(give_back(outer), 0);
+    EXPECT_RESULT(release_and_free(inner), PAWL_STILL_HELD);
+    EXPECT_RESULT(release_and_free(outer), 0);
     pawl_owner_free(owner);
     pawl_client_close(client);
 }
@@ -205,9 +206,9 @@ static void reentry_respects_hard_deadline(void **state)
     opts.grace_ms = 300;
     opts.on_event = on_event;
     opts.on_event_arg = &events;
-    outer = take_with(a, "job", &opts);
-    inner[0] = take_as(a, "job", owner, 60000, 0); /* longer lease and maximum hold */
-    assert_true(pttl(s, "job") <= 900 + 300 + 50); /* the maximum, grace, margin */
+    outer = acquire_with(a, "job", &opts);
+    inner[0] = acquire_as(a, "job", owner, 60000, 0); /* longer lease and maximum hold */
+    assert_true(pttl(s, "job") <= 900 + 300 + 50);    /* the maximum, grace, margin */
     EVENTUALLY(3000, events_count(&events, PAWL_EVENT_EXPIRING) == 1);
     inner[1] = NULL;
     opts = lock_options(60000, 0);
@@ -234,7 +235,7 @@ static void extend_that_cannot_be_sent_leaves_the_lease_as_before(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(client, "job", 20000, 0);
+    struct pawl_lock *lock = acquire_ok(client, "job", 20000, 0);
 
     server_kill(s);
     EVENTUALLY(5000, pawl_client_ready(client, 0) != 0);
@@ -251,8 +252,8 @@ static void extend_works_on_any_handle_and_never_shortens(void **state)
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
     struct pawl_owner *owner = new_owner(NULL);
-    struct pawl_lock *outer = take_as(client, "job", owner, 2000, 0);
-    struct pawl_lock *inner = take_as(client, "job", owner, 2000, 0);
+    struct pawl_lock *outer = acquire_as(client, "job", owner, 2000, 0);
+    struct pawl_lock *inner = acquire_as(client, "job", owner, 2000, 0);
     uint64_t token = pawl_lock_token(outer);
 
     EXPECT_RESULT(pawl_lock_extend(inner, PAWL_DEFAULT), 0);
@@ -263,11 +264,11 @@ static void extend_works_on_any_handle_and_never_shortens(void **state)
     EXPECT_RESULT(pawl_lock_extend(outer, 99), PAWL_ERANGE);
     EXPECT_RESULT(pawl_lock_extend(NULL, 1000), PAWL_EINVAL);
     assert_int_equal(pawl_lock_token(outer), token);
-    EXPECT_RESULT(give_back(inner), PAWL_STILL_HELD);
+    EXPECT_RESULT(release_and_free(inner), PAWL_STILL_HELD);
     EXPECT_RESULT(pawl_lock_extend(outer, 1000), 0);
     assert_true(pttl(s, "job") > 50000);
     assert_true(pawl_lock_remaining_ms(outer) > 50000);
-    EXPECT_RESULT(give_back(outer), 0);
+    EXPECT_RESULT(release_and_free(outer), 0);
     pawl_owner_free(owner);
     pawl_client_close(client);
 }
@@ -278,14 +279,14 @@ static void extend_works_after_outer_release(void **state)
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
     struct pawl_owner *owner = new_owner(NULL);
-    struct pawl_lock *outer = take_as(client, "job", owner, 2000, 0);
-    struct pawl_lock *task = take_as(client, "job", owner, 2000, 0);
+    struct pawl_lock *outer = acquire_as(client, "job", owner, 2000, 0);
+    struct pawl_lock *task = acquire_as(client, "job", owner, 2000, 0);
 
-    EXPECT_RESULT(give_back(outer), PAWL_STILL_HELD);
+    EXPECT_RESULT(release_and_free(outer), PAWL_STILL_HELD);
     EXPECT_RESULT(pawl_lock_extend(task, 60000), 0);
     assert_true(pttl(s, "job") > 50000);
     assert_true(pawl_lock_remaining_ms(task) > 50000);
-    EXPECT_RESULT(give_back(task), 0);
+    EXPECT_RESULT(release_and_free(task), 0);
     pawl_owner_free(owner);
     pawl_client_close(client);
 }
@@ -296,15 +297,15 @@ static void extend_keeps_the_deadline_of_another_client(void **state)
     struct pawl_client *a = open_client(s->url, NULL);
     struct pawl_client *b = open_client(s->url, NULL);
     struct pawl_owner *owner = new_owner(NULL);
-    struct pawl_lock *outer = take_as(a, "job", owner, 5000, 0);
-    struct pawl_lock *task = take_as(b, "job", owner, 5000, 0);
+    struct pawl_lock *outer = acquire_as(a, "job", owner, 5000, 0);
+    struct pawl_lock *task = acquire_as(b, "job", owner, 5000, 0);
 
-    EXPECT_RESULT(give_back(take_as(b, "job", owner, 60000, 0)), PAWL_STILL_HELD);
+    EXPECT_RESULT(release_and_free(acquire_as(b, "job", owner, 60000, 0)), PAWL_STILL_HELD);
     EXPECT_RESULT(pawl_lock_extend(outer, 5000), 0);
-    EXPECT_RESULT(give_back(outer), PAWL_STILL_HELD);
+    EXPECT_RESULT(release_and_free(outer), PAWL_STILL_HELD);
     assert_true(pawl_lock_remaining_ms(task) > 50000);
     assert_true(pttl(s, "job") > 50000);
-    EXPECT_RESULT(give_back(task), 0);
+    EXPECT_RESULT(release_and_free(task), 0);
     pawl_owner_free(owner);
     pawl_client_close(a);
     pawl_client_close(b);
@@ -315,7 +316,7 @@ static void delayed_extend_does_not_shorten_a_later_one(void **state)
     struct server *s = *state;
     struct relay *relay = relay_start(s->socket);
     struct pawl_client *client = open_client(relay_url(relay), NULL);
-    struct pawl_lock *lock = take(client, "job", 20000, 0);
+    struct pawl_lock *lock = acquire_ok(client, "job", 20000, 0);
 
     EXPECT_RESULT(pawl_lock_extend(lock, 20000), 0); /* Loads the script. */
     relay_hold_present(relay, RELAY_UP);
@@ -326,7 +327,7 @@ static void delayed_extend_does_not_shorten_a_later_one(void **state)
     EVENTUALLY(5000, relay_held(relay) == 0);
     ALWAYS(200, pttl(s, "job") > 60000);
     assert_true(pawl_lock_remaining_ms(lock) > 60000);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     pawl_client_close(client);
     relay_free(relay);
 }
@@ -342,9 +343,9 @@ static void no_requests_after_last_release(void **state)
     struct monitor *m;
 
     for (int i = 0; i < 3; i++)
-        locks[i] = take_as(client, "job21", owner, 300, 0);
+        locks[i] = acquire_as(client, "job21", owner, 300, 0);
     for (int i = 0; i < 3; i++)
-        EXPECT_RESULT(give_back(locks[i]), i < 2 ? PAWL_STILL_HELD : 0);
+        EXPECT_RESULT(release_and_free(locks[i]), i < 2 ? PAWL_STILL_HELD : 0);
     m = monitor_start(s);
     ALWAYS(900, monitor_count(m, "job21") == 0);
     monitor_stop(m);
@@ -371,11 +372,11 @@ static void repeated_reentry_does_not_leak(void **state)
     long before = 0;
 
     for (int i = 0; i < rounds; i++) {
-        struct pawl_lock *outer = take_as(client, "job", owner, 5000, 0);
-        struct pawl_lock *inner = take_as(client, "job", owner, 5000, 0);
+        struct pawl_lock *outer = acquire_as(client, "job", owner, 5000, 0);
+        struct pawl_lock *inner = acquire_as(client, "job", owner, 5000, 0);
 
-        EXPECT_RESULT(give_back(inner), PAWL_STILL_HELD);
-        EXPECT_RESULT(give_back(outer), 0);
+        EXPECT_RESULT(release_and_free(inner), PAWL_STILL_HELD);
+        EXPECT_RESULT(release_and_free(outer), 0);
         if (i == rounds / 4)
             before = resident_pages();
     }
@@ -407,7 +408,7 @@ static void late_handoff_counts_reentry(void **state)
     struct pawl_client *other = open_client(s->url, NULL);
     struct pawl_owner *owner = new_owner(NULL);
     struct pawl_lock_options opts = lock_options(5000, 10000);
-    struct pawl_lock *before = take(other, "job", 5000, 0);
+    struct pawl_lock *before = acquire_ok(other, "job", 5000, 0);
     struct pawl_lock *inner;
     struct done done = { 0 };
 
@@ -415,15 +416,15 @@ static void late_handoff_counts_reentry(void **state)
     EXPECT_RESULT(pawl_lock_acquire_async(client, "job", 3, &opts, on_acquired, &done, NULL), 0);
     EVENTUALLY(3000, waiters(other, "job") == 1);
     relay_replace(relay, "message", "massage");
-    EXPECT_RESULT(give_back(before), 0);
-    inner = take_as(client, "job", owner, 5000, 0);
+    EXPECT_RESULT(release_and_free(before), 0);
+    inner = acquire_as(client, "job", owner, 5000, 0);
     assert_int_equal(pawl_lock_hold_count(inner), 2);
     await_done(client, &done, 5000);
     EXPECT_RESULT(done.result, 0);
     assert_int_equal(pawl_lock_hold_count(done.lock), 2);
-    EXPECT_RESULT(give_back(inner), PAWL_STILL_HELD);
+    EXPECT_RESULT(release_and_free(inner), PAWL_STILL_HELD);
     assert_int_equal(pawl_lock_hold_count(done.lock), 1);
-    EXPECT_RESULT(give_back(done.lock), 0);
+    EXPECT_RESULT(release_and_free(done.lock), 0);
     pawl_owner_free(owner);
     pawl_client_close(client);
     pawl_client_close(other);

@@ -3,20 +3,20 @@
 
 #include <sys/stat.h>
 
-static struct pawl_lock *take_unrenewed(struct pawl_client *client, const char *key,
-                                        int64_t lease_ms)
+static struct pawl_lock *acquire_unrenewed(struct pawl_client *client, const char *key,
+                                           int64_t lease_ms)
 {
     struct pawl_lock_options opts = lock_options(lease_ms, 0);
 
     opts.flags = PAWL_NO_RENEW;
-    return take_with(client, key, &opts);
+    return acquire_with(client, key, &opts);
 }
 
 static void second_release_is_not_owner(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(client, "job", 5000, 0);
+    struct pawl_lock *lock = acquire_ok(client, "job", 5000, 0);
 
     EXPECT_RESULT(pawl_lock_release(lock), 0);
     EXPECT_RESULT(pawl_lock_release(lock), PAWL_NOT_OWNER);
@@ -33,7 +33,7 @@ static void attached_hold_is_renewed_and_released(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(client, "job.\xff", 1500, 0);
+    struct pawl_lock *lock = acquire_ok(client, "job.\xff", 1500, 0);
     struct pawl_lock_info *info = NULL;
     uint64_t token = pawl_lock_token(lock);
     char text[PAWL_EXPORT_SIZE];
@@ -50,8 +50,8 @@ static void attached_hold_is_renewed_and_released(void **state)
     EXPECT_RESULT(pawl_lock_attach(client, NULL, 0, text, NULL, &lock), PAWL_NOT_OWNER);
     assert_int_equal(pawl_lock_lease_ms(lock), 1500);
     assert_int_equal(pawl_lock_token(lock), token);
-    EXPECT_RESULT(refuse(client, "job.\xff", 1000, 2000), PAWL_TIMEOUT);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(acquire_fails(client, "job.\xff", 1000, 2000), PAWL_TIMEOUT);
+    EXPECT_RESULT(release_and_free(lock), 0);
     EXPECT_RESULT(pawl_lock_attach(client, NULL, 0, text, NULL, &lock), PAWL_NOT_OWNER);
     EXPECT_RESULT(pawl_inspect(client, "job.\xff", 5, &info), PAWL_NOT_LOCKED);
     for (size_t len = strlen(text); len-- > 0;) {
@@ -67,14 +67,14 @@ static void late_release_leaves_the_next_holder_alone(void **state)
     struct server *s = *state;
     struct pawl_client *a = open_client(s->url, NULL);
     struct pawl_client *b = open_client(s->url, NULL);
-    struct pawl_lock *late = take_unrenewed(a, "job", 400);
-    struct pawl_lock *next = take(b, "job", 10000, 5000);
+    struct pawl_lock *late = acquire_unrenewed(a, "job", 400);
+    struct pawl_lock *next = acquire_ok(b, "job", 10000, 5000);
 
     EXPECT_RESULT(pawl_lock_check(late), PAWL_LOST_EXPIRED);
-    EXPECT_RESULT(give_back(late), PAWL_LOST_EXPIRED);
+    EXPECT_RESULT(release_and_free(late), PAWL_LOST_EXPIRED);
     EXPECT_RESULT(pawl_lock_check(next), 0);
-    EXPECT_RESULT(refuse(a, "job", 1000, 0), PAWL_BUSY);
-    EXPECT_RESULT(give_back(next), 0);
+    EXPECT_RESULT(acquire_fails(a, "job", 1000, 0), PAWL_BUSY);
+    EXPECT_RESULT(release_and_free(next), 0);
     pawl_client_close(a);
     pawl_client_close(b);
 }
@@ -88,7 +88,7 @@ static void late_release_sends_at_most_one_request(void **state)
     int64_t start_ms;
 
     opts.flags = PAWL_NO_RENEW;
-    lock = take_with(client, "job", &opts);
+    lock = acquire_with(client, "job", &opts);
     EVENTUALLY(2000, !exists(s, "job"));
     server_forget_calls(s);
     start_ms = now_ms();
@@ -121,7 +121,7 @@ static void failed_release_does_not_block_other_threads(void **state)
     struct pawl_client *client = open_client(s->url, NULL);
 
     for (int stopped = 0; stopped < 2; stopped++) {
-        struct pawl_lock *lock = take_unrenewed(client, "job", 400);
+        struct pawl_lock *lock = acquire_unrenewed(client, "job", 400);
         struct taker taker = { client, -1 };
         pthread_t thread;
         int rc;
@@ -155,7 +155,7 @@ static void timed_out_release_continues_in_background(void **state)
     opts.release_timeout_ms = 200;
     opts.command_timeout_ms = 400;
     client = open_client(s->url, &opts);
-    lock = take(client, "job", 20000, 0);
+    lock = acquire_ok(client, "job", 20000, 0);
     server_pause(s);
     start_ms = now_ms();
     rc = pawl_lock_release(lock);
@@ -181,12 +181,12 @@ static void resent_release_succeeds(void **state)
     opts.command_timeout_ms = 300;
     opts.release_timeout_ms = 60000;
     client = open_client(relay_url(relay), &opts);
-    lock = take(client, "job", 30000, 0);
+    lock = acquire_ok(client, "job", 30000, 0);
     relay_hold_present(relay, RELAY_DOWN);
     EXPECT_RESULT(pawl_lock_release(lock), 0);
     assert_false(exists(s, "job"));
     relay_pass_held(relay);
-    EXPECT_RESULT(give_back(take(client, "job", 5000, 0)), 0);
+    EXPECT_RESULT(release_and_free(acquire_ok(client, "job", 5000, 0)), 0);
     pawl_lock_free(lock);
     pawl_client_close(client);
     relay_free(relay);
@@ -203,7 +203,7 @@ static void release_after_data_loss_reports_lost(void **state)
 
     opts.release_timeout_ms = 20000;
     client = open_client(s->url, &opts);
-    lock = take(client, "job", 30000, 0);
+    lock = acquire_ok(client, "job", 30000, 0);
     server_do(s, "FLUSHALL");
     server_do(s, "SAVE");
     server_kill(s);
@@ -231,8 +231,8 @@ static void resent_release_of_one_of_two_counts_once(void **state)
     opts.command_timeout_ms = 300;
     opts.release_timeout_ms = 60000;
     client = open_client(relay_url(relay), &opts);
-    outer = take_as(client, "job", owner, 30000, 0);
-    inner = take_as(client, "job", owner, 30000, 0);
+    outer = acquire_as(client, "job", owner, 30000, 0);
+    inner = acquire_as(client, "job", owner, 30000, 0);
     relay_hold_present(relay, RELAY_DOWN);
     EXPECT_RESULT(pawl_lock_release(inner), PAWL_STILL_HELD);
     assert_int_equal(server_int(s, "HGET job %s", pawl_owner_text(owner)), 1);
@@ -253,15 +253,15 @@ static void release_works_at_the_memory_limit(void **state)
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
     struct pawl_owner *owner = new_owner(NULL);
-    struct pawl_lock *outer = take_as(client, "job", owner, 600, 0);
-    struct pawl_lock *inner = take_as(client, "job", owner, 600, 0);
+    struct pawl_lock *outer = acquire_as(client, "job", owner, 600, 0);
+    struct pawl_lock *inner = acquire_as(client, "job", owner, 600, 0);
 
     server_do(s, "CONFIG SET maxmemory 1");
-    EXPECT_RESULT(refuse(client, "other", 1000, 0), PAWL_ENOSPACE);
+    EXPECT_RESULT(acquire_fails(client, "other", 1000, 0), PAWL_ENOSPACE);
     pause_ms(900); /* renewals go through as well */
     EXPECT_RESULT(pawl_lock_check(outer), 0);
-    EXPECT_RESULT(give_back(inner), PAWL_STILL_HELD);
-    EXPECT_RESULT(give_back(outer), 0);
+    EXPECT_RESULT(release_and_free(inner), PAWL_STILL_HELD);
+    EXPECT_RESULT(release_and_free(outer), 0);
     assert_false(exists(s, "job"));
     assert_int_equal(leftovers(s), 0);
     pawl_owner_free(owner);
@@ -307,14 +307,14 @@ static void rejected_release_is_reported_and_retried(void **state)
     (void)state;
     opts.release_timeout_ms = 300;
     client = open_client(s->url, &opts);
-    lock = take(client, "job", 20000, 0);
+    lock = acquire_ok(client, "job", 20000, 0);
     other.on_event = on_event;
     other.on_event_arg = &events;
-    held = take_with(client, "other", &other);
+    held = acquire_with(client, "other", &other);
     taken_ms = now_ms();
     server_do(s, "BGSAVE");
     EVENTUALLY(5000, save_fails(s));
-    EXPECT_RESULT(refuse(client, "third", 1000, 0), PAWL_EREADONLY);
+    EXPECT_RESULT(acquire_fails(client, "third", 1000, 0), PAWL_EREADONLY);
     EXPECT_RESULT(pawl_lock_release(lock), PAWL_EREADONLY);
     assert_non_null(strstr(pawl_error_detail(), " ms"));
     /* Renewals also fail, so the other lock gets AT_RISK and then LOST. */
@@ -344,11 +344,11 @@ static void close_releases_what_is_held(void **state)
 
     for (int i = 0; i < 18; i++) {
         snprintf(key, sizeof key, "job%d", i);
-        locks[i] = take(client, key, 30000, 0);
+        locks[i] = acquire_ok(client, key, 30000, 0);
     }
     fd = pawl_lock_fd(locks[0]);
-    locks[18] = take_as(client, "twice", owner, 30000, 0);
-    locks[19] = take_as(client, "twice", owner, 30000, 0);
+    locks[18] = acquire_as(client, "twice", owner, 30000, 0);
+    locks[19] = acquire_as(client, "twice", owner, 30000, 0);
     assert_int_equal(server_int(s, "EXISTS job0 job17 twice"), 3);
     assert_false(fd_readable(fd));
     pawl_client_close(client);
@@ -372,7 +372,7 @@ static void close_times_out_when_server_hangs(void **state)
 
     opts.release_timeout_ms = 200;
     client = open_client(s->url, &opts);
-    lock = take(client, "job", 1000, 0);
+    lock = acquire_ok(client, "job", 1000, 0);
     server_pause(s);
     start_ms = now_ms();
     pawl_client_close(client);
@@ -392,7 +392,7 @@ static void scoped_lock_is_released_on_every_path(void **state)
 
         if (i == 0)
             continue; /* nothing taken */
-        lock = take(client, "job", 30000, 2000);
+        lock = acquire_ok(client, "job", 30000, 2000);
         if (i == 1)
             continue;
         break;

@@ -1,14 +1,14 @@
 /* The watchdog: renews through transient errors, stops at release, and never recreates a key. */
 #include "integration/harness.h"
 
-static struct pawl_lock *take_watched(struct pawl_client *client, const char *key, int64_t lease_ms,
-                                      struct events *events)
+static struct pawl_lock *acquire_watched(struct pawl_client *client, const char *key,
+                                         int64_t lease_ms, struct events *events)
 {
     struct pawl_lock_options opts = lock_options(lease_ms, 0);
 
     opts.on_event = on_event;
     opts.on_event_arg = events;
-    return take_with(client, key, &opts);
+    return acquire_with(client, key, &opts);
 }
 
 static uint64_t renewals(struct pawl_client *client)
@@ -23,7 +23,7 @@ static void lock_is_renewed_while_held(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(client, "job", 900, 0);
+    struct pawl_lock *lock = acquire_ok(client, "job", 900, 0);
     long long lowest = 900;
     int64_t end_ms = now_ms() + 3000;
 
@@ -36,7 +36,7 @@ static void lock_is_renewed_while_held(void **state)
     }
     assert_true(lowest > 300); /* renewed every third of the lease */
     assert_in_range(renewals(client), 7, 16);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     pawl_client_close(client);
 }
 
@@ -52,7 +52,7 @@ static void lock_without_renewal_expires(void **state)
     opts.flags = PAWL_NO_RENEW;
     opts.on_event = on_event;
     opts.on_event_arg = &events;
-    lock = take_with(client, "job", &opts);
+    lock = acquire_with(client, "job", &opts);
     EVENTUALLY(2000, events_count(&events, PAWL_EVENT_LOST) == 1);
     assert_true(exists(s, "job") || now_ms() - start_ms >= 400); /* notified before expiry */
     assert_int_equal(events.last[PAWL_EVENT_LOST], PAWL_LOST_EXPIRED);
@@ -79,14 +79,14 @@ static void busy_script_does_not_end_renewal(void **state)
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
     struct events events = EVENTS_INIT;
-    struct pawl_lock *lock = take_watched(client, "job", 3000, &events);
+    struct pawl_lock *lock = acquire_watched(client, "job", 3000, &events);
     struct pawl_stats stats = { .size = sizeof stats };
     pthread_t thread;
 
     server_do(s, "CONFIG SET lua-time-limit 50");
     pthread_create(&thread, NULL, loop_in_script, s);
     pause_ms(1600); /* longer than a third of the lease, shorter than the lease */
-    EXPECT_RESULT(refuse(client, "other", 1000, 0), PAWL_ENOTREADY);
+    EXPECT_RESULT(acquire_fails(client, "other", 1000, 0), PAWL_ENOTREADY);
     server_do(s, "SCRIPT KILL");
     pthread_join(thread, NULL);
     ALWAYS(3500, pttl(s, "job") > 0);
@@ -94,7 +94,7 @@ static void busy_script_does_not_end_renewal(void **state)
     assert_int_equal(events_count(&events, PAWL_EVENT_LOST), 0);
     EXPECT_RESULT(pawl_client_stats(client, &stats), 0);
     assert_true(stats.failed_renewals > 0);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     pawl_client_close(client);
 }
 
@@ -108,7 +108,7 @@ static void lock_survives_reconnect(void **state)
 
     opts.name = "killed-alone";
     client = open_client(s->url, &opts);
-    lock = take_watched(client, "job", 900, &events);
+    lock = acquire_watched(client, "job", 900, &events);
     for (int i = 0; i < 5; i++) {
         EVENTUALLY(3000, server_drop_clients(s, "killed-alone") > 0);
         pause_ms(300);
@@ -116,7 +116,7 @@ static void lock_survives_reconnect(void **state)
     EXPECT_RESULT(pawl_lock_check(lock), 0);
     assert_true(pttl(s, "job") > 0);
     assert_int_equal(events_count(&events, PAWL_EVENT_LOST), 0);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     pawl_client_close(client);
 }
 
@@ -133,18 +133,18 @@ static void reconnect_does_not_hide_a_loss(void **state)
 
     opts.name = "killed-deleted";
     client = open_client(s->url, &opts);
-    lock = take_watched(client, "job", 1500, &events);
+    lock = acquire_watched(client, "job", 1500, &events);
     assert_true(server_drop_clients(s, "killed-deleted") > 0);
     server_do(s, "DEL job");
-    next = take(b, "job", 30000, 0);
+    next = acquire_ok(b, "job", 30000, 0);
     taken_ms = now_ms();
     EVENTUALLY(3000, events_count(&events, PAWL_EVENT_LOST) == 1);
     assert_true(now_ms() - taken_ms < slack_ms(1500)); /* at its next renewal */
     EXPECT_RESULT(pawl_lock_check(lock), PAWL_LOST_TAKEN);
-    EXPECT_RESULT(give_back(lock), PAWL_LOST_TAKEN);
+    EXPECT_RESULT(release_and_free(lock), PAWL_LOST_TAKEN);
     EXPECT_RESULT(pawl_lock_check(next), 0);
     assert_true(pttl(s, "job") > 20000);
-    EXPECT_RESULT(give_back(next), 0);
+    EXPECT_RESULT(release_and_free(next), 0);
     pawl_client_close(client);
     pawl_client_close(b);
 }
@@ -167,17 +167,17 @@ static void lock_after_a_loss_is_renewed(void **state)
     lock_opts.owner = owner;
     lock_opts.on_event = on_event;
     lock_opts.on_event_arg = &events;
-    lock = take_with(client, "job", &lock_opts);
+    lock = acquire_with(client, "job", &lock_opts);
     relay_drop(relay, RELAY_UP, true);
     EVENTUALLY(3000, events_count(&events, PAWL_EVENT_LOST) == 1);
-    EXPECT_RESULT(give_back(lock), PAWL_LOST_UNREACHABLE);
+    EXPECT_RESULT(release_and_free(lock), PAWL_LOST_UNREACHABLE);
     relay_drop(relay, RELAY_UP, false);
     relay_break(relay);
-    lock = take_as(client, "job", owner, 600, 10000);
+    lock = acquire_as(client, "job", owner, 600, 10000);
     ALWAYS(2400, pttl(s, "job") > 0);
     EXPECT_RESULT(pawl_lock_check(lock), 0);
     assert_int_equal(events_count(&events, PAWL_EVENT_LOST), 1);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     pawl_owner_free(owner);
     pawl_client_close(client);
     relay_free(relay);
@@ -193,14 +193,14 @@ static void no_key_and_no_renewal_after_ten_thousand_rounds(void **state)
     struct monitor *m;
 
     for (int i = 0; i < rounds; i++) {
-        struct pawl_lock *lock = take(client, "round", 1000, 2000);
+        struct pawl_lock *lock = acquire_ok(client, "round", 1000, 2000);
 
         if (i % 100 == 0)
             pause_ms(i / 100 % 3);
         if (i % 3 == 0)
             pawl_lock_free(lock);
         else
-            EXPECT_RESULT(give_back(lock), 0);
+            EXPECT_RESULT(release_and_free(lock), 0);
     }
     EVENTUALLY(2000, !exists(s, "round"));
     m = monitor_start(s);
@@ -222,10 +222,10 @@ static void release_beside_a_renewal_in_flight_leaves_nothing(void **state)
     relay_delay(relay, RELAY_UP, 0, 15);
     relay_delay(relay, RELAY_DOWN, 0, 15);
     for (int i = 0; i < rounds; i++) {
-        struct pawl_lock *lock = take(client, "round", 100, 5000);
+        struct pawl_lock *lock = acquire_ok(client, "round", 100, 5000);
 
         pause_ms(20 + rand_r(&seed) % 30); /* around its first renewal */
-        (void)give_back(lock);
+        (void)release_and_free(lock);
     }
     relay_delay(relay, RELAY_UP, 0, 0);
     relay_delay(relay, RELAY_DOWN, 0, 0);
@@ -246,7 +246,7 @@ static void deleted_key_stays_deleted(void **state)
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
     struct events events = EVENTS_INIT;
-    struct pawl_lock *lock = take_watched(client, "job", 600, &events);
+    struct pawl_lock *lock = acquire_watched(client, "job", 600, &events);
 
     server_do(s, "DEL job");
     EVENTUALLY(2000, events_count(&events, PAWL_EVENT_LOST) == 1);
@@ -254,7 +254,7 @@ static void deleted_key_stays_deleted(void **state)
     ALWAYS(1800, !exists(s, "job"));
     assert_int_equal(events_count(&events, PAWL_EVENT_LOST), 1);
     pawl_lock_free(lock);
-    EXPECT_RESULT(give_back(take(client, "job", 600, 0)), 0);
+    EXPECT_RESULT(release_and_free(acquire_ok(client, "job", 600, 0)), 0);
     pawl_client_close(client);
 }
 
@@ -271,7 +271,7 @@ static void one_bad_key_of_a_batch_is_lost_alone(void **state)
     for (int i = 0; i < 9; i++) {
         events[i] = (struct events)EVENTS_INIT;
         snprintf(key, sizeof key, "job%d", i);
-        locks[i] = take_watched(client, key, 900, &events[i]);
+        locks[i] = acquire_watched(client, key, 900, &events[i]);
     }
     server_do(s, "SET job4 stranger");
     server_do(s, "DEL job7");
@@ -283,7 +283,7 @@ static void one_bad_key_of_a_batch_is_lost_alone(void **state)
         bool bad = i == 4 || i == 7;
 
         EXPECT_RESULT(pawl_lock_check(locks[i]), bad ? PAWL_LOST_TAKEN : 0);
-        EXPECT_RESULT(give_back(locks[i]), bad ? PAWL_LOST_TAKEN : 0);
+        EXPECT_RESULT(release_and_free(locks[i]), bad ? PAWL_LOST_TAKEN : 0);
         assert_int_equal(events[i].n[PAWL_EVENT_LOST], bad);
     }
     assert_int_equal(server_int(s, "STRLEN job4"), 8);
@@ -301,14 +301,14 @@ static void renewals_are_batched(void **state)
 
     for (int i = 0; i < 200; i++) {
         snprintf(key, sizeof key, "job%d", i);
-        locks[i] = take(client, key, 6000, 0);
+        locks[i] = acquire_ok(client, key, 6000, 0);
     }
     server_forget_calls(s);
     EVENTUALLY(8000, renewals(client) >= 200);
     calls = server_calls(s, "evalsha") + server_calls(s, "eval");
     assert_in_range(calls, 1, 70);
     for (int i = 0; i < 200; i++)
-        EXPECT_RESULT(give_back(locks[i]), 0);
+        EXPECT_RESULT(release_and_free(locks[i]), 0);
     pawl_client_close(client);
 }
 
@@ -334,11 +334,11 @@ static void locks_of_many_slots_are_renewed_on_a_cluster(void **state)
     clients[1] = open_client(relay_url(relay), NULL);
     for (int i = 0; i < 50; i++) {
         snprintf(key, sizeof key, "job%d", i);
-        locks[i] = take(clients[i % 2], key, 900, 10000);
+        locks[i] = acquire_ok(clients[i % 2], key, 900, 10000);
     }
     EVENTUALLY(5000, renewals(clients[0]) >= 100 && renewals(clients[1]) >= 100);
     for (int i = 0; i < 50; i++)
-        EXPECT_RESULT(give_back(locks[i]), 0);
+        EXPECT_RESULT(release_and_free(locks[i]), 0);
     pawl_client_close(clients[0]);
     pawl_client_close(clients[1]);
     relay_free(relay);
@@ -350,15 +350,15 @@ static void renewal_restores_missing_ttl(void **state)
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
     struct pawl_client *other = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(client, "job", 900, 0);
+    struct pawl_lock *lock = acquire_ok(client, "job", 900, 0);
 
     server_do(s, "PERSIST job");
     EVENTUALLY(2000, pttl(s, "job") > 0);
     assert_true(pttl(s, "job") <= 900);
     /* A contender also restores the TTL if the holder is dead. */
     server_do(s, "HSET orphan 00000000000000000000000000000000 1 @l 800");
-    (void)refuse(other, "orphan", 900, 0);
-    EXPECT_RESULT(give_back(lock), 0);
+    (void)acquire_fails(other, "orphan", 900, 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     pawl_client_close(client);
     pawl_client_close(other);
 }

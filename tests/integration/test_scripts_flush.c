@@ -13,13 +13,13 @@ static void script_flush_is_transparent(void **state)
 
     for (int i = 0; i < 3; i++) {
         server_do(s, "SCRIPT FLUSH");
-        lock = take_as(client, "job", owner, 20000, 0);
+        lock = acquire_as(client, "job", owner, 20000, 0);
         assert_int_equal(pawl_lock_hold_count(lock), 1);
         server_do(s, "SCRIPT FLUSH");
-        inner = take_as(client, "job", owner, 20000, 0);
+        inner = acquire_as(client, "job", owner, 20000, 0);
         assert_int_equal(pawl_lock_hold_count(inner), 2);
         server_do(s, "SCRIPT FLUSH");
-        EXPECT_RESULT(refuse(b, "job", 1000, 0), PAWL_BUSY);
+        EXPECT_RESULT(acquire_fails(b, "job", 1000, 0), PAWL_BUSY);
         server_do(s, "SCRIPT FLUSH");
         EXPECT_RESULT(pawl_inspect(client, "job", 3, &info), 0);
         pawl_lock_info_free(info);
@@ -27,9 +27,9 @@ static void script_flush_is_transparent(void **state)
         EXPECT_RESULT(pawl_lock_extend(lock, 10000), 0);
         server_do(s, "SCRIPT FLUSH");
         EXPECT_RESULT(pawl_fence_claim(lock, "r", 1), 0);
-        EXPECT_RESULT(give_back(inner), PAWL_STILL_HELD);
+        EXPECT_RESULT(release_and_free(inner), PAWL_STILL_HELD);
         server_do(s, "SCRIPT FLUSH");
-        EXPECT_RESULT(give_back(lock), 0);
+        EXPECT_RESULT(release_and_free(lock), 0);
         assert_false(exists(s, "job"));
         server_do(s, "SCRIPT FLUSH");
         EXPECT_RESULT(pawl_force_release(client, "job", 3, 0, 0), PAWL_NOT_LOCKED);
@@ -44,7 +44,7 @@ static void handoff_works_after_script_flush(void **state)
     struct server *s = *state;
     struct pawl_client *a = open_client(s->url, NULL);
     struct pawl_client *b = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(a, "job", 30000, 0);
+    struct pawl_lock *lock = acquire_ok(a, "job", 30000, 0);
     struct pawl_lock_options opts = lock_options(5000, 20000);
     struct done done = { 0 };
     int64_t start_ms;
@@ -53,11 +53,11 @@ static void handoff_works_after_script_flush(void **state)
     dispatch_for(b, 300);
     server_do(s, "SCRIPT FLUSH");
     start_ms = now_ms();
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     await_done(b, &done, 5000);
     EXPECT_RESULT(done.result, 0);
     assert_true(now_ms() - start_ms < slack_ms(2000));
-    EXPECT_RESULT(give_back(done.lock), 0);
+    EXPECT_RESULT(release_and_free(done.lock), 0);
     pawl_client_close(a);
     pawl_client_close(b);
 }
@@ -66,14 +66,14 @@ static void renewal_is_never_skipped_for_a_flush(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(client, "job", 900, 0);
+    struct pawl_lock *lock = acquire_ok(client, "job", 900, 0);
 
     for (int i = 0; i < 10; i++) {
         server_do(s, "SCRIPT FLUSH");
         pause_ms(150);
         assert_true(pttl(s, "job") > 200);
     }
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     pawl_client_close(client);
 }
 
@@ -120,10 +120,10 @@ static void release_then_acquire_stay_ordered_after_flush(void **state)
         struct pawl_lock *lock;
 
         server_do(s, "SCRIPT FLUSH");
-        lock = take(client, "job", 30000, 0);
+        lock = acquire_ok(client, "job", 30000, 0);
         pawl_lock_free(lock);
-        lock = take(client, "job", 30000, 0);
-        EXPECT_RESULT(give_back(lock), 0);
+        lock = acquire_ok(client, "job", 30000, 0);
+        EXPECT_RESULT(release_and_free(lock), 0);
     }
     pawl_client_close(client);
 }
@@ -140,8 +140,8 @@ static void extend_then_release_reports_no_loss(void **state)
         struct pawl_lock *lock;
 
         server_do(s, "SCRIPT FLUSH");
-        EXPECT_RESULT(give_back(take(client, "job", 30000, 0)), 0);
-        lock = take(client, "job", 30000, 0);
+        EXPECT_RESULT(release_and_free(acquire_ok(client, "job", 30000, 0)), 0);
+        lock = acquire_ok(client, "job", 30000, 0);
         server_pause(s);
         EXPECT_RESULT(pawl_lock_extend_async(lock, 20000, on_done, &extended), 0);
         EXPECT_RESULT(pawl_lock_release_async(lock, on_done, &released), 0);
@@ -166,7 +166,7 @@ static void release_burst_after_flush(void **state)
 
     for (int i = 0; i < n; i++) {
         snprintf(key, sizeof key, "job%d", i);
-        locks[i] = take(client, key, 30000, 0);
+        locks[i] = acquire_ok(client, key, 30000, 0);
     }
     server_do(s, "SCRIPT FLUSH");
     server_pause(s);
@@ -181,7 +181,7 @@ static void release_burst_after_flush(void **state)
 
 static void eviction_reports_loss_and_policy_warning(void **state)
 {
-    static struct book book;
+    static struct log_buffer logs;
     struct server *s = *state;
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
     struct events events = EVENTS_INIT;
@@ -191,14 +191,14 @@ static void eviction_reports_loss_and_policy_warning(void **state)
     uint64_t token;
 
     server_do(s, "CONFIG SET maxmemory-policy allkeys-random");
-    book_init(&book);
-    opts.log = book_write;
-    opts.log_arg = &book;
+    log_buffer_init(&logs);
+    opts.log = log_buffer_write;
+    opts.log_arg = &logs;
     client = open_client(s->url, &opts);
-    EVENTUALLY(2000, book_has(&book, "noeviction"));
+    EVENTUALLY(2000, log_buffer_has(&logs, "noeviction"));
     lock_opts.on_event = on_event;
     lock_opts.on_event_arg = &events;
-    lock = take_with(client, "job", &lock_opts);
+    lock = acquire_with(client, "job", &lock_opts);
     token = pawl_lock_token(lock);
     server_do(s, "CONFIG SET maxmemory 1");
     EVENTUALLY(3000, server_int(s, "DBSIZE") == 0);
@@ -206,9 +206,9 @@ static void eviction_reports_loss_and_policy_warning(void **state)
     EVENTUALLY(3000, events_count(&events, PAWL_EVENT_LOST) == 1);
     assert_int_equal(events.last[PAWL_EVENT_LOST], PAWL_LOST_TAKEN);
     pawl_lock_free(lock);
-    lock = take(client, "job", 1000, 0);
+    lock = acquire_ok(client, "job", 1000, 0);
     assert_true(pawl_lock_token(lock) > token); /* though the counter was evicted as well */
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     pawl_client_close(client);
 }
 
@@ -229,14 +229,14 @@ static void many_names_leave_only_counters(void **state)
         bool contended = i % 20 == 0;
 
         snprintf(key, sizeof key, "name%d", i);
-        lock = take(a, key, 5000, 0);
+        lock = acquire_ok(a, key, 5000, 0);
         if (contended)
             EXPECT_RESULT(
                 pawl_lock_acquire_async(b, key, strlen(key), &opts, on_acquired, &done, NULL), 0);
-        EXPECT_RESULT(give_back(lock), 0);
+        EXPECT_RESULT(release_and_free(lock), 0);
         if (contended) {
             await_done(b, &done, 5000);
-            EXPECT_RESULT(give_back(done.lock), 0);
+            EXPECT_RESULT(release_and_free(done.lock), 0);
         }
     }
     assert_int_equal(leftovers(s), 0);
@@ -249,7 +249,7 @@ static void crashed_waiters_leave_nothing_for_long(void **state)
 {
     struct server *s = *state;
     struct pawl_client *a = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(a, "job", 30000, 0);
+    struct pawl_lock *lock = acquire_ok(a, "job", 30000, 0);
     struct child *waiters[3];
     int64_t start_ms;
 
@@ -262,11 +262,11 @@ static void crashed_waiters_leave_nothing_for_long(void **state)
     pause_ms(300);
     for (int i = 0; i < 3; i++)
         child_free(waiters[i]); /* SIGKILL */
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     start_ms = now_ms();
-    EXPECT_RESULT(give_back(take(a, "job", 1000, 20000)), 0);
+    EXPECT_RESULT(release_and_free(acquire_ok(a, "job", 1000, 20000)), 0);
     assert_true(now_ms() - start_ms < slack_ms(4000));
-    assert_int_equal(immortals(s), 0);
+    assert_int_equal(keys_without_ttl(s), 0);
     pawl_client_close(a);
 }
 

@@ -9,14 +9,14 @@ static void expect_none(const char *where, const char *text, size_t len, const c
         fail_msg("%s shows a secret", where);
 }
 
-static void expect_hidden(struct book *book, const char *secret)
+static void expect_hidden(struct log_buffer *logs, const char *secret)
 {
     char *line;
     size_t len = 0;
 
-    pthread_mutex_lock(&book->mu);
-    expect_none("the log", book->text, book->len, secret);
-    pthread_mutex_unlock(&book->mu);
+    pthread_mutex_lock(&logs->mu);
+    expect_none("the log", logs->text, logs->len, secret);
+    pthread_mutex_unlock(&logs->mu);
     expect_none("the detail", pawl_error_detail(), strlen(pawl_error_detail()), secret);
     line = read_file("/proc/self/cmdline", &len);
     expect_none("cmdline", line, len, secret);
@@ -25,7 +25,7 @@ static void expect_hidden(struct book *book, const char *secret)
 
 static void passwords_are_never_exposed(void **state)
 {
-    static struct book book;
+    static struct log_buffer logs;
     struct server_options server_opts = { .password = MARK };
     struct server *s = server_start(&server_opts);
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
@@ -33,21 +33,21 @@ static void passwords_are_never_exposed(void **state)
     char url[256];
 
     (void)state;
-    book_init(&book);
-    opts.log = book_write;
-    opts.log_arg = &book;
+    log_buffer_init(&logs);
+    opts.log = log_buffer_write;
+    opts.log_arg = &logs;
     opts.log_level = PAWL_LOG_DEBUG;
     opts.name = "secretive";
     snprintf(url, sizeof url, "redis+unix://:%s@%s", MARK, s->socket);
     client = open_client(url, &opts);
-    EXPECT_RESULT(give_back(take(client, "job", 1000, 0)), 0);
-    expect_hidden(&book, MARK);
+    EXPECT_RESULT(release_and_free(acquire_ok(client, "job", 1000, 0)), 0);
+    expect_hidden(&logs, MARK);
     server_do(s, "CONFIG SET requirepass other");
     assert_true(server_drop_clients(s, "secretive") > 0);
     EVENTUALLY(5000, pawl_client_ready(client, 0) == PAWL_EAUTH);
-    expect_hidden(&book, MARK);
+    expect_hidden(&logs, MARK);
     pawl_client_close(client);
-    assert_true(book.len > 0);
+    assert_true(logs.len > 0);
     server_free(s);
 }
 
@@ -59,14 +59,14 @@ static void url_errors_omit_password(void **state)
         "redis://:" MARK "@host/x",         "redis+unix://:" MARK "@",
         "rediss://:" MARK "@[::1",
     };
-    static struct book book;
+    static struct log_buffer logs;
     struct pawl_client *client = NULL;
 
     (void)state;
-    book_init(&book);
+    log_buffer_init(&logs);
     for (size_t i = 0; i < N_OF(urls); i++) {
         EXPECT_RESULT(pawl_client_open(urls[i], NULL, &client), PAWL_EURL);
-        expect_hidden(&book, MARK);
+        expect_hidden(&logs, MARK);
     }
 }
 
@@ -110,7 +110,7 @@ static char *hold_id(struct server *s, const char *key)
 
 static void hold_ids_are_never_exposed(void **state)
 {
-    static struct book book;
+    static struct log_buffer logs;
     struct server *s = *state;
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
     struct pawl_lock_info *info = NULL;
@@ -118,12 +118,12 @@ static void hold_ids_are_never_exposed(void **state)
     struct pawl_lock *lock;
     char *id;
 
-    book_init(&book);
-    opts.log = book_write;
-    opts.log_arg = &book;
+    log_buffer_init(&logs);
+    opts.log = log_buffer_write;
+    opts.log_arg = &logs;
     opts.log_level = PAWL_LOG_DEBUG;
     client = open_client(s->url, &opts);
-    lock = take(client, "job", 600, 0);
+    lock = acquire_ok(client, "job", 600, 0);
     id = hold_id(s, "job");
     EXPECT_RESULT(pawl_inspect(client, "job", 3, &info), 0);
     assert_null(strstr(info->holders[0]->owner, id));
@@ -132,62 +132,62 @@ static void hold_ids_are_never_exposed(void **state)
     pawl_lock_info_free(info);
     assert_null(strstr(pawl_lock_owner(lock), id));
     /* Make sure that the log is not empty. */
-    EVENTUALLY(3000, book_has(&book, "renewal of \"job\""));
+    EVENTUALLY(3000, log_buffer_has(&logs, "renewal of \"job\""));
     server_do(s, "DEL job");
     EVENTUALLY(3000, pawl_lock_check(lock) == PAWL_LOST_TAKEN);
-    EXPECT_RESULT(give_back(lock), PAWL_LOST_TAKEN);
+    EXPECT_RESULT(release_and_free(lock), PAWL_LOST_TAKEN);
     server_kill(s);
-    (void)refuse(client, "job", 1000, 300);
-    expect_hidden(&book, id);
+    (void)acquire_fails(client, "job", 1000, 300);
+    expect_hidden(&logs, id);
     pawl_client_close(client);
-    expect_hidden(&book, id);
+    expect_hidden(&logs, id);
     free(id);
 }
 
 /* A log line stays one line, whatever the name. */
 static void names_are_escaped_in_logs(void **state)
 {
-    static struct book book;
+    static struct log_buffer logs;
     struct server *s = *state;
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
     struct pawl_lock_options lock_opts = lock_options(300, 0);
     struct pawl_client *client;
     struct pawl_lock *lock = NULL;
 
-    book_init(&book);
-    opts.log = book_write;
-    opts.log_arg = &book;
+    log_buffer_init(&logs);
+    opts.log = log_buffer_write;
+    opts.log_arg = &logs;
     opts.log_level = PAWL_LOG_DEBUG;
     client = open_client(s->url, &opts);
     EXPECT_RESULT(pawl_lock_acquire(client, "job\nE forged\x1b[2J", 16, &lock_opts, &lock), 0);
-    EVENTUALLY(3000, book_has(&book, "renewal of"));
+    EVENTUALLY(3000, log_buffer_has(&logs, "renewal of"));
     pawl_lock_free(lock);
     pawl_client_close(client);
-    assert_false(book_has(&book, "\nE forged"));
-    assert_false(book_has(&book, "\x1b"));
+    assert_false(log_buffer_has(&logs, "\nE forged"));
+    assert_false(log_buffer_has(&logs, "\x1b"));
 }
 
 static void each_failed_renewal_is_one_line(void **state)
 {
-    static struct book book;
+    static struct log_buffer logs;
     struct server *s = *state;
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
     struct relay *relay = relay_start(s->socket);
     struct pawl_client *client;
     struct pawl_lock *lock;
 
-    book_init(&book);
-    opts.log = book_write;
-    opts.log_arg = &book;
+    log_buffer_init(&logs);
+    opts.log = log_buffer_write;
+    opts.log_arg = &logs;
     client = open_client(relay_url(relay), &opts);
-    lock = take(client, "job", 1500, 0);
+    lock = acquire_ok(client, "job", 1500, 0);
     relay_answer(relay, "EVAL", "-LOADING Redis is loading the dataset in memory\r\n", 1);
-    EVENTUALLY(3000, book_has(&book, "renewal of"));
-    assert_true(book_has(&book, "ms left"));
-    assert_true(book_has(&book, "failed"));
+    EVENTUALLY(3000, log_buffer_has(&logs, "renewal of"));
+    assert_true(log_buffer_has(&logs, "ms left"));
+    assert_true(log_buffer_has(&logs, "failed"));
     pause_ms(1500);
-    assert_int_equal(book_count(&book, "renewal of"), 1);
-    EXPECT_RESULT(give_back(lock), 0);
+    assert_int_equal(log_buffer_count(&logs, "renewal of"), 1);
+    EXPECT_RESULT(release_and_free(lock), 0);
     pawl_client_close(client);
     relay_free(relay);
 }
@@ -195,29 +195,29 @@ static void each_failed_renewal_is_one_line(void **state)
 /* Repeated connection failures give one warning per outage. */
 static void outage_is_logged_once(void **state)
 {
-    static struct book book;
+    static struct log_buffer logs;
     struct server *s = *state;
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
     struct pawl_client *client;
 
-    book_init(&book);
-    opts.log = book_write;
-    opts.log_arg = &book;
+    log_buffer_init(&logs);
+    opts.log = log_buffer_write;
+    opts.log_arg = &logs;
     opts.log_level = PAWL_LOG_DEBUG;
     client = open_client(s->url, &opts);
     server_kill(s);
-    EVENTUALLY(5000, book_count(&book, "cannot connect") >= 4);
-    assert_int_equal(book_count(&book, "W redis: cannot connect"), 1);
+    EVENTUALLY(5000, log_buffer_count(&logs, "cannot connect") >= 4);
+    assert_int_equal(log_buffer_count(&logs, "W redis: cannot connect"), 1);
     server_restart(s);
     EVENTUALLY(5000, pawl_client_ready(client, 0) == 0);
     server_kill(s);
-    EVENTUALLY(5000, book_count(&book, "W redis: cannot connect") == 2);
+    EVENTUALLY(5000, log_buffer_count(&logs, "W redis: cannot connect") == 2);
     pawl_client_close(client);
 }
 
 static void slow_log_hides_no_loss(void **state)
 {
-    static struct book book;
+    static struct log_buffer logs;
     static struct pawl_lock *locks[1100]; /* more than the log queue holds */
     struct server *s = *state;
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
@@ -225,44 +225,45 @@ static void slow_log_hides_no_loss(void **state)
     struct pawl_client *client;
     char key[16];
 
-    book_init(&book);
-    opts.log = book_write;
-    opts.log_arg = &book;
+    log_buffer_init(&logs);
+    opts.log = log_buffer_write;
+    opts.log_arg = &logs;
     client = open_client(s->url, &opts);
     for (size_t i = 0; i < N_OF(locks); i++) {
         snprintf(key, sizeof key, "job-%zu", i);
-        locks[i] = take(client, key, 3000, 0);
+        locks[i] = acquire_ok(client, key, 3000, 0);
     }
-    pthread_mutex_lock(&book.mu); /* blocks the log callback */
+    pthread_mutex_lock(&logs.mu); /* blocks the log callback */
     server_do(s, "FLUSHALL");
     EVENTUALLY(10000, pawl_client_stats(client, &stats) == 0 && stats.held == 0);
-    pthread_mutex_unlock(&book.mu);
+    pthread_mutex_unlock(&logs.mu);
     for (size_t i = 0; i < N_OF(locks); i++)
         pawl_lock_free(locks[i]);
     pawl_client_close(client);
-    assert_true(book_has(&book, "E lock \"job-"));
-    assert_false(book_has(&book, "were dropped"));
+    assert_true(log_buffer_has(&logs, "E lock \"job-"));
+    assert_false(log_buffer_has(&logs, "were dropped"));
 }
 
 static void idle_disconnect_logs_no_warning(void **state)
 {
-    static struct book book;
+    static struct log_buffer logs;
     struct server *s = *state;
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
     struct pawl_client *client;
 
-    book_init(&book);
-    opts.log = book_write;
-    opts.log_arg = &book;
+    log_buffer_init(&logs);
+    opts.log = log_buffer_write;
+    opts.log_arg = &logs;
     opts.log_level = PAWL_LOG_INFO;
     server_do(s, "CONFIG SET timeout 1");
     server_do(s, "CONFIG SET maxmemory-policy volatile-lru");
     client = open_client(s->url, &opts);
     /* The test's own connection is never idle. */
-    EVENTUALLY(10000, server_int(s, "DBSIZE") == 0 && book_count(&book, "connection lost") >= 2);
-    assert_int_equal(book_count(&book, "W redis"), 1); /* the eviction policy warning */
+    EVENTUALLY(10000,
+               server_int(s, "DBSIZE") == 0 && log_buffer_count(&logs, "connection lost") >= 2);
+    assert_int_equal(log_buffer_count(&logs, "W redis"), 1); /* the eviction policy warning */
     server_do(s, "CONFIG SET timeout 0");
-    EXPECT_RESULT(give_back(take(client, "job", 5000, 5000)), 0);
+    EXPECT_RESULT(release_and_free(acquire_ok(client, "job", 5000, 5000)), 0);
     pawl_client_close(client);
 }
 

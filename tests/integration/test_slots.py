@@ -50,12 +50,12 @@ class Slots(unittest.TestCase):
     def check(self, names, prefix=None):
         found = keys_of(names, prefix)
         full = [(prefix or "").encode() + name for name in names]
-        questions = []
+        all_keys = []
         for name, (_, keys) in zip(full, found):
-            questions += [name, *keys]
-        answers = slots_of(self.client, questions)
+            all_keys += [name, *keys]
+        expected = slots_of(self.client, all_keys)
         for number, (name, (slot, _)) in enumerate(zip(full, found)):
-            self.assertEqual(answers[4 * number:4 * number + 4], [slot] * 4, name)
+            self.assertEqual(expected[4 * number:4 * number + 4], [slot] * 4, name)
 
     def test_odd_names(self):
         self.check(ODD)

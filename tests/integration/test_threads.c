@@ -163,7 +163,7 @@ static void close_ends_the_waits_of_all_threads(void **state)
     struct server *s = *state;
     struct pawl_client *a = open_client(s->url, NULL);
     struct pawl_client *b = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(a, "job", 30000, 0);
+    struct pawl_lock *lock = acquire_ok(a, "job", 30000, 0);
     struct pawl_stats stats = { .size = sizeof stats };
     pthread_t threads[N];
     void *result;
@@ -179,7 +179,7 @@ static void close_ends_the_waits_of_all_threads(void **state)
         pthread_join(threads[i], &result);
         EXPECT_RESULT((int)(intptr_t)result, PAWL_ECLOSED);
     }
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     ALWAYS(200, !exists(s, "job"));
     pawl_client_close(a);
 }
@@ -236,7 +236,7 @@ static void canceled_threads_finish_their_calls(void **state)
     enum { N = 3 };
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(client, "job", 10000, 0);
+    struct pawl_lock *lock = acquire_ok(client, "job", 10000, 0);
     struct pawl_stats stats = { .size = sizeof stats };
     pthread_t threads[N];
     void *result;
@@ -246,12 +246,12 @@ static void canceled_threads_finish_their_calls(void **state)
     EVENTUALLY(5000, pawl_client_stats(client, &stats) == 0 && stats.waiting == N);
     for (int i = 0; i < N; i++)
         pthread_cancel(threads[i]);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     for (int i = 0; i < N; i++) {
         pthread_join(threads[i], &result);
         assert_ptr_equal(result, PTHREAD_CANCELED);
     }
-    EXPECT_RESULT(give_back(take(client, "job", 10000, 2000)), 0);
+    EXPECT_RESULT(release_and_free(acquire_ok(client, "job", 10000, 2000)), 0);
     pawl_client_close(client);
 }
 
@@ -356,7 +356,7 @@ static void stalled_waiter_does_not_delay_renewal(void **state)
 {
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
-    struct pawl_lock *lock = take(client, "job", 900, 0);
+    struct pawl_lock *lock = acquire_ok(client, "job", 900, 0);
     struct sigaction slow = { .sa_handler = hold_up };
     struct sigaction before;
     pthread_t thread;
@@ -368,9 +368,9 @@ static void stalled_waiter_does_not_delay_renewal(void **state)
     pause_ms(200);
     pthread_kill(thread, SIGUSR1);
     ALWAYS(1500, pawl_lock_check(lock) == 0);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     pthread_join(thread, &next);
-    EXPECT_RESULT(give_back(next), 0);
+    EXPECT_RESULT(release_and_free(next), 0);
     sigaction(SIGUSR1, &before, NULL);
     pawl_client_close(client);
 }

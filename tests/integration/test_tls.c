@@ -69,7 +69,7 @@ static int try_url(const char *url, const struct pawl_client_options *opts)
     int rc = outcome(client);
 
     if (rc == 0)
-        EXPECT_RESULT(give_back(take(client, "job", 1000, slack_ms(2000))), 0);
+        EXPECT_RESULT(release_and_free(acquire_ok(client, "job", 1000, slack_ms(2000))), 0);
     else
         print_message("%s: %s\n", pawl_result_name(rc), pawl_error_detail());
     pawl_client_close(client);
@@ -87,11 +87,11 @@ static void lock_works_over_tls(void **state)
     fixture_start(&p, "good", NULL);
     opts = trusting(&p);
     client = open_client(p.server->tcp_url, &opts);
-    lock = take(client, "job", 900, 0);
+    lock = acquire_ok(client, "job", 900, 0);
     pause_ms(1200);
     EXPECT_RESULT(pawl_lock_check(lock), 0);
-    EXPECT_RESULT(wait_in_vain(client, "job", 1000, 200), PAWL_TIMEOUT);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(acquire_times_out(client, "job", 1000, 200), PAWL_TIMEOUT);
+    EXPECT_RESULT(release_and_free(lock), 0);
     pawl_client_close(client);
     fixture_stop(&p);
 }
@@ -134,7 +134,7 @@ static void relative_paths_survive_chdir(void **state)
     client = open_client(p.server->tcp_url, &opts);
     assert_int_equal(chdir("/"), 0);
     assert_int_equal(server_drop_clients(p.server, "mover"), 1);
-    EXPECT_RESULT(give_back(take(client, "job", 1000, slack_ms(5000))), 0);
+    EXPECT_RESULT(release_and_free(acquire_ok(client, "job", 1000, slack_ms(5000))), 0);
     assert_int_equal(chdir(before), 0);
     free(before);
     pawl_client_close(client);
@@ -231,21 +231,21 @@ static void client_certificate_is_sent(void **state)
 
 static void insecure_is_logged(void **state)
 {
-    static struct book book;
+    static struct log_buffer logs;
     struct pawl_client_options opts;
     struct pawl_client *client;
     struct fixture p;
 
     (void)state;
     fixture_start(&p, "wrong", NULL);
-    book_init(&book);
+    log_buffer_init(&logs);
     opts = trusting(&p);
     opts.flags = PAWL_TLS_INSECURE;
-    opts.log = book_write;
-    opts.log_arg = &book;
+    opts.log = log_buffer_write;
+    opts.log_arg = &logs;
     client = open_client(p.server->tcp_url, &opts);
-    EVENTUALLY(2000, book_has(&book, "W "));
-    assert_true(book_has(&book, "certificate"));
+    EVENTUALLY(2000, log_buffer_has(&logs, "W "));
+    assert_true(log_buffer_has(&logs, "certificate"));
     pawl_client_close(client);
     fixture_stop(&p);
 }
@@ -267,7 +267,7 @@ static void rotate_authority(bool system)
         opts.ca_file = NULL;
     }
     client = open_client(p.server->tcp_url, &opts);
-    lock = take(client, "job", 6000, 0);
+    lock = acquire_ok(client, "job", 6000, 0);
     server_do(p.server, "CONFIG SET tls-cert-file %s tls-key-file %s",
               certs_path(p.folder, "stranger.crt"), certs_path(p.folder, "stranger.key"));
     other = read_file(certs_path(p.folder, "other-ca.crt"), NULL);
@@ -276,7 +276,7 @@ static void rotate_authority(bool system)
     assert_true(server_drop_clients(p.server, "rotated-tls") > 0);
     EVENTUALLY(5000, pawl_client_ready(client, 0) == 0);
     EXPECT_RESULT(pawl_lock_check(lock), 0);
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     assert_false(exists(p.server, "job"));
     pawl_client_close(client);
     fixture_stop(&p);
@@ -314,7 +314,7 @@ static void system_cas_are_kept_if_files_disappear(void **state)
     client = open_client(p.server->tcp_url, &opts);
     assert_int_equal(unlink(p.ca), 0);
     assert_int_equal(server_drop_clients(p.server, "jailed-tls"), 1);
-    EXPECT_RESULT(give_back(take(client, "job", 1000, slack_ms(5000))), 0);
+    EXPECT_RESULT(release_and_free(acquire_ok(client, "job", 1000, slack_ms(5000))), 0);
     unsetenv("SSL_CERT_FILE");
     unsetenv("SSL_CERT_DIR");
     pawl_client_close(client);
@@ -373,7 +373,7 @@ static void tls_handshake_times_out(void **state)
     snprintf(url, sizeof url, "rediss://localhost:%d", ntohs(address.sin_port));
     client = open_only(url, &opts);
     start_ms = now_ms();
-    assert_true(refuse(client, "job", 1000, slack_ms(1000)) < 0);
+    assert_true(acquire_fails(client, "job", 1000, slack_ms(1000)) < 0);
     assert_in_range(now_ms() - start_ms, 0, slack_ms(1300));
     assert_non_null(strstr(pawl_error_detail(), "TLS"));
     pawl_client_close(client);
@@ -421,9 +421,9 @@ static void release_works_after_openssl_cleanup(void **state)
     fixture_start(&p, "good", NULL);
     opts = trusting(&p);
     client = open_client(p.server->tcp_url, &opts);
-    lock = take(client, "job", 5000, 0);
+    lock = acquire_ok(client, "job", 5000, 0);
     cleanup();
-    EXPECT_RESULT(give_back(lock), 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
     pawl_client_close(client);
     fixture_stop(&p);
 }

@@ -17,7 +17,7 @@
 #define ARGS_MAX 24
 #define TEXT_MAX 256
 #define HISTORY 40
-#define SUBSCRIBER "pawl:i:told"
+#define SUBSCRIBER "pawl:i:live"
 #define SOME_TIME_US 1000000000000000 /* larger script results are timestamps */
 
 struct diff {
@@ -167,9 +167,9 @@ static const char *const forms[] = {
     "ZREMRANGEBYSCORE k r r",
     "ZPOPMIN k",
     "ZPOPMIN k i",
-    "PUBLISH pawl:i:told v",
+    "PUBLISH pawl:i:live v",
     "PUBLISH nobody v",
-    "PUBSUB NUMSUB pawl:i:told",
+    "PUBSUB NUMSUB pawl:i:live",
     "PUBSUB NUMSUB nobody",
     "PING",
 };
@@ -220,7 +220,7 @@ static void token(struct diff *d)
 
 static void subscriber(struct diff *d)
 {
-    static const char *const names[] = { SUBSCRIBER, "pawl:i:deaf", "~none", "" };
+    static const char *const names[] = { SUBSCRIBER, "pawl:i:dead", "~none", "" };
 
     plain(d, names[sim_below(&d->rng, 4)]);
 }
@@ -230,11 +230,11 @@ static void entry(struct diff *d)
 {
     int64_t now_us = clock_us(CLOCK_REALTIME);
     char text[TEXT_MAX];
-    bool told = sim_chance(&d->rng, 600000);
+    bool live = sim_chance(&d->rng, 600000);
 
     (void)snprintf(text, sizeof text,
                    "w%032llx\n%s\nv1 0 0\n%d\n%d\n%lld\n1\n%032llx:o\nhost 1 1 b",
-                   (long long)sim_between(&d->rng, 100, 106), told ? SUBSCRIBER : "pawl:i:deaf",
+                   (long long)sim_between(&d->rng, 100, 106), live ? SUBSCRIBER : "pawl:i:dead",
                    600000, sim_chance(&d->rng, 500000) ? 0 : 900000,
                    (long long)(sim_chance(&d->rng, 500000) ? 0 : now_us / 10000000 * 10000000),
                    (long long)sim_below(&d->rng, 3));
