@@ -285,13 +285,13 @@ static int load_config(struct options *o)
 /* True if @url has a non-empty password. *@ret_has_user reports a user name with that password. */
 static bool url_has_password(const char *url, bool *ret_has_user)
 {
-    const char *start = url == NULL ? NULL : strstr(url, "://");
-    const char *at = start == NULL ? NULL : memrchr(start + 3, '@', strcspn(start + 3, "/?#"));
-    const char *colon = at == NULL ? NULL : strchr(start + 3, ':');
-    bool found = colon != NULL && colon + 1 < at;
+    char redacted[URL_TEXT];
+    const char *password;
 
-    *ret_has_user = found && colon > start + 3;
-    return found;
+    (void)pawl_url_redact(url, redacted, sizeof redacted);
+    password = strstr(redacted, ":***@");
+    *ret_has_user = password != NULL && password[-1] != '/';
+    return password != NULL;
 }
 
 int options_load_defaults(struct options *o)

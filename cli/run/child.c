@@ -143,14 +143,15 @@ static void deadline_text(int64_t left_ms, char *ret, size_t len)
 static int env_add_url(const struct run *run, char **env, size_t *n, const char *setting)
 {
     char url[URL_TEXT];
-    /* A password cannot be located in text that does not parse, so none of it is passed on. */
     const char *value = setting + strlen("PAWL_URL=");
-    bool withhold =
-        !run->pass_url && value[0] != '\0' && pawl_url_redact(value, url, sizeof url) < 0;
-    char *copy = strdup(withhold ? "PAWL_URL=(invalid URL)" : setting);
+    char *copy;
     char *host;
 
-    if (copy == NULL)
+    /* Invalid text and name=value parameters can contain a password anywhere. */
+    if (!run->pass_url && value[0] != '\0' &&
+        (pawl_url_redact(value, url, sizeof url) < 0 || strchr(value, '=') != NULL))
+        value = url;
+    if (asprintf(&copy, "PAWL_URL=%s", value) < 0)
         return -1;
     host = strstr(copy, "://");
     /* Remove the password unless --pass-url was given. */

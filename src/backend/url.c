@@ -564,9 +564,11 @@ static void append_encoded(char *buf, size_t size, const char *text, const char 
 
 void pawli_url_format(struct pawli_url *url, char *buf, size_t size)
 {
+    static const char *const shown[] = { "prefix",    "password_file", "ca_file",
+                                         "cert_file", "key_file",      "server_name" };
     const struct scheme *scheme = find_scheme(url->scheme);
     const struct pawli_url_param *db = find_param(url, "db");
-    const struct pawli_url_param *prefix = find_param(url, "prefix");
+
     bool is_unix = pawli_endpoint_is_unix(&url->endpoints[0]);
 
     (void)snprintf(buf, size, "%s%s://", url->tls ? scheme->tls_name : scheme->name,
@@ -589,9 +591,13 @@ void pawli_url_format(struct pawli_url *url, char *buf, size_t size)
     append_encoded(buf, size, is_unix ? url->endpoints[0].host : url->path, UNRESERVED "/");
     if (db != NULL && !consists_of(db->value, "0"))
         append(buf, size, is_unix ? "?db=%s" : "/%s", db->value);
-    if (prefix != NULL) {
-        append(buf, size, "%cprefix=", strchr(buf, '?') != NULL ? '&' : '?');
-        append_encoded(buf, size, prefix->value, UNRESERVED ":/");
+    for (size_t i = 0; i < COUNT(shown); i++) {
+        const struct pawli_url_param *param = find_param(url, shown[i]);
+
+        if (param == NULL)
+            continue;
+        append(buf, size, "%c%s=", strchr(buf, '?') != NULL ? '&' : '?', shown[i]);
+        append_encoded(buf, size, param->value, UNRESERVED ":/");
     }
 }
 

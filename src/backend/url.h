@@ -58,7 +58,7 @@ bool pawli_url_is_local(const struct pawli_url *url);
 int pawli_url_check_unused(struct pawli_url *url);
 
 /* Writes the address without the password, truncated to fit. Of the parameters, only those that
- * select the set of locks (db and prefix) are included. @size is at least 1. */
+ * name the database, prefix, files or TLS server are included. @size is at least 1. */
 void pawli_url_format(struct pawli_url *url, char *buf, size_t size);
 
 #endif

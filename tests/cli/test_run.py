@@ -237,6 +237,8 @@ def test_password_is_withheld_from_the_job():
         assert f"PAWL_URL={redis.url}" in done.out, done
         done = pawl(None, "run", "--pass-url", "k", "--", "env", env=env)
         assert "secret77@" in done.out
+        done = pawl(redis.url + "?password=secret77&prefix=a:", "run", "k", "--", "env")
+        assert f"PAWL_URL={redis.url}?prefix=a:\n" in done.out and "secret77" not in done.out, done
         # The password is also withheld if the URL is invalid.
         env = environment("redis://:secret/77@host/0")
         done = pawl(None, "run", "--url", url, "k", "--", "env", env=env)

@@ -114,7 +114,7 @@ class Config(harness.Case):
                             (["--config", self.file("nonsense = 1\n")], "line 1"),
                             (["--config", self.file("port\n")], "line 1"),
                             (["--db", "postgresql://x/y"], "driver"),
-                            (["--url", "http://x"], "URL must begin"),
+                            (["--url", "http://x"], "unknown scheme"),
                             (["--db", ""], "name a file"), (["--db", ":memory:"], "name a file"),
                             (["--db", "sqlite:"], "name a file"),
                             (["--db", "sqlite::memory:"], "name a file"),
