@@ -19,6 +19,7 @@ add_test_setup('default', exclude_suites: 'slow', is_default: true)
 
 subdir('lib')
 subdir('unit')
+subdir('conformance')
 subdir('integration')
 subdir('waiting')
 subdir('orders')

@@ -1,0 +1,150 @@
+/* Usage: [PAWL_TEST_CASE=NAME] conformance URL */
+#include "fixture.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#define TESTS_MAX 256
+
+const char *store_url;
+struct pawl_client *client_a;
+struct pawl_client *client_b;
+struct pawl_owner *owner;
+char name[64];
+
+static struct CMUnitTest tests[TESTS_MAX];
+static size_t n_tests;
+
+bool supports(unsigned capability)
+{
+    return (pawl_client_capabilities(client_a) & capability) != 0;
+}
+
+struct pawl_client *open_client(void)
+{
+    struct pawl_client_options options = PAWL_CLIENT_OPTIONS_INIT;
+    struct pawl_client *client = NULL;
+
+    /* No test here is about a slow store, so a loaded machine must not cause timeouts. */
+    options.command_timeout_ms = 5000;
+    options.release_timeout_ms = TIMEOUT_MS;
+    EXPECT(pawl_client_open(store_url, &options, &client), PAWL_OK);
+    EXPECT(pawl_client_ready(client, TIMEOUT_MS), PAWL_OK);
+    return client;
+}
+
+struct pawl_lock_options options_for(const struct pawl_owner *lock_owner)
+{
+    struct pawl_lock_options options;
+
+    pawl_lock_options_init(&options, sizeof options);
+    options.owner = lock_owner;
+    options.wait_ms = TIMEOUT_MS;
+    return options;
+}
+
+struct pawl_lock *acquire(struct pawl_client *client, struct pawl_lock_options options)
+{
+    struct pawl_lock *lock = NULL;
+
+    EXPECT(pawl_lock_acquire(client, name, strlen(name), &options, &lock), PAWL_OK);
+    return lock;
+}
+
+int try_acquire(struct pawl_client *client, struct pawl_lock_options options)
+{
+    struct pawl_lock *lock = NULL;
+
+    options.wait_ms = 0;
+    int result = pawl_lock_acquire(client, name, strlen(name), &options, &lock);
+    if (result == PAWL_OK)
+        assert_true(release(lock) >= 0);
+    return result;
+}
+
+int release(struct pawl_lock *lock)
+{
+    int result = pawl_lock_release(lock);
+
+    pawl_lock_free(lock);
+    return result;
+}
+
+size_t count_waiters(void)
+{
+    struct pawl_lock_info *info = NULL;
+
+    EXPECT(pawl_inspect(client_a, name, strlen(name), &info), PAWL_OK);
+    size_t count = info->n_waiters;
+    pawl_lock_info_free(info);
+    return count;
+}
+
+static void on_acquired(void *arg, int result, struct pawl_lock *lock)
+{
+    struct waiter *waiter = arg;
+
+    assert_false(waiter->done);
+    waiter->done = true;
+    waiter->result = result;
+    waiter->lock = lock;
+}
+
+void waiter_start(struct waiter *waiter, struct pawl_client *client,
+                  struct pawl_lock_options options)
+{
+    *waiter = (struct waiter){ 0 };
+    EXPECT(pawl_lock_acquire_async(client, name, strlen(name), &options, on_acquired, waiter,
+                                   &waiter->id),
+           PAWL_OK);
+}
+
+bool waiter_is_done(const struct waiter *waiter)
+{
+    assert_true(pawl_client_dispatch(client_a) >= 0);
+    assert_true(pawl_client_dispatch(client_b) >= 0);
+    return waiter->done;
+}
+
+int waiter_result(const struct waiter *waiter)
+{
+    EVENTUALLY(TIMEOUT_MS, waiter_is_done(waiter));
+    return waiter->result;
+}
+
+static int setup(void **state)
+{
+    (void)state;
+    client_a = open_client();
+    client_b = open_client();
+    EXPECT(pawl_owner_new("conformance", &owner), PAWL_OK);
+    (void)snprintf(name, sizeof name, "conformance:%.16s", pawl_owner_text(owner));
+    return 0;
+}
+
+static int teardown(void **state)
+{
+    (void)state;
+    pawl_client_close(client_a);
+    pawl_client_close(client_b);
+    pawl_owner_free(owner);
+    return 0;
+}
+
+void register_test(const char *test_name, CMUnitTestFunction function)
+{
+    if (n_tests == TESTS_MAX)
+        abort();
+    tests[n_tests++] = (struct CMUnitTest){ test_name, function, setup, teardown, NULL };
+}
+
+int main(int argc, char **argv)
+{
+    if (argc != 2) {
+        (void)fputs("usage: conformance URL\n", stderr);
+        return 2;
+    }
+    store_url = argv[1];
+    return _cmocka_run_group_tests("conformance", tests, n_tests, NULL, NULL) != 0;
+}

@@ -1,0 +1,3 @@
+# Takes a store URL. test_conformance.py runs it against every store in tests/lib/stores.
+executable('conformance', 'fixture.c', 'inspection.c', 'leases.c', 'locking.c',
+  dependencies: [libpawl_dep, test_server_dep])
