@@ -35,6 +35,7 @@ struct pawli_store {
     const struct pawli_backend *backend;
     unsigned capabilities; /* PAWL_CAP_*; the engine rejects calls that need a missing one */
     size_t hold_size;      /* of the backend's struct that begins with struct pawli_hold */
+    int64_t max_lease_ms;  /* set by recovery_period; the engine requests no more. 0: no limit */
 };
 
 /* What the engine provides to a store. Valid until close returns. */
@@ -200,6 +201,8 @@ struct pawli_backend {
     int (*list)(struct pawli_admin *admin, struct pawli_scan *scan);
     /* Reports an unreachable server as a finding. Fails only if no server could be checked. */
     int (*diagnose)(struct pawli_admin *admin, struct pawli_report *report);
+    /* See pawl_store_init(). Idempotent, and never lowers tokens. */
+    int (*init)(struct pawli_admin *admin, uint64_t token_offset, unsigned flags);
 };
 
 #endif

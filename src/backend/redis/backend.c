@@ -73,8 +73,9 @@ static int redis_open(struct pawli_url *url, const struct pawli_store_env *env, 
 
     if (store == NULL)
         return PAWL_ENOMEM;
-    store->base =
-        (struct pawli_store){ &pawli_redis_backend, CAPABILITIES, sizeof(struct pawli_redis_hold) };
+    store->base = (struct pawli_store){ .backend = &pawli_redis_backend,
+                                        .capabilities = CAPABILITIES,
+                                        .hold_size = sizeof(struct pawli_redis_hold) };
     store->env = env;
     store->loop = env->loop;
     store->jitter_seed = (uint64_t)pawli_loop_now_ns(env->loop) | 1;
