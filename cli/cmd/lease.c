@@ -1,4 +1,4 @@
-/* pawl lease: a lease and a maximum hold from observed hold times. */
+/* pawl lease: recommends a lease and a maximum hold from observed hold times. */
 #include <math.h>
 #include <poll.h>
 #include <stdio.h>
@@ -16,48 +16,47 @@
 
 enum { OPT_FOR = OPT_OWN, OPT_EVERY, OPT_METRICS };
 
-/* So many holds of one length; a service's metrics count millions of them. */
-struct length {
+/* @n holds that each lasted @ms. */
+struct bucket {
     int64_t ms;
     size_t n;
 };
 
-/* Hold times seen: of holds that ended while we looked, and of those that still go on. */
+/* A histogram of hold times. */
 struct holds {
-    struct length *lengths;
-    size_t n_lengths;
-    size_t room;
-    size_t n;    /* of holds */
-    size_t open; /* of them still going on at the end */
+    struct bucket *buckets;
+    size_t n_buckets;
+    size_t capacity;
+    size_t n;    /* total number of holds */
+    size_t open; /* holds that were still active when sampling ended */
 };
 
-static void add(struct holds *h, int64_t ms, size_t n)
+static void add_holds(struct holds *h, int64_t ms, size_t n)
 {
-    if (h->n_lengths == h->room) {
-        size_t room = h->room == 0 ? 256 : h->room * 2;
-        struct length *more = reallocarray(h->lengths, room, sizeof *more);
+    if (h->n_buckets == h->capacity) {
+        size_t capacity = h->capacity == 0 ? 256 : h->capacity * 2;
+        struct bucket *grown = reallocarray(h->buckets, capacity, sizeof *grown);
 
-        if (more == NULL)
+        if (grown == NULL)
             return;
-        h->lengths = more;
-        h->room = room;
+        h->buckets = grown;
+        h->capacity = capacity;
     }
-    h->lengths[h->n_lengths++] = (struct length){ ms, n };
+    h->buckets[h->n_buckets++] = (struct bucket){ ms, n };
     h->n += n;
 }
 
-/* The length of the hold that has @at shorter ones before it; they are in order. */
-static int64_t ms_at(const struct holds *h, size_t at)
+/* Returns the hold time at zero-based @rank. The buckets must be sorted. */
+static int64_t hold_time_at(const struct holds *h, size_t rank)
 {
-    const struct length *length = h->lengths;
+    const struct bucket *bucket = h->buckets;
 
-    while (at >= length->n && length < h->lengths + h->n_lengths - 1)
-        at -= length++->n;
-    return length->ms;
+    while (rank >= bucket->n && bucket < h->buckets + h->n_buckets - 1)
+        rank -= bucket++->n;
+    return bucket->ms;
 }
 
-/* Records the holds in `before` that are missing from `after`, which may be NULL. Returns how many.
- */
+/* Records and counts the holds in @before that are missing from @after, which may be NULL. */
 static size_t record_ended(struct holds *holds, const struct pawl_lock_list *before,
                            const struct pawl_lock_list *after, int64_t extra_ms)
 {
@@ -70,7 +69,7 @@ static size_t record_ended(struct holds *holds, const struct pawl_lock_list *bef
             if (lock->holders[j]->held_ms < 0 ||
                 lock_find_holder(current, lock->holders[j]) != NULL)
                 continue;
-            add(holds, lock->holders[j]->held_ms + extra_ms, 1);
+            add_holds(holds, lock->holders[j]->held_ms + extra_ms, 1);
             n++;
         }
     }
@@ -112,21 +111,21 @@ static int sample(const struct options *opt, const char *pattern, int64_t for_ms
     return code;
 }
 
-static int by_size(const void *a, const void *b)
+static int compare_buckets(const void *a, const void *b)
 {
-    int64_t x = ((const struct length *)a)->ms;
-    int64_t y = ((const struct length *)b)->ms;
+    int64_t x = ((const struct bucket *)a)->ms;
+    int64_t y = ((const struct bucket *)b)->ms;
 
     return (x > y) - (x < y);
 }
 
-static int64_t clamp(int64_t value, int64_t least, int64_t most)
+static int64_t clamp(int64_t value, int64_t min, int64_t max)
 {
-    return value < least ? least : value > most ? most : value;
+    return value < min ? min : value > max ? max : value;
 }
 
-/* Up to a number that people would choose: 1, 2, 3 or 5 times a power of ten seconds. */
-static int64_t rounded(int64_t ms)
+/* Rounds up to a conventional duration. */
+static int64_t round_up(int64_t ms)
 {
     static const int64_t steps[] = { 1000,    2000,    3000,    5000,     10000,    20000,
                                      30000,   60000,   120000,  300000,   600000,   1200000,
@@ -138,32 +137,31 @@ static int64_t rounded(int64_t ms)
     return ms;
 }
 
-static int report(const struct options *opt, struct holds *h)
+static int print_recommendation(const struct options *opt, struct holds *h)
 {
     int64_t p50;
     int64_t p99;
     int64_t longest;
     int64_t lease;
-    int64_t most;
+    int64_t max;
     char text[6][DURATION_TEXT];
 
     if (h->n == 0) {
         print_error(_("no held lock was observed; increase --for, or retry under load"));
         return EXIT_NO;
     }
-    qsort(h->lengths, h->n_lengths, sizeof h->lengths[0], by_size);
-    p50 = ms_at(h, h->n / 2);
-    p99 = ms_at(h, h->n - h->n / 100 - 1);
-    longest = ms_at(h, h->n - 1);
-    /* With renewal the lease need not cover the work; but work that outlives its client's pauses
-     * is better off with 2 to 3 times what most of it takes, within what a crash may cost. */
-    lease = clamp(rounded(p99 * 5 / 2), 1000, PAWL_LEASE_MAX_MS);
-    most = rounded(longest * 3 > lease ? longest * 3 : lease);
+    qsort(h->buckets, h->n_buckets, sizeof h->buckets[0], compare_buckets);
+    p50 = hold_time_at(h, h->n / 2);
+    p99 = hold_time_at(h, h->n - h->n / 100 - 1);
+    longest = hold_time_at(h, h->n - 1);
+    /* With 2 to 3 times the P99, most work finishes even if no renewal succeeds. */
+    lease = clamp(round_up(p99 * 5 / 2), 1000, PAWL_LEASE_MAX_MS);
+    max = round_up(longest * 3 > lease ? longest * 3 : lease);
     if (opt->json) {
         json_t *o = json_pack("{s:I,s:I,s:I,s:I,s:I,s:I,s:I,s:I,s:I}", "holds", (json_int_t)h->n,
                               "open", (json_int_t)h->open, "p50_ms", (json_int_t)p50, "p99_ms",
                               (json_int_t)p99, "longest_ms", (json_int_t)longest, "lease_ms",
-                              (json_int_t)lease, "max_hold_ms", (json_int_t)most, "takeover_ms",
+                              (json_int_t)lease, "max_hold_ms", (json_int_t)max, "takeover_ms",
                               (json_int_t)lease, "outage_ms", (json_int_t)(lease * 2 / 3));
 
         return flush_output(json_print(o, 0));
@@ -174,20 +172,19 @@ static int report(const struct options *opt, struct holds *h)
                  duration_text(longest, text[2], DURATION_TEXT));
     (void)printf(_("recommended: lease %s (2 to 3 times the P99, rounded up), maximum hold %s\n"),
                  duration_text(lease, text[3], DURATION_TEXT),
-                 duration_text(most, text[4], DURATION_TEXT));
+                 duration_text(max, text[4], DURATION_TEXT));
     (void)printf(_("recovery: after a crash, the next waiter acquires the lock within %s\n"),
                  text[3]);
-    (void)printf(
-        _("outage tolerance: the lock survives a store outage of %s (minus the grace period with pawl run)\n"),
-        duration_text(lease * 2 / 3, text[5], DURATION_TEXT));
+    (void)printf(_("outage tolerance: the lock survives a store outage of %s "
+                   "(minus the grace period with pawl run)\n"),
+                 duration_text(lease * 2 / 3, text[5], DURATION_TEXT));
     if (lease > 60000)
         (void)printf("%s\n", _("with automatic renewal, a 30s lease is enough even for long jobs"));
     return flush_output(0);
 }
 
-/* A histogram ..._hold_seconds of Prometheus text: each bucket's holds count as its bound, those
- * beyond the last one as that. Of several the first: the order service tells the same holds twice,
- * as its own and as its client's. */
+/* Reads the first Prometheus histogram named *_hold_seconds. Each hold counts as its bucket's upper
+ * bound, or as the largest finite bound in the +Inf bucket. */
 static int read_metrics(const char *path, struct holds *h)
 {
     bool opened = strcmp(path, "-") != 0;
@@ -196,7 +193,7 @@ static int read_metrics(const char *path, struct holds *h)
     size_t size = 0;
     char first[128] = ""; /* name of the histogram */
     long long before = 0;
-    int64_t longest = 0; /* bound of this series so far */
+    int64_t longest = 0; /* largest finite bound so far */
 
     if (file == NULL)
         return usage_error("lease", _("cannot read %s"), path);
@@ -215,11 +212,11 @@ static int read_metrics(const char *path, struct holds *h)
         bound = strtod(le + 4, NULL);
         n = strtoll(value, NULL, 10);
         if (n < before)
-            before = 0; /* the next series, of one without +Inf */
+            before = 0; /* a new series starts */
         if (isfinite(bound))
             longest = (int64_t)(bound * 1000);
         if (n > before)
-            add(h, longest, (size_t)(n - before));
+            add_holds(h, longest, (size_t)(n - before));
         before = isfinite(bound) ? n : 0; /* +Inf is the last of its series */
     }
     free(line);
@@ -230,12 +227,12 @@ static int read_metrics(const char *path, struct holds *h)
 
 struct lease {
     struct options *opt;
-    const char *metrics; /* NULL: look at the store */
+    const char *metrics; /* NULL: sample the store */
     int64_t for_ms;
     int64_t every_ms;
 };
 
-static int take_option(void *lease, int code, char *value)
+static int apply_option(void *lease, int code, char *value)
 {
     struct lease *l = lease;
 
@@ -261,7 +258,7 @@ int command_lease(struct options *opt, int argc, char **argv)
     struct holds holds = { 0 };
     char text[DURATION_TEXT];
     struct lease l = { .opt = opt, .for_ms = 60000, .every_ms = 200 };
-    int rc = options_parse(opt, argc, argv, longs, take_option, &l);
+    int rc = options_parse(opt, argc, argv, longs, apply_option, &l);
 
     if (rc != OPTIONS_DONE)
         return rc;
@@ -280,7 +277,7 @@ int command_lease(struct options *opt, int argc, char **argv)
             rc = sample(opt, argv[optind], l.for_ms, l.every_ms, &holds);
     }
     if (rc == 0)
-        rc = report(opt, &holds);
-    free(holds.lengths);
+        rc = print_recommendation(opt, &holds);
+    free(holds.buckets);
     return rc;
 }

@@ -262,7 +262,7 @@ def test_dead_and_stopped_holders_are_reported():
             assert found[0]["level"] == "warn" and f"kill -CONT {job}" in found[0]["advice"], found
 
 
-def test_a_cycle_is_found():
+def test_detects_a_deadlock():
     with Redis() as redis:
         # Each owner holds one lock and waits for the other.
         owners = ["1" * 32, "2" * 32]
@@ -275,7 +275,7 @@ def test_a_cycle_is_found():
             assert "a -> b -> a" in found[0]["seen"], found
 
 
-def test_a_cycle_of_nested_runs_is_found():
+def test_detects_a_deadlock_between_nested_runs():
     # Each run has its own owner, so only the process tree reveals the deadlock.
     with Redis() as redis, folder() as top:
         script = f'touch "$1"; until [ -e "$2" ]; do sleep 0.01; done; "{PAWL}" run "$3" -- true'

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The command over TLS: by the library (show) and by its own connection (ls), the same rules."""
+"""CLI connections over TLS."""
 import os
 import socket
 import subprocess
@@ -7,7 +7,7 @@ import subprocess
 from clitest import (PAWL, UNREACHABLE, USAGE, Redis, await_renewals, await_true, environment,
                      folder, free_port, held, pawl, started)
 
-# What a careless administrator may have written: then only the program can refuse old protocols.
+# A permissive system configuration, so that only pawl can reject old protocols.
 WEAK = """openssl_conf = main
 [main]
 ssl_conf = all
@@ -20,7 +20,7 @@ CipherString = ALL:@SECLEVEL=0
 
 
 def certificate(top, name):
-    """For @name, signed by itself; returns the path without its ending."""
+    """Create a self-signed certificate. Return its path without the extension."""
     path = os.path.join(top, name)
     subprocess.run(["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "2",
                     "-subj", "/CN=" + name, "-addext", f"subjectAltName=DNS:{name}",
@@ -39,7 +39,7 @@ class TlsRedis(Redis):
 
 
 def accepted(redis, *options, **env):
-    """Whether both ways to the store are open; they must agree."""
+    """Return whether show and ls can connect. They must agree."""
     env = environment(f"rediss://localhost:{redis.tls_port}", **env)
     found = []
     for command in (["ls"], ["show", "k"]):
@@ -51,12 +51,12 @@ def accepted(redis, *options, **env):
     return found[0]
 
 
-def test_only_the_right_certificate_is_accepted():
+def test_only_a_valid_certificate_is_accepted():
     with folder() as top:
         good, other = certificate(top, "localhost"), certificate(top, "elsewhere.example")
         with TlsRedis(good) as redis:
             assert accepted(redis, "--ca-file", good + ".crt")
-            assert not accepted(redis)  # the system knows no such authority
+            assert not accepted(redis)  # unknown CA
             assert not accepted(redis, "--ca-file", other + ".crt")
             assert accepted(redis, "--insecure")
             assert accepted(redis, "--ca-file", good + ".crt", "--server-name", "localhost.")
@@ -68,8 +68,8 @@ def test_only_the_right_certificate_is_accepted():
                             "elsewhere.example")
 
 
-def test_a_file_from_a_pipe_serves_the_next_connection_too():
-    """As --ca-file <(...) is one: the lock was lost with its first connection."""
+def test_certificate_from_a_pipe_survives_a_reconnect():
+    """--ca-file <(...) can be read only once."""
     with folder() as top:
         cert = certificate(top, "localhost")
         with TlsRedis(cert) as redis, \
@@ -83,18 +83,18 @@ def test_a_file_from_a_pipe_serves_the_next_connection_too():
                 await_renewals(redis, 2)
 
 
-def test_a_silent_port_is_told():
+def test_handshake_timeout_is_reported():
     with socket.create_server(("127.0.0.1", 0)) as silent:
         url = f"rediss://127.0.0.1:{silent.getsockname()[1]}"
         done = pawl(url, "ls", "--connect-timeout", "200ms")
         assert done.code == UNREACHABLE and "TLS handshake: no reply" in done.err, done
-        # Also to who gives up before, or in the same moment: it was certainly not executed.
+        # The result is the same with a shorter timeout: the request was never sent.
         for wait in ("100ms", "2s"):
             done = pawl(url, "run", "--wait", wait, "k", "--", "true")
             assert done.code == UNREACHABLE and "TLS handshake" in done.err, done
 
 
-def test_a_server_that_restarts_between_two_looks_ends_no_watch():
+def test_watch_survives_a_server_restart():
     with folder() as top:
         good = certificate(top, "localhost")
         with TlsRedis(good) as redis:

@@ -88,7 +88,7 @@ def test_prints_events_on_a_dumb_terminal():
             assert terminal.end() == 130
 
 
-def test_full_screen():
+def test_draws_a_full_screen_view():
     with Redis() as redis, started(redis, "run", "order:1", "--", "sleep", "60"):
         await_true(lambda: redis("EXISTS", "order:1"), "held")
         with screen(redis, "--every", "100ms") as terminal:
@@ -159,7 +159,7 @@ def test_reconnects_silently_between_polls():
         assert watch.stderr.read() == b""
 
 
-def test_in_tmux():
+def test_renders_in_tmux():
     import shutil
     if shutil.which("tmux") is None:
         raise unittest.SkipTest("no tmux here")

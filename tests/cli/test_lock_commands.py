@@ -103,7 +103,7 @@ def test_ls_of_many_locks():
         assert len(rows(redis, "m:*")) == 10000
 
 
-def test_prefix_and_odd_names():
+def test_ls_handles_prefixes_and_unusual_names():
     with Redis() as redis, contextlib.ExitStack() as stack:
         for name in ODD:
             stack.enter_context(started(redis, "run", "--prefix", "p[1]:", name, "--", "sleep",
@@ -460,7 +460,7 @@ def test_acquire_has_its_whole_lease_after_a_wait():
         assert redis("PTTL", "k") > 15000
 
 
-def test_renewing_by_hand_too_late_is_told():
+def test_late_manual_renewal_prints_a_warning():
     with Redis() as redis:
         owner = pawl(redis, "acquire", "--lease", "20s", "k").out.strip()
         again = ("acquire", "--owner", owner, "k")
@@ -474,7 +474,7 @@ def test_renewing_by_hand_too_late_is_told():
         assert done.code == 0 and "acquired it again" in done.err, done
 
 
-def test_renewing_by_hand_ends_with_the_maximum_hold():
+def test_manual_renewal_is_capped_by_the_maximum_hold():
     with Redis() as redis:
         owner = pawl(redis, "acquire", "--max-hold", "20s", "k").out.strip()
         done = pawl(redis, "acquire", "--json", "--owner", owner, "--lease", "1h", "k")
@@ -482,14 +482,14 @@ def test_renewing_by_hand_ends_with_the_maximum_hold():
         assert json.loads(done.out)["lease_ms"] < 30000
 
 
-def test_acquire_gives_back_what_nobody_can_read():
+def test_acquire_releases_if_the_handle_cannot_be_printed():
     with Redis() as redis, open("/dev/full", "w", encoding="utf-8") as full:
         code = subprocess.call([PAWL, "acquire", "k"], env=environment(redis), stdout=full,
                                stderr=subprocess.DEVNULL)
         assert code == REFUSED and redis("EXISTS", "k") == 0
 
 
-def test_hold_as_long_as_a_process_lives():
+def test_hold_releases_when_the_process_exits():
     with Redis() as redis:
         owner = pawl(redis, "acquire", "--lease", "600ms", "k").out.strip()
         job = subprocess.Popen(["sleep", "60"])
@@ -509,7 +509,7 @@ def test_hold_as_long_as_a_process_lives():
     assert done.code == USAGE and "no process has" in done.err, done
 
 
-def test_hold_leaves_the_lock_to_the_holder_around_it():
+def test_nested_hold_keeps_the_outer_hold():
     with Redis() as redis, held(redis) as run:
         owner = rows(redis)[0]["owner"]
         job = subprocess.Popen(["sleep", "60"])
@@ -587,7 +587,7 @@ def test_release_frees_a_revoked_lock():
         assert redis("EXISTS", "k") == 0
 
 
-def test_hold_says_that_the_lock_was_lost_before_the_process_ended():
+def test_hold_reports_a_loss_before_the_process_exited():
     with Redis() as redis:
         job = subprocess.Popen(["sleep", "60"])
         with started(redis, "hold", "--for-pid", str(job.pid), "k") as hold:
@@ -599,7 +599,7 @@ def test_hold_says_that_the_lock_was_lost_before_the_process_ended():
             assert b"lost" in told, told
 
 
-def test_hold_ends_at_its_maximum_though_the_process_lives():
+def test_hold_releases_at_the_maximum_hold():
     with Redis() as redis:
         with started(redis, "hold", "--for-pid", str(os.getpid()), "--max-hold", "400ms",
                      "k") as hold:
@@ -607,7 +607,7 @@ def test_hold_ends_at_its_maximum_though_the_process_lives():
         await_true(lambda: redis("EXISTS", "k") == 0, "given back")
 
 
-def test_hold_says_that_it_cannot_go_past_the_first_maximum():
+def test_hold_warns_that_the_original_maximum_hold_applies():
     with Redis() as redis:
         owner = pawl(redis, "acquire", "--max-hold", "20s", "k").out.strip()
         job = subprocess.Popen(["sleep", "60"])
@@ -619,7 +619,7 @@ def test_hold_says_that_it_cannot_go_past_the_first_maximum():
             assert hold.wait(5) == 0 and b"original maximum hold" in hold.stderr.read()
 
 
-def test_hold_that_is_ended_before_its_process_gives_nothing_back():
+def test_terminated_hold_does_not_release_under_a_live_process():
     with Redis() as redis:
         assert pawl(redis, "hold", "--for-pid", str(os.getpid()), "--background", "k").code == 0
         hold = os.pidfd_open(rows(redis)[0]["pid"])
@@ -629,7 +629,7 @@ def test_hold_that_is_ended_before_its_process_gives_nothing_back():
         assert redis("PTTL", "k") > 0
 
 
-def test_hold_that_is_revoked_gives_nothing_back_while_its_process_lives():
+def test_revoked_hold_does_not_release_under_a_live_process():
     with Redis() as redis:
         with started(redis, "hold", "--for-pid", str(os.getpid()), "--lease", "9s", "k") as hold:
             await_true(lambda: redis("EXISTS", "k") == 1, "held")
@@ -638,7 +638,7 @@ def test_hold_that_is_revoked_gives_nothing_back_while_its_process_lives():
             assert redis("PTTL", "k") > 0
 
 
-def test_waiting_ends_by_a_signal_or_with_its_process():
+def test_signal_or_process_exit_cancels_the_wait():
     with Redis() as redis, held(redis):
         job = subprocess.Popen(["sleep", "60"])
         for command in (["acquire", "k"], ["hold", "--for-pid", str(job.pid), "k"]):
@@ -664,7 +664,7 @@ def test_hold_in_the_background():
         await_true(lambda: redis("EXISTS", "k") == 0, "given back after the script")
 
 
-def test_the_background_keeps_nothing_that_its_caller_waits_for():
+def test_background_hold_closes_inherited_descriptors():
     with Redis() as redis, folder() as top:
         job = subprocess.Popen(["sleep", "60"])
         script = f'exec 9>{top}/file; flock 9; ' \
@@ -680,7 +680,7 @@ def test_the_background_keeps_nothing_that_its_caller_waits_for():
         await_true(lambda: redis("EXISTS", "k") == 0, "given back after the job")
 
 
-def test_who_gives_up_waits_no_longer_in_the_background():
+def test_killing_the_parent_cancels_a_background_wait():
     with Redis() as redis, held(redis):
         with started(redis, "hold", "--for-pid", str(os.getpid()), "--background", "k",
                      stderr=subprocess.DEVNULL, stdout=subprocess.DEVNULL) as hold:
@@ -690,7 +690,7 @@ def test_who_gives_up_waits_no_longer_in_the_background():
         await_true(lambda: rows(redis)[0]["n_waiters"] == 0, "its place is given up")
 
 
-def test_a_background_that_is_killed_is_told():
+def test_killed_background_process_is_reported():
     with Redis() as redis, held(redis):
         with started(redis, "hold", "--for-pid", str(os.getpid()), "--background", "k") as hold:
             await_true(lambda: rows(redis)[0]["n_waiters"] == 1, "it waits")

@@ -17,7 +17,7 @@ LEVEL = r"(?:FAIL|WARN|note|ok|check): "
 
 
 def sections():
-    """number -> what doctor prints, as regular expressions."""
+    """Map each section number to patterns for its quoted output."""
     found = {}
     for number, text in re.findall(r"^### (\d+)\. (.*?)(?=^##|\Z)", PAGE, re.M | re.S):
         seen = re.search(r"\*\*Doctor:\*\*(.*?)\*\*Remedy:\*\*", text, re.S)
@@ -85,7 +85,7 @@ def test_missed_release():
         expect_section(redis, 8, "order:1")
 
 
-def test_queues():
+def test_diagnoses_wait_queue_problems():
     with Redis() as redis, contextlib.ExitStack() as stack:
         stack.enter_context(held(redis, "order:1"))
         expect_section(redis, 17, "order:1")
@@ -114,7 +114,7 @@ def test_lease_mistakes():
             os.kill(hold.pid, signal.SIGCONT)
 
 
-def test_clock_steps():
+def test_diagnoses_clock_steps():
     shim = os.path.join(BUILD, "tests", "integration", "libclock_shim.so")
     with folder() as top:
         path = os.path.join(top, "clock")
@@ -127,7 +127,7 @@ def test_clock_steps():
             assert re.search("clock is [0-9]+ ms behind this host", pawl(redis, "doctor").out)
 
 
-def test_names_and_connections():
+def test_diagnoses_name_and_connection_problems():
     with Redis() as redis:
         redis("LPUSH", "42", "x")
         with held(redis, "43"):
