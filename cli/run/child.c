@@ -140,32 +140,71 @@ static void deadline_text(int64_t left_ms, char *ret, size_t len)
                        (long long)now.tv_sec + (now.tv_nsec / 1000000 + left_ms) / 1000);
 }
 
+/* Also matches misspellings such as "Pwd", but not password_file or password_env. */
+static bool is_password_item(const char *item)
+{
+    char name[64];
+
+    (void)snprintf(name, sizeof name, "%.*s", (int)strcspn(item, "=,&"), item);
+    return item[strlen(name)] == '=' && strstr(name, "password_") == NULL &&
+           (strcasestr(name, "pass") != NULL || strcasestr(name, "pwd") != NULL);
+}
+
+/* Removes the passwords from a list of NAME=VALUE items. */
+static void remove_password_items(char *list, char separator)
+{
+    for (char *item = list; *item != '\0';) {
+        char *end = strchrnul(item, separator);
+        char *next = end + (*end != '\0');
+
+        if (!is_password_item(item)) {
+            item = next;
+            continue;
+        }
+        if (*next == '\0' && item > list)
+            item--;
+        memmove(item, next, strlen(next) + 1);
+    }
+}
+
+/* Removes the passwords from a valid URL or StackExchange.Redis connection string. */
+static void remove_passwords(char *url)
+{
+    char *host = url + strcspn(url, ":,=");
+    char *query = strchr(url, '?');
+    char *at;
+    char *colon;
+
+    if (strncmp(host, "://", 3) != 0) {
+        remove_password_items(url, ',');
+        return;
+    }
+    if (query != NULL) {
+        remove_password_items(query + 1, '&');
+        if (query[1] == '\0')
+            *query = '\0';
+    }
+    host += 3;
+    at = memrchr(host, '@', strcspn(host, "/?#"));
+    colon = at == NULL ? NULL : memchr(host, ':', (size_t)(at - host));
+    if (colon == host)
+        memmove(colon, at + 1, strlen(at + 1) + 1);
+    else if (colon != NULL)
+        memmove(colon, at, strlen(at) + 1);
+}
+
 static int env_add_url(const struct run *run, char **env, size_t *n, const char *setting)
 {
-    char url[URL_TEXT];
     const char *value = setting + strlen("PAWL_URL=");
-    char *copy;
-    char *host;
+    char redacted[URL_TEXT];
 
-    /* Invalid text and name=value parameters can contain a password anywhere. */
-    if (!run->pass_url && value[0] != '\0' &&
-        (pawl_url_redact(value, url, sizeof url) < 0 || strchr(value, '=') != NULL))
-        value = url;
-    if (asprintf(&copy, "PAWL_URL=%s", value) < 0)
+    /* A password cannot be located in text that does not parse, so none of it is passed on. */
+    if (!run->pass_url && value[0] != '\0' && pawl_url_redact(value, redacted, sizeof redacted) < 0)
+        value = "(invalid URL)";
+    if (env_add(env, n, "PAWL_URL", value) < 0)
         return -1;
-    host = strstr(copy, "://");
-    /* Remove the password unless --pass-url was given. */
-    if (!run->pass_url && host != NULL) {
-        char *end = host + 3 + strcspn(host + 3, "/?#");
-        char *at = memrchr(host, '@', (size_t)(end - host));
-        char *colon = at == NULL ? NULL : memchr(host + 3, ':', (size_t)(at - host - 3));
-
-        if (colon == host + 3)
-            memmove(colon, at + 1, strlen(at + 1) + 1);
-        else if (colon != NULL)
-            memmove(colon, at, strlen(at) + 1);
-    }
-    env[(*n)++] = copy;
+    if (!run->pass_url)
+        remove_passwords(env[*n - 1] + strlen("PAWL_URL="));
     return 0;
 }
 

@@ -347,10 +347,10 @@ def test_closed_stdout_fails_without_writing_to_a_socket():
 
 
 def test_a_password_on_the_command_line_is_not_seen_in_ps():
-    with Redis("--requirepass", "secret77") as redis:
-        url = redis.url.replace("redis+unix://", "redis+unix://:secret77@")
+    with Redis("--requirepass", "secret-in-ps") as redis:
+        url = redis.url.replace("redis+unix://", "redis+unix://:secret-in-ps@")
         done = pawl(None, "run", "--url", url, "k", "--", "sh", "-c",
-                    "cat /proc/[0-9]*/cmdline 2>/dev/null | tr '\\0' ' ' | grep -c '[s]ecret77@'")
+                    "cat /proc/[0-9]*/cmdline 2>/dev/null | tr '\\0' ' ' | grep -c '[s]ecret-in-ps@'")
         assert done.out.strip() in ("0",), done
 
 

@@ -431,7 +431,7 @@ def test_waiting_for_possible_data_prints_a_warning():
         redis("HSET", "user:1", "age", "7")
         with started(redis, "run", "user:1", "--", "true") as run:
             line = run.stderr.readline().decode()
-            assert "data of another program" in line and "pid" not in line, line
+            assert "application data" in line and "pid" not in line, line
 
 
 def test_warns_when_waiting_for_an_ancestor():
@@ -461,3 +461,14 @@ def test_warns_about_suspicious_lock_names():
         with started(redis, "run", "job:", "--", "true", stderr=writer) as run:
             os.close(writer)
             assert run.wait(5) == 0, "nobody reads the note"
+
+
+def test_password_is_removed_from_every_url_form():
+    with Redis() as redis:
+        for url, expected in (("redis://h?password=x", "redis://h"),
+                              ("redis://u:x@h?password=x&prefix=p", "redis://u@h?prefix=p"),
+                              ("redis://h?db=1&password=x", "redis://h?db=1"),
+                              ("redis://h?password_file=/f", "redis://h?password_file=/f"),
+                              ("h:1, Password=x=,ssl=True", "h:1,ssl=True")):
+            done = pawl(url, "run", "--url", redis.url, "k", "--", "printenv", "PAWL_URL")
+            assert done.out == expected + "\n", done
