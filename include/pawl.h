@@ -81,6 +81,8 @@ enum pawl_class {
     X(EWRONGTYPE, -8, USAGE, "the key exists but is not a lock")                                   \
     X(ENOTSUP, -9, USAGE, "this store does not support the feature")                               \
     X(ESECRET, -10, USAGE, "the password could not be read")                                       \
+    X(EMODE, -11, USAGE, "the lock is held with a conflicting mode or limit")                      \
+    X(EUPGRADE, -12, USAGE, "a shared lock cannot be upgraded; release it first")                  \
     X(ENOMEM, -20, RETRYABLE, "out of memory")                                                     \
     X(ESYSTEM, -21, RETRYABLE, "a system resource is unavailable")                                 \
     X(ENOTREADY, -22, RETRYABLE, "the store is not ready to serve the request")                    \
@@ -449,6 +451,12 @@ typedef void (*pawl_event_cb)(void *arg, struct pawl_lock *lock, enum pawl_event
 #define PAWL_CONFIRM 4u
 #define PAWL_LOCK_FLAGS_ALL (PAWL_NO_RENEW | PAWL_BARGING | PAWL_CONFIRM)
 
+/* In every mode, each owner that holds the lock has its own lease and token, and all waiters share
+ * one FIFO queue. Re-entry never waits, keeps the token and uses no further permit.
+ *
+ * To downgrade, the exclusive holder re-enters in shared mode and then releases its exclusive
+ * holds. The reverse gives PAWL_EUPGRADE. While a name is held, it is either a semaphore with one
+ * limit or an exclusive or shared lock: any other request gives PAWL_EMODE. See docs/modes/. */
 enum pawl_mode {
     PAWL_MODE_EXCLUSIVE, /* One owner. */
     PAWL_MODE_SHARED,    /* Any number of owners, but no exclusive one. Needs PAWL_CAP_SHARED. */
@@ -474,7 +482,8 @@ struct pawl_lock_options {
     void *on_event_arg;
     enum pawl_mode mode;
     int limit; /* With PAWL_MODE_SEMAPHORE, 1 to PAWL_LIMIT_MAX. Otherwise 0. */
-    /* The lock stays taken for this long after the grant, even if it is released earlier. 0 to
+    /* The lock stays taken for this long after the grant, even if it is released earlier. Its
+     * owner cannot re-enter it then. A holder that crashes keeps it only for its lease. 0 to
      * PAWL_MAX_HOLD_MAX_MS. A value above 0 needs PAWL_CAP_MIN_HOLD. */
     int64_t min_hold_ms;
 };
@@ -515,6 +524,8 @@ void pawl_lock_options_init(struct pawl_lock_options *opts, size_t size);
  * @retval PAWL_ERANGE         An option is out of range.
  * @retval PAWL_EWRONGTYPE     The key holds data that is not a lock.
  * @retval PAWL_ENOTSUP        The store does not support the mode or min_hold_ms.
+ * @retval PAWL_EMODE          The mode or limit conflicts with that of the holders.
+ * @retval PAWL_EUPGRADE       The request is exclusive, and the owner has only shared holds.
  * @retval PAWL_EQUEUEFULL     Too many callers are already waiting.
  * @retval PAWL_EINDETERMINATE No reply came in time. pawl releases a possible grant by itself.
  * @note Thread-safe. Protocol: docs/protocol.md, "Acquire".
@@ -591,7 +602,9 @@ int64_t pawl_lock_max_hold_remaining_ms(struct pawl_lock *lock);
 /**
  * Get the fencing token.
  *
- * Every new grant of a lock has a larger token. Re-entry keeps the token.
+ * Every new grant of a lock has a larger token. Re-entry keeps the token. A reader's token lies
+ * between those of the writers before and after it. Readers and semaphore holders run concurrently,
+ * so a larger token among them does not show that another holder is stale.
  *
  * @return A number from 1 to 2^53 - 1.
  * @note Thread-safe. Guarantee: docs/guarantees.md.
@@ -782,7 +795,7 @@ struct pawl_owner_info {
     const char *boot_id;
     int64_t waiting_ms; /* Waiters only. The remaining members are for holders only. */
 
-    int64_t count; /* Hold count. */
+    int64_t count; /* Hold count. 0 if released, but kept for its minimum hold time. */
     uint64_t token;
     int64_t remaining_ms; /* Until the lease expires; -1 if it never expires. */
     int64_t lease_ms;
@@ -933,13 +946,13 @@ void pawl_report_free(struct pawl_report *report);
  * Revoke a lock, or free it immediately.
  *
  * A revoked lock cannot be renewed. It becomes free when its holder releases it or its lease ends,
- * so revoking keeps mutual exclusion.
+ * so revoking keeps mutual exclusion. Revoking also cancels the minimum hold time.
  *
- * @param token Act only if the lock has this fencing token; 0 for any.
+ * @param token Act only on the holder with this fencing token; 0 for all holders.
  * @param flags 0 to revoke, or PAWL_FORCE_NOW and optionally PAWL_FORCE_FOREIGN.
  * @retval PAWL_OK         The lock was revoked or freed.
  * @retval PAWL_NOT_LOCKED Nobody holds it.
- * @retval PAWL_NOT_OWNER  The lock has a different token.
+ * @retval PAWL_NOT_OWNER  No holder has this token.
  * @retval PAWL_EINVAL     Another library holds the lock, and PAWL_FORCE_FOREIGN is not set.
  * @retval PAWL_EWRONGTYPE The key is not a lock. It is never deleted.
  * @note Thread-safe.

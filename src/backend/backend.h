@@ -58,7 +58,7 @@ struct pawli_store_env {
 /* The local deadline is sent_ns + min(ttl_ms, lease_ms) - drift margin. A store that can only vouch
  * for a time before the request subtracts the difference from ttl_ms. So does a renewal. */
 struct pawli_grant {
-    uint64_t token;           /* holds with the same name, owner, mode and token share one lease */
+    uint64_t token;           /* holds with the same name, owner and token share one lease */
     int hold_count;           /* 0: unknown */
     int64_t sent_ns;          /* when the request that proves the grant was sent */
     int64_t ttl_ms;           /* the store keeps the lock for at least this long after sent_ns */

@@ -76,3 +76,21 @@ void pawl_lock_info_free(struct pawl_lock_info *info)
     free(info->waiters);
     free(info);
 }
+
+static const char *describe_mode(enum pawl_mode mode, int limit, char *buf, size_t size)
+{
+    if (mode != PAWL_MODE_SEMAPHORE)
+        return mode == PAWL_MODE_SHARED ? "a shared lock" : "an exclusive lock";
+    (void)snprintf(buf, size, "a semaphore with limit %d", limit);
+    return buf;
+}
+
+void pawli_mode_conflict(enum pawl_mode mode, int limit, enum pawl_mode held_mode, int held_limit,
+                         char *detail, size_t detail_len)
+{
+    char requested[40], held[40];
+
+    (void)snprintf(detail, detail_len, "requested %s, but the name is held as %s",
+                   describe_mode(mode, limit, requested, sizeof requested),
+                   describe_mode(held_mode, held_limit, held, sizeof held));
+}

@@ -15,4 +15,8 @@ struct pawl_owner_info *pawli_lock_info_add_holder(struct pawl_lock_info *info, 
 struct pawl_owner_info *pawli_lock_info_add_waiter(struct pawl_lock_info *info, const char *owner,
                                                    size_t owner_len, const char *process);
 
+/* Writes the detail of PAWL_EMODE. A limit is used only with PAWL_MODE_SEMAPHORE. */
+void pawli_mode_conflict(enum pawl_mode mode, int limit, enum pawl_mode held_mode, int held_limit,
+                         char *detail, size_t detail_len);
+
 #endif

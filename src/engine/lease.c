@@ -71,7 +71,7 @@ struct pawli_lease *pawli_lease_find(const struct pawl_lock *lock)
     for (; node != NULL; node = pawli_map_next(node)) {
         struct pawli_lease *lease = PAWLI_CONTAINER(node, struct pawli_lease, table_node);
 
-        if (lease->mode == lock->hold.mode && pawli_name_equal(lease->name, lock->hold.name) &&
+        if (pawli_name_equal(lease->name, lock->hold.name) &&
             strcmp(lease->owner->text, lock->owner->text) == 0)
             return lease;
     }
@@ -449,7 +449,6 @@ static struct pawli_lease *lease_new(const struct pawl_lock *lock, const struct 
         return NULL;
     }
     *lease = (struct pawli_lease){ .client = client,
-                                   .mode = lock->hold.mode,
                                    .token = grant->token,
                                    .granted_ns = grant->sent_ns,
                                    .timer.fire = on_timer,

@@ -1,5 +1,5 @@
 /* Lock handles and leases. A handle stands for one hold. All handles of a client with the same
- * name, owner and mode share one lease, which has the deadline and the watchdog. */
+ * name and owner share one lease, which has the deadline and the watchdog. */
 #ifndef PAWLI_ENGINE_LEASE_H
 #define PAWLI_ENGINE_LEASE_H
 
@@ -53,7 +53,6 @@ struct pawli_lease {
     struct pawl_client *client; /* kept alive by the handles */
     struct pawli_name *name;
     struct pawl_owner *owner;
-    enum pawl_mode mode;
     uint64_t token;
 
     /* Read by pawl_lock_check() on any thread, without a mutex. */
@@ -108,7 +107,7 @@ static inline bool pawli_lease_is_live(const struct pawli_lease *lease)
     return !pawli_list_empty(&lease->link);
 }
 
-/* The live lease with the name, owner and mode of this handle, or NULL. */
+/* The live lease with the name and owner of this handle, or NULL. */
 struct pawli_lease *pawli_lease_find(const struct pawl_lock *lock);
 /* Adds a granted handle to its lease. max_hold_ms applies if the lease is new. Returns 0 or
  * PAWL_ENOMEM. */
