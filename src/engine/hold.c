@@ -70,15 +70,19 @@ static int resolve_missing_hold(struct pawl_lock *lock, int hold_count)
     return result;
 }
 
+/* Close waits for as long as releases make progress, however many locks there are. */
+static void postpone_close(struct pawl_client *client)
+{
+    client->close_op.deadline_ns = pawli_client_after_ns(client, client->opts.release_timeout_ms);
+}
+
 static void on_released(struct pawli_hold *hold, int result, int hold_count)
 {
     struct pawl_lock *lock = pawli_lock_of(hold);
     struct pawl_client *client = lock->client;
 
-    /* Close waits for as long as the store makes progress, however many locks there are. */
     if (client->draining)
-        client->close_op.deadline_ns =
-            pawli_client_after_ns(client, client->opts.release_timeout_ms);
+        postpone_close(client);
     lock->release.error = 0;
     if (result == PAWL_NOT_OWNER && lock->release.pending)
         result = resolve_missing_hold(lock, hold_count);
@@ -474,6 +478,7 @@ static void cancel_for_close(struct pawl_lock *lock)
 
 static void release_for_close(struct pawl_lock *lock)
 {
+    postpone_close(lock->client); /* queuing the releases takes time too */
     if (lock->state == PAWLI_HOLD_GRANTED)
         release_in_background(lock, false);
 }

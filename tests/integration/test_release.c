@@ -420,7 +420,8 @@ static void close_releases_more_locks_than_fit_in_one_timeout(void **state)
             0);
     }
     for (size_t i = 0; i < N_OF(done); i++) {
-        await_done(client, &done[i], 60000);
+        if (done[i].n == 0) /* await_done() is too slow to call for each lock */
+            await_done(client, &done[i], 60000);
         EXPECT_RESULT(done[i].result, 0);
     }
     pawl_client_close(client);
