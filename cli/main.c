@@ -17,7 +17,7 @@ static const struct {
     { "watch", command_watch },     { "doctor", command_doctor },   { "break", command_break },
     { "acquire", command_acquire }, { "release", command_release }, { "hold", command_hold },
     { "lease", command_lease },     { "acl", command_acl },         { "verify", command_verify },
-    { "bench", command_bench },
+    { "bench", command_bench },     { "init", command_init },
 };
 
 #define N_COMMANDS (sizeof commands / sizeof commands[0])

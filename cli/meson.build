@@ -22,6 +22,7 @@ cli_sources = files(
   'cmd/break.c',
   'cmd/doctor.c',
   'cmd/hold.c',
+  'cmd/init.c',
   'cmd/lease.c',
   'cmd/list.c',
   'cmd/show.c',
@@ -68,7 +69,7 @@ programs += pawl_command
 scdoc = find_program('scdoc', required: false, native: true)
 if scdoc.found()
   foreach suffix : ['', '-acl', '-acquire', '-bench', '-break', '-doctor', '-hold', '-lease', '-ls',
-      '-release', '-run', '-show', '-verify', '-watch']
+      '-init', '-release', '-run', '-show', '-verify', '-watch']
     custom_target(
       input: '../docs/man/pawl' + suffix + '.1.scd',
       output: '@BASENAME@',

@@ -936,6 +936,24 @@ int pawl_diagnose(struct pawl_client *client, unsigned flags, struct pawl_report
  */
 void pawl_report_free(struct pawl_report *report);
 
+#define PAWL_INIT_FORCE 1u /* End a recovery period even if the server may have lost locks. */
+#define PAWL_TOKEN_OFFSET_MAX 4503599627370496 /* 2^52 */
+
+/**
+ * Prepare a new store. On Redis with recovery_period, this skips the first wait.
+ *
+ * Call it once, before any lock is held. Do not call it at every start: a Redis server that
+ * restarted empty looks new until a holder reconnects.
+ *
+ * @param token_offset All new fencing tokens will be greater. When moving from another store, pass
+ *                     the highest token that it issued; otherwise 0. Up to PAWL_TOKEN_OFFSET_MAX.
+ * @param flags        PAWL_INIT_FORCE or 0.
+ * @retval PAWL_OK        The store is ready.
+ * @retval PAWL_ENOTREADY There are signs of lost data, so the recovery period continues.
+ * @note Thread-safe and blocking. Details: docs/backends/redis.md.
+ */
+int pawl_store_init(struct pawl_client *client, uint64_t token_offset, unsigned flags);
+
 /* Free the lock immediately. The holder finds out only at its next renewal. Until then, only
  * fencing protects the resource. */
 #define PAWL_FORCE_NOW 1u
@@ -995,6 +1013,8 @@ const char *pawl_fence_sql(enum pawl_sql_dialect dialect, enum pawl_sql_statemen
 
 /**
  * Claim a resource that is stored in the same Redis as the lock.
+ *
+ * The claim expires 24 hours after the last claim or write. Writes then fail until a new claim.
  *
  * @param resource A string key other than the lock's, with the rules of a lock name. The client's
  *                 prefix is prepended. Copied.

@@ -15,6 +15,7 @@ int command_acquire(struct options *opt, int argc, char **argv);
 int command_release(struct options *opt, int argc, char **argv);
 int command_hold(struct options *opt, int argc, char **argv);
 int command_lease(struct options *opt, int argc, char **argv);
+int command_init(struct options *opt, int argc, char **argv);
 int command_acl(struct options *opt, int argc, char **argv);
 int command_verify(struct options *opt, int argc, char **argv);
 int command_bench(struct options *opt, int argc, char **argv);

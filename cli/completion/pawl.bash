@@ -23,7 +23,7 @@ _pawl()
 {
     local cur=${COMP_WORDS[COMP_CWORD]} prev=${COMP_WORDS[COMP_CWORD - 1]}
     local command='' i words
-    local commands='run ls show watch doctor break acquire release hold lease acl verify bench help'
+    local commands='run ls show watch doctor break acquire release hold lease init acl verify bench help'
     local common='--url --config --prefix --username --password-file --password-env --ca-file
         --cert-file --key-file --server-name --insecure --redisson --connect-timeout
         --command-timeout --json --quiet --verbose --help --version'
@@ -69,6 +69,7 @@ _pawl()
         acquire) words+=' --wait --lease --max-hold --label --owner' ;;
         hold) words+=' --for-pid --background --wait --lease --max-hold --label --owner' ;;
         lease) words+=' --for --every --metrics' ;;
+        init) words+=' --token-offset --force' ;;
         acl) words+=' --user --operator' ;;
         verify) words+=' --clients --seconds --hold' ;;
         bench) words+=' --seconds --locks' ;;

@@ -28,6 +28,7 @@ static const struct {
 "  break KEY               revoke or force-release a lock\n"
 "  acquire, release, hold  lock and unlock from a script\n"
 "  lease PATTERN           recommend a lease and a maximum hold\n"
+"  init                    prepare a new store\n"
 "  acl                     print the Redis ACL rule that pawl needs\n"
 "  verify KEY              test mutual exclusion\n"
 "  bench                   measure lock performance\n"
@@ -149,6 +150,17 @@ static const struct {
 "\n"
 "  pawl doctor --symptom stuck order:42\n"
 "  pawl doctor --production --json > report.json\n") },
+{ "init", N_(
+"usage: pawl init [OPTION...]\n"
+"\n"
+"Prepare a new store. On Redis with recovery_period, this skips the first wait.\n"
+"Run it once, before any lock is held. Do not put it in a startup script.\n"
+"\n"
+"  --token-offset N  make new fencing tokens greater than N, when moving from another store\n"
+"  --force           end the recovery period even if the server may have lost locks\n"
+"\n"
+"  pawl init\n"
+"  pawl init --token-offset 1795968566096149\n") },
 { "acl", N_(
 "usage: pawl acl [--prefix PREFIX] [--user NAME] [--operator]\n"
 "\n"

@@ -18,6 +18,7 @@ pawl [OPTION...] COMMAND [ARG...]
 - *pawl-release*(1): release a lock by its handle
 - *pawl-hold*(1): hold a lock until a process exits
 - *pawl-doctor*(1): diagnose a lock or the store
+- *pawl-init*(1): prepare a new store
 - *pawl-acl*(1): print the Redis ACL rule that pawl needs
 - *pawl-watch*(1): monitor locks
 - *pawl-lease*(1): recommend a lease and a maximum hold

@@ -1,4 +1,4 @@
-/* pawl_list() and pawl_diagnose(), which run a blocking backend function on the caller's thread. */
+/* The public functions that run a blocking backend function on the caller's thread. */
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -227,6 +227,24 @@ void pawl_lock_list_free(struct pawl_lock_list *list)
         pawl_lock_info_free(list->locks[i]);
     free(list->locks);
     free(list);
+}
+
+int pawl_store_init(struct pawl_client *client, uint64_t token_offset, unsigned flags)
+{
+    struct admin admin;
+    int rc = pawli_client_check(client);
+
+    if (rc < 0)
+        return rc;
+    if ((flags & ~PAWL_INIT_FORCE) != 0)
+        return pawli_fail(PAWL_EINVAL, "flags=%#x: only PAWL_INIT_FORCE is valid", flags);
+    if (token_offset > PAWL_TOKEN_OFFSET_MAX)
+        return pawli_fail(PAWL_ERANGE, "token_offset=%llu: must be at most 2^52",
+                          (unsigned long long)token_offset);
+    if (client->backend->init == NULL)
+        return pawli_fail(PAWL_ENOTSUP, "%s cannot be initialized", client->backend->name);
+    admin = admin_begin(client);
+    return admin_end(&admin, client->backend->init(&admin.base, token_offset, flags));
 }
 
 static void check_encryption(const struct pawl_client *client, struct pawli_report *report)

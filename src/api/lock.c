@@ -40,10 +40,24 @@ static int check_min_hold(const struct pawl_client *client, int64_t min_hold_ms)
     return pawli_client_require(client, PAWL_CAP_MIN_HOLD, "a minimum hold time");
 }
 
+/* A renewed lock works with a shorter lease, but a fixed lease would end too early. */
+static int cap_lease(const struct pawl_client *client, unsigned flags, int64_t *lease_ms)
+{
+    if (client->max_lease_ms == 0 || *lease_ms <= client->max_lease_ms)
+        return 0;
+    if ((flags & PAWL_NO_RENEW) != 0)
+        return pawli_fail(
+            PAWL_ERANGE,
+            "lease_ms=%lld: a lease without renewal must not exceed the URL's recovery_period of %lld ms",
+            (long long)*lease_ms, (long long)client->max_lease_ms);
+    *lease_ms = client->max_lease_ms;
+    return 0;
+}
+
 /* Creates a handle from options that pawli_lock_options_read() has accepted. */
 static int create_handle(struct pawl_client *client, const void *key, size_t key_len,
-                         const struct pawl_lock_options *opts,
-                         const struct pawli_lock_settings *settings, struct pawl_lock **ret_lock)
+                         const struct pawl_lock_options *opts, struct pawli_lock_settings *settings,
+                         struct pawl_lock **ret_lock)
 {
     char detail[PAWLI_DETAIL_LEN];
     struct pawl_lock *lock;
@@ -51,6 +65,8 @@ static int create_handle(struct pawl_client *client, const void *key, size_t key
 
     if (rc == 0)
         rc = check_min_hold(client, opts->min_hold_ms);
+    if (rc == 0)
+        rc = cap_lease(client, settings->flags, &settings->lease_ms);
     if (rc < 0)
         return rc;
     if (opts->on_event != NULL && pawli_notifier_start(&client->notifier) < 0)
@@ -347,6 +363,9 @@ static int prepare_extend(struct pawl_lock *lock, int64_t lease_ms, struct pawli
     rc = pawli_lease_ms_validate(lease_ms, detail, sizeof detail);
     if (rc < 0)
         return pawli_fail_text(rc, detail);
+    rc = cap_lease(lock->client, lock->hold.flags, &lease_ms);
+    if (rc < 0)
+        return rc;
     *ret_op = pawli_lock_extend_op(lock, lease_ms);
     return *ret_op == NULL ? PAWL_ENOMEM : 0;
 }

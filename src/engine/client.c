@@ -192,6 +192,7 @@ static int open_store(struct pawl_client *client, struct pawli_url *url)
         return pawli_fail_text(rc, detail);
     client->capabilities = client->store->capabilities;
     client->hold_size = client->store->hold_size;
+    client->max_lease_ms = client->store->max_lease_ms;
     pawli_loop_on_flush(client->loop, on_flush, client);
     pawli_loop_on_post(client->loop, on_post, client);
     return 0;

@@ -21,6 +21,7 @@ struct pawl_client {
     const struct pawli_backend *backend;
     unsigned capabilities; /* these two are copies: other threads may outlive the store */
     size_t hold_size;
+    int64_t max_lease_ms;
     struct pawli_store_env env;
     struct pawli_loop *loop;
     struct pawli_runner runner;

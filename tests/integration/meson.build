@@ -18,6 +18,7 @@ integration_tests = [
   'loss',
   'max_hold',
   'outage',
+  'recovery',
   'reentry',
   'release',
   'renewal',

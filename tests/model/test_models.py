@@ -39,6 +39,19 @@ MODELS = {
         (["NO_TOMB"], False),
         (["SHORT_TOMB"], False),
     ]),
+    "recovery": (["GRANTS=5" if FULL else "GRANTS=3"], [
+        ([], True),
+        (["PARTITION", "ACKS"], True),
+        (["PARTITION", "ACKS", "NO_RECOVERY", "NO_RESTART"], True),
+        (["NO_RECOVERY", "NO_RESTART"], False),
+        (["NO_RECOVERY", "ACKS"], False),
+        (["PARTITION"], False),
+        (["PARTITION", "ACKS", "GRANT_ACKS"], False),
+        (["LONG_LEASE"], False),
+        (["REENTER"], False),
+        (["LATE"], False),
+        (["PLAIN_RENEW"], False),
+    ]),
     "watchdog": (["TMAX=30" if FULL else "TMAX=16"], [
         ([], True),
         (["OUTLIVES"], False),
@@ -64,7 +77,7 @@ def search(model, flags, live):
     with tempfile.TemporaryDirectory(prefix="pawl-model-") as folder:
         shutil.copy(os.path.join(HERE, model + ".pml"), folder)
         run(["spin", *flags, "-a", model + ".pml"], folder)
-        run([os.environ.get("CC", "cc"), "-O2", "-DMEMLIM=1500", "-DCOLLAPSE",
+        run([os.environ.get("CC", "cc"), "-O0" if model == "recovery" else "-O2", "-DMEMLIM=1500", "-DCOLLAPSE",
              *([] if live else ["-DSAFETY", "-DNOCLAIM"]), "-o", "pan", "pan.c"], folder)
         return run(["./pan", "-m100000", *(["-a", "-f"] if live else [])], folder)
 

@@ -885,7 +885,7 @@ class EveryScript(Case):
 
     def test_list_of_tested_scripts_is_complete(self):
         self.assertEqual(set(TEXTS), {"acquire", "heartbeat", "claim", "extend", "force", "inspect",
-                                      "probe", "release", "renew", "set_if"})
+                                      "init", "probe", "reclaim", "release", "renew", "set_if"})
 
 
 def setUpModule():

@@ -3,11 +3,14 @@
 
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 
 #include "backend/redis/admin/admin.h"
 #include "backend/redis/lock/acquire.h"
 #include "backend/redis/lock/release.h"
 #include "backend/redis/lock/renew.h"
+
+#define SENTINEL_RECOVERY_PERIOD_MS 30000
 
 #define CAPABILITIES                                                                               \
     (PAWL_CAP_FIFO | PAWL_CAP_SHARED_OWNER | PAWL_CAP_ATTACH | PAWL_CAP_EXTEND | PAWL_CAP_REVOKE | \
@@ -22,6 +25,8 @@ static void on_state(void *arg, int result, const char *detail)
     store->env->state(store->env->arg, result, detail);
     if (result != 0)
         return;
+    if (store->recovery.period_ms > 0) /* the server may have restarted: reclaim at once */
+        store->env->suspect(store->env->arg, 0);
     pawli_redis_releases_retry(store);
     pawli_redis_acquires_node_up(store);
 }
@@ -58,6 +63,28 @@ static void on_log(void *arg, enum pawl_log_level level, const char *line)
 
 /* ---- The store ---- */
 
+static int read_recovery_period(struct pawli_redis_store *store, struct pawli_url *url,
+                                char *detail, size_t detail_len)
+{
+    const char *prefix = store->env->options->prefix;
+    int64_t period_ms =
+        strcmp(url->scheme, "redis+sentinel") == 0 ? SENTINEL_RECOVERY_PERIOD_MS : 0;
+
+    if (pawli_url_take_duration(url, "recovery_period", &period_ms) < 0 ||
+        (period_ms != 0 && (period_ms < PAWL_LEASE_MIN_MS || period_ms > PAWL_LEASE_MAX_MS))) {
+        (void)snprintf(detail, detail_len, "recovery_period: must be 0, or from 100ms to 1h");
+        return PAWL_EURL;
+    }
+    if (period_ms > 0 && strcmp(url->scheme, "redis+cluster") == 0) {
+        (void)snprintf(detail, detail_len, PAWLI_RECOVERY_UNSUPPORTED);
+        return PAWL_ENOTSUP;
+    }
+    store->base.max_lease_ms = store->recovery.period_ms = period_ms;
+    (void)snprintf(store->recovery.marker, sizeof store->recovery.marker,
+                   "%s" PAWLI_RESERVED "r:{0}", prefix != NULL ? prefix : "");
+    return 0;
+}
+
 static int redis_open(struct pawli_url *url, const struct pawli_store_env *env, char *detail,
                       size_t detail_len, struct pawli_store **ret_store)
 {
@@ -77,6 +104,11 @@ static int redis_open(struct pawli_url *url, const struct pawli_store_env *env, 
                                         .capabilities = CAPABILITIES,
                                         .hold_size = sizeof(struct pawli_redis_hold) };
     store->env = env;
+    rc = read_recovery_period(store, url, detail, detail_len);
+    if (rc < 0) {
+        free(store);
+        return rc;
+    }
     store->loop = env->loop;
     store->jitter_seed = (uint64_t)pawli_loop_now_ns(env->loop) | 1;
     store->on_handoff = pawli_redis_handoff;
@@ -237,6 +269,7 @@ const struct pawli_backend pawli_redis_backend = {
     .renew = pawli_redis_renew,
     .extend = pawli_redis_extend,
     .query = redis_query,
+    .init = pawli_redis_init,
     .list = pawli_redis_list,
     .diagnose = pawli_redis_diagnose,
 };

@@ -85,6 +85,8 @@ static int encode_request(struct pawli_pipeline_call *call, struct pawli_buf *ou
     if (times.not_after_us > node->max_deadline_us)
         node->max_deadline_us = times.not_after_us;
     times.tombstone_us = node->max_deadline_us;
+    if (req->op == PAWLI_OP_RECLAIM)
+        times.not_after_us = pawli_server_clock_us(&node->clock, req->valid_until_ns, 0);
     times.latest_us = node->clock.latest_us;
     if ((req->resent & RESENT_NOSCRIPT) != 0)
         flags |= PAWLI_REDIS_FULL;
@@ -129,6 +131,10 @@ static int on_server_error(struct pawli_node *node, struct pawli_request *req, c
     }
     if (kind == PAWLI_ERROR_CROSSSLOT)
         node->saw_crossslot = true;
+    if (kind == PAWLI_ERROR_CROSSSLOT && req->recovery != NULL) {
+        req->reply.code = PAWL_ENOTSUP;
+        detail = PAWLI_RECOVERY_UNSUPPORTED;
+    }
     if (kind != PAWLI_ERROR_NOAUTH)
         action = node->hook.decide(node->hook.arg, node, req, kind);
     if (action != PAWLI_ACTION_REROUTED)
@@ -197,6 +203,7 @@ static enum pawli_priority priority_of(enum pawli_op op)
 {
     switch (op) {
     case PAWLI_OP_RENEW:
+    case PAWLI_OP_RECLAIM:
         return PAWLI_PRIORITY_RENEW;
     case PAWLI_OP_EXTEND:
         return PAWLI_PRIORITY_EXTEND;

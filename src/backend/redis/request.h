@@ -20,6 +20,11 @@ enum pawli_op {
      * queue also subscriber, entry, ticket -> 0 (token, count, ttl_ms, hard_deadline_ms), BUSY or
      * PAWLI_QUEUED (ttl_ms, ticket), NOT_OWNER if the id has a tombstone */
     PAWLI_OP_ACQUIRE,
+    /* as EXTEND, with hold ids separated by spaces, holder_info, mode, limit, max_lifetime_ms,
+     * age_ms, valid_until_ns */
+    PAWLI_OP_RECLAIM,
+    /* token (the offset), flags (PAWL_INIT_*) -> 0 */
+    PAWLI_OP_INIT,
     PAWLI_OP_RENEW,     /* renewals -> 0 */
     PAWLI_OP_HEARTBEAT, /* subscriber, min_token, waiters -> 0 (ttl_ms, head) */
     /* owner, hold_id, tombstone, min_token, subscriber -> 0, STILL_HELD or NOT_OWNER (count) */
@@ -61,6 +66,14 @@ struct pawli_heartbeat_item {
 /* ACQUIRE flag: acquire a free lock even if others are queued. */
 #define PAWLI_BARGE 1u
 
+/* The URL parameter recovery_period. See lua/lib/recovery.lua. */
+struct pawli_recovery {
+    int64_t period_ms; /* 0: disabled */
+    char marker[PAWL_KEY_MAX];
+};
+
+#define PAWLI_RECOVERY_UNSUPPORTED "recovery_period does not work on a cluster; use replica_acks"
+
 struct pawli_reply {
     int code;
     const char *detail; /* explains an error, or NULL; valid until done returns */
@@ -68,6 +81,7 @@ struct pawli_reply {
     int64_t hard_deadline_ms; /* time left of an earlier grant; 0: not reported */
     uint64_t token;
     int count;
+    int64_t recovery_ms; /* with ENOTREADY: the rest of a recovery period, or 0 */
     uint64_t ticket;
     bool head;                    /* the first waiter belongs to this client */
     const char *server_error;     /* the raw error text, or NULL; valid until done returns */
@@ -92,6 +106,11 @@ struct pawli_request {
     int64_t max_lifetime_ms; /* counted from the grant; 0: unlimited */
     uint64_t token;
     uint64_t min_token;
+
+    const struct pawli_recovery *recovery; /* NULL: disabled */
+    int64_t age_ms;                        /* RECLAIM: time since the grant */
+    int64_t valid_until_ns;                /* RECLAIM: the local deadline */
+
     const char *old_hold_id; /* EXTEND: an exported hold id that hold_id replaces, or NULL */
     int mode;                /* enum pawl_mode */
     int limit;               /* of a semaphore; otherwise 0 */

@@ -21,6 +21,7 @@ void pawli_redis_send(struct pawli_redis_store *store, struct pawli_request *req
 
     pawli_freeze_sample(store->env->freeze, pawli_loop_clock(store->loop));
     req->min_token = pawli_tokens_minimum(&store->tokens, req->key->slot);
+    req->recovery = store->recovery.period_ms > 0 ? &store->recovery : NULL;
     req->entry_len = req->entry != NULL ? strlen(req->entry) : 0;
     store->n_requests++;
     pawli_node_submit(node, req);
@@ -29,6 +30,11 @@ void pawli_redis_send(struct pawli_redis_store *store, struct pawli_request *req
 void pawli_redis_request_done(struct pawli_redis_store *store, const struct pawli_request *req)
 {
     store->n_requests--;
+    if (req->reply.recovery_ms > 0 && req->sent_ns > store->recovery_end_ns) {
+        store->recovery_end_ns =
+            pawli_loop_now_ns(store->loop) + req->reply.recovery_ms * PAWLI_NS_PER_MS;
+        store->env->log(store->env->arg, PAWL_LOG_WARN, req->reply.detail);
+    }
     if (!store->closing && req->reply.granted_id[0] != '\0')
         store->on_handoff(store, req->reply.granted_id, req->reply.granted_token, req->sent_ns);
 }
@@ -85,6 +91,9 @@ void pawli_redis_hold_granted(struct pawli_redis_hold *hold, int result,
     int64_t now_us = clock->real_ns(clock) / PAWLI_NS_PER_US;
 
     hold->token = grant->token;
+    hold->granted_ns = pawli_loop_now_ns(store->loop);
+    hold->lifetime_ms =
+        grant->hold_count > 1 ? grant->hard_deadline_ms : hold->base.max_lifetime_ms;
     if (pawli_tokens_observe(&store->tokens, hold->key->slot, grant->token, now_us) < 0 &&
         !store->warned_token_ahead) {
         store->warned_token_ahead = true;

@@ -18,6 +18,8 @@ struct pawli_redis_store {
     uint64_t jitter_seed;
     struct pawli_tokens tokens;
     bool warned_token_ahead;
+    struct pawli_recovery recovery;
+    int64_t recovery_end_ns;     /* of the last recovery period that was logged */
     struct pawli_list acquiring; /* holds */
     struct pawli_list releasing; /* holds */
     struct pawli_map waiters;    /* holds that have a queue entry, by id */
@@ -39,6 +41,11 @@ struct pawli_redis_hold {
     struct pawli_timer timer;
     struct pawli_request req;
     uint64_t token;
+
+    /* Reclaim. */
+    bool ended; /* released or lost */
+    int64_t granted_ns;
+    int64_t lifetime_ms; /* counted from granted_ns; 0: unlimited */
 
     /* Acquire. */
     struct pawli_wait fsm;

@@ -23,6 +23,27 @@ static void begin_script(struct pawli_command *cmd, struct pawli_buf *buf, bool 
     pawli_command_int(cmd, (int64_t)n_keys);
 }
 
+/* These scripts take the recovery marker as their last key, and the period as last argument. */
+static bool checks_recovery(const struct pawli_request *req)
+{
+    return req->recovery != NULL && req->op != PAWLI_OP_INSPECT && req->key->claim == NULL;
+}
+
+static void begin_lock_script(struct pawli_command *cmd, struct pawli_buf *buf,
+                              const struct pawli_request *req, bool full,
+                              const struct pawli_script_text *script, size_t n_keys, size_t n_args)
+{
+    size_t extra = checks_recovery(req) ? 1 : 0;
+
+    begin_script(cmd, buf, full, script, n_keys + extra, n_args + extra);
+}
+
+static void put_marker(struct pawli_command *cmd, const struct pawli_request *req)
+{
+    if (checks_recovery(req))
+        pawli_command_text(cmd, req->recovery->marker);
+}
+
 static void put_lock_key(struct pawli_command *cmd, const struct pawli_key *key)
 {
     pawli_command_arg(cmd, key->name, key->name_len);
@@ -34,10 +55,11 @@ static void put_lock_and_queue(struct pawli_command *cmd, const struct pawli_key
     pawli_command_arg(cmd, key->queue, key->queue_len);
 }
 
-static void put_all_keys(struct pawli_command *cmd, const struct pawli_key *key)
+static void put_all_keys(struct pawli_command *cmd, const struct pawli_request *req)
 {
-    put_lock_and_queue(cmd, key);
-    pawli_command_arg(cmd, key->counter, key->counter_len);
+    put_lock_and_queue(cmd, req->key);
+    pawli_command_arg(cmd, req->key->counter, req->key->counter_len);
+    put_marker(cmd, req);
 }
 
 /* A new token must exceed every token and every server time that this client has seen. This keeps
@@ -86,7 +108,7 @@ static void put_channel(struct pawli_command *cmd, const struct pawli_request *r
 static void put_acquire(struct pawli_command *cmd, const struct pawli_request *req,
                         const struct pawli_redis_times *times)
 {
-    put_all_keys(cmd, req->key);
+    put_all_keys(cmd, req);
     pawli_command_text(cmd, req->owner);
     pawli_command_text(cmd, req->hold_id);
     pawli_command_int(cmd, req->lease_ms);
@@ -107,7 +129,7 @@ static void put_heartbeat(struct pawli_command *cmd, const struct pawli_request 
 {
     size_t i;
 
-    put_all_keys(cmd, req->key);
+    put_all_keys(cmd, req);
     put_min_token(cmd, req, times);
     pawli_command_text(cmd, req->subscriber);
     for (i = 0; i < req->n_waiters; i++) {
@@ -126,6 +148,7 @@ static void put_renew(struct pawli_command *cmd, const struct pawli_request *req
 
     for (i = 0; i < req->n_renewals; i++)
         put_lock_key(cmd, req->renewals[i].key);
+    put_marker(cmd, req);
     for (i = 0; i < req->n_renewals; i++) {
         pawli_command_text(cmd, req->renewals[i].owner);
         pawli_command_int(cmd, (int64_t)req->renewals[i].token);
@@ -136,7 +159,7 @@ static void put_renew(struct pawli_command *cmd, const struct pawli_request *req
 static void put_release(struct pawli_command *cmd, const struct pawli_request *req,
                         const struct pawli_redis_times *times, unsigned how)
 {
-    put_all_keys(cmd, req->key);
+    put_all_keys(cmd, req);
     pawli_command_text(cmd, req->owner);
     pawli_command_text(cmd, req->hold_id);
     put_min_token(cmd, req, times);
@@ -151,6 +174,7 @@ static void put_release(struct pawli_command *cmd, const struct pawli_request *r
 static void put_extend(struct pawli_command *cmd, const struct pawli_request *req)
 {
     put_lock_key(cmd, req->key);
+    put_marker(cmd, req);
     pawli_command_text(cmd, req->owner);
     pawli_command_text(cmd, req->hold_id);
     pawli_command_int(cmd, (int64_t)req->token);
@@ -159,9 +183,25 @@ static void put_extend(struct pawli_command *cmd, const struct pawli_request *re
         pawli_command_text(cmd, req->old_hold_id);
 }
 
+static void put_reclaim(struct pawli_command *cmd, const struct pawli_request *req,
+                        const struct pawli_redis_times *times)
+{
+    put_all_keys(cmd, req);
+    pawli_command_text(cmd, req->owner);
+    pawli_command_text(cmd, req->hold_id);
+    pawli_command_int(cmd, req->lease_ms);
+    pawli_command_int(cmd, req->max_lifetime_ms);
+    pawli_command_int(cmd, times->not_after_us);
+    pawli_command_int(cmd, (int64_t)req->token);
+    pawli_command_text(cmd, req->holder_info);
+    pawli_command_int(cmd, req->age_ms);
+    pawli_command_int(cmd, req->mode);
+    pawli_command_int(cmd, req->limit);
+}
+
 static void put_force(struct pawli_command *cmd, const struct pawli_request *req, unsigned how)
 {
-    put_all_keys(cmd, req->key);
+    put_all_keys(cmd, req);
     pawli_command_int(cmd, (int64_t)req->token);
     pawli_command_int(cmd, (req->flags & PAWL_FORCE_NOW) != 0);
     put_channel(cmd, req, how);
@@ -192,24 +232,28 @@ int pawli_redis_append(struct pawli_buf *buf, const struct pawli_request *req,
 
     switch (req->op) {
     case PAWLI_OP_ACQUIRE:
-        begin_script(&cmd, buf, full, &pawli_script_acquire, 3, has_queue_args(req) ? 11 : 7);
+        begin_lock_script(&cmd, buf, req, full, &pawli_script_acquire, 3,
+                          has_queue_args(req) ? 11 : 7);
         put_acquire(&cmd, req, times);
         break;
     case PAWLI_OP_HEARTBEAT:
-        begin_script(&cmd, buf, full, &pawli_script_heartbeat, 3, 2 + 4 * req->n_waiters);
+        begin_lock_script(&cmd, buf, req, full, &pawli_script_heartbeat, 3, 2 + 4 * req->n_waiters);
         put_heartbeat(&cmd, req, times);
         break;
     case PAWLI_OP_RENEW:
-        begin_script(&cmd, buf, full, &pawli_script_renew, req->n_renewals, 3 * req->n_renewals);
+        begin_lock_script(&cmd, buf, req, full, &pawli_script_renew, req->n_renewals,
+                          3 * req->n_renewals);
         put_renew(&cmd, req);
         break;
     case PAWLI_OP_RELEASE:
     case PAWLI_OP_CANCEL:
-        begin_script(&cmd, buf, full, &pawli_script_release, 3, is_plain_release(req, how) ? 4 : 7);
+        begin_lock_script(&cmd, buf, req, full, &pawli_script_release, 3,
+                          is_plain_release(req, how) ? 4 : 7);
         put_release(&cmd, req, times, how);
         break;
     case PAWLI_OP_EXTEND:
-        begin_script(&cmd, buf, full, &pawli_script_extend, 1, req->old_hold_id == NULL ? 4 : 5);
+        begin_lock_script(&cmd, buf, req, full, &pawli_script_extend, 1,
+                          req->old_hold_id == NULL ? 4 : 5);
         put_extend(&cmd, req);
         break;
     case PAWLI_OP_INSPECT:
@@ -217,8 +261,18 @@ int pawli_redis_append(struct pawli_buf *buf, const struct pawli_request *req,
         put_lock_and_queue(&cmd, req->key);
         break;
     case PAWLI_OP_FORCE:
-        begin_script(&cmd, buf, full, &pawli_script_force, 3, 4);
+        begin_lock_script(&cmd, buf, req, full, &pawli_script_force, 3, 4);
         put_force(&cmd, req, how);
+        break;
+    case PAWLI_OP_RECLAIM:
+        begin_lock_script(&cmd, buf, req, full, &pawli_script_reclaim, 3, 10);
+        put_reclaim(&cmd, req, times);
+        break;
+    case PAWLI_OP_INIT:
+        begin_lock_script(&cmd, buf, req, full, &pawli_script_init, 3, 2);
+        put_all_keys(&cmd, req);
+        pawli_command_int(&cmd, (int64_t)req->token);
+        pawli_command_int(&cmd, (req->flags & PAWL_INIT_FORCE) != 0);
         break;
     case PAWLI_OP_CLAIM:
         begin_script(&cmd, buf, full, &pawli_script_claim, 1, 2);
@@ -231,6 +285,8 @@ int pawli_redis_append(struct pawli_buf *buf, const struct pawli_request *req,
     default:
         return PAWL_EINVAL;
     }
+    if (checks_recovery(req))
+        pawli_command_int(&cmd, req->recovery->period_ms);
     return pawli_command_end(&cmd);
 }
 

@@ -22,4 +22,8 @@
 #define PAWLI_WAITER_QUEUED (-1)
 #define PAWLI_WAITER_ABSENT 0
 
+/* Why a recovery period started. */
+#define PAWLI_RECOVERY_NO_MARKER 1 /* the deployment may be new */
+#define PAWLI_RECOVERY_DATA_LOSS 2
+
 #endif

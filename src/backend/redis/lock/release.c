@@ -57,6 +57,7 @@ void pawli_redis_release(struct pawli_store *store, struct pawli_hold *base, int
 {
     struct pawli_redis_hold *hold = pawli_redis_hold_of(base);
 
+    hold->ended = true;
     if (lost == PAWL_LOST_TAKEN) { /* the server no longer has the hold */
         finish_release(hold);
         return;

@@ -2,6 +2,7 @@
 #include "backend/redis/lock/renew.h"
 
 #include <stdlib.h>
+#include <string.h>
 
 /* At about 4 us per lock, a full batch blocks the server for half a millisecond. */
 #define BATCH_MAX 128
@@ -15,13 +16,60 @@ struct pawli_renewal_batch {
 struct extend_request {
     struct pawli_request req;
     struct pawli_renewal *renewal;
+    char hold_ids[]; /* of a reclaim */
 };
+
+static void on_extend_reply(struct pawli_request *req);
+
+/* Asks a recovering server to restore all holds of a lease. The engine has removed released holds
+ * from the list, and the script rejects those that are released from now on. */
+static int send_reclaim(struct pawli_renewal *renewal)
+{
+    struct pawli_redis_hold *hold = pawli_redis_hold_of(renewal->hold);
+    const struct pawli_list *holds = renewal->holds;
+    const struct pawli_list *link;
+    struct extend_request *reclaim;
+    size_t size = sizeof *reclaim + 1;
+    char *end;
+
+    for (link = holds != NULL ? holds->next : NULL; link != holds; link = link->next)
+        size += PAWLI_ID_LEN + 1;
+    reclaim = calloc(1, size);
+    if (reclaim == NULL)
+        return PAWL_ENOMEM;
+    end = reclaim->hold_ids;
+    for (link = holds != NULL ? holds->next : NULL; link != holds; link = link->next)
+        end = stpcpy(stpcpy(end, PAWLI_CONTAINER(link, struct pawli_hold, link)->id), " ");
+    reclaim->renewal = renewal;
+    reclaim->req = pawli_redis_hold_request(hold, PAWLI_OP_RECLAIM, on_extend_reply);
+    if (holds != NULL)
+        reclaim->req.hold_id = reclaim->hold_ids;
+    reclaim->req.token = renewal->token;
+    reclaim->req.lease_ms = renewal->lease_ms;
+    reclaim->req.max_lifetime_ms = hold->lifetime_ms;
+    reclaim->req.age_ms =
+        (pawli_loop_now_ns(hold->store->loop) - hold->granted_ns) / PAWLI_NS_PER_MS;
+    reclaim->req.valid_until_ns = renewal->valid_until_ns;
+    pawli_redis_send(hold->store, &reclaim->req);
+    return 0;
+}
 
 static void complete_renewal(struct pawli_renewal *renewal, const struct pawli_request *req,
                              int result, int64_t ttl_ms)
 {
     struct pawli_redis_hold *hold = pawli_redis_hold_of(renewal->hold);
 
+    /* After the local deadline a whole recovery period may have passed, and the record that was
+     * renewed may lack this client's hold ids. model: recovery/deadline */
+    if (req->recovery != NULL && (result == 0 || req->reply.recovery_ms > 0) &&
+        pawli_loop_now_ns(hold->store->loop) >= renewal->valid_until_ns) {
+        result = PAWL_EDEADLINE;
+    } else if (req->reply.recovery_ms > 0 && req->op != PAWLI_OP_RECLAIM && !hold->ended &&
+               !hold->store->closing) {
+        result = send_reclaim(renewal);
+        if (result == 0)
+            return;
+    }
     renewal->done(renewal, result, req->sent_ns, ttl_ms, req->reply.detail);
     pawli_redis_hold_unref(hold);
 }
@@ -90,6 +138,11 @@ static void on_extend_reply(struct pawli_request *req)
     struct extend_request *extend = PAWLI_CONTAINER(req, struct extend_request, req);
     int result = req->reply.code == PAWL_NOT_OWNER ? PAWL_LOST_TAKEN : req->reply.code;
 
+    /* The holds that the reclaim listed may all be released, but the lease may have gained others.
+     */
+    if (req->op == PAWLI_OP_RECLAIM && result == PAWL_LOST_TAKEN &&
+        pawli_redis_hold_of(extend->renewal->hold)->ended)
+        result = PAWL_ENOTREADY;
     pawli_redis_request_done(pawli_redis_hold_of(extend->renewal->hold)->store, req);
     complete_renewal(extend->renewal, req, result, req->reply.ttl_ms);
     free(extend);

@@ -237,6 +237,10 @@ static int read_by_op(struct pawli_request *req, const redisReply *reply)
         return read_release(req, reply);
     case PAWLI_OP_EXTEND:
         return read_extend(req, reply);
+    case PAWLI_OP_RECLAIM:
+        return req->reply.code == PAWL_EDEADLINE ? 0 : read_extend(req, reply);
+    case PAWLI_OP_INIT:
+        return read_code(req, 0, 0);
     case PAWLI_OP_INSPECT:
         return read_inspect(req, reply);
     case PAWLI_OP_FORCE:
@@ -248,6 +252,27 @@ static int read_by_op(struct pawli_request *req, const redisReply *reply)
         break;
     }
     return PAWL_EPROTOCOL;
+}
+
+static int read_recovery(struct pawli_request *req, const redisReply *reply, char *detail,
+                         size_t detail_len)
+{
+    enum { REMAINING = 2, CAUSE, LENGTH };
+    const char *reason = "it may have lost locks in a failover, restart or flush";
+
+    if (req->recovery == NULL || reply->elements != LENGTH || !only_ints(reply) ||
+        int_at(reply, REMAINING) < 1)
+        return PAWL_EPROTOCOL;
+    req->reply.recovery_ms = is_count(reply, REMAINING) ? int_at(reply, REMAINING) : INT32_MAX;
+    if (req->op != PAWLI_OP_INIT && int_at(reply, CAUSE) == PAWLI_RECOVERY_NO_MARKER)
+        reason = "it is new or has lost its data. If it is new, run 'pawl init' to skip the wait";
+    snprintf(detail, detail_len,
+             "recovery_period: the server grants no locks for another %lld s, because %s%s",
+             (long long)((req->reply.recovery_ms + 999) / 1000), reason,
+             req->op == PAWLI_OP_INIT
+                 ? ". If no client holds a lock, 'pawl init --force' skips the wait"
+                 : "");
+    return 0;
 }
 
 static void describe_error(const struct pawli_request *req, char *detail, size_t detail_len)
@@ -302,6 +327,8 @@ int pawli_redis_read_answer(struct pawli_request *req, const redisReply *reply, 
                  pawli_redis_error_hint(reply->element[2]->str, reply->element[2]->len));
         return 0;
     }
+    if (code == PAWL_ENOTREADY)
+        return read_recovery(req, reply, detail, detail_len);
     if (code != PAWL_EINVAL && code != PAWL_EVERSION)
         rc = read_by_op(req, reply);
     if (rc == 0)

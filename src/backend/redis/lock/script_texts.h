@@ -22,6 +22,8 @@ extern const struct pawli_script_text pawli_script_force;
 extern const struct pawli_script_text pawli_script_claim;
 extern const struct pawli_script_text pawli_script_set_if;
 extern const struct pawli_script_text pawli_script_probe;
+extern const struct pawli_script_text pawli_script_reclaim;
+extern const struct pawli_script_text pawli_script_init;
 
 /* All scripts, NULL-terminated. */
 extern const struct pawli_script_text *const pawli_script_texts[];

@@ -5,6 +5,7 @@
 --   {PAWL_OK, now_us, token, hold count, ttl_ms, remaining lifetime in ms (0: not reported)}
 --   {PAWL_BUSY or QUEUED, now_us, ttl_ms, ticket, 1 if first in the queue, handoff notification}
 --   {PAWL_NOT_OWNER, now_us}   the hold id was canceled
+--   {PAWL_ENOTREADY, ...}      see check_recovery
 --   {error code, now_us}, {PAWL_ESERVER, now_us, message}
 local lock, queue, counter = KEYS[1], KEYS[2], KEYS[3]
 local hold = {owner = ARGV[1], id = ARGV[2], lease_ms = ARGV[3], max_lifetime_ms = ARGV[4],
@@ -19,6 +20,12 @@ if not (lease_ms >= 1 and tonumber(hold.max_lifetime_ms) and min_token and hold.
 end
 -- model: exactly_once/late
 if now_us - not_after_us > 0 then return {PAWL_EDEADLINE, now_us} end
+-- model: recovery/acquire
+if KEYS[4] then
+  --@import check_recovery
+  local recovering = check_recovery(KEYS[4], table.remove(ARGV), now_us)
+  if recovering then return recovering end
+end
 
 local existing_keys = redis.call('EXISTS', lock, queue)
 if existing_keys == 0 then

@@ -15,8 +15,9 @@ local claimed_token, claimed_owner = tonumber(fields[1] or 0), fields[2]
 if fields.err or not claimed_token then return {PAWL_EWRONGTYPE, 0} end
 
 -- model: lease/claim
-if token == claimed_token and owner == claimed_owner then return {PAWL_OK, 0} end
-if token <= claimed_token then return {PAWL_STALE_TOKEN, 0} end
+local is_retry = token == claimed_token and owner == claimed_owner
+if token <= claimed_token and not is_retry then return {PAWL_STALE_TOKEN, 0} end
 local reply = redis.pcall('HSET', claim, 'token', token_text, 'owner', owner)
 if type(reply) == 'table' then return {PAWL_ESERVER, 0, reply.err} end
+redis.call('PEXPIRE', claim, tostring(CLAIM_TTL_MS))
 return {PAWL_OK, 0}

@@ -5,14 +5,20 @@
 --
 -- Replies:
 --   {PAWL_OK, now_us, ttl_ms}
+--   {PAWL_ENOTREADY, ...}   see check_recovery
 --   {PAWL_NOT_OWNER, PAWL_LOST_REVOKED or PAWL_EINVAL, now_us}, {PAWL_ESERVER, now_us, message}
 local lock = KEYS[1]
 local owner, hold_id, token, lease_ms = ARGV[1], ARGV[2], ARGV[3], tonumber(ARGV[4])
-local old_hold_id = ARGV[5]
 
 --@import server_time, is_wrong_type, parse_grant, raise_ttl
 local now_us = server_time()
 if not (lease_ms and lease_ms >= 1) then return {PAWL_EINVAL, now_us} end
+if KEYS[2] then
+  --@import check_recovery
+  local recovering = check_recovery(KEYS[2], table.remove(ARGV), now_us)
+  if recovering then return recovering end
+end
+local old_hold_id = ARGV[5]
 
 local fields = redis.pcall('HMGET', lock, FIELD_GRANT, owner, HOLD_PREFIX .. hold_id, FIELD_REVOKED)
 if fields.err and not is_wrong_type(fields.err) then return {PAWL_ESERVER, now_us, fields.err} end

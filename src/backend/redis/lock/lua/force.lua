@@ -22,7 +22,10 @@ local grant = key_type == 'hash' and parse_grant(redis.call('HMGET', lock, FIELD
 if token ~= '0' and not (grant and grant.token == token) then return {PAWL_NOT_OWNER, now_us} end
 if not grant and not (immediate and allow_foreign) then return {PAWL_EINVAL, now_us} end
 
-if not immediate then
+--@import check_recovery
+local recovering = KEYS[4] and check_recovery(KEYS[4], table.remove(ARGV), now_us)
+-- During a recovery the holder would reclaim a deleted lock, so revoke it instead.
+if not immediate or (recovering and grant) then
   -- Without a TTL, a revoked lock would never end.
   local _, err = raise_ttl(lock, grant, REPAIR_ONLY, math.floor(now_us / 1000))
   if err then return {PAWL_ESERVER, now_us, err} end
@@ -33,6 +36,7 @@ end
 
 local reply = redis.pcall('DEL', lock)
 if type(reply) == 'table' then return {PAWL_ESERVER, now_us, reply.err} end
+if recovering then return {PAWL_OK, now_us} end
 if redisson_channel ~= '' then
   announce_release(lock, queue, redisson_channel, now_us)
 elseif redis.call('EXISTS', queue) == 1 then

@@ -15,6 +15,21 @@ local key_type = redis.call('TYPE', lock).ok
 local code = check_key(lock, key_type)
 if code then return {code, now_us} end
 
+if KEYS[4] then
+  --@import check_recovery
+  local recovering, start_us = check_recovery(KEYS[4], table.remove(ARGV), now_us)
+  if start_us then
+    -- The old primary may have served these waiters. They must start again with new hold ids.
+    local reply = {PAWL_OK, now_us, NO_KEY, 0, ''}
+    for i = 3, #ARGV, 4 do
+      redis.pcall('ZREM', queue, ARGV[i + 3])
+      reply[#reply + 1] = WAITER_ABSENT
+    end
+    return reply
+  end
+  if recovering then return recovering end
+end
+
 local notification = ''
 local outcome, pause_ms
 if redis.call('EXISTS', queue) == 1 then

@@ -7,6 +7,7 @@
 local lock, queue, counter = KEYS[1], KEYS[2], KEYS[3]
 local owner, hold_id, min_token, subscriber = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
 -- Optional arguments.
+local recovery_period = KEYS[4] and table.remove(ARGV)
 local tombstone_until_us, entry, redisson_channel = ARGV[5] or '0', ARGV[6] or '', ARGV[7] or ''
 
 local hold_field = HOLD_PREFIX .. hold_id
@@ -31,6 +32,23 @@ else
   code, count = PAWL_NOT_OWNER, tonumber(stored_count or 0) or 0
   -- model: handoff/leave
   if entry ~= '' and redis.pcall('ZREM', queue, entry) == 1 then delete_queue_if_unused(queue) end
+end
+
+-- model: recovery/release
+if recovery_period then
+  --@import server_time, check_recovery
+  now_us = server_time()
+  local recovering, _, end_us = check_recovery(KEYS[4], recovery_period, now_us)
+  if recovering then
+    -- There is no handoff, and a delayed reclaim must not restore this hold.
+    --@import write_tombstone
+    local until_us = math.max(end_us or now_us, tonumber(tombstone_until_us))
+    local err = write_tombstone(queue, hold_id, until_us, now_us)
+    if err and not is_held then return {PAWL_ESERVER, now_us, err} end
+    -- The recovery period has protected a hold that the server lost, so that is no loss.
+    if end_us then code = count > 0 and PAWL_STILL_HELD or PAWL_OK end
+    return {code, now_us, count, ''}
+  end
 end
 
 if code == PAWL_OK and redisson_channel ~= '' then

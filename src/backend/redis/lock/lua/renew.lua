@@ -3,11 +3,18 @@
 -- Replies:
 --   {PAWL_OK, now_us, then for each lock that did not get exactly its lease:
 --    its 1-based index, PAWL_OK, PAWL_LOST_TAKEN or PAWL_LOST_REVOKED, and ttl_ms}
+--   {PAWL_ENOTREADY, ...}   see check_recovery; the client then reclaims each lock
 --   {PAWL_EINVAL, now_us}, {PAWL_ESERVER, now_us, message}
 --@import server_time, is_wrong_type, parse_grant, raise_ttl
 local now_us = server_time()
 local now_ms = math.floor(now_us / 1000)
 local locks, args = KEYS, ARGV
+-- model: recovery/renew
+if #args == 3 * (#locks - 1) + 1 then
+  --@import check_recovery
+  local recovering = check_recovery(table.remove(KEYS), table.remove(ARGV), now_us)
+  if recovering then return recovering end
+end
 if #args ~= 3 * #locks then return {PAWL_EINVAL, now_us} end
 
 local reply = {PAWL_OK, now_us}

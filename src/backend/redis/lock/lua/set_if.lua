@@ -17,4 +17,5 @@ local key_type = redis.call('TYPE', resource).ok
 if key_type ~= 'none' and key_type ~= 'string' then return {PAWL_EWRONGTYPE, 0} end
 local reply = redis.pcall('SET', resource, value)
 if reply.err then return {PAWL_ESERVER, 0, reply.err} end
+redis.call('PEXPIRE', claim, tostring(CLAIM_TTL_MS))
 return {PAWL_OK, 0}

@@ -1,0 +1,24 @@
+-- Ends the recovery period of a new deployment, and raises one token counter. Idempotent.
+--
+-- Replies: {PAWL_OK, now_us}, or those of check_recovery if the server seems to have lost data
+local counter, marker = KEYS[3], KEYS[4]
+local token_offset, force = ARGV[1], ARGV[2] == '1'
+
+--@import server_time, check_recovery, raise_counter
+local now_us = server_time()
+if marker then
+  local recovering, start_us = check_recovery(marker, table.remove(ARGV), now_us)
+  if recovering and not start_us then return recovering end
+  if recovering and not force then
+    -- A flush or a promotion explains a missing marker too.
+    local info = redis.call('INFO', 'all')
+    if recovering[4] ~= RECOVERY_NO_MARKER or string.find(info, 'cmdstat_flush') or
+       string.find(info, 'second_repl_offset:%d') then
+      return recovering
+    end
+  end
+  if recovering then redis.call('HSET', marker, 'wait', '0') end
+end
+-- Tokens are at least the server time, so a much smaller offset needs no counter.
+if token_offset + MAX_TOKEN_LEAD > now_us then raise_counter(counter, token_offset, now_us) end
+return {PAWL_OK, now_us}
