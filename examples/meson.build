@@ -3,4 +3,5 @@
 
 subdir('hello')
 subdir('epoll')
+subdir('leader')
 subdir('orders')

@@ -773,6 +773,53 @@ int pawl_lock_release_async(struct pawl_lock *lock, pawl_done_cb cb, void *arg);
  */
 int pawl_lock_extend_async(struct pawl_lock *lock, int64_t lease_ms, pawl_done_cb cb, void *arg);
 
+/* ==== Multi-key locks ==== */
+
+#define PAWL_KEYS_MAX 256 /* Names in one multi-key lock. */
+
+/* A lock name, with the rules of pawl_lock_acquire(). */
+struct pawl_key {
+    const void *data;
+    size_t len;
+};
+
+/**
+ * Acquire several locks as one handle: all of them within one wait timeout, or none.
+ *
+ * The locks are acquired in bytewise order of their names, so these calls cannot deadlock each
+ * other. Each lock's maximum hold time counts from its own grant. Losing one lock loses the handle;
+ * the others stay held until it is released.
+ *
+ * pawl_lock_key(), pawl_lock_token() and pawl_lock_hold_count() describe the first name in that
+ * order. Extend, export, pawl_fence_claim() and min_hold_ms return PAWL_ENOTSUP.
+ *
+ * @param keys   The names, in any order. Duplicates count once. Copied.
+ * @param n_keys 1 to PAWL_KEYS_MAX.
+ * @return As pawl_lock_acquire(). PAWL_EINDETERMINATE also means that one lock was lost while the
+ *         call waited for another.
+ * @note Thread-safe. Example: docs/modes/multi-key.md.
+ */
+int pawl_lock_acquire_many(struct pawl_client *client, const struct pawl_key *keys, size_t n_keys,
+                           const struct pawl_lock_options *opts, struct pawl_lock **ret_lock);
+
+/**
+ * Start pawl_lock_acquire_many() without blocking.
+ *
+ * @return As pawl_lock_acquire_async().
+ * @note Thread-safe.
+ */
+int pawl_lock_acquire_many_async(struct pawl_client *client, const struct pawl_key *keys,
+                                 size_t n_keys, const struct pawl_lock_options *opts,
+                                 pawl_acquire_cb cb, void *arg, uint64_t *ret_id);
+
+/**
+ * Get the fencing token for one name of a multi-key lock.
+ *
+ * @return The token, or 0 if the handle does not include that name.
+ * @note Thread-safe.
+ */
+uint64_t pawl_lock_key_token(const struct pawl_lock *lock, const void *key, size_t key_len);
+
 /* ==== Inspection and administration ==== */
 
 enum pawl_lock_kind {

@@ -85,7 +85,7 @@ static int create_handle(struct pawl_client *client, const void *key, size_t key
     return 0;
 }
 
-static int prepare_acquire(struct pawl_client *client, const void *key, size_t key_len,
+static int prepare_acquire(struct pawl_client *client, const struct pawl_key *keys, size_t n_keys,
                            const struct pawl_lock_options *opts, struct pawl_lock **ret_lock)
 {
     char detail[PAWLI_DETAIL_LEN];
@@ -98,7 +98,23 @@ static int prepare_acquire(struct pawl_client *client, const void *key, size_t k
     rc = pawli_lock_options_read(opts, &client->opts, detail, sizeof detail, &all, &settings);
     if (rc < 0)
         return pawli_fail_text(rc, detail);
-    return create_handle(client, key, key_len, &all, &settings, ret_lock);
+    if (keys == NULL || n_keys < 1 || n_keys > PAWL_KEYS_MAX)
+        return pawli_fail(PAWL_EINVAL, "n_keys=%zu: keys must be an array of 1 to %d names", n_keys,
+                          PAWL_KEYS_MAX);
+    if (n_keys > 1 && all.min_hold_ms != 0)
+        return pawli_fail(PAWL_ENOTSUP, "a multi-key lock does not support a minimum hold time");
+    for (size_t i = 0; i < n_keys && rc == 0; i++) {
+        struct pawl_lock *part = NULL;
+
+        rc = create_handle(client, keys[i].data, keys[i].len, &all, &settings, &part);
+        if (rc == 0) {
+            all.owner = part->owner;
+            pawli_lock_add_part(ret_lock, part);
+        }
+    }
+    if (rc < 0 && *ret_lock != NULL)
+        pawli_lock_unref(*ret_lock);
+    return rc;
 }
 
 /* Gives the handle to the user, or frees it. The lock may have been lost, or the client closed,
@@ -134,13 +150,21 @@ static int run_acquire(struct pawl_lock *lock)
 int pawl_lock_acquire(struct pawl_client *client, const void *key, size_t key_len,
                       const struct pawl_lock_options *opts, struct pawl_lock **ret_lock)
 {
+    struct pawl_key only = { key, key_len };
+
+    return pawl_lock_acquire_many(client, &only, 1, opts, ret_lock);
+}
+
+int pawl_lock_acquire_many(struct pawl_client *client, const struct pawl_key *keys, size_t n_keys,
+                           const struct pawl_lock_options *opts, struct pawl_lock **ret_lock)
+{
     PAWLI_NO_THREAD_CANCEL;
     struct pawl_lock *lock = NULL;
     int rc;
 
     if (ret_lock == NULL)
         return pawli_fail(PAWL_EINVAL, "ret_lock is NULL");
-    rc = prepare_acquire(client, key, key_len, opts, &lock);
+    rc = prepare_acquire(client, keys, n_keys, opts, &lock);
     return rc < 0 ? rc : deliver_handle(lock, run_acquire(lock), ret_lock);
 }
 
@@ -157,13 +181,22 @@ int pawl_lock_acquire_async(struct pawl_client *client, const void *key, size_t 
                             const struct pawl_lock_options *opts, pawl_acquire_cb cb, void *arg,
                             uint64_t *ret_id)
 {
+    struct pawl_key only = { key, key_len };
+
+    return pawl_lock_acquire_many_async(client, &only, 1, opts, cb, arg, ret_id);
+}
+
+int pawl_lock_acquire_many_async(struct pawl_client *client, const struct pawl_key *keys,
+                                 size_t n_keys, const struct pawl_lock_options *opts,
+                                 pawl_acquire_cb cb, void *arg, uint64_t *ret_id)
+{
     struct pawli_operation *op;
     struct pawl_lock *lock = NULL;
     int rc;
 
     if (cb == NULL)
         return pawli_fail(PAWL_EINVAL, "cb is NULL");
-    rc = prepare_acquire(client, key, key_len, opts, &lock);
+    rc = prepare_acquire(client, keys, n_keys, opts, &lock);
     if (rc < 0)
         return rc;
     op = pawli_lock_acquire_op(lock);
@@ -266,9 +299,16 @@ int pawl_lock_check(struct pawl_lock *lock)
 
     if (rc < 0)
         return rc;
-    if (atomic_load(&lock->released) && atomic_load(&lock->lease->lost) == 0)
-        return pawli_status(PAWL_NOT_OWNER);
-    return pawli_status(pawli_lease_check(lock->lease));
+    for (const struct pawl_lock *part = lock; part != NULL; part = part->next) {
+        bool released = atomic_load(&lock->released) && atomic_load(&part->lease->lost) == 0;
+        int state = released ? PAWL_NOT_OWNER : pawli_lease_check(part->lease);
+
+        if (pawl_is_lost(state))
+            return pawli_status(state);
+        if (state != 0 && rc != PAWL_UNCONFIRMED)
+            rc = state;
+    }
+    return pawli_status(rc);
 }
 
 static int64_t clamp_to_ms(int64_t duration_ns)
@@ -278,18 +318,33 @@ static int64_t clamp_to_ms(int64_t duration_ns)
 
 int64_t pawl_lock_remaining_ms(struct pawl_lock *lock)
 {
+    int64_t least_ns = PAWLI_NEVER;
     int rc = pawl_lock_check(lock);
 
-    return rc == 0 || rc == PAWL_EXPIRING ? clamp_to_ms(pawli_lease_remaining_ns(lock->lease)) : 0;
+    if (rc != 0 && rc != PAWL_EXPIRING)
+        return 0;
+    for (const struct pawl_lock *part = lock; part != NULL; part = part->next) {
+        int64_t remaining_ns = pawli_lease_remaining_ns(part->lease);
+
+        if (remaining_ns < least_ns)
+            least_ns = remaining_ns;
+    }
+    return clamp_to_ms(least_ns);
 }
 
 int64_t pawl_lock_max_hold_remaining_ms(struct pawl_lock *lock)
 {
+    int64_t end_ns = PAWLI_NEVER;
+
     if (lock == NULL)
         return 0;
-    if (lock->lease->max_end_ns == PAWLI_NEVER)
+    for (const struct pawl_lock *part = lock; part != NULL; part = part->next) {
+        if (part->lease->max_end_ns < end_ns)
+            end_ns = part->lease->max_end_ns;
+    }
+    if (end_ns == PAWLI_NEVER)
         return PAWL_UNLIMITED;
-    return clamp_to_ms(lock->lease->max_end_ns - pawli_loop_now_ns(lock->client->loop));
+    return clamp_to_ms(end_ns - pawli_loop_now_ns(lock->client->loop));
 }
 
 int64_t pawl_lock_lease_ms(const struct pawl_lock *lock)
@@ -300,6 +355,18 @@ int64_t pawl_lock_lease_ms(const struct pawl_lock *lock)
 uint64_t pawl_lock_token(const struct pawl_lock *lock)
 {
     return lock == NULL ? 0 : lock->lease->token;
+}
+
+uint64_t pawl_lock_key_token(const struct pawl_lock *lock, const void *key, size_t key_len)
+{
+    for (const struct pawl_lock *part = lock; part != NULL && key != NULL; part = part->next) {
+        size_t len;
+        const void *name = pawl_lock_key(part, &len);
+
+        if (len == key_len && memcmp(name, key, len) == 0)
+            return part->lease->token;
+    }
+    return 0;
 }
 
 int pawl_lock_hold_count(const struct pawl_lock *lock)
@@ -342,8 +409,10 @@ int pawl_lock_fd(struct pawl_lock *lock)
         return existing;
     }
     /* Report what happened before the descriptor existed. */
-    if (lock->lease->lost != 0 || lock->lease->expiring || lock->client->closed)
-        pawli_event_fd_signal(fd);
+    for (const struct pawl_lock *part = lock; part != NULL; part = part->next) {
+        if (part->lease->lost != 0 || part->lease->expiring || lock->client->closed)
+            pawli_event_fd_signal(fd);
+    }
     return fd;
 }
 
@@ -355,7 +424,7 @@ static int prepare_extend(struct pawl_lock *lock, int64_t lease_ms, struct pawli
     int rc = pawl_lock_check(lock);
 
     if (rc == 0 || rc == PAWL_UNCONFIRMED)
-        rc = pawli_client_require(lock->client, PAWL_CAP_EXTEND, "extending a lease");
+        rc = pawli_lock_require(lock, PAWL_CAP_EXTEND, "extending a lease");
     if (rc != 0)
         return rc;
     if (lease_ms == PAWL_DEFAULT)
@@ -407,7 +476,7 @@ int pawl_lock_export(struct pawl_lock *lock, char *text, size_t size)
                           PAWL_EXPORT_SIZE);
     rc = pawl_lock_check(lock);
     if (rc == 0 || rc == PAWL_UNCONFIRMED || rc == PAWL_EXPIRING)
-        rc = pawli_client_require(lock->client, PAWL_CAP_ATTACH, "moving a hold between processes");
+        rc = pawli_lock_require(lock, PAWL_CAP_ATTACH, "moving a hold between processes");
     if (rc != 0)
         return rc;
     exported = (struct pawli_export){ .token = lock->lease->token,

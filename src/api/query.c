@@ -174,7 +174,7 @@ static int run_fenced(struct pawl_lock *lock, const void *resource, size_t resou
     int rc = pawl_lock_check(lock);
 
     if (rc == 0 || rc == PAWL_EXPIRING || rc == PAWL_UNCONFIRMED)
-        rc = pawli_client_require(lock->client, PAWL_CAP_FENCED_SET, "storing fenced values");
+        rc = pawli_lock_require(lock, PAWL_CAP_FENCED_SET, "storing fenced values");
     if (rc == 0)
         rc = query_new(lock->client, resource, resource_len, query, &q);
     if (rc != 0)

@@ -7,13 +7,22 @@
 #include "core/validity.h"
 #include "util/printable.h"
 
+#define NORMAL_REPLY_NS (200 * PAWLI_NS_PER_MS)
+
 /* ---- Release ---- */
 
-static void end_release(struct pawl_lock *lock, int result)
+/* The release of a lock ends with that of its last part. A loss outranks any other result. */
+static void end_release(struct pawl_lock *part, int result)
 {
-    lock->release.pending = false;
-    pawli_loop_timer_clear(lock->client->loop, &lock->release.timer);
-    pawli_operation_end(&lock->release_op, result, lock->release.detail);
+    struct pawl_lock *lock = part->first;
+
+    part->release.pending = false;
+    pawli_loop_timer_clear(lock->client->loop, &part->release.timer);
+    if (!pawl_is_lost(lock->release.result) &&
+        (lock->release.result == 0 || result < 0 || pawl_is_lost(result)))
+        lock->release.result = result;
+    if (--lock->release.parts_pending == 0)
+        pawli_operation_end(&lock->release_op, lock->release.result, part->release.detail);
 }
 
 /* The caller stops waiting. The backend keeps retrying. */
@@ -29,7 +38,9 @@ static void on_release_timeout(struct pawli_timer *timer)
                    lock->release.detail != NULL ? lock->release.detail : pawl_strerror(error),
                    (long long)(left_ns < 0 ? 0 : left_ns / PAWLI_NS_PER_MS));
     lock->release.caller_waiting = false;
-    (void)pawli_operation_finish(&lock->release_op, error, detail);
+    if (pawl_is_lost(lock->first->release.result))
+        error = lock->first->release.result;
+    (void)pawli_operation_finish(&lock->first->release_op, error, detail);
 }
 
 static void on_release_failed(struct pawli_hold *hold, int error, const char *detail)
@@ -94,9 +105,9 @@ static void on_released(struct pawli_hold *hold, int result, int hold_count)
     }
 }
 
-static void start_release(struct pawli_task *task)
+static void release_part(struct pawl_lock *lock)
 {
-    struct pawl_lock *lock = PAWLI_CONTAINER(task, struct pawl_lock, release_op.start);
+    const struct pawli_operation *op = &lock->first->release_op;
     struct pawl_client *client = lock->client;
     const struct pawli_lease_fsm *fsm = &lock->lease->fsm;
     int lost;
@@ -106,15 +117,29 @@ static void start_release(struct pawli_task *task)
     lost = atomic_load(&lock->lease->lost);
     if (lost != 0 || client->stopped) {
         pawli_lock_release_hold(lock, lost);
-        pawli_operation_end(&lock->release_op, client->stopped ? PAWL_ECLOSED : lost, NULL);
+        end_release(lock, client->stopped ? PAWL_ECLOSED : lost);
         return;
     }
     lock->release.pending = true;
-    lock->release.caller_waiting = lock->release_op.blocking || lock->release_op.deliver != NULL;
+    lock->release.caller_waiting = op->blocking || op->deliver != NULL;
     if (lock->release.caller_waiting)
         pawli_loop_timer_set(client->loop, &lock->release.timer,
                              pawli_client_after_ns(client, client->opts.release_timeout_ms));
     pawli_lock_release_hold(lock, 0);
+}
+
+/* After a failed multi-key acquire, only the leading parts have a lease. */
+static void start_release(struct pawli_task *task)
+{
+    struct pawl_lock *lock = PAWLI_CONTAINER(task, struct pawl_lock, release_op.start);
+    struct pawl_lock *part;
+
+    pawli_lock_ref(lock);
+    for (part = lock; part != NULL && part->lease != NULL; part = part->next)
+        lock->release.parts_pending++;
+    for (part = lock; part != NULL && part->lease != NULL; part = part->next)
+        release_part(part);
+    pawli_lock_unref(lock);
 }
 
 static void detach_hold(struct pawl_lock *lock)
@@ -129,8 +154,10 @@ static void start_detach(struct pawli_task *task)
 {
     struct pawl_lock *lock = PAWLI_CONTAINER(task, struct pawl_lock, release_op.start);
 
-    pawli_lease_leave(lock);
-    detach_hold(lock);
+    for (struct pawl_lock *part = lock; part != NULL; part = part->next) {
+        pawli_lease_leave(part);
+        detach_hold(part);
+    }
     pawli_operation_end(&lock->release_op, 0, NULL);
 }
 
@@ -248,6 +275,39 @@ static int accept_grant(struct pawl_lock *lock, int result, const struct pawli_g
     return rc;
 }
 
+static void end_acquire(struct pawl_lock *lock, int result, const char *detail)
+{
+    if (result != 0 && lock->lease != NULL)
+        release_in_background(lock, false); /* roll back the parts that were granted */
+    if (!pawli_operation_finish(&lock->acquire_op, result, detail) && result == 0)
+        release_in_background(lock, is_attach(lock)); /* the caller canceled or timed out */
+    pawli_operation_unref(&lock->acquire_op);
+}
+
+/* True if busy parts used up the timeout, so that a missing reply for this one is not an outage. */
+static bool started_too_late(const struct pawl_lock *part)
+{
+    bool waited = false;
+
+    for (const struct pawl_lock *earlier = part->first; earlier != part; earlier = earlier->next)
+        waited |= earlier->waited;
+    return waited && part->hold.deadline_ns - part->hold.started_ns < NORMAL_REPLY_NS;
+}
+
+static void acquire_part(struct pawl_lock *lock);
+
+static void acquire_next_part(const struct pawl_lock *granted)
+{
+    if (atomic_load(&granted->first->acquire_op.state) != PAWLI_OPERATION_PENDING) {
+        end_acquire(granted->first, PAWL_CANCELED, NULL);
+        return;
+    }
+    granted->next->hold.started_ns = pawli_loop_now_ns(granted->client->loop);
+    granted->next->hold.deadline_ns = granted->hold.deadline_ns;
+    granted->next->hold.try_once = granted->hold.try_once;
+    acquire_part(granted->next);
+}
+
 static void on_acquired(struct pawli_hold *hold, int result, const struct pawli_grant *grant,
                         const char *detail)
 {
@@ -256,11 +316,14 @@ static void on_acquired(struct pawli_hold *hold, int result, const struct pawli_
     lock->state = PAWLI_HOLD_ENDING;
     if (grant != NULL)
         result = accept_grant(lock, result, grant);
+    if (result == PAWL_EINDETERMINATE && started_too_late(lock))
+        result = PAWL_TIMEOUT;
     if (!is_attach(lock))
         count_acquire(lock, result, grant != NULL && grant->hold_count > 1);
-    if (!pawli_operation_finish(&lock->acquire_op, result, detail) && result == 0)
-        release_in_background(lock, is_attach(lock)); /* the caller canceled or timed out */
-    pawli_operation_unref(&lock->acquire_op);
+    if (result == 0 && lock->next != NULL)
+        acquire_next_part(lock);
+    else
+        end_acquire(lock->first, result, detail);
 }
 
 static void on_waiting(struct pawli_hold *hold)
@@ -302,16 +365,16 @@ static const struct pawli_hold_events hold_events = {
     .finished = on_finished,
 };
 
-static void start_acquire(struct pawli_task *task)
+static void acquire_part(struct pawl_lock *lock)
 {
-    struct pawl_lock *lock = PAWLI_CONTAINER(task, struct pawl_lock, acquire_op.start);
     struct pawl_client *client = lock->client;
     int rc = atomic_load(&client->closed) ? PAWL_ECLOSED : pawli_loop_timer_reserve(client->loop);
 
     if (rc < 0) {
-        pawli_operation_end(&lock->acquire_op, rc, NULL);
+        end_acquire(lock->first, rc, NULL);
         return;
     }
+    lock->hold.owner = lock->owner->text;
     pawli_list_append(&client->active_locks, &pawli_lock_ref(lock)->active_link);
     if (is_attach(lock)) {
         rc = client->backend->attach(client->store, &lock->hold, lock->exported_id,
@@ -327,6 +390,11 @@ static void start_acquire(struct pawli_task *task)
     }
 }
 
+static void start_acquire(struct pawli_task *task)
+{
+    acquire_part(PAWLI_CONTAINER(task, struct pawl_lock, acquire_op.start));
+}
+
 static void cancel_acquire(struct pawl_lock *lock, int result)
 {
     if (lock->state != PAWLI_HOLD_ACQUIRING)
@@ -339,7 +407,8 @@ static void on_cancel(struct pawli_task *task)
 {
     struct pawl_lock *lock = PAWLI_CONTAINER(task, struct pawl_lock, acquire_op.cancel);
 
-    cancel_acquire(lock, PAWL_CANCELED);
+    for (struct pawl_lock *part = lock; part != NULL; part = part->next)
+        cancel_acquire(part, PAWL_CANCELED);
     pawli_operation_unref(&lock->acquire_op);
 }
 
@@ -353,7 +422,6 @@ struct pawli_operation *pawli_lock_acquire_op(struct pawl_lock *lock)
     struct pawli_hold *hold = &lock->hold;
     int64_t wait_ms = is_attach(lock) ? 0 : lock->settings.wait_ms;
 
-    hold->owner = lock->owner->text;
     hold->started_ns = pawli_loop_now_ns(lock->client->loop);
     hold->try_once = wait_ms == 0;
     if (wait_ms == PAWL_FOREVER)
@@ -379,6 +447,7 @@ struct pawl_lock *pawli_lock_new(struct pawl_client *client, const struct pawl_l
     atomic_init(&lock->fd, -1);
     atomic_init(&lock->lease_ms, settings->lease_ms);
     lock->client = pawli_client_ref(client);
+    lock->first = lock;
     lock->settings = *settings;
     lock->release.timer.fire = on_release_timeout;
     lock->hold = (struct pawli_hold){ .events = &hold_events,
@@ -392,6 +461,30 @@ struct pawl_lock *pawli_lock_new(struct pawl_client *client, const struct pawl_l
     pawli_list_init(&lock->hold.link);
     pawli_pending_events_init(&lock->events, lock, opts->on_event, opts->on_event_arg);
     return lock;
+}
+
+static int compare_names(const struct pawli_name *a, const struct pawli_name *b)
+{
+    int order = memcmp(a->text, b->text, a->len < b->len ? a->len : b->len);
+
+    return order != 0 ? order : (int)a->len - (int)b->len;
+}
+
+/* All clients acquire parts in the same order, so they cannot deadlock. */
+void pawli_lock_add_part(struct pawl_lock **lock, struct pawl_lock *part)
+{
+    struct pawl_lock **link = lock;
+
+    while (*link != NULL && compare_names((*link)->hold.name, part->hold.name) < 0)
+        link = &(*link)->next;
+    if (*link != NULL && pawli_name_equal((*link)->hold.name, part->hold.name)) {
+        pawli_lock_unref(part);
+        return;
+    }
+    part->next = *link;
+    *link = part;
+    for (struct pawl_lock *each = *lock; each != NULL; each = each->next)
+        each->first = *lock;
 }
 
 /* ---- Extend ---- */
@@ -480,7 +573,7 @@ static void release_for_close(struct pawl_lock *lock)
 {
     postpone_close(lock->client); /* queuing the releases takes time too */
     if (lock->state == PAWLI_HOLD_GRANTED)
-        release_in_background(lock, false);
+        release_in_background(lock->first, false);
 }
 
 void pawli_holds_drain(struct pawl_client *client)

@@ -10,6 +10,9 @@
 struct pawl_lock *pawli_lock_new(struct pawl_client *client, const struct pawl_lock_options *opts,
                                  const struct pawli_lock_settings *settings);
 
+/* Adds a new handle to the chain at *lock, which may be empty. Takes its reference. */
+void pawli_lock_add_part(struct pawl_lock **lock, struct pawl_lock *part);
+
 /* Acquires the lock, or attaches if exported_id is set. The operation has its own reference. */
 struct pawli_operation *pawli_lock_acquire_op(struct pawl_lock *lock);
 /* Returns NULL if the handle was already released or detached. */

@@ -43,11 +43,20 @@ void pawli_lock_unref(struct pawl_lock *lock)
     if (lock->fd >= 0)
         close(lock->fd);
     free(lock->release.detail);
+    if (lock->next != NULL)
+        pawli_lock_unref(lock->next);
     lease_unref(lock->lease);
     pawli_name_unref(lock->hold.name);
     pawli_owner_unref(lock->owner);
     pawli_client_unref(lock->client);
     free(lock);
+}
+
+int pawli_lock_require(const struct pawl_lock *lock, unsigned capability, const char *feature)
+{
+    if (lock->next != NULL)
+        return pawli_fail(PAWL_ENOTSUP, "a multi-key lock does not support %s", feature);
+    return pawli_client_require(lock->client, capability, feature);
 }
 
 static struct pawl_lock *lock_at(struct pawli_list *link)
@@ -109,15 +118,32 @@ void pawli_lock_signal_fd(struct pawl_lock *lock)
         pawli_event_fd_signal(fd);
 }
 
-static void notify_handle(struct pawl_lock *lock, enum pawl_event event, int result)
+/* Records an event of one part. Returns true if it changes the state of the whole lock. */
+static bool record_event(struct pawl_lock *part, enum pawl_event event)
 {
-    if (event == PAWL_EVENT_RECOVERED && !lock->at_risk)
-        return; /* it joined the lease after PAWL_EVENT_AT_RISK */
+    struct pawl_lock *lock = part->first;
+    bool at_risk = event == PAWL_EVENT_AT_RISK;
+
+    if (lock->lost_notified || (lock->expiring_notified && event != PAWL_EVENT_LOST))
+        return false;
+    if (event == PAWL_EVENT_EXPIRING || event == PAWL_EVENT_LOST) {
+        lock->expiring_notified = event == PAWL_EVENT_EXPIRING;
+        lock->lost_notified = event == PAWL_EVENT_LOST;
+        return true;
+    }
+    if (part->at_risk == at_risk)
+        return false; /* it joined the lease after PAWL_EVENT_AT_RISK */
+    part->at_risk = at_risk;
+    return at_risk ? ++lock->parts_at_risk == 1 : --lock->parts_at_risk == 0;
+}
+
+static void notify_handle(struct pawl_lock *part, enum pawl_event event, int result)
+{
+    if (!record_event(part, event))
+        return;
     if (event == PAWL_EVENT_EXPIRING || event == PAWL_EVENT_LOST)
-        pawli_lock_signal_fd(lock);
-    else
-        lock->at_risk = event == PAWL_EVENT_AT_RISK;
-    pawli_notify(&lock->client->notifier, &lock->events, event, result);
+        pawli_lock_signal_fd(part->first);
+    pawli_notify(&part->client->notifier, &part->first->events, event, result);
 }
 
 static void notify_handles(struct pawli_lease *lease, enum pawl_event event, int result)

@@ -1,5 +1,8 @@
 /* Lock handles and leases. A handle stands for one hold. All handles of a client with the same
- * name and owner share one lease, which has the deadline and the watchdog. */
+ * name and owner share one lease, which has the deadline and the watchdog.
+ *
+ * A multi-key lock is a chain of handles, called parts, sorted by name. The user sees only the
+ * first part, which has the operations, the events and the file descriptor for the whole chain. */
 #ifndef PAWLI_ENGINE_LEASE_H
 #define PAWLI_ENGINE_LEASE_H
 
@@ -20,6 +23,8 @@ struct pawl_lock {
     atomic_uint refs;
     struct pawl_client *client;
     struct pawl_owner *owner;
+    struct pawl_lock *next;    /* the next part, or NULL; owns a reference */
+    struct pawl_lock *first;   /* the first part; valid until this part's acquire or release ends */
     struct pawli_lease *lease; /* set before the user gets the handle */
     _Atomic int64_t lease_ms;  /* effective lease */
     atomic_bool released;      /* the thread that sets it starts release_op */
@@ -36,7 +41,12 @@ struct pawl_lock {
     struct pawli_list active_link; /* in client->active_locks */
     bool waited;                   /* the acquire found the lock busy */
     bool at_risk;                  /* got PAWL_EVENT_AT_RISK, and no PAWL_EVENT_RECOVERED yet */
+    int parts_at_risk;
+    bool expiring_notified;
+    bool lost_notified;
     struct {
+        int parts_pending;
+        int result;          /* the most serious result of any part */
         bool pending;        /* release_op waits for the store */
         bool caller_waiting; /* and so does its caller, until the timer fires */
         bool maybe_executed; /* an attempt got no reply */
@@ -93,6 +103,8 @@ static inline struct pawl_lock *pawli_lock_of(struct pawli_hold *hold)
 struct pawl_lock *pawli_lock_ref(struct pawl_lock *lock);
 void pawli_lock_unref(struct pawl_lock *lock);
 void pawli_lock_signal_fd(struct pawl_lock *lock);
+/* Like pawli_client_require(), for a feature that also needs a lock with a single key. */
+int pawli_lock_require(const struct pawl_lock *lock, unsigned capability, const char *feature);
 
 /* Returns 0, PAWL_EXPIRING, PAWL_UNCONFIRMED or PAWL_LOST_*. Reads the clock itself, so it detects
  * an expiry even if the loop is stalled. */

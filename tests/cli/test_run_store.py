@@ -49,7 +49,7 @@ class Relay:
 
 
 def test_store_error_is_reported_and_the_job_does_not_run():
-    with folder() as top, Redis("--requirepass", "right") as closed, Redis() as redis, \
+    with folder() as top, Redis("--requirepass", "permissions") as closed, Redis() as redis, \
             Redis(tcp=True) as master, Redis("--replicaof", f"127.0.0.1 {master.port}") as replica:
         redis(*READ_ONLY)
         redis("LPUSH", "list", "x")
@@ -60,7 +60,7 @@ def test_store_error_is_reported_and_the_job_does_not_run():
         for store, key, code, word in (
                 ("redis://127.0.0.1:1", "k", UNREACHABLE, "refused"),
                 (closed, "k", DENIED, "password"), (wrong, "k", DENIED, "wrong"),
-                (reader, "k", DENIED, "right"), (replica, "k", UNREACHABLE, "replica"),
+                (reader, "k", DENIED, "permissions"), (replica, "k", UNREACHABLE, "replica"),
                 (redis, "list", REFUSED, "not a lock"), (redis, "foreign", BUSY, "another owner")):
             for wait in ("0", "300ms"):
                 done = pawl(store, "run", "--wait", wait, key, "--", "touch", f"{top}/mark")
@@ -84,7 +84,7 @@ def test_renews_and_releases_on_a_full_server():
 def test_waiter_reports_rejected_writes():
     """--quiet must not hide this, or a cron job could wait unnoticed."""
     with Redis("--maxmemory", "1") as redis, started(redis, "run", "-q", "k", "--", "true") as run:
-        assert b"at its memory limit" in run.stderr.readline()
+        assert b"memory or storage limit" in run.stderr.readline()
         redis("CONFIG", "SET", "maxmemory", "0")
         assert run.wait(10) == 0 and not held(redis)
 
@@ -135,6 +135,6 @@ def test_conflict_with_an_internal_key_is_reported():
             redis("DEL", key)
             redis("RPUSH", key, "x")
             done = pawl(redis, "run", "k", "--", "true")  # despite the unlimited wait
-            assert done.code == REFUSED and "a key of pawl's own" in done.err, done
+            assert done.code == REFUSED and "an internal pawl:* key" in done.err, done
             assert "no answer" not in done.err, done
             redis("DEL", key)

@@ -81,7 +81,7 @@ size_t count_waiters(void)
     return count;
 }
 
-static void on_acquired(void *arg, int result, struct pawl_lock *lock)
+void waiter_complete(void *arg, int result, struct pawl_lock *lock)
 {
     struct waiter *waiter = arg;
 
@@ -95,7 +95,7 @@ void waiter_start(struct waiter *waiter, struct pawl_client *client,
                   struct pawl_lock_options options)
 {
     *waiter = (struct waiter){ 0 };
-    EXPECT(pawl_lock_acquire_async(client, name, strlen(name), &options, on_acquired, waiter,
+    EXPECT(pawl_lock_acquire_async(client, name, strlen(name), &options, waiter_complete, waiter,
                                    &waiter->id),
            PAWL_OK);
 }

@@ -64,6 +64,8 @@ struct waiter {
 
 void waiter_start(struct waiter *waiter, struct pawl_client *client,
                   struct pawl_lock_options options);
+/* The completion callback. Its argument is the waiter. */
+void waiter_complete(void *arg, int result, struct pawl_lock *lock);
 /* Dispatches the completions of both clients first. */
 bool waiter_is_done(const struct waiter *waiter);
 /* Waits for the completion and returns its result. */

@@ -1,0 +1,1 @@
+executable('leader', 'leader.c', dependencies: libpawl_dep)
