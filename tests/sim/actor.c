@@ -530,9 +530,10 @@ static void admin_call(struct sim_actor *actor)
     if (w->fault_free || w->healing || sim_chance(&actor->rng, 700000))
         rc = pawl_inspect_async(actor->client->pawl, name, strlen(name), inspected, call);
     else
-        rc = pawl_force_release_async(actor->client->pawl, name, strlen(name), token,
-                                      sim_chance(&actor->rng, 500000) ? PAWL_FORCE_NOW : 0u, forced,
-                                      call);
+        rc = pawl_force_release_async(
+            actor->client->pawl, name, strlen(name), token,
+            sim_chance(&actor->rng, 500000) && !w->plan.failover ? PAWL_FORCE_NOW : 0u, forced,
+            call);
     if (rc < 0)
         sim_fail(w, "inspect or force release failed: %s", pawl_result_name(rc));
 }

@@ -105,7 +105,7 @@ bool sim_check_was_busy(struct sim_world *w, int lock, const char *owner, int64_
 {
     const struct sim_lock_state *state = &w->check->lock[lock];
 
-    if (state->foreign)
+    if (state->foreign || w->plan.failover)
         return true;
     for (size_t i = state->n_grants; i > 0; i--) {
         const struct sim_grant *grant = &state->grant[i - 1];
@@ -151,6 +151,10 @@ void sim_check_granted(struct sim_world *w, struct sim_handle *handle, int64_t s
                                              pawl_lock_owner(handle->lock));
     bool known = false;
 
+    if (w->plan.failover) {
+        sim_failover_check_granted(w, handle);
+        return;
+    }
     for (int i = 0; grant != NULL && i < grant->n_ids; i++)
         known = known || strcmp(grant->id[i], handle->lock->hold.id) == 0;
     if (!known)
@@ -180,7 +184,7 @@ static void check_deadline(struct sim_world *w, const struct sim_handle *handle)
 }
 
 /* Verifies a handle that reports held. */
-static void check_held(struct sim_world *w, struct sim_handle *handle)
+static void check_held(struct sim_world *w, const struct sim_handle *handle)
 {
     struct sim_lock_state *lock = &w->check->lock[handle->lock_number];
     const struct sim_grant *mine =
@@ -220,7 +224,7 @@ int sim_check_handle(struct sim_world *w, struct sim_handle *handle)
     rc = pawl_lock_check(handle->lock);
     w->n_checks++;
     if (rc == 0 || rc == PAWL_EXPIRING)
-        check_held(w, handle);
+        (w->plan.failover ? sim_failover_check_held : check_held)(w, handle);
     w->current = before;
     if ((rc == 0 || rc == PAWL_EXPIRING || rc == PAWL_UNCONFIRMED) && handle->loss_notified)
         sim_fail(w, "I7: %s after the LOST event", pawl_result_name(rc));
@@ -248,6 +252,8 @@ static void check_lost(struct sim_world *w, struct sim_handle *handle, int resul
                                                   handle->token, pawl_lock_owner(handle->lock));
 
     w->n_lost++;
+    if (w->plan.failover)
+        return;
     if (result == PAWL_LOST_TAKEN &&
         sim_check_hold_exists(w, handle->lock_number, handle->lock->hold.id, handle->token))
         sim_fail(w, "I7: LOST_TAKEN, but the store still has the hold");
@@ -319,14 +325,13 @@ static bool was_persisted(const struct sim_world *w, const struct fr_bytes *key)
     return false;
 }
 
-/* Token counters, fenced resources and their claims have no expiry. */
+/* Fenced resources and the recovery marker have no expiry. */
 static bool is_permanent(const struct fr_bytes *key)
 {
     for (int i = 0; i < SIM_LOCKS_MAX; i++)
         if (fr_is(key, sim_resource_name(i)))
             return true;
-    return key->len >= 7 &&
-           (memcmp(key->data, "pawl:f:", 7) == 0 || memcmp(key->data, "pawl:c:", 7) == 0);
+    return fr_is(key, "pawl:r:{0}");
 }
 
 void sim_check_empty(struct sim_world *w)

@@ -450,6 +450,8 @@ void sim_watch(void *arg, const struct fr_bytes *argv, size_t argc)
         for (size_t i = 3; i < argc; i++)
             if (argv[i].len == 32)
                 printf("              %.4s\n", argv[i].data);
+    if (check->w->plan.failover)
+        return;
     for (int i = 0; i < check->w->plan.n_locks; i++) {
         check_lock(check, &check->lock[i], &cmd);
         check_resource(check->w, &check->lock[i], &cmd);

@@ -92,6 +92,12 @@ struct sim_grant *sim_grant_of(struct sim_lock_state *lock, uint64_t token, cons
 /* Records that a fault may end @grant early. */
 void sim_grant_void(struct sim_world *w, const struct sim_lock_state *lock,
                     struct sim_grant *grant);
+/* ---- failover.c ---- */
+/* No handle reports held once a newer, conflicting one has. */
+void sim_failover_check_held(struct sim_world *w, const struct sim_handle *handle);
+/* Registers a new handle and checks all others. */
+void sim_failover_check_granted(struct sim_world *w, struct sim_handle *handle);
+
 /* ---- check_queue.c ---- */
 void sim_queue_init(struct sim_lock_state *lock);
 /* Snapshots the wait queues before a command. */

@@ -1,4 +1,5 @@
 /* Simulated client processes: clocks, scheduling, pauses, start and exit. */
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -144,6 +145,7 @@ void sim_client_open(struct sim_client *client)
     struct sim_world *w = client->w;
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
     struct sim_client *before = w->current;
+    char url[128];
     int rc;
 
     client->generation++;
@@ -159,7 +161,9 @@ void sim_client_open(struct sim_client *client)
     opts.command_timeout_ms = sim_chance(&client->rng, 300000) ? 200 : 1000;
     opts.release_timeout_ms = sim_between(&client->rng, 1, 3) * 400;
     opts.retry_max_ms = 500;
-    rc = pawl_client_open("redis+unix:///sim", &opts, &client->pawl);
+    (void)snprintf(url, sizeof url, "redis+unix:///sim?recovery_period=%lldms",
+                   (long long)w->plan.recovery_ms);
+    rc = pawl_client_open(url, &opts, &client->pawl);
     if (rc < 0)
         sim_fail(w, "a client could not be opened: %s (%s)", pawl_result_name(rc),
                  pawl_error_detail());

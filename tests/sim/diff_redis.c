@@ -304,7 +304,9 @@ static void make_script(struct diff *d)
 
     while (pawli_script_texts[n] != NULL)
         n++;
-    text = pawli_script_texts[sim_below(&d->rng, n)];
+    do /* these two depend on the replication ID */
+        text = pawli_script_texts[sim_below(&d->rng, n)];
+    while (text == &pawli_script_reclaim || text == &pawli_script_init);
     plain(d, "EVAL");
     d->argv[d->argc].data = (char *)text->text;
     d->argv[d->argc++].len = text->len;

@@ -1,6 +1,7 @@
 /* Keys, their expiry, and the commands on keys and strings of the in-memory Redis. */
 #include "fake_db.h"
 
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -246,6 +247,15 @@ static void cmd_time(struct fr_call *call)
     free(text.data);
 }
 
+/* INFO replication, for scripts. */
+static void cmd_info(struct fr_call *call)
+{
+    char text[64];
+    int len = snprintf(text, sizeof text, "master_replid:%040x\r\n", call->db->replid);
+
+    fr_bulk(call->out, text, (size_t)len);
+}
+
 static void cmd_publish(struct fr_call *call)
 {
     fr_int(call->out, call->publish == NULL
@@ -441,6 +451,7 @@ static void cmd_incrby(struct fr_call *call)
 }
 
 const struct fr_command fr_key_commands[] = {
+    { "INFO", 2, 0, cmd_info },
     { "EXISTS", -2, 0, cmd_exists },
     { "DEL", -2, FR_WRITE, cmd_del },
     { "UNLINK", -2, FR_WRITE, cmd_del },

@@ -55,6 +55,7 @@ struct fr_db {
     bool oom;       /* at the memory limit */
     bool misconf;   /* reject writes with MISCONF */
     uint64_t n_expired;
+    unsigned replid;
 };
 
 /* The context of one command. */

@@ -154,6 +154,9 @@ static void on_server(struct sim_world *w, const struct sim_fault *fault)
     case SIM_RESTART_EMPTY:
         sim_server_restart(w, fault->for_ns, fault->kind == SIM_RESTART);
         break;
+    case SIM_FAILOVER:
+        sim_failover(w, fault);
+        break;
     case SIM_SCRIPT_FLUSH:
         fr_script_flush(&w->server);
         break;
@@ -214,7 +217,7 @@ void sim_faults_start(struct sim_world *w)
         w->fault_free = false;
         sim_at(w, w->plan.fault[i].at_ns, inject, &w->plan.fault[i], i);
     }
-    if (w->plan.preempt > 0)
+    if (w->plan.preempt > 0 || w->plan.failover)
         w->fault_free = false;
 }
 

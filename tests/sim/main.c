@@ -17,6 +17,8 @@ struct options {
     int64_t run_ms;
     int64_t stop; /* stop after this many failures */
     bool quiet;
+    bool failover;
+    bool protect;
 };
 
 struct total {
@@ -131,6 +133,7 @@ static void report(const struct sim_plan *plan, struct fr_lua *lua, const struct
 {
     struct sim_plan small = *plan;
     struct sim_result last;
+    const char *failover_flag = plan->recovery_ms > 0 ? " --failover" : " --unprotected-failover";
 
     printf("seed %llu failed: %s\n", (unsigned long long)plan->seed, result->failure);
     if (!first)
@@ -140,21 +143,29 @@ static void report(const struct sim_plan *plan, struct fr_lua *lua, const struct
     (void)fails(&small, lua, &last);
     printf("shrunk: %s\n", last.failure);
     sim_plan_print(&small);
-    printf("replay: ./dev sim --seed %llu --mask %u --clients %d --actors %d --ms %lld\n",
+    printf("replay: ./dev sim --seed %llu --mask %u --clients %d --actors %d --ms %lld%s\n",
            (unsigned long long)small.seed, (unsigned)small.mask, small.n_clients, small.n_actors,
-           (long long)(small.run_ns / SIM_MS));
+           (long long)(small.run_ns / SIM_MS), small.failover ? failover_flag : "");
     (void)fflush(stdout);
 }
 
 /* ---- running ---- */
 
-static void run_one(uint64_t seed, struct fr_lua *lua, struct total *total)
+static void make_plan(struct sim_plan *plan, const struct options *options, uint64_t seed)
+{
+    sim_plan_make(plan, seed);
+    if (options->failover)
+        sim_plan_add_failovers(plan, options->protect);
+}
+
+static void run_one(const struct options *options, uint64_t seed, struct fr_lua *lua,
+                    struct total *total)
 {
     struct sim_plan plan;
     struct sim_result result;
     struct sim_result again;
 
-    sim_plan_make(&plan, seed);
+    make_plan(&plan, options, seed);
     sim_run(&plan, lua, false, &result);
     add(total, &result);
     if (result.failure[0] != '\0') {
@@ -180,7 +191,7 @@ static int run_many(const struct options *options, struct fr_lua *lua)
 
     while (i < options->seeds && total.n_failed < (uint64_t)options->stop &&
            (options->seconds == 0 || took < (double)options->seconds)) {
-        run_one((uint64_t)(options->first + i++), lua, &total);
+        run_one(options, (uint64_t)(options->first + i++), lua, &total);
         took = now_s() - from;
     }
     printf(
@@ -205,7 +216,7 @@ static int run_seed(const struct options *options, struct fr_lua *lua)
     struct sim_result result;
     struct sim_result again;
 
-    sim_plan_make(&plan, (uint64_t)options->seed);
+    make_plan(&plan, options, (uint64_t)options->seed);
     plan.mask = (uint32_t)options->mask;
     if (options->clients > 0)
         plan.n_clients = (int)options->clients;
@@ -237,7 +248,8 @@ static int usage(void)
     (void)fprintf(stderr, "usage: sim [--seeds N] [--first SEED] [--seconds S] [--hours H] "
                           "[--stop FAILURES]\n"
                           "       sim --seed S [--mask M] [--clients N] [--actors N] [--ms T] "
-                          "[--quiet]\n");
+                          "[--quiet]\n"
+                          "Both accept --failover or --unprotected-failover.\n");
     return 2;
 }
 
@@ -251,6 +263,10 @@ int main(int argc, char **argv)
     for (int i = 1; i < argc; i++) {
         if (strcmp(argv[i], "--quiet") == 0)
             options.quiet = true;
+        else if (strcmp(argv[i], "--failover") == 0)
+            options.failover = options.protect = true;
+        else if (strcmp(argv[i], "--unprotected-failover") == 0)
+            options.failover = true;
         else if (!parse_option("--seeds", &i, argc, argv, &options.seeds) &&
                  !parse_option("--first", &i, argc, argv, &options.first) &&
                  !parse_option("--seconds", &i, argc, argv, &options.seconds) &&

@@ -12,7 +12,7 @@ static const char *const names[SIM_N_FAULTS] = {
     "client step", "partition", "cut",          "silent cut",     "slow",          "replay",
     "delay",       "duplicate", "server pause", "restart",        "restart empty", "script flush",
     "evict",       "delete",    "flushall",     "server forward", "server back",   "oom",
-    "misconf",     "persist",   "foreign",
+    "misconf",     "persist",   "foreign",      "failover",
 };
 
 const char *sim_fault_name(enum sim_fault_kind kind)
@@ -131,6 +131,23 @@ void sim_plan_make(struct sim_plan *plan, uint64_t seed)
         plan->preempt = 0;
         if (plan->latency_ns > plan->lease_ms * SIM_MS / 200)
             plan->latency_ns = plan->lease_ms * SIM_MS / 200;
+    }
+}
+
+void sim_plan_add_failovers(struct sim_plan *plan, bool protect)
+{
+    plan->failover = true;
+    plan->long_lease_ppm = 0;
+    plan->recovery_ms = protect ? 2 * plan->lease_ms : 0; /* the longest lease that remains */
+    for (int i = 0; i < plan->n_faults; i++) {
+        struct sim_fault *fault = &plan->fault[i];
+        enum sim_fault_kind kind = fault->kind;
+
+        if (i % 6 == 0 || kind == SIM_EVICT || kind == SIM_DELETE || kind == SIM_FOREIGN ||
+            kind == SIM_SERVER_FORWARD || kind == SIM_SERVER_BACK) {
+            fault->kind = SIM_FAILOVER;
+            fault->amount %= 1000;
+        }
     }
 }
 

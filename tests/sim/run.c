@@ -120,6 +120,7 @@ static void tear_down(struct sim_world *w)
     sim_check_free(w->check);
     sim_conns_free(w);
     fr_db_clear(&w->server.db);
+    fr_db_clear(&w->replica);
     free(w->server.scratch.data);
     free(w->heap);
 }
@@ -161,8 +162,8 @@ void sim_run(const struct sim_plan *plan, struct fr_lua *lua, bool verbose,
     ret_result->simulated_ns = w->now_ns;
     end_clients(w);
     if (!sim_failed(w)) {
-        /* Let all tombstones expire, even after a backward clock step. */
-        sim_run_until(w, w->now_ns + 100000 * SIM_SECOND);
+        /* Let tombstones, counters and claims expire, even after a backward clock step. */
+        sim_run_until(w, w->now_ns + 200000 * SIM_SECOND);
         sim_check_empty(w);
     }
     memcpy(ret_result->failure, w->failure, sizeof w->failure);

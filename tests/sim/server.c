@@ -63,6 +63,7 @@ static void finish_restart(struct sim_world *w, void *arg, int64_t number)
 void sim_server_restart(struct sim_world *w, int64_t down_ns, bool keep_data)
 {
     w->server_down = true;
+    w->server.db.replid++;
     w->server_paused_until_ns = 0;
     fr_script_flush(&w->server);
     if (!keep_data) {

@@ -58,8 +58,9 @@ enum sim_fault_kind {
     SIM_SERVER_BACK,
     SIM_OOM,
     SIM_MISCONF,
-    SIM_PERSIST, /* an operator removes a lock's TTL */
-    SIM_FOREIGN, /* another client overwrites a lock with a string */
+    SIM_PERSIST,  /* an operator removes a lock's TTL */
+    SIM_FOREIGN,  /* another client overwrites a lock with a string */
+    SIM_FAILOVER, /* replication stalls, then the replica is promoted */
     SIM_N_FAULTS
 };
 
@@ -74,6 +75,8 @@ struct sim_fault {
 
 struct sim_plan {
     uint64_t seed;
+    bool failover;       /* see failover.c */
+    int64_t recovery_ms; /* recovery_period */
     int n_clients;
     int n_actors; /* per client */
     int n_locks;
@@ -95,6 +98,8 @@ struct sim_plan {
 };
 
 void sim_plan_make(struct sim_plan *plan, uint64_t seed);
+/* Replaces the faults that recovery_period does not cover by failovers. */
+void sim_plan_add_failovers(struct sim_plan *plan, bool protect);
 void sim_plan_print(const struct sim_plan *plan);
 const char *sim_fault_name(enum sim_fault_kind kind);
 
@@ -181,6 +186,7 @@ struct sim_world {
 
     /* the server */
     struct fr_server server;
+    struct fr_db replica;
     struct sim_clock server_clock; /* REALTIME, ns since 1970 */
     int64_t server_paused_until_ns;
     bool server_down;
@@ -274,6 +280,7 @@ void sim_conns_break(struct sim_world *w);
 /* ---- faults ---- */
 
 void sim_faults_start(struct sim_world *w);
+void sim_failover(struct sim_world *w, const struct sim_fault *fault);
 void sim_faults_heal(struct sim_world *w);
 
 /* ---- actors ---- */

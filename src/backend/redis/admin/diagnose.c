@@ -251,9 +251,11 @@ static void check_persistence(struct server *s)
         REPORT(s, WARN, "loading", NULL, N_("the server is loading its data"));
     } else if (info_equals(s, "aof_enabled:", "1")) {
         REPORT(s, OK, "aof", NULL, N_("AOF is enabled"));
-        check_fsync(s);
+        if (s->session.recovery.period_ms == 0)
+            check_fsync(s);
     } else if (info_equals(s, "aof_enabled:", "0")) {
-        REPORT(s, FAIL, "aof", N_("run CONFIG SET appendonly yes, and also set it in redis.conf"),
+        REPORT(s, s->session.recovery.period_ms > 0 ? INFO : FAIL, "aof",
+               N_("run CONFIG SET appendonly yes, and also set it in redis.conf"),
                N_("AOF is disabled: a restart loses held locks"));
     } else {
         pawli_report_unverified(s->report, "aof", "appendonly");
@@ -369,6 +371,45 @@ static void report_denied(struct server *s, const char *command, enum feature fe
                command);
 }
 
+/* Only reads the marker (lock/lua/lib/recovery.lua), so that a check starts no recovery. */
+static void check_recovery_marker(struct server *s)
+{
+    long long now_ms = parse_number(pawli_reply_at(SEND(s, "TIME"), 0)->str) * 1000;
+    const redisReply *marker =
+        SEND(s, "HMGET", s->session.recovery.marker, "replid", "start", "wait");
+    long long start_ms = strtoll(pawli_reply_at(marker, 1)->str, NULL, 10) / 1000;
+    long long wait_ms = parse_number(pawli_reply_at(marker, 2)->str);
+
+    if (!info_equals(s, "master_replid:", pawli_reply_at(marker, 0)->str))
+        wait_ms = s->session.recovery.period_ms;
+    else if (wait_ms > 0)
+        wait_ms += start_ms - now_ms;
+    if (wait_ms >= 1000)
+        REPORT(s, WARN, "recovering", N_("wait, or run pawl init if this is a new deployment"),
+               N_("the server is new or may have lost data: it grants no locks for about %s s"),
+               PAWLI_NUMBER(wait_ms / 1000));
+}
+
+static void check_recovery(struct server *s)
+{
+    if (info_number(s, "cluster_enabled:") == 1) {
+        if (s->session.recovery.period_ms > 0)
+            REPORT(s, FAIL, "recovery", NULL, PAWLI_RECOVERY_UNSUPPORTED);
+    } else if (s->session.recovery.period_ms == 0) {
+        REPORT(
+            s, INFO, "recovery", NULL,
+            N_("recovery_period is off: locks are exclusive only while the server keeps its data"));
+    } else if (s->info[0] == '\0') {
+        report_denied(s, "info", LOCKING);
+    } else {
+        REPORT(
+            s, OK, "recovery", NULL,
+            N_("recovery_period is %s ms: locks stay exclusive after a restart, a flush, or a failover that stops the old primary"),
+            PAWLI_NUMBER(s->session.recovery.period_ms));
+        check_recovery_marker(s);
+    }
+}
+
 /* Tries the commands that the connection handshake has not already verified. */
 static void check_permissions(struct server *s)
 {
@@ -420,7 +461,7 @@ static void check_server(struct server *s)
         check_writes,       check_version,     check_replication,
         check_cluster,      check_memory,      check_persistence,
         check_clients,      check_history,     check_latency_and_clock,
-        check_slow_scripts, check_permissions,
+        check_slow_scripts, check_permissions, check_recovery,
     };
     const redisReply *info = SEND(s, "INFO", "ALL");
 

@@ -89,6 +89,7 @@ static void read_address(struct pawli_job *job, struct pawli_store *store)
                        pawli_endpoint_is_unix(endpoint) ? "%s" : "%s:%u", endpoint->host,
                        endpoint->port);
     }
+    session->recovery = pawli_redis_store_of(store)->recovery;
     job->finish(job, 0, NULL);
 }
 

@@ -5,6 +5,7 @@
 #include <hiredis/hiredis.h>
 
 #include "backend/admin.h"
+#include "backend/redis/request.h"
 #include "util/arena.h"
 
 struct pawli_session {
@@ -13,6 +14,7 @@ struct pawli_session {
     char address[280];
     int error; /* The first connection error. Later commands are not sent. */
     struct pawli_arena reply_memory;
+    struct pawli_recovery recovery; /* A copy of the store's settings. */
 };
 
 /* Returns false if the topology has no primary with this index. Otherwise close the session. */

@@ -17,7 +17,7 @@ local FIELD_RECLAIMED = '@e'
 -- is followed by the start and the end of the recovery in us.
 local function check_recovery(marker, period_text, now_us)
   local info = redis.pcall('INFO', 'replication')
-  if info.err then return {PAWL_ESERVER, now_us, info.err .. ' (recovery_period needs INFO)'} end
+  if info.err then return {PAWL_ESERVER, now_us, 'NOPERM recovery_period needs INFO'} end
   local offset = string.find(info, 'master_replid:', 1, true)
   if not offset then
     return {PAWL_ESERVER, now_us, 'ERR recovery_period needs master_replid in INFO replication'}

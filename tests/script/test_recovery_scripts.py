@@ -1,0 +1,138 @@
+"""The scripts during a recovery period, and the commands that report on it."""
+import subprocess
+
+import pytest
+
+from cases import BUILD
+from redis_server import RedisServer
+from scripts import (DAY_US, EDEADLINE, ME, NOT_OWNER, OTHER, REVOKED, STALE, Scripts, codes,
+                     hold_id, now_us)
+
+(NOT_READY,) = codes("ENOTREADY")
+MARKER = "pawl:r:{0}"
+
+
+class Recovering(Scripts):
+    """Calls the scripts with recovery_period. The marker is missing, so a recovery starts."""
+    period = 60000
+
+    def run(self, name, keys, *args):
+        return super().run(name, [*keys, MARKER], *args, self.period)
+
+    def reclaim(self, token, number=1, owner=ME, deadline=None, mode=0, limit=0):
+        return self.run("reclaim", self.keys(), owner, hold_id(number), 30000, 0,
+                        deadline or now_us() + DAY_US, token, "host 1 2 3", 0, mode, limit)[0]
+
+    def holds(self):
+        return [int(field[2:], 16) for field in self.ids()]
+
+
+@pytest.fixture(name="server")
+def server_fixture():
+    with RedisServer() as server:
+        yield server
+
+
+@pytest.fixture(name="s")
+def scripts_fixture(server):
+    with server.client() as client:
+        yield Recovering(client)
+
+
+def test_old_record_is_not_trusted(s):
+    token = Scripts(s.client).acquire(1)[2]
+    for reply in s.acquire(1), s.acquire(2), s.extend(1, token, 100), s.renew(("k", token, 100)):
+        assert reply[0] == NOT_READY
+
+
+def test_reclaim_drops_old_holds_and_keeps_reclaimed_ones(s):
+    token = Scripts(s.client).acquire(1)[2]
+    assert [s.reclaim(token, number) for number in (2, 3, 3)] == [0, 0, 0]
+    assert s.holds() == [2, 3]
+    assert s.release(2)[2] == 1
+
+
+def test_higher_token_wins(s):
+    assert [s.reclaim(5), s.reclaim(6, 2, OTHER), s.reclaim(5)] == [0, 0, NOT_OWNER]
+    assert s.holds() == [2]
+
+
+def test_reclaim_is_rejected_when_late_or_released(s):
+    assert s.reclaim(5, deadline=now_us() - 1) == EDEADLINE
+    assert s.release(1)[0] == 0
+    assert s.reclaim(5) == NOT_OWNER
+    s.run("init", s.keys(), 0, 1)
+    assert s.reclaim(5, 2) == EDEADLINE
+    assert s.holds() == []
+
+
+def test_reclaim_does_not_undo_a_force_release(s):
+    assert [s.reclaim(5), s.force(immediate=1)[0], s.reclaim(5)] == [0, 0, REVOKED]
+
+
+def test_reclaim_keeps_other_data(s):
+    s.client.command("SET", "k", "data")
+    assert s.reclaim(5) == NOT_OWNER
+    assert s.client.command("GET", "k") == b"data"
+
+
+def test_reclaim_works_at_maxmemory(s):
+    s.client.command("CONFIG", "SET", "maxmemory", 1)
+    assert [s.reclaim(5), s.reclaim(5, 2)] == [0, 0]
+
+
+def test_tokens_increase_on_a_primary_with_a_slow_clock(s):
+    token = now_us() + 2 * DAY_US
+    s.reclaim(token)
+    s.release(1)
+    s.run("init", s.keys(), now_us(), 1)
+    assert s.acquire(2)[2] == token + 1
+    assert s.client.command("PTTL", s.counter) > 2.9 * DAY_US / 1000
+
+
+def test_longest_period_of_any_client_applies(s):
+    s.run("init", s.keys(), 0, 0)
+    s.period = 600000
+    assert s.acquire(1)[0] == 0
+    s.client.command("HSET", MARKER, "replid", "old")
+    s.period = 60000
+    assert s.acquire(2)[::2] == [NOT_READY, 600000]
+
+
+def test_counters_and_claims_expire(s):
+    plain = Scripts(s.client)
+    token = plain.acquire(1)[2]
+    plain.run("claim", ["c"], ME, token)
+    for key in "c", s.counter:
+        assert 0 < s.client.command("PTTL", key) <= DAY_US / 1000
+    s.client.command("DEL", "c")
+    assert plain.run("set_if", ["c", "r"], ME, token, "v")[0] == STALE
+
+
+def pawl(url, *args):
+    result = subprocess.run([f"{BUILD}/cli/pawl", "--url", url, *args], text=True, check=False,
+                            env={}, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+    return result.returncode, result.stdout
+
+
+def test_commands_explain_a_new_deployment(server):
+    url = server.url + "?recovery_period=1m"
+    assert "recovery_period is off" in pawl(server.url, "doctor")[1]
+    assert "pawl init" in pawl(url, "doctor")[1]
+    assert "another 60 s" in pawl(url, "run", "-n", "job", "--", "/bin/true")[1]
+    assert "grants no locks" in pawl(url, "doctor")[1]
+    assert pawl(url, "init")[0] == 0
+    assert "grants no locks" not in pawl(url, "doctor")[1]
+    assert pawl(url, "run", "-n", "--lease", "1h", "job", "--", "/bin/true") == (0, "")
+
+
+def test_missing_permission_is_explained(server, s):
+    s.client.command("ACL", "SETUSER", "default", "-info")
+    url = server.url + "?recovery_period=1m"
+    assert "recovery_period needs INFO" in pawl(url, "acquire", "job")[1]
+    assert "no permission for info" in pawl(url, "doctor")[1]
+
+
+def test_cluster_is_rejected():
+    with RedisServer(cluster=True, unix=None) as server:
+        assert "use replica_acks" in pawl(server.url + "?recovery_period=1m", "acquire", "job")[1]

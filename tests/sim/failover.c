@@ -1,0 +1,74 @@
+/* Failover runs: the server returns to an older state, with a new replication ID. The history of
+ * the store is then not a sequence of grants, so these checks use only what applications see. */
+#include <stdlib.h>
+#include <string.h>
+
+#include "check_store.h"
+#include "engine/lease.h"
+
+static void copy_entry(struct fr_db *db, const struct fr_entry *from)
+{
+    struct fr_entry *to = fr_create(db, &from->key, from->type);
+
+    to->expire_ms = from->expire_ms;
+    if (from->type == FR_STRING)
+        to->string = fr_copy(&from->string);
+    for (size_t i = 0; i < from->n; i++, to->n++) {
+        if (from->type == FR_HASH) {
+            to->pair = fr_grow(to->pair, i, &to->capacity, sizeof *to->pair);
+            to->pair[i] =
+                (struct fr_pair){ fr_copy(&from->pair[i].field), fr_copy(&from->pair[i].value) };
+        } else {
+            to->scored = fr_grow(to->scored, i, &to->capacity, sizeof *to->scored);
+            to->scored[i] =
+                (struct fr_scored){ fr_copy(&from->scored[i].member), from->scored[i].score };
+        }
+    }
+}
+
+static void copy_db(struct fr_db *to, const struct fr_db *from)
+{
+    fr_db_clear(to);
+    for (int i = 0; i < FR_BUCKETS; i++)
+        for (const struct fr_entry *entry = from->bucket[i]; entry != NULL; entry = entry->next)
+            copy_entry(to, entry);
+}
+
+static void promote(struct sim_world *w, void *arg, int64_t down_ms)
+{
+    (void)arg;
+    sim_log(w, "promoted", down_ms, 0);
+    copy_db(&w->server.db, &w->replica);
+    if (down_ms % 2 == 0) /* a proxy keeps the connections open */
+        w->server.db.replid++;
+    else
+        sim_server_restart(w, down_ms * SIM_MS, true);
+}
+
+void sim_failover(struct sim_world *w, const struct sim_fault *fault)
+{
+    copy_db(&w->replica, &w->server.db);
+    sim_at(w, w->now_ns + fault->for_ns, promote, NULL, fault->amount * w->plan.lease_ms / 2000);
+}
+
+void sim_failover_check_held(struct sim_world *w, const struct sim_handle *handle)
+{
+    uint64_t *max_token = &w->check->lock[handle->lock_number].max_token;
+
+    if (handle->token < *max_token)
+        sim_fail(w, "double grant: client %d holds token %llu after %llu was granted",
+                 handle->client->number, (unsigned long long)handle->token,
+                 (unsigned long long)*max_token);
+    else
+        *max_token = handle->token;
+}
+
+void sim_failover_check_granted(struct sim_world *w, struct sim_handle *handle)
+{
+    w->n_grants++;
+    pawli_list_append(&w->check->handles, &handle->link);
+    (void)sim_check_handle(w, handle);
+    for (int i = 0; i < w->plan.n_clients; i++)
+        if (!sim_stopped(&w->client[i]))
+            sim_check_client(w, &w->client[i]);
+}
