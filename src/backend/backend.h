@@ -125,6 +125,7 @@ struct pawli_renewal {
     void (*done)(struct pawli_renewal *renewal, int result, int64_t sent_ns, int64_t ttl_ms,
                  const char *detail);
     struct pawli_list link; /* for the backend's use */
+    int64_t started_ns;     /* for the backend's use */
 };
 
 /* Each kind has the results of the public function named here. */

@@ -404,12 +404,13 @@ void pawli_lease_prepare_renewal(struct pawl_lock *lock, int64_t lease_ms,
 {
     struct pawli_lease *lease = lock->lease;
     int64_t until_ns = pawli_client_after_ns(lock->client, lease_ms);
+    int64_t freeze_ns = frozen_ns(lease, pawli_loop_now_ns(lock->client->loop));
 
     if (until_ns > lease->requested_until_ns)
         lease->requested_until_ns = until_ns;
     *ret_renewal = (struct pawli_renewal){ .hold = &lock->hold,
                                            .holds = &lease->holds,
-                                           .valid_until_ns = lease->fsm.valid_until_ns,
+                                           .valid_until_ns = lease->fsm.valid_until_ns - freeze_ns,
                                            .token = lease->token,
                                            .lease_ms = lease_ms };
 }

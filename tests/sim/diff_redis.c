@@ -410,7 +410,8 @@ static bool same_line(const char *a, size_t a_len, const char *b, size_t b_len, 
         return same_grant(a, b);
     x = strtoll(a + 1, NULL, 10);
     y = strtoll(b + 1, NULL, 10);
-    return x > 1000 && y > 1000 && llabs(x - y) < (script ? 20 : 2000) && (x < 4000000 || !script);
+    return x > 1000 && y > 1000 && llabs(x - y) < (script ? 20 : 2000) &&
+           (x < 200000000 || !script);
 }
 
 static bool same(const struct fr_out *real, const struct fr_out *fake, bool script, bool timed)

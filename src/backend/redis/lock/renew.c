@@ -54,6 +54,27 @@ static int send_reclaim(struct pawli_renewal *renewal)
     return 0;
 }
 
+static void start_renewal(struct pawli_redis_hold *hold, struct pawli_renewal *renewal)
+{
+    struct pawli_redis_store *store = hold->store;
+
+    hold->refs++;
+    if (store->recovery.period_ms == 0)
+        return;
+    pawli_freeze_sample(store->env->freeze, pawli_loop_clock(store->loop));
+    renewal->started_ns = pawli_loop_now_ns(store->loop);
+}
+
+/* A freeze of this machine counts as elapsed time: a recovering server cannot verify the lease. */
+static bool is_past_deadline(const struct pawli_redis_store *store,
+                             const struct pawli_renewal *renewal)
+{
+    int64_t frozen_ns = pawli_freeze_since_ns(store->env->freeze, pawli_loop_clock(store->loop),
+                                              renewal->started_ns, renewal->lease_ms);
+
+    return pawli_loop_now_ns(store->loop) + frozen_ns >= renewal->valid_until_ns;
+}
+
 static void complete_renewal(struct pawli_renewal *renewal, const struct pawli_request *req,
                              int result, int64_t ttl_ms)
 {
@@ -62,7 +83,7 @@ static void complete_renewal(struct pawli_renewal *renewal, const struct pawli_r
     /* After the local deadline a whole recovery period may have passed, and the record that was
      * renewed may lack this client's hold ids. model: recovery/deadline */
     if (req->recovery != NULL && (result == 0 || req->reply.recovery_ms > 0) &&
-        pawli_loop_now_ns(hold->store->loop) >= renewal->valid_until_ns) {
+        is_past_deadline(hold->store, renewal)) {
         result = PAWL_EDEADLINE;
     } else if (req->reply.recovery_ms > 0 && req->op != PAWLI_OP_RECLAIM && !hold->ended &&
                !hold->store->closing) {
@@ -123,7 +144,7 @@ int pawli_redis_renew(struct pawli_store *base, struct pawli_renewal *renewal)
         };
         store->batch = batch;
     }
-    hold->refs++;
+    start_renewal(hold, renewal);
     batch->items[batch->req.n_renewals++] =
         (struct pawli_renew_item){ .key = hold->key,
                                    .owner = hold->base.owner,
@@ -155,7 +176,7 @@ int pawli_redis_extend(struct pawli_store *base, struct pawli_renewal *renewal)
 
     if (extend == NULL)
         return PAWL_ENOMEM;
-    hold->refs++;
+    start_renewal(hold, renewal);
     extend->renewal = renewal;
     extend->req = pawli_redis_hold_request(hold, PAWLI_OP_EXTEND, on_extend_reply);
     extend->req.token = renewal->token;
