@@ -4,6 +4,7 @@
 # Lua scripts of the Redis backend, embedded as text; backend/redis/lock/script_texts.h declares them.
 script_names = [
   'acquire',
+  'barrier',
   'claim',
   'extend',
   'force',
@@ -48,6 +49,8 @@ sources = files(
   'backend/redis/admin/list.c',
   'backend/redis/admin/session.c',
   'backend/redis/node.c',
+  'backend/redis/barrier.c',
+  'backend/redis/topology/sentinel.c',
   'backend/redis/conn/server_clock.c',
   'backend/redis/lock/redisson.c',
   'backend/redis/lock/replies.c',

@@ -42,6 +42,8 @@ static const struct {
     int unit_ms;
 } aliases[] = {
     { "user", "username", 0 },
+    { "sentinelUser", "sentinel_username", 0 },
+    { "sentinelPassword", "sentinel_password", 0 },
     { "ssl", "tls", 0 },
     { "sslHost", "server_name", 0 },
     { "defaultDatabase", "db", 0 },
@@ -263,10 +265,8 @@ static const struct scheme *find_scheme(const char *name)
     return NULL;
 }
 
-/* Parses "host[:port]" or "[IPv6][:port]". */
-static int add_endpoint(struct pawli_url *url, char *host, uint16_t default_port)
+const char *pawli_endpoint_parse(char *host, uint16_t default_port, struct pawli_endpoint *endpoint)
 {
-    struct pawli_endpoint *endpoint = &url->endpoints[url->n_endpoints];
     char *after_ipv6 = host[0] == '[' ? split(host, ']') : NULL;
     const char *port_text = split(after_ipv6 != NULL ? after_ipv6 : host, ':');
     int64_t port = port_text != NULL ? parse_number(port_text, UINT16_MAX) : default_port;
@@ -278,13 +278,23 @@ static int add_endpoint(struct pawli_url *url, char *host, uint16_t default_port
         valid = after_ipv6[0] == '\0' && inet_pton(AF_INET6, host, &ipv6) == 1;
     }
     if (!valid)
-        return fail(url, "the host must be a host name or an IP address; use " URL_FORM);
+        return "the host must be a host name or an IP address";
     if (port_text != NULL && port < 1)
-        return fail(url, "the port must be from 1 to 65535; use " URL_FORM);
-    if (url->n_endpoints == PAWLI_URL_ENDPOINTS_MAX)
-        return fail(url, "more than %d hosts", PAWLI_URL_ENDPOINTS_MAX);
+        return "the port must be from 1 to 65535";
     memcpy(endpoint->host, host, strlen(host) + 1);
     endpoint->port = (uint16_t)port;
+    return NULL;
+}
+
+static int add_endpoint(struct pawli_url *url, char *host, uint16_t default_port)
+{
+    const char *rule;
+
+    if (url->n_endpoints == PAWLI_URL_ENDPOINTS_MAX)
+        return fail(url, "more than %d hosts", PAWLI_URL_ENDPOINTS_MAX);
+    rule = pawli_endpoint_parse(host, default_port, &url->endpoints[url->n_endpoints]);
+    if (rule != NULL)
+        return fail(url, "%s; use " URL_FORM, rule);
     url->n_endpoints++;
     return 0;
 }
@@ -323,8 +333,14 @@ static int parse_location(struct pawli_url *url, const struct scheme *scheme, ch
         return rc;
     if (is_redis)
         return add_param(url, "db", path);
+    if (is_word(url->scheme, "redis+sentinel")) {
+        const char *db = split(path, '/');
+
+        if (db != NULL && db[0] != '\0')
+            rc = add_param(url, "db", db);
+    }
     url->path = percent_decode(path);
-    return 0;
+    return rc;
 }
 
 static int check_url_characters(struct pawli_url *url, const char *text)
@@ -389,7 +405,8 @@ static int parse_connection_string(struct pawli_url *url, char *rest)
 
         if (value != NULL)
             rc = add_param(url, trim(item), trim(value));
-        else if (item[0] != '\0' && find_param(url, "password") != NULL)
+        else if (item[0] != '\0' && (find_param(url, "password") != NULL ||
+                                     find_param(url, "sentinel_password") != NULL))
             rc = fail(url, "hosts must precede the password; if it has a comma, use " URL_FORM);
         else if (item[0] != '\0')
             rc = add_endpoint(url, item, 0);

@@ -40,6 +40,11 @@ int pawli_url_parse(struct pawli_url *url, const char *text);
 /* Wipes and frees the strings. */
 void pawli_url_destroy(struct pawli_url *url);
 
+/* Parses "host[:port]" or "[IPv6][:port]" and modifies the text. Returns NULL, or the rule that the
+ * text violates; @endpoint is then unchanged. */
+const char *pawli_endpoint_parse(char *host, uint16_t default_port,
+                                 struct pawli_endpoint *endpoint);
+
 /* Marks a parameter as known and returns its value, or NULL if it is absent. */
 const char *pawli_url_take(struct pawli_url *url, const char *name);
 /* These leave the value unchanged if the parameter is absent. They return 0 or PAWL_EURL. */

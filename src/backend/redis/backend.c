@@ -85,6 +85,13 @@ static int read_recovery_period(struct pawli_redis_store *store, struct pawli_ur
     return 0;
 }
 
+static pawli_topology_open_fn *topology_for(const struct pawli_url *url)
+{
+    if (strcmp(url->scheme, "redis+sentinel") == 0)
+        return pawli_sentinel_open;
+    return pawli_standalone_open;
+}
+
 static int redis_open(struct pawli_url *url, const struct pawli_store_env *env, char *detail,
                       size_t detail_len, struct pawli_store **ret_store)
 {
@@ -117,8 +124,8 @@ static int redis_open(struct pawli_url *url, const struct pawli_store_env *env, 
     pawli_list_init(&store->queues);
     pawli_map_init(&store->waiters);
     pawli_map_init(&store->queue_table);
-    rc = pawli_standalone_open(url, env->options, env->loop, &events, detail, detail_len,
-                               &store->topology);
+    rc = topology_for(url)(url, env->options, env->loop, &events, detail, detail_len,
+                           &store->topology);
     if (rc < 0) {
         free(store);
         return rc;
@@ -249,7 +256,7 @@ static int redis_query(struct pawli_store *base, struct pawli_query *query)
     return 0;
 }
 
-static const char *const schemes[] = { "redis", NULL };
+static const char *const schemes[] = { "redis", "redis+sentinel", NULL };
 
 const struct pawli_backend pawli_redis_backend = {
     .name = "redis",

@@ -5,6 +5,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "backend/redis/barrier.h"
 #include "backend/redis/conn/server_clock.h"
 #include "backend/redis/conn/subscriber.h"
 #include "backend/redis/lock/commands.h"
@@ -34,6 +35,7 @@ struct pawli_node {
     struct pawli_error_hook hook;
 
     struct pawli_pipeline pipeline;
+    struct pawli_barrier barrier;
     struct pawli_preflight server;
     struct pawli_server_clock clock;
     int64_t max_deadline_us;        /* of all requests sent so far, in server time */
@@ -79,6 +81,8 @@ static int encode_request(struct pawli_pipeline_call *call, struct pawli_buf *ou
     req->sent_ns = call->sent_ns;
     if (req->op == PAWLI_OP_COMMAND)
         return pawli_command_append(out, req->argc, req->argv, req->argv_len);
+    if (req->op == PAWLI_OP_ACQUIRE && pawli_barrier_is_denied(&node->barrier))
+        return PAWL_ENOPERM;
     times.not_after_us = pawli_server_clock_us(
         &node->clock, call->sent_ns, node->config->opts->command_timeout_ms + DEADLINE_SLACK_MS);
     /* A tombstone must outlast earlier attempts, which may have used a larger clock offset. */
@@ -104,7 +108,7 @@ static void on_request_failure(struct pawli_pipeline_call *call, int code)
     struct pawli_request *req = PAWLI_CONTAINER(call, struct pawli_request, call);
 
     req->reply = (struct pawli_reply){ .code = code };
-    complete(req, pawli_conn_detail(&call->pipeline->conn));
+    complete(req, pawli_node_detail(PAWLI_CONTAINER(call->pipeline, struct pawli_node, pipeline)));
 }
 
 static bool resend_once(struct pawli_request *req, unsigned reason)
@@ -173,7 +177,8 @@ static int on_script_reply(struct pawli_node *node, struct pawli_request *req,
         return 0;
     if (overtook_release(node, req) && resend_once(req, RESENT_REORDERED))
         return 0;
-    complete(req, detail);
+    if (!pawli_barrier_delay(&node->barrier, req))
+        complete(req, detail);
     return 0;
 }
 
@@ -228,6 +233,8 @@ void pawli_node_submit(struct pawli_node *node, struct pawli_request *req)
 
 bool pawli_request_withdraw(struct pawli_request *req)
 {
+    if (req->awaits_replicas)
+        pawli_barrier_abandon(req);
     return pawli_pipeline_withdraw(&req->call);
 }
 
@@ -362,6 +369,7 @@ static void on_pipeline_state(struct pawli_pipeline *pipeline, int code)
 {
     struct pawli_node *node = PAWLI_CONTAINER(pipeline, struct pawli_node, pipeline);
 
+    pawli_barrier_reset(&node->barrier, node->server.cluster);
     if (code == 0) {
         node->n_connects++;
         node->resent_release_offset = 0;
@@ -384,6 +392,11 @@ struct pawli_node *pawli_node_new(struct pawli_conn_config *config,
         pawli_pipeline_destroy(&node->pipeline);
         goto fail;
     }
+    if (pawli_barrier_init(&node->barrier, &node->pipeline) < 0) {
+        pawli_subscriber_destroy(&node->subscriber);
+        pawli_pipeline_destroy(&node->pipeline);
+        goto fail;
+    }
     node->config = config;
     node->events = *events;
     node->hook = hook;
@@ -402,6 +415,7 @@ fail:
 
 void pawli_node_free(struct pawli_node *node)
 {
+    pawli_barrier_destroy(&node->barrier);
     pawli_pipeline_destroy(&node->pipeline);
     pawli_subscriber_destroy(&node->subscriber);
     free(node);
@@ -416,6 +430,7 @@ void pawli_node_flush(struct pawli_node *node)
 {
     pawli_conn_flush(&node->pipeline.conn);
     pawli_conn_flush(&node->subscriber.conn);
+    pawli_barrier_flush(&node->barrier);
 }
 
 int64_t pawli_node_server_us(const struct pawli_node *node, int64_t at_ns)
@@ -435,7 +450,13 @@ bool pawli_node_is_up(const struct pawli_node *node)
 
 const char *pawli_node_detail(const struct pawli_node *node)
 {
-    return pawli_conn_detail(&node->pipeline.conn);
+    return pawli_node_is_up(node) ? pawli_barrier_detail(&node->barrier)
+                                  : pawli_conn_detail(&node->pipeline.conn);
+}
+
+int64_t pawli_node_replica_acks(const struct pawli_node *node)
+{
+    return node->barrier.acks;
 }
 
 void pawli_node_stats(const struct pawli_node *node, struct pawli_node_stats *ret_stats)

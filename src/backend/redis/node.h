@@ -32,7 +32,9 @@ int64_t pawli_node_server_us(const struct pawli_node *node, int64_t at_ns);
 /* Tests whether all keys of a request must be in the same hash slot. */
 bool pawli_node_one_slot(const struct pawli_node *node);
 bool pawli_node_is_up(const struct pawli_node *node);
-/* Explains why the node is not connected; "" if it is. */
+/* Returns the replica_acks in effect (see barrier.h). It is 0 before the first connect. */
+int64_t pawli_node_replica_acks(const struct pawli_node *node);
+/* Explains why the node is not connected or waits for replicas; otherwise "". */
 const char *pawli_node_detail(const struct pawli_node *node);
 void pawli_node_stats(const struct pawli_node *node, struct pawli_node_stats *ret_stats);
 

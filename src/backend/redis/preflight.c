@@ -29,11 +29,12 @@ static int check_time(struct pawli_conn *conn, const redisReply *reply)
     int64_t micros;
 
     if (reply->type == REDIS_REPLY_ERROR)
-        return pawli_conn_rejected(conn,
-                                   strstr(reply->str, "unknown command") != NULL
-                                       ? "TIME (is this a Sentinel instead of a data server?)"
-                                       : "TIME",
-                                   reply);
+        return pawli_conn_rejected(
+            conn,
+            strstr(reply->str, "unknown command") != NULL
+                ? "TIME (if this is a Sentinel, use redis+sentinel://host:port/SERVICE)"
+                : "TIME",
+            reply);
     if (!has_element(reply, 0, REDIS_REPLY_STRING) || !has_element(reply, 1, REDIS_REPLY_STRING))
         return malformed(conn, "TIME");
     seconds = strtoll(reply->element[0]->str, NULL, 10);
@@ -53,7 +54,8 @@ static int check_role(struct pawli_conn *conn, const redisReply *reply)
     if (reply->type == REDIS_REPLY_ERROR || strcmp(role, "master") == 0)
         return 0;
     if (strcmp(role, "sentinel") == 0)
-        return pawli_conn_error(conn, PAWL_EPROTOCOL, "this is a Sentinel, not a data server");
+        return pawli_conn_error(conn, PAWL_EPROTOCOL,
+                                "this is a Sentinel; use redis+sentinel://host:port/SERVICE");
     if (strcmp(role, "slave") != 0 || !has_element(reply, 1, REDIS_REPLY_STRING) ||
         !has_element(reply, 2, REDIS_REPLY_INTEGER))
         return malformed(conn, "ROLE");

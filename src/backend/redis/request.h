@@ -139,6 +139,7 @@ struct pawli_request {
     /* Private to the node. */
     struct pawli_pipeline_call call;
     unsigned resent;
+    bool awaits_replicas;
 };
 
 struct pawli_node;

@@ -44,12 +44,14 @@ void pawli_conn_log(const struct pawli_conn *conn, enum pawl_log_level level, co
                     ...)
 {
     const struct pawli_conn_config *config = conn->config;
-    char line[PAWLI_REDIS_DETAIL + 128] = "redis: ";
-    size_t len = strlen(line);
+    char line[PAWLI_REDIS_DETAIL + 128];
+    size_t len;
     va_list args;
 
     if (config->log == NULL || (int)level > config->opts->log_level)
         return;
+    len = (size_t)snprintf(line, sizeof line,
+                           "%s: ", config->log_label != NULL ? config->log_label : "redis");
     va_start(args, format);
     (void)vsnprintf(line + len, sizeof line - len, format, args);
     va_end(args);
@@ -178,6 +180,13 @@ void pawli_conn_retarget(struct pawli_conn *conn, const struct pawli_endpoint *e
         set_status(conn, PAWL_ECONNECT, "switching to another server");
         conn->on_state(conn, PAWL_ECONNECT);
     }
+}
+
+void pawli_conn_set_down(struct pawli_conn *conn, int code, const char *detail)
+{
+    conn->state = PAWLI_CONN_DOWN;
+    set_status(conn, code, detail);
+    conn->on_state(conn, code);
 }
 
 /* ---- Handshake ---- */

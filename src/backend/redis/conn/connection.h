@@ -20,6 +20,9 @@ struct pawli_conn_config {
     const struct pawl_client_options *opts;
     bool use_tls;
     int64_t db;
+    bool has_replica_acks; /* see pawli_replica_acks_take() */
+    int64_t replica_acks;
+    const char *log_label; /* NULL: "redis" */
     pawl_log_cb log;
     void *log_arg;
 
@@ -97,6 +100,8 @@ void pawli_conn_start(struct pawli_conn *conn);
 /* Abandons the current socket and dials @endpoint without delay. Allowed in on_reply, and in
  * on_state after a failure; the caller must then limit the rate of attempts. */
 void pawli_conn_retarget(struct pawli_conn *conn, const struct pawli_endpoint *endpoint);
+/* Fails a connection that has no address to dial yet. It stays down until it is retargeted. */
+void pawli_conn_set_down(struct pawli_conn *conn, int code, const char *detail);
 /* Writes conn->out. Call it once per loop iteration. */
 void pawli_conn_flush(struct pawli_conn *conn);
 /* Sets the send time of the oldest command without a reply, or PAWLI_NEVER if there is none. The

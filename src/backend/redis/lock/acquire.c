@@ -384,6 +384,9 @@ static void on_acquire_reply(struct pawli_request *req)
     if (hold->store->closing)
         return;
     code = attempt_result(hold, req);
+    /* A handoff message does not wait for replicas, but the heartbeat that confirms it does. */
+    hold->fsm.confirm |=
+        pawli_node_replica_acks(pawli_redis_route(hold->store, hold->key).node) != 0;
     if (code == PAWL_BUSY || code == PAWLI_QUEUED)
         hold->base.events->waiting(&hold->base);
     /* The first wait starts the subscriber. The ticket keeps the position until it can queue. */

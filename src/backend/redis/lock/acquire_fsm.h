@@ -66,7 +66,7 @@ struct pawli_wait_effects {
 struct pawli_wait {
     enum pawli_wait_state state;
     bool once;          /* do not wait for a busy lock */
-    bool confirm;       /* never complete with a provisional grant; set before START */
+    bool confirm;       /* never complete with a provisional grant */
     bool maybe_granted; /* an attempt ended without a reply */
     bool saw_busy;      /* the last reply showed that the lock was busy */
     int last_failure;   /* error of the last request, or 0 */

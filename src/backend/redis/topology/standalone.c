@@ -2,6 +2,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "backend/redis/barrier.h"
 #include "backend/redis/topology/topology.h"
 
 struct standalone {
@@ -87,6 +88,8 @@ int pawli_standalone_open(struct pawli_url *url, const struct pawl_client_option
         .loop = loop, .opts = opts, .use_tls = url->tls, .log = events->log, .log_arg = events->arg
     };
     rc = pawli_url_take_int(url, "db", INT32_MAX, &self->config.db);
+    if (rc == 0)
+        rc = pawli_replica_acks_take(url, &self->config);
     if (rc < 0)
         (void)snprintf(detail, detail_len, "%s", url->error);
     else

@@ -36,5 +36,6 @@ typedef int pawli_topology_open_fn(struct pawli_url *url, const struct pawl_clie
                                    struct pawli_topology **ret_topology);
 
 pawli_topology_open_fn pawli_standalone_open;
+pawli_topology_open_fn pawli_sentinel_open;
 
 #endif

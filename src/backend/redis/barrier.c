@@ -1,0 +1,348 @@
+/* See barrier.h. */
+#include "backend/redis/barrier.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <strings.h>
+
+#include "backend/redis/lock/script_texts.h"
+
+#define ACKS_MAX 64
+#define OTHER_SLOTS_TO_TRY 1000 /* see barrier.lua */
+/* Redis lists an unreachable replica for 60 s, in which every default lease would expire. Give up
+ * on it after the default cluster-node-timeout instead. */
+#define MAX_LAG_S 15
+
+int pawli_replica_acks_take(struct pawli_url *url, struct pawli_conn_config *config)
+{
+    const char *text = pawli_url_take(url, "replica_acks");
+
+    config->has_replica_acks = text != NULL;
+    if (text != NULL && strcasecmp(text, "connected") == 0)
+        config->replica_acks = PAWLI_ACKS_CONNECTED;
+    else if (pawli_url_take_int(url, "replica_acks", ACKS_MAX, &config->replica_acks) < 0) {
+        (void)snprintf(url->error, sizeof url->error,
+                       "url: replica_acks must be \"connected\" or a number from 0 to %d",
+                       ACKS_MAX);
+        return PAWL_EURL;
+    }
+    return 0;
+}
+
+/* Each replica has a line "slave0:ip=...,port=...,state=online,offset=...,lag=0". */
+int64_t pawli_connected_replicas(const char *info)
+{
+    int64_t n = 0;
+
+    while ((info = strstr(info, ",state=online")) != NULL) {
+        const char *lag = strstr(++info, ",lag=");
+
+        n += lag == NULL || strtoll(lag + strlen(",lag="), NULL, 10) <= MAX_LAG_S;
+    }
+    return n;
+}
+
+/* Updates the number of required replicas. @replid is "" if the reply has none. */
+static void read_info(struct pawli_barrier *barrier, const redisReply *reply,
+                      char replid[PAWLI_REPLID_SIZE])
+{
+    const char *info = reply->type == REDIS_REPLY_STRING ? reply->str : "";
+    const char *field = strstr(info, "master_replid:");
+
+    field = field != NULL ? field + strlen("master_replid:") : "";
+    (void)snprintf(replid, PAWLI_REPLID_SIZE, "%.*s", (int)strcspn(field, "\r\n"), field);
+    barrier->required =
+        barrier->acks == PAWLI_ACKS_CONNECTED ? pawli_connected_replicas(info) : barrier->acks;
+}
+
+/* ---- Delayed requests ---- */
+
+static struct pawli_request *first_request(const struct pawli_list *list)
+{
+    return PAWLI_CONTAINER(list->next, struct pawli_request, call.link);
+}
+
+/* Losing a release or a queue entry in a failover only delays other clients. */
+static bool needs_acks(const struct pawli_request *req)
+{
+    bool any = false;
+
+    switch (req->op) {
+    case PAWLI_OP_RELEASE:
+    case PAWLI_OP_CANCEL:
+    case PAWLI_OP_INSPECT:
+    case PAWLI_OP_FORCE:
+        return false;
+    case PAWLI_OP_HEARTBEAT:
+        for (size_t i = 0; i < req->n_waiters; i++)
+            any |= req->waiters[i].code == 0;
+        return any;
+    case PAWLI_OP_RENEW:
+        for (size_t i = 0; i < req->n_renewals; i++)
+            any |= req->renewals[i].code == 0;
+        return any;
+    default:
+        return true;
+    }
+}
+
+bool pawli_barrier_delay(struct pawli_barrier *barrier, struct pawli_request *req)
+{
+    if (barrier->acks == 0 || req->reply.code != 0 || !needs_acks(req))
+        return false;
+    req->awaits_replicas = true;
+    pawli_list_append(&barrier->next_batch, &req->call.link);
+    if (barrier->conn.state == PAWLI_CONN_DOWN)
+        pawli_barrier_abandon(req);
+    return true;
+}
+
+void pawli_barrier_abandon(struct pawli_request *req)
+{
+    req->awaits_replicas = false;
+    pawli_list_remove(&req->call.link);
+    pawli_pipeline_fail(&req->call, PAWL_EINDETERMINATE);
+}
+
+static void fail_batch(struct pawli_list *batch)
+{
+    while (!pawli_list_empty(batch))
+        pawli_barrier_abandon(first_request(batch));
+}
+
+static void fail_all(struct pawli_barrier *barrier)
+{
+    fail_batch(&barrier->batch);
+    fail_batch(&barrier->next_batch);
+}
+
+static void complete_batch(struct pawli_list *batch)
+{
+    while (!pawli_list_empty(batch)) {
+        struct pawli_request *req = first_request(batch);
+
+        req->awaits_replicas = false;
+        pawli_list_remove(&req->call.link);
+        req->done(req);
+    }
+}
+
+/* ---- The write and the WAIT ---- */
+
+static int64_t wait_timeout_ms(const struct pawli_barrier *barrier)
+{
+    return barrier->conn.config->opts->command_timeout_ms / 2;
+}
+
+static int send_wait(struct pawli_barrier *barrier)
+{
+    struct pawli_conn *conn = &barrier->conn;
+    struct pawli_command cmd;
+
+    barrier->requested = barrier->required;
+    pawli_conn_expect_reply(conn, pawli_loop_now_ns(conn->config->loop));
+    pawli_command_begin(&cmd, &conn->out, 3);
+    pawli_command_text(&cmd, "WAIT");
+    pawli_command_int(&cmd, barrier->requested);
+    pawli_command_int(&cmd, wait_timeout_ms(barrier));
+    return pawli_command_end(&cmd) < 0 ? pawli_conn_error(conn, PAWL_ENOMEM, "out of memory") : 0;
+}
+
+static int send_write(struct pawli_barrier *barrier, uint16_t slot)
+{
+    struct pawli_buf *out = &barrier->conn.out;
+    const char *prefix = barrier->conn.config->opts->prefix;
+    struct pawli_command cmd;
+
+    /* A new shard may have no slot but the one that it is importing. */
+    barrier->step = barrier->cluster ? PAWLI_BARRIER_ASKING : PAWLI_BARRIER_WRITE;
+    if (barrier->cluster && pawli_command_append(out, 1, (const char *[]){ "ASKING" }, NULL) < 0)
+        return PAWL_ENOMEM;
+    pawli_command_begin(&cmd, out, 6);
+    pawli_command_text(&cmd, "EVAL");
+    pawli_command_arg(&cmd, pawli_script_barrier.text, pawli_script_barrier.len);
+    pawli_command_int(&cmd, 0);
+    pawli_command_text(&cmd, prefix != NULL ? prefix : "");
+    pawli_command_text(&cmd, pawli_slot_tags[slot]);
+    pawli_command_int(&cmd, barrier->cluster ? OTHER_SLOTS_TO_TRY : 0);
+    return pawli_command_end(&cmd);
+}
+
+static void reconnect(struct pawli_conn *conn)
+{
+    pawli_conn_retarget(conn, &conn->dialer.endpoint);
+}
+
+void pawli_barrier_flush(struct pawli_barrier *barrier)
+{
+    if (barrier->conn.state == PAWLI_CONN_READY && barrier->step == PAWLI_BARRIER_IDLE &&
+        !pawli_list_empty(&barrier->next_batch)) {
+        pawli_list_splice(&barrier->batch, &barrier->next_batch);
+        if (send_write(barrier, first_request(&barrier->batch)->key->slot) < 0 ||
+            send_wait(barrier) < 0)
+            reconnect(&barrier->conn);
+    }
+    pawli_conn_flush(&barrier->conn);
+}
+
+static int on_write_reply(struct pawli_barrier *barrier, const redisReply *reply)
+{
+    char replid[PAWLI_REPLID_SIZE];
+
+    read_info(barrier, reply, replid);
+    barrier->step = PAWLI_BARRIER_WAIT;
+    if (replid[0] != '\0' && strcmp(replid, barrier->replid) == 0)
+        return 0;
+    /* The server may have been a replica meanwhile, and have discarded the batch's writes. */
+    if (barrier->commands->conn.state == PAWLI_CONN_READY)
+        reconnect(&barrier->commands->conn);
+    return 0;
+}
+
+static int on_wait_reply(struct pawli_barrier *barrier, long long n_acks)
+{
+    bool was_failing = barrier->detail[0] != '\0';
+
+    if (n_acks < barrier->required && barrier->requested < barrier->required)
+        return send_wait(barrier); /* a replica has connected since the previous batch */
+    barrier->step = PAWLI_BARRIER_IDLE;
+    pawli_conn_expect_reply(&barrier->conn, PAWLI_NEVER);
+    if (n_acks >= barrier->required) {
+        barrier->detail[0] = '\0';
+        complete_batch(&barrier->batch);
+        return 0;
+    }
+    (void)snprintf(barrier->detail, sizeof barrier->detail,
+                   "replica_acks: %lld of %lld replicas acknowledged the write within %lld ms",
+                   n_acks, (long long)barrier->required, (long long)wait_timeout_ms(barrier));
+    if (!was_failing)
+        pawli_conn_log(&barrier->conn, PAWL_LOG_WARN, "%s", barrier->detail);
+    fail_batch(&barrier->batch);
+    return 0;
+}
+
+static int on_reply(struct pawli_conn *conn, const redisReply *reply)
+{
+    struct pawli_barrier *barrier = PAWLI_CONTAINER(conn, struct pawli_barrier, conn);
+
+    if (barrier->step == PAWLI_BARRIER_ASKING) {
+        barrier->step = PAWLI_BARRIER_WRITE; /* if a refusal matters, the write fails too */
+        return 0;
+    }
+    if (reply->type == REDIS_REPLY_ERROR)
+        return pawli_conn_rejected(conn, "waiting for replicas", reply);
+    if (barrier->step == PAWLI_BARRIER_WRITE && reply->type == REDIS_REPLY_STRING)
+        return on_write_reply(barrier, reply);
+    if (barrier->step == PAWLI_BARRIER_WAIT && reply->type == REDIS_REPLY_INTEGER)
+        return on_wait_reply(barrier, reply->integer);
+    return pawli_conn_error(conn, PAWL_EPROTOCOL, "unexpected reply while waiting for replicas");
+}
+
+/* ---- Connections ---- */
+
+static void on_state(struct pawli_conn *conn, int code)
+{
+    struct pawli_barrier *barrier = PAWLI_CONTAINER(conn, struct pawli_barrier, conn);
+
+    barrier->step = PAWLI_BARRIER_IDLE;
+    barrier->detail[0] = '\0';
+    if (code == 0)
+        return;
+    (void)snprintf(barrier->detail, sizeof barrier->detail, "replica_acks: %.240s",
+                   pawli_conn_detail(conn));
+    fail_all(barrier);
+}
+
+static int encode_wait_probe(struct pawli_conn *conn)
+{
+    return pawli_command_append(&conn->out, 3, (const char *[]){ "WAIT", "0", "1" }, NULL);
+}
+
+static int check_permitted(struct pawli_conn *conn, const redisReply *reply)
+{
+    int code;
+
+    if (reply->type != REDIS_REPLY_ERROR)
+        return 0;
+    code = pawli_conn_rejected(conn, "INFO and WAIT are required unless replica_acks=0", reply);
+    return strstr(reply->str, "unknown command") != NULL ? PAWL_ENOPERM : code;
+}
+
+bool pawli_barrier_is_denied(const struct pawli_barrier *barrier)
+{
+    return barrier->acks != 0 && barrier->conn.status == PAWL_ENOPERM;
+}
+
+const char *pawli_barrier_detail(const struct pawli_barrier *barrier)
+{
+    if (barrier->detail[0] == '\0' && barrier->step != PAWLI_BARRIER_IDLE)
+        return "replica_acks: the replicas have not acknowledged the write yet";
+    return barrier->detail;
+}
+
+static int encode_identify(struct pawli_pipeline_call *call, struct pawli_buf *out)
+{
+    (void)call;
+    return pawli_command_append(out, 2, (const char *[]){ "INFO", "replication" }, NULL);
+}
+
+static int on_identified(struct pawli_pipeline_call *call, const redisReply *reply)
+{
+    struct pawli_barrier *barrier = PAWLI_CONTAINER(call, struct pawli_barrier, identify);
+
+    read_info(barrier, reply, barrier->replid);
+    return 0;
+}
+
+/* Without a replication ID, the next batch fails and reconnects. */
+static void on_identify_failure(struct pawli_pipeline_call *call, int code)
+{
+    (void)code;
+    PAWLI_CONTAINER(call, struct pawli_barrier, identify)->replid[0] = '\0';
+}
+
+void pawli_barrier_reset(struct pawli_barrier *barrier, bool cluster)
+{
+    const struct pawli_conn_config *config = barrier->conn.config;
+
+    fail_all(barrier);
+    if (barrier->commands->conn.state != PAWLI_CONN_READY)
+        return;
+    barrier->cluster = cluster;
+    barrier->acks =
+        cluster && !config->has_replica_acks ? PAWLI_ACKS_CONNECTED : config->replica_acks;
+    if (barrier->acks == 0)
+        return;
+    reconnect(&barrier->conn);
+    barrier->detail[0] = '\0';
+    pawli_pipeline_resend(&barrier->identify); /* ahead of the queued requests */
+}
+
+int pawli_barrier_init(struct pawli_barrier *barrier, struct pawli_pipeline *commands)
+{
+    static const struct pawli_handshake_step steps[] = {
+        { .command = "INFO", .argument = "replication", .check = check_permitted },
+        { .encode = encode_wait_probe, .check = check_permitted },
+    };
+
+    barrier->commands = commands;
+    barrier->identify = (struct pawli_pipeline_call){ .encode = encode_identify,
+                                                      .on_reply = on_identified,
+                                                      .on_failure = on_identify_failure,
+                                                      .pipeline = commands };
+    pawli_list_init(&barrier->batch);
+    pawli_list_init(&barrier->next_batch);
+    barrier->conn.steps = steps;
+    barrier->conn.n_steps = sizeof steps / sizeof steps[0];
+    barrier->conn.follows = &commands->conn;
+    barrier->conn.on_state = on_state;
+    barrier->conn.on_reply = on_reply;
+    return pawli_conn_init(&barrier->conn, commands->conn.config, &commands->conn.dialer.endpoint);
+}
+
+void pawli_barrier_destroy(struct pawli_barrier *barrier)
+{
+    fail_all(barrier);
+    pawli_conn_destroy(&barrier->conn);
+}

@@ -1,0 +1,55 @@
+/* Implements replica_acks: delays successful replies until enough replicas have their writes.
+ *
+ * WAIT blocks its connection, so the barrier has its own and releases are never stalled. Each batch
+ * of replies costs one write and one WAIT. Replication is ordered, so a replica that acknowledges
+ * that write has all earlier writes with the same replication ID. Runs on the loop. */
+#ifndef PAWLI_REDIS_BARRIER_H
+#define PAWLI_REDIS_BARRIER_H
+
+#include "backend/redis/request.h"
+#include "backend/url.h"
+
+#define PAWLI_ACKS_CONNECTED (-1)
+#define PAWLI_REPLID_SIZE 41
+
+struct pawli_barrier {
+    struct pawli_pipeline *commands; /* the connection whose writes are confirmed */
+    int64_t acks;                    /* 0 (off), a number of replicas, or PAWLI_ACKS_CONNECTED */
+    char detail[PAWLI_REDIS_DETAIL]; /* why the last batch failed, or "" */
+
+    struct pawli_conn conn;
+    bool cluster;
+    struct pawli_pipeline_call identify; /* reads replid before any write of `commands` */
+    char replid[PAWLI_REPLID_SIZE];
+    enum { PAWLI_BARRIER_IDLE, PAWLI_BARRIER_ASKING, PAWLI_BARRIER_WRITE, PAWLI_BARRIER_WAIT } step;
+    int64_t required;        /* according to the latest INFO */
+    int64_t requested;       /* by the WAIT in flight */
+    struct pawli_list batch; /* requests that the WAIT in flight covers */
+    struct pawli_list next_batch;
+};
+
+/* Takes the URL parameter replica_acks into @config. Returns 0 or PAWL_EURL. */
+int pawli_replica_acks_take(struct pawli_url *url, struct pawli_conn_config *config);
+/* Counts the replicas in an INFO reply that replica_acks=connected waits for. */
+int64_t pawli_connected_replicas(const char *info);
+
+/* @barrier must be zeroed. Returns 0 or PAWL_ENOMEM. */
+int pawli_barrier_init(struct pawli_barrier *barrier, struct pawli_pipeline *commands);
+/* Fails the delayed requests through the pipeline, so destroy that afterwards. */
+void pawli_barrier_destroy(struct pawli_barrier *barrier);
+/* Call on each state change of the pipeline, before anything is sent on it. */
+void pawli_barrier_reset(struct pawli_barrier *barrier, bool cluster);
+/* Tests whether the server refuses the barrier's commands, so that no grant can be confirmed. */
+bool pawli_barrier_is_denied(const struct pawli_barrier *barrier);
+/* Explains why replies are delayed or failed; "" if they are not. */
+const char *pawli_barrier_detail(const struct pawli_barrier *barrier);
+
+/* Returns false if the reply in @req needs no acknowledgement. Otherwise the barrier completes
+ * @req later, with that reply or with PAWL_EINDETERMINATE. */
+bool pawli_barrier_delay(struct pawli_barrier *barrier, struct pawli_request *req);
+/* Fails a delayed request in the next loop iteration, so that its caller can undo it. */
+void pawli_barrier_abandon(struct pawli_request *req);
+/* Starts the next batch. Call it once per loop iteration. */
+void pawli_barrier_flush(struct pawli_barrier *barrier);
+
+#endif

@@ -1,0 +1,20 @@
+-- Makes a replicated write that leaves nothing behind. WAIT covers only the writes up to its own
+-- connection's last one, so without this it could succeed at once.
+--
+-- Replies: the text of INFO replication, or the error of the write.
+-- The key is not declared: its hash slot may be migrating, and any slot of this server will do.
+local prefix, slot_tag = ARGV[1], ARGV[2]
+local other_slots_to_try = tonumber(ARGV[3])
+
+local reply
+for attempt = 0, other_slots_to_try do
+  local key = prefix .. 'pawl:w:{' .. (attempt == 0 and slot_tag or attempt) .. '}'
+  -- DEL comes first because a script that has started to write may continue at maxmemory.
+  reply = redis.pcall('DEL', key)
+  if type(reply) == 'number' then
+    redis.call('SET', key, '')
+    redis.call('DEL', key)
+    return redis.call('INFO', 'replication')
+  end
+end
+return reply

@@ -1,0 +1,577 @@
+/* One primary whose address comes from Redis Sentinel.
+ *
+ * An old primary can stay writable long after a failover, and a sentinel can be stale. The client
+ * therefore polls all listed sentinels and follows the highest configuration epoch. Their failover
+ * events only trigger a poll. The node's handshake verifies the role. */
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <strings.h>
+
+#include "backend/redis/barrier.h"
+#include "backend/redis/conn/subscriber.h"
+#include "backend/redis/topology/topology.h"
+
+#define POLL_NS (1000 * PAWLI_NS_PER_MS)
+#define OUTAGE_POLL_NS (200 * PAWLI_NS_PER_MS)
+/* At startup, how long the first reply waits for those of a majority. */
+#define MAJORITY_TIMEOUT_NS (500 * PAWLI_NS_PER_MS)
+#define MAPPINGS_MAX 16
+
+struct sentinel {
+    struct service *service;
+    struct pawli_conn conn;
+    struct pawli_subscriber events;
+    enum { EXPECT_NOTHING, EXPECT_EPOCH, EXPECT_ADDRESS } expect;
+    bool poll_again;
+    int64_t next_epoch; /* of the poll in flight */
+    int status;         /* 0 if the last poll succeeded, PAWL_BUSY at first, else an error */
+    /* Its last reply, which is kept while it is down. The port is 0 if there has been none. */
+    struct pawli_endpoint primary;
+    int64_t epoch;
+};
+
+/* A port of 0 matches any port, or keeps it. */
+struct mapping {
+    struct pawli_endpoint from, to;
+};
+
+struct service {
+    struct pawli_topology base;
+    char *name;
+    struct pawli_conn_config config;
+    struct pawli_node *node;
+    bool discovered; /* the node has an address */
+    int64_t majority_deadline_ns;
+    struct pawli_timer poll_timer;
+    struct mapping mappings[MAPPINGS_MAX];
+    size_t n_mappings;
+
+    struct pawl_client_options sentinel_opts;
+    struct pawli_conn_config sentinel_config;
+    size_t n_sentinels;
+    struct sentinel sentinels[];
+};
+
+static struct service *service_of(struct pawli_topology *topology)
+{
+    return PAWLI_CONTAINER(topology, struct service, base);
+}
+
+/* ---- Choosing the primary ---- */
+
+static bool same_address(const struct pawli_endpoint *a, const struct pawli_endpoint *b)
+{
+    return a->port == b->port && strcasecmp(a->host, b->host) == 0;
+}
+
+static size_t count_status(const struct service *service, int status)
+{
+    size_t n = 0;
+
+    for (size_t i = 0; i < service->n_sentinels; i++)
+        n += service->sentinels[i].status == status;
+    return n;
+}
+
+static bool majority_replies(const struct service *service)
+{
+    return count_status(service, 0) > service->n_sentinels / 2;
+}
+
+/* Orders addresses of one epoch by votes. In a tie, the current one wins unless it has failed. */
+static size_t rank(const struct service *service, const struct pawli_endpoint *address)
+{
+    const struct pawli_conn *conn = pawli_node_conn(service->node);
+    size_t votes = 0;
+
+    for (size_t i = 0; i < service->n_sentinels; i++)
+        votes += same_address(&service->sentinels[i].primary, address);
+    return 2 * votes +
+           (same_address(&conn->dialer.endpoint, address) != (conn->state == PAWLI_CONN_DOWN));
+}
+
+/* Returns the sentinel with the newest configuration, or NULL if none has replied. */
+static const struct sentinel *newest_view(const struct service *service)
+{
+    const struct sentinel *best = NULL;
+
+    for (size_t i = 0; i < service->n_sentinels; i++) {
+        const struct sentinel *other = &service->sentinels[i];
+
+        if (other->primary.port == 0)
+            continue;
+        if (best == NULL || other->epoch > best->epoch ||
+            (other->epoch == best->epoch &&
+             rank(service, &other->primary) > rank(service, &best->primary)))
+            best = other;
+    }
+    return best;
+}
+
+/* Epochs restart when sentinels are redeployed, so a dead one must not outrank them for ever. */
+static void forget_dead_sentinels(struct service *service)
+{
+    for (size_t i = 0; i < service->n_sentinels; i++)
+        if (service->sentinels[i].status != 0)
+            service->sentinels[i].primary.port = 0;
+}
+
+static void report_discovery_failure(struct service *service)
+{
+    const struct sentinel *chosen = &service->sentinels[0];
+    char detail[PAWLI_REDIS_DETAIL];
+
+    /* A refusal says more than an unreachable address. */
+    for (size_t i = 1; i < service->n_sentinels && chosen->status == PAWL_ECONNECT; i++)
+        chosen = &service->sentinels[i];
+    (void)snprintf(detail, sizeof detail, "sentinel %.200s%s", pawli_conn_detail(&chosen->conn),
+                   chosen->status == PAWL_EAUTH ? " (check sentinel_password)" : "");
+    pawli_conn_set_down(pawli_node_conn(service->node), chosen->status, detail);
+}
+
+static void follow_primary(struct service *service)
+{
+    struct pawli_conn *conn = pawli_node_conn(service->node);
+    const struct sentinel *view;
+
+    if (!service->discovered && !majority_replies(service) &&
+        count_status(service, PAWL_BUSY) > 0 &&
+        pawli_loop_now_ns(service->config.loop) < service->majority_deadline_ns)
+        return;
+    if (conn->state == PAWLI_CONN_DOWN && majority_replies(service))
+        forget_dead_sentinels(service);
+    view = newest_view(service);
+    if (view == NULL) {
+        report_discovery_failure(service);
+    } else if (!service->discovered || !same_address(&view->primary, &conn->dialer.endpoint)) {
+        pawli_conn_log(conn, service->discovered ? PAWL_LOG_WARN : PAWL_LOG_DEBUG,
+                       "the primary of %s is now %s:%u (epoch %lld)", service->name,
+                       view->primary.host, view->primary.port, (long long)view->epoch);
+        service->discovered = true;
+        pawli_conn_retarget(conn, &view->primary);
+    }
+}
+
+/* ---- Polling ----
+ *
+ * During a failover, MASTER pairs the new epoch with the old address, so the address comes from a
+ * second command. In this order, an address is never older than its epoch. */
+
+static struct sentinel *sentinel_of(struct pawli_conn *conn)
+{
+    return PAWLI_CONTAINER(conn, struct sentinel, conn);
+}
+
+static int encode_query(struct pawli_conn *conn, const char *subcommand)
+{
+    const char *argv[] = { "SENTINEL", subcommand, sentinel_of(conn)->service->name };
+
+    return pawli_command_append(&conn->out, 3, argv, NULL);
+}
+
+static int encode_epoch_query(struct pawli_conn *conn)
+{
+    return encode_query(conn, "MASTER");
+}
+
+static int encode_address_query(struct pawli_conn *conn)
+{
+    return encode_query(conn, "GET-MASTER-ADDR-BY-NAME");
+}
+
+static const char *string_at(const redisReply *reply, size_t index)
+{
+    return reply->type == REDIS_REPLY_ARRAY && index < reply->elements &&
+                   reply->element[index]->type == REDIS_REPLY_STRING
+               ? reply->element[index]->str
+               : "";
+}
+
+static int read_epoch(struct pawli_conn *conn, const redisReply *reply)
+{
+    struct sentinel *sentinel = sentinel_of(conn);
+
+    if (reply->type == REDIS_REPLY_ERROR) {
+        if (strstr(reply->str, "No such") != NULL)
+            return pawli_conn_error(conn, PAWL_ENOTPRIMARY, "it monitors no service named \"%s\"",
+                                    sentinel->service->name);
+        if (strstr(reply->str, "unknown command") != NULL)
+            return pawli_conn_error(conn, PAWL_EPROTOCOL,
+                                    "this is not a sentinel; for a data server, use redis://");
+        return pawli_conn_rejected(conn, "SENTINEL MASTER", reply);
+    }
+    for (size_t i = 0; *string_at(reply, i) != '\0'; i += 2) {
+        if (strcmp(string_at(reply, i), "config-epoch") == 0) {
+            sentinel->next_epoch = strtoll(string_at(reply, i + 1), NULL, 10);
+            return 0;
+        }
+    }
+    return pawli_conn_error(conn, PAWL_EPROTOCOL, "malformed reply to SENTINEL MASTER");
+}
+
+static void map_address(const struct service *service, struct pawli_endpoint *address)
+{
+    for (size_t i = 0; i < service->n_mappings; i++) {
+        const struct mapping *mapping = &service->mappings[i];
+
+        if (strcasecmp(mapping->from.host, address->host) != 0 ||
+            (mapping->from.port != 0 && mapping->from.port != address->port))
+            continue;
+        memcpy(address->host, mapping->to.host, sizeof address->host);
+        if (mapping->to.port != 0)
+            address->port = mapping->to.port;
+        return;
+    }
+}
+
+static int read_address(struct pawli_conn *conn, const redisReply *reply)
+{
+    struct sentinel *sentinel = sentinel_of(conn);
+    const char *host = string_at(reply, 0);
+    char text[sizeof sentinel->primary.host + 16];
+
+    if (reply->type == REDIS_REPLY_ERROR)
+        return pawli_conn_rejected(conn, "SENTINEL GET-MASTER-ADDR-BY-NAME", reply);
+    (void)snprintf(text, sizeof text, strchr(host, ':') != NULL ? "[%s]:%s" : "%s:%s", host,
+                   string_at(reply, 1));
+    if (pawli_endpoint_parse(text, 0, &sentinel->primary) != NULL)
+        return pawli_conn_error(conn, PAWL_EPROTOCOL, "it announced a malformed address");
+    map_address(sentinel->service, &sentinel->primary);
+    sentinel->epoch = sentinel->next_epoch;
+    return 0;
+}
+
+static void poll_sentinel(struct sentinel *sentinel)
+{
+    struct pawli_conn *conn = &sentinel->conn;
+
+    sentinel->poll_again = sentinel->expect != EXPECT_NOTHING;
+    if (conn->state != PAWLI_CONN_READY || sentinel->poll_again)
+        return;
+    sentinel->expect = EXPECT_EPOCH;
+    /* If memory runs out, the missing reply causes a reconnect. */
+    if (encode_epoch_query(conn) == 0)
+        (void)encode_address_query(conn);
+    pawli_conn_expect_reply(conn, pawli_loop_now_ns(conn->config->loop));
+}
+
+static int on_poll_reply(struct pawli_conn *conn, const redisReply *reply)
+{
+    struct sentinel *sentinel = sentinel_of(conn);
+    int rc;
+
+    if (sentinel->expect == EXPECT_NOTHING)
+        return pawli_conn_error(conn, PAWL_EPROTOCOL, "received a reply without a request");
+    if (sentinel->expect == EXPECT_EPOCH) {
+        sentinel->expect = EXPECT_ADDRESS;
+        return read_epoch(conn, reply);
+    }
+    rc = read_address(conn, reply);
+    if (rc < 0)
+        return rc;
+    sentinel->expect = EXPECT_NOTHING;
+    pawli_conn_expect_reply(conn, PAWLI_NEVER);
+    follow_primary(sentinel->service);
+    if (sentinel->poll_again)
+        poll_sentinel(sentinel);
+    return 0;
+}
+
+/* The handshake includes the first poll. */
+static void on_sentinel_state(struct pawli_conn *conn, int code)
+{
+    struct sentinel *sentinel = sentinel_of(conn);
+    struct service *service = sentinel->service;
+
+    sentinel->status = code;
+    sentinel->expect = EXPECT_NOTHING;
+    if (code == 0) {
+        if (service->majority_deadline_ns == PAWLI_NEVER)
+            service->majority_deadline_ns = conn->ready_ns + MAJORITY_TIMEOUT_NS;
+        pawli_conn_retarget(&sentinel->events.conn, &conn->dialer.endpoint);
+    }
+    follow_primary(service);
+}
+
+static void schedule_poll(struct service *service)
+{
+    int64_t delay_ns = pawli_node_is_up(service->node) ? POLL_NS : OUTAGE_POLL_NS;
+
+    pawli_loop_timer_set(service->config.loop, &service->poll_timer,
+                         pawli_loop_now_ns(service->config.loop) + delay_ns);
+}
+
+static void on_poll_timer(struct pawli_timer *timer)
+{
+    struct service *service = PAWLI_CONTAINER(timer, struct service, poll_timer);
+
+    for (size_t i = 0; i < service->n_sentinels; i++)
+        poll_sentinel(&service->sentinels[i]);
+    schedule_poll(service);
+}
+
+/* ---- Failover events ---- */
+
+static void on_events_state(struct pawli_subscriber *events, int code)
+{
+    /* The failover's leader publishes +switch-master only after it has reconfigured all replicas.
+     */
+    static const char *const channels[] = { "+switch-master", "+promoted-slave" };
+
+    for (size_t i = 0; code == 0 && i < sizeof channels / sizeof channels[0]; i++)
+        pawli_subscriber_send(events, "SUBSCRIBE", channels[i], strlen(channels[i]));
+}
+
+static void on_event(struct pawli_subscriber *events, const redisReply *channel,
+                     const redisReply *payload)
+{
+    (void)channel;
+    (void)payload;
+    poll_sentinel(PAWLI_CONTAINER(events, struct sentinel, events));
+}
+
+static int on_events_error(struct pawli_subscriber *events, const redisReply *reply)
+{
+    (void)pawli_conn_rejected(&events->conn, "failover events", reply);
+    pawli_conn_log(&events->conn, PAWL_LOG_INFO, "%s; relying on polling", events->conn.reason);
+    return 0;
+}
+
+static enum pawli_error_action on_node_error(void *arg, struct pawli_node *node,
+                                             struct pawli_request *req,
+                                             enum pawli_redis_error_kind kind)
+{
+    struct service *service = arg;
+
+    (void)node;
+    (void)req;
+    if (kind != PAWLI_ERROR_REPLICA)
+        return PAWLI_ACTION_FAIL;
+    pawli_loop_timer_set(service->config.loop, &service->poll_timer,
+                         pawli_loop_now_ns(service->config.loop));
+    return PAWLI_ACTION_RECONNECT;
+}
+
+/* ---- The topology interface ---- */
+
+static void service_start(struct pawli_topology *topology)
+{
+    struct service *service = service_of(topology);
+
+    pawli_dialer_progress(&pawli_node_conn(service->node)->dialer,
+                          "waiting for the sentinels to name the primary", "");
+    for (size_t i = 0; i < service->n_sentinels; i++)
+        pawli_conn_start(&service->sentinels[i].conn);
+    schedule_poll(service);
+}
+
+static struct pawli_node *service_node_for_key(struct pawli_topology *topology,
+                                               const struct pawli_key *key)
+{
+    (void)key;
+    return service_of(topology)->node;
+}
+
+static struct pawli_node *service_primary(struct pawli_topology *topology, size_t index)
+{
+    return index == 0 ? service_of(topology)->node : NULL;
+}
+
+static int service_status(struct pawli_topology *topology, const char **ret_detail)
+{
+    const struct pawli_conn *conn = pawli_node_conn(service_of(topology)->node);
+
+    *ret_detail = pawli_conn_detail(conn);
+    return conn->status;
+}
+
+static void service_flush(struct pawli_topology *topology)
+{
+    struct service *service = service_of(topology);
+
+    for (size_t i = 0; i < service->n_sentinels; i++) {
+        pawli_conn_flush(&service->sentinels[i].conn);
+        pawli_conn_flush(&service->sentinels[i].events.conn);
+    }
+    pawli_node_flush(service->node);
+}
+
+static void service_close(struct pawli_topology *topology)
+{
+    struct service *service = service_of(topology);
+
+    if (service->node != NULL)
+        pawli_node_free(service->node);
+    for (size_t i = 0; i < service->n_sentinels; i++) {
+        pawli_subscriber_destroy(&service->sentinels[i].events);
+        pawli_conn_destroy(&service->sentinels[i].conn);
+    }
+    pawli_loop_timer_clear(service->config.loop, &service->poll_timer);
+    pawli_loop_timer_unreserve(service->config.loop);
+    pawli_conn_config_destroy(&service->config);
+    pawli_conn_config_destroy(&service->sentinel_config);
+    free((char *)service->sentinel_opts.username);
+    free((char *)service->sentinel_opts.password_file);
+    free((char *)service->sentinel_opts.server_name);
+    free(service->name);
+    free(service);
+}
+
+static const struct pawli_topology_ops service_ops = {
+    .start = service_start,
+    .node_for_key = service_node_for_key,
+    .primary = service_primary,
+    .status = service_status,
+    .flush = service_flush,
+    .close = service_close,
+};
+
+/* ---- Opening ---- */
+
+static int url_error(struct pawli_url *url, const char *rule)
+{
+    (void)snprintf(url->error, sizeof url->error, "url: %s", rule);
+    return PAWL_EURL;
+}
+
+/* Returns false if memory runs out. */
+static bool take_copy(struct pawli_url *url, const char *name, const char **ret_copy)
+{
+    const char *value = pawli_url_take(url, name);
+
+    *ret_copy = value != NULL ? strdup(value) : NULL;
+    return value == NULL || *ret_copy != NULL;
+}
+
+static int take_address_map(struct service *service, struct pawli_url *url)
+{
+    const char *value = pawli_url_take(url, "address_map");
+    char *copy = strdup(value != NULL ? value : "");
+    bool valid = true;
+
+    if (copy == NULL)
+        return PAWL_ENOMEM;
+    for (char *rest = copy; valid && rest != NULL && *rest != '\0'; service->n_mappings++) {
+        struct mapping *mapping = &service->mappings[service->n_mappings];
+        char *to = strsep(&rest, ",;");
+        char *from = strsep(&to, "=");
+
+        valid = service->n_mappings < MAPPINGS_MAX && to != NULL &&
+                pawli_endpoint_parse(from, 0, &mapping->from) == NULL &&
+                pawli_endpoint_parse(to, 0, &mapping->to) == NULL;
+    }
+    free(copy);
+    return valid ? 0
+                 : url_error(url, "address_map must be up to 16 pairs host[:port]=host[:port], "
+                                  "separated by commas or semicolons");
+}
+
+/* Sentinels share the timeouts and certificate files of the data servers, never their password. */
+static int take_sentinel_options(struct service *service, struct pawli_url *url)
+{
+    struct pawl_client_options *opts = &service->sentinel_opts;
+    bool copied;
+    int n_passwords;
+
+    *opts = *service->config.opts;
+    copied = take_copy(url, "sentinel_username", &opts->username);
+    copied &= take_copy(url, "sentinel_password_file", &opts->password_file);
+    copied &= take_copy(url, "sentinel_server_name", &opts->server_name);
+    if (!copied)
+        return PAWL_ENOMEM;
+    /* These two are only read while the topology is opened. */
+    opts->password = pawli_url_take(url, "sentinel_password");
+    opts->password_env = pawli_url_take(url, "sentinel_password_env");
+    n_passwords =
+        (opts->password != NULL) + (opts->password_env != NULL) + (opts->password_file != NULL);
+    if (n_passwords > 1 || (n_passwords == 0 && opts->username != NULL))
+        return url_error(url, "give exactly one of sentinel_password, sentinel_password_file and "
+                              "sentinel_password_env");
+    return pawli_url_take_bool(url, "sentinel_tls", &service->sentinel_config.use_tls);
+}
+
+static int take_parameters(struct service *service, struct pawli_url *url)
+{
+    int rc;
+
+    if (url->path[0] == '\0')
+        return url_error(url, "the service name is missing; use "
+                              "redis+sentinel://host:port,host:port/SERVICE[/db]");
+    if (pawli_url_take_int(url, "db", INT32_MAX, &service->config.db) < 0 ||
+        pawli_replica_acks_take(url, &service->config) < 0)
+        return PAWL_EURL;
+    service->name = strdup(url->path);
+    rc = service->name != NULL ? take_address_map(service, url) : PAWL_ENOMEM;
+    return rc < 0 ? rc : take_sentinel_options(service, url);
+}
+
+static int add_sentinel(struct service *service, const struct pawli_endpoint *endpoint)
+{
+    static const struct pawli_handshake_step steps[] = {
+        { .encode = encode_epoch_query, .check = read_epoch },
+        { .encode = encode_address_query, .check = read_address },
+    };
+    struct sentinel *sentinel = &service->sentinels[service->n_sentinels];
+
+    if (pawli_conn_init(&sentinel->conn, &service->sentinel_config, endpoint) < 0)
+        return PAWL_ENOMEM;
+    if (pawli_subscriber_init(&sentinel->events, &service->sentinel_config, endpoint) < 0) {
+        pawli_conn_destroy(&sentinel->conn);
+        return PAWL_ENOMEM;
+    }
+    sentinel->service = service;
+    sentinel->status = PAWL_BUSY;
+    sentinel->conn.steps = steps;
+    sentinel->conn.n_steps = sizeof steps / sizeof steps[0];
+    sentinel->conn.on_state = on_sentinel_state;
+    sentinel->conn.on_reply = on_poll_reply;
+    sentinel->conn.dialer.tls_hint = " (if the port does not use TLS, set sentinel_tls=false)";
+    sentinel->events.conn.follows = &sentinel->conn;
+    sentinel->events.on_state = on_events_state;
+    sentinel->events.on_message = on_event;
+    sentinel->events.on_error = on_events_error;
+    service->n_sentinels++;
+    return 0;
+}
+
+int pawli_sentinel_open(struct pawli_url *url, const struct pawl_client_options *opts,
+                        struct pawli_loop *loop, const struct pawli_node_events *events,
+                        char *detail, size_t detail_len, struct pawli_topology **ret_topology)
+{
+    struct service *service =
+        calloc(1, sizeof *service + url->n_endpoints * sizeof *service->sentinels);
+    const struct pawli_error_hook hook = { .decide = on_node_error, .arg = service };
+    int rc;
+
+    if (service == NULL || pawli_loop_timer_reserve(loop) < 0) {
+        free(service);
+        return PAWL_ENOMEM;
+    }
+    service->base.ops = &service_ops;
+    service->majority_deadline_ns = PAWLI_NEVER;
+    service->poll_timer.fire = on_poll_timer;
+    service->config = (struct pawli_conn_config){
+        .loop = loop, .opts = opts, .use_tls = url->tls, .log = events->log, .log_arg = events->arg
+    };
+    service->sentinel_config = service->config;
+    service->sentinel_config.opts = &service->sentinel_opts;
+    service->sentinel_config.log_label = "sentinel";
+    rc = take_parameters(service, url);
+    if (rc == PAWL_EURL)
+        (void)snprintf(detail, detail_len, "%s", url->error);
+    if (rc == 0)
+        rc = pawli_conn_config_init(&service->config, detail, detail_len);
+    if (rc == 0)
+        rc = pawli_conn_config_init(&service->sentinel_config, detail, detail_len);
+    for (size_t i = 0; rc == 0 && i < url->n_endpoints; i++)
+        rc = add_sentinel(service, &url->endpoints[i]);
+    if (rc == 0) /* Until discovery, the node's address only appears in messages. */
+        service->node = pawli_node_new(&service->config, &url->endpoints[0], events, hook);
+    if (service->node == NULL) {
+        service_close(&service->base);
+        return rc < 0 ? rc : PAWL_ENOMEM;
+    }
+    *ret_topology = &service->base;
+    return 0;
+}
