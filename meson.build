@@ -63,6 +63,9 @@ endif
 
 install_headers('include/pawl.h')
 subdir('src')
+if not get_option('programs')
+  subdir_done()
+endif
 
 subdir('support')
 subdir('cli')

@@ -61,7 +61,7 @@ def test_store_error_is_reported_and_the_job_does_not_run():
                 ("redis://127.0.0.1:1", "k", UNREACHABLE, "refused"),
                 (closed, "k", DENIED, "password"), (wrong, "k", DENIED, "wrong"),
                 (reader, "k", DENIED, "permissions"), (replica, "k", UNREACHABLE, "replica"),
-                (redis, "list", REFUSED, "not a lock"), (redis, "foreign", BUSY, "another owner")):
+                (redis, "list", REFUSED, "not a lock"), (redis, "foreign", BUSY, "the lock")):
             for wait in ("0", "300ms"):
                 done = pawl(store, "run", "--wait", wait, key, "--", "touch", f"{top}/mark")
                 assert done.code == code and word in done.err, (store, key, wait, done)

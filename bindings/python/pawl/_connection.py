@@ -1,0 +1,126 @@
+"""One process's native client, and the thread that turns its completions into futures."""
+import atexit
+import ctypes
+import itertools
+import logging
+import os
+import select
+import threading
+import time
+from concurrent.futures import Future
+
+from . import _native as native
+from ._errors import UsageError, check, error_for
+
+_LOG_LEVELS = (logging.ERROR, logging.WARNING, logging.INFO, logging.DEBUG)
+_open: set["Connection"] = set()
+
+
+@native.LogCallback
+def _log(_, level, line):
+    logging.getLogger("pawl").log(_LOG_LEVELS[level], "%s", line.decode(errors="replace"))
+
+
+class Request(Future):
+    """An asynchronous call. Its result is (exception or None, lock pointer)."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.cancel_id = ctypes.c_uint64()
+        self.set_running_or_notify_cancel()  # only libpawl's completion may finish it
+
+
+class Connection:
+    def __init__(self, url: str) -> None:
+        options = native.ClientOptions()
+        native.client_options_init(options, ctypes.sizeof(options))
+        options.log = _log
+        self._client = ctypes.c_void_p()
+        check(native.client_open(url.encode(), options, self._client))
+        self._pid = os.getpid()
+        self._closing = False
+        self._calls: set[object] = set()
+        self._requests: dict[int, Request] = {}
+        self._ids = itertools.count(1)
+        self._on_acquired = native.AcquireCallback(self._complete)
+        self._on_released = native.DoneCallback(self._complete)
+        self._wakeup = threading.Event()
+        self._thread = threading.Thread(target=self._dispatch, name="pawl-dispatch", daemon=True)
+        _open.add(self)
+        self._thread.start()
+
+    def call(self, function, *arguments) -> int:
+        """Call a function that takes the client, and keep the client open meanwhile."""
+        marker = object()
+        try:
+            self._calls.add(marker)
+            if self._closing:
+                raise UsageError("the client is closed")
+            return function(self._client, *arguments)
+        finally:
+            self._calls.discard(marker)
+
+    def start_acquire(self, request: Request, keys, options) -> None:
+        self._start(request, lambda number: self.call(
+            native.acquire_async, keys, len(keys), options, self._on_acquired, number,
+            request.cancel_id))
+
+    def start_release(self, request: Request, pointer) -> None:
+        self._start(request,
+                    lambda number: native.lock_release_async(pointer, self._on_released, number))
+
+    def abandon(self, request: Request) -> None:
+        """Cancel an acquire whose caller has gone, and release the lock if it was granted."""
+        request.add_done_callback(lambda done: release_in_background(done.result()[1]))
+        try:
+            self.call(native.cancel, request.cancel_id)
+        except UsageError:
+            pass  # closing the client cancels it
+
+    def _start(self, request: Request, send) -> None:
+        number = next(self._ids)
+        self._requests[number] = request
+        self._wakeup.set()
+        result = send(number)
+        if result != native.OK:
+            self._complete(number, result)
+
+    def _complete(self, number: int, result: int, address: int | None = None) -> None:
+        error = error_for(result) if result != native.OK else None
+        self._requests.pop(number).set_result((error, native.LockPointer(address)))
+
+    def _dispatch(self) -> None:
+        poll = select.poll()
+        poll.register(native.client_fd(self._client), select.POLLIN)
+        while not self._closing:
+            # The descriptor also signals replies to blocking calls, so watch it only when needed.
+            if not self._requests:
+                self._wakeup.wait(1)
+                self._wakeup.clear()
+            elif poll.poll(100):
+                native.client_dispatch(self._client)
+        while self._calls:
+            time.sleep(0.001)
+        native.client_close(self._client)
+        _open.discard(self)
+
+    def close_soon(self) -> None:
+        """Takes no lock, so the garbage collector can call it on any thread."""
+        self._closing = True
+
+    def close(self) -> None:
+        self._closing = True
+        if self._pid == os.getpid():
+            self._wakeup.set()
+            self._thread.join()
+
+
+def release_in_background(pointer) -> None:
+    if pointer:
+        native.lock_release_async(pointer, native.DoneCallback(), None)
+
+
+@atexit.register
+def _close_all() -> None:
+    for connection in list(_open):
+        connection.close()

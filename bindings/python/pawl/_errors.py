@@ -1,0 +1,52 @@
+"""Exceptions for libpawl's results."""
+from . import _native as native
+
+
+class Error(Exception):
+    """Base class. `code` names the result in pawl.h, such as "PAWL_ECONNECT"."""
+
+    code: str = ""
+
+
+class LockBusy(Error):
+    """Another owner held the lock for the whole wait timeout. Never raised for a store outage."""
+
+
+class LockLost(Error):
+    """The lock is no longer held, or its maximum hold time is reached."""
+
+
+class StoreError(Error):
+    """The store is unreachable or rejected the request."""
+
+
+class AccessDenied(StoreError):
+    """The credentials are wrong or a permission is missing."""
+
+
+class UsageError(Error, ValueError):
+    """An argument is invalid, the client is closed, or the store lacks the feature."""
+
+
+def error_for(result: int) -> Error:
+    """Call this right after the failed call and on the same thread, which has the detail."""
+    detail = native.error_detail().decode(errors="replace") if result < 0 else ""
+    message = native.strerror(result).decode()
+    kind: type[Error]
+    if result in (native.BUSY, native.TIMEOUT):
+        kind = LockBusy
+    elif result == native.UNCONFIRMED:
+        kind = StoreError
+    elif result > 0:
+        kind = LockLost
+    else:
+        kinds = {native.CLASS_USAGE: UsageError, native.CLASS_DENIED: AccessDenied}
+        kind = kinds.get(native.result_class(result), StoreError)
+    error = kind(message if detail in ("", message) else f"{message}: {detail}")
+    error.code = native.result_name(result).decode()
+    return error
+
+
+def check(result: int) -> None:
+    if result != native.OK:
+        raise error_for(result)
