@@ -38,6 +38,8 @@ sources = files(
   'backend/redis/topology/standalone.c',
   'backend/redis/conn/connection.c',
   'backend/redis/conn/errors.c',
+  'backend/redis/topology/cluster.c',
+  'backend/redis/topology/slot_map.c',
   'backend/redis/conn/subscriber.c',
   'api/list.c',
   'backend/lock_info.c',

@@ -331,7 +331,7 @@ static int parse_location(struct pawli_url *url, const struct scheme *scheme, ch
         rc = add_endpoint(url, strsep(&hosts, ","), scheme->port);
     if (rc < 0 || !has_path)
         return rc;
-    if (is_redis)
+    if (is_redis || is_word(url->scheme, "redis+cluster"))
         return add_param(url, "db", path);
     if (is_word(url->scheme, "redis+sentinel")) {
         const char *db = split(path, '/');
@@ -414,7 +414,9 @@ static int parse_connection_string(struct pawli_url *url, char *rest)
     if (rc == 0 && url->n_endpoints == 0)
         return fail(url, "the host is missing; use host:port or " URL_FORM);
     service = pawli_url_take(url, "serviceName");
-    url->scheme = service != NULL ? "redis+sentinel" : "redis";
+    url->scheme = url->n_endpoints > 1 ? "redis+cluster" : "redis";
+    if (service != NULL)
+        url->scheme = "redis+sentinel";
     url->path = service != NULL ? service : "";
     return rc;
 }
@@ -440,7 +442,7 @@ static int complete_address(struct pawli_url *url)
     if (url->tls && (scheme->tls_name == NULL || pawli_endpoint_is_unix(&url->endpoints[0])))
         return fail(url, "TLS is not supported for this kind of address");
     if (is_redis && url->n_endpoints > 1)
-        return fail(url, "a standalone server has one host; use " URL_FORM);
+        return fail(url, "a standalone server has one host; use redis+cluster:// or " URL_FORM);
     if (db != NULL && parse_number(db->value, INT32_MAX) < 0)
         return fail(url, "the database must be a number from 0 to %d", INT32_MAX);
     for (size_t i = 0; i < url->n_endpoints; i++)

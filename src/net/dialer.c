@@ -137,6 +137,8 @@ static int start_tls(struct pawli_dialer *dialer)
     struct pawli_tls_config config = *dialer->tls;
     int rc;
 
+    if (config.server_name == NULL && pawli_endpoint_is_ip(&dialer->endpoint))
+        config.server_name = config.name_for_ip;
     if (config.server_name == NULL)
         config.server_name = dialer->endpoint.host;
     pawli_dialer_progress(dialer, "waiting for the TLS handshake", dialer->tls_hint);

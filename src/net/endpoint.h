@@ -2,8 +2,10 @@
 #ifndef PAWLI_NET_ENDPOINT_H
 #define PAWLI_NET_ENDPOINT_H
 
+#include <arpa/inet.h>
 #include <stdbool.h>
 #include <stdint.h>
+#include <string.h>
 
 struct pawli_endpoint {
     char host[256]; /* host name, IP address without brackets, or absolute path of a Unix socket */
@@ -13,6 +15,20 @@ struct pawli_endpoint {
 static inline bool pawli_endpoint_is_unix(const struct pawli_endpoint *endpoint)
 {
     return endpoint->host[0] == '/';
+}
+
+static inline bool pawli_endpoint_is_ip(const struct pawli_endpoint *endpoint)
+{
+    struct in6_addr address;
+
+    return inet_pton(AF_INET, endpoint->host, &address) == 1 ||
+           inet_pton(AF_INET6, endpoint->host, &address) == 1;
+}
+
+static inline bool pawli_endpoint_equal(const struct pawli_endpoint *a,
+                                        const struct pawli_endpoint *b)
+{
+    return a->port == b->port && strcmp(a->host, b->host) == 0;
 }
 
 #endif

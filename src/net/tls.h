@@ -7,6 +7,7 @@
 
 struct pawli_tls_config {
     const char *server_name;         /* host name or IP address to verify */
+    const char *name_for_ip;         /* default server_name when dialing an IP address, or NULL */
     const char *ca_file;             /* NULL to use roots */
     struct pawli_trust_store *roots; /* system CA certificates */
     const char *cert_file;           /* client certificate, or NULL */

@@ -76,15 +76,15 @@ def test_min_replicas_report_matches_what_the_server_does():
         assert ("before Redis 7" in out) == (b"redis_version:6" in redis("INFO")), out
 
 
-def test_cluster_node_must_serve_all_slots():
+def test_cluster_must_serve_all_slots():
     with Redis("--cluster-enabled", "yes", "--cluster-require-full-coverage", "no",
                "--cluster-port", free_port(), tcp=True) as redis:
         redis("CLUSTER", "ADDSLOTSRANGE", 0, 5460)
         await_true(lambda: b"cluster_state:ok" in redis("CLUSTER", "INFO"), "cluster is up")
         assert levels(diagnose(redis, "--production"))["cluster"] == "fail"
         redis("CLUSTER", "ADDSLOTSRANGE", 5461, 16383)
-        assert levels(diagnose(redis, "--production"))["cluster"] == "info"
-        redis("ACL", "SETUSER", "default", "-cluster")
+        assert levels(diagnose(redis, "--production"))["cluster"] == "ok"
+        redis("ACL", "SETUSER", "default", "-cluster", "+cluster|slots")
         assert levels(diagnose(redis, "--production"))["cluster"] == "warn"
 
 

@@ -89,7 +89,7 @@ static pawli_topology_open_fn *topology_for(const struct pawli_url *url)
 {
     if (strcmp(url->scheme, "redis+sentinel") == 0)
         return pawli_sentinel_open;
-    return pawli_standalone_open;
+    return pawli_cluster_open;
 }
 
 static int redis_open(struct pawli_url *url, const struct pawli_store_env *env, char *detail,
@@ -171,17 +171,13 @@ static bool redis_is_idle(const struct pawli_store *base)
 static struct pawli_store_stats redis_stats(const struct pawli_store *base)
 {
     struct pawli_topology *topology = pawli_redis_store_of(base)->topology;
-    struct pawli_store_stats total = { 0 };
-    const struct pawli_node *node;
+    struct pawli_node_stats stats;
 
-    for (size_t i = 0; (node = topology->ops->primary(topology, i)) != NULL; i++) {
-        struct pawli_node_stats stats;
-
-        pawli_node_stats(node, &stats);
-        total.connects += stats.connects;
-        total.commands += stats.commands;
-    }
-    return total;
+    if (topology->ops->stats != NULL)
+        topology->ops->stats(topology, &stats);
+    else
+        pawli_node_stats(topology->ops->primary(topology, 0), &stats);
+    return (struct pawli_store_stats){ .connects = stats.connects, .commands = stats.commands };
 }
 
 static void redis_close(struct pawli_store *base)
@@ -256,7 +252,7 @@ static int redis_query(struct pawli_store *base, struct pawli_query *query)
     return 0;
 }
 
-static const char *const schemes[] = { "redis", "redis+sentinel", NULL };
+static const char *const schemes[] = { "redis", "redis+sentinel", "redis+cluster", NULL };
 
 const struct pawli_backend pawli_redis_backend = {
     .name = "redis",

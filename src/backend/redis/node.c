@@ -9,6 +9,7 @@
 #include "backend/redis/conn/server_clock.h"
 #include "backend/redis/conn/subscriber.h"
 #include "backend/redis/lock/commands.h"
+#include "backend/redis/lock/format.h"
 #include "backend/redis/lock/redisson.h"
 #include "backend/redis/lock/replies.h"
 #include "backend/redis/preflight.h"
@@ -16,6 +17,9 @@
 
 /* Added to the deadline that the acquire script checks, for errors of the clock estimate. */
 #define DEADLINE_SLACK_MS 100
+
+/* Bounds the memory that one client uses on a node. Further slots are notified by PUBLISH. */
+#define MAX_SHARD_CHANNELS 1024
 
 /* Reasons to send a request again. Each applies at most once. */
 #define RESENT_NOSCRIPT 1u
@@ -30,7 +34,7 @@ enum subscription {
 };
 
 struct pawli_node {
-    const struct pawli_conn_config *config;
+    struct pawli_conn_config *config;
     struct pawli_node_events events;
     struct pawli_error_hook hook;
 
@@ -46,9 +50,10 @@ struct pawli_node {
     struct pawli_subscriber subscriber;
     enum subscription subscription;
     char subscriber_run_id[PAWLI_RUN_ID_SIZE];
-    char polling_name[PAWL_KEY_MAX]; /* '~' followed by the channel */
-    const char *channel;             /* points into polling_name */
-    const char *subscriber_name;     /* whichever of the two applied last */
+    const char *channel;                     /* points into config->polling_name */
+    const char *subscriber_name;             /* whichever of the two applied last */
+    uint8_t shard_channels[PAWLI_SLOTS / 8]; /* one bit for each subscribed slot */
+    size_t n_shard_channels;
 };
 
 static bool uses_redisson(const struct pawli_node *node)
@@ -97,6 +102,19 @@ static int encode_request(struct pawli_pipeline_call *call, struct pawli_buf *ou
     return pawli_redis_append(out, req, &times, flags);
 }
 
+/* ASKING applies only to the next command, so both are sent or neither. */
+static int encode_asking_request(struct pawli_pipeline_call *call, struct pawli_buf *out)
+{
+    struct pawli_command asking;
+
+    call->skip_reply = true;
+    pawli_command_begin(&asking, out, 1);
+    pawli_command_text(&asking, "ASKING");
+    if (asking.rc == 0)
+        asking.rc = encode_request(call, out);
+    return pawli_command_end(&asking);
+}
+
 static void complete(struct pawli_request *req, const char *detail)
 {
     req->reply.detail = detail[0] != '\0' ? detail : NULL;
@@ -106,9 +124,13 @@ static void complete(struct pawli_request *req, const char *detail)
 static void on_request_failure(struct pawli_pipeline_call *call, int code)
 {
     struct pawli_request *req = PAWLI_CONTAINER(call, struct pawli_request, call);
+    struct pawli_node *node = PAWLI_CONTAINER(call->pipeline, struct pawli_node, pipeline);
 
     req->reply = (struct pawli_reply){ .code = code };
-    complete(req, pawli_node_detail(PAWLI_CONTAINER(call->pipeline, struct pawli_node, pipeline)));
+    if (code != PAWL_EINDETERMINATE && req->op != PAWLI_OP_COMMAND &&
+        node->hook.decide(node->hook.arg, node, req, PAWLI_ERROR_UNSENT) == PAWLI_ACTION_REROUTED)
+        return;
+    complete(req, pawli_node_detail(node));
 }
 
 static bool resend_once(struct pawli_request *req, unsigned reason)
@@ -222,10 +244,16 @@ static enum pawli_priority priority_of(enum pawli_op op)
 
 void pawli_node_submit(struct pawli_node *node, struct pawli_request *req)
 {
+    req->routing = (struct pawli_routing){ 0 };
+    pawli_node_resubmit(node, req);
+}
+
+void pawli_node_resubmit(struct pawli_node *node, struct pawli_request *req)
+{
     req->resent = 0;
     req->server_us = 0;
     req->reply = (struct pawli_reply){ 0 };
-    req->call.encode = encode_request;
+    req->call.encode = req->routing.asking ? encode_asking_request : encode_request;
     req->call.on_reply = on_request_reply;
     req->call.on_failure = on_request_failure;
     pawli_pipeline_submit(&node->pipeline, &req->call, priority_of(req->op));
@@ -247,7 +275,7 @@ static void set_subscription(struct pawli_node *node, enum subscription subscrip
     node->subscription = subscription;
     if (subscription != SUBSCRIPTION_PENDING)
         node->subscriber_name =
-            subscription == SUBSCRIPTION_ACTIVE ? node->channel : node->polling_name;
+            subscription == SUBSCRIPTION_ACTIVE ? node->channel : node->config->polling_name;
     node->events.subscriber(node->events.arg, subscription != SUBSCRIPTION_PENDING);
 }
 
@@ -255,6 +283,8 @@ static void on_subscriber_state(struct pawli_subscriber *subscriber, int code)
 {
     struct pawli_node *node = PAWLI_CONTAINER(subscriber, struct pawli_node, subscriber);
 
+    memset(node->shard_channels, 0, sizeof node->shard_channels);
+    node->n_shard_channels = 0;
     if (code == 0)
         pawli_subscriber_send(subscriber, "SUBSCRIBE", node->channel, strlen(node->channel));
     else
@@ -282,7 +312,7 @@ static void on_message(struct pawli_subscriber *subscriber, const redisReply *ch
 {
     struct pawli_node *node = PAWLI_CONTAINER(subscriber, struct pawli_node, subscriber);
 
-    if (strcmp(channel->str, node->channel) != 0) {
+    if (strncmp(channel->str, node->channel, strlen(node->channel)) != 0) {
         /* A Redisson client released the lock, or may have done so before the subscription. */
         struct pawli_redisson_name names[2];
         int n = pawli_redisson_names(channel->str, channel->len, names);
@@ -303,7 +333,7 @@ static int on_subscriber_error(struct pawli_subscriber *subscriber, const redisR
     int code = pawli_conn_rejected(conn, "SUBSCRIBE is not permitted", reply);
 
     if (node->subscription != SUBSCRIPTION_PENDING) {
-        /* Otherwise this is a refused PING, which still proves that the server is alive. */
+        /* Otherwise this is a refused PING or SSUBSCRIBE. Notifications work without them. */
         if (uses_redisson(node))
             pawli_conn_log(conn, PAWL_LOG_WARN, "Redisson's channels: %s; waiters will poll",
                            conn->reason);
@@ -332,12 +362,15 @@ static void move_subscriber(struct pawli_node *node)
 const char *pawli_node_subscriber(struct pawli_node *node)
 {
     const char *prefix = node->config->opts->prefix;
+    char *name = node->config->polling_name;
     char id[PAWLI_ID_LEN + 1];
 
-    if (node->subscription == SUBSCRIPTION_UNUSED && pawli_random_id(id) == 0) {
-        (void)snprintf(node->polling_name, sizeof node->polling_name, "~%spawl:i:%s",
-                       prefix != NULL ? prefix : "", id);
-        node->channel = node->polling_name + 1;
+    if (name[0] == '\0' && pawli_random_id(id) == 0)
+        (void)snprintf(name, sizeof node->config->polling_name, "~%spawl:i:%s%s",
+                       prefix != NULL ? prefix : "", id,
+                       node->server.cluster ? PAWLI_SHARDED_SUFFIX : "");
+    if (node->subscription == SUBSCRIPTION_UNUSED && name[0] != '\0') {
+        node->channel = name + 1;
         node->subscription = SUBSCRIPTION_PENDING;
         pawli_conn_start(&node->subscriber.conn);
     }
@@ -354,13 +387,33 @@ const char *pawli_node_subscriber_name(const struct pawli_node *node)
     return node->subscriber_name;
 }
 
+/* PUBLISH goes to every node of a cluster, and SPUBLISH only to one shard. The scripts use the
+ * shard channel only while it has a subscriber, so it does no harm if this fails or the server ends
+ * it. */
+static void subscribe_to_slot(struct pawli_node *node, uint16_t slot)
+{
+    char channel[PAWL_KEY_MAX + sizeof "{abcd}"];
+    uint8_t bit = (uint8_t)(1u << (slot % 8));
+
+    if ((node->shard_channels[slot / 8] & bit) != 0 || node->n_shard_channels == MAX_SHARD_CHANNELS)
+        return;
+    node->shard_channels[slot / 8] |= bit;
+    node->n_shard_channels++;
+    (void)snprintf(channel, sizeof channel, "%s{%.4s}", node->channel, pawli_slot_tags[slot]);
+    pawli_subscriber_send(&node->subscriber, "SSUBSCRIBE", channel, strlen(channel));
+}
+
 void pawli_node_listen(struct pawli_node *node, const struct pawli_key *key, bool on)
 {
     char channel[PAWLI_REDISSON_CHANNEL];
 
-    if (uses_redisson(node) && node->subscription == SUBSCRIPTION_ACTIVE)
+    if (node->subscription != SUBSCRIPTION_ACTIVE)
+        return;
+    if (uses_redisson(node))
         pawli_subscriber_send(&node->subscriber, on ? "SUBSCRIBE" : "UNSUBSCRIBE", channel,
                               pawli_redisson_channel(key->name, key->name_len, channel));
+    else if (on && node->server.cluster)
+        subscribe_to_slot(node, key->slot);
 }
 
 /* ---- Lifetime and status ---- */
@@ -376,7 +429,10 @@ static void on_pipeline_state(struct pawli_pipeline *pipeline, int code)
         observe_time(node, node->server.time_us, pipeline->conn.handshake_sent_ns);
         move_subscriber(node);
     }
-    node->events.state(node->events.arg, code, pawli_node_detail(node));
+    if (node->hook.state != NULL)
+        node->hook.state(node->hook.arg, node, code);
+    else
+        node->events.state(node->events.arg, code, pawli_node_detail(node));
 }
 
 struct pawli_node *pawli_node_new(struct pawli_conn_config *config,
@@ -424,6 +480,11 @@ void pawli_node_free(struct pawli_node *node)
 struct pawli_conn *pawli_node_conn(struct pawli_node *node)
 {
     return &node->pipeline.conn;
+}
+
+const struct pawli_preflight *pawli_node_server(const struct pawli_node *node)
+{
+    return &node->server;
 }
 
 void pawli_node_flush(struct pawli_node *node)

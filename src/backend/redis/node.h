@@ -4,6 +4,7 @@
 #define PAWLI_REDIS_NODE_H
 
 #include "backend/redis/conn/errors.h"
+#include "backend/redis/preflight.h"
 #include "backend/redis/request.h"
 
 struct pawli_node;
@@ -15,7 +16,7 @@ void pawli_node_submit(struct pawli_node *node, struct pawli_request *req);
 /* Cancels @req without calling done. Returns false if the server may have received it. */
 bool pawli_request_withdraw(struct pawli_request *req);
 
-/* Returns the channel on which this client's waiters are notified, valid as long as the node. It
+/* Returns the channel on which this client's waiters are notified, valid as long as the config. It
  * has a leading '~' if SUBSCRIBE is refused and waiters must poll. Returns NULL until the
  * subscriber event reports the subscription, which the first call starts. */
 const char *pawli_node_subscriber(struct pawli_node *node);
@@ -24,7 +25,8 @@ bool pawli_node_is_subscribed(const struct pawli_node *node);
 /* Returns the most recent name, even while disconnected, or NULL if there has been none. */
 const char *pawli_node_subscriber_name(const struct pawli_node *node);
 /* Subscribes to or unsubscribes from Redisson's channel for @key, if interoperation is enabled.
- * Repeat it after each subscriber event. */
+ * In a cluster, also subscribes to the shard channel of its slot. Repeat it after each subscriber
+ * event. */
 void pawli_node_listen(struct pawli_node *node, const struct pawli_key *key, bool on);
 
 /* Returns an upper bound of the server time at CLOCK_BOOTTIME @at_ns, or 0 if it is unknown. */
@@ -51,6 +53,8 @@ enum pawli_error_action {
 struct pawli_error_hook {
     enum pawli_error_action (*decide)(void *arg, struct pawli_node *node, struct pawli_request *req,
                                       enum pawli_redis_error_kind kind);
+    /* If set, it replaces the state event. */
+    void (*state)(void *arg, struct pawli_node *node, int code);
     void *arg;
 };
 
@@ -64,6 +68,10 @@ void pawli_node_free(struct pawli_node *node);
 /* Returns the command connection, to start it, retarget it or read its status. The subscriber
  * follows it automatically. */
 struct pawli_conn *pawli_node_conn(struct pawli_node *node);
+/* Describes the server of the latest handshake. */
+const struct pawli_preflight *pawli_node_server(const struct pawli_node *node);
+/* Submits a request that the error hook has taken over, and keeps req->routing. */
+void pawli_node_resubmit(struct pawli_node *node, struct pawli_request *req);
 /* Writes what was submitted in this loop iteration. */
 void pawli_node_flush(struct pawli_node *node);
 

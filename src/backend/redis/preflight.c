@@ -48,8 +48,10 @@ static int check_time(struct pawli_conn *conn, const redisReply *reply)
 static int check_role(struct pawli_conn *conn, const redisReply *reply)
 {
     const char *role = has_element(reply, 0, REDIS_REPLY_STRING) ? reply->element[0]->str : "";
+    struct pawli_preflight *result = conn->steps_arg;
     char host[PAWLI_PRINTABLE_LEN];
 
+    result->role_error = 0;
     /* If ROLE is disabled, the probe still detects a read-only replica. */
     if (reply->type == REDIS_REPLY_ERROR || strcmp(role, "master") == 0)
         return 0;
@@ -59,10 +61,12 @@ static int check_role(struct pawli_conn *conn, const redisReply *reply)
     if (strcmp(role, "slave") != 0 || !has_element(reply, 1, REDIS_REPLY_STRING) ||
         !has_element(reply, 2, REDIS_REPLY_INTEGER))
         return malformed(conn, "ROLE");
-    return pawli_conn_error(conn, PAWL_ENOTPRIMARY,
-                            "this is a replica; its primary is %s port %lld",
-                            pawli_printable(reply->element[1]->str, reply->element[1]->len, host),
-                            reply->element[2]->integer);
+    /* Fail in the next step, which shows whether this replica can serve as a cluster seed. */
+    result->role_error =
+        pawli_conn_error(conn, PAWL_ENOTPRIMARY, "this is a replica; its primary is %s port %lld",
+                         pawli_printable(reply->element[1]->str, reply->element[1]->len, host),
+                         reply->element[2]->integer);
+    return 0;
 }
 
 /* Copies the value after @label in an INFO reply, or "" if there is none. */
@@ -86,6 +90,9 @@ static int check_server(struct pawli_conn *conn, const redisReply *reply)
     info_field(reply, "run_id:", result->run_id, sizeof result->run_id);
     info_field(reply, "_mode:", value, sizeof value); /* redis_mode, or Valkey's server_mode */
     result->cluster = strcmp(value, "cluster") == 0;
+    result->has_info = reply->type == REDIS_REPLY_STRING;
+    if (result->role_error != 0)
+        return result->role_error;
     info_field(reply, "redis_version:", value, sizeof value);
     if (value[0] == '\0' || strtol(value, NULL, 10) >= VERSION_MIN)
         return 0;
@@ -136,6 +143,8 @@ static int check_probe(struct pawli_conn *conn, const redisReply *reply)
     kind = pawli_redis_error_kind(error->str, error->len);
     if (kind == PAWLI_ERROR_REPLICA)
         return PAWL_ENOTPRIMARY;
+    if (kind == PAWLI_ERROR_MOVED || kind == PAWLI_ERROR_ASK) /* another shard has the probe key */
+        return 0;
     if (kind == PAWLI_ERROR_BUSY || pawl_result_class(code) == PAWL_CLASS_DENIED)
         return code;
     /* Stay connected: at maxmemory, for example, renewals and releases still work. */

@@ -92,6 +92,14 @@ struct pawli_reply {
     struct pawl_lock_info *info; /* the caller frees it */
 };
 
+/* What a cluster's redirects have done to a request. */
+struct pawli_routing {
+    bool asking;        /* send ASKING first */
+    bool lock_key_only; /* RELEASE: leave the wait queue alone */
+    unsigned hops;
+    int64_t retry_until_ns; /* 0 before the first retry */
+};
+
 /* The caller keeps it, and everything it points to, until done has run. */
 struct pawli_request {
     /* Set by the caller. */
@@ -136,7 +144,8 @@ struct pawli_request {
     int64_t server_us; /* server time in the reply, or 0 */
     struct pawli_reply reply;
 
-    /* Private to the node. */
+    /* Private to the node and the topology. */
+    struct pawli_routing routing;
     struct pawli_pipeline_call call;
     unsigned resent;
     bool awaits_replicas;

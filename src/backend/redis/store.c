@@ -17,14 +17,17 @@ struct pawli_route pawli_redis_route(const struct pawli_redis_store *store,
 
 void pawli_redis_send(struct pawli_redis_store *store, struct pawli_request *req)
 {
-    struct pawli_node *node = pawli_redis_route(store, req->key).node;
+    struct pawli_topology *topology = store->topology;
 
     pawli_freeze_sample(store->env->freeze, pawli_loop_clock(store->loop));
     req->min_token = pawli_tokens_minimum(&store->tokens, req->key->slot);
     req->recovery = store->recovery.period_ms > 0 ? &store->recovery : NULL;
     req->entry_len = req->entry != NULL ? strlen(req->entry) : 0;
     store->n_requests++;
-    pawli_node_submit(node, req);
+    if (topology->ops->submit != NULL)
+        topology->ops->submit(topology, req);
+    else
+        pawli_node_submit(topology->ops->node_for_key(topology, req->key), req);
 }
 
 void pawli_redis_request_done(struct pawli_redis_store *store, const struct pawli_request *req)

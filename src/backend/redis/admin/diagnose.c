@@ -6,6 +6,7 @@
 
 #include "backend/redis/admin/admin.h"
 #include "backend/redis/admin/session.h"
+#include "backend/redis/lock/keys.h"
 #include "backend/report.h"
 
 #define OK PAWL_SEVERITY_OK
@@ -104,7 +105,7 @@ static void check_writes(struct server *s)
         return;
     reply = SEND(s, "SET", s->probe_key, "x", "PX", "1");
     if (is_error(reply, "") && !is_denied(reply) && !is_error(reply, "MOVED") &&
-        !(is_error(reply, "NOREPLICAS") && is_redis_6(s)))
+        !is_error(reply, "ASK ") && !(is_error(reply, "NOREPLICAS") && is_redis_6(s)))
         REPORT(s, FAIL, "writes", N_("fix this first: no lock is granted, and renewals may fail"),
                N_("the server refuses to write: %s"), reply->str);
 }
@@ -177,23 +178,33 @@ static void check_replication(struct server *s)
     check_min_replicas(s, info_number(s, "connected_slaves:"));
 }
 
-/* pawl does not follow MOVED, so a cluster node is usable only if it serves every slot. */
 static void check_cluster(struct server *s)
 {
-    const char *fix = N_("use a standalone server or a cluster with one shard");
-    const char *self, *all_slots;
+    const char *fix = N_("run redis-cli --cluster check");
+    const char *state, *slots_ok;
 
     if (info_number(s, "cluster_enabled:") != 1)
         return;
-    self = strstr(SEND(s, "CLUSTER", "NODES")->str, " myself,");
-    all_slots = self == NULL ? NULL : strstr(self, " 0-16383\n");
-    if (self == NULL)
-        REPORT(s, WARN, "cluster", fix, N_("cannot check %s"), "CLUSTER NODES");
-    else if (all_slots == NULL || all_slots > strchr(self, '\n'))
-        REPORT(s, FAIL, "cluster", fix,
-               N_("this cluster node does not serve all hash slots: some locks will fail"));
-    else
-        REPORT(s, INFO, "cluster", NULL, N_("this cluster node serves all hash slots"));
+    state = SEND(s, "CLUSTER", "INFO")->str;
+    slots_ok = strstr(state, "cluster_slots_ok:");
+    if (slots_ok == NULL) {
+        pawli_report_unverified(s->report, "cluster", "CLUSTER INFO");
+    } else {
+        long long n_served =
+            strstr(state, "cluster_state:ok") == NULL ? 0 : parse_number(strchr(slots_ok, ':') + 1);
+
+        REPORT(s, n_served == PAWLI_SLOTS ? OK : FAIL, "cluster", fix,
+               N_("the cluster serves %s of 16384 hash slots"), PAWLI_NUMBER(n_served));
+    }
+    if (strstr(SEND(s, "CLUSTER", "NODES")->str, "->-") != NULL)
+        REPORT(s, WARN, "migration", fix,
+               N_("a hash slot is migrating: new locks in it wait until the migration ends"));
+    if (strcmp(config_get(s, "cluster-require-full-coverage"), "yes") == 0)
+        REPORT(s, WARN, "coverage", "CONFIG SET cluster-require-full-coverage no",
+               N_("one failed shard stops the locks of all shards"));
+    if (is_denied(SEND(s, "ASKING")))
+        REPORT(s, FAIL, "right", N_("pawl acl prints the required ACL rule"),
+               N_("no permission for ASKING: resharding can end held locks"));
 }
 
 static void check_memory(struct server *s)

@@ -75,9 +75,13 @@ int pawli_redis_list(struct pawli_admin *admin, struct pawli_scan *scan)
     char *glob = build_glob(prefix, scan->pattern);
     struct pawli_session session;
     size_t n_scanned = 0;
+    unsigned generation = 0;
     int rc = glob == NULL ? PAWL_ENOMEM : 0;
 
     for (size_t i = 0; rc == 0 && pawli_session_open(&session, admin, i); i++) {
+        if (i == 0)
+            generation = session.generation;
+        session.generation = generation; /* Fail rather than skip a shard. */
         rc = scan_primary(&session, scan, glob, strlen(prefix), &n_scanned);
         pawli_session_close(&session);
     }

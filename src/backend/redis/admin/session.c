@@ -11,6 +11,7 @@
 struct command {
     struct pawli_job job;
     struct pawli_request request;
+    struct pawli_refresh refresh;
     struct pawli_session *session;
     struct pawli_redis_store *store;
     const redisReply *reply;
@@ -68,7 +69,8 @@ static void submit_command(struct pawli_job *job, struct pawli_store *store)
     struct command *command = PAWLI_CONTAINER(job, struct command, job);
     struct pawli_node *node = find_primary(store, command->session->primary);
 
-    if (node == NULL) {
+    if (node == NULL ||
+        pawli_redis_store_of(store)->topology->generation != command->session->generation) {
         job->finish(job, PAWL_ENOTREADY, "the set of primaries has changed");
         return;
     }
@@ -82,6 +84,7 @@ static void read_address(struct pawli_job *job, struct pawli_store *store)
     struct pawli_session *session = PAWLI_CONTAINER(job, struct command, job)->session;
     struct pawli_node *node = find_primary(store, session->primary);
 
+    session->generation = pawli_redis_store_of(store)->topology->generation;
     if (node != NULL) {
         const struct pawli_endpoint *endpoint = &pawli_node_conn(node)->dialer.endpoint;
 
@@ -93,9 +96,35 @@ static void read_address(struct pawli_job *job, struct pawli_store *store)
     job->finish(job, 0, NULL);
 }
 
+static void on_refreshed(struct pawli_refresh *refresh, int code, const char *detail)
+{
+    struct command *command = PAWLI_CONTAINER(refresh, struct command, refresh);
+
+    command->store->n_requests--;
+    if (code < 0)
+        command->job.finish(&command->job, code, detail);
+    else
+        read_address(&command->job, &command->store->base);
+}
+
+static void find_server(struct pawli_job *job, struct pawli_store *store)
+{
+    struct command *command = PAWLI_CONTAINER(job, struct command, job);
+    struct pawli_topology *topology = pawli_redis_store_of(store)->topology;
+
+    if (command->session->primary > 0 || topology->ops->refresh == NULL) {
+        read_address(job, store);
+        return;
+    }
+    command->store = pawli_redis_store_of(store);
+    command->store->n_requests++;
+    command->refresh.done = on_refreshed;
+    topology->ops->refresh(topology, &command->refresh);
+}
+
 bool pawli_session_open(struct pawli_session *session, struct pawli_admin *admin, size_t primary)
 {
-    struct command command = { .job.start = read_address, .session = session };
+    struct command command = { .job.start = find_server, .session = session };
 
     *session = (struct pawli_session){ .admin = admin, .primary = primary };
     pawli_arena_init(&session->reply_memory, PAWLI_REPLY_MEMORY_MAX);

@@ -10,14 +10,16 @@
 
 struct pawli_session {
     struct pawli_admin *admin;
-    size_t primary; /* Index in the topology. */
+    size_t primary;      /* Index in the topology. */
+    unsigned generation; /* Of the topology. The index is valid only while it stays the same. */
     char address[280];
     int error; /* The first connection error. Later commands are not sent. */
     struct pawli_arena reply_memory;
     struct pawli_recovery recovery; /* A copy of the store's settings. */
 };
 
-/* Returns false if the topology has no primary with this index. Otherwise close the session. */
+/* Returns false if the topology has no primary with this index. Otherwise close the session.
+ * Index 0 first brings the set of primaries up to date. */
 bool pawli_session_open(struct pawli_session *session, struct pawli_admin *admin, size_t primary);
 void pawli_session_close(struct pawli_session *session);
 

@@ -29,6 +29,8 @@ struct pawli_conn_config {
     struct pawli_credentials credentials;
     struct pawli_tls_config tls;
     struct pawli_trust_store roots;
+    /* '~' and the client's channel. All nodes share it, because wait queues move between them. */
+    char polling_name[PAWL_KEY_MAX];
 };
 
 /* Loads the password and the trust store, and may block. Fails like pawli_credentials_init(). */

@@ -15,7 +15,8 @@ enum pawli_redis_error_kind {
     PAWLI_ERROR_ASK,
     PAWLI_ERROR_TRYAGAIN,
     PAWLI_ERROR_CLUSTERDOWN,
-    PAWLI_ERROR_CROSSSLOT
+    PAWLI_ERROR_CROSSSLOT,
+    PAWLI_ERROR_UNSENT /* not a reply: the connection failed before the request was sent */
 };
 
 enum pawli_redis_error_kind pawli_redis_error_kind(const char *text, size_t len);

@@ -72,6 +72,7 @@ static void send_call(struct pawli_pipeline *pipeline, struct pawli_pipeline_cal
     int rc;
 
     call->withdrawable = false;
+    call->skip_reply = false;
     call->sent_ns = pawli_loop_now_ns(conn->config->loop);
     rc = conn->state == PAWLI_CONN_READY ? call->encode(call, &conn->out) : PAWL_ECONNECT;
     if (rc < 0) {
@@ -153,6 +154,11 @@ static int on_reply(struct pawli_conn *conn, const redisReply *reply)
 
     if (call == NULL)
         return pawli_conn_error(conn, PAWL_EPROTOCOL, "received a reply without a request");
+    if (call->skip_reply) {
+        call->skip_reply = false;
+        pawli_list_append(pipeline->in_flight.next, &call->link); /* back to the front */
+        return 0;
+    }
     adapt_window(pipeline, call->sent_ns);
     pipeline->n_in_flight--;
     rc = call->on_reply(call, reply);

@@ -29,6 +29,7 @@ struct pawli_pipeline_call {
     uint64_t end_offset; /* position in the stream after the command's last byte */
     int error;
     bool withdrawable;
+    bool skip_reply; /* set by encode: it put another command first, whose reply is dropped */
 };
 
 struct pawli_pipeline {

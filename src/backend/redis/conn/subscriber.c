@@ -40,7 +40,7 @@ static int on_reply(struct pawli_conn *conn, const redisReply *reply)
     struct pawli_subscriber *subscriber = PAWLI_CONTAINER(conn, struct pawli_subscriber, conn);
     struct pawli_loop *loop = conn->config->loop;
 
-    if (is_event(reply, "message")) {
+    if (is_event(reply, "message") || is_event(reply, "smessage")) {
         if (reply->element[2]->type == REDIS_REPLY_STRING)
             subscriber->on_message(subscriber, reply->element[1], reply->element[2]);
         return 0;

@@ -446,6 +446,11 @@ static void withdraw_attempt(struct pawli_redis_hold *hold)
     if (!pawli_request_withdraw(&hold->req))
         return;
     hold->store->n_requests--;
+    if (hold->req.routing.retry_until_ns != 0) {
+        set_detail(hold, "the lock's hash slot is being migrated");
+        step_with(hold, PAWLI_WAIT_REPLY, PAWL_ENOTREADY);
+        return;
+    }
     if (pawli_redis_route(hold->store, hold->key).up && !hold->fsm.maybe_granted)
         set_detail(
             hold,

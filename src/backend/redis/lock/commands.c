@@ -159,7 +159,10 @@ static void put_renew(struct pawli_command *cmd, const struct pawli_request *req
 static void put_release(struct pawli_command *cmd, const struct pawli_request *req,
                         const struct pawli_redis_times *times, unsigned how)
 {
-    put_all_keys(cmd, req);
+    if (req->routing.lock_key_only)
+        put_lock_key(cmd, req->key);
+    else
+        put_all_keys(cmd, req);
     pawli_command_text(cmd, req->owner);
     pawli_command_text(cmd, req->hold_id);
     put_min_token(cmd, req, times);
@@ -247,8 +250,8 @@ int pawli_redis_append(struct pawli_buf *buf, const struct pawli_request *req,
         break;
     case PAWLI_OP_RELEASE:
     case PAWLI_OP_CANCEL:
-        begin_lock_script(&cmd, buf, req, full, &pawli_script_release, 3,
-                          is_plain_release(req, how) ? 4 : 7);
+        begin_lock_script(&cmd, buf, req, full, &pawli_script_release,
+                          req->routing.lock_key_only ? 1 : 3, is_plain_release(req, how) ? 4 : 7);
         put_release(&cmd, req, times, how);
         break;
     case PAWLI_OP_EXTEND:

@@ -17,6 +17,8 @@
 #define PAWLI_WAITER_PREFIX "w" /* starts a wait queue entry */
 /* starts the subscriber name of a client that cannot subscribe */
 #define PAWLI_POLLING_PREFIX "~"
+/* ends the subscriber name of a cluster client, which may also have shard channels */
+#define PAWLI_SHARDED_SUFFIX ":"
 
 /* Waiter states in a heartbeat reply. A positive value is the token of a grant. */
 #define PAWLI_WAITER_QUEUED (-1)

@@ -10,7 +10,7 @@
 struct pawli_renewal_batch {
     struct pawli_redis_store *store;
     struct pawli_request req;
-    struct pawli_renew_item items[BATCH_MAX];
+    struct pawli_renew_item items[];
 };
 
 struct extend_request {
@@ -95,6 +95,34 @@ static void complete_renewal(struct pawli_renewal *renewal, const struct pawli_r
     pawli_redis_hold_unref(hold);
 }
 
+/* A cluster rejects a batch whose locks are on both sides of a slot migration. */
+static bool must_split(const struct pawli_request *req)
+{
+    const char *error = req->reply.server_error;
+
+    return req->n_renewals > 1 && error != NULL &&
+           pawli_redis_error_kind(error, strlen(error)) == PAWLI_ERROR_TRYAGAIN;
+}
+
+/* Returns false if memory runs out. */
+static bool resend_alone(const struct pawli_renewal_batch *batch,
+                         const struct pawli_renew_item *item)
+{
+    struct pawli_renewal_batch *single = malloc(sizeof *single + sizeof *item);
+
+    if (single == NULL)
+        return false;
+    single->store = batch->store;
+    single->items[0] = *item;
+    single->req = (struct pawli_request){ .op = PAWLI_OP_RENEW,
+                                          .key = item->key,
+                                          .renewals = single->items,
+                                          .n_renewals = 1,
+                                          .done = batch->req.done };
+    pawli_redis_send(batch->store, &single->req);
+    return true;
+}
+
 static void on_batch_reply(struct pawli_request *req)
 {
     struct pawli_renewal_batch *batch = PAWLI_CONTAINER(req, struct pawli_renewal_batch, req);
@@ -104,6 +132,8 @@ static void on_batch_reply(struct pawli_request *req)
     for (size_t i = 0; i < req->n_renewals; i++) {
         const struct pawli_renew_item *item = &batch->items[i];
 
+        if (must_split(req) && resend_alone(batch, item))
+            continue;
         complete_renewal(item->arg, req, error != 0 ? error : item->code, item->ttl_ms);
     }
     free(batch);
@@ -135,7 +165,7 @@ int pawli_redis_renew(struct pawli_store *base, struct pawli_renewal *renewal)
 
     if (batch == NULL || !batch_accepts(batch, hold->key)) {
         pawli_redis_renewals_flush(store);
-        batch = malloc(sizeof *batch);
+        batch = malloc(sizeof *batch + BATCH_MAX * sizeof *batch->items);
         if (batch == NULL)
             return PAWL_ENOMEM;
         batch->store = store;

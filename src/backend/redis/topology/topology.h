@@ -9,12 +9,20 @@
 /* Embedded in each implementation's own struct. */
 struct pawli_topology {
     const struct pawli_topology_ops *ops;
+    unsigned generation; /* changes with the set of primaries */
+};
+
+struct pawli_refresh {
+    /* Gets 0 or an error. May run inside the call that starts the refresh. */
+    void (*done)(struct pawli_refresh *refresh, int code, const char *detail);
+    struct pawli_list link;
 };
 
 struct pawli_topology_ops {
     /* Starts connecting. Nodes reconnect by themselves afterwards. */
     void (*start)(struct pawli_topology *topology);
-    /* Never returns NULL: a disconnected node queues or fails the request. */
+    /* Never returns NULL: a disconnected node queues or fails the request. A node may be freed
+     * in a later turn of the loop. */
     struct pawli_node *(*node_for_key)(struct pawli_topology *topology,
                                        const struct pawli_key *key);
     /* Enumerates the primaries, of which there is at least one. Returns NULL after the last. */
@@ -26,6 +34,14 @@ struct pawli_topology_ops {
     void (*flush)(struct pawli_topology *topology);
     /* Fails all outstanding requests and frees the topology. */
     void (*close)(struct pawli_topology *topology);
+
+    /* The rest is NULL if there is always one node. */
+    /* Like pawli_node_submit() on the node for req->key, once that node is known. */
+    void (*submit)(struct pawli_topology *topology, struct pawli_request *req);
+    /* Brings the set of primaries up to date, and connects to all of them. */
+    void (*refresh)(struct pawli_topology *topology, struct pawli_refresh *refresh);
+    /* Sums the counters of all present and former nodes. */
+    void (*stats)(struct pawli_topology *topology, struct pawli_node_stats *ret_stats);
 };
 
 /* Creates a topology without network I/O and takes its parameters from @url, which is valid only
@@ -35,6 +51,7 @@ typedef int pawli_topology_open_fn(struct pawli_url *url, const struct pawl_clie
                                    char *detail, size_t detail_len,
                                    struct pawli_topology **ret_topology);
 
+pawli_topology_open_fn pawli_cluster_open;
 pawli_topology_open_fn pawli_standalone_open;
 pawli_topology_open_fn pawli_sentinel_open;
 

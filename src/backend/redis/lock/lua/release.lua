@@ -51,6 +51,9 @@ if recovery_period then
   end
 end
 
+-- While a cluster slot migrates, only the lock key is passed. Heartbeats serve the queue later.
+if not queue then return {code, now_us, count, notification} end
+
 if code == PAWL_OK and redisson_channel ~= '' then
   --@import server_time, announce_release
   now_us = server_time()

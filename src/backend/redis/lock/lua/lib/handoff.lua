@@ -17,6 +17,19 @@ local RESERVED = 'reserved'
 -- More dead waiters remain. The next heartbeat continues.
 local UNFINISHED = 'unfinished'
 
+-- In a cluster, PUBLISH goes to every node. Prefer the client's shard channel for this slot, whose
+-- name ends with the counter's hash tag.
+local function notify_waiter(subscriber, counter, notification)
+  if string.sub(subscriber, -1) == SHARDED_SUFFIX then
+    local channel = subscriber .. string.match(counter, '{[^{]*$')
+    if redis.pcall('PUBSUB', 'SHARDNUMSUB', channel)[2] == 1 and
+       type(redis.pcall('SPUBLISH', channel, notification)) == 'number' then
+      return
+    end
+  end
+  redis.pcall('PUBLISH', subscriber, notification)
+end
+
 -- Grants the free lock to the first live waiter, and removes the dead waiters before it. entry and
 -- ticket are those of the first waiter. caller is the subscriber of the calling client.
 --
@@ -57,7 +70,7 @@ local function hand_off(lock, queue, counter, entry, ticket, caller, min_token, 
       if subscriber == caller then return HANDED_OFF, notification end
       -- The grant is final whatever PUBLISH returns: subscribers on replicas and other cluster
       -- nodes receive the message uncounted. If PUBLISH is denied, the next heartbeat finds it.
-      redis.pcall('PUBLISH', subscriber, notification)
+      notify_waiter(subscriber, counter, notification)
       return HANDED_OFF, ''
     end
     entry, ticket = waiter_at(queue, '0')

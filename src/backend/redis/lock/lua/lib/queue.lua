@@ -58,7 +58,8 @@ end
 
 -- Deletes a queue that has no waiters, tombstones or pause left.
 local function delete_queue_if_unused(queue)
-  if not waiter_at(queue, '0') and redis.call('ZCOUNT', queue, EXPIRING_BASE, '+inf') == 0 then
+  -- Use pcall: while its slot migrates, a key that has just become empty cannot be read.
+  if not waiter_at(queue, '0') and redis.pcall('ZCOUNT', queue, EXPIRING_BASE, '+inf') == 0 then
     redis.call('DEL', queue)
   end
 end

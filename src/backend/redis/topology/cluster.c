@@ -1,0 +1,582 @@
+/* Routes requests to the primaries of a Redis Cluster. It also serves redis:// URLs, because only
+ * the server can tell whether it belongs to a cluster: until it does, its node gets every key.
+ *
+ * The slot map is only a hint. A server runs a script only if it has the keys, so an outdated map
+ * costs a redirect. A request is sent again only if it is known not to have run. */
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "backend/redis/topology/slot_map.h"
+#include "backend/redis/topology/topology.h"
+
+/* How often the slot map is read. */
+#define REFRESH_OUTAGE_MS 250
+#define REFRESH_MOVED_MS 1000
+#define REFRESH_IDLE_MS 30000
+
+#define RETRY_NS (20 * PAWLI_NS_PER_MS)
+#define MAX_HOPS 4 /* redirects in a row; more mean that the nodes disagree for now */
+/* A connected node without slots may still owe replies, or be importing its first slot. */
+#define LINGER_NS (10000 * PAWLI_NS_PER_MS)
+
+struct shard {
+    struct cluster *cluster;
+    struct pawli_list link;
+    struct pawli_node *node;
+    bool started;    /* nodes connect on first use */
+    bool has_slots;  /* in the latest map */
+    bool in_new_map; /* only during apply_map() */
+    int64_t needed_ns;
+};
+
+struct cluster {
+    struct pawli_topology base;
+    struct pawli_conn_config config;
+    struct pawli_node_events events;
+    struct pawli_slot_reader reader;
+    bool required;   /* the URL names a cluster */
+    bool is_cluster; /* required or detected */
+    bool mapped;
+    bool closing;
+    int map_error;              /* of the latest attempt to read the map */
+    struct pawli_list shards;   /* never empty; the first gets the slots without a known owner */
+    struct shard **owners;      /* by slot; NULL for a standalone server */
+    struct pawli_list deferred; /* requests that wait for the first map or for a retry */
+    struct pawli_list refreshes;
+    struct pawli_timer retry_timer;
+    struct pawli_node_stats freed_stats;
+};
+
+#define FOR_EACH_SHARD(shard, self)                                                                \
+    for (struct shard *shard = shard_at(self, (self)->shards.next); (shard) != NULL;               \
+         (shard) = shard_at(self, (shard)->link.next))
+
+static struct shard *shard_for(struct cluster *self, const struct pawli_endpoint *endpoint);
+
+static struct cluster *cluster_of(struct pawli_topology *topology)
+{
+    return PAWLI_CONTAINER(topology, struct cluster, base);
+}
+
+static struct shard *shard_at(const struct cluster *self, struct pawli_list *link)
+{
+    return link == &self->shards ? NULL : PAWLI_CONTAINER(link, struct shard, link);
+}
+
+static struct shard *first_shard(const struct cluster *self)
+{
+    return PAWLI_CONTAINER(self->shards.next, struct shard, link);
+}
+
+static const struct pawli_endpoint *endpoint_of(struct pawli_node *node)
+{
+    return &pawli_node_conn(node)->dialer.endpoint;
+}
+
+static int64_t now_ns(const struct cluster *self)
+{
+    return pawli_loop_now_ns(self->config.loop);
+}
+
+static bool awaits_first_map(const struct cluster *self)
+{
+    return self->is_cluster && !self->mapped && self->map_error == 0;
+}
+
+static bool can_route(const struct cluster *self)
+{
+    return self->mapped || !self->required;
+}
+
+static bool allocate_owners(struct cluster *self)
+{
+    if (self->owners == NULL)
+        self->owners = calloc(PAWLI_SLOTS, sizeof(struct shard *));
+    return self->owners != NULL;
+}
+
+/* ---- Routing ---- */
+
+static struct pawli_node *use_shard(struct shard *shard)
+{
+    if (!shard->started && can_route(shard->cluster) && !shard->cluster->closing) {
+        shard->started = true;
+        /* Unlike pawli_conn_start(), this runs no callback before it returns. */
+        pawli_conn_retarget(pawli_node_conn(shard->node), endpoint_of(shard->node));
+    }
+    return shard->node;
+}
+
+static struct pawli_node *cluster_node_for_key(struct pawli_topology *topology,
+                                               const struct pawli_key *key)
+{
+    struct cluster *self = cluster_of(topology);
+    struct shard *owner = self->owners != NULL ? self->owners[key->slot] : NULL;
+
+    return use_shard(owner != NULL ? owner : first_shard(self));
+}
+
+static enum pawli_error_action defer(struct cluster *self, struct pawli_request *req)
+{
+    if (pawli_list_empty(&self->deferred))
+        pawli_loop_timer_set(self->config.loop, &self->retry_timer, now_ns(self) + RETRY_NS);
+    req->routing.hops = 0;
+    req->routing.asking = false;
+    req->call.withdrawable = true;
+    pawli_list_append(&self->deferred, &req->call.link);
+    return PAWLI_ACTION_REROUTED;
+}
+
+static void resume_deferred(struct cluster *self)
+{
+    struct pawli_list batch, *link;
+
+    pawli_list_init(&batch);
+    pawli_list_splice(&batch, &self->deferred);
+    while ((link = pawli_list_pop(&batch)) != NULL) {
+        struct pawli_request *req = PAWLI_CONTAINER(link, struct pawli_request, call.link);
+
+        req->call.withdrawable = false;
+        if (can_route(self) && !self->closing) {
+            pawli_node_resubmit(cluster_node_for_key(&self->base, req->key), req);
+            continue;
+        }
+        req->reply = (struct pawli_reply){ .code = self->closing ? PAWL_ECLOSED : self->map_error,
+                                           .detail = self->closing ? NULL : self->reader.detail };
+        req->done(req);
+    }
+}
+
+static void on_retry_timer(struct pawli_timer *timer)
+{
+    struct cluster *self = PAWLI_CONTAINER(timer, struct cluster, retry_timer);
+
+    if (!awaits_first_map(self))
+        resume_deferred(self);
+}
+
+static void cluster_submit(struct pawli_topology *topology, struct pawli_request *req)
+{
+    struct cluster *self = cluster_of(topology);
+
+    req->routing = (struct pawli_routing){ 0 };
+    if (can_route(self) || self->closing)
+        pawli_node_submit(cluster_node_for_key(topology, req->key), req);
+    else
+        (void)defer(self, req);
+}
+
+/* Retries for one command timeout, so that callers do not notice an ordinary slot migration. */
+static enum pawli_error_action retry_later(struct cluster *self, struct pawli_request *req)
+{
+    if (req->routing.retry_until_ns == 0)
+        req->routing.retry_until_ns =
+            now_ns(self) + self->config.opts->command_timeout_ms * PAWLI_NS_PER_MS;
+    return now_ns(self) < req->routing.retry_until_ns ? defer(self, req) : PAWLI_ACTION_FAIL;
+}
+
+static enum pawli_error_action redirect(struct cluster *self, struct pawli_request *req,
+                                        struct pawli_node *target, bool asking)
+{
+    if (++req->routing.hops > MAX_HOPS)
+        return retry_later(self, req);
+    if (req->subscriber != NULL) /* A handoff skips waiters that are not subscribed at its node. */
+        (void)pawli_node_subscriber(target);
+    req->routing.asking = asking;
+    pawli_node_resubmit(target, req);
+    return PAWLI_ACTION_REROUTED;
+}
+
+static enum pawli_error_action on_redirect(struct cluster *self, struct pawli_node *node,
+                                           struct pawli_request *req, bool asking)
+{
+    struct pawli_endpoint endpoint;
+    struct shard *target;
+
+    if (!pawli_redirect_target(req->reply.server_error, endpoint_of(node), &endpoint) ||
+        !allocate_owners(self))
+        return PAWLI_ACTION_FAIL;
+    target = shard_for(self, &endpoint);
+    if (target == NULL)
+        return PAWLI_ACTION_FAIL;
+    if (!asking) {
+        self->owners[req->key->slot] = target;
+        pawli_slot_reader_request(&self->reader, REFRESH_MOVED_MS);
+    }
+    return redirect(self, req, use_shard(target), asking);
+}
+
+/* While a slot migrates, a script with several keys runs only if one node has all of them. Holders
+ * cannot wait for that, so they fall back to requests with one key. */
+static enum pawli_error_action on_try_again(struct cluster *self, struct pawli_request *req)
+{
+    if (req->op == PAWLI_OP_RENEW)
+        return PAWLI_ACTION_FAIL; /* renew.c splits the batch */
+    if (req->op != PAWLI_OP_RELEASE || req->tombstone)
+        return retry_later(self, req);
+    req->routing.lock_key_only = true;
+    /* Start at the source: the target would take a lock that has not moved yet for a free one. */
+    return redirect(self, req, cluster_node_for_key(&self->base, req->key), false);
+}
+
+static enum pawli_error_action on_error(void *arg, struct pawli_node *node,
+                                        struct pawli_request *req, enum pawli_redis_error_kind kind)
+{
+    struct cluster *self = arg;
+    struct pawli_node *owner;
+
+    /* After a managed failover, the host name resolves to the new primary. */
+    if (kind == PAWLI_ERROR_REPLICA)
+        return PAWLI_ACTION_RECONNECT;
+    if (kind == PAWLI_ERROR_MOVED && !pawli_node_server(node)->has_info)
+        self->is_cluster = true;
+    if (!self->is_cluster || self->closing ||
+        pawl_result_class(req->reply.code) == PAWL_CLASS_INDETERMINATE)
+        return PAWLI_ACTION_FAIL;
+    switch (kind) {
+    case PAWLI_ERROR_MOVED:
+    case PAWLI_ERROR_ASK:
+        return on_redirect(self, node, req, kind == PAWLI_ERROR_ASK);
+    case PAWLI_ERROR_TRYAGAIN:
+        return on_try_again(self, req);
+    case PAWLI_ERROR_CLUSTERDOWN: /* This node may be on the minority side of a partition. */
+        pawli_slot_reader_request(&self->reader, REFRESH_OUTAGE_MS);
+        return PAWLI_ACTION_FAIL;
+    case PAWLI_ERROR_UNSENT:
+        if (awaits_first_map(self))
+            return defer(self, req);
+        owner = cluster_node_for_key(&self->base, req->key);
+        return owner != node ? redirect(self, req, owner, false) : PAWLI_ACTION_FAIL;
+    default:
+        return PAWLI_ACTION_FAIL;
+    }
+}
+
+/* ---- Status ---- */
+
+/* A cluster is usable while any node replies. A dead shard fails only its own requests. */
+static int cluster_status(struct pawli_topology *topology, const char **ret_detail)
+{
+    struct cluster *self = cluster_of(topology);
+    const struct pawli_conn *seed = pawli_node_conn(first_shard(self)->node);
+
+    if (!self->is_cluster) {
+        *ret_detail = pawli_conn_detail(seed);
+        return seed->status;
+    }
+    *ret_detail = "";
+    FOR_EACH_SHARD (shard, self) {
+        if (pawli_node_is_up(shard->node))
+            return 0;
+    }
+    if (awaits_first_map(self)) {
+        *ret_detail = "no cluster node has replied yet";
+        return PAWL_BUSY;
+    }
+    if (self->map_error != 0)
+        *ret_detail = self->reader.detail;
+    return self->map_error;
+}
+
+static void finish_refreshes(struct cluster *self, int code, const char *detail)
+{
+    struct pawli_list *link;
+
+    while ((link = pawli_list_pop(&self->refreshes)) != NULL) {
+        struct pawli_refresh *refresh = PAWLI_CONTAINER(link, struct pawli_refresh, link);
+
+        FOR_EACH_SHARD (shard, self) {
+            (void)use_shard(shard);
+        }
+        refresh->done(refresh, code, detail);
+    }
+}
+
+static void cluster_refresh(struct pawli_topology *topology, struct pawli_refresh *refresh)
+{
+    struct cluster *self = cluster_of(topology);
+    const struct pawli_conn *seed = pawli_node_conn(first_shard(self)->node);
+
+    pawli_list_append(&self->refreshes, &refresh->link);
+    if (self->is_cluster)
+        pawli_slot_reader_request(&self->reader, 0);
+    else if (seed->state == PAWLI_CONN_READY || seed->state == PAWLI_CONN_DOWN)
+        finish_refreshes(self, 0, NULL);
+}
+
+static void on_node_state(void *arg, struct pawli_node *node, int code)
+{
+    struct cluster *self = arg;
+
+    if (!self->is_cluster && pawli_node_server(node)->cluster) {
+        self->is_cluster = true;
+        pawli_slot_reader_request(&self->reader, 0);
+    }
+    if (!self->is_cluster)
+        finish_refreshes(self, 0, NULL);
+    if (self->is_cluster && code < 0)
+        pawli_slot_reader_request(&self->reader, REFRESH_OUTAGE_MS);
+    else
+        self->events.state(self->events.arg, code, pawli_node_detail(node));
+}
+
+static void add_stats(struct pawli_node_stats *total, const struct pawli_node *node)
+{
+    struct pawli_node_stats stats;
+
+    pawli_node_stats(node, &stats);
+    total->connects += stats.connects;
+    total->commands += stats.commands;
+}
+
+static void cluster_stats(struct pawli_topology *topology, struct pawli_node_stats *ret_stats)
+{
+    struct cluster *self = cluster_of(topology);
+
+    *ret_stats = self->freed_stats;
+    FOR_EACH_SHARD (shard, self) {
+        add_stats(ret_stats, shard->node);
+    }
+}
+
+/* ---- Shards and the slot map ---- */
+
+/* Finds or adds a shard. Returns NULL if memory runs out. */
+static struct shard *shard_for(struct cluster *self, const struct pawli_endpoint *endpoint)
+{
+    const struct pawli_error_hook hook = { .decide = on_error,
+                                           .state = on_node_state,
+                                           .arg = self };
+    struct shard *added;
+
+    FOR_EACH_SHARD (shard, self) {
+        if (pawli_endpoint_equal(endpoint_of(shard->node), endpoint)) {
+            shard->needed_ns = now_ns(self);
+            return shard;
+        }
+    }
+    added = malloc(sizeof *added);
+    if (added == NULL)
+        return NULL;
+    *added = (struct shard){ .cluster = self,
+                             .needed_ns = now_ns(self),
+                             .node = pawli_node_new(&self->config, endpoint, &self->events, hook) };
+    if (added->node == NULL) {
+        free(added);
+        return NULL;
+    }
+    pawli_list_append(&self->shards, &added->link);
+    return added;
+}
+
+/* Requests that these shards have not sent yet go to the new owners. */
+static void free_unused_shards(struct cluster *self)
+{
+    for (struct shard *shard = first_shard(self), *next; shard != NULL; shard = next) {
+        next = shard_at(self, shard->link.next);
+        if (shard->has_slots ||
+            (pawli_node_is_up(shard->node) && now_ns(self) - shard->needed_ns < LINGER_NS))
+            continue;
+        pawli_list_remove(&shard->link);
+        add_stats(&self->freed_stats, shard->node);
+        pawli_node_free(shard->node);
+        free(shard);
+    }
+}
+
+static int assign_slots(struct cluster *self, const struct pawli_slot_map *map)
+{
+    /* A lone node may be reached through a socket or a tunnel instead of its announced address. */
+    bool use_seed = map->n_nodes == 1 && !self->required;
+
+    if (!allocate_owners(self))
+        return PAWL_ENOMEM;
+    memset(self->owners, 0, PAWLI_SLOTS * sizeof(struct shard *));
+    FOR_EACH_SHARD (shard, self) {
+        shard->in_new_map = false;
+        use_seed &= pawli_endpoint_equal(endpoint_of(shard->node), &self->reader.seeds[0]);
+    }
+    for (size_t i = 0; i < map->n_ranges; i++) {
+        const struct pawli_slot_range *range = &map->ranges[i];
+        struct shard *shard =
+            use_seed ? first_shard(self) : shard_for(self, &map->nodes[range->primary]);
+
+        if (shard == NULL)
+            return PAWL_ENOMEM;
+        shard->in_new_map = true;
+        for (size_t slot = range->first; slot <= range->last; slot++)
+            self->owners[slot] = shard;
+    }
+    return 0;
+}
+
+static int apply_map(struct cluster *self)
+{
+    bool failover = false;
+    int rc = assign_slots(self, &self->reader.map);
+
+    if (rc < 0)
+        return rc;
+    FOR_EACH_SHARD (shard, self) {
+        if (shard->has_slots != shard->in_new_map)
+            self->base.generation++;
+        if (shard->has_slots && !shard->in_new_map) {
+            failover |= self->mapped && shard->started;
+            shard->needed_ns = now_ns(self);
+        }
+        shard->has_slots = shard->in_new_map;
+        if (shard->has_slots && pawli_node_conn(shard->node)->status < 0)
+            pawli_slot_reader_request(&self->reader, REFRESH_OUTAGE_MS);
+    }
+    self->mapped = true;
+    free_unused_shards(self);
+    if (failover) /* The new primary may lack a lock. Its holder must learn that now. */
+        self->events.clock_jump(self->events.arg, 0);
+    return 0;
+}
+
+static void on_slot_map(struct pawli_slot_reader *reader, int code)
+{
+    struct cluster *self = PAWLI_CONTAINER(reader, struct cluster, reader);
+    unsigned old_generation = self->base.generation;
+    const char *detail;
+    int old_status = cluster_status(&self->base, &detail);
+    int status;
+
+    self->map_error = code < 0 ? code : apply_map(self);
+    pawli_slot_reader_request(reader, self->map_error < 0 ? REFRESH_OUTAGE_MS : REFRESH_IDLE_MS);
+    resume_deferred(self);
+    finish_refreshes(self, self->map_error, code < 0 ? reader->detail : NULL);
+    status = cluster_status(&self->base, &detail);
+    if (status != old_status || self->base.generation != old_generation)
+        self->events.state(self->events.arg, status, detail);
+}
+
+static struct pawli_node *cluster_primary(struct pawli_topology *topology, size_t index)
+{
+    struct cluster *self = cluster_of(topology);
+
+    FOR_EACH_SHARD (shard, self) {
+        if (shard->has_slots && index-- == 0)
+            return shard->node;
+    }
+    return NULL;
+}
+
+/* ---- Lifetime ---- */
+
+static void cluster_start(struct pawli_topology *topology)
+{
+    struct cluster *self = cluster_of(topology);
+    struct shard *seed = first_shard(self);
+
+    if (self->required)
+        pawli_slot_reader_request(&self->reader, 0);
+    else
+        pawli_conn_start(pawli_node_conn(seed->node));
+}
+
+static void cluster_flush(struct pawli_topology *topology)
+{
+    struct cluster *self = cluster_of(topology);
+
+    FOR_EACH_SHARD (shard, self) {
+        pawli_node_flush(shard->node);
+    }
+}
+
+static void cluster_close(struct pawli_topology *topology)
+{
+    struct cluster *self = cluster_of(topology);
+
+    self->closing = true;
+    finish_refreshes(self, PAWL_ECLOSED, NULL);
+    free(self->owners);
+    self->owners = NULL;
+    resume_deferred(self);
+    /* The callbacks of failed requests may still look up a node, and get the first shard's. */
+    for (struct shard *shard = shard_at(self, self->shards.next), *next; shard != NULL;
+         shard = next) {
+        next = shard_at(self, shard->link.next);
+        pawli_node_free(shard->node);
+        pawli_list_remove(&shard->link);
+        free(shard);
+    }
+    pawli_slot_reader_destroy(&self->reader);
+    pawli_loop_timer_clear(self->config.loop, &self->retry_timer);
+    pawli_loop_timer_unreserve(self->config.loop);
+    pawli_conn_config_destroy(&self->config);
+    free(self);
+}
+
+static const struct pawli_topology_ops cluster_ops = {
+    .start = cluster_start,
+    .node_for_key = cluster_node_for_key,
+    .primary = cluster_primary,
+    .status = cluster_status,
+    .flush = cluster_flush,
+    .close = cluster_close,
+    .submit = cluster_submit,
+    .refresh = cluster_refresh,
+    .stats = cluster_stats,
+};
+
+static int configure(struct cluster *self, struct pawli_url *url, char *detail, size_t detail_len)
+{
+    struct pawli_conn_config *config = &self->config;
+    int rc = pawli_url_take_int(url, "db", INT32_MAX, &config->db);
+    struct shard *seed;
+
+    if (rc < 0 || (self->required && config->db != 0)) {
+        (void)snprintf(detail, detail_len, "%s",
+                       rc < 0 ? url->error
+                              : "url: a cluster has only database 0; use prefix to separate locks");
+        return PAWL_EURL;
+    }
+    rc = pawli_conn_config_init(config, detail, detail_len);
+    if (rc == 0)
+        rc = pawli_slot_reader_init(&self->reader, config, url);
+    if (rc < 0)
+        return rc;
+    /* Managed clusters announce IP addresses, but have a certificate for the name in the URL. */
+    if (!pawli_endpoint_is_ip(&url->endpoints[0]))
+        config->tls.name_for_ip = self->reader.seeds[0].host;
+    seed = shard_for(self, &url->endpoints[0]);
+    if (seed == NULL)
+        return PAWL_ENOMEM;
+    seed->has_slots = true;
+    seed->started = !self->required; /* by cluster_start() */
+    return 0;
+}
+
+int pawli_cluster_open(struct pawli_url *url, const struct pawl_client_options *opts,
+                       struct pawli_loop *loop, const struct pawli_node_events *events,
+                       char *detail, size_t detail_len, struct pawli_topology **ret_topology)
+{
+    struct cluster *self = calloc(1, sizeof *self);
+    int rc;
+
+    if (self == NULL || pawli_loop_timer_reserve(loop) < 0) {
+        free(self);
+        return PAWL_ENOMEM;
+    }
+    self->base.ops = &cluster_ops;
+    self->config = (struct pawli_conn_config){
+        .loop = loop, .opts = opts, .use_tls = url->tls, .log = events->log, .log_arg = events->arg
+    };
+    self->events = *events;
+    self->required = strcmp(url->scheme, "redis+cluster") == 0;
+    self->is_cluster = self->required;
+    self->reader.done = on_slot_map;
+    self->retry_timer.fire = on_retry_timer;
+    pawli_list_init(&self->shards);
+    pawli_list_init(&self->deferred);
+    pawli_list_init(&self->refreshes);
+    rc = configure(self, url, detail, detail_len);
+    if (rc < 0)
+        cluster_close(&self->base);
+    else
+        *ret_topology = &self->base;
+    return rc;
+}
