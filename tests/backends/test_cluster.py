@@ -1,0 +1,268 @@
+"""Redis Cluster on real servers: routing, slot migration, failover and dead shards."""
+import contextlib
+import itertools
+import re
+import subprocess
+import time
+
+import pytest
+
+from cases import BUILD, await_true
+from redis_server import RedisServer, make_certificates
+from stores.base import free_port
+from stores.cluster import Cluster
+from waiting_harness import Actor
+
+KEYS = "bca"  # One key of each shard, in the order of Cluster.members.
+LEASE_MS = 3000
+STABLE = ["--cluster-node-timeout", 6000]
+
+
+@pytest.fixture
+def cluster():
+    with Cluster(replicas=0, more=STABLE) as started:
+        yield started
+
+
+@pytest.fixture
+def replicated():
+    with Cluster() as started:
+        yield started
+
+
+@pytest.fixture
+def actor():
+    with contextlib.ExitStack() as stack:
+        def start(url):
+            started = Actor(url)
+            stack.callback(started.end)
+            return started
+        yield start
+
+
+def pawl(url, *words):
+    return subprocess.run([f"{BUILD}/bin/pawl", "--url", url, *words], capture_output=True,
+                          text=True, timeout=30, check=False)
+
+
+def try_lock(url, key):
+    return pawl(url, "run", "-n", key, "--", "true")
+
+
+def assert_lockable(url, keys=KEYS):
+    for key in keys:
+        done = try_lock(url, key)
+        assert done.returncode == 0, (url, key, done.stderr)
+
+
+def calls(node, command):
+    match = re.search(rf"cmdstat_{command}:calls=(\d+)", node("INFO", "commandstats").decode())
+    return int(match[1]) if match else 0
+
+
+def is_redis_6(cluster):
+    return b"redis_version:6" in cluster.members[0]("INFO", "server")
+
+
+def enqueue(cluster, waiter, key):
+    waiter.acq(key, key)
+    await_true(lambda: cluster.primary(key)("KEYS", f"pawl:q:*:{key}"), "the wait queue")
+
+
+def release(holder, name):
+    holder.send("rel", name)
+    assert holder.wait("rel", name).result == "PAWL_OK"
+
+
+def assert_held(holder, *names):
+    for name in names:
+        await_true(lambda: holder.query("check", name)[1] != "PAWL_UNCONFIRMED", "a renewal")
+        assert not holder.query("check", name)[1].startswith("PAWL_LOST"), name
+
+
+def await_renewal(node, key):
+    def ttl_ms():
+        with node.client() as client:
+            client.command("ASKING")
+            ttl = client.command("PTTL", key)
+        assert ttl > 0, f"{key} has expired"
+        return ttl
+
+    samples = itertools.pairwise(iter(ttl_ms, None))
+    while int.__ge__(*next(samples)):
+        time.sleep(0.05)
+
+
+def test_every_form_of_address_reaches_every_shard(cluster, actor):
+    one, two, _ = (node.address for node in cluster.members)
+    for url in (cluster.url + "/0", f"redis://{one}", f"redis://{two}",
+                f"127.0.0.1:{free_port()},{two},abortConnect=False"):
+        assert_lockable(url)
+    assert try_lock(f"redis://{two}", "a").stderr == ""
+    for url in (cluster.url, f"redis://{one}"):
+        assert "recovery_period" in try_lock(url + "?recovery_period=5s", "a").stderr
+
+    holder = actor(cluster.url)
+    for key in KEYS:
+        holder.hold(key, f"job{{{key}}}")
+    for url in (cluster.url, f"redis://{two}"):
+        assert sorted(re.findall(r"job\{(.)", pawl(url, "ls").stdout)) == sorted(KEYS)
+        report = pawl(url, "doctor").stdout
+        assert all(node.address in report for node in cluster.members), report
+
+    for node in cluster.members:
+        node("ACL", "SETUSER", "default", "-info")
+    assert_lockable(f"redis://{one}?replica_acks=0")
+
+
+def test_wrong_addresses_are_explained():
+    with RedisServer(tcp=True) as server:
+        url = f"redis+cluster://127.0.0.1:{server.port}"
+        assert "not a cluster node" in try_lock(url, "k").stderr
+        assert "only database 0" in try_lock(url + "/1", "k").stderr
+        assert "AUTH" in try_lock(url + "?password=wrong", "k").stderr
+    assert "refused" in try_lock(url, "k").stderr
+
+
+def test_handoff_stays_in_the_shard_for_any_name(cluster, actor):
+    holder, waiter = actor(cluster.url), actor(cluster.url)
+    sharded = not is_redis_6(cluster)
+    for key in ("{a}b", "a{b}c", "{{a}}", "{}a", "a{", "}a{", "{}"):
+        node = cluster.primary(key)
+        before = sharded and len(node("PUBSUB", "SHARDCHANNELS"))
+        first = holder.hold(key, key)
+        enqueue(cluster, waiter, key)
+        await_true(lambda: not sharded or len(node("PUBSUB", "SHARDCHANNELS")) > before, "a channel")
+        release(holder, key)
+        assert waiter.got(key).token > first.token
+    assert any(calls(node, "spublish") for node in cluster.members) == sharded
+    assert any(calls(node, "publish") for node in cluster.members) != sharded
+
+
+def test_holders_renew_and_release_on_both_sides_of_a_migration(cluster, actor):
+    holder = actor(cluster.url)
+    holder.send("each", "h", 4, "{k}", LEASE_MS, 5000, -1)
+    assert all(holder.got(f"h{i}").result == "PAWL_OK" for i in range(4))
+    migration = cluster.begin_migration()
+    migration.move("{k}0")
+    migration.move("{k}1")
+    for key in ("{k}0", "{k}2"):
+        assert "TRYAGAIN" in try_lock(cluster.url + "?command_timeout=500ms", key).stderr
+    await_renewal(migration.target, "{k}0")
+    await_renewal(migration.source, "{k}2")
+    assert "is migrating" in pawl(cluster.url, "doctor").stdout
+    release(holder, "h0")
+    release(holder, "h2")
+    holder.acq("new", "{k}new")
+    migration.finish()
+    assert holder.got("new").result == "PAWL_OK"
+    assert sorted(migration.target("KEYS", "{k}?")) == [b"{k}1", b"{k}3"]
+    assert_held(holder, "h1", "h3")
+
+
+@pytest.mark.parametrize("moved", ["nothing", "pawl:q:*", "*"])
+def test_waiter_gets_a_lock_that_is_released_during_a_migration(cluster, actor, moved):
+    holder, waiter = actor(cluster.url), actor(cluster.url)
+    first = holder.hold("k")
+    enqueue(cluster, waiter, "k")
+    migration = cluster.begin_migration()
+    for key in set(migration.source("KEYS", moved)).intersection(
+            migration.source("CLUSTER", "GETKEYSINSLOT", migration.slot, 10)):
+        migration.move(key)
+    assert not waiter.find("got")
+    release(holder, "k")
+    migration.finish()
+    assert waiter.got("k").token > first.token
+
+
+def test_frozen_shard_does_not_block_the_others(cluster, actor):
+    url = cluster.url + "?command_timeout=60s&connect_timeout=60s"
+    holder = actor(url)
+    for key in KEYS:
+        holder.hold(key, key, LEASE_MS)
+    cluster.members[0].pause()
+    holder.acq("stuck", "{b}x")
+    holder.hold("other", "{a}x")
+    assert_lockable(url, ["{a}y", "{c}y"])
+    await_renewal(cluster.members[2], "a")
+    assert not holder.find("got", "stuck")
+
+    cluster.members[0].kill()
+    listing, report = pawl(url, "ls"), pawl(url, "doctor")
+    assert listing.returncode != 0 and str(cluster.members[0].port) in listing.stderr
+    assert report.returncode != 0 and cluster.members[2].address in report.stdout
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", ["planned", "kill", "pause"])
+def test_holder_and_waiter_survive_a_failover(replicated, actor, fault):
+    old, new = replicated.primary(), replicated.replica()
+    assert_lockable(new.url)
+    holder, waiter = actor(old.url), actor(replicated.url)
+    first = holder.hold("k")
+    enqueue(replicated, waiter, "k")
+    if fault == "planned":
+        replicated.failover()
+    else:
+        getattr(old, fault)()
+    await_true(lambda: new("ROLE")[0] == b"master", "the promotion")
+    await_renewal(new, "k")
+    assert not waiter.find("got")
+    release(holder, "k")
+    assert waiter.got("k").token > first.token
+
+
+@pytest.mark.slow
+def test_adding_and_removing_a_shard_under_load_loses_no_lock(cluster, actor):
+    added = cluster.add_shard()
+    holder, workers = actor(cluster.url), [actor(cluster.url) for _ in range(3)]
+    holder.send("each", "h", 30, "{k}", LEASE_MS, 5000, -1)
+    holder.got("h29")
+    for worker in workers:
+        worker.send("loop", "w", "k", LEASE_MS, 10, 2**62)
+    for target in (added, cluster.members[0], cluster.members[2]):
+        cluster.reshard("k", target)
+        for worker in workers:
+            worker.wait("got", n=len(worker.find("got")) + 3)
+        await_renewal(target, "{k}0")
+        assert pawl(cluster.url, "ls").stdout.count("{k}") == 30
+        if target is not added:
+            added.kill()
+    assert_held(holder, *(f"h{i}" for i in range(30)))
+    for worker in workers:
+        assert {event.result for event in worker.find("got") + worker.find("rel")} == {"PAWL_OK"}
+    holds = sorted((got.at, out.at, got.token) for worker in workers
+                   for got, out in zip(worker.find("got"), worker.find("out")))
+    for (_, end, token), (start, _, next_token) in itertools.pairwise(holds):
+        assert end <= start and token < next_token
+
+
+def test_tls_verifies_announced_addresses(tmp_path):
+    make_certificates(tmp_path)
+    subprocess.run(["openssl", "req", "-x509", "-key", "server.key", "-subj", "/CN=server",
+                    "-addext", "subjectAltName=DNS:localhost", "-CA", "ca.crt", "-CAkey", "ca.key",
+                    "-out", "name-only.crt"], cwd=tmp_path, check=True, capture_output=True)
+
+    class TlsCluster(Cluster):
+        def new_node(self):
+            node = super().new_node()
+            node.tls_port = free_port()
+            node.argv += map(str, [
+                "--tls-port", node.tls_port, "--tls-cluster", "yes", "--tls-auth-clients", "no",
+                "--cluster-port", node.port + 10000, "--tls-ca-cert-file", tmp_path / "ca.crt",
+                "--tls-cert-file", tmp_path / "name-only.crt",
+                "--tls-key-file", tmp_path / "server.key",
+                "--cluster-announce-hostname", "localhost"])
+            return node
+
+    with RedisServer() as server, server.client() as client:
+        if not client.command("CONFIG", "GET", "cluster-announce-hostname"):
+            pytest.skip("announced host names need Redis 7")
+    with TlsCluster(replicas=0, more=STABLE) as cluster:
+        rest = f"{cluster.members[0].tls_port}?ca_file={tmp_path}/ca.crt"
+        assert "mismatch" in try_lock(f"rediss+cluster://127.0.0.1:{rest}", "a").stderr
+        for kind in ("ip", "hostname", "unknown-endpoint"):
+            for node in cluster.members:
+                node("CONFIG", "SET", "cluster-preferred-endpoint-type", kind)
+            assert_lockable(f"rediss://localhost:{rest}", "a")
+            assert_lockable(f"rediss+cluster://localhost:{rest}", "c")
