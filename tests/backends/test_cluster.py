@@ -112,7 +112,7 @@ def test_every_form_of_address_reaches_every_shard(cluster, actor):
 
     for node in cluster.members:
         node("ACL", "SETUSER", "default", "-info")
-    assert_lockable(f"redis://{one}?replica_acks=0")
+    assert_lockable(f"redis://{one}")
 
 
 def test_wrong_addresses_are_explained():

@@ -1,6 +1,7 @@
 """A private Redis server with configurable options. Store-neutral tests use `stores` instead."""
 import os
 import shutil
+import socket
 import subprocess
 import tempfile
 import time
@@ -16,7 +17,10 @@ def free_cluster_port():
     """Reserve a port together with its cluster bus port, which is 10000 higher."""
     while True:
         try:
-            return free_port(free_port() - 10000)
+            port = free_port() - 10000
+            with socket.socket() as probe:  # Without SO_REUSEADDR, this fails on a reserved port.
+                probe.bind(("127.0.0.1", port))
+            return free_port(port)
         except OSError:
             continue
 
