@@ -35,7 +35,6 @@ slot_tags = custom_target('slot_tags.c',
 
 sources = files(
   'backend/registry.c',
-  'backend/redis/topology/standalone.c',
   'backend/redis/conn/connection.c',
   'backend/redis/conn/errors.c',
   'backend/redis/topology/cluster.c',

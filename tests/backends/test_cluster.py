@@ -112,7 +112,9 @@ def test_every_form_of_address_reaches_every_shard(cluster, actor):
 
     for node in cluster.members:
         node("ACL", "SETUSER", "default", "-info")
-    assert_lockable(f"redis://{one}")
+    assert "redis+cluster://" in try_lock(f"redis://{one}", "a").stderr
+    assert "replica_acks" in try_lock(cluster.url, "a").stderr
+    assert_lockable(cluster.url + "?replica_acks=0")
 
 
 def test_wrong_addresses_are_explained():

@@ -238,8 +238,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t len)
     opts.log_level = PAWL_LOG_DEBUG;
     FUZZ_CHECK(pawli_key_new(NULL, "k", 1, detail, sizeof detail, &w.key) == 0);
     FUZZ_CHECK(pawli_loop_new(NULL, &w.loop) == 0);
-    FUZZ_CHECK(pawli_standalone_open(&url, &opts, w.loop, &events, detail, sizeof detail,
-                                     &w.topology) == 0);
+    FUZZ_CHECK(
+        pawli_cluster_open(&url, &opts, w.loop, &events, detail, sizeof detail, &w.topology) == 0);
     w.node = w.topology->ops->primary(w.topology, 0);
     pawli_loop_on_flush(w.loop, on_flush, NULL);
     w.topology->ops->start(w.topology);

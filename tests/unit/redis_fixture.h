@@ -115,8 +115,8 @@ static inline void fixture_open(struct fixture *fx, const char *url)
 
     assert_int_equal(pawli_url_parse(&fx->url, url), 0);
     assert_int_equal(pawli_url_apply_options(&fx->url, &fx->opts), 0);
-    rc = pawli_standalone_open(&fx->url, &fx->opts, fx->loop, &events, detail, sizeof detail,
-                               &fx->topology);
+    rc = pawli_cluster_open(&fx->url, &fx->opts, fx->loop, &events, detail, sizeof detail,
+                            &fx->topology);
 
     if (rc != 0)
         fail_msg("open: %d %s", rc, detail);

@@ -90,7 +90,6 @@ static int check_server(struct pawli_conn *conn, const redisReply *reply)
     info_field(reply, "run_id:", result->run_id, sizeof result->run_id);
     info_field(reply, "_mode:", value, sizeof value); /* redis_mode, or Valkey's server_mode */
     result->cluster = strcmp(value, "cluster") == 0;
-    result->has_info = reply->type == REDIS_REPLY_STRING;
     if (result->role_error != 0)
         return result->role_error;
     info_field(reply, "redis_version:", value, sizeof value);

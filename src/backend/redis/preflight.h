@@ -11,7 +11,6 @@
 struct pawli_preflight {
     int64_t time_us;                /* during the handshake */
     char run_id[PAWLI_RUN_ID_SIZE]; /* "" if unknown */
-    bool has_info;                  /* INFO is permitted; otherwise cluster is unknown */
     bool cluster;
     int role_error;
     bool evicts;

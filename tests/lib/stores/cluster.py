@@ -108,6 +108,9 @@ class Cluster(Store):
         """Wait until all live nodes serve requests and know the replicas, which are in sync."""
         def healthy(node):
             role = node("ROLE")
+            # A primary streams writes to a replica only after its first acknowledgement.
+            if role[0] == b"master" and any(int(offset) == 0 for *_, offset in role[2]):
+                return False
             return (b"cluster_state:ok" in node("CLUSTER", "INFO")
                     and (role[0] == b"master" or role[3] == b"connected")
                     and node("CLUSTER", "NODES").count(b"slave ")

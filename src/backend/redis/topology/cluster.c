@@ -7,6 +7,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "backend/redis/barrier.h"
 #include "backend/redis/topology/slot_map.h"
 #include "backend/redis/topology/topology.h"
 
@@ -229,8 +230,6 @@ static enum pawli_error_action on_error(void *arg, struct pawli_node *node,
     /* After a managed failover, the host name resolves to the new primary. */
     if (kind == PAWLI_ERROR_REPLICA)
         return PAWLI_ACTION_RECONNECT;
-    if (kind == PAWLI_ERROR_MOVED && !pawli_node_server(node)->has_info)
-        self->is_cluster = true;
     if (!self->is_cluster || self->closing ||
         pawl_result_class(req->reply.code) == PAWL_CLASS_INDETERMINATE)
         return PAWLI_ACTION_FAIL;
@@ -528,6 +527,12 @@ static int configure(struct cluster *self, struct pawli_url *url, char *detail, 
     int rc = pawli_url_take_int(url, "db", INT32_MAX, &config->db);
     struct shard *seed;
 
+    if (rc == 0)
+        rc = pawli_replica_acks_take(url, config);
+    if (self->required && !config->has_replica_acks) { /* even if INFO hides the cluster mode */
+        config->has_replica_acks = true;
+        config->replica_acks = PAWLI_ACKS_CONNECTED;
+    }
     if (rc < 0 || (self->required && config->db != 0)) {
         (void)snprintf(detail, detail_len, "%s",
                        rc < 0 ? url->error

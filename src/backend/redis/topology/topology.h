@@ -51,8 +51,7 @@ typedef int pawli_topology_open_fn(struct pawli_url *url, const struct pawl_clie
                                    char *detail, size_t detail_len,
                                    struct pawli_topology **ret_topology);
 
-pawli_topology_open_fn pawli_cluster_open;
-pawli_topology_open_fn pawli_standalone_open;
+pawli_topology_open_fn pawli_cluster_open; /* also for a standalone server */
 pawli_topology_open_fn pawli_sentinel_open;
 
 #endif
