@@ -696,7 +696,7 @@ void pawl_lock_detach(struct pawl_lock *lock);
  * @param key           The expected lock name, or NULL to accept the exported name.
  * @param text          Output of pawl_lock_export(). Copied.
  * @param opts          NULL for the exported lease and the client's other defaults. owner and
- *                      wait_ms are ignored. The original maximum hold time still applies.
+ *                      wait_ms are ignored. The original mode and hold times still apply.
  * @param[out] ret_lock Set on success. Free with pawl_lock_free() or pawl_lock_detach().
  *                      With NULL the call only renews the hold, and the text stays valid.
  * @retval PAWL_OK           The lock is held.

@@ -9,6 +9,7 @@ Redis scripts cannot load modules, and every definition costs time on every call
 
 - A line "--@import f, g" is replaced by those functions from lib/*.lua and the functions that they
   call, unless they are already in scope. An import inside a branch costs other branches nothing.
+  A function can use the same line for callees that it rarely needs.
 - Constants are replaced by their values. They are the result codes of pawl.h, the PAWLI_* macros
   of format.h without that prefix, and each top-level "local UPPER_CASE = value" in lib/*.lua.
   tostring(constant) and concatenations of string literals are evaluated here.
@@ -67,11 +68,27 @@ class Library:
             return []
         scope[name] = indent
         source = self.lookup(name)
+        deferred = ", ".join(re.findall(r"--@import (.+)", source)).split(", ")
         lines = []
         for callee in re.findall(r"(?<![.\w])(\w+)\(", source):
-            if callee in self.definitions:
+            if callee in self.definitions and callee not in deferred:
                 lines += self.import_function(callee, scope, indent)
-        return lines + source.splitlines()
+        return lines + self.expand_imports(source, dict.fromkeys(scope, 0))
+
+    def expand_imports(self, source, scope):
+        """Return the lines of a script or function, with each import replaced."""
+        lines = []
+        for line in filter(str.strip, source.splitlines()):
+            indent = len(line) - len(line.lstrip())
+            scope = {name: depth for name, depth in scope.items() if depth <= indent}
+            if match := re.fullmatch(r" *--@import (.+)", line):
+                for name in match[1].split(", "):
+                    lines += self.import_function(name, scope, indent)
+            elif line.lstrip().startswith("--@"):
+                sys.exit(f"embed.py: unknown directive {line.strip()}")
+            else:
+                lines.append(line)
+        return lines
 
     def substitute(self, text):
         def value(match):
@@ -95,17 +112,7 @@ class Library:
 def expand(path):
     """Return a script as it is sent to the server."""
     library = Library(path.parent)
-    lines, scope = [], {}
-    for line in filter(str.strip, read_lua(path).splitlines()):
-        indent = len(line) - len(line.lstrip())
-        scope = {name: depth for name, depth in scope.items() if depth <= indent}
-        if match := re.fullmatch(r" *--@import (.+)", line):
-            for name in match[1].split(", "):
-                lines += library.import_function(name, scope, indent)
-        elif line.lstrip().startswith("--@"):
-            sys.exit(f"embed.py: {path}: unknown directive {line.strip()}")
-        else:
-            lines.append(line)
+    lines = library.expand_imports(read_lua(path), {})
     return library.substitute("".join(line.strip() + "\n" for line in lines if line))
 
 

@@ -73,7 +73,7 @@ def luacheck():
     with tempfile.TemporaryDirectory() as folder:
         return (run(sys.executable, "tools/embed.py", "--expand", folder, *scripts)
                 or run("luacheck", "-q", "--no-color", "--std=lua51", "--no-max-line-length",
-                       "--ignore=431",  # library functions may shadow a script's names
+                       "--ignore=43",  # library functions may shadow the importer's names
                        "--read-globals", "redis", "KEYS", "ARGV", "--", folder))
 
 

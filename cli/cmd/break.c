@@ -29,8 +29,10 @@ struct break_command {
     int audit_fd;         /* -1 without an audit file. */
     char name[NAME_TEXT]; /* Printable. */
     struct pawl_client *client;
-    struct pawl_lock_info *info;
-    const struct pawl_owner_info *holder; /* The grant to break. */
+    struct pawl_lock_info *snapshot;
+    struct pawl_lock_info info; /* The snapshot with only the selected holders. */
+    struct pawl_owner_info *selected[PAWL_INFO_LIST_MAX];
+    struct pawl_owner_info *holder; /* The grant that is being broken. */
 };
 
 static json_t *current_user(void)
@@ -55,10 +57,15 @@ static bool write_audit_record(const struct break_command *b, int result)
         { "store", url },
         { "prefix", b->opt->prefix == NULL ? "" : b->opt->prefix },
     };
-    json_t *record = info_json(b->info);
+    struct pawl_owner_info *holder = b->holder;
+    struct pawl_lock_info affected = b->info;
+    json_t *record;
     char *line;
     bool written;
 
+    affected.holders = &holder;
+    affected.holders_len = 1;
+    record = info_json(&affected);
     (void)gethostname(host, sizeof host - 1);
     (void)pawl_url_redact(b->opt->url, url, sizeof url);
     (void)json_object_set_new(record, "by", current_user());
@@ -76,9 +83,8 @@ static bool write_audit_record(const struct break_command *b, int result)
     return written;
 }
 
-static void print_consequences(const struct break_command *b)
+static void print_consequences(const struct break_command *b, const struct pawl_owner_info *holder)
 {
-    const struct pawl_owner_info *holder = b->holder;
     char state[512], left[DURATION_TEXT], interval[DURATION_TEXT];
 
     /* Revoking restores a missing expiry. */
@@ -86,13 +92,15 @@ static void print_consequences(const struct break_command *b)
                         sizeof left);
     (void)duration_text(holder->lease_ms / 3, interval, sizeof interval);
     (void)fprintf(stderr, _("'%s' is held by %s: %s\n"), b->name, holder->owner,
-                  verdict_text(b->info, holder, state, sizeof state));
+                  verdict_text(&b->info, holder, state, sizeof state));
+    if (holder_verdict(&b->info, holder) == VERDICT_MIN_HOLD)
+        return;
     if (!b->now)
         (void)fprintf(
             stderr,
             _("Its renewals will be refused. The holder is notified within %s, and the lock is free within %s.\n"),
             interval, left);
-    else if (b->info->kind == PAWL_KIND_PAWL)
+    else if (b->info.kind == PAWL_KIND_PAWL)
         (void)fprintf(
             stderr,
             _("DANGER: the next waiter gets the lock immediately, while the holder may keep working for %s. Only fencing protects the resource.\n"),
@@ -108,14 +116,14 @@ static int confirm(const struct break_command *b)
     bool prompt = !b->yes && isatty(STDIN_FILENO) == 1;
     char answer[16], hint[HINT_SIZE];
 
-    if (prompt || !b->opt->json)
-        print_consequences(b);
+    for (size_t i = 0; i < b->info.holders_len && (prompt || !b->opt->json); i++)
+        print_consequences(b, b->info.holders[i]);
     if (b->yes)
         return 0;
     if (!prompt) {
         print_error(
             _("not confirmed; nothing was done. In a script, use: %s"),
-            hint_break(b->opt, b->info, b->now ? " --now --yes" : " --yes", hint, sizeof hint));
+            hint_break(b->opt, &b->info, b->now ? " --now --yes" : " --yes", hint, sizeof hint));
         return EXIT_USAGE;
     }
     (void)fputs(_("Break the lock? [y/N] "), stderr);
@@ -133,7 +141,7 @@ static int force_release(const struct break_command *b)
 
     if (b->holder->token == 0) {
         struct pawl_lock_info *current = NULL;
-        int rc = pawl_inspect(b->client, b->info->name, b->info->name_len, &current);
+        int rc = pawl_inspect(b->client, b->info.name, b->info.name_len, &current);
 
         if (rc == PAWL_OK && lock_find_holder(current, b->holder) == NULL)
             rc = PAWL_NOT_OWNER;
@@ -141,7 +149,7 @@ static int force_release(const struct break_command *b)
         if (rc != PAWL_OK)
             return rc;
     }
-    return pawl_force_release(b->client, b->info->name, b->info->name_len, b->holder->token, flags);
+    return pawl_force_release(b->client, b->info.name, b->info.name_len, b->holder->token, flags);
 }
 
 static int report_result(const struct break_command *b, int result)
@@ -153,10 +161,10 @@ static int report_result(const struct break_command *b, int result)
         json_t *object = json_pack("{s:I,s:s}", "token", (json_int_t)b->holder->token, "result",
                                    pawl_result_name(result));
 
-        json_set_key(object, b->info->name, b->info->name_len);
+        json_set_key(object, b->info.name, b->info.name_len);
         (void)json_print(object, 0);
     }
-    if (result == PAWL_OK && b->now)
+    if (result == PAWL_OK && (b->now || holder_verdict(&b->info, b->holder) == VERDICT_MIN_HOLD))
         print_notice(_("'%s' was force-released"), b->name);
     else if (result == PAWL_OK)
         print_notice(_("'%s' is revoked; it is free when its holder stops or its lease expires"),
@@ -167,32 +175,65 @@ static int report_result(const struct break_command *b, int result)
         (void)print_failure(b->name, result);
     if (result == PAWL_ENOSPACE && !b->now)
         print_error(_("revoking needs free space in the store, but this does not: %s"),
-                    hint_break(b->opt, b->info, " --now", hint, sizeof hint));
+                    hint_break(b->opt, &b->info, " --now", hint, sizeof hint));
     return result == PAWL_OK && !audited ? EXIT_REFUSED : exit_code_for(result);
+}
+
+/* Selects the holders to break: the one with --token, or all. A foreign lock is
+ * deleted as a whole, so one of its holders is enough. */
+static void select_holders(struct break_command *b)
+{
+    const struct pawl_lock_info *info = b->snapshot;
+    size_t n = 0;
+
+    for (size_t i = 0; i < info->holders_len && (n == 0 || info->kind == PAWL_KIND_PAWL); i++)
+        if (b->token == 0 || info->holders[i]->token == (uint64_t)b->token)
+            b->selected[n++] = info->holders[i];
+    b->info = *info;
+    b->info.holders = b->selected;
+    b->info.holders_len = n;
+}
+
+/* Breaks each holder by its token, so that later holders are safe. Returns the worst exit code. */
+static int break_holders(struct break_command *b)
+{
+    const struct pawl_lock_info *info = &b->info;
+    int worst = EXIT_OK;
+
+    for (size_t i = 0; i < info->holders_len && worst <= EXIT_NO; i++) {
+        int code;
+
+        b->holder = info->holders[i];
+        code = report_result(b, force_release(b));
+        worst = code > worst ? code : worst;
+    }
+    if (worst != EXIT_OK || info->holders_len < PAWL_INFO_LIST_MAX ||
+        info->n_holders == info->holders_len)
+        return worst;
+    print_error(_("%zu more holders were not affected"), info->n_holders - info->holders_len);
+    return EXIT_NO;
 }
 
 static int break_lock(struct break_command *b, const char *key)
 {
     char hint[HINT_SIZE];
-    int rc = pawl_inspect(b->client, key, strlen(key), &b->info);
+    int rc = pawl_inspect(b->client, key, strlen(key), &b->snapshot);
 
     (void)printable(key, strlen(key), b->name, sizeof b->name);
     if (rc != PAWL_OK)
         return print_failure(b->name, rc);
-    for (size_t i = 0; b->holder == NULL && i < b->info->holders_len; i++)
-        if (b->token == 0 || b->info->holders[i]->token == (uint64_t)b->token)
-            b->holder = b->info->holders[i];
-    if (b->holder == NULL) {
+    select_holders(b);
+    if (b->info.holders_len == 0) {
         print_error(_("no holder has token %lld; nothing was done"), (long long)b->token);
         return EXIT_NO;
     }
-    if (b->info->kind != PAWL_KIND_PAWL && !(b->now && b->foreign)) {
+    if (b->info.kind != PAWL_KIND_PAWL && !(b->now && b->foreign)) {
         print_error(_("the key is not a pawl lock and may be application data; to delete it: %s"),
-                    hint_break(b->opt, b->info, "", hint, sizeof hint));
+                    hint_break(b->opt, &b->info, "", hint, sizeof hint));
         return EXIT_USAGE;
     }
     rc = confirm(b);
-    return rc != 0 ? rc : report_result(b, force_release(b));
+    return rc != 0 ? rc : break_holders(b);
 }
 
 /* Opened first, so that no lock is broken without a record. */
@@ -244,7 +285,7 @@ int command_break(struct options *opt, int argc, char **argv)
         (rc = options_client(opt, &b.client)) != 0)
         return rc;
     rc = break_lock(&b, argv[optind]);
-    pawl_lock_info_free(b.info);
+    pawl_lock_info_free(b.snapshot);
     pawl_client_close(b.client);
     return flush_output(rc);
 }

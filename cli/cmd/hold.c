@@ -256,8 +256,7 @@ static int report_not_held(const struct hold *h)
     struct pawl_lock_info *info = NULL;
     char command[HINT_SIZE];
     int rc = pawl_inspect(h->acquire.client, h->args.key, strlen(h->args.key), &info);
-    bool same_owner =
-        rc == PAWL_OK && strcmp(info->holders[0]->owner, pawl_owner_text(h->acquire.owner)) == 0;
+    bool same_owner = rc == PAWL_OK && info_is_held_by(info, pawl_owner_text(h->acquire.owner));
 
     pawl_lock_info_free(info);
     if (rc != PAWL_OK)

@@ -66,7 +66,7 @@ static size_t record_ended(struct holds *holds, const struct pawl_lock_list *bef
         const struct pawl_lock_info *lock = before->locks[i], *current = list_find(after, lock);
 
         for (size_t j = 0; j < lock->holders_len; j++) {
-            if (lock->holders[j]->held_ms < 0 ||
+            if (lock->holders[j]->held_ms < 0 || lock->holders[j]->count == 0 ||
                 lock_find_holder(current, lock->holders[j]) != NULL)
                 continue;
             add_holds(holds, lock->holders[j]->held_ms + extra_ms, 1);

@@ -61,7 +61,7 @@ static void print_holder(const struct pawl_lock_info *info, const struct pawl_ow
     if (info->kind == PAWL_KIND_PAWL)
         print_grant(holder);
     (void)duration_text(holder->remaining_ms, left, sizeof left);
-    if (holder->remaining_ms >= 0 && holder->lease_ms > 0)
+    if (holder->remaining_ms >= 0 && holder->lease_ms > 0 && holder->count > 0)
         print_field(_("remaining"), _("%s of a lease of %s"), left,
                     duration_text(holder->lease_ms, text, sizeof text));
     else
@@ -95,9 +95,10 @@ static void print_lock(const char *name, const struct pawl_lock_info *info)
     for (size_t i = 0; i < info->waiters_len; i++) {
         const struct pawl_owner_info *waiter = info->waiters[i];
 
-        (void)printf("  %zu. %s  %s:%" PRId64 "  %s\n", i + 1,
+        (void)printf("  %zu. %s  %s:%" PRId64 "  %s%s\n", i + 1,
                      duration_text(waiter->waiting_ms, waited, sizeof waited), waiter->host,
-                     waiter->pid, waiter->owner);
+                     waiter->pid, waiter->owner,
+                     waiter->mode == PAWL_MODE_SHARED ? "  (shared)" : "");
     }
     print_omitted(info->n_waiters, info->waiters_len);
 }

@@ -89,8 +89,7 @@ static void on_owner_checked(void *arg, int result, struct pawl_lock_info *info)
 {
     struct acquire *a = arg;
     bool checking = a->state == ACQUIRE_CHECKING_OWNER;
-    bool holds =
-        checking && result == PAWL_OK && strcmp(info->holders[0]->owner, a->inherited_owner) == 0;
+    bool holds = checking && result == PAWL_OK && info_is_held_by(info, a->inherited_owner);
 
     pawl_lock_info_free(info);
     if (!checking)
@@ -145,8 +144,9 @@ void acquire_cancel(struct acquire *a)
 static void report_holder(const char *name, const struct pawl_lock_info *info)
 {
     char text[512];
+    bool nested = false;
 
-    if (info->kind != PAWL_KIND_PAWL)
+    if (info->kind != PAWL_KIND_PAWL || info->holders[0]->count == 0)
         print_notice(_("waiting for '%s': held by %s: %s"), name, info->holders[0]->owner,
                      verdict_text(info, info->holders[0], text, sizeof text));
     else
@@ -154,7 +154,9 @@ static void report_holder(const char *name, const struct pawl_lock_info *info)
                      info->holders[0]->owner, (long long)info->holders[0]->pid,
                      info->holders[0]->host,
                      duration_text(info->holders[0]->held_ms, text, sizeof text));
-    if (owner_is_ancestor(info->holders[0], getpid()))
+    for (size_t i = 0; i < info->holders_len; i++)
+        nested |= info->holders[i]->count > 0 && owner_is_ancestor(info->holders[i], getpid());
+    if (nested)
         print_notice(_("possible deadlock: the holder started this command; pass its "
                        "PAWL_OWNER with --owner (sudo removes PAWL_KEY and PAWL_OWNER)"));
 }
@@ -180,6 +182,8 @@ static void probe_store(struct acquire *a)
     if (pawl_owner_new("pawl", &owner) < 0)
         return;
     options.owner = owner;
+    options.mode = a->args->options.mode;
+    options.limit = a->args->options.limit;
     options.wait_ms = 0;
     (void)pawl_lock_acquire_async(a->client, a->args->key, strlen(a->args->key), &options,
                                   report_store_error, a, NULL);

@@ -4,6 +4,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "output/lock_info.h"
 #include "output/printable.h"
 
 static void write_argument(FILE *out, const char *word)
@@ -74,7 +75,7 @@ const char *hint_break(const struct options *o, const struct pawl_lock_info *inf
     /* A foreign lock has no token and cannot be revoked. */
     if (info->kind == PAWL_KIND_PAWL)
         (void)snprintf(command, sizeof command, "break --token %" PRIu64 "%s",
-                       info->holders[0]->token, flags);
+                       info_worst_holder(info)->token, flags);
     else
         (void)snprintf(command, sizeof command, "break%s --foreign%s",
                        strstr(flags, "--now") == NULL ? " --now" : "", flags);

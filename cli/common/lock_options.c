@@ -45,6 +45,13 @@ int lock_args_apply(struct lock_args *args, const struct options *o, int code, c
         return options_duration(o, "--lease", value, &lock->lease_ms);
     case OPT_MAX_HOLD:
         return parse_limit(o, "--max-hold", value, "none", PAWL_UNLIMITED, &lock->max_hold_ms);
+    case OPT_MIN_HOLD:
+        return options_duration(o, "--min-hold", value, &lock->min_hold_ms);
+    case OPT_SHARED:
+        lock->mode = PAWL_MODE_SHARED;
+        return 0;
+    case OPT_LIMIT:
+        return options_number(o, "--limit", value, 1, PAWL_LIMIT_MAX, &args->limit);
     default:
         return options_duration(o, "--grace", value, &lock->grace_ms);
     }
@@ -56,6 +63,12 @@ int lock_args_finish(struct lock_args *args, const struct options *o)
     char text[DURATION_TEXT];
 
     (void)printable(args->key, strlen(args->key), args->display_name, sizeof args->display_name);
+    if (args->limit != 0) {
+        if (lock->mode == PAWL_MODE_SHARED)
+            return usage_error(o->command, _("--shared and --limit cannot be combined"));
+        lock->mode = PAWL_MODE_SEMAPHORE;
+        lock->limit = (int)args->limit;
+    }
     /* A short --max-hold also shortens the default lease. */
     if (lock->lease_ms == PAWL_DEFAULT) {
         lock->lease_ms = DEFAULT_LEASE_MS;
@@ -73,6 +86,9 @@ int lock_args_finish(struct lock_args *args, const struct options *o)
     if (lock->wait_ms != PAWL_FOREVER && lock->wait_ms > PAWL_WAIT_MAX_MS)
         return usage_error(o->command, _("--wait must be from 0 to 7d, or 'forever', not %s"),
                            duration_text(lock->wait_ms, text, sizeof text));
+    if (lock->min_hold_ms > PAWL_MAX_HOLD_MAX_MS)
+        return usage_error(o->command, _("--min-hold must be from 0 to 30d, not %s"),
+                           duration_text(lock->min_hold_ms, text, sizeof text));
     if (lock->grace_ms > 60000)
         return usage_error(o->command, _("--grace must be from 0 to 60s, not %s"),
                            duration_text(lock->grace_ms, text, sizeof text));

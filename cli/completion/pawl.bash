@@ -61,13 +61,15 @@ _pawl()
         words=$common
         case $command in
         run) words+=' --wait --lease --max-hold --grace --no-renew --label --on-busy --exit --owner
-            --new-owner --with-parent --pass-url --leftover --keep-for-daemon' ;;
+            --new-owner --with-parent --pass-url --leftover --keep-for-daemon
+            --min-hold --shared --limit' ;;
         ls) words+=' --strings' ;;
         watch) words+=' --every --plain --strings' ;;
         doctor) words+=' --symptom --production --read-only' ;;
         break) words+=' --token --yes --now --foreign --audit' ;;
-        acquire) words+=' --wait --lease --max-hold --label --owner' ;;
-        hold) words+=' --for-pid --background --wait --lease --max-hold --label --owner' ;;
+        acquire) words+=' --wait --lease --max-hold --label --owner --min-hold --shared --limit' ;;
+        hold) words+=' --for-pid --background --wait --lease --max-hold --label --owner
+            --min-hold --shared --limit' ;;
         lease) words+=' --for --every --metrics' ;;
         init) words+=' --token-offset --force' ;;
         acl) words+=' --user --operator' ;;

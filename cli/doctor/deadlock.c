@@ -38,6 +38,8 @@ static enum relation relation_to_holders(const struct pawl_lock_info *lock,
     for (size_t i = 0; i < lock->holders_len; i++) {
         const struct pawl_owner_info *holder = lock->holders[i];
 
+        if (holder_verdict(lock, holder) == VERDICT_MIN_HOLD)
+            continue;
         if (strcmp(waiter->owner, holder->owner) == 0)
             return SAME_TASK;
         if (waiter->pid <= 0 || strcmp(waiter->host, holder->host) != 0 ||

@@ -104,7 +104,8 @@ static void check_holders(struct report *report, const struct options *opt,
             report_add(report, LEVEL_WARN, "count",
                        _("the hold count is high: a code path may be missing a release"));
         if (info->kind == PAWL_KIND_PAWL) {
-            check_process(report, holder);
+            if (holder->count > 0)
+                check_process(report, holder);
         } else if (strlen(holder->owner) < MIN_RANDOM_OWNER_LEN) {
             report_add(report, LEVEL_WARN, "weak-owner", _("owner '%s' is too short to be unique"),
                        holder->owner);
@@ -123,6 +124,7 @@ static void check_renewal(struct report *report, const struct options *opt,
         [VERDICT_ENDING] = LEVEL_OK,    [VERDICT_REVOKED] = LEVEL_INFO,
         [VERDICT_LATE] = LEVEL_WARN,    [VERDICT_DEAD] = LEVEL_WARN,
         [VERDICT_CORRUPT] = LEVEL_FAIL, [VERDICT_NO_EXPIRY] = LEVEL_FAIL,
+        [VERDICT_MIN_HOLD] = LEVEL_OK,
     };
     const struct pawl_owner_info *holder = info_worst_holder(info);
     enum verdict verdict = holder_verdict(info, holder);
@@ -134,7 +136,8 @@ static void check_renewal(struct report *report, const struct options *opt,
     report_section(report, "renewal", _("Renewal"));
     report_add(report, levels[verdict], verdict_name(verdict), "%s",
                verdict_text(info, holder, text, sizeof text));
-    if (info->kind != PAWL_KIND_PAWL || verdict == VERDICT_DEAD || verdict == VERDICT_REVOKED)
+    if (info->kind != PAWL_KIND_PAWL || verdict == VERDICT_DEAD || verdict == VERDICT_REVOKED ||
+        verdict == VERDICT_MIN_HOLD)
         return;
     if (holder->hard_deadline_ms == 0) {
         report_add(report, LEVEL_WARN, "max-hold", _("no maximum hold time"));

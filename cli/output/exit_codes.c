@@ -32,8 +32,8 @@ int exit_code_for(int result)
         return EXIT_NO;
     switch (pawl_result_class(result)) {
     case PAWL_CLASS_USAGE:
-        /* The command line is valid, but the key contains other data. */
-        return result == PAWL_EWRONGTYPE ? EXIT_REFUSED : EXIT_USAGE;
+        /* The command line is valid, but the key is in use for something else. */
+        return result == PAWL_EWRONGTYPE || result == PAWL_EMODE ? EXIT_REFUSED : EXIT_USAGE;
     case PAWL_CLASS_UNAVAILABLE:
         return EXIT_UNREACHABLE;
     case PAWL_CLASS_DENIED:

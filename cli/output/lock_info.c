@@ -103,6 +103,8 @@ enum verdict holder_verdict(const struct pawl_lock_info *info, const struct pawl
         return VERDICT_CORRUPT;
     if (info->kind != PAWL_KIND_PAWL)
         return VERDICT_FOREIGN;
+    if (holder->count == 0 && holder->owner[0] != '\0')
+        return VERDICT_MIN_HOLD;
     if (holder->revoked)
         return VERDICT_REVOKED;
     if (owner_liveness(holder) == LIVENESS_EXITED)
@@ -125,10 +127,18 @@ const struct pawl_owner_info *info_worst_holder(const struct pawl_lock_info *inf
     return worst;
 }
 
+bool info_is_held_by(const struct pawl_lock_info *info, const char *owner)
+{
+    for (size_t i = 0; i < info->holders_len; i++)
+        if (info->holders[i]->count > 0 && strcmp(info->holders[i]->owner, owner) == 0)
+            return true;
+    return false;
+}
+
 const char *verdict_name(enum verdict verdict)
 {
-    static const char *const names[] = { "fine", "foreign", "ending",  "revoked",
-                                         "late", "dead",    "corrupt", "no-expiry" };
+    static const char *const names[] = { "min-hold", "fine", "foreign", "ending",   "revoked",
+                                         "late",     "dead", "corrupt", "no-expiry" };
 
     return names[verdict];
 }
@@ -142,6 +152,9 @@ const char *verdict_text(const struct pawl_lock_info *info, const struct pawl_ow
     (void)duration_text(holder->remaining_ms, left, sizeof left);
     (void)duration_text(holder->lease_ms / 3, interval, sizeof interval);
     switch (holder_verdict(info, holder)) {
+    case VERDICT_MIN_HOLD:
+        (void)snprintf(buf, size, _("released; its minimum hold time ends in %s"), left);
+        break;
     case VERDICT_HEALTHY:
         (void)snprintf(buf, size, _("healthy: renewed about %s ago, due every %s"), idle, interval);
         break;

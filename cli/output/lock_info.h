@@ -10,6 +10,7 @@
 
 /* In increasing order of importance. */
 enum verdict {
+    VERDICT_MIN_HOLD, /* Released, but kept for its minimum hold time. */
     VERDICT_HEALTHY,
     VERDICT_FOREIGN, /* Held through another library, so its renewals are unknown. */
     VERDICT_ENDING,  /* Within one lease of its hard deadline. */
@@ -24,6 +25,8 @@ enum verdict holder_verdict(const struct pawl_lock_info *info,
                             const struct pawl_owner_info *holder);
 /* The holder with the worst verdict, which represents the lock in one-line summaries. */
 const struct pawl_owner_info *info_worst_holder(const struct pawl_lock_info *info);
+/* Whether a listed holder has this owner and has not released the lock. */
+bool info_is_held_by(const struct pawl_lock_info *info, const char *owner);
 /* The stable name of a verdict in JSON. */
 const char *verdict_name(enum verdict verdict);
 /* Explains a holder's verdict. Returns buf. */

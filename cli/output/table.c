@@ -91,7 +91,7 @@ void table_row(FILE *out, const struct pawl_lock_info *info, int columns, bool c
                    info->n_waiters, verdict_name(verdict));
     if (color) /* Green, yellow or red. */
         (void)fprintf(out, "\033[%dm",
-                      verdict == VERDICT_HEALTHY ? 32
+                      verdict <= VERDICT_HEALTHY ? 32
                       : verdict < VERDICT_LATE   ? 33
                                                  : 31);
     table_line(out, line, columns);

@@ -118,6 +118,8 @@ static int apply_option(struct run *run, int code, char *arg)
     case 'n':
         run->lock.options.wait_ms = 0;
         return 0;
+    case 's':
+        return lock_args_apply(&run->lock, &run->opt, OPT_SHARED, NULL);
     case 'E':
     case OPT_EXIT:
         return parse_exit_map(run, arg);
@@ -138,7 +140,7 @@ static int parse_arguments(struct run *run, int argc, char **argv)
 
     optind = 0;
     while (at < argc) {
-        while ((c = options_next(argc, argv, "+:" COMMON_SHORT "nw:E:", longs)) != -1) {
+        while ((c = options_next(argc, argv, "+:" COMMON_SHORT "nsw:E:", longs)) != -1) {
             rc = options_apply(&run->opt, c, optarg);
             if (rc >= 0)
                 return rc;

@@ -24,6 +24,15 @@ The lock is not renewed automatically. Prefer pawl run where possible.
 *--max-hold TIME|none*
 	Maximum hold, including later renewals (default: 24h).
 
+*--min-hold TIME*
+	Keep the lock this long after the grant, even if released.
+
+*--shared*
+	Acquire a shared (read) lock.
+
+*--limit N*
+	Acquire one of N permits (a semaphore).
+
 *--label TEXT*
 	Label shown by ls and show.
 

@@ -18,7 +18,7 @@ The exit code is 1 if the lock is free, the token differs, or you decline.
 # OPTIONS
 
 *--token N*
-	Act only if the fencing token is N.
+	Act only on the holder with fencing token N (default: all holders).
 
 *--now*
 	Release immediately, although the holder may still be working.
@@ -33,6 +33,9 @@ The exit code is 1 if the lock is free, the token differs, or you decline.
 	Append the audit record to FILE as JSON (default: PAWL_AUDIT).
 
 # NOTES
+
+One call sees the 100 oldest holders, and writes an audit record for each one that it breaks.
+A lock that is kept only for its minimum hold time is freed at once.
 
 After --now, two processes may believe that they hold the lock until the old holder's next renewal.
 Only a resource that checks fencing tokens is safe during that time. The exit code is 251 if the

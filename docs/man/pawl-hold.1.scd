@@ -27,6 +27,15 @@ Unlike pawl run, this does not stop the process if the lock is lost.
 *--max-hold TIME|none*
 	Release after this time even if PID is running (default: 24h).
 
+*--min-hold TIME*
+	Keep the lock this long after the grant, even if released.
+
+*--shared*
+	Acquire a shared (read) lock.
+
+*--limit N*
+	Acquire one of N permits (a semaphore).
+
 *--wait, --lease, --label*
 	As for pawl acquire.
 

@@ -30,6 +30,15 @@ Your shell handles > FILE, $(...) and && outside the lock. To protect them: -- s
 *--max-hold TIME|none*
 	Stop COMMAND after this time (default: 24h).
 
+*--min-hold TIME*
+	Keep the lock this long after the grant, even if released.
+
+*-s, --shared*
+	Acquire a shared (read) lock.
+
+*--limit N*
+	Acquire one of N permits (a semaphore).
+
 *--grace TIME*
 	Time from SIGTERM to SIGKILL, at most lease/3 (default: 5s).
 
@@ -94,11 +103,13 @@ the wait queue until it is resumed.
 
 A nested run of the same lock reenters it while the inherited PAWL_OWNER holds it. Such runs do not
 exclude each other. Use --new-owner in work that the job submits without waiting for it.
+Inside a run with --shared or --limit, a nested run needs the same option.
 
 # CRON AND SYSTEMD
 
-A lock prevents overlap, not repetition. If several hosts schedule a short job, make it hold the
-lock for longer than their clock skew. Use --quiet to avoid mail about skipped jobs.
+A lock prevents overlap, not repetition. If several hosts schedule a short job, use --on-busy
+skip with a --min-hold above their clock skew and below the interval.
+Use --quiet to avoid mail about skipped jobs.
 
 A service needs --max-hold none, KillMode=mixed and SuccessExitStatus=143. With Type=notify, add
 NotifyAccess=all and TimeoutStartSec=infinity. A standby that uses WatchdogSec needs Type=notify.

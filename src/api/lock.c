@@ -483,6 +483,7 @@ int pawl_lock_export(struct pawl_lock *lock, char *text, size_t size)
                                       .lease_ms = lock->settings.lease_ms,
                                       .mode = lock->hold.mode,
                                       .limit = lock->hold.limit,
+                                      .min_hold_ms = lock->hold.min_hold_ms,
                                       .owner = lock->owner->text };
     memcpy(exported.hold_id, lock->hold.id, sizeof exported.hold_id);
     key = pawl_lock_key(lock, &exported.key_len);
@@ -511,6 +512,7 @@ static int prepare_attach(struct pawl_client *client, const struct pawli_export 
     all.owner = owner;
     all.mode = exported->mode;
     all.limit = exported->limit;
+    all.min_hold_ms = exported->min_hold_ms;
     rc = create_handle(client, exported->key, exported->key_len, &all, &settings, ret_lock);
     pawl_owner_free(owner);
     return rc;

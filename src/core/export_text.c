@@ -8,8 +8,9 @@
 
 void pawli_export_format(const struct pawli_export *hold, char *text, size_t size)
 {
-    size_t at = (size_t)snprintf(text, size, "pawl1.%" PRIu64 ".%" PRId64 ".%s.%d.%d.", hold->token,
-                                 hold->lease_ms, hold->hold_id, (int)hold->mode, hold->limit);
+    size_t at = (size_t)snprintf(text, size, "pawl1.%" PRIu64 ".%" PRId64 ".%s.%d.%d.%" PRId64 ".",
+                                 hold->token, hold->lease_ms, hold->hold_id, (int)hold->mode,
+                                 hold->limit, hold->min_hold_ms);
 
     for (size_t i = 0; i < hold->key_len; i++)
         at += (size_t)snprintf(text + at, size - at, "%02x", hold->key[i]);
@@ -18,12 +19,12 @@ void pawli_export_format(const struct pawli_export *hold, char *text, size_t siz
 
 bool pawli_export_parse(const char *text, struct pawli_export *ret)
 {
-    char token[20], lease[8], mode[2], limit[8];
+    char token[20], lease[8], mode[2], limit[8], min_hold[11];
     int at = 0;
     size_t digits;
 
-    if (sscanf(text, "pawl1.%19[0-9].%7[0-9].%32[0-9a-f].%1[0-9].%7[0-9].%n", token, lease,
-               ret->hold_id, mode, limit, &at) != 5 ||
+    if (sscanf(text, "pawl1.%19[0-9].%7[0-9].%32[0-9a-f].%1[0-9].%7[0-9].%10[0-9].%n", token, lease,
+               ret->hold_id, mode, limit, min_hold, &at) != 6 ||
         at == 0 || strlen(ret->hold_id) != PAWLI_ID_LEN)
         return false;
     text += at;
@@ -40,6 +41,7 @@ bool pawli_export_parse(const char *text, struct pawli_export *ret)
     ret->lease_ms = strtoll(lease, NULL, 10);
     ret->mode = (enum pawl_mode)(mode[0] - '0');
     ret->limit = (int)strtol(limit, NULL, 10);
+    ret->min_hold_ms = strtoll(min_hold, NULL, 10);
     ret->owner = text + digits + 1;
     return true;
 }

@@ -1,4 +1,5 @@
-/* The text form of an exported hold: "pawl1.TOKEN.LEASE_MS.HOLD_ID.MODE.LIMIT.KEY_HEX.OWNER". */
+/* The text form of an exported hold:
+ * "pawl1.TOKEN.LEASE_MS.HOLD_ID.MODE.LIMIT.MIN_HOLD_MS.KEY_HEX.OWNER". */
 #ifndef PAWLI_CORE_EXPORT_TEXT_H
 #define PAWLI_CORE_EXPORT_TEXT_H
 
@@ -14,6 +15,7 @@ struct pawli_export {
     char hold_id[PAWLI_ID_LEN + 1];
     enum pawl_mode mode;
     int limit;
+    int64_t min_hold_ms;
     unsigned char key[PAWL_KEY_MAX];
     size_t key_len;
     const char *owner; /* borrowed */

@@ -266,6 +266,8 @@ static int accept_grant(struct pawl_lock *lock, int result, const struct pawli_g
         lock->lease_ms = grant->lease_ms;
     if (!lock->client->draining)
         rc = pawli_lease_join(lock, grant, max_hold_ms(&lock->settings, grant->hard_deadline_ms));
+    if (rc < 0)
+        lock->hold.min_hold_ms = 0; /* no work was done */
     if (rc == 0 && result == PAWL_LOST_REVOKED)
         pawli_lease_lose(lock->lease, result);
     else if (rc < 0 && is_attach(lock))

@@ -439,11 +439,34 @@ static void lock_modes_are_validated_and_need_a_capability(void **state)
     pawl_client_close(client);
 }
 
+static void conflicting_modes_are_errors(void **state)
+{
+    struct server *s = *state;
+    struct pawl_client *client = open_client(s->url, NULL);
+    struct pawl_lock_options opts = PAWL_LOCK_OPTIONS_INIT;
+    struct pawl_lock *reader = NULL, *lock = NULL;
+    struct pawl_owner *owner = NULL;
+
+    EXPECT_RESULT(pawl_owner_new(NULL, &owner), 0);
+    opts.owner = owner;
+    opts.mode = PAWL_MODE_SHARED;
+    EXPECT_RESULT(pawl_lock_acquire(client, "job", 3, &opts, &reader), 0);
+    opts.mode = PAWL_MODE_EXCLUSIVE;
+    EXPECT_RESULT(pawl_lock_acquire(client, "job", 3, &opts, &lock), PAWL_EUPGRADE);
+    opts.mode = PAWL_MODE_SEMAPHORE;
+    opts.limit = 2;
+    EXPECT_RESULT(pawl_lock_acquire(client, "job", 3, &opts, &lock), PAWL_EMODE);
+    pawl_lock_free(reader);
+    pawl_owner_free(owner);
+    pawl_client_close(client);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         SERVED(server_errors_map_to_result_codes),
         SERVED(each_failure_has_its_own_detail),
+        SERVED(conflicting_modes_are_errors),
         SERVED(key_type_change_ends_wait),
         SERVED(transient_errors_are_retried),
         SERVED(script_error_is_indeterminate),

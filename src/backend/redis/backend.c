@@ -14,7 +14,7 @@
 
 #define CAPABILITIES                                                                               \
     (PAWL_CAP_FIFO | PAWL_CAP_SHARED_OWNER | PAWL_CAP_ATTACH | PAWL_CAP_EXTEND | PAWL_CAP_REVOKE | \
-     PAWL_CAP_FENCED_SET)
+     PAWL_CAP_FENCED_SET | PAWL_CAP_SHARED | PAWL_CAP_SEMAPHORE | PAWL_CAP_MIN_HOLD)
 
 /* ---- Node events ---- */
 

@@ -58,9 +58,10 @@ struct pawli_heartbeat_item {
     size_t entry_len;
     int64_t lease_ms;
     void *arg; /* for the caller */
-    /* Result: PAWLI_QUEUED, 0 (granted the full lease, with token) or PAWL_NOT_LOCKED. */
+    /* Result: PAWLI_QUEUED, 0 (granted, with token and ttl_ms) or PAWL_NOT_LOCKED. */
     int code;
     uint64_t token;
+    int64_t ttl_ms;
 };
 
 /* ACQUIRE flag: acquire a free lock even if others are queued. */
@@ -112,6 +113,7 @@ struct pawli_request {
     const char *holder_info; /* "host pid start boot" for operators */
     int64_t lease_ms;
     int64_t max_lifetime_ms; /* counted from the grant; 0: unlimited */
+    int64_t min_hold_ms;     /* RELEASE: keep the lock this long after the grant */
     uint64_t token;
     uint64_t min_token;
 

@@ -153,7 +153,7 @@ static void apply_heartbeat(const struct pawli_request *req,
     set_detail(hold, req->reply.detail);
     step(hold, (struct pawli_wait_event){ .kind = PAWLI_WAIT_HEARTBEAT_REPLY,
                                           .code = code,
-                                          .ttl_ms = req->reply.ttl_ms,
+                                          .ttl_ms = waiter->ttl_ms,
                                           .sent_ns = req->sent_ns });
 }
 

@@ -87,12 +87,28 @@ static void put_entry(struct pawli_command *cmd, const struct pawli_request *req
 /* Optional arguments are omitted when unused, because each one costs server time. */
 static bool has_queue_args(const struct pawli_request *req)
 {
-    return req->subscriber != NULL || (req->flags & PAWLI_BARGE) != 0;
+    return req->subscriber != NULL || (req->flags & PAWLI_BARGE) != 0 ||
+           req->mode != PAWL_MODE_EXCLUSIVE;
+}
+
+static size_t count_acquire_args(const struct pawli_request *req)
+{
+    if (!has_queue_args(req))
+        return 7;
+    return req->mode == PAWL_MODE_EXCLUSIVE ? 11 : 13;
 }
 
 static bool is_plain_release(const struct pawli_request *req, unsigned how)
 {
-    return !req->tombstone && req->entry == NULL && (how & PAWLI_REDIS_REDISSON) == 0;
+    return !req->tombstone && req->entry == NULL && (how & PAWLI_REDIS_REDISSON) == 0 &&
+           req->min_hold_ms == 0;
+}
+
+static size_t count_release_args(const struct pawli_request *req, unsigned how)
+{
+    if (is_plain_release(req, how))
+        return 4;
+    return req->min_hold_ms == 0 ? 7 : 8;
 }
 
 static void put_channel(struct pawli_command *cmd, const struct pawli_request *req, unsigned how)
@@ -122,6 +138,10 @@ static void put_acquire(struct pawli_command *cmd, const struct pawli_request *r
     put_entry(cmd, req);
     pawli_command_int(cmd, (int64_t)req->ticket);
     pawli_command_int(cmd, (req->flags & PAWLI_BARGE) != 0);
+    if (req->mode == PAWL_MODE_EXCLUSIVE)
+        return;
+    pawli_command_int(cmd, req->mode);
+    pawli_command_int(cmd, req->limit);
 }
 
 static void put_heartbeat(struct pawli_command *cmd, const struct pawli_request *req,
@@ -172,6 +192,8 @@ static void put_release(struct pawli_command *cmd, const struct pawli_request *r
     pawli_command_int(cmd, req->tombstone ? times->tombstone_us : 0);
     put_entry(cmd, req);
     put_channel(cmd, req, how);
+    if (req->min_hold_ms != 0)
+        pawli_command_int(cmd, req->min_hold_ms);
 }
 
 static void put_extend(struct pawli_command *cmd, const struct pawli_request *req)
@@ -235,8 +257,7 @@ int pawli_redis_append(struct pawli_buf *buf, const struct pawli_request *req,
 
     switch (req->op) {
     case PAWLI_OP_ACQUIRE:
-        begin_lock_script(&cmd, buf, req, full, &pawli_script_acquire, 3,
-                          has_queue_args(req) ? 11 : 7);
+        begin_lock_script(&cmd, buf, req, full, &pawli_script_acquire, 3, count_acquire_args(req));
         put_acquire(&cmd, req, times);
         break;
     case PAWLI_OP_HEARTBEAT:
@@ -251,7 +272,7 @@ int pawli_redis_append(struct pawli_buf *buf, const struct pawli_request *req,
     case PAWLI_OP_RELEASE:
     case PAWLI_OP_CANCEL:
         begin_lock_script(&cmd, buf, req, full, &pawli_script_release,
-                          req->routing.lock_key_only ? 1 : 3, is_plain_release(req, how) ? 4 : 7);
+                          req->routing.lock_key_only ? 1 : 3, count_release_args(req, how));
         put_release(&cmd, req, times, how);
         break;
     case PAWLI_OP_EXTEND:

@@ -38,6 +38,7 @@ static void send_release(struct pawli_redis_hold *hold)
     hold->req = pawli_redis_hold_request(hold, PAWLI_OP_RELEASE, on_reply);
     hold->req.subscriber = pawli_redis_route(hold->store, hold->key).subscriber;
     hold->req.tombstone = hold->tombstone;
+    hold->req.min_hold_ms = hold->parent == NULL ? hold->base.min_hold_ms : 0;
     hold->req.entry = hold->entry;
     pawli_redis_send(hold->store, &hold->req);
 }

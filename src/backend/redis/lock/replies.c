@@ -7,12 +7,15 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "backend/lock_info.h"
 #include "backend/redis/admin/inspect.h"
 #include "backend/redis/conn/errors.h"
 #include "backend/redis/lock/token.h"
 #include "backend/redis/lock/format.h"
 #include "util/printable.h"
 #include "util/random.h"
+
+enum { HELD_MODE = 2, HELD_LIMIT }; /* in a PAWL_EMODE reply */
 
 static bool is_int(const redisReply *array, size_t i)
 {
@@ -116,6 +119,9 @@ static int read_acquire(struct pawli_request *req, const redisReply *reply)
     case PAWL_BUSY:
     case PAWLI_QUEUED:
         return read_busy(&req->reply, reply);
+    case PAWL_EMODE:
+        return is_count(reply, HELD_MODE) && is_count(reply, HELD_LIMIT) ? 0 : PAWL_EPROTOCOL;
+    case PAWL_EUPGRADE:
     case PAWL_EQUEUEFULL:
     case PAWL_NOT_OWNER:
     case PAWL_EDEADLINE:
@@ -139,11 +145,14 @@ static int read_heartbeat(struct pawli_request *req, const redisReply *reply)
     req->reply.head = int_at(reply, MUST_POLL) == 1;
     for (size_t i = 0; i < req->n_waiters; i++) {
         struct pawli_heartbeat_item *waiter = &req->waiters[i];
+        const redisReply *item = reply->element[STATES + i];
+        bool in_group = item->type == REDIS_REPLY_ARRAY && item->elements == 2 && only_ints(item);
         int64_t state;
 
-        if (!is_int(reply, STATES + i))
+        if (!in_group && item->type != REDIS_REPLY_INTEGER)
             return PAWL_EPROTOCOL;
-        state = int_at(reply, STATES + i);
+        state = in_group ? int_at(item, 0) : item->integer;
+        waiter->ttl_ms = in_group ? int_at(item, 1) : req->reply.ttl_ms;
         waiter->token = is_token(state) ? (uint64_t)state : 0;
         if (is_token(state))
             waiter->code = PAWL_OK;
@@ -275,7 +284,8 @@ static int read_recovery(struct pawli_request *req, const redisReply *reply, cha
     return 0;
 }
 
-static void describe_error(const struct pawli_request *req, char *detail, size_t detail_len)
+static void describe_error(const struct pawli_request *req, const redisReply *reply, char *detail,
+                           size_t detail_len)
 {
     char name[PAWLI_PRINTABLE_LEN];
 
@@ -291,6 +301,12 @@ static void describe_error(const struct pawli_request *req, char *detail, size_t
                      ? "flags: the key is not a pawl lock; deleting it requires "
                        "PAWL_FORCE_NOW | PAWL_FORCE_FOREIGN"
                      : "the script rejected its arguments");
+    else if (req->reply.code == PAWL_EMODE)
+        pawli_mode_conflict((enum pawl_mode)req->mode, req->limit,
+                            (enum pawl_mode)int_at(reply, HELD_MODE),
+                            (int)int_at(reply, HELD_LIMIT), detail, detail_len);
+    else if (req->reply.code == PAWL_EUPGRADE)
+        snprintf(detail, detail_len, "requested an exclusive lock, but this owner holds it shared");
     else if (req->reply.code == PAWL_EVERSION)
         snprintf(detail, detail_len,
                  "the lock was written in another data format than " PAWLI_FORMAT_VERSION
@@ -332,6 +348,6 @@ int pawli_redis_read_answer(struct pawli_request *req, const redisReply *reply, 
     if (code != PAWL_EINVAL && code != PAWL_EVERSION)
         rc = read_by_op(req, reply);
     if (rc == 0)
-        describe_error(req, detail, detail_len);
+        describe_error(req, reply, detail, detail_len);
     return rc;
 }

@@ -6,10 +6,12 @@
 --   {PAWL_BUSY or QUEUED, now_us, ttl_ms, ticket, 1 if first in the queue, handoff notification}
 --   {PAWL_NOT_OWNER, now_us}   the hold id was canceled
 --   {PAWL_ENOTREADY, ...}      see check_recovery
+--   {PAWL_EMODE, now_us, the holders' mode, their limit}
 --   {error code, now_us}, {PAWL_ESERVER, now_us, message}
 local lock, queue, counter = KEYS[1], KEYS[2], KEYS[3]
+local recovery_period = KEYS[4] and table.remove(ARGV)
 local hold = {owner = ARGV[1], id = ARGV[2], lease_ms = ARGV[3], max_lifetime_ms = ARGV[4],
-              holder_info = ARGV[7]}
+              holder_info = ARGV[7], mode = ARGV[12] or EXCLUSIVE_MODE, limit = ARGV[13] or '0'}
 local not_after_us, min_token = ARGV[5], tonumber(ARGV[6])
 
 --@import server_time, grant_free_lock
@@ -21,9 +23,9 @@ end
 -- model: exactly_once/late
 if now_us - not_after_us > 0 then return {PAWL_EDEADLINE, now_us} end
 -- model: recovery/acquire
-if KEYS[4] then
+if recovery_period then
   --@import check_recovery
-  local recovering = check_recovery(KEYS[4], table.remove(ARGV), now_us)
+  local recovering = check_recovery(KEYS[4], recovery_period, now_us)
   if recovering then return recovering end
 end
 
@@ -44,13 +46,22 @@ if err then return {PAWL_ESERVER, now_us, err} end
 -- model: exactly_once/tombstoned
 if has_tombstone(queue, hold.id, top) then return {PAWL_NOT_OWNER, now_us} end
 
-if ttl_ms == NO_KEY then
+local fields = ttl_ms == NO_KEY and {} or
+  redis.pcall('HMGET', lock, FIELD_GRANT, hold.owner, HOLD_PREFIX .. hold.id, FIELD_REVOKED)
+local grant, count, is_retry, revoked = parse_grant(fields[1]), fields[2], fields[3], fields[4]
+local group, freed
+if fields[1] and not grant then
+  --@import open_group
+  group, freed = open_group(lock, fields[1], now_us)
+end
+
+if ttl_ms == NO_KEY or freed then
   -- The lock is free but has a queue. Waiters go first, unless this request barges.
   --@import remaining_pause_ms, serve_queue, confirm_hold
   local pause_ms = not barging and remaining_pause_ms(queue, now_us)
   local outcome = pause_ms and RESERVED or NO_WAITER
   if not (barging or pause_ms) then
-    outcome, notification =
+    outcome, notification, group =
       serve_queue(lock, queue, counter, subscriber, min_token, now_us, now_text)
   end
   if outcome == NO_WAITER then
@@ -58,14 +69,11 @@ if ttl_ms == NO_KEY then
     return grant_free_lock(lock, counter, hold, min_token, now_us, now_text)
   end
   if string.match(notification, '^%x+') == hold.id then
-    local grant = parse_grant(redis.call('HMGET', lock, FIELD_GRANT)[1])
+    grant = parse_grant(redis.call('HMGET', lock, FIELD_GRANT)[1])
     return confirm_hold(lock, grant, 1, lease_ms, now_us)
   end
   ttl_ms, top = pause_ms or redis.call('PTTL', lock), top_score(queue)
-else
-  local fields =
-    redis.pcall('HMGET', lock, FIELD_GRANT, hold.owner, HOLD_PREFIX .. hold.id, FIELD_REVOKED)
-  local grant, count, is_retry, revoked = parse_grant(fields[1]), fields[2], fields[3], fields[4]
+elseif not group then
   if not grant then
     -- Wait for another client's lock, and never change it.
     --@import is_wrong_type, check_key
@@ -74,6 +82,8 @@ else
     end
     local code = check_key(lock, redis.call('TYPE', lock).ok)
     if code then return {code, now_us} end
+  elseif hold.mode == SEMAPHORE_MODE then
+    return {PAWL_EMODE, now_us, tonumber(EXCLUSIVE_MODE), 0}
   elseif count and tonumber(count) and not revoked then
     --@import confirm_hold, reenter
     -- model: exactly_once/known-id
@@ -85,6 +95,23 @@ else
     ttl_ms, err = raise_ttl(lock, grant, REPAIR_ONLY, math.floor(now_us / 1000))
     if err then return {PAWL_ESERVER, now_us, err} end
   end
+end
+
+if group then
+  -- Only a semaphore has a limit, so this also detects a conflict of modes.
+  if hold.limit ~= group.limit then return {PAWL_EMODE, now_us, group.mode + 0, group.limit + 0} end
+  --@import admit_waiters, find_holder, reenter_group, admits, join_group
+  local is_first = top == 0 or barging or
+                   admit_waiters(group, queue, counter, subscriber, min_token, now_us, now_text)
+  local holder, reply = find_holder(group, hold.owner), nil
+  if holder and not holder.revoked then
+    reply = reenter_group(group, holder, hold, now_us)
+  elseif not holder and is_first and admits(group, hold) then
+    reply = join_group(group, counter, hold, lease_ms, min_token, now_us, now_text)
+  end
+  if reply and top > 0 and entry ~= '' then redis.pcall('ZREM', queue, entry) end
+  if reply then return reply end
+  ttl_ms, top = math.max(group.next_sweep_ms - group.now_ms, 0), top > 0 and top_score(queue) or 0
 end
 
 if subscriber == '' then return {PAWL_BUSY, now_us, ttl_ms, now_us, 0, notification} end

@@ -18,24 +18,37 @@ if key_type == 'none' then return {PAWL_NOT_LOCKED, now_us} end
 local code = check_key(lock, key_type)
 if code then return {code, now_us} end
 
-local grant = key_type == 'hash' and parse_grant(redis.call('HMGET', lock, FIELD_GRANT)[1])
-if token ~= '0' and not (grant and grant.token == token) then return {PAWL_NOT_OWNER, now_us} end
-if not grant and not (immediate and allow_foreign) then return {PAWL_EINVAL, now_us} end
-
 --@import check_recovery
 local recovering = KEYS[4] and check_recovery(KEYS[4], table.remove(ARGV), now_us)
+--@import open_group, force_group, admit_waiters
+local grant_text = key_type == 'hash' and redis.call('HMGET', lock, FIELD_GRANT)[1]
+local grant, group, freed = parse_grant(grant_text), open_group(lock, grant_text, now_us)
 -- During a recovery the holder would reclaim a deleted lock, so revoke it instead.
-if not immediate or (recovering and grant) then
+if recovering and (grant or group) then immediate = false end
+if freed then
+  return {PAWL_NOT_LOCKED, now_us}
+elseif group then
+  local reply = force_group(group, token, immediate, now_us)
+  if group.size > 0 then
+    if not recovering then admit_waiters(group, queue, counter, '', 0, now_us, now_text) end
+    return reply
+  end
+elseif token ~= '0' and not (grant and grant.token == token) then
+  return {PAWL_NOT_OWNER, now_us}
+elseif not grant and not (immediate and allow_foreign) then
+  return {PAWL_EINVAL, now_us}
+elseif not immediate then
   -- Without a TTL, a revoked lock would never end.
   local _, err = raise_ttl(lock, grant, REPAIR_ONLY, math.floor(now_us / 1000))
   if err then return {PAWL_ESERVER, now_us, err} end
   local reply = redis.pcall('HSET', lock, FIELD_REVOKED, '1')
   if type(reply) == 'table' then return {PAWL_ESERVER, now_us, reply.err} end
   return {PAWL_OK, now_us}
+else
+  local reply = redis.pcall('DEL', lock)
+  if type(reply) == 'table' then return {PAWL_ESERVER, now_us, reply.err} end
 end
 
-local reply = redis.pcall('DEL', lock)
-if type(reply) == 'table' then return {PAWL_ESERVER, now_us, reply.err} end
 if recovering then return {PAWL_OK, now_us} end
 if redisson_channel ~= '' then
   announce_release(lock, queue, redisson_channel, now_us)

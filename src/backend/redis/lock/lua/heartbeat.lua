@@ -3,7 +3,8 @@
 --
 -- Replies:
 --   {PAWL_OK, now_us, ttl_ms, 1 if the client must poll after ttl_ms, handoff notification,
---    then for each waiter: WAITER_QUEUED, WAITER_ABSENT or its token}
+--    then for each waiter: WAITER_QUEUED, WAITER_ABSENT or its grant}
+--   A grant is a token that lasts ttl_ms or, in a group, {token, its own ttl_ms}.
 --   {error code, now_us}, {PAWL_ESERVER, now_us, message}
 local lock, queue, counter = KEYS[1], KEYS[2], KEYS[3]
 local min_token, subscriber = tonumber(ARGV[1]) or 0, ARGV[2]
@@ -30,6 +31,14 @@ if KEYS[4] then
   if recovering then return recovering end
 end
 
+local fields = key_type == 'hash' and redis.call('HMGET', lock, FIELD_GRANT, FIELD_REVOKED) or {}
+local grant, revoked = parse_grant(fields[1]), fields[2]
+local group, is_free = nil, key_type == 'none'
+if fields[1] and not grant then
+  --@import open_group
+  group, is_free = open_group(lock, fields[1], now_us)
+end
+
 local notification = ''
 local outcome, pause_ms
 if redis.call('EXISTS', queue) == 1 then
@@ -38,15 +47,17 @@ if redis.call('EXISTS', queue) == 1 then
   if err then return {PAWL_ESERVER, now_us, err} end
   keep_queue(queue, QUEUE_TTL_MS)
   sweep_dead_waiters(queue, now_us)
-  pause_ms = key_type == 'none' and remaining_pause_ms(queue, now_us)
-  if key_type == 'none' and not pause_ms then
-    outcome, notification =
+  pause_ms = is_free and remaining_pause_ms(queue, now_us)
+  if is_free and not pause_ms then
+    outcome, notification, group =
       serve_queue(lock, queue, counter, subscriber, min_token, now_us, now_text)
+    grant = parse_grant(redis.call('HMGET', lock, FIELD_GRANT)[1])
+  elseif group then
+    --@import admit_waiters
+    admit_waiters(group, queue, counter, subscriber, min_token, now_us, now_text)
   end
 end
 
-local fields = key_type ~= 'string' and redis.call('HMGET', lock, FIELD_GRANT, FIELD_REVOKED) or {}
-local grant, revoked = parse_grant(fields[1]), fields[2]
 local states, confirmed_lease_ms = {}, REPAIR_ONLY
 -- model: handoff/re-check
 for i = 3, #ARGV, 4 do
@@ -54,7 +65,19 @@ for i = 3, #ARGV, 4 do
   local is_granted, owner_holds =
     unpack(grant and redis.call('HMGET', lock, HOLD_PREFIX .. hold_id, owner) or {})
   local state = WAITER_ABSENT
-  if is_granted then
+  local holder
+  if group then
+    --@import find_holder, has_hold
+    holder = find_holder(group, owner)
+    owner_holds, revoked = holder, holder and holder.revoked
+    is_granted = holder and has_hold(holder, hold_id)
+  end
+  if is_granted and group then
+    --@import renew_holder
+    local ttl_ms, err = renew_holder(group, holder, revoked and REPAIR_ONLY or lease_ms)
+    if err then return {PAWL_ESERVER, now_us, err} end
+    state = {tonumber(holder.token), ttl_ms}
+  elseif is_granted then
     -- model: handoff/confirm
     state = tonumber(grant.token)
     if not revoked then confirmed_lease_ms = math.max(confirmed_lease_ms, lease_ms) end
@@ -72,6 +95,7 @@ if grant then
   if err then return {PAWL_ESERVER, now_us, err} end
 end
 
-local ttl_ms = outcome == UNFINISHED and 0 or pause_ms or redis.call('PTTL', lock)
+local ttl_ms = outcome == UNFINISHED and 0 or pause_ms or
+               group and group.next_sweep_ms - now_ms or redis.call('PTTL', lock)
 local must_poll = outcome == UNFINISHED or is_next(queue, subscriber, now_us)
 return {PAWL_OK, now_us, ttl_ms, must_poll and 1 or 0, notification, unpack(states)}

@@ -31,6 +31,15 @@ end
 --@import parse_grant
 local grant_text, holder_info, revoked, redisson_mode =
   unpack(redis.call('HMGET', lock, FIELD_GRANT, FIELD_HOLDER_INFO, FIELD_REVOKED, 'mode'))
+local mode, limit = string.match(grant_text or '', GROUP_PATTERN)
+if mode then
+  --@import describe_group
+  local n_holders, holders = describe_group(lock, math.floor(now_us / 1000))
+  if n_holders == 0 then return {PAWL_NOT_LOCKED, now_us} end
+  return {PAWL_OK, now_us, 'pawl', mode, mode == EXCLUSIVE_MODE and 1 or limit, n_holders, holders,
+          n_waiters, waiters}
+end
+
 local grant = parse_grant(grant_text)
 -- Only sample another client's hash: reading a large one would block the server.
 local fields = grant and redis.call('HGETALL', lock) or

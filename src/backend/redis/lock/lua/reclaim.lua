@@ -22,7 +22,8 @@ local ids, top = {}, top_score(queue) or 0
 for id in string.gmatch(hold_ids, '%S+') do
   if not has_tombstone(queue, id, top) then ids[#ids + 1] = id end
 end
-if #ids == 0 then return {PAWL_NOT_OWNER, now_us} end
+-- Only an exclusive lock is restored.
+if #ids == 0 or ARGV[9] ~= EXCLUSIVE_MODE then return {PAWL_NOT_OWNER, now_us} end
 
 local fields = redis.pcall('HMGET', lock, FIELD_GRANT, hold.owner, FIELD_REVOKED, FIELD_RECLAIMED)
 local grant, is_current = parse_grant(fields[1]), tonumber(fields[4] or 0) == start_us
@@ -50,6 +51,6 @@ if not (is_ours and is_current) then
   grant = parse_grant(redis.call('HMGET', lock, FIELD_GRANT)[1])
 end
 for _, id in ipairs(ids) do redis.call('HSET', lock, HOLD_PREFIX .. id, hold.lease_ms) end
-recount_holds(lock, hold.owner)
+recount_holds(lock, hold.owner, 0)
 local ttl_ms, err = raise_ttl(lock, grant, tonumber(hold.lease_ms), math.floor(now_us / 1000))
 return err and {PAWL_ESERVER, now_us, err} or {PAWL_OK, now_us, ttl_ms}

@@ -9,27 +9,37 @@ local owner, hold_id, min_token, subscriber = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
 -- Optional arguments.
 local recovery_period = KEYS[4] and table.remove(ARGV)
 local tombstone_until_us, entry, redisson_channel = ARGV[5] or '0', ARGV[6] or '', ARGV[7] or ''
+local min_hold_ms = ARGV[8]
 
 local hold_field = HOLD_PREFIX .. hold_id
-local fields = redis.pcall('HMGET', lock, hold_field, owner)
-local is_held, stored_count = fields[1], fields[2]
+local fields = redis.pcall('HMGET', lock, hold_field, owner, FIELD_MIN_HOLD)
+local is_held, stored_count, stored_min_hold_ms = fields[1], fields[2], fields[3]
 local code, now_us, count, notification = PAWL_OK, 0, 0, ''
+local group, freed
 
 -- model: lease/release, exactly_once/by-id, handoff/release
 if is_held then
   -- Delete first, so that a release works at maxmemory.
-  local is_last = stored_count == '1'
+  local is_last = stored_count == '1' and not (min_hold_ms or stored_min_hold_ms)
   local reply = is_last and redis.pcall('DEL', lock) or redis.pcall('HDEL', lock, hold_field)
   if reply ~= 1 then return {PAWL_ESERVER, now_us, reply.err} end
+  freed = is_last
   if not is_last then
     --@import recount_holds
-    count = recount_holds(lock, owner)
+    count, group = recount_holds(lock, owner, math.max(min_hold_ms or 0, stored_min_hold_ms or 0))
     if count > 0 then code = PAWL_STILL_HELD end
   end
 else
-  --@import is_wrong_type, delete_queue_if_unused
+  --@import is_wrong_type, delete_queue_if_unused, server_time, open_group, release_from_group
   if fields.err and not is_wrong_type(fields.err) then return {PAWL_ESERVER, now_us, fields.err} end
   code, count = PAWL_NOT_OWNER, tonumber(stored_count or 0) or 0
+  local grant_text = not fields.err and redis.call('HMGET', lock, FIELD_GRANT)[1]
+  if grant_text then group, freed = open_group(lock, grant_text, server_time()) end
+  if group then
+    local err
+    code, count, err = release_from_group(group, owner, hold_id, min_hold_ms or 0)
+    if err then return {PAWL_ESERVER, now_us, err} end
+  end
   -- model: handoff/leave
   if entry ~= '' and redis.pcall('ZREM', queue, entry) == 1 then delete_queue_if_unused(queue) end
 end
@@ -54,11 +64,12 @@ end
 -- While a cluster slot migrates, only the lock key is passed. Heartbeats serve the queue later.
 if not queue then return {code, now_us, count, notification} end
 
-if code == PAWL_OK and redisson_channel ~= '' then
+freed = freed or group and group.size == 0
+if freed and redisson_channel ~= '' then
   --@import server_time, announce_release
   now_us = server_time()
   announce_release(lock, queue, redisson_channel, now_us)
-elseif code == PAWL_OK then
+elseif freed then
   --@import waiter_at
   local first, ticket, has_bookkeeping = waiter_at(queue, '0')
   local outcome, now_text
@@ -72,6 +83,10 @@ elseif code == PAWL_OK then
     --@import delete_queue_if_unused
     delete_queue_if_unused(queue)
   end
+elseif group and redis.call('EXISTS', queue) == 1 then
+  -- A permit is free, the writer has downgraded, or a writer has left the queue.
+  --@import server_time, admit_waiters
+  admit_waiters(group, queue, counter, subscriber, tonumber(min_token) or 0, server_time())
 end
 
 if tombstone_until_us ~= '0' then
@@ -79,7 +94,7 @@ if tombstone_until_us ~= '0' then
   --@import server_time, write_tombstone
   if now_us == 0 then now_us = server_time() end
   local err = write_tombstone(queue, hold_id, tombstone_until_us, now_us)
-  if err and not is_held then return {PAWL_ESERVER, now_us, err} end
+  if err and code == PAWL_NOT_OWNER then return {PAWL_ESERVER, now_us, err} end
 end
 
 if code == PAWL_OK and notification == '' then return now_us end

@@ -29,15 +29,26 @@ for i = 1, #locks do
   local grant, owner_holds, revoked = parse_grant(fields[1]), fields[2], fields[3]
   local code = PAWL_OK
   local ttl_ms, err
+  local group
+  if fields[1] and not grant then
+    --@import open_group, find_holder
+    group = open_group(lock, fields[1], now_us)
+    grant = group and find_holder(group, owner)
+    owner_holds, revoked = true, grant and grant.revoked
+  end
   -- Check the owner too: after data loss and a backward clock step, a token can repeat.
   if not (grant and owner_holds and grant.token == token) then
     code, ttl_ms = PAWL_LOST_TAKEN, 0
   elseif revoked then
-    code, ttl_ms = PAWL_LOST_REVOKED, redis.call('PTTL', lock)
+    code = PAWL_LOST_REVOKED
+    ttl_ms = group and grant.expires_ms - now_ms or redis.call('PTTL', lock)
+  elseif group then
+    --@import renew_holder
+    ttl_ms, err = renew_holder(group, grant, lease_ms)
   else
     ttl_ms, err = raise_ttl(lock, grant, lease_ms, now_ms)
-    if err then return {PAWL_ESERVER, now_us, err} end
   end
+  if err then return {PAWL_ESERVER, now_us, err} end
   if code ~= PAWL_OK or ttl_ms ~= lease_ms then
     local n = #reply
     reply[n + 1], reply[n + 2], reply[n + 3] = i, code, ttl_ms

@@ -1,5 +1,6 @@
 -- The lock record: a hash that exists while the lock is held. As in Redisson, the owner is a field
--- whose value is the hold count. All other fields start with '@'.
+-- whose value is the hold count. All other fields start with '@'. This is the exclusive form;
+-- group.lua has the other one.
 
 -- "<token> <granted ms> <longest lease ms> <max lifetime ms, 0: none> <format version>"
 local FIELD_GRANT = '@t'
@@ -9,6 +10,10 @@ local FIELD_HOLDER_INFO = '@w'
 local FIELD_REVOKED = '@r'
 -- Followed by a hold id: one field per acquisition, with its lease in ms.
 local HOLD_PREFIX = '@h'
+-- The value of such a field if the exclusive holder re-entered in shared mode.
+local SHARED_HOLD = 'shared'
+-- The longest minimum hold time of the holds that were released so far, in ms.
+local FIELD_MIN_HOLD = '@m'
 
 local GRANT_PATTERN = '^(%d+) (%d+) (%d+) (%d+) ' .. FORMAT_VERSION .. '$'
 local ANY_VERSION_PATTERN = ' (v%d+)$'
@@ -42,15 +47,26 @@ local function create_record(lock, hold, token, ttl_ms, now_text)
   return nil, reply.err
 end
 
--- Sets the owner's hold count to the number of hold ids, and deletes a record that has none.
--- Returns the count. The TTL and the longest lease stay: the remaining holds may rely on them.
-local function recount_holds(lock, owner)
-  local fields, count = redis.call('HGETALL', lock), 0
+-- Updates the record after a hold id was removed. Returns the number of holds, and the group if the
+-- record became one. The TTL and the longest lease stay: the remaining holds may rely on them.
+local function recount_holds(lock, owner, min_hold_ms)
+  local fields, count, shared_ids = redis.call('HGETALL', lock), 0, {}
   for i = 1, #fields, 2 do
-    if string.sub(fields[i], 1, #HOLD_PREFIX) == HOLD_PREFIX then count = count + 1 end
+    if string.sub(fields[i], 1, #HOLD_PREFIX) == HOLD_PREFIX then
+      count = count + 1
+      if fields[i + 1] == SHARED_HOLD then
+        table.insert(shared_ids, string.sub(fields[i], #HOLD_PREFIX + 1) .. ' ')
+      end
+    end
   end
-  if count == 0 then redis.call('DEL', lock) else redis.pcall('HSET', lock, owner, count) end
-  return count
+  if count > #shared_ids then
+    redis.pcall('HSET', lock, owner, count)
+    if min_hold_ms > 0 then redis.pcall('HSET', lock, FIELD_MIN_HOLD, min_hold_ms) end
+    return count
+  end
+  --@import server_time, convert_to_group
+  local ids = table.concat(shared_ids)
+  return count, convert_to_group(lock, fields, owner, ids, min_hold_ms, server_time())
 end
 
 -- Whether a hash without FIELD_GRANT is another client's lock: one owner with a count, or a
@@ -77,6 +93,7 @@ local function check_key(lock, key_type)
   local grant, mode = unpack(redis.call('HMGET', lock, FIELD_GRANT, 'mode'))
   if not grant and is_foreign_lock(lock, mode) then return nil end
   if grant and string.find(grant, GRANT_PATTERN) then return nil end
+  if grant and string.find(grant, GROUP_PATTERN) then return nil end
   local version = grant and string.match(grant, ANY_VERSION_PATTERN)
   return version and version ~= FORMAT_VERSION and PAWL_EVERSION or PAWL_EWRONGTYPE
 end

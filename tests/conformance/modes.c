@@ -1,0 +1,303 @@
+/* Read-write locks, semaphores and the minimum hold time. */
+#include <string.h>
+
+#include "fixture.h"
+
+#define LONG_MIN_HOLD_MS 600000
+
+/* Ends a test on a store without the feature. missing_modes_are_refused covers that store. */
+#define REQUIRE(capability)                                                                        \
+    do {                                                                                           \
+        if (!supports(capability))                                                                 \
+            return;                                                                                \
+    } while (0)
+
+static struct pawl_lock_options reader(const struct pawl_owner *lock_owner)
+{
+    struct pawl_lock_options options = options_for(lock_owner);
+
+    options.mode = PAWL_MODE_SHARED;
+    return options;
+}
+
+static struct pawl_lock_options permit(const struct pawl_owner *lock_owner, int limit)
+{
+    struct pawl_lock_options options = options_for(lock_owner);
+
+    options.mode = PAWL_MODE_SEMAPHORE;
+    options.limit = limit;
+    return options;
+}
+
+static struct pawl_lock_options with_min_hold(struct pawl_lock_options options, int64_t min_hold_ms)
+{
+    options.min_hold_ms = min_hold_ms;
+    return options;
+}
+
+static struct pawl_lock_options with_short_lease(struct pawl_lock_options options)
+{
+    options.lease_ms = SHORT_LEASE_MS;
+    return options;
+}
+
+static struct pawl_lock_info *inspect(void)
+{
+    struct pawl_lock_info *info = NULL;
+
+    EXPECT(pawl_inspect(client_b, name, strlen(name), &info), PAWL_OK);
+    return info;
+}
+
+/* Starts a waiter and returns once it is in the queue. */
+static void enqueue(struct waiter *waiter, struct pawl_client *client,
+                    struct pawl_lock_options options)
+{
+    size_t before = count_waiters();
+
+    options.flags |= PAWL_CONFIRM;
+    waiter_start(waiter, client, options);
+    EVENTUALLY(TIMEOUT_MS, count_waiters() == before + 1);
+}
+
+static void expect_grant_and_release(const struct waiter *waiter)
+{
+    EXPECT(waiter_result(waiter), PAWL_OK);
+    EXPECT(release(waiter->lock), PAWL_OK);
+}
+
+TEST(missing_modes_are_refused)
+{
+    EXPECT(try_acquire(client_a, reader(NULL)), supports(PAWL_CAP_SHARED) ? PAWL_OK : PAWL_ENOTSUP);
+    EXPECT(try_acquire(client_a, permit(NULL, 2)),
+           supports(PAWL_CAP_SEMAPHORE) ? PAWL_OK : PAWL_ENOTSUP);
+    EXPECT(try_acquire(client_a, with_min_hold(options_for(NULL), 1)),
+           supports(PAWL_CAP_MIN_HOLD) ? PAWL_OK : PAWL_ENOTSUP);
+}
+
+TEST(readers_exclude_only_writers)
+{
+    REQUIRE(PAWL_CAP_SHARED);
+    struct pawl_lock *first = acquire(client_a, reader(owner));
+    struct pawl_lock *second = acquire(client_b, reader(NULL));
+    struct pawl_lock_info *info = inspect();
+
+    assert_int_equal(info->mode, PAWL_MODE_SHARED);
+    assert_int_equal(info->limit, 0);
+    assert_int_equal(info->n_holders, 2);
+    assert_string_equal(info->holders[0]->owner, pawl_owner_text(owner));
+    assert_int_equal(info->holders[0]->mode, PAWL_MODE_SHARED);
+    assert_int_equal(info->holders[1]->token, pawl_lock_token(second));
+    EXPECT(release(first), PAWL_OK);
+    EXPECT(try_acquire(client_a, options_for(NULL)), PAWL_BUSY);
+    EXPECT(release(second), PAWL_OK);
+
+    struct pawl_lock *writer = acquire(client_a, options_for(NULL));
+    assert_true(pawl_lock_token(writer) > info->holders[1]->token);
+    EXPECT(try_acquire(client_b, reader(NULL)), PAWL_BUSY);
+    EXPECT(release(writer), PAWL_OK);
+    pawl_lock_info_free(info);
+}
+
+TEST(consecutive_readers_enter_together)
+{
+    enum { GROUP = 4 };
+    struct waiter before[GROUP], writer, after[GROUP];
+
+    REQUIRE(PAWL_CAP_SHARED);
+    struct pawl_lock *lock = acquire(client_a, options_for(NULL));
+    for (int i = 0; i < GROUP; i++)
+        enqueue(&before[i], i % 2 == 0 ? client_a : client_b, reader(NULL));
+    enqueue(&writer, client_b, options_for(NULL));
+    for (int i = 0; i < GROUP; i++)
+        enqueue(&after[i], client_b, reader(NULL));
+
+    EXPECT(release(lock), PAWL_OK);
+    for (int i = 0; i < GROUP; i++)
+        EXPECT(waiter_result(&before[i]), PAWL_OK);
+    for (int i = 0; i < GROUP; i++) {
+        assert_int_equal(count_waiters(), 1 + GROUP);
+        EXPECT(release(before[i].lock), PAWL_OK);
+    }
+    EXPECT(waiter_result(&writer), PAWL_OK);
+    assert_int_equal(count_waiters(), GROUP);
+    EXPECT(release(writer.lock), PAWL_OK);
+    for (int i = 0; i < GROUP; i++)
+        EXPECT(waiter_result(&after[i]), PAWL_OK);
+    for (int i = 0; i < GROUP; i++)
+        EXPECT(release(after[i].lock), PAWL_OK);
+}
+
+TEST(waiting_writer_blocks_new_readers_but_not_reentry)
+{
+    struct waiter writer, late;
+
+    REQUIRE(PAWL_CAP_SHARED);
+    struct pawl_lock *outer = acquire(client_a, reader(owner));
+    enqueue(&writer, client_b, options_for(NULL));
+    enqueue(&late, client_a, reader(NULL));
+    struct pawl_lock *inner = acquire(client_a, reader(owner));
+    assert_int_equal(pawl_lock_token(inner), pawl_lock_token(outer));
+    EXPECT(release(inner), PAWL_STILL_HELD);
+    assert_false(waiter_is_done(&late));
+
+    EXPECT(pawl_cancel(client_b, writer.id), PAWL_OK);
+    EXPECT(waiter_result(&writer), PAWL_CANCELED);
+    expect_grant_and_release(&late);
+    EXPECT(release(outer), PAWL_OK);
+}
+
+TEST(downgrade_admits_readers_and_keeps_writers_out)
+{
+    struct waiter other, writer;
+
+    REQUIRE(PAWL_CAP_SHARED);
+    struct pawl_lock *exclusive = acquire(client_a, with_short_lease(options_for(owner)));
+    enqueue(&other, client_b, reader(NULL));
+    enqueue(&writer, client_b, options_for(NULL));
+    struct pawl_lock *shared = acquire(client_a, with_short_lease(reader(owner)));
+    assert_int_equal(pawl_lock_token(shared), pawl_lock_token(exclusive));
+    assert_int_equal(count_waiters(), 2);
+
+    EXPECT(release(exclusive), PAWL_STILL_HELD);
+    expect_grant_and_release(&other);
+    pause_ms(pawl_lock_lease_ms(shared) + 200);
+    EXPECT(pawl_lock_check(shared), PAWL_OK);
+    assert_false(waiter_is_done(&writer));
+    EXPECT(release(shared), PAWL_OK);
+    expect_grant_and_release(&writer);
+}
+
+TEST(releasing_the_shared_hold_keeps_the_lock_exclusive)
+{
+    REQUIRE(PAWL_CAP_SHARED);
+    struct pawl_lock *exclusive = acquire(client_a, options_for(owner));
+    EXPECT(release(acquire(client_a, reader(owner))), PAWL_STILL_HELD);
+    EXPECT(try_acquire(client_b, reader(NULL)), PAWL_BUSY);
+    EXPECT(release(exclusive), PAWL_OK);
+}
+
+TEST(upgrade_is_refused_without_waiting)
+{
+    struct pawl_lock_options options = options_for(owner);
+    struct waiter upgrade;
+
+    REQUIRE(PAWL_CAP_SHARED);
+    struct pawl_lock *lock = acquire(client_a, reader(owner));
+    options.wait_ms = PAWL_FOREVER;
+    waiter_start(&upgrade, client_a, options);
+    EXPECT(waiter_result(&upgrade), PAWL_EUPGRADE);
+    EXPECT(release(lock), PAWL_OK);
+}
+
+TEST(semaphore_admits_its_limit_in_order)
+{
+    struct waiter third, fourth;
+
+    REQUIRE(PAWL_CAP_SEMAPHORE);
+    struct pawl_lock *first = acquire(client_a, permit(owner, 2));
+    struct pawl_lock *reentry = acquire(client_a, permit(owner, 2));
+    struct pawl_lock *second = acquire(client_b, permit(NULL, 2));
+    enqueue(&third, client_a, permit(NULL, 2));
+    enqueue(&fourth, client_b, permit(NULL, 2));
+    EXPECT(release(reentry), PAWL_STILL_HELD);
+    EXPECT(release(second), PAWL_OK);
+    EXPECT(waiter_result(&third), PAWL_OK);
+
+    struct pawl_lock_info *info = inspect();
+    assert_int_equal(info->mode, PAWL_MODE_SEMAPHORE);
+    assert_int_equal(info->limit, 2);
+    assert_int_equal(info->n_holders, 2);
+    assert_int_equal(info->n_waiters, 1);
+    pawl_lock_info_free(info);
+    EXPECT(release(third.lock), PAWL_OK);
+    expect_grant_and_release(&fourth);
+    EXPECT(release(first), PAWL_OK);
+}
+
+TEST(conflicting_limit_or_mode_is_refused_while_held)
+{
+    REQUIRE(PAWL_CAP_SEMAPHORE);
+    struct pawl_lock *lock = acquire(client_a, permit(NULL, 2));
+    EXPECT(try_acquire(client_b, permit(NULL, 5)), PAWL_EMODE);
+    assert_non_null(strstr(pawl_error_detail(), "limit 5"));
+    assert_non_null(strstr(pawl_error_detail(), "limit 2"));
+    EXPECT(try_acquire(client_b, permit(NULL, 1)), PAWL_EMODE);
+    EXPECT(try_acquire(client_b, options_for(NULL)), PAWL_EMODE);
+    EXPECT(release(lock), PAWL_OK);
+
+    EXPECT(release(acquire(client_b, permit(NULL, 5))), PAWL_OK);
+    lock = acquire(client_a, options_for(NULL));
+    EXPECT(try_acquire(client_b, permit(NULL, 5)), PAWL_EMODE);
+    EXPECT(release(lock), PAWL_OK);
+}
+
+TEST(abandoned_permit_expires_while_another_is_held)
+{
+    REQUIRE(PAWL_CAP_SEMAPHORE);
+    REQUIRE(PAWL_CAP_ATTACH);
+    struct pawl_lock *lock = acquire(client_a, permit(NULL, 2));
+    pawl_lock_detach(acquire(client_a, with_short_lease(permit(NULL, 2))));
+    EXPECT(release(acquire(client_b, permit(NULL, 2))), PAWL_OK);
+    EXPECT(release(lock), PAWL_OK);
+}
+
+TEST(force_release_by_token_affects_one_holder)
+{
+    unsigned flags = supports(PAWL_CAP_REVOKE) ? 0 : PAWL_FORCE_NOW;
+
+    REQUIRE(PAWL_CAP_SHARED);
+    struct pawl_lock *kept = acquire(client_a, with_short_lease(reader(NULL)));
+    struct pawl_lock *target = acquire(client_a, with_short_lease(reader(NULL)));
+    EXPECT(pawl_force_release(client_b, name, strlen(name), pawl_lock_token(target), flags),
+           PAWL_OK);
+    EVENTUALLY(TIMEOUT_MS, pawl_is_lost(pawl_lock_check(target)));
+    pawl_lock_free(target);
+    EXPECT(release(kept), PAWL_OK);
+}
+
+TEST(min_hold_outlasts_the_release_until_it_is_revoked)
+{
+    REQUIRE(PAWL_CAP_MIN_HOLD);
+    struct pawl_lock *outer = acquire(client_a, options_for(owner));
+    EXPECT(release(acquire(client_a, with_min_hold(options_for(owner), LONG_MIN_HOLD_MS))),
+           PAWL_STILL_HELD);
+    EXPECT(release(outer), PAWL_OK);
+    EXPECT(try_acquire(client_b, options_for(NULL)), PAWL_BUSY);
+    EXPECT(try_acquire(client_a, options_for(owner)), PAWL_BUSY);
+
+    struct pawl_lock_info *info = inspect();
+    assert_string_equal(info->holders[0]->owner, pawl_owner_text(owner));
+    assert_int_equal(info->holders[0]->count, 0);
+    assert_true(info->holders[0]->remaining_ms > LONG_MIN_HOLD_MS - TIMEOUT_MS);
+    pawl_lock_info_free(info);
+    EXPECT(pawl_force_release(client_b, name, strlen(name), 0, 0), PAWL_OK);
+    EXPECT(release(acquire(client_b, options_for(NULL))), PAWL_OK);
+}
+
+TEST(waiter_gets_the_lock_after_the_min_hold)
+{
+    enum { MIN_HOLD_MS = 500, CLOCK_ERROR_MS = 5 };
+    int64_t start_ms = now_ms();
+
+    REQUIRE(PAWL_CAP_MIN_HOLD);
+    EXPECT(release(acquire(client_a, with_min_hold(options_for(NULL), MIN_HOLD_MS))), PAWL_OK);
+    EXPECT(release(acquire(client_b, options_for(NULL))), PAWL_OK);
+    assert_true(now_ms() - start_ms >= MIN_HOLD_MS - CLOCK_ERROR_MS);
+}
+
+TEST(attached_hold_keeps_its_mode_and_min_hold)
+{
+    char text[PAWL_EXPORT_SIZE];
+
+    REQUIRE(PAWL_CAP_SEMAPHORE);
+    REQUIRE(PAWL_CAP_MIN_HOLD);
+    REQUIRE(PAWL_CAP_ATTACH);
+    struct pawl_lock *lock = acquire(client_a, with_min_hold(permit(NULL, 1), LONG_MIN_HOLD_MS));
+    EXPECT(pawl_lock_export(lock, text, sizeof text), PAWL_OK);
+    pawl_lock_detach(lock);
+    EXPECT(pawl_lock_attach(client_b, NULL, 0, text, NULL, &lock), PAWL_OK);
+    EXPECT(pawl_lock_attach(client_a, NULL, 0, text, NULL, NULL), PAWL_NOT_OWNER);
+    EXPECT(release(lock), PAWL_OK);
+    EXPECT(try_acquire(client_a, permit(NULL, 1)), PAWL_BUSY);
+}
