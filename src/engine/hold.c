@@ -277,12 +277,20 @@ static int accept_grant(struct pawl_lock *lock, int result, const struct pawli_g
     return rc;
 }
 
+/* Releases a grant that the caller never received. No work was done, so no minimum hold applies. */
+static void roll_back(struct pawl_lock *lock, bool detach)
+{
+    for (struct pawl_lock *part = lock; part != NULL; part = part->next)
+        part->hold.min_hold_ms = 0;
+    release_in_background(lock, detach);
+}
+
 static void end_acquire(struct pawl_lock *lock, int result, const char *detail)
 {
     if (result != 0 && lock->lease != NULL)
-        release_in_background(lock, false); /* roll back the parts that were granted */
+        roll_back(lock, false); /* the parts that were granted */
     if (!pawli_operation_finish(&lock->acquire_op, result, detail) && result == 0)
-        release_in_background(lock, is_attach(lock)); /* the caller canceled or timed out */
+        roll_back(lock, is_attach(lock)); /* the caller canceled or timed out */
     pawli_operation_unref(&lock->acquire_op);
 }
 

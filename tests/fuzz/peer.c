@@ -140,7 +140,7 @@ static void submit(unsigned op)
     memset(one, 0, sizeof *one);
     one->renewal =
         (struct pawli_renew_item){ .key = w.key, .owner = "owner", .token = 1, .lease_ms = 30000 };
-    one->check = (struct pawli_heartbeat_item){ ID, "owner", "wx", 2, 30000, NULL, 0, 0 };
+    one->check = (struct pawli_heartbeat_item){ ID, "owner", "wx", 2, 30000, NULL, 0, 0, 0 };
     one->req = (struct pawli_request){
         .op = (enum pawli_op)op,
         .key = w.key,

@@ -347,6 +347,22 @@ static void leave_queue(struct pawli_redis_hold *hold)
 
 /* ---- Acquire and cancel requests ---- */
 
+/* Whether this client is still releasing an earlier hold of the same lock. */
+static bool has_pending_release(const struct pawli_redis_hold *hold)
+{
+    const struct pawli_list *releasing = &hold->store->releasing;
+
+    for (struct pawli_list *link = releasing->next; link != releasing; link = link->next) {
+        const struct pawli_hold *other =
+            &PAWLI_CONTAINER(link, struct pawli_redis_hold, link)->base;
+
+        if (other->started_ns <= hold->base.started_ns &&
+            pawli_name_equal(other->name, hold->base.name))
+            return true;
+    }
+    return false;
+}
+
 /* Returns the result of an attempt for the state machine, and records its detail. */
 static int attempt_result(struct pawli_redis_hold *hold, const struct pawli_request *req)
 {
@@ -356,6 +372,9 @@ static int attempt_result(struct pawli_redis_hold *hold, const struct pawli_requ
     set_detail(hold, req->reply.detail);
     if (code == PAWL_NOT_OWNER) /* our own tombstone rejected the request */
         return PAWL_EDEADLINE;
+    /* The request may have overtaken the background release of the conflicting hold. */
+    if ((code == PAWL_EUPGRADE || code == PAWL_EMODE) && has_pending_release(hold))
+        return PAWL_BUSY;
     if (code == PAWLI_QUEUED && hold->entry == NULL)
         return PAWL_EPROTOCOL;
     if (code != 0 || pawli_valid_until_ns(req->sent_ns, req->lease_ms, req->reply.ttl_ms) >
