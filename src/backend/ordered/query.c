@@ -1,0 +1,188 @@
+/* Inspects and revokes locks. */
+#include <stdlib.h>
+#include <string.h>
+
+#include "backend/lock_info.h"
+#include "backend/ordered/recipe.h"
+#include "backend/ordered/record.h"
+
+struct query {
+    struct pawli_ordered_request request;
+    struct pawli_ordered_store *store;
+    struct pawli_query *query;
+    char *value;
+    int64_t
+        last_holder; /* creation revision; spares the waiters that move up during a revocation */
+    bool matched;
+};
+
+static void finish(struct query *q, int result, const char *detail)
+{
+    q->query->done(q->query, result, detail);
+    free(q->value);
+    free(q);
+}
+
+static void submit(struct query *q, enum pawli_ordered_op op)
+{
+    int rc = PAWL_ECLOSED;
+
+    q->request.op = op;
+    if (!q->store->closing)
+        rc = q->store->transport->submit(q->store, &q->request);
+    if (rc < 0)
+        finish(q, rc, NULL);
+}
+
+static int64_t age_ms(const struct query *q, int64_t then_ms)
+{
+    int64_t now_ms = pawli_unix_ms(q->store);
+
+    return then_ms > 0 && now_ms > then_ms ? now_ms - then_ms : 0;
+}
+
+static bool describe_entry(const struct query *q, const struct pawli_entry *entry, bool holds,
+                           struct pawl_lock_info *info)
+{
+    struct pawli_record record;
+    bool native = pawli_record_parse(entry->value, entry->value_len, &record);
+    const char *owner = native ? record.owner : entry->key;
+    struct pawl_owner_info *item =
+        (holds ? pawli_lock_info_add_holder
+               : pawli_lock_info_add_waiter)(info, owner, strlen(owner), record.process);
+
+    if (item == NULL)
+        return false;
+    item->mode = record.mode;
+    if (!holds) {
+        item->waiting_ms = age_ms(q, record.queued_ms);
+        return true;
+    }
+    item->remaining_ms = entry->remaining_ms;
+    if (!native) {
+        item->count = 1;
+        info->kind = PAWL_KIND_FOREIGN;
+        info->layout = q->store->transport->foreign_layout;
+        return true;
+    }
+    info->mode = record.mode;
+    info->limit = record.mode == PAWL_MODE_EXCLUSIVE ? 1 : record.limit;
+    item->count = record.n_holds;
+    item->token = (uint64_t)entry->created + q->request.token_offset;
+    item->lease_ms = record.lease_ms;
+    item->since_ms = record.since_ms;
+    item->held_ms = age_ms(q, record.since_ms);
+    item->hard_deadline_ms = record.hard_deadline_ms;
+    item->revoked = record.revoked;
+    return true;
+}
+
+static int describe_lock(const struct query *q, size_t n_holders)
+{
+    const struct pawli_name *name = q->query->name;
+    struct pawl_lock_info *info =
+        pawli_lock_info_new(name->text + name->prefix_len, name->len - name->prefix_len);
+
+    if (info == NULL)
+        return PAWL_ENOMEM;
+    for (size_t i = 0; i < q->request.n_entries; i++) {
+        bool holds = i < n_holders;
+
+        if ((holds ? info->holders_len : info->waiters_len) < PAWL_INFO_LIST_MAX &&
+            !describe_entry(q, &q->request.entries[i], holds, info)) {
+            pawl_lock_info_free(info);
+            return PAWL_ENOMEM;
+        }
+    }
+    info->n_holders = n_holders;
+    info->n_waiters = q->request.n_entries - n_holders;
+    q->query->info = info;
+    return 0;
+}
+
+/* Returns false if the entry is already revoked. Otherwise continues or finishes the query. */
+static bool revoke_entry(struct query *q, const struct pawli_entry *entry)
+{
+    struct pawli_record record;
+    bool native = pawli_record_parse(entry->value, entry->value_len, &record);
+    unsigned needed = native ? PAWL_FORCE_NOW : PAWL_FORCE_NOW | PAWL_FORCE_FOREIGN;
+
+    q->request.entry = *entry;
+    if (!native)
+        q->request.entry.session = 0;
+    /* An entry without holds only serves a minimum hold, so nobody is working under it. */
+    if ((q->query->flags & needed) == needed || (native && record.n_holds == 0)) {
+        submit(q, PAWLI_ORDERED_REMOVE);
+    } else if (!native) {
+        finish(q, PAWL_EINVAL, "another library holds the lock, so it can only be deleted");
+    } else if (record.revoked) {
+        return false;
+    } else {
+        record.revoked = true;
+        free(q->value);
+        q->request.value = q->value = pawli_record_format(&record, NULL, NULL);
+        if (q->value == NULL) {
+            finish(q, PAWL_ENOMEM, NULL);
+            return true;
+        }
+        q->request.value_len = strlen(q->value);
+        submit(q, PAWLI_ORDERED_UPDATE);
+    }
+    return true;
+}
+
+static void revoke_next_holder(struct query *q, size_t n_holders)
+{
+    const struct pawli_entry *entries = q->request.entries;
+    uint64_t token = q->query->token;
+
+    if (q->last_holder == 0)
+        q->last_holder = entries[n_holders - 1].created;
+    for (size_t i = 0; i < n_holders && entries[i].created <= q->last_holder; i++) {
+        if (token != 0 && token != (uint64_t)entries[i].created + q->request.token_offset)
+            continue;
+        q->matched = true;
+        if (revoke_entry(q, &entries[i]))
+            return;
+    }
+    finish(q, q->matched ? 0 : PAWL_NOT_OWNER, NULL);
+}
+
+static void on_reply(struct pawli_ordered_request *request, int result, const char *detail)
+{
+    struct query *q = PAWLI_CONTAINER(request, struct query, request);
+
+    if (result < 0)
+        finish(q, result, detail);
+    else if (request->op != PAWLI_ORDERED_READ)
+        submit(q, PAWLI_ORDERED_READ);
+    else if (request->n_entries == 0)
+        finish(q, q->matched ? 0 : PAWL_NOT_LOCKED, NULL);
+    else if (request->inspect)
+        finish(q, describe_lock(q, pawli_count_holders(request->entries, request->n_entries)),
+               NULL);
+    else
+        revoke_next_holder(q, pawli_count_holders(request->entries, request->n_entries));
+}
+
+int pawli_ordered_query(struct pawli_store *store, struct pawli_query *query)
+{
+    struct query *q;
+    int rc;
+
+    if (query->kind != PAWLI_QUERY_INSPECT && query->kind != PAWLI_QUERY_REVOKE)
+        return PAWL_ENOTSUP;
+    q = calloc(1, sizeof *q);
+    if (q == NULL)
+        return PAWL_ENOMEM;
+    q->store = PAWLI_CONTAINER(store, struct pawli_ordered_store, base);
+    q->query = query;
+    q->request = (struct pawli_ordered_request){ .op = PAWLI_ORDERED_READ,
+                                                 .name = query->name,
+                                                 .inspect = query->kind == PAWLI_QUERY_INSPECT,
+                                                 .done = on_reply };
+    rc = q->store->transport->submit(q->store, &q->request);
+    if (rc < 0)
+        free(q);
+    return rc;
+}

@@ -1,0 +1,50 @@
+/* The value of an entry, and the rule that decides which entries hold the lock.
+ *
+ *     pawl1 MODE LIMIT REVOKED QUEUED SINCE LEASE TTL HARD_DEADLINE MIN_HOLD_END
+ *     PROCESS
+ *     OWNER
+ *     HOLD_ID MODE        (one line for each hold)
+ */
+#ifndef PAWLI_BACKEND_ORDERED_RECORD_H
+#define PAWLI_BACKEND_ORDERED_RECORD_H
+
+#include "backend/ordered/transport.h"
+
+struct pawli_record {
+    enum pawl_mode mode; /* exclusive if any hold is */
+    int limit;           /* 0 unless it is a semaphore */
+    bool revoked;
+    int64_t lease_ms;
+    int64_t ttl_ms; /* no handle was given a deadline more than this long after the write */
+    /* Unix times on the writer's clock, or 0. Mutual exclusion does not depend on them. */
+    int64_t queued_ms;
+    int64_t since_ms;
+    int64_t hard_deadline_ms;
+    int64_t min_hold_end_ms;
+    char process[160];
+    char owner[PAWL_OWNER_TEXT_MAX + 1];
+    const char *holds; /* points into the parsed value */
+    int n_holds;
+};
+
+/* Returns false if pawl did not write the value. The record is then that of an exclusive lock. */
+bool pawli_record_parse(const char *value, size_t len, struct pawli_record *ret_record);
+bool pawli_record_has_hold(const struct pawli_record *record, const char *id);
+/* Formats the record without the hold drop_id and with the hold add. Both may be NULL. Returns a
+ * string that the caller frees, or NULL if out of memory. */
+char *pawli_record_format(const struct pawli_record *record, const char *drop_id,
+                          const struct pawli_hold *add);
+
+/* How many owners may hold a lock of this kind at once. */
+size_t pawli_record_capacity(const struct pawli_record *record);
+/* The holders are the leading entries with the mode and limit of the first, up to its capacity. */
+size_t pawli_count_holders(const struct pawli_entry *entries, size_t n_entries);
+
+static inline int64_t pawli_unix_ms(const struct pawli_ordered_store *store)
+{
+    const struct pawli_clock *clock = pawli_loop_clock(store->env->loop);
+
+    return clock->real_ns(clock) / PAWLI_NS_PER_MS;
+}
+
+#endif
