@@ -122,6 +122,30 @@ sources = files(
 
 libpawl_deps = [event_core_dep, event_extra_dep, hiredis_dep, openssl_dep, threads_dep]
 
+nghttp2_dep = dependency('libnghttp2', required: get_option('etcd'))
+protobuf_c_dep = dependency('libprotobuf-c', version: '>= 1.3', required: get_option('etcd'))
+protoc_c = find_program('protoc-c', required: get_option('etcd'))
+with_etcd = nghttp2_dep.found() and protobuf_c_dep.found() and protoc_c.found()
+if with_etcd
+  etcd_messages = custom_target('etcd.pb-c',
+    command: [protoc_c, '--c_out=@OUTDIR@', '-I', meson.current_source_dir() / 'backend/etcd',
+      '@PLAINNAME@'],
+    input: 'backend/etcd/etcd.proto',
+    output: ['etcd.pb-c.c', 'etcd.pb-c.h'])
+  sources += [etcd_messages] + files(
+    'backend/etcd/admin.c',
+    'backend/etcd/backend.c',
+    'backend/etcd/channel.c',
+    'backend/etcd/entries.c',
+    'backend/etcd/grpc.c',
+    'backend/etcd/layout.c',
+    'backend/etcd/watch.c',
+  )
+  libpawl_deps += [nghttp2_dep, protobuf_c_dep]
+endif
+# A header instead of compiler flags, so that changing an option rebuilds only the registry.
+configure_file(output: 'backends.h', configuration: {'PAWL_WITH_ETCD': with_etcd})
+
 libpawl_static = static_library('pawl',
   sources, script_texts, slot_tags,
   include_directories: [inc_public, inc_internal],
@@ -159,6 +183,9 @@ static_needs = [
   [hiredis_dep, ['-lhiredis']],
   [openssl_dep, ['-lssl', '-lcrypto']],
 ]
+if with_etcd
+  static_needs += [[nghttp2_dep, ['-lnghttp2']], [protobuf_c_dep, ['-lprotobuf-c']]]
+endif
 static_flags = []
 foreach need : static_needs
   static_flags += ['-L' + need[0].get_variable('libdir')] + need[1]

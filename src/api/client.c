@@ -41,7 +41,9 @@ static int open_client(struct pawli_url *url, const struct pawl_client_options *
     if (rc < 0)
         return pawli_fail_text(rc, detail);
     if (backend == NULL)
-        return pawli_fail(PAWL_EURL, "url: this build does not support %s://", url->scheme);
+        return pawli_fail(PAWL_EURL,
+                          "url: this build does not support %s://; build pawl with -D%s=enabled",
+                          url->scheme, url->scheme);
     rc = pawli_url_apply_options(url, &all);
     if (rc < 0)
         return pawli_fail_text(rc, url->error);

@@ -3,10 +3,15 @@
 
 #include <string.h>
 
+#include "backend/etcd/backend.h"
 #include "backend/redis/backend.h"
+#include "backends.h"
 
 static const struct pawli_backend *const backends[] = {
     &pawli_redis_backend,
+#ifdef PAWL_WITH_ETCD
+    &pawli_etcd_backend,
+#endif
 };
 
 const struct pawli_backend *pawli_backend_for(const struct pawli_url *url)

@@ -350,6 +350,8 @@ static int make_ssl(struct pawli_stream *stream, struct tls *tls,
     tls->ssl = SSL_new(tls->ctx);
     if (tls->ssl == NULL)
         return PAWL_ENOMEM;
+    if (config->http2 && SSL_set_alpn_protos(tls->ssl, (const unsigned char *)"\2h2", 3) != 0)
+        return PAWL_ENOMEM;
     rc = set_identity(tls->ssl, config);
     if (rc < 0) {
         snprintf(stream->reason, sizeof stream->reason, "server_name=%.120s: not a usable name",

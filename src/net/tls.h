@@ -13,6 +13,7 @@ struct pawli_tls_config {
     const char *cert_file;           /* client certificate, or NULL */
     const char *key_file;
     bool insecure; /* accept any certificate */
+    bool http2;    /* offer HTTP/2 through ALPN */
 };
 
 /* Starts TLS on a connected stream. Complete the handshake with pawli_stream_step(). Certificate

@@ -1,0 +1,110 @@
+/* Encodes keys and decodes what etcd returns for them. */
+#include <stdlib.h>
+#include <string.h>
+
+#include "backend/etcd/store.h"
+
+#define TOKEN_PART_MAX (INT64_C(1) << 52) /* an offset plus a revision stays below 2^53 */
+
+void pawli_etcd_keys(const char *root, const char *name, size_t name_len, const char *entry_key,
+                     struct pawli_etcd_keys *ret_keys)
+{
+    char *start = (char *)ret_keys->storage[0];
+    char *at = stpcpy(start, root);
+    size_t len;
+
+    for (size_t i = 0; i < name_len; i++) {
+        if (name[i] == '/' || name[i] == '%')
+            at = stpcpy(at, name[i] == '/' ? "%2F" : "%25");
+        else
+            *at++ = name[i];
+    }
+    *at++ = '/';
+    len = (size_t)(at - start);
+    ret_keys->first = (ProtobufCBinaryData){ len, ret_keys->storage[0] };
+    ret_keys->entry =
+        (ProtobufCBinaryData){ (size_t)(stpcpy(at, entry_key) - start), ret_keys->storage[0] };
+    ret_keys->end = (ProtobufCBinaryData){ len, memcpy(ret_keys->storage[1], start, len) };
+    ret_keys->end.data[len - 1]++;
+}
+
+/* Copies the end of a key if it can be a lock's entry: hexadecimal, and attached to a lease. */
+static bool decode_id(const Pawli__KeyValue *kv, size_t start, char ret_id[PAWLI_ID_LEN + 1])
+{
+    size_t len = kv->key.len - start;
+
+    if (start < kv->key.len && len <= PAWLI_ID_LEN && kv->lease != 0) {
+        *(char *)mempcpy(ret_id, kv->key.data + start, len) = '\0';
+        if (strspn(ret_id, "0123456789abcdef") == len)
+            return true;
+    }
+    ret_id[0] = '\0';
+    return false;
+}
+
+size_t pawli_etcd_decode_name(const Pawli__KeyValue *kv, size_t root_len,
+                              char ret_name[PAWL_KEY_MAX + 1])
+{
+    const char *key = (const char *)kv->key.data;
+    char id[PAWLI_ID_LEN + 1];
+    size_t i = root_len, len = 0;
+
+    for (; i < kv->key.len && key[i] != '/'; i++) {
+        if (len == PAWL_KEY_MAX)
+            return 0;
+        ret_name[len++] = key[i];
+        if (key[i] == '%' && i + 2 < kv->key.len) {
+            i += 2;
+            ret_name[len - 1] = key[i] == 'F' ? '/' : '%';
+        }
+    }
+    ret_name[len] = '\0';
+    return decode_id(kv, i + 1, id) ? len : 0;
+}
+
+bool pawli_etcd_decode_offset(const Pawli__RangeReply *reply, uint64_t *ret_offset)
+{
+    *ret_offset = 0;
+    for (size_t i = 0; reply->n_kvs > 0 && i < reply->kvs[0]->value.len; i++) {
+        unsigned digit = (unsigned)reply->kvs[0]->value.data[i] - '0';
+
+        *ret_offset = *ret_offset * 10 + digit;
+        if (digit > 9 || *ret_offset > TOKEN_PART_MAX)
+            return false;
+    }
+    return true;
+}
+
+int pawli_etcd_decode_list(const Pawli__TxnReply *reply, size_t prefix_len,
+                           struct pawli_ordered_request *request, struct pawli_entry **ret_entries)
+{
+    size_t n = reply->n_replies;
+    const Pawli__RangeReply *list = n < 2 ? NULL : reply->replies[n - 2]->range;
+
+    *ret_entries = NULL;
+    if (list == NULL || reply->replies[n - 1]->range == NULL || reply->header == NULL)
+        return PAWL_EPROTOCOL;
+    if (!pawli_etcd_decode_offset(reply->replies[n - 1]->range, &request->token_offset))
+        return PAWL_EVERSION;
+    request->entries = *ret_entries = calloc(list->n_kvs + 1, sizeof **ret_entries);
+    if (*ret_entries == NULL)
+        return PAWL_ENOMEM;
+    request->n_entries = list->n_kvs;
+    request->revision = reply->header->revision;
+    for (size_t i = 0; i < list->n_kvs; i++) {
+        const Pawli__KeyValue *kv = list->kvs[list->n_kvs - 1 - i]; /* the reply is newest first */
+        struct pawli_entry *entry = &(*ret_entries)[i];
+
+        if (kv->create_revision <= 0 || kv->create_revision >= TOKEN_PART_MAX)
+            return PAWL_EPROTOCOL;
+        *entry = (struct pawli_entry){ .created = kv->create_revision,
+                                       .version = kv->mod_revision,
+                                       .session = kv->lease };
+        /* Any other key in the range blocks the lock too, as it does for etcdctl. */
+        if (decode_id(kv, prefix_len, entry->key)) {
+            entry->value = (const char *)kv->value.data;
+            entry->value_len = kv->value.len;
+        }
+    }
+    return 0;
+}

@@ -1,0 +1,167 @@
+/* Runs all watches on one stream.
+ *
+ * etcd serves a watch that starts in the past only every 100 ms, which would limit the handoff
+ * rate. So a watch starts at the current revision, and one read covers the time since the lock was
+ * listed. */
+#include <stdlib.h>
+
+#include "backend/etcd/store.h"
+
+#define FILTER_NO_PUT 0
+
+static const struct pawli_grpc_method watch_method = { "/etcdserverpb.Watch/Watch",
+                                                       &pawli__watch_reply__descriptor, true };
+
+struct watcher {
+    struct pawli_list link; /* in pawli_etcd.watches while the stream knows it */
+    struct pawli_etcd *etcd;
+    struct pawli_ordered_watch *watch;
+    int64_t id;
+    struct pawli_rpc *read;
+};
+
+void pawli_etcd_unwatch(struct pawli_ordered_store *store, struct pawli_ordered_watch *watch)
+{
+    struct pawli_etcd *etcd = pawli_etcd_of(&store->base);
+    struct watcher *watcher = watch->handle;
+    Pawli__WatchCancel cancel = PAWLI__WATCH_CANCEL__INIT;
+    Pawli__Watch request = PAWLI__WATCH__INIT;
+
+    cancel.watch_id = watcher->id;
+    request.cancel = &cancel;
+    if (!pawli_list_empty(&watcher->link)) /* if this fails, its events are ignored */
+        (void)pawli_rpc_write(&etcd->channel, etcd->watch_stream, &request.base);
+    if (watcher->read != NULL)
+        pawli_rpc_abandon(watcher->read);
+    pawli_list_remove(&watcher->link);
+    free(watcher);
+}
+
+static void fire(struct watcher *watcher)
+{
+    struct pawli_ordered_watch *watch = watcher->watch;
+
+    pawli_etcd_unwatch(&watcher->etcd->ordered, watch);
+    watch->fired(watch);
+}
+
+static void watched_keys(const struct watcher *watcher, struct pawli_etcd_keys *ret_keys)
+{
+    const struct pawli_ordered_watch *watch = watcher->watch;
+
+    pawli_etcd_keys(watcher->etcd->root, watch->name->text, watch->name->len, watch->entry.key,
+                    ret_keys);
+    if (watch->entry.key[0] != '\0')
+        ret_keys->end.len = 0;
+}
+
+static bool has_changed(const struct pawli_ordered_watch *watch, const Pawli__RangeReply *range)
+{
+    if (watch->entry.key[0] == '\0')
+        return range->n_kvs < watch->n_entries;
+    return range->n_kvs == 0 ||
+           (watch->on_update && range->kvs[0]->mod_revision > watch->entry.version);
+}
+
+static void on_read(void *arg, int result, void *reply, const char *detail)
+{
+    struct watcher *watcher = arg;
+
+    (void)detail;
+    watcher->read = NULL;
+    if (result < 0 || has_changed(watcher->watch, reply))
+        fire(watcher);
+    pawli_grpc_free_reply(reply);
+}
+
+static void read_missed_changes(struct watcher *watcher)
+{
+    Pawli__Range request = PAWLI__RANGE__INIT;
+    struct pawli_etcd_keys keys;
+
+    watched_keys(watcher, &keys);
+    request.key = keys.entry;
+    request.range_end = keys.end;
+    request.max_create_revision = watcher->watch->revision;
+    request.serializable = true;
+    request.keys_only = true;
+    watcher->read =
+        pawli_rpc_call(&watcher->etcd->channel, &pawli_etcd_range, &request.base, on_read, watcher);
+}
+
+/* If the server refuses every watch, waiters are left to poll. Waking them would be a busy loop. */
+static void end_stream(struct pawli_etcd *etcd)
+{
+    bool wake = etcd->watch_stream_worked || etcd->channel.state == PAWLI_CHANNEL_DOWN;
+    struct pawli_list *link;
+
+    pawli_rpc_abandon(etcd->watch_stream);
+    etcd->watch_stream = NULL;
+    etcd->watch_stream_worked = false;
+    while ((link = pawli_list_pop(&etcd->watches)) != NULL)
+        if (wake)
+            fire(PAWLI_CONTAINER(link, struct watcher, link));
+}
+
+static void handle_reply(struct pawli_etcd *etcd, const Pawli__WatchReply *reply)
+{
+    etcd->watch_stream_worked = true;
+    for (struct pawli_list *link = etcd->watches.next; link != &etcd->watches; link = link->next) {
+        struct watcher *watcher = PAWLI_CONTAINER(link, struct watcher, link);
+
+        if (watcher->id != reply->watch_id)
+            continue;
+        if (reply->n_events > 0 || reply->canceled)
+            fire(watcher);
+        else if (watcher->read == NULL && reply->header->revision > watcher->watch->revision)
+            read_missed_changes(watcher);
+        return;
+    }
+}
+
+static void on_reply(void *etcd, int result, void *message, const char *detail)
+{
+    const Pawli__WatchReply *reply = message;
+
+    (void)detail;
+    /* A watch is refused when the stream's token has expired. Only a new stream gets a new one. */
+    if (result < 0 || reply->header == NULL || (reply->created && reply->canceled))
+        end_stream(etcd);
+    else
+        handle_reply(etcd, reply);
+    pawli_grpc_free_reply(message);
+}
+
+int pawli_etcd_watch(struct pawli_ordered_store *store, struct pawli_ordered_watch *watch)
+{
+    struct pawli_etcd *etcd = pawli_etcd_of(&store->base);
+    struct watcher *watcher = malloc(sizeof *watcher);
+    Pawli__WatchCreate create = PAWLI__WATCH_CREATE__INIT;
+    Pawli__Watch request = PAWLI__WATCH__INIT;
+    int32_t filter = FILTER_NO_PUT;
+    struct pawli_etcd_keys keys;
+    int rc = 0;
+
+    if (watcher == NULL)
+        return PAWL_ENOMEM;
+    *watcher = (struct watcher){ .etcd = etcd, .watch = watch, .id = ++etcd->last_watch_id };
+    watched_keys(watcher, &keys);
+    create.key = keys.entry;
+    create.range_end = keys.end;
+    create.filters = &filter;
+    create.n_filters = watch->on_update ? 0 : 1;
+    create.watch_id = watcher->id;
+    request.create = &create;
+    if (etcd->watch_stream != NULL)
+        rc = pawli_rpc_write(&etcd->channel, etcd->watch_stream, &request.base);
+    else
+        etcd->watch_stream =
+            pawli_rpc_call(&etcd->channel, &watch_method, &request.base, on_reply, etcd);
+    if (rc < 0 || etcd->watch_stream == NULL) {
+        free(watcher);
+        return PAWL_ENOMEM;
+    }
+    pawli_list_append(&etcd->watches, &watcher->link);
+    watch->handle = watcher;
+    return 0;
+}
