@@ -12,7 +12,7 @@ enum { OPT_USER = OPT_OWN, OPT_OPERATOR };
 
 /* A test compares this list with docs/protocol.md. */
 #define LOCK_COMMANDS                                                                              \
-    "eval evalsha time client|setname role info select ping subscribe publish pubsub|numsub "      \
+    "eval evalsha time client|setname role info wait select ping subscribe publish pubsub|numsub " \
     "exists type set hset zadd getset pexpire del pttl getrange hmget hgetall hlen hscan hdel "    \
     "zscore zcount zrange zrevrangebyscore zrem zremrangebyscore"
 /* For ls, watch and doctor. */

@@ -19,7 +19,7 @@ const redisReply *__wrap_pawli_session_send(struct pawli_session *session, const
 bool __wrap_pawli_session_open(struct pawli_session *session, struct pawli_admin *admin,
                                size_t primary)
 {
-    *session = (struct pawli_session){ .admin = admin };
+    *session = (struct pawli_session){ .admin = admin, .replica_acks = 1 };
     return primary == 0;
 }
 
@@ -46,6 +46,14 @@ const redisReply *__wrap_pawli_session_send(struct pawli_session *session, const
     return pawli_reply_at(&info_reply, 0);
 }
 
+/* There is no store to run a job on. */
+static int skip_job(struct pawli_admin *admin, struct pawli_job *job)
+{
+    (void)admin;
+    (void)job;
+    return 0;
+}
+
 static int check_name(struct pawli_scan *scan, const char *name, size_t len)
 {
     (void)scan;
@@ -67,7 +75,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t len)
 {
     struct fuzz_input in = { data, len };
     struct pawl_client_options options = { .prefix = "p:" };
-    struct pawli_admin admin = { .options = &options };
+    struct pawli_admin admin = { .options = &options, .run = skip_job };
     struct pawli_scan scan = { .pattern = "*", .max_keys = SIZE_MAX, .add = check_name };
     struct pawli_report *report = calloc(1, sizeof *report);
 

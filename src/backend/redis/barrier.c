@@ -6,6 +6,7 @@
 #include <string.h>
 #include <strings.h>
 
+#include "backend/redis/conn/errors.h"
 #include "backend/redis/lock/script_texts.h"
 
 #define ACKS_MAX 64
@@ -174,6 +175,13 @@ static void reconnect(struct pawli_conn *conn)
     pawli_conn_retarget(conn, &conn->dialer.endpoint);
 }
 
+/* Fails all delayed requests, and verifies the role and the replication ID again. */
+static void reconnect_commands(struct pawli_barrier *barrier)
+{
+    if (barrier->commands->conn.state == PAWLI_CONN_READY)
+        reconnect(&barrier->commands->conn);
+}
+
 void pawli_barrier_flush(struct pawli_barrier *barrier)
 {
     if (barrier->conn.state == PAWLI_CONN_READY && barrier->step == PAWLI_BARRIER_IDLE &&
@@ -195,8 +203,7 @@ static int on_write_reply(struct pawli_barrier *barrier, const redisReply *reply
     if (replid[0] != '\0' && strcmp(replid, barrier->replid) == 0)
         return 0;
     /* The server may have been a replica meanwhile, and have discarded the batch's writes. */
-    if (barrier->commands->conn.state == PAWLI_CONN_READY)
-        reconnect(&barrier->commands->conn);
+    reconnect_commands(barrier);
     return 0;
 }
 
@@ -230,6 +237,10 @@ static int on_reply(struct pawli_conn *conn, const redisReply *reply)
         barrier->step = PAWLI_BARRIER_WRITE; /* if a refusal matters, the write fails too */
         return 0;
     }
+    /* A retried acquire writes nothing, so only this connection may notice a demotion. */
+    if (reply->type == REDIS_REPLY_ERROR &&
+        pawli_redis_error_kind(reply->str, reply->len) == PAWLI_ERROR_REPLICA)
+        reconnect_commands(barrier);
     if (reply->type == REDIS_REPLY_ERROR)
         return pawli_conn_rejected(conn, "waiting for replicas", reply);
     if (barrier->step == PAWLI_BARRIER_WRITE && reply->type == REDIS_REPLY_STRING)

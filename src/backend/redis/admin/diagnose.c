@@ -6,7 +6,9 @@
 
 #include "backend/redis/admin/admin.h"
 #include "backend/redis/admin/session.h"
+#include "backend/redis/barrier.h"
 #include "backend/redis/lock/keys.h"
+#include "backend/redis/store.h"
 #include "backend/report.h"
 
 #define OK PAWL_SEVERITY_OK
@@ -25,6 +27,7 @@
 struct server {
     struct pawli_session session;
     struct pawli_report *report;
+    struct pawli_job topology_job;
     char *info; /* Reply to INFO ALL; "" if denied. */
     char probe_key[PAWL_KEY_MAX];
     char probe_channel[PAWL_KEY_MAX];
@@ -421,6 +424,55 @@ static void check_recovery(struct server *s)
     }
 }
 
+static void check_replica_acks(struct server *s)
+{
+    const char *id = "replica-acks";
+    long long acks = s->session.replica_acks;
+    long long connected = pawli_connected_replicas(s->info);
+
+    if (acks == 0 && connected == 0)
+        return;
+    if (acks == 0)
+        REPORT(
+            s, INFO, id, NULL,
+            N_("replica_acks is off: an old primary can keep granting locks during a partition"));
+    else if (s->info[0] == '\0')
+        report_denied(s, "info", LOCKING);
+    else if (is_denied(SEND(s, "WAIT", "0", "1")))
+        report_denied(s, "wait", LOCKING);
+    else if (acks > connected)
+        REPORT(s, FAIL, id, N_("restore a replica, or lower replica_acks"),
+               N_("replica_acks is %s with %s replicas: no lock is granted"), PAWLI_NUMBER(acks),
+               PAWLI_NUMBER(connected));
+    else if (acks == info_number(s, "connected_slaves:") && s->session.recovery.period_ms > 0)
+        REPORT(
+            s, OK, id, NULL,
+            N_("replica_acks is %s: if there are no further replicas, locks stay exclusive also during a partition"),
+            PAWLI_NUMBER(acks));
+    else
+        REPORT(
+            s, INFO, id, NULL,
+            N_("replica_acks waits for %s of %s replicas: a failover keeps a lock's record only if the promoted replica has acknowledged it"),
+            PAWLI_NUMBER(acks > 0 ? acks : connected),
+            PAWLI_NUMBER(info_number(s, "connected_slaves:")));
+}
+
+static void diagnose_topology(struct pawli_job *job, struct pawli_store *store)
+{
+    struct pawli_topology *topology = pawli_redis_store_of(store)->topology;
+
+    if (topology->ops->diagnose != NULL)
+        topology->ops->diagnose(topology,
+                                PAWLI_CONTAINER(job, struct server, topology_job)->report);
+    job->finish(job, 0, NULL);
+}
+
+static void check_topology(struct server *s)
+{
+    s->topology_job.start = diagnose_topology;
+    s->session.error = s->session.admin->run(s->session.admin, &s->topology_job);
+}
+
 /* Tries the commands that the connection handshake has not already verified. */
 static void check_permissions(struct server *s)
 {
@@ -473,9 +525,11 @@ static void check_server(struct server *s)
         check_cluster,      check_memory,      check_persistence,
         check_clients,      check_history,     check_latency_and_clock,
         check_slow_scripts, check_permissions, check_recovery,
+        check_replica_acks, check_topology,
     };
     const redisReply *info = SEND(s, "INFO", "ALL");
 
+    (void)snprintf(s->report->server, sizeof s->report->server, "%s", s->session.address);
     if (info->type != REDIS_REPLY_STRING && !is_denied(info))
         pawli_session_fail(&s->session, info);
     s->info = strdup(is_denied(info) ? "" : info->str);
@@ -502,7 +556,6 @@ int pawli_redis_diagnose(struct pawli_admin *admin, struct pawli_report *report)
          i++) {
         size_t n_before = report->result.n_findings;
 
-        (void)snprintf(report->server, sizeof report->server, "%s", s.session.address);
         check_server(&s);
         checked_any |= report->result.n_findings > n_before;
         error = s.session.error;

@@ -14,6 +14,7 @@ struct command {
     struct pawli_refresh refresh;
     struct pawli_session *session;
     struct pawli_redis_store *store;
+    struct pawli_node *node;
     const redisReply *reply;
 };
 
@@ -44,6 +45,17 @@ static redisReply *copy_reply(struct pawli_arena *arena, const redisReply *from)
     return to;
 }
 
+/* Repeated after each reply, because the node may not have been connected before. */
+static void describe_node(struct pawli_session *session, struct pawli_node *node)
+{
+    const struct pawli_endpoint *endpoint = &pawli_node_conn(node)->dialer.endpoint;
+
+    (void)snprintf(session->address, sizeof session->address,
+                   pawli_endpoint_is_unix(endpoint) ? "%s" : "%s:%u", endpoint->host,
+                   endpoint->port);
+    session->replica_acks = pawli_node_replica_acks(node);
+}
+
 static void on_reply(struct pawli_request *request)
 {
     struct command *command = PAWLI_CONTAINER(request, struct command, request);
@@ -51,6 +63,7 @@ static void on_reply(struct pawli_request *request)
 
     command->store->n_requests--;
     if (rc == 0) {
+        describe_node(command->session, command->node);
         command->reply = copy_reply(&command->session->reply_memory, request->reply.raw);
         rc = command->reply == NULL ? PAWL_ENOMEM : 0;
     }
@@ -76,6 +89,7 @@ static void submit_command(struct pawli_job *job, struct pawli_store *store)
     }
     command->store = pawli_redis_store_of(store);
     command->store->n_requests++;
+    command->node = node;
     pawli_node_submit(node, &command->request);
 }
 
@@ -85,13 +99,8 @@ static void read_address(struct pawli_job *job, struct pawli_store *store)
     struct pawli_node *node = find_primary(store, session->primary);
 
     session->generation = pawli_redis_store_of(store)->topology->generation;
-    if (node != NULL) {
-        const struct pawli_endpoint *endpoint = &pawli_node_conn(node)->dialer.endpoint;
-
-        (void)snprintf(session->address, sizeof session->address,
-                       pawli_endpoint_is_unix(endpoint) ? "%s" : "%s:%u", endpoint->host,
-                       endpoint->port);
-    }
+    if (node != NULL)
+        describe_node(session, node);
     session->recovery = pawli_redis_store_of(store)->recovery;
     job->finish(job, 0, NULL);
 }

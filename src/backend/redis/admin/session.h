@@ -13,7 +13,8 @@ struct pawli_session {
     size_t primary;      /* Index in the topology. */
     unsigned generation; /* Of the topology. The index is valid only while it stays the same. */
     char address[280];
-    int error; /* The first connection error. Later commands are not sent. */
+    int64_t replica_acks; /* See barrier.h. */
+    int error;            /* The first connection error. Later commands are not sent. */
     struct pawli_arena reply_memory;
     struct pawli_recovery recovery; /* A copy of the store's settings. */
 };

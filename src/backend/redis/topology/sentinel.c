@@ -17,6 +17,8 @@
 /* At startup, how long the first reply waits for those of a majority. */
 #define MAJORITY_TIMEOUT_NS (500 * PAWLI_NS_PER_MS)
 #define MAPPINGS_MAX 16
+/* A default lease may have only 20 s left, and the failover needs some of that. */
+#define DOWN_AFTER_MAX_MS 15000
 
 struct sentinel {
     struct service *service;
@@ -29,6 +31,7 @@ struct sentinel {
     /* Its last reply, which is kept while it is down. The port is 0 if there has been none. */
     struct pawli_endpoint primary;
     int64_t epoch;
+    int64_t down_after_ms;
 };
 
 /* A port of 0 matches any port, or keeps it. */
@@ -60,11 +63,6 @@ static struct service *service_of(struct pawli_topology *topology)
 
 /* ---- Choosing the primary ---- */
 
-static bool same_address(const struct pawli_endpoint *a, const struct pawli_endpoint *b)
-{
-    return a->port == b->port && strcasecmp(a->host, b->host) == 0;
-}
-
 static size_t count_status(const struct service *service, int status)
 {
     size_t n = 0;
@@ -86,9 +84,9 @@ static size_t rank(const struct service *service, const struct pawli_endpoint *a
     size_t votes = 0;
 
     for (size_t i = 0; i < service->n_sentinels; i++)
-        votes += same_address(&service->sentinels[i].primary, address);
-    return 2 * votes +
-           (same_address(&conn->dialer.endpoint, address) != (conn->state == PAWLI_CONN_DOWN));
+        votes += pawli_endpoint_equal(&service->sentinels[i].primary, address);
+    return 2 * votes + (pawli_endpoint_equal(&conn->dialer.endpoint, address) !=
+                        (conn->state == PAWLI_CONN_DOWN));
 }
 
 /* Returns the sentinel with the newest configuration, or NULL if none has replied. */
@@ -144,7 +142,8 @@ static void follow_primary(struct service *service)
     view = newest_view(service);
     if (view == NULL) {
         report_discovery_failure(service);
-    } else if (!service->discovered || !same_address(&view->primary, &conn->dialer.endpoint)) {
+    } else if (!service->discovered ||
+               !pawli_endpoint_equal(&view->primary, &conn->dialer.endpoint)) {
         pawli_conn_log(conn, service->discovered ? PAWL_LOG_WARN : PAWL_LOG_DEBUG,
                        "the primary of %s is now %s:%u (epoch %lld)", service->name,
                        view->primary.host, view->primary.port, (long long)view->epoch);
@@ -188,6 +187,15 @@ static const char *string_at(const redisReply *reply, size_t index)
                : "";
 }
 
+/* Returns -1 if this list of names and values has no such name. */
+static int64_t number_field(const redisReply *reply, const char *name)
+{
+    for (size_t i = 0; *string_at(reply, i) != '\0'; i += 2)
+        if (strcmp(string_at(reply, i), name) == 0)
+            return strtoll(string_at(reply, i + 1), NULL, 10);
+    return -1;
+}
+
 static int read_epoch(struct pawli_conn *conn, const redisReply *reply)
 {
     struct sentinel *sentinel = sentinel_of(conn);
@@ -201,12 +209,10 @@ static int read_epoch(struct pawli_conn *conn, const redisReply *reply)
                                     "this is not a sentinel; for a data server, use redis://");
         return pawli_conn_rejected(conn, "SENTINEL MASTER", reply);
     }
-    for (size_t i = 0; *string_at(reply, i) != '\0'; i += 2) {
-        if (strcmp(string_at(reply, i), "config-epoch") == 0) {
-            sentinel->next_epoch = strtoll(string_at(reply, i + 1), NULL, 10);
-            return 0;
-        }
-    }
+    sentinel->down_after_ms = number_field(reply, "down-after-milliseconds");
+    sentinel->next_epoch = number_field(reply, "config-epoch");
+    if (sentinel->next_epoch >= 0)
+        return 0;
     return pawli_conn_error(conn, PAWL_EPROTOCOL, "malformed reply to SENTINEL MASTER");
 }
 
@@ -386,6 +392,40 @@ static int service_status(struct pawli_topology *topology, const char **ret_deta
     return conn->status;
 }
 
+static void service_diagnose(struct pawli_topology *topology, struct pawli_report *report)
+{
+    const struct service *service = service_of(topology);
+    const struct pawli_endpoint *primary = &pawli_node_conn(service->node)->dialer.endpoint;
+    int64_t down_after_ms = 0;
+    long long n_agree = 0;
+
+    for (size_t i = 0; i < service->n_sentinels; i++) {
+        const struct sentinel *sentinel = &service->sentinels[i];
+        const struct pawli_endpoint *address = &sentinel->conn.dialer.endpoint;
+
+        if (sentinel->status != 0)
+            pawli_report_add(report, PAWL_SEVERITY_WARN, "sentinel", NULL,
+                             N_("cannot use sentinel %s"), pawli_conn_detail(&sentinel->conn));
+        else if (!pawli_endpoint_equal(&sentinel->primary, primary))
+            pawli_report_add(report, PAWL_SEVERITY_WARN, "sentinel", NULL,
+                             N_("sentinel %s:%s names another primary"), address->host,
+                             PAWLI_NUMBER(address->port));
+        else
+            n_agree++;
+        if (sentinel->down_after_ms > down_after_ms)
+            down_after_ms = sentinel->down_after_ms;
+    }
+    pawli_report_add(report, n_agree >= 3 ? PAWL_SEVERITY_OK : PAWL_SEVERITY_WARN, "sentinels",
+                     N_("run at least three sentinels, and list all of them in the URL"),
+                     N_("sentinels that name this primary: %s"), PAWLI_NUMBER(n_agree));
+    if (down_after_ms > DOWN_AFTER_MAX_MS)
+        pawli_report_add(
+            report, PAWL_SEVERITY_WARN, "down-after",
+            N_("set down-after-milliseconds to about 5000 on all sentinels"),
+            N_("a failover starts only after %s ms: a 30 s lease can end before it completes"),
+            PAWLI_NUMBER(down_after_ms));
+}
+
 static void service_flush(struct pawli_topology *topology)
 {
     struct service *service = service_of(topology);
@@ -423,6 +463,7 @@ static const struct pawli_topology_ops service_ops = {
     .node_for_key = service_node_for_key,
     .primary = service_primary,
     .status = service_status,
+    .diagnose = service_diagnose,
     .flush = service_flush,
     .close = service_close,
 };

@@ -4,6 +4,7 @@
 #define PAWLI_REDIS_TOPOLOGY_TOPOLOGY_H
 
 #include "backend/redis/node.h"
+#include "backend/report.h"
 #include "backend/url.h"
 
 /* Embedded in each implementation's own struct. */
@@ -30,6 +31,8 @@ struct pawli_topology_ops {
     /* Returns 0 if usable, PAWL_BUSY during the first attempt, or an error. *ret_detail explains
      * it and is valid until the loop runs again. */
     int (*status)(struct pawli_topology *topology, const char **ret_detail);
+    /* Reports on servers other than the primaries. May be NULL. */
+    void (*diagnose)(struct pawli_topology *topology, struct pawli_report *report);
     /* Writes the output of all connections. */
     void (*flush)(struct pawli_topology *topology);
     /* Fails all outstanding requests and frees the topology. */

@@ -1,0 +1,172 @@
+"""A Redis primary with replicas, monitored by sentinels."""
+import contextlib
+import os
+import subprocess
+from pathlib import Path
+
+from cases import BUILD, await_true
+from redis_server import RedisServer
+from resp import ReplyError
+from stores.base import Store
+
+SERVICE = "pawl"
+
+
+class Server(RedisServer):
+    """A data server or a sentinel, with a configuration file in which it records its role."""
+
+    def __init__(self, folder, config, password=None, **options):
+        folder.mkdir(exist_ok=True)
+        super().__init__(folder=folder, tcp=True, unix=None, **options)
+        self.password = password
+        self.config = folder / "redis.conf"
+        if password:
+            config = [*config, f"requirepass {password}"]
+        self.config.write_text("".join(line + "\n" for line in config))
+        self.words.insert(1, str(self.config))
+        self.argv = self.words
+        self.ready = self.has_loaded
+
+    def client(self, **kwargs):
+        client = super().client(**kwargs)
+        if self.password:
+            client.command("AUTH", self.password)
+        return client
+
+    def command(self, *words):
+        with self.client() as client:
+            return client.command(*words)
+
+    def restart_empty(self):
+        self.kill()
+        Path(self.path("dump.rdb")).unlink(missing_ok=True)
+        self.start()
+
+    def await_replicas(self, count):
+        """Wait until this many replicas acknowledge writes."""
+        def acknowledged():
+            with self.client() as client:
+                client.command("PUBLISH", "replicated", "")
+                return client.command("WAIT", count, 50) >= count
+        await_true(acknowledged, f"{count} replicas")
+
+
+def data_server(folder, primary=None, password=None, **options):
+    config = ["repl-diskless-sync no", "hz 50"]
+    if password:
+        config.append(f"masterauth {password}")
+    if primary:
+        config.append(f"replicaof 127.0.0.1 {primary.port}")
+    return Server(folder, config, password, **options)
+
+
+def fields(reply):
+    return {name.decode(): value.decode() for name, value in zip(reply[::2], reply[1::2])}
+
+
+class Sentinel(Store):
+    """servers and sentinels are lists of Server. servers[0] starts as the primary.
+
+    down_after_ms: how long the primary must be silent before the sentinels replace it.
+    """
+
+    def __init__(self, folder=None, n_replicas=2, n_sentinels=3, down_after_ms=3000,
+                 password=None, sentinel_password=None):
+        super().__init__(folder)
+        self.n_replicas, self.n_sentinels = n_replicas, n_sentinels
+        self.down_after_ms = down_after_ms
+        self.password, self.sentinel_password = password, sentinel_password
+        self.servers, self.sentinels = [], []
+
+    def configure(self):
+        primary = data_server(self.folder / "server0", password=self.password)
+        self.servers = [primary] + [data_server(self.folder / f"server{i + 1}", primary,
+                                                self.password) for i in range(self.n_replicas)]
+        self.members = [primary]  # The others would retry only after a second if it is not up.
+        config = [f"monitor {SERVICE} 127.0.0.1 {primary.port} {self.n_sentinels // 2 + 1}",
+                  f"down-after-milliseconds {SERVICE} {self.down_after_ms}",
+                  f"failover-timeout {SERVICE} 4000"]
+        if self.password:
+            config.append(f"auth-pass {SERVICE} {self.password}")
+        self.sentinels = [Server(self.folder / f"sentinel{i}",
+                                 [f"sentinel {line}" for line in [f"myid {i:040}", *config]],
+                                 self.sentinel_password, more=["--sentinel"])
+                          for i in range(self.n_sentinels)]
+        # Discovering each other would take the sentinels several seconds.
+        for sentinel in self.sentinels:
+            with sentinel.config.open("a") as file:
+                file.writelines(f"sentinel known-sentinel {SERVICE} 127.0.0.1 {peer.port} {i:040}\n"
+                                for i, peer in enumerate(self.sentinels) if peer is not sentinel)
+        self.hosts = ",".join(f"127.0.0.1:{sentinel.port}" for sentinel in self.sentinels)
+        login = f":{self.password}@" if self.password else ""
+        query = f"?sentinel_password={self.sentinel_password}" if self.sentinel_password else ""
+        self.url = f"redis+sentinel://{login}{self.hosts}/{SERVICE}{query}"
+
+    def initialize(self):
+        self.members = self.servers + self.sentinels
+        for replica in self.servers[1:]:
+            replica.start()
+        self.servers[0].await_replicas(self.n_replicas)
+        for sentinel in self.sentinels:
+            sentinel.start()
+        done = subprocess.run([os.path.join(BUILD, "cli/pawl"), "init", "--force"], check=False,
+                              env=dict(os.environ, PAWL_URL=self.url), capture_output=True)
+        if done.returncode != 0:
+            raise RuntimeError(done.stderr.decode())
+
+    def hints(self):
+        return [f"Kill the primary to see a failover: kill -9 {self.primary().pid}"]
+
+    def primary(self):
+        """Return the primary according to the first running sentinel."""
+        sentinel = next(sentinel for sentinel in self.sentinels if sentinel.running)
+        port = int(sentinel.command("SENTINEL", "GET-MASTER-ADDR-BY-NAME", SERVICE)[1])
+        return next(server for server in self.servers if server.port == port)
+
+    def replicas(self):
+        primary = self.primary()
+        return [server for server in self.servers if server is not primary]
+
+    def await_monitoring(self):
+        """Wait until every running sentinel has reached a replica that it could promote."""
+        def knows_replica(sentinel):
+            return any(replica["flags"] == "slave" and replica["runid"] for replica
+                       in map(fields, sentinel.command("SENTINEL", "REPLICAS", SERVICE)))
+        await_true(lambda: all(knows_replica(s) for s in self.sentinels if s.running), "monitoring")
+
+    def await_promotion(self, old):
+        """Wait until another server than `old` is the primary, and return it."""
+        await_true(lambda: self.primary() is not old, "a promotion")
+        return self.primary()
+
+    def crash_primary(self):
+        """Kill the primary and return its successor."""
+        self.await_monitoring()
+        old = self.primary()
+        old.kill()
+        return self.await_promotion(old)
+
+    def failover(self):
+        """Run a planned failover and return the new primary. The old one stays writable for 10 s."""
+        old = self.primary()
+        sentinel = next(sentinel for sentinel in self.sentinels if sentinel.running)
+
+        def started():
+            with contextlib.suppress(ReplyError):  # no suitable replica yet, or one is in progress
+                return sentinel.command("SENTINEL", "FAILOVER", SERVICE)
+        await_true(started, "the start of a failover")
+        return self.await_promotion(old)
+
+    def cut_replication(self):
+        """Disconnect the current primary's replicas until restore_replication() is called on it."""
+        primary = self.primary()
+        primary.command("ACL", "SETUSER", "default", "-psync", "-sync")
+        primary.command("CLIENT", "KILL", "TYPE", "replica")
+        return primary
+
+    @staticmethod
+    def restore_replication(server):
+        server.command("ACL", "SETUSER", "default", "+@all")
+
+
+STORE = Sentinel
