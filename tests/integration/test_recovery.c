@@ -116,6 +116,25 @@ static void lock_survives_promotion(void **state)
     server_free(replica);
 }
 
+static void permits_survive_data_loss(void **state)
+{
+    struct server *s = *state;
+    struct pawl_client *client = open_initialized(s->url, PERIOD);
+    struct pawl_lock_options options = lock_options(LONG_MS, 0);
+    struct pawl_lock *first, *second, *third;
+
+    options.mode = PAWL_MODE_SEMAPHORE;
+    options.limit = 2;
+    first = acquire_with(client, "pool", &options);
+    second = acquire_with(client, "pool", &options);
+    flush(s);
+    EXPECT_RESULT(release_and_free(acquire_ok(client, "unrelated", LONG_MS, LONG_MS)), 0);
+    EXPECT_RESULT(pawl_lock_acquire(client, "pool", 4, &options, &third), PAWL_BUSY);
+    EXPECT_RESULT(release_and_free(first), 0);
+    EXPECT_RESULT(release_and_free(second), 0);
+    pawl_client_close(client);
+}
+
 static void waiter_gets_the_lock_after_the_recovery(void **state)
 {
     struct server *s = *state;
@@ -212,6 +231,7 @@ int main(void)
         SERVED(lock_survives_empty_restart),
         cmocka_unit_test(lock_survives_restart_from_old_snapshot),
         cmocka_unit_test(lock_survives_promotion),
+        SERVED(permits_survive_data_loss),
         SERVED(waiter_gets_the_lock_after_the_recovery),
         SERVED(period_caps_the_lease),
         cmocka_unit_test(init_skips_only_the_first_wait),

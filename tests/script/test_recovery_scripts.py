@@ -9,6 +9,7 @@ from scripts import (DAY_US, EDEADLINE, ME, NOT_OWNER, OTHER, REVOKED, STALE, Sc
                      hold_id, now_us)
 
 (NOT_READY,) = codes("ENOTREADY")
+SHARED, SEMAPHORE = 1, 2
 MARKER = "pawl:r:{0}"
 
 
@@ -20,8 +21,11 @@ class Recovering(Scripts):
         return super().run(name, [*keys, MARKER], *args, self.period)
 
     def reclaim(self, token, number=1, owner=ME, deadline=None, mode=0, limit=0):
-        return self.run("reclaim", self.keys(), owner, hold_id(number), 30000, 0,
-                        deadline or now_us() + DAY_US, token, "host 1 2 3", 0, mode, limit)[0]
+        return self.run("reclaim", self.keys(), owner, f"{hold_id(number)}:{mode}", 30000, 0,
+                        deadline or now_us() + DAY_US, token, "host 1 2 3", 0, limit)[0]
+
+    def tokens(self):
+        return sorted(int(holder[4]) for holder in self.inspect()[6])
 
     def holds(self):
         return [int(field[2:], 16) for field in self.ids()]
@@ -55,6 +59,27 @@ def test_reclaim_drops_old_holds_and_keeps_reclaimed_ones(s):
 def test_higher_token_wins(s):
     assert [s.reclaim(5), s.reclaim(6, 2, OTHER), s.reclaim(5)] == [0, 0, NOT_OWNER]
     assert s.holds() == [2]
+
+
+@pytest.mark.parametrize("mode, limit", [(SHARED, 0), (SEMAPHORE, 2)])
+def test_group_replaces_an_old_writer(s, mode, limit):
+    token = Scripts(s.client).acquire(1)[2]
+    for offset, number, owner in (2, 2, OTHER), (1, 3, ME), (1, 4, ME):
+        assert s.reclaim(token + offset, number, owner, mode=mode, limit=limit) == 0
+    assert s.reclaim(token) == NOT_OWNER
+    assert s.release(3)[2] == 1
+    assert s.tokens() == [token + 1, token + 2]
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_writer_and_its_shared_hold_reclaim_separately(s, order):
+    for number, mode in [(1, 0), (2, SHARED)][::order]:
+        assert s.reclaim(5, number, mode=mode) == 0
+    assert s.holds() == [1, 2]
+    assert s.reclaim(6, 3, OTHER, mode=SHARED) == NOT_OWNER
+    assert s.release(1)[2] == 1
+    assert s.reclaim(6, 3, OTHER, mode=SHARED) == 0
+    assert s.tokens() == [5, 6]
 
 
 def test_reclaim_is_rejected_when_late_or_released(s):

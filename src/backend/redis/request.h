@@ -20,7 +20,7 @@ enum pawli_op {
      * queue also subscriber, entry, ticket -> 0 (token, count, ttl_ms, hard_deadline_ms), BUSY or
      * PAWLI_QUEUED (ttl_ms, ticket), NOT_OWNER if the id has a tombstone */
     PAWLI_OP_ACQUIRE,
-    /* as EXTEND, with hold ids separated by spaces, holder_info, mode, limit, max_lifetime_ms,
+    /* as EXTEND, with a list as hold_id (see reclaim.lua), holder_info, limit, max_lifetime_ms,
      * age_ms, valid_until_ns */
     PAWLI_OP_RECLAIM,
     /* token (the offset), flags (PAWL_INIT_*) -> 0 */

@@ -220,7 +220,6 @@ static void put_reclaim(struct pawli_command *cmd, const struct pawli_request *r
     pawli_command_int(cmd, (int64_t)req->token);
     pawli_command_text(cmd, req->holder_info);
     pawli_command_int(cmd, req->age_ms);
-    pawli_command_int(cmd, req->mode);
     pawli_command_int(cmd, req->limit);
 }
 
@@ -289,7 +288,7 @@ int pawli_redis_append(struct pawli_buf *buf, const struct pawli_request *req,
         put_force(&cmd, req, how);
         break;
     case PAWLI_OP_RECLAIM:
-        begin_lock_script(&cmd, buf, req, full, &pawli_script_reclaim, 3, 10);
+        begin_lock_script(&cmd, buf, req, full, &pawli_script_reclaim, 3, 9);
         put_reclaim(&cmd, req, times);
         break;
     case PAWLI_OP_INIT:

@@ -1,11 +1,12 @@
 /* Batches lease renewals that are due in the same turn of the loop. */
 #include "backend/redis/lock/renew.h"
 
+#include <stdio.h>
 #include <stdlib.h>
-#include <string.h>
 
 /* At about 4 us per lock, a full batch blocks the server for half a millisecond. */
 #define BATCH_MAX 128
+#define HOLD_TEXT_SIZE (PAWLI_ID_LEN + sizeof ":0 ")
 
 struct pawli_renewal_batch {
     struct pawli_redis_store *store;
@@ -21,6 +22,11 @@ struct extend_request {
 
 static void on_extend_reply(struct pawli_request *req);
 
+static char *append_hold(char *end, const struct pawli_hold *hold)
+{
+    return end + snprintf(end, HOLD_TEXT_SIZE, "%s:%c ", hold->id, '0' + (int)hold->mode);
+}
+
 /* Asks a recovering server to restore all holds of a lease. The engine has removed released holds
  * from the list, and the script rejects those that are released from now on. */
 static int send_reclaim(struct pawli_renewal *renewal)
@@ -29,21 +35,22 @@ static int send_reclaim(struct pawli_renewal *renewal)
     const struct pawli_list *holds = renewal->holds;
     const struct pawli_list *link;
     struct extend_request *reclaim;
-    size_t size = sizeof *reclaim + 1;
+    size_t size = sizeof *reclaim + HOLD_TEXT_SIZE;
     char *end;
 
     for (link = holds != NULL ? holds->next : NULL; link != holds; link = link->next)
-        size += PAWLI_ID_LEN + 1;
+        size += HOLD_TEXT_SIZE;
     reclaim = calloc(1, size);
     if (reclaim == NULL)
         return PAWL_ENOMEM;
     end = reclaim->hold_ids;
     for (link = holds != NULL ? holds->next : NULL; link != holds; link = link->next)
-        end = stpcpy(stpcpy(end, PAWLI_CONTAINER(link, struct pawli_hold, link)->id), " ");
+        end = append_hold(end, PAWLI_CONTAINER(link, struct pawli_hold, link));
+    if (holds == NULL)
+        (void)append_hold(end, &hold->base);
     reclaim->renewal = renewal;
     reclaim->req = pawli_redis_hold_request(hold, PAWLI_OP_RECLAIM, on_extend_reply);
-    if (holds != NULL)
-        reclaim->req.hold_id = reclaim->hold_ids;
+    reclaim->req.hold_id = reclaim->hold_ids;
     reclaim->req.token = renewal->token;
     reclaim->req.lease_ms = renewal->lease_ms;
     reclaim->req.max_lifetime_ms = hold->lifetime_ms;

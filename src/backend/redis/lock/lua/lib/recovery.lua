@@ -9,9 +9,6 @@
 --   wait    how long it lasts, in ms; 0 once it is over
 --   cause   RECOVERY_NO_MARKER or RECOVERY_DATA_LOSS
 
--- A field of a reclaimed lock record: the start of the recovery in which it was written.
-local FIELD_RECLAIMED = '@e'
-
 -- Returns nil if the server may grant locks. Otherwise returns the script's reply: either
 -- {PAWL_ESERVER, now_us, message} or {PAWL_ENOTREADY, now_us, remaining ms, cause}. The second one
 -- is followed by the start and the end of the recovery in us.
@@ -52,4 +49,56 @@ local function check_recovery(marker, period_text, now_us)
   end
   if wait_ms == 0 then return nil end
   return {PAWL_ENOTREADY, now_us, math.ceil((end_us - now_us) / 1000), cause}, start_us, end_us
+end
+
+-- Whether a reclaimed hold belongs in the group. A semaphore's limit is not checked: the group may
+-- list old holders, and no more than the limit can reclaim.
+local function matches_group(group, hold)
+  return hold.mode ~= EXCLUSIVE_MODE and hold.mode == group.mode and hold.limit == group.limit
+end
+
+-- Whether a holder that conflicts with the reclaimed hold has a higher token.
+local function has_newer_holder(group, hold)
+  local holders = matches_group(group, hold) and {find_holder(group, hold.owner)} or
+                  list_holders(group.lock, group.now_ms)
+  for _, holder in ipairs(holders) do
+    if holder.token - hold.token > 0 then return true end
+  end
+  return false
+end
+
+-- Stores reclaimed holds in an exclusive record. own is the grant or the reader that earlier
+-- reclaims have stored, or nil. Returns the results of raise_ttl.
+local function restore_exclusive(lock, own, hold, holds, now_us)
+  local lease_ms, reader_ids = tonumber(hold.lease_ms), own and own.ids
+  if reader_ids then
+    lease_ms = math.max(lease_ms, own.longest_lease_ms)
+    for id in string.gmatch(reader_ids, '%x+') do table.insert(holds, {id = id, mode = SHARED_MODE}) end
+  end
+  if reader_ids or not own then
+    redis.call('DEL', lock)
+    local _, err = create_record(lock, hold, hold.token, hold.lease_ms, hold.granted_ms .. '000')
+    if err then return nil, err end
+  end
+  for _, each in ipairs(holds) do
+    redis.call('HSET', lock, HOLD_PREFIX .. each.id,
+               each.mode == SHARED_MODE and SHARED_HOLD or hold.lease_ms)
+  end
+  recount_holds(lock, hold.owner, 0)
+  local grant = parse_grant(redis.call('HMGET', lock, FIELD_GRANT)[1])
+  return raise_ttl(lock, grant, lease_ms, math.floor(now_us / 1000))
+end
+
+-- The same for a reader or a semaphore holder.
+local function restore_holder(lock, group, own, hold, holds, now_us)
+  if not (group and matches_group(group, hold)) then
+    redis.call('DEL', lock)
+    group = new_group(lock, hold.mode, hold.limit, now_us)
+  end
+  local holder = own or new_holder(hold, hold.token, hold.granted_ms)
+  holder.expires_ms = math.max(holder.expires_ms, group.now_ms)
+  for _, each in ipairs(holds) do
+    if not has_hold(holder, each.id) then holder.ids = holder.ids .. each.id .. ' ' end
+  end
+  return renew_holder(group, holder, tonumber(hold.lease_ms))
 end
