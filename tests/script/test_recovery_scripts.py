@@ -82,6 +82,14 @@ def test_writer_and_its_shared_hold_reclaim_separately(s, order):
     assert s.tokens() == [5, 6]
 
 
+def test_full_semaphore_drops_only_old_holders(s):
+    assert s.reclaim(5, mode=SEMAPHORE, limit=1) == 0
+    assert s.reclaim(6, 2, OTHER, mode=SEMAPHORE, limit=1) == NOT_OWNER
+    s.client.command("DEL", MARKER)
+    assert s.reclaim(6, 2, OTHER, mode=SEMAPHORE, limit=1) == 0
+    assert s.tokens() == [6]
+
+
 def test_reclaim_is_rejected_when_late_or_released(s):
     assert s.reclaim(5, deadline=now_us() - 1) == EDEADLINE
     assert s.release(1)[0] == 0

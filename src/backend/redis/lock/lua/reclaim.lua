@@ -14,6 +14,7 @@ local hold_list, not_after_us, age_ms = ARGV[2], tonumber(ARGV[5]), ARGV[8]
 
 --@import server_time, check_recovery, top_score, has_tombstone, write_tombstone, raise_counter
 --@import parse_grant, open_group, find_holder, has_newer_holder, restore_exclusive, restore_holder
+--@import make_room
 local now_us = server_time()
 local recovering, start_us, end_us = check_recovery(marker, table.remove(ARGV), now_us)
 if recovering and not start_us then return recovering end
@@ -55,6 +56,9 @@ local reply = redis.pcall('HDEL', marker, 'cause')
 if type(reply) == 'table' then return {PAWL_ESERVER, now_us, reply.err} end
 redis.call('HSET', marker, 'cause', RECOVERY_DATA_LOSS)
 raise_counter(counter, hold.token, now_us)
+if group and not make_room(group, hold, queue, reclaimed, top) then
+  return {PAWL_NOT_OWNER, now_us}
+end
 
 local ttl_ms, err
 if hold.mode == EXCLUSIVE_MODE or (own and grant) then

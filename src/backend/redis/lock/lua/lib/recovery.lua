@@ -51,8 +51,7 @@ local function check_recovery(marker, period_text, now_us)
   return {PAWL_ENOTREADY, now_us, math.ceil((end_us - now_us) / 1000), cause}, start_us, end_us
 end
 
--- Whether a reclaimed hold belongs in the group. A semaphore's limit is not checked: the group may
--- list old holders, and no more than the limit can reclaim.
+-- Whether a reclaimed hold belongs in the group.
 local function matches_group(group, hold)
   return hold.mode ~= EXCLUSIVE_MODE and hold.mode == group.mode and hold.limit == group.limit
 end
@@ -63,6 +62,20 @@ local function has_newer_holder(group, hold)
                   list_holders(group.lock, group.now_ms)
   for _, holder in ipairs(holders) do
     if holder.token - hold.token > 0 then return true end
+  end
+  return false
+end
+
+-- Frees a permit of a full semaphore by removing a holder that was not reclaimed. One of those is
+-- stale; if it is not this one, this one reclaims later. Returns whether there is room.
+local function make_room(group, hold, queue, reclaimed, top)
+  if not matches_group(group, hold) or has_room(group) or find_holder(group, hold.owner) then
+    return true
+  end
+  for _, holder in ipairs((list_holders(group.lock, group.now_ms))) do
+    if holder.ids == '' or not has_tombstone(queue, reclaimed .. holder.token, top) then
+      return not remove_holder(group, holder)
+    end
   end
   return false
 end
