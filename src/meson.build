@@ -16,6 +16,7 @@ script_names = [
   'release',
   'renew',
   'set_if',
+  'vote',
 ]
 
 script_files = []
@@ -92,6 +93,12 @@ sources = files(
   'backend/redis/lock/release.c',
   'backend/redis/lock/renew.c',
   'backend/redis/store.c',
+  'backend/redlock/admin.c',
+  'backend/redlock/backend.c',
+  'backend/redlock/ballot.c',
+  'backend/redlock/gate.c',
+  'backend/redlock/hold.c',
+  'backend/redlock/quorum.c',
   'core/export_text.c',
   'engine/context.c',
   'engine/hold.c',

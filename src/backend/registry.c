@@ -5,10 +5,12 @@
 
 #include "backend/etcd/backend.h"
 #include "backend/redis/backend.h"
+#include "backend/redlock/backend.h"
 #include "backends.h"
 
 static const struct pawli_backend *const backends[] = {
     &pawli_redis_backend,
+    &pawli_redlock_backend,
 #ifdef PAWL_WITH_ETCD
     &pawli_etcd_backend,
 #endif

@@ -10,7 +10,7 @@
 #include "backend/redis/lock/release.h"
 #include "backend/redis/lock/renew.h"
 
-#define SENTINEL_RECOVERY_PERIOD_MS 30000
+#define DEFAULT_RECOVERY_PERIOD_MS 30000
 
 #define CAPABILITIES                                                                               \
     (PAWL_CAP_FIFO | PAWL_CAP_SHARED_OWNER | PAWL_CAP_ATTACH | PAWL_CAP_EXTEND | PAWL_CAP_REVOKE | \
@@ -67,8 +67,9 @@ static int read_recovery_period(struct pawli_redis_store *store, struct pawli_ur
                                 char *detail, size_t detail_len)
 {
     const char *prefix = store->env->options->prefix;
-    int64_t period_ms =
-        strcmp(url->scheme, "redis+sentinel") == 0 ? SENTINEL_RECOVERY_PERIOD_MS : 0;
+    bool on_by_default =
+        strcmp(url->scheme, "redis+sentinel") == 0 || strcmp(url->scheme, "redlock") == 0;
+    int64_t period_ms = on_by_default ? DEFAULT_RECOVERY_PERIOD_MS : 0;
 
     if (pawli_url_take_duration(url, "recovery_period", &period_ms) < 0 ||
         (period_ms != 0 && (period_ms < PAWL_LEASE_MIN_MS || period_ms > PAWL_LEASE_MAX_MS))) {

@@ -10,6 +10,7 @@
 #include "backend/redis/conn/subscriber.h"
 #include "backend/redis/lock/commands.h"
 #include "backend/redis/lock/format.h"
+#include "backend/redis/lock/format.h"
 #include "backend/redis/lock/redisson.h"
 #include "backend/redis/lock/replies.h"
 #include "backend/redis/preflight.h"
@@ -96,6 +97,9 @@ static int encode_request(struct pawli_pipeline_call *call, struct pawli_buf *ou
     times.tombstone_us = node->max_deadline_us;
     if (req->op == PAWLI_OP_RECLAIM)
         times.not_after_us = pawli_server_clock_us(&node->clock, req->valid_until_ns, 0);
+    if (req->op == PAWLI_OP_VOTE && req->flags == PAWLI_VOTE_RESTORE &&
+        pawli_node_server_us(node, req->valid_until_ns) < times.not_after_us)
+        times.not_after_us = pawli_node_server_us(node, req->valid_until_ns);
     times.latest_us = node->clock.latest_us;
     if ((req->resent & RESENT_NOSCRIPT) != 0)
         flags |= PAWLI_REDIS_FULL;
@@ -174,8 +178,9 @@ static int on_server_error(struct pawli_node *node, struct pawli_request *req, c
  * released lock busy. Keys are not compared, because that search would be quadratic. */
 static bool overtook_release(const struct pawli_node *node, const struct pawli_request *req)
 {
-    return req->op == PAWLI_OP_ACQUIRE && req->reply.code == PAWL_BUSY &&
-           req->reply.granted_id[0] == '\0' && req->call.end_offset < node->resent_release_offset;
+    return (req->op == PAWLI_OP_ACQUIRE || req->op == PAWLI_OP_VOTE) &&
+           req->reply.code == PAWL_BUSY && req->reply.granted_id[0] == '\0' &&
+           req->call.end_offset < node->resent_release_offset;
 }
 
 static int on_script_reply(struct pawli_node *node, struct pawli_request *req,
@@ -226,9 +231,13 @@ static int on_request_reply(struct pawli_pipeline_call *call, const redisReply *
     return on_server_error(node, req, detail);
 }
 
-static enum pawli_priority priority_of(enum pawli_op op)
+static enum pawli_priority priority_of(const struct pawli_request *req)
 {
-    switch (op) {
+    switch (req->op) {
+    case PAWLI_OP_VOTE:
+        if (req->flags == PAWLI_VOTE_RENEW)
+            return PAWLI_PRIORITY_RENEW;
+        return req->flags == PAWLI_VOTE_REPLACE ? PAWLI_PRIORITY_RELEASE : PAWLI_PRIORITY_OTHER;
     case PAWLI_OP_RENEW:
     case PAWLI_OP_RECLAIM:
         return PAWLI_PRIORITY_RENEW;
@@ -256,7 +265,7 @@ void pawli_node_resubmit(struct pawli_node *node, struct pawli_request *req)
     req->call.encode = req->routing.asking ? encode_asking_request : encode_request;
     req->call.on_reply = on_request_reply;
     req->call.on_failure = on_request_failure;
-    pawli_pipeline_submit(&node->pipeline, &req->call, priority_of(req->op));
+    pawli_pipeline_submit(&node->pipeline, &req->call, priority_of(req));
 }
 
 bool pawli_request_withdraw(struct pawli_request *req)

@@ -25,6 +25,10 @@ enum pawli_op {
     PAWLI_OP_RECLAIM,
     /* token (the offset), flags (PAWL_INIT_*) -> 0 */
     PAWLI_OP_INIT,
+    /* flags (PAWLI_VOTE_*), owner, hold_id, holder_info, lease_ms, max_lifetime_ms, token,
+     * successor_id, valid_until_ns -> 0 as ACQUIRE, BUSY or STALE_TOKEN (token), NOT_OWNER,
+     * LOST_REVOKED */
+    PAWLI_OP_VOTE,
     PAWLI_OP_RENEW,     /* renewals -> 0 */
     PAWLI_OP_HEARTBEAT, /* subscriber, min_token, waiters -> 0 (ttl_ms, head) */
     /* owner, hold_id, tombstone, min_token, subscriber -> 0, STILL_HELD or NOT_OWNER (count) */
@@ -121,9 +125,10 @@ struct pawli_request {
     int64_t age_ms;                        /* RECLAIM: time since the grant */
     int64_t valid_until_ns;                /* RECLAIM: the local deadline */
 
-    const char *old_hold_id; /* EXTEND: an exported hold id that hold_id replaces, or NULL */
-    int mode;                /* enum pawl_mode */
-    int limit;               /* of a semaphore; otherwise 0 */
+    const char *old_hold_id;  /* EXTEND: an exported hold id that hold_id replaces, or NULL */
+    int mode;                 /* enum pawl_mode */
+    int limit;                /* of a semaphore; otherwise 0 */
+    const char *successor_id; /* VOTE: the hold id that replaces hold_id, or NULL */
     const void *value;
     size_t value_len;
     const char *subscriber; /* NULL: none */

@@ -223,6 +223,28 @@ static void put_reclaim(struct pawli_command *cmd, const struct pawli_request *r
     pawli_command_int(cmd, req->limit);
 }
 
+static void put_vote(struct pawli_command *cmd, const struct pawli_request *req,
+                     const struct pawli_redis_times *times)
+{
+    char contended[2 * PAWL_KEY_MAX]; /* the queue's key with "w" instead of "q" */
+
+    memcpy(contended, req->key->queue, req->key->queue_len);
+    contended[req->key->prefix_len + strlen(PAWLI_RESERVED)] = 'w';
+    put_lock_and_queue(cmd, req->key);
+    pawli_command_arg(cmd, req->key->counter, req->key->counter_len);
+    pawli_command_arg(cmd, contended, req->key->queue_len);
+    put_marker(cmd, req);
+    pawli_command_text(cmd, req->owner);
+    pawli_command_text(cmd, req->hold_id);
+    pawli_command_int(cmd, req->lease_ms);
+    pawli_command_int(cmd, req->max_lifetime_ms);
+    pawli_command_int(cmd, times->not_after_us);
+    pawli_command_int(cmd, (int64_t)req->token);
+    pawli_command_text(cmd, req->holder_info);
+    pawli_command_int(cmd, req->flags);
+    pawli_command_text(cmd, req->successor_id != NULL ? req->successor_id : "");
+}
+
 static void put_force(struct pawli_command *cmd, const struct pawli_request *req, unsigned how)
 {
     put_all_keys(cmd, req);
@@ -290,6 +312,10 @@ int pawli_redis_append(struct pawli_buf *buf, const struct pawli_request *req,
     case PAWLI_OP_RECLAIM:
         begin_lock_script(&cmd, buf, req, full, &pawli_script_reclaim, 3, 9);
         put_reclaim(&cmd, req, times);
+        break;
+    case PAWLI_OP_VOTE:
+        begin_lock_script(&cmd, buf, req, full, &pawli_script_vote, 4, 9);
+        put_vote(&cmd, req, times);
         break;
     case PAWLI_OP_INIT:
         begin_lock_script(&cmd, buf, req, full, &pawli_script_init, 3, 2);

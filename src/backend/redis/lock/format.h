@@ -28,4 +28,14 @@
 #define PAWLI_RECOVERY_NO_MARKER 1 /* the deployment may be new */
 #define PAWLI_RECOVERY_DATA_LOSS 2
 
+/* Actions of lua/vote.lua. */
+#define PAWLI_VOTE_ACQUIRE 1
+#define PAWLI_VOTE_YIELD 2
+#define PAWLI_VOTE_CONTEND 3
+#define PAWLI_VOTE_RENEW 4
+#define PAWLI_VOTE_RESTORE 5
+#define PAWLI_VOTE_REPLACE 6
+/* How long a Redlock stays marked as contended. Longer than the lease of its gate. */
+#define PAWLI_CONTENDED_MS 2000
+
 #endif

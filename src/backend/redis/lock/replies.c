@@ -232,6 +232,26 @@ static int read_code(const struct pawli_request *req, int positive, int other)
                : PAWL_EPROTOCOL;
 }
 
+static int read_vote(struct pawli_request *req, const redisReply *reply)
+{
+    enum { TOKEN = 2 };
+
+    switch (req->reply.code) {
+    case PAWL_OK:
+        return read_grant(&req->reply, reply);
+    case PAWL_BUSY:
+    case PAWL_STALE_TOKEN:
+        if (!is_int(reply, TOKEN))
+            return PAWL_EPROTOCOL;
+        req->reply.token = is_token(int_at(reply, TOKEN)) ? (uint64_t)int_at(reply, TOKEN) : 0;
+        return 0;
+    case PAWL_EDEADLINE:
+        return 0;
+    default:
+        return read_code(req, PAWL_NOT_OWNER, PAWL_LOST_REVOKED);
+    }
+}
+
 static int read_by_op(struct pawli_request *req, const redisReply *reply)
 {
     switch (req->op) {
@@ -248,6 +268,8 @@ static int read_by_op(struct pawli_request *req, const redisReply *reply)
         return read_extend(req, reply);
     case PAWLI_OP_RECLAIM:
         return req->reply.code == PAWL_EDEADLINE ? 0 : read_extend(req, reply);
+    case PAWLI_OP_VOTE:
+        return read_vote(req, reply);
     case PAWLI_OP_INIT:
         return read_code(req, 0, 0);
     case PAWLI_OP_INSPECT:

@@ -24,6 +24,7 @@ extern const struct pawli_script_text pawli_script_claim;
 extern const struct pawli_script_text pawli_script_set_if;
 extern const struct pawli_script_text pawli_script_probe;
 extern const struct pawli_script_text pawli_script_reclaim;
+extern const struct pawli_script_text pawli_script_vote;
 extern const struct pawli_script_text pawli_script_init;
 
 /* All scripts, NULL-terminated. */

@@ -20,5 +20,8 @@ if marker then
   if recovering then redis.call('HSET', marker, 'wait', '0') end
 end
 -- Tokens are at least the server time, so a much smaller offset needs no counter.
-if token_offset + MAX_TOKEN_LEAD > now_us then raise_counter(counter, token_offset, now_us) end
+if token_offset + MAX_TOKEN_LEAD > now_us then
+  local _, err = raise_counter(counter, token_offset, now_us)
+  if err then return {PAWL_ESERVER, now_us, err} end
+end
 return {PAWL_OK, now_us}

@@ -12,14 +12,18 @@ local COUNTER_TTL_MS = 86400000
 local CLAIM_TTL_MS = 86400000
 
 -- Sets the counter to at least token, a string.
+-- Returns its previous value, or nil and the server's error.
 local function raise_counter(counter, token, now_us)
-  local last = tonumber(redis.call('GETSET', counter, token) or 0) or 0
+  local previous = redis.pcall('GETSET', counter, token) or '0'
+  if previous.err then return nil, previous.err end
+  local last = tonumber(previous) or 0
   if last > tonumber(token) and last < MAX_TOKEN then
     token = string.format(INTEGER, last)
     redis.call('GETSET', counter, token)
   end
   local lead_ms = math.max(token - now_us, 0) / 1000
   redis.pcall('PEXPIRE', counter, string.format(INTEGER, COUNTER_TTL_MS + lead_ms))
+  return last
 end
 
 -- Sets the counter to max(counter + 1, now_us, min_token).

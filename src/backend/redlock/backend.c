@@ -1,0 +1,317 @@
+/* Opens one Redis store per node, and derives the status of the quorum from theirs. */
+#include "backend/redlock/backend.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "backend/redis/backend.h"
+#include "backend/redis/preflight.h"
+#include "backend/redlock/admin.h"
+#include "backend/redlock/ballot.h"
+#include "backend/redlock/hold.h"
+
+#define NODES_MIN 3
+#define CAPABILITIES                                                                               \
+    (PAWL_CAP_SHARED_OWNER | PAWL_CAP_ATTACH | PAWL_CAP_EXTEND | PAWL_CAP_REVOKE |                 \
+     PAWL_CAP_MIN_HOLD)
+
+/* ---- Status ---- */
+
+static void set_status(struct pawli_quorum *quorum, int status, const char *detail)
+{
+    bool changed = status != quorum->status;
+
+    pawli_loop_timer_clear(quorum->loop, &quorum->startup_timer);
+    quorum->status = status;
+    (void)snprintf(quorum->detail, sizeof quorum->detail, "%s", detail);
+    if (!changed)
+        return;
+    quorum->env->state(quorum->env->arg, status, quorum->detail);
+    pawli_redlock_holds_resume(quorum);
+}
+
+/* At startup, a majority waits briefly for the other nodes, so that they are checked too. */
+static void update_status(struct pawli_quorum *quorum, bool wait_for_all)
+{
+    struct pawli_tally tally = { 0 };
+
+    for (size_t i = 0; i < quorum->n_voters; i++) {
+        const struct pawli_voter *voter = &quorum->voters[i];
+
+        if (voter->rejected != NULL) {
+            (void)snprintf(tally.detail, sizeof tally.detail,
+                           "Redlock needs independent primaries; node %zu of the URL: %s", i + 1,
+                           voter->rejected);
+            set_status(quorum, PAWL_EURL, tally.detail);
+            return;
+        }
+        (void)pawli_tally_add(&tally, voter, pawli_node_conn(pawli_voter_node(voter))->status, 0,
+                              pawli_node_detail(pawli_voter_node(voter)));
+    }
+    if (pawli_quorum_blocked_by(quorum, tally.n_errors))
+        set_status(quorum, tally.error, tally.detail);
+    else if (pawli_tally_count(&tally, 0) < quorum->majority)
+        return;
+    else if (wait_for_all && pawli_tally_count(&tally, PAWL_BUSY) > 0)
+        pawli_loop_timer_set(quorum->loop, &quorum->startup_timer,
+                             pawli_loop_now_ns(quorum->loop) + PAWLI_STRAGGLER_NS);
+    else
+        set_status(quorum, 0, "");
+}
+
+static void on_startup_timer(struct pawli_timer *timer)
+{
+    update_status(PAWLI_CONTAINER(timer, struct pawli_quorum, startup_timer), false);
+}
+
+static const char *check_independence(const struct pawli_voter *voter)
+{
+    const struct pawli_quorum *quorum = voter->quorum;
+    const struct pawli_preflight *server = pawli_node_server(pawli_voter_node(voter));
+
+    if (server->cluster)
+        return "it is a cluster node";
+    if (server->run_id[0] == '\0')
+        return "it cannot be identified, because INFO is refused or has no run_id";
+    for (size_t i = 0; i < quorum->n_voters; i++)
+        if (&quorum->voters[i] != voter &&
+            strcmp(pawli_node_server(pawli_voter_node(&quorum->voters[i]))->run_id,
+                   server->run_id) == 0)
+            return "it is the same server as another node";
+    return NULL;
+}
+
+static void on_probe_reply(struct pawli_request *req)
+{
+    struct pawli_voter *voter = PAWLI_CONTAINER(req, struct pawli_voter, probe);
+
+    pawli_redis_request_done(voter->store, req);
+    voter->probing = false;
+    voter->failing = req->reply.code < 0;
+}
+
+/* A recovery period starts when a script notices the restart. Without this request, which changes
+ * no lock, the periods of nodes that restarted while idle would all start at the next acquire. */
+static void start_recovery(struct pawli_voter *voter)
+{
+    if (voter->probing)
+        return;
+    voter->probing = true;
+    voter->probe = (struct pawli_request){ .op = PAWLI_OP_RENEW,
+                                           .key = voter->quorum->probe_key,
+                                           .done = on_probe_reply };
+    pawli_redis_send(voter->store, &voter->probe);
+}
+
+static void on_node_state(void *arg, int result, const char *detail)
+{
+    struct pawli_voter *voter = arg;
+    struct pawli_quorum *quorum = voter->quorum;
+    bool starting = quorum->status == PAWL_BUSY;
+
+    (void)detail;
+    if (quorum->closing)
+        return;
+    if (result == 0) {
+        voter->rejected = check_independence(voter);
+        if (!starting)
+            start_recovery(voter);
+        pawli_ballots_node_up(quorum);
+    } else if (result == PAWL_ENOTPRIMARY && starting) {
+        voter->rejected = "it is a replica"; /* a later demotion is an ordinary node failure */
+    }
+    update_status(quorum, starting);
+}
+
+/* One node's reconnect does not put leases in doubt, but its clock can end a vote early. */
+static void on_node_suspect(void *arg, int64_t clock_step_ms)
+{
+    const struct pawli_store_env *env = ((struct pawli_voter *)arg)->quorum->env;
+
+    if (clock_step_ms != 0)
+        env->suspect(env->arg, clock_step_ms);
+}
+
+static void on_node_log(void *arg, enum pawl_log_level level, const char *line)
+{
+    const struct pawli_store_env *env = ((struct pawli_voter *)arg)->quorum->env;
+
+    env->log(env->arg, level, line);
+}
+
+/* ---- The store ---- */
+
+static void redlock_close(struct pawli_store *store)
+{
+    struct pawli_quorum *quorum = pawli_quorum_of(store);
+
+    quorum->closing = true;
+    pawli_redlock_holds_close(quorum);
+    for (size_t i = 0; i < quorum->n_voters; i++)
+        pawli_redis_backend.close(&quorum->voters[i].store->base);
+    pawli_ballots_drop(quorum);
+    pawli_loop_timer_clear(quorum->loop, &quorum->startup_timer);
+    pawli_loop_timer_unreserve(quorum->loop);
+    pawli_map_destroy(&quorum->granted);
+    pawli_key_unref(quorum->probe_key);
+    free(quorum);
+}
+
+static int check_url(struct pawli_url *url, const struct pawl_client_options *options, char *detail,
+                     size_t detail_len)
+{
+    if (url->n_endpoints < NODES_MIN) {
+        (void)snprintf(detail, detail_len, "Redlock needs at least %d nodes, but the URL has %zu",
+                       NODES_MIN, url->n_endpoints);
+        return PAWL_EURL;
+    }
+    for (size_t i = 0; i < url->n_endpoints; i++) {
+        for (size_t j = 0; j < i; j++) {
+            if (url->endpoints[i].port != url->endpoints[j].port ||
+                strcasecmp(url->endpoints[i].host, url->endpoints[j].host) != 0)
+                continue;
+            (void)snprintf(detail, detail_len, "nodes %zu and %zu of the URL are the same server",
+                           j + 1, i + 1);
+            return PAWL_EURL;
+        }
+    }
+    if (pawli_url_take(url, "replica_acks") == NULL &&
+        (options->flags & PAWL_INTEROP_REDISSON) == 0)
+        return 0;
+    (void)snprintf(detail, detail_len,
+                   "Redlock supports neither replica_acks nor Redisson interoperation");
+    return PAWL_ENOTSUP;
+}
+
+static int add_voter(struct pawli_quorum *quorum, struct pawli_url *url, char *detail,
+                     size_t detail_len)
+{
+    struct pawli_voter *voter = &quorum->voters[quorum->n_voters];
+    struct pawli_url node_url = *url;
+    struct pawli_store *store;
+    int rc;
+
+    node_url.endpoints[0] = url->endpoints[quorum->n_voters];
+    node_url.n_endpoints = 1;
+    voter->quorum = quorum;
+    voter->env = *quorum->env;
+    voter->env.state = on_node_state;
+    voter->env.suspect = on_node_suspect;
+    voter->env.log = on_node_log;
+    voter->env.arg = voter;
+    rc = pawli_redis_backend.open(&node_url, &voter->env, detail, detail_len, &store);
+    if (rc < 0)
+        return rc;
+    memcpy(url->params, node_url.params, sizeof url->params); /* which of them were taken */
+    voter->store = pawli_redis_store_of(store);
+    quorum->base.max_lease_ms = store->max_lease_ms;
+    quorum->n_voters++;
+    return 0;
+}
+
+static int redlock_open(struct pawli_url *url, const struct pawli_store_env *env, char *detail,
+                        size_t detail_len, struct pawli_store **ret_store)
+{
+    struct pawli_quorum *quorum;
+    int rc = check_url(url, env->options, detail, detail_len);
+
+    if (rc < 0)
+        return rc;
+    quorum = calloc(1, sizeof *quorum);
+    if (quorum == NULL || pawli_loop_timer_reserve(env->loop) < 0) {
+        free(quorum);
+        return PAWL_ENOMEM;
+    }
+    quorum->base = (struct pawli_store){ .backend = &pawli_redlock_backend,
+                                         .capabilities = CAPABILITIES,
+                                         .hold_size = pawli_redlock_hold_size };
+    quorum->env = env;
+    quorum->loop = env->loop;
+    quorum->majority = url->n_endpoints / 2 + 1;
+    quorum->status = PAWL_BUSY;
+    (void)snprintf(quorum->detail, sizeof quorum->detail, "connecting to a majority of the nodes");
+    quorum->startup_timer.fire = on_startup_timer;
+    pawli_list_init(&quorum->holds);
+    pawli_list_init(&quorum->ballots);
+    pawli_map_init(&quorum->granted);
+    rc = pawli_key_new(NULL, "probe", strlen("probe"), detail, detail_len, &quorum->probe_key);
+    while (rc == 0 && quorum->n_voters < url->n_endpoints)
+        rc = add_voter(quorum, url, detail, detail_len);
+    if (rc < 0)
+        redlock_close(&quorum->base);
+    else
+        *ret_store = &quorum->base;
+    return rc;
+}
+
+static void redlock_start(struct pawli_store *store)
+{
+    const struct pawli_quorum *quorum = pawli_quorum_of(store);
+
+    for (size_t i = 0; i < quorum->n_voters; i++)
+        pawli_redis_backend.start(&quorum->voters[i].store->base);
+}
+
+static void redlock_flush(struct pawli_store *store)
+{
+    const struct pawli_quorum *quorum = pawli_quorum_of(store);
+
+    for (size_t i = 0; i < quorum->n_voters; i++)
+        pawli_redis_backend.flush(&quorum->voters[i].store->base);
+}
+
+static bool redlock_is_idle(const struct pawli_store *store)
+{
+    const struct pawli_quorum *quorum = pawli_quorum_of(store);
+
+    for (size_t i = 0; i < quorum->n_voters; i++)
+        if (!pawli_redis_backend.is_idle(&quorum->voters[i].store->base))
+            return false;
+    return true;
+}
+
+static int redlock_status(const struct pawli_store *store, char *detail, size_t detail_len)
+{
+    (void)snprintf(detail, detail_len, "%s", pawli_quorum_of(store)->detail);
+    return pawli_quorum_of(store)->status;
+}
+
+static struct pawli_store_stats redlock_stats(const struct pawli_store *store)
+{
+    const struct pawli_quorum *quorum = pawli_quorum_of(store);
+    struct pawli_store_stats total = { 0 };
+
+    for (size_t i = 0; i < quorum->n_voters; i++) {
+        struct pawli_store_stats node = pawli_redis_backend.stats(&quorum->voters[i].store->base);
+
+        total.connects += node.connects;
+        total.commands += node.commands;
+    }
+    return total;
+}
+
+static const char *const schemes[] = { "redlock", NULL };
+
+const struct pawli_backend pawli_redlock_backend = {
+    .name = "redlock",
+    .schemes = schemes,
+    .open = redlock_open,
+    .start = redlock_start,
+    .flush = redlock_flush,
+    .is_idle = redlock_is_idle,
+    .status = redlock_status,
+    .stats = redlock_stats,
+    .close = redlock_close,
+    .acquire = pawli_redlock_acquire,
+    .cancel = pawli_redlock_cancel,
+    .attach = pawli_redlock_attach,
+    .detach = pawli_redlock_detach,
+    .release = pawli_redlock_release,
+    .renew = pawli_redlock_renew,
+    .extend = pawli_redlock_extend,
+    .query = pawli_redlock_query,
+    .list = pawli_redlock_list,
+    .diagnose = pawli_redlock_diagnose,
+    .init = pawli_redlock_init,
+};

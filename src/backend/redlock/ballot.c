@@ -1,0 +1,530 @@
+/* See ballot.h. */
+#include "backend/redlock/ballot.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+#include "core/validity.h"
+
+#define RELEASE_RETRY_MAX_NS (2000 * PAWLI_NS_PER_MS)
+
+/* The ballot on one node. A release is pipelined behind the write, so that a slow node is free
+ * again before this client's next acquire reaches it. */
+struct vote {
+    struct pawli_ballot *ballot;
+    struct pawli_voter *voter;
+    struct pawli_request write; /* acquire, attach or restore */
+    struct pawli_request release;
+    bool writing;
+    bool releasing;
+    bool present;   /* the node may have the hold id, apart from a write in flight */
+    bool tombstone; /* a write got no reply and may still arrive */
+    bool counted;   /* in the tally of the release */
+    char successor_id[PAWLI_ID_LEN + 1];
+};
+
+enum state { VOTING, GRANTED, RELEASING, ENDED };
+
+struct pawli_ballot {
+    struct pawli_quorum *quorum;
+    const struct pawli_ballot_events *events;
+    struct pawli_hold *hold; /* NULL after the finished event */
+    enum state state;
+    unsigned refs;       /* one until ENDED, and one per request or renewal */
+    unsigned hold_users; /* renewals without a result, and one until the release has settled */
+    bool settled;
+    bool must_report; /* the released event is still due */
+    struct pawli_list link;
+    struct pawli_map_node granted_node;
+    struct pawli_timer timer;
+    struct pawli_tally tally; /* of the acquire, and later of the release */
+
+    struct pawli_key *key;
+    char *owner;
+    char id[PAWLI_ID_LEN + 1];
+    char exported_id[PAWLI_ID_LEN + 1];
+    uint64_t token; /* 0 until accepted */
+    int64_t lease_ms;
+    int64_t min_hold_ms;
+    int64_t sent_ns;
+    int64_t give_up_ns;
+    int64_t retry_ns;
+    struct vote votes[];
+};
+
+struct renewal_round {
+    struct pawli_ballot *ballot;
+    struct pawli_renewal *renewal; /* NULL once it has its result, and for a verification */
+    int if_released;
+    bool confirmed;
+    unsigned missing; /* bit set of the nodes that lack the hold */
+    struct pawli_grant grant;
+    struct pawli_tally tally;
+    struct renewal_request {
+        struct pawli_request req;
+        struct renewal_round *round;
+    } requests[];
+};
+
+static void send_release(struct vote *vote);
+
+/* ---- Lifetime ---- */
+
+static void ballot_unref(struct pawli_ballot *ballot)
+{
+    if (--ballot->refs > 0)
+        return;
+    pawli_loop_timer_unreserve(ballot->quorum->loop);
+    pawli_key_unref(ballot->key);
+    free(ballot);
+}
+
+static void stop_using_hold(struct pawli_ballot *ballot)
+{
+    if (--ballot->hold_users > 0)
+        return;
+    ballot->events->finished(ballot->hold);
+    ballot->hold = NULL;
+}
+
+/* Lets the hold finish, so that closing the client does not wait for a failed minority. */
+static void settle(struct pawli_ballot *ballot)
+{
+    if (ballot->settled)
+        return;
+    ballot->settled = true;
+    ballot->must_report = false;
+    stop_using_hold(ballot);
+}
+
+static void set_state(struct pawli_ballot *ballot, enum state state)
+{
+    if (ballot->state == GRANTED)
+        pawli_map_remove(&ballot->quorum->granted, &ballot->granted_node);
+    ballot->state = state;
+}
+
+static void set_timer(struct pawli_ballot *ballot, int64_t delay_ns)
+{
+    struct pawli_loop *loop = ballot->quorum->loop;
+
+    pawli_loop_timer_set(loop, &ballot->timer, pawli_loop_now_ns(loop) + delay_ns);
+}
+
+void pawli_ballot_detach(struct pawli_ballot *ballot)
+{
+    set_state(ballot, ENDED);
+    pawli_list_remove(&ballot->link);
+    pawli_loop_timer_clear(ballot->quorum->loop, &ballot->timer);
+    settle(ballot);
+    ballot_unref(ballot);
+}
+
+static struct pawli_request request_for(const struct pawli_ballot *ballot, unsigned action,
+                                        void (*done)(struct pawli_request *req))
+{
+    return (struct pawli_request){ .op = PAWLI_OP_VOTE,
+                                   .flags = action,
+                                   .key = ballot->key,
+                                   .owner = ballot->owner,
+                                   .hold_id = ballot->id,
+                                   .holder_info = ballot->quorum->env->holder_info,
+                                   .lease_ms = ballot->lease_ms,
+                                   .token = ballot->token,
+                                   .done = done };
+}
+
+/* ---- Acquire and attach ---- */
+
+static void on_write_reply(struct pawli_request *req)
+{
+    struct vote *vote = PAWLI_CONTAINER(req, struct vote, write);
+    struct pawli_ballot *ballot = vote->ballot;
+    struct pawli_quorum *quorum = ballot->quorum;
+    struct pawli_reply *reply = &req->reply;
+
+    pawli_redis_request_done(vote->voter->store, req);
+    vote->writing = false;
+    vote->voter->failing = reply->code < 0;
+    vote->tombstone |= pawl_result_class(reply->code) == PAWL_CLASS_INDETERMINATE;
+    vote->present |= reply->code == 0 || reply->code == PAWL_LOST_REVOKED || vote->tombstone;
+    if (reply->token > quorum->last_token)
+        quorum->last_token = reply->token;
+    if (req->op == PAWLI_OP_EXTEND)
+        reply->token = req->token;
+
+    if (ballot->state == VOTING && !quorum->closing) {
+        bool decided =
+            pawli_tally_add(&ballot->tally, vote->voter, reply->code, reply->token, reply->detail);
+
+        ballot->events->voted(ballot->hold, &ballot->tally, decided ? reply : NULL);
+    } else if (ballot->state == RELEASING) {
+        send_release(vote);
+    } else if (ballot->state == GRANTED && req->flags != PAWLI_VOTE_RESTORE && reply->code >= 0 &&
+               (reply->code != 0 || reply->token != ballot->token)) {
+        set_timer(ballot, PAWLI_STRAGGLER_NS);
+    }
+    ballot_unref(ballot);
+}
+
+static void send_write(struct vote *vote, const struct pawli_request *req)
+{
+    vote->write = *req;
+    vote->writing = true;
+    vote->ballot->refs++;
+    pawli_redis_send(vote->voter->store, &vote->write);
+}
+
+void pawli_ballot_acquire(struct pawli_ballot *ballot, unsigned action, uint64_t token)
+{
+    struct pawli_request req = request_for(ballot, action, on_write_reply);
+
+    req.token = token;
+    req.max_lifetime_ms = ballot->hold->max_lifetime_ms;
+    for (size_t i = 0; i < ballot->quorum->n_voters; i++)
+        send_write(&ballot->votes[i], &req);
+}
+
+void pawli_ballot_attach(struct pawli_ballot *ballot, const char *exported_id, uint64_t token)
+{
+    struct pawli_request req = request_for(ballot, 0, on_write_reply);
+
+    req.op = PAWLI_OP_EXTEND;
+    req.token = token;
+    req.old_hold_id = memcpy(ballot->exported_id, exported_id, PAWLI_ID_LEN);
+    for (size_t i = 0; i < ballot->quorum->n_voters; i++)
+        send_write(&ballot->votes[i], &req);
+}
+
+const struct pawli_tally *pawli_ballot_tally(const struct pawli_ballot *ballot)
+{
+    return &ballot->tally;
+}
+
+struct pawli_grant pawli_ballot_grant(const struct pawli_ballot *ballot,
+                                      const struct pawli_reply *majority)
+{
+    struct pawli_grant grant = { .token = majority->token,
+                                 .sent_ns = ballot->sent_ns,
+                                 .ttl_ms = ballot->lease_ms };
+
+    for (size_t i = 0; i < ballot->quorum->n_voters; i++) {
+        const struct pawli_reply *reply = &ballot->votes[i].write.reply;
+
+        if (!ballot->votes[i].writing && reply->code == 0 && reply->token == grant.token)
+            pawli_grant_limit(&grant, reply);
+    }
+    return grant;
+}
+
+int pawli_ballot_accept(struct pawli_ballot *ballot, uint64_t token)
+{
+    if (pawli_map_add(&ballot->quorum->granted, &ballot->granted_node, token) < 0)
+        return PAWL_ENOMEM;
+    ballot->state = GRANTED;
+    ballot->token = token;
+    ballot->must_report = true;
+    /* A hold on a bare majority would not survive a crash. The losers release their votes soon. */
+    if (ballot->tally.n_outcomes > 1)
+        set_timer(ballot, PAWLI_STRAGGLER_NS);
+    return 0;
+}
+
+/* ---- Renew and restore ---- */
+
+static void restore_missing(struct renewal_round *round)
+{
+    struct pawli_ballot *ballot = round->ballot;
+    struct pawli_request req = request_for(ballot, PAWLI_VOTE_RESTORE, on_write_reply);
+
+    req.lease_ms = round->grant.ttl_ms;
+    req.max_lifetime_ms = round->grant.hard_deadline_ms;
+    req.valid_until_ns = pawli_valid_until_ns(round->grant.sent_ns, req.lease_ms, req.lease_ms);
+    for (size_t i = 0; i < ballot->quorum->n_voters; i++)
+        if ((round->missing & (1u << i)) != 0 && !ballot->votes[i].writing && req.lease_ms > 0)
+            send_write(&ballot->votes[i], &req);
+    round->missing = 0;
+}
+
+static void report_renewal(struct renewal_round *round)
+{
+    struct pawli_ballot *ballot = round->ballot;
+    struct pawli_renewal *renewal = round->renewal;
+    const struct pawli_tally *tally = &round->tally;
+    size_t n_revoked = pawli_tally_count(tally, PAWL_LOST_REVOKED);
+    size_t n_lost = n_revoked + pawli_tally_count(tally, PAWL_NOT_OWNER);
+    int result;
+
+    if (round->confirmed)
+        result = 0;
+    else if (pawli_quorum_blocked_by(ballot->quorum, n_lost))
+        result = n_revoked > 0 ? PAWL_LOST_REVOKED : PAWL_LOST_TAKEN;
+    else if (tally->n_replies == ballot->quorum->n_voters)
+        result = tally->error;
+    else
+        return;
+    if (result == PAWL_LOST_TAKEN && ballot->state != GRANTED)
+        result = round->if_released;
+    round->renewal = NULL;
+    renewal->done(renewal, result, round->grant.sent_ns, result == 0 ? round->grant.ttl_ms : 0,
+                  result < 0 ? tally->detail : NULL);
+    stop_using_hold(ballot);
+}
+
+static void on_renewal_reply(struct pawli_request *req)
+{
+    struct renewal_request *request = PAWLI_CONTAINER(req, struct renewal_request, req);
+    struct renewal_round *round = request->round;
+    struct pawli_ballot *ballot = round->ballot;
+    ptrdiff_t index = request - round->requests;
+    struct vote *vote = &ballot->votes[index];
+    int code = req->reply.code;
+
+    pawli_redis_request_done(vote->voter->store, req);
+    if (code == 0)
+        pawli_grant_limit(&round->grant, &req->reply);
+    if (code == PAWL_NOT_OWNER)
+        round->missing |= 1u << index;
+    if (pawli_tally_add(&round->tally, vote->voter, code, 0, req->reply.detail) && code == 0)
+        round->confirmed = true;
+    if (round->confirmed && ballot->state == GRANTED)
+        restore_missing(round);
+    if (round->renewal != NULL)
+        report_renewal(round);
+    if (round->tally.n_replies == ballot->quorum->n_voters) {
+        free(round);
+        ballot_unref(ballot);
+    }
+}
+
+/* Without a renewal, the round only finds the nodes that lack the hold. */
+int pawli_ballot_renew(struct pawli_ballot *ballot, struct pawli_renewal *renewal, int if_released)
+{
+    struct pawli_quorum *quorum = ballot->quorum;
+    struct renewal_round *round =
+        calloc(1, sizeof *round + quorum->n_voters * sizeof *round->requests);
+
+    if (round == NULL)
+        return PAWL_ENOMEM;
+    pawli_freeze_sample(quorum->env->freeze, pawli_loop_clock(quorum->loop));
+    round->ballot = ballot;
+    round->renewal = renewal;
+    round->if_released = if_released;
+    round->grant.sent_ns = pawli_loop_now_ns(quorum->loop);
+    round->grant.ttl_ms = INT64_MAX;
+    ballot->refs++;
+    ballot->hold_users += renewal != NULL;
+    for (size_t i = 0; i < quorum->n_voters; i++) {
+        struct renewal_request *request = &round->requests[i];
+
+        request->round = round;
+        request->req = request_for(ballot, PAWLI_VOTE_RENEW, on_renewal_reply);
+        request->req.lease_ms = renewal != NULL ? renewal->lease_ms : 0;
+        pawli_redis_send(quorum->voters[i].store, &request->req);
+    }
+    return 0;
+}
+
+/* ---- Release ---- */
+
+/* Returns another hold of the same lease, or NULL. */
+static struct pawli_ballot *find_sibling(const struct pawli_ballot *ballot)
+{
+    struct pawli_map_node *node = pawli_map_first(&ballot->quorum->granted, ballot->token);
+
+    for (; node != NULL; node = pawli_map_next(node)) {
+        struct pawli_ballot *other = PAWLI_CONTAINER(node, struct pawli_ballot, granted_node);
+
+        if (strcmp(other->owner, ballot->owner) == 0 &&
+            other->key->name_len == ballot->key->name_len &&
+            memcmp(other->key->name, ballot->key->name, ballot->key->name_len) == 0)
+            return other;
+    }
+    return NULL;
+}
+
+static void count_release(struct vote *vote, int code, int hold_count)
+{
+    if (!vote->counted)
+        (void)pawli_tally_add(&vote->ballot->tally, vote->voter, code, (uint64_t)hold_count, NULL);
+    vote->counted = true;
+}
+
+/* Reports the release when a majority agrees on its result. Without agreement, it is enough that a
+ * majority no longer has the hold, once the other nodes are overdue. May end the ballot. */
+static void check_release(struct pawli_ballot *ballot, bool overdue)
+{
+    const struct pawli_quorum *quorum = ballot->quorum;
+    const struct pawli_tally *tally = &ballot->tally;
+    struct pawli_outcome removed = pawli_tally_leader(tally, 0);
+    bool lost = pawli_quorum_blocked_by(quorum, pawli_tally_count(tally, PAWL_NOT_OWNER));
+    bool in_flight = false, present = false, final;
+
+    for (size_t i = 0; i < quorum->n_voters; i++) {
+        in_flight |= ballot->votes[i].releasing || ballot->votes[i].writing;
+        present |= ballot->votes[i].present;
+    }
+    final = tally->n_replies >= quorum->majority && (overdue || !in_flight);
+    if (ballot->must_report && (lost || final || removed.votes >= quorum->majority)) {
+        struct pawli_outcome result = lost ? pawli_tally_leader(tally, PAWL_NOT_OWNER) : removed;
+
+        ballot->must_report = false;
+        ballot->events->released(ballot->hold,
+                                 !lost && result.value > 0 ? PAWL_STILL_HELD : result.code,
+                                 (int)result.value);
+    }
+    if (!in_flight && (!present || pawli_loop_now_ns(quorum->loop) >= ballot->give_up_ns))
+        pawli_ballot_detach(ballot);
+    else if (final)
+        settle(ballot);
+}
+
+static void on_release_reply(struct pawli_request *req)
+{
+    struct vote *vote = PAWLI_CONTAINER(req, struct vote, release);
+    struct pawli_ballot *ballot = vote->ballot;
+    int code = req->reply.code == PAWL_EWRONGTYPE ? PAWL_NOT_OWNER : req->reply.code;
+
+    pawli_redis_request_done(vote->voter->store, req);
+    vote->releasing = false;
+    if (code < 0 && ballot->must_report)
+        ballot->hold->events->release_failed(ballot->hold, code, req->reply.detail);
+    /* A write that was resent comes after this release. Its reply starts another one. */
+    if (code >= 0 && !vote->writing) {
+        bool replaced = req->op == PAWLI_OP_VOTE;
+
+        /* Whether the sibling is lost too is for its next renewal to find out. */
+        count_release(vote, code == PAWL_NOT_OWNER ? code : 0,
+                      replaced && code != 0 ? 1 : req->reply.count);
+        vote->present = (vote->tombstone && !req->tombstone) || (replaced && code != 0);
+        send_release(vote);
+    }
+    check_release(ballot, false);
+    ballot_unref(ballot);
+}
+
+static void send_release(struct vote *vote)
+{
+    struct pawli_ballot *ballot = vote->ballot;
+    struct pawli_ballot *sibling;
+
+    if (vote->releasing || ballot->quorum->closing)
+        return;
+    if (!vote->present && !vote->writing) {
+        count_release(vote, PAWL_NOT_OWNER, find_sibling(ballot) != NULL);
+        return;
+    }
+    /* The holds of a lease share one deadline, but may be on different majorities. That deadline
+     * may rely on this node, so the record must stay even if the sibling never reached it. */
+    sibling = vote->counted ? NULL : find_sibling(ballot);
+    vote->release = request_for(ballot, PAWLI_VOTE_REPLACE, on_release_reply);
+    if (sibling != NULL) {
+        vote->release.successor_id = memcpy(vote->successor_id, sibling->id, PAWLI_ID_LEN);
+        sibling->votes[vote - ballot->votes].present = true;
+        if (sibling->min_hold_ms < ballot->min_hold_ms)
+            sibling->min_hold_ms = ballot->min_hold_ms;
+    } else {
+        vote->release.op = PAWLI_OP_RELEASE;
+        vote->release.flags = 0;
+        vote->release.min_hold_ms = ballot->min_hold_ms;
+        vote->release.tombstone = vote->tombstone;
+    }
+    vote->releasing = true;
+    ballot->refs++;
+    pawli_redis_send(vote->voter->store, &vote->release);
+}
+
+void pawli_ballot_release(struct pawli_ballot *ballot, int64_t give_up_ns)
+{
+    if (ballot->state == GRANTED && ballot->min_hold_ms < ballot->hold->min_hold_ms)
+        ballot->min_hold_ms = ballot->hold->min_hold_ms;
+    set_state(ballot, RELEASING);
+    ballot->tally = (struct pawli_tally){ 0 };
+    ballot->give_up_ns = give_up_ns;
+    ballot->retry_ns = PAWLI_STRAGGLER_NS;
+    for (size_t i = 0; i < ballot->quorum->n_voters; i++) {
+        struct vote *vote = &ballot->votes[i];
+
+        /* An attach must arrive: the node has the hold under its exported id. */
+        if (vote->writing && vote->write.op == PAWLI_OP_VOTE &&
+            pawli_request_withdraw(&vote->write)) {
+            vote->writing = false;
+            vote->voter->store->n_requests--;
+            ballot->refs--;
+        }
+        send_release(vote);
+    }
+    set_timer(ballot, ballot->retry_ns);
+    check_release(ballot, false);
+}
+
+/* ---- Events ---- */
+
+static void on_timer(struct pawli_timer *timer)
+{
+    struct pawli_ballot *ballot = PAWLI_CONTAINER(timer, struct pawli_ballot, timer);
+
+    if (ballot->state == GRANTED) {
+        if (pawli_ballot_renew(ballot, NULL, 0) < 0)
+            set_timer(ballot, PAWLI_STRAGGLER_NS);
+        return;
+    }
+    if (pawli_loop_now_ns(ballot->quorum->loop) < ballot->give_up_ns)
+        for (size_t i = 0; i < ballot->quorum->n_voters; i++)
+            send_release(&ballot->votes[i]);
+    if (ballot->retry_ns < RELEASE_RETRY_MAX_NS)
+        ballot->retry_ns += PAWLI_STRAGGLER_NS;
+    set_timer(ballot, ballot->retry_ns);
+    check_release(ballot, true);
+}
+
+struct pawli_ballot *pawli_ballot_new(struct pawli_quorum *quorum, struct pawli_hold *hold,
+                                      const struct pawli_ballot_events *events)
+{
+    size_t owner_size = strlen(hold->owner) + 1;
+    struct pawli_key *key = pawli_key_from_name(hold->name, false);
+    struct pawli_ballot *ballot =
+        calloc(1, sizeof *ballot + quorum->n_voters * sizeof *ballot->votes + owner_size);
+
+    if (key == NULL || ballot == NULL || pawli_loop_timer_reserve(quorum->loop) < 0) {
+        pawli_key_unref(key);
+        free(ballot);
+        return NULL;
+    }
+    pawli_freeze_sample(quorum->env->freeze, pawli_loop_clock(quorum->loop));
+    ballot->quorum = quorum;
+    ballot->events = events;
+    ballot->hold = hold;
+    ballot->refs = ballot->hold_users = 1;
+    ballot->timer.fire = on_timer;
+    ballot->key = key;
+    ballot->owner = memcpy(&ballot->votes[quorum->n_voters], hold->owner, owner_size);
+    memcpy(ballot->id, hold->id, sizeof ballot->id);
+    ballot->lease_ms = hold->lease_ms;
+    ballot->sent_ns = pawli_loop_now_ns(quorum->loop);
+    for (size_t i = 0; i < quorum->n_voters; i++) {
+        ballot->votes[i].ballot = ballot;
+        ballot->votes[i].voter = &quorum->voters[i];
+    }
+    pawli_list_append(&quorum->ballots, &ballot->link);
+    return ballot;
+}
+
+void pawli_ballots_node_up(struct pawli_quorum *quorum)
+{
+    for (struct pawli_list *link = quorum->ballots.next; link != &quorum->ballots;
+         link = link->next) {
+        struct pawli_ballot *ballot = PAWLI_CONTAINER(link, struct pawli_ballot, link);
+
+        if (ballot->state != VOTING)
+            set_timer(ballot, 0);
+    }
+}
+
+void pawli_ballots_drop(struct pawli_quorum *quorum)
+{
+    struct pawli_list *link;
+
+    while ((link = pawli_list_pop(&quorum->ballots)) != NULL)
+        pawli_ballot_detach(PAWLI_CONTAINER(link, struct pawli_ballot, link));
+}

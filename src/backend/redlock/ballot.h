@@ -1,0 +1,47 @@
+/* A ballot is one hold id on all nodes: an attempt to acquire and, if a majority grants it, the
+ * hold itself. It outlives its caller for as long as a slow node may still have the id. */
+#ifndef PAWLI_REDLOCK_BALLOT_H
+#define PAWLI_REDLOCK_BALLOT_H
+
+#include "backend/redlock/quorum.h"
+
+struct pawli_ballot;
+
+struct pawli_ballot_events {
+    /* A node replied to the acquire or attach. majority is the reply that has now reached one. */
+    void (*voted)(struct pawli_hold *hold, const struct pawli_tally *tally,
+                  const struct pawli_reply *majority);
+    /* As in struct pawli_hold_events. Only for a ballot that was accepted. */
+    void (*released)(struct pawli_hold *hold, int result, int hold_count);
+    /* The ballot no longer uses the hold. */
+    void (*finished)(struct pawli_hold *hold);
+};
+
+/* Copies the hold's current id. Returns NULL if there is no memory. */
+struct pawli_ballot *pawli_ballot_new(struct pawli_quorum *quorum, struct pawli_hold *hold,
+                                      const struct pawli_ballot_events *events);
+/* Call one of these once. action is PAWLI_VOTE_ACQUIRE, _YIELD or _CONTEND. */
+void pawli_ballot_acquire(struct pawli_ballot *ballot, unsigned action, uint64_t token);
+void pawli_ballot_attach(struct pawli_ballot *ballot, const char *exported_id, uint64_t token);
+
+const struct pawli_tally *pawli_ballot_tally(const struct pawli_ballot *ballot);
+/* Returns what all nodes that gave this reply have confirmed. */
+struct pawli_grant pawli_ballot_grant(const struct pawli_ballot *ballot,
+                                      const struct pawli_reply *majority);
+/* Ends the voting with a grant. Returns 0 or PAWL_ENOMEM. */
+int pawli_ballot_accept(struct pawli_ballot *ballot, uint64_t token);
+
+/* Renews an accepted ballot on a majority, and then restores it on the nodes that lack it. If the
+ * ballot's own release overtakes the request, the result is if_released. */
+int pawli_ballot_renew(struct pawli_ballot *ballot, struct pawli_renewal *renewal, int if_released);
+
+/* Call one of these last. A release is retried on each node until give_up_ns. */
+void pawli_ballot_release(struct pawli_ballot *ballot, int64_t give_up_ns);
+void pawli_ballot_detach(struct pawli_ballot *ballot);
+
+/* Restores holds and retries releases, after a node has connected. */
+void pawli_ballots_node_up(struct pawli_quorum *quorum);
+/* Abandons all releases. The nodes must be closed already. */
+void pawli_ballots_drop(struct pawli_quorum *quorum);
+
+#endif

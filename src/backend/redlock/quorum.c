@@ -1,0 +1,105 @@
+/* See quorum.h. */
+#include "backend/redlock/quorum.h"
+
+#include <stdio.h>
+
+/* One misconfigured node must not end a wait, so temporary errors take precedence. */
+static int error_rank(int code)
+{
+    switch (pawl_result_class(code)) {
+    case PAWL_CLASS_INDETERMINATE:
+        return 3;
+    case PAWL_CLASS_RETRYABLE:
+        return 2;
+    case PAWL_CLASS_UNAVAILABLE:
+        return 1;
+    default:
+        return 0;
+    }
+}
+
+bool pawli_tally_add(struct pawli_tally *tally, const struct pawli_voter *voter, int code,
+                     uint64_t value, const char *detail)
+{
+    const struct pawli_quorum *quorum = voter->quorum;
+    struct pawli_outcome *outcome = tally->outcomes;
+    const struct pawli_outcome *end = outcome + tally->n_outcomes;
+
+    if (voter->rejected != NULL) {
+        code = PAWL_EURL;
+        detail = voter->rejected;
+    }
+    while (outcome < end && (outcome->code != code || outcome->value != value))
+        outcome++;
+    if (outcome == end)
+        tally->outcomes[tally->n_outcomes++] = (struct pawli_outcome){ code, value, 0 };
+    outcome->votes++;
+    tally->n_replies++;
+    if (code >= 0)
+        return outcome->votes == quorum->majority;
+
+    if (tally->n_errors++ == 0 || pawli_quorum_blocked_by(quorum, outcome->votes) ||
+        (error_rank(code) > error_rank(tally->error) &&
+         !pawli_quorum_blocked_by(quorum, pawli_tally_count(tally, tally->error)))) {
+        tally->error = code;
+        (void)snprintf(tally->detail, sizeof tally->detail,
+                       "no majority of %zu nodes; node %td: %s", quorum->n_voters,
+                       voter - quorum->voters + 1, detail != NULL ? detail : pawl_strerror(code));
+    }
+    return false;
+}
+
+size_t pawli_tally_count(const struct pawli_tally *tally, int code)
+{
+    size_t count = 0;
+
+    for (size_t i = 0; i < tally->n_outcomes; i++)
+        if (tally->outcomes[i].code == code)
+            count += tally->outcomes[i].votes;
+    return count;
+}
+
+struct pawli_outcome pawli_tally_leader(const struct pawli_tally *tally, int code)
+{
+    struct pawli_outcome leader = { .code = code };
+
+    for (size_t i = 0; i < tally->n_outcomes; i++)
+        if (tally->outcomes[i].code == code && tally->outcomes[i].votes > leader.votes)
+            leader = tally->outcomes[i];
+    return leader;
+}
+
+uint64_t pawli_quorum_next_token(struct pawli_quorum *quorum, uint64_t increment)
+{
+    int64_t now_ns = pawli_loop_now_ns(quorum->loop);
+    int64_t sorted_us[PAWLI_QUORUM_MAX] = { 0 };
+    size_t n = 0;
+
+    for (size_t i = 0; i < quorum->n_voters; i++) {
+        int64_t time_us = pawli_node_server_us(pawli_voter_node(&quorum->voters[i]), now_ns);
+        size_t at;
+
+        if (time_us <= 0)
+            continue;
+        for (at = n++; at > 0 && sorted_us[at - 1] > time_us; at--)
+            sorted_us[at] = sorted_us[at - 1];
+        sorted_us[at] = time_us;
+    }
+    if (n < quorum->majority)
+        return 0;
+    if (quorum->last_token < (uint64_t)sorted_us[n / 2])
+        quorum->last_token = (uint64_t)sorted_us[n / 2];
+    quorum->last_token += increment;
+    return quorum->last_token;
+}
+
+void pawli_grant_limit(struct pawli_grant *grant, const struct pawli_reply *reply)
+{
+    if (reply->ttl_ms < grant->ttl_ms)
+        grant->ttl_ms = reply->ttl_ms;
+    if (grant->hold_count == 0 || reply->count < grant->hold_count)
+        grant->hold_count = reply->count;
+    if (reply->hard_deadline_ms > 0 &&
+        (grant->hard_deadline_ms == 0 || reply->hard_deadline_ms < grant->hard_deadline_ms))
+        grant->hard_deadline_ms = reply->hard_deadline_ms;
+}

@@ -1,0 +1,92 @@
+/* The nodes of a Redlock store, and how their replies are counted. */
+#ifndef PAWLI_REDLOCK_QUORUM_H
+#define PAWLI_REDLOCK_QUORUM_H
+
+#include "backend/redis/store.h"
+
+#define PAWLI_QUORUM_MAX PAWLI_URL_ENDPOINTS_MAX
+
+/* Once a majority has replied, the other nodes get this long, in case their replies matter. */
+#define PAWLI_STRAGGLER_NS (100 * PAWLI_NS_PER_MS)
+
+/* One independent server, reached through a standalone Redis store. */
+struct pawli_voter {
+    struct pawli_quorum *quorum;
+    struct pawli_store_env env;
+    struct pawli_redis_store *store;
+    const char *rejected; /* why the server must not be in the URL, or NULL */
+    bool failing;         /* its last reply to an acquire was an error */
+    bool probing;
+    struct pawli_request probe;
+};
+
+struct pawli_quorum {
+    struct pawli_store base;
+    const struct pawli_store_env *env;
+    struct pawli_loop *loop;
+    size_t n_voters;
+    size_t majority; /* of the configured nodes, reachable or not */
+    struct pawli_voter voters[PAWLI_QUORUM_MAX];
+
+    int status; /* as the backend's status function returns it */
+    char detail[PAWLI_REDIS_DETAIL];
+    struct pawli_timer startup_timer;
+    bool closing;
+    struct pawli_key *probe_key;
+
+    uint64_t last_token; /* the highest that this client has proposed or seen */
+    struct pawli_list holds;
+    struct pawli_list ballots;
+    struct pawli_map granted; /* ballots, by token */
+};
+
+/* Replies agree if they have the same code and value. */
+struct pawli_outcome {
+    int code;
+    uint64_t value;
+    size_t votes;
+};
+
+/* The replies to one request that was sent to all nodes. Starts as zero. */
+struct pawli_tally {
+    size_t n_replies; /* including errors */
+    size_t n_errors;
+    size_t n_outcomes;
+    struct pawli_outcome outcomes[PAWLI_QUORUM_MAX];
+    int error;                       /* what to report if there is no majority; 0 without errors */
+    char detail[PAWLI_REDIS_DETAIL]; /* explains error */
+};
+
+static inline struct pawli_quorum *pawli_quorum_of(const struct pawli_store *store)
+{
+    return (struct pawli_quorum *)store;
+}
+
+static inline struct pawli_node *pawli_voter_node(const struct pawli_voter *voter)
+{
+    return voter->store->topology->ops->primary(voter->store->topology, 0);
+}
+
+/* Counts a node's reply, at most once per node. Returns true if a majority has now given this
+ * reply. Errors, and all replies of a rejected node, never form a majority. */
+bool pawli_tally_add(struct pawli_tally *tally, const struct pawli_voter *voter, int code,
+                     uint64_t value, const char *detail);
+/* Returns the number of replies with this code. */
+size_t pawli_tally_count(const struct pawli_tally *tally, int code);
+/* Returns the most frequent reply with this code, which has no votes if there was none. */
+struct pawli_outcome pawli_tally_leader(const struct pawli_tally *tally, int code);
+
+/* True if the other nodes are too few for a majority. */
+static inline bool pawli_quorum_blocked_by(const struct pawli_quorum *quorum, size_t n_nodes)
+{
+    return quorum->n_voters - n_nodes < quorum->majority;
+}
+
+/* Returns a new token: the median of the nodes' clocks in microseconds, or the last token if that
+ * is higher, plus increment. Returns 0 until a majority of the clocks is known. */
+uint64_t pawli_quorum_next_token(struct pawli_quorum *quorum, uint64_t increment);
+
+/* Limits a grant to what one more node has confirmed. */
+void pawli_grant_limit(struct pawli_grant *grant, const struct pawli_reply *reply);
+
+#endif
