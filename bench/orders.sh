@@ -49,7 +49,7 @@ here=$(dirname -- "$(readlink -f -- "$0")")
 program=${PAWL_ORDERS:-$here/../build/bin/pawl-orders}
 [ -x "$program" ] || fail "$program is not built; run ./dev build"
 command -v wrk >/dev/null || fail "wrk is not installed"
-# Redis listens in it: such a path may have 107 bytes, and in a URL no blank, as that of TMPDIR may.
+# Prefer /tmp to TMPDIR: the Redis socket needs a short path without spaces.
 dir=$(mktemp -d /tmp/pawl-bench.XXXXXX 2>/dev/null || mktemp -d) || fail "no temporary folder"
 pids=''
 

@@ -88,6 +88,7 @@ def print_instructions(options, store):
     curl = "curl --noproxy '*' -s" if proxied else "curl -s"
     order = """-H 'Content-Type: application/json' -d '{"orderId":"1001","userId":"u001"}'"""
     print(f"Three order services share port {port}. Their own ports are {port + 1} to {port + 3}.",
+          f"Demo page: http://127.0.0.1:{port}/",
           f"Logs and PIDs: {RUN_DIR}",
           f"Lock store: {store.url}",
           "Try next:",

@@ -1,46 +1,26 @@
-/* app.h: what one running instance consists of. */
+/* The state that all request threads share. */
 #ifndef ORDERS_APP_H
 #define ORDERS_APP_H
 
-#include "config.h"
-#include "http.h"
-#include "mailbox.h"
-#include "metrics.h"
-#include "store.h"
+#include <stdatomic.h>
 
 #include <pawl.h>
 
-#include <event2/event.h>
-
-struct submit;
+#include "outcome.h"
+#include "settings.h"
 
 struct app {
-    struct config config;
-    struct event_base *base;
-    struct mailbox *mailbox;
-    struct http *http;
-    struct store *store;
-    struct pawl_client *pawl;
-    struct event *pawl_event;
-    struct metrics metrics;
-    struct submit *submits; /* every submission that is not finished */
-    size_t n_submits;
-    size_t n_waiting; /* of these, before their grant */
-    size_t n_held;    /* and inside the protected section */
-    size_t n_jobs;    /* other database jobs and probes that are under way */
-    int stopping;
+    struct settings settings;
+    struct pawl_client *pawl; /* one client serves all threads */
+    struct db_pool *db;
+
+    atomic_bool stopping;
+    int stopping_fd; /* becomes readable after stopping is set */
+
+    atomic_uint n_requests; /* API requests in progress */
+    atomic_uint n_waiting;  /* those that wait for a lock */
+    atomic_ullong n_submits[N_OUTCOMES];
+    atomic_ullong n_slow_holds;
 };
-
-/* routes.c */
-void routes_handle(void *arg, struct web *web);
-
-/* submit.c: POST /api/order/submit */
-void submit_begin(struct app *app, struct web *web);
-/* TERM came: whoever waits for a lock is sent away, whoever holds one finishes. */
-void submit_stop_waiting(struct app *app);
-
-/* health.c */
-void health_alive(struct app *app, struct web *web);
-void health_ready(struct app *app, struct web *web);
 
 #endif

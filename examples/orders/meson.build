@@ -1,37 +1,17 @@
-# The order API. A sample, so it is not installed.
-event_extra_dep = dependency('libevent_extra', version: '>= 2.1.12')
+# The order service. It is an example, so it is not installed.
 sqlite_dep = dependency('sqlite3', version: '>= 3.34')
-jansson_dep = dependency('jansson', version: '>= 2.13')
+postgres_dep = dependency('libpq', required: get_option('postgres'))
+
+orders_static = custom_target('orders_static',
+  input: ['static/index.html', 'static/demo.css', 'static/demo.js', 'static/openapi.json'],
+  output: 'static_files.c',
+  command: embed_files)
 
 pawl_orders = executable('pawl-orders',
-  'config.c',
-  'health.c',
-  'http.c',
-  'http_chunks.c',
-  'http_conn.c',
-  'http_listen.c',
-  'http_scan.c',
-  'log.c',
-  'mailbox.c',
-  'main.c',
-  'metrics.c',
-  'order_json.c',
-  'problem.c',
-  'request_id.c',
-  'routes.c',
-  'sqlite_file.c',
-  'store.c',
-  'store_sqlite.c',
-  'submit.c',
-  'submit_end.c',
-  'submit_section.c',
+  'acquire.c', 'main.c', 'metrics.c', 'order.c', 'outcome.c', 'routes.c', 'settings.c', 'submit.c',
+  'db/orders.c', 'db/pool.c', 'db/sqlite.c', postgres_dep.found() ? 'db/postgres.c' : [],
+  orders_static,
+  c_args: postgres_dep.found() ? '-DWITH_POSTGRES' : [],
   build_rpath: programs_rpath,
-  dependencies: [
-    libpawl_dep,
-    event_core_dep,
-    event_extra_dep,
-    sqlite_dep,
-    jansson_dep,
-    threads_dep,
-  ])
+  dependencies: [libpawl_dep, http_dep, sqlite_dep, postgres_dep])
 programs += pawl_orders

@@ -1,48 +1,34 @@
-/* order.h: an order as a request names it and as the API prints it. */
+/* An order and its JSON form. Thread-safe. */
 #ifndef ORDERS_ORDER_H
 #define ORDERS_ORDER_H
 
-#include "problem.h"
-
-#include <stddef.h>
+#include <stdbool.h>
 #include <stdint.h>
 
-#define ORDER_ID_MAX 64 /* bytes of an order id, user id or SKU */
-#define ORDER_QUANTITY_MAX 1000
-#define ORDER_DEFAULT_SKU "default"
+#include <jansson.h>
+
+#include "outcome.h"
+
+#define ID_SIZE 129 /* bytes, including the NUL */
+/* The characters of instance names and request ids, which need no escaping anywhere. */
+#define NAME_CHARACTERS "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789._:-"
 
 struct order {
-    char order_id[ORDER_ID_MAX + 1];
-    char user_id[ORDER_ID_MAX + 1];
-    char sku[ORDER_ID_MAX + 1];
-    int quantity;
-    /* Known once it is made: */
-    int64_t token;         /* fencing token under which it was written; 0 without a lock */
-    int64_t created_us;    /* wall clock */
-    char instance[64 + 1]; /* who wrote it */
+    char id[ID_SIZE], user_id[ID_SIZE], sku[ID_SIZE];
+    int64_t quantity;
+    /* The fencing token, instance and Unix time of the request that created the order. */
+    int64_t token;
+    char instance[ID_SIZE];
+    int64_t created_us;
 };
 
-#define ORDER_DETAIL_MAX 256
+/* Copies @text if it is a valid id: 1 to 128 bytes of UTF-8 without control characters. */
+bool id_copy(char id[ID_SIZE], const char *text, size_t len);
 
-/* What is wrong with a body. */
-struct order_fault {
-    enum problem problem;
-    char field[ORDER_ID_MAX + 1];  /* "": none in particular */
-    char detail[ORDER_DETAIL_MAX]; /* the value and its rule */
-};
+/* Parses a request body. On BAD_JSON or BAD_FIELD, adds the explanation to the object @problem. */
+enum outcome order_parse(const char *body, size_t len, struct order *ret_order, json_t *problem);
 
-/* Is @text 1 to ORDER_ID_MAX characters of A-Z a-z 0-9 . _ : - ? "." and ".." are none: clients
- * take them out of a path, so GET would never find them. */
-int order_name_ok(const char *text, size_t len);
-
-/* Read the body of a submission. Returns 0 and fills *ret_order, or -1 and fills *ret_fault. */
-int order_parse(const char *body, size_t len, struct order *ret_order,
-                struct order_fault *ret_fault);
-
-/* Answer texts; each gives a string: free(). NULL without memory. */
-char *order_print_done(const struct order *order, enum lang lang, int duplicate,
-                       const char *served_by, const char *request_id);
-char *order_print(const struct order *order);
-char *stock_print(const char *sku, int64_t quantity);
+/* Returns a new object, or NULL if memory runs out. */
+json_t *order_to_json(const struct order *order);
 
 #endif

@@ -1,175 +1,251 @@
-/* routes.c: which path and method is answered by what; the small GETs are answered here. */
-#include "app.h"
+/* Maps requests to handlers, and their outcomes to replies. */
+#include "routes.h"
 
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <strings.h>
+#include <sys/random.h>
 
-struct route {
-    const char *path; /* ends in '/': a prefix that one name follows */
-    const char *label;
-    const char *method; /* "GET" means HEAD as well */
-    void (*handle)(struct app *app, struct web *web, const char *name);
+#include "db/orders.h"
+#include "metrics.h"
+#include "submit.h"
+#include "support/log.h"
+
+#define DEMO_WORK_MAX_MS 50
+
+extern const struct http_file static_files[];
+
+struct call {
+    struct http_request *request;
+    char request_id[65];
+    char parameter[ID_SIZE]; /* the id at the end of the path */
+    json_t *reply;           /* an object that the handler fills */
 };
 
-/* A GET that waits for the database. */
-struct lookup {
-    struct app *app;
-    struct web *web;
-    struct store_job job;
-};
-
-static void on_lookup(struct store_job *job)
+/* Does nothing if @text is NULL. */
+static void reply_set(struct call *call, const char *name, const char *text)
 {
-    struct lookup *lookup = job->arg;
-    struct problem_extra extra = { .detail = job->why };
-    int is_order = job->verb == STORE_GET_ORDER;
-
-    if (job->result == STORE_OK && is_order)
-        http_reply_json(lookup->web, 200, order_print(&job->order));
-    else if (job->result == STORE_OK)
-        http_reply_json(lookup->web, 200, stock_print(job->order.sku, job->quantity));
-    else if (job->result == STORE_NOT_FOUND)
-        http_reply_problem(lookup->web, is_order ? PROBLEM_NO_ORDER : PROBLEM_NO_SKU, NULL);
-    else
-        http_reply_problem(lookup->web, PROBLEM_DB_DOWN, &extra);
-    lookup->app->n_jobs--;
-    free(lookup);
+    json_object_set_new(call->reply, name, json_string(text));
 }
 
-static void look_up(struct app *app, struct web *web, enum store_verb verb, const char *name)
+static void reply_describe(struct app *app, struct call *call, enum outcome outcome)
 {
-    struct lookup *lookup;
-    char *field;
+    reply_set(call, "message",
+              outcome_message(outcome, http_header(call->request, "Accept-Language")));
+    reply_set(call, "servedBy", app->settings.instance);
+    reply_set(call, "requestId", call->request_id);
+}
 
-    if (!order_name_ok(name, strlen(name))) {
-        http_reply_problem(web, verb == STORE_GET_ORDER ? PROBLEM_NO_ORDER : PROBLEM_NO_SKU, NULL);
-        return;
+/* Accepts application/json, text/json and application/NAME+json, with any parameters. */
+static bool is_json(const char *type)
+{
+    size_t len = type == NULL ? 0 : strcspn(type, "; \t");
+
+    return len > 5 && strchr("/+", type[len - 5]) != NULL &&
+           strncasecmp(type + len - 4, "json", 4) == 0;
+}
+
+static enum outcome read_submission(struct app *app, struct call *call, struct submission *s)
+{
+    struct http_request *request = call->request;
+    const char *demo_work = http_query(request, "workMs");
+    int demo_work_ms = 0;
+
+    *s = (struct submission){ .request_id = call->request_id,
+                              .socket = request->socket,
+                              .received_us = unix_time_us() };
+    if (!is_json(http_header(request, "Content-Type")))
+        return UNSUPPORTED_MEDIA_TYPE;
+    if (demo_work != NULL && !parse_int(demo_work, 0, DEMO_WORK_MAX_MS, &demo_work_ms)) {
+        reply_set(call, "field", "workMs");
+        reply_set(call, "detail", "workMs must be an integer from 0 to 50");
+        return BAD_FIELD;
     }
-    lookup = calloc(1, sizeof *lookup);
-    if (lookup == NULL) {
-        http_reply_problem(web, PROBLEM_OVERLOADED, NULL);
-        return;
+    s->work_ms = app->settings.work_ms + demo_work_ms;
+    enum outcome outcome = order_parse(request->body, request->body_len, &s->order, call->reply);
+    (void)snprintf(s->order.instance, sizeof s->order.instance, "%s", app->settings.instance);
+    (void)snprintf(s->lock_name, sizeof s->lock_name, LOCK_PREFIX "%s", s->order.id);
+    return outcome;
+}
+
+static enum outcome post_submit(struct app *app, struct call *call)
+{
+    struct submission s;
+    enum outcome outcome = read_submission(app, call, &s);
+
+    if (outcome != SUCCESS)
+        return outcome;
+    outcome = app->settings.no_lock ? submit_order_without_lock(app, &s) : submit_order(app, &s);
+    if (s.leave_us - s.enter_us > (int64_t)app->settings.expected_hold_ms * 1000)
+        app->n_slow_holds++;
+
+    /* A client that retries after a lost reply must learn that its order exists, or it would order
+     * again under a new id. Orders never change, so reading one needs no lock. */
+    if (outcome == ORDER_IN_PROGRESS || outcome == LOCK_UNAVAILABLE ||
+        outcome == DATABASE_UNAVAILABLE) {
+        enum outcome found = db_find_duplicate(app->db, &s.order);
+        if (found == DUPLICATE || found == ORDER_CONFLICT)
+            outcome = found;
     }
-    lookup->app = app;
-    lookup->web = web;
-    lookup->job.verb = verb;
-    lookup->job.done = on_lookup;
-    lookup->job.arg = lookup;
-    field = verb == STORE_GET_ORDER ? lookup->job.order.order_id : lookup->job.order.sku;
-    memcpy(field, name, strlen(name) + 1);
-    app->n_jobs++;
-    store_ask(app->store, &lookup->job);
+    if (outcome != SUCCESS && outcome != DUPLICATE) {
+        reply_set(call, "orderId", s.order.id);
+        reply_set(call, "detail", s.detail);
+        return outcome;
+    }
+    reply_describe(app, call, outcome);
+    json_object_set_new(call->reply, "duplicate", json_boolean(outcome == DUPLICATE));
+    json_object_update_new(call->reply, order_to_json(&s.order));
+    if (s.enter_us != 0)
+        json_object_set_new(call->reply, "section",
+                            json_pack("{sI sI sI sI}", "token", (json_int_t)s.token, "receivedUs",
+                                      (json_int_t)s.received_us, "enterUs", (json_int_t)s.enter_us,
+                                      "leaveUs", (json_int_t)s.leave_us));
+    return outcome;
 }
 
-static void get_order(struct app *app, struct web *web, const char *name)
+static enum outcome get_order(struct app *app, struct call *call)
 {
-    look_up(app, web, STORE_GET_ORDER, name);
+    struct order order;
+    enum outcome outcome = db_get_order(app->db, call->parameter, &order);
+
+    if (outcome == SUCCESS)
+        json_object_update_new(call->reply, order_to_json(&order));
+    return outcome;
 }
 
-static void get_stock(struct app *app, struct web *web, const char *name)
+static enum outcome get_stock(struct app *app, struct call *call)
 {
-    look_up(app, web, STORE_GET_STOCK, name);
+    int64_t quantity;
+    enum outcome outcome = db_get_stock(app->db, call->parameter, &quantity);
+
+    if (outcome == SUCCESS) {
+        reply_set(call, "sku", call->parameter);
+        json_object_set_new(call->reply, "quantity", json_integer(quantity));
+    }
+    return outcome;
 }
 
-static void get_metrics(struct app *app, struct web *web, const char *name)
+static enum outcome get_health(struct app *app, struct call *call)
 {
-    size_t len = 0;
-    char *text = metrics_print(app, &len);
+    (void)app;
+    reply_set(call, "status", "alive");
+    return SUCCESS;
+}
 
-    (void)name;
+/* Takes a real lock: a store can be reachable and still reject writes. No order has an empty id. */
+static enum outcome get_readiness(struct app *app, struct call *call)
+{
+    struct pawl_lock_options options = PAWL_LOCK_OPTIONS_INIT;
+    PAWL_SCOPED struct pawl_lock *lock = NULL;
+
+    options.wait_ms = 0; /* PAWL_BUSY is fine: another probe is running */
+    if (app->stopping)
+        return SHUTTING_DOWN;
+    if (pawl_lock_acquire(app->pawl, LOCK_PREFIX, strlen(LOCK_PREFIX), &options, &lock) < 0) {
+        reply_set(call, "detail", pawl_error_detail());
+        return LOCK_UNAVAILABLE;
+    }
+    reply_set(call, "status", "ready");
+    return db_probe(app->db);
+}
+
+static enum outcome get_metrics(struct app *app, struct call *call)
+{
+    char *text = metrics_format(app);
+
     if (text == NULL)
-        http_reply_problem(web, PROBLEM_INTERNAL, NULL);
-    else
-        http_reply(web, 200, "text/plain; version=0.0.4; charset=utf-8", text, len, NULL, NULL);
+        return OVERLOADED;
+    http_reply(call->request, 200, "text/plain; version=0.0.4; charset=utf-8", text, strlen(text));
     free(text);
+    return SUCCESS;
 }
 
-static void get_alive(struct app *app, struct web *web, const char *name)
-{
-    (void)name;
-    health_alive(app, web);
-}
-
-static void get_ready(struct app *app, struct web *web, const char *name)
-{
-    (void)name;
-    health_ready(app, web);
-}
-
-/* "application/json", with parameters or without. */
-static int is_json(const char *type)
-{
-    static const char json[] = "application/json";
-    size_t len = sizeof json - 1;
-
-    return type != NULL && strncasecmp(type, json, len) == 0 &&
-           (type[len] == '\0' || strchr("; \t", type[len]) != NULL);
-}
-
-/* Compressed JSON is another type to us. */
-static int is_plain(const char *coding)
-{
-    return coding == NULL || coding[0] == '\0' || strcasecmp(coding, "identity") == 0;
-}
-
-static void post_submit(struct app *app, struct web *web, const char *name)
-{
-    const char *type = http_header(web, "Content-Type");
-    const char *coding = http_header(web, "Content-Encoding");
-    struct problem_extra extra = { 0 };
-    char detail[200];
-
-    (void)name;
-    if (is_json(type) && is_plain(coding)) {
-        submit_begin(app, web);
-        return;
-    }
-    snprintf(detail, sizeof detail, "Content-Type: %.60s; Content-Encoding: %.60s",
-             type == NULL ? "(none)" : type, coding == NULL ? "(none)" : coding);
-    extra.detail = detail;
-    http_reply_problem(web, PROBLEM_MEDIA_TYPE, &extra);
-}
-
-static const struct route routes[] = {
-    { "/api/order/submit", "submit", "POST", post_submit },
-    { "/api/order/", "order", "GET", get_order },
-    { "/api/stock/", "stock", "GET", get_stock },
-    { "/healthz", "healthz", "GET", get_alive },
-    { "/readyz", "readyz", "GET", get_ready },
-    { "/metrics", "metrics", "GET", get_metrics },
+static const struct route {
+    const char *method;
+    const char *path; /* if it ends with '/', a parameter follows */
+    enum outcome (*handler)(struct app *app, struct call *call);
+    bool limited; /* counts toward --max-requests */
+} routes[] = {
+    { "POST", "/api/order/submit", post_submit, true }, { "GET", "/api/order/", get_order, true },
+    { "GET", "/api/stock/", get_stock, true },          { "GET", "/healthz", get_health, false },
+    { "GET", "/readyz", get_readiness, false },         { "GET", "/metrics", get_metrics, false },
 };
 
-/* The name after a prefix, "" after a whole path; NULL: another route. */
-static const char *match(const struct route *route, const char *path)
+/* Like ASP.NET Core, ignores letter case and a trailing slash. */
+static const struct route *find_route(const char *path, char parameter[ID_SIZE])
 {
-    size_t len = strlen(route->path);
+    size_t len = strlen(path);
 
-    if (strncmp(path, route->path, len) != 0)
-        return NULL;
-    if (route->path[len - 1] != '/')
-        return path[len] == '\0' ? path + len : NULL;
-    return path[len] != '\0' && strchr(path + len, '/') == NULL ? path + len : NULL;
+    len -= len > 0 && path[len - 1] == '/';
+    for (size_t i = 0; i < sizeof routes / sizeof routes[0]; i++) {
+        size_t n = strlen(routes[i].path);
+
+        if (len >= n && strncasecmp(path, routes[i].path, n) == 0 &&
+            (path[n - 1] == '/' ? id_copy(parameter, path + n, len - n) : len == n))
+            return &routes[i];
+    }
+    return NULL;
 }
 
-void routes_handle(void *arg, struct web *web)
+static enum outcome run_route(struct app *app, struct call *call, const struct route *route)
 {
-    struct app *app = arg;
-    const char *name = NULL;
-    size_t i;
+    enum outcome outcome = OVERLOADED;
 
-    for (i = 0; i < sizeof routes / sizeof routes[0] && name == NULL; i++)
-        name = match(&routes[i], web->path);
-    if (name == NULL) {
-        http_reply_problem(web, PROBLEM_NOT_FOUND, NULL);
+    if (strcmp(call->request->method, route->method) != 0)
+        return METHOD_NOT_ALLOWED;
+    if (!route->limited)
+        return route->handler(app, call);
+    if (++app->n_requests <= (unsigned)app->settings.max_requests)
+        outcome = app->stopping ? SHUTTING_DOWN : route->handler(app, call);
+    app->n_requests--;
+    if (route->handler == post_submit)
+        app->n_submits[outcome]++;
+    return outcome;
+}
+
+/* Uses the W3C trace id, or else X-Request-Id, or else a random id. */
+static void choose_request_id(struct call *call)
+{
+    const char *trace = http_header(call->request, "traceparent");
+    const char *given = http_header(call->request, "X-Request-Id");
+    unsigned long long random_id = 0;
+
+    if (trace != NULL && sscanf(trace, "%*2[0-9a-f]-%32[0-9a-f]", call->request_id) == 1)
         return;
+    if (given != NULL && sscanf(given, "%64[" NAME_CHARACTERS "]", call->request_id) == 1)
+        return;
+    (void)!getrandom(&random_id, sizeof random_id, 0);
+    (void)snprintf(call->request_id, sizeof call->request_id, "%016llx", random_id);
+}
+
+void handle_request(void *arg, struct http_request *request)
+{
+    if (http_reply_file(request, static_files))
+        return;
+
+    struct app *app = arg;
+    json_auto_t *reply = json_object();
+    struct call call = { .request = request, .reply = reply };
+    choose_request_id(&call);
+
+    const struct route *route = find_route(request->path, call.parameter);
+    enum outcome outcome = route == NULL ? NOT_FOUND : run_route(app, &call, route);
+    const struct outcome_info *info = &outcomes[outcome];
+
+    if (info->status != 200) { /* RFC 9457 */
+        reply_describe(app, &call, outcome);
+        json_object_update_new(
+            reply, json_pack("{ss+ ss si ss}", "type", "urn:pawl-orders:", info->code, "title",
+                             info->english, "status", (int)info->status, "code", info->code));
     }
-    i--;
-    web->route = routes[i].label;
-    if (strcmp(web->method, routes[i].method) == 0 ||
-        (web->is_head && strcmp(routes[i].method, "GET") == 0))
-        routes[i].handle(app, web, name);
-    else
-        http_reply_method(web, routes[i].method[0] == 'G' ? "GET, HEAD" : "POST");
+    if (json_object_size(reply) > 0)
+        http_reply_json(request, info->status, json_incref(reply));
+    http_reply_header(request, "X-Request-Id", call.request_id);
+    if (outcome == METHOD_NOT_ALLOWED)
+        http_reply_header(request, "Allow", route->method);
+    if (info->status == 503 || outcome == ORDER_IN_PROGRESS || outcome == TOO_MANY_WAITING)
+        http_reply_header(request, "Retry-After", "1");
+    /* The next connection may reach another instance on the shared port. */
+    if (outcome == OVERLOADED || http_query(request, "workMs") != NULL)
+        http_reply_header(request, "Connection", "close");
 }

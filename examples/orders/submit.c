@@ -1,238 +1,137 @@
-/* submit.c: the life of one submission: lock, inner lock, work, transaction, answer, release.
- *
- * One object and one state, moved on by completions on the loop; no thread waits for anything.
- *
- *   LOCKING ──► ENTERING ──► WORKING ──► STORING ──► LEAVING ──► freed
- *      │ busy, gone, down │ refused   │ lost      │
- *      └──────────────────┴───────────┴───────────┴─► answered with a problem on the way out
- *
- * Who is refused since the lock is busy or down is LOOKING first: the order may be there already.
- *
- * Without a lock (no-lock, unsafe) it begins at WORKING or READING. What happens to the database is
- * the store's affair; what HTTP looks like is http.c's. */
+/* Start here: how a request handler uses a distributed lock so that an order is created once. */
 #include "submit.h"
 
-#include "clock.h"
-#include "log.h"
-
+#include <inttypes.h>
+#include <poll.h>
 #include <stdio.h>
-#include <stdlib.h>
 #include <string.h>
 
-static void refuse_acquire(struct submit *s, int result)
-{
-    enum problem problem = PROBLEM_LOCK_DOWN;
-    const char *detail;
+#include "acquire.h"
+#include "db/orders.h"
+#include "support/log.h"
 
-    if (result == PAWL_BUSY || result == PAWL_TIMEOUT)
-        problem = PROBLEM_IN_PROGRESS;
-    else if (result == PAWL_CANCELED)
-        problem = s->client_gone ? PROBLEM_GONE : PROBLEM_STOPPING;
-    else if (result == PAWL_ECLOSED)
-        problem = PROBLEM_STOPPING;
-    else if (result == PAWL_EQUEUEFULL)
-        problem = PROBLEM_QUEUE_FULL;
-    else if (pawl_result_class(result) == PAWL_CLASS_USAGE && result != PAWL_EWRONGTYPE)
-        problem = PROBLEM_INTERNAL;
-    if (result < 0)
-        log_line(LOG_WARN, "acquire order=%s owner=%s result=%s detail=%s", s->order.order_id,
-                 submit_owner(s), pawl_result_name(result), pawl_error_detail());
-    detail = result < 0 ? pawl_strerror(result) : NULL;
-    if (evtimer_pending(s->timer, NULL)) { /* for a client that has hung up */
-        evtimer_del(s->timer);
-        s->app->metrics.hangups_waiting++;
-    }
-    if (problem == PROBLEM_IN_PROGRESS || problem == PROBLEM_LOCK_DOWN)
-        submit_look(s, problem, detail);
-    else
-        submit_refuse(s, problem, detail);
+static struct pawl_owner *new_owner(const struct submission *s);
+static enum outcome place_order(struct app *app, struct submission *s,
+                                const struct pawl_owner *owner);
+static enum outcome do_work(const struct submission *s, struct pawl_lock *lock);
+static void log_enter(struct submission *s, const char *owner, uint64_t token);
+static void log_leave(struct submission *s, const char *owner, enum outcome outcome);
+
+static void free_owner(struct pawl_owner **owner)
+{
+    pawl_owner_free(*owner);
 }
 
-static int ask_lock(struct submit *s, pawl_acquire_cb cb)
+/* POST /api/order/submit. The returned outcome becomes the reply. */
+enum outcome submit_order(struct app *app, struct submission *s)
 {
-    const struct config *config = &s->app->config;
+    /* 1. Create an owner for this request. With a user id as the owner, a double click would
+     *    re-enter the lock instead of waiting for it. */
+    __attribute__((cleanup(free_owner))) struct pawl_owner *owner = new_owner(s);
+    if (owner == NULL)
+        return OVERLOADED;
+
+    /* 2. Acquire "order:<id>". The watchdog renews the lease, and every return releases it. */
+    PAWL_SCOPED struct pawl_lock *lock = NULL;
+    int rc = acquire_while_connected(app, s->socket, s->lock_name, owner, &lock);
+    if (rc == PAWL_BUSY || rc == PAWL_TIMEOUT)
+        return ORDER_IN_PROGRESS; /* 409 */
+    if (rc != PAWL_OK)
+        return acquire_failure(app, rc, &s->detail); /* 503: never continue without the lock */
+
+    /* 3. The critical section: one request per order at a time, across all instances. */
+    log_enter(s, pawl_owner_text(owner), pawl_lock_token(lock));
+    enum outcome outcome = place_order(app, s, owner);
+    log_leave(s, pawl_owner_text(owner), outcome);
+    return outcome;
+}
+
+/* The business function takes the lock itself, so it does not depend on its callers for safety.
+ * Here the owner already holds the lock, and re-enters it without waiting. */
+static enum outcome place_order(struct app *app, struct submission *s,
+                                const struct pawl_owner *owner)
+{
     struct pawl_lock_options options = PAWL_LOCK_OPTIONS_INIT;
+    options.owner = owner;
 
-    options.owner = s->owner;
-    options.lease_ms = config->lease_ms;
-    options.wait_ms = config->wait_ms;
-    options.max_hold_ms = config->max_hold_ms;
-    options.grace_ms = config->grace_ms;
-    if (s->outer == NULL) { /* the outer hold's notices are enough */
-        options.on_event = submit_on_event;
-        options.on_event_arg = s;
+    PAWL_SCOPED struct pawl_lock *lock = NULL;
+    int rc = pawl_lock_acquire(app->pawl, s->lock_name, strlen(s->lock_name), &options, &lock);
+    if (rc != PAWL_OK)
+        return rc > 0 ? LOCK_LOST : acquire_failure(app, rc, &s->detail);
+
+    enum outcome outcome = do_work(s, app->settings.ignore_loss ? NULL : lock);
+    if (outcome != SUCCESS)
+        return outcome;
+
+    /* The process can be paused right here until its lease expires. The database therefore checks
+     * the lock's fencing token, and rejects the write if a newer holder came first. */
+    return db_create_order(app->db, &s->order, lock);
+}
+
+/* Stands in for slow work such as a payment. Stops as soon as @lock (optional) is lost. */
+static enum outcome do_work(const struct submission *s, struct pawl_lock *lock)
+{
+    if (s->work_ms > 0) {
+        struct pollfd lost = { lock == NULL ? -1 : pawl_lock_fd(lock), POLLIN, 0 };
+        (void)poll(&lost, 1, s->work_ms);
     }
-    return pawl_lock_acquire_async(s->app->pawl, s->key, strlen(s->key), &options, cb, s,
-                                   &s->acquire_id);
-}
-
-static void on_inner(void *arg, int result, struct pawl_lock *lock)
-{
-    struct submit *s = arg;
-
-    s->inner = lock;
-    if (submit_is_lost(s))
-        submit_refuse_lost(s);
-    else if (result == 0)
-        submit_work(s);
-    else if (result > 0)
-        submit_refuse(s, PROBLEM_LOCK_LOST, pawl_strerror(result)); /* somebody else has it */
-    else
-        refuse_acquire(s, result);
-}
-
-/* A function that protects itself, called by one that already has: it takes the lock of the order
- * again, with the owner that was passed down to it, and gets it at once. */
-static void section_inner(struct submit *s)
-{
-    int rc;
-
-    submit_move(s, ENTERING);
-    rc = ask_lock(s, on_inner);
-    if (rc != 0)
-        refuse_acquire(s, rc);
-}
-
-static void enter(struct submit *s)
-{
-    s->granted_us = clock_run_us();
-    s->is_held = 1;
-    if (evtimer_pending(s->timer, NULL)) { /* for a client that has hung up */
-        evtimer_del(s->timer);
-        s->app->metrics.hangups_held++;
+    switch (lock == NULL ? PAWL_OK : pawl_lock_check(lock)) {
+    case PAWL_OK:
+    case PAWL_UNCONFIRMED: /* the fencing token decides */
+        return SUCCESS;
+    case PAWL_EXPIRING:
+    case PAWL_LOST_MAX_HOLD:
+        return MAX_HOLD_REACHED;
+    default:
+        return LOCK_LOST;
     }
-    s->app->n_waiting--;
-    s->app->n_held++;
-    metrics_hist_add(&s->app->metrics.wait, s->granted_us - s->asked_us);
-    log_line(LOG_INFO, "enter order=%s user=%s owner=%s token=%lld request=%s waited_ms=%lld",
-             s->order.order_id, s->order.user_id, submit_owner(s), (long long)s->job.claim.token,
-             s->web->request_id, (long long)((s->granted_us - s->asked_us) / 1000));
 }
 
-static void on_outer(void *arg, int result, struct pawl_lock *lock)
+/* An owner is random. Its label only tells operators who holds the lock. */
+static struct pawl_owner *new_owner(const struct submission *s)
 {
-    struct submit *s = arg;
+    struct pawl_owner *owner = NULL;
+    char label[2 * ID_SIZE];
 
-    if (result != 0) {
-        refuse_acquire(s, result);
-        return;
+    (void)snprintf(label, sizeof label, "%s/%s", s->order.user_id, s->request_id);
+    if (pawl_owner_new(label, &owner) == PAWL_EOWNER) /* the user id does not fit in a label */
+        (void)pawl_owner_new(s->request_id, &owner);
+    return owner;
+}
+
+/* verify.sh draws its timeline from these two log lines. */
+static void log_enter(struct submission *s, const char *owner, uint64_t token)
+{
+    s->token = token;
+    s->enter_us = s->order.created_us = unix_time_us();
+    log_line(LOG_INFO,
+             "enter order=%s user=%s owner=%s token=%" PRIu64 " request=%s waited_ms=%.3f",
+             s->order.id, s->order.user_id, owner, token, s->request_id,
+             (double)(s->enter_us - s->received_us) / 1000);
+}
+
+static void log_leave(struct submission *s, const char *owner, enum outcome outcome)
+{
+    s->leave_us = unix_time_us();
+    log_line(LOG_INFO, "leave order=%s user=%s owner=%s token=%" PRIu64 " held_ms=%.3f outcome=%s",
+             s->order.id, s->order.user_id, owner, s->token,
+             (double)(s->leave_us - s->enter_us) / 1000, outcomes[outcome].code);
+}
+
+/* For comparison. --no-lock leaves only the database's guards. --unsafe is the classic bug: check,
+ * work, then write, while other requests do the same. */
+enum outcome submit_order_without_lock(struct app *app, struct submission *s)
+{
+    bool unsafe = app->settings.unsafe;
+    int64_t stock = 0;
+
+    log_enter(s, s->request_id, 0);
+    enum outcome outcome = unsafe ? db_unsafe_check(app->db, &s->order, &stock) : SUCCESS;
+    if (outcome == SUCCESS) {
+        (void)do_work(s, NULL);
+        outcome = unsafe ? db_unsafe_write(app->db, &s->order, stock - s->order.quantity)
+                         : db_create_order(app->db, &s->order, NULL);
     }
-    s->outer = lock;
-    s->job.claim.token = (int64_t)pawl_lock_token(lock);
-    enter(s);
-    section_inner(s);
-}
-
-/* A client that goes away before its turn gives up its place; after its grant the order is
- * finished: stopping half way would be worse than an order that nobody waited for. */
-void submit_give_up(struct submit *s)
-{
-    s->app->metrics.hangups_waiting++;
-    s->client_gone = 1;
-    pawl_cancel(s->app->pawl, s->acquire_id);
-}
-
-/* It may have closed its sending side alone and read on, as ncat does at the end of its input: a
- * lock that is free is granted within this moment. */
-static void on_hangup(void *arg)
-{
-    const struct timeval moment = { 0, 250000 };
-    struct submit *s = arg;
-
-    log_line(LOG_INFO, "hangup order=%s owner=%s state=%s", s->order.order_id, submit_owner(s),
-             submit_state_name(s));
-    if (s->state == LOOKING && !s->is_held)
-        s->app->metrics.hangups_waiting++;
-    else if (s->state != LOCKING)
-        s->app->metrics.hangups_held++;
-    else if (evtimer_add(s->timer, &moment) < 0)
-        submit_give_up(s);
-}
-
-void submit_stop_waiting(struct app *app)
-{
-    struct submit *s;
-
-    /* Completions come later, by dispatch: the list does not change under this loop. */
-    for (s = app->submits; s != NULL; s = s->next)
-        if (s->state == LOCKING)
-            pawl_cancel(app->pawl, s->acquire_id);
-}
-
-/* For people who look at the lock: who it is for and which request, cut to what fits. The owner
- * itself is random: a client's retry is another request and must not re-enter. */
-static void put_label(char *label, size_t size, const char *user_id, const char *request_id)
-{
-    size_t len = strlen(user_id), rest = strlen(request_id);
-
-    if (rest > size - len - 2)
-        rest = size - len - 2;
-    memcpy(label, user_id, len);
-    label[len] = '/';
-    memcpy(label + len + 1, request_id, rest);
-    label[len + 1 + rest] = '\0';
-}
-
-static struct submit *submit_new(struct app *app, struct web *web, const struct order *order)
-{
-    char label[PAWL_LABEL_MAX + 1];
-    struct submit *s = calloc(1, sizeof *s);
-
-    if (s == NULL)
-        return NULL;
-    s->timer = evtimer_new(app->base, submit_on_timer, s);
-    put_label(label, sizeof label, order->user_id, web->request_id);
-    if (s->timer == NULL || pawl_owner_new(label, &s->owner) != 0) {
-        if (s->timer != NULL)
-            event_free(s->timer);
-        free(s);
-        return NULL;
-    }
-    s->app = app;
-    s->web = web;
-    s->order = *order;
-    s->asked_us = clock_run_us();
-    s->loss_mail.run = submit_on_loss;
-    snprintf(s->key, sizeof s->key, "order:%s", order->order_id);
-    s->next = app->submits;
-    if (s->next != NULL)
-        s->next->prev = s;
-    app->submits = s;
-    app->n_submits++;
-    app->n_waiting++;
-    return s;
-}
-
-void submit_begin(struct app *app, struct web *web)
-{
-    struct order_fault fault;
-    struct problem_extra extra = { 0 };
-    struct order order;
-    struct submit *s;
-    int rc;
-
-    if (order_parse(web->body, web->body_len, &order, &fault) < 0) {
-        extra.field = fault.field[0] == '\0' ? NULL : fault.field;
-        extra.detail = fault.detail;
-        app->metrics.outcome[fault.problem]++;
-        http_reply_problem(web, fault.problem, &extra);
-        return;
-    }
-    s = app->stopping ? NULL : submit_new(app, web, &order);
-    if (s == NULL) {
-        http_reply_problem(web, app->stopping ? PROBLEM_STOPPING : PROBLEM_OVERLOADED, NULL);
-        return;
-    }
-    http_watch_hangup(web, on_hangup, s);
-    if (app->config.unsafe) {
-        enter(s);
-        submit_read_unsafe(s);
-    } else if (app->config.no_lock) {
-        enter(s);
-        submit_work(s);
-    } else {
-        rc = ask_lock(s, on_outer);
-        if (rc != 0)
-            refuse_acquire(s, rc);
-    }
+    log_leave(s, s->request_id, outcome);
+    return outcome;
 }

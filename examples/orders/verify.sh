@@ -1,6 +1,6 @@
 #!/bin/sh
-# verify.sh: 20 clients submit the same order at once over three instances; then the instances'
-# logs tell whether the protected sections came strictly one after the other.
+# Submits one order 20 times at once to three instances, and checks in their logs that no two
+# critical sections overlapped.
 set -u
 
 usage()
@@ -9,13 +9,12 @@ usage()
 usage: verify.sh [--unsafe] [--requests N] [--work-ms N]
        verify.sh --port N --logs FOLDER [--requests N]
 
-Starts a private redis-server and three pawl-orders on one shared port, submits one order N (20)
-times at once, and reads the logs: one order made, stock down by one, no two sections at a time.
-  --unsafe  three instances without a lock and without a guard: shows the overselling
-  --port, --logs  use instances that run already, for example those of ./dev run: its port, and the
-            folder in which it keeps the logs orders-1.log, orders-2.log, ...
-  --work-ms  how long each section works (20; with --unsafe 300, so that slow clients meet too)
-Exit code: 0 as it should be (with --unsafe: it was oversold), 1 not so, 2 could not run.
+Starts a private Redis and three pawl-orders on one port, and submits one order N (20) times at
+once. Checks that one order is created, one item is sold, and no critical sections overlap.
+  --unsafe        disable the lock and the database guards, to show overselling
+  --port, --logs  use running instances; for ./dev run, pass --port 5000 --logs .run
+  --work-ms       work in each critical section (default 20, or 300 with --unsafe)
+Exit status: 0 verified (with --unsafe: oversold), 1 not verified, 2 could not run.
 TEXT
 }
 
@@ -37,7 +36,7 @@ while [ $# -gt 0 ]; do
         [ $# -gt 1 ] || fail "$1 needs a value"
         case $1,$2 in
         --logs,*) ;;
-        *, | *,0* | *,*[!0-9]*) fail "$1: '$2' is no number above 0" ;;
+        *, | *,0* | *,*[!0-9]*) fail "$1: '$2' is not a positive integer" ;;
         esac
         case $1 in
         --requests) requests=$2 ;;
@@ -59,7 +58,7 @@ while [ $# -gt 0 ]; do
     shift
 done
 { [ -z "$port" ] && [ -z "$logs" ]; } || { [ -n "$port" ] && [ -n "$logs" ]; } ||
-    fail "--port and --logs go together"
+    fail "--port and --logs must be used together"
 
 if [ -z "$work_ms" ]; then
     work_ms=20
@@ -68,7 +67,7 @@ fi
 
 here=$(dirname -- "$(readlink -f -- "$0")")
 program=${PAWL_ORDERS:-$here/../../build/bin/pawl-orders}
-# Redis listens in it: such a path may have 107 bytes, and in a URL no blank, as that of TMPDIR may.
+# Prefer /tmp to TMPDIR: the Redis socket needs a short path without spaces.
 dir=$(mktemp -d /tmp/pawl-verify.XXXXXX 2>/dev/null || mktemp -d) || fail "no temporary folder"
 pids=''
 
@@ -111,7 +110,7 @@ start_instance()
 # The first instance takes any free port; the others share it.
 start_all()
 {
-    # Settings of the user's own instances, such as a log-file or a password, are not for these.
+    # Ignore settings that are meant for the user's own instances.
     for name in $(env | sed -n 's/^\(PAWL_ORDERS_[A-Z_]*\)=.*/\1/p'); do
         unset "$name"
     done
@@ -120,7 +119,7 @@ start_all()
         fail "there is no redis-server and no valkey-server; run ./dev install"
     cli=$(command -v redis-cli || command -v valkey-cli) ||
         fail "there is no redis-cli and no valkey-cli; run ./dev install"
-    # Redis 7.2 and later end if the user's locale, which ssh may have brought, is not installed.
+    # Redis 7.2 and later exit if the user's locale is not installed.
     LC_ALL=C "$server" --port 0 --unixsocket "$dir/redis.sock" --save '' --appendonly no \
         --dir "$dir" >"$dir/redis.log" 2>&1 &
     pids=$!
@@ -144,7 +143,7 @@ submit_all()
     n=0
     while [ $n -lt "$requests" ]; do
         n=$((n + 1))
-        curl --noproxy '*' -s -o "$dir/answer-$n" -H 'Content-Type: application/json' \
+        curl --noproxy '*' -s -o "$dir/reply-$n" -H 'Content-Type: application/json' \
             -d "{\"orderId\":\"$order\",\"userId\":\"u001\"}" \
             "http://127.0.0.1:$port/api/order/submit" &
         clients="$clients $!"
@@ -154,12 +153,12 @@ submit_all()
     done
 }
 
-# Out of a log line: microseconds, instance, enter or leave, owner, token, outcome.
+# Fields of a log line: microseconds, instance, enter or leave, owner, token, outcome.
 line_start="s/^[^ ]* us=\([0-9]*\) INFO \([^ ]*\)"
 line_end="user=[^ ]* owner=\([^ ]*\) token=\([0-9]*\)"
 
-# The sections of one order as a time line; the exit code says whether two overlapped.
-time_line()
+# Draw the order's critical sections. Fail if any overlap or are missing.
+timeline()
 {
     read_enter="$line_start enter order=$order $line_end .*/\1 \2 enter \3 \4/p"
     outcome=".*outcome=\([^ ]*\)"
@@ -197,30 +196,30 @@ time_line()
 [ -r "$logs/orders-1.log" ] || fail "there is no orders-1.log in $logs"
 order=verify-$$-$(date +%s)
 before=$(stock)
-[ -n "$before" ] || fail "no answer from port $port"
+[ -n "$before" ] || fail "no reply from port $port"
 submit_all
 after=$(stock)
-made=$(cat "$dir"/answer-* | grep -o '"duplicate":false' | wc -l)
-repeats=$(cat "$dir"/answer-* | grep -o '"duplicate":true' | wc -l)
+created=$(cat "$dir"/reply-* | grep -o '"duplicate":false' | wc -l)
+duplicates=$(cat "$dir"/reply-* | grep -o '"duplicate":true' | wc -l)
 
 echo "order $order, submitted $requests times at once on port $port:"
 serial=yes
-time_line || serial=no
-echo "answers: $made made the order, $repeats were told it is a duplicate"
+timeline || serial=no
+echo "replies: $created created, $duplicates duplicates"
 echo "stock: $before before, $after after"
 
 if [ -n "$unsafe" ]; then
     sold=$((before - after))
-    if [ "$made" -gt 1 ]; then
-        echo "OVERSOLD: one order was made $made times, and the stock went down by $sold"
+    if [ "$created" -gt 1 ]; then
+        echo "OVERSOLD: one order was created $created times, and the stock went down by $sold"
         exit 0
     fi
     echo "not oversold this time; try more --requests or a longer --work-ms"
     exit 1
 fi
-if [ "$serial" = yes ] && [ "$made" -eq 1 ] && [ $((made + repeats)) -eq "$requests" ] &&
+if [ "$serial" = yes ] && [ "$created" -eq 1 ] && [ $((created + duplicates)) -eq "$requests" ] &&
     [ $((before - after)) -eq 1 ]; then
-    echo "VERIFIED: one order, one piece, $requests sections strictly one after the other"
+    echo "VERIFIED: one order, one item sold, $requests critical sections with no overlap"
     exit 0
 fi
 echo "FAILED"

@@ -8,27 +8,16 @@ fuzz_cli = static_library('fuzz_cli', cli_sources, cli_texts, commit_c,
   include_directories: include_directories('../../cli'),
   dependencies: [libpawl_internal_dep, support_dep, jansson_dep])
 
-fuzz_orders = static_library('fuzz_orders',
-  '../../examples/orders/config.c', '../../examples/orders/http.c',
-  '../../examples/orders/http_chunks.c', '../../examples/orders/http_conn.c',
-  '../../examples/orders/http_listen.c', '../../examples/orders/http_scan.c',
-  '../../examples/orders/log.c',
-  '../../examples/orders/order_json.c', '../../examples/orders/problem.c',
-  '../../examples/orders/request_id.c',
-  dependencies: [libpawl_internal_dep, support_dep, jansson_dep, event_core_dep, event_extra_dep])
-
 # name: [libraries, extra sources]
 fuzz_targets = {
   'args': [[fuzz_cli], []],
   'client': [[fake_redis], sim_world],
   'doctor': [[], []],
-  'http': [[fuzz_orders], []],
   'key': [[], []],
-  'order': [[fuzz_orders], []],
+  'order': [[], ['../../examples/orders/order.c']],
   'peer': [[], ['peer_world.c']],
   'reply': [[], []],
-  'request': [[fuzz_orders], []],
-  'settings': [[fuzz_cli, fuzz_orders], []],
+  'settings': [[fuzz_cli], []],
   'url': [[fuzz_cli], []],
 }
 

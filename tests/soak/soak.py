@@ -87,9 +87,10 @@ def sample_processes(pids):
             status = dict(line.split(":", 1) for line in file)
         row[f"rss {name}"] = int(status["VmRSS"].split()[0]) / 1024
         # Connections are spread randomly over the services, so only the sum is stable.
-        group = "fds orders" if name.startswith("orders") else f"fds {name}"
-        row[group] = row.get(group, 0) + len(os.listdir(f"/proc/{pid}/fd"))
-        row[f"threads {name}"] = int(status["Threads"])
+        group = "orders" if name.startswith("orders") else name
+        for column, count in ((f"fds {group}", len(os.listdir(f"/proc/{pid}/fd"))),
+                              (f"threads {group}", int(status["Threads"]))):
+            row[column] = row.get(column, 0) + count
     return row
 
 

@@ -1,16 +1,11 @@
 #!/usr/bin/env python3
 """Tests the soak rules on synthetic records: they detect leaks and slowdowns, and ignore noise."""
-import os
 import random
-import sys
+import unittest
 import xml.dom.minidom
 
-SOURCE = os.environ.get("PAWL_SOURCE") or os.path.dirname(
-    os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
-sys.path.append(os.path.join(SOURCE, "tests", "orders"))
-import orders_harness as harness  # noqa: E402
-import plot  # noqa: E402
-import verdict  # noqa: E402
+import plot
+import verdict
 
 HOURS = 0.75
 

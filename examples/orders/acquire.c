@@ -1,0 +1,88 @@
+/* A blocking acquire cannot be canceled, so a request that must wait uses the asynchronous API. */
+#include "acquire.h"
+
+#include <poll.h>
+#include <string.h>
+#include <sys/eventfd.h>
+#include <unistd.h>
+
+#include "support/log.h"
+
+struct wait {
+    int done_fd;
+    int result;
+    struct pawl_lock *lock;
+};
+
+static void on_acquired(void *arg, int result, struct pawl_lock *lock)
+{
+    struct wait *wait = arg;
+
+    if (result < 0)
+        log_line(LOG_WARN, "acquire failed: %s", pawl_error_detail());
+    wait->result = result;
+    wait->lock = lock;
+    (void)!write(wait->done_fd, &(uint64_t){ 1 }, sizeof(uint64_t));
+}
+
+static int wait_for_lock(struct app *app, int socket, const char *name,
+                         const struct pawl_lock_options *options, struct pawl_lock **ret_lock)
+{
+    struct wait wait = { .done_fd = eventfd(0, EFD_CLOEXEC) };
+    struct pollfd events[] = {
+        { wait.done_fd, POLLIN, 0 },
+        { socket, POLLRDHUP, 0 },
+        { app->stopping_fd, POLLIN, 0 },
+    };
+    uint64_t id, done;
+
+    if (wait.done_fd < 0)
+        return PAWL_ESYSTEM;
+    int rc =
+        pawl_lock_acquire_async(app->pawl, name, strlen(name), options, on_acquired, &wait, &id);
+    if (rc == PAWL_OK) {
+        if (poll(events, 3, -1) < 0 || events[0].revents == 0)
+            (void)pawl_cancel(app->pawl, id);
+        while (read(wait.done_fd, &done, sizeof done) < 0) /* the callback always runs */
+            continue;
+        *ret_lock = wait.lock;
+        rc = wait.result;
+    }
+    (void)close(wait.done_fd);
+    return rc;
+}
+
+int acquire_while_connected(struct app *app, int socket, const char *name,
+                            const struct pawl_owner *owner, struct pawl_lock **ret_lock)
+{
+    struct pawl_lock_options options = PAWL_LOCK_OPTIONS_INIT;
+
+    /* Try once first: an order whose lock is free never competes with waiters for capacity. */
+    options.owner = owner;
+    options.wait_ms = 0;
+    int rc = pawl_lock_acquire(app->pawl, name, strlen(name), &options, ret_lock);
+    if (rc == PAWL_OK || app->settings.wait_ms == 0)
+        return rc;
+
+    options.wait_ms = app->settings.wait_ms;
+    bool admitted = ++app->n_waiting <= (unsigned)app->settings.max_requests * 3 / 4;
+    rc = admitted ? wait_for_lock(app, socket, name, &options, ret_lock) : PAWL_ESYSTEM;
+    app->n_waiting--;
+    return rc;
+}
+
+enum outcome acquire_failure(const struct app *app, int result, const char **ret_detail)
+{
+    *ret_detail = pawl_strerror(result);
+    switch (result) {
+    case PAWL_CANCELED:
+        return app->stopping ? SHUTTING_DOWN : CLIENT_GONE;
+    case PAWL_EQUEUEFULL:
+        return TOO_MANY_WAITING;
+    case PAWL_ESYSTEM:
+    case PAWL_ENOMEM:
+        return OVERLOADED;
+    default:
+        return LOCK_UNAVAILABLE;
+    }
+}

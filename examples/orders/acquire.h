@@ -1,0 +1,16 @@
+/* Waits for a lock on behalf of an HTTP client. Thread-safe. */
+#ifndef ORDERS_ACQUIRE_H
+#define ORDERS_ACQUIRE_H
+
+#include "app.h"
+
+/* Like pawl_lock_acquire(). Also returns PAWL_CANCELED if the peer closes @socket or the service
+ * stops during the wait, and PAWL_ESYSTEM if this instance has too many waiters. Another thread
+ * must run pawl_client_dispatch(). */
+int acquire_while_connected(struct app *app, int socket, const char *name,
+                            const struct pawl_owner *owner, struct pawl_lock **ret_lock);
+
+/* Converts the result of a failed acquire. Sets *@ret_detail to a static explanation. */
+enum outcome acquire_failure(const struct app *app, int result, const char **ret_detail);
+
+#endif
