@@ -4,7 +4,7 @@
 
 #include "order.h"
 
-#define EXIT_USAGE 64
+#define EXIT_USAGE 2
 #define STOCK_MAX 64
 
 struct settings {

@@ -1,242 +1,97 @@
-"""What the tests of the order API share: a private Redis, instances on free ports, requests.
-
-Everything that is started dies with the test (PR_SET_PDEATHSIG) and is ended by its process id;
-every folder is temporary. Nothing sleeps where it can wait for a condition."""
+"""Runs instances of the order service and sends requests to them."""
+import collections
+import contextlib
 import http.client
 import json
 import os
 import re
-import resource
-import shutil
-import signal
-import subprocess
-import sys
-import tempfile
-import threading
-import unittest
+import socket
+from pathlib import Path
 
-sys.path.append(os.path.realpath(os.path.join(__file__, "../../lib")))
+from cases import BUILD, PATIENCE, await_true
+from stores.base import Member, free_port
 
-import cases  # noqa: E402
-from cases import BUILD, PATIENCE, SOURCE, await_true, die_with_parent  # noqa: E402,F401
-from redis_server import RedisServer, free_port  # noqa: E402,F401
-
-PROGRAM = os.environ.get("PAWL_ORDERS") or os.path.join(BUILD, "examples", "orders",
-                                                        "pawl-orders")
+PROGRAM = os.environ.get("PAWL_ORDERS") or os.path.join(BUILD, "examples/orders/pawl-orders")
 JSON = {"Content-Type": "application/json"}
+SUBMIT = "/api/order/submit"
 
 
-# Who started the tests may have had it ignored (nohup does), and an instance would inherit that.
-signal.signal(signal.SIGHUP, signal.SIG_DFL)
-
-
-def is_sanitized():
-    """Sanitizers keep freed memory: its size says nothing then."""
-    with open(PROGRAM, "rb") as program:
-        text = program.read()
-    return b"__asan_init" in text or b"__tsan_init" in text
-
-
-class Redis(RedisServer):
-    def command(self, *words):
-        """The reply as Python: text, int, None or list. None as well while the server is down."""
-        try:
-            with self.client(timeout=5) as client:
-                return as_text(client.command(*words))
-        except OSError:
-            return None
-
-
-def as_text(reply):
-    if isinstance(reply, list):
-        return [as_text(part) for part in reply]
-    return reply.decode("utf-8", "replace") if isinstance(reply, bytes) else reply
-
-
-class Answer:
-    def __init__(self, status, headers, body):
-        self.status = status
-        self.headers = headers
-        self.body = body
-
+class Reply(collections.namedtuple("Reply", "status body headers")):
     @property
     def json(self):
         return json.loads(self.body)
 
     @property
-    def code(self):
-        return self.json.get("code")
-
-    def __repr__(self):
-        return f"<{self.status} {self.body[:300]!r}>"
-
-
-def fetch(port, method, path, body=None, headers=None, timeout=None):
-    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=timeout or PATIENCE)
-    try:
-        connection.request(method, path, body=body, headers=headers or {})
-        reply = connection.getresponse()
-        return Answer(reply.status, reply.headers, reply.read())
-    finally:
-        connection.close()
+    def outcome(self):
+        """Either "created", "duplicate", or a status and code such as "409 out_of_stock"."""
+        if self.status == 200:
+            return "duplicate" if self.json["duplicate"] else "created"
+        return f"{self.status} {self.json['code']}"
 
 
-class Instance:
-    """One pawl-orders. within: words before the command, which end in an exec of it."""
+def read_reply(connection):
+    """Read one reply from a socket, and close it."""
+    with connection, http.client.HTTPResponse(connection) as response:
+        response.begin()
+        return Reply(response.status, response.read(), response.headers)
 
-    def __init__(self, folder, redis, name, *args, port=0, env=None, nofile=None, within=()):
-        self.nofile = nofile
-        self.name = name
-        self.db = os.path.join(folder, "orders.db")
-        self.log_path = os.path.join(folder, name + ".log")
-        self.command = [*within, PROGRAM, "--port", str(port), "--own-port", "0",
-                        "--url", redis.url,
-                        "--db", self.db, "--instance", name, *[str(a) for a in args]]
-        self.env = env
-        self.start()
 
-    def start(self):
-        with open(self.log_path, "ab") as log:
-            self.process = subprocess.Popen(
-                self.command, stdout=subprocess.PIPE, stderr=log, preexec_fn=self.prepare,
-                env=dict(os.environ, **(self.env or {})))
-        line = self.process.stdout.readline().decode()
-        found = re.search(r" port=(\d+) own-port=(\d+) ", line)
-        if not found:
-            self.process.wait()
-            raise AssertionError(f"{self.name} did not start: {line!r} {self.log()[-2000:]}")
-        self.shared_port = int(found.group(1))
-        self.port = int(found.group(2))
+class Instance(Member):
+    """One pawl-orders process. Requests go to its own port."""
 
-    def prepare(self):
-        die_with_parent()
-        os.setsid()  # as a service: without a terminal, also if the tests have one
-        if self.nofile:
-            resource.setrlimit(resource.RLIMIT_NOFILE, (self.nofile, self.nofile))
+    def __init__(self, folder, url, name, *args, env=None):
+        self.name, self.port = name, free_port()
+        super().__init__(
+            [PROGRAM, "--port", 0, "--own-port", self.port, "--url", url, "--instance", name,
+             "--db", Path(folder, "orders.db"), *args], Path(folder, f"{name}.log"),
+            lambda: f" pid={self.pid}\n" in self.output(), env)
 
-    def log(self):
-        with open(self.log_path, encoding="utf-8", errors="replace") as log:
-            return log.read()
+    def output(self):
+        return self.log.read_text("utf-8", "replace")
 
-    def get(self, path, **kwargs):
-        return fetch(self.port, "GET", path, **kwargs)
+    def request(self, method, path, body=None, headers=JSON):
+        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=PATIENCE)
+        with contextlib.closing(connection):
+            connection.request(method, path, body, headers)
+            response = connection.getresponse()
+            return Reply(response.status, response.read(), response.headers)
 
-    def submit(self, order, user="u001", headers=None, timeout=None, **fields):
-        body = json.dumps(dict({"orderId": order, "userId": user}, **fields))
-        return fetch(self.port, "POST", "/api/order/submit", body, dict(JSON, **(headers or {})),
-                     timeout)
+    def get(self, path):
+        return self.request("GET", path)
+
+    def send_raw(self, text):
+        connection = socket.create_connection(("127.0.0.1", self.port), PATIENCE)
+        connection.sendall(text.encode())
+        return connection
+
+    def send(self, order, **fields):
+        """Submit an order without waiting. Pass the returned socket to read_reply()."""
+        body = json.dumps({"orderId": str(order), "userId": "u001", **fields})
+        return self.send_raw(f"POST {SUBMIT} HTTP/1.1\r\nHost: t\r\nContent-Length: {len(body)}\r\n"
+                             f"Content-Type: application/json\r\n\r\n{body}")
+
+    def submit(self, order, **fields):
+        return read_reply(self.send(order, **fields))
 
     def stock(self, sku="default"):
-        return self.get("/api/stock/" + sku).json["quantity"]
+        return self.get(f"/api/stock/{sku}").json["quantity"]
 
     def metric(self, name):
-        for line in self.get("/metrics").body.decode().splitlines():
-            if line.startswith(name + " "):
-                return float(line.split()[-1])
-        return 0.0
+        text = self.get("/metrics").body.decode()
+        return float(re.search(rf"^{re.escape(name)} (\S+)$", text, re.M)[1])
 
-    def entered(self, order, times=1):
-        """Wait until the order's section was entered so often."""
-        return await_true(lambda: self.log().count(f" enter order={order} ") >= times,
-                          f"{order} enters {self.name}")
+    def await_metric(self, name, value):
+        await_true(lambda: self.metric(name) == value, f"{name} is {value}")
 
-    def send_signal(self, number):
-        self.process.send_signal(number)
-
-    def is_running(self):
-        return self.process.poll() is None
-
-    def kill(self):
-        if self.process.poll() is None:
-            self.process.kill()
-        self.process.wait()
-        self.process.stdout.close()
+    def hold(self, order):
+        """Like send(), but returns once the order's --work-ms has begun."""
+        before = self.metric("pawl_client_reentries_total")
+        connection = self.send(order)
+        self.await_metric("pawl_client_reentries_total", before + 1)
+        return connection
 
     def end(self):
-        """TERM; it must end well, which also asks a sanitizer for its opinion."""
-        if self.process.poll() is not None:
-            self.process.stdout.close()
-            return
-        self.process.send_signal(signal.SIGCONT)
-        try:
-            code = self.terminate()
-        except subprocess.TimeoutExpired:
-            self.kill()
-            raise AssertionError(f"{self.name} does not end:\n{self.log()[-3000:]}") from None
-        self.process.stdout.close()
-        if code != 0:
-            raise AssertionError(f"{self.name} ended with {code}:\n{self.log()[-3000:]}")
-
-    def terminate(self, limit=None):
-        """TERM, then its exit code."""
-        self.process.send_signal(signal.SIGTERM)
-        return self.process.wait(limit or PATIENCE)
-
-
-SECTION = re.compile(r"us=(\d+) INFO (\S+) (enter|leave) order=(\S+) .*? ?token=(\d+)(.*)")
-
-
-def sections(instances, order=None):
-    """Every (enter_us, leave_us, instance, order, token, rest of the leave line), by time."""
-    events = []
-    for instance in instances:
-        for line in instance.log().splitlines():
-            found = SECTION.search(line)
-            if found and (order is None or found.group(4) == order):
-                events.append((int(found.group(1)), found.group(2), found.group(3),
-                               found.group(4), int(found.group(5)), found.group(6)))
-    whole, begun = [], {}
-    for us, name, what, about, token, rest in sorted(events):
-        if what == "enter":
-            begun[name, about, token] = us
-        elif (name, about, token) in begun:
-            whole.append((begun.pop((name, about, token)), us, name, about, token, rest))
-    return sorted(whole)
-
-
-def in_parallel(calls):
-    """Run all calls at once; their results in order. An exception stands for its result."""
-    results = [None] * len(calls)
-    gate = threading.Barrier(len(calls))
-
-    def run(i):
-        gate.wait()
-        try:
-            results[i] = calls[i]()
-        except Exception as error:  # a cut connection is a result here
-            results[i] = error
-
-    threads = [threading.Thread(target=run, args=(i,)) for i in range(len(calls))]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
-    return results
-
-
-class Case(unittest.TestCase):
-    """A test with a private Redis (self.redis) and a folder of its own."""
-
-    def setUp(self):
-        self.folder = tempfile.mkdtemp(prefix="pawl-orders-")
-        self.addCleanup(shutil.rmtree, self.folder, True)
-        self.redis = self.enterContext(Redis())
-        self.instances = []
-
-    def instance(self, *args, name=None, **kwargs):
-        name = name or "t%d" % (len(self.instances) + 1)
-        made = Instance(self.folder, self.redis, name, *args, **kwargs)
-        self.instances.append(made)
-        self.addCleanup(made.end)
-        return made
-
-    def lock_is_free(self, order, limit=None):
-        await_true(lambda: self.redis.command("EXISTS", "order:" + order) == 0,
-                   f"the lock of {order} is free", limit)
-
-    def assert_problem(self, answer, status, code):
-        self.assertEqual(answer.status, status, answer)
-        self.assertEqual(answer.headers["Content-Type"], "application/problem+json", answer)
-        self.assertEqual(answer.code, code, answer)
-        self.assertTrue(answer.json["message"], answer)
-        self.assertEqual(answer.json["status"], status, answer)
+        """Require a clean shutdown, unless the test has killed the process."""
+        if process := self.process:
+            self.terminate()
+            assert process.returncode == 0, self.output()[-3000:]

@@ -1,5 +1,4 @@
-/* Preloaded into an instance by a test: while the file PAWL_SYNC_FAILS exists, nothing reaches the
- * disk for certain, as on a broken one. */
+/* An LD_PRELOAD library that makes fsync() fail while the file $PAWL_SYNC_FAILS exists. */
 #include <errno.h>
 #include <stdlib.h>
 #include <sys/syscall.h>

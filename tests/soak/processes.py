@@ -11,11 +11,11 @@ import subprocess
 import sys
 import threading
 import time
-import types
 
 SOURCE = os.environ.get("PAWL_SOURCE") or os.path.dirname(
     os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
-sys.path.append(os.path.join(SOURCE, "tests", "orders"))
+sys.path += [os.path.join(SOURCE, "tests", name) for name in ("lib", "orders")]
+import cases  # noqa: E402
 import orders_harness as harness  # noqa: E402
 from redis_server import RedisServer  # noqa: E402
 from resp import ReplyError  # noqa: E402
@@ -35,10 +35,10 @@ class Store:
             "--tls-auth-clients", "no", "--appendfsync", "no",
             "--auto-aof-rewrite-min-size", "8mb"]).start()
         self.relays = subprocess.Popen([
-            os.path.join(harness.BUILD, "tests", "fault_injection", "relays"), "2",
+            os.path.join(cases.BUILD, "tests", "fault_injection", "relays"), "2",
             self.server.socket, ""
         ], text=True, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
-                                       preexec_fn=harness.die_with_parent)
+                                       preexec_fn=cases.die_with_parent)
         ports = self.relays.stdout.readline().split()
         self.ca_file = self.server.path("ca.crt")
         # Two URLs through the relays, and a direct one with TLS.
@@ -49,7 +49,7 @@ class Store:
         return self.ca_file if url.startswith("rediss:") else ""
 
     def execute(self, *words):
-        with self.server.client(timeout=harness.PATIENCE) as client:
+        with self.server.client(timeout=cases.PATIENCE) as client:
             return client.command(*words)
 
     def is_ready(self):
@@ -63,7 +63,7 @@ class Store:
         self.server.process.terminate()
         self.server.process.wait()
         self.server.start()
-        harness.await_true(self.is_ready, "redis-server has loaded its data")
+        cases.await_true(self.is_ready, "redis-server has loaded its data")
 
     def relay_command(self, *words):
         for i in (0, 1):
@@ -95,7 +95,7 @@ class Client:
 
     def __init__(self, store, folder, number):
         url = store.urls[number % len(store.urls)]
-        self.command = [os.path.join(harness.BUILD, "tests", "soak", "client"), url,
+        self.command = [os.path.join(cases.BUILD, "tests", "soak", "client"), url,
                         store.ca_of(url), str(number), os.path.join(folder, "tokens")]
         self.before = {}
         self.start()
@@ -106,7 +106,7 @@ class Client:
         env = dict(os.environ, GLIBC_TUNABLES="glibc.malloc.tcache_count=0")
         self.process = subprocess.Popen(self.command, text=True, stdin=subprocess.PIPE,
                                         stdout=subprocess.PIPE, env=env,
-                                        preexec_fn=harness.die_with_parent)
+                                        preexec_fn=cases.die_with_parent)
 
     def sample(self):
         """Return the cumulative counters and the latencies since the previous sample."""
@@ -126,7 +126,7 @@ class Client:
         """Stop the process and return its exit code."""
         self.process.stdin.close()
         self.process.stdout.close()
-        return self.process.wait(harness.PATIENCE)
+        return self.process.wait(cases.PATIENCE)
 
 
 class Customers:
@@ -157,7 +157,7 @@ class Customers:
         for n, order in enumerate(self.order_ids(i)):
             if n % 20 == 0:
                 connection = http.client.HTTPConnection("127.0.0.1", self.port,
-                                                        timeout=2 * harness.PATIENCE)
+                                                        timeout=2 * cases.PATIENCE)
             body = json.dumps({"orderId": order, "userId": f"u{i}"})
             while not self.send(connection, body) and not self.stop.wait(0.5):
                 pass
@@ -207,9 +207,8 @@ class Workload:
         for i, url in enumerate(self.store.urls):
             ca_file = self.store.ca_of(url)
             self.orders.append(harness.Instance(
-                folder, types.SimpleNamespace(url=url), f"orders-{i + 1}", "--log-level", "warn",
-                "--stock", f"default={STOCK}", *(["--ca-file", ca_file] if ca_file else []),
-                port=self.port))
+                folder, f"{url}?ca_file={ca_file}" if ca_file else url, f"orders-{i + 1}",
+                "--log-level", "warn", "--stock", f"default={STOCK}", "--port", self.port).start())
         self.clients = [Client(self.store, folder, i) for i in range(N_CLIENTS)]
         self.customers = Customers(self.port)
 

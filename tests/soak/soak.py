@@ -28,7 +28,7 @@ N_SAMPLES = 600  # target count; the interval is clamped to 5..60 s
 def arguments():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--hours", type=float, default=1, help="duration (default: 1)")
-    parser.add_argument("--svg", default=os.path.join(processes.harness.BUILD, "soak.svg"),
+    parser.add_argument("--svg", default=os.path.join(processes.cases.BUILD, "soak.svg"),
                         help="plot file (default: build/soak.svg)")
     options = parser.parse_args()
     if not 0.001 <= options.hours <= 24 * 31:

@@ -28,7 +28,7 @@ def busy(hours, rng):
     return 0.1 * (1 + hours) * rng.uniform(0.5, 2)
 
 
-class Growth(harness.unittest.TestCase):
+class Growth(unittest.TestCase):
     def test_detects_memory_leak(self):
         self.assertEqual(grown(rss_a=lambda h, rng: 10 + 1.5 * h + rng.gauss(0, 0.2),
                                rss_b=lambda h, rng: 10 + 0.3 * h + rng.gauss(0, 0.2)), ["rss a"])
@@ -46,7 +46,7 @@ class Growth(harness.unittest.TestCase):
                                keys_queues=lambda h, rng: rng.randrange(20)), ["keys locks"])
 
 
-class Slowdown(harness.unittest.TestCase):
+class Slowdown(unittest.TestCase):
     def test_is_measured_where_the_machine_was_equally_busy(self):
         record = record_of(processor_ms=busy)
         record.columns["x"] = [5 * wait for wait in record.columns["processor ms"]]
@@ -60,7 +60,7 @@ class Slowdown(harness.unittest.TestCase):
         self.assertIsNone(verdict.slowdown(record, "x"))
 
 
-class Trouble(harness.unittest.TestCase):
+class Trouble(unittest.TestCase):
     def test_counts_increases_outside_faults(self):
         record = record_of(late=lambda h, rng: (h > 0.2) + (h > 0.5))
         record.faults = [(715, 716, "restart")]
@@ -69,7 +69,7 @@ class Trouble(harness.unittest.TestCase):
         self.assertEqual(verdict.unexplained(record, "late", record.faults, 10), 0)
 
 
-class Plot(harness.unittest.TestCase):
+class Plot(unittest.TestCase):
     def test_is_well_formed_with_a_line_per_column(self):
         record = record_of(rss_a=lambda h, rng: h, rss_b=lambda h, rng: 5, acquire_p99=busy)
         record.faults = [(60, 61, "a & b")]

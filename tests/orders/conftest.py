@@ -1,0 +1,43 @@
+"""Fixtures for the order service."""
+import contextlib
+import itertools
+
+import pytest
+
+import stores
+from redis_server import RedisServer
+
+
+@pytest.fixture
+def redis():
+    with RedisServer() as server:
+        yield server
+
+
+@pytest.fixture
+def postgres():
+    with stores.create("postgres") as server:
+        yield server
+
+
+@pytest.fixture(params=["sqlite", pytest.param("postgres", marks=pytest.mark.slow)])
+def db(request, tmp_path):
+    """The --db option for each database."""
+    if request.param == "sqlite":
+        return f"--db=sqlite:{tmp_path}/orders.db"
+    return f"--db={request.getfixturevalue('postgres').url}"
+
+
+@pytest.fixture
+def start(redis, tmp_path):
+    """A function that starts one more instance, with the given extra arguments."""
+    from orders_harness import Instance  # importable only after test collection
+    numbers = itertools.count(1)
+
+    def start_instance(*args, env=None):
+        instance = Instance(tmp_path, redis.url, f"orders-{next(numbers)}", *args, env=env)
+        cleanup.callback(instance.end)
+        return instance.start()
+
+    with contextlib.ExitStack() as cleanup:
+        yield start_instance

@@ -1,0 +1,147 @@
+"""Request parsing, replies, the OpenAPI document and the demo page."""
+import json
+import os
+import re
+import urllib.parse
+
+import jsonschema
+import pytest
+
+from browser import chromium
+from cases import await_true
+from orders_harness import JSON, SUBMIT, read_reply
+from stores.base import free_port
+
+
+def test_accepts_what_aspnet_core_accepts(start):
+    service = start()
+    for body in ['{"OrderId":"1","UserId":"u"}',
+                 '{"orderId":"2","userId":"u","extra":[99999999999999999999,"\\u0000"]}',
+                 '{"orderId":"3","userId":"u","sku":null,"quantity":null}',
+                 '{"orderId":"订单4","userId":"a@example.com"}',
+                 '\ufeff{"orderId":"5","userId":"u"}',
+                 '{"orderId":"6","userId":"u","quantity":"2"}',
+                 json.dumps({"orderId": "{a}/b %s'+?", "userId": "长" * 42})]:
+        reply = service.request("POST", SUBMIT, body.encode())
+        assert reply.outcome == "created", body
+        stored = service.get("/api/order/" + urllib.parse.quote(reply.json["orderId"], safe=""))
+        assert stored.json.items() <= reply.json.items()
+    assert service.stock() == 92
+    for path, media in [("/api/Order/Submit", "text/json"), (SUBMIT + "/", "application/x+json"),
+                        (SUBMIT + "?a=1", "Application/JSON; charset=utf-8")]:
+        chunks = [b'{"orderId":"1",', b'"userId":"u"}']
+        assert service.request("POST", path, chunks, {"Content-Type": media}).outcome == "duplicate"
+
+
+def test_invalid_field_is_named(start):
+    service = start()
+    for field, values in {"orderId": [None, 1, "", "长" * 43, "a\nb", "a\0b"], "userId": [None, {}],
+                          "sku": ["", True], "quantity": [0, 1001, 1.5, "1x", 10**30, []]}.items():
+        for value in values:
+            reply = service.submit(1, **{field: value})
+            assert (reply.outcome, reply.json["field"]) == ("400 bad_field", field), value
+            assert "expected" in reply.json["detail"]
+    assert service.stock() == 100
+
+
+def test_replies_match_the_openapi_document(start):
+    service = start()
+    document = service.get("/openapi.json").json
+    components = document["components"]
+    for schema in components["schemas"].values():
+        schema["additionalProperties"] = False
+
+    def check(path, reply):
+        (operation,) = document["paths"][path].values()
+        response = operation["responses"][str(reply.status)]
+        if "$ref" in response:
+            response = components["responses"][response["$ref"].split("/")[-1]]
+        media = reply.headers.get_content_type()
+        jsonschema.validate(reply.json if "json" in media else reply.body.decode(),
+                            {**response["content"][media]["schema"], "components": components})
+        return reply
+
+    for path, operations in document["paths"].items():
+        for method, operation in operations.items():
+            values = {p["name"]: p.get("example") for p in operation.get("parameters", [])}
+            body = operation.get("requestBody")
+            body = body and json.dumps(body["content"]["application/json"]["example"])
+            reply = service.request(method.upper(), path.format(**values), body)
+            assert check(path, reply).status == 200
+    for expected, reply in [
+            ("duplicate", service.submit(1001)),
+            ("409 order_conflict", service.submit(1001, userId="other")),
+            ("409 order_conflict", service.submit(1001, quantity=2)),
+            ("409 out_of_stock", service.submit(2, quantity=100)),
+            ("409 sku_unknown", service.submit(2, sku="none")),
+            ("400 bad_field", service.submit("")),
+            ("400 bad_json", service.request("POST", SUBMIT, b'{"\xff')),
+            ("400 bad_json", service.request("POST", SUBMIT)),
+            ("413 body_too_large", service.submit("x" * 70000)),
+            ("415 unsupported_media_type", service.request("POST", SUBMIT, "{}", {}))]:
+        assert check(SUBMIT, reply).outcome == expected
+    for path, code in [("/api/order/{orderId}", "order"), ("/api/stock/{sku}", "sku")]:
+        reply = service.get(path.format(orderId=2, sku="none"))
+        assert check(path, reply).outcome == f"404 {code}_not_found"
+    codes = set(re.findall(r'outcome="(\w+)"', service.get("/metrics").body.decode()))
+    documented = components["schemas"]["Problem"]["properties"]["code"]["enum"]
+    assert codes - set(documented) == {"created", "duplicate"}
+
+
+def test_headers_and_methods(start):
+    service = start()
+    for header, value, field, expected in [
+            ("Accept-Language", "fr", "message", "提交成功"),
+            ("Accept-Language", "en;q=0.5, zh-CN", "message", "提交成功"),
+            ("Accept-Language", "fr, en-US;q=0.8, zh;q=0.5", "message", "Order submitted"),
+            ("X-Request-Id", "abc-1", "requestId", "abc-1"),
+            ("traceparent", f"00-{'a' * 32}-{'b' * 16}-01", "requestId", "a" * 32)]:
+        reply = service.request("POST", SUBMIT, '{"orderId":"1","userId":"u"}',
+                                {**JSON, header: value})
+        assert reply.json[field] == expected
+        assert reply.headers["X-Request-Id"] == reply.json["requestId"]
+    assert service.get(SUBMIT).headers["Allow"] == "POST"
+    assert service.get("/api/order/%ff").outcome == "404 not_found"
+    assert service.request("HEAD", "/healthz").status == 200
+
+
+def test_ambiguous_framing_is_rejected(start):
+    service = start()
+    for headers in ["Content-Length: 5\r\nContent-Length: 0", "Content-Length : 5",
+                    "Content-Length: 5\r\nTransfer-Encoding: chunked", "Content-Length: +5",
+                    "Transfer-Encoding: gzip", "Host: second"]:
+        sent = service.send_raw(f"POST {SUBMIT} HTTP/1.1\r\nHost: t\r\n{headers}\r\n\r\n0\r\n\r\n")
+        assert read_reply(sent).status == 400, headers
+
+
+@pytest.mark.slow
+def test_demo_page(start):
+    """Set PAWL_SCREENSHOT=docs/images/orders.png to update the image."""
+    port = free_port()
+    instances = [start("--port", port, "--wait-ms=20000") for _ in range(3)]
+    with chromium(size=(1120, 800)) as page:
+        def text(name):
+            return page.find_element("id", name).text
+
+        def run_demo(on_port):
+            page.get(f"http://127.0.0.1:{on_port}/")
+            button = page.find_element("id", "submit")
+            button.click()
+            await_true(button.is_enabled, "the demo ends")
+            return text("verdict")
+
+        assert "exactly once" in run_demo(port)
+        assert [*map(text, ["created", "duplicates", "concurrent", "stock"])] == [
+            "1", "19", "1", "100 → 99"]
+        for lane in page.find_elements("css selector", ".lane:has(.track)"):
+            (instance,) = (one for one in instances if one.name == lane.text)
+            assert len(lane.find_elements("css selector", ".request")) == \
+                instance.output().count(" enter ")
+        assert len(page.find_elements("css selector", ".request")) == 20
+        assert page.get_log("browser") == []
+        if path := os.environ.get("PAWL_SCREENSHOT"):
+            page.save_screenshot(path)
+        page.find_element("id", "language").click()
+        assert "只创建了一次" in text("verdict")
+        assert "more than once" in run_demo(start("--unsafe", "--work-ms=1000").port)
+        assert "not enough stock" in run_demo(start("--stock=default=0").port)
