@@ -52,6 +52,28 @@ static void lock_is_unconfirmed_after_freeze(void **state)
     atomic_store(&wall_offset_ns, 0);
 }
 
+/* Another owner may have got the lock during the freeze, and the server has lost that grant. */
+static void lease_that_ended_in_a_freeze_is_not_reclaimed(void **state)
+{
+    struct server *s = *state;
+    struct pawl_client *client;
+    struct pawl_lock *lock;
+    char url[256];
+
+    (void)snprintf(url, sizeof url, "%s?recovery_period=1m", s->url);
+    client = open_client(url, NULL);
+    EXPECT_RESULT(pawl_store_init(client, 0, PAWL_INIT_FORCE), 0);
+    lock = acquire_ok(client, "job", 30000, 0);
+    server_do(s, "FLUSHALL");
+    atomic_fetch_add(&wall_offset_ns, HOUR_NS);
+    EXPECT_RESULT(pawl_lock_extend(lock, 30000), PAWL_EDEADLINE);
+    EXPECT_RESULT(pawl_lock_check(lock), PAWL_UNCONFIRMED);
+    assert_false(exists(s, "job"));
+    pawl_lock_free(lock);
+    pawl_client_close(client);
+    atomic_store(&wall_offset_ns, 0);
+}
+
 static void unrenewed_hold_counts_a_freeze_as_time(void **state)
 {
     struct server *s = *state;
@@ -380,6 +402,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         SERVED(lock_is_unconfirmed_after_freeze),
+        SERVED(lease_that_ended_in_a_freeze_is_not_reclaimed),
         SERVED(unrenewed_hold_counts_a_freeze_as_time),
         SERVED(freeze_during_grace_still_reports_expiring),
         cmocka_unit_test(forward_step_reports_loss_and_tokens_increase),
