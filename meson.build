@@ -48,6 +48,10 @@ event_extra_dep = dependency('libevent_extra', version: '>= 2.1.12') # URLs
 hiredis_dep = dependency('hiredis', version: '>= 0.14', static: true)
 openssl_dep = dependency('openssl', version: '>= 3.0')
 
+# Linked like hiredis. Its settings are global, and libzookeeper_mt exports the same symbols.
+zookeeper_dep = cc.find_library('zookeeper_st', static: true,
+  has_headers: 'zookeeper/zookeeper.h', required: get_option('zookeeper'))
+
 inc_public = include_directories('include')
 inc_internal = include_directories('src')
 

@@ -150,8 +150,21 @@ if with_etcd
   )
   libpawl_deps += [nghttp2_dep, protobuf_c_dep]
 endif
+
+if zookeeper_dep.found()
+  sources += files(
+    'backend/zookeeper/admin.c',
+    'backend/zookeeper/backend.c',
+    'backend/zookeeper/layout.c',
+    'backend/zookeeper/session.c',
+    'backend/zookeeper/transport.c',
+  )
+  libpawl_deps += zookeeper_dep
+endif
+
 # A header instead of compiler flags, so that changing an option rebuilds only the registry.
-configure_file(output: 'backends.h', configuration: {'PAWL_WITH_ETCD': with_etcd})
+configure_file(output: 'backends.h',
+  configuration: {'PAWL_WITH_ETCD': with_etcd, 'PAWL_WITH_ZOOKEEPER': zookeeper_dep.found()})
 
 libpawl_static = static_library('pawl',
   sources, script_texts, slot_tags,
@@ -193,7 +206,7 @@ static_needs = [
 if with_etcd
   static_needs += [[nghttp2_dep, ['-lnghttp2']], [protobuf_c_dep, ['-lprotobuf-c']]]
 endif
-static_flags = []
+static_flags = zookeeper_dep.found() ? ['-lzookeeper_st', '-lm'] : []
 foreach need : static_needs
   static_flags += ['-L' + need[0].get_variable('libdir')] + need[1]
 endforeach

@@ -6,6 +6,7 @@
 #include "backend/etcd/backend.h"
 #include "backend/redis/backend.h"
 #include "backend/redlock/backend.h"
+#include "backend/zookeeper/backend.h"
 #include "backends.h"
 
 static const struct pawli_backend *const backends[] = {
@@ -13,6 +14,9 @@ static const struct pawli_backend *const backends[] = {
     &pawli_redlock_backend,
 #ifdef PAWL_WITH_ETCD
     &pawli_etcd_backend,
+#endif
+#ifdef PAWL_WITH_ZOOKEEPER
+    &pawli_zookeeper_backend,
 #endif
 };
 

@@ -27,6 +27,10 @@ fuzz_wraps = {
   'peer': ['-Wl,--wrap=pawli_random_id'],
 }
 
+if zookeeper_dep.found()
+  fuzz_targets += {'znode': [[], []]}
+endif
+
 fuzz_main = get_option('fuzz') ? [] : files('replay.c')
 fuzz_link = get_option('fuzz') ? ['-fsanitize=fuzzer'] : []
 fuzz_programs = []

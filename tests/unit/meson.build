@@ -41,6 +41,10 @@ failing_tests = [
   'timers',
 ]
 
+if zookeeper_dep.found()
+  unit_tests += 'zookeeper_expiry'
+endif
+
 unit_test_libraries = { 'fence_sql': sqlite_dep, 'tls': openssl_dep }
 
 foreach name : unit_tests + failing_tests

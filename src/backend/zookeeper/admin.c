@@ -1,0 +1,251 @@
+#include "backend/zookeeper/admin.h"
+
+#include <fnmatch.h>
+#include <string.h>
+
+#include "backend/report.h"
+#include "backend/zookeeper/transport.h"
+#include "util/buf.h"
+
+struct admin_task {
+    struct pawli_zk_task task;
+    struct pawli_job job;
+};
+
+static void finish(struct pawli_zk_task *task, int result, const char *detail)
+{
+    struct pawli_job *job = &((struct admin_task *)task)->job;
+
+    job->finish(job, result, detail);
+}
+
+static void start_job(struct pawli_job *job, struct pawli_store *store)
+{
+    pawli_zk_submit(((struct pawli_zk_store *)store)->sessions,
+                    &PAWLI_CONTAINER(job, struct admin_task, job)->task);
+}
+
+static int run(struct pawli_admin *admin, struct admin_task *base,
+               void (*first_step)(struct pawli_zk_task *))
+{
+    *base = (struct admin_task){ { .step = first_step, .fail = finish }, { .start = start_job } };
+    return admin->run(admin, &base->job);
+}
+
+static void finish_read(struct pawli_zk_task *task)
+{
+    if (task->rc == ZOK || task->rc == ZNONODE)
+        finish(task, 0, NULL);
+    else
+        pawli_zk_fail(task, task->rc);
+}
+
+/* ---- List ---- */
+
+struct listing {
+    struct admin_task base;
+    struct pawli_buf nodes; /* each ends with a NUL */
+    bool out_of_memory;
+};
+
+static void on_children(int rc, const struct String_vector *children, const void *data)
+{
+    struct listing *listing = pawli_zk_replied(rc, data);
+
+    for (int32_t i = 0; rc == ZOK && i < children->count && children->data[i] != NULL; i++) {
+        size_t size = strlen(children->data[i]) + 1;
+        char *copy = pawli_buf_reserve(&listing->nodes, size);
+
+        if (copy == NULL) {
+            listing->out_of_memory = true;
+            return;
+        }
+        memcpy(copy, children->data[i], size);
+        pawli_buf_commit(&listing->nodes, size);
+    }
+}
+
+static void start_list(struct pawli_zk_task *task)
+{
+    const struct pawli_zk_session *session = task->session;
+
+    task->step = finish_read;
+    pawli_zk_sent(task, zoo_async(session->handle, "/", pawli_zk_on_string, task));
+    pawli_zk_sent(task, zoo_aget_children(session->handle, pawli_zk_root_path(session->ensemble), 0,
+                                          on_children, task));
+}
+
+int pawli_zk_list(struct pawli_admin *admin, struct pawli_scan *scan)
+{
+    const char *prefix = admin->options->prefix == NULL ? "" : admin->options->prefix;
+    size_t prefix_len = strlen(prefix);
+    struct listing listing = { 0 };
+    size_t n_found = 0;
+    int rc;
+
+    pawli_buf_init(&listing.nodes);
+    rc = run(admin, &listing.base, start_list);
+    if (listing.out_of_memory)
+        rc = PAWL_ENOMEM;
+    while (rc == 0 && !scan->truncated && pawli_buf_len(&listing.nodes) > 0) {
+        const char *node = pawli_buf_data(&listing.nodes);
+        char name[PAWL_KEY_MAX + 1];
+        size_t len = pawli_zk_unescape(name, node);
+
+        pawli_buf_consume(&listing.nodes, strlen(node) + 1);
+        if (len <= prefix_len || memcmp(name, prefix, prefix_len) != 0 ||
+            fnmatch(scan->pattern, name + prefix_len, 0) != 0)
+            continue;
+        if (n_found++ == scan->max_keys)
+            scan->truncated = true;
+        else
+            rc = scan->add(scan, name + prefix_len, len - prefix_len);
+    }
+    pawli_buf_destroy(&listing.nodes);
+    return rc;
+}
+
+/* ---- Init ---- */
+
+struct offset_update {
+    struct admin_task base;
+    int64_t wanted;
+    int64_t stored;
+    int version;
+};
+
+static void read_offset(struct pawli_zk_task *task);
+
+static void on_offset(int rc, const char *value, int len, const struct Stat *stat, const void *data)
+{
+    struct offset_update *update = pawli_zk_replied(rc, data);
+
+    if (rc == ZOK) {
+        update->stored = pawli_zk_parse_offset(value, len);
+        update->version = stat->version;
+    }
+}
+
+static void check_offset_written(struct pawli_zk_task *task)
+{
+    if (task->rc == ZOK)
+        finish(task, 0, NULL);
+    else if (task->rc == ZBADVERSION || task->rc == ZNODEEXISTS)
+        read_offset(task);
+    else
+        pawli_zk_fail(task, task->rc);
+}
+
+static void raise_offset(struct pawli_zk_task *task)
+{
+    const struct offset_update *update = (struct offset_update *)task;
+    const char *path = pawli_zk_store_of(task->session)->offset_path;
+    const char *text = PAWLI_NUMBER(update->wanted);
+    zhandle_t *handle = task->session->handle;
+
+    task->step = check_offset_written;
+    if (task->rc == ZNONODE) {
+        pawli_zk_create_root(task);
+        pawli_zk_sent(task, zoo_acreate(handle, path, text, (int)strlen(text), pawli_zk_acl(task),
+                                        ZOO_PERSISTENT, pawli_zk_on_string, task));
+    } else if (task->rc == ZOK && update->stored < 0) {
+        finish(task, PAWL_EVERSION, PAWLI_ZK_OFFSET_NODE " must hold a number from 0 to 2^52");
+    } else if (task->rc == ZOK && update->stored < update->wanted) {
+        pawli_zk_sent(task, zoo_aset(handle, path, text, (int)strlen(text), update->version,
+                                     pawli_zk_on_stat, task));
+    } else {
+        finish_read(task);
+    }
+}
+
+static void read_offset(struct pawli_zk_task *task)
+{
+    task->step = raise_offset;
+    pawli_zk_sent(task,
+                  zoo_aget(task->session->handle, pawli_zk_store_of(task->session)->offset_path, 0,
+                           on_offset, task));
+}
+
+int pawli_zk_init(struct pawli_admin *admin, uint64_t token_offset, unsigned flags)
+{
+    struct offset_update update = { .wanted = (int64_t)token_offset };
+
+    (void)flags;
+    return run(admin, &update.base, read_offset);
+}
+
+/* ---- Diagnose ---- */
+
+struct diagnosis {
+    struct admin_task base;
+    struct pawli_report *report;
+};
+
+/* The node has one line for each member, and is empty on a standalone server. */
+static void on_config(int rc, const char *value, int len, const struct Stat *stat, const void *data)
+{
+    static const char voter[] = ":participant";
+    const struct diagnosis *diagnosis = pawli_zk_replied(rc, data);
+    struct pawli_report *report = diagnosis->report;
+    int n_voters = 0;
+
+    (void)stat;
+    if (rc != ZOK) {
+        pawli_report_unverified(report, "ensemble", ZOO_CONFIG_NODE);
+        return;
+    }
+    for (int i = 0; i + (int)strlen(voter) <= len; i++)
+        n_voters += memcmp(value + i, voter, strlen(voter)) == 0;
+    pawli_report_add(report, n_voters >= 3 ? PAWL_SEVERITY_OK : PAWL_SEVERITY_WARN, "ensemble",
+                     N_("run three or five ZooKeeper servers"),
+                     N_("voting servers: %s; server failures tolerated: %s"),
+                     PAWLI_NUMBER(n_voters > 0 ? n_voters : 1), PAWLI_NUMBER((n_voters - 1) / 2));
+}
+
+static void on_acl(int rc, struct ACL_vector *acl, struct Stat *stat, const void *data)
+{
+    const struct diagnosis *diagnosis = pawli_zk_replied(rc, data);
+    bool is_open = pawli_zk_acl(&diagnosis->base.task) == &ZOO_OPEN_ACL_UNSAFE;
+
+    (void)stat;
+    for (int32_t i = 0; rc == ZOK && i < acl->count; i++)
+        is_open |= acl->data[i].id.scheme != NULL && strcmp(acl->data[i].id.scheme, "world") == 0 &&
+                   acl->data[i].perms != ZOO_PERM_READ;
+    if (is_open)
+        pawli_report_add(diagnosis->report, PAWL_SEVERITY_WARN, "acl",
+                         N_("use a user name and password, and restrict the chroot's ACL"),
+                         N_("any ZooKeeper client can interfere with locks"));
+}
+
+static void start_diagnosis(struct pawli_zk_task *task)
+{
+    struct pawli_report *report = ((struct diagnosis *)task)->report;
+    const struct pawli_zk_session *session = task->session;
+    const struct pawli_zk_ensemble *ensemble = session->ensemble;
+    const struct pawli_endpoint *endpoint = &ensemble->endpoints[session->endpoint];
+    int64_t lease_ms = pawli_zk_require_lease_ms(task);
+
+    if (lease_ms == 0)
+        return;
+    (void)snprintf(report->server, sizeof report->server, "%s:%u", endpoint->host,
+                   (unsigned)endpoint->port);
+    pawli_report_add(report, PAWL_SEVERITY_INFO, "guarantee", NULL,
+                     N_("no double grant while a majority of the ensemble keeps its data and "
+                        "tickTime is at most %s ms"),
+                     PAWLI_NUMBER(ensemble->tick_ms));
+    pawli_report_add(
+        report, lease_ms < ensemble->env->options->lease_ms ? PAWL_SEVERITY_WARN : PAWL_SEVERITY_OK,
+        "session", N_("raise maxSessionTimeout on the servers"),
+        N_("the session timeout is %s ms, which allows a lease of %s ms"),
+        PAWLI_NUMBER(session->timeout_ms), PAWLI_NUMBER(lease_ms));
+    task->step = finish_read;
+    pawli_zk_sent(task, zoo_aget(session->handle, ZOO_CONFIG_NODE, 0, on_config, task));
+    pawli_zk_sent(task, zoo_aget_acl(session->handle, pawli_zk_root_path(ensemble), on_acl, task));
+}
+
+int pawli_zk_diagnose(struct pawli_admin *admin, struct pawli_report *report)
+{
+    struct diagnosis diagnosis = { .report = report };
+
+    return run(admin, &diagnosis.base, start_diagnosis);
+}

@@ -1,0 +1,109 @@
+#include "backend/zookeeper/layout.h"
+
+#include <ctype.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "util/utf8.h"
+
+#define SEQUENCE_WIDTH 10
+#define OFFSET_MAX (INT64_C(1) << 52)
+
+/* Source: ZooKeeper Programmer's Guide, "The ZooKeeper Data Model". */
+static bool is_allowed(uint32_t point)
+{
+    return (point >= 0x20 && point < 0x7f && point != '/' && point != '%') ||
+           (point >= 0xa0 && point < 0xd800) || (point >= 0xf900 && point < 0xfff0);
+}
+
+static bool is_reserved(const char *name, size_t len)
+{
+    return (len <= 2 && memcmp(name, "..", len) == 0) ||
+           (len == strlen("zookeeper") && memcmp(name, "zookeeper", len) == 0);
+}
+
+void pawli_zk_escape(char node[PAWLI_ZK_NAME_SIZE], const char *name, size_t len)
+{
+    for (size_t i = 0; i < len;) {
+        uint32_t point;
+        size_t size = pawli_utf8_read(name + i, len - i, &point);
+
+        if (size == 0 || !is_allowed(point) || (i == 0 && is_reserved(name, len))) {
+            node += snprintf(node, 4, "%%%02X", (unsigned char)name[i++]);
+        } else {
+            node = mempcpy(node, name + i, size);
+            i += size;
+        }
+    }
+    *node = '\0';
+}
+
+size_t pawli_zk_unescape(char name[PAWL_KEY_MAX + 1], const char *node)
+{
+    char canonical[PAWLI_ZK_NAME_SIZE];
+    size_t len = 0;
+
+    for (const char *at = node; *at != '\0' && len < PAWL_KEY_MAX; len++) {
+        if (at[0] == '%' && isxdigit((unsigned char)at[1]) && isxdigit((unsigned char)at[2])) {
+            name[len] = (char)strtol((char[]){ at[1], at[2], '\0' }, NULL, 16);
+            at += 3;
+        } else {
+            name[len] = *at++;
+        }
+    }
+    name[len] = '\0';
+    pawli_zk_escape(canonical, name, len);
+    return strcmp(canonical, node) == 0 ? len : 0;
+}
+
+bool pawli_zk_parse_root(const char *path, char root[PAWLI_ZK_ROOT_SIZE])
+{
+    if (strlen(path) + 1 >= PAWLI_ZK_ROOT_SIZE)
+        return false;
+    while (*path != '\0') {
+        char escaped[PAWLI_ZK_NAME_SIZE];
+        size_t len = strcspn(path, "/");
+
+        pawli_zk_escape(escaped, path, len);
+        if (len == 0 || strlen(escaped) != len)
+            return false;
+        *root++ = '/';
+        root = mempcpy(root, path, len);
+        path += len + (path[len] == '/');
+    }
+    *root = '\0';
+    return true;
+}
+
+bool pawli_zk_parse_contender(const char *node, int32_t *sequence)
+{
+    static const char *const markers[] = { "lock-", "lock__" };
+
+    for (size_t i = 0; i < sizeof markers / sizeof markers[0]; i++) {
+        for (const char *at = strstr(node, markers[i]); at != NULL; at = strstr(at, markers[i])) {
+            char *end;
+            long long number;
+
+            at += strlen(markers[i]);
+            number = strtoll(at, &end, 10);
+            if (*end == '\0' && end - at >= SEQUENCE_WIDTH) {
+                *sequence = number >= 0 && number < INT32_MAX ? (int32_t)number : -1;
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
+int64_t pawli_zk_parse_offset(const char *value, int len)
+{
+    int64_t offset = 0;
+
+    for (int i = 0; i < len; i++) {
+        offset = offset * 10 + (value[i] - '0');
+        if (!isdigit((unsigned char)value[i]) || offset > OFFSET_MAX)
+            return -1;
+    }
+    return len > 0 ? offset : -1;
+}

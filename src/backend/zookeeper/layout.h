@@ -1,0 +1,35 @@
+/* How locks map to znodes. The layout is that of Curator's InterProcessMutex:
+ *
+ *     CHROOT/NAME                         container; NAME is escaped to one path component
+ *     CHROOT/NAME/_c_ID-lock-SEQUENCE     ephemeral; one for each holder or waiter
+ *     CHROOT/pawl:token-offset            persistent; a decimal number */
+#ifndef PAWLI_BACKEND_ZOOKEEPER_LAYOUT_H
+#define PAWLI_BACKEND_ZOOKEEPER_LAYOUT_H
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include <pawl.h>
+
+#define PAWLI_ZK_ROOT_SIZE 256
+#define PAWLI_ZK_NAME_SIZE (3 * PAWL_KEY_MAX + 1)
+#define PAWLI_ZK_OFFSET_NODE "/pawl:token-offset"
+
+/* Percent-encodes '%' and whatever ZooKeeper forbids in a path component. len is at most
+ * PAWL_KEY_MAX. */
+void pawli_zk_escape(char node[PAWLI_ZK_NAME_SIZE], const char *name, size_t len);
+/* Returns the length of the name, or 0 if pawli_zk_escape() cannot have produced node. */
+size_t pawli_zk_unescape(char name[PAWL_KEY_MAX + 1], const char *node);
+
+/* Converts a URL path to "" or "/a/b". Returns false if it is too long or needs escaping. */
+bool pawli_zk_parse_root(const char *path, char root[PAWLI_ZK_ROOT_SIZE]);
+
+/* True if node is a contender of pawl, Curator or kazoo. The sequence is -1 if the parent's 32-bit
+ * counter has overflowed, after which the numbers repeat or are negative. */
+bool pawli_zk_parse_contender(const char *node, int32_t *sequence);
+
+/* Returns the stored token offset, or -1 unless value is a number from 0 to 2^52. */
+int64_t pawli_zk_parse_offset(const char *value, int len);
+
+#endif

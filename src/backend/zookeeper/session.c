@@ -1,0 +1,544 @@
+#include "backend/zookeeper/session.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <pthread.h>
+#include <string.h>
+#include <unistd.h>
+
+#define PACKETS_PER_TURN 256
+
+static struct pawli_loop *loop_of(const struct pawli_zk_session *s)
+{
+    return s->ensemble->env->loop;
+}
+
+static const struct pawl_client_options *options_of(const struct pawli_zk_session *s)
+{
+    return s->ensemble->env->options;
+}
+
+static int64_t now_ns(const struct pawli_zk_session *s)
+{
+    return pawli_loop_now_ns(loop_of(s));
+}
+
+static int64_t after_ns(const struct pawli_zk_session *s, int64_t delay_ms)
+{
+    return now_ns(s) + delay_ms * PAWLI_NS_PER_MS;
+}
+
+static void wake(void *session)
+{
+    struct pawli_zk_session *s = session;
+
+    pawli_loop_timer_set(loop_of(s), &s->timer, now_ns(s));
+}
+
+/* ---- Tasks ---- */
+
+static struct pawli_zk_task *pop_task(struct pawli_list *list)
+{
+    struct pawli_list *link = pawli_list_pop(list);
+
+    return link == NULL ? NULL : PAWLI_CONTAINER(link, struct pawli_zk_task, link);
+}
+
+static void fail_tasks(struct pawli_list *list, int error, const char *detail)
+{
+    struct pawli_list failed;
+    struct pawli_zk_task *task;
+
+    pawli_list_init(&failed);
+    pawli_list_splice(&failed, list);
+    while ((task = pop_task(&failed)) != NULL)
+        task->fail(task, error, detail);
+}
+
+static void restart_reply_timeout(struct pawli_zk_session *s)
+{
+    if (s->state == PAWLI_ZK_CONNECTED)
+        s->deadline_ns = pawli_list_empty(&s->in_flight)
+                             ? PAWLI_NEVER
+                             : after_ns(s, options_of(s)->command_timeout_ms);
+}
+
+void pawli_zk_submit(struct pawli_zk_session *session, struct pawli_zk_task *task)
+{
+    task->session = session;
+    task->submitted_ns = now_ns(session);
+    pawli_list_append(&session->queued, &task->link);
+    wake(session);
+}
+
+void pawli_zk_sent(struct pawli_zk_task *task, int rc)
+{
+    struct pawli_zk_session *s = task->session;
+
+    s->ensemble->stats.commands++;
+    if (task->n_pending++ == 0)
+        pawli_list_append(&s->in_flight, &task->link);
+    if (s->deadline_ns == PAWLI_NEVER)
+        restart_reply_timeout(s);
+    if (rc != ZOK)
+        s->broken = rc;
+}
+
+void *pawli_zk_replied(int rc, const void *data)
+{
+    struct pawli_zk_task *task = (struct pawli_zk_task *)data;
+    struct pawli_zk_session *s = task->session;
+
+    task->rc = rc;
+    task->denied |= rc == ZNOAUTH;
+    if (rc == ZCONNECTIONLOSS || rc == ZOPERATIONTIMEOUT || rc == ZSESSIONEXPIRED ||
+        rc == ZSESSIONMOVED || rc == ZAUTHFAILED || rc == ZCLOSING)
+        s->broken = rc;
+    if (s->broken == ZOK && --task->n_pending == 0) {
+        pawli_list_remove(&task->link);
+        pawli_list_append(&s->replied, &task->link);
+    }
+    restart_reply_timeout(s);
+    return task;
+}
+
+void pawli_zk_on_void(int rc, const void *data)
+{
+    (void)pawli_zk_replied(rc, data);
+}
+
+void pawli_zk_on_string(int rc, const char *value, const void *data)
+{
+    (void)value;
+    (void)pawli_zk_replied(rc, data);
+}
+
+void pawli_zk_on_stat(int rc, const struct Stat *stat, const void *data)
+{
+    (void)stat;
+    (void)pawli_zk_replied(rc, data);
+}
+
+void pawli_zk_fail(struct pawli_zk_task *task, int rc)
+{
+    if (task->denied)
+        task->fail(task, PAWL_ENOPERM,
+                   "a ZooKeeper ACL denies the request; check the user name, password and chroot");
+    else
+        task->fail(task, rc == ZNOCHILDRENFOREPHEMERALS ? PAWL_EWRONGTYPE : PAWL_ESERVER,
+                   zerror(rc));
+}
+
+const struct ACL_vector *pawli_zk_acl(const struct pawli_zk_task *task)
+{
+    return task->session->ensemble->credentials.password != NULL ? &ZOO_CREATOR_ALL_ACL
+                                                                 : &ZOO_OPEN_ACL_UNSAFE;
+}
+
+void pawli_zk_create_root(struct pawli_zk_task *task)
+{
+    const char *root = task->session->ensemble->root;
+    char path[PAWLI_ZK_ROOT_SIZE] = "";
+
+    for (size_t i = 0; root[i] != '\0'; i++) {
+        path[i] = root[i];
+        if (root[i + 1] == '/' || root[i + 1] == '\0')
+            pawli_zk_sent(task, zoo_acreate(task->session->handle, path, "", 0, pawli_zk_acl(task),
+                                            ZOO_PERSISTENT, pawli_zk_on_string, task));
+    }
+}
+
+/* ---- Validity ---- */
+
+/* Only the leader expires sessions, and a write does not tell it that a session is active. A
+ * follower reports activity when the leader pings it, twice per tick. So a successful write proves
+ * only that the leader knows of requests that reached the follower a tick earlier. Creating or
+ * resuming the session reaches the leader directly. */
+int64_t pawli_zk_session_expiry_ns(const struct pawli_zk_session *session)
+{
+    int64_t reported_before_ns = after_ns(session, -session->ensemble->tick_ms);
+    int64_t active_ns = session->dialed_ns;
+
+    for (size_t i = 0; i < PAWLI_ZK_HEARTBEATS; i++)
+        if (session->heartbeats[i].replied_ns <= reported_before_ns &&
+            session->heartbeats[i].sent_ns > active_ns)
+            active_ns = session->heartbeats[i].sent_ns;
+    return active_ns + session->timeout_ms * PAWLI_NS_PER_MS;
+}
+
+static void record_heartbeat(struct pawli_zk_task *probe)
+{
+    struct pawli_zk_session *s = probe->session;
+
+    memmove(s->heartbeats + 1, s->heartbeats, sizeof s->heartbeats - sizeof s->heartbeats[0]);
+    s->heartbeats[0].sent_ns = probe->submitted_ns;
+    s->heartbeats[0].replied_ns = now_ns(s);
+    s->heartbeat_at_ns = after_ns(s, s->ensemble->tick_ms / 2);
+}
+
+static void send_heartbeat(struct pawli_zk_session *s)
+{
+    s->heartbeat_at_ns = PAWLI_NEVER;
+    s->probe.step = record_heartbeat;
+    s->probe.submitted_ns = now_ns(s);
+    pawli_zk_sent(&s->probe, zoo_aexists(s->handle, "/", 0, pawli_zk_on_stat, &s->probe));
+}
+
+/* ---- Connection ---- */
+
+/* zookeeper_close() sends a request that ends the session, and blocks for the reply. Shutting down
+ * the socket prevents the wait, and with SHUT_RDWR also the request. */
+static void close_handle(struct pawli_zk_session *s, int shutdown_how)
+{
+    pawli_loop_unwatch(&s->watch);
+    if (s->fd >= 0) {
+        (void)shutdown(s->fd, shutdown_how);
+        (void)close(s->fd);
+    }
+    if (s->handle != NULL)
+        (void)zookeeper_close(s->handle);
+    s->fd = -1;
+    s->handle = NULL;
+    s->broken = ZOK;
+    s->state = PAWLI_ZK_DISCONNECTED;
+    s->heartbeat_at_ns = PAWLI_NEVER;
+    s->probe.n_pending = 0;
+    pawli_list_remove(&s->probe.link);
+    pawli_list_splice(&s->in_flight, &s->replied);
+}
+
+/* Moves on to the next address. Queued tasks fail only after every endpoint has been tried. */
+static void disconnect(struct pawli_zk_session *s, int error, const char *reason)
+{
+    struct pawli_zk_ensemble *ensemble = s->ensemble;
+    const struct pawli_endpoint *endpoint = &ensemble->endpoints[s->endpoint];
+    bool was_connected = s->state == PAWLI_ZK_CONNECTED;
+    bool give_up = error == PAWL_EAUTH;
+
+    (void)snprintf(s->detail, sizeof s->detail, "%.100s:%u: %.140s", endpoint->host,
+                   (unsigned)endpoint->port, reason);
+    close_handle(s, SHUT_RDWR);
+    if (s->untried == NULL) {
+        s->endpoint = (s->endpoint + 1) % ensemble->n_endpoints;
+        give_up |= !was_connected && ++s->n_failures % ensemble->n_endpoints == 0;
+    }
+    s->deadline_ns = now_ns(s) + (give_up ? pawli_backoff_next_ns(&s->backoff) : 0);
+    s->status = error;
+    fail_tasks(&s->in_flight, PAWL_EINDETERMINATE, s->detail);
+    if (give_up)
+        fail_tasks(&s->queued, error, s->detail);
+    ensemble->status_changed(s);
+}
+
+static void replace_expired_session(struct pawli_zk_session *s)
+{
+    int64_t id = s->id.client_id;
+
+    close_handle(s, SHUT_RDWR);
+    s->id = (clientid_t){ 0 };
+    s->n_ephemerals = 0;
+    s->deadline_ns = now_ns(s);
+    s->ensemble->expired(s, id);
+}
+
+static void on_verified(struct pawli_zk_task *probe)
+{
+    struct pawli_zk_session *s = probe->session;
+
+    if (probe->rc == ZNOAUTH || probe->rc == ZSESSIONCLOSEDREQUIRESASLAUTH) {
+        disconnect(s, PAWL_EAUTH, "access to the chroot is denied");
+    } else if (probe->rc != ZOK && probe->rc != ZNONODE) {
+        disconnect(s, PAWL_ESERVER, zerror(probe->rc));
+    } else {
+        s->state = PAWLI_ZK_CONNECTED;
+        s->status = 0;
+        s->detail[0] = '\0';
+        s->n_failures = 0;
+        s->untried = NULL;
+        s->deadline_ns = PAWLI_NEVER;
+        s->heartbeat_at_ns = s->dialed_ns + s->ensemble->tick_ms / 2 * PAWLI_NS_PER_MS;
+        pawli_backoff_reset(&s->backoff);
+        s->ensemble->preferred = s->endpoint;
+        s->ensemble->stats.connects++;
+        s->ensemble->status_changed(s);
+    }
+}
+
+/* A multi is committed by a quorum even if it changes nothing. Its reply proves that the server is
+ * not isolated, and that it has applied all writes from this session's earlier connections. */
+static void verify_server(struct pawli_zk_session *s)
+{
+    zoo_op_t check;
+
+    s->state = PAWLI_ZK_VERIFYING;
+    s->id = *zoo_client_id(s->handle);
+    s->timeout_ms = zoo_recv_timeout(s->handle);
+    s->probe.step = on_verified;
+    zoo_check_op_init(&check, pawli_zk_root_path(s->ensemble), -1);
+    pawli_zk_sent(&s->probe,
+                  zoo_amulti(s->handle, 1, &check, &s->probe_result, pawli_zk_on_void, &s->probe));
+}
+
+static void on_event(zhandle_t *handle, int type, int state, const char *path, void *arg)
+{
+    struct pawli_zk_session *s = arg;
+
+    (void)handle;
+    (void)state;
+    if (type != ZOO_SESSION_EVENT && path != NULL)
+        s->ensemble->node_changed(s, path);
+}
+
+static bool add_credentials(struct pawli_zk_session *s)
+{
+    struct pawli_credentials *credentials = &s->ensemble->credentials;
+    char *text;
+    int len, rc;
+
+    pawli_credentials_refresh(credentials);
+    if (credentials->password == NULL)
+        return true;
+    len = asprintf(&text, "%s:%s", credentials->username, credentials->password);
+    if (len < 0)
+        return false;
+    rc = zoo_add_auth(s->handle, "digest", text, len, NULL, NULL);
+    explicit_bzero(text, (size_t)len);
+    free(text);
+    return rc == ZOK;
+}
+
+static void dial_next_address(struct pawli_zk_session *s)
+{
+    const struct addrinfo *address = s->untried;
+    char host[128], server[sizeof host + 8];
+    struct timeval unused;
+    int fd, interest;
+
+    s->untried = address->ai_next;
+    s->state = PAWLI_ZK_CONNECTING;
+    s->dialed_ns = now_ns(s);
+    if (getnameinfo(address->ai_addr, address->ai_addrlen, host, sizeof host, NULL, 0,
+                    NI_NUMERICHOST) == 0) {
+        (void)snprintf(server, sizeof server, "%s:%u", host,
+                       (unsigned)s->ensemble->endpoints[s->endpoint].port);
+        s->handle = zookeeper_init(server, on_event, (int)s->requested_timeout_ms, &s->id, s,
+                                   ZOO_NO_LOG_CLIENTENV);
+    }
+    if (s->handle == NULL || !add_credentials(s) ||
+        zoo_set_servers_resolution_delay(s->handle, -1) != ZOK ||
+        zookeeper_interest(s->handle, &fd, &interest, &unused) != ZOK ||
+        fcntl(fd, F_SETFD, FD_CLOEXEC) < 0 || (s->fd = fcntl(fd, F_DUPFD_CLOEXEC, 3)) < 0)
+        disconnect(s, PAWL_ECONNECT, strerror(errno));
+}
+
+static void finish_lookup(struct pawli_zk_session *s)
+{
+    struct pawli_resolve **resolved = &s->resolved[s->endpoint];
+    struct pawli_resolve *lookup = s->lookups[s->endpoint];
+    struct pawli_resolve *unused = NULL;
+    const char *reason = "no reply from DNS";
+
+    if (pawli_resolve_is_done(lookup)) {
+        s->lookups[s->endpoint] = NULL;
+        unused = lookup;
+        if (pawli_resolve_addresses(lookup, &reason) != NULL) {
+            unused = *resolved;
+            *resolved = lookup;
+        }
+    }
+    if (*resolved != NULL) {
+        s->untried = pawli_resolve_addresses(*resolved, &reason);
+        s->state = PAWLI_ZK_DISCONNECTED;
+        s->deadline_ns = now_ns(s);
+    } else {
+        disconnect(s, PAWL_ERESOLVE, reason);
+    }
+    pawli_resolve_free(unused);
+}
+
+static void start_attempt(struct pawli_zk_session *s)
+{
+    const struct pawli_endpoint *endpoint = &s->ensemble->endpoints[s->endpoint];
+    struct pawli_resolve **lookup = &s->lookups[s->endpoint];
+    int rc = 0;
+
+    /* A silent server must leave time to try another one. */
+    s->deadline_ns =
+        after_ns(s, options_of(s)->connect_timeout_ms / (s->ensemble->n_endpoints > 1 ? 2 : 1));
+    if (s->untried != NULL) {
+        dial_next_address(s);
+        return;
+    }
+    s->state = PAWLI_ZK_RESOLVING;
+    if (*lookup == NULL)
+        rc = pawli_resolve_start(loop_of(s), endpoint->host, endpoint->port, wake, s, lookup);
+    if (rc < 0)
+        disconnect(s, rc, pawl_strerror(rc));
+}
+
+/* ---- Event loop ---- */
+
+static void process_socket(struct pawli_zk_session *s, unsigned what)
+{
+    int events = ZOOKEEPER_READ | ((what & PAWLI_OUT) != 0 ? ZOOKEEPER_WRITE : 0);
+    int rc = ZOK;
+
+    for (int i = 0; i < PACKETS_PER_TURN && rc == ZOK && s->broken == ZOK; i++)
+        rc = zookeeper_process(s->handle, events);
+    if (s->state == PAWLI_ZK_CONNECTING && s->id.client_id != 0 &&
+        zoo_state(s->handle) == ZOO_EXPIRED_SESSION_STATE)
+        replace_expired_session(s);
+    else if (rc != ZOK && rc != ZNOTHING)
+        s->broken = rc;
+    else if (s->state == PAWLI_ZK_CONNECTING && zoo_state(s->handle) == ZOO_CONNECTED_STATE)
+        verify_server(s);
+}
+
+static void check_connection(struct pawli_zk_session *s)
+{
+    struct timeval unused; /* The heartbeats make the library's pings unnecessary. */
+    int fd, interest = 0;
+
+    /* After a failed send, zookeeper_interest() would reconnect. */
+    if (s->broken == ZOK && s->state != PAWLI_ZK_CONNECTING &&
+        zoo_state(s->handle) != ZOO_CONNECTED_STATE)
+        s->broken = ZCONNECTIONLOSS;
+    if (s->broken == ZOK)
+        s->broken = zookeeper_interest(s->handle, &fd, &interest, &unused);
+
+    if (s->broken == ZAUTHFAILED)
+        disconnect(s, PAWL_EAUTH, "the server rejects digest authentication");
+    else if (s->broken != ZOK)
+        disconnect(s, PAWL_ECONNECT,
+                   s->state == PAWLI_ZK_CONNECTING
+                       ? "connection refused or closed; is ZooKeeper running, with a quorum?"
+                       : zerror(s->broken));
+    else if (now_ns(s) >= s->deadline_ns)
+        disconnect(s, PAWL_ECONNECT, "no reply from ZooKeeper within the timeout");
+    else if (pawli_loop_watch(loop_of(s), &s->watch, s->fd,
+                              PAWLI_IN | ((interest & ZOOKEEPER_WRITE) != 0 ? PAWLI_OUT : 0)) < 0)
+        disconnect(s, PAWL_ESYSTEM, "cannot watch the socket");
+}
+
+/* Fails the tasks that have waited too long for a connection. Returns the next such time. */
+static int64_t expire_queued_tasks(struct pawli_zk_session *s)
+{
+    while (!pawli_list_empty(&s->queued)) {
+        struct pawli_zk_task *task = PAWLI_CONTAINER(s->queued.next, struct pawli_zk_task, link);
+        int64_t end_ns = task->submitted_ns + options_of(s)->connect_timeout_ms * PAWLI_NS_PER_MS;
+
+        if (now_ns(s) < end_ns)
+            return end_ns;
+        pawli_list_remove(&task->link);
+        task->fail(task, s->status < 0 ? s->status : PAWL_ECONNECT,
+                   s->status < 0 ? s->detail : "no reply from ZooKeeper within connect_timeout");
+    }
+    return PAWLI_NEVER;
+}
+
+static void run_session(struct pawli_zk_session *s)
+{
+    struct pawli_zk_task *task;
+    int64_t next_ns;
+
+    if (s->state == PAWLI_ZK_DISCONNECTED && now_ns(s) >= s->deadline_ns)
+        start_attempt(s);
+    if (s->state == PAWLI_ZK_RESOLVING &&
+        (pawli_resolve_is_done(s->lookups[s->endpoint]) || now_ns(s) >= s->deadline_ns))
+        finish_lookup(s);
+    while ((task = pop_task(&s->replied)) != NULL)
+        task->step(task);
+    if (now_ns(s) >= s->heartbeat_at_ns)
+        send_heartbeat(s);
+    while (s->state == PAWLI_ZK_CONNECTED && s->broken == ZOK &&
+           (task = pop_task(&s->queued)) != NULL)
+        task->step(task);
+    if (s->handle != NULL)
+        check_connection(s);
+
+    next_ns = expire_queued_tasks(s);
+    if (s->deadline_ns < next_ns)
+        next_ns = s->deadline_ns;
+    if (s->heartbeat_at_ns < next_ns)
+        next_ns = s->heartbeat_at_ns;
+    pawli_loop_timer_set(loop_of(s), &s->timer, next_ns);
+}
+
+static void on_ready(struct pawli_watch *watch, unsigned what)
+{
+    struct pawli_zk_session *s = PAWLI_CONTAINER(watch, struct pawli_zk_session, watch);
+
+    process_socket(s, what);
+    run_session(s);
+}
+
+static void on_timer(struct pawli_timer *timer)
+{
+    struct pawli_zk_session *s = PAWLI_CONTAINER(timer, struct pawli_zk_session, timer);
+
+    /* The reply may have arrived while this process was paused. */
+    if (s->state == PAWLI_ZK_CONNECTED && now_ns(s) >= s->deadline_ns)
+        process_socket(s, PAWLI_IN);
+    run_session(s);
+}
+
+static void configure_library(void)
+{
+    zoo_set_debug_level((ZooLogLevel)0);
+    zoo_deterministic_conn_order(1); /* Shuffling would reseed the application's random(). */
+}
+
+struct pawli_zk_session *pawli_zk_session_new(struct pawli_zk_ensemble *ensemble,
+                                              int64_t timeout_ms)
+{
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+    struct pawli_zk_session *s = malloc(sizeof *s);
+
+    if (s == NULL || pawli_loop_timer_reserve(ensemble->env->loop) < 0) {
+        free(s);
+        return NULL;
+    }
+    (void)pthread_once(&once, configure_library);
+    *s = (struct pawli_zk_session){
+        .ensemble = ensemble,
+        .requested_timeout_ms = timeout_ms,
+        .timeout_ms = timeout_ms,
+        .status = PAWL_BUSY,
+        .endpoint = ensemble->preferred,
+        .fd = -1,
+        .watch.ready = on_ready,
+        .timer.fire = on_timer,
+        .probe.session = s,
+        .heartbeat_at_ns = PAWLI_NEVER,
+    };
+    pawli_backoff_init(&s->backoff, options_of(s)->retry_min_ms, options_of(s)->retry_max_ms,
+                       (uint64_t)now_ns(s) | 1);
+    pawli_list_init(&s->queued);
+    pawli_list_init(&s->in_flight);
+    pawli_list_init(&s->replied);
+    pawli_list_init(&s->probe.link);
+    wake(s);
+    return s;
+}
+
+bool pawli_zk_session_is_idle(const struct pawli_zk_session *session)
+{
+    return session->state == PAWLI_ZK_CONNECTED && pawli_list_empty(&session->queued) &&
+           pawli_list_empty(&session->in_flight);
+}
+
+void pawli_zk_session_free(struct pawli_zk_session *session)
+{
+    bool can_end = session->n_ephemerals == 0 && pawli_zk_session_is_idle(session);
+
+    close_handle(session, can_end ? SHUT_RD : SHUT_RDWR);
+    fail_tasks(&session->in_flight, PAWL_ECLOSED, NULL);
+    fail_tasks(&session->queued, PAWL_ECLOSED, NULL);
+    for (size_t i = 0; i < session->ensemble->n_endpoints; i++) {
+        pawli_resolve_free(session->lookups[i]);
+        pawli_resolve_free(session->resolved[i]);
+    }
+    pawli_loop_timer_clear(loop_of(session), &session->timer);
+    pawli_loop_timer_unreserve(loop_of(session));
+    free(session);
+}
