@@ -30,7 +30,7 @@ def acquire(actor, name, **options):
 
 
 def holds(actor, name):
-    return actor.query("check", name)[1] in ("PAWL_OK", "PAWL_AT_RISK")
+    return actor.query("check", name)[1] in ("PAWL_OK", "PAWL_UNCONFIRMED")
 
 
 def await_waiter(actor):

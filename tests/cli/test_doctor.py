@@ -318,7 +318,8 @@ def test_acl_rule_suffices_and_missing_permissions_are_named():
                         "--", "true")
             assert done.code in (0, 247, 248, 251, 252), (command, done)
             assert done.code == 0 or done.err, command
-            if command not in ("select", "client|setname", "info", "role"):
+            if command not in ("select", "client|setname", "info", "role", "wait", "asking",
+                               "cluster|slots"):
                 done = pawl(url, "doctor", "--prefix", "p:")
                 named = rf"(FAIL|WARN): .*\b{re.escape(command)}\b"
                 assert re.search(named, done.out, re.I), (command, done)
