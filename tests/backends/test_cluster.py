@@ -2,6 +2,7 @@
 import contextlib
 import itertools
 import re
+import shlex
 import subprocess
 import time
 
@@ -76,8 +77,7 @@ def release(holder, name):
 
 def assert_held(holder, *names):
     for name in names:
-        await_true(lambda: holder.query("check", name)[1] != "PAWL_UNCONFIRMED", "a renewal")
-        assert not holder.query("check", name)[1].startswith("PAWL_LOST"), name
+        await_true(lambda: holder.query("check", name)[1] == "PAWL_OK", f"{name} is held")
 
 
 def await_renewal(node, key):
@@ -88,8 +88,9 @@ def await_renewal(node, key):
         assert ttl > 0, f"{key} has expired"
         return ttl
 
-    samples = itertools.pairwise(iter(ttl_ms, None))
-    while int.__ge__(*next(samples)):
+    previous = ttl_ms()
+    while (current := ttl_ms()) <= previous:
+        previous = current
         time.sleep(0.05)
 
 
@@ -134,7 +135,8 @@ def test_handoff_stays_in_the_shard_for_any_name(cluster, actor):
         before = sharded and len(node("PUBSUB", "SHARDCHANNELS"))
         first = holder.hold(key, key)
         enqueue(cluster, waiter, key)
-        await_true(lambda: not sharded or len(node("PUBSUB", "SHARDCHANNELS")) > before, "a channel")
+        if sharded:
+            await_true(lambda: len(node("PUBSUB", "SHARDCHANNELS")) > before, "a channel")
         release(holder, key)
         assert waiter.got(key).token > first.token
     assert any(calls(node, "spublish") for node in cluster.members) == sharded
@@ -142,7 +144,9 @@ def test_handoff_stays_in_the_shard_for_any_name(cluster, actor):
 
 
 def test_holders_renew_and_release_on_both_sides_of_a_migration(cluster, actor):
-    holder = actor(cluster.url)
+    for node in cluster.members:
+        node(*shlex.split(pawl(cluster.url, "acl").stdout))
+    holder = actor(cluster.url + "?username=pawl&password=PASSWORD")
     holder.send("each", "h", 4, "{k}", LEASE_MS, 5000, -1)
     assert all(holder.got(f"h{i}").result == "PAWL_OK" for i in range(4))
     migration = cluster.begin_migration()
@@ -208,10 +212,32 @@ def test_holder_and_waiter_survive_a_failover(replicated, actor, fault):
     else:
         getattr(old, fault)()
     await_true(lambda: new("ROLE")[0] == b"master", "the promotion")
-    await_renewal(new, "k")
+    await_true(lambda: calls(new, "subscribe"), "the waiter follows")
+    assert_held(holder, "k")
     assert not waiter.find("got")
     release(holder, "k")
     assert waiter.got("k").token > first.token
+
+
+@pytest.mark.slow
+def test_only_replica_acks_prevent_a_grant_that_a_failover_loses(actor):
+    with Cluster(shards=1, more=["--cluster-node-timeout", 15000]) as cluster:
+        old, new = cluster.members
+        careful = [actor(url) for url in (cluster.url, old.url)]
+        careless = actor(cluster.url + "?replica_acks=0")
+        careful[0].hold("safe", "safe")
+        new.pause()
+        careless.hold("lost", "lost", lease=170000)
+        for i, client in enumerate(careful):
+            client.acq("refused", f"refused{i}", wait=1000)
+        assert all(client.got("refused").result != "PAWL_OK" for client in careful)
+        old.kill()
+        new.restart()  # This discards the writes in its socket buffer.
+        new("CLUSTER", "FAILOVER", "TAKEOVER")
+        # The next regular renewal is a minute away.
+        await_true(lambda: careless.query("check", "lost")[1] == "PAWL_LOST_TAKEN", "the loss")
+        assert_held(careful[0], "safe")
+        release(careful[0], "safe")
 
 
 @pytest.mark.slow

@@ -21,7 +21,7 @@ CALLS = ["ready", "acquire", "renewal", "extend", "inspect", "claim", "set", "in
          "wait", "wait-behind", "release", "force"]
 # The library works without these (docs/protocol.md). HSCAN is only used for large hashes.
 OPTIONAL = {"client|setname", "role", "info", "select", "ping", "subscribe", "publish",
-            "pubsub|numsub", "hscan", "wait"}
+            "pubsub|numsub", "hscan", "wait", "asking", "cluster|slots"}
 
 
 def permissions(prefix=""):

@@ -11,6 +11,7 @@
 #include "util/random.h"
 
 #define READ_SIZE 16384
+#define SILENT_CLOSES_BEFORE_PING 2
 #define TLS_ALERT 0x15 /* first byte of a TLS alert record */
 
 int pawli_conn_config_init(struct pawli_conn_config *config, char *detail, size_t detail_len)
@@ -92,6 +93,11 @@ static const char *tls_hint(const struct pawli_conn *conn)
 
 static int stream_error(struct pawli_conn *conn, int code)
 {
+    if (conn->proxy_test == PAWLI_PING_ANSWERED)
+        return pawli_conn_error(
+            conn, PAWL_ENOTSUP,
+            "the server accepts PING but disconnects at other commands; "
+            "proxies such as twemproxy are not supported: connect to Redis directly");
     if (conn->received_data || code != PAWL_ECONNECT)
         return pawli_conn_error(conn, code, "%s", conn->stream.reason);
     /* TLS 1.3 reports a missing client certificate after the handshake, and RST can hide that. */
@@ -100,9 +106,10 @@ static int stream_error(struct pawli_conn *conn, int code)
                                 "%s right after the TLS handshake (the server may need a client "
                                 "certificate in cert_file, or be down behind a proxy)",
                                 conn->stream.reason);
+    conn->n_silent_closes++;
     return pawli_conn_error(conn, code,
-                            "%s; a proxy does this if the server behind it is down or a "
-                            "command is unsupported%s",
+                            "%s; a proxy does this if the server behind it is down, "
+                            "and twemproxy is not supported%s",
                             conn->stream.reason, tls_hint(conn));
 }
 
@@ -279,6 +286,8 @@ static int encode_handshake(struct pawli_conn *conn)
     const struct pawli_handshake_step *step;
     int rc = 0;
 
+    if (conn->proxy_test == PAWLI_PING_SENT)
+        return pawli_command_append(&conn->out, 1, (const char *[]){ "PING" }, NULL);
     for (size_t i = 0; rc == 0 && (step = handshake_step(conn, i)) != NULL; i++) {
         const char *argv[] = { step->command, step->argument };
 
@@ -290,10 +299,27 @@ static int encode_handshake(struct pawli_conn *conn)
     return rc;
 }
 
+static int write_socket(struct pawli_conn *conn);
+
+static int on_ping_reply(struct pawli_conn *conn, const redisReply *reply)
+{
+    bool alive = reply->type != REDIS_REPLY_ERROR ||
+                 pawli_redis_error_kind(reply->str, reply->len) == PAWLI_ERROR_NOAUTH;
+
+    conn->proxy_test = alive ? PAWLI_PING_ANSWERED : PAWLI_PING_NONE;
+    if (encode_handshake(conn) < 0)
+        return pawli_conn_error(conn, PAWL_ENOMEM, "no memory for the handshake");
+    return write_socket(conn);
+}
+
 static int on_handshake_reply(struct pawli_conn *conn, const redisReply *reply)
 {
     int rc;
 
+    if (conn->proxy_test == PAWLI_PING_SENT)
+        return on_ping_reply(conn, reply);
+    conn->proxy_test = PAWLI_PING_NONE;
+    conn->n_silent_closes = 0;
     /* These errors reject the connection itself, even in reply to an optional step. */
     if (reply->type == REDIS_REPLY_ERROR) {
         if (pawli_redis_error_kind(reply->str, reply->len) == PAWLI_ERROR_NOAUTH)
@@ -425,6 +451,10 @@ static int start_handshake(struct pawli_conn *conn)
     conn->step = 0;
     conn->n_written = 0;
     conn->received_data = false;
+    /* A lone PING tells a proxy that rejects the handshake from one whose server is down. */
+    conn->proxy_test = conn->ready_ns == 0 && conn->n_silent_closes >= SILENT_CLOSES_BEFORE_PING
+                           ? PAWLI_PING_SENT
+                           : PAWLI_PING_NONE;
     conn->handshake_sent_ns = pawli_loop_now_ns(conn->config->loop);
     pawli_loop_timer_set(conn->config->loop, &conn->timer, conn->dialer.step_deadline_ns);
     pawli_dialer_progress(&conn->dialer, "connected, but no reply yet", tls_hint(conn));

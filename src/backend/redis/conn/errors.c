@@ -38,6 +38,7 @@ static const struct row rows[] = {
     { "ERR unknown command `EVAL", PAWL_ENOPERM, PAWLI_ERROR_OTHER },
     { "ERR unknown command 'SCRIPT", PAWL_ENOPERM, PAWLI_ERROR_OTHER },
     { "ERR command 'EVAL", PAWL_ENOPERM, PAWLI_ERROR_OTHER },
+    { "ERR bad lua script", PAWL_ENOPERM, PAWLI_ERROR_OTHER }, /* Alibaba Cloud's cluster proxy */
     { "WRONGTYPE", PAWL_EWRONGTYPE, PAWLI_ERROR_OTHER },
     /* An error caught inside a script has no prefix on 6.0. */
     { "The user executing the script can't", PAWL_ENOPERM, PAWLI_ERROR_OTHER },
@@ -86,8 +87,9 @@ static struct row classify(const char *text, size_t len)
     for (size_t i = 0; i < sizeof rows / sizeof rows[0]; i++)
         if (starts_with(text, len, rows[i].prefix))
             return rows[i];
-    /* A command was disabled with rename-command. The text before this part varies by version. */
-    if (contains(text, len, " command called from "))
+    /* A command is renamed or barred from scripts. The rest of the text varies by version. */
+    if (contains(text, len, " command called from ") ||
+        contains(text, len, "not allowed from script"))
         unlisted.result = PAWL_ENOPERM;
     return unlisted;
 }
