@@ -205,14 +205,14 @@ def test_holder_and_waiter_survive_a_failover(replicated, actor, fault):
     old, new = replicated.primary(), replicated.replica()
     assert_lockable(new.url)
     holder, waiter = actor(old.url), actor(replicated.url)
-    first = holder.hold("k")
+    first = holder.hold("k", lease=21000)
     enqueue(replicated, waiter, "k")
     if fault == "planned":
         replicated.failover()
     else:
         getattr(old, fault)()
     await_true(lambda: new("ROLE")[0] == b"master", "the promotion")
-    await_true(lambda: calls(new, "subscribe"), "the waiter follows")
+    await_renewal(new, "k")
     assert_held(holder, "k")
     assert not waiter.find("got")
     release(holder, "k")
