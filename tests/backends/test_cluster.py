@@ -181,6 +181,20 @@ def test_waiter_gets_a_lock_that_is_released_during_a_migration(cluster, actor, 
     assert waiter.got("k").token > first.token
 
 
+def test_readers_keep_and_release_their_lock_during_a_migration(cluster):
+    command = [f"{BUILD}/bin/pawl", "--url", cluster.url, "run", "--shared", "--lease", "3s", "k",
+               "--", "sh", "-c", "echo; cat"]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+    with contextlib.ExitStack() as stack:
+        readers = [stack.enter_context(subprocess.Popen(command, **pipes)) for _ in range(2)]
+        assert all(reader.stdout.readline() for reader in readers)
+        source = cluster.begin_migration().source
+        for reader in readers:
+            await_renewal(source, "k")
+            assert (reader.communicate()[1], reader.returncode) == (b"", 0)
+    assert not source("KEYS", "k")
+
+
 def test_frozen_shard_does_not_block_the_others(cluster, actor):
     url = cluster.url + "?command_timeout=60s&connect_timeout=60s"
     holder = actor(url)

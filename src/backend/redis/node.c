@@ -377,7 +377,7 @@ const char *pawli_node_subscriber(struct pawli_node *node)
     if (name[0] == '\0' && pawli_random_id(id) == 0)
         (void)snprintf(name, sizeof node->config->polling_name, "~%spawl:i:%s%s",
                        prefix != NULL ? prefix : "", id,
-                       node->server.cluster ? PAWLI_SHARDED_SUFFIX : "");
+                       node->config->is_cluster ? PAWLI_SHARDED_SUFFIX : "");
     if (node->subscription == SUBSCRIPTION_UNUSED && name[0] != '\0') {
         node->channel = name + 1;
         node->subscription = SUBSCRIPTION_PENDING;
@@ -421,7 +421,7 @@ void pawli_node_listen(struct pawli_node *node, const struct pawli_key *key, boo
     if (uses_redisson(node))
         pawli_subscriber_send(&node->subscriber, on ? "SUBSCRIBE" : "UNSUBSCRIBE", channel,
                               pawli_redisson_channel(key->name, key->name_len, channel));
-    else if (on && node->server.cluster)
+    else if (on && node->config->is_cluster)
         subscribe_to_slot(node, key->slot);
 }
 
@@ -431,7 +431,7 @@ static void on_pipeline_state(struct pawli_pipeline *pipeline, int code)
 {
     struct pawli_node *node = PAWLI_CONTAINER(pipeline, struct pawli_node, pipeline);
 
-    pawli_barrier_reset(&node->barrier, node->server.cluster);
+    pawli_barrier_reset(&node->barrier, node->server.cluster || node->config->is_cluster);
     if (code == 0) {
         node->n_connects++;
         node->resent_release_offset = 0;
@@ -510,7 +510,7 @@ int64_t pawli_node_server_us(const struct pawli_node *node, int64_t at_ns)
 
 bool pawli_node_one_slot(const struct pawli_node *node)
 {
-    return node->server.cluster || node->saw_crossslot;
+    return node->config->is_cluster || node->saw_crossslot;
 }
 
 bool pawli_node_is_up(const struct pawli_node *node)

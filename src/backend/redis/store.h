@@ -8,6 +8,8 @@
 #include "backend/redis/topology/topology.h"
 #include "util/map.h"
 
+#define PAWLI_OPEN_BATCHES 16
+
 struct pawli_redis_store {
     struct pawli_store base;
     const struct pawli_store_env *env;
@@ -24,8 +26,8 @@ struct pawli_redis_store {
     struct pawli_list releasing; /* holds */
     struct pawli_map waiters;    /* holds that have a queue entry, by id */
     struct pawli_list queues;
-    struct pawli_map queue_table;      /* the same queues, by key */
-    struct pawli_renewal_batch *batch; /* not submitted yet; may be NULL */
+    struct pawli_map queue_table;                            /* the same queues, by key */
+    struct pawli_renewal_batch *batches[PAWLI_OPEN_BATCHES]; /* not submitted yet, or NULL */
     /* Receives a handoff to a waiter of this client that a reply announced. */
     void (*on_handoff)(struct pawli_redis_store *store, const char *hold_id, uint64_t token,
                        int64_t sent_ns);

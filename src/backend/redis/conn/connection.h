@@ -29,6 +29,7 @@ struct pawli_conn_config {
     struct pawli_credentials credentials;
     struct pawli_tls_config tls;
     struct pawli_trust_store roots;
+    bool is_cluster; /* set by the topology; also covers nodes that have not connected yet */
     /* '~' and the client's channel. All nodes share it, because wait queues move between them. */
     char polling_name[PAWL_KEY_MAX];
 };

@@ -146,40 +146,47 @@ static void on_batch_reply(struct pawli_request *req)
     free(batch);
 }
 
-void pawli_redis_renewals_flush(struct pawli_redis_store *store)
+static void send_batch(struct pawli_renewal_batch **open)
 {
-    if (store->batch != NULL)
-        pawli_redis_send(store, &store->batch->req);
-    store->batch = NULL;
+    struct pawli_renewal_batch *batch = *open, *shrunk;
+
+    if (batch == NULL)
+        return;
+    *open = NULL;
+    /* In a cluster, most batches have one lock. */
+    shrunk = realloc(batch, sizeof *batch + batch->req.n_renewals * sizeof *batch->items);
+    if (shrunk != NULL)
+        batch = shrunk;
+    batch->req.renewals = batch->items;
+    pawli_redis_send(batch->store, &batch->req);
 }
 
-static bool batch_accepts(const struct pawli_renewal_batch *batch, const struct pawli_key *key)
+void pawli_redis_renewals_flush(struct pawli_redis_store *store)
 {
-    struct pawli_node *node = pawli_redis_route(batch->store, key).node;
-
-    if (batch->req.n_renewals == BATCH_MAX)
-        return false;
-    return key->slot == batch->req.key->slot ||
-           (!pawli_node_one_slot(node) &&
-            node == pawli_redis_route(batch->store, batch->req.key).node);
+    for (size_t i = 0; i < PAWLI_OPEN_BATCHES; i++)
+        send_batch(&store->batches[i]);
 }
 
 int pawli_redis_renew(struct pawli_store *base, struct pawli_renewal *renewal)
 {
     struct pawli_redis_store *store = pawli_redis_store_of(base);
     struct pawli_redis_hold *hold = pawli_redis_hold_of(renewal->hold);
-    struct pawli_renewal_batch *batch = store->batch;
+    bool by_slot = pawli_node_one_slot(pawli_redis_route(store, hold->key).node);
+    struct pawli_renewal_batch **open =
+        &store->batches[by_slot ? hold->key->slot % PAWLI_OPEN_BATCHES : 0];
+    struct pawli_renewal_batch *batch = *open;
 
-    if (batch == NULL || !batch_accepts(batch, hold->key)) {
-        pawli_redis_renewals_flush(store);
+    if (batch == NULL || batch->req.n_renewals == BATCH_MAX ||
+        (by_slot && batch->req.key->slot != hold->key->slot)) {
+        send_batch(open);
         batch = malloc(sizeof *batch + BATCH_MAX * sizeof *batch->items);
         if (batch == NULL)
             return PAWL_ENOMEM;
         batch->store = store;
-        batch->req = (struct pawli_request){
-            .op = PAWLI_OP_RENEW, .key = hold->key, .renewals = batch->items, .done = on_batch_reply
-        };
-        store->batch = batch;
+        batch->req = (struct pawli_request){ .op = PAWLI_OP_RENEW,
+                                             .key = hold->key,
+                                             .done = on_batch_reply };
+        *open = batch;
     }
     start_renewal(hold, renewal);
     batch->items[batch->req.n_renewals++] =

@@ -36,8 +36,7 @@ struct cluster {
     struct pawli_conn_config config;
     struct pawli_node_events events;
     struct pawli_slot_reader reader;
-    bool required;   /* the URL names a cluster */
-    bool is_cluster; /* required or detected */
+    bool required; /* the URL names a cluster */
     bool mapped;
     bool closing;
     int map_error;              /* of the latest attempt to read the map */
@@ -82,7 +81,7 @@ static int64_t now_ns(const struct cluster *self)
 
 static bool awaits_first_map(const struct cluster *self)
 {
-    return self->is_cluster && !self->mapped && self->map_error == 0;
+    return self->config.is_cluster && !self->mapped && self->map_error == 0;
 }
 
 static bool can_route(const struct cluster *self)
@@ -230,7 +229,7 @@ static enum pawli_error_action on_error(void *arg, struct pawli_node *node,
     /* After a managed failover, the host name resolves to the new primary. */
     if (kind == PAWLI_ERROR_REPLICA)
         return PAWLI_ACTION_RECONNECT;
-    if (!self->is_cluster || self->closing ||
+    if (!self->config.is_cluster || self->closing ||
         pawl_result_class(req->reply.code) == PAWL_CLASS_INDETERMINATE)
         return PAWLI_ACTION_FAIL;
     switch (kind) {
@@ -260,7 +259,7 @@ static int cluster_status(struct pawli_topology *topology, const char **ret_deta
     struct cluster *self = cluster_of(topology);
     const struct pawli_conn *seed = pawli_node_conn(first_shard(self)->node);
 
-    if (!self->is_cluster) {
+    if (!self->config.is_cluster) {
         *ret_detail = pawli_conn_detail(seed);
         return seed->status;
     }
@@ -298,7 +297,7 @@ static void cluster_refresh(struct pawli_topology *topology, struct pawli_refres
     const struct pawli_conn *seed = pawli_node_conn(first_shard(self)->node);
 
     pawli_list_append(&self->refreshes, &refresh->link);
-    if (self->is_cluster)
+    if (self->config.is_cluster)
         pawli_slot_reader_request(&self->reader, 0);
     else if (seed->state == PAWLI_CONN_READY || seed->state == PAWLI_CONN_DOWN)
         finish_refreshes(self, 0, NULL);
@@ -308,13 +307,13 @@ static void on_node_state(void *arg, struct pawli_node *node, int code)
 {
     struct cluster *self = arg;
 
-    if (!self->is_cluster && pawli_node_server(node)->cluster) {
-        self->is_cluster = true;
+    if (!self->config.is_cluster && pawli_node_server(node)->cluster) {
+        self->config.is_cluster = true;
         pawli_slot_reader_request(&self->reader, 0);
     }
-    if (!self->is_cluster)
+    if (!self->config.is_cluster)
         finish_refreshes(self, 0, NULL);
-    if (self->is_cluster && code < 0)
+    if (self->config.is_cluster && code < 0)
         pawli_slot_reader_request(&self->reader, REFRESH_OUTAGE_MS);
     else
         self->events.state(self->events.arg, code, pawli_node_detail(node));
@@ -529,10 +528,6 @@ static int configure(struct cluster *self, struct pawli_url *url, char *detail, 
 
     if (rc == 0)
         rc = pawli_replica_acks_take(url, config);
-    if (self->required && !config->has_replica_acks) { /* even if INFO hides the cluster mode */
-        config->has_replica_acks = true;
-        config->replica_acks = PAWLI_ACKS_CONNECTED;
-    }
     if (rc < 0 || (self->required && config->db != 0)) {
         (void)snprintf(detail, detail_len, "%s",
                        rc < 0 ? url->error
@@ -572,7 +567,7 @@ int pawli_cluster_open(struct pawli_url *url, const struct pawl_client_options *
     };
     self->events = *events;
     self->required = strcmp(url->scheme, "redis+cluster") == 0;
-    self->is_cluster = self->required;
+    self->config.is_cluster = self->required;
     self->reader.done = on_slot_map;
     self->retry_timer.fire = on_retry_timer;
     pawli_list_init(&self->shards);
