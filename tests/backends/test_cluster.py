@@ -116,6 +116,10 @@ def test_every_form_of_address_reaches_every_shard(cluster, actor):
     assert "redis+cluster://" in try_lock(f"redis://{one}", "a").stderr
     assert "replica_acks" in try_lock(cluster.url, "a").stderr
     assert_lockable(cluster.url + "?replica_acks=0")
+    for command in ("ASKING", "CLUSTER"):
+        for node in cluster.members:
+            node("ACL", "SETUSER", "default", "+info", "-" + command)
+        assert re.search(f"FAIL: .*{command}", pawl(cluster.url, "doctor").stdout)
 
 
 def test_wrong_addresses_are_explained():

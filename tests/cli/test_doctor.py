@@ -318,6 +318,7 @@ def test_acl_rule_suffices_and_missing_permissions_are_named():
                         "--", "true")
             assert done.code in (0, 247, 248, 251, 252), (command, done)
             assert done.code == 0 or done.err, command
+            # The last three are for replica_acks and clusters, which this server does not use.
             if command not in ("select", "client|setname", "info", "role", "wait", "asking",
                                "cluster|slots"):
                 done = pawl(url, "doctor", "--prefix", "p:")

@@ -230,7 +230,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t len)
                                                      on_freed, on_log,  NULL };
     struct pawl_client_options opts = PAWL_CLIENT_OPTIONS_INIT;
     struct fuzz_input in = { data, len };
-    struct pawli_url url = { .endpoints = { { .host = "/s" } }, .n_endpoints = 1 };
+    struct pawli_url url = { .scheme = "redis",
+                             .endpoints = { { .host = "/s" } },
+                             .n_endpoints = 1 };
     char detail[256] = "";
 
     memset(&w, 0, sizeof w);
