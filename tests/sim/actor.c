@@ -23,6 +23,7 @@ struct call {
     int64_t started_boot_ns;
     int64_t wait_ms;
     bool no_renew;
+    bool may_upgrade; /* exclusive, by an owner that may be a reader */
     char owner[PAWL_OWNER_TEXT_MAX + 1];
     char hold_id[33];
     uint64_t token;
@@ -257,6 +258,9 @@ static void check_result(const struct call *call, int result)
     if (result == PAWL_ECLOSED)
         return;
     check_time(call, result);
+    if ((result == PAWL_EUPGRADE && call->may_upgrade) ||
+        (result == PAWL_EMODE && w->plan.semaphore_ppm > 0))
+        return;
     if ((result == PAWL_BUSY && call->wait_ms != 0) ||
         (result == PAWL_TIMEOUT && call->wait_ms == 0) ||
         (result == PAWL_CANCELED && !call->canceled))
@@ -377,6 +381,20 @@ static void choose_owner(struct sim_actor *actor)
         sim_fail(actor->client->w, "cannot create an owner: %s", pawl_result_name(rc));
 }
 
+static void choose_mode(struct sim_actor *actor, struct pawl_lock_options *opts)
+{
+    const struct sim_plan *plan = &actor->client->w->plan;
+
+    if (sim_chance(&actor->rng, plan->semaphore_ppm)) {
+        opts->mode = PAWL_MODE_SEMAPHORE;
+        opts->limit = sim_chance(&actor->rng, 900000) ? 2 : (int)sim_between(&actor->rng, 1, 3);
+    } else if (sim_chance(&actor->rng, plan->reader_ppm)) {
+        opts->mode = PAWL_MODE_SHARED;
+    }
+    if (sim_chance(&actor->rng, plan->min_hold_ppm))
+        opts->min_hold_ms = sim_between(&actor->rng, 1, 2 * plan->lease_ms);
+}
+
 static struct pawl_lock_options choose_options(struct sim_actor *actor, struct call *call)
 {
     struct sim_world *w = actor->client->w;
@@ -398,6 +416,10 @@ static struct pawl_lock_options choose_options(struct sim_actor *actor, struct c
     if (sim_chance(&actor->rng, 700000)) {
         opts.on_event = on_event;
         opts.on_event_arg = call;
+    }
+    if (w->plan.reader_ppm > 0) {
+        choose_mode(actor, &opts);
+        call->may_upgrade = opts.mode == PAWL_MODE_EXCLUSIVE;
     }
     call->wait_ms = opts.wait_ms;
     call->no_renew = (opts.flags & PAWL_NO_RENEW) != 0;
@@ -446,7 +468,8 @@ static void inspected(void *arg, int result, struct pawl_lock_info *info)
 {
     struct call *call = arg;
 
-    if (complete_call(call, "inspected", result) && result == 0 && info->n_holders > 1)
+    if (complete_call(call, "inspected", result) && result == 0 && info->mode != PAWL_MODE_SHARED &&
+        info->n_holders > (size_t)info->limit)
         sim_fail(call->actor->client->w, "I1: inspect shows %lld owners",
                  (long long)info->n_holders);
     pawl_lock_info_free(info);

@@ -42,6 +42,8 @@ void sim_check_free(struct sim_check *check)
     for (int i = 0; i < SIM_LOCKS_MAX; i++) {
         pawli_key_unref(check->lock[i].resource);
         free(check->lock[i].grant);
+        free(check->lock[i].record.holder);
+        free(check->lock[i].previous.holder);
         free(check->lock[i].queue.data);
     }
     for (int i = 0; i < FRAMES_MAX; i++)
@@ -61,11 +63,14 @@ void sim_check_void(struct sim_world *w, int lock)
     w->check->tombs_void = true;
     for (int i = 0; i < w->plan.n_locks; i++) {
         struct sim_lock_state *state = &w->check->lock[i];
-        struct sim_grant *grant =
-            state->snap.live ? sim_grant_find(state, state->snap.token, state->snap.owner) : NULL;
 
-        if ((lock < 0 || lock == i) && grant != NULL)
-            sim_grant_void(w, state, grant);
+        for (size_t k = 0; (lock < 0 || lock == i) && k < state->record.n_holders; k++) {
+            const struct sim_snap *snap = &state->record.holder[k];
+            struct sim_grant *grant = sim_grant_find(state, snap->token, snap->owner);
+
+            if (grant != NULL)
+                sim_grant_void(w, snap, grant);
+        }
     }
 }
 
@@ -110,7 +115,8 @@ bool sim_check_was_busy(struct sim_world *w, int lock, const char *owner, int64_
     for (size_t i = state->n_grants; i > 0; i--) {
         const struct sim_grant *grant = &state->grant[i - 1];
 
-        if (grant->end_ns >= from_ns && (grant->revoked || strcmp(grant->owner, owner) != 0))
+        if (grant->end_ns >= from_ns &&
+            (grant->revoked || grant->min_hold_ms > 0 || strcmp(grant->owner, owner) != 0))
             return true;
     }
     return false;
@@ -118,12 +124,12 @@ bool sim_check_was_busy(struct sim_world *w, int lock, const char *owner, int64_
 
 bool sim_check_hold_exists(struct sim_world *w, int lock, const char *hold_id, uint64_t token)
 {
-    const struct sim_snap *snap = &w->check->lock[lock].snap;
+    const struct sim_snap *snap = sim_holder(&w->check->lock[lock].record, token);
     const struct fr_entry *entry;
 
     w->server.db.now_us = sim_server_us(w);
     entry = fr_peek(&w->server.db, &w->check->lock[lock].key);
-    if (entry == NULL || !snap->live || snap->token != token)
+    if (entry == NULL || !snap->live || snap->expire_ms < fr_now_ms(&w->server.db))
         return false;
     for (int i = 0; i < snap->n_ids; i++)
         if (strcmp(snap->id[i], hold_id) == 0)
@@ -133,7 +139,9 @@ bool sim_check_hold_exists(struct sim_world *w, int lock, const char *hold_id, u
 
 uint64_t sim_check_token(const struct sim_world *w, int lock)
 {
-    return w->check->lock[lock].snap.token;
+    const struct sim_record *record = &w->check->lock[lock].record;
+
+    return record->n_holders == 0 ? 0 : record->holder[record->n_holders / 2].token;
 }
 
 bool sim_check_is_void(struct sim_world *w, int lock, uint64_t token)
@@ -174,10 +182,17 @@ void sim_check_forget(struct sim_handle *handle)
  * even if a renewal would repair it or no other owner tries to acquire in time. */
 static void check_deadline(struct sim_world *w, const struct sim_handle *handle)
 {
-    const struct sim_snap *snap = &w->check->lock[handle->lock_number].snap;
+    const struct sim_record *record = &w->check->lock[handle->lock_number].record;
+    const struct sim_snap *snap = sim_holder(record, handle->token);
+    const struct pawli_hold *hold = &handle->lock->hold;
     int64_t remaining_ms = pawl_lock_remaining_ms(handle->lock);
     int64_t ttl_ms = snap->live ? snap->expire_ms - sim_server_us(w) / 1000 : 0;
 
+    /* A shared hold can also be part of its owner's exclusive grant. */
+    if (snap->live && (hold->limit != record->limit ||
+                       (hold->mode == PAWL_MODE_EXCLUSIVE && record->mode != hold->mode)))
+        sim_fail(w, "I1: a handle has mode %d and limit %d, the store has %d and %d",
+                 (int)hold->mode, hold->limit, (int)record->mode, record->limit);
     if (remaining_ms > ttl_ms)
         sim_fail(w, "I3: deadline after expiry: client %d reports %lld ms left, the store %lld ms",
                  handle->client->number, (long long)remaining_ms, (long long)ttl_ms);
@@ -207,7 +222,7 @@ static void check_held(struct sim_world *w, const struct sim_handle *handle)
     if (late)
         sim_fail(w, "I3: client %d says held %lld ms after the store had lost it",
                  handle->client->number, (long long)((w->now_ns - mine->void_ns) / SIM_MS));
-    else if (newest != mine && mine->void_ns == 0)
+    else if (newest != mine && mine->void_ns == 0 && handle->lock->hold.mode == PAWL_MODE_EXCLUSIVE)
         sim_fail(w, "I3: client %d says held, but token %llu was granted after its %llu",
                  handle->client->number, (unsigned long long)newest->token,
                  (unsigned long long)mine->token);
@@ -300,13 +315,13 @@ void sim_check_released(struct sim_world *w, int lock, const char *hold_id, cons
 {
     /* A replayed acquire can restore a hold ID for one lease. */
     bool lives = !w->check->keeps_frames && sim_check_hold_exists(w, lock, hold_id, token);
-    const struct sim_snap *snap = &w->check->lock[lock].snap;
+    const struct sim_snap *snap = sim_holder(&w->check->lock[lock].record, token);
 
     if (lives && (result == 0 || result == PAWL_STILL_HELD || result == PAWL_LOST_TAKEN))
         sim_fail(w, "I7: release returned %s, but the store still has the id",
                  pawl_result_name(result));
     /* After a loss of data another owner may have been given the same token. */
-    if (result == 0 && !w->check->keeps_frames && snap->live && snap->token == token &&
+    if (result == 0 && !w->check->keeps_frames && snap->n_ids > 0 &&
         strcmp(snap->owner, owner) == 0 &&
         fr_peek(&w->server.db, &w->check->lock[lock].key) != NULL)
         sim_fail(w, "I7: release returned OK, but the owner still holds the lock");

@@ -1,6 +1,7 @@
 /* FIFO order (I9): a grant must not overtake a live waiter. */
 #include "check_store.h"
 
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -61,6 +62,7 @@ static void read_waiter(const struct fr_server *server, const struct fr_entry *q
         line = end == NULL ? line + strlen(line) : end + 1;
     }
     deadline_us = strtoll(line, NULL, 10);
+    (void)sscanf(line, "%*s %*s %135[^\n]", ret->owner);
     ret->lives = (deadline_us == 0 || deadline_us >= server->db.now_us) &&
                  ((double)server->db.now_us - ret->ticket <= HEARD_MS * 1e3 ||
                   is_heard(queue, &subscriber, fr_now_ms(&server->db))) &&
@@ -72,8 +74,11 @@ void sim_queue_before(void *arg, const struct fr_bytes *argv, size_t argc)
     struct sim_check *check = arg;
     const struct fr_server *server = &check->w->server;
 
-    (void)argv;
-    (void)argc;
+    /* A release can cancel a waiter and admit those behind it. */
+    enum { RELEASE_ENTRY = 11 };
+    const struct fr_bytes *canceled =
+        argc > RELEASE_ENTRY && argv[7].len == 32 ? &argv[RELEASE_ENTRY] : NULL;
+
     for (int k = 0; k < check->w->plan.n_locks; k++) {
         struct sim_lock_state *lock = &check->lock[k];
         const struct fr_entry *queue = fr_peek(&server->db, &lock->queue);
@@ -81,9 +86,19 @@ void sim_queue_before(void *arg, const struct fr_bytes *argv, size_t argc)
         lock->n_waiters = 0;
         for (size_t i = 0; queue != NULL && queue->type == FR_ZSET && i < queue->n; i++)
             if (queue->scored[i].member.len > 40 && queue->scored[i].member.data[0] == 'w' &&
-                lock->n_waiters < WAITERS_MAX)
+                lock->n_waiters < WAITERS_MAX &&
+                (canceled == NULL || !fr_same(canceled, &queue->scored[i].member)))
                 read_waiter(server, queue, &queue->scored[i], &lock->waiter[lock->n_waiters++]);
     }
+}
+
+/* A waiter is not overtaken if its owner is in the same group: it entered too, or can re-enter. */
+static bool is_in_group(const struct sim_record *record, const struct sim_waiter *waiter)
+{
+    for (size_t i = 0; record->mode != PAWL_MODE_EXCLUSIVE && i < record->n_holders; i++)
+        if (record->holder[i].n_ids > 0 && strcmp(record->holder[i].owner, waiter->owner) == 0)
+            return true;
+    return false;
 }
 
 void sim_queue_granted(struct sim_check *check, const struct sim_lock_state *lock, const char *id,
@@ -98,7 +113,8 @@ void sim_queue_granted(struct sim_check *check, const struct sim_lock_state *loc
         if (strcmp(lock->waiter[i].id, id) == 0)
             ticket = lock->waiter[i].ticket;
     for (int i = 0; i < lock->n_waiters; i++)
-        if (lock->waiter[i].lives && lock->waiter[i].ticket < ticket)
+        if (lock->waiter[i].lives && lock->waiter[i].ticket < ticket &&
+            !is_in_group(&lock->record, &lock->waiter[i]))
             sim_fail(check->w, "I9: ticket %.0f was overtaken by %.0f", lock->waiter[i].ticket,
                      ticket == HEARD_BASE ? 0 : ticket);
     if (lock->n_waiters > 0)

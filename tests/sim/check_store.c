@@ -1,5 +1,5 @@
 /*
- * Store invariants, checked after each command: one grant at a time (I1), hold count equals the
+ * Store invariants, checked after each command: no conflicting grants (I1), hold count equals the
  * number of hold IDs (I4), tokens increase, and holds end only by release, revocation or expiry.
  */
 #include "check_store.h"
@@ -32,7 +32,10 @@ static void read_field(struct sim_world *w, const struct fr_pair *pair, struct s
         else
             memcpy(snap->id[snap->n_ids++], field->data + 2, 33);
     } else if (fr_is(field, "@t")) {
-        snap->token = strtoull(pair->value.data, NULL, 10);
+        char *rest;
+
+        snap->token = strtoull(pair->value.data, &rest, 10);
+        snap->granted_ms = strtoll(rest, NULL, 10);
     } else if (fr_is(field, "@r")) {
         snap->revoked = true;
     } else if (field->len > 0 && field->data[0] != '@') {
@@ -44,24 +47,102 @@ static void read_field(struct sim_world *w, const struct fr_pair *pair, struct s
     }
 }
 
-static void read_lock(struct sim_world *w, struct sim_lock_state *lock, struct sim_snap *snap)
+static struct sim_snap *add_holder(struct sim_record *record, int64_t expire_ms)
+{
+    struct sim_snap *snap;
+
+    record->holder =
+        fr_grow(record->holder, record->n_holders, &record->capacity, sizeof *record->holder);
+    snap = &record->holder[record->n_holders++];
+    memset(snap, 0, offsetof(struct sim_snap, id));
+    snap->live = true;
+    snap->expire_ms = expire_ms;
+    return snap;
+}
+
+/* Reads a holder of a group record. The format is in docs/protocol.md. */
+static void read_group_holder(struct sim_world *w, const struct fr_entry *entry,
+                              const struct fr_pair *pair, struct sim_record *record)
+{
+    enum { TOKEN, GRANTED, LIFETIME, LEASE, EXPIRES, MIN_HOLD, REVOKED, N_NUMBERS };
+    const char *owner = strchr(pair->field.data, ' ');
+    char *text = pair->value.data;
+    int64_t number[N_NUMBERS];
+    struct sim_snap *snap;
+
+    for (int i = 0; i < N_NUMBERS; i++)
+        number[i] = strtoll(text, &text, 10);
+    if (owner == NULL || *text != '\n') {
+        sim_fail(w, "field %s of a group is not a holder", pair->field.data);
+        return;
+    }
+    if (number[EXPIRES] < fr_now_ms(&w->server.db))
+        return;
+    if (number[EXPIRES] > entry->expire_ms)
+        sim_fail(w, "a group expires before one of its holders");
+    snap = add_holder(record, number[EXPIRES]);
+    snap->token = (uint64_t)number[TOKEN];
+    snap->granted_ms = number[GRANTED];
+    snap->revoked = number[REVOKED] != 0;
+    (void)snprintf(snap->owner, sizeof snap->owner, "%s", owner + 1);
+    for (text++; *text != '\n' && snap->n_ids < IDS_MAX; text += 33)
+        (void)snprintf(snap->id[snap->n_ids++], 33, "%.32s", text);
+}
+
+static int compare_tokens(const void *a, const void *b)
+{
+    const struct sim_snap *x = a, *y = b;
+
+    return (x->token > y->token) - (x->token < y->token);
+}
+
+static void read_group(struct sim_world *w, const struct fr_entry *entry,
+                       const struct fr_pair *header, struct sim_record *record)
+{
+    record->mode = (enum pawl_mode)(header->value.data[1] - '0');
+    record->limit = (int)strtol(header->value.data + 2, NULL, 10);
+    for (size_t i = 0; i < entry->n; i++)
+        if (&entry->pair[i] != header)
+            read_group_holder(w, entry, &entry->pair[i], record);
+    if (record->n_holders < 2)
+        return;
+    qsort(record->holder, record->n_holders, sizeof *record->holder, compare_tokens);
+    if (record->mode != PAWL_MODE_SHARED && record->n_holders > (size_t)record->limit)
+        sim_fail(w, "I1: %zu holders with a limit of %d", record->n_holders, record->limit);
+}
+
+static void read_lock(struct sim_world *w, struct sim_lock_state *lock, struct sim_record *record)
 {
     const struct fr_entry *entry = fr_peek(&w->server.db, &lock->key);
+    struct sim_snap *snap;
     int64_t count = 0;
 
-    memset(snap, 0, offsetof(struct sim_snap, id));
-    snap->n_ids = 0;
-    snap->expire_ms = 0;
+    *record = (struct sim_record){ .holder = record->holder, .capacity = record->capacity };
     if (entry == NULL || entry->type != FR_HASH)
         return;
-    snap->live = true;
-    snap->expire_ms = entry->expire_ms;
-    for (size_t i = 0; i < entry->n; i++)
-        read_field(w, &entry->pair[i], snap, &count);
     if (entry->expire_ms == FR_NO_EXPIRE && !lock->persisted)
         sim_fail(w, "a lock without an expiry");
+    for (size_t i = 0; i < entry->n; i++) {
+        if (fr_is(&entry->pair[i].field, "@t") && entry->pair[i].value.data[0] == 'm') {
+            read_group(w, entry, &entry->pair[i], record);
+            return;
+        }
+    }
+    snap = add_holder(record, entry->expire_ms);
+    for (size_t i = 0; i < entry->n; i++)
+        read_field(w, &entry->pair[i], snap, &count);
     if (count != snap->n_ids || count < 1)
         sim_fail(w, "I4: count %lld, but %d ids", (long long)count, snap->n_ids);
+}
+
+const struct sim_snap *sim_holder(const struct sim_record *record, uint64_t token)
+{
+    static const struct sim_snap absent;
+
+    for (size_t i = 0; i < record->n_holders; i++)
+        if (record->holder[i].token == token)
+            return &record->holder[i];
+    return &absent;
 }
 
 static bool has_id(const struct sim_snap *snap, const char *id)
@@ -157,9 +238,9 @@ static int64_t left_ms_of(struct sim_world *w, int64_t expire_ms)
     return expire_ms == FR_NO_EXPIRE ? INT64_C(2592000000) : expire_ms - sim_server_us(w) / 1000;
 }
 
-void sim_grant_void(struct sim_world *w, const struct sim_lock_state *lock, struct sim_grant *grant)
+void sim_grant_void(struct sim_world *w, const struct sim_snap *snap, struct sim_grant *grant)
 {
-    int64_t left_ms = left_ms_of(w, lock->snap.expire_ms);
+    int64_t left_ms = left_ms_of(w, snap->expire_ms);
 
     if (grant->void_ns != 0)
         return;
@@ -181,10 +262,32 @@ static bool swapped_by_attach(const struct sim_snap *was, const struct sim_snap 
            fr_is(&cmd->argv[has_id(now, id) ? NEW_ID : OLD_ID], id);
 }
 
-static void check_ended(struct sim_world *w, struct sim_lock_state *lock,
-                        const struct sim_snap *now, const struct command *cmd)
+/* A released holder stays until its minimum hold time has passed, unless an operator steps in. */
+static void check_min_hold(struct sim_world *w, struct sim_grant *grant, const struct sim_snap *was,
+                           const struct sim_snap *now, const struct command *cmd)
 {
-    const struct sim_snap *was = &lock->snap;
+    enum { MIN_HOLD = 13 };
+    int64_t now_ms = fr_now_ms(&w->server.db);
+    int64_t start_ms = was->granted_ms < now_ms ? was->granted_ms : now_ms;
+    int64_t min_hold_ms = 0;
+
+    if (cmd->by_operator || strcmp(cmd->script, "force") == 0 || was->revoked)
+        return;
+    if (was->n_ids == 0 && (!now->live || now->n_ids > 0))
+        sim_fail(w, "script '%s' ended a minimum hold", cmd->script);
+    if (now->n_ids >= was->n_ids)
+        return;
+    if (cmd->argc > MIN_HOLD && fr_integer(&cmd->argv[MIN_HOLD], &min_hold_ms) &&
+        min_hold_ms > grant->min_hold_ms)
+        grant->min_hold_ms = min_hold_ms;
+    if (now->n_ids == 0 && (now->live ? now->expire_ms : now_ms) < start_ms + grant->min_hold_ms)
+        sim_fail(w, "a release did not keep the lock for its minimum hold time");
+}
+
+static void check_ended(struct sim_world *w, struct sim_lock_state *lock,
+                        const struct sim_snap *was, const struct sim_snap *now,
+                        const struct command *cmd)
+{
     bool expired = fr_now_ms(&w->server.db) > was->expire_ms;
     bool other = !now->live || now->token != was->token;
     struct sim_grant *grant = sim_grant_find(lock, was->token, was->owner);
@@ -193,12 +296,15 @@ static void check_ended(struct sim_world *w, struct sim_lock_state *lock,
         if ((other || !has_id(now, was->id[i])) && !expired && !may_end(cmd, was->id[i]) &&
             !swapped_by_attach(was, now, cmd, was->id[i]))
             sim_fail(w, "a live hold vanished without its release (script '%s')", cmd->script);
-    if (expired && other && w->fault_free && (grant == NULL || !grant->late_reentry))
+    if (!expired && grant != NULL)
+        check_min_hold(w, grant, was, now, cmd);
+    if (expired && other && was->n_ids > 0 && w->fault_free &&
+        (grant == NULL || !grant->late_reentry))
         sim_fail(w, "a lock expired unreleased without a fault");
     if (other && grant != NULL && grant->end_ns == PAWLI_NEVER) {
         grant->end_ns = w->now_ns;
         if (!expired && strcmp(cmd->script, "force") == 0)
-            sim_grant_void(w, lock, grant);
+            sim_grant_void(w, was, grant);
     }
 }
 
@@ -219,7 +325,7 @@ static void check_tombs(struct sim_check *check, const char *id, const struct co
     }
 }
 
-static void check_ids(struct sim_check *check, struct sim_lock_state *lock, struct sim_grant *grant,
+static void check_ids(struct sim_check *check, const struct sim_snap *was, struct sim_grant *grant,
                       const struct sim_snap *now, const struct command *cmd)
 {
     struct sim_world *w = check->w;
@@ -229,9 +335,9 @@ static void check_ids(struct sim_check *check, struct sim_lock_state *lock, stru
 
         for (int k = 0; k < grant->n_ids && !known; k++)
             known = strcmp(grant->id[k], now->id[i]) == 0;
-        if (known && lock->snap.token == now->token && has_id(&lock->snap, now->id[i]))
+        if (known && has_id(was, now->id[i]))
             continue;
-        if (!known && !grants(cmd) && !swapped_by_attach(&lock->snap, now, cmd, now->id[i]))
+        if (!known && !grants(cmd) && !swapped_by_attach(was, now, cmd, now->id[i]))
             sim_fail(w, "script '%s' granted to an id", cmd->script);
         if (strcmp(cmd->script, "acquire") == 0 && names(cmd->argv, cmd->argc, now->id[i]) &&
             cmd->argc > 10 && strtoll(cmd->argv[10].data, NULL, 10) < w->server.db.now_us)
@@ -311,59 +417,73 @@ static bool knows_ids(const struct sim_grant *grant, const struct sim_snap *now)
     return false;
 }
 
+/*
+ * A backward clock step can revive an expired holder, which is not a new grant. It is new if
+ * another exclusive grant came in between, or if a retry after data loss got the same token.
+ */
+static bool is_revived(const struct sim_world *w, const struct sim_lock_state *lock,
+                       const struct sim_grant *grant, const struct sim_snap *now,
+                       const struct command *cmd)
+{
+    return grant != NULL && (now->n_ids == 0 || knows_ids(grant, now)) &&
+           (lock->record.mode != PAWL_MODE_EXCLUSIVE || grant == newest_of(lock)) &&
+           !(w->data_lost && grant->void_ns != 0 && strcmp(cmd->script, "acquire") == 0);
+}
+
+static void check_holder(struct sim_check *check, struct sim_lock_state *lock,
+                         const struct sim_snap *now, const struct command *cmd)
+{
+    struct sim_world *w = check->w;
+    const struct sim_snap *was = sim_holder(&lock->previous, now->token);
+    struct sim_grant *grant = sim_grant_find(lock, now->token, now->owner);
+    int64_t left_ms = left_ms_of(w, now->expire_ms);
+    bool fresh = !was->live || grant == NULL;
+
+    if (fresh && !is_revived(w, lock, grant, now, cmd)) {
+        grant = new_grant(check, lock, now);
+        sim_queue_granted(check, lock, now->id[0], barges(cmd));
+    }
+    grant->end_ns = PAWLI_NEVER;
+    if (now->expire_ms != FR_NO_EXPIRE && left_ms > grant->lease_ms)
+        grant->lease_ms = left_ms;
+    if (!cmd->by_operator && !fresh && now->expire_ms != FR_NO_EXPIRE &&
+        w->now_ns + left_ms * SIM_MS >= grant->true_end_ns)
+        grant->void_ns = 0; /* the TTL covers the holder's deadline again */
+    if (grant->revoked && !fresh && !cmd->by_operator && !lock->persisted &&
+        now->expire_ms > was->expire_ms + 1)
+        sim_fail(w, "a revoked lock was given more time by '%s'", cmd->script);
+    grant->revoked = grant->revoked || now->revoked;
+    if (!fresh && now->n_ids > was->n_ids && enters_too_late(w, cmd, left_ms))
+        grant->late_reentry = true;
+    check_ids(check, was, grant, now, cmd);
+    if (w->verbose && cmd->script[0] != 'i')
+        printf("              %s: mode %d, token %llu, owner %.4s, %d ids, %lld ms left\n",
+               lock->key.data, (int)lock->record.mode, (unsigned long long)now->token, now->owner,
+               now->n_ids, (long long)left_ms);
+}
+
 static void check_lock(struct sim_check *check, struct sim_lock_state *lock,
                        const struct command *cmd)
 {
-    struct sim_world *w = check->w;
-    struct sim_snap now;
-    struct sim_grant *grant = NULL;
-    bool fresh;
-    bool shortened;
-    int64_t left_ms;
+    struct sim_record spare = lock->previous;
+    size_t n_grants = lock->n_grants;
+    bool shortened = false;
 
-    read_lock(w, lock, &now);
-    if (sim_failed(w))
+    lock->previous = lock->record;
+    lock->record = spare;
+    read_lock(check->w, lock, &lock->record);
+    if (sim_failed(check->w))
         return;
-    if (lock->snap.live)
-        check_ended(w, lock, &now, cmd);
-    fresh = now.live && (!lock->snap.live || lock->snap.token != now.token);
-    if (now.live) {
-        if (fresh)
-            grant = sim_grant_find(lock, now.token, now.owner);
-        /*
-         * A backward clock step can revive an expired key, which is not a new grant. It is new if
-         * another grant came in between, or if a retry after data loss got the same token.
-         */
-        if (fresh &&
-            (grant == NULL || !knows_ids(grant, &now) || grant != newest_of(lock) ||
-             (w->data_lost && grant->void_ns != 0 && strcmp(cmd->script, "acquire") == 0))) {
-            grant = new_grant(check, lock, &now);
-            sim_queue_granted(check, lock, now.id[0], barges(cmd));
-        }
-        if (!fresh)
-            grant = sim_grant_find(lock, now.token, now.owner);
-        grant->end_ns = PAWLI_NEVER;
-        left_ms = left_ms_of(w, now.expire_ms);
-        if (now.expire_ms != FR_NO_EXPIRE && left_ms > grant->lease_ms)
-            grant->lease_ms = left_ms;
-        if (!cmd->by_operator && !fresh && now.expire_ms != FR_NO_EXPIRE &&
-            w->now_ns + left_ms * SIM_MS >= grant->true_end_ns)
-            grant->void_ns = 0; /* the TTL covers the holder's deadline again */
-        if (grant->revoked && !fresh && !cmd->by_operator && !lock->persisted &&
-            now.expire_ms > lock->snap.expire_ms + 1)
-            sim_fail(w, "a revoked lock was given more time by '%s'", cmd->script);
-        grant->revoked = grant->revoked || now.revoked;
-        if (!fresh && now.n_ids > lock->snap.n_ids && enters_too_late(w, cmd, left_ms))
-            grant->late_reentry = true;
-        check_ids(check, lock, grant, &now, cmd);
+    for (size_t i = 0; i < lock->previous.n_holders; i++) {
+        const struct sim_snap *was = &lock->previous.holder[i];
+        const struct sim_snap *now = sim_holder(&lock->record, was->token);
+
+        check_ended(check->w, lock, was, now, cmd);
+        shortened |= now->expire_ms < was->expire_ms;
     }
-    if (w->verbose && (now.live || lock->snap.live) && cmd->script[0] != 'i')
-        printf("              %s: token %llu, owner %.4s, %d ids, %lld ms left\n", lock->key.data,
-               (unsigned long long)now.token, now.owner, now.n_ids,
-               (long long)(now.live ? left_ms_of(w, now.expire_ms) : -1));
-    shortened = now.expire_ms < lock->snap.expire_ms;
-    lock->snap = now;
-    if (fresh || shortened)
+    for (size_t i = 0; i < lock->record.n_holders; i++)
+        check_holder(check, lock, &lock->record.holder[i], cmd);
+    if (lock->n_grants > n_grants || shortened || lock->record.mode != lock->previous.mode)
         check_handles(check, lock);
 }
 

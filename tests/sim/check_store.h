@@ -22,19 +22,30 @@ struct sim_grant {
     int64_t void_ns;     /* when a fault may have ended it early, or 0 */
     int64_t true_end_ns; /* if void: when it would have expired without the fault */
     int64_t lease_ms;    /* longest TTL observed */
+    int64_t min_hold_ms; /* longest that a release requested */
     bool revoked;
     bool late_reentry; /* see enters_too_late() */
 };
 
-/* A snapshot of a lock in the store. */
+/* A snapshot of one holder in the store. It has no ids if it stays for its minimum hold time. */
 struct sim_snap {
     bool live;
     bool revoked;
     uint64_t token;
     char owner[TEXT_MAX];
-    char id[IDS_MAX][33];
     int n_ids;
+    int64_t granted_ms;
     int64_t expire_ms;
+    char id[IDS_MAX][33];
+};
+
+/* A snapshot of a lock, without its expired holders. */
+struct sim_record {
+    enum pawl_mode mode;
+    int limit;
+    struct sim_snap *holder; /* in order of their tokens */
+    size_t n_holders;
+    size_t capacity;
 };
 
 struct sim_tomb {
@@ -45,6 +56,7 @@ struct sim_tomb {
 /* One entry of a queue before the command. */
 struct sim_waiter {
     char id[33];
+    char owner[TEXT_MAX];
     double ticket;
     bool lives;
 };
@@ -54,11 +66,13 @@ struct sim_lock_state {
     struct fr_bytes queue;
     struct sim_waiter waiter[WAITERS_MAX];
     int n_waiters;
-    struct sim_snap snap;
+    struct sim_record record;   /* after the last command */
+    struct sim_record previous; /* before it */
     struct sim_grant *grant;
     size_t n_grants;
     size_t capacity;
     uint64_t max_token;
+    uint64_t max_token_by_mode[PAWL_MODE_SEMAPHORE + 1]; /* in failover runs */
     struct pawli_key *resource;
     uint64_t claimed_token; /* of the resource's claim; 0: none */
     uint64_t written_token; /* of the resource's last writer; 0: none */
@@ -90,8 +104,9 @@ struct sim_grant *sim_grant_find(struct sim_lock_state *lock, uint64_t token, co
 struct sim_grant *sim_grant_of(struct sim_lock_state *lock, uint64_t token, const char *owner,
                                const char *id);
 /* Records that a fault may end @grant early. */
-void sim_grant_void(struct sim_world *w, const struct sim_lock_state *lock,
-                    struct sim_grant *grant);
+void sim_grant_void(struct sim_world *w, const struct sim_snap *snap, struct sim_grant *grant);
+/* The holder with @token. If there is none, the result is not live. */
+const struct sim_snap *sim_holder(const struct sim_record *record, uint64_t token);
 /* ---- failover.c ---- */
 /* No handle reports held once a newer, conflicting one has. */
 void sim_failover_check_held(struct sim_world *w, const struct sim_handle *handle);

@@ -51,16 +51,44 @@ void sim_failover(struct sim_world *w, const struct sim_fault *fault)
     sim_at(w, w->now_ns + fault->for_ns, promote, NULL, fault->amount * w->plan.lease_ms / 2000);
 }
 
+/* Counts the distinct tokens whose handles report that they hold @lock, up to @max. */
+static int count_held_tokens(struct sim_world *w, int lock, int max)
+{
+    uint64_t last = 0;
+    int count = 0;
+
+    for (; count < max; count++) {
+        uint64_t next = UINT64_MAX;
+
+        for (struct pawli_list *link = w->check->handles.next; link != &w->check->handles;
+             link = link->next) {
+            const struct sim_handle *handle = PAWLI_CONTAINER(link, struct sim_handle, link);
+
+            if (handle->lock_number == lock && handle->token > last && handle->token < next &&
+                !sim_stopped(handle->client) && pawl_lock_remaining_ms(handle->lock) > 0)
+                next = handle->token;
+        }
+        if (next == UINT64_MAX)
+            break;
+        last = next;
+    }
+    return count;
+}
+
 void sim_failover_check_held(struct sim_world *w, const struct sim_handle *handle)
 {
-    uint64_t *max_token = &w->check->lock[handle->lock_number].max_token;
+    const struct pawli_hold *hold = &handle->lock->hold;
+    uint64_t *max_token = w->check->lock[handle->lock_number].max_token_by_mode;
 
-    if (handle->token < *max_token)
-        sim_fail(w, "double grant: client %d holds token %llu after %llu was granted",
-                 handle->client->number, (unsigned long long)handle->token,
-                 (unsigned long long)*max_token);
-    else
-        *max_token = handle->token;
+    for (enum pawl_mode mode = PAWL_MODE_EXCLUSIVE; mode <= PAWL_MODE_SEMAPHORE; mode++)
+        if ((mode != hold->mode || mode == PAWL_MODE_EXCLUSIVE) && handle->token < max_token[mode])
+            sim_fail(w, "double grant: client %d holds token %llu after %llu was granted",
+                     handle->client->number, (unsigned long long)handle->token,
+                     (unsigned long long)max_token[mode]);
+    if (hold->limit > 0 && count_held_tokens(w, handle->lock_number, hold->limit + 1) > hold->limit)
+        sim_fail(w, "double grant: more than %d holders of a semaphore", hold->limit);
+    if (handle->token > max_token[hold->mode])
+        max_token[hold->mode] = handle->token;
 }
 
 void sim_failover_check_granted(struct sim_world *w, struct sim_handle *handle)

@@ -127,6 +127,11 @@ void sim_plan_make(struct sim_plan *plan, uint64_t seed)
         plan->fault[i].kind = pick(&rng, allowed);
         fill(plan, &rng, &plan->fault[i]);
     }
+    if (sim_chance(&rng, 450000)) { /* the other runs use only exclusive locks */
+        plan->reader_ppm = 600000;
+        plan->semaphore_ppm = sim_chance(&rng, 400000) ? 900000 : 0;
+        plan->min_hold_ppm = sim_chance(&rng, 500000) ? 300000 : 0;
+    }
     if (plan->n_faults == 0) { /* keep fault-free runs fast enough that no lease expires */
         plan->preempt = 0;
         if (plan->latency_ns > plan->lease_ms * SIM_MS / 200)
@@ -161,6 +166,9 @@ void sim_plan_print(const struct sim_plan *plan)
     printf("  per million: shared owner %lld, no renewal %lld, long lease %lld, mutation %lld\n",
            (long long)plan->shared_ppm, (long long)plan->no_renew_ppm,
            (long long)plan->long_lease_ppm, (long long)plan->mutate_ppm);
+    printf("  per million: reader %lld, semaphore %lld, minimum hold %lld\n",
+           (long long)plan->reader_ppm, (long long)plan->semaphore_ppm,
+           (long long)plan->min_hold_ppm);
     for (int i = 0; i < plan->n_faults; i++) {
         const struct sim_fault *f = &plan->fault[i];
 

@@ -92,6 +92,9 @@ struct sim_plan {
     int64_t no_renew_ppm;   /* an acquire disables renewal */
     int64_t long_lease_ppm; /* an acquire or extend requests the longest lease */
     int64_t mutate_ppm;     /* a holder's step is a mutating call */
+    int64_t reader_ppm;     /* an acquire is shared */
+    int64_t semaphore_ppm;  /* an acquire requests a permit */
+    int64_t min_hold_ppm;   /* an acquire has a minimum hold time */
     int n_faults;
     struct sim_fault fault[SIM_FAULTS_MAX];
     uint32_t mask; /* faults disabled by the shrinker */
