@@ -578,4 +578,8 @@ void sim_watch(void *arg, const struct fr_bytes *argv, size_t argc)
     }
     if (strcmp(cmd.script, "release") == 0)
         note_tomb(check, argv, argc);
+    /* An expired tombstone may be pruned, and a backward clock step does not bring it back. */
+    for (size_t i = 0; i < check->n_tombs; i++)
+        if (check->tomb[i].until_us < check->w->server.db.now_us)
+            check->tomb[i].until_us = 0;
 }

@@ -43,6 +43,7 @@ struct heartbeat {
 };
 
 static void step(struct pawli_redis_hold *hold, struct pawli_wait_event event);
+static void send_acquire(struct pawli_redis_hold *hold);
 static void send_heartbeat(struct pawli_wait_queue *queue);
 
 static void step_with(struct pawli_redis_hold *hold, enum pawli_wait_event_kind kind, int code)
@@ -347,17 +348,16 @@ static void leave_queue(struct pawli_redis_hold *hold)
 
 /* ---- Acquire and cancel requests ---- */
 
-/* Whether this client is still releasing an earlier hold of the same lock. */
+/* Whether the release of an earlier hold of the same lock is in flight. */
 static bool has_pending_release(const struct pawli_redis_hold *hold)
 {
     const struct pawli_list *releasing = &hold->store->releasing;
 
     for (struct pawli_list *link = releasing->next; link != releasing; link = link->next) {
-        const struct pawli_hold *other =
-            &PAWLI_CONTAINER(link, struct pawli_redis_hold, link)->base;
+        const struct pawli_redis_hold *other = PAWLI_CONTAINER(link, struct pawli_redis_hold, link);
 
-        if (other->started_ns <= hold->base.started_ns &&
-            pawli_name_equal(other->name, hold->base.name))
+        if (!other->retry_scheduled && other->base.started_ns <= hold->base.started_ns &&
+            pawli_name_equal(other->base.name, hold->base.name))
             return true;
     }
     return false;
@@ -372,9 +372,6 @@ static int attempt_result(struct pawli_redis_hold *hold, const struct pawli_requ
     set_detail(hold, req->reply.detail);
     if (code == PAWL_NOT_OWNER) /* our own tombstone rejected the request */
         return PAWL_EDEADLINE;
-    /* The request may have overtaken the background release of the conflicting hold. */
-    if ((code == PAWL_EUPGRADE || code == PAWL_EMODE) && has_pending_release(hold))
-        return PAWL_BUSY;
     if (code == PAWLI_QUEUED && hold->entry == NULL)
         return PAWL_EPROTOCOL;
     if (code != 0 || pawli_valid_until_ns(req->sent_ns, req->lease_ms, req->reply.ttl_ms) >
@@ -403,6 +400,12 @@ static void on_acquire_reply(struct pawli_request *req)
     if (hold->store->closing)
         return;
     code = attempt_result(hold, req);
+    /* The request may have overtaken the background release of the conflicting hold. */
+    if ((code == PAWL_EUPGRADE || code == PAWL_EMODE) && hold->fsm.state == PAWLI_WAIT_TRYING &&
+        has_pending_release(hold)) {
+        send_acquire(hold);
+        return;
+    }
     /* A handoff message does not wait for replicas, but the heartbeat that confirms it does. */
     hold->fsm.confirm |=
         pawli_node_replica_acks(pawli_redis_route(hold->store, hold->key).node) != 0;
