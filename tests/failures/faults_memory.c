@@ -19,6 +19,7 @@ void __real_free(void *block);
 void *__wrap_malloc(size_t size);
 void *__wrap_calloc(size_t n, size_t size);
 void *__wrap_realloc(void *old, size_t size);
+void *__wrap_reallocarray(void *old, size_t n, size_t size);
 char *__wrap_strdup(const char *text);
 char *__wrap_strndup(const char *text, size_t len);
 int __wrap_asprintf(char **ret_text, const char *format, ...) __attribute__((format(printf, 2, 3)));
@@ -64,6 +65,11 @@ void *__wrap_realloc(void *old, size_t size)
         return refused();
     block = __real_realloc(old, size);
     return old == NULL ? counted(block) : block;
+}
+
+void *__wrap_reallocarray(void *old, size_t n, size_t size)
+{
+    return __wrap_realloc(old, n * size);
 }
 
 char *__wrap_strdup(const char *text)

@@ -1,7 +1,8 @@
 # Fails each allocation and system call in turn, and truncates, drops or delays each reply.
 # libevent and hiredis are linked statically so that --wrap also intercepts their calls.
 wrapped = [
-  'malloc', 'calloc', 'realloc', 'strdup', 'strndup', 'asprintf', '__asprintf_chk', 'free',
+  'malloc', 'calloc', 'realloc', 'reallocarray',
+  'strdup', 'strndup', 'asprintf', '__asprintf_chk', 'free',
   'socket', 'eventfd', 'timerfd_create', 'epoll_create1', 'epoll_ctl', 'epoll_wait', 'open64',
   'connect', 'getsockopt', 'setsockopt', 'getpeername', 'recv', 'send', 'read', 'write',
   'getrandom', 'pthread_create', 'getaddrinfo', 'mmap64', 'madvise',

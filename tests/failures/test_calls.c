@@ -9,7 +9,7 @@ int main(int argc, char **argv)
         { "one call is short", FAULT_SHORT, false, BREAKS_CALL, 1 },
         { "all calls are short", FAULT_SHORT, true, BREAKS_CALL, 1 },
         { "one call is interrupted", FAULT_INTERRUPTED, false, BREAKS_CALL, 1 },
-        { "signals rain", FAULT_INTERRUPTED, true, BREAKS_CALL, 1 },
+        { "repeated signals", FAULT_INTERRUPTED, true, BREAKS_CALL, 1 },
     };
 
     faults_init();

@@ -24,18 +24,18 @@ OPTIONAL = {"client|setname", "role", "info", "select", "ping", "subscribe", "pu
             "pubsub|numsub", "hscan", "wait", "asking", "cluster|slots"}
 
 
-def permissions(prefix=""):
+def permissions(*options):
     """Return the ACL rules, without user name and password."""
-    line = subprocess.run([os.path.join(BUILD, "bin", "pawl"), "acl", "--prefix", prefix],
+    line = subprocess.run([os.path.join(BUILD, "bin", "pawl"), "acl", "--prefix", "", *options],
                           check=True, text=True, stdout=subprocess.PIPE).stdout
     return [word for word in shlex.split(line)[4:] if not word.startswith(">")]
 
 
 class Permissions(unittest.TestCase):
     def test_printed_permissions_are_sufficient(self):
-        env = dict(os.environ, PAWL_TEST_RIGHTS=" ".join(permissions()))
-
         def run(name):
+            rules = permissions("--operator") if name == "inspect" else permissions()  # for SCAN
+            env = dict(os.environ, PAWL_TEST_ACL=" ".join(rules))
             program = os.path.join(BUILD, "tests", "integration", "test_" + name)
             return subprocess.run([program], env=env, text=True, stdout=subprocess.PIPE,
                                   stderr=subprocess.STDOUT, check=False)

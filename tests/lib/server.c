@@ -60,11 +60,11 @@ static int free_port(void)
 
 /* ---- configuration ---- */
 
-/* PAWL_TEST_RIGHTS holds ACL rules that restrict the default user. The test's own connection then
+/* PAWL_TEST_ACL holds ACL rules that restrict the default user. The test's own connection then
  * logs in as "admin". */
 static const char *acl_rules(const struct server *s)
 {
-    return s->opts.acl != NULL || s->opts.password != NULL ? NULL : getenv("PAWL_TEST_RIGHTS");
+    return s->opts.acl != NULL || s->opts.password != NULL ? NULL : getenv("PAWL_TEST_ACL");
 }
 
 static void write_config(const struct server *s)
