@@ -605,7 +605,8 @@ static void use_resource(struct sim_actor *actor)
     char value[24];
     int rc;
 
-    if (!begin_blocking(actor->client))
+    if ((pawl_client_capabilities(actor->client->pawl) & PAWL_CAP_FENCED_SET) == 0 ||
+        !begin_blocking(actor->client))
         return;
     (void)snprintf(value, sizeof value, "%llu", (unsigned long long)handle->token);
     if (sim_chance(&actor->rng, 500000))

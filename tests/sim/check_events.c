@@ -9,6 +9,7 @@
 
 #include "engine/lease.h"
 #include "engine/lease.h"
+#include "quorum.h"
 
 struct sim_check *sim_check_new(struct sim_world *w)
 {
@@ -240,6 +241,8 @@ int sim_check_handle(struct sim_world *w, struct sim_handle *handle)
     w->n_checks++;
     if (rc == 0 || rc == PAWL_EXPIRING)
         (w->plan.failover ? sim_failover_check_held : check_held)(w, handle);
+    if ((rc == 0 || rc == PAWL_EXPIRING) && w->plan.n_nodes > 0 && w->plan.recovery_ms > 0)
+        sim_quorum_check_held(w, handle);
     w->current = before;
     if ((rc == 0 || rc == PAWL_EXPIRING || rc == PAWL_UNCONFIRMED) && handle->loss_notified)
         sim_fail(w, "I7: %s after the LOST event", pawl_result_name(rc));

@@ -5,6 +5,7 @@
 
 #include "check.h"
 #include "engine/client.h"
+#include "quorum.h"
 #include "sim.h"
 #include "stubs.h"
 
@@ -163,6 +164,8 @@ void sim_client_open(struct sim_client *client)
     opts.retry_max_ms = 500;
     (void)snprintf(url, sizeof url, "redis+unix:///sim?recovery_period=%lldms",
                    (long long)w->plan.recovery_ms);
+    if (w->plan.n_nodes > 0)
+        sim_quorum_url(w, url, sizeof url);
     rc = pawl_client_open(url, &opts, &client->pawl);
     if (rc < 0)
         sim_fail(w, "a client could not be opened: %s (%s)", pawl_result_name(rc),

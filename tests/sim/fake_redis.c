@@ -220,10 +220,17 @@ static void cmd_script(struct fr_server *server, const struct fr_bytes *argv, si
 
 /* ---- commands ---- */
 
-static const char server_info[] =
-    "# Server\r\nredis_version:7.0.15\r\nredis_mode:standalone\r\nrun_id:simulated\r\n"
+static const char info_format[] =
+    "# Server\r\nredis_version:7.0.15\r\nredis_mode:standalone\r\nrun_id:%d\r\n"
     "# Memory\r\nmaxmemory:0\r\nmaxmemory_policy:noeviction\r\n"
     "# Replication\r\nrole:master\r\nconnected_slaves:0\r\n";
+
+static void cmd_info(const struct fr_server *server, struct fr_out *out)
+{
+    char text[sizeof info_format + 16];
+
+    fr_bulk(out, text, (size_t)snprintf(text, sizeof text, info_format, server->run_id));
+}
 
 static void cmd_role(struct fr_out *out)
 {
@@ -252,7 +259,7 @@ static bool run_admin(struct fr_server *server, struct fr_conn *conn, const stru
     else if (fr_is(&argv[0], "HELLO"))
         fr_error(out, "NOPROTO unsupported protocol version");
     else if (fr_is(&argv[0], "INFO"))
-        fr_bulk(out, server_info, sizeof server_info - 1);
+        cmd_info(server, out);
     else if (fr_is(&argv[0], "ROLE"))
         cmd_role(out);
     else if (fr_is(&argv[0], "CONFIG"))

@@ -36,6 +36,7 @@ struct fr_server {
     fr_watch_cb before;
     fr_watch_cb watch;
     void *watch_arg;
+    int run_id;
     bool loading; /* reply with -LOADING */
     uint64_t n_commands;
     uint64_t n_messages;

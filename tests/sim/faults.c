@@ -1,5 +1,6 @@
 /* Injects and clears faults. */
 #include "check.h"
+#include "quorum.h"
 #include "sim.h"
 
 static void rebase_clock(struct sim_world *w, struct sim_client *client)
@@ -200,6 +201,8 @@ static void inject(struct sim_world *w, void *arg, int64_t number)
     if (w->healing)
         return;
     sim_log(w, sim_fault_name(fault->kind), fault->client, fault->for_ns);
+    if (w->plan.n_nodes > 0 && sim_quorum_inject(w, fault))
+        return;
     if (fault->kind <= SIM_SLOW)
         on_client(w, fault);
     else

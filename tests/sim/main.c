@@ -4,6 +4,7 @@
 #include <string.h>
 #include <time.h>
 
+#include "quorum.h"
 #include "sim.h"
 
 struct options {
@@ -19,6 +20,7 @@ struct options {
     bool quiet;
     bool failover;
     bool protect;
+    bool redlock;
 };
 
 struct total {
@@ -143,9 +145,10 @@ static void report(const struct sim_plan *plan, struct fr_lua *lua, const struct
     (void)fails(&small, lua, &last);
     printf("shrunk: %s\n", last.failure);
     sim_plan_print(&small);
-    printf("replay: ./dev sim --seed %llu --mask %u --clients %d --actors %d --ms %lld%s\n",
+    printf("replay: ./dev sim --seed %llu --mask %u --clients %d --actors %d --ms %lld%s%s\n",
            (unsigned long long)small.seed, (unsigned)small.mask, small.n_clients, small.n_actors,
-           (long long)(small.run_ns / SIM_MS), small.failover ? failover_flag : "");
+           (long long)(small.run_ns / SIM_MS), small.failover ? failover_flag : "",
+           small.n_nodes > 0 ? " --redlock" : "");
     (void)fflush(stdout);
 }
 
@@ -154,8 +157,10 @@ static void report(const struct sim_plan *plan, struct fr_lua *lua, const struct
 static void make_plan(struct sim_plan *plan, const struct options *options, uint64_t seed)
 {
     sim_plan_make(plan, seed);
-    if (options->failover)
-        sim_plan_add_failovers(plan, options->protect);
+    if (options->failover || options->redlock)
+        sim_plan_add_failovers(plan, options->protect || !options->failover);
+    if (options->redlock)
+        sim_plan_add_quorum(plan);
 }
 
 static void run_one(const struct options *options, uint64_t seed, struct fr_lua *lua,
@@ -249,7 +254,7 @@ static int usage(void)
                           "[--stop FAILURES]\n"
                           "       sim --seed S [--mask M] [--clients N] [--actors N] [--ms T] "
                           "[--quiet]\n"
-                          "Both accept --failover or --unprotected-failover.\n");
+                          "Both accept --redlock, and --failover or --unprotected-failover.\n");
     return 2;
 }
 
@@ -263,6 +268,8 @@ int main(int argc, char **argv)
     for (int i = 1; i < argc; i++) {
         if (strcmp(argv[i], "--quiet") == 0)
             options.quiet = true;
+        else if (strcmp(argv[i], "--redlock") == 0)
+            options.redlock = true;
         else if (strcmp(argv[i], "--failover") == 0)
             options.failover = options.protect = true;
         else if (strcmp(argv[i], "--unprotected-failover") == 0)

@@ -10,7 +10,8 @@ fake_redis = static_library('fake_redis',
 
 sim_world = files(
   'actor.c', 'check_queue.c', 'check_store.c', 'check_events.c', 'client.c', 'faults.c',
-  'failover.c', 'net.c', 'plan.c', 'run.c', 'server.c', 'stub_runtime.c', 'stub_loop.c', 'world.c')
+  'failover.c', 'net.c', 'plan.c', 'quorum.c', 'run.c',
+  'server.c', 'stub_runtime.c', 'stub_loop.c', 'stub_resolver.c', 'world.c')
 
 sim = executable('sim', 'main.c', sim_world,
   link_with: fake_redis,

@@ -2,12 +2,14 @@
  * The simulated network: latency, jitter, partitions, resets, and cuts at any byte. Replaces
  * src/net/stream.c.
  */
+#include <netinet/in.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include "net/loop.h"
 #include "net/stream.h"
+#include "quorum.h"
 #include "sim.h"
 
 #define FIRST_FD 1000
@@ -32,7 +34,8 @@ struct packet {
 struct sim_conn {
     struct sim_conn *next;
     struct sim_client *client;
-    unsigned generation; /* of the client's process */
+    struct sim_node *node; /* NULL: the single server */
+    unsigned generation;   /* of the client's process */
     int fd;
     enum conn_state state; /* as the client sees it */
     bool closed;           /* by the client */
@@ -58,6 +61,22 @@ static struct sim_conn *find(const struct sim_world *w, int fd)
     return conn;
 }
 
+static struct fr_server *server_of(struct sim_world *w, const struct sim_conn *conn)
+{
+    return conn->node != NULL ? &conn->node->server : &w->server;
+}
+
+static bool is_down(const struct sim_world *w, const struct sim_conn *conn)
+{
+    return conn->node != NULL ? conn->node->down_until_ns > w->now_ns : w->server_down;
+}
+
+static int64_t blocked_until_ns(const struct sim_conn *conn, int direction)
+{
+    return conn->node != NULL ? conn->node->blocked_until_ns[conn->client->number][direction]
+                              : conn->client->blocked_until_ns[direction];
+}
+
 static int64_t latency(struct sim_conn *conn)
 {
     struct sim_world *w = conn->client->w;
@@ -73,8 +92,8 @@ static int64_t arrival(struct sim_conn *conn, int direction)
 {
     int64_t at_ns = conn->client->w->now_ns + latency(conn);
 
-    if (at_ns < conn->client->blocked_until_ns[direction])
-        at_ns = conn->client->blocked_until_ns[direction] + latency(conn);
+    if (at_ns < blocked_until_ns(conn, direction))
+        at_ns = blocked_until_ns(conn, direction) + latency(conn);
     if (direction == TO_SERVER && at_ns < conn->delayed_until_ns)
         at_ns = conn->delayed_until_ns;
     if (at_ns < conn->last_ns[direction])
@@ -94,7 +113,7 @@ static void wake(struct sim_conn *conn)
 static void detach(struct sim_world *w, struct sim_conn *conn)
 {
     if (conn->attached)
-        fr_disconnect(&w->server, &conn->peer);
+        fr_disconnect(server_of(w, conn), &conn->peer);
     conn->attached = false;
 }
 
@@ -111,7 +130,7 @@ static void mark_broken(struct sim_conn *conn)
 static bool defer_if_blocked(struct sim_world *w, struct sim_conn *conn, int direction,
                              sim_event_fn again, void *arg, int64_t number)
 {
-    if (conn->client->blocked_until_ns[direction] <= w->now_ns)
+    if (blocked_until_ns(conn, direction) <= w->now_ns)
         return false;
     sim_at(w, arrival(conn, direction), again, arg, number);
     return true;
@@ -125,7 +144,7 @@ static void connected(struct sim_world *w, void *arg, int64_t number)
         return;
     conn->in_flight--;
     if (conn->state == CONNECTING)
-        conn->state = w->server_down && !conn->attached ? BROKEN : OPEN;
+        conn->state = is_down(w, conn) && !conn->attached ? BROKEN : OPEN;
     wake(conn);
 }
 
@@ -136,8 +155,8 @@ static void syn(struct sim_world *w, void *arg, int64_t number)
     if (defer_if_blocked(w, conn, TO_SERVER, syn, arg, number))
         return;
     /* The kernel accepts connections even while the server is paused. */
-    if (!w->server_down && !conn->closed) {
-        fr_connect(&w->server, &conn->peer);
+    if (!is_down(w, conn) && !conn->closed) {
+        fr_connect(server_of(w, conn), &conn->peer);
         conn->attached = true;
     }
     sim_at(w, arrival(conn, TO_CLIENT), connected, conn, 0);
@@ -151,7 +170,10 @@ static void at_server(struct sim_conn *conn, const struct packet *packet)
     case DATA:
         if (conn->attached && !conn->gone) {
             fr_append(&conn->peer.in, packet->data, packet->len);
-            sim_server_wake(w);
+            if (conn->node != NULL)
+                sim_node_serve(w, conn->node, &conn->peer);
+            else
+                sim_server_wake(w);
         }
         break;
     case CLOSE:
@@ -318,9 +340,11 @@ static void sweep(struct sim_world *w)
     }
 }
 
-void sim_conns_break(struct sim_world *w)
+void sim_conns_break(struct sim_world *w, const struct sim_node *node)
 {
     for (struct sim_conn *conn = w->conns; conn != NULL; conn = conn->next) {
+        if (conn->node != node)
+            continue;
         detach(w, conn);
         conn->gone = true;
         if (!conn->closed && conn->state != BROKEN)
@@ -459,11 +483,13 @@ int pawli_stream_open(struct pawli_stream *stream, const struct sockaddr *addr, 
     struct sim_world *w = sim;
     struct sim_conn *conn = calloc(1, sizeof *conn);
 
-    (void)addr;
     (void)len;
     if (conn == NULL)
         abort();
     sweep(w);
+    if (w->plan.n_nodes > 0)
+        conn->node =
+            sim_node_at_port(ntohs(((const struct sockaddr_in *)(const void *)addr)->sin_port));
     conn->client = w->current;
     conn->generation = conn->client->generation;
     conn->fd = FIRST_FD + w->last_fd++;

@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "check.h"
+#include "quorum.h"
 #include "sim.h"
 
 #define EPOCH_NS (INT64_C(1795000000) * SIM_SECOND)
@@ -32,6 +33,7 @@ static void set_up(struct sim_world *w, struct fr_lua *lua)
     w->server_clock.base_ns = EPOCH_NS + sim_below(&rng, SIM_SECOND);
     w->server_clock.ppm = sim_between(&rng, -ppm, ppm);
     w->check = sim_check_new(w);
+    sim_quorum_start(w, lua);
     for (int i = 0; i < w->plan.n_clients; i++) {
         struct sim_client *client = &w->client[i];
 

@@ -71,7 +71,7 @@ void sim_server_restart(struct sim_world *w, int64_t down_ns, bool keep_data)
         sim_operator(w, "FLUSHALL", NULL, NULL);
         w->data_lost = true;
     }
-    sim_conns_break(w);
+    sim_conns_break(w, NULL);
     sim_at(w, w->now_ns + down_ns, finish_restart, NULL, 0);
 }
 

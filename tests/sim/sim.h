@@ -29,6 +29,7 @@ struct sim_world;
 struct sim_client;
 struct sim_conn;
 struct sim_actor;
+struct sim_node;
 
 /* ---- the plan derived from a seed ---- */
 
@@ -77,6 +78,7 @@ struct sim_plan {
     uint64_t seed;
     bool failover;       /* see failover.c */
     int64_t recovery_ms; /* recovery_period */
+    int n_nodes;         /* of a Redlock run (quorum.h); otherwise 0 */
     int n_clients;
     int n_actors; /* per client */
     int n_locks;
@@ -278,7 +280,8 @@ void sim_operator(struct sim_world *w, const char *command, const char *key, con
 void sim_conns_send(struct sim_world *w);
 struct sim_conn *sim_conn_with_input(struct sim_world *w);
 struct fr_conn *sim_conn_peer(struct sim_conn *conn);
-void sim_conns_break(struct sim_world *w);
+/* Resets the connections of a Redlock node, or with NULL those of the single server. */
+void sim_conns_break(struct sim_world *w, const struct sim_node *node);
 
 /* ---- faults ---- */
 

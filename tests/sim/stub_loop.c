@@ -10,7 +10,7 @@
 #include "sim.h"
 #include "stubs.h"
 
-#define WATCHES_MAX 4
+#define WATCHES_MAX 12
 
 struct pawli_loop {
     struct pawli_clock clock;

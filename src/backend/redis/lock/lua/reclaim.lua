@@ -55,7 +55,8 @@ if not has_tombstone(queue, reclaimed .. hold.token, top) then own = nil end
 local reply = redis.pcall('HDEL', marker, 'cause')
 if type(reply) == 'table' then return {PAWL_ESERVER, now_us, reply.err} end
 redis.call('HSET', marker, 'cause', RECOVERY_DATA_LOSS)
-raise_counter(counter, hold.token, now_us)
+local _, counter_err = raise_counter(counter, hold.token, now_us)
+if counter_err then return {PAWL_ESERVER, now_us, counter_err} end
 if group and not make_room(group, hold, queue, reclaimed, top) then
   return {PAWL_NOT_OWNER, now_us}
 end

@@ -1,0 +1,251 @@
+"""Redlock on real servers: majorities, node failures, tokens, fairness and administration."""
+import contextlib
+import struct
+import subprocess
+import time
+
+import pytest
+
+from cases import BUILD, await_true
+from redis_server import RedisServer
+from stores.base import free_port
+from stores.redlock import Redlock
+from waiting_harness import Actor
+
+OWNER = "0123456789abcdef0123456789abcdef"
+
+
+@pytest.fixture
+def redlock():
+    with Redlock(query="command_timeout=60s") as started:
+        yield started
+
+
+@pytest.fixture
+def actor():
+    with contextlib.ExitStack() as stack:
+        def start(url):
+            started = Actor(url)
+            stack.callback(started.end)
+            return started
+        yield start
+
+
+def pawl(url, *words):
+    return subprocess.run([f"{BUILD}/bin/pawl", "--url", url, *words], stdout=subprocess.PIPE,
+                          stderr=subprocess.STDOUT, text=True, timeout=30, check=False)
+
+
+def command(node, *words):
+    with node.client() as client:
+        return client.command(*words)
+
+
+def reaching(redlock, *indexes):
+    """The URL of a client that is cut off from all other nodes."""
+    return redlock.url_for(node.port if index in indexes else free_port()
+                           for index, node in enumerate(redlock.members))
+
+
+def await_copies(nodes, count):
+    await_true(lambda: sum(command(node, "EXISTS", "k") for node in nodes) == count,
+               f"the lock on {count} nodes")
+
+
+def try_lock(client, name="try", owner="-"):
+    client.acq(name, wait=0, owner=owner)
+    return client.got(name).result
+
+
+def release(client, name):
+    client.send("rel", name)
+    return client.wait("rel", name).result
+
+
+def cycle(client, name):
+    token = client.hold(name).token
+    assert release(client, name) == "PAWL_OK"
+    return token
+
+
+def await_waiters(client, count):
+    await_true(lambda: int(client.query("inspect", "k")[3]) == count, f"{count} waiters")
+
+
+def test_majority_is_counted_over_the_configured_nodes(redlock, actor):
+    minority = actor(reaching(redlock, 0, 1, 2))
+    redlock.members[2].kill()
+    assert try_lock(minority) == "PAWL_ECONNECT"
+    await_copies(redlock.members[:2], 0)
+    assert "no majority of 5" in pawl(reaching(redlock, 0, 1), "run", "-n", "k", "--", "true").stdout
+
+
+@pytest.mark.parametrize("fault", [
+    "kill", "pause", "restart", "CONFIG SET maxmemory 1", "REPLICAOF 127.0.0.1 1",
+    "ACL SETUSER default -@scripting"])
+def test_failed_minority_is_not_waited_for(redlock, actor, fault):
+    client = actor(redlock.url)
+    client.hold("before")
+    await_copies(redlock.members, 5)
+    for node in redlock.members[:2]:
+        if " " in fault:
+            command(node, *fault.split())
+        else:
+            getattr(node, fault)()
+    assert try_lock(client) == "PAWL_BUSY"
+    client.query("extends", "before", 3)
+    assert client.query("inspect", "k")[0] == "PAWL_OK"
+    assert release(client, "before") == "PAWL_OK"
+    tokens = [cycle(client, f"after{i}") for i in range(50)]
+    assert tokens == sorted(set(tokens))
+
+
+def test_late_votes_are_released(redlock, actor):
+    client = actor(redlock.url)
+    for node in redlock.members[2:]:
+        node.pause()
+    client.acq("a", wait=300)
+    assert client.got("a").result == "PAWL_EINDETERMINATE"
+    for node in redlock.members[2:]:
+        node.resume()
+    cycle(client, "b")
+    await_copies(redlock.members, 0)
+
+
+@pytest.mark.parametrize("query, granted", [("", False), ("recovery_period=0", True)])
+def test_restarted_node_does_not_vote(actor, query, granted):
+    with Redlock(size=3, query=query) as redlock:
+        holder = actor(reaching(redlock, 0, 1))
+        holder.hold("a")
+        holder.stop()
+        redlock.members[1].restart()
+        assert (try_lock(actor(reaching(redlock, 1, 2))) == "PAWL_OK") == granted
+
+
+def test_lock_survives_a_rolling_restart(redlock, actor):
+    holder = actor(redlock.url)
+    holder.hold("a")
+    for node in redlock.members:
+        await_copies(redlock.members, 5)
+        node.restart()
+    holder.query("extends", "a", 1)
+    assert release(holder, "a") == "PAWL_OK"
+    assert pawl(redlock.url, "init").returncode != 0
+
+
+def test_renewal_needs_a_majority(redlock, actor):
+    holder = actor(redlock.url)
+    holder.hold("a", lease=1500)
+    for node in redlock.members[:3]:
+        node.pause()
+    await_true(lambda: holder.query("check", "a")[1] == "PAWL_LOST_UNREACHABLE", "the loss")
+    await_copies(redlock.members[3:], 0)
+
+
+def test_reentry_needs_a_majority_with_one_token(redlock, actor):
+    outer = actor(reaching(redlock, 0, 1, 2))
+    outer.hold("a", owner=OWNER)
+    assert try_lock(actor(reaching(redlock, 2, 3, 4)), owner=OWNER) == "PAWL_BUSY"
+    assert actor(redlock.url).hold("b", owner=OWNER).token == outer.got("a").token
+
+
+def test_release_keeps_the_record_on_a_node_that_missed_the_reentry(redlock, actor):
+    client, node = actor(redlock.url), redlock.members[0]
+    client.hold("outer", owner=OWNER)
+    await_copies(redlock.members, 5)
+    outer_id, = (field for field in command(node, "HKEYS", "k") if field.startswith(b"@h"))
+    command(node, "CONFIG", "SET", "maxmemory", 1)
+    client.hold("inner", owner=OWNER)
+    assert release(client, "outer") == "PAWL_STILL_HELD"
+    await_true(lambda: not command(node, "HEXISTS", "k", outer_id), "the release")
+    assert command(node, "EXISTS", "k")
+    assert release(client, "inner") == "PAWL_OK"
+    await_copies(redlock.members, 0)
+
+
+def test_renewal_does_not_rely_on_the_hold_of_another_process(redlock, actor):
+    inner = actor(redlock.url)
+    actor(redlock.url).hold("outer", owner=OWNER)
+    await_copies(redlock.members, 5)
+    for node in redlock.members[:2]:
+        command(node, "CONFIG", "SET", "maxmemory", 1)
+    inner.hold("inner", lease=1500, owner=OWNER)
+    redlock.members[2].kill()
+    await_true(lambda: inner.query("check", "inner")[1] == "PAWL_LOST_UNREACHABLE", "the loss")
+
+
+def test_tokens_increase_with_skewed_clocks_and_changing_majorities(redlock, actor, tmp_path):
+    (tmp_path / "offset").write_bytes(struct.pack("q", 7 * 86400 * 10**9))
+    for node in redlock.members[:2]:
+        node.env.update(LD_PRELOAD=f"{BUILD}/tests/integration/libclock_shim.so",
+                        PAWL_CLOCK_FILE=str(tmp_path / "offset"))
+        node.restart()
+    redlock.initialize()
+    tokens = [cycle(actor(reaching(redlock, *nodes)), "a")
+              for nodes in [(0, 1, 2), (2, 3, 4), (0, 3, 4), (0, 1, 4), (1, 2, 3)]]
+    assert tokens[0] > (time.time() + 86400) * 10**6
+    assert tokens == sorted(set(tokens))
+
+
+def test_uncontended_cycle_sends_two_requests_per_node(redlock, actor):
+    client = actor(reaching(redlock, 0, 1, 2))
+    cycle(client, "load-scripts")
+    before = int(client.query("stats")[0])
+    for i in range(10):
+        cycle(client, str(i))
+    assert int(client.query("stats")[0]) - before == 10 * 2 * 3
+
+
+@pytest.mark.parametrize("fault", [None, "kill", "pause", "restart"])
+def test_greedy_clients_take_turns_even_if_the_gate_fails(actor, fault):
+    with Redlock() as redlock:
+        holder, *clients = (actor(redlock.url) for _ in range(5))
+        holder.hold("a")
+        for client in clients:
+            client.send("loop", "w", "k", 30000, 5, time.monotonic_ns() + 60 * 10**9)
+        await_waiters(holder, len(clients))
+        if fault:
+            getattr(next(node for node in redlock.members if command(node, "KEYS", "pawl:q:*}")),
+                    fault)()
+        release(holder, "a")
+        for client in clients:
+            client.wait("got", n=1)
+        start = [len(client.find("got")) for client in clients]
+        clients[0].wait("got", n=start[0] + 30)
+        turns = [len(client.find("got")) - n for client, n in zip(clients, start)]
+        assert max(turns) <= 3 * min(turns), turns
+
+
+def test_dependent_nodes_are_rejected(redlock):
+    first, second = (node.port for node in redlock.members[:2])
+    with RedisServer(tcp=True, more=["--replicaof", "127.0.0.1", first]) as replica, \
+            RedisServer(tcp=True) as unidentified:
+        command(unidentified, "ACL", "SETUSER", "default", "-info")
+        # With one node down, no majority can form before the third one has been checked.
+        for third, reason in [(f"127.0.0.1:{first}", "same server"),
+                              (f"localhost:{first}", "same server"),
+                              (f"127.0.0.1:{replica.port}", "replica"),
+                              (f"127.0.0.1:{unidentified.port}", "run_id")]:
+            done = pawl(f"redlock://127.0.0.1:{first},127.0.0.1:{free_port()},{third}",
+                        "run", "k", "--", "true")
+            assert done.returncode != 0 and reason in done.stdout, done.stdout
+    assert "at least 3" in pawl(redlock.url_for([first, second]), "ls").stdout
+
+
+def test_cluster_node_is_rejected(redlock):
+    with RedisServer(cluster=True) as node:
+        url = redlock.url_for([redlock.members[0].port, free_port(), node.port])
+        assert "cluster node" in pawl(url, "run", "k", "--", "true").stdout
+
+
+def test_administration_with_a_node_down(redlock, actor):
+    holder = actor(redlock.url)
+    holder.hold("a", key="stock")
+    redlock.members[0].kill()
+    assert "stock" in pawl(redlock.url, "ls").stdout
+    report = pawl(redlock.url, "doctor").stdout
+    assert "4 of 5 nodes" in report and "restarts empty" in report
+    assert "node 1" in pawl(redlock.url, "init").stdout
+    assert holder.query("force", "stock") == ["PAWL_OK"]
+    assert release(holder, "a") == "PAWL_LOST_TAKEN"
+    assert "no majority" in pawl(reaching(redlock, 1, 2), "show", "stock").stdout
