@@ -235,9 +235,9 @@ static enum pawli_priority priority_of(const struct pawli_request *req)
 {
     switch (req->op) {
     case PAWLI_OP_VOTE:
-        if (req->flags == PAWLI_VOTE_RENEW)
-            return PAWLI_PRIORITY_RENEW;
-        return req->flags == PAWLI_VOTE_REPLACE ? PAWLI_PRIORITY_RELEASE : PAWLI_PRIORITY_OTHER;
+        if (req->flags == PAWLI_VOTE_REPLACE)
+            return PAWLI_PRIORITY_RELEASE;
+        return req->flags == PAWLI_VOTE_RENEW ? PAWLI_PRIORITY_RENEW : PAWLI_PRIORITY_OTHER;
     case PAWLI_OP_RENEW:
     case PAWLI_OP_RECLAIM:
         return PAWLI_PRIORITY_RENEW;

@@ -111,6 +111,7 @@ struct pawli_request {
     enum pawli_op op;
     unsigned flags;
     bool tombstone;
+    bool skip_recovery; /* RELEASE: the lock has no queue and is never reclaimed */
     const struct pawli_key *key;
     const char *owner;       /* text */
     const char *hold_id;     /* 32 hex digits; a secret */

@@ -426,6 +426,7 @@ static void send_release(struct vote *vote)
     } else {
         vote->release.op = PAWLI_OP_RELEASE;
         vote->release.flags = 0;
+        vote->release.skip_recovery = true;
         vote->release.min_hold_ms = ballot->min_hold_ms;
         vote->release.tombstone = vote->tombstone;
     }
