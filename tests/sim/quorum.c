@@ -18,6 +18,7 @@ static bool has_large_skew(const struct sim_plan *plan)
 void sim_plan_add_quorum(struct sim_plan *plan)
 {
     plan->n_nodes = plan->seed % 2 == 0 ? 3 : SIM_NODES_MAX;
+    plan->reader_ppm = plan->semaphore_ppm = 0;
     for (int i = 0; i < plan->n_faults; i++) {
         enum sim_fault_kind *kind = &plan->fault[i].kind;
 
