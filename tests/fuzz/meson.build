@@ -21,6 +21,10 @@ fuzz_targets = {
   'url': [[fuzz_cli], []],
 }
 
+if with_etcd
+  fuzz_targets += {'etcd': [[], [etcd_messages[1]]]}
+endif
+
 # Functions replaced at link time.
 fuzz_wraps = {
   'doctor': ['-Wl,--wrap=pawli_session_open,--wrap=pawli_session_send'],

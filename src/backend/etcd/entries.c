@@ -87,7 +87,7 @@ static void finish_list(struct operation *op)
                rc == PAWL_EVERSION ? PAWLI_ETCD_OFFSET_KEY " must be a number up to 2^52" : NULL);
     } else if (request->n_entries > 0 && op->entries[0].key[0] == '\0' &&
                (request->id == NULL ||
-                (request->op == PAWLI_ORDERED_CREATE && op->entries[0].session == 0))) {
+                (request->entry.created == 0 && op->entries[0].session == 0))) {
         revoke_lease(op->etcd, op->new_lease);
         finish(op, PAWL_EWRONGTYPE, "etcd has other keys below the lock's name");
     } else {

@@ -108,9 +108,8 @@ char *pawli_record_format(const struct pawli_record *record, const char *drop_id
     *end = '\0';
     if (add != NULL)
         (void)snprintf(end, HOLD_LEN + 1, "%s %c\n", add->id, '0' + (int)add->mode);
-    /* Downgrade when only shared holds remain. A minimum hold keeps the entry exclusive. */
-    if (record->mode == PAWL_MODE_EXCLUSIVE && record->min_hold_end_ms == 0 && *holds != '\0' &&
-        strstr(holds, " 0\n") == NULL)
+    /* Downgrade when only shared holds remain. */
+    if (record->mode == PAWL_MODE_EXCLUSIVE && *holds != '\0' && strstr(holds, " 0\n") == NULL)
         value[sizeof MAGIC] = '0' + PAWL_MODE_SHARED;
     return value;
 }

@@ -44,7 +44,7 @@ enum pawli_ordered_op {
 struct pawli_ordered_request {
     enum pawli_ordered_op op;
     const struct pawli_name *name;
-    const char *id; /* PAWLI_ID_LEN hex digits */
+    const char *id; /* PAWLI_ID_LEN hex digits; NULL for inspect and revoke */
     struct pawli_entry entry;
     const char *value;
     size_t value_len;
