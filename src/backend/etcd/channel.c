@@ -30,6 +30,7 @@ enum grpc_status {
 struct pawli_channel_member {
     struct pawli_dialer dialer;
     struct pawli_channel *channel;
+    bool reached; /* the last attempt got as far as the handshake */
 };
 
 struct pawli_rpc {
@@ -185,7 +186,8 @@ static void member_failed(struct pawli_channel *channel)
     }
     /* A wrong password or a missing leader explains more than a refused connection. */
     for (size_t i = 0; i < channel->n_members && worst->error == PAWL_ECONNECT; i++)
-        worst = &channel->members[i].dialer;
+        if (channel->members[i].reached || channel->members[i].dialer.error != PAWL_ECONNECT)
+            worst = &channel->members[i].dialer;
     channel->n_failed = 0;
     channel->status = worst->error;
     memcpy(channel->detail, worst->detail, sizeof channel->detail);
@@ -208,7 +210,7 @@ static void disconnect(struct pawli_channel *channel, int error, const char *rea
     fail_all(channel, &channel->running, PAWL_EINDETERMINATE, detail);
     if (!established) {
         pawli_dialer_reject(current_dialer(channel),
-                            error == PAWL_EINDETERMINATE ? PAWL_ENOTREADY : error, reason);
+                            error == PAWL_EINDETERMINATE ? PAWL_ECONNECT : error, reason);
         return;
     }
     env->log(env->arg, PAWL_LOG_WARN, detail);
@@ -257,6 +259,7 @@ static void on_dialed(struct pawli_dialer *dialer, int code)
         return;
     }
     channel->state = PAWLI_CHANNEL_HANDSHAKE;
+    channel->members[channel->current].reached = true;
     (void)snprintf(channel->authority, sizeof channel->authority,
                    strchr(dialer->endpoint.host, ':') != NULL ? "[%s]:%u" : "%s:%u",
                    dialer->endpoint.host, dialer->endpoint.port);
@@ -535,6 +538,7 @@ int pawli_channel_open(struct pawli_channel *channel, const struct pawli_url *ur
 
 void pawli_channel_start(struct pawli_channel *channel)
 {
+    channel->members[channel->current].reached = false;
     pawli_dialer_start(current_dialer(channel), NULL);
 }
 
