@@ -231,10 +231,20 @@ def test_pawl_and_etcdctl_lock_exclude_each_other(etcd, start, path, name):
 
 def test_application_keys_are_not_locks(etcd):
     etcd.etcdctl("put", "job/1", "data")
-    for command in (["run", "job", "--", "true"], ["run", "-n", "job", "--", "true"], ["show", "job"]):
+    for command in (["run", "job", "--", "true"], ["run", "-n", "job", "--", "true"],
+                    ["show", "job"]):
         assert "other keys" in pawl(etcd.url, *command, status=251)
     assert "job" not in pawl(etcd.url, "ls")
     assert len(entries(etcd)) == 1
+
+
+def test_list_reads_several_pages(etcd, start):
+    for page in range(10):
+        puts = "".join(f"put a{page}-{i} data\n" for i in range(120))
+        subprocess.run(etcd.etcdctl_command("txn"), input=f"\n{puts}\n\n", text=True, check=True,
+                       stdout=subprocess.DEVNULL)
+    start(etcd.url).token()
+    assert "job" in pawl(etcd.url, "ls")
 
 
 def test_dead_and_silent_endpoints_are_skipped(etcd):
@@ -278,8 +288,8 @@ def test_password_authentication_and_token_refresh(start):
 
 def test_tls_with_a_client_certificate_as_the_user(tmp_path):
     cert, key = tmp_path / "cert.pem", tmp_path / "key.pem"
-    subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256",
-                    "-nodes", "-subj", "/CN=app", "-addext", "subjectAltName=IP:127.0.0.1",
+    subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-nodes", "-subj", "/CN=app",
+                    "-pkeyopt", "ec_paramgen_curve:P-256", "-addext", "subjectAltName=IP:127.0.0.1",
                     "-out", cert, "-keyout", key], check=True, capture_output=True)
     with Etcd(options=[f"--cert-file={cert}", f"--key-file={key}", f"--trusted-ca-file={cert}",
                        "--client-cert-auth", "--bcrypt-cost=4"]) as etcd:
@@ -304,18 +314,19 @@ def test_order_service_moves_from_redis_on_the_same_database(etcd, tmp_path, mon
     monkeypatch.syspath_prepend(os.path.join(SOURCE, "tests/orders"))
     from orders_harness import Instance
 
-    def submit(url, **fields):
+    def submit(url):
         instance = Instance(tmp_path, url, "orders").start()
         try:
-            return instance.submit("order-1", **fields).outcome
+            return instance.submit("order-1").outcome
         finally:
             instance.end()
 
-    with stores.create("redis") as redis:  # claims the order's fence, but creates no order
-        assert submit(redis.url, sku="none").startswith("4")
-    assert submit(etcd.url) == "503 stale_token"
+    with stores.create("redis") as redis:
+        assert submit(redis.url) == "created"
     with contextlib.closing(sqlite3.connect(tmp_path / "orders.db")) as database:
         largest, = database.execute("SELECT max(token) FROM pawl_fence").fetchone()
+        database.executescript("DELETE FROM orders")  # so that the fenced order is written again
+    assert submit(etcd.url) == "503 stale_token"
     pawl("", "--url", etcd.url, "init", "--token-offset", str(largest))
     assert submit(etcd.url) == "created"
     pawl(etcd.url, "init", "--token-offset", "5")
