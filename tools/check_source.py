@@ -17,6 +17,7 @@ INCLUDE = re.compile(r'\s*#\s*include\s*(["<])([^">]+)')
 
 # The folders of src/, lowest first. A file may include its own layer and the lower ones.
 LAYERS = ["util", "core", "net", "backend", "runtime", "engine", "api"]
+BUILT_ON = {"etcd": "ordered", "zookeeper": "ordered", "redlock": "redis"}
 STORE_NEUTRAL = {"core", "runtime", "engine", "api"}
 # core holds pure state machines: no sockets, clocks or threads.
 IO_HEADERS = ("sys/socket.h", "sys/un.h", "sys/epoll.h", "sys/time.h", "netinet/", "arpa/",
@@ -32,7 +33,8 @@ def library_may_include(path, header, quoted):
     if not rest:  # in the same folder, or generated
         return True
     if target == "backend" and len(rest) > 1:  # private to one backend
-        return layer == "backend" and module in (rest[0], "registry.c")
+        return layer == "backend" and (module in (rest[0], "registry.c")
+                                       or BUILT_ON.get(module) == rest[0])
     return target in LAYERS[:LAYERS.index(layer) + 1]
 
 
