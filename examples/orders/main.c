@@ -84,7 +84,7 @@ int main(int argc, char **argv)
         errx(EXIT_USAGE, "log-level is '%s'; expected error, warn, info or debug",
              app.settings.log_level);
 
-    (void)signal(SIGPIPE, SIG_IGN);
+    (void)sigaction(SIGPIPE, &(struct sigaction){ .sa_handler = SIG_IGN }, NULL);
     sigemptyset(&stop_signals);
     sigaddset(&stop_signals, SIGINT);
     sigaddset(&stop_signals, SIGTERM);

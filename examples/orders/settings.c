@@ -64,7 +64,7 @@ bool parse_int(const char *text, int min, int max, int *ret_number)
 
 static void add_stock(char *list)
 {
-    for (char *item = strtok(list, ", "); item != NULL; item = strtok(NULL, ", ")) {
+    for (char *item, *rest; (item = strtok_r(list, ", ", &rest)) != NULL; list = NULL) {
         struct stock_setting *stock = &values.stock[values.n_stock];
         const char *equals = strrchr(item, '=');
 

@@ -74,8 +74,6 @@ FAULTS = 2 * [
 ] + [reconnect_storm]
 
 
-
-
 def percentile(values, part):
     return sorted(values)[int(len(values) * part)] if values else None
 
