@@ -150,12 +150,12 @@ def test_handoff_stays_in_the_shard_for_any_name(cluster, actor):
 def test_holders_renew_and_release_on_both_sides_of_a_migration(cluster, actor):
     for node in cluster.members:
         node(*shlex.split(pawl(cluster.url, "acl").stdout))
-    holder = actor(cluster.url + "?username=pawl&password=PASSWORD")
-    holder.send("each", "h", 4, "{k}", LEASE_MS, 5000, -1)
-    assert all(holder.got(f"h{i}").result == "PAWL_OK" for i in range(4))
+    holder = actor(cluster.url + "?username=pawl&password=PASSWORD&command_timeout=10s")
+    holder.send("each", "h", 40, "{k}", LEASE_MS, 5000, -1)
+    assert all(holder.got(f"h{i}").result == "PAWL_OK" for i in range(40))
     migration = cluster.begin_migration()
-    migration.move("{k}0")
-    migration.move("{k}1")
+    for i in (0, *range(1, 40, 2)):  # Enough locks that some renewal batch spans both nodes.
+        migration.move(f"{{k}}{i}")
     for key in ("{k}0", "{k}2"):
         assert "TRYAGAIN" in try_lock(cluster.url + "?command_timeout=500ms", key).stderr
     await_renewal(migration.target, "{k}0")
@@ -166,8 +166,10 @@ def test_holders_renew_and_release_on_both_sides_of_a_migration(cluster, actor):
     holder.acq("new", "{k}new")
     migration.finish()
     assert holder.got("new").result == "PAWL_OK"
-    assert sorted(migration.target("KEYS", "{k}?")) == [b"{k}1", b"{k}3"]
-    assert_held(holder, "h1", "h3")
+    assert migration.target("EXISTS", "{k}0", "{k}2") == 0
+    assert_held(holder, *(f"h{i}" for i in range(3, 40)))
+    failed_renewals = int(holder.query("stats")[5])
+    assert failed_renewals == 0
 
 
 @pytest.mark.parametrize("moved", ["nothing", "pawl:q:*", "*"])

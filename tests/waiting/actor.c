@@ -291,9 +291,10 @@ static void do_stats(void)
     struct pawl_stats s = { .size = sizeof s };
 
     (void)pawl_client_stats(client, &s);
-    printf("stats %llu %llu %llu %llu %llu\n", (unsigned long long)s.commands,
+    printf("stats %llu %llu %llu %llu %llu %llu\n", (unsigned long long)s.commands,
            (unsigned long long)s.waiting, (unsigned long long)s.held,
-           (unsigned long long)s.late_renewals, (unsigned long long)s.waits);
+           (unsigned long long)s.late_renewals, (unsigned long long)s.waits,
+           (unsigned long long)s.failed_renewals);
 }
 
 static void do_rss(void)
