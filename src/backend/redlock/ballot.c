@@ -369,9 +369,9 @@ static void check_release(struct pawli_ballot *ballot, bool overdue)
         struct pawli_outcome result = lost ? pawli_tally_leader(tally, PAWL_NOT_OWNER) : removed;
 
         ballot->must_report = false;
-        ballot->events->released(ballot->hold,
-                                 !lost && result.value > 0 ? PAWL_STILL_HELD : result.code,
-                                 (int)result.value);
+        ballot->hold->events->released(ballot->hold,
+                                       !lost && result.value > 0 ? PAWL_STILL_HELD : result.code,
+                                       (int)result.value);
     }
     if (!in_flight && (!present || pawli_loop_now_ns(quorum->loop) >= ballot->give_up_ns))
         pawli_ballot_detach(ballot);

@@ -11,8 +11,6 @@ struct pawli_ballot_events {
     /* A node replied to the acquire or attach. majority is the reply that has now reached one. */
     void (*voted)(struct pawli_hold *hold, const struct pawli_tally *tally,
                   const struct pawli_reply *majority);
-    /* As in struct pawli_hold_events. Only for a ballot that was accepted. */
-    void (*released)(struct pawli_hold *hold, int result, int hold_count);
     /* The ballot no longer uses the hold. */
     void (*finished)(struct pawli_hold *hold);
 };
@@ -35,7 +33,8 @@ int pawli_ballot_accept(struct pawli_ballot *ballot, uint64_t token);
  * ballot's own release overtakes the request, the result is if_released. */
 int pawli_ballot_renew(struct pawli_ballot *ballot, struct pawli_renewal *renewal, int if_released);
 
-/* Call one of these last. A release is retried on each node until give_up_ns. */
+/* Call one of these last. A release is retried on each node until give_up_ns. That of an
+ * accepted ballot is reported through the hold's own events. */
 void pawli_ballot_release(struct pawli_ballot *ballot, int64_t give_up_ns);
 void pawli_ballot_detach(struct pawli_ballot *ballot);
 

@@ -215,17 +215,11 @@ static void on_voted(struct pawli_hold *base, const struct pawli_tally *tally,
         wake_after(hold, hold->straggler_ns);
 }
 
-static void on_released(struct pawli_hold *base, int result, int hold_count)
-{
-    leave_gate(hold_of(base));
-    base->events->released(base, result, hold_count);
-}
-
 /* ---- Attempts ---- */
 
 static bool open_ballot(struct hold *hold)
 {
-    static const struct pawli_ballot_events events = { on_voted, on_released, hold_unref };
+    static const struct pawli_ballot_events events = { on_voted, hold_unref };
 
     hold->attempt_ns = now_ns(hold);
     hold->ballot = pawli_ballot_new(hold->quorum, &hold->base, &events);
@@ -356,9 +350,14 @@ void pawli_redlock_detach(struct pawli_store *store, struct pawli_hold *base)
 void pawli_redlock_release(struct pawli_store *store, struct pawli_hold *base, int lost,
                            int64_t expiry_ns)
 {
+    struct hold *hold = hold_of(base);
+
     (void)store;
     (void)lost;
-    pawli_ballot_release(hold_of(base)->ballot, expiry_ns);
+    hold->refs++;
+    pawli_ballot_release(hold->ballot, expiry_ns);
+    leave_gate(hold);
+    hold_unref(base);
 }
 
 /* After the error, the engine retries with another hold of the lease. */
