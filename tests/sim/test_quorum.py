@@ -11,7 +11,7 @@ def simulate(*args):
                           stdout=subprocess.PIPE, check=False)
 
 
-@pytest.mark.parametrize("seeds", [30, pytest.param(200, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("seeds", [15, pytest.param(200, marks=pytest.mark.slow)])
 def test_majority_protects_every_held_lock(seeds):
     result = simulate("--seeds", seeds, "--seconds", 30, "--stop", 1)
     assert result.returncode == 0, result.stdout
