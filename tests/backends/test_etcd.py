@@ -184,6 +184,19 @@ def test_reentry_from_another_process_never_shortens_the_lease(etcd, start):
     assert json.loads(lease)["ttl"] > 500
 
 
+def test_waiter_keeps_waiting_when_its_predecessor_gives_up(etcd, start):
+    jobs = []
+    for count in (1, 2, 3):
+        jobs.append(start(etcd.url))
+        await_entries(etcd, count)
+    holder, predecessor, waiter = jobs
+    predecessor.terminate()
+    await_entries(etcd, 2)
+    assert not waiter.has_started(0.5)
+    assert holder.finish() == 0
+    waiter.token()
+
+
 def test_waiter_whose_lease_ended_queues_again(etcd, start):
     holder = start(etcd.url)
     holder.token()
