@@ -227,7 +227,7 @@ def test_dependent_nodes_are_rejected(redlock):
                               (f"127.0.0.1:{replica.port}", "replica"),
                               (f"127.0.0.1:{unidentified.port}", "run_id")]:
             done = pawl(f"redlock://127.0.0.1:{first},127.0.0.1:{free_port()},{third}",
-                        "run", "k", "--", "true")
+                        "run", "-n", "k", "--", "true")
             assert done.returncode != 0 and reason in done.stdout, done.stdout
     assert "at least 3" in pawl(redlock.url_for([first, second]), "ls").stdout
 

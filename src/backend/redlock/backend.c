@@ -261,14 +261,19 @@ static void redlock_flush(struct pawli_store *store)
         pawli_redis_backend.flush(&quorum->voters[i].store->base);
 }
 
+/* Replies that follow a majority can wait. Watching for them would cost a thread switch per call.
+ */
 static bool redlock_is_idle(const struct pawli_store *store)
 {
     const struct pawli_quorum *quorum = pawli_quorum_of(store);
 
-    for (size_t i = 0; i < quorum->n_voters; i++)
-        if (!pawli_redis_backend.is_idle(&quorum->voters[i].store->base))
+    for (size_t i = 0; i < quorum->n_voters; i++) {
+        const struct pawli_voter *voter = &quorum->voters[i];
+
+        if (voter->store->n_requests > voter->n_ballot_requests)
             return false;
-    return true;
+    }
+    return quorum->status == 0 && quorum->n_awaited == 0;
 }
 
 static int redlock_status(const struct pawli_store *store, char *detail, size_t detail_len)

@@ -93,6 +93,7 @@ static void settle(struct pawli_ballot *ballot)
     if (ballot->settled)
         return;
     ballot->settled = true;
+    ballot->quorum->n_awaited -= ballot->must_report;
     ballot->must_report = false;
     stop_using_hold(ballot);
 }
@@ -145,6 +146,7 @@ static void on_write_reply(struct pawli_request *req)
 
     pawli_redis_request_done(vote->voter->store, req);
     vote->writing = false;
+    vote->voter->n_ballot_requests--;
     vote->voter->failing = reply->code < 0;
     vote->tombstone |= pawl_result_class(reply->code) == PAWL_CLASS_INDETERMINATE;
     vote->present |= reply->code == 0 || reply->code == PAWL_LOST_REVOKED || vote->tombstone;
@@ -171,6 +173,7 @@ static void send_write(struct vote *vote, const struct pawli_request *req)
 {
     vote->write = *req;
     vote->writing = true;
+    vote->voter->n_ballot_requests++;
     vote->ballot->refs++;
     pawli_redis_send(vote->voter->store, &vote->write);
 }
@@ -223,7 +226,6 @@ int pawli_ballot_accept(struct pawli_ballot *ballot, uint64_t token)
         return PAWL_ENOMEM;
     ballot->state = GRANTED;
     ballot->token = token;
-    ballot->must_report = true;
     /* A hold on a bare majority would not survive a crash. The losers release their votes soon. */
     if (ballot->tally.n_outcomes > 1)
         set_timer(ballot, PAWLI_STRAGGLER_NS);
@@ -369,6 +371,7 @@ static void check_release(struct pawli_ballot *ballot, bool overdue)
         struct pawli_outcome result = lost ? pawli_tally_leader(tally, PAWL_NOT_OWNER) : removed;
 
         ballot->must_report = false;
+        ballot->quorum->n_awaited--;
         ballot->hold->events->released(ballot->hold,
                                        !lost && result.value > 0 ? PAWL_STILL_HELD : result.code,
                                        (int)result.value);
@@ -387,6 +390,7 @@ static void on_release_reply(struct pawli_request *req)
 
     pawli_redis_request_done(vote->voter->store, req);
     vote->releasing = false;
+    vote->voter->n_ballot_requests--;
     if (code < 0 && ballot->must_report)
         ballot->hold->events->release_failed(ballot->hold, code, req->reply.detail);
     /* A write that was resent comes after this release. Its reply starts another one. */
@@ -431,6 +435,7 @@ static void send_release(struct vote *vote)
         vote->release.tombstone = vote->tombstone;
     }
     vote->releasing = true;
+    vote->voter->n_ballot_requests++;
     ballot->refs++;
     pawli_redis_send(vote->voter->store, &vote->release);
 }
@@ -439,6 +444,8 @@ void pawli_ballot_release(struct pawli_ballot *ballot, int64_t give_up_ns)
 {
     if (ballot->state == GRANTED && ballot->min_hold_ms < ballot->hold->min_hold_ms)
         ballot->min_hold_ms = ballot->hold->min_hold_ms;
+    ballot->must_report = ballot->state == GRANTED;
+    ballot->quorum->n_awaited += ballot->must_report;
     set_state(ballot, RELEASING);
     ballot->tally = (struct pawli_tally){ 0 };
     ballot->give_up_ns = give_up_ns;
@@ -451,6 +458,7 @@ void pawli_ballot_release(struct pawli_ballot *ballot, int64_t give_up_ns)
             pawli_request_withdraw(&vote->write)) {
             vote->writing = false;
             vote->voter->store->n_requests--;
+            vote->voter->n_ballot_requests--;
             ballot->refs--;
         }
         send_release(vote);

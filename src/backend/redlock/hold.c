@@ -100,6 +100,7 @@ static void abandon_attempt(struct hold *hold)
 static void complete(struct hold *hold, int result, const struct pawli_grant *grant)
 {
     hold->acquiring = false;
+    hold->quorum->n_awaited--;
     pawli_loop_timer_clear(hold->quorum->loop, &hold->timer);
     if (grant == NULL)
         abandon_attempt(hold);
@@ -308,6 +309,7 @@ int pawli_redlock_acquire(struct pawli_store *store, struct pawli_hold *base)
     hold->quorum = quorum;
     hold->refs = 1;
     hold->acquiring = true;
+    quorum->n_awaited++;
     hold->timer.fire = on_timer;
     hold->straggler_ns = PAWLI_STRAGGLER_NS / 4;
     hold->token_increment = 1;

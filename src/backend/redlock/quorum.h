@@ -14,8 +14,9 @@ struct pawli_voter {
     struct pawli_quorum *quorum;
     struct pawli_store_env env;
     struct pawli_redis_store *store;
-    const char *rejected; /* why the server must not be in the URL, or NULL */
-    bool failing;         /* its last reply to an acquire was an error */
+    const char *rejected;     /* why the server must not be in the URL, or NULL */
+    bool failing;             /* its last reply to an acquire was an error */
+    size_t n_ballot_requests; /* writes and releases in flight */
     bool probing;
     struct pawli_request probe;
 };
@@ -31,6 +32,7 @@ struct pawli_quorum {
     int status; /* as the backend's status function returns it */
     char detail[PAWLI_REDIS_DETAIL];
     struct pawli_timer startup_timer;
+    size_t n_awaited; /* acquires and releases that have no result yet */
     bool closing;
     struct pawli_key *probe_key;
 

@@ -42,16 +42,17 @@ static bool only_ints(const redisReply *array)
     return true;
 }
 
-/* An integer reply is the server time. It means released, or granted with that time as token. */
+/* An integer reply is the server time. It means released, or granted with that time as token
+ * (for a vote, with the proposed token). */
 static int read_integer(struct pawli_request *req, int64_t now_us)
 {
     memset(&req->reply, 0, sizeof req->reply);
     req->server_us = now_us;
     if (req->op == PAWLI_OP_RELEASE || req->op == PAWLI_OP_CANCEL)
         return now_us < 0 ? PAWL_EPROTOCOL : 0;
-    if (req->op != PAWLI_OP_ACQUIRE || !is_token(now_us))
+    if ((req->op != PAWLI_OP_ACQUIRE && req->op != PAWLI_OP_VOTE) || !is_token(now_us))
         return PAWL_EPROTOCOL;
-    req->reply.token = (uint64_t)now_us;
+    req->reply.token = req->op == PAWLI_OP_VOTE ? req->token : (uint64_t)now_us;
     req->reply.count = 1;
     req->reply.ttl_ms = req->max_lifetime_ms > 0 && req->max_lifetime_ms < req->lease_ms
                             ? req->max_lifetime_ms

@@ -9,6 +9,7 @@
 --   VOTE_REPLACE  releases a hold, and makes sure that its successor keeps the record
 --
 -- Replies:
+--   now_us   a free lock was granted with this token and the full lease
 --   {PAWL_OK, now_us, token, hold count, ttl_ms, remaining lifetime in ms (0: unlimited)}
 --   {PAWL_BUSY, now_us, the holder's token or 0}, {PAWL_STALE_TOKEN, now_us, the counter}
 --   {PAWL_NOT_OWNER, PAWL_LOST_REVOKED or an error code, now_us}, {PAWL_ESERVER, now_us, message}
@@ -78,4 +79,4 @@ if not last then return {PAWL_ESERVER, now_us, err} end
 if last >= token + 0 and action ~= VOTE_RESTORE then return {PAWL_STALE_TOKEN, now_us, last} end
 local ttl_ms, create_err = create_record(lock, hold, token, hold.lease_ms, now_text)
 if not ttl_ms then return {PAWL_ESERVER, now_us, create_err} end
-return {PAWL_OK, now_us, token + 0, 1, ttl_ms + 0, 0}
+return now_us

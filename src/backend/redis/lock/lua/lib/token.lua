@@ -16,13 +16,15 @@ local CLAIM_TTL_MS = 86400000
 local function raise_counter(counter, token, now_us)
   local previous = redis.pcall('GETSET', counter, token) or '0'
   if previous.err then return nil, previous.err end
-  local last = tonumber(previous) or 0
-  if last > tonumber(token) and last < MAX_TOKEN then
-    token = string.format(INTEGER, last)
-    redis.call('GETSET', counter, token)
+  local last, value = tonumber(previous) or 0, token + 0
+  if last > value and last < MAX_TOKEN then
+    value = last
+    redis.call('GETSET', counter, previous)
   end
-  local lead_ms = math.max(token - now_us, 0) / 1000
-  redis.pcall('PEXPIRE', counter, string.format(INTEGER, COUNTER_TTL_MS + lead_ms))
+  -- A lead of under a second is not worth formatting a number.
+  local lead_ms = (value - now_us) / 1000
+  redis.pcall('PEXPIRE', counter, lead_ms < 1000 and tostring(COUNTER_TTL_MS) or
+                                  string.format(INTEGER, COUNTER_TTL_MS + lead_ms))
   return last
 end
 
