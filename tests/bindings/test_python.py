@@ -16,6 +16,7 @@ from pathlib import Path
 
 import pytest
 
+from binding_helpers import assert_true_in_c, command, waiters
 from cases import BUILD, DIES_WITH_PARENT, SOURCE, await_true
 from redis_server import RedisServer
 
@@ -46,16 +47,6 @@ def client(pawl, redis):
         yield opened
 
 
-def command(redis, *words):
-    with redis.client() as connection:
-        return connection.command(*words)
-
-
-def waiters(redis):
-    return sum(member.startswith(b"w") for key in command(redis, "KEYS", "pawl:q:*")
-               for member in command(redis, "ZRANGE", key, 0, -1))
-
-
 def python(redis, code):
     prelude = f"import math, os, sys, pawl\nclient = pawl.Client({redis.url!r})\n"
     return [*DIES_WITH_PARENT, sys.executable, "-c", prelude + code]
@@ -70,9 +61,7 @@ def test_declarations_match_the_header(pawl):
         facts.append(f"sizeof(struct pawl_{name}) == {ctypes.sizeof(struct)}")
         facts += [f"offsetof(struct pawl_{name}, {field}) == {getattr(struct, field).offset}"
                   for field, _ in struct._fields_]
-    code = "".join(f'_Static_assert({fact}, "{fact}");\n' for fact in facts)
-    subprocess.run(["cc", "-fsyntax-only", "-include", f"{SOURCE}/include/pawl.h", "-xc", "-"],
-                   input=code, text=True, check=True)
+    assert_true_in_c(facts)
 
 
 def test_lock_excludes_and_reenters_on_every_store(pawl, store):
@@ -124,6 +113,30 @@ def test_multi_key_lock_has_one_token_per_name(client, redis):
         assert command(redis, "EXISTS", "a", "b") == 2
         assert lock.token_for("a") == lock.token != lock.token_for("b")
     assert command(redis, "EXISTS", "a", "b") == 0
+
+
+def test_readers_semaphores_and_minimum_hold(pawl, client):
+    def lock(name, **options):
+        return client.lock(name, wait=0, owner=pawl.Owner(), **options)
+
+    with lock("r", shared=True), lock("r", shared=True):
+        assert lock("r").try_acquire() is None
+    with lock("s", limit=2), lock("s", limit=2):
+        assert lock("s", limit=2).try_acquire() is None
+        with pytest.raises(pawl.UsageError, match="conflicting mode"):
+            lock("s").acquire()
+    lock("m", min_hold=60).acquire().release()
+    assert lock("m").try_acquire() is None
+
+
+def test_fixed_lease_ends_unless_extended(pawl, client):
+    with client.lock("a", renew=False) as extended:
+        extended.extend(120)
+        assert extended.remaining > 60
+    expiring = client.lock("b", renew=False, lease=1).acquire()
+    await_true(lambda: not expiring.held, "the end of the lease")
+    with pytest.raises(pawl.LockLost):
+        expiring.extend(120)
 
 
 def test_decorated_functions_lose_no_update(client, redis):

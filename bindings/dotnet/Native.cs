@@ -1,0 +1,167 @@
+using System.Reflection;
+using System.Runtime.InteropServices;
+using Microsoft.Win32.SafeHandles;
+
+namespace Pawl;
+
+/// <summary>Declarations from pawl.h. A test compares the constants and layouts with it.</summary>
+internal static unsafe partial class Native
+{
+    private const string Library = "libpawl.so.0";
+
+    public const int OK = 0, BUSY = 1, TIMEOUT = 2, CANCELED = 3, NOT_OWNER = 5, UNCONFIRMED = 8;
+    public const int ECLOSED = -7, CLASS_USAGE = 1, CLASS_DENIED = 4;
+    public const int EVENT_EXPIRING = 2, EVENT_LOST = 3;
+    public const int MODE_EXCLUSIVE = 0, MODE_SHARED = 1, MODE_SEMAPHORE = 2;
+    public const int LOG_ERROR = 0, LOG_WARN = 1, LOG_INFO = 2, LOG_DEBUG = 3;
+    public const int LABEL_MAX = 96, KEYS_MAX = 256;
+    public const uint NO_RENEW = 1, CONFIRM = 4, INTEROP_REDISSON = 2;
+    public const long DEFAULT = long.MinValue, FOREVER = -1;
+
+    [StructLayout(LayoutKind.Sequential)]
+    public struct Key
+    {
+        public nint data, len;
+    }
+
+    [StructLayout(LayoutKind.Sequential)]
+    public struct ClientOptions
+    {
+        public nint size, name, prefix, username, password, password_env, password_file;
+        public nint ca_file, cert_file, key_file, server_name;
+        public uint flags;
+        public int log_level;
+        public delegate* unmanaged<nint, int, nint, void> log;
+        public nint log_arg;
+        public long connect_timeout_ms, command_timeout_ms, release_timeout_ms;
+        public long retry_min_ms, retry_max_ms, lease_ms, wait_ms, max_hold_ms, grace_ms;
+    }
+
+    [StructLayout(LayoutKind.Sequential)]
+    public struct LockOptions
+    {
+        public nint size, owner;
+        public long lease_ms, wait_ms, max_hold_ms, grace_ms;
+        public uint flags;
+        public delegate* unmanaged<nint, nint, int, int, void> on_event;
+        public nint on_event_arg;
+        public int mode, limit;
+        public long min_hold_ms;
+    }
+
+    static Native() => NativeLibrary.SetDllImportResolver(typeof(Native).Assembly, Load);
+
+    private static nint Load(string name, Assembly assembly, DllImportSearchPath? searchPath)
+    {
+        if (name != Library)
+            return 0;
+        if (!OperatingSystem.IsLinux())
+            throw new PlatformNotSupportedException("pawl needs Linux. Use WSL or a container.");
+        try
+        {
+            return Environment.GetEnvironmentVariable("PAWL_LIBRARY") is { Length: > 0 } path
+                ? NativeLibrary.Load(path)
+                : NativeLibrary.Load(name, assembly, searchPath);
+        }
+        catch (DllNotFoundException error)
+        {
+            throw new DllNotFoundException(
+                $"Cannot load {Library} or a library that it needs. Install libpawl (in its "
+                + "source tree: ./dev build && sudo meson install -C build && sudo ldconfig), or "
+                + "set PAWL_LIBRARY to its path. The inner exception names the file.", error);
+        }
+    }
+
+    public static string Text(nint utf8) => Marshal.PtrToStringUTF8(utf8) ?? "";
+
+    public static long ToMs(TimeSpan? duration, string name, long fallback = DEFAULT)
+    {
+        if (duration is not { } value)
+            return fallback;
+        if (value == Timeout.InfiniteTimeSpan || value == TimeSpan.MaxValue)
+            return FOREVER;
+        ArgumentOutOfRangeException.ThrowIfLessThan(value, TimeSpan.Zero, name);
+        return (long)Math.Ceiling(value.TotalMilliseconds);
+    }
+
+    [LibraryImport(Library)]
+    public static partial nint pawl_strerror(int result);
+    [LibraryImport(Library)]
+    public static partial nint pawl_result_name(int result);
+    [LibraryImport(Library)]
+    public static partial int pawl_result_class(int result);
+    [LibraryImport(Library)]
+    public static partial int pawl_is_lost(int result);
+    [LibraryImport(Library)]
+    public static partial nint pawl_error_detail();
+    [LibraryImport(Library)]
+    public static partial void pawl_client_options_init(out ClientOptions options, nint size);
+    [LibraryImport(Library, StringMarshalling = StringMarshalling.Utf8)]
+    public static partial int pawl_client_open(string url, in ClientOptions options, out ClientPointer client);
+    [LibraryImport(Library)]
+    public static partial void pawl_client_close(nint client);
+    [LibraryImport(Library)]
+    public static partial int pawl_client_fd(ClientPointer client);
+    [LibraryImport(Library)]
+    public static partial int pawl_client_dispatch(ClientPointer client);
+    [LibraryImport(Library, StringMarshalling = StringMarshalling.Utf8)]
+    public static partial int pawl_owner_new(string? label, out nint owner);
+    [LibraryImport(Library, StringMarshalling = StringMarshalling.Utf8)]
+    public static partial int pawl_owner_parse(string text, out nint owner);
+    [LibraryImport(Library)]
+    public static partial nint pawl_owner_text(nint owner);
+    [LibraryImport(Library)]
+    public static partial void pawl_owner_free(nint owner);
+    [LibraryImport(Library)]
+    public static partial int pawl_lock_acquire_many_async(
+        ClientPointer client, ReadOnlySpan<Key> keys, nint count, in LockOptions options,
+        delegate* unmanaged<nint, int, nint, void> callback, nint arg, out ulong id);
+    [LibraryImport(Library)]
+    public static partial int pawl_cancel(ClientPointer client, ulong id);
+    [LibraryImport(Library)]
+    public static partial int pawl_lock_release(LockPointer handle);
+    [LibraryImport(Library)]
+    public static partial int pawl_lock_release_async(
+        LockPointer handle, delegate* unmanaged<nint, int, void> callback, nint arg);
+    [LibraryImport(Library)]
+    public static partial int pawl_lock_extend_async(
+        LockPointer handle, long leaseMs, delegate* unmanaged<nint, int, void> callback, nint arg);
+    [LibraryImport(Library)]
+    public static partial void pawl_lock_free(nint handle);
+    [LibraryImport(Library)]
+    public static partial int pawl_lock_check(LockPointer handle);
+    [LibraryImport(Library)]
+    public static partial long pawl_lock_token(LockPointer handle);
+    [LibraryImport(Library)]
+    public static partial long pawl_lock_key_token(LockPointer handle, byte[] key, nint length);
+    [LibraryImport(Library)]
+    public static partial int pawl_lock_hold_count(LockPointer handle);
+    [LibraryImport(Library)]
+    public static partial nint pawl_lock_owner(LockPointer handle);
+    [LibraryImport(Library)]
+    public static partial long pawl_lock_lease_ms(LockPointer handle);
+    [LibraryImport(Library)]
+    public static partial long pawl_lock_remaining_ms(LockPointer handle);
+}
+
+internal sealed class ClientPointer() : SafeHandleZeroOrMinusOneIsInvalid(true)
+{
+    /// <summary>Dispose returns before the close if another thread is in a native call.</summary>
+    public ManualResetEventSlim Closed { get; } = new();
+
+    protected override bool ReleaseHandle()
+    {
+        Native.pawl_client_close(handle);
+        Closed.Set();
+        return true;
+    }
+}
+
+internal sealed class LockPointer() : SafeHandleZeroOrMinusOneIsInvalid(true)
+{
+    protected override bool ReleaseHandle()
+    {
+        Native.pawl_lock_free(handle);
+        return true;
+    }
+}
