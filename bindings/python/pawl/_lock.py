@@ -30,6 +30,24 @@ def _to_ms(name: str, seconds: float | None) -> int:
     return math.ceil(round(seconds * 1000, 3))
 
 
+@functools.lru_cache
+def _to_options(wait: float, lease: float | None, max_hold: float | None, min_hold: float,
+                shared: bool, limit: int | None, renew: bool, confirm: bool) -> native.LockOptions:
+    """The result is shared: copy it before changing it."""
+    if limit is not None and (shared or not 0 < limit < 2**31):
+        raise UsageError(f"limit={limit}: must be positive and cannot be combined with shared")
+    options = native.LockOptions(
+        ctypes.sizeof(native.LockOptions), None, _to_ms("lease", lease), _to_ms("wait", wait),
+        _to_ms("max_hold", max_hold), native.DEFAULT,
+        (0 if renew else native.NO_RENEW) | (native.CONFIRM if confirm else 0))
+    options.min_hold_ms = _to_ms("min_hold", min_hold)
+    if shared:
+        options.mode = native.MODE_SHARED
+    elif limit:
+        options.mode, options.limit = native.MODE_SEMAPHORE, limit
+    return options
+
+
 def _to_bytes(name: str | bytes) -> bytes:
     if isinstance(name, str):
         return name.encode()
@@ -79,17 +97,7 @@ class Client:
         on_lost:  called once, on pawl's callback thread, when the lock is lost or reaches max_hold.
                   It must not close the client.
         """
-        if limit is not None and (shared or not 0 < limit < 2**31):
-            raise UsageError(f"limit={limit}: must be positive and cannot be combined with shared")
-        options = native.LockOptions(
-            ctypes.sizeof(native.LockOptions), None, _to_ms("lease", lease), _to_ms("wait", wait),
-            _to_ms("max_hold", max_hold), native.DEFAULT,
-            (0 if renew else native.NO_RENEW) | (native.CONFIRM if confirm else 0))
-        options.min_hold_ms = _to_ms("min_hold", min_hold)
-        if shared:
-            options.mode = native.MODE_SHARED
-        elif limit:
-            options.mode, options.limit = native.MODE_SEMAPHORE, limit
+        options = _to_options(wait, lease, max_hold, min_hold, shared, limit, renew, confirm)
         return Lock(self, names, options, owner, on_lost)
 
     def wait_ready(self, timeout: float = 5) -> None:
@@ -206,7 +214,10 @@ class Lock:
     def __init__(self, client: Client, names: tuple[str | bytes, ...], options: native.LockOptions,
                  owner: Owner | None, on_lost: Callable[[Error], object] | None) -> None:
         self._client, self._options, self._owner, self._on_lost = client, options, owner, on_lost
-        self._keys = (native.Key * len(names))(*[(key, len(key)) for key in map(_to_bytes, names)])
+        self._keys = (native.Key * len(names))()
+        for index, data in enumerate(map(_to_bytes, names)):
+            key = self._keys[index]
+            key.data, key.len = data, len(data)
         self._entered: list[tuple[Scope, Handle]] = []
 
     def _prepare(self) -> tuple[Connection, Handle, native.LockOptions]:

@@ -34,10 +34,8 @@ class Owner:
 
 def current_task() -> object:
     """The running asyncio task, or else the running thread."""
-    try:
-        return asyncio.current_task() or threading.current_thread()
-    except RuntimeError:
-        return threading.current_thread()
+    loop = asyncio._get_running_loop()  # exported; avoids the cost of an exception without a loop
+    return (loop and asyncio.current_task(loop)) or threading.current_thread()
 
 
 class Scope:
