@@ -43,7 +43,7 @@ def msbuild(verb, project, *arguments, artifacts=ARTIFACTS, env=None):
     run(verb, Path(SOURCE, project), "-c", "Release", "--artifacts-path", artifacts, "-m:1",
         "--disable-build-servers", "-p:TreatWarningsAsErrors=true", "-p:RunAnalyzers=false",
         "-p:UseAppHost=false", "-p:EnableSourceControlManagerQueries=false",
-        f"-p:PawlLibrary={BUILD}/lib/libpawl.so.0", *arguments,
+        f"-p:PawlLibrary={Path(BUILD, 'lib/libpawl.so.0').resolve()}", *arguments,
         env={"DOTNET_TieredPGO": "0", "DOTNET_gcServer": "0", **(env or {})})
 
 
