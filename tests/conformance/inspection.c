@@ -1,8 +1,19 @@
-/* Inspect, list and diagnose. */
+/* Capabilities, inspect, list and diagnose. */
+#include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
 
 #include "fixture.h"
+
+TEST(capabilities_match_the_documentation)
+{
+    const char *documented = getenv("PAWL_TEST_CAPABILITIES");
+
+    if (documented == NULL)
+        skip();
+    else
+        assert_int_equal(pawl_client_capabilities(client_a), strtoul(documented, NULL, 10));
+}
 
 TEST(inspect_reports_the_holder)
 {
