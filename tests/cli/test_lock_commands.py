@@ -604,7 +604,7 @@ def test_hold_releases_at_the_maximum_hold():
         with started(redis, "hold", "--for-pid", str(os.getpid()), "--max-hold", "400ms",
                      "k") as hold:
             assert hold.wait(5) == MAX_HOLD
-        await_true(lambda: redis("EXISTS", "k") == 0, "given back")
+        await_true(lambda: redis("EXISTS", "k") == 0, "released")
 
 
 def test_hold_warns_that_the_original_maximum_hold_applies():
@@ -661,7 +661,7 @@ def test_hold_in_the_background():
         done = subprocess.run(["sh", "-c", script], env=environment(redis), check=False,
                               stderr=subprocess.DEVNULL, stdout=subprocess.DEVNULL, timeout=10)
         assert done.returncode == BUSY
-        await_true(lambda: redis("EXISTS", "k") == 0, "given back after the script")
+        await_true(lambda: redis("EXISTS", "k") == 0, "released after the script")
 
 
 def test_background_hold_closes_inherited_descriptors():
@@ -677,7 +677,7 @@ def test_background_hold_closes_inherited_descriptors():
         assert os.readlink(f"/proc/{rows(redis)[0]['pid']}/cwd") == "/"
         job.kill()
         job.wait()
-        await_true(lambda: redis("EXISTS", "k") == 0, "given back after the job")
+        await_true(lambda: redis("EXISTS", "k") == 0, "released after the job")
 
 
 def test_killing_the_parent_cancels_a_background_wait():

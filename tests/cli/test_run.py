@@ -399,7 +399,7 @@ def test_unread_stderr_does_not_delay_the_release():
             first.communicate()
             await_true(lambda: supervisor_of(redis) == hold.pid, "its turn")
             work.communicate()
-            await_true(lambda: not held(redis), "given back")
+            await_true(lambda: not held(redis), "released")
             assert "waiting for 'k': held by" in read_all()
             hold.wait(5)
 

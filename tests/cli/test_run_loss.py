@@ -148,7 +148,7 @@ def test_sigkill_of_the_frontend_kills_the_tree():
         for run, pids, name in each_tree(redis):
             run.kill()
             await_true(lambda: not [pid for pid in pids_in(pids) if alive(pid)], name, 3)
-            await_true(lambda: not redis("EXISTS", "k"), "the lock is given back", 3)
+            await_true(lambda: not redis("EXISTS", "k"), "the lock is released", 3)
 
 
 def test_sigkill_of_the_supervisor_kills_the_tree():

@@ -101,7 +101,7 @@ def test_ctrl_z_and_bg_while_a_daemon_is_waited_for():
         await_true(lambda: state_of(pid) == "S", "goes on in the background")
         assert held(redis)
         os.kill(pid, signal.SIGKILL)
-        await_true(lambda: not held(redis), "given back")
+        await_true(lambda: not held(redis), "released")
 
 
 def test_ctrl_z_while_the_job_is_being_started():

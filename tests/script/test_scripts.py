@@ -884,8 +884,10 @@ class EveryScript(Case):
             self.assertEqual(self.command("ZCOUNT", queue, 0, 3e15), left, age_ms)
 
     def test_list_of_tested_scripts_is_complete(self):
+        # tests/backends covers barrier and vote, which need several servers.
         self.assertEqual(set(TEXTS), {"acquire", "heartbeat", "claim", "extend", "force", "inspect",
-                                      "init", "probe", "reclaim", "release", "renew", "set_if"})
+                                      "init", "probe", "reclaim", "release", "renew", "set_if",
+                                      "barrier", "vote"})
 
 
 def setUpModule():
