@@ -273,8 +273,9 @@ def test_temporary_client_lives_as_long_as_its_lock(pawl, redis):
     await_true(lambda: set(threading.enumerate()) <= before, "the client to close")
 
 
-def test_documented_examples_run(pawl, redis):
-    page = Path(SOURCE, "docs/bindings/python.md").read_text("utf-8")
+@pytest.mark.parametrize("name", ["README.md", "docs/bindings/python.md"])
+def test_documented_examples_run(pawl, redis, name):
+    page = Path(SOURCE, name).read_text("utf-8")
     code = "".join(re.findall(r"```python\n(.*?)```", page, re.S))
     subprocess.run(python(redis, code.replace("redis://localhost", redis.url)), check=True)
 

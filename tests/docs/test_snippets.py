@@ -6,6 +6,7 @@ The words after a code fence select the check. Every C block needs one.
   c unit          compile only
   sql sqlite      execute in SQLite
   sh redis        run each redis-cli command, on one server per page
+  sh pawl         run with PAWL_URL set; a comment "# => TEXT" names a line of the output
 """
 import contextlib
 import ctypes
@@ -72,7 +73,7 @@ def test_c_example(tags, code, tmp_path):
     command = [*shlex.split(os.environ.get("CC", "cc")), *FLAGS, f"-I{SOURCE}/include",
                "-iquote", f"{SOURCE}/src", source, "-o", output]
     if "program" in tags:
-        command += [f"-L{BUILD}/src", f"-Wl,-rpath,{BUILD}/src", "-lpawl", "-lsqlite3", "-pthread"]
+        command += [f"-L{BUILD}/src", f"-Wl,-rpath,{BUILD}/src", "-lpawl", "-pthread"]
     else:
         command.append("-c")
     subprocess.run(command, check=True)
@@ -96,6 +97,22 @@ def test_redis_cli_examples(page):
         for program, *args in filter(None, (shlex.split(line, comments=True) for line in lines)):
             assert program == "redis-cli"
             subprocess.run([client_program(), "-e", "-s", server.socket, *args], check=True)
+
+
+@pytest.mark.parametrize("code", [
+    pytest.param(code, id=f"{page}-{number}")
+    for page in ORIGINALS for number, (_, code) in enumerate(blocks(page, "sh", "pawl"), 1)])
+def test_shell_example(code):
+    with RedisServer() as server:
+        env = {"PATH": f"{BUILD}/bin:{os.environ['PATH']}", "PAWL_URL": server.url}
+        script = code.replace("redis://localhost", shlex.quote(server.url))
+        output = subprocess.check_output(["sh", "-ec", script], env=env, text=True)
+    assert set(re.findall(r"# => (.+)", code)) <= set(output.splitlines())
+
+
+def test_readme_shows_the_csharp_example_that_the_binding_tests_run():
+    [example] = blocks("README.md", "csharp")
+    assert example in blocks("docs/bindings/dotnet.md", "csharp")
 
 
 @pytest.mark.parametrize("page", PAGES)
