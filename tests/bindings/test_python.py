@@ -2,6 +2,7 @@
 import asyncio
 import contextlib
 import ctypes
+import gc
 import importlib
 import os
 import queue
@@ -11,6 +12,7 @@ import signal
 import subprocess
 import sys
 import threading
+import weakref
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -263,6 +265,41 @@ def test_close_ends_pending_waits(pawl, client, redis):
         assert waiting.exception(20).code == "PAWL_ECLOSED"
     with pytest.raises(pawl.UsageError, match="closed"):
         client.lock("k").acquire()
+
+
+def test_close_is_a_loss_for_running_holders(pawl, client, redis):
+    existed = []
+    lock = client.lock("k", on_lost=lambda _: existed.append(command(redis, "EXISTS", "k")))
+    released = lock.acquire()
+    released.release()
+    with pytest.raises(pawl.LockLost, match="closed"), lock:
+        client.close()
+    assert existed == [1]
+    released.release()
+
+
+def test_signal_handler_can_close_the_client_during_a_call(pawl, redis):
+    redis.kill()
+    subprocess.run(python(redis, """import signal
+signal.signal(signal.SIGALRM, lambda *_: sys.exit(client.close()))
+signal.setitimer(signal.ITIMER_REAL, 0.1)
+client.wait_ready(0.5)
+"""), check=True, timeout=60)
+
+
+def test_unreferenced_handle_lives_until_it_is_released_or_lost(client, redis):
+    released = weakref.ref(client.lock("a").try_acquire())
+    lost = weakref.ref(asyncio.run(client.lock("b", lease=2).acquire_async()))
+    assert client.lock("a", wait=0).try_acquire() is None
+    assert lost().held
+    released().release()
+    command(redis, "DEL", "b")
+    await_true(lambda: gc.collect() >= 0 and not (released() or lost()), "the handles are freed")
+
+
+def test_decorator_rejects_a_hidden_coroutine_function(pawl, client):
+    with pytest.raises(pawl.UsageError, match="after the release"):
+        asyncio.run(client.lock("k")(lambda: asyncio.sleep(0))())
 
 
 def test_temporary_client_lives_as_long_as_its_lock(pawl, redis):

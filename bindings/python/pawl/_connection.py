@@ -10,7 +10,7 @@ import time
 from concurrent.futures import Future
 
 from . import _native as native
-from ._errors import UsageError, check, error_for
+from ._errors import check, error_for
 
 _LOG_LEVELS = (logging.ERROR, logging.WARNING, logging.INFO, logging.DEBUG)
 _open: set["Connection"] = set()
@@ -39,7 +39,7 @@ class Connection:
         check(native.client_open(url.encode(), options, self._client))
         self._pid = os.getpid()
         self._closing = False
-        self._calls: set[object] = set()
+        self._calls: dict[object, int] = {}  # the thread of each running call
         self._requests: dict[int, Request] = {}
         self._ids = itertools.count(1)
         self._on_acquired = native.AcquireCallback(self._complete)
@@ -53,35 +53,34 @@ class Connection:
         """Call a function that takes the client, and keep the client open meanwhile."""
         marker = object()
         try:
-            self._calls.add(marker)
+            self._calls[marker] = threading.get_ident()
             if self._closing:
-                raise UsageError("the client is closed")
+                return native.ECLOSED
             return function(self._client, *arguments)
         finally:
-            self._calls.discard(marker)
+            self._calls.pop(marker, None)
 
     def start_acquire(self, request: Request, keys, options) -> None:
-        self._start(request, lambda number: self.call(
-            native.acquire_async, keys, len(keys), options, self._on_acquired, number,
-            request.cancel_id))
+        self._start(request, lambda client, number: native.acquire_async(
+            client, keys, len(keys), options, self._on_acquired, number, request.cancel_id))
 
     def start_release(self, request: Request, pointer) -> None:
-        self._start(request,
-                    lambda number: native.lock_release_async(pointer, self._on_released, number))
+        self._start(request, lambda _, number: native.lock_release_async(
+            pointer, self._on_released, number))
 
     def abandon(self, request: Request) -> None:
         """Cancel an acquire whose caller has gone, and release the lock if it was granted."""
         request.add_done_callback(lambda done: release_in_background(done.result()[1]))
-        try:
-            self.call(native.cancel, request.cancel_id)
-        except UsageError:
-            pass  # closing the client cancels it
+        self.call(native.cancel, request.cancel_id)
 
     def _start(self, request: Request, send) -> None:
+        def wake_and_send(client):
+            self._wakeup.set()
+            return send(client, number)
+
         number = next(self._ids)
         self._requests[number] = request
-        self._wakeup.set()
-        result = send(number)
+        result = self.call(wake_and_send)
         if result != native.OK:
             self._complete(number, result)
 
@@ -110,7 +109,8 @@ class Connection:
 
     def close(self) -> None:
         self._closing = True
-        if self._pid == os.getpid():
+        # A signal handler cannot wait for the call that it has interrupted.
+        if self._pid == os.getpid() and threading.get_ident() not in self._calls.copy().values():
             self._wakeup.set()
             self._thread.join()
 

@@ -30,7 +30,8 @@ class UsageError(Error, ValueError):
 
 def error_for(result: int) -> Error:
     """Call this right after the failed call and on the same thread, which has the detail."""
-    detail = native.error_detail().decode(errors="replace") if result < 0 else ""
+    has_detail = result < 0 and result != native.ECLOSED
+    detail = native.error_detail().decode(errors="replace") if has_detail else ""
     message = native.strerror(result).decode()
     kind: type[Error]
     if result in (native.BUSY, native.TIMEOUT):
@@ -44,6 +45,12 @@ def error_for(result: int) -> Error:
         kind = kinds.get(native.result_class(result), StoreError)
     error = kind(message if detail in ("", message) else f"{message}: {detail}")
     error.code = native.result_name(result).decode()
+    return error
+
+
+def closed_while_held() -> LockLost:
+    error = LockLost("lost: the client was closed")
+    error.code = "PAWL_ECLOSED"
     return error
 
 

@@ -1,5 +1,6 @@
 """Client, Lock (what to acquire) and Handle (one successful acquire)."""
 import asyncio
+import contextlib
 import ctypes
 import functools
 import inspect
@@ -13,7 +14,7 @@ from typing import Any, TypeVar, cast
 
 from . import _native as native
 from ._connection import Connection, Request, release_in_background
-from ._errors import Error, LockBusy, LockLost, UsageError, check, error_for
+from ._errors import Error, LockBusy, LockLost, UsageError, check, closed_while_held, error_for
 from ._owner import Owner, Scope, current_task, default_owner
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
@@ -72,7 +73,7 @@ class Client:
         pid = os.getpid()
         if pid not in self._connections:
             connection = Connection(self._url)
-            weakref.finalize(self, connection.close_soon)
+            weakref.finalize(self, connection.close_soon).atexit = False
             if self._connections.setdefault(pid, connection) is not connection:
                 connection.close()  # another thread was faster
         return self._connections[pid]
@@ -95,7 +96,7 @@ class Client:
         confirm:  after a handoff, obtain the full lease before returning (PAWL_CONFIRM).
         owner:    overrides the owner of the enclosing scope.
         on_lost:  called once, on pawl's callback thread, when the lock is lost or reaches max_hold.
-                  It must not close the client.
+                  Client.close() calls it too, on its own thread. It must not close the client.
         """
         options = _to_options(wait, lease, max_hold, min_hold, shared, limit, renew, confirm)
         return Lock(self, names, options, owner, on_lost)
@@ -105,9 +106,15 @@ class Client:
         check(self._connection().call(native.client_ready, _to_ms("timeout", timeout)))
 
     def close(self) -> None:
-        """Release all locks and end all waits. This also happens at exit."""
-        for connection in self._connections.values():
-            connection.close()
+        """Call on_lost of held locks, release them and end all waits. Exit also releases them."""
+        with contextlib.ExitStack() as steps:  # runs all of them, in reverse, even if one raises
+            for connection in self._connections.values():
+                steps.callback(connection.close)
+            for reference in _listeners.valuerefs():
+                if (handle := reference()) and handle._client is self:
+                    _unreleased.discard(handle)
+                    if native.lock_check(handle._pointer) >= 0 and not handle._released:
+                        steps.callback(handle._notify, closed_while_held())
 
     def __enter__(self) -> "Client":
         return self
@@ -117,11 +124,12 @@ class Client:
 
 
 class Handle:
-    """One hold on a lock. Thread-safe. Garbage collection releases it, so keep a reference."""
+    """One hold on a lock. Thread-safe. Garbage collection does not release it."""
 
     def __init__(self, client: Client, on_lost: Callable[[Error], object] | None) -> None:
         self._client = client
-        self._on_lost = on_lost
+        self._on_lost = iter([on_lost])  # only one thread can take it
+        self._released = False
         self._pointer = native.LockPointer()
 
     @property
@@ -163,7 +171,10 @@ class Handle:
 
     def check(self) -> None:
         """Raise LockLost if the work must stop, or StoreError while the lock is unconfirmed."""
-        check(native.lock_check(self._pointer))
+        result = native.lock_check(self._pointer)
+        if result == native.ECLOSED:
+            raise closed_while_held()
+        check(result)
 
     def extend(self, seconds: float) -> None:
         """Make the lock last at least this long from now. Raises LockLost or StoreError."""
@@ -175,16 +186,29 @@ class Handle:
         If the store does not reply, the release is retried in the background.
         """
         result = native.lock_release(self._pointer)
-        if result > 0 and native.is_lost(result):
-            raise error_for(result)
+        self._after_release(error_for(result) if result != native.OK else None)
 
     async def release_async(self) -> None:
         """Like release(). The release goes ahead even if the task is cancelled."""
         request = Request()
         self._client._connection().start_release(request, self._pointer)
-        error, _ = await asyncio.wrap_future(request)
+        error = None
+        try:
+            error, _ = await asyncio.wrap_future(request)
+        finally:
+            self._after_release(error)
+
+    def _after_release(self, error: Error | None) -> None:
+        _unreleased.discard(self)
+        repeated, self._released = self._released, True
         if error and error.code.startswith("PAWL_LOST_"):
             raise error
+        if error and error.code == "PAWL_ECLOSED" and not repeated:
+            raise closed_while_held()
+
+    def _notify(self, error: Error) -> None:
+        if on_lost := next(self._on_lost, None):
+            on_lost(error)
 
     def _accept(self, error: Error | None, pointer: native.LockPointer) -> "Handle":
         if error:
@@ -195,20 +219,24 @@ class Handle:
 
 _listeners: "weakref.WeakValueDictionary[int, Handle]" = weakref.WeakValueDictionary()
 _listener_ids = itertools.count(1)
+# Without this reference, `if lock.try_acquire(): work()` would release the lock before the work.
+_unreleased: set[Handle] = set()
 
 
 @native.EventCallback
 def _on_event(listener_id, _, event, result):
     if event in (native.EVENT_EXPIRING, native.EVENT_LOST):
-        if handle := _listeners.pop(listener_id, None):
-            handle._on_lost(error_for(result))
+        if handle := _listeners.get(listener_id):
+            if event == native.EVENT_LOST:
+                _unreleased.discard(handle)
+            handle._notify(error_for(result))
 
 
 class Lock:
     """Created by Client.lock(). Threads and tasks can share it: each acquire has its own Handle.
 
-    A `with` block re-enters the locks of enclosing blocks in the same task or thread. On leaving, it
-    raises LockLost if the lock was lost and no other exception is propagating.
+    A `with` block re-enters the locks of enclosing blocks in the same task or thread. On leaving,
+    it raises LockLost if the lock was lost and no other exception is propagating.
     """
 
     def __init__(self, client: Client, names: tuple[str | bytes, ...], options: native.LockOptions,
@@ -220,15 +248,19 @@ class Lock:
             key.data, key.len = data, len(data)
         self._entered: list[tuple[Scope, Handle]] = []
 
-    def _prepare(self) -> tuple[Connection, Handle, native.LockOptions]:
+    def _prepare(self, keep: bool) -> tuple[Connection, Handle, native.LockOptions]:
+        """keep: retain the handle until its release or loss. A `with` block does that itself."""
+        connection = self._client._connection()
         handle = Handle(self._client, self._on_lost)
         options = native.LockOptions.from_buffer_copy(self._options)
         if owner := self._owner or default_owner():
             options.owner = options.keep_alive = owner._pointer
-        if self._on_lost:
+        if self._on_lost or keep:
             options.on_event, options.on_event_arg = _on_event, next(_listener_ids)
             _listeners[options.on_event_arg] = handle
-        return self._client._connection(), handle, options
+        if keep:
+            _unreleased.add(handle)
+        return connection, handle, options
 
     def _try_first(self, connection: Connection, handle: Handle,
                    options: native.LockOptions) -> bool:
@@ -248,7 +280,10 @@ class Lock:
 
     def acquire(self) -> Handle:
         """Wait for the lock. Raises LockBusy, StoreError or UsageError. Ctrl-C ends the wait."""
-        connection, handle, options = self._prepare()
+        return self._acquire(keep=True)
+
+    def _acquire(self, keep: bool) -> Handle:
+        connection, handle, options = self._prepare(keep)
         request = None
         try:
             if self._try_first(connection, handle, options):
@@ -257,6 +292,7 @@ class Lock:
             connection.start_acquire(request, self._keys, options)
             return handle._accept(*request.result())
         except BaseException:
+            _unreleased.discard(handle)
             release_in_background(handle._pointer)
             if request:
                 connection.abandon(request)
@@ -264,12 +300,16 @@ class Lock:
 
     async def acquire_async(self) -> Handle:
         """Like acquire(), without blocking the event loop. Cancelling the task ends the wait."""
-        connection, handle, options = self._prepare()
+        return await self._acquire_async(keep=True)
+
+    async def _acquire_async(self, keep: bool) -> Handle:
+        connection, handle, options = self._prepare(keep)
         request = Request()
         try:
             connection.start_acquire(request, self._keys, options)
             return handle._accept(*await asyncio.wrap_future(request))
         except BaseException:
+            _unreleased.discard(handle)
             connection.abandon(request)
             raise
 
@@ -296,7 +336,7 @@ class Lock:
         return handle
 
     def __enter__(self) -> Handle:
-        return self._push(self.acquire())
+        return self._push(self._acquire(keep=False))
 
     def __exit__(self, exception_type: object, *_: object) -> None:
         try:
@@ -306,7 +346,7 @@ class Lock:
                 raise
 
     async def __aenter__(self) -> Handle:
-        return self._push(await self.acquire_async())
+        return self._push(await self._acquire_async(keep=False))
 
     async def __aexit__(self, exception_type: object, *_: object) -> None:
         try:
@@ -322,7 +362,12 @@ class Lock:
 
         def locked(*args, **kwargs):
             with self:
-                return function(*args, **kwargs)
+                result = function(*args, **kwargs)
+            if inspect.iscoroutine(result):  # another decorator hides an `async def`
+                result.close()
+                raise UsageError(f"{result.__name__} would run after the release: "
+                                 "put the lock decorator directly above `async def`")
+            return result
 
         async def locked_async(*args, **kwargs):
             async with self:
