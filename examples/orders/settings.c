@@ -131,7 +131,7 @@ static void print_version(void)
 
 static bool may_hold_password(const struct setting *s)
 {
-    return (s->text == &values.url || s->text == &values.db) && strpbrk(*s->text, "@=") != NULL;
+    return (s->text == &values.url || s->text == &values.db) && strpbrk(*s->text, "@=%") != NULL;
 }
 
 static void print_config(void)

@@ -36,6 +36,7 @@ def test_passwords_are_never_shown(start):
     for option in ["--db=mysql://u:S3CRET@h/d", "--db=Host=h;Password=S3CRET",
                    "--db=postgresql://u:S3CRET%zz@h", "--db=postgresql://u:a@S3CRET@h",
                    "--db=postgresql://u:S3CRET/a@h", "--url=nosuch://:S3CRET@h",
+                   "--db=postgresql://u:S3CRET%40h/d", "--db=postgresql://h/d;password=S3CRET",
                    "redis://:S3CRET@h", "--uri=redis://:S3CRET@h"]:
         done = run(option)
         assert done.returncode == 2, done

@@ -102,6 +102,18 @@ def test_locked_database_still_reports_duplicates(start, tmp_path):
     assert service.submit("new").outcome == "created"
 
 
+def test_lock_lost_while_waiting_for_the_database_writes_nothing(start, redis, tmp_path):
+    service = start("--db-busy-ms=60000", "--lease-ms=1000")
+    with contextlib.closing(sqlite3.connect(tmp_path / "orders.db")) as other:
+        other.execute("BEGIN IMMEDIATE")
+        pending = service.hold(1)
+        with redis.client() as client:
+            assert client.command("DEL", "order:1") == 1
+        service.await_metric('pawl_client_losses_total{reason="taken"}', 1)
+    assert read_reply(pending).outcome == "503 lock_lost"
+    assert service.stock() == 100
+
+
 def test_missing_database_is_an_outage(start, tmp_path):
     path = tmp_path / "disk/orders.db"
     service = start("--db", path)

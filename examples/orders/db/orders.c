@@ -113,6 +113,10 @@ enum outcome db_create_order(struct db_pool *db, struct order *order, struct paw
     if (conn == NULL || db_run(conn, conn->driver->begin, NULL, NULL) < 0)
         return DATABASE_UNAVAILABLE;
     enum outcome outcome = write_order(conn, order, lock);
+    /* The lock can be lost while waiting for the database, before a successor has made its claim.
+     */
+    if (outcome == SUCCESS && lock != NULL && pawl_is_lost(pawl_lock_check(lock)))
+        outcome = LOCK_LOST;
     if (outcome == SUCCESS) /* a commit that reports an error may still have happened */
         return db_run(conn, "COMMIT", NULL, NULL) < 0 ? OUTCOME_UNKNOWN : SUCCESS;
     if (!conn->failed)

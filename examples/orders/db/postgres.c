@@ -23,7 +23,13 @@ static bool postgres_accepts(const char *url)
     const char *at = strrchr(url, '@');
     PQconninfoOption *parsed = PQconninfoParse(url, NULL);
     bool valid = parsed != NULL && (at == NULL || at == strpbrk(strchr(url, ':') + 3, "@/?"));
+    const char *host = at == NULL ? url : at;
 
+    /* Errors also quote the port and the database: "//user:password" and "/name;password=...". */
+    valid = valid && host[strcspn(host, "?=")] != '=';
+    for (const PQconninfoOption *option = parsed; valid && option->keyword != NULL; option++)
+        if (strcmp(option->keyword, "port") == 0 && option->val != NULL)
+            valid = option->val[strspn(option->val, "0123456789,")] == '\0';
     PQconninfoFree(parsed);
     return valid;
 }
