@@ -103,11 +103,11 @@ static int prepare_acquire(struct pawl_client *client, const struct pawl_key *ke
                           PAWL_KEYS_MAX);
     if (n_keys > 1 && all.min_hold_ms != 0)
         return pawli_fail(PAWL_ENOTSUP, "a multi-key lock does not support a minimum hold time");
-    for (size_t i = 0; i < n_keys && rc == 0; i++) {
+    for (size_t i = 0; i < n_keys && rc >= 0; i++) {
         struct pawl_lock *part = NULL;
 
         rc = create_handle(client, keys[i].data, keys[i].len, &all, &settings, &part);
-        if (rc == 0) {
+        if (rc >= 0) {
             all.owner = part->owner;
             pawli_lock_add_part(ret_lock, part);
         }

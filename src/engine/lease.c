@@ -443,7 +443,7 @@ static struct pawli_lease_fsm_event combine_handles(struct pawli_lease *lease,
     for (struct pawli_list *link = lease->holds.next; link != &lease->holds; link = link->next) {
         const struct pawl_lock *lock = lock_at(link);
 
-        if (lock == except)
+        if (except != NULL && lock == except)
             continue;
         if (lock->lease_ms > event.lease_ms)
             event.lease_ms = lock->lease_ms;

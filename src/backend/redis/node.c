@@ -10,7 +10,6 @@
 #include "backend/redis/conn/subscriber.h"
 #include "backend/redis/lock/commands.h"
 #include "backend/redis/lock/format.h"
-#include "backend/redis/lock/format.h"
 #include "backend/redis/lock/redisson.h"
 #include "backend/redis/lock/replies.h"
 #include "backend/redis/preflight.h"
