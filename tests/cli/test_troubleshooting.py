@@ -12,25 +12,22 @@ from clitest import (BUILD, PAWL, SOURCE, Redis, await_true, folder, pawl, read_
                      started)
 
 PAGE = read_file(os.path.join(SOURCE, "docs", "troubleshooting.md"))
-QUESTIONS = {9, 26, 27, 28, 30}
+QUESTIONS = {"No fencing", "Ignored failure", "Early release"}
 LEVEL = r"(?:FAIL|WARN|note|ok|check): "
 
 
-def sections():
-    """Map each section number to patterns for its quoted output."""
+def quotes():
+    """Map each cause in the page's tables to patterns for its quoted output."""
     found = {}
-    for number, text in re.findall(r"^### (\d+)\. (.*?)(?=^##|\Z)", PAGE, re.M | re.S):
-        seen = re.search(r"\*\*Doctor:\*\*(.*?)\*\*Remedy:\*\*", text, re.S)
-        assert seen, f"section {number} has no Doctor paragraph"
-        quoted = re.findall(f"`({LEVEL}[^`]+)`", seen.group(1).replace("\n", " "))
-        assert quoted, f"section {number} quotes nothing that doctor prints"
-        found[int(number)] = [re.sub(r"\\\.\\\.\\\.", ".*", re.escape(text)) for text in quoted]
+    for cause, cell in re.findall(rf"^\| ([^|]+) \| (`{LEVEL}[^|]+) \|", PAGE, re.M):
+        quoted = re.findall("`([^`]+)`", cell)
+        found[cause] = [re.sub(r"\\\.\\\.\\\.", ".*", re.escape(text)) for text in quoted]
     return found
 
 
-def expect_section(redis, number, *args):
-    """Wait until doctor prints everything that the section quotes."""
-    wanted = sections()[number]
+def expect_output(redis, cause, *args):
+    """Wait until doctor prints everything that the page quotes for the cause."""
+    wanted = quotes()[cause]
     done = None
 
     def printed():
@@ -38,9 +35,9 @@ def expect_section(redis, number, *args):
         done = pawl(redis, "doctor", *args)
         return all(re.search("^ *" + text, done.out, re.M) for text in wanted)
     try:
-        await_true(printed, f"section {number}")
+        await_true(printed, cause)
     except AssertionError:
-        raise AssertionError(f"section {number}: {wanted}\n{done.out}") from None
+        raise AssertionError(f"{cause}: {wanted}\n{done.out}") from None
 
 
 @contextlib.contextmanager
@@ -50,30 +47,28 @@ def held(redis, *args):
         yield run, int(await_true(lambda: redis("HGET", args[-1], "@w"), "held").split()[1])
 
 
-def test_every_section_is_covered():
+def test_every_cause_is_covered():
     text = read_file(__file__)
-    tried = {int(n) for n in re.findall(r"expect_section\([a-z]+, ([0-9]+)", text)} | {19} | QUESTIONS
-    assert set(sections()) == set(range(1, 31)) == tried, set(sections()) ^ tried
+    tried = set(re.findall(r'expect_output\([a-z]+, "([^"]+)"', text))
+    assert set(quotes()) == tried | {"Name collision"} | QUESTIONS
 
 
 def test_acquire_and_release_mistakes():
     with Redis() as redis:
         redis("SETNX", "order:1", "1")
-        expect_section(redis, 1, "order:1")
-        expect_section(redis, 2, "order:1")
+        expect_output(redis, "No expiry", "order:1")
         redis("SET", "order:1", "web-1", "PX", "60000")
-        expect_section(redis, 5, "order:1")
+        expect_output(redis, "Host name as owner", "order:1")
         redis("DEL", "order:1")
         redis("HSET", "order:1", "12", "3")
         redis("PEXPIRE", "order:1", "60000")
-        expect_section(redis, 7, "order:1")
+        expect_output(redis, "Thread id as owner", "order:1")
         with held(redis, "order:2"):
             redis("DEL", "order:2")
-            expect_section(redis, 3, "order:2")
-            expect_section(redis, 4, "order:2")
+            expect_output(redis, "Deleted lock", "order:2")
         with started(redis, "run", "order:3", "--", PAWL, "run", "--new-owner", "order:3",
                      "--", "true"):
-            expect_section(redis, 6, "order:3")
+            expect_output(redis, "Self-deadlock", "order:3")
 
 
 def test_missed_release():
@@ -82,35 +77,33 @@ def test_missed_release():
         for _ in range(25):
             assert pawl(redis, "acquire", "--lease", "200ms", "--owner", owner.decode(),
                         "order:1").code == 0
-        expect_section(redis, 8, "order:1")
+        expect_output(redis, "Missed release", "order:1")
 
 
 def test_diagnoses_wait_queue_problems():
     with Redis() as redis, contextlib.ExitStack() as stack:
         stack.enter_context(held(redis, "order:1"))
-        expect_section(redis, 17, "order:1")
+        expect_output(redis, "Polling clients", "order:1")
         for _ in range(3):
             stack.enter_context(started(redis, "run", "order:1", "--", "true"))
-        expect_section(redis, 10, "order:1")
-        expect_section(redis, 18, "order:1")
+        expect_output(redis, "Hot lock", "order:1")
 
 
 def test_lease_mistakes():
     with Redis() as redis:
         with held(redis, "--max-hold", "none", "order:1"):
-            expect_section(redis, 12, "order:1")
+            expect_output(redis, "No maximum hold", "order:1")
         with held(redis, "--lease", "300ms", "order:2"):
-            expect_section(redis, 13, "order:2")
+            expect_output(redis, "Hung work", "order:2")
         with held(redis, "order:3") as (run, supervisor):
             os.kill(supervisor, signal.SIGKILL)
             run.wait(10)
-            expect_section(redis, 15, "order:3")
+            expect_output(redis, "Crashed holder", "order:3")
         with started(redis, "hold", "--for-pid", str(os.getpid()), "--lease", "8s",
                      "order:4") as hold:
             await_true(lambda: redis("EXISTS", "order:4"), "held")
             os.kill(hold.pid, signal.SIGSTOP)
-            expect_section(redis, 11, "order:4")
-            expect_section(redis, 14, "order:4")
+            expect_output(redis, "No renewal", "order:4")
             os.kill(hold.pid, signal.SIGCONT)
 
 
@@ -121,7 +114,7 @@ def test_diagnoses_clock_steps():
         with open(path, "wb") as out:
             out.write(bytes(ctypes.c_int64(90 * 10 ** 9)))
         with Redis(env={"LD_PRELOAD": shim, "PAWL_CLOCK_FILE": path}) as redis:
-            expect_section(redis, 16)
+            expect_output(redis, "Clock step")
             with open(path, "r+b") as out:
                 out.write(bytes(ctypes.c_int64(-90 * 10 ** 9)))
             assert re.search("clock is [0-9]+ ms behind this host", pawl(redis, "doctor").out)
@@ -132,27 +125,27 @@ def test_diagnoses_name_and_connection_problems():
         redis("LPUSH", "42", "x")
         with held(redis, "43"):
             found = pawl(redis, "doctor", "42").out + pawl(redis, "doctor", "43").out
-            for text in sections()[19]:
+            for text in quotes()["Name collision"]:
                 assert re.search(text, found), (text, found)
         for _ in range(1100):
             with socket.socket(socket.AF_UNIX) as one:
                 one.connect(redis.socket)
-        expect_section(redis, 20)
+        expect_output(redis, "Client per request")
 
 
 def test_server_mistakes():
     at_once = ("--repl-diskless-sync-delay", "0")
     with Redis(*at_once, tcp=True) as redis, Redis(*at_once, tcp=True) as replica:
-        expect_section(redis, 21)
+        expect_output(redis, "Restart")
         redis("CONFIG", "SET", "maxmemory", "100mb", "maxmemory-policy", "allkeys-lru")
-        expect_section(redis, 22)
+        expect_output(redis, "Eviction")
         replica("REPLICAOF", "127.0.0.1", redis.port)
         await_true(lambda: b"master_link_status:up" in replica("INFO", "replication"), "in step")
-        expect_section(replica, 23)
+        expect_output(replica, "Replica address")
         replica("REPLICAOF", "NO", "ONE")
         redis("REPLICAOF", "127.0.0.1", replica.port)
         await_true(lambda: b"connected_slaves:1" in replica("INFO", "replication"), "a replica")
-        expect_section(replica, 24)
+        expect_output(replica, "Failover")
 
 
 def test_high_latency():
@@ -165,7 +158,7 @@ def test_high_latency():
         thread = threading.Thread(target=delay)
         thread.start()
         try:
-            expect_section(redis, 25, "--read-only")
+            expect_output(redis, "High latency", "--read-only")
         finally:
             slow = False
             thread.join()
@@ -173,8 +166,8 @@ def test_high_latency():
 
 def test_manual_checks():
     with Redis() as redis:
-        expect_section(redis, 29, "--symptom", "twice")
+        expect_output(redis, "Repeated request", "--symptom", "twice")
         done = pawl(redis, "doctor", "--production")
-        for number in QUESTIONS:
-            for text in sections()[number]:
-                assert re.search(text, done.out), (number, text)
+        for cause in QUESTIONS:
+            for text in quotes()[cause]:
+                assert re.search(text, done.out), (cause, text)
