@@ -73,6 +73,7 @@ endif
 
 subdir('support')
 subdir('cli')
+subdir('dashboard')
 subdir('examples')
 subdir('tests')
 subdir('bench')

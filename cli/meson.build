@@ -69,7 +69,7 @@ programs += pawl_command
 scdoc = find_program('scdoc', required: false, native: true)
 if scdoc.found()
   foreach suffix : ['', '-acl', '-acquire', '-bench', '-break', '-doctor', '-hold', '-lease', '-ls',
-      '-init', '-release', '-run', '-show', '-verify', '-watch']
+      '-init', '-release', '-run', '-show', '-verify', '-watch', '-dashboard']
     custom_target(
       input: '../docs/man/pawl' + suffix + '.1.scd',
       output: '@BASENAME@',

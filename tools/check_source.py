@@ -18,6 +18,7 @@ INCLUDE = re.compile(r'\s*#\s*include\s*(["<])([^">]+)')
 # The folders of src/, lowest first. A file may include its own layer and the lower ones.
 LAYERS = ["util", "core", "net", "backend", "runtime", "engine", "api"]
 BUILT_ON = {"etcd": "ordered", "zookeeper": "ordered", "redlock": "redis"}
+PROGRAMS = {"cli", "dashboard", "examples", "support"}
 STORE_NEUTRAL = {"core", "runtime", "engine", "api"}
 # core holds pure state machines: no sockets, clocks or threads.
 IO_HEADERS = ("sys/socket.h", "sys/un.h", "sys/epoll.h", "sys/time.h", "netinet/", "arpa/",
@@ -43,7 +44,7 @@ def program_may_include(header):
 
 
 def check_file(path, text):
-    """Yield the problems in one C file. `path` is relative to the repository, the current folder."""
+    """Yield the problems in a C file. `path` is relative to the repository, the current folder."""
     top, *rest = path.split("/")
     layer = rest[0] if top == "src" and len(rest) > 1 else None
     code = COMMENT_OR_LITERAL.sub(lambda match: re.sub(r"[^\n]", " ", match[0]), text)
@@ -58,7 +59,7 @@ def check_file(path, text):
         if found := INCLUDE.match(line):
             if layer and not library_may_include(path, found[2], found[1] == '"'):
                 yield f"{place}: this layer must not include {found[2]}"
-            if top in ("cli", "examples", "support") and not program_may_include(found[2]):
+            if top in PROGRAMS and not program_may_include(found[2]):
                 yield f"{place}: programs use only <pawl.h>, not {found[2]}"
 
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Implements ./dev run and ./dev stop: a private lock store and three order services.
+"""Implements ./dev run and ./dev stop: a private lock store, three order services, the dashboard.
 
 Usage: launcher.py run|packages|stop [OPTION...]. "packages" prints the package groups that "run"
 needs. One supervisor process is the parent of all servers. It holds a file lock on RUN_DIR/lock,
@@ -24,6 +24,7 @@ from stores.base import Member, free_port
 
 RUN_DIR = Path(os.environ.get("PAWL_RUN_DIR") or Path(SOURCE, ".run")).absolute()
 INSTANCES = (1, 2, 3)
+DASHBOARD_OFFSET = 4
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
@@ -34,8 +35,8 @@ def parse_options(arguments):
     parser.add_argument("--store", choices=stores.names(), default="redis")
     parser.add_argument("--db", choices=["sqlite", *stores.names("database")], default="sqlite")
     options = parser.parse_args(arguments)
-    if not 1 <= options.port <= 65532:
-        parser.error(f"--port {options.port}: expected 1 to 65532 (the next three are used too)")
+    if not 1 <= options.port <= 65531:
+        parser.error(f"--port {options.port}: expected 1 to 65531 (the next four are used too)")
     return options
 
 
@@ -47,16 +48,21 @@ def try_lock(file):
         return False
 
 
-def order_service(number, port, store_url, database):
-    def ready():
-        connection = http.client.HTTPConnection("127.0.0.1", port + number, timeout=2)
-        with contextlib.closing(connection):
-            connection.request("GET", "/readyz")
-            return connection.getresponse().status == 200
+def responds(port, path):
+    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=2)) as connection:
+        connection.request("GET", path)
+        return connection.getresponse().status == 200
 
+
+def dashboard(port, store_url):
+    return Member([Path(BUILD, "bin/pawl-dashboard"), "--port", port, "--url", store_url],
+                  RUN_DIR / "dashboard.log", lambda: responds(port, "/"), {"PAWL_PREFIX": ""})
+
+
+def order_service(number, port, store_url, database):
     return Member([Path(BUILD, "bin/pawl-orders"), "--port", port, "--own-port", port + number,
                    "--url", store_url, "--db", database, "--instance", f"orders-{number}"],
-                  RUN_DIR / f"orders-{number}.log", ready)
+                  RUN_DIR / f"orders-{number}.log", lambda: responds(port + number, "/readyz"))
 
 
 def start_servers(options, cleanup):
@@ -75,6 +81,9 @@ def start_servers(options, cleanup):
         service = order_service(number, options.port, store.url, database)
         cleanup.callback(service.terminate)
         members[f"orders-{number}"] = service.start()
+    members["dashboard"] = dashboard(options.port + DASHBOARD_OFFSET, store.url)
+    cleanup.callback(members["dashboard"].terminate)
+    members["dashboard"].start()
     pids = RUN_DIR / "pids"
     pids.write_text("".join(f"{name} {member.pid}\n" for name, member in members.items()))
     cleanup.callback(pids.unlink, missing_ok=True)
@@ -89,6 +98,7 @@ def print_instructions(options, store):
     order = """-H 'Content-Type: application/json' -d '{"orderId":"1001","userId":"u001"}'"""
     print(f"Three order services share port {port}. Their own ports are {port + 1} to {port + 3}.",
           f"Demo page: http://127.0.0.1:{port}/",
+          f"Dashboard: http://127.0.0.1:{port + DASHBOARD_OFFSET}/",
           f"Logs and PIDs: {RUN_DIR}",
           f"Lock store: {store.url}",
           "Try next:",
@@ -131,7 +141,7 @@ def run(options):
             sys.exit(f"dev: already running in {RUN_DIR}; run ./dev stop first")
         lock.truncate(0)
         print(os.getpid(), file=lock, flush=True)
-        for port in range(options.port, options.port + len(INSTANCES) + 1):
+        for port in range(options.port, options.port + DASHBOARD_OFFSET + 1):
             try:
                 free_port(port)
             except OSError as error:

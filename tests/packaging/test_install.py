@@ -129,7 +129,7 @@ def test_source_archive_installs_to_a_custom_prefix():
     """The sources have no .git of their own and are inside another project's repository."""
     top = os.path.join(FOLDER.name, "the other")
     sources, build, prefix = (os.path.join(top, name) for name in ("pawl 0.1", "out", "my pawl"))
-    for name in ("bench", "cli", "docs", "examples", "include", "po", "src", "support",
+    for name in ("bench", "cli", "dashboard", "docs", "examples", "include", "po", "src", "support",
                  "tests", "tools"):
         shutil.copytree(os.path.join(SOURCE, name), os.path.join(sources, name))
     for name in ("meson.build", "meson_options.txt"):

@@ -35,7 +35,7 @@ def submit(port, order_id):
 
 @contextlib.contextmanager
 def running(folder, *options):
-    port = free_ports(4)
+    port = free_ports(5)
     try:
         launcher(folder, "run", "--port", str(port), "--detach", *options)
         yield port
@@ -50,6 +50,7 @@ def test_services_stop_and_restart_with_their_data(name, tmp_path):
             processes = pids(tmp_path).values()
             assert bool(submit(port, "1001").get("duplicate")) == is_restart
             assert all(submit(port + number, "1001")["duplicate"] for number in (1, 2, 3))
+            await_true(lambda: fetch(port + 4, "/api/locks")[0] == 200, "the dashboard")
         assert not any(map(alive, processes))
 
 
@@ -77,7 +78,7 @@ def test_other_services_continue_when_one_is_killed(tmp_path):
 
 
 def test_ctrl_c_stops_everything(tmp_path):
-    with started(sys.executable, tool("launcher.py"), "run", "--port", str(free_ports(4)),
+    with started(sys.executable, tool("launcher.py"), "run", "--port", str(free_ports(5)),
                  env=dict(os.environ, PAWL_RUN_DIR=str(tmp_path)), stdout=subprocess.PIPE,
                  text=True, start_new_session=True) as process:
         assert any("Ctrl-C" in line for line in process.stdout)

@@ -1,0 +1,341 @@
+/* Serves all requests from two shared caches: the lock list and the doctor's report. The request
+ * that finds a cache expired reloads it. Nothing else reads the store. */
+#include "api.h"
+
+#include <pthread.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/param.h>
+#include <time.h>
+
+#include "output/printable.h"
+#include "support/log.h"
+
+#define REPORT_TTL_MS 60000
+#define PAUSE_FACTOR 4 /* a scan is followed by a pause this many times as long */
+#define PAGE_DEFAULT 100
+#define PAGE_MAX 10000
+
+struct cache {
+    int (*load)(struct cache *cache);
+    int64_t ttl_ms;
+    pthread_mutex_t mutex; /* guards the members below */
+    int64_t loaded_ms, expires_ms, duration_ms;
+    int result;
+    char detail[512];
+    struct pawl_lock_list *list;
+    struct pawl_report *report;
+};
+
+struct totals {
+    json_int_t locks, holders, waiters, longest_hold_ms, longest_wait_ms;
+};
+
+static const char *const mode_names[] = { "exclusive", "shared", "semaphore" };
+static const char *const severity_names[] = { "ok", "info", "skipped", "warn", "fail" };
+
+static const struct settings *config;
+static struct pawl_client *client;
+static char redacted_url[1024];
+
+/* ==== Caches ==== */
+
+static int64_t now_ms(void)
+{
+    struct timespec now;
+
+    (void)clock_gettime(CLOCK_BOOTTIME, &now);
+    return (int64_t)now.tv_sec * 1000 + now.tv_nsec / 1000000;
+}
+
+static int load_locks(struct cache *cache)
+{
+    return pawl_list(client, config->pattern, 0, config->max_keys, &cache->list);
+}
+
+static int load_report(struct cache *cache)
+{
+    return pawl_diagnose(client, PAWL_DIAGNOSE_READ_ONLY, &cache->report);
+}
+
+static struct cache locks_cache = { .load = load_locks, .mutex = PTHREAD_MUTEX_INITIALIZER };
+static struct cache report_cache = { .load = load_report, .mutex = PTHREAD_MUTEX_INITIALIZER };
+
+static void cache_clear(struct cache *cache)
+{
+    pawl_lock_list_free(cache->list);
+    pawl_report_free(cache->report);
+    cache->list = NULL;
+    cache->report = NULL;
+}
+
+/* Errors are cached too, so that viewers do not multiply the load on a failing store. */
+static void cache_refresh(struct cache *cache)
+{
+    int64_t start_ms = now_ms();
+
+    if (start_ms < cache->expires_ms)
+        return;
+    cache_clear(cache);
+    cache->result = cache->load(cache);
+    cache->loaded_ms = now_ms();
+    cache->duration_ms = cache->loaded_ms - start_ms;
+    if (cache->result == PAWL_OK) {
+        cache->expires_ms =
+            cache->loaded_ms + MAX(cache->ttl_ms, PAUSE_FACTOR * cache->duration_ms);
+    } else {
+        cache->expires_ms = cache->loaded_ms + config->interval_ms;
+        (void)snprintf(cache->detail, sizeof cache->detail, "%s", pawl_error_detail());
+    }
+}
+
+/* ==== JSON. Running out of memory gives NULL, which ends as status 500. ==== */
+
+static json_t *append(json_t *array, json_t *item)
+{
+    if (json_array_append_new(array, item) == 0)
+        return array;
+    json_decref(array);
+    return NULL;
+}
+
+static json_t *text_json(const char *text)
+{
+    char escaped[NAME_TEXT];
+
+    return json_string(printable_message(text, escaped, sizeof escaped));
+}
+
+static const char *holder_state(const struct pawl_lock_info *lock, const struct pawl_owner_info *h)
+{
+    if (h->remaining_ms < 0)
+        return "no-expiry";
+    if (lock->limit > 0 && lock->n_holders > (size_t)lock->limit)
+        return "corrupt";
+    if (lock->kind != PAWL_KIND_PAWL)
+        return "foreign";
+    if (h->count == 0 && h->owner[0] != '\0')
+        return "min-hold";
+    return h->revoked ? "revoked" : "held";
+}
+
+static json_t *holder_json(const struct pawl_lock_info *lock, const struct pawl_owner_info *h)
+{
+    return json_pack("{so so sI ss sI sI sI sI sI}", "owner", text_json(h->owner), "host",
+                     text_json(h->host), "pid", (json_int_t)h->pid, "state", holder_state(lock, h),
+                     "count", (json_int_t)h->count, "token", (json_int_t)h->token, "held_ms",
+                     (json_int_t)h->held_ms, "remaining_ms", (json_int_t)h->remaining_ms,
+                     "lease_ms", (json_int_t)h->lease_ms);
+}
+
+static json_t *waiter_json(const struct pawl_owner_info *w)
+{
+    return json_pack("{so so sI ss sI}", "owner", text_json(w->owner), "host", text_json(w->host),
+                     "pid", (json_int_t)w->pid, "mode", mode_names[w->mode], "waiting_ms",
+                     (json_int_t)w->waiting_ms);
+}
+
+static json_t *lock_json(const struct pawl_lock_info *lock, const char *name)
+{
+    json_t *holders = json_array(), *waiters = json_array();
+
+    for (size_t i = 0; i < lock->holders_len; i++)
+        holders = append(holders, holder_json(lock, lock->holders[i]));
+    for (size_t i = 0; i < lock->waiters_len; i++)
+        waiters = append(waiters, waiter_json(lock->waiters[i]));
+    return json_pack("{ss ss si sI sI so so}", "name", name, "mode", mode_names[lock->mode],
+                     "limit", lock->limit, "n_holders", (json_int_t)lock->n_holders, "n_waiters",
+                     (json_int_t)lock->n_waiters, "holders", holders, "waiters", waiters);
+}
+
+static json_t *finding_json(const struct pawl_finding *f)
+{
+    json_t *args = json_array();
+
+    for (size_t i = 0; i < f->n_args; i++)
+        args = append(args, text_json(f->args[i]));
+    return json_pack("{ss ss so so ss ss so}", "severity", severity_names[f->severity], "id", f->id,
+                     "server", text_json(f->server), "message", text_json(f->message), "fix",
+                     f->fix, "format", f->format, "args", args);
+}
+
+static struct totals add_up(const struct pawl_lock_list *list)
+{
+    struct totals t = { .locks = (json_int_t)list->n_locks };
+
+    for (size_t i = 0; i < list->n_locks; i++) {
+        const struct pawl_lock_info *lock = list->locks[i];
+
+        t.holders += (json_int_t)lock->n_holders;
+        t.waiters += (json_int_t)lock->n_waiters;
+        for (size_t j = 0; j < lock->holders_len; j++)
+            if (lock->holders[j]->count > 0) /* a minimum hold is not running work */
+                t.longest_hold_ms = MAX(t.longest_hold_ms, lock->holders[j]->held_ms);
+        for (size_t j = 0; j < lock->waiters_len; j++)
+            t.longest_wait_ms = MAX(t.longest_wait_ms, lock->waiters[j]->waiting_ms);
+    }
+    return t;
+}
+
+static json_t *totals_json(struct totals t)
+{
+    return json_pack("{sI sI sI sI sI}", "locks", t.locks, "holders", t.holders, "waiters",
+                     t.waiters, "longest_hold_ms", t.longest_hold_ms, "longest_wait_ms",
+                     t.longest_wait_ms);
+}
+
+/* ==== Routes ==== */
+
+void reply_problem(struct http_request *request, unsigned status, const char *message)
+{
+    http_reply_json(request, status,
+                    json_pack("{si so}", "status", (int)status, "message", text_json(message)));
+}
+
+/* Returns a query parameter from 0 to @max. Otherwise replies with status 400 and returns -1. */
+static long query_count(struct http_request *request, const char *name, long fallback, long max)
+{
+    const char *text = http_query(request, name);
+    long count = text == NULL ? fallback : parse_count(text, max);
+    char message[128];
+
+    if (count < 0) {
+        (void)snprintf(message, sizeof message, "%s is '%.32s'; expected 0 to %ld", name, text,
+                       max);
+        reply_problem(request, 400, message);
+    }
+    return count;
+}
+
+static bool matches(const struct pawl_lock_info *lock, const char *name, const char *search)
+{
+    if (search == NULL || strcasestr(name, search) != NULL)
+        return true;
+    for (size_t i = 0; i < lock->holders_len; i++)
+        if (strcasestr(lock->holders[i]->owner, search) != NULL ||
+            strcasestr(lock->holders[i]->host, search) != NULL)
+            return true;
+    return false;
+}
+
+static void reply_locks(struct http_request *request, const struct cache *cache)
+{
+    const char *search = http_query(request, "q"), *exact = http_query(request, "name");
+    long offset = query_count(request, "offset", 0, 1000000000);
+    long limit = query_count(request, "limit", PAGE_DEFAULT, PAGE_MAX);
+    long contended = query_count(request, "contended", 0, 1);
+    json_int_t matched = 0;
+    char name[NAME_TEXT];
+
+    if (offset < 0 || limit < 0 || contended < 0)
+        return;
+    json_t *locks = json_array();
+    for (size_t i = 0; i < cache->list->n_locks; i++) {
+        const struct pawl_lock_info *lock = cache->list->locks[i];
+
+        (void)printable(lock->name, lock->name_len, name, sizeof name);
+        if ((contended && lock->n_waiters == 0) || (exact != NULL && strcmp(name, exact) != 0) ||
+            !matches(lock, name, search))
+            continue;
+        if (matched >= offset && matched < offset + limit)
+            locks = append(locks, lock_json(lock, name));
+        matched++;
+    }
+    json_t *reply =
+        json_pack("{so sI sb so sI so}", "store", text_json(redacted_url), "age_ms",
+                  (json_int_t)(now_ms() - cache->loaded_ms), "truncated", cache->list->truncated,
+                  "totals", totals_json(add_up(cache->list)), "matched", matched, "locks", locks);
+    http_reply_json(request, 200, reply);
+}
+
+static void reply_doctor(struct http_request *request, const struct cache *cache)
+{
+    json_t *findings = json_array();
+
+    for (size_t i = 0; i < cache->report->n_findings; i++)
+        findings = append(findings, finding_json(cache->report->findings[i]));
+    http_reply_json(
+        request, 200,
+        json_pack("{ss so}", "worst", severity_names[cache->report->worst], "findings", findings));
+}
+
+static void print_gauge(FILE *out, const char *name, double value, const char *help)
+{
+    (void)fprintf(out, "# HELP pawl_store_%s %s\n# TYPE pawl_store_%s gauge\npawl_store_%s %.15g\n",
+                  name, help, name, name, value);
+}
+
+/* Lock names are never labels, because their number has no bound. */
+static void reply_metrics(struct http_request *request, const struct cache *cache)
+{
+    char text[4096];
+    FILE *out = fmemopen(text, sizeof text, "w");
+
+    if (out == NULL)
+        return;
+    print_gauge(out, "up", cache->result == PAWL_OK, "1 if the last scan succeeded.");
+    print_gauge(out, "scan_seconds", (double)cache->duration_ms / 1000, "Duration of the scan.");
+    if (cache->result == PAWL_OK) {
+        struct totals t = add_up(cache->list);
+
+        print_gauge(out, "scan_truncated", cache->list->truncated, "1 if max-keys was reached.");
+        print_gauge(out, "locks", (double)t.locks, "Held locks.");
+        print_gauge(out, "holders", (double)t.holders, "Holders of all locks.");
+        print_gauge(out, "waiters", (double)t.waiters, "Waiters for all locks.");
+        print_gauge(out, "longest_hold_seconds", (double)t.longest_hold_ms / 1000, "Oldest hold.");
+        print_gauge(out, "longest_wait_seconds", (double)t.longest_wait_ms / 1000, "Oldest wait.");
+    }
+    if (fclose(out) == 0)
+        http_reply(request, 200, "text/plain; version=0.0.4; charset=utf-8", text, strlen(text));
+}
+
+static void reply_store_error(struct http_request *request, const struct cache *cache)
+{
+    json_t *problem =
+        json_pack("{si ss ss so so}", "status", 503, "code", pawl_result_name(cache->result),
+                  "message", pawl_strerror(cache->result), "detail", text_json(cache->detail),
+                  "store", text_json(redacted_url));
+
+    http_reply_json(request, 503, problem);
+}
+
+typedef void reply_fn(struct http_request *request, const struct cache *cache);
+
+static void serve(struct http_request *request, struct cache *cache, reply_fn *ok, reply_fn *failed)
+{
+    pthread_mutex_lock(&cache->mutex);
+    cache_refresh(cache);
+    (cache->result == PAWL_OK ? ok : failed)(request, cache);
+    pthread_mutex_unlock(&cache->mutex);
+}
+
+void api_handle(struct http_request *request)
+{
+    if (strcmp(request->path, "/api/locks") == 0)
+        serve(request, &locks_cache, reply_locks, reply_store_error);
+    else if (strcmp(request->path, "/api/doctor") == 0)
+        serve(request, &report_cache, reply_doctor, reply_store_error);
+    else if (strcmp(request->path, "/metrics") == 0)
+        serve(request, &locks_cache, reply_metrics, reply_metrics);
+    else
+        reply_problem(request, 404, "Expected /, /api/locks, /api/doctor or /metrics");
+}
+
+int api_open(const struct settings *settings)
+{
+    struct pawl_client_options options = settings->client;
+
+    config = settings;
+    locks_cache.ttl_ms = settings->interval_ms;
+    report_cache.ttl_ms = MAX(REPORT_TTL_MS, settings->interval_ms);
+    (void)pawl_url_redact(settings->url, redacted_url, sizeof redacted_url);
+    log_attach(&options);
+    return pawl_client_open(settings->url, &options, &client);
+}
+
+void api_close(void)
+{
+    cache_clear(&locks_cache);
+    cache_clear(&report_cache);
+    pawl_client_close(client);
+}

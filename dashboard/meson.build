@@ -1,0 +1,19 @@
+# The read-only web dashboard. It uses only the public header of libpawl.
+dashboard_catalog = custom_target(
+  command: [python, files('../tools/po.py'), '@OUTPUT@', files('../po/zh_CN.po')],
+  output: 'zh_CN.json')
+
+dashboard_static = custom_target('dashboard_static',
+  input: ['static/index.html', 'static/style.css', 'static/app.js', 'static/i18n.js',
+    dashboard_catalog],
+  output: 'static_files.c',
+  command: embed_files)
+
+# printable.c makes lock names look the same as in "pawl ls".
+programs += executable('pawl-dashboard',
+  'api.c', 'main.c', 'settings.c', '../cli/output/printable.c', dashboard_static,
+  include_directories: include_directories('../cli'),
+  build_rpath: programs_rpath,
+  install_rpath: installed_rpath,
+  dependencies: [libpawl_dep, http_dep],
+  install: true)

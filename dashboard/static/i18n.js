@@ -1,0 +1,37 @@
+// The page's own texts. Messages of the library are translated by po/zh_CN.po.
+const PAGE_ZH = {
+  "Lock dashboard": "分布式锁看板", "Access token": "访问令牌", "Sign in": "登录",
+  "Live": "实时", "Updated %s ago": "%s 前更新", "Offline": "离线",
+  "Locks": "锁", "Holders": "持有者", "Waiters": "等待者",
+  "Longest hold": "最长持有", "Longest wait": "最长等待",
+  "Search by name, holder or host": "搜索锁名、持有者或主机", "Only with waiters": "仅看有等待者的锁",
+  "Previous": "上一页", "Next": "下一页", "%s–%s of %s": "第 %s–%s 条，共 %s 条", "Close": "关闭",
+  "Name": "锁名", "Mode": "模式", "Holder": "持有者", "Holds": "重入次数", "Age": "已持有",
+  "Remaining lease": "剩余租期", "Fencing token": "Fencing token",
+  "Wait queue": "等待队列", "Waiting": "已等待",
+  "exclusive": "互斥锁", "shared": "读锁", "semaphore": "信号量",
+  "min-hold": "最短持有", "revoked": "已撤销", "foreign": "其他库",
+  "no-expiry": "永不过期", "corrupt": "已损坏",
+  "Store health": "存储诊断", "Other checks (%s)": "其他检查（%s 项）", "Fix: %s": "建议：%s",
+  "ok": "正常", "info": "提示", "skipped": "跳过", "warn": "警告", "fail": "失败",
+  "%s more are not shown.": "另有 %s 个未显示。",
+  "No locks are held right now.": "当前没有被持有的锁。",
+  "No locks match.": "没有匹配的锁。",
+  "Nobody is waiting.": "没有等待者。",
+  "The last scan did not find this lock.": "最近一次扫描未发现这把锁。",
+  "The list is incomplete: raise --max-keys.": "列表不完整：请调大 --max-keys。",
+  "Cannot read the store": "无法读取存储",
+  "Cannot reach pawl-dashboard": "无法连接 pawl-dashboard",
+  "The token is wrong": "令牌错误",
+  "Locks may still be held. Retrying automatically.": "锁可能仍被持有。正在自动重试。",
+};
+
+export const chinese =
+  (new URLSearchParams(location.search).get("lang") ?? navigator.language).startsWith("zh");
+
+const catalog = chinese ? { ...await (await fetch("zh_CN.json")).json(), ...PAGE_ZH } : {};
+
+/** Translates `format` and replaces each %s with the next argument. */
+export function t(format, ...args) {
+  return (catalog[format] ?? format).replace(/%s/g, () => args.shift());
+}

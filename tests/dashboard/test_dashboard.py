@@ -1,0 +1,202 @@
+"""pawl-dashboard on real stores: the API, access control, and the page in Chromium."""
+import contextlib
+import http.client
+import json
+import re
+import subprocess
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from browser import chromium
+from cases import BUILD
+from redis_server import RedisServer
+from stores.base import Member, free_port
+
+PROGRAM = f"{BUILD}/bin/pawl-dashboard"
+TOKEN = "0123456789abcdef"
+HOSTILE = "<img src=x onerror=alert(1)>\"'&#%s+订单"
+
+
+def until(condition):
+    deadline = time.monotonic() + 60
+    while not (value := condition()):
+        assert time.monotonic() < deadline
+        time.sleep(0.05)
+    return value
+
+
+class Dashboard(Member):
+    def __init__(self, folder, url, *options, interval="100ms"):
+        self.port = free_port()
+        super().__init__([PROGRAM, "--url", url, "--port", self.port, "--interval", interval,
+                          *options], folder / "dashboard.log", lambda: self.get("/"))
+
+    def __enter__(self):
+        return self.start()
+
+    def __exit__(self, *_):
+        process = self.process
+        self.terminate()
+        assert process.returncode == 0, self.log.read_text()
+
+    def get(self, path, method="GET", **headers):
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.port)) as connection:
+            connection.request(method, path, headers=headers)
+            response = connection.getresponse()
+            return response.status, response.read().decode()
+
+    def api(self, path):
+        return json.loads(until(lambda: (r := self.get(f"/api/{path}"))[0] == 200 and r[1]))
+
+
+@pytest.fixture
+def redis():
+    with RedisServer() as server:
+        yield server
+
+
+@contextlib.contextmanager
+def job(url, name, label, *options):
+    """A process that waits for a lock and holds it. It prints a line when it gets the lock."""
+    with subprocess.Popen([f"{BUILD}/bin/pawl", "run", "--url", url, "--wait", "2m", "--label",
+                           label, *options, name, "--", "sh", "-c", "echo; exec cat"],
+                          stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        try:
+            yield process
+        finally:
+            process.terminate()
+
+
+def add_foreign_locks(redis, count):
+    with redis.client() as client:
+        client.command("EVAL", """for i = 1, ARGV[1] do
+            local name = string.format('bulk:%05d', i)
+            redis.call('HSET', name, '8743c9c0-0795-4907-87fd-6c719a6b4586:1', 1)
+            redis.call('EXPIRE', name, 600) end""", 0, count)
+
+
+@pytest.mark.slow
+def test_lists_and_diagnoses_every_store(store, tmp_path):
+    with Dashboard(tmp_path, store.url) as board, job(store.url, "job", "first"):
+        [lock] = until(lambda: board.api("locks")["locks"])
+        [holder] = lock["holders"]
+        assert (lock["name"], holder["count"], holder["state"]) == ("job", 1, "held")
+        assert holder["owner"].endswith(":first") and holder["remaining_ms"] > 0
+        assert board.api("doctor")["findings"]
+
+
+def test_modes_queue_and_metrics(redis, tmp_path):
+    with job(redis.url, b"cron\xff\n", "done", "--min-hold=2m") as process:
+        process.communicate()
+    with Dashboard(tmp_path, redis.url) as board, contextlib.ExitStack() as jobs:
+        for arguments in (("doc", "r1", "--shared"), ("doc", "r2", "--shared"),
+                          ("pool", "permit", "--limit=3")):
+            jobs.enter_context(job(redis.url, *arguments)).stdout.readline()
+        jobs.enter_context(job(redis.url, "doc", "writer"))
+        until(lambda: board.api("locks?contended=1")["matched"] == 1)
+        cron, doc, pool = board.api("locks")["locks"]
+        assert (cron["name"], cron["holders"][0]["state"]) == (r"cron\xff\n", "min-hold")
+        assert (doc["mode"], len(doc["holders"])) == ("shared", 2)
+        assert [(w["owner"][33:], w["mode"]) for w in doc["waiters"]] == [("writer", "exclusive")]
+        assert (pool["mode"], pool["limit"]) == ("semaphore", 3)
+        assert board.api("locks?q=PERMIT")["matched"] == 1
+        assert {"pawl_store_up 1", "pawl_store_locks 3", "pawl_store_holders 4",
+                "pawl_store_waiters 1"} <= set(board.get("/metrics")[1].splitlines())
+
+
+def test_viewers_share_one_scan_of_10000_locks(redis, tmp_path):
+    add_foreign_locks(redis, 10000)
+    with Dashboard(tmp_path, redis.url, interval="1h") as board, redis.client() as client:
+        page = board.api("locks?offset=9997&limit=2")
+        assert page["matched"] == 10000
+        assert [lock["name"] for lock in page["locks"]] == ["bulk:09998", "bulk:09999"]
+        board.api("doctor")
+        client.command("CONFIG", "RESETSTAT")
+        paths = ["/metrics", "/api/doctor", "/api/locks?q=7", "/api/locks?name=bulk:00001"] * 20
+        with ThreadPoolExecutor(20) as pool:
+            assert {status for status, _ in pool.map(board.get, paths)} == {200}
+        assert not re.search("cmdstat_(scan|eval|info)", str(client.command("INFO", "all")))
+
+
+def test_outage_is_an_error_without_the_password(tmp_path):
+    with Dashboard(tmp_path, f"redis://:hunter2@127.0.0.1:{free_port()}") as board:
+        status, body = board.get("/api/locks")
+        assert (status, json.loads(body)["code"]) == (503, "PAWL_ECONNECT")
+        metrics = board.get("/metrics")[1]
+        assert "\npawl_store_up 0\n" in metrics and "pawl_store_locks" not in metrics
+        arguments = Path(f"/proc/{board.pid}/cmdline").read_text()
+        assert "hunter2" not in body + arguments + board.log.read_text()
+
+
+def test_rejects_other_hosts_methods_and_bad_parameters(redis, tmp_path):
+    with Dashboard(tmp_path, redis.url) as board:
+        for host in ("evil.example", "localhost.evil.example", "127.0.0.1.evil.example:80"):
+            assert board.get("/api/locks", Host=host)[0] == 403
+        for host in ("localhost:9", "[::1]:9"):
+            assert board.get("/api/locks", Host=host)[0] == 200
+        assert board.get("/api/locks", "DELETE")[0] == 405
+        for query in ("limit=-1", "limit=10001", "offset=%ff"):
+            assert board.get(f"/api/locks?{query}")[0] == 400
+
+
+def test_token_protects_all_data(redis, tmp_path):
+    (tmp_path / "token").write_text(TOKEN + "\n")
+    (tmp_path / "config").write_text(f"token-file = {tmp_path}/token\n")
+    with Dashboard(tmp_path, redis.url, "--config", tmp_path / "config") as board:
+        for path in ("/api/locks", "/api/doctor", "/metrics"):
+            assert board.get(path)[0] == 401
+            for wrong in (TOKEN[:-1], TOKEN + "0", TOKEN[:-1] + "0"):
+                assert board.get(path, Authorization=f"Bearer {wrong}")[0] == 401
+            assert board.get(path, Authorization=f"Bearer {TOKEN}", Host="a.example")[0] == 200
+
+
+@pytest.mark.parametrize("option, message", [
+    ("--bind=0.0.0.0", "requires --token-file"), ("--bind=::", "requires --token-file"),
+    ("--token-file=/dev/null", "16 to 256"), ("--port=65536", "0 to 65535"),
+    ("--interval=1", "100ms"), ("--url", "one value")])
+def test_invalid_setting(option, message):
+    done = subprocess.run([PROGRAM, option], capture_output=True, text=True, check=False)
+    assert done.returncode == 2 and message in done.stderr
+
+
+@pytest.mark.slow
+def test_page(redis, tmp_path):
+    (tmp_path / "token").write_text(TOKEN)
+    with Dashboard(tmp_path, redis.url, "--token-file", tmp_path / "token") as board, \
+            chromium() as driver:
+        def find(selector):
+            return driver.find_element("css selector", selector)
+
+        def shows(selector, text):
+            until(lambda: text in find(selector).text)
+
+        driver.get(f"http://127.0.0.1:{board.port}/")
+        shows("#login", "Access token")
+        find("#token").send_keys(TOKEN + "\n")
+        shows("#locks", "No locks are held")
+        with job(redis.url, HOSTILE, "<img src=holder>"):
+            shows("#locks", HOSTILE)
+            with job(redis.url, HOSTILE, "<img src=waiter>"):
+                find("#locks a").click()
+                for text in (HOSTILE, "<img src=holder>", "<img src=waiter>"):
+                    shows("#detail", text)
+                assert not driver.find_elements("tag name", "img")
+        add_foreign_locks(redis, 60)
+        shows("#locks", "bulk:00020")
+        find("#next").click()
+        shows("#locks", "bulk:00040")
+        find("#search").send_keys("k:00007")
+        shows("#range", "1–1 of 1")
+        shows("#doctor", "AOF is disabled")
+        driver.get(find("#language").get_attribute("href"))
+        shows("#locks", "剩余租期")
+        shows("#doctor", "AOF")
+        assert "AOF is disabled" not in find("#doctor").text
+        redis.kill()
+        shows("#problem", "无法读取存储")
+        assert not find("#locks").is_displayed()
+        redis.start()
+        shows("#locks", "当前没有")
