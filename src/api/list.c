@@ -249,7 +249,7 @@ int pawl_store_init(struct pawl_client *client, uint64_t token_offset, unsigned 
 
 static void check_encryption(const struct pawl_client *client, struct pawli_report *report)
 {
-    const char *fix = N_("use a TLS URL with certificate verification");
+    const char *fix = N_("use a TLS URL with certificate verification, or a TLS tunnel");
 
     report->server[0] = '\0';
     if (!client->uses_tls && !client->is_local)
