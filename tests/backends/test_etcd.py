@@ -197,6 +197,33 @@ def test_waiter_keeps_waiting_when_its_predecessor_gives_up(etcd, start):
     waiter.token()
 
 
+def test_waiter_that_becomes_a_reader_stays_behind_the_writer(etcd, start):
+    """The owner's entry becomes shared when its other process gives up."""
+    owner = ["--owner", "ab" * 16]
+    jobs = []
+    for options in ([], ["--shared"], owner):
+        jobs.append(start(etcd.url, *options))
+        await_entries(etcd, len(jobs))
+    holder, _, writer = jobs
+    reader = start(etcd.url, *owner, "--shared", "--lease", "3s")
+    await_true(lambda: entries(etcd)[2]["version"] > 1, "the reader joins the entry")
+    writer.terminate()
+    writer.wait(PATIENCE)
+    version = entries(etcd)[2]["version"]
+    await_true(lambda: entries(etcd)[2]["version"] > version, "the reader sees the change")
+    assert not reader.has_started(0.5)
+    assert holder.finish() == 0
+    reader.token()
+
+
+def test_minimum_hold_counts_from_the_grant_and_not_from_the_attach(etcd):
+    for min_hold, status in (("1s", 0), ("1m", BUSY)):
+        ticket = pawl(etcd.url, "acquire", "--lease", "1m", "--min-hold", min_hold, "job")
+        time.sleep(1)
+        pawl(etcd.url, "release", "job", ticket)
+        try_lock(etcd.url, status)
+
+
 def test_waiter_whose_lease_ended_queues_again(etcd, start):
     holder = start(etcd.url)
     holder.token()

@@ -354,6 +354,13 @@ def test_single_server(scenarios, subtests):
                 scenario(zk)
 
 
+def test_acquire_that_was_never_sent_needs_no_cleanup():
+    """Otherwise each one keeps retrying until the outage ends, and closing waits for it."""
+    url = f"zookeeper://127.0.0.1:{free_port()}?release_timeout=60s"
+    command = [f"{BUILD}/cli/pawl", "--url", url, "run", "--wait", "200ms", "k", "--", "true"]
+    assert subprocess.run(command, timeout=30, check=False).returncode == UNREACHABLE
+
+
 @pytest.mark.slow
 def test_curator_and_pawl_exclude_each_other():
     command = java(*(f"{JARS}/{name}.jar" for name in (

@@ -202,8 +202,10 @@ static void grant(struct contender *c, struct hold *h)
         grant.hard_deadline_ms = MAX(c->record.hard_deadline_ms - pawli_unix_ms(c->store), 1);
     if (c->record.revoked) /* the handle starts as lost, and must not look expired instead */
         grant.ttl_ms = grant.lease_ms;
-    h->state = GRANTED;
     h->granted_ns = now_ns(c);
+    if (h->state == ATTACHING) /* a minimum hold counts from the original grant */
+        h->granted_ns -= MAX(pawli_unix_ms(c->store) - c->record.since_ms, 0) * PAWLI_NS_PER_MS;
+    h->state = GRANTED;
     h->token = c->token;
     h->base.events->acquired(&h->base, c->record.revoked ? PAWL_LOST_REVOKED : 0, &grant, NULL);
 }
@@ -394,6 +396,11 @@ static int apply_list(struct contender *c)
         if (entry->session != request->entry.session) /* another process may have renewed it */
             c->promised_ns = MAX(c->promised_ns, c->read_ns + c->record.ttl_ms * PAWLI_NS_PER_MS);
         request->entry = *entry;
+        /* The entry has become shared, and a brief list does not show a writer further ahead. */
+        if (request->brief && c->record.mode != PAWL_MODE_EXCLUSIVE) {
+            c->stale = true;
+            return 0;
+        }
         if (own < n_holders && c->token == 0)
             c->token = (uint64_t)entry->created + request->token_offset;
         if (c->token == 0 || entry_is_closed(c))
@@ -463,8 +470,9 @@ static void apply_error(struct contender *c, int error, const char *detail)
 static void finish_request(struct contender *c, int result, const char *detail)
 {
     enum pawli_ordered_op op = c->request.op;
+    bool unsent = result == PAWL_ECONNECT || result == PAWL_ERESOLVE || result == PAWL_EAUTH;
 
-    if (c->subject != NULL &&
+    if (c->subject != NULL && !unsent &&
         (result == 0 || pawl_result_class(result) == PAWL_CLASS_INDETERMINATE ||
          !c->store->transport->entries_expire))
         c->subject->maybe_written = true;

@@ -60,7 +60,8 @@ struct pawli_ordered_request {
     /* After CREATE and UPDATE: the entry lives at least this long after submit was called. */
     int64_t ttl_ms;
 
-    /* result: 0, PAWLI_ENTRY_CHANGED or an error. May call the transport and free the request. */
+    /* result: 0, PAWLI_ENTRY_CHANGED or an error. May call the transport and free the request.
+     * PAWL_ECONNECT, PAWL_ERESOLVE and PAWL_EAUTH mean that nothing was written. */
     void (*done)(struct pawli_ordered_request *request, int result, const char *detail);
 };
 
