@@ -117,7 +117,6 @@ static void mark_lost(struct pawli_lease_fsm *fsm, int reason, struct pawli_leas
     set_state(fsm, PAWLI_LEASE_ENDED);
     fx->notify_lost = true;
     fx->result = reason;
-    fx->release_all = reason != PAWL_LOST_TAKEN && reason != PAWL_LOST_REVOKED;
 }
 
 static void record_success(struct pawli_lease_fsm *fsm, int64_t sent_ns)

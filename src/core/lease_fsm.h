@@ -48,8 +48,7 @@ struct pawli_lease_fsm_effects {
     bool notify_expiring;
     bool notify_lost; /* result: PAWL_LOST_... */
     int result;
-    bool release_all; /* release every hold of this grant in the background */
-    int64_t wake_ns;  /* time of the next TICK, or PAWLI_NEVER */
+    int64_t wake_ns; /* time of the next TICK, or PAWLI_NEVER */
 };
 
 struct pawli_lease_fsm {

@@ -91,11 +91,10 @@ static inline bool notifies(const struct run *r)
            r->fx.notify_lost;
 }
 
-static inline void expect_lost(const struct run *r, int reason, bool release_all)
+static inline void expect_lost(const struct run *r, int reason)
 {
     assert_true(r->fx.notify_lost);
     assert_int_equal(r->fx.result, reason);
-    assert_int_equal(r->fx.release_all, release_all);
     assert_int_equal(r->hold.state, PAWLI_LEASE_ENDED);
     assert_true(r->fx.wake_ns == PAWLI_NEVER);
     assert_false(r->fx.renew || r->fx.notify_at_risk || r->fx.notify_recovered);

@@ -22,11 +22,11 @@ static void max_hold_reports_expiring_then_lost(void **state)
     begin(&r);
     renew_until_notified(&r);
     assert_true(r.fx.notify_expiring);
-    assert_false(r.fx.notify_lost || r.fx.renew || r.fx.release_all);
+    assert_false(r.fx.notify_lost || r.fx.renew);
     assert_int_equal(r.now_ns, (BASE_MS + MAX_HOLD_MS) * MS);
     assert_int_equal(r.hold.state, PAWLI_LEASE_EXPIRING);
     wake(&r);
-    expect_lost(&r, PAWL_LOST_MAX_HOLD, true);
+    expect_lost(&r, PAWL_LOST_MAX_HOLD);
     assert_false(r.fx.notify_expiring);
     assert_int_equal(r.now_ns, (BASE_MS + MAX_HOLD_MS + GRACE_MS) * MS);
 }
@@ -66,7 +66,7 @@ static void a_renewal_never_passes_the_end_of_the_grace(void **state)
     assert_true(r.hold.valid_until_ns <= end_ns);
     wake(&r);
     assert_int_equal(r.now_ns, end_ns);
-    expect_lost(&r, PAWL_LOST_MAX_HOLD, true);
+    expect_lost(&r, PAWL_LOST_MAX_HOLD);
 }
 
 static void the_grace_is_cut_by_a_third_of_the_lease_and_by_valid_until(void **state)
@@ -82,7 +82,7 @@ static void the_grace_is_cut_by_a_third_of_the_lease_and_by_valid_until(void **s
             wake(&r);
     }
     assert_int_equal(r.now_ns, (BASE_MS + 6000 + 1000) * MS);
-    expect_lost(&r, PAWL_LOST_MAX_HOLD, true);
+    expect_lost(&r, PAWL_LOST_MAX_HOLD);
 
     /* The last renewal's lease ends within the grace. */
     begin_with(&r, LEASE_MS, LEASE_MS, LEASE_MS, GRACE_MS, true);
@@ -95,7 +95,7 @@ static void the_grace_is_cut_by_a_third_of_the_lease_and_by_valid_until(void **s
     assert_true(r.fx.notify_expiring);
     wake(&r);
     assert_int_equal(r.now_ns, (BASE_MS + 1000 + LEASE_MS - MARGIN_MS) * MS);
-    expect_lost(&r, PAWL_LOST_MAX_HOLD, true);
+    expect_lost(&r, PAWL_LOST_MAX_HOLD);
 }
 
 static void without_a_grace_expiring_and_lost_come_in_one_step(void **state)
@@ -107,7 +107,6 @@ static void without_a_grace_expiring_and_lost_come_in_one_step(void **state)
     renew_until_notified(&r);
     assert_int_equal(r.now_ns, (BASE_MS + MAX_HOLD_MS) * MS);
     assert_true(r.fx.notify_lost);
-    assert_true(r.fx.release_all);
     assert_int_equal(r.fx.result, PAWL_LOST_MAX_HOLD);
     assert_true(r.fx.notify_expiring);
 }
@@ -122,7 +121,7 @@ static void late_tick_reports_expiring_and_lost(void **state)
     renewed(&r, (BASE_MS + 20000) * MS, LEASE_MS);
     tick_at(&r, (BASE_MS + 2 * LEASE_MS) * MS);
     assert_true(r.fx.notify_expiring);
-    expect_lost(&r, PAWL_LOST_MAX_HOLD, true);
+    expect_lost(&r, PAWL_LOST_MAX_HOLD);
 }
 
 static void unlimited_has_no_end(void **state)
@@ -149,7 +148,7 @@ static void the_lease_ends_as_expired_if_nothing_failed(void **state)
     tick_at(&r, r.hold.valid_until_ns - 1);
     assert_false(notifies(&r));
     wake(&r);
-    expect_lost(&r, PAWL_LOST_EXPIRED, true);
+    expect_lost(&r, PAWL_LOST_EXPIRED);
 }
 
 static void pending_renewal_at_the_deadline_reports_unreachable(void **state)
@@ -163,7 +162,7 @@ static void pending_renewal_at_the_deadline_reports_unreachable(void **state)
     assert_true(r.fx.notify_at_risk);
     wake(&r);
     assert_int_equal(r.now_ns, (BASE_MS + LEASE_MS - MARGIN_MS) * MS);
-    expect_lost(&r, PAWL_LOST_UNREACHABLE, true);
+    expect_lost(&r, PAWL_LOST_UNREACHABLE);
 }
 
 static void a_starved_engine_finds_the_hold_expired(void **state)
@@ -173,7 +172,7 @@ static void a_starved_engine_finds_the_hold_expired(void **state)
     (void)state;
     begin(&r);
     tick_at(&r, (BASE_MS + 10 * LEASE_MS) * MS);
-    expect_lost(&r, PAWL_LOST_EXPIRED, true);
+    expect_lost(&r, PAWL_LOST_EXPIRED);
     assert_false(r.fx.notify_expiring);
 }
 
@@ -203,7 +202,7 @@ static void expired_renewal_reply_loses_the_lock(void **state)
     sent_ns = r.now_ns;
     r.now_ns = sent_ns + LEASE_MS * MS;
     renewed(&r, sent_ns, LEASE_MS);
-    expect_lost(&r, PAWL_LOST_EXPIRED, true);
+    expect_lost(&r, PAWL_LOST_EXPIRED);
 }
 
 static void refused_is_lost_with_its_code(void **state)
@@ -219,7 +218,7 @@ static void refused_is_lost_with_its_code(void **state)
         else
             renew_until_notified(&r); /* expiring */
         send_event(&r, PAWLI_LEASE_REFUSED, codes[i / 2]);
-        expect_lost(&r, codes[i / 2], false); /* nothing to release */
+        expect_lost(&r, codes[i / 2]);
     }
 }
 
@@ -232,7 +231,7 @@ static void loss_detected_by_the_caller_is_reported(void **state)
     for (size_t i = 0; i < N_OF(codes); i++) {
         begin(&r);
         send_event(&r, PAWLI_LEASE_LOST, codes[i]);
-        expect_lost(&r, codes[i], true);
+        expect_lost(&r, codes[i]);
         assert_int_equal(r.fx.notify_expiring, codes[i] == PAWL_LOST_MAX_HOLD);
     }
 }
@@ -253,7 +252,7 @@ static void events_after_the_end_are_ignored(void **state)
                                                  .lease_ms = LEASE_MS,
                                                  .code = PAWL_LOST_TAKEN,
                                                  .renew = true });
-        assert_false(notifies(&r) || r.fx.renew || r.fx.release_all);
+        assert_false(notifies(&r) || r.fx.renew);
         assert_true(r.fx.wake_ns == PAWLI_NEVER);
         assert_int_equal(r.hold.state, PAWLI_LEASE_ENDED);
     }
@@ -282,7 +281,7 @@ static void release_stops_renewals_and_notifications(void **state)
         send_event(&r, PAWLI_LEASE_UP, 0);
         assert_false(notifies(&r) || r.fx.renew);
         tick_at(&r, r.hold.valid_until_ns);
-        assert_false(notifies(&r) || r.fx.renew || r.fx.release_all);
+        assert_false(notifies(&r) || r.fx.renew);
         assert_int_equal(r.hold.state, PAWLI_LEASE_ENDED);
     }
 }

@@ -22,17 +22,16 @@ static uint64_t pick(struct world *w, uint64_t bound)
     return pawli_jitter(&w->seed, bound);
 }
 
-static void check_told(struct world *w)
+static void check_notifications(struct world *w)
 {
     const struct pawli_lease_fsm_effects *fx = &w->run.fx;
 
     if (w->lost || w->releasing)
-        assert_false(notifies(&w->run) || fx->renew || fx->release_all);
+        assert_false(notifies(&w->run) || fx->renew);
     assert_false(fx->notify_at_risk && (w->at_risk || w->expiring));
     assert_false(fx->notify_recovered && (!w->at_risk || w->expiring));
     assert_false(fx->notify_at_risk && fx->notify_recovered);
     assert_false(fx->notify_expiring && w->expiring);
-    assert_false(fx->release_all && !fx->notify_lost);
     assert_int_equal(fx->notify_lost, fx->notify_lost && pawl_is_lost(fx->result));
     if (fx->notify_at_risk)
         assert_true(fx->result < 0);
@@ -51,7 +50,7 @@ static void check(struct world *w, int64_t before_ns, bool may_shrink)
     const struct run *r = &w->run;
     const struct pawli_lease_fsm *h = &r->hold;
 
-    check_told(w);
+    check_notifications(w);
     assert_false(r->fx.renew && (w->in_flight || w->expiring || !h->renew_on));
     if (r->fx.renew) {
         w->in_flight = true;
