@@ -29,7 +29,7 @@ const struct pawl_owner_info *info_worst_holder(const struct pawl_lock_info *inf
 bool info_is_held_by(const struct pawl_lock_info *info, const char *owner);
 /* The stable name of a verdict in JSON. */
 const char *verdict_name(enum verdict verdict);
-/* Explains a holder's verdict. Returns buf. */
+/* Explains a holder's verdict (its diagnosed health). Returns buf. */
 const char *verdict_text(const struct pawl_lock_info *info, const struct pawl_owner_info *holder,
                          char *buf, size_t size);
 

@@ -1,4 +1,4 @@
-/* main.c: a program built by CMake with an installed pawl. */
+/* Builds against an installed pawl with CMake. */
 #include <stdio.h>
 #include <string.h>
 

@@ -1,5 +1,5 @@
-/* epoll.c: locks on an event loop. Three jobs ask for the same lock at once, none of them blocks
- * the loop, and each gives the lock back from a timer when its work is done. */
+/* Uses the asynchronous API from an epoll loop. Three jobs compete for one lock without blocking
+ * the loop. Each job releases the lock when its work is done. */
 #define _POSIX_C_SOURCE 200809L /* for CLOCK_MONOTONIC with -std=c11 */
 
 #include <errno.h>
@@ -31,10 +31,10 @@ struct app {
     struct job jobs[N_JOBS];
 };
 
-static void job_end(struct job *job, const char *what, int result)
+static void job_end(struct job *job, const char *operation, int result)
 {
     if (result != 0) {
-        fprintf(stderr, "job %d: %s: %s (%s)\n", job->number, what, pawl_strerror(result),
+        fprintf(stderr, "job %d: %s: %s (%s)\n", job->number, operation, pawl_strerror(result),
                 pawl_error_detail());
         job->app->failed = 1;
     }
@@ -50,7 +50,7 @@ static void on_released(void *arg, int result)
     job_end(job, "release", result);
 }
 
-/* Here the job would start what it has to do; its end is a timer. */
+/* Starts the critical section. A timer simulates the work. */
 static void on_acquired(void *arg, int result, struct pawl_lock *lock)
 {
     struct job *job = arg;
@@ -61,7 +61,7 @@ static void on_acquired(void *arg, int result, struct pawl_lock *lock)
         return;
     }
     job->lock = lock;
-    printf("job %d works under token %llu\n", job->number,
+    printf("job %d holds the lock, fencing token %llu\n", job->number,
            (unsigned long long)pawl_lock_token(lock));
     timerfd_settime(job->timer_fd, 0, &when, NULL);
 }
@@ -78,14 +78,14 @@ static void on_work_done(struct job *job)
         on_released(job, rc);
 }
 
-static int watch(struct app *app, int fd, void *what)
+static int watch(struct app *app, int fd, void *context)
 {
-    struct epoll_event event = { .events = EPOLLIN, .data = { .ptr = what } };
+    struct epoll_event event = { .events = EPOLLIN, .data = { .ptr = context } };
 
     return epoll_ctl(app->epoll_fd, EPOLL_CTL_ADD, fd, &event);
 }
 
-/* An owner of its own for each job: the thread serves them all, so it cannot be the owner. */
+/* Each job needs a separate owner. Jobs with the same owner would re-enter the lock. */
 static int job_start(struct app *app, struct job *job, int number)
 {
     struct pawl_lock_options opts = PAWL_LOCK_OPTIONS_INIT;

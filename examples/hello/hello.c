@@ -1,4 +1,4 @@
-/* hello.c: take a lock, work, and have it given back on every way out. */
+/* Acquires a lock. PAWL_SCOPED releases it when the function returns. */
 #include <stdio.h>
 
 #include <pawl.h>
@@ -10,7 +10,7 @@ static int work(struct pawl_client *client)
 
     if (rc != 0)
         return rc;
-    printf("mine, with token %llu\n", (unsigned long long)pawl_lock_token(lock));
+    printf("lock acquired, fencing token %llu\n", (unsigned long long)pawl_lock_token(lock));
     return pawl_lock_check(lock);
 }
 

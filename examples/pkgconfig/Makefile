@@ -1,5 +1,5 @@
-# make            with an installed pawl; PKG_CONFIG_PATH says where if it is not in /usr
-# make STATIC=1   with libpawl.a inside; with LDFLAGS=-static no shared library is left
+# make            links the shared library; set PKG_CONFIG_PATH if pawl is not installed in /usr
+# make STATIC=1   links libpawl.a; add LDFLAGS=-static for a fully static program
 PKG_CONFIG ?= pkg-config
 CFLAGS ?= -O2 -Wall -Wextra
 

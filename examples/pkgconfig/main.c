@@ -1,4 +1,4 @@
-/* main.c: a program built with nothing but what pkg-config says about an installed pawl. */
+/* Builds against an installed pawl with pkg-config. */
 #include <stdio.h>
 #include <string.h>
 

@@ -76,7 +76,7 @@ def await_renewals(redis, n, key="k"):
     def renewed():
         nonlocal last, n
         left = redis("PTTL", key)
-        assert left > 0, "the lock lapsed"
+        assert left > 0, "the lock expired"
         n -= left > last
         last = left
         return n <= 0
@@ -117,7 +117,7 @@ def pawl(redis, *args, stdin=None, env=None, seconds=20, **kwargs):
     except subprocess.TimeoutExpired:
         process.kill()
         out, err = process.communicate()
-        raise AssertionError(f"pawl {args} does not end; {out} {err}") from None
+        raise AssertionError(f"pawl {args} did not exit; {out} {err}") from None
     return Result(process.returncode, out.decode(errors="surrogateescape"),
                   err.decode(errors="surrogateescape"))
 
@@ -170,7 +170,7 @@ def await_signals_read(process):
     def seen():
         text = read_file(f"/proc/{process.pid}/status")
         return not text or int(text.split("ShdPnd:")[1].split()[0], 16) == 0
-    await_true(seen, "the signal is taken")
+    await_true(seen, "signal delivery")
 
 
 def read_file(path):
@@ -272,7 +272,7 @@ class Terminal:
                 self.pid = 0
                 self.read()
                 return os.waitstatus_to_exitcode(status)
-        raise AssertionError(f"the program on the terminal does not end:\n{self.text}")
+        raise AssertionError(f"the program on the terminal did not exit:\n{self.text}")
 
     def __enter__(self):
         return self

@@ -28,13 +28,13 @@ def levels(findings):
 def test_safe_server_passes():
     with Redis("--appendonly", "yes", "--appendfsync", "always") as redis:
         found = diagnose(redis, code=0)
-        assert levels(found)["aof"] == "ok" and levels(found)["rights"] == "ok"
+        assert levels(found)["aof"] == "ok" and levels(found)["permissions"] == "ok"
         assert redis("DBSIZE") == 0, redis("KEYS", "*")
         done = pawl(redis, "doctor")
         assert done.code == 0 and "all checks passed" in done.out and "\x1b" not in done.out, done
-        assert levels(diagnose(redis, "--read-only", code=0))["rights"] == "not-permitted"
+        assert levels(diagnose(redis, "--read-only", code=0))["permissions"] == "not-permitted"
         assert diagnose(redis, "--production", code=0)
-        assert levels(diagnose(redis, "--production", "--read-only", code=1))["rights"] == "warn"
+        assert levels(diagnose(redis, "--production", "--read-only", code=1))["permissions"] == "warn"
 
 
 def test_unsafe_settings_are_reported():
@@ -144,7 +144,7 @@ def test_unusable_server_gives_one_finding():
         assert len(found) == 1 and "max number of clients" in found[0]["seen"], found
     with Redis("--busy-reply-threshold", "1") as redis:
         redis.connection.send("EVAL", "while true do end", "0")
-        await_true(lambda: diagnose(redis)[0]["id"] == "PAWL_ENOTREADY", "the script is noticed")
+        await_true(lambda: diagnose(redis)[0]["id"] == "PAWL_ENOTREADY", "the script is detected")
         found = diagnose(redis, code=2)
         assert len(found) == 1 and "SCRIPT KILL" in found[0]["seen"], found
         with redis.client() as other:
@@ -192,7 +192,7 @@ def test_disabled_commands_skip_their_checks():
         assert "all checks passed" not in pawl(redis, "doctor").out
         found = diagnose(redis, code=0)
         assert levels(found)["appendfsync"] == levels(found)["slow"] == "not-permitted", found
-        assert levels(found)["rights"] == "ok" and redis("DBSIZE") == 0
+        assert levels(found)["permissions"] == "ok" and redis("DBSIZE") == 0
 
 
 def test_connection_errors_are_reported():
@@ -304,7 +304,7 @@ def test_acl_rule_suffices_and_missing_permissions_are_named():
         url = user(redis)
         assert isinstance(redis("ACL", "GETUSER", "app"), list)
         found = diagnose(url, "--prefix", "p:", code=0)
-        assert levels(found)["rights"] == "ok"
+        assert levels(found)["permissions"] == "ok"
         assert not redis("ACL", "LOG"), redis("ACL", "LOG")
         with started(url, "run", "--prefix", "p:", "k", "--", "sleep", "0.5"):
             await_true(lambda: redis("EXISTS", "p:k"), "held")
@@ -329,10 +329,10 @@ def test_acl_rule_suffices_and_missing_permissions_are_named():
 def test_redisson_permission_is_checked_only_in_interop_mode():
     with Redis() as redis:
         url = user(redis)
-        assert levels(diagnose(url, "--prefix", "p:"))["rights"] == "ok"
+        assert levels(diagnose(url, "--prefix", "p:"))["permissions"] == "ok"
         assert levels(diagnose(url, "--prefix", "p:", "--redisson"))["redisson"] == "warn"
         url = user(redis, "&redisson_lock__channel:*")
-        assert levels(diagnose(url, "--prefix", "p:", "--redisson"))["rights"] == "ok"
+        assert levels(diagnose(url, "--prefix", "p:", "--redisson"))["permissions"] == "ok"
 
 
 def test_permission_error_suggests_the_prefix():

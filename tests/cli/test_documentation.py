@@ -46,7 +46,7 @@ def test_every_command_has_a_man_page_with_its_options():
 
 def test_man_pages_are_well_formed():
     if shutil.which("groff") is None:
-        raise unittest.SkipTest("no groff here")
+        raise unittest.SkipTest("groff is not installed")
     for page in glob.glob(os.path.join(SOURCE, "docs", "man", "*.scd")):
         roff = subprocess.check_output(["scdoc"], input=read_file(page), text=True)
         done = subprocess.run(["groff", "-man", "-Tutf8", "-ww", "-z"], input=roff, text=True,
@@ -120,7 +120,7 @@ def test_names_of_locks_are_completed_in_real_shells():
             assert pawl(redis, "acquire", key).code == 0
         for words, setup in ((["bash", "--norc", "-i"], source_it), (["zsh", "-f", "-i"], load_it)):
             if shutil.which(words[0]) is None:
-                raise unittest.SkipTest(f"no {words[0]} here")
+                raise unittest.SkipTest(f"{words[0]} is not installed")
             for typed, wanted in (("show order:4", "order:42"), ("show us", "user:1"),
                                   ("show order:s", r"order:stock\ 7"), ("show 订", "订单:7"),
                                   ("doctor --sy", "--symptom"),

@@ -36,7 +36,7 @@ def test_ls_survives_stop_and_continue():
         redis("EVAL", "for i = 1, 300000 do redis.call('SET', 'key:' .. i, '') end", "0")
         with started(redis, "ls") as ls:
             await_true(lambda: ls.poll() is not None or b"cmd=scan" in redis("CLIENT", "LIST"),
-                       "it looks")
+                       "the scan starts")
             ls.send_signal(signal.SIGSTOP)
             ls.send_signal(signal.SIGCONT)
             assert ls.wait(20) == 0, ls.stderr.read()
@@ -54,10 +54,10 @@ def test_ls_lists_locks_and_nothing_else():
         redis("HSET", "rw", "mode", "read", "6b1f:57", "1", "6b1f:58", "1")
         redis("PEXPIRE", "rw", "30000")
         with held(redis, "first"):
-            await_true(lambda: rows(redis, "first")[0]["held_ms"] > 1, "older than the next one")
+            await_true(lambda: rows(redis, "first")[0]["held_ms"] > 1, "a nonzero hold time")
             with held(redis, "second"), started(redis, "run", "second", "--", "true"):
                 await_true(lambda: [r for r in rows(redis, "second") if r["n_waiters"] == 1],
-                           "one waits")
+                           "a waiter")
                 found = rows(redis)
                 assert [row["key"] for row in found] == ["first", "second", "redisson", "rw"], found
                 assert found[0]["verdict"] == "fine" and found[0]["count"] == 1
@@ -124,7 +124,7 @@ def test_show_prints_holder_and_waiters():
     with Redis() as redis, held(redis), started(redis, "run", "--label", "next", "k", "--",
                                                 "true"):
         await_true(lambda: json.loads(pawl(redis, "show", "--json", "k").out)["n_waiters"] == 1,
-                   "one waits")
+                   "a waiter")
         done = pawl(redis, "show", "k")
         assert done.code == 0
         for word in ("owner", "token", "alive", "healthy", "of a lease of 30s", ":next",
@@ -136,7 +136,7 @@ def test_show_prints_holder_and_waiters():
 def test_show_tolerates_malformed_queue_entries():
     with Redis() as redis, held(redis):
         with started(redis, "run", "k", "--", "true"):
-            queue = await_true(lambda: redis("KEYS", "pawl:q:*"), "one waits")[0]
+            queue = await_true(lambda: redis("KEYS", "pawl:q:*"), "a waiter")[0]
         redis("DEL", queue)
         for i in range(1, 60):
             redis("ZADD", queue, i, f"w{i}")
@@ -175,7 +175,7 @@ def test_short_lease_is_reported_late_before_it_expires():
                                    "1900ms", "k") as hold:
         await_true(lambda: redis("EXISTS", "k") == 1, "held")
         hold.send_signal(signal.SIGSTOP)
-        found = await_true(lambda: {row["verdict"] for row in rows(redis)} - {"fine"}, "noticed")
+        found = await_true(lambda: {row["verdict"] for row in rows(redis)} - {"fine"}, "a diagnosis")
         assert found == {"late"}
 
 
@@ -235,9 +235,9 @@ def test_commands_agree_on_the_verdict():
             state = [line for line in pawl(redis, "show", "k").out.splitlines()
                      if line.startswith("state")][0].split(None, 1)[1]
             sentence = re.sub(r"[0-9.]+(ms|s)\b", "TIME", state)
-            told = pawl(redis, "break", "--now", "--foreign", "k")
-            assert sentence in re.sub(r"[0-9.]+(ms|s)\b", "TIME", told.err), (state, told)
-            assert told.code == USAGE and redis("EXISTS", "k") == 1
+            output = pawl(redis, "break", "--now", "--foreign", "k")
+            assert sentence in re.sub(r"[0-9.]+(ms|s)\b", "TIME", output.err), (state, output)
+            assert output.code == USAGE and redis("EXISTS", "k") == 1
 
         with held(redis):
             compare("fine")
@@ -278,7 +278,7 @@ def test_a_waiter_fails_when_the_key_becomes_data():
         redis("HSET", "u", "6b1f:57", "1")
         redis("PEXPIRE", "u", "60000")
         with started(redis, "run", "u", "--", "true") as waiter:
-            await_true(lambda: rows(redis)[0]["n_waiters"] == 1, "one waits")
+            await_true(lambda: rows(redis)[0]["n_waiters"] == 1, "a waiter")
             redis("HSET", "u", "name", "Ann")
             assert waiter.wait(10) == REFUSED
         assert redis("HLEN", "u") == 2
@@ -357,15 +357,15 @@ def test_break_now_hands_off_to_the_next_waiter():
     with Redis() as redis, folder() as top, held(redis):
         mark = os.path.join(top, "mark")
         with started(redis, "run", "k", "--", "touch", mark) as waiter:
-            await_true(lambda: rows(redis)[0]["n_waiters"] == 1, "one waits")
+            await_true(lambda: rows(redis)[0]["n_waiters"] == 1, "a waiter")
             done = pawl(redis, "break", "--now", "--yes", "k")
             assert done.code == 0 and "DANGER" in done.err, done
             assert waiter.wait(5) == 0 and os.path.exists(mark)
         with held(redis):
             done = pawl(redis, "break", "--now", "--yes", "--json", "k")
             assert json.loads(done.out)["result"] == "PAWL_OK", done
-            told = [json.loads(line) for line in done.err.splitlines()]
-            assert told[0]["action"] == "break-now" and "message" in told[-1], told
+            output = [json.loads(line) for line in done.err.splitlines()]
+            assert output[0]["action"] == "break-now" and "message" in output[-1], output
 
 
 def test_break_prompts_on_a_terminal():
@@ -449,12 +449,12 @@ def test_acquire_and_release():
         assert redis("EXISTS", "k") == 0
         assert pawl(redis, "release", "k", owner).code == 1
         assert pawl(redis, "acquire", "--lease", "300ms", "k").code == 0
-        await_true(lambda: redis("EXISTS", "k") == 0, "the lease is its end", 2)
+        await_true(lambda: redis("EXISTS", "k") == 0, "the lease expires", 2)
 
 
 def test_acquire_has_its_whole_lease_after_a_wait():
     with Redis() as redis, held(redis) as run, started(redis, "acquire", "k") as waiter:
-        await_true(lambda: rows(redis)[0]["n_waiters"] == 1, "it waits")
+        await_true(lambda: rows(redis)[0]["n_waiters"] == 1, "a waiter")
         run.terminate()
         assert waiter.wait(10) == 0
         assert redis("PTTL", "k") > 15000
@@ -514,7 +514,7 @@ def test_nested_hold_keeps_the_outer_hold():
         owner = rows(redis)[0]["owner"]
         job = subprocess.Popen(["sleep", "60"])
         with started(redis, "hold", "--for-pid", str(job.pid), "--owner", owner, "k") as hold:
-            await_true(lambda: rows(redis)[0]["count"] == 2, "entered again")
+            await_true(lambda: rows(redis)[0]["count"] == 2, "reentry")
             job.kill()
             job.wait()
             assert hold.wait(5) == 0
@@ -595,8 +595,8 @@ def test_hold_reports_a_loss_before_the_process_exited():
             job.kill()
             job.wait()
             assert hold.wait(5) == LOST
-            told = hold.stderr.read()
-            assert b"lost" in told, told
+            output = hold.stderr.read()
+            assert b"lost" in output, output
 
 
 def test_hold_releases_at_the_maximum_hold():
@@ -643,12 +643,12 @@ def test_signal_or_process_exit_cancels_the_wait():
         job = subprocess.Popen(["sleep", "60"])
         for command in (["acquire", "k"], ["hold", "--for-pid", str(job.pid), "k"]):
             with started(redis, *command) as waiter:
-                await_true(lambda: rows(redis)[0]["n_waiters"] == 1, "it waits")
+                await_true(lambda: rows(redis)[0]["n_waiters"] == 1, "a waiter")
                 waiter.send_signal(signal.SIGTERM)
                 assert waiter.wait(5) == 128 + signal.SIGTERM
-                await_true(lambda: rows(redis)[0]["n_waiters"] == 0, "its place is given up")
+                await_true(lambda: rows(redis)[0]["n_waiters"] == 0, "the waiter leaves")
         with started(redis, "hold", "--for-pid", str(job.pid), "k") as waiter:
-            await_true(lambda: rows(redis)[0]["n_waiters"] == 1, "it waits")
+            await_true(lambda: rows(redis)[0]["n_waiters"] == 1, "a waiter")
             job.kill()
             job.wait()
             assert waiter.wait(5) == 1 and b"exited before" in waiter.stderr.read()
@@ -684,16 +684,16 @@ def test_killing_the_parent_cancels_a_background_wait():
     with Redis() as redis, held(redis):
         with started(redis, "hold", "--for-pid", str(os.getpid()), "--background", "k",
                      stderr=subprocess.DEVNULL, stdout=subprocess.DEVNULL) as hold:
-            await_true(lambda: rows(redis)[0]["n_waiters"] == 1, "it waits")
+            await_true(lambda: rows(redis)[0]["n_waiters"] == 1, "a waiter")
             hold.send_signal(signal.SIGINT)
             assert hold.wait(5) == -signal.SIGINT
-        await_true(lambda: rows(redis)[0]["n_waiters"] == 0, "its place is given up")
+        await_true(lambda: rows(redis)[0]["n_waiters"] == 0, "the waiter leaves")
 
 
 def test_killed_background_process_is_reported():
     with Redis() as redis, held(redis):
         with started(redis, "hold", "--for-pid", str(os.getpid()), "--background", "k") as hold:
-            await_true(lambda: rows(redis)[0]["n_waiters"] == 1, "it waits")
+            await_true(lambda: rows(redis)[0]["n_waiters"] == 1, "a waiter")
             waiter = json.loads(pawl(redis, "show", "--json", "k").out)["waiters"][0]
             os.kill(waiter["pid"], signal.SIGKILL)
             assert hold.wait(5) == REFUSED and b"was killed" in hold.stderr.read()

@@ -60,7 +60,7 @@ def test_a_bare_number_is_refused_with_a_hint():
     for bad in ("", "s", "-1s", "1x", "1s 2s", "1.s.", "99999999999999999999s", "1e3s", "1h2"):
         done = pawl("redis://127.0.0.1:1", "run", "--lease", bad, "k", "--", "true")
         assert done.code == USAGE, (bad, done)
-        assert "write 1h2s" not in done.err, "the hint would be another time than was meant"
+        assert "write 1h2s" not in done.err, "the hint changes the duration"
 
 
 def test_range_errors_name_the_option():

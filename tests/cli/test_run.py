@@ -223,7 +223,7 @@ def test_deadline_variable_matches_sigterm():
             await_true(lambda: held(redis), "held")
             with started(redis, "run", "--no-renew", "k", "--", "sh", "-c",
                          "echo $PAWL_DEADLINE") as second:
-                await_true(lambda: queued(redis), "waits")
+                await_true(lambda: queued(redis), "a waiter")
                 first.terminate()
                 assert 22 < float(second.communicate()[0]) - time.time() < 25
 
@@ -372,7 +372,7 @@ def waiters(redis):
 
 def await_note(redis):
     """A waiter prints a notice after two seconds."""
-    await_true(lambda: [w for w in waiters(redis) if w["waiting_ms"] > 2200], "it has expected")
+    await_true(lambda: [w for w in waiters(redis) if w["waiting_ms"] > 2200], "a long wait")
 
 
 def test_unread_stderr_does_not_delay_the_job():
@@ -383,7 +383,7 @@ def test_unread_stderr_does_not_delay_the_job():
                      stdout=subprocess.DEVNULL) as second:
             await_note(redis)
             first.communicate()
-            await_true(lambda: not held(redis), "the second had its turn")
+            await_true(lambda: not held(redis), "the second job ran")
             assert "waiting for 'k': held by" in read_all()
             assert second.wait(5) == 0
 
@@ -397,7 +397,7 @@ def test_unread_stderr_does_not_delay_the_release():
         with started(redis, "hold", "--for-pid", str(work.pid), "k", stderr=stderr) as hold:
             await_note(redis)
             first.communicate()
-            await_true(lambda: supervisor_of(redis) == hold.pid, "its turn")
+            await_true(lambda: supervisor_of(redis) == hold.pid, "the handoff")
             work.communicate()
             await_true(lambda: not held(redis), "released")
             assert "waiting for 'k': held by" in read_all()
@@ -409,7 +409,7 @@ def test_messages_wait_on_a_full_nonblocking_stderr():
     with full_pipe() as (stderr, read_all):
         os.set_blocking(stderr, False)
         with started(None, "release", stderr=stderr) as process:
-            await_true(lambda: state_of(process.pid) in "SZ", "it waits, or has ended")
+            await_true(lambda: state_of(process.pid) in "SZ", "queued or exited")
             assert "exactly one lock name" in read_all()
 
 
@@ -418,7 +418,7 @@ def test_log_size_limit_does_not_cancel_the_wait():
             started(redis, "run", "k", "--", "cat", stdin=subprocess.PIPE) as first:
         await_true(lambda: held(redis), "held")
         with started(redis, "run", "k", "--", "true", stderr=log) as second:
-            await_true(lambda: queued(redis), "the next one waits")
+            await_true(lambda: queued(redis), "a waiter")
             resource.prlimit(waiters(redis)[0]["pid"], resource.RLIMIT_FSIZE, (0, 0))
             await_note(redis)
             first.communicate()
@@ -460,7 +460,7 @@ def test_warns_about_suspicious_lock_names():
         os.close(reader)
         with started(redis, "run", "job:", "--", "true", stderr=writer) as run:
             os.close(writer)
-            assert run.wait(5) == 0, "nobody reads the note"
+            assert run.wait(5) == 0, "blocked on unread stderr"
 
 
 def test_password_is_removed_from_every_url_form():

@@ -91,7 +91,7 @@ def test_blocked_stderr_does_not_delay_shutdown():
                          stdout=subprocess.DEVNULL) as run:
                 await_text(pids)
                 lose(redis)
-                await_true(lambda: not alive(pids_in(pids)[0]), "the job went", 1.5 * SLOW)
+                await_true(lambda: not alive(pids_in(pids)[0]), "the job exits", 1.5 * SLOW)
                 assert "stopping the job" in read_all()
                 assert run.wait(5) == LOST
 
@@ -102,7 +102,7 @@ def test_max_hold_stops_the_job_before_the_next_grant():
         for run, pids, name in each_tree(redis, *options):
             while redis("EXISTS", "k"):
                 time.sleep(0.001)
-            assert not [pid for pid in pids_in(pids) if alive(pid)], f"free before gone: {name}"
+            assert not [pid for pid in pids_in(pids) if alive(pid)], f"released before exit: {name}"
             assert run.wait(5) == MAX_HOLD, name
 
 
@@ -170,7 +170,7 @@ def test_sigkill_of_both_processes_kills_the_job():
             os.kill(run.pid, signal.SIGSTOP)
             os.kill(supervisor, signal.SIGKILL)
             run.kill()
-            await_true(lambda: not alive(pids_in(pids)[0]), "the job went", 3)
+            await_true(lambda: not alive(pids_in(pids)[0]), "the job exits", 3)
 
 
 def test_suspended_frontend_keeps_the_lock():
@@ -194,12 +194,12 @@ def test_hung_supervisor_cannot_cause_an_overlap():
                      TREES["new session"].format(pids=pids)) as run:
             await_text(pids)
             with started(redis, "run", "k", "--", "sh", "-c", f"echo in >{log}; sleep 60"):
-                await_true(lambda: queued(redis), "the next one waits")
+                await_true(lambda: queued(redis), "a waiter")
                 os.kill(supervisor_of(redis), signal.SIGSTOP)
                 while not read_file(log):
                     left = [pid for pid in pids_in(pids) if alive(pid)]
                     time.sleep(0.002)
-                assert not left, "the next job started beside the first"
+                assert not left, "the jobs overlapped"
                 assert run.wait(5) == LOST
 
 
@@ -224,4 +224,4 @@ def test_revocation_stops_the_job():
             redis("HSET", "k", "@r", "1")
             assert run.wait(5) == LOST
             # The release succeeds although the server has not cached its script.
-            assert not held(redis), "it stays until its lease ends"
+            assert not held(redis), "held until the lease expires"

@@ -75,4 +75,4 @@ def test_random_faults_cause_no_overlap_or_leftover_process():
         assert not stuck, stuck
         assert not read_file(f"{top}/wrong"), read_file(f"{top}/wrong")
         await_true(lambda: not held(redis), "the lock is free")
-        assert subprocess.call(["flock", "-n", f"{top}/lock", "true"]) == 0, "a job lives on"
+        assert subprocess.call(["flock", "-n", f"{top}/lock", "true"]) == 0, "a job survived"

@@ -49,9 +49,9 @@ def test_signal_cancels_the_wait():
                     continue
                 await_signals_read(waiter)
                 if sig == signal.SIGTSTP:
-                    await_true(lambda: queued(redis) == 0, "whoever is stopped does not wait")
+                    await_true(lambda: queued(redis) == 0, "a stopped waiter leaves the queue")
                     waiter.send_signal(signal.SIGCONT)
-                await_true(lambda: queued(redis) == 1, "waits on")
+                await_true(lambda: queued(redis) == 1, "still queued")
                 waiter.send_signal(signal.SIGTERM)
                 assert waiter.wait(1) == 143
         assert not os.path.exists(mark)
@@ -84,7 +84,7 @@ def test_signal_is_forwarded_to_the_job():
                     await_true(lambda: state_of(pid) == "T", "the job stops")
                     run.send_signal(signal.SIGCONT)
                 if sig not in ENDING:
-                    await_true(lambda: state_of(pid) == "S", "the job goes on")
+                    await_true(lambda: state_of(pid) == "S", "the job resumes")
                     run.send_signal(signal.SIGTERM)
                     sig = signal.SIGTERM
                 assert run.wait(5) == 128 + sig, sig
@@ -137,7 +137,7 @@ def test_a_job_that_ignores_term_keeps_the_lock_until_killed():
             await_signals_read(run)
         assert run.poll() is None and alive(pid) and held(redis)
         run.kill()
-        await_true(lambda: not alive(pid), "the job went with pawl", 3)
+        await_true(lambda: not alive(pid), "the job exits with pawl", 3)
         await_true(lambda: not held(redis), "the lock is free", 3)
 
 
@@ -195,7 +195,7 @@ def test_suspended_waiter_does_not_start_the_job():
                 with job(redis) as (other, _):
                     os.kill(frozen, signal.SIGCONT)
                     await_true(lambda: queued(redis), "waits again")
-                    assert not os.path.exists(mark), f"two at once, the {who} was frozen"
+                    assert not os.path.exists(mark), f"overlap with the {who} frozen"
                     other.terminate()
                 assert waiter.wait(5) == 0 and os.path.exists(mark)
 
@@ -234,7 +234,7 @@ def test_with_parent_ends_when_the_parent_does():
                               env=environment(redis)) as shell:
             pid = int(await_text(ready))
             shell.kill()
-        await_true(lambda: not alive(pid) and not held(redis), "job and lock went", 5)
+        await_true(lambda: not alive(pid) and not held(redis), "exit and release", 5)
 
 
 def test_with_parent_survives_the_exit_of_a_parent_thread():

@@ -107,7 +107,7 @@ def test_partition_stops_the_job_before_the_next_one_starts():
             with started(redis, "run", "k", "--", "sh", "-c",
                          f"kill -0 $(cat {top}/pids) 2>/dev/null && echo both >{top}/log; "
                          f"echo in >>{top}/log") as second:
-                await_true(lambda: queued(redis), "the next one waits")
+                await_true(lambda: queued(redis), "a waiter")
                 relay.cut()
                 assert first.wait(10) == LOST
                 assert second.wait(10) == 0 and read_file(f"{top}/log") == "in\n"

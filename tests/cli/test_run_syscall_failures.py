@@ -48,7 +48,7 @@ def run_once(redis, lease_ms, disturb, fails=""):
                 disturb(redis, pids_in(pids)[0])
             _, err = run.communicate(timeout=10)
             left = [pid for pid in pids_in(pids) if alive(pid)]
-            assert not left, f"{fails}: the job outlived pawl, which said: {err}"
+            assert not left, f"{fails}: the job outlived pawl; stderr: {err}"
             return Outcome(run.returncode, err.decode(), pids_in(pids), read_file(calls))
 
 
@@ -73,7 +73,7 @@ def each_call_fails(code, message, disturb, lease_ms=30000):
             redis("DEL", "k")
             outcome = run_once(redis, lease_ms, disturb, fails)
             n_hit += "failed" in outcome.calls
-            assert redis("PTTL", "k") != -1, f"{fails}: held for ever"
+            assert redis("PTTL", "k") != -1, f"{fails}: never released"
             if outcome.pids:
                 assert outcome.code == code and message in outcome.err, (fails, outcome)
             else:

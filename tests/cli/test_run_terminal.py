@@ -76,7 +76,7 @@ def test_ctrl_z_fg_and_bg():
         assert state_of(pid) == "T"
         await_renewals(redis, 4)
         shell.type("bg\n")
-        await_true(lambda: state_of(pid) == "S", "goes on in the background")
+        await_true(lambda: state_of(pid) == "S", "resumes in the background")
         shell.await_text("ready> ")
         shell.type("fg\n")
         shell.await_text("exec sleep")
@@ -84,7 +84,7 @@ def test_ctrl_z_fg_and_bg():
         shell.type("\x1a")
         shell.await_text("Stopped")
         shell.type("fg\n")
-        await_true(lambda: state_of(pid) == "S", "goes on")
+        await_true(lambda: state_of(pid) == "S", "the job resumes")
         shell.type("\x03")
         shell.await_text("ready> ")
         await_true(lambda: not held(redis), "free")
@@ -98,7 +98,7 @@ def test_ctrl_z_and_bg_while_a_daemon_is_waited_for():
         shell.type("\x1a")
         shell.await_text("Stopped")
         shell.type("bg\n")
-        await_true(lambda: state_of(pid) == "S", "goes on in the background")
+        await_true(lambda: state_of(pid) == "S", "resumes in the background")
         assert held(redis)
         os.kill(pid, signal.SIGKILL)
         await_true(lambda: not held(redis), "released")
@@ -128,7 +128,7 @@ def test_ctrl_z_while_waiting_leaves_the_queue():
         with started(redis, "run", "k", "--", "sleep", "60") as holder:
             await_true(lambda: held(redis), "held")
             shell.type(f"$PAWL run k -- touch {mark}\n")
-            await_true(lambda: queued(redis), "waits")
+            await_true(lambda: queued(redis), "a waiter")
             shell.type("\x1a")
             shell.await_text("Stopped")
             await_true(lambda: not queued(redis), "left the queue")
@@ -145,7 +145,7 @@ def test_ctrl_z_has_no_effect_without_job_control():
     with Redis() as redis, started(redis, "run", "k", "--", "sleep", "60") as holder:
         await_true(lambda: held(redis), "held")
         with Terminal(PAWL, "run", "k", "--", "true", env=environment(redis)) as run:
-            await_true(lambda: queued(redis), "waits")
+            await_true(lambda: queued(redis), "a waiter")
             run.type("\x1a")
             run.await_text("^Z")
             holder.terminate()
@@ -175,11 +175,11 @@ def test_reading_the_terminal_and_pipelines():
         shell.type(f"$PAWL run k -- sh -c 'echo $$ >{top}/pid; exec cat' &\n")
         pid = int(await_text(f"{top}/pid"))
         front = parent_of(supervisor_of(redis))
-        await_true(lambda: state_of(pid) == state_of(front) == "T", "stops for reading")
+        await_true(lambda: state_of(pid) == state_of(front) == "T", "stopped by SIGTTIN")
         shell.type("\n")
         shell.await_text("Stopped")
         shell.type("fg\n")
-        await_true(lambda: state_of(pid) == "S", "goes on")
+        await_true(lambda: state_of(pid) == "S", "the job resumes")
         shell.type("line\n")
         shell.await_text("line\r\nline")
         shell.type("\x04")
@@ -215,7 +215,7 @@ def test_a_closed_terminal_ends_the_job():
                                     env=environment(redis))
             pid = int(await_text(f"{top}/pid"))
             os.close(terminal.fd)
-            await_true(lambda: not alive(pid) and not held(redis), "job and lock went", 5)
+            await_true(lambda: not alive(pid) and not held(redis), "exit and release", 5)
             os.waitpid(terminal.pid, 0)
 
 
@@ -244,7 +244,7 @@ def test_pager_keeps_its_terminal_modes_after_the_job_is_killed():
         pid = int(await_text(f"{top}/pid"))
         front = parent_of(supervisor_of(redis))
         os.kill(pid, signal.SIGTERM)
-        await_true(lambda: not alive(front), "the end of pawl")
+        await_true(lambda: not alive(front), "pawl exits")
         modes = termios.tcgetattr(shell.fd)[3]
         assert not modes & termios.ECHO and not modes & termios.ICANON
         shell.type("q\n")

@@ -34,10 +34,10 @@ def job_among_bystanders(redis, *options):
         def check():
             run.wait(10)
             await_true(lambda: not [pid for pid in pids_in(f"{top}/job") if alive(pid)],
-                       "the job went")
+                       "the job exits")
             assert neighbour.poll() is None
-            assert all(map(alive, pids_in(f"{top}/others"))), "a bystander was ended"
-            assert not read_file(f"{top}/hurt"), "a bystander's child was ended"
+            assert all(map(alive, pids_in(f"{top}/others"))), "an unrelated process was killed"
+            assert not read_file(f"{top}/hurt"), "an unrelated child was killed"
         try:
             await_true(lambda: len(pids_in(f"{top}/job")) == 2, "the job runs")
             yield run, check
@@ -146,10 +146,10 @@ def test_continuously_forking_tree_is_killed():
         line = f"f() {{ echo x >>{top}/log; f & }}; f; sleep 300"
         options = ("--lease", "2s", "--grace", "100ms")
         run = start(redis, "run", *options, "k", "--", "bash", "-c", line)
-        await_true(lambda: len(read_file(f"{top}/log")) > 50, "it forks")
+        await_true(lambda: len(read_file(f"{top}/log")) > 50, "the process forks")
         redis("DEL", "k")
         run.communicate(timeout=20)
         size = len(read_file(f"{top}/log"))
         with started(redis, "run", "k", "--", "sleep", "0.2") as other:
             assert other.wait(5) == 0
-        assert len(read_file(f"{top}/log")) == size, "it goes on"
+        assert len(read_file(f"{top}/log")) == size, "the job is still running"

@@ -140,7 +140,7 @@ def test_server_mistakes():
         redis("CONFIG", "SET", "maxmemory", "100mb", "maxmemory-policy", "allkeys-lru")
         expect_output(redis, "Eviction")
         replica("REPLICAOF", "127.0.0.1", redis.port)
-        await_true(lambda: b"master_link_status:up" in replica("INFO", "replication"), "in step")
+        await_true(lambda: b"master_link_status:up" in replica("INFO", "replication"), "in sync")
         expect_output(replica, "Replica address")
         replica("REPLICAOF", "NO", "ONE")
         redis("REPLICAOF", "127.0.0.1", replica.port)

@@ -29,7 +29,7 @@ def test_verify_detects_overlapping_holders():
 
 def test_verify_survives_a_reconnect():
     with Redis() as redis, started(redis, "verify", "--seconds", "2", "--json", "k") as verify:
-        await_true(lambda: redis("EXISTS", "k"), "begun")
+        await_true(lambda: redis("EXISTS", "k"), "verify starts")
         redis("CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes")
         report = json.loads(verify.stdout.read())
         assert report["excludes"] and report["failures"] <= 4, report

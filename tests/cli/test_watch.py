@@ -31,7 +31,7 @@ def test_prints_events_without_a_terminal():
                 waiter = None
                 with started(redis, "run", "a1", "--", "sleep", "60") as waiter:
                     await_true(lambda: json.loads(pawl(redis, "show", "--json", "a1").out)
-                               ["n_waiters"] == 1, "one waits")
+                               ["n_waiters"] == 1, "a waiter")
                     run.send_signal(signal.SIGTERM)
                     await_true(lambda: ("handed-over", "a1") in events(), "the handoff")
                     waiter.send_signal(signal.SIGTERM)
@@ -62,7 +62,7 @@ def test_every_lock_is_printed_with_its_full_name():
             redis.connection.read()
         path = os.path.join(top, "events")
         with open(path, "wb") as out, started(redis, "watch", "--json", stdout=out) as watch:
-            await_true(lambda: read_file(path).count("\n") >= len(names), "all of them")
+            await_true(lambda: read_file(path).count("\n") >= len(names), "all locks")
             watch.send_signal(signal.SIGTERM)
             assert watch.wait(10) == 143
         events = [json.loads(line) for line in read_file(path).splitlines()]
@@ -162,7 +162,7 @@ def test_reconnects_silently_between_polls():
 def test_renders_in_tmux():
     import shutil
     if shutil.which("tmux") is None:
-        raise unittest.SkipTest("no tmux here")
+        raise unittest.SkipTest("tmux is not installed")
     with Redis() as redis, folder() as top, started(redis, "run", "k", "--", "sleep", "60"):
         await_true(lambda: redis("EXISTS", "k"), "held")
         tmux = ["tmux", "-S", os.path.join(top, "tmux"), "-f", "/dev/null"]

@@ -83,11 +83,11 @@ class Contention(unittest.TestCase):
         self.assertEqual(holder.stdout.readline(), "open PAWL_OK\n")
         return holder
 
-    def say(self, holder, line):
+    def send(self, holder, line):
         holder.stdin.write(line + "\n")
         holder.stdin.flush()
 
-    def hear(self, holder, start):
+    def expect(self, holder, start):
         for line in holder.stdout:
             if line.startswith(start):
                 return line.strip()
@@ -102,11 +102,11 @@ class Contention(unittest.TestCase):
         for thread in threads:
             thread.start()
         for holder in holders:
-            self.say(holder, f"sections job {SECTIONS} {path}")
+            self.send(holder, f"sections job {SECTIONS} {path}")
         for thread in threads:
             thread.join()
         for holder in holders:
-            self.assertEqual(self.hear(holder, "done"), "done 0")
+            self.assertEqual(self.expect(holder, "done"), "done 0")
         self.assertEqual(failed, [])
         wrong, n = overlaps(path)
         self.assertEqual(wrong, [])
@@ -127,18 +127,18 @@ class Contention(unittest.TestCase):
             for kind in (ArticleLock, StringLock):
                 lock = kind(client, "job", "stranger:1", lease_ms=20000)
                 self.assertTrue(lock.try_acquire())
-                self.say(holder, "take job 1000 0")
-                self.assertIn("PAWL_BUSY", self.hear(holder, "took"))
+                self.send(holder, "take job 1000 0")
+                self.assertIn("PAWL_BUSY", self.expect(holder, "took"))
                 self.assertEqual(lock.release(), 1)
-            self.say(holder, "take job 1000 5000")
-            self.assertIn("PAWL_OK", self.hear(holder, "took"))
+            self.send(holder, "take job 1000 5000")
+            self.assertIn("PAWL_OK", self.expect(holder, "took"))
             stranger = ArticleLock(client, "job", "stranger:1")
             self.assertFalse(stranger.try_acquire())
             self.assertFalse(stranger.renew())
             self.assertIsNone(stranger.release())
             self.assertFalse(StringLock(client, "job", "stranger:1").try_acquire())
-            self.say(holder, "release")
-            self.assertIn("PAWL_OK", self.hear(holder, "released"))
+            self.send(holder, "release")
+            self.assertIn("PAWL_OK", self.expect(holder, "released"))
             self.assertEqual(client.command("EXISTS", "job"), 0)
 
     def test_renewed_recipe_keeps_pawl_out(self):
@@ -146,14 +146,14 @@ class Contention(unittest.TestCase):
         with self.server.client() as client:
             lock = ArticleLock(client, "job", "stranger:1", lease_ms=600)
             self.assertTrue(lock.try_acquire())
-            self.say(holder, "take job 1000 1500")
+            self.send(holder, "take job 1000 1500")
             while not select.select([holder.stdout], [], [], 0.2)[0]:
                 self.assertTrue(lock.renew(), "the recipe lost its lock")
-            self.assertIn("PAWL_TIMEOUT", self.hear(holder, "took"))
+            self.assertIn("PAWL_TIMEOUT", self.expect(holder, "took"))
             self.assertTrue(lock.renew())
-            self.say(holder, "take job 1000 10000")
+            self.send(holder, "take job 1000 10000")
             await_true(lambda: waiters(client), "pawl waits")
             self.assertEqual(lock.release(), 1)
             start = time.monotonic()
-            self.assertIn("PAWL_OK", self.hear(holder, "took"))
+            self.assertIn("PAWL_OK", self.expect(holder, "took"))
             self.assertLess(time.monotonic() - start, 10 if SLOW else 3)

@@ -16,11 +16,11 @@ def keys_left(redis):
 def test_hello_acquires_and_releases():
     path = sample("hello")
     with RedisServer() as redis:
-        assert run(path, redis.url).startswith("mine, with token ")
+        assert run(path, redis.url).startswith("lock acquired, fencing token ")
         assert keys_left(redis) == []
 
 
-def test_hello_without_a_server_says_why():
+def test_hello_without_a_server_reports_the_address():
     out = run(sample("hello"), "redis+unix:///nonexistent/socket", ok=False)
     assert out.startswith("hello: ") and "/nonexistent/socket" in out, out
 
@@ -29,7 +29,7 @@ def test_epoll_jobs_run_one_at_a_time():
     path = sample("epoll")
     with RedisServer() as redis:
         lines = run(path, redis.url, timeout=30).splitlines()
-        assert sorted(line[:11] for line in lines) == ["job 1 works", "job 2 works", "job 3 works"]
+        assert sorted(line[:11] for line in lines) == ["job 1 holds", "job 2 holds", "job 3 holds"]
         tokens = [int(line.split()[-1]) for line in lines]
         assert tokens == sorted(set(tokens)), lines
         assert keys_left(redis) == []

@@ -167,7 +167,7 @@ def test_a_program_without_any_shared_library_takes_locks():
     run("make", "-C", folder, "STATIC=1", "LDFLAGS=-static", env=ENVIRONMENT)
     program = os.path.join(folder, "sample")
     with RedisServer(tcp=True) as redis:
-        assert run(program, redis.url).startswith("mine, with token "), program
+        assert run(program, redis.url).startswith("lock acquired, fencing token "), program
 
 
 def test_a_program_may_have_other_versions_of_what_pawl_uses():

@@ -7,8 +7,8 @@
 
 #include "backend/redis/lock/keys.h"
 
-#define HEARD_MS 1500 /* a subscriber without a heartbeat for this long may be skipped */
-#define HEARD_BASE 3e15
+#define HEARTBEAT_MS 1500 /* a subscriber without a heartbeat for this long may be skipped */
+#define HEARTBEAT_BASE 3e15
 
 void sim_queue_init(struct sim_lock_state *lock)
 {
@@ -23,15 +23,15 @@ void sim_queue_init(struct sim_lock_state *lock)
     pawli_key_unref(key);
 }
 
-static bool is_heard(const struct fr_entry *queue, const struct fr_bytes *subscriber,
-                     int64_t now_ms)
+static bool has_heartbeat(const struct fr_entry *queue, const struct fr_bytes *subscriber,
+                          int64_t now_ms)
 {
     for (size_t i = 0; i < queue->n; i++) {
         const struct fr_bytes *member = &queue->scored[i].member;
 
         if (member->len == subscriber->len + 1 && member->data[0] == 'i' &&
             memcmp(member->data + 1, subscriber->data, subscriber->len) == 0)
-            return (double)now_ms - (queue->scored[i].score - HEARD_BASE) <= HEARD_MS;
+            return (double)now_ms - (queue->scored[i].score - HEARTBEAT_BASE) <= HEARTBEAT_MS;
     }
     return false;
 }
@@ -64,8 +64,8 @@ static void read_waiter(const struct fr_server *server, const struct fr_entry *q
     deadline_us = strtoll(line, NULL, 10);
     (void)sscanf(line, "%*s %*s %135[^\n]", ret->owner);
     ret->lives = (deadline_us == 0 || deadline_us >= server->db.now_us) &&
-                 ((double)server->db.now_us - ret->ticket <= HEARD_MS * 1e3 ||
-                  is_heard(queue, &subscriber, fr_now_ms(&server->db))) &&
+                 ((double)server->db.now_us - ret->ticket <= HEARTBEAT_MS * 1e3 ||
+                  has_heartbeat(queue, &subscriber, fr_now_ms(&server->db))) &&
                  is_subscribed(server, &subscriber);
 }
 
@@ -104,7 +104,7 @@ static bool is_in_group(const struct sim_record *record, const struct sim_waiter
 void sim_queue_granted(struct sim_check *check, const struct sim_lock_state *lock, const char *id,
                        bool barging)
 {
-    double ticket = HEARD_BASE;
+    double ticket = HEARTBEAT_BASE;
 
     /* If the server rejects the writes of a handoff, any client may acquire. */
     if (barging || check->w->server.db.oom || check->w->server.db.misconf)
@@ -116,7 +116,7 @@ void sim_queue_granted(struct sim_check *check, const struct sim_lock_state *loc
         if (lock->waiter[i].lives && lock->waiter[i].ticket < ticket &&
             !is_in_group(&lock->record, &lock->waiter[i]))
             sim_fail(check->w, "I9: ticket %.0f was overtaken by %.0f", lock->waiter[i].ticket,
-                     ticket == HEARD_BASE ? 0 : ticket);
+                     ticket == HEARTBEAT_BASE ? 0 : ticket);
     if (lock->n_waiters > 0)
         check->w->n_handoffs++;
 }

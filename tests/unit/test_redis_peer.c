@@ -56,7 +56,7 @@ static bool peer_accept(struct peer *peer)
 }
 
 /* Tests whether the peer has received @word. */
-static bool peer_heard(struct peer *peer, const char *word)
+static bool peer_received(struct peer *peer, const char *word)
 {
     ssize_t n = recv(peer->fd, peer->last + peer->n_read, sizeof peer->last - 1 - peer->n_read, 0);
 
@@ -76,7 +76,7 @@ static bool peer_is_reset(struct peer *peer)
     return n < 0 && errno == ECONNRESET;
 }
 
-static void peer_say(struct peer *peer, const char *text)
+static void peer_reply(struct peer *peer, const char *text)
 {
     size_t len = strlen(text);
 
@@ -105,8 +105,8 @@ static void open_peer(struct fixture *fx, struct peer *peer)
 static void log_in(struct fixture *fx, struct peer *peer)
 {
     UNTIL(fx, peer_accept(peer));
-    UNTIL(fx, peer_heard(peer, "probe"));
-    peer_say(peer, login_reply);
+    UNTIL(fx, peer_received(peer, "probe"));
+    peer_reply(peer, login_reply);
     UNTIL(fx, fx->state == 0);
 }
 
@@ -123,8 +123,8 @@ static void open_ready(struct fixture *fx, struct peer *peer)
 static void ask(struct fixture *fx, struct peer *peer, struct call *call, struct pawli_key *key)
 {
     pawli_node_submit(fx->node, &call_init(call, PAWLI_OP_ACQUIRE, key, ID1)->req);
-    UNTIL(fx, peer_heard(peer, ID1));
-    UNTIL(fx, peer_heard(peer, "host 12 345"));
+    UNTIL(fx, peer_received(peer, ID1));
+    UNTIL(fx, peer_received(peer, "host 12 345"));
 }
 
 static const char granted[] = "*6\r\n:0\r\n:1764428521123999\r\n:1764428521123999\r\n:1\r\n"
@@ -139,7 +139,7 @@ static void handshake_replies_may_arrive_bytewise(void **state)
     fixture_init(&fx);
     open_peer(&fx, &peer);
     UNTIL(&fx, peer_accept(&peer));
-    UNTIL(&fx, peer_heard(&peer, "probe"));
+    UNTIL(&fx, peer_received(&peer, "probe"));
     assert_null(strstr(peer.last, "AUTH"));
     for (const char *c = login_reply; *c != '\0'; c++) {
         assert_int_equal(fx.state, 1);
@@ -165,7 +165,7 @@ static void reply_may_be_split_anywhere(void **state)
         assert_int_equal(send(peer.fd, granted, cut, MSG_NOSIGNAL), (ssize_t)cut);
         turn(&fx);
         assert_false(call.done);
-        peer_say(&peer, granted + cut);
+        peer_reply(&peer, granted + cut);
         UNTIL(&fx, call.done);
         assert_int_equal(call.req.reply.code, 0);
         assert_int_equal(call.req.reply.token, 1764428521123999);
@@ -221,7 +221,7 @@ static void late_reply_is_never_read(void **state)
     peer_hang_up(&peer);
     log_in(&fx, &peer);
     ask(&fx, &peer, &other, key);
-    peer_say(&peer, "*6\r\n:1\r\n:1764428521200000\r\n:500\r\n:7\r\n:0\r\n$0\r\n\r\n");
+    peer_reply(&peer, "*6\r\n:1\r\n:1764428521200000\r\n:500\r\n:7\r\n:0\r\n$0\r\n\r\n");
     UNTIL(&fx, other.done);
     assert_int_equal(other.req.reply.code, PAWL_BUSY);
     pawli_key_unref(key);
@@ -262,7 +262,7 @@ static void malformed_reply_drops_the_connection(void **state)
 
         open_ready(&fx, &peer);
         ask(&fx, &peer, &call, key);
-        peer_say(&peer, bad[i]);
+        peer_reply(&peer, bad[i]);
         UNTIL(&fx, call.done);
         if (call.req.reply.code != PAWL_EINDETERMINATE || fx.state == 0)
             fail_msg("%s gave %d", bad[i], call.req.reply.code);
@@ -286,7 +286,7 @@ static void oversized_reply_drops_the_connection(void **state)
     open_ready(&fx, &peer);
     fx.opts.command_timeout_ms = 5000;
     ask(&fx, &peer, &call, key);
-    peer_say(&peer, "$500000000\r\n");
+    peer_reply(&peer, "$500000000\r\n");
     while (!call.done && sent < 20000000) {
         ssize_t n = send(peer.fd, flood, sizeof flood, MSG_NOSIGNAL);
 
@@ -307,7 +307,7 @@ static void unsolicited_reply_drops_the_connection(void **state)
 
     (void)state;
     open_ready(&fx, &peer);
-    peer_say(&peer, "+OK\r\n");
+    peer_reply(&peer, "+OK\r\n");
     UNTIL(&fx, fx.state == PAWL_EPROTOCOL);
     fixture_done(&fx);
     peer_done(&peer);
@@ -366,8 +366,8 @@ static void unwritten_request_was_not_executed(void **state)
     call_init(&both.behind, PAWLI_OP_ACQUIRE, key, ID2);
     call_init(&both.call, PAWLI_OP_ACQUIRE, key, ID1)->req.done = ask_behind;
     pawli_node_submit(fx.node, &both.call.req);
-    UNTIL(&fx, peer_heard(&peer, "host 12 345"));
-    peer_say(&peer, "-READONLY You can't write against a read only replica.\r\n");
+    UNTIL(&fx, peer_received(&peer, "host 12 345"));
+    peer_reply(&peer, "-READONLY You can't write against a read only replica.\r\n");
     UNTIL(&fx, both.behind.done);
     assert_int_equal(both.behind.req.reply.code, PAWL_ECONNECT);
     pawli_key_unref(key);
@@ -385,13 +385,13 @@ static void missed_deadline_is_retried_once(void **state)
     (void)state;
     open_ready(&fx, &peer);
     ask(&fx, &peer, &call, key);
-    peer_say(&peer, "*2\r\n:-33\r\n:1764432121123456\r\n"); /* an hour ahead */
-    UNTIL(&fx, peer_heard(&peer, "host 12 345"));
+    peer_reply(&peer, "*2\r\n:-33\r\n:1764432121123456\r\n"); /* an hour ahead */
+    UNTIL(&fx, peer_received(&peer, "host 12 345"));
     assert_false(call.done);
     assert_in_range(fx.jump_ms, 3590000, 3601000);
     /* The new deadline is an hour later. */
     assert_non_null(strstr(peer.last, "\r\n17644321"));
-    peer_say(&peer, "*2\r\n:-33\r\n:1764432121123456\r\n");
+    peer_reply(&peer, "*2\r\n:-33\r\n:1764432121123456\r\n");
     UNTIL(&fx, call.done);
     assert_int_equal(call.req.reply.code, PAWL_EDEADLINE);
     pawli_key_unref(key);
@@ -410,10 +410,10 @@ static void noscript_falls_back_to_eval(void **state)
     open_ready(&fx, &peer);
     ask(&fx, &peer, &call, key);
     assert_non_null(strstr(peer.last, "EVALSHA"));
-    peer_say(&peer, "-NOSCRIPT No matching script. Please use EVAL.\r\n");
-    UNTIL(&fx, peer_heard(&peer, "host 12 345"));
+    peer_reply(&peer, "-NOSCRIPT No matching script. Please use EVAL.\r\n");
+    UNTIL(&fx, peer_received(&peer, "host 12 345"));
     assert_non_null(strstr(peer.last, "$4\r\nEVAL\r\n"));
-    peer_say(&peer, "-NOSCRIPT No matching script. Please use EVAL.\r\n");
+    peer_reply(&peer, "-NOSCRIPT No matching script. Please use EVAL.\r\n");
     UNTIL(&fx, call.done);
     assert_int_equal(call.req.reply.code, PAWL_ESERVER);
     pawli_key_unref(key);
@@ -424,7 +424,7 @@ static void noscript_falls_back_to_eval(void **state)
 static void readonly_drops_the_connection(void **state)
 {
     static const struct {
-        const char *says;
+        const char *response;
         int result;
     } ways[] = {
         { "-READONLY You can't write against a read only replica.\r\n", PAWL_EREADONLY },
@@ -448,13 +448,13 @@ static void readonly_drops_the_connection(void **state)
 
         open_ready(&fx, &peer);
         ask(&fx, &peer, &call, key);
-        peer_say(&peer, ways[i].says);
+        peer_reply(&peer, ways[i].response);
         UNTIL(&fx, call.done);
         assert_int_equal(call.req.reply.code, ways[i].result);
         UNTIL(&fx, fx.state == PAWL_EREADONLY);
         peer_hang_up(&peer);
         UNTIL(&fx, peer_accept(&peer));
-        UNTIL(&fx, peer_heard(&peer, "ROLE"));
+        UNTIL(&fx, peer_received(&peer, "ROLE"));
         fixture_done(&fx);
         peer_done(&peer);
     }
@@ -473,7 +473,7 @@ static void moved_fails_only_the_request(void **state)
     open_ready(&fx, &peer);
     for (int i = 0; i < 8; i++) {
         ask(&fx, &peer, &call, key);
-        peer_say(&peer, i % 2 == 0 ? moved : granted);
+        peer_reply(&peer, i % 2 == 0 ? moved : granted);
         UNTIL(&fx, call.done);
         assert_int_equal(call.req.reply.code, i % 2 == 0 ? PAWL_ENOTREADY : 0);
     }
@@ -483,8 +483,8 @@ static void moved_fails_only_the_request(void **state)
     pawli_key_unref(key);
 }
 
-/* Replies to the handshake with @says and checks the resulting error. */
-static void login_fails(const char *says, int result, const char *word)
+/* Replies to the handshake with @response and checks the resulting error. */
+static void login_fails(const char *response, int result, const char *word)
 {
     struct fixture fx;
     struct peer peer;
@@ -496,11 +496,11 @@ static void login_fails(const char *says, int result, const char *word)
     open_peer(&fx, &peer);
     pawli_node_submit(fx.node, &call_init(&call, PAWLI_OP_INSPECT, key, NULL)->req);
     UNTIL(&fx, peer_accept(&peer));
-    UNTIL(&fx, peer_heard(&peer, "probe"));
-    if (says == NULL)
+    UNTIL(&fx, peer_received(&peer, "probe"));
+    if (response == NULL)
         peer_hang_up(&peer);
-    else if (says[0] != '\0')
-        peer_say(&peer, says);
+    else if (response[0] != '\0')
+        peer_reply(&peer, response);
     UNTIL(&fx, call.done);
     assert_int_equal(call.req.reply.code, result);
     assert_int_equal(fx.state, result);
@@ -514,14 +514,14 @@ static void login_fails(const char *says, int result, const char *word)
 /* If AUTH is renamed, the error quotes its arguments. */
 static void a_refused_login_shows_no_password(void **state)
 {
-    static const char *const says[] = {
+    static const char *const response[] = {
         "-ERR unknown command 'AUTH', with args beginning with: 'u' 'geheim' \r\n",
         "-ERR unknown command `AUTH`, with args beginning with: `u`, `geheim`, \r\n",
         "-ERR cannot do: AUTH u geheim\r\n",
     };
 
     (void)state;
-    for (size_t i = 0; i < sizeof says / sizeof says[0]; i++) {
+    for (size_t i = 0; i < sizeof response / sizeof response[0]; i++) {
         struct fixture fx;
         struct peer peer;
 
@@ -530,8 +530,8 @@ static void a_refused_login_shows_no_password(void **state)
         fx.opts.password = "geheim";
         open_peer(&fx, &peer);
         UNTIL(&fx, peer_accept(&peer));
-        UNTIL(&fx, peer_heard(&peer, "probe"));
-        peer_say(&peer, says[i]);
+        UNTIL(&fx, peer_received(&peer, "probe"));
+        peer_reply(&peer, response[i]);
         UNTIL(&fx, fx.state == PAWL_EAUTH);
         assert_non_null(strstr(pawli_node_detail(fx.node), "ERR"));
         assert_null(strstr(pawli_node_detail(fx.node), "geheim"));
@@ -560,8 +560,8 @@ static void maxclients_is_reported_after_a_failed_write(void **state)
     fixture_open(&fx, url);
     while (!peer_accept(&peer))
         pawli_loop_run(fx.loop, 0);
-    assert_false(peer_heard(&peer, "TIME")); /* precondition: nothing was written yet */
-    peer_say(&peer, "-ERR max number of clients reached\r\n");
+    assert_false(peer_received(&peer, "TIME")); /* precondition: nothing was written yet */
+    peer_reply(&peer, "-ERR max number of clients reached\r\n");
     peer_hang_up(&peer);
     UNTIL(&fx, fx.state != 1);
     assert_int_equal(fx.state, PAWL_ESERVER);
@@ -691,9 +691,9 @@ static void detail_shows_connection_progress(void **state)
     fixture_init(&fx);
     open_peer(&fx, &peer);
     UNTIL(&fx, peer_accept(&peer));
-    UNTIL(&fx, peer_heard(&peer, "probe"));
+    UNTIL(&fx, peer_received(&peer, "probe"));
     assert_non_null(strstr(pawli_node_detail(fx.node), "connected, but no reply yet"));
-    peer_say(&peer, login_reply);
+    peer_reply(&peer, login_reply);
     UNTIL(&fx, fx.state == 0);
     assert_string_equal(pawli_node_detail(fx.node), "");
     fixture_done(&fx);
@@ -711,11 +711,11 @@ static void requests_are_pipelined(void **state)
     open_ready(&fx, &peer);
     for (int i = 0; i < 8; i++)
         pawli_node_submit(fx.node, &call_init(&call[i], PAWLI_OP_ACQUIRE, key, ID1)->req);
-    UNTIL(&fx, peer_heard(&peer, ID1));
+    UNTIL(&fx, peer_received(&peer, ID1));
     for (int i = 0; i < 8; i++)
-        peer_say(&peer, i % 2 == 0
-                            ? granted
-                            : "*6\r\n:1\r\n:1764428521200000\r\n:500\r\n:7\r\n:0\r\n$0\r\n\r\n");
+        peer_reply(&peer, i % 2 == 0
+                              ? granted
+                              : "*6\r\n:1\r\n:1764428521200000\r\n:500\r\n:7\r\n:0\r\n$0\r\n\r\n");
     UNTIL(&fx, call[7].done);
     for (int i = 0; i < 8; i++)
         assert_int_equal(call[i].req.reply.code, i % 2 == 0 ? 0 : PAWL_BUSY);

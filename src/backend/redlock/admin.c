@@ -60,7 +60,7 @@ static int take_waiters(struct pawl_lock_info *info, struct pawl_lock_info *gate
 
 static int take_info(struct query_round *round)
 {
-    uint64_t token = pawli_tally_leader(&round->tally, 0).value;
+    uint64_t token = pawli_tally_most_common(&round->tally, 0).value;
     struct node_query *node = round->nodes;
 
     while (node->lock.info == NULL || token_of(node->lock.info) != token)
@@ -86,7 +86,7 @@ static void report_query(struct pawli_timer *timer)
     /* A lock counts as held if the nodes that did not reply could complete its majority. */
     if (pawli_quorum_blocked_by(quorum, n_unknown))
         result = tally->error;
-    else if (pawli_tally_leader(tally, 0).votes + n_unknown >= quorum->majority)
+    else if (pawli_tally_most_common(tally, 0).votes + n_unknown >= quorum->majority)
         result = query->kind == PAWLI_QUERY_INSPECT ? take_info(round) : 0;
     else if (pawli_tally_count(tally, PAWL_NOT_OWNER) + n_unknown >= quorum->majority)
         result = PAWL_NOT_OWNER;

@@ -358,7 +358,7 @@ static void check_release(struct pawli_ballot *ballot, bool overdue)
 {
     const struct pawli_quorum *quorum = ballot->quorum;
     const struct pawli_tally *tally = &ballot->tally;
-    struct pawli_outcome removed = pawli_tally_leader(tally, 0);
+    struct pawli_outcome removed = pawli_tally_most_common(tally, 0);
     bool lost = pawli_quorum_blocked_by(quorum, pawli_tally_count(tally, PAWL_NOT_OWNER));
     bool in_flight = false, present = false, final;
 
@@ -368,7 +368,8 @@ static void check_release(struct pawli_ballot *ballot, bool overdue)
     }
     final = tally->n_replies >= quorum->majority && (overdue || !in_flight);
     if (ballot->must_report && (lost || final || removed.votes >= quorum->majority)) {
-        struct pawli_outcome result = lost ? pawli_tally_leader(tally, PAWL_NOT_OWNER) : removed;
+        struct pawli_outcome result =
+            lost ? pawli_tally_most_common(tally, PAWL_NOT_OWNER) : removed;
 
         ballot->must_report = false;
         ballot->quorum->n_awaited--;

@@ -189,7 +189,7 @@ static void on_no_majority(struct hold *hold, const struct pawli_tally *tally)
         on_error(hold, tally->error, tally->detail);
     else if (hold->attaching)
         complete(hold, PAWL_NOT_OWNER, NULL);
-    else if (pawli_tally_count(tally, PAWL_STALE_TOKEN) + pawli_tally_leader(tally, 0).votes >=
+    else if (pawli_tally_count(tally, PAWL_STALE_TOKEN) + pawli_tally_most_common(tally, 0).votes >=
              quorum->majority)
         on_stale_token(hold);
     else

@@ -59,14 +59,14 @@ size_t pawli_tally_count(const struct pawli_tally *tally, int code)
     return count;
 }
 
-struct pawli_outcome pawli_tally_leader(const struct pawli_tally *tally, int code)
+struct pawli_outcome pawli_tally_most_common(const struct pawli_tally *tally, int code)
 {
-    struct pawli_outcome leader = { .code = code };
+    struct pawli_outcome best = { .code = code };
 
     for (size_t i = 0; i < tally->n_outcomes; i++)
-        if (tally->outcomes[i].code == code && tally->outcomes[i].votes > leader.votes)
-            leader = tally->outcomes[i];
-    return leader;
+        if (tally->outcomes[i].code == code && tally->outcomes[i].votes > best.votes)
+            best = tally->outcomes[i];
+    return best;
 }
 
 uint64_t pawli_quorum_next_token(struct pawli_quorum *quorum, uint64_t increment)

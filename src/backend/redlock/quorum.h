@@ -76,7 +76,7 @@ bool pawli_tally_add(struct pawli_tally *tally, const struct pawli_voter *voter,
 /* Returns the number of replies with this code. */
 size_t pawli_tally_count(const struct pawli_tally *tally, int code);
 /* Returns the most frequent reply with this code, which has no votes if there was none. */
-struct pawli_outcome pawli_tally_leader(const struct pawli_tally *tally, int code);
+struct pawli_outcome pawli_tally_most_common(const struct pawli_tally *tally, int code);
 
 /* True if the other nodes are too few for a majority. */
 static inline bool pawli_quorum_blocked_by(const struct pawli_quorum *quorum, size_t n_nodes)

@@ -31,7 +31,7 @@ internal sealed partial class Tests
     {
         Assert(ThreadPool.SetMinThreads(10, 10) && ThreadPool.SetMaxThreads(10, 10));
         var tasks = Enumerable.Range(0, 100).Select(_ => Task.Run(() => locks.Acquire("k").Dispose()));
-        Assert(Task.WaitAll([.. tasks], Patience));
+        Assert(Task.WaitAll([.. tasks], TestTimeout));
         var starved = new CountdownEvent(10);
         for (var i = 0; i < starved.InitialCount; i++)
         {
@@ -41,20 +41,20 @@ internal sealed partial class Tests
                 Thread.Sleep(Timeout.Infinite);
             });
         }
-        Assert(starved.Wait(Patience));
+        Assert(starved.Wait(TestTimeout));
 
         using var handle = locks.Acquire(new("k") { Lease = Seconds(1.5) });
         using var linked = CancellationTokenSource.CreateLinkedTokenSource(handle.LostToken);
         Assert(!linked.Token.WaitHandle.WaitOne(Seconds(2)) && handle.IsHeld);
         Assert(Redis("DEL k") == ":1");
-        Assert(linked.Token.WaitHandle.WaitOne(Patience));
+        Assert(linked.Token.WaitHandle.WaitOne(TestTimeout));
         Assert(Throws<LockLostException>(handle.ThrowIfLost).Code == "PAWL_LOST_TAKEN");
     }
 
     public void MaximumHoldCancelsLostTokenBeforeTheRelease()
     {
         using var handle = locks.Acquire(new("k") { Lease = Seconds(3), MaxHold = Seconds(3) });
-        Assert(handle.LostToken.WaitHandle.WaitOne(Patience) && !handle.IsHeld);
+        Assert(handle.LostToken.WaitHandle.WaitOne(TestTimeout) && !handle.IsHeld);
         Assert(Throws<LockLostException>(handle.ThrowIfLost).Code == "PAWL_EXPIRING");
         Eventually(() => Redis("EXISTS k") == ":0");
     }
@@ -199,7 +199,7 @@ internal sealed partial class Tests
             }).ToList();
             Thread.Sleep(round);
             provider.Dispose();
-            callers.ForEach(caller => Throws<ObjectDisposedException>(caller.WaitAsync(Patience)));
+            callers.ForEach(caller => Throws<ObjectDisposedException>(caller.WaitAsync(TestTimeout)));
         }
     }
 
@@ -243,7 +243,7 @@ internal sealed partial class Tests
         await extended.ExtendAsync(Seconds(120));
         Assert(extended.Remaining > Seconds(60));
         await using var expiring = await locks.AcquireAsync(new("b") { Renew = false, Lease = Seconds(1) });
-        Assert(expiring.LostToken.WaitHandle.WaitOne(Patience));
+        Assert(expiring.LostToken.WaitHandle.WaitOne(TestTimeout));
         Throws<LockLostException>(expiring.ExtendAsync(Seconds(120)));
     }
 

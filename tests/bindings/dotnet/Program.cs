@@ -7,13 +7,13 @@ using System.Text;
 using System.Text.Json;
 using Pawl;
 
-using var provider = new LockProvider(args[0], new() { WaitTimeout = Tests.Patience });
+using var provider = new LockProvider(args[0], new() { WaitTimeout = Tests.TestTimeout });
 var result = typeof(Tests).GetMethod(args[1])!.Invoke(new Tests(args[0], provider), [.. args[2..]]);
 (result as Task)?.GetAwaiter().GetResult();
 
 internal sealed partial class Tests(string url, LockProvider locks)
 {
-    public static readonly TimeSpan Patience = Seconds(60);
+    public static readonly TimeSpan TestTimeout = Seconds(60);
 
     public async Task Smoke()
     {
@@ -64,7 +64,7 @@ internal sealed partial class Tests(string url, LockProvider locks)
 
     private static void Eventually(Func<bool> condition, [CallerArgumentExpression(nameof(condition))] string text = "")
     {
-        for (var end = DateTime.UtcNow + Patience; !condition(); Thread.Sleep(10))
+        for (var end = DateTime.UtcNow + TestTimeout; !condition(); Thread.Sleep(10))
             Assert(DateTime.UtcNow < end, text);
     }
 

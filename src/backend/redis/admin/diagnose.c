@@ -206,7 +206,7 @@ static void check_cluster(struct server *s)
         REPORT(s, WARN, "coverage", "CONFIG SET cluster-require-full-coverage no",
                N_("one failed shard stops the locks of all shards"));
     if (is_denied(SEND(s, "ASKING")))
-        REPORT(s, FAIL, "right", N_("pawl acl prints the required ACL rule"),
+        REPORT(s, FAIL, "permission", N_("pawl acl prints the required ACL rule"),
                N_("no permission for ASKING: resharding can end held locks"));
 }
 
@@ -373,19 +373,20 @@ static void report_denied(struct server *s, const char *command, enum feature fe
     const char *fix = N_("pawl acl prints the required ACL rule");
 
     if (feature == LOCKING)
-        REPORT(s, FAIL, "right", fix, N_("no permission for %s: locks do not work"), command);
+        REPORT(s, FAIL, "permission", fix, N_("no permission for %s: locks do not work"), command);
     else if (feature == QUEUEING)
-        REPORT(s, WARN, "right", fix, N_("no permission for %s: clients cannot wait for a lock"),
-               command);
+        REPORT(s, WARN, "permission", fix,
+               N_("no permission for %s: clients cannot wait for a lock"), command);
     else if (feature == NOTIFICATION)
-        REPORT(s, WARN, "right", fix, N_("no permission for %s: waiters are notified late"),
+        REPORT(s, WARN, "permission", fix, N_("no permission for %s: waiters are notified late"),
                command);
     else
-        REPORT(s, WARN, "right", fix, N_("no permission for %s: some locks cannot be inspected"),
-               command);
+        REPORT(s, WARN, "permission", fix,
+               N_("no permission for %s: some locks cannot be inspected"), command);
 }
 
-/* Only reads the marker (lock/lua/lib/recovery.lua), so that a check starts no recovery. */
+/* Reads the key that records a recovery period (lock/lua/lib/recovery.lua). Does not write it, so
+ * that a check cannot start a recovery. */
 static void check_recovery_marker(struct server *s)
 {
     long long now_ms = parse_number(pawli_reply_at(SEND(s, "TIME"), 0)->str) * 1000;
@@ -503,7 +504,7 @@ static void check_permissions(struct server *s)
     size_t n_before = s->report->result.n_findings;
 
     if ((s->report->flags & PAWL_DIAGNOSE_READ_ONLY) != 0) {
-        pawli_report_unverified(s->report, "rights", "ACL (read-only)");
+        pawli_report_unverified(s->report, "permissions", "ACL (read-only)");
         return;
     }
     for (size_t i = 0; i < sizeof probes / sizeof probes[0]; i++)
@@ -514,7 +515,7 @@ static void check_permissions(struct server *s)
         REPORT(s, WARN, "redisson", "pawl acl --redisson",
                N_("no permission for Redisson's channels: its waiters are not notified"));
     if (s->report->result.n_findings == n_before && s->session.error == 0)
-        REPORT(s, OK, "rights", NULL, N_("the user has the required permissions"));
+        REPORT(s, OK, "permissions", NULL, N_("the user has the required permissions"));
 }
 
 static void check_server(struct server *s)

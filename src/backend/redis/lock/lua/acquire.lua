@@ -1,4 +1,6 @@
 -- Grants a free lock, re-enters a held one, or joins its wait queue. Idempotent per hold id.
+-- docs/architecture.md defines the terms. tools/embed.py expands imports and constants.
+-- The "model" comments name the matching steps in tests/model.
 --
 -- Replies:
 --   now_us   granted with the full lease; the token is now_us (an integer is the cheapest reply)
@@ -34,12 +36,14 @@ if existing_keys == 0 then
   return grant_free_lock(lock, counter, hold, min_token, now_us, now_text)
 end
 
--- Optional arguments. Without a subscriber the request does not queue.
+-- Optional arguments. Without a subscriber the request does not queue. entry is its member in the
+-- queue, and old_ticket restores its earlier position. A barging request may overtake waiters.
 local subscriber, entry = ARGV[8] or '', ARGV[9] or ''
 local old_ticket, barging = tonumber(ARGV[10]) or 0, ARGV[11] == '1'
 
 --@import top_score, has_tombstone, parse_grant
 local ttl_ms, notification = redis.call('PTTL', lock), ''
+-- The highest score in the queue, or 0 if the queue is empty.
 local top, err = 0, nil
 if existing_keys == 2 or ttl_ms == NO_KEY then top, err = top_score(queue) end
 if err then return {PAWL_ESERVER, now_us, err} end
@@ -49,6 +53,7 @@ if has_tombstone(queue, hold.id, top) then return {PAWL_NOT_OWNER, now_us} end
 local fields = ttl_ms == NO_KEY and {} or
   redis.pcall('HMGET', lock, FIELD_GRANT, hold.owner, HOLD_PREFIX .. hold.id, FIELD_REVOKED)
 local grant, count, is_retry, revoked = parse_grant(fields[1]), fields[2], fields[3], fields[4]
+-- group: the record of a lock with several holders. freed: all of them have expired.
 local group, freed
 if fields[1] and not grant then
   --@import open_group
@@ -58,6 +63,7 @@ end
 if ttl_ms == NO_KEY or freed then
   -- The lock is free but has a queue. Waiters go first, unless this request barges.
   --@import remaining_pause_ms, serve_queue, confirm_hold
+  -- Handoffs pause while a Redisson waiter has its turn.
   local pause_ms = not barging and remaining_pause_ms(queue, now_us)
   local outcome = pause_ms and RESERVED or NO_WAITER
   if not (barging or pause_ms) then
@@ -75,7 +81,7 @@ if ttl_ms == NO_KEY or freed then
   ttl_ms, top = pause_ms or redis.call('PTTL', lock), top_score(queue)
 elseif not group then
   if not grant then
-    -- Wait for another client's lock, and never change it.
+    -- Wait for a foreign lock (written by another library), and never change it.
     --@import is_wrong_type, check_key
     if fields.err and not is_wrong_type(fields.err) then
       return {PAWL_ESERVER, now_us, fields.err}

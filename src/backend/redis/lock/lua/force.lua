@@ -4,7 +4,7 @@
 -- Replies:
 --   {PAWL_OK or PAWL_NOT_LOCKED, now_us}
 --   {PAWL_NOT_OWNER, now_us}   the lock has another token
---   {PAWL_EINVAL, now_us}      another client's lock requires immediate and allow_foreign
+--   {PAWL_EINVAL, now_us}      another library's lock requires immediate and allow_foreign
 --   {error code, now_us}, {PAWL_ESERVER, now_us, message}
 local lock, queue, counter = KEYS[1], KEYS[2], KEYS[3]
 -- A token of 0 matches any lock.
