@@ -3,7 +3,7 @@ import contextlib
 import os
 import subprocess
 
-from cases import BUILD, PATIENCE, await_true
+from cases import BUILD, TIMEOUT_S, await_true
 from waiting_harness import Actor
 
 
@@ -18,7 +18,7 @@ def client(url):
 
 def pawl(url, *words):
     """Run the CLI. Return its exit status and all of its output."""
-    done = subprocess.run([os.path.join(BUILD, "cli/pawl"), *words], text=True, timeout=PATIENCE,
+    done = subprocess.run([os.path.join(BUILD, "cli/pawl"), *words], text=True, timeout=TIMEOUT_S,
                           env=dict(os.environ, PAWL_URL=url, LC_ALL="C"), check=False,
                           stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
     return done.returncode, done.stdout

@@ -13,7 +13,7 @@ import time
 import pytest
 
 import stores
-from cases import BUILD, DIES_WITH_PARENT, PATIENCE, SOURCE, await_true
+from cases import BUILD, DIES_WITH_PARENT, TIMEOUT_S, SOURCE, await_true
 from stores.base import free_port, process_tree
 from stores.etcd import Etcd
 
@@ -25,7 +25,7 @@ PATIENT = "command_timeout=10s&connect_timeout=10s&release_timeout=10s"
 
 def pawl(url, *args, status=0):
     done = subprocess.run([PAWL, *args], env=dict(os.environ, PAWL_URL=url), capture_output=True,
-                          text=True, timeout=PATIENCE, check=False)
+                          text=True, timeout=TIMEOUT_S, check=False)
     assert done.returncode == status, done.stdout + done.stderr
     return (done.stdout if status == 0 else done.stdout + done.stderr).strip()
 
@@ -41,12 +41,12 @@ class Job(subprocess.Popen):
         return bool(select.select([self.stdout], [], [], wait_s)[0])
 
     def token(self):
-        assert self.has_started(PATIENCE)
+        assert self.has_started(TIMEOUT_S)
         return int(self.stdout.readline().split()[1])
 
     def finish(self):
         self.stdin.close()
-        return self.wait(PATIENCE)
+        return self.wait(TIMEOUT_S)
 
     def signal_tree(self, number):
         for pid in list(process_tree(self.pid)):
@@ -261,7 +261,7 @@ def test_pawl_and_etcdctl_lock_exclude_each_other(etcd, start, path, name):
     await_entries(etcd, 3, name)
     assert not foreign.has_started()
     assert first.finish() == 0
-    assert foreign.has_started(PATIENCE)
+    assert foreign.has_started(TIMEOUT_S)
     assert "job" in pawl(url, "ls")
     assert "foreign" in pawl(url, "show", "--json", "job")
     assert not last.has_started()
@@ -401,7 +401,7 @@ def test_minority_grants_nothing_and_the_holder_is_stopped(start):
         followers = [member for member in etcd.members if member is not leader]
         for member in followers:
             member.kill()
-        assert holder.wait(PATIENCE) == LOST
+        assert holder.wait(TIMEOUT_S) == LOST
         assert "no leader" in try_lock(etcd.url, UNREACHABLE)
         followers[0].start()
         assert start(etcd.url).token() > token

@@ -84,7 +84,7 @@ bool queued(const struct fixture *fx)
     bool is;
 
     faults_exempt(true);
-    reply = server_ask(fx->server, "KEYS pawl:q:*:%s", fx->key);
+    reply = server_command(fx->server, "KEYS pawl:q:*:%s", fx->key);
     is = reply->elements == 1;
     freeReplyObject(reply);
     faults_exempt(false);
@@ -105,7 +105,7 @@ void delete_resource(const struct fixture *fx, const char *key)
 
     faults_exempt(true);
     server_do(fx->server, "DEL %s", key);
-    claims = server_ask(fx->server, "KEYS pawl:c:*:%s", key);
+    claims = server_command(fx->server, "KEYS pawl:c:*:%s", key);
     for (size_t i = 0; i < claims->elements; i++)
         server_do(fx->server, "DEL %s", claims->element[i]->str);
     freeReplyObject(claims);

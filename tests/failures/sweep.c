@@ -187,7 +187,7 @@ static struct faults_seen run(const struct sweep *sweep, unsigned n, struct fixt
     struct faults_seen seen;
     int64_t began_ms;
 
-    patience_begin(); /* otherwise timeouts grow with every point */
+    starved_reset(); /* otherwise timeouts grow with every point */
     init_fixture(fx, sweep, n);
     alarm((unsigned)slack_ms(HANG_S));
     fx->client = open_if(fx, scenario->clients != NO_CLIENT);

@@ -64,7 +64,7 @@ static void send_again(redisContext *c, const redisReply *request)
 /* Serializes the lock's state on the server. */
 static void describe(struct server *s, char *text, size_t size)
 {
-    redisReply *r = server_ask(s, "HGETALL " KEY);
+    redisReply *r = server_command(s, "HGETALL " KEY);
     size_t len = 0;
 
     text[0] = '\0';

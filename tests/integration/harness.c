@@ -25,9 +25,9 @@ int server_clean(void **state)
 {
     struct server *s = *state;
 
-    patience_begin();
+    starved_reset();
     if (s->pid <= 0)
-        server_begin(s);
+        server_relaunch(s);
     server_resume(s);
     server_do(s, "CONFIG SET maxmemory 0");
     server_do(s, "CONFIG SET maxmemory-policy noeviction");
@@ -280,7 +280,7 @@ long long pttl(struct server *s, const char *key)
 
 static size_t count_keys(struct server *s, bool without_ttl)
 {
-    redisReply *r = server_ask(s, "KEYS *");
+    redisReply *r = server_command(s, "KEYS *");
     size_t n = 0;
 
     for (size_t i = 0; i < r->elements; i++) {

@@ -278,7 +278,7 @@ static void invalid_names_are_rejected_locally(void **state)
     memset(longest, 'k', sizeof longest);
     EXPECT_RESULT(pawl_lock_acquire(client, longest, PAWL_KEY_MAX, &opts, &lock), 0);
     EXPECT_RESULT(release_and_free(lock), 0);
-    server_forget_calls(s);
+    server_reset_stats(s);
     EXPECT_RESULT(pawl_lock_acquire(client, longest, PAWL_KEY_MAX + 1, &opts, &lock), PAWL_EKEY);
     EXPECT_RESULT(pawl_lock_acquire(client, huge, 10 << 20, &opts, &lock), PAWL_EKEY);
     EXPECT_RESULT(pawl_lock_acquire(client, "", 0, &opts, &lock), PAWL_EKEY);

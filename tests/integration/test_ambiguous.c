@@ -257,7 +257,7 @@ static void killed_client_leaves_no_key_without_expiry(void **state)
         struct child *holder = holder_start(relay_url(relay), NULL);
 
         child_expect(holder, "open PAWL_OK", 5000);
-        child_say(holder, "churn job 500\n");
+        child_send(holder, "churn job 500\n");
         pause_ms(30 + rand_r(&seed) % 60);
         child_free(holder); /* SIGKILL */
         assert_int_equal(keys_without_ttl(s), 0);

@@ -202,7 +202,7 @@ static void backward_step_does_not_prolong_dead_holder(void **state)
     b = open_client(sh.server->url, NULL);
     holder = holder_start(sh.server->url, NULL);
     child_expect(holder, "open PAWL_OK", 5000);
-    child_say(holder, "take job 1000 0\n");
+    child_send(holder, "take job 1000 0\n");
     token = strtoull(child_expect(holder, "took PAWL_OK", 5000) + 13, NULL, 10);
     child_free(holder); /* killed */
     shift(&sh, -HOUR_NS);

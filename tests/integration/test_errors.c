@@ -45,9 +45,9 @@ static void server_errors_map_to_result_codes(void **state)
         struct pawl_client *client = open_client(relay_url(relay), NULL);
         int rc;
 
-        relay_answer(relay, "EVAL", rows[i].text, 2);
+        relay_inject_reply(relay, "EVAL", rows[i].text, 2);
         rc = acquire_fails(client, "job", 1000, 0);
-        relay_answer(relay, "EVAL", "", 0);
+        relay_inject_reply(relay, "EVAL", "", 0);
         EXPECT_RESULT(rc, rows[i].result);
         assert_int_equal(pawl_result_class(rc), rows[i].class);
         assert_int_equal(server_int(s, "EXISTS job"), 0);
@@ -108,9 +108,9 @@ static void transient_errors_are_retried(void **state)
     for (size_t i = 0; i < N_OF(texts); i++) {
         struct pawl_client *client = open_client(relay_url(relay), NULL);
 
-        relay_answer(relay, "EVAL", texts[i], 2);
+        relay_inject_reply(relay, "EVAL", texts[i], 2);
         EXPECT_RESULT(release_and_free(acquire_ok(client, "job", 1000, slack_ms(5000))), 0);
-        relay_answer(relay, "EVAL", "", 0);
+        relay_inject_reply(relay, "EVAL", "", 0);
         pawl_client_close(client);
     }
     relay_free(relay);
@@ -123,15 +123,15 @@ static void script_error_is_indeterminate(void **state)
     struct pawl_client *client = open_client(relay_url(relay), NULL);
     int rc;
 
-    relay_answer(relay, "EVAL",
-                 "-OOM command not allowed when used memory > 'maxmemory'. script: "
-                 "0123456789abcdef0123456789abcdef01234567, on @user_script:31.\r\n",
-                 100);
+    relay_inject_reply(relay, "EVAL",
+                       "-OOM command not allowed when used memory > 'maxmemory'. script: "
+                       "0123456789abcdef0123456789abcdef01234567, on @user_script:31.\r\n",
+                       100);
     rc = pawl_force_release(client, "job", 3, 0, 0);
     EXPECT_RESULT(rc, PAWL_EPARTIAL);
     assert_int_equal(pawl_result_class(rc), PAWL_CLASS_INDETERMINATE);
     rc = acquire_fails(client, "job", 1000, 300); /* retried until the timeout */
-    relay_answer(relay, "EVAL", "", 0);
+    relay_inject_reply(relay, "EVAL", "", 0);
     EXPECT_RESULT(rc, PAWL_EPARTIAL);
     pawl_client_close(client);
     relay_free(relay);

@@ -209,7 +209,7 @@ static void fork_during_close_does_not_affect_parent(void **state)
 
 static int connections(struct server *s, const char *name)
 {
-    redisReply *r = server_ask(s, "CLIENT LIST");
+    redisReply *r = server_command(s, "CLIENT LIST");
     const char *at = r->str;
     int n = 0;
 

@@ -18,7 +18,7 @@ static long long n_queued(struct server *s, const char *key)
 
 static long long connections(struct server *s)
 {
-    redisReply *r = server_ask(s, "INFO stats");
+    redisReply *r = server_command(s, "INFO stats");
     const char *at = strstr(r->str, "total_connections_received:");
     long long n = at == NULL ? 0 : strtoll(strchr(at, ':') + 1, NULL, 10);
 
@@ -220,7 +220,7 @@ static void reconnects_are_jittered(void **state)
     open_all(clients, s->url);
     server_kill(s);
     pause_ms(1500);
-    server_begin(s);
+    server_relaunch(s);
     share = largest_share(s, connections, 2500, 20, &total);
     print_message("%lld connections, at most %.0f %% of them in 20 ms\n", total, share * 100);
     assert_true(total >= N / 2);

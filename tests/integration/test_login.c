@@ -166,7 +166,7 @@ static void rotated_password_is_read_again(void **state)
     server_do(s, "CONFIG SET requirepass new-secret");
     assert_int_equal(server_drop_clients(s, "rotated") > 0, 1);
     pause_ms(200);
-    server_forget_calls(s);
+    server_reset_stats(s);
     pause_ms(1000);
     calls = server_calls(s, "auth") + server_calls(s, "hello");
     assert_in_range(calls, 0, 25);
@@ -428,7 +428,7 @@ static void old_server_is_refused(void **state)
 {
     struct server *s = *state;
     struct relay *relay = relay_start(s->socket);
-    redisReply *info = server_ask(s, "INFO server");
+    redisReply *info = server_command(s, "INFO server");
     const char *version = strstr(info->str, "redis_version:");
     char now[] = "redis_version:?";
 

@@ -162,7 +162,7 @@ static void foreign_owner_is_reported_once_even_after_an_error(void **state)
     struct watched w;
 
     watch(&w, relay_url(relay), 900);
-    relay_answer(relay, "EVAL", "-LOADING Redis is loading the dataset in memory\r\n", 1);
+    relay_inject_reply(relay, "EVAL", "-LOADING Redis is loading the dataset in memory\r\n", 1);
     server_do(s, "DEL job");
     next = acquire_ok(b, "job", 900, 0);
     expect_loss(&w, PAWL_LOST_TAKEN, 3000);
@@ -285,14 +285,14 @@ static void first_check_after_pause_reports_loss(void **state)
     struct pawl_lock *next;
 
     child_expect(holder, "open PAWL_OK", 5000);
-    child_say(holder, "take job 900 0\n");
+    child_send(holder, "take job 900 0\n");
     child_expect(holder, "took PAWL_OK", 5000);
     child_pause(holder);
     next = acquire_ok(b, "job", 30000, 10000);
-    child_say(holder, "check\n"); /* its first action after resuming */
+    child_send(holder, "check\n"); /* its first action after resuming */
     child_resume(holder);
     child_expect(holder, "check PAWL_LOST_", 3000);
-    child_say(holder, "check\nrelease\n");
+    child_send(holder, "check\nrelease\n");
     child_expect(holder, "check PAWL_LOST_", 3000);
     child_expect(holder, "released PAWL_LOST_", 3000);
     EXPECT_RESULT(pawl_lock_check(next), 0);
@@ -313,10 +313,10 @@ static void grant_read_after_expiry_is_discarded(void **state)
     struct pawl_lock *next;
 
     child_expect(holder, "open PAWL_OK", 5000);
-    child_say(holder, "take warm 900 5000\n");
+    child_send(holder, "take warm 900 5000\n");
     child_expect(holder, "took PAWL_OK", 5000);
     relay_hold(relay, RELAY_DOWN, true);
-    child_say(holder, "take job 600 3000\n");
+    child_send(holder, "take job 600 3000\n");
     EVENTUALLY(3000, exists(s, "job"));
     child_pause(holder);
     relay_hold(relay, RELAY_DOWN, false);

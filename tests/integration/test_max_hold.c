@@ -269,7 +269,7 @@ static void reentry_does_not_extend_max_hold(void **state)
 
 static long long n_expired(struct server *s)
 {
-    redisReply *r = server_ask(s, "INFO stats");
+    redisReply *r = server_command(s, "INFO stats");
     const char *at = strstr(r->str, "expired_keys:");
     long long n = at == NULL ? -1 : strtoll(strchr(at, ':') + 1, NULL, 10);
 

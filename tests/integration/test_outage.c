@@ -141,7 +141,7 @@ static void timeout_applies_after_connection_loss(void **state)
             relay_drop(relay, RELAY_DOWN, true);
         expect_unavailable(client, kind == 0 ? "stopped" : kind == 1 ? "frozen" : "black hole");
         if (kind == 0)
-            server_begin(s);
+            server_relaunch(s);
         else if (kind == 1)
             server_resume(s);
         else

@@ -242,7 +242,7 @@ static void extend_that_cannot_be_sent_leaves_the_lease_as_before(void **state)
     EXPECT_RESULT(pawl_lock_extend(lock, 200), PAWL_ECONNECT);
     ALWAYS(400, pawl_lock_check(lock) == 0);
     assert_true(pawl_lock_remaining_ms(lock) > 5000);
-    server_begin(s);
+    server_relaunch(s);
     pawl_lock_free(lock);
     pawl_client_close(client);
 }

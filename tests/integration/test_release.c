@@ -90,7 +90,7 @@ static void late_release_sends_at_most_one_request(void **state)
     opts.flags = PAWL_NO_RENEW;
     lock = acquire_with(client, "job", &opts);
     EVENTUALLY(2000, !exists(s, "job"));
-    server_forget_calls(s);
+    server_reset_stats(s);
     start_ms = now_ms();
     EXPECT_RESULT(pawl_lock_release(lock), PAWL_LOST_EXPIRED);
     assert_true(now_ms() - start_ms < slack_ms(300));
@@ -132,7 +132,7 @@ static void failed_release_does_not_block_other_threads(void **state)
         rc = pawl_lock_release(lock);
         EXPECT_RESULT(rc, PAWL_LOST_EXPIRED);
         if (stopped)
-            server_begin(s);
+            server_relaunch(s);
         pthread_create(&thread, NULL, take_in_thread, &taker);
         pthread_join(thread, NULL);
         EXPECT_RESULT(taker.result, 0);
@@ -211,7 +211,7 @@ static void release_after_data_loss_reports_lost(void **state)
     EXPECT_RESULT(pawl_lock_release_async(lock, on_done, &done), 0);
     dispatch_for(client, 200);
     assert_int_equal(done.n, 0);
-    server_begin(s);
+    server_relaunch(s);
     await_done(client, &done, 10000);
     EXPECT_RESULT(done.result, PAWL_LOST_TAKEN);
     pawl_lock_free(lock);
@@ -286,7 +286,7 @@ static struct server *start_that_cannot_save(void)
 
 static bool save_fails(struct server *s)
 {
-    redisReply *r = server_ask(s, "INFO persistence");
+    redisReply *r = server_command(s, "INFO persistence");
     bool fails = strstr(r->str, "rdb_last_bgsave_status:err") != NULL;
 
     freeReplyObject(r);

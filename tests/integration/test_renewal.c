@@ -303,7 +303,7 @@ static void renewals_are_batched(void **state)
         snprintf(key, sizeof key, "job%d", i);
         locks[i] = acquire_ok(client, key, 6000, 0);
     }
-    server_forget_calls(s);
+    server_reset_stats(s);
     EVENTUALLY(8000, renewals(client) >= 200);
     calls = server_calls(s, "evalsha") + server_calls(s, "eval");
     assert_in_range(calls, 1, 70);

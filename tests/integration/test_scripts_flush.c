@@ -256,7 +256,7 @@ static void crashed_waiters_leave_nothing_for_long(void **state)
     for (int i = 0; i < 3; i++) {
         waiters[i] = holder_start(s->url, NULL);
         child_expect(waiters[i], "open PAWL_OK", 5000);
-        child_say(waiters[i], "take job 20000 20000\n");
+        child_send(waiters[i], "take job 20000 20000\n");
     }
     EVENTUALLY(5000, leftovers(s) == 2);
     pause_ms(300);

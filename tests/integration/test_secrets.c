@@ -81,7 +81,7 @@ static void password_of_a_helper_is_not_in_its_command_line(void **state)
 
     (void)state;
     child_expect(holder, "open PAWL_OK", 5000);
-    child_say(holder, "take job 5000 2000\n");
+    child_send(holder, "take job 5000 2000\n");
     child_expect(holder, "took PAWL_OK", 5000);
     snprintf(path, sizeof path, "/proc/%d/cmdline", (int)holder->pid);
     line = read_file(path, &len);
@@ -96,7 +96,7 @@ static void password_of_a_helper_is_not_in_its_command_line(void **state)
 /* The hold id of a lock: the field that begins with @h. */
 static char *hold_id(struct server *s, const char *key)
 {
-    redisReply *r = server_ask(s, "HKEYS %s", key);
+    redisReply *r = server_command(s, "HKEYS %s", key);
     char *id = NULL;
 
     for (size_t i = 0; i < r->elements && id == NULL; i++)
@@ -181,7 +181,7 @@ static void each_failed_renewal_is_one_line(void **state)
     opts.log_arg = &logs;
     client = open_client(relay_url(relay), &opts);
     lock = acquire_ok(client, "job", 1500, 0);
-    relay_answer(relay, "EVAL", "-LOADING Redis is loading the dataset in memory\r\n", 1);
+    relay_inject_reply(relay, "EVAL", "-LOADING Redis is loading the dataset in memory\r\n", 1);
     EVENTUALLY(3000, log_buffer_has(&logs, "renewal of"));
     assert_true(log_buffer_has(&logs, "ms left"));
     assert_true(log_buffer_has(&logs, "failed"));

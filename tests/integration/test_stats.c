@@ -62,7 +62,7 @@ static void statistics_count_failures_and_reconnects(void **state)
     assert_int_equal(st.failed, 1);
     assert_true(st.failed_renewals > 0);
     assert_int_equal(st.held, 0);
-    server_begin(s);
+    server_relaunch(s);
     EVENTUALLY(5000, pawl_client_ready(client, 0) == 0);
     EXPECT_RESULT(release_and_free(acquire_ok(client, "other", 1000, 5000)), 0);
     assert_int_equal(stats_of(client).connects, 2);

@@ -392,7 +392,7 @@ static void exit_with_an_open_client_is_harmless(void **state)
     for (int i = 0; i < 60; i++) {
         struct child *holder = holder_start(url, NULL);
 
-        child_say(holder, "exit %d\n", i % 30);
+        child_send(holder, "exit %d\n", i % 30);
         assert_int_equal(child_end(holder, 5000), 0);
         child_free(holder);
     }

@@ -12,7 +12,7 @@ BUILD = os.environ.get("PAWL_BUILD") or os.path.join(SOURCE, "build")
 # a program with several threads.
 DIES_WITH_PARENT = ["setpriv", "--pdeathsig", "KILL"]
 # Default timeout, in seconds, for events that a test waits for.
-PATIENCE = float(os.environ.get("PAWL_TEST_PATIENCE", "20"))
+TIMEOUT_S = float(os.environ.get("PAWL_TEST_TIMEOUT_S", "20"))
 
 
 def die_with_parent():
@@ -24,13 +24,13 @@ def die_with_parent():
 
 def await_true(condition, what, seconds=None):
     """Poll condition() and return its first true value. Fail after the timeout."""
-    end = time.monotonic() + (seconds or PATIENCE)
+    end = time.monotonic() + (seconds or TIMEOUT_S)
     while True:
         value = condition()
         if value:
             return value
         if time.monotonic() > end:
-            raise AssertionError(f"not within {seconds or PATIENCE:g} s: {what}")
+            raise AssertionError(f"not within {seconds or TIMEOUT_S:g} s: {what}")
         time.sleep(0.005)
 
 

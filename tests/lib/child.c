@@ -44,7 +44,7 @@ struct child *child_start(const char *const argv[], const char *env)
     return c;
 }
 
-void child_say(struct child *c, const char *format, ...)
+void child_send(struct child *c, const char *format, ...)
 {
     char text[512];
     va_list args;
@@ -71,7 +71,7 @@ static bool next_line(struct child *c)
     return true;
 }
 
-const char *child_hear(struct child *c, const char *start, int64_t ms)
+const char *child_read_line(struct child *c, const char *start, int64_t ms)
 {
     int64_t end_ms = now_ms() + slack_ms(ms);
 
@@ -96,7 +96,7 @@ const char *child_hear(struct child *c, const char *start, int64_t ms)
 
 const char *child_expect(struct child *c, const char *start, int64_t ms)
 {
-    const char *line = child_hear(c, start, ms);
+    const char *line = child_read_line(c, start, ms);
 
     if (line == NULL)
         fail_msg("the helper did not print '%s'; last line: '%s'", start, c->line);

@@ -48,7 +48,7 @@ void relay_refuse(struct relay *r, bool on);
 void relay_ignore(struct relay *r, bool on);
 /* Intercepts the next @times requests that contain @part and replies with @text. Use it only for
  * errors that a real server cannot be made to produce. */
-void relay_answer(struct relay *r, const char *part, const char *text, int times);
+void relay_inject_reply(struct relay *r, const char *part, const char *text, int times);
 /* Replaces @from with @to in replies. Both must have the same length. */
 void relay_replace(struct relay *r, const char *from, const char *to);
 

@@ -199,7 +199,7 @@ void relay_ignore(struct relay *r, bool on)
     unlock(r);
 }
 
-void relay_answer(struct relay *r, const char *part, const char *text, int times)
+void relay_inject_reply(struct relay *r, const char *part, const char *text, int times)
 {
     pthread_mutex_lock(&r->mu);
     snprintf(r->inject_match, sizeof r->inject_match, "%s", part);

@@ -175,7 +175,7 @@ static bool has_exited(struct server *s)
     return true;
 }
 
-void server_begin(struct server *s)
+void server_relaunch(struct server *s)
 {
     const char *program = server_program();
     int64_t end_ms = now_ms() + slack_ms(20000);
@@ -227,7 +227,7 @@ struct server *server_start(const struct server_options *opts)
     s->next = all_servers;
     all_servers = s;
     write_config(s);
-    server_begin(s);
+    server_relaunch(s);
     return s;
 }
 
@@ -246,7 +246,7 @@ void server_kill(struct server *s)
 void server_restart(struct server *s)
 {
     server_kill(s);
-    server_begin(s);
+    server_relaunch(s);
 }
 
 void server_free(struct server *s)
@@ -308,7 +308,7 @@ static redisReply *run_command(struct server *s, const char *format, va_list arg
     return r;
 }
 
-redisReply *server_ask(struct server *s, const char *format, ...)
+redisReply *server_command(struct server *s, const char *format, ...)
 {
     va_list args;
     redisReply *r;
@@ -365,7 +365,7 @@ const char *server_text(struct server *s, char *buf, size_t len, const char *for
 
 long long server_calls(struct server *s, const char *command)
 {
-    redisReply *r = server_ask(s, "INFO commandstats");
+    redisReply *r = server_command(s, "INFO commandstats");
     char key[64];
     const char *at;
     long long n = 0;
@@ -378,14 +378,14 @@ long long server_calls(struct server *s, const char *command)
     return n;
 }
 
-void server_forget_calls(struct server *s)
+void server_reset_stats(struct server *s)
 {
     server_do(s, "CONFIG RESETSTAT");
 }
 
 int server_drop_clients(struct server *s, const char *name)
 {
-    redisReply *r = server_ask(s, "CLIENT LIST");
+    redisReply *r = server_command(s, "CLIENT LIST");
     char *rest = NULL;
     int n = 0;
 

@@ -39,26 +39,27 @@ struct server *server_start(const struct server_options *opts);
 /* Kills it and removes its folder. NULL is allowed. */
 void server_free(struct server *s);
 
-void server_kill(struct server *s);    /* SIGKILL; the data folder stays */
-void server_restart(struct server *s); /* kills it if it runs; same addresses */
-void server_begin(struct server *s);   /* starts a killed one again */
-void server_pause(struct server *s);   /* sends SIGSTOP and waits until stopped */
-void server_resume(struct server *s);  /* SIGCONT */
+void server_kill(struct server *s);     /* SIGKILL; the data folder stays */
+void server_restart(struct server *s);  /* kills it if it runs; same addresses */
+void server_relaunch(struct server *s); /* starts a killed one again */
+void server_pause(struct server *s);    /* sends SIGSTOP and waits until stopped */
+void server_resume(struct server *s);   /* SIGCONT */
 
 /* Run a command on the admin connection, reconnecting if needed. @format is as for
  * redisCommand(). */
-redisReply *server_ask(struct server *s, const char *format, ...); /* free with freeReplyObject */
-void server_do(struct server *s, const char *format, ...);         /* an error reply fails */
-long long server_int(struct server *s, const char *format, ...);   /* integer or number text */
+redisReply *server_command(struct server *s, const char *format,
+                           ...);                                 /* free with freeReplyObject */
+void server_do(struct server *s, const char *format, ...);       /* an error reply fails */
+long long server_int(struct server *s, const char *format, ...); /* integer or number text */
 /* Writes the reply as text ("" for nil) and returns @buf. */
 const char *server_text(struct server *s, char *buf, size_t len, const char *format, ...);
 
 /* Opens a new authenticated connection. */
 redisContext *server_connect(const struct server *s);
 
-/* How often @command was called since the last server_forget_calls(). */
+/* How often @command was called since the last server_reset_stats(). */
 long long server_calls(struct server *s, const char *command);
-void server_forget_calls(struct server *s);
+void server_reset_stats(struct server *s);
 
 /* Kills the connections whose client name contains @name. Returns their number. */
 int server_drop_clients(struct server *s, const char *name);

@@ -84,7 +84,7 @@ int64_t starved_ms(void)
     return total_ms - begin_ms;
 }
 
-void patience_begin(void)
+void starved_reset(void)
 {
     begin_ms += starved_ms();
 }

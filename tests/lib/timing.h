@@ -12,7 +12,7 @@ void pause_ms(int64_t ms);
 
 /* Time that this process and its children have spent waiting for a CPU since the last reset. */
 int64_t starved_ms(void);
-void patience_begin(void);
+void starved_reset(void);
 
 /* Adjusts a timeout or upper bound for a slow machine: scales @ms under PAWL_SANITIZE and adds
  * starved_ms(). */

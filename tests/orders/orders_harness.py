@@ -8,7 +8,7 @@ import re
 import socket
 from pathlib import Path
 
-from cases import BUILD, PATIENCE, await_true
+from cases import BUILD, TIMEOUT_S, await_true
 from stores.base import Member, free_port
 
 PROGRAM = os.environ.get("PAWL_ORDERS") or os.path.join(BUILD, "examples/orders/pawl-orders")
@@ -50,7 +50,7 @@ class Instance(Member):
         return self.log.read_text("utf-8", "replace")
 
     def request(self, method, path, body=None, headers=JSON):
-        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=PATIENCE)
+        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=TIMEOUT_S)
         with contextlib.closing(connection):
             connection.request(method, path, body, headers)
             response = connection.getresponse()
@@ -60,7 +60,7 @@ class Instance(Member):
         return self.request("GET", path)
 
     def send_raw(self, text):
-        connection = socket.create_connection(("127.0.0.1", self.port), PATIENCE)
+        connection = socket.create_connection(("127.0.0.1", self.port), TIMEOUT_S)
         connection.sendall(text.encode())
         return connection
 

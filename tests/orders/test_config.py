@@ -3,13 +3,13 @@ import os
 import subprocess
 from pathlib import Path
 
-from cases import PATIENCE
+from cases import TIMEOUT_S
 from orders_harness import PROGRAM
 
 
 def run(*args, **env):
     return subprocess.run([PROGRAM, *args], env={**os.environ, **env}, text=True, check=False,
-                          stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=PATIENCE)
+                          stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=TIMEOUT_S)
 
 
 def test_arguments_override_the_environment_and_the_file(tmp_path):

@@ -49,7 +49,7 @@ class Store:
         return self.ca_file if url.startswith("rediss:") else ""
 
     def execute(self, *words):
-        with self.server.client(timeout=cases.PATIENCE) as client:
+        with self.server.client(timeout=cases.TIMEOUT_S) as client:
             return client.command(*words)
 
     def is_ready(self):
@@ -126,7 +126,7 @@ class Client:
         """Stop the process and return its exit code."""
         self.process.stdin.close()
         self.process.stdout.close()
-        return self.process.wait(cases.PATIENCE)
+        return self.process.wait(cases.TIMEOUT_S)
 
 
 class Customers:
@@ -157,7 +157,7 @@ class Customers:
         for n, order in enumerate(self.order_ids(i)):
             if n % 20 == 0:
                 connection = http.client.HTTPConnection("127.0.0.1", self.port,
-                                                        timeout=2 * cases.PATIENCE)
+                                                        timeout=2 * cases.TIMEOUT_S)
             body = json.dumps({"orderId": order, "userId": f"u{i}"})
             while not self.send(connection, body) and not self.stop.wait(0.5):
                 pass

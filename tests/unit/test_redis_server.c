@@ -713,7 +713,7 @@ static void only_crossslot_restricts_batches(void **state)
     fixture_init(&fx);
     fixture_open(&fx, relay_url(relay));
     for (size_t i = 0; i < 2; i++) {
-        relay_answer(relay, "batch-a", errors[i], 1);
+        relay_inject_reply(relay, "batch-a", errors[i], 1);
         assert_int_equal(call_run(&fx, call_init(&call, PAWLI_OP_ACQUIRE, key, ID1)), PAWL_ESERVER);
         assert_int_equal(pawli_node_one_slot(fx.node), i == 1);
     }

@@ -17,7 +17,7 @@ import unittest
 sys.path.append(os.path.realpath(os.path.join(__file__, "../../lib")))
 
 import cases  # noqa: E402
-from cases import BUILD, PATIENCE, await_true  # noqa: E402
+from cases import BUILD, TIMEOUT_S, await_true  # noqa: E402
 from redis_server import RedisServer, free_port  # noqa: E402,F401
 
 ACTOR = os.path.join(BUILD, "tests", "waiting", "actor")
@@ -98,7 +98,7 @@ class Actor:
 
     def wait(self, kind, name=None, n=1, limit=None):
         """Wait for the n-th event with this kind and name, and return it."""
-        end = time.monotonic() + (limit or PATIENCE)
+        end = time.monotonic() + (limit or TIMEOUT_S)
         with self.changed:
             while True:
                 found = [event for event in self.events
