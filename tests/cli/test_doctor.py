@@ -34,7 +34,8 @@ def test_safe_server_passes():
         assert done.code == 0 and "all checks passed" in done.out and "\x1b" not in done.out, done
         assert levels(diagnose(redis, "--read-only", code=0))["permissions"] == "not-permitted"
         assert diagnose(redis, "--production", code=0)
-        assert levels(diagnose(redis, "--production", "--read-only", code=1))["permissions"] == "warn"
+        strict = diagnose(redis, "--production", "--read-only", code=1)
+        assert levels(strict)["permissions"] == "warn"
 
 
 def test_unsafe_settings_are_reported():

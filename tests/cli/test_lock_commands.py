@@ -175,7 +175,7 @@ def test_short_lease_is_reported_late_before_it_expires():
                                    "1900ms", "k") as hold:
         await_true(lambda: redis("EXISTS", "k") == 1, "held")
         hold.send_signal(signal.SIGSTOP)
-        found = await_true(lambda: {row["verdict"] for row in rows(redis)} - {"fine"}, "a diagnosis")
+        found = await_true(lambda: {row["verdict"] for row in rows(redis)} - {"fine"}, "a verdict")
         assert found == {"late"}
 
 

@@ -199,7 +199,8 @@ internal sealed partial class Tests
             }).ToList();
             Thread.Sleep(round);
             provider.Dispose();
-            callers.ForEach(caller => Throws<ObjectDisposedException>(caller.WaitAsync(TestTimeout)));
+            callers.ForEach(caller =>
+                Throws<ObjectDisposedException>(caller.WaitAsync(TestTimeout)));
         }
     }
 

@@ -63,7 +63,7 @@ end
 if ttl_ms == NO_KEY or freed then
   -- The lock is free but has a queue. Waiters go first, unless this request barges.
   --@import remaining_pause_ms, serve_queue, confirm_hold
-  -- Handoffs pause while a Redisson waiter has its turn.
+  -- Handoffs pause briefly after a release so that Redisson waiters can compete.
   local pause_ms = not barging and remaining_pause_ms(queue, now_us)
   local outcome = pause_ms and RESERVED or NO_WAITER
   if not (barging or pause_ms) then
