@@ -208,7 +208,7 @@ def test_waiter_that_becomes_a_reader_stays_behind_the_writer(etcd, start):
     reader = start(etcd.url, *owner, "--shared", "--lease", "3s")
     await_true(lambda: entries(etcd)[2]["version"] > 1, "the reader joins the entry")
     writer.terminate()
-    writer.wait(PATIENCE)
+    writer.wait(TIMEOUT_S)
     version = entries(etcd)[2]["version"]
     await_true(lambda: entries(etcd)[2]["version"] > version, "the reader sees the change")
     assert not reader.has_started(0.5)
