@@ -667,6 +667,7 @@ int pawl_lock_extend(struct pawl_lock *lock, int64_t lease_ms);
  * Serialize a hold so that it can move to another process.
  *
  * Export it, call pawl_lock_detach(), and call pawl_lock_attach() there before the lease expires.
+ * On Redlock it must be the client's only hold of the lock until it is detached (PAWL_ENOTSUP).
  *
  * @param[out] text Receives one opaque line. It allows releasing the hold, so do not log it.
  * @param size      Size of text in bytes, at least PAWL_EXPORT_SIZE.

@@ -191,6 +191,8 @@ static int attach_handle(const struct hold *h, struct pawl_lock **ret_lock)
     if (h->args.owner == NULL || strcmp(h->args.owner, pawl_owner_text(h->acquire.owner)) == 0)
         return PAWL_NOT_OWNER;
     o.flags = PAWL_NO_RENEW;
+    if (ret_lock == NULL) /* On Redlock, the re-entry may have extended another majority. */
+        o.lease_ms = pawl_lock_lease_ms(h->lock);
     return pawl_lock_attach(h->acquire.client, h->args.key, strlen(h->args.key), h->args.owner, &o,
                             ret_lock);
 }

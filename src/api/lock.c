@@ -479,6 +479,8 @@ int pawl_lock_export(struct pawl_lock *lock, char *text, size_t size)
         rc = pawli_lock_require(lock, PAWL_CAP_ATTACH, "moving a hold between processes");
     if (rc != 0)
         return rc;
+    if (!pawli_lease_mark_exported(lock->lease))
+        return pawli_fail_text(PAWL_ENOTSUP, PAWLI_EXPORT_RULE);
     exported = (struct pawli_export){ .token = lock->lease->token,
                                       .lease_ms = lock->settings.lease_ms,
                                       .mode = lock->hold.mode,
@@ -541,7 +543,7 @@ int pawl_lock_attach(struct pawl_client *client, const void *key, size_t key_len
     if (ret_lock == NULL) /* renew only: the hold keeps its id, so the text stays valid */
         memcpy(lock->hold.id, exported.hold_id, sizeof lock->hold.id);
     rc = run_acquire(lock);
-    if (rc != 0) {
+    if (rc != 0 || lock->lease == NULL) {
         pawli_lock_unref(lock);
         return rc;
     }

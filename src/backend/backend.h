@@ -36,6 +36,9 @@ struct pawli_store {
     unsigned capabilities; /* PAWL_CAP_*; the engine rejects calls that need a missing one */
     size_t hold_size;      /* of the backend's struct that begins with struct pawli_hold */
     int64_t max_lease_ms;  /* set by recovery_period; the engine requests no more. 0: no limit */
+    /* The deadline of a lease may rely on servers that have only one of its holds. A hold that
+     * another client can release must then have its lease to itself. */
+    bool exports_alone;
 };
 
 /* What the engine provides to a store. Valid until close returns. */

@@ -262,6 +262,10 @@ static int accept_grant(struct pawl_lock *lock, int result, const struct pawli_g
     int rc = PAWL_ECLOSED;
 
     lock->state = PAWLI_HOLD_GRANTED;
+    if (lock->client->store->exports_alone && strcmp(lock->exported_id, lock->hold.id) == 0) {
+        detach_hold(lock); /* it was only renewed and is still exported, so it joins no lease */
+        return result;
+    }
     if (grant->lease_ms > 0)
         lock->lease_ms = grant->lease_ms;
     if (!lock->client->draining)
@@ -289,7 +293,8 @@ static void end_acquire(struct pawl_lock *lock, int result, const char *detail)
 {
     if (result != 0 && lock->lease != NULL)
         roll_back(lock, false); /* the parts that were granted */
-    if (!pawli_operation_finish(&lock->acquire_op, result, detail) && result == 0)
+    if (!pawli_operation_finish(&lock->acquire_op, result, detail) && result == 0 &&
+        lock->lease != NULL)
         roll_back(lock, is_attach(lock)); /* the caller canceled or timed out */
     pawli_operation_unref(&lock->acquire_op);
 }
@@ -326,6 +331,8 @@ static void on_acquired(struct pawli_hold *hold, int result, const struct pawli_
     lock->state = PAWLI_HOLD_ENDING;
     if (grant != NULL)
         result = accept_grant(lock, result, grant);
+    if (grant != NULL && result == PAWL_ENOTSUP)
+        detail = PAWLI_EXPORT_RULE;
     if (result == PAWL_EINDETERMINATE && started_too_late(lock))
         result = PAWL_TIMEOUT;
     if (!is_attach(lock))

@@ -8,6 +8,7 @@
 #include "util/event_fd.h"
 #include "util/printable.h"
 
+#define SHARING_EXPORTED 0x80000000u
 #define RENEWAL_GRID_MAX_NS (100 * PAWLI_NS_PER_MS)
 
 #define LOAD_RELAXED(member) atomic_load_explicit(&(member), memory_order_relaxed)
@@ -463,6 +464,28 @@ void pawli_lease_extended(struct pawli_lease *lease, int64_t sent_ns, int64_t tt
     lease_step(lease, event);
 }
 
+bool pawli_lease_mark_exported(struct pawli_lease *lease)
+{
+    unsigned sharing = 1;
+
+    return !lease->exports_alone ||
+           atomic_compare_exchange_strong(&lease->sharing, &sharing, 1 | SHARING_EXPORTED) ||
+           (sharing & SHARING_EXPORTED) != 0;
+}
+
+/* Counts one more handle. Returns false if that would break PAWLI_EXPORT_RULE. */
+static bool share_lease(struct pawli_lease *lease, const struct pawl_lock *lock)
+{
+    if ((atomic_fetch_add(&lease->sharing, 1) & SHARING_EXPORTED) == 0)
+        return true;
+    if (strcmp(lock->exported_id, lock_at(lease->holds.next)->hold.id) == 0) {
+        atomic_fetch_and(&lease->sharing, ~SHARING_EXPORTED); /* this attach used up the text */
+        return true;
+    }
+    atomic_fetch_sub(&lease->sharing, 1);
+    return false;
+}
+
 /* The new lease has no references. A live lease always has a handle, which keeps it allocated. */
 static struct pawli_lease *lease_new(const struct pawl_lock *lock, const struct pawli_grant *grant,
                                      int64_t max_hold_ms)
@@ -477,6 +500,8 @@ static struct pawli_lease *lease_new(const struct pawl_lock *lock, const struct 
     }
     *lease = (struct pawli_lease){ .client = client,
                                    .token = grant->token,
+                                   .exports_alone = client->store->exports_alone,
+                                   .sharing = 1,
                                    .granted_ns = grant->sent_ns,
                                    .timer.fire = on_timer,
                                    .wake.run = on_wake };
@@ -521,6 +546,8 @@ int pawli_lease_join(struct pawl_lock *lock, const struct pawli_grant *grant, in
     struct pawli_lease *lease = pawli_lease_find(lock);
 
     if (lease != NULL && lease->token == grant->token) {
+        if (lease->exports_alone && !share_lease(lease, lock))
+            return PAWL_ENOTSUP;
         add_handle(lease, lock, grant->hold_count);
         if (lease->fsm.state == PAWLI_LEASE_EXPIRING)
             notify_handle(lock, PAWL_EVENT_EXPIRING, PAWL_EXPIRING);
@@ -545,6 +572,8 @@ void pawli_lease_leave(struct pawl_lock *lock)
         event.kind = PAWLI_LEASE_RELEASE;
     lease_step(lock->lease, event); /* first, so that a pending loss still reaches this handle */
     pawli_list_remove(&lock->hold.link);
+    if (lock->lease->exports_alone)
+        atomic_fetch_sub(&lock->lease->sharing, 1);
     pawli_lock_unref(lock);
 }
 

@@ -64,6 +64,8 @@ struct pawli_lease {
     struct pawli_name *name;
     struct pawl_owner *owner;
     uint64_t token;
+    bool exports_alone;  /* see struct pawli_store */
+    atomic_uint sharing; /* with exports_alone: the number of handles, and SHARING_EXPORTED */
 
     /* Read by pawl_lock_check() on any thread, without a mutex. */
     _Atomic int64_t valid_until_ns;
@@ -103,6 +105,10 @@ static inline struct pawl_lock *pawli_lock_of(struct pawli_hold *hold)
 struct pawl_lock *pawli_lock_ref(struct pawl_lock *lock);
 void pawli_lock_unref(struct pawl_lock *lock);
 void pawli_lock_signal_fd(struct pawl_lock *lock);
+#define PAWLI_EXPORT_RULE                                                                          \
+    "on this store, an exported hold must be the client's only hold of its lock"
+/* Call before exporting a hold. Returns false if that would break PAWLI_EXPORT_RULE. */
+bool pawli_lease_mark_exported(struct pawli_lease *lease);
 /* Like pawli_client_require(), for a feature that also needs a lock with a single key. */
 int pawli_lock_require(const struct pawl_lock *lock, unsigned capability, const char *feature);
 
@@ -121,8 +127,8 @@ static inline bool pawli_lease_is_live(const struct pawli_lease *lease)
 
 /* The live lease with the name and owner of this handle, or NULL. */
 struct pawli_lease *pawli_lease_find(const struct pawl_lock *lock);
-/* Adds a granted handle to its lease. max_hold_ms applies if the lease is new. Returns 0 or
- * PAWL_ENOMEM. */
+/* Adds a granted handle to its lease. max_hold_ms applies if the lease is new. Returns 0,
+ * PAWL_ENOMEM, or PAWL_ENOTSUP for PAWLI_EXPORT_RULE. */
 int pawli_lease_join(struct pawl_lock *lock, const struct pawli_grant *grant, int64_t max_hold_ms);
 /* Removes a handle from its lease. The lease ends with its last handle. */
 void pawli_lease_leave(struct pawl_lock *lock);

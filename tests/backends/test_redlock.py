@@ -174,6 +174,24 @@ def test_renewal_does_not_rely_on_the_hold_of_another_process(redlock, actor):
     await_true(lambda: inner.query("check", "inner")[1] == "PAWL_LOST_UNREACHABLE", "the loss")
 
 
+def test_shared_owner_keeps_the_lock_on_its_own_majority(redlock, actor):
+    outer = actor(redlock.url)
+    outer.hold("outer", owner=OWNER)
+    await_copies(redlock.members, 5)
+    inner = actor(reaching(redlock, 2, 3, 4))
+    inner.hold("inner", owner=OWNER)
+    assert release(outer, "outer") == "PAWL_STILL_HELD"
+    assert try_lock(actor(reaching(redlock, 0, 1, 2))) == "PAWL_BUSY"
+    assert release(inner, "inner") == "PAWL_OK"
+
+
+def test_manual_renewal_keeps_the_exported_handle_valid(redlock):
+    handle = pawl(reaching(redlock, 0, 1, 2), "acquire", "-q", "--lease=10s", "k").stdout.strip()
+    pawl(redlock.url, "acquire", "--lease=30s", "--owner", handle, "k").check_returncode()
+    assert all(command(node, "PTTL", "k") > 10000 for node in redlock.members[:3])
+    pawl(redlock.url, "release", "k", handle).check_returncode()
+
+
 def test_tokens_increase_with_skewed_clocks_and_changing_majorities(redlock, actor, tmp_path):
     (tmp_path / "offset").write_bytes(struct.pack("q", 7 * 86400 * 10**9))
     for node in redlock.members[:2]:

@@ -103,6 +103,29 @@ TEST(extend_lengthens_a_lease_and_never_shortens_it)
     EXPECT(release(lock), PAWL_OK);
 }
 
+TEST(export_beside_another_hold_is_refused_only_by_redlock)
+{
+    int expected = strncmp(store_url, "redlock", strlen("redlock")) == 0 ? PAWL_ENOTSUP : PAWL_OK;
+    char text[PAWL_EXPORT_SIZE];
+    struct pawl_lock *exported, *other;
+
+    if (!supports(PAWL_CAP_ATTACH))
+        skip();
+    exported = acquire(client_a, options_for(owner));
+    other = acquire(client_a, options_for(owner));
+    EXPECT(pawl_lock_export(exported, text, sizeof text), expected);
+    EXPECT(release(other), PAWL_STILL_HELD);
+    EXPECT(pawl_lock_export(exported, text, sizeof text), PAWL_OK);
+    if (expected != PAWL_OK)
+        EXPECT(try_acquire(client_a, options_for(owner)), expected);
+    pawl_lock_detach(exported);
+    other = acquire(client_a, options_for(owner));
+    EXPECT(pawl_lock_attach(client_a, NULL, 0, text, NULL, NULL), PAWL_OK);
+    EXPECT(pawl_lock_attach(client_a, NULL, 0, text, NULL, &exported), PAWL_OK);
+    EXPECT(release(exported), PAWL_STILL_HELD);
+    EXPECT(release(other), PAWL_OK);
+}
+
 TEST(exported_hold_outlives_its_client)
 {
     char text[PAWL_EXPORT_SIZE];

@@ -225,6 +225,7 @@ static int redlock_open(struct pawli_url *url, const struct pawli_store_env *env
     }
     quorum->base = (struct pawli_store){ .backend = &pawli_redlock_backend,
                                          .capabilities = CAPABILITIES,
+                                         .exports_alone = true,
                                          .hold_size = pawli_redlock_hold_size };
     quorum->env = env;
     quorum->loop = env->loop;
