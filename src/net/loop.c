@@ -21,6 +21,7 @@
 /* Prevents a busy loop if polling fails, for example after the application closed our
  * descriptors. */
 #define POLL_ERROR_DELAY_MS 100
+#define TASKS_PER_POLL 512
 
 struct pawli_loop {
     const struct pawli_clock *clock;
@@ -346,6 +347,20 @@ static bool prepare_to_block(struct pawli_loop *loop)
     return loop->asleep;
 }
 
+static void flush(struct pawli_loop *loop)
+{
+    if (loop->flush != NULL)
+        loop->flush(loop->flush_arg);
+}
+
+/* Keeps a burst of tasks from delaying renewals, or from making a healthy connection time out. */
+static void serve_io_and_timers(struct pawli_loop *loop)
+{
+    (void)event_base_loop(loop->base, EVLOOP_ONCE | EVLOOP_NONBLOCK); /* the next turn retries */
+    pawli_timers_run(&loop->timers, pawli_loop_now_ns(loop));
+    flush(loop);
+}
+
 static void run_tasks(struct pawli_loop *loop)
 {
     struct pawli_list tasks;
@@ -357,17 +372,13 @@ static void run_tasks(struct pawli_loop *loop)
     loop->wake_requested = false;
     pawli_list_splice(&tasks, &loop->tasks);
     pthread_mutex_unlock(&loop->mu);
-    while ((node = pawli_list_pop(&tasks)) != NULL) {
+    for (size_t count = 1; (node = pawli_list_pop(&tasks)) != NULL; count++) {
         struct pawli_task *task = PAWLI_CONTAINER(node, struct pawli_task, link);
 
         task->run(task);
+        if (count % TASKS_PER_POLL == 0)
+            serve_io_and_timers(loop);
     }
-}
-
-static void flush(struct pawli_loop *loop)
-{
-    if (loop->flush != NULL)
-        loop->flush(loop->flush_arg);
 }
 
 void pawli_loop_work(struct pawli_loop *loop)
