@@ -29,6 +29,13 @@ def await_switch(actor, server):
     await_true(lambda: actor.query("inspect", "marker")[0] == "PAWL_OK", "the switch")
 
 
+def is_reclaimed(server, token):
+    """A reclaim leaves a tombstone that ends with the token."""
+    return any(member.startswith(b"xr") and member.endswith(b":%d" % token)
+               for queue in server.command("KEYS", "pawl:q:*")
+               for member in server.command("ZRANGE", queue, 0, -1))
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("event", ["crash_primary", "failover"])
 def test_holder_and_waiter_survive(event):
@@ -38,7 +45,7 @@ def test_holder_and_waiter_survive(event):
         waiter.acq("b", wait=120000)
         await_waiter(holder)
         new = getattr(store, event)()
-        await_true(lambda: new.command("HEXISTS", "k", "@e"), "the reclaim")
+        await_true(lambda: is_reclaimed(new, first.token), "the reclaim")
         assert holds(holder, "a") and not waiter.find("got")
         holder.send("rel", "a")
         assert holder.wait("rel", "a").result == "PAWL_OK"
