@@ -109,6 +109,20 @@ static int env_add_outer(char **env, size_t *n, const char *key)
     return rc;
 }
 
+/* True if password_env or sentinel_password_env in @url names the variable of @setting. */
+static bool url_names_variable(const char *url, const char *setting)
+{
+    size_t len = strcspn(setting, "=");
+
+    while (url != NULL && (url = strcasestr(url, "password_env")) != NULL) {
+        url += strlen("password_env");
+        url += strspn(url, " =");
+        if (strcspn(url, " ,&") == len && strncmp(url, setting, len) == 0)
+            return true;
+    }
+    return false;
+}
+
 /* True for variables that the job does not inherit. */
 static bool is_withheld(const struct run *run, const char *setting)
 {
@@ -119,6 +133,8 @@ static bool is_withheld(const struct run *run, const char *setting)
     size_t len = secret == NULL ? 0 : strlen(secret);
 
     if (len > 0 && !run->pass_url && strncmp(setting, secret, len) == 0 && setting[len] == '=')
+        return true;
+    if (!run->pass_url && url_names_variable(run->opt.url, setting))
         return true;
 
     for (size_t i = 0; i < sizeof names / sizeof names[0]; i++)

@@ -76,7 +76,8 @@ Your shell handles > FILE, $(...) and && outside the lock. To protect them: -- s
 
 PAWL_DEADLINE is the Unix time at which the job will receive SIGTERM, or empty if there is no limit.
 PAWL_OUTER lists enclosing runs. Without --pass-url, pawl removes the password from PAWL_URL and
-unsets the variable named by --password-env. REDIS_URL belongs to the job and is passed unchanged.
+unsets the variables that --password-env and the URL name as password sources.
+REDIS_URL belongs to the job and is passed unchanged.
 
 # SUPERVISION
 

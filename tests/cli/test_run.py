@@ -245,6 +245,16 @@ def test_password_is_withheld_from_the_job():
         assert done.code == 0 and "77@" not in done.out and "secret/" not in done.out, done
 
 
+def test_password_variable_of_the_url_is_withheld():
+    with Redis("--requirepass", "secret77") as redis:
+        url = redis.url + "?password_env=THEPASS&prefix=a:"
+        for address, options in ((url, []), (None, ["--url", url]), (url, ["--pass-url"])):
+            env = environment(address, THEPASS="secret77", THE="kept")
+            done = pawl(None, "run", *options, "k", "--", "env", env=env)
+            assert done.code == 0 and "THE=kept" in done.out, done.err
+            assert ("secret77" in done.out) == ("--pass-url" in options)
+
+
 def test_odd_names_are_used_literally():
     with Redis() as redis:
         for name in (b"a b", b"q'\"`$(id)", b"l1\nl2", b"%s%n", "ключ-锁-🔒".encode(), b"\xff\xfe",
