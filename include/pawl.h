@@ -668,6 +668,7 @@ int pawl_lock_extend(struct pawl_lock *lock, int64_t lease_ms);
  *
  * Export it, call pawl_lock_detach(), and call pawl_lock_attach() there before the lease expires.
  * On Redlock it must be the client's only hold of the lock until it is detached (PAWL_ENOTSUP).
+ * Do not keep this handle: it does not notice at once when the other process releases the hold.
  *
  * @param[out] text Receives one opaque line. It allows releasing the hold, so do not log it.
  * @param size      Size of text in bytes, at least PAWL_EXPORT_SIZE.
@@ -697,7 +698,9 @@ void pawl_lock_detach(struct pawl_lock *lock);
  * @param key           The expected lock name, or NULL to accept the exported name.
  * @param text          Output of pawl_lock_export(). Copied.
  * @param opts          NULL for the exported lease and the client's other defaults. owner and
- *                      wait_ms are ignored. The original mode and hold times still apply.
+ *                      wait_ms are ignored. The original mode and minimum hold time apply.
+ *                      max_hold_ms counts from this call. The original maximum still ends the
+ *                      lease, possibly without PAWL_EVENT_EXPIRING.
  * @param[out] ret_lock Set on success. Free with pawl_lock_free() or pawl_lock_detach().
  *                      With NULL the call only renews the hold, and the text stays valid.
  * @retval PAWL_OK           The lock is held.
@@ -908,6 +911,7 @@ struct pawl_lock_list {
     size_t n_locks;
     struct pawl_lock_info **locks; /* Sorted by name, bytewise. */
     int truncated;                 /* 1 if the scan stopped at max_keys. */
+    size_t n_unreadable;           /* Locks left out because their format version is unknown. */
 };
 
 /**

@@ -315,8 +315,9 @@ static int hold_until_exit(struct hold *h, struct pawl_lock *lock, int pid_fd)
         if (code != EXIT_OK && code != EXIT_MAX_HOLD && poll(fds, 1, 0) == 0)
             _exit(code);
     }
-    /* This command keeps a hold of its own, so no copy of the handle can free the lock under it. */
-    rc = release_handle(h);
+    /* This command keeps a hold of its own, so no copy of the handle can free the lock under it.
+     * At the maximum hold, a live process may still rely on the handle's lease. */
+    rc = poll(fds, 1, 0) > 0 ? release_handle(h) : PAWL_OK;
     if (code == EXIT_OK && rc < 0)
         code = report_result(h, rc);
     rc = pawl_lock_release(lock);

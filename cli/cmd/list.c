@@ -17,6 +17,9 @@ static void print_list(struct pawl_lock_list *list, bool json, unsigned flags)
 {
     struct winsize size = { 0 };
 
+    if (list->n_unreadable > 0)
+        print_error(_("locks in an unknown format version, not listed: %zu; upgrade pawl"),
+                    list->n_unreadable);
     table_sort(list);
     if (json) {
         json_t *array = json_array();

@@ -32,7 +32,8 @@ struct listing {
     struct inspection batch[BATCH_SIZE];
     size_t batch_len;
     size_t n_pending;
-    int error; /* The first error in the batch. */
+    bool scanning; /* The pattern is not a single name. */
+    int error;     /* The first error in the batch. */
     char detail[PAWLI_DETAIL_LEN];
 };
 
@@ -95,7 +96,10 @@ static void on_inspected(struct pawli_query *query, int result, const char *deta
 {
     struct listing *l = PAWLI_CONTAINER(query, struct inspection, query)->listing;
 
-    if (result < 0 && result != PAWL_EWRONGTYPE && result != PAWL_EKEY && l->error == 0) {
+    /* An old server fails the scan, so after a scan this error is about one record. */
+    if (result == PAWL_EVERSION && l->scanning) {
+        l->list->n_unreadable++;
+    } else if (result < 0 && result != PAWL_EWRONGTYPE && result != PAWL_EKEY && l->error == 0) {
         l->error = result;
         (void)snprintf(l->detail, sizeof l->detail, "%s",
                        detail != NULL ? detail : pawl_strerror(result));
@@ -203,8 +207,9 @@ int pawl_list(struct pawl_client *client, const char *pattern, unsigned flags, s
     l->scan.flags = flags;
     l->scan.max_keys = max_keys == 0 ? SIZE_MAX : max_keys;
     l->scan.add = add_name;
-    if (pattern != NULL && strpbrk(pattern, "*?[\\") == NULL)
-        rc = add_name(&l->scan, pattern, strlen(pattern));
+    l->scanning = strpbrk(l->scan.pattern, "*?[\\") != NULL;
+    if (!l->scanning)
+        rc = add_name(&l->scan, l->scan.pattern, strlen(l->scan.pattern));
     else
         rc = client->backend->list(&l->admin.base, &l->scan);
     rc = admin_end(&l->admin, flush_batch(l, rc));

@@ -607,6 +607,25 @@ def test_hold_releases_at_the_maximum_hold():
         await_true(lambda: redis("EXISTS", "k") == 0, "released")
 
 
+def test_maximum_hold_leaves_the_handle_of_a_live_process():
+    with Redis() as redis:
+        handle = pawl(redis, "acquire", "--lease", "10m", "k").out.strip()
+        done = pawl(redis, "hold", "--for-pid", str(os.getpid()), "--max-hold", "400ms",
+                    "--owner", handle, "k")
+        assert done.code == MAX_HOLD and redis("EXISTS", "k") == 1, done
+        assert pawl(redis, "release", "k", handle).code == 0 and redis("EXISTS", "k") == 0
+
+
+def test_ls_counts_locks_of_an_unknown_format_version():
+    with Redis() as redis:
+        pawl(redis, "acquire", "k")
+        redis("HSET", "newer", "@t", "1 2 v99")
+        done = pawl(redis, "ls", "--json")
+        assert done.code == 0 and len(json.loads(done.out)) == 1, done
+        assert "not listed: 1" in done.err, done
+        assert "data format" in pawl(redis, "ls", "newer").err
+
+
 def test_hold_warns_that_the_original_maximum_hold_applies():
     with Redis() as redis:
         owner = pawl(redis, "acquire", "--max-hold", "20s", "k").out.strip()
