@@ -77,7 +77,8 @@ def test_majority_is_counted_over_the_configured_nodes(redlock, actor):
     redlock.members[2].kill()
     assert try_lock(minority) == "PAWL_ECONNECT"
     await_copies(redlock.members[:2], 0)
-    assert "no majority of 5" in pawl(reaching(redlock, 0, 1), "run", "-n", "k", "--", "true").stdout
+    done = pawl(reaching(redlock, 0, 1), "run", "-n", "k", "--", "true")
+    assert "no majority of 5" in done.stdout
 
 
 @pytest.mark.parametrize("fault", [
