@@ -117,6 +117,13 @@ static int prepare_acquire(struct pawl_client *client, const struct pawl_key *ke
     return rc;
 }
 
+static void publish_handle(struct pawl_lock *lock, struct pawl_lock **ret_lock)
+{
+    atomic_store_explicit(&lock->delivered, true, memory_order_release);
+    *ret_lock = lock; /* before events start: the callback may read this variable */
+    pawli_pending_events_open(&lock->client->notifier, &lock->events);
+}
+
 /* Gives the handle to the user, or frees it. The lock may have been lost, or the client closed,
  * while the result waited for the user's thread. */
 static int deliver_handle(struct pawl_lock *lock, int result, struct pawl_lock **ret_lock)
@@ -135,8 +142,7 @@ static int deliver_handle(struct pawl_lock *lock, int result, struct pawl_lock *
         pawl_lock_free(lock);
         return result;
     }
-    *ret_lock = lock; /* before events start: the callback may read this variable */
-    pawli_pending_events_open(&lock->client->notifier, &lock->events);
+    publish_handle(lock, ret_lock);
     return 0;
 }
 
@@ -552,7 +558,6 @@ int pawl_lock_attach(struct pawl_client *client, const void *key, size_t key_len
         pawl_lock_detach(lock);
         return rc;
     }
-    *ret_lock = lock;
-    pawli_pending_events_open(&client->notifier, &lock->events);
+    publish_handle(lock, ret_lock);
     return rc;
 }

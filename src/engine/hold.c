@@ -175,9 +175,9 @@ struct pawli_operation *pawli_lock_release_op(struct pawl_lock *lock, bool detac
     return &lock->release_op;
 }
 
-static void release_in_background(struct pawl_lock *lock, bool detach)
+static void release_in_background(struct pawl_lock *lock)
 {
-    struct pawli_operation *op = pawli_lock_release_op(lock, detach);
+    struct pawli_operation *op = pawli_lock_release_op(lock, false);
 
     if (op == NULL)
         return;
@@ -212,11 +212,6 @@ static void on_finished(struct pawli_hold *hold)
 }
 
 /* ---- Acquire and attach ---- */
-
-static bool is_attach(const struct pawl_lock *lock)
-{
-    return lock->exported_id[0] != '\0';
-}
 
 /* The store must keep a lock past the maximum hold time, for the grace period and the drift margin.
  * Otherwise the lease would expire before the holder gets PAWL_EVENT_EXPIRING. */
@@ -270,32 +265,20 @@ static int accept_grant(struct pawl_lock *lock, int result, const struct pawli_g
         lock->lease_ms = grant->lease_ms;
     if (!lock->client->draining)
         rc = pawli_lease_join(lock, grant, max_hold_ms(&lock->settings, grant->hard_deadline_ms));
-    if (rc < 0)
-        lock->hold.min_hold_ms = 0; /* no work was done */
     if (rc == 0 && result == PAWL_LOST_REVOKED)
         pawli_lease_lose(lock->lease, result);
-    else if (rc < 0 && is_attach(lock))
-        detach_hold(lock);
     else if (rc < 0)
         pawli_lock_release_hold(lock, 0);
     return rc;
 }
 
-/* Releases a grant that the caller never received. No work was done, so no minimum hold applies. */
-static void roll_back(struct pawl_lock *lock, bool detach)
-{
-    for (struct pawl_lock *part = lock; part != NULL; part = part->next)
-        part->hold.min_hold_ms = 0;
-    release_in_background(lock, detach);
-}
-
 static void end_acquire(struct pawl_lock *lock, int result, const char *detail)
 {
     if (result != 0 && lock->lease != NULL)
-        roll_back(lock, false); /* the parts that were granted */
+        release_in_background(lock); /* the parts that were granted */
     if (!pawli_operation_finish(&lock->acquire_op, result, detail) && result == 0 &&
         lock->lease != NULL)
-        roll_back(lock, is_attach(lock)); /* the caller canceled or timed out */
+        release_in_background(lock); /* the caller canceled or timed out */
     pawli_operation_unref(&lock->acquire_op);
 }
 
@@ -335,7 +318,7 @@ static void on_acquired(struct pawli_hold *hold, int result, const struct pawli_
         detail = PAWLI_EXPORT_RULE;
     if (result == PAWL_EINDETERMINATE && started_too_late(lock))
         result = PAWL_TIMEOUT;
-    if (!is_attach(lock))
+    if (!pawli_lock_is_attach(lock))
         count_acquire(lock, result, grant != NULL && grant->hold_count > 1);
     if (result == 0 && lock->next != NULL)
         acquire_next_part(lock);
@@ -393,7 +376,7 @@ static void acquire_part(struct pawl_lock *lock)
     }
     lock->hold.owner = lock->owner->text;
     pawli_list_append(&client->active_locks, &pawli_lock_ref(lock)->active_link);
-    if (is_attach(lock)) {
+    if (pawli_lock_is_attach(lock)) {
         rc = client->backend->attach(client->store, &lock->hold, lock->exported_id,
                                      lock->exported_token);
     } else {
@@ -437,7 +420,7 @@ static void acquire_op_destroy(struct pawli_operation *op)
 struct pawli_operation *pawli_lock_acquire_op(struct pawl_lock *lock)
 {
     struct pawli_hold *hold = &lock->hold;
-    int64_t wait_ms = is_attach(lock) ? 0 : lock->settings.wait_ms;
+    int64_t wait_ms = pawli_lock_is_attach(lock) ? 0 : lock->settings.wait_ms;
 
     hold->started_ns = pawli_loop_now_ns(lock->client->loop);
     hold->try_once = wait_ms == 0;
@@ -590,7 +573,7 @@ static void release_for_close(struct pawl_lock *lock)
 {
     postpone_close(lock->client); /* queuing the releases takes time too */
     if (lock->state == PAWLI_HOLD_GRANTED)
-        release_in_background(lock->first, false);
+        release_in_background(lock->first);
 }
 
 void pawli_holds_drain(struct pawl_client *client)

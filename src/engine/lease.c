@@ -179,6 +179,13 @@ void pawli_lock_release_hold(struct pawl_lock *lock, int lost)
     if (lock->state != PAWLI_HOLD_GRANTED)
         return;
     lock->state = PAWLI_HOLD_ENDING;
+    if (!atomic_load(&lock->delivered)) {
+        if (pawli_lock_is_attach(lock)) {
+            client->backend->detach(client->store, &lock->hold);
+            return;
+        }
+        lock->hold.min_hold_ms = 0;
+    }
     client->backend->release(client->store, &lock->hold, lost, pawli_lock_expiry_ns(lock));
 }
 

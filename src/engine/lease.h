@@ -27,6 +27,7 @@ struct pawl_lock {
     struct pawl_lock *first;   /* the first part; valid until this part's acquire or release ends */
     struct pawli_lease *lease; /* set before the user gets the handle */
     _Atomic int64_t lease_ms;  /* effective lease */
+    atomic_bool delivered;     /* the user has received the handle; only in the first part */
     atomic_bool released;      /* the thread that sets it starts release_op */
     atomic_int fd;             /* eventfd of pawl_lock_fd(), or -1 */
     struct pawli_pending_events events;
@@ -102,6 +103,11 @@ static inline struct pawl_lock *pawli_lock_of(struct pawli_hold *hold)
     return PAWLI_CONTAINER(hold, struct pawl_lock, hold);
 }
 
+static inline bool pawli_lock_is_attach(const struct pawl_lock *lock)
+{
+    return lock->exported_id[0] != '\0';
+}
+
 struct pawl_lock *pawli_lock_ref(struct pawl_lock *lock);
 void pawli_lock_unref(struct pawl_lock *lock);
 void pawli_lock_signal_fd(struct pawl_lock *lock);
@@ -145,7 +151,9 @@ void pawli_lease_extended(struct pawli_lease *lease, int64_t sent_ns, int64_t tt
 
 /* When the hold expires in the store at the latest, if every request that was sent took effect. */
 int64_t pawli_lock_expiry_ns(const struct pawl_lock *lock);
-/* Passes the hold to the backend's release, if it is still granted. lost is 0 or PAWL_LOST_*. */
+/* Passes the hold to the backend's release, if it is still granted. lost is 0 or PAWL_LOST_*.
+ * If the user never received the handle, no minimum hold time applies, and an attached hold stays
+ * in the store: another process may rely on it. */
 void pawli_lock_release_hold(struct pawl_lock *lock, int lost);
 
 void pawli_leases_send_renewals(struct pawl_client *client);

@@ -430,9 +430,49 @@ static void close_releases_more_locks_than_fit_in_one_timeout(void **state)
         pawl_lock_free(done[i].lock);
 }
 
+static void undelivered_grant_has_no_min_hold(void **state)
+{
+    struct server *s = *state;
+    struct pawl_client *client = open_client(s->url, NULL);
+    struct pawl_lock_options opts = lock_options(30000, 0);
+    struct done done = { 0 };
+
+    opts.min_hold_ms = 600000;
+    EXPECT_RESULT(pawl_lock_acquire_async(client, "job", 3, &opts, on_acquired, &done, NULL), 0);
+    EVENTUALLY(5000, fd_readable(pawl_client_fd(client)));
+    assert_true(exists(s, "job"));
+    pawl_client_close(client);
+    EXPECT_RESULT(done.result, PAWL_ECLOSED);
+    assert_false(exists(s, "job"));
+}
+
+/* The reply arrives after the lease that the attach asked for, but the holder's lease is longer. */
+static void late_renew_only_attach_keeps_the_hold(void **state)
+{
+    struct server *s = *state;
+    struct relay *relay = relay_start(s->socket);
+    struct pawl_client *holder = open_client(s->url, NULL);
+    struct pawl_client *renewer = open_client(relay_url(relay), NULL);
+    struct pawl_lock *lock = acquire_ok(holder, "job", 30000, 0);
+    struct pawl_lock_options opts = lock_options(200, 0);
+    char text[PAWL_EXPORT_SIZE];
+
+    EXPECT_RESULT(pawl_lock_export(lock, text, sizeof text), 0);
+    relay_delay(relay, RELAY_DOWN, 250, 250);
+    assert_int_not_equal(pawl_lock_attach(renewer, NULL, 0, text, &opts, NULL), 0);
+    pawl_client_close(renewer);
+    EXPECT_RESULT(pawl_lock_check(lock), 0);
+    assert_true(exists(s, "job"));
+    EXPECT_RESULT(release_and_free(lock), 0);
+    pawl_client_close(holder);
+    relay_free(relay);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        SERVED(undelivered_grant_has_no_min_hold),
+        SERVED(late_renew_only_attach_keeps_the_hold),
         SERVED(second_release_is_not_owner),
         SERVED(attached_hold_is_renewed_and_released),
         SERVED(late_release_leaves_the_next_holder_alone),
