@@ -367,7 +367,9 @@ static int parse_url(struct pawli_url *url, const char *scheme_name, char *rest)
     char *hosts = split(rest, '@');
 
     if (scheme == NULL)
-        return fail(url, "unknown scheme; use for example redis://, rediss:// or redis+unix://");
+        return fail(url,
+                    "unknown scheme; use for example redis://, rediss://, redis+unix://, "
+                    "redis+sentinel://, redis+cluster://, redlock://, etcd:// or zookeeper://");
     if (rc < 0)
         return rc;
     if ((query != NULL && strchr(query, '@') != NULL) ||

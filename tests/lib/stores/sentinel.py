@@ -115,7 +115,8 @@ class Sentinel(Store):
             raise RuntimeError(done.stderr.decode())
 
     def hints(self):
-        return [f"Kill the primary to see a failover: kill -9 {self.primary().pid}"]
+        return [f"Kill the primary to see a failover: kill -9 {self.primary().pid}",
+                "New orders then get status 503 until the 30 s recovery period has ended."]
 
     def primary(self):
         """Return the primary according to the first running sentinel."""
