@@ -148,7 +148,7 @@ class Sentinel(Store):
         return self.await_promotion(old)
 
     def failover(self):
-        """Run a planned failover and return the new primary. The old one stays writable for 10 s."""
+        """Run a planned failover and return the new primary. The old one is writable for 10 s."""
         old = self.primary()
         sentinel = next(sentinel for sentinel in self.sentinels if sentinel.running)
 
