@@ -4,7 +4,6 @@ Rates are uncontended acquire-release pairs per second on a private Redis over l
 candidates take turns, and the first round is a warm-up.
 """
 import argparse
-import json
 import os
 import statistics
 import subprocess
@@ -25,9 +24,9 @@ from redis_server import RedisServer  # noqa: E402
 
 
 def c_rate(port, seconds):
-    return json.loads(subprocess.check_output(
-        [f"{BUILD}/bin/pawl-peer", "pawl", f"127.0.0.1:{port}", "w2", "workers=64", "ttl=30000",
-         f"ms={seconds * 1000:.0f}"]))["pairs_s"]
+    command = f"run pawl-async redis://127.0.0.1:{port} k 64 64 1 {seconds * 1000:.0f} 0 exclusive"
+    reply = subprocess.check_output([f"{BUILD}/bin/pawl-peer"], input=command, text=True)
+    return int(reply.split()[0]) / seconds
 
 
 def python_rate(new_lock, seconds):

@@ -1,7 +1,3 @@
-# Benchmark drivers. rawloop and rawpub measure Redis without libpawl.
-
-programs += executable('pawl-peer', 'pawl_peer.c',
+programs += executable('pawl-peer', 'drivers/pawl.c',
   build_rpath: programs_rpath,
-  dependencies: libpawl_dep)
-rawloop = executable('rawloop', 'rawloop.c')
-rawpub = executable('rawpub', 'rawpub.c')
+  dependencies: [libpawl_dep, dependency('threads')])

@@ -1,147 +1,260 @@
-#!/usr/bin/env python3
-"""The peer comparison with pawl in it, and docs/benchmarks.md from its figures: ./dev bench peers
+"""Compares pawl with other lock libraries on private servers. Run it on an idle machine.
 
-Sets up, once, under $PEERS_HOME (default ~/.cache/pawl-peers) what bench/peers/README.md lists, and
-where the tools are there also the Go peers (go) and Redisson (javac and mvn); then runs all
-workloads: about 30 minutes on an otherwise idle machine. The environment variables of
-bench/peers/README.md choose parts; only a whole run writes docs/benchmarks.md."""
+Each group yields (workload, {candidate: [sample, ...]}), which is saved to GROUP.json at once.
+"""
+import argparse
+import contextlib
 import datetime
+import itertools
 import json
 import os
-import platform
-import shutil
+import socket
 import subprocess
 import sys
+import time
+from collections import namedtuple
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
-import growth
+HERE = Path(__file__).resolve().parent
+sys.path[:0] = [str(HERE / "lib"), str(HERE.parent / "tests/lib")]
 
-SOURCE = os.path.realpath(os.path.join(__file__, "../.."))
-PEERS = os.path.join(SOURCE, "bench", "peers")
-HOME = os.environ.setdefault("PEERS_HOME", os.path.expanduser("~/.cache/pawl-peers"))
-GO_MODULES = ["github.com/bsm/redislock@v0.9.4", "github.com/go-redsync/redsync/v4@v4.13.0",
-              "github.com/redis/go-redis/v9@v9.7.0", "github.com/redis/rueidis@v1.0.54",
-              "github.com/redis/rueidis/rueidislock@v1.0.54"]
+from cases import BUILD, await_true  # noqa: E402
+from peer_drivers import Driver, DriverError, build, cpu_s  # noqa: E402
+from stores.base import Member, free_port  # noqa: E402
+from stores.cluster import Cluster  # noqa: E402
+from stores.etcd import Etcd  # noqa: E402
+from stores.redis import Redis  # noqa: E402
+from stores.redlock import Redlock  # noqa: E402
+from stores.sentinel import Sentinel  # noqa: E402
+from stores.zookeeper import ZooKeeper  # noqa: E402
 
+Workload = namedtuple("Workload", "name callers keys clients hold_ms mode",
+                      defaults=(16, 1, 4, 0, "exclusive"))
+ONE_CALLER = Workload("One caller", callers=1, clients=1)
+MANY_CALLERS = Workload("64 callers, 64 locks", callers=64, keys=64, clients=1)
+HOT_LOCAL = Workload("Hot lock, 1 client x 16 callers", clients=1)
+HOT = Workload("Hot lock, 4 clients x 4 callers")
+HOT_HELD = Workload("Hot lock, 1 ms critical section", hold_ms=1)
+HOT_REMOTE = Workload("Hot lock, 1 ms round trip")
+READ_WRITE = Workload("Read-write lock, 10% writes", mode="read-write")
+SEMAPHORE = Workload("Semaphore, 4 permits", mode="semaphore")
 
-def quiet(command, folder):
-    done = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)
-    if done.returncode != 0:
-        print(f"peers: {' '.join(command)} failed, so this peer is left out:\n{done.stderr[-600:]}",
-              file=sys.stderr)
-    return done.returncode == 0
-
-
-def build_go():
-    folder = os.path.join(HOME, "go")
-    binary = os.path.join(folder, "godrv")
-    if os.path.exists(binary) or shutil.which("go") is None:
-        return
-    os.makedirs(folder, exist_ok=True)
-    shutil.copy(os.path.join(PEERS, "godriver", "main.go"), folder)
-    ok = os.path.exists(os.path.join(folder, "go.mod")) or \
-        quiet(["go", "mod", "init", "drv"], folder)
-    ok = ok and all(quiet(["go", "get", module], folder) for module in GO_MODULES)
-    if ok:
-        quiet(["go", "build", "-o", "godrv", "."], folder)
-
-
-def build_redisson():
-    """The path of a driver, None if it cannot be had."""
-    folder = os.path.join(HOME, "redisson")
-    script = os.path.join(folder, "driver")
-    if os.path.exists(script):
-        return script
-    if shutil.which("javac") is None or shutil.which("mvn") is None:
-        return None
-    os.makedirs(folder, exist_ok=True)
-    for name in ("pom.xml", "Driver.java"):
-        shutil.copy(os.path.join(PEERS, "redisson", name), folder)
-    if not quiet(["mvn", "-q", "-B", "dependency:copy-dependencies",
-                  f"-DoutputDirectory={folder}/lib"], folder) or \
-            not quiet(["javac", "-cp", "lib/*", "Driver.java"], folder):
-        return None
-    with open(script, "w", encoding="utf-8") as file:
-        file.write(f'#!/bin/sh\nexec java -Xmx1g -cp "{folder}:{folder}/lib/*" Driver "$@"\n')
-    os.chmod(script, 0o755)
-    return script
+key_numbers = itertools.count()
 
 
-def version_of(command):
-    try:
-        out = subprocess.run(command, capture_output=True, text=True, check=True).stdout
-    except (OSError, subprocess.CalledProcessError):
-        return "-"
-    return out.strip().splitlines()[0]
+class Candidate(namedtuple("Candidate", "library url store driver")):
+    def request(self, command, *args):
+        return self.driver.request(command, self.library, self.url, "held", *args)[0]
+
+    def cpu_s(self):
+        return cpu_s(self.driver), cpu_s(*self.store.members)
+
+    def sample(self, load, seconds):
+        before = self.cpu_s()
+        try:
+            grants, handoffs, max_wait_us = self.driver.request(
+                "run", self.library, self.url, f"k{next(key_numbers)}", load.callers, load.keys,
+                load.clients, round(seconds * 1000), load.hold_ms, load.mode,
+                timeout_s=seconds + 25)
+        except (DriverError, BrokenPipeError) as error:
+            return {"error": str(error)}
+        sample = {"grants_s": grants / seconds, "max_wait_ms": max_wait_us / 1000}
+        if load.callers > load.keys and load.mode == "exclusive":
+            sample["handoffs_s"] = handoffs / seconds
+        for name, start_s, end_s in zip(("client_us", "server_us"), before, self.cpu_s()):
+            sample[name] = (end_s - start_s) * 1e6 / max(grants, 1)
+        self.driver.await_idle()
+        return sample
 
 
-def processor():
-    with open("/proc/cpuinfo", encoding="utf-8") as file:
-        for line in file:
-            if line.startswith("model name"):
-                return line.split(":", 1)[1].strip()
-    return platform.machine()
+class Run(contextlib.ExitStack):
+    """Owns the servers and drivers of one group."""
+
+    def __init__(self, options):
+        super().__init__()
+        self.options = options
+
+    def start(self, store):
+        self.enter_context(store)
+        for member in store.members if isinstance(store, (Redis, Cluster)) else []:
+            with member.client() as client:
+                client.command("CONFIG", "SET", "appendonly", "no")
+        return store
+
+    def candidate(self, library, store, url=None):
+        return Candidate(library, url or store.url, store, self.enter_context(Driver(library)))
+
+    def candidates(self, store, *libraries):
+        return {library: self.candidate(library, store) for library in libraries}
+
+    def compare(self, load, candidates):
+        for candidate in candidates.values():
+            candidate.sample(load, self.options.seconds / 4)
+        samples = {name: [] for name in candidates}
+        for _ in range(self.options.repeats):
+            for name, candidate in candidates.items():
+                samples[name].append(candidate.sample(load, self.options.seconds))
+        return load.name, samples
 
 
-def rivals(results, workload, column, best):
-    """(name, value) of the best rival, by max or min."""
-    rows = [(name, row[column]) for name, row in results.get(workload, {}).items()
-            if name != "pawl" and row.get(column) is not None]
-    return best(rows, key=lambda row: row[1]) if rows else ("-", None)
+def redis(run):
+    store = run.start(Redis())
+    peers = run.candidates(store, "pawl", "pawl-async", "redisson", "redsync", "redislock",
+                           "rueidislock", "redis-semaphore")
+    peers["redisson-fair"] = peers["redisson"]._replace(library="redisson-fair")
+    for load in (MANY_CALLERS, HOT, READ_WRITE, SEMAPHORE, ONE_CALLER) * 2:
+        for name in ("redisson-fair", "redisson"):
+            peers[name].sample(load, run.options.warmup / 20)
+    peers["redis-semaphore"].sample(MANY_CALLERS, run.options.warmup / 20)
+    for load in (READ_WRITE, SEMAPHORE):
+        yield run.compare(load, {name: peers[name] for name in ("pawl", "pawl-async", "redisson")})
+    for load in (ONE_CALLER, MANY_CALLERS, HOT, HOT_LOCAL):
+        yield run.compare(load, peers)
+    del peers["pawl-async"]
+    yield run.compare(HOT_HELD, peers)
+
+    port = free_port()
+    proxy = Member([sys.executable, HERE / "lib/delay_proxy.py", port, store.members[0].port],
+                   store.folder / "proxy.log",
+                   lambda: socket.create_connection(("127.0.0.1", port)))
+    run.callback(proxy.start().kill)
+    url = f"redis://127.0.0.1:{port}"
+    yield run.compare(HOT_REMOTE, {
+        name: peer._replace(url=url) if "redisson" in name else run.candidate(name, store, url)
+        for name, peer in peers.items()})
 
 
-def ratios(results):
-    """One line per aim: pawl's figure, the best rival's, and the ratio."""
-    wanted = [("one caller, pairs/s", "w1", "pairs_s", max),
-              ("64 callers, pairs/s", "w2", "pairs_s", max),
-              ("hot lock, one process: handoffs/s", "w3 1x16", "true_s", max),
-              ("hot lock, 4 processes: handoffs/s", "w3 4x4", "true_s", max),
-              ("hot lock, 4 processes: longest wait, ms", "w3 4x4", "max_ms", min),
-              ("hot lock, 4 processes: commands per handoff", "w3 4x4", "cmds_true", min),
-              ("handoff latency p50, ms", "w4", "p50_ms", min),
-              ("10,000 held locks for 30 s: client CPU, s", "w5", "cpu_s", min),
-              ("10,000 held locks: memory, kB", "w5", "rss_kb", min)]
-    lines = ["| what | pawl | best rival | pawl / rival |", "| --- | --- | --- | --- |"]
-    for label, workload, column, best in wanted:
-        ours = results.get(workload, {}).get("pawl", {}).get(column)
-        name, theirs = rivals(results, workload, column, best)
-        if ours is None or theirs is None:
-            continue
-        ratio = f"{ours / theirs:.3g}" if theirs > 0 else "-"
-        lines.append(f"| {label} | {ours:.5g} | {theirs:.5g} ({name}) | {ratio} |")
-    return "\n".join(lines)
+def etcd(run):
+    peers = run.candidates(run.start(Etcd()), "pawl", "etcd-mutex")
+    for load in (ONE_CALLER, HOT):
+        yield run.compare(load, peers)
 
 
-def write_page(tables, judged):
-    with open(os.path.join(HOME, "results.json"), encoding="utf-8") as file:
-        results = json.load(file)
-    with open(os.path.join(SOURCE, "bench", "benchmarks.head.md"), encoding="utf-8") as file:
-        head = file.read()
-    facts = {"date": datetime.date.today().isoformat(), "cpu": processor(),
-             "cores": os.cpu_count(), "kernel": platform.release(),
-             "reps": os.environ.get("REPS", "3"),
-             "redis": version_of(["redis-server", "--version"]), "ratios": ratios(results),
-             "growth": growth.measure_all(), "judge": judged,
-             "tables": tables.strip()}
-    for name, value in facts.items():
-        head = head.replace("{" + name + "}", str(value))
-    with open(os.path.join(SOURCE, "docs", "benchmarks.md"), "w", encoding="utf-8") as file:
-        file.write(head)
+def zookeeper(run):
+    peers = run.candidates(run.start(ZooKeeper(tick_ms=2000)), "pawl", "curator")
+    for load in (HOT, ONE_CALLER):
+        peers["pawl"].sample(load, run.options.warmup / 40)  # for the JVM of the server
+        peers["curator"].sample(load, run.options.warmup / 6)
+    for load in (ONE_CALLER, HOT):
+        yield run.compare(load, peers)
+
+
+def topologies(run):
+    standalone, protected = run.start(Redis()), run.start(Redis())
+    sentinel, cluster = run.start(Sentinel(n_replicas=1)), run.start(Cluster())
+    unprotected = run.start(Sentinel(n_replicas=1))
+    unprotected.primary().command("FLUSHALL")  # Removes the recorded recovery period.
+    subprocess.run([f"{BUILD}/bin/pawl", "--url", f"{protected.url}?recovery_period=30s", "init"],
+                   check=True, stdout=subprocess.DEVNULL)
+    setups = {
+        "standalone": (standalone, standalone.url),
+        "standalone, recovery period": (protected, f"{protected.url}?recovery_period=30s"),
+        "standalone with a replica": (unprotected, unprotected.primary().url),
+        "Sentinel, no protection": (unprotected, f"{unprotected.url}?recovery_period=0"),
+        "Sentinel, recovery period": (sentinel, sentinel.url),
+        "Sentinel, recovery period and replica ack": (sentinel, f"{sentinel.url}?replica_acks=1"),
+        "Cluster, no protection": (cluster, f"{cluster.url}?replica_acks=0"),
+        "Cluster, replica ack": (cluster, cluster.url),
+    }
+    yield run.compare(ONE_CALLER,
+                      {name: run.candidate("pawl", *setup) for name, setup in setups.items()})
+
+
+def redlock(run):
+    store = run.start(Redlock())
+    peers = run.candidates(store, "pawl", "redsync", "redsync-failfast")
+    yield run.compare(ONE_CALLER, peers)
+    store.members[0].pause()
+    yield run.compare(ONE_CALLER._replace(name="One caller, one node frozen"), peers)
+
+
+def lose_lock(library):
+    """Promote a replica that never received a held lock, and let a second client try the lock."""
+    with Sentinel(n_replicas=1, down_after_ms=1000) as store, Driver(library) as driver:
+        holder, replica = Candidate(library, store.url, store, driver), store.replicas()[0]
+        store.await_monitoring()
+        holder.sample(ONE_CALLER, 0.01)
+        primary = store.cut_replication()
+        holder.request("hold", 1)
+        assert primary.command("EXISTS", "held-0") and not replica.command("EXISTS", "held-0")
+        primary.kill()
+        await_true(lambda: replica.command("ROLE")[0] == b"master", "the promotion")
+        promoted_s = time.monotonic()
+
+        def renewal_ms():
+            await_true(lambda: replica.command("EXISTS", "held-0"), "the lock on the new primary")
+            return (time.monotonic() - promoted_s) * 1000
+
+        with ThreadPoolExecutor() as pool:
+            renewal = pool.submit(renewal_ms)
+            store.await_promotion(primary)
+            if holder.request("try"):
+                return {"granted_twice": 1}
+            return {"granted_twice": 0, "renewal_ms": renewal.result(),
+                    "lost": 1 - holder.request("check")}
+
+
+def failover(run):
+    with ThreadPoolExecutor(3) as pool:
+        yield "Lost write", {library: list(pool.map(lose_lock, [library] * run.options.repeats))
+                             for library in ("pawl", "redisson")}
+
+
+def held(run):
+    """All candidates hold their locks at the same time, each on its own server."""
+    count = run.options.locks
+    setups = [
+        (f"{n_locks:,} locks on {name}", n_locks, run.candidate(library, run.start(new_store())))
+        for name, new_store, n_locks, libraries in (
+            ("Redis", Redis, count, ["redisson", "rueidislock", "redis-semaphore"]),
+            ("etcd", Etcd, count // 10, ["etcd-mutex"]),
+            ("ZooKeeper", lambda: ZooKeeper(tick_ms=2000), count // 10, ["curator"]))
+        for library in ["pawl", *libraries]]
+    titles, counts, peers = zip(*setups)
+    with ThreadPoolExecutor(len(peers)) as pool:
+        list(pool.map(lambda peer, n_locks: peer.request("hold", n_locks), peers, counts))
+    time.sleep(run.options.warmup / 10)
+    before = [peer.cpu_s() for peer in peers]
+    time.sleep(10)  # one lease, which is a whole number of renewal periods for most libraries
+    after = [peer.cpu_s() for peer in peers]
+    results = {title: {} for title in titles}
+    for (title, n_locks, peer), start, end in zip(setups, before, after):
+        results[title][peer.library] = [{
+            "client_ms": (end[0] - start[0]) * 1000, "server_ms": (end[1] - start[1]) * 1000,
+            "rss_mb": peer.driver.rss_mb(), "lost": n_locks - peer.request("check")}]
+    yield from results.items()
+
+
+GROUPS = {group.__name__: group
+          for group in (redis, etcd, zookeeper, topologies, redlock, failover, held)}
 
 
 def main():
-    build_go()
-    redisson = build_redisson()
-    own = "pawl=" + os.path.join(SOURCE, "build", "bin", "pawl-peer")
-    if redisson:
-        own += ",redisson=" + redisson
-    env = dict(os.environ, OWN=own)
-    done = subprocess.run(["sh", os.path.join(PEERS, "run.sh")], env=env, stdout=subprocess.PIPE,
-                          text=True, check=True)
-    print(done.stdout)
-    if not any(os.environ.get(name) for name in ("PEERS", "WORK")):
-        # judge.py uses what is above.
-        import judge
-        write_page(done.stdout, judge.section())
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("groups", nargs="*", help=f"any of {', '.join(GROUPS)}; default all")
+    parser.add_argument("--seconds", type=float, default=2, help="length of one sample")
+    parser.add_argument("--repeats", type=int, default=3)
+    parser.add_argument("--warmup", type=float, default=60,
+                        help="seconds for Redisson; Curator gets a third")
+    parser.add_argument("--locks", type=int, default=10000, help="held locks on Redis")
+    parser.add_argument("--output", type=Path, default=HERE / "results")
+    parser.add_argument("--no-build", action="store_true", help="use the existing drivers")
+    options = parser.parse_args()
+    if unknown := set(options.groups) - set(GROUPS):
+        parser.error(f"unknown group {', '.join(unknown)}; choose from {', '.join(GROUPS)}")
+    if not options.no_build:
+        build()
+    options.output.mkdir(exist_ok=True)
+    for group in options.groups or GROUPS:
+        results = {"date": str(datetime.date.today()), "cores": os.cpu_count(),
+                   "seconds": options.seconds, "repeats": options.repeats,
+                   "warmup": options.warmup, "workloads": {}}
+        with Run(options) as run:
+            for workload, samples in GROUPS[group](run):
+                results["workloads"][workload] = samples
+                (options.output / f"{group}.json").write_text(json.dumps(results) + "\n")
+                print(f"{time.strftime('%T')} {group}: {workload}", flush=True)
 
 
 if __name__ == "__main__":

@@ -18,10 +18,10 @@ CLANG_FORMAT_VERSION = 14
 
 
 def files(*patterns):
-    """Source files that match. bench/peers holds drivers for other libraries and is not checked."""
+    """Source files that match."""
     listed = subprocess.check_output(
         ["git", "-c", f"safe.directory={Path.cwd()}", "ls-files", "-co", "--exclude-standard",
-         *patterns, ":!bench/peers"], text=True)
+         *patterns], text=True)
     return [path for path in listed.splitlines() if os.path.exists(path)]
 
 

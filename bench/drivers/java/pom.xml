@@ -1,13 +1,8 @@
 <project>
   <modelVersion>4.0.0</modelVersion>
   <groupId>pawl.bench</groupId>
-  <artifactId>redisson-driver</artifactId>
+  <artifactId>driver</artifactId>
   <version>0</version>
-  <properties>
-    <maven.compiler.source>17</maven.compiler.source>
-    <maven.compiler.target>17</maven.compiler.target>
-    <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
-  </properties>
   <dependencies>
     <dependency>
       <groupId>org.redisson</groupId>
@@ -18,6 +13,11 @@
       <groupId>org.slf4j</groupId>
       <artifactId>slf4j-nop</artifactId>
       <version>2.0.17</version>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.curator</groupId>
+      <artifactId>curator-recipes</artifactId>
+      <version>5.8.0</version>
     </dependency>
   </dependencies>
 </project>
