@@ -137,8 +137,8 @@ bool info_is_held_by(const struct pawl_lock_info *info, const char *owner)
 
 const char *verdict_name(enum verdict verdict)
 {
-    static const char *const names[] = { "min-hold", "fine", "foreign", "ending",   "revoked",
-                                         "late",     "dead", "corrupt", "no-expiry" };
+    static const char *const names[] = { "min-hold", "healthy", "foreign", "ending",   "revoked",
+                                         "late",     "dead",    "corrupt", "no-expiry" };
 
     return names[verdict];
 }

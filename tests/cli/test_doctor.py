@@ -226,7 +226,7 @@ def test_findings_for_a_held_lock():
             for symptom in ("stuck", "oversold", "twice", "never"):
                 found = levels(diagnose(redis, "--symptom", symptom, "k"))
                 assert found[symptom] == "info"
-            assert found["fine"] == "ok" and found["process"] == "ok" and found["cycle"] == "ok"
+            assert found["healthy"] == "ok" and found["process"] == "ok" and found["cycle"] == "ok"
             redis("PERSIST", "k")
             assert levels(diagnose(redis, "k", code=2))["no-expiry"] == "fail"
             redis("PEXPIRE", "k", "3600000")

@@ -60,7 +60,7 @@ def test_ls_lists_locks_and_nothing_else():
                            "a waiter")
                 found = rows(redis)
                 assert [row["key"] for row in found] == ["first", "second", "redisson", "rw"], found
-                assert found[0]["verdict"] == "fine" and found[0]["count"] == 1
+                assert found[0]["verdict"] == "healthy" and found[0]["count"] == 1
                 assert found[2]["kind"] == "hash" and found[2]["count"] == 2
                 assert (found[3]["mode"], found[3]["verdict"]) == ("shared", "foreign")
                 assert [h["owner"] for h in found[3]["holders"]] == ["6b1f:57", "6b1f:58"]
@@ -72,7 +72,7 @@ def test_ls_lists_locks_and_nothing_else():
                 assert b"cmdstat_scan" not in redis("INFO", "commandstats")
                 assert {"setnx"} < {row["key"] for row in rows(redis, "--strings")}
                 out = pawl(redis, "ls").out.splitlines()
-                assert len(out) == 5 and "sleep@" in out[1] and "fine" in out[1], out
+                assert len(out) == 5 and "sleep@" in out[1] and "healthy" in out[1], out
                 assert "\x1b" not in "".join(out)
         assert b"cmdstat_keys" not in redis("INFO", "commandstats")
 
@@ -151,7 +151,7 @@ def test_show_verdicts():
             return json.loads(pawl(redis, "show", "--json", "k").out)["verdict"]
         assert pawl(redis, "show", "k").code == 1
         with held(redis) as run:
-            assert verdict() == "fine"
+            assert verdict() == "healthy"
             redis("PERSIST", "k")
             assert verdict() == "no-expiry" and "ALARM" in pawl(redis, "show", "k").out
             redis("PEXPIRE", "k", "30000")
@@ -175,7 +175,7 @@ def test_short_lease_is_reported_late_before_it_expires():
                                    "1900ms", "k") as hold:
         await_true(lambda: redis("EXISTS", "k") == 1, "held")
         hold.send_signal(signal.SIGSTOP)
-        found = await_true(lambda: {row["verdict"] for row in rows(redis)} - {"fine"}, "a verdict")
+        found = await_true(lambda: {row["verdict"] for row in rows(redis)} - {"healthy"}, "a verdict")
         assert found == {"late"}
 
 
@@ -190,7 +190,7 @@ def test_holder_in_another_container_is_not_reported_dead():
             try:
                 await_true(lambda db=redis: db("EXISTS", "k") == 1, "held")
                 shown = json.loads(pawl(redis, "show", "--json", "k").out)
-                assert shown["verdict"] == "fine", shown
+                assert shown["verdict"] == "healthy", shown
                 assert "not visible" in pawl(redis, "show", "k").out
                 if "--pid" in inner:
                     advice = pawl(redis, "doctor", "--symptom", "stuck", "k").out
@@ -240,7 +240,7 @@ def test_commands_agree_on_the_verdict():
             assert output.code == USAGE and redis("EXISTS", "k") == 1
 
         with held(redis):
-            compare("fine")
+            compare("healthy")
             redis("PERSIST", "k")
             compare("no-expiry")
             redis("PEXPIRE", "k", "25000")

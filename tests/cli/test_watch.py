@@ -176,7 +176,7 @@ def test_renders_in_tmux():
         try:
             subprocess.run([*tmux, "send-keys", f"'{PAWL}' watch --every 200ms", "Enter"],
                            env=env, check=True)
-            await_true(lambda: "LOCK" in shown() and "fine" in shown(), shown())
+            await_true(lambda: "LOCK" in shown() and "healthy" in shown(), shown())
             lines = shown().splitlines()
             assert lines[0].startswith("pawl watch") and len(lines) <= 24, lines
             subprocess.run([*tmux, "send-keys", "q"], env=env, check=True)

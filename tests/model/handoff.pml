@@ -107,7 +107,7 @@ proctype waiter(byte me; bit may_cancel) {
     sent = now;
     atomic { join(me); base[me] = sent }        /* model: handoff/queued */
     do
-    :: message[me] ->                           /* model: handoff/told */
+    :: message[me] ->                           /* model: handoff/notified */
         atomic {
             message[me] = 0;
 #ifdef ARRIVAL
@@ -130,7 +130,7 @@ proctype waiter(byte me; bit may_cancel) {
         :: else
         fi
 #ifndef NO_HEARTBEAT
-    :: true ->                                  /* model: handoff/re-check */
+    :: true ->                                  /* model: handoff/heartbeat */
         sent = now;
         atomic {
             if

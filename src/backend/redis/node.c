@@ -101,7 +101,7 @@ static int encode_request(struct pawli_pipeline_call *call, struct pawli_buf *ou
         times.not_after_us = pawli_node_server_us(node, req->valid_until_ns);
     times.latest_us = node->clock.latest_us;
     if ((req->resent & RESENT_NOSCRIPT) != 0)
-        flags |= PAWLI_REDIS_FULL;
+        flags |= PAWLI_REDIS_EVAL;
     return pawli_redis_append(out, req, &times, flags);
 }
 

@@ -15,7 +15,7 @@
 #include "net/resolver.h"
 
 /* pawli_zk_session_expiry_ns() normally lags by less than this many ticks. */
-#define PAWLI_ZK_LAG_TICKS 2
+#define PAWLI_ZK_MARGIN_TICKS 2
 #define PAWLI_ZK_HEARTBEATS 4
 
 struct pawli_zk_session;

@@ -23,7 +23,7 @@ static struct pawli_zk_session *session_by_id(const struct pawli_zk_store *store
 static struct pawli_zk_session *session_for_lease(struct pawli_zk_store *store, int64_t lease_ms)
 {
     int64_t tick_ms = store->ensemble.tick_ms;
-    int64_t timeout_ms = ((lease_ms + tick_ms - 1) / tick_ms + PAWLI_ZK_LAG_TICKS) * tick_ms;
+    int64_t timeout_ms = ((lease_ms + tick_ms - 1) / tick_ms + PAWLI_ZK_MARGIN_TICKS) * tick_ms;
     struct pawli_zk_session **at = &store->sessions;
 
     for (; *at != NULL; at = &(*at)->next)
@@ -37,7 +37,7 @@ static struct pawli_zk_session *session_for_lease(struct pawli_zk_store *store, 
 
 static int64_t max_lease_ms(const struct pawli_zk_session *session)
 {
-    return session->timeout_ms - PAWLI_ZK_LAG_TICKS * session->ensemble->tick_ms;
+    return session->timeout_ms - PAWLI_ZK_MARGIN_TICKS * session->ensemble->tick_ms;
 }
 
 int64_t pawli_zk_require_lease_ms(struct pawli_zk_task *task)
@@ -334,7 +334,7 @@ static void start_read(struct pawli_zk_task *task)
     send_list((struct operation *)task);
 }
 
-/* Call this just before sending the write that proves it. */
+/* Call this just before sending the write that confirms the session is alive. */
 static void set_ttl(struct operation *op)
 {
     op->request->ttl_ms =

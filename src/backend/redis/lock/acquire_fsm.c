@@ -140,8 +140,8 @@ static int64_t provisional_ms(const struct pawli_wait *w)
 
 /* The lock was handed to this waiter at some time after base_ns. Accept the provisional grant if
  * enough of it is left to renew it, and otherwise confirm it first. Also confirm after an attempt
- * without a reply: the message may then be about an older grant, which base_ns does not date.
- * model: handoff/told */
+ * without a reply: the message may then be about a grant from before base_ns.
+ * model: handoff/notified */
 static void accept_handoff(struct pawli_wait *w, int64_t base_ns, int64_t now_ns,
                            struct pawli_wait_effects *fx)
 {
@@ -196,7 +196,7 @@ static bool is_retryable(int code)
 }
 
 /* The waiter dropped out of the queue. It rejoins with a new hold id, because a late message about
- * an expired grant to the old id would be dated from the new entry.
+ * an expired grant to the old id would be timed from the new entry.
  * model: handoff/rejoin */
 static void rejoin(struct pawli_wait *w, int64_t now_ns, struct pawli_wait_effects *fx)
 {

@@ -273,7 +273,7 @@ static void put_set_if(struct pawli_command *cmd, const struct pawli_request *re
 int pawli_redis_append(struct pawli_buf *buf, const struct pawli_request *req,
                        const struct pawli_redis_times *times, unsigned how)
 {
-    bool full = (how & PAWLI_REDIS_FULL) != 0;
+    bool full = (how & PAWLI_REDIS_EVAL) != 0;
     struct pawli_command cmd;
 
     switch (req->op) {

@@ -12,7 +12,7 @@ struct pawli_redis_times {
     int64_t latest_us;    /* the latest time in any reply */
 };
 
-#define PAWLI_REDIS_FULL 1u     /* EVAL with the text, not EVALSHA */
+#define PAWLI_REDIS_EVAL 1u     /* EVAL with the text, not EVALSHA */
 #define PAWLI_REDIS_REDISSON 2u /* announce releases on Redisson's channel */
 
 /* Appends the call for @req. @how is a set of the flags above. Returns 0 or PAWL_ENOMEM. */

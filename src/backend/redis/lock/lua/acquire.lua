@@ -97,6 +97,7 @@ elseif not group then
     if top > 0 and entry ~= '' then redis.call('ZREM', queue, entry) end
     return reenter(lock, grant, hold, tonumber(count), now_us)
   elseif ttl_ms < 0 or ttl_ms > tonumber(grant.longest_lease_ms) then
+    -- PERSIST or a clock step made the TTL longer than any lease of this grant: cap it.
     --@import raise_ttl
     ttl_ms, err = raise_ttl(lock, grant, REPAIR_ONLY, math.floor(now_us / 1000))
     if err then return {PAWL_ESERVER, now_us, err} end

@@ -59,7 +59,7 @@ if redis.call('EXISTS', queue) == 1 then
 end
 
 local states, confirmed_lease_ms = {}, REPAIR_ONLY
--- model: handoff/re-check
+-- model: handoff/heartbeat
 for i = 3, #ARGV, 4 do
   local hold_id, owner, lease_ms, entry = ARGV[i], ARGV[i + 1], tonumber(ARGV[i + 2]), ARGV[i + 3]
   local is_granted, owner_holds =
