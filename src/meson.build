@@ -201,7 +201,9 @@ libpawl_internal_dep = declare_dependency(
 static_needs = [
   [event_extra_dep, ['-levent_extra', '-levent_core']],
   [hiredis_dep, ['-lhiredis']],
-  [openssl_dep, ['-lssl', '-lcrypto']],
+  # Some OpenSSL builds need compression libraries.
+  [openssl_dep, run_command('pkg-config', '--static', '--libs-only-l', 'openssl',
+    check: true).stdout().split()],
 ]
 if with_etcd
   static_needs += [[nghttp2_dep, ['-lnghttp2']], [protobuf_c_dep, ['-lprotobuf-c']]]
