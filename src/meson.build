@@ -202,7 +202,7 @@ static_needs = [
   [event_extra_dep, ['-levent_extra', '-levent_core']],
   [hiredis_dep, ['-lhiredis']],
   # Some OpenSSL builds need compression libraries.
-  [openssl_dep, run_command('pkg-config', '--static', '--libs-only-l', 'openssl',
+  [openssl_dep, ['-lssl'] + run_command('pkg-config', '--static', '--libs-only-l', 'libcrypto',
     check: true).stdout().split()],
 ]
 if with_etcd
