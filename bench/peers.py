@@ -169,6 +169,11 @@ def redlock(run):
     yield run.compare(ONE_CALLER._replace(name="One caller, one node frozen"), peers)
 
 
+def is_primary(server):
+    with contextlib.suppress(ConnectionError):  # A promotion disconnects all clients.
+        return server.command("ROLE")[0] == b"master"
+
+
 def lose_lock(library):
     """Promote a replica that never received a held lock, and let a second client try the lock."""
     with Sentinel(n_replicas=1, down_after_ms=1000) as store, Driver(library) as driver:
@@ -179,7 +184,7 @@ def lose_lock(library):
         holder.request("hold", 1)
         assert primary.command("EXISTS", "held-0") and not replica.command("EXISTS", "held-0")
         primary.kill()
-        await_true(lambda: replica.command("ROLE")[0] == b"master", "the promotion")
+        await_true(lambda: is_primary(replica), "the promotion")
         promoted_s = time.monotonic()
 
         def renewal_ms():
@@ -201,29 +206,28 @@ def failover(run):
                              for library in ("pawl", "redisson")}
 
 
-def held(run):
-    """All candidates hold their locks at the same time, each on its own server."""
-    count = run.options.locks
-    setups = [
-        (f"{n_locks:,} locks on {name}", n_locks, run.candidate(library, run.start(new_store())))
-        for name, new_store, n_locks, libraries in (
-            ("Redis", Redis, count, ["redisson", "rueidislock", "redis-semaphore"]),
-            ("etcd", Etcd, count // 10, ["etcd-mutex"]),
-            ("ZooKeeper", lambda: ZooKeeper(tick_ms=2000), count // 10, ["curator"]))
-        for library in ["pawl", *libraries]]
-    titles, counts, peers = zip(*setups)
+def hold_locks(run, new_store, count, *libraries):
+    """The libraries hold their locks at the same time, each on its own server."""
+    peers = [run.candidate(library, run.start(new_store())) for library in libraries]
     with ThreadPoolExecutor(len(peers)) as pool:
-        list(pool.map(lambda peer, n_locks: peer.request("hold", n_locks), peers, counts))
+        list(pool.map(lambda peer: peer.request("hold", count), peers))
     time.sleep(run.options.warmup / 10)
     before = [peer.cpu_s() for peer in peers]
     time.sleep(10)  # one lease, which is a whole number of renewal periods for most libraries
     after = [peer.cpu_s() for peer in peers]
-    results = {title: {} for title in titles}
-    for (title, n_locks, peer), start, end in zip(setups, before, after):
-        results[title][peer.library] = [{
-            "client_ms": (end[0] - start[0]) * 1000, "server_ms": (end[1] - start[1]) * 1000,
-            "rss_mb": peer.driver.rss_mb(), "lost": n_locks - peer.request("check")}]
-    yield from results.items()
+    samples = {peer.library: [{
+        "client_ms": (end[0] - start[0]) * 1000, "server_ms": (end[1] - start[1]) * 1000,
+        "rss_mb": peer.driver.rss_mb(), "lost": count - peer.request("check"),
+    }] for peer, start, end in zip(peers, before, after)}
+    run.close()
+    return f"{count:,} locks on {type(peers[0].store).__name__}", samples
+
+
+def held(run):
+    count = run.options.locks
+    yield hold_locks(run, Etcd, count // 10, "pawl", "etcd-mutex")
+    yield hold_locks(run, lambda: ZooKeeper(tick_ms=2000), count // 10, "pawl", "curator")
+    yield hold_locks(run, Redis, count, "pawl", "redisson", "rueidislock", "redis-semaphore")
 
 
 GROUPS = {group.__name__: group

@@ -79,6 +79,7 @@ def main():
     results = {path.stem: json.loads(path.read_text()) for path in HERE.glob("results/*.json")}
     tables = {group: "\n\n".join(table(*item) for item in result["workloads"].items())
               for group, result in results.items()}
+    tables.setdefault("held", "This run has no result. To measure it: `./dev bench peers held`.")
     template = Template((HERE / "benchmarks.md.in").read_text("utf-8"))
     page = template.substitute(results["redis"], **tables)
     (DOCS / "benchmarks.md").write_text(page, "utf-8")
