@@ -139,7 +139,7 @@ def test_source_archive_installs_to_a_custom_prefix():
         run("git", "-C", top, "-c", "user.name=a", "-c", "user.email=a@b", "commit",
             "--allow-empty", "--message", "another project")
     run("meson", "setup", "--prefix", prefix, "-Dtests=false", "-Doptimization=0", build, sources)
-    run("ninja", "-C", build, "cli/pawl")
+    run("ninja", "-C", build, "cli/pawl", "dashboard/pawl-dashboard")
     run("meson", "install", "-C", build, "--no-rebuild", "--tags", "runtime")
     version = run(os.path.join(prefix, "bin", "pawl"), "--version")
     assert version == "pawl 0.1.0 (commit unknown), libpawl 0.1.0\n", version
