@@ -388,10 +388,12 @@ static int apply_list(struct contender *c)
         forget_entry(c);
     if (own < request->n_entries) {
         const struct pawli_entry *entry = &request->entries[own];
-        char *value = strndup(entry->value_len > 0 ? entry->value : "", entry->value_len);
+        char *value = calloc(1, entry->value_len + 1);
 
         if (value == NULL)
             return PAWL_ENOMEM;
+        if (entry->value_len > 0)
+            memcpy(value, entry->value, entry->value_len);
         set_value(c, value);
         if (entry->session != request->entry.session) /* another process may have renewed it */
             c->promised_ns = MAX(c->promised_ns, c->read_ns + c->record.ttl_ms * PAWLI_NS_PER_MS);
