@@ -45,7 +45,8 @@ class Tree:
     def first_failure(self, selection, *options):
         """Build and run a test, file or folder. Return the id of the first failure, or None."""
         path = self.path / selection.partition("::")[0]
-        scope = path.parent if path.suffix == ".py" else path
+        # C tests outside unit/ may start the helper programs next to them.
+        scope = path.parent if path.is_file() and path.parent.name != "unit" else path
         self.check("ninja", "-C", "build", "outputs.stamp", *(
             os.path.relpath(program, self.path / "build")
             for source, program in self.programs.items() if source.is_relative_to(scope)))
