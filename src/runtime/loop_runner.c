@@ -59,10 +59,8 @@ static void wait_for(struct pawli_runner *runner, pthread_cond_t *cond, int64_t 
 
 /* Sleeps without owning the loop. CLOCK_MONOTONIC stops during suspend, which delays timers by at
  * most PARK_SLICE_NS. */
-static void park(struct pawli_runner *runner, int64_t now_ns)
+static void park(struct pawli_runner *runner, int64_t now_ns, int64_t until_ns)
 {
-    int64_t until_ns = pawli_loop_next_timer_ns(runner->loop);
-
     if (until_ns > now_ns + PARK_SLICE_NS)
         until_ns = now_ns + PARK_SLICE_NS;
     runner->parked = true;
@@ -81,9 +79,9 @@ static void *engine_main(void *arg)
         int64_t now_ns = pawli_loop_now_ns(runner->loop);
 
         if (runner->owner != PAWLI_RUNNER_FREE) {
-            pthread_cond_wait(&runner->wakeup, &runner->mu);
+            park(runner, now_ns, PAWLI_NEVER); /* the caller signals if it leaves work behind */
         } else if (can_park(runner, now_ns)) {
-            park(runner, now_ns);
+            park(runner, now_ns, pawli_loop_next_timer_ns(runner->loop));
         } else {
             runner->owner = PAWLI_RUNNER_ENGINE;
             pthread_mutex_unlock(&runner->mu);
