@@ -85,17 +85,13 @@ static void put_entry(struct pawli_command *cmd, const struct pawli_request *req
 }
 
 /* Optional arguments are omitted when unused, because each one costs server time. */
-static bool has_queue_args(const struct pawli_request *req)
-{
-    return req->subscriber != NULL || (req->flags & PAWLI_BARGE) != 0 ||
-           req->mode != PAWL_MODE_EXCLUSIVE;
-}
-
 static size_t count_acquire_args(const struct pawli_request *req)
 {
-    if (!has_queue_args(req))
-        return 7;
-    return req->mode == PAWL_MODE_EXCLUSIVE ? 11 : 13;
+    if (req->mode != PAWL_MODE_EXCLUSIVE)
+        return 13;
+    if (req->ticket != 0 || (req->flags & PAWLI_BARGE) != 0)
+        return 11;
+    return req->subscriber != NULL ? 9 : 7;
 }
 
 static bool is_plain_release(const struct pawli_request *req, unsigned how)
@@ -121,27 +117,38 @@ static void put_channel(struct pawli_command *cmd, const struct pawli_request *r
     pawli_command_arg(cmd, channel, len);
 }
 
-static void put_acquire(struct pawli_command *cmd, const struct pawli_request *req,
-                        const struct pawli_redis_times *times)
+/* The leading arguments of the scripts that can create a hold. */
+static void put_new_hold(struct pawli_command *cmd, const struct pawli_request *req,
+                         const struct pawli_redis_times *times)
 {
-    put_all_keys(cmd, req);
     pawli_command_text(cmd, req->owner);
     pawli_command_text(cmd, req->hold_id);
     pawli_command_int(cmd, req->lease_ms);
     pawli_command_int(cmd, req->max_lifetime_ms);
     pawli_command_int(cmd, times->not_after_us);
+}
+
+static void put_acquire(struct pawli_command *cmd, const struct pawli_request *req,
+                        const struct pawli_redis_times *times)
+{
+    size_t n_args = count_acquire_args(req);
+
+    put_all_keys(cmd, req);
+    put_new_hold(cmd, req, times);
     put_min_token(cmd, req, times);
     pawli_command_text(cmd, req->holder_info);
-    if (!has_queue_args(req))
-        return;
-    put_subscriber(cmd, req);
-    put_entry(cmd, req);
-    pawli_command_int(cmd, (int64_t)req->ticket);
-    pawli_command_int(cmd, (req->flags & PAWLI_BARGE) != 0);
-    if (req->mode == PAWL_MODE_EXCLUSIVE)
-        return;
-    pawli_command_int(cmd, req->mode);
-    pawli_command_int(cmd, req->limit);
+    if (n_args >= 9) {
+        put_subscriber(cmd, req);
+        put_entry(cmd, req);
+    }
+    if (n_args >= 11) {
+        pawli_command_int(cmd, (int64_t)req->ticket);
+        pawli_command_int(cmd, (req->flags & PAWLI_BARGE) != 0);
+    }
+    if (n_args >= 13) {
+        pawli_command_int(cmd, req->mode);
+        pawli_command_int(cmd, req->limit);
+    }
 }
 
 static void put_heartbeat(struct pawli_command *cmd, const struct pawli_request *req,
@@ -212,11 +219,7 @@ static void put_reclaim(struct pawli_command *cmd, const struct pawli_request *r
                         const struct pawli_redis_times *times)
 {
     put_all_keys(cmd, req);
-    pawli_command_text(cmd, req->owner);
-    pawli_command_text(cmd, req->hold_id);
-    pawli_command_int(cmd, req->lease_ms);
-    pawli_command_int(cmd, req->max_lifetime_ms);
-    pawli_command_int(cmd, times->not_after_us);
+    put_new_hold(cmd, req, times);
     pawli_command_int(cmd, (int64_t)req->token);
     pawli_command_text(cmd, req->holder_info);
     pawli_command_int(cmd, req->age_ms);
@@ -234,11 +237,7 @@ static void put_vote(struct pawli_command *cmd, const struct pawli_request *req,
     pawli_command_arg(cmd, req->key->counter, req->key->counter_len);
     pawli_command_arg(cmd, contended, req->key->queue_len);
     put_marker(cmd, req);
-    pawli_command_text(cmd, req->owner);
-    pawli_command_text(cmd, req->hold_id);
-    pawli_command_int(cmd, req->lease_ms);
-    pawli_command_int(cmd, req->max_lifetime_ms);
-    pawli_command_int(cmd, times->not_after_us);
+    put_new_hold(cmd, req, times);
     pawli_command_int(cmd, (int64_t)req->token);
     pawli_command_text(cmd, req->holder_info);
     pawli_command_int(cmd, req->flags);

@@ -16,7 +16,7 @@ local hold = {owner = ARGV[1], id = ARGV[2], lease_ms = ARGV[3], max_lifetime_ms
               holder_info = ARGV[7], mode = ARGV[12] or EXCLUSIVE_MODE, limit = ARGV[13] or '0'}
 local not_after_us, min_token = ARGV[5], tonumber(ARGV[6])
 
---@import server_time, grant_free_lock
+--@import server_time
 local now_us, now_text = server_time()
 local lease_ms = tonumber(hold.lease_ms) or 0
 if not (lease_ms >= 1 and tonumber(hold.max_lifetime_ms) and min_token and hold.holder_info) then
@@ -33,22 +33,23 @@ end
 
 local existing_keys = redis.call('EXISTS', lock, queue)
 if existing_keys == 0 then
+  --@import grant_free_lock
   return grant_free_lock(lock, counter, hold, min_token, now_us, now_text)
 end
 
 -- Optional arguments. Without a subscriber the request does not queue. entry is its member in the
 -- queue, and old_ticket restores its earlier position. A barging request may overtake waiters.
 local subscriber, entry = ARGV[8] or '', ARGV[9] or ''
-local old_ticket, barging = tonumber(ARGV[10]) or 0, ARGV[11] == '1'
+local old_ticket, barging = (ARGV[10] or 0) + 0, ARGV[11] == '1'
 
---@import top_score, has_tombstone, parse_grant
+--@import has_tombstone, parse_grant
 local ttl_ms, notification = redis.call('PTTL', lock), ''
--- The highest score in the queue, or 0 if the queue is empty.
-local top, err = 0, nil
-if existing_keys == 2 or ttl_ms == NO_KEY then top, err = top_score(queue) end
+local has_queue = existing_keys == 2 or ttl_ms == NO_KEY
+local canceled, err
+if has_queue then canceled, err = has_tombstone(queue, hold.id) end
 if err then return {PAWL_ESERVER, now_us, err} end
 -- model: exactly_once/tombstoned
-if has_tombstone(queue, hold.id, top) then return {PAWL_NOT_OWNER, now_us} end
+if canceled then return {PAWL_NOT_OWNER, now_us} end
 
 local fields = ttl_ms == NO_KEY and {} or
   redis.pcall('HMGET', lock, FIELD_GRANT, hold.owner, HOLD_PREFIX .. hold.id, FIELD_REVOKED)
@@ -62,7 +63,7 @@ end
 
 if ttl_ms == NO_KEY or freed then
   -- The lock is free but has a queue. Waiters go first, unless this request barges.
-  --@import remaining_pause_ms, serve_queue, confirm_hold
+  --@import remaining_pause_ms, serve_queue, grant_free_lock, confirm_hold
   -- Handoffs pause briefly after a release so that Redisson waiters can compete.
   local pause_ms = not barging and remaining_pause_ms(queue, now_us)
   local outcome = pause_ms and RESERVED or NO_WAITER
@@ -78,7 +79,7 @@ if ttl_ms == NO_KEY or freed then
     grant = parse_grant(redis.call('HMGET', lock, FIELD_GRANT)[1])
     return confirm_hold(lock, grant, 1, lease_ms, now_us)
   end
-  ttl_ms, top = pause_ms or redis.call('PTTL', lock), top_score(queue)
+  ttl_ms = pause_ms or redis.call('PTTL', lock)
 elseif not group then
   if not grant then
     -- Wait for a foreign lock (written by another library), and never change it.
@@ -94,9 +95,9 @@ elseif not group then
     --@import confirm_hold, reenter
     -- model: exactly_once/known-id
     if is_retry then return confirm_hold(lock, grant, tonumber(count), REPAIR_ONLY, now_us) end
-    if top > 0 and entry ~= '' then redis.call('ZREM', queue, entry) end
+    if has_queue and entry ~= '' then redis.call('ZREM', queue, entry) end
     return reenter(lock, grant, hold, tonumber(count), now_us)
-  elseif ttl_ms < 0 or ttl_ms > tonumber(grant.longest_lease_ms) then
+  elseif ttl_ms < 0 or ttl_ms > grant.longest_lease_ms + 0 then
     -- PERSIST or a clock step made the TTL longer than any lease of this grant: cap it.
     --@import raise_ttl
     ttl_ms, err = raise_ttl(lock, grant, REPAIR_ONLY, math.floor(now_us / 1000))
@@ -108,7 +109,7 @@ if group then
   -- Only a semaphore has a limit, so this also detects a conflict of modes.
   if hold.limit ~= group.limit then return {PAWL_EMODE, now_us, group.mode + 0, group.limit + 0} end
   --@import admit_waiters, find_holder, reenter_group, admits, join_group
-  local is_first = top == 0 or barging or
+  local is_first = not has_queue or barging or
                    admit_waiters(group, queue, counter, subscriber, min_token, now_us, now_text)
   local holder, reply = find_holder(group, hold.owner), nil
   if holder and not holder.revoked then
@@ -116,12 +117,12 @@ if group then
   elseif not holder and is_first and admits(group, hold) then
     reply = join_group(group, counter, hold, lease_ms, min_token, now_us, now_text)
   end
-  if reply and top > 0 and entry ~= '' then redis.pcall('ZREM', queue, entry) end
+  if reply and has_queue and entry ~= '' then redis.pcall('ZREM', queue, entry) end
   if reply then return reply end
-  ttl_ms, top = math.max(group.next_sweep_ms - group.now_ms, 0), top > 0 and top_score(queue) or 0
+  ttl_ms = math.max(group.next_sweep_ms - group.now_ms, 0)
 end
 
 if subscriber == '' then return {PAWL_BUSY, now_us, ttl_ms, now_us, 0, notification} end
 --@import enqueue
-local ticket, first, failure = enqueue(queue, entry, subscriber, old_ticket, top, now_us, now_text)
+local ticket, first, failure = enqueue(queue, entry, subscriber, old_ticket, now_us, now_text)
 return failure or {QUEUED, now_us, ttl_ms, ticket, first and 1 or 0, notification}

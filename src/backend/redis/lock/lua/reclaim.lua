@@ -12,7 +12,7 @@ local hold = {owner = ARGV[1], lease_ms = ARGV[3], max_lifetime_ms = ARGV[4], to
 -- "<hold id>:<mode> " for each hold.
 local hold_list, not_after_us, age_ms = ARGV[2], tonumber(ARGV[5]), ARGV[8]
 
---@import server_time, check_recovery, top_score, has_tombstone, write_tombstone, raise_counter
+--@import server_time, check_recovery, has_tombstone, write_tombstone, raise_counter
 --@import parse_grant, open_group, find_holder, has_newer_holder, restore_exclusive, restore_holder
 --@import make_room
 local now_us = server_time()
@@ -22,9 +22,9 @@ if recovering and not start_us then return recovering end
 if not recovering or now_us > not_after_us then return {PAWL_EDEADLINE, now_us} end
 hold.granted_ms = string.format(INTEGER, now_us / 1000 - age_ms)
 
-local holds, top = {}, top_score(queue) or 0
+local holds = {}
 for id, mode in string.gmatch(hold_list, '(%x+):(%d)') do
-  if not has_tombstone(queue, id, top) then
+  if not has_tombstone(queue, id) then
     table.insert(holds, {id = id, mode = mode})
     if hold.mode ~= EXCLUSIVE_MODE then hold.id, hold.mode = id, mode end
   end
@@ -42,14 +42,14 @@ if own and (own.revoked or fields[3]) then return {PAWL_LOST_REVOKED, now_us} en
 local reclaimed = string.format('r' .. INTEGER .. ':', start_us)
 if grant and not own then
   -- A reclaimed writer may have shared holds, which a newer reader must not remove.
-  local is_protected = hold.mode == SHARED_MODE and has_tombstone(queue, reclaimed .. grant.token, top)
+  local is_protected = hold.mode == SHARED_MODE and has_tombstone(queue, reclaimed .. grant.token)
   if is_protected or grant.token - hold.token >= 0 then return {PAWL_NOT_OWNER, now_us} end
 elseif group and has_newer_holder(group, hold) then
   return {PAWL_NOT_OWNER, now_us}
 end
 if own then hold.granted_ms, hold.max_lifetime_ms = own.granted_ms, own.max_lifetime_ms end
 -- An old record may list released holds. Its live holds are covered by the recovery period.
-if not has_tombstone(queue, reclaimed .. hold.token, top) then own = nil end
+if not has_tombstone(queue, reclaimed .. hold.token) then own = nil end
 
 -- There was a holder, so this is not a new deployment. Delete first, to work at maxmemory.
 local reply = redis.pcall('HDEL', marker, 'cause')
@@ -57,7 +57,7 @@ if type(reply) == 'table' then return {PAWL_ESERVER, now_us, reply.err} end
 redis.call('HSET', marker, 'cause', RECOVERY_DATA_LOSS)
 local _, counter_err = raise_counter(counter, hold.token, now_us)
 if counter_err then return {PAWL_ESERVER, now_us, counter_err} end
-if group and not make_room(group, hold, queue, reclaimed, top) then
+if group and not make_room(group, hold, queue, reclaimed) then
   return {PAWL_NOT_OWNER, now_us}
 end
 

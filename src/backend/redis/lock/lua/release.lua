@@ -77,7 +77,7 @@ elseif freed then
     --@import server_time, hand_off
     now_us, now_text = server_time()
     outcome, notification = hand_off(lock, queue, counter, first, ticket, subscriber,
-                                     tonumber(min_token) or 0, now_us, now_text)
+                                     min_token + 0, now_us, now_text)
   end
   if has_bookkeeping or outcome == NO_WAITER then
     --@import delete_queue_if_unused
@@ -86,7 +86,7 @@ elseif freed then
 elseif group and redis.call('EXISTS', queue) == 1 then
   -- A permit is free, the writer has downgraded, or a writer has left the queue.
   --@import server_time, admit_waiters
-  admit_waiters(group, queue, counter, subscriber, tonumber(min_token) or 0, server_time())
+  admit_waiters(group, queue, counter, subscriber, min_token + 0, server_time())
 end
 
 if tombstone_until_us ~= '0' then

@@ -33,7 +33,7 @@ if action ~= VOTE_RENEW and action ~= VOTE_REPLACE then
 end
 
 if redis.call('EXISTS', lock, queue, contended) > 0 then
-  --@import is_wrong_type, parse_grant, check_key, top_score, has_tombstone, confirm_hold, reenter
+  --@import is_wrong_type, parse_grant, check_key, has_tombstone, confirm_hold, reenter
   local hold_field = HOLD_PREFIX .. hold.id
   local fields = redis.pcall('HMGET', lock, FIELD_GRANT, hold.owner, hold_field, FIELD_REVOKED)
   if fields.err and not is_wrong_type(fields.err) then return {PAWL_ESERVER, now_us, fields.err} end
@@ -56,7 +56,7 @@ if redis.call('EXISTS', lock, queue, contended) > 0 then
     if revoked then return {PAWL_LOST_REVOKED, now_us} end
     return confirm_hold(lock, grant, count, hold.lease_ms + 0, now_us)
   end
-  if action == VOTE_RENEW or has_tombstone(queue, hold.id, top_score(queue) or 0) then
+  if action == VOTE_RENEW or has_tombstone(queue, hold.id) then
     return {PAWL_NOT_OWNER, now_us}
   end
 

@@ -31,34 +31,34 @@ end
 
 -- Removes the dead waiters at the front of the queue. entry and ticket are those of the first
 -- waiter. caller is the subscriber of the calling client.
--- Returns the first live waiter as a hold with its entry and subscriber, or nil and an outcome.
+-- Returns the first live waiter (a hold with a subscriber) and its entry, or nil, nil and an outcome.
 local function first_live_waiter(queue, entry, ticket, caller, now_us)
   for _ = 1, MAX_SKIPPED_WAITERS do
-    if not entry then return nil, NO_WAITER end
+    if not entry then return nil, nil, NO_WAITER end
     local id, subscriber, mode, limit, lease_ms, max_lifetime_ms, deadline_us, _, owner, info =
       string.match(entry, ENTRY_PATTERN)
     subscriber = subscriber or string.match(entry, SUBSCRIBER_PATTERN)
-    local timed_out = id and deadline_us ~= '0' and now_us > tonumber(deadline_us)
+    local timed_out = id and deadline_us ~= '0' and now_us > deadline_us + 0
     local alive = subscriber and not timed_out
 
     -- A waiter with another format version or mode is served by its own client's scripts.
     local supported = mode == EXCLUSIVE_MODE or mode == SHARED_MODE or mode == SEMAPHORE_MODE
     if alive and not (supported and subscriber == caller) then
+      --@import seen_within
       local polls = not supported or string.sub(subscriber, 1, 1) == POLLING_PREFIX
       alive = seen_within(queue, subscriber, ticket, WAITER_TIMEOUT_MS, not polls, now_us)
-      if alive and polls then return nil, RESERVED end
+      if alive and polls then return nil, nil, RESERVED end
       -- Without PUBSUB permission the count is nil, and the waiter is assumed to be alive.
       alive = alive and redis.pcall('PUBSUB', 'NUMSUB', subscriber)[2] ~= 0
     end
     if alive then
       return {id = id, owner = owner, holder_info = info, lease_ms = lease_ms, mode = mode,
-              max_lifetime_ms = max_lifetime_ms, limit = limit, entry = entry,
-              subscriber = subscriber}
+              max_lifetime_ms = max_lifetime_ms, limit = limit, subscriber = subscriber}, entry
     end
     redis.call('ZREM', queue, entry)
     entry, ticket = waiter_at(queue, '0')
   end
-  return nil, UNFINISHED
+  return nil, nil, UNFINISHED
 end
 
 -- Grants the free lock to the first live waiter. The arguments are those of first_live_waiter.
@@ -67,7 +67,7 @@ end
 -- waiters got the lock, otherwise ''. Other clients get the same text by PUBLISH.
 -- A waiter that is not exclusive starts a group, which is the third result.
 local function hand_off(lock, queue, counter, entry, ticket, caller, min_token, now_us, now_text)
-  local waiter, outcome = first_live_waiter(queue, entry, ticket, caller, now_us)
+  local waiter, live_entry, outcome = first_live_waiter(queue, entry, ticket, caller, now_us)
   if not waiter then return outcome, '' end
   if waiter.mode ~= EXCLUSIVE_MODE then
     --@import new_group, admit_waiters
@@ -78,7 +78,7 @@ local function hand_off(lock, queue, counter, entry, ticket, caller, min_token, 
   end
 
   -- Delete first, so that a handoff works at maxmemory.
-  redis.call('ZREM', queue, waiter.entry)
+  redis.call('ZREM', queue, live_entry)
   -- model: handoff/handoff
   local lease_ms, subscriber = waiter.lease_ms, waiter.subscriber
   local ttl_ms = lease_ms - PROVISIONAL_MS < 0 and lease_ms or tostring(PROVISIONAL_MS)
@@ -89,6 +89,7 @@ local function hand_off(lock, queue, counter, entry, ticket, caller, min_token, 
   end
   local notification = waiter.id .. ' ' .. token
   if subscriber == caller then return HANDED_OFF, notification end
+  --@import notify_waiter
   -- The grant is final whatever PUBLISH returns: subscribers on replicas and other cluster
   -- nodes receive the message uncounted. If PUBLISH is denied, the next heartbeat finds it.
   notify_waiter(subscriber, counter, notification)

@@ -28,13 +28,13 @@ local function admit_waiters(group, queue, counter, caller, min_token, now_us, n
   for _ = 1, MAX_ADMITTED_WAITERS do
     if not has_room(group) then return false end
     local entry, ticket = waiter_at(queue, '0')
-    local waiter, outcome = first_live_waiter(queue, entry, ticket, caller, now_us)
+    local waiter, live_entry, outcome = first_live_waiter(queue, entry, ticket, caller, now_us)
     if not waiter then return outcome == NO_WAITER end
     local holder = find_holder(group, waiter.owner)
     if not admits(group, waiter) or holder and holder.revoked then return false end
 
     -- A waiter whose owner is already a holder finds its entry gone, and re-enters.
-    if redis.pcall('ZREM', queue, waiter.entry) ~= 1 then return false end
+    if redis.pcall('ZREM', queue, live_entry) ~= 1 then return false end
     if not holder then
       local ttl_ms = math.min(waiter.lease_ms, PROVISIONAL_MS)
       local code, _, token =

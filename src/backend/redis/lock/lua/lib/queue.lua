@@ -1,5 +1,5 @@
 -- The wait queue: a sorted set of waiters, followed by their bookkeeping. Each kind of member has
--- its own score range, so one ZRANGE finds the first waiter or shows that there are no tombstones.
+-- its own score range, so the first member is the first waiter, if there is one.
 -- The scores are times; only this file knows how they are encoded.
 
 -- A waiter. Its score is its ticket, normally the time when it joined, in us.
@@ -29,14 +29,7 @@ local PRUNE_ONE_IN = 64
 -- A ticket this far in the future shows that the clock has stepped back.
 local CLOCK_STEP_US = 1000000
 local PAUSE_US = 20000
-local SECOND_US = 1000000
-
--- Returns the highest score (0 if the queue is empty), or nil and the server's error.
-local function top_score(queue)
-  local last = redis.pcall('ZRANGE', queue, '-1', '-1', 'WITHSCORES')
-  if last.err then return nil, last.err end
-  return (last[2] or 0) + 0
-end
+local SECOND_MS = 1000
 
 -- Returns the entry and ticket at a 0-based position. If there are fewer waiters, returns nil, nil
 -- and whether a bookkeeping member is at that position.
@@ -87,29 +80,24 @@ local function seen_within(queue, subscriber, ticket, window_ms, accept_future, 
 end
 
 -- Adds a waiter, or keeps its position if it is already queued. old_ticket is a position to resume
--- (0: none), and top is the result of top_score.
+-- (0: none).
 -- Returns the ticket and whether the queue had no waiters, or nil, nil and an error reply.
-local function enqueue(queue, entry, subscriber, old_ticket, top, now_us, now_text)
+local function enqueue(queue, entry, subscriber, old_ticket, now_us, now_text)
   -- model: handoff/join
-  if top > 0 and redis.call('ZCOUNT', queue, '0', tostring(MAX_TICKET)) >= MAX_WAITERS and
-     not redis.call('ZSCORE', queue, entry) then
+  local n_waiters = redis.pcall('ZCOUNT', queue, '0', tostring(MAX_TICKET))
+  if type(n_waiters) == 'table' then return nil, nil, {PAWL_ESERVER, now_us, n_waiters.err} end
+  if n_waiters >= MAX_WAITERS and not redis.call('ZSCORE', queue, entry) then
     return nil, nil, {PAWL_EQUEUEFULL, now_us}
   end
-  local heartbeat = HEARTBEAT_BASE + (now_us - now_us % 1000) / 1000
-  local last_ticket = top
-  if top >= MAX_TICKET then
-    last_ticket = tonumber(redis.call('ZREVRANGEBYSCORE', queue, tostring(MAX_TICKET), '0',
-                                      'WITHSCORES', 'LIMIT', '0', '1')[2] or 0)
-    if now_us % PRUNE_ONE_IN == 0 then
-      redis.call('ZREMRANGEBYSCORE', queue, HEARTBEAT_BASE, heartbeat - QUEUE_TTL_MS)
-      redis.call('ZREMRANGEBYSCORE', queue, EXPIRING_BASE, EXPIRING_BASE + now_us)
-    end
-  end
 
+  local ticket = old_ticket > 0 and old_ticket or now_us
   -- After a backward clock step, recent tickets would sort before older waiters: append instead.
-  local ticket = last_ticket < now_us and now_us or last_ticket + 1
-  if old_ticket > 0 and (old_ticket > now_us or last_ticket - now_us <= CLOCK_STEP_US) then
-    ticket = old_ticket
+  if n_waiters > 0 and redis.call('ZCOUNT', queue, now_text, tostring(MAX_TICKET)) > 0 then
+    --@import waiter_at
+    local _, last_ticket = waiter_at(queue, n_waiters - 1)
+    if old_ticket == 0 or old_ticket <= now_us and last_ticket - now_us > CLOCK_STEP_US then
+      ticket = last_ticket + 1
+    end
   end
   local added = redis.pcall('ZADD', queue, 'NX', ticket == now_us and now_text or ticket, entry)
   if added == 0 then
@@ -118,16 +106,20 @@ local function enqueue(queue, entry, subscriber, old_ticket, top, now_us, now_te
     return nil, nil, {PAWL_ESERVER, now_us, added.err}
   end
 
+  local heartbeat = HEARTBEAT_BASE + (now_us - now_us % 1000) / 1000
   -- Only a ticket near the current time shows that its client is alive.
   if old_ticket > 0 or ticket - now_us > CLOCK_STEP_US then
     redis.call('ZADD', queue, heartbeat, HEARTBEAT_PREFIX .. subscriber)
   end
-  -- The first join in each second refreshes the TTL, unless a tombstone needs a longer one.
-  if (last_ticket < now_us - now_us % SECOND_US or last_ticket > now_us) and
-     (top < EXPIRING_BASE or redis.call('PTTL', queue) < QUEUE_TTL_MS) then
+  if now_us % PRUNE_ONE_IN == 0 then
+    redis.call('ZREMRANGEBYSCORE', queue, HEARTBEAT_BASE, heartbeat - QUEUE_TTL_MS)
+    redis.call('ZREMRANGEBYSCORE', queue, EXPIRING_BASE, EXPIRING_BASE + now_us)
+  end
+  -- Refresh the TTL at most once per second.
+  if redis.call('PTTL', queue) < QUEUE_TTL_MS - SECOND_MS then
     redis.call('PEXPIRE', queue, tostring(QUEUE_TTL_MS))
   end
-  return ticket, last_ticket == 0
+  return ticket, n_waiters == 0
 end
 
 -- Removes the waiters of clients that have been silent for QUEUE_TTL_MS, so that they do not fill
@@ -158,15 +150,16 @@ local function write_tombstone(queue, hold_id, until_us, now_us)
   return nil
 end
 
--- top is the result of top_score.
-local function has_tombstone(queue, hold_id, top)
-  return top >= EXPIRING_BASE and redis.call('ZSCORE', queue, TOMBSTONE_PREFIX .. hold_id)
+-- The second result is the server's error, if any. A queue that cannot be read rejects every id.
+local function has_tombstone(queue, hold_id)
+  local reply = redis.pcall('ZSCORE', queue, TOMBSTONE_PREFIX .. hold_id)
+  return reply ~= false, reply and reply.err
 end
 
 -- Keeps pawl clients from taking the free lock for PAUSE_US.
 local function pause_queue(queue, now_us)
   redis.pcall('ZADD', queue, EXPIRING_BASE + now_us + PAUSE_US, PAUSE_MEMBER)
-  keep_queue(queue, SECOND_US / 1000)
+  keep_queue(queue, SECOND_MS)
 end
 
 -- Returns the rest of the pause in ms, or nil. A backward clock step ends the pause.

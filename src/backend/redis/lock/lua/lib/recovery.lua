@@ -68,12 +68,12 @@ end
 
 -- Frees a permit of a full semaphore by removing a holder that was not reclaimed. One of those is
 -- stale; if it is not this one, this one reclaims later. Returns whether there is room.
-local function make_room(group, hold, queue, reclaimed, top)
+local function make_room(group, hold, queue, reclaimed)
   if not matches_group(group, hold) or has_room(group) or find_holder(group, hold.owner) then
     return true
   end
   for _, holder in ipairs((list_holders(group.lock, group.now_ms))) do
-    if holder.ids == '' or not has_tombstone(queue, reclaimed .. holder.token, top) then
+    if holder.ids == '' or not has_tombstone(queue, reclaimed .. holder.token) then
       return not remove_holder(group, holder)
     end
   end
