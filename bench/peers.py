@@ -40,6 +40,8 @@ HOT_REMOTE = Workload("Hot lock, 1 ms round trip")
 READ_WRITE = Workload("Read-write lock, 10% writes", mode="read-write")
 SEMAPHORE = Workload("Semaphore, 4 permits", mode="semaphore")
 
+HELD_SAMPLE_S = 30
+
 key_numbers = itertools.count()
 
 
@@ -109,7 +111,10 @@ def redis(run):
     peers["redis-semaphore"].sample(MANY_CALLERS, run.options.warmup / 20)
     for load in (READ_WRITE, SEMAPHORE):
         yield run.compare(load, {name: peers[name] for name in ("pawl", "pawl-async", "redisson")})
-    for load in (ONE_CALLER, MANY_CALLERS, HOT, HOT_LOCAL):
+    uncontended = peers | {"rueidislock": run.candidate("rueidislock-noloop", store)}
+    for load in (ONE_CALLER, MANY_CALLERS):
+        yield run.compare(load, uncontended)
+    for load in (HOT, HOT_LOCAL):
         yield run.compare(load, peers)
     del peers["pawl-async"]
     yield run.compare(HOT_HELD, peers)
@@ -212,13 +217,15 @@ def hold_locks(run, new_store, count, *libraries):
     with ThreadPoolExecutor(len(peers)) as pool:
         list(pool.map(lambda peer: peer.request("hold", count), peers))
     time.sleep(run.options.warmup / 10)
-    before = [peer.cpu_s() for peer in peers]
-    time.sleep(10)  # one lease, which is a whole number of renewal periods for most libraries
-    after = [peer.cpu_s() for peer in peers]
-    samples = {peer.library: [{
-        "client_ms": (end[0] - start[0]) * 1000, "server_ms": (end[1] - start[1]) * 1000,
-        "rss_mb": peer.driver.rss_mb(), "lost": count - peer.request("check"),
-    }] for peer, start, end in zip(peers, before, after)}
+    samples = {library.removesuffix("-noloop"): [] for library in libraries}
+    for _ in range(run.options.repeats):
+        before = [peer.cpu_s() for peer in peers]
+        time.sleep(HELD_SAMPLE_S)
+        after = [peer.cpu_s() for peer in peers]
+        for name, peer, start, end in zip(samples, peers, before, after):
+            samples[name].append({
+                "client_ms": (end[0] - start[0]) * 1000, "server_ms": (end[1] - start[1]) * 1000,
+                "rss_mb": peer.driver.rss_mb(), "lost": count - peer.request("check")})
     run.close()
     return f"{count:,} locks on {type(peers[0].store).__name__}", samples
 
@@ -227,7 +234,7 @@ def held(run):
     count = run.options.locks
     yield hold_locks(run, Etcd, count // 10, "pawl", "etcd-mutex")
     yield hold_locks(run, lambda: ZooKeeper(tick_ms=2000), count // 10, "pawl", "curator")
-    yield hold_locks(run, Redis, count, "pawl", "redisson", "rueidislock", "redis-semaphore")
+    yield hold_locks(run, Redis, count, "pawl", "redisson", "rueidislock-noloop", "redis-semaphore")
 
 
 GROUPS = {group.__name__: group

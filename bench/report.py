@@ -37,7 +37,7 @@ def cell(samples, column):
         return f"{sum(values)} of {len(values)}"
     if column in ("grants_s", "renewal_ms"):
         return f"{median(values):,.0f} ({min(values):,.0f} to {max(values):,.0f})"
-    combine = {"lost": sum, "max_wait_ms": max}.get(column, median)
+    combine = {"lost": max, "max_wait_ms": max}.get(column, median)
     return f"{combine(values):,.0f}"
 
 
@@ -79,7 +79,6 @@ def main():
     results = {path.stem: json.loads(path.read_text()) for path in HERE.glob("results/*.json")}
     tables = {group: "\n\n".join(table(*item) for item in result["workloads"].items())
               for group, result in results.items()}
-    tables.setdefault("held", "This run has no result. To measure it: `./dev bench peers held`.")
     template = Template((HERE / "benchmarks.md.in").read_text("utf-8"))
     page = template.substitute(results["redis"], **tables)
     (DOCS / "benchmarks.md").write_text(page, "utf-8")

@@ -14,8 +14,8 @@ COMMANDS = {
     **dict.fromkeys(["pawl", "pawl-async"], [f"{BUILD}/bin/pawl-peer"]),
     **dict.fromkeys(["redisson", "redisson-fair", "curator"],
                     ["java", "-Xmx1g", "-cp", CLASSPATH, "Driver"]),
-    **dict.fromkeys(["redsync", "redsync-failfast", "redislock", "rueidislock", "etcd-mutex"],
-                    [OUTPUT / "go-driver"]),
+    **dict.fromkeys(["redsync", "redsync-failfast", "redislock", "rueidislock", "etcd-mutex",
+                     "rueidislock-noloop"], [OUTPUT / "go-driver"]),
     "redis-semaphore": ["node", OUTPUT / "node/driver.js"],
 }
 

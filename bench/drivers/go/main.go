@@ -73,10 +73,12 @@ func openRedislock(hosts []string) acquireFunc {
 	}
 }
 
-func openRueidis(hosts []string) acquireFunc {
+// Without noLoop, each renewal invalidates the client's own cache entry and causes another renewal.
+// With it, waiters can miss a release and hang, so it is only for uncontended workloads.
+func openRueidis(hosts []string, noLoop bool) acquireFunc {
 	client := must(rueidislock.NewLocker(rueidislock.LockerOption{
 		ClientOption: rueidis.ClientOption{InitAddress: hosts},
-		KeyMajority:  1, KeyValidity: lease, TryNextAfter: 5 * time.Second,
+		KeyMajority:  1, KeyValidity: lease, TryNextAfter: 5 * time.Second, NoLoopTracking: noLoop,
 	}))
 	return func(ctx context.Context, key string, _ int) (lock, error) {
 		held, cancel, err := client.WithContext(ctx, key)
@@ -106,8 +108,8 @@ func open(library, url string) acquireFunc {
 		return openRedsync(hosts, library == "redsync-failfast")
 	case "redislock":
 		return openRedislock(hosts)
-	case "rueidislock":
-		return openRueidis(hosts)
+	case "rueidislock", "rueidislock-noloop":
+		return openRueidis(hosts, library == "rueidislock-noloop")
 	case "etcd-mutex":
 		return openEtcd(hosts)
 	}
