@@ -134,7 +134,8 @@ static bool is_withheld(const struct run *run, const char *setting)
 
     if (len > 0 && !run->pass_url && strncmp(setting, secret, len) == 0 && setting[len] == '=')
         return true;
-    if (!run->pass_url && url_names_variable(run->opt.url, setting))
+    if (!run->pass_url && (url_names_variable(run->opt.url, setting) ||
+                           url_names_variable(getenv("PAWL_URL"), setting)))
         return true;
 
     for (size_t i = 0; i < sizeof names / sizeof names[0]; i++)
@@ -156,14 +157,15 @@ static void deadline_text(int64_t left_ms, char *ret, size_t len)
                        (long long)now.tv_sec + (now.tv_nsec / 1000000 + left_ms) / 1000);
 }
 
-/* Also matches misspellings such as "Pwd", but not password_file or password_env. */
+/* Also matches other clients' "Pwd" and "auth", but not password_file or password_env. */
 static bool is_password_item(const char *item)
 {
     char name[64];
 
     (void)snprintf(name, sizeof name, "%.*s", (int)strcspn(item, "=,&"), item);
     return item[strlen(name)] == '=' && strstr(name, "password_") == NULL &&
-           (strcasestr(name, "pass") != NULL || strcasestr(name, "pwd") != NULL);
+           (strcasestr(name, "pass") != NULL || strcasestr(name, "pwd") != NULL ||
+            strcasestr(name, "auth") != NULL);
 }
 
 /* Removes the passwords from a list of NAME=VALUE items. */
@@ -209,13 +211,21 @@ static void remove_passwords(char *url)
         memmove(colon, at, strlen(at) + 1);
 }
 
+/* In "redis://word@host", the word is a user name only if the password has another source. */
+static bool can_locate_passwords(const struct options *opt, const char *url)
+{
+    char redacted[URL_TEXT];
+
+    return pawl_url_redact(url, redacted, sizeof redacted) == PAWL_OK &&
+           (strstr(redacted, "://***@") == NULL || strcasestr(url, "password_") != NULL ||
+            opt->password_file != NULL || opt->password_env != NULL);
+}
+
 static int env_add_url(const struct run *run, char **env, size_t *n, const char *setting)
 {
     const char *value = setting + strlen("PAWL_URL=");
-    char redacted[URL_TEXT];
 
-    /* A password cannot be located in text that does not parse, so none of it is passed on. */
-    if (!run->pass_url && value[0] != '\0' && pawl_url_redact(value, redacted, sizeof redacted) < 0)
+    if (!run->pass_url && value[0] != '\0' && !can_locate_passwords(&run->opt, value))
         value = "(invalid URL)";
     if (env_add(env, n, "PAWL_URL", value) < 0)
         return -1;

@@ -248,7 +248,8 @@ def test_password_is_withheld_from_the_job():
 def test_password_variable_of_the_url_is_withheld():
     with Redis("--requirepass", "secret77") as redis:
         url = redis.url + "?password_env=THEPASS&prefix=a:"
-        for address, options in ((url, []), (None, ["--url", url]), (url, ["--pass-url"])):
+        for address, options in ((url, []), (None, ["--url", url]), (url, ["--pass-url"]),
+                                 (url, ["--url", redis.url + "?password=secret77"])):
             env = environment(address, THEPASS="secret77", THE="kept")
             done = pawl(None, "run", *options, "k", "--", "env", env=env)
             assert done.code == 0 and "THE=kept" in done.out, done.err
@@ -479,6 +480,9 @@ def test_password_is_removed_from_every_url_form():
                               ("redis://u:x@h?password=x&prefix=p", "redis://u@h?prefix=p"),
                               ("redis://h?db=1&password=x", "redis://h?db=1"),
                               ("redis://h?password_file=/f", "redis://h?password_file=/f"),
+                              ("redis://h?auth=x", "redis://h"),
+                              ("redis://x@h", "(invalid URL)"),
+                              ("redis://u@h?password_file=/f", "redis://u@h?password_file=/f"),
                               ("h:1, Password=x=,ssl=True", "h:1,ssl=True")):
             done = pawl(url, "run", "--url", redis.url, "k", "--", "printenv", "PAWL_URL")
             assert done.out == expected + "\n", done
