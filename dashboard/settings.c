@@ -104,7 +104,7 @@ static void read_arguments(int argc, char **argv)
         if (value == NULL || strncmp(value, "--", 2) == 0 || *s->value != NULL)
             errx(EXIT_USAGE, "--%s needs exactly one value", s->name);
         set_if_unset(s, value);
-        if (s->value == &values.url && strpbrk(value, "@=") != NULL)
+        if (s->value == &values.url)
             memset(value, '*', strlen(value)); /* hides a password from ps */
     }
 }

@@ -129,9 +129,10 @@ static void print_version(void)
     printf("pawl-orders %s\n", pawl_version());
 }
 
+/* A malformed URL can have a password anywhere, so only a plain file name is safe to show. */
 static bool may_hold_password(const struct setting *s)
 {
-    return (s->text == &values.url || s->text == &values.db) && strpbrk(*s->text, "@=%") != NULL;
+    return (s->text == &values.url || s->text == &values.db) && strpbrk(*s->text, ":@=%") != NULL;
 }
 
 static void print_config(void)

@@ -37,6 +37,7 @@ def test_passwords_are_never_shown(start):
                    "--db=postgresql://u:S3CRET%zz@h", "--db=postgresql://u:a@S3CRET@h",
                    "--db=postgresql://u:S3CRET/a@h", "--url=nosuch://:S3CRET@h",
                    "--db=postgresql://u:S3CRET%40h/d", "--db=postgresql://h/d;password=S3CRET",
+                   "--db=postgresql://u:S3CRET", "--db=postgresql://u:S3CRET/d",
                    "redis://:S3CRET@h", "--uri=redis://:S3CRET@h"]:
         done = run(option)
         assert done.returncode == 2, done
