@@ -41,6 +41,7 @@ def test_safe_server_passes():
 def test_unsafe_settings_are_reported():
     with Redis() as redis:
         assert levels(diagnose(redis, code=2))["aof"] == "fail"
+        assert levels(diagnose(redis.url + "?recovery_period=1s"))["aof"] == "ok"
         redis("CONFIG", "SET", "appendonly", "yes")
         assert levels(diagnose(redis, code=1))["appendfsync"] == "warn"
         redis("CONFIG", "SET", "appendfsync", "always")
@@ -56,7 +57,10 @@ def test_unsafe_settings_are_reported():
             redis("REPLICAOF", "127.0.0.1", master.port)
             await_true(lambda: b"connected_slaves:1" in master("INFO", "replication"), "replica")
             assert levels(diagnose(redis, code=2)) == {"PAWL_ENOTPRIMARY": "fail"}
-            assert levels(diagnose(master))["min-replicas"] == "warn"
+            assert "set min-replicas-to-write" not in pawl(master, "doctor").out
+            with Redis("--replicaof", "127.0.0.1", master.port):
+                await_true(lambda: b"connected_slaves:2" in master("INFO"), "a second replica")
+                assert levels(diagnose(master))["min-replicas"] == "warn"
             master("CONFIG", "SET", "min-replicas-to-write", "1")
             assert levels(diagnose(master))["min-replicas"] == "ok"
             master("CONFIG", "SET", "min-replicas-max-lag", "0")

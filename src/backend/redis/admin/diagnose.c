@@ -141,6 +141,10 @@ static void check_min_replicas(struct server *s, long long connected)
             N_("before Redis 7, scripts can ignore min-replicas-to-write: an isolated primary keeps granting locks"));
     else if (*max_lag == '\0')
         pawli_report_unverified(s->report, id, "min-replicas-to-write");
+    else if (connected == 1 && required == 0)
+        REPORT(
+            s, INFO, id, NULL,
+            N_("one replica: min-replicas-to-write is off, and enabling it would stop writes after a failover"));
     else if (strcmp(max_lag, "0") == 0)
         REPORT(s, WARN, id, fix,
                N_("min-replicas-max-lag is 0, which disables min-replicas-to-write"));
@@ -267,9 +271,10 @@ static void check_persistence(struct server *s)
         REPORT(s, OK, "aof", NULL, N_("AOF is enabled"));
         if (s->session.recovery.period_ms == 0)
             check_fsync(s);
+    } else if (s->session.recovery.period_ms > 0) {
+        REPORT(s, OK, "aof", NULL, N_("AOF is not needed: recovery_period covers a restart"));
     } else if (info_equals(s, "aof_enabled:", "0")) {
-        REPORT(s, s->session.recovery.period_ms > 0 ? INFO : FAIL, "aof",
-               N_("run CONFIG SET appendonly yes, and also set it in redis.conf"),
+        REPORT(s, FAIL, "aof", N_("run CONFIG SET appendonly yes, and also set it in redis.conf"),
                N_("AOF is disabled: a restart loses held locks"));
     } else {
         pawli_report_unverified(s->report, "aof", "appendonly");
