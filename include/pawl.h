@@ -94,7 +94,7 @@ enum pawl_class {
     X(ECONNECT, -50, UNAVAILABLE, "the store cannot be reached")                                   \
     X(ERESOLVE, -51, UNAVAILABLE, "the store's host name does not resolve")                        \
     X(ETLS, -52, UNAVAILABLE, "the TLS connection failed")                                         \
-    X(ENOTPRIMARY, -53, UNAVAILABLE, "the server is a replica, not the primary")                   \
+    X(ENOTPRIMARY, -53, UNAVAILABLE, "no primary was found at this address")                       \
     X(EVERSION, -54, UNAVAILABLE, "unsupported server version or data format")                     \
     X(EPROTOCOL, -55, UNAVAILABLE, "the server sent an invalid reply")                             \
     X(EAUTH, -70, DENIED, "the user name or password is wrong or missing")                         \

@@ -182,4 +182,4 @@ def test_address_forms_and_mistakes():
                 (f"{store.url}?address_map=a", "address_map must be"),
                 (f"{store.url}?sentinel_username=a", "sentinel_password")]:
             status, output = pawl(url, "ls")
-            assert status != 0 and text in output
+            assert status != 0 and text in output and "replica" not in output
