@@ -167,7 +167,9 @@ static void report_store_error(void *arg, int result, struct pawl_lock *lock)
     const struct acquire *a = arg;
 
     if (a->state != ACQUIRE_IDLE && result < 0)
-        print_error(_("waiting for '%s': %s (%s); retrying, use --wait to set a timeout"),
+        print_error(a->args->options.wait_ms == PAWL_FOREVER
+                        ? _("waiting for '%s': %s (%s); retrying, use --wait to set a timeout")
+                        : _("waiting for '%s': %s (%s); retrying"),
                     a->args->display_name, result_text(result), pawl_error_detail());
     pawl_lock_free(lock);
 }

@@ -5,6 +5,8 @@ import socket
 import subprocess
 import threading
 
+import pytest
+
 from clitest import (BUSY, DENIED, LOST, REFUSED, UNREACHABLE, Redis, alive, await_renewals,
                      await_text, await_true, folder, held, pawl, pids_in, queued, read_file,
                      started)
@@ -81,10 +83,13 @@ def test_renews_and_releases_on_a_full_server():
         assert run.returncode == 0 and not held(redis)
 
 
-def test_waiter_reports_rejected_writes():
+@pytest.mark.parametrize("wait", [[], ["--wait", "1m"]])
+def test_waiter_reports_rejected_writes(wait):
     """--quiet must not hide this, or a cron job could wait unnoticed."""
-    with Redis("--maxmemory", "1") as redis, started(redis, "run", "-q", "k", "--", "true") as run:
-        assert b"memory or storage limit" in run.stderr.readline()
+    with Redis("--maxmemory", "1") as redis, \
+            started(redis, "run", "-q", *wait, "k", "--", "true") as run:
+        line = run.stderr.readline()
+        assert b"memory or storage limit" in line and (b"use --wait" in line) == (not wait), line
         redis("CONFIG", "SET", "maxmemory", "0")
         assert run.wait(10) == 0 and not held(redis)
 
