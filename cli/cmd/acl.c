@@ -101,6 +101,7 @@ int command_acl(struct options *opt, int argc, char **argv)
         { NULL, 0, NULL, 0 },
     };
     struct acl acl = { .user = "pawl" };
+    char url[URL_TEXT];
     const char *prefix;
     int rc = options_parse(opt, argc, argv, longs, parse_option, &acl);
 
@@ -115,6 +116,10 @@ int command_acl(struct options *opt, int argc, char **argv)
     rc = options_load_defaults(opt);
     if (rc != 0)
         return rc;
+    (void)pawl_url_redact(opt->url, url, sizeof url);
+    if (strncmp(url, "etcd", 4) == 0 || strncmp(url, "zookeeper", 9) == 0)
+        return usage_error("acl", _("this command prints Redis ACL rules, but the store is %s"),
+                           url);
     prefix = opt->prefix == NULL ? "" : opt->prefix;
     if (strlen(prefix) >= PAWL_KEY_MAX)
         return usage_error("acl", "--prefix: %s", result_text(PAWL_EKEY));

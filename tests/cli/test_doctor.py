@@ -402,3 +402,11 @@ def test_ls_without_scan_permission_fails():
     with Redis() as redis:
         done = pawl(user(redis, "-scan"), "ls", "--prefix", "p:")
         assert done.code == 248 and "--operator" in done.err, done
+
+
+def test_acl_rejects_stores_other_than_redis():
+    for url in ("etcd://h", "etcds://u:S3cret@h", "zookeeper://h"):
+        done = pawl(url, "acl")
+        assert done.code == USAGE and not done.out, done
+        assert "Redis ACL" in done.err and "S3cret" not in done.err, done
+    assert pawl("etcd-host:6379", "acl").code == pawl("redlock://a,b,c", "acl").code == 0
