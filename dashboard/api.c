@@ -242,9 +242,10 @@ static void reply_locks(struct http_request *request, const struct cache *cache)
         matched++;
     }
     json_t *reply =
-        json_pack("{so sI sb so sI so}", "store", text_json(redacted_url), "age_ms",
+        json_pack("{so sI sb sI so sI so}", "store", text_json(redacted_url), "age_ms",
                   (json_int_t)(now_ms() - cache->loaded_ms), "truncated", cache->list->truncated,
-                  "totals", totals_json(add_up(cache->list)), "matched", matched, "locks", locks);
+                  "n_unreadable", (json_int_t)cache->list->n_unreadable, "totals",
+                  totals_json(add_up(cache->list)), "matched", matched, "locks", locks);
     http_reply_json(request, 200, reply);
 }
 
@@ -279,6 +280,8 @@ static void reply_metrics(struct http_request *request, const struct cache *cach
         struct totals t = add_up(cache->list);
 
         print_gauge(out, "scan_truncated", cache->list->truncated, "1 if max-keys was reached.");
+        print_gauge(out, "unreadable_locks", (double)cache->list->n_unreadable,
+                    "Locks in an unknown format version.");
         print_gauge(out, "locks", (double)t.locks, "Held locks.");
         print_gauge(out, "holders", (double)t.holders, "Holders of all locks.");
         print_gauge(out, "waiters", (double)t.waiters, "Waiters for all locks.");

@@ -71,7 +71,7 @@ function lockRow(lock) {
   ];
 }
 
-function showList({ totals, locks, matched, truncated, age_ms }) {
+function showList({ totals, locks, matched, truncated, n_unreadable, age_ms }) {
   patch($("status"), badge("ok", age_ms < 3000 ? t("Live") : t("Updated %s ago", duration(age_ms))));
   patch($("totals"), ...Object.entries({
     "Locks": totals.locks, "Holders": totals.holders, "Waiters": totals.waiters,
@@ -80,12 +80,14 @@ function showList({ totals, locks, matched, truncated, age_ms }) {
   }).map(([name, value]) => el("div", el("dt", t(name)), el("dd", value.toLocaleString()))));
   const headings = ["Name", "Mode", "Holder", "Holds", "Age", "Remaining lease", "Waiters"];
   patch($("locks"), matched ? table(headings, locks.map(lockRow))
-    : empty(totals.locks || truncated ? "No locks match." : "No locks are held right now."));
+    : empty(totals.locks || truncated || n_unreadable ? "No locks match."
+      : "No locks are held right now."));
   $("range").textContent =
     matched ? t("%s–%s of %s", offset + 1, offset + locks.length, matched) : "";
   $("previous").disabled = offset === 0;
   $("next").disabled = offset + PAGE_SIZE >= matched;
   $("truncated").hidden = !truncated;
+  $("unreadable").hidden = !n_unreadable;
 }
 
 function showDetail(name, lock) {

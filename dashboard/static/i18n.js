@@ -20,6 +20,7 @@ const PAGE_ZH = {
   "Nobody is waiting.": "没有等待者。",
   "The last scan did not find this lock.": "最近一次扫描未发现这把锁。",
   "The list is incomplete: raise --max-keys.": "列表不完整：请调大 --max-keys。",
+  "Locks in an unknown format are not listed: upgrade pawl.": "未列出格式未知的锁：请升级 pawl。",
   "Cannot read the store": "无法读取存储",
   "Cannot reach pawl-dashboard": "无法连接 pawl-dashboard",
   "The token is wrong": "令牌错误",

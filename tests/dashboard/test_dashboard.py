@@ -121,6 +121,14 @@ def test_viewers_share_one_scan_of_10000_locks(redis, tmp_path):
         assert not re.search("cmdstat_(scan|eval|info)", str(client.command("INFO", "all")))
 
 
+def test_locks_of_an_unknown_format_are_counted(redis, tmp_path):
+    with redis.client() as client:
+        client.command("HSET", "newer", "@t", "1 2 v99")
+    with Dashboard(tmp_path, redis.url) as board:
+        assert board.api("locks")["n_unreadable"] == 1
+        assert "\npawl_store_unreadable_locks 1\n" in board.get("/metrics")[1]
+
+
 def test_outage_is_an_error_without_the_password(tmp_path):
     with Dashboard(tmp_path, f"redis://:hunter2@127.0.0.1:{free_port()}") as board:
         status, body = board.get("/api/locks")
@@ -184,6 +192,9 @@ def test_page(redis, tmp_path):
                 for text in (HOSTILE, "<img src=holder>", "<img src=waiter>"):
                     shows("#detail", text)
                 assert not driver.find_elements("tag name", "img")
+        with redis.client() as client:
+            client.command("HSET", "newer", "@t", "1 2 v99")
+        shows("#unreadable", "not listed")
         add_foreign_locks(redis, 60)
         shows("#locks", "bulk:00020")
         find("#next").click()
