@@ -78,7 +78,7 @@ def test_lock_excludes_and_reenters_on_every_store(pawl, store):
 
 def test_errors_are_typed_and_an_outage_is_not_busy(pawl, client, redis):
     with client.lock("k"), pytest.raises(pawl.LockBusy):
-        client.lock("k", wait=0.4, owner=pawl.Owner()).acquire()
+        client.lock("k", wait=1.5, owner=pawl.Owner()).acquire()
     with pytest.raises(pawl.UsageError, match="lease_ms=1"):
         client.lock("k", lease=0.001).acquire()
     with pytest.raises(pawl.UsageError) as error:

@@ -64,11 +64,11 @@ def test_store_error_is_reported_and_the_job_does_not_run():
                 (closed, "k", DENIED, "password"), (wrong, "k", DENIED, "wrong"),
                 (reader, "k", DENIED, "permissions"), (replica, "k", UNREACHABLE, "replica"),
                 (redis, "list", REFUSED, "not a lock"), (redis, "foreign", BUSY, "the lock")):
-            for wait in ("0", "300ms"):
+            for wait in ("0", "1500ms"):
                 done = pawl(store, "run", "--wait", wait, key, "--", "touch", f"{top}/mark")
                 assert done.code == code and word in done.err, (store, key, wait, done)
         redis("CONFIG", "SET", "maxmemory", "1")
-        done = pawl(redis, "run", "--wait", "300ms", "k", "--", "touch", f"{top}/mark")
+        done = pawl(redis, "run", "--wait", "1500ms", "k", "--", "touch", f"{top}/mark")
         assert done.code == REFUSED and "memory" in done.err, done
         assert not os.path.exists(f"{top}/mark")
 

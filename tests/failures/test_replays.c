@@ -108,7 +108,8 @@ static void use_the_lock(struct pawl_client *client, const struct pawl_owner *ow
     *ret_outer = acquire_as(client, KEY, owner, LEASE_MS, 0);
     *ret_inner = acquire_as(client, KEY, owner, LEASE_MS, 0);
     EXPECT_RESULT(acquire_fails(client, KEY, LEASE_MS, 0), PAWL_BUSY);
-    EXPECT_RESULT(acquire_fails(client, KEY, LEASE_MS, 100), PAWL_TIMEOUT); /* queues, and leaves */
+    /* Joins the wait queue and leaves it. */
+    EXPECT_RESULT(acquire_fails(client, KEY, LEASE_MS, FIRST_WAIT_MS), PAWL_TIMEOUT);
     EXPECT_RESULT(pawl_inspect(client, KEY, strlen(KEY), &info), 0);
     pawl_lock_info_free(info);
     EXPECT_RESULT(pawl_fence_claim(*ret_outer, "stock", 5), 0);

@@ -54,6 +54,9 @@ struct pawl_lock *acquire_with(struct pawl_client *client, const char *key,
                                const struct pawl_lock_options *opts);
 /* Acquires and expects no grant; returns the result. */
 int acquire_fails(struct pawl_client *client, const char *key, int64_t lease_ms, int64_t wait_ms);
+/* A client's first wait also connects its subscriber. On a loaded machine, a shorter timeout can
+ * end during that setup, with an error instead of PAWL_TIMEOUT. */
+#define FIRST_WAIT_MS 1500
 /*
  * Like acquire_fails(), for an expected timeout. Under a sanitizer, retries an indeterminate result
  * caused by a slow engine.

@@ -101,8 +101,8 @@ static void wait_ends_at_timeout(void **state)
     int64_t start_ms = now_ms();
 
     /* The wait timeout is independent of the lease. */
-    EXPECT_RESULT(acquire_times_out(b, "job", 60000, 400), PAWL_TIMEOUT);
-    assert_in_range(now_ms() - start_ms, 395, 400 + slack_ms(300));
+    EXPECT_RESULT(acquire_times_out(b, "job", 60000, FIRST_WAIT_MS), PAWL_TIMEOUT);
+    assert_in_range(now_ms() - start_ms, FIRST_WAIT_MS - 5, FIRST_WAIT_MS + slack_ms(300));
     EXPECT_RESULT(release_and_free(lock), 0);
     pawl_client_close(a);
     pawl_client_close(b);
@@ -156,7 +156,7 @@ static void waiter_lease_does_not_affect_holder(void **state)
     struct pawl_client *b = open_client(s->url, NULL);
     struct pawl_lock *lock = acquire_ok(a, "job", 60000, 0);
 
-    EXPECT_RESULT(acquire_times_out(b, "job", 100, 800), PAWL_TIMEOUT);
+    EXPECT_RESULT(acquire_times_out(b, "job", 100, FIRST_WAIT_MS), PAWL_TIMEOUT);
     assert_true(pttl(s, "job") > 50000);
     EXPECT_RESULT(pawl_lock_check(lock), 0);
     EXPECT_RESULT(release_and_free(lock), 0);

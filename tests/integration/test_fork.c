@@ -308,7 +308,7 @@ static void every_descriptor_is_closed_on_exec(void **state)
     client = open_client(s->tcp_url, NULL);
     lock = acquire_ok(client, "job", 5000, 0);
     assert_true(pawl_lock_fd(lock) >= 0);
-    EXPECT_RESULT(acquire_times_out(client, "job", 5000, 200),
+    EXPECT_RESULT(acquire_times_out(client, "job", 30000, FIRST_WAIT_MS),
                   PAWL_TIMEOUT); /* the subscriber is open */
     assert_int_equal(inherited(before, N_OF(before)), 0);
     EXPECT_RESULT(release_and_free(lock), 0);

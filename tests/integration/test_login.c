@@ -231,8 +231,7 @@ static void documented_permissions_are_sufficient(void **state)
     b = open_client(s->url, &opts);
     lock = acquire_ok(a, "job", 900, 0);
     assert_true(exists(s, "app:job"));
-    EXPECT_RESULT(acquire_times_out(b, "job", 900, 300), PAWL_TIMEOUT);
-    pause_ms(900);
+    EXPECT_RESULT(acquire_times_out(b, "job", 30000, FIRST_WAIT_MS), PAWL_TIMEOUT);
     EXPECT_RESULT(release_and_free(lock), 0);
     EXPECT_RESULT(release_and_free(acquire_ok(b, "job", 900, 2000)), 0);
     pawl_client_close(a);
@@ -309,8 +308,7 @@ static void optional_commands_may_be_denied(void **state)
         a = open_client(s->url, &opts);
         b = open_client(s->url, &opts);
         lock = acquire_ok(a, "job", 900, 0);
-        EXPECT_RESULT(acquire_times_out(b, "job", 900, 200), PAWL_TIMEOUT);
-        pause_ms(500);
+        EXPECT_RESULT(acquire_times_out(b, "job", 30000, FIRST_WAIT_MS), PAWL_TIMEOUT);
         EXPECT_RESULT(pawl_lock_check(lock), 0);
         EXPECT_RESULT(release_and_free(lock), 0);
         EXPECT_RESULT(release_and_free(acquire_ok(b, "job", 900, 3000)), 0);

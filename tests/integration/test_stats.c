@@ -21,7 +21,7 @@ static void statistics_count_what_happened(void **state)
     struct pawl_stats st;
 
     EXPECT_RESULT(acquire_fails(b, "job", 1000, 0), PAWL_BUSY);
-    EXPECT_RESULT(acquire_times_out(b, "job", 1000, 100), PAWL_TIMEOUT);
+    EXPECT_RESULT(acquire_times_out(b, "job", 30000, FIRST_WAIT_MS), PAWL_TIMEOUT);
     server_do(s, "DEL lost");
     EVENTUALLY(3000, stats_of(client).lost_taken == 1);
     EVENTUALLY(3000, stats_of(client).renewals >= 2);

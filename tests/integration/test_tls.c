@@ -90,7 +90,7 @@ static void lock_works_over_tls(void **state)
     lock = acquire_ok(client, "job", 900, 0);
     pause_ms(1200);
     EXPECT_RESULT(pawl_lock_check(lock), 0);
-    EXPECT_RESULT(acquire_times_out(client, "job", 30000, 1500), PAWL_TIMEOUT);
+    EXPECT_RESULT(acquire_times_out(client, "job", 30000, FIRST_WAIT_MS), PAWL_TIMEOUT);
     EXPECT_RESULT(release_and_free(lock), 0);
     pawl_client_close(client);
     fixture_stop(&p);
