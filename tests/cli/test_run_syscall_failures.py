@@ -4,10 +4,14 @@ import collections
 import errno
 import os
 import signal
-import unittest
+
+import pytest
 
 from clitest import (BUILD, LOST, REFUSED, Redis, alive, await_true, environment, folder, held,
                      supervisor_of, pids_in, read_file, started, state_of)
+
+pytestmark = pytest.mark.skipif("PAWL_SANITIZE" in os.environ,
+                                reason="nothing can be preloaded before a sanitizer")
 
 SHIM = os.path.join(BUILD, "tests", "cli", "libcalls_shim.so")
 # Errors to inject for each call.
@@ -63,8 +67,6 @@ def failure_points(calls):
 
 def each_call_fails(code, message, disturb, lease_ms=30000):
     """@code, message: how pawl ends if the job was started."""
-    if os.environ.get("PAWL_SANITIZE"):
-        raise unittest.SkipTest("nothing can be preloaded before a sanitizer")
     n_hit = 0
     with Redis() as redis:
         whole = run_once(redis, lease_ms, disturb)
@@ -97,8 +99,6 @@ def test_syscall_failures_after_the_supervisor_is_killed():
 
 def test_job_does_not_start_after_the_lock_expired():
     """The supervisor is suspended between the grant and the start of the job."""
-    if os.environ.get("PAWL_SANITIZE"):
-        raise unittest.SkipTest("nothing can be preloaded before a sanitizer")
     with Redis() as redis, folder() as top:
         calls, mark = os.path.join(top, "calls"), os.path.join(top, "mark")
 

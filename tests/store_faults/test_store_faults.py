@@ -1,4 +1,5 @@
 """The checks detect each kind of violation, and a short run passes them."""
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -47,6 +48,8 @@ def test_progress():
 
 
 @pytest.mark.slow
+@pytest.mark.skipif("PAWL_SANITIZE" in os.environ,
+                    reason="Python cannot load an instrumented library")
 def test_short_run():
     skip_unless_permitted("unshare", "--net", "setpriv", "--regid=60000", "--clear-groups",
                           find_program("nft"), "add table inet t; add chain inet t c; "
