@@ -80,8 +80,10 @@ static void write_config(const struct server *s)
     assert_non_null(f);
     fprintf(f,
             "dir %s\nunixsocket %s\nbind 127.0.0.1\nport %d\ndaemonize no\nsave \"\"\n"
-            "appendonly %s\nlogfile %s/log\nenable-debug-command yes\n",
+            "appendonly %s\nlogfile %s/log\n",
             s->dir, s->socket, tls ? 0 : s->port, o->appendonly ? "yes" : "no", s->dir);
+    if (!server_is_redis_6())
+        fputs("enable-debug-command yes\n", f);
     if (tls)
         fprintf(f,
                 "tls-port %d\ntls-cert-file %s\ntls-key-file %s\ntls-ca-cert-file %s\n"
