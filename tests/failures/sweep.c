@@ -218,7 +218,7 @@ static unsigned step_of(const struct sweep *sweep)
 static void run_sweep(void **state)
 {
     const struct sweep *sweep = *state;
-    struct resource_usage before = measure_usage();
+    struct resource_usage before;
     int64_t began_ms = now_ms();
     struct faults_seen seen;
     struct fixture fx;
@@ -232,6 +232,8 @@ static void run_sweep(void **state)
     if (sweep->breaks != BREAKS_CALL && scenario->way != BY_SOCKET)
         return; /* the relay has one address */
     broken = true;
+    start_sanitizer_thread();
+    before = measure_usage();
     /* Warm up without a fault, so that one-time allocations do not count as leaks. */
     (void)run(sweep, 0, &fx);
     EVENTUALLY(1000, entries("/proc/self/task") == before.threads);

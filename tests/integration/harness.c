@@ -312,6 +312,22 @@ void foreign_hash(struct server *s, const char *key, const char *owner, int64_t 
     server_do(s, "PEXPIRE %s %lld", key, (long long)lease_ms);
 }
 
+static void *write_task_path(void *path)
+{
+    sprintf(path, "/proc/self/task/%d", (int)gettid());
+    return NULL;
+}
+
+void start_sanitizer_thread(void)
+{
+    char path[64];
+    pthread_t thread;
+
+    assert_int_equal(pthread_create(&thread, NULL, write_task_path, path), 0);
+    pthread_join(thread, NULL);
+    EVENTUALLY(2000, access(path, F_OK) != 0); /* a joined thread stays listed for a moment */
+}
+
 int rounds_of(int usual, int checked, int full)
 {
     if (getenv("PAWL_FULL_ROUNDS") != NULL)

@@ -134,6 +134,9 @@ void foreign_hash(struct server *s, const char *key, const char *owner, int64_t 
  */
 int rounds_of(int usual, int checked, int full);
 
+/* TSan starts a thread of its own at the first pthread_create(). Call this before counting. */
+void start_sanitizer_thread(void);
+
 /* ---- helper programs ---- */
 
 /* Starts the program in holder.c. @env may be NULL. */

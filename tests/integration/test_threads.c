@@ -132,11 +132,13 @@ static void open_and_close_leak_nothing(void **state)
     enum { N = 8 };
     struct server *s = *state;
     size_t n_fds;
-    size_t n_threads = entries("/proc/self/task");
+    size_t n_threads;
     pthread_t threads[N];
     void *failed;
 
     assert_int_equal(leftovers(s), 0); /* opens the admin connection */
+    start_sanitizer_thread();
+    n_threads = entries("/proc/self/task");
     n_fds = entries("/proc/self/fd");
     for (int i = 0; i < N; i++)
         assert_int_equal(pthread_create(&threads[i], NULL, open_use_close, s->url), 0);
