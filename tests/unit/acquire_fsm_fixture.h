@@ -54,12 +54,12 @@ static inline void reply(struct run *r, int code)
 
 static inline void cleaned(struct run *r, int code)
 {
-    step(r, PAWLI_WAIT_CLEANED, code, -1);
+    step(r, PAWLI_WAIT_CLEANUP_REPLY, code, -1);
 }
 
 static inline void up(struct run *r)
 {
-    step(r, PAWLI_WAIT_UP, 0, -1);
+    step(r, PAWLI_WAIT_SERVER_UP, 0, -1);
 }
 
 static inline void cancel(struct run *r)
@@ -81,7 +81,7 @@ static inline void wake(struct run *r)
 
 static inline void expect_result(const struct run *r, int result)
 {
-    assert_true(r->fx.complete);
+    assert_true(r->fx.report_result);
     assert_int_equal(r->fx.result, result);
 }
 
@@ -97,14 +97,14 @@ static inline void expect_finished(const struct run *r, int result)
 static inline void sleeps(const struct run *r)
 {
     assert_int_equal(r->wait.state, PAWLI_WAIT_SLEEPING);
-    assert_false(r->fx.complete || r->fx.send_acquire || r->fx.send_cancel || r->fx.finished);
+    assert_false(r->fx.report_result || r->fx.send_acquire || r->fx.send_cancel || r->fx.finished);
 }
 
 static inline void tries(const struct run *r)
 {
     assert_int_equal(r->wait.state, PAWLI_WAIT_TRYING);
     assert_true(r->fx.send_acquire);
-    assert_false(r->fx.complete || r->fx.send_cancel || r->fx.finished);
+    assert_false(r->fx.report_result || r->fx.send_cancel || r->fx.finished);
 }
 
 static inline void cancels(const struct run *r, bool tombstone)

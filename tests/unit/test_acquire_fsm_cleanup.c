@@ -15,7 +15,7 @@ static void cancel_completes_immediately_in_every_state(void **state)
     begin(&r, false);
     cancel(&r);
     expect_result(&r, PAWL_CANCELED);
-    assert_int_equal(r.wait.state, PAWLI_WAIT_ORPHANED);
+    assert_int_equal(r.wait.state, PAWLI_WAIT_ABANDONED);
     assert_true(r.fx.wake_ns == PAWLI_NEVER);
 
     begin(&r, false);
@@ -43,11 +43,11 @@ static void a_second_cancel_changes_nothing(void **state)
             cancels(&r, false);
         }
         cancel(&r);
-        assert_false(r.fx.complete || r.fx.send_cancel || r.fx.finished);
+        assert_false(r.fx.report_result || r.fx.send_cancel || r.fx.finished);
     }
     cleaned(&r, 0);
     cancel(&r);
-    assert_false(r.fx.complete || r.fx.send_cancel || r.fx.finished);
+    assert_false(r.fx.report_result || r.fx.send_cancel || r.fx.finished);
 }
 
 static void grant_after_cancel_is_released(void **state)
@@ -59,14 +59,14 @@ static void grant_after_cancel_is_released(void **state)
     cancel(&r);
     r.now_ns = 100 * MS;
     reply(&r, 0);
-    assert_false(r.fx.complete);
+    assert_false(r.fx.report_result);
     cancels(&r, false);
     cleaned(&r, 0);
     assert_true(r.fx.finished);
     assert_int_equal(r.wait.state, PAWLI_WAIT_FINISHED);
 }
 
-static void rejected_orphan_needs_no_cleanup(void **state)
+static void rejected_abandoned_attempt_needs_no_cleanup(void **state)
 {
     static const int codes[] = { PAWL_BUSY,      PAWL_ECONNECT,   PAWL_ENOTREADY,
                                  PAWL_EDEADLINE, PAWL_EWRONGTYPE, PAWL_ENOPERM };
@@ -78,11 +78,11 @@ static void rejected_orphan_needs_no_cleanup(void **state)
         cancel(&r);
         reply(&r, codes[i]);
         assert_true(r.fx.finished);
-        assert_false(r.fx.send_cancel || r.fx.complete);
+        assert_false(r.fx.send_cancel || r.fx.report_result);
     }
 }
 
-static void indeterminate_orphan_is_cleaned_up(void **state)
+static void indeterminate_abandoned_attempt_is_cleaned_up(void **state)
 {
     static const int codes[] = { 0, PAWL_BUSY, PAWL_ECONNECT, PAWL_EINDETERMINATE };
     struct run r;
@@ -219,9 +219,9 @@ static void events_after_the_end_are_ignored(void **state)
     (void)state;
     begin(&r, false);
     reply(&r, 0);
-    for (int kind = PAWLI_WAIT_START; kind <= PAWLI_WAIT_CLEANED; kind++) {
+    for (int kind = PAWLI_WAIT_START; kind <= PAWLI_WAIT_CLEANUP_REPLY; kind++) {
         step(&r, (enum pawli_wait_event_kind)kind, 0, -1);
-        assert_false(r.fx.complete || r.fx.send_acquire || r.fx.send_cancel || r.fx.finished);
+        assert_false(r.fx.report_result || r.fx.send_acquire || r.fx.send_cancel || r.fx.finished);
         assert_true(r.fx.wake_ns == PAWLI_NEVER);
     }
 }
@@ -232,8 +232,8 @@ int main(void)
         cmocka_unit_test(cancel_completes_immediately_in_every_state),
         cmocka_unit_test(a_second_cancel_changes_nothing),
         cmocka_unit_test(grant_after_cancel_is_released),
-        cmocka_unit_test(rejected_orphan_needs_no_cleanup),
-        cmocka_unit_test(indeterminate_orphan_is_cleaned_up),
+        cmocka_unit_test(rejected_abandoned_attempt_needs_no_cleanup),
+        cmocka_unit_test(indeterminate_abandoned_attempt_is_cleaned_up),
         cmocka_unit_test(indeterminate_result_starts_cleanup),
         cmocka_unit_test(a_failed_cancel_is_repeated_with_backoff),
         cmocka_unit_test(reconnect_retries_a_failed_cancel),

@@ -16,7 +16,7 @@ static void step_sent(struct run *r, enum pawli_wait_event_kind kind, int code, 
 
 static void handoff(struct run *r)
 {
-    step_sent(r, PAWLI_WAIT_GRANTED, 0, 0);
+    step_sent(r, PAWLI_WAIT_HANDOFF, 0, 0);
 }
 
 static void checked(struct run *r, int code, int64_t sent_ns)
@@ -30,14 +30,14 @@ static void queue(struct run *r)
     begin(r, false);
     reply(r, PAWLI_QUEUED);
     assert_int_equal(r->wait.state, PAWLI_WAIT_QUEUED);
-    assert_false(r->fx.complete || r->fx.send_acquire || r->fx.send_cancel);
+    assert_false(r->fx.report_result || r->fx.send_acquire || r->fx.send_cancel);
     assert_int_equal(r->fx.wake_ns, LIMIT_MS * MS);
 }
 
-static void granted_from(const struct run *r, int64_t base_ns, int64_t ttl_ms, bool claim)
+static void granted_from(const struct run *r, int64_t ttl_start_ns, int64_t ttl_ms, bool claim)
 {
     expect_finished(r, 0);
-    assert_int_equal(r->fx.base_ns, base_ns);
+    assert_int_equal(r->fx.ttl_start_ns, ttl_start_ns);
     assert_int_equal(r->fx.ttl_ms, ttl_ms);
     assert_int_equal(r->fx.provisional, claim);
 }
@@ -45,7 +45,7 @@ static void granted_from(const struct run *r, int64_t base_ns, int64_t ttl_ms, b
 static void asks_first(const struct run *r)
 {
     assert_true(r->fx.send_heartbeat);
-    assert_false(r->fx.complete || r->fx.finished || r->fx.send_acquire);
+    assert_false(r->fx.report_result || r->fx.finished || r->fx.send_acquire);
     assert_int_equal(r->wait.state, PAWLI_WAIT_QUEUED);
 }
 
@@ -110,7 +110,7 @@ static void handoff_before_the_queued_reply_is_accepted(void **state)
     (void)state;
     begin(&r, false);
     handoff(&r);
-    assert_false(r.fx.complete || r.fx.send_heartbeat);
+    assert_false(r.fx.report_result || r.fx.send_heartbeat);
     r.now_ns = 10 * MS;
     reply(&r, PAWLI_QUEUED);
     granted_from(&r, 0, PAWLI_PROVISIONAL_MS, true);
@@ -160,7 +160,7 @@ static void grant_in_another_reply_uses_that_send_time(void **state)
     (void)state;
     queue(&r);
     r.now_ns = 2000 * MS;
-    step_sent(&r, PAWLI_WAIT_GRANTED, 0, 1900 * MS);
+    step_sent(&r, PAWLI_WAIT_HANDOFF, 0, 1900 * MS);
     granted_from(&r, 1900 * MS, PAWLI_PROVISIONAL_MS, true);
 }
 
@@ -183,7 +183,7 @@ static void dropped_waiter_rejoins_with_a_new_id(void **state)
         assert_int_equal(r.wait.rejoins, 1);
         reply(&r, 0);
         expect_finished(&r, 0);
-        assert_int_equal(r.fx.base_ns, 0);
+        assert_int_equal(r.fx.ttl_start_ns, 0);
     }
 }
 
@@ -203,7 +203,7 @@ static void rejoin_resets_handoff_state(void **state)
     tries(&r);
     r.now_ns = 3010 * MS;
     reply(&r, PAWLI_QUEUED); /* no handoff for the new ID yet */
-    assert_false(r.fx.complete || r.fx.send_heartbeat);
+    assert_false(r.fx.report_result || r.fx.send_heartbeat);
     handoff(&r); /* validity starts at the new attempt */
     granted_from(&r, 3000 * MS, PAWLI_PROVISIONAL_MS, true);
 }
@@ -264,7 +264,7 @@ static void failed_heartbeat_keeps_waiting(void **state)
     queue(&r);
     checked(&r, PAWL_ECONNECT, 0);
     assert_int_equal(r.wait.state, PAWLI_WAIT_QUEUED);
-    assert_false(r.fx.complete || r.fx.send_acquire);
+    assert_false(r.fx.report_result || r.fx.send_acquire);
     tick_at(&r, LIMIT_MS * MS);
     expect_result(&r, PAWL_EINDETERMINATE);
     cancels(&r, false);
@@ -331,7 +331,7 @@ static void cancel_leaves_the_queue(void **state)
     assert_true(r.fx.finished);
 }
 
-static void an_orphan_that_joined_leaves_the_queue(void **state)
+static void an_abandoned_attempt_that_joined_leaves_the_queue(void **state)
 {
     struct run r;
 
@@ -339,7 +339,7 @@ static void an_orphan_that_joined_leaves_the_queue(void **state)
     begin(&r, false);
     cancel(&r);
     handoff(&r);
-    assert_false(r.fx.send_cancel || r.fx.complete);
+    assert_false(r.fx.send_cancel || r.fx.report_result);
     reply(&r, PAWLI_QUEUED);
     cancels(&r, false);
 }
@@ -367,7 +367,7 @@ static void subscription_ends_backoff_except_for_try_acquire(void **state)
         begin(&r, once != 0);
         reply(&r, once ? PAWL_EINDETERMINATE : PAWL_BUSY);
         sleeps(&r);
-        step_sent(&r, PAWLI_WAIT_SUBSCRIBER, 0, 0);
+        step_sent(&r, PAWLI_WAIT_SUBSCRIBED, 0, 0);
         if (once)
             sleeps(&r);
         else
@@ -412,7 +412,7 @@ int main(void)
         cmocka_unit_test(timeout_leaves_the_queue),
         cmocka_unit_test(completed_heartbeat_is_no_longer_pending),
         cmocka_unit_test(cancel_leaves_the_queue),
-        cmocka_unit_test(an_orphan_that_joined_leaves_the_queue),
+        cmocka_unit_test(an_abandoned_attempt_that_joined_leaves_the_queue),
         cmocka_unit_test(cleanup_outlasts_any_grant_to_the_queue_entry),
         cmocka_unit_test(subscription_ends_backoff_except_for_try_acquire),
     };

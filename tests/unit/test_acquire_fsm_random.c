@@ -39,9 +39,9 @@ static void check(struct world *w, enum pawli_wait_event_kind kind)
 
     assert_false(fx->send_acquire && (w->acquire_in_flight || w->cancel_in_flight));
     assert_false(fx->send_cancel && (w->acquire_in_flight || w->cancel_in_flight));
-    assert_false(fx->send_acquire && (fx->send_cancel || w->completed || fx->complete));
-    assert_false(w->finished && (fx->complete || fx->finished));
-    if (fx->complete) {
+    assert_false(fx->send_acquire && (fx->send_cancel || w->completed || fx->report_result));
+    assert_false(w->finished && (fx->report_result || fx->finished));
+    if (fx->report_result) {
         w->n_completions++;
         w->completed = true;
         w->result = fx->result;
@@ -116,7 +116,7 @@ static void cleaned(struct world *w)
     if (code >= 0 || pick(w, 2) == 0)
         w->granted_at_ns = -1; /* executed, regardless of the reply */
     w->cancel_in_flight = false;
-    step(w, PAWLI_WAIT_CLEANED, code, -1);
+    step(w, PAWLI_WAIT_CLEANUP_REPLY, code, -1);
 }
 
 static void advance(struct world *w)
@@ -150,7 +150,7 @@ static void run(uint64_t seed)
         if (w.fx.wake_ns <= w.now_ns)
             step(&w, PAWLI_WAIT_TICK, 0, -1);
         else if (pick(&w, 40) == 0)
-            step(&w, PAWLI_WAIT_UP, 0, -1);
+            step(&w, PAWLI_WAIT_SERVER_UP, 0, -1);
         else if (pick(&w, 60) == 0)
             step(&w, PAWLI_WAIT_CANCEL, PAWL_CANCELED, -1);
         else if (w.acquire_in_flight && pick(&w, 2) == 0)
@@ -162,7 +162,7 @@ static void run(uint64_t seed)
     }
     assert_true(w.finished);
     assert_int_equal(w.n_completions, 1);
-    /* An orphaned grant must have been released or have expired. */
+    /* An abandoned grant must have been released or have expired. */
     if (w.result != 0 && w.granted_at_ns >= 0)
         assert_true(w.n_cancels > 0 &&
                     w.now_ns >= w.last_sent_ns + w.lease_ns + PAWLI_WAIT_LATE_MS * MS);

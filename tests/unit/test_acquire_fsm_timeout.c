@@ -26,7 +26,7 @@ static void timeout_if_busy_and_a_recent_attempt_is_in_flight(void **state)
     tick_at(&r, LIMIT_MS * MS);
     expect_result(&r, PAWL_TIMEOUT);
     assert_false(r.fx.finished);
-    assert_int_equal(r.wait.state, PAWLI_WAIT_ORPHANED);
+    assert_int_equal(r.wait.state, PAWLI_WAIT_ABANDONED);
 }
 
 static void indeterminate_if_an_old_attempt_is_in_flight(void **state)
@@ -68,7 +68,7 @@ static void indeterminate_if_the_first_attempt_is_in_flight(void **state)
     begin_with(&r, false, 100 * MS);
     wake(&r);
     expect_result(&r, PAWL_EINDETERMINATE); /* it may still be executed */
-    assert_int_equal(r.wait.state, PAWLI_WAIT_ORPHANED);
+    assert_int_equal(r.wait.state, PAWLI_WAIT_ABANDONED);
 }
 
 static void connect_error_if_the_deadline_passes_before_start(void **state)

@@ -424,7 +424,7 @@ static void on_acquire_reply(struct pawli_request *req)
                                           .ttl_ms = req->reply.ttl_ms,
                                           .provisional = may_be_provisional(hold, &req->reply) });
     if (can_queue_now) /* skip the backoff, during which later callers would overtake */
-        step_with(hold, PAWLI_WAIT_SUBSCRIBER, 0);
+        step_with(hold, PAWLI_WAIT_SUBSCRIBED, 0);
     pawli_redis_hold_unref(hold);
 }
 
@@ -450,7 +450,7 @@ static void on_cancel_reply(struct pawli_request *req)
 
     pawli_redis_request_done(hold->store, req);
     if (!hold->store->closing)
-        step_with(hold, PAWLI_WAIT_CLEANED, req->reply.code);
+        step_with(hold, PAWLI_WAIT_CLEANUP_REPLY, req->reply.code);
 }
 
 static void send_cancel(struct pawli_redis_hold *hold, bool tombstone)
@@ -494,11 +494,11 @@ static void report_grant(struct pawli_redis_hold *hold, const struct pawli_wait_
 {
     const struct pawli_reply *reply = &hold->req.reply;
     struct pawli_grant grant = { .token = hold->token,
-                                 .sent_ns = effects->base_ns,
+                                 .sent_ns = effects->ttl_start_ns,
                                  .ttl_ms = effects->ttl_ms,
                                  .provisional = effects->provisional };
 
-    if (effects->base_ns == 0) {
+    if (effects->ttl_start_ns == 0) {
         grant = (struct pawli_grant){ .token = reply->token,
                                       .hold_count = reply->count,
                                       .sent_ns = hold->req.sent_ns,
@@ -521,7 +521,7 @@ static void report_failure(struct pawli_redis_hold *hold, int result)
     hold->base.events->acquired(&hold->base, result, NULL, detail);
     if (hold->fsm.state == PAWLI_WAIT_FINISHED)
         pawli_redis_hold_unref(hold);
-    else if (hold->fsm.state == PAWLI_WAIT_ORPHANED)
+    else if (hold->fsm.state == PAWLI_WAIT_ABANDONED)
         withdraw_attempt(hold);
 }
 
@@ -569,9 +569,9 @@ static void step(struct pawli_redis_hold *hold, struct pawli_wait_event event)
         pawli_loop_timer_set(loop, &hold->timer, effects.wake_ns);
 
     /* Last, because the engine may release the hold from its callback. */
-    if (effects.complete && effects.result == 0)
+    if (effects.report_result && effects.result == 0)
         report_grant(hold, &effects);
-    else if (effects.complete)
+    else if (effects.report_result)
         report_failure(hold, effects.result);
     else if (effects.finished)
         pawli_redis_hold_unref(hold);
@@ -633,10 +633,11 @@ void pawli_redis_handoff(struct pawli_redis_store *store, const char *hold_id, u
     }
     hold->token = token;
     if (hold->queue != NULL &&
-        frozen_ns(hold, sent_ns > hold->fsm.base_ns ? sent_ns : hold->fsm.base_ns) > 0)
+        frozen_ns(hold, sent_ns > hold->fsm.seen_queued_ns ? sent_ns : hold->fsm.seen_queued_ns) >
+            0)
         poll_waiter(hold); /* the grant may have expired during the freeze */
     else
-        step(hold, (struct pawli_wait_event){ .kind = PAWLI_WAIT_GRANTED, .sent_ns = sent_ns });
+        step(hold, (struct pawli_wait_event){ .kind = PAWLI_WAIT_HANDOFF, .sent_ns = sent_ns });
 }
 
 void pawli_redis_lock_freed(struct pawli_redis_store *store, const char *key, size_t key_len)
@@ -655,7 +656,7 @@ static void resume_all(struct pawli_redis_store *store, enum pawli_wait_event_ki
     for (link = store->queues.next; link != &store->queues; link = link->next) {
         struct pawli_wait_queue *queue = PAWLI_CONTAINER(link, struct pawli_wait_queue, link);
 
-        if (kind == PAWLI_WAIT_SUBSCRIBER)
+        if (kind == PAWLI_WAIT_SUBSCRIBED)
             watch_foreign_releases(queue, true);
         send_heartbeat(queue);
     }
@@ -667,12 +668,12 @@ static void resume_all(struct pawli_redis_store *store, enum pawli_wait_event_ki
 
 void pawli_redis_acquires_node_up(struct pawli_redis_store *store)
 {
-    resume_all(store, PAWLI_WAIT_UP);
+    resume_all(store, PAWLI_WAIT_SERVER_UP);
 }
 
 void pawli_redis_acquires_subscribed(struct pawli_redis_store *store)
 {
-    resume_all(store, PAWLI_WAIT_SUBSCRIBER);
+    resume_all(store, PAWLI_WAIT_SUBSCRIBED);
 }
 
 void pawli_redis_acquires_drop(struct pawli_redis_store *store)
@@ -682,7 +683,7 @@ void pawli_redis_acquires_drop(struct pawli_redis_store *store)
             PAWLI_CONTAINER(store->acquiring.next, struct pawli_redis_hold, link);
 
         stop_acquiring(hold);
-        if (hold->fsm.state != PAWLI_WAIT_ORPHANED && hold->fsm.state != PAWLI_WAIT_CLEANING)
+        if (hold->fsm.state != PAWLI_WAIT_ABANDONED && hold->fsm.state != PAWLI_WAIT_CLEANING)
             hold->base.events->acquired(&hold->base, PAWL_ECLOSED, NULL, NULL);
         pawli_redis_hold_unref(hold);
     }

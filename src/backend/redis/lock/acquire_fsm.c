@@ -3,6 +3,7 @@
 
 #include <assert.h>
 #include <string.h>
+#include <sys/param.h>
 
 #include <pawl.h>
 
@@ -15,11 +16,11 @@
 #define TO(state) (1u << (PAWLI_WAIT_##state))
 static const unsigned next_states[] = {
     [PAWLI_WAIT_TRYING] =
-        TO(TRYING) | TO(SLEEPING) | TO(QUEUED) | TO(FINISHED) | TO(ORPHANED) | TO(CLEANING),
+        TO(TRYING) | TO(SLEEPING) | TO(QUEUED) | TO(FINISHED) | TO(ABANDONED) | TO(CLEANING),
     [PAWLI_WAIT_SLEEPING] = TO(TRYING) | TO(FINISHED) | TO(CLEANING),
     [PAWLI_WAIT_QUEUED] = TO(TRYING) | TO(FINISHED) | TO(CLEANING),
     [PAWLI_WAIT_FINISHED] = 0,
-    [PAWLI_WAIT_ORPHANED] = TO(FINISHED) | TO(CLEANING),
+    [PAWLI_WAIT_ABANDONED] = TO(FINISHED) | TO(CLEANING),
     [PAWLI_WAIT_CLEANING] = TO(FINISHED),
 };
 #undef TO
@@ -30,14 +31,14 @@ static void set_state(struct pawli_wait *w, enum pawli_wait_state to)
     w->state = to;
 }
 
-void pawli_wait_init(struct pawli_wait *w, bool once, int64_t deadline_ns, int64_t lease_ms,
+void pawli_wait_init(struct pawli_wait *w, bool try_once, int64_t deadline_ns, int64_t lease_ms,
                      const struct pawli_backoff *backoff)
 {
     memset(w, 0, sizeof *w);
     w->state = PAWLI_WAIT_SLEEPING; /* until START */
-    w->once = once;
+    w->try_once = try_once;
     w->deadline_ns = deadline_ns;
-    w->next_ns = PAWLI_NEVER;
+    w->retry_at_ns = PAWLI_NEVER;
     w->lease_ns = lease_ms * PAWLI_NS_PER_MS;
     w->backoff = *backoff;
 }
@@ -49,10 +50,11 @@ static void send_attempt(struct pawli_wait *w, int64_t now_ns, struct pawli_wait
 {
     set_state(w, PAWLI_WAIT_TRYING);
     w->sent_ns = now_ns;
-    w->next_ns = PAWLI_NEVER;
+    w->retry_at_ns = PAWLI_NEVER;
     fx->send_acquire = true;
 }
 
+/* Stops the state machine. The result is already reported, and no cleanup remains. */
 static void finish(struct pawli_wait *w, struct pawli_wait_effects *fx)
 {
     set_state(w, PAWLI_WAIT_FINISHED);
@@ -62,14 +64,14 @@ static void finish(struct pawli_wait *w, struct pawli_wait_effects *fx)
 /* model: exactly_once/cancel, handoff/cancel */
 static void send_cancel(struct pawli_wait *w, struct pawli_wait_effects *fx)
 {
-    w->next_ns = PAWLI_NEVER; /* in flight */
+    w->retry_at_ns = PAWLI_NEVER; /* in flight */
     fx->send_cancel = true;
     fx->tombstone = w->maybe_granted;
 }
 
 static void start_cleanup(struct pawli_wait *w, struct pawli_wait_effects *fx)
 {
-    int64_t since_ns = w->base_ns > w->sent_ns ? w->base_ns : w->sent_ns;
+    int64_t since_ns = MAX(w->seen_queued_ns, w->sent_ns);
 
     set_state(w, PAWLI_WAIT_CLEANING);
     w->give_up_ns = pawli_add_ns(since_ns, PAWLI_WAIT_LATE_MS * PAWLI_NS_PER_MS + w->lease_ns);
@@ -78,21 +80,20 @@ static void start_cleanup(struct pawli_wait *w, struct pawli_wait_effects *fx)
 }
 
 /* Reports the result, and starts the cleanup if the server may still know the hold id. */
-static void complete(struct pawli_wait *w, int result, bool in_flight,
-                     struct pawli_wait_effects *fx)
+static void report_result(struct pawli_wait *w, int result, bool in_flight,
+                          struct pawli_wait_effects *fx)
 {
-    fx->complete = true;
+    fx->report_result = true;
     fx->result = result;
     if (result != 0 && in_flight)
-        set_state(w, PAWLI_WAIT_ORPHANED);
+        set_state(w, PAWLI_WAIT_ABANDONED);
     else if (result != 0 && (w->maybe_granted || w->state == PAWLI_WAIT_QUEUED))
         start_cleanup(w, fx);
     else
         finish(w, fx);
 }
 
-static void complete_at_deadline(struct pawli_wait *w, int64_t now_ns,
-                                 struct pawli_wait_effects *fx)
+static void report_at_deadline(struct pawli_wait *w, int64_t now_ns, struct pawli_wait_effects *fx)
 {
     bool in_flight = w->state == PAWLI_WAIT_TRYING;
     bool queued = w->state == PAWLI_WAIT_QUEUED;
@@ -101,7 +102,7 @@ static void complete_at_deadline(struct pawli_wait *w, int64_t now_ns,
 
     if (queued)
         stalled = w->last_failure != 0 ||
-                  (w->heartbeat_ns != 0 && now_ns - w->heartbeat_ns >= STALLED_NS);
+                  (w->heartbeat_sent_ns != 0 && now_ns - w->heartbeat_sent_ns >= STALLED_NS);
     if (w->saw_busy && !stalled)
         result = PAWL_TIMEOUT;
     else if (!in_flight && w->last_failure == PAWL_EPARTIAL)
@@ -112,20 +113,20 @@ static void complete_at_deadline(struct pawli_wait *w, int64_t now_ns,
         result = w->last_failure;
     else
         result = PAWL_ECONNECT;
-    complete(w, result, in_flight, fx);
+    report_result(w, result, in_flight, fx);
 }
 
 /* Sleeps for the backoff, or until the holder's lease ends if that is sooner. */
 static void schedule_retry(struct pawli_wait *w, const struct pawli_wait_event *ev)
 {
     set_state(w, PAWLI_WAIT_SLEEPING);
-    w->next_ns = pawli_add_ns(ev->now_ns, pawli_backoff_next_ns(&w->backoff));
+    w->retry_at_ns = pawli_add_ns(ev->now_ns, pawli_backoff_next_ns(&w->backoff));
     if (ev->code == PAWL_BUSY && ev->ttl_ms >= 0 && ev->ttl_ms < w->backoff.max_ms) {
         /* A Redis key lives through the last millisecond of its TTL. */
         int64_t free_ns = pawli_add_ns(ev->now_ns, (ev->ttl_ms + 1) * PAWLI_NS_PER_MS);
 
-        if (free_ns < w->next_ns)
-            w->next_ns = free_ns;
+        if (free_ns < w->retry_at_ns)
+            w->retry_at_ns = free_ns;
     }
 }
 
@@ -138,11 +139,12 @@ static int64_t provisional_ms(const struct pawli_wait *w)
     return lease_ms < PAWLI_PROVISIONAL_MS ? lease_ms : PAWLI_PROVISIONAL_MS;
 }
 
-/* The lock was handed to this waiter at some time after base_ns. Accept the provisional grant if
- * enough of it is left to renew it, and otherwise confirm it first. Also confirm after an attempt
- * without a reply: the message may then be about a grant from before base_ns.
+/* A handoff does not say when its TTL started. The waiter was still queued at ttl_start_ns, so
+ * counting from there is safe. Accept the provisional grant if enough of it is left to renew it,
+ * and otherwise confirm it first. Also confirm after an attempt without a reply: the message may
+ * then be about an earlier grant.
  * model: handoff/notified */
-static void accept_handoff(struct pawli_wait *w, int64_t base_ns, int64_t now_ns,
+static void accept_handoff(struct pawli_wait *w, int64_t ttl_start_ns, int64_t now_ns,
                            struct pawli_wait_effects *fx)
 {
     int64_t ttl_ms = provisional_ms(w);
@@ -151,11 +153,12 @@ static void accept_handoff(struct pawli_wait *w, int64_t base_ns, int64_t now_ns
     if (needed_ns < 2 * w->round_trip_ns)
         needed_ns = 2 * w->round_trip_ns;
     if (!w->confirm && !w->maybe_granted &&
-        pawli_valid_until_ns(base_ns, w->lease_ns / PAWLI_NS_PER_MS, ttl_ms) > now_ns + needed_ns) {
-        fx->base_ns = base_ns;
+        pawli_valid_until_ns(ttl_start_ns, w->lease_ns / PAWLI_NS_PER_MS, ttl_ms) >
+            now_ns + needed_ns) {
+        fx->ttl_start_ns = ttl_start_ns;
         fx->ttl_ms = ttl_ms;
         fx->provisional = true;
-        complete(w, 0, false, fx);
+        report_result(w, 0, false, fx);
     } else {
         fx->send_heartbeat = true;
     }
@@ -169,22 +172,22 @@ static void on_queued(struct pawli_wait *w, const struct pawli_wait_event *ev,
     if (ev->code == PAWLI_QUEUED) /* an unconfirmed grant does not show that the lock was busy */
         w->saw_busy = true;
     w->last_failure = 0;
-    w->base_ns = w->sent_ns;
+    w->seen_queued_ns = w->sent_ns;
     w->round_trip_ns = ev->now_ns - w->sent_ns;
-    w->heartbeat_ns = 0;
-    if (w->notified || ev->code == 0)
-        accept_handoff(w, w->base_ns, ev->now_ns, fx);
+    w->heartbeat_sent_ns = 0;
+    if (w->early_handoff || ev->code == 0)
+        accept_handoff(w, w->seen_queued_ns, ev->now_ns, fx);
 }
 
 static void on_handoff(struct pawli_wait *w, const struct pawli_wait_event *ev,
                        struct pawli_wait_effects *fx)
 {
     if (w->state == PAWLI_WAIT_QUEUED)
-        accept_handoff(w, ev->sent_ns > w->base_ns ? ev->sent_ns : w->base_ns, ev->now_ns, fx);
+        accept_handoff(w, MAX(ev->sent_ns, w->seen_queued_ns), ev->now_ns, fx);
     else if (w->state == PAWLI_WAIT_TRYING)
-        w->notified = true;
+        w->early_handoff = true;
     else
-        w->next_ns = ev->now_ns; /* the attempt without a reply did queue: retry now */
+        w->retry_at_ns = ev->now_ns; /* the attempt without a reply did queue: retry now */
 }
 
 /* Usage and permission errors do not go away by waiting. */
@@ -201,8 +204,8 @@ static bool is_retryable(int code)
 static void rejoin(struct pawli_wait *w, int64_t now_ns, struct pawli_wait_effects *fx)
 {
     w->rejoins++;
-    w->base_ns = 0;
-    w->notified = false;
+    w->seen_queued_ns = 0;
+    w->early_handoff = false;
     fx->new_id = true;
     fx->tombstone_old_id = w->maybe_granted;
     w->maybe_granted = false; /* the new id has not been sent yet */
@@ -212,22 +215,22 @@ static void rejoin(struct pawli_wait *w, int64_t now_ns, struct pawli_wait_effec
 static void on_heartbeat_reply(struct pawli_wait *w, const struct pawli_wait_event *ev,
                                struct pawli_wait_effects *fx)
 {
-    w->heartbeat_ns = 0;
+    w->heartbeat_sent_ns = 0;
     w->last_failure = ev->code < 0 ? ev->code : 0;
     if (ev->code == PAWLI_QUEUED) {
-        w->base_ns = ev->sent_ns;
+        w->seen_queued_ns = ev->sent_ns;
         w->round_trip_ns = ev->now_ns - ev->sent_ns;
     } else if (ev->code == 0 && pawli_valid_until_ns(ev->sent_ns, w->lease_ns / PAWLI_NS_PER_MS,
                                                      ev->ttl_ms) <= ev->now_ns) {
         fx->send_heartbeat = true; /* the grant expired while this process was paused */
     } else if (ev->code == 0) {
-        fx->base_ns = ev->sent_ns;
+        fx->ttl_start_ns = ev->sent_ns;
         fx->ttl_ms = ev->ttl_ms;
-        complete(w, 0, false, fx);
+        report_result(w, 0, false, fx);
     } else if (ev->code == PAWL_NOT_LOCKED) {
         rejoin(w, ev->now_ns, fx);
     } else if (!is_retryable(ev->code)) {
-        complete(w, ev->code, false, fx);
+        report_result(w, ev->code, false, fx);
     }
 }
 
@@ -238,8 +241,8 @@ static void on_busy(struct pawli_wait *w, const struct pawli_wait_event *ev,
 {
     w->saw_busy = true;
     w->last_failure = 0;
-    if (w->once)
-        complete(w, PAWL_BUSY, false, fx);
+    if (w->try_once)
+        report_result(w, PAWL_BUSY, false, fx);
     else
         schedule_retry(w, ev);
 }
@@ -251,22 +254,22 @@ static void on_failure(struct pawli_wait *w, const struct pawli_wait_event *ev,
     w->last_failure = ev->code;
     switch (pawl_result_class(ev->code)) {
     case PAWL_CLASS_INDETERMINATE:
-        if (w->notified) /* the message proves that this or an earlier attempt queued */
+        if (w->early_handoff) /* the message proves that this or an earlier attempt queued */
             accept_handoff(w, w->sent_ns, ev->now_ns, fx);
         w->maybe_granted = true;
-        if (!fx->complete)
+        if (!fx->report_result)
             schedule_retry(w, ev);
         fx->send_heartbeat = false; /* it may not be queued: the next attempt finds out */
         break;
     case PAWL_CLASS_RETRYABLE:
     case PAWL_CLASS_UNAVAILABLE:
-        if (ev->code == PAWL_EQUEUEFULL || (w->once && !w->maybe_granted))
-            complete(w, ev->code, false, fx);
+        if (ev->code == PAWL_EQUEUEFULL || (w->try_once && !w->maybe_granted))
+            report_result(w, ev->code, false, fx);
         else
             schedule_retry(w, ev);
         break;
     default:
-        complete(w, ev->code, false, fx);
+        report_result(w, ev->code, false, fx);
         break;
     }
 }
@@ -276,7 +279,7 @@ static void on_reply(struct pawli_wait *w, const struct pawli_wait_event *ev,
 {
     assert(w->state == PAWLI_WAIT_TRYING);
     if (ev->code == 0 && !(w->confirm && ev->provisional))
-        complete(w, 0, false, fx);
+        report_result(w, 0, false, fx);
     else if (ev->code == 0 || ev->code == PAWLI_QUEUED)
         on_queued(w, ev, fx);
     else if (ev->code == PAWL_BUSY)
@@ -289,56 +292,56 @@ static void on_reply(struct pawli_wait *w, const struct pawli_wait_event *ev,
 static void check_timers(struct pawli_wait *w, int64_t now_ns, struct pawli_wait_effects *fx)
 {
     if (now_ns >= w->deadline_ns)
-        complete_at_deadline(w, now_ns, fx);
-    else if (w->state == PAWLI_WAIT_SLEEPING && now_ns >= w->next_ns)
+        report_at_deadline(w, now_ns, fx);
+    else if (w->state == PAWLI_WAIT_SLEEPING && now_ns >= w->retry_at_ns)
         send_attempt(w, now_ns, fx);
 }
 
-static void step_pending(struct pawli_wait *w, const struct pawli_wait_event *ev,
-                         struct pawli_wait_effects *fx)
+static void step_acquiring(struct pawli_wait *w, const struct pawli_wait_event *ev,
+                           struct pawli_wait_effects *fx)
 {
-    assert(ev->kind != PAWLI_WAIT_CLEANED);
+    assert(ev->kind != PAWLI_WAIT_CLEANUP_REPLY);
     switch (ev->kind) {
     case PAWLI_WAIT_START:
         send_attempt(w, ev->now_ns, fx);
         return; /* the first attempt is sent even after the deadline */
     case PAWLI_WAIT_CANCEL:
-        complete(w, ev->code, w->state == PAWLI_WAIT_TRYING, fx);
+        report_result(w, ev->code, w->state == PAWLI_WAIT_TRYING, fx);
         return;
     case PAWLI_WAIT_REPLY:
         on_reply(w, ev, fx);
         break;
-    case PAWLI_WAIT_GRANTED:
+    case PAWLI_WAIT_HANDOFF:
         on_handoff(w, ev, fx);
         break;
     case PAWLI_WAIT_HEARTBEAT_PENDING:
-        w->heartbeat_ns = ev->sent_ns;
+        w->heartbeat_sent_ns = ev->sent_ns;
         break;
-    case PAWLI_WAIT_SUBSCRIBER:
-        if (w->state == PAWLI_WAIT_SLEEPING && !w->once)
-            w->next_ns = ev->now_ns;
+    case PAWLI_WAIT_SUBSCRIBED:
+        if (w->state == PAWLI_WAIT_SLEEPING && !w->try_once)
+            w->retry_at_ns = ev->now_ns;
         break;
     case PAWLI_WAIT_HEARTBEAT_REPLY:
         on_heartbeat_reply(w, ev, fx);
         break;
-    case PAWLI_WAIT_UP:
+    case PAWLI_WAIT_SERVER_UP:
         /* The backoff grew because of the outage, not because of contention. */
         pawli_backoff_reset(&w->backoff);
         if (w->state == PAWLI_WAIT_SLEEPING && w->last_failure != 0)
-            w->next_ns = ev->now_ns;
+            w->retry_at_ns = ev->now_ns;
         break;
     default:
         break;
     }
-    if (!fx->complete && !fx->send_acquire)
+    if (!fx->report_result && !fx->send_acquire)
         check_timers(w, ev->now_ns, fx);
 }
 
 /* ---- After the result ---- */
 
 /* Waits for the reply to the last attempt. A handoff can be ignored: the cancel releases it. */
-static void step_orphaned(struct pawli_wait *w, const struct pawli_wait_event *ev,
-                          struct pawli_wait_effects *fx)
+static void step_abandoned(struct pawli_wait *w, const struct pawli_wait_event *ev,
+                           struct pawli_wait_effects *fx)
 {
     if (ev->kind != PAWLI_WAIT_REPLY)
         return;
@@ -359,27 +362,22 @@ static bool is_clean(int code)
 static void step_cleaning(struct pawli_wait *w, const struct pawli_wait_event *ev,
                           struct pawli_wait_effects *fx)
 {
-    bool in_flight = w->next_ns == PAWLI_NEVER;
+    bool in_flight = w->retry_at_ns == PAWLI_NEVER;
 
-    if (ev->kind == PAWLI_WAIT_CLEANED) {
+    if (ev->kind == PAWLI_WAIT_CLEANUP_REPLY) {
         assert(in_flight);
         if (is_clean(ev->code) || ev->now_ns >= w->give_up_ns)
             finish(w, fx);
         else
-            w->next_ns = pawli_add_ns(ev->now_ns, pawli_backoff_next_ns(&w->backoff));
+            w->retry_at_ns = pawli_add_ns(ev->now_ns, pawli_backoff_next_ns(&w->backoff));
         return;
     }
     if (in_flight)
         return;
     if (ev->now_ns >= w->give_up_ns)
         finish(w, fx);
-    else if (ev->now_ns >= w->next_ns || ev->kind == PAWLI_WAIT_UP)
+    else if (ev->now_ns >= w->retry_at_ns || ev->kind == PAWLI_WAIT_SERVER_UP)
         send_cancel(w, fx);
-}
-
-static int64_t earlier(int64_t a, int64_t b)
-{
-    return a < b ? a : b;
 }
 
 static int64_t next_wake_ns(const struct pawli_wait *w)
@@ -389,10 +387,10 @@ static int64_t next_wake_ns(const struct pawli_wait *w)
     case PAWLI_WAIT_QUEUED:
         return w->deadline_ns;
     case PAWLI_WAIT_SLEEPING:
-        return earlier(w->next_ns, w->deadline_ns);
+        return MIN(w->retry_at_ns, w->deadline_ns);
     case PAWLI_WAIT_CLEANING:
         /* A cancel in flight ends by the connection's timeout. */
-        return w->next_ns == PAWLI_NEVER ? PAWLI_NEVER : earlier(w->next_ns, w->give_up_ns);
+        return w->retry_at_ns == PAWLI_NEVER ? PAWLI_NEVER : MIN(w->retry_at_ns, w->give_up_ns);
     default:
         return PAWLI_NEVER;
     }
@@ -407,10 +405,10 @@ void pawli_wait_step(struct pawli_wait *w, const struct pawli_wait_event *ev,
     case PAWLI_WAIT_TRYING:
     case PAWLI_WAIT_SLEEPING:
     case PAWLI_WAIT_QUEUED:
-        step_pending(w, ev, &fx);
+        step_acquiring(w, ev, &fx);
         break;
-    case PAWLI_WAIT_ORPHANED:
-        step_orphaned(w, ev, &fx);
+    case PAWLI_WAIT_ABANDONED:
+        step_abandoned(w, ev, &fx);
         break;
     case PAWLI_WAIT_CLEANING:
         step_cleaning(w, ev, &fx);

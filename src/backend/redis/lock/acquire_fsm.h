@@ -1,5 +1,17 @@
 /* The state machine of one acquire: when to try, what to report, and what to clean up afterwards.
- * It is pure: events carry the time, and the caller does the I/O. */
+ * It is pure: events carry the time, and the caller does the I/O.
+ *
+ * An attempt is one acquire request. An acquire has two phases:
+ * 1. It moves between TRYING, SLEEPING and QUEUED until it reports its result.
+ * 2. After a result other than a grant, the server may still have a queue entry or a grant for it.
+ *    ABANDONED and CLEANING remove that in the background.
+ *
+ *   free lock:                 TRYING -> FINISHED
+ *   handoff:                   TRYING -> QUEUED -> FINISHED
+ *   timeout in the queue:      TRYING -> QUEUED -> CLEANING -> FINISHED
+ *   granted after the timeout: TRYING -> ABANDONED -> CLEANING -> FINISHED
+ *
+ * docs/architecture.md defines handoff, provisional grant and tombstone. */
 #ifndef PAWLI_REDIS_LOCK_ACQUIRE_FSM_H
 #define PAWLI_REDIS_LOCK_ACQUIRE_FSM_H
 
@@ -14,27 +26,28 @@
 #define PAWLI_WAIT_LATE_MS (2 * PAWLI_PROVISIONAL_MS)
 
 enum pawli_wait_state {
-    PAWLI_WAIT_TRYING,   /* an attempt is in flight */
-    PAWLI_WAIT_SLEEPING, /* between attempts, and before START */
-    PAWLI_WAIT_QUEUED,   /* in the server's wait queue */
-    PAWLI_WAIT_FINISHED, /* the result was reported, and there is nothing to clean up */
-    PAWLI_WAIT_ORPHANED, /* the result was reported, but an attempt is still in flight */
-    PAWLI_WAIT_CLEANING  /* the result was reported, and a cancel is due or in flight */
+    PAWLI_WAIT_TRYING,    /* an attempt is in flight */
+    PAWLI_WAIT_SLEEPING,  /* between attempts, and before START */
+    PAWLI_WAIT_QUEUED,    /* in the server's wait queue */
+    PAWLI_WAIT_FINISHED,  /* the result was reported, and there is nothing to clean up */
+    PAWLI_WAIT_ABANDONED, /* a failure was reported, but an attempt is still in flight */
+    PAWLI_WAIT_CLEANING   /* a failure was reported, and a cancel request is due or in flight */
 };
 
 enum pawli_wait_event_kind {
     PAWLI_WAIT_START,
-    PAWLI_WAIT_UP,         /* the server became usable */
-    PAWLI_WAIT_SUBSCRIBER, /* the client has subscribed, so the next attempt can queue */
+    PAWLI_WAIT_SERVER_UP,  /* the connection is ready, for example after an outage */
+    PAWLI_WAIT_SUBSCRIBED, /* the client has subscribed, so the next attempt can queue */
     PAWLI_WAIT_REPLY,      /* to the attempt: code, ttl_ms */
-    /* A handoff. sent_ns belongs to the request whose reply said so, and is 0 for a message. */
-    PAWLI_WAIT_GRANTED,
+    /* The lock was handed to this waiter. If a reply said so, sent_ns is the send time of its
+     * request. If a Pub/Sub message said so, sent_ns is 0. */
+    PAWLI_WAIT_HANDOFF,
     PAWLI_WAIT_HEARTBEAT_PENDING, /* a heartbeat has had no reply since sent_ns */
     /* code: PAWLI_QUEUED, 0 (granted for ttl_ms), PAWL_NOT_LOCKED (neither), or an error. */
     PAWLI_WAIT_HEARTBEAT_REPLY,
-    PAWLI_WAIT_TICK,
-    PAWLI_WAIT_CANCEL, /* the caller gave up; code is the result to report */
-    PAWLI_WAIT_CLEANED /* reply to the cancel request: code */
+    PAWLI_WAIT_TICK,         /* the timer for wake_ns fired */
+    PAWLI_WAIT_CANCEL,       /* the application gave up; code is the result to report */
+    PAWLI_WAIT_CLEANUP_REPLY /* reply to the cancel request: code */
 };
 
 struct pawli_wait_event {
@@ -52,44 +65,47 @@ struct pawli_wait_effects {
     bool new_id;           /* with send_acquire: use a new hold id */
     bool tombstone_old_id; /* with new_id: an attempt with the old id may still arrive */
     bool send_heartbeat;   /* confirm a handoff now */
-    bool send_cancel;
-    bool tombstone; /* with send_cancel: an attempt may still arrive */
-    bool complete;  /* report the result */
-    int result;
-    int64_t base_ns;  /* a handoff's TTL counts from here; 0 if the attempt's reply is the grant */
-    int64_t ttl_ms;   /* with base_ns */
-    bool provisional; /* with base_ns: the handoff is not confirmed yet */
-    bool finished;    /* no more effects will follow */
-    int64_t wake_ns;  /* time of the next TICK, or PAWLI_NEVER */
+    bool send_cancel;      /* remove this hold id's queue entry or grant from the server */
+    bool tombstone;        /* with send_cancel: an attempt may still arrive */
+    bool report_result;    /* pass `result` to the application; cleanup may follow */
+    int result;            /* 0 for a grant */
+
+    /* For a grant by handoff. All are 0 if the attempt's own reply is the grant. */
+    int64_t ttl_start_ns; /* ttl_ms counts from here */
+    int64_t ttl_ms;
+    bool provisional; /* the handoff is not confirmed yet */
+
+    bool finished;   /* the result is reported and any cleanup is over */
+    int64_t wake_ns; /* time of the next TICK, or PAWLI_NEVER */
 };
 
 struct pawli_wait {
     enum pawli_wait_state state;
-    bool once;          /* do not wait for a busy lock */
-    bool confirm;       /* never complete with a provisional grant */
+    bool try_once;      /* do not wait for a busy lock */
+    bool confirm;       /* never report a provisional grant */
     bool maybe_granted; /* an attempt ended without a reply */
     bool saw_busy;      /* the last reply showed that the lock was busy */
     int last_failure;   /* error of the last request, or 0 */
     int64_t deadline_ns;
-    int64_t sent_ns; /* of the last attempt */
-    int64_t next_ns; /* SLEEPING, CLEANING: time of the next request, or PAWLI_NEVER */
+    int64_t sent_ns;     /* of the last attempt */
+    int64_t retry_at_ns; /* SLEEPING, CLEANING: time of the next request, or PAWLI_NEVER */
     int64_t lease_ns;
-    int64_t give_up_ns;    /* CLEANING: any grant has expired by then */
-    int64_t base_ns;       /* send time of the last request that found this id queued */
-    int64_t round_trip_ns; /* of that request */
-    int64_t heartbeat_ns;  /* QUEUED: send time of a heartbeat without a reply, or 0 */
-    bool notified;         /* TRYING: a handoff message arrived before the reply */
-    unsigned rejoins;      /* how often the waiter dropped out of the queue */
+    int64_t give_up_ns;        /* CLEANING: any grant has expired by then */
+    int64_t seen_queued_ns;    /* send time of the last request that found this id queued */
+    int64_t round_trip_ns;     /* of that request */
+    int64_t heartbeat_sent_ns; /* QUEUED: send time of a heartbeat without a reply, or 0 */
+    bool early_handoff;        /* TRYING: a handoff message arrived before the reply */
+    unsigned rejoins;          /* how often the waiter dropped out of the queue */
     struct pawli_backoff backoff;
 };
 
-void pawli_wait_init(struct pawli_wait *w, bool once, int64_t deadline_ns, int64_t lease_ms,
+void pawli_wait_init(struct pawli_wait *w, bool try_once, int64_t deadline_ns, int64_t lease_ms,
                      const struct pawli_backoff *backoff);
 
 /* Applies one event. The rules:
  * - The result is reported exactly once.
- * - A busy lock and temporary errors are retried with backoff until the deadline, unless `once` is
- *   set. Usage errors, permission errors and a full queue are reported immediately.
+ * - A busy lock and temporary errors are retried with backoff until the deadline, unless `try_once`
+ *   is set. Usage errors, permission errors and a full queue are reported immediately.
  * - An attempt without a reply is always retried with the same hold id, to find a possible grant.
  * - At the deadline the result is PAWL_TIMEOUT only if the lock was busy and the server still
  *   replies. Otherwise it is an error.
