@@ -165,7 +165,7 @@ static bool send_transaction(struct operation *op)
     list.range_end = keys.end;
     list.sort_order = SORT_DESCENDING;
     list.sort_target = SORT_BY_CREATE_REVISION;
-    if (request->brief) {
+    if (request->predecessor_only) {
         list.max_create_revision = request->entry.created;
         list.limit = 2;
     }

@@ -398,8 +398,8 @@ static int apply_list(struct contender *c)
         if (entry->session != request->entry.session) /* another process may have renewed it */
             c->promised_ns = MAX(c->promised_ns, c->read_ns + c->record.ttl_ms * PAWLI_NS_PER_MS);
         request->entry = *entry;
-        /* The entry has become shared, and a brief list does not show a writer further ahead. */
-        if (request->brief && c->record.mode != PAWL_MODE_EXCLUSIVE) {
+        /* The entry has become shared, and a short list does not show a writer further ahead. */
+        if (request->predecessor_only && c->record.mode != PAWL_MODE_EXCLUSIVE) {
             c->stale = true;
             return 0;
         }
@@ -408,7 +408,7 @@ static int apply_list(struct contender *c)
         if (c->token == 0 || entry_is_closed(c))
             watch_blocker(c, own, n_holders);
     }
-    if (own > 0 && !request->brief)
+    if (own > 0 && !request->predecessor_only)
         check_new_holds(c, own, n_holders);
     return 0;
 }
@@ -513,8 +513,8 @@ static void submit(struct contender *c, enum pawli_ordered_op op)
     request->value = c->new_value;
     request->value_len = c->new_value == NULL ? 0 : strlen(c->new_value);
     request->ttl_ms = 0;
-    request->brief = op == PAWLI_ORDERED_READ && c->value != NULL && c->token == 0 &&
-                     c->record.mode == PAWL_MODE_EXCLUSIVE;
+    request->predecessor_only = op == PAWLI_ORDERED_READ && c->value != NULL && c->token == 0 &&
+                                c->record.mode == PAWL_MODE_EXCLUSIVE;
     pawli_freeze_sample(env->freeze, pawli_loop_clock(env->loop));
     c->sent_ns = now_ns(c);
     c->in_flight = true;

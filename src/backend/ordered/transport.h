@@ -49,7 +49,9 @@ struct pawli_ordered_request {
     const char *value;
     size_t value_len;
     int64_t lease_ms;
-    bool brief;   /* READ may list only `entry` and its predecessor, the latter without a value */
+    /* READ may return just `entry` and the entry before it, and omit the value of the latter. An
+     * exclusive waiter needs no more, so it does not have to read a long queue. */
+    bool predecessor_only;
     bool inspect; /* READ should set remaining_ms of the first PAWL_INFO_LIST_MAX entries */
 
     /* After READ and CREATE. The entries are valid only during done. */

@@ -267,7 +267,7 @@ static void finish_list(struct pawli_zk_task *task)
 static void start_read(struct pawli_zk_task *task);
 
 /* If the predecessor has just been deleted, the short list would wrongly put our entry first. */
-static void finish_brief_list(struct pawli_zk_task *task)
+static void finish_short_list(struct pawli_zk_task *task)
 {
     struct operation *op = (struct operation *)task;
 
@@ -292,7 +292,7 @@ static void shorten_list(struct operation *op, const char *key)
         op->n_entries = i == 0 ? 1 : 2;
         if (i > 1) {
             memmove(op->entries, op->entries + i - 1, 2 * sizeof *op->entries);
-            op->task.step = finish_brief_list;
+            op->task.step = finish_short_list;
         }
         return;
     }
@@ -303,7 +303,7 @@ static void read_entries(struct pawli_zk_task *task)
     struct operation *op = (struct operation *)task;
 
     task->step = finish_list;
-    if (op->request->op == PAWLI_ORDERED_READ && op->request->brief)
+    if (op->request->op == PAWLI_ORDERED_READ && op->request->predecessor_only)
         shorten_list(op, op->request->entry.key);
     if (op->n_entries == 1 && strcmp(op->entries[0].key, op->created.key) == 0) {
         op->entries[op->n_read++] = op->created; /* uncontended: saves a round trip */
