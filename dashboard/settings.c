@@ -111,13 +111,8 @@ static void read_arguments(int argc, char **argv)
 
 static void read_config(const char *path)
 {
-    struct config_file file;
-    int rc = config_file_read(path, &file);
+    struct config_file file = config_file_read_or_exit(path, EXIT_USAGE);
 
-    if (file.syntax_error != NULL)
-        errx(EXIT_USAGE, "%s:%d: %s", path, file.line, file.syntax_error);
-    if (rc < 0)
-        errx(EXIT_USAGE, "%s: %s", path, strerror(-rc));
     for (size_t i = 0; i < file.count; i++)
         set_if_unset(find(file.entries[i].name), file.entries[i].value);
     config_file_free(&file);

@@ -2,6 +2,7 @@
 #include "config.h"
 
 #include <ctype.h>
+#include <err.h>
 #include <errno.h>
 #include <stdbool.h>
 #include <stdio.h>
@@ -108,6 +109,18 @@ int config_file_read(const char *path, struct config_file *ret_config)
     if (ret_config->syntax_error != NULL)
         return -EINVAL;
     return rc < 0 ? -ENOMEM : -p.error;
+}
+
+struct config_file config_file_read_or_exit(const char *path, int status)
+{
+    struct config_file config;
+    int rc = config_file_read(path, &config);
+
+    if (config.syntax_error != NULL)
+        errx(status, "%s:%d: %s", path, config.line, config.syntax_error);
+    if (rc < 0)
+        errx(status, "%s: %s", path, strerror(-rc));
+    return config;
 }
 
 void config_file_free(struct config_file *config)

@@ -21,6 +21,8 @@ struct config_file {
 /* Reads @path. Returns 0, -EINVAL with syntax_error set, or another negative errno value. Call
  * config_file_free() in every case. Not thread-safe: inih's settings are global. */
 int config_file_read(const char *path, struct config_file *ret_config);
+/* Like config_file_read(), but prints any error and exits with @status. */
+struct config_file config_file_read_or_exit(const char *path, int status);
 void config_file_free(struct config_file *config);
 
 /* Like getenv(), but returns NULL for an empty value. */

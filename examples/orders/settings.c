@@ -194,13 +194,8 @@ static void read_environment(void)
 
 static void read_file(const char *path)
 {
-    struct config_file file;
-    int rc = config_file_read(path, &file);
+    struct config_file file = config_file_read_or_exit(path, EXIT_USAGE);
 
-    if (file.syntax_error != NULL)
-        errx(EXIT_USAGE, "%s:%d: %s", path, file.line, file.syntax_error);
-    if (rc < 0)
-        errx(EXIT_USAGE, "%s: %s", path, strerror(-rc));
     for (size_t i = 0; i < file.count; i++)
         set(find(file.entries[i].name, path), file.entries[i].value, "file");
     config_file_free(&file);
