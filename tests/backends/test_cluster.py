@@ -12,7 +12,6 @@ from cases import BUILD, await_true
 from redis_server import RedisServer, make_certificates
 from stores.base import free_port
 from stores.cluster import Cluster
-from waiting_harness import Actor
 
 KEYS = "bca"  # One key of each shard, in the order of Cluster.members.
 LEASE_MS = 3000
@@ -29,16 +28,6 @@ def cluster():
 def replicated():
     with Cluster() as started:
         yield started
-
-
-@pytest.fixture
-def actor():
-    with contextlib.ExitStack() as stack:
-        def start(url):
-            started = Actor(url)
-            stack.callback(started.end)
-            return started
-        yield start
 
 
 def pawl(url, *words):

@@ -7,7 +7,6 @@ import signal
 import socket
 import sqlite3
 import subprocess
-import threading
 import time
 
 import pytest
@@ -16,6 +15,7 @@ import stores
 from cases import BUILD, DIES_WITH_PARENT, TIMEOUT_S, SOURCE, await_true
 from stores.base import free_port, process_tree
 from stores.etcd import Etcd
+from tcp_proxy import Proxy
 
 PAWL = os.path.join(BUILD, "cli/pawl")
 BUSY, UNREACHABLE, DENIED, LOST = range(246, 250)
@@ -87,34 +87,26 @@ def await_entries(etcd, count, prefix="job/"):
     await_true(lambda: len(entries(etcd, prefix)) == count, f"{count} entries")
 
 
-class Proxy:
+class CuttingProxy(Proxy):
     """Disconnects the client at the next request that contains `marker`.
 
     The server gets that request at once, or with `delay` only when deliver() is called.
     """
 
     def __init__(self, etcd, marker=None, delay=False):
-        self.target = ("127.0.0.1", etcd.members[0].port)
+        super().__init__(etcd.members[0].port)
         self.marker, self.delay, self.held = marker, delay, None
-        self.listener = socket.create_server(("127.0.0.1", 0))
-        self.url = f"etcd://127.0.0.1:{self.listener.getsockname()[1]}?{PATIENT}"
-        threading.Thread(target=self.serve, daemon=True).start()
+        self.url = f"etcd://127.0.0.1:{self.port}?{PATIENT}"
 
-    def serve(self):
-        with contextlib.suppress(OSError), self.listener:
-            while True:
-                client = self.listener.accept()[0]
-                threading.Thread(target=self.forward, args=[client], daemon=True).start()
-
-    def forward(self, client):
-        with contextlib.suppress(OSError), client, socket.create_connection(self.target) as server:
-            while data := (source := select.select([client, server], [], [])[0][0]).recv(65536):
-                if source is client and self.marker and self.marker in data:
-                    self.marker, self.held = None, (server.dup(), data)
-                    if not self.delay:
-                        self.deliver()
-                    return
-                (server if source is client else client).sendall(data)
+    def transfer(self, source, destination, is_request):
+        data = source.recv(65536)
+        if is_request and self.marker and self.marker in data:
+            self.marker, self.held = None, (destination.dup(), data)
+            if not self.delay:
+                self.deliver()
+            return False
+        destination.sendall(data)
+        return bool(data)
 
     def deliver(self):
         """Send the request, and discard HTTP/2 frames until the HEADERS of its reply."""
@@ -128,13 +120,13 @@ class Proxy:
         return self
 
     def __exit__(self, *_):
-        self.listener.shutdown(socket.SHUT_RDWR)
+        self.close()
         assert self.marker is None, "the fault was not injected"
 
 
 @pytest.mark.parametrize("delay", [False, True])
 def test_interrupted_acquire_leaves_no_orphan(etcd, delay):
-    with Proxy(etcd, b"pawl1 ", delay) as proxy:
+    with CuttingProxy(etcd, b"pawl1 ", delay) as proxy:
         try_lock(proxy.url)
         if delay:
             proxy.deliver()
@@ -144,7 +136,7 @@ def test_interrupted_acquire_leaves_no_orphan(etcd, delay):
 @pytest.mark.parametrize("delay", [False, True])
 def test_interrupted_release_is_repeated_and_spares_the_owners_next_lock(etcd, start, delay):
     owner = ["--owner", "ab" * 16]
-    with Proxy(etcd, delay=delay) as proxy:
+    with CuttingProxy(etcd, delay=delay) as proxy:
         holder = start(proxy.url, *owner)
         token = holder.token()
         proxy.marker = b"job/"
@@ -156,7 +148,7 @@ def test_interrupted_release_is_repeated_and_spares_the_owners_next_lock(etcd, s
 
 
 def test_lost_renewal_reply_keeps_the_lock(etcd, start):
-    with Proxy(etcd) as proxy:
+    with CuttingProxy(etcd) as proxy:
         holder = start(proxy.url, "--lease", "6s")
         holder.token()
         proxy.marker = b"pawl1 "

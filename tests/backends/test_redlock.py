@@ -1,5 +1,4 @@
 """Redlock on real servers: majorities, node failures, tokens, fairness and administration."""
-import contextlib
 import struct
 import subprocess
 import time
@@ -10,7 +9,6 @@ from cases import BUILD, await_true
 from redis_server import RedisServer
 from stores.base import free_port
 from stores.redlock import Redlock
-from waiting_harness import Actor
 
 OWNER = "0123456789abcdef0123456789abcdef"
 
@@ -19,16 +17,6 @@ OWNER = "0123456789abcdef0123456789abcdef"
 def redlock():
     with Redlock(query="command_timeout=60s") as started:
         yield started
-
-
-@pytest.fixture
-def actor():
-    with contextlib.ExitStack() as stack:
-        def start(url):
-            started = Actor(url)
-            stack.callback(started.end)
-            return started
-        yield start
 
 
 def pawl(url, *words):

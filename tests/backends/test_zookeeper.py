@@ -14,6 +14,7 @@ import pytest
 from cases import BUILD, DIES_WITH_PARENT, await_true
 from stores.base import free_port, process_tree
 from stores.zookeeper import JARS, ZooKeeper, java
+from tcp_proxy import Proxy
 
 kazoo_client = pytest.importorskip("kazoo.client")
 NoNodeError = pytest.importorskip("kazoo.exceptions").NoNodeError
@@ -21,42 +22,6 @@ NoNodeError = pytest.importorskip("kazoo.exceptions").NoNodeError
 JAVA_SOURCES = Path(__file__).with_name("zookeeper")
 USAGE, BUSY, UNREACHABLE, DENIED, LOST = range(245, 250)
 DELETE, GET_DATA, CREATE2, CLOSE_SESSION = 2, 4, 15, -11  # request types
-
-
-class Proxy:
-    """Forwards TCP connections, except while `partitioned` is set."""
-
-    def __init__(self, target_port):
-        self.target = ("127.0.0.1", target_port)
-        self.listener = socket.create_server(("127.0.0.1", 0))
-        self.port = self.listener.getsockname()[1]
-        self.partitioned = False
-        threading.Thread(target=self.accept, daemon=True).start()
-
-    def accept(self):
-        with contextlib.suppress(OSError), self.listener:
-            while True:
-                client = self.listener.accept()[0]
-                threading.Thread(target=self.forward, args=[client], daemon=True).start()
-
-    def forward(self, client):
-        with contextlib.suppress(OSError), client, socket.create_connection(self.target) as server:
-            for end in (client, server):
-                end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            while True:
-                source = select.select([client, server], [], [])[0][0]
-                if not self.transfer(source, server if source is client else client,
-                                     source is client):
-                    return
-
-    def transfer(self, source, destination, _is_request):
-        data = source.recv(65536)
-        if not self.partitioned:
-            destination.sendall(data)
-        return bool(data)
-
-    def close(self):
-        self.listener.shutdown(socket.SHUT_RDWR)
 
 
 class ClientProxy(Proxy):
