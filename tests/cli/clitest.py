@@ -3,7 +3,6 @@ import contextlib
 import os
 import pty
 import select
-import shutil
 import signal
 import subprocess
 import sys
@@ -12,7 +11,6 @@ import time
 
 sys.path.append(os.path.realpath(os.path.join(__file__, "../../lib")))
 
-import cases  # noqa: E402
 from cases import BUILD, SOURCE, await_true, die_with_parent  # noqa: E402,F401
 from cases import skip_unless_permitted  # noqa: E402,F401
 from redis_server import RedisServer, free_port  # noqa: E402,F401

@@ -8,7 +8,7 @@ import subprocess
 import time
 import unittest
 
-from clitest import (BUSY, PAWL, SLOW, UNREACHABLE, USAGE, Redis, alive, await_text, await_true,
+from clitest import (BUSY, PAWL, UNREACHABLE, USAGE, Redis, alive, await_text, await_true,
                      environment, folder, full_pipe, held, supervisor_of, parent_of, pawl, queued,
                      read_file, start, started, state_of)
 

@@ -45,7 +45,6 @@ struct watched {
     struct events events;
     struct pawl_client *client;
     struct pawl_lock *lock;
-    int64_t taken_ms; /* just before the acquire */
     int64_t lease_ms;
     int fd;
 };
@@ -63,7 +62,6 @@ static void watch(struct watched *w, const char *url, int64_t lease_ms)
     lock_opts.on_event = on_event;
     lock_opts.on_event_arg = &w->events;
     w->lease_ms = lease_ms;
-    w->taken_ms = now_ms();
     w->lock = acquire_with(w->client, "job", &lock_opts);
     w->fd = pawl_lock_fd(w->lock);
     assert_true(w->fd >= 0);

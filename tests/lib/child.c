@@ -71,7 +71,9 @@ static bool next_line(struct child *c)
     return true;
 }
 
-const char *child_read_line(struct child *c, const char *start, int64_t ms)
+/* Skips to the next line that begins with @start and returns it without the newline. Returns NULL
+ * after @ms. */
+static const char *child_read_line(struct child *c, const char *start, int64_t ms)
 {
     int64_t end_ms = now_ms() + slack_ms(ms);
 

@@ -19,9 +19,6 @@ struct child {
 /* Searches PATH for @argv[0]. @env is one extra "NAME=value", or NULL. */
 struct child *child_start(const char *const argv[], const char *env);
 void child_send(struct child *c, const char *format, ...) __attribute__((format(printf, 2, 3)));
-/* Skips to the next line that begins with @start and returns it without the newline. Returns NULL
- * after @ms. */
-const char *child_read_line(struct child *c, const char *start, int64_t ms);
 /* Returns the next line that begins with @start, or fails the test after @ms. */
 const char *child_expect(struct child *c, const char *start, int64_t ms);
 void child_pause(struct child *c);  /* sends SIGSTOP and waits until stopped */

@@ -82,24 +82,17 @@ void monitor_print(struct monitor *m)
     pthread_mutex_unlock(&m->mu);
 }
 
-void monitor_clear(struct monitor *m)
+void monitor_stop(struct monitor *m)
 {
-    pthread_mutex_lock(&m->mu);
+    shutdown(m->connection->fd, SHUT_RDWR);
+    pthread_join(m->thread, NULL);
+    redisFree(m->connection);
     while (m->lines != NULL) {
         struct line *line = m->lines;
 
         m->lines = line->next;
         free(line);
     }
-    pthread_mutex_unlock(&m->mu);
-}
-
-void monitor_stop(struct monitor *m)
-{
-    shutdown(m->connection->fd, SHUT_RDWR);
-    pthread_join(m->thread, NULL);
-    redisFree(m->connection);
-    monitor_clear(m);
     pthread_mutex_destroy(&m->mu);
     free(m);
 }

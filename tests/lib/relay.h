@@ -61,7 +61,6 @@ char *relay_recorded(struct relay *r, size_t *ret_len);
 size_t relay_bytes(struct relay *r, enum relay_way way); /* forwarded */
 size_t relay_held(struct relay *r);                      /* bytes buffered */
 unsigned relay_connections(struct relay *r);             /* accepted */
-unsigned relay_open(struct relay *r);                    /* open client connections */
 bool relay_idle(struct relay *r); /* all connections are closed on both sides */
 
 #endif

@@ -250,17 +250,6 @@ unsigned relay_connections(struct relay *r)
     return n;
 }
 
-unsigned relay_open(struct relay *r)
-{
-    unsigned n = 0;
-
-    pthread_mutex_lock(&r->mu);
-    for (size_t i = 0; i < r->n_pairs; i++)
-        n += !r->pairs[i]->stream[RELAY_UP].ended;
-    pthread_mutex_unlock(&r->mu);
-    return n;
-}
-
 bool relay_idle(struct relay *r)
 {
     bool idle;

@@ -67,11 +67,10 @@ int server_drop_clients(struct server *s, const char *name);
 /* Collects MONITOR output on a background thread. */
 struct monitor;
 struct monitor *monitor_start(struct server *s);
-/* Lines since the start or the last monitor_clear() that contain @part (NULL: all). */
+/* Lines since the start that contain @part (NULL: all). */
 size_t monitor_count(struct monitor *m, const char *part);
 /* To stderr, newest first, for the log of a failed test. */
 void monitor_print(struct monitor *m);
-void monitor_clear(struct monitor *m);
 void monitor_stop(struct monitor *m);
 
 #endif

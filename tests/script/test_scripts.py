@@ -1,7 +1,6 @@
 #!/usr/bin/env python3
 """Runs each Lua script directly on a real redis-server."""
 import itertools
-import sys
 import time
 import unittest
 

@@ -38,7 +38,6 @@ struct sim_actor {
     unsigned step;                         /* events with another number are stale */
     struct sim_handle handle[HANDLES_MAX]; /* all for the same lock and owner */
     int n_handles;
-    int want;
     int64_t until_ns;
     struct pawl_owner *owner;
     struct sim_handle early; /* events delivered before the acquire completed */

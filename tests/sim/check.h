@@ -55,11 +55,8 @@ void sim_check_released(struct sim_world *w, int lock, const char *hold_id, cons
                         uint64_t token, int result);
 /* Returns true if an owner other than @owner has held @lock since @from_ns. */
 bool sim_check_was_busy(struct sim_world *w, int lock, const char *owner, int64_t from_ns);
-/* Returns true if the store has @hold_id under @token. */
-bool sim_check_hold_exists(struct sim_world *w, int lock, const char *hold_id, uint64_t token);
 /* The token of a holder of @lock after the last command; 0 if it was free. */
 uint64_t sim_check_token(const struct sim_world *w, int lock);
-bool sim_check_is_void(struct sim_world *w, int lock, uint64_t token);
 
 /* Checks that only permanent keys remain at the end of a run. */
 void sim_check_empty(struct sim_world *w);

@@ -123,7 +123,9 @@ bool sim_check_was_busy(struct sim_world *w, int lock, const char *owner, int64_
     return false;
 }
 
-bool sim_check_hold_exists(struct sim_world *w, int lock, const char *hold_id, uint64_t token)
+/* Returns true if the store has @hold_id under @token. */
+static bool sim_check_hold_exists(struct sim_world *w, int lock, const char *hold_id,
+                                  uint64_t token)
 {
     const struct sim_snap *snap = sim_holder(&w->check->lock[lock].record, token);
     const struct fr_entry *entry;
@@ -143,13 +145,6 @@ uint64_t sim_check_token(const struct sim_world *w, int lock)
     const struct sim_record *record = &w->check->lock[lock].record;
 
     return record->n_holders == 0 ? 0 : record->holder[record->n_holders / 2].token;
-}
-
-bool sim_check_is_void(struct sim_world *w, int lock, uint64_t token)
-{
-    const struct sim_grant *grant = sim_grant_find(&w->check->lock[lock], token, NULL);
-
-    return grant != NULL && grant->void_ns != 0;
 }
 
 /* ---- handles ---- */

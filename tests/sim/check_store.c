@@ -366,7 +366,6 @@ static struct sim_grant *new_grant(struct sim_check *check, struct sim_lock_stat
     memset(grant, 0, sizeof *grant);
     grant->token = now->token;
     memcpy(grant->owner, now->owner, sizeof grant->owner);
-    grant->from_ns = w->now_ns;
     grant->end_ns = PAWLI_NEVER;
     w->n_grants++;
     sim_log(w, "granted", lock - check->lock, now->n_ids);

@@ -17,7 +17,6 @@ struct sim_grant {
     char owner[TEXT_MAX];
     char id[IDS_MAX][33]; /* every hold id it ever had */
     int n_ids;
-    int64_t from_ns;
     int64_t end_ns;      /* when its end was observed, or PAWLI_NEVER */
     int64_t void_ns;     /* when a fault may have ended it early, or 0 */
     int64_t true_end_ns; /* if void: when it would have expired without the fault */

@@ -35,10 +35,8 @@ static void turn_event(struct sim_world *w, void *arg, int64_t number)
     if ((uint64_t)number != client->turn_seq || !client->running || client->killed)
         return;
     client->turn_at_ns = PAWLI_NEVER;
-    if (sim_stopped(client)) {
-        client->turn_pending = true;
+    if (sim_stopped(client))
         return;
-    }
     if (client->on_stack > 0) { /* the client's code is already on the stack */
         sim_loop_wake(client, w->now_ns + 100 * SIM_US);
         return;
@@ -118,7 +116,6 @@ static void resume(struct sim_world *w, void *arg, int64_t number)
     }
     sim_log(w, "resumed", client->number, 0);
     client->turn_at_ns = PAWLI_NEVER;
-    client->turn_pending = false;
     /* Resume the application and the engine in random order. */
     sim_loop_wake(client, w->now_ns + sim_between(&client->rng, 1000, 500 * SIM_US));
     if (client->app_pending)
@@ -154,7 +151,6 @@ void sim_client_open(struct sim_client *client)
     client->killed = false;
     client->turn_at_ns = PAWLI_NEVER;
     client->app_pending = false;
-    client->turn_pending = false;
     client->starved_until_ns = 0;
     client->disturbed_ns = w->now_ns;
     w->current = client;

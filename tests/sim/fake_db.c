@@ -72,13 +72,13 @@ static bool is_expired(const struct fr_db *db, const struct fr_entry *entry)
     return fr_now_ms(db) > entry->expire_ms;
 }
 
-struct fr_entry *fr_lookup(struct fr_db *db, const struct fr_bytes *key)
+/* Returns the entry for @key, or NULL. Deletes it if it has expired. */
+static struct fr_entry *fr_lookup(struct fr_db *db, const struct fr_bytes *key)
 {
     struct fr_entry **place = find_link(db, key);
 
     if (*place != NULL && is_expired(db, *place)) {
         drop(db, place);
-        db->n_expired++;
         return NULL;
     }
     return *place;

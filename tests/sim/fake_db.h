@@ -54,7 +54,6 @@ struct fr_db {
     int64_t now_us; /* set by the owner before each command */
     bool oom;       /* at the memory limit */
     bool misconf;   /* reject writes with MISCONF */
-    uint64_t n_expired;
     unsigned replid;
 };
 
@@ -71,7 +70,6 @@ struct fr_call {
 
 #define FR_WRITE 1u /* a script that ran it counts as having written */
 #define FR_DENYOOM 2u
-#define FR_NOSCRIPT 4u
 
 struct fr_command {
     const char *name;
@@ -94,9 +92,7 @@ static inline int64_t fr_now_ms(const struct fr_db *db)
 {
     return db->now_us / 1000;
 }
-/* Returns the entry for @key, or NULL. Deletes it if it has expired. */
-struct fr_entry *fr_lookup(struct fr_db *db, const struct fr_bytes *key);
-/* Like fr_lookup(), without side effects. */
+/* Returns the entry for @key, or NULL if it is missing or expired. Has no side effects. */
 const struct fr_entry *fr_peek(const struct fr_db *db, const struct fr_bytes *key);
 struct fr_entry *fr_create(struct fr_db *db, const struct fr_bytes *key, enum fr_type type);
 bool fr_delete(struct fr_db *db, const struct fr_bytes *key);

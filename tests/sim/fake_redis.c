@@ -85,7 +85,6 @@ static int64_t publish(void *arg, const struct fr_bytes *channel, const struct f
         fr_bulk(&conn->out, "message", 7);
         fr_bulk(&conn->out, channel->data, channel->len);
         fr_bulk(&conn->out, text->data, text->len);
-        server->n_messages++;
     }
     return n;
 }

@@ -39,7 +39,6 @@ struct fr_server {
     int run_id;
     bool loading; /* reply with -LOADING */
     uint64_t n_commands;
-    uint64_t n_messages;
 };
 
 void fr_server_init(struct fr_server *server, struct fr_lua *lua);

@@ -153,11 +153,9 @@ struct sim_client {
     int64_t paused_until_ns;
     int64_t starved_until_ns;
     int64_t disturbed_ns; /* end of the most recent stall */
-    bool turn_pending;
-    uint64_t turn_seq; /* turn events with another number are stale */
+    uint64_t turn_seq;    /* turn events with another number are stale */
     int64_t turn_at_ns;
     bool app_pending;
-    bool notes_pending;
     int64_t blocked_until_ns[2]; /* to and from the server */
     int64_t slow_ns;
     int64_t cut_in; /* bytes until the cut; -1: none */

@@ -1,2 +1,2 @@
 # See README.md.
-soak_client = executable('client', 'client.c', dependencies: [libpawl_dep, threads_dep])
+executable('client', 'client.c', dependencies: [libpawl_dep, threads_dep])

@@ -84,8 +84,6 @@ static void peer_reply(struct peer *peer, const char *text)
     assert_int_equal(send(peer->fd, text, len, MSG_NOSIGNAL), (ssize_t)len);
 }
 
-#define SERVER_US 1764428521123456
-
 /* +OK to SETNAME, then TIME, ROLE, INFO, INFO and the probe. */
 static const char login_reply[] = "+OK\r\n*2\r\n$10\r\n1764428521\r\n$6\r\n123456\r\n"
                                   "*3\r\n$6\r\nmaster\r\n:0\r\n*0\r\n"

@@ -1,2 +1,2 @@
 # Wait queue tests, with real servers and client processes that are paused and killed.
-waiting_actor = executable('actor', 'actor.c', dependencies: libpawl_dep)
+executable('actor', 'actor.c', dependencies: libpawl_dep)

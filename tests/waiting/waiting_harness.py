@@ -16,7 +16,6 @@ import unittest
 
 sys.path.append(os.path.realpath(os.path.join(__file__, "../../lib")))
 
-import cases  # noqa: E402
 from cases import BUILD, TIMEOUT_S, await_true  # noqa: E402
 from redis_server import RedisServer, free_port  # noqa: E402,F401
 
