@@ -5,7 +5,8 @@ crypto_dep = dependency('libcrypto')
 m_dep = cc.find_library('m', required: false)
 
 fake_redis = static_library('fake_redis',
-  'fake_bytes.c', 'fake_db.c', 'fake_hash.c', 'fake_zset.c', 'fake_lua.c', 'fake_redis.c',
+  'fake_bytes.c', 'fake_db.c', 'fake_hash.c', 'fake_zset.c', 'fake_commands.c',
+  'fake_lua.c', 'fake_redis.c',
   dependencies: [lua_dep, crypto_dep, m_dep])
 
 sim_world = files(
