@@ -154,21 +154,15 @@ static int init_runtime(struct pawl_client *client)
     if (rc == 0)
         rc = pawli_random_bytes(&client->jitter_seed, sizeof client->jitter_seed);
     if (rc == 0)
-        rc = pawli_runner_init(&client->runner, client->loop, is_idle, client);
+        rc = pawli_completions_init(&client->completions, pawli_loop_fd(client->loop));
     if (rc < 0)
         return rc;
     client->jitter_seed |= 1;
-    rc = pawli_completions_init(&client->completions, pawli_loop_fd(client->loop));
-    if (rc == 0) {
-        rc = pawli_notifier_init(&client->notifier, client->opts.log, client->opts.log_arg,
-                                 client->opts.log_level);
-        if (rc < 0)
-            pawli_completions_destroy(&client->completions);
-    }
-    if (rc < 0)
-        pawli_runner_destroy(&client->runner);
-    client->has_runtime = rc == 0;
-    return rc;
+    pawli_runner_init(&client->runner, client->loop, is_idle, client);
+    pawli_notifier_init(&client->notifier, client->opts.log, client->opts.log_arg,
+                        client->opts.log_level);
+    client->has_runtime = true;
+    return 0;
 }
 
 static int open_store(struct pawl_client *client, struct pawli_url *url)

@@ -18,7 +18,7 @@ struct line {
     char text[];
 };
 
-int pawli_notifier_init(struct pawli_notifier *n, pawl_log_cb log, void *log_arg, int log_level)
+void pawli_notifier_init(struct pawli_notifier *n, pawl_log_cb log, void *log_arg, int log_level)
 {
     memset(n, 0, sizeof *n);
     pawli_list_init(&n->notes);
@@ -29,7 +29,6 @@ int pawli_notifier_init(struct pawli_notifier *n, pawl_log_cb log, void *log_arg
     n->mu = (pthread_mutex_t)PTHREAD_MUTEX_INITIALIZER;
     n->work_ready = (pthread_cond_t)PTHREAD_COND_INITIALIZER;
     n->idle = (pthread_cond_t)PTHREAD_COND_INITIALIZER;
-    return 0;
 }
 
 /* Both deliver functions unlock the mutex during the callback. They return false, with the mutex

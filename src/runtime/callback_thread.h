@@ -29,7 +29,7 @@ struct pawli_notifier {
     int log_level;
 };
 
-int pawli_notifier_init(struct pawli_notifier *n, pawl_log_cb log, void *log_arg, int log_level);
+void pawli_notifier_init(struct pawli_notifier *n, pawl_log_cb log, void *log_arg, int log_level);
 /* Idempotent. Returns 0 or PAWL_ESYSTEM. */
 int pawli_notifier_start(struct pawli_notifier *n);
 /* Delivers everything queued and joins the thread. Later events are dropped. */

@@ -6,8 +6,8 @@
 
 #include "util/thread.h"
 
-int pawli_runner_init(struct pawli_runner *runner, struct pawli_loop *loop,
-                      bool (*is_idle)(void *arg), void *arg)
+void pawli_runner_init(struct pawli_runner *runner, struct pawli_loop *loop,
+                       bool (*is_idle)(void *arg), void *arg)
 {
     *runner = (struct pawli_runner){
         .loop = loop,
@@ -19,7 +19,6 @@ int pawli_runner_init(struct pawli_runner *runner, struct pawli_loop *loop,
         .last_caller_ns = -PAWLI_PARK_NS,
         .last_dispatch_ns = -PAWLI_PARK_NS,
     };
-    return 0;
 }
 
 void pawli_runner_destroy(struct pawli_runner *runner)

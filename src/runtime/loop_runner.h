@@ -39,8 +39,8 @@ struct pawli_runner {
     bool running;
 };
 
-int pawli_runner_init(struct pawli_runner *runner, struct pawli_loop *loop,
-                      bool (*is_idle)(void *arg), void *arg);
+void pawli_runner_init(struct pawli_runner *runner, struct pawli_loop *loop,
+                       bool (*is_idle)(void *arg), void *arg);
 /* Start the engine thread. 0 or PAWL_ESYSTEM. */
 int pawli_runner_start(struct pawli_runner *runner);
 /* Joins the engine thread and waits for any caller to leave. This thread may then run the loop. */

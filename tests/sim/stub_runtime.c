@@ -15,14 +15,13 @@
 
 /* ---- the runner ---- */
 
-int pawli_runner_init(struct pawli_runner *b, struct pawli_loop *loop, bool (*is_idle)(void *arg),
-                      void *arg)
+void pawli_runner_init(struct pawli_runner *b, struct pawli_loop *loop, bool (*is_idle)(void *arg),
+                       void *arg)
 {
     memset(b, 0, sizeof *b);
     b->loop = loop;
     b->is_idle = is_idle;
     b->arg = arg;
-    return 0;
 }
 
 int pawli_runner_start(struct pawli_runner *b)
@@ -94,7 +93,7 @@ bool pawli_runner_stopping(struct pawli_runner *b)
 
 /* ---- the callback thread ---- */
 
-int pawli_notifier_init(struct pawli_notifier *n, pawl_log_cb log, void *log_arg, int log_level)
+void pawli_notifier_init(struct pawli_notifier *n, pawl_log_cb log, void *log_arg, int log_level)
 {
     memset(n, 0, sizeof *n);
     pawli_list_init(&n->notes);
@@ -102,7 +101,6 @@ int pawli_notifier_init(struct pawli_notifier *n, pawl_log_cb log, void *log_arg
     n->log = log;
     n->log_arg = log_arg;
     n->log_level = log_level;
-    return 0;
 }
 
 int pawli_notifier_start(struct pawli_notifier *n)

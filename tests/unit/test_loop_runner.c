@@ -30,7 +30,7 @@ static void pause_ms(long ms)
 static void fixture_init(struct fixture *fx)
 {
     assert_int_equal(pawli_loop_new(&pawli_system_clock, &fx->loop), 0);
-    assert_int_equal(pawli_runner_init(&fx->runner, fx->loop, is_idle, NULL), 0);
+    pawli_runner_init(&fx->runner, fx->loop, is_idle, NULL);
     atomic_init(&fx->stopped, false);
 }
 
