@@ -169,11 +169,14 @@ static void release_burst_after_flush(void **state)
         locks[i] = acquire_ok(client, key, 30000, 0);
     }
     server_do(s, "SCRIPT FLUSH");
+    server_reset_stats(s);
     server_pause(s);
     for (int i = 0; i < n; i++)
         pawl_lock_free(locks[i]);
     server_resume(s);
     EVENTUALLY(10000, !exists(s, key));
+    /* The script's text is sent once. A slow run may add a renewal or a reconnect. */
+    assert_in_range(server_calls(s, "eval"), 1, 5);
     pawl_client_close(client);
 }
 

@@ -25,6 +25,7 @@
 #define RESENT_NOSCRIPT 1u
 #define RESENT_DEADLINE 2u
 #define RESENT_REORDERED 4u
+#define RESENT_AFTER_EVAL 8u
 
 enum subscription {
     SUBSCRIPTION_UNUSED,
@@ -42,8 +43,9 @@ struct pawli_node {
     struct pawli_barrier barrier;
     struct pawli_preflight server;
     struct pawli_server_clock clock;
-    int64_t max_deadline_us;        /* of all requests sent so far, in server time */
-    uint64_t resent_release_offset; /* end_offset of the last release resent after NOSCRIPT */
+    int64_t max_deadline_us;          /* of all requests sent so far, in server time */
+    uint64_t resent_release_offset;   /* end_offset of the last release resent after NOSCRIPT */
+    uint64_t eval_offsets[PAWLI_OPS]; /* end_offset of the last request with its script's text */
     uint64_t n_connects;
     bool saw_crossslot; /* Sharding proxies enforce hash slots without reporting cluster mode. */
 
@@ -146,6 +148,18 @@ static bool resend_once(struct pawli_request *req, unsigned reason)
     return true;
 }
 
+/* After a restart, every request in flight gets NOSCRIPT. Only the first resends the script's text,
+ * which is a hundred times the size of a request. */
+static bool resend_after_noscript(struct pawli_node *node, struct pawli_request *req)
+{
+    if (req->call.end_offset < node->eval_offsets[req->op] && resend_once(req, RESENT_AFTER_EVAL))
+        return true;
+    if (!resend_once(req, RESENT_NOSCRIPT))
+        return false;
+    node->eval_offsets[req->op] = req->call.end_offset;
+    return true;
+}
+
 static int on_server_error(struct pawli_node *node, struct pawli_request *req, const char *detail)
 {
     const char *text = req->reply.server_error;
@@ -153,7 +167,7 @@ static int on_server_error(struct pawli_node *node, struct pawli_request *req, c
     enum pawli_error_action action = PAWLI_ACTION_RECONNECT;
     int code = kind == PAWLI_ERROR_REPLICA ? PAWL_EREADONLY : req->reply.code;
 
-    if (kind == PAWLI_ERROR_NOSCRIPT && resend_once(req, RESENT_NOSCRIPT)) {
+    if (kind == PAWLI_ERROR_NOSCRIPT && resend_after_noscript(node, req)) {
         if (req->op == PAWLI_OP_RELEASE || req->op == PAWLI_OP_CANCEL)
             node->resent_release_offset = req->call.end_offset;
         return 0;
@@ -434,6 +448,7 @@ static void on_pipeline_state(struct pawli_pipeline *pipeline, int code)
     if (code == 0) {
         node->n_connects++;
         node->resent_release_offset = 0;
+        memset(node->eval_offsets, 0, sizeof node->eval_offsets);
         observe_time(node, node->server.time_us, pipeline->conn.handshake_sent_ns);
         move_subscriber(node);
     }

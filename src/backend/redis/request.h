@@ -41,6 +41,7 @@ enum pawli_op {
     PAWLI_OP_CLAIM,   /* owner, token -> 0, STALE_TOKEN */
     PAWLI_OP_SET_IF   /* owner, token, value -> 0, STALE_TOKEN */
 };
+#define PAWLI_OPS (PAWLI_OP_SET_IF + 1)
 
 /* One lock of a RENEW batch. */
 struct pawli_renew_item {
