@@ -1,5 +1,6 @@
 /* pawl acl: print a least-privilege Redis ACL rule. */
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 
 #include "cmd/commands.h"
@@ -39,6 +40,23 @@ static void build_pattern(char *out, const char *literal_prefix, const char *glo
         *out++ = *c;
     }
     (void)stpcpy(out, glob);
+}
+
+/* Decodes the prefix parameter of a URL from pawl_url_redact() in place. Returns "" without one. */
+static const char *take_url_prefix(char *url)
+{
+    const char *in = strstr(url, "prefix=");
+    char *out = url;
+
+    for (in = in != NULL ? strchr(in, '=') + 1 : ""; *in != '\0' && *in != '&'; out++) {
+        *out = *in++;
+        if (*out == '%' && strlen(in) >= 2) {
+            *out = (char)strtol((const char[]){ in[0], in[1], '\0' }, NULL, 16);
+            in += 2;
+        }
+    }
+    *out = '\0';
+    return url;
 }
 
 static void print_quoted(char sigil, const char *text)
@@ -120,7 +138,7 @@ int command_acl(struct options *opt, int argc, char **argv)
     if (strncmp(url, "etcd", 4) == 0 || strncmp(url, "zookeeper", 9) == 0)
         return usage_error("acl", _("this command prints Redis ACL rules, but the store is %s"),
                            url);
-    prefix = opt->prefix == NULL ? "" : opt->prefix;
+    prefix = opt->prefix == NULL ? take_url_prefix(url) : opt->prefix;
     if (strlen(prefix) >= PAWL_KEY_MAX)
         return usage_error("acl", "--prefix: %s", result_text(PAWL_EKEY));
     build_pattern(acl.keys, prefix, "*");

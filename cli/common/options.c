@@ -66,7 +66,8 @@ void options_init(struct options *o)
     o->command_timeout_ms = -1;
 }
 
-void options_hide_password(char *url)
+/* Overwrites a URL argument, which ps shows, with its redacted form, truncated to fit. */
+static void hide_password(char *url)
 {
     char redacted[URL_TEXT];
     size_t size = strlen(url) + 1;
@@ -140,7 +141,7 @@ int options_apply(struct options *o, int code, char *arg)
     if (code == OPT_URL) {
         o->url = string_pool_copy(arg);
         o->url_given = true;
-        options_hide_password(arg);
+        hide_password(arg);
         if (o->url == NULL)
             return EXIT_REFUSED;
     } else if (setting->type == SETTING_STRING) {

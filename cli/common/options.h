@@ -122,7 +122,4 @@ const char *options_given(const struct options *o, size_t *at, const char **ret_
 /* Buffer size for pawl_url_redact(). */
 #define URL_TEXT 1024
 
-/* Overwrites a URL argument, which ps shows, with its redacted form, truncated to fit. */
-void options_hide_password(char *url);
-
 #endif

@@ -381,6 +381,7 @@ def test_acl_uses_the_configured_prefix():
             file.write("prefix = shop:\n")
         for env in (environment(PAWL_PREFIX="shop:"), environment(PAWL_CONFIG=config)):
             assert "~shop:*" in shlex.split(pawl(None, "acl", env=env).out)
+    assert "~my shop:*" in shlex.split(pawl("rediss://h?prefix=my%20shop:&ca_file=x", "acl").out)
 
 
 def test_library_findings_are_translated():
