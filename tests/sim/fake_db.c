@@ -171,13 +171,6 @@ static void cmd_pttl(struct fr_call *call)
     fr_int(call->out, ttl_of(call));
 }
 
-static void cmd_ttl(struct fr_call *call)
-{
-    int64_t left = ttl_of(call);
-
-    fr_int(call->out, left < 0 ? left : (left + 500) / 1000);
-}
-
 static void set_expiry(struct fr_call *call, int64_t at_ms)
 {
     struct fr_entry *entry = fr_lookup(call->db, &call->argv[1]);
@@ -193,34 +186,19 @@ static void set_expiry(struct fr_call *call, int64_t at_ms)
     fr_int(call->out, 1);
 }
 
-static void expire_by(struct fr_call *call, int64_t unit_ms, int64_t from_ms)
+static void cmd_pexpire(struct fr_call *call)
 {
+    int64_t from_ms = fr_now_ms(call->db);
     int64_t n;
 
     if (call->argc != 3)
         fr_error(call->out, FR_SYNTAX);
     else if (!fr_integer(&call->argv[2], &n))
         fr_error(call->out, FR_NOT_INTEGER);
-    else if (n > (INT64_MAX / 2 - from_ms) / unit_ms || n < INT64_MIN / 2 / unit_ms)
-        fr_error(call->out, unit_ms == 1000 ? "ERR invalid expire time in 'expire' command"
-                                            : "ERR invalid expire time in 'pexpire' command");
+    else if (n > INT64_MAX / 2 - from_ms || n < INT64_MIN / 2)
+        fr_error(call->out, "ERR invalid expire time in 'pexpire' command");
     else
-        set_expiry(call, from_ms + n * unit_ms);
-}
-
-static void cmd_pexpire(struct fr_call *call)
-{
-    expire_by(call, 1, fr_now_ms(call->db));
-}
-
-static void cmd_expire(struct fr_call *call)
-{
-    expire_by(call, 1000, fr_now_ms(call->db));
-}
-
-static void cmd_pexpireat(struct fr_call *call)
-{
-    expire_by(call, 1, 0);
+        set_expiry(call, from_ms + n);
 }
 
 static void cmd_persist(struct fr_call *call)
@@ -369,15 +347,6 @@ static void cmd_set(struct fr_call *call)
     fr_status(call->out, "OK");
 }
 
-static void cmd_strlen(struct fr_call *call)
-{
-    bool wrong;
-    const struct fr_entry *entry = fr_typed(call, FR_STRING, &wrong);
-
-    if (!wrong)
-        fr_int(call->out, entry == NULL ? 0 : (int64_t)entry->string.len);
-}
-
 static void cmd_getrange(struct fr_call *call)
 {
     int64_t start;
@@ -407,60 +376,13 @@ static void cmd_getrange(struct fr_call *call)
         fr_bulk(call->out, entry->string.data + start, (size_t)(end - start + 1));
 }
 
-static void add_to(struct fr_call *call, int64_t by)
-{
-    bool wrong;
-    struct fr_entry *entry = fr_typed(call, FR_STRING, &wrong);
-    struct fr_out text = { 0 };
-    struct fr_bytes value;
-    int64_t n = 0;
-
-    if (wrong)
-        return;
-    if (entry != NULL && !fr_integer(&entry->string, &n)) {
-        fr_error(call->out, FR_NOT_INTEGER);
-        return;
-    }
-    if (__builtin_add_overflow(n, by, &n)) {
-        fr_error(call->out, "ERR increment or decrement would overflow");
-        return;
-    }
-    fr_int(&text, n);
-    value.data = text.data + 1;
-    value.len = text.len - 3;
-    if (entry == NULL)
-        entry = fr_create(call->db, &call->argv[1], FR_STRING);
-    fr_set(&entry->string, &value);
-    free(text.data);
-    fr_int(call->out, n);
-}
-
-static void cmd_incr(struct fr_call *call)
-{
-    add_to(call, 1);
-}
-
-static void cmd_incrby(struct fr_call *call)
-{
-    int64_t by;
-
-    if (fr_integer(&call->argv[2], &by))
-        add_to(call, by);
-    else
-        fr_error(call->out, FR_NOT_INTEGER);
-}
-
 const struct fr_command fr_key_commands[] = {
     { "INFO", 2, 0, cmd_info },
     { "EXISTS", -2, 0, cmd_exists },
     { "DEL", -2, FR_WRITE, cmd_del },
-    { "UNLINK", -2, FR_WRITE, cmd_del },
     { "TYPE", 2, 0, cmd_type },
     { "PTTL", 2, 0, cmd_pttl },
-    { "TTL", 2, 0, cmd_ttl },
     { "PEXPIRE", -3, FR_WRITE, cmd_pexpire },
-    { "EXPIRE", -3, FR_WRITE, cmd_expire },
-    { "PEXPIREAT", -3, FR_WRITE, cmd_pexpireat },
     { "PERSIST", 2, FR_WRITE, cmd_persist },
     { "TIME", 1, 0, cmd_time },
     { "PUBLISH", 3, 0, cmd_publish },
@@ -469,9 +391,6 @@ const struct fr_command fr_key_commands[] = {
     { "GET", 2, 0, cmd_get },
     { "GETSET", 3, FR_WRITE | FR_DENYOOM, cmd_getset },
     { "SET", -3, FR_WRITE | FR_DENYOOM, cmd_set },
-    { "STRLEN", 2, 0, cmd_strlen },
     { "GETRANGE", 4, 0, cmd_getrange },
-    { "INCR", 2, FR_WRITE | FR_DENYOOM, cmd_incr },
-    { "INCRBY", 3, FR_WRITE | FR_DENYOOM, cmd_incrby },
     { NULL, 0, 0, NULL },
 };

@@ -54,23 +54,6 @@ static void cmd_hset(struct fr_call *call)
     fr_int(call->out, n);
 }
 
-static void cmd_hsetnx(struct fr_call *call)
-{
-    bool wrong;
-    struct fr_entry *hash = fr_typed(call, FR_HASH, &wrong);
-
-    if (wrong)
-        return;
-    if (hash != NULL && fr_hash_get(hash, &call->argv[2]) != NULL) {
-        fr_int(call->out, 0);
-        return;
-    }
-    if (hash == NULL)
-        hash = fr_create(call->db, &call->argv[1], FR_HASH);
-    (void)put(hash, &call->argv[2], &call->argv[3]);
-    fr_int(call->out, 1);
-}
-
 static void reply_field(struct fr_call *call, const struct fr_entry *hash,
                         const struct fr_bytes *field)
 {
@@ -80,15 +63,6 @@ static void reply_field(struct fr_call *call, const struct fr_entry *hash,
         fr_nil(call->out);
     else
         fr_bulk(call->out, value->data, value->len);
-}
-
-static void cmd_hget(struct fr_call *call)
-{
-    bool wrong;
-    const struct fr_entry *hash = fr_typed(call, FR_HASH, &wrong);
-
-    if (!wrong)
-        reply_field(call, hash, &call->argv[2]);
 }
 
 static void cmd_hmget(struct fr_call *call)
@@ -103,41 +77,24 @@ static void cmd_hmget(struct fr_call *call)
         reply_field(call, hash, &call->argv[i]);
 }
 
-static void reply_all(struct fr_call *call, const struct fr_entry *hash, bool fields, bool values)
+static void reply_all(struct fr_call *call, const struct fr_entry *hash)
 {
     size_t n = hash == NULL ? 0 : hash->n;
 
-    fr_array(call->out, n * (fields && values ? 2 : 1));
+    fr_array(call->out, 2 * n);
     for (size_t i = 0; i < n; i++) {
-        if (fields)
-            fr_bulk(call->out, hash->pair[i].field.data, hash->pair[i].field.len);
-        if (values)
-            fr_bulk(call->out, hash->pair[i].value.data, hash->pair[i].value.len);
+        fr_bulk(call->out, hash->pair[i].field.data, hash->pair[i].field.len);
+        fr_bulk(call->out, hash->pair[i].value.data, hash->pair[i].value.len);
     }
 }
 
-static void all_or_wrong(struct fr_call *call, bool fields, bool values)
+static void cmd_hgetall(struct fr_call *call)
 {
     bool wrong;
     const struct fr_entry *hash = fr_typed(call, FR_HASH, &wrong);
 
     if (!wrong)
-        reply_all(call, hash, fields, values);
-}
-
-static void cmd_hgetall(struct fr_call *call)
-{
-    all_or_wrong(call, true, true);
-}
-
-static void cmd_hkeys(struct fr_call *call)
-{
-    all_or_wrong(call, true, false);
-}
-
-static void cmd_hvals(struct fr_call *call)
-{
-    all_or_wrong(call, false, true);
+        reply_all(call, hash);
 }
 
 /* Returns all fields at once: simulated hashes are smaller than the scripts' COUNT. */
@@ -156,7 +113,7 @@ static void cmd_hscan(struct fr_call *call)
         return;
     fr_array(call->out, 2);
     fr_bulk(call->out, "0", 1);
-    reply_all(call, hash, true, true);
+    reply_all(call, hash);
 }
 
 static void cmd_hlen(struct fr_call *call)
@@ -166,15 +123,6 @@ static void cmd_hlen(struct fr_call *call)
 
     if (!wrong)
         fr_int(call->out, hash == NULL ? 0 : (int64_t)hash->n);
-}
-
-static void cmd_hexists(struct fr_call *call)
-{
-    bool wrong;
-    const struct fr_entry *hash = fr_typed(call, FR_HASH, &wrong);
-
-    if (!wrong)
-        fr_int(call->out, hash != NULL && fr_hash_get(hash, &call->argv[2]) != NULL);
 }
 
 static void cmd_hdel(struct fr_call *call)
@@ -201,54 +149,12 @@ static void cmd_hdel(struct fr_call *call)
     fr_int(call->out, n);
 }
 
-static void cmd_hincrby(struct fr_call *call)
-{
-    bool wrong;
-    struct fr_entry *hash;
-    const struct fr_bytes *old;
-    struct fr_out text = { 0 };
-    struct fr_bytes value;
-    int64_t by;
-    int64_t n = 0;
-
-    if (!fr_integer(&call->argv[3], &by)) {
-        fr_error(call->out, FR_NOT_INTEGER);
-        return;
-    }
-    hash = fr_typed(call, FR_HASH, &wrong);
-    if (wrong)
-        return;
-    old = hash == NULL ? NULL : fr_hash_get(hash, &call->argv[2]);
-    if (old != NULL && !fr_integer(old, &n)) {
-        fr_error(call->out, "ERR hash value is not an integer");
-        return;
-    }
-    if (__builtin_add_overflow(n, by, &n)) {
-        fr_error(call->out, "ERR increment or decrement would overflow");
-        return;
-    }
-    if (hash == NULL)
-        hash = fr_create(call->db, &call->argv[1], FR_HASH);
-    fr_int(&text, n);
-    value.data = text.data + 1;
-    value.len = text.len - 3;
-    (void)put(hash, &call->argv[2], &value);
-    free(text.data);
-    fr_int(call->out, n);
-}
-
 const struct fr_command fr_hash_commands[] = {
     { "HSET", -4, FR_WRITE | FR_DENYOOM, cmd_hset },
-    { "HSETNX", 4, FR_WRITE | FR_DENYOOM, cmd_hsetnx },
-    { "HGET", 3, 0, cmd_hget },
     { "HMGET", -3, 0, cmd_hmget },
     { "HGETALL", 2, 0, cmd_hgetall },
-    { "HKEYS", 2, 0, cmd_hkeys },
-    { "HVALS", 2, 0, cmd_hvals },
     { "HSCAN", -3, 0, cmd_hscan },
     { "HLEN", 2, 0, cmd_hlen },
-    { "HEXISTS", 3, 0, cmd_hexists },
     { "HDEL", -3, FR_WRITE, cmd_hdel },
-    { "HINCRBY", 4, FR_WRITE | FR_DENYOOM, cmd_hincrby },
     { NULL, 0, 0, NULL },
 };

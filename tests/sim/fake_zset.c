@@ -145,32 +145,6 @@ static void cmd_zadd(struct fr_call *call)
     fr_int(call->out, added);
 }
 
-static void cmd_zincrby(struct fr_call *call)
-{
-    bool wrong;
-    struct fr_entry *zset;
-    double by;
-    size_t at;
-
-    if (!parse_double(call->argv[2].data, call->argv[2].len, &by)) {
-        fr_error(call->out, NOT_FLOAT);
-        return;
-    }
-    zset = fr_typed(call, FR_ZSET, &wrong);
-    if (wrong)
-        return;
-    if (zset == NULL)
-        zset = fr_create(call->db, &call->argv[1], FR_ZSET);
-    at = find(zset, &call->argv[3]);
-    if (at == zset->n) {
-        insert(zset, fr_copy(&call->argv[3]), by);
-    } else {
-        by += zset->scored[at].score;
-        move_to(zset, at, by);
-    }
-    fr_double(call->out, by);
-}
-
 static void cmd_zrem(struct fr_call *call)
 {
     bool wrong;
@@ -191,15 +165,6 @@ static void cmd_zrem(struct fr_call *call)
     fr_int(call->out, n);
 }
 
-static void cmd_zcard(struct fr_call *call)
-{
-    bool wrong;
-    const struct fr_entry *zset = fr_typed(call, FR_ZSET, &wrong);
-
-    if (!wrong)
-        fr_int(call->out, zset == NULL ? 0 : (int64_t)zset->n);
-}
-
 static void cmd_zscore(struct fr_call *call)
 {
     bool wrong;
@@ -212,20 +177,6 @@ static void cmd_zscore(struct fr_call *call)
         fr_nil(call->out);
     else
         fr_double(call->out, zset->scored[at].score);
-}
-
-static void cmd_zrank(struct fr_call *call)
-{
-    bool wrong;
-    const struct fr_entry *zset = fr_typed(call, FR_ZSET, &wrong);
-    size_t at = zset == NULL ? 0 : find(zset, &call->argv[2]);
-
-    if (wrong)
-        return;
-    if (zset == NULL || at == zset->n)
-        fr_nil(call->out);
-    else
-        fr_int(call->out, (int64_t)at);
 }
 
 static void reply_range(struct fr_call *call, const struct fr_entry *zset, size_t from, size_t n,
@@ -304,7 +255,7 @@ static const char *read_limits(const struct fr_call *call, struct limits *ret)
     return NULL;
 }
 
-static void by_score(struct fr_call *call, bool backwards)
+static void cmd_zrevrangebyscore(struct fr_call *call)
 {
     struct range range;
     struct limits limits;
@@ -318,7 +269,7 @@ static void by_score(struct fr_call *call, bool backwards)
         fr_error(call->out, error);
         return;
     }
-    if (!parse_range(call, &range, backwards))
+    if (!parse_range(call, &range, true))
         return;
     zset = fr_typed(call, FR_ZSET, &wrong);
     if (wrong)
@@ -330,21 +281,10 @@ static void by_score(struct fr_call *call, bool backwards)
     }
     n -= (size_t)limits.skip;
     if (limits.count >= 0 && (uint64_t)limits.count < n) {
-        from += backwards ? n - (size_t)limits.count : 0;
+        from += n - (size_t)limits.count;
         n = (size_t)limits.count;
     }
-    from += backwards ? 0 : (size_t)limits.skip;
-    reply_range(call, zset, from, n, limits.scores, backwards);
-}
-
-static void cmd_zrangebyscore(struct fr_call *call)
-{
-    by_score(call, false);
-}
-
-static void cmd_zrevrangebyscore(struct fr_call *call)
-{
-    by_score(call, true);
+    reply_range(call, zset, from, n, limits.scores, true);
 }
 
 static void cmd_zcount(struct fr_call *call)
@@ -384,43 +324,13 @@ static void cmd_zremrangebyscore(struct fr_call *call)
     fr_int(call->out, (int64_t)n);
 }
 
-static void cmd_zpopmin(struct fr_call *call)
-{
-    bool wrong;
-    struct fr_entry *zset;
-    int64_t n = 1;
-
-    if (call->argc > 3) {
-        fr_error(call->out, FR_SYNTAX);
-        return;
-    }
-    if (call->argc == 3 && (!fr_integer(&call->argv[2], &n) || n < 0)) {
-        fr_error(call->out, "ERR value is out of range, must be positive");
-        return;
-    }
-    zset = fr_typed(call, FR_ZSET, &wrong);
-    if (wrong)
-        return;
-    if (zset == NULL || (uint64_t)n > zset->n)
-        n = zset == NULL ? 0 : (int64_t)zset->n;
-    reply_range(call, zset, 0, (size_t)n, true, false);
-    for (int64_t i = 0; i < n; i++)
-        drop(zset, 0);
-    delete_if_empty(call, zset);
-}
-
 const struct fr_command fr_zset_commands[] = {
     { "ZADD", -4, FR_WRITE | FR_DENYOOM, cmd_zadd },
-    { "ZINCRBY", 4, FR_WRITE | FR_DENYOOM, cmd_zincrby },
     { "ZREM", -3, FR_WRITE, cmd_zrem },
-    { "ZCARD", 2, 0, cmd_zcard },
     { "ZSCORE", 3, 0, cmd_zscore },
-    { "ZRANK", 3, 0, cmd_zrank },
     { "ZRANGE", -4, 0, cmd_zrange },
-    { "ZRANGEBYSCORE", -4, 0, cmd_zrangebyscore },
     { "ZREVRANGEBYSCORE", -4, 0, cmd_zrevrangebyscore },
     { "ZCOUNT", 4, 0, cmd_zcount },
     { "ZREMRANGEBYSCORE", 4, FR_WRITE, cmd_zremrangebyscore },
-    { "ZPOPMIN", -2, FR_WRITE, cmd_zpopmin },
     { NULL, 0, 0, NULL },
 };
