@@ -131,11 +131,12 @@ libpawl_deps = [event_core_dep, event_extra_dep, hiredis_dep, openssl_dep, threa
 
 nghttp2_dep = dependency('libnghttp2', required: get_option('etcd'))
 protobuf_c_dep = dependency('libprotobuf-c', version: '>= 1.3', required: get_option('etcd'))
-protoc_c = find_program('protoc-c', required: get_option('etcd'))
-with_etcd = nghttp2_dep.found() and protobuf_c_dep.found() and protoc_c.found()
+protoc_gen_c = find_program('protoc-gen-c', required: get_option('etcd'))
+with_etcd = nghttp2_dep.found() and protobuf_c_dep.found() and protoc_gen_c.found()
 if with_etcd
+  protoc = find_program('protoc', 'protoc-c') # protobuf-c 1.5.1 deprecates protoc-c
   etcd_messages = custom_target('etcd.pb-c',
-    command: [protoc_c, '--c_out=@OUTDIR@', '-I', meson.current_source_dir() / 'backend/etcd',
+    command: [protoc, '--c_out=@OUTDIR@', '-I', meson.current_source_dir() / 'backend/etcd',
       '@PLAINNAME@'],
     input: 'backend/etcd/etcd.proto',
     output: ['etcd.pb-c.c', 'etcd.pb-c.h'])

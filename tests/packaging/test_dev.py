@@ -208,6 +208,17 @@ def test_a_user_without_a_home_can_build():
         assert os.path.exists(os.path.join(folder, "build", "x"))
 
 
+def test_reconfiguring_is_quiet_unless_it_fails():
+    with temporary_folder() as folder:
+        make_empty_checkout(folder)
+        dev = os.path.join(folder, "dev")
+        for _ in range(2):
+            write(folder, "meson.build", "project('x')\nmessage('from Meson')\n")
+            assert "from Meson" not in run(dev, "build")
+        write(folder, "meson.build", "project('x')\nerror('from Meson')\n")
+        assert "from Meson" in run(dev, "build", ok=False)
+
+
 def test_noexec_tmpdir_is_avoided():
     """For example, under "docker run --tmpfs /tmp"."""
     with temporary_folder() as folder:
