@@ -172,7 +172,7 @@ def test_fresh_project_installs_the_package_and_runs_the_documented_example(redi
     dotnet_sdk.run("add", "package", "Pawl", "--version", "0.1.0", "--source", feed, cwd=app,
                    env=env)
     page = Path(SOURCE, "docs/bindings/dotnet.md").read_text("utf-8")
-    code = re.search(r"```csharp\n(using Pawl;.*?)```", page, re.S)[1]
+    code = re.search(r"```csharp\n(using Pawl;\s+using var.*?)```", page, re.S)[1]
     (app / "Program.cs").write_text(code.replace("redis://localhost", redis.url), "utf-8")
     dotnet_sdk.msbuild("build", app, artifacts=artifacts, env=env)
     assert int(dotnet_sdk.run(dotnet_sdk.assembly("app", artifacts))) > 0
