@@ -79,6 +79,10 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t len)
     read_world(&plan, &in);
     while (in.left > 0 && plan.n_faults < SIM_FAULTS_MAX)
         read_fault(&plan, &plan.fault[plan.n_faults++], &in);
+    /* A failover rolls the store back, so it needs a recovery period and the checks for that. */
+    for (int i = 0; i < plan.n_faults && !plan.failover; i++)
+        if (plan.fault[i].kind == SIM_FAILOVER)
+            sim_plan_add_failovers(&plan, true);
     if (plan.n_faults == 0) { /* a fault-free run allows no loss, so use a fast network */
         plan.late = 0;
         plan.latency_ns = 50 * SIM_US;

@@ -33,8 +33,13 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t len)
     if (rc == 0)
         rc = pawli_url_check_unused(&url);
     FUZZ_CHECK(rc == (url.error[0] == '\0' ? 0 : PAWL_EURL));
-    if (has_password(text))
-        FUZZ_CHECK(strstr(url.error, secret) == NULL && strstr(redacted, secret) == NULL);
+    if (has_password(text)) {
+        /* In "host,prefix=a://b:c@d", the text that looks like a URL is a parameter's value. */
+        bool is_value = text + strcspn(text, "=") < strstr(text, "://");
+
+        FUZZ_CHECK(strstr(url.error, secret) == NULL);
+        FUZZ_CHECK(is_value || strstr(redacted, secret) == NULL);
+    }
     pawli_url_destroy(&url);
     free(text);
     return 0;
