@@ -301,3 +301,30 @@ TEST(attached_hold_keeps_its_mode_and_min_hold)
     EXPECT(release(lock), PAWL_OK);
     EXPECT(try_acquire(client_a, permit(NULL, 1)), PAWL_BUSY);
 }
+
+/* Joining a long queue is slow on these stores, and their tokens show the order of all writes. */
+TEST(burst_on_one_lock_does_not_delay_another)
+{
+    enum { N_READERS = 128 };
+    static struct waiter readers[N_READERS];
+    /* "b" is requested only after "a" is granted, when all readers have started. */
+    const struct pawl_key keys[] = { { "a", 1 }, { "b", 1 } };
+    const char *backend = pawl_client_backend(client_a);
+    struct pawl_lock_options options = options_for(NULL);
+    struct pawl_lock *other;
+    int n_overtaken = 0;
+
+    if (strcmp(backend, "etcd") != 0 && strcmp(backend, "zookeeper") != 0)
+        skip();
+    options.mode = PAWL_MODE_SHARED;
+    for (int i = 0; i < N_READERS; i++)
+        waiter_start(&readers[i], client_a, options);
+    EXPECT(pawl_lock_acquire_many(client_a, keys, 2, &options, &other), PAWL_OK);
+    for (int i = 0; i < N_READERS; i++) {
+        EXPECT(waiter_result(&readers[i]), PAWL_OK);
+        n_overtaken += pawl_lock_token(readers[i].lock) > pawl_lock_key_token(other, "b", 1);
+        pawl_lock_free(readers[i].lock);
+    }
+    assert_in_range(n_overtaken, 1, N_READERS);
+    EXPECT(release(other), PAWL_OK);
+}

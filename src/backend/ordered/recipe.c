@@ -20,6 +20,9 @@
 
 /* How soon a waiter notices that its own entry was deleted, or that its watch is silent. */
 #define POLL_INTERVAL_NS (5000 * PAWLI_NS_PER_MS)
+/* Listing a lock takes time in proportion to its queue. Without a limit per lock and client, a
+ * burst of waiters would delay the renewals of all locks until they are lost. */
+#define LISTS_IN_FLIGHT_MAX 8
 #define DETAIL_SIZE 256
 
 enum hold_state {
@@ -73,13 +76,15 @@ struct contender {
 
     struct pawli_ordered_request request;
     bool in_flight;
+    bool deferred; /* by LISTS_IN_FLIGHT_MAX */
     int64_t sent_ns;
     char *new_value;
     struct hold *subject; /* the hold that the request adds or drops */
     bool dropping;
     struct pawli_renewal *renewal; /* or the renewal that it serves */
 
-    int error; /* of the last request */
+    bool succeeded; /* the last request had no error or conflict */
+    int error;      /* of the last request */
     char *detail;
     int64_t retry_ns;
     struct pawli_backoff backoff;
@@ -122,6 +127,11 @@ static bool is_pending(const struct hold *h)
 static bool is_leaving(const struct hold *h)
 {
     return h->state == RELEASING || h->state == WITHDRAWING;
+}
+
+static bool returns_list(enum pawli_ordered_op op)
+{
+    return op == PAWLI_ORDERED_READ || op == PAWLI_ORDERED_CREATE;
 }
 
 /* A revoked entry, or one that only serves a minimum hold, must go before its owner can queue. */
@@ -469,6 +479,15 @@ static void apply_error(struct contender *c, int error, const char *detail)
     }
 }
 
+static void clear_request(struct contender *c)
+{
+    free(c->new_value);
+    c->new_value = NULL;
+    c->subject = NULL;
+    c->renewal = NULL;
+    c->in_flight = false;
+}
+
 static void finish_request(struct contender *c, int result, const char *detail)
 {
     enum pawli_ordered_op op = c->request.op;
@@ -478,7 +497,7 @@ static void finish_request(struct contender *c, int result, const char *detail)
         (result == 0 || pawl_result_class(result) == PAWL_CLASS_INDETERMINATE ||
          !c->store->transport->entries_expire))
         c->subject->maybe_written = true;
-    if (result == 0 && (op == PAWLI_ORDERED_READ || op == PAWLI_ORDERED_CREATE))
+    if (result == 0 && returns_list(op))
         result = apply_list(c);
     if (result == 0 && op != PAWLI_ORDERED_READ) {
         pawli_backoff_reset(&c->backoff);
@@ -494,14 +513,44 @@ static void finish_request(struct contender *c, int result, const char *detail)
     /* A successful read does not show that the store accepts the entry that it refused before. */
     if (result != 0 || op != PAWLI_ORDERED_READ || c->value != NULL)
         c->error = MIN(result, 0);
-    free(c->new_value);
-    c->new_value = NULL;
-    c->subject = NULL;
-    c->renewal = NULL;
-    c->in_flight = false;
+    c->succeeded = result == 0;
+    clear_request(c);
 }
 
 /* ---- Requests ---- */
+
+/* Older contenders go first, so the next holder does not wait for newcomers. */
+static bool must_defer_list(const struct contender *c)
+{
+    const struct pawli_map_node *node = pawli_map_first(&c->store->by_name, c->node.hash);
+    int n_ahead = 0;
+
+    for (; node != NULL && n_ahead < LISTS_IN_FLIGHT_MAX; node = pawli_map_next(node)) {
+        const struct contender *other = PAWLI_CONTAINER(node, struct contender, node);
+
+        if ((other->in_flight && returns_list(other->request.op)) ||
+            (other->deferred && other->created_ns < c->created_ns))
+            n_ahead++;
+    }
+    return n_ahead == LISTS_IN_FLIGHT_MAX;
+}
+
+/* Call this when c stops counting in must_defer_list(). */
+static void resume_oldest_deferred(const struct contender *c)
+{
+    struct pawli_map_node *node =
+        c->store->closing ? NULL : pawli_map_first(&c->store->by_name, c->node.hash);
+    struct contender *oldest = NULL;
+
+    for (; node != NULL; node = pawli_map_next(node)) {
+        struct contender *other = PAWLI_CONTAINER(node, struct contender, node);
+
+        if (other->deferred && (oldest == NULL || other->created_ns < oldest->created_ns))
+            oldest = other;
+    }
+    if (oldest != NULL)
+        schedule_step(oldest);
+}
 
 static void submit(struct contender *c, enum pawli_ordered_op op)
 {
@@ -509,6 +558,11 @@ static void submit(struct contender *c, enum pawli_ordered_op op)
     struct pawli_ordered_request *request = &c->request;
     int rc = PAWL_ENOMEM;
 
+    c->deferred = c->token == 0 && returns_list(op) && must_defer_list(c);
+    if (c->deferred) {
+        clear_request(c);
+        return;
+    }
     request->op = op;
     request->value = c->new_value;
     request->value_len = c->new_value == NULL ? 0 : strlen(c->new_value);
@@ -649,8 +703,10 @@ static bool send_for_pending(struct contender *c, struct hold *h, int64_t *wake_
 static void send_next(struct contender *c, int64_t *wake_ns)
 {
     struct hold *leaving = next_to_drop(c);
+    /* A waiter that gives up need not know how the queue has changed. */
+    bool gives_up = leaving != NULL && c->token == 0 && c->record.n_holds == 1 && c->succeeded;
 
-    if (c->stale) {
+    if (c->stale && !gives_up) {
         if (c->sent_ns == 0 && follows_release(c))
             *wake_ns = MIN(*wake_ns, now_ns(c) + PAWLI_NS_PER_MS);
         else
@@ -712,7 +768,9 @@ static void step(struct contender *c)
 {
     struct pawli_loop *loop = c->store->env->loop;
     int64_t wake_ns = PAWLI_NEVER;
+    bool was_deferred = c->deferred;
 
+    c->deferred = false;
     pawli_loop_timer_clear(loop, &c->timer);
     FOR_EACH_HOLD (h, c) {
         if (!c->in_flight && !c->stale)
@@ -723,6 +781,8 @@ static void step(struct contender *c)
     finish_holds(c);
     if (!c->in_flight && pawli_list_empty(&c->holds) && pawli_list_empty(&c->renewals) &&
         (c->value == NULL || c->store->transport->entries_expire || c->store->closing)) {
+        if (was_deferred)
+            resume_oldest_deferred(c);
         contender_free(c);
         return;
     }
@@ -732,6 +792,8 @@ static void step(struct contender *c)
         if (c->retry_ns != 0) /* the request could not be submitted */
             wake_ns = 0;
     }
+    if (was_deferred && !c->deferred)
+        resume_oldest_deferred(c);
     if (c->timer.pos == 0 && wake_ns != PAWLI_NEVER) /* unless a callback has scheduled a step */
         pawli_loop_timer_set(loop, &c->timer, wake_ns);
 }
@@ -746,6 +808,8 @@ static void on_reply(struct pawli_ordered_request *request, int result, const ch
     struct contender *c = PAWLI_CONTAINER(request, struct contender, request);
 
     finish_request(c, c->store->closing ? PAWL_ECLOSED : result, detail);
+    if (returns_list(request->op))
+        resume_oldest_deferred(c);
     step(c);
 }
 
