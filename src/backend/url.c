@@ -305,7 +305,8 @@ static int add_socket(struct pawli_url *url, const char *hosts, char *path)
 
     if (hosts[0] != '\0' || path == NULL || path[0] == '\0')
         return fail(url, "a socket needs three slashes and a path: redis+unix:///path");
-    if (strpbrk(path, "=:") != NULL || strstr(path, "@/") != NULL)
+    /* With a password, an '@' suggests that the path is the rest of that password. */
+    if (strpbrk(path, url->password != NULL ? "=:@" : "=:") != NULL || strstr(path, "@/") != NULL)
         return fail(url, "percent-encode '=', ':' and '@' in a socket path; use "
                          "redis+unix://[user:password@]/path");
     if (1 + strlen(percent_decode(path)) > max_len)

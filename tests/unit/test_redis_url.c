@@ -64,6 +64,7 @@ static void errors_name_the_rule_and_no_secret(void **state)
         { "redis://h/%", "%25" },
         { "redis+unix://h/path", "three slashes" },
         { "redis+unix:///", "path" },
+        { "redis://:a@/S3cret@host", "percent-encode" },
         { "redis://h\n", "line break" },
         { "redis://u:S3cret x@h", "space" },
         { "redis://u:12/S3cret@h", "%2F" },
