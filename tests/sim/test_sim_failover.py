@@ -19,3 +19,8 @@ def test_recovery_period_prevents_double_grants(seeds):
 
 def test_failover_without_recovery_period_grants_twice():
     assert "double grant" in simulate("--unprotected-failover", "--seeds", 100, "--stop", 1).stdout
+
+
+def test_repeated_connection_cuts_are_not_mistaken_for_a_proxy():
+    result = simulate("--failover", "--seed", 205948, "--quiet")
+    assert result.returncode == 0, result.stdout
