@@ -44,7 +44,6 @@ static int plain_step(struct pawli_stream *stream)
 
 static ssize_t plain_read(struct pawli_stream *stream, void *data, size_t len)
 {
-
     ssize_t n;
 
     do {
@@ -58,6 +57,7 @@ static ssize_t plain_read(struct pawli_stream *stream, void *data, size_t len)
     }
     if (n < 0)
         return fail_errno(stream, "read", errno);
+    stream->eof = true;
     snprintf(stream->reason, sizeof stream->reason, "the server closed the connection");
     return PAWL_ECONNECT;
 }
@@ -139,6 +139,7 @@ int pawli_stream_open(struct pawli_stream *stream, const struct sockaddr *addr, 
     stream->ops = &plain_ops;
     stream->fd = fd;
     stream->want = PAWLI_OUT;
+    stream->eof = false;
     stream->reason[0] = '\0';
     return 0;
 }

@@ -25,6 +25,7 @@ struct pawli_stream {
     int fd;
     unsigned want;    /* PAWLI_IN or PAWLI_OUT, after a call returned 0 */
     void *tls;        /* private to tls.c */
+    bool eof;         /* the peer closed a connection without TLS in an orderly way */
     char reason[256]; /* last error message */
 };
 

@@ -11,9 +11,7 @@
 #include "util/random.h"
 
 #define READ_SIZE 16384
-
-/* A proxy rejects every handshake. Fewer closes after a PING may be network faults. */
-#define PROXY_TESTS 3
+#define SILENT_CLOSES_BEFORE_PING 2
 #define TLS_ALERT 0x15 /* first byte of a TLS alert record */
 
 int pawli_conn_config_init(struct pawli_conn_config *config, char *detail, size_t detail_len)
@@ -95,14 +93,13 @@ static const char *tls_hint(const struct pawli_conn *conn)
 
 static int stream_error(struct pawli_conn *conn, int code)
 {
-    bool after_ping = conn->proxy_test == PAWLI_PING_ANSWERED;
-
-    if (after_ping && conn->n_silent_closes >= PROXY_TESTS)
+    /* A proxy closes in an orderly way. A reset may be a network fault. */
+    if (conn->proxy_test == PAWLI_PING_ANSWERED && conn->stream.eof)
         return pawli_conn_error(
             conn, PAWL_ENOTSUP,
             "the server accepts PING but disconnects at other commands; "
             "proxies such as twemproxy are not supported: connect to Redis directly");
-    if ((conn->received_data && !after_ping) || code != PAWL_ECONNECT)
+    if (conn->received_data || code != PAWL_ECONNECT)
         return pawli_conn_error(conn, code, "%s", conn->stream.reason);
     /* TLS 1.3 reports a missing client certificate after the handshake, and RST can hide that. */
     if (conn->config->use_tls)
@@ -110,7 +107,7 @@ static int stream_error(struct pawli_conn *conn, int code)
                                 "%s right after the TLS handshake (the server may need a client "
                                 "certificate in cert_file, or be down behind a proxy)",
                                 conn->stream.reason);
-    conn->n_silent_closes = after_ping ? conn->n_silent_closes + 1 : 1;
+    conn->n_silent_closes++;
     return pawli_conn_error(conn, code,
                             "%s; a proxy does this if the server behind it is down, "
                             "and twemproxy is not supported%s",
@@ -456,8 +453,9 @@ static int start_handshake(struct pawli_conn *conn)
     conn->n_written = 0;
     conn->received_data = false;
     /* A lone PING tells a proxy that rejects the handshake from one whose server is down. */
-    conn->proxy_test =
-        conn->ready_ns == 0 && conn->n_silent_closes > 0 ? PAWLI_PING_SENT : PAWLI_PING_NONE;
+    conn->proxy_test = conn->ready_ns == 0 && conn->n_silent_closes >= SILENT_CLOSES_BEFORE_PING
+                           ? PAWLI_PING_SENT
+                           : PAWLI_PING_NONE;
     conn->handshake_sent_ns = pawli_loop_now_ns(conn->config->loop);
     pawli_loop_timer_set(conn->config->loop, &conn->timer, conn->dialer.step_deadline_ns);
     pawli_dialer_progress(&conn->dialer, "connected, but no reply yet", tls_hint(conn));

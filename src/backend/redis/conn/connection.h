@@ -88,7 +88,7 @@ struct pawli_conn {
     size_t step; /* the handshake step whose reply is next */
     bool write_blocked;
     bool received_data;
-    unsigned n_silent_closes; /* unanswered handshakes in a row, all but the first after a PING */
+    unsigned n_silent_closes; /* handshakes in a row that the peer closed without a reply */
     enum { PAWLI_PING_NONE, PAWLI_PING_SENT, PAWLI_PING_ANSWERED } proxy_test;
     int logged_error;
     char reason[PAWLI_REDIS_DETAIL]; /* set by pawli_conn_error() */
