@@ -367,7 +367,6 @@ static bool has_pending_release(const struct pawli_redis_hold *hold)
 static int attempt_result(struct pawli_redis_hold *hold, const struct pawli_request *req)
 {
     int code = req->reply.code;
-    char detail[96];
 
     set_detail(hold, req->reply.detail);
     if (code == PAWL_NOT_OWNER) /* our own tombstone rejected the request */
@@ -377,9 +376,7 @@ static int attempt_result(struct pawli_redis_hold *hold, const struct pawli_requ
     if (code != 0 || pawli_valid_until_ns(req->sent_ns, req->lease_ms, req->reply.ttl_ms) >
                          pawli_loop_now_ns(hold->store->loop) + frozen_ns(hold, req->sent_ns))
         return code;
-    (void)snprintf(detail, sizeof detail, "the grant arrived after its lease of %lld ms was over",
-                   (long long)req->lease_ms);
-    set_detail(hold, detail);
+    set_detail(hold, "the grant arrived after its lease or its owner's maximum hold time was over");
     return PAWL_EINDETERMINATE;
 }
 

@@ -106,6 +106,8 @@ elseif not group then
 end
 
 if group then
+  -- Expired holders that cannot be removed are an outage, not a busy lock.
+  if group.sweep_error then return {PAWL_ESERVER, now_us, group.sweep_error} end
   -- Only a semaphore has a limit, so this also detects a conflict of modes.
   if hold.limit ~= group.limit then return {PAWL_EMODE, now_us, group.mode + 0, group.limit + 0} end
   --@import admit_waiters, find_holder, reenter_group, admits, join_group

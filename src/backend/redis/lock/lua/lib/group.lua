@@ -88,12 +88,13 @@ local function list_holders(lock, now_ms)
 end
 
 -- Removes the expired holders. Like raise_ttl, repairs the effects of PERSIST and of a backward
--- clock step. Does nothing if the server rejects writes.
+-- clock step. If the server rejects writes, it only sets group.sweep_error.
 local function sweep_group(group)
   local lock, now_ms = group.lock, group.now_ms
   local live, expired = list_holders(lock, now_ms)
   if #live == 0 then
-    if redis.pcall('DEL', lock) == 1 then group.size = 0 end
+    local reply = redis.pcall('DEL', lock)
+    if reply == 1 then group.size = 0 else group.sweep_error = reply.err end
     return
   end
   local first_ms, last_ms, repaired = math.huge, 0, {}
@@ -104,7 +105,11 @@ local function sweep_group(group)
     end
     first_ms, last_ms = math.min(first_ms, holder.expires_ms), math.max(last_ms, holder.expires_ms)
   end
-  if redis.pcall('PEXPIRE', lock, string.format(INTEGER, last_ms - now_ms + 1)) ~= 1 then return end
+  local reply = redis.pcall('PEXPIRE', lock, string.format(INTEGER, last_ms - now_ms + 1))
+  if reply ~= 1 then
+    group.sweep_error = reply.err
+    return
+  end
   for _, holder in ipairs(expired) do redis.call('HDEL', lock, holder.field) end
   for _, holder in ipairs(repaired) do
     redis.call('HSET', lock, holder.field, format_holder(holder))
