@@ -166,6 +166,8 @@ static void on_server(struct sim_world *w, const struct sim_fault *fault)
         break;
     case SIM_SERVER_BACK:
         step_server(w, -fault->amount);
+        /* Run the checks now: the step may revive a lock, which the next script may change. */
+        sim_operator(w, "PING", NULL, NULL);
         break;
     case SIM_OOM:
         w->server.db.oom = true;

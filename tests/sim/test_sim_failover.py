@@ -1,4 +1,4 @@
-"""The same simulated failovers with and without recovery_period."""
+"""The same simulated failovers with and without recovery_period, and regression seeds."""
 import subprocess
 
 import pytest
@@ -21,6 +21,12 @@ def test_failover_without_recovery_period_grants_twice():
     assert "double grant" in simulate("--unprotected-failover", "--seeds", 100, "--stop", 1).stdout
 
 
-def test_repeated_connection_cuts_are_not_mistaken_for_a_proxy():
-    result = simulate("--failover", "--seed", 205948, "--quiet")
+@pytest.mark.parametrize("args", [
+    pytest.param([205948, "--failover"], id="resets_after_a_failover_are_not_a_proxy"),
+    pytest.param([10183], id="resets_are_not_a_proxy"),
+    pytest.param([40729], id="expired_readers_on_a_read_only_server_are_not_busy"),
+    pytest.param([7878], id="attach_after_a_backward_clock_step"),
+])
+def test_seed_that_once_failed(args):
+    result = simulate("--quiet", "--seed", *args)
     assert result.returncode == 0, result.stdout
