@@ -30,7 +30,7 @@ if is_held then
     if count > 0 then code = PAWL_STILL_HELD end
   end
 else
-  --@import is_wrong_type, delete_queue_if_unused, server_time, open_group, release_from_group
+  --@import is_wrong_type, server_time, open_group, release_from_group
   if fields.err and not is_wrong_type(fields.err) then return {PAWL_ESERVER, now_us, fields.err} end
   code, count = PAWL_NOT_OWNER, tonumber(stored_count or 0) or 0
   local grant_text = not fields.err and redis.call('HMGET', lock, FIELD_GRANT)[1]
@@ -40,8 +40,13 @@ else
     code, count, err = release_from_group(group, owner, hold_id, min_hold_ms or 0)
     if err then return {PAWL_ESERVER, now_us, err} end
   end
-  -- model: handoff/leave
-  if entry ~= '' and redis.pcall('ZREM', queue, entry) == 1 then delete_queue_if_unused(queue) end
+end
+
+-- A granted hold can be queued too, if its acquire was retried after a revocation.
+-- model: handoff/leave
+if entry ~= '' and redis.pcall('ZREM', queue, entry) == 1 then
+  --@import delete_queue_if_unused
+  delete_queue_if_unused(queue)
 end
 
 -- model: recovery/release
