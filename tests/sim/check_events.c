@@ -231,6 +231,9 @@ int sim_check_handle(struct sim_world *w, struct sim_handle *handle)
     struct sim_client *before = w->current;
     int rc;
 
+    /* A process that was killed during a call only unwinds its stack, and its clock has stopped. */
+    if (handle->client->killed)
+        return PAWL_ECLOSED;
     w->current = NULL; /* disable preemption during the check */
     rc = pawl_lock_check(handle->lock);
     w->n_checks++;
