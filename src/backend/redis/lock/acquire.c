@@ -367,6 +367,7 @@ static bool has_pending_release(const struct pawli_redis_hold *hold)
 static int attempt_result(struct pawli_redis_hold *hold, const struct pawli_request *req)
 {
     int code = req->reply.code;
+    char detail[128];
 
     set_detail(hold, req->reply.detail);
     if (code == PAWL_NOT_OWNER) /* our own tombstone rejected the request */
@@ -376,7 +377,10 @@ static int attempt_result(struct pawli_redis_hold *hold, const struct pawli_requ
     if (code != 0 || pawli_valid_until_ns(req->sent_ns, req->lease_ms, req->reply.ttl_ms) >
                          pawli_loop_now_ns(hold->store->loop) + frozen_ns(hold, req->sent_ns))
         return code;
-    set_detail(hold, "the grant arrived after its lease or its owner's maximum hold time was over");
+    (void)snprintf(detail, sizeof detail,
+                   "the grant arrived after its lease of %lld ms or the maximum hold time was over",
+                   (long long)req->lease_ms);
+    set_detail(hold, detail);
     return PAWL_EINDETERMINATE;
 }
 
