@@ -32,8 +32,8 @@ def test_twemproxy_is_named_as_unsupported(tmp_path, password):
         config.write_text(f"pool:\n  listen: 127.0.0.1:{port}\n  redis: true\n"
                           + (f"  redis_auth: {password}\n" if password else "")
                           + f"  servers:\n    - 127.0.0.1:{server.port}:1\n")
-        proxy = Member([program, "-c", config, "-a", "127.0.0.1", "-s", free_port()],
-                       tmp_path / "log", accepts_connections)
+        proxy = Member([program, "-c", config, "-a", "127.0.0.1", "-s", free_port(),
+                        "-o", tmp_path / "log"], tmp_path / "log", accepts_connections)
         try:
             proxy.start()
             assert_refused(f"redis://127.0.0.1:{port}?password={password}", "twemproxy")

@@ -47,12 +47,13 @@ static void a_failed_handshake_leaves_no_error_behind(void **state)
     close(pair[1]);
 }
 
-static atomic_bool inside;
+static atomic_bool entered, inside;
 
 static void *use_openssl(void *arg)
 {
     assert_true(pawli_openssl_enter());
     atomic_store(&inside, true);
+    atomic_store(&entered, true);
     (void)poll(NULL, 0, 10);
     atomic_store(&inside, false);
     pawli_openssl_leave();
@@ -68,7 +69,7 @@ static void fork_waits_for_threads_inside_openssl(void **state)
 
     (void)state;
     assert_int_equal(pthread_create(&thread, NULL, use_openssl, NULL), 0);
-    while (!atomic_load(&inside))
+    while (!atomic_load(&entered))
         ;
     pid = fork();
     if (pid == 0)
