@@ -433,7 +433,9 @@ static void send_acquire(struct pawli_redis_hold *hold)
 {
     struct pawli_route route = pawli_redis_route(hold->store, hold->key);
 
-    set_detail(hold, NULL);
+    /* If the deadline ends this attempt too, the previous cause still explains the result. */
+    if (hold->fsm.last_failure != PAWL_EINDETERMINATE)
+        set_detail(hold, NULL);
     hold->sent_unsubscribed = !route.subscribed;
     hold->req = pawli_redis_hold_request(hold, PAWLI_OP_ACQUIRE, on_acquire_reply);
     hold->req.flags = (hold->base.flags & PAWL_BARGING) != 0 ? PAWLI_BARGE : 0;
