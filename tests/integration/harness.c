@@ -312,15 +312,17 @@ void foreign_hash(struct server *s, const char *key, const char *owner, int64_t 
     server_do(s, "PEXPIRE %s %lld", key, (long long)lease_ms);
 }
 
+#define TASK_PATH_SIZE 64
+
 static void *write_task_path(void *path)
 {
-    sprintf(path, "/proc/self/task/%d", (int)gettid());
+    snprintf(path, TASK_PATH_SIZE, "/proc/self/task/%d", (int)gettid());
     return NULL;
 }
 
 void start_sanitizer_thread(void)
 {
-    char path[64];
+    char path[TASK_PATH_SIZE];
     pthread_t thread;
 
     assert_int_equal(pthread_create(&thread, NULL, write_task_path, path), 0);
