@@ -3,7 +3,9 @@
 #define PAWLI_UTIL_BUF_H
 
 #include <assert.h>
+#include <stdbool.h>
 #include <stddef.h>
+#include <string.h>
 
 /* A zeroed buffer is empty. */
 struct pawli_buf {
@@ -31,6 +33,18 @@ static inline void pawli_buf_commit(struct pawli_buf *buf, size_t len)
 {
     assert(len <= buf->capacity - buf->end);
     buf->end += len;
+}
+
+/* Returns false if out of memory. */
+static inline bool pawli_buf_append(struct pawli_buf *buf, const void *data, size_t len)
+{
+    char *space = pawli_buf_reserve(buf, len);
+
+    if (space == NULL)
+        return false;
+    memcpy(space, data, len);
+    buf->end += len;
+    return true;
 }
 
 static inline size_t pawli_buf_len(const struct pawli_buf *buf)

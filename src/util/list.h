@@ -52,6 +52,22 @@ static inline struct pawli_list *pawli_list_pop(struct pawli_list *list)
     return node;
 }
 
+/* Returns the object that has @node at @offset, or NULL if @node is NULL or the head of @list. */
+static inline void *pawli_list_item(const struct pawli_list *list, struct pawli_list *node,
+                                    size_t offset)
+{
+    return node == NULL || node == list ? NULL : (char *)node - offset;
+}
+
+/* Removes and returns the first object, or NULL if the list is empty. */
+#define PAWLI_LIST_POP(list, type, member)                                                         \
+    ((type *)pawli_list_item(list, pawli_list_pop(list), offsetof(type, member)))
+
+/* Declares @item, which points to each object in turn. The body must not remove it. */
+#define FOR_EACH(type, item, list, member)                                                         \
+    for (type *item = pawli_list_item(list, (list)->next, offsetof(type, member)); (item) != NULL; \
+         (item) = pawli_list_item(list, (item)->member.next, offsetof(type, member)))
+
 /* Move all nodes of @from to the end of @to. */
 static inline void pawli_list_splice(struct pawli_list *to, struct pawli_list *from)
 {

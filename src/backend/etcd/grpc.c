@@ -19,17 +19,6 @@ static int to_result(ssize_t rc)
     return rc == NGHTTP2_ERR_NOMEM ? PAWL_ENOMEM : PAWL_EPROTOCOL;
 }
 
-static bool append(struct pawli_buf *buf, const void *data, size_t len)
-{
-    char *space = pawli_buf_reserve(buf, len);
-
-    if (space == NULL)
-        return false;
-    memcpy(space, data, len);
-    pawli_buf_commit(buf, len);
-    return true;
-}
-
 static void mark_ready(struct pawli_grpc *grpc, struct pawli_grpc_call *call)
 {
     if (pawli_list_empty(&call->ready_link))
@@ -60,7 +49,7 @@ static int on_data(nghttp2_session *session, uint8_t flags, int32_t stream_id, c
     (void)flags;
     if (call == NULL)
         return 0;
-    if (pawli_buf_len(&call->input) > INPUT_MAX || !append(&call->input, data, len))
+    if (pawli_buf_len(&call->input) > INPUT_MAX || !pawli_buf_append(&call->input, data, len))
         return NGHTTP2_ERR_CALLBACK_FAILURE;
     if (call->method->streaming)
         mark_ready(grpc, call);
@@ -168,7 +157,7 @@ int pawli_grpc_produce(struct pawli_grpc *grpc)
     ssize_t len;
 
     while ((len = nghttp2_session_mem_send(grpc->session, &data)) > 0)
-        if (!append(&grpc->output, data, (size_t)len))
+        if (!pawli_buf_append(&grpc->output, data, (size_t)len))
             return PAWL_ENOMEM;
     return nghttp2_session_want_read(grpc->session) ? to_result(len) : PAWL_EPROTOCOL;
 }

@@ -73,8 +73,6 @@ struct operation {
 };
 
 #define NAME_SIZE (sizeof((struct memory_store *)NULL)->name + PAWL_NAME_MAX + 1)
-#define FOR_EACH(link, list)                                                                       \
-    for (struct pawli_list *link = (list)->next; (link) != (list); (link) = (link)->next)
 
 static struct memory_store *memory_of(const struct pawli_store *store)
 {
@@ -158,9 +156,9 @@ static struct item *find_item(struct queue *queue, const char *key)
 {
     if (queue == NULL)
         return NULL;
-    FOR_EACH (link, &queue->items) {
-        if (strcmp(item_at(link)->entry.key, key) == 0)
-            return item_at(link);
+    FOR_EACH (struct item, item, &queue->items, link) {
+        if (strcmp(item->entry.key, key) == 0)
+            return item;
     }
     return NULL;
 }
@@ -514,8 +512,8 @@ static void run_admin_job(struct pawli_job *job, struct pawli_store *base)
 
     lock_table(store);
     store->table->revision = MAX(store->table->revision, (int64_t)admin->min_revision);
-    FOR_EACH (link, &store->table->queues) {
-        const char *name = PAWLI_CONTAINER(link, struct queue, link)->name;
+    FOR_EACH (struct queue, queue, &store->table->queues, link) {
+        const char *name = queue->name;
         char *copy;
 
         if (admin->names == NULL || strncmp(name, store->name, len) != 0 || name[len] != '/')

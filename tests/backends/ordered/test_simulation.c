@@ -43,10 +43,6 @@ static struct {
     bool may_leave_entries; /* until their leases end */
 } run;
 
-#define FOR_EACH(j, list)                                                                          \
-    for (struct job *j = (struct job *)(list)->next; &(j)->link != (list);                         \
-         (j) = (struct job *)(j)->link.next)
-
 static struct job *job_of(struct pawli_hold *hold)
 {
     return PAWLI_CONTAINER(hold, struct job, hold);
@@ -95,7 +91,7 @@ static bool is_at_front(const struct job *job)
 
 static void check_step(void)
 {
-    FOR_EACH (job, &jobs) {
+    FOR_EACH (struct job, job, &jobs, link) {
         if (believes_it_holds(job))
             CHECK(is_at_front(job), "a holder is notified before the store drops its lock");
         if (job->state != ACQUIRING || !is_undisturbed(job) || !is_at_front(job))
@@ -115,7 +111,7 @@ static void check_grant(const struct job *job)
 
     CHECK(believes_it_holds(job), "a grant has time left");
     CHECK(is_at_front(job), "nobody overtakes an earlier entry");
-    FOR_EACH (other, &jobs) {
+    FOR_EACH (struct job, other, &jobs, link) {
         int i = 0;
 
         if (exclusive && other->state == ACQUIRING && other->queued_ns != 0 &&
@@ -368,7 +364,7 @@ static void inject_fault(bool revokes)
 
     *query =
         (struct pawli_query){ .kind = PAWLI_QUERY_REVOKE, .name = world.name, .done = on_revoked };
-    FOR_EACH (job, &jobs) {
+    FOR_EACH (struct job, job, &jobs, link) {
         if (job->state == HOLDING && one_in(2))
             client = job->client;
     }
