@@ -58,8 +58,7 @@ def library_may_include(path, header, quoted):
     if points_up_in_redis(path, "src/" + header):
         return False
     if target == "backend" and len(rest) > 1:  # private to one backend
-        return layer == "backend" and (module in (rest[0], "registry.c")
-                                       or BUILT_ON.get(module) == rest[0])
+        return layer == "backend" and rest[0] in (module, BUILT_ON.get(module))
     return target in LAYERS[:LAYERS.index(layer) + 1]
 
 

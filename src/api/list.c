@@ -9,14 +9,10 @@
 
 #define BATCH_SIZE 256 /* Inspections in flight at once. */
 
-struct admin {
-    struct pawli_admin base;
-    struct pawl_client *client;
-};
-
 struct job_call {
     struct pawli_call call;
     struct pawli_job *job;
+    struct pawli_store *store;
 };
 
 struct inspection {
@@ -25,7 +21,7 @@ struct inspection {
 };
 
 struct listing {
-    struct admin admin;
+    struct pawli_admin admin;
     struct pawli_scan scan;
     struct pawli_job job;
     struct pawl_lock_list *list;
@@ -49,23 +45,24 @@ static void start_job(struct pawli_task *task)
     if (c->call.client->stopped)
         finish_job(c->job, PAWL_ECLOSED, NULL);
     else
-        c->job->start(c->job, c->call.client->store);
+        c->job->start(c->job, c->store != NULL ? c->store : c->call.client->store);
 }
 
-static int run_job(struct pawli_admin *base, struct pawli_job *job)
+static int run_job(struct pawli_admin *admin, struct pawli_job *job)
 {
-    struct pawl_client *client = PAWLI_CONTAINER(base, struct admin, base)->client;
+    struct pawl_client *client = admin->client;
     struct job_call *c = pawli_call_new(client, sizeof *c, start_job);
     int rc = PAWL_ENOMEM;
 
     if (c != NULL) {
         c->job = job;
+        c->store = admin->store;
         job->finish = finish_job;
         job->finish_arg = &c->call.op;
         rc = pawli_client_run(client, &c->call.op, PAWLI_NEVER, PAWL_EINDETERMINATE);
     }
     if (rc < 0)
-        (void)snprintf(base->detail, sizeof base->detail, "%s", pawl_error_detail());
+        (void)snprintf(admin->detail, sizeof admin->detail, "%s", pawl_error_detail());
     return rc;
 }
 
@@ -80,16 +77,17 @@ static int check_arguments(struct pawl_client *client, unsigned flags, unsigned 
 }
 
 /* The reference keeps the client's options valid if another thread closes it. */
-static struct admin admin_begin(struct pawl_client *client)
+static struct pawli_admin admin_begin(struct pawl_client *client)
 {
-    return (struct admin){ { .options = &client->opts, .run = run_job }, pawli_client_ref(client) };
+    return (struct pawli_admin){ .client = pawli_client_ref(client),
+                                 .options = &client->opts,
+                                 .run = run_job };
 }
 
-static int admin_end(struct admin *admin, int rc)
+static int admin_end(struct pawli_admin *admin, int rc)
 {
     pawli_client_unref(admin->client);
-    return rc < 0 ? pawli_fail_text(rc, rc == PAWL_ENOMEM ? pawl_strerror(rc) : admin->base.detail)
-                  : 0;
+    return rc < 0 ? pawli_fail_text(rc, rc == PAWL_ENOMEM ? pawl_strerror(rc) : admin->detail) : 0;
 }
 
 static void on_inspected(struct pawli_query *query, int result, const char *detail)
@@ -135,7 +133,7 @@ static int flush_batch(struct listing *l, int rc)
 
         if (grown != NULL)
             list->locks = grown;
-        rc = grown == NULL ? PAWL_ENOMEM : run_job(&l->admin.base, &l->job);
+        rc = grown == NULL ? PAWL_ENOMEM : run_job(&l->admin, &l->job);
     }
     while (l->batch_len > 0) {
         struct pawli_query *query = &l->batch[--l->batch_len].query;
@@ -210,7 +208,7 @@ int pawl_list(struct pawl_client *client, const char *pattern, unsigned flags, s
     if (!l->scanning)
         rc = add_name(&l->scan, l->scan.pattern, strlen(l->scan.pattern));
     else
-        rc = client->backend->list(&l->admin.base, &l->scan);
+        rc = client->backend->list(&l->admin, &l->scan);
     rc = admin_end(&l->admin, flush_batch(l, rc));
     if (rc == 0) {
         sort_and_deduplicate(l->list);
@@ -235,7 +233,7 @@ void pawl_lock_list_free(struct pawl_lock_list *list)
 
 int pawl_store_init(struct pawl_client *client, uint64_t token_offset, unsigned flags)
 {
-    struct admin admin;
+    struct pawli_admin admin;
     int rc = pawli_client_check(client);
 
     if (rc < 0)
@@ -248,7 +246,7 @@ int pawl_store_init(struct pawl_client *client, uint64_t token_offset, unsigned 
     if (client->backend->init == NULL)
         return pawli_fail(PAWL_ENOTSUP, "%s cannot be initialized", client->backend->name);
     admin = admin_begin(client);
-    return admin_end(&admin, client->backend->init(&admin.base, token_offset, flags));
+    return admin_end(&admin, client->backend->init(&admin, token_offset, flags));
 }
 
 static void check_encryption(const struct pawl_client *client, struct pawli_report *report)
@@ -267,7 +265,7 @@ static void check_encryption(const struct pawl_client *client, struct pawli_repo
 int pawl_diagnose(struct pawl_client *client, unsigned flags, struct pawl_report **ret_report)
 {
     struct pawli_report *report;
-    struct admin admin;
+    struct pawli_admin admin;
     int rc = check_arguments(client, flags, PAWL_DIAGNOSE_READ_ONLY | PAWL_DIAGNOSE_PRODUCTION,
                              ret_report);
 
@@ -278,7 +276,7 @@ int pawl_diagnose(struct pawl_client *client, unsigned flags, struct pawl_report
         return pawli_fail(PAWL_ENOMEM, "no memory for the report");
     report->flags = flags;
     admin = admin_begin(client);
-    rc = client->backend->diagnose(&admin.base, report);
+    rc = client->backend->diagnose(&admin, report);
     if ((flags & PAWL_DIAGNOSE_PRODUCTION) != 0)
         check_encryption(client, report);
     rc = admin_end(&admin, report->out_of_memory ? PAWL_ENOMEM : rc);

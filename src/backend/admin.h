@@ -21,6 +21,8 @@ struct pawli_job {
 };
 
 struct pawli_admin {
+    struct pawl_client *client; /* Only for run. */
+    struct pawli_store *store;  /* Jobs get this store. NULL: the client's own. */
     const struct pawl_client_options *options;
     /* Runs a job and returns its result. After an error, `detail` explains it. */
     int (*run)(struct pawli_admin *admin, struct pawli_job *job);

@@ -159,7 +159,6 @@ struct pawli_store_stats {
 
 struct pawli_backend {
     const char *name;
-    const char *const *schemes; /* NULL-terminated */
 
     /* Creates a store without network I/O, on the caller's thread. Writes an error to detail.
      * Takes its own parameters from url, which is valid only during the call. */
@@ -208,5 +207,12 @@ struct pawli_backend {
     /* See pawl_store_init(). Idempotent, and never lowers tokens. */
     int (*init)(struct pawli_admin *admin, uint64_t token_offset, unsigned flags);
 };
+
+/* See docs/backends/. etcd and ZooKeeper are optional parts of the build. */
+extern const struct pawli_backend pawli_redis_backend, pawli_redlock_backend, pawli_memory_backend,
+    pawli_etcd_backend, pawli_zookeeper_backend;
+
+/* Returns the backend for the URL's scheme, or NULL if this build lacks it. */
+const struct pawli_backend *pawli_backend_for(const struct pawli_url *url);
 
 #endif

@@ -1,13 +1,7 @@
 /* Finds the backend for a URL. */
-#include "backend/registry.h"
-
 #include <string.h>
 
-#include "backend/etcd/backend.h"
-#include "backend/memory/backend.h"
-#include "backend/redis/backend.h"
-#include "backend/redlock/backend.h"
-#include "backend/zookeeper/backend.h"
+#include "backend/backend.h"
 #include "backends.h"
 
 static const struct pawli_backend *const backends[] = {
@@ -20,11 +14,11 @@ static const struct pawli_backend *const backends[] = {
 #endif
 };
 
+/* The parser has validated the scheme. It is a backend's name, with an optional "+topology". */
 const struct pawli_backend *pawli_backend_for(const struct pawli_url *url)
 {
     for (size_t i = 0; i < sizeof backends / sizeof backends[0]; i++)
-        for (const char *const *scheme = backends[i]->schemes; *scheme != NULL; scheme++)
-            if (strcmp(*scheme, url->scheme) == 0)
-                return backends[i];
+        if (strncmp(url->scheme, backends[i]->name, strlen(backends[i]->name)) == 0)
+            return backends[i];
     return NULL;
 }

@@ -1,5 +1,3 @@
-#include "backend/etcd/backend.h"
-
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -91,11 +89,8 @@ static struct pawli_store_stats etcd_stats(const struct pawli_store *store)
     return pawli_etcd_of(store)->channel.stats;
 }
 
-static const char *const schemes[] = { "etcd", NULL };
-
 const struct pawli_backend pawli_etcd_backend = {
     .name = "etcd",
-    .schemes = schemes,
     .open = etcd_open,
     .start = etcd_start,
     .flush = etcd_flush,

@@ -2,8 +2,6 @@
  *
  * All clients share one table, which a mutex protects and which is never freed. A client runs its
  * requests from a task on its own event loop. It wakes other clients by posting their tasks. */
-#include "backend/memory/backend.h"
-
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -573,7 +571,6 @@ static int memory_diagnose(struct pawli_admin *admin, struct pawli_report *repor
 
 const struct pawli_backend pawli_memory_backend = {
     .name = "memory",
-    .schemes = (const char *const[]){ "memory", NULL },
     .open = memory_open,
     .start = memory_start,
     .flush = memory_flush,

@@ -1,6 +1,4 @@
 /* Implements the backend interface for Redis, and passes node events to the lock protocol. */
-#include "backend/redis/backend.h"
-
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -247,11 +245,8 @@ static int redis_query(struct pawli_store *base, struct pawli_query *query)
     return 0;
 }
 
-static const char *const schemes[] = { "redis", "redis+sentinel", "redis+cluster", NULL };
-
 const struct pawli_backend pawli_redis_backend = {
     .name = "redis",
-    .schemes = schemes,
     .open = redis_open,
     .start = redis_start,
     .flush = redis_flush,

@@ -5,7 +5,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "backend/redis/backend.h"
 #include "backend/redlock/gate.h"
 #include "backend/report.h"
 

@@ -1,11 +1,8 @@
 /* Opens one Redis store per node, and derives the status of the quorum from theirs. */
-#include "backend/redlock/backend.h"
-
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
-#include "backend/redis/backend.h"
 #include "backend/redis/node/preflight.h"
 #include "backend/redlock/admin.h"
 #include "backend/redlock/ballot.h"
@@ -290,11 +287,8 @@ static struct pawli_store_stats redlock_stats(const struct pawli_store *store)
     return total;
 }
 
-static const char *const schemes[] = { "redlock", NULL };
-
 const struct pawli_backend pawli_redlock_backend = {
     .name = "redlock",
-    .schemes = schemes,
     .open = redlock_open,
     .start = redlock_start,
     .flush = redlock_flush,

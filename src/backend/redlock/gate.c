@@ -6,8 +6,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "backend/redis/backend.h"
-
 /* A handoff already grants this lease, so it needs no confirmation. */
 #define LEASE_MS PAWLI_PROVISIONAL_MS
 #define LEASE_NS (LEASE_MS * PAWLI_NS_PER_MS)

@@ -1,5 +1,3 @@
-#include "backend/zookeeper/backend.h"
-
 #include <string.h>
 
 #include "backend/ordered/recipe.h"
@@ -103,7 +101,6 @@ static void zk_close(struct pawli_store *base)
 
 const struct pawli_backend pawli_zookeeper_backend = {
     .name = "zookeeper",
-    .schemes = (const char *const[]){ "zookeeper", NULL },
     .open = zk_open,
     .start = do_nothing,
     .flush = do_nothing,

@@ -8,7 +8,6 @@
 
 #include <cmocka.h>
 
-#include "backend/memory/backend.h"
 #include "backend/ordered/record.h"
 
 #define TIMEOUT_NS (500 * MS)
