@@ -3,17 +3,17 @@
 
 # Completes lock names. Bash splits words at ':', so only the part after the last ':' is returned.
 # Names with JSON escapes that cannot be decoded in this locale are skipped.
-_pawl_keys()
+_pawl_names()
 {
-    local line=${COMP_LINE:0:COMP_POINT} typed before key
+    local line=${COMP_LINE:0:COMP_POINT} typed before name
 
     typed=${line##*[[:blank:]]}
     before=${typed%"${typed##*:}"}
     [[ $COMP_WORDBREAKS == *:* ]] || before=''
     COMPREPLY=()
-    while IFS= read -r key; do
-        printf -v key %b "$key"
-        [[ $key != "$typed"* || $key == *\\* ]] || COMPREPLY+=("$(printf '%q' "${key#"$before"}")")
+    while IFS= read -r name; do
+        printf -v name %b "$name"
+        [[ $name != "$typed"* || $name == *\\* ]] || COMPREPLY+=("$(printf '%q' "${name#"$before"}")")
     done < <(pawl ls --json --connect-timeout 200ms 2>/dev/null |
         grep -oE '"key":"([^"\\]|\\u(00[A-F]|0[1-9A-F].|[13-9A-C]..|FF[0-9A-E]).)*"' |
         cut -d '"' -f 4)
@@ -80,7 +80,7 @@ _pawl()
         case $command in
         help) words=$commands ;;
         run | show | doctor | break | release | lease | verify)
-            _pawl_keys
+            _pawl_names
             return
             ;;
         esac

@@ -20,25 +20,25 @@ static const struct {
 "\n"
 "Run jobs under distributed locks, and inspect and diagnose the locks.\n"
 "\n"
-"  run KEY -- CMD...       run a command while holding a lock\n"
+"  run NAME -- CMD...      run a command while holding a lock\n"
 "  ls [PATTERN]            list locks\n"
-"  show KEY                show a lock's holder, lease and wait queue\n"
-"  doctor [KEY]            diagnose a lock or the store\n"
-"  break KEY               revoke or force-release a lock\n"
+"  show NAME               show a lock's holder, lease and wait queue\n"
+"  doctor [NAME]           diagnose a lock or the store\n"
+"  break NAME              revoke or force-release a lock\n"
 "  acquire, release, hold  lock and unlock from a script\n"
 "  lease PATTERN           recommend a lease and a maximum hold\n"
 "  init                    prepare a new store\n"
 "  acl                     print the Redis ACL rule that pawl needs\n"
-"  verify KEY              test mutual exclusion\n"
+"  verify NAME             test mutual exclusion\n"
 "\n"
 "The store is the first of: --url, PAWL_URL, 'url = ...' in ~/.config/pawl/config, REDIS_URL.\n"
 "  redis://[user[:password]@]host[:port][/db], rediss://..., redis+unix:///path[?db=N]\n"
 "Common options: --prefix PREFIX, --password-file FILE, --json, --quiet, --verbose, --version.\n"
 "See pawl COMMAND --help for examples, and pawl(1) for all options and exit codes.\n") },
 { "run", N_(
-"usage: pawl run [OPTION...] KEY -- COMMAND [ARG...]\n"
+"usage: pawl run [OPTION...] NAME -- COMMAND [ARG...]\n"
 "\n"
-"Acquire the lock KEY, run COMMAND, and release the lock when COMMAND and its descendants have\n"
+"Acquire the lock NAME, run COMMAND, and release the lock when COMMAND and its descendants have\n"
 "exited. If the lock cannot be renewed, they are stopped before the lease expires.\n"
 "\n"
 "  -w, --wait TIME|forever  wait timeout (default: forever); 0 or -n tries once\n"
@@ -51,7 +51,7 @@ static const struct {
 "  --no-renew               do not renew; stop COMMAND before the lease expires\n"
 "  --label TEXT             label shown by ls and show (default: the command name)\n"
 "  --on-busy fail|skip      exit with 246 or 0 if the lock is busy; --wait defaults to 0\n"
-"  -E, --exit CODE          exit code for a busy lock; NAME=CODE,... sets the others\n"
+"  -E, --exit CODE          exit code for a busy lock; REASON=CODE,... sets the others\n"
 "  --leftover POLICY        for processes that outlive COMMAND: stop (default), wait or leave\n"
 "  --keep-for-daemon        same as --leftover wait\n"
 "  --owner OWNER            reenter the lock as OWNER\n"
@@ -79,7 +79,7 @@ static const struct {
 "  pawl ls 'order:*'\n"
 "  pawl ls --json\n") },
 { "show", N_(
-"usage: pawl show [OPTION...] KEY\n"
+"usage: pawl show [OPTION...] NAME\n"
 "\n"
 "Show a lock's holder, fencing token, lease, renewal status and wait queue.\n"
 "The exit code is 1 if the lock is free.\n"
@@ -87,7 +87,7 @@ static const struct {
 "  pawl show order:42\n"
 "  pawl show --json order:42\n") },
 { "break", N_(
-"usage: pawl break [OPTION...] KEY\n"
+"usage: pawl break [OPTION...] NAME\n"
 "\n"
 "Revoke a lock. Renewals fail, and the lock is freed when the holder releases it or the lease\n"
 "expires. A newer holder is never affected. An audit record is written to stderr.\n"
@@ -103,7 +103,7 @@ static const struct {
 "  pawl break order:42\n"
 "  pawl break --token 1795968566096149 --yes order:42\n") },
 { "acquire", N_(
-"usage: pawl acquire [OPTION...] KEY\n"
+"usage: pawl acquire [OPTION...] NAME\n"
 "\n"
 "Acquire a lock, print a handle for pawl release and pawl hold, and exit.\n"
 "The lock is not renewed automatically. Prefer pawl run where possible.\n"
@@ -120,7 +120,7 @@ static const struct {
 "  handle=$(pawl acquire --lease 5m --wait 1m nightly) || exit\n"
 "  pawl release nightly \"$handle\"\n") },
 { "release", N_(
-"usage: pawl release [OPTION...] KEY HANDLE\n"
+"usage: pawl release [OPTION...] NAME HANDLE\n"
 "\n"
 "Release the hold for which pawl acquire printed HANDLE. The owner's other holds remain.\n"
 "The exit code is 1 if HANDLE does not hold the lock.\n"
@@ -129,7 +129,7 @@ static const struct {
 "\n"
 "  pawl release nightly \"$handle\"\n") },
 { "hold", N_(
-"usage: pawl hold --for-pid PID [OPTION...] KEY\n"
+"usage: pawl hold --for-pid PID [OPTION...] NAME\n"
 "\n"
 "Acquire a lock, renew it while process PID runs, and release it when PID exits.\n"
 "Unlike pawl run, this does not stop the process if the lock is lost.\n"
@@ -145,12 +145,12 @@ static const struct {
 "\n"
 "  pawl hold --for-pid $$ --background nightly || exit\n") },
 { "doctor", N_(
-"usage: pawl doctor [OPTION...] [KEY]\n"
+"usage: pawl doctor [OPTION...] [NAME]\n"
 "\n"
-"Check the store and suggest fixes. With KEY, also check the holder, renewals and deadlocks.\n"
+"Check the store and suggest fixes. With NAME, also check the holder, renewals and deadlocks.\n"
 "The exit code is 0 if all checks pass, 1 for warnings and 2 for failures.\n"
 "\n"
-"  --symptom NAME  start with the usual causes of: stuck, oversold, twice or never\n"
+"  --symptom WORD  start with the usual causes of: stuck, oversold, twice or never\n"
 "  --production    run the production checklist\n"
 "  --read-only     do not write temporary probe keys\n"
 "  --json          print the findings as JSON\n"
@@ -178,7 +178,7 @@ static const struct {
 "\n"
 "  pawl acl --prefix shop: --user shop\n") },
 { "lease", N_(
-"usage: pawl lease [OPTION...] KEY|PATTERN\n"
+"usage: pawl lease [OPTION...] NAME|PATTERN\n"
 "\n"
 "Measure how long locks are held. Recommend a lease (2 to 3 times the P99) and a maximum hold.\n"
 "\n"
@@ -189,9 +189,9 @@ static const struct {
 "  pawl lease --for 10m 'order:*'\n"
 "  curl -s http://127.0.0.1:5001/metrics | pawl lease --metrics -\n") },
 { "verify", N_(
-"usage: pawl verify [OPTION...] KEY\n"
+"usage: pawl verify [OPTION...] NAME\n"
 "\n"
-"Run clients that compete for the lock KEY. Check that their critical sections never overlap\n"
+"Run clients that compete for the lock NAME. Check that their critical sections never overlap\n"
 "and that fencing tokens increase. The exit code is 1 if a check fails.\n"
 "\n"
 "  --clients N  number of clients (default: 4)\n"

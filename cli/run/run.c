@@ -50,8 +50,8 @@ static int apply_exit(void *arg, const char *text)
         if (code < EXIT_USAGE || end == p || (*end != '\0' && *end != ',') || value < 0 ||
             value > 255)
             return usage_error("run",
-                               _("--exit: '%s' is neither a code from 0 to 255 nor NAME=CODE; "
-                                 "names: busy, unreachable, denied, lost, max-hold, refused, "
+                               _("--exit: '%s' is neither a code from 0 to 255 nor REASON=CODE; "
+                                 "reasons: busy, unreachable, denied, lost, max-hold, refused, "
                                  "unknown, usage"),
                                text);
         exit_map[code] = (uint8_t)value;
@@ -124,7 +124,7 @@ static int parse_arguments(struct run *run, int argc, char **argv)
     run->lock.name = argv[0];
     rc = options_parse_leading(&run->opt, argc, argv, letters, specs);
     if (rc == OPTIONS_DONE && optind >= argc)
-        return usage_error("run", _("the command is missing: pawl run KEY -- COMMAND"));
+        return usage_error("run", _("the command is missing: pawl run NAME -- COMMAND"));
     run->argv = argv + optind;
     return rc;
 }

@@ -6,7 +6,7 @@ pawl-acquire - acquire a lock and print a handle
 
 # SYNOPSIS
 
-pawl acquire [OPTION...] KEY
+pawl acquire [OPTION...] NAME
 
 # DESCRIPTION
 

@@ -6,7 +6,7 @@ pawl-break - revoke or force-release a lock
 
 # SYNOPSIS
 
-pawl break [OPTION...] KEY
+pawl break [OPTION...] NAME
 
 # DESCRIPTION
 

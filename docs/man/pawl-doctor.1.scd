@@ -6,16 +6,16 @@ pawl-doctor - diagnose a lock or the store
 
 # SYNOPSIS
 
-pawl doctor [OPTION...] [KEY]
+pawl doctor [OPTION...] [NAME]
 
 # DESCRIPTION
 
-Check the store and suggest fixes. With KEY, also check the holder, renewals and deadlocks.
+Check the store and suggest fixes. With NAME, also check the holder, renewals and deadlocks.
 The exit code is 0 if all checks pass, 1 for warnings and 2 for failures.
 
 # OPTIONS
 
-*--symptom NAME*
+*--symptom WORD*
 	Start with the usual causes of: stuck, oversold, twice or never.
 
 *--production*

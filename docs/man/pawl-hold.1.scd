@@ -6,7 +6,7 @@ pawl-hold - hold a lock until a process exits
 
 # SYNOPSIS
 
-pawl hold --for-pid PID [OPTION...] KEY
+pawl hold --for-pid PID [OPTION...] NAME
 
 # DESCRIPTION
 

@@ -6,7 +6,7 @@ pawl-lease - recommend a lease and a maximum hold
 
 # SYNOPSIS
 
-pawl lease [OPTION...] KEY|PATTERN
+pawl lease [OPTION...] NAME|PATTERN
 
 # DESCRIPTION
 

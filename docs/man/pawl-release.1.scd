@@ -6,7 +6,7 @@ pawl-release - release a lock by its handle
 
 # SYNOPSIS
 
-pawl release [OPTION...] KEY HANDLE
+pawl release [OPTION...] NAME HANDLE
 
 # DESCRIPTION
 

@@ -6,11 +6,11 @@ pawl-run - run a command while holding a lock
 
 # SYNOPSIS
 
-pawl run [OPTION...] KEY -- COMMAND [ARG...]
+pawl run [OPTION...] NAME -- COMMAND [ARG...]
 
 # DESCRIPTION
 
-Acquire the lock KEY, run COMMAND, and release the lock when COMMAND and its descendants have
+Acquire the lock NAME, run COMMAND, and release the lock when COMMAND and its descendants have
 exited. If the lock cannot be renewed, they are stopped before the lease expires.
 
 COMMAND receives PAWL_KEY, PAWL_FENCE (the fencing token), PAWL_OWNER and PAWL_DEADLINE.
@@ -53,7 +53,7 @@ Your shell handles > FILE, $(...) and && outside the lock. To protect them: -- s
 	after a failover, is retried for up to 2 minutes.
 
 *-E, --exit CODE*
-	Exit code for a busy lock; NAME=CODE,... sets the others.
+	Exit code for a busy lock; REASON=CODE,... sets the others.
 
 *--leftover POLICY*
 	For processes that outlive COMMAND: stop (default), wait or leave.

@@ -6,7 +6,7 @@ pawl-show - show a lock's holder, lease and wait queue
 
 # SYNOPSIS
 
-pawl show [OPTION...] KEY
+pawl show [OPTION...] NAME
 
 # DESCRIPTION
 

@@ -6,11 +6,11 @@ pawl-verify - test mutual exclusion
 
 # SYNOPSIS
 
-pawl verify [OPTION...] KEY
+pawl verify [OPTION...] NAME
 
 # DESCRIPTION
 
-Run clients that compete for the lock KEY. Check that their critical sections never overlap
+Run clients that compete for the lock NAME. Check that their critical sections never overlap
 and that fencing tokens increase. The exit code is 1 if a check fails.
 
 # OPTIONS
