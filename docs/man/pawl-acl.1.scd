@@ -12,6 +12,9 @@ pawl acl [--prefix PREFIX] [--user NAME] [--operator]
 
 Print a Redis ACL rule with the minimum permissions for pawl. Replace PASSWORD before use.
 
+Redis 6.0 has no channel permissions. For that version, omit "resetchannels" and the quoted pattern
+that starts with "&".
+
 # OPTIONS
 
 *--user NAME*
