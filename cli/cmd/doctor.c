@@ -54,6 +54,8 @@ static void report_error(struct report *report, int rc)
         report_fix(
             report,
             _("check --ca-file and --server-name, and --cert-file and --key-file if the server requires a client certificate"));
+    else if (rc == PAWL_ENOTPRIMARY && strstr(pawl_error_detail(), "is a replica") != NULL)
+        report_fix(report, _("use the primary's address, or list both addresses in the URL"));
     else if (pawl_result_class(rc) == PAWL_CLASS_UNAVAILABLE)
         report_fix(report, _("check the address, the firewall, and that the server is running"));
 }

@@ -3,7 +3,6 @@
 #include <jansson.h>
 
 #include "backend/redis/admin/admin.h"
-#include "backend/redis/admin/session.h"
 #include "backend/redis/conn/resp.h"
 #include "backend/report.h"
 #include "fuzz.h"
@@ -12,15 +11,13 @@ static char empty_string[1];
 static struct pawli_replies replies;
 static redisReply info_reply, *last_reply;
 
-bool __wrap_pawli_session_open(struct pawli_session *session, struct pawli_admin *admin,
-                               size_t primary);
+bool __wrap_pawli_session_next(struct pawli_session *session);
 const redisReply *__wrap_pawli_session_send(struct pawli_session *session, const char *const *argv);
 
-bool __wrap_pawli_session_open(struct pawli_session *session, struct pawli_admin *admin,
-                               size_t primary)
+bool __wrap_pawli_session_next(struct pawli_session *session)
 {
-    *session = (struct pawli_session){ .admin = admin, .replica_acks = 1 };
-    return primary == 0;
+    session->replica_acks = 1;
+    return ++session->n_visited == 1;
 }
 
 /* A session never returns a NULL string. */

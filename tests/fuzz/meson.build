@@ -27,7 +27,7 @@ endif
 
 # Functions replaced at link time.
 fuzz_wraps = {
-  'doctor': ['-Wl,--wrap=pawli_session_open,--wrap=pawli_session_send'],
+  'doctor': ['-Wl,--wrap=pawli_session_next,--wrap=pawli_session_send'],
   'peer': ['-Wl,--wrap=pawli_random_id'],
 }
 

@@ -39,7 +39,9 @@ def test_safe_server_passes():
 
 def test_unsafe_settings_are_reported(redis):
     assert levels(diagnose(redis, code=2))["aof"] == "fail"
-    assert levels(diagnose(redis.url + "?recovery_period=1s"))["aof"] == "ok"
+    assert levels(diagnose(redis))["uptime"] == "info"
+    protected = levels(diagnose(redis.url + "?recovery_period=1s"))
+    assert protected["aof"] == "ok" and "uptime" not in protected, protected
     redis("CONFIG", "SET", "appendonly", "yes")
     assert levels(diagnose(redis, code=1))["appendfsync"] == "warn"
     redis("CONFIG", "SET", "appendfsync", "always")
@@ -55,6 +57,7 @@ def test_unsafe_settings_are_reported(redis):
         redis("REPLICAOF", "127.0.0.1", master.port)
         await_true(lambda: b"connected_slaves:1" in master("INFO", "replication"), "replica")
         assert levels(diagnose(redis, code=2)) == {"PAWL_ENOTPRIMARY": "fail"}
+        assert "use the primary's address, or list both" in diagnose(redis)[0]["advice"]
         assert "set min-replicas-to-write" not in pawl(master, "doctor").out
         with Redis("--replicaof", "127.0.0.1", master.port):
             await_true(lambda: b"connected_slaves:2" in master("INFO"), "a second replica")

@@ -1,11 +1,54 @@
-/* The blocking functions of the Redis backend. See struct pawli_backend. */
+/* The blocking functions of the Redis backend, and the session through which they send commands. */
 #ifndef PAWLI_REDIS_ADMIN_ADMIN_H
 #define PAWLI_REDIS_ADMIN_ADMIN_H
 
-#include "backend/admin.h"
+#include "backend/redis/lock/store.h"
 
+/* See struct pawli_backend. */
 int pawli_redis_list(struct pawli_admin *admin, struct pawli_scan *scan);
 int pawli_redis_diagnose(struct pawli_admin *admin, struct pawli_report *report);
 int pawli_redis_init(struct pawli_admin *admin, uint64_t token_offset, unsigned flags);
+
+/* Visits the primaries in turn, and sends one request at a time. Starts as zero except for admin.
+ */
+struct pawli_session {
+    struct pawli_admin *admin;
+    int error; /* The first one on this primary. Later requests are not sent. */
+
+    /* The current primary, as of its latest reply. */
+    char address[280];
+    uint16_t first_slot;
+    int64_t replica_acks; /* See barrier.h. */
+    int64_t recovery_period_ms;
+    struct pawli_tenure tenure;
+
+    size_t n_visited;    /* Including the current primary. */
+    unsigned generation; /* Of the topology. If it changes, a primary could be skipped. */
+    struct pawli_job job;
+    struct pawli_redis_store *store; /* Valid only during the job. */
+    struct pawli_refresh refresh;
+    struct pawli_report *report;
+    struct pawli_request request;
+    redisReply *reply;
+};
+
+/* Moves to the first or the next primary. Returns false after the last one. */
+bool pawli_session_next(struct pawli_session *session);
+void pawli_session_close(struct pawli_session *session);
+/* Brings the set of primaries up to date. With a report, also diagnoses the topology. */
+void pawli_session_refresh(struct pawli_session *session, struct pawli_report *report);
+
+/* Runs session->request: a command on the current primary, or a script on the node for its key. */
+void pawli_session_request(struct pawli_session *session);
+/* Sends a NULL-terminated command. The reply is valid until the next command. It is never NULL, nor
+ * is its `str`: after a connection error it is a nil reply. */
+const redisReply *pawli_session_send(struct pawli_session *session, const char *const *argv);
+#define PAWLI_SEND(session, ...) pawli_session_send(session, (const char *[]){ __VA_ARGS__, NULL })
+
+/* Sets the session's error from an unexpected reply, unless it already has one. */
+void pawli_session_fail(struct pawli_session *session, const redisReply *reply);
+
+/* Returns an element of an array reply, or a nil reply if there is none. */
+const redisReply *pawli_reply_at(const redisReply *reply, size_t index);
 
 #endif

@@ -4,17 +4,12 @@
 #include <string.h>
 
 #include "backend/redis/admin/admin.h"
-#include "backend/redis/admin/session.h"
-#include "backend/redis/lock/store.h"
-#include "backend/redis/protocol/keys.h"
-#include "backend/report.h"
 
 #define OK PAWL_SEVERITY_OK
 #define INFO PAWL_SEVERITY_INFO
 #define WARN PAWL_SEVERITY_WARN
 #define FAIL PAWL_SEVERITY_FAIL
 
-#define VALUE_SIZE 128
 #define NUMBER_MAX 1000000000000000 /* Keeps arithmetic on untrusted numbers from overflowing. */
 #define LATENCY_SAMPLES 20
 #define SLOW_US 100000
@@ -26,27 +21,27 @@
 struct server {
     struct pawli_session session;
     struct pawli_report *report;
-    struct pawli_job topology_job;
-    struct pawli_refresh refresh;
-    struct pawli_redis_store *store; /* only during that job */
-    char *info;                      /* Reply to INFO ALL; "" if denied. */
     char probe_key[PAWL_NAME_MAX];
     char probe_channel[PAWL_NAME_MAX];
+
+    char *info;      /* The reply to INFO ALL, with a NUL after each line. */
+    size_t info_len; /* 0 if INFO is denied. */
+    bool is_redis_6; /* 6.2.6 lets scripts write despite min-replicas-to-write; 7.0 does not. */
+    bool is_cluster;
+    bool is_promoted;
+    long long n_replicas;
 };
 
 #define REPORT(s, ...) pawli_report_add((s)->report, __VA_ARGS__)
 #define SEND(s, ...) PAWLI_SEND(&(s)->session, __VA_ARGS__)
 
-/* Returns the text from after `prefix` to the end of the INFO line that starts with it, or "". */
-static const char *info_text(const struct server *s, const char *prefix, char value[VALUE_SIZE])
+/* Returns the rest of the INFO line that starts with `prefix`, or "". */
+static const char *info_text(const struct server *s, const char *prefix)
 {
-    const char *found;
-
-    (void)snprintf(value, VALUE_SIZE, "\n%s", prefix);
-    found = strstr(s->info, value);
-    found = found == NULL ? "" : found + strlen(value);
-    (void)snprintf(value, VALUE_SIZE, "%.*s", (int)strcspn(found, "\r\n"), found);
-    return value;
+    for (const char *line = s->info; line < s->info + s->info_len; line += strlen(line) + 1)
+        if (strncmp(line, prefix, strlen(prefix)) == 0)
+            return line + strlen(prefix);
+    return "";
 }
 
 static long long parse_number(const char *text)
@@ -58,16 +53,12 @@ static long long parse_number(const char *text)
 
 static long long info_number(const struct server *s, const char *prefix)
 {
-    char value[VALUE_SIZE];
-
-    return parse_number(info_text(s, prefix, value));
+    return parse_number(info_text(s, prefix));
 }
 
 static bool info_equals(const struct server *s, const char *prefix, const char *expected)
 {
-    char value[VALUE_SIZE];
-
-    return strcmp(info_text(s, prefix, value), expected) == 0;
+    return strcmp(info_text(s, prefix), expected) == 0;
 }
 
 /* Returns "" if CONFIG is denied. Valid until the next command. */
@@ -88,22 +79,11 @@ static bool is_denied(const redisReply *reply)
            is_error(reply, "unsupported");
 }
 
-/* Redis 6.2.6 was observed to let scripts write despite min-replicas-to-write; 7.0 does not. */
-static bool is_redis_6(const struct server *s)
-{
-    return info_number(s, "redis_version:") == 6;
-}
-
-static bool is_cluster(const struct server *s)
-{
-    return info_number(s, "cluster_enabled:") == 1;
-}
-
 /* Whether pawl itself stops using an isolated primary. */
 static bool survives_partitions(const struct server *s)
 {
-    return s->session.recovery.period_ms > 0 &&
-           (is_cluster(s) ? s->session.replica_acks != 0 : s->session.tenure.epoch >= 0);
+    return s->session.recovery_period_ms > 0 &&
+           (s->is_cluster ? s->session.replica_acks != 0 : s->session.tenure.epoch >= 0);
 }
 
 static void check_writes(struct server *s)
@@ -114,7 +94,7 @@ static void check_writes(struct server *s)
         return;
     reply = SEND(s, "SET", s->probe_key, "x", "PX", "1");
     if (is_error(reply, "") && !is_denied(reply) && !is_error(reply, "MOVED") &&
-        !is_error(reply, "ASK ") && !(is_error(reply, "NOREPLICAS") && is_redis_6(s)))
+        !is_error(reply, "ASK ") && !(is_error(reply, "NOREPLICAS") && s->is_redis_6))
         REPORT(s, FAIL, "writes", N_("fix this first: no lock is granted, and renewals may fail"),
                N_("the server refuses to write: %s"), reply->str);
 }
@@ -122,20 +102,21 @@ static void check_writes(struct server *s)
 static void check_version(struct server *s)
 {
     bool valkey = info_equals(s, "server_name:", "valkey");
-    char version[VALUE_SIZE];
+    const char *version = info_text(s, valkey ? "valkey_version:" : "redis_version:");
 
-    if (*info_text(s, valkey ? "valkey_version:" : "redis_version:", version) == '\0')
+    if (*version == '\0')
         pawli_report_unverified(s->report, "version", "redis_version");
     else
-        REPORT(s, is_redis_6(s) ? WARN : OK, "version", N_("upgrade to Redis 7 or Valkey"), "%s %s",
+        REPORT(s, s->is_redis_6 ? WARN : OK, "version", N_("upgrade to Redis 7 or Valkey"), "%s %s",
                valkey ? "Valkey" : "Redis", version);
 }
 
-static void check_min_replicas(struct server *s, long long connected)
+static void check_min_replicas(struct server *s)
 {
     const char *id = "min-replicas";
     const char *fix = N_(
         "set min-replicas-to-write 1 and min-replicas-max-lag 10, so that an isolated primary stops granting locks");
+    long long connected = s->n_replicas;
     long long required = parse_number(config_get(s, "min-replicas-to-write"));
     const char *max_lag = config_get(s, "min-replicas-max-lag");
 
@@ -143,7 +124,7 @@ static void check_min_replicas(struct server *s, long long connected)
         return;
     if (connected == 0 && required == 0)
         REPORT(s, INFO, "replicas", NULL, N_("no replicas: failover is not possible"));
-    else if (is_redis_6(s))
+    else if (s->is_redis_6)
         REPORT(
             s, required > 0 ? FAIL : WARN, id, N_("upgrade to Redis 7 or Valkey"),
             N_("before Redis 7, scripts can ignore min-replicas-to-write: an isolated primary keeps granting locks"));
@@ -168,15 +149,15 @@ static void check_min_replicas(struct server *s, long long connected)
 
 static void check_replication(struct server *s)
 {
-    char line[VALUE_SIZE];
+    const char *role = info_text(s, "role:");
 
-    if (*info_text(s, "role:", line) == '\0') {
+    if (*role == '\0') {
         pawli_report_unverified(s->report, "role", "INFO replication");
         return;
     }
-    REPORT(s, strcmp(line, "master") == 0 ? OK : FAIL, "role", N_("connect to the primary"),
-           N_("the server's role is %s"), line);
-    if (info_number(s, "second_repl_offset:") > 0)
+    REPORT(s, strcmp(role, "master") == 0 ? OK : FAIL, "role", N_("connect to the primary"),
+           N_("the server's role is %s"), role);
+    if (s->is_promoted)
         REPORT(s, INFO, "failover", NULL,
                N_("the server was promoted from a replica: the failover may have lost locks"));
     for (int i = 0;; i++) {
@@ -184,13 +165,13 @@ static void check_replication(struct server *s)
         const char *lag;
 
         (void)snprintf(prefix, sizeof prefix, "slave%d:", i);
-        lag = strstr(info_text(s, prefix, line), "lag=");
+        lag = strstr(info_text(s, prefix), "lag=");
         if (lag == NULL)
             break;
         REPORT(s, parse_number(lag + 4) > 1 ? WARN : OK, "replica-lag", NULL, N_("replica %s"),
-               line);
+               info_text(s, prefix));
     }
-    check_min_replicas(s, info_number(s, "connected_slaves:"));
+    check_min_replicas(s);
 }
 
 static void check_cluster(struct server *s)
@@ -198,7 +179,7 @@ static void check_cluster(struct server *s)
     const char *fix = N_("run redis-cli --cluster check");
     const char *state, *slots_ok;
 
-    if (!is_cluster(s))
+    if (!s->is_cluster)
         return;
     state = SEND(s, "CLUSTER", "INFO")->str;
     slots_ok = strstr(state, "cluster_slots_ok:");
@@ -228,10 +209,11 @@ static void check_memory(struct server *s)
     const char *fix = N_("set maxmemory-policy noeviction, or use a separate server for locks");
     long long limit = info_number(s, "maxmemory:");
     long long used = info_number(s, "used_memory:");
+    enum pawl_severity severity = used * 10 > limit * 9 ? WARN : OK;
     long long evicted = info_number(s, "evicted_keys:");
-    char policy[VALUE_SIZE];
+    const char *policy = info_text(s, "maxmemory_policy:");
 
-    if (*info_text(s, "maxmemory_policy:", policy) == '\0')
+    if (*policy == '\0')
         pawli_report_unverified(s->report, "eviction", "maxmemory-policy");
     else if (strcmp(policy, "noeviction") == 0)
         REPORT(s, OK, "eviction", NULL, "maxmemory-policy noeviction");
@@ -242,14 +224,11 @@ static void check_memory(struct server *s)
         REPORT(s, WARN, "evicted", fix,
                N_("%s keys were evicted since startup, possibly including locks"),
                PAWLI_NUMBER(evicted));
-    if (limit > 0) {
-        enum pawl_severity severity = used * 10 > limit * 9 ? WARN : OK;
-
+    if (limit > 0)
         REPORT(s, used >= limit ? FAIL : severity, "memory",
                N_("raise maxmemory or delete data: no lock is granted at the limit"),
                N_("%s of %s MB used"), PAWLI_NUMBER(used / MEGABYTE),
                PAWLI_NUMBER(limit / MEGABYTE));
-    }
 }
 
 static void check_fsync(struct server *s)
@@ -278,9 +257,9 @@ static void check_persistence(struct server *s)
         REPORT(s, WARN, "loading", NULL, N_("the server is loading its data"));
     } else if (info_equals(s, "aof_enabled:", "1")) {
         REPORT(s, OK, "aof", NULL, N_("AOF is enabled"));
-        if (s->session.recovery.period_ms == 0)
+        if (s->session.recovery_period_ms == 0)
             check_fsync(s);
-    } else if (s->session.recovery.period_ms > 0) {
+    } else if (s->session.recovery_period_ms > 0) {
         REPORT(s, OK, "aof", NULL, N_("AOF is not needed: recovery_period covers a restart"));
     } else if (info_equals(s, "aof_enabled:", "0")) {
         REPORT(s, FAIL, "aof", N_("run CONFIG SET appendonly yes, and also set it in redis.conf"),
@@ -315,9 +294,9 @@ static void check_history(struct server *s)
 {
     long long flushes =
         info_number(s, "cmdstat_flushall:calls=") + info_number(s, "cmdstat_flushdb:calls=");
-    char uptime[VALUE_SIZE];
+    const char *uptime = info_text(s, "uptime_in_seconds:");
 
-    if (*info_text(s, "uptime_in_seconds:", uptime) != '\0' &&
+    if (s->session.recovery_period_ms == 0 && *uptime != '\0' &&
         parse_number(uptime) < RECENT_RESTART_S)
         REPORT(s, INFO, "uptime", NULL,
                N_("the server restarted %s s ago, which may have lost locks"), uptime);
@@ -341,7 +320,7 @@ static void check_latency_and_clock(struct server *s)
         max_us = elapsed_us > max_us ? elapsed_us : max_us;
     }
     if (time->elements != 2) {
-        pawli_session_fail(&s->session, time);
+        pawli_report_unverified(s->report, "clock", "TIME");
         return;
     }
     skew_ms =
@@ -407,7 +386,6 @@ static void check_recovery_marker(struct server *s)
     const struct pawli_tenure *tenure = &s->session.tenure;
     long long now_ms = parse_number(pawli_reply_at(SEND(s, "TIME"), 0)->str) * 1000;
     long long elapsed_ms = info_number(s, "uptime_in_seconds:") * 1000;
-    bool is_promoted = info_number(s, "second_repl_offset:") > 0;
     const redisReply *marker;
     char name[PAWL_NAME_MAX];
     long long wait_ms;
@@ -416,16 +394,16 @@ static void check_recovery_marker(struct server *s)
                             tenure->marker_tag > 0 ? tenure->marker_tag : 0, name);
     marker = SEND(s, "HMGET", name, "replid", "start", "wait");
     wait_ms = parse_number(pawli_reply_at(marker, 2)->str);
-    if (is_cluster(s) && is_promoted)
+    if (s->is_cluster && s->is_promoted)
         elapsed_ms = 0;
     if (!info_equals(s, "master_replid:", pawli_reply_at(marker, 0)->str))
-        wait_ms = s->session.recovery.period_ms + tenure->margin_ms -
+        wait_ms = s->session.recovery_period_ms + tenure->margin_ms -
                   (elapsed_ms < tenure->age_ms ? elapsed_ms : tenure->age_ms);
     else if (wait_ms > 0)
         wait_ms += strtoll(pawli_reply_at(marker, 1)->str, NULL, 10) / 1000 - now_ms;
     if (wait_ms >= 1000)
         REPORT(s, WARN, "recovering",
-               is_promoted ? NULL : N_("wait, or run pawl init if this is a new deployment"),
+               s->is_promoted ? NULL : N_("wait, or run pawl init if this is a new deployment"),
                N_("the server is new or may have lost data: it grants no locks for about %s s"),
                PAWLI_NUMBER(wait_ms / 1000));
 }
@@ -433,7 +411,7 @@ static void check_recovery_marker(struct server *s)
 /* From a primary's crash to the promotion. A cluster pings a node after half the timeout. */
 static long long failover_ms(struct server *s)
 {
-    if (is_cluster(s))
+    if (s->is_cluster)
         return parse_number(config_get(s, "cluster-node-timeout")) * 3 / 2 + ELECTION_MS;
     return (s->session.tenure.down_after_ms < NUMBER_MAX ? s->session.tenure.down_after_ms : 0) +
            ELECTION_MS;
@@ -445,7 +423,7 @@ static void check_node_timeout(struct server *s)
     long long outage_ms = failover_ms(s) + s->session.tenure.margin_ms;
     long long lease_ms = s->session.admin->options->lease_ms;
 
-    if (is_cluster(s) && info_number(s, "connected_slaves:") > 0 && outage_ms > lease_ms * 2 / 3)
+    if (s->is_cluster && s->n_replicas > 0 && outage_ms > lease_ms * 2 / 3)
         REPORT(s, WARN, "node-timeout", N_("set cluster-node-timeout to about 5000 on all nodes"),
                N_("a failover can take %s ms: holders with a lease of %s ms can lose their locks"),
                PAWLI_NUMBER(outage_ms), PAWLI_NUMBER(lease_ms));
@@ -453,9 +431,9 @@ static void check_node_timeout(struct server *s)
 
 static void check_recovery(struct server *s)
 {
-    long long stall_ms = s->session.recovery.period_ms + s->session.tenure.margin_ms;
+    long long stall_ms = s->session.recovery_period_ms + s->session.tenure.margin_ms;
 
-    if (s->session.recovery.period_ms == 0) {
+    if (s->session.recovery_period_ms == 0) {
         REPORT(
             s, INFO, "recovery", NULL,
             N_("recovery_period is off: locks are exclusive only while the server keeps its data"));
@@ -465,7 +443,7 @@ static void check_recovery(struct server *s)
                 N_("replica-read-only is off: this server keeps granting locks after a demotion"));
         return;
     }
-    if (s->info[0] == '\0') {
+    if (s->info_len == 0) {
         report_denied(s, "info", LOCKING);
         return;
     }
@@ -486,7 +464,7 @@ static void check_replica_acks(struct server *s)
 {
     const char *id = "replica-acks";
     long long acks = s->session.replica_acks;
-    long long connected = info_number(s, "connected_slaves:");
+    long long connected = s->n_replicas;
 
     if (acks == 0 && (connected == 0 || survives_partitions(s)))
         return;
@@ -494,7 +472,7 @@ static void check_replica_acks(struct server *s)
         REPORT(
             s, INFO, id, NULL,
             N_("replica_acks is off: an old primary can keep granting locks during a partition"));
-    else if (s->info[0] == '\0')
+    else if (s->info_len == 0)
         report_denied(s, "info", LOCKING);
     else if (is_denied(SEND(s, "WAIT", "0", "1")))
         report_denied(s, "wait", LOCKING);
@@ -502,7 +480,7 @@ static void check_replica_acks(struct server *s)
         REPORT(s, FAIL, id, N_("restore a replica, or lower replica_acks"),
                N_("replica_acks is %s with %s replicas: no lock is granted"), PAWLI_NUMBER(acks),
                PAWLI_NUMBER(connected));
-    else if (acks == connected && s->session.recovery.period_ms > 0)
+    else if (acks == connected && s->session.recovery_period_ms > 0)
         REPORT(
             s, OK, id, NULL,
             N_("replica_acks is %s: if there are no further replicas, locks stay exclusive also during a partition"),
@@ -514,34 +492,9 @@ static void check_replica_acks(struct server *s)
             PAWLI_NUMBER(acks > 0 ? acks : connected), PAWLI_NUMBER(connected));
 }
 
-static void on_topology_refreshed(struct pawli_refresh *refresh, int code, const char *detail)
-{
-    struct server *s = PAWLI_CONTAINER(refresh, struct server, refresh);
-
-    s->store->n_requests--;
-    if (code == 0)
-        s->store->topology->ops->diagnose(s->store->topology, s->report);
-    s->topology_job.finish(&s->topology_job, code, detail);
-}
-
-static void diagnose_topology(struct pawli_job *job, struct pawli_store *store)
-{
-    struct server *s = PAWLI_CONTAINER(job, struct server, topology_job);
-    struct pawli_topology *topology = pawli_redis_store_of(store)->topology;
-
-    s->store = pawli_redis_store_of(store);
-    s->store->n_requests++;
-    s->refresh = (struct pawli_refresh){ .done = on_topology_refreshed, .thorough = true };
-    if (topology->ops->refresh != NULL && !topology->config->is_cluster)
-        topology->ops->refresh(topology, &s->refresh);
-    else
-        on_topology_refreshed(&s->refresh, 0, NULL);
-}
-
 static void check_topology(struct server *s)
 {
-    s->topology_job.start = diagnose_topology;
-    s->session.error = s->session.admin->run(s->session.admin, &s->topology_job);
+    pawli_session_refresh(&s->session, s->report);
 }
 
 /* Tries the commands that the connection handshake has not already verified. */
@@ -586,13 +539,13 @@ static void check_permissions(struct server *s)
 
 static void check_server(struct server *s)
 {
-    /* Problems that stop all grants come first. */
+    /* The gravest problems come first. The latency samples give all sentinels time to reply. */
     static void (*const checks[])(struct server *) = {
-        check_writes,       check_version,      check_replication,
-        check_cluster,      check_memory,       check_persistence,
-        check_clients,      check_history,      check_latency_and_clock,
-        check_slow_scripts, check_permissions,  check_recovery,
-        check_replica_acks, check_node_timeout, check_topology,
+        check_writes,   check_version,           check_replication,
+        check_cluster,  check_latency_and_clock, check_topology,
+        check_memory,   check_persistence,       check_clients,
+        check_history,  check_slow_scripts,      check_permissions,
+        check_recovery, check_replica_acks,      check_node_timeout,
     };
     const redisReply *info = SEND(s, "INFO", "ALL");
 
@@ -604,6 +557,13 @@ static void check_server(struct server *s)
         s->report->out_of_memory = true;
         return;
     }
+    s->info_len = strlen(s->info);
+    for (char *end = s->info; (end = strpbrk(end, "\r\n")) != NULL; end++)
+        *end = '\0';
+    s->is_redis_6 = info_number(s, "redis_version:") == 6;
+    s->is_cluster = info_number(s, "cluster_enabled:") == 1;
+    s->is_promoted = info_number(s, "second_repl_offset:") > 0;
+    s->n_replicas = info_number(s, "connected_slaves:");
     for (size_t i = 0; i < sizeof checks / sizeof checks[0] && s->session.error == 0; i++)
         checks[i](s);
     free(s->info);
@@ -612,16 +572,14 @@ static void check_server(struct server *s)
 int pawli_redis_diagnose(struct pawli_admin *admin, struct pawli_report *report)
 {
     const char *prefix = admin->options->prefix == NULL ? "" : admin->options->prefix;
-    struct server s = { .report = report };
+    struct server s = { .session.admin = admin, .report = report };
     bool checked_any = false;
     int error = 0;
 
     (void)snprintf(s.probe_key, sizeof s.probe_key, "%s{pawl-doctor}", prefix);
     (void)snprintf(s.probe_channel, sizeof s.probe_channel, "%s" PAWLI_CHANNEL_STEM "doctor",
                    prefix);
-    for (size_t i = 0;
-         error != PAWL_ECLOSED && error != PAWL_ENOMEM && pawli_session_open(&s.session, admin, i);
-         i++) {
+    while (error != PAWL_ECLOSED && error != PAWL_ENOMEM && pawli_session_next(&s.session)) {
         size_t n_before = report->result.n_findings;
 
         check_server(&s);
@@ -630,7 +588,7 @@ int pawli_redis_diagnose(struct pawli_admin *admin, struct pawli_report *report)
         if (error != 0)
             REPORT(&s, FAIL, pawl_result_name(error), NULL, N_("cannot check the server: %s"),
                    admin->detail);
-        pawli_session_close(&s.session);
     }
+    pawli_session_close(&s.session);
     return checked_any ? 0 : error;
 }

@@ -4,10 +4,8 @@
 #include <string.h>
 
 #include "backend/redis/admin/admin.h"
-#include "backend/redis/admin/session.h"
 
 #define PAGE_KEYS 1000
-#define PAGE_KEYS_TEXT "1000"
 
 static char *build_glob(const char *prefix, const char *pattern)
 {
@@ -40,7 +38,7 @@ static int scan_primary(struct pawli_session *session, struct pawli_scan *scan, 
             scan->truncated = true;
             break;
         }
-        reply = PAWLI_SEND(session, "SCAN", cursor, "MATCH", glob, "COUNT", PAGE_KEYS_TEXT,
+        reply = PAWLI_SEND(session, "SCAN", cursor, "MATCH", glob, "COUNT", PAWLI_NUMBER(PAGE_KEYS),
                            type_option, "hash");
         keys = pawli_reply_at(reply, 1);
         if (keys->type != REDIS_REPLY_ARRAY) {
@@ -64,18 +62,13 @@ int pawli_redis_list(struct pawli_admin *admin, struct pawli_scan *scan)
 {
     const char *prefix = admin->options->prefix == NULL ? "" : admin->options->prefix;
     char *glob = build_glob(prefix, scan->pattern);
-    struct pawli_session session;
+    struct pawli_session session = { .admin = admin };
     size_t n_scanned = 0;
-    unsigned generation = 0;
     int rc = glob == NULL ? PAWL_ENOMEM : 0;
 
-    for (size_t i = 0; rc == 0 && pawli_session_open(&session, admin, i); i++) {
-        if (i == 0)
-            generation = session.generation;
-        session.generation = generation; /* Fail rather than skip a shard. */
+    while (rc == 0 && pawli_session_next(&session))
         rc = scan_primary(&session, scan, glob, strlen(prefix), &n_scanned);
-        pawli_session_close(&session);
-    }
+    pawli_session_close(&session);
     free(glob);
     return rc;
 }

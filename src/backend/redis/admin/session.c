@@ -1,22 +1,10 @@
-#include "backend/redis/admin/session.h"
-
+/* See struct pawli_session. */
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 
-#include "backend/redis/conn/connection.h"
-#include "backend/redis/conn/errors.h"
-#include "backend/redis/lock/store.h"
+#include "backend/redis/admin/admin.h"
 #include "util/printable.h"
-
-struct command {
-    struct pawli_job job;
-    struct pawli_request request;
-    struct pawli_refresh refresh;
-    struct pawli_session *session;
-    struct pawli_redis_store *store;
-    struct pawli_node *node;
-    const redisReply *reply;
-};
 
 static char empty_string[1];
 static const redisReply nil_reply = { .type = REDIS_REPLY_NIL, .str = empty_string };
@@ -26,141 +14,155 @@ const redisReply *pawli_reply_at(const redisReply *reply, size_t index)
     return index < reply->elements ? reply->element[index] : &nil_reply;
 }
 
-/* The connection reuses a reply's memory as soon as the completion returns. */
-static redisReply *copy_reply(struct pawli_arena *arena, const redisReply *from)
+static void free_reply(redisReply *reply)
+{
+    for (size_t i = 0; reply != NULL && i < reply->elements; i++)
+        free_reply(reply->element[i]);
+    free(reply);
+}
+
+/* The connection frees a reply as soon as the completion returns. Fails only without memory. */
+static bool copy_reply(const redisReply *from, redisReply **ret_copy)
 {
     size_t len = from->str == NULL ? 0 : from->len;
-    redisReply *to =
-        pawli_arena_alloc(arena, sizeof *to + from->elements * sizeof *to->element + len + 1);
+    redisReply *to = calloc(1, sizeof *to + from->elements * sizeof *to->element + len + 1);
 
+    *ret_copy = to;
     if (to == NULL)
-        return NULL;
+        return false;
     *to = *from;
     to->element = (redisReply **)(to + 1);
     to->str = memcpy(to->element + to->elements, len > 0 ? from->str : "", len);
-    to->str[len] = '\0';
     for (size_t i = 0; i < to->elements; i++)
-        if ((to->element[i] = copy_reply(arena, from->element[i])) == NULL)
-            return NULL;
-    return to;
+        if (!copy_reply(from->element[i], &to->element[i]))
+            return false;
+    return true;
 }
 
-/* Repeated after each reply, because the node may not have been connected before. */
-static void describe_node(struct pawli_session *session, struct pawli_node *node)
-{
-    const struct pawli_endpoint *endpoint = &pawli_node_conn(node)->dialer.endpoint;
+/* ---- On the event loop ---- */
 
-    (void)snprintf(session->address, sizeof session->address,
-                   pawli_endpoint_is_unix(endpoint) ? "%s" : "%s:%u",
-                   pawli_dialer_host(&pawli_node_conn(node)->dialer), endpoint->port);
-    session->replica_acks = pawli_node_replica_acks(node);
-    session->tenure = *pawli_node_tenure(node);
+static struct pawli_session *begin_job(struct pawli_job *job, struct pawli_store *store)
+{
+    struct pawli_session *session = PAWLI_CONTAINER(job, struct pawli_session, job);
+
+    session->store = pawli_redis_store_of(store);
+    session->store->n_requests++;
+    return session;
 }
 
-static void on_reply(struct pawli_request *request)
+static void end_job(struct pawli_session *session, int code, const char *detail)
 {
-    struct command *command = PAWLI_CONTAINER(request, struct command, request);
-    int rc = request->reply.code;
+    struct pawli_topology *topology = session->store->topology;
+    struct pawli_node *node =
+        code == 0 ? topology->ops->primary(topology, session->n_visited - 1) : NULL;
 
-    command->store->n_requests--;
-    if (rc == 0) {
-        describe_node(command->session, command->node);
-        command->session->recovery = command->store->recovery;
-        command->reply = copy_reply(&command->session->reply_memory, request->reply.raw);
-        rc = command->reply == NULL ? PAWL_ENOMEM : 0;
+    if (node != NULL) {
+        const struct pawli_dialer *dialer = &pawli_node_conn(node)->dialer;
+        struct pawli_key key = { .slot = session->first_slot };
+
+        while (key.slot < PAWLI_SLOTS - 1 && topology->ops->node_for_key(topology, &key) != node)
+            key.slot++;
+        session->first_slot = key.slot;
+        (void)snprintf(session->address, sizeof session->address,
+                       pawli_endpoint_is_unix(&dialer->endpoint) ? "%s" : "%s:%u",
+                       pawli_dialer_host(dialer), dialer->endpoint.port);
+        session->replica_acks = pawli_node_replica_acks(node);
+        session->recovery_period_ms = session->store->recovery.period_ms;
+        session->tenure = *pawli_node_tenure(node);
     }
-    command->job.finish(&command->job, rc, request->reply.detail);
+    session->store->n_requests--;
+    session->job.finish(&session->job, code, detail);
 }
 
-static struct pawli_node *find_primary(struct pawli_store *store, size_t index)
+static void on_reply(struct pawli_request *req)
 {
-    struct pawli_topology *topology = pawli_redis_store_of(store)->topology;
+    struct pawli_session *session = PAWLI_CONTAINER(req, struct pawli_session, request);
 
-    return topology->ops->primary(topology, index);
+    if (req->op != PAWLI_OP_COMMAND)
+        pawli_redis_request_done(session->store, req);
+    else if (req->reply.code == 0 && !copy_reply(req->reply.raw, &session->reply))
+        req->reply.code = PAWL_ENOMEM;
+    end_job(session, req->reply.code, req->reply.detail);
 }
 
-static void submit_command(struct pawli_job *job, struct pawli_store *store)
+static void start_request(struct pawli_job *job, struct pawli_store *store)
 {
-    struct command *command = PAWLI_CONTAINER(job, struct command, job);
-    struct pawli_node *node = find_primary(store, command->session->primary);
+    struct pawli_session *session = begin_job(job, store);
+    struct pawli_topology *topology = session->store->topology;
+    struct pawli_request *req = &session->request;
 
-    if (node == NULL ||
-        pawli_redis_store_of(store)->topology->generation != command->session->generation) {
-        job->finish(job, PAWL_ENOTREADY, "the set of primaries has changed");
-        return;
-    }
-    command->store = pawli_redis_store_of(store);
-    command->store->n_requests++;
-    command->node = node;
-    pawli_node_submit(node, &command->request);
-}
-
-static void read_address(struct pawli_job *job, struct pawli_store *store)
-{
-    struct pawli_session *session = PAWLI_CONTAINER(job, struct command, job)->session;
-    struct pawli_node *node = find_primary(store, session->primary);
-
-    session->generation = pawli_redis_store_of(store)->topology->generation;
-    if (node != NULL)
-        describe_node(session, node);
-    job->finish(job, 0, NULL);
+    req->done = on_reply;
+    if (topology->generation != session->generation)
+        end_job(session, PAWL_ENOTREADY, "the set of primaries has changed");
+    else if (req->op == PAWLI_OP_COMMAND)
+        pawli_node_submit(topology->ops->primary(topology, session->n_visited - 1), req);
+    else
+        pawli_redis_send(session->store, req);
 }
 
 static void on_refreshed(struct pawli_refresh *refresh, int code, const char *detail)
 {
-    struct command *command = PAWLI_CONTAINER(refresh, struct command, refresh);
+    struct pawli_session *session = PAWLI_CONTAINER(refresh, struct pawli_session, refresh);
+    struct pawli_topology *topology = session->store->topology;
 
-    command->store->n_requests--;
-    if (code < 0)
-        command->job.finish(&command->job, code, detail);
+    if (session->n_visited == 1)
+        session->generation = topology->generation;
+    if (code == 0 && session->report != NULL)
+        topology->ops->diagnose(topology, session->report);
+    end_job(session, code, detail);
+}
+
+static void start_refresh(struct pawli_job *job, struct pawli_store *store)
+{
+    struct pawli_session *session = begin_job(job, store);
+    struct pawli_topology *topology = session->store->topology;
+
+    if (session->n_visited == 1 && topology->ops->refresh != NULL)
+        topology->ops->refresh(topology, &session->refresh);
     else
-        read_address(&command->job, &command->store->base);
+        on_refreshed(&session->refresh, 0, NULL);
 }
 
-static void find_server(struct pawli_job *job, struct pawli_store *store)
-{
-    struct command *command = PAWLI_CONTAINER(job, struct command, job);
-    struct pawli_topology *topology = pawli_redis_store_of(store)->topology;
+/* ---- On the caller's thread ---- */
 
-    if (command->session->primary > 0 || topology->ops->refresh == NULL) {
-        read_address(job, store);
-        return;
-    }
-    command->store = pawli_redis_store_of(store);
-    command->store->n_requests++;
-    command->refresh.done = on_refreshed;
-    topology->ops->refresh(topology, &command->refresh);
+void pawli_session_refresh(struct pawli_session *session, struct pawli_report *report)
+{
+    session->report = report;
+    session->refresh = (struct pawli_refresh){ .done = on_refreshed, .thorough = report != NULL };
+    session->job.start = start_refresh;
+    session->error = session->admin->run(session->admin, &session->job);
 }
 
-bool pawli_session_open(struct pawli_session *session, struct pawli_admin *admin, size_t primary)
+bool pawli_session_next(struct pawli_session *session)
 {
-    struct command command = { .job.start = find_server, .session = session };
-
-    *session = (struct pawli_session){ .admin = admin, .primary = primary };
-    pawli_arena_init(&session->reply_memory, PAWLI_REPLY_MEMORY_MAX);
-    session->error = admin->run(admin, &command.job);
+    session->n_visited++;
+    session->address[0] = '\0';
+    session->first_slot = 0;
+    pawli_session_refresh(session, NULL);
     return session->error != 0 || session->address[0] != '\0';
 }
 
 void pawli_session_close(struct pawli_session *session)
 {
-    pawli_arena_destroy(&session->reply_memory);
+    free_reply(session->reply);
+}
+
+void pawli_session_request(struct pawli_session *session)
+{
+    session->job.start = start_request;
+    if (session->error == 0)
+        session->error = session->admin->run(session->admin, &session->job);
 }
 
 const redisReply *pawli_session_send(struct pawli_session *session, const char *const *argv)
 {
-    struct command command = {
-        .job.start = submit_command,
-        .request = { .op = PAWLI_OP_COMMAND, .command.argv = argv, .done = on_reply },
-        .session = session,
-    };
-
-    while (argv[command.request.command.argc] != NULL)
-        command.request.command.argc++;
-    pawli_arena_reset(&session->reply_memory);
-    if (session->error == 0)
-        session->error = session->admin->run(session->admin, &command.job);
-    return session->error == 0 ? command.reply : &nil_reply;
+    session->request = (struct pawli_request){ .op = PAWLI_OP_COMMAND, .command.argv = argv };
+    while (argv[session->request.command.argc] != NULL)
+        session->request.command.argc++;
+    free_reply(session->reply);
+    session->reply = NULL;
+    pawli_session_request(session);
+    return session->error == 0 ? session->reply : &nil_reply;
 }
 
 void pawli_session_fail(struct pawli_session *session, const redisReply *reply)
