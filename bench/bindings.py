@@ -2,12 +2,8 @@
 
 Rates are acquire-release pairs per second on a private Redis over loopback TCP. The candidates take
 turns, and the first round is a warm-up. The .NET peers are restored from NuGet.
-
-A sample ends when its last waiter has been served. On a hot lock, short samples therefore
-understate the rate of a library that polls.
 """
 import argparse
-import json
 import os
 import re
 import statistics
@@ -22,6 +18,7 @@ os.environ["PAWL_LIBRARY"] = f"{BUILD}/lib/libpawl.so.0"
 
 import dotnet_sdk  # noqa: E402
 import python_peers  # noqa: E402
+import results  # noqa: E402
 from peer_drivers import cpu_s  # noqa: E402
 from report import table  # noqa: E402
 from stores.redis import RedisServer  # noqa: E402
@@ -32,7 +29,7 @@ DOTNET_WORKLOADS = {  # name: title, (callers, locks, work in ms), columns of re
     "one": ("One caller", (1, 1, 0), ["grants_s"]),
     "many": ("64 callers, 64 locks", (64, 64, 0),
              ["grants_s", "server_us", "client_us", "reads", "allocated"]),
-    "hot": ("Hot lock, 16 callers", (16, 1, 0), ["grants_s"]),
+    "hot": ("Hot lock, 16 callers", (16, 1, 0), ["grants_s", "max_wait_ms"]),
     "work": ("Hot lock, 1 ms critical section", (16, 1, 1), ["grants_s", "max_wait_ms"]),
     "duplicates": ("20 duplicates of 20 ms", (20, 1, 20), ["total_ms"]),
 }
@@ -56,8 +53,10 @@ class DotnetDriver(subprocess.Popen):
     def sample(self, library, workload, seconds):
         """CPU time and allocations are per grant."""
         reads, server_s, client_s = self.server_reads(), cpu_s(self.server), cpu_s(self)
-        grants, took_s, wait_ms, allocated = self.request("run", library, *workload, seconds)
-        return {"grants_s": grants / took_s, "total_ms": took_s * 1000, "max_wait_ms": wait_ms,
+        grants, grants_in_time, took_s, wait_ms, allocated = self.request(
+            "run", library, *workload, seconds)
+        return {"grants_s": grants_in_time / seconds if seconds else grants / took_s,
+                "total_ms": took_s * 1000, "max_wait_ms": wait_ms,
                 "server_us": (cpu_s(self.server) - server_s) * 1e6 / grants,
                 "client_us": (cpu_s(self) - client_s) * 1e6 / grants,
                 "reads": (self.server_reads() - reads) * 100 / grants,
@@ -121,21 +120,23 @@ def main():
     parser.add_argument("--seconds", type=float, default=2, help="length of one measurement")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--no-build", action="store_true", help="use the existing .NET driver")
-    parser.add_argument("--save", action="store_true", help="write results/dotnet.json and python.json")
+    parser.add_argument("--save", action="store_true",
+                        help="write results/dotnet.json and python.json")
     args = parser.parse_args()
     if unknown := set(args.parts) - set(known):
         parser.error(f"unknown part {', '.join(unknown)}; choose from {', '.join(known)}")
-    parts, results = args.parts or known, {}
+    parts, groups = args.parts or known, {}
+    if args.save and parts != ["python"] and set(DOTNET_WORKLOADS) - set(parts):
+        parser.error(f"--save needs all of {', '.join(DOTNET_WORKLOADS)}, or only python")
     with RedisServer(tcp=True) as server:
         if dotnet_parts := [part for part in parts if part != "python"]:
-            results["dotnet"] = compare_dotnet(server, dotnet_parts, args)
+            groups["dotnet"] = compare_dotnet(server, dotnet_parts, args)
         if "python" in parts:
-            results["python"] = python_peers.compare(f"redis://127.0.0.1:{server.port}",
-                                                     args.seconds, args.rounds)
+            groups["python"] = python_peers.compare(f"redis://127.0.0.1:{server.port}",
+                                                    args.seconds, args.rounds)
     if args.save:
-        for group, workloads in results.items():
-            Path(ROOT, f"bench/results/{group}.json").write_text(
-                json.dumps({"workloads": workloads}) + "\n")
+        for group, workloads in groups.items():
+            results.save(group, workloads, seconds=args.seconds, repeats=args.rounds)
 
 
 if __name__ == "__main__":

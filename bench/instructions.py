@@ -4,7 +4,6 @@ The count covers parsing and running the commands that the library sends. Unlike
 depend on the load of the machine.
 """
 import argparse
-import json
 import re
 import signal
 import subprocess
@@ -16,6 +15,7 @@ HERE = Path(__file__).resolve().parent
 sys.path[:0] = [str(HERE / "lib"), str(HERE.parent / "tests/lib"), str(HERE.parent / "tools")]
 
 import embed  # noqa: E402
+import results  # noqa: E402
 from cases import BUILD, await_true  # noqa: E402
 from peer_drivers import Driver  # noqa: E402
 from stores.redis import RedisServer  # noqa: E402
@@ -108,8 +108,7 @@ def main():
             counts[name] = [{"instructions_k": round(count / 1000, 1)}]
             print(f"{name:44}{count / 1000:6.1f} thousand", flush=True)
     if options.save:
-        results = {"workloads": {"Operation": counts}}
-        (HERE / "results/instructions.json").write_text(json.dumps(results) + "\n")
+        results.save("instructions", {"Operation": counts})
 
 
 if __name__ == "__main__":

@@ -1,13 +1,10 @@
 """Compares pawl with other lock libraries on private servers. Run it on an idle machine.
 
-Each group yields (workload, {candidate: [sample, ...]}), which is saved to GROUP.json at once.
+Each group yields (workload, {candidate: [sample, ...]}), and is saved when it has finished.
 """
 import argparse
 import contextlib
-import datetime
 import itertools
-import json
-import os
 import socket
 import subprocess
 import sys
@@ -19,9 +16,10 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 sys.path[:0] = [str(HERE / "lib"), str(HERE.parent / "tests/lib")]
 
+import results  # noqa: E402
 from actor import Actor  # noqa: E402
 from cases import BUILD, await_true  # noqa: E402
-from peer_drivers import Driver, DriverError, cpu_s  # noqa: E402
+from peer_drivers import DRIVER_OF, DRIVERS, Driver, DriverError, cpu_s  # noqa: E402
 from stores.base import Member, free_port  # noqa: E402
 from stores.cluster import Cluster  # noqa: E402
 from stores.etcd import Etcd  # noqa: E402
@@ -114,8 +112,11 @@ class Run(contextlib.ExitStack):
     def candidate(self, library, store, url=None):
         return Candidate(library, url or store.url, store, self.enter_context(Driver(library)))
 
+    def selected(self, *libraries):
+        return [library for library in libraries if DRIVER_OF[library] not in self.options.without]
+
     def candidates(self, store, *libraries):
-        return {library: self.candidate(library, store) for library in libraries}
+        return {library: self.candidate(library, store) for library in self.selected(*libraries)}
 
     def compare(self, load, candidates):
         for candidate in candidates.values():
@@ -132,14 +133,19 @@ def redis(run):
     store = run.start(Redis())
     peers = run.candidates(store, "pawl", "pawl-async", "redisson", "redsync", "redislock",
                            "rueidislock", "redis-semaphore")
-    peers["redisson-fair"] = peers["redisson"]._replace(library="redisson-fair")
-    for load in (MANY_CALLERS, HOT, READ_WRITE, SEMAPHORE, ONE_CALLER) * 2:
-        for name in ("redisson-fair", "redisson"):
-            peers[name].sample(load, run.options.warmup / 20)
-    peers["redis-semaphore"].sample(MANY_CALLERS, run.options.warmup / 20)
+    if "redisson" in peers:
+        peers["redisson-fair"] = peers["redisson"]._replace(library="redisson-fair")
+        for load in (MANY_CALLERS, HOT, READ_WRITE, SEMAPHORE, ONE_CALLER) * 2:
+            for name in ("redisson-fair", "redisson"):
+                peers[name].sample(load, run.options.warmup / 20)
+    if "redis-semaphore" in peers:
+        peers["redis-semaphore"].sample(MANY_CALLERS, run.options.warmup / 20)
     for load in (READ_WRITE, SEMAPHORE):
-        yield run.compare(load, {name: peers[name] for name in ("pawl", "pawl-async", "redisson")})
-    uncontended = peers | {"rueidislock": run.candidate("rueidislock-noloop", store)}
+        yield run.compare(load, {name: peers[name]
+                                 for name in run.selected("pawl", "pawl-async", "redisson")})
+    uncontended = dict(peers)
+    if "rueidislock" in peers:
+        uncontended["rueidislock"] = run.candidate("rueidislock-noloop", store)
     for load in (ONE_CALLER, MANY_CALLERS):
         yield run.compare(load, uncontended)
     for load in (HOT, HOT_LOCAL):
@@ -169,7 +175,8 @@ def compare_with_curator(run, loads):
     peers = run.candidates(run.start(ZooKeeper(tick_ms=2000)), "pawl", "curator")
     for load in loads[:2]:
         peers["pawl"].sample(load, run.options.warmup / 40)  # for the JVM of the server
-        peers["curator"].sample(load, run.options.warmup / 6)
+        if "curator" in peers:
+            peers["curator"].sample(load, run.options.warmup / 6)
     for load in loads:
         yield run.compare(load, peers)
 
@@ -270,11 +277,12 @@ def lose_lock(library):
 def failover(run):
     with ThreadPoolExecutor(3) as pool:
         yield "Lost write", {library: list(pool.map(lose_lock, [library] * run.options.repeats))
-                             for library in ("pawl", "redisson")}
+                             for library in run.selected("pawl", "redisson")}
 
 
 def hold_locks(run, new_store, count, *libraries):
     """The libraries hold their locks at the same time, each on its own server."""
+    libraries = run.selected(*libraries)
     peers = [run.candidate(library, run.start(new_store())) for library in libraries]
     with ThreadPoolExecutor(len(peers)) as pool:
         list(pool.map(lambda peer: peer.request("hold", count), peers))
@@ -302,6 +310,7 @@ def held(run):
 GROUPS = {group.__name__: group
           for group in (redis, etcd, etcd_semaphore, zookeeper, zookeeper_semaphore, overload,
                         topologies, redlock, failover, held)}
+GROUPS_OF_FIXED_LENGTH = ("overload", "failover", "held")
 
 
 def main():
@@ -312,20 +321,20 @@ def main():
     parser.add_argument("--warmup", type=float, default=60,
                         help="seconds for Redisson; Curator gets a third")
     parser.add_argument("--locks", type=int, default=10000, help="held locks on Redis")
-    parser.add_argument("--output", type=Path, default=HERE / "results")
+    parser.add_argument("--without", action="append", default=[], metavar="DRIVER",
+                        choices=[name for name in DRIVERS if name != "pawl"],
+                        help="leave out a driver that cannot be built: %(choices)s")
     options = parser.parse_args()
     if unknown := set(options.groups) - set(GROUPS):
         parser.error(f"unknown group {', '.join(unknown)}; choose from {', '.join(GROUPS)}")
-    options.output.mkdir(exist_ok=True)
+    sampling = {"seconds": options.seconds, "repeats": options.repeats, "warmup": options.warmup}
     for group in options.groups or GROUPS:
-        results = {"date": str(datetime.date.today()), "cores": os.cpu_count(),
-                   "seconds": options.seconds, "repeats": options.repeats,
-                   "warmup": options.warmup, "workloads": {}}
+        workloads = {}
         with Run(options) as run:
             for workload, samples in GROUPS[group](run):
-                results["workloads"][workload] = samples
-                (options.output / f"{group}.json").write_text(json.dumps(results) + "\n")
+                workloads[workload] = samples
                 print(f"{time.strftime('%T')} {group}: {workload}", flush=True)
+        results.save(group, workloads, **({} if group in GROUPS_OF_FIXED_LENGTH else sampling))
 
 
 if __name__ == "__main__":

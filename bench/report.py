@@ -1,11 +1,15 @@
-"""Writes docs/benchmarks.md and its charts from benchmarks.md.in and the saved results."""
-import json
+"""Writes docs/benchmarks.md and its chart from benchmarks.md.in and the saved results."""
+import sys
 from html import escape
 from pathlib import Path
 from statistics import median
 from string import Template
 
 HERE = Path(__file__).resolve().parent
+sys.path.insert(0, str(HERE / "lib"))
+
+import results  # noqa: E402
+
 DOCS = HERE.parent / "docs"
 COLUMNS = {
     "grants_s": "Grants/s", "handoffs_s": "Handoffs/s", "max_wait_ms": "Longest wait, ms",
@@ -17,19 +21,35 @@ COLUMNS = {
     "reads": "Server reads per 100 grants", "allocated": "Bytes allocated",
     "total_ms": "Until the last ends, ms", "instructions_k": "Instructions, thousands",
 }
-HOT = "Hot lock, 4 clients x 4 callers"
-CHARTS = {  # file name: panels as (group, workload, column)
-    "benchmark": [("redis", "One caller", "grants_s"),
-                  ("redis", "64 callers, 64 locks", "grants_s"),
-                  ("redis", HOT, "grants_s"), ("redis", HOT, "handoffs_s")],
-    "benchmark-modes": [("redis", "Read-write lock, 10% writes", "grants_s"),
-                        ("redis", "Semaphore, 4 permits", "grants_s")],
+GROUPS = {
+    "dotnet": ".NET", "python": "Python", "redis": "Redis", "instructions": "Instructions",
+    "topologies": "Sentinel and Cluster", "failover": "Failover", "redlock": "Redlock",
+    "etcd": "etcd", "etcd_semaphore": "etcd", "zookeeper": "ZooKeeper",
+    "zookeeper_semaphore": "ZooKeeper", "overload": "Overload", "held": "Held locks",
 }
-PANEL_WIDTH, LABEL_WIDTH, BAR_WIDTH, ROW_HEIGHT = 440, 130, 240, 22
+LOSS_COLUMNS = {  # heading: the columns of which a workload has at most one
+    "Grants/s": ["grants_s"], "Longest wait": ["max_wait_ms", "total_ms"],
+    "Client CPU": ["client_us", "client_ms"], "Server CPU": ["server_us", "server_ms"],
+}
+TIE = 1.05
+HOT = "Hot lock, 1 ms critical section"
+PANELS = [  # workload of the group "dotnet", column, subtitle
+    ("One caller", "grants_s", "Grants per second; more is better"),
+    ("64 callers, 64 locks", "grants_s", "Grants per second; more is better"),
+    (HOT, "grants_s", "Grants per second, 16 callers; more is better"),
+    (HOT, "max_wait_ms", "Longest wait in ms, 16 callers; less is better"),
+]
+PANEL_WIDTH, PANEL_HEIGHT, LABEL_WIDTH, BAR_WIDTH, ROW_HEIGHT = 420, 156, 130, 220, 22
 
 
 def values_of(samples, column):
     return [sample[column] for sample in samples if column in sample]
+
+
+def figure(samples, column):
+    """Combine the samples into one number, or None if they lack the column."""
+    combine = {"lost": max, "max_wait_ms": max}.get(column, median)
+    return combine(values) if (values := values_of(samples, column)) else None
 
 
 def cell(samples, column):
@@ -43,53 +63,112 @@ def cell(samples, column):
         return f"{median(values):.1f}"
     if column in ("grants_s", "renewal_ms") and len(values) > 1:
         return f"{median(values):,.0f} ({min(values):,.0f} to {max(values):,.0f})"
-    combine = {"lost": max, "max_wait_ms": max}.get(column, median)
-    return f"{combine(values):,.0f}"
+    return f"{figure(samples, column):,.0f}"
+
+
+def markdown(rows):
+    return "\n".join(f"| {' | '.join(row)} |" for row in rows)
 
 
 def table(workload, candidates):
     columns = [c for c in COLUMNS if any(values_of(s, c) for s in candidates.values())]
     rows = [[workload, *map(COLUMNS.get, columns)], ["---"] + ["--:"] * len(columns)]
     rows += [[name, *(cell(samples, c) for c in columns)] for name, samples in candidates.items()]
-    return "\n".join(f"| {' | '.join(row)} |" for row in rows)
+    return markdown(rows)
 
 
-def panel(title, candidates, column):
-    bars = sorted(((median(values), name) for name, samples in candidates.items()
-                   if (values := values_of(samples, column))), reverse=True)
+def caption(run):
+    text = f"Commit {run['commit']}, {run['date']}, {run['cores']} cores"
+    if "seconds" in run:
+        text += f", {run['repeats']} samples of {run['seconds']:g} s"
+    return text
+
+
+def tables(run):
+    return "\n\n".join([f"*{caption(run)}.*", *(table(*item) for item in run["workloads"].items())])
+
+
+def loss(candidates, column):
+    """Return pawl's figure as a multiple of the best peer's, or "" unless that peer is better."""
+    figures = {name: figure(samples, column) for name, samples in candidates.items()}
+    peers = [(value, name) for name, value in figures.items()
+             if value and not name.startswith("pawl")]
+    if not peers or not figures.get("pawl"):
+        return ""
+    best, name = max(peers) if column == "grants_s" else min(peers)
+    ratio = figures["pawl"] / best
+    is_behind = ratio < 1 / TIE if column == "grants_s" else ratio > TIE
+    return f"{ratio:.2f} × {name}" if is_behind else ""
+
+
+def losses(runs):
+    """Return a table of the workloads of (group, run) pairs in which a peer beats pawl."""
+    rows = [["Section", "Workload", *LOSS_COLUMNS], ["---"] * (2 + len(LOSS_COLUMNS))]
+    for group, run in runs:
+        for workload, candidates in run["workloads"].items():
+            cells = ["".join(loss(candidates, column) for column in columns)
+                     for columns in LOSS_COLUMNS.values()]
+            if any(cells):
+                rows.append([GROUPS[group], workload, *cells])
+    return markdown(rows)
+
+
+def only(run, peers):
+    """Reduce a run to the workloads of these peers, with pawl's rows for comparison."""
+    return run | {"workloads": {
+        workload: {name: samples for name, samples in candidates.items()
+                   if name in peers or name.startswith("pawl")}
+        for workload, candidates in run["workloads"].items() if peers & set(candidates)}}
+
+
+def earlier_section(runs):
+    if not runs:
+        return "There are none: the results above include every peer."
+    return "\n\n".join(["The rows that pawl lost in these runs:", losses(runs),
+                        *(f"### {GROUPS[group]} at {run['commit']}\n\n{tables(run)}"
+                          for group, run in runs)])
+
+
+def panel(title, subtitle, figures):
     yield f'<text x="16" y="24" font-weight="bold">{escape(title)}</text>'
-    for row, (value, name) in enumerate(bars):
-        y, width = 48 + row * ROW_HEIGHT, round(BAR_WIDTH * value / bars[0][0])
-        color = "#0969da" if name.startswith("pawl") else "#afb8c1"
+    yield f'<text x="16" y="42" fill="#57606a">{escape(subtitle)}</text>'
+    for row, (name, value) in enumerate(figures.items()):
+        y, width = 68 + row * ROW_HEIGHT, max(round(BAR_WIDTH * value / max(figures.values())), 1)
+        color = "#0969da" if name == "pawl" else "#afb8c1"
         yield (f'<text x="{LABEL_WIDTH - 8}" y="{y}" text-anchor="end">{escape(name)}</text>'
                f'<rect x="{LABEL_WIDTH}" y="{y - 12}" width="{width}" height="16" fill="{color}"/>'
                f'<text x="{LABEL_WIDTH + width + 6}" y="{y}">{value:,.0f}</text>')
 
 
-def chart(results, panels):
-    """Return an SVG image with two bar charts per row."""
-    drawn = [list(panel(f"{workload}: {COLUMNS[column].lower()}",
-                        results[group]["workloads"][workload], column))
-             for group, workload, column in panels]
-    height = (max(map(len, drawn)) + 1) * ROW_HEIGHT
+def chart(run):
+    """Return an SVG image of the .NET run, with two bar charts per row."""
+    height = len(PANELS) // 2 * PANEL_HEIGHT + ROW_HEIGHT
     lines = [f'<svg xmlns="http://www.w3.org/2000/svg" width="{2 * PANEL_WIDTH}" '
-             f'height="{(len(drawn) + 1) // 2 * height}" font-family="sans-serif" font-size="13">',
+             f'height="{height}" font-family="sans-serif" font-size="13">',
              '<rect width="100%" height="100%" fill="white"/>']
-    for i, shapes in enumerate(drawn):
-        lines += [f'<g transform="translate({i % 2 * PANEL_WIDTH} {i // 2 * height})">',
-                  *shapes, "</g>"]
+    for i, (workload, column, subtitle) in enumerate(PANELS):
+        figures = {name: figure(samples, column)
+                   for name, samples in run["workloads"][workload].items()}
+        lines += [f'<g transform="translate({i % 2 * PANEL_WIDTH} {i // 2 * PANEL_HEIGHT})">',
+                  *panel(workload, subtitle, figures), "</g>"]
+    lines.append(f'<text x="16" y="{height - 10}" font-size="11" fill="#57606a">'
+                 f".NET and one Redis on the same machine. {caption(run)}.</text>")
     return "\n".join([*lines, "</svg>\n"])
 
 
 def main():
-    results = {path.stem: json.loads(path.read_text()) for path in HERE.glob("results/*.json")}
-    tables = {group: "\n\n".join(table(*item) for item in result["workloads"].items())
-              for group, result in results.items()}
+    latest = {group: results.load(results.FOLDER / f"{group}.json") for group in GROUPS}
+    sections, earlier = {group: tables(run) for group, run in latest.items()}, []
+    for group in GROUPS:
+        for run, peers in results.earlier_runs(group, latest[group]):
+            earlier.append((group, only(run, peers)))
+            sections[group] += (f"\n\nFor {', '.join(sorted(peers))}, see the "
+                                "[earlier results](#earlier-results).")
     template = Template((HERE / "benchmarks.md.in").read_text("utf-8"))
-    page = template.substitute(results["redis"], **tables)
+    page = template.substitute(sections, losses=losses(latest.items()),
+                               earlier=earlier_section(earlier))
     (DOCS / "benchmarks.md").write_text(page, "utf-8")
-    for name, panels in CHARTS.items():
-        (DOCS / f"images/{name}.svg").write_text(chart(results, panels), "utf-8")
+    (DOCS / "images/benchmark.svg").write_text(chart(latest["dotnet"]), "utf-8")
 
 
 if __name__ == "__main__":

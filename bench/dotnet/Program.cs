@@ -1,6 +1,6 @@
 // usage: Bench HOST:PORT. Reads commands and prints one line of numbers for each. See ../bindings.py.
 //   waits                                        threads that 10,000 pending waits add
-//   run LIBRARY CALLERS LOCKS WORK_MS SECONDS    grants, seconds, longest wait in ms, bytes allocated
+//   run LIBRARY CALLERS LOCKS WORK_MS SECONDS    grants, grants within SECONDS, seconds, longest wait in ms, bytes allocated
 // Each caller acquires at least once, so 0 seconds means exactly once.
 using System.Diagnostics;
 using Pawl;
@@ -22,20 +22,22 @@ string Run(Acquire acquire, int callers, int names, int workMs, double seconds)
     var clock = Stopwatch.StartNew();
     var results = Task.WhenAll(Enumerable.Range(0, callers).Select(caller => Task.Run(async () =>
     {
-        var (name, grants, longestWaitMs) = ($"k:{caller % names}", 0, 0.0);
+        var (name, grants, grantsInTime, longestWaitMs) = ($"k:{caller % names}", 0, 0, 0.0);
         do
         {
             var start = clock.Elapsed;
             await using var handle = await acquire(name);
             longestWaitMs = Math.Max(longestWaitMs, (clock.Elapsed - start).TotalMilliseconds);
             grants++;
+            if (clock.Elapsed.TotalSeconds < seconds)
+                grantsInTime++;
             if (workMs > 0)
                 Thread.Sleep(workMs); // Task.Delay would round 1 ms up to a timer tick.
         } while (clock.Elapsed.TotalSeconds < seconds);
-        return (grants, longestWaitMs);
+        return (grants, grantsInTime, longestWaitMs);
     }))).Result;
-    return string.Join(' ', results.Sum(result => result.grants), clock.Elapsed.TotalSeconds,
-        results.Max(result => result.longestWaitMs), GC.GetTotalAllocatedBytes() - allocated);
+    return string.Join(' ', results.Sum(result => result.grants), results.Sum(result => result.grantsInTime),
+        clock.Elapsed.TotalSeconds, results.Max(result => result.longestWaitMs), GC.GetTotalAllocatedBytes() - allocated);
 }
 
 int ThreadsAddedByWaits()

@@ -18,8 +18,9 @@ BUILD_LOCK = threading.Lock()
 
 def build(folder, *command, **env):
     if not shutil.which(command[0]):
-        raise SystemExit(f"bench: install {command[0]} to build the other libraries")
-    subprocess.run(command, cwd=folder, env=os.environ | env, check=True)
+        raise SystemExit(f"bench: install {command[0]}, or leave its driver out with --without")
+    if subprocess.run(command, cwd=folder, env=os.environ | env).returncode != 0:
+        raise SystemExit(f"bench: {command[0]} failed in {folder}; --without leaves a driver out")
 
 
 def pawl():
@@ -66,18 +67,22 @@ def node():
     return ["node", folder / "driver.js"]
 
 
-# Each function builds a driver and returns its command.
-DRIVERS = {
-    "pawl": pawl, "pawl-async": pawl, "redisson": redisson, "redisson-fair": redisson,
-    "curator": curator, "etcd-mutex": go_etcd, "redis-semaphore": node,
-    **dict.fromkeys(["redsync", "redsync-failfast", "redislock", "rueidislock",
-                     "rueidislock-noloop"], go_redis),
+DRIVERS = {  # name: the function that builds the driver and returns its command, and its libraries
+    "pawl": (pawl, ["pawl", "pawl-async"]),
+    "go-redis": (go_redis, ["redsync", "redsync-failfast", "redislock", "rueidislock",
+                            "rueidislock-noloop"]),
+    "go-etcd": (go_etcd, ["etcd-mutex"]),
+    "redisson": (redisson, ["redisson", "redisson-fair"]),
+    "curator": (curator, ["curator"]),
+    "node": (node, ["redis-semaphore"]),
 }
+DRIVER_OF = {library: name for name, (_, libraries) in DRIVERS.items() for library in libraries}
 
 
 @functools.cache
 def build_once(driver):
-    return driver()
+    build_driver, _ = DRIVERS[driver]
+    return build_driver()
 
 
 def cpu_s(*processes):
@@ -92,7 +97,7 @@ class DriverError(Exception):
 class Driver(subprocess.Popen):
     def __init__(self, library):
         with BUILD_LOCK:
-            command = build_once(DRIVERS[library])
+            command = build_once(DRIVER_OF[library])
         super().__init__(DIES_WITH_PARENT + command, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
                          bufsize=0)
 

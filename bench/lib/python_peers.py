@@ -20,12 +20,13 @@ WORKLOADS = {  # title: uses asyncio, callers, locks, work in seconds
 
 
 def run_threads(lock, names, work_s, end):
-    """Return the number of grants and the longest wait of each caller."""
+    """Return the number of grants before `end` and the longest wait of each caller."""
     def caller(name):
         grants = longest = 0
         while (start := time.monotonic()) < end:
             with lock(name):
-                grants, longest = grants + 1, max(longest, time.monotonic() - start)
+                granted = time.monotonic()
+                grants, longest = grants + (granted < end), max(longest, granted - start)
                 if work_s:
                     time.sleep(work_s)
         return grants, longest
@@ -39,7 +40,7 @@ async def run_tasks(lock, names, end):
         grants = 0
         while time.monotonic() < end:
             async with lock(name):
-                grants += 1
+                grants += time.monotonic() < end
         return grants, 0
 
     return await asyncio.gather(*map(caller, names))
@@ -54,7 +55,7 @@ def sample(lock, loop, workload, seconds):
     else:
         results = run_threads(lock, names, work_s, start + seconds)
     grants, waits = zip(*results)
-    values = {"grants_s": sum(grants) / (time.monotonic() - start),
+    values = {"grants_s": sum(grants) / seconds,
               "client_us": (time.process_time() - cpu_start) * 1e6 / sum(grants)}
     if callers > locks:
         values["max_wait_ms"] = max(waits) * 1000
