@@ -98,8 +98,7 @@ class Run(contextlib.ExitStack):
     def start(self, store):
         self.enter_context(store)
         for member in store.members if isinstance(store, (Redis, Cluster)) else []:
-            with member.client() as client:
-                client.command("CONFIG", "SET", "appendonly", "no")
+            member("CONFIG", "SET", "appendonly", "no")
         return store
 
     def delayed_url(self, store, round_trip_ms):
@@ -217,7 +216,7 @@ def topologies(run):
     standalone, protected = run.start(Redis()), run.start(Redis())
     sentinel, cluster = run.start(Sentinel(n_replicas=1)), run.start(Cluster())
     unprotected = run.start(Sentinel(n_replicas=1))
-    unprotected.primary().command("FLUSHALL")  # Removes the recorded recovery period.
+    unprotected.primary()("FLUSHALL")  # Removes the recorded recovery period.
     subprocess.run([f"{BUILD}/bin/pawl", "--url", f"{protected.url}?recovery_period=30s", "init"],
                    check=True, stdout=subprocess.DEVNULL)
     setups = {
@@ -245,7 +244,7 @@ def redlock(run):
 
 def is_primary(server):
     with contextlib.suppress(ConnectionError):  # A promotion disconnects all clients.
-        return server.command("ROLE")[0] == b"master"
+        return server("ROLE")[0] == b"master"
 
 
 def lose_lock(library):
@@ -256,13 +255,13 @@ def lose_lock(library):
         holder.sample(ONE_CALLER, 0.01)
         primary = store.cut_replication()
         holder.request("hold", 1)
-        assert primary.command("EXISTS", "held-0") and not replica.command("EXISTS", "held-0")
+        assert primary("EXISTS", "held-0") and not replica("EXISTS", "held-0")
         primary.kill()
         await_true(lambda: is_primary(replica), "the promotion")
         promoted_s = time.monotonic()
 
         def renewal_ms():
-            await_true(lambda: replica.command("EXISTS", "held-0"), "the lock on the new primary")
+            await_true(lambda: replica("EXISTS", "held-0"), "the lock on the new primary")
             return (time.monotonic() - promoted_s) * 1000
 
         with ThreadPoolExecutor() as pool:
