@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures the tables in docs/backends: how long each event stops grants, with default clients.
+"""Measures the times in docs/faults.md: how long each event stops grants, with default clients.
 
 All events run at the same time, each on its own store. It takes about 90 s. Arguments, such as
 Cluster, select backends."""
