@@ -9,7 +9,8 @@
  * -DCLUSTER: a write counts once the replica has it, unless the replica is out of sync. An election
  * starts after the majority has not heard from the primary for TIMEOUT. The primary pings within
  * half of that, and confirms nothing once those pings are unanswered. A replica that is in sync
- * may be promoted at any time. -DNEVER_SKIP models a fixed replica_acks.
+ * may be promoted at any time, and any replica once its primary is cut off (CLUSTER FAILOVER FORCE).
+ * -DNEVER_SKIP models a fixed replica_acks.
  *
  * Broken variants that must fail:
  *   -DNO_MARGIN        the recovery lasts only one lease
@@ -27,9 +28,10 @@
  *   -DSKIP_SILENT      an isolated primary stops waiting for its replica after a timeout
  *   -DNO_CONTACT_CHECK an isolated primary stops only when Redis stops it, after 1.5 TIMEOUT
  *   -DTRUST_RESTART    a primary that restarts while it is cut off believes that it has contact
- *   -DSUDDEN           a skipped replica is promoted while its primary has contact, or has just
- *                      lost it. The primary sees the same as if that replica had crashed, so only
- *                      NEVER_SKIP can prevent this: a documented limit
+ *   -DNO_DELAY         a forced promotion recovers for no longer than an elected one
+ *   -DSUDDEN           a skipped replica is promoted although the majority keeps its contact with
+ *                      the primary, as by a TAKEOVER in a minority. The primary sees the same as if
+ *                      that replica had crashed, so only NEVER_SKIP prevents this: a documented limit
  */
 #ifdef SHORT_PERIOD
 #define LEASE 3
@@ -83,6 +85,9 @@
 #ifndef TRUST_RESTART
 #define TRUST_RESTART 0
 #endif
+#ifndef NO_DELAY
+#define NO_DELAY 0
+#endif
 #ifndef SUDDEN
 #define SUDDEN 0
 #endif
@@ -129,13 +134,16 @@ inline change_role(s, replica) {
 #define quiet(s, c) (role_changes[s] <= 1 || UPTIME -> min(uptime[s], known_tenure[c]) : 0)
 #endif
 
+/* The majority marks a silent primary as failed after TIMEOUT. */
+#define delay(s) (s == 1 && silence && silence <= TIMEOUT && !NO_DELAY -> TIMEOUT / 2 : 0)
+
 inline detect(s, c) {                           /* model: failover/detect */
     if
     :: NO_MARKER || (TRUST_PROMOTION && author[s] == 1 - s)
     :: author[s] == s && (!role_changed[s] || SAME_RUN_ID) &&
        (marker_epoch[s] == epoch[c] || NO_EPOCH)
     :: else ->
-        wait[s] = max(wait[s], lease_of(c) + (NO_MARGIN -> 0 : MARGIN) - quiet(s, c))
+        wait[s] = max(wait[s], lease_of(c) + (NO_MARGIN -> 0 : MARGIN) + delay(s) - quiet(s, c))
     fi;
     author[s] = s; role_changed[s] = 0; marker_epoch[s] = epoch[c]
 }
@@ -217,7 +225,7 @@ active proctype environment() {
     :: d_step { is_replica[1] && !is_replica[0] -> replicate(1); skipping = 0 }
 #ifdef CLUSTER
     :: d_step {
-        latest < FAILOVERS && (silence > TIMEOUT || !skipping || SUDDEN) ->
+        latest < FAILOVERS && (silence || !skipping || SUDDEN) ->
         latest++; change_role(1, 0); link_closed = (NEVER_SKIP -> 0 : MARGIN)
     }
     :: d_step { is_replica[1] && !NEVER_SKIP -> skipping = 1 }

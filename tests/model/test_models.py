@@ -87,6 +87,7 @@ MODELS = {
         (["CLUSTER", "SKIP_SILENT"], False),
         (["CLUSTER", "NO_CONTACT_CHECK"], False),
         (["CLUSTER", "TRUST_RESTART"], False),
+        (["CLUSTER", "NO_DELAY"], False),
         (["CLUSTER", "SUDDEN"], False),
         (["CLUSTER", "SUDDEN", "NEVER_SKIP"], True),
     ]),

@@ -181,8 +181,11 @@ static int on_wait_reply(struct pawli_barrier *barrier, long long n_acks)
         return 0;
     }
     (void)snprintf(barrier->detail, sizeof barrier->detail,
-                   "replica_acks: %lld of %lld replicas acknowledged the write within %lld ms",
-                   n_acks, (long long)barrier->required, (long long)wait_timeout_ms(barrier));
+                   "replica_acks: %lld of %lld replicas acknowledged the write within %lld ms%s",
+                   n_acks, (long long)barrier->required, (long long)wait_timeout_ms(barrier),
+                   barrier->cluster && barrier->acks == PAWLI_ACKS_CONNECTED
+                       ? "; a silent replica stops its shard for up to twice cluster-node-timeout"
+                       : "");
     if (!was_failing)
         pawli_conn_log(&barrier->conn, PAWL_LOG_WARN, "%s", barrier->detail);
     fail_batch(&barrier->batch);

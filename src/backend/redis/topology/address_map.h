@@ -7,7 +7,8 @@
 
 #define PAWLI_MAPPINGS_MAX 16
 #define PAWLI_ANNOUNCED_BY(who)                                                                    \
-    " (" who " announced this address; if it cannot work from here, set address_map)"
+    " (" who                                                                                       \
+    " announced this address: wait for a failover, or set address_map if it cannot work from here)"
 
 struct pawli_address_map {
     struct pawli_mapping {

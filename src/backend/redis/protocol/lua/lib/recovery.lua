@@ -13,11 +13,14 @@
 --   process  the server process, and how often it had changed its role
 --   period   the longest period, and therefore the longest lease, of recent clients
 --   expires  no lease ends later than this, in ms
---   start    when the last recovery started, in us
+--   start    when the last recovery started, or will start at the latest, in us
 --   wait     how long it lasts, in ms; 0 once it is over
 --   cause    RECOVERY_NO_MARKER or RECOVERY_DATA_LOSS
 
 local NO_EPOCH = '-1'
+-- With the margin, this covers the time that a cluster's primary needs to notice a partition: half
+-- of the default cluster-node-timeout, and 1.5 s. See has_contact.
+local FORCED_FAILOVER_DELAY_US = 8000000
 
 -- A cluster node keeps its marker under the first numeric hash tag that it serves, or else in the
 -- lock's slot. The client knows the first tag to try. Returns nil if no slot is available.
@@ -57,6 +60,16 @@ local function read_history(never_promoted, in_cluster)
   return run_id .. ' ' .. role_changes, kept_data and math.max(uptime_s - 1, 0) * 1000 or 0
 end
 
+-- An election waits until the old primary has stopped, but CLUSTER FAILOVER FORCE does not. That
+-- primary is then listed without slots until it becomes a replica or is marked as failed.
+local function old_primary_may_serve()
+  local nodes = redis.pcall('CLUSTER', 'NODES')
+  for flags in string.gmatch(nodes.err and '' or nodes, ' (master%S*) %- %d+ %d+ %d+ %a+\n') do
+    if not string.find(flags .. ',', ',fail,') then return true end
+  end
+  return false
+end
+
 -- Starts a recovery in the table of the marker's fields, unless nothing can have been lost.
 -- model: recovery/detect, failover/detect
 local function start_recovery(state, client, info, now_us)
@@ -69,7 +82,8 @@ local function start_recovery(state, client, info, now_us)
 
   local elapsed_ms = math.min(intact_ms, client.age_ms)
   local longest_lease_ms = math.min(state.period, state.expires - now_us / 1000 + elapsed_ms)
-  state.start = math.max(now_us - elapsed_ms * 1000, state.wait > 0 and state.start or 0)
+  local delay_us = client.in_cluster and old_primary_may_serve() and FORCED_FAILOVER_DELAY_US or 0
+  state.start = math.max(now_us - elapsed_ms * 1000 + delay_us, state.wait > 0 and state.start or 0)
   state.wait = math.max(state.wait, math.ceil(longest_lease_ms) + client.margin_ms, 1)
   state.cause = state.replid and RECOVERY_DATA_LOSS or RECOVERY_NO_MARKER
 end
@@ -84,7 +98,11 @@ local function update_marker(marker, client, info, now_us)
                  cause = tonumber(fields[8]) or RECOVERY_NO_MARKER}
   if client.epoch == NO_EPOCH then client.epoch = state.epoch end
   local is_changed = client.replid ~= state.replid or client.epoch ~= state.epoch
-  if is_changed then start_recovery(state, client, info, now_us) end
+  if is_changed then
+    start_recovery(state, client, info, now_us)
+  elseif client.in_cluster and now_us < state.start and not old_primary_may_serve() then
+    is_changed, state.start = true, now_us
+  end
   if state.wait > 0 then state.wait = math.max(state.wait, client.period_ms + client.margin_ms) end
   local end_us = state.start + state.wait * 1000
   if now_us >= end_us then state.wait = 0 end
