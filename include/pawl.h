@@ -250,7 +250,7 @@ struct pawl_client_options {
 
     /* Shown to operators. Up to 32 bytes of printable ASCII, no spaces. Default: program name. */
     const char *name;
-    /* Prepended to every lock name. Up to 256 bytes of printable ASCII, without braces and not
+    /* Prepended to every lock name. Up to 256 bytes without braces or control characters, not
      * starting with "pawl:" or "~". Clients that share locks must use the same prefix. */
     const char *prefix;
 

@@ -351,6 +351,8 @@ const char *pawli_endpoint_parse(char *host, uint16_t default_port, struct pawli
     }
     if (!valid)
         return "the host must be a host name or an IP address";
+    if (consists_of(host, DIGITS)) /* getaddrinfo() would take it for an IPv4 address */
+        return "a port needs a host before it";
     if (port_text != NULL && port < 1)
         return "the port must be from 1 to 65535";
     *endpoint = (struct pawli_endpoint){ .port = (uint16_t)port };
@@ -446,6 +448,8 @@ static int check_url_characters(struct pawli_url *url, const char *text)
         return fail(url, "it contains a line break or a tab");
     if (strpbrk(text, " #") != NULL)
         return fail(url, "write a space as %%20 and '#' as %%23");
+    if (strstr(text, "://") != NULL)
+        return fail(url, "list all hosts in one URL, as in redis://a:6379,b:6379/1");
     /* In "host,password=a@b", the end of the password would parse as the host. */
     if (strcasestr(text, ",password=") != NULL || strcasestr(text, ";password=") != NULL)
         return fail(url, "write a connection string without a scheme, or use " URL_FORM);
@@ -462,10 +466,10 @@ static int parse_url(struct pawli_url *url, const char *scheme_name, char *rest)
     char *hosts = strrchr(rest, '@');
 
     if (scheme == NULL)
-        return fail(url,
-                    "unknown scheme; use for example redis://, rediss://, redis+unix://, "
-                    "redis+sentinel://, redis+cluster://, redlock://, etcd://, zookeeper:// or "
-                    "memory://");
+        return fail(
+            url,
+            "unknown scheme; use for example redis://, rediss://, redis+unix:///PATH?db=1, "
+            "redis+sentinel://HOST,HOST/SERVICE, redis+cluster://, redlock://, etcd://, zookeeper:// or memory://");
     if (rc < 0)
         return rc;
     if (query != NULL && strchr(query, '@') != NULL)
@@ -485,6 +489,14 @@ static int parse_url(struct pawli_url *url, const char *scheme_name, char *rest)
         rc = add_param(url, name, percent_decode(split(name, '=')));
     }
     return rc;
+}
+
+static bool is_local(const struct pawli_endpoint *endpoint)
+{
+    unsigned char ip[16];
+
+    return (pawli_parse_ip(endpoint->host, ip) == 4 && ip[0] == 127) ||
+           is_one_of(endpoint->host, "::1 localhost") || pawli_endpoint_is_unix(endpoint);
 }
 
 static int add_host_item(struct pawli_url *url, char *item)
@@ -520,7 +532,7 @@ static bool has_tls_by_default(const struct pawli_url *url)
 static int parse_connection_string(struct pawli_url *url, char *rest)
 {
     bool is_one_word = strpbrk(rest, ":,") == NULL;
-    struct pawli_endpoint *first = &url->endpoints[0];
+
     const char *service;
     int rc = 0;
 
@@ -538,7 +550,11 @@ static int parse_connection_string(struct pawli_url *url, char *rest)
     }
     if (rc == 0 && url->n_endpoints == 0)
         return fail(url, "the host is missing; use " STRING_FORM " or " URL_FORM);
-    first->may_be_secret = is_one_word && !pawli_url_is_local(url) && !pawli_endpoint_is_ip(first);
+    /* Without "password=", a password looks like a host without a port. */
+    for (size_t i = is_one_word ? 0 : 1; i < url->n_endpoints; i++)
+        url->endpoints[i].may_be_secret =
+            find_param(url, "password") == NULL && url->endpoints[i].port == 0 &&
+            !is_local(&url->endpoints[i]) && !pawli_endpoint_is_ip(&url->endpoints[i]);
     url->tls = find_param(url, "tls") == NULL && has_tls_by_default(url);
     service = pawli_url_take(url, "service_name");
     url->scheme = service != NULL ? "redis+sentinel" : "redis";
@@ -853,14 +869,8 @@ void pawli_url_remove_passwords(const struct pawli_url *url, const char *text, c
 
 bool pawli_url_is_local(const struct pawli_url *url)
 {
-    for (size_t i = 0; i < url->n_endpoints; i++) {
-        const char *host = url->endpoints[i].host;
-        unsigned char ip[16];
-        bool loopback = (pawli_parse_ip(host, ip) == 4 && ip[0] == 127) ||
-                        strcmp(host, "::1") == 0 || strcmp(host, "localhost") == 0;
-
-        if (!loopback && !pawli_endpoint_is_unix(&url->endpoints[i]))
+    for (size_t i = 0; i < url->n_endpoints; i++)
+        if (!is_local(&url->endpoints[i]))
             return false;
-    }
     return true;
 }

@@ -84,9 +84,10 @@ int pawli_prefix_check(const char *prefix)
         return pawli_fail(PAWL_EINVAL, "prefix of %zu bytes: must have at most %d", len,
                           PREFIX_MAX);
     for (size_t i = 0; i < len; i++) {
-        if (prefix[i] < 0x20 || prefix[i] > 0x7e || prefix[i] == '{' || prefix[i] == '}')
+        if ((unsigned char)prefix[i] < 0x20 || strchr("{}\x7f", prefix[i]) != NULL)
             return pawli_fail(PAWL_EINVAL,
-                              "prefix: must be printable ASCII without braces (byte %zu)", i + 1);
+                              "prefix: must not contain braces or control characters (byte %zu)",
+                              i + 1);
     }
     if (strncmp(prefix, PAWLI_RESERVED, RESERVED_LEN) == 0 || prefix[0] == '~')
         return pawli_fail(PAWL_EINVAL,

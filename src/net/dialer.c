@@ -23,6 +23,8 @@ static void set_detail(struct pawli_dialer *dialer, const char *text, const char
     if (dialer->unreachable_hint != NULL &&
         (dialer->state == PAWLI_DIAL_RESOLVING || dialer->state == PAWLI_DIAL_CONNECTING))
         hint = dialer->unreachable_hint;
+    if (endpoint->may_be_secret)
+        hint = " (the name is hidden because it may be a password; add a port to show it)";
     if (!pawli_endpoint_is_unix(endpoint))
         (void)snprintf(port, sizeof port, " port %u", (unsigned)endpoint->port);
     if (snprintf(dialer->detail, sizeof dialer->detail, "%s%s: %s%s",
@@ -39,7 +41,7 @@ void pawli_dialer_progress(struct pawli_dialer *dialer, const char *step, const 
 /* When several addresses fail, a wrong password explains more than a refused connection. */
 static int error_rank(int code)
 {
-    if (code == 0 || code == PAWL_ECONNECT || code == PAWL_ESYSTEM)
+    if (code == 0 || code == PAWL_ECONNECT || code == PAWL_ERESOLVE || code == PAWL_ESYSTEM)
         return 0;
     return code == PAWL_ENOTPRIMARY ? 1 : 2;
 }

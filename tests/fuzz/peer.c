@@ -39,7 +39,7 @@ static const char *const canned[] = {
     "*3\r\n$7\r\nmessage\r\n$39\r\npawl:i:" ID "\r\n$49\r\n" ID " " NOW "\r\n",
     "*2\r\n$4\r\npong\r\n$0\r\n\r\n",
     /* a complete handshake */
-    "+OK\r\n*2\r\n$10\r\n1795968769\r\n$1\r\n0\r\n*3\r\n$6\r\nmaster\r\n:0\r\n*0\r\n"
+    "+OK\r\n*2\r\n$10\r\n1795968769\r\n$1\r\n0\r\n*3\r\n$6\r\nmaster\r\n:0\r\n*0\r\n*0\r\n"
     "$21\r\nredis_version:7.0.15\n\r\n$28\r\nmaxmemory_policy:noeviction\n\r\n"
     "*2\r\n:0\r\n:" NOW "\r\n"
     ":0\r\n:0\r\n:0\r\n:0\r\n:0\r\n:0\r\n:0\r\n:0\r\n:0\r\n:0\r\n:0\r\n:0\r\n:0\r\n:0\r\n:0\r\n:0\r\n",

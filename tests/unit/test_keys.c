@@ -190,9 +190,10 @@ static void names_under_pawl_are_refused(void **state)
 
 static void prefixes_are_printable_without_braces(void **state)
 {
-    static const char *const bad[] = { "a{",    "}",     "\n",     "\x7f", "\xc3\xa4",
-                                       "a\x1f", "pawl:", "pawl:x", "~app:" };
-    static const char *const fine[] = { "", "app:", "a b", "!~", "pawl", "xpawl:" };
+    static const char *const bad[] = {
+        "a{", "}", "\n", "\x7f", "a\x1f", "pawl:", "pawl:x", "~app:"
+    };
+    static const char *const fine[] = { "", "app:", "a b", "!~", "pawl", "xpawl:", "\xc3\xa4" };
     char text[258];
 
     (void)state;

@@ -10,13 +10,13 @@
 #include "lib/files.h"
 
 #define NAME_AND_TIME "+OK\r\n*2\r\n$10\r\n1764428521\r\n$6\r\n123456\r\n"
-#define PRIMARY "*3\r\n$6\r\nmaster\r\n:0\r\n*0\r\n"
+#define PRIMARY "*3\r\n$6\r\nmaster\r\n:0\r\n*0\r\n*2\r\n$4\r\nrole\r\n$6\r\nmaster\r\n"
 #define READONLY "READONLY You can't write against a read only replica."
 
 #define SHARDS_4 "$1\r\na\r\n$1\r\na\r\n$1\r\na\r\n$1\r\na\r\n"
 #define SHARDS SHARDS_4 SHARDS_4 SHARDS_4 SHARDS_4
 
-/* Replies to SETNAME, TIME, ROLE, INFO, INFO and the probes. */
+/* Replies to SETNAME, TIME, ROLE, HELLO, INFO, INFO and the probes. */
 static const char handshake[] = NAME_AND_TIME PRIMARY "$20\r\nredis_version:7.0.15\r\n"
                                                       "$27\r\nmaxmemory_policy:noeviction\r\n"
                                                       "*2\r\n:0\r\n:1764428521123456\r\n" SHARDS;
@@ -438,11 +438,11 @@ static void handshake_failures_are_explained(void **state)
         { "-ERR max number of clients reached\r\n", PAWL_ESERVER, "max number", NULL },
         { "-NOAUTH Authentication required.\r\n", PAWL_EAUTH, "password", NULL },
         { "-DENIED Redis is running in protected mode\r\n", PAWL_ENOPERM, "protected", NULL },
-        { "+OK\r\n+OK\r\n+OK\r\n+OK\r\n+OK\r\n+OK\r\n", PAWL_EPROTOCOL, "EVAL", NULL },
-        { "+OK\r\n-ERR\r\n-ERR\r\n+OK\r\n+OK\r\n-OOM\r\n", PAWL_ENOSPACE, "OOM",
+        { "+OK\r\n+OK\r\n+OK\r\n+OK\r\n+OK\r\n+OK\r\n+OK\r\n", PAWL_EPROTOCOL, "EVAL", NULL },
+        { "+OK\r\n-ERR\r\n-ERR\r\n-ERR\r\n+OK\r\n+OK\r\n-OOM\r\n", PAWL_ENOSPACE, "OOM",
           NULL }, /* no time */
-        { "+OK\r\n-ERR\r\n-ERR\r\n$19\r\nredis_mode:sentinel\r\n", PAWL_EPROTOCOL, "a Sentinel",
-          NULL },
+        { "+OK\r\n-ERR\r\n-ERR\r\n-ERR\r\n$19\r\nredis_mode:sentinel\r\n", PAWL_EPROTOCOL,
+          "a Sentinel", NULL },
         { NAME_AND_TIME "*1\r\n$8\r\nsentinel\r\n", PAWL_EPROTOCOL, "Sentinel", NULL },
         { NAME_AND_TIME PRIMARY "$19\r\nredis_version:5.0.7\r\n", PAWL_EVERSION, "5.0.7", NULL },
         /* If AUTH is renamed, the error quotes its arguments. */

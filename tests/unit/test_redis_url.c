@@ -73,6 +73,8 @@ static void errors_name_the_rule_and_no_secret(void **state)
         { "etcd://", "host must" },
         { "redis://:S3cret", "host must" },
         { "redis://h:0", "port must" },
+        { "6379,password=S3cret", "needs a host" },
+        { "redis://:S3cret@a/1,redis://:S3cret@b/1", "in one URL" },
         { "redis://h:70000", "port must" },
         { "redis://h:S3cret", "port must" },
         { "redis://h/S3cret", "database" },

@@ -80,7 +80,7 @@ def test_every_form_of_address_reaches_every_shard(cluster, actor):
 
     for node in cluster.members:
         node("ACL", "SETUSER", "default", "-info")
-    assert "redis+cluster://" in try_lock(f"redis://{one}", "a").err
+    assert "INFO" in try_lock(f"redis://{one}", "b").err  # It is still known to be a cluster.
     assert "replica_acks" in try_lock(cluster.url + "?recovery_period=0", "a").err
     assert_lockable(cluster.url + "?replica_acks=0&recovery_period=0")
     for command in ("ASKING", "CLUSTER"):
@@ -94,7 +94,7 @@ def test_wrong_addresses_are_explained():
         url = f"redis+cluster://127.0.0.1:{server.port}"
         assert "not a cluster node" in try_lock(url, "k").err
         assert "only database 0" in try_lock(url + "/1", "k").err
-        assert "AUTH" in try_lock(url + "?password=wrong", "k").err
+        assert "has no password" in try_lock(url + "?password=wrong", "k").err
     assert "refused" in try_lock(url, "k").err
 
 
@@ -251,10 +251,17 @@ def test_promoted_replica_that_was_skipped_recovers(actor):
         old("ACL", "SETUSER", "default", "-psync", "-sync")
         old("CLIENT", "KILL", "TYPE", "replica")
         pawl(cluster, "acquire", "--lease", "1s", "k", code=0)
+        new("CONFIG", "SET", "cluster-node-timeout", 60000)
         old.kill()
         new("CLUSTER", "FAILOVER", "TAKEOVER")
         await_true(lambda: b"cluster_state:ok" in new("CLUSTER", "INFO"), "the promotion")
-        assert "grants no locks for another 3 s" in try_lock(new.url + "?recovery_period=1s").err
+        url = new.url + "?recovery_period=1s"
+        # The old primary might only be cut off, and not have noticed that yet.
+        assert "grants no locks for another 11 s" in try_lock(url).err
+        old.start()
+        await_true(lambda: b" slave " in new("CLUSTER", "NODES"), "the demotion")
+        done = try_lock(url)
+        assert done.code == 0 or re.search("for another [123] s", done.err)
 
 
 def test_marker_follows_resharding(cluster):
@@ -324,6 +331,7 @@ def test_promoted_replica_whose_clock_is_ahead_grants_nothing_early(tmp_path):
     with Skewed(shards=1, more=STABLE) as cluster:
         pawl(cluster, "acquire", "--lease", "30s", "k", code=0)
         new = cluster.failover()
+        await_true(lambda: b" slave " in new("CLUSTER", "NODES"), "the demotion")
         assert new("PTTL", "k") < 0
         assert "grants no locks for another 32 s" in try_lock(new.url).err
 

@@ -301,6 +301,19 @@ def test_password_authentication_and_token_refresh(job):
         assert "k" in listed(url)
 
 
+def test_next_login_uses_a_rotated_password(actor, tmp_path):
+    with Etcd(options=["--bcrypt-cost=4"]) as etcd:
+        enable_auth(etcd)
+        (file := tmp_path / "password").write_text("S3CRET")
+        client = actor(f"etcd://app@{etcd.members[0].address}/locks?password_file={file}&{PATIENT}")
+        client.hold("a")
+        file.write_text("NEW")
+        for command in ("delete app", "add app:NEW", "grant-role app locks"):
+            etcd.etcdctl("--user=root:root", "user", *command.split())
+        assert client.acquire("b", key="other") == "PAWL_OK"
+        assert client.holds("a") and client.release("a") == "PAWL_OK"
+
+
 def test_tls_with_a_client_certificate_as_the_user(tmp_path):
     cert, key = tmp_path / "cert.pem", tmp_path / "key.pem"
     subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-nodes", "-subj", "/CN=app",

@@ -73,6 +73,41 @@ def test_two_primaries_grant_nothing(pair):
     assert [server("DBSIZE") for server in pair] == [0, 0]
 
 
+def test_roles_are_known_without_permission_for_info_and_role(pair):
+    for server in pair:
+        server("ACL", "SETUSER", "app", "on", ">Pw1", "~*", "+@all", "-@dangerous")
+    pair[1]("CONFIG", "SET", "replica-read-only", "no")
+    url = hosts(*reversed(pair)) + QUICK + ",user=app,password=Pw1"
+    pawl(url, "acquire", "k", code=0)
+    assert pair[0]("EXISTS", "k")
+    pair[1]("REPLICAOF", "NO", "ONE")
+    assert "two primaries" in try_lock(url, "other", code=UNREACHABLE).err
+
+
+def test_rejected_login_does_not_end_a_conflict(pair, actor):
+    pair[1]("REPLICAOF", "NO", "ONE")
+    client = actor(hosts(*pair) + QUICK)
+    assert client.acquire("a", wait=0) == "PAWL_ENOTPRIMARY"
+    with pair[1].client() as admin:
+        admin.command("CONFIG", "SET", "requirepass", "Pw1")
+        admin.command("CLIENT", "KILL", "TYPE", "normal")
+    assert client.acquire("b", wait=2000) == "PAWL_ENOTPRIMARY"
+    assert "cannot check for a second primary" in pawl(hosts(*pair), "doctor").text
+
+
+def test_password_without_its_name_is_not_printed(pair):
+    pair[0]("CONFIG", "SET", "requirepass", "Sekr3t.invalid")
+    url = f"{hosts(pair[0])},Sekr3t.invalid{QUICK}"
+    for done in (try_lock(url), pawl(url, "doctor")):
+        assert "no password was given" in done.text and "Sekr3t" not in done.text
+
+
+def test_prefix_may_be_chinese(pair):
+    url = hosts(pair[0]) + ",prefix=前缀"
+    pawl(url, "acquire", "k", code=0)
+    assert pair[0]("EXISTS", "前缀k") and "k" in pawl(url, "ls", code=0).out
+
+
 def test_second_primary_stops_grants_and_renewals_until_it_is_demoted(pair, actor):
     old, new = pair
     client = actor(hosts(old, new) + QUICK)
@@ -122,8 +157,7 @@ def test_sentinel_gets_the_password_of_a_string_only_if_it_asks(sentinel_passwor
         relay.change = lambda _, to_server, data: sent.append(data * to_server) or data
         try_lock(f"{hosts(relay)},serviceName={SERVICE},password=Pw1", code=0)
         assert (b"Pw1" in b"".join(sent)) == bool(sentinel_password)
-        assert "add serviceName=" in try_lock(hosts(relay) + ",password=Pw1" * bool(
-            sentinel_password), code=UNREACHABLE).err
+        assert "add serviceName=" in try_lock(hosts(relay) + ",password=Pw1").err
 
 
 def test_balancer_over_replicas_serves_every_try_lock(pair, tmp_path):

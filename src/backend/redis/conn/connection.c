@@ -84,7 +84,7 @@ static const char *tls_hint(const struct pawli_conn *conn)
     if (conn->received_data || conn->config->use_tls ||
         pawli_endpoint_is_unix(&conn->dialer.endpoint))
         return "";
-    return " (if the port expects TLS, use rediss://)";
+    return " (if the port expects TLS, use rediss:// or ssl=true)";
 }
 
 static int stream_error(struct pawli_conn *conn, int code)
@@ -213,6 +213,10 @@ static int check_auth(struct pawli_conn *conn, const redisReply *reply)
     if (reply->type != REDIS_REPLY_ERROR)
         return 0;
     pawli_credentials_rejected(conn->config->credentials);
+    if (strstr(reply->str, "without any password configured") != NULL)
+        return pawli_conn_error(
+            conn, PAWL_EAUTH,
+            "this server has no password; remove it from the address, or add serviceName=SERVICE if this is a Sentinel");
     if (pawli_redis_caught_error(reply->str, reply->len) != PAWL_ESERVER)
         return pawli_conn_rejected(conn, "AUTH", reply);
     /* An unknown error may quote the arguments, including the password. */
@@ -394,7 +398,8 @@ static int check_first_bytes(struct pawli_conn *conn, const char *data, size_t l
     if (data[0] != '\0' && strchr("+-:$*", data[0]) != NULL)
         return 0;
     if (data[0] == TLS_ALERT && !conn->config->use_tls)
-        return pawli_conn_error(conn, PAWL_EPROTOCOL, "the port expects TLS; use rediss://");
+        return pawli_conn_error(conn, PAWL_EPROTOCOL,
+                                "the port expects TLS; use rediss:// or ssl=true");
     return pawli_conn_error(conn, PAWL_EPROTOCOL, "this is not a Redis server; it sent %s",
                             pawli_printable(data, len < 24 ? len : 24, text));
 }
@@ -573,7 +578,7 @@ void pawli_conn_init(struct pawli_conn *conn, struct pawli_conn_config *config,
         .stream = &conn->stream,
         .tls = config->use_tls ? &config->tls : NULL,
         .timeout_ms = config->opts->connect_timeout_ms,
-        .tls_hint = " (if the port does not use TLS, use redis://)",
+        .tls_hint = " (if the port does not use TLS, use redis:// or ssl=false)",
         .done = on_dialed,
     };
     pawli_dialer_init(&conn->dialer);

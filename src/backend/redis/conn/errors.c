@@ -128,8 +128,7 @@ int pawli_redis_error(const char *text, size_t len)
 
 const char *pawli_redis_error_hint(const char *text, size_t len)
 {
-    if (starts_with(text, len, "MOVED"))
-        return " (a cluster needs redis+cluster://, or permission for INFO)";
+
     /* The scripts check the type of the lock key, so this error is about an auxiliary key. */
     return starts_with(text, len, "WRONGTYPE")
                ? " (an internal pawl:* key has the wrong type: delete it)"

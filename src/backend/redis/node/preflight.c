@@ -41,7 +41,7 @@ static int read_time(struct pawli_conn *conn, const redisReply *reply)
 
 static int check_role(struct pawli_conn *conn, const redisReply *reply)
 {
-    const char *role = pawli_reply_has(reply, 0, REDIS_REPLY_STRING) ? reply->element[0]->str : "";
+    const char *role = pawli_reply_string(reply, 0);
     struct pawli_preflight *result = conn->steps_arg;
     char host[PAWLI_PRINTABLE_LEN];
 
@@ -52,7 +52,7 @@ static int check_role(struct pawli_conn *conn, const redisReply *reply)
     if (strcmp(role, "slave") != 0 || !pawli_reply_has(reply, 1, REDIS_REPLY_STRING) ||
         !pawli_reply_has(reply, 2, REDIS_REPLY_INTEGER))
         return 0;
-    /* Fail in the next step, which shows whether this replica can serve as a cluster seed. */
+    /* Fail only after the steps that show whether this replica can serve as a cluster seed. */
     result->role_error =
         pawli_conn_error(conn, PAWL_ENOTPRIMARY, "this is a replica; its primary is %s port %lld",
                          pawli_printable(reply->element[1]->str, reply->element[1]->len, host),
@@ -68,6 +68,37 @@ void pawli_info_field(const redisReply *info, const char *label, char *value, si
     (void)snprintf(value, size, "%.*s", (int)strcspn(at, "\r\n"), at);
 }
 
+const char *pawli_reply_string(const redisReply *reply, size_t index)
+{
+    return pawli_reply_has(reply, index, REDIS_REPLY_STRING) ? reply->element[index]->str : "";
+}
+
+const char *pawli_reply_field(const redisReply *reply, const char *name)
+{
+    for (size_t i = 0; *pawli_reply_string(reply, i) != '\0'; i += 2)
+        if (strcmp(pawli_reply_string(reply, i), name) == 0)
+            return pawli_reply_string(reply, i + 1);
+    return "";
+}
+
+bool pawli_reports_replica(const redisReply *reply)
+{
+    return reply->type == REDIS_REPLY_STRING
+               ? strstr(reply->str, "\nrole:slave") != NULL
+               : strcmp(pawli_reply_field(reply, "role"), "replica") == 0;
+}
+
+/* No ACL can deny HELLO, whereas the common rule -@dangerous denies INFO and ROLE. */
+static int check_hello(struct pawli_conn *conn, const redisReply *reply)
+{
+    struct pawli_preflight *result = conn->steps_arg;
+
+    result->cluster = strcmp(pawli_reply_field(reply, "mode"), "cluster") == 0;
+    if (result->role_error == 0 && pawli_reports_replica(reply))
+        result->role_error = pawli_conn_error(conn, PAWL_ENOTPRIMARY, "this is a replica");
+    return 0;
+}
+
 static int check_server(struct pawli_conn *conn, const redisReply *reply)
 {
     struct pawli_preflight *result = conn->steps_arg;
@@ -78,9 +109,9 @@ static int check_server(struct pawli_conn *conn, const redisReply *reply)
         pawli_conn_log(conn, PAWL_LOG_INFO,
                        "INFO is refused: cannot check the version and the eviction policy");
     pawli_info_field(reply, "run_id:", result->run_id, sizeof result->run_id);
-    pawli_info_field(reply, "_mode:", value,
-                     sizeof value); /* redis_mode, or Valkey's server_mode */
-    result->cluster = strcmp(value, "cluster") == 0;
+    /* redis_mode, or Valkey's server_mode */
+    pawli_info_field(reply, "_mode:", value, sizeof value);
+    result->cluster |= strcmp(value, "cluster") == 0;
     if (result->role_error != 0)
         return result->role_error;
     if (strcmp(value, "sentinel") == 0)
@@ -206,6 +237,7 @@ void pawli_preflight_install(struct pawli_conn *conn, struct pawli_preflight *re
     static const struct pawli_handshake_step steps[] = {
         { .command = "TIME", .check = read_time },
         { .command = "ROLE", .check = check_role },
+        { .command = "HELLO", .argument = "2", .check = check_hello },
         { .command = "INFO", .argument = "server", .check = check_server },
         { .command = "INFO", .argument = "memory", .check = check_eviction },
         { .encode = encode_probe, .check = check_probe },

@@ -1,5 +1,5 @@
 /* Handshake steps that verify that a server can hold locks: a primary, version 6.0 or later, with
- * scripting and the necessary permissions. TIME, ROLE and INFO may be disabled. */
+ * scripting and the necessary permissions. TIME, ROLE, HELLO and INFO may be disabled. */
 #ifndef PAWLI_REDIS_NODE_PREFLIGHT_H
 #define PAWLI_REDIS_NODE_PREFLIGHT_H
 
@@ -24,5 +24,10 @@ void pawli_preflight_install(struct pawli_conn *conn, struct pawli_preflight *re
 
 /* Copies the value after @label in an INFO reply, or "" if there is none. */
 void pawli_info_field(const redisReply *info, const char *label, char *value, size_t size);
+/* These return "" if the array has no such string. A field is the element after its name. */
+const char *pawli_reply_string(const redisReply *reply, size_t index);
+const char *pawli_reply_field(const redisReply *reply, const char *name);
+/* Accepts a reply to INFO replication or to HELLO. */
+bool pawli_reports_replica(const redisReply *reply);
 
 #endif

@@ -318,18 +318,10 @@ static void cluster_refresh(struct pawli_topology *topology, struct pawli_refres
 
 static void cluster_diagnose(struct pawli_topology *topology, struct pawli_report *report)
 {
-    const struct cluster *self = cluster_of(topology);
-    const char *fix = N_("make all but one a replica, or use Sentinel, Cluster or redlock://");
+    struct cluster *self = cluster_of(topology);
 
-    if (self->config.is_cluster)
-        return;
-    if (self->watch.conflict)
-        pawli_report_add(report, PAWL_SEVERITY_FAIL, "primaries", fix, "%s",
-                         pawli_node_detail(self->watch.node));
-    else if (self->watch.balanced)
-        pawli_report_add(
-            report, PAWL_SEVERITY_FAIL, "primaries", fix,
-            N_("connections to this address reach different primaries: two clients can hold the same lock"));
+    if (!self->config.is_cluster)
+        pawli_primary_watch_diagnose(&self->watch, report);
 }
 
 static void report_standalone_state(struct cluster *self)

@@ -102,14 +102,23 @@ static bool is_other_primary(const struct pawli_primary_watch *watch, const stru
            (probe->run_id[0] != '\0' || probe->host != watch->current);
 }
 
-/* Accepts a reply to ROLE or to INFO, because either may be disabled. */
-static bool has_role(const redisReply *reply, const char *role)
+/* A server whose run id is unknown refuses INFO. */
+static const char *const *role_query(const char *run_id)
 {
-    char value[16];
+    static const char *const info[] = { "INFO", "replication" }, *const hello[] = { "HELLO", "2" };
 
-    pawli_info_field(reply, "\nrole:", value, sizeof value);
-    return strcmp(pawli_reply_has(reply, 0, REDIS_REPLY_STRING) ? reply->element[0]->str : value,
-                  role) == 0;
+    return run_id[0] != '\0' ? info : hello;
+}
+
+static void poll_role(struct probe *probe)
+{
+    struct pawli_conn *conn = &probe->conn;
+
+    if (!probe->open || conn->state != PAWLI_CONN_READY || conn->reply_deadline_ns != PAWLI_NEVER)
+        return;
+    /* If memory runs out, the missing reply causes a reconnect. */
+    (void)pawli_command_append(&conn->out, 2, role_query(probe->run_id));
+    pawli_conn_expect_reply(conn, now_ns(probe->host->watch));
 }
 
 static int read_run_id(struct pawli_conn *conn, const redisReply *reply)
@@ -117,18 +126,22 @@ static int read_run_id(struct pawli_conn *conn, const redisReply *reply)
     struct probe *probe = PAWLI_CONTAINER(conn, struct probe, conn);
 
     pawli_info_field(reply, "run_id:", probe->run_id, sizeof probe->run_id);
-    probe->primary = false; /* until the next two replies */
     return 0;
 }
 
+/* A server that does not reveal its role counts as a primary. */
 static int read_role(struct pawli_conn *conn, const redisReply *reply)
 {
     struct probe *probe = PAWLI_CONTAINER(conn, struct probe, conn);
     struct pawli_primary_watch *watch = probe->host->watch;
     bool was_primary = probe->primary;
 
-    if (reply->type != REDIS_REPLY_ERROR)
-        probe->primary = has_role(reply, "master");
+    pawli_conn_expect_reply(conn, PAWLI_NEVER);
+    wake_at(watch, 0);
+    probe->pending = false;
+    if (reply->type != REDIS_REPLY_ERROR ||
+        pawli_redis_error_kind(reply->str, reply->len) != PAWLI_ERROR_BUSY)
+        probe->primary = !pawli_reports_replica(reply);
     /* The node may be waiting for a host that does not reply. */
     if (probe->primary && !was_primary && !pawli_node_is_up(watch->node) &&
         probe->host != watch->current)
@@ -136,39 +149,32 @@ static int read_role(struct pawli_conn *conn, const redisReply *reply)
     return 0;
 }
 
-static int on_probe_reply(struct pawli_conn *conn, const redisReply *reply)
-{
-    pawli_conn_expect_reply(conn, PAWLI_NEVER);
-    wake_at(PAWLI_CONTAINER(conn, struct probe, conn)->host->watch, 0);
-    return read_role(conn, reply);
-}
-
 static void on_probe_state(struct pawli_conn *conn, int code)
 {
     struct probe *probe = PAWLI_CONTAINER(conn, struct probe, conn);
 
-    probe->pending = false;
-    if (code < 0 && conn->dialer.error != 0) /* a lost connection proves nothing; this does */
+    /* Neither a lost connection nor a rejected login proves that the server is gone. */
+    if (code < 0 && conn->dialer.error != 0 && conn->dialer.error != PAWL_EAUTH)
         probe->primary = false;
+    probe->pending &= code == 0;
+    poll_role(probe);
     wake_at(probe->host->watch, 0);
 }
 
 static void set_open(struct probe *probe, bool open)
 {
-    static const struct pawli_handshake_step steps[] = {
-        { .command = "INFO", .argument = "server", .check = read_run_id },
-        { .command = "INFO", .argument = "replication", .check = read_role },
-        { .command = "ROLE", .check = read_role },
-    };
+    static const struct pawli_handshake_step step = { .command = "INFO",
+                                                      .argument = "server",
+                                                      .check = read_run_id };
     struct pawli_conn *conn = &probe->conn;
 
     if (probe->open && !open)
         pawli_conn_destroy(conn);
     if (open && !probe->open) {
-        *conn = (struct pawli_conn){ .steps = steps,
-                                     .n_steps = sizeof steps / sizeof steps[0],
+        *conn = (struct pawli_conn){ .steps = &step,
+                                     .n_steps = 1,
                                      .on_state = on_probe_state,
-                                     .on_reply = on_probe_reply,
+                                     .on_reply = read_role,
                                      .logged_error = PAWL_ECONNECT };
         pawli_conn_init(conn, pawli_node_conn(probe->host->watch->node)->config,
                         probe->host->endpoint);
@@ -198,20 +204,6 @@ static void free_probe(struct probe *probe)
     set_open(probe, false);
     pawli_list_remove(&probe->link);
     free(probe);
-}
-
-static void poll_role(struct probe *probe)
-{
-    struct pawli_conn *conn = &probe->conn;
-    const char *argv[] = { "INFO", "replication", "ROLE" };
-
-    if (!probe->open || conn->state != PAWLI_CONN_READY || conn->reply_deadline_ns != PAWLI_NEVER)
-        return;
-    /* If memory runs out, the missing reply causes a reconnect. */
-    (void)(probe->run_id[0] != '\0' ? pawli_command_append(&conn->out, 2, argv)
-                                    : pawli_command_append(&conn->out, 1, argv + 2));
-    pawli_conn_expect_reply(conn, now_ns(probe->host->watch));
-    pawli_conn_flush(conn);
 }
 
 /* ---- Addresses ---- */
@@ -301,7 +293,7 @@ static void on_role_checked(struct pawli_request *req)
     watch->checking_role = false;
     if (watch->node == NULL || req->reply.code != 0 || !watch->conflict)
         return;
-    if (has_role(req->reply.raw, "slave"))
+    if (pawli_reports_replica(req->reply.raw))
         switch_to(watch->current);
     else if (!watch->warned)
         pawli_conn_log(pawli_node_conn(watch->node), PAWL_LOG_WARN, "%s",
@@ -312,15 +304,13 @@ static void on_role_checked(struct pawli_request *req)
 /* Another primary may also mean that the node's server has been demoted. */
 static void check_own_role(struct pawli_primary_watch *watch)
 {
-    static const char *const argv[] = { "INFO", "replication", "ROLE" };
-    bool has_info = pawli_node_server(watch->node)->run_id[0] != '\0';
-
     if (watch->checking_role)
         return;
     watch->checking_role = true;
     watch->role_check =
         (struct pawli_request){ .op = PAWLI_OP_COMMAND,
-                                .command = { has_info ? argv : argv + 2, has_info ? 2 : 1 },
+                                .command = { role_query(pawli_node_server(watch->node)->run_id),
+                                             2 },
                                 .done = on_role_checked };
     pawli_node_submit(watch->node, &watch->role_check);
 }
@@ -414,16 +404,19 @@ static void schedule(struct pawli_primary_watch *watch)
 static void on_timer(struct pawli_timer *timer)
 {
     struct pawli_primary_watch *watch = PAWLI_CONTAINER(timer, struct pawli_primary_watch, timer);
+    bool must_poll = now_ns(watch) >= watch->poll_ns;
 
     if (now_ns(watch) >= watch->lookup_ns)
         start_lookups(watch);
-    if (now_ns(watch) >= watch->poll_ns) {
-        watch->poll_ns = now_ns(watch) + POLL_NS;
-        FOR_EACH_PROBE(probe, watch)
-        {
+    FOR_EACH_PROBE(probe, watch)
+    {
+        if (must_poll)
             poll_role(probe);
-        }
+        if (probe->open)
+            pawli_conn_flush(&probe->conn);
     }
+    if (must_poll)
+        watch->poll_ns = now_ns(watch) + POLL_NS;
     decide(watch);
     schedule(watch);
 }
@@ -453,6 +446,26 @@ void pawli_primary_watch_sample(struct pawli_primary_watch *watch)
         add_probe(watch->current, &pawli_node_conn(watch->node)->dialer.address, true);
     watch->settled = false;
     wake_at(watch, 0);
+}
+
+void pawli_primary_watch_diagnose(struct pawli_primary_watch *watch, struct pawli_report *report)
+{
+    const char *fix = N_("make all but one a replica, or use Sentinel, Cluster or redlock://");
+
+    if (watch->conflict)
+        pawli_report_add(report, PAWL_SEVERITY_FAIL, "primaries", fix, "%s",
+                         pawli_node_detail(watch->node));
+    else if (watch->balanced)
+        pawli_report_add(
+            report, PAWL_SEVERITY_FAIL, "primaries", fix,
+            N_("connections to this address reach different primaries: two clients can hold the same lock"));
+    FOR_EACH_PROBE(probe, watch)
+    {
+        if (probe->open && probe->conn.status < 0 && pawli_node_is_up(watch->node))
+            pawli_report_add(report, PAWL_SEVERITY_WARN, "primaries", NULL,
+                             N_("cannot check for a second primary at %s"),
+                             pawli_conn_detail(&probe->conn));
+    }
 }
 
 void pawli_primary_watch_start(struct pawli_primary_watch *watch,

@@ -14,16 +14,15 @@ struct pawli_watched_host {
 };
 
 struct pawli_primary_watch {
-    /* Set by the owner. Called when holding or conflict has changed, or else when it has settled.
-     */
+    /* Set by the owner. Called when holding or conflict changes, or else when it has settled. */
     void (*changed)(struct pawli_primary_watch *watch, bool state_changed);
 
     /* Read by the owner. */
     bool settled;  /* all servers have replied, or have had enough time */
     bool holding;  /* the node has connected, and its requests wait until then */
     bool conflict; /* there are two primaries */
-    bool balanced; /* pawli_primary_watch_sample() has reached another primary */
 
+    bool balanced; /* pawli_primary_watch_sample() has reached another primary */
     const struct pawli_topology *topology;
     struct pawli_node *node; /* NULL while stopped */
     struct pawli_watched_host hosts[PAWLI_URL_ENDPOINTS_MAX];
@@ -51,5 +50,6 @@ void pawli_primary_watch_stop(struct pawli_primary_watch *watch);
 void pawli_primary_watch_node_state(struct pawli_primary_watch *watch, int code);
 /* Connects to the node's address several more times, to find a load balancer over primaries. */
 void pawli_primary_watch_sample(struct pawli_primary_watch *watch);
+void pawli_primary_watch_diagnose(struct pawli_primary_watch *watch, struct pawli_report *report);
 
 #endif

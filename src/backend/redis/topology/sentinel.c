@@ -260,24 +260,10 @@ static int encode_peers_query(struct pawli_conn *conn)
     return encode_query(conn, "SENTINELS");
 }
 
-static const char *string_at(const redisReply *reply, size_t index)
-{
-    return pawli_reply_has(reply, index, REDIS_REPLY_STRING) ? reply->element[index]->str : "";
-}
-
-/* Returns "" if this list of names and values has no such name. */
-static const char *text_field(const redisReply *reply, const char *name)
-{
-    for (size_t i = 0; *string_at(reply, i) != '\0'; i += 2)
-        if (strcmp(string_at(reply, i), name) == 0)
-            return string_at(reply, i + 1);
-    return "";
-}
-
 /* Returns -1 if the field is missing or out of range. */
 static int64_t number_field(const redisReply *reply, const char *name)
 {
-    const char *text = text_field(reply, name);
+    const char *text = pawli_reply_field(reply, name);
     int64_t number = strtoll(text, NULL, 10);
 
     return *text != '\0' && number >= 0 && number < INT64_MAX ? number : -1;
@@ -327,8 +313,9 @@ static int read_epoch(struct pawli_conn *conn, const redisReply *reply)
             return pawli_conn_error(conn, PAWL_ENOTPRIMARY, "it monitors no service named \"%s\"",
                                     sentinel->service->name);
         if (strstr(reply->str, "unknown command") != NULL)
-            return pawli_conn_error(conn, PAWL_EPROTOCOL,
-                                    "this is not a sentinel; for a data server, use redis://");
+            return pawli_conn_error(
+                conn, PAWL_EPROTOCOL,
+                "this is not a sentinel; for a data server, use redis://, or remove serviceName");
         return pawli_conn_rejected(conn, "SENTINEL MASTER", reply);
     }
     view->epoch = number_field(reply, "config-epoch");
@@ -336,8 +323,8 @@ static int read_epoch(struct pawli_conn *conn, const redisReply *reply)
     view->down_after_ms = number_field(reply, "down-after-milliseconds");
     /* A sentinel resets this time whenever it switches to another primary. */
     view->age_ms = number_field(reply, "role-reported-time");
-    if (view->epoch >= 0 && parse_address(sentinel->service, text_field(reply, "ip"),
-                                          text_field(reply, "port"), &view->primary))
+    if (view->epoch >= 0 && parse_address(sentinel->service, pawli_reply_field(reply, "ip"),
+                                          pawli_reply_field(reply, "port"), &view->primary))
         return 0;
     return pawli_conn_error(conn, PAWL_EPROTOCOL, "malformed reply to SENTINEL MASTER");
 }
@@ -349,7 +336,8 @@ static int read_address(struct pawli_conn *conn, const redisReply *reply)
 
     if (reply->type == REDIS_REPLY_ERROR)
         return pawli_conn_rejected(conn, "SENTINEL GET-MASTER-ADDR-BY-NAME", reply);
-    if (!parse_address(sentinel->service, string_at(reply, 0), string_at(reply, 1), &primary))
+    if (!parse_address(sentinel->service, pawli_reply_string(reply, 0),
+                       pawli_reply_string(reply, 1), &primary))
         return pawli_conn_error(conn, PAWL_EPROTOCOL, "it announced a malformed address");
     sentinel->view = sentinel->next_view;
     if (sentinel->view.age_ms < 0 || !pawli_endpoint_equal(&primary, &sentinel->view.primary))
@@ -385,8 +373,8 @@ static int read_peers(struct pawli_conn *conn, const redisReply *reply)
         (conn->state != PAWLI_CONN_READY && reply->elements < service->n_listed))
         return 0;
     for (size_t i = 0; i < reply->elements; i++)
-        if (parse_address(service, text_field(reply->element[i], "ip"),
-                          text_field(reply->element[i], "port"), &address))
+        if (parse_address(service, pawli_reply_field(reply->element[i], "ip"),
+                          pawli_reply_field(reply->element[i], "port"), &address))
             connect_to_peer(service, &address);
     return 0;
 }
