@@ -20,8 +20,7 @@ struct session {
     struct pawli_job job;
     struct pawli_admin *admin;
     char root[PAWLI_ETCD_ROOT_SIZE];
-    uint8_t offset_key_text[PAWLI_ETCD_ROOT_SIZE + sizeof PAWLI_ETCD_OFFSET_KEY];
-    ProtobufCBinaryData offset_key;
+    ProtobufCBinaryData offset_key; /* points into the store, so only jobs may read its bytes */
     const struct pawli_grpc_method *method;
     const ProtobufCMessage *request;
     void *reply;
@@ -62,8 +61,7 @@ static void copy_keys(struct pawli_job *job, struct pawli_store *store)
     const struct pawli_etcd *etcd = pawli_etcd_of(store);
 
     memcpy(s->root, etcd->root, sizeof s->root);
-    s->offset_key.data = memcpy(s->offset_key_text, etcd->offset_key, sizeof s->offset_key_text);
-    s->offset_key.len = strlen(etcd->offset_key);
+    s->offset_key = (ProtobufCBinaryData){ strlen(etcd->offset_key), (uint8_t *)etcd->offset_key };
     job->finish(job, 0, NULL);
 }
 
@@ -145,7 +143,7 @@ static int64_t read_offset(struct session *s, uint64_t *ret_offset)
 /* Does nothing unless the offset is still at this revision. */
 static void write_offset(struct session *s, int64_t revision, uint64_t offset)
 {
-    const char *text = PAWLI_NUMBER((long long)offset);
+    const char *text = PAWLI_NUMBER(offset);
     Pawli__Compare unchanged = PAWLI__COMPARE__INIT, *conditions[] = { &unchanged };
     Pawli__Op write = PAWLI__OP__INIT, *steps[] = { &write };
     Pawli__Put put = PAWLI__PUT__INIT;
@@ -259,8 +257,7 @@ int pawli_etcd_diagnose(struct pawli_admin *admin, struct pawli_report *report)
         pawli_report_add(report, PAWL_SEVERITY_FAIL, "write", NULL, N_("etcd refuses writes: %s"),
                          admin->detail);
     pawli_report_add(report, PAWL_SEVERITY_INFO, "tokens", NULL,
-                     N_("a fencing token is the etcd revision plus %s"),
-                     PAWLI_NUMBER((long long)offset));
+                     N_("a fencing token is the etcd revision plus %s"), PAWLI_NUMBER(offset));
     pawli_report_add(report, PAWL_SEVERITY_INFO, "guarantee", NULL,
                      N_("no double grant while a majority of the members keeps its data"));
     s.error = 0;

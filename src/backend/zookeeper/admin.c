@@ -10,6 +10,12 @@
 struct admin_task {
     struct pawli_zk_task task;
     struct pawli_job job;
+    struct pawli_report *report; /* of diagnose */
+    struct pawli_buf nodes;      /* of list; each ends with a NUL */
+    bool out_of_memory;
+    int64_t wanted_offset; /* of init */
+    int64_t stored_offset;
+    int stored_version;
 };
 
 static void finish(struct pawli_zk_task *task, int result, const char *detail)
@@ -25,11 +31,11 @@ static void start_job(struct pawli_job *job, struct pawli_store *store)
                     &PAWLI_CONTAINER(job, struct admin_task, job)->task);
 }
 
-static int run(struct pawli_admin *admin, struct admin_task *base,
-               void (*first_step)(struct pawli_zk_task *))
+static int run(struct pawli_admin *admin, struct admin_task *t)
 {
-    *base = (struct admin_task){ { .step = first_step, .fail = finish }, { .start = start_job } };
-    return admin->run(admin, &base->job);
+    t->task.fail = finish;
+    t->job.start = start_job;
+    return admin->run(admin, &t->job);
 }
 
 static void finish_read(struct pawli_zk_task *task)
@@ -42,27 +48,13 @@ static void finish_read(struct pawli_zk_task *task)
 
 /* ---- List ---- */
 
-struct listing {
-    struct admin_task base;
-    struct pawli_buf nodes; /* each ends with a NUL */
-    bool out_of_memory;
-};
-
 static void on_children(int rc, const struct String_vector *children, const void *data)
 {
-    struct listing *listing = pawli_zk_replied(rc, data);
+    struct admin_task *t = pawli_zk_replied(rc, data);
 
-    for (int32_t i = 0; rc == ZOK && i < children->count && children->data[i] != NULL; i++) {
-        size_t size = strlen(children->data[i]) + 1;
-        char *copy = pawli_buf_reserve(&listing->nodes, size);
-
-        if (copy == NULL) {
-            listing->out_of_memory = true;
-            return;
-        }
-        memcpy(copy, children->data[i], size);
-        pawli_buf_commit(&listing->nodes, size);
-    }
+    for (int32_t i = 0; rc == ZOK && i < children->count && children->data[i] != NULL; i++)
+        if (!pawli_buf_append(&t->nodes, children->data[i], strlen(children->data[i]) + 1))
+            t->out_of_memory = true;
 }
 
 static void start_list(struct pawli_zk_task *task)
@@ -79,11 +71,10 @@ int pawli_zk_list(struct pawli_admin *admin, struct pawli_scan *scan)
 {
     const char *prefix = admin->options->prefix == NULL ? "" : admin->options->prefix;
     size_t prefix_len = strlen(prefix);
-    struct listing listing = { 0 };
+    struct admin_task listing = { .task.step = start_list };
     size_t n_found = 0;
-    int rc;
+    int rc = run(admin, &listing);
 
-    rc = run(admin, &listing.base, start_list);
     if (listing.out_of_memory)
         rc = PAWL_ENOMEM;
     while (rc == 0 && !scan->truncated && pawli_buf_len(&listing.nodes) > 0) {
@@ -106,22 +97,15 @@ int pawli_zk_list(struct pawli_admin *admin, struct pawli_scan *scan)
 
 /* ---- Init ---- */
 
-struct offset_update {
-    struct admin_task base;
-    int64_t wanted;
-    int64_t stored;
-    int version;
-};
-
 static void read_offset(struct pawli_zk_task *task);
 
 static void on_offset(int rc, const char *value, int len, const struct Stat *stat, const void *data)
 {
-    struct offset_update *update = pawli_zk_replied(rc, data);
+    struct admin_task *update = pawli_zk_replied(rc, data);
 
     if (rc == ZOK) {
-        update->stored = pawli_zk_parse_offset(value, len);
-        update->version = stat->version;
+        update->stored_offset = pawli_zk_parse_offset(value, len);
+        update->stored_version = stat->version;
     }
 }
 
@@ -137,9 +121,9 @@ static void check_offset_written(struct pawli_zk_task *task)
 
 static void raise_offset(struct pawli_zk_task *task)
 {
-    const struct offset_update *update = (struct offset_update *)task;
+    const struct admin_task *update = (struct admin_task *)task;
     const char *path = pawli_zk_store_of(task->session)->offset_path;
-    const char *text = PAWLI_NUMBER(update->wanted);
+    const char *text = PAWLI_NUMBER(update->wanted_offset);
     zhandle_t *handle = task->session->handle;
 
     task->step = check_offset_written;
@@ -147,10 +131,10 @@ static void raise_offset(struct pawli_zk_task *task)
         pawli_zk_create_root(task);
         pawli_zk_sent(task, zoo_acreate(handle, path, text, (int)strlen(text), pawli_zk_acl(task),
                                         ZOO_PERSISTENT, pawli_zk_on_string, task));
-    } else if (task->rc == ZOK && update->stored < 0) {
+    } else if (task->rc == ZOK && update->stored_offset < 0) {
         finish(task, PAWL_EVERSION, PAWLI_ZK_OFFSET_NODE " must hold a number from 0 to 2^52");
-    } else if (task->rc == ZOK && update->stored < update->wanted) {
-        pawli_zk_sent(task, zoo_aset(handle, path, text, (int)strlen(text), update->version,
+    } else if (task->rc == ZOK && update->stored_offset < update->wanted_offset) {
+        pawli_zk_sent(task, zoo_aset(handle, path, text, (int)strlen(text), update->stored_version,
                                      pawli_zk_on_stat, task));
     } else {
         finish_read(task);
@@ -167,24 +151,19 @@ static void read_offset(struct pawli_zk_task *task)
 
 int pawli_zk_init(struct pawli_admin *admin, uint64_t token_offset, unsigned flags)
 {
-    struct offset_update update = { .wanted = (int64_t)token_offset };
+    struct admin_task update = { .task.step = read_offset, .wanted_offset = (int64_t)token_offset };
 
     (void)flags;
-    return run(admin, &update.base, read_offset);
+    return run(admin, &update);
 }
 
 /* ---- Diagnose ---- */
-
-struct diagnosis {
-    struct admin_task base;
-    struct pawli_report *report;
-};
 
 /* The node has one line for each member, and is empty on a standalone server. */
 static void on_config(int rc, const char *value, int len, const struct Stat *stat, const void *data)
 {
     static const char voter[] = ":participant";
-    const struct diagnosis *diagnosis = pawli_zk_replied(rc, data);
+    const struct admin_task *diagnosis = pawli_zk_replied(rc, data);
     struct pawli_report *report = diagnosis->report;
     int n_voters = 0;
 
@@ -203,8 +182,8 @@ static void on_config(int rc, const char *value, int len, const struct Stat *sta
 
 static void on_acl(int rc, struct ACL_vector *acl, struct Stat *stat, const void *data)
 {
-    const struct diagnosis *diagnosis = pawli_zk_replied(rc, data);
-    bool is_open = pawli_zk_acl(&diagnosis->base.task) == &ZOO_OPEN_ACL_UNSAFE;
+    const struct admin_task *diagnosis = pawli_zk_replied(rc, data);
+    bool is_open = pawli_zk_acl(&diagnosis->task) == &ZOO_OPEN_ACL_UNSAFE;
 
     (void)stat;
     for (int32_t i = 0; rc == ZOK && i < acl->count; i++)
@@ -218,7 +197,7 @@ static void on_acl(int rc, struct ACL_vector *acl, struct Stat *stat, const void
 
 static void start_diagnosis(struct pawli_zk_task *task)
 {
-    struct pawli_report *report = ((struct diagnosis *)task)->report;
+    struct pawli_report *report = ((struct admin_task *)task)->report;
     const struct pawli_zk_session *session = task->session;
     const struct pawli_zk_ensemble *ensemble = session->ensemble;
     const struct pawli_endpoint *endpoint = &ensemble->endpoints[session->endpoint];
@@ -244,7 +223,7 @@ static void start_diagnosis(struct pawli_zk_task *task)
 
 int pawli_zk_diagnose(struct pawli_admin *admin, struct pawli_report *report)
 {
-    struct diagnosis diagnosis = { .report = report };
+    struct admin_task diagnosis = { .task.step = start_diagnosis, .report = report };
 
-    return run(admin, &diagnosis.base, start_diagnosis);
+    return run(admin, &diagnosis);
 }
