@@ -117,7 +117,6 @@ sources = files(
   'backend/redlock/admin.c',
   'backend/redlock/backend.c',
   'backend/redlock/ballot.c',
-  'backend/redlock/gate.c',
   'backend/redlock/hold.c',
   'backend/redlock/quorum.c',
 

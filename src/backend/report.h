@@ -11,7 +11,7 @@
 
 /* Formats a number as an argument of pawli_report_add(). Valid until the end of the block. */
 #define PAWLI_NUMBER_SIZE 24
-#define PAWLI_NUMBER(n) pawli_format_number(n, (char[PAWLI_NUMBER_SIZE]){ 0 })
+#define PAWLI_NUMBER(n) pawli_format_number((long long)(n), (char[PAWLI_NUMBER_SIZE]){ 0 })
 const char *pawli_format_number(long long number, char *buf);
 
 struct pawli_report {

@@ -1,28 +1,29 @@
 /* Runs the Redis backend's operations on every node and combines their results. */
-#include "backend/redlock/admin.h"
-
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
-#include "backend/redlock/gate.h"
-#include "backend/report.h"
+#include "backend/redlock/quorum.h"
 
 /* ---- Inspect and force-release ---- */
 
-struct node_query {
-    struct pawli_query lock;
-    struct pawli_query gate; /* finds the waiters */
+struct node_request {
+    struct pawli_request req;
+    struct pawli_voter *voter;
     struct query_round *round;
 };
 
 struct query_round {
     struct pawli_quorum *quorum;
     struct pawli_query *query; /* NULL once it has its result */
-    size_t refs;
+    struct pawli_key *lock_key;
+    struct pawli_key *gate_key; /* where an inspection finds the waiters */
+    size_t n_pending;
     struct pawli_timer timer;
-    struct pawli_tally tally;
-    struct node_query nodes[];
+    struct pawli_tally tally; /* of the replies about the lock */
+    struct {
+        struct node_request lock, gate;
+    } nodes[];
 };
 
 static uint64_t token_of(const struct pawl_lock_info *info)
@@ -60,16 +61,18 @@ static int take_waiters(struct pawl_lock_info *info, struct pawl_lock_info *gate
 static int take_info(struct query_round *round)
 {
     uint64_t token = pawli_tally_most_common(&round->tally, 0).value;
-    struct node_query *node = round->nodes;
+    struct pawli_reply *lock = &round->nodes[0].lock.req.reply;
 
-    while (node->lock.info == NULL || token_of(node->lock.info) != token)
-        node++;
-    for (size_t i = 0; i < round->quorum->n_voters; i++)
-        if (round->nodes[i].gate.info != NULL &&
-            take_waiters(node->lock.info, round->nodes[i].gate.info) < 0)
+    for (size_t i = 1; lock->info == NULL || token_of(lock->info) != token; i++)
+        lock = &round->nodes[i].lock.req.reply;
+    for (size_t i = 0; i < round->quorum->n_voters; i++) {
+        struct pawl_lock_info *gate = round->nodes[i].gate.req.reply.info;
+
+        if (gate != NULL && take_waiters(lock->info, gate) < 0)
             return PAWL_ENOMEM;
-    round->query->info = node->lock.info;
-    node->lock.info = NULL;
+    }
+    round->query->info = lock->info;
+    lock->info = NULL;
     return 0;
 }
 
@@ -93,207 +96,166 @@ static void report_query(struct pawli_timer *timer)
     query->done(query, result, result == tally->error ? tally->detail : NULL);
 }
 
-static void round_unref(struct query_round *round)
+static void free_round(struct query_round *round)
 {
-    if (--round->refs > 0)
-        return;
-    pawli_loop_timer_clear(round->quorum->loop, &round->timer);
-    if (round->query != NULL)
-        report_query(&round->timer);
     for (size_t i = 0; i < round->quorum->n_voters; i++) {
-        pawl_lock_info_free(round->nodes[i].lock.info);
-        pawl_lock_info_free(round->nodes[i].gate.info);
+        pawl_lock_info_free(round->nodes[i].lock.req.reply.info);
+        pawl_lock_info_free(round->nodes[i].gate.req.reply.info);
     }
-    pawli_name_unref(round->nodes[0].lock.name);
-    pawli_name_unref(round->nodes[0].gate.name);
+    free(round->lock_key);
+    free(round->gate_key);
     free(round);
 }
 
-static void on_gate_reply(struct pawli_query *query, int result, const char *detail)
+/* An error from a gate is ignored: the list of waiters is advisory. */
+static void on_reply(struct pawli_request *req)
 {
-    (void)result; /* the list of waiters is advisory, like the gate */
-    (void)detail;
-    round_unref(PAWLI_CONTAINER(query, struct node_query, gate)->round);
+    const struct node_request *request = PAWLI_CONTAINER(req, struct node_request, req);
+    struct query_round *round = request->round;
+    struct pawli_loop *loop = round->quorum->loop;
+
+    pawli_redis_request_done(request->voter->store, req);
+    if (req->key == round->lock_key &&
+        pawli_tally_add(&round->tally, request->voter, req->reply.code, token_of(req->reply.info),
+                        req->reply.detail))
+        pawli_loop_timer_set(loop, &round->timer, pawli_loop_now_ns(loop) + PAWLI_STRAGGLER_NS);
+    if (--round->n_pending > 0)
+        return;
+    pawli_loop_timer_clear(loop, &round->timer);
+    if (round->query != NULL)
+        report_query(&round->timer);
+    free_round(round);
 }
 
-static void on_lock_reply(struct pawli_query *query, int result, const char *detail)
+static void send_request(struct query_round *round, struct node_request *request, size_t node,
+                         const struct pawli_key *key)
 {
-    struct node_query *node = PAWLI_CONTAINER(query, struct node_query, lock);
-    struct query_round *round = node->round;
-    struct pawli_quorum *quorum = round->quorum;
+    const struct pawli_query *query = round->query;
+    enum pawli_op op = query->kind == PAWLI_QUERY_INSPECT ? PAWLI_OP_INSPECT : PAWLI_OP_FORCE;
 
-    if (pawli_tally_add(&round->tally, &quorum->voters[node - round->nodes], result,
-                        token_of(query->info), detail))
-        pawli_loop_timer_set(quorum->loop, &round->timer,
-                             pawli_loop_now_ns(quorum->loop) + PAWLI_STRAGGLER_NS);
-    round_unref(round);
+    request->req = (struct pawli_request){
+        .op = op, .key = key, .force = { query->token, query->flags }, .done = on_reply
+    };
+    request->voter = &round->quorum->voters[node];
+    request->round = round;
+    round->n_pending++;
+    pawli_redis_send(request->voter->store, &request->req);
 }
 
 int pawli_redlock_query(struct pawli_store *store, struct pawli_query *query)
 {
     struct pawli_quorum *quorum = pawli_quorum_of(store);
     struct query_round *round = calloc(1, sizeof *round + quorum->n_voters * sizeof *round->nodes);
-    struct pawli_name *gate_name = pawli_gate_name(query->name);
-    int rc = 0;
+    struct pawli_name *gate_name;
 
-    if (round == NULL || gate_name == NULL) {
-        pawli_name_unref(gate_name);
-        free(round);
+    if (round == NULL)
+        return PAWL_ENOMEM;
+    *round = (struct query_round){ .quorum = quorum, .query = query, .timer.fire = report_query };
+    gate_name = pawli_gate_name(query->name);
+    round->lock_key = pawli_key_from_name(query->name);
+    round->gate_key = gate_name != NULL ? pawli_key_from_name(gate_name) : NULL;
+    pawli_name_unref(gate_name);
+    if (round->lock_key == NULL || round->gate_key == NULL) {
+        free_round(round);
         return PAWL_ENOMEM;
     }
-    round->quorum = quorum;
-    round->refs = 1;
-    round->timer.fire = report_query;
-    (void)pawli_name_ref(query->name);
     for (size_t i = 0; i < quorum->n_voters; i++) {
-        struct pawli_store *node_store = &quorum->voters[i].store->base;
-        struct node_query *node = &round->nodes[i];
-
-        *node = (struct node_query){ *query, { .name = gate_name, .done = on_gate_reply }, round };
-        node->lock.done = on_lock_reply;
-        if (query->kind == PAWLI_QUERY_INSPECT &&
-            pawli_redis_backend.query(node_store, &node->gate) == 0)
-            round->refs++;
-        round->refs++;
-        rc = pawli_redis_backend.query(node_store, &node->lock);
-        if (rc < 0)
-            on_lock_reply(&node->lock, rc, NULL);
+        if (query->kind == PAWLI_QUERY_INSPECT)
+            send_request(round, &round->nodes[i].gate, i, round->gate_key);
+        send_request(round, &round->nodes[i].lock, i, round->lock_key);
     }
-    if (round->refs > 1) {
-        round->query = query;
-        rc = 0;
-    }
-    round_unref(round);
-    return rc;
+    return 0;
 }
 
 /* ---- Blocking functions ---- */
 
-/* Runs the jobs of the Redis backend on one node's store. */
-struct node_admin {
-    struct pawli_admin base;
-    struct pawli_admin *parent;
+/* The state of the store, copied for the caller's thread. */
+struct snapshot {
     struct pawli_job job;
-    struct pawli_job *node_job;
-    size_t index;
-
-    /* Copied from the store by each job. */
-    size_t n_voters;
+    struct pawli_admin *admin;
+    size_t n_nodes; /* 0 after an error */
     size_t majority;
     bool has_recovery;
-    bool is_up[PAWLI_QUORUM_MAX];
-    const char *rejected[PAWLI_QUORUM_MAX];
+    struct {
+        struct pawli_admin admin; /* runs jobs on this node's store */
+        bool is_up;
+        const char *rejected;
+    } nodes[PAWLI_QUORUM_MAX];
 };
 
-static void finish_node_job(struct pawli_job *node_job, int result, const char *detail)
+static void copy_state(struct pawli_job *job, struct pawli_store *store)
 {
-    struct pawli_job *job = node_job->finish_arg;
-
-    job->finish(job, result, detail);
-}
-
-static void start_node_job(struct pawli_job *job, struct pawli_store *store)
-{
-    struct node_admin *admin = PAWLI_CONTAINER(job, struct node_admin, job);
+    struct snapshot *s = PAWLI_CONTAINER(job, struct snapshot, job);
     const struct pawli_quorum *quorum = pawli_quorum_of(store);
 
-    admin->n_voters = quorum->n_voters;
-    admin->majority = quorum->majority;
-    admin->has_recovery = store->max_lease_ms > 0;
+    s->n_nodes = quorum->n_voters;
+    s->majority = quorum->majority;
+    s->has_recovery = store->max_lease_ms > 0;
     for (size_t i = 0; i < quorum->n_voters; i++) {
-        admin->is_up[i] = pawli_node_is_up(pawli_voter_node(&quorum->voters[i]));
-        admin->rejected[i] = quorum->voters[i].rejected;
+        s->nodes[i].admin = *s->admin;
+        s->nodes[i].admin.store = &quorum->voters[i].store->base;
+        s->nodes[i].is_up = pawli_node_is_up(pawli_voter_node(&quorum->voters[i]));
+        s->nodes[i].rejected = quorum->voters[i].rejected;
     }
-    if (admin->node_job == NULL) {
-        job->finish(job, 0, NULL);
-        return;
-    }
-    admin->node_job->finish = finish_node_job;
-    admin->node_job->finish_arg = job;
-    admin->node_job->start(admin->node_job, &quorum->voters[admin->index].store->base);
+    job->finish(job, 0, NULL);
 }
 
-static int run_node_job(struct pawli_admin *base, struct pawli_job *job)
+static int node_error(struct snapshot *s, size_t node, int error)
 {
-    struct node_admin *admin = PAWLI_CONTAINER(base, struct node_admin, base);
-    int rc;
-
-    admin->node_job = job;
-    rc = admin->parent->run(admin->parent, &admin->job);
-    if (rc < 0)
-        memcpy(base->detail, admin->parent->detail, sizeof base->detail);
-    return rc;
-}
-
-static int node_admin_init(struct node_admin *admin, struct pawli_admin *parent)
-{
-    *admin = (struct node_admin){ .base = { .options = parent->options, .run = run_node_job },
-                                  .parent = parent,
-                                  .job.start = start_node_job };
-    return run_node_job(&admin->base, NULL);
-}
-
-static int node_error(struct node_admin *admin, int error)
-{
-    (void)snprintf(admin->parent->detail, sizeof admin->parent->detail, "node %u: %.235s",
-                   (unsigned)admin->index + 1, admin->base.detail);
+    (void)snprintf(s->admin->detail, sizeof s->admin->detail, "node %u: %.235s", (unsigned)node + 1,
+                   s->nodes[node].admin.detail);
     return error;
 }
 
 /* Every held lock is on at least one node of any majority. */
 int pawli_redlock_list(struct pawli_admin *admin, struct pawli_scan *scan)
 {
-    struct node_admin node;
-    bool tried[PAWLI_QUORUM_MAX] = { false };
+    struct snapshot s = { .job.start = copy_state, .admin = admin };
+    int error = admin->run(admin, &s.job);
     size_t n_scanned = 0;
-    int error = node_admin_init(&node, admin);
 
-    /* The first pass skips disconnected nodes, because each could take a timeout. */
-    for (size_t i = 0; i < 2 * node.n_voters; i++) {
+    /* Disconnected nodes wait for a second pass, because each could take a timeout. */
+    for (size_t i = 0; i < 2 * s.n_nodes; i++) {
+        size_t node = i % s.n_nodes;
         int rc;
 
-        node.index = i % node.n_voters;
-        if (tried[node.index] || (i < node.n_voters && !node.is_up[i]))
+        if (s.nodes[node].is_up != (i < s.n_nodes))
             continue;
-        tried[node.index] = true;
-        node.base.detail[0] = '\0';
-        rc = pawli_redis_backend.list(&node.base, scan);
-        if (rc < 0 && node.base.detail[0] == '\0')
+        rc = pawli_redis_backend.list(&s.nodes[node].admin, scan);
+        if (rc < 0 && s.nodes[node].admin.detail[0] == '\0')
             return rc; /* from scan->add, not from the node */
         if (rc < 0)
-            error = node_error(&node, rc);
-        else if (++n_scanned == node.majority)
+            error = node_error(&s, node, rc);
+        else if (++n_scanned == s.majority)
             return 0;
     }
     return error;
 }
 
-static void report_quorum(const struct node_admin *node, struct pawli_report *report)
+static void report_quorum(const struct snapshot *s, struct pawli_report *report)
 {
     enum pawl_severity severity = PAWL_SEVERITY_OK;
     size_t n_up = 0;
 
     report->server[0] = '\0';
-    for (size_t i = 0; i < node->n_voters; i++) {
-        if (node->rejected[i] != NULL)
+    for (size_t i = 0; i < s->n_nodes; i++) {
+        if (s->nodes[i].rejected != NULL)
             pawli_report_add(report, PAWL_SEVERITY_FAIL, "independence", NULL,
-                             N_("node %s is not independent: %s"), PAWLI_NUMBER((long long)i + 1),
-                             node->rejected[i]);
-        else if (node->is_up[i])
+                             N_("node %s is not independent: %s"), PAWLI_NUMBER(i + 1),
+                             s->nodes[i].rejected);
+        else if (s->nodes[i].is_up)
             n_up++;
     }
-    if (n_up < node->n_voters)
-        severity = n_up < node->majority ? PAWL_SEVERITY_FAIL : PAWL_SEVERITY_WARN;
+    if (n_up < s->n_nodes)
+        severity = n_up < s->majority ? PAWL_SEVERITY_FAIL : PAWL_SEVERITY_WARN;
     pawli_report_add(report, severity, "quorum", NULL,
-                     N_("%s of %s nodes are connected, and a lock needs %s"),
-                     PAWLI_NUMBER((long long)n_up), PAWLI_NUMBER((long long)node->n_voters),
-                     PAWLI_NUMBER((long long)node->majority));
-    if (node->n_voters % 2 == 0)
+                     N_("%s of %s nodes are connected, and a lock needs %s"), PAWLI_NUMBER(n_up),
+                     PAWLI_NUMBER(s->n_nodes), PAWLI_NUMBER(s->majority));
+    if (s->n_nodes % 2 == 0)
         pawli_report_add(report, PAWL_SEVERITY_WARN, "node-count", N_("use an odd number of nodes"),
-                         N_("%s nodes survive no more failures than %s"),
-                         PAWLI_NUMBER((long long)node->n_voters),
-                         PAWLI_NUMBER((long long)node->n_voters - 1));
-    if (node->has_recovery)
+                         N_("%s nodes survive no more failures than %s"), PAWLI_NUMBER(s->n_nodes),
+                         PAWLI_NUMBER(s->n_nodes - 1));
+    if (s->has_recovery)
         pawli_report_add(
             report, PAWL_SEVERITY_OK, "guarantee", NULL,
             N_("locks stay exclusive if a minority of the nodes crashes, pauses, is partitioned or restarts empty"));
@@ -305,34 +267,34 @@ static void report_quorum(const struct node_admin *node, struct pawli_report *re
 
 int pawli_redlock_diagnose(struct pawli_admin *admin, struct pawli_report *report)
 {
-    struct node_admin node;
+    struct snapshot s = { .job.start = copy_state, .admin = admin };
+    int rc = admin->run(admin, &s.job);
     bool checked_any = false;
-    int rc = node_admin_init(&node, admin);
 
-    for (; node.index < node.n_voters; node.index++) {
-        rc = pawli_redis_backend.diagnose(&node.base, report);
+    for (size_t i = 0; i < s.n_nodes; i++) {
+        rc = pawli_redis_backend.diagnose(&s.nodes[i].admin, report);
         checked_any |= rc == 0;
         if (rc < 0)
-            rc = node_error(&node, rc);
+            rc = node_error(&s, i, rc);
     }
     if (!checked_any)
         return rc;
-    rc = run_node_job(&node.base, NULL);
-    report_quorum(&node, report);
+    rc = admin->run(admin, &s.job); /* every node has now tried to connect */
+    report_quorum(&s, report);
     return rc;
 }
 
 /* Initializes every node that it can reach, and fails unless that is all of them. */
 int pawli_redlock_init(struct pawli_admin *admin, uint64_t token_offset, unsigned flags)
 {
-    struct node_admin node;
-    int error = node_admin_init(&node, admin);
+    struct snapshot s = { .job.start = copy_state, .admin = admin };
+    int error = admin->run(admin, &s.job);
 
-    for (; node.index < node.n_voters; node.index++) {
-        int rc = pawli_redis_backend.init(&node.base, token_offset, flags);
+    for (size_t i = 0; i < s.n_nodes; i++) {
+        int rc = pawli_redis_backend.init(&s.nodes[i].admin, token_offset, flags);
 
         if (rc < 0)
-            error = node_error(&node, rc);
+            error = node_error(&s, i, rc);
     }
     return error;
 }

@@ -3,10 +3,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "backend/redis/node/preflight.h"
-#include "backend/redlock/admin.h"
 #include "backend/redlock/ballot.h"
-#include "backend/redlock/hold.h"
 
 #define NODES_MIN 3
 #define CAPABILITIES (PAWL_CAP_SHARED_OWNER | PAWL_CAP_DETACH | PAWL_CAP_EXTEND | PAWL_CAP_MIN_HOLD)
@@ -27,7 +24,7 @@ static void set_status(struct pawli_quorum *quorum, int status, const char *deta
     if (!changed)
         return;
     quorum->env->state(quorum->env->arg, status, quorum->detail);
-    pawli_redlock_holds_resume(quorum);
+    pawli_redlock_acquires_resume(quorum);
 }
 
 /* At startup, a majority waits briefly for the other nodes, so that they are checked too. */
@@ -144,7 +141,7 @@ static void redlock_close(struct pawli_store *store)
     struct pawli_quorum *quorum = pawli_quorum_of(store);
 
     quorum->closing = true;
-    pawli_redlock_holds_close(quorum);
+    pawli_redlock_acquires_close(quorum);
     for (size_t i = 0; i < quorum->n_voters; i++)
         pawli_redis_backend.close(&quorum->voters[i].store->base);
     pawli_ballots_drop(quorum);
@@ -223,7 +220,7 @@ static int redlock_open(struct pawli_url *url, const struct pawli_store_env *env
     quorum->status = PAWLI_CONNECTING;
     (void)snprintf(quorum->detail, sizeof quorum->detail, "connecting to a majority of the nodes");
     quorum->startup_timer.fire = on_startup_timer;
-    pawli_list_init(&quorum->holds);
+    pawli_list_init(&quorum->acquiring);
     pawli_list_init(&quorum->ballots);
     pawli_map_init(&quorum->granted);
     rc = pawli_key_new(NULL, "probe", strlen("probe"), &quorum->probe_key);
@@ -252,19 +249,15 @@ static void redlock_flush(struct pawli_store *store)
         pawli_redis_backend.flush(&quorum->voters[i].store->base);
 }
 
-/* Replies that follow a majority can wait. Watching for them would cost a thread switch per call.
- */
+/* Replies after a majority can wait. Watching for them would cost a thread switch per call. */
 static bool redlock_is_idle(const struct pawli_store *store)
 {
     const struct pawli_quorum *quorum = pawli_quorum_of(store);
 
-    for (size_t i = 0; i < quorum->n_voters; i++) {
-        const struct pawli_voter *voter = &quorum->voters[i];
-
-        if (voter->store->n_requests > voter->n_ballot_requests)
+    for (size_t i = 0; i < quorum->n_voters; i++)
+        if (quorum->voters[i].store->n_requests > quorum->voters[i].n_ballot_requests)
             return false;
-    }
-    return quorum->status == 0 && quorum->n_awaited == 0;
+    return quorum->status == 0 && quorum->n_awaited == 0 && pawli_list_empty(&quorum->acquiring);
 }
 
 static int redlock_status(const struct pawli_store *store, char *detail, size_t detail_len)

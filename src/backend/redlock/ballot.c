@@ -38,7 +38,7 @@ struct pawli_ballot {
     struct pawli_list link;
     struct pawli_map_node granted_node;
     struct pawli_timer timer;
-    struct pawli_tally tally; /* of the acquire, and later of the release */
+    struct pawli_tally tally; /* of the release */
 
     struct pawli_key *key;
     char *owner;
@@ -153,18 +153,13 @@ static void on_write_reply(struct pawli_request *req)
     if (reply->token > quorum->last_token)
         quorum->last_token = reply->token;
 
-    if (ballot->state == VOTING && !quorum->closing) {
-        bool decided =
-            pawli_tally_add(&ballot->tally, vote->voter, reply->code, reply->token, reply->detail);
-
-        ballot->events->voted(ballot->hold, &ballot->tally, decided ? reply : NULL);
-    } else if (ballot->state == RELEASING) {
+    if (ballot->state == VOTING && !quorum->closing)
+        ballot->events->voted(ballot->hold, vote->voter, reply);
+    else if (ballot->state == RELEASING)
         send_release(vote);
-    } else if (ballot->state == GRANTED && req->vote.action != PAWLI_VOTE_RESTORE &&
-               !pawli_is_error(reply->code) &&
-               (reply->code != 0 || reply->token != ballot->token)) {
+    else if (ballot->state == GRANTED && req->vote.action != PAWLI_VOTE_RESTORE &&
+             !pawli_is_error(reply->code) && (reply->code != 0 || reply->token != ballot->token))
         set_timer(ballot, PAWLI_STRAGGLER_NS);
-    }
     ballot_unref(ballot);
 }
 
@@ -187,15 +182,21 @@ void pawli_ballot_acquire(struct pawli_ballot *ballot, unsigned action, uint64_t
         send_write(&ballot->votes[i], &req);
 }
 
-const struct pawli_tally *pawli_ballot_tally(const struct pawli_ballot *ballot)
+/* Limits a grant to what one more node has confirmed. */
+static void limit_grant(struct pawli_grant *grant, const struct pawli_reply *reply)
 {
-    return &ballot->tally;
+    if (reply->ttl_ms < grant->ttl_ms)
+        grant->ttl_ms = reply->ttl_ms;
+    if (grant->hold_count == 0 || reply->count < grant->hold_count)
+        grant->hold_count = reply->count;
+    if (reply->hard_deadline_ms > 0 &&
+        (grant->hard_deadline_ms == 0 || reply->hard_deadline_ms < grant->hard_deadline_ms))
+        grant->hard_deadline_ms = reply->hard_deadline_ms;
 }
 
-struct pawli_grant pawli_ballot_grant(const struct pawli_ballot *ballot,
-                                      const struct pawli_reply *majority)
+struct pawli_grant pawli_ballot_grant(const struct pawli_ballot *ballot, uint64_t token)
 {
-    struct pawli_grant grant = { .token = majority->token,
+    struct pawli_grant grant = { .token = token,
                                  .sent_ns = ballot->sent_ns,
                                  .ttl_ms = ballot->lease_ms };
 
@@ -203,19 +204,19 @@ struct pawli_grant pawli_ballot_grant(const struct pawli_ballot *ballot,
         const struct pawli_reply *reply = &ballot->votes[i].write.reply;
 
         if (!ballot->votes[i].writing && reply->code == 0 && reply->token == grant.token)
-            pawli_grant_limit(&grant, reply);
+            limit_grant(&grant, reply);
     }
     return grant;
 }
 
-int pawli_ballot_accept(struct pawli_ballot *ballot, uint64_t token)
+int pawli_ballot_accept(struct pawli_ballot *ballot, uint64_t token, bool unanimous)
 {
     if (pawli_map_add(&ballot->quorum->granted, &ballot->granted_node, token) < 0)
         return PAWL_ENOMEM;
     ballot->state = GRANTED;
     ballot->token = token;
     /* A hold on a bare majority would not survive a crash. The losers release their votes soon. */
-    if (ballot->tally.n_outcomes > 1)
+    if (!unanimous)
         set_timer(ballot, PAWLI_STRAGGLER_NS);
     return 0;
 }
@@ -273,7 +274,7 @@ static void on_renewal_reply(struct pawli_request *req)
 
     pawli_redis_request_done(vote->voter->store, req);
     if (code == 0)
-        pawli_grant_limit(&round->grant, &req->reply);
+        limit_grant(&round->grant, &req->reply);
     if (code == PAWL_ENOTHELD)
         round->missing |= 1u << index;
     if (pawli_tally_add(&round->tally, vote->voter, code, 0, req->reply.detail) && code == 0)
@@ -441,7 +442,6 @@ void pawli_ballot_release(struct pawli_ballot *ballot, int64_t give_up_ns)
         ballot->min_hold_ms = ballot->hold->min_hold_ms;
     ballot->quorum->n_awaited += ballot->must_report;
     set_state(ballot, RELEASING);
-    ballot->tally = (struct pawli_tally){ 0 };
     ballot->give_up_ns = give_up_ns;
     ballot->retry_ns = PAWLI_STRAGGLER_NS;
     for (size_t i = 0; i < ballot->quorum->n_voters; i++) {
@@ -522,19 +522,13 @@ struct pawli_ballot *pawli_ballot_new(struct pawli_quorum *quorum, struct pawli_
 
 void pawli_ballots_node_up(struct pawli_quorum *quorum)
 {
-    for (struct pawli_list *link = quorum->ballots.next; link != &quorum->ballots;
-         link = link->next) {
-        struct pawli_ballot *ballot = PAWLI_CONTAINER(link, struct pawli_ballot, link);
-
+    FOR_EACH (struct pawli_ballot, ballot, &quorum->ballots, link)
         if (ballot->state != VOTING)
             set_timer(ballot, 0);
-    }
 }
 
 void pawli_ballots_drop(struct pawli_quorum *quorum)
 {
-    struct pawli_list *link;
-
-    while ((link = pawli_list_pop(&quorum->ballots)) != NULL)
-        pawli_ballot_detach(PAWLI_CONTAINER(link, struct pawli_ballot, link));
+    while (!pawli_list_empty(&quorum->ballots))
+        pawli_ballot_detach(PAWLI_CONTAINER(quorum->ballots.next, struct pawli_ballot, link));
 }

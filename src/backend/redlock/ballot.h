@@ -8,9 +8,9 @@
 struct pawli_ballot;
 
 struct pawli_ballot_events {
-    /* A node replied to the acquire. majority is the reply that has now reached one. */
-    void (*voted)(struct pawli_hold *hold, const struct pawli_tally *tally,
-                  const struct pawli_reply *majority);
+    /* A node replied to the acquire. */
+    void (*voted)(struct pawli_hold *hold, const struct pawli_voter *voter,
+                  const struct pawli_reply *reply);
     /* The ballot no longer uses the hold. */
     void (*finished)(struct pawli_hold *hold);
 };
@@ -21,12 +21,10 @@ struct pawli_ballot *pawli_ballot_new(struct pawli_quorum *quorum, struct pawli_
 /* Call this once. action is PAWLI_VOTE_ACQUIRE, _YIELD or _CONTEND. */
 void pawli_ballot_acquire(struct pawli_ballot *ballot, unsigned action, uint64_t token);
 
-const struct pawli_tally *pawli_ballot_tally(const struct pawli_ballot *ballot);
-/* Returns what all nodes that gave this reply have confirmed. */
-struct pawli_grant pawli_ballot_grant(const struct pawli_ballot *ballot,
-                                      const struct pawli_reply *majority);
+/* Returns what all nodes that granted this token have confirmed. */
+struct pawli_grant pawli_ballot_grant(const struct pawli_ballot *ballot, uint64_t token);
 /* Ends the voting with a grant. Returns 0 or PAWL_ENOMEM. */
-int pawli_ballot_accept(struct pawli_ballot *ballot, uint64_t token);
+int pawli_ballot_accept(struct pawli_ballot *ballot, uint64_t token, bool unanimous);
 
 /* Renews an accepted ballot on a majority, and then restores it on the nodes that lack it. If the
  * ballot's own release overtakes the request, the result is if_released. */

@@ -1,11 +1,12 @@
-/* Decides when to start a ballot and what to report. Each attempt has a new hold id and token. */
-#include "backend/redlock/hold.h"
-
+/* Decides when to start a ballot and what to report. Each attempt has a new hold id and token.
+ *
+ * A gate orders the waiters. It is an ordinary queued lock on one node, and only its holder polls
+ * the nodes. Losing it, or granting it twice, costs fairness but not safety. */
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 
 #include "backend/redlock/ballot.h"
-#include "backend/redlock/gate.h"
 #include "core/validity.h"
 #include "core/wait_policy.h"
 
@@ -16,15 +17,30 @@
 /* A try-lock repeats a split vote this often. Otherwise all contenders could report PAWL_EBUSY. */
 #define SPLIT_RETRIES 8
 #define TOKEN_INCREMENT_MAX 65536
+/* A handoff already grants this lease, so the gate needs no confirmation. */
+#define GATE_LEASE_NS (PAWLI_PROVISIONAL_MS * PAWLI_NS_PER_MS)
+
+/* Belongs to the node's store, which may still need it after the waiter has finished. */
+struct gate {
+    struct pawli_redis_hold lock;
+    struct pawli_voter *voter;
+    struct hold *waiter; /* NULL after it has left */
+    bool was_busy;       /* another waiter was ahead */
+    int64_t renew_ns;    /* PAWLI_NEVER while a renewal is in flight */
+    struct pawli_renewal renewal;
+    struct pawli_list holds; /* only its own */
+    char owner[];
+};
 
 struct hold {
     struct pawli_hold base;
     struct pawli_quorum *quorum;
-    struct pawli_list link;
+    struct pawli_list link;      /* in quorum->acquiring */
     unsigned refs;               /* one while acquiring, and one per ballot */
     struct pawli_ballot *ballot; /* the attempt in flight or the grant; otherwise NULL */
-    struct pawli_gate *gate;     /* kept until the release, whose handoff wakes the next waiter */
-    bool acquiring;
+    struct pawli_tally tally;    /* of that attempt */
+    enum { GATE_NONE, GATE_QUEUED, GATE_HELD, GATE_FAILED } gate_state;
+    struct gate *gate; /* if queued or held; kept until the release, which wakes the next waiter */
 
     struct pawli_timer timer;
     struct pawli_backoff poll_backoff;
@@ -57,26 +73,164 @@ static void wake_after(struct hold *hold, int64_t delay_ns)
                          at_ns < hold->base.deadline_ns ? at_ns : hold->base.deadline_ns);
 }
 
-static void leave_gate(struct hold *hold)
-{
-    pawli_gate_leave(hold->gate);
-    hold->gate = NULL;
-}
-
-static bool is_queued(const struct hold *hold)
-{
-    return hold->gate != NULL && pawli_gate_is_queued(hold->gate);
-}
-
 static void hold_unref(struct pawli_hold *base)
 {
-    struct hold *hold = hold_of(base);
+    if (--hold_of(base)->refs == 0)
+        base->events->finished(base);
+}
 
-    if (--hold->refs > 0)
+/* ---- The gate ---- */
+
+static struct gate *gate_of(struct pawli_hold *lock)
+{
+    return PAWLI_CONTAINER(lock, struct gate, lock.base);
+}
+
+static void on_gate_busy(struct pawli_hold *lock)
+{
+    gate_of(lock)->was_busy = true;
+}
+
+/* If the gate has failed, its waiter polls without it. */
+static void on_gate_acquired(struct pawli_hold *lock, int result, const struct pawli_grant *grant,
+                             const char *detail)
+{
+    struct hold *hold = gate_of(lock)->waiter;
+
+    (void)detail;
+    if (hold == NULL)
         return;
-    leave_gate(hold);
-    pawli_list_remove(&hold->link);
-    base->events->finished(base);
+    hold->gate_state = result == 0 ? GATE_HELD : GATE_FAILED;
+    if (result == 0)
+        hold->gate->renew_ns = grant->sent_ns + GATE_LEASE_NS / 3;
+    else
+        hold->gate = NULL;
+    if (hold->ballot == NULL)
+        wake_after(hold, 0);
+}
+
+static uint64_t no_owner_token(struct pawli_hold *lock)
+{
+    (void)lock;
+    return 0;
+}
+
+static void ignore_release_failure(struct pawli_hold *lock, int error, const char *detail)
+{
+    (void)lock;
+    (void)error;
+    (void)detail;
+}
+
+static void ignore_release(struct pawli_hold *lock, int result, int hold_count)
+{
+    (void)lock;
+    (void)result;
+    (void)hold_count;
+}
+
+static void free_gate(struct pawli_hold *lock)
+{
+    pawli_name_unref(lock->name);
+    free(gate_of(lock));
+}
+
+static const struct pawli_hold_events gate_events = {
+    .waiting = on_gate_busy,
+    .owner_token = no_owner_token,
+    .acquired = on_gate_acquired,
+    .release_failed = ignore_release_failure,
+    .released = ignore_release,
+    .finished = free_gate,
+};
+
+static bool is_healthy(const struct pawli_voter *voter)
+{
+    return pawli_node_is_up(pawli_voter_node(voter)) && !voter->failing;
+}
+
+/* Returns the first healthy node in an order that depends on the name, or NULL. */
+static struct pawli_voter *choose_gate_node(const struct hold *hold)
+{
+    uint64_t first = pawli_hash(PAWLI_HASH_START, hold->base.name->text, hold->base.name->len);
+
+    for (size_t i = 0; i < hold->quorum->n_voters; i++) {
+        struct pawli_voter *voter = &hold->quorum->voters[(first + i) % hold->quorum->n_voters];
+
+        if (is_healthy(voter))
+            return voter;
+    }
+    return NULL;
+}
+
+/* After a failure, the next poll tries again. */
+static void enter_gate(struct hold *hold)
+{
+    struct pawli_voter *voter = choose_gate_node(hold);
+    size_t owner_size = strlen(hold->base.owner) + 1;
+    struct gate *gate = voter != NULL ? calloc(1, sizeof *gate + owner_size) : NULL;
+    struct pawli_hold *lock;
+
+    if (gate == NULL)
+        return;
+    lock = &gate->lock.base;
+    *lock = (struct pawli_hold){ .events = &gate_events,
+                                 .name = pawli_gate_name(hold->base.name),
+                                 .owner = memcpy(gate->owner, hold->base.owner, owner_size),
+                                 .lease_ms = PAWLI_PROVISIONAL_MS,
+                                 .count = 1,
+                                 .started_ns = hold->base.started_ns,
+                                 .deadline_ns = PAWLI_NEVER };
+    pawli_list_init(&gate->holds);
+    pawli_list_append(&gate->holds, &lock->link);
+    gate->voter = voter;
+    gate->waiter = hold;
+    if (lock->name == NULL || pawli_random_id(lock->id) < 0 ||
+        pawli_redis_backend.acquire(&voter->store->base, lock) < 0) {
+        free_gate(lock);
+        return;
+    }
+    hold->gate = gate;
+    hold->gate_state = GATE_QUEUED;
+}
+
+/* A waiter that has lost the gate keeps polling, so the result does not matter. */
+static void on_gate_renewed(struct pawli_renewal *renewal, int result, int64_t sent_ns,
+                            int64_t ttl_ms, const char *detail)
+{
+    (void)result;
+    (void)ttl_ms;
+    (void)detail;
+    gate_of(renewal->hold)->renew_ns = sent_ns + GATE_LEASE_NS / 3;
+}
+
+static void renew_gate(struct gate *gate, int64_t now)
+{
+    gate->renewal = (struct pawli_renewal){ .hold = &gate->lock.base,
+                                            .holds = &gate->holds,
+                                            .valid_until_ns = now + GATE_LEASE_NS,
+                                            .token = gate->lock.token,
+                                            .lease_ms = PAWLI_PROVISIONAL_MS,
+                                            .done = on_gate_renewed };
+    if (pawli_redis_backend.renew(&gate->voter->store->base, &gate->renewal) == 0)
+        gate->renew_ns = PAWLI_NEVER;
+}
+
+/* Leaves the queue, or passes the turn on. */
+static void leave_gate(struct hold *hold)
+{
+    struct gate *gate = hold->gate;
+
+    if (gate == NULL)
+        return;
+    gate->waiter = NULL;
+    if (hold->gate_state == GATE_QUEUED)
+        pawli_redis_backend.cancel(&gate->voter->store->base, &gate->lock.base, PAWL_ECANCELED);
+    else
+        pawli_redis_backend.release(&gate->voter->store->base, &gate->lock.base, 0,
+                                    now_ns(hold) + GATE_LEASE_NS);
+    hold->gate = NULL;
+    hold->gate_state = GATE_NONE;
 }
 
 /* ---- The result of an attempt ---- */
@@ -92,12 +246,11 @@ static void abandon_attempt(struct hold *hold)
 
 static void complete(struct hold *hold, int result, const struct pawli_grant *grant)
 {
-    hold->acquiring = false;
-    hold->quorum->n_awaited--;
+    pawli_list_remove(&hold->link);
     pawli_loop_timer_clear(hold->quorum->loop, &hold->timer);
     if (grant == NULL)
         abandon_attempt(hold);
-    if (grant == NULL || is_queued(hold))
+    if (grant == NULL || hold->gate_state == GATE_QUEUED)
         leave_gate(hold);
     hold->base.events->acquired(&hold->base, result, grant,
                                 result != 0 && result == hold->error ? hold->detail : NULL);
@@ -122,12 +275,6 @@ static void on_error(struct hold *hold, int error, const char *detail)
         complete(hold, error, NULL);
 }
 
-static void on_turn(struct pawli_hold *base)
-{
-    if (hold_of(base)->ballot == NULL)
-        wake_after(hold_of(base), 0);
-}
-
 static void on_busy(struct hold *hold, bool split)
 {
     int64_t probe_in_ns = pawli_wait_probe_ns(hold->base.deadline_ns, now_ns(hold)) - now_ns(hold);
@@ -140,14 +287,15 @@ static void on_busy(struct hold *hold, bool split)
         complete(hold, PAWL_EBUSY, NULL);
         return;
     }
-    if (is_queued(hold) && !pawli_gate_is_healthy(hold->gate))
+    if (hold->gate_state == GATE_QUEUED && !is_healthy(hold->gate->voter))
         leave_gate(hold);
-    if (hold->gate != NULL)
-        pawli_gate_renew(hold->gate);
-    else if (!hold->base.try_once && hold->base.events->owner_token(&hold->base) == 0)
-        hold->gate = pawli_gate_enter(hold->quorum, &hold->base, on_turn);
-    wake_after(hold, is_queued(hold) ? MIN(QUEUED_POLL_NS, probe_in_ns)
-                                     : pawli_backoff_next_ns(&hold->poll_backoff));
+    if (hold->gate_state == GATE_HELD && now_ns(hold) >= hold->gate->renew_ns)
+        renew_gate(hold->gate, now_ns(hold));
+    if (hold->gate_state == GATE_NONE && !hold->base.try_once &&
+        hold->base.events->owner_token(&hold->base) == 0)
+        enter_gate(hold);
+    wake_after(hold, hold->gate_state == GATE_QUEUED ? MIN(QUEUED_POLL_NS, probe_in_ns)
+                                                     : pawli_backoff_next_ns(&hold->poll_backoff));
 }
 
 /* Other locks share the counter, so each retry leaves more room for their tokens. */
@@ -159,49 +307,50 @@ static void on_stale_token(struct hold *hold)
     wake_after(hold, 0);
 }
 
-static void on_granted(struct hold *hold, const struct pawli_reply *majority)
+static void on_granted(struct hold *hold, uint64_t token)
 {
-    struct pawli_grant grant = pawli_ballot_grant(hold->ballot, majority);
+    struct pawli_grant grant = pawli_ballot_grant(hold->ballot, token);
     int64_t lease_ms = hold->base.lease_ms;
     int64_t frozen_ns = pawli_freeze_since_ns(
         hold->quorum->env->freeze, pawli_loop_clock(hold->quorum->loop), grant.sent_ns, lease_ms);
 
     if (pawli_valid_until_ns(grant.sent_ns, lease_ms, grant.ttl_ms) <= now_ns(hold) + frozen_ns)
         on_error(hold, PAWL_EINDETERMINATE, "the majority arrived after the lease was over");
-    else if (pawli_ballot_accept(hold->ballot, grant.token) < 0)
+    else if (pawli_ballot_accept(hold->ballot, token, hold->tally.n_outcomes == 1) < 0)
         complete(hold, PAWL_ENOMEM, NULL);
     else
         complete(hold, 0, &grant);
 }
 
-static void on_no_majority(struct hold *hold, const struct pawli_tally *tally)
+static void on_no_majority(struct hold *hold)
 {
-    const struct pawli_quorum *quorum = hold->quorum;
+    const struct pawli_tally *tally = &hold->tally;
+    size_t n_stale = pawli_tally_count(tally, PAWLI_STALE_TOKEN);
 
-    if (pawli_quorum_blocked_by(quorum, tally->n_errors))
+    if (pawli_quorum_blocked_by(hold->quorum, tally->n_errors))
         on_error(hold, tally->error, tally->detail);
-    else if (pawli_tally_count(tally, PAWLI_STALE_TOKEN) +
-                 pawli_tally_most_common(tally, 0).votes >=
-             quorum->majority)
+    else if (n_stale + pawli_tally_most_common(tally, 0).votes >= hold->quorum->majority)
         on_stale_token(hold);
     else
         on_busy(hold, true);
 }
 
-static void on_voted(struct pawli_hold *base, const struct pawli_tally *tally,
-                     const struct pawli_reply *majority)
+static void on_voted(struct pawli_hold *base, const struct pawli_voter *voter,
+                     const struct pawli_reply *reply)
 {
     struct hold *hold = hold_of(base);
     const struct pawli_quorum *quorum = hold->quorum;
+    struct pawli_tally *tally = &hold->tally;
+    bool has_majority = pawli_tally_add(tally, voter, reply->code, reply->token, reply->detail);
 
-    if (majority != NULL && majority->code == 0)
-        on_granted(hold, majority);
-    else if (majority != NULL && majority->code == PAWL_EBUSY)
+    if (has_majority && reply->code == 0)
+        on_granted(hold, reply->token);
+    else if (has_majority && reply->code == PAWL_EBUSY)
         on_busy(hold, false);
-    else if (majority != NULL || tally->n_replies == quorum->n_voters ||
+    else if (has_majority || tally->n_replies == quorum->n_voters ||
              (tally->error != 0 &&
               pawli_quorum_blocked_by(quorum, pawli_tally_count(tally, tally->error))))
-        on_no_majority(hold, tally);
+        on_no_majority(hold);
     else if (tally->n_replies - tally->n_errors == quorum->majority)
         wake_after(hold, hold->straggler_ns);
 }
@@ -213,12 +362,10 @@ static bool open_ballot(struct hold *hold)
     static const struct pawli_ballot_events events = { on_voted, hold_unref };
 
     hold->attempt_ns = now_ns(hold);
+    hold->tally = (struct pawli_tally){ 0 };
     hold->ballot = pawli_ballot_new(hold->quorum, &hold->base, &events);
-    if (hold->ballot == NULL)
-        return false;
-    hold->refs++;
-    wake_after(hold, PAWLI_NEVER);
-    return true;
+    hold->refs += hold->ballot != NULL;
+    return hold->ballot != NULL;
 }
 
 /* Only a waiter that met a competitor marks the lock as contended. The mark sends newcomers to the
@@ -227,11 +374,10 @@ static unsigned next_action(const struct hold *hold)
 {
     if (hold->base.try_once)
         return PAWLI_VOTE_ACQUIRE;
-    if (hold->n_busy == 0 || is_queued(hold))
+    if (hold->n_busy == 0 || hold->gate_state == GATE_QUEUED)
         return PAWLI_VOTE_YIELD;
-    return hold->n_busy > 1 || (hold->gate != NULL && pawli_gate_was_busy(hold->gate))
-               ? PAWLI_VOTE_CONTEND
-               : PAWLI_VOTE_ACQUIRE;
+    return hold->n_busy > 1 || (hold->gate != NULL && hold->gate->was_busy) ? PAWLI_VOTE_CONTEND
+                                                                            : PAWLI_VOTE_ACQUIRE;
 }
 
 static void start_attempt(struct hold *hold)
@@ -239,9 +385,10 @@ static void start_attempt(struct hold *hold)
     struct pawli_quorum *quorum = hold->quorum;
     uint64_t token = pawli_quorum_next_token(quorum, hold->token_increment);
 
+    wake_after(hold, PAWLI_NEVER);
     if (quorum->status == PAWLI_CONNECTING)
-        wake_after(hold, PAWLI_NEVER);
-    else if (token == 0 || quorum->status == PAWL_EURL)
+        return;
+    if (token == 0 || quorum->status == PAWL_EURL)
         on_error(hold, quorum->status, quorum->detail);
     else if (hold->attempt_ns != 0 && pawli_random_id(hold->base.id) < 0)
         complete(hold, PAWL_ESYSTEM, NULL);
@@ -259,14 +406,10 @@ static void on_deadline(struct hold *hold)
                                         .maybe_granted = hold->ballot != NULL };
     int result;
 
-    if (hold->ballot != NULL) {
-        const struct pawli_tally *tally = pawli_ballot_tally(hold->ballot);
-
-        if (tally->n_replies - tally->n_errors < quorum->majority)
-            status.pending_since_ns = hold->attempt_ns;
-    } else if (hold->error == 0 && quorum->status != 0) {
+    if (hold->ballot != NULL && hold->tally.n_replies - hold->tally.n_errors < quorum->majority)
+        status.pending_since_ns = hold->attempt_ns;
+    if (hold->ballot == NULL && hold->error == 0 && quorum->status != 0)
         set_error(hold, quorum->status, quorum->detail);
-    }
     status.error = hold->error;
     result = pawli_wait_timeout_result(&status, now_ns(hold));
     if (result == PAWL_EINDETERMINATE && result != hold->error)
@@ -285,7 +428,7 @@ static void on_timer(struct pawli_timer *timer)
     } else {
         /* The missing node may be distant instead of frozen, so wait longer next time. */
         hold->straggler_ns += PAWLI_STRAGGLER_NS / 4;
-        on_no_majority(hold, pawli_ballot_tally(hold->ballot));
+        on_no_majority(hold);
     }
 }
 
@@ -300,20 +443,17 @@ int pawli_redlock_acquire(struct pawli_store *store, struct pawli_hold *base)
 
     hold->quorum = quorum;
     hold->refs = 1;
-    hold->acquiring = true;
-    quorum->n_awaited++;
     hold->timer.fire = on_timer;
     hold->straggler_ns = PAWLI_STRAGGLER_NS / 4;
     hold->token_increment = 1;
     set_error(hold, PAWL_ECONNECT, "no majority of the nodes is connected yet");
     pawli_backoff_init(&hold->poll_backoff, POLL_MIN_MS, POLL_MAX_MS, seed);
     pawli_backoff_init(&hold->error_backoff, options->retry_min_ms, options->retry_max_ms, seed);
-    pawli_list_append(&quorum->holds, &hold->link);
+    pawli_list_append(&quorum->acquiring, &hold->link);
     /* A result must not be reported from inside this call, so failures are left to the timer. */
     if (quorum->status == 0 && open_ballot(hold))
         pawli_ballot_acquire(hold->ballot, next_action(hold), pawli_quorum_next_token(quorum, 1));
-    else
-        wake_after(hold, 0);
+    wake_after(hold, hold->ballot != NULL ? PAWLI_NEVER : 0);
     return 0;
 }
 
@@ -326,6 +466,7 @@ void pawli_redlock_cancel(struct pawli_store *store, struct pawli_hold *base, in
 void pawli_redlock_detach(struct pawli_store *store, struct pawli_hold *base)
 {
     (void)store;
+    leave_gate(hold_of(base));
     pawli_ballot_detach(hold_of(base)->ballot);
 }
 
@@ -343,19 +484,14 @@ void pawli_redlock_release(struct pawli_store *store, struct pawli_hold *base, i
     hold_unref(base);
 }
 
-static void on_detached_finished(struct pawli_hold *base)
-{
-    base->events->finished(base);
-}
-
 int pawli_redlock_release_detached(struct pawli_store *store, struct pawli_hold *base)
 {
-    static const struct pawli_ballot_events events = { .finished = on_detached_finished };
-    struct pawli_ballot *ballot = pawli_ballot_new(pawli_quorum_of(store), base, &events);
+    struct hold *hold = hold_of(base);
 
-    if (ballot == NULL)
+    hold->quorum = pawli_quorum_of(store);
+    if (!open_ballot(hold))
         return PAWL_ENOMEM;
-    pawli_ballot_release_detached(ballot);
+    pawli_ballot_release_detached(hold->ballot);
     return 0;
 }
 
@@ -372,25 +508,15 @@ int pawli_redlock_extend(struct pawli_store *store, struct pawli_renewal *renewa
     return pawli_ballot_renew(hold_of(renewal->hold)->ballot, renewal, PAWL_ELOST_TAKEN);
 }
 
-void pawli_redlock_holds_resume(struct pawli_quorum *quorum)
+void pawli_redlock_acquires_resume(struct pawli_quorum *quorum)
 {
-    for (struct pawli_list *link = quorum->holds.next; link != &quorum->holds; link = link->next) {
-        struct hold *hold = PAWLI_CONTAINER(link, struct hold, link);
-
-        if (hold->acquiring && hold->ballot == NULL)
+    FOR_EACH (struct hold, hold, &quorum->acquiring, link)
+        if (hold->ballot == NULL)
             wake_after(hold, 0);
-    }
 }
 
-void pawli_redlock_holds_close(struct pawli_quorum *quorum)
+void pawli_redlock_acquires_close(struct pawli_quorum *quorum)
 {
-    struct pawli_list *link;
-
-    while ((link = pawli_list_pop(&quorum->holds)) != NULL) {
-        struct hold *hold = PAWLI_CONTAINER(link, struct hold, link);
-
-        leave_gate(hold);
-        if (hold->acquiring)
-            complete(hold, PAWL_ECLOSED, NULL);
-    }
+    while (!pawli_list_empty(&quorum->acquiring))
+        complete(PAWLI_CONTAINER(quorum->acquiring.next, struct hold, link), PAWL_ECLOSED, NULL);
 }

@@ -2,6 +2,7 @@
 #include "backend/redlock/quorum.h"
 
 #include <stdio.h>
+#include <stdlib.h>
 
 /* One misconfigured node must not end a wait, so temporary errors take precedence. */
 static int error_rank(int code)
@@ -93,13 +94,16 @@ uint64_t pawli_quorum_next_token(struct pawli_quorum *quorum, uint64_t increment
     return quorum->last_token;
 }
 
-void pawli_grant_limit(struct pawli_grant *grant, const struct pawli_reply *reply)
+struct pawli_name *pawli_gate_name(const struct pawli_name *lock_name)
 {
-    if (reply->ttl_ms < grant->ttl_ms)
-        grant->ttl_ms = reply->ttl_ms;
-    if (grant->hold_count == 0 || reply->count < grant->hold_count)
-        grant->hold_count = reply->count;
-    if (reply->hard_deadline_ms > 0 &&
-        (grant->hard_deadline_ms == 0 || reply->hard_deadline_ms < grant->hard_deadline_ms))
-        grant->hard_deadline_ms = reply->hard_deadline_ms;
+    size_t size = lock_name->prefix_len + sizeof PAWLI_QUEUE_STEM "{0123456789abcdef}";
+    uint64_t hash = pawli_hash(PAWLI_HASH_START, lock_name->text, lock_name->len);
+    struct pawli_name *name = malloc(sizeof *name + size);
+
+    if (name == NULL)
+        return NULL;
+    *name = (struct pawli_name){ .refs = 1, .prefix_len = lock_name->prefix_len, .len = size - 1 };
+    (void)snprintf(name->text, size, "%.*s" PAWLI_QUEUE_STEM "{%016llx}", (int)name->prefix_len,
+                   lock_name->text, (unsigned long long)hash);
+    return name;
 }

@@ -1,4 +1,4 @@
-/* The nodes of a Redlock store, and how their replies are counted. */
+/* What the files of the Redlock backend share: the nodes, and how their replies are counted. */
 #ifndef PAWLI_REDLOCK_QUORUM_H
 #define PAWLI_REDLOCK_QUORUM_H
 
@@ -32,12 +32,12 @@ struct pawli_quorum {
     int status; /* as the backend's status function returns it */
     char detail[PAWLI_REDIS_DETAIL];
     struct pawli_timer startup_timer;
-    size_t n_awaited; /* acquires and releases that have no result yet */
+    size_t n_awaited; /* releases that have no result yet */
     bool closing;
     struct pawli_key *probe_key;
 
-    uint64_t last_token; /* the highest that this client has proposed or seen */
-    struct pawli_list holds;
+    uint64_t last_token;         /* the highest that this client has proposed or seen */
+    struct pawli_list acquiring; /* holds */
     struct pawli_list ballots;
     struct pawli_map granted; /* ballots, by token */
 };
@@ -88,7 +88,28 @@ static inline bool pawli_quorum_blocked_by(const struct pawli_quorum *quorum, si
  * is higher, plus increment. Returns 0 until a majority of the clocks is known. */
 uint64_t pawli_quorum_next_token(struct pawli_quorum *quorum, uint64_t increment);
 
-/* Limits a grant to what one more node has confirmed. */
-void pawli_grant_limit(struct pawli_grant *grant, const struct pawli_reply *reply);
+/* Returns the name of a lock's gate (see hold.c), or NULL if there is no memory. */
+struct pawli_name *pawli_gate_name(const struct pawli_name *lock_name);
+
+/* hold.c: see struct pawli_backend. */
+extern const size_t pawli_redlock_hold_size;
+int pawli_redlock_acquire(struct pawli_store *store, struct pawli_hold *base);
+void pawli_redlock_cancel(struct pawli_store *store, struct pawli_hold *base, int result);
+void pawli_redlock_detach(struct pawli_store *store, struct pawli_hold *base);
+void pawli_redlock_release(struct pawli_store *store, struct pawli_hold *base, int lost,
+                           int64_t expiry_ns);
+int pawli_redlock_release_detached(struct pawli_store *store, struct pawli_hold *base);
+int pawli_redlock_renew(struct pawli_store *store, struct pawli_renewal *renewal);
+int pawli_redlock_extend(struct pawli_store *store, struct pawli_renewal *renewal);
+/* Retries the acquires that are between attempts, after the store's status has changed. */
+void pawli_redlock_acquires_resume(struct pawli_quorum *quorum);
+/* Fails all acquires. Call it before closing the nodes. */
+void pawli_redlock_acquires_close(struct pawli_quorum *quorum);
+
+/* admin.c: see struct pawli_backend. */
+int pawli_redlock_query(struct pawli_store *store, struct pawli_query *query);
+int pawli_redlock_list(struct pawli_admin *admin, struct pawli_scan *scan);
+int pawli_redlock_diagnose(struct pawli_admin *admin, struct pawli_report *report);
+int pawli_redlock_init(struct pawli_admin *admin, uint64_t token_offset, unsigned flags);
 
 #endif
