@@ -121,19 +121,14 @@ sources = files(
   'backend/redlock/quorum.c',
 
   'runtime/callback_thread.c',
-  'runtime/holder_info.c',
-  'runtime/log_thread.c',
   'runtime/loop_runner.c',
-  'runtime/operation.c',
-  'runtime/pending_events.c',
   'runtime/stats.c',
 
   'engine/client.c',
   'engine/context.c',
   'engine/handle.c',
   'engine/lease.c',
-  'engine/options.c',
-  'engine/part.c',
+  'engine/operation.c',
 
   'api/client.c',
   'api/detached.c',

@@ -5,11 +5,6 @@
 #include "core/options.h"
 #include "engine/client.h"
 
-/* Callbacks can start new calls without end. This bound lets the caller's event loop run. */
-#define DISPATCH_MAX 10000
-/* Send the callbacks' requests in portions, so that the store works while more callbacks run. */
-#define DISPATCH_SEND_INTERVAL 16
-
 int pawl_url_redact(const char *url, unsigned flags, char *buf, size_t size)
 {
     struct pawli_url parsed;
@@ -125,62 +120,16 @@ pawl_fd pawl_client_fd(const struct pawl_client *client)
     return rc < 0 ? rc : client->completions.pending.fd;
 }
 
-/* If another thread owns the loop, that thread runs the tasks. */
-static void run_posted_tasks(struct pawl_client *client, bool will_wait)
-{
-    if (pawli_loop_has_tasks(client->loop) &&
-        pawli_runner_try_enter_tasks(&client->runner, will_wait)) {
-        pawli_loop_work(client->loop);
-        pawli_runner_leave(&client->runner);
-    }
-}
-
-/* Returns the number of callbacks, or PAWL_EFORKED in a child that one of them forked. */
-static int run_completions(struct pawl_client *client, bool will_wait)
-{
-    int n = 0;
-
-    while (n < DISPATCH_MAX && pawli_completions_run_one(&client->completions)) {
-        if (pawli_forked(client->generation))
-            return pawli_client_check(client);
-        if (++n % DISPATCH_SEND_INTERVAL == 0)
-            run_posted_tasks(client, will_wait);
-    }
-    run_posted_tasks(client, will_wait);
-    return n;
-}
-
-static int dispatch(struct pawl_client *client, int64_t wait_ms)
-{
-    int64_t deadline_ns;
-
-    if (wait_ms == 0)
-        return run_completions(client, false);
-    deadline_ns = wait_ms == PAWL_FOREVER ? PAWLI_NEVER : pawli_client_after_ns(client, wait_ms);
-    if (!pawli_completions_wait(&client->completions, &client->runner, deadline_ns))
-        return pawli_client_check(client);
-    return run_completions(client, true);
-}
-
 int pawl_client_dispatch(struct pawl_client *client, int64_t wait_ms)
 {
-    struct pawli_dispatch_scope scope;
     int rc = pawli_client_check(client);
 
-    if (rc < 0 || pawli_dispatching(&client->completions))
+    if (rc < 0 || pawli_dispatching(client))
         return rc;
     if (wait_ms != PAWL_FOREVER && (wait_ms < 0 || wait_ms > PAWL_WAIT_MAX_MS))
         return pawli_fail(PAWL_ERANGE, "wait_ms=%lld: must be 0 to %lld, or PAWL_FOREVER",
                           (long long)wait_ms, (long long)PAWL_WAIT_MAX_MS);
-    pawli_client_ref(client); /* another thread may close it meanwhile */
-    pawli_dispatch_enter(&scope, &client->completions);
-    rc = dispatch(client, wait_ms);
-    pawli_dispatch_leave(&scope);
-    if (rc == PAWL_EFORKED)
-        return rc;
-    pawli_completions_signal(&client->completions);
-    pawli_client_unref(client);
-    return rc;
+    return pawli_completions_dispatch(client, wait_ms);
 }
 
 int pawl_client_wake(struct pawl_client *client)
@@ -188,6 +137,6 @@ int pawl_client_wake(struct pawl_client *client)
     int rc = pawli_client_check(client);
 
     if (rc == 0)
-        pawli_completions_wake(&client->completions);
+        pawli_completions_wake(client);
     return rc;
 }

@@ -3,11 +3,10 @@
 #include <string.h>
 
 #include "core/detached_text.h"
-#include "engine/context.h"
-#include "engine/owner.h"
+#include "engine/lease.h"
 
 struct release_call {
-    struct pawli_call call;
+    struct pawli_operation op;
     struct pawl_owner *owner;
     int result;
     char detail[PAWLI_DETAIL_LEN];
@@ -32,8 +31,7 @@ static void on_finished(struct pawli_hold *hold)
 {
     struct release_call *release = PAWLI_CONTAINER(hold, struct release_call, hold);
 
-    pawli_operation_end(&release->call.op, release->result,
-                        release->detail[0] != '\0' ? release->detail : NULL);
+    pawli_operation_end(&release->op, release->result, release->detail);
 }
 
 static const struct pawli_hold_events events = {
@@ -42,23 +40,19 @@ static const struct pawli_hold_events events = {
     .finished = on_finished,
 };
 
-static void start_release(struct pawli_task *task)
+static int start_release(struct pawli_operation *op)
 {
-    struct release_call *release = PAWLI_CONTAINER(task, struct release_call, call.op.start);
-    struct pawl_client *client = release->call.client;
-    int rc = client->stopped ? PAWL_ECLOSED
-                             : client->backend->release_detached(client->store, &release->hold);
+    struct release_call *release = PAWLI_CONTAINER(op, struct release_call, op);
 
-    if (rc < 0)
-        pawli_operation_end(&release->call.op, rc, NULL);
+    return op->client->backend->release_detached(op->client->store, &release->hold);
 }
 
-static void release_cleanup(struct pawli_call *call)
+static void release_cleanup(struct pawli_operation *op)
 {
-    struct release_call *release = PAWLI_CONTAINER(call, struct release_call, call);
+    struct release_call *release = PAWLI_CONTAINER(op, struct release_call, op);
 
     pawli_name_unref(release->hold.name);
-    pawli_owner_unref(release->owner);
+    pawl_owner_free(release->owner);
 }
 
 static int describe_hold(struct release_call *release, const struct pawli_detached *detached)
@@ -72,7 +66,7 @@ static int describe_hold(struct release_call *release, const struct pawli_detach
     hold->owner = release->owner->text;
     hold->min_hold_ms = detached->min_hold_ms;
     memcpy(hold->id, detached->hold_id, sizeof hold->id);
-    return pawli_name_new(release->call.client->opts.prefix, detached->name, detached->name_len,
+    return pawli_name_new(release->op.client->opts.prefix, detached->name, detached->name_len,
                           &hold->name);
 }
 
@@ -91,17 +85,15 @@ int pawl_release_detached(struct pawl_client *client, const char *name, const ch
     if (name != NULL &&
         (strlen(name) != detached.name_len || memcmp(name, detached.name, detached.name_len) != 0))
         return pawli_fail(PAWL_ENOTHELD, "text belongs to a lock with another name");
-    release = pawli_call_new(client, offsetof(struct release_call, hold) + client->hold_size,
-                             start_release);
+    release = pawli_operation_new(client, offsetof(struct release_call, hold) + client->hold_size,
+                                  start_release, release_cleanup);
     if (release == NULL)
         return PAWL_ENOMEM;
-    release->call.cleanup = release_cleanup;
     release->result = PAWL_EINDETERMINATE;
     rc = describe_hold(release, &detached);
     if (rc < 0) {
-        pawli_operation_unref(&release->call.op);
+        pawli_operation_unref(&release->op);
         return rc;
     }
-    return pawli_client_run(client, &release->call.op, pawli_client_request_deadline_ns(client),
-                            PAWL_EINDETERMINATE);
+    return pawli_operation_run(&release->op, pawli_client_request_deadline_ns(client));
 }

@@ -5,12 +5,12 @@
 
 #include "backend/admin.h"
 #include "backend/report.h"
-#include "engine/context.h"
+#include "engine/operation.h"
 
 #define BATCH_SIZE 256 /* Inspections in flight at once. */
 
 struct job_call {
-    struct pawli_call call;
+    struct pawli_operation op;
     struct pawli_job *job;
     struct pawli_store *store;
 };
@@ -38,28 +38,25 @@ static void finish_job(struct pawli_job *job, int result, const char *detail)
     pawli_operation_end(job->finish_arg, result, detail);
 }
 
-static void start_job(struct pawli_task *task)
+static int start_job(struct pawli_operation *op)
 {
-    struct job_call *c = PAWLI_CONTAINER(task, struct job_call, call.op.start);
+    struct job_call *c = PAWLI_CONTAINER(op, struct job_call, op);
 
-    if (c->call.client->stopped)
-        finish_job(c->job, PAWL_ECLOSED, NULL);
-    else
-        c->job->start(c->job, c->store != NULL ? c->store : c->call.client->store);
+    c->job->start(c->job, c->store != NULL ? c->store : op->client->store);
+    return 0;
 }
 
 static int run_job(struct pawli_admin *admin, struct pawli_job *job)
 {
-    struct pawl_client *client = admin->client;
-    struct job_call *c = pawli_call_new(client, sizeof *c, start_job);
+    struct job_call *c = pawli_operation_new(admin->client, sizeof *c, start_job, NULL);
     int rc = PAWL_ENOMEM;
 
     if (c != NULL) {
         c->job = job;
         c->store = admin->store;
         job->finish = finish_job;
-        job->finish_arg = &c->call.op;
-        rc = pawli_client_run(client, &c->call.op, PAWLI_NEVER, PAWL_EINDETERMINATE);
+        job->finish_arg = &c->op;
+        rc = pawli_operation_run(&c->op, PAWLI_NEVER);
     }
     if (rc < 0)
         (void)snprintf(admin->detail, sizeof admin->detail, "%s", pawl_error_detail());

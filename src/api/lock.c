@@ -1,8 +1,8 @@
 /* The public functions for lock handles. */
 #include <string.h>
 
-#include "api/owner.h"
 #include "core/detached_text.h"
+#include "core/options.h"
 #include "engine/handle.h"
 
 /* ---- Acquire ---- */
@@ -53,37 +53,14 @@ static int cap_lease(struct pawl_client *client, unsigned flags, int64_t *lease_
     return 0;
 }
 
-/* Adds a part to a new handle. All parts get the owner of the first. */
-static int add_part(struct pawl_lock *lock, const char *name, const struct pawl_lock_options *opts,
-                    const struct pawli_lock_settings *settings)
-{
-    const struct pawl_owner *owner = lock->n_parts > 0 ? lock->parts[0]->owner : opts->owner;
-    struct pawli_part *part = pawli_part_new(lock->client, opts, settings);
-    int rc;
-
-    if (part == NULL)
-        return pawli_fail(PAWL_ENOMEM, "out of memory");
-    rc = pawli_name_new(lock->client->opts.prefix, name, name == NULL ? 0 : strlen(name),
-                        &part->hold.name);
-    if (rc == 0)
-        rc = pawli_owner_choose(owner, &part->owner, part->hold.id);
-    if (rc < 0)
-        pawli_part_unref(part);
-    else
-        pawli_handle_add_part(lock, part);
-    return rc;
-}
-
 static int prepare_acquire(struct pawl_client *client, const char *const *names, size_t n_names,
                            const struct pawl_lock_options *opts, struct pawl_lock **ret_lock)
 {
     struct pawl_lock_options all;
-    struct pawli_lock_settings settings;
     int rc = pawli_client_check(client);
 
-    if (rc < 0)
-        return rc;
-    rc = pawli_lock_options_read(opts, &client->opts, &all, &settings);
+    if (rc == 0)
+        rc = pawli_lock_options_read(opts, &client->opts, &all);
     if (rc < 0)
         return rc;
     if (names == NULL || n_names < 1 || n_names > PAWL_NAMES_MAX)
@@ -95,19 +72,12 @@ static int prepare_acquire(struct pawl_client *client, const char *const *names,
     if (rc == 0)
         rc = check_min_hold(client, all.min_hold_ms);
     if (rc == 0)
-        rc = cap_lease(client, settings.flags, &settings.lease_ms);
+        rc = cap_lease(client, all.flags, &all.lease_ms);
     if (rc < 0)
         return rc;
-    if (all.on_event != NULL && pawli_notifier_start(&client->notifier) < 0)
+    if (all.on_event != NULL && pawli_callback_thread_start(&client->event_thread) < 0)
         return pawli_fail(PAWL_ESYSTEM, "the event thread could not be started");
-    *ret_lock = pawli_handle_new(client, &all, n_names);
-    if (*ret_lock == NULL)
-        return pawli_fail(PAWL_ENOMEM, "out of memory");
-    for (size_t i = 0; i < n_names && rc == 0; i++)
-        rc = add_part(*ret_lock, names[i], &all, &settings);
-    if (rc < 0)
-        pawli_handle_unref(*ret_lock);
-    return rc;
+    return pawli_handle_new(client, names, n_names, &all, ret_lock);
 }
 
 /* Gives the handle to the user, or frees it. The lock may have been lost, or the client closed,
@@ -131,16 +101,8 @@ static int deliver_handle(struct pawl_lock *lock, int result, struct pawl_lock *
     for (size_t i = 0; i < lock->n_parts; i++)
         atomic_store_explicit(&lock->parts[i]->delivered, true, memory_order_release);
     *ret_lock = lock; /* before events start: the callback may read this variable */
-    pawli_pending_events_open(&lock->client->notifier, &lock->events);
+    pawli_events_open(&lock->events);
     return 0;
-}
-
-static int run_acquire(struct pawl_lock *lock)
-{
-    struct pawli_operation *op = pawli_handle_acquire_op(lock);
-
-    return pawli_client_run(lock->client, op, lock->parts[0]->hold.deadline_ns,
-                            PAWL_EINDETERMINATE);
 }
 
 int pawl_lock_acquire(struct pawl_client *client, const char *name,
@@ -158,7 +120,10 @@ int pawl_lock_acquire_many(struct pawl_client *client, const char *const *names,
     if (ret_lock == NULL)
         return pawli_fail(PAWL_EINVAL, "ret_lock is NULL");
     rc = prepare_acquire(client, names, n_names, opts, &lock);
-    return rc < 0 ? rc : deliver_handle(lock, run_acquire(lock), ret_lock);
+    if (rc < 0)
+        return rc;
+    rc = pawli_operation_run(&lock->acquire_op, lock->parts[0]->hold.deadline_ns);
+    return deliver_handle(lock, rc, ret_lock);
 }
 
 static void deliver_acquire(struct pawli_operation *op)
@@ -190,7 +155,7 @@ int pawl_lock_acquire_many_async(struct pawl_client *client, const char *const *
     rc = prepare_acquire(client, names, n_names, opts, &lock);
     if (rc < 0)
         return rc;
-    op = pawli_handle_acquire_op(lock);
+    op = &lock->acquire_op;
     op->deliver = deliver_acquire;
     op->cb.acquire = cb;
     op->arg = arg;
@@ -205,17 +170,11 @@ int pawl_lock_acquire_many_async(struct pawl_client *client, const char *const *
 
 int pawl_cancel(struct pawl_client *client, uint64_t id)
 {
-    struct pawli_operation *op;
     int rc = pawli_client_check(client);
 
     if (rc < 0)
         return rc;
-    op = pawli_completions_find(&client->completions, id);
-    if (op == NULL)
-        return pawli_status(PAWL_ALREADY_COMPLETED);
-    rc = pawli_client_abort(client, op, PAWL_ECANCELED) ? 0 : PAWL_ALREADY_COMPLETED;
-    pawli_operation_unref(op);
-    return pawli_status(rc);
+    return pawli_status(pawli_operation_cancel(client, id) ? 0 : PAWL_ALREADY_COMPLETED);
 }
 
 /* ---- Release ---- */
@@ -235,6 +194,20 @@ static int require_single_name(const struct pawl_lock *lock, unsigned capability
     return pawli_client_require(lock->client, capability, feature);
 }
 
+static void deliver_result(struct pawli_operation *op)
+{
+    op->cb.done(op->arg, pawli_operation_result(op));
+}
+
+/* Starts an operation whose callback takes only the result. cb may be NULL. */
+static void post_operation(struct pawli_operation *op, pawl_done_cb cb, void *arg)
+{
+    op->deliver = cb != NULL ? deliver_result : NULL;
+    op->cb.done = cb;
+    op->arg = arg;
+    pawli_client_post(op->client, &op->start);
+}
+
 int pawl_lock_release(struct pawl_lock *lock)
 {
     struct pawli_operation *op;
@@ -247,7 +220,7 @@ int pawl_lock_release(struct pawl_lock *lock)
     if (op == NULL)
         return pawli_status(PAWL_ENOTHELD);
     deadline_ns = pawli_client_after_ns(lock->client, lock->client->opts.release_timeout_ms);
-    return pawli_client_run(lock->client, op, deadline_ns, PAWL_EINDETERMINATE);
+    return pawli_operation_run(op, deadline_ns);
 }
 
 int pawl_lock_release_async(struct pawl_lock *lock, pawl_done_cb cb, void *arg)
@@ -260,8 +233,7 @@ int pawl_lock_release_async(struct pawl_lock *lock, pawl_done_cb cb, void *arg)
     op = pawli_handle_release_op(lock, false);
     if (op == NULL)
         return pawli_fail(PAWL_EINVAL, "the lock was already released");
-    pawli_operation_on_done(op, cb, arg);
-    pawli_client_post(lock->client, &op->start);
+    post_operation(op, cb, arg);
     return 0;
 }
 
@@ -271,7 +243,7 @@ static void free_handle(struct pawl_lock *lock, bool detach)
 
     if (lock == NULL || pawli_forked(lock->client->generation))
         return;
-    pawli_pending_events_withdraw(&lock->client->notifier, &lock->events);
+    pawli_events_close(&lock->events);
     op = pawli_handle_release_op(lock, detach);
     if (op != NULL)
         pawli_client_post(lock->client, &op->start);
@@ -285,9 +257,6 @@ void pawl_lock_free(struct pawl_lock *lock)
 
 static int detach_with_text(struct pawl_lock *lock, char *text, size_t size)
 {
-    struct pawli_detached detached;
-    struct pawli_operation *op;
-    const void *name;
     int rc;
 
     if (size < PAWL_DETACHED_SIZE)
@@ -295,20 +264,12 @@ static int detach_with_text(struct pawl_lock *lock, char *text, size_t size)
     rc = pawl_lock_check(lock);
     if (rc == 0 || rc == PAWL_EUNCONFIRMED || rc == PAWL_EXPIRING)
         rc = require_single_name(lock, PAWL_CAP_DETACH, "releasing a detached hold");
-    if (rc != 0)
-        return rc;
-    op = pawli_handle_detach_alone_op(lock);
-    rc = op == NULL ? PAWL_ENOMEM : pawli_client_run(lock->client, op, PAWLI_NEVER, 0);
-    if (rc != 0)
-        return rc;
-    detached = (struct pawli_detached){ .min_hold_ms = lock->parts[0]->hold.min_hold_ms,
-                                        .owner = lock->parts[0]->owner->text };
-    memcpy(detached.hold_id, lock->parts[0]->stored->hold.id, sizeof detached.hold_id);
-    name = pawl_lock_name(lock);
-    detached.name_len = strlen(name);
-    memcpy(detached.name, name, detached.name_len);
-    pawli_detached_format(&detached, text, size);
-    return 0;
+    if (rc == 0)
+        rc = pawli_handle_detach_alone(lock);
+    if (rc == 0)
+        pawli_detached_format(lock->parts[0]->stored->hold.id, lock->parts[0]->hold.min_hold_ms,
+                              pawl_lock_name(lock), pawl_lock_owner(lock), text, size);
+    return rc;
 }
 
 int pawl_lock_detach(struct pawl_lock *lock, char *text, size_t size)
@@ -357,8 +318,7 @@ int64_t pawl_lock_remaining_ms(struct pawl_lock *lock)
     for (size_t i = 0; i < lock->n_parts; i++) {
         int64_t remaining_ns = pawli_lease_remaining_ns(lock->parts[i]->lease);
 
-        if (remaining_ns < least_ns)
-            least_ns = remaining_ns;
+        least_ns = MIN(least_ns, remaining_ns);
     }
     return clamp_to_ms(least_ns);
 }
@@ -369,10 +329,8 @@ int64_t pawl_lock_max_hold_remaining_ms(struct pawl_lock *lock)
 
     if (lock == NULL)
         return 0;
-    for (size_t i = 0; i < lock->n_parts; i++) {
-        if (lock->parts[i]->lease->max_end_ns < end_ns)
-            end_ns = lock->parts[i]->lease->max_end_ns;
-    }
+    for (size_t i = 0; i < lock->n_parts; i++)
+        end_ns = MIN(end_ns, lock->parts[i]->lease->max_end_ns);
     if (end_ns == PAWLI_NEVER)
         return PAWL_UNLIMITED;
     return clamp_to_ms(end_ns - pawli_loop_now_ns(lock->client->loop));
@@ -409,7 +367,7 @@ int pawl_lock_hold_count(const struct pawl_lock *lock)
 
 const char *pawl_lock_owner(const struct pawl_lock *lock)
 {
-    return lock == NULL ? "" : lock->parts[0]->owner->text;
+    return lock == NULL ? "" : lock->parts[0]->owner.text;
 }
 
 const char *pawl_lock_name(const struct pawl_lock *lock)
@@ -470,8 +428,7 @@ int pawl_lock_extend(struct pawl_lock *lock, int64_t lease_ms)
 
     if (rc != 0)
         return rc;
-    return pawli_client_run(lock->client, op, pawli_client_request_deadline_ns(lock->client),
-                            PAWL_EINDETERMINATE);
+    return pawli_operation_run(op, pawli_client_request_deadline_ns(lock->client));
 }
 
 int pawl_lock_extend_async(struct pawl_lock *lock, int64_t lease_ms, pawl_done_cb cb, void *arg)
@@ -482,7 +439,6 @@ int pawl_lock_extend_async(struct pawl_lock *lock, int64_t lease_ms, pawl_done_c
 
     if (rc != 0)
         return rc;
-    pawli_operation_on_done(op, cb, arg);
-    pawli_client_post(lock->client, &op->start);
+    post_operation(op, cb, arg);
     return 0;
 }

@@ -1,13 +1,9 @@
 /* The public functions for owners. */
-#include "api/owner.h"
-
 #include <stdlib.h>
 #include <string.h>
 
 #include "core/detached_text.h"
-#include "engine/owner.h"
-#include "util/last_error.h"
-#include "util/random.h"
+#include "engine/lease.h"
 #include "util/utf8.h"
 
 /* A label is UTF-8 without control characters. */
@@ -46,20 +42,14 @@ static int check_owner_text(const char *text)
     return check_label(text + n + 1);
 }
 
-static int owner_new(const char *id, const char *colon, const char *label,
-                     struct pawl_owner **ret_owner)
+/* The id and the label must be valid. */
+static int owner_new(const char *id, const char *label, struct pawl_owner **ret_owner)
 {
-    size_t id_len = strlen(id);
-    size_t colon_len = strlen(colon);
-    size_t label_len = strlen(label);
-    struct pawl_owner *owner = malloc(sizeof *owner + id_len + colon_len + label_len + 1);
+    struct pawl_owner *owner = malloc(sizeof *owner);
 
     if (owner == NULL)
         return pawli_fail(PAWL_ENOMEM, "out of memory");
-    atomic_init(&owner->refs, 1);
-    memcpy(owner->text, id, id_len);
-    memcpy(owner->text + id_len, colon, colon_len);
-    memcpy(owner->text + id_len + colon_len, label, label_len + 1);
+    (void)stpcpy(stpcpy(stpcpy(owner->text, id), label[0] != '\0' ? ":" : ""), label);
     *ret_owner = owner;
     return 0;
 }
@@ -79,7 +69,7 @@ int pawl_owner_new(const char *label, struct pawl_owner **ret_owner)
     rc = pawli_random_id(id);
     if (rc < 0)
         return pawli_fail(rc, "getrandom() failed");
-    return owner_new(id, label[0] == '\0' ? "" : ":", label, ret_owner);
+    return owner_new(id, label, ret_owner);
 }
 
 int pawl_owner_parse(const char *text, struct pawl_owner **ret_owner)
@@ -94,7 +84,7 @@ int pawl_owner_parse(const char *text, struct pawl_owner **ret_owner)
     rc = check_owner_text(text);
     if (rc < 0)
         return rc;
-    return owner_new(text, "", "", ret_owner);
+    return owner_new(text, "", ret_owner);
 }
 
 const char *pawl_owner_text(const struct pawl_owner *owner)
@@ -104,20 +94,5 @@ const char *pawl_owner_text(const struct pawl_owner *owner)
 
 void pawl_owner_free(struct pawl_owner *owner)
 {
-    pawli_owner_unref(owner);
-}
-
-int pawli_owner_choose(const struct pawl_owner *given, struct pawl_owner **ret_owner,
-                       char ret_hold_id[PAWLI_ID_LEN + 1])
-{
-    char id[PAWLI_ID_LEN + 1];
-    int rc;
-
-    rc = given != NULL ? pawli_random_id(ret_hold_id) : pawli_random_two_ids(id, ret_hold_id);
-    if (rc < 0)
-        return pawli_fail(rc, "getrandom() failed");
-    if (given == NULL)
-        return owner_new(id, "", "", ret_owner);
-    *ret_owner = pawli_owner_ref(given);
-    return 0;
+    free(owner);
 }

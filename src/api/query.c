@@ -1,116 +1,100 @@
 /* The public functions that make one request: inspect and force-release. */
-#include "engine/client.h"
+#include <string.h>
+
+#include "engine/operation.h"
 
 struct query_call {
-    struct pawli_call call;
+    struct pawli_operation op;
     struct pawli_query query;
 };
 
+static struct pawli_query *query_of(struct pawli_operation *op)
+{
+    return &PAWLI_CONTAINER(op, struct query_call, op)->query;
+}
+
 static void on_query_done(struct pawli_query *query, int result, const char *detail)
 {
-    pawli_operation_end(&PAWLI_CONTAINER(query, struct query_call, query)->call.op, result, detail);
+    pawli_operation_end(&PAWLI_CONTAINER(query, struct query_call, query)->op, result, detail);
 }
 
-static void start_query(struct pawli_task *task)
+static int start_query(struct pawli_operation *op)
 {
-    struct query_call *q = PAWLI_CONTAINER(task, struct query_call, call.op.start);
-    struct pawl_client *client = q->call.client;
-    int rc = client->stopped ? PAWL_ECLOSED : client->backend->query(client->store, &q->query);
-
-    if (rc < 0)
-        pawli_operation_end(&q->call.op, rc, NULL);
+    return op->client->backend->query(op->client->store, query_of(op));
 }
 
-static void query_cleanup(struct pawli_call *call)
+static void query_cleanup(struct pawli_operation *op)
 {
-    struct query_call *q = PAWLI_CONTAINER(call, struct query_call, call);
-
-    pawl_lock_info_free(q->query.info);
-    pawli_name_unref(q->query.name);
+    pawl_lock_info_free(query_of(op)->info);
+    pawli_name_unref(query_of(op)->name);
 }
 
-/* Copies the query and adds the name. */
-static int query_new(struct pawl_client *client, const char *name, struct pawli_query query,
-                     struct query_call **ret_call)
+static int query_new(struct pawl_client *client, enum pawli_query_kind kind, const char *name,
+                     struct pawli_operation **ret_op)
 {
-    struct query_call *q;
+    struct query_call *call;
     int rc = pawli_client_check(client);
 
     if (rc < 0)
         return rc;
-    rc = pawli_name_new(client->opts.prefix, name, name == NULL ? 0 : strlen(name), &query.name);
-    if (rc < 0)
-        return rc;
-    q = pawli_call_new(client, sizeof *q, start_query);
-    if (q == NULL) {
-        pawli_name_unref(query.name);
+    call = pawli_operation_new(client, sizeof *call, start_query, query_cleanup);
+    if (call == NULL)
         return PAWL_ENOMEM;
-    }
-    q->call.cleanup = query_cleanup;
-    q->query = query;
-    q->query.done = on_query_done;
-    *ret_call = q;
-    return 0;
-}
-
-static int run_query(struct query_call *q)
-{
-    struct pawl_client *client = q->call.client;
-
-    return pawli_client_run(client, &q->call.op, pawli_client_request_deadline_ns(client),
-                            PAWL_EINDETERMINATE);
+    call->query = (struct pawli_query){ .kind = kind, .done = on_query_done };
+    *ret_op = &call->op;
+    rc = pawli_name_new(client->opts.prefix, name, name == NULL ? 0 : strlen(name),
+                        &call->query.name);
+    if (rc < 0)
+        pawli_operation_unref(&call->op);
+    return rc;
 }
 
 /* ---- Inspect ---- */
 
-static const struct pawli_query inspect_query = { .kind = PAWLI_QUERY_INSPECT };
-
-static struct pawl_lock_info *take_info(struct query_call *q)
+static struct pawl_lock_info *take_info(struct pawli_operation *op)
 {
-    struct pawl_lock_info *info = q->query.info;
+    struct pawl_lock_info *info = query_of(op)->info;
 
-    q->query.info = NULL;
+    query_of(op)->info = NULL;
     return info;
 }
 
 int pawl_inspect(struct pawl_client *client, const char *name, struct pawl_lock_info **ret_info)
 {
-    struct query_call *q;
+    struct pawli_operation *op;
     int rc;
 
     if (ret_info == NULL)
         return pawli_fail(PAWL_EINVAL, "ret_info is NULL");
-    rc = query_new(client, name, inspect_query, &q);
+    rc = query_new(client, PAWLI_QUERY_INSPECT, name, &op);
     if (rc < 0)
         return rc;
-    pawli_operation_ref(&q->call.op);
-    rc = run_query(q);
+    rc = pawli_operation_run(pawli_operation_ref(op), pawli_client_request_deadline_ns(client));
     if (rc == 0)
-        *ret_info = take_info(q);
-    pawli_operation_unref(&q->call.op);
+        *ret_info = take_info(op);
+    pawli_operation_unref(op);
     return rc;
 }
 
 static void deliver_info(struct pawli_operation *op)
 {
-    op->cb.inspect(op->arg, pawli_operation_result(op),
-                   take_info(PAWLI_CONTAINER(op, struct query_call, call.op)));
+    op->cb.inspect(op->arg, pawli_operation_result(op), take_info(op));
 }
 
 int pawl_inspect_async(struct pawl_client *client, const char *name, pawl_inspect_cb cb, void *arg)
 {
-    struct query_call *q;
+    struct pawli_operation *op;
     int rc;
 
     if (cb == NULL)
         return pawli_fail(PAWL_EINVAL, "cb is NULL");
-    rc = query_new(client, name, inspect_query, &q);
+    rc = query_new(client, PAWLI_QUERY_INSPECT, name, &op);
     if (rc < 0)
         return rc;
-    q->call.op.deliver = deliver_info;
-    q->call.op.cb.inspect = cb;
-    q->call.op.arg = arg;
-    pawli_client_post(client, &q->call.op.start);
+    op->deliver = deliver_info;
+    op->cb.inspect = cb;
+    op->arg = arg;
+    pawli_client_post(client, &op->start);
     return 0;
 }
 
@@ -118,13 +102,16 @@ int pawl_inspect_async(struct pawl_client *client, const char *name, pawl_inspec
 
 int pawl_force_release(struct pawl_client *client, const char *name, uint64_t token, unsigned flags)
 {
-    struct pawli_query query = { .kind = PAWLI_QUERY_REVOKE, .token = token, .flags = flags };
-    struct query_call *q = NULL;
+    struct pawli_operation *op;
     int rc;
 
     if ((flags & ~(PAWL_FORCE_NOW | PAWL_FORCE_FOREIGN)) != 0)
         return pawli_fail(PAWL_EINVAL,
                           "flags=%#x: only PAWL_FORCE_NOW and PAWL_FORCE_FOREIGN are valid", flags);
-    rc = query_new(client, name, query, &q);
-    return rc < 0 ? rc : run_query(q);
+    rc = query_new(client, PAWLI_QUERY_REVOKE, name, &op);
+    if (rc < 0)
+        return rc;
+    query_of(op)->token = token;
+    query_of(op)->flags = flags;
+    return pawli_operation_run(op, pawli_client_request_deadline_ns(client));
 }

@@ -7,8 +7,8 @@
 /* Returns an exclusive pawl lock without holders, or NULL if out of memory. */
 struct pawl_lock_info *pawli_lock_info_new(const char *name, size_t name_len);
 
-/* Append an entry with the lock's mode and count it in the total. `process` is the text from
- * pawli_holder_info(), or "". Both strings are untrusted, and are copied in printable form. The
+/* Append an entry with the lock's mode and count it in the total. `process` is the holder
+ * info of a client, or "". Both strings are untrusted, and are copied in printable form. The
  * caller keeps to PAWL_INFO_LIST_MAX. Return NULL if out of memory. */
 struct pawl_owner_info *pawli_lock_info_add_holder(struct pawl_lock_info *info, const char *owner,
                                                    size_t owner_len, const char *process);

@@ -6,14 +6,14 @@
 #include <stdlib.h>
 #include <string.h>
 
-void pawli_detached_format(const struct pawli_detached *hold, char *text, size_t size)
+void pawli_detached_format(const char *hold_id, int64_t min_hold_ms, const char *name,
+                           const char *owner, char *text, size_t size)
 {
-    size_t at =
-        (size_t)snprintf(text, size, "pawl1.%s.%" PRId64 ".", hold->hold_id, hold->min_hold_ms);
+    size_t at = (size_t)snprintf(text, size, "pawl1.%s.%" PRId64 ".", hold_id, min_hold_ms);
 
-    for (size_t i = 0; i < hold->name_len; i++)
-        at += (size_t)snprintf(text + at, size - at, "%02x", hold->name[i]);
-    (void)snprintf(text + at, size - at, ".%s", hold->owner);
+    for (size_t i = 0; name[i] != '\0'; i++)
+        at += (size_t)snprintf(text + at, size - at, "%02x", (unsigned char)name[i]);
+    (void)snprintf(text + at, size - at, ".%s", owner);
 }
 
 bool pawli_detached_parse(const char *text, struct pawli_detached *ret)

@@ -17,7 +17,8 @@ struct pawli_detached {
 };
 
 /* size must be at least PAWL_DETACHED_SIZE. */
-void pawli_detached_format(const struct pawli_detached *hold, char *text, size_t size);
+void pawli_detached_format(const char *hold_id, int64_t min_hold_ms, const char *name,
+                           const char *owner, char *text, size_t size);
 
 /* Returns false if the text is malformed. The caller validates the name and the owner. */
 bool pawli_detached_parse(const char *text, struct pawli_detached *ret);

@@ -21,21 +21,16 @@ struct duration {
     const char *none;    /* the same for the constant that stands for 0 ms */
 };
 
-/* The durations that client and lock options have in common. */
-struct lock_times {
-    int64_t lease_ms, wait_ms, max_hold_ms, grace_ms;
-};
-
 static const struct duration lease_rule = { "lease_ms", PAWL_LEASE_MIN_MS, PAWL_LEASE_MAX_MS, NULL,
                                             NULL };
 static const struct duration wait_rule = { "wait_ms", 1, PAWL_WAIT_MAX_MS, " or PAWL_FOREVER",
                                            " or PAWL_NO_WAIT" };
 static const struct duration grace_rule = { "grace_ms", 1, MINUTE_MS, NULL, " or PAWL_NO_GRACE" };
 
-static const struct lock_times default_times = { .lease_ms = 30 * SECOND_MS,
-                                                 .wait_ms = 5 * SECOND_MS,
-                                                 .max_hold_ms = 3 * MINUTE_MS,
-                                                 .grace_ms = 5 * SECOND_MS };
+static const struct pawl_client_options default_times = { .lease_ms = 30 * SECOND_MS,
+                                                          .wait_ms = 5 * SECOND_MS,
+                                                          .max_hold_ms = 3 * MINUTE_MS,
+                                                          .grace_ms = 5 * SECOND_MS };
 
 /* Replaces *value_ms by the effective duration, in which 0 means 0 ms. */
 static int read_duration(const struct duration *rule, int64_t default_ms, int64_t *value_ms)
@@ -68,24 +63,27 @@ int pawli_lease_ms_read(int64_t default_ms, int64_t *lease_ms)
 }
 
 /* The lease must not exceed the maximum hold time. The one that is not set gives way. */
-static int read_lock_times(struct lock_times defaults, struct lock_times *times)
+static int read_lock_times(const struct pawl_client_options *defaults, int64_t *lease_ms,
+                           int64_t *max_hold_ms, int64_t *wait_ms, int64_t *grace_ms)
 {
     struct duration max_hold = { "max_hold_ms", 0, PAWL_MAX_HOLD_MAX_MS, " or PAWL_UNLIMITED",
                                  NULL };
+    int64_t default_ms = defaults->lease_ms;
     int rc;
 
-    if (times->max_hold_ms > 0)
-        defaults.lease_ms = clamp(times->max_hold_ms, PAWL_LEASE_MIN_MS, defaults.lease_ms);
-    rc = read_duration(&lease_rule, defaults.lease_ms, &times->lease_ms);
-    max_hold.min_ms = times->lease_ms;
-    if (defaults.max_hold_ms != PAWL_UNLIMITED && defaults.max_hold_ms < times->lease_ms)
-        defaults.max_hold_ms = times->lease_ms;
+    if (*max_hold_ms > 0)
+        default_ms = clamp(*max_hold_ms, PAWL_LEASE_MIN_MS, default_ms);
+    rc = read_duration(&lease_rule, default_ms, lease_ms);
+    max_hold.min_ms = *lease_ms;
+    default_ms = defaults->max_hold_ms;
+    if (default_ms != PAWL_UNLIMITED && default_ms < *lease_ms)
+        default_ms = *lease_ms;
     if (rc == 0)
-        rc = read_duration(&max_hold, defaults.max_hold_ms, &times->max_hold_ms);
+        rc = read_duration(&max_hold, default_ms, max_hold_ms);
     if (rc == 0)
-        rc = read_duration(&wait_rule, defaults.wait_ms, &times->wait_ms);
+        rc = read_duration(&wait_rule, defaults->wait_ms, wait_ms);
     if (rc == 0)
-        rc = read_duration(&grace_rule, defaults.grace_ms, &times->grace_ms);
+        rc = read_duration(&grace_rule, defaults->grace_ms, grace_ms);
     return rc;
 }
 
@@ -184,7 +182,6 @@ int pawli_client_options_copy(const struct pawl_client_options *opts,
 
 int pawli_client_options_resolve(struct pawl_client_options *opts)
 {
-    struct lock_times times = { opts->lease_ms, opts->wait_ms, opts->max_hold_ms, opts->grace_ms };
     int rc = texts_check(opts);
 
     if (rc == 0)
@@ -196,35 +193,25 @@ int pawli_client_options_resolve(struct pawl_client_options *opts)
     if (rc == 0)
         rc = read_connection_times(opts);
     if (rc == 0)
-        rc = read_lock_times(default_times, &times);
-    opts->lease_ms = times.lease_ms;
-    opts->wait_ms = times.wait_ms;
-    opts->max_hold_ms = times.max_hold_ms;
-    opts->grace_ms = times.grace_ms;
+        rc = read_lock_times(&default_times, &opts->lease_ms, &opts->max_hold_ms, &opts->wait_ms,
+                             &opts->grace_ms);
     return rc;
 }
 
 int pawli_lock_options_read(const struct pawl_lock_options *opts,
                             const struct pawl_client_options *client,
-                            struct pawl_lock_options *ret_opts,
-                            struct pawli_lock_settings *ret_settings)
+                            struct pawl_lock_options *ret_opts)
 {
-    struct lock_times defaults = { client->lease_ms, client->wait_ms, client->max_hold_ms,
-                                   client->grace_ms };
-    struct lock_times times;
     int rc = 0;
 
     *ret_opts = (struct pawl_lock_options){ PAWL_SIZE };
     if (opts != NULL)
         rc =
             copy_struct(opts, opts->size.lock_options, LOCK_FIRST_SIZE, sizeof *ret_opts, ret_opts);
-    times = (struct lock_times){ ret_opts->lease_ms, ret_opts->wait_ms, ret_opts->max_hold_ms,
-                                 ret_opts->grace_ms };
     if (rc == 0)
         rc = flags_check(ret_opts->flags, PAWL_LOCK_FLAGS_ALL);
     if (rc == 0)
-        rc = read_lock_times(defaults, &times);
-    *ret_settings = (struct pawli_lock_settings){ times.lease_ms, times.wait_ms, times.max_hold_ms,
-                                                  times.grace_ms, ret_opts->flags };
+        rc = read_lock_times(client, &ret_opts->lease_ms, &ret_opts->max_hold_ms,
+                             &ret_opts->wait_ms, &ret_opts->grace_ms);
     return rc;
 }

@@ -6,15 +6,6 @@
 
 #include <pawl.h>
 
-/* Effective lock options, with defaults applied. Here 0 means 0 ms. */
-struct pawli_lock_settings {
-    int64_t lease_ms;
-    int64_t wait_ms;     /* PAWL_FOREVER: no limit */
-    int64_t max_hold_ms; /* PAWL_UNLIMITED: none */
-    int64_t grace_ms;
-    unsigned flags;
-};
-
 /* These functions return 0, or PAWL_ERANGE or PAWL_EINVAL and set the error detail. */
 
 /* Copies the caller's options, which may be NULL or from another version of pawl.h. */
@@ -23,12 +14,10 @@ int pawli_client_options_copy(const struct pawl_client_options *opts,
 /* Validates the options and fills in the defaults. Afterwards a duration of 0 means 0 ms. */
 int pawli_client_options_resolve(struct pawl_client_options *opts);
 
-/* Copies and validates lock options. ret_settings has the defaults of the resolved client options.
- */
+/* Does both for lock options. The defaults are those of the resolved client options. */
 int pawli_lock_options_read(const struct pawl_lock_options *opts,
                             const struct pawl_client_options *client,
-                            struct pawl_lock_options *ret_opts,
-                            struct pawli_lock_settings *ret_settings);
+                            struct pawl_lock_options *ret_opts);
 
 /* Validates a lease, and replaces 0 by default_ms. */
 int pawli_lease_ms_read(int64_t default_ms, int64_t *lease_ms);

@@ -1,17 +1,15 @@
 /* The life cycle of a client. */
 #include "engine/client.h"
 
-#include <string.h>
+#include <stdio.h>
 
 #include "engine/handle.h"
-#include "engine/options.h"
 #include "net/openssl_guard.h"
-#include "runtime/holder_info.h"
 
 /* ---- Waiting until the store is usable ---- */
 
 struct ready_call {
-    struct pawli_call call;
+    struct pawli_operation op;
     struct pawli_list link;
     struct pawli_timer timer;
 };
@@ -24,8 +22,8 @@ static bool ends_ready_wait(int result)
 static void end_ready_call(struct ready_call *ready, int result, const char *detail)
 {
     pawli_list_remove(&ready->link);
-    pawli_loop_timer_clear(ready->call.client->loop, &ready->timer);
-    pawli_operation_end(&ready->call.op, result, detail);
+    pawli_loop_timer_clear(ready->op.client->loop, &ready->timer);
+    pawli_operation_end(&ready->op, result, detail);
 }
 
 static void end_ready_calls(struct pawl_client *client, int result, const char *detail)
@@ -39,40 +37,36 @@ static void end_ready_calls(struct pawl_client *client, int result, const char *
 static void check_ready(struct pawli_timer *timer)
 {
     struct ready_call *ready = PAWLI_CONTAINER(timer, struct ready_call, timer);
-    struct pawl_client *client = ready->call.client;
+    struct pawl_client *client = ready->op.client;
     char detail[PAWLI_DETAIL_LEN] = "";
     int result = client->backend->status(client->store, detail, sizeof detail);
 
-    if (!ends_ready_wait(result) && pawli_loop_now_ns(client->loop) < ready->call.op.deadline_ns)
-        pawli_loop_timer_set(client->loop, timer, ready->call.op.deadline_ns);
+    if (!ends_ready_wait(result) && pawli_loop_now_ns(client->loop) < ready->op.deadline_ns)
+        pawli_loop_timer_set(client->loop, timer, ready->op.deadline_ns);
     else if (result == PAWLI_CONNECTING)
         end_ready_call(ready, PAWL_ECONNECT, "the first connection attempt is still in progress");
     else
         end_ready_call(ready, result, detail);
 }
 
-static void start_ready_call(struct pawli_task *task)
+static int start_ready_call(struct pawli_operation *op)
 {
-    struct ready_call *ready = PAWLI_CONTAINER(task, struct ready_call, call.op.start);
-    struct pawl_client *client = ready->call.client;
+    struct ready_call *ready = PAWLI_CONTAINER(op, struct ready_call, op);
 
-    if (client->stopped) {
-        pawli_operation_end(&ready->call.op, PAWL_ECLOSED, NULL);
-        return;
-    }
-    ready->timer.fire = check_ready;
-    pawli_list_append(&client->ready_calls, &ready->link);
+    pawli_list_append(&op->client->ready_calls, &ready->link);
     check_ready(&ready->timer);
+    return 0;
 }
 
 int pawli_client_wait_ready(struct pawl_client *client, int64_t wait_ms)
 {
-    struct ready_call *ready = pawli_call_new(client, sizeof *ready, start_ready_call);
+    struct ready_call *ready = pawli_operation_new(client, sizeof *ready, start_ready_call, NULL);
 
     if (ready == NULL)
         return PAWL_ENOMEM;
-    return pawli_client_run(client, &ready->call.op, pawli_client_after_ns(client, wait_ms),
-                            PAWL_ECONNECT);
+    ready->timer.fire = check_ready;
+    ready->op.timeout_result = PAWL_ECONNECT;
+    return pawli_operation_run(&ready->op, pawli_client_after_ns(client, wait_ms));
 }
 
 /* ---- Events of the store and the loop ---- */
@@ -92,7 +86,7 @@ static void on_store_state(void *arg, int result, const char *detail)
     if (result == 0) {
         pawli_log(&client->logger, PAWL_LOG_INFO, "store connected");
         copy_store_stats(client);
-        pawli_leases_store_up(client);
+        pawli_leases_step(client, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_UP });
     } else {
         pawli_log(&client->logger, PAWL_LOG_DEBUG, "store not usable: %s (%s)",
                   pawl_strerror(result), detail == NULL ? "" : detail);
@@ -103,7 +97,8 @@ static void on_store_state(void *arg, int result, const char *detail)
 
 static void on_store_suspect(void *arg, int64_t clock_step_ms)
 {
-    pawli_leases_suspect(arg, clock_step_ms);
+    pawli_leases_step(arg, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_REVALIDATE,
+                                                           .clock_step_ms = clock_step_ms });
 }
 
 static void on_store_log(void *arg, enum pawl_log_level level, const char *line)
@@ -121,48 +116,36 @@ static void on_flush(void *arg)
     client->backend->flush(client->store);
     copy_store_stats(client);
     /* Let other threads take the completions that are queued behind a slow callback. */
-    if (!pawli_dispatching(&client->completions))
-        pawli_completions_signal(&client->completions);
+    if (!pawli_dispatching(client))
+        pawli_completions_signal(client);
 }
 
 static void on_post(void *arg)
 {
     struct pawl_client *client = arg;
 
-    if (!pawli_dispatching(&client->completions)) /* a dispatch runs its callbacks' tasks itself */
+    if (!pawli_dispatching(client)) /* a dispatch runs its callbacks' tasks itself */
         pawli_runner_wake(&client->runner);
-}
-
-static bool is_idle(void *arg)
-{
-    const struct pawl_client *client = arg;
-
-    /* A nested release can find a renewal due, and returns without running the loop. */
-    return pawli_list_empty(&client->renewals_due) && pawli_list_empty(&client->ready_calls) &&
-           client->backend->is_idle(client->store);
 }
 
 /* ---- Start ---- */
 
-static int init_runtime(struct pawl_client *client)
+static const char *or_dash(const char *text)
 {
-    int rc = pawli_fork_watch(&client->generation);
+    return text[0] != '\0' ? text : "-";
+}
 
-    if (rc == 0)
-        rc = pawli_loop_new(&pawli_system_clock, &client->loop);
-    if (rc == 0)
-        rc = pawli_random_bytes(&client->jitter_seed, sizeof client->jitter_seed);
-    if (rc == 0)
-        rc = pawli_completions_init(&client->completions, client->loop);
-    if (rc < 0)
-        return rc;
-    client->jitter_seed |= 1;
-    pawli_runner_init(&client->runner, client->loop, is_idle, client);
-    pawli_notifier_init(&client->notifier);
-    pawli_logger_init(&client->logger, client->opts.log, client->opts.log_arg,
-                      client->opts.log_level);
-    client->has_runtime = true;
-    return 0;
+/* Describes this process to operators as "HOST PID START BOOT", in at most 113 printable bytes. */
+static void format_holder_info(char *ret_text, size_t len)
+{
+    struct pawli_process process;
+
+    pawli_process_identify(&process);
+    for (char *c = process.host; *c != '\0'; c++)
+        if (*c <= ' ' || *c > '~')
+            *c = '?';
+    (void)snprintf(ret_text, len, "%s %lld %s %s", or_dash(process.host), (long long)process.pid,
+                   or_dash(process.start), or_dash(process.scope));
 }
 
 static int open_store(struct pawl_client *client, struct pawli_url *url)
@@ -175,7 +158,7 @@ static int open_store(struct pawl_client *client, struct pawli_url *url)
     if (url->tls)
         pawli_openssl_init();
     client->is_local = pawli_url_is_local(url);
-    pawli_holder_info(client->holder_info, sizeof client->holder_info);
+    format_holder_info(client->holder_info, sizeof client->holder_info);
     client->env = (struct pawli_store_env){ .loop = client->loop,
                                             .options = &client->opts,
                                             .credentials = &client->credentials,
@@ -195,7 +178,7 @@ static int open_store(struct pawl_client *client, struct pawli_url *url)
     client->max_lease_ms = client->store->max_lease_ms;
     pawli_loop_on_flush(client->loop, on_flush, client);
     pawli_loop_on_post(client->loop, on_post, client);
-    return 0;
+    return pawli_url_check_unused(url) < 0 ? pawli_fail_text(PAWL_EURL, url->error) : 0;
 }
 
 static void close_store(struct pawl_client *client)
@@ -216,50 +199,33 @@ static void start_store(void *arg)
     client->backend->start(client->store);
 }
 
-static int start_threads(struct pawl_client *client)
+static int start_engine(struct pawl_client *client)
 {
-    int rc = pawli_logger_start(&client->logger);
-
-    if (rc == 0) {
-        client->credentials.loop = client->loop;
-        client->credentials.ready = start_store;
-        client->credentials.log = on_store_log;
-        client->credentials.arg = client;
-        pawli_credentials_start(&client->credentials); /* no other thread runs the loop yet */
-        rc = pawli_runner_start(&client->runner);
-    }
-    return rc < 0 ? pawli_fail(rc, "a thread could not be started") : 0;
+    client->credentials.loop = client->loop;
+    client->credentials.ready = start_store;
+    client->credentials.log = on_store_log;
+    client->credentials.arg = client;
+    pawli_credentials_start(&client->credentials); /* no other thread runs the loop yet */
+    if (pawli_runner_start(&client->runner) < 0)
+        return pawli_fail(PAWL_ESYSTEM, "a thread could not be started");
+    return 0;
 }
 
 int pawli_client_start(const struct pawli_backend *backend, struct pawli_url *url,
                        const struct pawl_client_options *opts, struct pawl_client **ret_client)
 {
-    struct pawl_client *client = malloc(sizeof *client);
-    char text[PAWLI_ERROR_TEXT_LEN];
-    int rc;
+    struct pawl_client *client;
+    int rc = pawli_client_new(opts, &client);
 
-    if (client == NULL)
-        return pawli_fail(PAWL_ENOMEM, "out of memory");
-    *client =
-        (struct pawl_client){ .refs = 1, .backend = backend, .ended_mutex = PAWLI_MUTEX_INIT };
-    pawli_map_init(&client->lease_table);
-    pawli_list_init(&client->active_parts);
-    pawli_list_init(&client->leases);
-    pawli_list_init(&client->renewals_due);
-    pawli_list_init(&client->ready_calls);
-    rc = pawli_options_copy(opts, &client->opts);
-    if (rc == 0)
-        rc = init_runtime(client);
     if (rc < 0)
-        pawli_set_detail("the client could not be set up: %s",
-                         rc == PAWL_ESYSTEM ? pawli_error_text(pawli_last_error(), text)
-                                            : pawl_strerror(rc));
+        return rc;
+    client->backend = backend;
+    if (opts->log != NULL && pawli_callback_thread_start(&client->logger.thread) < 0)
+        rc = pawli_fail(PAWL_ESYSTEM, "a thread could not be started");
     if (rc == 0)
         rc = open_store(client, url);
-    if (rc == 0 && pawli_url_check_unused(url) < 0)
-        rc = pawli_fail_text(PAWL_EURL, url->error);
     if (rc == 0)
-        rc = start_threads(client);
+        rc = start_engine(client);
     if (rc == 0) {
         *ret_client = client;
         return 0;
@@ -267,8 +233,7 @@ int pawli_client_start(const struct pawli_backend *backend, struct pawli_url *ur
     if (client->store != NULL)
         close_store(client);
     pawli_credentials_destroy(&client->credentials);
-    if (client->has_runtime)
-        pawli_logger_stop(&client->logger);
+    pawli_callback_thread_stop(&client->logger.thread);
     pawli_client_unref(client);
     return rc;
 }
@@ -277,26 +242,17 @@ int pawli_client_start(const struct pawli_backend *backend, struct pawli_url *ur
 
 static void start_drain(struct pawli_task *task)
 {
-    struct pawl_client *client = PAWLI_CONTAINER(task, struct pawl_client, close_op.start);
-
-    pawli_handles_drain(client);
-}
-
-static void close_op_destroy(struct pawli_operation *op)
-{
-    pawli_client_unref(PAWLI_CONTAINER(op, struct pawl_client, close_op));
+    pawli_handles_drain(PAWLI_CONTAINER(task, struct pawl_client, close_op.start));
 }
 
 /* model: watchdog/close */
 void pawli_client_stop(struct pawl_client *client, bool detach)
 {
     client->detach_at_close = detach;
-    pawli_completions_close(&client->completions);
-    pawli_operation_init(&pawli_client_ref(client)->close_op, &client->completions, start_drain,
-                         close_op_destroy);
-    (void)pawli_client_run(client, &client->close_op,
-                           pawli_client_after_ns(client, client->opts.release_timeout_ms),
-                           PAWL_EINDETERMINATE);
+    pawli_completions_wake(client);
+    pawli_operation_init(&client->close_op, client, start_drain, NULL);
+    (void)pawli_operation_run(&client->close_op,
+                              pawli_client_after_ns(client, client->opts.release_timeout_ms));
     pawli_runner_stop(&client->runner);
 
     pawli_mutex_lock(&client->ended_mutex);
@@ -309,7 +265,7 @@ void pawli_client_stop(struct pawl_client *client, bool detach)
     while (pawli_completions_run_one(&client->completions))
         if (pawli_forked(client->generation))
             return; /* a callback forked, and this is the child */
-    pawli_notifier_stop(&client->notifier);
-    pawli_logger_stop(&client->logger);
+    pawli_callback_thread_stop(&client->event_thread);
+    pawli_callback_thread_stop(&client->logger.thread);
     pawli_client_unref(client);
 }

@@ -2,7 +2,7 @@
 #ifndef PAWLI_ENGINE_CLIENT_H
 #define PAWLI_ENGINE_CLIENT_H
 
-#include "engine/context.h"
+#include "engine/operation.h"
 
 /* Copies the validated options, opens the store and starts the threads. Sets the error detail. */
 int pawli_client_start(const struct pawli_backend *backend, struct pawli_url *url,

@@ -1,27 +1,67 @@
-/* The state of a client that all engine modules share, and how calls reach its event loop. */
+/* The state of a client that all engine modules share. */
 #ifndef PAWLI_ENGINE_CONTEXT_H
 #define PAWLI_ENGINE_CONTEXT_H
 
 #include "backend/backend.h"
 #include "runtime/callback_thread.h"
-#include "util/last_error.h"
-#include "runtime/log_thread.h"
 #include "runtime/loop_runner.h"
-#include "runtime/operation.h"
 #include "runtime/stats.h"
+#include "util/last_error.h"
+#include "util/map.h"
 
-#define PAWLI_HOLDER_INFO_LEN 128
+/* One public call in progress: see engine/operation.h. */
+struct pawli_operation {
+    atomic_uint refs;
+    struct pawl_client *client;
+    struct pawli_task start;
+    struct pawli_task cancel;                    /* optional: the caller canceled or timed out */
+    int (*request)(struct pawli_operation *op);  /* set by pawli_operation_new() only */
+    void (*cleanup)(struct pawli_operation *op); /* optional: the last reference is gone */
+    void *arg;                                   /* for request or for cb */
+    atomic_bool done;
+    int result;
+    char *detail; /* explains an error; may be NULL */
+
+    /* Blocking calls. */
+    bool blocking;
+    _Atomic int64_t deadline_ns; /* may be postponed while the caller waits */
+    int timeout_result;
+    struct pawli_cond finished; /* used with the mutex of the completion queue */
+
+    /* Asynchronous calls. */
+    void (*deliver)(struct pawli_operation *op); /* calls cb; NULL: no completion */
+    union {
+        pawl_acquire_cb acquire;
+        pawl_done_cb done;
+        pawl_inspect_cb inspect;
+    } cb;
+    struct pawli_list link; /* in the completion queue */
+    uint64_t id;            /* for pawl_cancel(); 0: none */
+    struct pawli_map_node by_id;
+};
+
+struct pawli_completions {
+    struct pawli_mutex mutex;
+    struct pawli_list ready;
+    struct pawli_wakeup pending; /* readable while completions wait for a dispatch */
+    bool signaled;
+    struct pawli_cond wakeup;
+    atomic_uint n_waiting;
+    bool woken;             /* by pawl_client_wake(), until a wait has ended */
+    struct pawli_map by_id; /* pending operations that can be canceled */
+    uint64_t last_id;
+};
 
 struct pawl_client {
     atomic_uint refs;
     unsigned generation;             /* see pawli_fork_watch() */
     struct pawl_client_options opts; /* owns its strings */
-    char holder_info[PAWLI_HOLDER_INFO_LEN];
+    char holder_info[128];
     int64_t reply_timeout_ms; /* from the URL, or 0 */
     bool uses_tls;
     bool is_local; /* the store is on this host */
     const struct pawli_backend *backend;
-    unsigned capabilities; /* these two are copies: other threads may outlive the store */
+    unsigned capabilities; /* these three are copies: other threads may outlive the store */
     size_t hold_size;
     int64_t max_lease_ms;
     atomic_bool warned_lease_cap;
@@ -29,9 +69,8 @@ struct pawl_client {
     struct pawli_loop *loop;
     struct pawli_runner runner;
     struct pawli_completions completions;
-    struct pawli_notifier notifier;
+    struct pawli_callback_thread event_thread; /* started by the first lock with a callback */
     struct pawli_logger logger;
-    bool has_runtime; /* runner, completions, notifier and logger are initialized */
     struct pawli_stats stats;
     atomic_bool closed;             /* pawl_client_close() was called */
     atomic_bool ended;              /* the engine thread has exited */
@@ -53,13 +92,9 @@ struct pawl_client {
     uint64_t jitter_seed;
 };
 
-/* Base of an operation that has its own allocation. */
-struct pawli_call {
-    struct pawli_operation op;
-    struct pawl_client *client;
-    void (*cleanup)(struct pawli_call *call); /* optional: runs before the memory is freed */
-};
-
+/* Creates a client that has a copy of the options and an event loop, but no store and no threads.
+ * Returns 0, or PAWL_ENOMEM or PAWL_ESYSTEM and sets the error detail. */
+int pawli_client_new(const struct pawl_client_options *opts, struct pawl_client **ret_client);
 struct pawl_client *pawli_client_ref(struct pawl_client *client);
 void pawli_client_unref(struct pawl_client *client);
 
@@ -69,31 +104,14 @@ int pawli_client_check(const struct pawl_client *client);
 int pawli_client_require(const struct pawl_client *client, unsigned capability,
                          const char *feature);
 
-/* The time that is timeout_ms from now. */
+/* The time that is timeout_ms from now, or PAWLI_NEVER for PAWL_FOREVER. */
 int64_t pawli_client_after_ns(const struct pawl_client *client, int64_t timeout_ms);
 /* How long a single request may take to find a usable server. */
 int64_t pawli_client_search_ms(const struct pawl_client *client);
 /* The deadline of such a request that starts now: that time, and then the time for the reply. */
 int64_t pawli_client_request_deadline_ns(const struct pawl_client *client);
 
-/* Loop only. Close waits for as long as releases make progress, however many locks there are. */
-void pawli_client_postpone_close(struct pawl_client *client);
-/* Loop only. Finishes close_op if it waits for parts and none is left. */
-void pawli_client_check_drained(struct pawl_client *client);
-
-/* Allocates size zeroed bytes that begin with a struct pawli_call. Returns NULL and sets the error
- * detail if there is no memory. */
-void *pawli_call_new(struct pawl_client *client, size_t size,
-                     void (*start)(struct pawli_task *task));
-
 /* Runs a task on the loop. It always runs, but may find the client stopped. */
 void pawli_client_post(struct pawl_client *client, struct pawli_task *task);
-/* Finishes a pending operation from outside the loop, and posts its cancel task with a reference.
- * Returns false if it had already finished. */
-bool pawli_client_abort(struct pawl_client *client, struct pawli_operation *op, int result);
-/* Starts an operation and returns its result. Shortly after deadline_ns it is aborted with
- * timeout_result. A caller that uses op afterwards needs its own reference. */
-int pawli_client_run(struct pawl_client *client, struct pawli_operation *op, int64_t deadline_ns,
-                     int timeout_result);
 
 #endif

@@ -3,6 +3,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "core/validity.h"
 #include "core/wait_policy.h"
 #include "util/printable.h"
 
@@ -59,10 +60,24 @@ static void on_part_event(struct pawli_part *part, enum pawl_event event, int re
         return;
     if (event == PAWL_EVENT_EXPIRING || event == PAWL_EVENT_LOST)
         signal_fd(part->handle);
-    pawli_notify(&part->client->notifier, &part->handle->events, event, result);
+    pawli_events_add(&part->handle->events, event, result);
 }
 
 /* ---- Release ---- */
+
+/* Close waits for as long as releases make progress, however many locks there are. */
+static void postpone_close(struct pawl_client *client)
+{
+    client->close_op.deadline_ns = pawli_client_after_ns(client, client->opts.release_timeout_ms);
+}
+
+static void finish_close_if_drained(struct pawl_client *client)
+{
+    if (!client->draining || !pawli_list_empty(&client->active_parts))
+        return;
+    client->draining = false;
+    pawli_operation_end(&client->close_op, 0, NULL);
+}
 
 /* Lets the caller of the release, or of a refused acquire, go on. */
 static void report_release(struct pawl_lock *lock, int result, const char *detail)
@@ -73,10 +88,11 @@ static void report_release(struct pawl_lock *lock, int result, const char *detai
 }
 
 /* The release of a lock ends with that of its last part. A loss outranks any other result. */
-static void on_part_released(struct pawli_part *part, int result)
+static void end_release(struct pawli_part *part, int result)
 {
     struct pawl_lock *lock = part->handle;
 
+    part->release.pending = false;
     if (!pawl_is_lost(lock->release.result) && (lock->release.result == 0 || result < 0))
         lock->release.result = result;
     if (--lock->release.n_pending > 0)
@@ -86,6 +102,107 @@ static void on_part_released(struct pawli_part *part, int result)
     if (lock->refusal.result != 0)
         pawli_operation_unref(&lock->acquire_op);
     pawli_operation_unref(&lock->release_op);
+}
+
+static void on_release_failed(struct pawli_hold *hold, int error, const char *detail)
+{
+    struct pawli_part *part = pawli_part_of(hold);
+
+    part->release.error = error;
+    free(part->release.detail);
+    part->release.detail = detail != NULL ? strdup(detail) : NULL;
+    if (pawl_result_class(error) == PAWL_CLASS_INDETERMINATE)
+        part->release.maybe_executed = true;
+}
+
+/* The store did not know the hold: an earlier attempt removed it, or the lock was lost. Updates the
+ * lease, so that its other parts find out now, and returns the result of the release. */
+static int resolve_missing_hold(struct pawli_part *part, int hold_count)
+{
+    struct pawli_lease *lease = part->lease;
+    bool expired = pawli_loop_now_ns(part->client->loop) >= part->release.confirmed_ns;
+    int result = atomic_load(&lease->lost);
+
+    if (result == 0 && !part->release.maybe_executed)
+        result = PAWL_ELOST_TAKEN;
+    else if (result == 0 && expired)
+        result = PAWL_ELOST_EXPIRED;
+    else if (result == 0 && hold_count > 0)
+        result = PAWL_STILL_HELD;
+
+    if (!pawli_lease_is_live(lease)) {
+        /* An expiry during a background release is not a loss. */
+        if (pawl_is_lost(result) && (part->release.caller_waiting || !expired))
+            pawli_lease_lose(part, result);
+    } else if (hold_count > 0) {
+        pawli_lease_revalidate(lease); /* those holds may belong to a later grant */
+    } else {
+        pawli_lease_lose(part, PAWL_ELOST_TAKEN);
+    }
+    return result;
+}
+
+static void on_released(struct pawli_hold *hold, int result, int hold_count)
+{
+    struct pawli_part *part = pawli_part_of(hold);
+    struct pawl_client *client = part->client;
+
+    if (client->draining)
+        postpone_close(client);
+    part->release.error = 0;
+    if (result == PAWL_ENOTHELD && part->release.pending)
+        result = resolve_missing_hold(part, hold_count);
+    if ((result == 0 || result == PAWL_STILL_HELD) && part->lease != NULL)
+        atomic_store(&part->lease->hold_count, hold_count + part->lease->n_nested);
+    if (part->release.pending) {
+        client->stats.releases++;
+        end_release(part, result);
+    }
+}
+
+static void on_finished(struct pawli_hold *hold)
+{
+    struct pawli_part *part = pawli_part_of(hold);
+    struct pawl_client *client = part->client;
+    char name[PAWLI_PRINTABLE_LEN];
+
+    if (part->release.error != 0)
+        pawli_log(&client->logger, PAWL_LOG_WARN, "release of %s was not confirmed: %s",
+                  pawli_printable(hold->name->text, hold->name->len, name),
+                  pawl_strerror(part->release.error));
+    if (part->release.pending)
+        end_release(part, PAWL_EINDETERMINATE);
+    pawli_list_remove(&part->active_link);
+    finish_close_if_drained(client);
+    pawli_part_unref(part);
+}
+
+/* Leaves the lease, and removes the hold from the store unless another part relies on it. */
+static void release_part(struct pawli_part *part, bool caller_waiting)
+{
+    struct pawl_client *client = part->client;
+    struct pawli_part *stored = part->stored;
+    const struct pawli_lease_fsm *fsm = &part->lease->fsm;
+    int64_t confirmed_ns = fsm->valid_until_ns + pawli_margin_ns(fsm->lease_ms);
+    bool last = pawli_lease_leave(part);
+    int lost = atomic_load(&part->lease->lost);
+
+    if (lost != 0 || client->stopped) {
+        if (last)
+            pawli_part_release_hold(stored, lost);
+        end_release(part, client->stopped ? PAWL_ECLOSED : lost);
+    } else if (!last || stored->detached) {
+        if (last)
+            pawli_part_release_hold(stored, 0);
+        client->stats.releases++;
+        end_release(part, PAWL_STILL_HELD);
+    } else {
+        stored->handle = part->handle;
+        stored->release.pending = true;
+        stored->release.caller_waiting = caller_waiting;
+        stored->release.confirmed_ns = confirmed_ns;
+        pawli_part_release_hold(stored, 0);
+    }
 }
 
 /* The caller stops waiting. The backend keeps retrying. */
@@ -127,20 +244,27 @@ static void start_release(struct pawli_task *task)
                              pawli_client_after_ns(client, client->opts.release_timeout_ms));
     lock->release.n_pending = lock->n_granted;
     for (size_t i = 0; i < lock->n_granted; i++)
-        pawli_part_release(lock->parts[i], caller_waiting);
+        release_part(lock->parts[i], caller_waiting);
     pawli_handle_unref(lock);
 }
 
+/* The holds stay in the store, whatever the other parts that rely on them do. */
 static void start_detach(struct pawli_task *task)
 {
     struct pawl_lock *lock = PAWLI_CONTAINER(task, struct pawl_lock, release_op.start);
 
-    for (size_t i = 0; i < lock->n_granted; i++)
-        pawli_part_detach(lock->parts[i]);
+    for (size_t i = 0; i < lock->n_granted; i++) {
+        struct pawli_part *part = lock->parts[i];
+        bool last = pawli_lease_leave(part);
+
+        part->stored->detached = true;
+        if (last)
+            pawli_part_release_hold(part->stored, 0);
+    }
     pawli_operation_end(&lock->release_op, 0, NULL);
 }
 
-static void release_op_destroy(struct pawli_operation *op)
+static void release_cleanup(struct pawli_operation *op)
 {
     pawli_handle_unref(PAWLI_CONTAINER(op, struct pawl_lock, release_op));
 }
@@ -149,8 +273,8 @@ struct pawli_operation *pawli_handle_release_op(struct pawl_lock *lock, bool det
 {
     if (atomic_exchange(&lock->released, true))
         return NULL;
-    pawli_operation_init(&handle_ref(lock)->release_op, &lock->client->completions,
-                         detach ? start_detach : start_release, release_op_destroy);
+    pawli_operation_init(&handle_ref(lock)->release_op, lock->client,
+                         detach ? start_detach : start_release, release_cleanup);
     return &lock->release_op;
 }
 
@@ -166,40 +290,92 @@ static bool end_hold(struct pawl_lock *lock, bool detach)
     return true;
 }
 
-struct detach_call {
-    struct pawli_call call;
-    struct pawl_lock *lock; /* the caller keeps it until the operation has ended */
-};
-
 /* On Redlock, the deadline of a lease may rely on servers that have only one of its holds, so no
  * handle may remain that shares it. A later re-entry starts a new lease from its own grant. */
-static void start_detach_alone(struct pawli_task *task)
+static int start_detach_alone(struct pawli_operation *op)
 {
-    struct detach_call *detach = PAWLI_CONTAINER(task, struct detach_call, call.op.start);
-    const struct pawli_part *part = detach->lock->parts[0];
+    struct pawl_lock *lock = op->arg; /* the caller keeps it until the operation has ended */
+    const struct pawli_part *part = lock->parts[0];
 
     if (part->lease->parts.next != part->lease->parts.prev)
-        pawli_operation_end(&detach->call.op, PAWL_ENOTSUP,
+        pawli_operation_end(op, PAWL_ENOTSUP,
                             "this client has another handle with the same name and owner");
     else if (part->stored->detached)
-        pawli_operation_end(&detach->call.op, PAWL_ENOTSUP,
+        pawli_operation_end(op, PAWL_ENOTSUP,
                             "the hold is shared with a handle that was detached without text");
     else
-        pawli_operation_end(&detach->call.op, end_hold(detach->lock, true) ? 0 : PAWL_ECLOSED,
-                            NULL);
+        pawli_operation_end(op, end_hold(lock, true) ? 0 : PAWL_ECLOSED, NULL);
+    return 0;
 }
 
-struct pawli_operation *pawli_handle_detach_alone_op(struct pawl_lock *lock)
+int pawli_handle_detach_alone(struct pawl_lock *lock)
 {
-    struct detach_call *detach = pawli_call_new(lock->client, sizeof *detach, start_detach_alone);
+    struct pawli_operation *op =
+        pawli_operation_new(lock->client, sizeof *op, start_detach_alone, NULL);
 
-    if (detach == NULL)
-        return NULL;
-    detach->lock = lock;
-    return &detach->call.op;
+    if (op == NULL)
+        return PAWL_ENOMEM;
+    op->arg = lock;
+    return pawli_operation_run(op, PAWLI_NEVER);
 }
 
 /* ---- Acquire ---- */
+
+static void acquire_part(struct pawli_part *part);
+
+/* The store must keep a lock past the maximum hold time, for the grace period and the drift margin.
+ * Otherwise the lease would expire before the holder gets PAWL_EVENT_EXPIRING. */
+static int64_t lifetime_extra_ms(const struct pawli_part *part)
+{
+    int64_t extra_ns =
+        pawli_grace_ns(part->grace_ms, part->requested_ms) + pawli_margin_ns(part->requested_ms);
+
+    return (extra_ns + PAWLI_NS_PER_MS - 1) / PAWLI_NS_PER_MS;
+}
+
+static void inherit_hard_deadline(struct pawli_part *part, int64_t hard_deadline_ms)
+{
+    int64_t left_ms = hard_deadline_ms - lifetime_extra_ms(part);
+
+    if (part->max_hold_ms == PAWL_UNLIMITED || part->max_hold_ms > left_ms)
+        part->max_hold_ms = MAX(left_ms, 0);
+}
+
+static void count_acquire(const struct pawli_part *part, int result, bool reentry)
+{
+    struct pawli_stats *stats = &part->client->stats;
+
+    stats->waiting--;
+    if (result == 0) {
+        stats->acquires++;
+        if (reentry)
+            stats->reentries++;
+        pawli_hist_add(&stats->wait_ms,
+                       pawli_loop_now_ns(part->client->loop) - part->hold.started_ns);
+    } else if (result == PAWL_ECANCELED) {
+        stats->canceled++;
+    } else if (result == PAWL_EBUSY) {
+        stats->busy++;
+    } else {
+        stats->failed++;
+    }
+}
+
+static int accept_grant(struct pawli_part *part, const struct pawli_grant *grant)
+{
+    int rc = PAWL_ECLOSED;
+
+    part->state = PAWLI_HOLD_GRANTED;
+    if (grant->lease_ms > 0)
+        part->lease_ms = grant->lease_ms;
+    if (grant->hard_deadline_ms != 0)
+        inherit_hard_deadline(part, grant->hard_deadline_ms);
+    if (!part->client->draining)
+        rc = pawli_lease_join(part, grant);
+    if (rc < 0)
+        pawli_part_release_hold(part, 0);
+    return rc;
+}
 
 /* The caller gets the result when the granted parts are released. Otherwise its next try of one of
  * those names could find it busy. */
@@ -237,29 +413,106 @@ static bool started_too_late(const struct pawl_lock *lock, const struct pawli_ho
 static void on_part_acquired(struct pawli_part *part, int result, const char *detail)
 {
     struct pawl_lock *lock = part->handle;
-    struct pawli_part *next;
 
     if (result == PAWL_EINDETERMINATE && started_too_late(lock, &part->hold))
         result = PAWL_EBUSY;
     if (result != 0 || ++lock->n_granted == lock->n_parts) {
         end_acquire(lock, result, detail);
-        return;
-    }
-    if (atomic_load(&lock->acquire_op.state) != PAWLI_OPERATION_PENDING) {
+    } else if (lock->acquire_op.done) {
         end_acquire(lock, PAWL_ECANCELED, NULL);
+    } else {
+        lock->parts[lock->n_granted]->hold.started_ns = pawli_loop_now_ns(lock->client->loop);
+        acquire_part(lock->parts[lock->n_granted]);
+    }
+}
+
+static void on_acquired(struct pawli_hold *hold, int result, const struct pawli_grant *grant,
+                        const char *detail)
+{
+    struct pawli_part *part = pawli_part_of(hold);
+
+    part->state = PAWLI_HOLD_ENDING;
+    if (grant != NULL)
+        result = accept_grant(part, grant);
+    count_acquire(part, result, grant != NULL && grant->hold_count > 1);
+    on_part_acquired(part, result, detail);
+}
+
+static void on_waiting(struct pawli_hold *hold)
+{
+    struct pawli_part *part = pawli_part_of(hold);
+    struct pawli_lease *lease;
+
+    if (part->waited)
+        return;
+    part->waited = true;
+    part->client->stats.waits++;
+    lease = pawli_lease_find(part);
+    if (lease != NULL) /* this should have been a re-entry, so the lease may be lost or revoked */
+        pawli_lease_revalidate(lease);
+}
+
+static uint64_t owner_token(struct pawli_hold *hold)
+{
+    const struct pawli_lease *lease = pawli_lease_find(pawli_part_of(hold));
+
+    return lease != NULL ? lease->token : 0;
+}
+
+static void on_lost(struct pawli_hold *hold, int reason)
+{
+    struct pawli_part *part = pawli_part_of(hold);
+
+    if (part->state == PAWLI_HOLD_GRANTED)
+        pawli_lease_lose(part, reason);
+}
+
+static const struct pawli_hold_events hold_events = {
+    .waiting = on_waiting,
+    .owner_token = owner_token,
+    .acquired = on_acquired,
+    .lost = on_lost,
+    .release_failed = on_release_failed,
+    .released = on_released,
+    .finished = on_finished,
+};
+
+static void acquire_part(struct pawli_part *part)
+{
+    struct pawl_client *client = part->client;
+    int rc;
+
+    if (atomic_load(&client->closed)) {
+        on_part_acquired(part, PAWL_ECLOSED, NULL);
         return;
     }
-    next = lock->parts[lock->n_granted];
-    next->hold.started_ns = pawli_loop_now_ns(lock->client->loop);
-    next->hold.deadline_ns = part->hold.deadline_ns;
-    next->hold.try_once = part->hold.try_once;
-    next->hold.search_until_ns = part->hold.search_until_ns;
-    pawli_part_acquire(next);
+    client->stats.waiting++;
+    if (pawli_lease_nest(part)) {
+        count_acquire(part, 0, true);
+        on_part_acquired(part, 0, NULL);
+        return;
+    }
+    pawli_list_append(&client->active_parts, &pawli_part_ref(part)->active_link);
+    part->state = PAWLI_HOLD_ACQUIRING;
+    rc = client->backend->acquire(client->store, &part->hold);
+    if (rc < 0) {
+        on_acquired(&part->hold, rc, NULL, NULL);
+        on_finished(&part->hold);
+    }
+}
+
+/* Ends the acquire with this result, if it is still pending. */
+static void cancel_part(struct pawli_part *part, int result)
+{
+    if (part->state != PAWLI_HOLD_ACQUIRING)
+        return;
+    part->state = PAWLI_HOLD_ENDING;
+    part->client->backend->cancel(part->client->store, &part->hold, result);
 }
 
 static void start_acquire(struct pawli_task *task)
 {
-    pawli_part_acquire(PAWLI_CONTAINER(task, struct pawl_lock, acquire_op.start)->parts[0]);
+    acquire_part(PAWLI_CONTAINER(task, struct pawl_lock, acquire_op.start)->parts[0]);
 }
 
 static void on_cancel(struct pawli_task *task)
@@ -267,59 +520,43 @@ static void on_cancel(struct pawli_task *task)
     struct pawl_lock *lock = PAWLI_CONTAINER(task, struct pawl_lock, acquire_op.cancel);
 
     if (lock->n_granted < lock->n_parts)
-        pawli_part_cancel(lock->parts[lock->n_granted], PAWL_ECANCELED);
+        cancel_part(lock->parts[lock->n_granted], PAWL_ECANCELED);
     pawli_operation_unref(&lock->acquire_op);
 }
 
-static void acquire_op_destroy(struct pawli_operation *op)
+static void acquire_cleanup(struct pawli_operation *op)
 {
     pawli_handle_unref(PAWLI_CONTAINER(op, struct pawl_lock, acquire_op));
 }
 
-struct pawli_operation *pawli_handle_acquire_op(struct pawl_lock *lock)
-{
-    struct pawli_hold *hold = &lock->parts[0]->hold;
-    int64_t wait_ms = lock->parts[0]->settings.wait_ms;
-
-    hold->started_ns = pawli_loop_now_ns(lock->client->loop);
-    hold->try_once = wait_ms == 0;
-    hold->search_until_ns =
-        hold->started_ns + pawli_client_search_ms(lock->client) * PAWLI_NS_PER_MS;
-    if (wait_ms == PAWL_FOREVER)
-        hold->deadline_ns = PAWLI_NEVER;
-    else if (hold->try_once)
-        hold->deadline_ns = pawli_client_request_deadline_ns(lock->client);
-    else
-        hold->deadline_ns = hold->started_ns + wait_ms * PAWLI_NS_PER_MS;
-    pawli_operation_init(&handle_ref(lock)->acquire_op, &lock->client->completions, start_acquire,
-                         acquire_op_destroy);
-    lock->acquire_op.cancel.run = on_cancel;
-    return &lock->acquire_op;
-}
-
 /* ---- Creating a handle ---- */
 
-struct pawl_lock *pawli_handle_new(struct pawl_client *client, const struct pawl_lock_options *opts,
-                                   size_t max_parts)
+/* What the holds of all parts have in common. */
+static struct pawli_hold describe_hold(const struct pawl_client *client,
+                                       const struct pawl_lock_options *opts)
 {
-    struct pawl_lock *lock = calloc(1, sizeof *lock + max_parts * sizeof(struct pawli_part *));
+    struct pawli_hold hold = { .events = &hold_events,
+                               .try_once = opts->wait_ms == 0,
+                               .flags = opts->flags,
+                               .mode = opts->mode,
+                               .limit = opts->limit,
+                               .lease_ms = opts->lease_ms,
+                               .min_hold_ms = opts->min_hold_ms,
+                               .started_ns = pawli_loop_now_ns(client->loop),
+                               .deadline_ns = PAWLI_NEVER,
+                               .count = 1 };
 
-    if (lock == NULL)
-        return NULL;
-    atomic_init(&lock->refs, 1);
-    atomic_init(&lock->wakeup, PAWLI_NO_WAKEUP);
-    lock->client = pawli_client_ref(client);
-    lock->release.timer.fire = on_release_timeout;
-    pawli_pending_events_init(&lock->events, lock, opts->on_event, opts->on_event_arg);
-    return lock;
+    hold.search_until_ns = hold.started_ns + pawli_client_search_ms(client) * PAWLI_NS_PER_MS;
+    if (hold.try_once)
+        hold.deadline_ns = pawli_client_request_deadline_ns(client);
+    else if (opts->wait_ms != PAWL_FOREVER)
+        hold.deadline_ns = hold.started_ns + opts->wait_ms * PAWLI_NS_PER_MS;
+    return hold;
 }
 
-/* All clients acquire names in the same order, so they cannot deadlock. */
-void pawli_handle_add_part(struct pawl_lock *lock, struct pawli_part *part)
+/* All clients acquire names in the same order, so they cannot deadlock. Drops a repeated name. */
+static void insert_part(struct pawl_lock *lock, struct pawli_part *part)
 {
-    static const struct pawli_part_events events = { .acquired = on_part_acquired,
-                                                     .notify = on_part_event,
-                                                     .released = on_part_released };
     size_t place = 0;
 
     while (place < lock->n_parts &&
@@ -332,8 +569,82 @@ void pawli_handle_add_part(struct pawl_lock *lock, struct pawli_part *part)
     for (size_t i = lock->n_parts++; i > place; i--)
         lock->parts[i] = lock->parts[i - 1];
     lock->parts[place] = part;
-    part->handle = lock;
-    part->events = &events;
+}
+
+/* Sets the owner and the hold id. Without a given owner, the first part creates one for all. */
+static int identify_part(struct pawli_part *part, const struct pawl_owner *owner)
+{
+    if (part->handle->n_parts > 0)
+        owner = &part->handle->parts[0]->owner;
+    part->hold.owner = part->owner.text;
+    if (owner == NULL)
+        return pawli_random_two_ids(part->owner.text, part->hold.id);
+    part->owner = *owner;
+    return pawli_random_id(part->hold.id);
+}
+
+static int add_part(struct pawl_lock *lock, const char *name, const struct pawl_lock_options *opts,
+                    const struct pawli_hold *hold)
+{
+    struct pawl_client *client = lock->client;
+    struct pawli_part *part = calloc(1, offsetof(struct pawli_part, hold) + client->hold_size);
+    int rc;
+
+    if (part == NULL)
+        return pawli_fail(PAWL_ENOMEM, "out of memory");
+    *part = (struct pawli_part){ .refs = 1,
+                                 .client = pawli_client_ref(client),
+                                 .handle = lock,
+                                 .notify = on_part_event,
+                                 .stored = part,
+                                 .lease_ms = opts->lease_ms,
+                                 .requested_ms = opts->lease_ms,
+                                 .max_hold_ms = opts->max_hold_ms,
+                                 .grace_ms = opts->grace_ms,
+                                 .hold = *hold };
+    if (opts->max_hold_ms != PAWL_UNLIMITED)
+        part->hold.max_lifetime_ms = opts->max_hold_ms + lifetime_extra_ms(part);
+    pawli_list_init(&part->lease_link);
+    pawli_list_init(&part->hold.link);
+    rc = pawli_name_new(client->opts.prefix, name, name == NULL ? 0 : strlen(name),
+                        &part->hold.name);
+    if (rc == 0 && identify_part(part, opts->owner) < 0)
+        rc = pawli_fail(PAWL_ESYSTEM, "getrandom() failed");
+    if (rc < 0)
+        pawli_part_unref(part);
+    else
+        insert_part(lock, part);
+    return rc;
+}
+
+int pawli_handle_new(struct pawl_client *client, const char *const *names, size_t n_names,
+                     const struct pawl_lock_options *opts, struct pawl_lock **ret_lock)
+{
+    struct pawl_lock *lock = calloc(1, sizeof *lock + n_names * sizeof(struct pawli_part *));
+    struct pawli_hold hold = describe_hold(client, opts);
+    int rc = 0;
+
+    if (lock == NULL)
+        return pawli_fail(PAWL_ENOMEM, "out of memory");
+    atomic_init(&lock->refs, 1);
+    atomic_init(&lock->wakeup, PAWLI_NO_WAKEUP);
+    lock->client = pawli_client_ref(client);
+    lock->release.timer.fire = on_release_timeout;
+    lock->events = (struct pawli_events){ .thread = &client->event_thread,
+                                          .lock = lock,
+                                          .cb = opts->on_event,
+                                          .arg = opts->on_event_arg };
+    pawli_list_init(&lock->events.task.link);
+    for (size_t i = 0; i < n_names && rc == 0; i++)
+        rc = add_part(lock, names[i], opts, &hold);
+    if (rc < 0) {
+        pawli_handle_unref(lock);
+        return rc;
+    }
+    pawli_operation_init(&handle_ref(lock)->acquire_op, client, start_acquire, acquire_cleanup);
+    lock->acquire_op.cancel.run = on_cancel;
+    *ret_lock = lock;
+    return 0;
 }
 
 /* ---- Closing the client ---- */
@@ -354,7 +665,7 @@ static void for_each_active(struct pawl_client *client, void (*visit)(struct paw
 
 static void cancel_for_close(struct pawli_part *part)
 {
-    pawli_part_cancel(part, PAWL_ECLOSED);
+    cancel_part(part, PAWL_ECLOSED);
 }
 
 static void detach_for_close(struct pawl_lock *lock)
@@ -378,7 +689,7 @@ static void end_for_close(struct pawli_part *part)
 {
     struct pawli_list *parts, *next;
 
-    pawli_client_postpone_close(part->client); /* queuing the releases takes time too */
+    postpone_close(part->client); /* queuing the releases takes time too */
     if (part->state != PAWLI_HOLD_GRANTED)
         return;
     parts = &pawli_part_ref(part)->lease->parts;
@@ -398,7 +709,7 @@ void pawli_handles_drain(struct pawl_client *client)
     for_each_active(client, cancel_for_close);
     for_each_active(client, end_for_close);
     client->draining = true;
-    pawli_client_check_drained(client);
+    finish_close_if_drained(client);
 }
 
 static void abandon_hold(struct pawli_part *part)

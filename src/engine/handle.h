@@ -1,16 +1,16 @@
-/* The caller's handle of a lock. It owns one part for each name, and combines their results and
- * events. Only this module knows that a lock can have several names. */
+/* The caller's handle of a lock. It owns one part for each name, passes their holds to the backend,
+ * and combines their results and events. */
 #ifndef PAWLI_ENGINE_HANDLE_H
 #define PAWLI_ENGINE_HANDLE_H
 
-#include "engine/part.h"
+#include "engine/lease.h"
 
 struct pawl_lock {
     atomic_uint refs;
     struct pawl_client *client;
     atomic_bool released;               /* the thread that sets it starts release_op */
     _Atomic struct pawli_wakeup wakeup; /* of pawl_lock_fd(), or PAWLI_NO_WAKEUP */
-    struct pawli_pending_events events;
+    struct pawli_events events;
     struct pawli_operation acquire_op;
     struct pawli_operation release_op; /* embedded, so that releasing needs no memory */
 
@@ -33,20 +33,17 @@ struct pawl_lock {
     struct pawli_part *parts[]; /* sorted by name */
 };
 
-/* Allocates a handle with one reference and room for max_parts, or returns NULL. */
-struct pawl_lock *pawli_handle_new(struct pawl_client *client, const struct pawl_lock_options *opts,
-                                   size_t max_parts);
-/* Takes the reference to a new part. A part whose name the handle already has is dropped. */
-void pawli_handle_add_part(struct pawl_lock *lock, struct pawli_part *part);
+/* Creates a handle and prepares its acquire_op, each with one reference. The options must be valid
+ * and resolved. Sets the error detail. */
+int pawli_handle_new(struct pawl_client *client, const char *const *names, size_t n_names,
+                     const struct pawl_lock_options *opts, struct pawl_lock **ret_lock);
 void pawli_handle_unref(struct pawl_lock *lock);
 
-/* Each of these prepares an operation with its own reference, which the caller runs or posts. */
-
-struct pawli_operation *pawli_handle_acquire_op(struct pawl_lock *lock);
-/* Returns NULL if the handle was already released or detached. */
+/* Prepares release_op for the caller to run or post. Returns NULL if the handle was already
+ * released or detached. */
 struct pawli_operation *pawli_handle_release_op(struct pawl_lock *lock, bool detach);
-/* Detaches a handle whose part is alone in its lease. Returns NULL if there is no memory. */
-struct pawli_operation *pawli_handle_detach_alone_op(struct pawl_lock *lock);
+/* Detaches a handle if its part is alone in its lease. Blocks, and sets the error detail. */
+int pawli_handle_detach_alone(struct pawl_lock *lock);
 
 /* ---- Loop only ---- */
 

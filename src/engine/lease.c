@@ -23,11 +23,8 @@ static struct pawli_lease *lease_ref(struct pawli_lease *lease)
 
 static void lease_unref(struct pawli_lease *lease)
 {
-    if (lease == NULL || atomic_fetch_sub_explicit(&lease->refs, 1, memory_order_acq_rel) != 1)
-        return;
-    pawli_name_unref(lease->name);
-    pawli_owner_unref(lease->owner);
-    free(lease);
+    if (lease != NULL && atomic_fetch_sub_explicit(&lease->refs, 1, memory_order_acq_rel) == 1)
+        free(lease);
 }
 
 struct pawli_part *pawli_part_ref(struct pawli_part *part)
@@ -44,7 +41,6 @@ void pawli_part_unref(struct pawli_part *part)
         free(part->release.detail);
         lease_unref(part->lease);
         pawli_name_unref(part->hold.name);
-        pawli_owner_unref(part->owner);
         pawli_client_unref(part->client);
         free(part);
         part = referenced;
@@ -53,11 +49,17 @@ void pawli_part_unref(struct pawli_part *part)
 
 /* ---- The lease table ---- */
 
+/* Has the name and the owner of a live lease. */
+static struct pawli_part *first_part(const struct pawli_lease *lease)
+{
+    return pawli_part_at(lease->parts.next);
+}
+
 static uint64_t table_hash(const struct pawli_part *part)
 {
     uint64_t hash = pawli_hash(PAWLI_HASH_START, part->hold.name->text, part->hold.name->len);
 
-    return pawli_hash(hash, part->owner->text, strlen(part->owner->text));
+    return pawli_hash(hash, part->owner.text, strlen(part->owner.text));
 }
 
 struct pawli_lease *pawli_lease_find(const struct pawli_part *part)
@@ -67,8 +69,8 @@ struct pawli_lease *pawli_lease_find(const struct pawli_part *part)
     for (; node != NULL; node = pawli_map_next(node)) {
         struct pawli_lease *lease = PAWLI_CONTAINER(node, struct pawli_lease, table_node);
 
-        if (pawli_name_equal(lease->name, part->hold.name) &&
-            strcmp(lease->owner->text, part->owner->text) == 0)
+        if (pawli_name_equal(first_part(lease)->hold.name, part->hold.name) &&
+            strcmp(first_part(lease)->owner.text, part->owner.text) == 0)
             return lease;
     }
     return NULL;
@@ -85,7 +87,7 @@ static void lease_end(struct pawli_lease *lease)
     pawli_list_remove(&lease->due_link);
     pawli_loop_timer_clear(client->loop, &lease->timer);
     pawli_loop_timer_clear(client->loop, &lease->count_timer);
-    pawli_stat_dec(&client->stats.held);
+    client->stats.held--;
     pawli_hist_add(&client->stats.hold_ms, pawli_loop_now_ns(client->loop) - lease->granted_ns);
 }
 
@@ -100,7 +102,7 @@ void pawli_leases_drop(struct pawl_client *client)
 static void notify_parts(struct pawli_lease *lease, enum pawl_event event, int result)
 {
     for (struct pawli_list *link = lease->parts.next; link != &lease->parts; link = link->next)
-        pawli_part_at(link)->events->notify(pawli_part_at(link), event, result);
+        pawli_part_at(link)->notify(pawli_part_at(link), event, result);
 }
 
 /* Returns the reason that counts: the first one that any thread recorded. */
@@ -137,16 +139,17 @@ void pawli_part_release_hold(struct pawli_part *part, int lost)
         client->backend->release(client->store, &part->hold, lost, pawli_part_expiry_ns(part));
 }
 
-static void handle_loss(struct pawli_lease *lease, int reason)
+static void handle_loss(const struct pawli_part *part, int reason)
 {
+    struct pawli_lease *lease = part->lease;
     struct pawl_client *client = lease->client;
     char name[PAWLI_PRINTABLE_LEN];
 
     lease->loss_notified = true;
     pawli_count_loss(&client->stats, reason);
     pawli_log(&client->logger, PAWL_LOG_ERROR, "lock %s %s; token %llu, owner %s",
-              pawli_printable(lease->name->text, lease->name->len, name), pawl_strerror(reason),
-              (unsigned long long)lease->token, lease->owner->text);
+              pawli_printable(part->hold.name->text, part->hold.name->len, name),
+              pawl_strerror(reason), (unsigned long long)lease->token, part->owner.text);
     notify_parts(lease, PAWL_EVENT_LOST, reason);
     if (reason == PAWL_ELOST_REVOKED)
         return; /* the lock keeps excluding others until the holder has stopped and released it */
@@ -174,13 +177,11 @@ static void publish_state(struct pawli_lease *lease)
 /* Delays a renewal by up to 1 % of the lease, so that renewals coincide and can be batched. */
 static int64_t align_renewal_ns(const struct pawli_lease_fsm *fsm, int64_t wake_ns)
 {
-    int64_t grid_ns = fsm->lease_ms * PAWLI_NS_PER_MS / 100;
+    int64_t grid_ns = MIN(fsm->lease_ms * PAWLI_NS_PER_MS / 100, RENEWAL_GRID_MAX_NS);
     int64_t aligned_ns;
 
     if (wake_ns != fsm->renew_at_ns)
         return wake_ns;
-    if (grid_ns > RENEWAL_GRID_MAX_NS)
-        grid_ns = RENEWAL_GRID_MAX_NS;
     aligned_ns = (wake_ns / grid_ns + 1) * grid_ns;
     return aligned_ns < fsm->valid_until_ns && aligned_ns < fsm->max_end_ns ? aligned_ns : wake_ns;
 }
@@ -215,7 +216,7 @@ static void lease_step(struct pawli_lease *lease, struct pawli_lease_fsm_event e
         pawli_loop_timer_set(client->loop, &lease->timer,
                              align_renewal_ns(&lease->fsm, effects.wake_ns));
     if (effects.notify_lost)
-        handle_loss(lease, lost);
+        handle_loss(first_part(lease), lost);
 }
 
 /* ---- Events ---- */
@@ -225,15 +226,17 @@ void pawli_lease_revalidate(struct pawli_lease *lease)
     lease_step(lease, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_REVALIDATE });
 }
 
-void pawli_lease_lose(struct pawli_lease *lease, int reason)
+void pawli_lease_lose(struct pawli_part *part, int reason)
 {
+    struct pawli_lease *lease = part->lease;
+
     lease_step(lease,
                (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_REFUSED, .code = reason });
     if (!lease->loss_notified) /* the lease had ended, and its last release found it gone */
-        handle_loss(lease, record_loss(lease, reason));
+        handle_loss(part, record_loss(lease, reason));
 }
 
-static void step_all(struct pawl_client *client, struct pawli_lease_fsm_event event)
+void pawli_leases_step(struct pawl_client *client, struct pawli_lease_fsm_event event)
 {
     struct pawli_list *link = client->leases.next;
 
@@ -245,17 +248,6 @@ static void step_all(struct pawl_client *client, struct pawli_lease_fsm_event ev
             atomic_store(&lease->suspect, true);
         lease_step(lease, event);
     }
-}
-
-void pawli_leases_store_up(struct pawl_client *client)
-{
-    step_all(client, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_UP });
-}
-
-void pawli_leases_suspect(struct pawl_client *client, int64_t clock_step_ms)
-{
-    step_all(client, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_REVALIDATE,
-                                                     .clock_step_ms = clock_step_ms });
 }
 
 /* How long the machine was frozen since the store last confirmed the lease. Any thread. */
@@ -317,16 +309,20 @@ static void on_wake(struct pawli_task *task)
 static void report_renewal(struct pawli_lease *lease, int result, bool late, int64_t now_ns)
 {
     struct pawl_client *client = lease->client;
+    const struct pawli_name *renewed = lease->renewal.hold->name;
     enum pawl_log_level level = result != 0 || late ? PAWL_LOG_WARN : PAWL_LOG_DEBUG;
     char name[PAWLI_PRINTABLE_LEN];
 
-    pawli_stat_inc(result == 0 ? &client->stats.renewals : &client->stats.failed_renewals);
+    if (result == 0)
+        client->stats.renewals++;
+    else
+        client->stats.failed_renewals++;
     if (result == 0 && late)
-        pawli_stat_inc(&client->stats.late_renewals);
+        client->stats.late_renewals++;
     if (!pawli_log_enabled(&client->logger, level))
         return;
     pawli_log(&client->logger, level, "renewal of %s %s%s; %lld ms of %lld ms left",
-              pawli_printable(lease->name->text, lease->name->len, name),
+              pawli_printable(renewed->text, renewed->len, name),
               result == 0 ? (late ? "came late" : "done") : "failed: ",
               result == 0 ? "" : pawl_strerror(result),
               (long long)((lease->fsm.valid_until_ns - now_ns) / PAWLI_NS_PER_MS),
@@ -360,20 +356,19 @@ static void on_renewed(struct pawli_renewal *renewal, int result, int64_t sent_n
     pawli_part_unref(pawli_part_of(renewal->hold));
 }
 
-void pawli_lease_prepare_renewal(struct pawli_part *part, int64_t lease_ms,
-                                 struct pawli_renewal *ret_renewal)
+/* Fills in a renewal or extend request, except for its callback. */
+static struct pawli_renewal prepare_renewal(struct pawli_part *part, int64_t lease_ms)
 {
     struct pawli_lease *lease = part->lease;
     int64_t until_ns = pawli_client_after_ns(part->client, lease_ms);
     int64_t freeze_ns = frozen_ns(lease, pawli_loop_now_ns(part->client->loop));
 
-    if (until_ns > lease->requested_until_ns)
-        lease->requested_until_ns = until_ns;
-    *ret_renewal = (struct pawli_renewal){ .hold = &part->stored->hold,
-                                           .holds = &lease->holds,
-                                           .valid_until_ns = lease->fsm.valid_until_ns - freeze_ns,
-                                           .token = lease->token,
-                                           .lease_ms = lease_ms };
+    lease->requested_until_ns = MAX(lease->requested_until_ns, until_ns);
+    return (struct pawli_renewal){ .hold = &part->stored->hold,
+                                   .holds = &lease->holds,
+                                   .valid_until_ns = lease->fsm.valid_until_ns - freeze_ns,
+                                   .token = lease->token,
+                                   .lease_ms = lease_ms };
 }
 
 void pawli_leases_send_renewals(struct pawl_client *client)
@@ -382,12 +377,12 @@ void pawli_leases_send_renewals(struct pawl_client *client)
 
     while ((link = pawli_list_pop(&client->renewals_due)) != NULL) {
         struct pawli_lease *lease = PAWLI_CONTAINER(link, struct pawli_lease, due_link);
-        struct pawli_part *part = pawli_part_ref(pawli_part_at(lease->parts.next)->stored);
+        struct pawli_part *part = pawli_part_ref(first_part(lease)->stored);
         int rc;
 
         lease->n_nested_sent = lease->n_nested;
         pawli_loop_timer_clear(client->loop, &lease->count_timer);
-        pawli_lease_prepare_renewal(part, lease->fsm.lease_ms, &lease->renewal);
+        lease->renewal = prepare_renewal(part, lease->fsm.lease_ms);
         lease->renewal.done = on_renewed;
         rc = client->backend->renew(client->store, &lease->renewal);
         if (rc < 0)
@@ -406,17 +401,17 @@ static struct pawli_lease_fsm_event combine_parts(struct pawli_lease *lease,
     for (struct pawli_list *link = lease->parts.next; link != &lease->parts; link = link->next) {
         const struct pawli_part *part = pawli_part_at(link);
 
-        if (except != NULL && part == except)
+        if (part == except)
             continue;
-        if (part->lease_ms > event.lease_ms)
-            event.lease_ms = part->lease_ms;
+        event.lease_ms = MAX(event.lease_ms, part->lease_ms);
         if ((part->hold.flags & PAWL_NO_RENEW) == 0)
             event.renew = true;
     }
     return event;
 }
 
-void pawli_lease_extended(struct pawli_lease *lease, int64_t sent_ns, int64_t ttl_ms)
+/* Applies a successful re-entry or extend. */
+static void apply_extension(struct pawli_lease *lease, int64_t sent_ns, int64_t ttl_ms)
 {
     struct pawli_lease_fsm_event event = combine_parts(lease, NULL);
 
@@ -427,8 +422,7 @@ void pawli_lease_extended(struct pawli_lease *lease, int64_t sent_ns, int64_t tt
 }
 
 /* The new lease has no references. A live lease always has a part, which keeps it allocated. */
-static struct pawli_lease *lease_new(const struct pawli_part *part, const struct pawli_grant *grant,
-                                     int64_t max_hold_ms)
+static struct pawli_lease *lease_new(const struct pawli_part *part, const struct pawli_grant *grant)
 {
     struct pawl_client *client = part->client;
     struct pawli_lease *lease = malloc(sizeof *lease);
@@ -446,17 +440,15 @@ static struct pawli_lease *lease_new(const struct pawli_part *part, const struct
         free(lease);
         return NULL;
     }
-    lease->name = pawli_name_ref(part->hold.name);
-    lease->owner = pawli_owner_ref(part->owner);
     pawli_list_init(&lease->due_link);
     pawli_list_init(&lease->parts);
     pawli_list_init(&lease->holds);
     pawli_list_append(&client->leases, &lease->link);
-    pawli_stat_inc(&client->stats.held);
+    client->stats.held++;
     pawli_backoff_init(&backoff, client->opts.retry_min_ms, client->opts.retry_max_ms,
                        pawli_jitter(&client->jitter_seed, UINT64_MAX - 1) + 1);
-    pawli_lease_fsm_init(&lease->fsm, grant->sent_ns, grant->ttl_ms, part->lease_ms, max_hold_ms,
-                         part->settings.grace_ms, (part->hold.flags & PAWL_NO_RENEW) == 0,
+    pawli_lease_fsm_init(&lease->fsm, grant->sent_ns, grant->ttl_ms, part->lease_ms,
+                         part->max_hold_ms, part->grace_ms, (part->hold.flags & PAWL_NO_RENEW) == 0,
                          &backoff);
     if (grant->provisional)
         pawli_lease_fsm_set_provisional(&lease->fsm, pawli_loop_now_ns(client->loop));
@@ -484,20 +476,20 @@ static void add_hold(struct pawli_lease *lease, struct pawli_part *part, int hol
     STORE_RELAXED(lease->hold_count, hold_count + lease->n_nested);
 }
 
-int pawli_lease_join(struct pawli_part *part, const struct pawli_grant *grant, int64_t max_hold_ms)
+int pawli_lease_join(struct pawli_part *part, const struct pawli_grant *grant)
 {
     struct pawli_lease *lease = pawli_lease_find(part);
 
     if (lease != NULL && lease->token == grant->token) {
         add_hold(lease, part, grant->hold_count);
         if (lease->fsm.state == PAWLI_LEASE_EXPIRING)
-            part->events->notify(part, PAWL_EVENT_EXPIRING, PAWL_EXPIRING);
-        pawli_lease_extended(lease, grant->sent_ns, grant->ttl_ms);
+            part->notify(part, PAWL_EVENT_EXPIRING, PAWL_EXPIRING);
+        apply_extension(lease, grant->sent_ns, grant->ttl_ms);
         return 0;
     }
     if (lease != NULL) /* a new token means that the owner's earlier grant is gone */
-        pawli_lease_lose(lease, PAWL_ELOST_TAKEN);
-    lease = lease_new(part, grant, max_hold_ms);
+        pawli_lease_lose(first_part(lease), PAWL_ELOST_TAKEN);
+    lease = lease_new(part, grant);
     if (lease == NULL)
         return PAWL_ENOMEM;
     add_hold(lease, part, grant->hold_count);
@@ -536,7 +528,7 @@ static bool can_share_hold(const struct pawli_part *part)
 static bool covers(const struct pawli_part *outer, const struct pawli_part *part)
 {
     return outer->hold.mode == part->hold.mode && outer->hold.limit == part->hold.limit &&
-           outer->settings.lease_ms >= part->settings.lease_ms && can_share_hold(outer);
+           outer->requested_ms >= part->requested_ms && can_share_hold(outer);
 }
 
 bool pawli_lease_nest(struct pawli_part *part)
@@ -575,6 +567,65 @@ bool pawli_lease_leave(struct pawli_part *part)
     pawli_list_remove(&part->lease_link);
     pawli_part_unref(part);
     return last;
+}
+
+/* ---- Extend ---- */
+
+struct extend_call {
+    struct pawli_operation op;
+    struct pawli_part *part;
+    struct pawli_renewal renewal;
+};
+
+static void on_extended(struct pawli_renewal *renewal, int result, int64_t sent_ns, int64_t ttl_ms,
+                        const char *detail)
+{
+    struct extend_call *extend = PAWLI_CONTAINER(renewal, struct extend_call, renewal);
+    struct pawli_part *part = extend->part;
+
+    if (result == 0) {
+        part->lease_ms = renewal->lease_ms;
+        part->requested_ms = renewal->lease_ms;
+        apply_extension(part->lease, sent_ns, ttl_ms);
+        result = atomic_load(&part->lease->expiring) ? PAWL_EXPIRING : 0;
+    } else if (result == PAWL_ELOST_TAKEN && pawli_list_empty(&renewal->hold->link)) {
+        result = PAWL_ENOTHELD; /* the hold's release overtook the request */
+    } else if (pawl_is_lost(result) && part->stored->state == PAWLI_HOLD_GRANTED) {
+        pawli_lease_lose(part, result);
+    }
+    pawli_operation_end(&extend->op, result, detail);
+}
+
+static int start_extend(struct pawli_operation *op)
+{
+    struct extend_call *extend = PAWLI_CONTAINER(op, struct extend_call, op);
+    struct pawli_part *part = extend->part;
+    int lost = atomic_load(&part->lease->lost);
+
+    if (lost != 0)
+        return lost;
+    if (pawli_list_empty(&part->lease_link))
+        return PAWL_ENOTHELD;
+    extend->renewal = prepare_renewal(part, extend->renewal.lease_ms);
+    extend->renewal.done = on_extended;
+    return op->client->backend->extend(op->client->store, &extend->renewal);
+}
+
+static void extend_cleanup(struct pawli_operation *op)
+{
+    pawli_part_unref(PAWLI_CONTAINER(op, struct extend_call, op)->part);
+}
+
+struct pawli_operation *pawli_part_extend_op(struct pawli_part *part, int64_t lease_ms)
+{
+    struct extend_call *extend =
+        pawli_operation_new(part->client, sizeof *extend, start_extend, extend_cleanup);
+
+    if (extend == NULL)
+        return NULL;
+    extend->part = pawli_part_ref(part);
+    extend->renewal.lease_ms = lease_ms;
+    return &extend->op;
 }
 
 /* ---- Checks from any thread ---- */

@@ -7,9 +7,11 @@
 #define PAWLI_ENGINE_LEASE_H
 
 #include "core/lease_fsm.h"
-#include "core/options.h"
-#include "engine/context.h"
-#include "engine/owner.h"
+#include "engine/operation.h"
+
+struct pawl_owner {
+    char text[PAWL_OWNER_TEXT_MAX + 1];
+};
 
 /* What the backend is doing with a part's hold. */
 enum pawli_hold_state {
@@ -19,29 +21,23 @@ enum pawli_hold_state {
     PAWLI_HOLD_ENDING /* canceled, failed, released or detached */
 };
 
-struct pawli_part;
-
-/* How a part reports to its handle, on the loop. The handle stays allocated while the part is being
- * acquired, belongs to a lease or is being released. */
-struct pawli_part_events {
-    void (*acquired)(struct pawli_part *part, int result, const char *detail);
-    void (*notify)(struct pawli_part *part, enum pawl_event event, int result);
-    void (*released)(struct pawli_part *part, int result);
-};
-
 struct pawli_part {
     atomic_uint refs;
     struct pawl_client *client;
-    struct pawl_owner *owner;
-    struct pawl_lock *handle; /* only for the events; during a release, the one that started it */
-    const struct pawli_part_events *events;
+    struct pawl_owner owner;
+    /* Stays allocated while the part is being acquired, belongs to a lease or is being released.
+     * During a release, this is the handle that started it. */
+    struct pawl_lock *handle;
+    void (*notify)(struct pawli_part *part, enum pawl_event event, int result);
     struct pawli_lease *lease; /* set before the user gets the handle */
     struct pawli_part *stored; /* has the hold: this part, or a reference to another if nested */
     _Atomic int64_t lease_ms;  /* effective lease */
     atomic_bool delivered;     /* the user has received the handle */
-    struct pawli_lock_settings settings;
 
     /* Loop only. */
+    int64_t requested_ms; /* the lease that the acquire or the last extend asked for */
+    int64_t max_hold_ms;  /* this and grace_ms apply if the part starts a new lease */
+    int64_t grace_ms;
     enum pawli_hold_state state;
     struct pawli_list active_link; /* in client->active_parts */
     struct pawli_list lease_link;  /* in lease->parts */
@@ -62,8 +58,6 @@ struct pawli_part {
 struct pawli_lease {
     atomic_uint refs;
     struct pawl_client *client; /* kept alive by the parts */
-    struct pawli_name *name;
-    struct pawl_owner *owner;
     uint64_t token;
 
     /* Read by pawl_lock_check() on any thread, without a mutex. */
@@ -88,7 +82,7 @@ struct pawli_lease {
     struct pawli_map_node table_node;
     struct pawli_list link;         /* in client->leases until it ends */
     struct pawli_list due_link;     /* in client->renewals_due */
-    struct pawli_list parts;        /* each entry owns a reference to its part */
+    struct pawli_list parts;        /* referenced; never empty while the lease is live */
     struct pawli_list holds;        /* that those parts rely on */
     int n_nested;                   /* parts minus holds */
     int n_nested_sent;              /* at the last renewal, which told the store */
@@ -118,6 +112,8 @@ void pawli_part_unref(struct pawli_part *part);
 int pawli_lease_check(struct pawli_lease *lease);
 /* Time until the local deadline. May be negative. */
 int64_t pawli_lease_remaining_ns(const struct pawli_lease *lease);
+/* Prepares an extend for the caller to run or post. Returns NULL if there is no memory. */
+struct pawli_operation *pawli_part_extend_op(struct pawli_part *part, int64_t lease_ms);
 
 /* ---- Loop only ---- */
 
@@ -128,9 +124,8 @@ static inline bool pawli_lease_is_live(const struct pawli_lease *lease)
 
 /* The live lease with the name and owner of this part, or NULL. */
 struct pawli_lease *pawli_lease_find(const struct pawli_part *part);
-/* Adds a granted part to its lease. max_hold_ms applies if the lease is new. Returns 0 or
- * PAWL_ENOMEM. */
-int pawli_lease_join(struct pawli_part *part, const struct pawli_grant *grant, int64_t max_hold_ms);
+/* Adds a granted part to its lease. Returns 0 or PAWL_ENOMEM. */
+int pawli_lease_join(struct pawli_part *part, const struct pawli_grant *grant);
 /* Adds a new part to its owner's lease without a request. Returns false if it needs the store. */
 bool pawli_lease_nest(struct pawli_part *part);
 /* Removes a part from its lease, which ends with its last part. Returns true if no other part
@@ -138,14 +133,8 @@ bool pawli_lease_nest(struct pawli_part *part);
 bool pawli_lease_leave(struct pawli_part *part);
 /* Renews the lease now, to find out whether it still exists. */
 void pawli_lease_revalidate(struct pawli_lease *lease);
-/* Records a loss that the store reported, unless one is already recorded. */
-void pawli_lease_lose(struct pawli_lease *lease, int reason);
-
-/* Fills in a renewal or extend request, except for its callback. */
-void pawli_lease_prepare_renewal(struct pawli_part *part, int64_t lease_ms,
-                                 struct pawli_renewal *ret_renewal);
-/* Applies a successful re-entry or extend. */
-void pawli_lease_extended(struct pawli_lease *lease, int64_t sent_ns, int64_t ttl_ms);
+/* Records a loss of the part's lease that the store reported, unless one is already recorded. */
+void pawli_lease_lose(struct pawli_part *part, int reason);
 
 /* When the hold expires in the store at the latest, if every request that was sent took effect. */
 int64_t pawli_part_expiry_ns(const struct pawli_part *part);
@@ -155,8 +144,8 @@ int64_t pawli_part_expiry_ns(const struct pawli_part *part);
 void pawli_part_release_hold(struct pawli_part *part, int lost);
 
 void pawli_leases_send_renewals(struct pawl_client *client);
-void pawli_leases_store_up(struct pawl_client *client);
-void pawli_leases_suspect(struct pawl_client *client, int64_t clock_step_ms);
+/* Passes PAWLI_LEASE_UP or PAWLI_LEASE_REVALIDATE to all leases. */
+void pawli_leases_step(struct pawl_client *client, struct pawli_lease_fsm_event event);
 /* Ends all leases without notifying their parts. */
 void pawli_leases_drop(struct pawl_client *client);
 

@@ -1,139 +1,211 @@
 #include "runtime/callback_thread.h"
 
+#include <stdarg.h>
+#include <stdio.h>
 #include <string.h>
 
-void pawli_notifier_init(struct pawli_notifier *n)
+#define LINES_MAX 1000 /* log lines kept for a slow callback */
+/* Errors have a higher limit, so that an outage still logs each of thousands of lost locks. */
+#define ERRORS_MAX (20 * LINES_MAX)
+
+/* ---- The thread ---- */
+
+void pawli_callback_thread_init(struct pawli_callback_thread *thread, const char *name)
 {
-    memset(n, 0, sizeof *n);
-    pawli_list_init(&n->notes);
-    n->mu = (struct pawli_mutex)PAWLI_MUTEX_INIT;
-    pawli_cond_init(&n->work_ready);
-    pawli_cond_init(&n->idle);
+    *thread = (struct pawli_callback_thread){ .name = name, .mu = PAWLI_MUTEX_INIT };
+    pawli_cond_init(&thread->changed);
+    pawli_list_init(&thread->tasks);
 }
 
-/* Unlocks the mutex during the callback. Returns false, with the mutex unlocked, in a child that
- * the callback forked. */
-static bool deliver_event(struct pawli_notifier *n)
+static void *thread_main(void *arg)
 {
-    struct pawli_pending_events *events =
-        PAWLI_CONTAINER(n->notes.next, struct pawli_pending_events, link);
-    pawl_event_cb cb = events->cb;
-    enum pawl_event event;
-    int result;
+    struct pawli_callback_thread *thread = arg;
 
-    if (!pawli_pending_events_next(events, &event, &result)) {
-        pawli_list_remove(&events->link);
-        return true;
+    pawli_thread_set_name(thread->name);
+    pawli_mutex_lock(&thread->mu);
+    while (!thread->stopped || !pawli_list_empty(&thread->tasks)) {
+        struct pawli_task *task;
+
+        if (pawli_list_empty(&thread->tasks)) {
+            pawli_cond_wait(&thread->changed, &thread->mu, PAWLI_NEVER);
+            continue;
+        }
+        task = PAWLI_CONTAINER(pawli_list_pop(&thread->tasks), struct pawli_task, link);
+        thread->current = task;
+        pawli_mutex_unlock(&thread->mu);
+        task->run(task);
+        if (pawli_forked(thread->generation))
+            return NULL; /* the callback forked, and this ends the child */
+        pawli_mutex_lock(&thread->mu);
+        thread->current = NULL;
+        pawli_cond_broadcast(&thread->changed);
     }
-    n->current = events;
-    pawli_mutex_unlock(&n->mu);
-    cb(events->arg, events->lock, event, result);
-    if (pawli_forked(n->generation))
-        return false;
-    pawli_mutex_lock(&n->mu);
-    n->current = NULL;
-    pawli_cond_broadcast(&n->idle);
-    return true;
+    pawli_mutex_unlock(&thread->mu);
+    return NULL;
 }
 
-static void *notifier_main(void *arg)
-{
-    struct pawli_notifier *n = arg;
-    bool same_process = true;
-
-    pawli_thread_set_name("pawl-events");
-    pawli_mutex_lock(&n->mu);
-    while (same_process) {
-        if (!pawli_list_empty(&n->notes))
-            same_process = deliver_event(n);
-        else if (n->stop)
-            break;
-        else
-            pawli_cond_wait(&n->work_ready, &n->mu, PAWLI_NEVER);
-    }
-    if (same_process)
-        pawli_mutex_unlock(&n->mu);
-    return NULL; /* in a forked child, this ends the process */
-}
-
-int pawli_notifier_start(struct pawli_notifier *n)
+int pawli_callback_thread_start(struct pawli_callback_thread *thread)
 {
     int rc = 0;
 
-    pawli_mutex_lock(&n->mu);
-    if (!n->running && !n->stop) {
-        rc = pawli_fork_watch(&n->generation);
+    pawli_mutex_lock(&thread->mu);
+    if (!thread->running && !thread->stopped) {
+        rc = pawli_fork_watch(&thread->generation);
         if (rc == 0)
-            rc = pawli_thread_start(notifier_main, n, &n->thread);
-        n->running = rc == 0;
+            rc = pawli_thread_start(thread_main, thread, &thread->thread);
+        thread->running = rc == 0;
     }
-    pawli_mutex_unlock(&n->mu);
+    pawli_mutex_unlock(&thread->mu);
     return rc;
 }
 
-void pawli_notifier_stop(struct pawli_notifier *n)
+void pawli_callback_thread_stop(struct pawli_callback_thread *thread)
 {
-    bool running;
-
-    pawli_mutex_lock(&n->mu);
-    n->stop = true;
-    running = n->running;
-    n->running = false;
-    pawli_cond_signal(&n->work_ready);
-    pawli_mutex_unlock(&n->mu);
-    if (running)
-        pawli_thread_join(n->thread);
+    pawli_mutex_lock(&thread->mu);
+    thread->stopped = true; /* running no longer changes */
+    pawli_cond_broadcast(&thread->changed);
+    pawli_mutex_unlock(&thread->mu);
+    if (thread->running)
+        pawli_thread_join(thread->thread);
 }
 
-void pawli_notifier_destroy(struct pawli_notifier *n)
+void pawli_callback_thread_destroy(struct pawli_callback_thread *thread)
 {
-    pawli_cond_destroy(&n->idle);
-    pawli_cond_destroy(&n->work_ready);
-    pawli_mutex_destroy(&n->mu);
+    pawli_cond_destroy(&thread->changed);
+    pawli_mutex_destroy(&thread->mu);
 }
 
 /* Requires the mutex. */
-static void schedule_delivery(struct pawli_notifier *n, struct pawli_pending_events *events)
+static void enqueue(struct pawli_callback_thread *thread, struct pawli_task *task)
 {
-    if (!pawli_pending_events_is_due(events) || n->stop)
-        return;
-    if (pawli_list_empty(&events->link))
-        pawli_list_append(&n->notes, &events->link);
-    pawli_cond_signal(&n->work_ready);
+    pawli_list_append(&thread->tasks, &task->link);
+    pawli_cond_broadcast(&thread->changed);
 }
 
-void pawli_pending_events_open(struct pawli_notifier *n, struct pawli_pending_events *events)
+/* ---- Lock events ---- */
+
+/* Requires the mutex. */
+static void schedule_delivery(struct pawli_events *events)
 {
-    if (!events->has_callback)
+    if (events->open && events->pending != 0 && pawli_list_empty(&events->task.link))
+        enqueue(events->thread, &events->task);
+}
+
+/* Delivers the first pending event in the order of enum pawl_event. */
+static void deliver_event(struct pawli_task *task)
+{
+    struct pawli_events *events = PAWLI_CONTAINER(task, struct pawli_events, task);
+    enum pawl_event event = PAWL_EVENT_AT_RISK;
+    bool due;
+    int result;
+
+    pawli_mutex_lock(&events->thread->mu);
+    due = events->open && events->pending != 0;
+    while (due && (events->pending & 1u << event) == 0)
+        event++;
+    result = events->results[event];
+    events->pending &= ~(1u << event);
+    schedule_delivery(events);
+    pawli_mutex_unlock(&events->thread->mu);
+    if (due)
+        events->cb(events->arg, events->lock, event, result); /* may free events */
+}
+
+void pawli_events_add(struct pawli_events *events, enum pawl_event event, int result)
+{
+    const unsigned opposites = 1u << PAWL_EVENT_AT_RISK | 1u << PAWL_EVENT_RECOVERED;
+
+    if (events->cb == NULL)
         return;
-    pawli_mutex_lock(&n->mu);
+    pawli_mutex_lock(&events->thread->mu);
+    events->results[event] = result;
+    events->pending |= 1u << event;
+    if ((events->pending & opposites) == opposites)
+        events->pending &= ~opposites;
+    schedule_delivery(events);
+    pawli_mutex_unlock(&events->thread->mu);
+}
+
+void pawli_events_open(struct pawli_events *events)
+{
+    if (events->cb == NULL)
+        return;
+    pawli_mutex_lock(&events->thread->mu);
+    events->task.run = deliver_event;
     events->open = true;
-    schedule_delivery(n, events);
-    pawli_mutex_unlock(&n->mu);
+    schedule_delivery(events);
+    pawli_mutex_unlock(&events->thread->mu);
 }
 
-void pawli_notify(struct pawli_notifier *n, struct pawli_pending_events *events,
-                  enum pawl_event event, int result)
+void pawli_events_close(struct pawli_events *events)
 {
-    if (!events->has_callback)
-        return;
-    pawli_mutex_lock(&n->mu);
-    pawli_pending_events_add(events, event, result);
-    schedule_delivery(n, events);
-    pawli_mutex_unlock(&n->mu);
-}
+    struct pawli_callback_thread *thread = events->thread;
 
-void pawli_pending_events_withdraw(struct pawli_notifier *n, struct pawli_pending_events *events)
-{
-    if (!events->has_callback)
+    if (events->cb == NULL)
         return;
-    pawli_mutex_lock(&n->mu);
-    events->cb = NULL; /* prevents requeueing during the wait below */
-    pawli_list_remove(&events->link);
-    while (n->current == events && !pawli_thread_is_current(n->thread))
-        pawli_cond_wait(&n->idle, &n->mu, PAWLI_NEVER);
+    pawli_mutex_lock(&thread->mu);
+    events->open = false;
+    pawli_list_remove(&events->task.link);
+    while (thread->current == &events->task && !pawli_thread_is_current(thread->thread))
+        pawli_cond_wait(&thread->changed, &thread->mu, PAWLI_NEVER);
     /* Called from its own callback. Another lock may reuse this address before that returns. */
-    if (n->current == events)
-        n->current = NULL;
-    pawli_mutex_unlock(&n->mu);
+    if (thread->current == &events->task)
+        thread->current = NULL;
+    pawli_mutex_unlock(&thread->mu);
+}
+
+/* ---- Log lines ---- */
+
+struct line {
+    struct pawli_task task;
+    struct pawli_logger *logger;
+    enum pawl_log_level level;
+    char text[];
+};
+
+static void deliver_line(struct pawli_task *task)
+{
+    struct line *line = PAWLI_CONTAINER(task, struct line, task);
+    const struct pawl_client_options *opts = line->logger->opts;
+    size_t n_dropped = atomic_exchange(&line->logger->n_dropped, 0);
+    char text[64];
+
+    line->logger->n_queued--;
+    if (n_dropped > 0) {
+        (void)snprintf(text, sizeof text, "%zu log lines were dropped", n_dropped);
+        opts->log(opts->log_arg, PAWL_LOG_WARN, text);
+    }
+    opts->log(opts->log_arg, line->level, line->text);
+    free(line);
+}
+
+bool pawli_log_enabled(const struct pawli_logger *logger, enum pawl_log_level level)
+{
+    return logger->opts->log != NULL && (int)level <= logger->opts->log_level;
+}
+
+void pawli_log(struct pawli_logger *logger, enum pawl_log_level level, const char *format, ...)
+{
+    const size_t max_lines = level == PAWL_LOG_ERROR ? ERRORS_MAX : LINES_MAX;
+    char text[512];
+    struct line *line;
+    va_list args;
+
+    if (!pawli_log_enabled(logger, level))
+        return;
+    va_start(args, format);
+    (void)vsnprintf(text, sizeof text, format, args);
+    va_end(args);
+    line = malloc(sizeof *line + strlen(text) + 1);
+    pawli_mutex_lock(&logger->thread.mu);
+    if (line == NULL || logger->n_queued >= max_lines || logger->thread.stopped) {
+        logger->n_dropped++;
+        free(line);
+    } else {
+        *line = (struct line){ .task.run = deliver_line, .logger = logger, .level = level };
+        (void)stpcpy(line->text, text);
+        logger->n_queued++;
+        enqueue(&logger->thread, &line->task);
+    }
+    pawli_mutex_unlock(&logger->thread.mu);
 }

@@ -1,7 +1,5 @@
 #include "runtime/loop_runner.h"
 
-#include <pawl.h>
-
 /* The parked engine thread wakes at least this often. Callers therefore need not signal it for
  * later timers, such as the 10 ms confirmation after each handoff. */
 #define PARK_SLICE_NS INT64_C(5000000)
@@ -86,40 +84,21 @@ static void *engine_main(void *arg)
 
 int pawli_runner_start(struct pawli_runner *runner)
 {
-    int rc = pawli_thread_start(engine_main, runner, &runner->thread);
-
-    runner->running = rc == 0;
-    return rc;
+    return pawli_thread_start(engine_main, runner, &runner->thread);
 }
 
 void pawli_runner_stop(struct pawli_runner *runner)
 {
-    bool running;
-
     pawli_mutex_lock(&runner->mu);
-    running = runner->running;
     runner->stop = true;
     pawli_cond_signal(&runner->wakeup);
     pawli_mutex_unlock(&runner->mu);
-    if (!running)
-        return;
     pawli_loop_wake(runner->loop);
     pawli_thread_join(runner->thread);
     pawli_mutex_lock(&runner->mu);
     while (runner->owner != PAWLI_RUNNER_FREE)
         pawli_cond_wait(&runner->wakeup, &runner->mu, PAWLI_NEVER);
-    runner->running = false;
     pawli_mutex_unlock(&runner->mu);
-}
-
-bool pawli_runner_stopping(struct pawli_runner *runner)
-{
-    bool stop;
-
-    pawli_mutex_lock(&runner->mu);
-    stop = runner->stop;
-    pawli_mutex_unlock(&runner->mu);
-    return stop;
 }
 
 void pawli_runner_wake(struct pawli_runner *runner)
@@ -133,7 +112,7 @@ void pawli_runner_wake(struct pawli_runner *runner)
 /* Requires the mutex. */
 static bool try_own_loop(struct pawli_runner *runner, enum pawli_runner_owner owner)
 {
-    if (runner->owner != PAWLI_RUNNER_FREE || !runner->running || runner->stop)
+    if (runner->owner != PAWLI_RUNNER_FREE || runner->stop)
         return false;
     runner->owner = owner;
     return true;
@@ -157,21 +136,19 @@ bool pawli_runner_try_enter(struct pawli_runner *runner)
     return owned;
 }
 
-int64_t pawli_runner_until_ns(const struct pawli_runner *runner, int64_t limit_ns)
-{
-    int64_t until_ns = pawli_loop_now_ns(runner->loop) + PAWLI_PARK_NS;
-
-    return until_ns < limit_ns ? until_ns : limit_ns;
-}
-
-bool pawli_runner_try_enter_tasks(struct pawli_runner *runner, bool will_wait)
+void pawli_runner_run_tasks(struct pawli_runner *runner, bool will_wait)
 {
     bool owned;
 
+    if (!pawli_loop_has_tasks(runner->loop))
+        return;
     pawli_mutex_lock(&runner->mu);
     owned = try_own_loop(runner, will_wait ? PAWLI_RUNNER_DISPATCHER : PAWLI_RUNNER_CALLER);
     pawli_mutex_unlock(&runner->mu);
-    return owned;
+    if (!owned)
+        return;
+    pawli_loop_work(runner->loop);
+    pawli_runner_leave(runner);
 }
 
 bool pawli_runner_try_enter_wait(struct pawli_runner *runner)
@@ -204,10 +181,7 @@ bool pawli_runner_keeps_waiting(struct pawli_runner *runner)
 void pawli_runner_set_blocked(struct pawli_runner *runner, bool blocked)
 {
     pawli_mutex_lock(&runner->mu);
-    if (blocked)
-        runner->n_blocked++;
-    else
-        runner->n_blocked--;
+    runner->n_blocked += blocked ? 1 : -1;
     /* The engine thread may have parked because it expected this caller to poll. */
     if (blocked && runner->owner == PAWLI_RUNNER_FREE && !runner->stop &&
         !runner->is_idle(runner->arg))

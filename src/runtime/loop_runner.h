@@ -10,11 +10,12 @@
 #ifndef PAWLI_RUNTIME_LOOP_RUNNER_H
 #define PAWLI_RUNTIME_LOOP_RUNNER_H
 
-#include <stdbool.h>
-#include <stdint.h>
+#include <stdatomic.h>
 
 #include "net/loop.h"
 
+/* Also the longest time for which a caller owns the loop. That is kept short, because a signal
+ * handler or debugger that stops the owner also stops all renewals. */
 #define PAWLI_PARK_NS INT64_C(50000000)
 
 enum pawli_runner_owner {
@@ -38,9 +39,8 @@ struct pawli_runner {
     int64_t unpark_ns;
     int64_t last_caller_ns;   /* last attempt by a blocking call to own the loop */
     int64_t last_dispatch_ns; /* last activity of a waiting dispatcher */
-    unsigned n_blocked;       /* callers waiting while another thread runs the loop */
-    bool stop;
-    bool running;
+    int n_blocked;            /* callers waiting while another thread runs the loop */
+    atomic_bool stop;         /* a caller must leave the loop, even without a result */
 };
 
 void pawli_runner_init(struct pawli_runner *runner, struct pawli_loop *loop,
@@ -57,21 +57,15 @@ void pawli_runner_wake(struct pawli_runner *runner);
 /* Tries to take ownership of the loop. On success, run it and call pawli_runner_leave(). Otherwise
  * post a task and wait. */
 bool pawli_runner_try_enter(struct pawli_runner *runner);
-/* Variant for a dispatcher that only runs tasks. @will_wait: it is going to wait for the replies.
- */
-bool pawli_runner_try_enter_tasks(struct pawli_runner *runner, bool will_wait);
 /* Variant for a dispatcher that waits. It asks the engine thread to give up the loop. */
 bool pawli_runner_try_enter_wait(struct pawli_runner *runner);
-/* True while a waiting dispatcher should keep the loop. It leaves an idle loop to blocking calls.
- */
+/* True while that dispatcher should keep the loop. It leaves an idle loop to blocking calls. */
 bool pawli_runner_keeps_waiting(struct pawli_runner *runner);
-/* Returns when a caller must leave the loop, at most @limit_ns. Ownership is kept short, because a
- * signal handler or debugger that stops the owner also stops all renewals. */
-int64_t pawli_runner_until_ns(const struct pawli_runner *runner, int64_t limit_ns);
+/* Runs the tasks that a dispatcher has posted, unless another thread owns the loop and will.
+ * @will_wait: the dispatcher is going to wait for the replies. */
+void pawli_runner_run_tasks(struct pawli_runner *runner, bool will_wait);
 /* Marks the start and end of a wait by a caller that does not own the loop. */
 void pawli_runner_set_blocked(struct pawli_runner *runner, bool blocked);
-/* True if the client is closing. A caller must then leave the loop, even without a result. */
-bool pawli_runner_stopping(struct pawli_runner *runner);
 void pawli_runner_leave(struct pawli_runner *runner);
 
 #endif

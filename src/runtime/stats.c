@@ -18,25 +18,13 @@ int64_t pawl_hist_bound_ms(int bucket)
 
 void pawli_count_loss(struct pawli_stats *stats, int reason)
 {
-    switch (reason) {
-    case PAWL_ELOST_TAKEN:
-        pawli_stat_inc(&stats->lost_taken);
-        break;
-    case PAWL_ELOST_EXPIRED:
-        pawli_stat_inc(&stats->lost_expired);
-        break;
-    case PAWL_ELOST_UNREACHABLE:
-        pawli_stat_inc(&stats->lost_unreachable);
-        break;
-    case PAWL_ELOST_MAX_HOLD:
-        pawli_stat_inc(&stats->lost_max_hold);
-        break;
-    case PAWL_ELOST_REVOKED:
-        pawli_stat_inc(&stats->lost_revoked);
-        break;
-    default:
-        break;
-    }
+    /* In the order of the codes, which count down from PAWL_ELOST_TAKEN. */
+    _Atomic uint64_t *const counters[] = { &stats->lost_taken, &stats->lost_expired,
+                                           &stats->lost_unreachable, &stats->lost_max_hold,
+                                           &stats->lost_revoked };
+
+    if (pawl_is_lost(reason))
+        (*counters[PAWL_ELOST_TAKEN - reason])++;
 }
 
 void pawli_hist_add(struct pawli_hist *hist, int64_t duration_ns)
@@ -46,17 +34,17 @@ void pawli_hist_add(struct pawli_hist *hist, int64_t duration_ns)
 
     while (i < PAWL_HIST_BUCKETS - 1 && duration_ns > bounds_ms[i] * PAWLI_NS_PER_MS)
         i++;
-    pawli_stat_inc(&hist->bucket[i]);
-    pawli_stat_inc(&hist->count);
-    atomic_fetch_add_explicit(&hist->sum_us, (uint64_t)us, memory_order_relaxed);
+    hist->bucket[i]++;
+    hist->count++;
+    hist->sum_us += (uint64_t)us;
 }
 
 static void read_hist(const struct pawli_hist *hist, struct pawl_hist *ret_hist)
 {
     for (int i = 0; i < PAWL_HIST_BUCKETS; i++)
-        ret_hist->bucket[i] = atomic_load_explicit(&hist->bucket[i], memory_order_relaxed);
-    ret_hist->count = atomic_load_explicit(&hist->count, memory_order_relaxed);
-    ret_hist->sum_ms = atomic_load_explicit(&hist->sum_us, memory_order_relaxed) / 1000;
+        ret_hist->bucket[i] = hist->bucket[i];
+    ret_hist->count = hist->count;
+    ret_hist->sum_ms = hist->sum_us / 1000;
 }
 
 void pawli_stats_read(const struct pawli_stats *stats, struct pawl_stats *ret_stats)
@@ -64,7 +52,7 @@ void pawli_stats_read(const struct pawli_stats *stats, struct pawl_stats *ret_st
     struct pawl_stats all = { .size = ret_stats->size };
     size_t len = ret_stats->size < sizeof all ? ret_stats->size : sizeof all;
 
-#define PAWLI_COUNTER(name) all.name = atomic_load_explicit(&stats->name, memory_order_relaxed);
+#define PAWLI_COUNTER(name) all.name = stats->name;
     PAWLI_COUNTER_MAP(PAWLI_COUNTER)
 #undef PAWLI_COUNTER
     read_hist(&stats->wait_ms, &all.wait_ms);

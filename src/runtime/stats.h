@@ -29,16 +29,6 @@ struct pawli_stats {
     struct pawli_hist hold_ms;
 };
 
-static inline void pawli_stat_inc(_Atomic uint64_t *counter)
-{
-    atomic_fetch_add_explicit(counter, 1, memory_order_relaxed);
-}
-
-static inline void pawli_stat_dec(_Atomic uint64_t *counter)
-{
-    atomic_fetch_sub_explicit(counter, 1, memory_order_relaxed);
-}
-
 /* Increments the counter for the PAWL_ELOST_* code @reason. */
 void pawli_count_loss(struct pawli_stats *stats, int reason);
 void pawli_hist_add(struct pawli_hist *hist, int64_t duration_ns);

@@ -507,7 +507,7 @@ static void release_one(struct sim_actor *actor)
         memcpy(call->hold_id, sim_hold_id(handle), sizeof call->hold_id);
         /* Another actor with the same owner may join the hold before the release starts. */
         call->hold_may_stay = stored->hold.count > 1 || stored->detached ||
-                              strstr(stored->owner->text, ":actor") == NULL;
+                              strstr(stored->owner.text, ":actor") == NULL;
         call->token = handle->token;
         (void)snprintf(call->owner, sizeof call->owner, "%s", pawl_lock_owner(handle->lock));
         handle->released = true;

@@ -75,7 +75,7 @@ static void stop_waits_for_the_loop_owner(void **state)
     take(&fx);
     assert_int_equal(pthread_create(&thread, NULL, stop, &fx), 0);
     /* Stopping must wake a caller that is blocked in the loop. */
-    while (!pawli_runner_stopping(&fx.runner))
+    while (!fx.runner.stop)
         pawli_loop_run(fx.loop, PAWLI_NEVER);
     pause_ms(50);
     assert_false(atomic_load(&fx.stopped));

@@ -26,15 +26,14 @@ static int read_client(const client_options *opts)
 }
 
 static int read_lock_for(const client_options *client, const struct pawl_lock_options *opts,
-                         struct pawli_lock_settings *ret_settings)
+                         struct pawl_lock_options *ret_settings)
 {
-    struct pawl_lock_options all;
 
     assert_int_equal(read_client(client), 0);
-    return pawli_lock_options_read(opts, &resolved, &all, ret_settings);
+    return pawli_lock_options_read(opts, &resolved, ret_settings);
 }
 
-static int read_lock(const struct pawl_lock_options *opts, struct pawli_lock_settings *ret_settings)
+static int read_lock(const struct pawl_lock_options *opts, struct pawl_lock_options *ret_settings)
 {
     return read_lock_for(NULL, opts, ret_settings);
 }
@@ -58,7 +57,7 @@ static void check_range(const struct range *range, bool of_lock)
     for (size_t i = 0; i < N_OF(values); i++) {
         client_options client = client_defaults;
         struct pawl_lock_options lock = lock_defaults;
-        struct pawli_lock_settings set;
+        struct pawl_lock_options set;
         char expected[128];
 
         memcpy((of_lock ? (char *)&lock : (char *)&client) + range->offset, &values[i],
@@ -101,7 +100,7 @@ static void conflicting_durations_are_refused(void **state)
 {
     struct pawl_lock_options lock = { PAWL_SIZE, .lease_ms = 2000, .max_hold_ms = 1999 };
     client_options client = { PAWL_SIZE, .retry_min_ms = 200, .retry_max_ms = 199 };
-    struct pawli_lock_settings set;
+    struct pawl_lock_options set;
 
     (void)state;
     assert_int_equal(read_lock(&lock, &set), PAWL_ERANGE);
@@ -131,7 +130,7 @@ static void zero_selects_a_default_that_fits_the_other_options(void **state)
                                   .max_hold_ms = given[2], .grace_ms = given[3] };
         struct pawl_lock_options lock = { PAWL_SIZE, .lease_ms = given[0], .wait_ms = given[1],
                                           .max_hold_ms = given[2], .grace_ms = given[3] };
-        struct pawli_lock_settings set;
+        struct pawl_lock_options set;
 
         assert_int_equal(read_lock_for(i % 2 ? &client : NULL, i % 2 ? NULL : &lock, &set), 0);
         assert_int_equal(set.lease_ms, effective[0]);
@@ -205,7 +204,7 @@ static void unknown_flags_and_levels_are_refused(void **state)
 {
     client_options opts = client_defaults;
     struct pawl_lock_options lock = lock_defaults;
-    struct pawli_lock_settings set;
+    struct pawl_lock_options set;
 
     (void)state;
     opts.flags = PAWL_TLS_INSECURE;
@@ -232,7 +231,7 @@ static void sizes_below_the_first_release_are_refused(void **state)
 {
     client_options opts = client_defaults;
     struct pawl_lock_options lock = lock_defaults;
-    struct pawli_lock_settings set;
+    struct pawl_lock_options set;
 
     (void)state;
     opts.size.client_options = 0;
