@@ -41,13 +41,11 @@ sources = files(
   'util/buf.c',
   'util/clock.c',
   'util/glob.c',
-  'util/guard.c',
   'util/last_error.c',
   'util/map.c',
   'util/printable.c',
   'util/random.c',
   'util/timers.c',
-  'util/utf8.c',
 
   'core/backoff.c',
   'core/detached_text.c',
@@ -60,8 +58,8 @@ sources = files(
   'core/wait_policy.c',
 
   'net/dialer.c',
+  'net/guard.c',
   'net/loop.c',
-  'net/openssl_guard.c',
   'net/resolver.c',
   'net/stream.c',
   'net/tls.c',

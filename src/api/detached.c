@@ -3,7 +3,7 @@
 #include <string.h>
 
 #include "core/detached_text.h"
-#include "engine/lease.h"
+#include "engine/operation.h"
 
 struct release_call {
     struct pawli_operation op;
@@ -55,21 +55,6 @@ static void release_cleanup(struct pawli_operation *op)
     pawl_owner_free(release->owner);
 }
 
-static int describe_hold(struct release_call *release, const struct pawli_detached *detached)
-{
-    struct pawli_hold *hold = &release->hold;
-    int rc = pawl_owner_parse(detached->owner, &release->owner);
-
-    if (rc < 0)
-        return rc;
-    hold->events = &events;
-    hold->owner = release->owner->text;
-    hold->min_hold_ms = detached->min_hold_ms;
-    memcpy(hold->id, detached->hold_id, sizeof hold->id);
-    return pawli_name_new(release->op.client->opts.prefix, detached->name, detached->name_len,
-                          &hold->name);
-}
-
 int pawl_release_detached(struct pawl_client *client, const char *name, const char *text)
 {
     struct pawli_detached detached;
@@ -90,10 +75,17 @@ int pawl_release_detached(struct pawl_client *client, const char *name, const ch
     if (release == NULL)
         return PAWL_ENOMEM;
     release->result = PAWL_EINDETERMINATE;
-    rc = describe_hold(release, &detached);
+    rc = pawl_owner_parse(detached.owner, &release->owner);
+    if (rc == 0)
+        rc = pawli_name_new(client->opts.prefix, detached.name, detached.name_len,
+                            &release->hold.name);
     if (rc < 0) {
         pawli_operation_unref(&release->op);
         return rc;
     }
+    release->hold.events = &events;
+    release->hold.owner = pawl_owner_text(release->owner);
+    release->hold.min_hold_ms = detached.min_hold_ms;
+    memcpy(release->hold.id, detached.hold_id, sizeof release->hold.id);
     return pawli_operation_run(&release->op, pawli_client_request_deadline_ns(client));
 }

@@ -4,7 +4,7 @@
 
 #include "core/detached_text.h"
 #include "engine/lease.h"
-#include "util/utf8.h"
+#include "util/printable.h"
 
 /* A label is UTF-8 without control characters. */
 static int check_label(const char *label)

@@ -8,10 +8,9 @@
 void pawli_backoff_init(struct pawli_backoff *b, int64_t min_ms, int64_t max_ms, uint64_t seed)
 {
     assert(min_ms > 0 && max_ms >= min_ms && seed != 0);
-    b->min_ms = min_ms;
-    b->max_ms = max_ms;
-    b->next_ms = min_ms;
-    b->seed = seed;
+    *b = (struct pawli_backoff){
+        .min_ms = min_ms, .max_ms = max_ms, .next_ms = min_ms, .seed = seed
+    };
 }
 
 void pawli_backoff_reset(struct pawli_backoff *b)

@@ -121,9 +121,12 @@ static void mark_lost(struct pawli_lease_fsm *fsm, int reason, struct pawli_leas
     fx->result = reason;
 }
 
-static void record_success(struct pawli_lease_fsm *fsm, int64_t sent_ns)
+static void record_success(struct pawli_lease_fsm *fsm, const struct pawli_lease_fsm_event *ev)
 {
-    fsm->last_renewed_ns = later(fsm->last_renewed_ns, sent_ns);
+    int64_t until_ns = valid_until(fsm, ev->sent_ns, ev->ttl_ms);
+
+    fsm->valid_until_ns = ev->exact ? until_ns : later(fsm->valid_until_ns, until_ns);
+    fsm->last_renewed_ns = later(fsm->last_renewed_ns, ev->sent_ns);
     fsm->last_failure = 0;
     fsm->clock_step_ns = 0;
     pawli_backoff_reset(&fsm->backoff);
@@ -139,14 +142,12 @@ static bool lasts_until_max_hold(const struct pawli_lease_fsm *fsm)
 /* model: watchdog/renewed */
 static void on_renewed(struct pawli_lease_fsm *fsm, const struct pawli_lease_fsm_event *ev)
 {
-    int64_t until_ns, half_ns;
+    int64_t half_ns;
 
     fsm->renewing = false;
     fsm->retry_now = false;
     fsm->provisional = false;
-    until_ns = valid_until(fsm, ev->sent_ns, ev->ttl_ms);
-    fsm->valid_until_ns = ev->exact ? until_ns : later(fsm->valid_until_ns, until_ns);
-    record_success(fsm, ev->sent_ns);
+    record_success(fsm, ev);
     schedule_renewal(fsm, fsm->lease_ms);
     /* Just after a stall, ZooKeeper confirms only a part of the lease. Renew before that ends. */
     half_ns = (fsm->valid_until_ns - ev->now_ns) / 2;
@@ -203,10 +204,7 @@ static void on_changed(struct pawli_lease_fsm *fsm, const struct pawli_lease_fsm
     fsm->lease_ms = ev->lease_ms;
     fsm->renew_on = ev->renew;
     if (ev->sent_ns > 0) { /* reply to a reentry or an extend */
-        int64_t until_ns = valid_until(fsm, ev->sent_ns, ev->ttl_ms);
-
-        fsm->valid_until_ns = ev->exact ? until_ns : later(fsm->valid_until_ns, until_ns);
-        record_success(fsm, ev->sent_ns);
+        record_success(fsm, ev);
         schedule_renewal(fsm, ev->ttl_ms);
         /* This confirms a provisional grant only if it set the full lease. A reentry may have
          * requested a shorter one. */
@@ -286,16 +284,6 @@ static void check_held_deadlines(struct pawli_lease_fsm *fsm, int64_t now_ns, bo
     update_at_risk(fsm, now_ns, success, fx);
 }
 
-static void check_deadlines(struct pawli_lease_fsm *fsm, int64_t now_ns, bool success,
-                            struct pawli_lease_fsm_effects *fx)
-{
-    if (fsm->state == PAWLI_LEASE_HELD)
-        check_held_deadlines(fsm, now_ns, success, fx);
-    if (fsm->state == PAWLI_LEASE_EXPIRING &&
-        now_ns >= earlier(grace_end_ns(fsm), fsm->valid_until_ns))
-        mark_lost(fsm, PAWL_ELOST_MAX_HOLD, fx);
-}
-
 static int64_t next_wakeup_ns(const struct pawli_lease_fsm *fsm, int64_t now_ns)
 {
     int64_t wake_ns = fsm->valid_until_ns;
@@ -356,7 +344,11 @@ void pawli_lease_fsm_step(struct pawli_lease_fsm *fsm, const struct pawli_lease_
             set_state(fsm, PAWLI_LEASE_ENDED);
     } else if (fsm->state != PAWLI_LEASE_ENDED) {
         apply_event(fsm, ev, &fx);
-        check_deadlines(fsm, ev->now_ns, success, &fx);
+        if (fsm->state == PAWLI_LEASE_HELD)
+            check_held_deadlines(fsm, ev->now_ns, success, &fx);
+        if (fsm->state == PAWLI_LEASE_EXPIRING &&
+            ev->now_ns >= earlier(grace_end_ns(fsm), fsm->valid_until_ns))
+            mark_lost(fsm, PAWL_ELOST_MAX_HOLD, &fx);
     }
     fx.wake_ns = next_wakeup_ns(fsm, ev->now_ns);
     *ret_effects = fx;

@@ -4,7 +4,7 @@
 #include <stdio.h>
 
 #include "engine/handle.h"
-#include "net/openssl_guard.h"
+#include "net/guard.h"
 
 /* ---- Waiting until the store is usable ---- */
 

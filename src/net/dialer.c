@@ -265,6 +265,8 @@ static void dial(struct pawli_dialer *dialer, const struct pawli_address *only)
 
 void pawli_dialer_start(struct pawli_dialer *dialer, const struct pawli_dialer *same_as)
 {
+    dialer->timer.fire = on_timeout;
+    dialer->watch.ready = on_socket_ready;
     dialer->error = 0;
     if (same_as != NULL)
         dialer->endpoint = same_as->endpoint;
@@ -289,10 +291,4 @@ void pawli_dialer_reset(struct pawli_dialer *dialer)
     stop_waiting(dialer);
     free_lookup(&dialer->lookup);
     free_lookup(&dialer->last_good);
-}
-
-void pawli_dialer_init(struct pawli_dialer *dialer)
-{
-    dialer->timer.fire = on_timeout;
-    dialer->watch.ready = on_socket_ready;
 }

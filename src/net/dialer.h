@@ -18,7 +18,7 @@ enum pawli_dial_state {
 };
 
 struct pawli_dialer {
-    /* Set by the owner before pawli_dialer_init(). All other members start as zero. */
+    /* Set by the owner before the first attempt. All other members start as zero. */
     struct pawli_loop *loop;
     struct pawli_endpoint endpoint;
     struct pawli_stream *stream;
@@ -51,12 +51,10 @@ struct pawli_dialer {
     struct pawli_address address; /* being tried, or in use */
 };
 
-/* Call pawli_dialer_reset() before the dialer is freed. */
-void pawli_dialer_init(struct pawli_dialer *dialer);
-
 /* Starts an attempt. If @same_as is not NULL, only the address it is connected to is tried. */
 void pawli_dialer_start(struct pawli_dialer *dialer, const struct pawli_dialer *same_as);
-/* Abandons the attempt and forgets all cached addresses. The owner closes the stream. */
+/* Abandons the attempt and forgets all cached addresses. The owner closes the stream. Call it
+ * before the dialer is freed. */
 void pawli_dialer_reset(struct pawli_dialer *dialer);
 
 /* The host as messages may show it. */

@@ -134,8 +134,10 @@ void pawli_loop_unwatch(struct pawli_watch *watch)
 
 /* Callbacks may add and remove watches. That only moves watches to lower slots, so going from the
  * last slot to the first skips none. */
-static void run_ready_watches(struct pawli_loop *loop)
+static void poll_watches(struct pawli_loop *loop, int64_t until_ns)
 {
+    if (!pawli_poller_wait(&loop->poller, loop->fds, loop->n_watches, until_ns))
+        return;
     for (size_t i = loop->n_watches; i-- > 0;) {
         unsigned events = i < loop->n_watches ? (unsigned)loop->fds[i].revents : 0;
         unsigned ready = ((events & ~PAWLI_OUT) != 0 ? PAWLI_IN : 0) |
@@ -146,12 +148,6 @@ static void run_ready_watches(struct pawli_loop *loop)
         loop->fds[i].revents = 0;
         loop->watches[i]->ready(loop->watches[i], ready & loop->watches[i]->what);
     }
-}
-
-static void poll_watches(struct pawli_loop *loop, int64_t until_ns)
-{
-    if (pawli_poller_wait(&loop->poller, loop->fds, loop->n_watches, until_ns))
-        run_ready_watches(loop);
 }
 
 void pawli_loop_timer_set(struct pawli_loop *loop, struct pawli_timer *timer, int64_t at_ns)
@@ -279,9 +275,7 @@ void pawli_loop_run(struct pawli_loop *loop, int64_t until_ns)
     bool sleep;
 
     flush(loop);
-    next_ns = pawli_timers_next_ns(&loop->timers); /* a failed flush may have set timers */
-    if (until_ns < next_ns)
-        next_ns = until_ns;
+    next_ns = MIN(until_ns, pawli_timers_next_ns(&loop->timers)); /* a failed flush sets timers */
     sleep = next_ns > pawli_loop_now_ns(loop) && prepare_to_block(loop);
     poll_watches(loop, sleep ? next_ns : 0);
     pawli_loop_work(loop);

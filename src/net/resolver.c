@@ -2,139 +2,81 @@
  * task, because a lookup may outlive the loop. */
 #include "net/resolver.h"
 
+#include <stdatomic.h>
 #include <stdlib.h>
 #include <string.h>
 
-#include "util/guard.h"
+#include "net/guard.h"
 
-/* Reference-counted and shared by the helper thread and the loop. */
-struct lookup {
-    struct pawli_mutex mu;
-    int refs;
+struct pawli_resolve {
+    atomic_int refs;       /* the owner's and the helper thread's */
+    struct pawli_mutex mu; /* guards finished and result until completed is set */
     struct pawli_wakeup finished;
     struct pawli_lookup result;
+    struct pawli_watch watch;
+    void (*done)(void *arg);
+    void *arg;
+    bool completed;
     uint16_t port;
     char host[];
 };
 
-struct pawli_resolve {
-    struct pawli_watch watch;
-    struct lookup *lookup;
-    void (*done)(void *arg);
-    void *arg;
-    bool completed;
-};
-
-/* A lock held inside getaddrinfo() during fork() would never be released in the child, so fork()
- * waits for running lookups. The wait is bounded: a lookup that is blocked on a slow DNS server
- * holds no locks. */
-
-#define FORK_TIMEOUT_MS 100
-
-static struct pawli_guard fork_guard;
-
-static void before_fork(void)
+static void resolve_unref(struct pawli_resolve *resolve)
 {
-    pawli_guard_close(&fork_guard, FORK_TIMEOUT_MS);
-}
-
-static void after_fork_parent(void)
-{
-    pawli_guard_open(&fork_guard);
-}
-
-static void after_fork_child(void)
-{
-    pawli_guard_init(&fork_guard);
-}
-
-static void init_fork_guard(void)
-{
-    pawli_guard_init(&fork_guard);
-    pawli_at_fork(before_fork, after_fork_parent, after_fork_child);
-}
-
-static void lookup_unref(struct lookup *lookup)
-{
-    int refs;
-
-    pawli_mutex_lock(&lookup->mu);
-    refs = --lookup->refs;
-    pawli_mutex_unlock(&lookup->mu);
-    if (refs > 0)
+    if (--resolve->refs > 0)
         return;
-    free(lookup->result.addresses);
-    pawli_wakeup_close(lookup->finished);
-    pawli_mutex_destroy(&lookup->mu);
-    free(lookup);
-}
-
-static void look_up(struct lookup *lookup, bool numeric)
-{
-    struct pawli_lookup result;
-
-    pawli_guard_enter(&fork_guard);
-    pawli_address_lookup(lookup->host, lookup->port, numeric, &result);
-    pawli_guard_leave(&fork_guard);
-    pawli_mutex_lock(&lookup->mu);
-    lookup->result = result;
-    pawli_wakeup_signal(lookup->finished); /* under the mutex: the loop closes it */
-    pawli_mutex_unlock(&lookup->mu);
+    free(resolve->result.addresses);
+    pawli_wakeup_close(resolve->finished);
+    pawli_mutex_destroy(&resolve->mu);
+    free(resolve);
 }
 
 static void *lookup_thread(void *arg)
 {
-    struct lookup *lookup = arg;
+    struct pawli_resolve *resolve = arg;
+    struct pawli_lookup result;
 
-    look_up(lookup, false);
-    lookup_unref(lookup);
+    pawli_dns_enter();
+    pawli_address_lookup(resolve->host, resolve->port, false, &result);
+    pawli_dns_leave();
+    pawli_mutex_lock(&resolve->mu);
+    resolve->result = result;
+    pawli_wakeup_signal(resolve->finished); /* under the mutex: the loop closes it */
+    pawli_mutex_unlock(&resolve->mu);
+    resolve_unref(resolve);
     return NULL;
 }
 
-static struct lookup *lookup_new(const char *host, uint16_t port)
-{
-    size_t len = strlen(host) + 1;
-    struct lookup *lookup = calloc(1, sizeof *lookup + len);
-
-    if (lookup == NULL)
-        return NULL;
-    lookup->refs = 1;
-    memcpy(lookup->host, host, len);
-    lookup->port = port;
-    lookup->mu = (struct pawli_mutex)PAWLI_MUTEX_INIT;
-    if (pawli_wakeup_open(&lookup->finished) < 0) {
-        free(lookup);
-        return NULL;
-    }
-    return lookup;
-}
-
-static int start_thread(struct lookup *lookup)
+static int start_lookup(struct pawli_resolve *resolve)
 {
     struct pawli_thread thread;
-    int rc;
 
-    lookup->refs++;
-    rc = pawli_thread_start(lookup_thread, lookup, &thread);
-    if (rc == 0)
-        pawli_thread_detach(thread);
-    else
-        lookup->refs--;
-    return rc;
+    pawli_address_lookup(resolve->host, resolve->port, true, &resolve->result);
+    if (resolve->result.addresses != NULL) {
+        pawli_wakeup_signal(resolve->finished);
+        return 0;
+    }
+    pawli_guard_init();
+    resolve->refs++;
+    if (pawli_thread_start(lookup_thread, resolve, &thread) < 0) {
+        resolve->refs--;
+        return PAWL_ESYSTEM;
+    }
+    pawli_thread_detach(thread);
+    return 0;
 }
 
 static void on_lookup_done(struct pawli_watch *watch, unsigned what)
 {
     struct pawli_resolve *resolve = PAWLI_CONTAINER(watch, struct pawli_resolve, watch);
-    struct lookup *lookup = resolve->lookup;
 
     (void)what;
     pawli_loop_unwatch(watch);
-    pawli_mutex_lock(&lookup->mu);
+    pawli_mutex_lock(&resolve->mu);
     /* Close it now, so that a process at its descriptor limit can open the socket. */
-    pawli_wakeup_close(lookup->finished);
-    lookup->finished = PAWLI_NO_WAKEUP;
-    pawli_mutex_unlock(&lookup->mu);
+    pawli_wakeup_close(resolve->finished);
+    resolve->finished = PAWLI_NO_WAKEUP;
+    pawli_mutex_unlock(&resolve->mu);
     resolve->completed = true;
     resolve->done(resolve->arg);
 }
@@ -142,32 +84,29 @@ static void on_lookup_done(struct pawli_watch *watch, unsigned what)
 int pawli_resolve_start(struct pawli_loop *loop, const char *host, uint16_t port,
                         void (*done)(void *arg), void *arg, struct pawli_resolve **ret_resolve)
 {
-    static struct pawli_once once = PAWLI_ONCE_INIT;
-    struct pawli_resolve *resolve = calloc(1, sizeof *resolve);
+    struct pawli_resolve *resolve = malloc(sizeof *resolve + strlen(host) + 1);
     int rc;
 
     if (resolve == NULL)
         return PAWL_ENOMEM;
-    pawli_once(&once, init_fork_guard);
-    resolve->done = done;
-    resolve->arg = arg;
-    resolve->watch.ready = on_lookup_done;
-    resolve->lookup = lookup_new(host, port);
-    rc = resolve->lookup == NULL ? PAWL_ESYSTEM : 0;
+    *resolve = (struct pawli_resolve){ .refs = 1,
+                                       .mu = PAWLI_MUTEX_INIT,
+                                       .finished = PAWLI_NO_WAKEUP,
+                                       .watch.ready = on_lookup_done,
+                                       .done = done,
+                                       .arg = arg,
+                                       .port = port };
+    (void)stpcpy(resolve->host, host);
+    rc = pawli_wakeup_open(&resolve->finished);
     if (rc == 0)
-        rc = pawli_loop_watch(loop, &resolve->watch, resolve->lookup->finished.fd, PAWLI_IN);
-    if (rc == 0) {
-        if (pawli_address_is_numeric(host))
-            look_up(resolve->lookup, true);
-        else
-            rc = start_thread(resolve->lookup);
-    }
-    if (rc < 0) {
+        rc = pawli_loop_watch(loop, &resolve->watch, resolve->finished.fd, PAWLI_IN);
+    if (rc == 0)
+        rc = start_lookup(resolve);
+    if (rc < 0)
         pawli_resolve_free(resolve);
-        return rc;
-    }
-    *ret_resolve = resolve;
-    return 0;
+    else
+        *ret_resolve = resolve;
+    return rc;
 }
 
 bool pawli_resolve_is_done(const struct pawli_resolve *resolve)
@@ -178,13 +117,13 @@ bool pawli_resolve_is_done(const struct pawli_resolve *resolve)
 const struct pawli_address *pawli_resolve_addresses(const struct pawli_resolve *resolve,
                                                     const char **ret_reason)
 {
-    *ret_reason = resolve->completed ? resolve->lookup->result.reason : "";
-    return resolve->completed ? resolve->lookup->result.addresses : NULL;
+    *ret_reason = resolve->completed ? resolve->result.reason : "";
+    return resolve->completed ? resolve->result.addresses : NULL;
 }
 
 bool pawli_resolve_not_found(const struct pawli_resolve *resolve)
 {
-    return resolve->completed && resolve->lookup->result.not_found;
+    return resolve->completed && resolve->result.not_found;
 }
 
 void pawli_resolve_free(struct pawli_resolve *resolve)
@@ -192,7 +131,5 @@ void pawli_resolve_free(struct pawli_resolve *resolve)
     if (resolve == NULL)
         return;
     pawli_loop_unwatch(&resolve->watch);
-    if (resolve->lookup != NULL)
-        lookup_unref(resolve->lookup);
-    free(resolve);
+    resolve_unref(resolve);
 }

@@ -1,7 +1,6 @@
 #include "net/stream.h"
 
 #include <stdio.h>
-#include <string.h>
 
 /* Returns @rc. */
 static int fail(struct pawli_stream *stream, int rc, const char *what)
@@ -44,23 +43,15 @@ static ptrdiff_t plain_write(struct pawli_stream *stream, const void *data, size
     return n < 0 ? fail(stream, PAWL_ECONNECT, "write") : n;
 }
 
-static void plain_done(struct pawli_stream *stream)
-{
-    (void)stream;
-}
-
 static const struct pawli_stream_ops plain_ops = {
     .step = plain_step,
     .read = plain_read,
     .write = plain_write,
-    .done = plain_done,
 };
 
 void pawli_stream_init(struct pawli_stream *stream)
 {
-    memset(stream, 0, sizeof *stream);
-    stream->ops = &plain_ops;
-    stream->fd = -1;
+    *stream = (struct pawli_stream){ .ops = &plain_ops, .fd = -1 };
 }
 
 int pawli_stream_open(struct pawli_stream *stream, const struct pawli_address *address)
@@ -79,7 +70,8 @@ int pawli_stream_open(struct pawli_stream *stream, const struct pawli_address *a
 
 void pawli_stream_close(struct pawli_stream *stream, bool reset)
 {
-    stream->ops->done(stream);
+    if (stream->ops->done != NULL)
+        stream->ops->done(stream);
     stream->ops = &plain_ops;
     if (stream->fd >= 0)
         pawli_socket_close(stream->fd, reset ? PAWLI_CLOSE_RESET : PAWLI_CLOSE_ORDERLY);

@@ -14,7 +14,7 @@ struct pawli_stream_ops {
      * set. */
     ptrdiff_t (*read)(struct pawli_stream *stream, void *data, size_t len);
     ptrdiff_t (*write)(struct pawli_stream *stream, const void *data, size_t len);
-    void (*done)(struct pawli_stream *stream);
+    void (*done)(struct pawli_stream *stream); /* may be NULL */
 };
 
 struct pawli_stream {

@@ -10,10 +10,7 @@
 #include <openssl/ssl.h>
 #include <openssl/x509v3.h>
 
-#include <pawl.h>
-
-#include "net/loop.h"
-#include "net/openssl_guard.h"
+#include "net/guard.h"
 
 struct tls {
     SSL *ssl;
@@ -62,9 +59,6 @@ static void tls_done(struct pawli_stream *stream)
 {
     struct tls *tls = stream->tls;
 
-    stream->tls = NULL;
-    if (tls == NULL)
-        return;
     if (pawli_openssl_enter()) {
         SSL_free(tls->ssl);
         SSL_CTX_free(tls->ctx);
@@ -132,8 +126,6 @@ static int load_key(struct pawli_stream *stream, SSL_CTX *ctx, const char *key)
 static int load_files(struct pawli_stream *stream, SSL_CTX *ctx,
                       const struct pawli_tls_config *config)
 {
-    const char *key = config->key_file;
-
     if (config->ca_file != NULL) {
         if (SSL_CTX_load_verify_file(ctx, config->ca_file) != 1)
             return fail_file(stream, "ca_file", config->ca_file);
@@ -145,11 +137,9 @@ static int load_files(struct pawli_stream *stream, SSL_CTX *ctx,
     }
     if (config->cert_file == NULL)
         return 0;
-    if (key == NULL)
-        key = config->cert_file;
     if (SSL_CTX_use_certificate_chain_file(ctx, config->cert_file) != 1)
         return fail_file(stream, "cert_file", config->cert_file);
-    return load_key(stream, ctx, key);
+    return load_key(stream, ctx, config->key_file);
 }
 
 /* Strips the trailing dot, which certificates omit. Rejects a leading dot, which OpenSSL treats as
@@ -204,19 +194,14 @@ static int set_bio(struct pawli_stream *stream, struct tls *tls)
     return 0;
 }
 
-static bool verify_failed(const struct tls *tls)
-{
-    return SSL_get_verify_mode(tls->ssl) != SSL_VERIFY_NONE &&
-           SSL_get_verify_result(tls->ssl) != X509_V_OK;
-}
-
 /* Sets the error message. Call directly after the failed operation. */
 static int fail_ssl(struct pawli_stream *stream, int kind)
 {
     struct tls *tls = stream->tls;
     char text[PAWLI_ERROR_TEXT_LEN];
 
-    if (verify_failed(tls)) {
+    if (SSL_get_verify_mode(tls->ssl) != SSL_VERIFY_NONE &&
+        SSL_get_verify_result(tls->ssl) != X509_V_OK) {
         snprintf(stream->reason, sizeof stream->reason, "the server's certificate is refused: %s",
                  X509_verify_cert_error_string(SSL_get_verify_result(tls->ssl)));
     } else if (kind == SSL_ERROR_SSL) {
@@ -250,12 +235,9 @@ static int handle_ssl_result(struct pawli_stream *stream, int n)
 
     stream->step_fd =
         kind == SSL_ERROR_WANT_RETRY_VERIFY ? pawli_trust_store_pending_fd(tls->ssl) : stream->fd;
-    if (kind == SSL_ERROR_WANT_READ || kind == SSL_ERROR_WANT_RETRY_VERIFY) {
-        stream->want = PAWLI_IN;
-        return 0;
-    }
-    if (kind == SSL_ERROR_WANT_WRITE) {
-        stream->want = PAWLI_OUT;
+    if (kind == SSL_ERROR_WANT_READ || kind == SSL_ERROR_WANT_WRITE ||
+        kind == SSL_ERROR_WANT_RETRY_VERIFY) {
+        stream->want = kind == SSL_ERROR_WANT_WRITE ? PAWLI_OUT : PAWLI_IN;
         return 0;
     }
     rc = fail_ssl(stream, kind);
@@ -289,7 +271,7 @@ static ptrdiff_t tls_read(struct pawli_stream *stream, void *data, size_t len)
     if (!received_data && !pawli_openssl_enter())
         return fail_shut_down(stream);
     ERR_clear_error();
-    n = SSL_read(tls->ssl, data, len > INT_MAX ? INT_MAX : (int)len);
+    n = SSL_read(tls->ssl, data, (int)MIN(len, INT_MAX));
     if (n <= 0)
         n = handle_ssl_result(stream, n);
     else
@@ -308,7 +290,7 @@ static ptrdiff_t tls_write(struct pawli_stream *stream, const void *data, size_t
     if (!received_data && !pawli_openssl_enter())
         return fail_shut_down(stream);
     ERR_clear_error();
-    n = SSL_write(tls->ssl, data, len > INT_MAX ? INT_MAX : (int)len);
+    n = SSL_write(tls->ssl, data, (int)MIN(len, INT_MAX));
     if (n <= 0)
         n = handle_ssl_result(stream, n);
     if (!received_data)
@@ -352,26 +334,19 @@ static int make_ssl(struct pawli_stream *stream, struct tls *tls,
 
 int pawli_tls_start(struct pawli_stream *stream, const struct pawli_tls_config *config)
 {
-    struct tls *tls = calloc(1, sizeof *tls);
-    int rc;
+    int rc = PAWL_ENOMEM;
 
-    if (tls == NULL)
-        return PAWL_ENOMEM;
-    if (!pawli_openssl_enter()) {
-        free(tls);
+    if (!pawli_openssl_enter())
         return fail_shut_down(stream);
-    }
     ERR_clear_error();
-    rc = make_ssl(stream, tls, config);
+    stream->tls = calloc(1, sizeof(struct tls));
+    if (stream->tls != NULL) {
+        stream->ops = &tls_ops;
+        rc = make_ssl(stream, stream->tls, config);
+    }
     ERR_clear_error();
     pawli_openssl_leave();
-    stream->tls = tls;
-    if (rc < 0) {
-        tls_done(stream);
-        return rc;
-    }
-    stream->ops = &tls_ops;
-    return 0;
+    return rc;
 }
 
 void pawli_tls_load_roots(struct pawli_trust_store *roots)

@@ -35,13 +35,6 @@ static void describe_error(int error, char ret_text[PAWLI_ERROR_TEXT_LEN])
 #endif
 }
 
-static int get_addresses(const char *host, const char *port, int flags, struct addrinfo **ret_list)
-{
-    struct addrinfo hints = { .ai_flags = flags | AI_NUMERICSERV, .ai_socktype = SOCK_STREAM };
-
-    return getaddrinfo(host, port, &hints, ret_list);
-}
-
 /* Frees @list. Returns NULL if out of memory. */
 static struct pawli_address *convert_list(struct addrinfo *list)
 {
@@ -62,29 +55,23 @@ static struct pawli_address *convert_list(struct addrinfo *list)
     return addresses;
 }
 
-bool pawli_address_is_numeric(const char *host)
-{
-    struct addrinfo *list = NULL;
-
-    if (get_addresses(host, "0", AI_NUMERICHOST, &list) != 0)
-        return false;
-    freeaddrinfo(list);
-    return true;
-}
-
 void pawli_address_lookup(const char *host, uint16_t port, bool numeric,
                           struct pawli_lookup *ret_lookup)
 {
+    struct addrinfo hints = { .ai_flags =
+                                  AI_NUMERICSERV | (numeric ? AI_NUMERICHOST : AI_ADDRCONFIG),
+                              .ai_socktype = SOCK_STREAM };
     struct addrinfo *list = NULL;
     char service[8];
     int error;
 
     (void)snprintf(service, sizeof service, "%u", (unsigned)port);
-    error = get_addresses(host, service, numeric ? AI_NUMERICHOST : AI_ADDRCONFIG, &list);
+    error = getaddrinfo(host, service, &hints, &list);
     /* AI_ADDRCONFIG ignores loopback, so on an IPv6-only host it hides names that resolve to
      * 127.0.0.1. */
+    hints.ai_flags = AI_NUMERICSERV;
     if (!numeric && is_not_found(error))
-        error = get_addresses(host, service, 0, &list);
+        error = getaddrinfo(host, service, &hints, &list);
     *ret_lookup = (struct pawli_lookup){ .not_found = is_not_found(error) };
     if (error == 0)
         ret_lookup->addresses = convert_list(list);

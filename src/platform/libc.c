@@ -1,24 +1,6 @@
 #include "platform/libc.h"
 
-#include <stdarg.h>
 #include <stdint.h>
-
-int asprintf(char **ret_text, const char *format, ...)
-{
-    va_list args;
-    int len;
-
-    va_start(args, format);
-    len = vsnprintf(NULL, 0, format, args);
-    va_end(args);
-    *ret_text = len < 0 ? NULL : malloc((size_t)len + 1);
-    if (*ret_text == NULL)
-        return -1;
-    va_start(args, format);
-    len = vsnprintf(*ret_text, (size_t)len + 1, format, args);
-    va_end(args);
-    return len;
-}
 
 void explicit_bzero(void *data, size_t len)
 {

@@ -15,7 +15,6 @@
 #undef strcasecmp
 #undef strncasecmp
 
-#define asprintf pawli_asprintf
 #define explicit_bzero pawli_explicit_bzero
 #define memmem pawli_memmem
 #define mempcpy pawli_mempcpy
@@ -29,7 +28,6 @@
 #define strnlen pawli_strnlen
 #define strsep pawli_strsep
 
-int asprintf(char **ret_text, const char *format, ...) __attribute__((format(printf, 2, 3)));
 void explicit_bzero(void *data, size_t len);
 void *memmem(const void *data, size_t len, const void *part, size_t part_len);
 void *reallocarray(void *old, size_t n, size_t size);

@@ -130,9 +130,8 @@ struct pawli_lookup {
     char reason[PAWLI_ERROR_TEXT_LEN];
 };
 
-/* True if resolving @host needs no name service. */
-bool pawli_address_is_numeric(const char *host);
-/* Resolves @host. Blocks, unless it is @numeric. The caller frees the addresses. */
+/* Resolves @host. With @numeric it accepts only an IP address, and does not block. The caller frees
+ * the addresses. */
 void pawli_address_lookup(const char *host, uint16_t port, bool numeric,
                           struct pawli_lookup *ret_lookup);
 /* @path has at most PAWLI_UNIX_PATH_MAX bytes. */

@@ -19,46 +19,27 @@ void pawli_buf_destroy(struct pawli_buf *buf)
     *buf = (struct pawli_buf){ 0 };
 }
 
-/* Avoids realloc(), which could leave a copy of a password in freed memory. */
-static int grow(struct pawli_buf *buf, size_t need)
-{
-    size_t len = pawli_buf_len(buf);
-    size_t capacity = buf->capacity < INITIAL_CAPACITY ? INITIAL_CAPACITY : buf->capacity;
-    char *data;
-
-    while (capacity < need) {
-        if (capacity > SIZE_MAX / 2)
-            return PAWL_ENOMEM;
-        capacity *= 2;
-    }
-    data = malloc(capacity);
-    if (data == NULL)
-        return PAWL_ENOMEM;
-    if (len > 0)
-        memcpy(data, pawli_buf_data(buf), len);
-    pawli_buf_destroy(buf);
-    buf->data = data;
-    buf->end = len;
-    buf->capacity = capacity;
-    return 0;
-}
-
-/* Slow path of pawli_buf_reserve(). */
+/* Slow path of pawli_buf_reserve(). Avoids realloc(), which could leave a copy of a password in
+ * freed memory. */
 char *pawli_buf_grow(struct pawli_buf *buf, size_t len)
 {
     size_t used = pawli_buf_len(buf);
+    size_t capacity = MAX(buf->capacity, INITIAL_CAPACITY);
+    char *data;
 
-    if (len > SIZE_MAX - used)
+    if (len > SIZE_MAX / 2 - used)
         return NULL;
-    if (buf->data == NULL || len > buf->capacity - used) {
-        if (grow(buf, used + len) < 0)
-            return NULL;
-    } else {
-        memmove(buf->data, buf->data + buf->start, used);
-        buf->start = 0;
-        buf->end = used;
-    }
-    return buf->data + buf->end;
+    while (capacity < used + len)
+        capacity *= 2;
+    data = capacity == buf->capacity ? buf->data : malloc(capacity);
+    if (data == NULL)
+        return NULL;
+    if (used > 0)
+        memmove(data, pawli_buf_data(buf), used);
+    if (data != buf->data)
+        pawli_buf_destroy(buf);
+    *buf = (struct pawli_buf){ .data = data, .end = used, .capacity = capacity };
+    return data + used;
 }
 
 void pawli_buf_consume(struct pawli_buf *buf, size_t len)

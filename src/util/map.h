@@ -10,13 +10,13 @@ struct pawli_map_node {
     uint64_t hash;
 };
 
+/* A zeroed map is empty. */
 struct pawli_map {
     struct pawli_map_node **bucket;
     size_t n_buckets; /* a power of two */
     size_t n;
 };
 
-void pawli_map_init(struct pawli_map *map);
 void pawli_map_destroy(struct pawli_map *map); /* does not free the nodes */
 
 /* Incremental FNV-1a. Pass PAWLI_HASH_START as the first @hash. */

@@ -46,11 +46,10 @@ static void nodes_are_found_until_removed(void **state)
 {
     static struct item items[N_ITEMS];
     uint64_t seed = test_seed("what_is_added_is_found_until_it_is_removed");
-    struct pawli_map map;
+    struct pawli_map map = { 0 };
     size_t n = 0;
 
     (void)state;
-    pawli_map_init(&map);
     assert_null(find(&map, 0));
     for (unsigned round = 0; round < 20000; round++) {
         unsigned i = (unsigned)pawli_jitter(&seed, N_ITEMS);
@@ -73,11 +72,10 @@ static void nodes_are_found_until_removed(void **state)
 
 static void add_succeeds_when_resize_fails(void **state)
 {
-    struct pawli_map map;
+    struct pawli_map map = { 0 };
     struct item items[20] = { 0 };
 
     (void)state;
-    pawli_map_init(&map);
     failing_alloc_after(0);
     assert_int_equal(pawli_map_add(&map, &items[0].node, 1), PAWL_ENOMEM);
     for (unsigned i = 0; i < 16; i++)

@@ -11,7 +11,7 @@
 
 #include <openssl/err.h>
 
-#include "net/openssl_guard.h"
+#include "net/guard.h"
 #include "net/tls.h"
 #include "pawl.h"
 

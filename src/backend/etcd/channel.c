@@ -530,7 +530,6 @@ int pawli_channel_open(struct pawli_channel *channel, const struct pawli_url *ur
                                    .timeout_ms = MIN(share_ms, opts->connect_timeout_ms),
                                    .tls_hint = " (use etcd:// if the port has no TLS)",
                                    .done = on_dialed };
-        pawli_dialer_init(&member->dialer);
     }
     return 0;
 }

@@ -1312,8 +1312,6 @@ void pawli_ordered_init(struct pawli_ordered_store *store, const struct pawli_ba
     pawli_list_init(&store->contenders);
     pawli_list_init(&store->backlog);
     pawli_list_init(&store->late_backlog);
-    pawli_map_init(&store->locks);
-    pawli_map_init(&store->by_owner);
 }
 
 void pawli_ordered_close(struct pawli_ordered_store *store)

@@ -353,7 +353,6 @@ void pawli_view_init(struct pawli_view *view, struct pawli_ordered_store *store,
     memcpy(view->tag, random_id, PAWLI_VIEW_TAG_LEN);
     pawli_list_init(&view->waiters);
     pawli_list_init(&view->watches);
-    pawli_map_init(&view->watches_by_key);
 }
 
 void pawli_view_clear(struct pawli_view *view)

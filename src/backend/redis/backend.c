@@ -127,8 +127,6 @@ static int redis_open(struct pawli_url *url, const struct pawli_store_env *env, 
     pawli_list_init(&store->acquiring);
     pawli_list_init(&store->releasing);
     pawli_list_init(&store->queues);
-    pawli_map_init(&store->waiters);
-    pawli_map_init(&store->queue_table);
     rc = topology_for(url)(url, env, &events, detail, detail_len, &store->topology);
     if (rc < 0) {
         free(store);

@@ -222,7 +222,6 @@ static int redlock_open(struct pawli_url *url, const struct pawli_store_env *env
     quorum->startup_timer.fire = on_startup_timer;
     pawli_list_init(&quorum->acquiring);
     pawli_list_init(&quorum->ballots);
-    pawli_map_init(&quorum->granted);
     rc = pawli_key_new(NULL, "probe", strlen("probe"), &quorum->probe_key);
     while (rc == 0 && quorum->n_voters < url->n_endpoints)
         rc = add_voter(quorum, url, detail, detail_len);

@@ -5,7 +5,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "util/utf8.h"
+#include "util/printable.h"
 
 #define SEQUENCE_WIDTH 10
 #define OFFSET_MAX (INT64_C(1) << 52)

@@ -286,15 +286,19 @@ static void on_event(zhandle_t *handle, int type, int state, const char *path, v
 static bool add_credentials(struct pawli_zk_session *s)
 {
     struct pawli_credentials *credentials = s->ensemble->env->credentials;
+    const char *username;
     char *text;
     int len, rc;
 
     pawli_credentials_refresh(credentials);
     if (credentials->password == NULL)
         return true;
-    len = asprintf(&text, "%s:%s", credentials->username, credentials->password);
-    if (len < 0)
+    username = credentials->username != NULL ? credentials->username : "";
+    len = (int)(strlen(username) + 1 + strlen(credentials->password));
+    text = malloc((size_t)len + 1);
+    if (text == NULL)
         return false;
+    (void)snprintf(text, (size_t)len + 1, "%s:%s", username, credentials->password);
     rc = zoo_add_auth(s->handle, "digest", text, len, NULL, NULL);
     explicit_bzero(text, (size_t)len);
     free(text);

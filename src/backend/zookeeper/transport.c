@@ -677,7 +677,6 @@ int pawli_zk_transport_init(struct pawli_zk_store *store)
     (void)snprintf(store->offset_path, sizeof store->offset_path, "%s" PAWLI_ZK_OFFSET_NODE,
                    ensemble->root);
     pawli_list_init(&store->watches);
-    pawli_map_init(&store->watches_by_path);
     return session_for_lease(store, ensemble->env->options->lease_ms) != NULL ? 0 : PAWL_ENOMEM;
 }
 

@@ -581,7 +581,6 @@ void pawli_conn_init(struct pawli_conn *conn, struct pawli_conn_config *config,
         .tls_hint = " (if the port does not use TLS, use redis:// or ssl=false)",
         .done = on_dialed,
     };
-    pawli_dialer_init(&conn->dialer);
 }
 
 void pawli_conn_destroy(struct pawli_conn *conn)

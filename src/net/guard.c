@@ -1,0 +1,139 @@
+#include "net/guard.h"
+
+#include <stdatomic.h>
+
+#include <openssl/ssl.h>
+
+#include "platform/trust_store.h"
+
+/* The timeouts keep exit() and fork() from hanging. A large CA file can take seconds to load. A
+ * lookup that is blocked on a slow DNS server holds no locks. */
+#define EXIT_TIMEOUT_MS 1000
+#define FORK_OPENSSL_TIMEOUT_MS 10000
+#define FORK_DNS_TIMEOUT_MS 100
+
+static struct guard {
+    struct pawli_mutex mutex;
+    struct pawli_cond changed;
+    unsigned n_inside;
+    unsigned n_closing;
+} openssl, dns;
+
+static atomic_bool shut_down;
+
+static void guard_reset(struct guard *guard)
+{
+    *guard = (struct guard){ .mutex = PAWLI_MUTEX_INIT };
+    pawli_cond_init(&guard->changed);
+}
+
+static void guard_enter(struct guard *guard)
+{
+    pawli_mutex_lock(&guard->mutex);
+    while (guard->n_closing > 0)
+        pawli_cond_wait(&guard->changed, &guard->mutex, PAWLI_NEVER);
+    guard->n_inside++;
+    pawli_mutex_unlock(&guard->mutex);
+}
+
+/* Keeps threads out until n_closing is decremented, and waits for those inside. */
+static void guard_close(struct guard *guard, int64_t timeout_ms)
+{
+    int64_t until_ns = pawli_boot_ns() + timeout_ms * PAWLI_NS_PER_MS;
+
+    pawli_mutex_lock(&guard->mutex);
+    guard->n_closing++;
+    while (guard->n_inside > 0 && pawli_boot_ns() < until_ns)
+        pawli_cond_wait(&guard->changed, &guard->mutex, until_ns);
+    pawli_mutex_unlock(&guard->mutex);
+}
+
+static void decrement(struct guard *guard, unsigned *counter)
+{
+    pawli_mutex_lock(&guard->mutex);
+    (*counter)--;
+    pawli_cond_broadcast(&guard->changed);
+    pawli_mutex_unlock(&guard->mutex);
+}
+
+static void before_fork(void)
+{
+    guard_close(&dns, FORK_DNS_TIMEOUT_MS);
+    guard_close(&openssl, FORK_OPENSSL_TIMEOUT_MS);
+}
+
+static void after_fork_parent(void)
+{
+    decrement(&openssl, &openssl.n_closing);
+    decrement(&dns, &dns.n_closing);
+}
+
+static void after_fork_child(void)
+{
+    if (openssl.n_inside > 0) /* fork() stopped waiting: fail instead of risking a deadlock */
+        atomic_store(&shut_down, true);
+    guard_reset(&openssl);
+    guard_reset(&dns);
+}
+
+static void init_guards(void)
+{
+    guard_reset(&openssl);
+    guard_reset(&dns);
+    pawli_at_fork(before_fork, after_fork_parent, after_fork_child);
+}
+
+void pawli_guard_init(void)
+{
+    static struct pawli_once once = PAWLI_ONCE_INIT;
+
+    pawli_once(&once, init_guards);
+}
+
+void pawli_dns_enter(void)
+{
+    guard_enter(&dns);
+}
+
+void pawli_dns_leave(void)
+{
+    decrement(&dns, &dns.n_inside);
+}
+
+/* OpenSSL calls it before it frees anything. */
+static void on_openssl_cleanup(void)
+{
+    atomic_store(&shut_down, true);
+    guard_close(&openssl, EXIT_TIMEOUT_MS);
+    decrement(&openssl, &openssl.n_closing);
+}
+
+static void init_openssl(void)
+{
+    pawli_guard_init();
+    /* Disables cleanup at exit, unless the application has already initialized OpenSSL. */
+    (void)OPENSSL_init_ssl(OPENSSL_INIT_NO_ATEXIT | pawli_openssl_config_options(), NULL);
+    (void)OPENSSL_atexit(on_openssl_cleanup);
+}
+
+void pawli_openssl_init(void)
+{
+    static struct pawli_once once = PAWLI_ONCE_INIT;
+
+    pawli_once(&once, init_openssl);
+}
+
+bool pawli_openssl_enter(void)
+{
+    pawli_openssl_init();
+    guard_enter(&openssl);
+    if (!atomic_load(&shut_down))
+        return true;
+    pawli_openssl_leave();
+    return false;
+}
+
+void pawli_openssl_leave(void)
+{
+    decrement(&openssl, &openssl.n_inside);
+}
