@@ -259,7 +259,7 @@ def test_cron_job_runs_once_despite_a_failover(when):
         assert sorted(result.out for result in results) == ["", "", "ran\n"]
 
 
-def test_failover_is_noticed_without_events():
+def test_user_of_the_sentinels_needs_only_the_sentinel_command():
     with small() as store:
         store.sentinels[0]("ACL", "SETUSER", "app", "on", ">pw", "+sentinel")
         with Actor(store.url + "?sentinel_username=app&sentinel_password=pw") as actor:

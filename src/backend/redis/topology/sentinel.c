@@ -3,12 +3,11 @@
  * An old primary can stay writable long after a failover, and a sentinel can be stale. The client
  * therefore polls all sentinels, and trusts a primary only for a short time after a majority has
  * named it. Any two majorities share a sentinel, so all clients leave the old primary within that
- * time after the first one has used the new primary. Failover events only trigger a poll. */
+ * time after the first one has used the new primary. */
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
-#include "backend/redis/conn/subscriber.h"
 #include "backend/redis/node/barrier.h"
 #include "backend/redis/topology/address_map.h"
 #include "backend/redis/topology/topology.h"
@@ -34,9 +33,7 @@ struct view {
 struct sentinel {
     struct service *service;
     struct pawli_conn conn;
-    struct pawli_subscriber events;
     enum { EXPECT_NOTHING, EXPECT_PEERS, EXPECT_EPOCH, EXPECT_ADDRESS } expect;
-    bool poll_again;
     int status; /* 0 if the last poll succeeded, PAWLI_CONNECTING at first, else an error */
     struct view view;
     struct view next_view; /* of the poll in flight */
@@ -386,8 +383,7 @@ static void poll_sentinel(struct sentinel *sentinel)
     bool needs_peers = count_status(service, PAWLI_CONNECTING) == 0 &&
                        latest_view(service, total_sentinels(service) / 2 + 1) == NULL;
 
-    sentinel->poll_again = sentinel->expect != EXPECT_NOTHING;
-    if (conn->state != PAWLI_CONN_READY || sentinel->poll_again)
+    if (conn->state != PAWLI_CONN_READY || sentinel->expect != EXPECT_NOTHING)
         return;
     sentinel->expect = needs_peers && encode_peers_query(conn) == 0 ? EXPECT_PEERS : EXPECT_EPOCH;
     sentinel->next_view.sent_ns = now_ns(service);
@@ -418,8 +414,6 @@ static int on_poll_reply(struct pawli_conn *conn, const redisReply *reply)
     sentinel->expect = EXPECT_NOTHING;
     pawli_conn_expect_reply(conn, PAWLI_NEVER);
     follow_primary(sentinel->service);
-    if (sentinel->poll_again)
-        poll_sentinel(sentinel);
     return 0;
 }
 
@@ -430,15 +424,13 @@ static void on_sentinel_state(struct pawli_conn *conn, int code)
     struct service *service = sentinel->service;
 
     if (code == PAWL_EAUTH && service->shares_password && conn->config != &service->login_config) {
-        conn->config = sentinel->events.conn.config = &service->login_config;
+        conn->config = &service->login_config;
         conn->logged_error = 0;
         pawli_conn_retarget(conn, &conn->dialer.endpoint);
         return;
     }
     sentinel->status = code;
     sentinel->expect = EXPECT_NOTHING;
-    if (code == 0)
-        pawli_conn_retarget(&sentinel->events.conn, &conn->dialer.endpoint);
     if (code == 0 && sentinel->view.down_after_ms > DOWN_AFTER_MAX_MS &&
         !service->warned_down_after) {
         service->warned_down_after = true;
@@ -465,33 +457,6 @@ static void on_poll_timer(struct pawli_timer *timer)
         poll_sentinel(service->sentinels[i]);
     schedule_poll(service);
     report_lapse(service);
-}
-
-/* ---- Failover events ---- */
-
-static void on_events_state(struct pawli_subscriber *events, int code)
-{
-    /* The failover's leader publishes +switch-master only after it has reconfigured all replicas.
-     */
-    static const char *const channels[] = { "+switch-master", "+promoted-slave" };
-
-    for (size_t i = 0; code == 0 && i < sizeof channels / sizeof channels[0]; i++)
-        pawli_subscriber_send(events, "SUBSCRIBE", channels[i]);
-}
-
-static void on_event(struct pawli_subscriber *events, const redisReply *channel,
-                     const redisReply *payload)
-{
-    (void)channel;
-    (void)payload;
-    poll_sentinel(PAWLI_CONTAINER(events, struct sentinel, events));
-}
-
-static int on_events_error(struct pawli_subscriber *events, const redisReply *reply)
-{
-    (void)pawli_conn_rejected(&events->conn, "failover events", reply);
-    pawli_conn_log(&events->conn, PAWL_LOG_INFO, "%s; relying on polling", events->conn.reason);
-    return 0;
 }
 
 static enum pawli_error_action on_node_error(void *arg, struct pawli_node *node,
@@ -582,10 +547,8 @@ static void service_flush(struct pawli_topology *topology)
 {
     struct service *service = service_of(topology);
 
-    for (size_t i = 0; i < service->n_sentinels; i++) {
+    for (size_t i = 0; i < service->n_sentinels; i++)
         pawli_conn_flush(&service->sentinels[i]->conn);
-        pawli_conn_flush(&service->sentinels[i]->events.conn);
-    }
     pawli_node_flush(service->node);
 }
 
@@ -596,7 +559,6 @@ static void service_close(struct pawli_topology *topology)
     if (service->node != NULL)
         pawli_node_free(service->node);
     for (size_t i = 0; i < service->n_sentinels; i++) {
-        pawli_subscriber_destroy(&service->sentinels[i]->events);
         pawli_conn_destroy(&service->sentinels[i]->conn);
         free(service->sentinels[i]);
     }
@@ -690,7 +652,6 @@ static struct sentinel *add_sentinel(struct service *service, const struct pawli
     if (sentinel == NULL)
         return NULL;
     pawli_conn_init(&sentinel->conn, &service->sentinel_config, endpoint);
-    pawli_subscriber_init(&sentinel->events, &service->sentinel_config, endpoint);
     sentinel->service = service;
     sentinel->status = PAWLI_CONNECTING;
     sentinel->conn.logged_error = service->shares_password ? PAWL_EAUTH : 0;
@@ -699,10 +660,6 @@ static struct sentinel *add_sentinel(struct service *service, const struct pawli
     sentinel->conn.on_state = on_sentinel_state;
     sentinel->conn.on_reply = on_poll_reply;
     sentinel->conn.dialer.tls_hint = " (if the port does not use TLS, set sentinel_tls=false)";
-    sentinel->events.conn.follows = &sentinel->conn;
-    sentinel->events.on_state = on_events_state;
-    sentinel->events.on_message = on_event;
-    sentinel->events.on_error = on_events_error;
     service->sentinels[service->n_sentinels++] = sentinel;
     return sentinel;
 }
