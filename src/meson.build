@@ -87,7 +87,6 @@ sources = files(
   'backend/redis/protocol/inspect.c',
   'backend/redis/protocol/keys.c',
   'backend/redis/protocol/operations.c',
-  'backend/redis/protocol/token.c',
 
   'backend/redis/node/barrier.c',
   'backend/redis/node/node.c',

@@ -34,8 +34,7 @@ const redisReply *__wrap_pawli_session_send(struct pawli_session *session, const
 {
     if (strcmp(argv[0], "INFO") == 0)
         return &info_reply;
-    if (last_reply != NULL)
-        pawli_replies_drop(&replies);
+    freeReplyObject(last_reply);
     last_reply = NULL;
     if (pawli_replies_next(&replies, &last_reply) == 0 && last_reply != NULL)
         return fill_strings(last_reply);
@@ -88,6 +87,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t len)
     (void)pawli_redis_list(&admin, &scan);
     check_printable(admin.detail);
     pawl_report_free(&report->result);
+    freeReplyObject(last_reply);
     pawli_replies_destroy(&replies);
     free(info_reply.str);
     return 0;

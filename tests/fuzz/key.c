@@ -89,7 +89,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t len)
     FUZZ_CHECK(key->slot == slot_of(key->name, key->name_len));
     check_aux_key(key, key->queue, key->queue_len, 'q', 1);
     check_aux_key(key, key->counter, key->counter_len, 'f', 0);
-    pawli_key_unref(key);
+    free(key);
     free(prefix);
     return 0;
 }

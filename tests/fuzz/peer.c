@@ -249,6 +249,6 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t len)
         FUZZ_CHECK(!w.one[i].open);
     FUZZ_CHECK(peer_conns[0].fd == 0 && peer_conns[1].fd == 0);
     pawli_loop_free(w.loop);
-    pawli_key_unref(w.key);
+    free(w.key);
     return 0;
 }

@@ -8,7 +8,6 @@
 #include "backend/redis/conn/errors.h"
 #include "backend/redis/protocol/operations.h"
 #include "backend/redis/conn/resp.h"
-#include "backend/redis/protocol/token.h"
 #include "core/validity.h"
 #include "backend/redis/lock/acquire_fsm.h"
 #include "fuzz.h"
@@ -152,7 +151,7 @@ static uint64_t read_all(struct fuzz_input in, unsigned op, unsigned n, size_t p
         in.left -= len;
         while (rc == 0 && (rc = pawli_replies_next(&replies, &reply)) == 0 && reply != NULL) {
             decode(&hash, op, n, reply);
-            pawli_replies_drop(&replies);
+            freeReplyObject(reply);
         }
     }
     fuzz_note_int(&hash, rc);

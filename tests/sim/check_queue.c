@@ -20,7 +20,7 @@ void sim_queue_init(struct sim_lock_state *lock)
     lock->queue.len = key->queue_len;
     lock->queue = fr_copy(&lock->queue);
     lock->heartbeats = fr_copy(&(struct fr_bytes){ (char *)key->heartbeats, key->queue_len });
-    pawli_key_unref(key);
+    free(key);
 }
 
 static bool has_heartbeat(const struct fr_entry *heartbeats, const struct fr_bytes *subscriber,

@@ -52,11 +52,6 @@ static inline void reply(int code)
     step(PAWLI_WAIT_REPLY, code, -1);
 }
 
-static inline void cleaned(int code)
-{
-    step(PAWLI_WAIT_CLEANUP_REPLY, code, -1);
-}
-
 static inline void up(void)
 {
     step(PAWLI_WAIT_SERVER_UP, 0, -1);
@@ -109,10 +104,10 @@ static inline void tries(void)
 
 static inline void cancels(bool tombstone)
 {
-    assert_int_equal(r.wait.state, PAWLI_WAIT_CLEANING);
+    assert_int_equal(r.wait.state, PAWLI_WAIT_FINISHED);
     assert_true(r.fx.send_cancel);
     assert_int_equal(r.fx.tombstone, tombstone);
-    assert_false(r.fx.finished);
+    assert_true(r.fx.finished);
     assert_true(r.fx.wake_ns == PAWLI_NEVER);
 }
 

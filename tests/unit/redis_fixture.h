@@ -83,7 +83,7 @@ static inline void use_key(const char *prefix, const char *name)
 {
 
     if (fx.key != NULL)
-        pawli_key_unref(fx.key);
+        free(fx.key);
     assert_int_equal(pawli_key_new(prefix, name, strlen(name), &fx.key), 0);
 }
 
@@ -142,7 +142,7 @@ static inline int fixture_teardown(void **state)
 {
     (void)state;
     close_node();
-    pawli_key_unref(fx.key);
+    free(fx.key);
     pawli_url_destroy(&fx.url);
     pawli_loop_free(fx.loop);
     return 0;

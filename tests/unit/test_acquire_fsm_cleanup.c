@@ -42,9 +42,6 @@ static void a_second_cancel_changes_nothing(void **state)
         cancel();
         assert_false(r.fx.report_result || r.fx.send_cancel || r.fx.finished);
     }
-    cleaned(0);
-    cancel();
-    assert_false(r.fx.report_result || r.fx.send_cancel || r.fx.finished);
 }
 
 static void grant_after_cancel_is_released(void **state)
@@ -56,9 +53,6 @@ static void grant_after_cancel_is_released(void **state)
     reply(0);
     assert_false(r.fx.report_result);
     cancels(false);
-    cleaned(0);
-    assert_true(r.fx.finished);
-    assert_int_equal(r.wait.state, PAWLI_WAIT_FINISHED);
 }
 
 static void rejected_abandoned_attempt_needs_no_cleanup(void **state)
@@ -105,44 +99,16 @@ static void indeterminate_result_starts_cleanup(void **state)
     reply(PAWL_EBUSY);
     expect_result(PAWL_EBUSY);
     cancels(true);
-    cleaned(PAWL_ENOTHELD);
-    assert_true(r.fx.finished);
 }
 
-static void a_failed_cancel_is_repeated_with_backoff(void **state)
-{
-    (void)state;
-    begin(false);
-    cancel();
-    reply(PAWL_EINDETERMINATE);
-    for (int i = 0; i < 5; i++) {
-        int64_t before_ns = r.now_ns;
-
-        cancels(true);
-        cleaned(i % 2 == 0 ? PAWL_EINDETERMINATE : PAWL_ENOPERM);
-        assert_false(r.fx.finished || r.fx.send_cancel);
-        assert_in_range(r.fx.wake_ns - before_ns, MIN_MS * MS / 2, MAX_MS * MS);
-        tick_at(r.fx.wake_ns - 1);
-        assert_false(r.fx.send_cancel);
-        wake();
-    }
-    cleaned(0);
-    assert_true(r.fx.finished);
-}
-
-static void reconnect_retries_a_failed_cancel(void **state)
+static void cancel_waits_for_the_attempt_in_flight(void **state)
 {
     (void)state;
     begin(false);
     cancel();
     up();
-    assert_false(r.fx.send_cancel || r.fx.send_acquire);
-    reply(PAWL_EINDETERMINATE);
-    up();
-    assert_false(r.fx.send_cancel); /* one is in flight */
-    cleaned(PAWL_ECONNECT);
-    up();
-    cancels(true);
+    tick_at((EXPIRED_MS + 5) * MS);
+    assert_false(r.fx.send_cancel || r.fx.send_acquire || r.fx.finished);
 }
 
 static void cleanup_ends_once_any_late_grant_has_expired(void **state)
@@ -151,24 +117,7 @@ static void cleanup_ends_once_any_late_grant_has_expired(void **state)
     begin(false);
     cancel();
     reply(PAWL_EINDETERMINATE);
-    r.now_ns = (EXPIRED_MS - 1) * MS;
-    cleaned(PAWL_ECONNECT);
-    assert_int_equal(r.fx.wake_ns, EXPIRED_MS * MS);
-    wake();
-    assert_true(r.fx.finished);
-    assert_false(r.fx.send_cancel);
-}
-
-static void a_cancel_in_flight_is_waited_for_past_the_lease(void **state)
-{
-    (void)state;
-    begin(false);
-    cancel();
-    reply(PAWL_EINDETERMINATE);
-    tick_at((EXPIRED_MS + 5) * MS);
-    assert_false(r.fx.finished); /* the reply still refers to this state */
-    cleaned(PAWL_EINDETERMINATE);
-    assert_true(r.fx.finished);
+    assert_int_equal(r.fx.give_up_ns, EXPIRED_MS * MS);
 }
 
 static void the_first_cancel_is_sent_even_after_the_lease(void **state)
@@ -181,22 +130,12 @@ static void the_first_cancel_is_sent_even_after_the_lease(void **state)
     cancels(false);
 }
 
-static void wrong_key_type_ends_cleanup(void **state)
-{
-    (void)state;
-    begin(false);
-    cancel();
-    reply(0);
-    cleaned(PAWL_EWRONGTYPE);
-    assert_true(r.fx.finished);
-}
-
 static void events_after_the_end_are_ignored(void **state)
 {
     (void)state;
     begin(false);
     reply(0);
-    for (int kind = PAWLI_WAIT_START; kind <= PAWLI_WAIT_CLEANUP_REPLY; kind++) {
+    for (int kind = PAWLI_WAIT_START; kind <= PAWLI_WAIT_CANCEL; kind++) {
         step((enum pawli_wait_event_kind)kind, 0, -1);
         assert_false(r.fx.report_result || r.fx.send_acquire || r.fx.send_cancel || r.fx.finished);
         assert_true(r.fx.wake_ns == PAWLI_NEVER);
@@ -212,12 +151,9 @@ int main(void)
         cmocka_unit_test(rejected_abandoned_attempt_needs_no_cleanup),
         cmocka_unit_test(indeterminate_abandoned_attempt_is_cleaned_up),
         cmocka_unit_test(indeterminate_result_starts_cleanup),
-        cmocka_unit_test(a_failed_cancel_is_repeated_with_backoff),
-        cmocka_unit_test(reconnect_retries_a_failed_cancel),
+        cmocka_unit_test(cancel_waits_for_the_attempt_in_flight),
         cmocka_unit_test(cleanup_ends_once_any_late_grant_has_expired),
-        cmocka_unit_test(a_cancel_in_flight_is_waited_for_past_the_lease),
         cmocka_unit_test(the_first_cancel_is_sent_even_after_the_lease),
-        cmocka_unit_test(wrong_key_type_ends_cleanup),
         cmocka_unit_test(events_after_the_end_are_ignored),
     };
 

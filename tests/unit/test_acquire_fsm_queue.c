@@ -162,7 +162,7 @@ static void dropped_waiter_rejoins_with_a_new_id(void **state)
         checked(PAWL_ENOTLOCKED, r.now_ns);
         tries();
         assert_true(r.fx.new_id);
-        assert_int_equal(r.fx.tombstone_old_id, doubt);
+        assert_int_equal(r.fx.tombstone, doubt);
         assert_int_equal(r.wait.rejoins, 1);
         reply(0);
         expect_finished(0);
@@ -197,7 +197,7 @@ static void rejoin_clears_indeterminate_state(void **state)
     wake();
     reply(PAWLI_QUEUED);
     checked(PAWL_ENOTLOCKED, r.now_ns);
-    assert_true(r.fx.tombstone_old_id);
+    assert_true(r.fx.tombstone);
     reply(PAWL_EBUSY);
     cancel();
     expect_finished(PAWL_ECANCELED); /* the old ID has a tombstone; the new one needs none */
@@ -292,8 +292,6 @@ static void cancel_leaves_the_queue(void **state)
     cancel();
     expect_result(PAWL_ECANCELED);
     cancels(false);
-    cleaned(PAWL_ENOTHELD);
-    assert_true(r.fx.finished);
 }
 
 static void an_abandoned_attempt_that_joined_leaves_the_queue(void **state)
@@ -314,9 +312,7 @@ static void cleanup_outlasts_any_grant_to_the_queue_entry(void **state)
     r.now_ns = 1000 * MS;
     checked(PAWLI_QUEUED, 900 * MS);
     cancel();
-    r.now_ns = (EXPIRED_MS + 899) * MS;
-    cleaned(PAWL_ECONNECT);
-    assert_int_equal(r.fx.wake_ns, (EXPIRED_MS + 900) * MS);
+    assert_int_equal(r.fx.give_up_ns, (EXPIRED_MS + 900) * MS);
 }
 
 static void subscription_ends_backoff_except_for_try_acquire(void **state)

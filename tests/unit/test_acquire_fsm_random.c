@@ -16,7 +16,6 @@ struct world {
     int64_t deadline_ns;
     int64_t lease_ns;
     bool acquire_in_flight;
-    bool cancel_in_flight;
     bool completed;
     bool finished;
     bool in_doubt;        /* an attempt was indeterminate */
@@ -37,8 +36,8 @@ static void check(struct world *w, enum pawli_wait_event_kind kind)
 {
     const struct pawli_wait_effects *fx = &w->fx;
 
-    assert_false(fx->send_acquire && (w->acquire_in_flight || w->cancel_in_flight));
-    assert_false(fx->send_cancel && (w->acquire_in_flight || w->cancel_in_flight));
+    assert_false(fx->send_acquire && w->acquire_in_flight);
+    assert_false(fx->send_cancel && w->acquire_in_flight);
     assert_false(fx->send_acquire && (fx->send_cancel || w->completed || fx->report_result));
     assert_false(w->finished && (fx->report_result || fx->finished));
     if (fx->report_result) {
@@ -59,13 +58,14 @@ static void check(struct world *w, enum pawli_wait_event_kind kind)
     if (fx->send_cancel) {
         assert_true(w->completed && w->result != 0);
         assert_int_equal(fx->tombstone, w->in_doubt);
-        w->cancel_in_flight = true;
+        assert_true(fx->finished);
+        assert_true(fx->give_up_ns >= w->last_sent_ns + w->lease_ns + PAWLI_WAIT_LATE_MS * MS);
         w->n_cancels++;
     }
     /* The state must outlive every pending reply. */
     if (fx->finished) {
         w->finished = true;
-        assert_true(w->completed && !w->acquire_in_flight && !w->cancel_in_flight);
+        assert_true(w->completed && !w->acquire_in_flight);
         assert_true(fx->wake_ns == PAWLI_NEVER);
     }
     /* The acquire completes by its deadline, and no wakeup is redundant. */
@@ -108,17 +108,6 @@ static void reply(struct world *w)
     step(w, PAWLI_WAIT_REPLY, code, (int64_t)pick(w, 2000) - 1);
 }
 
-static void cleaned(struct world *w)
-{
-    static const int codes[] = { PAWL_ECONNECT, PAWL_EINDETERMINATE, 0, PAWL_ENOTHELD };
-    int code = codes[pick(w, N_OF(codes))];
-
-    if (code == 0 || code == PAWL_ENOTHELD || pick(w, 2) == 0)
-        w->granted_at_ns = -1; /* executed, regardless of the reply */
-    w->cancel_in_flight = false;
-    step(w, PAWLI_WAIT_CLEANUP_REPLY, code, -1);
-}
-
 static void advance(struct world *w)
 {
     int64_t step_ns = (int64_t)pick(w, 300) * MS;
@@ -155,17 +144,14 @@ static void run(uint64_t seed)
             step(&w, PAWLI_WAIT_CANCEL, PAWL_ECANCELED, -1);
         else if (w.acquire_in_flight && pick(&w, 2) == 0)
             reply(&w);
-        else if (w.cancel_in_flight && pick(&w, 2) == 0)
-            cleaned(&w);
         else
             advance(&w);
     }
     assert_true(w.finished);
     assert_int_equal(w.n_completions, 1);
-    /* An abandoned grant must have been released or have expired. */
+    /* An abandoned grant must be canceled. */
     if (w.result != 0 && w.granted_at_ns >= 0)
-        assert_true(w.n_cancels > 0 &&
-                    w.now_ns >= w.last_sent_ns + w.lease_ns + PAWLI_WAIT_LATE_MS * MS);
+        assert_int_equal(w.n_cancels, 1);
     step(&w, PAWLI_WAIT_TICK, 0, -1);
 }
 

@@ -85,7 +85,7 @@ static void companions_share_the_slot_of_odd_names(void **state)
         struct pawli_key *key = make(NULL, names[i], strlen(names[i]));
 
         same_slot(key);
-        pawli_key_unref(key);
+        free(key);
     }
 }
 
@@ -105,7 +105,7 @@ static void companions_share_the_slot_of_random_names(void **state)
                                      : (unsigned char)few[pawli_jitter(&seed, 4)];
         key = make(round % 3 == 0 ? "svc:" : NULL, name, len);
         same_slot(key);
-        pawli_key_unref(key);
+        free(key);
     }
 }
 
@@ -123,7 +123,7 @@ static void a_key_has_its_name_and_companions(void **state)
     assert_string_equal(strchr(key->queue, '}'), "}:order:1");
     assert_memory_equal(key->counter, "app:pawl:f:{", 12);
     assert_string_equal(strchr(key->counter, '}'), "}");
-    pawli_key_unref(key);
+    free(key);
 }
 
 static void length_limit_includes_the_prefix(void **state)
@@ -141,15 +141,15 @@ static void length_limit_includes_the_prefix(void **state)
     refused(NULL, name, SIZE_MAX, "name of 18446744073709551615 bytes: must be 1 to 512 (bytes)");
     key = make(NULL, name, 1);
     same_slot(key);
-    pawli_key_unref(key);
+    free(key);
     key = make(NULL, name, 512);
     assert_int_equal(key->name_len, 512);
     same_slot(key);
-    pawli_key_unref(key);
+    free(key);
     key = make("app:", name, 508);
     assert_int_equal(key->name_len, 512);
     same_slot(key);
-    pawli_key_unref(key);
+    free(key);
 }
 
 static void names_are_bytes(void **state)
@@ -161,10 +161,10 @@ static void names_are_bytes(void **state)
     assert_memory_equal(key->name, "a\0b\xff\n", 5);
     assert_memory_equal(key->queue + key->queue_len - 5, "a\0b\xff\n", 5);
     same_slot(key);
-    pawli_key_unref(key);
+    free(key);
     key = make("x", NAME("\0"));
     assert_int_equal(key->name_len, 2);
-    pawli_key_unref(key);
+    free(key);
 }
 
 static void names_under_pawl_are_refused(void **state)
@@ -182,10 +182,10 @@ static void names_under_pawl_are_refused(void **state)
     for (size_t i = 0; i < N_OF(fine); i++) {
         struct pawli_key *key = make(NULL, fine[i], strlen(fine[i]));
 
-        pawli_key_unref(key);
+        free(key);
     }
-    pawli_key_unref(make("paw", NAME("l")));
-    pawli_key_unref(make("pawl", NAME("x:")));
+    free(make("paw", NAME("l")));
+    free(make("pawl", NAME("x:")));
 }
 
 static void prefixes_are_printable_without_braces(void **state)
@@ -212,18 +212,6 @@ static void prefixes_are_printable_without_braces(void **state)
     assert_string_equal(pawl_error_detail(), "prefix of 257 bytes: must have at most 256");
 }
 
-static void references_are_counted(void **state)
-{
-    struct pawli_key *key = make(NULL, NAME("k"));
-
-    (void)state;
-    assert_ptr_equal(pawli_key_ref(key), key);
-    pawli_key_unref(key);
-    assert_string_equal(key->name, "k"); /* a sanitizer detects a premature free */
-    pawli_key_unref(key);
-    pawli_key_unref(NULL);
-}
-
 static void key_creation_reports_out_of_memory(void **state)
 {
     struct pawli_key *key = NULL;
@@ -246,7 +234,6 @@ int main(void)
         cmocka_unit_test(names_are_bytes),
         cmocka_unit_test(names_under_pawl_are_refused),
         cmocka_unit_test(prefixes_are_printable_without_braces),
-        cmocka_unit_test(references_are_counted),
         cmocka_unit_test(key_creation_reports_out_of_memory),
     };
 

@@ -1,7 +1,7 @@
 /* Tests of the table of hash tags, with a CRC of its own. */
 #include "unit.h"
 
-#include "backend/redis/protocol/slot_tags.h"
+#include "backend/redis/protocol/keys.h"
 
 static unsigned slot_of(const char *text)
 {
@@ -13,7 +13,7 @@ static unsigned slot_of(const char *text)
             crc = (crc & 0x8000u) != 0 ? (crc << 1) ^ 0x1021u : crc << 1;
         crc &= 0xffffu;
     }
-    return crc % PAWLI_N_SLOTS;
+    return crc % PAWLI_SLOTS;
 }
 
 static void crc_gives_the_published_values(void **state)
@@ -27,7 +27,7 @@ static void crc_gives_the_published_values(void **state)
 static void every_tag_falls_into_its_slot(void **state)
 {
     (void)state;
-    for (unsigned slot = 0; slot < PAWLI_N_SLOTS; slot++) {
+    for (unsigned slot = 0; slot < PAWLI_SLOTS; slot++) {
         const char *tag = pawli_slot_tags[slot];
         size_t len = strlen(tag);
 

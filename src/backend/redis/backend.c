@@ -4,9 +4,7 @@
 #include <string.h>
 
 #include "backend/redis/admin/admin.h"
-#include "backend/redis/lock/acquire.h"
-#include "backend/redis/lock/release.h"
-#include "backend/redis/lock/renew.h"
+#include "backend/redis/lock/store.h"
 
 #define DEFAULT_RECOVERY_PERIOD_MS 30000
 
@@ -23,7 +21,7 @@ static void adopt_recovery_period(struct pawli_redis_store *store)
     int64_t period_ms = DEFAULT_RECOVERY_PERIOD_MS;
 
     if (!topology->config->is_cluster)
-        period_ms = pawli_node_server(topology->ops->primary(topology, 0))->recovery_period_ms;
+        period_ms = topology->ops->primary(topology, 0)->server.recovery_period_ms;
     store->recovery.period_ms =
         period_ms < DEFAULT_RECOVERY_PERIOD_MS ? period_ms : DEFAULT_RECOVERY_PERIOD_MS;
     topology->has_recovery = period_ms > 0;
@@ -42,7 +40,7 @@ static void on_state(void *arg, int result, const char *detail)
     if (store->recovery.period_ms > 0 && !store->topology->config->is_cluster)
         store->env->suspect(store->env->arg, 0);
     pawli_redis_releases_retry(store);
-    pawli_redis_acquires_node_up(store);
+    pawli_redis_acquires_resume(store, PAWLI_WAIT_SERVER_UP);
 }
 
 static void on_clock_jump(void *arg, int64_t by_ms)
@@ -55,7 +53,7 @@ static void on_clock_jump(void *arg, int64_t by_ms)
 static void on_subscriber(void *arg, bool up)
 {
     if (up)
-        pawli_redis_acquires_subscribed(arg);
+        pawli_redis_acquires_resume(arg, PAWLI_WAIT_SUBSCRIBED);
 }
 
 static void on_granted(void *arg, const char *hold_id, uint64_t token)
@@ -122,11 +120,9 @@ static int redis_open(struct pawli_url *url, const struct pawli_store_env *env, 
     }
     store->loop = env->loop;
     store->jitter_seed = (uint64_t)pawli_loop_now_ns(env->loop) | 1;
-    store->on_handoff = pawli_redis_handoff;
-    store->on_released = pawli_redis_released;
+    store->wake_waiters = pawli_redis_wake_waiters;
     pawli_list_init(&store->acquiring);
     pawli_list_init(&store->releasing);
-    pawli_list_init(&store->queues);
     rc = topology_for(url)(url, env, &events, detail, detail_len, &store->topology);
     if (rc < 0) {
         free(store);
@@ -188,8 +184,7 @@ static void redis_close(struct pawli_store *base)
     pawli_redis_acquires_drop(store);
     pawli_redis_releases_drop(store);
     pawli_map_destroy(&store->waiters);
-    pawli_map_destroy(&store->queue_table);
-    pawli_tokens_destroy(&store->tokens);
+    pawli_map_destroy(&store->queues);
     free(store);
 }
 
@@ -215,7 +210,7 @@ static void on_query_reply(struct pawli_request *req)
     pawli_redis_request_done(request->store, req);
     request->query->info = req->reply.info;
     request->query->done(request->query, req->reply.code, req->reply.detail);
-    pawli_key_unref(request->key);
+    free(request->key);
     free(request);
 }
 
@@ -229,7 +224,7 @@ static int redis_query(struct pawli_store *base, struct pawli_query *query)
     struct query_request *request = key != NULL ? malloc(sizeof *request) : NULL;
 
     if (request == NULL) {
-        pawli_key_unref(key);
+        free(key);
         return PAWL_ENOMEM;
     }
     request->store = pawli_redis_store_of(base);

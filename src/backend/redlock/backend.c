@@ -64,7 +64,7 @@ static void on_startup_timer(struct pawli_timer *timer)
 static const char *check_independence(const struct pawli_voter *voter)
 {
     const struct pawli_quorum *quorum = voter->quorum;
-    const struct pawli_preflight *server = pawli_node_server(pawli_voter_node(voter));
+    const struct pawli_preflight *server = &pawli_voter_node(voter)->server;
 
     if (server->cluster)
         return "it is a cluster node";
@@ -72,8 +72,7 @@ static const char *check_independence(const struct pawli_voter *voter)
         return unidentified;
     for (size_t i = 0; i < quorum->n_voters; i++)
         if (&quorum->voters[i] != voter &&
-            strcmp(pawli_node_server(pawli_voter_node(&quorum->voters[i]))->run_id,
-                   server->run_id) == 0)
+            strcmp(pawli_voter_node(&quorum->voters[i])->server.run_id, server->run_id) == 0)
             return "it is the same server as another node";
     return NULL;
 }
@@ -147,7 +146,7 @@ static void redlock_close(struct pawli_store *store)
     pawli_ballots_drop(quorum);
     pawli_loop_timer_clear(quorum->loop, &quorum->startup_timer);
     pawli_map_destroy(&quorum->granted);
-    pawli_key_unref(quorum->probe_key);
+    free(quorum->probe_key);
     free(quorum);
 }
 

@@ -75,7 +75,7 @@ static void ballot_unref(struct pawli_ballot *ballot)
 {
     if (--ballot->refs > 0)
         return;
-    pawli_key_unref(ballot->key);
+    free(ballot->key);
     free(ballot);
 }
 
@@ -497,7 +497,7 @@ struct pawli_ballot *pawli_ballot_new(struct pawli_quorum *quorum, struct pawli_
         calloc(1, sizeof *ballot + quorum->n_voters * sizeof *ballot->votes + owner_size);
 
     if (key == NULL || ballot == NULL) {
-        pawli_key_unref(key);
+        free(key);
         free(ballot);
         return NULL;
     }

@@ -3,6 +3,7 @@
  * hex-encoded queue and counter keys.
  */
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 
 #include <pawl.h>
@@ -44,7 +45,7 @@ int main(int argc, char **argv)
         print_hex(key->queue, key->queue_len);
         print_hex(key->counter, key->counter_len);
         putchar('\n');
-        pawli_key_unref(key);
+        free(key);
     }
     return 0;
 }

@@ -66,9 +66,9 @@ static void end_job(struct pawli_session *session, int code, const char *detail)
         (void)snprintf(session->address, sizeof session->address,
                        pawli_endpoint_is_unix(&dialer->endpoint) ? "%s" : "%s:%u",
                        pawli_dialer_host(dialer), dialer->endpoint.port);
-        session->replica_acks = pawli_node_replica_acks(node);
+        session->replica_acks = node->barrier.acks;
         session->recovery_period_ms = session->store->recovery.period_ms;
-        session->tenure = *pawli_node_tenure(node);
+        session->tenure = node->tenure;
     }
     session->store->n_requests--;
     session->job.finish(&session->job, code, detail);

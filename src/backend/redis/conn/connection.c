@@ -118,7 +118,6 @@ static void set_status(struct pawli_conn *conn, int code, const char *detail)
     (void)snprintf(conn->detail, sizeof conn->detail, "%s", detail);
 }
 
-/* Keeps conn->replies, because a callback may still be using a reply. */
 static void close_socket(struct pawli_conn *conn, bool reset)
 {
     pawli_loop_timer_clear(conn->config->loop, &conn->timer);
@@ -127,7 +126,6 @@ static void close_socket(struct pawli_conn *conn, bool reset)
     pawli_buf_clear(&conn->out);
     conn->write_blocked = false;
     conn->reply_deadline_ns = PAWLI_NEVER;
-    conn->deadline_armed = false;
 }
 
 static void schedule_dial(struct pawli_conn *conn, bool immediately)
@@ -242,10 +240,8 @@ bool pawli_conn_reauthenticated(struct pawli_conn *conn, const redisReply *reply
 
 static int encode_select(struct pawli_conn *conn)
 {
-    char db[24];
-
-    (void)snprintf(db, sizeof db, "%lld", (long long)conn->config->db);
-    return pawli_command_append(&conn->out, 2, (const char *[]){ "SELECT", db });
+    return pawli_command_append(&conn->out, 2,
+                                (const char *[]){ "SELECT", PAWLI_DECIMAL(conn->config->db) });
 }
 
 static int check_select(struct pawli_conn *conn, const redisReply *reply)
@@ -300,13 +296,32 @@ static const struct pawli_handshake_step *handshake_step(const struct pawli_conn
     return NULL;
 }
 
-static int encode_handshake(struct pawli_conn *conn)
+static int write_socket(struct pawli_conn *conn)
+{
+    ptrdiff_t n = 1;
+    int rc;
+
+    while (n > 0 && pawli_buf_len(&conn->out) > 0) {
+        n = pawli_stream_write(&conn->stream, pawli_buf_data(&conn->out),
+                               pawli_buf_len(&conn->out));
+        if (n < 0)
+            return stream_error(conn, (int)n);
+        pawli_buf_consume(&conn->out, (size_t)n);
+        conn->n_written += (uint64_t)n;
+    }
+    conn->write_blocked = n == 0;
+    if (!conn->write_blocked)
+        pawli_buf_clear(&conn->out);
+    rc = pawli_loop_watch(conn->config->loop, &conn->watch, conn->stream.fd,
+                          PAWLI_IN | (conn->write_blocked ? conn->stream.want : 0u));
+    return rc < 0 ? pawli_conn_error(conn, rc, "cannot poll the socket") : 0;
+}
+
+static int send_handshake(struct pawli_conn *conn)
 {
     const struct pawli_handshake_step *step;
     int rc = 0;
 
-    if (conn->proxy_test == PAWLI_PING_SENT)
-        return pawli_command_append(&conn->out, 1, (const char *[]){ "PING" });
     for (; rc == 0 && (step = handshake_step(conn, conn->step)) != NULL; conn->step++) {
         const char *argv[] = { step->command, step->argument };
 
@@ -316,10 +331,8 @@ static int encode_handshake(struct pawli_conn *conn)
             rc = step->encode(conn);
     }
     conn->step = 0;
-    return rc;
+    return rc < 0 ? pawli_conn_error(conn, rc, "no memory for the handshake") : write_socket(conn);
 }
-
-static int write_socket(struct pawli_conn *conn);
 
 static int on_ping_reply(struct pawli_conn *conn, const redisReply *reply)
 {
@@ -327,9 +340,7 @@ static int on_ping_reply(struct pawli_conn *conn, const redisReply *reply)
                  pawli_redis_error_kind(reply->str, reply->len) == PAWLI_ERROR_NOAUTH;
 
     conn->proxy_test = alive ? PAWLI_PING_ANSWERED : PAWLI_PING_NONE;
-    if (encode_handshake(conn) < 0)
-        return pawli_conn_error(conn, PAWL_ENOMEM, "no memory for the handshake");
-    return write_socket(conn);
+    return send_handshake(conn);
 }
 
 static int on_handshake_reply(struct pawli_conn *conn, const redisReply *reply)
@@ -369,27 +380,6 @@ static bool is_open(const struct pawli_conn *conn)
     return conn->state == PAWLI_CONN_READY || conn->state == PAWLI_CONN_HANDSHAKE;
 }
 
-static int write_socket(struct pawli_conn *conn)
-{
-    ptrdiff_t n = 1;
-    int rc;
-
-    while (n > 0 && pawli_buf_len(&conn->out) > 0) {
-        n = pawli_stream_write(&conn->stream, pawli_buf_data(&conn->out),
-                               pawli_buf_len(&conn->out));
-        if (n < 0)
-            return stream_error(conn, (int)n);
-        pawli_buf_consume(&conn->out, (size_t)n);
-        conn->n_written += (uint64_t)n;
-    }
-    conn->write_blocked = n == 0;
-    if (!conn->write_blocked)
-        pawli_buf_clear(&conn->out);
-    rc = pawli_loop_watch(conn->config->loop, &conn->watch, conn->stream.fd,
-                          PAWLI_IN | (conn->write_blocked ? conn->stream.want : 0u));
-    return rc < 0 ? pawli_conn_error(conn, rc, "cannot poll the socket") : 0;
-}
-
 static int check_first_bytes(struct pawli_conn *conn, const char *data, size_t len)
 {
     char text[PAWLI_PRINTABLE_LEN];
@@ -414,7 +404,7 @@ static int dispatch_replies(struct pawli_conn *conn, const char *data, size_t le
             return 0;
         rc = conn->state == PAWLI_CONN_READY ? conn->on_reply(conn, reply)
                                              : on_handshake_reply(conn, reply);
-        pawli_replies_drop(&conn->replies);
+        freeReplyObject(reply);
         if (rc < 0 || !is_open(conn))
             return rc;
     }
@@ -466,16 +456,15 @@ static void on_socket_ready(struct pawli_watch *watch, unsigned what)
 
 static int start_handshake(struct pawli_conn *conn)
 {
+    /* A lone PING tells a proxy that rejects the handshake from one whose server is down. */
+    bool pings = conn->ready_ns == 0 && conn->n_silent_closes >= SILENT_CLOSES_BEFORE_PING;
     int rc;
 
     conn->state = PAWLI_CONN_HANDSHAKE;
     conn->step = 0;
     conn->n_written = 0;
     conn->received_data = false;
-    /* A lone PING tells a proxy that rejects the handshake from one whose server is down. */
-    conn->proxy_test = conn->ready_ns == 0 && conn->n_silent_closes >= SILENT_CLOSES_BEFORE_PING
-                           ? PAWLI_PING_SENT
-                           : PAWLI_PING_NONE;
+    conn->proxy_test = pings ? PAWLI_PING_SENT : PAWLI_PING_NONE;
     conn->handshake_sent_ns = pawli_loop_now_ns(conn->config->loop);
     pawli_loop_timer_set(conn->config->loop, &conn->timer, conn->dialer.step_deadline_ns);
     pawli_dialer_progress(&conn->dialer, "connected, but no reply yet", tls_hint(conn));
@@ -486,9 +475,10 @@ static int start_handshake(struct pawli_conn *conn)
         return pawli_conn_error(conn, PAWL_ENOTREADY, PAWLI_NO_CREDENTIALS_YET);
     pawli_credentials_refresh(conn->config->credentials);
     pawli_replies_destroy(&conn->replies);
-    if (pawli_replies_init(&conn->replies) < 0 || encode_handshake(conn) < 0)
+    if (pawli_replies_init(&conn->replies) < 0 ||
+        (pings && pawli_command_append(&conn->out, 1, (const char *[]){ "PING" }) < 0))
         return pawli_conn_error(conn, PAWL_ENOMEM, "no memory for the handshake");
-    rc = write_socket(conn);
+    rc = pings ? write_socket(conn) : send_handshake(conn);
     if (rc != PAWL_ECONNECT)
         return rc;
     /* A server at maxclients sends an error and closes without reading. Prefer that error. */
@@ -514,8 +504,7 @@ static void on_dialed(struct pawli_dialer *dialer, int code)
 /* Deadlines only move later, so the timer is moved when it fires instead of after every reply. */
 static void arm_deadline(struct pawli_conn *conn)
 {
-    conn->deadline_armed = conn->reply_deadline_ns != PAWLI_NEVER;
-    if (conn->deadline_armed)
+    if (conn->reply_deadline_ns != PAWLI_NEVER)
         pawli_loop_timer_set(conn->config->loop, &conn->timer, conn->reply_deadline_ns);
 }
 
@@ -524,7 +513,7 @@ void pawli_conn_expect_reply(struct pawli_conn *conn, int64_t sent_ns)
     int64_t timeout_ns = conn->config->opts->command_timeout_ms * PAWLI_NS_PER_MS;
 
     conn->reply_deadline_ns = sent_ns == PAWLI_NEVER ? PAWLI_NEVER : sent_ns + timeout_ns;
-    if (!conn->deadline_armed)
+    if (!pawli_timer_is_set(&conn->timer))
         arm_deadline(conn);
 }
 

@@ -88,7 +88,6 @@ struct pawli_conn {
     struct pawli_backoff backoff;
     struct pawli_timer timer; /* next attempt, handshake deadline or reply deadline */
     int64_t reply_deadline_ns;
-    bool deadline_armed;
     int64_t ready_ns;
     size_t step; /* the handshake step whose reply is next */
     bool write_blocked;

@@ -78,6 +78,7 @@ static void send_call(struct pawli_pipeline *pipeline, struct pawli_pipeline_cal
     int rc;
 
     call->two_commands = false;
+    call->batch_size = batch_size;
     call->sent_ns = sent_ns;
     rc = conn->state == PAWLI_CONN_READY ? call->encode(call, &conn->out) : PAWL_ECONNECT;
     for (struct pawli_pipeline_call *next; call != NULL; call = next) {
@@ -181,7 +182,7 @@ static void adapt_window(struct pawli_pipeline *pipeline, int64_t sent_ns)
 
     pipeline->replies_since_shrink++;
     if (rtt_ns > timeout_ns / 4 && pipeline->replies_since_shrink > window) {
-        pipeline->window = window / 2 > WINDOW_MIN ? window / 2 : WINDOW_MIN;
+        pipeline->window = MAX(window / 2, WINDOW_MIN);
         pipeline->replies_since_shrink = 0;
     } else if (rtt_ns < timeout_ns / 8 && window < WINDOW_MAX && pipeline->n_in_flight >= window) {
         pipeline->window++;

@@ -38,7 +38,7 @@ struct pawli_pipeline_call {
     int64_t first_reply;
     uint64_t effect_offset; /* the server can have executed nothing before it got this far */
     struct pawli_pipeline_call *next_in_batch; /* set only during encode */
-    size_t batch_size;                         /* of the command that was sent last */
+    size_t batch_size;                         /* of the latest command; also set for encode */
 };
 
 struct pawli_pipeline {

@@ -1,7 +1,6 @@
 /* See resp.h. Commands are encoded here because hiredis 0.14 limits lengths to int. */
 #include "backend/redis/conn/resp.h"
 
-#include <stdlib.h>
 #include <string.h>
 
 #include <pawl.h>
@@ -9,78 +8,67 @@
 #define DIGITS_MAX 20               /* of a 64-bit number */
 #define HEADER_MAX (DIGITS_MAX + 3) /* type byte, number, CR, LF */
 
+/* Limits of one reply. The scripts' replies stay below 100 kB. */
+#define REPLY_BYTES_MAX ((size_t)1024 * 1024)
+#define REPLY_ELEMENTS_MAX (REPLY_BYTES_MAX / 4)
+#define REPLY_DEPTH_MAX 7
+
 /* Writes @number in decimal and returns the end. snprintf() is ten times slower. */
 static char *put_digits(char *to, uint64_t number)
 {
     char text[DIGITS_MAX];
     size_t first = sizeof text;
-    size_t len;
 
     do {
         text[--first] = (char)('0' + number % 10);
         number /= 10;
     } while (number > 0);
-    len = sizeof text - first;
-    for (size_t i = 0; i < len; i++)
-        to[i] = text[first + i];
-    return to + len;
-}
-
-static char *put_crlf(char *to)
-{
-    to[0] = '\r';
-    to[1] = '\n';
-    return to + 2;
-}
-
-static char *put_header(char *to, char type, uint64_t number)
-{
-    *to = type;
-    if (number > 9)
-        return put_crlf(put_digits(to + 1, number));
-    to[1] = (char)('0' + number);
-    return put_crlf(to + 2);
-}
-
-/* Reserves @len bytes. Returns NULL if this or an earlier reservation failed. */
-static char *reserve(struct pawli_command *cmd, size_t len)
-{
-    char *to = cmd->rc < 0 ? NULL : pawli_buf_reserve(cmd->buf, len);
-
-    if (to == NULL)
-        cmd->rc = PAWL_ENOMEM;
+    while (first < sizeof text)
+        *to++ = text[first++];
     return to;
 }
 
-static void commit(struct pawli_command *cmd, const char *from, const char *to)
+const char *pawli_decimal(char text[PAWLI_DECIMAL_SIZE], int64_t number)
 {
-    pawli_buf_commit(cmd->buf, (size_t)(to - from));
+    text[0] = '-';
+    *put_digits(text + (number < 0), number < 0 ? 0 - (uint64_t)number : (uint64_t)number) = '\0';
+    return text;
+}
+
+/* Appends a header line, and space for @len bytes. Returns that space, or NULL if this or an
+ * earlier allocation has failed. */
+static char *append(struct pawli_command *cmd, char type, size_t number, size_t len)
+{
+    char *start = cmd->rc < 0 ? NULL : pawli_buf_reserve(cmd->buf, HEADER_MAX + len);
+    char *space;
+
+    if (start == NULL) {
+        cmd->rc = PAWL_ENOMEM;
+        return NULL;
+    }
+    *start = type;
+    space = mempcpy(put_digits(start + 1, number), "\r\n", 2);
+    pawli_buf_commit(cmd->buf, (size_t)(space - start) + len);
+    return space;
+}
+
+void pawli_command_next(struct pawli_command *cmd, size_t n_args)
+{
+    (void)append(cmd, '*', n_args, 0);
 }
 
 void pawli_command_begin(struct pawli_command *cmd, struct pawli_buf *buf, size_t n_args)
 {
-    char *to;
-
-    cmd->buf = buf;
-    cmd->before = pawli_buf_len(buf);
-    cmd->rc = 0;
-    to = reserve(cmd, HEADER_MAX);
-    if (to != NULL)
-        commit(cmd, to, put_header(to, '*', n_args));
+    *cmd = (struct pawli_command){ .buf = buf, .before = pawli_buf_len(buf) };
+    pawli_command_next(cmd, n_args);
 }
 
 void pawli_command_arg(struct pawli_command *cmd, const void *data, size_t len)
 {
-    /* Avoid overflow: a huge length is passed unchanged, and the reservation fails. */
-    char *to = reserve(cmd, len > SIZE_MAX / 2 ? len : HEADER_MAX + len + 2);
-    char *at;
+    char *to = append(cmd, '$', len, len + 2);
 
-    if (to == NULL)
-        return;
-    at = put_header(to, '$', len);
-    if (len > 0)
-        memcpy(at, data, len);
-    commit(cmd, to, put_crlf(at + len));
+    if (to != NULL)
+        (void)mempcpy(mempcpy(to, data, len), "\r\n", 2);
 }
 
 void pawli_command_text(struct pawli_command *cmd, const char *text)
@@ -88,37 +76,30 @@ void pawli_command_text(struct pawli_command *cmd, const char *text)
     pawli_command_arg(cmd, text, strlen(text));
 }
 
-const char *pawli_decimal(char text[PAWLI_DECIMAL_SIZE], int64_t number)
-{
-    char *at = text;
-
-    if (number < 0)
-        *at++ = '-';
-    *put_digits(at, number < 0 ? 0 - (uint64_t)number : (uint64_t)number) = '\0';
-    return text;
-}
-
 void pawli_command_int(struct pawli_command *cmd, int64_t number)
 {
-    char text[PAWLI_DECIMAL_SIZE];
+    pawli_command_text(cmd, PAWLI_DECIMAL(number));
+}
 
-    pawli_command_text(cmd, pawli_decimal(text, number));
+void pawli_command_texts(struct pawli_command *cmd, const char *const *texts)
+{
+    for (; *texts != NULL; texts++)
+        pawli_command_text(cmd, *texts);
 }
 
 void pawli_command_fields(struct pawli_command *cmd, const char *const *fields)
 {
     size_t len = 0;
-    char *to, *at;
+    char *to;
 
     for (size_t i = 0; fields[i] != NULL; i++)
         len += strlen(fields[i]) + 1;
-    to = reserve(cmd, HEADER_MAX + len + 2);
+    to = append(cmd, '$', len, len + 2);
     if (to == NULL)
         return;
-    at = put_header(to, '$', len);
     for (size_t i = 0; fields[i] != NULL; i++)
-        at = stpcpy(at, fields[i]) + 1;
-    commit(cmd, to, put_crlf(at));
+        to = stpcpy(to, fields[i]) + 1;
+    (void)mempcpy(to, "\r\n", 2);
 }
 
 int pawli_command_end(struct pawli_command *cmd)
@@ -140,7 +121,7 @@ int pawli_command_append(struct pawli_buf *buf, size_t argc, const char *const *
     return pawli_command_end(&cmd);
 }
 
-/* ---- Replies: parsed by hiredis, allocated from a bounded arena ---- */
+/* ---- Replies ---- */
 
 #if HIREDIS_MAJOR >= 1
 typedef size_t array_len;
@@ -148,117 +129,29 @@ typedef size_t array_len;
 typedef int array_len;
 #endif
 
-/* Allocates a reply and links it into its parent array. NULL makes hiredis fail. */
-static redisReply *add_object(const redisReadTask *task)
+/* A few bytes can declare very long or deep arrays. hiredis would allocate them, and free them
+ * recursively. NULL makes it fail. */
+static void *create_bounded_array(const redisReadTask *task, array_len len)
 {
     struct pawli_replies *replies = task->privdata;
-    redisReply *reply = pawli_arena_alloc(&replies->memory, sizeof *reply);
 
-    if (reply == NULL)
+    replies->n_elements += (uint64_t)len;
+    if (replies->n_elements > REPLY_ELEMENTS_MAX || replies->reader->ridx > REPLY_DEPTH_MAX) {
+        replies->too_large = true;
         return NULL;
-    *reply = (redisReply){ .type = task->type };
-    if (task->parent != NULL) {
-        redisReply *array = task->parent->obj;
-
-        array->element[task->idx] = reply;
     }
-    return reply;
+    return replies->hiredis->createArray(task, len);
 }
-
-static void *add_string(const redisReadTask *task, char *text, size_t len)
-{
-    struct pawli_replies *replies = task->privdata;
-    char *copy = pawli_arena_alloc(&replies->memory, len + 1);
-    redisReply *reply = copy == NULL ? NULL : add_object(task);
-
-    if (reply == NULL)
-        return NULL;
-    memcpy(copy, text, len);
-    copy[len] = '\0';
-    reply->str = copy;
-    reply->len = len;
-    return reply;
-}
-
-/* hiredis 0.14 does not limit the declared length of an array. */
-static void *add_array(const redisReadTask *task, array_len len)
-{
-    struct pawli_replies *replies = task->privdata;
-    redisReply *reply;
-
-    if (len > PAWLI_REPLY_ELEMENTS_MAX)
-        return NULL;
-    reply = add_object(task);
-    if (reply == NULL)
-        return NULL;
-    reply->elements = (size_t)len;
-    reply->element = pawli_arena_alloc(&replies->memory, reply->elements * sizeof reply);
-    return reply->element == NULL ? NULL : reply;
-}
-
-static void *add_integer(const redisReadTask *task, long long number)
-{
-    redisReply *reply = add_object(task);
-
-    if (reply != NULL)
-        reply->integer = number;
-    return reply;
-}
-
-/* For a null string or array, hiredis passes the type of the non-null value. */
-static void *add_nil(const redisReadTask *task)
-{
-    redisReply *reply = add_object(task);
-
-    if (reply != NULL)
-        reply->type = REDIS_REPLY_NIL;
-    return reply;
-}
-
-/* pawli_replies_drop() frees all objects at once. */
-static void free_none(void *reply)
-{
-    (void)reply;
-}
-
-#if HIREDIS_MAJOR >= 1
-/* These types exist only in RESP3, which pawl does not request. */
-static void *reject_double(const redisReadTask *task, double number, char *text, size_t len)
-{
-    (void)task;
-    (void)number;
-    (void)text;
-    (void)len;
-    return NULL;
-}
-
-static void *reject_bool(const redisReadTask *task, int value)
-{
-    (void)task;
-    (void)value;
-    return NULL;
-}
-#endif
-
-static redisReplyObjectFunctions functions = {
-#if HIREDIS_MAJOR >= 1
-    .createDouble = reject_double,
-    .createBool = reject_bool,
-#endif
-    .createString = add_string,
-    .createArray = add_array,
-    .createInteger = add_integer,
-    .createNil = add_nil,
-    .freeObject = free_none,
-};
 
 int pawli_replies_init(struct pawli_replies *replies)
 {
-    memset(replies, 0, sizeof *replies);
-    pawli_arena_init(&replies->memory, PAWLI_REPLY_MEMORY_MAX);
-    replies->reader = redisReaderCreateWithFunctions(&functions);
+    *replies = (struct pawli_replies){ .reader = redisReaderCreate() };
     if (replies->reader == NULL)
         return PAWL_ENOMEM;
+    replies->hiredis = replies->reader->fn;
+    replies->bounded = *replies->hiredis;
+    replies->bounded.createArray = create_bounded_array;
+    replies->reader->fn = &replies->bounded;
     replies->reader->privdata = replies;
     return 0;
 }
@@ -268,13 +161,12 @@ void pawli_replies_destroy(struct pawli_replies *replies)
     if (replies->reader != NULL)
         redisReaderFree(replies->reader);
     replies->reader = NULL;
-    pawli_arena_destroy(&replies->memory);
 }
 
 int pawli_replies_feed(struct pawli_replies *replies, const void *data, size_t len)
 {
-    replies->pending += len;
-    if (replies->pending > PAWLI_REPLY_MAX)
+    replies->n_bytes += len;
+    if (replies->n_bytes > REPLY_BYTES_MAX)
         return PAWL_EPROTOCOL;
     return redisReaderFeed(replies->reader, data, len) == REDIS_OK ? 0 : PAWL_ENOMEM;
 }
@@ -284,14 +176,10 @@ int pawli_replies_next(struct pawli_replies *replies, redisReply **ret_reply)
     void *reply = NULL;
 
     if (redisReaderGetReply(replies->reader, &reply) != REDIS_OK)
-        return replies->memory.out_of_memory ? PAWL_ENOMEM : PAWL_EPROTOCOL;
+        return replies->reader->err == REDIS_ERR_OOM && !replies->too_large ? PAWL_ENOMEM
+                                                                            : PAWL_EPROTOCOL;
     if (reply != NULL)
-        replies->pending = 0;
+        replies->n_bytes = replies->n_elements = 0;
     *ret_reply = reply;
     return 0;
-}
-
-void pawli_replies_drop(struct pawli_replies *replies)
-{
-    pawli_arena_reset(&replies->memory);
 }

@@ -25,8 +25,8 @@ int64_t pawli_server_clock_observe(struct pawli_server_clock *clock, int64_t ser
         clock->low_us = low;
         clock->high_us = high;
     } else {
-        clock->low_us = low > clock->low_us ? low : clock->low_us;
-        clock->high_us = high < clock->high_us ? high : clock->high_us;
+        clock->low_us = MAX(low, clock->low_us);
+        clock->high_us = MIN(high, clock->high_us);
     }
     return gap > jump_us || gap < -jump_us ? gap / 1000 : 0;
 }
@@ -34,7 +34,5 @@ int64_t pawli_server_clock_observe(struct pawli_server_clock *clock, int64_t ser
 int64_t pawli_server_clock_us(const struct pawli_server_clock *clock, int64_t at_ns,
                               int64_t more_ms)
 {
-    if (!clock->known)
-        return 0;
-    return at_ns / 1000 + clock->high_us + more_ms * 1000;
+    return clock->known ? at_ns / 1000 + clock->high_us + more_ms * 1000 : 0;
 }

@@ -3,13 +3,12 @@
  * A waiter joins the lock's queue on the server and normally learns of its grant from a pub/sub
  * message. The client also sends a periodic heartbeat per lock. It shows the server that the
  * waiters are alive, and it detects lost messages and expired holders. */
-#include "backend/redis/lock/acquire.h"
+#include "backend/redis/lock/store.h"
 
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
-#include "backend/redis/lock/release.h"
 #include "core/validity.h"
 #include "core/wait_policy.h"
 
@@ -17,29 +16,21 @@
 #define HEARTBEAT_WAITERS_MAX 64 /* a heartbeat asks about this many waiters */
 #define MANY_QUEUES 1000         /* above this, heartbeats are sent half as often */
 #define REJOINS_WITH_TICKET 3    /* a waiter that drops out more often loses its position */
-#define NO_MEMORY_RETRY_NS (100 * PAWLI_NS_PER_MS)
 
-/* This client's waiters for one lock. */
+/* This client's waiters for one lock. Once it is empty, it only awaits its heartbeat's reply. */
 struct pawli_wait_queue {
     struct pawli_redis_store *store;
-    struct pawli_key *key;
     struct pawli_map_node table_node;
-    struct pawli_list link;
     struct pawli_list waiters;
     struct pawli_timer timer;
     int64_t period_ns;
-    struct heartbeat *heartbeat; /* in flight, or NULL */
-    bool repeat;                 /* send another one as soon as it completes */
+    struct pawli_request heartbeat;
+    /* NULL unless the heartbeat is in flight. Each has a reference, because its waiter may leave.
+     */
+    struct pawli_heartbeat_item *items;
+    int64_t heartbeat_started_ns;
+    bool repeat; /* send another one as soon as it completes */
     int last_error;
-};
-
-/* Has references to its waiters, because they may leave meanwhile. */
-struct heartbeat {
-    struct pawli_redis_store *store;
-    struct pawli_wait_queue *queue; /* NULL once the queue is freed */
-    int64_t started_ns;
-    struct pawli_request req;
-    struct pawli_heartbeat_item waiters[];
 };
 
 static void step(struct pawli_redis_hold *hold, struct pawli_wait_event event);
@@ -97,20 +88,20 @@ static void drop_entry(struct pawli_redis_hold *hold)
 }
 
 /* Creates the entry, which all attempts with one hold id share. Returns false without memory. */
-static bool ensure_entry(struct pawli_redis_hold *hold, const struct pawli_route *route)
+static bool ensure_entry(struct pawli_redis_hold *hold, const struct pawli_node *node)
 {
     /* An entry that was made for polling gets no more heartbeats once the client has subscribed. It
      * is never granted the lock, so it is safe to replace it. */
     if (has_entry(hold) && (hold->waiter.subscriber[0] != PAWLI_POLLING_PREFIX[0] ||
-                            route->subscriber[0] == PAWLI_POLLING_PREFIX[0]))
+                            node->subscriber_name[0] == PAWLI_POLLING_PREFIX[0]))
         return true;
     drop_entry(hold);
     if (pawli_map_add(&hold->store->waiters, &hold->waiter_node, id_hash(hold->base.id)) < 0)
         return false;
-    hold->waiter.subscriber = route->subscriber;
-    hold->waiter.requested_ms = pawli_node_server_us(route->node, hold->base.started_ns) / 1000;
+    hold->waiter.subscriber = node->subscriber_name;
+    hold->waiter.requested_ms = pawli_node_server_us(node, hold->base.started_ns) / 1000;
     if (hold->base.deadline_ns != PAWLI_NEVER)
-        hold->waiter.deadline_us = pawli_node_server_us(route->node, hold->base.deadline_ns);
+        hold->waiter.deadline_us = pawli_node_server_us(node, hold->base.deadline_ns);
     return true;
 }
 
@@ -128,7 +119,7 @@ static void schedule_heartbeat(struct pawli_wait_queue *queue, const struct pawl
     int64_t delay_ns = queue->period_ns;
 
     /* Still within the 1.5 s after which the server considers a client dead. */
-    if (store->queue_table.n > MANY_QUEUES && delay_ns == HEARTBEAT_NS)
+    if (store->queues.n > MANY_QUEUES && delay_ns == HEARTBEAT_NS)
         delay_ns *= 2;
     delay_ns -= (int64_t)pawli_jitter(&store->jitter_seed, (uint64_t)delay_ns / 5 + 1);
     /* An expiry triggers no handoff, so the first waiter polls right after it. */
@@ -159,79 +150,66 @@ static void apply_heartbeat(const struct pawli_request *req,
 
 static void on_heartbeat_reply(struct pawli_request *req)
 {
-    struct heartbeat *heartbeat = PAWLI_CONTAINER(req, struct heartbeat, req);
-    struct pawli_redis_store *store = heartbeat->store;
-    struct pawli_wait_queue *queue;
+    struct pawli_wait_queue *queue = PAWLI_CONTAINER(req, struct pawli_wait_queue, heartbeat);
+    struct pawli_redis_store *store = queue->store;
 
     pawli_redis_request_done(store, req);
     for (size_t i = 0; i < req->heartbeat.n; i++) {
-        const struct pawli_heartbeat_item *waiter = &heartbeat->waiters[i];
+        const struct pawli_heartbeat_item *waiter = &queue->items[i];
         struct pawli_redis_hold *hold = waiter->arg;
 
-        if (!store->closing && hold->queue != NULL && hold->queue == heartbeat->queue &&
-            strcmp(hold->base.id, waiter->hold_id) == 0)
+        if (!store->closing && hold->queue == queue && strcmp(hold->base.id, waiter->hold_id) == 0)
             apply_heartbeat(req, waiter);
         pawli_redis_hold_unref(hold);
     }
-    queue = heartbeat->queue;
-    if (queue != NULL) {
-        queue->heartbeat = NULL;
-        queue->last_error = req->reply.code;
-        schedule_heartbeat(queue, &req->reply);
-        if (queue->repeat && !store->closing)
-            send_heartbeat(queue);
+    free(queue->items);
+    queue->items = NULL;
+    if (pawli_list_empty(&queue->waiters)) {
+        free(queue);
+        return;
     }
-    free(heartbeat);
+    queue->last_error = req->reply.code;
+    schedule_heartbeat(queue, &req->reply);
+    if (queue->repeat && !store->closing)
+        send_heartbeat(queue);
 }
 
-static struct heartbeat *heartbeat_new(struct pawli_wait_queue *queue, const char *subscriber)
+static void send_heartbeat(struct pawli_wait_queue *queue)
 {
     struct pawli_list *link = queue->waiters.next;
-    struct heartbeat *heartbeat;
-    size_t n = 0;
+    struct pawli_node *node = pawli_redis_node_of(waiter_at(link));
+    size_t n = 1;
 
-    for (; link != &queue->waiters && n < HEARTBEAT_WAITERS_MAX; link = link->next)
+    queue->repeat = queue->items != NULL;
+    if (queue->repeat)
+        return;
+    for (; link->next != &queue->waiters && n < HEARTBEAT_WAITERS_MAX; link = link->next)
         n++;
-    heartbeat = malloc(sizeof *heartbeat + n * sizeof *heartbeat->waiters);
-    if (heartbeat == NULL)
-        return NULL;
+    if (node->subscriber_name != NULL)
+        queue->items = malloc(n * sizeof *queue->items);
+    else /* the key has moved to a node without a subscriber: start one */
+        (void)pawli_node_subscriber(node);
+    if (queue->items == NULL) {
+        queue->last_error = node->subscriber_name != NULL ? PAWL_ENOMEM : PAWL_ECONNECT;
+        schedule_heartbeat(queue, NULL);
+        return;
+    }
     link = queue->waiters.next;
-    heartbeat->store = queue->store;
-    heartbeat->queue = queue;
-    heartbeat->started_ns = pawli_loop_now_ns(queue->store->loop);
-    heartbeat->req = (struct pawli_request){ .op = PAWLI_OP_HEARTBEAT,
-                                             .key = waiter_at(link)->key,
-                                             .subscriber = subscriber,
-                                             .heartbeat = { heartbeat->waiters, n },
-                                             .done = on_heartbeat_reply };
+    queue->heartbeat_started_ns = pawli_loop_now_ns(queue->store->loop);
+    queue->heartbeat = (struct pawli_request){ .op = PAWLI_OP_HEARTBEAT,
+                                               .key = waiter_at(link)->key,
+                                               .subscriber = node->subscriber_name,
+                                               .heartbeat = { queue->items, n },
+                                               .done = on_heartbeat_reply };
     for (size_t i = 0; i < n; i++, link = link->next) {
         struct pawli_redis_hold *hold = waiter_at(link);
-        struct pawli_heartbeat_item *waiter = &heartbeat->waiters[i];
+        struct pawli_heartbeat_item *waiter = &queue->items[i];
 
         *waiter = (struct pawli_heartbeat_item){ .hold = pawli_redis_hold_args(hold), .arg = hold };
         waiter->hold.id = memcpy(waiter->hold_id, hold->base.id, sizeof waiter->hold_id);
         hold->refs++;
     }
-    return heartbeat;
-}
-
-static void send_heartbeat(struct pawli_wait_queue *queue)
-{
-    struct pawli_route route = pawli_redis_route(queue->store, queue->key);
-
-    queue->repeat = queue->heartbeat != NULL;
-    if (queue->repeat)
-        return;
-    if (route.subscriber != NULL)
-        queue->heartbeat = heartbeat_new(queue, route.subscriber);
-    else /* the key has moved to a node without a subscriber: start one */
-        (void)pawli_node_subscriber(route.node);
-    if (queue->heartbeat != NULL) {
-        pawli_redis_send(queue->store, &queue->heartbeat->req);
-        return;
-    }
-    queue->last_error = route.subscriber != NULL ? PAWL_ENOMEM : PAWL_ECONNECT;
-    schedule_heartbeat(queue, NULL);
+    pawli_redis_send(queue->store, &queue->heartbeat);
 }
 
 static void on_heartbeat_timer(struct pawli_timer *timer)
@@ -251,72 +229,62 @@ static void poll_waiter(struct pawli_redis_hold *hold)
 
 /* ---- Joining and leaving a queue ---- */
 
+static uint64_t key_hash(const struct pawli_key *key)
+{
+    return pawli_hash(PAWLI_HASH_START, key->name, key->name_len);
+}
+
 static struct pawli_wait_queue *find_queue(struct pawli_redis_store *store,
                                            const struct pawli_key *key)
 {
-    struct pawli_map_node *node = pawli_map_first(
-        &store->queue_table, pawli_hash(PAWLI_HASH_START, key->name, key->name_len));
+    struct pawli_map_node *node = pawli_map_first(&store->queues, key_hash(key));
 
     for (; node != NULL; node = pawli_map_next(node)) {
         struct pawli_wait_queue *queue = PAWLI_CONTAINER(node, struct pawli_wait_queue, table_node);
+        const struct pawli_key *other = waiter_at(queue->waiters.next)->key;
 
-        if (queue->key->name_len == key->name_len &&
-            memcmp(queue->key->name, key->name, key->name_len) == 0)
+        if (other->name_len == key->name_len && memcmp(other->name, key->name, key->name_len) == 0)
             return queue;
     }
     return NULL;
 }
 
-static void subscribe_to_slot(const struct pawli_wait_queue *queue)
+static void subscribe_to_slot(const struct pawli_redis_hold *hold)
 {
-    if (!queue->store->closing)
-        pawli_node_subscribe_to_slot(pawli_redis_route(queue->store, queue->key).node,
-                                     queue->key->slot);
+    if (!hold->store->closing)
+        pawli_node_subscribe_to_slot(pawli_redis_node_of(hold), hold->key->slot);
 }
 
-static struct pawli_wait_queue *queue_new(struct pawli_redis_store *store, struct pawli_key *key)
+/* Returns false without memory. */
+static bool join_queue(struct pawli_redis_hold *hold)
 {
-    struct pawli_wait_queue *queue = calloc(1, sizeof *queue);
-    uint64_t hash = pawli_hash(PAWLI_HASH_START, key->name, key->name_len);
+    struct pawli_redis_store *store = hold->store;
+    struct pawli_wait_queue *queue = find_queue(store, hold->key);
 
-    if (queue == NULL)
-        return NULL;
-    if (pawli_map_add(&store->queue_table, &queue->table_node, hash) < 0) {
-        free(queue);
-        return NULL;
+    if (queue == NULL) {
+        queue = calloc(1, sizeof *queue);
+        if (queue == NULL ||
+            pawli_map_add(&store->queues, &queue->table_node, key_hash(hold->key)) < 0) {
+            free(queue);
+            return false;
+        }
+        queue->store = store;
+        queue->timer.fire = on_heartbeat_timer;
+        queue->period_ns = HEARTBEAT_NS;
+        pawli_list_init(&queue->waiters);
+        subscribe_to_slot(hold);
     }
-    queue->store = store;
-    queue->key = pawli_key_ref(key);
-    queue->timer.fire = on_heartbeat_timer;
-    queue->period_ns = HEARTBEAT_NS;
-    pawli_list_init(&queue->waiters);
-    pawli_list_append(&store->queues, &queue->link);
-    subscribe_to_slot(queue);
-    return queue;
-}
-
-/* Leaves hold->queue NULL if there is no memory. */
-static void join_queue(struct pawli_redis_hold *hold)
-{
-    struct pawli_wait_queue *queue = find_queue(hold->store, hold->key);
-    int64_t quarter_lease_ns = hold->base.lease_ms * PAWLI_NS_PER_MS / 4;
-
-    if (queue == NULL)
-        queue = queue_new(hold->store, hold->key);
-    if (queue == NULL)
-        return;
-    if (quarter_lease_ns < queue->period_ns)
-        queue->period_ns = quarter_lease_ns;
+    queue->period_ns = MIN(queue->period_ns, hold->base.lease_ms * PAWLI_NS_PER_MS / 4);
     if (pawli_list_empty(&queue->waiters))
         schedule_heartbeat(queue, &hold->req.reply);
     hold->queue = queue;
     pawli_list_append(&queue->waiters, &hold->queue_link);
+    return true;
 }
 
 static void leave_queue(struct pawli_redis_hold *hold)
 {
     struct pawli_wait_queue *queue = hold->queue;
-    struct pawli_redis_store *store = hold->store;
 
     if (queue == NULL)
         return;
@@ -324,29 +292,21 @@ static void leave_queue(struct pawli_redis_hold *hold)
     pawli_list_remove(&hold->queue_link);
     if (!pawli_list_empty(&queue->waiters))
         return;
-    if (queue->heartbeat != NULL)
-        queue->heartbeat->queue = NULL;
-    pawli_map_remove(&store->queue_table, &queue->table_node);
-    pawli_list_remove(&queue->link);
-    pawli_loop_timer_clear(store->loop, &queue->timer);
-    pawli_key_unref(queue->key);
-    free(queue);
+    pawli_map_remove(&hold->store->queues, &queue->table_node);
+    pawli_loop_timer_clear(hold->store->loop, &queue->timer);
+    if (queue->items == NULL)
+        free(queue);
 }
 
-/* ---- Acquire and cancel requests ---- */
+/* ---- Attempts ---- */
 
 /* Whether the release of an earlier hold of the same lock is in flight. */
 static bool has_pending_release(const struct pawli_redis_hold *hold)
 {
-    const struct pawli_list *releasing = &hold->store->releasing;
-
-    for (struct pawli_list *link = releasing->next; link != releasing; link = link->next) {
-        const struct pawli_redis_hold *other = PAWLI_CONTAINER(link, struct pawli_redis_hold, link);
-
-        if (!other->retry_scheduled && other->base.started_ns <= hold->base.started_ns &&
+    FOR_EACH (struct pawli_redis_hold, other, &hold->store->releasing, link)
+        if (!pawli_timer_is_set(&other->timer) && other->base.started_ns <= hold->base.started_ns &&
             pawli_name_equal(other->base.name, hold->base.name))
             return true;
-    }
     return false;
 }
 
@@ -411,15 +371,13 @@ static void on_acquire_reply(struct pawli_request *req)
         return;
     }
     /* A handoff message does not wait for replicas, but the heartbeat that confirms it does. */
-    hold->fsm.confirm |=
-        pawli_node_replica_acks(pawli_redis_route(hold->store, hold->key).node) != 0;
+    hold->fsm.confirm |= pawli_redis_node_of(hold)->barrier.acks != 0;
     if (code == PAWL_EBUSY || code == PAWLI_QUEUED)
         hold->base.events->waiting(&hold->base);
     /* The first wait starts the subscriber. The ticket keeps the position until it can queue. */
     if (code == PAWL_EBUSY && !hold->base.try_once)
         can_queue_now =
-            pawli_node_subscriber(pawli_redis_route(hold->store, hold->key).node) != NULL &&
-            hold->sent_unsubscribed;
+            pawli_node_subscriber(pawli_redis_node_of(hold)) != NULL && hold->sent_unsubscribed;
     if (code == PAWLI_QUEUED || (code == PAWL_EBUSY && hold->ticket == 0))
         hold->ticket = req->reply.ticket;
     hold->refs++;
@@ -435,38 +393,21 @@ static void on_acquire_reply(struct pawli_request *req)
 
 static void send_acquire(struct pawli_redis_hold *hold)
 {
-    struct pawli_route route = pawli_redis_route(hold->store, hold->key);
+    struct pawli_node *node = pawli_redis_node_of(hold);
     bool waits;
 
     /* If the deadline ends this attempt too, the previous cause still explains the result. */
     if (pawl_result_class(hold->fsm.last_failure) != PAWL_CLASS_INDETERMINATE)
         set_detail(hold, NULL);
-    hold->sent_unsubscribed = !route.subscribed;
-    waits = !hold->base.try_once && route.subscribed && ensure_entry(hold, &route);
+    hold->sent_unsubscribed = !pawli_node_is_subscribed(node);
+    waits = !hold->base.try_once && !hold->sent_unsubscribed && ensure_entry(hold, node);
     hold->req = pawli_redis_hold_request(hold, PAWLI_OP_ACQUIRE, on_acquire_reply);
     if (!waits) {
         hold->req.hold.waiter = (struct pawli_waiter_args){ 0 };
     } else {
-        hold->req.subscriber = route.subscriber;
+        hold->req.subscriber = node->subscriber_name;
         hold->req.acquire.ticket = hold->fsm.rejoins > REJOINS_WITH_TICKET ? 0 : hold->ticket;
     }
-    pawli_redis_send(hold->store, &hold->req);
-}
-
-static void on_cancel_reply(struct pawli_request *req)
-{
-    struct pawli_redis_hold *hold = PAWLI_CONTAINER(req, struct pawli_redis_hold, req);
-
-    pawli_redis_request_done(hold->store, req);
-    if (!hold->store->closing)
-        step_with(hold, PAWLI_WAIT_CLEANUP_REPLY, req->reply.code);
-}
-
-static void send_cancel(struct pawli_redis_hold *hold, bool tombstone)
-{
-    hold->req = pawli_redis_hold_request(hold, PAWLI_OP_RELEASE, on_cancel_reply);
-    hold->req.subscriber = pawli_redis_route(hold->store, hold->key).subscriber;
-    hold->req.release.tombstone = tombstone;
     pawli_redis_send(hold->store, &hold->req);
 }
 
@@ -483,7 +424,7 @@ static void withdraw_attempt(struct pawli_redis_hold *hold)
         step_with(hold, PAWLI_WAIT_REPLY, PAWL_ENOTREADY);
         return;
     }
-    if (pawli_redis_route(hold->store, hold->key).up && !hold->fsm.maybe_granted)
+    if (pawli_node_is_up(pawli_redis_node_of(hold)) && !hold->fsm.maybe_granted)
         set_detail(
             hold,
             "connected, but the request was not sent: too many earlier requests of this client have no reply yet");
@@ -493,10 +434,12 @@ static void withdraw_attempt(struct pawli_redis_hold *hold)
 
 /* ---- Effects of the state machine ---- */
 
+/* Keeps hold->waiter, because a cancel must name the entry. */
 static void stop_acquiring(struct pawli_redis_hold *hold)
 {
     leave_queue(hold);
-    drop_entry(hold);
+    if (has_entry(hold))
+        pawli_map_remove(&hold->store->waiters, &hold->waiter_node);
     pawli_loop_timer_clear(hold->store->loop, &hold->timer);
     pawli_list_remove(&hold->link);
 }
@@ -519,20 +462,17 @@ static void report_grant(struct pawli_redis_hold *hold, const struct pawli_wait_
         grant.provisional =
             (hold->base.flags & PAWL_NO_RENEW) != 0 && reply->ttl_ms < hold->base.lease_ms;
     }
-    hold->tombstone = hold->fsm.maybe_granted;
+    hold->waiter = (struct pawli_waiter_args){ 0 };
     pawli_redis_hold_granted(hold, &grant);
 }
 
 static void report_failure(struct pawli_redis_hold *hold, int result)
 {
-    const char *detail = hold->detail;
+    const char *detail =
+        hold->detail != NULL ? hold->detail : pawli_node_detail(pawli_redis_node_of(hold));
 
-    if (detail == NULL)
-        detail = pawli_node_detail(pawli_redis_route(hold->store, hold->key).node);
     hold->base.events->acquired(&hold->base, result, NULL, detail);
-    if (hold->fsm.state == PAWLI_WAIT_FINISHED)
-        pawli_redis_hold_unref(hold);
-    else if (hold->fsm.state == PAWLI_WAIT_ABANDONED)
+    if (hold->fsm.state == PAWLI_WAIT_ABANDONED)
         withdraw_attempt(hold);
 }
 
@@ -556,12 +496,11 @@ static void step(struct pawli_redis_hold *hold, struct pawli_wait_event event)
     pawli_wait_step(&hold->fsm, &event, &effects);
     if (hold->fsm.state != PAWLI_WAIT_QUEUED) {
         leave_queue(hold);
-    } else if (hold->queue == NULL) {
-        join_queue(hold);
-        if (hold->queue == NULL && effects.wake_ns > event.now_ns + NO_MEMORY_RETRY_NS)
-            effects.wake_ns = event.now_ns + NO_MEMORY_RETRY_NS;
+    } else if (hold->queue == NULL && !join_queue(hold)) {
+        step_with(hold, PAWLI_WAIT_CANCEL, PAWL_ENOMEM);
+        return;
     }
-    if (effects.new_id && replace_id(hold, effects.tombstone_old_id) < 0) {
+    if (effects.new_id && replace_id(hold, effects.tombstone) < 0) {
         hold->fsm.state = PAWLI_WAIT_SLEEPING; /* nothing was sent */
         step_with(hold, PAWLI_WAIT_CANCEL, PAWL_ESYSTEM);
         return;
@@ -570,21 +509,27 @@ static void step(struct pawli_redis_hold *hold, struct pawli_wait_event event)
         send_acquire(hold);
     if (effects.send_heartbeat)
         poll_waiter(hold);
-    if (effects.send_cancel)
-        send_cancel(hold, effects.tombstone);
-    if (effects.finished)
+    if (effects.finished) {
         stop_acquiring(hold);
-    else if (effects.wake_ns == PAWLI_NEVER)
+        hold->tombstone = effects.tombstone;
+    } else if (effects.wake_ns == PAWLI_NEVER) {
         pawli_loop_timer_clear(loop, &hold->timer);
-    else
+    } else {
         pawli_loop_timer_set(loop, &hold->timer, effects.wake_ns);
+    }
+    if (effects.send_cancel) { /* the release takes over the reference */
+        hold->canceled = true;
+        pawli_redis_release(&hold->store->base, &hold->base, 0, effects.give_up_ns);
+    }
 
     /* Last, because the engine may release the hold from its callback. */
-    if (effects.report_result && effects.result == 0)
+    if (effects.report_result && effects.result == 0) {
         report_grant(hold, &effects);
-    else if (effects.report_result)
+        return;
+    }
+    if (effects.report_result)
         report_failure(hold, effects.result);
-    else if (effects.finished)
+    if (effects.finished && !effects.send_cancel)
         pawli_redis_hold_unref(hold);
 }
 
@@ -597,13 +542,11 @@ static void on_timer(struct pawli_timer *timer)
 
     hold->refs++;
     /* To tell a timeout from an outage, the state machine must know whether the server replies. */
-    if (queue != NULL && queue->heartbeat != NULL)
+    if (queue != NULL && queue->items != NULL)
         step(hold, (struct pawli_wait_event){ .kind = PAWLI_WAIT_HEARTBEAT_PENDING,
-                                              .sent_ns = queue->heartbeat->started_ns });
+                                              .sent_ns = queue->heartbeat_started_ns });
     else if (queue != NULL && queue->last_error < 0)
         step_with(hold, PAWLI_WAIT_HEARTBEAT_REPLY, queue->last_error);
-    else if (queue == NULL && hold->fsm.state == PAWLI_WAIT_QUEUED)
-        step_with(hold, PAWLI_WAIT_HEARTBEAT_REPLY, PAWL_ENOMEM);
     else if (hold->fsm.state == PAWLI_WAIT_TRYING) /* in this state the timer is the deadline */
         withdraw_attempt(hold);
     step_with(hold, PAWLI_WAIT_TICK, 0);
@@ -643,59 +586,51 @@ void pawli_redis_handoff(struct pawli_redis_store *store, const char *hold_id, u
         return;
     }
     hold->token = token;
-    if (hold->queue != NULL &&
-        frozen_ns(hold, sent_ns > hold->fsm.seen_queued_ns ? sent_ns : hold->fsm.seen_queued_ns) >
-            0)
+    if (hold->queue != NULL && frozen_ns(hold, MAX(sent_ns, hold->fsm.seen_queued_ns)) > 0)
         poll_waiter(hold); /* the grant may have expired during the freeze */
     else
         step(hold, (struct pawli_wait_event){ .kind = PAWLI_WAIT_HANDOFF, .sent_ns = sent_ns });
 }
 
-void pawli_redis_released(struct pawli_redis_store *store, const struct pawli_key *key)
+void pawli_redis_wake_waiters(struct pawli_redis_store *store, const struct pawli_request *req)
 {
-    struct pawli_wait_queue *queue = store->queue_table.n > 0 ? find_queue(store, key) : NULL;
-    const char *subscriber = queue != NULL ? pawli_redis_route(store, key).subscriber : NULL;
+    const struct pawli_reply *reply = &req->reply;
 
-    if (subscriber != NULL && subscriber[0] == PAWLI_POLLING_PREFIX[0])
-        send_heartbeat(queue);
+    if (reply->granted_id[0] != '\0') {
+        pawli_redis_handoff(store, reply->granted_id, reply->granted_token, req->sent_ns);
+    } else if (req->op == PAWLI_OP_RELEASE && reply->code == 0 && store->queues.n > 0) {
+        struct pawli_wait_queue *queue = find_queue(store, req->key);
+
+        /* Without Pub/Sub, only a heartbeat finds out whether the release admitted them. */
+        if (queue != NULL && pawli_redis_node_of(waiter_at(queue->waiters.next))->subscription ==
+                                 PAWLI_SUBSCRIPTION_REFUSED)
+            send_heartbeat(queue);
+    }
 }
 
 /* Polls every queue, because messages may have been missed, and retries what can be retried. */
-static void resume_all(struct pawli_redis_store *store, enum pawli_wait_event_kind kind)
+void pawli_redis_acquires_resume(struct pawli_redis_store *store, enum pawli_wait_event_kind kind)
 {
-    struct pawli_list *link, *next;
+    for (struct pawli_list *link = store->acquiring.next, *next; link != &store->acquiring;
+         link = next) {
+        struct pawli_redis_hold *hold = PAWLI_CONTAINER(link, struct pawli_redis_hold, link);
 
-    for (link = store->queues.next; link != &store->queues; link = link->next) {
-        struct pawli_wait_queue *queue = PAWLI_CONTAINER(link, struct pawli_wait_queue, link);
-
-        if (kind == PAWLI_WAIT_SUBSCRIBED)
-            subscribe_to_slot(queue);
-        send_heartbeat(queue);
-    }
-    for (link = store->acquiring.next; link != &store->acquiring; link = next) {
         next = link->next;
-        step_with(PAWLI_CONTAINER(link, struct pawli_redis_hold, link), kind, 0);
+        if (hold->queue != NULL && hold->queue->waiters.next == &hold->queue_link) {
+            subscribe_to_slot(hold);
+            send_heartbeat(hold->queue);
+        }
+        step_with(hold, kind, 0);
     }
-}
-
-void pawli_redis_acquires_node_up(struct pawli_redis_store *store)
-{
-    resume_all(store, PAWLI_WAIT_SERVER_UP);
-}
-
-void pawli_redis_acquires_subscribed(struct pawli_redis_store *store)
-{
-    resume_all(store, PAWLI_WAIT_SUBSCRIBED);
 }
 
 void pawli_redis_acquires_drop(struct pawli_redis_store *store)
 {
-    while (!pawli_list_empty(&store->acquiring)) {
-        struct pawli_redis_hold *hold =
-            PAWLI_CONTAINER(store->acquiring.next, struct pawli_redis_hold, link);
+    struct pawli_redis_hold *hold;
 
+    while ((hold = PAWLI_LIST_POP(&store->acquiring, struct pawli_redis_hold, link)) != NULL) {
         stop_acquiring(hold);
-        if (hold->fsm.state != PAWLI_WAIT_ABANDONED && hold->fsm.state != PAWLI_WAIT_CLEANING)
+        if (hold->fsm.state != PAWLI_WAIT_ABANDONED)
             hold->base.events->acquired(&hold->base, PAWL_ECLOSED, NULL, NULL);
         pawli_redis_hold_unref(hold);
     }

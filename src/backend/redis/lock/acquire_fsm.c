@@ -2,7 +2,6 @@
 #include "backend/redis/lock/acquire_fsm.h"
 
 #include <assert.h>
-#include <string.h>
 
 #include <pawl.h>
 
@@ -13,13 +12,11 @@
 
 #define TO(state) (1u << (PAWLI_WAIT_##state))
 static const unsigned next_states[] = {
-    [PAWLI_WAIT_TRYING] =
-        TO(TRYING) | TO(SLEEPING) | TO(QUEUED) | TO(FINISHED) | TO(ABANDONED) | TO(CLEANING),
-    [PAWLI_WAIT_SLEEPING] = TO(TRYING) | TO(FINISHED) | TO(CLEANING),
-    [PAWLI_WAIT_QUEUED] = TO(TRYING) | TO(FINISHED) | TO(CLEANING),
+    [PAWLI_WAIT_TRYING] = TO(SLEEPING) | TO(QUEUED) | TO(FINISHED) | TO(ABANDONED),
+    [PAWLI_WAIT_SLEEPING] = TO(TRYING) | TO(FINISHED),
+    [PAWLI_WAIT_QUEUED] = TO(TRYING) | TO(FINISHED),
     [PAWLI_WAIT_FINISHED] = 0,
-    [PAWLI_WAIT_ABANDONED] = TO(FINISHED) | TO(CLEANING),
-    [PAWLI_WAIT_CLEANING] = TO(FINISHED),
+    [PAWLI_WAIT_ABANDONED] = TO(FINISHED),
 };
 #undef TO
 
@@ -32,52 +29,34 @@ static void set_state(struct pawli_wait *w, enum pawli_wait_state to)
 void pawli_wait_init(struct pawli_wait *w, bool try_once, int64_t deadline_ns, int64_t lease_ms,
                      const struct pawli_backoff *backoff)
 {
-    memset(w, 0, sizeof *w);
-    w->state = PAWLI_WAIT_SLEEPING; /* until START */
-    w->try_once = try_once;
-    w->deadline_ns = deadline_ns;
-    w->retry_at_ns = PAWLI_NEVER;
-    w->lease_ns = lease_ms * PAWLI_NS_PER_MS;
-    w->backoff = *backoff;
+    *w = (struct pawli_wait){ .state = PAWLI_WAIT_SLEEPING, /* until START */
+                              .try_once = try_once,
+                              .deadline_ns = deadline_ns,
+                              .retry_at_ns = PAWLI_NEVER,
+                              .lease_ms = lease_ms,
+                              .backoff = *backoff };
 }
-
-/* ---- Before the result ---- */
 
 /* model: exactly_once/attempt */
 static void send_attempt(struct pawli_wait *w, int64_t now_ns, struct pawli_wait_effects *fx)
 {
     set_state(w, PAWLI_WAIT_TRYING);
     w->sent_ns = now_ns;
-    w->retry_at_ns = PAWLI_NEVER;
     fx->send_acquire = true;
 }
 
-/* Stops the state machine. The result is already reported, and no cleanup remains. */
-static void finish(struct pawli_wait *w, struct pawli_wait_effects *fx)
+/* Stops the state machine. With @must_cancel, the server may have a queue entry or a grant that
+ * nobody wants. model: exactly_once/cancel, handoff/cancel */
+static void finish(struct pawli_wait *w, bool must_cancel, struct pawli_wait_effects *fx)
 {
     set_state(w, PAWLI_WAIT_FINISHED);
     fx->finished = true;
-}
-
-/* model: exactly_once/cancel, handoff/cancel */
-static void send_cancel(struct pawli_wait *w, struct pawli_wait_effects *fx)
-{
-    w->retry_at_ns = PAWLI_NEVER; /* in flight */
-    fx->send_cancel = true;
+    fx->send_cancel = must_cancel;
     fx->tombstone = w->maybe_granted;
+    fx->give_up_ns = pawli_add_ns(MAX(w->seen_queued_ns, w->sent_ns),
+                                  (PAWLI_WAIT_LATE_MS + w->lease_ms) * PAWLI_NS_PER_MS);
 }
 
-static void start_cleanup(struct pawli_wait *w, struct pawli_wait_effects *fx)
-{
-    int64_t since_ns = MAX(w->seen_queued_ns, w->sent_ns);
-
-    set_state(w, PAWLI_WAIT_CLEANING);
-    w->give_up_ns = pawli_add_ns(since_ns, PAWLI_WAIT_LATE_MS * PAWLI_NS_PER_MS + w->lease_ns);
-    pawli_backoff_reset(&w->backoff);
-    send_cancel(w, fx);
-}
-
-/* Reports the result, and starts the cleanup if the server may still know the hold id. */
 static void report_result(struct pawli_wait *w, int result, bool in_flight,
                           struct pawli_wait_effects *fx)
 {
@@ -85,10 +64,8 @@ static void report_result(struct pawli_wait *w, int result, bool in_flight,
     fx->result = result;
     if (result != 0 && in_flight)
         set_state(w, PAWLI_WAIT_ABANDONED);
-    else if (result != 0 && (w->maybe_granted || w->state == PAWLI_WAIT_QUEUED))
-        start_cleanup(w, fx);
     else
-        finish(w, fx);
+        finish(w, result != 0 && (w->maybe_granted || w->state == PAWLI_WAIT_QUEUED), fx);
 }
 
 static void report_at_deadline(struct pawli_wait *w, int64_t now_ns, struct pawli_wait_effects *fx)
@@ -112,23 +89,13 @@ static void schedule_retry(struct pawli_wait *w, const struct pawli_wait_event *
     w->retry_at_ns = pawli_add_ns(ev->now_ns, pawli_backoff_next_ns(&w->backoff));
     if (w->saw_busy)
         w->retry_at_ns = MIN(w->retry_at_ns, pawli_wait_probe_ns(w->deadline_ns, ev->now_ns));
-    if (ev->code == PAWL_EBUSY && ev->ttl_ms >= 0 && ev->ttl_ms < w->backoff.max_ms) {
-        /* A Redis key lives through the last millisecond of its TTL. */
-        int64_t free_ns = pawli_add_ns(ev->now_ns, (ev->ttl_ms + 1) * PAWLI_NS_PER_MS);
-
-        if (free_ns < w->retry_at_ns)
-            w->retry_at_ns = free_ns;
-    }
+    /* A Redis key lives through the last millisecond of its TTL. */
+    if (ev->code == PAWL_EBUSY && ev->ttl_ms >= 0 && ev->ttl_ms < w->backoff.max_ms)
+        w->retry_at_ns =
+            MIN(w->retry_at_ns, pawli_add_ns(ev->now_ns, (ev->ttl_ms + 1) * PAWLI_NS_PER_MS));
 }
 
 /* ---- In the queue ---- */
-
-static int64_t provisional_ms(const struct pawli_wait *w)
-{
-    int64_t lease_ms = w->lease_ns / PAWLI_NS_PER_MS;
-
-    return lease_ms < PAWLI_PROVISIONAL_MS ? lease_ms : PAWLI_PROVISIONAL_MS;
-}
 
 /* A handoff does not say when its TTL started. The waiter was still queued at ttl_start_ns, so
  * counting from there is safe. Accept the provisional grant if enough of it is left to renew it,
@@ -138,14 +105,11 @@ static int64_t provisional_ms(const struct pawli_wait *w)
 static void accept_handoff(struct pawli_wait *w, int64_t ttl_start_ns, int64_t now_ns,
                            struct pawli_wait_effects *fx)
 {
-    int64_t ttl_ms = provisional_ms(w);
-    int64_t needed_ns = ttl_ms * PAWLI_NS_PER_MS / 4;
+    int64_t ttl_ms = MIN(w->lease_ms, PAWLI_PROVISIONAL_MS);
+    int64_t needed_ns = MAX(ttl_ms * PAWLI_NS_PER_MS / 4, 2 * w->round_trip_ns);
 
-    if (needed_ns < 2 * w->round_trip_ns)
-        needed_ns = 2 * w->round_trip_ns;
     if (!w->confirm && !w->maybe_granted &&
-        pawli_valid_until_ns(ttl_start_ns, w->lease_ns / PAWLI_NS_PER_MS, ttl_ms) >
-            now_ns + needed_ns) {
+        pawli_valid_until_ns(ttl_start_ns, w->lease_ms, ttl_ms) > now_ns + needed_ns) {
         fx->ttl_start_ns = ttl_start_ns;
         fx->ttl_ms = ttl_ms;
         fx->provisional = true;
@@ -190,7 +154,7 @@ static void rejoin(struct pawli_wait *w, int64_t now_ns, struct pawli_wait_effec
     w->seen_queued_ns = 0;
     w->early_handoff = false;
     fx->new_id = true;
-    fx->tombstone_old_id = w->maybe_granted;
+    fx->tombstone = w->maybe_granted;
     w->maybe_granted = false; /* the new id has not been sent yet */
     send_attempt(w, now_ns, fx);
 }
@@ -203,8 +167,8 @@ static void on_heartbeat_reply(struct pawli_wait *w, const struct pawli_wait_eve
     if (ev->code == PAWLI_QUEUED) {
         w->seen_queued_ns = ev->sent_ns;
         w->round_trip_ns = ev->now_ns - ev->sent_ns;
-    } else if (ev->code == 0 && pawli_valid_until_ns(ev->sent_ns, w->lease_ns / PAWLI_NS_PER_MS,
-                                                     ev->ttl_ms) <= ev->now_ns) {
+    } else if (ev->code == 0 &&
+               pawli_valid_until_ns(ev->sent_ns, w->lease_ms, ev->ttl_ms) <= ev->now_ns) {
         fx->send_heartbeat = true; /* the grant expired while this process was paused */
     } else if (ev->code == 0) {
         fx->ttl_start_ns = ev->sent_ns;
@@ -273,7 +237,6 @@ static void check_timers(struct pawli_wait *w, int64_t now_ns, struct pawli_wait
 static void step_acquiring(struct pawli_wait *w, const struct pawli_wait_event *ev,
                            struct pawli_wait_effects *fx)
 {
-    assert(ev->kind != PAWLI_WAIT_CLEANUP_REPLY);
     switch (ev->kind) {
     case PAWLI_WAIT_START:
         send_attempt(w, ev->now_ns, fx);
@@ -310,85 +273,30 @@ static void step_acquiring(struct pawli_wait *w, const struct pawli_wait_event *
         check_timers(w, ev->now_ns, fx);
 }
 
-/* ---- After the result ---- */
-
-/* Waits for the reply to the last attempt. A handoff can be ignored: the cancel releases it. */
-static void step_abandoned(struct pawli_wait *w, const struct pawli_wait_event *ev,
-                           struct pawli_wait_effects *fx)
+/* The reply to the last attempt has come after the result. A handoff in the meantime was ignored:
+ * the cancel releases it. */
+static void on_late_reply(struct pawli_wait *w, int code, struct pawli_wait_effects *fx)
 {
-    if (ev->kind != PAWLI_WAIT_REPLY)
-        return;
-    if (pawl_result_class(ev->code) == PAWL_CLASS_INDETERMINATE)
+    if (pawl_result_class(code) == PAWL_CLASS_INDETERMINATE)
         w->maybe_granted = true;
-    if (ev->code == 0 || ev->code == PAWLI_QUEUED || w->maybe_granted)
-        start_cleanup(w, fx);
-    else
-        finish(w, fx);
+    finish(w, code == 0 || code == PAWLI_QUEUED || w->maybe_granted, fx);
 }
 
-/* A usage error, such as a key of the wrong type, means that there is nothing to remove. */
-static bool is_clean(int code)
+static bool has_result(const struct pawli_wait *w)
 {
-    return !pawli_is_error(code) || pawl_result_class(code) == PAWL_CLASS_USAGE;
-}
-
-static void step_cleaning(struct pawli_wait *w, const struct pawli_wait_event *ev,
-                          struct pawli_wait_effects *fx)
-{
-    bool in_flight = w->retry_at_ns == PAWLI_NEVER;
-
-    if (ev->kind == PAWLI_WAIT_CLEANUP_REPLY) {
-        assert(in_flight);
-        if (is_clean(ev->code) || ev->now_ns >= w->give_up_ns)
-            finish(w, fx);
-        else
-            w->retry_at_ns = pawli_add_ns(ev->now_ns, pawli_backoff_next_ns(&w->backoff));
-        return;
-    }
-    if (in_flight)
-        return;
-    if (ev->now_ns >= w->give_up_ns)
-        finish(w, fx);
-    else if (ev->now_ns >= w->retry_at_ns || ev->kind == PAWLI_WAIT_SERVER_UP)
-        send_cancel(w, fx);
-}
-
-static int64_t next_wake_ns(const struct pawli_wait *w)
-{
-    switch (w->state) {
-    case PAWLI_WAIT_TRYING:
-    case PAWLI_WAIT_QUEUED:
-        return w->deadline_ns;
-    case PAWLI_WAIT_SLEEPING:
-        return MIN(w->retry_at_ns, w->deadline_ns);
-    case PAWLI_WAIT_CLEANING:
-        /* A cancel in flight ends by the connection's timeout. */
-        return w->retry_at_ns == PAWLI_NEVER ? PAWLI_NEVER : MIN(w->retry_at_ns, w->give_up_ns);
-    default:
-        return PAWLI_NEVER;
-    }
+    return w->state == PAWLI_WAIT_ABANDONED || w->state == PAWLI_WAIT_FINISHED;
 }
 
 void pawli_wait_step(struct pawli_wait *w, const struct pawli_wait_event *ev,
-                     struct pawli_wait_effects *ret_effects)
+                     struct pawli_wait_effects *fx)
 {
-    struct pawli_wait_effects fx = { .wake_ns = PAWLI_NEVER };
-
-    switch (w->state) {
-    case PAWLI_WAIT_TRYING:
-    case PAWLI_WAIT_SLEEPING:
-    case PAWLI_WAIT_QUEUED:
-        step_acquiring(w, ev, &fx);
-        break;
-    case PAWLI_WAIT_ABANDONED:
-        step_abandoned(w, ev, &fx);
-        break;
-    case PAWLI_WAIT_CLEANING:
-        step_cleaning(w, ev, &fx);
-        break;
-    case PAWLI_WAIT_FINISHED:
-        break;
-    }
-    fx.wake_ns = next_wake_ns(w);
-    *ret_effects = fx;
+    *fx = (struct pawli_wait_effects){ .wake_ns = PAWLI_NEVER };
+    if (!has_result(w))
+        step_acquiring(w, ev, fx);
+    else if (w->state == PAWLI_WAIT_ABANDONED && ev->kind == PAWLI_WAIT_REPLY)
+        on_late_reply(w, ev->code, fx);
+    if (w->state == PAWLI_WAIT_SLEEPING)
+        fx->wake_ns = MIN(w->retry_at_ns, w->deadline_ns);
+    else if (!has_result(w))
+        fx->wake_ns = w->deadline_ns;
 }

@@ -1,15 +1,14 @@
 /* The state machine of one acquire: when to try, what to report, and what to clean up afterwards.
  * It is pure: events carry the time, and the caller does the I/O.
  *
- * An attempt is one acquire request. An acquire has two phases:
- * 1. It moves between TRYING, SLEEPING and QUEUED until it reports its result.
- * 2. After a result other than a grant, the server may still have a queue entry or a grant for it.
- *    ABANDONED and CLEANING remove that in the background.
+ * An attempt is one acquire request. An acquire moves between TRYING, SLEEPING and QUEUED until it
+ * reports its result. After a result other than a grant, the server may still have a queue entry or
+ * a grant for it. It then finishes with a cancel request, which release.c sends and retries.
  *
  *   free lock:                 TRYING -> FINISHED
  *   handoff:                   TRYING -> QUEUED -> FINISHED
- *   timeout in the queue:      TRYING -> QUEUED -> CLEANING -> FINISHED
- *   granted after the timeout: TRYING -> ABANDONED -> CLEANING -> FINISHED
+ *   timeout in the queue:      TRYING -> QUEUED -> FINISHED, cancel
+ *   granted after the timeout: TRYING -> ABANDONED -> FINISHED, cancel
  *
  * docs/architecture.md defines handoff, provisional grant and tombstone. */
 #ifndef PAWLI_REDIS_LOCK_ACQUIRE_FSM_H
@@ -26,12 +25,11 @@
 #define PAWLI_WAIT_LATE_MS (2 * PAWLI_PROVISIONAL_MS)
 
 enum pawli_wait_state {
-    PAWLI_WAIT_TRYING,    /* an attempt is in flight */
-    PAWLI_WAIT_SLEEPING,  /* between attempts, and before START */
-    PAWLI_WAIT_QUEUED,    /* in the server's wait queue */
-    PAWLI_WAIT_FINISHED,  /* the result was reported, and there is nothing to clean up */
-    PAWLI_WAIT_ABANDONED, /* a failure was reported, but an attempt is still in flight */
-    PAWLI_WAIT_CLEANING   /* a failure was reported, and a cancel request is due or in flight */
+    PAWLI_WAIT_TRYING,   /* an attempt is in flight */
+    PAWLI_WAIT_SLEEPING, /* between attempts, and before START */
+    PAWLI_WAIT_QUEUED,   /* in the server's wait queue */
+    PAWLI_WAIT_FINISHED, /* the result was reported */
+    PAWLI_WAIT_ABANDONED /* a failure was reported, but an attempt is still in flight */
 };
 
 enum pawli_wait_event_kind {
@@ -45,9 +43,8 @@ enum pawli_wait_event_kind {
     PAWLI_WAIT_HEARTBEAT_PENDING, /* a heartbeat has had no reply since sent_ns */
     /* code: PAWLI_QUEUED, 0 (granted for ttl_ms), PAWL_ENOTLOCKED (neither), or an error. */
     PAWLI_WAIT_HEARTBEAT_REPLY,
-    PAWLI_WAIT_TICK,         /* the timer for wake_ns fired */
-    PAWLI_WAIT_CANCEL,       /* the application gave up; code is the result to report */
-    PAWLI_WAIT_CLEANUP_REPLY /* reply to the cancel request: code */
+    PAWLI_WAIT_TICK,  /* the timer for wake_ns fired */
+    PAWLI_WAIT_CANCEL /* the application gave up; code is the result to report */
 };
 
 struct pawli_wait_event {
@@ -63,21 +60,21 @@ struct pawli_wait_event {
 /* What the caller must do. */
 struct pawli_wait_effects {
     bool send_acquire;
-    bool new_id;           /* with send_acquire: use a new hold id */
-    bool tombstone_old_id; /* with new_id: an attempt with the old id may still arrive */
-    bool send_heartbeat;   /* confirm a handoff now */
-    bool send_cancel;      /* remove this hold id's queue entry or grant from the server */
-    bool tombstone;        /* with send_cancel: an attempt may still arrive */
-    bool report_result;    /* pass `result` to the application; cleanup may follow */
-    int result;            /* 0 for a grant */
+    bool new_id;         /* with send_acquire: use a new hold id */
+    bool send_heartbeat; /* confirm a handoff now */
+    bool report_result;  /* pass `result` to the application */
+    int result;          /* 0 for a grant */
 
     /* For a grant by handoff. All are 0 if the attempt's own reply is the grant. */
     int64_t ttl_start_ns; /* ttl_ms counts from here */
     int64_t ttl_ms;
     bool provisional; /* the handoff is not confirmed yet */
 
-    bool finished;   /* the result is reported and any cleanup is over */
-    int64_t wake_ns; /* time of the next TICK, or PAWLI_NEVER */
+    bool finished;      /* the result is reported, and no attempt is in flight */
+    bool send_cancel;   /* with finished: remove this hold id's queue entry or grant */
+    int64_t give_up_ns; /* with send_cancel: any grant has expired by then */
+    bool tombstone;     /* with finished or new_id: an attempt with this id may still arrive */
+    int64_t wake_ns;    /* time of the next TICK, or PAWLI_NEVER */
 };
 
 struct pawli_wait {
@@ -89,9 +86,8 @@ struct pawli_wait {
     int last_failure;   /* error of the last request, or 0 */
     int64_t deadline_ns;
     int64_t sent_ns;     /* of the last attempt */
-    int64_t retry_at_ns; /* SLEEPING, CLEANING: time of the next request, or PAWLI_NEVER */
-    int64_t lease_ns;
-    int64_t give_up_ns;        /* CLEANING: any grant has expired by then */
+    int64_t retry_at_ns; /* SLEEPING: time of the next attempt */
+    int64_t lease_ms;
     int64_t seen_queued_ns;    /* send time of the last request that found this id queued */
     int64_t round_trip_ns;     /* of that request */
     int64_t heartbeat_sent_ns; /* QUEUED: send time of a heartbeat without a reply, or 0 */
@@ -108,9 +104,8 @@ void pawli_wait_init(struct pawli_wait *w, bool try_once, int64_t deadline_ns, i
  * - A busy lock is retried with backoff until the deadline, unless `try_once` is set.
  * - core/wait_policy.h decides which errors are retried, and the result at the deadline.
  * - An attempt without a reply is always retried with the same hold id, to find a possible grant.
- * - After any result but a grant, a queue entry or possible grant is canceled. The cancel is
- *   retried until the server replies or the grant would have expired. */
+ * - After any result but a grant, a queue entry or possible grant is canceled. */
 void pawli_wait_step(struct pawli_wait *w, const struct pawli_wait_event *ev,
-                     struct pawli_wait_effects *ret_effects);
+                     struct pawli_wait_effects *fx);
 
 #endif

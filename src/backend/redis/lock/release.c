@@ -1,5 +1,6 @@
-/* A release names its hold id, so repeating it is safe. */
-#include "backend/redis/lock/release.h"
+/* Releases holds, and cancels waits. Retries until the server replies or the lease has expired. A
+ * release names its hold id, so repeating it is safe. */
+#include "backend/redis/lock/store.h"
 
 #include <stdlib.h>
 
@@ -19,28 +20,26 @@ static void on_reply(struct pawli_request *req)
     if (req->release.removed) /* if the script failed, a heartbeat serves the queue */
         result = 0;
     pawli_redis_request_done(hold->store, req);
-    if (hold->parent == NULL && !pawli_is_error(result))
+    if (!hold->canceled && !pawli_is_error(result))
         hold->base.events->released(&hold->base, result,
                                     req->release.removed ? 0 : req->reply.count);
-    else if (hold->parent == NULL)
+    else if (!hold->canceled)
         hold->base.events->release_failed(&hold->base, result, req->reply.detail);
     if (!pawli_is_error(result) || pawli_loop_now_ns(loop) >= hold->give_up_ns) {
         finish_release(hold);
         return;
     }
-    hold->retry_scheduled = true;
     pawli_loop_timer_set(loop, &hold->timer,
                          pawli_loop_now_ns(loop) + pawli_backoff_next_ns(&hold->backoff));
 }
 
 static void send_release(struct pawli_redis_hold *hold)
 {
-    hold->retry_scheduled = false;
     pawli_loop_timer_clear(hold->store->loop, &hold->timer);
     hold->req = pawli_redis_hold_request(hold, PAWLI_OP_RELEASE, on_reply);
-    hold->req.subscriber = pawli_redis_route(hold->store, hold->key).subscriber;
+    hold->req.subscriber = pawli_redis_node_of(hold)->subscriber_name;
     hold->req.release.tombstone = hold->tombstone;
-    hold->req.release.min_hold_ms = hold->parent == NULL ? hold->base.min_hold_ms : 0;
+    hold->req.release.min_hold_ms = hold->canceled ? 0 : hold->base.min_hold_ms;
     hold->req.release.plain = hold->plain && !hold->tombstone && hold->base.min_hold_ms == 0;
     hold->plain = false; /* a retry may find the lock free, and must serve its queue */
     pawli_redis_send(hold->store, &hold->req);
@@ -95,13 +94,16 @@ void pawli_redis_tombstone_id(struct pawli_redis_hold *hold)
 
     if (old == NULL)
         return;
-    *old = (struct pawli_redis_hold){ .base = hold->base, .tombstone = true, .parent = hold };
+    *old = (struct pawli_redis_hold){ .base = hold->base,
+                                      .waiter = hold->waiter,
+                                      .tombstone = true,
+                                      .canceled = true,
+                                      .parent = hold };
     old->base.events = &events;
     if (pawli_redis_hold_init(store, old) < 0) {
         free(old);
         return;
     }
-    old->waiter = hold->waiter;
     hold->refs++;
     pawli_redis_release(&store->base, &old->base, 0,
                         pawli_loop_now_ns(store->loop) + hold->base.lease_ms * PAWLI_NS_PER_MS);
@@ -109,13 +111,9 @@ void pawli_redis_tombstone_id(struct pawli_redis_hold *hold)
 
 void pawli_redis_releases_retry(struct pawli_redis_store *store)
 {
-    for (struct pawli_list *link = store->releasing.next; link != &store->releasing;
-         link = link->next) {
-        struct pawli_redis_hold *hold = PAWLI_CONTAINER(link, struct pawli_redis_hold, link);
-
-        if (hold->retry_scheduled)
+    FOR_EACH (struct pawli_redis_hold, hold, &store->releasing, link)
+        if (pawli_timer_is_set(&hold->timer))
             send_release(hold);
-    }
 }
 
 void pawli_redis_releases_drop(struct pawli_redis_store *store)

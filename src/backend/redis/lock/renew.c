@@ -1,5 +1,5 @@
 /* Batches lease renewals that are due in the same turn of the loop. */
-#include "backend/redis/lock/renew.h"
+#include "backend/redis/lock/store.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -13,6 +13,7 @@
 struct pawli_renewal_batch {
     struct pawli_redis_store *store;
     struct pawli_request req;
+    size_t n;
     struct pawli_renew_item items[];
 };
 
@@ -24,27 +25,18 @@ struct reclaim {
 
 static void on_reclaim_reply(struct pawli_request *req);
 
-/* Iterates over the holds of a lease, starting from NULL. */
-static struct pawli_redis_hold *next_hold(const struct pawli_renewal *renewal,
-                                          const struct pawli_redis_hold *hold)
-{
-    struct pawli_list *link = hold != NULL ? hold->base.link.next : renewal->holds->next;
-
-    return link == renewal->holds ? NULL
-                                  : PAWLI_CONTAINER(link, struct pawli_redis_hold, base.link);
-}
-
 /* Returns pawli_hold_args.holds for a lease, or NULL if memory runs out. The caller frees it. */
 static char *list_holds(const struct pawli_renewal *renewal)
 {
-    struct pawli_redis_hold *hold = NULL;
     size_t size = 1;
     char *text, *end;
 
-    while ((hold = next_hold(renewal, hold)) != NULL)
+    FOR_EACH (struct pawli_redis_hold, hold, renewal->holds, base.link)
         size += HOLD_TEXT_SIZE;
     end = text = calloc(1, size);
-    while (text != NULL && (hold = next_hold(renewal, hold)) != NULL) {
+    if (text == NULL)
+        return NULL;
+    FOR_EACH (struct pawli_redis_hold, hold, renewal->holds, base.link) {
         end += snprintf(end, HOLD_TEXT_SIZE, "%s:%d:%d ", hold->base.id, (int)hold->base.mode,
                         hold->base.count);
         hold->stored_count = hold->base.count;
@@ -55,7 +47,7 @@ static char *list_holds(const struct pawli_renewal *renewal)
 /* The numbers of handles are only displayed, so without memory they wait for the next renewal. */
 static char *list_holds_if_changed(const struct pawli_renewal *renewal)
 {
-    for (struct pawli_redis_hold *hold = NULL; (hold = next_hold(renewal, hold)) != NULL;)
+    FOR_EACH (struct pawli_redis_hold, hold, renewal->holds, base.link)
         if (hold->stored_count != hold->base.count)
             return list_holds(renewal);
     return NULL;
@@ -74,7 +66,7 @@ static int send_reclaim(struct pawli_renewal *renewal)
     }
     /* Only the release script leaves the tombstone that stops a delayed reclaim.
      * model: release/reclaim */
-    for (struct pawli_redis_hold *each = NULL; (each = next_hold(renewal, each)) != NULL;)
+    FOR_EACH (struct pawli_redis_hold, each, renewal->holds, base.link)
         each->plain = false;
     reclaim->renewal = renewal;
     reclaim->req = pawli_redis_hold_request(hold, PAWLI_OP_RECLAIM, on_reclaim_reply);
@@ -150,9 +142,9 @@ static void complete_renewal(struct pawli_renewal *renewal, const struct pawli_r
         if (result == 0)
             return;
     }
-    for (struct pawli_redis_hold *each = NULL;
-         result != 0 && (each = next_hold(renewal, each)) != NULL;)
-        each->stored_count = 0;
+    if (result != 0)
+        FOR_EACH (struct pawli_redis_hold, each, renewal->holds, base.link)
+            each->stored_count = 0;
     renewal->done(renewal, result, req->sent_ns, ttl_ms, req->reply.detail);
     pawli_redis_hold_unref(hold);
 }
@@ -186,15 +178,31 @@ static bool must_send_alone(const struct pawli_request *req, const struct pawli_
 
 static void on_batch_reply(struct pawli_request *req);
 
-/* Sends a batch of one. @batch has room for its item. */
-static void send_alone(struct pawli_redis_store *store, struct pawli_renewal_batch *batch,
-                       enum pawli_op op, struct pawli_renew_item item)
+/* Makes room for an item in *@open, which starts as NULL. Returns NULL without memory. */
+static struct pawli_renew_item *add_item(struct pawli_renewal_batch **open)
 {
+    size_t n = *open != NULL ? (*open)->n : 0;
+    struct pawli_renewal_batch *batch =
+        realloc(*open, sizeof *batch + (n + 1) * sizeof *batch->items);
+
+    if (batch == NULL)
+        return NULL;
+    *open = batch;
+    batch->n = n + 1;
+    return &batch->items[n];
+}
+
+static void send_batch(struct pawli_redis_store *store, struct pawli_renewal_batch **open,
+                       enum pawli_op op)
+{
+    struct pawli_renewal_batch *batch = *open;
+
+    *open = NULL;
     batch->store = store;
-    batch->items[0] = item;
-    batch->req = (struct pawli_request){
-        .op = op, .key = item.key, .renew = { batch->items, 1 }, .done = on_batch_reply
-    };
+    batch->req = (struct pawli_request){ .op = op,
+                                         .key = batch->items[0].key,
+                                         .renew = { batch->items, batch->n },
+                                         .done = on_batch_reply };
     pawli_redis_send(store, &batch->req);
 }
 
@@ -204,13 +212,13 @@ static void on_batch_reply(struct pawli_request *req)
     int error = req->reply.code;
 
     pawli_redis_request_done(batch->store, req);
-    for (size_t i = 0; i < req->renew.n; i++) {
+    for (size_t i = 0; i < batch->n; i++) {
         const struct pawli_renew_item *item = &batch->items[i];
-        struct pawli_renewal_batch *single =
-            must_send_alone(req, item) ? malloc(sizeof *single + sizeof *item) : NULL;
+        struct pawli_renewal_batch *single = NULL;
 
-        if (single != NULL) {
-            send_alone(batch->store, single, PAWLI_OP_RENEW, *item);
+        if (must_send_alone(req, item) && add_item(&single) != NULL) {
+            single->items[0] = *item;
+            send_batch(batch->store, &single, PAWLI_OP_RENEW);
             continue;
         }
         free(item->holds);
@@ -219,58 +227,43 @@ static void on_batch_reply(struct pawli_request *req)
     free(batch);
 }
 
-static void send_batch(struct pawli_renewal_batch **open)
+static int add_renewal(struct pawli_renewal_batch **open, struct pawli_renewal *renewal)
 {
-    struct pawli_renewal_batch *batch = *open, *shrunk;
+    struct pawli_renew_item *item = add_item(open);
 
-    if (batch == NULL)
-        return;
-    *open = NULL;
-    /* In a cluster, most batches have one lock. */
-    shrunk = realloc(batch, sizeof *batch + batch->req.renew.n * sizeof *batch->items);
-    if (shrunk != NULL)
-        batch = shrunk;
-    batch->req.renew.items = batch->items;
-    pawli_redis_send(batch->store, &batch->req);
+    if (item == NULL)
+        return PAWL_ENOMEM;
+    *item = start_renewal(renewal);
+    return 0;
 }
 
 void pawli_redis_renewals_flush(struct pawli_redis_store *store)
 {
     for (size_t i = 0; i < PAWLI_OPEN_BATCHES; i++)
-        send_batch(&store->batches[i]);
+        if (store->batches[i] != NULL)
+            send_batch(store, &store->batches[i], PAWLI_OP_RENEW);
 }
 
 int pawli_redis_renew(struct pawli_store *base, struct pawli_renewal *renewal)
 {
     struct pawli_redis_store *store = pawli_redis_store_of(base);
     struct pawli_redis_hold *hold = pawli_redis_hold_of(renewal->hold);
-    bool by_slot = pawli_node_one_slot(pawli_redis_route(store, hold->key).node);
+    bool by_slot = pawli_node_one_slot(pawli_redis_node_of(hold));
     struct pawli_renewal_batch **open =
         &store->batches[by_slot ? hold->key->slot % PAWLI_OPEN_BATCHES : 0];
-    struct pawli_renewal_batch *batch = *open;
 
-    if (batch == NULL || batch->req.renew.n == BATCH_MAX ||
-        (by_slot && batch->req.key->slot != hold->key->slot)) {
-        send_batch(open);
-        batch = malloc(sizeof *batch + BATCH_MAX * sizeof *batch->items);
-        if (batch == NULL)
-            return PAWL_ENOMEM;
-        batch->store = store;
-        batch->req = (struct pawli_request){ .op = PAWLI_OP_RENEW,
-                                             .key = hold->key,
-                                             .done = on_batch_reply };
-        *open = batch;
-    }
-    batch->items[batch->req.renew.n++] = start_renewal(renewal);
-    return 0;
+    if (*open != NULL &&
+        ((*open)->n == BATCH_MAX || (by_slot && (*open)->items[0].key->slot != hold->key->slot)))
+        send_batch(store, open, PAWLI_OP_RENEW);
+    return add_renewal(open, renewal);
 }
 
 int pawli_redis_extend(struct pawli_store *base, struct pawli_renewal *renewal)
 {
-    struct pawli_renewal_batch *single = malloc(sizeof *single + sizeof *single->items);
+    struct pawli_renewal_batch *single = NULL;
+    int rc = add_renewal(&single, renewal);
 
-    if (single == NULL)
-        return PAWL_ENOMEM;
-    send_alone(pawli_redis_store_of(base), single, PAWLI_OP_EXTEND, start_renewal(renewal));
-    return 0;
+    if (rc == 0)
+        send_batch(pawli_redis_store_of(base), &single, PAWLI_OP_EXTEND);
+    return rc;
 }

@@ -2,25 +2,13 @@
 #include "backend/redis/lock/store.h"
 
 #include <stdlib.h>
-#include <string.h>
-
-struct pawli_route pawli_redis_route(const struct pawli_redis_store *store,
-                                     const struct pawli_key *key)
-{
-    struct pawli_node *node = store->topology->ops->node_for_key(store->topology, key);
-
-    return (struct pawli_route){ .node = node,
-                                 .up = pawli_node_is_up(node),
-                                 .subscribed = pawli_node_is_subscribed(node),
-                                 .subscriber = pawli_node_subscriber_name(node) };
-}
 
 void pawli_redis_send(struct pawli_redis_store *store, struct pawli_request *req)
 {
     struct pawli_topology *topology = store->topology;
 
     pawli_freeze_sample(store->env->freeze, pawli_loop_clock(store->loop));
-    req->min_token = pawli_tokens_minimum(&store->tokens, req->key->slot);
+    req->min_token = store->highest_tokens[req->key->slot];
     req->recovery = req->skip_recovery ? NULL : &store->recovery;
     store->n_requests++;
     if (topology->ops->submit != NULL)
@@ -37,10 +25,8 @@ void pawli_redis_request_done(struct pawli_redis_store *store, const struct pawl
             pawli_loop_now_ns(store->loop) + req->reply.recovery_ms * PAWLI_NS_PER_MS;
         store->env->log(store->env->arg, PAWL_LOG_WARN, req->reply.detail);
     }
-    if (!store->closing && req->reply.granted_id[0] != '\0')
-        store->on_handoff(store, req->reply.granted_id, req->reply.granted_token, req->sent_ns);
-    else if (!store->closing && req->op == PAWLI_OP_RELEASE && req->reply.code == 0)
-        store->on_released(store, req->key);
+    if (!store->closing)
+        store->wake_waiters(store, req);
 }
 
 int pawli_redis_hold_init(struct pawli_redis_store *store, struct pawli_redis_hold *hold)
@@ -62,7 +48,7 @@ void pawli_redis_hold_unref(struct pawli_redis_hold *hold)
 {
     if (--hold->refs > 0)
         return;
-    pawli_key_unref(hold->key);
+    free(hold->key);
     free(hold->detail);
     hold->base.events->finished(&hold->base);
 }
@@ -88,6 +74,14 @@ struct pawli_request pawli_redis_hold_request(const struct pawli_redis_hold *hol
     };
 }
 
+bool pawli_token_observe(uint64_t *highest, uint64_t token, int64_t now_us)
+{
+    if ((int64_t)token - PAWLI_DAY_US > MAX((int64_t)*highest, now_us))
+        return false;
+    *highest = MAX(*highest, token);
+    return true;
+}
+
 void pawli_redis_hold_granted(struct pawli_redis_hold *hold, const struct pawli_grant *grant)
 {
     struct pawli_redis_store *store = hold->store;
@@ -101,7 +95,7 @@ void pawli_redis_hold_granted(struct pawli_redis_hold *hold, const struct pawli_
     hold->granted_ns = pawli_loop_now_ns(store->loop);
     hold->lifetime_ms =
         grant->hold_count > 1 ? grant->hard_deadline_ms : hold->base.max_lifetime_ms;
-    if (pawli_tokens_observe(&store->tokens, hold->key->slot, grant->token, now_us) < 0 &&
+    if (!pawli_token_observe(&store->highest_tokens[hold->key->slot], grant->token, now_us) &&
         !store->warned_token_ahead) {
         store->warned_token_ahead = true;
         store->env->log(store->env->arg, PAWL_LOG_WARN,

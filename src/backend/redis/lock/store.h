@@ -4,7 +4,6 @@
 
 #include "backend/backend.h"
 #include "backend/redis/lock/acquire_fsm.h"
-#include "backend/redis/protocol/token.h"
 #include "backend/redis/topology/topology.h"
 #include "util/map.h"
 
@@ -18,20 +17,19 @@ struct pawli_redis_store {
     bool closing;      /* requests are failing for good: do not use a node */
     size_t n_requests; /* submitted and not done */
     uint64_t jitter_seed;
-    struct pawli_tokens tokens;
     bool warned_token_ahead;
     struct pawli_recovery recovery;
     int64_t recovery_end_ns;     /* of the last recovery period that was logged */
     struct pawli_list acquiring; /* holds */
     struct pawli_list releasing; /* holds */
     struct pawli_map waiters;    /* holds that have a queue entry, by id */
-    struct pawli_list queues;
-    struct pawli_map queue_table;                            /* the same queues, by key */
+    struct pawli_map queues;     /* this client's waiters for each lock, by key */
     struct pawli_renewal_batch *batches[PAWLI_OPEN_BATCHES]; /* not submitted yet, or NULL */
-    /* Receives a handoff to a waiter of this client that a reply announced. */
-    void (*on_handoff)(struct pawli_redis_store *store, const char *hold_id, uint64_t token,
-                       int64_t sent_ns);
-    void (*on_released)(struct pawli_redis_store *store, const struct pawli_key *key);
+    /* pawli_redis_wake_waiters(), which depends on the files that use it. */
+    void (*wake_waiters)(struct pawli_redis_store *store, const struct pawli_request *req);
+    /* The highest fencing token seen in each slot. Requests carry it as a minimum, so that tokens
+     * keep increasing after the server loses its data. */
+    uint64_t highest_tokens[PAWLI_SLOTS];
 };
 
 /* A hold has one request in flight at a time, so a cancel cannot overtake its acquire. */
@@ -64,18 +62,10 @@ struct pawli_redis_hold {
     /* Release. */
     bool plain;     /* the record is probably plain, and nobody waits: try HDEL */
     bool tombstone; /* an acquire got no reply and may still arrive */
-    bool retry_scheduled;
+    bool canceled;  /* it was never reported as granted */
     int64_t give_up_ns;
     struct pawli_backoff backoff;
     struct pawli_redis_hold *parent; /* set if this only removes an id that the parent gave up */
-};
-
-/* The server that is responsible for a key, and its current state. */
-struct pawli_route {
-    struct pawli_node *node;
-    bool up;
-    bool subscribed;        /* waiters can join the queue */
-    const char *subscriber; /* this client's name in queue entries; NULL before the first wait */
 };
 
 static inline struct pawli_redis_store *pawli_redis_store_of(const struct pawli_store *store)
@@ -88,8 +78,10 @@ static inline struct pawli_redis_hold *pawli_redis_hold_of(struct pawli_hold *ho
     return (struct pawli_redis_hold *)hold;
 }
 
-struct pawli_route pawli_redis_route(const struct pawli_redis_store *store,
-                                     const struct pawli_key *key);
+static inline struct pawli_node *pawli_redis_node_of(const struct pawli_redis_hold *hold)
+{
+    return hold->store->topology->ops->node_for_key(hold->store->topology, hold->key);
+}
 
 /* Submits a request to the node for req->key. req->done must call
  * pawli_redis_request_done(), which also delivers a handoff that the reply announces. */
@@ -105,5 +97,45 @@ struct pawli_request pawli_redis_hold_request(const struct pawli_redis_hold *hol
                                               void (*done)(struct pawli_request *req));
 /* Records the token and passes the grant to the engine. */
 void pawli_redis_hold_granted(struct pawli_redis_hold *hold, const struct pawli_grant *grant);
+
+/* Raises @highest to @token. Ignores the token and returns false if it is more than a day ahead of
+ * both that and the local wall clock: one wrong server clock must not raise all counters for good.
+ */
+bool pawli_token_observe(uint64_t *highest, uint64_t token, int64_t now_us);
+
+/* ---- acquire.c. Functions without a comment implement struct pawli_backend. ---- */
+
+int pawli_redis_acquire(struct pawli_store *store, struct pawli_hold *base);
+void pawli_redis_cancel(struct pawli_store *store, struct pawli_hold *base, int result);
+/* The lock was handed to this waiter. sent_ns belongs to the request whose reply said so, and is 0
+ * for a pub/sub message. */
+void pawli_redis_handoff(struct pawli_redis_store *store, const char *hold_id, uint64_t token,
+                         int64_t sent_ns);
+/* Notifies the waiters of this client that a completed request may have admitted. */
+void pawli_redis_wake_waiters(struct pawli_redis_store *store, const struct pawli_request *req);
+/* A node (PAWLI_WAIT_SERVER_UP) or its subscriber (PAWLI_WAIT_SUBSCRIBED) has connected. */
+void pawli_redis_acquires_resume(struct pawli_redis_store *store, enum pawli_wait_event_kind kind);
+/* Ends all acquires, after the nodes were closed. */
+void pawli_redis_acquires_drop(struct pawli_redis_store *store);
+
+/* ---- release.c ---- */
+
+void pawli_redis_release(struct pawli_store *store, struct pawli_hold *base, int lost,
+                         int64_t expiry_ns);
+int pawli_redis_release_detached(struct pawli_store *store, struct pawli_hold *base);
+/* Cancels the hold's current id and queue entry in the background, so that the hold can take a new
+ * id. Without memory this does nothing, and a grant to the old id expires by itself. */
+void pawli_redis_tombstone_id(struct pawli_redis_hold *hold);
+/* Retries now, without waiting for the backoff. */
+void pawli_redis_releases_retry(struct pawli_redis_store *store);
+/* Gives up on all releases, after the nodes were closed. */
+void pawli_redis_releases_drop(struct pawli_redis_store *store);
+
+/* ---- renew.c ---- */
+
+int pawli_redis_renew(struct pawli_store *base, struct pawli_renewal *renewal);
+int pawli_redis_extend(struct pawli_store *base, struct pawli_renewal *renewal);
+/* Submits the batches that pawli_redis_renew() has been filling. */
+void pawli_redis_renewals_flush(struct pawli_redis_store *store);
 
 #endif

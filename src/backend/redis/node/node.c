@@ -5,13 +5,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "backend/redis/conn/server_clock.h"
-#include "backend/redis/conn/subscriber.h"
-#include "backend/redis/node/barrier.h"
-#include "backend/redis/node/preflight.h"
-#include "backend/redis/protocol/format.h"
 #include "backend/redis/protocol/operations.h"
-#include "util/printable.h"
 
 /* Added to the deadline that the acquire script checks, for errors of the clock estimate. */
 #define DEADLINE_SLACK_MS 100
@@ -27,39 +21,6 @@
 #define RESENT_ALONE 16u
 /* A release can be resent as a script, and then for NOSCRIPT. */
 #define RESENT_REORDERED_AGAIN 32u
-
-enum subscription {
-    SUBSCRIPTION_UNUSED,
-    SUBSCRIPTION_PENDING,
-    SUBSCRIPTION_ACTIVE,
-    SUBSCRIPTION_REFUSED
-};
-
-struct pawli_node {
-    struct pawli_conn_config *config;
-    struct pawli_node_events events;
-    struct pawli_error_hook hook;
-    struct pawli_tenure tenure;
-
-    struct pawli_pipeline pipeline;
-    struct pawli_pipeline_call auth;
-    bool authenticating;
-    struct pawli_barrier barrier;
-    struct pawli_preflight server;
-    struct pawli_server_clock clock;
-    int64_t max_deadline_us;          /* of all requests sent so far, in server time */
-    uint64_t resent_release_offset;   /* end_offset of the last release that was resent */
-    uint64_t eval_offsets[PAWLI_OPS]; /* end_offset of the last request with its script's text */
-    bool saw_crossslot; /* Sharding proxies enforce hash slots without reporting cluster mode. */
-
-    struct pawli_subscriber subscriber;
-    enum subscription subscription;
-    char subscriber_run_id[PAWLI_RUN_ID_SIZE];
-    const char *channel;                     /* points into config->polling_name */
-    const char *subscriber_name;             /* whichever of the two applied last */
-    uint8_t shard_channels[PAWLI_SLOTS / 8]; /* one bit for each subscribed slot */
-    size_t n_shard_channels;
-};
 
 static void observe_time(struct pawli_node *node, int64_t server_us, int64_t sent_ns)
 {
@@ -88,7 +49,7 @@ static int64_t chosen_lease_ms(const struct pawli_request *req)
 {
     if (req->op == PAWLI_OP_EXTEND)
         return req->renew.items[0].lease_ms;
-    return pawli_request_is_acquire(req) ? req->hold.lease_ms : 0;
+    return req->op == PAWLI_OP_ACQUIRE ? req->hold.lease_ms : 0;
 }
 
 static int encode_request(struct pawli_pipeline_call *call, struct pawli_buf *out)
@@ -99,12 +60,9 @@ static int encode_request(struct pawli_pipeline_call *call, struct pawli_buf *ou
 
     for (struct pawli_request *each = req; each != NULL; each = pawli_request_next_in_batch(each))
         each->sent_ns = call->sent_ns;
-    if (pawli_request_is_acquire(req) && pawli_barrier_is_denied(&node->barrier))
+    if (req->op == PAWLI_OP_ACQUIRE && pawli_barrier_is_denied(&node->barrier))
         return PAWL_ENOPERM;
-    if (pawli_request_is_plain_release(req)) {
-        call->two_commands = true;
-        return pawli_plain_release_encode(req, out);
-    }
+    call->two_commands = req->routing.asking || pawli_request_is_plain_release(req);
     if (pawli_request_may_grant(req) && !is_confirmed(node))
         return node->tenure.error;
     /* The handshake can turn the period on, so this is decided only now. */
@@ -117,26 +75,12 @@ static int encode_request(struct pawli_pipeline_call *call, struct pawli_buf *ou
     times.not_after_us = pawli_server_clock_us(
         &node->clock, call->sent_ns, node->config->opts->command_timeout_ms + DEADLINE_SLACK_MS);
     /* A tombstone must outlast earlier attempts, which may have used a larger clock offset. */
-    if (times.not_after_us > node->max_deadline_us)
-        node->max_deadline_us = times.not_after_us;
+    node->max_deadline_us = MAX(node->max_deadline_us, times.not_after_us);
     times.tombstone_us = node->max_deadline_us;
     if (req->deadline_ns != 0 && pawli_node_server_us(node, req->deadline_ns) < times.not_after_us)
         times.not_after_us = pawli_node_server_us(node, req->deadline_ns);
     times.latest_us = node->clock.latest_us;
     return pawli_request_encode(req, &times, (req->resent & RESENT_NOSCRIPT) != 0, out);
-}
-
-/* ASKING applies only to the next command, so both are sent or neither. */
-static int encode_asking_request(struct pawli_pipeline_call *call, struct pawli_buf *out)
-{
-    struct pawli_command asking;
-
-    call->two_commands = true;
-    pawli_command_begin(&asking, out, 1);
-    pawli_command_text(&asking, "ASKING");
-    if (asking.rc == 0)
-        asking.rc = encode_request(call, out);
-    return pawli_command_end(&asking);
 }
 
 static void complete(struct pawli_request *req, const char *detail)
@@ -160,7 +104,7 @@ static void on_request_failure(struct pawli_pipeline_call *call, int code)
         complete(req, detail);
         return;
     }
-    if (code != PAWL_EINDETERMINATE && pawli_request_is_script(req) &&
+    if (code != PAWL_EINDETERMINATE && req->op != PAWLI_OP_COMMAND &&
         node->hook.decide(node->hook.arg, node, req, PAWLI_ERROR_UNSENT) == PAWLI_ACTION_REROUTED)
         return;
     complete(req, pawli_node_detail(node));
@@ -257,43 +201,26 @@ static int on_script_reply(struct pawli_node *node, struct pawli_request *req,
     return 0;
 }
 
-/* The script also gets the errors of HDEL and EXISTS again, such as a cluster's redirects. */
-static void on_plain_release_reply(struct pawli_node *node, struct pawli_request *req,
-                                   const redisReply *reply)
-{
-    if (pawli_plain_release_decode(req, req->call.first_reply, reply)) {
-        complete(req, "");
-        return;
-    }
-    pawli_pipeline_resend(&req->call);
-    if (!req->release.removed)
-        node->resent_release_offset = req->call.end_offset;
-}
-
 static int on_request_reply(struct pawli_pipeline_call *call, const redisReply *reply)
 {
     struct pawli_node *node = PAWLI_CONTAINER(call->pipeline, struct pawli_node, pipeline);
     struct pawli_request *req = PAWLI_CONTAINER(call, struct pawli_request, call);
-    char detail[PAWLI_REDIS_DETAIL];
-    char text[PAWLI_PRINTABLE_LEN];
 
-    if (!pawli_request_is_script(req)) {
+    if (req->op == PAWLI_OP_COMMAND) {
         req->reply.raw = reply;
         complete(req, "");
-        return 0;
-    }
-    if (pawli_request_is_plain_release(req)) {
-        on_plain_release_reply(node, req, reply);
-        return 0;
-    }
-    if (reply->type != REDIS_REPLY_ERROR)
+    } else if (!pawli_request_is_plain_release(req)) {
         return on_script_reply(node, req, reply);
-    req->reply.code = pawli_redis_error(reply->str, reply->len);
-    req->reply.server_error = reply->str;
-    (void)snprintf(detail, sizeof detail, "the server replied %s%s",
-                   pawli_printable(reply->str, reply->len, text),
-                   pawli_redis_error_hint(reply->str, reply->len));
-    return on_server_error(node, req, detail);
+    } else if (pawli_plain_release_decode(req, call->first_reply, reply)) {
+        complete(req, "");
+    } else {
+        /* The script also gets the errors of HDEL and EXISTS again, such as a cluster's redirects.
+         */
+        pawli_pipeline_resend(call);
+        if (!req->release.removed)
+            node->resent_release_offset = call->end_offset;
+    }
+    return 0;
 }
 
 void pawli_node_submit(struct pawli_node *node, struct pawli_request *req)
@@ -307,12 +234,12 @@ void pawli_node_resubmit(struct pawli_node *node, struct pawli_request *req)
     req->resent = 0;
     req->server_us = 0;
     req->reply = (struct pawli_reply){ 0 };
-    req->call.encode = req->routing.asking ? encode_asking_request : encode_request;
+    req->call.encode = encode_request;
     req->call.on_reply = on_request_reply;
     req->call.on_failure = on_request_failure;
     /* The acquires of a batch share all arguments but the hold, and the check of the lease. */
     req->call.batch_key = 0;
-    if (pawli_request_is_acquire(req) && req->acquire.ticket == 0 && !pawli_node_one_slot(node))
+    if (req->op == PAWLI_OP_ACQUIRE && req->acquire.ticket == 0 && !pawli_node_one_slot(node))
         req->call.batch_key = req->hold.lease_ms;
     pawli_pipeline_submit(&node->pipeline, &req->call, pawli_request_priority(req));
 }
@@ -326,15 +253,15 @@ bool pawli_request_withdraw(struct pawli_request *req)
 
 /* ---- Notifications ---- */
 
-static void set_subscription(struct pawli_node *node, enum subscription subscription)
+static void set_subscription(struct pawli_node *node, enum pawli_subscription subscription)
 {
     if (node->subscription == subscription)
         return;
     node->subscription = subscription;
-    if (subscription != SUBSCRIPTION_PENDING)
+    if (subscription != PAWLI_SUBSCRIPTION_PENDING)
         node->subscriber_name =
-            subscription == SUBSCRIPTION_ACTIVE ? node->channel : node->config->polling_name;
-    node->events.subscriber(node->events.arg, subscription != SUBSCRIPTION_PENDING);
+            subscription == PAWLI_SUBSCRIPTION_ACTIVE ? node->channel : node->config->polling_name;
+    node->events.subscriber(node->events.arg, subscription != PAWLI_SUBSCRIPTION_PENDING);
 }
 
 static void on_subscriber_state(struct pawli_subscriber *subscriber, int code)
@@ -346,7 +273,7 @@ static void on_subscriber_state(struct pawli_subscriber *subscriber, int code)
     if (code == 0)
         pawli_subscriber_send(subscriber, "SUBSCRIBE", node->channel);
     else
-        set_subscription(node, SUBSCRIPTION_PENDING);
+        set_subscription(node, PAWLI_SUBSCRIPTION_PENDING);
 }
 
 static void on_message(struct pawli_subscriber *subscriber, const redisReply *channel,
@@ -359,7 +286,7 @@ static void on_message(struct pawli_subscriber *subscriber, const redisReply *ch
     if (strncmp(channel->str, node->channel, strlen(node->channel)) != 0)
         return;
     if (payload == NULL)
-        set_subscription(node, SUBSCRIPTION_ACTIVE);
+        set_subscription(node, PAWLI_SUBSCRIPTION_ACTIVE);
     else if (is_confirmed(node) &&
              pawli_notification_parse(payload->str, payload->len, hold_id, &token))
         node->events.granted(node->events.arg, hold_id, token);
@@ -372,13 +299,13 @@ static int on_subscriber_error(struct pawli_subscriber *subscriber, const redisR
     int code = pawli_conn_rejected(conn, "SUBSCRIBE is not permitted", reply);
 
     /* A refused PING or SSUBSCRIBE does no harm: notifications work without them. */
-    if (node->subscription != SUBSCRIPTION_PENDING)
+    if (node->subscription != PAWLI_SUBSCRIPTION_PENDING)
         return 0;
     /* Proxies without pub/sub use their own error texts, which map to PAWL_ESERVER. */
     if (code != PAWL_ENOPERM && code != PAWL_ESERVER)
         return code;
     pawli_conn_log(conn, PAWL_LOG_WARN, "%s; waiters will poll", conn->reason);
-    set_subscription(node, SUBSCRIPTION_REFUSED);
+    set_subscription(node, PAWLI_SUBSCRIPTION_REFUSED);
     return 0;
 }
 
@@ -390,7 +317,7 @@ static void move_subscriber(struct pawli_node *node)
     bool same_server = run_id[0] != '\0' && strcmp(run_id, node->subscriber_run_id) == 0;
 
     memcpy(node->subscriber_run_id, run_id, sizeof node->subscriber_run_id);
-    if (node->subscription != SUBSCRIPTION_UNUSED &&
+    if (node->subscription != PAWLI_SUBSCRIPTION_UNUSED &&
         !(same_server && node->subscriber.conn.state == PAWLI_CONN_READY &&
           !pawli_conn_needs_auth(&node->subscriber.conn)))
         pawli_conn_retarget(&node->subscriber.conn, &node->pipeline.conn.dialer.endpoint);
@@ -407,9 +334,9 @@ const char *pawli_node_subscriber(struct pawli_node *node)
                        PAWLI_POLLING_PREFIX "%s" PAWLI_CHANNEL_STEM "%s%s",
                        prefix != NULL ? prefix : "", id,
                        node->config->is_cluster ? PAWLI_SHARDED_SUFFIX : "");
-    if (node->subscription == SUBSCRIPTION_UNUSED && name[0] != '\0') {
+    if (node->subscription == PAWLI_SUBSCRIPTION_UNUSED && name[0] != '\0') {
         node->channel = name + 1;
-        node->subscription = SUBSCRIPTION_PENDING;
+        node->subscription = PAWLI_SUBSCRIPTION_PENDING;
         pawli_conn_start(&node->subscriber.conn);
     }
     return pawli_node_is_subscribed(node) ? node->subscriber_name : NULL;
@@ -417,12 +344,8 @@ const char *pawli_node_subscriber(struct pawli_node *node)
 
 bool pawli_node_is_subscribed(const struct pawli_node *node)
 {
-    return node->subscription == SUBSCRIPTION_ACTIVE || node->subscription == SUBSCRIPTION_REFUSED;
-}
-
-const char *pawli_node_subscriber_name(const struct pawli_node *node)
-{
-    return node->subscriber_name;
+    return node->subscription == PAWLI_SUBSCRIPTION_ACTIVE ||
+           node->subscription == PAWLI_SUBSCRIPTION_REFUSED;
 }
 
 /* PUBLISH goes to every node of a cluster, and SPUBLISH only to one shard. The scripts use the
@@ -433,7 +356,7 @@ void pawli_node_subscribe_to_slot(struct pawli_node *node, uint16_t slot)
     char channel[PAWL_NAME_MAX + sizeof "{abcd}"];
     uint8_t bit = (uint8_t)(1u << (slot % 8));
 
-    if (!node->config->is_cluster || node->subscription != SUBSCRIPTION_ACTIVE ||
+    if (!node->config->is_cluster || node->subscription != PAWLI_SUBSCRIPTION_ACTIVE ||
         (node->shard_channels[slot / 8] & bit) != 0 || node->n_shard_channels == MAX_SHARD_CHANNELS)
         return;
     node->shard_channels[slot / 8] |= bit;
@@ -516,11 +439,6 @@ struct pawli_node *pawli_node_new(struct pawli_conn_config *config,
     return node;
 }
 
-struct pawli_tenure *pawli_node_tenure(struct pawli_node *node)
-{
-    return &node->tenure;
-}
-
 void pawli_node_free(struct pawli_node *node)
 {
     pawli_barrier_destroy(&node->barrier);
@@ -532,16 +450,6 @@ void pawli_node_free(struct pawli_node *node)
 struct pawli_conn *pawli_node_conn(struct pawli_node *node)
 {
     return &node->pipeline.conn;
-}
-
-const struct pawli_preflight *pawli_node_server(const struct pawli_node *node)
-{
-    return &node->server;
-}
-
-void pawli_node_hold(struct pawli_node *node, bool held)
-{
-    pawli_pipeline_hold(&node->pipeline, held);
 }
 
 void pawli_node_flush(struct pawli_node *node)
@@ -575,9 +483,4 @@ const char *pawli_node_detail(const struct pawli_node *node)
     if (!pawli_node_is_up(node))
         return pawli_conn_detail(&node->pipeline.conn);
     return is_confirmed(node) ? pawli_barrier_detail(&node->barrier) : node->tenure.detail;
-}
-
-int64_t pawli_node_replica_acks(const struct pawli_node *node)
-{
-    return node->barrier.acks;
 }

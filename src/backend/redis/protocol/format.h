@@ -12,6 +12,9 @@
 #define PAWLI_STALE_TOKEN 99 /* the token of a vote is not above the counter */
 #define PAWLI_QUEUED 100     /* the request is in the wait queue */
 
+#define PAWLI_TOKEN_MAX INT64_C(9007199254740991) /* 2^53 - 1 */
+#define PAWLI_DAY_US INT64_C(86400000000)
+
 /* TTL of a lock that was handed off, until its new holder confirms the grant. */
 #define PAWLI_PROVISIONAL_MS INT64_C(1500)
 

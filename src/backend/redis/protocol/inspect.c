@@ -1,12 +1,10 @@
-#include "backend/redis/protocol/inspect.h"
-
+/* Decodes the reply of inspect.lua. */
 #include <limits.h>
-#include <stdbool.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include "backend/lock_info.h"
-#include "backend/redis/conn/resp.h"
+#include "backend/redis/protocol/operations.h"
 
 /* Array indexes, as documented in inspect.lua. */
 enum { NOW_US = 1, LAYOUT, MODE, LIMIT, N_HOLDERS, HOLDERS, N_WAITERS, WAITERS };
@@ -110,7 +108,7 @@ static bool fill_info(struct pawl_lock_info *info, const redisReply *reply)
     return true;
 }
 
-int pawli_redis_read_info(const redisReply *reply, const char *name, size_t name_len,
+int pawli_redis_read_info(const redisReply *reply, const struct pawli_key *key,
                           struct pawl_lock_info **ret_info)
 {
     struct pawl_lock_info *info;
@@ -118,7 +116,7 @@ int pawli_redis_read_info(const redisReply *reply, const char *name, size_t name
     if (!pawli_reply_has(reply, LAYOUT, REDIS_REPLY_STRING) || !is_entry_list(reply, HOLDERS, 1) ||
         !is_entry_list(reply, WAITERS, 0))
         return PAWL_EPROTOCOL;
-    info = pawli_lock_info_new(name, name_len);
+    info = pawli_lock_info_new(key->name + key->prefix_len, key->name_len - key->prefix_len);
     if (info == NULL || !fill_info(info, reply)) {
         pawl_lock_info_free(info);
         return PAWL_ENOMEM;

@@ -83,8 +83,7 @@ struct pawli_key *pawli_key_from_name(const struct pawli_name *name)
     if (key == NULL)
         return NULL;
     at = (char *)(key + 1);
-    *key = (struct pawli_key){ .refs = 1,
-                               .slot = pawli_slot(name->text, name->len),
+    *key = (struct pawli_key){ .slot = pawli_slot(name->text, name->len),
                                .prefix_len = name->prefix_len,
                                .name = at,
                                .name_len = name->len };
@@ -111,16 +110,4 @@ int pawli_key_new(const char *prefix, const void *text, size_t len, struct pawli
     *ret_key = pawli_key_from_name(name);
     pawli_name_unref(name);
     return *ret_key != NULL ? 0 : pawli_fail(PAWL_ENOMEM, "out of memory");
-}
-
-struct pawli_key *pawli_key_ref(struct pawli_key *key)
-{
-    atomic_fetch_add_explicit(&key->refs, 1, memory_order_relaxed);
-    return key;
-}
-
-void pawli_key_unref(struct pawli_key *key)
-{
-    if (key != NULL && atomic_fetch_sub_explicit(&key->refs, 1, memory_order_acq_rel) == 1)
-        free(key);
 }

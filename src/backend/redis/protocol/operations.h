@@ -2,10 +2,7 @@
 #ifndef PAWLI_REDIS_PROTOCOL_OPERATIONS_H
 #define PAWLI_REDIS_PROTOCOL_OPERATIONS_H
 
-#include <hiredis/hiredis.h>
-
 #include "backend/redis/protocol/request.h"
-#include "util/buf.h"
 
 /* Server times for a call, in microseconds. */
 struct pawli_redis_times {
@@ -15,10 +12,7 @@ struct pawli_redis_times {
     const struct pawli_tenure *tenure; /* needed only with a recovery period */
 };
 
-/* False for PAWLI_OP_COMMAND, whose reply is not decoded. */
-bool pawli_request_is_script(const struct pawli_request *req);
 bool pawli_request_is_plain_release(const struct pawli_request *req);
-bool pawli_request_is_acquire(const struct pawli_request *req);
 /* While a batch is encoded: its next request, or NULL. */
 struct pawli_request *pawli_request_next_in_batch(const struct pawli_request *req);
 enum pawli_priority pawli_request_priority(const struct pawli_request *req);
@@ -27,7 +21,8 @@ bool pawli_request_may_grant(const struct pawli_request *req);
 /* Tests whether the decoded reply counts only once the replicas have the server's writes. */
 bool pawli_request_needs_acks(const struct pawli_request *req);
 
-/* Appends the command: EVAL if @with_text, otherwise EVALSHA. Returns 0 or PAWL_ENOMEM. */
+/* Appends the command: EVAL if @with_text, otherwise EVALSHA. A plain release has two commands,
+ * HDEL and EXISTS, and so has a request after ASKING. Returns 0 or PAWL_ENOMEM. */
 int pawli_request_encode(const struct pawli_request *req, const struct pawli_redis_times *times,
                          bool with_text, struct pawli_buf *buf);
 
@@ -37,9 +32,10 @@ int pawli_request_encode(const struct pawli_request *req, const struct pawli_red
 int pawli_request_decode(struct pawli_request *req, const redisReply *reply, char *detail,
                          size_t detail_len);
 
-/* Appends the two commands of a plain release, HDEL and EXISTS. Returns 0 or PAWL_ENOMEM. */
-int pawli_plain_release_encode(const struct pawli_request *req, struct pawli_buf *buf);
-/* Takes their replies. Returns false if @req must be sent again, now as a script. */
+/* For pawli_request_decode(), with the same results: reads a successful reply of inspect.lua. */
+int pawli_redis_read_info(const redisReply *reply, const struct pawli_key *key,
+                          struct pawl_lock_info **ret_info);
+/* Takes the replies to a plain release. Returns false if @req must be sent again, as a script. */
 bool pawli_plain_release_decode(struct pawli_request *req, int64_t n_deleted,
                                 const redisReply *n_queues);
 

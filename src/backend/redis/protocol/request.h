@@ -2,15 +2,11 @@
 #ifndef PAWLI_REDIS_PROTOCOL_REQUEST_H
 #define PAWLI_REDIS_PROTOCOL_REQUEST_H
 
-#include <stdbool.h>
-#include <stdint.h>
-
 #include <pawl_admin.h>
 
 #include "backend/redis/conn/pipeline.h"
+#include "backend/redis/protocol/format.h"
 #include "backend/redis/protocol/keys.h"
-#include "net/loop.h"
-#include "util/list.h"
 #include "util/random.h"
 
 /* Each comment gives "arguments -> reply codes (reply members)". Any request can also fail with an

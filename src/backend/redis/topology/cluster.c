@@ -267,7 +267,7 @@ static int cluster_status(struct pawli_topology *topology, const char **ret_deta
     struct pawli_node *seed = first_shard(self)->node;
 
     if (!self->config.is_cluster && self->watch.conflict) {
-        *ret_detail = pawli_node_tenure(seed)->detail;
+        *ret_detail = seed->tenure.detail;
         return PAWL_ENOTPRIMARY;
     }
     if (!self->config.is_cluster) {
@@ -348,7 +348,7 @@ static void on_watch_changed(struct pawli_primary_watch *watch, bool state_chang
 /* The scripts themselves find out whether a cluster node has been promoted. */
 static void set_cluster_tenure(struct pawli_node *node)
 {
-    struct pawli_tenure *tenure = pawli_node_tenure(node);
+    struct pawli_tenure *tenure = &node->tenure;
 
     tenure->age_ms = INT32_MAX;
     tenure->margin_ms = PAWLI_FAILOVER_MARGIN_MS;
@@ -369,7 +369,7 @@ static void on_node_state(void *arg, struct pawli_node *node, int code)
 {
     struct cluster *self = arg;
 
-    if (!self->config.is_cluster && pawli_node_server(node)->cluster) {
+    if (!self->config.is_cluster && node->server.cluster) {
         self->config.is_cluster = true;
         pawli_primary_watch_stop(&self->watch);
         set_cluster_tenure(node);
@@ -468,13 +468,13 @@ static void assign_marker_tags(struct cluster *self)
     char name[PAWL_NAME_MAX];
 
     FOR_EACH_SHARD (shard, self) {
-        pawli_node_tenure(shard->node)->marker_tag = 0;
+        shard->node->tenure.marker_tag = 0;
     }
     for (int tag = PAWLI_MARKER_TAGS - 1; tag >= 0; tag--) {
         struct shard *owner = self->owners[pawli_marker_name(self->config.opts->prefix, tag, name)];
 
         if (owner != NULL)
-            pawli_node_tenure(owner->node)->marker_tag = tag;
+            owner->node->tenure.marker_tag = tag;
     }
 }
 

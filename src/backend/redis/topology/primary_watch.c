@@ -66,7 +66,7 @@ static bool redial(struct pawli_dialer *dialer, void *arg)
 {
     struct pawli_primary_watch *watch = arg;
 
-    if (pawli_node_server(watch->node)->cluster)
+    if (watch->node->server.cluster)
         return false;
     if (watch->n_hosts > 1) {
         watch->current =
@@ -91,8 +91,7 @@ static bool is_node_server(const struct pawli_primary_watch *watch, const struct
     return pawli_node_is_up(watch->node) &&
            ((!probe->is_sample &&
              same_address(&probe->address, &pawli_node_conn(watch->node)->dialer.address)) ||
-            (probe->run_id[0] != '\0' &&
-             strcmp(probe->run_id, pawli_node_server(watch->node)->run_id) == 0));
+            (probe->run_id[0] != '\0' && strcmp(probe->run_id, watch->node->server.run_id) == 0));
 }
 
 /* Without run ids, the addresses of one name count as one server. */
@@ -309,8 +308,7 @@ static void check_own_role(struct pawli_primary_watch *watch)
     watch->checking_role = true;
     watch->role_check =
         (struct pawli_request){ .op = PAWLI_OP_COMMAND,
-                                .command = { role_query(pawli_node_server(watch->node)->run_id),
-                                             2 },
+                                .command = { role_query(watch->node->server.run_id), 2 },
                                 .done = on_role_checked };
     pawli_node_submit(watch->node, &watch->role_check);
 }
@@ -318,7 +316,7 @@ static void check_own_role(struct pawli_primary_watch *watch)
 static void set_conflict(struct pawli_primary_watch *watch, const struct probe *other)
 {
     struct pawli_conn *conn = pawli_node_conn(watch->node);
-    struct pawli_tenure *tenure = pawli_node_tenure(watch->node);
+    struct pawli_tenure *tenure = &watch->node->tenure;
     char hosts[2][64] = { "", "" };
 
     tenure->until_ns = other != NULL ? 0 : PAWLI_NEVER;
@@ -357,7 +355,7 @@ static const struct probe *update_probes(struct pawli_primary_watch *watch)
         }
         if (is_own) { /* If the node moves on, this stands until the probe finds otherwise. */
             probe->primary = true;
-            memcpy(probe->run_id, pawli_node_server(watch->node)->run_id, sizeof probe->run_id);
+            memcpy(probe->run_id, watch->node->server.run_id, sizeof probe->run_id);
             watch->moved &= probe->host != watch->current; /* a name may rotate among addresses */
         }
         set_open(probe, !is_own && (pawli_node_is_up(watch->node) || !is_alone));
@@ -386,7 +384,7 @@ static void decide(struct pawli_primary_watch *watch)
         watch->changed(watch, true);
     else if (watch->settled && !was_settled)
         watch->changed(watch, false);
-    pawli_node_hold(watch->node, watch->holding);
+    pawli_pipeline_hold(&watch->node->pipeline, watch->holding);
 }
 
 static void schedule(struct pawli_primary_watch *watch)
@@ -435,7 +433,7 @@ void pawli_primary_watch_node_state(struct pawli_primary_watch *watch, int code)
     }
     set_conflict(watch, update_probes(watch));
     watch->holding &= !watch->settled;
-    pawli_node_hold(watch->node, watch->holding);
+    pawli_pipeline_hold(&watch->node->pipeline, watch->holding);
     schedule(watch);
 }
 
@@ -483,12 +481,12 @@ void pawli_primary_watch_start(struct pawli_primary_watch *watch,
     pawli_list_init(&watch->probes);
     dialer->redial = redial;
     dialer->redial_arg = watch;
-    pawli_node_tenure(node)->error = PAWL_ENOTPRIMARY;
+    node->tenure.error = PAWL_ENOTPRIMARY;
     for (size_t i = 0; i < n_endpoints; i++) {
         watch->hosts[i] = (struct pawli_watched_host){ .watch = watch, .endpoint = &endpoints[i] };
         if (pawli_endpoint_is_unix(&endpoints[i]) || pawli_endpoint_is_ip(&endpoints[i]))
             continue;
-        pawli_node_tenure(node)->margin_ms = MARGIN_MS;
+        node->tenure.margin_ms = MARGIN_MS;
         watch->lookup_ns = now_ns(watch) + LOOKUP_MS * PAWLI_NS_PER_MS;
     }
     if (n_endpoints > 1) { /* the node itself resolves only one */
@@ -512,6 +510,6 @@ void pawli_primary_watch_stop(struct pawli_primary_watch *watch)
         pawli_resolve_free(watch->hosts[i].lookup);
     pawli_loop_timer_clear(watch->topology->config->loop, &watch->timer);
     pawli_node_conn(node)->dialer.redial = NULL;
-    pawli_node_tenure(node)->until_ns = PAWLI_NEVER;
+    node->tenure.until_ns = PAWLI_NEVER;
     watch->node = NULL;
 }

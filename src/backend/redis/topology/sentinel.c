@@ -708,7 +708,7 @@ int pawli_sentinel_open(struct pawli_url *url, const struct pawli_store_env *env
         service_close(&service->base);
         return rc < 0 ? rc : PAWL_ENOMEM;
     }
-    service->tenure = pawli_node_tenure(service->node);
+    service->tenure = &service->node->tenure;
     service->tenure->margin_ms = PAWLI_FAILOVER_MARGIN_MS;
     *ret_topology = &service->base;
     return 0;
