@@ -37,7 +37,6 @@ subdir('platform')
 sources = files(
   'platform/libc.c',
 
-  'util/arena.c',
   'util/buf.c',
   'util/clock.c',
   'util/glob.c',

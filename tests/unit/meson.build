@@ -34,7 +34,6 @@ unit_tests = [
 
 # These make allocations or getrandom() fail, see failing.h.
 failing_tests = [
-  'arena',
   'buf',
   'token',
   'keys',
