@@ -52,15 +52,9 @@ static char *append(struct pawli_command *cmd, char type, size_t number, size_t 
     return space;
 }
 
-void pawli_command_next(struct pawli_command *cmd, size_t n_args)
+void pawli_command_begin(struct pawli_command *cmd, size_t n_args)
 {
     (void)append(cmd, '*', n_args, 0);
-}
-
-void pawli_command_begin(struct pawli_command *cmd, struct pawli_buf *buf, size_t n_args)
-{
-    *cmd = (struct pawli_command){ .buf = buf, .before = pawli_buf_len(buf) };
-    pawli_command_next(cmd, n_args);
 }
 
 void pawli_command_arg(struct pawli_command *cmd, const void *data, size_t len)
@@ -74,11 +68,6 @@ void pawli_command_arg(struct pawli_command *cmd, const void *data, size_t len)
 void pawli_command_text(struct pawli_command *cmd, const char *text)
 {
     pawli_command_arg(cmd, text, strlen(text));
-}
-
-void pawli_command_int(struct pawli_command *cmd, int64_t number)
-{
-    pawli_command_text(cmd, PAWLI_DECIMAL(number));
 }
 
 void pawli_command_texts(struct pawli_command *cmd, const char *const *texts)
@@ -113,9 +102,9 @@ int pawli_command_end(struct pawli_command *cmd)
 
 int pawli_command_append(struct pawli_buf *buf, size_t argc, const char *const *argv)
 {
-    struct pawli_command cmd;
+    struct pawli_command cmd = { .buf = buf, .before = pawli_buf_len(buf) };
 
-    pawli_command_begin(&cmd, buf, argc);
+    pawli_command_begin(&cmd, argc);
     for (size_t i = 0; i < argc; i++)
         pawli_command_text(&cmd, argv[i]);
     return pawli_command_end(&cmd);

@@ -19,16 +19,14 @@ const char *pawli_decimal(char text[PAWLI_DECIMAL_SIZE], int64_t number);
 /* A command being encoded. pawli_command_end() reports any error. */
 struct pawli_command {
     struct pawli_buf *buf;
-    size_t before; /* length of the buffer before this command */
+    size_t before; /* length of the buffer at the start */
     int rc;
 };
 
-void pawli_command_begin(struct pawli_command *cmd, struct pawli_buf *buf, size_t n_args);
-/* Begins a further command. Either all of them are appended, or none. */
-void pawli_command_next(struct pawli_command *cmd, size_t n_args);
+/* Begins a command. If there are several, either all of them are appended or none. */
+void pawli_command_begin(struct pawli_command *cmd, size_t n_args);
 void pawli_command_arg(struct pawli_command *cmd, const void *data, size_t len);
 void pawli_command_text(struct pawli_command *cmd, const char *text);
-void pawli_command_int(struct pawli_command *cmd, int64_t number);
 /* One argument for each text. @texts ends with NULL. */
 void pawli_command_texts(struct pawli_command *cmd, const char *const *texts);
 /* One argument that consists of several texts, each with its NUL. @fields ends with NULL. */

@@ -87,15 +87,14 @@ static int64_t wait_timeout_ms(const struct pawli_barrier *barrier)
 static int send_wait(struct pawli_barrier *barrier)
 {
     struct pawli_conn *conn = &barrier->conn;
-    struct pawli_command cmd;
+    const char *argv[] = { "WAIT", PAWLI_DECIMAL(barrier->required),
+                           PAWLI_DECIMAL(wait_timeout_ms(barrier)) };
 
     barrier->requested = barrier->required;
     pawli_conn_expect_reply(conn, pawli_loop_now_ns(conn->config->loop));
-    pawli_command_begin(&cmd, &conn->out, 3);
-    pawli_command_text(&cmd, "WAIT");
-    pawli_command_int(&cmd, barrier->requested);
-    pawli_command_int(&cmd, wait_timeout_ms(barrier));
-    return pawli_command_end(&cmd) < 0 ? pawli_conn_error(conn, PAWL_ENOMEM, "out of memory") : 0;
+    return pawli_command_append(&conn->out, 3, argv) < 0
+               ? pawli_conn_error(conn, PAWL_ENOMEM, "out of memory")
+               : 0;
 }
 
 static int send_write(struct pawli_barrier *barrier, uint16_t slot)
@@ -104,7 +103,13 @@ static int send_write(struct pawli_barrier *barrier, uint16_t slot)
     const char *prefix = barrier->conn.config->opts->prefix;
     int64_t now_ns = pawli_loop_now_ns(barrier->conn.config->loop);
     bool checks_contact = barrier->cluster && now_ns >= barrier->next_contact_check_ns;
-    struct pawli_command cmd;
+    const char *argv[] = { "EVAL",
+                           pawli_script_barrier.text,
+                           "0",
+                           prefix != NULL ? prefix : "",
+                           pawli_slot_tags[slot],
+                           PAWLI_DECIMAL(barrier->cluster ? OTHER_SLOTS_TO_TRY : 0),
+                           checks_contact ? "1" : "0" };
 
     if (checks_contact)
         barrier->next_contact_check_ns = now_ns + CONTACT_CHECK_NS;
@@ -112,15 +117,7 @@ static int send_write(struct pawli_barrier *barrier, uint16_t slot)
     barrier->step = barrier->cluster ? PAWLI_BARRIER_ASKING : PAWLI_BARRIER_WRITE;
     if (barrier->cluster && pawli_command_append(out, 1, (const char *[]){ "ASKING" }) < 0)
         return PAWL_ENOMEM;
-    pawli_command_begin(&cmd, out, 7);
-    pawli_command_text(&cmd, "EVAL");
-    pawli_command_arg(&cmd, pawli_script_barrier.text, pawli_script_barrier.len);
-    pawli_command_int(&cmd, 0);
-    pawli_command_text(&cmd, prefix != NULL ? prefix : "");
-    pawli_command_text(&cmd, pawli_slot_tags[slot]);
-    pawli_command_int(&cmd, barrier->cluster ? OTHER_SLOTS_TO_TRY : 0);
-    pawli_command_int(&cmd, checks_contact);
-    return pawli_command_end(&cmd);
+    return pawli_command_append(out, 7, argv);
 }
 
 static void reconnect(struct pawli_conn *conn)

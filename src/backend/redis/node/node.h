@@ -9,6 +9,8 @@
 #include "backend/redis/node/barrier.h"
 #include "backend/redis/node/preflight.h"
 
+struct pawli_node;
+
 enum pawli_error_action {
     PAWLI_ACTION_FAIL,      /* complete the request with the error */
     PAWLI_ACTION_RECONNECT, /* the same, and drop the connection */

@@ -40,12 +40,6 @@ static bool is_entry_list(const redisReply *reply, size_t index, size_t min_len)
     return list->elements >= min_len && list->elements <= PAWL_INFO_LIST_MAX;
 }
 
-/* Never negative, although the server's clock may have been set back. */
-static int64_t age_ms(int64_t now_ms, int64_t then_ms)
-{
-    return now_ms > then_ms ? now_ms - then_ms : 0;
-}
-
 static bool add_holder(struct pawl_lock_info *info, const redisReply *entry, int64_t now_ms)
 {
     const redisReply *owner = entry->element[OWNER];
@@ -65,7 +59,7 @@ static bool add_holder(struct pawl_lock_info *info, const redisReply *entry, int
     holder->hard_deadline_ms = lifetime_ms == 0 ? 0 : holder->since_ms + lifetime_ms;
     holder->revoked = (int)number_at(entry, REVOKED, 1);
     if (info->kind == PAWL_KIND_PAWL)
-        holder->held_ms = age_ms(now_ms, holder->since_ms);
+        holder->held_ms = MAX(now_ms - holder->since_ms, 0); /* the clock may have been set back */
     else if (persistent && owner->len < MIN_RANDOM_OWNER_LEN)
         info->kind = PAWL_KIND_AMBIGUOUS; /* Probably a counter, such as {"visits": 7}. */
     return true;
@@ -80,7 +74,7 @@ static bool add_waiter(struct pawl_lock_info *info, const redisReply *entry, int
     if (waiter == NULL)
         return false;
     waiter->mode = (enum pawl_mode)number_at(entry, WAITER_MODE, PAWL_MODE_SEMAPHORE);
-    waiter->waiting_ms = age_ms(now_ms, number_at(entry, REQUESTED_MS, NUMBER_MAX));
+    waiter->waiting_ms = MAX(now_ms - number_at(entry, REQUESTED_MS, NUMBER_MAX), 0);
     return true;
 }
 
@@ -103,8 +97,8 @@ static bool fill_info(struct pawl_lock_info *info, const redisReply *reply)
     for (size_t i = 0; i < reply->element[WAITERS]->elements; i++)
         if (!add_waiter(info, reply->element[WAITERS]->element[i], now_ms))
             return false;
-    info->n_holders = n_holders > info->holders_len ? n_holders : info->holders_len;
-    info->n_waiters = n_waiters > info->waiters_len ? n_waiters : info->waiters_len;
+    info->n_holders = MAX(n_holders, info->holders_len);
+    info->n_waiters = MAX(n_waiters, info->waiters_len);
     return true;
 }
 

@@ -114,10 +114,10 @@ static void begin_script(struct call *call, size_t n_keys, size_t n_args)
 {
     const struct pawli_script_text *script = operations[call->req->op].script;
 
-    pawli_command_next(&call->cmd, 3 + n_keys + n_args);
+    pawli_command_begin(&call->cmd, 3 + n_keys + n_args);
     pawli_command_texts(&call->cmd, call->with_text ? TEXTS("EVAL", script->text)
                                                     : TEXTS("EVALSHA", script->sha));
-    pawli_command_int(&call->cmd, (int64_t)n_keys);
+    pawli_command_text(&call->cmd, PAWLI_DECIMAL(n_keys));
 }
 
 /* In a cluster the marker is in another slot, so it cannot be declared. See lua/lib/recovery.lua.
@@ -208,12 +208,12 @@ static void put_plain_release(struct pawli_command *cmd, const struct pawli_requ
 {
     char field[TEXT_SIZE];
 
-    pawli_command_next(cmd, 4);
+    pawli_command_begin(cmd, 4);
     pawli_command_text(cmd, "HDEL");
     pawli_command_arg(cmd, req->key->name, req->key->name_len);
     pawli_command_text(cmd, join(field, TEXTS(req->hold.owner, ":", req->hold.id)));
     pawli_command_text(cmd, join(field, TEXTS("@", req->hold.id)));
-    pawli_command_next(cmd, 2);
+    pawli_command_begin(cmd, 2);
     pawli_command_text(cmd, "EXISTS");
     pawli_command_arg(cmd, req->key->queue, req->key->queue_len);
 }
@@ -337,7 +337,7 @@ int pawli_request_encode(const struct pawli_request *req, const struct pawli_red
     if (req->op == PAWLI_OP_COMMAND)
         return pawli_command_append(buf, req->command.argc, req->command.argv);
     if (req->routing.asking) {
-        pawli_command_next(&call.cmd, 1);
+        pawli_command_begin(&call.cmd, 1);
         pawli_command_text(&call.cmd, "ASKING");
     }
     if (pawli_request_is_plain_release(req))

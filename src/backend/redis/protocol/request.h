@@ -200,8 +200,6 @@ struct pawli_request {
     bool awaits_replicas;
 };
 
-struct pawli_node;
-
 /* Callbacks of a node. They run on the loop. */
 struct pawli_node_events {
     /* The node became usable (0) or unusable (an error). */
