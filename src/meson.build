@@ -152,7 +152,6 @@ if with_etcd
     'backend/etcd/admin.c',
     'backend/etcd/backend.c',
     'backend/etcd/channel.c',
-    'backend/etcd/entries.c',
     'backend/etcd/grpc.c',
     'backend/etcd/layout.c',
     'backend/etcd/watch.c',
@@ -166,7 +165,6 @@ if zookeeper_dep.found()
     'backend/zookeeper/backend.c',
     'backend/zookeeper/layout.c',
     'backend/zookeeper/session.c',
-    'backend/zookeeper/transport.c',
   )
   libpawl_deps += zookeeper_dep
 endif

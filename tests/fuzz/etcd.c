@@ -5,16 +5,16 @@
 #include "fuzz.h"
 
 /* Whatever parses must survive adding a hold. */
-static void check_record(const char *value, size_t len)
+static void check_record(const char *value)
 {
     const struct pawli_hold hold = { .id = "0123456789abcdef0123456789abcdef" };
     struct pawli_record before, after;
     char *text;
 
-    if (!pawli_record_parse(value, len, &before))
+    if (!pawli_record_parse(value, &before))
         return;
     text = pawli_record_format(&before, NULL, &hold);
-    FUZZ_CHECK(text != NULL && pawli_record_parse(text, strlen(text), &after));
+    FUZZ_CHECK(text != NULL && pawli_record_parse(text, &after));
     FUZZ_CHECK(pawli_record_has_hold(&after, hold.id) && strcmp(before.owner, after.owner) == 0);
     FUZZ_CHECK(after.mode == before.mode && after.ttl_ms == before.ttl_ms);
     free(text);
@@ -33,7 +33,7 @@ static void check_transaction(const Pawli__TxnReply *reply)
         for (size_t i = 0; i < request.n_entries; i++) {
             FUZZ_CHECK(((uint64_t)entries[i].created + request.token_offset) >> 53 == 0);
             FUZZ_CHECK(pawli_etcd_decode_name(list->kvs[i], i % 3, name) <= PAWL_NAME_MAX);
-            check_record(entries[i].value, entries[i].value_len);
+            check_record(entries[i].value);
         }
     }
     free(entries);
@@ -73,10 +73,12 @@ static void check_connection(const uint8_t *data, size_t len)
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t len)
 {
     Pawli__TxnReply *reply = pawli__txn_reply__unpack(NULL, len, data);
+    char *text = fuzz_text(&(struct fuzz_input){ data, len }, '\0');
 
     check_transaction(reply);
     pawli_grpc_free_reply(reply);
-    check_record((const char *)data, len);
+    check_record(text);
+    free(text);
     check_connection(data, len);
     return 0;
 }

@@ -17,9 +17,9 @@ static void heartbeat_counts_one_tick_after_its_reply(void **state)
 {
     const struct pawli_clock clock = { read_clock, read_clock };
     struct pawli_store_env env = { 0 };
-    struct pawli_zk_ensemble ensemble = { .env = &env, .tick_ms = 2000 };
+    struct pawli_zk_store store = { .ordered.env = &env, .tick_ms = 2000 };
     struct pawli_zk_session session = {
-        .ensemble = &ensemble,
+        .store = &store,
         .timeout_ms = 30000,
         .dialed_ns = 100 * SECOND_NS,
         .heartbeats = { { .sent_ns = 101 * SECOND_NS, .replied_ns = 104 * SECOND_NS } },

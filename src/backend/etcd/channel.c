@@ -4,7 +4,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "backend/ordered/recipe.h"
 #include "etcd.pb-c.h"
 #include "util/printable.h"
 
@@ -26,23 +25,6 @@ enum grpc_status {
     GRPC_UNAUTHENTICATED = 16
 };
 
-struct pawli_channel_member {
-    struct pawli_dialer dialer;
-    struct pawli_channel *channel;
-    bool reached; /* the last attempt got as far as the handshake */
-};
-
-struct pawli_rpc {
-    struct pawli_grpc_call call;
-    struct pawli_list link;
-    pawli_rpc_cb cb;
-    void *arg;
-    bool handshake; /* the channel's own call */
-    bool retried;
-    uint64_t token_generation;
-    int64_t deadline_ns; /* 0 unless it is a running unary call */
-};
-
 const struct pawli_grpc_method pawli_etcd_range = { "/etcdserverpb.KV/Range",
                                                     &pawli__range_reply__descriptor, false };
 const struct pawli_grpc_method pawli_etcd_txn = { "/etcdserverpb.KV/Txn",
@@ -51,12 +33,7 @@ static const struct pawli_grpc_method authenticate = { "/etcdserverpb.Auth/Authe
                                                        &pawli__authenticate_reply__descriptor,
                                                        false };
 
-static struct pawli_rpc *rpc_at(struct pawli_list *link)
-{
-    return PAWLI_CONTAINER(link, struct pawli_rpc, link);
-}
-
-static struct pawli_dialer *current_dialer(const struct pawli_channel *channel)
+static struct pawli_dialer *current_dialer(struct pawli_channel *channel)
 {
     return &channel->members[channel->current].dialer;
 }
@@ -87,12 +64,12 @@ static void finish_rpc(struct pawli_channel *channel, struct pawli_rpc *rpc, int
 static void fail_all(struct pawli_channel *channel, struct pawli_list *list, int error,
                      const char *detail)
 {
-    struct pawli_list failed, *link;
+    struct pawli_list failed;
 
     pawli_list_init(&failed);
     pawli_list_splice(&failed, list);
-    while ((link = pawli_list_pop(&failed)) != NULL)
-        finish_rpc(channel, rpc_at(link), error, NULL, detail);
+    while (!pawli_list_empty(&failed))
+        finish_rpc(channel, PAWLI_LIST_POP(&failed, struct pawli_rpc, link), error, NULL, detail);
 }
 
 struct pawli_rpc *pawli_rpc_call(struct pawli_channel *channel,
@@ -104,7 +81,7 @@ struct pawli_rpc *pawli_rpc_call(struct pawli_channel *channel,
     if (rpc == NULL)
         return NULL;
     pawli_grpc_call_init(&rpc->call, method);
-    if (pawli_rpc_write(channel, rpc, request) < 0) {
+    if (pawli_grpc_write(&channel->grpc, &rpc->call, request) < 0) {
         free(rpc);
         return NULL;
     }
@@ -112,17 +89,6 @@ struct pawli_rpc *pawli_rpc_call(struct pawli_channel *channel,
     rpc->arg = arg;
     pawli_list_append(&channel->queued, &rpc->link);
     return rpc;
-}
-
-int pawli_rpc_write(struct pawli_channel *channel, struct pawli_rpc *rpc,
-                    const ProtobufCMessage *request)
-{
-    return pawli_grpc_write(&channel->grpc, &rpc->call, request);
-}
-
-void pawli_rpc_abandon(struct pawli_rpc *rpc)
-{
-    rpc->cb = NULL;
 }
 
 static int start_rpc(struct pawli_channel *channel, struct pawli_rpc *rpc)
@@ -150,8 +116,7 @@ static int start_rpc(struct pawli_channel *channel, struct pawli_rpc *rpc)
     /* Verifying a password is slow by design, so it gets the whole connect timeout. */
     if (rpc->handshake && channel->token == NULL && rpc->call.method != &authenticate)
         rpc->deadline_ns = current_dialer(channel)->step_deadline_ns;
-    rpc->token_generation = channel->token_generation;
-    channel->stats.commands++;
+    channel->store->stats.commands++;
     return pawli_grpc_start(&channel->grpc, &rpc->call, headers);
 }
 
@@ -163,7 +128,6 @@ static void clear_token(struct pawli_channel *channel)
         explicit_bzero(channel->token, strlen(channel->token));
     free(channel->token);
     channel->token = NULL;
-    channel->token_generation++;
 }
 
 static void try_next_member(struct pawli_channel *channel, int64_t delay_ns)
@@ -188,11 +152,11 @@ static void member_failed(struct pawli_channel *channel)
         if (channel->members[i].reached || channel->members[i].dialer.error != PAWL_ECONNECT)
             worst = &channel->members[i].dialer;
     channel->n_failed = 0;
-    channel->status = worst->error;
-    memcpy(channel->detail, worst->detail, sizeof channel->detail);
+    channel->store->status = worst->error;
+    channel->store->detail = memcpy(channel->detail, worst->detail, sizeof channel->detail);
     try_next_member(channel, pawli_backoff_next_ns(&channel->backoff));
-    fail_all(channel, &channel->queued, channel->status, channel->detail);
-    pawli_ordered_set_state(channel->store, channel->status, channel->detail);
+    fail_all(channel, &channel->queued, channel->store->status, channel->detail);
+    pawli_ordered_set_state(channel->store, channel->store->status, channel->detail);
 }
 
 static void disconnect(struct pawli_channel *channel, int error, const char *reason)
@@ -243,8 +207,7 @@ static void send_probe(struct pawli_channel *channel)
 {
     Pawli__Range request = PAWLI__RANGE__INIT;
 
-    request.key =
-        (ProtobufCBinaryData){ strlen(channel->probe_key), (uint8_t *)channel->probe_key };
+    request.key = pawli_etcd_bytes(channel->probe_key);
     send_handshake(channel, &pawli_etcd_range, &request.base);
 }
 
@@ -314,9 +277,10 @@ static void continue_handshake(struct pawli_channel *channel, struct pawli_rpc *
         pawli_dialer_accept(current_dialer(channel));
         pawli_backoff_reset(&channel->backoff);
         channel->state = PAWLI_CHANNEL_UP;
-        channel->status = 0;
+        channel->store->status = 0;
+        channel->store->detail = "";
         channel->n_failed = 0;
-        channel->stats.connects++;
+        channel->store->stats.connects++;
         pawli_ordered_set_state(channel->store, 0, NULL);
     }
 }
@@ -372,7 +336,7 @@ static void handle_end(struct pawli_channel *channel, struct pawli_rpc *rpc)
         rpc->retried = true;
         unlink_rpc(channel, rpc);
         pawli_list_append(channel->queued.next, &rpc->link); /* at the front */
-        if (rpc->token_generation == channel->token_generation) {
+        if (channel->state == PAWLI_CHANNEL_UP) {
             channel->state = PAWLI_CHANNEL_REFRESH;
             send_password(channel);
         }
@@ -385,10 +349,10 @@ static void handle_end(struct pawli_channel *channel, struct pawli_rpc *rpc)
 
 static void dispatch(struct pawli_channel *channel)
 {
-    struct pawli_list *link;
+    struct pawli_rpc *rpc;
 
-    while ((link = pawli_list_pop(&channel->grpc.ready)) != NULL) {
-        struct pawli_rpc *rpc = PAWLI_CONTAINER(link, struct pawli_rpc, call.ready_link);
+    while ((rpc = PAWLI_LIST_POP(&channel->grpc.ready, struct pawli_rpc, call.ready_link)) !=
+           NULL) {
         void *reply;
         int rc = 0;
 
@@ -421,10 +385,9 @@ static void update_timeout(struct pawli_channel *channel)
     struct pawli_loop *loop = channel->store->env->loop;
 
     pawli_loop_timer_clear(loop, &channel->timer);
-    for (struct pawli_list *link = channel->running.next; link != &channel->running;
-         link = link->next) {
-        if (rpc_at(link)->deadline_ns != 0) {
-            pawli_loop_timer_set(loop, &channel->timer, rpc_at(link)->deadline_ns);
+    FOR_EACH (struct pawli_rpc, rpc, &channel->running, link) {
+        if (rpc->deadline_ns != 0) {
+            pawli_loop_timer_set(loop, &channel->timer, rpc->deadline_ns);
             return;
         }
     }
@@ -465,7 +428,7 @@ void pawli_channel_flush(struct pawli_channel *channel)
         return;
     while (rc == 0 && channel->state == PAWLI_CHANNEL_UP && channel->n_unary < UNARY_MAX &&
            !pawli_list_empty(&channel->queued))
-        rc = start_rpc(channel, rpc_at(channel->queued.next));
+        rc = start_rpc(channel, PAWLI_LIST_POP(&channel->queued, struct pawli_rpc, link));
     if (rc == 0)
         rc = pawli_grpc_produce(&channel->grpc);
     while (pawli_buf_len(output) > 0 &&
@@ -498,7 +461,7 @@ int pawli_channel_open(struct pawli_channel *channel, const struct pawli_url *ur
     pawli_stream_init(&channel->stream);
     pawli_backoff_init(&channel->backoff, opts->retry_min_ms, opts->retry_max_ms,
                        (uint64_t)pawli_loop_now_ns(loop) | 1);
-    channel->status = PAWLI_CONNECTING;
+    channel->store->status = PAWLI_CONNECTING;
     channel->watch.ready = on_socket_ready;
     channel->tls = (struct pawli_tls_config){ .server_name = opts->server_name,
                                               .ca_file = opts->ca_file,
@@ -514,9 +477,6 @@ int pawli_channel_open(struct pawli_channel *channel, const struct pawli_url *ur
     }
     if (url->tls && opts->ca_file == NULL && !channel->tls.insecure)
         pawli_tls_load_roots(&channel->roots); /* slow, so keep it off the loop */
-    channel->members = calloc(url->n_endpoints, sizeof *channel->members);
-    if (channel->members == NULL)
-        return PAWL_ENOMEM;
     channel->timer.fire = on_timer;
     for (; channel->n_members < url->n_endpoints; channel->n_members++) {
         struct pawli_channel_member *member = &channel->members[channel->n_members];
@@ -536,25 +496,14 @@ int pawli_channel_open(struct pawli_channel *channel, const struct pawli_url *ur
 
 void pawli_channel_start(struct pawli_channel *channel)
 {
+    if (channel->store->status == PAWLI_CONNECTING)
+        channel->store->detail = current_dialer(channel)->detail;
     channel->members[channel->current].reached = false;
     pawli_dialer_start(current_dialer(channel), NULL);
 }
 
-bool pawli_channel_is_idle(const struct pawli_channel *channel)
-{
-    return channel->state == PAWLI_CHANNEL_UP && channel->n_unary == 0 &&
-           pawli_list_empty(&channel->queued);
-}
-
-const char *pawli_channel_detail(const struct pawli_channel *channel)
-{
-    return channel->status < 0 ? channel->detail : current_dialer(channel)->detail;
-}
-
 void pawli_channel_close(struct pawli_channel *channel)
 {
-    struct pawli_loop *loop = channel->store->env->loop;
-
     channel->state = PAWLI_CHANNEL_CLOSED;
     pawli_loop_unwatch(&channel->watch);
     pawli_grpc_close(&channel->grpc);
@@ -563,8 +512,7 @@ void pawli_channel_close(struct pawli_channel *channel)
     for (size_t i = 0; i < channel->n_members; i++)
         pawli_dialer_reset(&channel->members[i].dialer);
     pawli_stream_close(&channel->stream, false);
-    pawli_loop_timer_clear(loop, &channel->timer);
-    free(channel->members);
+    pawli_loop_timer_clear(channel->store->env->loop, &channel->timer);
     clear_token(channel);
     pawli_tls_free_roots(&channel->roots);
 }

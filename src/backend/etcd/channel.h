@@ -3,9 +3,8 @@
 #ifndef PAWLI_BACKEND_ETCD_CHANNEL_H
 #define PAWLI_BACKEND_ETCD_CHANNEL_H
 
-#include "backend/credentials.h"
 #include "backend/etcd/grpc.h"
-#include "backend/ordered/transport.h"
+#include "backend/ordered/recipe.h"
 #include "core/backoff.h"
 #include "net/dialer.h"
 
@@ -13,7 +12,17 @@
  * number of replies and then an error. */
 typedef void (*pawli_rpc_cb)(void *arg, int result, void *reply, const char *detail);
 
-struct pawli_rpc;
+struct pawli_rpc {
+    struct pawli_grpc_call call; /* a streaming call takes more requests with pawli_grpc_write() */
+    pawli_rpc_cb cb; /* clear it to abandon the call; for a streaming call, only from cb */
+    void *arg;
+
+    /* Private. */
+    struct pawli_list link;
+    bool handshake; /* the channel's own call */
+    bool retried;
+    int64_t deadline_ns; /* 0 unless it is a running unary call */
+};
 
 struct pawli_channel {
     struct pawli_ordered_store *store;
@@ -21,7 +30,11 @@ struct pawli_channel {
     struct pawli_credentials *credentials;
     struct pawli_tls_config tls;
     struct pawli_trust_store roots;
-    struct pawli_channel_member *members;
+    struct pawli_channel_member {
+        struct pawli_dialer dialer;
+        struct pawli_channel *channel;
+        bool reached; /* the last attempt got as far as the handshake */
+    } members[PAWLI_URL_ENDPOINTS_MAX];
     size_t n_members;
     size_t current;
     size_t n_failed; /* members that have failed in this round of attempts */
@@ -40,15 +53,12 @@ struct pawli_channel {
     struct pawli_backoff backoff;
     char authority[280];
     char *token;
-    uint64_t token_generation;
 
     struct pawli_list queued;
     struct pawli_list running; /* oldest first */
     size_t n_unary;            /* in running */
 
-    int status; /* as returned by pawli_backend.status */
-    char detail[256];
-    struct pawli_store_stats stats;
+    char detail[256]; /* why the last round of attempts failed */
 };
 
 extern const struct pawli_grpc_method pawli_etcd_range;
@@ -59,8 +69,6 @@ int pawli_channel_open(struct pawli_channel *channel, const struct pawli_url *ur
                        size_t detail_len);
 void pawli_channel_start(struct pawli_channel *channel);
 void pawli_channel_flush(struct pawli_channel *channel);
-bool pawli_channel_is_idle(const struct pawli_channel *channel);
-const char *pawli_channel_detail(const struct pawli_channel *channel);
 /* Fails all calls with PAWL_ECLOSED. */
 void pawli_channel_close(struct pawli_channel *channel);
 
@@ -69,10 +77,10 @@ void pawli_channel_close(struct pawli_channel *channel);
 struct pawli_rpc *pawli_rpc_call(struct pawli_channel *channel,
                                  const struct pawli_grpc_method *method,
                                  const ProtobufCMessage *request, pawli_rpc_cb cb, void *arg);
-/* Sends another request on a streaming call. Returns 0 or PAWL_ENOMEM. */
-int pawli_rpc_write(struct pawli_channel *channel, struct pawli_rpc *rpc,
-                    const ProtobufCMessage *request);
-/* Stops further callbacks. A streaming call can be abandoned only from its callback. */
-void pawli_rpc_abandon(struct pawli_rpc *rpc);
+
+static inline ProtobufCBinaryData pawli_etcd_bytes(const char *text)
+{
+    return (ProtobufCBinaryData){ strlen(text), (uint8_t *)text };
+}
 
 #endif

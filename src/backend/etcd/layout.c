@@ -5,8 +5,6 @@
 #include "backend/etcd/store.h"
 #include "backend/ordered/record.h"
 
-#define TOKEN_PART_MAX (INT64_C(1) << 52) /* an offset plus a revision stays below 2^53 */
-
 void pawli_etcd_keys(const char *root, const char *name, size_t name_len, const char *entry_key,
                      struct pawli_etcd_keys *ret_keys)
 {
@@ -64,15 +62,10 @@ size_t pawli_etcd_decode_name(const Pawli__KeyValue *kv, size_t root_len,
 
 bool pawli_etcd_decode_offset(const Pawli__RangeReply *reply, uint64_t *ret_offset)
 {
-    *ret_offset = 0;
-    for (size_t i = 0; reply->n_kvs > 0 && i < reply->kvs[0]->value.len; i++) {
-        unsigned digit = (unsigned)reply->kvs[0]->value.data[i] - '0';
+    const char *value = reply->n_kvs > 0 ? reply->kvs[0]->value : "0";
 
-        *ret_offset = *ret_offset * 10 + digit;
-        if (digit > 9 || *ret_offset > TOKEN_PART_MAX)
-            return false;
-    }
-    return true;
+    *ret_offset = (uint64_t)pawli_parse_token_offset(value, (int)strlen(value));
+    return *ret_offset <= PAWLI_TOKEN_PART_MAX;
 }
 
 bool pawli_etcd_decode_entry(const Pawli__KeyValue *kv, size_t prefix_len,
@@ -80,14 +73,13 @@ bool pawli_etcd_decode_entry(const Pawli__KeyValue *kv, size_t prefix_len,
 {
     *ret_entry = (struct pawli_entry){ .created = kv->create_revision,
                                        .version = kv->mod_revision,
-                                       .session = kv->lease };
+                                       .session = kv->lease,
+                                       .value = "" };
     /* Any other key in the range blocks the lock too, as it does for etcdctl. */
-    if (kv->lease != 0 && pawli_etcd_decode_id(kv, prefix_len, ret_entry->key)) {
-        ret_entry->value = (const char *)kv->value.data;
-        ret_entry->value_len = kv->value.len;
-    }
+    if (kv->lease != 0 && pawli_etcd_decode_id(kv, prefix_len, ret_entry->key))
+        ret_entry->value = kv->value;
     pawli_entry_set_mode(ret_entry);
-    return kv->create_revision > 0 && kv->create_revision < TOKEN_PART_MAX;
+    return kv->create_revision > 0 && kv->create_revision < PAWLI_TOKEN_PART_MAX;
 }
 
 int pawli_etcd_decode_list(const Pawli__TxnReply *reply, size_t prefix_len,

@@ -57,11 +57,9 @@ bool pawli_etcd_decode_id(const Pawli__KeyValue *kv, size_t start, char ret_id[P
 int pawli_etcd_decode_list(const Pawli__TxnReply *reply, size_t prefix_len,
                            struct pawli_ordered_request *request, struct pawli_entry **ret_entries);
 
-/* entries.c and watch.c: see struct pawli_ordered_transport. */
-int pawli_etcd_submit(struct pawli_ordered_store *store, struct pawli_ordered_request *request);
-int64_t pawli_etcd_lease_ms(struct pawli_ordered_store *store, int64_t session, int64_t lease_ms);
-int pawli_etcd_watch(struct pawli_ordered_store *store, struct pawli_ordered_watch *watch);
-void pawli_etcd_unwatch(struct pawli_ordered_store *store, struct pawli_ordered_watch *watch);
+/* watch.c: see struct pawli_ordered_transport. */
+void *pawli_etcd_watch(struct pawli_ordered_store *store, struct pawli_ordered_watch *watch);
+void pawli_etcd_unwatch(void *handle);
 
 /* admin.c: see struct pawli_backend. */
 int pawli_etcd_list(struct pawli_admin *admin, struct pawli_scan *scan);

@@ -25,29 +25,21 @@ struct watcher {
     struct pawli_rpc *read;
 };
 
-void pawli_etcd_unwatch(struct pawli_ordered_store *store, struct pawli_ordered_watch *watch)
+void pawli_etcd_unwatch(void *handle)
 {
-    struct pawli_etcd *etcd = pawli_etcd_of(&store->base);
-    struct watcher *watcher = watch->handle;
+    struct watcher *watcher = handle;
+    struct pawli_etcd *etcd = watcher->etcd;
     Pawli__WatchCancel cancel = PAWLI__WATCH_CANCEL__INIT;
     Pawli__Watch request = PAWLI__WATCH__INIT;
 
     cancel.watch_id = watcher->id;
     request.cancel = &cancel;
     if (!pawli_list_empty(&watcher->link)) /* if this fails, its events are ignored */
-        (void)pawli_rpc_write(&etcd->channel, etcd->watch_stream, &request.base);
+        (void)pawli_grpc_write(&etcd->channel.grpc, &etcd->watch_stream->call, &request.base);
     if (watcher->read != NULL)
-        pawli_rpc_abandon(watcher->read);
+        watcher->read->cb = NULL;
     pawli_list_remove(&watcher->link);
     free(watcher);
-}
-
-static void fire(struct watcher *watcher)
-{
-    struct pawli_ordered_watch *watch = watcher->watch;
-
-    pawli_etcd_unwatch(&watcher->etcd->ordered, watch);
-    watch->fired(watch, PAWLI_WATCH_UNKNOWN);
 }
 
 static void watched_keys(const struct watcher *watcher, struct pawli_etcd_keys *ret_keys)
@@ -73,7 +65,7 @@ static void on_read(void *arg, int result, void *reply, const char *detail)
     (void)detail;
     watcher->read = NULL;
     if (result < 0 || has_changed(watcher->watch, reply))
-        fire(watcher);
+        pawli_watch_fired(watcher->watch, PAWLI_WATCH_UNKNOWN);
     pawli_grpc_free_reply(reply);
 }
 
@@ -93,15 +85,15 @@ static void read_missed_changes(struct watcher *watcher)
 static void end_stream(struct pawli_etcd *etcd)
 {
     bool wake = etcd->watch_stream_worked || etcd->channel.state == PAWLI_CHANNEL_DOWN;
-    struct pawli_list *link;
+    struct watcher *watcher;
 
-    pawli_rpc_abandon(etcd->watch_stream);
+    etcd->watch_stream->cb = NULL;
     etcd->watch_stream = NULL;
     etcd->watch_stream_worked = false;
     etcd->next_watch_id = 0;
-    while ((link = pawli_list_pop(&etcd->watches)) != NULL)
+    while ((watcher = PAWLI_LIST_POP(&etcd->watches, struct watcher, link)) != NULL)
         if (wake)
-            fire(PAWLI_CONTAINER(link, struct watcher, link));
+            pawli_watch_fired(watcher->watch, PAWLI_WATCH_UNKNOWN);
 }
 
 static void report_deletions(struct watcher *watcher, const Pawli__WatchReply *reply)
@@ -111,13 +103,13 @@ static void report_deletions(struct watcher *watcher, const Pawli__WatchReply *r
 
     /* The proxy's confirmation may have no revision. */
     if (reply->created && reply->header->revision != watch->revision)
-        watch->deleted(watch, "", 0);
+        pawli_watch_deleted(watch, "", 0);
     for (size_t i = 0; i < reply->n_events; i++) {
         const Pawli__KeyValue *kv = reply->events[i]->kv;
 
         if (reply->events[i]->type == EVENT_DELETE && kv != NULL) {
             (void)pawli_etcd_decode_id(kv, watcher->prefix_len, key);
-            watch->deleted(watch, key, kv->mod_revision);
+            pawli_watch_deleted(watch, key, kv->mod_revision);
         }
     }
 }
@@ -125,15 +117,13 @@ static void report_deletions(struct watcher *watcher, const Pawli__WatchReply *r
 static void handle_reply(struct pawli_etcd *etcd, const Pawli__WatchReply *reply)
 {
     etcd->watch_stream_worked = true;
-    for (struct pawli_list *link = etcd->watches.next; link != &etcd->watches; link = link->next) {
-        struct watcher *watcher = PAWLI_CONTAINER(link, struct watcher, link);
-
+    FOR_EACH (struct watcher, watcher, &etcd->watches, link) {
         if (watcher->id != reply->watch_id)
             continue;
         if (watcher->watch->entry.key[0] == '\0' && !reply->canceled)
             report_deletions(watcher, reply);
         else if (reply->n_events > 0 || reply->canceled)
-            fire(watcher);
+            pawli_watch_fired(watcher->watch, PAWLI_WATCH_UNKNOWN);
         else if (watcher->read == NULL && reply->header->revision > watcher->watch->revision)
             read_missed_changes(watcher);
         return;
@@ -153,7 +143,7 @@ static void on_reply(void *etcd, int result, void *message, const char *detail)
     pawli_grpc_free_reply(message);
 }
 
-int pawli_etcd_watch(struct pawli_ordered_store *store, struct pawli_ordered_watch *watch)
+void *pawli_etcd_watch(struct pawli_ordered_store *store, struct pawli_ordered_watch *watch)
 {
     struct pawli_etcd *etcd = pawli_etcd_of(&store->base);
     struct watcher *watcher = malloc(sizeof *watcher);
@@ -164,7 +154,7 @@ int pawli_etcd_watch(struct pawli_ordered_store *store, struct pawli_ordered_wat
     int rc = 0;
 
     if (watcher == NULL)
-        return PAWL_ENOMEM;
+        return NULL;
     *watcher = (struct watcher){ .etcd = etcd, .watch = watch, .id = etcd->next_watch_id };
     watched_keys(watcher, &keys);
     watcher->prefix_len = keys.first.len;
@@ -175,16 +165,15 @@ int pawli_etcd_watch(struct pawli_ordered_store *store, struct pawli_ordered_wat
     create.watch_id = watcher->id;
     request.create = &create;
     if (etcd->watch_stream != NULL)
-        rc = pawli_rpc_write(&etcd->channel, etcd->watch_stream, &request.base);
+        rc = pawli_grpc_write(&etcd->channel.grpc, &etcd->watch_stream->call, &request.base);
     else
         etcd->watch_stream =
             pawli_rpc_call(&etcd->channel, &watch_method, &request.base, on_reply, etcd);
     if (rc < 0 || etcd->watch_stream == NULL) {
         free(watcher);
-        return PAWL_ENOMEM;
+        return NULL;
     }
     etcd->next_watch_id++;
     pawli_list_append(&etcd->watches, &watcher->link);
-    watch->handle = watcher;
-    return 0;
+    return watcher;
 }

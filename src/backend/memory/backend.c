@@ -1,12 +1,11 @@
 /* memory://[NAME]: the ordered recipe on queues in this process's memory.
  *
  * All clients share one table, which a mutex protects and which is never freed. A client runs its
- * requests from a task on its own event loop. It wakes other clients by posting their tasks. */
+ * requests on its own event loop. A change posts the watchers of the entry to their loops. */
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
-#include "backend/ordered/recipe.h"
 #include "backend/ordered/record.h"
 #include "backend/report.h"
 #include "platform/platform.h"
@@ -46,40 +45,25 @@ struct memory_store {
     struct pawli_ordered_store ordered;
     struct table *table;
     char name[sizeof((struct pawli_endpoint *)NULL)->host];
-    struct pawli_list operations;
-    struct pawli_timer expiry_timer; /* while it has watches, so that they see expiries */
+    struct pawli_list requests;
+    struct pawli_timer timer; /* runs the requests */
     size_t n_watches;
-    struct pawli_store_stats stats;
-
-    /* Protected by the table's mutex. */
-    struct pawli_task task;
-    bool is_posted;
-    struct pawli_list fired;
 };
 
 struct watcher {
-    struct pawli_list link; /* in item.watchers, then in memory_store.fired */
     struct memory_store *store;
     struct pawli_ordered_watch *watch;
-    enum pawli_watch_event event;
-};
+    struct pawli_timer timer; /* makes the item expire on time */
 
-struct operation {
-    struct pawli_list link;
-    struct pawli_ordered_request *request;
-    struct pawli_entry *copies; /* of all entries, or of one; followed by their values */
+    /* Protected by the table's mutex. */
+    struct pawli_list link; /* in item.watchers, unless it is posted */
+    struct pawli_task task;
+    bool is_posted;
 };
-
-#define NAME_SIZE (sizeof((struct memory_store *)NULL)->name + PAWL_NAME_MAX + 1)
 
 static struct memory_store *memory_of(const struct pawli_store *store)
 {
     return PAWLI_CONTAINER(store, struct memory_store, ordered.base);
-}
-
-static struct item *item_at(struct pawli_list *link)
-{
-    return PAWLI_CONTAINER(link, struct item, link);
 }
 
 static int64_t now_ns(const struct memory_store *store)
@@ -89,27 +73,23 @@ static int64_t now_ns(const struct memory_store *store)
 
 /* ---- The table. These functions need its mutex. ---- */
 
-static void post(struct memory_store *store)
+static void post(struct watcher *watcher)
 {
-    if (!store->is_posted)
-        pawli_loop_post(store->ordered.env->loop, &store->task);
-    store->is_posted = true;
+    watcher->is_posted = true;
+    pawli_loop_post(watcher->store->ordered.env->loop, &watcher->task);
 }
 
-static void fire(struct watcher *watcher, enum pawli_watch_event event)
+static void notify_watchers(struct item *item)
 {
-    watcher->event = event;
-    pawli_list_remove(&watcher->link);
-    pawli_list_append(&watcher->store->fired, &watcher->link);
-    post(watcher->store);
+    while (!pawli_list_empty(&item->watchers))
+        post(PAWLI_LIST_POP(&item->watchers, struct watcher, link));
 }
 
 static void remove_item(struct item *item)
 {
     struct queue *queue = item->queue;
 
-    while (!pawli_list_empty(&item->watchers))
-        fire(PAWLI_CONTAINER(item->watchers.next, struct watcher, link), PAWLI_WATCH_GONE);
+    notify_watchers(item);
     pawli_timers_clear(&queue->table->expiries, &item->expiry);
     pawli_list_remove(&item->link);
     free((char *)item->entry.value);
@@ -129,7 +109,7 @@ static void on_expiry(struct pawli_timer *timer)
 static struct queue *find_queue(struct memory_store *store, const struct pawli_name *lock, bool add)
 {
     struct table *table = store->table;
-    char name[NAME_SIZE];
+    char name[sizeof store->name + PAWL_NAME_MAX + 1];
     size_t len = (size_t)snprintf(name, sizeof name, "%s/%s", store->name, lock->text);
     uint64_t hash = pawli_hash(PAWLI_HASH_START, name, len);
     struct pawli_map_node *node = pawli_map_first(&table->queues_by_name, hash);
@@ -183,15 +163,14 @@ static int write_item(struct memory_store *store, struct item *item,
 {
     const struct pawli_clock *clock = pawli_loop_clock(store->ordered.env->loop);
     struct table *table = store->table;
-    char *value = malloc(request->value_len + 1);
+    char *value = strdup(request->value);
 
     if (value == NULL || (item == NULL && (item = add_item(store, request)) == NULL)) {
         free(value);
         return PAWL_ENOMEM;
     }
     free((char *)item->entry.value);
-    item->entry.value = memcpy(value, request->value, request->value_len);
-    item->entry.value_len = request->value_len;
+    item->entry.value = value;
     pawli_entry_set_mode(&item->entry);
     table->revision = MAX(table->revision + 1, clock->real_ns(clock) / PAWLI_NS_PER_US);
     request->entry.version = item->entry.version = table->revision;
@@ -203,65 +182,65 @@ static int write_item(struct memory_store *store, struct item *item,
         pawli_timers_set(&table->expiries, &item->expiry,
                          now_ns(store) + request->lease_ms * PAWLI_NS_PER_MS);
     }
-    for (struct pawli_list *link = item->watchers.next; link != &item->watchers;) {
-        struct watcher *watcher = PAWLI_CONTAINER(link, struct watcher, link);
-
-        link = link->next;
-        if (watcher->watch->on_downgrade && item->entry.mode == PAWL_MODE_SHARED)
-            fire(watcher, PAWLI_WATCH_SHARED);
-        post(watcher->store); /* the expiry may be earlier now */
-    }
+    notify_watchers(item);
     return 0;
 }
 
-/* Copies what READ, LIST and CREATE return, because another thread may change it during done. */
-static int copy_entries(struct memory_store *store, struct operation *op)
+static bool is_requested(const struct pawli_ordered_request *request, const struct item *item)
 {
-    struct pawli_ordered_request *request = op->request;
+    return request->op != PAWLI_ORDERED_LIST && strcmp(item->entry.key, request->id) == 0;
+}
+
+/* Copies what READ, LIST and CREATE return, because another thread may change it during done.
+ * request->entries is one allocation: the entries, and then their values. */
+static int copy_entries(struct memory_store *store, struct pawli_ordered_request *request)
+{
     struct queue *queue = find_queue(store, request->name, false);
-    struct item *own = request->op == PAWLI_ORDERED_LIST ? NULL : find_item(queue, request->id);
-    struct pawli_list *first, *end;
-    size_t n = 0, values_len = 0;
+    size_t n = 0, values_size = 1;
+    struct pawli_entry *copy;
     char *values;
 
     if (request->op != PAWLI_ORDERED_LIST)
         request->entry.created = 0;
-    request->n_entries = 0;
-    if (queue == NULL || (own == NULL && !request->lists))
+    if (queue == NULL)
         return 0;
-    first = request->lists ? queue->items.next : &own->link;
-    end = request->lists ? &queue->items : own->link.next;
-    for (struct pawli_list *link = first; link != end; link = link->next, n++)
-        values_len += item_at(link)->entry.value_len;
-    request->entries = op->copies = malloc(n * sizeof *op->copies + values_len + 1);
-    if (op->copies == NULL)
+    FOR_EACH (struct item, item, &queue->items, link) {
+        if (request->lists || is_requested(request, item)) {
+            n++;
+            values_size += strlen(item->entry.value) + 1;
+        }
+    }
+    request->entries = copy = malloc(n * sizeof *copy + values_size);
+    if (copy == NULL)
         return PAWL_EPARTIAL;
-    values = (char *)(op->copies + n);
-    for (struct pawli_list *link = first; link != end; link = link->next) {
-        const struct item *item = item_at(link);
-        struct pawli_entry *copy = &op->copies[request->n_entries++];
-
+    request->n_entries = n;
+    values = (char *)(copy + n);
+    FOR_EACH (struct item, item, &queue->items, link) {
+        if (!request->lists && !is_requested(request, item))
+            continue;
         *copy = item->entry;
         copy->remaining_ms = MAX((item->expiry.at_ns - now_ns(store)) / PAWLI_NS_PER_MS, 1);
-        copy->value = memcpy(values, item->entry.value, item->entry.value_len);
-        values += copy->value_len;
-        if (item == own)
+        copy->value = values;
+        values = stpcpy(values, item->entry.value) + 1;
+        if (is_requested(request, item))
             request->entry = *copy;
+        copy++;
     }
     return 0;
 }
 
-static int execute(struct memory_store *store, struct operation *op)
+static int execute(struct memory_store *store, struct pawli_ordered_request *request)
 {
-    struct pawli_ordered_request *request = op->request;
     struct queue *queue = find_queue(store, request->name, false);
     struct item *item;
 
+    request->entries = NULL;
+    request->n_entries = 0;
     if (request->op == PAWLI_ORDERED_CREATE && find_item(queue, request->id) == NULL &&
         write_item(store, NULL, request) < 0)
         return PAWL_ENOMEM;
     if (request->op != PAWLI_ORDERED_UPDATE && request->op != PAWLI_ORDERED_REMOVE)
-        return copy_entries(store, op);
+        return copy_entries(store, request);
     item = find_item(queue, request->entry.key);
     if (item == NULL || item->entry.version != request->entry.version)
         return PAWLI_ENTRY_CHANGED;
@@ -281,115 +260,105 @@ static void lock_table(struct memory_store *store)
 
 static void unlock_table(struct memory_store *store)
 {
-    int64_t expiry_ns = pawli_timers_next_ns(&store->table->expiries);
-
     pawli_mutex_unlock(&store->table->mutex);
-    if (store->n_watches > 0)
-        pawli_loop_timer_set(store->ordered.env->loop, &store->expiry_timer, expiry_ns);
 }
 
-static void on_expiry_timer(struct pawli_timer *timer)
+/* Runs one request. Its callback runs without the mutex. */
+static void run_request(struct memory_store *store, struct pawli_ordered_request *request)
 {
-    struct memory_store *store = PAWLI_CONTAINER(timer, struct memory_store, expiry_timer);
+    const struct pawli_entry *copies;
+    int result;
 
     lock_table(store);
+    result = execute(store, request);
     unlock_table(store);
+    copies = request->entries;
+    request->done(request, result, NULL);
+    free((void *)copies);
 }
 
-static void finish_operation(struct operation *op, int result)
+/* Requests that the callbacks submit wait for the next turn of the loop. */
+static void run_requests(struct pawli_timer *timer)
 {
-    op->request->done(op->request, result, NULL);
-    free(op->copies);
-    free(op);
-}
+    struct memory_store *store = PAWLI_CONTAINER(timer, struct memory_store, timer);
+    struct pawli_list due;
 
-/* Callbacks run without the mutex. Requests that they submit wait for the next task. */
-static void run_task(struct pawli_task *task)
-{
-    struct memory_store *store = PAWLI_CONTAINER(task, struct memory_store, task);
-    struct pawli_list operations, *link;
-
-    pawli_list_init(&operations);
-    pawli_list_splice(&operations, &store->operations);
-    lock_table(store);
-    store->is_posted = false;
-    while ((link = pawli_list_pop(&store->fired)) != NULL) {
-        struct watcher *watcher = PAWLI_CONTAINER(link, struct watcher, link);
-
-        store->n_watches--;
-        unlock_table(store);
-        watcher->watch->fired(watcher->watch, watcher->event);
-        free(watcher);
-        lock_table(store);
-    }
-    while ((link = pawli_list_pop(&operations)) != NULL) {
-        struct operation *op = PAWLI_CONTAINER(link, struct operation, link);
-        int result = execute(store, op);
-
-        unlock_table(store);
-        finish_operation(op, result);
-        lock_table(store);
-    }
-    unlock_table(store);
+    pawli_list_init(&due);
+    pawli_list_splice(&due, &store->requests);
+    while (!pawli_list_empty(&due))
+        run_request(store, PAWLI_LIST_POP(&due, struct pawli_ordered_request, link));
 }
 
 static int submit(struct pawli_ordered_store *ordered, struct pawli_ordered_request *request)
 {
     struct memory_store *store = memory_of(&ordered->base);
-    struct operation *op = calloc(1, sizeof *op);
 
-    if (op == NULL)
-        return PAWL_ENOMEM;
-    op->request = request;
-    store->stats.commands++;
-    pawli_list_append(&store->operations, &op->link);
-    lock_table(store);
-    post(store);
-    unlock_table(store);
+    ordered->stats.commands++;
+    pawli_list_append(&store->requests, &request->link);
+    pawli_loop_timer_set(ordered->env->loop, &store->timer, 0);
     return 0;
 }
 
-static int start_watch(struct pawli_ordered_store *ordered, struct pawli_ordered_watch *watch)
+/* Fires the watch, or waits for the item's next change. */
+static void check_watch(struct pawli_task *task)
 {
-    struct memory_store *store = memory_of(&ordered->base);
-    struct watcher *watcher = malloc(sizeof *watcher);
+    struct watcher *watcher = PAWLI_CONTAINER(task, struct watcher, task);
+    struct pawli_ordered_watch *watch = watcher->watch;
+    struct memory_store *store = watcher->store;
     struct item *item;
+    bool is_gone, fires;
 
-    if (watcher == NULL)
-        return PAWL_ENOMEM;
-    *watcher = (struct watcher){ .store = store, .watch = watch };
-    pawli_list_init(&watcher->link);
-    watch->handle = watcher;
-    store->n_watches++;
     lock_table(store);
     item = find_item(find_queue(store, watch->name, false), watch->entry.key);
-    if (item == NULL || item->entry.created != watch->entry.created)
-        fire(watcher, PAWLI_WATCH_GONE);
-    else if (watch->on_downgrade && item->entry.mode == PAWL_MODE_SHARED)
-        fire(watcher, PAWLI_WATCH_SHARED);
-    else
+    is_gone = item == NULL || item->entry.created != watch->entry.created;
+    fires = is_gone || (watch->on_downgrade && item->entry.mode == PAWL_MODE_SHARED);
+    watcher->is_posted = false;
+    if (!fires) {
         pawli_list_append(&item->watchers, &watcher->link);
+        pawli_loop_timer_set(store->ordered.env->loop, &watcher->timer, item->expiry.at_ns);
+    }
     unlock_table(store);
-    return 0;
+    if (fires)
+        pawli_watch_fired(watch, is_gone ? PAWLI_WATCH_GONE : PAWLI_WATCH_SHARED);
 }
 
-static void stop_watch(struct pawli_ordered_store *ordered, struct pawli_ordered_watch *watch)
+static void run_expiries(struct pawli_timer *timer)
 {
-    struct memory_store *store = memory_of(&ordered->base);
-    struct watcher *watcher = watch->handle;
+    struct memory_store *store = PAWLI_CONTAINER(timer, struct watcher, timer)->store;
 
-    store->n_watches--;
     lock_table(store);
+    unlock_table(store);
+}
+
+static void *start_watch(struct pawli_ordered_store *ordered, struct pawli_ordered_watch *watch)
+{
+    struct watcher *watcher = malloc(sizeof *watcher);
+
+    if (watcher == NULL)
+        return NULL;
+    *watcher = (struct watcher){ .store = memory_of(&ordered->base),
+                                 .watch = watch,
+                                 .task.run = check_watch,
+                                 .timer.fire = run_expiries };
+    watcher->store->n_watches++;
+    pawli_list_init(&watcher->link);
+    post(watcher);
+    return watcher;
+}
+
+static void stop_watch(void *handle)
+{
+    struct watcher *watcher = handle;
+    struct memory_store *store = watcher->store;
+
+    lock_table(store);
+    if (watcher->is_posted)
+        pawli_loop_cancel(store->ordered.env->loop, &watcher->task);
     pawli_list_remove(&watcher->link);
     unlock_table(store);
+    pawli_loop_timer_clear(store->ordered.env->loop, &watcher->timer);
+    store->n_watches--;
     free(watcher);
-}
-
-static int64_t effective_lease_ms(struct pawli_ordered_store *store, int64_t session,
-                                  int64_t lease_ms)
-{
-    (void)store, (void)session;
-    return lease_ms;
 }
 
 static const struct pawli_ordered_transport transport = {
@@ -397,7 +366,6 @@ static const struct pawli_ordered_transport transport = {
     .submit = submit,
     .watch = start_watch,
     .unwatch = stop_watch,
-    .effective_lease_ms = effective_lease_ms,
 };
 
 /* ---- The backend ---- */
@@ -433,12 +401,10 @@ static int memory_open(struct pawli_url *url, const struct pawli_store_env *env,
         return PAWL_ENOMEM;
     pawli_ordered_init(&store->ordered, &pawli_memory_backend, &transport, env);
     store->table = table;
-    store->task.run = run_task;
-    store->expiry_timer.fire = on_expiry_timer;
-    store->stats.connects = 1;
+    store->timer.fire = run_requests;
+    store->ordered.stats.connects = 1;
     memcpy(store->name, url->endpoints[0].host, sizeof store->name);
-    pawli_list_init(&store->operations);
-    pawli_list_init(&store->fired);
+    pawli_list_init(&store->requests);
     *ret_store = &store->ordered.base;
     return 0;
 }
@@ -465,33 +431,18 @@ static void memory_flush(struct pawli_store *store)
 
 static bool memory_is_idle(const struct pawli_store *store)
 {
-    return memory_of(store)->n_watches == 0 && pawli_list_empty(&memory_of(store)->operations);
-}
-
-static int memory_status(const struct pawli_store *store, char *detail, size_t detail_len)
-{
-    (void)store, (void)detail, (void)detail_len;
-    return 0;
-}
-
-static struct pawli_store_stats memory_stats(const struct pawli_store *store)
-{
-    return memory_of(store)->stats;
+    return memory_of(store)->n_watches == 0 && pawli_list_empty(&memory_of(store)->requests);
 }
 
 static void memory_close(struct pawli_store *base)
 {
     struct memory_store *store = memory_of(base);
-    struct pawli_list *link;
+    struct pawli_ordered_request *request;
 
     pawli_ordered_close(&store->ordered);
-    while ((link = pawli_list_pop(&store->operations)) != NULL)
-        finish_operation(PAWLI_CONTAINER(link, struct operation, link), PAWL_ECLOSED);
-    lock_table(store);
-    if (store->is_posted)
-        pawli_loop_cancel(store->ordered.env->loop, &store->task);
-    unlock_table(store);
-    pawli_loop_timer_clear(store->ordered.env->loop, &store->expiry_timer);
+    while ((request = PAWLI_LIST_POP(&store->requests, struct pawli_ordered_request, link)) != NULL)
+        request->done(request, PAWL_ECLOSED, NULL);
+    pawli_loop_timer_clear(store->ordered.env->loop, &store->timer);
     free(store);
 }
 
@@ -575,8 +526,6 @@ const struct pawli_backend pawli_memory_backend = {
     .start = memory_start,
     .flush = memory_flush,
     .is_idle = memory_is_idle,
-    .status = memory_status,
-    .stats = memory_stats,
     .close = memory_close,
     .list = memory_list,
     .diagnose = memory_diagnose,

@@ -3,23 +3,20 @@
 #include <string.h>
 
 #include "backend/lock_info.h"
-#include "backend/ordered/recipe.h"
 #include "backend/ordered/record.h"
 
 struct query {
     struct pawli_ordered_request request;
     struct pawli_ordered_store *store;
     struct pawli_query *query;
-    char *value;
-    int64_t
-        last_holder; /* creation revision; spares the waiters that move up during a revocation */
+    int64_t last_holder; /* its creation revision; spares waiters that move up meanwhile */
     bool matched;
 };
 
 static void finish(struct query *q, int result, const char *detail)
 {
     q->query->done(q->query, result, detail);
-    free(q->value);
+    free((char *)q->request.value);
     free(q);
 }
 
@@ -46,7 +43,7 @@ static bool describe_entry(const struct query *q, const struct pawli_entry *entr
                            struct pawl_lock_info *info)
 {
     struct pawli_record record;
-    bool native = pawli_record_parse(entry->value, entry->value_len, &record);
+    bool native = pawli_record_parse(entry->value, &record);
     const char *owner = native ? record.owner : entry->key;
     struct pawl_owner_info *item =
         (holds ? pawli_lock_info_add_holder
@@ -105,7 +102,7 @@ static int describe_lock(const struct query *q, size_t n_holders)
 static bool revoke_entry(struct query *q, const struct pawli_entry *entry)
 {
     struct pawli_record record;
-    bool native = pawli_record_parse(entry->value, entry->value_len, &record);
+    bool native = pawli_record_parse(entry->value, &record);
     unsigned needed = native ? PAWL_FORCE_NOW : PAWL_FORCE_NOW | PAWL_FORCE_FOREIGN;
 
     q->request.entry = *entry;
@@ -120,14 +117,12 @@ static bool revoke_entry(struct query *q, const struct pawli_entry *entry)
         return false;
     } else {
         record.revoked = true;
-        free(q->value);
-        q->request.value = q->value = pawli_record_format(&record, NULL, NULL);
-        if (q->value == NULL) {
+        free((char *)q->request.value);
+        q->request.value = pawli_record_format(&record, NULL, NULL);
+        if (q->request.value == NULL)
             finish(q, PAWL_ENOMEM, NULL);
-            return true;
-        }
-        q->request.value_len = strlen(q->value);
-        submit(q, PAWLI_ORDERED_UPDATE);
+        else
+            submit(q, PAWLI_ORDERED_UPDATE);
     }
     return true;
 }

@@ -32,8 +32,9 @@
 #define BACKLOG_DELAY_MAX_NS (1000 * PAWLI_NS_PER_MS)
 /* How far the clocks of two clients may differ without shortening a minimum hold. */
 #define CLOCK_SKEW_MS 5000
+/* How often an acquire checks whether its owner's closed entry has gone. */
+#define CLOSED_POLL_NS (200 * PAWLI_NS_PER_MS)
 #define OWNER_HASH_LEN 16 /* hex digits at the end of an id */
-#define DETAIL_SIZE 256
 
 /* What a contender knows about its entry, and the requests that it may send. */
 enum state {
@@ -138,8 +139,7 @@ struct contender {
     struct pawli_waiter waiter;
     bool is_blocked; /* the entry is known to have to wait */
     bool must_list;
-    struct pawli_entry overdue;           /* an entry to evict, if created is not 0 */
-    struct pawli_ordered_watch own_watch; /* while the entry is closed; active if name is set */
+    struct pawli_entry overdue; /* an entry to evict, if created is not 0 */
 
     struct pawli_list backlog_link;
     int64_t backlog_ns;
@@ -154,12 +154,11 @@ struct contender {
     struct pawli_backoff backoff;
 };
 
-#define FOR_EACH_HOLD(h, c)                                                                        \
-    for (struct hold *h = next_hold(c, &(c)->holds); (h) != NULL; (h) = next_hold(c, &(h)->link))
+#define FOR_EACH_HOLD(h, c) FOR_EACH (struct hold, h, &(c)->holds, link)
 
-static struct hold *next_hold(const struct contender *c, const struct pawli_list *link)
+static struct pawli_ordered_store *store_of(const struct pawli_store *base)
 {
-    return link->next == &c->holds ? NULL : PAWLI_CONTAINER(link->next, struct hold, link);
+    return PAWLI_CONTAINER(base, struct pawli_ordered_store, base);
 }
 
 static struct hold *hold_of(struct pawli_hold *base)
@@ -179,6 +178,8 @@ static void schedule_step(struct contender *c)
 
 static int64_t effective_lease_ms(struct contender *c, int64_t lease_ms)
 {
+    if (c->store->transport->effective_lease_ms == NULL)
+        return lease_ms;
     return c->store->transport->effective_lease_ms(c->store, c->entry.session, lease_ms);
 }
 
@@ -200,19 +201,12 @@ static bool entry_is_closed(const struct contender *c)
 
 /* ---- States ---- */
 
-static void stop_watching(struct contender *c)
-{
-    if (c->own_watch.name != NULL)
-        c->store->transport->unwatch(c->store, &c->own_watch);
-    c->own_watch.name = NULL;
-}
-
 /* Takes ownership of value. */
 static void set_value(struct contender *c, char *value)
 {
     free(c->value);
     c->value = value;
-    (void)pawli_record_parse(value, value == NULL ? 0 : strlen(value), &c->record);
+    (void)pawli_record_parse(value, &c->record);
     c->entry.mode = c->record.mode;
     c->entry.limit = c->record.limit;
 }
@@ -246,7 +240,6 @@ static void transition(struct contender *c, enum event event)
         c->token = (uint64_t)c->entry.created + c->lock->token_offset;
     if (event == MISSING && c->entry.created != 0) {
         pawli_view_delete(view, c->entry.key, c->entry.created);
-        stop_watching(c);
         c->entry = (struct pawli_entry){ 0 };
         set_value(c, NULL);
         c->token = 0;
@@ -279,9 +272,6 @@ static void fail_hold(struct hold *h, int result, const char *detail)
 /* Any recent reply shows that the store is up, even if this contender's own request is late. */
 static void time_out(struct contender *c, struct hold *h)
 {
-    const struct pawli_store *store = &c->store->base;
-    char store_detail[DETAIL_SIZE] = "";
-    int store_status = store->backend->status(store, store_detail, sizeof store_detail);
     struct pawli_wait_status status = { .saw_busy = h->waited,
                                         .error = c->error,
                                         .pending_since_ns = PAWLI_NEVER };
@@ -289,9 +279,9 @@ static void time_out(struct contender *c, struct hold *h)
 
     if (c->attempt.in_flight)
         status.pending_since_ns = MAX(c->attempt.sent_ns, c->store->replied_ns);
-    if (c->error == 0 && store_status != 0) {
-        status.error = store_status == PAWLI_CONNECTING ? PAWL_ECONNECT : store_status;
-        detail = store_detail;
+    if (c->error == 0 && c->store->status != 0) {
+        status.error = c->store->status == PAWLI_CONNECTING ? PAWL_ECONNECT : c->store->status;
+        detail = c->store->detail;
     } else if (c->error == 0 && !pawli_list_empty(&c->backlog_link)) {
         status.error = PAWL_ENOTREADY;
         detail = "the client is overloaded: it starts acquires faster than the store replies";
@@ -309,7 +299,7 @@ static void report_busy(struct hold *h)
 
 static void refuse_mode(struct hold *h, const struct pawli_entry *holder)
 {
-    char detail[DETAIL_SIZE];
+    char detail[256];
 
     pawli_mode_conflict(h->base.mode, h->base.limit, holder->mode, holder->limit, detail,
                         sizeof detail);
@@ -449,13 +439,6 @@ static void settle_hold(struct contender *c, struct hold *h)
         h->state = DONE;
 }
 
-static struct pawli_renewal *pop_renewal(struct contender *c)
-{
-    struct pawli_list *link = pawli_list_pop(&c->renewals);
-
-    return link == NULL ? NULL : PAWLI_CONTAINER(link, struct pawli_renewal, link);
-}
-
 /* ---- The place in the queue ---- */
 
 /* Returns the error that the first `n_ahead` entries mean for a new hold, or 0. */
@@ -497,7 +480,7 @@ static void check_overdue(struct contender *c, const struct pawli_entry *entry)
 {
     struct pawli_record record;
 
-    if (pawli_record_parse(entry->value, entry->value_len, &record) && record.n_holds == 0 &&
+    if (pawli_record_parse(entry->value, &record) && record.n_holds == 0 &&
         record.min_hold_end_ms + CLOCK_SKEW_MS < pawli_unix_ms(c->store))
         c->overdue = *entry;
 }
@@ -562,14 +545,11 @@ static int apply_entry(struct contender *c, const struct pawli_entry *entry)
         transition(c, MISSING);
     if (entry->created == 0)
         return 0;
-    value = calloc(1, entry->value_len + 1);
+    value = strdup(entry->value);
     if (value == NULL)
         return PAWL_ENOMEM;
-    if (entry->value_len > 0)
-        memcpy(value, entry->value, entry->value_len);
     c->entry = *entry;
     c->entry.value = NULL;
-    c->entry.value_len = 0;
     set_value(c, value);
     if (!same_session) /* another process may have renewed it */
         c->promised_ns = MAX(c->promised_ns, now_ns(c) + c->record.ttl_ms * PAWLI_NS_PER_MS);
@@ -645,7 +625,7 @@ static void apply_error(struct contender *c, int error, const char *detail)
     free(c->detail);
     c->detail = detail != NULL ? strdup(detail) : NULL;
     c->retry_ns = now_ns(c) + pawli_backoff_next_ns(&c->backoff);
-    while ((renewal = pop_renewal(c)) != NULL)
+    while ((renewal = PAWLI_LIST_POP(&c->renewals, struct pawli_renewal, link)) != NULL)
         renewal->done(renewal, error, 0, 0, detail);
     FOR_EACH_HOLD (h, c) {
         bool searches = pawli_wait_found_no_server(error) && now_ns(c) < h->base.search_until_ns;
@@ -696,13 +676,6 @@ static void finish_attempt(struct contender *c, int result, const char *detail)
 
 /* ---- Admission ---- */
 
-static void schedule_admission(struct pawli_ordered_store *store)
-{
-    if (!store->closing &&
-        (!pawli_list_empty(&store->backlog) || !pawli_list_empty(&store->late_backlog)))
-        pawli_loop_timer_set(store->env->loop, &store->admission_timer, 0);
-}
-
 /* Returns true if the contender may send a request that starts an acquire. Otherwise it waits in
  * the backlog. */
 static bool request_admission(struct contender *c)
@@ -718,28 +691,25 @@ static bool request_admission(struct contender *c)
     return false;
 }
 
-/* Returns false if the client has no room for the contender's entry. */
-static bool reserve_entry(struct contender *c)
+/* Fails the hold and returns false if the client has no room for the contender's entry. */
+static bool reserve_entry(struct contender *c, struct hold *h)
 {
     struct pawli_ordered_store *store = c->store;
-    size_t bytes;
 
-    if (c->reserved_bytes != 0 || store->transport->entry_bytes == NULL)
-        return true;
-    bytes = store->transport->entry_bytes(store, c->lock->name);
-    if (store->reserved_bytes + bytes > PAWLI_SESSION_BYTES_MAX)
-        return false;
-    c->reserved_bytes = bytes;
-    store->reserved_bytes += bytes;
+    if (c->reserved_bytes == 0 && store->transport->entry_bytes != NULL) {
+        size_t bytes = store->transport->entry_bytes(store, c->lock->name);
+
+        if (store->reserved_bytes + bytes > PAWLI_SESSION_BYTES_MAX) {
+            fail_hold(h, PAWL_ENOSPACE,
+                      "the node paths of this client's holders and waiters would exceed 512 KiB; "
+                      "use several clients or shorter names");
+            schedule_step(c);
+            return false;
+        }
+        c->reserved_bytes = bytes;
+        store->reserved_bytes += bytes;
+    }
     return true;
-}
-
-static void refuse_entry(struct contender *c, struct hold *h)
-{
-    fail_hold(h, PAWL_ENOSPACE,
-              "the node paths of this client's holders and waiters would exceed 512 KiB; use "
-              "several clients or shorter names");
-    schedule_step(c);
 }
 
 static void step(struct contender *c);
@@ -751,14 +721,13 @@ static void admit_backlog(struct pawli_timer *timer)
 
     while (store->n_in_flight < IN_FLIGHT_MAX) {
         bool late = pawli_list_empty(&store->backlog);
-        struct pawli_list *link = pawli_list_pop(late ? &store->late_backlog : &store->backlog);
-        struct contender *c;
+        struct pawli_list *backlog = late ? &store->late_backlog : &store->backlog;
+        struct contender *c = PAWLI_LIST_POP(backlog, struct contender, backlog_link);
 
-        if (link == NULL)
+        if (c == NULL)
             return;
-        c = PAWLI_CONTAINER(link, struct contender, backlog_link);
         if (!late && now_ns(c) - c->backlog_ns > BACKLOG_DELAY_MAX_NS) {
-            pawli_list_append(&store->late_backlog, link);
+            pawli_list_append(&store->late_backlog, &c->backlog_link);
         } else {
             c->is_admitted = true;
             step(c);
@@ -771,10 +740,13 @@ static void admit_backlog(struct pawli_timer *timer)
 static void on_reply(struct pawli_ordered_request *request, int result, const char *detail)
 {
     struct contender *c = PAWLI_CONTAINER(request, struct contender, request);
+    struct pawli_ordered_store *store = c->store;
 
-    c->store->n_in_flight--;
-    schedule_admission(c->store);
-    finish_attempt(c, c->store->closing ? PAWL_ECLOSED : result, detail);
+    store->n_in_flight--;
+    if (!store->closing &&
+        (!pawli_list_empty(&store->backlog) || !pawli_list_empty(&store->late_backlog)))
+        pawli_loop_timer_set(store->env->loop, &store->admission_timer, 0);
+    finish_attempt(c, store->closing ? PAWL_ECLOSED : result, detail);
     step(c);
 }
 
@@ -820,7 +792,6 @@ static void submit(struct contender *c, enum pawli_ordered_op op, int64_t lease_
         .id = c->id,
         .entry = attempt->is_eviction ? c->overdue : c->entry,
         .value = attempt->value,
-        .value_len = attempt->value == NULL ? 0 : strlen(attempt->value),
         .lease_ms = lease_ms,
         .lists = op == PAWLI_ORDERED_LIST,
         .done = on_reply,
@@ -828,7 +799,7 @@ static void submit(struct contender *c, enum pawli_ordered_op op, int64_t lease_
     if (op == PAWLI_ORDERED_CREATE) { /* behind this client's waiters, the view is enough */
         request->entry.mode = attempt->hold->base.mode;
         request->entry.limit = attempt->hold->base.limit;
-        request->lists = has_try(c) || (!view->is_listing && !pawli_view_has_waiters(view));
+        request->lists = has_try(c) || (!view->is_listing && pawli_list_empty(&view->waiters));
     }
     if (request->lists)
         request_list(c, op);
@@ -843,8 +814,8 @@ static void submit(struct contender *c, enum pawli_ordered_op op, int64_t lease_
         c->store->n_in_flight++;
 }
 
-/* READ and LIST pass the lease of the last write, because it selects the session. */
-static void send_query(struct contender *c, enum pawli_ordered_op op)
+/* READ, LIST and REMOVE pass the lease of the last write, because it selects the session. */
+static void send_without_value(struct contender *c, enum pawli_ordered_op op)
 {
     submit(c, op, c->request.lease_ms);
 }
@@ -907,7 +878,7 @@ static void send_drop(struct contender *c, struct hold *h)
             MAX(min_hold_ms, h->base.min_hold_ms - (now_ns(c) - h->granted_ns) / PAWLI_NS_PER_MS);
     record.min_hold_end_ms = min_hold_ms > 0 ? unix_ms + min_hold_ms : 0;
     if (last && (min_hold_ms <= 0 || record.revoked)) {
-        submit(c, PAWLI_ORDERED_REMOVE, c->request.lease_ms);
+        send_without_value(c, PAWLI_ORDERED_REMOVE);
         return;
     }
     c->attempt.value = pawli_record_format(&record, h->base.id, NULL);
@@ -918,7 +889,7 @@ static bool send_renewal(struct contender *c)
 {
     struct pawli_renewal *renewal;
 
-    while ((renewal = pop_renewal(c)) != NULL) {
+    while ((renewal = PAWLI_LIST_POP(&c->renewals, struct pawli_renewal, link)) != NULL) {
         struct pawli_record record = c->record;
 
         if (renewal->token != c->token || record.n_holds == 0) {
@@ -941,11 +912,7 @@ static bool send_renewal(struct contender *c)
 /* Requests can overtake each other, and a try must see this client's earlier releases. */
 static bool follows_release(const struct contender *c, const struct hold *later)
 {
-    const struct pawli_list *contenders = &c->lock->contenders;
-
-    for (struct pawli_list *link = contenders->next; link != contenders; link = link->next) {
-        const struct contender *other = PAWLI_CONTAINER(link, struct contender, lock_link);
-
+    FOR_EACH (struct contender, other, &c->lock->contenders, lock_link) {
         FOR_EACH_HOLD (h, other) {
             if (is_leaving(h) && h->since_ns < later->since_ns && other->error == 0)
                 return true;
@@ -963,37 +930,16 @@ static bool is_due(const struct contender *c, int64_t at_ns, int64_t *wake_ns)
     return false;
 }
 
-static void on_own_watch(struct pawli_ordered_watch *watch, enum pawli_watch_event event)
-{
-    (void)event;
-    watch->name = NULL;
-    doubt(PAWLI_CONTAINER(watch, struct contender, own_watch));
-}
-
-static void watch_own_entry(struct contender *c)
-{
-    if (c->own_watch.name != NULL)
-        return;
-    c->own_watch = (struct pawli_ordered_watch){ .name = c->lock->name,
-                                                 .entry = c->entry,
-                                                 .revision = c->entry.created,
-                                                 .fired = on_own_watch };
-    if (c->store->transport->watch(c->store, &c->own_watch) < 0)
-        c->own_watch.name = NULL;
-}
-
 static void send_first_request(struct contender *c, struct hold *h, int64_t *wake_ns)
 {
     bool must_list = c->must_list && has_try(c);
 
     if (must_list && follows_release(c, h))
         *wake_ns = MIN(*wake_ns, now_ns(c) + PAWLI_NS_PER_MS);
-    else if (!request_admission(c))
+    else if (!request_admission(c) || !reserve_entry(c, h))
         return;
-    else if (!reserve_entry(c))
-        refuse_entry(c, h);
     else if (must_list)
-        send_query(c, PAWLI_ORDERED_LIST);
+        send_without_value(c, PAWLI_ORDERED_LIST);
     else
         send_add(c, h);
     /* A try that has listed also gets to create. */
@@ -1008,9 +954,8 @@ static bool send_for_acquire(struct contender *c, struct hold *h, int64_t *wake_
         c->state == HOLDING || h->sent_ns == 0 ? 0 : h->sent_ns + h->ttl_ms * PAWLI_NS_PER_MS / 3;
 
     if (entry_is_closed(c)) {
-        watch_own_entry(c);
         write_ns = PAWLI_NEVER;
-        read_ns = MIN(read_ns, c->attempt.sent_ns + PAWLI_POLL_INTERVAL_NS);
+        read_ns = MIN(read_ns, c->attempt.sent_ns + CLOSED_POLL_NS);
     }
     if (c->state == ABSENT)
         send_first_request(c, h, wake_ns);
@@ -1021,7 +966,7 @@ static bool send_for_acquire(struct contender *c, struct hold *h, int64_t *wake_
     else if (is_due(c, write_ns, wake_ns))
         send_add(c, h);
     else if (is_due(c, read_ns, wake_ns))
-        send_query(c, PAWLI_ORDERED_READ);
+        send_without_value(c, PAWLI_ORDERED_READ);
     else
         return false;
     return true;
@@ -1031,17 +976,17 @@ static bool send_for_acquire(struct contender *c, struct hold *h, int64_t *wake_
 static void send_next(struct contender *c, int64_t *wake_ns)
 {
     if (must_read(c)) {
-        send_query(c, PAWLI_ORDERED_READ);
+        send_without_value(c, PAWLI_ORDERED_READ);
     } else if (next_to_drop(c) != NULL) {
         send_drop(c, next_to_drop(c));
     } else if (send_renewal(c)) {
         return;
     } else if (c->overdue.created != 0) {
         c->attempt.is_eviction = true;
-        submit(c, PAWLI_ORDERED_REMOVE, c->request.lease_ms);
+        send_without_value(c, PAWLI_ORDERED_REMOVE);
         c->overdue.created = 0;
     } else if (c->state == WAITING && c->must_list) {
-        send_query(c, PAWLI_ORDERED_LIST);
+        send_without_value(c, PAWLI_ORDERED_LIST);
     } else {
         FOR_EACH_HOLD (h, c) {
             if (h->state == ACQUIRING && send_for_acquire(c, h, wake_ns))
@@ -1050,7 +995,7 @@ static void send_next(struct contender *c, int64_t *wake_ns)
         if (!c->store->transport->entries_expire && c->value != NULL &&
             (c->record.revoked || pawli_list_empty(&c->holds)) &&
             is_due(c, c->promised_ns, wake_ns))
-            submit(c, PAWLI_ORDERED_REMOVE, c->request.lease_ms);
+            send_without_value(c, PAWLI_ORDERED_REMOVE);
     }
 }
 
@@ -1068,8 +1013,10 @@ static bool is_finished(const struct contender *c, const struct hold *h)
 
 static void finish_holds(struct contender *c)
 {
-    for (struct hold *h = next_hold(c, &c->holds), *next; h != NULL; h = next) {
-        next = next_hold(c, &h->link);
+    for (struct pawli_list *link = c->holds.next; link != &c->holds;) {
+        struct hold *h = PAWLI_CONTAINER(link, struct hold, link);
+
+        link = link->next;
         if (is_finished(c, h)) {
             pawli_list_remove(&h->link);
             h->base.events->finished(&h->base);
@@ -1091,7 +1038,6 @@ static void lock_free_if_unused(struct pawli_ordered_store *store, struct lock *
 static void contender_free(struct contender *c)
 {
     transition(c, DOUBT); /* leaves the view */
-    stop_watching(c);
     c->store->reserved_bytes -= c->reserved_bytes;
     pawli_list_remove(&c->store_link);
     pawli_list_remove(&c->lock_link);
@@ -1147,8 +1093,9 @@ static void on_timer(struct pawli_timer *timer)
 /* ---- Calls from the engine ---- */
 
 static struct lock *find_or_add_lock(struct pawli_ordered_store *store,
-                                     const struct pawli_hold *hold, uint64_t hash)
+                                     const struct pawli_hold *hold)
 {
+    uint64_t hash = pawli_hash(PAWLI_HASH_START, hold->name->text, hold->name->len);
     struct pawli_map_node *node = pawli_map_first(&store->locks, hash);
     struct lock *lock;
 
@@ -1168,14 +1115,27 @@ static struct lock *find_or_add_lock(struct pawli_ordered_store *store,
     return lock;
 }
 
-static struct contender *contender_new(struct pawli_ordered_store *store, struct lock *lock,
-                                       const struct pawli_hold *hold, uint64_t hash)
+static struct contender *find_or_add_contender(struct pawli_ordered_store *store,
+                                               const struct pawli_hold *hold)
 {
     const struct pawl_client_options *options = store->env->options;
-    struct contender *c = calloc(1, sizeof *c);
+    struct lock *lock = find_or_add_lock(store, hold);
+    struct contender *c;
+    uint64_t hash;
 
+    if (lock == NULL)
+        return NULL;
+    hash = pawli_hash(lock->node.hash, hold->owner, strlen(hold->owner));
+    for (struct pawli_map_node *node = pawli_map_first(&store->by_owner, hash); node != NULL;
+         node = pawli_map_next(node)) {
+        c = PAWLI_CONTAINER(node, struct contender, node);
+        if (c->lock == lock && strcmp(c->owner, hold->owner) == 0)
+            return c;
+    }
+    c = calloc(1, sizeof *c);
     if (c == NULL || pawli_map_add(&store->by_owner, &c->node, hash) < 0) {
         free(c);
+        lock_free_if_unused(store, lock);
         return NULL;
     }
     c->store = store;
@@ -1196,31 +1156,9 @@ static struct contender *contender_new(struct pawli_ordered_store *store, struct
     return c;
 }
 
-static struct contender *find_or_add_contender(struct pawli_ordered_store *store,
-                                               const struct pawli_hold *hold)
-{
-    uint64_t name_hash = pawli_hash(PAWLI_HASH_START, hold->name->text, hold->name->len);
-    uint64_t hash = pawli_hash(name_hash, hold->owner, strlen(hold->owner));
-    struct pawli_map_node *node = pawli_map_first(&store->by_owner, hash);
-    struct lock *lock = find_or_add_lock(store, hold, name_hash);
-    struct contender *c;
-
-    if (lock == NULL)
-        return NULL;
-    for (; node != NULL; node = pawli_map_next(node)) {
-        c = PAWLI_CONTAINER(node, struct contender, node);
-        if (c->lock == lock && strcmp(c->owner, hold->owner) == 0)
-            return c;
-    }
-    c = contender_new(store, lock, hold, hash);
-    lock_free_if_unused(store, lock);
-    return c;
-}
-
 int pawli_ordered_acquire(struct pawli_store *store, struct pawli_hold *hold)
 {
-    struct contender *c =
-        find_or_add_contender(PAWLI_CONTAINER(store, struct pawli_ordered_store, base), hold);
+    struct contender *c = find_or_add_contender(store_of(store), hold);
     struct hold *h = hold_of(hold);
 
     if (c == NULL)
@@ -1290,6 +1228,17 @@ int pawli_ordered_renew(struct pawli_store *store, struct pawli_renewal *renewal
     return 0;
 }
 
+int pawli_ordered_status(const struct pawli_store *store, char *detail, size_t detail_len)
+{
+    (void)snprintf(detail, detail_len, "%s", store_of(store)->detail);
+    return store_of(store)->status;
+}
+
+struct pawli_store_stats pawli_ordered_stats(const struct pawli_store *store)
+{
+    return store_of(store)->stats;
+}
+
 /* ---- Calls from the transport ---- */
 
 void pawli_ordered_init(struct pawli_ordered_store *store, const struct pawli_backend *backend,
@@ -1307,6 +1256,7 @@ void pawli_ordered_init(struct pawli_ordered_store *store, const struct pawli_ba
                   .hold_size = sizeof(struct hold) },
         .env = env,
         .transport = transport,
+        .detail = "",
         .admission_timer.fire = admit_backlog,
     };
     pawli_list_init(&store->contenders);
@@ -1316,16 +1266,13 @@ void pawli_ordered_init(struct pawli_ordered_store *store, const struct pawli_ba
 
 void pawli_ordered_close(struct pawli_ordered_store *store)
 {
-    struct pawli_list *link;
+    struct contender *c;
 
     store->closing = true;
     pawli_loop_timer_clear(store->env->loop, &store->admission_timer);
     pawli_map_destroy(&store->locks);
     pawli_map_destroy(&store->by_owner);
-    while ((link = pawli_list_pop(&store->contenders)) != NULL) {
-        struct contender *c = PAWLI_CONTAINER(link, struct contender, store_link);
-
-        stop_watching(c);
+    while ((c = PAWLI_LIST_POP(&store->contenders, struct contender, store_link)) != NULL) {
         pawli_view_clear(&c->lock->view);
         if (!c->attempt.in_flight) { /* otherwise the transport fails the request */
             apply_error(c, PAWL_ECLOSED, NULL);
@@ -1337,10 +1284,7 @@ void pawli_ordered_close(struct pawli_ordered_store *store)
 void pawli_ordered_set_state(struct pawli_ordered_store *store, int result, const char *detail)
 {
     store->env->state(store->env->arg, result, detail);
-    for (struct pawli_list *link = store->contenders.next; link != &store->contenders;
-         link = link->next) {
-        struct contender *c = PAWLI_CONTAINER(link, struct contender, store_link);
-
+    FOR_EACH (struct contender, c, &store->contenders, store_link) {
         if (result == 0 && c->error != 0) {
             c->retry_ns = 0;
             schedule_step(c);
@@ -1350,10 +1294,7 @@ void pawli_ordered_set_state(struct pawli_ordered_store *store, int result, cons
 
 void pawli_ordered_session_lost(struct pawli_ordered_store *store, int64_t session)
 {
-    for (struct pawli_list *link = store->contenders.next; link != &store->contenders;
-         link = link->next) {
-        struct contender *c = PAWLI_CONTAINER(link, struct contender, store_link);
-
+    FOR_EACH (struct contender, c, &store->contenders, store_link) {
         if (c->entry.session != session)
             continue;
         FOR_EACH_HOLD (h, c) {

@@ -13,14 +13,15 @@
 #define HOLD_LEN ((size_t)PAWLI_ID_LEN + COUNT_DIGITS + 4)
 #define TIME_MAX_MS (INT64_C(1) << 43) /* fits in nanoseconds */
 
-static bool read_line(const char **at, const char *end, char *line, size_t size)
+/* Copies the line that follows the newline at *at, and stops at its end. */
+static bool read_line(char **at, char *line, size_t size)
 {
-    const char *newline = memchr(*at, '\n', (size_t)(end - *at));
+    char *end = **at == '\n' ? strchr(*at + 1, '\n') : NULL;
 
-    if (newline == NULL || (size_t)(newline - *at) >= size)
+    if (end == NULL || (size_t)(end - *at) > size)
         return false;
-    *(char *)mempcpy(line, *at, (size_t)(newline - *at)) = '\0';
-    *at = newline + 1;
+    *(char *)mempcpy(line, *at + 1, (size_t)(end - *at) - 1) = '\0';
+    *at = end;
     return true;
 }
 
@@ -33,17 +34,10 @@ static int64_t read_number(char **at, int64_t max, bool *valid)
     return *valid ? number : 0;
 }
 
-static bool parse(const char *at, const char *end, struct pawli_record *record)
+static bool parse(char *field, struct pawli_record *record)
 {
-    char header[HEADER_SIZE];
-    char *field = header + strlen(MAGIC);
     bool valid = true;
 
-    if (!read_line(&at, end, header, sizeof header) ||
-        strncmp(header, MAGIC " ", sizeof MAGIC) != 0 ||
-        !read_line(&at, end, record->process, sizeof record->process) ||
-        !read_line(&at, end, record->owner, sizeof record->owner))
-        return false;
     record->mode = (enum pawl_mode)read_number(&field, PAWL_MODE_SEMAPHORE, &valid);
     record->limit = (int)read_number(&field, PAWL_LIMIT_MAX, &valid);
     record->revoked = read_number(&field, 1, &valid) != 0;
@@ -53,15 +47,19 @@ static bool parse(const char *at, const char *end, struct pawli_record *record)
     record->ttl_ms = read_number(&field, PAWL_MAX_HOLD_MAX_MS, &valid);
     record->hard_deadline_ms = read_number(&field, TIME_MAX_MS, &valid);
     record->min_hold_end_ms = read_number(&field, TIME_MAX_MS, &valid);
-    record->holds = at;
-    record->n_holds = (int)((size_t)(end - at) / HOLD_LEN);
-    return valid && (size_t)(end - at) % HOLD_LEN == 0 &&
+    if (!valid || !read_line(&field, record->process, sizeof record->process) ||
+        !read_line(&field, record->owner, sizeof record->owner))
+        return false;
+    record->holds = field + 1;
+    record->n_holds = (int)(strlen(record->holds) / HOLD_LEN);
+    return strlen(record->holds) % HOLD_LEN == 0 &&
            (record->limit > 0) == (record->mode == PAWL_MODE_SEMAPHORE);
 }
 
-bool pawli_record_parse(const char *value, size_t len, struct pawli_record *ret_record)
+bool pawli_record_parse(const char *value, struct pawli_record *ret_record)
 {
-    if (len > 0 && memchr(value, '\0', len) == NULL && parse(value, value + len, ret_record))
+    if (value != NULL && strncmp(value, MAGIC " ", sizeof MAGIC) == 0 &&
+        parse((char *)value + sizeof MAGIC, ret_record))
         return true;
     *ret_record = (struct pawli_record){ .mode = PAWL_MODE_EXCLUSIVE };
     return false;
@@ -122,14 +120,8 @@ int pawli_record_count_handles(const struct pawli_record *record)
 {
     int total = 0;
 
-    for (int i = 0; i < record->n_holds && total < INT_MAX / 2; i++) {
-        const char *digits = hold_at(record, i) + PAWLI_ID_LEN + 1;
-        int count = 0;
-
-        for (int j = 0; j < COUNT_DIGITS; j++)
-            count = count * 10 + (digits[j] & 0xf);
-        total += count;
-    }
+    for (int i = 0; i < record->n_holds && total < INT_MAX / 2; i++)
+        total += (int)(strtoul(hold_at(record, i) + PAWLI_ID_LEN, NULL, 10) % (COUNT_MAX + 1));
     return total;
 }
 
@@ -146,11 +138,23 @@ void pawli_record_set_count(const struct pawli_record *record, char *value,
     }
 }
 
+int64_t pawli_parse_token_offset(const char *value, int len)
+{
+    int64_t offset = 0;
+
+    for (int i = 0; i < len; i++) {
+        offset = offset * 10 + (value[i] - '0');
+        if (value[i] < '0' || value[i] > '9' || offset > PAWLI_TOKEN_PART_MAX)
+            return -1;
+    }
+    return len > 0 ? offset : -1;
+}
+
 void pawli_entry_set_mode(struct pawli_entry *entry)
 {
     struct pawli_record record;
 
-    (void)pawli_record_parse(entry->value, entry->value_len, &record);
+    (void)pawli_record_parse(entry->value, &record);
     entry->mode = record.mode;
     entry->limit = record.limit;
 }

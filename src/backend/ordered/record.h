@@ -8,7 +8,9 @@
 #ifndef PAWLI_BACKEND_ORDERED_RECORD_H
 #define PAWLI_BACKEND_ORDERED_RECORD_H
 
-#include "backend/ordered/transport.h"
+#include "backend/ordered/recipe.h"
+
+#define PAWLI_TOKEN_PART_MAX (INT64_C(1) << 52) /* an offset plus a revision stays below 2^53 */
 
 struct pawli_record {
     enum pawl_mode mode; /* exclusive if any hold is */
@@ -27,8 +29,9 @@ struct pawli_record {
     int n_holds;
 };
 
-/* Returns false if pawl did not write the value. The record is then that of an exclusive lock. */
-bool pawli_record_parse(const char *value, size_t len, struct pawli_record *ret_record);
+/* Returns false if the value is NULL or not pawl's. The record is then that of an exclusive lock.
+ */
+bool pawli_record_parse(const char *value, struct pawli_record *ret_record);
 bool pawli_record_has_hold(const struct pawli_record *record, const char *id);
 /* Formats the record without the hold drop_id and with the hold add. Both may be NULL. Returns a
  * string that the caller frees, or NULL if out of memory. */
@@ -40,6 +43,9 @@ int pawli_record_count_handles(const struct pawli_record *record);
 /* Stores the count of a listed hold in `value`, from which the record was parsed. */
 void pawli_record_set_count(const struct pawli_record *record, char *value,
                             const struct pawli_hold *hold);
+
+/* Returns the stored token offset, or -1 unless value is a number from 0 to 2^52. */
+int64_t pawli_parse_token_offset(const char *value, int len);
 
 /* Sets the mode and limit of an entry from its value. */
 void pawli_entry_set_mode(struct pawli_entry *entry);

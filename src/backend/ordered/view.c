@@ -10,18 +10,13 @@
  * longer, because starting it again costs a list. */
 #define NEAR_PLACES 8
 #define NEAR_PLACES_WHILE_WATCHING 32
+/* How soon a waiter notices that its entry was deleted, or that its watch is silent. */
+#define POLL_INTERVAL_NS (5000 * PAWLI_NS_PER_MS)
 /* No lock is granted from an older list. An operator may have deleted the waiter's own entry. */
 #define LIST_TRUSTED_NS (1000 * PAWLI_NS_PER_MS)
 /* A client knows when it removes an entry, so it watches its own entries only if the queue stalls.
  */
 #define STALLED_QUEUE_NS (100 * PAWLI_NS_PER_MS)
-
-struct view_watch {
-    struct pawli_ordered_watch base;
-    struct pawli_view *view;
-    struct pawli_list link;
-    struct pawli_map_node node;
-};
 
 struct deletion {
     char key[PAWLI_ENTRY_KEY_SIZE];
@@ -78,20 +73,15 @@ static void drop_entry(struct pawli_view *view, const char *key, int64_t revisio
 
 void pawli_view_delete(struct pawli_view *view, const char *key, int64_t revision)
 {
-    struct deletion *deletion;
+    struct deletion deletion = { .revision = revision };
 
     drop_entry(view, key, revision);
     if (!view->is_listing)
         return;
     /* The list may be older than the deletion. */
-    deletion = (void *)pawli_buf_reserve(&view->deletions, sizeof *deletion);
-    if (deletion == NULL) {
+    memcpy(deletion.key, key, strlen(key) + 1);
+    if (!pawli_buf_append(&view->deletions, &deletion, sizeof deletion))
         mark_stale(view);
-        return;
-    }
-    memcpy(deletion->key, key, strlen(key) + 1);
-    deletion->revision = revision;
-    pawli_buf_commit(&view->deletions, sizeof *deletion);
 }
 
 void pawli_view_begin_list(struct pawli_view *view)
@@ -110,7 +100,6 @@ static bool copy_list(struct pawli_view *view, const struct pawli_ordered_reques
     for (size_t i = 0; i < request->n_entries; i++) {
         entries[i] = request->entries[i];
         entries[i].value = NULL;
-        entries[i].value_len = 0;
     }
     free(view->entries);
     view->entries = entries;
@@ -125,7 +114,7 @@ static bool copy_list(struct pawli_view *view, const struct pawli_ordered_reques
 void pawli_view_end_list(struct pawli_view *view, const struct pawli_ordered_request *request)
 {
     view->is_listing = false;
-    if (pawli_view_has_waiters(view)) {
+    if (!pawli_list_empty(&view->waiters)) {
         if (request == NULL || !copy_list(view, request))
             view->is_stale = true;
         update_at(view, 0);
@@ -140,83 +129,77 @@ static uint64_t hash_key(const char *key)
     return pawli_hash(PAWLI_HASH_START, key, strlen(key));
 }
 
-static struct view_watch *find_watch(const struct pawli_view *view, const char *key)
+static struct pawli_ordered_watch *find_watch(const struct pawli_view *view, const char *key)
 {
     struct pawli_map_node *node = pawli_map_first(&view->watches_by_key, hash_key(key));
 
     for (; node != NULL; node = pawli_map_next(node)) {
-        struct view_watch *watch = PAWLI_CONTAINER(node, struct view_watch, node);
+        struct pawli_ordered_watch *watch = PAWLI_CONTAINER(node, struct pawli_ordered_watch, node);
 
-        if (strcmp(watch->base.entry.key, key) == 0)
+        if (strcmp(watch->entry.key, key) == 0)
             return watch;
     }
     return NULL;
 }
 
-static void free_watch(struct view_watch *watch)
+/* Accepts NULL. */
+static void stop_watch(struct pawli_view *view, struct pawli_ordered_watch *watch)
 {
-    pawli_map_remove(&watch->view->watches_by_key, &watch->node);
+    if (watch == NULL)
+        return;
+    if (watch->handle != NULL)
+        view->store->transport->unwatch(watch->handle);
+    pawli_map_remove(&view->watches_by_key, &watch->node);
     pawli_list_remove(&watch->link);
     free(watch);
 }
 
-static void stop_watch(struct view_watch *watch)
+void pawli_watch_fired(struct pawli_ordered_watch *watch, enum pawli_watch_event event)
 {
-    watch->view->store->transport->unwatch(watch->view->store, &watch->base);
-    free_watch(watch);
-}
-
-static void on_fired(struct pawli_ordered_watch *base, enum pawli_watch_event event)
-{
-    struct view_watch *watch = PAWLI_CONTAINER(base, struct view_watch, base);
     struct pawli_view *view = watch->view;
-    size_t position = pawli_find_entry(view->entries, view->n_entries, &base->entry);
+    size_t position = pawli_find_entry(view->entries, view->n_entries, &watch->entry);
 
     if (event == PAWLI_WATCH_GONE)
-        pawli_view_delete(view, base->entry.key, base->entry.created);
+        pawli_view_delete(view, watch->entry.key, watch->entry.created);
     else if (event == PAWLI_WATCH_SHARED && position < view->n_entries)
         view->entries[position].mode = PAWL_MODE_SHARED;
     if (event == PAWLI_WATCH_UNKNOWN || (event == PAWLI_WATCH_GONE && !view->follows_changes))
         view->is_stale = true;
     update_at(view, 0);
-    free_watch(watch);
+    stop_watch(view, watch);
 }
 
-static void on_deleted(struct pawli_ordered_watch *base, const char *key, int64_t revision)
+void pawli_watch_deleted(struct pawli_ordered_watch *watch, const char *key, int64_t revision)
 {
-    struct pawli_view *view = PAWLI_CONTAINER(base, struct view_watch, base)->view;
-
     if (key[0] == '\0')
-        mark_stale(view);
+        mark_stale(watch->view);
     else
-        pawli_view_delete(view, key, revision);
+        pawli_view_delete(watch->view, key, revision);
 }
 
 /* If this fails, the waiters are left to poll. */
 static void start_watch(struct pawli_view *view, const struct pawli_entry *entry, bool on_downgrade)
 {
-    struct view_watch *watch = find_watch(view, entry->key);
+    struct pawli_ordered_watch *watch = find_watch(view, entry->key);
 
-    if (watch != NULL && (watch->base.on_downgrade || !on_downgrade))
+    if (watch != NULL && (watch->on_downgrade || !on_downgrade))
         return;
-    if (watch != NULL)
-        stop_watch(watch);
+    stop_watch(view, watch);
     watch = calloc(1, sizeof *watch);
     if (watch == NULL ||
         pawli_map_add(&view->watches_by_key, &watch->node, hash_key(entry->key)) < 0) {
         free(watch);
         return;
     }
+    watch->name = view->name;
+    watch->entry = *entry;
+    watch->on_downgrade = on_downgrade;
+    watch->revision = view->revision;
     watch->view = view;
-    watch->base = (struct pawli_ordered_watch){ .name = view->name,
-                                                .entry = *entry,
-                                                .on_downgrade = on_downgrade,
-                                                .revision = view->revision,
-                                                .fired = on_fired,
-                                                .deleted = on_deleted };
     pawli_list_append(&view->watches, &watch->link);
-    if (view->store->transport->watch(view->store, &watch->base) < 0)
-        free_watch(watch);
+    watch->handle = view->store->transport->watch(view->store, watch);
+    if (watch->handle == NULL)
+        stop_watch(view, watch);
 }
 
 static void watch_entry(struct pawli_view *view, const struct pawli_entry *entry, bool on_downgrade)
@@ -234,14 +217,14 @@ static void watch_blockers(struct pawli_view *view, size_t own)
 {
     static const struct pawli_entry whole_queue;
     const struct pawli_entry *entries = view->entries;
-    struct view_watch *queue_watch = find_watch(view, whole_queue.key);
+    struct pawli_ordered_watch *queue_watch = find_watch(view, whole_queue.key);
     size_t capacity = pawli_capacity(entries[own].mode, entries[own].limit);
     size_t near = queue_watch != NULL ? NEAR_PLACES_WHILE_WATCHING : NEAR_PLACES;
     bool is_reader = entries[own].mode == PAWL_MODE_SHARED;
 
     view->follows_changes = !is_reader && own <= near + 2 * (size_t)entries[own].limit;
-    if (!view->follows_changes && queue_watch != NULL)
-        stop_watch(queue_watch);
+    if (!view->follows_changes)
+        stop_watch(view, queue_watch);
 
     if (is_reader) {
         while (entries[own].mode == PAWL_MODE_SHARED)
@@ -257,11 +240,6 @@ static void watch_blockers(struct pawli_view *view, size_t own)
 }
 
 /* ---- Waiters ---- */
-
-bool pawli_view_has_waiters(const struct pawli_view *view)
-{
-    return !pawli_list_empty(&view->waiters);
-}
 
 void pawli_view_add_waiter(struct pawli_view *view, struct pawli_waiter *waiter)
 {
@@ -287,7 +265,7 @@ static size_t advance(struct pawli_view *view)
 {
     size_t own = 0, n_holders = 0;
 
-    while (pawli_view_has_waiters(view)) {
+    while (!pawli_list_empty(&view->waiters)) {
         struct pawli_waiter *first = waiter_at(view->waiters.next);
 
         own += pawli_find_entry(view->entries + own, view->n_entries - own, first->entry);
@@ -309,10 +287,10 @@ static size_t advance(struct pawli_view *view)
 /* The first waiter has to wait, and therefore all of them do. */
 static void notify_new_waiters(struct pawli_view *view)
 {
-    for (struct pawli_list *link = view->waiters.next; link != &view->waiters; link = link->next) {
-        if (waiter_at(link)->is_new)
-            waiter_at(link)->notify(waiter_at(link), PAWLI_WAITER_BLOCKED);
-        waiter_at(link)->is_new = false;
+    FOR_EACH (struct pawli_waiter, waiter, &view->waiters, link) {
+        if (waiter->is_new)
+            waiter->notify(waiter, PAWLI_WAITER_BLOCKED);
+        waiter->is_new = false;
     }
     view->has_new_waiters = false;
 }
@@ -320,18 +298,17 @@ static void notify_new_waiters(struct pawli_view *view)
 static void update(struct pawli_timer *timer)
 {
     struct pawli_view *view = PAWLI_CONTAINER(timer, struct pawli_view, timer);
-    int64_t poll_ns = view->listed_ns + PAWLI_POLL_INTERVAL_NS;
+    int64_t poll_ns = view->listed_ns + POLL_INTERVAL_NS;
     size_t own = view->n_entries > 0 ? advance(view) : 0;
 
-    if (now_ns(view) < poll_ns)
+    if (now_ns(view) < poll_ns) {
         update_at(view, poll_ns);
-    else
+    } else { /* The queue's watch may be dead. It starts again after the list. */
         view->is_stale = true;
-    /* The queue's watch may be dead. It starts again after the list. */
-    if (now_ns(view) >= poll_ns && find_watch(view, "") != NULL)
-        stop_watch(find_watch(view, ""));
+        stop_watch(view, find_watch(view, ""));
+    }
 
-    if (!pawli_view_has_waiters(view)) {
+    if (pawli_list_empty(&view->waiters)) {
         if (view->is_stale && !view->is_listing)
             pawli_view_clear(view);
     } else if (own < view->n_entries && !view->is_stale) {
@@ -357,10 +334,8 @@ void pawli_view_init(struct pawli_view *view, struct pawli_ordered_store *store,
 
 void pawli_view_clear(struct pawli_view *view)
 {
-    struct pawli_list *link;
-
-    while ((link = pawli_list_pop(&view->watches)) != NULL)
-        stop_watch(PAWLI_CONTAINER(link, struct view_watch, link));
+    while (!pawli_list_empty(&view->watches))
+        stop_watch(view, PAWLI_LIST_POP(&view->watches, struct pawli_ordered_watch, link));
     pawli_map_destroy(&view->watches_by_key);
     pawli_loop_timer_clear(view->store->env->loop, &view->timer);
     free(view->entries);

@@ -7,11 +7,9 @@
 #ifndef PAWLI_BACKEND_ORDERED_VIEW_H
 #define PAWLI_BACKEND_ORDERED_VIEW_H
 
-#include "backend/ordered/transport.h"
+#include "backend/ordered/recipe.h"
 #include "util/buf.h"
 
-/* How soon a waiter notices that its entry was deleted, or that its watch is silent. */
-#define PAWLI_POLL_INTERVAL_NS (5000 * PAWLI_NS_PER_MS)
 #define PAWLI_VIEW_TAG_LEN 8
 
 enum pawli_waiter_event {
@@ -35,9 +33,9 @@ struct pawli_view {
     struct pawli_entry *entries; /* without values */
     size_t n_entries;
     bool is_listing;
+    struct pawli_list waiters; /* in queue order */
 
     /* Private. */
-    struct pawli_list waiters; /* in queue order */
     bool has_new_waiters;
     int64_t revision;
     int64_t listed_ns;
@@ -58,7 +56,6 @@ void pawli_view_clear(struct pawli_view *view);
 
 void pawli_view_add_waiter(struct pawli_view *view, struct pawli_waiter *waiter);
 void pawli_view_remove_waiter(struct pawli_view *view, struct pawli_waiter *waiter);
-bool pawli_view_has_waiters(const struct pawli_view *view);
 
 /* Brackets a request that lists for the view, of which only one may be in flight. `request` is NULL
  * if it failed. */

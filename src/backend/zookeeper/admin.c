@@ -1,9 +1,7 @@
-#include "backend/zookeeper/admin.h"
-
 #include <string.h>
 
 #include "backend/report.h"
-#include "backend/zookeeper/transport.h"
+#include "backend/zookeeper/session.h"
 #include "util/buf.h"
 #include "util/glob.h"
 
@@ -63,7 +61,7 @@ static void start_list(struct pawli_zk_task *task)
 
     task->step = finish_read;
     pawli_zk_sent(task, zoo_async(session->handle, "/", pawli_zk_on_string, task));
-    pawli_zk_sent(task, zoo_aget_children(session->handle, pawli_zk_root_path(session->ensemble), 0,
+    pawli_zk_sent(task, zoo_aget_children(session->handle, pawli_zk_root_path(session->store), 0,
                                           on_children, task));
 }
 
@@ -104,7 +102,7 @@ static void on_offset(int rc, const char *value, int len, const struct Stat *sta
     struct admin_task *update = pawli_zk_replied(rc, data);
 
     if (rc == ZOK) {
-        update->stored_offset = pawli_zk_parse_offset(value, len);
+        update->stored_offset = pawli_parse_token_offset(value, len);
         update->stored_version = stat->version;
     }
 }
@@ -122,7 +120,7 @@ static void check_offset_written(struct pawli_zk_task *task)
 static void raise_offset(struct pawli_zk_task *task)
 {
     const struct admin_task *update = (struct admin_task *)task;
-    const char *path = pawli_zk_store_of(task->session)->offset_path;
+    const char *path = task->session->store->offset_path;
     const char *text = PAWLI_NUMBER(update->wanted_offset);
     zhandle_t *handle = task->session->handle;
 
@@ -144,9 +142,8 @@ static void raise_offset(struct pawli_zk_task *task)
 static void read_offset(struct pawli_zk_task *task)
 {
     task->step = raise_offset;
-    pawli_zk_sent(task,
-                  zoo_aget(task->session->handle, pawli_zk_store_of(task->session)->offset_path, 0,
-                           on_offset, task));
+    pawli_zk_sent(task, zoo_aget(task->session->handle, task->session->store->offset_path, 0,
+                                 on_offset, task));
 }
 
 int pawli_zk_init(struct pawli_admin *admin, uint64_t token_offset, unsigned flags)
@@ -199,8 +196,8 @@ static void start_diagnosis(struct pawli_zk_task *task)
 {
     struct pawli_report *report = ((struct admin_task *)task)->report;
     const struct pawli_zk_session *session = task->session;
-    const struct pawli_zk_ensemble *ensemble = session->ensemble;
-    const struct pawli_endpoint *endpoint = &ensemble->endpoints[session->endpoint];
+    const struct pawli_zk_store *store = session->store;
+    const struct pawli_endpoint *endpoint = &store->endpoints[session->endpoint];
     int64_t lease_ms = pawli_zk_require_lease_ms(task);
 
     if (lease_ms == 0)
@@ -210,15 +207,16 @@ static void start_diagnosis(struct pawli_zk_task *task)
     pawli_report_add(report, PAWL_SEVERITY_INFO, "guarantee", NULL,
                      N_("no double grant while a majority of the ensemble keeps its data and "
                         "tickTime is at most %s ms"),
-                     PAWLI_NUMBER(ensemble->tick_ms));
-    pawli_report_add(
-        report, lease_ms < ensemble->env->options->lease_ms ? PAWL_SEVERITY_WARN : PAWL_SEVERITY_OK,
-        "session", N_("raise maxSessionTimeout on the servers"),
-        N_("the session timeout is %s ms, which allows a lease of %s ms"),
-        PAWLI_NUMBER(session->timeout_ms), PAWLI_NUMBER(lease_ms));
+                     PAWLI_NUMBER(store->tick_ms));
+    pawli_report_add(report,
+                     lease_ms < store->ordered.env->options->lease_ms ? PAWL_SEVERITY_WARN
+                                                                      : PAWL_SEVERITY_OK,
+                     "session", N_("raise maxSessionTimeout on the servers"),
+                     N_("the session timeout is %s ms, which allows a lease of %s ms"),
+                     PAWLI_NUMBER(session->timeout_ms), PAWLI_NUMBER(lease_ms));
     task->step = finish_read;
     pawli_zk_sent(task, zoo_aget(session->handle, ZOO_CONFIG_NODE, 0, on_config, task));
-    pawli_zk_sent(task, zoo_aget_acl(session->handle, pawli_zk_root_path(ensemble), on_acl, task));
+    pawli_zk_sent(task, zoo_aget_acl(session->handle, pawli_zk_root_path(store), on_acl, task));
 }
 
 int pawli_zk_diagnose(struct pawli_admin *admin, struct pawli_report *report)

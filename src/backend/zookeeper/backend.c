@@ -1,31 +1,616 @@
+/* The ZooKeeper backend: the requests and watches of the ordered lock recipe. */
 #include <string.h>
 
-#include "backend/ordered/recipe.h"
-#include "backend/zookeeper/admin.h"
-#include "backend/zookeeper/transport.h"
+#include "backend/zookeeper/session.h"
 
 #define DEFAULT_TICK_MS 2000 /* as in ZooKeeper's sample configuration */
+/* Another client can delete an empty parent between two of our requests. */
+#define CREATE_ATTEMPTS_MAX 8
+/* The name of a contender's node, a slash, and the length of the path. */
+#define PATH_OVERHEAD_BYTES 71
+#define PATH_SIZE (PAWLI_ZK_ROOT_SIZE + PAWLI_ZK_NAME_SIZE + PAWLI_ENTRY_KEY_SIZE + 1)
 
-static int configure(struct pawli_zk_ensemble *ensemble, struct pawli_url *url, char *detail,
+/* ---- Sessions ---- */
+
+static struct pawli_zk_session *session_by_id(const struct pawli_zk_store *store, int64_t id)
+{
+    for (struct pawli_zk_session *s = store->sessions; s != NULL && id != 0; s = s->next)
+        if (s->id.client_id == id)
+            return s;
+    return NULL;
+}
+
+/* A lease always maps to the same session. Rounding to ticks bounds the number of sessions. */
+static struct pawli_zk_session *session_for_lease(struct pawli_zk_store *store, int64_t lease_ms)
+{
+    int64_t tick_ms = store->tick_ms;
+    int64_t timeout_ms = ((lease_ms + tick_ms - 1) / tick_ms + PAWLI_ZK_MARGIN_TICKS) * tick_ms;
+    struct pawli_zk_session **at = &store->sessions;
+
+    for (; *at != NULL; at = &(*at)->next)
+        if ((*at)->requested_timeout_ms == timeout_ms)
+            return *at;
+    if (store->longest != NULL && timeout_ms >= store->longest->timeout_ms)
+        return store->longest;
+    *at = pawli_zk_session_new(store, timeout_ms);
+    return *at;
+}
+
+static int64_t effective_lease_ms(struct pawli_ordered_store *ordered, int64_t id, int64_t lease_ms)
+{
+    const struct pawli_zk_store *store = (struct pawli_zk_store *)ordered;
+    const struct pawli_zk_session *session = id != 0 ? session_by_id(store, id) : store->longest;
+    int64_t max_ms = session != NULL ? pawli_zk_max_lease_ms(session) : 0;
+
+    return max_ms > 0 && max_ms < lease_ms ? max_ms : lease_ms;
+}
+
+/* ---- Paths ---- */
+
+/* Writes the path of the lock's parent node, and returns its length. */
+static size_t lock_path(const struct pawli_zk_store *store, const struct pawli_name *name,
+                        char path[PATH_SIZE])
+{
+    pawli_zk_escape(stpcpy(stpcpy(path, store->root), "/"), name->text, name->len);
+    return strlen(path);
+}
+
+static size_t entry_bytes(struct pawli_ordered_store *ordered, const struct pawli_name *name)
+{
+    char path[PATH_SIZE];
+
+    return lock_path((struct pawli_zk_store *)ordered, name, path) + PATH_OVERHEAD_BYTES;
+}
+
+static void append_key(char *end, const char *key)
+{
+    (void)snprintf(end, 1 + PAWLI_ENTRY_KEY_SIZE, "/%s", key);
+}
+
+static uint64_t hash_path(const char *path)
+{
+    return pawli_hash(PAWLI_HASH_START, path, strlen(path));
+}
+
+/* ---- Requests ---- */
+
+struct operation {
+    struct pawli_zk_task task;
+    struct pawli_ordered_request *request;
+    int rc;    /* ZooKeeper's result for the write, or an error that makes the list incomplete */
+    int error; /* a pawl error that does */
+    const char *detail;
+    int n_attempts;
+    /* Until an entry's node has been read, its `created` is 0 and `version` is its sequence. */
+    struct pawli_entry *entries;
+    size_t n_entries;
+    size_t n_to_read; /* the leading entries whose nodes are needed */
+    size_t n_read;
+    size_t parent_len;
+    char path[PATH_SIZE];
+};
+
+static const char *parent_path(struct operation *op)
+{
+    op->path[op->parent_len] = '\0';
+    return op->path;
+}
+
+static const char *entry_path(struct operation *op, const char *key)
+{
+    append_key(op->path + op->parent_len, key);
+    return op->path;
+}
+
+static void finish(struct pawli_zk_task *task, int result, const char *detail)
+{
+    struct operation *op = (struct operation *)task;
+
+    op->request->done(op->request, result, detail);
+    for (size_t i = 0; i < op->n_entries; i++)
+        free((char *)op->entries[i].value);
+    free(op->entries);
+    free(op);
+}
+
+static void set_error(struct operation *op, int error, const char *detail)
+{
+    op->error = error;
+    op->detail = detail;
+}
+
+/* A missing node is not an error for a read. */
+static struct operation *read_replied(int rc, const void *data)
+{
+    struct operation *op = pawli_zk_replied(rc, data);
+
+    if (rc != ZOK && rc != ZNONODE)
+        op->rc = rc;
+    return op;
+}
+
+static void copy_stat(struct pawli_entry *entry, const struct Stat *stat)
+{
+    entry->created = stat->czxid;
+    entry->version = stat->version;
+    entry->session = stat->ephemeralOwner;
+}
+
+static char *copy_value(const char *value, int len)
+{
+    return len > 0 ? strndup(value, (size_t)len) : strdup("");
+}
+
+static void on_offset(int rc, const char *value, int len, const struct Stat *stat, const void *data)
+{
+    struct operation *op = read_replied(rc, data);
+    int64_t offset = rc == ZOK ? pawli_parse_token_offset(value, len) : 0;
+
+    (void)stat;
+    if (offset < 0)
+        set_error(op, PAWL_EVERSION, PAWLI_ZK_OFFSET_NODE " must hold a number from 0 to 2^52");
+    op->request->token_offset = (uint64_t)offset;
+}
+
+static void on_children(int rc, const struct String_vector *children, const void *data)
+{
+    struct operation *op = read_replied(rc, data);
+
+    if (rc != ZOK || op->rc != ZOK || children->count <= 0)
+        return;
+    op->entries = calloc((size_t)children->count, sizeof *op->entries);
+    if (op->entries == NULL) {
+        set_error(op, PAWL_ENOMEM, NULL);
+        return;
+    }
+    for (int32_t i = 0; i < children->count; i++) {
+        struct pawli_entry *entry = &op->entries[op->n_entries];
+        if (children->data[i] == NULL || !pawli_zk_parse_contender(children->data[i], entry) ||
+            (!op->request->lists && strstr(children->data[i], op->request->id) == NULL))
+            continue;
+        if (snprintf(entry->key, sizeof entry->key, "%s", children->data[i]) >=
+            PAWLI_ENTRY_KEY_SIZE)
+            set_error(op, PAWL_EWRONGTYPE, "a contender's node name is longer than 127 bytes");
+        op->n_entries++;
+    }
+}
+
+/* Replies arrive in the order of the requests. */
+static void on_entry(int rc, const char *value, int len, const struct Stat *stat, const void *data)
+{
+    struct operation *op = read_replied(rc, data);
+    struct pawli_entry *entry = &op->entries[op->n_read++];
+    int64_t now_ms = pawli_unix_ms(&op->task.session->store->ordered);
+    struct pawli_record record;
+
+    if (rc != ZOK)
+        return;
+    copy_stat(entry, stat);
+    entry->value = copy_value(value, len);
+    if (entry->value == NULL)
+        set_error(op, PAWL_ENOMEM, NULL);
+    (void)pawli_record_parse(entry->value, &record);
+    entry->mode = record.mode;
+    entry->limit = record.limit;
+    /* ZooKeeper does not reveal when a session ends, so count the lease from the last write. */
+    entry->remaining_ms = MAX(record.ttl_ms - MAX(now_ms - stat->mtime, 0), 0);
+}
+
+static int compare_entries(const void *a, const void *b)
+{
+    const struct pawli_entry *x = a, *y = b;
+
+    if (x->created != y->created)
+        return x->created < y->created ? -1 : 1;
+    return (x->version > y->version) - (x->version < y->version);
+}
+
+static void sort_entries(struct operation *op)
+{
+    if (op->n_entries > 1)
+        qsort(op->entries, op->n_entries, sizeof *op->entries, compare_entries);
+}
+
+static void finish_list(struct pawli_zk_task *task)
+{
+    struct operation *op = (struct operation *)task;
+    struct pawli_ordered_request *request = op->request;
+
+    if (op->rc != ZOK) {
+        pawli_zk_fail(task, op->rc);
+        return;
+    }
+    if (op->n_to_read == op->n_entries)
+        sort_entries(op); /* by czxid, which does not overflow; deleted nodes come first */
+    request->entries = op->entries;
+    request->n_entries = op->n_entries;
+    for (size_t i = 0; i < op->n_read && op->entries[i].created == 0; i++) {
+        request->entries++;
+        request->n_entries--;
+    }
+    if (request->op == PAWLI_ORDERED_READ)
+        request->entry = request->n_entries > 0 ? *request->entries : (struct pawli_entry){ 0 };
+    finish(task, op->error, op->detail);
+}
+
+/* The names give the order and the modes. Nodes are read only if that is not enough. */
+static void read_entries(struct pawli_zk_task *task)
+{
+    struct operation *op = (struct operation *)task;
+    const struct pawli_ordered_request *request = op->request;
+
+    task->step = finish_list;
+    sort_entries(op);
+    if (op->n_entries > 0 && (request->details || !request->lists || op->entries->version < 0))
+        op->n_to_read = op->n_entries; /* -1 means that the sequence has overflowed */
+    else if (op->n_entries > 0 && request->for_reader && op->entries->mode == PAWL_MODE_EXCLUSIVE)
+        op->n_to_read = 1;
+    for (size_t i = 0; i < op->n_to_read && op->error == 0; i++)
+        pawli_zk_sent(task, zoo_aget(task->session->handle, entry_path(op, op->entries[i].key), 0,
+                                     on_entry, op));
+    if (task->n_pending == 0)
+        finish_list(task);
+}
+
+static void send_list(struct operation *op)
+{
+    const struct pawli_zk_session *session = op->task.session;
+
+    pawli_zk_sent(&op->task,
+                  zoo_aget_children(session->handle, parent_path(op), 0, on_children, op));
+    if (op->request->lists && !op->request->knows_offset)
+        pawli_zk_sent(&op->task,
+                      zoo_aget(session->handle, session->store->offset_path, 0, on_offset, op));
+}
+
+static void start_read(struct pawli_zk_task *task)
+{
+    struct operation *op = (struct operation *)task;
+    const struct pawli_ordered_request *request = op->request;
+
+    task->step = read_entries;
+    /* The server catches up with the leader before it runs the next request. */
+    if (!request->may_lag)
+        pawli_zk_sent(task, zoo_async(task->session->handle, "/", pawli_zk_on_string, task));
+    if (request->lists || request->entry.created == 0) {
+        send_list(op);
+    } else if ((op->entries = calloc(1, sizeof *op->entries)) == NULL) {
+        set_error(op, PAWL_ENOMEM, NULL);
+    } else {
+        memcpy(op->entries->key, request->entry.key, sizeof op->entries->key);
+        op->n_entries = 1;
+        read_entries(task);
+    }
+}
+
+/* Call this just before sending the write that confirms the session is alive. */
+static void set_ttl(struct operation *op)
+{
+    op->request->ttl_ms =
+        (pawli_zk_session_expiry_ns(op->task.session) - op->task.submitted_ns) / PAWLI_NS_PER_MS;
+}
+
+static void on_parent_created(int rc, const char *path, const void *data)
+{
+    struct operation *op = pawli_zk_replied(rc, data);
+    uint64_t hash = hash_path(parent_path(op));
+    struct pawli_zk_parent *parent =
+        &op->task.session->store->parents[hash % PAWLI_ZK_RECENT_PARENTS];
+
+    (void)path;
+    if (rc == ZOK && !op->task.session->store->persistent_parents)
+        *parent =
+            (struct pawli_zk_parent){ .hash = hash, .delete_at_release = parent->hash != hash };
+}
+
+static void on_created(int rc, const char *path, const struct Stat *stat, const void *data)
+{
+    struct operation *op = pawli_zk_replied(rc, data);
+    struct pawli_entry *entry = &op->request->entry;
+
+    op->rc = rc == ZOK && path == NULL ? ZMARSHALLINGERROR : rc;
+    if (op->rc == ZOK) {
+        (void)snprintf(entry->key, sizeof entry->key, "%s", strrchr(path, '/') + 1);
+        copy_stat(entry, stat);
+        entry->value = op->request->value;
+    }
+}
+
+static void send_create(struct operation *op)
+{
+    struct pawli_zk_task *task = &op->task;
+    zhandle_t *handle = task->session->handle;
+    int parent_mode = task->session->store->persistent_parents ? ZOO_PERSISTENT : ZOO_CONTAINER;
+    char key[PAWLI_ENTRY_KEY_SIZE];
+
+    if (op->n_attempts >= 2)
+        pawli_zk_create_root(task);
+    if (op->n_attempts >= 1)
+        pawli_zk_sent(task, zoo_acreate(handle, parent_path(op), "", 0, pawli_zk_acl(task),
+                                        parent_mode, on_parent_created, op));
+    op->n_attempts++;
+    set_ttl(op);
+    pawli_zk_format_contender(key, sizeof key, op->request->id, op->request->entry.mode,
+                              op->request->entry.limit);
+    pawli_zk_sent(task, zoo_acreate2(handle, entry_path(op, key), op->request->value,
+                                     (int)strlen(op->request->value), pawli_zk_acl(task),
+                                     ZOO_EPHEMERAL_SEQUENTIAL, on_created, op));
+    if (op->request->lists)
+        send_list(op);
+}
+
+static void check_created(struct pawli_zk_task *task)
+{
+    struct operation *op = (struct operation *)task;
+
+    if (op->rc == ZOK)
+        read_entries(task);
+    else if (op->rc == ZNONODE && op->n_attempts < CREATE_ATTEMPTS_MAX)
+        send_create(op);
+    else
+        pawli_zk_fail(task, op->rc);
+}
+
+static void start_create(struct pawli_zk_task *task)
+{
+    if (pawli_zk_require_lease_ms(task) == 0)
+        return;
+    task->session->n_ephemerals++;
+    task->step = check_created;
+    send_create((struct operation *)task);
+}
+
+static void finish_write(struct pawli_zk_task *task)
+{
+    int rc = ((struct operation *)task)->rc;
+
+    if (rc == ZOK || rc == ZNONODE || rc == ZBADVERSION)
+        finish(task, rc == ZOK ? 0 : PAWLI_ENTRY_CHANGED, NULL);
+    else
+        pawli_zk_fail(task, rc);
+}
+
+static void on_updated(int rc, const struct Stat *stat, const void *data)
+{
+    struct operation *op = pawli_zk_replied(rc, data);
+
+    op->rc = rc;
+    if (rc != ZOK)
+        return;
+    copy_stat(&op->request->entry, stat);
+    /* The nodes of an expired session can briefly outlive it. */
+    if (stat->ephemeralOwner != op->task.session->id.client_id)
+        op->request->ttl_ms = 0;
+}
+
+static void start_update(struct pawli_zk_task *task)
+{
+    struct operation *op = (struct operation *)task;
+    const struct pawli_ordered_request *request = op->request;
+
+    task->step = finish_write;
+    set_ttl(op);
+    pawli_zk_sent(task, zoo_aset(task->session->handle, entry_path(op, request->entry.key),
+                                 request->value, (int)strlen(request->value),
+                                 (int)request->entry.version, on_updated, op));
+}
+
+static void on_removed(int rc, const void *data)
+{
+    struct operation *op = pawli_zk_replied(rc, data);
+
+    op->rc = rc;
+    if (rc == ZOK && op->request->entry.session == op->task.session->id.client_id)
+        op->task.session->n_ephemerals--;
+}
+
+static void start_remove(struct pawli_zk_task *task)
+{
+    struct operation *op = (struct operation *)task;
+    const struct pawli_entry *entry = &op->request->entry;
+    zhandle_t *handle = task->session->handle;
+    uint64_t hash = hash_path(parent_path(op));
+    struct pawli_zk_parent *parent =
+        &op->task.session->store->parents[hash % PAWLI_ZK_RECENT_PARENTS];
+
+    task->step = finish_write;
+    pawli_zk_sent(
+        task, zoo_adelete(handle, entry_path(op, entry->key), (int)entry->version, on_removed, op));
+    /* The server deletes only 10,000 empty containers per minute by default, which is too slow for
+     * names that are used once. This request fails harmlessly if the parent is in use. */
+    if (parent->hash == hash && parent->delete_at_release) {
+        parent->delete_at_release = false; /* a later parent may be another library's */
+        pawli_zk_sent(task, zoo_adelete(handle, parent_path(op), -1, pawli_zk_on_void, op));
+    }
+}
+
+/* All requests for an entry use its session, because only a session's requests are ordered. */
+static int submit(struct pawli_ordered_store *ordered, struct pawli_ordered_request *request)
+{
+    static void (*const first_steps[])(struct pawli_zk_task *) = {
+        [PAWLI_ORDERED_READ] = start_read,     [PAWLI_ORDERED_LIST] = start_read,
+        [PAWLI_ORDERED_CREATE] = start_create, [PAWLI_ORDERED_UPDATE] = start_update,
+        [PAWLI_ORDERED_REMOVE] = start_remove,
+    };
+    struct pawli_zk_store *store = (struct pawli_zk_store *)ordered;
+    struct pawli_zk_session *session = session_by_id(store, request->entry.session);
+    struct operation *op;
+
+    if (session == NULL || request->op == PAWLI_ORDERED_CREATE)
+        session =
+            request->lease_ms > 0 ? session_for_lease(store, request->lease_ms) : store->sessions;
+    op = session == NULL ? NULL : calloc(1, sizeof *op);
+    if (op == NULL)
+        return PAWL_ENOMEM;
+    op->task.step = first_steps[request->op];
+    op->task.fail = finish;
+    op->request = request;
+    op->parent_len = lock_path(store, request->name, op->path);
+    pawli_zk_submit(session, &op->task);
+    return 0;
+}
+
+/* ---- Watches ---- */
+
+struct node_watch {
+    struct pawli_zk_task task; /* reads the node, which sets ZooKeeper's watch */
+    bool is_reading;
+    struct pawli_ordered_watch *owner; /* NULL after unwatch; then the task frees it */
+    struct pawli_list link;
+    struct pawli_map_node by_path;
+    char path[PATH_SIZE];
+};
+
+static void on_watch_read(struct pawli_zk_task *task)
+{
+    struct node_watch *watch = (struct node_watch *)task;
+
+    watch->is_reading = false;
+    if (watch->owner == NULL)
+        free(watch);
+    else if (task->rc != ZOK)
+        pawli_watch_fired(watch->owner, PAWLI_WATCH_UNKNOWN);
+}
+
+static void on_watch_failed(struct pawli_zk_task *task, int error, const char *detail)
+{
+    (void)error, (void)detail;
+    task->rc = ZCONNECTIONLOSS;
+    on_watch_read(task);
+}
+
+static void on_watched_entry(int rc, const char *value, int len, const struct Stat *stat,
+                             const void *data)
+{
+    struct node_watch *watch = pawli_zk_replied(rc, data);
+    struct pawli_ordered_watch *owner = watch->owner;
+
+    (void)stat;
+    /* If another session listed the node, this session's server may not have seen it yet. */
+    if (owner != NULL && rc == ZNONODE && watch->task.session->next == NULL) {
+        pawli_watch_fired(owner, PAWLI_WATCH_GONE);
+    } else if (owner != NULL && rc == ZOK && owner->on_downgrade) {
+        char *text = copy_value(value, len);
+        struct pawli_record record;
+
+        if (pawli_record_parse(text, &record) && record.mode == PAWL_MODE_SHARED)
+            pawli_watch_fired(owner, PAWLI_WATCH_SHARED);
+        free(text);
+    }
+}
+
+/* Unlike exists, getData leaves no watch behind if the node is already gone. */
+static void send_watch(struct pawli_zk_task *task)
+{
+    struct node_watch *watch = (struct node_watch *)task;
+
+    task->step = on_watch_read;
+    if (watch->owner == NULL)
+        free(watch);
+    else
+        pawli_zk_sent(task,
+                      zoo_aget(task->session->handle, watch->path, 1, on_watched_entry, watch));
+}
+
+static void submit_watch(struct pawli_zk_store *store, struct node_watch *watch)
+{
+    watch->is_reading = true;
+    watch->task = (struct pawli_zk_task){ .step = send_watch, .fail = on_watch_failed };
+    pawli_zk_submit(store->sessions, &watch->task);
+}
+
+static void *start_watch(struct pawli_ordered_store *ordered, struct pawli_ordered_watch *owner)
+{
+    struct pawli_zk_store *store = (struct pawli_zk_store *)ordered;
+    struct node_watch *watch = malloc(sizeof *watch);
+
+    if (watch == NULL)
+        return NULL;
+    append_key(watch->path + lock_path(store, owner->name, watch->path), owner->entry.key);
+    if (pawli_map_add(&store->watches_by_path, &watch->by_path, hash_path(watch->path)) < 0) {
+        free(watch);
+        return NULL;
+    }
+    watch->owner = owner;
+    pawli_list_append(&store->watches, &watch->link);
+    submit_watch(store, watch);
+    return watch;
+}
+
+static void stop_watch(void *handle)
+{
+    struct node_watch *watch = handle;
+
+    pawli_map_remove(&watch->task.session->store->watches_by_path, &watch->by_path);
+    pawli_list_remove(&watch->link);
+    watch->owner = NULL;
+    if (!watch->is_reading)
+        free(watch);
+}
+
+/* A write to the node also ends ZooKeeper's watch, so it is set again. */
+static void on_node_changed(struct pawli_zk_store *store, const char *path, bool deleted)
+{
+    struct pawli_map_node *node = pawli_map_first(&store->watches_by_path, hash_path(path));
+
+    while (node != NULL) {
+        struct node_watch *watch = PAWLI_CONTAINER(node, struct node_watch, by_path);
+
+        node = pawli_map_next(node);
+        if (strcmp(watch->path, path) != 0)
+            continue;
+        if (deleted || watch->is_reading)
+            pawli_watch_fired(watch->owner, deleted ? PAWLI_WATCH_GONE : PAWLI_WATCH_UNKNOWN);
+        else
+            submit_watch(store, watch);
+    }
+}
+
+static void on_status_changed(struct pawli_zk_session *session)
+{
+    struct pawli_zk_store *store = session->store;
+
+    if (store->longest == NULL && session->timeout_ms < session->requested_timeout_ms)
+        store->longest = session;
+    store->ordered.status = store->sessions->status;
+    while (session == store->sessions && session->status != 0 && !pawli_list_empty(&store->watches))
+        pawli_watch_fired(PAWLI_LIST_POP(&store->watches, struct node_watch, link)->owner,
+                          PAWLI_WATCH_UNKNOWN);
+    pawli_ordered_set_state(&store->ordered, session->status, session->detail);
+}
+
+/* ---- The backend ---- */
+
+static const struct pawli_ordered_transport transport = {
+    .foreign_layout = "curator",
+    .entries_expire = false,
+    .submit = submit,
+    .watch = start_watch,
+    .unwatch = stop_watch,
+    .effective_lease_ms = effective_lease_ms,
+    .entry_bytes = entry_bytes,
+};
+
+static int configure(struct pawli_zk_store *store, struct pawli_url *url, char *detail,
                      size_t detail_len)
 {
-    const struct pawli_credentials *credentials = ensemble->env->credentials;
+    const struct pawli_credentials *credentials = store->ordered.env->credentials;
     bool unsupported = url->tls || credentials->opts->credentials != NULL;
     const char *problem = NULL;
     int rc;
 
-    ensemble->tick_ms = DEFAULT_TICK_MS;
+    store->tick_ms = DEFAULT_TICK_MS;
     if (unsupported)
         problem =
             url->tls
                 ? "the ZooKeeper backend does not support TLS; use a TLS tunnel"
                 : "ZooKeeper ties each node to one password, so it cannot use a credentials callback";
-    else if (pawli_url_take_duration(url, "tick_time", &ensemble->tick_ms) < 0 ||
-             pawli_url_take_bool(url, "persistent_parents", &ensemble->persistent_parents) < 0)
+    else if (pawli_url_take_duration(url, "tick_time", &store->tick_ms) < 0 ||
+             pawli_url_take_bool(url, "persistent_parents", &store->persistent_parents) < 0)
         problem = url->error;
-    else if (ensemble->tick_ms < 100 || ensemble->tick_ms > 60000)
+    else if (store->tick_ms < 100 || store->tick_ms > 60000)
         problem = "tick_time must be from 100ms to 60s";
-    else if (!pawli_zk_parse_root(url->path, ensemble->root))
+    else if (!pawli_zk_parse_root(url->path, store->root))
         problem = "the chroot must be a valid ZooKeeper path of at most 255 bytes, without '%'";
     else if ((credentials->username == NULL) != (credentials->password == NULL))
         problem = "ZooKeeper digest authentication needs both a user name and a password";
@@ -33,10 +618,12 @@ static int configure(struct pawli_zk_ensemble *ensemble, struct pawli_url *url, 
         (void)snprintf(detail, detail_len, "%s", problem);
         return unsupported ? PAWL_ENOTSUP : PAWL_EURL;
     }
-    memcpy(ensemble->endpoints, url->endpoints, sizeof ensemble->endpoints);
-    ensemble->n_endpoints = url->n_endpoints;
-    rc = pawli_random_bytes(&ensemble->preferred, sizeof ensemble->preferred);
-    ensemble->preferred %= ensemble->n_endpoints;
+    (void)snprintf(store->offset_path, sizeof store->offset_path, "%s" PAWLI_ZK_OFFSET_NODE,
+                   store->root);
+    memcpy(store->endpoints, url->endpoints, sizeof store->endpoints);
+    store->n_endpoints = url->n_endpoints;
+    rc = pawli_random_bytes(&store->preferred, sizeof store->preferred);
+    store->preferred %= store->n_endpoints;
     return rc;
 }
 
@@ -48,15 +635,17 @@ static int zk_open(struct pawli_url *url, const struct pawli_store_env *env, cha
 
     if (store == NULL)
         return PAWL_ENOMEM;
-    store->ensemble.env = env;
-    rc = configure(&store->ensemble, url, detail, detail_len);
-    if (rc == 0)
-        rc = pawli_zk_transport_init(store);
-    if (rc < 0) {
+    pawli_ordered_init(&store->ordered, &pawli_zookeeper_backend, &transport, env);
+    pawli_list_init(&store->watches);
+    store->status_changed = on_status_changed;
+    store->node_changed = on_node_changed;
+    rc = configure(store, url, detail, detail_len);
+    if (rc < 0 || session_for_lease(store, env->options->lease_ms) == NULL) {
         free(store);
-        return rc;
+        return rc < 0 ? rc : PAWL_ENOMEM;
     }
-    pawli_ordered_init(&store->ordered, &pawli_zookeeper_backend, &pawli_zk_transport, env);
+    store->ordered.status = store->sessions->status;
+    store->ordered.detail = store->sessions->detail;
     *ret_store = &store->ordered.base;
     return 0;
 }
@@ -77,25 +666,19 @@ static bool zk_is_idle(const struct pawli_store *base)
     return pawli_list_empty(&store->watches);
 }
 
-static int zk_status(const struct pawli_store *base, char *detail, size_t detail_len)
-{
-    const struct pawli_zk_session *session = ((const struct pawli_zk_store *)base)->sessions;
-
-    (void)snprintf(detail, detail_len, "%s", session->detail);
-    return session->status;
-}
-
-static struct pawli_store_stats zk_stats(const struct pawli_store *base)
-{
-    return ((const struct pawli_zk_store *)base)->ensemble.stats;
-}
-
 static void zk_close(struct pawli_store *base)
 {
     struct pawli_zk_store *store = (struct pawli_zk_store *)base;
 
     pawli_ordered_close(&store->ordered);
-    pawli_zk_transport_destroy(store);
+    store->longest = NULL;
+    while (store->sessions != NULL) {
+        struct pawli_zk_session *session = store->sessions;
+
+        store->sessions = session->next;
+        pawli_zk_session_free(session);
+    }
+    pawli_map_destroy(&store->watches_by_path);
     free(store);
 }
 
@@ -105,8 +688,6 @@ const struct pawli_backend pawli_zookeeper_backend = {
     .start = do_nothing,
     .flush = do_nothing,
     .is_idle = zk_is_idle,
-    .status = zk_status,
-    .stats = zk_stats,
     .close = zk_close,
     PAWLI_ORDERED_FUNCTIONS,
     .list = pawli_zk_list,

@@ -8,7 +8,6 @@
 #include "util/printable.h"
 
 #define SEQUENCE_WIDTH 10
-#define OFFSET_MAX (INT64_C(1) << 52)
 
 /* Source: ZooKeeper Programmer's Guide, "The ZooKeeper Data Model". */
 static bool is_allowed(uint32_t point)
@@ -76,19 +75,28 @@ bool pawli_zk_parse_root(const char *path, char root[PAWLI_ZK_ROOT_SIZE])
     return true;
 }
 
-bool pawli_zk_parse_contender(const char *node, int32_t *sequence)
+static void parse_mode(const char *node, struct pawli_entry *entry)
+{
+    const char *dash = strncmp(node, "_c_", 3) == 0 ? strchr(node, '-') : NULL;
+    long limit = dash != NULL && strncmp(dash, "-limit", 6) == 0 ? strtol(dash + 6, NULL, 10) : 0;
+
+    entry->limit = limit >= 1 && limit <= PAWL_LIMIT_MAX ? (int)limit : 0;
+    entry->mode = entry->limit > 0 ? PAWL_MODE_SEMAPHORE : PAWL_MODE_EXCLUSIVE;
+    if (dash != NULL && strncmp(dash, "-shared-", 8) == 0)
+        entry->mode = PAWL_MODE_SHARED;
+}
+
+bool pawli_zk_parse_contender(const char *node, struct pawli_entry *entry)
 {
     size_t len = strlen(node);
-    const char *number;
+    const char *number = len < SEQUENCE_WIDTH ? "" : node + len - SEQUENCE_WIDTH;
 
-    if (len < SEQUENCE_WIDTH)
-        return false;
-    number = node + len - SEQUENCE_WIDTH;
     if (strspn(number, "-0123456789") == 0 ||
         strspn(number + 1, "0123456789") != SEQUENCE_WIDTH - 1)
         return false;
     /* The minus sign of a number with ten digits cannot be told from the '-' that ends a name. */
-    *sequence = number[0] == '0' ? (int32_t)strtol(number, NULL, 10) : -1;
+    entry->version = number[0] == '0' ? strtol(number, NULL, 10) : -1;
+    parse_mode(node, entry);
     return true;
 }
 
@@ -99,29 +107,4 @@ void pawli_zk_format_contender(char *node, size_t size, const char *id, enum paw
         (void)snprintf(node, size, "_c_%s-limit%d-lock-", id, limit);
     else
         (void)snprintf(node, size, "_c_%s%s-lock-", id, mode == PAWL_MODE_SHARED ? "-shared" : "");
-}
-
-enum pawl_mode pawli_zk_contender_mode(const char *node, int *ret_limit)
-{
-    const char *suffix = strncmp(node, "_c_", 3) == 0 ? strchr(node, '-') : NULL;
-    long limit =
-        suffix != NULL && strncmp(suffix, "-limit", 6) == 0 ? strtol(suffix + 6, NULL, 10) : 0;
-
-    *ret_limit = limit >= 1 && limit <= PAWL_LIMIT_MAX ? (int)limit : 0;
-    if (*ret_limit > 0)
-        return PAWL_MODE_SEMAPHORE;
-    return suffix != NULL && strncmp(suffix, "-shared-", 8) == 0 ? PAWL_MODE_SHARED
-                                                                 : PAWL_MODE_EXCLUSIVE;
-}
-
-int64_t pawli_zk_parse_offset(const char *value, int len)
-{
-    int64_t offset = 0;
-
-    for (int i = 0; i < len; i++) {
-        offset = offset * 10 + (value[i] - '0');
-        if (!isdigit((unsigned char)value[i]) || offset > OFFSET_MAX)
-            return -1;
-    }
-    return len > 0 ? offset : -1;
 }

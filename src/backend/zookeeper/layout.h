@@ -9,11 +9,7 @@
 #ifndef PAWLI_BACKEND_ZOOKEEPER_LAYOUT_H
 #define PAWLI_BACKEND_ZOOKEEPER_LAYOUT_H
 
-#include <stdbool.h>
-#include <stddef.h>
-#include <stdint.h>
-
-#include <pawl.h>
+#include "backend/ordered/recipe.h"
 
 #define PAWLI_ZK_ROOT_SIZE 256
 #define PAWLI_ZK_NAME_SIZE (3 * PAWL_NAME_MAX + 1)
@@ -29,17 +25,12 @@ size_t pawli_zk_unescape(char name[PAWL_NAME_MAX + 1], const char *node);
 bool pawli_zk_parse_root(const char *path, char root[PAWLI_ZK_ROOT_SIZE]);
 
 /* True if node ends with a sequence number. Every such node is a contender, whichever library made
- * it. The sequence is -1 if the parent's 32-bit counter may have overflowed, after which the
- * numbers repeat or are negative. */
-bool pawli_zk_parse_contender(const char *node, int32_t *sequence);
-
+ * it. Stores the mode and limit with which it was created: other libraries' are exclusive. Stores
+ * the sequence in `version`, or -1 if the parent's 32-bit counter may have overflowed, after which
+ * the numbers repeat or are negative. */
+bool pawli_zk_parse_contender(const char *node, struct pawli_entry *entry);
 /* Formats a contender's name, without the sequence. */
 void pawli_zk_format_contender(char *node, size_t size, const char *id, enum pawl_mode mode,
                                int limit);
-/* The mode with which a contender was created. Those of other libraries are exclusive. */
-enum pawl_mode pawli_zk_contender_mode(const char *node, int *ret_limit);
-
-/* Returns the stored token offset, or -1 unless value is a number from 0 to 2^52. */
-int64_t pawli_zk_parse_offset(const char *value, int len);
 
 #endif

@@ -6,12 +6,12 @@
 
 static struct pawli_loop *loop_of(const struct pawli_zk_session *s)
 {
-    return s->ensemble->env->loop;
+    return s->store->ordered.env->loop;
 }
 
 static const struct pawl_client_options *options_of(const struct pawli_zk_session *s)
 {
-    return s->ensemble->env->options;
+    return s->store->ordered.env->options;
 }
 
 static int64_t now_ns(const struct pawli_zk_session *s)
@@ -33,13 +33,6 @@ static void wake(void *session)
 
 /* ---- Tasks ---- */
 
-static struct pawli_zk_task *pop_task(struct pawli_list *list)
-{
-    struct pawli_list *link = pawli_list_pop(list);
-
-    return link == NULL ? NULL : PAWLI_CONTAINER(link, struct pawli_zk_task, link);
-}
-
 static void fail_tasks(struct pawli_list *list, int error, const char *detail)
 {
     struct pawli_list failed;
@@ -47,7 +40,7 @@ static void fail_tasks(struct pawli_list *list, int error, const char *detail)
 
     pawli_list_init(&failed);
     pawli_list_splice(&failed, list);
-    while ((task = pop_task(&failed)) != NULL)
+    while ((task = PAWLI_LIST_POP(&failed, struct pawli_zk_task, link)) != NULL)
         task->fail(task, error, detail);
 }
 
@@ -71,7 +64,7 @@ void pawli_zk_sent(struct pawli_zk_task *task, int rc)
 {
     struct pawli_zk_session *s = task->session;
 
-    s->ensemble->stats.commands++;
+    s->store->ordered.stats.commands++;
     if (task->n_pending++ == 0)
         pawli_list_append(&s->in_flight, &task->link);
     if (s->deadline_ns == PAWLI_NEVER)
@@ -127,13 +120,13 @@ void pawli_zk_fail(struct pawli_zk_task *task, int rc)
 
 const struct ACL_vector *pawli_zk_acl(const struct pawli_zk_task *task)
 {
-    return task->session->ensemble->env->credentials->password != NULL ? &ZOO_CREATOR_ALL_ACL
-                                                                       : &ZOO_OPEN_ACL_UNSAFE;
+    return task->session->store->ordered.env->credentials->password != NULL ? &ZOO_CREATOR_ALL_ACL
+                                                                            : &ZOO_OPEN_ACL_UNSAFE;
 }
 
 void pawli_zk_create_root(struct pawli_zk_task *task)
 {
-    const char *root = task->session->ensemble->root;
+    const char *root = task->session->store->root;
     char path[PAWLI_ZK_ROOT_SIZE] = "";
 
     for (size_t i = 0; root[i] != '\0'; i++) {
@@ -146,13 +139,33 @@ void pawli_zk_create_root(struct pawli_zk_task *task)
 
 /* ---- Validity ---- */
 
+int64_t pawli_zk_max_lease_ms(const struct pawli_zk_session *session)
+{
+    return session->timeout_ms - PAWLI_ZK_MARGIN_TICKS * session->store->tick_ms;
+}
+
+int64_t pawli_zk_require_lease_ms(struct pawli_zk_task *task)
+{
+    const struct pawli_zk_session *session = task->session;
+    char detail[200];
+
+    if (pawli_zk_max_lease_ms(session) >= PAWL_LEASE_MIN_MS)
+        return pawli_zk_max_lease_ms(session);
+    (void)snprintf(detail, sizeof detail,
+                   "maxSessionTimeout (%lld ms) must exceed twice the URL's tick_time (%lld ms); "
+                   "set tick_time to the servers' tickTime",
+                   (long long)session->timeout_ms, (long long)session->store->tick_ms);
+    task->fail(task, PAWL_ERANGE, detail);
+    return 0;
+}
+
 /* Only the leader expires sessions, and a write does not tell it that a session is active. A
  * follower reports activity when the leader pings it, twice per tick. So a successful write proves
  * only that the leader knows of requests that reached the follower a tick earlier. Creating or
  * resuming the session reaches the leader directly. */
 int64_t pawli_zk_session_expiry_ns(const struct pawli_zk_session *session)
 {
-    int64_t reported_before_ns = after_ns(session, -session->ensemble->tick_ms);
+    int64_t reported_before_ns = after_ns(session, -session->store->tick_ms);
     int64_t active_ns = session->dialed_ns;
 
     for (size_t i = 0; i < PAWLI_ZK_HEARTBEATS; i++)
@@ -169,7 +182,7 @@ static void record_heartbeat(struct pawli_zk_task *probe)
     memmove(s->heartbeats + 1, s->heartbeats, sizeof s->heartbeats - sizeof s->heartbeats[0]);
     s->heartbeats[0].sent_ns = probe->submitted_ns;
     s->heartbeats[0].replied_ns = now_ns(s);
-    s->heartbeat_at_ns = after_ns(s, s->ensemble->tick_ms / 2);
+    s->heartbeat_at_ns = after_ns(s, s->store->tick_ms / 2);
 }
 
 static void send_heartbeat(struct pawli_zk_session *s)
@@ -204,8 +217,8 @@ static void close_handle(struct pawli_zk_session *s, enum pawli_close_mode mode)
 /* Moves on to the next address. Queued tasks fail only after every endpoint has been tried. */
 static void disconnect(struct pawli_zk_session *s, int error, const char *reason)
 {
-    struct pawli_zk_ensemble *ensemble = s->ensemble;
-    const struct pawli_endpoint *endpoint = &ensemble->endpoints[s->endpoint];
+    struct pawli_zk_store *store = s->store;
+    const struct pawli_endpoint *endpoint = &store->endpoints[s->endpoint];
     bool was_connected = s->state == PAWLI_ZK_CONNECTED;
     bool give_up = error == PAWL_EAUTH;
 
@@ -213,15 +226,15 @@ static void disconnect(struct pawli_zk_session *s, int error, const char *reason
                    (unsigned)endpoint->port, reason);
     close_handle(s, PAWLI_CLOSE_ORDERLY);
     if (s->untried == NULL) {
-        s->endpoint = (s->endpoint + 1) % ensemble->n_endpoints;
-        give_up |= !was_connected && ++s->n_failures % ensemble->n_endpoints == 0;
+        s->endpoint = (s->endpoint + 1) % store->n_endpoints;
+        give_up |= !was_connected && ++s->n_failures % store->n_endpoints == 0;
     }
     s->deadline_ns = now_ns(s) + (give_up ? pawli_backoff_next_ns(&s->backoff) : 0);
     s->status = error;
     fail_tasks(&s->in_flight, PAWL_EINDETERMINATE, s->detail);
     if (give_up)
         fail_tasks(&s->queued, error, s->detail);
-    ensemble->status_changed(s);
+    store->status_changed(s);
 }
 
 static void replace_expired_session(struct pawli_zk_session *s)
@@ -232,7 +245,7 @@ static void replace_expired_session(struct pawli_zk_session *s)
     s->id = (clientid_t){ 0 };
     s->n_ephemerals = 0;
     s->deadline_ns = now_ns(s);
-    s->ensemble->expired(s, id);
+    pawli_ordered_session_lost(&s->store->ordered, id);
 }
 
 static void on_verified(struct pawli_zk_task *probe)
@@ -250,11 +263,11 @@ static void on_verified(struct pawli_zk_task *probe)
         s->n_failures = 0;
         s->untried = NULL;
         s->deadline_ns = PAWLI_NEVER;
-        s->heartbeat_at_ns = s->dialed_ns + s->ensemble->tick_ms / 2 * PAWLI_NS_PER_MS;
+        s->heartbeat_at_ns = s->dialed_ns + s->store->tick_ms / 2 * PAWLI_NS_PER_MS;
         pawli_backoff_reset(&s->backoff);
-        s->ensemble->preferred = s->endpoint;
-        s->ensemble->stats.connects++;
-        s->ensemble->status_changed(s);
+        s->store->preferred = s->endpoint;
+        s->store->ordered.stats.connects++;
+        s->store->status_changed(s);
     }
 }
 
@@ -268,7 +281,7 @@ static void verify_server(struct pawli_zk_session *s)
     s->id = *zoo_client_id(s->handle);
     s->timeout_ms = zoo_recv_timeout(s->handle);
     s->probe.step = on_verified;
-    zoo_check_op_init(&check, pawli_zk_root_path(s->ensemble), -1);
+    zoo_check_op_init(&check, pawli_zk_root_path(s->store), -1);
     pawli_zk_sent(&s->probe,
                   zoo_amulti(s->handle, 1, &check, &s->probe_result, pawli_zk_on_void, &s->probe));
 }
@@ -280,12 +293,12 @@ static void on_event(zhandle_t *handle, int type, int state, const char *path, v
     (void)handle;
     (void)state;
     if (type != ZOO_SESSION_EVENT && path != NULL)
-        s->ensemble->node_changed(s, path, type == ZOO_DELETED_EVENT);
+        s->store->node_changed(s->store, path, type == ZOO_DELETED_EVENT);
 }
 
 static bool add_credentials(struct pawli_zk_session *s)
 {
-    struct pawli_credentials *credentials = s->ensemble->env->credentials;
+    struct pawli_credentials *credentials = s->store->ordered.env->credentials;
     const char *username;
     char *text;
     int len, rc;
@@ -317,7 +330,7 @@ static void dial_next_address(struct pawli_zk_session *s)
     s->dialed_ns = now_ns(s);
     if (pawli_address_host(address, host, sizeof host)) {
         (void)snprintf(server, sizeof server, "%s:%u", host,
-                       (unsigned)s->ensemble->endpoints[s->endpoint].port);
+                       (unsigned)s->store->endpoints[s->endpoint].port);
         s->handle = zookeeper_init(server, on_event, (int)s->requested_timeout_ms, &s->id, s,
                                    ZOO_NO_LOG_CLIENTENV);
     }
@@ -355,13 +368,13 @@ static void finish_lookup(struct pawli_zk_session *s)
 
 static void start_attempt(struct pawli_zk_session *s)
 {
-    const struct pawli_endpoint *endpoint = &s->ensemble->endpoints[s->endpoint];
+    const struct pawli_endpoint *endpoint = &s->store->endpoints[s->endpoint];
     struct pawli_resolve **lookup = &s->lookups[s->endpoint];
     int rc = 0;
 
     /* A silent server must leave time to try another one. */
     s->deadline_ns =
-        after_ns(s, options_of(s)->connect_timeout_ms / (s->ensemble->n_endpoints > 1 ? 2 : 1));
+        after_ns(s, options_of(s)->connect_timeout_ms / (s->store->n_endpoints > 1 ? 2 : 1));
     if (s->untried != NULL) {
         dial_next_address(s);
         return;
@@ -443,22 +456,19 @@ static void run_session(struct pawli_zk_session *s)
     if (s->state == PAWLI_ZK_RESOLVING &&
         (pawli_resolve_is_done(s->lookups[s->endpoint]) || now_ns(s) >= s->deadline_ns))
         finish_lookup(s);
-    while ((task = pop_task(&s->replied)) != NULL)
+    while ((task = PAWLI_LIST_POP(&s->replied, struct pawli_zk_task, link)) != NULL)
         task->step(task);
     if (now_ns(s) >= s->heartbeat_at_ns)
         send_heartbeat(s);
     while (s->state == PAWLI_ZK_CONNECTED && s->broken == ZOK &&
-           (task = pop_task(&s->queued)) != NULL)
+           (task = PAWLI_LIST_POP(&s->queued, struct pawli_zk_task, link)) != NULL)
         task->step(task);
     if (s->handle != NULL)
         check_connection(s);
 
     next_ns = expire_queued_tasks(s);
-    if (s->deadline_ns < next_ns)
-        next_ns = s->deadline_ns;
-    if (s->heartbeat_at_ns < next_ns)
-        next_ns = s->heartbeat_at_ns;
-    pawli_loop_timer_set(loop_of(s), &s->timer, next_ns);
+    pawli_loop_timer_set(loop_of(s), &s->timer,
+                         MIN(next_ns, MIN(s->deadline_ns, s->heartbeat_at_ns)));
 }
 
 static void on_ready(struct pawli_watch *watch, unsigned what)
@@ -485,8 +495,7 @@ static void configure_library(void)
     zoo_deterministic_conn_order(1); /* Shuffling would reseed the application's random(). */
 }
 
-struct pawli_zk_session *pawli_zk_session_new(struct pawli_zk_ensemble *ensemble,
-                                              int64_t timeout_ms)
+struct pawli_zk_session *pawli_zk_session_new(struct pawli_zk_store *store, int64_t timeout_ms)
 {
     static struct pawli_once once = PAWLI_ONCE_INIT;
     struct pawli_zk_session *s = malloc(sizeof *s);
@@ -495,11 +504,11 @@ struct pawli_zk_session *pawli_zk_session_new(struct pawli_zk_ensemble *ensemble
         return NULL;
     pawli_once(&once, configure_library);
     *s = (struct pawli_zk_session){
-        .ensemble = ensemble,
+        .store = store,
         .requested_timeout_ms = timeout_ms,
         .timeout_ms = timeout_ms,
         .status = PAWLI_CONNECTING,
-        .endpoint = ensemble->preferred,
+        .endpoint = store->preferred,
         .fd = -1,
         .watch.ready = on_ready,
         .timer.fire = on_timer,
@@ -529,7 +538,7 @@ void pawli_zk_session_free(struct pawli_zk_session *session)
     close_handle(session, can_end ? PAWLI_CLOSE_READS : PAWLI_CLOSE_ORDERLY);
     fail_tasks(&session->in_flight, PAWL_ECLOSED, NULL);
     fail_tasks(&session->queued, PAWL_ECLOSED, NULL);
-    for (size_t i = 0; i < session->ensemble->n_endpoints; i++) {
+    for (size_t i = 0; i < session->store->n_endpoints; i++) {
         pawli_resolve_free(session->lookups[i]);
         pawli_resolve_free(session->resolved[i]);
     }

@@ -8,7 +8,7 @@
 
 #include <zookeeper/zookeeper.h>
 
-#include "backend/backend.h"
+#include "backend/ordered/record.h"
 #include "backend/zookeeper/layout.h"
 #include "core/backoff.h"
 #include "net/resolver.h"
@@ -16,23 +16,31 @@
 /* pawli_zk_session_expiry_ns() normally lags by less than this many ticks. */
 #define PAWLI_ZK_MARGIN_TICKS 2
 #define PAWLI_ZK_HEARTBEATS 4
+#define PAWLI_ZK_RECENT_PARENTS 256
 
-struct pawli_zk_session;
-
-/* Shared by the sessions of a client. */
-struct pawli_zk_ensemble {
-    const struct pawli_store_env *env;
+struct pawli_zk_store {
+    struct pawli_ordered_store ordered;
     struct pawli_endpoint endpoints[PAWLI_URL_ENDPOINTS_MAX];
     size_t n_endpoints;
     size_t preferred; /* the endpoint that a new session tries first */
     char root[PAWLI_ZK_ROOT_SIZE];
+    char offset_path[PAWLI_ZK_ROOT_SIZE + sizeof PAWLI_ZK_OFFSET_NODE];
     int64_t tick_ms;
     bool persistent_parents;
-    struct pawli_store_stats stats;
+
+    /* One for each session timeout. The first has the default lease, and carries the watches. */
+    struct pawli_zk_session *sessions;
+    struct pawli_zk_session *longest; /* one whose timeout the server has capped, or NULL */
+    struct pawli_list watches;
+    struct pawli_map watches_by_path;
+    /* Parents that this client has created, indexed by the hash of their path. */
+    struct pawli_zk_parent {
+        uint64_t hash;
+        bool delete_at_release; /* false for a name that is used repeatedly */
+    } parents[PAWLI_ZK_RECENT_PARENTS];
 
     void (*status_changed)(struct pawli_zk_session *session);
-    void (*expired)(struct pawli_zk_session *session, int64_t id);
-    void (*node_changed)(struct pawli_zk_session *session, const char *path, bool deleted);
+    void (*node_changed)(struct pawli_zk_store *store, const char *path, bool deleted);
 };
 
 /* A sequence of steps on one connection. A step either sends requests, passing each result to
@@ -59,7 +67,7 @@ enum pawli_zk_state {
 };
 
 struct pawli_zk_session {
-    struct pawli_zk_ensemble *ensemble;
+    struct pawli_zk_store *store;
     zhandle_t *handle;
     clientid_t id; /* zero until the session is established */
     int64_t requested_timeout_ms;
@@ -95,12 +103,15 @@ struct pawli_zk_session {
 };
 
 /* Returns a session that connects by itself and is replaced if it expires, or NULL. */
-struct pawli_zk_session *pawli_zk_session_new(struct pawli_zk_ensemble *ensemble,
-                                              int64_t timeout_ms);
+struct pawli_zk_session *pawli_zk_session_new(struct pawli_zk_store *store, int64_t timeout_ms);
 /* Fails all tasks. A session that may still own nodes is left to expire. */
 void pawli_zk_session_free(struct pawli_zk_session *session);
 bool pawli_zk_session_is_idle(const struct pawli_zk_session *session);
 
+/* The longest lease that the session's timeout supports. */
+int64_t pawli_zk_max_lease_ms(const struct pawli_zk_session *session);
+/* The same for the task's connected session. If there is none, fails the task and returns 0. */
+int64_t pawli_zk_require_lease_ms(struct pawli_zk_task *task);
 /* If a write that is sent now succeeds, the session lives at least until the returned time. */
 int64_t pawli_zk_session_expiry_ns(const struct pawli_zk_session *session);
 
@@ -121,9 +132,14 @@ const struct ACL_vector *pawli_zk_acl(const struct pawli_zk_task *task);
 /* Sends requests that create the chroot and its ancestors. */
 void pawli_zk_create_root(struct pawli_zk_task *task);
 
-static inline const char *pawli_zk_root_path(const struct pawli_zk_ensemble *ensemble)
+/* admin.c: see struct pawli_backend. */
+int pawli_zk_list(struct pawli_admin *admin, struct pawli_scan *scan);
+int pawli_zk_diagnose(struct pawli_admin *admin, struct pawli_report *report);
+int pawli_zk_init(struct pawli_admin *admin, uint64_t token_offset, unsigned flags);
+
+static inline const char *pawli_zk_root_path(const struct pawli_zk_store *store)
 {
-    return ensemble->root[0] != '\0' ? ensemble->root : "/";
+    return store->root[0] != '\0' ? store->root : "/";
 }
 
 #endif

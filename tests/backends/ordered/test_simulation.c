@@ -82,7 +82,7 @@ static bool is_at_front(const struct job *job)
         if (i > 0 && (first->mode == PAWL_MODE_EXCLUSIVE || entry->mode != first->mode ||
                       i == (size_t)first->limit))
             return false;
-        if (pawli_record_parse(entry->value, entry->value_len, &record) &&
+        if (pawli_record_parse(entry->value, &record) &&
             pawli_record_has_hold(&record, job->hold.id))
             return !record.revoked || job->state == HOLDING;
     }
@@ -237,7 +237,7 @@ static bool is_listed(const struct pawli_hold *hold)
     struct pawli_record record;
 
     for (size_t i = 0; i < world.queue_len; i++)
-        if (pawli_record_parse(world.queue[i].value, world.queue[i].value_len, &record) &&
+        if (pawli_record_parse(world.queue[i].value, &record) &&
             pawli_record_has_hold(&record, hold->id))
             return true;
     return false;
@@ -316,7 +316,7 @@ static void stop(void)
     for (size_t i = 0; i < world.queue_len && !run.may_leave_entries; i++) {
         struct pawli_record record;
 
-        (void)pawli_record_parse(world.queue[i].value, world.queue[i].value_len, &record);
+        (void)pawli_record_parse(world.queue[i].value, &record);
         CHECK(record.min_hold_end_ms != 0 && record.n_holds == 0, "no entry is left behind");
     }
     world_run(4 * LEASE_MS * MS);

@@ -86,6 +86,11 @@ static void *duplicate(const void *data, size_t size)
     return size == 0 ? NULL : memcpy(world_alloc(size), data, size);
 }
 
+static const char *duplicate_text(const char *text)
+{
+    return text == NULL ? NULL : duplicate(text, strlen(text) + 1);
+}
+
 void world_after(int64_t delay_ns, struct pawli_timer *timer, void (*fire)(struct pawli_timer *))
 {
     timer->fire = fire;
@@ -128,11 +133,11 @@ static void on_executed(struct pawli_ordered_request *request, int result, const
 
     (void)detail;
     PAWLI_CONTAINER(request, struct call, request)->result = result;
-    request->entry.value = duplicate(request->entry.value, request->entry.value_len);
+    request->entry.value = duplicate_text(request->entry.value);
     if (request->id != NULL || !equals_queue(request)) {
         entries = duplicate(request->entries, request->n_entries * sizeof *entries);
         for (size_t i = 0; i < request->n_entries; i++)
-            entries[i].value = duplicate(entries[i].value, entries[i].value_len);
+            entries[i].value = duplicate_text(entries[i].value);
     }
     request->entries = entries;
 }
@@ -156,12 +161,10 @@ static void deliver_event(struct pawli_timer *timer)
     if (watch == NULL || (event->watcher->client->cut_ns != 0 && !event->ends_watch))
         return;
     world.n_events++;
-    if (event->ends_watch) {
-        event->watcher->watch = NULL;
-        watch->fired(watch, event->kind);
-    } else {
-        watch->deleted(watch, event->deleted.key, event->deleted.created);
-    }
+    if (event->ends_watch)
+        pawli_watch_fired(watch, event->kind);
+    else
+        pawli_watch_deleted(watch, event->deleted.key, event->deleted.created);
 }
 
 static void send_event(struct watcher *watcher, struct event event)
@@ -337,8 +340,9 @@ static int submit(struct pawli_ordered_store *store, struct pawli_ordered_reques
                                  .result = PAWL_EINDETERMINATE };
     (void)snprintf(message->id, sizeof message->id, "%s", request->id != NULL ? request->id : "-");
     message->copy.id = message->id;
-    message->copy.value = duplicate(request->value, request->value_len);
-    message->copy.n_entries = message->copy.entry.value_len = 0;
+    message->copy.value = duplicate_text(request->value);
+    message->copy.n_entries = 0;
+    message->copy.entry.value = NULL;
     if (world.settings.service_ns > 0) {
         if (server.busy_until_ns < world.now_ns + arrival_ns)
             server.busy_until_ns = world.now_ns + arrival_ns;
@@ -369,7 +373,7 @@ static void register_watcher(struct pawli_timer *timer)
     }
 }
 
-static int start_watch(struct pawli_ordered_store *store, struct pawli_ordered_watch *watch)
+static void *start_watch(struct pawli_ordered_store *store, struct pawli_ordered_watch *watch)
 {
     struct watcher *watcher = world_alloc(sizeof *watcher);
 
@@ -377,15 +381,13 @@ static int start_watch(struct pawli_ordered_store *store, struct pawli_ordered_w
     world.n_requests++;
     watcher->client = PAWLI_CONTAINER(store, struct client, store);
     watcher->watch = watch;
-    watch->handle = watcher;
     world_after(delay_ns(NULL), &watcher->arrival, register_watcher);
-    return 0;
+    return watcher;
 }
 
-static void stop_watch(struct pawli_ordered_store *store, struct pawli_ordered_watch *watch)
+static void stop_watch(void *watcher)
 {
-    (void)store;
-    ((struct watcher *)watch->handle)->watch = NULL;
+    ((struct watcher *)watcher)->watch = NULL;
 }
 
 static int64_t effective_lease_ms(struct pawli_ordered_store *store, int64_t session,
@@ -439,18 +441,11 @@ static void ignore_state(void *arg, int result, const char *detail)
     (void)arg, (void)result, (void)detail;
 }
 
-/* The connection never reports a failure, as if the server were paused. */
-static int status(const struct pawli_store *store, char *detail, size_t detail_len)
-{
-    (void)store, (void)detail, (void)detail_len;
-    return 0;
-}
-
 void world_start(uint64_t seed, struct settings settings)
 {
     static const struct pawli_clock clock = { .boot_ns = read_boot_ns, .real_ns = read_real_ns };
     static const struct pawl_client_options options = { .retry_min_ms = 50, .retry_max_ms = 1000 };
-    static const struct pawli_backend backend = { .status = status };
+    /* The connection never reports a failure, as if the server were paused. */
     static struct pawli_ordered_transport transport = { .submit = submit,
                                                         .watch = start_watch,
                                                         .unwatch = stop_watch,
@@ -483,7 +478,7 @@ void world_start(uint64_t seed, struct settings settings)
                                            .freeze = &freeze,
                                            .state = ignore_state };
     for (int i = 0; i < settings.n_clients; i++) {
-        pawli_ordered_init(&world.clients[i].store, &backend, &transport, &client_env);
+        pawli_ordered_init(&world.clients[i].store, NULL, &transport, &client_env);
         world.clients[i].session = ++server.last_session;
     }
 }
