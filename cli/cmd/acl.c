@@ -4,10 +4,7 @@
 #include <string.h>
 
 #include "cmd/commands.h"
-#include "output/exit_codes.h"
-#include "output/i18n.h"
-#include "output/lock_info.h"
-#include "output/message.h"
+#include "common/lock_info.h"
 
 /* A test compares this list with docs/protocol.md. */
 #define LOCK_COMMANDS                                                                                             \
@@ -18,24 +15,17 @@
 /* For ls and doctor. */
 #define OPERATOR_COMMANDS " scan config|get slowlog|get"
 
-#define PATTERN_SIZE (2 * PAWL_NAME_MAX + 32)
-
-struct acl {
-    const char *user;
-    bool for_operator;
-    char keys[PATTERN_SIZE];
-    char channels[PATTERN_SIZE];
-    char commands[sizeof LOCK_COMMANDS OPERATOR_COMMANDS];
-};
-
-static void build_pattern(char *out, const char *literal_prefix, const char *glob)
+/* Returns a pattern that matches the literal @prefix followed by @glob. */
+static const char *build_pattern(const char *prefix, const char *glob)
 {
-    for (const char *c = literal_prefix; *c != '\0'; c++) {
-        if (strchr("*?[]\\", *c) != NULL)
+    char escaped[2 * PAWL_NAME_MAX], *out = escaped;
+
+    for (; *prefix != '\0'; prefix++) {
+        if (strchr("*?[]\\", *prefix) != NULL)
             *out++ = '\\';
-        *out++ = *c;
+        *out++ = *prefix;
     }
-    (void)stpcpy(out, glob);
+    return format_text("%.*s%s", (int)(out - escaped), escaped, glob);
 }
 
 /* Decodes the prefix parameter of a URL from pawl_url_redact() in place. Returns "" without one. */
@@ -55,78 +45,52 @@ static const char *take_url_prefix(char *url)
     return url;
 }
 
-static void print_quoted(char sigil, const char *text)
+static void print_rule(const char *user, const char *prefix, bool for_operator)
 {
-    (void)printf(" '%c", sigil);
-    for (; *text != '\0'; text++) {
-        if (*text == '\'')
-            (void)fputs("'\\''", stdout);
-        else
-            (void)putchar(*text);
-    }
-    (void)putchar('\'');
-}
+    const char *keys = build_pattern(prefix, "*"), *channels = build_pattern(prefix, "pawl:i:*");
+    char *commands = format_text(LOCK_COMMANDS "%s", for_operator ? OPERATOR_COMMANDS : "");
 
-static void print_rule(struct acl *acl)
-{
-    (void)printf("ACL SETUSER %s on '>PASSWORD' resetkeys resetchannels -@all", acl->user);
-    print_quoted('~', acl->keys);
-    print_quoted('&', acl->channels);
-    for (char *rest = acl->commands; rest != NULL;) {
-        const char *command = strsep(&rest, " ");
+    if (options.json) {
+        json_t *array = json_array();
 
-        (void)printf(strchr(command, '|') == NULL ? " +%s" : " '+%s'", command);
+        while (commands != NULL)
+            (void)json_array_append_new(array, json_string(strsep(&commands, " ")));
+        json_print(json_pack("{s:s,s:s,s:s,s:o,s:b}", "user", user, "keys", keys, "channels",
+                             channels, "commands", array, "operator", for_operator));
+        return;
     }
+    (void)printf("ACL SETUSER %s on '>PASSWORD' resetkeys resetchannels -@all %s %s", user,
+                 format_shell_word(format_text("~%s", keys)),
+                 format_shell_word(format_text("&%s", channels)));
+    while (commands != NULL)
+        (void)printf(" %s", format_shell_word(format_text("+%s", strsep(&commands, " "))));
     (void)putchar('\n');
 }
 
-static void print_json(struct acl *acl)
+int command_acl(int argc, char **argv)
 {
-    json_t *commands = json_array();
-
-    for (char *rest = acl->commands; rest != NULL;)
-        (void)json_array_append_new(commands, json_string(strsep(&rest, " ")));
-    json_print(json_pack("{s:s,s:s,s:s,s:o,s:b}", "user", acl->user, "keys", acl->keys, "channels",
-                         acl->channels, "commands", commands, "operator", acl->for_operator));
-}
-
-int command_acl(struct options *opt, int argc, char **argv)
-{
-    struct acl acl = { .user = "pawl" };
-    char url[URL_TEXT];
-    const char *prefix;
+    const char *user = "pawl", *prefix;
+    bool for_operator = false;
+    char *url;
     const struct option_spec specs[] = {
-        { "user", OPTION_STRING, .variable = &acl.user },
-        { "operator", OPTION_FLAG, .variable = &acl.for_operator },
+        { "user", OPTION_STRING, .variable = &user },
+        { "operator", OPTION_FLAG, .variable = &for_operator },
         { 0 },
     };
-    int rc = options_parse(opt, argc, argv, specs);
 
-    if (rc != OPTIONS_DONE)
-        return rc;
+    options_parse(argc, argv, specs);
     if (argc > optind)
-        return usage_error("acl", _("this command takes no arguments"));
-    if (acl.user[0] == '\0' || strpbrk(acl.user, " '\"\\\t\n") != NULL)
-        return usage_error(
-            "acl", _("--user '%s': expected a name without whitespace, quotes or backslashes"),
-            acl.user);
-    rc = options_load_defaults(opt);
-    if (rc != 0)
-        return rc;
-    (void)pawl_url_redact(opt->url, 0, url, sizeof url);
+        exit_usage(_("this command takes no arguments"));
+    if (user[0] == '\0' || strpbrk(user, " '\"\\\t\n") != NULL)
+        exit_usage(_("--user '%s': expected a name without whitespace, quotes or backslashes"),
+                   user);
+    options_load_defaults();
+    url = format_url(options.url);
     if (strncmp(url, "etcd", 4) == 0 || strncmp(url, "zookeeper", 9) == 0)
-        return usage_error("acl", _("this command prints Redis ACL rules, but the store is %s"),
-                           url);
-    prefix = opt->prefix == NULL ? take_url_prefix(url) : opt->prefix;
+        exit_usage(_("this command prints Redis ACL rules, but the store is %s"), url);
+    prefix = options.prefix == NULL ? take_url_prefix(url) : options.prefix;
     if (strlen(prefix) >= PAWL_NAME_MAX)
-        return usage_error("acl", "--prefix: %s", result_text(PAWL_ENAME));
-    build_pattern(acl.keys, prefix, "*");
-    build_pattern(acl.channels, prefix, "pawl:i:*");
-    (void)snprintf(acl.commands, sizeof acl.commands, LOCK_COMMANDS "%s",
-                   acl.for_operator ? OPERATOR_COMMANDS : "");
-    if (opt->json)
-        print_json(&acl);
-    else
-        print_rule(&acl);
-    return flush_output(EXIT_OK);
+        exit_usage("--prefix: %s", result_text(PAWL_ENAME));
+    print_rule(user, prefix, for_operator);
+    return EXIT_OK;
 }

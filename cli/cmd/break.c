@@ -9,23 +9,15 @@
 #include <unistd.h>
 
 #include "cmd/commands.h"
-#include "common/client.h"
-#include "common/hints.h"
-#include "output/exit_codes.h"
-#include "output/i18n.h"
-#include "output/lock_info.h"
-#include "output/message.h"
-#include "output/printable.h"
-#include "support/duration.h"
+#include "common/lock_info.h"
 
 struct break_command {
-    const struct options *opt;
     int64_t token; /* --token, or 0. */
     bool yes;
     bool now;
     bool foreign;
     int audit_fd; /* -1 without an audit file. */
-    char display_name[NAME_TEXT];
+    const char *display_name;
     struct pawl_client *client;
     struct pawl_lock_info *snapshot;
     struct pawl_lock_info info; /* The snapshot with only the selected holders. */
@@ -46,14 +38,14 @@ static json_t *current_user(void)
 /* Writes to stderr and to the audit file. Returns false on failure. */
 static bool write_audit_record(const struct break_command *b, int result)
 {
-    char host[256] = "", now[32], url[URL_TEXT];
+    char host[256] = "";
     const char *fields[][2] = {
-        { "time", time_text((int64_t)time(NULL) * 1000, now, sizeof now) },
+        { "time", format_time((int64_t)time(NULL) * 1000) },
         { "from", host },
         { "action", b->now ? "break-now" : "revoke" },
         { "result", pawl_result_name(result) },
-        { "store", url },
-        { "prefix", b->opt->prefix == NULL ? "" : b->opt->prefix },
+        { "store", format_url(options.url) },
+        { "prefix", options.prefix == NULL ? "" : options.prefix },
     };
     struct pawl_owner_info *holder = b->holder;
     struct pawl_lock_info affected = b->info;
@@ -65,7 +57,6 @@ static bool write_audit_record(const struct break_command *b, int result)
     affected.holders_len = 1;
     record = info_json(&affected);
     (void)gethostname(host, sizeof host - 1);
-    (void)pawl_url_redact(b->opt->url, 0, url, sizeof url);
     (void)json_object_set_new(record, "by", current_user());
     for (size_t i = 0; i < sizeof fields / sizeof fields[0]; i++)
         (void)json_object_set_new(record, fields[i][0], json_string(fields[i][1]));
@@ -73,31 +64,29 @@ static bool write_audit_record(const struct break_command *b, int result)
     json_decref(record);
     if (line == NULL)
         return false;
-    (void)fprintf(stderr, "%s%s\n", b->opt->json ? "" : "audit: ", line);
+    (void)fprintf(stderr, "%s%s\n", options.json ? "" : "audit: ", line);
     written = b->audit_fd < 0 || dprintf(b->audit_fd, "%s\n", line) >= 0;
     if (!written)
-        print_error(_("cannot write the audit file %s: %s"), b->opt->audit, strerror(errno));
+        print_error(_("cannot write the audit file %s: %s"), options.audit, strerror(errno));
     free(line);
     return written;
 }
 
 static void print_consequences(const struct break_command *b, const struct pawl_owner_info *holder)
 {
-    char state[512], left[DURATION_TEXT], interval[DURATION_TEXT];
-
     /* Revoking restores a missing expiry. */
-    (void)duration_text(holder->remaining_ms < 0 ? holder->lease_ms : holder->remaining_ms, left,
-                        sizeof left);
-    (void)duration_text(holder->lease_ms / 3, interval, sizeof interval);
+    int64_t left_ms = holder->remaining_ms < 0 ? holder->lease_ms : holder->remaining_ms;
+    const char *interval = format_duration(holder->lease_ms / 3);
+
     (void)fprintf(stderr, _("'%s' is held by %s: %s\n"), b->display_name, holder->owner,
-                  verdict_text(&b->info, holder, state, sizeof state));
+                  verdict_text(&b->info, holder));
     if (holder_verdict(&b->info, holder) == VERDICT_MIN_HOLD)
         return;
     if (!b->now)
         (void)fprintf(
             stderr,
             _("Its renewals will be refused. The holder is notified within %s, and the lock is free within %s.\n"),
-            interval, left);
+            interval, format_duration(left_ms));
     else if (b->info.kind == PAWL_KIND_PAWL)
         (void)fprintf(
             stderr,
@@ -112,16 +101,15 @@ static void print_consequences(const struct break_command *b, const struct pawl_
 static int confirm(const struct break_command *b)
 {
     bool prompt = !b->yes && isatty(STDIN_FILENO) == 1;
-    char answer[16], hint[HINT_SIZE];
+    char answer[16];
 
-    for (size_t i = 0; i < b->info.holders_len && (prompt || !b->opt->json); i++)
+    for (size_t i = 0; i < b->info.holders_len && (prompt || !options.json); i++)
         print_consequences(b, b->info.holders[i]);
     if (b->yes)
         return 0;
     if (!prompt) {
-        print_error(
-            _("not confirmed; nothing was done. In a script, use: %s"),
-            hint_break(b->opt, &b->info, b->now ? " --now --yes" : " --yes", hint, sizeof hint));
+        print_error(_("not confirmed; nothing was done. In a script, use: %s"),
+                    hint_break(&b->info, b->now ? " --now --yes" : " --yes"));
         return EXIT_USAGE;
     }
     (void)fputs(_("Break the lock? [y/N] "), stderr);
@@ -153,9 +141,8 @@ static int force_release(const struct break_command *b)
 static int report_result(const struct break_command *b, int result)
 {
     bool audited = write_audit_record(b, result);
-    char hint[HINT_SIZE];
 
-    if (b->opt->json) {
+    if (options.json) {
         json_t *object = json_pack("{s:I,s:s}", "token", (json_int_t)b->holder->token, "result",
                                    pawl_result_name(result));
 
@@ -173,7 +160,7 @@ static int report_result(const struct break_command *b, int result)
         (void)print_failure(b->display_name, result);
     if (result == PAWL_ENOSPACE && !b->now)
         print_error(_("revoking needs free space in the store, but this does not: %s"),
-                    hint_break(b->opt, &b->info, " --now", hint, sizeof hint));
+                    hint_break(&b->info, " --now"));
     return result == PAWL_OK && !audited ? EXIT_REFUSED : exit_code_for(result);
 }
 
@@ -214,10 +201,9 @@ static int break_holders(struct break_command *b)
 
 static int break_lock(struct break_command *b, const char *name)
 {
-    char hint[HINT_SIZE];
     int rc = pawl_inspect(b->client, name, &b->snapshot);
 
-    (void)printable(name, strlen(name), b->display_name, sizeof b->display_name);
+    b->display_name = format_name(name, strlen(name));
     if (rc != PAWL_OK)
         return print_failure(b->display_name, rc);
     select_holders(b);
@@ -227,48 +213,47 @@ static int break_lock(struct break_command *b, const char *name)
     }
     if (b->info.kind != PAWL_KIND_PAWL && !(b->now && b->foreign)) {
         print_error(_("the key is not a pawl lock and may be application data; to delete it: %s"),
-                    hint_break(b->opt, &b->info, "", hint, sizeof hint));
+                    hint_break(&b->info, ""));
         return EXIT_USAGE;
     }
     rc = confirm(b);
     return rc != 0 ? rc : break_holders(b);
 }
 
-/* Opened first, so that no lock is broken without a record. */
-static int open_audit_file(struct break_command *b)
+/* Opened first, so that no lock is broken without a record. Returns -1 without an audit file. */
+static int open_audit_file(void)
 {
-    const char *path = b->opt->audit;
+    const char *path = options.audit;
+    int fd = path == NULL ? -1 : open(path, O_WRONLY | O_APPEND | O_CREAT | O_CLOEXEC, 0640);
 
-    b->audit_fd = path == NULL ? -1 : open(path, O_WRONLY | O_APPEND | O_CREAT | O_CLOEXEC, 0640);
-    if (path == NULL || b->audit_fd >= 0)
-        return 0;
+    if (path == NULL || fd >= 0)
+        return fd;
     print_error(_("cannot write the audit file %s: %s"), path, strerror(errno));
     print_error(_("nothing was done"));
-    return EXIT_REFUSED;
+    exit_program(EXIT_REFUSED);
 }
 
-int command_break(struct options *opt, int argc, char **argv)
+int command_break(int argc, char **argv)
 {
-    struct break_command b = { .opt = opt };
+    struct break_command b = { 0 };
     const struct option_spec specs[] = {
         { "token", OPTION_NUMBER, &b.token, .min = 1, .max = (INT64_C(1) << 53) - 1 },
         { "yes", OPTION_FLAG, .variable = &b.yes },
         { "now", OPTION_FLAG, .variable = &b.now },
         { "foreign", OPTION_FLAG, .variable = &b.foreign },
-        { "audit", OPTION_STRING, .variable = &opt->audit },
+        { "audit", OPTION_STRING, .variable = &options.audit },
         { 0 },
     };
-    int rc = options_parse(opt, argc, argv, specs);
+    int rc;
 
-    if (rc != OPTIONS_DONE)
-        return rc;
+    options_parse(argc, argv, specs);
     if (argc - optind != 1)
-        return usage_error("break", _("expected one lock name"));
-    if ((rc = options_finish(opt)) != 0 || (rc = open_audit_file(&b)) != 0 ||
-        (rc = options_client(opt, &b.client)) != 0)
-        return rc;
+        exit_usage(_("expected one lock name"));
+    options_finish();
+    b.audit_fd = open_audit_file();
+    b.client = client_open_or_exit();
     rc = break_lock(&b, argv[optind]);
     pawl_lock_info_free(b.snapshot);
     pawl_client_close(b.client);
-    return flush_output(rc);
+    return rc;
 }

@@ -1,21 +1,23 @@
-/* Command entry points. @opt contains the options given before the command name, and argv[0] is
- * that name. Each function returns the exit code. */
+/* Command entry points, and the headers that all commands use. argv[0] is the command's name. Each
+ * function returns the exit code, and main() checks that stdout was written. */
 #ifndef CLI_CMD_COMMANDS_H
 #define CLI_CMD_COMMANDS_H
 
 #include "common/options.h"
+#include "output/format.h"
+#include "output/message.h"
 
-int command_run(struct options *opt, int argc, char **argv);
-int command_ls(struct options *opt, int argc, char **argv);
-int command_show(struct options *opt, int argc, char **argv);
-int command_doctor(struct options *opt, int argc, char **argv);
-int command_break(struct options *opt, int argc, char **argv);
-int command_acquire(struct options *opt, int argc, char **argv);
-int command_release(struct options *opt, int argc, char **argv);
-int command_hold(struct options *opt, int argc, char **argv);
-int command_lease(struct options *opt, int argc, char **argv);
-int command_init(struct options *opt, int argc, char **argv);
-int command_acl(struct options *opt, int argc, char **argv);
-int command_verify(struct options *opt, int argc, char **argv);
+int command_run(int argc, char **argv);
+int command_ls(int argc, char **argv);
+int command_show(int argc, char **argv);
+int command_doctor(int argc, char **argv);
+int command_break(int argc, char **argv);
+int command_acquire(int argc, char **argv);
+int command_release(int argc, char **argv);
+int command_hold(int argc, char **argv);
+int command_lease(int argc, char **argv);
+int command_init(int argc, char **argv);
+int command_acl(int argc, char **argv);
+int command_verify(int argc, char **argv);
 
 #endif

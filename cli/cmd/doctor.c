@@ -2,12 +2,9 @@
 #include <string.h>
 
 #include "cmd/commands.h"
-#include "common/client.h"
-#include "doctor/checks.h"
-#include "output/i18n.h"
-#include "output/message.h"
+#include "doctor/doctor.h"
 
-static const struct symptom {
+static const struct {
     const char *name;
     const char *causes;
 } symptoms[] = {
@@ -35,100 +32,85 @@ static const char *const questions[] = {
     N_("Do long-running jobs survive a redeployment?"),
 };
 
-struct doctor {
-    struct report report;
-    const struct symptom *symptom;
-    bool production;
-    bool read_only;
-};
-
-static void report_error(struct report *report, int rc)
+static void report_error(int rc)
 {
-    report_add(report, LEVEL_FAIL, pawl_result_name(rc), "%s (%s)", result_text(rc),
-               pawl_error_detail());
+    report_add(LEVEL_FAIL, pawl_result_name(rc), "%s (%s)", result_text(rc), pawl_error_detail());
     if (rc == PAWL_ENOPERM)
-        report_fix(report, "%s", permission_hint());
+        report_fix("%s", permission_hint());
     else if (rc == PAWL_ESECRET || pawl_result_class(rc) == PAWL_CLASS_DENIED)
-        report_fix(report, _("check the credentials in the URL, --username and --password-file"));
+        report_fix(_("check the credentials in the URL, --username and --password-file"));
     else if (rc == PAWL_ETLS)
-        report_fix(
-            report,
-            _("check --ca-file and --server-name, and --cert-file and --key-file if the server requires a client certificate"));
+        report_fix(_(
+            "check --ca-file and --server-name, and --cert-file and --key-file if the server requires a client certificate"));
     else if (rc == PAWL_ENOTPRIMARY && strstr(pawl_error_detail(), "is a replica") != NULL)
-        report_fix(report, _("use the primary's address, or list both addresses in the URL"));
+        report_fix(_("use the primary's address, or list both addresses in the URL"));
     else if (pawl_result_class(rc) == PAWL_CLASS_UNAVAILABLE)
-        report_fix(report, _("check the address, the firewall, and that the server is running"));
+        report_fix(_("check the address, the firewall, and that the server is running"));
 }
 
-static void run_checks(struct doctor *d, const struct options *opt, const char *name)
+static void run_checks(const char *name, unsigned flags, bool has_symptom)
 {
-    struct report *report = &d->report;
     struct pawl_client *client = NULL;
     struct pawl_report *store = NULL;
-    unsigned flags = (d->production ? PAWL_DIAGNOSE_PRODUCTION : 0u) |
-                     (d->read_only ? PAWL_DIAGNOSE_READ_ONLY : 0u);
-    int rc = options_open(opt, &client);
+    int rc = client_open(&client);
 
     if (rc == 0)
         rc = pawl_diagnose(client, flags, &store);
     if (rc == 0)
         rc = client_probe(client);
-    report_section(report, "connect", _("Connection"));
+    report_section("connect", _("Connection"));
     if (rc == 0)
-        report_add(report, LEVEL_OK, "connected", _("connected and authenticated"));
+        report_add(LEVEL_OK, "connected", _("connected and authenticated"));
     else
-        report_error(report, rc);
+        report_error(rc);
     if (store != NULL && name != NULL) {
-        doctor_check_lock(report, opt, client, name, d->symptom != NULL);
+        doctor_check_lock(client, name, has_symptom);
         /* The user asked about this lock, so its problem comes before the store's. */
-        report->keep_headline = report->worst >= LEVEL_WARN;
+        report_keep_headline();
     }
     if (store != NULL)
-        report_add_store(report, store);
+        report_add_store(store);
     pawl_report_free(store);
     pawl_client_close(client);
 }
 
-static int apply_symptom(void *ret_symptom, const char *name)
+static const char *find_causes(const char *symptom)
 {
-    for (size_t i = 0; i < sizeof symptoms / sizeof symptoms[0]; i++) {
-        *(const struct symptom **)ret_symptom = &symptoms[i];
-        if (strcmp(symptoms[i].name, name) == 0)
-            return 0;
-    }
-    return usage_error("doctor", _("--symptom must be stuck, oversold, twice or never, not '%s'"),
-                       name);
+    for (size_t i = 0; i < sizeof symptoms / sizeof symptoms[0]; i++)
+        if (strcmp(symptoms[i].name, symptom) == 0)
+            return i18n_translate(symptoms[i].causes);
+    exit_usage(_("--symptom must be stuck, oversold, twice or never, not '%s'"), symptom);
 }
 
-int command_doctor(struct options *opt, int argc, char **argv)
+int command_doctor(int argc, char **argv)
 {
-    struct doctor d = { .symptom = NULL };
+    const char *symptom = NULL, *causes;
+    bool production = false, read_only = false;
     const struct option_spec specs[] = {
-        { "symptom", OPTION_STRING, &d.symptom, .apply = apply_symptom },
-        { "production", OPTION_FLAG, .variable = &d.production },
-        { "read-only", OPTION_FLAG, .variable = &d.read_only },
+        { "symptom", OPTION_STRING, .variable = &symptom },
+        { "production", OPTION_FLAG, .variable = &production },
+        { "read-only", OPTION_FLAG, .variable = &read_only },
         { 0 },
     };
-    int rc = options_parse(opt, argc, argv, specs);
 
-    if (rc != OPTIONS_DONE)
-        return rc;
+    options_parse(argc, argv, specs);
+    causes = symptom == NULL ? NULL : find_causes(symptom);
     if (argc - optind > 1)
-        return usage_error("doctor", _("expected at most one lock name"));
-    rc = options_finish(opt);
-    if (rc != 0)
-        return rc;
-    report_init(&d.report, opt->json);
-    if (d.symptom != NULL) {
-        report_section(&d.report, "symptom", _("Symptom"));
-        report_add(&d.report, LEVEL_INFO, d.symptom->name, "%s", i18n_translate(d.symptom->causes));
-        report_fix(&d.report, _("see docs/troubleshooting.md"));
+        exit_usage(_("expected at most one lock name"));
+    options_finish();
+    if (symptom != NULL) {
+        report_section("symptom", _("Symptom"));
+        report_add(LEVEL_INFO, symptom, "%s", causes);
+        report_fix(_("see docs/troubleshooting.md"));
     }
-    run_checks(&d, opt, argc > optind ? argv[optind] : NULL);
-    if (d.production) {
-        report_section(&d.report, "questions", _("Manual checks"));
+    run_checks(argc > optind ? argv[optind] : NULL,
+               (production ? PAWL_DIAGNOSE_PRODUCTION : 0u) |
+                   (read_only ? PAWL_DIAGNOSE_READ_ONLY : 0u),
+               symptom != NULL);
+    if (production) {
+        report_section("questions", _("Manual checks"));
         for (size_t i = 0; i < sizeof questions / sizeof questions[0]; i++)
-            report_add(&d.report, LEVEL_QUESTION, "question", "%s", i18n_translate(questions[i]));
+            report_add(LEVEL_QUESTION, "question", "%s", i18n_translate(questions[i]));
     }
-    return report_finish(&d.report);
+    return report_finish();
 }

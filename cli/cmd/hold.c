@@ -3,29 +3,21 @@
 #include <fcntl.h>
 #include <poll.h>
 #include <stdio.h>
-#include <stdlib.h>
 #include <string.h>
 #include <sys/pidfd.h>
-#include <sys/signalfd.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "common/hints.h"
 #include "cmd/commands.h"
-#include "support/duration.h"
-#include "output/exit_codes.h"
-#include "output/lock_info.h"
-#include "output/message.h"
+#include "common/acquire.h"
+#include "common/lock_info.h"
 #include "sys/process.h"
 #include "sys/signals.h"
-#include "output/i18n.h"
-#include "common/acquire.h"
 
 struct hold {
-    struct options *opt;
     struct lock_args args;
     struct acquire acquire;
-    struct signals signals;
+    int signal_fd;
     struct pawl_lock *lock;
     int wait_code; /* exit code of a failed or interrupted wait, otherwise 0 */
     int64_t pid;
@@ -33,48 +25,38 @@ struct hold {
     int status_fd; /* pipe to the parent with --background, otherwise -1 */
 };
 
-/* Returns OPTIONS_DONE or an exit code. */
-static int parse_arguments(struct hold *h, struct options *opt, const struct option_spec *specs,
-                           int argc, char **argv, int n_args)
+static void parse_arguments(struct hold *h, const struct option_spec *specs, int argc, char **argv,
+                            int n_args)
 {
-    int rc;
-
-    *h = (struct hold){ .opt = opt, .acquire.args = &h->args, .status_fd = -1 };
+    *h = (struct hold){ .acquire.args = &h->args, .status_fd = -1 };
     lock_args_init(&h->args);
-    rc = options_parse(opt, argc, argv, specs);
-    if (rc != OPTIONS_DONE)
-        return rc;
+    options_parse(argc, argv, specs);
     if (argc - optind < 1 || argc - optind > n_args)
-        return usage_error(opt->command, _("expected exactly one lock name"));
+        exit_usage(_("expected exactly one lock name"));
     h->args.name = argv[optind];
     if (argc - optind == 2)
         h->args.owner = argv[optind + 1];
-    rc = lock_args_finish(&h->args, opt);
-    if (rc == 0)
-        rc = options_finish(opt);
-    return rc == 0 ? OPTIONS_DONE : rc;
+    lock_args_finish(&h->args);
+    options_finish();
 }
 
 /* Prints @result and returns its exit code. */
 static int report_result(const struct hold *h, int result)
 {
-    char command[HINT_SIZE];
-
     if (result != PAWL_EBUSY)
         return print_failure(h->args.display_name, result);
     print_error(_("%s: another owner holds the lock. See: %s"), h->args.display_name,
-                hint_command(h->opt, "show", h->args.name, command, sizeof command));
+                hint_command("show", h->args.name));
     return exit_code_for(result);
 }
 
 /* Returns 128 + N if a terminating signal N is pending, otherwise 0. */
-static int pending_signal_code(const struct signals *signals)
+static int pending_signal_code(int signal_fd)
 {
     struct signalfd_siginfo si;
 
-    while (read(signals->fd, &si, sizeof si) == (ssize_t)sizeof si)
-        if (signal_terminates((int)si.ssi_signo) && !signals_ignored(signals, (int)si.ssi_signo) &&
-            !signal_from_own_write(&si))
+    while (signals_read(signal_fd, &si))
+        if (signal_terminates((int)si.ssi_signo) && !signal_was_ignored((int)si.ssi_signo))
             return 128 + (int)si.ssi_signo;
     return 0;
 }
@@ -93,7 +75,7 @@ static void on_acquired(void *arg, int result, struct pawl_lock *lock)
 static int wait_for_lock(struct hold *h, int pid_fd)
 {
     struct pollfd fds[] = { { pawl_client_fd(h->acquire.client), POLLIN, 0 },
-                            { h->signals.fd, POLLIN, 0 },
+                            { h->signal_fd, POLLIN, 0 },
                             { pid_fd, POLLIN, 0 },
                             { h->status_fd, 0, 0 } };
 
@@ -106,7 +88,7 @@ static int wait_for_lock(struct hold *h, int pid_fd)
         acquire_tick(&h->acquire);
         if (h->wait_code != 0)
             continue;
-        h->wait_code = pending_signal_code(&h->signals);
+        h->wait_code = pending_signal_code(h->signal_fd);
         if (fds[2].revents != 0)
             print_error(_("process %lld exited before the lock was acquired"), (long long)h->pid);
         if (h->wait_code == 0 && (fds[2].revents != 0 || fds[3].revents != 0))
@@ -119,9 +101,10 @@ static int wait_for_lock(struct hold *h, int pid_fd)
 
 static int open_and_wait(struct hold *h, int pid_fd)
 {
-    int code = signals_init(&h->signals) < 0 ? print_system_error("signalfd")
-                                             : acquire_open(&h->acquire, h->opt);
+    int code;
 
+    h->signal_fd = signals_init();
+    code = h->signal_fd < 0 ? print_system_error("signalfd") : acquire_open(&h->acquire);
     return code == 0 ? wait_for_lock(h, pid_fd) : code;
 }
 
@@ -130,7 +113,7 @@ static int print_handle(const struct hold *h, uint64_t token, const char *handle
 {
     json_t *o;
 
-    if (!h->opt->json) {
+    if (!options.json) {
         (void)printf("%s\n", handle != NULL ? handle : pawl_owner_text(h->acquire.owner));
         return flush_output(EXIT_OK);
     }
@@ -150,13 +133,12 @@ static int print_handle(const struct hold *h, uint64_t token, const char *handle
 static bool warn_if_capped(const struct hold *h, int64_t wanted_ms)
 {
     int64_t left_ms = pawl_lock_max_hold_remaining_ms(h->lock);
-    char left[DURATION_TEXT];
 
     if (pawl_lock_hold_count(h->lock) < 2 || left_ms == PAWL_UNLIMITED ||
         (wanted_ms != PAWL_UNLIMITED && left_ms >= wanted_ms / 4 * 3))
         return false;
     print_notice(_("%s: the original maximum hold still applies; it ends in %s"),
-                 h->args.display_name, duration_text(left_ms, left, sizeof left));
+                 h->args.display_name, format_duration(left_ms));
     return true;
 }
 
@@ -185,14 +167,13 @@ static int detach_and_print(struct hold *h)
     return code;
 }
 
-int command_acquire(struct options *opt, int argc, char **argv)
+int command_acquire(int argc, char **argv)
 {
     struct hold h;
     const struct option_spec specs[] = { LOCK_OPTIONS(h.args), { 0 } };
-    int code = parse_arguments(&h, opt, specs, argc, argv, 1);
+    int code;
 
-    if (code != OPTIONS_DONE)
-        return code;
+    parse_arguments(&h, specs, argc, argv, 1);
     h.args.options.flags |= PAWL_NO_RENEW;
     code = open_and_wait(&h, -1);
     if (code == 0 && warn_if_capped(&h, h.args.options.lease_ms))
@@ -208,36 +189,33 @@ int command_acquire(struct options *opt, int argc, char **argv)
 static int report_not_held(const struct hold *h)
 {
     struct pawl_lock_info *info = NULL;
-    char command[HINT_SIZE];
     int rc = pawl_inspect(h->acquire.client, h->args.name, &info);
     bool same_owner = rc == PAWL_OK && info_is_held_by(info, pawl_owner_text(h->acquire.owner));
 
     pawl_lock_info_free(info);
     if (rc != PAWL_OK)
         return report_result(h, rc);
-    print_error(
-        same_owner ? _("%s: not released: each hold needs the handle that its 'pawl acquire' "
-                       "printed. See: %s")
-                   : _("%s: not released: another owner holds the lock. See: %s"),
-        h->args.display_name, hint_command(h->opt, "show", h->args.name, command, sizeof command));
+    print_error(same_owner
+                    ? _("%s: not released: each hold needs the handle that its 'pawl acquire' "
+                        "printed. See: %s")
+                    : _("%s: not released: another owner holds the lock. See: %s"),
+                h->args.display_name, hint_command("show", h->args.name));
     return EXIT_NO;
 }
 
-int command_release(struct options *opt, int argc, char **argv)
+int command_release(int argc, char **argv)
 {
     struct hold h;
     const struct option_spec specs[] = {
         { "owner", OPTION_STRING, .variable = &h.args.owner },
         { 0 },
     };
-    int code = parse_arguments(&h, opt, specs, argc, argv, 2);
-    int rc;
+    int code, rc;
 
-    if (code != OPTIONS_DONE)
-        return code;
+    parse_arguments(&h, specs, argc, argv, 2);
     if (h.args.owner == NULL)
-        return usage_error("release", _("missing the handle that 'pawl acquire' printed"));
-    code = acquire_open(&h.acquire, opt);
+        exit_usage(_("missing the handle that 'pawl acquire' printed"));
+    code = acquire_open(&h.acquire);
     if (code == 0) {
         rc = release_handle(&h);
         if (rc == PAWL_ENOTHELD)
@@ -257,7 +235,7 @@ static int hold_until_exit(struct hold *h, int pid_fd)
 {
     struct pollfd fds[] = { { pid_fd, POLLIN, 0 },
                             { pawl_lock_fd(h->lock), POLLIN, 0 },
-                            { h->signals.fd, POLLIN, 0 } };
+                            { h->signal_fd, POLLIN, 0 } };
     int code = EXIT_OK;
     int rc;
 
@@ -266,7 +244,7 @@ static int hold_until_exit(struct hold *h, int pid_fd)
         if (fds[1].revents != 0)
             code = report_result(h, pawl_lock_check(h->lock));
         else
-            code = pending_signal_code(&h->signals);
+            code = pending_signal_code(h->signal_fd);
         if (code != EXIT_OK && code != EXIT_MAX_HOLD && poll(fds, 1, 0) == 0)
             _exit(code);
     }
@@ -309,25 +287,24 @@ static int fork_background(struct hold *h)
 
 /* Sends @code to the parent, then closes the pipes and other descriptors that a caller might wait
  * on. Returns @code, or EXIT_NO if the parent has exited. */
-static int detach_from_parent(const struct hold *h, struct inherited_fds *fds, int code)
+static int detach_from_parent(const struct hold *h, int code)
 {
     unsigned char status = (unsigned char)code;
     struct stat err;
     bool sent;
 
     if (chdir("/") < 0)
-        print_error("/: %s", strerror(errno));
+        (void)print_system_error("/");
     sent = write(h->status_fd, &status, 1) == 1;
     close(h->status_fd);
-    inherited_fds_close(fds);
+    inherited_fds_close();
     if (fstat(STDERR_FILENO, &err) == 0 && (S_ISFIFO(err.st_mode) || S_ISSOCK(err.st_mode)))
         (void)dup2(STDOUT_FILENO, STDERR_FILENO);
     return sent ? code : EXIT_NO;
 }
 
-int command_hold(struct options *opt, int argc, char **argv)
+int command_hold(int argc, char **argv)
 {
-    static struct inherited_fds fds; /* freed only in the background */
     static struct deferred_messages messages;
     struct hold h;
     const struct option_spec specs[] = {
@@ -336,17 +313,15 @@ int command_hold(struct options *opt, int argc, char **argv)
         { "background", OPTION_FLAG, .variable = &h.background },
         { 0 },
     };
-    int code = parse_arguments(&h, opt, specs, argc, argv, 1);
-    int pid_fd = -1;
+    int code, pid_fd;
 
-    if (code != OPTIONS_DONE)
-        return code;
+    parse_arguments(&h, specs, argc, argv, 1);
     if (h.pid == 0)
-        return usage_error("hold", _("--for-pid PID is required"));
-    inherited_fds_init(&fds);
+        exit_usage(_("--for-pid PID is required"));
+    inherited_fds_init();
     pid_fd = pidfd_open((pid_t)h.pid, 0);
     if (pid_fd < 0 && (errno == ESRCH || errno == EINVAL || errno == ENOENT))
-        return usage_error("hold", _("--for-pid: no process has the ID %lld"), (long long)h.pid);
+        exit_usage(_("--for-pid: no process has the ID %lld"), (long long)h.pid);
     if (pid_fd < 0)
         return print_system_error("pidfd_open");
     if (h.background && (code = fork_background(&h)) != IN_BACKGROUND)
@@ -359,11 +334,11 @@ int command_hold(struct options *opt, int argc, char **argv)
     if (code == 0)
         code = print_handle(&h, pawl_lock_token(h.lock), NULL);
     if (h.background)
-        code = detach_from_parent(&h, &fds, code);
+        code = detach_from_parent(&h, code);
     if (code == 0)
         code = hold_until_exit(&h, pid_fd);
     pawl_lock_free(h.lock);
     acquire_close(&h.acquire);
-    message_flush_deferred(&h.signals);
+    message_flush_deferred();
     return code;
 }

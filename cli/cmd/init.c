@@ -2,11 +2,8 @@
 #include <stdio.h>
 
 #include "cmd/commands.h"
-#include "output/exit_codes.h"
-#include "output/i18n.h"
-#include "output/message.h"
 
-int command_init(struct options *opt, int argc, char **argv)
+int command_init(int argc, char **argv)
 {
     int64_t token_offset = 0;
     bool force = false;
@@ -16,21 +13,20 @@ int command_init(struct options *opt, int argc, char **argv)
         { "force", OPTION_FLAG, .variable = &force },
         { 0 },
     };
-    int rc = options_parse(opt, argc, argv, specs);
+    int rc;
 
-    if (rc != OPTIONS_DONE)
-        return rc;
+    options_parse(argc, argv, specs);
     if (argc > optind)
-        return usage_error("init", _("this command takes no arguments"));
-    if ((rc = options_finish(opt)) != 0 || (rc = options_client(opt, &client)) != 0)
-        return rc;
+        exit_usage(_("this command takes no arguments"));
+    options_finish();
+    client = client_open_or_exit();
     rc = pawl_store_init(client, (uint64_t)token_offset, force ? PAWL_INIT_FORCE : 0u);
     if (rc != PAWL_OK)
         rc = print_failure("init", rc);
-    else if (opt->json)
+    else if (options.json)
         (void)puts("{\"initialized\":true}");
     else
         print_notice(_("the store is ready"));
     pawl_client_close(client);
-    return flush_output(rc);
+    return rc;
 }

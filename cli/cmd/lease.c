@@ -6,14 +6,9 @@
 #include <string.h>
 #include <sys/param.h>
 
-#include "sys/clock.h"
 #include "cmd/commands.h"
-#include "support/duration.h"
-#include "output/exit_codes.h"
-#include "output/lock_info.h"
-#include "output/message.h"
-#include "common/client.h"
-#include "output/i18n.h"
+#include "common/lock_info.h"
+#include "sys/clock.h"
 
 /* @n holds that each lasted @ms. */
 struct bucket {
@@ -25,22 +20,13 @@ struct bucket {
 struct holds {
     struct bucket *buckets;
     size_t n_buckets;
-    size_t capacity;
     size_t n;    /* total number of holds */
     size_t open; /* holds that were still active when sampling ended */
 };
 
 static void add_holds(struct holds *h, int64_t ms, size_t n)
 {
-    if (h->n_buckets == h->capacity) {
-        size_t capacity = h->capacity == 0 ? 256 : h->capacity * 2;
-        struct bucket *grown = reallocarray(h->buckets, capacity, sizeof *grown);
-
-        if (grown == NULL)
-            return;
-        h->buckets = grown;
-        h->capacity = capacity;
-    }
+    h->buckets = check_allocation(reallocarray(h->buckets, h->n_buckets + 1, sizeof *h->buckets));
     h->buckets[h->n_buckets++] = (struct bucket){ ms, n };
     h->n += n;
 }
@@ -76,19 +62,14 @@ static size_t record_ended(struct holds *holds, const struct pawl_lock_list *bef
 }
 
 /* Polls the locks. Only a failure of the first poll is fatal. Returns an exit code. */
-static int sample(const struct options *opt, const char *pattern, int64_t for_ms, int64_t every_ms,
-                  struct holds *holds)
+static int sample(const char *pattern, int64_t for_ms, int64_t every_ms, struct holds *holds)
 {
     int64_t end_ms = boot_ns() / MS + for_ms, left_ms;
-    struct pawl_client *client = NULL;
+    struct pawl_client *client = client_open_or_exit();
     struct pawl_lock_list *before = NULL, *after = NULL;
-    int rc, code = options_client(opt, &client);
+    int rc = pawl_list(client, pattern, 0, 0, &before);
+    int code = rc < 0 ? print_list_failure(rc) : EXIT_OK;
 
-    if (code != 0)
-        return code;
-    rc = pawl_list(client, pattern, 0, 0, &before);
-    if (rc < 0)
-        code = print_list_failure(rc);
     while (before != NULL && (left_ms = end_ms - boot_ns() / MS) > 0) {
         bool was_failing = rc < 0;
 
@@ -131,14 +112,9 @@ static int64_t round_up(int64_t ms)
     return ms;
 }
 
-static int print_recommendation(const struct options *opt, struct holds *h)
+static int print_recommendation(struct holds *h)
 {
-    int64_t p50;
-    int64_t p99;
-    int64_t longest;
-    int64_t lease;
-    int64_t max;
-    char text[6][DURATION_TEXT];
+    int64_t p50, p99, longest, lease, max;
 
     if (h->n == 0) {
         print_error(_("no held lock was observed; increase --for, or retry under load"));
@@ -151,36 +127,31 @@ static int print_recommendation(const struct options *opt, struct holds *h)
     /* With 2 to 3 times the P99, most work finishes even if no renewal succeeds. */
     lease = round_up(MIN(p99 * 5 / 2, PAWL_LEASE_MAX_MS));
     max = round_up(MAX(longest * 3, lease));
-    if (opt->json) {
-        json_t *o = json_pack("{s:I,s:I,s:I,s:I,s:I,s:I,s:I,s:I,s:I}", "holds", (json_int_t)h->n,
-                              "open", (json_int_t)h->open, "p50_ms", (json_int_t)p50, "p99_ms",
-                              (json_int_t)p99, "longest_ms", (json_int_t)longest, "lease_ms",
-                              (json_int_t)lease, "max_hold_ms", (json_int_t)max, "takeover_ms",
-                              (json_int_t)lease, "outage_ms", (json_int_t)(lease * 2 / 3));
-
-        json_print(o);
-        return flush_output(0);
+    if (options.json) {
+        json_print(json_pack("{s:I,s:I,s:I,s:I,s:I,s:I,s:I,s:I,s:I}", "holds", (json_int_t)h->n,
+                             "open", (json_int_t)h->open, "p50_ms", (json_int_t)p50, "p99_ms",
+                             (json_int_t)p99, "longest_ms", (json_int_t)longest, "lease_ms",
+                             (json_int_t)lease, "max_hold_ms", (json_int_t)max, "takeover_ms",
+                             (json_int_t)lease, "outage_ms", (json_int_t)(lease * 2 / 3)));
+        return EXIT_OK;
     }
     (void)printf(_("observed: %zu holds (%zu still active): median %s, P99 %s, longest %s\n"), h->n,
-                 h->open, duration_text(p50, text[0], DURATION_TEXT),
-                 duration_text(p99, text[1], DURATION_TEXT),
-                 duration_text(longest, text[2], DURATION_TEXT));
+                 h->open, format_duration(p50), format_duration(p99), format_duration(longest));
     (void)printf(_("recommended: lease %s (2 to 3 times the P99, rounded up), maximum hold %s\n"),
-                 duration_text(lease, text[3], DURATION_TEXT),
-                 duration_text(max, text[4], DURATION_TEXT));
+                 format_duration(lease), format_duration(max));
     (void)printf(_("recovery: after a crash, the next waiter acquires the lock within %s\n"),
-                 text[3]);
+                 format_duration(lease));
     (void)printf(_("outage tolerance: the lock survives a store outage of %s "
                    "(minus the grace period with pawl run)\n"),
-                 duration_text(lease * 2 / 3, text[5], DURATION_TEXT));
+                 format_duration(lease * 2 / 3));
     if (lease > 60000)
         (void)printf("%s\n", _("with automatic renewal, a 30s lease is enough even for long jobs"));
-    return flush_output(0);
+    return EXIT_OK;
 }
 
 /* Reads the first Prometheus histogram named *_hold_seconds. Each hold counts as its bucket's upper
  * bound, or as the largest finite bound in the +Inf bucket. */
-static int read_metrics(const char *path, struct holds *h)
+static void read_metrics(const char *path, struct holds *h)
 {
     bool opened = strcmp(path, "-") != 0;
     FILE *file = opened ? fopen(path, "re") : stdin;
@@ -191,7 +162,7 @@ static int read_metrics(const char *path, struct holds *h)
     int64_t longest = 0; /* largest finite bound so far */
 
     if (file == NULL)
-        return usage_error("lease", _("cannot read %s"), path);
+        exit_usage(_("cannot read %s"), path);
     while (getline(&line, &size, file) >= 0) {
         const char *le = strstr(line, "le=\"");
         const char *value = strrchr(line, ' ');
@@ -217,13 +188,11 @@ static int read_metrics(const char *path, struct holds *h)
     free(line);
     if (opened)
         (void)fclose(file);
-    return 0;
 }
 
-int command_lease(struct options *opt, int argc, char **argv)
+int command_lease(int argc, char **argv)
 {
     struct holds holds = { 0 };
-    char text[DURATION_TEXT];
     const char *metrics = NULL; /* NULL: sample the store */
     int64_t for_ms = 60000, every_ms = 200;
     const struct option_spec specs[] = {
@@ -232,21 +201,22 @@ int command_lease(struct options *opt, int argc, char **argv)
         { "metrics", OPTION_STRING, .variable = &metrics },
         { 0 },
     };
-    int rc = options_parse(opt, argc, argv, specs);
+    int rc = 0;
 
-    if (rc != OPTIONS_DONE)
-        return rc;
+    options_parse(argc, argv, specs);
     if (every_ms < 50 || every_ms > 60000)
-        return usage_error("lease", _("--every must be from 50ms to 60s, not %s"),
-                           duration_text(every_ms, text, sizeof text));
+        exit_usage(_("--every must be from 50ms to 60s, not %s"), format_duration(every_ms));
     if (argc - optind != (metrics == NULL ? 1 : 0))
-        return usage_error("lease", _("expected one lock name or pattern, or --metrics FILE"));
-    rc = metrics != NULL ? options_load_defaults(opt) : options_finish(opt);
+        exit_usage(_("expected one lock name or pattern, or --metrics FILE"));
+    if (metrics != NULL) {
+        options_load_defaults();
+        read_metrics(metrics, &holds);
+    } else {
+        options_finish();
+        rc = sample(argv[optind], for_ms, every_ms, &holds);
+    }
     if (rc == 0)
-        rc = metrics != NULL ? read_metrics(metrics, &holds)
-                             : sample(opt, argv[optind], for_ms, every_ms, &holds);
-    if (rc == 0)
-        rc = print_recommendation(opt, &holds);
+        rc = print_recommendation(&holds);
     free(holds.buckets);
     return rc;
 }

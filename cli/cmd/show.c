@@ -1,17 +1,12 @@
 /* pawl show: print the holders and waiters of one lock. */
 #include <inttypes.h>
-#include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
 
 #include "cmd/commands.h"
-#include "output/exit_codes.h"
-#include "output/i18n.h"
-#include "output/lock_info.h"
-#include "output/message.h"
+#include "common/lock_info.h"
 #include "output/printable.h"
-#include "support/duration.h"
-#include "sys/process_tree.h"
+#include "sys/process.h"
 
 #define LABEL_WIDTH 12
 
@@ -31,37 +26,33 @@ static void print_grant(const struct pawl_owner_info *holder)
 {
     enum liveness liveness = owner_liveness(holder);
     long long stopped_pid = liveness == LIVENESS_ALIVE ? tree_find_stopped((pid_t)holder->pid) : 0;
-    char stopped[128], time[32], held[DURATION_TEXT];
 
-    (void)snprintf(stopped, sizeof stopped, _("process %lld is stopped"), stopped_pid);
     print_field(_("token"), "%" PRIu64, holder->token);
     print_field(_("process"), _("%s, pid %lld (%s)"), holder->host, (long long)holder->pid,
-                stopped_pid != 0 ? stopped : liveness_text(liveness));
+                stopped_pid != 0 ? format_text(_("process %lld is stopped"), stopped_pid)
+                                 : liveness_text(liveness));
     if (holder->held_ms >= 0)
-        print_field(_("held for"), _("%s, since %s"),
-                    duration_text(holder->held_ms, held, sizeof held),
-                    time_text(holder->since_ms, time, sizeof time));
+        print_field(_("held for"), _("%s, since %s"), format_duration(holder->held_ms),
+                    format_time(holder->since_ms));
     print_field(_("deadline"), "%s",
-                holder->hard_deadline_ms > 0
-                    ? time_text(holder->hard_deadline_ms, time, sizeof time)
-                    : _("no maximum hold time"));
+                holder->hard_deadline_ms > 0 ? format_time(holder->hard_deadline_ms)
+                                             : _("no maximum hold time"));
 }
 
 static void print_holder(const struct pawl_lock_info *info, const struct pawl_owner_info *holder)
 {
-    char text[512], left[DURATION_TEXT];
+    const char *left = format_duration(holder->remaining_ms);
 
     print_field(_("owner"), "%s", holder->owner);
     print_field(_("count"), "%" PRId64, holder->count);
     if (info->kind == PAWL_KIND_PAWL)
         print_grant(holder);
-    (void)duration_text(holder->remaining_ms, left, sizeof left);
     if (holder->remaining_ms >= 0 && holder->lease_ms > 0 && holder->count > 0)
         print_field(_("remaining"), _("%s of a lease of %s"), left,
-                    duration_text(holder->lease_ms, text, sizeof text));
+                    format_duration(holder->lease_ms));
     else
         print_field(_("remaining"), "%s", holder->remaining_ms < 0 ? _("no expiry") : left);
-    print_field(_("state"), "%s", verdict_text(info, holder, text, sizeof text));
+    print_field(_("state"), "%s", verdict_text(info, holder));
 }
 
 static void print_omitted(size_t total, size_t listed)
@@ -72,8 +63,6 @@ static void print_omitted(size_t total, size_t listed)
 
 static void print_lock(const char *name, const struct pawl_lock_info *info)
 {
-    char waited[DURATION_TEXT];
-
     print_field(_("lock"), "%s", name);
     print_field(_("kind"), info->kind == PAWL_KIND_PAWL ? "%s" : _("%s of another client"),
                 info->layout);
@@ -91,35 +80,33 @@ static void print_lock(const char *name, const struct pawl_lock_info *info)
         const struct pawl_owner_info *waiter = info->waiters[i];
 
         (void)printf("  %zu. %s  %s:%" PRId64 "  %s%s\n", i + 1,
-                     duration_text(waiter->waiting_ms, waited, sizeof waited), waiter->host,
-                     waiter->pid, waiter->owner,
+                     format_duration(waiter->waiting_ms), waiter->host, waiter->pid, waiter->owner,
                      waiter->mode == PAWL_MODE_SHARED ? "  (shared)" : "");
     }
     print_omitted(info->n_waiters, info->waiters_len);
 }
 
-int command_show(struct options *opt, int argc, char **argv)
+int command_show(int argc, char **argv)
 {
     struct pawl_lock_info *info = NULL;
     struct pawl_client *client = NULL;
-    char name[NAME_TEXT];
-    int rc = options_parse(opt, argc, argv, NULL);
+    const char *name;
+    int rc;
 
-    if (rc != OPTIONS_DONE)
-        return rc;
+    options_parse(argc, argv, NULL);
     if (argc - optind != 1)
-        return usage_error("show", _("expected one lock name"));
-    if ((rc = options_finish(opt)) != 0 || (rc = options_client(opt, &client)) != 0)
-        return rc;
-    (void)printable(argv[optind], strlen(argv[optind]), name, sizeof name);
+        exit_usage(_("expected one lock name"));
+    options_finish();
+    client = client_open_or_exit();
+    name = format_name(argv[optind], strlen(argv[optind]));
     rc = pawl_inspect(client, argv[optind], &info);
     if (rc != PAWL_OK)
         rc = print_failure(name, rc);
-    else if (opt->json)
+    else if (options.json)
         json_print(info_json(info));
     else
         print_lock(name, info);
     pawl_lock_info_free(info);
     pawl_client_close(client);
-    return flush_output(rc);
+    return rc;
 }

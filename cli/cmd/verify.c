@@ -5,18 +5,12 @@
 #include <poll.h>
 #include <stdio.h>
 #include <stdlib.h>
-#include <string.h>
 #include <sys/prctl.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
 #include "cmd/commands.h"
-#include "common/client.h"
-#include "output/exit_codes.h"
-#include "output/i18n.h"
-#include "output/lock_info.h"
-#include "output/message.h"
-#include "support/duration.h"
+#include "common/lock_info.h"
 #include "sys/clock.h"
 
 /* Short, because an interrupted run leaves the lock held for one lease. */
@@ -39,14 +33,12 @@ struct section {
 };
 
 struct verify {
-    struct options *opt;
     const char *name;
     int64_t n_workers;
     int64_t seconds;
     int64_t hold_ms;
     struct section *sections;
     size_t n_sections;
-    size_t capacity;
     json_int_t per_worker[MAX_WORKERS];
     size_t n_failures;
     int last_failure;
@@ -55,19 +47,17 @@ struct verify {
 
 static int run_worker(const struct verify *v, int worker, int out_fd)
 {
-    struct pawl_lock_options options = { PAWL_SIZE, .lease_ms = LEASE_MS,
+    struct pawl_lock_options request = { PAWL_SIZE, .lease_ms = LEASE_MS,
                                          .max_hold_ms = PAWL_UNLIMITED, .flags = PAWL_CONFIRM };
-    struct pawl_client *client = NULL;
+    struct pawl_client *client = client_open_or_exit();
     int64_t end_ns = boot_ns() + v->seconds * 1000 * MS;
 
-    if (options_client(v->opt, &client) != 0)
-        return 1;
     for (int64_t left_ms = v->seconds * 1000; left_ms > 0; left_ms = (end_ns - boot_ns()) / MS) {
         struct section s = { .worker = worker };
         struct pawl_lock *lock = NULL;
 
-        options.wait_ms = left_ms + DRAIN_MS;
-        s.result = pawl_lock_acquire(client, v->name, &options, &lock);
+        request.wait_ms = left_ms + DRAIN_MS;
+        s.result = pawl_lock_acquire(client, v->name, &request, &lock);
         if (s.result == PAWL_OK) {
             s.token = pawl_lock_token(lock);
             s.enter_ns = boot_ns();
@@ -86,18 +76,10 @@ static int run_worker(const struct verify *v, int worker, int out_fd)
     return 0;
 }
 
-/* Returns false if out of memory. */
-static bool record_section(struct verify *v, const struct section *s)
+static void record_section(struct verify *v, const struct section *s)
 {
-    if (v->n_sections == v->capacity) {
-        struct section *grown = reallocarray(v->sections, 2 * v->capacity + 1, sizeof *grown);
-
-        if (grown == NULL)
-            return false;
-        v->sections = grown;
-        v->capacity = 2 * v->capacity + 1;
-    }
     if (s->result == PAWL_OK) {
+        v->sections = check_allocation(reallocarray(v->sections, v->n_sections + 1, sizeof *s));
         v->sections[v->n_sections++] = *s;
         v->per_worker[s->worker]++;
     } else if (s->result == PAWL_EBUSY) {
@@ -106,35 +88,34 @@ static bool record_section(struct verify *v, const struct section *s)
         v->n_failures++;
         v->last_failure = s->result;
     }
-    return true;
 }
 
-/* Returns 0 or an errno value. */
-static int run_workers(struct verify *v)
+/* Exits if a worker cannot be started. The others then die with this process. */
+static void run_workers(struct verify *v)
 {
     pid_t parent = getpid();
     struct section s;
-    int fds[2], error = 0;
+    int fds[2];
 
     if (pipe(fds) < 0)
-        return errno;
-    for (int i = 0; error == 0 && i < v->n_workers; i++) {
+        exit_program(print_system_error("verify"));
+    for (int i = 0; i < v->n_workers; i++) {
         pid_t pid = fork();
 
+        if (pid < 0)
+            exit_program(print_system_error("verify"));
         if (pid == 0) {
             (void)prctl(PR_SET_PDEATHSIG, SIGKILL);
             close(fds[0]);
             _exit(getppid() == parent ? run_worker(v, i, fds[1]) : 1);
         }
-        error = pid < 0 ? errno : 0;
     }
     close(fds[1]);
-    while (error == 0 && read(fds[0], &s, sizeof s) == (ssize_t)sizeof s)
-        error = record_section(v, &s) ? 0 : ENOMEM;
+    while (read(fds[0], &s, sizeof s) == (ssize_t)sizeof s)
+        record_section(v, &s);
     close(fds[0]);
     while (wait(NULL) > 0 || errno == EINTR)
         ;
-    return error;
 }
 
 static int compare_entry_time(const void *a, const void *b)
@@ -164,7 +145,7 @@ static void print_timeline(const struct verify *v)
 
 static void print_results(const struct verify *v, size_t overlaps, size_t misordered, bool passed)
 {
-    if (v->opt->json) {
+    if (options.json) {
         json_t *counts = json_array();
 
         for (int i = 0; i < v->n_workers; i++)
@@ -215,10 +196,10 @@ static int check_sections(struct verify *v)
 }
 
 /* Reports a connection problem once, instead of once per worker. Returns an exit code. */
-static int check_connection(const struct options *opt)
+static int check_connection(void)
 {
     struct pawl_client *client = NULL;
-    int rc = options_open(opt, &client);
+    int rc = client_open(&client);
 
     if (rc == 0)
         rc = client_probe(client);
@@ -228,32 +209,29 @@ static int check_connection(const struct options *opt)
     return rc;
 }
 
-int command_verify(struct options *opt, int argc, char **argv)
+int command_verify(int argc, char **argv)
 {
-    struct verify v = { .opt = opt, .n_workers = 4, .seconds = 5, .hold_ms = 2 };
-    char text[DURATION_TEXT];
+    struct verify v = { .n_workers = 4, .seconds = 5, .hold_ms = 2 };
     const struct option_spec specs[] = {
         { "clients", OPTION_NUMBER, &v.n_workers, .min = 1, .max = MAX_WORKERS },
         { "seconds", OPTION_NUMBER, &v.seconds, .min = 1, .max = 3600 },
         { "hold", OPTION_DURATION, .variable = &v.hold_ms },
         { 0 },
     };
-    int rc = options_parse(opt, argc, argv, specs);
+    int rc;
 
-    if (rc != OPTIONS_DONE)
-        return rc;
+    options_parse(argc, argv, specs);
     if (argc - optind != 1)
-        return usage_error("verify", _("expected one lock name"));
+        exit_usage(_("expected one lock name"));
     if (v.hold_ms > 60000)
-        return usage_error("verify", _("--hold must be from 0 to 60s, not %s"),
-                           duration_text(v.hold_ms, text, sizeof text));
+        exit_usage(_("--hold must be from 0 to 60s, not %s"), format_duration(v.hold_ms));
     v.name = argv[optind];
-    if ((rc = options_finish(opt)) != 0 || (rc = check_connection(opt)) != 0)
-        return rc;
-    rc = run_workers(&v);
+    options_finish();
+    rc = check_connection();
     if (rc != 0)
-        print_error("verify: %s", strerror(rc));
-    rc = rc != 0 ? EXIT_REFUSED : check_sections(&v);
+        return rc;
+    run_workers(&v);
+    rc = check_sections(&v);
     free(v.sections);
-    return flush_output(rc);
+    return rc;
 }

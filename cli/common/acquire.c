@@ -1,19 +1,63 @@
-/* Waits for a lock and explains a long wait. */
+/* Validates lock options, waits for a lock and explains a long wait. */
 #include "common/acquire.h"
 
 #include <string.h>
 #include <unistd.h>
 
-#include "output/exit_codes.h"
-#include "output/i18n.h"
-#include "output/lock_info.h"
+#include "common/lock_info.h"
+#include "output/format.h"
 #include "output/message.h"
-#include "support/duration.h"
 #include "sys/clock.h"
 
+#define DEFAULT_LEASE_MS 30000
 #define REPORT_AFTER_MS 2000
 #define RECHECK_INTERVAL_MS 200
 #define NOT_READY_MAX_MS 120000 /* enough for a failover and the default recovery period */
+
+void lock_args_init(struct lock_args *args)
+{
+    *args = (struct lock_args){ .options = { PAWL_SIZE } };
+    args->options.lease_ms = NOT_GIVEN;
+    args->options.wait_ms = PAWL_FOREVER;
+    args->options.max_hold_ms = INT64_C(24) * 3600 * 1000;
+    args->options.grace_ms = 5000;
+    args->options.flags = PAWL_CONFIRM;
+}
+
+void lock_args_finish(struct lock_args *args)
+{
+    struct pawl_lock_options *lock = &args->options;
+
+    args->display_name = format_name(args->name, strlen(args->name));
+    if (args->shared)
+        lock->mode = PAWL_MODE_SHARED;
+    if (args->limit != 0) {
+        if (args->shared)
+            exit_usage(_("--shared and --limit cannot be combined"));
+        lock->mode = PAWL_MODE_SEMAPHORE;
+        lock->limit = (int)args->limit;
+    }
+    /* A short --max-hold also shortens the default lease. */
+    if (lock->lease_ms == NOT_GIVEN) {
+        lock->lease_ms = DEFAULT_LEASE_MS;
+        if (lock->max_hold_ms >= PAWL_LEASE_MIN_MS && lock->max_hold_ms < DEFAULT_LEASE_MS)
+            lock->lease_ms = lock->max_hold_ms;
+    }
+    if (lock->lease_ms < PAWL_LEASE_MIN_MS || lock->lease_ms > PAWL_LEASE_MAX_MS)
+        exit_usage(_("--lease must be from 100ms to 1h, not %s"), format_duration(lock->lease_ms));
+    if (lock->max_hold_ms != PAWL_UNLIMITED &&
+        (lock->max_hold_ms < lock->lease_ms || lock->max_hold_ms > PAWL_MAX_HOLD_MAX_MS))
+        exit_usage(_("--max-hold must be from the lease to 30d, or 'none', not %s"),
+                   format_duration(lock->max_hold_ms));
+    if (lock->wait_ms != PAWL_FOREVER && lock->wait_ms > PAWL_WAIT_MAX_MS)
+        exit_usage(_("--wait must be from 0 to 7d, or 'forever', not %s"),
+                   format_duration(lock->wait_ms));
+    if (lock->min_hold_ms > PAWL_MAX_HOLD_MAX_MS)
+        exit_usage(_("--min-hold must be from 0 to 30d, not %s"),
+                   format_duration(lock->min_hold_ms));
+    if (lock->grace_ms > 60000)
+        exit_usage(_("--grace must be from 0 to 60s, not %s"), format_duration(lock->grace_ms));
+}
 
 /* CRLF files and docker --env-file often leave whitespace or quotes around a value. */
 static bool has_stray_characters(const char *text)
@@ -37,7 +81,7 @@ static void warn_about_name(const char *prefix, const struct lock_args *args)
                      args->display_name);
 }
 
-int acquire_open(struct acquire *a, const struct options *opt)
+int acquire_open(struct acquire *a)
 {
     const char *owner = a->args->owner;
     int rc = owner != NULL ? pawl_owner_parse(owner, &a->owner)
@@ -49,8 +93,9 @@ int acquire_open(struct acquire *a, const struct options *opt)
     }
     if (rc < 0)
         return print_failure("--label", rc);
-    warn_about_name(opt->prefix == NULL ? "" : opt->prefix, a->args);
-    return options_client(opt, &a->client);
+    warn_about_name(options.prefix == NULL ? "" : options.prefix, a->args);
+    rc = client_open(&a->client);
+    return rc < 0 ? print_failure(_("cannot open the store"), rc) : 0;
 }
 
 void acquire_close(struct acquire *a)
@@ -145,27 +190,27 @@ static void on_owner_checked(void *arg, int result, struct pawl_lock_info *info)
 
 void acquire_start(struct acquire *a)
 {
-    struct pawl_lock_options options = a->args->options;
+    struct pawl_lock_options request = a->args->options;
     const char *name = a->args->name;
     int rc;
 
     if (a->started_ms == 0)
         a->started_ms = boot_ns() / MS;
-    options.wait_ms = acquire_remaining_ms(a);
-    if (options.wait_ms == 0)
-        options.wait_ms = PAWL_NO_WAIT;
-    if (options.grace_ms == 0)
-        options.grace_ms = PAWL_NO_GRACE;
-    options.owner = a->owner;
+    request.wait_ms = acquire_remaining_ms(a);
+    if (request.wait_ms == 0)
+        request.wait_ms = PAWL_NO_WAIT;
+    if (request.grace_ms == 0)
+        request.grace_ms = PAWL_NO_GRACE;
+    request.owner = a->owner;
     a->canceled = false;
     if (a->inherited_owner != NULL) {
         a->state = ACQUIRE_CHECKING_OWNER;
-        a->recheck_ms = options.wait_ms > 0 ? a->started_ms + a->args->options.wait_ms : 0;
+        a->recheck_ms = request.wait_ms > 0 ? a->started_ms + a->args->options.wait_ms : 0;
         rc = pawl_inspect_async(a->client, name, on_owner_checked, a);
     } else {
         a->state = ACQUIRE_WAITING;
         a->recheck_ms = 0;
-        rc = pawl_lock_acquire_async(a->client, name, &options, on_result, a, &a->request_id);
+        rc = pawl_lock_acquire_async(a->client, name, &request, on_result, a, &a->request_id);
     }
     if (rc < 0)
         finish(a, rc, NULL);
@@ -182,17 +227,15 @@ void acquire_cancel(struct acquire *a)
 
 static void report_holder(const char *name, const struct pawl_lock_info *info)
 {
-    char text[512];
+    const struct pawl_owner_info *first = info->holders[0];
     bool nested = false;
 
-    if (info->kind != PAWL_KIND_PAWL || info->holders[0]->count == 0)
-        print_notice(_("waiting for '%s': held by %s: %s"), name, info->holders[0]->owner,
-                     verdict_text(info, info->holders[0], text, sizeof text));
+    if (info->kind != PAWL_KIND_PAWL || first->count == 0)
+        print_notice(_("waiting for '%s': held by %s: %s"), name, first->owner,
+                     verdict_text(info, first));
     else
-        print_notice(_("waiting for '%s': held by %s, pid %lld on %s, for %s"), name,
-                     info->holders[0]->owner, (long long)info->holders[0]->pid,
-                     info->holders[0]->host,
-                     duration_text(info->holders[0]->held_ms, text, sizeof text));
+        print_notice(_("waiting for '%s': held by %s, pid %lld on %s, for %s"), name, first->owner,
+                     (long long)first->pid, first->host, format_duration(first->held_ms));
     for (size_t i = 0; i < info->holders_len; i++)
         nested |= info->holders[i]->count > 0 && owner_is_ancestor(info->holders[i], getppid());
     if (nested)
@@ -217,11 +260,11 @@ static void report_store_error(void *arg, int result, struct pawl_lock *lock)
  * owner returns the reason. */
 static void probe_store(struct acquire *a)
 {
-    const struct pawl_lock_options options = { PAWL_SIZE, .wait_ms = PAWL_NO_WAIT,
+    const struct pawl_lock_options request = { PAWL_SIZE, .wait_ms = PAWL_NO_WAIT,
                                                .mode = a->args->options.mode,
                                                .limit = a->args->options.limit };
 
-    (void)pawl_lock_acquire_async(a->client, a->args->name, &options, report_store_error, a, NULL);
+    (void)pawl_lock_acquire_async(a->client, a->args->name, &request, report_store_error, a, NULL);
 }
 
 static void report_wait(void *arg, int result, struct pawl_lock_info *info)

@@ -1,11 +1,38 @@
-/* Waits for a lock on behalf of run, acquire and hold, and explains a long wait on stderr.
+/* What run, acquire and hold share: their lock options, and a wait that explains itself on stderr.
  * The caller's event loop dispatches the client and calls acquire_tick(). */
 #ifndef CLI_COMMON_ACQUIRE_H
 #define CLI_COMMON_ACQUIRE_H
 
-#include <stdbool.h>
+#include "common/options.h"
 
-#include "common/lock_options.h"
+#define NOT_GIVEN INT64_MIN /* for a duration in options */
+
+struct lock_args {
+    const char *name;
+    const char *label; /* may be NULL */
+    const char *owner; /* an owner or a handle; NULL creates a new owner */
+    int64_t limit;     /* --limit, or 0 */
+    bool shared;
+    struct pawl_lock_options options;
+    const char *display_name; /* the name, escaped for messages */
+};
+
+/* The rows of struct option_spec that fill in a struct lock_args. */
+/* clang-format off */
+#define LOCK_OPTIONS(args)                                                                       \
+    { "wait", OPTION_DURATION, &(args).options.wait_ms, .endless = "forever", .letter = 'w' },   \
+    { "lease", OPTION_DURATION, .variable = &(args).options.lease_ms },                          \
+    { "max-hold", OPTION_DURATION, &(args).options.max_hold_ms, .endless = "none" },             \
+    { "min-hold", OPTION_DURATION, .variable = &(args).options.min_hold_ms },                    \
+    { "shared", OPTION_FLAG, &(args).shared, .letter = 's' },                                    \
+    { "limit", OPTION_NUMBER, &(args).limit, .min = 1, .max = PAWL_LIMIT_MAX },                  \
+    { "label", OPTION_STRING, .variable = &(args).label },                                       \
+    { "owner", OPTION_STRING, .variable = &(args).owner }
+/* clang-format on */
+
+void lock_args_init(struct lock_args *args);
+/* Fills in defaults and checks ranges. The name must be set. */
+void lock_args_finish(struct lock_args *args);
 
 enum acquire_state {
     ACQUIRE_IDLE,
@@ -36,7 +63,7 @@ struct acquire {
 };
 
 /* Creates the owner and the client. Returns 0, or prints an error and returns an exit code. */
-int acquire_open(struct acquire *a, const struct options *opt);
+int acquire_open(struct acquire *a);
 void acquire_close(struct acquire *a);
 
 /* Starts an attempt, which calls done() once, possibly before this function returns. All attempts

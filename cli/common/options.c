@@ -3,7 +3,6 @@
 
 #include <errno.h>
 #include <fcntl.h>
-#include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -11,122 +10,98 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "output/exit_codes.h"
-#include "output/help.h"
-#include "output/i18n.h"
+#include "output/format.h"
 #include "output/message.h"
-#include "support/config.h"
 #include "support/duration.h"
 
+struct options options;
+
 /* The common options. Most can also be set in the configuration file. */
-static const struct setting {
-    const char *name;
-    enum option_type type;
-    char letter;
-    size_t offset;
-} settings[] = {
-    { "url", OPTION_STRING, 'u', offsetof(struct options, url) },
-    { "config", OPTION_STRING, 0, offsetof(struct options, config) },
-    { "prefix", OPTION_STRING, 0, offsetof(struct options, prefix) },
-    { "username", OPTION_STRING, 0, offsetof(struct options, username) },
-    { "password-file", OPTION_STRING, 0, offsetof(struct options, password_file) },
-    { "password-env", OPTION_STRING, 0, offsetof(struct options, password_env) },
-    { "ca-file", OPTION_STRING, 0, offsetof(struct options, ca_file) },
-    { "cert-file", OPTION_STRING, 0, offsetof(struct options, cert_file) },
-    { "key-file", OPTION_STRING, 0, offsetof(struct options, key_file) },
-    { "server-name", OPTION_STRING, 0, offsetof(struct options, server_name) },
-    { "insecure", OPTION_FLAG, 0, offsetof(struct options, insecure) },
-    { "json", OPTION_FLAG, 'j', offsetof(struct options, json) },
-    { "quiet", OPTION_FLAG, 'q', offsetof(struct options, quiet) },
-    { "verbose", OPTION_FLAG, 'v', offsetof(struct options, verbose) },
-    { "help", OPTION_FLAG, 'h', offsetof(struct options, help) },
-    { "version", OPTION_FLAG, 0, offsetof(struct options, version) },
-    { "connect-timeout", OPTION_DURATION, 0, offsetof(struct options, connect_timeout_ms) },
-    { "command-timeout", OPTION_DURATION, 0, offsetof(struct options, command_timeout_ms) },
+static const struct option_spec settings[] = {
+    { "url", OPTION_STRING, &options.url, .letter = 'u' },
+    { "config", OPTION_STRING, .variable = &options.config },
+    { "prefix", OPTION_STRING, .variable = &options.prefix },
+    { "username", OPTION_STRING, .variable = &options.username },
+    { "password-file", OPTION_STRING, .variable = &options.password_file },
+    { "password-env", OPTION_STRING, .variable = &options.password_env },
+    { "ca-file", OPTION_STRING, .variable = &options.ca_file },
+    { "cert-file", OPTION_STRING, .variable = &options.cert_file },
+    { "key-file", OPTION_STRING, .variable = &options.key_file },
+    { "server-name", OPTION_STRING, .variable = &options.server_name },
+    { "insecure", OPTION_FLAG, .variable = &options.insecure },
+    { "json", OPTION_FLAG, &options.json, .letter = 'j' },
+    { "quiet", OPTION_FLAG, &options.quiet, .letter = 'q' },
+    { "verbose", OPTION_FLAG, &options.verbose, .letter = 'v' },
+    { "help", OPTION_FLAG, &options.help, .letter = 'h' },
+    { "version", OPTION_FLAG, .variable = &options.version },
+    { "connect-timeout", OPTION_DURATION, .variable = &options.connect_timeout_ms },
+    { "command-timeout", OPTION_DURATION, .variable = &options.command_timeout_ms },
     /* Last, because on the command line only pawl break has it. */
-    { "audit", OPTION_STRING, 0, offsetof(struct options, audit) },
+    { "audit", OPTION_STRING, .variable = &options.audit },
 };
 
 #define N_SETTINGS (sizeof settings / sizeof settings[0])
+#define N_COMMON (N_SETTINGS - 1)
 #define COMMON_LETTERS "hqvu:j"
 #define MAX_OPTIONS 48  /* common and own options of one command */
 #define FIRST_CODE 1000 /* getopt_long() returns this plus the index of a long option */
 #define FD_PATH "/proc/self/fd/"
 
-/* Returns a copy that lives until the program exits, or prints an error and returns NULL. The
- * copies form a list so that leak checkers see them as reachable. */
-static char *keep_string(const char *text)
+static bool was_given(const struct option_spec *setting)
 {
-    static struct kept_string {
-        struct kept_string *next;
-        char text[];
-    } * list;
-    size_t size = strlen(text) + 1;
-    struct kept_string *entry = malloc(sizeof *entry + size);
-
-    if (entry == NULL) {
-        print_error("%s", strerror(errno));
-        return NULL;
-    }
-    entry->next = list;
-    list = entry;
-    return memcpy(entry->text, text, size);
+    return (options.given & 1u << (setting - settings)) != 0;
 }
 
-/* Overwrites a URL argument, which ps shows, with its redacted form, truncated to fit. */
-static void hide_password(char *url)
+static int64_t parse_duration(const char *name, const char *text)
 {
-    char redacted[URL_TEXT];
-    size_t size = strlen(url) + 1;
-
-    (void)pawl_url_redact(url, 0, redacted, sizeof redacted);
-    memset(url, 0, size);
-    memcpy(url, redacted, strnlen(redacted, size - 1));
-}
-
-const char *options_given(const struct options *o, size_t *at, const char **ret_name)
-{
-    while (*at < N_SETTINGS) {
-        const struct setting *setting = &settings[*at];
-        const void *field = (const char *)o + setting->offset;
-        bool given = (o->given & 1u << (*at)++) != 0;
-        const char *value;
-
-        if (!given || setting->type != OPTION_STRING || field == &o->url || field == &o->prefix)
-            continue;
-        value = *(const char *const *)field;
-        *ret_name = setting->name;
-        if (strncmp(value, FD_PATH, strlen(FD_PATH)) != 0) /* useless to another process */
-            return value;
-    }
-    return NULL;
-}
-
-static int parse_duration(const struct options *o, const char *name, const char *text,
-                          int64_t *ret_ms)
-{
-    int rc = duration_parse(text, ret_ms);
+    int64_t ms = 0;
+    int rc = duration_parse(text, &ms);
 
     if (rc == DURATION_NO_UNIT)
-        return usage_error(o->command, _("%s: '%s' has no unit: write %ss or %sms"), name, text,
-                           text, text);
+        exit_usage(_("%s: '%s' has no unit: write %ss or %sms"), name, text, text, text);
     if (rc < 0)
-        return usage_error(o->command, _("%s: '%s' is not a duration such as 500ms, 30s or 1h30m"),
-                           name, text);
-    return 0;
+        exit_usage(_("%s: '%s' is not a duration such as 500ms, 30s or 1h30m"), name, text);
+    return ms;
 }
 
-static int parse_number(const struct options *o, const char *name, const char *text, int64_t min,
-                        int64_t max, int64_t *ret_value)
+static int64_t parse_number(const char *name, const char *text, long long min, long long max)
 {
     char *end = NULL;
     long long value = strtoll(text, &end, 10);
 
     if (text[0] == '\0' || *end != '\0' || value < min || value > max)
-        return usage_error(o->command, _("%s: '%s' is not an integer from %lld to %lld"), name,
-                           text, (long long)min, (long long)max);
-    *ret_value = value;
-    return 0;
+        exit_usage(_("%s: '%s' is not an integer from %lld to %lld"), name, text, min, max);
+    return value;
+}
+
+static void store_option(const struct option_spec *spec, const char *text)
+{
+    char name[32];
+
+    (void)snprintf(name, sizeof name, "--%s", spec->name != NULL ? spec->name : "");
+    if (spec->apply != NULL)
+        spec->apply(text);
+    else if (spec->type == OPTION_FLAG)
+        *(bool *)spec->variable = true;
+    else if (spec->type == OPTION_STRING)
+        *(const char **)spec->variable = text;
+    else if (spec->type == OPTION_NUMBER)
+        *(int64_t *)spec->variable = parse_number(name, text, spec->min, spec->max);
+    else if (spec->endless != NULL && strcmp(text, spec->endless) == 0)
+        *(int64_t *)spec->variable = -1;
+    else
+        *(int64_t *)spec->variable = parse_duration(name, text);
+}
+
+/* Returns a copy of a URL argument. Overwrites the original, which ps shows, with its redacted
+ * form, truncated to fit. */
+static const char *hide_password(char *argument)
+{
+    const char *url = format_text("%s", argument), *redacted = format_url(url);
+
+    memset(argument, 0, strlen(url));
+    memcpy(argument, redacted, strnlen(redacted, strlen(url)));
+    return url;
 }
 
 /* Returns the option for a result of getopt_long(), or the end of @specs. */
@@ -140,144 +115,115 @@ static const struct option_spec *find_option(const struct option_spec *specs, in
 }
 
 /* Reports the error for which getopt_long() returned @code. @word is the last argument it read. */
-static int report_bad_option(const struct options *o, const struct option_spec *specs, int code,
-                             char *word)
+static _Noreturn void exit_bad_option(const struct option_spec *specs, int code, const char *word)
 {
-    char name[64];
+    const char *name = optopt >= FIRST_CODE ? format_text("--%s", find_option(specs, optopt)->name)
+                                            : format_text("-%c", optopt);
 
-    if (optopt == 0) {
-        /* Omit the value: it could be a password. */
-        word[strcspn(word, "=: ")] = '\0';
-        return usage_error(o->command, _("unknown or ambiguous option '%s'"), word);
-    }
-    if (optopt >= FIRST_CODE)
-        (void)snprintf(name, sizeof name, "--%s", find_option(specs, optopt)->name);
-    else
-        (void)snprintf(name, sizeof name, "-%c", optopt);
+    if (optopt == 0) /* Omit the value: it could be a password. */
+        exit_usage(_("unknown or ambiguous option '%s'"),
+                   format_text("%.*s", (int)strcspn(word, "=: "), word));
     if (code == ':')
-        return usage_error(o->command, _("%s needs a value"), name);
-    return usage_error(
-        o->command, optopt >= FIRST_CODE ? _("%s takes no value") : _("unknown option %s"), name);
+        exit_usage(_("%s needs a value"), name);
+    exit_usage(optopt >= FIRST_CODE ? _("%s takes no value") : _("unknown option %s"), name);
 }
 
-/* Returns 0, or prints an error and returns an exit code. */
-static int store_option(struct options *o, const struct option_spec *spec, char *text)
+static _Noreturn void exit_with_version(void)
 {
-    char name[32];
-
-    if (spec->apply != NULL)
-        return spec->apply(spec->variable, text);
-    (void)snprintf(name, sizeof name, "--%s", spec->name);
-    if (spec->variable == &o->url) {
-        o->url = keep_string(text);
-        o->url_given = true;
-        hide_password(text);
-        return o->url == NULL ? EXIT_REFUSED : 0;
-    }
-    if (spec->type == OPTION_FLAG)
-        *(bool *)spec->variable = true;
-    else if (spec->type == OPTION_STRING)
-        *(const char **)spec->variable = text;
-    else if (spec->type == OPTION_NUMBER)
-        return parse_number(o, name, text, spec->min, spec->max, spec->variable);
-    else if (spec->endless != NULL && strcmp(text, spec->endless) == 0)
-        *(int64_t *)spec->variable = -1;
-    else
-        return parse_duration(o, name, text, spec->variable);
-    return 0;
+    (void)printf(options.json ? "{\"pawl\":\"%s\",\"commit\":\"%s\",\"library\":\"%s\"}\n"
+                              : "pawl %s (commit %s), libpawl %s\n",
+                 PAWL_VERSION, cli_commit, pawl_version());
+    exit_program(EXIT_OK);
 }
 
-static int parse(struct options *o, int argc, char **argv, const char *shorts,
-                 const struct option_spec *own)
+static void parse(int argc, char **argv, const char *shorts, const struct option_spec *own)
 {
     struct option_spec specs[MAX_OPTIONS + 1] = { 0 };
     struct option longs[MAX_OPTIONS + 1] = { 0 };
-    int n = 0, code;
+    int n = N_COMMON, code;
 
-    for (const struct setting *s = settings; s < &settings[N_SETTINGS - 1]; s++)
-        specs[n++] =
-            (struct option_spec){ s->name, s->type, (char *)o + s->offset, .letter = s->letter };
+    memcpy(specs, settings, N_COMMON * sizeof *specs);
     while (own != NULL && own->type != OPTION_END && n < MAX_OPTIONS)
         specs[n++] = *own++;
-    for (int i = 0, n_longs = 0; i < n; i++)
+    for (int i = 0, n_longs = 0; i < n; i++) {
+        bool has_value = specs[i].type != OPTION_FLAG && specs[i].implied == NULL;
+
         if (specs[i].name != NULL)
-            longs[n_longs++] = (struct option){ specs[i].name, specs[i].type != OPTION_FLAG, NULL,
-                                                FIRST_CODE + i };
+            longs[n_longs++] = (struct option){ specs[i].name, has_value, NULL, FIRST_CODE + i };
+    }
+    message_init(options.command, options.json, options.quiet);
     optind = 0;
     while ((code = getopt_long(argc, argv, shorts, longs, NULL)) != -1) {
         const struct option_spec *spec = find_option(specs, code);
-        int rc = spec->type == OPTION_END ? report_bad_option(o, specs, code, argv[optind - 1])
-                                          : store_option(o, spec, optarg);
 
-        if (rc != 0)
-            return rc;
-        if (o->help)
-            return help_print(o->command);
-        if (spec < &specs[N_SETTINGS - 1])
-            o->given |= 1u << (spec - specs);
-        message_init(o->json, o->quiet);
+        if (spec->type == OPTION_END)
+            exit_bad_option(specs, code, argv[optind - 1]);
+        if (spec->variable == &options.url)
+            options.url = hide_password(optarg);
+        else
+            store_option(spec, spec->implied != NULL ? spec->implied : optarg);
+        if (options.help) {
+            (void)fputs(i18n_translate(options.help_text), stdout);
+            exit_program(EXIT_OK);
+        }
+        if (spec < &specs[N_COMMON])
+            options.given |= 1u << (spec - specs);
+        message_init(options.command, options.json, options.quiet);
     }
-    return o->version ? help_version(o->json) : OPTIONS_DONE;
+    if (options.version)
+        exit_with_version();
 }
 
-int options_parse(struct options *o, int argc, char **argv, const struct option_spec *own)
+void options_parse(int argc, char **argv, const struct option_spec *own)
 {
-    return parse(o, argc, argv, ":" COMMON_LETTERS, own);
+    parse(argc, argv, ":" COMMON_LETTERS, own);
 }
 
-int options_parse_leading(struct options *o, int argc, char **argv, const char *letters,
-                          const struct option_spec *own)
+void options_parse_leading(int argc, char **argv, const char *letters,
+                           const struct option_spec *own)
 {
-    char shorts[32];
-
-    (void)snprintf(shorts, sizeof shorts, "+:" COMMON_LETTERS "%s", letters);
-    return parse(o, argc, argv, shorts, own);
+    parse(argc, argv, format_text("+:" COMMON_LETTERS "%s", letters), own);
 }
 
-/* Validates an entry, and applies it if the option is still unset. Returns 0 or an exit code. */
-static int apply_config_entry(struct options *o, const char *path, const struct config_entry *entry)
+/* Validates an entry, and applies it if the option is still unset. */
+static void apply_config_entry(const char *path, const struct config_entry *entry)
 {
-    const struct setting *setting = settings;
+    const struct option_spec *setting = settings;
     const char *value = entry->value;
     char where[1024];
-    const char **text;
     void *field;
-    bool given;
 
     (void)snprintf(where, sizeof where, "%.900s:%d: %s", path, entry->line, entry->name);
     while (setting < settings + N_SETTINGS && strcmp(setting->name, entry->name) != 0)
         setting++;
-    field = setting < settings + N_SETTINGS ? (char *)o + setting->offset : NULL;
-    if (field == NULL || field == &o->config || field == &o->help || field == &o->version)
-        return usage_error(o->command, _("%s: unknown setting"), where);
+    field = setting < settings + N_SETTINGS ? setting->variable : NULL;
+    if (field == NULL || field == &options.config || field == &options.help ||
+        field == &options.version)
+        exit_usage(_("%s: unknown setting"), where);
     if (value[0] == '\0')
-        return 0;
-    given = (o->given & 1u << (setting - settings)) != 0;
+        return;
     if (setting->type == OPTION_DURATION) {
-        int64_t unused;
+        int64_t ms = parse_duration(where, value);
 
-        return parse_duration(o, where, value, given ? &unused : field);
-    }
-    if (setting->type == OPTION_FLAG) {
+        if (!was_given(setting))
+            *(int64_t *)field = ms;
+    } else if (setting->type == OPTION_FLAG) {
         if (strcmp(value, "yes") == 0)
             *(bool *)field = true;
         else if (strcmp(value, "no") != 0)
-            return usage_error(o->command, _("%s: expected 'yes' or 'no', not '%s'"), where, value);
-        return 0;
-    }
-    text = field;
-    /* A stray variable on one host would make that host use different locks. */
-    if (*text != NULL && o->config != NULL && !given && strcmp(*text, value) != 0 &&
-        (text == &o->url || text == &o->prefix))
+            exit_usage(_("%s: expected 'yes' or 'no', not '%s'"), where, value);
+    } else if (*(const char **)field == NULL) {
+        *(const char **)field = value;
+    } else if ((field == &options.url || field == &options.prefix) && options.config != NULL &&
+               !was_given(setting) && strcmp(*(const char **)field, value) != 0) {
+        /* A stray variable on one host would make that host use different locks. */
         print_notice(_("%s overrides the config file"),
-                     text == &o->url ? "PAWL_URL" : "PAWL_PREFIX");
-    if (*text == NULL)
-        *text = keep_string(value);
-    return *text == NULL ? EXIT_REFUSED : 0;
+                     field == &options.url ? "PAWL_URL" : "PAWL_PREFIX");
+    }
 }
 
 /* Returns the user's or the system's configuration file, or NULL if neither exists. */
-static const char *default_config_path(char *buf, size_t len)
+static const char *default_config_path(void)
 {
     static const char system_path[] = "/etc/pawl.conf";
     const char *xdg = getenv("XDG_CONFIG_HOME");
@@ -285,133 +231,136 @@ static const char *default_config_path(char *buf, size_t len)
     const char *base = use_xdg ? xdg : getenv("HOME");
 
     if (base != NULL && base[0] == '/') {
-        (void)snprintf(buf, len, "%s%s/pawl/config", base, use_xdg ? "" : "/.config");
+        const char *path = format_text("%s%s/pawl/config", base, use_xdg ? "" : "/.config");
         /* EACCES is normal under sudo, where HOME may belong to another user. */
-        if (access(buf, R_OK) == 0 || (errno != ENOENT && errno != ENOTDIR && errno != EACCES))
-            return buf;
+        if (access(path, R_OK) == 0 || (errno != ENOENT && errno != ENOTDIR && errno != EACCES))
+            return path;
     }
     return access(system_path, F_OK) < 0 && errno == ENOENT ? NULL : system_path;
 }
 
 /* An unreadable file is an error: without its URL or prefix, pawl would use different locks. */
-static int load_config(struct options *o)
+static void load_config(void)
 {
-    const char *path = o->config != NULL ? o->config : getenv_nonempty("PAWL_CONFIG");
-    struct config_file config;
-    char buf[PATH_MAX];
+    const char *path = options.config != NULL ? options.config : getenv_nonempty("PAWL_CONFIG");
+    struct config_file *file = &options.config_file;
     int rc;
 
     if (path == NULL)
-        path = default_config_path(buf, sizeof buf);
+        path = default_config_path();
     if (path == NULL)
-        return 0;
-    rc = config_file_read(path, &config);
-    if (config.syntax_error != NULL)
-        print_error("%s:%d: %s", path, config.line, i18n_translate(config.syntax_error));
+        return;
+    rc = config_file_read(path, file);
+    if (file->syntax_error != NULL)
+        print_error("%s:%d: %s", path, file->line, i18n_translate(file->syntax_error));
     else if (rc < 0)
         print_error(_("cannot read the config file %s: %s"), path, strerror(-rc));
     if (rc == -EMFILE || rc == -ENFILE || rc == -ENOMEM || rc == -EIO)
-        rc = EXIT_REFUSED; /* may be temporary */
-    else if (rc < 0)
-        rc = EXIT_USAGE;
-    for (size_t i = 0; rc == 0 && i < config.count; i++)
-        rc = apply_config_entry(o, path, &config.entries[i]);
-    config_file_free(&config);
-    return rc;
+        exit_program(EXIT_REFUSED); /* may be temporary */
+    if (rc < 0)
+        exit_program(EXIT_USAGE);
+    for (size_t i = 0; i < file->count; i++)
+        apply_config_entry(path, &file->entries[i]);
 }
 
-/* True if @url has a non-empty password. *@ret_has_user reports a user name with that password. */
-static bool url_has_password(const char *url, bool *ret_has_user)
+/* Returns the position of a non-empty password in the redacted form of the URL, or NULL. */
+static const char *find_url_password(void)
 {
-    char redacted[URL_TEXT];
-    const char *password;
-
-    (void)pawl_url_redact(url, 0, redacted, sizeof redacted);
-    password = strstr(redacted, ":***@");
-    *ret_has_user = password != NULL && password[-1] != '/';
-    return password != NULL;
+    return options.url == NULL ? NULL : strstr(format_url(options.url), ":***@");
 }
 
-int options_load_defaults(struct options *o)
+void options_load_defaults(void)
 {
+    const char *in_url = find_url_password();
     struct options before;
-    bool user_in_url;
-    bool in_url = url_has_password(o->url, &user_in_url);
-    int rc;
 
-    if (o->url == NULL)
-        o->url = getenv_nonempty("PAWL_URL");
-    if (o->prefix == NULL)
-        o->prefix = getenv_nonempty("PAWL_PREFIX");
-    if (o->password_file == NULL && o->password_env == NULL && !in_url)
-        o->password_file = getenv_nonempty("PAWL_PASSWORD_FILE");
-    if (o->audit == NULL)
-        o->audit = getenv_nonempty("PAWL_AUDIT");
-    before = *o;
-    in_url = url_has_password(o->url, &user_in_url);
-    rc = load_config(o);
+    if (options.url == NULL)
+        options.url = getenv_nonempty("PAWL_URL");
+    if (options.prefix == NULL)
+        options.prefix = getenv_nonempty("PAWL_PREFIX");
+    if (options.password_file == NULL && options.password_env == NULL && in_url == NULL)
+        options.password_file = getenv_nonempty("PAWL_PASSWORD_FILE");
+    if (options.audit == NULL)
+        options.audit = getenv_nonempty("PAWL_AUDIT");
+    before = options;
+    in_url = find_url_password();
+    load_config();
     /* A password from a higher-precedence source replaces the file's password, whatever its form. A
      * password in a URL also replaces the user that the file's password belongs to. */
-    if (before.password_file != NULL || before.password_env != NULL || in_url) {
-        if (user_in_url || (in_url && (o->password_file != before.password_file ||
-                                       o->password_env != before.password_env)))
-            o->username = before.username;
-        o->password_file = before.password_file;
-        o->password_env = before.password_env;
+    if (before.password_file != NULL || before.password_env != NULL || in_url != NULL) {
+        bool from_file = options.password_file != before.password_file ||
+                         options.password_env != before.password_env;
+        bool url_has_user = in_url != NULL && in_url[-1] != '/';
+
+        if (url_has_user || (in_url != NULL && from_file))
+            options.username = before.username;
+        options.password_file = before.password_file;
+        options.password_env = before.password_env;
     }
-    if (o->url == NULL)
-        o->url = getenv_nonempty("REDIS_URL");
-    message_init(o->json, o->quiet);
-    return rc;
+    if (options.url == NULL)
+        options.url = getenv_nonempty("REDIS_URL");
+    message_init(options.command, options.json, options.quiet);
 }
 
 /* The library rereads credential files when it reconnects, but a pipe such as <(command) can be
- * read only once. Replaces such a *@path with an in-memory copy. Returns 0 or an exit code. */
-static int buffer_pipe(const char **path)
+ * read only once. Returns the path of an in-memory copy of such a file, otherwise @path. */
+static const char *buffer_pipe(const char *path)
 {
     char data[4096];
     struct stat st;
     ssize_t n;
-    int copy;
-    int source;
+    int copy, source;
 
-    if (*path == NULL || stat(*path, &st) < 0 || !S_ISFIFO(st.st_mode))
-        return 0;
+    if (path == NULL || stat(path, &st) < 0 || !S_ISFIFO(st.st_mode))
+        return path;
     copy = memfd_create("pawl", MFD_CLOEXEC);
-    source = copy < 0 ? -1 : open(*path, O_RDONLY | O_CLOEXEC);
+    source = copy < 0 ? -1 : open(path, O_RDONLY | O_CLOEXEC);
     if (source < 0)
-        return print_system_error(*path);
+        exit_program(print_system_error(path));
     while ((n = read(source, data, sizeof data)) > 0 && write(copy, data, (size_t)n) == n)
         ;
     close(source);
     explicit_bzero(data, sizeof data);
     if (n != 0)
-        return print_system_error(*path);
-    (void)snprintf(data, sizeof data, FD_PATH "%d", copy);
-    *path = keep_string(data);
-    return *path == NULL ? EXIT_REFUSED : 0;
+        exit_program(print_system_error(path));
+    return format_text(FD_PATH "%d", copy);
 }
 
-int options_finish(struct options *o)
+void options_finish(void)
 {
-    const char **files[] = { &o->password_file, &o->ca_file, &o->cert_file, &o->key_file };
-    int rc = options_load_defaults(o);
+    options_load_defaults();
+    if ((options.cert_file == NULL) != (options.key_file == NULL))
+        exit_usage(_("--cert-file and --key-file must be used together"));
+    if (options.url == NULL)
+        exit_usage(_("no store is configured: use --url redis://HOST, PAWL_URL, REDIS_URL, "
+                     "or 'url = ' in ~/.config/pawl/config"));
+    if (strncasecmp(options.url, "memory://", strlen("memory://")) == 0)
+        exit_usage(_("memory:// does not exclude other processes: use a store such as "
+                     "redis://HOST"));
+    options.password_file = buffer_pipe(options.password_file);
+    options.ca_file = buffer_pipe(options.ca_file);
+    options.cert_file = buffer_pipe(options.cert_file);
+    options.key_file = buffer_pipe(options.key_file);
+}
 
-    if (rc != 0)
-        return rc;
-    if ((o->cert_file == NULL) != (o->key_file == NULL))
-        return usage_error(o->command, _("--cert-file and --key-file must be used together"));
-    if (o->url == NULL)
-        return usage_error(o->command,
-                           _("no store is configured: use --url redis://HOST, PAWL_URL, REDIS_URL, "
-                             "or 'url = ' in ~/.config/pawl/config"));
-    if (strncasecmp(o->url, "memory://", strlen("memory://")) == 0)
-        return usage_error(o->command,
-                           _("memory:// does not exclude other processes: use a store such as "
-                             "redis://HOST"));
-    for (size_t i = 0; rc == 0 && i < sizeof files / sizeof files[0]; i++)
-        rc = buffer_pipe(files[i]);
-    return rc;
+const char *hint_command(const char *command, const char *name)
+{
+    const char *line = format_text("pawl %s", command);
+
+    for (const struct option_spec *s = settings; s < settings + N_COMMON; s++) {
+        const char *value;
+
+        if (!was_given(s) || s->type != OPTION_STRING || s->variable == &options.prefix)
+            continue;
+        value = s->variable == &options.url ? format_url(options.url) : *(const char **)s->variable;
+        if (strncmp(value, FD_PATH, strlen(FD_PATH)) != 0) /* useless to another process */
+            line = format_text("%s --%s %s", line, s->name, format_shell_word(value));
+    }
+    if (options.insecure)
+        line = format_text("%s --insecure", line);
+    if (options.prefix != NULL)
+        line = format_text("%s --prefix %s", line, format_shell_word(options.prefix));
+    return format_text("%s%s %s", line, name[0] == '-' ? " --" : "", format_shell_word(name));
 }
 
 static void log_line(void *arg, enum pawl_log_level level, const char *line)
@@ -421,32 +370,44 @@ static void log_line(void *arg, enum pawl_log_level level, const char *line)
     print_error("%s", line);
 }
 
-int options_open(const struct options *o, struct pawl_client **ret_client)
+int client_open(struct pawl_client **ret_client)
 {
     const struct pawl_client_options c = {
         PAWL_SIZE,
         .name = "pawl",
-        .prefix = o->prefix,
-        .username = o->username,
-        .password_file = o->password_file,
-        .password_env = o->password_env,
-        .ca_file = o->ca_file,
-        .cert_file = o->cert_file,
-        .key_file = o->key_file,
-        .server_name = o->server_name,
-        .connect_timeout_ms = o->connect_timeout_ms,
-        .command_timeout_ms = o->command_timeout_ms,
-        .flags = o->insecure ? PAWL_TLS_INSECURE : 0u,
-        .log = o->verbose ? log_line : NULL,
+        .prefix = options.prefix,
+        .username = options.username,
+        .password_file = options.password_file,
+        .password_env = options.password_env,
+        .ca_file = options.ca_file,
+        .cert_file = options.cert_file,
+        .key_file = options.key_file,
+        .server_name = options.server_name,
+        .connect_timeout_ms = options.connect_timeout_ms,
+        .command_timeout_ms = options.command_timeout_ms,
+        .flags = options.insecure ? PAWL_TLS_INSECURE : 0u,
+        .log = options.verbose ? log_line : NULL,
         .log_level = PAWL_LOG_DEBUG,
     };
 
-    return pawl_client_open(o->url, &c, ret_client);
+    return pawl_client_open(options.url, &c, ret_client);
 }
 
-int options_client(const struct options *o, struct pawl_client **ret_client)
+struct pawl_client *client_open_or_exit(void)
 {
-    int rc = options_open(o, ret_client);
+    struct pawl_client *client = NULL;
+    int rc = client_open(&client);
 
-    return rc < 0 ? print_failure(_("cannot open the store"), rc) : 0;
+    if (rc < 0)
+        exit_program(print_failure(_("cannot open the store"), rc));
+    return client;
+}
+
+int client_probe(struct pawl_client *client)
+{
+    struct pawl_lock_info *info = NULL;
+    int rc = pawl_inspect(client, "?", &info);
+
+    pawl_lock_info_free(info);
+    return is_failure(rc) && rc != PAWL_EWRONGTYPE ? rc : 0;
 }

@@ -1,4 +1,5 @@
-/* Options shared by all commands. Precedence: command line, environment, configuration file. */
+/* Options shared by all commands. Precedence: command line, environment, configuration file.
+ * An invalid option ends the program with a message. */
 #ifndef CLI_COMMON_OPTIONS_H
 #define CLI_COMMON_OPTIONS_H
 
@@ -8,12 +9,15 @@
 
 #include <pawl_admin.h>
 
-/* Strings remain valid until the program exits. */
+#include "support/config.h"
+
 struct options {
-    const char *command; /* the subcommand's name, for messages; "" before it is known */
+    const char *command;            /* the subcommand's name; NULL before it is known */
+    const char *help_text;          /* untranslated */
+    unsigned given;                 /* bit mask of settings that came from the command line */
+    struct config_file config_file; /* owns the strings that came from it */
+
     const char *url;
-    bool url_given; /* the URL came from the command line */
-    unsigned given; /* bit mask of settings that came from the command line */
     const char *config;
     const char *prefix;
     const char *username;
@@ -33,6 +37,7 @@ struct options {
     int64_t connect_timeout_ms;
     int64_t command_timeout_ms;
 };
+extern struct options options;
 
 /* The comments give the type of the variable that receives the value. */
 enum option_type {
@@ -50,36 +55,36 @@ struct option_spec {
     void *variable;
     int64_t min, max;
     const char *endless; /* a word that a duration also accepts, stored as -1 */
+    const char *implied; /* if set, the option takes no value and stores this one */
     char letter;
-    /* If set, it is called instead of storing the value. Returns 0 or an exit code. */
-    int (*apply)(void *variable, const char *text);
+    void (*apply)(const char *text); /* if set, it is called instead of storing the value */
 };
 
-/* Parses the common options and those in @own, which may be NULL. Returns OPTIONS_DONE with optind
- * at the first operand, or an exit code (0 after --help). */
-#define OPTIONS_DONE (-1)
-int options_parse(struct options *o, int argc, char **argv, const struct option_spec *own);
+/* Parses the common options and those in @own, which may be NULL. Leaves optind at the first
+ * operand. Exits after --help and --version. */
+void options_parse(int argc, char **argv, const struct option_spec *own);
 /* Like options_parse(), but stops at the first operand. @letters lists the short options of @own,
  * in the syntax of getopt(). */
-int options_parse_leading(struct options *o, int argc, char **argv, const char *letters,
-                          const struct option_spec *own);
+void options_parse_leading(int argc, char **argv, const char *letters,
+                           const struct option_spec *own);
 
-/* Fills unset options from the environment and the configuration file. Returns 0 or an exit code.
- */
-int options_load_defaults(struct options *o);
+/* Fills unset options from the environment and the configuration file. */
+void options_load_defaults(void);
 /* Like options_load_defaults(), and also requires a store URL. */
-int options_finish(struct options *o);
+void options_finish(void);
 
-/* Opens a client. Returns the result of pawl_client_open(). */
-int options_open(const struct options *o, struct pawl_client **ret_client);
-/* Opens a client. Returns 0, or prints an error and returns an exit code. */
-int options_client(const struct options *o, struct pawl_client **ret_client);
+/* Returns "pawl COMMAND OPTIONS NAME", a shell command for a message to suggest. The options select
+ * the same store. A password in the URL is redacted. */
+const char *hint_command(const char *command, const char *name);
 
-/* Iterates over the string options from the command line, except the URL and the prefix. Start with
- * *@at = 0. Returns the value, or NULL at the end. */
-const char *options_given(const struct options *o, size_t *at, const char **ret_name);
+/* Opens a client for the configured store. Returns the result of pawl_client_open(). */
+int client_open(struct pawl_client **ret_client);
+struct pawl_client *client_open_or_exit(void);
+/* Sends one request to test the connection. Unlike pawl_client_ready(), it does not retry. Returns
+ * 0 or a pawl error. */
+int client_probe(struct pawl_client *client);
 
-/* Buffer size for pawl_url_redact(). */
-#define URL_TEXT 1024
+/* The commit that the program was built from, or "unknown". */
+extern const char *const cli_commit;
 
 #endif

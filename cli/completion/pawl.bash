@@ -58,22 +58,9 @@ _pawl()
     *) words='' ;;
     esac
     if [[ -z $words && $cur == -* ]]; then
-        words=$common
-        case $command in
-        run) words+=' --wait --lease --max-hold --grace --no-renew --label --on-busy --exit --owner
-            --new-owner --with-parent --pass-url --leftover --keep-for-daemon
-            --min-hold --shared --limit' ;;
-        ls) words+=' --strings' ;;
-        doctor) words+=' --symptom --production --read-only' ;;
-        break) words+=' --token --yes --now --foreign --audit' ;;
-        acquire) words+=' --wait --lease --max-hold --label --owner --min-hold --shared --limit' ;;
-        hold) words+=' --for-pid --background --wait --lease --max-hold --label --owner
-            --min-hold --shared --limit' ;;
-        lease) words+=' --for --every --metrics' ;;
-        init) words+=' --token-offset --force' ;;
-        acl) words+=' --user --operator' ;;
-        verify) words+=' --clients --seconds --hold' ;;
-        esac
+        # A command's own options start the indented lines of its help.
+        words="$common $(pawl help "$command" 2>/dev/null |
+            grep -oE '^  (-[A-Za-z-]+, )*--[a-z-]+' | grep -oE -- '--[a-z-]+')"
     elif [[ -z $words && -z $command ]]; then
         words=$commands
     elif [[ -z $words ]]; then

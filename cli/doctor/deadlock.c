@@ -1,15 +1,7 @@
-#include "doctor/checks.h"
+#include "doctor/doctor.h"
 
-#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-
-#include "common/client.h"
-#include "common/hints.h"
-#include "output/i18n.h"
-#include "output/lock_info.h"
-#include "output/printable.h"
-#include "support/duration.h"
 
 #define MAX_DEPTH 32
 
@@ -26,7 +18,7 @@ struct search {
     enum relation min_relation;
     bool *visited;
     const struct pawl_lock_info *path[MAX_DEPTH + 1];
-    char description[1024]; /* Of the cycle, or else of the longest chain. */
+    const char *description; /* Of the cycle, or else of the longest chain. */
     size_t longest;
 };
 
@@ -67,22 +59,19 @@ static bool waits_for_itself(const struct pawl_lock_info *lock,
            (*label != '\0' && strcmp(label, strchrnul(waiter->owner, ':')) == 0);
 }
 
-static void check_queue(struct report *report, const struct pawl_lock_info *lock)
+static void check_queue(const struct pawl_lock_info *lock)
 {
-    char longest[DURATION_TEXT];
+    int64_t longest_ms = lock->waiters_len > 0 ? lock->waiters[0]->waiting_ms : 0;
 
-    (void)duration_text(lock->waiters_len > 0 ? lock->waiters[0]->waiting_ms : 0, longest,
-                        sizeof longest);
-    report_add(report, LEVEL_OK, "waiters", _("%zu waiting; longest wait %s"), lock->n_waiters,
-               longest);
+    report_add(LEVEL_OK, "waiters", _("%zu waiting; longest wait %s"), lock->n_waiters,
+               format_duration(longest_ms));
     for (size_t i = 0; i < lock->waiters_len; i++) {
         if (!waits_for_itself(lock, lock->waiters[i]))
             continue;
-        report_add(report, LEVEL_WARN, "new-owner",
+        report_add(LEVEL_WARN, "new-owner",
                    _("the holder's process also waits for this lock, as owner %s"),
                    lock->waiters[i]->owner);
-        report_fix(report,
-                   _("if this is a nested call, pass the owner down so that it can re-enter"));
+        report_fix(_("if this is a nested call, pass the owner down so that it can re-enter"));
         break;
     }
 }
@@ -98,14 +87,10 @@ static bool holder_waits_for(const struct search *s, const struct pawl_lock_info
 
 static void describe_path(struct search *s, size_t first, size_t last)
 {
-    char name[256];
-    size_t len = 0;
-
-    for (size_t i = first; i <= last && len < sizeof s->description; i++) {
-        (void)printable(s->path[i]->name, s->path[i]->name_len, name, sizeof name);
-        len += (size_t)snprintf(s->description + len, sizeof s->description - len, "%s%s",
-                                i == first ? "" : " -> ", name);
-    }
+    s->description = "";
+    for (size_t i = first; i <= last; i++)
+        s->description = format_text("%s%s%s", s->description, i == first ? "" : " -> ",
+                                     format_name(s->path[i]->name, s->path[i]->name_len));
 }
 
 /* Continues from path[depth]. Returns a lock on a cycle, or NULL. */
@@ -134,11 +119,10 @@ static const struct pawl_lock_info *find_cycle(struct search *s, size_t depth)
     return found;
 }
 
-static void check_cycles(struct report *report, const struct options *opt, struct search *s)
+static void check_cycles(struct search *s)
 {
     const struct pawl_lock_info *found = find_cycle(s, 0);
     bool certain = found != NULL;
-    char hint[HINT_SIZE];
 
     if (!certain) {
         memset(s->visited, 0, s->list->n_locks * sizeof *s->visited);
@@ -146,42 +130,38 @@ static void check_cycles(struct report *report, const struct options *opt, struc
         found = find_cycle(s, 0);
     }
     if (found != NULL) {
-        report_add(report, certain ? LEVEL_FAIL : LEVEL_WARN, "cycle",
+        report_add(certain ? LEVEL_FAIL : LEVEL_WARN, "cycle",
                    certain ? _("deadlock: %s") : _("possible deadlock between processes: %s"),
                    s->description);
         report_fix(
-            report,
             _("always acquire locks in the same order; to recover, stop one holder or run: %s"),
-            hint_break(opt, found, "", hint, sizeof hint));
+            hint_break(found, ""));
     } else if (s->longest > 0) {
-        report_add(report, LEVEL_INFO, "chain", _("the holder waits for another lock: %s"),
-                   s->description);
-        report_fix(report, _("check the last lock of the chain first"));
+        report_add(LEVEL_INFO, "chain", _("the holder waits for another lock: %s"), s->description);
+        report_fix(_("check the last lock of the chain first"));
     } else if (s->list->truncated) {
-        report_add(report, LEVEL_INFO, "many-keys",
-                   _("no deadlock found, but only %d keys were scanned"), DOCTOR_MAX_KEYS);
+        report_add(LEVEL_INFO, "many-keys", _("no deadlock found, but only %d keys were scanned"),
+                   DOCTOR_MAX_KEYS);
     } else {
-        report_add(report, LEVEL_OK, "cycle", _("the holder waits for no other lock"));
+        report_add(LEVEL_OK, "cycle", _("the holder waits for no other lock"));
     }
 }
 
-void doctor_check_waiters(struct report *report, const struct options *opt,
-                          struct pawl_client *client, const struct pawl_lock_info *info)
+void doctor_check_waiters(struct pawl_client *client, const struct pawl_lock_info *info)
 {
     struct pawl_lock_list *list = NULL;
     int rc = pawl_list(client, NULL, 0, DOCTOR_MAX_KEYS, &list);
     const struct pawl_lock_info *listed = list_find(list, info);
     struct search s = { .list = list, .min_relation = SAME_TASK };
 
-    report_section(report, "chain", _("Waiters"));
-    check_queue(report, info);
+    report_section("chain", _("Waiters"));
+    check_queue(info);
     s.path[0] = listed != NULL ? listed : info;
-    s.visited = rc == 0 ? calloc(list->n_locks + 1, sizeof *s.visited) : NULL;
-    if (s.visited != NULL)
-        check_cycles(report, opt, &s);
+    s.visited = rc == 0 ? check_allocation(calloc(list->n_locks + 1, sizeof *s.visited)) : NULL;
+    if (rc == 0)
+        check_cycles(&s);
     else
-        report_add(report, LEVEL_SKIPPED, "cycle", "%s: %s", _("cannot list locks"),
-                   rc < 0 ? pawl_error_detail() : pawl_strerror(PAWL_ENOMEM));
+        report_add(LEVEL_SKIPPED, "cycle", "%s: %s", _("cannot list locks"), pawl_error_detail());
     free(s.visited);
     pawl_lock_list_free(list);
 }

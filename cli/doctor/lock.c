@@ -1,119 +1,102 @@
-#include "doctor/checks.h"
+#include "doctor/doctor.h"
 
 #include <ctype.h>
-#include <stdio.h>
 #include <string.h>
 
-#include "common/hints.h"
-#include "output/exit_codes.h"
-#include "output/i18n.h"
-#include "output/lock_info.h"
-#include "output/message.h"
-#include "output/printable.h"
-#include "support/duration.h"
-#include "sys/process_tree.h"
+#include "sys/process.h"
 
 #define MIN_RANDOM_OWNER_LEN 16
 #define SUSPICIOUS_HOLD_COUNT 20
 #define EXPIRY_TOLERANCE_MS 1000
 
-static void check_expiry(struct report *report, const struct options *opt,
-                         const struct pawl_lock_info *info, const char *name)
+static void check_expiry(const struct pawl_lock_info *info, const char *name)
 {
     const struct pawl_owner_info *holder = info_worst_holder(info);
     bool is_pawl = info->kind == PAWL_KIND_PAWL;
-    char left[DURATION_TEXT], lease[DURATION_TEXT], hint[HINT_SIZE];
+    const char *left = format_duration(holder->remaining_ms);
 
-    (void)duration_text(holder->remaining_ms, left, sizeof left);
     if (holder->remaining_ms < 0) {
-        report_add(report, LEVEL_FAIL, "no-expiry",
-                   _("'%s' has no expiry: it is stuck if its holder dies"), name);
+        report_add(LEVEL_FAIL, "no-expiry", _("'%s' has no expiry: it is stuck if its holder dies"),
+                   name);
     } else if (is_pawl && holder->remaining_ms > holder->lease_ms + EXPIRY_TOLERANCE_MS) {
         report_add(
-            report, LEVEL_WARN, "long-expiry",
+            LEVEL_WARN, "long-expiry",
             _("'%s' expires in %s, but its lease is %s: the server's clock may have been set back"),
-            name, left, duration_text(holder->lease_ms, lease, sizeof lease));
+            name, left, format_duration(holder->lease_ms));
     } else {
-        report_add(report, LEVEL_OK, "expiry", _("'%s' expires in %s unless renewed"), name, left);
+        report_add(LEVEL_OK, "expiry", _("'%s' expires in %s unless renewed"), name, left);
         return;
     }
     if (is_pawl)
-        report_fix(report, _("the next attempt to acquire the lock repairs its expiry: %s -- true"),
-                   hint_command(opt, "run -n", info->name, hint, sizeof hint));
+        report_fix(_("the next attempt to acquire the lock repairs its expiry: %s -- true"),
+                   hint_command("run -n", info->name));
     else
         report_fix(
-            report,
             _("fix the client that sets no expiry (SETNX, or a separate EXPIRE). Once the holder is gone, run: %s"),
-            hint_break(opt, info, "", hint, sizeof hint));
+            hint_break(info, ""));
 }
 
-static void check_layout(struct report *report, const struct pawl_lock_info *info, const char *name)
+static void check_layout(const struct pawl_lock_info *info, const char *name)
 {
     if (info->kind == PAWL_KIND_PAWL)
-        report_add(report, LEVEL_OK, "layout", _("acquired through pawl, token %llu"),
+        report_add(LEVEL_OK, "layout", _("acquired through pawl, token %llu"),
                    (unsigned long long)info->holders[0]->token);
     else
-        report_add(report, LEVEL_INFO, "layout", _("%s of another client"), info->layout);
+        report_add(LEVEL_INFO, "layout", _("%s of another client"), info->layout);
     if (strchr(name, ':') == NULL) {
-        report_add(report, LEVEL_INFO, "prefix",
+        report_add(LEVEL_INFO, "prefix",
                    _("the name has no prefix, so it may collide with another application's"));
-        report_fix(report, _("use a name such as order:42, or --prefix"));
+        report_fix(_("use a name such as order:42, or --prefix"));
     }
 }
 
-static void check_process(struct report *report, const struct pawl_owner_info *holder)
+static void check_process(const struct pawl_owner_info *holder)
 {
     enum liveness liveness = owner_liveness(holder);
     long long pid = holder->pid;
     long long stopped = liveness == LIVENESS_ALIVE ? tree_find_stopped((pid_t)pid) : 0;
 
-    report_add(report, liveness == LIVENESS_EXITED ? LEVEL_WARN : LEVEL_OK, "process",
+    report_add(liveness == LIVENESS_EXITED ? LEVEL_WARN : LEVEL_OK, "process",
                _("%s, pid %lld (%s)"), holder->host, pid, liveness_text(liveness));
     if (liveness == LIVENESS_EXITED)
-        report_fix(report, _("wait for the lease to expire"));
+        report_fix(_("wait for the lease to expire"));
     if (stopped != 0) {
-        report_add(report, LEVEL_WARN, "stopped", _("process %lld is stopped"), stopped);
-        report_fix(report, _("resume it: kill -CONT %lld"), stopped);
+        report_add(LEVEL_WARN, "stopped", _("process %lld is stopped"), stopped);
+        report_fix(_("resume it: kill -CONT %lld"), stopped);
     }
 }
 
-static void check_holders(struct report *report, const struct options *opt,
-                          const struct pawl_lock_info *info)
+static void check_holders(const struct pawl_lock_info *info)
 {
-    char hint[HINT_SIZE];
-
-    report_section(report, "owner", _("Holders"));
+    report_section("owner", _("Holders"));
     if (info->limit > 0 && info->n_holders > (size_t)info->limit) {
-        report_add(report, LEVEL_FAIL, "owners",
+        report_add(LEVEL_FAIL, "owners",
                    _("%zu holders, but the limit is %d: another client has corrupted the lock"),
                    info->n_holders, info->limit);
-        report_fix(report, _("stop that client, then run: %s"),
-                   hint_break(opt, info, "", hint, sizeof hint));
+        report_fix(_("stop that client, then run: %s"), hint_break(info, ""));
         return;
     }
     for (size_t i = 0; i < info->holders_len; i++) {
         const struct pawl_owner_info *holder = info->holders[i];
 
-        report_add(report, LEVEL_OK, "owners", _("owner %s, hold count %lld"), holder->owner,
+        report_add(LEVEL_OK, "owners", _("owner %s, hold count %lld"), holder->owner,
                    (long long)holder->count);
         if (holder->count > SUSPICIOUS_HOLD_COUNT)
-            report_add(report, LEVEL_WARN, "count",
+            report_add(LEVEL_WARN, "count",
                        _("the hold count is high: a code path may be missing a release"));
         if (info->kind == PAWL_KIND_PAWL) {
             if (holder->count > 0)
-                check_process(report, holder);
+                check_process(holder);
         } else if (strlen(holder->owner) < MIN_RANDOM_OWNER_LEN) {
-            report_add(report, LEVEL_WARN, "weak-owner", _("owner '%s' is too short to be unique"),
+            report_add(LEVEL_WARN, "weak-owner", _("owner '%s' is too short to be unique"),
                        holder->owner);
             report_fix(
-                report,
                 _("use a random owner per request, or clients can release each other's locks"));
         }
     }
 }
 
-static void check_renewal(struct report *report, const struct options *opt,
-                          const struct pawl_lock_info *info, bool has_symptom)
+static void check_renewal(const struct pawl_lock_info *info, bool has_symptom)
 {
     static const enum level levels[] = {
         [VERDICT_HEALTHY] = LEVEL_OK,   [VERDICT_FOREIGN] = LEVEL_INFO,
@@ -127,30 +110,25 @@ static void check_renewal(struct report *report, const struct options *opt,
     bool other_container =
         strchr(holder->boot_id, '.') != NULL && owner_liveness(holder) == LIVENESS_UNKNOWN;
     long long pid = holder->pid;
-    char text[512], held[DURATION_TEXT], hint[HINT_SIZE];
+    const char *place;
 
-    report_section(report, "renewal", _("Renewal"));
-    report_add(report, levels[verdict], verdict_name(verdict), "%s",
-               verdict_text(info, holder, text, sizeof text));
+    report_section("renewal", _("Renewal"));
+    report_add(levels[verdict], verdict_name(verdict), "%s", verdict_text(info, holder));
     if (info->kind != PAWL_KIND_PAWL || verdict == VERDICT_DEAD || verdict == VERDICT_REVOKED ||
         verdict == VERDICT_MIN_HOLD)
         return;
     if (holder->hard_deadline_ms == 0) {
-        report_add(report, LEVEL_WARN, "max-hold", _("no maximum hold time"));
-        report_fix(report,
-                   _("set a maximum hold time: the watchdog renews a hung holder's lock forever"));
+        report_add(LEVEL_WARN, "max-hold", _("no maximum hold time"));
+        report_fix(_("set a maximum hold time: the watchdog renews a hung holder's lock forever"));
     }
     if (holder->held_ms <= holder->lease_ms && !has_symptom)
         return;
-    report_add(report, LEVEL_INFO, "held", _("held for %s with a lease of %s"),
-               duration_text(holder->held_ms, held, sizeof held),
-               duration_text(holder->lease_ms, text, sizeof text));
-    (void)snprintf(text, sizeof text, other_container ? _("%s, inside its container") : "%s",
-                   holder->host);
+    report_add(LEVEL_INFO, "held", _("held for %s with a lease of %s"),
+               format_duration(holder->held_ms), format_duration(holder->lease_ms));
+    place = format_text(other_container ? _("%s, inside its container") : "%s", holder->host);
     report_fix(
-        report,
         _("check whether the work is hung. On %s: ps -lfp %lld --ppid %lld. To revoke the lock: %s"),
-        text, pid, pid, hint_break(opt, info, "", hint, sizeof hint));
+        place, pid, pid, hint_break(info, ""));
 }
 
 /* Compares from the end, ignoring case, whitespace and an extra prefix such as "shop:". */
@@ -171,59 +149,53 @@ static bool names_are_similar(const char *a, const char *b)
 
 /* Programs that spell a name differently do not exclude each other. This is only a hint, so it is
  * omitted if the user may not list keys outside the prefix. */
-static void suggest_similar_name(struct report *report, const struct options *opt, const char *name,
-                                 const char *full_name)
+static void suggest_similar_name(const char *name, const char *full_name)
 {
-    struct options unprefixed = *opt;
+    const char *prefix = options.prefix;
     struct pawl_client *client = NULL;
     struct pawl_lock_list *list = NULL;
-    char display_name[NAME_TEXT], hint[HINT_SIZE];
 
     /* "" makes the suggested command override PAWL_PREFIX. */
-    unprefixed.prefix = opt->prefix == NULL ? NULL : "";
-    if (options_open(&unprefixed, &client) == 0)
+    options.prefix = prefix == NULL ? NULL : "";
+    if (client_open(&client) == 0)
         (void)pawl_list(client, NULL, 0, DOCTOR_MAX_KEYS, &list);
     for (size_t i = 0; list != NULL && i < list->n_locks; i++) {
         const struct pawl_lock_info *other = list->locks[i];
 
         if (strcmp(other->name, full_name) == 0 || !names_are_similar(other->name, name))
             continue;
-        report_add(report, LEVEL_INFO, "namesake", _("a lock with a similar name is held: '%s'"),
-                   printable(other->name, other->name_len, display_name, sizeof display_name));
-        report_fix(report, _("prefix, case or whitespace differ: %s"),
-                   hint_command(&unprefixed, "doctor", other->name, hint, sizeof hint));
+        report_add(LEVEL_INFO, "namesake", _("a lock with a similar name is held: '%s'"),
+                   format_name(other->name, other->name_len));
+        report_fix(_("prefix, case or whitespace differ: %s"), hint_command("doctor", other->name));
         break;
     }
+    options.prefix = prefix;
     pawl_lock_list_free(list);
     pawl_client_close(client);
 }
 
-void doctor_check_lock(struct report *report, const struct options *opt, struct pawl_client *client,
-                       const char *name, bool has_symptom)
+void doctor_check_lock(struct pawl_client *client, const char *name, bool has_symptom)
 {
     struct pawl_lock_info *info = NULL;
-    char full_name[PAWL_NAME_MAX + 1], display_name[NAME_TEXT];
+    const char *full_name = format_text("%s%s", options.prefix == NULL ? "" : options.prefix, name);
+    const char *display_name = format_name(full_name, strlen(full_name));
     int rc = pawl_inspect(client, name, &info);
 
-    (void)snprintf(full_name, sizeof full_name, "%s%s", opt->prefix == NULL ? "" : opt->prefix,
-                   name);
-    (void)printable(full_name, strlen(full_name), display_name, sizeof display_name);
-    report_section(report, "key", _("Lock"));
+    report_section("key", _("Lock"));
     if (is_failure(rc)) {
-        report_add(report, LEVEL_FAIL, pawl_result_name(rc), "%s: %s", result_text(rc),
+        report_add(LEVEL_FAIL, pawl_result_name(rc), "%s: %s", result_text(rc),
                    pawl_error_detail());
     } else if (rc == PAWL_ENOTLOCKED) {
-        report_add(report, LEVEL_OK, pawl_result_name(rc), "%s: '%s'", result_text(rc),
-                   display_name);
-        suggest_similar_name(report, opt, name, full_name);
+        report_add(LEVEL_OK, pawl_result_name(rc), "%s: '%s'", result_text(rc), display_name);
+        suggest_similar_name(name, full_name);
     } else {
-        check_expiry(report, opt, info, display_name);
-        check_layout(report, info, display_name);
+        check_expiry(info, display_name);
+        check_layout(info, display_name);
         if (has_symptom)
-            suggest_similar_name(report, opt, name, full_name);
-        check_holders(report, opt, info);
-        check_renewal(report, opt, info, has_symptom);
-        doctor_check_waiters(report, opt, client, info);
+            suggest_similar_name(name, full_name);
+        check_holders(info);
+        check_renewal(info, has_symptom);
+        doctor_check_waiters(client, info);
         pawl_lock_info_free(info);
     }
 }

@@ -31,15 +31,12 @@ void i18n_init(void)
     if (value == NULL || strcmp(value, "C") == 0 || strcmp(value, "POSIX") == 0 || !is_utf8(value))
         return;
     /* The first supported language in LANGUAGE overrides the locale. */
-    for (; list != NULL && *list != '\0'; list += strcspn(list, ":"), list += *list == ':') {
-        if (strncmp(list, "zh", 2) == 0) {
-            chinese = true;
-            return;
-        }
-        if (strncmp(list, "en", 2) == 0)
-            return;
+    while (list != NULL && *list != '\0' && strncmp(list, "zh", 2) != 0 &&
+           strncmp(list, "en", 2) != 0) {
+        list += strcspn(list, ":");
+        list += *list == ':';
     }
-    chinese = strncmp(value, "zh", 2) == 0;
+    chinese = strncmp(list != NULL && *list != '\0' ? list : value, "zh", 2) == 0;
 }
 
 static int compare(const void *key, const void *pair)

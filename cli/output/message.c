@@ -1,4 +1,4 @@
-/* Messages on stderr, and checks on stdout. */
+/* Exit codes, and messages on stderr. */
 #include "output/message.h"
 
 #include <errno.h>
@@ -12,19 +12,76 @@
 #include <jansson.h>
 #include <pawl.h>
 
-#include "output/exit_codes.h"
 #include "output/printable.h"
-#include "output/i18n.h"
 #include "support/config.h"
+#include "sys/signals.h"
 
 #define MESSAGE_TEXT 2048
 
+static const char *command_name;
 static bool as_json;
 static bool be_quiet;
 static struct deferred_messages *deferred; /* NULL: writes may block */
+static int exit_map[] = { EXIT_USAGE, EXIT_BUSY,     EXIT_UNREACHABLE, EXIT_DENIED,
+                          EXIT_LOST,  EXIT_MAX_HOLD, EXIT_REFUSED,     EXIT_UNKNOWN };
 
-void message_init(bool json, bool quiet)
+bool is_failure(int result)
 {
+    return result < 0 && pawl_result_class(result) != PAWL_CLASS_NOT_HELD;
+}
+
+int exit_code_for(int result)
+{
+    if (result == PAWL_OK || result == PAWL_STILL_HELD)
+        return EXIT_OK;
+    if (result == PAWL_EBUSY)
+        return EXIT_BUSY;
+    if (result == PAWL_ELOST_MAX_HOLD || result == PAWL_EXPIRING)
+        return EXIT_MAX_HOLD;
+    if (pawl_is_lost(result))
+        return EXIT_LOST;
+    if (!is_failure(result))
+        return EXIT_NO;
+    switch (pawl_result_class(result)) {
+    case PAWL_CLASS_USAGE:
+        /* The command line is valid, but the key is in use for something else. */
+        return result == PAWL_EWRONGTYPE || result == PAWL_EMODE ? EXIT_REFUSED : EXIT_USAGE;
+    case PAWL_CLASS_UNAVAILABLE:
+        return EXIT_UNREACHABLE;
+    case PAWL_CLASS_DENIED:
+        return EXIT_DENIED;
+    case PAWL_CLASS_INDETERMINATE:
+        return EXIT_UNKNOWN;
+    default:
+        return EXIT_REFUSED;
+    }
+}
+
+void exit_code_override(int code, int value)
+{
+    exit_map[code - EXIT_USAGE] = value;
+}
+
+int exit_code_mapped(int code)
+{
+    return code >= EXIT_USAGE && code <= EXIT_UNKNOWN ? exit_map[code - EXIT_USAGE] : code;
+}
+
+void exit_program(int code)
+{
+    exit(exit_code_mapped(flush_output(code)));
+}
+
+void *check_allocation(void *memory)
+{
+    if (memory == NULL)
+        exit_program(print_system_error("malloc"));
+    return memory;
+}
+
+void message_init(const char *command, bool json, bool quiet)
+{
+    command_name = command;
     as_json = json;
     be_quiet = quiet;
 }
@@ -65,7 +122,7 @@ static void write_line(const char *line, size_t len)
     }
 }
 
-void message_flush_deferred(const struct signals *signals)
+void message_flush_deferred(void)
 {
     const char *text = deferred->text;
 
@@ -73,37 +130,29 @@ void message_flush_deferred(const struct signals *signals)
     if (text[0] == '\0')
         return;
     (void)sigaction(SIGPIPE, &(struct sigaction){ .sa_handler = SIG_IGN }, NULL);
-    signals_restore(signals);
+    signals_restore();
     write_line(text, strlen(text));
 }
 
-static void print_text(const char *text)
-{
-    char line[MESSAGE_TEXT * 2 + 32]; /* JSON escaping can double the length */
-    int n;
-
-    if (as_json) {
-        json_t *object = json_pack("{s:s}", "message", text);
-        char *dump = object == NULL ? NULL : json_dumps(object, JSON_COMPACT);
-
-        n = snprintf(line, sizeof line, "%s\n", dump == NULL ? "{}" : dump);
-        free(dump);
-        json_decref(object);
-    } else {
-        n = snprintf(line, sizeof line, "pawl: %s\n", text);
-    }
-    if (n > 0)
-        write_line(line, (size_t)n);
-}
-
+/* The library's threads log through this function, so it uses no shared buffers. */
 __attribute__((format(printf, 1, 0))) static void print_formatted(const char *fmt, va_list ap)
 {
-    char raw[MESSAGE_TEXT];
-    char text[MESSAGE_TEXT];
+    char raw[MESSAGE_TEXT], text[MESSAGE_TEXT];
+    char line[MESSAGE_TEXT * 2 + 32]; /* JSON escaping can double the length */
 
     (void)vsnprintf(raw, sizeof raw, fmt, ap);
     (void)printable_message(raw, text, sizeof text);
-    print_text(text);
+    if (as_json) {
+        json_t *object = json_pack("{s:s}", "message", text);
+        char *dump = json_dumps(object, JSON_COMPACT);
+
+        (void)snprintf(line, sizeof line, "%s\n", dump == NULL ? "{}" : dump);
+        free(dump);
+        json_decref(object);
+    } else {
+        (void)snprintf(line, sizeof line, "pawl: %s\n", text);
+    }
+    write_line(line, strlen(line));
 }
 
 void print_error(const char *fmt, ...)
@@ -126,7 +175,7 @@ void print_notice(const char *fmt, ...)
     va_end(ap);
 }
 
-int usage_error(const char *command, const char *fmt, ...)
+void exit_usage(const char *fmt, ...)
 {
     va_list ap;
 
@@ -134,8 +183,9 @@ int usage_error(const char *command, const char *fmt, ...)
     print_formatted(fmt, ap);
     va_end(ap);
     if (!as_json)
-        print_error(_("try: pawl %s%s--help"), command, command[0] == '\0' ? "" : " ");
-    return EXIT_USAGE;
+        print_error(_("try: pawl %s%s--help"), command_name == NULL ? "" : command_name,
+                    command_name == NULL ? "" : " ");
+    exit_program(EXIT_USAGE);
 }
 
 const char *result_text(int result)
@@ -164,6 +214,15 @@ int print_failure(const char *what, int result)
     return exit_code_for(result);
 }
 
+int print_list_failure(int result)
+{
+    int code = print_failure(_("cannot list locks"), result);
+
+    if (result == PAWL_ENOPERM)
+        print_error(_("on Redis, listing needs the permissions from pawl acl --operator"));
+    return code;
+}
+
 int print_system_error(const char *what)
 {
     print_error("%s: %s", what, strerror(errno));
@@ -175,6 +234,7 @@ int flush_output(int rc)
     if (fflush(stdout) == 0 && !ferror(stdout))
         return rc;
     print_error(_("cannot write the output: %s"), strerror(errno));
+    clearerr(stdout); /* report it only once */
     return EXIT_REFUSED;
 }
 

@@ -1,4 +1,4 @@
-/* Messages on stderr, and checks on stdout. */
+/* Exit codes, and messages on stderr. */
 #ifndef CLI_OUTPUT_MESSAGE_H
 #define CLI_OUTPUT_MESSAGE_H
 
@@ -6,16 +6,48 @@
 #include <stdbool.h>
 #include <stddef.h>
 
-#include "sys/signals.h"
+#include "output/i18n.h"
 
-void message_init(bool json, bool quiet);
+/* The exit codes of every command except doctor. They are stable and are documented in pawl(1).
+ * 245-252 avoid the codes of sysexits (64-78), timeout (124-127), signals (129-192), systemd
+ * (200-243) and ssh (255). */
+enum cli_exit {
+    EXIT_OK = 0,
+    EXIT_NO = 1, /* negative result: not locked, not found or not the owner */
+    EXIT_NOT_EXECUTABLE = 126,
+    EXIT_NOT_FOUND = 127,
+    EXIT_USAGE = 245,
+    EXIT_BUSY = 246,
+    EXIT_UNREACHABLE = 247,
+    EXIT_DENIED = 248,
+    EXIT_LOST = 249,
+    EXIT_MAX_HOLD = 250,
+    EXIT_REFUSED = 251, /* the store or the system rejected the operation */
+    EXIT_UNKNOWN = 252  /* no reply: the operation may have taken effect */
+};
+
+/* True if a request failed, as opposed to answers such as "busy" and "lost". */
+bool is_failure(int result);
+/* Maps a library result to an exit code. */
+int exit_code_for(int result);
+/* For --exit: makes exit_code_mapped() return @value for @code, which is EXIT_USAGE or higher. */
+void exit_code_override(int code, int value);
+int exit_code_mapped(int code);
+
+/* Flushes stdout and exits with exit_code_mapped(@code). */
+_Noreturn void exit_program(int code);
+/* Prints the message and a pointer to --help, and exits with EXIT_USAGE. */
+_Noreturn void exit_usage(const char *fmt, ...) __attribute__((format(printf, 1, 2)));
+/* Returns the result of an allocation, or exits with EXIT_REFUSED if it is NULL. */
+void *check_allocation(void *memory) __attribute__((returns_nonnull));
+
+/* @command is the subcommand's name, or NULL. */
+void message_init(const char *command, bool json, bool quiet);
 
 /* Prints "pawl: ..." on stderr, or {"message": ...} with --json. Escapes control characters. */
 void print_error(const char *fmt, ...) __attribute__((format(printf, 1, 2)));
 /* Like print_error(), but suppressed by --quiet. */
 void print_notice(const char *fmt, ...) __attribute__((format(printf, 1, 2)));
-/* Prints the message and a pointer to --help. Returns EXIT_USAGE. */
-int usage_error(const char *command, const char *fmt, ...) __attribute__((format(printf, 2, 3)));
 
 /* After message_defer(), messages that would block are stored in @buffer, which may be shared
  * between processes. Messages that do not fit are dropped. */
@@ -25,14 +57,15 @@ struct deferred_messages {
 };
 void message_defer(struct deferred_messages *buffer);
 
-/* Writes any deferred messages. Restores @signals first, so that a signal can end a blocked write.
- */
-void message_flush_deferred(const struct signals *signals);
+/* Writes any deferred messages. Restores the signals first, so that one can end a blocked write. */
+void message_flush_deferred(void);
 
 /* Returns advice for PAWL_ENOPERM. */
 const char *permission_hint(void);
 /* Prints a library result with pawl_error_detail(). Returns the matching exit code. */
 int print_failure(const char *what, int result);
+/* Like print_failure(), for pawl_list(). */
+int print_list_failure(int result);
 /* Prints @what and errno. Returns EXIT_REFUSED. */
 int print_system_error(const char *what);
 /* Returns pawl_strerror() in the user's language. */

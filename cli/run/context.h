@@ -10,47 +10,39 @@
 #ifndef CLI_RUN_CONTEXT_H
 #define CLI_RUN_CONTEXT_H
 
-#include "common/lock_options.h"
+#include "common/acquire.h"
+#include "output/format.h"
 #include "output/message.h"
-#include "run/terminal.h"
+#include "sys/clock.h"
 #include "sys/process.h"
 #include "sys/signals.h"
 
 /* What to do with processes that outlive the job. */
 enum leftover { LEFTOVER_STOP, LEFTOVER_WAIT, LEFTOVER_LEAVE };
 
-/* The parsed command line. */
+/* Set up before the supervisor is forked, and constant from then on. */
 struct run {
-    struct options opt;
     struct lock_args lock;
     char **argv;             /* the job, NULL-terminated */
     const char *outer_owner; /* owner of an enclosing pawl run of this lock, or NULL */
+    const char *on_busy;     /* "fail", "skip" or NULL */
     bool new_owner;
-    bool on_busy_given;
-    bool skip_if_busy;
     bool no_renew;
     bool with_parent;
-    int parent_fd; /* pidfd for --with-parent, or -1 */
     bool pass_url;
     enum leftover leftover;
-    uint8_t exit_map[256];
+    int parent_fd; /* pidfd for --with-parent, or -1 */
+    int signal_fd;
+    pid_t frontend;
+    bool has_terminal;
 };
 
-/* Applies --exit to one of pawl's own exit codes. */
-static inline int run_exit(const struct run *run, int code)
-{
-    return run->exit_map[code & 255];
-}
-
-/* Shared memory. The first three members are set before the supervisor is forked. */
+/* Shared memory. */
 struct run_shared {
-    pid_t frontend;
-    unsigned long long start_ticks; /* older processes are not part of the job */
-    struct terminal terminal;
     _Atomic int64_t kill_by_ns; /* CLOCK_BOOTTIME at which the frontend kills the job; 0: no job */
     atomic_int exit_code;       /* -1 until the supervisor finishes */
-    atomic_int stop_code;   /* exit code once the supervisor is stopping the job, otherwise -1 */
-    atomic_int exit_signal; /* signal that ended the job or the wait, or 0 */
+    atomic_int stop_code;       /* pawl's own code once it is stopping the job, otherwise -1 */
+    atomic_int exit_signal;     /* signal that ended the job or the wait, or 0 */
     struct deferred_messages messages;
 };
 
@@ -69,11 +61,9 @@ struct run_message {
     uint8_t sent_to_group; /* the terminal sent the signal to the whole foreground group */
 };
 
-/* Runs until the supervisor has exited. Returns the exit code of pawl run. */
-int frontend_run(const struct run *run, const struct signals *signals, pid_t supervisor, int socket,
-                 struct run_shared *shared);
+/* Forks the supervisor and runs until it has exited. Returns the exit code of pawl run. */
+int frontend_run(struct run *run);
 /* Acquires the lock, runs the job and releases the lock. Returns the exit code. */
-int supervisor_run(const struct run *run, const struct signals *signals, struct inherited_fds *fds,
-                   int socket, struct run_shared *shared);
+int supervisor_run(const struct run *run, int socket, struct run_shared *shared);
 
 #endif

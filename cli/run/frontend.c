@@ -1,29 +1,63 @@
 /* The frontend of pawl run. It forwards signals to the supervisor, suspends itself with the job,
  * and kills the job if the supervisor dies or hangs. */
-#include "run/context.h"
+#include "run/child.h"
 
+#include <errno.h>
+#include <fcntl.h>
 #include <poll.h>
-#include <sys/signalfd.h>
+#include <sys/mman.h>
+#include <sys/prctl.h>
 #include <sys/socket.h>
+#include <sys/stat.h>
 #include <sys/wait.h>
+#include <termios.h>
 #include <unistd.h>
-
-#include "sys/clock.h"
-#include "output/exit_codes.h"
-#include "output/message.h"
-#include "sys/process_tree.h"
-#include "output/i18n.h"
 
 struct frontend {
     const struct run *run;
-    const struct signals *signals;
     struct run_shared *shared;
     pid_t supervisor; /* 0 after it is reaped */
     int socket;
     int timer;
     int parent; /* pidfd for --with-parent, or -1 */
     bool job_in_group;
+    unsigned long long start_ticks; /* older processes are not part of the job */
+    struct termios modes;
+    bool modes_saved; /* false without a terminal, in the background, or in a pipeline */
 };
+
+/* Saves the modes, because a killed job cannot restore them. Returns false without a terminal. */
+static bool save_terminal(struct frontend *f)
+{
+    int fd = open("/dev/tty", O_RDWR | O_CLOEXEC | O_NOCTTY);
+    struct stat out;
+
+    if (fd < 0)
+        return false;
+    /* The reader of a pipe, such as a pager, may set its own terminal modes. */
+    if (fstat(STDOUT_FILENO, &out) < 0 || !(S_ISFIFO(out.st_mode) || S_ISSOCK(out.st_mode)))
+        f->modes_saved = tcgetpgrp(fd) == getpgrp() && tcgetattr(fd, &f->modes) == 0;
+    close(fd);
+    return true;
+}
+
+/* Restores the modes unless another live group is in the foreground. SIGTTOU must be blocked. */
+static void restore_terminal(const struct frontend *f)
+{
+    int fd = f->modes_saved ? open("/dev/tty", O_RDWR | O_CLOEXEC | O_NOCTTY) : -1;
+    pid_t group;
+
+    if (fd < 0)
+        return;
+    group = tcgetpgrp(fd);
+    /* A killed interactive shell leaves an empty process group in the foreground. */
+    if (group > 1 && group != getpgrp() && kill(-group, 0) < 0 && errno == ESRCH &&
+        tcsetpgrp(fd, getpgrp()) == 0)
+        group = getpgrp();
+    if (group == getpgrp())
+        (void)tcsetattr(fd, TCSANOW, &f->modes);
+    close(fd);
+}
 
 static void notify_supervisor(struct frontend *f, enum run_message_type type, int sig,
                               bool sent_to_group)
@@ -78,12 +112,12 @@ static void read_signals(struct frontend *f)
 {
     struct signalfd_siginfo si;
 
-    while (can_send(f) && read(f->signals->fd, &si, sizeof si) == (ssize_t)sizeof si) {
+    while (can_send(f) && signals_read(f->run->signal_fd, &si)) {
         int sig = (int)si.ssi_signo;
 
         if (sig == SIGCHLD)
             reap(f);
-        else if (!signal_from_own_write(&si))
+        else
             notify_supervisor(f, RUN_SIGNAL, sig, f->job_in_group && was_sent_to_group(&si));
     }
 }
@@ -139,12 +173,6 @@ static void kill_job(pid_t root, unsigned long long since)
                       "not visible in /proc"));
 }
 
-static void on_parent_exit(struct frontend *f)
-{
-    f->parent = -1;
-    (void)kill(getpid(), SIGTERM);
-}
-
 /* Kills the job if the lease is about to expire and the supervisor has not finished stopping it. */
 static void check_deadline(struct frontend *f)
 {
@@ -155,11 +183,11 @@ static void check_deadline(struct frontend *f)
         return;
     if (code < 0) {
         print_error(_("the supervisor process is not responding; stopping the job"));
-        code = run_exit(f->run, EXIT_LOST);
+        code = EXIT_LOST;
     }
     kill_job(f->supervisor, 0);
     atomic_store(&f->shared->kill_by_ns, 0);
-    atomic_store(&f->shared->exit_code, code);
+    atomic_store(&f->shared->exit_code, exit_code_mapped(code));
     atomic_store(&f->shared->exit_signal, SIGKILL);
     (void)kill(f->supervisor, SIGKILL); /* not reaped yet, so the PID cannot have been reused */
 }
@@ -168,50 +196,94 @@ static void check_deadline(struct frontend *f)
 static int on_supervisor_killed(struct frontend *f)
 {
     print_error(_("the supervisor process was killed; stopping the job"));
-    kill_job(getpid(), f->shared->start_ticks);
+    kill_job(getpid(), f->start_ticks);
     atomic_store(&f->shared->exit_signal, SIGKILL);
     reap(f);
-    return run_exit(f->run, EXIT_LOST);
+    return exit_code_mapped(EXIT_LOST);
 }
 
-/* A shell aborts a script on Ctrl-C only if the command was killed by SIGINT. */
-static void propagate_sigint(const struct run_shared *shared, int code)
+/* After "exec pawl", the shell's children belong to this process but not to the job. Start times
+ * distinguish them, so wait for the next clock tick if there are any. */
+static unsigned long long job_start_ticks(void)
 {
-    if (code == 128 + SIGINT && atomic_load(&shared->exit_signal) == SIGINT && has_terminal())
-        raise_default(SIGINT);
+    unsigned long long now = process_ticks();
+    siginfo_t info;
+
+    if (waitid(P_ALL, 0, &info, WEXITED | WNOHANG | WNOWAIT) < 0)
+        return 0;
+    while (process_ticks() == now)
+        (void)poll(NULL, 0, 1);
+    return now + 1;
 }
 
-int frontend_run(const struct run *run, const struct signals *signals, pid_t supervisor, int socket,
-                 struct run_shared *shared)
+static void poll_once(struct frontend *f)
 {
-    struct frontend f = { run, signals, shared, supervisor, socket, -1, run->parent_fd, false };
-    int code;
+    bool writable = can_send(f);
+    struct pollfd fds[] = { { writable ? f->run->signal_fd : -1, POLLIN, 0 },
+                            { f->socket, writable ? POLLIN : POLLIN | POLLOUT, 0 },
+                            { f->timer, POLLIN, 0 },
+                            { f->parent, POLLIN, 0 } };
 
-    f.timer = timerfd_create(CLOCK_BOOTTIME, TFD_CLOEXEC | TFD_NONBLOCK);
-    while (f.supervisor > 0) {
-        bool writable = can_send(&f);
-        struct pollfd fds[] = { { writable ? signals->fd : -1, POLLIN, 0 },
-                                { f.socket, writable ? POLLIN : POLLIN | POLLOUT, 0 },
-                                { f.timer, POLLIN, 0 },
-                                { f.parent, POLLIN, 0 } };
-
-        set_timer(f.timer, atomic_load(&shared->kill_by_ns));
-        /* Fall back to polling if the timer could not be created. */
-        (void)poll(fds, 4, f.timer < 0 ? 50 : -1);
-        if (fds[3].revents != 0)
-            on_parent_exit(&f);
-        read_signals(&f);
-        if (f.socket >= 0)
-            read_messages(&f);
-        check_deadline(&f);
+    set_timer(f->timer, atomic_load(&f->shared->kill_by_ns));
+    (void)poll(fds, 4, -1);
+    if (fds[3].revents != 0) {
+        f->parent = -1;
+        (void)kill(getpid(), SIGTERM);
     }
-    code = atomic_load(&shared->exit_code);
+    read_signals(f);
+    if (f->socket >= 0)
+        read_messages(f);
+    check_deadline(f);
+}
+
+/* Returns false with errno set on failure. */
+static bool fork_supervisor(struct frontend *f)
+{
+    int sockets[2];
+
+    f->shared =
+        mmap(NULL, sizeof *f->shared, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
+    if (f->shared == MAP_FAILED ||
+        socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, sockets) < 0)
+        return false;
+    atomic_init(&f->shared->exit_code, -1);
+    atomic_init(&f->shared->stop_code, -1);
+    message_defer(&f->shared->messages);
+    /* Adopt the job's processes if the supervisor is killed. */
+    (void)prctl(PR_SET_CHILD_SUBREAPER, 1);
+    f->supervisor = fork();
+    if (f->supervisor == 0) {
+        close(sockets[0]);
+        _exit(supervisor_run(f->run, sockets[1], f->shared));
+    }
+    close(sockets[1]);
+    f->socket = sockets[0];
+    return f->supervisor > 0;
+}
+
+int frontend_run(struct run *run)
+{
+    struct frontend f = { .run = run, .parent = run->parent_fd, .start_ticks = job_start_ticks() };
+    int code, exit_signal;
+
+    run->frontend = getpid();
+    run->has_terminal = save_terminal(&f);
+    f.timer = timerfd_create(CLOCK_BOOTTIME, TFD_CLOEXEC | TFD_NONBLOCK);
+    if (f.timer < 0 || !fork_supervisor(&f))
+        return exit_code_mapped(job_start_failed(errno));
+    inherited_fds_close();
+    while (f.supervisor > 0)
+        poll_once(&f);
+    code = atomic_load(&f.shared->exit_code);
     if (code < 0)
         code = on_supervisor_killed(&f);
+    exit_signal = atomic_load(&f.shared->exit_signal);
     /* The shell restores the terminal only after a command that was killed by a signal. */
-    if (atomic_load(&shared->exit_signal) != 0)
-        terminal_restore(&shared->terminal);
-    message_flush_deferred(signals);
-    propagate_sigint(shared, code);
+    if (exit_signal != 0)
+        restore_terminal(&f);
+    message_flush_deferred();
+    /* A shell aborts a script on Ctrl-C only if the command was killed by SIGINT. */
+    if (code == 128 + SIGINT && exit_signal == SIGINT && run->has_terminal)
+        raise_default(SIGINT);
     return code;
 }

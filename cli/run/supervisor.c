@@ -1,26 +1,16 @@
 /* The supervisor of pawl run. It starts the job when the lock is granted, stops the job before the
  * lease expires, and releases the lock after the job's last process has exited. */
-#include "run/context.h"
+#include "run/child.h"
 
 #include <errno.h>
 #include <poll.h>
-#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/pidfd.h>
 #include <sys/prctl.h>
-#include <sys/signalfd.h>
 #include <sys/socket.h>
 #include <sys/wait.h>
 #include <unistd.h>
-
-#include "sys/clock.h"
-#include "output/exit_codes.h"
-#include "output/message.h"
-#include "output/i18n.h"
-#include "common/acquire.h"
-#include "run/child.h"
-#include "sys/process_tree.h"
 
 #define KILL_WARNING_NS (2000 * MS)
 #define LEFTOVER_DRAIN_NS (1000 * MS)
@@ -38,14 +28,11 @@ enum supervisor_state {
 /* Times are on CLOCK_BOOTTIME, which includes system suspend. */
 struct supervisor {
     const struct run *run;
-    const struct signals *signals;
-    struct inherited_fds *fds;
     struct run_shared *shared;
     int socket; /* -1 after the frontend has died */
     int shell;  /* pidfd of the job-control shell, or -1 */
     int timer;
     pid_t frontend_group;
-    bool terminal;
     bool paused; /* the frontend is suspended, or is about to be */
 
     enum supervisor_state state;
@@ -54,7 +41,7 @@ struct supervisor {
     int64_t valid_ns; /* the lock is known to be held until this time */
     int64_t lease_ns; /* longest remaining validity seen: the effective lease */
     bool renewal_overdue;
-    char renewal_error[256];
+    const char *renewal_error; /* NULL if the cause is unknown */
     bool release_confirmed;
 
     struct run_job job;
@@ -63,35 +50,26 @@ struct supervisor {
     bool kill_warning_printed;
     int exit_signal; /* signal that ended the job or the wait, or 0 */
     int job_code;
-    int code; /* overrides job_code unless it is -1 */
+    int code; /* pawl's own exit code, before --exit; overrides job_code unless it is -1 */
 };
-
-static void finish(struct supervisor *s, int code)
-{
-    s->code = code;
-    s->state = SUPERVISOR_DONE;
-}
 
 static void notify_frontend(const struct supervisor *s, enum run_message_type type, int value)
 {
     struct run_message m = { (uint8_t)type, (uint8_t)value, 0 };
 
     /* Job control applies only with a terminal. */
-    if (s->terminal && s->socket >= 0)
+    if (s->run->has_terminal && s->socket >= 0)
         (void)send(s->socket, &m, sizeof m, MSG_NOSIGNAL);
 }
 
 static void on_released(void *arg, int result)
 {
     struct supervisor *s = arg;
-    int code = s->code;
-
     /* A revoked lock is released in the background, and closing the client waits for that. */
     s->release_confirmed = !is_failure(result) && result != PAWL_ELOST_REVOKED;
-    if (pawl_is_lost(result) && code < 0) {
+    if (pawl_is_lost(result) && s->code < 0) {
         /* Another holder may have overlapped with the job. */
-        (void)print_failure(_("the lock was lost before the job exited"), result);
-        code = run_exit(s->run, exit_code_for(result));
+        s->code = print_failure(_("the lock was lost before the job exited"), result);
     } else if (is_failure(result)) {
         (void)print_failure(_("the job exited, but the release was not confirmed"), result);
     } else if (result == PAWL_STILL_HELD && s->run->outer_owner == NULL &&
@@ -99,14 +77,14 @@ static void on_released(void *arg, int result)
         print_notice(_("the job reentered the lock without releasing it; it stays held until "
                        "it is released or its lease expires"));
     }
-    finish(s, code >= 0 ? code : s->job_code);
+    s->state = SUPERVISOR_DONE;
 }
 
 static void release_lock(struct supervisor *s)
 {
     s->state = SUPERVISOR_RELEASING;
     if (s->lock == NULL || pawl_lock_release_async(s->lock, on_released, s) < 0)
-        finish(s, s->code >= 0 ? s->code : s->job_code);
+        s->state = SUPERVISOR_DONE;
 }
 
 /* The library also caps the grace period at a third of the lease. */
@@ -197,20 +175,20 @@ static void kill_job(struct supervisor *s)
 
 static void stop_after_loss(struct supervisor *s, int result)
 {
-    bool has_detail = result == PAWL_ELOST_UNREACHABLE && s->renewal_error[0] != '\0';
-    char reason[512];
+    const char *reason = result_text(result);
 
-    (void)snprintf(reason, sizeof reason, "%s%s%s%s", result_text(result), has_detail ? " (" : "",
-                   has_detail ? s->renewal_error : "", has_detail ? ")" : "");
-    stop_job(s, run_exit(s->run, exit_code_for(result)), reason);
+    if (result == PAWL_ELOST_UNREACHABLE && s->renewal_error != NULL)
+        reason = format_text("%s (%s)", reason, s->renewal_error);
+    stop_job(s, exit_code_for(result), reason);
 }
 
 static void on_renewal_diagnosed(void *arg, int result, struct pawl_lock_info *info)
 {
     struct supervisor *s = arg;
 
-    (void)snprintf(s->renewal_error, sizeof s->renewal_error, "%s",
-                   is_failure(result) ? pawl_error_detail() : "");
+    s->renewal_error = NULL;
+    if (is_failure(result) && pawl_error_detail()[0] != '\0')
+        s->renewal_error = format_text("%s", pawl_error_detail());
     pawl_lock_info_free(info);
 }
 
@@ -218,7 +196,7 @@ static void on_renewal_diagnosed(void *arg, int result, struct pawl_lock_info *i
 static void diagnose_renewal(struct supervisor *s, bool overdue)
 {
     if (overdue && !s->renewal_overdue) {
-        s->renewal_error[0] = '\0';
+        s->renewal_error = NULL;
         (void)pawl_inspect_async(s->acquire.client, s->run->lock.name, on_renewal_diagnosed, s);
     }
     s->renewal_overdue = overdue;
@@ -307,6 +285,10 @@ static void handle_leftovers(struct supervisor *s)
     int64_t now = boot_ns();
     int64_t left;
 
+    if (s->run->leftover == LEFTOVER_LEAVE) {
+        release_lock(s);
+        return;
+    }
     s->state = SUPERVISOR_LINGERING;
     if (s->run->leftover == LEFTOVER_WAIT) {
         print_notice(_("the job has exited; holding the lock until its background processes exit"));
@@ -336,7 +318,7 @@ static void start_job(struct supervisor *s)
     int64_t left_ns = pawl_lock_remaining_ms(s->lock) * MS;
     int64_t kill_by_ns = now + left_ns - kill_margin_ns(left_ns) / 2;
     char **env = job_environment(s->run, s->lock, time_left_ms(s));
-    pid_t group = !s->terminal ? 0 : s->frontend_group > 0 ? s->frontend_group : -1;
+    pid_t group = !s->run->has_terminal ? 0 : s->frontend_group > 0 ? s->frontend_group : -1;
     int code;
 
     /* Publish before the fork: this process could hang at any point after it. */
@@ -347,10 +329,7 @@ static void start_job(struct supervisor *s)
     /* With a terminal, the job joins the frontend's process group so that job control works.
      * Without one, it gets a new group so that a signal to pawl's group reaches it only once. See
      * supervisor_init() for -1. */
-    if (env == NULL)
-        code = job_start_failed(s->run, ENOMEM);
-    else
-        code = job_start(s->run, s->signals, env, group, kill_by_ns, &s->job);
+    code = job_start(s->run, env, group, kill_by_ns, &s->job);
     free(env);
     if (code != 0) {
         s->code = code;
@@ -360,20 +339,20 @@ static void start_job(struct supervisor *s)
     notify_frontend(s, RUN_STARTED, 0);
     s->state = SUPERVISOR_RUNNING;
     check_deadlines(s);
-    inherited_fds_close(s->fds);
+    inherited_fds_close();
 }
 
 static int report_acquire_failure(const struct run *run, int result)
 {
     int code = exit_code_for(result);
 
-    if (code == EXIT_BUSY && run->skip_if_busy) {
+    if (code == EXIT_BUSY && run->on_busy != NULL && strcmp(run->on_busy, "skip") == 0) {
         print_notice(_("'%s' is held by another owner; skipping the job"), run->lock.display_name);
         return EXIT_OK;
     }
-    if (code != EXIT_BUSY || !run->opt.quiet)
+    if (code != EXIT_BUSY || !options.quiet)
         (void)print_failure(run->lock.display_name, result);
-    return run_exit(run, code);
+    return code;
 }
 
 static void start_waiting(struct supervisor *s)
@@ -395,7 +374,7 @@ static void on_acquired(void *arg, int result, struct pawl_lock *lock)
         return;
     }
     /* The frontend cannot forward SIGSTOP, so check its state. */
-    if ((lock != NULL || missed) && tree_is_stopped(s->shared->frontend))
+    if ((lock != NULL || missed) && tree_is_stopped(s->run->frontend))
         s->paused = true;
     if (result == PAWL_ECANCELED || missed || (lock != NULL && s->paused)) {
         pawl_lock_free(lock);
@@ -404,7 +383,8 @@ static void on_acquired(void *arg, int result, struct pawl_lock *lock)
         s->lock = lock;
         start_job(s);
     } else {
-        finish(s, report_acquire_failure(s->run, result));
+        s->code = report_acquire_failure(s->run, result);
+        s->state = SUPERVISOR_DONE;
     }
 }
 
@@ -424,11 +404,17 @@ static void resume_waiting(struct supervisor *s)
         start_waiting(s);
 }
 
+/* With --with-parent, the parent's exit arrives as SIGTERM, which must not be ignored. */
+static bool is_ignored(const struct supervisor *s, int sig)
+{
+    return signal_was_ignored(sig) && !(s->run->with_parent && sig == SIGTERM);
+}
+
 static void handle_signal_while_waiting(struct supervisor *s, int sig)
 {
     if (sig == SIGCONT)
         resume_waiting(s);
-    if (signals_ignored(s->signals, sig))
+    if (is_ignored(s, sig))
         return;
     if (sig == SIGTSTP) {
         /* Leave the wait queue: a suspended waiter must not block others. */
@@ -449,7 +435,7 @@ static void on_job_exit(struct supervisor *s, int status)
     s->exit_signal = WIFSIGNALED(status) ? WTERMSIG(status) : 0;
     s->job_code = s->exit_signal != 0 ? 128 + s->exit_signal : WEXITSTATUS(status);
     if (!had_lock && s->code < 0)
-        s->code = s->job_code;
+        s->code = EXIT_LOST;
 }
 
 /* Reaps the job and its orphans. Releases the lock when no child remains. */
@@ -464,8 +450,8 @@ static void reap(struct supervisor *s)
                 notify_frontend(s, RUN_STOPPED, WSTOPSIG(status));
         } else if (WIFCONTINUED(status)) {
             /* If something other than the shell resumed the job, resume the frontend too. */
-            if (pid == s->job.pid && s->terminal && getppid() == s->shared->frontend)
-                (void)kill(s->shared->frontend, SIGCONT);
+            if (pid == s->job.pid && s->run->has_terminal && getppid() == s->run->frontend)
+                (void)kill(s->run->frontend, SIGCONT);
         } else if (pid == s->job.pid) {
             on_job_exit(s, status);
         }
@@ -473,9 +459,6 @@ static void reap(struct supervisor *s)
     if (!has_processes(s))
         return;
     if (pid < 0 && errno == ECHILD)
-        release_lock(s);
-    else if (s->job.pid == 0 && s->state == SUPERVISOR_RUNNING &&
-             s->run->leftover == LEFTOVER_LEAVE)
         release_lock(s);
     else if (s->job.pid == 0 && s->state == SUPERVISOR_RUNNING)
         handle_leftovers(s);
@@ -510,7 +493,7 @@ static void handle_signal(struct supervisor *s, int sig, bool sent_to_group)
         /* With --keep-for-daemon, only SIGINT, SIGQUIT and SIGTERM end the daemon, so it survives a
          * logout. */
         if (s->kill_ns == 0) {
-            if (signals_ignored(s->signals, sig))
+            if (is_ignored(s, sig))
                 return;
             if (sig == SIGTSTP)
                 notify_frontend(s, RUN_STOPPED, sig);
@@ -535,13 +518,13 @@ static void read_signals(struct supervisor *s)
 {
     struct signalfd_siginfo si;
 
-    while (read(s->signals->fd, &si, sizeof si) == (ssize_t)sizeof si) {
+    while (signals_read(s->run->signal_fd, &si)) {
         /* In a shared process group, the frontend also receives the signal and forwards it. */
         bool duplicate = si.ssi_code == SI_KERNEL && getpgrp() == s->frontend_group;
 
         if (si.ssi_signo == SIGCHLD)
             reap(s);
-        else if (!duplicate && !signal_from_own_write(&si))
+        else if (!duplicate)
             handle_signal(s, (int)si.ssi_signo, false);
     }
 }
@@ -563,7 +546,7 @@ static void on_shell_exit(struct supervisor *s)
 {
     close(s->shell);
     s->shell = -1;
-    if (getppid() != s->shared->frontend || !tree_is_stopped(s->shared->frontend))
+    if (getppid() != s->run->frontend || !tree_is_stopped(s->run->frontend))
         return;
     (void)kill(-s->frontend_group, SIGHUP);
     (void)kill(-s->frontend_group, SIGCONT);
@@ -587,7 +570,7 @@ static void poll_once(struct supervisor *s)
 {
     struct pollfd fds[] = {
         { s->shell, POLLIN, 0 },
-        { s->signals->fd, POLLIN, 0 },
+        { s->run->signal_fd, POLLIN, 0 },
         { s->socket, POLLIN, 0 },
         { s->timer, POLLIN, 0 },
         { pawl_client_fd(s->acquire.client), POLLIN, 0 },
@@ -616,16 +599,15 @@ static void poll_once(struct supervisor *s)
 static int supervisor_init(struct supervisor *s)
 {
     /* The frontend has already died. */
-    if (getppid() != s->shared->frontend)
+    if (getppid() != s->run->frontend)
         return EXIT_LOST;
     s->frontend_group = getpgrp();
-    s->terminal = has_terminal();
-    if (s->terminal && s->frontend_group > 1)
+    if (s->run->has_terminal && s->frontend_group > 1)
         s->shell = pidfd_open(tree_find_shell(), 0);
     /* Leave the frontend's process group to survive a SIGKILL sent to it. A group from another PID
      * namespace has ID 0 and cannot be rejoined: stay in it so that the job can use the terminal.
      */
-    if (!s->terminal || s->frontend_group > 0)
+    if (!s->run->has_terminal || s->frontend_group > 0)
         (void)setpgid(0, 0);
     (void)prctl(PR_SET_CHILD_SUBREAPER, 1);
     s->timer = timerfd_create(CLOCK_BOOTTIME, TFD_CLOEXEC | TFD_NONBLOCK);
@@ -633,34 +615,27 @@ static int supervisor_init(struct supervisor *s)
         return print_system_error("timerfd_create");
     s->acquire = (struct acquire){ .args = &s->run->lock,
                                    .inherited_owner = s->run->outer_owner,
-                                   .outwaits_outage = s->run->on_busy_given,
+                                   .outwaits_outage = s->run->on_busy != NULL,
                                    .done = on_acquired,
                                    .arg = s };
-    return acquire_open(&s->acquire, &s->run->opt);
+    return acquire_open(&s->acquire);
 }
 
-int supervisor_run(const struct run *run, const struct signals *signals, struct inherited_fds *fds,
-                   int socket, struct run_shared *shared)
+int supervisor_run(const struct run *run, int socket, struct run_shared *shared)
 {
-    struct supervisor s = { .run = run,
-                            .signals = signals,
-                            .fds = fds,
-                            .shared = shared,
-                            .socket = socket,
-                            .shell = -1,
-                            .timer = -1,
-                            .state = SUPERVISOR_PAUSED,
-                            .code = -1 };
+    struct supervisor s = {
+        .run = run, .shared = shared, .socket = socket, .shell = -1, .code = -1
+    };
     int code = supervisor_init(&s);
 
     if (code != 0) {
-        code = run_exit(run, code);
+        s.code = code;
     } else {
         start_waiting(&s);
         while (s.state != SUPERVISOR_DONE)
             poll_once(&s);
-        code = s.code;
     }
+    code = s.code >= 0 ? exit_code_mapped(s.code) : s.job_code;
     atomic_store(&shared->kill_by_ns, 0);
     atomic_store(&shared->exit_signal, s.exit_signal);
     atomic_store(&shared->exit_code, code);

@@ -1,26 +1,34 @@
-/* Process information from /proc, and inherited file descriptors. */
+/* Finds and signals processes through /proc, and closes inherited file descriptors. */
 #include "sys/process.h"
 
+#include <ctype.h>
 #include <dirent.h>
+#include <errno.h>
 #include <fcntl.h>
+#include <poll.h>
+#include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/pidfd.h>
+#include <sys/wait.h>
 #include <unistd.h>
 
 #include "sys/clock.h"
 
+#define LIST_STEP 256
+
+static int *inherited_fds;
+static size_t n_inherited_fds;
+
 /* See proc(5). Field 2, the command name, may contain any character, so count from the last ')'. */
 int process_read(pid_t pid, struct process *ret_process)
 {
-    char path[64];
-    char text[1024];
-    const char *field;
+    char path[64], text[1024];
+    const char *fields[23] = { NULL }; /* by their numbers in proc(5) */
+    char *rest;
     ssize_t n;
     int fd;
-    long parent;
-    long threads = 0;
-    char state;
 
     (void)snprintf(path, sizeof path, "/proc/%ld/stat", (long)pid);
     fd = open(path, O_RDONLY | O_CLOEXEC);
@@ -29,24 +37,18 @@ int process_read(pid_t pid, struct process *ret_process)
     n = read(fd, text, sizeof text - 1);
     close(fd);
     text[n > 0 ? n : 0] = '\0';
-    field = strrchr(text, ')');
-    if (field == NULL || field[1] != ' ')
+    rest = strrchr(text, ')');
+    for (size_t i = 2; i < sizeof fields / sizeof fields[0]; i++)
+        fields[i] = strsep(&rest, " ");
+    if (fields[22] == NULL)
         return -1;
-    state = field[2];
-    parent = strtol(field + 3, NULL, 10);
-    for (int i = 3; field != NULL && i <= 22; i++) {
-        field = strchr(field + 1, ' ');
-        if (i == 20 && field != NULL)
-            threads = strtol(field + 1, NULL, 10);
-    }
-    if (field == NULL)
-        return -1;
+    *ret_process = (struct process){ .pid = pid,
+                                     .parent = (pid_t)strtol(fields[4], NULL, 10),
+                                     .start = strtoull(fields[22], NULL, 10),
+                                     .state = fields[3][0] };
     /* The main thread has exited, but other threads are still running. */
-    if (state == 'Z' && threads > 1)
-        state = 'S';
-    *ret_process = (struct process){
-        .pid = pid, .parent = (pid_t)parent, .start = strtoull(field + 1, NULL, 10), .state = state
-    };
+    if (ret_process->state == 'Z' && strtol(fields[20], NULL, 10) > 1)
+        ret_process->state = 'S';
     return 0;
 }
 
@@ -55,35 +57,225 @@ unsigned long long process_ticks(void)
     return (unsigned long long)(boot_ns() / (1000000000 / sysconf(_SC_CLK_TCK)));
 }
 
-void inherited_fds_init(struct inherited_fds *fds)
+/* If /proc belongs to another PID namespace, its PIDs name unrelated processes. */
+static bool proc_matches_namespace(void)
+{
+    char self[32];
+    ssize_t n = readlink("/proc/self", self, sizeof self - 1);
+
+    self[n > 0 ? n : 0] = '\0';
+    return strtol(self, NULL, 10) == getpid();
+}
+
+/* A job can temporarily exhaust descriptors or memory. */
+static bool is_resource_error(int error)
+{
+    return error == EMFILE || error == ENFILE || error == ENOMEM;
+}
+
+/* Sleeps briefly and returns true if the caller should retry. */
+static bool wait_for_retry(int error, int *tries)
+{
+    if (!is_resource_error(error) || ++*tries > 20)
+        return false;
+    (void)poll(NULL, 0, 1);
+    return true;
+}
+
+/* Returns 0 or an errno value. A partial list is an error: a missed process would survive. */
+static int read_all_processes(struct process **all, size_t *ret_n)
+{
+    DIR *proc = proc_matches_namespace() ? opendir("/proc") : NULL;
+    struct dirent *entry;
+    int error;
+
+    if (proc == NULL)
+        return errno != 0 ? errno : ENOENT;
+    for (*ret_n = 0; errno = 0, (entry = readdir(proc)) != NULL;) {
+        if (!isdigit((unsigned char)entry->d_name[0]))
+            continue;
+        if (*ret_n % LIST_STEP == 0) {
+            struct process *grown = reallocarray(*all, *ret_n + LIST_STEP, sizeof *grown);
+
+            if (grown == NULL)
+                break;
+            *all = grown;
+        }
+        if (process_read((pid_t)strtol(entry->d_name, NULL, 10), &(*all)[*ret_n]) == 0)
+            ++*ret_n;
+        else if (is_resource_error(errno))
+            break;
+    }
+    error = errno;
+    (void)closedir(proc);
+    return error;
+}
+
+/* Returns the descendants of @root, parents first, or NULL with errno set. For @since, see
+ * tree_signal(). The caller frees the array. */
+static struct process *list_descendants(pid_t root, unsigned long long since, size_t *ret_n)
+{
+    struct process *all = NULL;
+    size_t n_all = 0, n_found = 0;
+    int tries = 0, error;
+
+    do {
+        errno = 0;
+        error = read_all_processes(&all, &n_all);
+    } while (wait_for_retry(error, &tries));
+    if (error != 0) {
+        free(all);
+        errno = error;
+        return NULL;
+    }
+    /* A breadth-first search that moves each descendant to the front of the array. */
+    for (size_t n_searched = 0; n_searched <= n_found; n_searched++) {
+        pid_t parent = n_searched == 0 ? root : all[n_searched - 1].pid;
+
+        for (size_t i = n_found; i < n_all; i++) {
+            struct process child = all[i];
+
+            if (child.parent == parent && child.start >= since && child.pid != root) {
+                all[i] = all[n_found];
+                all[n_found++] = child;
+            }
+        }
+    }
+    *ret_n = n_found;
+    return all;
+}
+
+static bool is_stopped_or_traced(const struct process *p)
+{
+    return p->state == 'T' || p->state == 't';
+}
+
+/* Falls back to kill() where pidfds are unavailable (Linux before 5.3, old seccomp filters). */
+static void send_signal(int fd, pid_t pid, int sig)
+{
+    if (pidfd_send_signal(fd, sig, NULL, 0) < 0 && errno != ESRCH)
+        (void)kill(pid, sig);
+}
+
+/* Compares the start time after opening the pidfd, in case the PID has been reused. */
+static void signal_process(const struct process *p, int sig)
+{
+    struct process now;
+    int fd = pidfd_open(p->pid, 0);
+    int tries = 0;
+    int rc;
+
+    do {
+        errno = 0;
+        rc = process_read(p->pid, &now);
+    } while (rc < 0 && wait_for_retry(errno, &tries));
+    if (rc == 0 && now.start == p->start) {
+        send_signal(fd, p->pid, sig);
+        /* A stopped process cannot handle the signal. */
+        if (sig != SIGKILL && is_stopped_or_traced(&now))
+            send_signal(fd, p->pid, SIGCONT);
+    }
+    if (fd >= 0)
+        close(fd);
+}
+
+/* Includes zombies, whose PIDs cannot be reused yet. */
+static bool is_own_child(pid_t pid)
+{
+    siginfo_t info;
+
+    return pid > 1 && waitid(P_PID, (id_t)pid, &info, WEXITED | WSTOPPED | WNOHANG | WNOWAIT) == 0;
+}
+
+bool tree_is_stopped(pid_t pid)
+{
+    struct process p;
+
+    return proc_matches_namespace() && process_read(pid, &p) == 0 && p.state == 'T';
+}
+
+pid_t tree_find_stopped(pid_t root)
+{
+    size_t n = 0;
+    struct process p, *all = list_descendants(root, 0, &n);
+    pid_t found = all != NULL && process_read(root, &p) == 0 && is_stopped_or_traced(&p) ? root : 0;
+
+    for (size_t i = 0; i < n && found == 0; i++)
+        if (is_stopped_or_traced(&all[i]))
+            found = all[i].pid;
+    free(all);
+    return found;
+}
+
+pid_t tree_find_shell(void)
+{
+    struct process p = { .parent = getppid() };
+
+    while (getpgid(p.parent) == getpgrp() && proc_matches_namespace() &&
+           process_read(p.parent, &p) == 0)
+        ;
+    return getsid(p.parent) == getsid(0) && getpgid(p.parent) != getpgrp() ? p.parent : 0;
+}
+
+int tree_signal(pid_t root, unsigned long long since, int sig)
+{
+    size_t n = 0;
+    struct process *all;
+    int count = 0;
+
+    /* A wrong root, such as 0 or 1, could signal every process on the machine. */
+    if (root != getpid() && !is_own_child(root))
+        return 0;
+    all = list_descendants(root, since, &n);
+    if (all == NULL)
+        return -1;
+    for (size_t i = 0; i < n; i++) {
+        if (all[i].state == 'Z' || all[i].state == 'X')
+            continue;
+        count++;
+        signal_process(&all[i], sig);
+    }
+    free(all);
+    return count;
+}
+
+bool tree_kill(pid_t root, unsigned long long since)
+{
+    /* Processes can fork during a scan, so repeat it. */
+    for (int round = 0; round < 200; round++) {
+        int n = tree_signal(root, since, SIGKILL);
+
+        if (n == 0 || (n < 0 && !is_resource_error(errno)))
+            return n == 0;
+        (void)poll(NULL, 0, round < 10 ? 1 : 10);
+    }
+    return false;
+}
+
+void inherited_fds_init(void)
 {
     DIR *dir = opendir("/proc/self/fd");
     struct dirent *entry;
-    size_t capacity = 0;
 
-    fds->fd = NULL;
-    fds->n = 0;
-    while (dir != NULL && (entry = readdir(dir)) != NULL) {
+    if (dir == NULL)
+        return;
+    while ((entry = readdir(dir)) != NULL) {
         int fd = (int)strtol(entry->d_name, NULL, 10);
+        int *grown;
 
         /* A close-on-exec descriptor cannot have been inherited. */
         if (fd <= STDERR_FILENO || fcntl(fd, F_GETFD) != 0)
             continue;
-        if (fds->n == capacity) {
-            int *grown = reallocarray(fds->fd, capacity + 64, sizeof *grown);
-
-            if (grown == NULL)
-                break;
-            fds->fd = grown;
-            capacity += 64;
-        }
-        fds->fd[fds->n++] = fd;
+        grown = reallocarray(inherited_fds, n_inherited_fds + 1, sizeof *grown);
+        if (grown == NULL)
+            break;
+        inherited_fds = grown;
+        inherited_fds[n_inherited_fds++] = fd;
     }
-    if (dir != NULL)
-        (void)closedir(dir);
+    (void)closedir(dir);
 }
 
-void inherited_fds_close(struct inherited_fds *fds)
+void inherited_fds_close(void)
 {
     int null = open("/dev/null", O_RDWR | O_CLOEXEC);
 
@@ -93,9 +285,6 @@ void inherited_fds_close(struct inherited_fds *fds)
         if (null > STDERR_FILENO)
             close(null);
     }
-    for (size_t i = 0; i < fds->n; i++)
-        close(fds->fd[i]);
-    free(fds->fd);
-    fds->fd = NULL;
-    fds->n = 0;
+    while (n_inherited_fds > 0)
+        close(inherited_fds[--n_inherited_fds]);
 }

@@ -1,4 +1,4 @@
-/* Process information from /proc, and inherited file descriptors. */
+/* Finds and signals processes through /proc, and closes inherited file descriptors. */
 #ifndef CLI_SYS_PROCESS_H
 #define CLI_SYS_PROCESS_H
 
@@ -18,13 +18,21 @@ int process_read(pid_t pid, struct process *ret_process);
 /* Returns the current time in the unit of process.start. */
 unsigned long long process_ticks(void);
 
-/* Descriptors above stderr that pawl inherited. Keeping them open would delay EOF on pipes. */
-struct inherited_fds {
-    int *fd;
-    size_t n;
-};
-void inherited_fds_init(struct inherited_fds *fds);
+/* Sends @sig to every descendant of @root, which must be the caller or its unreaped child. Skips
+ * subtrees that started before @since (see process_ticks()). Returns the number of live
+ * descendants, or -1 with errno if /proc cannot be read. */
+int tree_signal(pid_t root, unsigned long long since, int sig);
+/* Repeats SIGKILL until only zombies remain. Returns false after trying for about 2 seconds. */
+bool tree_kill(pid_t root, unsigned long long since);
+/* Returns the job-control shell that can resume the caller's process group, or 0. */
+pid_t tree_find_shell(void);
+bool tree_is_stopped(pid_t pid);
+/* Returns a stopped process among @root and its descendants, or 0. */
+pid_t tree_find_stopped(pid_t root);
+
+/* Records the inherited descriptors above stderr. Keeping them open would delay EOF on pipes. */
+void inherited_fds_init(void);
 /* Closes them, and redirects stdin and stdout to /dev/null. */
-void inherited_fds_close(struct inherited_fds *fds);
+void inherited_fds_close(void);
 
 #endif

@@ -4,59 +4,48 @@
 #include <stddef.h>
 #include <unistd.h>
 
-/* SIGABRT is not listed: service managers send it to get a core dump of the job. */
-static bool is_fault(int sig)
-{
-    return sig == SIGSEGV || sig == SIGBUS || sig == SIGFPE || sig == SIGILL || sig == SIGTRAP ||
-           sig == SIGSYS;
-}
+static sigset_t original_mask;
+static struct sigaction original_actions[NSIG];
 
-int signals_init(struct signals *s)
+int signals_init(void)
 {
+    /* SIGABRT is not listed: service managers send it to get a core dump of the job. */
+    static const int faults[] = { SIGSEGV, SIGBUS, SIGFPE, SIGILL, SIGTRAP, SIGSYS };
     sigset_t all;
 
     for (int sig = 1; sig < NSIG; sig++)
-        (void)sigaction(sig, NULL, &s->action[sig]);
+        (void)sigaction(sig, NULL, &original_actions[sig]);
     sigfillset(&all);
-    for (int sig = 1; sig < NSIG; sig++)
-        if (is_fault(sig))
-            sigdelset(&all, sig);
-    (void)sigprocmask(SIG_BLOCK, &all, &s->mask);
+    for (size_t i = 0; i < sizeof faults / sizeof faults[0]; i++)
+        sigdelset(&all, faults[i]);
+    (void)sigprocmask(SIG_BLOCK, &all, &original_mask);
     /* If SIGCHLD stayed ignored, the kernel would discard the job's exit status. */
     (void)sigaction(SIGCHLD, &(struct sigaction){ .sa_handler = SIG_DFL }, NULL);
-    s->fd = signalfd(-1, &all, SFD_CLOEXEC | SFD_NONBLOCK);
-    return s->fd < 0 ? -1 : 0;
+    return signalfd(-1, &all, SFD_CLOEXEC | SFD_NONBLOCK);
 }
 
-void signals_restore(const struct signals *s)
+bool signals_read(int fd, struct signalfd_siginfo *ret_info)
 {
-    (void)sigaction(SIGCHLD, &s->action[SIGCHLD], NULL);
-    (void)sigprocmask(SIG_SETMASK, &s->mask, NULL);
+    while (read(fd, ret_info, sizeof *ret_info) == (ssize_t)sizeof *ret_info)
+        if ((ret_info->ssi_signo != SIGPIPE && ret_info->ssi_signo != SIGXFSZ) ||
+            ret_info->ssi_pid != (uint32_t)getpid())
+            return true;
+    return false;
 }
 
-bool signals_ignored(const struct signals *s, int sig)
+void signals_restore(void)
 {
-    return sig > 0 && sig < NSIG && s->action[sig].sa_handler == SIG_IGN;
+    (void)sigaction(SIGCHLD, &original_actions[SIGCHLD], NULL);
+    (void)sigprocmask(SIG_SETMASK, &original_mask, NULL);
+}
+
+bool signal_was_ignored(int sig)
+{
+    return sig > 0 && sig < NSIG && original_actions[sig].sa_handler == SIG_IGN;
 }
 
 bool signal_terminates(int sig)
 {
-    switch (sig) {
-    case SIGCHLD:
-    case SIGCONT:
-    case SIGURG:
-    case SIGWINCH:
-    case SIGTSTP:
-    case SIGTTIN:
-    case SIGTTOU:
-        return false;
-    default:
-        return true;
-    }
-}
-
-bool signal_from_own_write(const struct signalfd_siginfo *si)
-{
-    return (si->ssi_signo == SIGPIPE || si->ssi_signo == SIGXFSZ) &&
-           si->ssi_pid == (uint32_t)getpid();
+    return sig != SIGCHLD && sig != SIGCONT && sig != SIGURG && sig != SIGWINCH && sig != SIGTSTP &&
+           sig != SIGTTIN && sig != SIGTTOU;
 }

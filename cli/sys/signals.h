@@ -6,22 +6,15 @@
 #include <stdbool.h>
 #include <sys/signalfd.h>
 
-/* The signal state at startup, which the job inherits. */
-struct signals {
-    sigset_t mask;
-    struct sigaction action[NSIG];
-    int fd; /* signalfd */
-};
-
-/* Blocks all signals except faults and opens the signalfd. Returns 0, or -1 with errno set. */
-int signals_init(struct signals *s);
-/* Restores the startup state. Async-signal-safe. */
-void signals_restore(const struct signals *s);
+/* Blocks all signals except faults. Returns the signalfd, or -1 with errno set. */
+int signals_init(void);
+/* Reads one pending signal. Skips a SIGPIPE or SIGXFSZ caused by this process's own write. */
+bool signals_read(int fd, struct signalfd_siginfo *ret_info);
+/* Restores the state before signals_init(), which the job inherits. Async-signal-safe. */
+void signals_restore(void);
 /* True if @sig was ignored at startup, for example by nohup. */
-bool signals_ignored(const struct signals *s, int sig);
+bool signal_was_ignored(int sig);
 /* True if the default action of @sig terminates a process. */
 bool signal_terminates(int sig);
-/* True for a SIGPIPE or SIGXFSZ caused by this process's own write. */
-bool signal_from_own_write(const struct signalfd_siginfo *si);
 
 #endif

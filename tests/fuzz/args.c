@@ -3,8 +3,9 @@
  * durations must survive formatting and parsing. Input: one argument per line.
  */
 #include "support/duration.h"
-#include "../../cli/output/exit_codes.h"
+#include "../../cli/output/message.h"
 #include "../../cli/common/options.h"
+#include "cli_exit.h"
 #include "fuzz.h"
 
 #define ARGS_MAX 32
@@ -28,20 +29,32 @@ static void check_duration(const char *text)
     FUZZ_CHECK(ms == 0 || written[0] == '-');
 }
 
+struct command_line {
+    int argc;
+    char **argv;
+    int64_t number;
+};
+
 /* Parses the options as a subcommand does. */
-static void read_options(int argc, char **argv)
+static void parse_options(void *arg)
 {
-    struct options o = { .command = "" };
-    int64_t number = 1;
+    struct command_line *line = arg;
     const struct option_spec specs[] = {
-        { "n", OPTION_NUMBER, &number, .min = 1, .max = 1000 },
+        { "n", OPTION_NUMBER, &line->number, .min = 1, .max = 1000 },
         { 0 },
     };
-    int rc = options_parse(&o, argc, argv, specs);
 
-    FUZZ_CHECK(rc == OPTIONS_DONE || (rc >= 0 && rc <= 255));
-    FUZZ_CHECK(o.connect_timeout_ms >= 0 && o.command_timeout_ms >= 0);
-    FUZZ_CHECK(number >= 1 && number <= 1000);
+    options_parse(line->argc, line->argv, specs);
+}
+
+static void read_options(int argc, char **argv)
+{
+    struct command_line line = { argc, argv, 1 };
+    int code = fuzz_run_cli(parse_options, &line);
+
+    FUZZ_CHECK(code >= -1 && code <= 255);
+    FUZZ_CHECK(options.connect_timeout_ms >= 0 && options.command_timeout_ms >= 0);
+    FUZZ_CHECK(line.number >= 1 && line.number <= 1000);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t len)

@@ -4,7 +4,8 @@ if not lua_dep.found()
   subdir_done()
 endif
 
-fuzz_cli = static_library('fuzz_cli', cli_sources, cli_texts, commit_c,
+fuzz_cli = static_library('fuzz_cli', cli_sources, cli_texts, commit_c, 'cli_exit.c',
+  c_args: '-Dexit=fuzz_exit',
   include_directories: include_directories('../../cli'),
   dependencies: [libpawl_internal_dep, support_dep, jansson_dep])
 

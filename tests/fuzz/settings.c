@@ -2,8 +2,9 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
-#include "../../cli/output/exit_codes.h"
+#include "../../cli/output/message.h"
 #include "../../cli/common/options.h"
+#include "cli_exit.h"
 #include "fuzz.h"
 
 static void write_file(const uint8_t *data, size_t len)
@@ -20,19 +21,20 @@ static void write_file(const uint8_t *data, size_t len)
     FUZZ_CHECK(pwrite(file, data, len, 0) == (ssize_t)len);
 }
 
-static void read_command(void)
+static void load_options(void *arg)
 {
-    struct options o = { .command = "run" };
-    int rc = options_finish(&o);
-
-    FUZZ_CHECK(rc == 0 || rc == EXIT_USAGE);
-    if (rc == 0)
-        FUZZ_CHECK(o.url != NULL && o.connect_timeout_ms >= -1 && o.command_timeout_ms >= -1);
+    (void)arg;
+    options_finish();
+    FUZZ_CHECK(options.url != NULL && options.connect_timeout_ms >= -1 &&
+               options.command_timeout_ms >= -1);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t len)
 {
+    int code;
+
     write_file(data, len);
-    read_command();
+    code = fuzz_run_cli(load_options, NULL);
+    FUZZ_CHECK(code == -1 || code == EXIT_USAGE);
     return 0;
 }

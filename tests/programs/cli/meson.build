@@ -3,7 +3,6 @@
 tree_probe = executable('tree_probe',
   'tree_probe.c',
   '../../../cli/sys/process.c',
-  '../../../cli/sys/process_tree.c',
   include_directories: include_directories('../../../cli'),
   dependencies: libpawl_dep)
 

@@ -23,7 +23,7 @@ def options_of(command):
     name = {"ls": "list", "acquire": "hold", "release": "hold"}.get(command, command)
     text = source("cli", "run" if name == "run" else "cmd", name + ".c")
     if "LOCK_OPTIONS" in text:
-        text += source("cli", "common", "lock_options.h")
+        text += source("cli", "common", "acquire.h")
     return set(re.findall(r'\{ "([a-z-]+)", OPTION_', text))
 
 

@@ -6,7 +6,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include "sys/process_tree.h"
+#include "sys/process.h"
 
 /* Returns a PID that is no longer in use. */
 static pid_t reaped_child(void)

@@ -1,17 +1,18 @@
-#include "output/lock_info.h"
+#include "common/lock_info.h"
 
 #include <errno.h>
+#include <inttypes.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
-#include <time.h>
 #include <unistd.h>
 
+#include "common/options.h"
+#include "output/format.h"
 #include "output/i18n.h"
 #include "output/printable.h"
-#include "support/duration.h"
 #include "sys/process.h"
 
 /* Inode numbers of the initial namespaces, from linux/proc_ns.h. */
@@ -79,17 +80,15 @@ bool owner_is_ancestor(const struct pawl_owner_info *owner, int64_t pid)
     return pid > 1;
 }
 
-const char *owner_summary(const struct pawl_owner_info *owner, char *buf, size_t size)
+const char *owner_summary(const struct pawl_owner_info *owner)
 {
     const char *label = strchr(owner->owner, ':');
 
     if (owner->pid == 0)
-        (void)snprintf(buf, size, "%s", owner->owner);
-    else
-        (void)snprintf(buf, size, label == NULL ? "%.8s@%s:%lld" : "%s@%s:%lld",
-                       label == NULL ? owner->owner : label + 1, owner->host,
-                       (long long)owner->pid);
-    return buf;
+        return owner->owner;
+    if (label == NULL)
+        return format_text("%.8s@%s:%" PRId64, owner->owner, owner->host, owner->pid);
+    return format_text("%s@%s:%" PRId64, label + 1, owner->host, owner->pid);
 }
 
 static int64_t since_renewal_ms(const struct pawl_owner_info *holder)
@@ -150,58 +149,43 @@ const char *verdict_name(enum verdict verdict)
     return names[verdict];
 }
 
-const char *verdict_text(const struct pawl_lock_info *info, const struct pawl_owner_info *holder,
-                         char *buf, size_t size)
+const char *verdict_text(const struct pawl_lock_info *info, const struct pawl_owner_info *holder)
 {
-    char idle[DURATION_TEXT], left[DURATION_TEXT], interval[DURATION_TEXT];
+    const char *idle = format_duration(since_renewal_ms(holder));
+    const char *left = format_duration(holder->remaining_ms);
+    const char *interval = format_duration(holder->lease_ms / 3);
 
-    (void)duration_text(since_renewal_ms(holder), idle, sizeof idle);
-    (void)duration_text(holder->remaining_ms, left, sizeof left);
-    (void)duration_text(holder->lease_ms / 3, interval, sizeof interval);
     switch (holder_verdict(info, holder)) {
     case VERDICT_MIN_HOLD:
-        (void)snprintf(buf, size, _("released; its minimum hold time ends in %s"), left);
-        break;
+        return format_text(_("released; its minimum hold time ends in %s"), left);
     case VERDICT_HEALTHY:
-        (void)snprintf(buf, size, _("healthy: renewed about %s ago, due every %s"), idle, interval);
-        break;
+        return format_text(_("healthy: renewed about %s ago, due every %s"), idle, interval);
     case VERDICT_FOREIGN:
-        (void)snprintf(buf, size,
-                       _("held by another client, not pawl; expires in %s unless renewed"), left);
-        break;
+        return format_text(_("held by another client, not pawl; expires in %s unless renewed"),
+                           left);
     case VERDICT_ENDING:
-        (void)snprintf(buf, size, _("near or past its maximum hold time; the lease expires in %s"),
-                       left);
-        break;
+        return format_text(_("near or past its maximum hold time; the lease expires in %s"), left);
     case VERDICT_REVOKED:
-        (void)snprintf(buf, size, _("revoked by an operator; free within %s"), left);
-        break;
+        return format_text(_("revoked by an operator; free within %s"), left);
     case VERDICT_LATE:
-        (void)snprintf(
-            buf, size,
+        return format_text(
             _("not renewed for %s, due every %s: the holder is hung, disconnected or has renewal disabled; expires in %s"),
             idle, interval, left);
-        break;
     case VERDICT_DEAD:
-        (void)snprintf(
-            buf, size,
+        return format_text(
             _("process %lld has exited (normal after pawl acquire); expires in %s unless another process renews it"),
             (long long)holder->pid, left);
-        break;
     case VERDICT_CORRUPT:
-        (void)snprintf(buf, size,
-                       _("%zu holders, but the limit is %d: another client has corrupted the lock"),
-                       info->n_holders, info->limit);
-        break;
+        return format_text(
+            _("%zu holders, but the limit is %d: another client has corrupted the lock"),
+            info->n_holders, info->limit);
     case VERDICT_NO_EXPIRY:
-        (void)snprintf(
-            buf, size, "%s",
-            info->kind == PAWL_KIND_PAWL
-                ? _("ALARM: no expiry; the lock is stuck if its holder dies")
-                : _("ALARM: no expiry; either application data, or a lock that is stuck if its holder dies"));
         break;
     }
-    return buf;
+    if (info->kind == PAWL_KIND_PAWL)
+        return _("ALARM: no expiry; the lock is stuck if its holder dies");
+    return _(
+        "ALARM: no expiry; either application data, or a lock that is stuck if its holder dies");
 }
 
 const char *mode_name(enum pawl_mode mode)
@@ -218,6 +202,38 @@ int info_compare_names(const void *a, const void *b)
     int order = memcmp(x->name, y->name, x->name_len < y->name_len ? x->name_len : y->name_len);
 
     return order != 0 ? order : (int)x->name_len - (int)y->name_len;
+}
+
+const struct pawl_lock_info *list_find(const struct pawl_lock_list *list,
+                                       const struct pawl_lock_info *lock)
+{
+    struct pawl_lock_info **found;
+
+    if (list == NULL || list->n_locks == 0)
+        return NULL;
+    found = bsearch(&lock, list->locks, list->n_locks, sizeof *found, info_compare_names);
+    return found == NULL ? NULL : *found;
+}
+
+const struct pawl_owner_info *lock_find_holder(const struct pawl_lock_info *lock,
+                                               const struct pawl_owner_info *holder)
+{
+    for (size_t i = 0; lock != NULL && i < lock->holders_len; i++)
+        if (lock->holders[i]->token == holder->token &&
+            strcmp(lock->holders[i]->owner, holder->owner) == 0)
+            return lock->holders[i];
+    return NULL;
+}
+
+const char *hint_break(const struct pawl_lock_info *info, const char *flags)
+{
+    const char *now = strstr(flags, "--now") == NULL ? " --now" : "";
+    uint64_t token = info_worst_holder(info)->token;
+
+    /* A foreign lock has no token and cannot be revoked. */
+    if (info->kind != PAWL_KIND_PAWL)
+        return hint_command(format_text("break%s --foreign%s", now, flags), info->name);
+    return hint_command(format_text("break --token %" PRIu64 "%s", token, flags), info->name);
 }
 
 static void set_int(json_t *object, const char *name, int64_t value)
@@ -298,14 +314,4 @@ void json_print(json_t *value)
         (void)json_dumpf(value, stdout, JSON_COMPACT | JSON_ENSURE_ASCII);
     (void)putchar('\n');
     json_decref(value);
-}
-
-const char *time_text(int64_t ms, char *buf, size_t size)
-{
-    time_t seconds = (time_t)(ms / 1000);
-    struct tm tm;
-
-    if (gmtime_r(&seconds, &tm) == NULL || strftime(buf, size, "%Y-%m-%dT%H:%M:%SZ", &tm) == 0)
-        (void)snprintf(buf, size, "?");
-    return buf;
 }

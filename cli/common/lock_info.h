@@ -1,6 +1,6 @@
-/* Assesses the health of a lock and formats it, so that all commands agree. */
-#ifndef CLI_OUTPUT_LOCK_INFO_H
-#define CLI_OUTPUT_LOCK_INFO_H
+/* Searches, assesses and formats the snapshots of locks, so that all commands agree. */
+#ifndef CLI_COMMON_LOCK_INFO_H
+#define CLI_COMMON_LOCK_INFO_H
 
 #include <stdbool.h>
 #include <stddef.h>
@@ -29,9 +29,8 @@ const struct pawl_owner_info *info_worst_holder(const struct pawl_lock_info *inf
 bool info_is_held_by(const struct pawl_lock_info *info, const char *owner);
 /* The stable name of a verdict in JSON. */
 const char *verdict_name(enum verdict verdict);
-/* Explains a holder's verdict (its diagnosed health). Returns buf. */
-const char *verdict_text(const struct pawl_lock_info *info, const struct pawl_owner_info *holder,
-                         char *buf, size_t size);
+/* Explains a holder's verdict (its diagnosed health). */
+const char *verdict_text(const struct pawl_lock_info *info, const struct pawl_owner_info *holder);
 
 enum liveness { LIVENESS_UNKNOWN, LIVENESS_EXITED, LIVENESS_ALIVE };
 
@@ -40,20 +39,29 @@ enum liveness owner_liveness(const struct pawl_owner_info *owner);
 const char *liveness_text(enum liveness liveness);
 /* Whether the local process `pid` is the owner's live process or one of its descendants. */
 bool owner_is_ancestor(const struct pawl_owner_info *owner, int64_t pid);
-/* Returns "label@host:pid" in buf, or only the owner if its process is unknown. */
-const char *owner_summary(const struct pawl_owner_info *owner, char *buf, size_t size);
+/* Returns "label@host:pid", or only the owner if its process is unknown. */
+const char *owner_summary(const struct pawl_owner_info *owner);
 
 const char *mode_name(enum pawl_mode mode);
 /* Compares elements of pawl_lock_list.locks in the order of pawl_list(). */
 int info_compare_names(const void *a, const void *b);
+
+/* Returns the lock with the same name as `lock`, or NULL. `list` may be NULL. */
+const struct pawl_lock_info *list_find(const struct pawl_lock_list *list,
+                                       const struct pawl_lock_info *lock);
+
+/* Returns the holder with the same owner and token as `holder`, or NULL. `lock` may be NULL. */
+const struct pawl_owner_info *lock_find_holder(const struct pawl_lock_info *lock,
+                                               const struct pawl_owner_info *holder);
+
+/* Like hint_command(), for a `pawl break` of the worst holder. `flags` is "" or starts with a
+ * space. */
+const char *hint_break(const struct pawl_lock_info *info, const char *flags);
 
 json_t *info_json(const struct pawl_lock_info *info);
 /* Sets "key" to the printable name, and also "key_hex" if that changed it. */
 void json_set_name(json_t *object, const char *name, size_t name_len);
 /* Prints the value as one ASCII line and releases it. */
 void json_print(json_t *value);
-
-/* Formats Unix milliseconds as "2026-11-29T15:54:43Z". Returns buf. */
-const char *time_text(int64_t ms, char *buf, size_t size);
 
 #endif

@@ -1,0 +1,101 @@
+#include "output/format.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <time.h>
+
+#include <pawl.h>
+
+#include "output/message.h"
+#include "output/printable.h"
+#include "support/duration.h"
+
+/* The results form a list so that leak checkers see them as reachable. */
+static struct result {
+    struct result *next;
+    char text[];
+} * results;
+
+char *format_text_va(const char *fmt, va_list ap)
+{
+    struct result *result;
+    va_list copy;
+    size_t size;
+
+    va_copy(copy, ap);
+    size = (size_t)vsnprintf(NULL, 0, fmt, copy) + 1;
+    va_end(copy);
+    result = check_allocation(calloc(1, sizeof *result + size));
+    (void)vsnprintf(result->text, size, fmt, ap);
+    result->next = results;
+    results = result;
+    return result->text;
+}
+
+char *format_text(const char *fmt, ...)
+{
+    va_list ap;
+    char *text;
+
+    va_start(ap, fmt);
+    text = format_text_va(fmt, ap);
+    va_end(ap);
+    return text;
+}
+
+const char *format_duration(int64_t ms)
+{
+    char text[DURATION_TEXT];
+
+    return format_text("%s", duration_text(ms, text, sizeof text));
+}
+
+const char *format_time(int64_t ms)
+{
+    time_t seconds = (time_t)(ms / 1000);
+    struct tm tm;
+    char text[32];
+
+    if (gmtime_r(&seconds, &tm) == NULL || strftime(text, sizeof text, "%FT%TZ", &tm) == 0)
+        return "?";
+    return format_text("%s", text);
+}
+
+const char *format_name(const char *name, size_t len)
+{
+    char text[NAME_TEXT];
+
+    return format_text("%s", printable(name, len, text, sizeof text));
+}
+
+char *format_url(const char *url)
+{
+    char text[1024];
+
+    (void)pawl_url_redact(url, 0, text, sizeof text);
+    return format_text("%s", text);
+}
+
+const char *format_shell_word(const char *word)
+{
+    static const char safe[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
+                               "_-./:@%+=,";
+    /* bash, zsh and ksh read $'\x0a' as a newline. */
+    bool escape = !is_printable(word, strlen(word));
+    char *quoted, *out;
+
+    if (word[0] != '\0' && word[strspn(word, safe)] == '\0')
+        return word;
+    quoted = format_text("%*s", (int)(4 * strlen(word) + strlen("$''")), "");
+    for (out = stpcpy(quoted, escape ? "$'" : "'"); *word != '\0'; word++) {
+        if (escape && strchr(safe, *word) == NULL)
+            out += snprintf(out, sizeof "\\xff", "\\x%02x", (unsigned char)*word);
+        else if (*word == '\'')
+            out = stpcpy(out, "'\\''");
+        else
+            *out++ = *word;
+    }
+    (void)stpcpy(out, "'");
+    return quoted;
+}
