@@ -4,7 +4,6 @@
 #include <string.h>
 
 #include "cmd/commands.h"
-#include "common/lock_info.h"
 
 /* A test compares this list with docs/protocol.md. */
 #define LOCK_COMMANDS                                                                                             \
@@ -88,7 +87,7 @@ int command_acl(int argc, char **argv)
     url = format_url(options.url);
     if (strncmp(url, "etcd", 4) == 0 || strncmp(url, "zookeeper", 9) == 0)
         exit_usage(_("this command prints Redis ACL rules, but the store is %s"), url);
-    prefix = options.prefix == NULL ? take_url_prefix(url) : options.prefix;
+    prefix = options.client.prefix == NULL ? take_url_prefix(url) : options.client.prefix;
     if (strlen(prefix) >= PAWL_NAME_MAX)
         exit_usage("--prefix: %s", result_text(PAWL_ENAME));
     print_rule(user, prefix, for_operator);

@@ -9,7 +9,6 @@
 #include <unistd.h>
 
 #include "cmd/commands.h"
-#include "common/lock_info.h"
 
 struct break_command {
     int64_t token; /* --token, or 0. */
@@ -22,7 +21,6 @@ struct break_command {
     struct pawl_lock_info *snapshot;
     struct pawl_lock_info info; /* The snapshot with only the selected holders. */
     struct pawl_owner_info *selected[PAWL_INFO_LIST_MAX];
-    struct pawl_owner_info *holder; /* The grant that is being broken. */
 };
 
 static json_t *current_user(void)
@@ -36,7 +34,8 @@ static json_t *current_user(void)
 }
 
 /* Writes to stderr and to the audit file. Returns false on failure. */
-static bool write_audit_record(const struct break_command *b, int result)
+static bool write_audit_record(const struct break_command *b, struct pawl_owner_info *holder,
+                               int result)
 {
     char host[256] = "";
     const char *fields[][2] = {
@@ -45,9 +44,8 @@ static bool write_audit_record(const struct break_command *b, int result)
         { "action", b->now ? "break-now" : "revoke" },
         { "result", pawl_result_name(result) },
         { "store", format_url(options.url) },
-        { "prefix", options.prefix == NULL ? "" : options.prefix },
+        { "prefix", options.client.prefix == NULL ? "" : options.client.prefix },
     };
-    struct pawl_owner_info *holder = b->holder;
     struct pawl_lock_info affected = b->info;
     json_t *record;
     char *line;
@@ -121,35 +119,35 @@ static int confirm(const struct break_command *b)
 
 /* The holder may have changed during the prompt. The store detects that by the token. A foreign
  * lock has none, so inspect it again. */
-static int force_release(const struct break_command *b)
+static int force_release(const struct break_command *b, const struct pawl_owner_info *holder)
 {
     unsigned flags = (b->now ? PAWL_FORCE_NOW : 0u) | (b->foreign ? PAWL_FORCE_FOREIGN : 0u);
 
-    if (b->holder->token == 0) {
+    if (holder->token == 0) {
         struct pawl_lock_info *current = NULL;
         int rc = pawl_inspect(b->client, b->info.name, &current);
 
-        if (rc == PAWL_OK && lock_find_holder(current, b->holder) == NULL)
+        if (rc == PAWL_OK && lock_find_holder(current, holder) == NULL)
             rc = PAWL_ENOTHELD;
         pawl_lock_info_free(current);
         if (rc != PAWL_OK)
             return rc;
     }
-    return pawl_force_release(b->client, b->info.name, b->holder->token, flags);
+    return pawl_force_release(b->client, b->info.name, holder->token, flags);
 }
 
-static int report_result(const struct break_command *b, int result)
+static int report_result(const struct break_command *b, struct pawl_owner_info *holder, int result)
 {
-    bool audited = write_audit_record(b, result);
+    bool audited = write_audit_record(b, holder, result);
 
     if (options.json) {
-        json_t *object = json_pack("{s:I,s:s}", "token", (json_int_t)b->holder->token, "result",
+        json_t *object = json_pack("{s:I,s:s}", "token", (json_int_t)holder->token, "result",
                                    pawl_result_name(result));
 
         json_set_name(object, b->info.name, b->info.name_len);
         json_print(object);
     }
-    if (result == PAWL_OK && (b->now || holder_verdict(&b->info, b->holder) == VERDICT_MIN_HOLD))
+    if (result == PAWL_OK && (b->now || holder_verdict(&b->info, holder) == VERDICT_MIN_HOLD))
         print_notice(_("'%s' was force-released"), b->display_name);
     else if (result == PAWL_OK)
         print_notice(_("'%s' is revoked; it is free when its holder stops or its lease expires"),
@@ -180,16 +178,13 @@ static void select_holders(struct break_command *b)
 }
 
 /* Breaks each holder by its token, so that later holders are safe. Returns the worst exit code. */
-static int break_holders(struct break_command *b)
+static int break_holders(const struct break_command *b)
 {
     const struct pawl_lock_info *info = &b->info;
     int worst = EXIT_OK;
 
     for (size_t i = 0; i < info->holders_len && worst <= EXIT_NO; i++) {
-        int code;
-
-        b->holder = info->holders[i];
-        code = report_result(b, force_release(b));
+        int code = report_result(b, info->holders[i], force_release(b, info->holders[i]));
         worst = code > worst ? code : worst;
     }
     if (worst != EXIT_OK || info->holders_len < PAWL_INFO_LIST_MAX ||

@@ -3,6 +3,7 @@
 #ifndef CLI_CMD_COMMANDS_H
 #define CLI_CMD_COMMANDS_H
 
+#include "common/lock_info.h"
 #include "common/options.h"
 #include "output/format.h"
 #include "output/message.h"

@@ -1,8 +1,501 @@
 /* pawl doctor: check the connection, optionally one lock, and the store. */
+#include <ctype.h>
+#include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 
 #include "cmd/commands.h"
-#include "doctor/doctor.h"
+#include "sys/process.h"
+
+#define MAX_SCANNED_KEYS 1000000 /* Limits a search for other locks to a few seconds. */
+#define MAX_DEPTH 32
+#define MIN_RANDOM_OWNER_LEN 16
+#define SUSPICIOUS_HOLD_COUNT 20
+#define EXPIRY_TOLERANCE_MS 1000
+
+/* ==== The report, as text or JSON ==== */
+
+/* In increasing order of importance. */
+enum level { LEVEL_OK, LEVEL_INFO, LEVEL_QUESTION, LEVEL_SKIPPED, LEVEL_WARN, LEVEL_FAIL };
+
+static const struct {
+    const char *json_name;
+    const char *color;
+    const char *label;
+} levels[] = {
+    [LEVEL_OK] = { "ok", "\033[32m", N_("ok") },
+    [LEVEL_INFO] = { "info", "", N_("note") },
+    [LEVEL_QUESTION] = { "question", "\033[36m", N_("check") },
+    [LEVEL_SKIPPED] = { "not-permitted", "", N_("skipped") },
+    [LEVEL_WARN] = { "warn", "\033[33m", N_("WARN") },
+    [LEVEL_FAIL] = { "fail", "\033[31m", N_("FAIL") },
+};
+
+static struct {
+    json_t *findings;
+    json_t *last;
+    const char *section;
+    enum level worst;
+    const char *headline; /* The finding that the user should start with. */
+    bool keep_headline;
+} report;
+
+static void report_section(const char *id, const char *title)
+{
+    report.section = id;
+    if (!options.json)
+        (void)printf("\n%s\n", title);
+}
+
+/* `id` is a stable name for scripts. */
+__attribute__((format(printf, 3, 4))) static void report_add(enum level level, const char *id,
+                                                             const char *format, ...)
+{
+    bool color = use_color();
+    const char *text;
+    va_list ap;
+
+    va_start(ap, format);
+    text = format_text_va(format, ap);
+    va_end(ap);
+    if (level > report.worst) {
+        report.worst = level;
+        if (!report.keep_headline)
+            report.headline = text;
+    }
+    report.last = json_pack("{s:s,s:s,s:s,s:o*,s:s}", "step", report.section, "id", id, "level",
+                            levels[level].json_name, "seen", json_string(text), "advice", "");
+    (void)json_array_append_new(report.findings, report.last);
+    if (!options.json)
+        (void)printf("  %s%s%s: %s\n", color ? levels[level].color : "",
+                     i18n_translate(levels[level].label), color ? "\033[0m" : "", text);
+}
+
+/* Attaches advice to the last finding. */
+__attribute__((format(printf, 1, 2))) static void report_fix(const char *format, ...)
+{
+    const char *text;
+    va_list ap;
+
+    va_start(ap, format);
+    text = format_text_va(format, ap);
+    va_end(ap);
+    (void)json_object_set_new(report.last, "advice", json_string(text));
+    if (!options.json)
+        (void)printf("      -> %s\n", text);
+}
+
+static const char *translate_finding(const struct pawl_finding *finding)
+{
+    const char *text = "", *rest = i18n_translate(finding->format), *slot;
+
+    for (size_t i = 0; i < finding->n_args && (slot = strstr(rest, "%s")) != NULL; i++) {
+        text = format_text("%s%.*s%s", text, (int)(slot - rest), rest, finding->args[i]);
+        rest = slot + 2;
+    }
+    return format_text("%s%s", text, rest);
+}
+
+static void report_add_store(const struct pawl_report *store)
+{
+    static const enum level level_of[] = {
+        [PAWL_SEVERITY_OK] = LEVEL_OK,           [PAWL_SEVERITY_INFO] = LEVEL_INFO,
+        [PAWL_SEVERITY_SKIPPED] = LEVEL_SKIPPED, [PAWL_SEVERITY_WARN] = LEVEL_WARN,
+        [PAWL_SEVERITY_FAIL] = LEVEL_FAIL,
+    };
+
+    for (size_t i = 0; i < store->n_findings; i++) {
+        const struct pawl_finding *finding = store->findings[i];
+
+        if (i == 0 || strcmp(finding->server, store->findings[i - 1]->server) != 0)
+            report_section("server", finding->server[0] == '\0'
+                                         ? _("Store")
+                                         : format_text(_("Server %s"), finding->server));
+        report_add(level_of[finding->severity], finding->id, "%s", translate_finding(finding));
+        (void)json_object_set_new(report.last, "server", json_string(finding->server));
+        if (finding->fix[0] != '\0')
+            report_fix("%s", i18n_translate(finding->fix));
+    }
+}
+
+/* Prints the result. Returns the exit code: 0, 1 (warning) or 2 (failure). */
+static int report_finish(void)
+{
+    enum level worst = report.worst;
+
+    if (options.json)
+        json_print(
+            json_pack("{s:s,s:O}", "worst", levels[worst].json_name, "findings", report.findings));
+    else if (worst >= LEVEL_WARN)
+        (void)printf(_("\nResult: %s; start with: %s\n"), i18n_translate(levels[worst].label),
+                     report.headline);
+    else if (worst == LEVEL_SKIPPED)
+        (void)printf("\n%s\n", _("Result: no problem found, but some checks could not be run"));
+    else
+        (void)printf("\n%s\n", _("Result: all checks passed"));
+    json_decref(report.findings);
+    return worst == LEVEL_FAIL ? 2 : worst == LEVEL_WARN;
+}
+
+/* ==== Waiters and deadlocks ==== */
+
+/* How certain it is that a holder is blocked by a given wait. */
+enum relation {
+    UNRELATED,
+    SAME_PROCESS, /* It may be an independent request in the same service. */
+    SAME_TASK     /* The same owner, or a descendant process, as in a nested pawl run. */
+};
+
+/* A depth-first search from a lock to the locks that its holders wait for. */
+struct search {
+    const struct pawl_lock_list *list;
+    enum relation min_relation;
+    bool *visited;
+    const struct pawl_lock_info *path[MAX_DEPTH + 1];
+    const char *description; /* Of the cycle, or else of the longest chain. */
+    size_t longest;
+};
+
+static enum relation relation_to_holders(const struct pawl_lock_info *lock,
+                                         const struct pawl_owner_info *waiter)
+{
+    enum relation relation = UNRELATED;
+
+    for (size_t i = 0; i < lock->holders_len; i++) {
+        const struct pawl_owner_info *holder = lock->holders[i];
+
+        if (holder_verdict(lock, holder) == VERDICT_MIN_HOLD)
+            continue;
+        if (strcmp(waiter->owner, holder->owner) == 0)
+            return SAME_TASK;
+        if (waiter->pid <= 0 || strcmp(waiter->host, holder->host) != 0 ||
+            strcmp(waiter->boot_id, holder->boot_id) != 0)
+            continue;
+        if (waiter->pid == holder->pid)
+            relation = SAME_PROCESS;
+        else if (owner_is_ancestor(holder, waiter->pid))
+            return SAME_TASK;
+    }
+    return relation;
+}
+
+/* A nested call with a new owner waits for itself. Concurrent requests of one service look the
+ * same, so also require the same label, or a wait that began soon after the grant. */
+static bool waits_for_itself(const struct pawl_lock_info *lock,
+                             const struct pawl_owner_info *waiter)
+{
+    enum relation relation = relation_to_holders(lock, waiter);
+    const char *label = strchrnul(lock->holders[0]->owner, ':');
+
+    if (relation != SAME_PROCESS)
+        return relation == SAME_TASK;
+    return waiter->waiting_ms * 2 > lock->holders[0]->held_ms ||
+           (*label != '\0' && strcmp(label, strchrnul(waiter->owner, ':')) == 0);
+}
+
+static void check_queue(const struct pawl_lock_info *lock)
+{
+    int64_t longest_ms = lock->waiters_len > 0 ? lock->waiters[0]->waiting_ms : 0;
+
+    report_add(LEVEL_OK, "waiters", _("%zu waiting; longest wait %s"), lock->n_waiters,
+               format_duration(longest_ms));
+    for (size_t i = 0; i < lock->waiters_len; i++) {
+        if (!waits_for_itself(lock, lock->waiters[i]))
+            continue;
+        report_add(LEVEL_WARN, "new-owner",
+                   _("the holder's process also waits for this lock, as owner %s"),
+                   lock->waiters[i]->owner);
+        report_fix(_("if this is a nested call, pass the owner down so that it can re-enter"));
+        break;
+    }
+}
+
+static bool holder_waits_for(const struct search *s, const struct pawl_lock_info *held,
+                             const struct pawl_lock_info *wanted)
+{
+    for (size_t i = 0; held != wanted && i < wanted->waiters_len; i++)
+        if (relation_to_holders(held, wanted->waiters[i]) >= s->min_relation)
+            return true;
+    return false;
+}
+
+static void describe_path(struct search *s, size_t first, size_t last)
+{
+    s->description = "";
+    for (size_t i = first; i <= last; i++)
+        s->description = format_text("%s%s%s", s->description, i == first ? "" : " -> ",
+                                     format_name(s->path[i]->name, s->path[i]->name_len));
+}
+
+/* Continues from path[depth]. Returns a lock on a cycle, or NULL. */
+static const struct pawl_lock_info *find_cycle(struct search *s, size_t depth)
+{
+    const struct pawl_lock_info *found = NULL;
+
+    for (size_t i = 0; i < depth; i++) {
+        if (holder_waits_for(s, s->path[depth], s->path[i])) {
+            s->path[depth + 1] = s->path[i];
+            describe_path(s, i, depth + 1);
+            return s->path[i];
+        }
+    }
+    if (depth > s->longest) {
+        s->longest = depth;
+        describe_path(s, 0, depth);
+    }
+    for (size_t i = 0; found == NULL && depth + 1 < MAX_DEPTH && i < s->list->n_locks; i++) {
+        if (s->visited[i] || !holder_waits_for(s, s->path[depth], s->list->locks[i]))
+            continue;
+        s->visited[i] = true;
+        s->path[depth + 1] = s->list->locks[i];
+        found = find_cycle(s, depth + 1);
+    }
+    return found;
+}
+
+static void check_cycles(struct search *s)
+{
+    const struct pawl_lock_info *found = find_cycle(s, 0);
+    bool certain = found != NULL;
+
+    if (!certain) {
+        memset(s->visited, 0, s->list->n_locks * sizeof *s->visited);
+        s->min_relation = SAME_PROCESS;
+        found = find_cycle(s, 0);
+    }
+    if (found != NULL) {
+        report_add(certain ? LEVEL_FAIL : LEVEL_WARN, "cycle",
+                   certain ? _("deadlock: %s") : _("possible deadlock between processes: %s"),
+                   s->description);
+        report_fix(
+            _("always acquire locks in the same order; to recover, stop one holder or run: %s"),
+            hint_break(found, ""));
+    } else if (s->longest > 0) {
+        report_add(LEVEL_INFO, "chain", _("the holder waits for another lock: %s"), s->description);
+        report_fix(_("check the last lock of the chain first"));
+    } else if (s->list->truncated) {
+        report_add(LEVEL_INFO, "many-keys", _("no deadlock found, but only %d keys were scanned"),
+                   MAX_SCANNED_KEYS);
+    } else {
+        report_add(LEVEL_OK, "cycle", _("the holder waits for no other lock"));
+    }
+}
+
+static void check_waiters(struct pawl_client *client, const struct pawl_lock_info *info)
+{
+    struct pawl_lock_list *list = NULL;
+    int rc = pawl_list(client, NULL, 0, MAX_SCANNED_KEYS, &list);
+    const struct pawl_lock_info *listed = list_find(list, info);
+    struct search s = { .list = list, .min_relation = SAME_TASK };
+
+    report_section("chain", _("Waiters"));
+    check_queue(info);
+    s.path[0] = listed != NULL ? listed : info;
+    s.visited = rc == 0 ? check_allocation(calloc(list->n_locks + 1, sizeof *s.visited)) : NULL;
+    if (rc == 0)
+        check_cycles(&s);
+    else
+        report_add(LEVEL_SKIPPED, "cycle", "%s: %s", _("cannot list locks"), pawl_error_detail());
+    free(s.visited);
+    pawl_lock_list_free(list);
+}
+
+/* ==== One lock. These checks write nothing to the store. ==== */
+
+static void check_expiry(const struct pawl_lock_info *info, const char *name)
+{
+    const struct pawl_owner_info *holder = info_worst_holder(info);
+    bool is_pawl = info->kind == PAWL_KIND_PAWL;
+    const char *left = format_duration(holder->remaining_ms);
+
+    if (holder->remaining_ms < 0) {
+        report_add(LEVEL_FAIL, "no-expiry", _("'%s' has no expiry: it is stuck if its holder dies"),
+                   name);
+    } else if (is_pawl && holder->remaining_ms > holder->lease_ms + EXPIRY_TOLERANCE_MS) {
+        report_add(
+            LEVEL_WARN, "long-expiry",
+            _("'%s' expires in %s, but its lease is %s: the server's clock may have been set back"),
+            name, left, format_duration(holder->lease_ms));
+    } else {
+        report_add(LEVEL_OK, "expiry", _("'%s' expires in %s unless renewed"), name, left);
+        return;
+    }
+    if (is_pawl)
+        report_fix(_("the next attempt to acquire the lock repairs its expiry: %s -- true"),
+                   hint_command("run -n", info->name));
+    else
+        report_fix(
+            _("fix the client that sets no expiry (SETNX, or a separate EXPIRE). Once the holder is gone, run: %s"),
+            hint_break(info, ""));
+}
+
+static void check_layout(const struct pawl_lock_info *info, const char *name)
+{
+    if (info->kind == PAWL_KIND_PAWL)
+        report_add(LEVEL_OK, "layout", _("acquired through pawl, token %llu"),
+                   (unsigned long long)info->holders[0]->token);
+    else
+        report_add(LEVEL_INFO, "layout", _("%s of another client"), info->layout);
+    if (strchr(name, ':') == NULL) {
+        report_add(LEVEL_INFO, "prefix",
+                   _("the name has no prefix, so it may collide with another application's"));
+        report_fix(_("use a name such as order:42, or --prefix"));
+    }
+}
+
+static void check_process(const struct pawl_owner_info *holder)
+{
+    enum liveness liveness = owner_liveness(holder);
+    long long pid = holder->pid;
+    long long stopped = liveness == LIVENESS_ALIVE ? tree_find_stopped((pid_t)pid) : 0;
+
+    report_add(liveness == LIVENESS_EXITED ? LEVEL_WARN : LEVEL_OK, "process",
+               _("%s, pid %lld (%s)"), holder->host, pid, liveness_text(liveness));
+    if (liveness == LIVENESS_EXITED)
+        report_fix(_("wait for the lease to expire"));
+    if (stopped != 0) {
+        report_add(LEVEL_WARN, "stopped", _("process %lld is stopped"), stopped);
+        report_fix(_("resume it: kill -CONT %lld"), stopped);
+    }
+}
+
+static void check_holders(const struct pawl_lock_info *info)
+{
+    report_section("owner", _("Holders"));
+    if (info->limit > 0 && info->n_holders > (size_t)info->limit) {
+        report_add(LEVEL_FAIL, "owners",
+                   _("%zu holders, but the limit is %d: another client has corrupted the lock"),
+                   info->n_holders, info->limit);
+        report_fix(_("stop that client, then run: %s"), hint_break(info, ""));
+        return;
+    }
+    for (size_t i = 0; i < info->holders_len; i++) {
+        const struct pawl_owner_info *holder = info->holders[i];
+
+        report_add(LEVEL_OK, "owners", _("owner %s, hold count %lld"), holder->owner,
+                   (long long)holder->count);
+        if (holder->count > SUSPICIOUS_HOLD_COUNT)
+            report_add(LEVEL_WARN, "count",
+                       _("the hold count is high: a code path may be missing a release"));
+        if (info->kind == PAWL_KIND_PAWL) {
+            if (holder->count > 0)
+                check_process(holder);
+        } else if (strlen(holder->owner) < MIN_RANDOM_OWNER_LEN) {
+            report_add(LEVEL_WARN, "weak-owner", _("owner '%s' is too short to be unique"),
+                       holder->owner);
+            report_fix(
+                _("use a random owner per request, or clients can release each other's locks"));
+        }
+    }
+}
+
+static void check_renewal(const struct pawl_lock_info *info, bool has_symptom)
+{
+    static const enum level level_of[] = {
+        [VERDICT_HEALTHY] = LEVEL_OK,   [VERDICT_FOREIGN] = LEVEL_INFO,
+        [VERDICT_ENDING] = LEVEL_OK,    [VERDICT_REVOKED] = LEVEL_INFO,
+        [VERDICT_LATE] = LEVEL_WARN,    [VERDICT_DEAD] = LEVEL_WARN,
+        [VERDICT_CORRUPT] = LEVEL_FAIL, [VERDICT_NO_EXPIRY] = LEVEL_FAIL,
+        [VERDICT_MIN_HOLD] = LEVEL_OK,
+    };
+    const struct pawl_owner_info *holder = info_worst_holder(info);
+    enum verdict verdict = holder_verdict(info, holder);
+    bool other_container =
+        strchr(holder->boot_id, '.') != NULL && owner_liveness(holder) == LIVENESS_UNKNOWN;
+    long long pid = holder->pid;
+    const char *place;
+
+    report_section("renewal", _("Renewal"));
+    report_add(level_of[verdict], verdict_name(verdict), "%s", verdict_text(info, holder));
+    if (info->kind != PAWL_KIND_PAWL || verdict == VERDICT_DEAD || verdict == VERDICT_REVOKED ||
+        verdict == VERDICT_MIN_HOLD)
+        return;
+    if (holder->hard_deadline_ms == 0) {
+        report_add(LEVEL_WARN, "max-hold", _("no maximum hold time"));
+        report_fix(_("set a maximum hold time: the watchdog renews a hung holder's lock forever"));
+    }
+    if (holder->held_ms <= holder->lease_ms && !has_symptom)
+        return;
+    report_add(LEVEL_INFO, "held", _("held for %s with a lease of %s"),
+               format_duration(holder->held_ms), format_duration(holder->lease_ms));
+    place = format_text(other_container ? _("%s, inside its container") : "%s", holder->host);
+    report_fix(
+        _("check whether the work is hung. On %s: ps -lfp %lld --ppid %lld. To revoke the lock: %s"),
+        place, pid, pid, hint_break(info, ""));
+}
+
+/* Compares from the end, ignoring case, whitespace and an extra prefix such as "shop:". */
+static bool names_are_similar(const char *a, const char *b)
+{
+    size_t i = strlen(a), j = strlen(b);
+
+    while (i > 0 && j > 0) {
+        if (isspace((unsigned char)a[i - 1]))
+            i--;
+        else if (isspace((unsigned char)b[j - 1]))
+            j--;
+        else if (strncasecmp(&a[--i], &b[--j], 1) != 0)
+            return false;
+    }
+    return i + j == 0 || !isalnum((unsigned char)(i > 0 ? a[i - 1] : b[j - 1]));
+}
+
+/* Programs that spell a name differently do not exclude each other. This is only a hint, so it is
+ * omitted if the user may not list keys outside the prefix. */
+static void suggest_similar_name(const char *name, const char *full_name)
+{
+    const char *prefix = options.client.prefix;
+    struct pawl_client *client = NULL;
+    struct pawl_lock_list *list = NULL;
+
+    /* "" makes the suggested command override PAWL_PREFIX. */
+    options.client.prefix = prefix == NULL ? NULL : "";
+    if (client_open(&client) == 0)
+        (void)pawl_list(client, NULL, 0, MAX_SCANNED_KEYS, &list);
+    for (size_t i = 0; list != NULL && i < list->n_locks; i++) {
+        const struct pawl_lock_info *other = list->locks[i];
+
+        if (strcmp(other->name, full_name) == 0 || !names_are_similar(other->name, name))
+            continue;
+        report_add(LEVEL_INFO, "namesake", _("a lock with a similar name is held: '%s'"),
+                   format_name(other->name, other->name_len));
+        report_fix(_("prefix, case or whitespace differ: %s"), hint_command("doctor", other->name));
+        break;
+    }
+    options.client.prefix = prefix;
+    pawl_lock_list_free(list);
+    pawl_client_close(client);
+}
+
+/* `has_symptom` adds checks that matter only if the user has seen a problem. */
+static void check_lock(struct pawl_client *client, const char *name, bool has_symptom)
+{
+    struct pawl_lock_info *info = NULL;
+    const char *full_name =
+        format_text("%s%s", options.client.prefix == NULL ? "" : options.client.prefix, name);
+    const char *display_name = format_name(full_name, strlen(full_name));
+    int rc = pawl_inspect(client, name, &info);
+
+    report_section("key", _("Lock"));
+    if (is_failure(rc)) {
+        report_add(LEVEL_FAIL, pawl_result_name(rc), "%s: %s", result_text(rc),
+                   pawl_error_detail());
+    } else if (rc == PAWL_ENOTLOCKED) {
+        report_add(LEVEL_OK, pawl_result_name(rc), "%s: '%s'", result_text(rc), display_name);
+        suggest_similar_name(name, full_name);
+    } else {
+        check_expiry(info, display_name);
+        check_layout(info, display_name);
+        if (has_symptom)
+            suggest_similar_name(name, full_name);
+        check_holders(info);
+        check_renewal(info, has_symptom);
+        check_waiters(client, info);
+        pawl_lock_info_free(info);
+    }
+}
+
+/* ==== The command ==== */
 
 static const struct {
     const char *name;
@@ -64,9 +557,9 @@ static void run_checks(const char *name, unsigned flags, bool has_symptom)
     else
         report_error(rc);
     if (store != NULL && name != NULL) {
-        doctor_check_lock(client, name, has_symptom);
+        check_lock(client, name, has_symptom);
         /* The user asked about this lock, so its problem comes before the store's. */
-        report_keep_headline();
+        report.keep_headline = report.worst >= LEVEL_WARN;
     }
     if (store != NULL)
         report_add_store(store);
@@ -98,6 +591,7 @@ int command_doctor(int argc, char **argv)
     if (argc - optind > 1)
         exit_usage(_("expected at most one lock name"));
     options_finish();
+    report.findings = json_array();
     if (symptom != NULL) {
         report_section("symptom", _("Symptom"));
         report_add(LEVEL_INFO, symptom, "%s", causes);

@@ -10,7 +10,6 @@
 
 #include "cmd/commands.h"
 #include "common/acquire.h"
-#include "common/lock_info.h"
 #include "sys/process.h"
 #include "sys/signals.h"
 
@@ -24,21 +23,6 @@ struct hold {
     bool background;
     int status_fd; /* pipe to the parent with --background, otherwise -1 */
 };
-
-static void parse_arguments(struct hold *h, const struct option_spec *specs, int argc, char **argv,
-                            int n_args)
-{
-    *h = (struct hold){ .acquire.args = &h->args, .status_fd = -1 };
-    lock_args_init(&h->args);
-    options_parse(argc, argv, specs);
-    if (argc - optind < 1 || argc - optind > n_args)
-        exit_usage(_("expected exactly one lock name"));
-    h->args.name = argv[optind];
-    if (argc - optind == 2)
-        h->args.owner = argv[optind + 1];
-    lock_args_finish(&h->args);
-    options_finish();
-}
 
 /* Prints @result and returns its exit code. */
 static int report_result(const struct hold *h, int result)
@@ -70,6 +54,22 @@ static void on_acquired(void *arg, int result, struct pawl_lock *lock)
         h->wait_code = report_result(h, result);
 }
 
+static void parse_arguments(struct hold *h, const struct option_spec *specs, int argc, char **argv,
+                            int n_args)
+{
+    *h = (struct hold){ .acquire = { .args = &h->args, .done = on_acquired, .arg = h },
+                        .status_fd = -1 };
+    lock_args_init(&h->args);
+    options_parse(argc, argv, specs);
+    if (argc - optind < 1 || argc - optind > n_args)
+        exit_usage(_("expected exactly one lock name"));
+    h->args.name = argv[optind];
+    if (argc - optind == 2)
+        h->args.owner = argv[optind + 1];
+    lock_args_finish(&h->args);
+    options_finish();
+}
+
 /* Waits for the lock. A signal cancels the wait, as does the exit of @pid_fd's process (-1: none)
  * or of the parent with --background. Returns 0 or an exit code. */
 static int wait_for_lock(struct hold *h, int pid_fd)
@@ -79,8 +79,6 @@ static int wait_for_lock(struct hold *h, int pid_fd)
                             { pid_fd, POLLIN, 0 },
                             { h->status_fd, 0, 0 } };
 
-    h->acquire.done = on_acquired;
-    h->acquire.arg = h;
     acquire_start(&h->acquire);
     while (h->acquire.state != ACQUIRE_IDLE) {
         (void)poll(fds, h->wait_code == 0 ? 4 : 1, acquire_poll_timeout(&h->acquire));
@@ -111,20 +109,18 @@ static int open_and_wait(struct hold *h, int pid_fd)
 /* @handle is NULL if the caller gets no hold to release; then the owner is printed. */
 static int print_handle(const struct hold *h, uint64_t token, const char *handle)
 {
-    json_t *o;
+    const char *owner = pawl_owner_text(h->acquire.owner);
 
-    if (!options.json) {
-        (void)printf("%s\n", handle != NULL ? handle : pawl_owner_text(h->acquire.owner));
-        return flush_output(EXIT_OK);
+    if (options.json) {
+        json_t *object =
+            json_pack("{s:s,s:s*,s:I,s:I}", "owner", owner, "handle", handle, "token",
+                      (json_int_t)token, "lease_ms", (json_int_t)h->args.options.lease_ms);
+
+        json_set_name(object, h->args.name, strlen(h->args.name));
+        json_print(object);
+    } else {
+        (void)puts(handle != NULL ? handle : owner);
     }
-    o = json_object();
-    json_set_name(o, h->args.name, strlen(h->args.name));
-    (void)json_object_set_new(o, "owner", json_string(pawl_owner_text(h->acquire.owner)));
-    if (handle != NULL)
-        (void)json_object_set_new(o, "handle", json_string(handle));
-    (void)json_object_set_new(o, "token", json_integer((json_int_t)token));
-    (void)json_object_set_new(o, "lease_ms", json_integer(h->args.options.lease_ms));
-    json_print(o);
     return flush_output(EXIT_OK);
 }
 
@@ -259,30 +255,24 @@ static int hold_until_exit(struct hold *h, int pid_fd)
     return code;
 }
 
-/* Forks. The child returns IN_BACKGROUND. The parent waits for the child's status and returns it.
- */
-#define IN_BACKGROUND (-1)
-static int fork_background(struct hold *h)
+/* Forks, and returns only in the child. The parent exits with the status that the child sends. */
+static void fork_background(struct hold *h)
 {
-    unsigned char status;
+    unsigned char status = EXIT_REFUSED;
     int status_pipe[2];
-    pid_t pid = -1;
+    pid_t pid = pipe2(status_pipe, O_CLOEXEC) == 0 ? fork() : -1;
 
-    if (pipe2(status_pipe, O_CLOEXEC) == 0)
-        pid = fork();
     if (pid < 0)
-        return print_system_error("--background");
+        exit_program(print_system_error("--background"));
     if (pid > 0) {
         close(status_pipe[1]);
-        if (read(status_pipe[0], &status, 1) == 1)
-            return status;
-        print_error(_("the background process was killed"));
-        return EXIT_REFUSED;
+        if (read(status_pipe[0], &status, 1) != 1)
+            print_error(_("the background process was killed"));
+        exit_program(status);
     }
     close(status_pipe[0]);
     h->status_fd = status_pipe[1];
     (void)setsid();
-    return IN_BACKGROUND;
 }
 
 /* Sends @code to the parent, then closes the pipes and other descriptors that a caller might wait
@@ -324,8 +314,8 @@ int command_hold(int argc, char **argv)
         exit_usage(_("--for-pid: no process has the ID %lld"), (long long)h.pid);
     if (pid_fd < 0)
         return print_system_error("pidfd_open");
-    if (h.background && (code = fork_background(&h)) != IN_BACKGROUND)
-        return code;
+    if (h.background)
+        fork_background(&h);
     /* A blocked stderr must not delay the release. */
     message_defer(&messages);
     code = open_and_wait(&h, pid_fd);

@@ -7,7 +7,6 @@
 #include <sys/param.h>
 
 #include "cmd/commands.h"
-#include "common/lock_info.h"
 #include "sys/clock.h"
 
 /* @n holds that each lasted @ms. */
@@ -153,8 +152,7 @@ static int print_recommendation(struct holds *h)
  * bound, or as the largest finite bound in the +Inf bucket. */
 static void read_metrics(const char *path, struct holds *h)
 {
-    bool opened = strcmp(path, "-") != 0;
-    FILE *file = opened ? fopen(path, "re") : stdin;
+    FILE *file = strcmp(path, "-") != 0 ? fopen(path, "re") : stdin;
     char *line = NULL;
     size_t size = 0;
     char first[128] = ""; /* name of the histogram */
@@ -186,8 +184,7 @@ static void read_metrics(const char *path, struct holds *h)
         before = isfinite(bound) ? n : 0; /* +Inf is the last of its series */
     }
     free(line);
-    if (opened)
-        (void)fclose(file);
+    (void)fclose(file);
 }
 
 int command_lease(int argc, char **argv)

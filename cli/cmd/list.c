@@ -7,7 +7,6 @@
 #include <unistd.h>
 
 #include "cmd/commands.h"
-#include "common/lock_info.h"
 #include "output/printable.h"
 
 #define FIXED_WIDTH 36 /* All columns except lock and holder. */

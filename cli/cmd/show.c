@@ -4,7 +4,6 @@
 #include <string.h>
 
 #include "cmd/commands.h"
-#include "common/lock_info.h"
 #include "output/printable.h"
 #include "sys/process.h"
 
@@ -61,9 +60,9 @@ static void print_omitted(size_t total, size_t listed)
         (void)printf(_("  and %zu more\n"), total - listed);
 }
 
-static void print_lock(const char *name, const struct pawl_lock_info *info)
+static void print_lock(const struct pawl_lock_info *info)
 {
-    print_field(_("lock"), "%s", name);
+    print_field(_("lock"), "%s", format_name(info->name, info->name_len));
     print_field(_("kind"), info->kind == PAWL_KIND_PAWL ? "%s" : _("%s of another client"),
                 info->layout);
     print_field(_("mode"), "%s", mode_name(info->mode));
@@ -90,7 +89,6 @@ int command_show(int argc, char **argv)
 {
     struct pawl_lock_info *info = NULL;
     struct pawl_client *client = NULL;
-    const char *name;
     int rc;
 
     options_parse(argc, argv, NULL);
@@ -98,14 +96,13 @@ int command_show(int argc, char **argv)
         exit_usage(_("expected one lock name"));
     options_finish();
     client = client_open_or_exit();
-    name = format_name(argv[optind], strlen(argv[optind]));
     rc = pawl_inspect(client, argv[optind], &info);
     if (rc != PAWL_OK)
-        rc = print_failure(name, rc);
+        rc = print_failure(format_name(argv[optind], strlen(argv[optind])), rc);
     else if (options.json)
         json_print(info_json(info));
     else
-        print_lock(name, info);
+        print_lock(info);
     pawl_lock_info_free(info);
     pawl_client_close(client);
     return rc;

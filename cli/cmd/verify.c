@@ -10,7 +10,6 @@
 #include <unistd.h>
 
 #include "cmd/commands.h"
-#include "common/lock_info.h"
 #include "sys/clock.h"
 
 /* Short, because an interrupted run leaves the lock held for one lease. */
@@ -45,7 +44,7 @@ struct verify {
     bool timed_out;
 };
 
-static int run_worker(const struct verify *v, int worker, int out_fd)
+static void run_worker(const struct verify *v, int worker, int out_fd)
 {
     struct pawl_lock_options request = { PAWL_SIZE, .lease_ms = LEASE_MS,
                                          .max_hold_ms = PAWL_UNLIMITED, .flags = PAWL_CONFIRM };
@@ -73,7 +72,6 @@ static int run_worker(const struct verify *v, int worker, int out_fd)
             (void)poll(NULL, 0, RETRY_MS);
     }
     pawl_client_close(client);
-    return 0;
 }
 
 static void record_section(struct verify *v, const struct section *s)
@@ -107,7 +105,9 @@ static void run_workers(struct verify *v)
         if (pid == 0) {
             (void)prctl(PR_SET_PDEATHSIG, SIGKILL);
             close(fds[0]);
-            _exit(getppid() == parent ? run_worker(v, i, fds[1]) : 1);
+            if (getppid() == parent)
+                run_worker(v, i, fds[1]);
+            _exit(0);
         }
     }
     close(fds[1]);
@@ -228,10 +228,10 @@ int command_verify(int argc, char **argv)
     v.name = argv[optind];
     options_finish();
     rc = check_connection();
-    if (rc != 0)
-        return rc;
-    run_workers(&v);
-    rc = check_sections(&v);
+    if (rc == 0) {
+        run_workers(&v);
+        rc = check_sections(&v);
+    }
     free(v.sections);
     return rc;
 }

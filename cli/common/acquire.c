@@ -29,14 +29,13 @@ void lock_args_finish(struct lock_args *args)
     struct pawl_lock_options *lock = &args->options;
 
     args->display_name = format_name(args->name, strlen(args->name));
+    if (args->shared && args->limit != 0)
+        exit_usage(_("--shared and --limit cannot be combined"));
     if (args->shared)
         lock->mode = PAWL_MODE_SHARED;
-    if (args->limit != 0) {
-        if (args->shared)
-            exit_usage(_("--shared and --limit cannot be combined"));
+    if (args->limit != 0)
         lock->mode = PAWL_MODE_SEMAPHORE;
-        lock->limit = (int)args->limit;
-    }
+    lock->limit = (int)args->limit;
     /* A short --max-hold also shortens the default lease. */
     if (lock->lease_ms == NOT_GIVEN) {
         lock->lease_ms = DEFAULT_LEASE_MS;
@@ -93,7 +92,7 @@ int acquire_open(struct acquire *a)
     }
     if (rc < 0)
         return print_failure("--label", rc);
-    warn_about_name(options.prefix == NULL ? "" : options.prefix, a->args);
+    warn_about_name(options.client.prefix == NULL ? "" : options.client.prefix, a->args);
     rc = client_open(&a->client);
     return rc < 0 ? print_failure(_("cannot open the store"), rc) : 0;
 }

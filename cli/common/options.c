@@ -14,28 +14,28 @@
 #include "output/message.h"
 #include "support/duration.h"
 
-struct options options;
+struct options options = { .client = { PAWL_SIZE } };
 
 /* The common options. Most can also be set in the configuration file. */
 static const struct option_spec settings[] = {
     { "url", OPTION_STRING, &options.url, .letter = 'u' },
     { "config", OPTION_STRING, .variable = &options.config },
-    { "prefix", OPTION_STRING, .variable = &options.prefix },
-    { "username", OPTION_STRING, .variable = &options.username },
-    { "password-file", OPTION_STRING, .variable = &options.password_file },
-    { "password-env", OPTION_STRING, .variable = &options.password_env },
-    { "ca-file", OPTION_STRING, .variable = &options.ca_file },
-    { "cert-file", OPTION_STRING, .variable = &options.cert_file },
-    { "key-file", OPTION_STRING, .variable = &options.key_file },
-    { "server-name", OPTION_STRING, .variable = &options.server_name },
+    { "prefix", OPTION_STRING, .variable = &options.client.prefix },
+    { "username", OPTION_STRING, .variable = &options.client.username },
+    { "password-file", OPTION_STRING, .variable = &options.client.password_file },
+    { "password-env", OPTION_STRING, .variable = &options.client.password_env },
+    { "ca-file", OPTION_STRING, .variable = &options.client.ca_file },
+    { "cert-file", OPTION_STRING, .variable = &options.client.cert_file },
+    { "key-file", OPTION_STRING, .variable = &options.client.key_file },
+    { "server-name", OPTION_STRING, .variable = &options.client.server_name },
     { "insecure", OPTION_FLAG, .variable = &options.insecure },
     { "json", OPTION_FLAG, &options.json, .letter = 'j' },
     { "quiet", OPTION_FLAG, &options.quiet, .letter = 'q' },
     { "verbose", OPTION_FLAG, &options.verbose, .letter = 'v' },
     { "help", OPTION_FLAG, &options.help, .letter = 'h' },
     { "version", OPTION_FLAG, .variable = &options.version },
-    { "connect-timeout", OPTION_DURATION, .variable = &options.connect_timeout_ms },
-    { "command-timeout", OPTION_DURATION, .variable = &options.command_timeout_ms },
+    { "connect-timeout", OPTION_DURATION, .variable = &options.client.connect_timeout_ms },
+    { "command-timeout", OPTION_DURATION, .variable = &options.client.command_timeout_ms },
     /* Last, because on the command line only pawl break has it. */
     { "audit", OPTION_STRING, .variable = &options.audit },
 };
@@ -214,8 +214,9 @@ static void apply_config_entry(const char *path, const struct config_entry *entr
             exit_usage(_("%s: expected 'yes' or 'no', not '%s'"), where, value);
     } else if (*(const char **)field == NULL) {
         *(const char **)field = value;
-    } else if ((field == &options.url || field == &options.prefix) && options.config != NULL &&
-               !was_given(setting) && strcmp(*(const char **)field, value) != 0) {
+    } else if ((field == &options.url || field == &options.client.prefix) &&
+               options.config != NULL && !was_given(setting) &&
+               strcmp(*(const char **)field, value) != 0) {
         /* A stray variable on one host would make that host use different locks. */
         print_notice(_("%s overrides the config file"),
                      field == &options.url ? "PAWL_URL" : "PAWL_PREFIX");
@@ -272,30 +273,30 @@ static const char *find_url_password(void)
 void options_load_defaults(void)
 {
     const char *in_url = find_url_password();
-    struct options before;
+    struct pawl_client_options *client = &options.client, before;
 
     if (options.url == NULL)
         options.url = getenv_nonempty("PAWL_URL");
-    if (options.prefix == NULL)
-        options.prefix = getenv_nonempty("PAWL_PREFIX");
-    if (options.password_file == NULL && options.password_env == NULL && in_url == NULL)
-        options.password_file = getenv_nonempty("PAWL_PASSWORD_FILE");
+    if (client->prefix == NULL)
+        client->prefix = getenv_nonempty("PAWL_PREFIX");
+    if (client->password_file == NULL && client->password_env == NULL && in_url == NULL)
+        client->password_file = getenv_nonempty("PAWL_PASSWORD_FILE");
     if (options.audit == NULL)
         options.audit = getenv_nonempty("PAWL_AUDIT");
-    before = options;
+    before = *client;
     in_url = find_url_password();
     load_config();
     /* A password from a higher-precedence source replaces the file's password, whatever its form. A
      * password in a URL also replaces the user that the file's password belongs to. */
     if (before.password_file != NULL || before.password_env != NULL || in_url != NULL) {
-        bool from_file = options.password_file != before.password_file ||
-                         options.password_env != before.password_env;
+        bool from_file = client->password_file != before.password_file ||
+                         client->password_env != before.password_env;
         bool url_has_user = in_url != NULL && in_url[-1] != '/';
 
         if (url_has_user || (in_url != NULL && from_file))
-            options.username = before.username;
-        options.password_file = before.password_file;
-        options.password_env = before.password_env;
+            client->username = before.username;
+        client->password_file = before.password_file;
+        client->password_env = before.password_env;
     }
     if (options.url == NULL)
         options.url = getenv_nonempty("REDIS_URL");
@@ -329,7 +330,7 @@ static const char *buffer_pipe(const char *path)
 void options_finish(void)
 {
     options_load_defaults();
-    if ((options.cert_file == NULL) != (options.key_file == NULL))
+    if ((options.client.cert_file == NULL) != (options.client.key_file == NULL))
         exit_usage(_("--cert-file and --key-file must be used together"));
     if (options.url == NULL)
         exit_usage(_("no store is configured: use --url redis://HOST, PAWL_URL, REDIS_URL, "
@@ -337,10 +338,10 @@ void options_finish(void)
     if (strncasecmp(options.url, "memory://", strlen("memory://")) == 0)
         exit_usage(_("memory:// does not exclude other processes: use a store such as "
                      "redis://HOST"));
-    options.password_file = buffer_pipe(options.password_file);
-    options.ca_file = buffer_pipe(options.ca_file);
-    options.cert_file = buffer_pipe(options.cert_file);
-    options.key_file = buffer_pipe(options.key_file);
+    options.client.password_file = buffer_pipe(options.client.password_file);
+    options.client.ca_file = buffer_pipe(options.client.ca_file);
+    options.client.cert_file = buffer_pipe(options.client.cert_file);
+    options.client.key_file = buffer_pipe(options.client.key_file);
 }
 
 const char *hint_command(const char *command, const char *name)
@@ -350,7 +351,7 @@ const char *hint_command(const char *command, const char *name)
     for (const struct option_spec *s = settings; s < settings + N_COMMON; s++) {
         const char *value;
 
-        if (!was_given(s) || s->type != OPTION_STRING || s->variable == &options.prefix)
+        if (!was_given(s) || s->type != OPTION_STRING || s->variable == &options.client.prefix)
             continue;
         value = s->variable == &options.url ? format_url(options.url) : *(const char **)s->variable;
         if (strncmp(value, FD_PATH, strlen(FD_PATH)) != 0) /* useless to another process */
@@ -358,8 +359,8 @@ const char *hint_command(const char *command, const char *name)
     }
     if (options.insecure)
         line = format_text("%s --insecure", line);
-    if (options.prefix != NULL)
-        line = format_text("%s --prefix %s", line, format_shell_word(options.prefix));
+    if (options.client.prefix != NULL)
+        line = format_text("%s --prefix %s", line, format_shell_word(options.client.prefix));
     return format_text("%s%s %s", line, name[0] == '-' ? " --" : "", format_shell_word(name));
 }
 
@@ -372,24 +373,12 @@ static void log_line(void *arg, enum pawl_log_level level, const char *line)
 
 int client_open(struct pawl_client **ret_client)
 {
-    const struct pawl_client_options c = {
-        PAWL_SIZE,
-        .name = "pawl",
-        .prefix = options.prefix,
-        .username = options.username,
-        .password_file = options.password_file,
-        .password_env = options.password_env,
-        .ca_file = options.ca_file,
-        .cert_file = options.cert_file,
-        .key_file = options.key_file,
-        .server_name = options.server_name,
-        .connect_timeout_ms = options.connect_timeout_ms,
-        .command_timeout_ms = options.command_timeout_ms,
-        .flags = options.insecure ? PAWL_TLS_INSECURE : 0u,
-        .log = options.verbose ? log_line : NULL,
-        .log_level = PAWL_LOG_DEBUG,
-    };
+    struct pawl_client_options c = options.client;
 
+    c.name = "pawl";
+    c.flags = options.insecure ? PAWL_TLS_INSECURE : 0u;
+    c.log = options.verbose ? log_line : NULL;
+    c.log_level = PAWL_LOG_DEBUG;
     return pawl_client_open(options.url, &c, ret_client);
 }
 

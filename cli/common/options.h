@@ -17,16 +17,9 @@ struct options {
     unsigned given;                 /* bit mask of settings that came from the command line */
     struct config_file config_file; /* owns the strings that came from it */
 
+    struct pawl_client_options client; /* prefix, credentials, TLS and timeouts */
     const char *url;
     const char *config;
-    const char *prefix;
-    const char *username;
-    const char *password_file;
-    const char *password_env;
-    const char *ca_file;
-    const char *cert_file;
-    const char *key_file;
-    const char *server_name;
     const char *audit;
     bool insecure;
     bool json;
@@ -34,8 +27,6 @@ struct options {
     bool verbose;
     bool help;
     bool version;
-    int64_t connect_timeout_ms;
-    int64_t command_timeout_ms;
 };
 extern struct options options;
 

@@ -22,6 +22,10 @@ static const char *command_name;
 static bool as_json;
 static bool be_quiet;
 static struct deferred_messages *deferred; /* NULL: writes may block */
+
+/* In the order of enum cli_exit, from EXIT_USAGE. */
+static const char *const exit_reasons[] = { "usage", "busy",     "unreachable", "denied",
+                                            "lost",  "max-hold", "refused",     "unknown" };
 static int exit_map[] = { EXIT_USAGE, EXIT_BUSY,     EXIT_UNREACHABLE, EXIT_DENIED,
                           EXIT_LOST,  EXIT_MAX_HOLD, EXIT_REFUSED,     EXIT_UNKNOWN };
 
@@ -57,9 +61,15 @@ int exit_code_for(int result)
     }
 }
 
-void exit_code_override(int code, int value)
+bool exit_code_override(const char *reason, int value)
 {
-    exit_map[code - EXIT_USAGE] = value;
+    for (size_t i = 0; i < sizeof exit_map / sizeof exit_map[0]; i++) {
+        if (strcmp(exit_reasons[i], reason) == 0) {
+            exit_map[i] = value;
+            return true;
+        }
+    }
+    return false;
 }
 
 int exit_code_mapped(int code)

@@ -30,8 +30,8 @@ enum cli_exit {
 bool is_failure(int result);
 /* Maps a library result to an exit code. */
 int exit_code_for(int result);
-/* For --exit: makes exit_code_mapped() return @value for @code, which is EXIT_USAGE or higher. */
-void exit_code_override(int code, int value);
+/* For --exit: sets what exit_code_mapped() returns for a @reason such as "busy", if it exists. */
+bool exit_code_override(const char *reason, int value);
 int exit_code_mapped(int code);
 
 /* Flushes stdout and exits with exit_code_mapped(@code). */

@@ -5,22 +5,24 @@
 #include <stdio.h>
 #include <string.h>
 
-/* Decodes one UTF-8 character. Returns its length, or 0 if it is invalid. */
+/* Decodes one UTF-8 character and returns its length. An invalid byte is a character of its own
+ * with the code point 0, so it is escaped like a control character. */
 static size_t utf8_next(const unsigned char *s, size_t n, unsigned *ret_point)
 {
     static const unsigned min_point[] = { 0, 0, 0x80, 0x800, 0x10000 };
     size_t len = s[0] < 0x80 ? 1 : s[0] >= 0xf0 ? 4 : s[0] >= 0xe0 ? 3 : 2;
     unsigned point = len == 1 ? s[0] : s[0] & (0x7fu >> len);
 
+    *ret_point = 0;
     if (len > n || (s[0] >= 0x80 && s[0] < 0xc2) || s[0] > 0xf4)
-        return 0;
+        return 1;
     for (size_t i = 1; i < len; i++) {
         if ((s[i] & 0xc0) != 0x80)
-            return 0;
+            return 1;
         point = point << 6 | (s[i] & 0x3fu);
     }
     if (point < min_point[len] || point > 0x10ffff || (point >= 0xd800 && point <= 0xdfff))
-        return 0;
+        return 1;
     *ret_point = point;
     return len;
 }
@@ -41,25 +43,18 @@ static const char *make_printable(const void *bytes, size_t n, bool escape_backs
     size_t at = 0;
 
     while (n > 0) {
-        char piece[16];
-        unsigned point = 0;
-        size_t used = utf8_next(s, n, &point);
-        size_t piece_len = used;
+        unsigned point;
+        size_t used = utf8_next(s, n, &point), piece_len;
+        char piece[16] = "";
 
-        if (used == 0 || is_control(point)) {
-            used = used == 0 ? 1 : used;
-            if (point == '\n' || point == '\t')
-                (void)snprintf(piece, sizeof piece, "\\%c", point == '\n' ? 'n' : 't');
-            else
-                for (size_t i = 0; i < used && i < 3; i++)
-                    (void)snprintf(piece + 4 * i, sizeof piece - 4 * i, "\\x%02x", s[i]);
-            piece_len = strlen(piece);
-        } else if (point == '\\' && escape_backslash) {
-            (void)snprintf(piece, sizeof piece, "\\\\");
-            piece_len = 2;
-        } else {
+        if (point == '\n' || point == '\t' || (point == '\\' && escape_backslash))
+            (void)stpcpy(piece, point == '\n' ? "\\n" : point == '\t' ? "\\t" : "\\\\");
+        else if (!is_control(point))
             memcpy(piece, s, used);
-        }
+        else
+            for (size_t i = 0; i < used; i++)
+                (void)snprintf(piece + 4 * i, sizeof piece - 4 * i, "\\x%02x", s[i]);
+        piece_len = strlen(piece);
         if (at + piece_len + 4 > len && !(n == used && at + piece_len + 1 <= len)) {
             (void)snprintf(buf + at, len - at, "...");
             return buf;
@@ -85,16 +80,12 @@ const char *printable_message(const char *text, char *buf, size_t len)
 
 bool is_printable(const void *bytes, size_t n)
 {
-    const unsigned char *s = bytes;
+    unsigned point;
 
-    while (n > 0) {
-        unsigned point = 0;
-        size_t used = utf8_next(s, n, &point);
-
-        if (used == 0 || is_control(point))
+    for (size_t at = 0; at < n;) {
+        at += utf8_next((const unsigned char *)bytes + at, n - at, &point);
+        if (is_control(point))
             return false;
-        s += used;
-        n -= used;
     }
     return true;
 }
@@ -117,21 +108,17 @@ static size_t point_columns(unsigned point)
 /* Returns the length in bytes of the longest prefix that fits in @max_columns. */
 static size_t walk_columns(const char *text, size_t max_columns, size_t *ret_columns)
 {
-    size_t left = strlen(text);
-    size_t columns = 0;
-    size_t at = 0;
+    size_t len = strlen(text), at = 0;
 
-    while (left > at) {
-        unsigned point = 0;
-        size_t used = utf8_next((const unsigned char *)text + at, left - at, &point);
-        size_t width = point_columns(point);
+    for (*ret_columns = 0; at < len;) {
+        unsigned point;
+        size_t used = utf8_next((const unsigned char *)text + at, len - at, &point);
 
-        if (columns + width > max_columns)
+        if (*ret_columns + point_columns(point) > max_columns)
             break;
-        columns += width;
-        at += used == 0 ? 1 : used;
+        *ret_columns += point_columns(point);
+        at += used;
     }
-    *ret_columns = columns;
     return at;
 }
 

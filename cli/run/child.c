@@ -1,8 +1,7 @@
 /* Builds the job's environment and starts the job. */
-#include "run/child.h"
+#include "run/context.h"
 
 #include <errno.h>
-#include <fcntl.h>
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
@@ -80,7 +79,8 @@ static const char *value_of(const char *setting, const char *name)
 
 static bool holds_password(const char *setting)
 {
-    return (options.password_env != NULL && value_of(setting, options.password_env) != NULL) ||
+    return (options.client.password_env != NULL &&
+            value_of(setting, options.client.password_env) != NULL) ||
            url_names_variable(options.url, setting) ||
            url_names_variable(getenv("PAWL_URL"), setting);
 }
@@ -91,7 +91,7 @@ static char *url_setting_without_passwords(const char *url)
 
     /* In "redis://word@host", the word is a user name only if the password has another source. */
     if (strstr(format_url(url), "://***@") != NULL && strcasestr(url, "password_") == NULL &&
-        options.password_file == NULL && options.password_env == NULL)
+        options.client.password_file == NULL && options.client.password_env == NULL)
         return format_text("PAWL_URL=(invalid URL)");
     (void)pawl_url_redact(url, PAWL_REDACT_REMOVE, without, strlen(without) + 1);
     return format_text("PAWL_URL=%s", without);
@@ -130,7 +130,8 @@ static char *deadline_setting(int64_t left_ms)
                        (long long)now.tv_sec + (now.tv_nsec / MS + left_ms) / 1000);
 }
 
-char **job_environment(const struct run *run, struct pawl_lock *lock, int64_t left_ms)
+/* The caller frees only the array. */
+static char **job_environment(const struct run *run, struct pawl_lock *lock, int64_t left_ms)
 {
     size_t n = 0;
     char **env, **next;
@@ -160,16 +161,9 @@ static void complete_pid_settings(void)
         (void)stpcpy(strchr(pid_settings[i], '\0'), first);
 }
 
-static _Noreturn void fail_exec(int error_pipe, int error, int code)
-{
-    if (write(error_pipe, &error, sizeof error) < 0)
-        _exit(EXIT_NOT_EXECUTABLE);
-    _exit(code);
-}
-
 /* The parent has threads, so only async-signal-safe calls are allowed here. */
 static _Noreturn void exec_job(const struct run *run, char **env, pid_t supervisor, pid_t group,
-                               int error_pipe, int64_t begin_by_ns)
+                               int64_t begin_by_ns)
 {
     /* Die with the supervisor. getppid() detects a death before the prctl() call. */
     (void)prctl(PR_SET_PDEATHSIG, SIGKILL);
@@ -180,11 +174,13 @@ static _Noreturn void exec_job(const struct run *run, char **env, pid_t supervis
     complete_pid_settings();
     signals_restore();
     /* The lease may have expired if the process was suspended after the grant. */
-    if (boot_ns() >= begin_by_ns)
-        fail_exec(error_pipe, ETIME, EXIT_LOST);
+    if (boot_ns() >= begin_by_ns) {
+        atomic_store(&run->shared->exec_error, ETIME);
+        _exit(EXIT_LOST);
+    }
     execvpe(run->argv[0], run->argv, env);
-    fail_exec(error_pipe, errno,
-              errno == ENOENT || errno == ENOTDIR ? EXIT_NOT_FOUND : EXIT_NOT_EXECUTABLE);
+    atomic_store(&run->shared->exec_error, errno);
+    _exit(errno == ENOENT || errno == ENOTDIR ? EXIT_NOT_FOUND : EXIT_NOT_EXECUTABLE);
 }
 
 /* Forks a temporary leader for the job's process group. If the job were the leader, its setsid()
@@ -205,53 +201,37 @@ static pid_t start_group_leader(void)
     return pid;
 }
 
-static void stop_group_leader(pid_t leader)
+pid_t job_start(const struct run *run, struct pawl_lock *lock, int64_t left_ms, pid_t group,
+                int64_t begin_by_ns)
 {
-    if (leader <= 0)
-        return;
-    (void)kill(leader, SIGKILL);
-    while (waitpid(leader, NULL, 0) < 0 && errno == EINTR)
-        ;
-}
-
-int job_start_failed(int error)
-{
-    print_error(_("cannot start the job: %s"), strerror(error));
-    return EXIT_REFUSED;
-}
-
-int job_start(const struct run *run, char **env, pid_t group, int64_t begin_by_ns,
-              struct run_job *ret_job)
-{
+    char **env = job_environment(run, lock, left_ms);
     pid_t supervisor = getpid();
     pid_t leader = group == 0 ? start_group_leader() : 0;
-    int error_pipe[2] = { -1, -1 };
-    pid_t pid = leader >= 0 && pipe2(error_pipe, O_CLOEXEC) == 0 ? fork() : -1;
-    int error = errno;
+    pid_t pid = leader >= 0 ? fork() : -1;
 
     if (group == 0)
         group = leader;
     if (pid == 0)
-        exec_job(run, env, supervisor, group, error_pipe[1], begin_by_ns);
-    close(error_pipe[1]);
-    if (pid < 0) {
-        close(error_pipe[0]);
-        stop_group_leader(leader);
-        return job_start_failed(error);
-    }
+        exec_job(run, env, supervisor, group, begin_by_ns);
+    if (pid < 0)
+        print_error(_("cannot start the job: %s"), strerror(errno));
     /* Parent and child both set the group, because either may run first. */
-    if (group > 0)
+    if (pid > 0 && group > 0)
         (void)setpgid(pid, group);
-    stop_group_leader(leader);
-    *ret_job = (struct run_job){ pid, error_pipe[0] };
-    return 0;
+    if (leader > 0) {
+        (void)kill(leader, SIGKILL);
+        while (waitpid(leader, NULL, 0) < 0 && errno == EINTR)
+            ;
+    }
+    free(env);
+    return pid;
 }
 
-bool job_report_error(const struct run *run, const struct run_job *job)
+bool job_report_error(const struct run *run)
 {
-    int error = 0;
+    int error = atomic_load(&run->shared->exec_error);
 
-    if (read(job->error_fd, &error, sizeof error) == (ssize_t)sizeof error && error == ETIME) {
+    if (error == ETIME) {
         print_error(_("the lock expired before the job could start"));
     } else if (error != 0) {
         print_error("%s: %s", run->argv[0], strerror(error));
@@ -259,6 +239,5 @@ bool job_report_error(const struct run *run, const struct run_job *job)
             print_error(
                 _("the command runs without a shell; for shell syntax use: -- sh -c 'LINE'"));
     }
-    close(job->error_fd);
     return error != ETIME;
 }

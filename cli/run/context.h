@@ -20,6 +20,16 @@
 /* What to do with processes that outlive the job. */
 enum leftover { LEFTOVER_STOP, LEFTOVER_WAIT, LEFTOVER_LEAVE };
 
+/* Shared memory. */
+struct run_shared {
+    _Atomic int64_t kill_by_ns; /* CLOCK_BOOTTIME at which the frontend kills the job; 0: no job */
+    atomic_int exit_code;       /* -1 until the supervisor finishes */
+    atomic_int stop_code;       /* pawl's own code once it is stopping the job, otherwise -1 */
+    atomic_int exec_error; /* errno if the job could not be executed; ETIME: the lock had expired */
+    atomic_int exit_signal; /* signal that ended the job or the wait, or 0 */
+    struct deferred_messages messages;
+};
+
 /* Set up before the supervisor is forked, and constant from then on. */
 struct run {
     struct lock_args lock;
@@ -33,17 +43,9 @@ struct run {
     enum leftover leftover;
     int parent_fd; /* pidfd for --with-parent, or -1 */
     int signal_fd;
+    struct run_shared *shared;
     pid_t frontend;
     bool has_terminal;
-};
-
-/* Shared memory. */
-struct run_shared {
-    _Atomic int64_t kill_by_ns; /* CLOCK_BOOTTIME at which the frontend kills the job; 0: no job */
-    atomic_int exit_code;       /* -1 until the supervisor finishes */
-    atomic_int stop_code;       /* pawl's own code once it is stopping the job, otherwise -1 */
-    atomic_int exit_signal;     /* signal that ended the job or the wait, or 0 */
-    struct deferred_messages messages;
 };
 
 /* Messages on the socket between the frontend and the supervisor. */
@@ -64,6 +66,16 @@ struct run_message {
 /* Forks the supervisor and runs until it has exited. Returns the exit code of pawl run. */
 int frontend_run(struct run *run);
 /* Acquires the lock, runs the job and releases the lock. Returns the exit code. */
-int supervisor_run(const struct run *run, int socket, struct run_shared *shared);
+int supervisor_run(const struct run *run, int socket);
+
+/* Returns the owner of an enclosing pawl run of the same lock, from the environment, or NULL. */
+const char *job_outer_owner(const struct lock_args *lock);
+/* Forks the job into process group @group (0: a new group; -1: the caller's). @left_ms is the time
+ * until the job receives SIGTERM, or PAWL_UNLIMITED. The child does not exec after @begin_by_ns
+ * (CLOCK_BOOTTIME). Returns the PID, or -1 after printing an error. */
+pid_t job_start(const struct run *run, struct pawl_lock *lock, int64_t left_ms, pid_t group,
+                int64_t begin_by_ns);
+/* Prints the exec error of a reaped job, if any. Returns false if the lock expired before exec. */
+bool job_report_error(const struct run *run);
 
 #endif

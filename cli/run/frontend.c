@@ -1,10 +1,11 @@
 /* The frontend of pawl run. It forwards signals to the supervisor, suspends itself with the job,
  * and kills the job if the supervisor dies or hangs. */
-#include "run/child.h"
+#include "run/context.h"
 
 #include <errno.h>
 #include <fcntl.h>
 #include <poll.h>
+#include <string.h>
 #include <sys/mman.h>
 #include <sys/prctl.h>
 #include <sys/socket.h>
@@ -14,8 +15,7 @@
 #include <unistd.h>
 
 struct frontend {
-    const struct run *run;
-    struct run_shared *shared;
+    struct run *run;
     pid_t supervisor; /* 0 after it is reaped */
     int socket;
     int timer;
@@ -81,22 +81,14 @@ static void reap(struct frontend *f)
  * the session leader. */
 static bool was_sent_to_group(const struct signalfd_siginfo *si)
 {
+    uint32_t sig = si->ssi_signo;
+
     if (si->ssi_code != SI_KERNEL)
         return false;
-    switch (si->ssi_signo) {
-    case SIGINT:
-    case SIGQUIT:
-    case SIGTSTP:
-    case SIGTTIN:
-    case SIGTTOU:
-    case SIGWINCH:
-        return true;
-    case SIGHUP:
-    case SIGCONT:
+    if (sig == SIGHUP || sig == SIGCONT)
         return getsid(0) != getpid();
-    default:
-        return false;
-    }
+    return sig == SIGINT || sig == SIGQUIT || sig == SIGTSTP || sig == SIGTTIN || sig == SIGTTOU ||
+           sig == SIGWINCH;
 }
 
 /* Blocking on a hung supervisor would miss the kill deadline. Signals therefore stay pending while
@@ -176,8 +168,8 @@ static void kill_job(pid_t root, unsigned long long since)
 /* Kills the job if the lease is about to expire and the supervisor has not finished stopping it. */
 static void check_deadline(struct frontend *f)
 {
-    int64_t at = atomic_load(&f->shared->kill_by_ns);
-    int code = atomic_load(&f->shared->stop_code);
+    int64_t at = atomic_load(&f->run->shared->kill_by_ns);
+    int code = atomic_load(&f->run->shared->stop_code);
 
     if (f->supervisor <= 0 || at == 0 || boot_ns() < at)
         return;
@@ -186,9 +178,9 @@ static void check_deadline(struct frontend *f)
         code = EXIT_LOST;
     }
     kill_job(f->supervisor, 0);
-    atomic_store(&f->shared->kill_by_ns, 0);
-    atomic_store(&f->shared->exit_code, exit_code_mapped(code));
-    atomic_store(&f->shared->exit_signal, SIGKILL);
+    atomic_store(&f->run->shared->kill_by_ns, 0);
+    atomic_store(&f->run->shared->exit_code, exit_code_mapped(code));
+    atomic_store(&f->run->shared->exit_signal, SIGKILL);
     (void)kill(f->supervisor, SIGKILL); /* not reaped yet, so the PID cannot have been reused */
 }
 
@@ -197,7 +189,7 @@ static int on_supervisor_killed(struct frontend *f)
 {
     print_error(_("the supervisor process was killed; stopping the job"));
     kill_job(getpid(), f->start_ticks);
-    atomic_store(&f->shared->exit_signal, SIGKILL);
+    atomic_store(&f->run->shared->exit_signal, SIGKILL);
     reap(f);
     return exit_code_mapped(EXIT_LOST);
 }
@@ -224,7 +216,7 @@ static void poll_once(struct frontend *f)
                             { f->timer, POLLIN, 0 },
                             { f->parent, POLLIN, 0 } };
 
-    set_timer(f->timer, atomic_load(&f->shared->kill_by_ns));
+    set_timer(f->timer, atomic_load(&f->run->shared->kill_by_ns));
     (void)poll(fds, 4, -1);
     if (fds[3].revents != 0) {
         f->parent = -1;
@@ -241,20 +233,20 @@ static bool fork_supervisor(struct frontend *f)
 {
     int sockets[2];
 
-    f->shared =
-        mmap(NULL, sizeof *f->shared, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
-    if (f->shared == MAP_FAILED ||
+    f->run->shared = mmap(NULL, sizeof *f->run->shared, PROT_READ | PROT_WRITE,
+                          MAP_SHARED | MAP_ANONYMOUS, -1, 0);
+    if (f->run->shared == MAP_FAILED ||
         socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, sockets) < 0)
         return false;
-    atomic_init(&f->shared->exit_code, -1);
-    atomic_init(&f->shared->stop_code, -1);
-    message_defer(&f->shared->messages);
+    atomic_init(&f->run->shared->exit_code, -1);
+    atomic_init(&f->run->shared->stop_code, -1);
+    message_defer(&f->run->shared->messages);
     /* Adopt the job's processes if the supervisor is killed. */
     (void)prctl(PR_SET_CHILD_SUBREAPER, 1);
     f->supervisor = fork();
     if (f->supervisor == 0) {
         close(sockets[0]);
-        _exit(supervisor_run(f->run, sockets[1], f->shared));
+        _exit(supervisor_run(f->run, sockets[1]));
     }
     close(sockets[1]);
     f->socket = sockets[0];
@@ -269,15 +261,17 @@ int frontend_run(struct run *run)
     run->frontend = getpid();
     run->has_terminal = save_terminal(&f);
     f.timer = timerfd_create(CLOCK_BOOTTIME, TFD_CLOEXEC | TFD_NONBLOCK);
-    if (f.timer < 0 || !fork_supervisor(&f))
-        return exit_code_mapped(job_start_failed(errno));
+    if (f.timer < 0 || !fork_supervisor(&f)) {
+        print_error(_("cannot start the job: %s"), strerror(errno));
+        return exit_code_mapped(EXIT_REFUSED);
+    }
     inherited_fds_close();
     while (f.supervisor > 0)
         poll_once(&f);
-    code = atomic_load(&f.shared->exit_code);
+    code = atomic_load(&run->shared->exit_code);
     if (code < 0)
         code = on_supervisor_killed(&f);
-    exit_signal = atomic_load(&f.shared->exit_signal);
+    exit_signal = atomic_load(&run->shared->exit_signal);
     /* The shell restores the terminal only after a command that was killed by a signal. */
     if (exit_signal != 0)
         restore_terminal(&f);

@@ -7,46 +7,25 @@
 
 #include "cmd/commands.h"
 #include "output/printable.h"
-#include "run/child.h"
-
-/* Returns the exit code with the given name, or -1. */
-static int exit_code_by_name(const char *name, size_t len)
-{
-    /* In the order of enum cli_exit, from EXIT_USAGE. */
-    static const char *const names[] = { "usage", "busy",     "unreachable", "denied",
-                                         "lost",  "max-hold", "refused",     "unknown" };
-
-    for (size_t i = 0; i < sizeof names / sizeof names[0]; i++)
-        if (strlen(names[i]) == len && memcmp(names[i], name, len) == 0)
-            return EXIT_USAGE + (int)i;
-    return -1;
-}
+#include "run/context.h"
 
 /* Parses "busy=75,lost=3". A bare code applies to "busy", like flock -E. */
 static void apply_exit(const char *text)
 {
-    const char *p = text;
-    char *end;
+    char *rest = format_text("%s", text), *end;
 
     do {
-        size_t name_len = strcspn(p, "=,");
-        int code = EXIT_BUSY;
-        long value;
+        char *number = strsep(&rest, ",");
+        const char *reason = strchr(number, '=') != NULL ? strsep(&number, "=") : "busy";
+        long value = strtol(number, &end, 10);
 
-        if (p[name_len] == '=') {
-            code = exit_code_by_name(p, name_len);
-            p += name_len + 1;
-        }
-        value = strtol(p, &end, 10);
-        if (code < EXIT_USAGE || end == p || (*end != '\0' && *end != ',') || value < 0 ||
-            value > 255)
+        if (end == number || *end != '\0' || value < 0 || value > 255 ||
+            !exit_code_override(reason, (int)value))
             exit_usage(_("--exit: '%s' is neither a code from 0 to 255 nor REASON=CODE; "
                          "reasons: busy, unreachable, denied, lost, max-hold, refused, "
                          "unknown, usage"),
                        text);
-        exit_code_override(code, (int)value);
-        p = *end == ',' ? end + 1 : end;
-    } while (*p != '\0');
+    } while (rest != NULL && *rest != '\0');
 }
 
 static enum leftover parse_leftover(const char *text)

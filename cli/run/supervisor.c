@@ -1,10 +1,9 @@
 /* The supervisor of pawl run. It starts the job when the lock is granted, stops the job before the
  * lease expires, and releases the lock after the job's last process has exited. */
-#include "run/child.h"
+#include "run/context.h"
 
 #include <errno.h>
 #include <poll.h>
-#include <stdlib.h>
 #include <string.h>
 #include <sys/pidfd.h>
 #include <sys/prctl.h>
@@ -28,7 +27,6 @@ enum supervisor_state {
 /* Times are on CLOCK_BOOTTIME, which includes system suspend. */
 struct supervisor {
     const struct run *run;
-    struct run_shared *shared;
     int socket; /* -1 after the frontend has died */
     int shell;  /* pidfd of the job-control shell, or -1 */
     int timer;
@@ -44,7 +42,7 @@ struct supervisor {
     const char *renewal_error; /* NULL if the cause is unknown */
     bool release_confirmed;
 
-    struct run_job job;
+    pid_t job;       /* 0 before the job starts and after it is reaped */
     int64_t term_ns; /* when leftover processes receive SIGTERM, or 0 */
     int64_t kill_ns; /* when SIGKILL is due, or 0 */
     bool kill_warning_printed;
@@ -106,6 +104,12 @@ static int64_t shutdown_time_ns(const struct supervisor *s, int64_t lease_ns)
     return grace_ns(s, lease_ns) + kill_margin_ns(lease_ns);
 }
 
+/* True while the job or its daemons may run: no SIGKILL is scheduled. */
+static bool needs_lease(const struct supervisor *s)
+{
+    return s->state == SUPERVISOR_RUNNING || (s->state == SUPERVISOR_LINGERING && s->kill_ns == 0);
+}
+
 static bool has_processes(const struct supervisor *s)
 {
     return s->state == SUPERVISOR_RUNNING || s->state == SUPERVISOR_STOPPING ||
@@ -117,7 +121,7 @@ static bool has_processes(const struct supervisor *s)
 static void publish_deadline(struct supervisor *s, int64_t kill_by)
 {
     struct run_message m = { RUN_DEADLINE, 0, 0 };
-    int64_t before = atomic_exchange(&s->shared->kill_by_ns, kill_by);
+    int64_t before = atomic_exchange(&s->run->shared->kill_by_ns, kill_by);
 
     if (s->socket >= 0 && kill_by != 0 &&
         (before == 0 || kill_by < before - kill_margin_ns(s->lease_ns) / 4))
@@ -139,8 +143,8 @@ static int signal_job(const struct supervisor *s, int sig)
 {
     int n = tree_signal(getpid(), 0, sig);
 
-    if (n < 0 && s->job.pid > 0)
-        (void)kill(s->job.pid, sig);
+    if (n < 0 && s->job > 0)
+        (void)kill(s->job, sig);
     return n;
 }
 
@@ -157,7 +161,7 @@ static void stop_job(struct supervisor *s, int code, const char *reason)
     s->state = SUPERVISOR_STOPPING;
     s->term_ns = 0;
     s->code = code;
-    atomic_store(&s->shared->stop_code, code);
+    atomic_store(&s->run->shared->stop_code, code);
     (void)signal_job(s, SIGTERM);
     s->kill_ns = kill_time(s, grace, now);
     print_error(_("stopping the job: %s"), reason);
@@ -173,15 +177,6 @@ static void kill_job(struct supervisor *s)
     }
 }
 
-static void stop_after_loss(struct supervisor *s, int result)
-{
-    const char *reason = result_text(result);
-
-    if (result == PAWL_ELOST_UNREACHABLE && s->renewal_error != NULL)
-        reason = format_text("%s (%s)", reason, s->renewal_error);
-    stop_job(s, exit_code_for(result), reason);
-}
-
 static void on_renewal_diagnosed(void *arg, int result, struct pawl_lock_info *info)
 {
     struct supervisor *s = arg;
@@ -192,14 +187,13 @@ static void on_renewal_diagnosed(void *arg, int result, struct pawl_lock_info *i
     pawl_lock_info_free(info);
 }
 
-/* When a renewal is overdue, queries the store so that the loss message can name the cause. */
-static void diagnose_renewal(struct supervisor *s, bool overdue)
+static void stop_after_loss(struct supervisor *s, int result)
 {
-    if (overdue && !s->renewal_overdue) {
-        s->renewal_error = NULL;
-        (void)pawl_inspect_async(s->acquire.client, s->run->lock.name, on_renewal_diagnosed, s);
-    }
-    s->renewal_overdue = overdue;
+    const char *reason = result_text(result);
+
+    if (result == PAWL_ELOST_UNREACHABLE && s->renewal_error != NULL)
+        reason = format_text("%s (%s)", reason, s->renewal_error);
+    stop_job(s, exit_code_for(result), reason);
 }
 
 /* Returns the reason why the lease is about to expire. */
@@ -218,20 +212,22 @@ static int expiry_reason(const struct supervisor *s, int64_t shutdown_ns)
 static int64_t check_lease(struct supervisor *s, int64_t now)
 {
     int64_t shutdown_ns = shutdown_time_ns(s, s->lease_ns);
-    int64_t half = s->lease_ns / 2;
-    int result = pawl_lock_check(s->lock);
-
-    if (result == PAWL_EXPIRING || pawl_is_lost(result)) {
-        stop_after_loss(s, result);
-        return s->kill_ns;
-    }
-    if (now >= s->valid_ns - shutdown_ns) {
-        stop_after_loss(s, expiry_reason(s, shutdown_ns));
-        return s->kill_ns;
-    }
     /* A renewal is due after a third of the lease and is overdue after half of it. */
-    diagnose_renewal(s, now >= s->valid_ns - half);
-    return now < s->valid_ns - half ? s->valid_ns - half : s->valid_ns - shutdown_ns;
+    int64_t overdue_ns = s->valid_ns - s->lease_ns / 2;
+    int result = pawl_lock_check(s->lock);
+    bool lost = result == PAWL_EXPIRING || pawl_is_lost(result);
+
+    if (lost || now >= s->valid_ns - shutdown_ns) {
+        stop_after_loss(s, lost ? result : expiry_reason(s, shutdown_ns));
+        return s->kill_ns;
+    }
+    /* Query the store once, so that a loss message can name the cause. */
+    if (now >= overdue_ns && !s->renewal_overdue) {
+        s->renewal_error = NULL;
+        (void)pawl_inspect_async(s->acquire.client, s->run->lock.name, on_renewal_diagnosed, s);
+    }
+    s->renewal_overdue = now >= overdue_ns;
+    return s->renewal_overdue ? s->valid_ns - shutdown_ns : overdue_ns;
 }
 
 static void stop_leftovers(struct supervisor *s)
@@ -262,8 +258,7 @@ static void check_deadlines(struct supervisor *s)
         s->valid_ns = now + left * MS;
     if (left * MS > s->lease_ns)
         s->lease_ns = left * MS;
-    if (s->state == SUPERVISOR_RUNNING ||
-        (s->state == SUPERVISOR_LINGERING && s->run->leftover == LEFTOVER_WAIT))
+    if (needs_lease(s))
         at = check_lease(s, now);
     else
         at = s->term_ns != 0 ? s->term_ns : s->kill_ns;
@@ -317,9 +312,8 @@ static void start_job(struct supervisor *s)
     int64_t now = boot_ns(); /* read first, so that a delay can only shorten the deadline */
     int64_t left_ns = pawl_lock_remaining_ms(s->lock) * MS;
     int64_t kill_by_ns = now + left_ns - kill_margin_ns(left_ns) / 2;
-    char **env = job_environment(s->run, s->lock, time_left_ms(s));
     pid_t group = !s->run->has_terminal ? 0 : s->frontend_group > 0 ? s->frontend_group : -1;
-    int code;
+    pid_t job;
 
     /* Publish before the fork: this process could hang at any point after it. */
     if (left_ns > 0) {
@@ -329,13 +323,13 @@ static void start_job(struct supervisor *s)
     /* With a terminal, the job joins the frontend's process group so that job control works.
      * Without one, it gets a new group so that a signal to pawl's group reaches it only once. See
      * supervisor_init() for -1. */
-    code = job_start(s->run, env, group, kill_by_ns, &s->job);
-    free(env);
-    if (code != 0) {
-        s->code = code;
+    job = job_start(s->run, s->lock, time_left_ms(s), group, kill_by_ns);
+    if (job < 0) {
+        s->code = EXIT_REFUSED;
         release_lock(s);
         return;
     }
+    s->job = job;
     notify_frontend(s, RUN_STARTED, 0);
     s->state = SUPERVISOR_RUNNING;
     check_deadlines(s);
@@ -429,12 +423,10 @@ static void handle_signal_while_waiting(struct supervisor *s, int sig)
 
 static void on_job_exit(struct supervisor *s, int status)
 {
-    bool had_lock = job_report_error(s->run, &s->job);
-
-    s->job.pid = 0;
+    s->job = 0;
     s->exit_signal = WIFSIGNALED(status) ? WTERMSIG(status) : 0;
     s->job_code = s->exit_signal != 0 ? 128 + s->exit_signal : WEXITSTATUS(status);
-    if (!had_lock && s->code < 0)
+    if (!job_report_error(s->run) && s->code < 0)
         s->code = EXIT_LOST;
 }
 
@@ -446,13 +438,13 @@ static void reap(struct supervisor *s)
 
     while ((pid = waitpid(-1, &status, WNOHANG | WUNTRACED | WCONTINUED)) > 0) {
         if (WIFSTOPPED(status)) {
-            if (pid == s->job.pid)
+            if (pid == s->job)
                 notify_frontend(s, RUN_STOPPED, WSTOPSIG(status));
         } else if (WIFCONTINUED(status)) {
             /* If something other than the shell resumed the job, resume the frontend too. */
-            if (pid == s->job.pid && s->run->has_terminal && getppid() == s->run->frontend)
+            if (pid == s->job && s->run->has_terminal && getppid() == s->run->frontend)
                 (void)kill(s->run->frontend, SIGCONT);
-        } else if (pid == s->job.pid) {
+        } else if (pid == s->job) {
             on_job_exit(s, status);
         }
     }
@@ -460,7 +452,7 @@ static void reap(struct supervisor *s)
         return;
     if (pid < 0 && errno == ECHILD)
         release_lock(s);
-    else if (s->job.pid == 0 && s->state == SUPERVISOR_RUNNING)
+    else if (s->job == 0 && s->state == SUPERVISOR_RUNNING)
         handle_leftovers(s);
 }
 
@@ -468,49 +460,34 @@ static void reap(struct supervisor *s)
  * group, like timeout(1), receives terminal signals and SIGCONT as a group. */
 static void forward_signal(const struct supervisor *s, int sig, bool sent_to_group)
 {
-    pid_t job = s->job.pid;
+    pid_t job = s->job;
     pid_t group = getpgid(job);
 
     if (!sent_to_group || group != s->frontend_group)
         (void)kill(group == job && (sent_to_group || sig == SIGCONT) ? -job : job, sig);
+    /* A stopped job cannot handle SIGTERM. */
+    if (sig == SIGTERM && tree_is_stopped(job))
+        (void)kill(job, SIGCONT);
 }
 
 static void handle_signal(struct supervisor *s, int sig, bool sent_to_group)
 {
-    switch (s->state) {
-    case SUPERVISOR_ACQUIRING:
-    case SUPERVISOR_PAUSED:
+    if (s->state == SUPERVISOR_ACQUIRING || s->state == SUPERVISOR_PAUSED) {
         handle_signal_while_waiting(s, sig);
-        return;
-    case SUPERVISOR_RUNNING:
-        if (s->job.pid > 0)
+    } else if (s->state == SUPERVISOR_RUNNING) {
+        if (s->job > 0)
             forward_signal(s, sig, sent_to_group);
-        /* A stopped job cannot handle SIGTERM. */
-        if (s->job.pid > 0 && sig == SIGTERM && tree_is_stopped(s->job.pid))
-            (void)kill(s->job.pid, SIGCONT);
-        return;
-    case SUPERVISOR_LINGERING:
+    } else if (needs_lease(s)) {
         /* With --keep-for-daemon, only SIGINT, SIGQUIT and SIGTERM end the daemon, so it survives a
          * logout. */
-        if (s->kill_ns == 0) {
-            if (is_ignored(s, sig))
-                return;
-            if (sig == SIGTSTP)
-                notify_frontend(s, RUN_STOPPED, sig);
-            if (sig == SIGINT || sig == SIGQUIT || sig == SIGTERM) {
-                s->exit_signal = sig;
-                stop_job(s, 128 + sig, strsignal(sig));
-            }
-            return;
+        if (sig == SIGTSTP && !is_ignored(s, sig))
+            notify_frontend(s, RUN_STOPPED, sig);
+        if ((sig == SIGINT || sig == SIGQUIT || sig == SIGTERM) && !is_ignored(s, sig)) {
+            s->exit_signal = sig;
+            stop_job(s, 128 + sig, strsignal(sig));
         }
-        /* fall through */
-    case SUPERVISOR_STOPPING:
-        if (signal_terminates(sig) || sig == SIGCONT)
-            (void)tree_signal(getpid(), 0, sig);
-        return;
-    default:
-        /* The job has exited, and its exit code stands. */
-        return;
+    } else if (has_processes(s) && (signal_terminates(sig) || sig == SIGCONT)) {
+        (void)tree_signal(getpid(), 0, sig);
     }
 }
 
@@ -575,10 +552,7 @@ static void poll_once(struct supervisor *s)
         { s->timer, POLLIN, 0 },
         { pawl_client_fd(s->acquire.client), POLLIN, 0 },
         /* This descriptor stays readable after a loss, so skip it during shutdown. */
-        { s->state == SUPERVISOR_RUNNING || (s->state == SUPERVISOR_LINGERING && s->kill_ns == 0)
-              ? pawl_lock_fd(s->lock)
-              : -1,
-          POLLIN, 0 },
+        { needs_lease(s) ? pawl_lock_fd(s->lock) : -1, POLLIN, 0 },
     };
 
     check_deadlines(s);
@@ -621,11 +595,9 @@ static int supervisor_init(struct supervisor *s)
     return acquire_open(&s->acquire);
 }
 
-int supervisor_run(const struct run *run, int socket, struct run_shared *shared)
+int supervisor_run(const struct run *run, int socket)
 {
-    struct supervisor s = {
-        .run = run, .shared = shared, .socket = socket, .shell = -1, .code = -1
-    };
+    struct supervisor s = { .run = run, .socket = socket, .shell = -1, .code = -1 };
     int code = supervisor_init(&s);
 
     if (code != 0) {
@@ -636,9 +608,9 @@ int supervisor_run(const struct run *run, int socket, struct run_shared *shared)
             poll_once(&s);
     }
     code = s.code >= 0 ? exit_code_mapped(s.code) : s.job_code;
-    atomic_store(&shared->kill_by_ns, 0);
-    atomic_store(&shared->exit_signal, s.exit_signal);
-    atomic_store(&shared->exit_code, code);
+    atomic_store(&run->shared->kill_by_ns, 0);
+    atomic_store(&run->shared->exit_signal, s.exit_signal);
+    atomic_store(&run->shared->exit_code, code);
     /* After a confirmed release, process exit does the remaining cleanup. */
     if (!s.release_confirmed) {
         pawl_lock_free(s.lock);
