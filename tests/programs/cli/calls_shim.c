@@ -112,7 +112,6 @@ static function next(const char *name)
     }
 
 WRAPPED(int, setpgid, (pid_t pid, pid_t group), (pid, group), -1)
-WRAPPED(int, pipe2, (int fds[2], int flags), (fds, flags), -1)
 WRAPPED(int, socketpair, (int family, int type, int protocol, int fds[2]),
         (family, type, protocol, fds), -1)
 WRAPPED(int, signalfd, (int fd, const sigset_t *mask, int flags), (fd, mask, flags), -1)

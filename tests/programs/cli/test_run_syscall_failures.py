@@ -28,7 +28,6 @@ ERRORS = {
     "opendir": ["ENFILE"],
     "pidfd_open": ["ENOSYS", "ENFILE"],
     "pidfd_send_signal": ["ENOSYS", "EPERM"],
-    "pipe2": ["ENFILE"],
     "poll": ["EINTR"],
     "readdir64": ["ENOMEM"],
     "readlink": ["ENOMEM"],
