@@ -4,7 +4,6 @@
 #include <string.h>
 
 #include "backend/admin.h"
-#include "backend/report.h"
 #include "engine/operation.h"
 
 #define BATCH_SIZE 256 /* Inspections in flight at once. */

@@ -1,5 +1,5 @@
-/* What the blocking backend functions (list, diagnose) work with. They run on the caller's thread
- * and may touch the store only from inside a job. */
+/* What the blocking backend functions (list, diagnose, init) work with. They run on the caller's
+ * thread and may touch the store only from inside a job. */
 #ifndef PAWLI_BACKEND_ADMIN_H
 #define PAWLI_BACKEND_ADMIN_H
 
@@ -7,15 +7,13 @@
 
 #include <pawl_admin.h>
 
-struct pawli_report;
 struct pawli_store;
 
 /* Asynchronous work on the event loop, usually one request. It may live on the caller's stack,
  * because the caller waits without a timeout. The requests' own timeouts bound the wait. */
 struct pawli_job {
     void (*start)(struct pawli_job *job, struct pawli_store *store);
-    /* Set by run. Call it exactly once, possibly from start, and do not touch the job afterwards.
-     */
+    /* Set by run. Call it exactly once, possibly from start. The job may be gone afterwards. */
     void (*finish)(struct pawli_job *job, int result, const char *detail);
     void *finish_arg;
 };
@@ -38,5 +36,30 @@ struct pawli_scan {
     /* Takes a matching name without the prefix. Blocking. An error must end the scan. */
     int (*add)(struct pawli_scan *scan, const char *name, size_t len);
 };
+
+/* Marks a text for the CLI's translation catalog. */
+#define N_(text) text
+
+/* Formats a number as an argument of pawli_report_add(). Valid until the end of the block. */
+#define PAWLI_NUMBER_SIZE 24
+#define PAWLI_NUMBER(n) pawli_format_number((long long)(n), (char[PAWLI_NUMBER_SIZE]){ 0 })
+const char *pawli_format_number(long long number, char *buf);
+
+/* Collects the findings of pawl_diagnose(). */
+struct pawli_report {
+    struct pawl_report result;
+    unsigned flags;     /* PAWL_DIAGNOSE_* */
+    char server[280];   /* Copied into each finding. The backend sets it. */
+    bool out_of_memory; /* A finding was dropped, so pawl_diagnose() fails. */
+};
+
+/* Adds a finding. `id`, `fix` (may be NULL; dropped if the severity is OK) and `format` are static
+ * strings. The format may contain only %s, at most four times. Its arguments may be untrusted. */
+void pawli_report_add(struct pawli_report *report, enum pawl_severity severity, const char *id,
+                      const char *fix, const char *format, ...)
+    __attribute__((format(printf, 5, 6)));
+
+/* Reports a safety check that could not be run. In production mode this is a warning. */
+void pawli_report_unverified(struct pawli_report *report, const char *id, const char *setting);
 
 #endif

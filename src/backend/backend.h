@@ -100,6 +100,7 @@ struct pawli_hold {
     struct pawli_list link; /* the caller's: in pawli_renewal.holds */
 };
 
+/* The Redis backend accepts NULL for owner_token, and for release_failed together with released. */
 struct pawli_hold_events {
     /* The acquire found the lock busy. May repeat. */
     void (*waiting)(struct pawli_hold *hold);

@@ -21,10 +21,12 @@ struct pawl_lock_info *pawli_lock_info_new(const char *name, size_t name_len)
     return info;
 }
 
-static struct pawl_owner_info *append_entry(struct pawl_owner_info ***array, size_t *len,
-                                            enum pawl_mode mode, const char *owner,
-                                            size_t owner_len, const char *process)
+struct pawl_owner_info *pawli_lock_info_add(struct pawl_lock_info *info, enum pawli_role role,
+                                            const char *owner, size_t owner_len,
+                                            const char *process)
 {
+    struct pawl_owner_info ***array = role == PAWLI_HOLDER ? &info->holders : &info->waiters;
+    size_t *len = role == PAWLI_HOLDER ? &info->holders_len : &info->waiters_len;
     struct pawl_owner_info **grown = reallocarray(*array, *len + 1, sizeof *grown);
     struct pawl_owner_info *entry;
     char host[256] = "", pid[32] = "", start[32] = "", boot_id[32] = "";
@@ -44,24 +46,12 @@ static struct pawl_owner_info *append_entry(struct pawl_owner_info ***array, siz
     (void)pawli_escape(text, boot_id, strlen(boot_id));
     entry->pid = strtoll(pid, NULL, 10);
     entry->process_start = strtoll(start, NULL, 10);
-    entry->mode = mode;
+    entry->mode = info->mode;
     entry->held_ms = -1;
     grown[(*len)++] = entry;
+    info->n_holders += role == PAWLI_HOLDER;
+    info->n_waiters += role == PAWLI_WAITER;
     return entry;
-}
-
-struct pawl_owner_info *pawli_lock_info_add_holder(struct pawl_lock_info *info, const char *owner,
-                                                   size_t owner_len, const char *process)
-{
-    info->n_holders++;
-    return append_entry(&info->holders, &info->holders_len, info->mode, owner, owner_len, process);
-}
-
-struct pawl_owner_info *pawli_lock_info_add_waiter(struct pawl_lock_info *info, const char *owner,
-                                                   size_t owner_len, const char *process)
-{
-    info->n_waiters++;
-    return append_entry(&info->waiters, &info->waiters_len, info->mode, owner, owner_len, process);
 }
 
 void pawl_lock_info_free(struct pawl_lock_info *info)

@@ -1,4 +1,5 @@
-#include "backend/report.h"
+/* Builds the report of pawl_diagnose(). */
+#include "backend/admin.h"
 
 #include <stdarg.h>
 #include <stdio.h>

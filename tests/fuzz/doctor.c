@@ -4,7 +4,6 @@
 
 #include "backend/redis/admin/admin.h"
 #include "backend/redis/conn/resp.h"
-#include "backend/report.h"
 #include "fuzz.h"
 
 static char empty_string[1];

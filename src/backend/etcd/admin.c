@@ -4,7 +4,6 @@
 #include <string.h>
 
 #include "backend/etcd/store.h"
-#include "backend/report.h"
 #include "util/glob.h"
 
 #define PAGE_KEYS 1000

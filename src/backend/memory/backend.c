@@ -7,7 +7,6 @@
 #include <string.h>
 
 #include "backend/ordered/record.h"
-#include "backend/report.h"
 #include "platform/platform.h"
 #include "util/buf.h"
 #include "util/glob.h"

@@ -45,9 +45,8 @@ static bool describe_entry(const struct query *q, const struct pawli_entry *entr
     struct pawli_record record;
     bool native = pawli_record_parse(entry->value, &record);
     const char *owner = native ? record.owner : entry->key;
-    struct pawl_owner_info *item =
-        (holds ? pawli_lock_info_add_holder
-               : pawli_lock_info_add_waiter)(info, owner, strlen(owner), record.process);
+    struct pawl_owner_info *item = pawli_lock_info_add(info, holds ? PAWLI_HOLDER : PAWLI_WAITER,
+                                                       owner, strlen(owner), record.process);
 
     if (item == NULL)
         return false;

@@ -109,26 +109,6 @@ static void on_gate_acquired(struct pawli_hold *lock, int result, const struct p
         wake_after(hold, 0);
 }
 
-static uint64_t no_owner_token(struct pawli_hold *lock)
-{
-    (void)lock;
-    return 0;
-}
-
-static void ignore_release_failure(struct pawli_hold *lock, int error, const char *detail)
-{
-    (void)lock;
-    (void)error;
-    (void)detail;
-}
-
-static void ignore_release(struct pawli_hold *lock, int result, int hold_count)
-{
-    (void)lock;
-    (void)result;
-    (void)hold_count;
-}
-
 static void free_gate(struct pawli_hold *lock)
 {
     pawli_name_unref(lock->name);
@@ -137,10 +117,7 @@ static void free_gate(struct pawli_hold *lock)
 
 static const struct pawli_hold_events gate_events = {
     .waiting = on_gate_busy,
-    .owner_token = no_owner_token,
     .acquired = on_gate_acquired,
-    .release_failed = ignore_release_failure,
-    .released = ignore_release,
     .finished = free_gate,
 };
 

@@ -1,6 +1,5 @@
 #include <string.h>
 
-#include "backend/report.h"
 #include "backend/zookeeper/session.h"
 #include "util/buf.h"
 #include "util/glob.h"

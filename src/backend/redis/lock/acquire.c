@@ -581,7 +581,8 @@ void pawli_redis_handoff(struct pawli_redis_store *store, const char *hold_id, u
 
     if (hold == NULL)
         return; /* the waiter has left, and its provisional grant expires by itself */
-    if (token < hold->base.events->owner_token(&hold->base)) {
+    if (hold->base.events->owner_token != NULL &&
+        token < hold->base.events->owner_token(&hold->base)) {
         poll_waiter(hold); /* a stale message: the owner has a newer grant */
         return;
     }

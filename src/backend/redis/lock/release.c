@@ -16,14 +16,15 @@ static void on_reply(struct pawli_request *req)
     struct pawli_redis_hold *hold = PAWLI_CONTAINER(req, struct pawli_redis_hold, req);
     struct pawli_loop *loop = hold->store->loop;
     int result = req->reply.code == PAWL_EWRONGTYPE ? PAWL_ENOTHELD : req->reply.code;
+    bool reports = !hold->canceled && hold->base.events->released != NULL;
 
     if (req->release.removed) /* if the script failed, a heartbeat serves the queue */
         result = 0;
     pawli_redis_request_done(hold->store, req);
-    if (!hold->canceled && !pawli_is_error(result))
+    if (reports && !pawli_is_error(result))
         hold->base.events->released(&hold->base, result,
                                     req->release.removed ? 0 : req->reply.count);
-    else if (!hold->canceled)
+    else if (reports)
         hold->base.events->release_failed(&hold->base, result, req->reply.detail);
     if (!pawli_is_error(result) || pawli_loop_now_ns(loop) >= hold->give_up_ns) {
         finish_release(hold);

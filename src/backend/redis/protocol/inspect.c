@@ -43,8 +43,8 @@ static bool is_entry_list(const redisReply *reply, size_t index, size_t min_len)
 static bool add_holder(struct pawl_lock_info *info, const redisReply *entry, int64_t now_ms)
 {
     const redisReply *owner = entry->element[OWNER];
-    struct pawl_owner_info *holder =
-        pawli_lock_info_add_holder(info, owner->str, owner->len, entry->element[PROCESS]->str);
+    struct pawl_owner_info *holder = pawli_lock_info_add(info, PAWLI_HOLDER, owner->str, owner->len,
+                                                         entry->element[PROCESS]->str);
     bool persistent =
         pawli_reply_has(entry, TTL_MS, REDIS_REPLY_INTEGER) && entry->element[TTL_MS]->integer < 0;
     int64_t lifetime_ms = number_at(entry, LIFETIME_MS, NUMBER_MAX);
@@ -68,8 +68,8 @@ static bool add_holder(struct pawl_lock_info *info, const redisReply *entry, int
 static bool add_waiter(struct pawl_lock_info *info, const redisReply *entry, int64_t now_ms)
 {
     const redisReply *owner = entry->element[OWNER];
-    struct pawl_owner_info *waiter =
-        pawli_lock_info_add_waiter(info, owner->str, owner->len, entry->element[PROCESS]->str);
+    struct pawl_owner_info *waiter = pawli_lock_info_add(info, PAWLI_WAITER, owner->str, owner->len,
+                                                         entry->element[PROCESS]->str);
 
     if (waiter == NULL)
         return false;

@@ -5,7 +5,6 @@
 
 #include "backend/backend.h"
 #include "backend/redis/node/node.h"
-#include "backend/report.h"
 
 /* Embedded in each implementation's own struct. */
 struct pawli_topology {
