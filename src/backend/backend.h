@@ -165,10 +165,10 @@ struct pawli_backend {
      * Takes its own parameters from url, which is valid only during the call. */
     int (*open)(struct pawli_url *url, const struct pawli_store_env *env, char *detail,
                 size_t detail_len, struct pawli_store **ret_store);
-    /* Starts connecting. From then on the store reconnects by itself. While the first password is
-     * being fetched, operations can precede this call. */
+    /* Optional. Starts connecting. From then on the store reconnects by itself. While the first
+     * password is being fetched, operations can precede this call. */
     void (*start)(struct pawli_store *store);
-    /* Called at the end of every turn of the loop: send what was batched. */
+    /* Optional. Called at the end of every turn of the loop: send what was batched. */
     void (*flush)(struct pawli_store *store);
     /* True if no input is expected, so that the sockets may go unwatched for up to 50 ms. */
     bool (*is_idle)(const struct pawli_store *store);

@@ -113,7 +113,8 @@ static void on_flush(void *arg)
     struct pawl_client *client = arg;
 
     pawli_leases_send_renewals(client);
-    client->backend->flush(client->store);
+    if (client->backend->flush != NULL)
+        client->backend->flush(client->store);
     copy_store_stats(client);
     /* Let other threads take the completions that are queued behind a slow callback. */
     if (!pawli_dispatching(client))
@@ -196,7 +197,8 @@ static void start_store(void *arg)
 {
     struct pawl_client *client = arg;
 
-    client->backend->start(client->store);
+    if (client->backend->start != NULL)
+        client->backend->start(client->store);
 }
 
 static int start_engine(struct pawl_client *client)

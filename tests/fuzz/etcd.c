@@ -1,7 +1,6 @@
 /* Fuzzes the decoders of the etcd backend. Each input is tried as the bytes of an HTTP/2
  * connection, as the reply to a transaction, and as the value of an entry. */
 #include "backend/etcd/store.h"
-#include "backend/ordered/record.h"
 #include "fuzz.h"
 
 /* Whatever parses must survive adding a hold. */

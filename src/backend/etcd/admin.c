@@ -39,7 +39,7 @@ static void start_call(struct pawli_job *job, struct pawli_store *store)
 {
     struct session *s = PAWLI_CONTAINER(job, struct session, job);
 
-    if (pawli_rpc_call(&pawli_etcd_of(store)->channel, s->method, s->request, on_reply, s) == NULL)
+    if (pawli_rpc_call(pawli_etcd_of(store), s->method, s->request, on_reply, s) == NULL)
         job->finish(job, PAWL_ENOMEM, NULL);
 }
 
@@ -60,7 +60,7 @@ static void copy_keys(struct pawli_job *job, struct pawli_store *store)
     const struct pawli_etcd *etcd = pawli_etcd_of(store);
 
     memcpy(s->root, etcd->root, sizeof s->root);
-    s->offset_key = (ProtobufCBinaryData){ strlen(etcd->offset_key), (uint8_t *)etcd->offset_key };
+    s->offset_key = pawli_etcd_bytes(etcd->offset_key);
     job->finish(job, 0, NULL);
 }
 

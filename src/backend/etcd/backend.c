@@ -8,7 +8,6 @@
 #include <string.h>
 
 #include "backend/etcd/store.h"
-#include "backend/ordered/record.h"
 
 #define PATH_MAX_LEN 256
 #define MIN_TTL_S 2 /* with etcd's default election timeout */
@@ -54,7 +53,7 @@ static bool call_with_lease(struct operation *op, const struct pawli_grpc_method
     Pawli__LeaseId request = PAWLI__LEASE_ID__INIT;
 
     request.id = lease;
-    return pawli_rpc_call(&op->etcd->channel, method, &request.base, cb, op) != NULL;
+    return pawli_rpc_call(op->etcd, method, &request.base, cb, op) != NULL;
 }
 
 /* Best effort: the lease also expires by itself. */
@@ -220,8 +219,7 @@ static bool send_transaction(struct operation *op)
     }
     txn.failure = steps + 1;
     txn.n_failure = writes ? txn.n_success - 1 : 0;
-    return pawli_rpc_call(&op->etcd->channel, &pawli_etcd_txn, &txn.base, on_transaction, op) !=
-           NULL;
+    return pawli_rpc_call(op->etcd, &pawli_etcd_txn, &txn.base, on_transaction, op) != NULL;
 }
 
 static void on_lease_granted(void *arg, int result, void *reply, const char *detail)
@@ -254,8 +252,7 @@ static int submit(struct pawli_ordered_store *store, struct pawli_ordered_reques
         (request->op == PAWLI_ORDERED_UPDATE && request->lease_ms > 0)) {
         op->ttl_ms = effective_lease_ms(store, 0, request->lease_ms);
         grant.ttl = op->ttl_ms / 1000;
-        sent = pawli_rpc_call(&op->etcd->channel, &lease_grant, &grant.base, on_lease_granted,
-                              op) != NULL;
+        sent = pawli_rpc_call(op->etcd, &lease_grant, &grant.base, on_lease_granted, op) != NULL;
     } else {
         sent = send_transaction(op);
     }
@@ -275,15 +272,6 @@ static const struct pawli_ordered_transport transport = {
     .unwatch = pawli_etcd_unwatch,
     .effective_lease_ms = effective_lease_ms,
 };
-
-static void etcd_close(struct pawli_store *store)
-{
-    struct pawli_etcd *etcd = pawli_etcd_of(store);
-
-    pawli_ordered_close(&etcd->ordered);
-    pawli_channel_close(&etcd->channel);
-    free(etcd);
-}
 
 static int etcd_open(struct pawli_url *url, const struct pawli_store_env *env, char *detail,
                      size_t detail_len, struct pawli_store **ret_store)
@@ -308,41 +296,29 @@ static int etcd_open(struct pawli_url *url, const struct pawli_store_env *env, c
         (void)snprintf(etcd->root, sizeof etcd->root, "/%.*s/", (int)path_len, url->path);
     (void)snprintf(etcd->offset_key, sizeof etcd->offset_key, "%s" PAWLI_ETCD_OFFSET_KEY,
                    etcd->root);
-    etcd->channel.store = &etcd->ordered;
-    etcd->channel.probe_key = etcd->offset_key;
-    rc = pawli_channel_open(&etcd->channel, url, detail, detail_len);
+    rc = pawli_channel_open(etcd, url, detail, detail_len);
     if (rc < 0)
-        etcd_close(&etcd->ordered.base);
+        pawli_channel_close(&etcd->ordered.base);
     else
         *ret_store = &etcd->ordered.base;
     return rc;
-}
-
-static void etcd_start(struct pawli_store *store)
-{
-    pawli_channel_start(&pawli_etcd_of(store)->channel);
-}
-
-static void etcd_flush(struct pawli_store *store)
-{
-    pawli_channel_flush(&pawli_etcd_of(store)->channel);
 }
 
 static bool etcd_is_idle(const struct pawli_store *store)
 {
     const struct pawli_etcd *etcd = pawli_etcd_of(store);
 
-    return etcd->channel.state == PAWLI_CHANNEL_UP && etcd->channel.n_unary == 0 &&
-           pawli_list_empty(&etcd->channel.queued) && pawli_list_empty(&etcd->watches);
+    return etcd->state == PAWLI_CHANNEL_UP && etcd->n_unary == 0 &&
+           pawli_list_empty(&etcd->queued) && pawli_list_empty(&etcd->watches);
 }
 
 const struct pawli_backend pawli_etcd_backend = {
     .name = "etcd",
     .open = etcd_open,
-    .start = etcd_start,
-    .flush = etcd_flush,
+    .start = pawli_channel_start,
+    .flush = pawli_channel_flush,
     .is_idle = etcd_is_idle,
-    .close = etcd_close,
+    .close = pawli_channel_close,
     .list = pawli_etcd_list,
     .diagnose = pawli_etcd_diagnose,
     .init = pawli_etcd_init,

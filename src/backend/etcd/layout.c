@@ -3,7 +3,6 @@
 #include <string.h>
 
 #include "backend/etcd/store.h"
-#include "backend/ordered/record.h"
 
 void pawli_etcd_keys(const char *root, const char *name, size_t name_len, const char *entry_key,
                      struct pawli_etcd_keys *ret_keys)

@@ -5,20 +5,73 @@
 #ifndef PAWLI_BACKEND_ETCD_STORE_H
 #define PAWLI_BACKEND_ETCD_STORE_H
 
-#include "backend/etcd/channel.h"
+#include "backend/etcd/grpc.h"
+#include "backend/ordered/record.h"
+#include "core/backoff.h"
 #include "etcd.pb-c.h"
+#include "net/dialer.h"
 
 #define PAWLI_ETCD_ROOT_SIZE 260
 #define PAWLI_ETCD_KEY_SIZE (PAWLI_ETCD_ROOT_SIZE + 3 * PAWL_NAME_MAX + PAWLI_ENTRY_KEY_SIZE)
 #define PAWLI_ETCD_OFFSET_KEY PAWLI_RESERVED "token-offset"
 #define PAWLI_ETCD_COMPARE_MOD_REVISION 2 /* which is 0 for a missing key */
 
+/* With result 0 the callback owns the reply: see pawli_grpc_free_reply(). A streaming call gets any
+ * number of replies and then an error. */
+typedef void (*pawli_rpc_cb)(void *arg, int result, void *reply, const char *detail);
+
+struct pawli_rpc {
+    struct pawli_grpc_call call; /* a streaming call takes more requests with pawli_grpc_write() */
+    pawli_rpc_cb cb; /* clear it to abandon the call; for a streaming call, only from cb */
+    void *arg;
+
+    /* Private. */
+    struct pawli_list link;
+    bool handshake; /* the channel's own call */
+    bool retried;
+    int64_t deadline_ns; /* 0 unless it is a running unary call */
+};
+
 struct pawli_etcd {
     struct pawli_ordered_store ordered;
-    struct pawli_channel channel;
     char root[PAWLI_ETCD_ROOT_SIZE]; /* "" or "/PATH/" */
     char offset_key[PAWLI_ETCD_ROOT_SIZE + sizeof PAWLI_ETCD_OFFSET_KEY];
 
+    /* channel.c */
+    struct pawli_credentials *credentials;
+    struct pawli_tls_config tls;
+    struct pawli_trust_store roots;
+    struct pawli_channel_member {
+        struct pawli_dialer dialer;
+        struct pawli_etcd *etcd;
+        bool reached; /* the last attempt got as far as the handshake */
+    } members[PAWLI_URL_ENDPOINTS_MAX];
+    size_t n_members;
+    size_t current;
+    size_t n_failed; /* members that have failed in this round of attempts */
+
+    enum {
+        PAWLI_CHANNEL_DOWN,
+        PAWLI_CHANNEL_HANDSHAKE,
+        PAWLI_CHANNEL_UP,
+        PAWLI_CHANNEL_REFRESH,
+        PAWLI_CHANNEL_CLOSED
+    } state;
+    struct pawli_stream stream;
+    struct pawli_watch watch;
+    struct pawli_grpc grpc;
+    struct pawli_timer timer;
+    struct pawli_backoff backoff;
+    char authority[280];
+    char *token;
+
+    struct pawli_list queued;
+    struct pawli_list running; /* oldest first */
+    size_t n_unary;            /* in running */
+
+    char detail[256]; /* why the last round of attempts failed */
+
+    /* watch.c */
     struct pawli_rpc *watch_stream; /* shared by all watches */
     bool watch_stream_worked;
     struct pawli_list watches;
@@ -35,6 +88,26 @@ struct pawli_etcd_keys {
 static inline struct pawli_etcd *pawli_etcd_of(const struct pawli_store *store)
 {
     return PAWLI_CONTAINER(store, struct pawli_etcd, ordered.base);
+}
+
+/* channel.c. The functions that take a pawli_store are those of struct pawli_backend. */
+extern const struct pawli_grpc_method pawli_etcd_range, pawli_etcd_txn;
+
+/* Close the store even after an error. */
+int pawli_channel_open(struct pawli_etcd *etcd, const struct pawli_url *url, char *detail,
+                       size_t detail_len);
+void pawli_channel_start(struct pawli_store *store);
+void pawli_channel_flush(struct pawli_store *store);
+void pawli_channel_close(struct pawli_store *store);
+
+/* Copies and queues a request. cb may be NULL, and never runs inside this call. The handle is valid
+ * until the last callback. Returns NULL if out of memory or closed. */
+struct pawli_rpc *pawli_rpc_call(struct pawli_etcd *etcd, const struct pawli_grpc_method *method,
+                                 const ProtobufCMessage *request, pawli_rpc_cb cb, void *arg);
+
+static inline ProtobufCBinaryData pawli_etcd_bytes(const char *text)
+{
+    return (ProtobufCBinaryData){ strlen(text), (uint8_t *)text };
 }
 
 /* layout.c */

@@ -35,7 +35,7 @@ void pawli_etcd_unwatch(void *handle)
     cancel.watch_id = watcher->id;
     request.cancel = &cancel;
     if (!pawli_list_empty(&watcher->link)) /* if this fails, its events are ignored */
-        (void)pawli_grpc_write(&etcd->channel.grpc, &etcd->watch_stream->call, &request.base);
+        (void)pawli_grpc_write(&etcd->grpc, &etcd->watch_stream->call, &request.base);
     if (watcher->read != NULL)
         watcher->read->cb = NULL;
     pawli_list_remove(&watcher->link);
@@ -78,13 +78,13 @@ static void read_missed_changes(struct watcher *watcher)
     request.key = keys.entry;
     request.keys_only = true;
     watcher->read =
-        pawli_rpc_call(&watcher->etcd->channel, &pawli_etcd_range, &request.base, on_read, watcher);
+        pawli_rpc_call(watcher->etcd, &pawli_etcd_range, &request.base, on_read, watcher);
 }
 
 /* If the server refuses every watch, waiters are left to poll. Waking them would be a busy loop. */
 static void end_stream(struct pawli_etcd *etcd)
 {
-    bool wake = etcd->watch_stream_worked || etcd->channel.state == PAWLI_CHANNEL_DOWN;
+    bool wake = etcd->watch_stream_worked || etcd->state == PAWLI_CHANNEL_DOWN;
     struct watcher *watcher;
 
     etcd->watch_stream->cb = NULL;
@@ -165,10 +165,9 @@ void *pawli_etcd_watch(struct pawli_ordered_store *store, struct pawli_ordered_w
     create.watch_id = watcher->id;
     request.create = &create;
     if (etcd->watch_stream != NULL)
-        rc = pawli_grpc_write(&etcd->channel.grpc, &etcd->watch_stream->call, &request.base);
+        rc = pawli_grpc_write(&etcd->grpc, &etcd->watch_stream->call, &request.base);
     else
-        etcd->watch_stream =
-            pawli_rpc_call(&etcd->channel, &watch_method, &request.base, on_reply, etcd);
+        etcd->watch_stream = pawli_rpc_call(etcd, &watch_method, &request.base, on_reply, etcd);
     if (rc < 0 || etcd->watch_stream == NULL) {
         free(watcher);
         return NULL;

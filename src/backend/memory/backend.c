@@ -8,8 +8,6 @@
 
 #include "backend/ordered/record.h"
 #include "platform/platform.h"
-#include "util/buf.h"
-#include "util/glob.h"
 
 #define SCOPE N_("memory:// keeps locks inside this process, and does not exclude other processes")
 
@@ -262,30 +260,24 @@ static void unlock_table(struct memory_store *store)
     pawli_mutex_unlock(&store->table->mutex);
 }
 
-/* Runs one request. Its callback runs without the mutex. */
-static void run_request(struct memory_store *store, struct pawli_ordered_request *request)
-{
-    const struct pawli_entry *copies;
-    int result;
-
-    lock_table(store);
-    result = execute(store, request);
-    unlock_table(store);
-    copies = request->entries;
-    request->done(request, result, NULL);
-    free((void *)copies);
-}
-
-/* Requests that the callbacks submit wait for the next turn of the loop. */
+/* Callbacks run without the mutex. Requests that they submit wait for the next turn of the loop. */
 static void run_requests(struct pawli_timer *timer)
 {
     struct memory_store *store = PAWLI_CONTAINER(timer, struct memory_store, timer);
+    struct pawli_ordered_request *request;
     struct pawli_list due;
 
     pawli_list_init(&due);
     pawli_list_splice(&due, &store->requests);
-    while (!pawli_list_empty(&due))
-        run_request(store, PAWLI_LIST_POP(&due, struct pawli_ordered_request, link));
+    while ((request = PAWLI_LIST_POP(&due, struct pawli_ordered_request, link)) != NULL) {
+        lock_table(store);
+        int result = execute(store, request);
+        void *copies = (void *)request->entries;
+
+        unlock_table(store);
+        request->done(request, result, NULL);
+        free(copies);
+    }
 }
 
 static int submit(struct pawli_ordered_store *ordered, struct pawli_ordered_request *request)
@@ -423,11 +415,6 @@ static void memory_start(struct pawli_store *base)
     pawli_ordered_set_state(&store->ordered, 0, NULL);
 }
 
-static void memory_flush(struct pawli_store *store)
-{
-    (void)store;
-}
-
 static bool memory_is_idle(const struct pawli_store *store)
 {
     return memory_of(store)->n_watches == 0 && pawli_list_empty(&memory_of(store)->requests);
@@ -462,17 +449,10 @@ static void run_admin_job(struct pawli_job *job, struct pawli_store *base)
     store->table->revision = MAX(store->table->revision, (int64_t)admin->min_revision);
     FOR_EACH (struct queue, queue, &store->table->queues, link) {
         const char *name = queue->name;
-        char *copy;
 
-        if (admin->names == NULL || strncmp(name, store->name, len) != 0 || name[len] != '/')
-            continue;
-        copy = pawli_buf_reserve(admin->names, strlen(name) - len);
-        if (copy == NULL) {
+        if (admin->names != NULL && strncmp(name, store->name, len) == 0 && name[len] == '/' &&
+            !pawli_buf_append(admin->names, name + len + 1, strlen(name) - len))
             rc = PAWL_ENOMEM;
-            break;
-        }
-        memcpy(copy, name + len + 1, strlen(name) - len);
-        pawli_buf_commit(admin->names, strlen(name) - len);
     }
     unlock_table(store);
     job->finish(job, rc, NULL);
@@ -480,23 +460,12 @@ static void run_admin_job(struct pawli_job *job, struct pawli_store *base)
 
 static int memory_list(struct pawli_admin *admin, struct pawli_scan *scan)
 {
-    const char *prefix = admin->options->prefix == NULL ? "" : admin->options->prefix;
-    size_t prefix_len = strlen(prefix), n_found = 0;
     struct pawli_buf names = { 0 };
     struct admin_job job = { .job.start = run_admin_job, .names = &names };
     int rc = admin->run(admin, &job.job);
 
-    while (rc == 0 && !scan->truncated && pawli_buf_len(&names) > 0) {
-        const char *name = pawli_buf_data(&names);
-        size_t len = strlen(name);
-
-        if (len > prefix_len && memcmp(name, prefix, prefix_len) == 0 &&
-            pawli_glob_match(scan->pattern, name + prefix_len)) {
-            scan->truncated = n_found++ == scan->max_keys;
-            rc = scan->truncated ? 0 : scan->add(scan, name + prefix_len, len - prefix_len);
-        }
-        pawli_buf_consume(&names, len + 1);
-    }
+    if (rc == 0)
+        rc = pawli_scan_names(admin, scan, &names);
     pawli_buf_destroy(&names);
     return rc;
 }
@@ -523,7 +492,6 @@ const struct pawli_backend pawli_memory_backend = {
     .name = "memory",
     .open = memory_open,
     .start = memory_start,
-    .flush = memory_flush,
     .is_idle = memory_is_idle,
     .close = memory_close,
     .list = memory_list,

@@ -1,9 +1,10 @@
-/* Inspects and revokes locks. */
+/* Inspects, revokes and lists locks. */
 #include <stdlib.h>
 #include <string.h>
 
 #include "backend/lock_info.h"
 #include "backend/ordered/record.h"
+#include "util/glob.h"
 
 struct query {
     struct pawli_ordered_request request;
@@ -178,5 +179,26 @@ int pawli_ordered_query(struct pawli_store *store, struct pawli_query *query)
     rc = q->store->transport->submit(q->store, &q->request);
     if (rc < 0)
         free(q);
+    return rc;
+}
+
+int pawli_scan_names(const struct pawli_admin *admin, struct pawli_scan *scan,
+                     struct pawli_buf *names)
+{
+    const char *prefix = admin->options->prefix == NULL ? "" : admin->options->prefix;
+    size_t prefix_len = strlen(prefix), n_found = 0;
+    int rc = 0;
+
+    while (rc == 0 && !scan->truncated && pawli_buf_len(names) > 0) {
+        const char *name = pawli_buf_data(names);
+        size_t len = strlen(name);
+
+        if (len > prefix_len && memcmp(name, prefix, prefix_len) == 0 &&
+            pawli_glob_match(scan->pattern, name + prefix_len)) {
+            scan->truncated = n_found++ == scan->max_keys;
+            rc = scan->truncated ? 0 : scan->add(scan, name + prefix_len, len - prefix_len);
+        }
+        pawli_buf_consume(names, len + 1);
+    }
     return rc;
 }

@@ -93,16 +93,6 @@ struct hold {
     int64_t expiry_ns; /* when a release or withdrawal may be given up */
 };
 
-/* What the contenders of one name share. */
-struct lock {
-    struct pawli_map_node node;
-    struct pawli_name *name;
-    struct pawli_list contenders;
-    struct pawli_view view;
-    bool knows_offset;
-    uint64_t token_offset;
-};
-
 /* The request in flight, and what it is for. */
 struct attempt {
     bool in_flight;
@@ -118,8 +108,8 @@ struct attempt {
 
 struct contender {
     struct pawli_ordered_store *store;
-    struct lock *lock;
-    struct pawli_list store_link, lock_link;
+    struct pawli_view *view;
+    struct pawli_list store_link, view_link;
     struct pawli_map_node node;
     char owner[PAWL_OWNER_TEXT_MAX + 1];
     char id[PAWLI_ID_LEN + 1];
@@ -223,7 +213,6 @@ static void restart_hold_times(struct contender *c)
 
 static void transition(struct contender *c, enum event event)
 {
-    struct pawli_view *view = &c->lock->view;
     enum state old = c->state;
 
     c->state = next_state[old][event];
@@ -231,15 +220,15 @@ static void transition(struct contender *c, enum event event)
     if (event == AT_FRONT && c->is_blocked)
         restart_hold_times(c);
     if (old == WAITING && c->state != WAITING) {
-        pawli_view_remove_waiter(view, &c->waiter);
+        pawli_view_remove_waiter(c->view, &c->waiter);
         c->is_blocked = false;
     } else if (old != WAITING && c->state == WAITING) {
-        pawli_view_add_waiter(view, &c->waiter);
+        pawli_view_add_waiter(c->view, &c->waiter);
     }
     if (event == AT_FRONT)
-        c->token = (uint64_t)c->entry.created + c->lock->token_offset;
+        c->token = (uint64_t)c->entry.created + c->view->token_offset;
     if (event == MISSING && c->entry.created != 0) {
-        pawli_view_delete(view, c->entry.key, c->entry.created);
+        pawli_view_delete(c->view, c->entry.key, c->entry.created);
         c->entry = (struct pawli_entry){ 0 };
         set_value(c, NULL);
         c->token = 0;
@@ -458,7 +447,7 @@ static int find_conflict(const struct contender *c, const struct hold *h,
 static void on_waiter_event(struct pawli_waiter *waiter, enum pawli_waiter_event event)
 {
     struct contender *c = PAWLI_CONTAINER(waiter, struct contender, waiter);
-    const struct pawli_view *view = &c->lock->view;
+    const struct pawli_view *view = c->view;
 
     if (event == PAWLI_WAITER_AT_FRONT) {
         transition(c, AT_FRONT);
@@ -506,8 +495,8 @@ static void apply_list(struct contender *c)
     size_t n_holders = pawli_count_holders(entries, n_entries);
     size_t own = c->state == ABSENT ? n_entries : pawli_find_entry(entries, n_entries, &c->entry);
 
-    c->lock->token_offset = c->request.token_offset;
-    c->lock->knows_offset = true;
+    c->view->token_offset = c->request.token_offset;
+    c->view->knows_offset = true;
     if (c->state == WAITING && own == n_entries)
         transition(c, DOUBT);
     if (c->state != WAITING && c->state != ABSENT)
@@ -658,7 +647,7 @@ static void finish_attempt(struct contender *c, int result, const char *detail)
     if (result == 0 && !attempt->is_eviction)
         result = apply_success(c);
     if (attempt->lists_for_view)
-        pawli_view_end_list(&c->lock->view, result == 0 ? &c->request : NULL);
+        pawli_view_end_list(c->view, result == 0 ? &c->request : NULL);
     if (attempt->is_eviction || (result != 0 && c->request.lists))
         c->must_list = true;
     if (result != 0 && attempt->renewal != NULL)
@@ -697,7 +686,7 @@ static bool reserve_entry(struct contender *c, struct hold *h)
     struct pawli_ordered_store *store = c->store;
 
     if (c->reserved_bytes == 0 && store->transport->entry_bytes != NULL) {
-        size_t bytes = store->transport->entry_bytes(store, c->lock->name);
+        size_t bytes = store->transport->entry_bytes(store, c->view->name);
 
         if (store->reserved_bytes + bytes > PAWLI_SESSION_BYTES_MAX) {
             fail_hold(h, PAWL_ENOSPACE,
@@ -765,22 +754,22 @@ static void request_list(struct contender *c, enum pawli_ordered_op op)
     struct pawli_ordered_request *request = &c->request;
 
     request->may_lag = !has_try(c);
-    request->knows_offset = c->lock->knows_offset;
-    request->token_offset = c->lock->token_offset;
+    request->knows_offset = c->view->knows_offset;
+    request->token_offset = c->view->token_offset;
     FOR_EACH_HOLD (h, c)
         request->for_reader |= h->base.mode == PAWL_MODE_SHARED;
     c->must_list = false;
     c->attempt.lists_for_view =
-        !c->lock->view.is_listing && (op == PAWLI_ORDERED_CREATE || c->state == WAITING);
+        !c->view->is_listing && (op == PAWLI_ORDERED_CREATE || c->state == WAITING);
     if (c->attempt.lists_for_view)
-        pawli_view_begin_list(&c->lock->view);
+        pawli_view_begin_list(c->view);
 }
 
 /* The caller has set the purpose of the attempt, and the value of a CREATE or UPDATE. */
 static void submit(struct contender *c, enum pawli_ordered_op op, int64_t lease_ms)
 {
     const struct pawli_store_env *env = c->store->env;
-    const struct pawli_view *view = &c->lock->view;
+    const struct pawli_view *view = c->view;
     struct pawli_ordered_request *request = &c->request;
     struct attempt *attempt = &c->attempt;
     bool needs_value = op == PAWLI_ORDERED_CREATE || op == PAWLI_ORDERED_UPDATE;
@@ -788,7 +777,7 @@ static void submit(struct contender *c, enum pawli_ordered_op op, int64_t lease_
 
     *request = (struct pawli_ordered_request){
         .op = op,
-        .name = c->lock->name,
+        .name = c->view->name,
         .id = c->id,
         .entry = attempt->is_eviction ? c->overdue : c->entry,
         .value = attempt->value,
@@ -838,7 +827,7 @@ static void choose_id(struct contender *c, const struct pawli_hold *hold)
     if (c->store->transport->entries_expire)
         (void)snprintf(c->id, sizeof c->id, "%.16s%016" PRIx64, hold->owner, owner_hash);
     else
-        (void)snprintf(c->id, sizeof c->id, "%.8s%.8s%016" PRIx64, c->lock->view.tag,
+        (void)snprintf(c->id, sizeof c->id, "%.8s%.8s%016" PRIx64, c->view->tag,
                        hold->id + PAWLI_VIEW_TAG_LEN, owner_hash);
 }
 
@@ -912,7 +901,7 @@ static bool send_renewal(struct contender *c)
 /* Requests can overtake each other, and a try must see this client's earlier releases. */
 static bool follows_release(const struct contender *c, const struct hold *later)
 {
-    FOR_EACH (struct contender, other, &c->lock->contenders, lock_link) {
+    FOR_EACH (struct contender, other, &c->view->contenders, view_link) {
         FOR_EACH_HOLD (h, other) {
             if (is_leaving(h) && h->since_ns < later->since_ns && other->error == 0)
                 return true;
@@ -1024,27 +1013,16 @@ static void finish_holds(struct contender *c)
     }
 }
 
-static void lock_free_if_unused(struct pawli_ordered_store *store, struct lock *lock)
-{
-    if (!pawli_list_empty(&lock->contenders))
-        return;
-    if (!store->closing)
-        pawli_map_remove(&store->locks, &lock->node);
-    pawli_view_clear(&lock->view);
-    pawli_name_unref(lock->name);
-    free(lock);
-}
-
 static void contender_free(struct contender *c)
 {
     transition(c, DOUBT); /* leaves the view */
     c->store->reserved_bytes -= c->reserved_bytes;
     pawli_list_remove(&c->store_link);
-    pawli_list_remove(&c->lock_link);
+    pawli_list_remove(&c->view_link);
     pawli_list_remove(&c->backlog_link);
     if (!c->store->closing)
         pawli_map_remove(&c->store->by_owner, &c->node);
-    lock_free_if_unused(c->store, c->lock);
+    pawli_view_free_if_unused(c->view);
     pawli_loop_timer_clear(c->store->env->loop, &c->timer);
     free(c->value);
     free(c->detail);
@@ -1092,54 +1070,31 @@ static void on_timer(struct pawli_timer *timer)
 
 /* ---- Calls from the engine ---- */
 
-static struct lock *find_or_add_lock(struct pawli_ordered_store *store,
-                                     const struct pawli_hold *hold)
-{
-    uint64_t hash = pawli_hash(PAWLI_HASH_START, hold->name->text, hold->name->len);
-    struct pawli_map_node *node = pawli_map_first(&store->locks, hash);
-    struct lock *lock;
-
-    for (; node != NULL; node = pawli_map_next(node)) {
-        lock = PAWLI_CONTAINER(node, struct lock, node);
-        if (pawli_name_equal(lock->name, hold->name))
-            return lock;
-    }
-    lock = calloc(1, sizeof *lock);
-    if (lock == NULL || pawli_map_add(&store->locks, &lock->node, hash) < 0) {
-        free(lock);
-        return NULL;
-    }
-    lock->name = pawli_name_ref(hold->name);
-    pawli_list_init(&lock->contenders);
-    pawli_view_init(&lock->view, store, lock->name, hold->id);
-    return lock;
-}
-
 static struct contender *find_or_add_contender(struct pawli_ordered_store *store,
                                                const struct pawli_hold *hold)
 {
     const struct pawl_client_options *options = store->env->options;
-    struct lock *lock = find_or_add_lock(store, hold);
+    struct pawli_view *view = pawli_view_find_or_add(store, hold);
     struct contender *c;
     uint64_t hash;
 
-    if (lock == NULL)
+    if (view == NULL)
         return NULL;
-    hash = pawli_hash(lock->node.hash, hold->owner, strlen(hold->owner));
+    hash = pawli_hash(view->node.hash, hold->owner, strlen(hold->owner));
     for (struct pawli_map_node *node = pawli_map_first(&store->by_owner, hash); node != NULL;
          node = pawli_map_next(node)) {
         c = PAWLI_CONTAINER(node, struct contender, node);
-        if (c->lock == lock && strcmp(c->owner, hold->owner) == 0)
+        if (c->view == view && strcmp(c->owner, hold->owner) == 0)
             return c;
     }
     c = calloc(1, sizeof *c);
     if (c == NULL || pawli_map_add(&store->by_owner, &c->node, hash) < 0) {
         free(c);
-        lock_free_if_unused(store, lock);
+        pawli_view_free_if_unused(view);
         return NULL;
     }
     c->store = store;
-    c->lock = lock;
+    c->view = view;
     c->state = ABSENT; /* if that is wrong, CREATE returns the entry */
     c->timer.fire = on_timer;
     c->waiter = (struct pawli_waiter){ .entry = &c->entry, .notify = on_waiter_event };
@@ -1152,7 +1107,7 @@ static struct contender *find_or_add_contender(struct pawli_ordered_store *store
     pawli_list_init(&c->renewals);
     pawli_list_init(&c->backlog_link);
     pawli_list_append(&store->contenders, &c->store_link);
-    pawli_list_append(&lock->contenders, &c->lock_link);
+    pawli_list_append(&view->contenders, &c->view_link);
     return c;
 }
 
@@ -1270,10 +1225,10 @@ void pawli_ordered_close(struct pawli_ordered_store *store)
 
     store->closing = true;
     pawli_loop_timer_clear(store->env->loop, &store->admission_timer);
-    pawli_map_destroy(&store->locks);
+    pawli_map_destroy(&store->views);
     pawli_map_destroy(&store->by_owner);
     while ((c = PAWLI_LIST_POP(&store->contenders, struct contender, store_link)) != NULL) {
-        pawli_view_clear(&c->lock->view);
+        pawli_view_clear(c->view);
         if (!c->attempt.in_flight) { /* otherwise the transport fails the request */
             apply_error(c, PAWL_ECLOSED, NULL);
             step(c);

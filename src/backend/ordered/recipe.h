@@ -7,6 +7,7 @@
 #define PAWLI_BACKEND_ORDERED_RECIPE_H
 
 #include "backend/backend.h"
+#include "util/buf.h"
 #include "util/map.h"
 
 #define PAWLI_ENTRY_KEY_SIZE 128
@@ -139,7 +140,7 @@ struct pawli_ordered_store {
 
     /* Private to the recipe. */
     struct pawli_list contenders;
-    struct pawli_map locks;    /* by name */
+    struct pawli_map views;    /* by name */
     struct pawli_map by_owner; /* the contenders, by name and owner */
     size_t n_in_flight;
     size_t reserved_bytes;                   /* by all contenders */
@@ -165,6 +166,10 @@ void pawli_watch_fired(struct pawli_ordered_watch *watch, enum pawli_watch_event
 /* For a whole queue: this key was deleted at this revision. The key is empty if unknown entries may
  * have been deleted. Does not call the transport. */
 void pawli_watch_deleted(struct pawli_ordered_watch *watch, const char *key, int64_t revision);
+
+/* Passes the matching names to scan->add, and consumes them. Each name ends with a NUL. */
+int pawli_scan_names(const struct pawli_admin *admin, struct pawli_scan *scan,
+                     struct pawli_buf *names);
 
 /* The part of a backend's function table that the recipe implements. */
 int pawli_ordered_status(const struct pawli_store *store, char *detail, size_t detail_len);

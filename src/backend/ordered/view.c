@@ -321,15 +321,42 @@ static void update(struct pawli_timer *timer)
         notify_new_waiters(view);
 }
 
-void pawli_view_init(struct pawli_view *view, struct pawli_ordered_store *store,
-                     const struct pawli_name *name, const char *random_id)
+struct pawli_view *pawli_view_find_or_add(struct pawli_ordered_store *store,
+                                          const struct pawli_hold *hold)
 {
+    uint64_t hash = pawli_hash(PAWLI_HASH_START, hold->name->text, hold->name->len);
+    struct pawli_map_node *node = pawli_map_first(&store->views, hash);
+    struct pawli_view *view;
+
+    for (; node != NULL; node = pawli_map_next(node)) {
+        view = PAWLI_CONTAINER(node, struct pawli_view, node);
+        if (pawli_name_equal(view->name, hold->name))
+            return view;
+    }
+    view = calloc(1, sizeof *view);
+    if (view == NULL || pawli_map_add(&store->views, &view->node, hash) < 0) {
+        free(view);
+        return NULL;
+    }
     view->store = store;
-    view->name = name;
+    view->name = pawli_name_ref(hold->name);
     view->timer.fire = update;
-    memcpy(view->tag, random_id, PAWLI_VIEW_TAG_LEN);
+    memcpy(view->tag, hold->id, PAWLI_VIEW_TAG_LEN);
+    pawli_list_init(&view->contenders);
     pawli_list_init(&view->waiters);
     pawli_list_init(&view->watches);
+    return view;
+}
+
+void pawli_view_free_if_unused(struct pawli_view *view)
+{
+    if (!pawli_list_empty(&view->contenders))
+        return;
+    if (!view->store->closing)
+        pawli_map_remove(&view->store->views, &view->node);
+    pawli_view_clear(view);
+    pawli_name_unref(view->name);
+    free(view);
 }
 
 void pawli_view_clear(struct pawli_view *view)

@@ -8,7 +8,6 @@
 #define PAWLI_BACKEND_ORDERED_VIEW_H
 
 #include "backend/ordered/recipe.h"
-#include "util/buf.h"
 
 #define PAWLI_VIEW_TAG_LEN 8
 
@@ -27,7 +26,7 @@ struct pawli_waiter {
 
 struct pawli_view {
     struct pawli_ordered_store *store;
-    const struct pawli_name *name;
+    struct pawli_name *name;
     /* Without entries_expire, the ids of this client's entries begin with it. */
     char tag[PAWLI_VIEW_TAG_LEN + 1];
     struct pawli_entry *entries; /* without values */
@@ -35,7 +34,13 @@ struct pawli_view {
     bool is_listing;
     struct pawli_list waiters; /* in queue order */
 
+    /* The recipe's. */
+    struct pawli_list contenders;
+    bool knows_offset;
+    uint64_t token_offset;
+
     /* Private. */
+    struct pawli_map_node node;
     bool has_new_waiters;
     int64_t revision;
     int64_t listed_ns;
@@ -48,9 +53,11 @@ struct pawli_view {
     struct pawli_timer timer;
 };
 
-/* The view starts as zeroes. The name is borrowed. The tag is the beginning of random_id. */
-void pawli_view_init(struct pawli_view *view, struct pawli_ordered_store *store,
-                     const struct pawli_name *name, const char *random_id);
+/* Returns the view of the hold's lock, or NULL if out of memory. */
+struct pawli_view *pawli_view_find_or_add(struct pawli_ordered_store *store,
+                                          const struct pawli_hold *hold);
+/* Frees the view if it has no contenders. */
+void pawli_view_free_if_unused(struct pawli_view *view);
 /* Stops the watches and the timer, and frees the entries. The view remains usable. */
 void pawli_view_clear(struct pawli_view *view);
 

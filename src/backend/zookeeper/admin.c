@@ -1,14 +1,12 @@
 #include <string.h>
 
 #include "backend/zookeeper/session.h"
-#include "util/buf.h"
-#include "util/glob.h"
 
 struct admin_task {
     struct pawli_zk_task task;
     struct pawli_job job;
     struct pawli_report *report; /* of diagnose */
-    struct pawli_buf nodes;      /* of list; each ends with a NUL */
+    struct pawli_buf names;      /* of list; each ends with a NUL */
     bool out_of_memory;
     int64_t wanted_offset; /* of init */
     int64_t stored_offset;
@@ -49,9 +47,13 @@ static void on_children(int rc, const struct String_vector *children, const void
 {
     struct admin_task *t = pawli_zk_replied(rc, data);
 
-    for (int32_t i = 0; rc == ZOK && i < children->count && children->data[i] != NULL; i++)
-        if (!pawli_buf_append(&t->nodes, children->data[i], strlen(children->data[i]) + 1))
+    for (int32_t i = 0; rc == ZOK && i < children->count && children->data[i] != NULL; i++) {
+        char name[PAWL_NAME_MAX + 1];
+
+        if (pawli_zk_unescape(name, children->data[i]) > 0 &&
+            !pawli_buf_append(&t->names, name, strlen(name) + 1))
             t->out_of_memory = true;
+    }
 }
 
 static void start_list(struct pawli_zk_task *task)
@@ -66,29 +68,12 @@ static void start_list(struct pawli_zk_task *task)
 
 int pawli_zk_list(struct pawli_admin *admin, struct pawli_scan *scan)
 {
-    const char *prefix = admin->options->prefix == NULL ? "" : admin->options->prefix;
-    size_t prefix_len = strlen(prefix);
     struct admin_task listing = { .task.step = start_list };
-    size_t n_found = 0;
     int rc = run(admin, &listing);
 
-    if (listing.out_of_memory)
-        rc = PAWL_ENOMEM;
-    while (rc == 0 && !scan->truncated && pawli_buf_len(&listing.nodes) > 0) {
-        const char *node = pawli_buf_data(&listing.nodes);
-        char name[PAWL_NAME_MAX + 1];
-        size_t len = pawli_zk_unescape(name, node);
-
-        pawli_buf_consume(&listing.nodes, strlen(node) + 1);
-        if (len <= prefix_len || memcmp(name, prefix, prefix_len) != 0 ||
-            !pawli_glob_match(scan->pattern, name + prefix_len))
-            continue;
-        if (n_found++ == scan->max_keys)
-            scan->truncated = true;
-        else
-            rc = scan->add(scan, name + prefix_len, len - prefix_len);
-    }
-    pawli_buf_destroy(&listing.nodes);
+    if (rc == 0)
+        rc = listing.out_of_memory ? PAWL_ENOMEM : pawli_scan_names(admin, scan, &listing.names);
+    pawli_buf_destroy(&listing.names);
     return rc;
 }
 

@@ -650,12 +650,6 @@ static int zk_open(struct pawli_url *url, const struct pawli_store_env *env, cha
     return 0;
 }
 
-/* Sessions connect and send from their own timers. */
-static void do_nothing(struct pawli_store *base)
-{
-    (void)base;
-}
-
 static bool zk_is_idle(const struct pawli_store *base)
 {
     const struct pawli_zk_store *store = (const struct pawli_zk_store *)base;
@@ -682,11 +676,10 @@ static void zk_close(struct pawli_store *base)
     free(store);
 }
 
+/* Sessions connect and send from their own timers, so there is no start or flush. */
 const struct pawli_backend pawli_zookeeper_backend = {
     .name = "zookeeper",
     .open = zk_open,
-    .start = do_nothing,
-    .flush = do_nothing,
     .is_idle = zk_is_idle,
     .close = zk_close,
     PAWLI_ORDERED_FUNCTIONS,
