@@ -38,7 +38,6 @@ sources = files(
   'platform/libc.c',
 
   'util/buf.c',
-  'util/clock.c',
   'util/glob.c',
   'util/last_error.c',
   'util/map.c',
@@ -48,7 +47,6 @@ sources = files(
 
   'core/backoff.c',
   'core/detached_text.c',
-  'core/freeze.c',
   'core/lease_fsm.c',
   'core/lock_name.c',
   'core/options.c',
@@ -64,6 +62,7 @@ sources = files(
   'net/tls.c',
 
   'backend/credentials.c',
+  'backend/freeze.c',
   'backend/lock_info.c',
   'backend/registry.c',
   'backend/report.c',

@@ -211,7 +211,6 @@ static void post_operation(struct pawli_operation *op, pawl_done_cb cb, void *ar
 int pawl_lock_release(struct pawl_lock *lock)
 {
     struct pawli_operation *op;
-    int64_t deadline_ns;
     int rc = check_handle(lock);
 
     if (rc < 0)
@@ -219,8 +218,7 @@ int pawl_lock_release(struct pawl_lock *lock)
     op = pawli_handle_release_op(lock, false);
     if (op == NULL)
         return pawli_status(PAWL_ENOTHELD);
-    deadline_ns = pawli_client_after_ns(lock->client, lock->client->opts.release_timeout_ms);
-    return pawli_operation_run(op, deadline_ns);
+    return pawli_operation_run(op, pawli_after_ns(lock->client->opts.release_timeout_ms));
 }
 
 int pawl_lock_release_async(struct pawl_lock *lock, pawl_done_cb cb, void *arg)
@@ -333,7 +331,7 @@ int64_t pawl_lock_max_hold_remaining_ms(struct pawl_lock *lock)
         end_ns = MIN(end_ns, lock->parts[i]->lease->max_end_ns);
     if (end_ns == PAWLI_NEVER)
         return PAWL_UNLIMITED;
-    return clamp_to_ms(end_ns - pawli_loop_now_ns(lock->client->loop));
+    return clamp_to_ms(end_ns - pawli_boot_ns());
 }
 
 int64_t pawl_lock_lease_ms(const struct pawl_lock *lock)

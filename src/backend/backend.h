@@ -25,7 +25,7 @@
 #include "backend/url.h"
 #include "backend/admin.h"
 #include "backend/credentials.h"
-#include "core/freeze.h"
+#include "backend/freeze.h"
 #include "core/lock_name.h"
 #include "core/result.h"
 #include "net/loop.h"

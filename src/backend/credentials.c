@@ -147,8 +147,7 @@ void pawli_credentials_refresh(struct pawli_credentials *credentials)
 
 static void wake_after(struct pawli_credentials *credentials, int64_t delay_ns)
 {
-    pawli_loop_timer_set(credentials->loop, &credentials->timer,
-                         pawli_loop_now_ns(credentials->loop) + delay_ns);
+    pawli_loop_timer_set(credentials->loop, &credentials->timer, pawli_boot_ns() + delay_ns);
 }
 
 static void report_ready(struct pawli_credentials *credentials)
@@ -201,7 +200,7 @@ static void on_fetch_done(struct pawli_task *task)
     if (credentials->fetching)
         pawli_thread_join(credentials->thread);
     credentials->fetching = false;
-    credentials->fetched_ns = pawli_loop_now_ns(credentials->loop);
+    credentials->fetched_ns = pawli_boot_ns();
     /* The server may have learned the password meanwhile. */
     credentials->version += credentials->rejected;
     credentials->rejected = false;
@@ -230,7 +229,7 @@ void pawli_credentials_start(struct pawli_credentials *credentials)
     credentials->timer.fire = on_timer;
     credentials->fetch_done.run = on_fetch_done;
     pawli_backoff_init(&credentials->backoff, RETRY_MIN_MS, RETRY_MAX_MS,
-                       (uint64_t)pawli_loop_now_ns(credentials->loop) | 1);
+                       (uint64_t)pawli_boot_ns() | 1);
     if (credentials->file != NULL)
         wake_after(credentials, FILE_POLL_NS);
     if (credentials->opts->credentials != NULL)

@@ -12,9 +12,7 @@ static int64_t margin_ns(int64_t lease_ms, int64_t left_ms)
     int64_t jitter_ns = MARGIN_MS * PAWLI_NS_PER_MS;
     int64_t drift_ns = left_ms * PAWLI_NS_PER_MS / 1000 + PAWLI_NS_PER_MS; /* 2 x 500 ppm */
 
-    if (jitter_ns > tenth_ns)
-        jitter_ns = tenth_ns;
-    return jitter_ns > drift_ns ? jitter_ns : drift_ns;
+    return MAX(MIN(jitter_ns, tenth_ns), drift_ns);
 }
 
 int64_t pawli_margin_ns(int64_t lease_ms)

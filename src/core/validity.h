@@ -15,7 +15,7 @@ int64_t pawli_valid_until_ns(int64_t sent_ns, int64_t lease_ms, int64_t ttl_ms);
 /* Effective grace period: min(grace, lease/3). */
 int64_t pawli_grace_ns(int64_t grace_ms, int64_t lease_ms);
 
-/* Threshold for freeze detection (core/freeze.h): min(20 ms, margin/2). */
+/* Threshold for freeze detection (backend/freeze.h): min(20 ms, margin/2). */
 int64_t pawli_jump_ns(int64_t lease_ms);
 
 #endif

@@ -41,7 +41,7 @@ static void check_ready(struct pawli_timer *timer)
     char detail[PAWLI_DETAIL_LEN] = "";
     int result = client->backend->status(client->store, detail, sizeof detail);
 
-    if (!ends_ready_wait(result) && pawli_loop_now_ns(client->loop) < ready->op.deadline_ns)
+    if (!ends_ready_wait(result) && pawli_boot_ns() < ready->op.deadline_ns)
         pawli_loop_timer_set(client->loop, timer, ready->op.deadline_ns);
     else if (result == PAWLI_CONNECTING)
         end_ready_call(ready, PAWL_ECONNECT, "the first connection attempt is still in progress");
@@ -66,7 +66,7 @@ int pawli_client_wait_ready(struct pawl_client *client, int64_t wait_ms)
         return PAWL_ENOMEM;
     ready->timer.fire = check_ready;
     ready->op.timeout_result = PAWL_ECONNECT;
-    return pawli_operation_run(&ready->op, pawli_client_after_ns(client, wait_ms));
+    return pawli_operation_run(&ready->op, pawli_after_ns(wait_ms));
 }
 
 /* ---- Events of the store and the loop ---- */
@@ -253,8 +253,7 @@ void pawli_client_stop(struct pawl_client *client, bool detach)
     client->detach_at_close = detach;
     pawli_completions_wake(client);
     pawli_operation_init(&client->close_op, client, start_drain, NULL);
-    (void)pawli_operation_run(&client->close_op,
-                              pawli_client_after_ns(client, client->opts.release_timeout_ms));
+    (void)pawli_operation_run(&client->close_op, pawli_after_ns(client->opts.release_timeout_ms));
     pawli_runner_stop(&client->runner);
 
     pawli_mutex_lock(&client->ended_mutex);

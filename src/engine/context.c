@@ -60,7 +60,7 @@ int pawli_client_new(const struct pawl_client_options *opts, struct pawl_client 
     STRING_OPTIONS(COPY)
     rc = copied ? pawli_fork_watch(&client->generation) : PAWL_ENOMEM;
     if (rc == 0)
-        rc = pawli_loop_new(&pawli_system_clock, &client->loop);
+        rc = pawli_loop_new(&client->loop);
     if (rc == 0)
         rc = pawli_random_bytes(&client->jitter_seed, sizeof client->jitter_seed);
     if (rc == 0)
@@ -124,13 +124,6 @@ int pawli_client_require(const struct pawl_client *client, unsigned capability, 
                       feature);
 }
 
-int64_t pawli_client_after_ns(const struct pawl_client *client, int64_t timeout_ms)
-{
-    if (timeout_ms == PAWL_FOREVER)
-        return PAWLI_NEVER;
-    return pawli_loop_now_ns(client->loop) + timeout_ms * PAWLI_NS_PER_MS;
-}
-
 int64_t pawli_client_search_ms(const struct pawl_client *client)
 {
     return client->opts.connect_timeout_ms + MIN(client->opts.connect_timeout_ms, NEXT_ATTEMPT_MS);
@@ -138,9 +131,8 @@ int64_t pawli_client_search_ms(const struct pawl_client *client)
 
 int64_t pawli_client_request_deadline_ns(const struct pawl_client *client)
 {
-    return pawli_client_after_ns(
-        client, pawli_client_search_ms(client) +
-                    MAX(client->opts.command_timeout_ms, client->reply_timeout_ms));
+    return pawli_after_ns(pawli_client_search_ms(client) +
+                          MAX(client->opts.command_timeout_ms, client->reply_timeout_ms));
 }
 
 void pawli_client_post(struct pawl_client *client, struct pawli_task *task)

@@ -104,8 +104,6 @@ int pawli_client_check(const struct pawl_client *client);
 int pawli_client_require(const struct pawl_client *client, unsigned capability,
                          const char *feature);
 
-/* The time that is timeout_ms from now, or PAWLI_NEVER for PAWL_FOREVER. */
-int64_t pawli_client_after_ns(const struct pawl_client *client, int64_t timeout_ms);
 /* How long a single request may take to find a usable server. */
 int64_t pawli_client_search_ms(const struct pawl_client *client);
 /* The deadline of such a request that starts now: that time, and then the time for the reply. */

@@ -35,32 +35,24 @@ static void signal_fd(struct pawl_lock *lock)
         pawli_wakeup_signal(wakeup);
 }
 
-/* Records an event of one part. Returns true if it changes the state of the whole lock. */
-static bool record_event(struct pawli_part *part, enum pawl_event event)
+/* Passes the event of one part on, if it changes the state of the whole lock. */
+static void on_part_event(struct pawli_part *part, enum pawl_event event, int result)
 {
     struct pawl_lock *lock = part->handle;
     bool at_risk = event == PAWL_EVENT_AT_RISK;
 
     if (lock->lost_notified || (lock->expiring_notified && event != PAWL_EVENT_LOST))
-        return false;
+        return;
     if (event == PAWL_EVENT_EXPIRING || event == PAWL_EVENT_LOST) {
         lock->expiring_notified = event == PAWL_EVENT_EXPIRING;
         lock->lost_notified = event == PAWL_EVENT_LOST;
-        return true;
+        signal_fd(lock);
+        pawli_events_add(&lock->events, event, result);
+    } else if (part->at_risk != at_risk) { /* else it joined the lease after PAWL_EVENT_AT_RISK */
+        part->at_risk = at_risk;
+        if (at_risk ? ++lock->n_at_risk == 1 : --lock->n_at_risk == 0)
+            pawli_events_add(&lock->events, event, result);
     }
-    if (part->at_risk == at_risk)
-        return false; /* it joined the lease after PAWL_EVENT_AT_RISK */
-    part->at_risk = at_risk;
-    return at_risk ? ++lock->n_at_risk == 1 : --lock->n_at_risk == 0;
-}
-
-static void on_part_event(struct pawli_part *part, enum pawl_event event, int result)
-{
-    if (!record_event(part, event))
-        return;
-    if (event == PAWL_EVENT_EXPIRING || event == PAWL_EVENT_LOST)
-        signal_fd(part->handle);
-    pawli_events_add(&part->handle->events, event, result);
 }
 
 /* ---- Release ---- */
@@ -68,7 +60,7 @@ static void on_part_event(struct pawli_part *part, enum pawl_event event, int re
 /* Close waits for as long as releases make progress, however many locks there are. */
 static void postpone_close(struct pawl_client *client)
 {
-    client->close_op.deadline_ns = pawli_client_after_ns(client, client->opts.release_timeout_ms);
+    client->close_op.deadline_ns = pawli_after_ns(client->opts.release_timeout_ms);
 }
 
 static void finish_close_if_drained(struct pawl_client *client)
@@ -120,7 +112,7 @@ static void on_release_failed(struct pawli_hold *hold, int error, const char *de
 static int resolve_missing_hold(struct pawli_part *part, int hold_count)
 {
     struct pawli_lease *lease = part->lease;
-    bool expired = pawli_loop_now_ns(part->client->loop) >= part->release.confirmed_ns;
+    bool expired = pawli_boot_ns() >= part->release.confirmed_ns;
     int result = atomic_load(&lease->lost);
 
     if (result == 0 && !part->release.maybe_executed)
@@ -222,7 +214,7 @@ static void on_release_timeout(struct pawli_timer *timer)
             late = stored;
         }
     }
-    left_ns = pawli_part_expiry_ns(late) - pawli_loop_now_ns(lock->client->loop);
+    left_ns = pawli_part_expiry_ns(late) - pawli_boot_ns();
     error = late->release.error != 0 ? late->release.error : PAWL_EINDETERMINATE;
     (void)snprintf(detail, sizeof detail,
                    "not confirmed (%s); the release is retried, and the lease ends within %lld ms",
@@ -241,7 +233,7 @@ static void start_release(struct pawli_task *task)
     handle_ref(lock);
     if (caller_waiting)
         pawli_loop_timer_set(client->loop, &lock->release.timer,
-                             pawli_client_after_ns(client, client->opts.release_timeout_ms));
+                             pawli_after_ns(client->opts.release_timeout_ms));
     lock->release.n_pending = lock->n_granted;
     for (size_t i = 0; i < lock->n_granted; i++)
         release_part(lock->parts[i], caller_waiting);
@@ -350,8 +342,7 @@ static void count_acquire(const struct pawli_part *part, int result, bool reentr
         stats->acquires++;
         if (reentry)
             stats->reentries++;
-        pawli_hist_add(&stats->wait_ms,
-                       pawli_loop_now_ns(part->client->loop) - part->hold.started_ns);
+        pawli_hist_add(&stats->wait_ms, pawli_boot_ns() - part->hold.started_ns);
     } else if (result == PAWL_ECANCELED) {
         stats->canceled++;
     } else if (result == PAWL_EBUSY) {
@@ -381,11 +372,9 @@ static int accept_grant(struct pawli_part *part, const struct pawli_grant *grant
  * those names could find it busy. */
 static void refuse_after_release(struct pawl_lock *lock, int result, const char *detail)
 {
-    struct pawl_client *client = lock->client;
-
     lock->refusal.result = result;
     lock->refusal.detail = detail != NULL ? strdup(detail) : NULL;
-    lock->acquire_op.deadline_ns = pawli_client_after_ns(client, client->opts.release_timeout_ms);
+    lock->acquire_op.deadline_ns = pawli_after_ns(lock->client->opts.release_timeout_ms);
     (void)end_hold(lock, false);
 }
 
@@ -421,7 +410,7 @@ static void on_part_acquired(struct pawli_part *part, int result, const char *de
     } else if (lock->acquire_op.done) {
         end_acquire(lock, PAWL_ECANCELED, NULL);
     } else {
-        lock->parts[lock->n_granted]->hold.started_ns = pawli_loop_now_ns(lock->client->loop);
+        lock->parts[lock->n_granted]->hold.started_ns = pawli_boot_ns();
         acquire_part(lock->parts[lock->n_granted]);
     }
 }
@@ -542,7 +531,7 @@ static struct pawli_hold describe_hold(const struct pawl_client *client,
                                .limit = opts->limit,
                                .lease_ms = opts->lease_ms,
                                .min_hold_ms = opts->min_hold_ms,
-                               .started_ns = pawli_loop_now_ns(client->loop),
+                               .started_ns = pawli_boot_ns(),
                                .deadline_ns = PAWLI_NEVER,
                                .count = 1 };
 

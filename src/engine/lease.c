@@ -88,7 +88,7 @@ static void lease_end(struct pawli_lease *lease)
     pawli_loop_timer_clear(client->loop, &lease->timer);
     pawli_loop_timer_clear(client->loop, &lease->count_timer);
     client->stats.held--;
-    pawli_hist_add(&client->stats.hold_ms, pawli_loop_now_ns(client->loop) - lease->granted_ns);
+    pawli_hist_add(&client->stats.hold_ms, pawli_boot_ns() - lease->granted_ns);
 }
 
 void pawli_leases_drop(struct pawl_client *client)
@@ -101,8 +101,8 @@ void pawli_leases_drop(struct pawl_client *client)
 
 static void notify_parts(struct pawli_lease *lease, enum pawl_event event, int result)
 {
-    for (struct pawli_list *link = lease->parts.next; link != &lease->parts; link = link->next)
-        pawli_part_at(link)->notify(pawli_part_at(link), event, result);
+    FOR_EACH (struct pawli_part, part, &lease->parts, lease_link)
+        part->notify(part, event, result);
 }
 
 /* Returns the reason that counts: the first one that any thread recorded. */
@@ -119,7 +119,7 @@ int64_t pawli_part_expiry_ns(const struct pawli_part *part)
     int64_t confirmed_ns;
 
     if (lease == NULL)
-        return pawli_client_after_ns(part->client, part->lease_ms);
+        return pawli_after_ns(part->lease_ms);
     confirmed_ns = lease->fsm.valid_until_ns + pawli_margin_ns(lease->fsm.lease_ms);
     return confirmed_ns > lease->requested_until_ns ? confirmed_ns : lease->requested_until_ns;
 }
@@ -153,8 +153,8 @@ static void handle_loss(const struct pawli_part *part, int reason)
     notify_parts(lease, PAWL_EVENT_LOST, reason);
     if (reason == PAWL_ELOST_REVOKED)
         return; /* the lock keeps excluding others until the holder has stopped and released it */
-    for (struct pawli_list *link = lease->parts.next; link != &lease->parts; link = link->next)
-        pawli_part_release_hold(pawli_part_at(link)->stored, reason);
+    FOR_EACH (struct pawli_part, member, &lease->parts, lease_link)
+        pawli_part_release_hold(member->stored, reason);
 }
 
 /* Copies the state that other threads read. */
@@ -196,7 +196,7 @@ static void lease_step(struct pawli_lease *lease, struct pawli_lease_fsm_event e
         return;
     if (lost != 0) /* another thread noticed a loss, which is final */
         event = (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_LOST, .code = lost };
-    event.now_ns = pawli_loop_now_ns(client->loop);
+    event.now_ns = pawli_boot_ns();
     pawli_lease_fsm_step(&lease->fsm, &event, &effects);
     /* Record the reason first: a thread that is woken below must not derive a different one. */
     if (effects.notify_lost)
@@ -253,10 +253,7 @@ void pawli_leases_step(struct pawl_client *client, struct pawli_lease_fsm_event 
 /* How long the machine was frozen since the store last confirmed the lease. Any thread. */
 static int64_t frozen_ns(const struct pawli_lease *lease, int64_t now_ns)
 {
-    const struct pawli_clock *clock = pawli_loop_clock(lease->client->loop);
-
-    return pawli_freeze_grown_ns(clock, clock->real_ns(clock) - now_ns,
-                                 LOAD_RELAXED(lease->clock_offset_ns),
+    return pawli_freeze_grown_ns(pawli_real_ns() - now_ns, LOAD_RELAXED(lease->clock_offset_ns),
                                  LOAD_RELAXED(lease->freeze_threshold_ns));
 }
 
@@ -266,8 +263,7 @@ static bool record_confirmation(struct pawli_lease *lease, int64_t sent_ns)
 {
     const struct pawl_client *client = lease->client;
     int64_t previous_ns = LOAD_RELAXED(lease->clock_offset_ns);
-    int64_t offset_ns =
-        pawli_freeze_difference_ns(&client->freeze, pawli_loop_clock(client->loop), sent_ns);
+    int64_t offset_ns = pawli_freeze_difference_ns(&client->freeze, sent_ns);
 
     STORE_RELAXED(lease->clock_offset_ns, offset_ns);
     return offset_ns > previous_ns;
@@ -275,8 +271,7 @@ static bool record_confirmation(struct pawli_lease *lease, int64_t sent_ns)
 
 static void lease_tick(struct pawli_lease *lease)
 {
-    if (frozen_ns(lease, pawli_loop_now_ns(lease->client->loop)) > 0 &&
-        !atomic_exchange(&lease->suspect, true))
+    if (frozen_ns(lease, pawli_boot_ns()) > 0 && !atomic_exchange(&lease->suspect, true))
         pawli_lease_revalidate(lease);
     else
         lease_step(lease, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_TICK });
@@ -336,7 +331,7 @@ static void on_renewed(struct pawli_renewal *renewal, int result, int64_t sent_n
     struct pawli_lease_fsm_event event = {
         .kind = PAWLI_LEASE_FAILED, .sent_ns = sent_ns, .ttl_ms = ttl_ms, .code = result
     };
-    int64_t now_ns = pawli_loop_now_ns(lease->client->loop);
+    int64_t now_ns = pawli_boot_ns();
     int64_t half_ns = lease->fsm.lease_ms * PAWLI_NS_PER_MS / 2;
     bool late = now_ns - lease->fsm.last_renewed_ns > half_ns &&
                 lease->fsm.valid_until_ns - now_ns < half_ns;
@@ -360,8 +355,8 @@ static void on_renewed(struct pawli_renewal *renewal, int result, int64_t sent_n
 static struct pawli_renewal prepare_renewal(struct pawli_part *part, int64_t lease_ms)
 {
     struct pawli_lease *lease = part->lease;
-    int64_t until_ns = pawli_client_after_ns(part->client, lease_ms);
-    int64_t freeze_ns = frozen_ns(lease, pawli_loop_now_ns(part->client->loop));
+    int64_t until_ns = pawli_after_ns(lease_ms);
+    int64_t freeze_ns = frozen_ns(lease, pawli_boot_ns());
 
     lease->requested_until_ns = MAX(lease->requested_until_ns, until_ns);
     return (struct pawli_renewal){ .hold = &part->stored->hold,
@@ -373,10 +368,9 @@ static struct pawli_renewal prepare_renewal(struct pawli_part *part, int64_t lea
 
 void pawli_leases_send_renewals(struct pawl_client *client)
 {
-    struct pawli_list *link;
+    struct pawli_lease *lease;
 
-    while ((link = pawli_list_pop(&client->renewals_due)) != NULL) {
-        struct pawli_lease *lease = PAWLI_CONTAINER(link, struct pawli_lease, due_link);
+    while ((lease = PAWLI_LIST_POP(&client->renewals_due, struct pawli_lease, due_link)) != NULL) {
         struct pawli_part *part = pawli_part_ref(first_part(lease)->stored);
         int rc;
 
@@ -398,9 +392,7 @@ static struct pawli_lease_fsm_event combine_parts(struct pawli_lease *lease,
 {
     struct pawli_lease_fsm_event event = { .kind = PAWLI_LEASE_CHANGED };
 
-    for (struct pawli_list *link = lease->parts.next; link != &lease->parts; link = link->next) {
-        const struct pawli_part *part = pawli_part_at(link);
-
+    FOR_EACH (struct pawli_part, part, &lease->parts, lease_link) {
         if (part == except)
             continue;
         event.lease_ms = MAX(event.lease_ms, part->lease_ms);
@@ -451,7 +443,7 @@ static struct pawli_lease *lease_new(const struct pawli_part *part, const struct
                          part->max_hold_ms, part->grace_ms, (part->hold.flags & PAWL_NO_RENEW) == 0,
                          &backoff);
     if (grant->provisional)
-        pawli_lease_fsm_set_provisional(&lease->fsm, pawli_loop_now_ns(client->loop));
+        pawli_lease_fsm_set_provisional(&lease->fsm, pawli_boot_ns());
     (void)record_confirmation(lease, grant->sent_ns);
     publish_state(lease);
     return lease;
@@ -509,8 +501,7 @@ static void change_count(struct pawli_part *stored, int change)
     if (lease->n_nested == lease->n_nested_sent || !pawli_lease_is_live(lease))
         pawli_loop_timer_clear(client->loop, &lease->count_timer);
     else if (!pawli_timer_is_set(&lease->count_timer))
-        pawli_loop_timer_set(client->loop, &lease->count_timer,
-                             pawli_client_after_ns(client, COUNT_DELAY_MS));
+        pawli_loop_timer_set(client->loop, &lease->count_timer, pawli_after_ns(COUNT_DELAY_MS));
 }
 
 /* model: reentry/nest */
@@ -538,9 +529,7 @@ bool pawli_lease_nest(struct pawli_part *part)
     if (lease == NULL || !can_share_hold(part) || (part->hold.flags & PAWL_CONFIRM) != 0 ||
         !is_healthy(lease))
         return false;
-    for (struct pawli_list *link = lease->parts.next; link != &lease->parts; link = link->next) {
-        const struct pawli_part *outer = pawli_part_at(link);
-
+    FOR_EACH (struct pawli_part, outer, &lease->parts, lease_link) {
         if (!covers(outer, part))
             continue;
         part->stored = pawli_part_ref(outer->stored);
@@ -652,7 +641,7 @@ static bool will_renew(const struct pawli_lease *lease)
 
 static int64_t remaining_ns(const struct pawli_lease *lease, int64_t *ret_frozen_ns)
 {
-    int64_t now_ns = pawli_loop_now_ns(lease->client->loop);
+    int64_t now_ns = pawli_boot_ns();
     int64_t left_ns, after_freeze_ns;
 
     *ret_frozen_ns = frozen_ns(lease, now_ns);

@@ -70,18 +70,16 @@ void pawli_completions_wake(struct pawl_client *client)
 bool pawli_completions_run_one(struct pawli_completions *queue)
 {
     struct pawli_operation *op;
-    struct pawli_list *link;
 
     pawli_mutex_lock(&queue->mutex);
-    link = pawli_list_pop(&queue->ready);
+    op = PAWLI_LIST_POP(&queue->ready, struct pawli_operation, link);
     if (queue->signaled && pawli_list_empty(&queue->ready)) {
         queue->signaled = false;
         pawli_wakeup_clear(queue->pending);
     }
     pawli_mutex_unlock(&queue->mutex);
-    if (link == NULL)
+    if (op == NULL)
         return false;
-    op = PAWLI_CONTAINER(link, struct pawli_operation, link);
     op->deliver(op);
     pawli_operation_unref(op);
     return true;
@@ -90,7 +88,7 @@ bool pawli_completions_run_one(struct pawli_completions *queue)
 static bool must_wait_locked(const struct pawl_client *client, int64_t until_ns)
 {
     return pawli_list_empty(&client->completions.ready) && !client->completions.woken &&
-           !client->closed && pawli_loop_now_ns(client->loop) < until_ns;
+           !client->closed && pawli_boot_ns() < until_ns;
 }
 
 static bool must_wait(struct pawl_client *client, int64_t until_ns)
@@ -109,7 +107,7 @@ static void wait_for_completion(struct pawl_client *client, int64_t deadline_ns)
 {
     struct pawli_completions *queue = &client->completions;
     struct pawli_runner *runner = &client->runner;
-    int64_t leave_ns = pawli_loop_now_ns(client->loop) + PAWLI_PARK_NS;
+    int64_t leave_ns = pawli_boot_ns() + PAWLI_PARK_NS;
     bool blocked;
 
     leave_ns = MIN(leave_ns, deadline_ns);
@@ -155,7 +153,8 @@ int pawli_completions_dispatch(struct pawl_client *client, int64_t wait_ms)
     pawli_client_ref(client); /* another thread may close it meanwhile */
     innermost = &dispatch;
     if (wait_ms != 0) {
-        wait_for_completion(client, pawli_client_after_ns(client, wait_ms));
+        wait_for_completion(client,
+                            wait_ms == PAWL_FOREVER ? PAWLI_NEVER : pawli_after_ns(wait_ms));
         rc = pawli_client_check(client);
     }
     if (rc == 0)
@@ -323,14 +322,14 @@ static int64_t abort_time_ns(const struct pawli_operation *op)
 static bool run_inline(struct pawli_operation *op)
 {
     struct pawl_client *client = op->client;
-    int64_t leave_ns = pawli_loop_now_ns(client->loop) + PAWLI_PARK_NS;
+    int64_t leave_ns = pawli_boot_ns() + PAWLI_PARK_NS;
     bool done;
 
     op->start.run(&op->start);
     while (!(done = op->done) && !client->runner.stop) {
         int64_t until_ns = MIN(abort_time_ns(op), leave_ns);
 
-        if (pawli_loop_now_ns(client->loop) >= until_ns)
+        if (pawli_boot_ns() >= until_ns)
             break;
         pawli_loop_run(client->loop, until_ns);
     }
@@ -345,7 +344,7 @@ static void wait_until_done(struct pawli_operation *op)
     struct pawl_client *client = op->client;
 
     pawli_mutex_lock(&client->completions.mutex);
-    while (!op->done && pawli_loop_now_ns(client->loop) < abort_time_ns(op))
+    while (!op->done && pawli_boot_ns() < abort_time_ns(op))
         pawli_cond_wait(&op->finished, &client->completions.mutex, abort_time_ns(op));
     pawli_mutex_unlock(&client->completions.mutex);
     if (!op->done)

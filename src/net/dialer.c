@@ -57,7 +57,7 @@ static void record_error(struct pawli_dialer *dialer, int code, const char *reas
 /* Gives the next step one of @shares equal parts of the remaining time. */
 static void begin_step(struct pawli_dialer *dialer, enum pawli_dial_state state, int shares)
 {
-    int64_t now_ns = pawli_loop_now_ns(dialer->loop);
+    int64_t now_ns = pawli_boot_ns();
 
     dialer->state = state;
     dialer->step_deadline_ns = now_ns + (dialer->deadline_ns - now_ns) / shares;
@@ -250,7 +250,7 @@ static void dial(struct pawli_dialer *dialer, const struct pawli_address *only)
 {
     struct pawli_address path;
 
-    dialer->deadline_ns = pawli_loop_now_ns(dialer->loop) + dialer->timeout_ms * PAWLI_NS_PER_MS;
+    dialer->deadline_ns = pawli_boot_ns() + dialer->timeout_ms * PAWLI_NS_PER_MS;
     dialer->lookup_used = false;
     dialer->untried = NULL;
     if (pawli_endpoint_is_unix(&dialer->endpoint)) {

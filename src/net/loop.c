@@ -6,7 +6,6 @@
 #define TASKS_PER_POLL 512
 
 struct pawli_loop {
-    const struct pawli_clock *clock;
     struct pawli_poller poller;
     struct pawli_pollfd *fds;     /* has one spare slot for the poller */
     struct pawli_watch **watches; /* parallel to fds */
@@ -37,7 +36,7 @@ static void wake_ready(struct pawli_watch *watch, unsigned what)
     pawli_mutex_unlock(&loop->mu);
 }
 
-int pawli_loop_new(const struct pawli_clock *clock, struct pawli_loop **ret_loop)
+int pawli_loop_new(struct pawli_loop **ret_loop)
 {
     struct pawli_loop *loop = calloc(1, sizeof *loop);
     int rc;
@@ -45,7 +44,6 @@ int pawli_loop_new(const struct pawli_clock *clock, struct pawli_loop **ret_loop
     if (loop == NULL)
         return PAWL_ENOMEM;
     loop->mu = (struct pawli_mutex)PAWLI_MUTEX_INIT;
-    loop->clock = clock;
     loop->wakeup = PAWLI_NO_WAKEUP;
     loop->wake_watch.ready = wake_ready;
     pawli_list_init(&loop->tasks);
@@ -72,16 +70,6 @@ void pawli_loop_free(struct pawli_loop *loop)
     free(loop->watches);
     pawli_mutex_destroy(&loop->mu);
     free(loop);
-}
-
-int64_t pawli_loop_now_ns(const struct pawli_loop *loop)
-{
-    return loop->clock->boot_ns(loop->clock);
-}
-
-const struct pawli_clock *pawli_loop_clock(const struct pawli_loop *loop)
-{
-    return loop->clock;
 }
 
 static int grow_watches(struct pawli_loop *loop)
@@ -238,7 +226,7 @@ static void flush(struct pawli_loop *loop)
 static void serve_io_and_timers(struct pawli_loop *loop)
 {
     poll_watches(loop, 0);
-    pawli_timers_run(&loop->timers, pawli_loop_now_ns(loop));
+    pawli_timers_run(&loop->timers, pawli_boot_ns());
     flush(loop);
 }
 
@@ -265,7 +253,7 @@ static void run_tasks(struct pawli_loop *loop)
 void pawli_loop_work(struct pawli_loop *loop)
 {
     run_tasks(loop);
-    pawli_timers_run(&loop->timers, pawli_loop_now_ns(loop));
+    pawli_timers_run(&loop->timers, pawli_boot_ns());
     flush(loop);
 }
 
@@ -276,7 +264,7 @@ void pawli_loop_run(struct pawli_loop *loop, int64_t until_ns)
 
     flush(loop);
     next_ns = MIN(until_ns, pawli_timers_next_ns(&loop->timers)); /* a failed flush sets timers */
-    sleep = next_ns > pawli_loop_now_ns(loop) && prepare_to_block(loop);
+    sleep = next_ns > pawli_boot_ns() && prepare_to_block(loop);
     poll_watches(loop, sleep ? next_ns : 0);
     pawli_loop_work(loop);
 }

@@ -27,14 +27,10 @@ struct pawli_task {
     void (*run)(struct pawli_task *task);
 };
 
-/* 0, PAWL_ENOMEM or PAWL_ESYSTEM. @clock is borrowed. */
-int pawli_loop_new(const struct pawli_clock *clock, struct pawli_loop **ret_loop);
+/* 0, PAWL_ENOMEM or PAWL_ESYSTEM. */
+int pawli_loop_new(struct pawli_loop **ret_loop);
 /* Tasks that were posted and did not run are dropped. */
 void pawli_loop_free(struct pawli_loop *loop);
-
-/* Reads the boot clock. The value is not cached. */
-int64_t pawli_loop_now_ns(const struct pawli_loop *loop);
-const struct pawli_clock *pawli_loop_clock(const struct pawli_loop *loop);
 
 /* Watch @fd for PAWLI_IN and/or PAWLI_OUT, or change what is watched (level-triggered). Errors and
  * hang-ups are reported as IN and OUT. @watch->ready must be set. Returns 0 or PAWL_ENOMEM. */

@@ -10,14 +10,6 @@ void explicit_bzero(void *data, size_t len)
     (void)set(data, 0, len);
 }
 
-void *memmem(const void *data, size_t len, const void *part, size_t part_len)
-{
-    for (size_t i = 0; i + part_len <= len; i++)
-        if (memcmp((const char *)data + i, part, part_len) == 0)
-            return (char *)data + i;
-    return NULL;
-}
-
 void *reallocarray(void *old, size_t n, size_t size)
 {
     return n > SIZE_MAX / size ? NULL : realloc(old, n * size);

@@ -16,7 +16,6 @@
 #undef strncasecmp
 
 #define explicit_bzero pawli_explicit_bzero
-#define memmem pawli_memmem
 #define mempcpy pawli_mempcpy
 #define reallocarray pawli_reallocarray
 #define stpcpy pawli_stpcpy
@@ -29,7 +28,6 @@
 #define strsep pawli_strsep
 
 void explicit_bzero(void *data, size_t len);
-void *memmem(const void *data, size_t len, const void *part, size_t part_len);
 void *reallocarray(void *old, size_t n, size_t size);
 char *strndup(const char *text, size_t max_len);
 size_t strnlen(const char *text, size_t max_len);

@@ -24,13 +24,12 @@ static void *thread_main(void *arg)
     pawli_thread_set_name(thread->name);
     pawli_mutex_lock(&thread->mu);
     while (!thread->stopped || !pawli_list_empty(&thread->tasks)) {
-        struct pawli_task *task;
+        struct pawli_task *task = PAWLI_LIST_POP(&thread->tasks, struct pawli_task, link);
 
-        if (pawli_list_empty(&thread->tasks)) {
+        if (task == NULL) {
             pawli_cond_wait(&thread->changed, &thread->mu, PAWLI_NEVER);
             continue;
         }
-        task = PAWLI_CONTAINER(pawli_list_pop(&thread->tasks), struct pawli_task, link);
         thread->current = task;
         pawli_mutex_unlock(&thread->mu);
         task->run(task);

@@ -63,7 +63,7 @@ static void *engine_main(void *arg)
     pawli_thread_set_name("pawl-engine");
     pawli_mutex_lock(&runner->mu);
     while (!runner->stop) {
-        int64_t now_ns = pawli_loop_now_ns(runner->loop);
+        int64_t now_ns = pawli_boot_ns();
 
         if (runner->owner != PAWLI_RUNNER_FREE) {
             park(runner, now_ns, PAWLI_NEVER); /* the caller signals if it leaves work behind */
@@ -120,7 +120,7 @@ static bool try_own_loop(struct pawli_runner *runner, enum pawli_runner_owner ow
 
 bool pawli_runner_try_enter(struct pawli_runner *runner)
 {
-    int64_t now_ns = pawli_loop_now_ns(runner->loop);
+    int64_t now_ns = pawli_boot_ns();
     bool stale;
     bool owned;
 
@@ -153,7 +153,7 @@ void pawli_runner_run_tasks(struct pawli_runner *runner, bool will_wait)
 
 bool pawli_runner_try_enter_wait(struct pawli_runner *runner)
 {
-    int64_t now_ns = pawli_loop_now_ns(runner->loop);
+    int64_t now_ns = pawli_boot_ns();
     bool owned;
 
     pawli_mutex_lock(&runner->mu);
@@ -169,7 +169,7 @@ bool pawli_runner_try_enter_wait(struct pawli_runner *runner)
 
 bool pawli_runner_keeps_waiting(struct pawli_runner *runner)
 {
-    int64_t now_ns = pawli_loop_now_ns(runner->loop);
+    int64_t now_ns = pawli_boot_ns();
     bool keeps;
 
     pawli_mutex_lock(&runner->mu);
@@ -191,7 +191,7 @@ void pawli_runner_set_blocked(struct pawli_runner *runner, bool blocked)
 
 void pawli_runner_leave(struct pawli_runner *runner)
 {
-    int64_t now_ns = pawli_loop_now_ns(runner->loop);
+    int64_t now_ns = pawli_boot_ns();
     int64_t next_ns = pawli_loop_next_timer_ns(runner->loop);
 
     pawli_mutex_lock(&runner->mu);

@@ -235,7 +235,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t len)
     opts.log_level = PAWL_LOG_DEBUG;
     FUZZ_CHECK(pawli_client_options_resolve(&opts) == 0);
     FUZZ_CHECK(pawli_key_new(NULL, "k", 1, &w.key) == 0);
-    FUZZ_CHECK(pawli_loop_new(NULL, &w.loop) == 0);
+    FUZZ_CHECK(pawli_loop_new(&w.loop) == 0);
     env.loop = w.loop;
     FUZZ_CHECK(pawli_cluster_open(&url, &env, &events, detail, sizeof detail, &w.topology) == 0);
     w.node = w.topology->ops->primary(w.topology, 0);

@@ -9,8 +9,6 @@
 #define WATCHES_MAX 4
 
 struct pawli_loop {
-    struct pawli_clock clock;
-    int64_t now_ns;
     struct pawli_timers timers;
     struct pawli_list tasks;
     struct pawli_watch *watch[WATCHES_MAX];
@@ -112,20 +110,24 @@ void pawli_stream_close(struct pawli_stream *stream, bool reset)
 
 /* ---- the loop ---- */
 
-static int64_t clock_ns(const struct pawli_clock *clock)
+static int64_t now_ns;
+
+int64_t pawli_boot_ns(void)
 {
-    return ((const struct pawli_loop *)(const void *)clock)->now_ns;
+    return now_ns;
 }
 
-int pawli_loop_new(const struct pawli_clock *clock, struct pawli_loop **ret_loop)
+int64_t pawli_real_ns(void)
+{
+    return now_ns;
+}
+
+int pawli_loop_new(struct pawli_loop **ret_loop)
 {
     struct pawli_loop *loop = calloc(1, sizeof *loop);
 
-    (void)clock;
     FUZZ_CHECK(loop != NULL);
-    loop->clock.boot_ns = clock_ns;
-    loop->clock.real_ns = clock_ns;
-    loop->now_ns = INT64_C(1795968769000000000);
+    now_ns = INT64_C(1795968769000000000);
     pawli_list_init(&loop->tasks);
     *ret_loop = loop;
     return 0;
@@ -135,11 +137,6 @@ void pawli_loop_free(struct pawli_loop *loop)
 {
     FUZZ_CHECK(pawli_timers_next_ns(&loop->timers) == PAWLI_NEVER);
     free(loop);
-}
-
-int64_t pawli_loop_now_ns(const struct pawli_loop *loop)
-{
-    return loop->now_ns;
 }
 
 int pawli_loop_watch(struct pawli_loop *loop, struct pawli_watch *watch, int fd, unsigned what)
@@ -203,14 +200,14 @@ static unsigned ready_of(const struct pawli_watch *watch)
 
 void peer_turn(struct pawli_loop *loop, int64_t by_ns)
 {
-    loop->now_ns += by_ns;
+    now_ns += by_ns;
     for (int i = 0; i < WATCHES_MAX; i++) {
         struct pawli_watch *watch = loop->watch[i];
 
         if (watch != NULL && ready_of(watch) != 0)
             watch->ready(watch, ready_of(watch));
     }
-    (void)pawli_timers_run(&loop->timers, loop->now_ns);
+    (void)pawli_timers_run(&loop->timers, now_ns);
     if (loop->flush != NULL)
         loop->flush(loop->flush_arg);
 }

@@ -6,6 +6,7 @@ unit_tests = [
   'clock',
   'fence_sql',
   'fork',
+  'freeze',
   'glob',
   'stats',
   'timers',

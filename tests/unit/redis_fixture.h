@@ -99,7 +99,7 @@ static inline int fixture_setup(void **state)
     fx.state = 1;
     (void)snprintf(name, sizeof name, "lock-%u", n_keys++);
     use_key(NULL, name);
-    return pawli_loop_new(&pawli_system_clock, &fx.loop);
+    return pawli_loop_new(&fx.loop);
 }
 
 __attribute__((format(printf, 1, 2))) static inline void open_node(const char *url_format, ...)
@@ -160,15 +160,15 @@ static inline void fixture_reset(void)
 /* One short turn of the loop. */
 static inline void turn(void)
 {
-    pawli_loop_run(fx.loop, pawli_loop_now_ns(fx.loop) + 2 * MS);
+    pawli_loop_run(fx.loop, pawli_boot_ns() + 2 * MS);
 }
 
 /* Runs the loop until @condition is true; fails after 10 s. */
 #define UNTIL(condition)                                                                           \
     do {                                                                                           \
-        int64_t limit_ns_ = pawli_loop_now_ns(fx.loop) + 10000 * MS;                               \
+        int64_t limit_ns_ = pawli_boot_ns() + 10000 * MS;                                          \
         for (; !(condition); turn())                                                               \
-            if (pawli_loop_now_ns(fx.loop) > limit_ns_)                                            \
+            if (pawli_boot_ns() > limit_ns_)                                                       \
                 fail_msg("never: %s; log:\n%s", #condition, fx.log);                               \
     } while (0)
 

@@ -24,7 +24,7 @@ static void flush(void *arg)
     struct late *late = arg;
 
     if (late->n_flushed++ == 0)
-        pawli_loop_timer_set(late->loop, &late->timer, pawli_loop_now_ns(late->loop) + 5 * MS);
+        pawli_loop_timer_set(late->loop, &late->timer, pawli_boot_ns() + 5 * MS);
 }
 
 static void timer_set_during_flush_wakes_the_loop(void **state)
@@ -33,11 +33,11 @@ static void timer_set_during_flush_wakes_the_loop(void **state)
     int64_t begin_ns;
 
     (void)state;
-    assert_int_equal(pawli_loop_new(&pawli_system_clock, &late.loop), 0);
+    assert_int_equal(pawli_loop_new(&late.loop), 0);
     pawli_loop_on_flush(late.loop, flush, &late);
-    begin_ns = pawli_loop_now_ns(late.loop);
+    begin_ns = pawli_boot_ns();
     pawli_loop_run(late.loop, begin_ns + 20000 * MS);
-    assert_true(pawli_loop_now_ns(late.loop) - begin_ns < 10000 * MS);
+    assert_true(pawli_boot_ns() - begin_ns < 10000 * MS);
     assert_int_equal(late.n_fired, 1);
     pawli_loop_free(late.loop);
 }
@@ -51,11 +51,11 @@ static void a_loop_whose_descriptors_were_closed_does_not_spin(void **state)
     (void)state;
     assert_true(first >= 0);
     (void)close(first);
-    assert_int_equal(pawli_loop_new(&pawli_system_clock, &loop), 0);
+    assert_int_equal(pawli_loop_new(&loop), 0);
     assert_int_equal(close_range((unsigned)first, ~0u, 0), 0);
-    begin_ns = pawli_loop_now_ns(loop);
+    begin_ns = pawli_boot_ns();
     pawli_loop_run(loop, 0);
-    assert_true(pawli_loop_now_ns(loop) - begin_ns > 50 * MS);
+    assert_true(pawli_boot_ns() - begin_ns > 50 * MS);
     pawli_loop_free(loop);
 }
 
@@ -85,7 +85,7 @@ static void removing_watches_in_a_callback_skips_no_other(void **state)
     int ends[2];
 
     (void)state;
-    assert_int_equal(pawli_loop_new(&pawli_system_clock, &loop), 0);
+    assert_int_equal(pawli_loop_new(&loop), 0);
     assert_int_equal(socketpair(AF_UNIX, SOCK_STREAM, 0, ends), 0);
     (void)close(ends[1]);
     for (int i = 0; i < N_READERS; i++) {

@@ -29,7 +29,7 @@ static void pause_ms(long ms)
 
 static void fixture_init(struct fixture *fx)
 {
-    assert_int_equal(pawli_loop_new(&pawli_system_clock, &fx->loop), 0);
+    assert_int_equal(pawli_loop_new(&fx->loop), 0);
     pawli_runner_init(&fx->runner, fx->loop, is_idle, NULL);
     atomic_init(&fx->stopped, false);
 }
@@ -93,14 +93,14 @@ static void wakeup_before_blocking_is_not_lost(void **state)
 
     (void)state;
     fixture_init(&fx);
-    began_ns = pawli_loop_now_ns(fx.loop);
+    began_ns = pawli_boot_ns();
     pawli_loop_wake(fx.loop);
     pawli_loop_run(fx.loop, began_ns + 2000 * PAWLI_NS_PER_MS);
-    assert_true(pawli_loop_now_ns(fx.loop) - began_ns < 1000 * PAWLI_NS_PER_MS);
+    assert_true(pawli_boot_ns() - began_ns < 1000 * PAWLI_NS_PER_MS);
     /* The wakeup was consumed, so the next iteration blocks. */
-    began_ns = pawli_loop_now_ns(fx.loop);
+    began_ns = pawli_boot_ns();
     pawli_loop_run(fx.loop, began_ns + 20 * PAWLI_NS_PER_MS);
-    assert_true(pawli_loop_now_ns(fx.loop) - began_ns >= 20 * PAWLI_NS_PER_MS);
+    assert_true(pawli_boot_ns() - began_ns >= 20 * PAWLI_NS_PER_MS);
     fixture_done(&fx);
 }
 

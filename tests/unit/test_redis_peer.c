@@ -178,10 +178,10 @@ static void late_reply_is_never_read(void **state)
 
     (void)state;
     open_ready();
-    sent_ns = pawli_loop_now_ns(fx.loop);
+    sent_ns = pawli_boot_ns();
     send_acquire();
     assert_int_equal(await_result(&fx.call), PAWL_EINDETERMINATE);
-    assert_in_range(pawli_loop_now_ns(fx.loop) - sent_ns, 190 * MS, 1000 * MS);
+    assert_in_range(pawli_boot_ns() - sent_ns, 190 * MS, 1000 * MS);
     UNTIL(is_reset());
     (void)send(peer.fd, granted, strlen(granted), MSG_NOSIGNAL);
     hang_up();

@@ -7,15 +7,19 @@
 
 static int64_t now_s;
 
-static int64_t read_clock(const struct pawli_clock *clock)
+/* These two replace the system's clocks. */
+int64_t pawli_boot_ns(void)
 {
-    (void)clock;
+    return now_s * SECOND_NS;
+}
+
+int64_t pawli_real_ns(void)
+{
     return now_s * SECOND_NS;
 }
 
 static void heartbeat_counts_one_tick_after_its_reply(void **state)
 {
-    const struct pawli_clock clock = { read_clock, read_clock };
     struct pawli_store_env env = { 0 };
     struct pawli_zk_store store = { .ordered.env = &env, .tick_ms = 2000 };
     struct pawli_zk_session session = {
@@ -26,7 +30,7 @@ static void heartbeat_counts_one_tick_after_its_reply(void **state)
     };
 
     (void)state;
-    assert_int_equal(pawli_loop_new(&clock, &env.loop), 0);
+    assert_int_equal(pawli_loop_new(&env.loop), 0);
     for (now_s = 104; now_s < 140; now_s++)
         assert_int_equal(pawli_zk_session_expiry_ns(&session),
                          (now_s < 106 ? 130 : 131) * SECOND_NS);

@@ -109,7 +109,7 @@ static int start_rpc(struct pawli_etcd *etcd, struct pawli_rpc *rpc)
     pawli_list_remove(&rpc->link);
     pawli_list_append(&etcd->running, &rpc->link);
     if (!rpc->call.method->streaming) {
-        rpc->deadline_ns = pawli_loop_now_ns(env->loop) + timeout_ms * PAWLI_NS_PER_MS;
+        rpc->deadline_ns = pawli_boot_ns() + timeout_ms * PAWLI_NS_PER_MS;
         etcd->n_unary++;
     }
     /* Verifying a password is slow by design, so it gets the whole connect timeout. */
@@ -134,7 +134,7 @@ static void try_next_member(struct pawli_etcd *etcd, int64_t delay_ns)
     struct pawli_loop *loop = etcd->ordered.env->loop;
 
     etcd->current = (etcd->current + 1) % etcd->n_members;
-    pawli_loop_timer_set(loop, &etcd->timer, pawli_loop_now_ns(loop) + delay_ns);
+    pawli_loop_timer_set(loop, &etcd->timer, pawli_boot_ns() + delay_ns);
 }
 
 /* The store counts as unusable only when every member has failed. */
@@ -456,7 +456,7 @@ int pawli_channel_open(struct pawli_etcd *etcd, const struct pawli_url *url, cha
     pawli_list_init(&etcd->running);
     pawli_stream_init(&etcd->stream);
     pawli_backoff_init(&etcd->backoff, opts->retry_min_ms, opts->retry_max_ms,
-                       (uint64_t)pawli_loop_now_ns(loop) | 1);
+                       (uint64_t)pawli_boot_ns() | 1);
     etcd->ordered.status = PAWLI_CONNECTING;
     etcd->watch.ready = on_socket_ready;
     etcd->tls = (struct pawli_tls_config){ .server_name = opts->server_name,

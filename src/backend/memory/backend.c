@@ -63,11 +63,6 @@ static struct memory_store *memory_of(const struct pawli_store *store)
     return PAWLI_CONTAINER(store, struct memory_store, ordered.base);
 }
 
-static int64_t now_ns(const struct memory_store *store)
-{
-    return pawli_loop_now_ns(store->ordered.env->loop);
-}
-
 /* ---- The table. These functions need its mutex. ---- */
 
 static void post(struct watcher *watcher)
@@ -158,7 +153,6 @@ static struct item *add_item(struct memory_store *store,
 static int write_item(struct memory_store *store, struct item *item,
                       struct pawli_ordered_request *request)
 {
-    const struct pawli_clock *clock = pawli_loop_clock(store->ordered.env->loop);
     struct table *table = store->table;
     char *value = strdup(request->value);
 
@@ -169,7 +163,7 @@ static int write_item(struct memory_store *store, struct item *item,
     free((char *)item->entry.value);
     item->entry.value = value;
     pawli_entry_set_mode(&item->entry);
-    table->revision = MAX(table->revision + 1, clock->real_ns(clock) / PAWLI_NS_PER_US);
+    table->revision = MAX(table->revision + 1, pawli_real_ns() / PAWLI_NS_PER_US);
     request->entry.version = item->entry.version = table->revision;
     if (item->entry.created == 0)
         item->entry.created = table->revision;
@@ -177,7 +171,7 @@ static int write_item(struct memory_store *store, struct item *item,
         request->entry.session = item->entry.session = table->revision;
         request->ttl_ms = request->lease_ms;
         pawli_timers_set(&table->expiries, &item->expiry,
-                         now_ns(store) + request->lease_ms * PAWLI_NS_PER_MS);
+                         pawli_boot_ns() + request->lease_ms * PAWLI_NS_PER_MS);
     }
     notify_watchers(item);
     return 0;
@@ -216,7 +210,7 @@ static int copy_entries(struct memory_store *store, struct pawli_ordered_request
         if (!request->lists && !is_requested(request, item))
             continue;
         *copy = item->entry;
-        copy->remaining_ms = MAX((item->expiry.at_ns - now_ns(store)) / PAWLI_NS_PER_MS, 1);
+        copy->remaining_ms = MAX((item->expiry.at_ns - pawli_boot_ns()) / PAWLI_NS_PER_MS, 1);
         copy->value = values;
         values = stpcpy(values, item->entry.value) + 1;
         if (is_requested(request, item))
@@ -252,7 +246,7 @@ static int execute(struct memory_store *store, struct pawli_ordered_request *req
 static void lock_table(struct memory_store *store)
 {
     pawli_mutex_lock(&store->table->mutex);
-    pawli_timers_run(&store->table->expiries, now_ns(store));
+    pawli_timers_run(&store->table->expiries, pawli_boot_ns());
 }
 
 static void unlock_table(struct memory_store *store)

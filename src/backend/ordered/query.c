@@ -33,9 +33,9 @@ static void submit(struct query *q, enum pawli_ordered_op op)
         finish(q, rc, NULL);
 }
 
-static int64_t age_ms(const struct query *q, int64_t then_ms)
+static int64_t age_ms(int64_t then_ms)
 {
-    int64_t now_ms = pawli_unix_ms(q->store);
+    int64_t now_ms = pawli_unix_ms();
 
     return then_ms > 0 && now_ms > then_ms ? now_ms - then_ms : 0;
 }
@@ -53,7 +53,7 @@ static bool describe_entry(const struct query *q, const struct pawli_entry *entr
         return false;
     item->mode = record.mode;
     if (!holds) {
-        item->waiting_ms = age_ms(q, record.queued_ms);
+        item->waiting_ms = age_ms(record.queued_ms);
         return true;
     }
     item->remaining_ms = entry->remaining_ms;
@@ -69,7 +69,7 @@ static bool describe_entry(const struct query *q, const struct pawli_entry *entr
     item->token = (uint64_t)entry->created + q->request.token_offset;
     item->lease_ms = record.lease_ms;
     item->since_ms = record.since_ms;
-    item->held_ms = age_ms(q, record.since_ms);
+    item->held_ms = age_ms(record.since_ms);
     item->hard_deadline_ms = record.hard_deadline_ms;
     item->revoked = record.revoked;
     return true;

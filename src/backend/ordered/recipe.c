@@ -156,11 +156,6 @@ static struct hold *hold_of(struct pawli_hold *base)
     return PAWLI_CONTAINER(base, struct hold, base);
 }
 
-static int64_t now_ns(const struct contender *c)
-{
-    return pawli_loop_now_ns(c->store->env->loop);
-}
-
 static void schedule_step(struct contender *c)
 {
     pawli_loop_timer_set(c->store->env->loop, &c->timer, 0);
@@ -204,7 +199,7 @@ static void set_value(struct contender *c, char *value)
 /* The record has the times of its last write in the queue. They count from the handoff instead. */
 static void restart_hold_times(struct contender *c)
 {
-    int64_t now_ms = pawli_unix_ms(c->store);
+    int64_t now_ms = pawli_unix_ms();
 
     if (c->record.hard_deadline_ms != 0)
         c->record.hard_deadline_ms += now_ms - c->record.since_ms;
@@ -253,7 +248,7 @@ static void doubt(struct contender *c)
 static void fail_hold(struct hold *h, int result, const char *detail)
 {
     h->state = WITHDRAWING;
-    h->since_ns = now_ns(h->contender);
+    h->since_ns = pawli_boot_ns();
     h->expiry_ns = h->since_ns + h->base.lease_ms * PAWLI_NS_PER_MS;
     h->base.events->acquired(&h->base, result, NULL, detail);
 }
@@ -275,7 +270,7 @@ static void time_out(struct contender *c, struct hold *h)
         status.error = PAWL_ENOTREADY;
         detail = "the client is overloaded: it starts acquires faster than the store replies";
     }
-    fail_hold(h, pawli_wait_timeout_result(&status, now_ns(c)), detail);
+    fail_hold(h, pawli_wait_timeout_result(&status, pawli_boot_ns()), detail);
 }
 
 static void report_busy(struct hold *h)
@@ -295,16 +290,16 @@ static void refuse_mode(struct hold *h, const struct pawli_entry *holder)
     fail_hold(h, PAWL_EMODE, detail);
 }
 
-static int64_t write_age_ms(const struct contender *c, const struct hold *h)
+static int64_t write_age_ms(const struct hold *h)
 {
-    return (now_ns(c) - h->sent_ns + PAWLI_NS_PER_MS - 1) / PAWLI_NS_PER_MS;
+    return (pawli_boot_ns() - h->sent_ns + PAWLI_NS_PER_MS - 1) / PAWLI_NS_PER_MS;
 }
 
 /* Whether the hold's last write is so recent that it counts as the time of the grant. */
 static bool write_is_recent(struct contender *c, const struct hold *h)
 {
     return h->confirmed ||
-           write_age_ms(c, h) < MIN(effective_lease_ms(c, h->base.lease_ms) / 30, 1000);
+           write_age_ms(h) < MIN(effective_lease_ms(c, h->base.lease_ms) / 30, 1000);
 }
 
 /* A waiter renews its entry, so a handoff needs no write unless the caller asks for a full lease.
@@ -313,19 +308,18 @@ static bool can_grant(struct contender *c, const struct hold *h)
 {
     const struct pawli_store_env *env = c->store->env;
     int64_t lease_ms = effective_lease_ms(c, h->base.lease_ms);
-    int64_t left_ms = h->ttl_ms - write_age_ms(c, h);
+    int64_t left_ms = h->ttl_ms - write_age_ms(h);
 
     if (h->sent_ns == 0 || left_ms < lease_ms / (h->confirmed ? 5 : 2) ||
-        pawli_freeze_since_ns(env->freeze, pawli_loop_clock(env->loop), h->sent_ns, lease_ms) > 0)
+        pawli_freeze_since_ns(env->freeze, h->sent_ns, lease_ms) > 0)
         return false;
     return h->confirmed || ((h->base.flags & (PAWL_CONFIRM | PAWL_NO_RENEW)) == 0 &&
                             (c->record.n_holds == 1 || write_is_recent(c, h)));
 }
 
-static void record_grant_time(const struct contender *c, const struct hold *h,
-                              struct pawli_record *record)
+static void record_grant_time(const struct hold *h, struct pawli_record *record)
 {
-    record->since_ms = pawli_unix_ms(c->store);
+    record->since_ms = pawli_unix_ms();
     record->hard_deadline_ms =
         h->base.max_lifetime_ms > 0 ? record->since_ms + h->base.max_lifetime_ms : 0;
 }
@@ -333,7 +327,7 @@ static void record_grant_time(const struct contender *c, const struct hold *h,
 /* When the entry got the lock. A minimum hold counts from then. */
 static int64_t first_grant_ns(const struct contender *c)
 {
-    return now_ns(c) - MAX(pawli_unix_ms(c->store) - c->record.since_ms, 0) * PAWLI_NS_PER_MS;
+    return pawli_boot_ns() - MAX(pawli_unix_ms() - c->record.since_ms, 0) * PAWLI_NS_PER_MS;
 }
 
 static void grant(struct contender *c, struct hold *h)
@@ -346,16 +340,16 @@ static void grant(struct contender *c, struct hold *h)
                                  .provisional = !write_is_recent(c, h) };
 
     if (grant.provisional) { /* the maximum hold counts from sent_ns */
-        int64_t age_ms = write_age_ms(c, h) - 1;
+        int64_t age_ms = write_age_ms(h) - 1;
 
         grant.sent_ns += age_ms * PAWLI_NS_PER_MS;
         grant.ttl_ms -= age_ms;
     }
     if (!h->confirmed && c->record.n_holds == 1) /* the next write stores it */
-        record_grant_time(c, h, &c->record);
+        record_grant_time(h, &c->record);
     if (c->record.hard_deadline_ms != 0 && c->record.n_holds > 1)
-        grant.hard_deadline_ms = MAX(c->record.hard_deadline_ms - pawli_unix_ms(c->store), 1);
-    h->granted_ns = c->record.n_holds > 1 ? first_grant_ns(c) : now_ns(c);
+        grant.hard_deadline_ms = MAX(c->record.hard_deadline_ms - pawli_unix_ms(), 1);
+    h->granted_ns = c->record.n_holds > 1 ? first_grant_ns(c) : pawli_boot_ns();
     h->state = GRANTED;
     h->entry_created = c->entry.created;
     h->base.events->acquired(&h->base, 0, &grant, NULL);
@@ -470,7 +464,7 @@ static void check_overdue(struct contender *c, const struct pawli_entry *entry)
     struct pawli_record record;
 
     if (pawli_record_parse(entry->value, &record) && record.n_holds == 0 &&
-        record.min_hold_end_ms + CLOCK_SKEW_MS < pawli_unix_ms(c->store))
+        record.min_hold_end_ms + CLOCK_SKEW_MS < pawli_unix_ms())
         c->overdue = *entry;
 }
 
@@ -541,7 +535,7 @@ static int apply_entry(struct contender *c, const struct pawli_entry *entry)
     c->entry.value = NULL;
     set_value(c, value);
     if (!same_session) /* another process may have renewed it */
-        c->promised_ns = MAX(c->promised_ns, now_ns(c) + c->record.ttl_ms * PAWLI_NS_PER_MS);
+        c->promised_ns = MAX(c->promised_ns, pawli_boot_ns() + c->record.ttl_ms * PAWLI_NS_PER_MS);
     check_overdue(c, entry);
     transition(c, FOUND);
     return 0;
@@ -572,7 +566,7 @@ static void acknowledge_write(struct contender *c)
         h->ttl_ms = promise_ttl_ms(c, h->base.lease_ms);
         h->confirmed = c->state == HOLDING;
         if (c->request.op == PAWLI_ORDERED_UPDATE && h->ttl_ms < c->record.lease_ms / 4)
-            c->retry_ns = now_ns(c) + pawli_backoff_next_ns(&c->backoff);
+            c->retry_ns = pawli_boot_ns() + pawli_backoff_next_ns(&c->backoff);
     }
 }
 
@@ -613,11 +607,12 @@ static void apply_error(struct contender *c, int error, const char *detail)
 
     free(c->detail);
     c->detail = detail != NULL ? strdup(detail) : NULL;
-    c->retry_ns = now_ns(c) + pawli_backoff_next_ns(&c->backoff);
+    c->retry_ns = pawli_boot_ns() + pawli_backoff_next_ns(&c->backoff);
     while ((renewal = PAWLI_LIST_POP(&c->renewals, struct pawli_renewal, link)) != NULL)
         renewal->done(renewal, error, 0, 0, detail);
     FOR_EACH_HOLD (h, c) {
-        bool searches = pawli_wait_found_no_server(error) && now_ns(c) < h->base.search_until_ns;
+        bool searches =
+            pawli_wait_found_no_server(error) && pawli_boot_ns() < h->base.search_until_ns;
 
         if (h->state == ACQUIRING &&
             !pawli_wait_retries(error, h->base.try_once && !searches, h->maybe_written))
@@ -643,7 +638,7 @@ static void finish_attempt(struct contender *c, int result, const char *detail)
     if (attempt->hold != NULL && may_have_written(c, result))
         attempt->hold->maybe_written = true;
     if (result == 0 && (op != PAWLI_ORDERED_LIST || !c->request.may_lag))
-        c->store->replied_ns = now_ns(c);
+        c->store->replied_ns = pawli_boot_ns();
     if (result == 0 && !attempt->is_eviction)
         result = apply_success(c);
     if (attempt->lists_for_view)
@@ -675,7 +670,7 @@ static bool request_admission(struct contender *c)
         return false;
     if (c->is_admitted || (store->n_in_flight < IN_FLIGHT_MAX && pawli_list_empty(&store->backlog)))
         return true;
-    c->backlog_ns = now_ns(c);
+    c->backlog_ns = pawli_boot_ns();
     pawli_list_append(&store->backlog, &c->backlog_link);
     return false;
 }
@@ -715,7 +710,7 @@ static void admit_backlog(struct pawli_timer *timer)
 
         if (c == NULL)
             return;
-        if (!late && now_ns(c) - c->backlog_ns > BACKLOG_DELAY_MAX_NS) {
+        if (!late && pawli_boot_ns() - c->backlog_ns > BACKLOG_DELAY_MAX_NS) {
             pawli_list_append(&store->late_backlog, &c->backlog_link);
         } else {
             c->is_admitted = true;
@@ -792,8 +787,8 @@ static void submit(struct contender *c, enum pawli_ordered_op op, int64_t lease_
     }
     if (request->lists)
         request_list(c, op);
-    pawli_freeze_sample(env->freeze, pawli_loop_clock(env->loop));
-    attempt->sent_ns = now_ns(c);
+    pawli_freeze_sample(env->freeze);
+    attempt->sent_ns = pawli_boot_ns();
     attempt->in_flight = true;
     if (attempt->value != NULL || !needs_value)
         rc = c->store->transport->submit(c->store, request);
@@ -812,7 +807,8 @@ static void send_without_value(struct contender *c, enum pawli_ordered_op op)
 /* The new lease replaces the old one, so it must also cover every deadline given out so far. */
 static void record_lease(struct contender *c, struct pawli_record *record, int64_t lease_ms)
 {
-    int64_t promised_ms = (c->promised_ns - now_ns(c) + PAWLI_NS_PER_MS - 1) / PAWLI_NS_PER_MS;
+    int64_t promised_ms =
+        (c->promised_ns - pawli_boot_ns() + PAWLI_NS_PER_MS - 1) / PAWLI_NS_PER_MS;
 
     record->lease_ms = effective_lease_ms(c, lease_ms);
     record->ttl_ms = MAX(record->lease_ms, promised_ms);
@@ -841,12 +837,12 @@ static void send_add(struct contender *c, struct hold *h)
         choose_id(c, &h->base); /* a late event about a deleted entry must not match the new one */
         record.mode = h->base.mode;
         record.limit = h->base.limit;
-        record.queued_ms = pawli_unix_ms(c->store);
+        record.queued_ms = pawli_unix_ms();
         memcpy(record.owner, c->owner, sizeof record.owner);
         (void)snprintf(record.process, sizeof record.process, "%s", c->store->env->holder_info);
     }
     if (c->state != HOLDING || alone)
-        record_grant_time(c, h, &record);
+        record_grant_time(h, &record);
     record_lease(c, &record, h->base.lease_ms);
     c->attempt.value = pawli_record_format(&record, NULL, &h->base);
     c->attempt.hold = h;
@@ -856,15 +852,15 @@ static void send_add(struct contender *c, struct hold *h)
 static void send_drop(struct contender *c, struct hold *h)
 {
     struct pawli_record record = c->record;
-    int64_t unix_ms = pawli_unix_ms(c->store);
+    int64_t unix_ms = pawli_unix_ms();
     int64_t min_hold_ms = record.min_hold_end_ms - unix_ms; /* left by an earlier release */
     bool last = record.n_holds == 1;
 
     c->attempt.hold = h;
     c->attempt.drops = true;
     if (h->state == RELEASING)
-        min_hold_ms =
-            MAX(min_hold_ms, h->base.min_hold_ms - (now_ns(c) - h->granted_ns) / PAWLI_NS_PER_MS);
+        min_hold_ms = MAX(min_hold_ms, h->base.min_hold_ms -
+                                           (pawli_boot_ns() - h->granted_ns) / PAWLI_NS_PER_MS);
     record.min_hold_end_ms = min_hold_ms > 0 ? unix_ms + min_hold_ms : 0;
     if (last && (min_hold_ms <= 0 || record.revoked)) {
         send_without_value(c, PAWLI_ORDERED_REMOVE);
@@ -911,9 +907,9 @@ static bool follows_release(const struct contender *c, const struct hold *later)
 }
 
 /* Lowers *wake_ns to a time that is still ahead. */
-static bool is_due(const struct contender *c, int64_t at_ns, int64_t *wake_ns)
+static bool is_due(int64_t at_ns, int64_t *wake_ns)
 {
-    if (at_ns <= now_ns(c))
+    if (at_ns <= pawli_boot_ns())
         return true;
     *wake_ns = MIN(*wake_ns, at_ns);
     return false;
@@ -924,7 +920,7 @@ static void send_first_request(struct contender *c, struct hold *h, int64_t *wak
     bool must_list = c->must_list && has_try(c);
 
     if (must_list && follows_release(c, h))
-        *wake_ns = MIN(*wake_ns, now_ns(c) + PAWLI_NS_PER_MS);
+        *wake_ns = MIN(*wake_ns, pawli_boot_ns() + PAWLI_NS_PER_MS);
     else if (!request_admission(c) || !reserve_entry(c, h))
         return;
     else if (must_list)
@@ -952,9 +948,9 @@ static bool send_for_acquire(struct contender *c, struct hold *h, int64_t *wake_
         send_drop(c, h);
     else if (c->state == WAITING && !c->is_blocked && !entry_is_closed(c) && h->sent_ns == 0)
         return false; /* a re-entry must not overwrite the time of the grant */
-    else if (is_due(c, write_ns, wake_ns))
+    else if (is_due(write_ns, wake_ns))
         send_add(c, h);
-    else if (is_due(c, read_ns, wake_ns))
+    else if (is_due(read_ns, wake_ns))
         send_without_value(c, PAWLI_ORDERED_READ);
     else
         return false;
@@ -982,8 +978,7 @@ static void send_next(struct contender *c, int64_t *wake_ns)
                 return;
         }
         if (!c->store->transport->entries_expire && c->value != NULL &&
-            (c->record.revoked || pawli_list_empty(&c->holds)) &&
-            is_due(c, c->promised_ns, wake_ns))
+            (c->record.revoked || pawli_list_empty(&c->holds)) && is_due(c->promised_ns, wake_ns))
             send_without_value(c, PAWLI_ORDERED_REMOVE);
     }
 }
@@ -996,8 +991,9 @@ static bool is_finished(const struct contender *c, const struct hold *h)
         return false;
     if (h->state == DONE || c->store->closing)
         return true;
-    return is_leaving(h) && (!h->maybe_written || (c->store->transport->entries_expire &&
-                                                   c->error != 0 && now_ns(c) >= h->expiry_ns));
+    return is_leaving(h) &&
+           (!h->maybe_written || (c->store->transport->entries_expire && c->error != 0 &&
+                                  pawli_boot_ns() >= h->expiry_ns));
 }
 
 static void finish_holds(struct contender *c)
@@ -1045,7 +1041,7 @@ static void step(struct contender *c)
     FOR_EACH_HOLD (h, c) {
         if (!c->attempt.in_flight && !must_read(c))
             settle_hold(c, h);
-        if (h->state == ACQUIRING && is_due(c, h->base.deadline_ns, &wake_ns))
+        if (h->state == ACQUIRING && is_due(h->base.deadline_ns, &wake_ns))
             time_out(c, h);
     }
     finish_holds(c);
@@ -1053,7 +1049,7 @@ static void step(struct contender *c)
         contender_free(c);
         return;
     }
-    if (!c->attempt.in_flight && is_due(c, c->retry_ns, &wake_ns)) {
+    if (!c->attempt.in_flight && is_due(c->retry_ns, &wake_ns)) {
         c->retry_ns = 0;
         send_next(c, &wake_ns);
         if (c->retry_ns != 0 || is_unused(c)) /* a request or renewal has failed at once */
@@ -1102,7 +1098,7 @@ static struct contender *find_or_add_contender(struct pawli_ordered_store *store
     (void)snprintf(c->owner, sizeof c->owner, "%s", hold->owner);
     choose_id(c, hold);
     pawli_backoff_init(&c->backoff, options->retry_min_ms, options->retry_max_ms,
-                       (uint64_t)now_ns(c) | 1);
+                       (uint64_t)pawli_boot_ns() | 1);
     pawli_list_init(&c->holds);
     pawli_list_init(&c->renewals);
     pawli_list_init(&c->backlog_link);
@@ -1119,7 +1115,7 @@ int pawli_ordered_acquire(struct pawli_store *store, struct pawli_hold *hold)
     if (c == NULL)
         return PAWL_ENOMEM;
     h->contender = c;
-    h->since_ns = now_ns(c);
+    h->since_ns = pawli_boot_ns();
     pawli_list_append(&c->holds, &h->link);
     c->must_list |= hold->try_once;
     /* A plain re-entry needs no read, because its write is checked. A refusal needs one. */
@@ -1152,7 +1148,7 @@ void pawli_ordered_release(struct pawli_store *store, struct pawli_hold *hold, i
     (void)lost;
     h->state = RELEASING;
     h->removed = false;
-    h->since_ns = now_ns(h->contender);
+    h->since_ns = pawli_boot_ns();
     /* A leader election restarts leases, so the entry can outlive its nominal expiry. */
     h->expiry_ns = pawli_add_ns(expiry_ns, hold->lease_ms * PAWLI_NS_PER_MS);
     h->contender->retry_ns = 0;

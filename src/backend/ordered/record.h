@@ -54,11 +54,9 @@ size_t pawli_capacity(enum pawl_mode mode, int limit);
 /* The holders are the leading entries with the mode and limit of the first, up to its capacity. */
 size_t pawli_count_holders(const struct pawli_entry *entries, size_t n_entries);
 
-static inline int64_t pawli_unix_ms(const struct pawli_ordered_store *store)
+static inline int64_t pawli_unix_ms(void)
 {
-    const struct pawli_clock *clock = pawli_loop_clock(store->env->loop);
-
-    return clock->real_ns(clock) / PAWLI_NS_PER_MS;
+    return pawli_real_ns() / PAWLI_NS_PER_MS;
 }
 
 #endif

@@ -23,11 +23,6 @@ struct deletion {
     int64_t revision;
 };
 
-static int64_t now_ns(const struct pawli_view *view)
-{
-    return pawli_loop_now_ns(view->store->env->loop);
-}
-
 static void update_at(struct pawli_view *view, int64_t at_ns)
 {
     if (!view->store->closing && (!pawli_timer_is_set(&view->timer) || at_ns < view->timer.at_ns))
@@ -64,7 +59,7 @@ static void drop_entry(struct pawli_view *view, const char *key, int64_t revisio
 
         if (entry->created <= revision && strcmp(entry->key, key) == 0) {
             memmove(entry, entry + 1, (--view->n_entries - i) * sizeof *entry);
-            view->changed_ns = now_ns(view);
+            view->changed_ns = pawli_boot_ns();
             update_at(view, 0);
             return;
         }
@@ -105,7 +100,7 @@ static bool copy_list(struct pawli_view *view, const struct pawli_ordered_reques
     view->entries = entries;
     view->n_entries = request->n_entries;
     view->revision = request->revision;
-    view->listed_ns = view->changed_ns = now_ns(view);
+    view->listed_ns = view->changed_ns = pawli_boot_ns();
     for (size_t i = 0; i < pawli_buf_len(&view->deletions) / sizeof *deletions; i++)
         drop_entry(view, deletions[i].key, deletions[i].revision);
     return true;
@@ -206,7 +201,7 @@ static void watch_entry(struct pawli_view *view, const struct pawli_entry *entry
 {
     int64_t stalled_ns = view->changed_ns + STALLED_QUEUE_NS;
 
-    if (strstr(entry->key, view->tag) != NULL && now_ns(view) < stalled_ns)
+    if (strstr(entry->key, view->tag) != NULL && pawli_boot_ns() < stalled_ns)
         update_at(view, stalled_ns);
     else if (entry->key[0] != '\0')
         start_watch(view, entry, on_downgrade);
@@ -277,7 +272,7 @@ static size_t advance(struct pawli_view *view)
             n_holders = pawli_count_holders(view->entries, view->n_entries);
         if (own >= n_holders)
             return own;
-        if (now_ns(view) - view->listed_ns > LIST_TRUSTED_NS)
+        if (pawli_boot_ns() - view->listed_ns > LIST_TRUSTED_NS)
             break;
         first->notify(first, PAWLI_WAITER_AT_FRONT);
     }
@@ -301,7 +296,7 @@ static void update(struct pawli_timer *timer)
     int64_t poll_ns = view->listed_ns + POLL_INTERVAL_NS;
     size_t own = view->n_entries > 0 ? advance(view) : 0;
 
-    if (now_ns(view) < poll_ns) {
+    if (pawli_boot_ns() < poll_ns) {
         update_at(view, poll_ns);
     } else { /* The queue's watch may be dead. It starts again after the list. */
         view->is_stale = true;

@@ -119,7 +119,7 @@ static int redis_open(struct pawli_url *url, const struct pawli_store_env *env, 
         return rc;
     }
     store->loop = env->loop;
-    store->jitter_seed = (uint64_t)pawli_loop_now_ns(env->loop) | 1;
+    store->jitter_seed = (uint64_t)pawli_boot_ns() | 1;
     store->wake_waiters = pawli_redis_wake_waiters;
     pawli_list_init(&store->acquiring);
     pawli_list_init(&store->releasing);

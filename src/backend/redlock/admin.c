@@ -118,7 +118,7 @@ static void on_reply(struct pawli_request *req)
     if (req->key == round->lock_key &&
         pawli_tally_add(&round->tally, request->voter, req->reply.code, token_of(req->reply.info),
                         req->reply.detail))
-        pawli_loop_timer_set(loop, &round->timer, pawli_loop_now_ns(loop) + PAWLI_STRAGGLER_NS);
+        pawli_loop_timer_set(loop, &round->timer, pawli_boot_ns() + PAWLI_STRAGGLER_NS);
     if (--round->n_pending > 0)
         return;
     pawli_loop_timer_clear(loop, &round->timer);

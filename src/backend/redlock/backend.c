@@ -51,7 +51,7 @@ static void update_status(struct pawli_quorum *quorum, bool wait_for_all)
         return;
     else if (wait_for_all && pawli_tally_count(&tally, PAWLI_CONNECTING) > 0)
         pawli_loop_timer_set(quorum->loop, &quorum->startup_timer,
-                             pawli_loop_now_ns(quorum->loop) + PAWLI_STRAGGLER_NS);
+                             pawli_boot_ns() + PAWLI_STRAGGLER_NS);
     else
         set_status(quorum, 0, "");
 }

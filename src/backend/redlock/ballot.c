@@ -109,7 +109,7 @@ static void set_timer(struct pawli_ballot *ballot, int64_t delay_ns)
 {
     struct pawli_loop *loop = ballot->quorum->loop;
 
-    pawli_loop_timer_set(loop, &ballot->timer, pawli_loop_now_ns(loop) + delay_ns);
+    pawli_loop_timer_set(loop, &ballot->timer, pawli_boot_ns() + delay_ns);
 }
 
 void pawli_ballot_detach(struct pawli_ballot *ballot)
@@ -298,11 +298,11 @@ int pawli_ballot_renew(struct pawli_ballot *ballot, struct pawli_renewal *renewa
 
     if (round == NULL)
         return PAWL_ENOMEM;
-    pawli_freeze_sample(quorum->env->freeze, pawli_loop_clock(quorum->loop));
+    pawli_freeze_sample(quorum->env->freeze);
     round->ballot = ballot;
     round->renewal = renewal;
     round->if_released = if_released;
-    round->grant.sent_ns = pawli_loop_now_ns(quorum->loop);
+    round->grant.sent_ns = pawli_boot_ns();
     round->grant.ttl_ms = INT64_MAX;
     ballot->refs++;
     ballot->hold_users += renewal != NULL;
@@ -371,7 +371,7 @@ static void check_release(struct pawli_ballot *ballot, bool overdue)
                                        !lost && result.value > 0 ? PAWL_STILL_HELD : result.code,
                                        (int)result.value);
     }
-    if (!in_flight && (!present || pawli_loop_now_ns(quorum->loop) >= ballot->give_up_ns))
+    if (!in_flight && (!present || pawli_boot_ns() >= ballot->give_up_ns))
         pawli_ballot_detach(ballot);
     else if (final)
         settle(ballot);
@@ -479,7 +479,7 @@ static void on_timer(struct pawli_timer *timer)
             set_timer(ballot, PAWLI_STRAGGLER_NS);
         return;
     }
-    if (pawli_loop_now_ns(ballot->quorum->loop) < ballot->give_up_ns)
+    if (pawli_boot_ns() < ballot->give_up_ns)
         for (size_t i = 0; i < ballot->quorum->n_voters; i++)
             send_release(&ballot->votes[i]);
     if (ballot->retry_ns < RELEASE_RETRY_MAX_NS)
@@ -501,7 +501,7 @@ struct pawli_ballot *pawli_ballot_new(struct pawli_quorum *quorum, struct pawli_
         free(ballot);
         return NULL;
     }
-    pawli_freeze_sample(quorum->env->freeze, pawli_loop_clock(quorum->loop));
+    pawli_freeze_sample(quorum->env->freeze);
     ballot->quorum = quorum;
     ballot->events = events;
     ballot->hold = hold;
@@ -511,7 +511,7 @@ struct pawli_ballot *pawli_ballot_new(struct pawli_quorum *quorum, struct pawli_
     ballot->owner = memcpy(&ballot->votes[quorum->n_voters], hold->owner, owner_size);
     memcpy(ballot->id, hold->id, sizeof ballot->id);
     ballot->lease_ms = hold->lease_ms;
-    ballot->sent_ns = pawli_loop_now_ns(quorum->loop);
+    ballot->sent_ns = pawli_boot_ns();
     for (size_t i = 0; i < quorum->n_voters; i++) {
         ballot->votes[i].ballot = ballot;
         ballot->votes[i].voter = &quorum->voters[i];

@@ -60,14 +60,9 @@ static struct hold *hold_of(struct pawli_hold *base)
     return PAWLI_CONTAINER(base, struct hold, base);
 }
 
-static int64_t now_ns(const struct hold *hold)
-{
-    return pawli_loop_now_ns(hold->quorum->loop);
-}
-
 static void wake_after(struct hold *hold, int64_t delay_ns)
 {
-    int64_t at_ns = pawli_add_ns(now_ns(hold), delay_ns);
+    int64_t at_ns = pawli_add_ns(pawli_boot_ns(), delay_ns);
 
     pawli_loop_timer_set(hold->quorum->loop, &hold->timer,
                          at_ns < hold->base.deadline_ns ? at_ns : hold->base.deadline_ns);
@@ -205,7 +200,7 @@ static void leave_gate(struct hold *hold)
         pawli_redis_backend.cancel(&gate->voter->store->base, &gate->lock.base, PAWL_ECANCELED);
     else
         pawli_redis_backend.release(&gate->voter->store->base, &gate->lock.base, 0,
-                                    now_ns(hold) + GATE_LEASE_NS);
+                                    pawli_boot_ns() + GATE_LEASE_NS);
     hold->gate = NULL;
     hold->gate_state = GATE_NONE;
 }
@@ -217,7 +212,7 @@ static void abandon_attempt(struct hold *hold)
     int64_t lifetime_ms = hold->base.lease_ms + hold->quorum->env->options->command_timeout_ms;
 
     if (hold->ballot != NULL)
-        pawli_ballot_release(hold->ballot, now_ns(hold) + lifetime_ms * PAWLI_NS_PER_MS);
+        pawli_ballot_release(hold->ballot, pawli_boot_ns() + lifetime_ms * PAWLI_NS_PER_MS);
     hold->ballot = NULL;
 }
 
@@ -242,7 +237,8 @@ static void set_error(struct hold *hold, int error, const char *detail)
 
 static void on_error(struct hold *hold, int error, const char *detail)
 {
-    bool searches = pawli_wait_found_no_server(error) && now_ns(hold) < hold->base.search_until_ns;
+    bool searches =
+        pawli_wait_found_no_server(error) && pawli_boot_ns() < hold->base.search_until_ns;
 
     set_error(hold, error, detail);
     abandon_attempt(hold);
@@ -254,7 +250,8 @@ static void on_error(struct hold *hold, int error, const char *detail)
 
 static void on_busy(struct hold *hold, bool split)
 {
-    int64_t probe_in_ns = pawli_wait_probe_ns(hold->base.deadline_ns, now_ns(hold)) - now_ns(hold);
+    int64_t probe_in_ns =
+        pawli_wait_probe_ns(hold->base.deadline_ns, pawli_boot_ns()) - pawli_boot_ns();
 
     abandon_attempt(hold);
     hold->n_busy++;
@@ -266,8 +263,8 @@ static void on_busy(struct hold *hold, bool split)
     }
     if (hold->gate_state == GATE_QUEUED && !is_healthy(hold->gate->voter))
         leave_gate(hold);
-    if (hold->gate_state == GATE_HELD && now_ns(hold) >= hold->gate->renew_ns)
-        renew_gate(hold->gate, now_ns(hold));
+    if (hold->gate_state == GATE_HELD && pawli_boot_ns() >= hold->gate->renew_ns)
+        renew_gate(hold->gate, pawli_boot_ns());
     if (hold->gate_state == GATE_NONE && !hold->base.try_once &&
         hold->base.events->owner_token(&hold->base) == 0)
         enter_gate(hold);
@@ -288,10 +285,9 @@ static void on_granted(struct hold *hold, uint64_t token)
 {
     struct pawli_grant grant = pawli_ballot_grant(hold->ballot, token);
     int64_t lease_ms = hold->base.lease_ms;
-    int64_t frozen_ns = pawli_freeze_since_ns(
-        hold->quorum->env->freeze, pawli_loop_clock(hold->quorum->loop), grant.sent_ns, lease_ms);
+    int64_t frozen_ns = pawli_freeze_since_ns(hold->quorum->env->freeze, grant.sent_ns, lease_ms);
 
-    if (pawli_valid_until_ns(grant.sent_ns, lease_ms, grant.ttl_ms) <= now_ns(hold) + frozen_ns)
+    if (pawli_valid_until_ns(grant.sent_ns, lease_ms, grant.ttl_ms) <= pawli_boot_ns() + frozen_ns)
         on_error(hold, PAWL_EINDETERMINATE, "the majority arrived after the lease was over");
     else if (pawli_ballot_accept(hold->ballot, token, hold->tally.n_outcomes == 1) < 0)
         complete(hold, PAWL_ENOMEM, NULL);
@@ -338,7 +334,7 @@ static bool open_ballot(struct hold *hold)
 {
     static const struct pawli_ballot_events events = { on_voted, hold_unref };
 
-    hold->attempt_ns = now_ns(hold);
+    hold->attempt_ns = pawli_boot_ns();
     hold->tally = (struct pawli_tally){ 0 };
     hold->ballot = pawli_ballot_new(hold->quorum, &hold->base, &events);
     hold->refs += hold->ballot != NULL;
@@ -388,7 +384,7 @@ static void on_deadline(struct hold *hold)
     if (hold->ballot == NULL && hold->error == 0 && quorum->status != 0)
         set_error(hold, quorum->status, quorum->detail);
     status.error = hold->error;
-    result = pawli_wait_timeout_result(&status, now_ns(hold));
+    result = pawli_wait_timeout_result(&status, pawli_boot_ns());
     if (result == PAWL_EINDETERMINATE && result != hold->error)
         set_error(hold, result, "no majority of the nodes replied in time");
     complete(hold, result, NULL);
@@ -398,7 +394,7 @@ static void on_timer(struct pawli_timer *timer)
 {
     struct hold *hold = PAWLI_CONTAINER(timer, struct hold, timer);
 
-    if (now_ns(hold) >= hold->base.deadline_ns) {
+    if (pawli_boot_ns() >= hold->base.deadline_ns) {
         on_deadline(hold);
     } else if (hold->ballot == NULL) {
         start_attempt(hold);

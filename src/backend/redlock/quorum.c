@@ -72,7 +72,7 @@ struct pawli_outcome pawli_tally_most_common(const struct pawli_tally *tally, in
 
 uint64_t pawli_quorum_next_token(struct pawli_quorum *quorum, uint64_t increment)
 {
-    int64_t now_ns = pawli_loop_now_ns(quorum->loop);
+    int64_t now_ns = pawli_boot_ns();
     int64_t sorted_us[PAWLI_QUORUM_MAX] = { 0 };
     size_t n = 0;
 

@@ -180,7 +180,7 @@ static void on_entry(int rc, const char *value, int len, const struct Stat *stat
 {
     struct operation *op = read_replied(rc, data);
     struct pawli_entry *entry = &op->entries[op->n_read++];
-    int64_t now_ms = pawli_unix_ms(&op->task.session->store->ordered);
+    int64_t now_ms = pawli_unix_ms();
     struct pawli_record record;
 
     if (rc != ZOK)

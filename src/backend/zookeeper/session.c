@@ -14,21 +14,11 @@ static const struct pawl_client_options *options_of(const struct pawli_zk_sessio
     return s->store->ordered.env->options;
 }
 
-static int64_t now_ns(const struct pawli_zk_session *s)
-{
-    return pawli_loop_now_ns(loop_of(s));
-}
-
-static int64_t after_ns(const struct pawli_zk_session *s, int64_t delay_ms)
-{
-    return now_ns(s) + delay_ms * PAWLI_NS_PER_MS;
-}
-
 static void wake(void *session)
 {
     struct pawli_zk_session *s = session;
 
-    pawli_loop_timer_set(loop_of(s), &s->timer, now_ns(s));
+    pawli_loop_timer_set(loop_of(s), &s->timer, pawli_boot_ns());
 }
 
 /* ---- Tasks ---- */
@@ -49,13 +39,13 @@ static void restart_reply_timeout(struct pawli_zk_session *s)
     if (s->state == PAWLI_ZK_CONNECTED)
         s->deadline_ns = pawli_list_empty(&s->in_flight)
                              ? PAWLI_NEVER
-                             : after_ns(s, options_of(s)->command_timeout_ms);
+                             : pawli_after_ns(options_of(s)->command_timeout_ms);
 }
 
 void pawli_zk_submit(struct pawli_zk_session *session, struct pawli_zk_task *task)
 {
     task->session = session;
-    task->submitted_ns = now_ns(session);
+    task->submitted_ns = pawli_boot_ns();
     pawli_list_append(&session->queued, &task->link);
     wake(session);
 }
@@ -165,7 +155,7 @@ int64_t pawli_zk_require_lease_ms(struct pawli_zk_task *task)
  * resuming the session reaches the leader directly. */
 int64_t pawli_zk_session_expiry_ns(const struct pawli_zk_session *session)
 {
-    int64_t reported_before_ns = after_ns(session, -session->store->tick_ms);
+    int64_t reported_before_ns = pawli_after_ns(-session->store->tick_ms);
     int64_t active_ns = session->dialed_ns;
 
     for (size_t i = 0; i < PAWLI_ZK_HEARTBEATS; i++)
@@ -181,15 +171,15 @@ static void record_heartbeat(struct pawli_zk_task *probe)
 
     memmove(s->heartbeats + 1, s->heartbeats, sizeof s->heartbeats - sizeof s->heartbeats[0]);
     s->heartbeats[0].sent_ns = probe->submitted_ns;
-    s->heartbeats[0].replied_ns = now_ns(s);
-    s->heartbeat_at_ns = after_ns(s, s->store->tick_ms / 2);
+    s->heartbeats[0].replied_ns = pawli_boot_ns();
+    s->heartbeat_at_ns = pawli_after_ns(s->store->tick_ms / 2);
 }
 
 static void send_heartbeat(struct pawli_zk_session *s)
 {
     s->heartbeat_at_ns = PAWLI_NEVER;
     s->probe.step = record_heartbeat;
-    s->probe.submitted_ns = now_ns(s);
+    s->probe.submitted_ns = pawli_boot_ns();
     pawli_zk_sent(&s->probe, zoo_aexists(s->handle, "/", 0, pawli_zk_on_stat, &s->probe));
 }
 
@@ -229,7 +219,7 @@ static void disconnect(struct pawli_zk_session *s, int error, const char *reason
         s->endpoint = (s->endpoint + 1) % store->n_endpoints;
         give_up |= !was_connected && ++s->n_failures % store->n_endpoints == 0;
     }
-    s->deadline_ns = now_ns(s) + (give_up ? pawli_backoff_next_ns(&s->backoff) : 0);
+    s->deadline_ns = pawli_boot_ns() + (give_up ? pawli_backoff_next_ns(&s->backoff) : 0);
     s->status = error;
     fail_tasks(&s->in_flight, PAWL_EINDETERMINATE, s->detail);
     if (give_up)
@@ -244,7 +234,7 @@ static void replace_expired_session(struct pawli_zk_session *s)
     close_handle(s, PAWLI_CLOSE_ORDERLY);
     s->id = (clientid_t){ 0 };
     s->n_ephemerals = 0;
-    s->deadline_ns = now_ns(s);
+    s->deadline_ns = pawli_boot_ns();
     pawli_ordered_session_lost(&s->store->ordered, id);
 }
 
@@ -327,7 +317,7 @@ static void dial_next_address(struct pawli_zk_session *s)
 
     s->untried = address->next;
     s->state = PAWLI_ZK_CONNECTING;
-    s->dialed_ns = now_ns(s);
+    s->dialed_ns = pawli_boot_ns();
     if (pawli_address_host(address, host, sizeof host)) {
         (void)snprintf(server, sizeof server, "%s:%u", host,
                        (unsigned)s->store->endpoints[s->endpoint].port);
@@ -359,7 +349,7 @@ static void finish_lookup(struct pawli_zk_session *s)
     if (*resolved != NULL) {
         s->untried = pawli_resolve_addresses(*resolved, &reason);
         s->state = PAWLI_ZK_DISCONNECTED;
-        s->deadline_ns = now_ns(s);
+        s->deadline_ns = pawli_boot_ns();
     } else {
         disconnect(s, PAWL_ERESOLVE, reason);
     }
@@ -374,7 +364,7 @@ static void start_attempt(struct pawli_zk_session *s)
 
     /* A silent server must leave time to try another one. */
     s->deadline_ns =
-        after_ns(s, options_of(s)->connect_timeout_ms / (s->store->n_endpoints > 1 ? 2 : 1));
+        pawli_after_ns(options_of(s)->connect_timeout_ms / (s->store->n_endpoints > 1 ? 2 : 1));
     if (s->untried != NULL) {
         dial_next_address(s);
         return;
@@ -423,7 +413,7 @@ static void check_connection(struct pawli_zk_session *s)
                    s->state == PAWLI_ZK_CONNECTING
                        ? "connection refused or closed; is ZooKeeper running, with a quorum?"
                        : zerror(s->broken));
-    else if (now_ns(s) >= s->deadline_ns)
+    else if (pawli_boot_ns() >= s->deadline_ns)
         disconnect(s, PAWL_ECONNECT, "no reply from ZooKeeper within the timeout");
     else if (pawli_loop_watch(loop_of(s), &s->watch, s->fd,
                               PAWLI_IN | ((interest & ZOOKEEPER_WRITE) != 0 ? PAWLI_OUT : 0)) < 0)
@@ -437,7 +427,7 @@ static int64_t expire_queued_tasks(struct pawli_zk_session *s)
         struct pawli_zk_task *task = PAWLI_CONTAINER(s->queued.next, struct pawli_zk_task, link);
         int64_t end_ns = task->submitted_ns + options_of(s)->connect_timeout_ms * PAWLI_NS_PER_MS;
 
-        if (now_ns(s) < end_ns)
+        if (pawli_boot_ns() < end_ns)
             return end_ns;
         pawli_list_remove(&task->link);
         task->fail(task, s->status < 0 ? s->status : PAWL_ECONNECT,
@@ -451,14 +441,14 @@ static void run_session(struct pawli_zk_session *s)
     struct pawli_zk_task *task;
     int64_t next_ns;
 
-    if (s->state == PAWLI_ZK_DISCONNECTED && now_ns(s) >= s->deadline_ns)
+    if (s->state == PAWLI_ZK_DISCONNECTED && pawli_boot_ns() >= s->deadline_ns)
         start_attempt(s);
     if (s->state == PAWLI_ZK_RESOLVING &&
-        (pawli_resolve_is_done(s->lookups[s->endpoint]) || now_ns(s) >= s->deadline_ns))
+        (pawli_resolve_is_done(s->lookups[s->endpoint]) || pawli_boot_ns() >= s->deadline_ns))
         finish_lookup(s);
     while ((task = PAWLI_LIST_POP(&s->replied, struct pawli_zk_task, link)) != NULL)
         task->step(task);
-    if (now_ns(s) >= s->heartbeat_at_ns)
+    if (pawli_boot_ns() >= s->heartbeat_at_ns)
         send_heartbeat(s);
     while (s->state == PAWLI_ZK_CONNECTED && s->broken == ZOK &&
            (task = PAWLI_LIST_POP(&s->queued, struct pawli_zk_task, link)) != NULL)
@@ -484,7 +474,7 @@ static void on_timer(struct pawli_timer *timer)
     struct pawli_zk_session *s = PAWLI_CONTAINER(timer, struct pawli_zk_session, timer);
 
     /* The reply may have arrived while this process was paused. */
-    if (s->state == PAWLI_ZK_CONNECTED && now_ns(s) >= s->deadline_ns)
+    if (s->state == PAWLI_ZK_CONNECTED && pawli_boot_ns() >= s->deadline_ns)
         process_socket(s, PAWLI_IN);
     run_session(s);
 }
@@ -516,7 +506,7 @@ struct pawli_zk_session *pawli_zk_session_new(struct pawli_zk_store *store, int6
         .heartbeat_at_ns = PAWLI_NEVER,
     };
     pawli_backoff_init(&s->backoff, options_of(s)->retry_min_ms, options_of(s)->retry_max_ms,
-                       (uint64_t)now_ns(s) | 1);
+                       (uint64_t)pawli_boot_ns() | 1);
     pawli_list_init(&s->queued);
     pawli_list_init(&s->in_flight);
     pawli_list_init(&s->replied);

@@ -425,15 +425,15 @@ void client_heal(struct client *client)
 
 /* ---- Running ---- */
 
-static int64_t read_boot_ns(const struct pawli_clock *clock)
+/* These two replace the system's clocks. */
+int64_t pawli_boot_ns(void)
 {
-    (void)clock;
     return world.now_ns;
 }
 
-static int64_t read_real_ns(const struct pawli_clock *clock)
+int64_t pawli_real_ns(void)
 {
-    return read_boot_ns(clock) + 1700000000000 * MS;
+    return world.now_ns + 1700000000000 * MS;
 }
 
 static void ignore_state(void *arg, int result, const char *detail)
@@ -443,7 +443,6 @@ static void ignore_state(void *arg, int result, const char *detail)
 
 void world_start(uint64_t seed, struct settings settings)
 {
-    static const struct pawli_clock clock = { .boot_ns = read_boot_ns, .real_ns = read_real_ns };
     static const struct pawl_client_options options = { .retry_min_ms = 50, .retry_max_ms = 1000 };
     /* The connection never reports a failure, as if the server were paused. */
     static struct pawli_ordered_transport transport = { .submit = submit,
@@ -460,8 +459,8 @@ void world_start(uint64_t seed, struct settings settings)
     pawli_list_init(&allocations);
     freeze = (struct pawli_freeze){ 0 };
     assert_int_equal(pawli_name_new(NULL, "k", 1, &world.name), 0);
-    assert_int_equal(pawli_loop_new(&clock, &world.loop), 0);
-    assert_int_equal(pawli_loop_new(&clock, &server.loop), 0);
+    assert_int_equal(pawli_loop_new(&world.loop), 0);
+    assert_int_equal(pawli_loop_new(&server.loop), 0);
 
     server.env = (struct pawli_store_env){ .loop = server.loop, .options = &options };
     (void)snprintf(url.endpoints[0].host, sizeof url.endpoints[0].host, "%u", n_runs++);

@@ -10,7 +10,7 @@ from commands import SOURCE, run, write
     ("src/engine/a.c", "exit(1);", "thread_exit(1);"),
     ("src/net/a.c", "fputs(a, stderr);", "fputs(a, file);"),
     ("src/core/a.c", "#include <time.h>", "#include <stdint.h>"),
-    ("src/core/a.c", "pawli_boot_ns();", "clock->boot_ns(clock);"),
+    ("src/core/a.c", "pawli_boot_ns();", "event->now_ns;"),
     ("src/net/a.c", "#include <unistd.h>", "#include <openssl/ssl.h>"),
     ("src/net/a.c", '#include "platform/posix/poll.h"', '#include "platform/platform.h"'),
     ("src/net/a.c", "#if PAWL_WITH_ETCD && defined(_WIN32)", "#if defined(PAWL_WITH_ETCD)"),

@@ -130,7 +130,7 @@ static void close_socket(struct pawli_conn *conn, bool reset)
 
 static void schedule_dial(struct pawli_conn *conn, bool immediately)
 {
-    int64_t at_ns = pawli_loop_now_ns(conn->config->loop);
+    int64_t at_ns = pawli_boot_ns();
 
     if (immediately)
         pawli_backoff_reset(&conn->backoff);
@@ -143,7 +143,7 @@ static void schedule_dial(struct pawli_conn *conn, bool immediately)
 /* Closes the socket after the error in conn->reason. */
 static void fail_socket(struct pawli_conn *conn, int code)
 {
-    int64_t uptime_ns = pawli_loop_now_ns(conn->config->loop) - conn->ready_ns;
+    int64_t uptime_ns = pawli_boot_ns() - conn->ready_ns;
     bool idle = conn->reply_deadline_ns == PAWLI_NEVER;
 
     close_socket(conn, true);
@@ -365,7 +365,7 @@ static int on_handshake_reply(struct pawli_conn *conn, const redisReply *reply)
     pawli_dialer_accept(&conn->dialer);
     pawli_loop_timer_clear(conn->config->loop, &conn->timer);
     conn->state = PAWLI_CONN_READY;
-    conn->ready_ns = pawli_loop_now_ns(conn->config->loop);
+    conn->ready_ns = pawli_boot_ns();
     conn->logged_error = 0;
     set_status(conn, 0, "");
     pawli_conn_log(conn, PAWL_LOG_DEBUG, "ready");
@@ -465,7 +465,7 @@ static int start_handshake(struct pawli_conn *conn)
     conn->n_written = 0;
     conn->received_data = false;
     conn->proxy_test = pings ? PAWLI_PING_SENT : PAWLI_PING_NONE;
-    conn->handshake_sent_ns = pawli_loop_now_ns(conn->config->loop);
+    conn->handshake_sent_ns = pawli_boot_ns();
     pawli_loop_timer_set(conn->config->loop, &conn->timer, conn->dialer.step_deadline_ns);
     pawli_dialer_progress(&conn->dialer, "connected, but no reply yet", tls_hint(conn));
     if (conn->config->use_tls && conn->config->tls.insecure)
@@ -528,7 +528,7 @@ static void on_timer(struct pawli_timer *timer)
         fail_socket(conn, pawli_conn_error(conn, PAWL_ECONNECT,
                                            "connected, but no reply within %lld ms%s",
                                            (long long)opts->connect_timeout_ms, tls_hint(conn)));
-    else if (conn->reply_deadline_ns > pawli_loop_now_ns(conn->config->loop))
+    else if (conn->reply_deadline_ns > pawli_boot_ns())
         arm_deadline(conn);
     else
         fail_socket(conn, pawli_conn_error(conn, PAWL_ECONNECT, "no reply within %lld ms",

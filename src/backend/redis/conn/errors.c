@@ -55,7 +55,10 @@ static bool starts_with(const char *text, size_t len, const char *prefix)
 
 static bool contains(const char *text, size_t len, const char *part)
 {
-    return memmem(text, len, part, strlen(part)) != NULL;
+    for (size_t i = 0; i + strlen(part) <= len; i++)
+        if (memcmp(text + i, part, strlen(part)) == 0)
+            return true;
+    return false;
 }
 
 /* Before 7.0, a caught error looks like "@user_script: 12: -READONLY ...". */

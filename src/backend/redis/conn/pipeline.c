@@ -24,7 +24,7 @@ void pawli_pipeline_fail(struct pawli_pipeline_call *call, int code)
     call->error = code;
     call->withdrawable = code != PAWL_EINDETERMINATE;
     pawli_list_append(&pipeline->failed, &call->link);
-    pawli_loop_timer_set(loop, &pipeline->failure_timer, pawli_loop_now_ns(loop));
+    pawli_loop_timer_set(loop, &pipeline->failure_timer, pawli_boot_ns());
 }
 
 static void report_failures(struct pawli_timer *timer)
@@ -74,7 +74,7 @@ static void send_call(struct pawli_pipeline *pipeline, struct pawli_pipeline_cal
 {
     struct pawli_conn *conn = &pipeline->conn;
     uint64_t start_offset = conn->n_written + pawli_buf_len(&conn->out);
-    int64_t sent_ns = pawli_loop_now_ns(conn->config->loop);
+    int64_t sent_ns = pawli_boot_ns();
     int rc;
 
     call->two_commands = false;
@@ -176,7 +176,7 @@ bool pawli_pipeline_withdraw(struct pawli_pipeline_call *call)
 static void adapt_window(struct pawli_pipeline *pipeline, int64_t sent_ns)
 {
     const struct pawli_conn_config *config = pipeline->conn.config;
-    int64_t rtt_ns = pawli_loop_now_ns(config->loop) - sent_ns;
+    int64_t rtt_ns = pawli_boot_ns() - sent_ns;
     int64_t timeout_ns = config->opts->command_timeout_ms * PAWLI_NS_PER_MS;
     size_t window = pipeline->window;
 

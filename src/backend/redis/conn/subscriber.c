@@ -16,7 +16,7 @@ void pawli_subscriber_send(struct pawli_subscriber *subscriber, const char *comm
     /* If memory runs out, the missing reply causes a reconnect. */
     (void)pawli_command_append(&conn->out, channel != NULL ? 2 : 1, argv);
     if (conn->reply_deadline_ns == PAWLI_NEVER)
-        pawli_conn_expect_reply(conn, pawli_loop_now_ns(conn->config->loop));
+        pawli_conn_expect_reply(conn, pawli_boot_ns());
 }
 
 static void send_ping(struct pawli_timer *timer)
@@ -44,7 +44,7 @@ static int on_reply(struct pawli_conn *conn, const redisReply *reply)
         return 0;
     }
     pawli_conn_expect_reply(conn, PAWLI_NEVER);
-    pawli_loop_timer_set(loop, &subscriber->ping_timer, pawli_loop_now_ns(loop) + PING_INTERVAL_NS);
+    pawli_loop_timer_set(loop, &subscriber->ping_timer, pawli_boot_ns() + PING_INTERVAL_NS);
     if (is_event(reply, "subscribe"))
         subscriber->on_message(subscriber, reply->element[1], NULL);
     return reply->type == REDIS_REPLY_ERROR ? subscriber->on_error(subscriber, reply) : 0;

@@ -51,8 +51,7 @@ static void set_detail(struct pawli_redis_hold *hold, const char *detail)
 /* How long this machine was frozen since a request was sent. */
 static int64_t frozen_ns(const struct pawli_redis_hold *hold, int64_t sent_ns)
 {
-    return pawli_freeze_since_ns(hold->store->env->freeze, pawli_loop_clock(hold->store->loop),
-                                 sent_ns, hold->base.lease_ms);
+    return pawli_freeze_since_ns(hold->store->env->freeze, sent_ns, hold->base.lease_ms);
 }
 
 /* ---- Queue entries ---- */
@@ -126,7 +125,7 @@ static void schedule_heartbeat(struct pawli_wait_queue *queue, const struct pawl
     if (reply != NULL && reply->head && reply->ttl_ms >= 0 &&
         reply->ttl_ms < delay_ns / PAWLI_NS_PER_MS)
         delay_ns = (reply->ttl_ms + 1) * PAWLI_NS_PER_MS;
-    pawli_loop_timer_set(store->loop, &queue->timer, pawli_loop_now_ns(store->loop) + delay_ns);
+    pawli_loop_timer_set(store->loop, &queue->timer, pawli_boot_ns() + delay_ns);
 }
 
 static void apply_heartbeat(const struct pawli_request *req,
@@ -195,7 +194,7 @@ static void send_heartbeat(struct pawli_wait_queue *queue)
         return;
     }
     link = queue->waiters.next;
-    queue->heartbeat_started_ns = pawli_loop_now_ns(queue->store->loop);
+    queue->heartbeat_started_ns = pawli_boot_ns();
     queue->heartbeat = (struct pawli_request){ .op = PAWLI_OP_HEARTBEAT,
                                                .key = waiter_at(link)->key,
                                                .subscriber = node->subscriber_name,
@@ -322,7 +321,7 @@ static int attempt_result(struct pawli_redis_hold *hold, const struct pawli_requ
     if (code == PAWLI_QUEUED && !has_entry(hold))
         return PAWL_EPROTOCOL;
     if (code != 0 || pawli_valid_until_ns(req->sent_ns, req->hold.lease_ms, req->reply.ttl_ms) >
-                         pawli_loop_now_ns(hold->store->loop) + frozen_ns(hold, req->sent_ns))
+                         pawli_boot_ns() + frozen_ns(hold, req->sent_ns))
         return code;
     (void)snprintf(detail, sizeof detail,
                    "the grant arrived after its lease of %lld ms or the maximum hold time was over",
@@ -351,7 +350,7 @@ static bool searches_for_server(const struct pawli_redis_hold *hold,
 
     return (pawli_wait_found_no_server(reply->code) || demoted ||
             (reply->code == PAWL_ENOTREADY && reply->recovery_ms == 0)) &&
-           pawli_loop_now_ns(hold->store->loop) < hold->base.search_until_ns;
+           pawli_boot_ns() < hold->base.search_until_ns;
 }
 
 static void on_acquire_reply(struct pawli_request *req)
@@ -492,7 +491,7 @@ static void step(struct pawli_redis_hold *hold, struct pawli_wait_event event)
 
     if (hold->fsm.state == PAWLI_WAIT_FINISHED)
         return;
-    event.now_ns = pawli_loop_now_ns(loop);
+    event.now_ns = pawli_boot_ns();
     pawli_wait_step(&hold->fsm, &event, &effects);
     if (hold->fsm.state != PAWLI_WAIT_QUEUED) {
         leave_queue(hold);

@@ -26,12 +26,12 @@ static void on_reply(struct pawli_request *req)
                                     req->release.removed ? 0 : req->reply.count);
     else if (reports)
         hold->base.events->release_failed(&hold->base, result, req->reply.detail);
-    if (!pawli_is_error(result) || pawli_loop_now_ns(loop) >= hold->give_up_ns) {
+    if (!pawli_is_error(result) || pawli_boot_ns() >= hold->give_up_ns) {
         finish_release(hold);
         return;
     }
     pawli_loop_timer_set(loop, &hold->timer,
-                         pawli_loop_now_ns(loop) + pawli_backoff_next_ns(&hold->backoff));
+                         pawli_boot_ns() + pawli_backoff_next_ns(&hold->backoff));
 }
 
 static void send_release(struct pawli_redis_hold *hold)
@@ -50,7 +50,7 @@ static void on_retry_timer(struct pawli_timer *timer)
 {
     struct pawli_redis_hold *hold = PAWLI_CONTAINER(timer, struct pawli_redis_hold, timer);
 
-    if (pawli_loop_now_ns(hold->store->loop) >= hold->give_up_ns)
+    if (pawli_boot_ns() >= hold->give_up_ns)
         finish_release(hold);
     else
         send_release(hold);
@@ -107,7 +107,7 @@ void pawli_redis_tombstone_id(struct pawli_redis_hold *hold)
     }
     hold->refs++;
     pawli_redis_release(&store->base, &old->base, 0,
-                        pawli_loop_now_ns(store->loop) + hold->base.lease_ms * PAWLI_NS_PER_MS);
+                        pawli_boot_ns() + hold->base.lease_ms * PAWLI_NS_PER_MS);
 }
 
 void pawli_redis_releases_retry(struct pawli_redis_store *store)

@@ -74,8 +74,7 @@ static int send_reclaim(struct pawli_renewal *renewal)
     reclaim->req.hold.token = renewal->token;
     reclaim->req.hold.lease_ms = renewal->lease_ms;
     reclaim->req.hold.max_lifetime_ms = hold->lifetime_ms;
-    reclaim->req.reclaim.age_ms =
-        (pawli_loop_now_ns(hold->store->loop) - hold->granted_ns) / PAWLI_NS_PER_MS;
+    reclaim->req.reclaim.age_ms = (pawli_boot_ns() - hold->granted_ns) / PAWLI_NS_PER_MS;
     reclaim->req.deadline_ns = renewal->valid_until_ns;
     pawli_redis_send(hold->store, &reclaim->req);
     return 0;
@@ -85,8 +84,7 @@ static int send_reclaim(struct pawli_renewal *renewal)
  * renewal is delayed for longer than the command timeout. */
 static bool is_within_lifetime(const struct pawli_redis_hold *hold, int64_t lease_ms)
 {
-    int64_t age_ms =
-        (pawli_loop_now_ns(hold->store->loop) - hold->base.started_ns) / PAWLI_NS_PER_MS;
+    int64_t age_ms = (pawli_boot_ns() - hold->base.started_ns) / PAWLI_NS_PER_MS;
     int64_t delay_ms = hold->store->env->options->command_timeout_ms + LIFETIME_SLACK_MS;
 
     return hold->base.max_lifetime_ms == 0 ||
@@ -102,8 +100,8 @@ static struct pawli_renew_item start_renewal(struct pawli_renewal *renewal)
     if (renewal->lease_ms != hold->base.lease_ms) /* this converts the record */
         hold->plain = false;
     if (store->recovery.period_ms > 0) {
-        pawli_freeze_sample(store->env->freeze, pawli_loop_clock(store->loop));
-        renewal->started_ns = pawli_loop_now_ns(store->loop);
+        pawli_freeze_sample(store->env->freeze);
+        renewal->started_ns = pawli_boot_ns();
     }
     return (struct pawli_renew_item){ .key = hold->key,
                                       .id = hold->base.id,
@@ -120,10 +118,10 @@ static struct pawli_renew_item start_renewal(struct pawli_renewal *renewal)
 static bool is_past_deadline(const struct pawli_redis_store *store,
                              const struct pawli_renewal *renewal)
 {
-    int64_t frozen_ns = pawli_freeze_since_ns(store->env->freeze, pawli_loop_clock(store->loop),
-                                              renewal->started_ns, renewal->lease_ms);
+    int64_t frozen_ns =
+        pawli_freeze_since_ns(store->env->freeze, renewal->started_ns, renewal->lease_ms);
 
-    return pawli_loop_now_ns(store->loop) + frozen_ns >= renewal->valid_until_ns;
+    return pawli_boot_ns() + frozen_ns >= renewal->valid_until_ns;
 }
 
 static void complete_renewal(struct pawli_renewal *renewal, const struct pawli_request *req,

@@ -7,7 +7,7 @@ void pawli_redis_send(struct pawli_redis_store *store, struct pawli_request *req
 {
     struct pawli_topology *topology = store->topology;
 
-    pawli_freeze_sample(store->env->freeze, pawli_loop_clock(store->loop));
+    pawli_freeze_sample(store->env->freeze);
     req->min_token = store->highest_tokens[req->key->slot];
     req->recovery = req->skip_recovery ? NULL : &store->recovery;
     store->n_requests++;
@@ -21,8 +21,7 @@ void pawli_redis_request_done(struct pawli_redis_store *store, const struct pawl
 {
     store->n_requests--;
     if (req->reply.recovery_ms > 0 && req->sent_ns > store->recovery_end_ns) {
-        store->recovery_end_ns =
-            pawli_loop_now_ns(store->loop) + req->reply.recovery_ms * PAWLI_NS_PER_MS;
+        store->recovery_end_ns = pawli_boot_ns() + req->reply.recovery_ms * PAWLI_NS_PER_MS;
         store->env->log(store->env->arg, PAWL_LOG_WARN, req->reply.detail);
     }
     if (!store->closing)
@@ -85,14 +84,13 @@ bool pawli_token_observe(uint64_t *highest, uint64_t token, int64_t now_us)
 void pawli_redis_hold_granted(struct pawli_redis_hold *hold, const struct pawli_grant *grant)
 {
     struct pawli_redis_store *store = hold->store;
-    const struct pawli_clock *clock = pawli_loop_clock(store->loop);
-    int64_t now_us = clock->real_ns(clock) / PAWLI_NS_PER_US;
+    int64_t now_us = pawli_real_ns() / PAWLI_NS_PER_US;
 
     hold->token = grant->token;
     hold->stored_count = 1;
     hold->plain =
         hold->base.mode == PAWL_MODE_EXCLUSIVE && grant->hold_count == 1 && hold->ticket == 0;
-    hold->granted_ns = pawli_loop_now_ns(store->loop);
+    hold->granted_ns = pawli_boot_ns();
     hold->lifetime_ms =
         grant->hold_count > 1 ? grant->hard_deadline_ms : hold->base.max_lifetime_ms;
     if (!pawli_token_observe(&store->highest_tokens[hold->key->slot], grant->token, now_us) &&

@@ -91,7 +91,7 @@ static int send_wait(struct pawli_barrier *barrier)
                            PAWLI_DECIMAL(wait_timeout_ms(barrier)) };
 
     barrier->requested = barrier->required;
-    pawli_conn_expect_reply(conn, pawli_loop_now_ns(conn->config->loop));
+    pawli_conn_expect_reply(conn, pawli_boot_ns());
     return pawli_command_append(&conn->out, 3, argv) < 0
                ? pawli_conn_error(conn, PAWL_ENOMEM, "out of memory")
                : 0;
@@ -101,7 +101,7 @@ static int send_write(struct pawli_barrier *barrier, uint16_t slot)
 {
     struct pawli_buf *out = &barrier->conn.out;
     const char *prefix = barrier->conn.config->opts->prefix;
-    int64_t now_ns = pawli_loop_now_ns(barrier->conn.config->loop);
+    int64_t now_ns = pawli_boot_ns();
     bool checks_contact = barrier->cluster && now_ns >= barrier->next_contact_check_ns;
     const char *argv[] = { "EVAL",
                            pawli_script_barrier.text,
@@ -138,7 +138,7 @@ void pawli_barrier_flush(struct pawli_barrier *barrier)
         barrier->step = PAWLI_BARRIER_AUTH;
         /* If memory runs out, the missing reply causes a reconnect. */
         (void)pawli_conn_encode_auth(&barrier->conn);
-        pawli_conn_expect_reply(&barrier->conn, pawli_loop_now_ns(barrier->conn.config->loop));
+        pawli_conn_expect_reply(&barrier->conn, pawli_boot_ns());
     }
     if (barrier->conn.state == PAWLI_CONN_READY && barrier->step == PAWLI_BARRIER_IDLE &&
         !pawli_list_empty(&barrier->next_batch)) {

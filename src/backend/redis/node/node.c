@@ -24,8 +24,7 @@
 
 static void observe_time(struct pawli_node *node, int64_t server_us, int64_t sent_ns)
 {
-    int64_t jump_ms = pawli_server_clock_observe(&node->clock, server_us, sent_ns,
-                                                 pawli_loop_now_ns(node->config->loop));
+    int64_t jump_ms = pawli_server_clock_observe(&node->clock, server_us, sent_ns, pawli_boot_ns());
 
     if (jump_ms == 0)
         return;
@@ -38,8 +37,7 @@ static void observe_time(struct pawli_node *node, int64_t server_us, int64_t sen
 /* model: failover/confirmed */
 static bool is_confirmed(const struct pawli_node *node)
 {
-    return node->tenure.until_ns == PAWLI_NEVER ||
-           pawli_loop_now_ns(node->config->loop) < node->tenure.until_ns;
+    return node->tenure.until_ns == PAWLI_NEVER || pawli_boot_ns() < node->tenure.until_ns;
 }
 
 /* ---- Requests ---- */

@@ -78,11 +78,6 @@ static const struct pawli_endpoint *endpoint_of(struct pawli_node *node)
     return &pawli_node_conn(node)->dialer.endpoint;
 }
 
-static int64_t now_ns(const struct cluster *self)
-{
-    return pawli_loop_now_ns(self->config.loop);
-}
-
 static bool awaits_first_map(const struct cluster *self)
 {
     return self->config.is_cluster && !self->mapped && self->map_error == 0;
@@ -124,7 +119,7 @@ static struct pawli_node *cluster_node_for_key(struct pawli_topology *topology,
 static enum pawli_error_action defer(struct cluster *self, struct pawli_request *req)
 {
     if (pawli_list_empty(&self->deferred))
-        pawli_loop_timer_set(self->config.loop, &self->retry_timer, now_ns(self) + RETRY_NS);
+        pawli_loop_timer_set(self->config.loop, &self->retry_timer, pawli_boot_ns() + RETRY_NS);
     req->routing.hops = 0;
     req->routing.asking = false;
     req->call.withdrawable = true;
@@ -176,8 +171,8 @@ static enum pawli_error_action retry_later(struct cluster *self, struct pawli_re
 {
     if (req->routing.retry_until_ns == 0)
         req->routing.retry_until_ns =
-            now_ns(self) + self->config.opts->command_timeout_ms * PAWLI_NS_PER_MS;
-    return now_ns(self) < req->routing.retry_until_ns ? defer(self, req) : PAWLI_ACTION_FAIL;
+            pawli_boot_ns() + self->config.opts->command_timeout_ms * PAWLI_NS_PER_MS;
+    return pawli_boot_ns() < req->routing.retry_until_ns ? defer(self, req) : PAWLI_ACTION_FAIL;
 }
 
 static enum pawli_error_action redirect(struct cluster *self, struct pawli_request *req,
@@ -400,7 +395,7 @@ static struct shard *shard_for(struct cluster *self, const struct pawli_endpoint
 
     FOR_EACH_SHARD (shard, self) {
         if (pawli_endpoint_equal(endpoint_of(shard->node), endpoint)) {
-            shard->needed_ns = now_ns(self);
+            shard->needed_ns = pawli_boot_ns();
             return shard;
         }
     }
@@ -408,7 +403,7 @@ static struct shard *shard_for(struct cluster *self, const struct pawli_endpoint
     if (added == NULL)
         return NULL;
     *added = (struct shard){ .cluster = self,
-                             .needed_ns = now_ns(self),
+                             .needed_ns = pawli_boot_ns(),
                              .node = pawli_node_new(&self->config, endpoint, &self->events, hook) };
     if (added->node == NULL) {
         free(added);
@@ -428,7 +423,7 @@ static void free_unused_shards(struct cluster *self)
     for (struct shard *shard = first_shard(self), *next; shard != NULL; shard = next) {
         next = shard_at(self, shard->link.next);
         if (shard->has_slots ||
-            (pawli_node_is_up(shard->node) && now_ns(self) - shard->needed_ns < LINGER_NS))
+            (pawli_node_is_up(shard->node) && pawli_boot_ns() - shard->needed_ns < LINGER_NS))
             continue;
         pawli_list_remove(&shard->link);
         pawli_node_free(shard->node);
@@ -490,7 +485,7 @@ static int apply_map(struct cluster *self)
             self->base.generation++;
         if (shard->has_slots && !shard->in_new_map) {
             failover |= self->mapped && shard->started;
-            shard->needed_ns = now_ns(self);
+            shard->needed_ns = pawli_boot_ns();
         }
         shard->has_slots = shard->in_new_map;
         if (shard->has_slots && pawli_node_conn(shard->node)->status < 0)

@@ -37,11 +37,6 @@ static struct probe *probe_at(struct pawli_primary_watch *watch, struct pawli_li
     return link == &watch->probes ? NULL : PAWLI_CONTAINER(link, struct probe, link);
 }
 
-static int64_t now_ns(const struct pawli_primary_watch *watch)
-{
-    return pawli_loop_now_ns(watch->topology->config->loop);
-}
-
 static void wake_at(struct pawli_primary_watch *watch, int64_t at_ns)
 {
     pawli_loop_timer_set(watch->topology->config->loop, &watch->timer, at_ns);
@@ -77,7 +72,7 @@ static bool redial(struct pawli_dialer *dialer, void *arg)
     watch->redial_until_ns = MIN(watch->redial_until_ns, dialer->deadline_ns);
     if (++watch->n_failed_dials < watch->n_hosts ||
         (dialer->error == PAWL_ENOTPRIMARY && watch->n_failed_dials < REDIALS_MAX &&
-         now_ns(watch) < watch->redial_until_ns))
+         pawli_boot_ns() < watch->redial_until_ns))
         return true;
     watch->n_failed_dials = 0;
     watch->redial_until_ns = 0;
@@ -117,7 +112,7 @@ static void poll_role(struct probe *probe)
         return;
     /* If memory runs out, the missing reply causes a reconnect. */
     (void)pawli_command_append(&conn->out, 2, role_query(probe->run_id));
-    pawli_conn_expect_reply(conn, now_ns(probe->host->watch));
+    pawli_conn_expect_reply(conn, pawli_boot_ns());
 }
 
 static int read_run_id(struct pawli_conn *conn, const redisReply *reply)
@@ -195,7 +190,7 @@ static void add_probe(struct pawli_watched_host *host, const struct pawli_addres
         .host = host, .address = *address, .is_sample = is_sample, .pending = true
     };
     pawli_list_append(&host->watch->probes, &probe->link);
-    host->watch->settle_ns = now_ns(host->watch) + SETTLE_NS;
+    host->watch->settle_ns = pawli_boot_ns() + SETTLE_NS;
 }
 
 static void free_probe(struct probe *probe)
@@ -270,7 +265,7 @@ static void start_lookups(struct pawli_primary_watch *watch)
 {
     int64_t interval_ms = watch->topology->has_recovery ? LOOKUP_MS : LOOKUP_WITHOUT_RECOVERY_MS;
 
-    watch->lookup_ns = now_ns(watch) + interval_ms * PAWLI_NS_PER_MS;
+    watch->lookup_ns = pawli_boot_ns() + interval_ms * PAWLI_NS_PER_MS;
     for (struct pawli_watched_host *host = watch->hosts; host < watch->hosts + watch->n_hosts;
          host++) {
         if (is_resolving(host))
@@ -338,7 +333,7 @@ static void set_conflict(struct pawli_primary_watch *watch, const struct probe *
 static const struct probe *update_probes(struct pawli_primary_watch *watch)
 {
     bool is_alone = watch->n_hosts == 1 && watch->probes.next == watch->probes.prev;
-    bool in_time = now_ns(watch) < watch->settle_ns;
+    bool in_time = pawli_boot_ns() < watch->settle_ns;
     const struct probe *other = NULL;
 
     watch->settled = true;
@@ -402,9 +397,9 @@ static void schedule(struct pawli_primary_watch *watch)
 static void on_timer(struct pawli_timer *timer)
 {
     struct pawli_primary_watch *watch = PAWLI_CONTAINER(timer, struct pawli_primary_watch, timer);
-    bool must_poll = now_ns(watch) >= watch->poll_ns;
+    bool must_poll = pawli_boot_ns() >= watch->poll_ns;
 
-    if (now_ns(watch) >= watch->lookup_ns)
+    if (pawli_boot_ns() >= watch->lookup_ns)
         start_lookups(watch);
     FOR_EACH_PROBE(probe, watch)
     {
@@ -414,7 +409,7 @@ static void on_timer(struct pawli_timer *timer)
             pawli_conn_flush(&probe->conn);
     }
     if (must_poll)
-        watch->poll_ns = now_ns(watch) + POLL_NS;
+        watch->poll_ns = pawli_boot_ns() + POLL_NS;
     decide(watch);
     schedule(watch);
 }
@@ -487,10 +482,10 @@ void pawli_primary_watch_start(struct pawli_primary_watch *watch,
         if (pawli_endpoint_is_unix(&endpoints[i]) || pawli_endpoint_is_ip(&endpoints[i]))
             continue;
         node->tenure.margin_ms = MARGIN_MS;
-        watch->lookup_ns = now_ns(watch) + LOOKUP_MS * PAWLI_NS_PER_MS;
+        watch->lookup_ns = pawli_boot_ns() + LOOKUP_MS * PAWLI_NS_PER_MS;
     }
     if (n_endpoints > 1) { /* the node itself resolves only one */
-        watch->settle_ns = now_ns(watch) + SETTLE_NS;
+        watch->settle_ns = pawli_boot_ns() + SETTLE_NS;
         start_lookups(watch);
     }
     schedule(watch);

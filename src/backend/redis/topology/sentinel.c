@@ -72,11 +72,6 @@ static struct service *service_of(struct pawli_topology *topology)
 
 /* ---- Choosing the primary ---- */
 
-static int64_t now_ns(const struct service *service)
-{
-    return pawli_loop_now_ns(service->config.loop);
-}
-
 static size_t count_status(const struct service *service, int status)
 {
     size_t n = 0;
@@ -86,9 +81,9 @@ static size_t count_status(const struct service *service, int status)
     return n;
 }
 
-static bool is_recent(const struct service *service, const struct view *view)
+static bool is_recent(const struct view *view)
 {
-    return view->primary.port != 0 && view->sent_ns + CONFIRMED_NS > now_ns(service);
+    return view->primary.port != 0 && view->sent_ns + CONFIRMED_NS > pawli_boot_ns();
 }
 
 /* The number of sentinels that exist, according to the URL and to those that reply or can vote. */
@@ -99,7 +94,7 @@ static size_t total_sentinels(const struct service *service)
     for (size_t i = 0; i < service->n_sentinels; i++) {
         const struct sentinel *sentinel = service->sentinels[i];
 
-        if ((sentinel->status == 0 || is_recent(service, &sentinel->view)) &&
+        if ((sentinel->status == 0 || is_recent(&sentinel->view)) &&
             sentinel->view.n_sentinels > (int64_t)total)
             total = (size_t)sentinel->view.n_sentinels;
     }
@@ -140,7 +135,7 @@ static const struct view *latest_view(const struct service *service, size_t quor
     for (size_t i = 0; i < service->n_sentinels; i++) {
         const struct view *view = &service->sentinels[i]->view;
 
-        if (is_recent(service, view) && (latest == NULL || view->sent_ns > latest->sent_ns) &&
+        if (is_recent(view) && (latest == NULL || view->sent_ns > latest->sent_ns) &&
             count_votes(service, view, &age_ms) >= quorum)
             latest = view;
     }
@@ -178,7 +173,7 @@ static void report_discovery_failure(struct service *service)
 static void follow_view(struct service *service, const struct view *view)
 {
     struct pawli_conn *conn = pawli_node_conn(service->node);
-    bool resumes = service->tenure->until_ns <= now_ns(service);
+    bool resumes = service->tenure->until_ns <= pawli_boot_ns();
     /* A new epoch drops the connection even for the same address, and with it all late replies. */
     bool switches = !service->discovered || view->epoch != service->tenure->epoch ||
                     !pawli_endpoint_equal(&view->primary, &conn->dialer.endpoint);
@@ -218,7 +213,7 @@ static void follow_primary(struct service *service)
 
 static void report_lapse(struct service *service)
 {
-    if (!service->discovered || service->lapsed || service->tenure->until_ns > now_ns(service))
+    if (!service->discovered || service->lapsed || service->tenure->until_ns > pawli_boot_ns())
         return;
     service->lapsed = true;
     pawli_conn_log(pawli_node_conn(service->node), PAWL_LOG_WARN, "%s", service->tenure->detail);
@@ -386,11 +381,11 @@ static void poll_sentinel(struct sentinel *sentinel)
     if (conn->state != PAWLI_CONN_READY || sentinel->expect != EXPECT_NOTHING)
         return;
     sentinel->expect = needs_peers && encode_peers_query(conn) == 0 ? EXPECT_PEERS : EXPECT_EPOCH;
-    sentinel->next_view.sent_ns = now_ns(service);
+    sentinel->next_view.sent_ns = pawli_boot_ns();
     /* If memory runs out, the missing reply causes a reconnect. */
     if (encode_epoch_query(conn) == 0)
         (void)encode_address_query(conn);
-    pawli_conn_expect_reply(conn, now_ns(service));
+    pawli_conn_expect_reply(conn, pawli_boot_ns());
 }
 
 static int on_poll_reply(struct pawli_conn *conn, const redisReply *reply)
@@ -446,7 +441,7 @@ static void schedule_poll(struct service *service)
 {
     int64_t delay_ns = pawli_node_is_up(service->node) ? POLL_NS : OUTAGE_POLL_NS;
 
-    pawli_loop_timer_set(service->config.loop, &service->poll_timer, now_ns(service) + delay_ns);
+    pawli_loop_timer_set(service->config.loop, &service->poll_timer, pawli_boot_ns() + delay_ns);
 }
 
 static void on_poll_timer(struct pawli_timer *timer)
@@ -469,7 +464,7 @@ static enum pawli_error_action on_node_error(void *arg, struct pawli_node *node,
     (void)req;
     if (kind != PAWLI_ERROR_REPLICA)
         return PAWLI_ACTION_FAIL;
-    pawli_loop_timer_set(service->config.loop, &service->poll_timer, now_ns(service));
+    pawli_loop_timer_set(service->config.loop, &service->poll_timer, pawli_boot_ns());
     return PAWLI_ACTION_RECONNECT;
 }
 

@@ -135,7 +135,7 @@ static void on_lookup_state(struct pawli_conn *conn, int code)
 
     /* A connection cannot be destroyed from its own callback. */
     lookup->result = code;
-    pawli_loop_timer_set(loop, &lookup->reader->timer, pawli_loop_now_ns(loop));
+    pawli_loop_timer_set(loop, &lookup->reader->timer, pawli_boot_ns());
 }
 
 static int on_lookup_reply(struct pawli_conn *conn, const redisReply *reply)
@@ -195,7 +195,7 @@ static void start_lookup(struct pawli_slot_reader *reader)
                                                 : &reader->map.nodes[index - reader->n_seeds];
     struct lookup *lookup;
 
-    reader->started_ns = pawli_loop_now_ns(reader->config->loop);
+    reader->started_ns = pawli_boot_ns();
     reader->due_ns = reader->started_ns + NEXT_NODE_MS * PAWLI_NS_PER_MS;
     if (is_looking_up(reader, endpoint))
         return;
@@ -257,7 +257,7 @@ static void on_timer(struct pawli_timer *timer)
         reader->n_failures = 0;
         reader->done(reader, reader->error);
     }
-    if (reader->due_ns <= pawli_loop_now_ns(loop)) {
+    if (reader->due_ns <= pawli_boot_ns()) {
         if (reader->n_failures >= count_candidates(reader))
             return; /* The lookups that are still running decide this round. */
         start_lookup(reader);
@@ -274,7 +274,7 @@ void pawli_slot_reader_request(struct pawli_slot_reader *reader, int64_t interva
     if (due_ns >= reader->due_ns || !pawli_list_empty(&reader->lookups))
         return;
     reader->due_ns = due_ns;
-    pawli_loop_timer_set(loop, &reader->timer, pawli_loop_now_ns(loop));
+    pawli_loop_timer_set(loop, &reader->timer, pawli_boot_ns());
 }
 
 void pawli_slot_reader_init(struct pawli_slot_reader *reader, struct pawli_conn_config *config,
