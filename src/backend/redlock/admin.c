@@ -216,10 +216,11 @@ int pawli_redlock_list(struct pawli_admin *admin, struct pawli_scan *scan)
 
     /* Disconnected nodes wait for a second pass, because each could take a timeout. */
     for (size_t i = 0; i < 2 * s.n_nodes; i++) {
-        size_t node = i % s.n_nodes;
+        bool first_pass = i < s.n_nodes;
+        size_t node = first_pass ? i : i - s.n_nodes;
         int rc;
 
-        if (s.nodes[node].is_up != (i < s.n_nodes))
+        if (s.nodes[node].is_up != first_pass)
             continue;
         rc = pawli_redis_backend.list(&s.nodes[node].admin, scan);
         if (rc < 0 && s.nodes[node].admin.detail[0] == '\0')
