@@ -39,7 +39,6 @@ sources = files(
 
   'util/buf.c',
   'util/glob.c',
-  'util/last_error.c',
   'util/map.c',
   'util/printable.c',
   'util/random.c',

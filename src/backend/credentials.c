@@ -5,7 +5,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "util/last_error.h"
+#include "core/result.h"
 
 #define FILE_PASSWORD_MAX 65536
 #define FILE_POLL_NS (2000 * PAWLI_NS_PER_MS)

@@ -6,7 +6,7 @@
 
 #include <pawl.h>
 
-#include "util/last_error.h"
+#include "core/result.h"
 
 #define PREFIX_MAX 256
 #define RESERVED_LEN (sizeof PAWLI_RESERVED - 1)
@@ -21,10 +21,15 @@ static bool is_reserved(const char *prefix, const void *key, size_t key_len)
            memcmp(key, &PAWLI_RESERVED[n], RESERVED_LEN - n) == 0;
 }
 
-static int check_name(const char *prefix, const void *key, size_t key_len)
+int pawli_name_new(const char *prefix, const void *key, size_t key_len,
+                   struct pawli_name **ret_name)
 {
-    size_t max_len = PAWL_NAME_MAX - strlen(prefix);
+    struct pawli_name *name;
+    size_t max_len;
 
+    if (prefix == NULL)
+        prefix = "";
+    max_len = PAWL_NAME_MAX - strlen(prefix);
     if (key == NULL || key_len == 0)
         return pawli_fail(PAWL_ENAME, "name: must not be empty");
     if (key_len > max_len)
@@ -33,18 +38,6 @@ static int check_name(const char *prefix, const void *key, size_t key_len)
     if (is_reserved(prefix, key, key_len) || is_reserved("", key, key_len))
         return pawli_fail(PAWL_ENAME, "name: must not begin with \"" PAWLI_RESERVED
                                       "\"; such names are reserved");
-    return 0;
-}
-
-int pawli_name_new(const char *prefix, const void *key, size_t key_len,
-                   struct pawli_name **ret_name)
-{
-    struct pawli_name *name;
-
-    if (prefix == NULL)
-        prefix = "";
-    if (check_name(prefix, key, key_len) < 0)
-        return PAWL_ENAME;
     name = malloc(sizeof *name + strlen(prefix) + key_len + 1);
     if (name == NULL)
         return pawli_fail(PAWL_ENOMEM, "out of memory");

@@ -2,7 +2,7 @@
 
 #include <string.h>
 
-#include "util/last_error.h"
+#include "core/result.h"
 
 #define SECOND_MS INT64_C(1000)
 #define MINUTE_MS (60 * SECOND_MS)

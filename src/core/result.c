@@ -1,5 +1,8 @@
 /* Names, messages and classes of result codes, generated from PAWL_RESULT_MAP. */
-#include <pawl.h>
+#include "core/result.h"
+
+#include <stdarg.h>
+#include <stdio.h>
 
 const char *pawl_version(void)
 {
@@ -48,4 +51,27 @@ enum pawl_class pawl_result_class(int result)
 int pawl_is_lost(int result)
 {
     return result <= PAWL_ELOST_TAKEN && result >= PAWL_ELOST_REVOKED;
+}
+
+static _Thread_local char last_detail[PAWLI_DETAIL_LEN];
+
+void pawli_set_detail(const char *format, ...)
+{
+    va_list args;
+
+    va_start(args, format);
+    (void)vsnprintf(last_detail, sizeof last_detail, format, args);
+    va_end(args);
+}
+
+int pawli_status(int rc)
+{
+    if (rc != 0)
+        pawli_set_detail("%s", pawl_strerror(rc));
+    return rc;
+}
+
+const char *pawl_error_detail(void)
+{
+    return last_detail;
 }

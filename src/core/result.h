@@ -1,4 +1,4 @@
-/* Results inside the library. pawl.h has the public ones. */
+/* Results inside the library, and the thread-local message of pawl_error_detail(). */
 #ifndef PAWLI_CORE_RESULT_H
 #define PAWLI_CORE_RESULT_H
 
@@ -14,6 +14,20 @@
 static inline bool pawli_is_error(int result)
 {
     return result < 0 && pawl_result_class(result) != PAWL_CLASS_NOT_HELD;
+}
+
+#define PAWLI_DETAIL_LEN 256
+
+void pawli_set_detail(const char *format, ...) __attribute__((format(printf, 1, 2)));
+
+/* Returns @rc. Any result but 0 becomes the message, so that a stale error is not shown with it. */
+int pawli_status(int rc);
+
+/* Set the message and return @rc. They are inline so that static analyzers see the result. */
+#define pawli_fail(rc, ...) (pawli_set_detail(__VA_ARGS__), (rc))
+static inline int pawli_fail_text(int rc, const char *text)
+{
+    return pawli_fail(rc, "%s", text);
 }
 
 #endif

@@ -28,10 +28,10 @@ static void end_ready_call(struct ready_call *ready, int result, const char *det
 
 static void end_ready_calls(struct pawl_client *client, int result, const char *detail)
 {
-    struct pawli_list *link;
+    struct ready_call *ready;
 
-    while ((link = pawli_list_pop(&client->ready_calls)) != NULL)
-        end_ready_call(PAWLI_CONTAINER(link, struct ready_call, link), result, detail);
+    while ((ready = PAWLI_LIST_POP(&client->ready_calls, struct ready_call, link)) != NULL)
+        end_ready_call(ready, result, detail);
 }
 
 static void check_ready(struct pawli_timer *timer)

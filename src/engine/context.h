@@ -6,7 +6,6 @@
 #include "runtime/callback_thread.h"
 #include "runtime/loop_runner.h"
 #include "runtime/stats.h"
-#include "util/last_error.h"
 #include "util/map.h"
 
 /* One public call in progress: see engine/operation.h. */

@@ -250,7 +250,7 @@ static void dial(struct pawli_dialer *dialer, const struct pawli_address *only)
 {
     struct pawli_address path;
 
-    dialer->deadline_ns = pawli_boot_ns() + dialer->timeout_ms * PAWLI_NS_PER_MS;
+    dialer->deadline_ns = pawli_after_ns(dialer->timeout_ms);
     dialer->lookup_used = false;
     dialer->untried = NULL;
     if (pawli_endpoint_is_unix(&dialer->endpoint)) {

@@ -5,6 +5,7 @@
 #include <openssl/ssl.h>
 
 #include "platform/trust_store.h"
+#include "util/clock.h"
 
 /* The timeouts keep exit() and fork() from hanging. A large CA file can take seconds to load. A
  * lookup that is blocked on a slow DNS server holds no locks. */
@@ -39,7 +40,7 @@ static void guard_enter(struct guard *guard)
 /* Keeps threads out until n_closing is decremented, and waits for those inside. */
 static void guard_close(struct guard *guard, int64_t timeout_ms)
 {
-    int64_t until_ns = pawli_boot_ns() + timeout_ms * PAWLI_NS_PER_MS;
+    int64_t until_ns = pawli_after_ns(timeout_ms);
 
     pawli_mutex_lock(&guard->mutex);
     guard->n_closing++;

@@ -7,7 +7,7 @@
 
 #include <pawl.h>
 
-#include "util/last_error.h"
+#include "core/result.h"
 
 #define AUXILIARY_EXTRA sizeof "pawl:q:{abcd}:"
 
