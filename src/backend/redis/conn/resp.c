@@ -5,34 +5,26 @@
 
 #include <pawl.h>
 
-#define DIGITS_MAX 20               /* of a 64-bit number */
-#define HEADER_MAX (DIGITS_MAX + 3) /* type byte, number, CR, LF */
+#define HEADER_MAX (PAWLI_DECIMAL_SIZE + 2) /* type byte, number, CR, LF */
 
 /* Limits of one reply. The scripts' replies stay below 100 kB. */
 #define REPLY_BYTES_MAX ((size_t)1024 * 1024)
 #define REPLY_ELEMENTS_MAX (REPLY_BYTES_MAX / 4)
 #define REPLY_DEPTH_MAX 7
 
-/* Writes @number in decimal and returns the end. snprintf() is ten times slower. */
-static char *put_digits(char *to, uint64_t number)
-{
-    char text[DIGITS_MAX];
-    size_t first = sizeof text;
-
-    do {
-        text[--first] = (char)('0' + number % 10);
-        number /= 10;
-    } while (number > 0);
-    while (first < sizeof text)
-        *to++ = text[first++];
-    return to;
-}
-
 const char *pawli_decimal(char text[PAWLI_DECIMAL_SIZE], int64_t number)
 {
-    text[0] = '-';
-    *put_digits(text + (number < 0), number < 0 ? 0 - (uint64_t)number : (uint64_t)number) = '\0';
-    return text;
+    uint64_t rest = number < 0 ? 0 - (uint64_t)number : (uint64_t)number;
+    char *first = text + PAWLI_DECIMAL_SIZE - 1;
+
+    *first = '\0';
+    do {
+        *--first = (char)('0' + rest % 10);
+        rest /= 10;
+    } while (rest > 0);
+    if (number < 0)
+        *--first = '-';
+    return first;
 }
 
 /* Appends a header line, and space for @len bytes. Returns that space, or NULL if this or an
@@ -40,14 +32,21 @@ const char *pawli_decimal(char text[PAWLI_DECIMAL_SIZE], int64_t number)
 static char *append(struct pawli_command *cmd, char type, size_t number, size_t len)
 {
     char *start = cmd->rc < 0 ? NULL : pawli_buf_reserve(cmd->buf, HEADER_MAX + len);
-    char *space;
+    char *space = start;
 
     if (start == NULL) {
         cmd->rc = PAWL_ENOMEM;
         return NULL;
     }
-    *start = type;
-    space = mempcpy(put_digits(start + 1, number), "\r\n", 2);
+    *space++ = type;
+    if (number < 100) { /* nearly every header */
+        if (number >= 10)
+            *space++ = (char)('0' + number / 10);
+        *space++ = (char)('0' + number % 10);
+    } else {
+        space = stpcpy(space, PAWLI_DECIMAL(number));
+    }
+    space = mempcpy(space, "\r\n", 2);
     pawli_buf_commit(cmd->buf, (size_t)(space - start) + len);
     return space;
 }

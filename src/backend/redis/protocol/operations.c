@@ -105,7 +105,7 @@ static const char *join(char out[TEXT_SIZE], const char *const *texts)
     char *end = out;
 
     for (; *texts != NULL; texts++)
-        end = mempcpy(end, *texts, strnlen(*texts, (size_t)(out + TEXT_SIZE - 1 - end)));
+        end = mempcpy(end, *texts, MIN(strlen(*texts), (size_t)(out + TEXT_SIZE - 1 - end)));
     *end = '\0';
     return out;
 }
