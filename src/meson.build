@@ -89,7 +89,7 @@ sources = files(
   'backend/redis/node/node.c',
   'backend/redis/node/preflight.c',
 
-  'backend/redis/topology/address_map.c',
+  'backend/redis/topology/topology.c',
   'backend/redis/topology/cluster.c',
   'backend/redis/topology/primary_watch.c',
   'backend/redis/topology/sentinel.c',

@@ -38,9 +38,8 @@ static int open_client(struct pawli_url *url, const struct pawl_client_options *
                           "on Windows; otherwise enable the Meson option of that name",
                           url->scheme);
     rc = pawli_url_apply_options(url, &all);
-    if (rc < 0)
-        return pawli_fail_text(rc, url->error);
-    rc = pawli_client_options_resolve(&all);
+    if (rc == 0)
+        rc = pawli_client_options_resolve(&all);
     if (rc == 0 && all.prefix != NULL)
         rc = pawli_prefix_check(all.prefix);
     if (rc < 0)
@@ -61,8 +60,6 @@ int pawl_client_open(const char *url, const struct pawl_client_options *opts,
     rc = pawli_url_parse(&parsed, url);
     if (rc == 0)
         rc = open_client(&parsed, opts, ret_client);
-    else
-        (void)pawli_fail_text(rc, rc == PAWL_ENOMEM ? "out of memory" : parsed.error);
     pawli_url_destroy(&parsed);
     return rc;
 }

@@ -161,10 +161,10 @@ struct pawli_store_stats {
 struct pawli_backend {
     const char *name;
 
-    /* Creates a store without network I/O, on the caller's thread. Writes an error to detail.
-     * Takes its own parameters from url, which is valid only during the call. */
-    int (*open)(struct pawli_url *url, const struct pawli_store_env *env, char *detail,
-                size_t detail_len, struct pawli_store **ret_store);
+    /* Creates a store without network I/O, on the caller's thread. Sets the error detail, except
+     * for PAWL_ENOMEM. Takes its own parameters from url, which is valid only during the call. */
+    int (*open)(struct pawli_url *url, const struct pawli_store_env *env,
+                struct pawli_store **ret_store);
     /* Optional. Starts connecting. From then on the store reconnects by itself. While the first
      * password is being fetched, operations can precede this call. */
     void (*start)(struct pawli_store *store);

@@ -1,7 +1,6 @@
 /* See credentials.h. */
 #include "backend/credentials.h"
 
-#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -67,8 +66,7 @@ static void adopt(struct pawli_credentials *credentials, struct pawl_credentials
 
 /* ---- Files and the environment ---- */
 
-static int load_file(const char *file, struct pawl_credentials *value, char *detail,
-                     size_t detail_len)
+static int load_file(const char *file, struct pawl_credentials *value)
 {
     const size_t size = FILE_PASSWORD_MAX + 2; /* so that a longer line is noticed */
     char *line = calloc(1, size);
@@ -85,10 +83,10 @@ static int load_file(const char *file, struct pawl_credentials *value, char *det
         value->password = strdup(line);
         rc = value->password != NULL ? 0 : PAWL_ENOMEM;
     } else {
-        (void)snprintf(detail, detail_len, "password_file=%.120s: %s", file,
-                       rc < 0     ? pawli_error_text(pawli_last_error(), text)
-                       : len == 0 ? "its first line is empty"
-                                  : "its first line is longer than 64 KiB");
+        pawli_set_detail("password_file=%.120s: %s", file,
+                         rc < 0     ? pawli_error_text(pawli_last_error(), text)
+                         : len == 0 ? "its first line is empty"
+                                    : "its first line is longer than 64 KiB");
         rc = rc < 0 ? rc : PAWL_ESECRET;
     }
     explicit_bzero(line, size);
@@ -96,8 +94,7 @@ static int load_file(const char *file, struct pawl_credentials *value, char *det
     return rc;
 }
 
-static int load_env(const char *name, struct pawl_credentials *value, char *detail,
-                    size_t detail_len)
+static int load_env(const char *name, struct pawl_credentials *value)
 {
     /* Anything else may be the password itself, passed by mistake. */
     bool is_name = name[strspn(name, "ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_")] == '\0';
@@ -109,14 +106,13 @@ static int load_env(const char *name, struct pawl_credentials *value, char *deta
     if (len > 0 || rc < 0)
         return rc;
     clear(value);
-    (void)snprintf(detail, detail_len,
-                   "password_env=%.120s: this variable is not set, or its first line is empty",
-                   is_name ? name : "...");
-    return PAWL_ESECRET;
+    return pawli_fail(PAWL_ESECRET,
+                      "password_env=%.120s: this variable is not set, or its first line is empty",
+                      is_name ? name : "...");
 }
 
 int pawli_credentials_init(struct pawli_credentials *credentials,
-                           const struct pawl_client_options *opts, char *detail, size_t detail_len)
+                           const struct pawl_client_options *opts)
 {
     struct pawl_credentials value = { 0 };
     int rc = 0;
@@ -125,9 +121,9 @@ int pawli_credentials_init(struct pawli_credentials *credentials,
     if (opts->password != NULL)
         rc = pawl_credentials_set(&value, NULL, opts->password, 0);
     else if (opts->password_env != NULL)
-        rc = load_env(opts->password_env, &value, detail, detail_len);
+        rc = load_env(opts->password_env, &value);
     else if (opts->password_file != NULL)
-        rc = load_file(opts->password_file, &value, detail, detail_len);
+        rc = load_file(opts->password_file, &value);
     if (opts->password_file != NULL && pawli_is_regular_file(opts->password_file))
         credentials->file = opts->password_file;
     adopt(credentials, &value);
@@ -139,7 +135,7 @@ void pawli_credentials_refresh(struct pawli_credentials *credentials)
     struct pawl_credentials value = { 0 };
 
     if (credentials->file != NULL)
-        (void)load_file(credentials->file, &value, NULL, 0);
+        (void)load_file(credentials->file, &value);
     adopt(credentials, &value);
 }
 
@@ -165,7 +161,7 @@ static void *fetch_main(void *arg)
 
     pawli_thread_set_name("pawl-password");
     if (credentials->file != NULL)
-        (void)load_file(credentials->file, &credentials->next, NULL, 0);
+        (void)load_file(credentials->file, &credentials->next);
     else
         credentials->opts->credentials(credentials->opts->credentials_arg, &credentials->next);
     pawli_loop_post(credentials->loop, &credentials->fetch_done);

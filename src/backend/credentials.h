@@ -44,9 +44,9 @@ struct pawli_credentials {
 
 /* Reads the password source named in @opts, which must outlive @credentials. Call it on the
  * thread that opens the client: it uses getenv() and may wait for a pipe. Returns 0, PAWL_ESECRET,
- * PAWL_ESYSTEM or PAWL_ENOMEM. @detail names the source, never its content. */
+ * PAWL_ESYSTEM or PAWL_ENOMEM. The error detail names the source, never its content. */
 int pawli_credentials_init(struct pawli_credentials *credentials,
-                           const struct pawl_client_options *opts, char *detail, size_t detail_len);
+                           const struct pawl_client_options *opts);
 /* Keeps the password up to date from now on. Calls ready once: at once without a callback, and
  * otherwise when its first call has returned or has taken connect_timeout_ms. */
 void pawli_credentials_start(struct pawli_credentials *credentials);

@@ -93,23 +93,6 @@ static const char azure_cache_domains[] =
     ".redis.cache.windows.net .redis.cache.chinacloudapi.cn .redis.cache.usgovcloudapi.net "
     ".redis.cache.sovcloud-api.de .redis.cache.sovcloud-api.fr";
 
-__attribute__((format(printf, 2, 3))) static int fail(struct pawli_url *url, const char *format,
-                                                      ...)
-{
-    size_t len = (size_t)snprintf(url->error, sizeof url->error, "url: ");
-    va_list args;
-
-    va_start(args, format);
-    (void)vsnprintf(url->error + len, sizeof url->error - len, format, args);
-    va_end(args);
-    return PAWL_EURL;
-}
-
-int pawli_url_error(struct pawli_url *url, const char *rule)
-{
-    return fail(url, "%s", rule);
-}
-
 /* ---- Text ---- */
 
 static bool consists_of(const char *text, const char *allowed)
@@ -213,8 +196,8 @@ static int add_param(struct pawli_url *url, const char *name, char *value)
     bool is_command_map = name[0] == '$'; /* a command that pawl needs is checked at connect */
 
     if (value == NULL || !consists_of(name + is_command_map, UNRESERVED))
-        return fail(url, "a parameter must have the form name=value, as in %s",
-                    is_url ? "redis://host?db=1&prefix=shop:" : STRING_FORM);
+        return pawli_url_error("a parameter must have the form name=value, as in %s",
+                               is_url ? "redis://host?db=1&prefix=shop:" : STRING_FORM);
     for (size_t i = 0; i < COUNT(aliases); i++) {
         if (is_one_of(name, aliases[i].aliases)) {
             param.name = aliases[i].name;
@@ -224,9 +207,9 @@ static int add_param(struct pawli_url *url, const char *name, char *value)
     }
     param.taken = is_command_map || is_one_of(name, ignored) || param.value == NULL;
     if (is_url && find_param(url, param.name) != NULL)
-        return fail(url, "parameter \"%.40s\" is given twice", param.name);
+        return pawli_url_error("parameter \"%.40s\" is given twice", param.name);
     if (url->n_params == PAWLI_URL_PARAMS_MAX)
-        return fail(url, "more than %d parameters", PAWLI_URL_PARAMS_MAX);
+        return pawli_url_error("more than %d parameters", PAWLI_URL_PARAMS_MAX);
     url->params[url->n_params++] = param;
     return 0;
 }
@@ -249,7 +232,7 @@ int pawli_url_take_bool(struct pawli_url *url, const char *name, bool *value)
     *value = is_word(text, "true") || is_word(text, "yes") || is_word(text, "1");
     if (*value || is_word(text, "false") || is_word(text, "no") || is_word(text, "0"))
         return 0;
-    return fail(url, "%s must be true or false", name);
+    return pawli_url_error("%s must be true or false", name);
 }
 
 int pawli_url_take_int(struct pawli_url *url, const char *name, int64_t max, int64_t *value)
@@ -259,7 +242,8 @@ int pawli_url_take_int(struct pawli_url *url, const char *name, int64_t max, int
     if (text == NULL)
         return 0;
     *value = parse_number(text, max);
-    return *value < 0 ? fail(url, "%s must be a number from 0 to %lld", name, (long long)max) : 0;
+    return *value < 0 ? pawli_url_error("%s must be a number from 0 to %lld", name, (long long)max)
+                      : 0;
 }
 
 /* Another client's timeout may be negative or have a fraction. It is adjusted to pawl's range, and
@@ -278,8 +262,7 @@ static int64_t parse_foreign_timeout_ms(const struct pawli_url_param *param)
     return param->value[0] == '-' || ms == 0 ? 0 : MIN(MAX(ms, TIMEOUT_MIN_MS), TIMEOUT_MAX_MS);
 }
 
-static int parse_duration(struct pawli_url *url, const struct pawli_url_param *param,
-                          int64_t *value_ms)
+static int parse_duration(const struct pawli_url_param *param, int64_t *value_ms)
 {
     static const struct {
         const char *suffix;
@@ -292,16 +275,16 @@ static int parse_duration(struct pawli_url *url, const struct pawli_url_param *p
         if (is_word(param->value + n_digits, units[i].suffix))
             ms = strtoll(param->value, NULL, 10) * units[i].ms;
     if (ms < 0)
-        return fail(url, "%s must be a whole number with a unit (ms, s, m or h), such as 500ms",
-                    param->given_name);
+        return pawli_url_error(
+            "%s must be a whole number with a unit (ms, s, m or h), such as 500ms",
+            param->given_name);
     *value_ms = ms;
     return 0;
 }
 
 int pawli_url_take_duration(struct pawli_url *url, const char *name, int64_t *value_ms)
 {
-    return pawli_url_take(url, name) != NULL ? parse_duration(url, find_param(url, name), value_ms)
-                                             : 0;
+    return pawli_url_take(url, name) != NULL ? parse_duration(find_param(url, name), value_ms) : 0;
 }
 
 int pawli_url_check_unused(struct pawli_url *url)
@@ -313,13 +296,13 @@ int pawli_url_check_unused(struct pawli_url *url)
             continue;
         /* It may be the rest of a password that contains the separator, or a key in Base64. */
         if (i > 0 && is_password(param[-1].name))
-            return fail(
-                url, "unknown parameter after \"%s\"; if it belongs to the password, use " URL_FORM,
+            return pawli_url_error(
+                "unknown parameter after \"%s\"; if it belongs to the password, use " URL_FORM,
                 param[-1].name);
         if (param->value[strspn(param->value, "=")] == '\0')
-            return fail(url, "unknown parameter without a value");
-        return fail(url, "unknown parameter \"%.40s\"; docs/urls.md lists the supported ones",
-                    param->given_name);
+            return pawli_url_error("unknown parameter without a value");
+        return pawli_url_error("unknown parameter \"%.40s\"; docs/urls.md lists the supported ones",
+                               param->given_name);
     }
     return 0;
 }
@@ -365,11 +348,11 @@ static int add_endpoint(struct pawli_url *url, char *host, uint16_t default_port
     const char *rule;
 
     if (url->n_endpoints == PAWLI_URL_ENDPOINTS_MAX)
-        return fail(url, "more than %d hosts", PAWLI_URL_ENDPOINTS_MAX);
+        return pawli_url_error("more than %d hosts", PAWLI_URL_ENDPOINTS_MAX);
     rule = pawli_endpoint_parse(host, default_port, &url->endpoints[url->n_endpoints]);
     if (rule != NULL)
-        return fail(url, "%s; use %s" URL_FORM, rule,
-                    url->separator == ',' ? STRING_FORM " or " : "");
+        return pawli_url_error("%s; use %s" URL_FORM, rule,
+                               url->separator == ',' ? STRING_FORM " or " : "");
     url->n_endpoints++;
     return 0;
 }
@@ -379,13 +362,13 @@ static int add_socket(struct pawli_url *url, const char *hosts, char *path)
     const size_t max_len = PAWLI_UNIX_PATH_MAX;
 
     if (url->n_endpoints > 0 || hosts[0] != '\0' || path == NULL || path[0] == '\0')
-        return fail(url, "a socket needs three slashes and a path: redis+unix:///path");
+        return pawli_url_error("a socket needs three slashes and a path: redis+unix:///path");
     /* With a password, an '@' suggests that the path is the rest of that password. */
     if (strpbrk(path, url->password != NULL ? "=:@" : "=:") != NULL || strstr(path, "@/") != NULL)
-        return fail(url, "percent-encode '=', ':' and '@' in a socket path; use "
-                         "redis+unix://[user:password@]/path");
+        return pawli_url_error("percent-encode '=', ':' and '@' in a socket path; use "
+                               "redis+unix://[user:password@]/path");
     if (1 + strlen(percent_decode(path)) > max_len)
-        return fail(url, "the socket path is longer than %zu bytes", max_len);
+        return pawli_url_error("the socket path is longer than %zu bytes", max_len);
     (void)snprintf(url->endpoints[0].host, sizeof url->endpoints[0].host, "/%s", path);
     url->n_endpoints = 1;
     return 0;
@@ -397,8 +380,8 @@ static int add_store_name(struct pawli_url *url, const char *name, bool has_path
     size_t len = strlen(name);
 
     if (has_path || strspn(name, UNRESERVED) != len || len >= sizeof url->endpoints[0].host)
-        return fail(
-            url, "use memory:// or memory://NAME, with up to 255 letters, digits and -._~ in NAME");
+        return pawli_url_error(
+            "use memory:// or memory://NAME, with up to 255 letters, digits and -._~ in NAME");
     memcpy(url->endpoints[0].host, name, len + 1);
     url->n_endpoints = 1;
     return 0;
@@ -418,7 +401,7 @@ static int parse_location(struct pawli_url *url, const struct scheme *scheme, ch
     if (scheme->path == PATH_NONE)
         return add_store_name(url, hosts, has_path);
     if (has_path && strpbrk(path, "@=") != NULL)
-        return fail(url, "the path contains '@' or '='; in a password, write '/' as %%2F");
+        return pawli_url_error("the path contains '@' or '='; in a password, write '/' as %%2F");
     if (is_redis &&
         (hosts[0] == '\0' || (hosts[0] == ':' && parse_number(hosts + 1, UINT16_MAX) > 0))) {
         (void)snprintf(local, sizeof local, "localhost%.6s", hosts); /* as in redis-py */
@@ -442,38 +425,39 @@ static int parse_location(struct pawli_url *url, const struct scheme *scheme, ch
     return rc;
 }
 
-static int check_url_characters(struct pawli_url *url, const char *text)
+static int check_url_characters(const char *text)
 {
     if (strpbrk(text, "\t\r\n") != NULL)
-        return fail(url, "it contains a line break or a tab");
+        return pawli_url_error("it contains a line break or a tab");
     if (strpbrk(text, " #") != NULL)
-        return fail(url, "write a space as %%20 and '#' as %%23");
+        return pawli_url_error("write a space as %%20 and '#' as %%23");
     if (strstr(text, "://") != NULL)
-        return fail(url, "list all hosts in one URL, as in redis://a:6379,b:6379/1");
+        return pawli_url_error("list all hosts in one URL, as in redis://a:6379,b:6379/1");
     /* In "host,password=a@b", the end of the password would parse as the host. */
     if (strcasestr(text, ",password=") != NULL || strcasestr(text, ";password=") != NULL)
-        return fail(url, "write a connection string without a scheme, or use " URL_FORM);
-    return strstr(text, "%00") != NULL ? fail(url, "write '%%' as %%25; %%00 is not allowed") : 0;
+        return pawli_url_error("write a connection string without a scheme, or use " URL_FORM);
+    return strstr(text, "%00") != NULL ? pawli_url_error("write '%%' as %%25; %%00 is not allowed")
+                                       : 0;
 }
 
 /* @rest is the text after "://". */
 static int parse_url(struct pawli_url *url, const char *scheme_name, char *rest)
 {
     const struct scheme *scheme = find_scheme(scheme_name);
-    int rc = check_url_characters(url, rest);
+    int rc = check_url_characters(rest);
     char *query = split(rest, '?');
     char *path = split(rest, '/');
     char *hosts = strrchr(rest, '@');
 
     if (scheme == NULL)
-        return fail(
-            url,
+        return pawli_url_error(
             "unknown scheme; use for example redis://, rediss://, redis+unix:///PATH?db=1, "
             "redis+sentinel://HOST,HOST/SERVICE, redis+cluster://, redlock://, etcd://, zookeeper:// or memory://");
     if (rc < 0)
         return rc;
     if (query != NULL && strchr(query, '@') != NULL)
-        return fail(url, "percent-encode passwords and parameters: '@' is %%40 and '?' is %%3F");
+        return pawli_url_error(
+            "percent-encode passwords and parameters: '@' is %%40 and '?' is %%3F");
     url->scheme = scheme->canonical;
     url->separator = '&';
     url->tls = is_word(scheme_name, scheme->tls_name);
@@ -506,8 +490,7 @@ static int add_host_item(struct pawli_url *url, char *item)
 
     /* CSRedis and FreeRedis allow a comma in a password, where StackExchange.Redis sees a host. */
     if (follows_password && (colon == NULL || !consists_of(colon + 1, DIGITS)))
-        return fail(
-            url,
+        return pawli_url_error(
             "a host after the password needs a port; if the password has a comma, use " URL_FORM);
     if (item[0] == '!' && item[1] == '/')
         return add_socket(url, "", item + 2);
@@ -538,7 +521,7 @@ static int parse_connection_string(struct pawli_url *url, char *rest)
 
     url->separator = ',';
     if (strcasestr(rest, ";password=") != NULL || strcasestr(rest, ";pwd=") != NULL)
-        return fail(url, "separate options with commas, as in " STRING_FORM);
+        return pawli_url_error("separate options with commas, as in " STRING_FORM);
     while (rc == 0 && rest != NULL) {
         char *item = trim(strsep(&rest, ","));
         char *value = split(item, '=');
@@ -549,7 +532,7 @@ static int parse_connection_string(struct pawli_url *url, char *rest)
             rc = add_host_item(url, item);
     }
     if (rc == 0 && url->n_endpoints == 0)
-        return fail(url, "the host is missing; use " STRING_FORM " or " URL_FORM);
+        return pawli_url_error("the host is missing; use " STRING_FORM " or " URL_FORM);
     /* Without "password=", a password looks like a host without a port. */
     for (size_t i = is_one_word ? 0 : 1; i < url->n_endpoints; i++)
         url->endpoints[i].may_be_secret =
@@ -581,11 +564,11 @@ static int complete_address(struct pawli_url *url)
     if (pawli_url_take_bool(url, "tls", &url->tls) < 0)
         return PAWL_EURL;
     if (tls_scheme && !url->tls)
-        return fail(url, "the scheme requires TLS, but a parameter disables it");
+        return pawli_url_error("the scheme requires TLS, but a parameter disables it");
     if (url->tls && (scheme->tls_name == NULL || pawli_endpoint_is_unix(&url->endpoints[0])))
-        return fail(url, "TLS is not supported for this kind of address");
+        return pawli_url_error("TLS is not supported for this kind of address");
     if (db != NULL && parse_number(db->value, INT32_MAX) < 0)
-        return fail(url, "the database must be a number from 0 to %d", INT32_MAX);
+        return pawli_url_error("the database must be a number from 0 to %d", INT32_MAX);
     for (size_t i = 0; i < url->n_endpoints; i++)
         if (url->endpoints[i].port == 0)
             url->endpoints[i].port = is_redis && url->tls ? REDIS_TLS_PORT : scheme->port;
@@ -599,7 +582,7 @@ int pawli_url_parse(struct pawli_url *url, const char *text)
 
     *url = (struct pawli_url){ .path = "", .storage = strdup(text), .storage_len = strlen(text) };
     if (url->storage == NULL)
-        return PAWL_ENOMEM;
+        return pawli_status(PAWL_ENOMEM);
     if (strncmp(text + scheme_len, "://", 3) == 0) {
         url->storage[scheme_len] = '\0';
         rc = parse_url(url, url->storage, url->storage + scheme_len + 3);
@@ -663,10 +646,9 @@ static int apply_credentials(struct pawli_url *url, struct pawl_client_options *
     if (opts->username == NULL || has_password(opts))
         return 0;
     /* Without this check the client would silently connect as the default user. */
-    (void)snprintf(url->error, sizeof url->error,
-                   "a user name needs a password: write 'user:password@', ':password@' for a "
-                   "password alone, or 'user:@' for an empty one");
-    return user_from_url ? PAWL_EURL : PAWL_EINVAL;
+    return pawli_fail(user_from_url ? PAWL_EURL : PAWL_EINVAL,
+                      "a user name needs a password: write 'user:password@', ':password@' for a "
+                      "password alone, or 'user:@' for an empty one");
 }
 
 /* pawl checks the host name, does not check revocation, and accepts TLS 1.2 and 1.3. It refuses
@@ -680,11 +662,12 @@ static int check_foreign_tls(struct pawli_url *url, bool insecure)
         pawli_url_take_bool(url, "ssl_check_hostname", &host_name) < 0)
         return PAWL_EURL;
     if (url->tls && revocation)
-        return fail(url, "pawl does not check revocation; use checkCertificateRevocation=false");
+        return pawli_url_error(
+            "pawl does not check revocation; use checkCertificateRevocation=false");
     if (url->tls && !host_name && !insecure)
-        return fail(url, "ssl_check_hostname=false is not supported; use server_name=NAME");
+        return pawli_url_error("ssl_check_hostname=false is not supported; use server_name=NAME");
     if (url->tls && protocols != NULL && is_one_of(protocols, "Tls13 12288"))
-        return fail(url, "pawl cannot require TLS 1.3; use sslProtocols=Tls12|Tls13");
+        return pawli_url_error("pawl cannot require TLS 1.3; use sslProtocols=Tls12|Tls13");
     return 0;
 }
 
@@ -702,11 +685,11 @@ static int apply_tls(struct pawli_url *url, struct pawl_client_options *opts)
             verify += 5;
         insecure = is_word(verify, "none");
         if (!insecure && !is_word(verify, "required") && !is_word(verify, "optional"))
-            return fail(url, "ssl_cert_reqs must be none, optional or required");
+            return pawli_url_error("ssl_cert_reqs must be none, optional or required");
         needs_tls |= !insecure;
     }
     if (needs_tls && !url->tls)
-        return fail(url, "certificate parameters need a TLS scheme, such as rediss://");
+        return pawli_url_error("certificate parameters need a TLS scheme, such as rediss://");
     if (pawli_url_take_bool(url, "insecure", &insecure) < 0)
         return PAWL_EURL;
     if (insecure)
@@ -724,7 +707,7 @@ static int take_reply_timeout(struct pawli_url *url)
         if (param->taken || !is_word(param->name, "reply_timeout"))
             continue;
         param->taken = true;
-        if (parse_duration(url, param, &ms) < 0)
+        if (parse_duration(param, &ms) < 0)
             return PAWL_EURL;
         url->reply_timeout_ms = MIN(MAX(ms, url->reply_timeout_ms), TIMEOUT_MAX_MS);
     }
@@ -752,7 +735,7 @@ int pawli_url_apply_options(struct pawli_url *url, struct pawl_client_options *o
     if (prefix != NULL) {
         /* Preferring either one would let clients that should exclude each other run together. */
         if (opts->prefix != NULL && opts->prefix[0] != '\0' && strcmp(opts->prefix, prefix) != 0)
-            return fail(url, "the prefix parameter differs from the prefix option");
+            return pawli_url_error("the prefix parameter differs from the prefix option");
         opts->prefix = prefix;
     }
     take_name(url, opts);

@@ -1,7 +1,7 @@
 /* Parses store URLs and connection strings (docs/urls.md) for all backends.
  *
  * Each layer takes the parameters it knows, and pawli_url_check_unused() rejects the rest. A
- * function that returns PAWL_EURL explains it in url->error, which never quotes a value. */
+ * function that returns PAWL_EURL explains it in the error detail, which never quotes a value. */
 #ifndef PAWLI_BACKEND_URL_H
 #define PAWLI_BACKEND_URL_H
 
@@ -35,7 +35,6 @@ struct pawli_url {
     const char *userinfo_password; /* the password before '@', or NULL */
     char separator;                /* of the parameters: '&' in a URL, ',' in a connection string */
     int64_t reply_timeout_ms;      /* set by pawli_url_apply_options(); 0 if there is none */
-    char error[256];
     char *storage; /* a copy of the text, in which each part starts at its original offset */
     size_t storage_len;
 };
@@ -50,8 +49,9 @@ void pawli_url_destroy(struct pawli_url *url);
 const char *pawli_endpoint_parse(char *host, uint16_t default_port,
                                  struct pawli_endpoint *endpoint);
 
-/* Sets url->error and returns PAWL_EURL. */
-int pawli_url_error(struct pawli_url *url, const char *rule);
+/* Sets the error detail like printf(), and returns PAWL_EURL. */
+#define pawli_url_error(...) pawli_fail(PAWL_EURL, "url: " __VA_ARGS__)
+
 /* Marks a parameter as known and returns its value, or NULL if it is absent. */
 const char *pawli_url_take(struct pawli_url *url, const char *name);
 /* These leave the value unchanged if the parameter is absent. They return 0 or PAWL_EURL. */

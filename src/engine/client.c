@@ -151,7 +151,6 @@ static void format_holder_info(char *ret_text, size_t len)
 
 static int open_store(struct pawl_client *client, struct pawli_url *url)
 {
-    char detail[PAWLI_DETAIL_LEN] = "out of memory";
     int rc;
 
     client->reply_timeout_ms = url->reply_timeout_ms;
@@ -169,17 +168,17 @@ static int open_store(struct pawl_client *client, struct pawli_url *url)
                                             .suspect = on_store_suspect,
                                             .log = on_store_log,
                                             .arg = client };
-    rc = pawli_credentials_init(&client->credentials, &client->opts, detail, sizeof detail);
+    rc = pawli_credentials_init(&client->credentials, &client->opts);
     if (rc == 0)
-        rc = client->backend->open(url, &client->env, detail, sizeof detail, &client->store);
+        rc = client->backend->open(url, &client->env, &client->store);
     if (rc < 0)
-        return pawli_fail_text(rc, detail);
+        return rc == PAWL_ENOMEM ? pawli_status(rc) : rc;
     client->capabilities = client->store->capabilities;
     client->hold_size = client->store->hold_size;
     client->max_lease_ms = client->store->max_lease_ms;
     pawli_loop_on_flush(client->loop, on_flush, client);
     pawli_loop_on_post(client->loop, on_post, client);
-    return pawli_url_check_unused(url) < 0 ? pawli_fail_text(PAWL_EURL, url->error) : 0;
+    return pawli_url_check_unused(url);
 }
 
 static void close_store(struct pawl_client *client)

@@ -68,6 +68,13 @@ static inline void *pawli_list_item(const struct pawli_list *list, struct pawli_
     for (type *item = pawli_list_item(list, (list)->next, offsetof(type, member)); (item) != NULL; \
          (item) = pawli_list_item(list, (item)->member.next, offsetof(type, member)))
 
+/* The same, but the body may remove and free @item. */
+#define FOR_EACH_SAFE(type, item, list, member)                                                    \
+    for (type *item = pawli_list_item(list, (list)->next, offsetof(type, member)), *following;     \
+         (item) != NULL &&                                                                         \
+         (following = pawli_list_item(list, (item)->member.next, offsetof(type, member)), true);   \
+         (item) = following)
+
 /* Move all nodes of @from to the end of @to. */
 static inline void pawli_list_splice(struct pawli_list *to, struct pawli_list *from)
 {

@@ -228,7 +228,6 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t len)
                              .n_endpoints = 1 };
     struct pawli_credentials credentials = { .opts = &opts };
     struct pawli_store_env env = { .options = &opts, .credentials = &credentials };
-    char detail[256] = "";
 
     memset(&w, 0, sizeof w);
     memset(peer_conns, 0, sizeof peer_conns);
@@ -237,7 +236,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t len)
     FUZZ_CHECK(pawli_key_new(NULL, "k", 1, &w.key) == 0);
     FUZZ_CHECK(pawli_loop_new(&w.loop) == 0);
     env.loop = w.loop;
-    FUZZ_CHECK(pawli_cluster_open(&url, &env, &events, detail, sizeof detail, &w.topology) == 0);
+    FUZZ_CHECK(pawli_cluster_open(&url, &env, &events, &w.topology) == 0);
     w.node = w.topology->ops->primary(w.topology, 0);
     pawli_loop_on_flush(w.loop, on_flush, NULL);
     w.topology->ops->start(w.topology);

@@ -117,7 +117,7 @@ static void decode(uint64_t *hash, unsigned op, unsigned n, const redisReply *re
     init_request(&q, op, n);
     fuzz_note_int(hash, reply->type);
     if (reply->type == REDIS_REPLY_ERROR) {
-        int code = pawli_redis_error(reply->str, reply->len);
+        int code = pawli_redis_error(reply->str);
 
         FUZZ_CHECK(code < 0 && pawl_result_name(code) != NULL);
         fuzz_note_int(hash, code);

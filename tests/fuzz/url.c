@@ -34,8 +34,10 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t len)
     char *text = fuzz_text(&in, '\0');
     struct pawli_url url;
     char redacted[256] = "", removed[256] = "";
-    int rc = pawli_url_parse(&url, text);
+    int rc;
 
+    pawli_set_detail("%s", "");
+    rc = pawli_url_parse(&url, text);
     if (rc == 0) {
         FUZZ_CHECK(url.n_endpoints > 0 && url.endpoints[0].host[0] != '\0');
         pawli_url_format(&url, redacted, sizeof redacted);
@@ -45,17 +47,17 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t len)
     }
     if (rc == 0)
         rc = pawli_url_check_unused(&url);
-    FUZZ_CHECK(rc == (url.error[0] == '\0' ? 0 : PAWL_EURL));
+    FUZZ_CHECK(rc == (pawl_error_detail()[0] == '\0' ? 0 : PAWL_EURL));
     if (has_password(text)) {
         /* In "host,prefix=a://b:c@d", the text that looks like a URL is a parameter's value. */
         bool is_value = text + strcspn(text, "=") < strstr(text, "://");
 
-        FUZZ_CHECK(strstr(url.error, secret) == NULL);
+        FUZZ_CHECK(strstr(pawl_error_detail(), secret) == NULL);
         FUZZ_CHECK(is_value || strstr(redacted, secret) == NULL);
     }
     if (has_password_option(text))
-        FUZZ_CHECK(strstr(url.error, secret) == NULL && strstr(redacted, secret) == NULL &&
-                   strstr(removed, secret) == NULL);
+        FUZZ_CHECK(strstr(pawl_error_detail(), secret) == NULL &&
+                   strstr(redacted, secret) == NULL && strstr(removed, secret) == NULL);
     pawli_url_destroy(&url);
     free(text);
     return 0;

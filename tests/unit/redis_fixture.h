@@ -110,7 +110,6 @@ __attribute__((format(printf, 1, 2))) static inline void open_node(const char *u
                                                      .granted = on_granted,
                                                      .log = on_log };
     char url[256];
-    char detail[256] = "";
     va_list args;
 
     va_start(args, url_format);
@@ -118,12 +117,12 @@ __attribute__((format(printf, 1, 2))) static inline void open_node(const char *u
     va_end(args);
     assert_int_equal(pawli_url_parse(&fx.url, url), 0);
     assert_int_equal(pawli_url_apply_options(&fx.url, &fx.opts), 0);
-    assert_int_equal(pawli_credentials_init(&fx.credentials, &fx.opts, detail, sizeof detail), 0);
+    assert_int_equal(pawli_credentials_init(&fx.credentials, &fx.opts), 0);
     fx.env = (struct pawli_store_env){ .loop = fx.loop,
                                        .options = &fx.opts,
                                        .credentials = &fx.credentials };
-    if (pawli_cluster_open(&fx.url, &fx.env, &events, detail, sizeof detail, &fx.topology) != 0)
-        fail_msg("open: %s", detail);
+    if (pawli_cluster_open(&fx.url, &fx.env, &events, &fx.topology) != 0)
+        fail_msg("open: %s", pawl_error_detail());
     fx.node = fx.topology->ops->primary(fx.topology, 0);
     pawli_loop_on_flush(fx.loop, on_flush, fx.node);
     fx.topology->ops->start(fx.topology);

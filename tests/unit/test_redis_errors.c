@@ -10,10 +10,10 @@ struct row {
     int result;
 };
 
-static void check(const struct row *rows, size_t n, int (*judge)(const char *text, size_t len))
+static void check(const struct row *rows, size_t n, int (*judge)(const char *text))
 {
     for (size_t i = 0; i < n; i++) {
-        int result = judge(rows[i].text, strlen(rows[i].text));
+        int result = judge(rows[i].text);
 
         if (result != rows[i].result)
             fail_msg("%s: %s, not %s", rows[i].text, pawl_result_name(result),
@@ -139,8 +139,7 @@ static void errors_have_a_kind(void **state)
 
     (void)state;
     for (size_t i = 0; i < N_OF(rows); i++)
-        assert_int_equal(pawli_redis_error_kind(rows[i].text, strlen(rows[i].text)),
-                         rows[i].result);
+        assert_int_equal(pawli_redis_error_kind(rows[i].text), rows[i].result);
 }
 
 int main(void)

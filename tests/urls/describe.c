@@ -31,9 +31,8 @@ int main(void)
 
         line[strcspn(line, "\n")] = '\0';
         if (pawli_url_parse(&url, line) < 0 || pawli_url_apply_options(&url, &opts) < 0 ||
-            pawli_url_take_int(&url, "db", INT32_MAX, &db) < 0 || pawli_url_check_unused(&url) < 0)
-            puts(url.error);
-        else if (pawli_client_options_resolve(&opts) < 0)
+            pawli_url_take_int(&url, "db", INT32_MAX, &db) < 0 ||
+            pawli_url_check_unused(&url) < 0 || pawli_client_options_resolve(&opts) < 0)
             puts(pawl_error_detail());
         else
             describe(&url, &opts, db);

@@ -273,8 +273,8 @@ static const struct pawli_ordered_transport transport = {
     .effective_lease_ms = effective_lease_ms,
 };
 
-static int etcd_open(struct pawli_url *url, const struct pawli_store_env *env, char *detail,
-                     size_t detail_len, struct pawli_store **ret_store)
+static int etcd_open(struct pawli_url *url, const struct pawli_store_env *env,
+                     struct pawli_store **ret_store)
 {
     size_t path_len = strlen(url->path);
     struct pawli_etcd *etcd;
@@ -282,11 +282,8 @@ static int etcd_open(struct pawli_url *url, const struct pawli_store_env *env, c
 
     while (path_len > 0 && url->path[path_len - 1] == '/')
         path_len--;
-    if (path_len > PATH_MAX_LEN) {
-        (void)snprintf(detail, detail_len, "url: the path has %zu bytes; the limit is %d", path_len,
-                       PATH_MAX_LEN);
-        return PAWL_EURL;
-    }
+    if (path_len > PATH_MAX_LEN)
+        return pawli_url_error("the path has %zu bytes; the limit is %d", path_len, PATH_MAX_LEN);
     etcd = calloc(1, sizeof *etcd);
     if (etcd == NULL)
         return PAWL_ENOMEM;
@@ -296,7 +293,7 @@ static int etcd_open(struct pawli_url *url, const struct pawli_store_env *env, c
         (void)snprintf(etcd->root, sizeof etcd->root, "/%.*s/", (int)path_len, url->path);
     (void)snprintf(etcd->offset_key, sizeof etcd->offset_key, "%s" PAWLI_ETCD_OFFSET_KEY,
                    etcd->root);
-    rc = pawli_channel_open(etcd, url, detail, detail_len);
+    rc = pawli_channel_open(etcd, url);
     if (rc < 0)
         pawli_channel_close(&etcd->ordered.base);
     else

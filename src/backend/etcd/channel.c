@@ -444,8 +444,7 @@ void pawli_channel_flush(struct pawli_store *store)
 
 /* ---- The channel ---- */
 
-int pawli_channel_open(struct pawli_etcd *etcd, const struct pawli_url *url, char *detail,
-                       size_t detail_len)
+int pawli_channel_open(struct pawli_etcd *etcd, const struct pawli_url *url)
 {
     struct pawli_loop *loop = etcd->ordered.env->loop;
     const struct pawl_client_options *opts = etcd->ordered.env->options;
@@ -467,10 +466,8 @@ int pawli_channel_open(struct pawli_etcd *etcd, const struct pawli_url *url, cha
                                            .insecure = (opts->flags & PAWL_TLS_INSECURE) != 0,
                                            .http2 = true };
     etcd->credentials = etcd->ordered.env->credentials;
-    if (etcd->credentials->password != NULL && etcd->credentials->username == NULL) {
-        (void)snprintf(detail, detail_len, "url: etcd needs a user name with the password");
-        return PAWL_EURL;
-    }
+    if (etcd->credentials->password != NULL && etcd->credentials->username == NULL)
+        return pawli_url_error("etcd needs a user name with the password");
     if (url->tls && opts->ca_file == NULL && !etcd->tls.insecure)
         pawli_tls_load_roots(&etcd->roots); /* slow, so keep it off the loop */
     etcd->timer.fire = on_timer;

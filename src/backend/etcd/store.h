@@ -94,8 +94,7 @@ static inline struct pawli_etcd *pawli_etcd_of(const struct pawli_store *store)
 extern const struct pawli_grpc_method pawli_etcd_range, pawli_etcd_txn;
 
 /* Close the store even after an error. */
-int pawli_channel_open(struct pawli_etcd *etcd, const struct pawli_url *url, char *detail,
-                       size_t detail_len);
+int pawli_channel_open(struct pawli_etcd *etcd, const struct pawli_url *url);
 void pawli_channel_start(struct pawli_store *store);
 void pawli_channel_flush(struct pawli_store *store);
 void pawli_channel_close(struct pawli_store *store);

@@ -374,14 +374,13 @@ static struct table *get_table(unsigned generation)
     return old;
 }
 
-static int memory_open(struct pawli_url *url, const struct pawli_store_env *env, char *detail,
-                       size_t detail_len, struct pawli_store **ret_store)
+static int memory_open(struct pawli_url *url, const struct pawli_store_env *env,
+                       struct pawli_store **ret_store)
 {
     unsigned generation;
     struct table *table = pawli_fork_watch(&generation) == 0 ? get_table(generation) : NULL;
     struct memory_store *store = table == NULL ? NULL : calloc(1, sizeof *store);
 
-    (void)detail, (void)detail_len;
     if (store == NULL)
         return PAWL_ENOMEM;
     pawli_ordered_init(&store->ordered, &pawli_memory_backend, &transport, env);

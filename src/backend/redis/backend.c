@@ -70,16 +70,13 @@ static void on_log(void *arg, enum pawl_log_level level, const char *line)
 
 /* ---- The store ---- */
 
-static int read_recovery_period(struct pawli_redis_store *store, struct pawli_url *url,
-                                char *detail, size_t detail_len)
+static int read_recovery_period(struct pawli_redis_store *store, struct pawli_url *url)
 {
     int64_t period_ms = DEFAULT_RECOVERY_PERIOD_MS;
 
     if (pawli_url_take_duration(url, "recovery_period", &period_ms) < 0 ||
-        (period_ms != 0 && (period_ms < PAWL_LEASE_MIN_MS || period_ms > PAWL_LEASE_MAX_MS))) {
-        (void)snprintf(detail, detail_len, "recovery_period: must be 0, or from 100ms to 1h");
-        return PAWL_EURL;
-    }
+        (period_ms != 0 && (period_ms < PAWL_LEASE_MIN_MS || period_ms > PAWL_LEASE_MAX_MS)))
+        return pawli_fail(PAWL_EURL, "recovery_period: must be 0, or from 100ms to 1h");
     store->recovery.follows_store =
         strcmp(url->scheme, "redis") == 0 && pawli_url_take(url, "recovery_period") == NULL;
     if (!store->recovery.follows_store)
@@ -88,15 +85,8 @@ static int read_recovery_period(struct pawli_redis_store *store, struct pawli_ur
     return 0;
 }
 
-static pawli_topology_open_fn *topology_for(const struct pawli_url *url)
-{
-    if (strcmp(url->scheme, "redis+sentinel") == 0)
-        return pawli_sentinel_open;
-    return pawli_cluster_open;
-}
-
-static int redis_open(struct pawli_url *url, const struct pawli_store_env *env, char *detail,
-                      size_t detail_len, struct pawli_store **ret_store)
+static int redis_open(struct pawli_url *url, const struct pawli_store_env *env,
+                      struct pawli_store **ret_store)
 {
     struct pawli_redis_store *store = calloc(1, sizeof *store);
     struct pawli_node_events events = { .state = on_state,
@@ -105,6 +95,8 @@ static int redis_open(struct pawli_url *url, const struct pawli_store_env *env, 
                                         .granted = on_granted,
                                         .log = on_log,
                                         .arg = store };
+    pawli_topology_open_fn *open_topology =
+        strcmp(url->scheme, "redis+sentinel") == 0 ? pawli_sentinel_open : pawli_cluster_open;
     int rc;
 
     if (store == NULL)
@@ -113,17 +105,14 @@ static int redis_open(struct pawli_url *url, const struct pawli_store_env *env, 
                                         .capabilities = CAPABILITIES,
                                         .hold_size = sizeof(struct pawli_redis_hold) };
     store->env = env;
-    rc = read_recovery_period(store, url, detail, detail_len);
-    if (rc < 0) {
-        free(store);
-        return rc;
-    }
     store->loop = env->loop;
     store->jitter_seed = (uint64_t)pawli_boot_ns() | 1;
     store->wake_waiters = pawli_redis_wake_waiters;
     pawli_list_init(&store->acquiring);
     pawli_list_init(&store->releasing);
-    rc = topology_for(url)(url, env, &events, detail, detail_len, &store->topology);
+    rc = read_recovery_period(store, url);
+    if (rc == 0)
+        rc = open_topology(url, env, &events, &store->topology);
     if (rc < 0) {
         free(store);
         return rc;

@@ -150,31 +150,23 @@ static void redlock_close(struct pawli_store *store)
     free(quorum);
 }
 
-static int check_url(struct pawli_url *url, char *detail, size_t detail_len)
+static int check_url(struct pawli_url *url)
 {
-    if (url->n_endpoints < NODES_MIN) {
-        (void)snprintf(detail, detail_len, "Redlock needs at least %d nodes, but the URL has %zu",
-                       NODES_MIN, url->n_endpoints);
-        return PAWL_EURL;
-    }
-    for (size_t i = 0; i < url->n_endpoints; i++) {
-        for (size_t j = 0; j < i; j++) {
-            if (url->endpoints[i].port != url->endpoints[j].port ||
-                strcasecmp(url->endpoints[i].host, url->endpoints[j].host) != 0)
-                continue;
-            (void)snprintf(detail, detail_len, "nodes %zu and %zu of the URL are the same server",
-                           j + 1, i + 1);
-            return PAWL_EURL;
-        }
-    }
-    if (pawli_url_take(url, "replica_acks") == NULL)
-        return 0;
-    (void)snprintf(detail, detail_len, "Redlock does not support replica_acks");
-    return PAWL_ENOTSUP;
+    if (url->n_endpoints < NODES_MIN)
+        return pawli_url_error("Redlock needs at least %d nodes, but the URL has %zu", NODES_MIN,
+                               url->n_endpoints);
+    for (size_t i = 0; i < url->n_endpoints; i++)
+        for (size_t j = 0; j < i; j++)
+            if (url->endpoints[i].port == url->endpoints[j].port &&
+                strcasecmp(url->endpoints[i].host, url->endpoints[j].host) == 0)
+                return pawli_url_error("nodes %zu and %zu of the URL are the same server", j + 1,
+                                       i + 1);
+    if (pawli_url_take(url, "replica_acks") != NULL)
+        return pawli_fail(PAWL_ENOTSUP, "Redlock does not support replica_acks");
+    return 0;
 }
 
-static int add_voter(struct pawli_quorum *quorum, struct pawli_url *url, char *detail,
-                     size_t detail_len)
+static int add_voter(struct pawli_quorum *quorum, struct pawli_url *url)
 {
     struct pawli_voter *voter = &quorum->voters[quorum->n_voters];
     struct pawli_url node_url = *url;
@@ -189,7 +181,7 @@ static int add_voter(struct pawli_quorum *quorum, struct pawli_url *url, char *d
     voter->env.suspect = on_node_suspect;
     voter->env.log = on_node_log;
     voter->env.arg = voter;
-    rc = pawli_redis_backend.open(&node_url, &voter->env, detail, detail_len, &store);
+    rc = pawli_redis_backend.open(&node_url, &voter->env, &store);
     if (rc < 0)
         return rc;
     memcpy(url->params, node_url.params, sizeof url->params); /* which of them were taken */
@@ -199,11 +191,11 @@ static int add_voter(struct pawli_quorum *quorum, struct pawli_url *url, char *d
     return 0;
 }
 
-static int redlock_open(struct pawli_url *url, const struct pawli_store_env *env, char *detail,
-                        size_t detail_len, struct pawli_store **ret_store)
+static int redlock_open(struct pawli_url *url, const struct pawli_store_env *env,
+                        struct pawli_store **ret_store)
 {
     struct pawli_quorum *quorum;
-    int rc = check_url(url, detail, detail_len);
+    int rc = check_url(url);
 
     if (rc < 0)
         return rc;
@@ -223,7 +215,7 @@ static int redlock_open(struct pawli_url *url, const struct pawli_store_env *env
     pawli_list_init(&quorum->ballots);
     rc = pawli_key_new(NULL, "probe", strlen("probe"), &quorum->probe_key);
     while (rc == 0 && quorum->n_voters < url->n_endpoints)
-        rc = add_voter(quorum, url, detail, detail_len);
+        rc = add_voter(quorum, url);
     if (rc < 0)
         redlock_close(&quorum->base);
     else

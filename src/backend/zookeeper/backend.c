@@ -591,44 +591,41 @@ static const struct pawli_ordered_transport transport = {
     .entry_bytes = entry_bytes,
 };
 
-static int configure(struct pawli_zk_store *store, struct pawli_url *url, char *detail,
-                     size_t detail_len)
+static int configure(struct pawli_zk_store *store, struct pawli_url *url)
 {
     const struct pawli_credentials *credentials = store->ordered.env->credentials;
-    bool unsupported = url->tls || credentials->opts->credentials != NULL;
-    const char *problem = NULL;
     int rc;
 
     store->tick_ms = DEFAULT_TICK_MS;
-    if (unsupported)
-        problem =
-            url->tls
-                ? "the ZooKeeper backend does not support TLS; use a TLS tunnel"
-                : "ZooKeeper ties each node to one password, so it cannot use a credentials callback";
-    else if (pawli_url_take_duration(url, "tick_time", &store->tick_ms) < 0 ||
-             pawli_url_take_bool(url, "persistent_parents", &store->persistent_parents) < 0)
-        problem = url->error;
-    else if (store->tick_ms < 100 || store->tick_ms > 60000)
-        problem = "tick_time must be from 100ms to 60s";
-    else if (!pawli_zk_parse_root(url->path, store->root))
-        problem = "the chroot must be a valid ZooKeeper path of at most 255 bytes, without '%'";
-    else if ((credentials->username == NULL) != (credentials->password == NULL))
-        problem = "ZooKeeper digest authentication needs both a user name and a password";
-    if (problem != NULL) {
-        (void)snprintf(detail, detail_len, "%s", problem);
-        return unsupported ? PAWL_ENOTSUP : PAWL_EURL;
-    }
+    if (url->tls)
+        return pawli_fail(PAWL_ENOTSUP,
+                          "the ZooKeeper backend does not support TLS; use a TLS tunnel");
+    if (credentials->opts->credentials != NULL)
+        return pawli_fail(
+            PAWL_ENOTSUP,
+            "ZooKeeper ties each node to one password, so it cannot use a credentials callback");
+    if (pawli_url_take_duration(url, "tick_time", &store->tick_ms) < 0 ||
+        pawli_url_take_bool(url, "persistent_parents", &store->persistent_parents) < 0)
+        return PAWL_EURL;
+    if (store->tick_ms < 100 || store->tick_ms > 60000)
+        return pawli_url_error("tick_time must be from 100ms to 60s");
+    if (!pawli_zk_parse_root(url->path, store->root))
+        return pawli_url_error(
+            "the chroot must be a valid ZooKeeper path of at most 255 bytes, without '%%'");
+    if ((credentials->username == NULL) != (credentials->password == NULL))
+        return pawli_url_error(
+            "ZooKeeper digest authentication needs both a user name and a password");
     (void)snprintf(store->offset_path, sizeof store->offset_path, "%s" PAWLI_ZK_OFFSET_NODE,
                    store->root);
     memcpy(store->endpoints, url->endpoints, sizeof store->endpoints);
     store->n_endpoints = url->n_endpoints;
     rc = pawli_random_bytes(&store->preferred, sizeof store->preferred);
     store->preferred %= store->n_endpoints;
-    return rc;
+    return pawli_status(rc);
 }
 
-static int zk_open(struct pawli_url *url, const struct pawli_store_env *env, char *detail,
-                   size_t detail_len, struct pawli_store **ret_store)
+static int zk_open(struct pawli_url *url, const struct pawli_store_env *env,
+                   struct pawli_store **ret_store)
 {
     struct pawli_zk_store *store = calloc(1, sizeof *store);
     int rc;
@@ -639,7 +636,7 @@ static int zk_open(struct pawli_url *url, const struct pawli_store_env *env, cha
     pawli_list_init(&store->watches);
     store->status_changed = on_status_changed;
     store->node_changed = on_node_changed;
-    rc = configure(store, url, detail, detail_len);
+    rc = configure(store, url);
     if (rc < 0 || session_for_lease(store, env->options->lease_ms) == NULL) {
         free(store);
         return rc < 0 ? rc : PAWL_ENOMEM;

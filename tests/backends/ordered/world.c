@@ -464,7 +464,7 @@ void world_start(uint64_t seed, struct settings settings)
 
     server.env = (struct pawli_store_env){ .loop = server.loop, .options = &options };
     (void)snprintf(url.endpoints[0].host, sizeof url.endpoints[0].host, "%u", n_runs++);
-    assert_int_equal(pawli_memory_backend.open(&url, &server.env, NULL, 0, &store), 0);
+    assert_int_equal(pawli_memory_backend.open(&url, &server.env, &store), 0);
     server.store = PAWLI_CONTAINER(store, struct pawli_ordered_store, base);
     server.watchers = NULL;
     server.n_nodes = 0;

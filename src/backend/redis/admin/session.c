@@ -171,9 +171,8 @@ void pawli_session_fail(struct pawli_session *session, const redisReply *reply)
 
     if (session->error != 0)
         return;
-    session->error = reply->type == REDIS_REPLY_ERROR
-                         ? pawli_redis_caught_error(reply->str, reply->len)
-                         : PAWL_EPROTOCOL;
+    session->error =
+        reply->type == REDIS_REPLY_ERROR ? pawli_redis_caught_error(reply->str) : PAWL_EPROTOCOL;
     (void)snprintf(session->admin->detail, sizeof session->admin->detail, "%.128s replied %s",
                    session->address, pawli_printable(reply->str, reply->len, text));
 }

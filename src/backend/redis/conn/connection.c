@@ -69,9 +69,8 @@ int pawli_conn_rejected(struct pawli_conn *conn, const char *command, const redi
 {
     char text[PAWLI_PRINTABLE_LEN];
 
-    return pawli_conn_error(conn, pawli_redis_caught_error(reply->str, reply->len),
-                            "%s: the server replied %s", command,
-                            pawli_printable(reply->str, reply->len, text));
+    return pawli_conn_error(conn, pawli_redis_caught_error(reply->str), "%s: the server replied %s",
+                            command, pawli_printable(reply->str, reply->len, text));
 }
 
 const char *pawli_conn_detail(const struct pawli_conn *conn)
@@ -215,7 +214,7 @@ static int check_auth(struct pawli_conn *conn, const redisReply *reply)
         return pawli_conn_error(
             conn, PAWL_EAUTH,
             "this server has no password; remove it from the address, or add serviceName=SERVICE if this is a Sentinel");
-    if (pawli_redis_caught_error(reply->str, reply->len) != PAWL_ESERVER)
+    if (pawli_redis_caught_error(reply->str) != PAWL_ESERVER)
         return pawli_conn_rejected(conn, "AUTH", reply);
     /* An unknown error may quote the arguments, including the password. */
     truncated.len = strcspn(reply->str, "'`\",:");
@@ -337,7 +336,7 @@ static int send_handshake(struct pawli_conn *conn)
 static int on_ping_reply(struct pawli_conn *conn, const redisReply *reply)
 {
     bool alive = reply->type != REDIS_REPLY_ERROR ||
-                 pawli_redis_error_kind(reply->str, reply->len) == PAWLI_ERROR_NOAUTH;
+                 pawli_redis_error_kind(reply->str) == PAWLI_ERROR_NOAUTH;
 
     conn->proxy_test = alive ? PAWLI_PING_ANSWERED : PAWLI_PING_NONE;
     return send_handshake(conn);
@@ -353,7 +352,7 @@ static int on_handshake_reply(struct pawli_conn *conn, const redisReply *reply)
     conn->n_silent_closes = 0;
     /* These errors reject the connection itself, even in reply to an optional step. */
     if (reply->type == REDIS_REPLY_ERROR) {
-        if (pawli_redis_error_kind(reply->str, reply->len) == PAWLI_ERROR_NOAUTH)
+        if (pawli_redis_error_kind(reply->str) == PAWLI_ERROR_NOAUTH)
             return pawli_conn_rejected(conn, "no password was given", reply);
         if (strncmp(reply->str, "DENIED", 6) == 0 ||
             strncmp(reply->str, "ERR max number of clients", 25) == 0)

@@ -22,7 +22,7 @@ struct pawli_conn_config {
     struct pawli_credentials *credentials;
     bool use_tls;
     int64_t db;
-    bool has_replica_acks; /* see pawli_replica_acks_take() */
+    bool has_replica_acks; /* the URL sets it; see node/barrier.h */
     int64_t replica_acks;
     const char *log_label; /* NULL: "redis" */
     pawl_log_cb log;

@@ -46,101 +46,79 @@ static const struct row rows[] = {
     { "ERR ACL failure in script", PAWL_ENOPERM, PAWLI_ERROR_OTHER },
 };
 
-static bool starts_with(const char *text, size_t len, const char *prefix)
+static bool starts_with(const char *text, const char *prefix)
 {
-    size_t n = strlen(prefix);
-
-    return len >= n && memcmp(text, prefix, n) == 0;
-}
-
-static bool contains(const char *text, size_t len, const char *part)
-{
-    for (size_t i = 0; i + strlen(part) <= len; i++)
-        if (memcmp(text + i, part, strlen(part)) == 0)
-            return true;
-    return false;
+    return strncmp(text, prefix, strlen(prefix)) == 0;
 }
 
 /* Before 7.0, a caught error looks like "@user_script: 12: -READONLY ...". */
-static void skip_script_location(const char **text, size_t *len)
+static const char *skip_script_location(const char *text)
 {
     static const char name[] = "@user_script: ";
-    const char *end = *text + *len;
-    const char *at = *text;
 
-    if (starts_with(*text, *len, name)) {
-        at += sizeof name - 1;
-        while (at < end && *at >= '0' && *at <= '9')
-            at++;
-        if (end - at < 2 || at[0] != ':' || at[1] != ' ')
-            return;
-        at += 2;
-    }
-    if (at < end && *at == '-')
-        at++;
-    *text = at;
-    *len = (size_t)(end - at);
+    if (starts_with(text, name))
+        text += strlen(name) + strspn(text + strlen(name), "0123456789: ");
+    return text + (*text == '-');
 }
 
-static struct row classify(const char *text, size_t len)
+static struct row classify(const char *text)
 {
     struct row unlisted = { "", PAWL_ESERVER, PAWLI_ERROR_OTHER };
 
-    skip_script_location(&text, &len);
+    text = skip_script_location(text);
     for (size_t i = 0; i < sizeof rows / sizeof rows[0]; i++)
-        if (starts_with(text, len, rows[i].prefix))
+        if (starts_with(text, rows[i].prefix))
             return rows[i];
     /* A command is renamed or barred from scripts. The rest of the text varies by version. */
-    if (contains(text, len, " command called from ") ||
-        contains(text, len, "not allowed from script"))
+    if (strstr(text, " command called from ") != NULL ||
+        strstr(text, "not allowed from script") != NULL)
         unlisted.result = PAWL_ENOPERM;
     return unlisted;
 }
 
-int pawli_redis_caught_error(const char *text, size_t len)
+int pawli_redis_caught_error(const char *text)
 {
-    return classify(text, len).result;
+    return classify(text).result;
 }
 
 /* 7.0 and later: "... script: <sha>, on @user_script:12."; before: "Error running script (call to
  * f_<sha>): @user_script:12: ...". Errors of EVAL itself have neither form. */
-static bool raised_inside(const char *text, size_t len)
+static bool raised_inside(const char *text)
 {
-    return contains(text, len, " script: ") || contains(text, len, "@user_script") ||
-           starts_with(text, len, "ERR Error running script") ||
-           starts_with(text, len, "ERR The user executing the script can't") ||
-           starts_with(text, len, "ERR ACL failure in script") ||
-           starts_with(text, len, "UNKILLABLE") ||
-           starts_with(text, len, "ERR Error compiling script");
+    return strstr(text, " script: ") != NULL || strstr(text, "@user_script") != NULL ||
+           starts_with(text, "ERR Error running script") ||
+           starts_with(text, "ERR The user executing the script can't") ||
+           starts_with(text, "ERR ACL failure in script") || starts_with(text, "UNKILLABLE") ||
+           starts_with(text, "ERR Error compiling script");
 }
 
 /* Envoy or twemproxy forwarded the request and got no reply. */
-static bool is_proxy_failure(const char *text, size_t len)
+static bool is_proxy_failure(const char *text)
 {
-    return starts_with(text, len, "upstream ") || starts_with(text, len, "ERR Connection ");
+    return starts_with(text, "upstream ") || starts_with(text, "ERR Connection ");
 }
 
-int pawli_redis_error(const char *text, size_t len)
+int pawli_redis_error(const char *text)
 {
-    if (raised_inside(text, len))
+    if (raised_inside(text))
         return PAWL_EPARTIAL;
-    if (is_proxy_failure(text, len))
+    if (is_proxy_failure(text))
         return PAWL_EINDETERMINATE;
-    return pawli_redis_caught_error(text, len);
+    return pawli_redis_caught_error(text);
 }
 
-const char *pawli_redis_error_hint(const char *text, size_t len)
+const char *pawli_redis_error_hint(const char *text)
 {
 
     /* The scripts check the type of the lock key, so this error is about an auxiliary key. */
-    return starts_with(text, len, "WRONGTYPE")
+    return starts_with(text, "WRONGTYPE")
                ? " (an internal pawl:* key has the wrong type: delete it)"
                : "";
 }
 
-enum pawli_redis_error_kind pawli_redis_error_kind(const char *text, size_t len)
+enum pawli_redis_error_kind pawli_redis_error_kind(const char *text)
 {
-    if (contains(text, len, "READONLY You can't write"))
+    if (strstr(text, "READONLY You can't write") != NULL)
         return PAWLI_ERROR_REPLICA;
-    return classify(text, len).kind;
+    return classify(text).kind;
 }

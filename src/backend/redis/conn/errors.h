@@ -2,8 +2,6 @@
 #ifndef PAWLI_REDIS_CONN_ERRORS_H
 #define PAWLI_REDIS_CONN_ERRORS_H
 
-#include <stddef.h>
-
 /* Distinctions that nodes and topologies need and the public result codes do not make. */
 enum pawli_redis_error_kind {
     PAWLI_ERROR_OTHER,
@@ -19,16 +17,16 @@ enum pawli_redis_error_kind {
     PAWLI_ERROR_UNSENT /* not a reply: the connection failed before the request was sent */
 };
 
-enum pawli_redis_error_kind pawli_redis_error_kind(const char *text, size_t len);
+enum pawli_redis_error_kind pawli_redis_error_kind(const char *text);
 
 /* Returns the result code for an error reply. An error raised inside a script is always
  * PAWL_EPARTIAL, because the script may already have written. */
-int pawli_redis_error(const char *text, size_t len);
+int pawli_redis_error(const char *text);
 
 /* Returns the result code for an error that is known to precede any write. */
-int pawli_redis_caught_error(const char *text, size_t len);
+int pawli_redis_caught_error(const char *text);
 
 /* Returns advice to append to the server's message, or "". */
-const char *pawli_redis_error_hint(const char *text, size_t len);
+const char *pawli_redis_error_hint(const char *text);
 
 #endif

@@ -344,9 +344,8 @@ static bool searches_for_server(const struct pawli_redis_hold *hold,
 {
     const char *error = reply->server_error;
     /* Without a reply, this code comes from a connection that a demotion has ended. */
-    bool demoted = error != NULL
-                       ? pawli_redis_error_kind(error, strlen(error)) == PAWLI_ERROR_REPLICA
-                       : reply->code == PAWL_EREADONLY;
+    bool demoted = error != NULL ? pawli_redis_error_kind(error) == PAWLI_ERROR_REPLICA
+                                 : reply->code == PAWL_EREADONLY;
 
     return (pawli_wait_found_no_server(reply->code) || demoted ||
             (reply->code == PAWL_ENOTREADY && reply->recovery_ms == 0)) &&

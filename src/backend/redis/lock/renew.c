@@ -171,7 +171,7 @@ static bool must_send_alone(const struct pawli_request *req, const struct pawli_
     if (req->reply.code == 0)
         return item->code == PAWL_ELOST_TAKEN && item->key->slot != req->key->slot;
     return req->renew.n > 1 && error != NULL &&
-           pawli_redis_error_kind(error, strlen(error)) == PAWLI_ERROR_TRYAGAIN;
+           pawli_redis_error_kind(error) == PAWLI_ERROR_TRYAGAIN;
 }
 
 static void on_batch_reply(struct pawli_request *req);

@@ -9,25 +9,8 @@
 #include "backend/redis/protocol/operations.h"
 #include "backend/redis/protocol/script_texts.h"
 
-#define ACKS_MAX 64
 #define OTHER_SLOTS_TO_TRY 1000 /* see barrier.lua */
 #define CONTACT_CHECK_NS (500 * PAWLI_NS_PER_MS)
-
-int pawli_replica_acks_take(struct pawli_url *url, struct pawli_conn_config *config)
-{
-    const char *text = pawli_url_take(url, "replica_acks");
-
-    config->has_replica_acks = text != NULL;
-    if (text != NULL && strcasecmp(text, "connected") == 0)
-        config->replica_acks = PAWLI_ACKS_CONNECTED;
-    else if (pawli_url_take_int(url, "replica_acks", ACKS_MAX, &config->replica_acks) < 0) {
-        (void)snprintf(url->error, sizeof url->error,
-                       "url: replica_acks must be \"connected\" or a number from 0 to %d",
-                       ACKS_MAX);
-        return PAWL_EURL;
-    }
-    return 0;
-}
 
 /* ---- Delayed requests ---- */
 
@@ -205,7 +188,7 @@ static int on_reply(struct pawli_conn *conn, const redisReply *reply)
     }
     /* A retried acquire writes nothing, so only this connection may notice a demotion. */
     if (reply->type == REDIS_REPLY_ERROR &&
-        pawli_redis_error_kind(reply->str, reply->len) == PAWLI_ERROR_REPLICA)
+        pawli_redis_error_kind(reply->str) == PAWLI_ERROR_REPLICA)
         reconnect_commands(barrier);
     if (reply->type == REDIS_REPLY_ERROR)
         return pawli_conn_rejected(conn, "waiting for replicas", reply);

@@ -7,7 +7,6 @@
 #define PAWLI_REDIS_NODE_BARRIER_H
 
 #include "backend/redis/protocol/request.h"
-#include "backend/url.h"
 
 #define PAWLI_ACKS_CONNECTED (-1)
 #define PAWLI_REPLID_SIZE 41
@@ -34,9 +33,6 @@ struct pawli_barrier {
     struct pawli_list batch; /* requests that the WAIT in flight covers */
     struct pawli_list next_batch;
 };
-
-/* Takes the URL parameter replica_acks into @config. Returns 0 or PAWL_EURL. */
-int pawli_replica_acks_take(struct pawli_url *url, struct pawli_conn_config *config);
 
 /* @barrier must be zeroed. */
 void pawli_barrier_init(struct pawli_barrier *barrier, struct pawli_pipeline *commands);

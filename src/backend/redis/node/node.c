@@ -133,7 +133,7 @@ static bool resend_after_noscript(struct pawli_node *node, struct pawli_request 
 static int on_server_error(struct pawli_node *node, struct pawli_request *req, const char *detail)
 {
     const char *text = req->reply.server_error;
-    enum pawli_redis_error_kind kind = pawli_redis_error_kind(text, strlen(text));
+    enum pawli_redis_error_kind kind = pawli_redis_error_kind(text);
     enum pawli_error_action action = PAWLI_ACTION_RECONNECT;
     int code = kind == PAWLI_ERROR_REPLICA ? PAWL_EREADONLY : req->reply.code;
 

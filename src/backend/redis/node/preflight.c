@@ -177,12 +177,12 @@ static int check_probe(struct pawli_conn *conn, const redisReply *reply)
         (void)snprintf(what, sizeof what, "trying %.32s, which locks need", reply->element[3]->str);
     } else if (reply->type != REDIS_REPLY_ERROR) {
         return pawli_conn_error(conn, PAWL_EPROTOCOL, "malformed reply to EVAL");
-    } else if (pawli_redis_error(reply->str, reply->len) == PAWL_EPARTIAL) {
+    } else if (pawli_redis_error(reply->str) == PAWL_EPARTIAL) {
         /* The probe catches the errors of all its other commands. */
         (void)snprintf(what, sizeof what, "running a script that calls TIME, which locks need");
     }
     code = pawli_conn_rejected(conn, what, error);
-    kind = pawli_redis_error_kind(error->str, error->len);
+    kind = pawli_redis_error_kind(error->str);
     if (kind == PAWLI_ERROR_REPLICA)
         return PAWL_ENOTPRIMARY;
     if (kind == PAWLI_ERROR_BUSY || pawl_result_class(code) == PAWL_CLASS_DENIED ||

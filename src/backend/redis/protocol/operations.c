@@ -624,11 +624,10 @@ static int read_server_error(struct pawli_reply *out, const redisReply *error, c
     char text[PAWLI_PRINTABLE_LEN];
 
     out->server_error = error->str;
-    out->code = error->type == REDIS_REPLY_ERROR ? pawli_redis_error(error->str, error->len)
-                                                 : pawli_redis_caught_error(error->str, error->len);
+    out->code = error->type == REDIS_REPLY_ERROR ? pawli_redis_error(error->str)
+                                                 : pawli_redis_caught_error(error->str);
     snprintf(detail, detail_len, "the server replied %s%s",
-             pawli_printable(error->str, error->len, text),
-             pawli_redis_error_hint(error->str, error->len));
+             pawli_printable(error->str, error->len, text), pawli_redis_error_hint(error->str));
     return 0;
 }
 

@@ -4,15 +4,12 @@
  *
  * The slot map is only a hint. A server runs a script only if it has the keys, so an outdated map
  * costs a redirect. A request is sent again only if it is known not to have run. */
-#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
-#include "backend/redis/node/barrier.h"
 #include "backend/redis/protocol/format.h"
 #include "backend/redis/topology/primary_watch.h"
 #include "backend/redis/topology/slot_map.h"
-#include "backend/redis/topology/topology.h"
 
 /* How often the slot map is read. */
 #define REFRESH_OUTAGE_MS 250
@@ -52,20 +49,13 @@ struct cluster {
     struct pawli_timer retry_timer;
 };
 
-#define FOR_EACH_SHARD(shard, self)                                                                \
-    for (struct shard *shard = shard_at(self, (self)->shards.next); (shard) != NULL;               \
-         (shard) = shard_at(self, (shard)->link.next))
+#define FOR_EACH_SHARD(shard_, self) FOR_EACH (struct shard, shard_, &(self)->shards, link)
 
 static struct shard *shard_for(struct cluster *self, const struct pawli_endpoint *endpoint);
 
 static struct cluster *cluster_of(struct pawli_topology *topology)
 {
     return PAWLI_CONTAINER(topology, struct cluster, base);
-}
-
-static struct shard *shard_at(const struct cluster *self, struct pawli_list *link)
-{
-    return link == &self->shards ? NULL : PAWLI_CONTAINER(link, struct shard, link);
 }
 
 static struct shard *first_shard(const struct cluster *self)
@@ -129,13 +119,12 @@ static enum pawli_error_action defer(struct cluster *self, struct pawli_request 
 
 static void resume_deferred(struct cluster *self)
 {
-    struct pawli_list batch, *link;
+    struct pawli_request *req;
+    struct pawli_list batch;
 
     pawli_list_init(&batch);
     pawli_list_splice(&batch, &self->deferred);
-    while ((link = pawli_list_pop(&batch)) != NULL) {
-        struct pawli_request *req = PAWLI_CONTAINER(link, struct pawli_request, call.link);
-
+    while ((req = PAWLI_LIST_POP(&batch, struct pawli_request, call.link)) != NULL) {
         req->call.withdrawable = false;
         if (can_route(self) && !self->closing) {
             pawli_node_resubmit(cluster_node_for_key(&self->base, req->key), req);
@@ -285,11 +274,9 @@ static int cluster_status(struct pawli_topology *topology, const char **ret_deta
 
 static void finish_refreshes(struct cluster *self, int code, const char *detail)
 {
-    struct pawli_list *link;
+    struct pawli_refresh *refresh;
 
-    while ((link = pawli_list_pop(&self->refreshes)) != NULL) {
-        struct pawli_refresh *refresh = PAWLI_CONTAINER(link, struct pawli_refresh, link);
-
+    while ((refresh = PAWLI_LIST_POP(&self->refreshes, struct pawli_refresh, link)) != NULL) {
         FOR_EACH_SHARD (shard, self) {
             (void)use_shard(shard);
         }
@@ -420,8 +407,7 @@ static struct shard *shard_for(struct cluster *self, const struct pawli_endpoint
 /* Requests that these shards have not sent yet go to the new owners. */
 static void free_unused_shards(struct cluster *self)
 {
-    for (struct shard *shard = first_shard(self), *next; shard != NULL; shard = next) {
-        next = shard_at(self, shard->link.next);
+    FOR_EACH_SAFE (struct shard, shard, &self->shards, link) {
         if (shard->has_slots ||
             (pawli_node_is_up(shard->node) && pawli_boot_ns() - shard->needed_ns < LINGER_NS))
             continue;
@@ -563,9 +549,7 @@ static void cluster_close(struct pawli_topology *topology)
     self->owners = NULL;
     resume_deferred(self);
     /* The callbacks of failed requests may still look up a node, and get the first shard's. */
-    for (struct shard *shard = shard_at(self, self->shards.next), *next; shard != NULL;
-         shard = next) {
-        next = shard_at(self, shard->link.next);
+    FOR_EACH_SAFE (struct shard, shard, &self->shards, link) {
         pawli_node_free(shard->node);
         pawli_list_remove(&shard->link);
         free(shard);
@@ -588,22 +572,14 @@ static const struct pawli_topology_ops cluster_ops = {
     .refresh = cluster_refresh,
 };
 
-static int configure(struct cluster *self, struct pawli_url *url, char *detail, size_t detail_len)
+static int configure(struct cluster *self, struct pawli_url *url)
 {
     struct pawli_conn_config *config = &self->config;
-    int rc = pawli_url_take_int(url, "db", INT32_MAX, &config->db);
     struct shard *seed;
 
-    if (rc == 0)
-        rc = pawli_replica_acks_take(url, config);
-    if (rc == 0)
-        rc = pawli_address_map_take(url, &self->reader.address_map);
-    if (rc == 0 && self->required && config->db != 0)
-        rc = pawli_url_error(url, "a cluster has only database 0; use prefix to separate locks");
-    if (rc == PAWL_EURL)
-        (void)snprintf(detail, detail_len, "%s", url->error);
-    if (rc < 0)
-        return rc;
+    config->is_cluster = self->required = strcmp(url->scheme, "redis+cluster") == 0;
+    if (self->required && config->db != 0)
+        return pawli_url_error("a cluster has only database 0; use prefix to separate locks");
     pawli_conn_config_init(config);
     pawli_slot_reader_init(&self->reader, config, url);
     /* Managed clusters announce IP addresses, but have a certificate for the name in the URL. */
@@ -618,8 +594,7 @@ static int configure(struct cluster *self, struct pawli_url *url, char *detail, 
 }
 
 int pawli_cluster_open(struct pawli_url *url, const struct pawli_store_env *env,
-                       const struct pawli_node_events *events, char *detail, size_t detail_len,
-                       struct pawli_topology **ret_topology)
+                       const struct pawli_node_events *events, struct pawli_topology **ret_topology)
 {
     struct cluster *self = calloc(1, sizeof *self);
     int rc;
@@ -627,22 +602,16 @@ int pawli_cluster_open(struct pawli_url *url, const struct pawli_store_env *env,
     if (self == NULL)
         return PAWL_ENOMEM;
     self->base = (struct pawli_topology){ .ops = &cluster_ops, .config = &self->config };
-    self->config = (struct pawli_conn_config){ .loop = env->loop,
-                                               .opts = env->options,
-                                               .credentials = env->credentials,
-                                               .use_tls = url->tls,
-                                               .log = events->log,
-                                               .log_arg = events->arg };
     self->events = *events;
-    self->required = strcmp(url->scheme, "redis+cluster") == 0;
-    self->config.is_cluster = self->required;
     self->reader.done = on_slot_map;
     self->watch.changed = on_watch_changed;
     self->retry_timer.fire = on_retry_timer;
     pawli_list_init(&self->shards);
     pawli_list_init(&self->deferred);
     pawli_list_init(&self->refreshes);
-    rc = configure(self, url, detail, detail_len);
+    rc = pawli_topology_configure(url, env, events, &self->config, &self->reader.address_map);
+    if (rc == 0)
+        rc = configure(self, url);
     if (rc < 0)
         cluster_close(&self->base);
     else

@@ -28,14 +28,7 @@ struct probe {
 };
 
 /* The current probe may be freed. */
-#define FOR_EACH_PROBE(probe, watch)                                                               \
-    for (struct probe *probe = probe_at(watch, (watch)->probes.next), *next;                       \
-         (probe) != NULL && (next = probe_at(watch, (probe)->link.next), true); (probe) = next)
-
-static struct probe *probe_at(struct pawli_primary_watch *watch, struct pawli_list *link)
-{
-    return link == &watch->probes ? NULL : PAWLI_CONTAINER(link, struct probe, link);
-}
+#define FOR_EACH_PROBE(probe_, watch) FOR_EACH_SAFE (struct probe, probe_, &(watch)->probes, link)
 
 static void wake_at(struct pawli_primary_watch *watch, int64_t at_ns)
 {
@@ -133,8 +126,7 @@ static int read_role(struct pawli_conn *conn, const redisReply *reply)
     pawli_conn_expect_reply(conn, PAWLI_NEVER);
     wake_at(watch, 0);
     probe->pending = false;
-    if (reply->type != REDIS_REPLY_ERROR ||
-        pawli_redis_error_kind(reply->str, reply->len) != PAWLI_ERROR_BUSY)
+    if (reply->type != REDIS_REPLY_ERROR || pawli_redis_error_kind(reply->str) != PAWLI_ERROR_BUSY)
         probe->primary = !pawli_reports_replica(reply);
     /* The node may be waiting for a host that does not reply. */
     if (probe->primary && !was_primary && !pawli_node_is_up(watch->node) &&
@@ -216,8 +208,7 @@ static void set_addresses(struct pawli_watched_host *host, const struct pawli_ad
     }
     if (host == watch->current)
         watch->moved = !has_node;
-    FOR_EACH_PROBE(probe, watch)
-    {
+    FOR_EACH_PROBE (probe, watch) {
         const struct pawli_address *address = list;
 
         while (address != NULL && !same_address(address, &probe->address))
@@ -228,10 +219,8 @@ static void set_addresses(struct pawli_watched_host *host, const struct pawli_ad
     for (; list != NULL; list = list->next) {
         bool needed = only_len == 0 || list->len == only_len;
 
-        FOR_EACH_PROBE(probe, watch)
-        {
+        FOR_EACH_PROBE (probe, watch)
             needed &= probe->host != host || !same_address(list, &probe->address);
-        }
         if (needed)
             add_probe(host, list, false);
     }
@@ -339,8 +328,7 @@ static const struct probe *update_probes(struct pawli_primary_watch *watch)
     watch->settled = true;
     for (size_t i = 0; i < watch->n_hosts && watch->n_hosts > 1; i++)
         watch->settled &= !(in_time && is_resolving(&watch->hosts[i]));
-    FOR_EACH_PROBE(probe, watch)
-    {
+    FOR_EACH_PROBE (probe, watch) {
         bool is_own = is_node_server(watch, probe);
 
         if (probe->is_sample && !(probe->pending && in_time)) {
@@ -386,8 +374,7 @@ static void schedule(struct pawli_primary_watch *watch)
 {
     int64_t at_ns = watch->settled ? watch->lookup_ns : MIN(watch->lookup_ns, watch->settle_ns);
 
-    FOR_EACH_PROBE(probe, watch)
-    {
+    FOR_EACH_PROBE (probe, watch) {
         at_ns = probe->open ? MIN(at_ns, watch->poll_ns) : at_ns;
     }
     if (at_ns != PAWLI_NEVER)
@@ -401,8 +388,7 @@ static void on_timer(struct pawli_timer *timer)
 
     if (pawli_boot_ns() >= watch->lookup_ns)
         start_lookups(watch);
-    FOR_EACH_PROBE(probe, watch)
-    {
+    FOR_EACH_PROBE (probe, watch) {
         if (must_poll)
             poll_role(probe);
         if (probe->open)
@@ -452,8 +438,7 @@ void pawli_primary_watch_diagnose(struct pawli_primary_watch *watch, struct pawl
         pawli_report_add(
             report, PAWL_SEVERITY_FAIL, "primaries", fix,
             N_("connections to this address reach different primaries: two clients can hold the same lock"));
-    FOR_EACH_PROBE(probe, watch)
-    {
+    FOR_EACH_PROBE (probe, watch) {
         if (probe->open && probe->conn.status < 0 && pawli_node_is_up(watch->node))
             pawli_report_add(report, PAWL_SEVERITY_WARN, "primaries", NULL,
                              N_("cannot check for a second primary at %s"),
@@ -497,8 +482,7 @@ void pawli_primary_watch_stop(struct pawli_primary_watch *watch)
 
     if (node == NULL)
         return;
-    FOR_EACH_PROBE(probe, watch)
-    {
+    FOR_EACH_PROBE (probe, watch) {
         free_probe(probe);
     }
     for (size_t i = 0; i < watch->n_hosts; i++)

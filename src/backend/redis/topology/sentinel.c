@@ -8,8 +8,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "backend/redis/node/barrier.h"
-#include "backend/redis/topology/address_map.h"
 #include "backend/redis/topology/topology.h"
 
 #define POLL_NS (500 * PAWLI_NS_PER_MS)
@@ -610,26 +608,35 @@ static int take_sentinel_options(struct service *service, struct pawli_url *url)
     n_passwords =
         (opts->password != NULL) + (opts->password_env != NULL) + (opts->password_file != NULL);
     if (n_passwords > 1 || (n_passwords == 0 && opts->username != NULL))
-        return pawli_url_error(url,
-                               "give exactly one of sentinel_password, sentinel_password_file and "
+        return pawli_url_error("give exactly one of sentinel_password, sentinel_password_file and "
                                "sentinel_password_env");
     service->shares_password = url->separator == ',' && n_passwords == 0;
     return pawli_url_take_bool(url, "sentinel_tls", &service->sentinel_config.use_tls);
 }
 
-static int take_parameters(struct service *service, struct pawli_url *url)
+static int configure(struct service *service, struct pawli_url *url)
 {
     int rc;
 
     if (url->path[0] == '\0')
-        return pawli_url_error(url, "the service name is missing; use "
-                                    "redis+sentinel://host:port,host:port/SERVICE[/db]");
-    if (pawli_url_take_int(url, "db", INT32_MAX, &service->config.db) < 0 ||
-        pawli_replica_acks_take(url, &service->config) < 0)
-        return PAWL_EURL;
+        return pawli_url_error("the service name is missing; use "
+                               "redis+sentinel://host:port,host:port/SERVICE[/db]");
+    service->sentinel_config = service->config;
+    service->sentinel_config.db = 0;
+    service->sentinel_config.opts = &service->sentinel_opts;
+    service->sentinel_config.credentials = &service->sentinel_credentials;
+    service->sentinel_config.log_label = "sentinel";
     service->name = strdup(url->path);
-    rc = service->name != NULL ? pawli_address_map_take(url, &service->address_map) : PAWL_ENOMEM;
-    return rc < 0 ? rc : take_sentinel_options(service, url);
+    rc = service->name != NULL ? take_sentinel_options(service, url) : PAWL_ENOMEM;
+    if (rc == 0)
+        rc = pawli_credentials_init(&service->sentinel_credentials, &service->sentinel_opts);
+    if (rc < 0)
+        return rc;
+    pawli_conn_config_init(&service->config);
+    pawli_conn_config_init(&service->sentinel_config);
+    service->login_config = service->sentinel_config;
+    service->login_config.credentials = service->config.credentials;
+    return 0;
 }
 
 /* Returns NULL if memory runs out. */
@@ -660,7 +667,7 @@ static struct sentinel *add_sentinel(struct service *service, const struct pawli
 }
 
 int pawli_sentinel_open(struct pawli_url *url, const struct pawli_store_env *env,
-                        const struct pawli_node_events *events, char *detail, size_t detail_len,
+                        const struct pawli_node_events *events,
                         struct pawli_topology **ret_topology)
 {
     struct service *service = calloc(1, sizeof *service);
@@ -673,28 +680,9 @@ int pawli_sentinel_open(struct pawli_url *url, const struct pawli_store_env *env
     service->events = *events;
     service->n_listed = url->n_endpoints;
     service->poll_timer.fire = on_poll_timer;
-    service->config = (struct pawli_conn_config){ .loop = env->loop,
-                                                  .opts = env->options,
-                                                  .credentials = env->credentials,
-                                                  .use_tls = url->tls,
-                                                  .log = events->log,
-                                                  .log_arg = events->arg };
-    service->sentinel_config = service->config;
-    service->sentinel_config.opts = &service->sentinel_opts;
-    service->sentinel_config.credentials = &service->sentinel_credentials;
-    service->sentinel_config.log_label = "sentinel";
-    rc = take_parameters(service, url);
-    if (rc == PAWL_EURL)
-        (void)snprintf(detail, detail_len, "%s", url->error);
+    rc = pawli_topology_configure(url, env, events, &service->config, &service->address_map);
     if (rc == 0)
-        rc = pawli_credentials_init(&service->sentinel_credentials, &service->sentinel_opts, detail,
-                                    detail_len);
-    if (rc == 0) {
-        pawli_conn_config_init(&service->config);
-        pawli_conn_config_init(&service->sentinel_config);
-        service->login_config = service->sentinel_config;
-        service->login_config.credentials = env->credentials;
-    }
+        rc = configure(service, url);
     for (size_t i = 0; rc == 0 && i < url->n_endpoints; i++)
         rc = add_sentinel(service, &url->endpoints[i]) != NULL ? 0 : PAWL_ENOMEM;
     if (rc == 0) /* Until discovery, the node's address only appears in messages. */

@@ -154,10 +154,8 @@ static void free_lookup(struct lookup *lookup)
 
 static void free_lookups(struct pawli_slot_reader *reader)
 {
-    struct pawli_list *link;
-
-    while ((link = pawli_list_pop(&reader->lookups)) != NULL)
-        free_lookup(PAWLI_CONTAINER(link, struct lookup, link));
+    FOR_EACH_SAFE (struct lookup, lookup, &reader->lookups, link)
+        free_lookup(lookup);
 }
 
 static void record_failure(struct pawli_slot_reader *reader, int code, const char *detail)
@@ -171,10 +169,8 @@ static void record_failure(struct pawli_slot_reader *reader, int code, const cha
 
 static bool is_looking_up(struct pawli_slot_reader *reader, const struct pawli_endpoint *endpoint)
 {
-    for (struct pawli_list *link = reader->lookups.next; link != &reader->lookups;
-         link = link->next)
-        if (pawli_endpoint_equal(&PAWLI_CONTAINER(link, struct lookup, link)->conn.dialer.endpoint,
-                                 endpoint))
+    FOR_EACH (struct lookup, lookup, &reader->lookups, link)
+        if (pawli_endpoint_equal(&lookup->conn.dialer.endpoint, endpoint))
             return true;
     return false;
 }
@@ -220,11 +216,7 @@ static void start_lookup(struct pawli_slot_reader *reader)
 /* Frees the finished lookups. Returns true if one of them has replaced the map. */
 static bool collect_lookups(struct pawli_slot_reader *reader)
 {
-    for (struct pawli_list *link = reader->lookups.next, *next; link != &reader->lookups;
-         link = next) {
-        struct lookup *lookup = PAWLI_CONTAINER(link, struct lookup, link);
-
-        next = link->next;
+    FOR_EACH_SAFE (struct lookup, lookup, &reader->lookups, link) {
         if (lookup->result == 0) {
             clear_map(&reader->map);
             reader->map = lookup->map;

@@ -2,8 +2,7 @@
 #ifndef PAWLI_REDIS_TOPOLOGY_SLOT_MAP_H
 #define PAWLI_REDIS_TOPOLOGY_SLOT_MAP_H
 
-#include "backend/redis/conn/connection.h"
-#include "backend/redis/topology/address_map.h"
+#include "backend/redis/topology/topology.h"
 
 struct pawli_slot_range {
     uint16_t first;

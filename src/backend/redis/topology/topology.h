@@ -6,6 +6,21 @@
 #include "backend/backend.h"
 #include "backend/redis/node/node.h"
 
+#define PAWLI_MAPPINGS_MAX 16
+#define PAWLI_ANNOUNCED_BY(who)                                                                    \
+    " (" who                                                                                       \
+    " announced this address: wait for a failover, or set address_map if it cannot work from here)"
+
+/* The URL parameter address_map: replaces addresses that sentinels and cluster nodes announce. */
+struct pawli_address_map {
+    struct pawli_mapping {
+        struct pawli_endpoint from, to; /* a port of 0 matches any port, or keeps it */
+    } mappings[PAWLI_MAPPINGS_MAX];
+    size_t n;
+};
+
+void pawli_address_map_apply(const struct pawli_address_map *map, struct pawli_endpoint *address);
+
 /* Embedded in each implementation's own struct. */
 struct pawli_topology {
     const struct pawli_topology_ops *ops;
@@ -48,12 +63,17 @@ struct pawli_topology_ops {
 };
 
 /* Creates a topology without network I/O and takes its parameters from @url, which is valid only
- * during the call. @env must outlive the topology. @detail explains an error. */
+ * during the call. @env must outlive the topology. See open in backend.h. */
 typedef int pawli_topology_open_fn(struct pawli_url *url, const struct pawli_store_env *env,
-                                   const struct pawli_node_events *events, char *detail,
-                                   size_t detail_len, struct pawli_topology **ret_topology);
+                                   const struct pawli_node_events *events,
+                                   struct pawli_topology **ret_topology);
 
 pawli_topology_open_fn pawli_cluster_open; /* also for a standalone server */
 pawli_topology_open_fn pawli_sentinel_open;
+
+/* Fills in the settings that all topologies have. @map must be zeroed. */
+int pawli_topology_configure(struct pawli_url *url, const struct pawli_store_env *env,
+                             const struct pawli_node_events *events,
+                             struct pawli_conn_config *config, struct pawli_address_map *map);
 
 #endif

@@ -1,0 +1,66 @@
+/* See topology.h. */
+#include "backend/redis/topology/topology.h"
+
+#include <stdlib.h>
+
+#define ACKS_MAX 64
+
+static int take_address_map(struct pawli_url *url, struct pawli_address_map *map)
+{
+    const char *value = pawli_url_take(url, "address_map");
+    char *copy = strdup(value != NULL ? value : "");
+    bool valid = true;
+
+    if (copy == NULL)
+        return PAWL_ENOMEM;
+    for (char *rest = copy; valid && rest != NULL && *rest != '\0'; map->n++) {
+        char *to = strsep(&rest, ",;");
+        char *from = strsep(&to, "=");
+
+        valid = map->n < PAWLI_MAPPINGS_MAX && to != NULL &&
+                pawli_endpoint_parse(from, 0, &map->mappings[map->n].from) == NULL &&
+                pawli_endpoint_parse(to, 0, &map->mappings[map->n].to) == NULL;
+    }
+    free(copy);
+    return valid
+               ? 0
+               : pawli_url_error(
+                     "address_map must be up to 16 pairs host[:port]=host[:port], separated by commas or semicolons");
+}
+
+int pawli_topology_configure(struct pawli_url *url, const struct pawli_store_env *env,
+                             const struct pawli_node_events *events,
+                             struct pawli_conn_config *config, struct pawli_address_map *map)
+{
+    const char *acks = pawli_url_take(url, "replica_acks");
+
+    *config = (struct pawli_conn_config){ .loop = env->loop,
+                                          .opts = env->options,
+                                          .credentials = env->credentials,
+                                          .use_tls = url->tls,
+                                          .has_replica_acks = acks != NULL,
+                                          .log = events->log,
+                                          .log_arg = events->arg };
+    if (acks != NULL && strcasecmp(acks, "connected") == 0)
+        config->replica_acks = PAWLI_ACKS_CONNECTED;
+    else if (pawli_url_take_int(url, "replica_acks", ACKS_MAX, &config->replica_acks) < 0)
+        return pawli_url_error("replica_acks must be \"connected\" or a number from 0 to %d",
+                               ACKS_MAX);
+    if (pawli_url_take_int(url, "db", INT32_MAX, &config->db) < 0)
+        return PAWL_EURL;
+    return take_address_map(url, map);
+}
+
+void pawli_address_map_apply(const struct pawli_address_map *map, struct pawli_endpoint *address)
+{
+    for (const struct pawli_mapping *mapping = map->mappings; mapping < map->mappings + map->n;
+         mapping++) {
+        if (strcasecmp(mapping->from.host, address->host) != 0 ||
+            (mapping->from.port != 0 && mapping->from.port != address->port))
+            continue;
+        memcpy(address->host, mapping->to.host, sizeof address->host);
+        if (mapping->to.port != 0)
+            address->port = mapping->to.port;
+        return;
+    }
+}
