@@ -106,6 +106,7 @@ static void poll_role(struct probe *probe)
     /* If memory runs out, the missing reply causes a reconnect. */
     (void)pawli_command_append(&conn->out, 2, role_query(probe->run_id));
     pawli_conn_expect_reply(conn, pawli_boot_ns());
+    pawli_conn_flush(conn);
 }
 
 static int read_run_id(struct pawli_conn *conn, const redisReply *reply)
@@ -384,18 +385,14 @@ static void schedule(struct pawli_primary_watch *watch)
 static void on_timer(struct pawli_timer *timer)
 {
     struct pawli_primary_watch *watch = PAWLI_CONTAINER(timer, struct pawli_primary_watch, timer);
-    bool must_poll = pawli_boot_ns() >= watch->poll_ns;
 
     if (pawli_boot_ns() >= watch->lookup_ns)
         start_lookups(watch);
-    FOR_EACH_PROBE (probe, watch) {
-        if (must_poll)
-            poll_role(probe);
-        if (probe->open)
-            pawli_conn_flush(&probe->conn);
-    }
-    if (must_poll)
+    if (pawli_boot_ns() >= watch->poll_ns) {
         watch->poll_ns = pawli_boot_ns() + POLL_NS;
+        FOR_EACH_PROBE (probe, watch)
+            poll_role(probe);
+    }
     decide(watch);
     schedule(watch);
 }
