@@ -59,8 +59,9 @@ static int prepare_acquire(struct pawl_client *client, const char *const *names,
     struct pawl_lock_options all;
     int rc = pawli_client_check(client);
 
-    if (rc == 0)
-        rc = pawli_lock_options_read(opts, &client->opts, &all);
+    if (rc < 0)
+        return rc;
+    rc = pawli_lock_options_read(opts, &client->opts, &all);
     if (rc < 0)
         return rc;
     if (names == NULL || n_names < 1 || n_names > PAWL_NAMES_MAX)
