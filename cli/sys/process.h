@@ -3,7 +3,6 @@
 #define CLI_SYS_PROCESS_H
 
 #include <stdbool.h>
-#include <stddef.h>
 #include <sys/types.h>
 
 struct process {

@@ -1,7 +1,4 @@
 /* The public functions for clients. */
-#include <stdio.h>
-
-#include "backend/url.h"
 #include "core/options.h"
 #include "engine/client.h"
 

@@ -1,7 +1,4 @@
 /* Releases a detached hold. It has no handle and no lease, so the engine is not involved. */
-#include <stdio.h>
-#include <string.h>
-
 #include "core/detached_text.h"
 #include "engine/operation.h"
 

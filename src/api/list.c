@@ -1,9 +1,4 @@
 /* The public functions that run a blocking backend function on the caller's thread. */
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
-
-#include "backend/admin.h"
 #include "engine/operation.h"
 
 #define BATCH_SIZE 256 /* Inspections in flight at once. */

@@ -1,6 +1,4 @@
 /* The public functions for lock handles. */
-#include <string.h>
-
 #include "core/detached_text.h"
 #include "core/options.h"
 #include "engine/handle.h"

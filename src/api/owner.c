@@ -1,7 +1,4 @@
 /* The public functions for owners. */
-#include <stdlib.h>
-#include <string.h>
-
 #include "core/detached_text.h"
 #include "engine/lease.h"
 #include "util/printable.h"

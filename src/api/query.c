@@ -1,6 +1,4 @@
 /* The public functions that make one request: inspect and force-release. */
-#include <string.h>
-
 #include "engine/operation.h"
 
 struct query_call {

@@ -27,7 +27,6 @@
 #include "backend/credentials.h"
 #include "backend/freeze.h"
 #include "core/lock_name.h"
-#include "core/result.h"
 #include "net/loop.h"
 #include "util/list.h"
 #include "util/random.h"

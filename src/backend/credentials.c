@@ -1,8 +1,4 @@
-/* See credentials.h. */
 #include "backend/credentials.h"
-
-#include <stdlib.h>
-#include <string.h>
 
 #include "core/result.h"
 

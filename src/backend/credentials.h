@@ -8,7 +8,6 @@
 
 #include "core/backoff.h"
 #include "net/loop.h"
-#include "platform/platform.h"
 
 #define PAWLI_NO_CREDENTIALS_YET "the credentials callback has not supplied a password yet"
 

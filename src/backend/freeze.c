@@ -1,7 +1,5 @@
 #include "backend/freeze.h"
 
-#include <string.h>
-
 #include "core/validity.h"
 
 #define TOLERANCE_NS (PAWLI_NS_PER_MS / 10)

@@ -1,9 +1,5 @@
 #include "backend/lock_info.h"
 
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
-
 #include "util/printable.h"
 
 struct pawl_lock_info *pawli_lock_info_new(const char *name, size_t name_len)

@@ -1,6 +1,4 @@
 /* Finds the backend for a URL. */
-#include <string.h>
-
 #include "backend/backend.h"
 #include "backends.h"
 

@@ -2,9 +2,6 @@
 #include "backend/admin.h"
 
 #include <stdarg.h>
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
 
 #include "util/printable.h"
 

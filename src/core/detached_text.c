@@ -2,9 +2,6 @@
 #include "core/detached_text.h"
 
 #include <inttypes.h>
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
 
 void pawli_detached_format(const char *hold_id, int64_t min_hold_ms, const char *name,
                            const char *owner, char *text, size_t size)

@@ -1,9 +1,6 @@
 #include "core/lease_fsm.h"
 
 #include <assert.h>
-#include <string.h>
-
-#include <pawl.h>
 
 #include "core/validity.h"
 #include "util/clock.h"

@@ -1,11 +1,6 @@
 /* Validates and stores lock names. */
 #include "core/lock_name.h"
 
-#include <stdlib.h>
-#include <string.h>
-
-#include <pawl.h>
-
 #include "core/result.h"
 
 #define PREFIX_MAX 256

@@ -1,7 +1,5 @@
 #include "core/options.h"
 
-#include <string.h>
-
 #include "core/result.h"
 
 #define SECOND_MS INT64_C(1000)

@@ -2,7 +2,6 @@
 #include "core/result.h"
 
 #include <stdarg.h>
-#include <stdio.h>
 
 const char *pawl_version(void)
 {

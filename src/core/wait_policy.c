@@ -1,7 +1,5 @@
 #include "core/wait_policy.h"
 
-#include <pawl.h>
-
 bool pawli_wait_retries(int error, bool try_once, bool maybe_granted)
 {
     switch (pawl_result_class(error)) {

@@ -1,8 +1,6 @@
 /* The life cycle of a client. */
 #include "engine/client.h"
 
-#include <stdio.h>
-
 #include "engine/handle.h"
 #include "net/guard.h"
 

@@ -1,8 +1,5 @@
 #include "engine/context.h"
 
-#include <stdlib.h>
-#include <string.h>
-
 /* Time to find another server after a connection attempt has timed out. */
 #define NEXT_ATTEMPT_MS 2000
 

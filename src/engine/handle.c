@@ -1,8 +1,5 @@
 #include "engine/handle.h"
 
-#include <stdio.h>
-#include <string.h>
-
 #include "core/validity.h"
 #include "core/wait_policy.h"
 #include "util/printable.h"

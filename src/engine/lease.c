@@ -1,8 +1,6 @@
 /* Carries out the decisions of core/lease_fsm.h: renews leases and notifies their parts. */
 #include "engine/lease.h"
 
-#include <string.h>
-
 #include "core/validity.h"
 #include "util/printable.h"
 

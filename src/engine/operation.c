@@ -1,8 +1,5 @@
 #include "engine/operation.h"
 
-#include <stdlib.h>
-#include <string.h>
-
 /* A caller waits this much past its deadline. Only the loop can tell a busy lock from an
  * unreachable store, and its thread may be scheduled late. */
 #define SLACK_NS (200 * PAWLI_NS_PER_MS)

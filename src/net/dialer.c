@@ -1,10 +1,4 @@
-/* See dialer.h. */
 #include "net/dialer.h"
-
-#include <stdio.h>
-#include <string.h>
-
-#include <pawl.h>
 
 #include "util/printable.h"
 

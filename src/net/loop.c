@@ -1,8 +1,6 @@
 /* A client has few sockets, so the loop passes all of them to each poll. */
 #include "net/loop.h"
 
-#include <stdlib.h>
-
 #define TASKS_PER_POLL 512
 
 struct pawli_loop {

@@ -3,8 +3,6 @@
 #include "net/resolver.h"
 
 #include <stdatomic.h>
-#include <stdlib.h>
-#include <string.h>
 
 #include "net/guard.h"
 

@@ -1,7 +1,5 @@
 #include "net/stream.h"
 
-#include <stdio.h>
-
 /* Returns @rc. */
 static int fail(struct pawli_stream *stream, int rc, const char *what)
 {

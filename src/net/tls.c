@@ -2,9 +2,6 @@
 #include "net/tls.h"
 
 #include <limits.h>
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
 
 #include <openssl/err.h>
 #include <openssl/ssl.h>

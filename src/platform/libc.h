@@ -1,6 +1,7 @@
 /* The functions beyond C11 that the library may use. Some supported C library lacks each of them,
  * so all platforms use the versions in libc.c. The build includes this header before every file
- * outside platform/, and hides the C library's own extensions from those files. */
+ * outside platform/, and hides the C library's own extensions from those files. They also get
+ * <stdio.h>, <stdlib.h> and <string.h> from here. */
 #ifndef PAWLI_PLATFORM_LIBC_H
 #define PAWLI_PLATFORM_LIBC_H
 

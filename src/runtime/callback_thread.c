@@ -1,8 +1,6 @@
 #include "runtime/callback_thread.h"
 
 #include <stdarg.h>
-#include <stdio.h>
-#include <string.h>
 
 #define LINES_MAX 1000 /* log lines kept for a slow callback */
 /* Errors have a higher limit, so that an outage still logs each of thousands of lost locks. */

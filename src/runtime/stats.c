@@ -1,7 +1,5 @@
 #include "runtime/stats.h"
 
-#include <string.h>
-
 #include "util/clock.h"
 
 /* clang-format off */

@@ -1,10 +1,5 @@
 #include "util/buf.h"
 
-#include <assert.h>
-#include <stdint.h>
-#include <stdlib.h>
-#include <string.h>
-
 #include <pawl.h>
 
 #define INITIAL_CAPACITY ((size_t)512)

@@ -1,7 +1,5 @@
 #include "util/map.h"
 
-#include <stdlib.h>
-
 #include <pawl.h>
 
 void pawli_map_destroy(struct pawli_map *map)

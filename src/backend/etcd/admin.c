@@ -1,8 +1,4 @@
 /* List, diagnose and init. They block, and send one request at a time. */
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
-
 #include "backend/etcd/store.h"
 #include "util/glob.h"
 

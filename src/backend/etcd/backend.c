@@ -3,10 +3,6 @@
  * Leases are rotated instead of kept alive: a renewal moves the key to a new lease. A leader that
  * resumes after a pause can revoke leases that expired by its own clock, although they were kept
  * alive through its successor (etcd issue 15247). After a rotation such a lease has no key. */
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
-
 #include "backend/etcd/store.h"
 
 #define PATH_MAX_LEN 256

@@ -1,9 +1,5 @@
 /* Sends requests to one member of an etcd cluster. Authenticates, refreshes the token, and moves to
  * the next endpoint when the member fails, is slow or has no leader. */
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
-
 #include "backend/etcd/store.h"
 #include "util/printable.h"
 

@@ -1,10 +1,6 @@
 /* Wire format: https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md */
 #include "backend/etcd/grpc.h"
 
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
-
 #include <nghttp2/nghttp2.h>
 #include <pawl.h>
 

@@ -1,7 +1,4 @@
 /* Encodes keys and decodes what etcd returns for them. */
-#include <stdlib.h>
-#include <string.h>
-
 #include "backend/etcd/store.h"
 
 void pawli_etcd_keys(const char *root, const char *name, size_t name_len, const char *entry_key,

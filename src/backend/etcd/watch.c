@@ -6,8 +6,6 @@
  *
  * etcd's gRPC proxy ignores the requested watch id and numbers the watches of a stream from 0. Its
  * confirmations can arrive out of order, so pawl requests the ids that the proxy would assign. */
-#include <stdlib.h>
-
 #include "backend/etcd/store.h"
 
 #define FILTER_NO_PUT 0

@@ -2,12 +2,7 @@
  *
  * All clients share one table, which a mutex protects and which is never freed. A client runs its
  * requests on its own event loop. A change posts the watchers of the entry to their loops. */
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
-
 #include "backend/ordered/record.h"
-#include "platform/platform.h"
 
 #define SCOPE N_("memory:// keeps locks inside this process, and does not exclude other processes")
 

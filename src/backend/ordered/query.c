@@ -1,7 +1,4 @@
 /* Inspects, revokes and lists locks. */
-#include <stdlib.h>
-#include <string.h>
-
 #include "backend/lock_info.h"
 #include "backend/ordered/record.h"
 #include "util/glob.h"

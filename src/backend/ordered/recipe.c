@@ -14,14 +14,10 @@
 
 #include <assert.h>
 #include <inttypes.h>
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
 
 #include "backend/lock_info.h"
 #include "backend/ordered/record.h"
 #include "backend/ordered/view.h"
-#include "core/backoff.h"
 #include "core/wait_policy.h"
 
 /* An acquire is admitted only below this number of requests in flight. Renewals and releases are

@@ -2,9 +2,6 @@
 
 #include <inttypes.h>
 #include <limits.h>
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
 
 #define MAGIC "pawl1"
 #define HEADER_SIZE 192

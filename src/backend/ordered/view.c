@@ -1,8 +1,5 @@
 #include "backend/ordered/view.h"
 
-#include <stdlib.h>
-#include <string.h>
-
 #include "backend/ordered/record.h"
 
 /* A client follows every deletion only while its first waiter is this close to the front. If all

@@ -1,10 +1,5 @@
 /* Implements the backend interface for Redis, and passes node events to the lock protocol. */
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
-
 #include "backend/redis/admin/admin.h"
-#include "backend/redis/lock/store.h"
 
 #define DEFAULT_RECOVERY_PERIOD_MS 30000
 

@@ -1,8 +1,4 @@
 /* Runs the Redis backend's operations on every node and combines their results. */
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
-
 #include "backend/redlock/quorum.h"
 
 /* ---- Inspect and force-release ---- */

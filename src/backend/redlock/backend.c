@@ -1,8 +1,4 @@
 /* Opens one Redis store per node, and derives the status of the quorum from theirs. */
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
-
 #include "backend/redlock/ballot.h"
 
 #define NODES_MIN 3

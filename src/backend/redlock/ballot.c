@@ -1,9 +1,4 @@
-/* See ballot.h. */
 #include "backend/redlock/ballot.h"
-
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
 
 #include "core/validity.h"
 

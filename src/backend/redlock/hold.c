@@ -2,10 +2,6 @@
  *
  * A gate orders the waiters. It is an ordinary queued lock on one node, and only its holder polls
  * the nodes. Losing it, or granting it twice, costs fairness but not safety. */
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
-
 #include "backend/redlock/ballot.h"
 #include "core/validity.h"
 #include "core/wait_policy.h"

@@ -1,8 +1,4 @@
-/* See quorum.h. */
 #include "backend/redlock/quorum.h"
-
-#include <stdio.h>
-#include <stdlib.h>
 
 /* One misconfigured node must not end a wait, so temporary errors take precedence. */
 static int error_rank(int code)

@@ -1,5 +1,3 @@
-#include <string.h>
-
 #include "backend/zookeeper/session.h"
 
 struct admin_task {

@@ -1,6 +1,4 @@
 /* The ZooKeeper backend: the requests and watches of the ordered lock recipe. */
-#include <string.h>
-
 #include "backend/zookeeper/session.h"
 
 #define DEFAULT_TICK_MS 2000 /* as in ZooKeeper's sample configuration */

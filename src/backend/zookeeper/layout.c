@@ -1,9 +1,6 @@
 #include "backend/zookeeper/layout.h"
 
 #include <ctype.h>
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
 
 #include "util/printable.h"
 

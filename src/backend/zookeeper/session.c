@@ -1,7 +1,5 @@
 #include "backend/zookeeper/session.h"
 
-#include <string.h>
-
 #define PACKETS_PER_TURN 256
 
 static struct pawli_loop *loop_of(const struct pawli_zk_session *s)

@@ -1,8 +1,4 @@
 /* Checks whether each Redis primary is configured safely for locks. */
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
-
 #include "backend/redis/admin/admin.h"
 
 #define OK PAWL_SEVERITY_OK

@@ -1,7 +1,4 @@
 /* Implements pawl_store_init() for Redis. */
-#include <stdio.h>
-#include <stdlib.h>
-
 #include "backend/redis/admin/admin.h"
 
 static int init_slot(struct pawli_session *session, size_t slot, uint64_t offset, unsigned flags)

@@ -1,8 +1,4 @@
 /* Finds candidate lock names with SCAN. KEYS would block the server. */
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
-
 #include "backend/redis/admin/admin.h"
 
 #define PAGE_KEYS 1000

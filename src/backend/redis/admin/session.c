@@ -1,8 +1,4 @@
 /* See struct pawli_session. */
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
-
 #include "backend/redis/admin/admin.h"
 #include "util/printable.h"
 

@@ -1,9 +1,6 @@
-/* See connection.h. */
 #include "backend/redis/conn/connection.h"
 
 #include <stdarg.h>
-#include <stdio.h>
-#include <string.h>
 
 #include "backend/redis/conn/errors.h"
 #include "util/printable.h"

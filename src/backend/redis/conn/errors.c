@@ -1,8 +1,6 @@
-/* See errors.h. */
 #include "backend/redis/conn/errors.h"
 
 #include <stdbool.h>
-#include <string.h>
 
 #include <pawl.h>
 

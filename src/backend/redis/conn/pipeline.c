@@ -1,4 +1,3 @@
-/* See pipeline.h. */
 #include "backend/redis/conn/pipeline.h"
 
 /* The window limits the calls in flight. Without it, a burst would delay replies beyond

@@ -1,8 +1,6 @@
 /* See resp.h. Commands are encoded here because hiredis 0.14 limits lengths to int. */
 #include "backend/redis/conn/resp.h"
 
-#include <string.h>
-
 #include <pawl.h>
 
 #define HEADER_MAX (PAWLI_DECIMAL_SIZE + 2) /* type byte, number, CR, LF */

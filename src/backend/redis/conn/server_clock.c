@@ -1,4 +1,3 @@
-/* See server_clock.h. */
 #include "backend/redis/conn/server_clock.h"
 
 #define DAY_US INT64_C(86400000000)

@@ -1,7 +1,4 @@
-/* See subscriber.h. */
 #include "backend/redis/conn/subscriber.h"
-
-#include <string.h>
 
 #define PING_INTERVAL_NS (5000 * PAWLI_NS_PER_MS)
 

@@ -5,10 +5,6 @@
  * waiters are alive, and it detects lost messages and expired holders. */
 #include "backend/redis/lock/store.h"
 
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
-
 #include "core/validity.h"
 #include "core/wait_policy.h"
 

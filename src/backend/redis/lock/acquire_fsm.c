@@ -3,12 +3,9 @@
 
 #include <assert.h>
 
-#include <pawl.h>
-
 #include "core/result.h"
 #include "core/validity.h"
 #include "core/wait_policy.h"
-#include "util/clock.h"
 
 #define TO(state) (1u << (PAWLI_WAIT_##state))
 static const unsigned next_states[] = {

@@ -2,8 +2,6 @@
  * release names its hold id, so repeating it is safe. */
 #include "backend/redis/lock/store.h"
 
-#include <stdlib.h>
-
 static void finish_release(struct pawli_redis_hold *hold)
 {
     pawli_list_remove(&hold->link);

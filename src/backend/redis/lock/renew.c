@@ -1,9 +1,6 @@
 /* Batches lease renewals that are due in the same turn of the loop. */
 #include "backend/redis/lock/store.h"
 
-#include <stdio.h>
-#include <stdlib.h>
-
 /* At about 4 us per lock, a full batch blocks the server for half a millisecond. */
 #define BATCH_MAX 128
 /* Covers the wait in the pipeline, and errors of the estimate of the server's clock. */

@@ -1,8 +1,6 @@
 /* Routes requests and manages the lifetime of holds. */
 #include "backend/redis/lock/store.h"
 
-#include <stdlib.h>
-
 void pawli_redis_send(struct pawli_redis_store *store, struct pawli_request *req)
 {
     struct pawli_topology *topology = store->topology;

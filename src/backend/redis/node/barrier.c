@@ -1,8 +1,4 @@
-/* See barrier.h. */
 #include "backend/redis/node/barrier.h"
-
-#include <stdio.h>
-#include <string.h>
 
 #include "backend/redis/conn/errors.h"
 #include "backend/redis/node/preflight.h"

@@ -1,9 +1,4 @@
-/* See node.h. */
 #include "backend/redis/node/node.h"
-
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
 
 #include "backend/redis/protocol/operations.h"
 

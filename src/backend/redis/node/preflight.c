@@ -1,9 +1,4 @@
-/* See preflight.h. */
 #include "backend/redis/node/preflight.h"
-
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
 
 #include "backend/redis/conn/errors.h"
 #include "backend/redis/protocol/operations.h"

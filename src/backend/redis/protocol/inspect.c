@@ -1,7 +1,5 @@
 /* Decodes the reply of inspect.lua. */
 #include <limits.h>
-#include <stdlib.h>
-#include <string.h>
 
 #include "backend/lock_info.h"
 #include "backend/redis/protocol/operations.h"

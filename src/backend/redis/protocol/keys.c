@@ -1,12 +1,6 @@
 /* Computes hash slots and auxiliary key names. */
 #include "backend/redis/protocol/keys.h"
 
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
-
-#include <pawl.h>
-
 #include "core/result.h"
 
 #define AUXILIARY_EXTRA sizeof "pawl:q:{abcd}:"

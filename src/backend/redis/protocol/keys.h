@@ -3,8 +3,6 @@
 #define PAWLI_REDIS_PROTOCOL_KEYS_H
 
 #include <stdbool.h>
-#include <stddef.h>
-#include <stdint.h>
 
 #include <pawl.h>
 

@@ -2,10 +2,6 @@
  * lists its replies. */
 #include "backend/redis/protocol/operations.h"
 
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
-
 #include "backend/lock_info.h"
 #include "backend/redis/conn/errors.h"
 #include "backend/redis/protocol/script_texts.h"

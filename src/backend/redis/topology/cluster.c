@@ -4,10 +4,6 @@
  *
  * The slot map is only a hint. A server runs a script only if it has the keys, so an outdated map
  * costs a redirect. A request is sent again only if it is known not to have run. */
-#include <stdlib.h>
-#include <string.h>
-
-#include "backend/redis/protocol/format.h"
 #include "backend/redis/topology/primary_watch.h"
 #include "backend/redis/topology/slot_map.h"
 

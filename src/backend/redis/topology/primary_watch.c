@@ -2,10 +2,6 @@
  * probes of the node's own server stay closed, so a single server needs no extra connection. */
 #include "backend/redis/topology/primary_watch.h"
 
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
-
 #define POLL_NS (1000 * PAWLI_NS_PER_MS)
 #define SETTLE_NS (1000 * PAWLI_NS_PER_MS) /* how long a silent server delays a decision */
 #define LOOKUP_MS 2000

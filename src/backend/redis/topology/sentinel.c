@@ -4,10 +4,6 @@
  * therefore polls all sentinels, and trusts a primary only for a short time after a majority has
  * named it. Any two majorities share a sentinel, so all clients leave the old primary within that
  * time after the first one has used the new primary. */
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
-
 #include "backend/redis/topology/topology.h"
 
 #define POLL_NS (500 * PAWLI_NS_PER_MS)

@@ -3,11 +3,6 @@
 #include "backend/redis/topology/slot_map.h"
 
 #include <ctype.h>
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
-
-#include "backend/redis/protocol/keys.h"
 
 /* Without a reply for this long, another node is tried in parallel. */
 #define NEXT_NODE_MS 250

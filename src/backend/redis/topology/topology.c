@@ -1,7 +1,4 @@
-/* See topology.h. */
 #include "backend/redis/topology/topology.h"
-
-#include <stdlib.h>
 
 #define ACKS_MAX 64
 
