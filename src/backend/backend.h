@@ -171,8 +171,9 @@ struct pawli_backend {
     void (*flush)(struct pawli_store *store);
     /* True if no input is expected, so that the sockets may go unwatched for up to 50 ms. */
     bool (*is_idle)(const struct pawli_store *store);
-    /* 0 if usable, PAWLI_CONNECTING during the first connection attempt, otherwise the error. */
-    int (*status)(const struct pawli_store *store, char *detail, size_t detail_len);
+    /* 0 if usable, PAWLI_CONNECTING during the first connection attempt, otherwise the error.
+     * *ret_detail explains it and is valid until the loop runs again. */
+    int (*status)(const struct pawli_store *store, const char **ret_detail);
     struct pawli_store_stats (*stats)(const struct pawli_store *store);
     /* Fails all operations, finishes all holds and frees the store, without waiting. Every granted
      * hold has been passed to release or detach before. */

@@ -27,8 +27,7 @@ int pawl_credentials_set(struct pawl_credentials *credentials, const char *usern
         return pawli_fail(PAWL_ERANGE, "valid_ms=%lld: must not be negative", (long long)valid_ms);
     clear(credentials);
     if (valid_ms > 0)
-        credentials->expires_ns =
-            pawli_boot_ns() + MIN(valid_ms, PAWL_MAX_HOLD_MAX_MS) * PAWLI_NS_PER_MS;
+        credentials->expires_ns = pawli_after_ns(MIN(valid_ms, PAWL_MAX_HOLD_MAX_MS));
     credentials->username = username != NULL ? strdup(username) : NULL;
     credentials->password = strdup(password);
     if (credentials->password != NULL && (username == NULL || credentials->username != NULL))

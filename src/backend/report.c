@@ -70,8 +70,7 @@ void pawli_report_add(struct pawli_report *report, enum pawl_severity severity, 
     };
     result->findings = grown;
     result->findings[result->n_findings++] = &f->result;
-    if (severity > result->worst)
-        result->worst = severity;
+    result->worst = MAX(result->worst, severity);
 }
 
 void pawli_report_unverified(struct pawli_report *report, const char *id, const char *setting)

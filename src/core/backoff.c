@@ -24,8 +24,6 @@ int64_t pawli_backoff_next_ns(struct pawli_backoff *b)
     int64_t half_ns = step_ns / 2;
     int64_t delay_ns = half_ns + (int64_t)pawli_jitter(&b->seed, (uint64_t)half_ns + 1);
 
-    b->next_ms += (b->next_ms + 1) / 2;
-    if (b->next_ms > b->max_ms)
-        b->next_ms = b->max_ms;
+    b->next_ms = MIN(b->next_ms + (b->next_ms + 1) / 2, b->max_ms);
     return delay_ns;
 }

@@ -36,8 +36,8 @@ static void check_ready(struct pawli_timer *timer)
 {
     struct ready_call *ready = PAWLI_CONTAINER(timer, struct ready_call, timer);
     struct pawl_client *client = ready->op.client;
-    char detail[PAWLI_DETAIL_LEN] = "";
-    int result = client->backend->status(client->store, detail, sizeof detail);
+    const char *detail;
+    int result = client->backend->status(client->store, &detail);
 
     if (!ends_ready_wait(result) && pawli_boot_ns() < ready->op.deadline_ns)
         pawli_loop_timer_set(client->loop, timer, ready->op.deadline_ns);

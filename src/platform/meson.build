@@ -37,10 +37,7 @@ endif
 
 platform_deps = [openssl_dep, threads_dep]
 if platform == 'windows'
-  platform_deps = [openssl_dep]
-  foreach name : ['ws2_32', 'bcrypt', 'crypt32']
-    platform_deps += declare_dependency(link_args: '-l' + name)
-  endforeach
+  platform_deps = [openssl_dep, declare_dependency(link_args: ['-lws2_32', '-lbcrypt', '-lcrypt32'])]
 endif
 
 platform_lib = static_library('pawl_platform',

@@ -219,15 +219,15 @@ static void step(struct fuzz_input *in)
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t len)
 {
-    static const struct pawli_node_events events = { on_state,   on_jump, on_subscriber,
-                                                     on_granted, on_log,  NULL };
+    static const struct pawli_node_events events = { on_state, on_jump, on_subscriber, on_granted,
+                                                     NULL };
     struct pawl_client_options opts = { PAWL_SIZE };
     struct fuzz_input in = { data, len };
     struct pawli_url url = { .scheme = "redis",
                              .endpoints = { { .host = "/s" } },
                              .n_endpoints = 1 };
     struct pawli_credentials credentials = { .opts = &opts };
-    struct pawli_store_env env = { .options = &opts, .credentials = &credentials };
+    struct pawli_store_env env = { .options = &opts, .credentials = &credentials, .log = on_log };
 
     memset(&w, 0, sizeof w);
     memset(peer_conns, 0, sizeof peer_conns);

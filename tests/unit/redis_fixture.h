@@ -107,8 +107,7 @@ __attribute__((format(printf, 1, 2))) static inline void open_node(const char *u
     static const struct pawli_node_events events = { .state = on_state,
                                                      .clock_jump = on_clock_jump,
                                                      .subscriber = on_subscriber,
-                                                     .granted = on_granted,
-                                                     .log = on_log };
+                                                     .granted = on_granted };
     char url[256];
     va_list args;
 
@@ -118,9 +117,9 @@ __attribute__((format(printf, 1, 2))) static inline void open_node(const char *u
     assert_int_equal(pawli_url_parse(&fx.url, url), 0);
     assert_int_equal(pawli_url_apply_options(&fx.url, &fx.opts), 0);
     assert_int_equal(pawli_credentials_init(&fx.credentials, &fx.opts), 0);
-    fx.env = (struct pawli_store_env){ .loop = fx.loop,
-                                       .options = &fx.opts,
-                                       .credentials = &fx.credentials };
+    fx.env = (struct pawli_store_env){
+        .loop = fx.loop, .options = &fx.opts, .credentials = &fx.credentials, .log = on_log
+    };
     if (pawli_cluster_open(&fx.url, &fx.env, &events, &fx.topology) != 0)
         fail_msg("open: %s", pawl_error_detail());
     fx.node = fx.topology->ops->primary(fx.topology, 0);

@@ -165,8 +165,7 @@ static int write_item(struct memory_store *store, struct item *item,
     if (request->lease_ms > 0) {
         request->entry.session = item->entry.session = table->revision;
         request->ttl_ms = request->lease_ms;
-        pawli_timers_set(&table->expiries, &item->expiry,
-                         pawli_boot_ns() + request->lease_ms * PAWLI_NS_PER_MS);
+        pawli_timers_set(&table->expiries, &item->expiry, pawli_after_ns(request->lease_ms));
     }
     notify_watchers(item);
     return 0;

@@ -1175,9 +1175,9 @@ int pawli_ordered_renew(struct pawli_store *store, struct pawli_renewal *renewal
     return 0;
 }
 
-int pawli_ordered_status(const struct pawli_store *store, char *detail, size_t detail_len)
+int pawli_ordered_status(const struct pawli_store *store, const char **ret_detail)
 {
-    (void)snprintf(detail, detail_len, "%s", store_of(store)->detail);
+    *ret_detail = store_of(store)->detail;
     return store_of(store)->status;
 }
 

@@ -172,7 +172,7 @@ int pawli_scan_names(const struct pawli_admin *admin, struct pawli_scan *scan,
                      struct pawli_buf *names);
 
 /* The part of a backend's function table that the recipe implements. */
-int pawli_ordered_status(const struct pawli_store *store, char *detail, size_t detail_len);
+int pawli_ordered_status(const struct pawli_store *store, const char **ret_detail);
 struct pawli_store_stats pawli_ordered_stats(const struct pawli_store *store);
 int pawli_ordered_acquire(struct pawli_store *store, struct pawli_hold *hold);
 void pawli_ordered_cancel(struct pawli_store *store, struct pawli_hold *hold, int result);

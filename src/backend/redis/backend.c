@@ -17,8 +17,7 @@ static void adopt_recovery_period(struct pawli_redis_store *store)
 
     if (!topology->config->is_cluster)
         period_ms = topology->ops->primary(topology, 0)->server.recovery_period_ms;
-    store->recovery.period_ms =
-        period_ms < DEFAULT_RECOVERY_PERIOD_MS ? period_ms : DEFAULT_RECOVERY_PERIOD_MS;
+    store->recovery.period_ms = MIN(period_ms, DEFAULT_RECOVERY_PERIOD_MS);
     topology->has_recovery = period_ms > 0;
 }
 
@@ -56,13 +55,6 @@ static void on_granted(void *arg, const char *hold_id, uint64_t token)
     pawli_redis_handoff(arg, hold_id, token, 0);
 }
 
-static void on_log(void *arg, enum pawl_log_level level, const char *line)
-{
-    const struct pawli_redis_store *store = arg;
-
-    store->env->log(store->env->arg, level, line);
-}
-
 /* ---- The store ---- */
 
 static int read_recovery_period(struct pawli_redis_store *store, struct pawli_url *url)
@@ -88,7 +80,6 @@ static int redis_open(struct pawli_url *url, const struct pawli_store_env *env,
                                         .clock_jump = on_clock_jump,
                                         .subscriber = on_subscriber,
                                         .granted = on_granted,
-                                        .log = on_log,
                                         .arg = store };
     pawli_topology_open_fn *open_topology =
         strcmp(url->scheme, "redis+sentinel") == 0 ? pawli_sentinel_open : pawli_cluster_open;
@@ -132,14 +123,11 @@ static void redis_flush(struct pawli_store *base)
     store->topology->ops->flush(store->topology);
 }
 
-static int redis_status(const struct pawli_store *base, char *detail, size_t detail_len)
+static int redis_status(const struct pawli_store *base, const char **ret_detail)
 {
     struct pawli_topology *topology = pawli_redis_store_of(base)->topology;
-    const char *text;
-    int rc = topology->ops->status(topology, &text);
 
-    (void)snprintf(detail, detail_len, "%s", text);
-    return rc;
+    return topology->ops->status(topology, ret_detail);
 }
 
 static bool redis_is_idle(const struct pawli_store *base)
@@ -148,7 +136,7 @@ static bool redis_is_idle(const struct pawli_store *base)
     const char *detail;
 
     return store->n_requests == 0 && pawli_list_empty(&store->acquiring) &&
-           store->topology->ops->status(store->topology, &detail) == 0;
+           redis_status(base, &detail) == 0;
 }
 
 static struct pawli_store_stats redis_stats(const struct pawli_store *base)

@@ -246,9 +246,9 @@ static bool redlock_is_idle(const struct pawli_store *store)
     return quorum->status == 0 && quorum->n_awaited == 0 && pawli_list_empty(&quorum->acquiring);
 }
 
-static int redlock_status(const struct pawli_store *store, char *detail, size_t detail_len)
+static int redlock_status(const struct pawli_store *store, const char **ret_detail)
 {
-    (void)snprintf(detail, detail_len, "%s", pawli_quorum_of(store)->detail);
+    *ret_detail = pawli_quorum_of(store)->detail;
     return pawli_quorum_of(store)->status;
 }
 

@@ -67,11 +67,6 @@ static struct pawli_file_version file_version(const char *path)
     };
 }
 
-static bool same_version(const struct pawli_file_version *a, const struct pawli_file_version *b)
-{
-    return a->inode == b->inode && a->size == b->size && a->changed_ns == b->changed_ns;
-}
-
 int pawli_trust_store_load(struct pawli_trust_store *roots)
 {
     const char *file_path = choose_path("SSL_CERT_FILE", DEFAULT_FILE);
@@ -80,8 +75,8 @@ int pawli_trust_store_load(struct pawli_trust_store *roots)
     struct pawli_file_version file = file_version(file_path);
     struct pawli_file_version dir = file_version(dir_path);
 
-    if (roots->store != NULL && same_version(&file, &roots->file) &&
-        same_version(&dir, &roots->dir))
+    if (roots->store != NULL && memcmp(&file, &roots->file, sizeof file) == 0 &&
+        memcmp(&dir, &roots->dir, sizeof dir) == 0)
         return 0;
     /* Keep the cache if the files have disappeared, for example after chroot(). */
     if (roots->store != NULL && file.inode == 0 && dir.inode == 0)

@@ -107,7 +107,6 @@ int pawli_redis_error(const char *text)
 
 const char *pawli_redis_error_hint(const char *text)
 {
-
     /* The scripts check the type of the lock key, so this error is about an auxiliary key. */
     return starts_with(text, "WRONGTYPE")
                ? " (an internal pawl:* key has the wrong type: delete it)"

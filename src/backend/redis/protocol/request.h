@@ -210,7 +210,6 @@ struct pawli_node_events {
     void (*subscriber)(void *arg, bool up);
     /* The lock was handed to the waiter with this hold id. */
     void (*granted)(void *arg, const char *hold_id, uint64_t token);
-    void (*log)(void *arg, enum pawl_log_level level, const char *line);
     void *arg;
 };
 

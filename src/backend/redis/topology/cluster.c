@@ -155,8 +155,7 @@ static void cluster_submit(struct pawli_topology *topology, struct pawli_request
 static enum pawli_error_action retry_later(struct cluster *self, struct pawli_request *req)
 {
     if (req->routing.retry_until_ns == 0)
-        req->routing.retry_until_ns =
-            pawli_boot_ns() + self->config.opts->command_timeout_ms * PAWLI_NS_PER_MS;
+        req->routing.retry_until_ns = pawli_after_ns(self->config.opts->command_timeout_ms);
     return pawli_boot_ns() < req->routing.retry_until_ns ? defer(self, req) : PAWLI_ACTION_FAIL;
 }
 
@@ -605,7 +604,7 @@ int pawli_cluster_open(struct pawli_url *url, const struct pawli_store_env *env,
     pawli_list_init(&self->shards);
     pawli_list_init(&self->deferred);
     pawli_list_init(&self->refreshes);
-    rc = pawli_topology_configure(url, env, events, &self->config, &self->reader.address_map);
+    rc = pawli_topology_configure(url, env, &self->config, &self->reader.address_map);
     if (rc == 0)
         rc = configure(self, url);
     if (rc < 0)

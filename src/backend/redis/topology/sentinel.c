@@ -114,8 +114,7 @@ static size_t count_votes(const struct service *service, const struct view *view
         if (!counts)
             continue;
         voters[n_voters++] = other->id;
-        if (other->age_ms < *ret_age_ms)
-            *ret_age_ms = other->age_ms;
+        *ret_age_ms = MIN(*ret_age_ms, other->age_ms);
     }
     return n_voters;
 }
@@ -517,8 +516,7 @@ static void service_diagnose(struct pawli_topology *topology, struct pawli_repor
             pawli_report_add(report, PAWL_SEVERITY_WARN, "sentinel", NULL,
                              N_("sentinel %s:%s names another primary"), address->host,
                              PAWLI_NUMBER(address->port));
-        if (sentinel->view.down_after_ms > down_after_ms)
-            down_after_ms = sentinel->view.down_after_ms;
+        down_after_ms = MAX(down_after_ms, sentinel->view.down_after_ms);
     }
     pawli_report_add(report, total_sentinels(service) >= 3 ? PAWL_SEVERITY_OK : PAWL_SEVERITY_WARN,
                      "sentinels",
@@ -676,7 +674,7 @@ int pawli_sentinel_open(struct pawli_url *url, const struct pawli_store_env *env
     service->events = *events;
     service->n_listed = url->n_endpoints;
     service->poll_timer.fire = on_poll_timer;
-    rc = pawli_topology_configure(url, env, events, &service->config, &service->address_map);
+    rc = pawli_topology_configure(url, env, &service->config, &service->address_map);
     if (rc == 0)
         rc = configure(service, url);
     for (size_t i = 0; rc == 0 && i < url->n_endpoints; i++)

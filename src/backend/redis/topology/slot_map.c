@@ -126,11 +126,10 @@ static int check_slots(struct pawli_conn *conn, const redisReply *reply)
 static void on_lookup_state(struct pawli_conn *conn, int code)
 {
     struct lookup *lookup = PAWLI_CONTAINER(conn, struct lookup, conn);
-    struct pawli_loop *loop = conn->config->loop;
 
     /* A connection cannot be destroyed from its own callback. */
     lookup->result = code;
-    pawli_loop_timer_set(loop, &lookup->reader->timer, pawli_boot_ns());
+    pawli_loop_timer_set(conn->config->loop, &lookup->reader->timer, pawli_boot_ns());
 }
 
 static int on_lookup_reply(struct pawli_conn *conn, const redisReply *reply)
@@ -232,7 +231,6 @@ static bool collect_lookups(struct pawli_slot_reader *reader)
 static void on_timer(struct pawli_timer *timer)
 {
     struct pawli_slot_reader *reader = PAWLI_CONTAINER(timer, struct pawli_slot_reader, timer);
-    struct pawli_loop *loop = reader->config->loop;
     bool found = collect_lookups(reader);
 
     if (found) {
@@ -250,18 +248,17 @@ static void on_timer(struct pawli_timer *timer)
         start_lookup(reader);
     }
     if (reader->due_ns != PAWLI_NEVER)
-        pawli_loop_timer_set(loop, timer, reader->due_ns);
+        pawli_loop_timer_set(reader->config->loop, timer, reader->due_ns);
 }
 
 void pawli_slot_reader_request(struct pawli_slot_reader *reader, int64_t interval_ms)
 {
-    struct pawli_loop *loop = reader->config->loop;
     int64_t due_ns = reader->started_ns + interval_ms * PAWLI_NS_PER_MS;
 
     if (due_ns >= reader->due_ns || !pawli_list_empty(&reader->lookups))
         return;
     reader->due_ns = due_ns;
-    pawli_loop_timer_set(loop, &reader->timer, pawli_boot_ns());
+    pawli_loop_timer_set(reader->config->loop, &reader->timer, pawli_boot_ns());
 }
 
 void pawli_slot_reader_init(struct pawli_slot_reader *reader, struct pawli_conn_config *config,

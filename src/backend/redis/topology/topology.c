@@ -26,7 +26,6 @@ static int take_address_map(struct pawli_url *url, struct pawli_address_map *map
 }
 
 int pawli_topology_configure(struct pawli_url *url, const struct pawli_store_env *env,
-                             const struct pawli_node_events *events,
                              struct pawli_conn_config *config, struct pawli_address_map *map)
 {
     const char *acks = pawli_url_take(url, "replica_acks");
@@ -36,8 +35,8 @@ int pawli_topology_configure(struct pawli_url *url, const struct pawli_store_env
                                           .credentials = env->credentials,
                                           .use_tls = url->tls,
                                           .has_replica_acks = acks != NULL,
-                                          .log = events->log,
-                                          .log_arg = events->arg };
+                                          .log = env->log,
+                                          .log_arg = env->arg };
     if (acks != NULL && strcasecmp(acks, "connected") == 0)
         config->replica_acks = PAWLI_ACKS_CONNECTED;
     else if (pawli_url_take_int(url, "replica_acks", ACKS_MAX, &config->replica_acks) < 0)

@@ -73,7 +73,6 @@ pawli_topology_open_fn pawli_sentinel_open;
 
 /* Fills in the settings that all topologies have. @map must be zeroed. */
 int pawli_topology_configure(struct pawli_url *url, const struct pawli_store_env *env,
-                             const struct pawli_node_events *events,
                              struct pawli_conn_config *config, struct pawli_address_map *map);
 
 #endif
