@@ -7,6 +7,8 @@
 
 #include <pawl_admin.h>
 
+#include "util/printable.h"
+
 struct pawli_store;
 
 /* Asynchronous work on the event loop, usually one request. It may live on the caller's stack,
@@ -39,11 +41,6 @@ struct pawli_scan {
 
 /* Marks a text for the CLI's translation catalog. */
 #define N_(text) text
-
-/* Formats a number as an argument of pawli_report_add(). Valid until the end of the block. */
-#define PAWLI_NUMBER_SIZE 24
-#define PAWLI_NUMBER(n) pawli_format_number((long long)(n), (char[PAWLI_NUMBER_SIZE]){ 0 })
-const char *pawli_format_number(long long number, char *buf);
 
 /* Collects the findings of pawl_diagnose(). */
 struct pawli_report {

@@ -17,12 +17,6 @@ struct finding {
     char message[];
 };
 
-const char *pawli_format_number(long long number, char *buf)
-{
-    (void)snprintf(buf, PAWLI_NUMBER_SIZE, "%lld", number);
-    return buf;
-}
-
 static const char *copy_escaped(char buf[ARG_SIZE], const char *text)
 {
     (void)pawli_escape(buf, text, strnlen(text, MAX_ARG_LEN));

@@ -63,3 +63,18 @@ char *pawli_escape(char *out, const char *data, size_t len)
     *out = '\0';
     return out + 1;
 }
+
+const char *pawli_decimal(char text[PAWLI_DECIMAL_SIZE], int64_t number)
+{
+    uint64_t rest = number < 0 ? 0 - (uint64_t)number : (uint64_t)number;
+    char *first = text + PAWLI_DECIMAL_SIZE - 1;
+
+    *first = '\0';
+    do {
+        *--first = (char)('0' + rest % 10);
+        rest /= 10;
+    } while (rest > 0);
+    if (number < 0)
+        *--first = '-';
+    return first;
+}

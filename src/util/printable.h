@@ -1,4 +1,4 @@
-/* Decodes untrusted text, and escapes it for log and error messages. */
+/* Formats numbers, decodes untrusted text, and escapes it for log and error messages. */
 #ifndef PAWLI_UTIL_PRINTABLE_H
 #define PAWLI_UTIL_PRINTABLE_H
 
@@ -24,5 +24,12 @@ const char *pawli_printable(const void *data, size_t len, char ret_text[PAWLI_PR
 /* Writes control characters and invalid UTF-8 as \xNN. `out` needs PAWLI_ESCAPED_SIZE(len) bytes.
  * Returns the position after the terminating NUL. */
 char *pawli_escape(char *out, const char *data, size_t len);
+
+#define PAWLI_DECIMAL_SIZE 22
+
+/* Formats @number at the end of @text, and returns its start. snprintf() is ten times slower. */
+const char *pawli_decimal(char text[PAWLI_DECIMAL_SIZE], int64_t number);
+/* The text of a number, valid until the end of the enclosing block. */
+#define PAWLI_DECIMAL(number) pawli_decimal((char[PAWLI_DECIMAL_SIZE]){ 0 }, (int64_t)(number))
 
 #endif

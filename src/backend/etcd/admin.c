@@ -138,7 +138,7 @@ static int64_t read_offset(struct session *s, uint64_t *ret_offset)
 /* Does nothing unless the offset is still at this revision. */
 static void write_offset(struct session *s, int64_t revision, uint64_t offset)
 {
-    const char *text = PAWLI_NUMBER(offset);
+    const char *text = PAWLI_DECIMAL(offset);
     Pawli__Compare unchanged = PAWLI__COMPARE__INIT, *conditions[] = { &unchanged };
     Pawli__Op write = PAWLI__OP__INIT, *steps[] = { &write };
     Pawli__Put put = PAWLI__PUT__INIT;
@@ -211,8 +211,8 @@ static void check_members(struct session *s, struct pawli_report *report)
         voters += !list->members[i]->is_learner;
     pawli_report_add(report, voters < 3 ? PAWL_SEVERITY_WARN : PAWL_SEVERITY_OK, "members",
                      N_("run three or five members"),
-                     N_("voting members: %s, of which %s may fail"), PAWLI_NUMBER(voters),
-                     PAWLI_NUMBER((voters - 1) / 2));
+                     N_("voting members: %s, of which %s may fail"), PAWLI_DECIMAL(voters),
+                     PAWLI_DECIMAL((voters - 1) / 2));
 }
 
 static void check_compaction(struct session *s, struct pawli_report *report)
@@ -252,7 +252,7 @@ int pawli_etcd_diagnose(struct pawli_admin *admin, struct pawli_report *report)
         pawli_report_add(report, PAWL_SEVERITY_FAIL, "write", NULL, N_("etcd refuses writes: %s"),
                          admin->detail);
     pawli_report_add(report, PAWL_SEVERITY_INFO, "tokens", NULL,
-                     N_("a fencing token is the etcd revision plus %s"), PAWLI_NUMBER(offset));
+                     N_("a fencing token is the etcd revision plus %s"), PAWLI_DECIMAL(offset));
     pawli_report_add(report, PAWL_SEVERITY_INFO, "guarantee", NULL,
                      N_("no double grant while a majority of the members keeps its data"));
     s.error = 0;

@@ -238,7 +238,7 @@ static void report_quorum(const struct snapshot *s, struct pawli_report *report)
     for (size_t i = 0; i < s->n_nodes; i++) {
         if (s->nodes[i].rejected != NULL)
             pawli_report_add(report, PAWL_SEVERITY_FAIL, "independence", NULL,
-                             N_("node %s is not independent: %s"), PAWLI_NUMBER(i + 1),
+                             N_("node %s is not independent: %s"), PAWLI_DECIMAL(i + 1),
                              s->nodes[i].rejected);
         else if (s->nodes[i].is_up)
             n_up++;
@@ -246,12 +246,12 @@ static void report_quorum(const struct snapshot *s, struct pawli_report *report)
     if (n_up < s->n_nodes)
         severity = n_up < s->majority ? PAWL_SEVERITY_FAIL : PAWL_SEVERITY_WARN;
     pawli_report_add(report, severity, "quorum", NULL,
-                     N_("%s of %s nodes are connected, and a lock needs %s"), PAWLI_NUMBER(n_up),
-                     PAWLI_NUMBER(s->n_nodes), PAWLI_NUMBER(s->majority));
+                     N_("%s of %s nodes are connected, and a lock needs %s"), PAWLI_DECIMAL(n_up),
+                     PAWLI_DECIMAL(s->n_nodes), PAWLI_DECIMAL(s->majority));
     if (s->n_nodes % 2 == 0)
         pawli_report_add(report, PAWL_SEVERITY_WARN, "node-count", N_("use an odd number of nodes"),
-                         N_("%s nodes survive no more failures than %s"), PAWLI_NUMBER(s->n_nodes),
-                         PAWLI_NUMBER(s->n_nodes - 1));
+                         N_("%s nodes survive no more failures than %s"), PAWLI_DECIMAL(s->n_nodes),
+                         PAWLI_DECIMAL(s->n_nodes - 1));
     if (s->has_recovery)
         pawli_report_add(
             report, PAWL_SEVERITY_OK, "guarantee", NULL,

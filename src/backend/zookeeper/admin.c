@@ -103,7 +103,7 @@ static void raise_offset(struct pawli_zk_task *task)
 {
     const struct admin_task *update = (struct admin_task *)task;
     const char *path = task->session->store->offset_path;
-    const char *text = PAWLI_NUMBER(update->wanted_offset);
+    const char *text = PAWLI_DECIMAL(update->wanted_offset);
     zhandle_t *handle = task->session->handle;
 
     task->step = check_offset_written;
@@ -156,7 +156,7 @@ static void on_config(int rc, const char *value, int len, const struct Stat *sta
     pawli_report_add(report, n_voters >= 3 ? PAWL_SEVERITY_OK : PAWL_SEVERITY_WARN, "ensemble",
                      N_("run three or five ZooKeeper servers"),
                      N_("voting servers: %s; server failures tolerated: %s"),
-                     PAWLI_NUMBER(n_voters > 0 ? n_voters : 1), PAWLI_NUMBER((n_voters - 1) / 2));
+                     PAWLI_DECIMAL(n_voters > 0 ? n_voters : 1), PAWLI_DECIMAL((n_voters - 1) / 2));
 }
 
 static void on_acl(int rc, struct ACL_vector *acl, struct Stat *stat, const void *data)
@@ -189,13 +189,13 @@ static void start_diagnosis(struct pawli_zk_task *task)
     pawli_report_add(report, PAWL_SEVERITY_INFO, "guarantee", NULL,
                      N_("no double grant while a majority of the ensemble keeps its data and "
                         "tickTime is at most %s ms"),
-                     PAWLI_NUMBER(store->tick_ms));
+                     PAWLI_DECIMAL(store->tick_ms));
     pawli_report_add(report,
                      lease_ms < store->ordered.env->options->lease_ms ? PAWL_SEVERITY_WARN
                                                                       : PAWL_SEVERITY_OK,
                      "session", N_("raise maxSessionTimeout on the servers"),
                      N_("the session timeout is %s ms, which allows a lease of %s ms"),
-                     PAWLI_NUMBER(session->timeout_ms), PAWLI_NUMBER(lease_ms));
+                     PAWLI_DECIMAL(session->timeout_ms), PAWLI_DECIMAL(lease_ms));
     task->step = finish_read;
     pawli_zk_sent(task, zoo_aget(session->handle, ZOO_CONFIG_NODE, 0, on_config, task));
     pawli_zk_sent(task, zoo_aget_acl(session->handle, pawli_zk_root_path(store), on_acl, task));

@@ -136,11 +136,11 @@ static void check_min_replicas(struct server *s)
     else if (required > connected)
         REPORT(s, FAIL, id, N_("restore a replica, or lower min-replicas-to-write"),
                N_("min-replicas-to-write is %s with %s replicas: no lock is granted"),
-               PAWLI_NUMBER(required), PAWLI_NUMBER(connected));
+               PAWLI_DECIMAL(required), PAWLI_DECIMAL(connected));
     else
         REPORT(s, required > 0 ? OK : WARN, id, fix,
-               N_("min-replicas-to-write is %s with %s replicas"), PAWLI_NUMBER(required),
-               PAWLI_NUMBER(connected));
+               N_("min-replicas-to-write is %s with %s replicas"), PAWLI_DECIMAL(required),
+               PAWLI_DECIMAL(connected));
 }
 
 static void check_replication(struct server *s)
@@ -186,7 +186,7 @@ static void check_cluster(struct server *s)
             strstr(state, "cluster_state:ok") == NULL ? 0 : parse_number(strchr(slots_ok, ':') + 1);
 
         REPORT(s, n_served == PAWLI_SLOTS ? OK : FAIL, "cluster", fix,
-               N_("the cluster serves %s of 16384 hash slots"), PAWLI_NUMBER(n_served));
+               N_("the cluster serves %s of 16384 hash slots"), PAWLI_DECIMAL(n_served));
     }
     if (strstr(SEND(s, "CLUSTER", "NODES")->str, "->-") != NULL)
         REPORT(
@@ -219,12 +219,12 @@ static void check_memory(struct server *s)
     if (evicted > 0)
         REPORT(s, WARN, "evicted", fix,
                N_("%s keys were evicted since startup, possibly including locks"),
-               PAWLI_NUMBER(evicted));
+               PAWLI_DECIMAL(evicted));
     if (limit > 0)
         REPORT(s, used >= limit ? FAIL : severity, "memory",
                N_("raise maxmemory or delete data: no lock is granted at the limit"),
-               N_("%s of %s MB used"), PAWLI_NUMBER(used / MEGABYTE),
-               PAWLI_NUMBER(limit / MEGABYTE));
+               N_("%s of %s MB used"), PAWLI_DECIMAL(used / MEGABYTE),
+               PAWLI_DECIMAL(limit / MEGABYTE));
 }
 
 static void check_fsync(struct server *s)
@@ -279,10 +279,10 @@ static void check_clients(struct server *s)
 
     if (limit > 0)
         REPORT(s, connected * 5 > limit * 4 ? WARN : OK, "clients", fix,
-               N_("%s of %s connections in use"), PAWLI_NUMBER(connected), PAWLI_NUMBER(limit));
+               N_("%s of %s connections in use"), PAWLI_DECIMAL(connected), PAWLI_DECIMAL(limit));
     if (total > 1000 && per_second > 10)
         REPORT(s, WARN, "connects", fix, N_("%s new connections per second since startup"),
-               PAWLI_NUMBER(per_second));
+               PAWLI_DECIMAL(per_second));
 }
 
 /* Past events that would explain a lock that vanished. */
@@ -299,7 +299,7 @@ static void check_history(struct server *s)
     if (flushes > 0)
         REPORT(s, INFO, "flushed", NULL,
                N_("FLUSHALL or FLUSHDB ran %s times since startup, deleting any held locks"),
-               PAWLI_NUMBER(flushes));
+               PAWLI_DECIMAL(flushes));
 }
 
 static void check_latency_and_clock(struct server *s)
@@ -325,12 +325,12 @@ static void check_latency_and_clock(struct server *s)
     REPORT(s, max_us > SLOW_US ? WARN : OK, "latency",
            N_("use a lease of at least 100 times the latency"),
            N_("round trip: %s us on average, %s us at most"),
-           PAWLI_NUMBER(total_us / LATENCY_SAMPLES), PAWLI_NUMBER(max_us));
+           PAWLI_DECIMAL(total_us / LATENCY_SAMPLES), PAWLI_DECIMAL(max_us));
     REPORT(s, llabs(skew_ms) > MAX_CLOCK_SKEW_MS ? WARN : OK, "clock",
            N_("run NTP in slew mode on both hosts: a forward step on the server ends leases early"),
            skew_ms < 0 ? N_("the server's clock is %s ms behind this host")
                        : N_("the server's clock is %s ms ahead of this host"),
-           PAWLI_NUMBER(llabs(skew_ms)));
+           PAWLI_DECIMAL(llabs(skew_ms)));
 }
 
 static void check_slow_scripts(struct server *s)
@@ -353,7 +353,7 @@ static void check_slow_scripts(struct server *s)
     else
         REPORT(s, max_us > SLOW_US ? WARN : INFO, "slow",
                N_("see SLOWLOG GET: a slow script delays all renewals"),
-               N_("the slowest script in the slow log took %s us"), PAWLI_NUMBER(max_us));
+               N_("the slowest script in the slow log took %s us"), PAWLI_DECIMAL(max_us));
 }
 
 enum feature { LOCKING, QUEUEING, NOTIFICATION, INSPECTION };
@@ -401,7 +401,7 @@ static void check_recovery_marker(struct server *s)
         REPORT(s, WARN, "recovering",
                s->is_promoted ? NULL : N_("wait, or run pawl init if this is a new deployment"),
                N_("the server is new or may have lost data: it grants no locks for about %s s"),
-               PAWLI_NUMBER(wait_ms / 1000));
+               PAWLI_DECIMAL(wait_ms / 1000));
 }
 
 /* From a primary's crash to the promotion. A cluster pings a node after half the timeout. */
@@ -422,7 +422,7 @@ static void check_node_timeout(struct server *s)
     if (s->is_cluster && s->n_replicas > 0 && outage_ms > lease_ms * 2 / 3)
         REPORT(s, WARN, "node-timeout", N_("set cluster-node-timeout to about 5000 on all nodes"),
                N_("a failover can take %s ms: holders with a lease of %s ms can lose their locks"),
-               PAWLI_NUMBER(outage_ms), PAWLI_NUMBER(lease_ms));
+               PAWLI_DECIMAL(outage_ms), PAWLI_DECIMAL(lease_ms));
 }
 
 static void check_recovery(struct server *s)
@@ -447,12 +447,12 @@ static void check_recovery(struct server *s)
         REPORT(
             s, OK, "recovery", NULL,
             N_("locks stay exclusive after a restart, a flush, or a failover after which the old primary never serves again; each stops new locks for %s s"),
-            PAWLI_NUMBER((stall_ms + 999) / 1000));
+            PAWLI_DECIMAL((stall_ms + 999) / 1000));
     else
         REPORT(
             s, OK, "recovery", NULL,
             N_("locks stay exclusive after a restart or a failover, and in a partition; a crash stops new locks for up to %s s"),
-            PAWLI_NUMBER((failover_ms(s) + stall_ms + 999) / 1000));
+            PAWLI_DECIMAL((failover_ms(s) + stall_ms + 999) / 1000));
     check_recovery_marker(s);
 }
 
@@ -474,18 +474,18 @@ static void check_replica_acks(struct server *s)
         report_denied(s, "wait", LOCKING);
     else if (acks > connected)
         REPORT(s, FAIL, id, N_("restore a replica, or lower replica_acks"),
-               N_("replica_acks is %s with %s replicas: no lock is granted"), PAWLI_NUMBER(acks),
-               PAWLI_NUMBER(connected));
+               N_("replica_acks is %s with %s replicas: no lock is granted"), PAWLI_DECIMAL(acks),
+               PAWLI_DECIMAL(connected));
     else if (acks == connected && s->session.recovery_period_ms > 0)
         REPORT(
             s, OK, id, NULL,
             N_("replica_acks is %s: if there are no further replicas, locks stay exclusive also during a partition"),
-            PAWLI_NUMBER(acks));
+            PAWLI_DECIMAL(acks));
     else
         REPORT(
             s, INFO, id, NULL,
             N_("replica_acks waits for %s of %s replicas: a failover keeps a lock's record only if the promoted replica has acknowledged it"),
-            PAWLI_NUMBER(acks > 0 ? acks : connected), PAWLI_NUMBER(connected));
+            PAWLI_DECIMAL(acks > 0 ? acks : connected), PAWLI_DECIMAL(connected));
 }
 
 static void check_topology(struct server *s)

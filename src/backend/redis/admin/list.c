@@ -34,8 +34,8 @@ static int scan_primary(struct pawli_session *session, struct pawli_scan *scan, 
             scan->truncated = true;
             break;
         }
-        reply = PAWLI_SEND(session, "SCAN", cursor, "MATCH", glob, "COUNT", PAWLI_NUMBER(PAGE_KEYS),
-                           type_option, "hash");
+        reply = PAWLI_SEND(session, "SCAN", cursor, "MATCH", glob, "COUNT",
+                           PAWLI_DECIMAL(PAGE_KEYS), type_option, "hash");
         keys = pawli_reply_at(reply, 1);
         if (keys->type != REDIS_REPLY_ARRAY) {
             pawli_session_fail(session, reply);

@@ -10,21 +10,6 @@
 #define REPLY_ELEMENTS_MAX (REPLY_BYTES_MAX / 4)
 #define REPLY_DEPTH_MAX 7
 
-const char *pawli_decimal(char text[PAWLI_DECIMAL_SIZE], int64_t number)
-{
-    uint64_t rest = number < 0 ? 0 - (uint64_t)number : (uint64_t)number;
-    char *first = text + PAWLI_DECIMAL_SIZE - 1;
-
-    *first = '\0';
-    do {
-        *--first = (char)('0' + rest % 10);
-        rest /= 10;
-    } while (rest > 0);
-    if (number < 0)
-        *--first = '-';
-    return first;
-}
-
 /* Appends a header line, and space for @len bytes. Returns that space, or NULL if this or an
  * earlier allocation has failed. */
 static char *append(struct pawli_command *cmd, char type, size_t number, size_t len)

@@ -8,13 +8,7 @@
 #include <hiredis/hiredis.h>
 
 #include "util/buf.h"
-
-#define PAWLI_DECIMAL_SIZE 22
-
-/* Formats @number at the end of @text, and returns its start. snprintf() is ten times slower. */
-const char *pawli_decimal(char text[PAWLI_DECIMAL_SIZE], int64_t number);
-/* The text of a number, valid until the end of the enclosing block. */
-#define PAWLI_DECIMAL(number) pawli_decimal((char[PAWLI_DECIMAL_SIZE]){ 0 }, (int64_t)(number))
+#include "util/printable.h"
 
 /* A command being encoded. pawli_command_end() reports any error. */
 struct pawli_command {

@@ -515,19 +515,19 @@ static void service_diagnose(struct pawli_topology *topology, struct pawli_repor
         else if (!pawli_endpoint_equal(&sentinel->view.primary, primary))
             pawli_report_add(report, PAWL_SEVERITY_WARN, "sentinel", NULL,
                              N_("sentinel %s:%s names another primary"), address->host,
-                             PAWLI_NUMBER(address->port));
+                             PAWLI_DECIMAL(address->port));
         down_after_ms = MAX(down_after_ms, sentinel->view.down_after_ms);
     }
     pawli_report_add(report, total_sentinels(service) >= 3 ? PAWL_SEVERITY_OK : PAWL_SEVERITY_WARN,
                      "sentinels",
                      N_("run at least three sentinels, and list all of them in the URL"),
-                     N_("sentinels that name this primary: %s"), PAWLI_NUMBER(n_agree));
+                     N_("sentinels that name this primary: %s"), PAWLI_DECIMAL(n_agree));
     if (down_after_ms > DOWN_AFTER_MAX_MS)
         pawli_report_add(
             report, PAWL_SEVERITY_WARN, "down-after",
             N_("set down-after-milliseconds to about 5000 on all sentinels"),
             N_("a failover starts only after %s ms: a 30 s lease can end before it completes"),
-            PAWLI_NUMBER(down_after_ms));
+            PAWLI_DECIMAL(down_after_ms));
 }
 
 static void service_flush(struct pawli_topology *topology)
