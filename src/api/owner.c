@@ -1,7 +1,6 @@
 /* The public functions for owners. */
 #include "core/detached_text.h"
 #include "engine/lease.h"
-#include "util/printable.h"
 
 /* A label is UTF-8 without control characters. */
 static int check_label(const char *label)

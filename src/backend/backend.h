@@ -148,7 +148,7 @@ struct pawli_query {
     struct pawli_name *name;
     uint64_t token;
     unsigned flags;
-    struct pawl_lock_info *info; /* from inspect (backend/lock_info.h); the caller frees it */
+    struct pawl_lock_info *info; /* from inspect (backend/admin.h); the caller frees it */
     void (*done)(struct pawli_query *query, int result, const char *detail);
 };
 

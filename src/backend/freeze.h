@@ -4,9 +4,7 @@
 #ifndef PAWLI_BACKEND_FREEZE_H
 #define PAWLI_BACKEND_FREEZE_H
 
-#include <stdint.h>
-
-#include "util/clock.h"
+#include "platform/platform.h"
 
 /* History of changes in the offset. A zero-initialized history is empty. */
 #define PAWLI_FREEZE_HISTORY 16

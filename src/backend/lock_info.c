@@ -1,6 +1,5 @@
-#include "backend/lock_info.h"
-
-#include "util/printable.h"
+/* Builds the result of pawl_inspect(). */
+#include "backend/admin.h"
 
 struct pawl_lock_info *pawli_lock_info_new(const char *name, size_t name_len)
 {

@@ -3,8 +3,6 @@
 
 #include <stdarg.h>
 
-#include "util/printable.h"
-
 #define MAX_ARGS 4
 #define MAX_ARG_LEN 256
 #define ARG_SIZE PAWLI_ESCAPED_SIZE(MAX_ARG_LEN)

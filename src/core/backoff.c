@@ -2,7 +2,6 @@
 
 #include <assert.h>
 
-#include "util/clock.h"
 #include "util/random.h"
 
 void pawli_backoff_init(struct pawli_backoff *b, int64_t min_ms, int64_t max_ms, uint64_t seed)

@@ -3,7 +3,6 @@
 #include <assert.h>
 
 #include "core/validity.h"
-#include "util/clock.h"
 #include "util/random.h"
 
 #define MIN_INTERVAL_NS (20 * PAWLI_NS_PER_MS)

@@ -1,6 +1,6 @@
 #include "core/validity.h"
 
-#include "util/clock.h"
+#include "platform/platform.h"
 
 #define MARGIN_MS INT64_C(50)
 

@@ -3,10 +3,7 @@
 #ifndef PAWLI_CORE_WAIT_POLICY_H
 #define PAWLI_CORE_WAIT_POLICY_H
 
-#include <stdbool.h>
-#include <stdint.h>
-
-#include "util/clock.h"
+#include "platform/platform.h"
 
 /* A request that has had no reply for this long suggests an outage. */
 #define PAWLI_STALLED_NS (200 * PAWLI_NS_PER_MS)

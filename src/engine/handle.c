@@ -2,7 +2,6 @@
 
 #include "core/validity.h"
 #include "core/wait_policy.h"
-#include "util/printable.h"
 
 static struct pawl_lock *handle_ref(struct pawl_lock *lock)
 {

@@ -2,7 +2,6 @@
 #include "engine/lease.h"
 
 #include "core/validity.h"
-#include "util/printable.h"
 
 #define RENEWAL_GRID_MAX_NS (100 * PAWLI_NS_PER_MS)
 /* The store learns of nested parts only if they last this long, so a short one costs no request. */

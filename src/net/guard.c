@@ -5,7 +5,6 @@
 #include <openssl/ssl.h>
 
 #include "platform/trust_store.h"
-#include "util/clock.h"
 
 /* The timeouts keep exit() and fork() from hanging. A large CA file can take seconds to load. A
  * lookup that is blocked on a slow DNS server holds no locks. */

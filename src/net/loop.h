@@ -3,10 +3,7 @@
 #ifndef PAWLI_NET_LOOP_H
 #define PAWLI_NET_LOOP_H
 
-#include <stdbool.h>
-#include <stdint.h>
-
-#include "util/clock.h"
+#include "platform/platform.h"
 #include "util/list.h"
 #include "util/timers.h"
 

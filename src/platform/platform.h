@@ -38,6 +38,18 @@ int64_t pawli_boot_ns(void);
 /* Time since 1970. */
 int64_t pawli_real_ns(void);
 
+/* The time that is @delay_ms from now. */
+static inline int64_t pawli_after_ns(int64_t delay_ms)
+{
+    return pawli_boot_ns() + delay_ms * PAWLI_NS_PER_MS;
+}
+
+/* Returns a + b, saturating at PAWLI_NEVER. Requires b >= 0. */
+static inline int64_t pawli_add_ns(int64_t a, int64_t b)
+{
+    return a > PAWLI_NEVER - b ? PAWLI_NEVER : a + b;
+}
+
 /* Most system timeouts stop during a suspend. A wait that relies on one lasts at most this long, so
  * its caller reads the clock again soon after the machine resumes. */
 #define PAWLI_WAIT_SLICE_NS (250 * PAWLI_NS_PER_MS)

@@ -1,6 +1,6 @@
 #include "runtime/stats.h"
 
-#include "util/clock.h"
+#include "platform/platform.h"
 
 /* clang-format off */
 static const int64_t bounds_ms[PAWL_HIST_BUCKETS - 1] = {

@@ -4,7 +4,7 @@
 
 #include <assert.h>
 
-#include "util/clock.h"
+#include "platform/platform.h"
 
 static void push(struct pawli_timer **list, struct pawli_timer *timer)
 {

@@ -13,7 +13,7 @@
 #include "core/result.h"
 #include "fake_redis.h"
 #include "rng.h"
-#include "util/clock.h"
+#include "platform/platform.h"
 #include "util/list.h"
 
 #define SIM_CLIENTS_MAX 6

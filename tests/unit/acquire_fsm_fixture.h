@@ -7,7 +7,7 @@
 #include <pawl.h>
 
 #include "backend/redis/lock/acquire_fsm.h"
-#include "util/clock.h"
+#include "platform/platform.h"
 
 #define LEASE_MS 30000
 #define LIMIT_MS 5000

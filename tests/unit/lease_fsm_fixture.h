@@ -8,7 +8,7 @@
 
 #include "core/lease_fsm.h"
 #include "core/validity.h"
-#include "util/clock.h"
+#include "platform/platform.h"
 
 #define BASE_MS 1000 /* send time of the granted request */
 #define LEASE_MS 30000

@@ -4,7 +4,7 @@
 #include <pawl.h>
 
 #include "backend/redis/lock/acquire_fsm.h"
-#include "util/clock.h"
+#include "platform/platform.h"
 
 #define N_RUNS 20000
 

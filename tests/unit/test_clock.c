@@ -3,7 +3,7 @@
 
 #include <time.h>
 
-#include "util/clock.h"
+#include "platform/platform.h"
 
 static int64_t now_of(clockid_t id)
 {

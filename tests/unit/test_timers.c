@@ -1,7 +1,7 @@
 /* Tests of the heap of timers. */
 #include "unit.h"
 
-#include "util/clock.h"
+#include "platform/platform.h"
 #include "util/list.h"
 #include "util/timers.h"
 

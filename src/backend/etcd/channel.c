@@ -1,7 +1,6 @@
 /* Sends requests to one member of an etcd cluster. Authenticates, refreshes the token, and moves to
  * the next endpoint when the member fails, is slow or has no leader. */
 #include "backend/etcd/store.h"
-#include "util/printable.h"
 
 /* A burst waits here instead of in the server, where it would run into the command timeout. */
 #define UNARY_MAX 192

@@ -1,5 +1,4 @@
 /* Inspects, revokes and lists locks. */
-#include "backend/lock_info.h"
 #include "backend/ordered/record.h"
 #include "util/glob.h"
 

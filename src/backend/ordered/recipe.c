@@ -15,7 +15,6 @@
 #include <assert.h>
 #include <inttypes.h>
 
-#include "backend/lock_info.h"
 #include "backend/ordered/record.h"
 #include "backend/ordered/view.h"
 #include "core/wait_policy.h"

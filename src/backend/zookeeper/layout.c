@@ -2,8 +2,6 @@
 
 #include <ctype.h>
 
-#include "util/printable.h"
-
 #define SEQUENCE_WIDTH 10
 
 /* Source: ZooKeeper Programmer's Guide, "The ZooKeeper Data Model". */

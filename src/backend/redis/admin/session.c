@@ -1,6 +1,5 @@
 /* See struct pawli_session. */
 #include "backend/redis/admin/admin.h"
-#include "util/printable.h"
 
 static char empty_string[1];
 static const redisReply nil_reply = { .type = REDIS_REPLY_NIL, .str = empty_string };

@@ -3,7 +3,6 @@
 #include <stdarg.h>
 
 #include "backend/redis/conn/errors.h"
-#include "util/printable.h"
 #include "util/random.h"
 
 #define READ_SIZE 16384

@@ -2,7 +2,6 @@
 
 #include "backend/redis/conn/errors.h"
 #include "backend/redis/protocol/operations.h"
-#include "util/printable.h"
 
 #define VERSION_MIN 6
 #define TIME_MAX_US (INT64_MAX / 2)

@@ -1,7 +1,7 @@
 /* Decodes the reply of inspect.lua. */
 #include <limits.h>
 
-#include "backend/lock_info.h"
+#include "backend/admin.h"
 #include "backend/redis/protocol/operations.h"
 
 /* Array indexes, as documented in inspect.lua. */

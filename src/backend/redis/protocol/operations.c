@@ -2,10 +2,9 @@
  * lists its replies. */
 #include "backend/redis/protocol/operations.h"
 
-#include "backend/lock_info.h"
+#include "backend/admin.h"
 #include "backend/redis/conn/errors.h"
 #include "backend/redis/protocol/script_texts.h"
-#include "util/printable.h"
 
 static const struct {
     const struct pawli_script_text *script;
