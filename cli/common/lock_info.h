@@ -3,7 +3,6 @@
 #define CLI_COMMON_LOCK_INFO_H
 
 #include <stdbool.h>
-#include <stddef.h>
 
 #include <jansson.h>
 #include <pawl_admin.h>

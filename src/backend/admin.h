@@ -3,8 +3,6 @@
 #ifndef PAWLI_BACKEND_ADMIN_H
 #define PAWLI_BACKEND_ADMIN_H
 
-#include <stdbool.h>
-
 #include <pawl_admin.h>
 
 #include "util/printable.h"

@@ -4,8 +4,6 @@
 #ifndef PAWLI_BACKEND_CREDENTIALS_H
 #define PAWLI_BACKEND_CREDENTIALS_H
 
-#include <pawl.h>
-
 #include "core/backoff.h"
 #include "net/loop.h"
 

@@ -5,8 +5,6 @@
 #ifndef PAWLI_BACKEND_URL_H
 #define PAWLI_BACKEND_URL_H
 
-#include <pawl.h>
-
 #include "core/result.h"
 #include "net/endpoint.h"
 

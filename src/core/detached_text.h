@@ -2,10 +2,6 @@
 #ifndef PAWLI_CORE_DETACHED_TEXT_H
 #define PAWLI_CORE_DETACHED_TEXT_H
 
-#include <stdbool.h>
-
-#include <pawl.h>
-
 #include "util/random.h"
 
 struct pawli_detached {

@@ -5,9 +5,7 @@
 #define PAWLI_NET_DIALER_H
 
 #include "net/endpoint.h"
-#include "net/loop.h"
 #include "net/resolver.h"
-#include "net/stream.h"
 #include "net/tls.h"
 
 enum pawli_dial_state {

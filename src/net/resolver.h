@@ -2,9 +2,6 @@
 #ifndef PAWLI_NET_RESOLVER_H
 #define PAWLI_NET_RESOLVER_H
 
-#include <stdbool.h>
-#include <stdint.h>
-
 #include "net/loop.h"
 
 struct pawli_resolve;

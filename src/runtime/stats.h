@@ -3,7 +3,6 @@
 #define PAWLI_RUNTIME_STATS_H
 
 #include <stdatomic.h>
-#include <stdint.h>
 
 #include <pawl_admin.h>
 

@@ -7,7 +7,6 @@
 
 #include "backend/etcd/grpc.h"
 #include "backend/ordered/record.h"
-#include "core/backoff.h"
 #include "etcd.pb-c.h"
 #include "net/dialer.h"
 

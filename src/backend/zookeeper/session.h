@@ -10,7 +10,6 @@
 
 #include "backend/ordered/record.h"
 #include "backend/zookeeper/layout.h"
-#include "core/backoff.h"
 #include "net/resolver.h"
 
 /* pawli_zk_session_expiry_ns() normally lags by less than this many ticks. */

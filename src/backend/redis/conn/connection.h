@@ -4,11 +4,8 @@
 #ifndef PAWLI_REDIS_CONN_CONNECTION_H
 #define PAWLI_REDIS_CONN_CONNECTION_H
 
-#include <pawl.h>
-
 #include "backend/credentials.h"
 #include "backend/redis/conn/resp.h"
-#include "core/backoff.h"
 #include "core/result.h"
 #include "net/dialer.h"
 

@@ -2,7 +2,6 @@
 #ifndef PAWLI_REDIS_LOCK_STORE_H
 #define PAWLI_REDIS_LOCK_STORE_H
 
-#include "backend/backend.h"
 #include "backend/redis/lock/acquire_fsm.h"
 #include "backend/redis/topology/topology.h"
 #include "util/map.h"

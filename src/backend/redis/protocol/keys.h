@@ -2,8 +2,6 @@
 #ifndef PAWLI_REDIS_PROTOCOL_KEYS_H
 #define PAWLI_REDIS_PROTOCOL_KEYS_H
 
-#include <stdbool.h>
-
 #include <pawl.h>
 
 #include "core/lock_name.h"
