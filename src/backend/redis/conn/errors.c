@@ -52,11 +52,10 @@ static bool starts_with(const char *text, const char *prefix)
 /* Before 7.0, a caught error looks like "@user_script: 12: -READONLY ...". */
 static const char *skip_script_location(const char *text)
 {
-    static const char name[] = "@user_script: ";
+    int len = 0;
 
-    if (starts_with(text, name))
-        text += strlen(name) + strspn(text + strlen(name), "0123456789: ");
-    return text + (*text == '-');
+    (void)sscanf(text, "@user_script: %*[0-9]: %n", &len);
+    return text + len + (text[len] == '-');
 }
 
 static struct row classify(const char *text)
