@@ -264,6 +264,17 @@ def test_promoted_replica_that_was_skipped_recovers(actor):
         assert done.code == 0 or re.search("for another [123] s", done.err)
 
 
+@pytest.mark.slow
+def test_primary_without_slots_does_not_delay_the_recovery_after_an_election(replicated):
+    if is_redis_6(replicated):
+        pytest.skip("needs Redis 7")
+    old, new = replicated.primary(), replicated.replica()
+    replicated.add_shard()
+    old.kill()
+    await_true(lambda: new("ROLE")[0] == b"master", "the promotion")
+    assert "grants no locks for another 32 s" in try_lock(new.url).err
+
+
 def test_marker_follows_resharding(cluster):
     """The flushes keep the nodes from relying on their uptime."""
     for node in cluster.members:

@@ -40,13 +40,15 @@ local function find_marker(location, replid)
   return first
 end
 
--- Returns the marker's process field, and for how many ms this server has provably kept its data.
+-- Returns the marker's process field, for how many ms this server has provably kept its data, and
+-- whether a cluster has provably promoted it without CLUSTER FAILOVER, which only Redis 7 counts.
 local function read_history(never_promoted, in_cluster)
   local function text_of(reply) return type(reply) == 'string' and reply or '' end
   local server = text_of(redis.pcall('INFO', 'server'))
-  local stats = text_of(redis.pcall('INFO', 'commandstats'))
   local cluster = in_cluster and text_of(redis.pcall('CLUSTER', 'INFO')) or ''
-  local role_changes = tonumber(string.match(cluster, 'auth%-req_sent:(%d+)')) or 0
+  local stats = text_of(redis.pcall('INFO', 'commandstats'))
+  local elections = tonumber(string.match(cluster, 'auth%-req_sent:(%d+)')) or 0
+  local role_changes = elections
   for _, command in ipairs({'replicaof', 'slaveof', 'failover', 'cluster|failover'}) do
     role_changes = role_changes + (string.match(stats, '_' .. command .. ':calls=(%d+)') or 0)
   end
@@ -57,7 +59,8 @@ local function read_history(never_promoted, in_cluster)
   local kept_role = role_changes <= 1
   if in_cluster then kept_role = role_changes == 0 and never_promoted end
   local kept_data = kept_role and not string.find(stats, '_flush%l+:calls=[1-9]')
-  return run_id .. ' ' .. role_changes, kept_data and math.max(uptime_s - 1, 0) * 1000 or 0
+  return run_id .. ' ' .. role_changes, kept_data and math.max(uptime_s - 1, 0) * 1000 or 0,
+         elections > 0 and role_changes == elections and string.find(stats, '_cluster|info')
 end
 
 -- An election waits until the old primary has stopped, but CLUSTER FAILOVER FORCE does not. That
@@ -74,7 +77,7 @@ end
 -- model: recovery/detect, failover/detect
 local function start_recovery(state, client, info, now_us)
   local never_promoted = string.find(info, 'second_repl_offset:-1', 1, true)
-  local process, intact_ms = read_history(never_promoted, client.in_cluster)
+  local process, intact_ms, was_elected = read_history(never_promoted, client.in_cluster)
   -- A backup, or the first replica, changes the ID of a primary that has lost nothing.
   local is_same_data = never_promoted and process ~= '' and process == state.process
   state.process = process
@@ -82,7 +85,8 @@ local function start_recovery(state, client, info, now_us)
 
   local elapsed_ms = math.min(intact_ms, client.age_ms)
   local longest_lease_ms = math.min(state.period, state.expires - now_us / 1000 + elapsed_ms)
-  local delay_us = client.in_cluster and old_primary_may_serve() and FORCED_FAILOVER_DELAY_US or 0
+  local may_be_forced = client.in_cluster and not was_elected and old_primary_may_serve()
+  local delay_us = may_be_forced and FORCED_FAILOVER_DELAY_US or 0
   state.start = math.max(now_us - elapsed_ms * 1000 + delay_us, state.wait > 0 and state.start or 0)
   state.wait = math.max(state.wait, math.ceil(longest_lease_ms) + client.margin_ms, 1)
   state.cause = state.replid and RECOVERY_DATA_LOSS or RECOVERY_NO_MARKER
