@@ -157,6 +157,7 @@ def test_sentinel_gets_the_password_of_a_string_only_if_it_asks(sentinel_passwor
         relay.change = lambda _, to_server, data: sent.append(data * to_server) or data
         try_lock(f"{hosts(relay)},serviceName={SERVICE},password=Pw1", code=0)
         assert (b"Pw1" in b"".join(sent)) == bool(sentinel_password)
+        try_lock(hosts(store.primary(), relay) + ",password=Pw1", code=0)
         assert "add serviceName=" in try_lock(hosts(relay) + ",password=Pw1").err
 
 

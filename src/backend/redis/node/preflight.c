@@ -75,11 +75,11 @@ const char *pawli_reply_field(const redisReply *reply, const char *name)
     return "";
 }
 
-bool pawli_reports_replica(const redisReply *reply)
+bool pawli_reports_role(const redisReply *reply, bool primary)
 {
-    return reply->type == REDIS_REPLY_STRING
-               ? strstr(reply->str, "\nrole:slave") != NULL
-               : strcmp(pawli_reply_field(reply, "role"), "replica") == 0;
+    if (reply->type == REDIS_REPLY_STRING)
+        return strstr(reply->str, primary ? "\nrole:master" : "\nrole:slave") != NULL;
+    return strcmp(pawli_reply_field(reply, "role"), primary ? "master" : "replica") == 0;
 }
 
 /* No ACL can deny HELLO, whereas the common rule -@dangerous denies INFO and ROLE. */
@@ -88,7 +88,7 @@ static int check_hello(struct pawli_conn *conn, const redisReply *reply)
     struct pawli_preflight *result = conn->steps_arg;
 
     result->cluster = strcmp(pawli_reply_field(reply, "mode"), "cluster") == 0;
-    if (result->role_error == 0 && pawli_reports_replica(reply))
+    if (result->role_error == 0 && pawli_reports_role(reply, false))
         result->role_error = pawli_conn_error(conn, PAWL_ENOTPRIMARY, "this is a replica");
     return 0;
 }

@@ -27,7 +27,7 @@ void pawli_info_field(const redisReply *info, const char *label, char *value, si
 /* These return "" if the array has no such string. A field is the element after its name. */
 const char *pawli_reply_string(const redisReply *reply, size_t index);
 const char *pawli_reply_field(const redisReply *reply, const char *name);
-/* Accepts a reply to INFO replication or to HELLO. */
-bool pawli_reports_replica(const redisReply *reply);
+/* Tests a reply to INFO replication or to HELLO. A sentinel is neither a primary nor a replica. */
+bool pawli_reports_role(const redisReply *reply, bool primary);
 
 #endif

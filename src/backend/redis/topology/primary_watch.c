@@ -123,8 +123,10 @@ static int read_role(struct pawli_conn *conn, const redisReply *reply)
     pawli_conn_expect_reply(conn, PAWLI_NEVER);
     wake_at(watch, 0);
     probe->pending = false;
-    if (reply->type != REDIS_REPLY_ERROR || pawli_redis_error_kind(reply->str) != PAWLI_ERROR_BUSY)
-        probe->primary = !pawli_reports_replica(reply);
+    if (reply->type != REDIS_REPLY_ERROR)
+        probe->primary = pawli_reports_role(reply, true);
+    else if (pawli_redis_error_kind(reply->str) != PAWLI_ERROR_BUSY)
+        probe->primary = true;
     /* The node may be waiting for a host that does not reply. */
     if (probe->primary && !was_primary && !pawli_node_is_up(watch->node) &&
         probe->host != watch->current)
@@ -273,7 +275,7 @@ static void on_role_checked(struct pawli_request *req)
     watch->checking_role = false;
     if (watch->node == NULL || req->reply.code != 0 || !watch->conflict)
         return;
-    if (pawli_reports_replica(req->reply.raw))
+    if (pawli_reports_role(req->reply.raw, false))
         switch_to(watch->current);
     else if (!watch->warned)
         pawli_conn_log(pawli_node_conn(watch->node), PAWL_LOG_WARN, "%s",
@@ -306,8 +308,9 @@ static void set_conflict(struct pawli_primary_watch *watch, const struct probe *
         (void)pawli_address_host(&other->address, hosts[1], sizeof hosts[1]);
         (void)snprintf(
             tenure->detail, sizeof tenure->detail,
-            "found two primaries, %s port %u and %s port %u: no locks are granted or renewed until one is left",
-            hosts[0], conn->dialer.endpoint.port, hosts[1], other->host->endpoint->port);
+            "found two primaries, %s port %u and %s port %u: no locks are granted or renewed until one is left%s",
+            hosts[0], conn->dialer.endpoint.port, hosts[1], other->host->endpoint->port,
+            other->run_id[0] == '\0' ? " (if both are one server, allow INFO)" : "");
         watch->warned = false;
     }
     watch->conflict = other != NULL;
