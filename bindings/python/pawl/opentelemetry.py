@@ -38,7 +38,7 @@ class Observer:
 
     def __call__(self, event: Event) -> None:
         if event.kind == "lost" and isinstance(event.error, LockLost):
-            self._lost.add(1, {"pawl.reason": event.error.reason})
+            self._lost.add(1, {"pawl.loss.reason": event.error.reason})
         elif event.kind == "released":
             outcome = "lost" if event.error else "released"
             self._held.add(-1)
