@@ -30,11 +30,11 @@ def compile_archive(target, archive, sources, flags=()):
 
 
 def build_hiredis(target, prefix):
-    """Only the reply parser."""
+    """pawl uses only the reply parser and its objects. The linker drops the rest."""
     source = HIREDIS.unpack()
     install_headers(source.glob("*.h"), prefix / "include/hiredis")
-    compile_archive(target, prefix / "lib/libhiredis.a",
-                    [source / name for name in ["alloc.c", "read.c", "sds.c"]])
+    names = ["alloc", "async", "hiredis", "net", "read", "sds", "sockcompat"]
+    compile_archive(target, prefix / "lib/libhiredis.a", [source / f"{name}.c" for name in names])
 
 
 def build_nghttp2(target, prefix):
