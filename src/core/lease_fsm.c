@@ -37,14 +37,9 @@ static int64_t lease_ns(const struct pawli_lease_fsm *fsm)
     return fsm->lease_ms * PAWLI_NS_PER_MS;
 }
 
-static int64_t grace_ns(const struct pawli_lease_fsm *fsm)
-{
-    return pawli_grace_ns(fsm->grace_ms, fsm->lease_ms);
-}
-
 static int64_t grace_end_ns(const struct pawli_lease_fsm *fsm)
 {
-    return pawli_add_ns(fsm->max_end_ns, grace_ns(fsm));
+    return pawli_add_ns(fsm->max_end_ns, fsm->grace_ms * PAWLI_NS_PER_MS);
 }
 
 static int64_t valid_until(const struct pawli_lease_fsm *fsm, int64_t sent_ns, int64_t ttl_ms)
@@ -80,7 +75,7 @@ void pawli_lease_fsm_init(struct pawli_lease_fsm *fsm, int64_t base_ns, int64_t 
 {
     memset(fsm, 0, sizeof *fsm);
     fsm->lease_ms = lease_ms;
-    /* Fix the grace period now, so that reentry with a longer lease cannot extend it. */
+    /* Fix the grace period now, so that a later change of the lease cannot move its end. */
     fsm->grace_ms = pawli_grace_ns(grace_ms, lease_ms) / PAWLI_NS_PER_MS;
     fsm->max_end_ns = PAWLI_NEVER;
     if (max_hold_ms != PAWL_UNLIMITED)
@@ -232,7 +227,9 @@ static int64_t failing_from_ns(const struct pawli_lease_fsm *fsm, int64_t now_ns
 
 static int64_t at_risk_ns(const struct pawli_lease_fsm *fsm, int64_t now_ns)
 {
-    return later(fsm->valid_until_ns - grace_ns(fsm), failing_from_ns(fsm, now_ns));
+    int64_t warning_ns = pawli_grace_ns(fsm->grace_ms, fsm->lease_ms);
+
+    return later(fsm->valid_until_ns - warning_ns, failing_from_ns(fsm, now_ns));
 }
 
 static void update_at_risk(struct pawli_lease_fsm *fsm, int64_t now_ns, bool success,

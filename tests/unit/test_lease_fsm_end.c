@@ -43,6 +43,15 @@ static void nothing_is_renewed_while_expiring(void **state)
     assert_int_equal(r.fx.wake_ns, (BASE_MS + MAX_HOLD_MS + GRACE_MS) * MS);
 }
 
+static void release_of_the_longest_lease_keeps_the_grace(void **state)
+{
+    (void)state;
+    begin();
+    renew_until_notified();
+    change_lease(0, PAWL_LEASE_MIN_MS, true, false);
+    assert_int_equal(r.fx.wake_ns, (BASE_MS + MAX_HOLD_MS + GRACE_MS) * MS);
+}
+
 static void a_renewal_never_passes_the_end_of_the_grace(void **state)
 {
     int64_t end_ns = (BASE_MS + MAX_HOLD_MS + GRACE_MS) * MS;
@@ -263,6 +272,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(max_hold_reports_expiring_then_lost),
         cmocka_unit_test(nothing_is_renewed_while_expiring),
+        cmocka_unit_test(release_of_the_longest_lease_keeps_the_grace),
         cmocka_unit_test(a_renewal_never_passes_the_end_of_the_grace),
         cmocka_unit_test(the_grace_is_cut_by_a_third_of_the_lease_and_by_valid_until),
         cmocka_unit_test(without_a_grace_expiring_and_lost_come_in_one_step),
