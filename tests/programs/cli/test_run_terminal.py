@@ -110,13 +110,14 @@ def test_ctrl_z_while_the_job_is_being_started(redis, top):
             out.write("PATH=" + "/-:" * 40000 + "$PATH\nexec $PAWL run k -- sleep 60\n")
         shell.type(f"sh {top}/start\n")
         await_true(lambda: held(redis), "held")
+        children = "/proc/{0}/task/{0}/children".format(supervisor_of(redis))
+        # Before the fork, Ctrl-Z would cancel the acquire instead.
+        await_true(lambda: read_file(children), "the fork")
         shell.type("\x1a")
         shell.await_text("Stopped")
         shell.type("fg\n")
         shell.await_text(f"sh {top}/start")
-        supervisor = supervisor_of(redis)
-        await_true(lambda: "sleep" in read_file(
-            f"/proc/{read_file(f'/proc/{supervisor}/task/{supervisor}/children').strip()}/comm"), "runs")
+        await_true(lambda: "sleep" in read_file(f"/proc/{read_file(children).strip()}/comm"), "runs")
         shell.type("\x03")
         await_true(lambda: not held(redis), "ended")
 
