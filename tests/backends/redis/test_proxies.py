@@ -1,11 +1,15 @@
 """A proxy or compatible server either works, or fails with the cause even without a timeout."""
 import re
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
+import conformance_runner
 import dotnet_sdk
+import envoy
+from cases import BUILD
 from envoy import Envoy
 from pawl_cli import BUSY, pawl, try_lock
 from proxy import Proxy
@@ -90,3 +94,21 @@ def test_garnet_is_named_as_unsupported(tmp_path):
                  "--memory", "64m", "--page", "1m", "--index", "1m"], tmp_path / "log",
                 lambda: is_listening(port), env, cwd=tmp_path):
         assert_refused(f"127.0.0.1:{port}", "Garnet is not supported")
+
+
+def test_polling_waiters_that_join_out_of_order_are_all_served(monkeypatch):
+    """While SUBSCRIBE has no reply, the waiters back off, and they keep their tickets."""
+    reply = envoy.Connection.reply
+
+    def slow_reply(self, words, upstreams):
+        time.sleep(0.3 if words[0] == b"SUBSCRIBE" else 0.001)
+        return reply(self, words, upstreams)
+
+    def burst(_):
+        return conformance_runner.run([f"{BUILD}/tests/conformance/conformance"], store, 120,
+                                      "burst_of_waiters_costs_few_requests_per_grant", False)
+
+    monkeypatch.setattr(envoy.Connection, "reply", slow_reply)
+    with envoy.Redis() as store, ThreadPoolExecutor() as pool:
+        for code, output in pool.map(burst, range(3)):
+            assert code == 0, output

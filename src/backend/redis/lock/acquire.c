@@ -255,6 +255,7 @@ static bool join_queue(struct pawli_redis_hold *hold)
 {
     struct pawli_redis_store *store = hold->store;
     struct pawli_wait_queue *queue = find_queue(store, hold->key);
+    struct pawli_list *next;
 
     if (queue == NULL) {
         queue = calloc(1, sizeof *queue);
@@ -272,8 +273,12 @@ static bool join_queue(struct pawli_redis_hold *hold)
     queue->period_ns = MIN(queue->period_ns, hold->base.lease_ms * PAWLI_NS_PER_MS / 4);
     if (pawli_list_empty(&queue->waiters))
         schedule_heartbeat(queue, &hold->req.reply);
+    /* Keep the server's order: a heartbeat finds a grant only among the first waiters. */
+    next = &queue->waiters;
+    while (next->prev != &queue->waiters && waiter_at(next->prev)->ticket > hold->ticket)
+        next = next->prev;
     hold->queue = queue;
-    pawli_list_append(&queue->waiters, &hold->queue_link);
+    pawli_list_append(next, &hold->queue_link);
     return true;
 }
 
