@@ -16,7 +16,7 @@ static _Thread_local int exempt_depth;
 void faults_arm(enum fault fault, bool persistent, unsigned n)
 {
     pthread_mutex_lock(&mu);
-    armed = true;
+    armed = n > 0;
     kind = fault;
     is_persistent = persistent;
     target = n;

@@ -117,13 +117,10 @@ static void expect_clean(const struct fixture *fx, const struct resource_usage *
             (ssize_t)(after.threads - before->threads));
 }
 
-/* Persistent faults make calls run until they time out, so those sweeps use short timeouts.
- * Short calls do not fail, but they are slow. */
+/* Persistent faults make calls run until they time out, so those sweeps use short timeouts. */
 static void init_fixture(struct fixture *fx, const struct sweep *sweep, unsigned n)
 {
-    const bool times_out =
-        sweep->persistent && (sweep->breaks != BREAKS_CALL || sweep->fault != FAULT_SHORT);
-    const int64_t limit_ms = slack_ms(times_out ? 300 : 5000);
+    const int64_t limit_ms = slack_ms(sweep->persistent ? 300 : 5000);
 
     memset(fx, 0, sizeof *fx);
     fx->server = server;
@@ -134,9 +131,9 @@ static void init_fixture(struct fixture *fx, const struct sweep *sweep, unsigned
         fx->way = sweep->breaks == BREAKS_REQUEST ? RELAY_UP : RELAY_DOWN;
     }
     /* The lease must outlast a request timeout. */
-    fx->lease_ms = sweep->persistent ? 4 * slack_ms(300) : LEASE_MS;
-    fx->short_timeouts = times_out;
-    fx->wait_ms = slack_ms(times_out ? 500 : 2000);
+    fx->lease_ms = sweep->persistent && 4 * limit_ms > LEASE_MS ? 4 * limit_ms : LEASE_MS;
+    fx->short_timeouts = sweep->persistent;
+    fx->wait_ms = slack_ms(sweep->persistent ? 500 : 2000);
     fx->opts = (struct pawl_client_options){ PAWL_SIZE };
     fx->opts.password_file = password_file;
     fx->opts.ca_file = server->opts.ca_file;
