@@ -274,6 +274,10 @@ int sim_check_handle(struct sim_world *w, struct sim_handle *handle)
 void sim_check_claim(struct sim_world *w, const struct sim_handle *handle)
 {
     struct sim_resource *resource = &w->check->lock[handle->lock_number].resource;
+    const struct sim_grant *grant =
+        sim_grant_find(&w->check->lock[handle->lock_number], handle->token, NULL);
+    /* A re-entry inside the client cannot know that the store has lost the lock. */
+    bool is_stale = is_nested(handle) && grant != NULL && grant->void_ns != 0;
 
     if (handle->lock->parts[0]->hold.mode != PAWL_MODE_EXCLUSIVE)
         return;
@@ -281,7 +285,7 @@ void sim_check_claim(struct sim_world *w, const struct sim_handle *handle)
     if (handle->token > resource->token)
         *resource = (struct sim_resource){ .token = handle->token, .claimed_ns = w->now_ns };
     else if (handle->token < resource->token && handle->started_ns > resource->claimed_ns &&
-             !w->data_lost)
+             !w->data_lost && !is_stale)
         sim_fail(w, "fencing: the resource rejected a holder that acquired after the last claim");
 }
 
