@@ -161,12 +161,13 @@ static void on_reclaim_reply(struct pawli_request *req)
 
 /* A cluster rejects a batch whose locks are on both sides of a slot migration. A proxy that routes
  * by the first key, in a way that the handshake cannot see, makes the other locks look lost. */
-static bool must_send_alone(const struct pawli_request *req, const struct pawli_renew_item *item)
+static bool must_send_alone(const struct pawli_request *req, const struct pawli_renew_item *item,
+                            uint16_t first_slot)
 {
     const char *error = req->reply.server_error;
 
     if (req->reply.code == 0)
-        return item->code == PAWL_ELOST_TAKEN && item->key->slot != req->key->slot;
+        return item->code == PAWL_ELOST_TAKEN && item->key->slot != first_slot;
     return req->renew.n > 1 && error != NULL &&
            pawli_redis_error_kind(error) == PAWLI_ERROR_TRYAGAIN;
 }
@@ -204,6 +205,7 @@ static void send_batch(struct pawli_redis_store *store, struct pawli_renewal_bat
 static void on_batch_reply(struct pawli_request *req)
 {
     struct pawli_renewal_batch *batch = PAWLI_CONTAINER(req, struct pawli_renewal_batch, req);
+    uint16_t first_slot = req->key->slot; /* completing the first renewal may free its key */
     int error = req->reply.code;
 
     pawli_redis_request_done(batch->store, req);
@@ -211,7 +213,7 @@ static void on_batch_reply(struct pawli_request *req)
         const struct pawli_renew_item *item = &batch->items[i];
         struct pawli_renewal_batch *single = NULL;
 
-        if (must_send_alone(req, item) && add_item(&single) != NULL) {
+        if (must_send_alone(req, item, first_slot) && add_item(&single) != NULL) {
             single->items[0] = *item;
             send_batch(batch->store, &single, PAWLI_OP_RENEW);
             continue;
