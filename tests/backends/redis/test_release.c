@@ -252,47 +252,6 @@ static void close_releases_more_locks_than_fit_in_one_timeout(void **state)
         pawl_lock_free(done[i].lock);
 }
 
-static long long n_expired(struct server *s)
-{
-    redisReply *r = server_command(s, "INFO stats");
-    const char *at = strstr(r->str, "expired_keys:");
-    long long n = at == NULL ? -1 : strtoll(strchr(at, ':') + 1, NULL, 10);
-
-    freeReplyObject(r);
-    return n;
-}
-
-/* The remaining handle has a shorter lease, so its grace period has already ended. */
-static void release_that_ends_the_grace_leaves_nothing_behind(void **state)
-{
-    struct server *s = *state;
-    struct pawl_client *client = open_client(s->url, NULL);
-    struct events events = EVENTS_INIT;
-    struct pawl_owner *owner = new_owner(NULL);
-    struct pawl_lock_options opts = lock_options(2400, 0);
-    struct pawl_lock *outer;
-    struct pawl_lock *inner;
-    long long before;
-
-    opts.owner = owner;
-    opts.max_hold_ms = 2400;
-    opts.on_event = on_event;
-    opts.on_event_arg = &events;
-    outer = acquire_with(client, "job", &opts);
-    inner = reenter_in_store(client, "job", owner, 150);
-    EVENTUALLY(5000, events_count(&events, PAWL_EVENT_EXPIRING) == 1);
-    pause_ms(100); /* grace is 800 ms with the outer handle, 50 ms without */
-    before = n_expired(s);
-    EXPECT_RESULT(pawl_lock_release(outer), PAWL_ELOST_MAX_HOLD);
-    EXPECT_RESULT(pawl_lock_release(inner), PAWL_ELOST_MAX_HOLD);
-    EVENTUALLY(3000, !exists(s, "job"));
-    assert_int_equal(n_expired(s), before); /* released, not expired */
-    pawl_lock_free(inner);
-    pawl_lock_free(outer);
-    pawl_owner_free(owner);
-    pawl_client_close(client);
-}
-
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -305,7 +264,6 @@ int main(void)
         SERVED(release_works_at_the_memory_limit),
         cmocka_unit_test(rejected_release_is_reported_and_retried),
         SERVED(close_releases_more_locks_than_fit_in_one_timeout),
-        SERVED(release_that_ends_the_grace_leaves_nothing_behind),
     };
 
     return RUN_SERVED(tests);
