@@ -114,6 +114,9 @@ class Member:
 
     def pause(self):
         signal_tree(self.pid, signal.SIGSTOP)
+        # The other threads go on until one has handled the signal.
+        with contextlib.suppress(ChildProcessError):
+            os.waitid(os.P_PID, self.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
 
     def resume(self):
         signal_tree(self.pid, signal.SIGCONT)
