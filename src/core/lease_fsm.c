@@ -249,10 +249,10 @@ static void update_at_risk(struct pawli_lease_fsm *fsm, int64_t now_ns, bool suc
 
 static int expiry_reason(const struct pawli_lease_fsm *fsm)
 {
+    if (fsm->renew_on && lasts_until_max_hold(fsm)) /* no renewal could have helped */
+        return PAWL_ELOST_MAX_HOLD;
     if (fsm->last_failure != 0 || fsm->renewing)
         return PAWL_ELOST_UNREACHABLE;
-    if (fsm->renew_on && lasts_until_max_hold(fsm))
-        return PAWL_ELOST_MAX_HOLD;
     return PAWL_ELOST_EXPIRED;
 }
 
