@@ -169,8 +169,9 @@ static bool is_nested(const struct sim_handle *handle)
 
 void sim_check_granted(struct sim_world *w, struct sim_handle *handle, int64_t started_ns)
 {
-    struct sim_grant *grant = sim_grant_find(&w->check->lock[handle->lock_number], handle->token,
-                                             pawl_lock_owner(handle->lock));
+    /* After data loss and a backward clock step, two grants can have the same token. */
+    struct sim_grant *grant = sim_grant_of(&w->check->lock[handle->lock_number], handle->token,
+                                           pawl_lock_owner(handle->lock), sim_hold_id(handle));
     bool known = false;
 
     handle->started_ns = started_ns;
