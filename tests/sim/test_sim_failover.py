@@ -27,6 +27,7 @@ def test_failover_without_recovery_period_grants_twice():
     pytest.param([40729], id="expired_readers_on_a_read_only_server_are_not_busy"),
     pytest.param([88909], id="a_cancel_does_not_hand_off_to_itself"),
     pytest.param([93403], id="killed_during_a_callback"),
+    pytest.param([66929], id="renewal_in_flight_at_the_maximum_hold"),
 ])
 def test_seed_that_once_failed(args):
     result = simulate("--quiet", "--seed", *args)
