@@ -131,7 +131,7 @@ static void agrees_with_a_plain_array(void **state)
 {
     static struct alarm a[N_TIMERS];
     int64_t at_ns[N_TIMERS];
-    struct pawli_timers timers;
+    static struct pawli_timers timers;
     uint64_t seed = test_seed("agrees_with_a_plain_array");
     int64_t now_ns = 0;
 
