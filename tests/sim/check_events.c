@@ -362,13 +362,14 @@ void sim_check_detaching(struct sim_world *w, const struct sim_handle *handle)
                             ? sim_clock_when(&handle->client->boot, from_ns + remaining_ms * SIM_MS)
                             : 0;
     promise->token = handle->token;
+    (void)snprintf(promise->owner, sizeof promise->owner, "%s", pawl_lock_owner(handle->lock));
 }
 
 /* The release of another handle must not end the lock before a detached handle's deadline. */
 static void check_detached(struct sim_world *w, struct sim_lock_state *lock)
 {
     const struct sim_promise *promise = &lock->detached;
-    const struct sim_grant *grant = sim_grant_find(lock, promise->token, NULL);
+    const struct sim_grant *grant = sim_grant_find(lock, promise->token, promise->owner);
 
     if (!w->plan.failover && grant != NULL && grant->void_ns == 0 &&
         grant->end_ns < promise->until_ns)

@@ -70,6 +70,7 @@ struct sim_resource {
 struct sim_promise {
     uint64_t token;
     int64_t until_ns;
+    char owner[PAWL_OWNER_TEXT_MAX + 1]; /* a token can repeat after data loss and a clock step */
 };
 
 struct sim_lock_state {
