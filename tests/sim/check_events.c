@@ -5,6 +5,7 @@
 #include "check_store.h"
 
 #include <stdlib.h>
+#include <stdio.h>
 #include <string.h>
 
 #include "engine/handle.h"
