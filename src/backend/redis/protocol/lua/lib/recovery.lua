@@ -158,6 +158,9 @@ local function check_recovery(marker, settings, now_us)
 
   local fields = redis.pcall('HMGET', marker, 'replid', 'epoch', 'wait', 'period', 'expires')
   if fields.err then return {PAWL_ESERVER, now_us, fields.err} end
+  -- Redis 8.0 looks for the next key of a migrating slot in the previous command's slot, and then
+  -- rejects it. A command without keys resets that slot.
+  if location ~= '' then redis.call('TIME') end
   period_ms = period_ms + 0
   if fields[1] == replid and (epoch == NO_EPOCH or epoch == fields[2]) and fields[3] == '0' and
      period_ms <= fields[4] + 0 and period_ms <= (fields[5] or 0) - now_us / 1000 then
