@@ -46,8 +46,8 @@ local function acquire(first_key, entry)
     return token == now_text and now_us or {PAWL_OK, now_us, token + 0, 1, ttl_ms + 0, 0}
   end
 
-  -- Each waiter needs a ticket of its own.
-  if first_key > 1 then now_us, now_text = server_time() end
+  -- Each waiter needs a ticket of its own, and on some servers TIME stands still in a script.
+  if first_key > 1 then now_us, now_text = now_us + 1, string.format(INTEGER, now_us + 1) end
 
   -- The common case under contention.
   if n_keys == 2 and subscriber ~= '' and old_ticket == '0' and mode ~= SEMAPHORE_MODE then
