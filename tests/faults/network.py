@@ -1,6 +1,7 @@
 """Network faults: packet filters between any processes, and a relay for one client's streams."""
 import contextlib
 import itertools
+import os
 import re
 import subprocess
 
@@ -14,6 +15,13 @@ def nft(script):
     return subprocess.check_output([find_program("nft"), "-f", "-"], input=script, text=True)
 
 
+def mark_connections(group, bit):
+    rule = f"add rule inet tags c meta skgid {group}"
+    # A new connection with the ports of another process's dropped one would inherit its mark.
+    nft(f"{rule} tcp flags & (syn | ack) == syn ct mark and {bit} == 0 ct mark set 0; "
+        f"{rule} ct mark set ct mark or {bit}")
+
+
 class Network:
     """Filters packets on loopback. Needs root and a private network namespace.
 
@@ -25,12 +33,13 @@ class Network:
         self.packets = []  # the number that each filter matched
         subprocess.run([find_program("ip"), "link", "set", "lo", "up"], check=True)
         nft("add table inet tags; add chain inet tags c { type filter hook output priority 0; }")
+        mark_connections(os.getgid(), 0)
 
     def add(self, member):
         """Call this before the process starts."""
         group = member.options["group"] = FIRST_GROUP + len(self.bits)
         bit = self.bits[member] = 1 << len(self.bits)
-        nft(f"add rule inet tags c meta skgid {group} ct mark set ct mark or {bit}")
+        mark_connections(group, bit)
 
     @contextlib.contextmanager
     def cut(self, side, others=None, action="drop"):

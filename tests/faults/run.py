@@ -136,13 +136,8 @@ class Run:
 
     def sample(self):
         while not self.workload.stopping.wait(min(60, max(2, self.options.minutes / 10))):
-            try:
-                with self.store_faulty:
-                    values = self.deployment.sample()
-            except TimeoutError:
-                if self.options.soak:
-                    raise
-                continue  # A connect can time out during a long partition. Only a soak needs this.
+            with self.store_faulty:
+                values = self.deployment.sample()
             if self.options.soak:
                 self.workload.record("sample", json.dumps(values | self.sample_processes()))
 
