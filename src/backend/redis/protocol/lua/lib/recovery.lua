@@ -40,6 +40,12 @@ local function find_marker(location, replid)
   return first
 end
 
+-- Redis 8.0 looks for a key of a migrating slot in the previous command's slot, and then rejects
+-- it. A command without keys resets that slot.
+local function leave_marker_slot()
+  redis.call('TIME')
+end
+
 -- Returns the marker's process field, for how many ms this server has provably kept its data, and
 -- whether a cluster has provably promoted it without CLUSTER FAILOVER, which only Redis 7 counts.
 local function read_history(never_promoted, in_cluster)
@@ -127,6 +133,7 @@ local function update_marker(marker, client, info, now_us)
     end
     if type(reply) == 'table' then return {PAWL_ESERVER, now_us, reply.err} end
   end
+  if client.in_cluster then leave_marker_slot() end
   if state.wait == 0 then return nil end
   return {PAWL_ENOTREADY, now_us, math.ceil((end_us - now_us) / 1000), state.cause},
          state.start, end_us, state.start + client.margin_ms * 1000, marker
@@ -158,12 +165,10 @@ local function check_recovery(marker, settings, now_us)
 
   local fields = redis.pcall('HMGET', marker, 'replid', 'epoch', 'wait', 'period', 'expires')
   if fields.err then return {PAWL_ESERVER, now_us, fields.err} end
-  -- Redis 8.0 looks for the next key of a migrating slot in the previous command's slot, and then
-  -- rejects it. A command without keys resets that slot.
-  if location ~= '' then redis.call('TIME') end
   period_ms = period_ms + 0
   if fields[1] == replid and (epoch == NO_EPOCH or epoch == fields[2]) and fields[3] == '0' and
      period_ms <= fields[4] + 0 and period_ms <= (fields[5] or 0) - now_us / 1000 then
+    if location ~= '' then leave_marker_slot() end
     return nil
   end
   --@import update_marker
