@@ -649,7 +649,7 @@ class Batch(Case):
         keys = [key for name in names for key in Scripts(self.client, name).keys()]
         holds = [hold_text(hold_id(i), ME if i == 1 else OTHER) for i in range(1, 5)]
         first, second, free, third = self.s.run("acquire", keys, (now_us() + 10**7, 0, 0), *holds)
-        self.assertTrue(first > 0 and free > 0)
+        self.assertEqual(free[:3], [0, first, first + 1])  # the names share a counter
         self.assertEqual([second[0], third[0]], [BUSY, BUSY])
         self.assertLess(second[3], third[3])  # the tickets
 

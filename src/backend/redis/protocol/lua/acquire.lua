@@ -5,7 +5,7 @@
 -- A call has one or more requests. Each has five keys and one argument, and gets one of these
 -- replies. Several replies are returned as an array.
 --   now_us   granted with the full lease; the token is now_us (an integer is the cheapest reply)
---   -now_us  queued behind other waiters; the ticket is now_us
+--   -ticket  queued behind other waiters
 --   {PAWL_OK, now_us, token, number of holds, ttl_ms, remaining lifetime in ms (0: not reported)}
 --   {PAWL_EBUSY or QUEUED, now_us, ttl_ms, ticket, 1 if first in the queue}
 --   {PAWL_ENOTHELD, now_us}   the hold id was canceled
@@ -29,8 +29,9 @@ elseif marker then
   refusal = check_recovery(marker, settings, now_us)
 end
 
-local function acquire(first_key, entry)
+local function acquire(index)
   if refusal then return refusal end
+  local first_key, entry = 5 * index - 4, ARGV[index + 1]
   local lock, queue = KEYS[first_key], KEYS[first_key + 1]
   local tombstones, counter = KEYS[first_key + 3], KEYS[first_key + 4]
   local _, mode, subscriber, _, count_field, grant_field, terms, ttl_ms =
@@ -46,13 +47,14 @@ local function acquire(first_key, entry)
     return token == now_text and now_us or {PAWL_OK, now_us, token + 0, 1, ttl_ms + 0, 0}
   end
 
-  -- Each waiter needs a ticket of its own, and on some servers TIME stands still in a script.
-  if first_key > 1 then now_us, now_text = now_us + 1, string.format(INTEGER, now_us + 1) end
+  -- Each waiter of a batch needs a ticket of its own.
+  local ticket = now_us + index - 1
 
   -- The common case under contention.
   if n_keys == 2 and subscriber ~= '' and old_ticket == '0' and mode ~= SEMAPHORE_MODE then
     --@import enqueue_behind_others
-    if enqueue_behind_others(lock, queue, entry, count_field, now_text) then return -now_us end
+    local score = index == 1 and now_text or string.format(INTEGER, ticket)
+    if enqueue_behind_others(lock, queue, entry, count_field, score) then return -ticket end
   end
 
   -- The general case.
@@ -115,12 +117,13 @@ local function acquire(first_key, entry)
   end
 
   --@import next_expiry_ms, enqueue
-  if subscriber == '' then return {PAWL_EBUSY, now_us, next_expiry_ms(record), now_us, 0} end
-  local ticket, was_empty, failure = enqueue(context, entry, old_ticket + 0)
+  if subscriber == '' then return {PAWL_EBUSY, now_us, next_expiry_ms(record), ticket, 0} end
+  local was_empty, failure
+  ticket, was_empty, failure = enqueue(context, entry, old_ticket + 0)
   return failure or {QUEUED, now_us, next_expiry_ms(record), ticket, was_empty and 1 or 0}
 end
 
-if n_requests == 1 then return acquire(1, ARGV[2]) end
+if n_requests == 1 then return acquire(1) end
 local replies = {}
-for i = 1, n_requests do replies[i] = acquire(5 * i - 4, ARGV[i + 1]) end
+for i = 1, n_requests do replies[i] = acquire(i) end
 return replies

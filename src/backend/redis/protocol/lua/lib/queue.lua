@@ -100,17 +100,17 @@ local function enqueue(context, entry, old_ticket)
 end
 
 -- enqueue for the common case under contention: another owner has a plain record, and others
--- already wait. The ticket is now_text. Returns false, and changes nothing, in any other case.
-local function enqueue_behind_others(lock, queue, entry, count_field, now_text)
+-- already wait. ticket is a string. Returns false, and changes nothing, in any other case.
+local function enqueue_behind_others(lock, queue, entry, count_field, ticket)
   local n_waiters = redis.pcall('ZCARD', queue)
   if n_waiters == 0 or type(n_waiters) == 'table' or n_waiters >= MAX_WAITERS then return false end
   local fields = redis.pcall('HLEN', lock) == 2 and redis.call('HKEYS', lock)
   local owner = string.sub(count_field, 1, -PLAIN_FIELD_LENGTH)
   return fields and (#fields[1] == PLAIN_FIELD_LENGTH or #fields[2] == PLAIN_FIELD_LENGTH) and
          not string.find(fields[1] .. fields[2], owner, 1, true) and
-         redis.call('ZCOUNT', queue, now_text, '+inf') == 0 and
+         redis.call('ZCOUNT', queue, ticket, '+inf') == 0 and
          redis.call('PTTL', queue) > QUEUE_TTL_MS - SWEEP_INTERVAL_MS and
-         redis.pcall('ZADD', queue, 'NX', now_text, entry) == 1
+         redis.pcall('ZADD', queue, 'NX', ticket, entry) == 1
 end
 
 -- Removes a waiter, and the heartbeats with the last one.
