@@ -26,9 +26,15 @@ bool supports(unsigned capability)
     return (pawl_client_capabilities(client_a) & capability) != 0;
 }
 
+static void print_log_line(void *arg, enum pawl_log_level level, const char *line)
+{
+    (void)arg, (void)level;
+    (void)fprintf(stderr, "[ LOG      ] %s\n", line);
+}
+
 struct pawl_client *open_client(void)
 {
-    struct pawl_client_options options = { PAWL_SIZE };
+    struct pawl_client_options options = { PAWL_SIZE, .log = print_log_line };
     struct pawl_client *client = NULL;
 
     /* No test here is about a slow store, so a loaded machine must not cause timeouts. */
