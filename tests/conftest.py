@@ -17,6 +17,8 @@ from pawl_cli import Job
 from stores.redis import RedisServer
 
 os.environ.update(PAWL_SOURCE=SOURCE, PAWL_BUILD=BUILD)
+# On a busy disk, the four syncs of an acquire and its first renewal outlast a short lease.
+os.environ["ETCD_UNSAFE_NO_FSYNC"] = "true"
 
 
 @pytest.fixture(params=stores.names())
