@@ -49,10 +49,13 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t len)
         rc = pawli_url_check_unused(&url);
     FUZZ_CHECK(rc == (pawl_error_detail()[0] == '\0' ? 0 : PAWL_EURL));
     if (has_password(text)) {
-        /* In "host,prefix=a://b:c@d", the text that looks like a URL is a parameter's value. */
-        bool is_value = text + strcspn(text, "=") < strstr(text, "://");
+        /* In "host,prefix=a://b:c@d", the text that looks like a URL is a parameter's value.
+         * It ends at the next comma, and an error may name an unknown parameter after that. */
+        const char *start = strstr(text, "://");
+        bool is_value = text + strcspn(text, "=") < start;
+        bool is_later_item = is_value && start + strcspn(start, ",") < strstr(text, secret);
 
-        FUZZ_CHECK(strstr(pawl_error_detail(), secret) == NULL);
+        FUZZ_CHECK(is_later_item || strstr(pawl_error_detail(), secret) == NULL);
         FUZZ_CHECK(is_value || strstr(redacted, secret) == NULL);
     }
     if (has_password_option(text))
