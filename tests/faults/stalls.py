@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures the times in docs/faults.md: how long each event stops grants, with default clients.
+"""Measures how long each event stops grants, for docs/faults.md and the pages in docs/backends.
 
 All events run at the same time, each on its own store. It takes about 90 s. Arguments, such as
 Cluster, select backends."""
@@ -52,6 +52,14 @@ def back_up(server):
         time.sleep(1)
 
 
+def restart_together(nodes):
+    """One after another, the holders could restore their locks in between."""
+    for node in nodes:
+        node.kill()
+    for node in nodes:
+        node.start()
+
+
 EVENTS = {
     "Redis: restart with AOF": (Protected, lambda s: s.members[0].restart()),
     "Redis: backup": (Protected, lambda s: back_up(s.members[0])),
@@ -67,8 +75,7 @@ EVENTS = {
     "Cluster: replica hangs": (cluster, lambda s: s.replica().pause()),
     "Cluster: slot moves": (cluster, lambda s: s.reshard()),
     "Redlock: two of five hang": (Redlock, lambda s: [node.pause() for node in s.members[:2]]),
-    "Redlock: three of five restart empty":
-        (Redlock, lambda s: [node.restart() for node in s.members[:3]]),
+    "Redlock: three of five restart empty": (Redlock, lambda s: restart_together(s.members[:3])),
     "etcd: leader crashes": (etcd, lambda s: s.leader().kill()),
     "etcd: leader hangs": (etcd, lambda s: s.leader().pause()),
     "ZooKeeper: leader crashes": (zookeeper, lambda s: s.leader().kill()),
