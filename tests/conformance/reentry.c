@@ -1,6 +1,8 @@
 /* Reentrancy: hold counts, tokens, and the lease that the holds of one owner share. */
 #include <stdio.h>
 
+#include <string.h>
+
 #include "fixture.h"
 
 TEST(reentry_keeps_the_token_and_the_last_release_frees_the_lock)
@@ -20,6 +22,17 @@ TEST(reentry_keeps_the_token_and_the_last_release_frees_the_lock)
     assert_int_equal(pawl_lock_hold_count(locks[2]), 0);
     pawl_lock_free(locks[2]);
     EXPECT(try_acquire(client_b, options_for(NULL)), PAWL_OK);
+}
+
+TEST(new_owner_with_the_same_label_does_not_reenter)
+{
+    struct pawl_lock *lock = acquire(client_a, options_for(owner));
+    struct pawl_owner *other = NULL;
+
+    EXPECT(pawl_owner_new(strchr(pawl_owner_text(owner), ':') + 1, &other), PAWL_OK);
+    EXPECT(try_acquire(client_a, options_for(other)), PAWL_EBUSY);
+    EXPECT(release(lock), PAWL_OK);
+    pawl_owner_free(other);
 }
 
 TEST(reentry_does_not_wait_behind_a_waiter)

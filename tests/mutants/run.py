@@ -52,7 +52,9 @@ class Tree:
             for source, program in self.programs.items()
             if source.is_relative_to(scope) or source.parent.name == "lib"))
         done = self.run(sys.executable, "-m", "pytest", "-qx", "-rf", *options, selection)
-        failed = re.findall(r"^(?:FAILED|.*SUBFAIL.*?) (tests/.+?)(?: - .*)?$", done.stdout, re.M)
+        # xdist appends "@group" to an id, which then no longer selects the test.
+        failed = re.findall(r"^(?:FAILED|.*SUBFAIL.*?) (tests/.+?)(?:@[\w-]+)?(?: - .*)?$",
+                            done.stdout, re.M)
         return failed[0] if failed else None
 
     def find_killer(self, mutant, known, search):
