@@ -1,6 +1,5 @@
 /* Reentrancy: hold counts, tokens, and the lease that the holds of one owner share. */
 #include <stdio.h>
-
 #include <string.h>
 
 #include "fixture.h"

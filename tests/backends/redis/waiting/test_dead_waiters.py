@@ -1,8 +1,12 @@
 """The delay that dead or paused waiters cause for live ones."""
+import hashlib
 import time
+from pathlib import Path
 
+import embed
 import redis_format
 import waiting_harness as harness
+from cases import SOURCE
 from waiting_harness import PROVISIONAL_S, HEARTBEAT_S, SLOW
 
 
@@ -130,7 +134,11 @@ class Dead(harness.Case):
 
     def test_releaser_dies_during_local_handoff(self):
         relay, holder, live = self.holder_with_own_waiter()
-        relay.change = lambda number, to_server, data: data if to_server else time.sleep(60)
+        # A heartbeat between the release and the kill would give the waiter its full lease.
+        script = embed.expand(Path(SOURCE, "src/backend/redis/protocol/lua/heartbeat.lua"))
+        heartbeat = hashlib.sha1(script.encode()).hexdigest().encode()
+        relay.change = lambda number, to_server, data: (
+            data.replace(heartbeat, b"0" * len(heartbeat)) if to_server else time.sleep(60))
         holder.send("rel", "h")
         # The handoff to the releaser's own waiter is in the blocked reply.
         harness.await_true(lambda: self.n_queued() == 1, "the handoff")
