@@ -423,11 +423,11 @@ class Handoff(Case):
         self.s.join(2, "pawl:i:me")
         entry = self.command("ZRANGE", self.s.queue, 0, 0)[0]
         self.command("ZADD", self.s.queue, now_us() - 60 * 10**6, entry)
-        self.command("CONFIG", "SET", "maxmemory", 1)
-        reply = self.s.heartbeat(entry)
-        self.assertEqual((reply[0], reply[5:]), (0, [-1]))
         with SERVER.client() as listener:
-            listener.command("SUBSCRIBE", "pawl:i:me")
+            listener.command("SUBSCRIBE", "pawl:i:me")  # Redis 8.8 refuses this at maxmemory.
+            self.command("CONFIG", "SET", "maxmemory", 1)
+            reply = self.s.heartbeat(entry)
+            self.assertEqual((reply[0], reply[5:]), (0, [-1]))
             self.assertEqual(self.s.release(1)[0], 0)
         self.assertEqual(self.s.holds(), [2])
 
@@ -497,7 +497,7 @@ class Renew(Case):
         for i in range(20):
             lock = Scripts(self.client, f"k{i}")
             locks.append((f"k{i}", lock.acquire()[2], 30000))
-            self.command("PEXPIRE", f"k{i}", 100)
+            self.command("PEXPIRE", f"k{i}", 20000)
         reply = self.s.renew(*locks)
         self.assertEqual((reply[0], len(reply)), (0, 2))
         for name, _, _ in locks:
