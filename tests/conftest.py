@@ -38,7 +38,7 @@ def redis():
 def actor():
     """A function that starts an Actor for the rest of the test."""
     with contextlib.ExitStack() as stack:
-        yield lambda url: stack.enter_context(Actor(url))
+        yield lambda url, *options: stack.enter_context(Actor(url, *options))
 
 
 @pytest.fixture

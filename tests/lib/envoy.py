@@ -48,7 +48,7 @@ class Connection(socketserver.StreamRequestHandler):
         upstream = upstreams[self.server.route(keys[0]) % len(upstreams) if keys else 0]
         upstream.send(*words)
         reply = upstream.read(raise_errors=False)
-        if name == b"INFO":
+        if name == b"INFO" and isinstance(reply, bytes):
             return reply.replace(b"_mode:standalone", b"_mode:cluster")
         return [reply] if name == b"ROLE" else reply
 

@@ -225,12 +225,12 @@ static void cmd_time(struct fr_call *call)
     free(text.data);
 }
 
-/* INFO replication, for scripts. */
+/* INFO for scripts. Without a run_id, a client would batch no acquires. */
 static void cmd_info(struct fr_call *call)
 {
     char text[256];
-    int len = snprintf(text, sizeof text, "%smaster_replid:%040x\r\n", call->db->replication,
-                       call->db->replid);
+    int len = snprintf(text, sizeof text, "run_id:1\r\n%smaster_replid:%040x\r\n",
+                       call->db->replication, call->db->replid);
 
     fr_bulk(call->out, text, (size_t)len);
 }

@@ -70,17 +70,25 @@ def test_proxy_that_spreads_keys_is_refused(redis):
         assert_refused(envoy.url, "spreads keys over several servers")
 
 
-def test_routing_that_the_handshake_cannot_see_loses_no_lock(redis, actor):
-    """The proxy routes by a prefix of the name, so a renewal batch reaches the wrong server."""
+@pytest.mark.parametrize("clue", ["refuses CLIENT", "hides INFO"])
+def test_routing_that_the_handshake_cannot_see_loses_no_lock(redis, actor, monkeypatch, clue):
+    """The proxy routes by the name, so a batch would reach the wrong server."""
+    if clue == "hides INFO":
+        monkeypatch.setattr(envoy, "UNSUPPORTED", envoy.UNSUPPORTED - {b"CLIENT"})
+        redis("ACL", "SETUSER", "default", "-info")
+    odd_digits = tuple(b"%d" % digit for digit in range(1, 10, 2))
     with RedisServer() as second, \
-            Envoy(redis, second, route=lambda key: key.startswith(b"odd")) as envoy:
-        client = actor(envoy.url)
-        names = [f"{kind}{i}" for i in range(10) for kind in ("odd", "even")]
-        for name in names:
-            client.acq(name, key=name, lease=3000)
-        assert {client.got(name).result for name in names} == {"PAWL_OK"}
+            Envoy(redis, second, route=lambda key: key.endswith(odd_digits)) as proxy:
+        actor(proxy.url).hold("warm", key="warm")  # A batch is split after NOSCRIPT.
+        redis.pause()  # The acquires wait for the handshake, and then leave in one loop turn.
+        client = actor(proxy.url, "ready_ms=1", "connect_timeout_ms=20000")
+        client.send("each", "h", 20, "k", 3000, 20000, -1)
+        client.wait("asked")
+        redis.resume()
+        assert {client.got(f"h{i}").result for i in range(20)} == {"PAWL_OK"}
+        assert set(second("KEYS", "k*")) == {b"k%d" % i for i in range(1, 20, 2)}
         time.sleep(4)  # longer than the lease
-        assert {client.check(name) for name in names} == {"PAWL_OK"}
+        assert {client.check(f"h{i}") for i in range(20)} == {"PAWL_OK"}
 
 
 @pytest.mark.slow

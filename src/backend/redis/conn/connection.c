@@ -261,6 +261,7 @@ static int encode_setname(struct pawli_conn *conn)
 
 static int check_setname(struct pawli_conn *conn, const redisReply *reply)
 {
+    conn->is_direct = reply->type != REDIS_REPLY_ERROR; /* Envoy refuses CLIENT */
     if (reply->type == REDIS_REPLY_ERROR)
         pawli_conn_log(conn, PAWL_LOG_INFO, "CLIENT is refused: CLIENT LIST will not show a name");
     return 0;

@@ -77,6 +77,8 @@ struct pawli_conn {
     uint64_t n_written;   /* bytes that the kernel has accepted on the latest socket */
     int64_t handshake_sent_ns;
     unsigned auth_version; /* of the credentials in the last AUTH */
+    /* The handshake found no sign of a proxy, which may route a command by its first key alone. */
+    bool is_direct;
 
     struct pawli_dialer dialer;
     struct pawli_stream stream;

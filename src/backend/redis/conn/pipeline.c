@@ -122,10 +122,11 @@ static void send_queued(struct pawli_pipeline *pipeline, bool turn_ends)
     for (size_t priority = 0; priority < PAWLI_PRIORITIES && !pipeline->held; priority++) {
         size_t limit = pipeline->window + (PAWLI_PRIORITY_OTHER - priority) * pipeline->window / 3;
         struct pawli_list *queue = &pipeline->queued[priority];
+        size_t batch_max = pipeline->conn.is_direct ? BATCH_MAX : 1;
 
         while (pipeline->n_in_flight < limit && !pawli_list_empty(queue) &&
                (turn_ends || call_of(queue->next)->batch_key == 0))
-            send_batch(pipeline, queue, MIN(limit - pipeline->n_in_flight, BATCH_MAX));
+            send_batch(pipeline, queue, MIN(limit - pipeline->n_in_flight, batch_max));
     }
 }
 

@@ -213,6 +213,7 @@ static int check_shard_probe(struct pawli_conn *conn, const redisReply *reply)
 
     if (reply->type != REDIS_REPLY_STRING)
         return 0;
+    conn->is_direct &= reply->len > 0; /* without INFO, all servers look alike */
     if (result->n_shard_replies++ == 0)
         (void)snprintf(result->shard_run_id, sizeof result->shard_run_id, "%s", reply->str);
     if (strncmp(result->shard_run_id, reply->str, sizeof result->shard_run_id - 1) != 0) {
