@@ -57,9 +57,14 @@ def test_failover_that_loses_the_lock(query, overlap, capfd):
         store.await_monitoring()
         old = store.cut_replication()
         holder.hold("a", lease=120000)
-        log = capfd.readouterr().err
-        assert f"down-after-milliseconds is {NEVER_MS}" in log
-        assert ("is shortened to the recovery_period of 30000 ms" in log) != overlap
+        log = []
+
+        def has_logged(text):  # The log has its own thread.
+            log.append(capfd.readouterr().err)
+            return text in "".join(log)
+        await_true(lambda: has_logged(f"down-after-milliseconds is {NEVER_MS}"), "the warning")
+        await_true(lambda: has_logged("is shortened to the recovery_period of 30000 ms") != overlap,
+                   "a warning only about a shortened lease")
         holder.stop()  # so that the other client reaches the new primary first
         old.kill()
         new = store.failover()

@@ -16,9 +16,9 @@ def test_verify_passes_on_a_healthy_store(redis):
 
 
 def test_verify_detects_overlapping_holders():
-    # Deleting the key lets several workers in at once.
+    # A hold outlasts a waiter's heartbeat interval, so the waiter finds the deleted lock free.
     with Redis() as redis, started(redis, "verify", "--clients", "4", "--seconds", "2", "--hold",
-                                   "20ms", "--json", "k") as verify:
+                                   "1s", "--json", "k") as verify:
         while verify.poll() is None:
             redis("DEL", "k")
         report = json.loads(verify.stdout.read())
