@@ -67,7 +67,7 @@ static void free_and_count(void *n_granted, int result, struct pawl_lock *lock)
     ++*(int *)n_granted;
 }
 
-TEST(concurrent_acquires_each_complete_once)
+TEST(load_concurrent_acquires_each_complete_once)
 {
     enum { COUNT = 200 };
     size_t base_len = strlen(name);

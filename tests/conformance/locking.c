@@ -74,7 +74,7 @@ static void *increment_counter(void *client)
     return NULL;
 }
 
-TEST(contending_threads_lose_no_update_and_get_increasing_tokens)
+TEST(load_contending_threads_lose_no_update_and_get_increasing_tokens)
 {
     pthread_t threads[THREADS];
 

@@ -349,7 +349,7 @@ static bool has_granted(const int *n_granted, int count)
 }
 
 /* The bound leaves room for renewals. A list of the queue for each waiter would exceed it. */
-TEST(burst_of_waiters_costs_few_requests_per_grant)
+TEST(load_burst_of_waiters_costs_few_requests_per_grant)
 {
     enum { COUNT = 150, REQUESTS_MAX = 12 };
     struct pawl_lock_options options = permit(NULL, 1);

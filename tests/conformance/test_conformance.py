@@ -12,6 +12,7 @@ import envoy
 import native
 import stores
 from cases import BUILD, SOURCE
+from conformance_runner import is_outage, runs_alone
 from secure_server import secure_server
 from stores.etcd import Etcd
 
@@ -23,13 +24,7 @@ STORES["memory"] = conformance_runner.Memory
 STORES["etcd-proxy"] = functools.partial(Etcd, proxy=True)
 STORES["emulated-envoy"] = envoy.Redis
 
-
-def is_outage(case):
-    """Whether the case pauses the store, and therefore cannot share it."""
-    return case.startswith("outage_")
-
-
-ALL_CASES = sorted(native.list_cases([PROGRAM, "URL"]), key=is_outage)
+ALL_CASES = sorted(native.list_cases([PROGRAM, "URL"]), key=runs_alone)
 SECURE_CASES = [case for case in ALL_CASES if case.startswith("secure_")]
 CASES = [case for case in ALL_CASES if case not in SECURE_CASES]
 
@@ -48,12 +43,12 @@ def result_of(request):
                 and item.callspec.params["result_of"] == request.param]
     with STORES[request.param]() as store, ThreadPoolExecutor(8) as pool:
         started = {case: pool.submit(run_case, store, case)
-                   for case in selected if not is_outage(case)}
+                   for case in selected if not runs_alone(case)}
 
         def result(case):
             if case in started:
                 return started[case].result()
-            if not store.members:
+            if is_outage(case) and not store.members:
                 pytest.skip("this store has no server to pause")
             wait(started.values())
             return run_case(store, case)
@@ -73,8 +68,8 @@ def test_store(result_of, case):
 def test_macos_platform_code():
     with STORES["redis"]() as store, ThreadPoolExecutor(8) as pool:
         run = functools.partial(run_case, store, program=DARWIN_PROGRAM)
-        results = list(pool.map(run, [case for case in CASES if not is_outage(case)]))
-        results += map(run, filter(is_outage, CASES))
+        results = list(pool.map(run, [case for case in CASES if not runs_alone(case)]))
+        results += map(run, filter(runs_alone, CASES))
     assert [output for code, output in results if code != 0 or "PASSED" not in output] == []
 
 

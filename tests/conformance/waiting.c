@@ -28,7 +28,7 @@ TEST(timed_out_and_canceled_waiters_leave_nothing_behind)
 }
 
 /* A leaked grant would keep its 30 s lease, so the next round's acquire would time out. */
-TEST(cancel_that_races_with_the_grant_leaks_nothing)
+TEST(load_cancel_that_races_with_the_grant_leaks_nothing)
 {
     for (int round = 0; round < 40; round++) {
         struct pawl_lock *lock = acquire(client_a, options_for(NULL));

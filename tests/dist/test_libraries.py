@@ -50,15 +50,16 @@ def redis_at(url, folder):
 
 
 def assert_pass(command, store, cases, env=None):
-    """Run the cases concurrently, and then those that pause the store one by one."""
-    outages = [case for case in cases if case.startswith("outage_")]
+    """Run the cases concurrently, and then those that need the whole store one by one."""
+    outages = list(filter(conformance_runner.is_outage, cases))
+    alone = list(filter(conformance_runner.runs_alone, cases))
 
     def run(case):
         return conformance_runner.run(command, store, CASE_TIMEOUT_S, case, case in outages, env)
 
     with ThreadPoolExecutor(6) as pool:
-        results = list(pool.map(run, [case for case in cases if case not in outages]))
-    results += map(run, outages if store.members else [])
+        results = list(pool.map(run, [case for case in cases if case not in alone]))
+    results += map(run, [case for case in alone if store.members or case not in outages])
     failures = [output for code, output in results if code != 0 or "[       OK ]" not in output]
     assert results and not failures, "\n".join(failures)
 

@@ -18,6 +18,16 @@ class Memory(Store):
         self.url = "memory://"
 
 
+def is_outage(case):
+    """Whether the case pauses the store."""
+    return case.startswith("outage_")
+
+
+def runs_alone(case):
+    """A load case can delay a busy machine's store for a second, which endangers a short lease."""
+    return is_outage(case) or case.startswith("load_")
+
+
 def documented_capabilities(store):
     """The PAWL_CAP_* bits that the table in the documentation gives this store."""
     page = Path(SOURCE, "docs/backends/README.md").read_text("utf-8").split("## Capabilities")[1]

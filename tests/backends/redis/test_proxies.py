@@ -114,7 +114,7 @@ def test_polling_waiters_that_join_out_of_order_are_all_served(monkeypatch):
 
     def burst(_):
         return conformance_runner.run([f"{BUILD}/tests/conformance/conformance"], store, 120,
-                                      "burst_of_waiters_costs_few_requests_per_grant", False)
+                                      "load_burst_of_waiters_costs_few_requests_per_grant", False)
 
     monkeypatch.setattr(envoy.Connection, "reply", slow_reply)
     with envoy.Redis() as store, ThreadPoolExecutor() as pool:
