@@ -14,6 +14,7 @@ import time
 from cases import await_true
 from deployments import HOT_SHARD, Cluster, Deployment, Redis, RedisFamily, Replicated, info
 from history import CLOCK_STEP_NS, S
+from pawl_cli import try_lock
 from workload import Client, Runner, Service, Worker, signal_all
 
 Kind = collections.namedtuple("Kind", "name inject group on needs copies")
@@ -260,6 +261,21 @@ def skipped_replica_promoted(f):
         with f.target.network.cut([primary, f.rng.choice(f.workload.workers)]):
             await_true(lambda: time.sleep(0.1) or replica("ROLE")[0] == b"master", "a promotion", 60)
             f.outage()
+
+
+@fault("partitions", on=Cluster, needs="network")
+def isolated_replica_takes_over(f):
+    """Its primary serves until the partition heals. Half of the workers do not learn of that."""
+    primary, replica = f.target.store.primary(), f.target.store.replica()
+    cut = f.target.network.cut
+    with contextlib.ExitStack() as after_healing:
+        with cut([replica], set(f.target.servers()) - {replica}):
+            primary("CLIENT", "KILL", "TYPE", "replica")
+            replica("CLUSTER", "FAILOVER", "TAKEOVER")
+            try_lock(f.target.with_parameters(replica.url), f"{HOT_SHARD}probe")
+            time.sleep(f.lease_s + 12)  # longer than a recovery that starts with that request
+            after_healing.enter_context(cut(f.workload.workers[::2]))
+        time.sleep(f.lease_s)
 
 
 @fault("planned-failovers", on=Replicated)

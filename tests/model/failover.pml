@@ -6,10 +6,10 @@
  *
  * Sentinel: a client uses a primary for MARGIN after a majority of the sentinels named it. The
  * majority learns of a failover at any later time, and the old primary may never be demoted.
- * -DCLUSTER: a write counts once the replica has it, unless the replica is out of sync. An election
- * starts after the majority has not heard from the primary for TIMEOUT. The primary pings within
- * half of that, and confirms nothing once those pings are unanswered. A replica that is in sync
- * may be promoted at any time, and any replica once its primary is cut off (CLUSTER FAILOVER FORCE).
+ * -DCLUSTER: a write counts once the replica has it, unless the replica is out of sync. The majority
+ * marks the primary as failed after it has not heard from it for TIMEOUT. The primary pings within
+ * half of that, and confirms nothing once those pings are unanswered. The replica may be promoted
+ * at any time (CLUSTER FAILOVER TAKEOVER), and the majority learns of that at any later time.
  * -DNEVER_SKIP models a fixed replica_acks.
  *
  * Broken variants that must fail:
@@ -25,13 +25,15 @@
  * With CLUSTER:
  *   -DNO_MARKER        acknowledged writes alone
  *   -DTRUST_PROMOTION  a promoted replica that has its primary's marker does not recover
- *   -DSKIP_SILENT      an isolated primary stops waiting for its replica after a timeout
+ *   -DSKIP_SILENT      a primary stops waiting for its replica after a timeout, even if cut off
  *   -DNO_CONTACT_CHECK an isolated primary stops only when Redis stops it, after 1.5 TIMEOUT
  *   -DTRUST_RESTART    a primary that restarts while it is cut off believes that it has contact
  *   -DNO_DELAY         a forced promotion recovers for no longer than an elected one
- *   -DSUDDEN           a skipped replica is promoted although the majority keeps its contact with
- *                      the primary, as by a TAKEOVER in a minority. The primary sees the same as if
- *                      that replica had crashed, so only NEVER_SKIP prevents this: a documented limit
+ *   -DUNANNOUNCED      the recovery starts before the majority knows of the promotion
+ *   -DTRUST_OLD_FLAG   the old primary counts as failed, however long the announcement took
+ *   -DNO_EPOCH         uptime counts on a node that was promoted before it restarted
+ *   -DFLAPPING         a failed primary returns to the majority, but not to its replica, and is cut
+ *                      off again. The replica sees the same as after a crash: a documented limit
  */
 #ifdef SHORT_PERIOD
 #define LEASE 3
@@ -88,8 +90,14 @@
 #ifndef NO_DELAY
 #define NO_DELAY 0
 #endif
-#ifndef SUDDEN
-#define SUDDEN 0
+#ifndef UNANNOUNCED
+#define UNANNOUNCED 0
+#endif
+#ifndef TRUST_OLD_FLAG
+#define TRUST_OLD_FLAG 0
+#endif
+#ifndef FLAPPING
+#define FLAPPING 0
 #endif
 #ifndef NEVER_SKIP
 #define NEVER_SKIP 0
@@ -110,6 +118,9 @@ byte tenure;                    /* how long the majority has named the same serv
 bit restarted, skipping;
 byte silence;                   /* how long the first Cluster primary has been cut off */
 byte link_closed;               /* a promoted replica has disconnected, and is about to say why */
+bit announced;                  /* the majority of a cluster knows of the promotion */
+bit flagged;                    /* the replica has not heard from the primary since it failed */
+byte unstarted;                 /* 1 + the age of a recovery that waits for the announcement */
 
 /* Clients. */
 byte valid[2];                  /* time until the local deadline */
@@ -129,13 +140,22 @@ inline change_role(s, replica) {
 
 /* How long this server has provably been the only one that grants, without losing data. */
 #ifdef CLUSTER
-#define quiet(s, c) (role_changes[s] == 0 || UPTIME -> uptime[s] : 0)
+#define quiet(s, c) (role_changes[s] == 0 && (s == 0 || NO_EPOCH) || UPTIME -> uptime[s] : 0)
 #else
 #define quiet(s, c) (role_changes[s] <= 1 || UPTIME -> min(uptime[s], known_tenure[c]) : 0)
 #endif
 
-/* The majority marks a silent primary as failed after TIMEOUT. */
-#define delay(s) (s == 1 && silence && silence <= TIMEOUT && !NO_DELAY -> TIMEOUT / 2 : 0)
+#define is_late (unstarted > TIMEOUT / 2)
+#define has_stopped (is_replica[0] || flagged && (!is_late || TRUST_OLD_FLAG) || NO_DELAY)
+
+inline await_announcement() {                   /* model: failover/announce */
+    if
+    :: unstarted && (announced || is_replica[0] || UNANNOUNCED) ->
+        wait[1] = (has_stopped -> wait[1] - min(unstarted - 1, MARGIN) : wait[1] + TIMEOUT / 2);
+        unstarted = 0
+    :: else
+    fi
+}
 
 inline detect(s, c) {                           /* model: failover/detect */
     if
@@ -143,7 +163,10 @@ inline detect(s, c) {                           /* model: failover/detect */
     :: author[s] == s && (!role_changed[s] || SAME_RUN_ID) &&
        (marker_epoch[s] == epoch[c] || NO_EPOCH)
     :: else ->
-        wait[s] = max(wait[s], lease_of(c) + (NO_MARGIN -> 0 : MARGIN) + delay(s) - quiet(s, c))
+        wait[s] = max(wait[s], lease_of(c) + (NO_MARGIN -> 0 : MARGIN) - quiet(s, c));
+#ifdef CLUSTER
+        unstarted = (s == 1 -> quiet(s, c) == 0 : unstarted)
+#endif
     fi;
     author[s] = s; role_changed[s] = 0; marker_epoch[s] = epoch[c]
 }
@@ -156,7 +179,8 @@ inline confirm(s, c) {
 #ifdef CLUSTER
     if                                          /* model: failover/acknowledge */
     :: s == 0 && !skipping && is_replica[1] -> replicate(1); valid[c] = lease_of(c)
-    :: s == 0 && (skipping || link_closed || SKIP_SILENT) && has_contact -> valid[c] = lease_of(c)
+    :: s == 0 && (skipping || link_closed) && has_contact -> valid[c] = lease_of(c)
+    :: s == 0 && SKIP_SILENT && silence >= TIMEOUT -> valid[c] = lease_of(c)
     :: s == 1 -> valid[c] = lease_of(c)
     :: s == 0                                   /* no acknowledgement */
     fi;
@@ -170,6 +194,12 @@ inline confirm(s, c) {
 
 inline request(s, c) {
     detect(s, c);
+#ifdef CLUSTER
+    if
+    :: s == 1 -> await_announcement()
+    :: else
+    fi;
+#endif
     if
     :: !valid[c] && !wait[s] && !ttl[s] -> confirm(s, c)
     :: valid[c] && !wait[s] && holds(s, c) -> confirm(s, c)
@@ -188,8 +218,8 @@ active [2] proctype client() {
 end:
     do
 #ifdef CLUSTER
-    :: atomic { request(0, _pid) }
-    :: atomic { !is_replica[1] -> request(1, _pid) }
+    :: atomic { !is_replica[0] -> request(0, _pid) }
+    :: atomic { latest -> request(1, _pid) }
 #else
     :: atomic {                                 /* model: failover/confirmed */
         confirmed[_pid] && !is_replica[epoch[_pid] % 2] -> request(epoch[_pid] % 2, _pid)
@@ -207,6 +237,7 @@ inline restart(s) {
     author[s] = NOBODY; marker_epoch[s] = 0;
     author[1 - s] = (author[1 - s] == s -> NOBODY : author[1 - s]);
 #ifdef CLUSTER
+    unstarted = (s == 1 -> 0 : unstarted);
     /* A restarted primary lists no replica, and pings all nodes before it serves. */
     skipping = skipping || (s == 0 && !NEVER_SKIP && (is_replica[1] || silence));
     silence = (s == 1 || !silence -> silence : (TRUST_RESTART -> 1 : max(silence, TIMEOUT)))
@@ -225,12 +256,17 @@ active proctype environment() {
     :: d_step { is_replica[1] && !is_replica[0] -> replicate(1); skipping = 0 }
 #ifdef CLUSTER
     :: d_step {
-        latest < FAILOVERS && (silence || !skipping || SUDDEN) ->
+        latest < FAILOVERS ->
         latest++; change_role(1, 0); link_closed = (NEVER_SKIP -> 0 : MARGIN)
     }
     :: d_step { is_replica[1] && !NEVER_SKIP -> skipping = 1 }
-    :: d_step { !silence -> silence = 1 }
-    :: d_step { is_replica[1] -> silence = 0 }
+    /* A restart would forget that the announcement is late. */
+    :: d_step { !silence && (!flagged || is_late && restarted || FLAPPING) -> silence = 1 }
+    :: d_step { !announced -> silence = 0 }
+    :: d_step { flagged = silence > TIMEOUT }
+    /* The majority notifies a primary that it can reach. */
+    :: d_step { latest -> announced = 1; is_replica[0] = is_replica[0] || !silence }
+    :: d_step { latest -> is_replica[0] = 1 }
 #else
     :: d_step {
         latest < FAILOVERS -> latest++; change_role(latest % 2, 0);
@@ -254,13 +290,15 @@ active proctype environment() {
 #endif
     :: d_step {
         for (i : 0 .. 1) {
-            count_down(ttl[i]); count_down(wait[i]); count_up(uptime[i]);
+            count_down(ttl[i]); count_up(uptime[i]);
+            wait[i] = (wait[i] && !(i == 1 && unstarted) -> wait[i] - 1 : wait[i]);
             count_down(valid[i]); count_down(confirmed[i]);
             holder[i] = (ttl[i] -> holder[i] : 0);
             epoch[i] = (confirmed[i] -> epoch[i] : 0);
             known_tenure[i] = (confirmed[i] -> known_tenure[i] : 0)
         };
         count_up(tenure); count_down(link_closed); i = 0;
+        unstarted = (unstarted && !is_late -> unstarted + 1 : unstarted);
         silence = (silence -> min(silence + 1, 2 * TIMEOUT) : 0)
     }
     od

@@ -88,8 +88,11 @@ MODELS = {
         (["CLUSTER", "NO_CONTACT_CHECK"], False),
         (["CLUSTER", "TRUST_RESTART"], False),
         (["CLUSTER", "NO_DELAY"], False),
-        (["CLUSTER", "SUDDEN"], False),
-        (["CLUSTER", "SUDDEN", "NEVER_SKIP"], True),
+        (["CLUSTER", "UNANNOUNCED"], False),
+        (["CLUSTER", "TRUST_OLD_FLAG"], False),
+        (["CLUSTER", "NO_EPOCH"], False),
+        (["CLUSTER", "FLAPPING"], False),
+        (["CLUSTER", "FLAPPING", "NEVER_SKIP"], True),
     ]),
     "watchdog": (["TMAX=30" if FULL else "TMAX=16"], [
         ([], True),

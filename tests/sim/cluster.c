@@ -13,6 +13,7 @@ static struct {
     bool is_primary[2]; /* in the node's own view */
     int primary;        /* the source of the replication link */
     enum link link;
+    int isolated; /* the node that the other primaries cannot reach, unless the link is up */
     int64_t silent_since_ns;
     unsigned last_replid;
 } shard;
@@ -44,11 +45,13 @@ static void describe_replication(int index)
                        SIM_FIRST_PORT + 1 - index, (long long)lag_s);
 }
 
-/* The two other primaries have no server. They are on the replica's side of a partition. */
+/* The two other primaries have no server. A promoted replica lists its old primary without slots.
+ */
 static void describe_nodes(int index)
 {
     struct fr_db *db = &node_at(index)->server.db;
-    bool is_isolated = index == shard.primary && shard.link != LINK_UP;
+    bool is_isolated = index == shard.isolated && shard.link != LINK_UP;
+    bool is_promoted = shard.is_primary[index] && index != shard.primary;
     int64_t silence_ms = is_isolated ? (sim->now_ns - shard.silent_since_ns) / SIM_MS : 0;
     long long pong_ms = fr_now_ms(db) - silence_ms;
     long long ping_ms = pong_ms + NODE_TIMEOUT_NS / SIM_MS / 2;
@@ -57,9 +60,12 @@ static void describe_nodes(int index)
         ping_ms = 0;
     (void)snprintf(db->cluster_nodes, sizeof db->cluster_nodes,
                    "a :0@0 myself,master - 0 0 1 connected 0\n"
-                   "d :0@0 slave a 0 0 1 connected\n"
+                   "d :0@0 %s 0 0 1 connected\n"
                    "b :0@0 master - %lld %lld 2 connected 1\n"
                    "c :0@0 master - %lld %lld 3 connected 2\n",
+                   !is_promoted  ? "slave a"
+                   : is_isolated ? "master -"
+                                 : "master,fail -",
                    ping_ms, pong_ms, ping_ms, pong_ms);
 }
 
@@ -158,14 +164,16 @@ static void promote(struct sim_world *w, void *arg, int64_t rejoin_in_ns)
 }
 
 /* Each client ends up on one side of the partition. A replica that has disconnected is not waited
- * for, so its promotion must be an election. Any other may be forced. */
+ * for. It wins an election, or takes over while it is isolated. Any other may be forced. */
 static void start_failover(struct sim_world *w, const struct sim_fault *fault)
 {
     bool is_closed = fault->amount % 3 == 0;
-    int64_t promote_in_ns = is_closed ? NODE_TIMEOUT_NS : fault->for_ns;
+    bool takes_over = fault->amount % 6 == 0;
+    int64_t promote_in_ns = is_closed && !takes_over ? NODE_TIMEOUT_NS : fault->for_ns;
     int64_t rejoin_in_ns = (1 + fault->amount % 5) * w->plan.lease_ms * SIM_MS;
 
     shard.link = is_closed ? LINK_CLOSED : LINK_SILENT;
+    shard.isolated = takes_over ? 1 - shard.primary : shard.primary;
     shard.silent_since_ns = w->now_ns;
     for (int i = 0; i < SIM_CLIENTS_MAX; i++) {
         int64_t *blocked_until_ns = node_at((int)(fault->amount >> i & 1))->blocked_until_ns[i];

@@ -47,6 +47,14 @@ def enqueue(cluster, waiter, key):
     await_true(lambda: redis_format.queue_keys(cluster.primary(key), key), "the wait queue")
 
 
+def await_recovery_start(url):
+    """Return the first error that says how long the recovery lasts."""
+    for _ in range(20):
+        if "have not seen the failover" not in (error := try_lock(url).err):
+            break
+    return error
+
+
 def await_renewal(node, key):
     def ttl_ms():
         with node.client() as client:
@@ -265,14 +273,52 @@ def test_promoted_replica_that_was_skipped_recovers(actor):
 
 
 @pytest.mark.slow
+def test_recovery_starts_only_when_the_majority_knows_of_the_promotion():
+    """Until then, the old primary and one of the others could be granting locks."""
+    with Cluster(more=["--cluster-node-timeout", 4000], query="recovery_period=1s") as cluster:
+        old, new, other = cluster.primary(), cluster.replica(), cluster.primary("b")
+        for node in cluster.members:
+            node("CONFIG", "SET", "cluster-replica-no-failover", "yes")
+        old.pause()
+        await_true(lambda: b"master,fail " in new("CLUSTER", "NODES"), "the failure")
+        other.pause()
+        await_true(lambda: new("CLUSTER", "NODES").count(b"master,fail") == 2, "the silence")
+        new("CLUSTER", "FAILOVER", "TAKEOVER")
+        await_true(lambda: b"cluster_state:ok" in new("CLUSTER", "INFO"), "the promotion")
+        url, end = new.url + "?recovery_period=1s", time.monotonic() + 12
+        while time.monotonic() < end:
+            assert "have not seen the failover" in try_lock(url).err
+        other.resume()
+        # After so long, the old primary's flag proves nothing.
+        assert "for another 11 s" in await_recovery_start(url)
+        pawl(url, "run", "--wait", "30s", "k", "--", "true", code=0, seconds=60)
+
+
+@pytest.mark.slow
+def test_uptime_does_not_count_on_a_node_that_was_promoted_before_it_restarted():
+    with Cluster(shards=1, more=["--cluster-node-timeout", 600000]) as cluster:
+        old, new = cluster.members[0], cluster.failover()
+        await_true(lambda: old("ROLE")[0] == b"slave", "the demotion")
+        new.restart_empty()
+        await_true(lambda: new.uptime_s() > 5, "an uptime above the period")
+        assert "grants no locks" in try_lock(new.url + "?recovery_period=1s").err
+
+
+@pytest.mark.slow
 def test_primary_without_slots_does_not_delay_the_recovery_after_an_election(replicated):
-    if is_redis_6(replicated):
-        pytest.skip("needs Redis 7")
+    for node in replicated.members:
+        node("CONFIG", "SET", "cluster-node-timeout", 6000)
     old, new = replicated.primary(), replicated.replica()
     replicated.add_shard()
     old.kill()
     await_true(lambda: new("ROLE")[0] == b"master", "the promotion")
-    assert "grants no locks for another 32 s" in try_lock(new.url).err
+    promoted = time.monotonic()
+
+    def recovery_s():
+        remaining_s = int(re.search(r"another (\d+) s", await_recovery_start(new.url))[1])
+        return time.monotonic() - promoted + remaining_s
+
+    await_true(lambda: recovery_s() < 39, "a recovery without the delay of 8 s")
 
 
 def test_marker_follows_resharding(cluster):

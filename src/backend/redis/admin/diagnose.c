@@ -396,7 +396,7 @@ static void check_recovery_marker(struct server *s)
         wait_ms = s->session.recovery_period_ms + tenure->margin_ms -
                   (elapsed_ms < tenure->age_ms ? elapsed_ms : tenure->age_ms);
     else if (wait_ms > 0)
-        wait_ms += strtoll(pawli_reply_at(marker, 1)->str, NULL, 10) / 1000 - now_ms;
+        wait_ms += MIN(strtoll(pawli_reply_at(marker, 1)->str, NULL, 10) / 1000 - now_ms, 0);
     if (wait_ms >= 1000)
         REPORT(s, WARN, "recovering",
                s->is_promoted ? NULL : N_("wait, or run pawl init if this is a new deployment"),

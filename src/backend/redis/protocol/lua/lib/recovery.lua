@@ -13,6 +13,7 @@
 --   process  the server process, and how often it had changed its role
 --   period   the longest period, and therefore the longest lease, of recent clients
 --   expires  no lease ends later than this, in ms
+--   noticed  when a script noticed the last change of replid, in us
 --   start    when the last recovery started, or will start at the latest, in us
 --   wait     how long it lasts, in ms; 0 once it is over
 --   cause    RECOVERY_NO_MARKER or RECOVERY_DATA_LOSS
@@ -20,7 +21,8 @@
 local NO_EPOCH = '-1'
 -- With the margin, this covers the time that a cluster's primary needs to notice a partition: half
 -- of the default cluster-node-timeout, and 1.5 s. See has_contact.
-local FORCED_FAILOVER_DELAY_US = 8000000
+local CONTACT_LOSS_US = 8000000
+local NOT_STARTED = 2 ^ 53
 
 -- A cluster node keeps its marker under the first numeric hash tag that it serves, or else in the
 -- lock's slot. The client knows the first tag to try. Returns nil if no slot is available.
@@ -46,15 +48,13 @@ local function leave_marker_slot()
   redis.call('TIME')
 end
 
--- Returns the marker's process field, for how many ms this server has provably kept its data, and
--- whether a cluster has provably promoted it without CLUSTER FAILOVER, which only Redis 7 counts.
+-- Returns the marker's process field, and for how many ms this server has provably kept its data.
 local function read_history(never_promoted, in_cluster)
   local function text_of(reply) return type(reply) == 'string' and reply or '' end
   local server = text_of(redis.pcall('INFO', 'server'))
   local cluster = in_cluster and text_of(redis.pcall('CLUSTER', 'INFO')) or ''
   local stats = text_of(redis.pcall('INFO', 'commandstats'))
-  local elections = tonumber(string.match(cluster, 'auth%-req_sent:(%d+)')) or 0
-  local role_changes = elections
+  local role_changes = tonumber(string.match(cluster, 'auth%-req_sent:(%d+)')) or 0
   for _, command in ipairs({'replicaof', 'slaveof', 'failover', 'cluster|failover'}) do
     role_changes = role_changes + (string.match(stats, '_' .. command .. ':calls=(%d+)') or 0)
   end
@@ -64,26 +64,42 @@ local function read_history(never_promoted, in_cluster)
   -- One change of role is the promotion, which the sentinels' age covers. A cluster has no age.
   local kept_role = role_changes <= 1
   if in_cluster then kept_role = role_changes == 0 and never_promoted end
+  -- The newest epoch can be from a promotion before a restart, unless this process has joined.
+  if string.find(cluster, 'current_epoch:([1-9]%d*)%s+cluster_my_epoch:%1%s') then
+    kept_role = kept_role and string.find(cluster, '_meet_')
+  end
   local kept_data = kept_role and not string.find(stats, '_flush%l+:calls=[1-9]')
-  return run_id .. ' ' .. role_changes, kept_data and math.max(uptime_s - 1, 0) * 1000 or 0,
-         elections > 0 and role_changes == elections and string.find(stats, '_cluster|info')
+  return run_id .. ' ' .. role_changes, kept_data and math.max(uptime_s - 1, 0) * 1000 or 0
 end
 
--- An election waits until the old primary has stopped, but CLUSTER FAILOVER FORCE does not. That
--- primary is then listed without slots until it becomes a replica or is marked as failed.
-local function old_primary_may_serve()
+-- A cluster lists a replaced primary without slots until it becomes a replica. It can keep serving
+-- as long as a majority has not heard of the promotion, and then until it notices that it is cut
+-- off. Returns when the recovery can start, in us. model: failover/announce
+local function find_cluster_start(noticed_us, margin_us, now_us)
   local nodes = redis.pcall('CLUSTER', 'NODES')
-  for flags in string.gmatch(nodes.err and '' or nodes, ' (master%S*) %- %d+ %d+ %d+ %a+\n') do
-    if not string.find(flags .. ',', ',fail,') then return true end
+  local n_primaries, n_informed, last_contact_us = 1, 0, nil
+  local other_primary = ' (master%S*) %- %d+ (%d+) %d+ %a+( ?)' -- see has_contact
+  for flags, pong_ms, slots in string.gmatch(nodes.err and '' or nodes, other_primary) do
+    local is_informed = pong_ms * 1000 > noticed_us
+    if slots ~= '' then
+      n_primaries, n_informed = n_primaries + 1, n_informed + (is_informed and 1 or 0)
+    elseif not is_informed then
+      -- A failed primary may have returned while this node was cut off.
+      local is_gone = string.find(flags .. ',', ',fail,') and now_us < noticed_us + CONTACT_LOSS_US
+      last_contact_us = math.max(last_contact_us or 0, is_gone and pong_ms * 1000 or now_us)
+    end
   end
-  return false
+  if not last_contact_us then return now_us end
+  -- The old primary has a vote in its own majority, so this node's does not count.
+  if 2 * n_informed < n_primaries and n_primaries > 1 then return NOT_STARTED end
+  return math.max(last_contact_us + CONTACT_LOSS_US, noticed_us, now_us - margin_us)
 end
 
 -- Starts a recovery in the table of the marker's fields, unless nothing can have been lost.
 -- model: recovery/detect, failover/detect
 local function start_recovery(state, client, info, now_us)
   local never_promoted = string.find(info, 'second_repl_offset:-1', 1, true)
-  local process, intact_ms, was_elected = read_history(never_promoted, client.in_cluster)
+  local process, intact_ms = read_history(never_promoted, client.in_cluster)
   -- A backup, or the first replica, changes the ID of a primary that has lost nothing.
   local is_same_data = never_promoted and process ~= '' and process == state.process
   state.process = process
@@ -91,9 +107,9 @@ local function start_recovery(state, client, info, now_us)
 
   local elapsed_ms = math.min(intact_ms, client.age_ms)
   local longest_lease_ms = math.min(state.period, state.expires - now_us / 1000 + elapsed_ms)
-  local may_be_forced = client.in_cluster and not was_elected and old_primary_may_serve()
-  local delay_us = may_be_forced and FORCED_FAILOVER_DELAY_US or 0
-  state.start = math.max(now_us - elapsed_ms * 1000 + delay_us, state.wait > 0 and state.start or 0)
+  state.noticed = now_us
+  state.start = math.max(now_us - elapsed_ms * 1000, state.wait > 0 and state.start or 0)
+  if client.in_cluster and elapsed_ms == 0 then state.start = NOT_STARTED end
   state.wait = math.max(state.wait, math.ceil(longest_lease_ms) + client.margin_ms, 1)
   state.cause = state.replid and RECOVERY_DATA_LOSS or RECOVERY_NO_MARKER
 end
@@ -101,17 +117,18 @@ end
 -- The uncommon part of check_recovery, with the same results.
 local function update_marker(marker, client, info, now_us)
   local fields = redis.call('HMGET', marker, 'replid', 'epoch', 'process', 'period', 'expires',
-                            'start', 'wait', 'cause')
+                            'start', 'wait', 'cause', 'noticed')
   local state = {replid = fields[1], epoch = fields[2] or NO_EPOCH, process = fields[3] or '',
                  period = tonumber(fields[4]) or 0, expires = tonumber(fields[5]) or 0,
                  start = tonumber(fields[6]) or 0, wait = tonumber(fields[7]) or 0,
-                 cause = tonumber(fields[8]) or RECOVERY_NO_MARKER}
+                 cause = tonumber(fields[8]) or RECOVERY_NO_MARKER,
+                 noticed = tonumber(fields[9]) or 0}
   if client.epoch == NO_EPOCH then client.epoch = state.epoch end
   local is_changed = client.replid ~= state.replid or client.epoch ~= state.epoch
-  if is_changed then
-    start_recovery(state, client, info, now_us)
-  elseif client.in_cluster and now_us < state.start and not old_primary_may_serve() then
-    is_changed, state.start = true, now_us
+  if is_changed then start_recovery(state, client, info, now_us) end
+  if client.in_cluster and now_us < state.start then
+    local start_us = find_cluster_start(state.noticed, client.margin_ms * 1000, now_us)
+    if start_us < state.start then is_changed, state.start = true, start_us end
   end
   if state.wait > 0 then state.wait = math.max(state.wait, client.period_ms + client.margin_ms) end
   local end_us = state.start + state.wait * 1000
@@ -128,6 +145,7 @@ local function update_marker(marker, client, info, now_us)
       reply = redis.pcall('HSET', marker, 'replid', client.replid, 'epoch', client.epoch,
                           'process', state.process, 'period', state.period,
                           'expires', string.format(INTEGER, state.expires),
+                          'noticed', string.format(INTEGER, state.noticed),
                           'start', string.format(INTEGER, state.start),
                           'wait', state.wait, 'cause', state.cause)
     end
@@ -135,14 +153,18 @@ local function update_marker(marker, client, info, now_us)
   end
   if client.in_cluster then leave_marker_slot() end
   if state.wait == 0 then return nil end
-  return {PAWL_ENOTREADY, now_us, math.ceil((end_us - now_us) / 1000), state.cause},
-         state.start, end_us, state.start + client.margin_ms * 1000, marker
+  local reply = {PAWL_ENOTREADY, now_us, math.ceil((end_us - now_us) / 1000), state.cause}
+  if state.start == NOT_STARTED then
+    reply = {PAWL_ESERVER, now_us, 'TRYAGAIN The other primaries have not seen the failover yet.'}
+    end_us = now_us + state.wait * 1000
+  end
+  return reply, state.start, end_us, state.start + client.margin_ms * 1000, marker
 end
 
 -- Returns nil if the server may grant locks. Otherwise returns the script's reply: either
--- {PAWL_ESERVER, now_us, message} or {PAWL_ENOTREADY, now_us, remaining ms, cause}. The second one
--- is followed by the start and the end of the recovery and the end of its margin, all in us, and by
--- the name of the marker.
+-- {PAWL_ESERVER, now_us, message} or {PAWL_ENOTREADY, now_us, remaining ms, cause}. During a
+-- recovery it is followed by its start, its earliest end and the end of its margin, all in us, and
+-- by the name of the marker.
 local function check_recovery(marker, settings, now_us)
   local period_ms, margin_ms, epoch, age_ms, location =
     string.match(settings, '^(%d+) (%d+) (%S+) (%d+) ?(.*)')
