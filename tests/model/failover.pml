@@ -146,11 +146,11 @@ inline change_role(s, replica) {
 #endif
 
 #define is_late (unstarted > TIMEOUT / 2)
-#define has_stopped (is_replica[0] || flagged && (!is_late || TRUST_OLD_FLAG) || NO_DELAY)
+#define has_stopped ((is_replica[0] || flagged) && (!is_late || TRUST_OLD_FLAG) || NO_DELAY)
 
 inline await_announcement() {                   /* model: failover/announce */
     if
-    :: unstarted && (announced || is_replica[0] || UNANNOUNCED) ->
+    :: unstarted && (announced || UNANNOUNCED) ->
         wait[1] = (has_stopped -> wait[1] - min(unstarted - 1, MARGIN) : wait[1] + TIMEOUT / 2);
         unstarted = 0
     :: else

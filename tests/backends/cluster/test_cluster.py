@@ -50,7 +50,7 @@ def enqueue(cluster, waiter, key):
 def await_recovery_start(url):
     """Return the first error that says how long the recovery lasts."""
     for _ in range(20):
-        if "have not seen the failover" not in (error := try_lock(url).err):
+        if "Waiting for a majority" not in (error := try_lock(url).err):
             break
     return error
 
@@ -287,11 +287,30 @@ def test_recovery_starts_only_when_the_majority_knows_of_the_promotion():
         await_true(lambda: b"cluster_state:ok" in new("CLUSTER", "INFO"), "the promotion")
         url, end = new.url + "?recovery_period=1s", time.monotonic() + 12
         while time.monotonic() < end:
-            assert "have not seen the failover" in try_lock(url).err
+            assert "Waiting for a majority" in try_lock(url).err
+        assert "CLUSTER FORGET" in pawl(url, "doctor").out
         other.resume()
         # After so long, the old primary's flag proves nothing.
         assert "for another 11 s" in await_recovery_start(url)
         pawl(url, "run", "--wait", "30s", "k", "--", "true", code=0, seconds=60)
+
+
+@pytest.mark.slow
+def test_recovery_needs_a_majority_even_if_the_old_primary_has_become_a_replica():
+    """The majority could elect another replica."""
+    with Cluster(more=["--cluster-node-timeout", 600000]) as cluster:
+        old, new = cluster.primary(), cluster.replica()
+        others = cluster.primary("a"), cluster.primary("b")
+        for node in others:
+            node.pause()
+        await_true(lambda: len(re.findall(rb" master - [1-9]", new("CLUSTER", "NODES"))) >= 2,
+                   "unanswered pings", 60)
+        new("CLUSTER", "FAILOVER", "TAKEOVER")
+        await_true(lambda: new("CLUSTER", "NODES").count(b" slave ") == 3, "the demotion")
+        assert old("ROLE")[0] == b"slave"
+        assert "Waiting for a majority" in try_lock(new.url).err
+        others[0].resume()
+        assert "grants no locks for another" in await_recovery_start(new.url)
 
 
 @pytest.mark.slow
@@ -300,6 +319,7 @@ def test_uptime_does_not_count_on_a_node_that_was_promoted_before_it_restarted()
         old, new = cluster.members[0], cluster.failover()
         await_true(lambda: old("ROLE")[0] == b"slave", "the demotion")
         new.restart_empty()
+        old("CLUSTER", "MEET", "127.0.0.1", new.port)
         await_true(lambda: new.uptime_s() > 5, "an uptime above the period")
         assert "grants no locks" in try_lock(new.url + "?recovery_period=1s").err
 

@@ -396,8 +396,12 @@ static void check_recovery_marker(struct server *s)
         wait_ms = s->session.recovery_period_ms + tenure->margin_ms -
                   (elapsed_ms < tenure->age_ms ? elapsed_ms : tenure->age_ms);
     else if (wait_ms > 0)
-        wait_ms += MIN(strtoll(pawli_reply_at(marker, 1)->str, NULL, 10) / 1000 - now_ms, 0);
-    if (wait_ms >= 1000)
+        wait_ms += strtoll(pawli_reply_at(marker, 1)->str, NULL, 10) / 1000 - now_ms;
+    if (wait_ms > INT32_MAX) /* NOT_STARTED */
+        REPORT(s, WARN, "recovering",
+               N_("restore the failed nodes, or remove them with CLUSTER FORGET"),
+               N_("the node grants no locks until a majority of the primaries has replied to it"));
+    else if (wait_ms >= 1000)
         REPORT(s, WARN, "recovering",
                s->is_promoted ? NULL : N_("wait, or run pawl init if this is a new deployment"),
                N_("the server is new or may have lost data: it grants no locks for about %s s"),

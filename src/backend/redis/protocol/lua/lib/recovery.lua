@@ -63,35 +63,38 @@ local function read_history(never_promoted, in_cluster)
 
   -- One change of role is the promotion, which the sentinels' age covers. A cluster has no age.
   local kept_role = role_changes <= 1
-  if in_cluster then kept_role = role_changes == 0 and never_promoted end
-  -- The newest epoch can be from a promotion before a restart, unless this process has joined.
-  if string.find(cluster, 'current_epoch:([1-9]%d*)%s+cluster_my_epoch:%1%s') then
-    kept_role = kept_role and string.find(cluster, '_meet_')
+  if in_cluster then
+    -- A restart hides a promotion, but that leaves an epoch above the number of primaries. So does
+    -- joining or resharding, which Redis 7 counts.
+    local size, epoch = string.match(cluster, 'cluster_size:(%d+).-cluster_my_epoch:(%d+)')
+    local got_slots = string.find(stats, '|addslots') or string.find(stats, '|setslot')
+    kept_role = role_changes == 0 and never_promoted and (epoch - size <= 0 or got_slots)
   end
   local kept_data = kept_role and not string.find(stats, '_flush%l+:calls=[1-9]')
   return run_id .. ' ' .. role_changes, kept_data and math.max(uptime_s - 1, 0) * 1000 or 0
 end
 
--- A cluster lists a replaced primary without slots until it becomes a replica. It can keep serving
--- as long as a majority has not heard of the promotion, and then until it notices that it is cut
--- off. Returns when the recovery can start, in us. model: failover/announce
+-- As long as a majority has not heard of a promotion, it can keep the old primary or elect another
+-- one. That primary then serves until it notices that it is cut off. Returns when the recovery can
+-- start, in us. model: failover/announce
 local function find_cluster_start(noticed_us, margin_us, now_us)
   local nodes = redis.pcall('CLUSTER', 'NODES')
-  local n_primaries, n_informed, last_contact_us = 1, 0, nil
+  -- If this node was cut off for long, it knows nothing about the other primary's last contact.
+  local last_contact_us = now_us > noticed_us + CONTACT_LOSS_US and now_us or 0
+  local n_primaries, n_informed, own_vote = 1, 0, 1
   local other_primary = ' (master%S*) %- %d+ (%d+) %d+ %a+( ?)' -- see has_contact
   for flags, pong_ms, slots in string.gmatch(nodes.err and '' or nodes, other_primary) do
     local is_informed = pong_ms * 1000 > noticed_us
     if slots ~= '' then
       n_primaries, n_informed = n_primaries + 1, n_informed + (is_informed and 1 or 0)
     elseif not is_informed then
-      -- A failed primary may have returned while this node was cut off.
-      local is_gone = string.find(flags .. ',', ',fail,') and now_us < noticed_us + CONTACT_LOSS_US
-      last_contact_us = math.max(last_contact_us or 0, is_gone and pong_ms * 1000 or now_us)
+      -- This may be the old primary, which counts this shard's vote for its own majority.
+      local has_failed = string.find(flags .. ',', ',fail,')
+      last_contact_us = math.max(last_contact_us, has_failed and pong_ms * 1000 or now_us)
+      own_vote = 0
     end
   end
-  if not last_contact_us then return now_us end
-  -- The old primary has a vote in its own majority, so this node's does not count.
-  if 2 * n_informed < n_primaries and n_primaries > 1 then return NOT_STARTED end
+  if 2 * n_informed + own_vote < n_primaries and n_primaries > 1 then return NOT_STARTED end
   return math.max(last_contact_us + CONTACT_LOSS_US, noticed_us, now_us - margin_us)
 end
 
@@ -155,7 +158,8 @@ local function update_marker(marker, client, info, now_us)
   if state.wait == 0 then return nil end
   local reply = {PAWL_ENOTREADY, now_us, math.ceil((end_us - now_us) / 1000), state.cause}
   if state.start == NOT_STARTED then
-    reply = {PAWL_ESERVER, now_us, 'TRYAGAIN The other primaries have not seen the failover yet.'}
+    reply = {PAWL_ESERVER, now_us, 'TRYAGAIN Waiting for a majority of the primaries. ' ..
+             'If this lasts, restore the failed nodes or remove them with CLUSTER FORGET.'}
     end_us = now_us + state.wait * 1000
   end
   return reply, state.start, end_us, state.start + client.margin_ms * 1000, marker
