@@ -158,8 +158,7 @@ local function update_marker(marker, client, info, now_us)
   if state.wait == 0 then return nil end
   local reply = {PAWL_ENOTREADY, now_us, math.ceil((end_us - now_us) / 1000), state.cause}
   if state.start == NOT_STARTED then
-    reply = {PAWL_ESERVER, now_us, 'TRYAGAIN Waiting for a majority of the primaries. ' ..
-             'If this lasts, restore the failed nodes or remove them with CLUSTER FORGET.'}
+    reply = {PAWL_ESERVER, now_us, 'TRYAGAIN Waiting for a majority of primaries; see pawl doctor'}
     end_us = now_us + state.wait * 1000
   end
   return reply, state.start, end_us, state.start + client.margin_ms * 1000, marker
