@@ -406,6 +406,8 @@ def test_promoted_replica_whose_clock_is_ahead_grants_nothing_early(tmp_path):
             self.members[1].env |= {"LD_PRELOAD": shim, "PAWL_CLOCK_FILE": f"{tmp_path}/clock"}
 
     with Skewed(shards=1, more=STABLE) as cluster:
+        if is_redis_6(cluster):
+            pytest.skip("Redis 6 replicates a relative expiry")
         pawl(cluster, "acquire", "--lease", "30s", "k", code=0)
         new = cluster.failover()
         await_true(lambda: b" slave " in new("CLUSTER", "NODES"), "the demotion")
