@@ -70,11 +70,11 @@ class Actor:
         assert len(found) >= n, f"no {kind} of {name or 'any'}; last events: {self.events[-5:]}"
         return found[n - 1]
 
-    def query(self, *words):
+    def query(self, *words, limit=None):
         """Send a command and return the words of its reply."""
         n = len(self.find(words[0]))
         self.send(*words)
-        return self.wait(words[0], n=n + 1).words[1:]
+        return self.wait(words[0], n=n + 1, limit=limit).words[1:]
 
     def acq(self, name, key="k", lease=30000, wait=60000, hold=-1, flags=0, owner="-"):
         self.send("acq", name, key, lease, wait, hold, flags, owner)

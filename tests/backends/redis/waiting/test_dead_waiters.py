@@ -54,9 +54,10 @@ class Dead(harness.Case):
 
     def test_more_dead_waiters_than_one_script_skips(self):
         # Each has its own subscriber, so each must be detected separately.
-        holder, live = self.actor(), self.actor()
+        holder, first, live = self.actor(), self.actor(), self.actor()
         holder.hold("h")
-        self.acq_queued(live, "before")
+        self.acq_queued(first, "creates-the-queue")
+        first.kill()  # or its next heartbeat would join again
         queue = self.queue_key()
         redis_format.drop_waiter(self.redis, queue, 0)
         redis_format.add_dead_waiters(self.redis, queue, 70)

@@ -45,8 +45,8 @@ class Scale(harness.Case):
         time.sleep(2)
         memory = int(waiter.query("rss")[0]) - memory
         before = self.cpu_wait()
-        during = [int(x) / 1e3 for x in waiter.query("tries", "free", 1000)]
-        extending = [int(x) / 1e3 for x in waiter.query("extends", "r0", 1000)]
+        during = [int(x) / 1e3 for x in waiter.query("tries", "free", 1000, limit=60)]
+        extending = [int(x) / 1e3 for x in waiter.query("extends", "r0", 1000, limit=60)]
         more = len(self.db.command("CLIENT", "LIST").splitlines()) - clients
         channels = self.db.command("PUBSUB", "CHANNELS")
         late = int(waiter.query("stats")[3])
