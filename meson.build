@@ -8,7 +8,6 @@ project('pawl', 'c',
     'warning_level=3',
     'buildtype=debugoptimized',
     'b_pie=true',
-    'b_ndebug=false',
   ])
 
 fs = import('fs')

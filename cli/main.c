@@ -1,10 +1,15 @@
 /* The pawl command: the subcommands with their help, and the global options. */
 #include <fcntl.h>
+#include <getopt.h>
 #include <stdio.h>
 #include <string.h>
 #include <unistd.h>
 
 #include "cmd/commands.h"
+#include "common/options.h"
+#include "output/format.h"
+#include "output/i18n.h"
+#include "output/message.h"
 
 /* clang-format off */
 static const char overview[] = N_(

@@ -39,6 +39,7 @@ sources = files(
 
   'util/buf.c',
   'util/glob.c',
+  'util/invariant.c',
   'util/map.c',
   'util/printable.c',
   'util/random.c',
@@ -178,7 +179,7 @@ libpawl_static = static_library('pawl',
   # Without _GNU_SOURCE, the standard headers declare nothing that another system may lack.
   c_args: ['-U_GNU_SOURCE', '-Werror=implicit-function-declaration',
     '-include', meson.current_source_dir() / 'export.h',
-    '-include', meson.current_source_dir() / 'platform/libc.h'],
+    get_option('b_sanitize') == 'none' ? [] : '-DPAWLI_CHECKED'],
   gnu_symbol_visibility: 'hidden',
   dependencies: libpawl_deps,
   pic: true,
@@ -204,6 +205,11 @@ libpawl_dep = declare_dependency(
   link_with: libpawl_shared,
   include_directories: inc_public)
 libpawl_internal_dep = declare_dependency(
+  # Takes the place of the archive's invariant.c, which turns on the checks of util/invariant.h.
+  link_whole: static_library('pawl_checks', 'util/invariant.c',
+    include_directories: inc_internal,
+    c_args: '-DPAWLI_CHECKED',
+    build_by_default: false),
   link_with: libpawl_static,
   include_directories: [inc_public, inc_internal],
   dependencies: libpawl_deps)

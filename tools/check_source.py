@@ -7,7 +7,8 @@ import subprocess
 UNSAFE = re.compile(
     r"(?<![\w.>])(strcpy|strcat|sprintf|vsprintf|gets|strtok|atoi|atol|atof|system|popen|alloca|"
     r"signal|setlocale|localeconv|strncpy|strncat|mktemp|tmpnam)(?=\s*\()")
-# The library never prints, exits or installs signal handlers.
+# The library never prints, exits or installs signal handlers. Only its checks for tests may abort.
+INVARIANT_CHECKS = "src/util/invariant.c"
 PROCESS_WIDE = re.compile(
     r"(?<![\w.>])(printf|vprintf|puts|putchar|perror|exit|_exit|abort|quick_exit|sigaction|syslog|"
     r"err|errx|warn|warnx)(?=\s*\()|\b(stdout|stderr)\b")
@@ -24,7 +25,7 @@ PROGRAMS = {"cli", "dashboard", "examples", "support"}
 STORE_NEUTRAL = {"core", "runtime", "engine", "api"}
 # Outside src/platform, the library includes only these headers in angle brackets.
 PORTABLE_HEADER = re.compile(
-    r"(assert|ctype|float|inttypes|limits|math|std(align|arg|atomic|bool|def|int|io|lib)|string|"
+    r"(ctype|float|inttypes|limits|math|std(align|arg|atomic|bool|def|int|io|lib)|string|"
     r"pawl|pawl_admin)\.h|(hiredis|nghttp2|openssl|protobuf-c|zookeeper)/.*")
 # Its conditionals test only the library's own macros and the versions of its dependencies.
 CONDITIONAL = re.compile(r"\s*#\s*(?:if|ifdef|ifndef|elif)\b(.*)")
@@ -81,7 +82,7 @@ def check_file(path, text):
         place = f"{path}:{number}"
         if found := UNSAFE.search(code_line):
             yield f"{place}: {found[0]}() is banned"
-        if layer and (found := PROCESS_WIDE.search(code_line)):
+        if layer and path != INVARIANT_CHECKS and (found := PROCESS_WIDE.search(code_line)):
             yield f"{place}: the library must not use {found[0]}"
         if layer and layer != "platform" and (found := system_dependency(code_line)):
             yield f"{place}: {found[0]} belongs in src/platform"

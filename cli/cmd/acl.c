@@ -1,9 +1,19 @@
 /* pawl acl: print a least-privilege Redis ACL rule. */
+#include <getopt.h>
+#include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
+#include <jansson.h>
+
+#include <pawl.h>
+
 #include "cmd/commands.h"
+#include "common/lock_info.h"
+#include "common/options.h"
+#include "output/format.h"
+#include "output/message.h"
 
 /* A test compares this list with docs/protocol.md. */
 #define LOCK_COMMANDS                                                                                             \

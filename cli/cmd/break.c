@@ -1,14 +1,26 @@
 /* pawl break: revoke or force-release a lock, with confirmation and an audit record. */
 #include <errno.h>
 #include <fcntl.h>
+#include <getopt.h>
 #include <pwd.h>
+#include <stdbool.h>
+#include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <time.h>
 #include <unistd.h>
 
+#include <jansson.h>
+
+#include <pawl.h>
+#include <pawl_admin.h>
+
 #include "cmd/commands.h"
+#include "common/lock_info.h"
+#include "common/options.h"
+#include "output/format.h"
+#include "output/message.h"
 
 struct break_command {
     int64_t token; /* --token, or 0. */

@@ -1,10 +1,26 @@
 /* pawl doctor: check the connection, optionally one lock, and the store. */
 #include <ctype.h>
+#include <getopt.h>
+#include <stdarg.h>
+#include <stdbool.h>
+#include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <strings.h>
+#include <sys/types.h>
+
+#include <jansson.h>
+
+#include <pawl.h>
+#include <pawl_admin.h>
 
 #include "cmd/commands.h"
+#include "common/lock_info.h"
+#include "common/options.h"
+#include "output/format.h"
+#include "output/i18n.h"
+#include "output/message.h"
 #include "sys/process.h"
 
 #define MAX_SCANNED_KEYS 1000000 /* Limits a search for other locks to a few seconds. */

@@ -1,15 +1,27 @@
 /* pawl acquire, release and hold: locking for scripts that cannot use pawl run. */
 #include <errno.h>
 #include <fcntl.h>
+#include <getopt.h>
 #include <poll.h>
+#include <stdbool.h>
+#include <stdint.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/pidfd.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include <jansson.h>
+
+#include <pawl.h>
+#include <pawl_admin.h>
+
 #include "cmd/commands.h"
 #include "common/acquire.h"
+#include "common/lock_info.h"
+#include "common/options.h"
+#include "output/format.h"
+#include "output/message.h"
 #include "sys/process.h"
 #include "sys/signals.h"
 

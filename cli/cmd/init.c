@@ -1,7 +1,15 @@
 /* pawl init: prepare a new store. */
+#include <getopt.h>
+#include <stdbool.h>
+#include <stdint.h>
 #include <stdio.h>
 
+#include <pawl.h>
+#include <pawl_admin.h>
+
 #include "cmd/commands.h"
+#include "common/options.h"
+#include "output/message.h"
 
 int command_init(int argc, char **argv)
 {

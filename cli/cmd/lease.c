@@ -1,12 +1,24 @@
 /* pawl lease: recommends a lease and a maximum hold from observed hold times. */
+#include <getopt.h>
 #include <math.h>
 #include <poll.h>
+#include <stdbool.h>
+#include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/param.h>
 
+#include <jansson.h>
+
+#include <pawl.h>
+#include <pawl_admin.h>
+
 #include "cmd/commands.h"
+#include "common/lock_info.h"
+#include "common/options.h"
+#include "output/format.h"
+#include "output/message.h"
 #include "sys/clock.h"
 
 /* @n holds that each lasted @ms. */

@@ -1,12 +1,23 @@
 /* pawl ls: list locks. */
+#include <getopt.h>
 #include <inttypes.h>
+#include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/ioctl.h>
 #include <sys/param.h>
 #include <unistd.h>
 
+#include <jansson.h>
+
+#include <pawl.h>
+#include <pawl_admin.h>
+
 #include "cmd/commands.h"
+#include "common/lock_info.h"
+#include "common/options.h"
+#include "output/format.h"
+#include "output/message.h"
 #include "output/printable.h"
 
 #define FIXED_WIDTH 36 /* All columns except lock and holder. */

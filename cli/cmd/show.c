@@ -1,9 +1,19 @@
 /* pawl show: print the holders and waiters of one lock. */
+#include <getopt.h>
 #include <inttypes.h>
+#include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
+#include <sys/types.h>
+
+#include <pawl.h>
+#include <pawl_admin.h>
 
 #include "cmd/commands.h"
+#include "common/lock_info.h"
+#include "common/options.h"
+#include "output/format.h"
+#include "output/message.h"
 #include "output/printable.h"
 #include "sys/process.h"
 

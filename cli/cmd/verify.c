@@ -1,15 +1,26 @@
 /* pawl verify: test mutual exclusion. Worker processes contend for a lock and report their critical
  * sections. They share this host's clock, so any overlap is a violation. */
 #include <errno.h>
+#include <getopt.h>
 #include <inttypes.h>
 #include <poll.h>
+#include <signal.h>
+#include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/prctl.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include <jansson.h>
+
+#include <pawl.h>
+
 #include "cmd/commands.h"
+#include "common/lock_info.h"
+#include "common/options.h"
+#include "output/format.h"
+#include "output/message.h"
 #include "sys/clock.h"
 
 /* Short, because an interrupted run leaves the lock held for one lease. */

@@ -1,10 +1,16 @@
 /* Validates lock options, waits for a lock and explains a long wait. */
 #include "common/acquire.h"
 
+#include <stdbool.h>
+#include <stdint.h>
 #include <string.h>
 #include <unistd.h>
 
+#include <pawl.h>
+#include <pawl_admin.h>
+
 #include "common/lock_info.h"
+#include "common/options.h"
 #include "output/format.h"
 #include "output/message.h"
 #include "sys/clock.h"

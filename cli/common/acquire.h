@@ -3,6 +3,11 @@
 #ifndef CLI_COMMON_ACQUIRE_H
 #define CLI_COMMON_ACQUIRE_H
 
+#include <stdbool.h>
+#include <stdint.h>
+
+#include <pawl.h>
+
 #include "common/options.h"
 
 #define NOT_GIVEN INT64_MIN /* for a duration in options */

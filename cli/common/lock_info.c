@@ -3,11 +3,17 @@
 #include <errno.h>
 #include <inttypes.h>
 #include <signal.h>
+#include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
+
+#include <jansson.h>
+
+#include <pawl.h>
+#include <pawl_admin.h>
 
 #include "common/options.h"
 #include "output/format.h"

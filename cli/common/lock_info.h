@@ -3,8 +3,12 @@
 #define CLI_COMMON_LOCK_INFO_H
 
 #include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
 
 #include <jansson.h>
+
+#include <pawl.h>
 #include <pawl_admin.h>
 
 /* In increasing order of importance. */

@@ -3,15 +3,24 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <getopt.h>
+#include <stdbool.h>
+#include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <strings.h>
 #include <sys/mman.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include <pawl.h>
+#include <pawl_admin.h>
+
 #include "output/format.h"
+#include "output/i18n.h"
 #include "output/message.h"
+#include "support/config.h"
 #include "support/duration.h"
 
 struct options options = { .client = { PAWL_SIZE } };

@@ -5,7 +5,9 @@
 
 #include <getopt.h>
 #include <stdbool.h>
+#include <stdint.h>
 
+#include <pawl.h>
 #include <pawl_admin.h>
 
 #include "support/config.h"

@@ -3,15 +3,20 @@
 
 #include <errno.h>
 #include <poll.h>
+#include <signal.h>
 #include <stdarg.h>
+#include <stdatomic.h>
+#include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
 
 #include <jansson.h>
+
 #include <pawl.h>
 
+#include "output/i18n.h"
 #include "output/printable.h"
 #include "support/config.h"
 #include "sys/signals.h"

@@ -1,6 +1,7 @@
 /* Escapes untrusted text for terminals and measures its display width. */
 #include "output/printable.h"
 
+#include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <string.h>

@@ -1,15 +1,27 @@
 /* Builds the job's environment and starts the job. */
-#include "run/context.h"
-
 #include <errno.h>
 #include <inttypes.h>
+#include <signal.h>
+#include <stdatomic.h>
+#include <stdbool.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/prctl.h>
 #include <sys/wait.h>
+#include <time.h>
 #include <unistd.h>
 
 #include <jansson.h>
+
+#include <pawl.h>
+
+#include "common/acquire.h"
+#include "common/options.h"
+#include "output/format.h"
+#include "output/message.h"
+#include "run/context.h"
+#include "sys/clock.h"
+#include "sys/signals.h"
 
 /* systemd's socket activation and watchdog variables must name the job's PID, not the frontend's.
  * The job appends it to these settings. */

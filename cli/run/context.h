@@ -10,6 +10,11 @@
 #ifndef CLI_RUN_CONTEXT_H
 #define CLI_RUN_CONTEXT_H
 
+#include <stdatomic.h>
+#include <stdbool.h>
+#include <stdint.h>
+#include <sys/types.h>
+
 #include "common/acquire.h"
 #include "output/format.h"
 #include "output/message.h"

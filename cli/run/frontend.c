@@ -1,10 +1,12 @@
 /* The frontend of pawl run. It forwards signals to the supervisor, suspends itself with the job,
  * and kills the job if the supervisor dies or hangs. */
-#include "run/context.h"
-
 #include <errno.h>
 #include <fcntl.h>
 #include <poll.h>
+#include <signal.h>
+#include <stdatomic.h>
+#include <stdbool.h>
+#include <stdint.h>
 #include <string.h>
 #include <sys/mman.h>
 #include <sys/prctl.h>
@@ -13,6 +15,12 @@
 #include <sys/wait.h>
 #include <termios.h>
 #include <unistd.h>
+
+#include "output/message.h"
+#include "run/context.h"
+#include "sys/clock.h"
+#include "sys/process.h"
+#include "sys/signals.h"
 
 struct frontend {
     struct run *run;

@@ -1,13 +1,24 @@
 /* pawl run: parses the command line. See context.h for the design. */
+#include <getopt.h>
+#include <signal.h>
+#include <stdbool.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/pidfd.h>
 #include <sys/prctl.h>
 #include <unistd.h>
 
+#include <pawl.h>
+
 #include "cmd/commands.h"
+#include "common/acquire.h"
+#include "common/options.h"
+#include "output/format.h"
+#include "output/message.h"
 #include "output/printable.h"
 #include "run/context.h"
+#include "sys/process.h"
+#include "sys/signals.h"
 
 /* Parses "busy=75,lost=3". A bare code applies to "busy", like flock -E. */
 static void apply_exit(const char *text)

@@ -1,15 +1,29 @@
 /* The supervisor of pawl run. It starts the job when the lock is granted, stops the job before the
  * lease expires, and releases the lock after the job's last process has exited. */
-#include "run/context.h"
-
 #include <errno.h>
 #include <poll.h>
+#include <signal.h>
+#include <stdatomic.h>
+#include <stdbool.h>
+#include <stdint.h>
 #include <string.h>
 #include <sys/pidfd.h>
 #include <sys/prctl.h>
 #include <sys/socket.h>
 #include <sys/wait.h>
 #include <unistd.h>
+
+#include <pawl.h>
+#include <pawl_admin.h>
+
+#include "common/acquire.h"
+#include "common/options.h"
+#include "output/format.h"
+#include "output/message.h"
+#include "run/context.h"
+#include "sys/clock.h"
+#include "sys/process.h"
+#include "sys/signals.h"
 
 #define KILL_WARNING_NS (2000 * MS)
 #define LEFTOVER_DRAIN_NS (1000 * MS)

@@ -2,6 +2,7 @@
 #ifndef CLI_SYS_CLOCK_H
 #define CLI_SYS_CLOCK_H
 
+#include <stddef.h>
 #include <stdint.h>
 #include <sys/timerfd.h>
 #include <time.h>

@@ -1,7 +1,10 @@
 /* Receives signals through a signalfd. */
 #include "sys/signals.h"
 
+#include <signal.h>
+#include <stdbool.h>
 #include <stddef.h>
+#include <stdint.h>
 #include <unistd.h>
 
 static sigset_t original_mask;

@@ -1,6 +1,22 @@
 /* The public functions for clients. */
+#include <stdatomic.h>
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdio.h>
+
+#include <pawl.h>
+#include <pawl_admin.h>
+
+#include "backend/backend.h"
+#include "backend/url.h"
+#include "core/lock_name.h"
 #include "core/options.h"
+#include "core/result.h"
 #include "engine/client.h"
+#include "engine/context.h"
+#include "engine/operation.h"
+#include "platform/platform.h"
+#include "runtime/stats.h"
 
 int pawl_url_redact(const char *url, unsigned flags, char *buf, size_t size)
 {

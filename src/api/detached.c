@@ -1,6 +1,17 @@
 /* Releases a detached hold. It has no handle and no lease, so the engine is not involved. */
+#include <stddef.h>
+#include <stdio.h>
+#include <string.h>
+
+#include <pawl.h>
+
+#include "backend/backend.h"
 #include "core/detached_text.h"
+#include "core/lock_name.h"
+#include "core/result.h"
+#include "engine/context.h"
 #include "engine/operation.h"
+#include "util/list.h"
 
 struct release_call {
     struct pawli_operation op;

@@ -1,4 +1,6 @@
 /* The resource's side of fencing for SQL databases: statements as text, nothing is run here. */
+#include <stddef.h>
+
 #include <pawl.h>
 
 #define TABLE_SQL                                                                                  \

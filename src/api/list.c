@@ -1,5 +1,22 @@
 /* The public functions that run a blocking backend function on the caller's thread. */
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <pawl.h>
+#include <pawl_admin.h>
+
+#include "backend/admin.h"
+#include "backend/backend.h"
+#include "core/lock_name.h"
+#include "core/result.h"
+#include "engine/context.h"
 #include "engine/operation.h"
+#include "platform/libc.h"
+#include "platform/platform.h"
+#include "util/list.h"
 
 #define BATCH_SIZE 256 /* Inspections in flight at once. */
 

@@ -1,7 +1,22 @@
 /* The public functions for lock handles. */
+#include <stdatomic.h>
+#include <stdbool.h>
+#include <stdint.h>
+#include <string.h>
+
+#include <pawl.h>
+
 #include "core/detached_text.h"
 #include "core/options.h"
+#include "core/result.h"
+#include "engine/context.h"
 #include "engine/handle.h"
+#include "engine/lease.h"
+#include "engine/operation.h"
+#include "platform/libc.h"
+#include "platform/platform.h"
+#include "runtime/callback_thread.h"
+#include "util/list.h"
 
 /* ---- Acquire ---- */
 

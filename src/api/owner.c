@@ -1,6 +1,16 @@
 /* The public functions for owners. */
+#include <stdint.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <pawl.h>
+
 #include "core/detached_text.h"
+#include "core/result.h"
 #include "engine/lease.h"
+#include "platform/libc.h"
+#include "util/printable.h"
+#include "util/random.h"
 
 /* A label is UTF-8 without control characters. */
 static int check_label(const char *label)

@@ -1,5 +1,15 @@
 /* The public functions that make one request: inspect and force-release. */
+#include <stdint.h>
+#include <string.h>
+
+#include <pawl_admin.h>
+
+#include "backend/backend.h"
+#include "core/lock_name.h"
+#include "core/result.h"
+#include "engine/context.h"
 #include "engine/operation.h"
+#include "util/list.h"
 
 struct query_call {
     struct pawli_operation op;

@@ -3,6 +3,10 @@
 #ifndef PAWLI_BACKEND_ADMIN_H
 #define PAWLI_BACKEND_ADMIN_H
 
+#include <stdbool.h>
+#include <stddef.h>
+
+#include <pawl.h>
 #include <pawl_admin.h>
 
 #include "util/printable.h"

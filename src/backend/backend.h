@@ -18,14 +18,16 @@
 #define PAWLI_BACKEND_BACKEND_H
 
 #include <stdbool.h>
+#include <stddef.h>
 #include <stdint.h>
 
+#include <pawl.h>
 #include <pawl_admin.h>
 
-#include "backend/url.h"
 #include "backend/admin.h"
 #include "backend/credentials.h"
 #include "backend/freeze.h"
+#include "backend/url.h"
 #include "core/lock_name.h"
 #include "net/loop.h"
 #include "util/list.h"

@@ -1,6 +1,19 @@
 #include "backend/credentials.h"
 
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <pawl.h>
+
+#include "core/backoff.h"
 #include "core/result.h"
+#include "net/loop.h"
+#include "platform/libc.h"
+#include "platform/platform.h"
+#include "util/list.h"
+#include "util/timers.h"
 
 #define FILE_PASSWORD_MAX 65536
 #define FILE_POLL_NS (2000 * PAWLI_NS_PER_MS)

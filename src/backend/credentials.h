@@ -4,8 +4,16 @@
 #ifndef PAWLI_BACKEND_CREDENTIALS_H
 #define PAWLI_BACKEND_CREDENTIALS_H
 
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include <pawl.h>
+
 #include "core/backoff.h"
 #include "net/loop.h"
+#include "platform/platform.h"
+#include "util/timers.h"
 
 #define PAWLI_NO_CREDENTIALS_YET "the credentials callback has not supplied a password yet"
 

@@ -1,6 +1,10 @@
 #include "backend/freeze.h"
 
+#include <stdint.h>
+#include <string.h>
+
 #include "core/validity.h"
+#include "platform/platform.h"
 
 #define TOLERANCE_NS (PAWLI_NS_PER_MS / 10)
 #define MAX_ATTEMPTS 5

@@ -4,6 +4,8 @@
 #ifndef PAWLI_BACKEND_FREEZE_H
 #define PAWLI_BACKEND_FREEZE_H
 
+#include <stdint.h>
+
 #include "platform/platform.h"
 
 /* History of changes in the offset. A zero-initialized history is empty. */

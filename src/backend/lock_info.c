@@ -1,5 +1,14 @@
 /* Builds the result of pawl_inspect(). */
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <pawl.h>
+#include <pawl_admin.h>
+
 #include "backend/admin.h"
+#include "platform/libc.h"
+#include "util/printable.h"
 
 struct pawl_lock_info *pawli_lock_info_new(const char *name, size_t name_len)
 {

@@ -1,5 +1,8 @@
 /* Finds the backend for a URL. */
+#include <string.h>
+
 #include "backend/backend.h"
+#include "backend/url.h"
 #include "backends.h"
 
 static const struct pawli_backend *const backends[] = {

@@ -1,7 +1,14 @@
 /* Builds the report of pawl_diagnose(). */
-#include "backend/admin.h"
-
 #include <stdarg.h>
+#include <stdbool.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <pawl_admin.h>
+
+#include "backend/admin.h"
+#include "platform/libc.h"
+#include "util/printable.h"
 
 #define MAX_ARGS 4
 #define MAX_ARG_LEN 256

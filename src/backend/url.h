@@ -5,6 +5,12 @@
 #ifndef PAWLI_BACKEND_URL_H
 #define PAWLI_BACKEND_URL_H
 
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include <pawl.h>
+
 #include "core/result.h"
 #include "net/endpoint.h"
 

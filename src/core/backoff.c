@@ -1,12 +1,15 @@
 #include "core/backoff.h"
 
-#include <assert.h>
+#include <stdint.h>
 
+#include "platform/libc.h"
+#include "platform/platform.h"
+#include "util/invariant.h"
 #include "util/random.h"
 
 void pawli_backoff_init(struct pawli_backoff *b, int64_t min_ms, int64_t max_ms, uint64_t seed)
 {
-    assert(min_ms > 0 && max_ms >= min_ms && seed != 0);
+    PAWL_ASSERT(min_ms > 0 && max_ms >= min_ms && seed != 0);
     *b = (struct pawli_backoff){
         .min_ms = min_ms, .max_ms = max_ms, .next_ms = min_ms, .seed = seed
     };

@@ -2,6 +2,14 @@
 #include "core/detached_text.h"
 
 #include <inttypes.h>
+#include <stdbool.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <pawl.h>
+
+#include "util/random.h"
 
 void pawli_detached_format(const char *hold_id, int64_t min_hold_ms, const char *name,
                            const char *owner, char *text, size_t size)

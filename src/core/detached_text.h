@@ -2,6 +2,12 @@
 #ifndef PAWLI_CORE_DETACHED_TEXT_H
 #define PAWLI_CORE_DETACHED_TEXT_H
 
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include <pawl.h>
+
 #include "util/random.h"
 
 struct pawli_detached {

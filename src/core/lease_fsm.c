@@ -1,8 +1,15 @@
 #include "core/lease_fsm.h"
 
-#include <assert.h>
+#include <stdbool.h>
+#include <stdint.h>
+#include <string.h>
 
+#include <pawl.h>
+
+#include "core/backoff.h"
 #include "core/validity.h"
+#include "platform/platform.h"
+#include "util/invariant.h"
 #include "util/random.h"
 
 #define MIN_INTERVAL_NS (20 * PAWLI_NS_PER_MS)
@@ -18,7 +25,7 @@ static const unsigned next_states[] = {
 
 static void set_state(struct pawli_lease_fsm *fsm, enum pawli_lease_fsm_state to)
 {
-    assert((next_states[fsm->state] & (1u << to)) != 0);
+    PAWL_ASSERT((next_states[fsm->state] & (1u << to)) != 0);
     fsm->state = to;
 }
 
@@ -191,7 +198,7 @@ static void on_changed(struct pawli_lease_fsm *fsm, const struct pawli_lease_fsm
 {
     bool was_on = fsm->renew_on;
 
-    assert(ev->lease_ms > 0);
+    PAWL_ASSERT(ev->lease_ms > 0);
     fsm->lease_ms = ev->lease_ms;
     fsm->renew_on = ev->renew;
     if (ev->sent_ns > 0) { /* reply to a reentry or an extend */

@@ -4,6 +4,7 @@
 #define PAWLI_CORE_LEASE_FSM_H
 
 #include <stdbool.h>
+#include <stdint.h>
 
 #include "core/backoff.h"
 

@@ -1,7 +1,15 @@
 /* Validates and stores lock names. */
 #include "core/lock_name.h"
 
+#include <stdatomic.h>
+#include <stdbool.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <pawl.h>
+
 #include "core/result.h"
+#include "platform/libc.h"
 
 #define PREFIX_MAX 256
 #define RESERVED_LEN (sizeof PAWLI_RESERVED - 1)

@@ -1,5 +1,11 @@
 #include "core/options.h"
 
+#include <stddef.h>
+#include <stdint.h>
+#include <string.h>
+
+#include <pawl.h>
+
 #include "core/result.h"
 
 #define SECOND_MS INT64_C(1000)

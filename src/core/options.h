@@ -2,6 +2,8 @@
 #ifndef PAWLI_CORE_OPTIONS_H
 #define PAWLI_CORE_OPTIONS_H
 
+#include <stdint.h>
+
 #include <pawl.h>
 
 /* These functions return 0, or PAWL_ERANGE or PAWL_EINVAL and set the error detail. */

@@ -2,6 +2,9 @@
 #include "core/result.h"
 
 #include <stdarg.h>
+#include <stdio.h>
+
+#include <pawl.h>
 
 const char *pawl_version(void)
 {

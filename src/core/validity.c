@@ -1,5 +1,8 @@
 #include "core/validity.h"
 
+#include <stdint.h>
+
+#include "platform/libc.h"
 #include "platform/platform.h"
 
 #define MARGIN_MS INT64_C(50)

@@ -1,5 +1,12 @@
 #include "core/wait_policy.h"
 
+#include <stdbool.h>
+#include <stdint.h>
+
+#include <pawl.h>
+
+#include "platform/platform.h"
+
 bool pawli_wait_retries(int error, bool try_once, bool maybe_granted)
 {
     switch (pawl_result_class(error)) {

@@ -3,6 +3,9 @@
 #ifndef PAWLI_CORE_WAIT_POLICY_H
 #define PAWLI_CORE_WAIT_POLICY_H
 
+#include <stdbool.h>
+#include <stdint.h>
+
 #include "platform/platform.h"
 
 /* A request that has had no reply for this long suggests an outage. */

@@ -1,8 +1,29 @@
 /* The life cycle of a client. */
 #include "engine/client.h"
 
+#include <stdatomic.h>
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdio.h>
+
+#include <pawl.h>
+
+#include "backend/backend.h"
+#include "backend/credentials.h"
+#include "backend/url.h"
+#include "core/lease_fsm.h"
+#include "core/result.h"
+#include "engine/context.h"
 #include "engine/handle.h"
+#include "engine/lease.h"
+#include "engine/operation.h"
 #include "net/guard.h"
+#include "net/loop.h"
+#include "platform/platform.h"
+#include "runtime/callback_thread.h"
+#include "runtime/loop_runner.h"
+#include "util/list.h"
+#include "util/timers.h"
 
 /* ---- Waiting until the store is usable ---- */
 

@@ -2,6 +2,14 @@
 #ifndef PAWLI_ENGINE_CLIENT_H
 #define PAWLI_ENGINE_CLIENT_H
 
+#include <stdbool.h>
+#include <stdint.h>
+
+#include <pawl.h>
+
+#include "backend/backend.h"
+#include "backend/url.h"
+#include "engine/context.h"
 #include "engine/operation.h"
 
 /* Copies the validated options, opens the store and starts the threads. Sets the error detail. */

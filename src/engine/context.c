@@ -1,5 +1,22 @@
 #include "engine/context.h"
 
+#include <stdatomic.h>
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <pawl.h>
+
+#include "core/result.h"
+#include "net/loop.h"
+#include "platform/libc.h"
+#include "platform/platform.h"
+#include "runtime/callback_thread.h"
+#include "runtime/loop_runner.h"
+#include "util/list.h"
+#include "util/map.h"
+
 /* Time to find another server after a connection attempt has timed out. */
 #define NEXT_ATTEMPT_MS 2000
 

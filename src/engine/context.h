@@ -2,10 +2,23 @@
 #ifndef PAWLI_ENGINE_CONTEXT_H
 #define PAWLI_ENGINE_CONTEXT_H
 
+#include <stdatomic.h>
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include <pawl.h>
+#include <pawl_admin.h>
+
 #include "backend/backend.h"
+#include "backend/credentials.h"
+#include "backend/freeze.h"
+#include "net/loop.h"
+#include "platform/platform.h"
 #include "runtime/callback_thread.h"
 #include "runtime/loop_runner.h"
 #include "runtime/stats.h"
+#include "util/list.h"
 #include "util/map.h"
 
 /* One public call in progress: see engine/operation.h. */

@@ -1,7 +1,33 @@
 #include "engine/handle.h"
 
+#include <stdatomic.h>
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <pawl.h>
+
+#include "backend/backend.h"
+#include "core/lease_fsm.h"
+#include "core/lock_name.h"
+#include "core/result.h"
 #include "core/validity.h"
 #include "core/wait_policy.h"
+#include "engine/context.h"
+#include "engine/lease.h"
+#include "engine/operation.h"
+#include "net/loop.h"
+#include "platform/libc.h"
+#include "platform/platform.h"
+#include "runtime/callback_thread.h"
+#include "runtime/stats.h"
+#include "util/list.h"
+#include "util/printable.h"
+#include "util/random.h"
+#include "util/timers.h"
 
 static struct pawl_lock *handle_ref(struct pawl_lock *lock)
 {

@@ -3,7 +3,17 @@
 #ifndef PAWLI_ENGINE_HANDLE_H
 #define PAWLI_ENGINE_HANDLE_H
 
+#include <stdatomic.h>
+#include <stdbool.h>
+#include <stddef.h>
+
+#include <pawl.h>
+
+#include "engine/context.h"
 #include "engine/lease.h"
+#include "platform/platform.h"
+#include "runtime/callback_thread.h"
+#include "util/timers.h"
 
 struct pawl_lock {
     atomic_uint refs;

@@ -1,7 +1,32 @@
 /* Carries out the decisions of core/lease_fsm.h: renews leases and notifies their parts. */
 #include "engine/lease.h"
 
+#include <stdatomic.h>
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <pawl.h>
+
+#include "backend/backend.h"
+#include "backend/freeze.h"
+#include "core/backoff.h"
+#include "core/lease_fsm.h"
+#include "core/lock_name.h"
 #include "core/validity.h"
+#include "engine/context.h"
+#include "engine/operation.h"
+#include "net/loop.h"
+#include "platform/libc.h"
+#include "platform/platform.h"
+#include "runtime/callback_thread.h"
+#include "runtime/stats.h"
+#include "util/list.h"
+#include "util/map.h"
+#include "util/printable.h"
+#include "util/random.h"
+#include "util/timers.h"
 
 #define RENEWAL_GRID_MAX_NS (100 * PAWLI_NS_PER_MS)
 /* The store learns of nested parts only if they last this long, so a short one costs no request. */

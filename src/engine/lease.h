@@ -6,8 +6,20 @@
 #ifndef PAWLI_ENGINE_LEASE_H
 #define PAWLI_ENGINE_LEASE_H
 
+#include <stdatomic.h>
+#include <stdbool.h>
+#include <stdint.h>
+
+#include <pawl.h>
+
+#include "backend/backend.h"
 #include "core/lease_fsm.h"
+#include "engine/context.h"
 #include "engine/operation.h"
+#include "net/loop.h"
+#include "util/list.h"
+#include "util/map.h"
+#include "util/timers.h"
 
 struct pawl_owner {
     char text[PAWL_OWNER_TEXT_MAX + 1];

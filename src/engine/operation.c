@@ -1,5 +1,21 @@
 #include "engine/operation.h"
 
+#include <stdatomic.h>
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdlib.h>
+
+#include <pawl.h>
+
+#include "core/result.h"
+#include "engine/context.h"
+#include "net/loop.h"
+#include "platform/libc.h"
+#include "platform/platform.h"
+#include "runtime/loop_runner.h"
+#include "util/list.h"
+#include "util/map.h"
+
 /* A caller waits this much past its deadline. Only the loop can tell a busy lock from an
  * unreachable store, and its thread may be scheduled late. */
 #define SLACK_NS (200 * PAWLI_NS_PER_MS)

@@ -3,7 +3,12 @@
 #ifndef PAWLI_ENGINE_OPERATION_H
 #define PAWLI_ENGINE_OPERATION_H
 
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
 #include "engine/context.h"
+#include "net/loop.h"
 
 /* Initializes a zeroed operation that is part of another object. It has one reference, which
  * belongs to the start task. That task always runs, but may find the client stopped. */

@@ -1,6 +1,19 @@
 #include "net/dialer.h"
 
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <string.h>
+
+#include "net/endpoint.h"
+#include "net/loop.h"
+#include "net/resolver.h"
+#include "net/stream.h"
+#include "net/tls.h"
+#include "platform/platform.h"
+#include "util/list.h"
 #include "util/printable.h"
+#include "util/timers.h"
 
 const char *pawli_dialer_host(const struct pawli_dialer *dialer)
 {

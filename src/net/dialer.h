@@ -4,9 +4,16 @@
 #ifndef PAWLI_NET_DIALER_H
 #define PAWLI_NET_DIALER_H
 
+#include <stdbool.h>
+#include <stdint.h>
+
 #include "net/endpoint.h"
+#include "net/loop.h"
 #include "net/resolver.h"
+#include "net/stream.h"
 #include "net/tls.h"
+#include "platform/platform.h"
+#include "util/timers.h"
 
 enum pawli_dial_state {
     PAWLI_DIAL_IDLE, /* also during the owner's handshake */

@@ -2,6 +2,8 @@
 #ifndef PAWLI_NET_ENDPOINT_H
 #define PAWLI_NET_ENDPOINT_H
 
+#include <stdbool.h>
+#include <stdint.h>
 #include <string.h>
 
 #include "platform/platform.h"

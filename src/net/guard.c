@@ -1,9 +1,13 @@
 #include "net/guard.h"
 
 #include <stdatomic.h>
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
 
 #include <openssl/ssl.h>
 
+#include "platform/platform.h"
 #include "platform/trust_store.h"
 
 /* The timeouts keep exit() and fork() from hanging. A large CA file can take seconds to load. A

@@ -1,6 +1,17 @@
 /* A client has few sockets, so the loop passes all of them to each poll. */
 #include "net/loop.h"
 
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdlib.h>
+
+#include <pawl.h>
+
+#include "platform/libc.h"
+#include "platform/platform.h"
+#include "util/list.h"
+#include "util/timers.h"
+
 #define TASKS_PER_POLL 512
 
 struct pawli_loop {

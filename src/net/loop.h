@@ -3,6 +3,12 @@
 #ifndef PAWLI_NET_LOOP_H
 #define PAWLI_NET_LOOP_H
 
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include <pawl.h>
+
 #include "platform/platform.h"
 #include "util/list.h"
 #include "util/timers.h"

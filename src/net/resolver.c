@@ -3,8 +3,16 @@
 #include "net/resolver.h"
 
 #include <stdatomic.h>
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdlib.h>
+#include <string.h>
 
 #include "net/guard.h"
+#include "net/loop.h"
+#include "platform/libc.h"
+#include "platform/platform.h"
+#include "util/list.h"
 
 struct pawli_resolve {
     atomic_int refs;       /* the owner's and the helper thread's */

@@ -2,7 +2,11 @@
 #ifndef PAWLI_NET_RESOLVER_H
 #define PAWLI_NET_RESOLVER_H
 
+#include <stdbool.h>
+#include <stdint.h>
+
 #include "net/loop.h"
+#include "platform/platform.h"
 
 struct pawli_resolve;
 

@@ -1,5 +1,11 @@
 #include "net/stream.h"
 
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdio.h>
+
+#include "platform/platform.h"
+
 /* Returns @rc. */
 static int fail(struct pawli_stream *stream, int rc, const char *what)
 {

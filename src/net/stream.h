@@ -3,6 +3,11 @@
 #ifndef PAWLI_NET_STREAM_H
 #define PAWLI_NET_STREAM_H
 
+#include <stdbool.h>
+#include <stddef.h>
+
+#include <pawl.h>
+
 #include "platform/platform.h"
 
 struct pawli_stream;

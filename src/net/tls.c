@@ -2,12 +2,21 @@
 #include "net/tls.h"
 
 #include <limits.h>
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
 
 #include <openssl/err.h>
 #include <openssl/ssl.h>
 #include <openssl/x509v3.h>
 
 #include "net/guard.h"
+#include "net/stream.h"
+#include "platform/libc.h"
+#include "platform/platform.h"
+#include "platform/trust_store.h"
 
 struct tls {
     SSL *ssl;

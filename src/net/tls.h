@@ -2,6 +2,8 @@
 #ifndef PAWLI_NET_TLS_H
 #define PAWLI_NET_TLS_H
 
+#include <stdbool.h>
+
 #include "net/stream.h"
 #include "platform/trust_store.h"
 

@@ -1,4 +1,6 @@
 /* Socket addresses, for which POSIX and Windows have the same functions. */
+#include <stdbool.h>
+#include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>

@@ -1,6 +1,8 @@
 #include "platform/libc.h"
 
 #include <stdint.h>
+#include <stdlib.h>
+#include <string.h>
 
 void explicit_bzero(void *data, size_t len)
 {

@@ -1,11 +1,10 @@
 /* The functions beyond C11 that the library may use. Some supported C library lacks each of them,
- * so all platforms use the versions in libc.c. The build includes this header before every file
- * outside platform/, and hides the C library's own extensions from those files. They also get
- * <stdio.h>, <stdlib.h> and <string.h> from here. */
+ * so all platforms use the versions in libc.c. The build hides the C library's own extensions from
+ * the files outside platform/, so a file that uses one without this header does not compile. */
 #ifndef PAWLI_PLATFORM_LIBC_H
 #define PAWLI_PLATFORM_LIBC_H
 
-#include <stdio.h>
+/* These must be read before the names below become macros. */
 #include <stdlib.h>
 #include <string.h>
 

@@ -3,6 +3,10 @@
 #ifndef PAWLI_PLATFORM_TRUST_STORE_H
 #define PAWLI_PLATFORM_TRUST_STORE_H
 
+#include <stdint.h>
+
+#include <pawl.h>
+
 #include "platform/platform.h"
 
 struct ssl_ctx_st;

@@ -1,6 +1,18 @@
 #include "runtime/callback_thread.h"
 
 #include <stdarg.h>
+#include <stdatomic.h>
+#include <stdbool.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <pawl.h>
+
+#include "net/loop.h"
+#include "platform/libc.h"
+#include "platform/platform.h"
+#include "util/list.h"
 
 #define LINES_MAX 1000 /* log lines kept for a slow callback */
 /* Errors have a higher limit, so that an outage still logs each of thousands of lost locks. */

@@ -4,8 +4,13 @@
 #define PAWLI_RUNTIME_CALLBACK_THREAD_H
 
 #include <stdatomic.h>
+#include <stdbool.h>
+
+#include <pawl.h>
 
 #include "net/loop.h"
+#include "platform/platform.h"
+#include "util/list.h"
 
 struct pawli_callback_thread {
     const char *name;

@@ -1,5 +1,12 @@
 #include "runtime/loop_runner.h"
 
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include "net/loop.h"
+#include "platform/platform.h"
+
 /* The parked engine thread wakes at least this often. Callers therefore need not signal it for
  * later timers, such as the 10 ms confirmation after each handoff. */
 #define PARK_SLICE_NS INT64_C(5000000)

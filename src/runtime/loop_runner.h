@@ -11,8 +11,11 @@
 #define PAWLI_RUNTIME_LOOP_RUNNER_H
 
 #include <stdatomic.h>
+#include <stdbool.h>
+#include <stdint.h>
 
 #include "net/loop.h"
+#include "platform/platform.h"
 
 /* Also the longest time for which a caller owns the loop. That is kept short, because a signal
  * handler or debugger that stops the owner also stops all renewals. */

@@ -1,5 +1,11 @@
 #include "runtime/stats.h"
 
+#include <stdint.h>
+#include <string.h>
+
+#include <pawl.h>
+#include <pawl_admin.h>
+
 #include "platform/platform.h"
 
 /* clang-format off */

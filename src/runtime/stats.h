@@ -3,6 +3,7 @@
 #define PAWLI_RUNTIME_STATS_H
 
 #include <stdatomic.h>
+#include <stdint.h>
 
 #include <pawl_admin.h>
 

@@ -1,6 +1,13 @@
 #include "util/buf.h"
 
+#include <stdint.h>
+#include <stdlib.h>
+#include <string.h>
+
 #include <pawl.h>
+
+#include "platform/libc.h"
+#include "util/invariant.h"
 
 #define INITIAL_CAPACITY ((size_t)512)
 #define RETAINED_CAPACITY ((size_t)65536) /* largest allocation that survives a clear */
@@ -39,7 +46,7 @@ char *pawli_buf_grow(struct pawli_buf *buf, size_t len)
 
 void pawli_buf_consume(struct pawli_buf *buf, size_t len)
 {
-    assert(len <= pawli_buf_len(buf));
+    PAWL_ASSERT(len <= pawli_buf_len(buf));
     buf->start += len;
     if (buf->start == buf->end) {
         buf->start = 0;

@@ -2,10 +2,11 @@
 #ifndef PAWLI_UTIL_BUF_H
 #define PAWLI_UTIL_BUF_H
 
-#include <assert.h>
 #include <stdbool.h>
 #include <stddef.h>
 #include <string.h>
+
+#include "util/invariant.h"
 
 /* A zeroed buffer is empty. */
 struct pawli_buf {
@@ -31,7 +32,7 @@ static inline char *pawli_buf_reserve(struct pawli_buf *buf, size_t len)
 
 static inline void pawli_buf_commit(struct pawli_buf *buf, size_t len)
 {
-    assert(len <= buf->capacity - buf->end);
+    PAWL_ASSERT(len <= buf->capacity - buf->end);
     buf->end += len;
 }
 

@@ -1,5 +1,6 @@
 #include "util/glob.h"
 
+#include <stdbool.h>
 #include <stddef.h>
 
 static unsigned char next_literal(const char **pattern)

@@ -1,6 +1,11 @@
 #include "util/map.h"
 
+#include <stdint.h>
+#include <stdlib.h>
+
 #include <pawl.h>
+
+#include "platform/libc.h"
 
 void pawli_map_destroy(struct pawli_map *map)
 {

@@ -1,5 +1,11 @@
 #include "util/printable.h"
 
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdio.h>
+
+#include "platform/libc.h"
+
 size_t pawli_utf8_read(const char *text, size_t len, uint32_t *ret_point)
 {
     static const uint32_t min_point[] = { 0, 0, 0x80, 0x800, 0x10000 };

@@ -1,6 +1,10 @@
 #include "util/random.h"
 
-#include <assert.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include "platform/platform.h"
+#include "util/invariant.h"
 
 #define ID_BYTES (PAWLI_ID_LEN / 2)
 
@@ -41,7 +45,7 @@ uint64_t pawli_jitter(uint64_t *state, uint64_t bound)
 {
     uint64_t x = *state;
 
-    assert(x != 0 && bound > 0);
+    PAWL_ASSERT(x != 0 && bound > 0);
     /* xorshift64* (Vigna, "An experimental exploration of Marsaglia's xorshift generators"). The
      * high bits are the most random. Modulo bias is acceptable for jitter. */
     x ^= x >> 12;

@@ -2,6 +2,8 @@
 #ifndef PAWLI_UTIL_RANDOM_H
 #define PAWLI_UTIL_RANDOM_H
 
+#include <stdint.h>
+
 #include "platform/platform.h"
 
 #define PAWLI_ID_LEN 32 /* hex digits of 128 bits */

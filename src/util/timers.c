@@ -2,9 +2,12 @@
  * constant time, and clearing one takes amortized logarithmic time. */
 #include "util/timers.h"
 
-#include <assert.h>
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
 
 #include "platform/platform.h"
+#include "util/invariant.h"
 
 static void push(struct pawli_timer **list, struct pawli_timer *timer)
 {
@@ -59,7 +62,7 @@ static void add_tree(struct pawli_timers *timers, struct pawli_timer *tree)
 
 void pawli_timers_set(struct pawli_timers *timers, struct pawli_timer *timer, int64_t at_ns)
 {
-    assert(timer->fire != NULL);
+    PAWL_ASSERT(timer->fire != NULL);
     /* Defer to the next run, so a timer that re-arms itself in the past cannot starve the loop. */
     if (timers->running && at_ns <= timers->run_ns)
         at_ns = pawli_add_ns(timers->run_ns, 1);
@@ -90,7 +93,7 @@ size_t pawli_timers_run(struct pawli_timers *timers, int64_t now_ns)
 {
     size_t n_fired = 0;
 
-    assert(!timers->running && now_ns < PAWLI_NEVER);
+    PAWL_ASSERT(!timers->running && now_ns < PAWLI_NEVER);
     timers->running = true;
     timers->run_ns = now_ns;
     while (pawli_timers_next_ns(timers) <= now_ns) {

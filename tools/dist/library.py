@@ -36,9 +36,8 @@ def write_cross_file(target, folder, ssl_prefix, prefix):
         (folder / f"{name}.pc").write_text(
             f"libdir={root}/lib\nName: {name}\nDescription:\nVersion: {source.version}\n"
             f'Libs: "-L{root}/lib" {flags}\n')
-    # zig defines NDEBUG when it optimises.
     c_args = [f"-isystem{ssl_prefix}/include", f"-isystem{prefix}/include", "-DNGHTTP2_STATICLIB",
-              "-UNDEBUG", "-ffunction-sections", "-fdata-sections"]
+              "-ffunction-sections", "-fdata-sections"]
     # Without these flags and -dynamic, zig spends minutes on libraries for Meson's test programs.
     cc = [*target.cc, "-g0", "-fno-sanitize=undefined"]
     (folder / "cross.ini").write_text(f"""[binaries]

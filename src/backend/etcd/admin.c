@@ -1,6 +1,23 @@
 /* List, diagnose and init. They block, and send one request at a time. */
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <protobuf-c/protobuf-c.h>
+
+#include <pawl.h>
+#include <pawl_admin.h>
+
+#include "backend/admin.h"
+#include "backend/backend.h"
+#include "backend/etcd/grpc.h"
 #include "backend/etcd/store.h"
+#include "platform/libc.h"
 #include "util/glob.h"
+#include "util/list.h"
+#include "util/printable.h"
 
 #define PAGE_KEYS 1000
 

@@ -3,7 +3,22 @@
  * Leases are rotated instead of kept alive: a renewal moves the key to a new lease. A leader that
  * resumes after a pause can revoke leases that expired by its own clock, although they were kept
  * alive through its successor (etcd issue 15247). After a rotation such a lease has no key. */
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <pawl_admin.h>
+
+#include "backend/backend.h"
+#include "backend/etcd/grpc.h"
 #include "backend/etcd/store.h"
+#include "backend/ordered/recipe.h"
+#include "backend/ordered/record.h"
+#include "backend/url.h"
+#include "platform/libc.h"
+#include "util/list.h"
 
 #define PATH_MAX_LEN 256
 #define MIN_TTL_S 2 /* with etcd's default election timeout */

@@ -1,6 +1,34 @@
 /* Sends requests to one member of an etcd cluster. Authenticates, refreshes the token, and moves to
  * the next endpoint when the member fails, is slow or has no leader. */
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <protobuf-c/protobuf-c.h>
+
+#include <pawl.h>
+
+#include "backend/backend.h"
+#include "backend/credentials.h"
+#include "backend/etcd/grpc.h"
 #include "backend/etcd/store.h"
+#include "backend/ordered/recipe.h"
+#include "backend/url.h"
+#include "core/backoff.h"
+#include "core/result.h"
+#include "net/dialer.h"
+#include "net/loop.h"
+#include "net/stream.h"
+#include "net/tls.h"
+#include "platform/libc.h"
+#include "platform/platform.h"
+#include "util/buf.h"
+#include "util/list.h"
+#include "util/printable.h"
+#include "util/timers.h"
 
 /* A burst waits here instead of in the server, where it would run into the command timeout. */
 #define UNARY_MAX 192

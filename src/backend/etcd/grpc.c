@@ -1,8 +1,20 @@
 /* Wire format: https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md */
 #include "backend/etcd/grpc.h"
 
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
 #include <nghttp2/nghttp2.h>
+#include <protobuf-c/protobuf-c.h>
+
 #include <pawl.h>
+
+#include "platform/libc.h"
+#include "util/buf.h"
+#include "util/list.h"
 
 #define PREFIX_LEN 5 /* a compression flag and a 32-bit length */
 #define INPUT_MAX ((size_t)16 << 20)

@@ -3,6 +3,11 @@
 #ifndef PAWLI_BACKEND_ETCD_GRPC_H
 #define PAWLI_BACKEND_ETCD_GRPC_H
 
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include <nghttp2/nghttp2.h>
 #include <protobuf-c/protobuf-c.h>
 
 #include "util/buf.h"

@@ -1,5 +1,18 @@
 /* Encodes keys and decodes what etcd returns for them. */
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <protobuf-c/protobuf-c.h>
+
+#include <pawl.h>
+
 #include "backend/etcd/store.h"
+#include "backend/ordered/recipe.h"
+#include "backend/ordered/record.h"
+#include "platform/libc.h"
+#include "util/random.h"
 
 void pawli_etcd_keys(const char *root, const char *name, size_t name_len, const char *entry_key,
                      struct pawli_etcd_keys *ret_keys)

@@ -5,10 +5,32 @@
 #ifndef PAWLI_BACKEND_ETCD_STORE_H
 #define PAWLI_BACKEND_ETCD_STORE_H
 
+#include <stdbool.h>
+#include <stdint.h>
+#include <string.h>
+
+#include <protobuf-c/protobuf-c.h>
+
+#include <pawl.h>
+
+#include "backend/admin.h"
+#include "backend/backend.h"
+#include "backend/credentials.h"
 #include "backend/etcd/grpc.h"
+#include "backend/ordered/recipe.h"
 #include "backend/ordered/record.h"
+#include "backend/url.h"
+#include "core/backoff.h"
+#include "core/lock_name.h"
 #include "etcd.pb-c.h"
 #include "net/dialer.h"
+#include "net/loop.h"
+#include "net/stream.h"
+#include "net/tls.h"
+#include "platform/trust_store.h"
+#include "util/list.h"
+#include "util/random.h"
+#include "util/timers.h"
 
 #define PAWLI_ETCD_ROOT_SIZE 260
 #define PAWLI_ETCD_KEY_SIZE (PAWLI_ETCD_ROOT_SIZE + 3 * PAWL_NAME_MAX + PAWLI_ENTRY_KEY_SIZE)

@@ -6,7 +6,15 @@
  *
  * etcd's gRPC proxy ignores the requested watch id and numbers the watches of a stream from 0. Its
  * confirmations can arrive out of order, so pawl requests the ids that the proxy would assign. */
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdlib.h>
+
+#include "backend/etcd/grpc.h"
 #include "backend/etcd/store.h"
+#include "backend/ordered/recipe.h"
+#include "util/list.h"
+#include "util/random.h"
 
 #define FILTER_NO_PUT 0
 #define EVENT_DELETE 1

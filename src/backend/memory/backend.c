@@ -2,7 +2,30 @@
  *
  * All clients share one table, which a mutex protects and which is never freed. A client runs its
  * requests on its own event loop. A change posts the watchers of the entry to their loops. */
+#include <stdatomic.h>
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <pawl.h>
+#include <pawl_admin.h>
+
+#include "backend/admin.h"
+#include "backend/backend.h"
+#include "backend/ordered/recipe.h"
 #include "backend/ordered/record.h"
+#include "backend/url.h"
+#include "core/lock_name.h"
+#include "net/endpoint.h"
+#include "net/loop.h"
+#include "platform/libc.h"
+#include "platform/platform.h"
+#include "util/buf.h"
+#include "util/list.h"
+#include "util/map.h"
+#include "util/timers.h"
 
 #define SCOPE N_("memory:// keeps locks inside this process, and does not exclude other processes")
 

@@ -1,6 +1,20 @@
 /* Inspects, revokes and lists locks. */
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <pawl.h>
+#include <pawl_admin.h>
+
+#include "backend/admin.h"
+#include "backend/backend.h"
+#include "backend/ordered/recipe.h"
 #include "backend/ordered/record.h"
+#include "core/lock_name.h"
+#include "util/buf.h"
 #include "util/glob.h"
+#include "util/list.h"
 
 struct query {
     struct pawli_ordered_request request;

@@ -12,12 +12,30 @@
  * Calls from the engine only record what is wanted and schedule a step, so they never re-enter. */
 #include "backend/ordered/recipe.h"
 
-#include <assert.h>
 #include <inttypes.h>
+#include <stdbool.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
 
+#include <pawl.h>
+
+#include "backend/admin.h"
+#include "backend/backend.h"
+#include "backend/freeze.h"
 #include "backend/ordered/record.h"
 #include "backend/ordered/view.h"
+#include "core/backoff.h"
+#include "core/result.h"
 #include "core/wait_policy.h"
+#include "net/loop.h"
+#include "platform/libc.h"
+#include "platform/platform.h"
+#include "util/invariant.h"
+#include "util/list.h"
+#include "util/map.h"
+#include "util/random.h"
+#include "util/timers.h"
 
 /* An acquire is admitted only below this number of requests in flight. Renewals and releases are
  * sent at once, so they never wait behind more acquires than this. */
@@ -206,7 +224,7 @@ static void transition(struct contender *c, enum event event)
     enum state old = c->state;
 
     c->state = next_state[old][event];
-    assert(c->state != INVALID);
+    PAWL_ASSERT(c->state != INVALID);
     if (event == AT_FRONT && c->is_blocked)
         restart_hold_times(c);
     if (old == WAITING && c->state != WAITING) {

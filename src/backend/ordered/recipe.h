@@ -6,9 +6,19 @@
 #ifndef PAWLI_BACKEND_ORDERED_RECIPE_H
 #define PAWLI_BACKEND_ORDERED_RECIPE_H
 
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include <pawl.h>
+
+#include "backend/admin.h"
 #include "backend/backend.h"
+#include "core/lock_name.h"
 #include "util/buf.h"
+#include "util/list.h"
 #include "util/map.h"
+#include "util/timers.h"
 
 #define PAWLI_ENTRY_KEY_SIZE 128
 /* ZooKeeper ends a session with one transaction that lists the paths of all its nodes. If that

@@ -2,6 +2,17 @@
 
 #include <inttypes.h>
 #include <limits.h>
+#include <stdbool.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <pawl.h>
+
+#include "backend/backend.h"
+#include "backend/ordered/recipe.h"
+#include "platform/libc.h"
+#include "util/random.h"
 
 #define MAGIC "pawl1"
 #define HEADER_SIZE 192

@@ -8,7 +8,15 @@
 #ifndef PAWLI_BACKEND_ORDERED_RECORD_H
 #define PAWLI_BACKEND_ORDERED_RECORD_H
 
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include <pawl.h>
+
+#include "backend/backend.h"
 #include "backend/ordered/recipe.h"
+#include "platform/platform.h"
 
 #define PAWLI_TOKEN_PART_MAX (INT64_C(1) << 52) /* an offset plus a revision stays below 2^53 */
 

@@ -1,6 +1,22 @@
 #include "backend/ordered/view.h"
 
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <pawl.h>
+
+#include "backend/backend.h"
+#include "backend/ordered/recipe.h"
 #include "backend/ordered/record.h"
+#include "core/lock_name.h"
+#include "net/loop.h"
+#include "platform/platform.h"
+#include "util/buf.h"
+#include "util/list.h"
+#include "util/map.h"
+#include "util/timers.h"
 
 /* A client follows every deletion only while its first waiter is this close to the front. If all
  * clients did, each release would wake them all. A running watch of the whole queue is kept for

@@ -7,7 +7,17 @@
 #ifndef PAWLI_BACKEND_ORDERED_VIEW_H
 #define PAWLI_BACKEND_ORDERED_VIEW_H
 
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include "backend/backend.h"
 #include "backend/ordered/recipe.h"
+#include "core/lock_name.h"
+#include "util/buf.h"
+#include "util/list.h"
+#include "util/map.h"
+#include "util/timers.h"
 
 #define PAWLI_VIEW_TAG_LEN 8
 

@@ -1,5 +1,25 @@
 /* Implements the backend interface for Redis, and passes node events to the lock protocol. */
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <pawl.h>
+
+#include "backend/backend.h"
 #include "backend/redis/admin/admin.h"
+#include "backend/redis/conn/connection.h"
+#include "backend/redis/lock/acquire_fsm.h"
+#include "backend/redis/lock/store.h"
+#include "backend/redis/protocol/keys.h"
+#include "backend/redis/protocol/request.h"
+#include "backend/redis/topology/topology.h"
+#include "backend/url.h"
+#include "core/result.h"
+#include "platform/libc.h"
+#include "platform/platform.h"
+#include "util/list.h"
+#include "util/map.h"
 
 #define DEFAULT_RECOVERY_PERIOD_MS 30000
 

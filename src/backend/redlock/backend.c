@@ -1,5 +1,28 @@
 /* Opens one Redis store per node, and derives the status of the quorum from theirs. */
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <pawl.h>
+
+#include "backend/backend.h"
+#include "backend/redis/lock/store.h"
+#include "backend/redis/node/node.h"
+#include "backend/redis/node/preflight.h"
+#include "backend/redis/protocol/keys.h"
+#include "backend/redis/protocol/request.h"
 #include "backend/redlock/ballot.h"
+#include "backend/redlock/quorum.h"
+#include "backend/url.h"
+#include "core/result.h"
+#include "net/loop.h"
+#include "platform/libc.h"
+#include "platform/platform.h"
+#include "util/list.h"
+#include "util/map.h"
+#include "util/timers.h"
 
 #define NODES_MIN 3
 #define CAPABILITIES (PAWL_CAP_SHARED_OWNER | PAWL_CAP_DETACH | PAWL_CAP_EXTEND | PAWL_CAP_MIN_HOLD)

@@ -1,6 +1,30 @@
 #include "backend/redlock/ballot.h"
 
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <pawl.h>
+
+#include "backend/backend.h"
+#include "backend/freeze.h"
+#include "backend/redis/lock/store.h"
+#include "backend/redis/node/node.h"
+#include "backend/redis/protocol/format.h"
+#include "backend/redis/protocol/keys.h"
+#include "backend/redis/protocol/request.h"
+#include "backend/redlock/quorum.h"
+#include "core/result.h"
 #include "core/validity.h"
+#include "net/loop.h"
+#include "platform/platform.h"
+#include "util/list.h"
+#include "util/map.h"
+#include "util/random.h"
+#include "util/timers.h"
 
 #define RELEASE_RETRY_MAX_NS (2000 * PAWLI_NS_PER_MS)
 

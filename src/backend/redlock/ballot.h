@@ -3,6 +3,11 @@
 #ifndef PAWLI_REDLOCK_BALLOT_H
 #define PAWLI_REDLOCK_BALLOT_H
 
+#include <stdbool.h>
+#include <stdint.h>
+
+#include "backend/backend.h"
+#include "backend/redis/protocol/request.h"
 #include "backend/redlock/quorum.h"
 
 struct pawli_ballot;

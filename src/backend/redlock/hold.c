@@ -2,9 +2,35 @@
  *
  * A gate orders the waiters. It is an ordinary queued lock on one node, and only its holder polls
  * the nodes. Losing it, or granting it twice, costs fairness but not safety. */
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <pawl.h>
+
+#include "backend/backend.h"
+#include "backend/freeze.h"
+#include "backend/redis/conn/connection.h"
+#include "backend/redis/lock/store.h"
+#include "backend/redis/node/node.h"
+#include "backend/redis/protocol/format.h"
+#include "backend/redis/protocol/request.h"
 #include "backend/redlock/ballot.h"
+#include "backend/redlock/quorum.h"
+#include "core/backoff.h"
+#include "core/lock_name.h"
+#include "core/result.h"
 #include "core/validity.h"
 #include "core/wait_policy.h"
+#include "net/loop.h"
+#include "platform/libc.h"
+#include "platform/platform.h"
+#include "util/list.h"
+#include "util/map.h"
+#include "util/random.h"
+#include "util/timers.h"
 
 #define POLL_MIN_MS 1
 #define POLL_MAX_MS 50

@@ -1,5 +1,19 @@
 #include "backend/redlock/quorum.h"
 
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include <pawl.h>
+
+#include "backend/redis/node/node.h"
+#include "backend/redis/protocol/keys.h"
+#include "core/lock_name.h"
+#include "core/result.h"
+#include "platform/platform.h"
+#include "util/map.h"
+
 /* One misconfigured node must not end a wait, so temporary errors take precedence. */
 static int error_rank(int code)
 {

@@ -2,7 +2,23 @@
 #ifndef PAWLI_REDLOCK_QUORUM_H
 #define PAWLI_REDLOCK_QUORUM_H
 
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include "backend/admin.h"
+#include "backend/backend.h"
+#include "backend/redis/conn/connection.h"
 #include "backend/redis/lock/store.h"
+#include "backend/redis/node/node.h"
+#include "backend/redis/protocol/keys.h"
+#include "backend/redis/protocol/request.h"
+#include "backend/url.h"
+#include "core/lock_name.h"
+#include "platform/platform.h"
+#include "util/list.h"
+#include "util/map.h"
+#include "util/timers.h"
 
 #define PAWLI_QUORUM_MAX PAWLI_URL_ENDPOINTS_MAX
 

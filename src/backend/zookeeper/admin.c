@@ -1,4 +1,23 @@
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <string.h>
+
+#include <zookeeper/zookeeper.h>
+
+#include <pawl.h>
+#include <pawl_admin.h>
+
+#include "backend/admin.h"
+#include "backend/backend.h"
+#include "backend/ordered/recipe.h"
+#include "backend/ordered/record.h"
+#include "backend/zookeeper/layout.h"
 #include "backend/zookeeper/session.h"
+#include "net/endpoint.h"
+#include "util/buf.h"
+#include "util/list.h"
+#include "util/printable.h"
 
 struct admin_task {
     struct pawli_zk_task task;

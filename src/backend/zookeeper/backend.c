@@ -1,5 +1,27 @@
 /* The ZooKeeper backend: the requests and watches of the ordered lock recipe. */
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <zookeeper/zookeeper.h>
+
+#include <pawl.h>
+
+#include "backend/backend.h"
+#include "backend/credentials.h"
+#include "backend/ordered/recipe.h"
+#include "backend/ordered/record.h"
+#include "backend/url.h"
+#include "backend/zookeeper/layout.h"
 #include "backend/zookeeper/session.h"
+#include "core/lock_name.h"
+#include "core/result.h"
+#include "platform/libc.h"
+#include "platform/platform.h"
+#include "util/list.h"
+#include "util/map.h"
 
 #define DEFAULT_TICK_MS 2000 /* as in ZooKeeper's sample configuration */
 /* Another client can delete an empty parent between two of our requests. */

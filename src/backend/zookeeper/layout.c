@@ -1,6 +1,17 @@
 #include "backend/zookeeper/layout.h"
 
 #include <ctype.h>
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <pawl.h>
+
+#include "backend/ordered/recipe.h"
+#include "platform/libc.h"
+#include "util/printable.h"
 
 #define SEQUENCE_WIDTH 10
 

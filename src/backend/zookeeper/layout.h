@@ -9,6 +9,11 @@
 #ifndef PAWLI_BACKEND_ZOOKEEPER_LAYOUT_H
 #define PAWLI_BACKEND_ZOOKEEPER_LAYOUT_H
 
+#include <stdbool.h>
+#include <stddef.h>
+
+#include <pawl.h>
+
 #include "backend/ordered/recipe.h"
 
 #define PAWLI_ZK_ROOT_SIZE 256

@@ -1,5 +1,28 @@
 #include "backend/zookeeper/session.h"
 
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <zookeeper/zookeeper.h>
+
+#include <pawl.h>
+
+#include "backend/credentials.h"
+#include "backend/ordered/recipe.h"
+#include "backend/zookeeper/layout.h"
+#include "core/backoff.h"
+#include "core/result.h"
+#include "net/endpoint.h"
+#include "net/loop.h"
+#include "net/resolver.h"
+#include "platform/libc.h"
+#include "platform/platform.h"
+#include "util/list.h"
+#include "util/timers.h"
+
 #define PACKETS_PER_TURN 256
 
 static struct pawli_loop *loop_of(const struct pawli_zk_session *s)

@@ -6,11 +6,25 @@
 #ifndef PAWLI_BACKEND_ZOOKEEPER_SESSION_H
 #define PAWLI_BACKEND_ZOOKEEPER_SESSION_H
 
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
 #include <zookeeper/zookeeper.h>
 
+#include "backend/admin.h"
+#include "backend/ordered/recipe.h"
 #include "backend/ordered/record.h"
+#include "backend/url.h"
 #include "backend/zookeeper/layout.h"
+#include "core/backoff.h"
+#include "net/endpoint.h"
+#include "net/loop.h"
 #include "net/resolver.h"
+#include "platform/platform.h"
+#include "util/list.h"
+#include "util/map.h"
+#include "util/timers.h"
 
 /* pawli_zk_session_expiry_ns() normally lags by less than this many ticks. */
 #define PAWLI_ZK_MARGIN_TICKS 2

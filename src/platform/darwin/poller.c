@@ -1,7 +1,12 @@
 /* Waits in slices, because the timeout of poll() stops during a suspend. A wakeup is a pipe. */
+#include <errno.h>
 #include <fcntl.h>
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
 #include <unistd.h>
 
+#include "platform/platform.h"
 #include "platform/posix/poll.h"
 
 int pawli_wakeup_open(struct pawli_wakeup *ret_wakeup)

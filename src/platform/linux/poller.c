@@ -1,9 +1,14 @@
 /* The timeout of poll() stops during a suspend. A timerfd on CLOCK_BOOTTIME ends the wait instead,
  * so overdue timers fire immediately. A wakeup is an eventfd. */
+#include <errno.h>
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
 #include <sys/eventfd.h>
 #include <sys/timerfd.h>
 #include <unistd.h>
 
+#include "platform/platform.h"
 #include "platform/posix/poll.h"
 
 static void reset_counter(int fd)

@@ -1,6 +1,8 @@
 /* The code is lock-free, because a mutex held during a fork would stay locked in the child. */
 #include <errno.h>
 #include <stdatomic.h>
+#include <stdbool.h>
+#include <stddef.h>
 
 #include "platform/platform.h"
 

@@ -2,8 +2,11 @@
 #include <fcntl.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
+#include <stddef.h>
 #include <sys/socket.h>
 #include <unistd.h>
+
+#include <pawl.h>
 
 #include "platform/platform.h"
 

@@ -2,12 +2,17 @@
  * override. */
 #include "platform/trust_store.h"
 
+#include <stdint.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
 #include <openssl/ssl.h>
+
+#include <pawl.h>
+
+#include "platform/platform.h"
 
 #ifdef __APPLE__
 #define st_ctim st_ctimespec

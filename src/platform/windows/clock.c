@@ -1,3 +1,7 @@
+#include <stddef.h>
+#include <stdint.h>
+
+#include "platform/platform.h"
 #include "platform/windows/win32.h"
 
 #define NS_PER_TICK 100

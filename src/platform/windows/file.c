@@ -1,8 +1,11 @@
 /* Errors, files and the environment. The C runtime's functions would use the ANSI code page, and
  * its copy of the environment misses what the application sets later. */
+#include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 
+#include "platform/platform.h"
 #include "platform/windows/win32.h"
 
 #define TEXT_MAX ((DWORD)32768) /* the longest path or variable, in UTF-16 units */

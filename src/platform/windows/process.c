@@ -1,5 +1,7 @@
+#include <stdbool.h>
 #include <stdio.h>
 
+#include "platform/platform.h"
 #include "platform/windows/win32.h"
 
 #include <bcrypt.h>

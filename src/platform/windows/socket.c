@@ -2,7 +2,13 @@
  * socket that is connected to itself. Every client opens a wakeup before it resolves a name, which
  * starts Winsock. */
 #include <limits.h>
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
 
+#include <pawl.h>
+
+#include "platform/platform.h"
 #include "platform/windows/win32.h"
 
 #include <mstcpip.h>

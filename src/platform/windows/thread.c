@@ -1,6 +1,9 @@
 #include <process.h>
+#include <stdbool.h>
+#include <stdint.h>
 #include <stdlib.h>
 
+#include "platform/platform.h"
 #include "platform/windows/win32.h"
 
 struct start {

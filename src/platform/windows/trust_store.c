@@ -4,8 +4,13 @@
 #include "platform/trust_store.h"
 
 #include <stdatomic.h>
+#include <stdbool.h>
+#include <stdint.h>
 #include <stdlib.h>
 
+#include <pawl.h>
+
+#include "platform/platform.h"
 #include "platform/windows/win32.h"
 
 #include <wincrypt.h>

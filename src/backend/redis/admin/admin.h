@@ -2,7 +2,16 @@
 #ifndef PAWLI_REDIS_ADMIN_ADMIN_H
 #define PAWLI_REDIS_ADMIN_ADMIN_H
 
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include <hiredis/hiredis.h>
+
+#include "backend/admin.h"
 #include "backend/redis/lock/store.h"
+#include "backend/redis/protocol/request.h"
+#include "backend/redis/topology/topology.h"
 
 /* See struct pawli_backend. */
 int pawli_redis_list(struct pawli_admin *admin, struct pawli_scan *scan);

@@ -1,5 +1,22 @@
 /* Checks whether each Redis primary is configured safely for locks. */
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <hiredis/hiredis.h>
+
+#include <pawl.h>
+#include <pawl_admin.h>
+
+#include "backend/admin.h"
 #include "backend/redis/admin/admin.h"
+#include "backend/redis/protocol/keys.h"
+#include "backend/redis/protocol/request.h"
+#include "platform/libc.h"
+#include "platform/platform.h"
+#include "util/printable.h"
 
 #define OK PAWL_SEVERITY_OK
 #define INFO PAWL_SEVERITY_INFO

@@ -1,5 +1,14 @@
 /* Implements pawl_store_init() for Redis. */
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "backend/admin.h"
 #include "backend/redis/admin/admin.h"
+#include "backend/redis/protocol/format.h"
+#include "backend/redis/protocol/keys.h"
+#include "backend/redis/protocol/request.h"
 
 static int init_slot(struct pawli_session *session, size_t slot, uint64_t offset, unsigned flags)
 {

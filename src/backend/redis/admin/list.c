@@ -1,5 +1,18 @@
 /* Finds candidate lock names with SCAN. KEYS would block the server. */
+#include <stdbool.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <hiredis/hiredis.h>
+
+#include <pawl_admin.h>
+
+#include "backend/admin.h"
 #include "backend/redis/admin/admin.h"
+#include "backend/redis/protocol/keys.h"
+#include "platform/libc.h"
+#include "util/printable.h"
 
 #define PAGE_KEYS 1000
 

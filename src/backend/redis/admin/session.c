@@ -1,5 +1,24 @@
 /* See struct pawli_session. */
+#include <stdbool.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <hiredis/hiredis.h>
+
+#include "backend/admin.h"
+#include "backend/backend.h"
 #include "backend/redis/admin/admin.h"
+#include "backend/redis/conn/errors.h"
+#include "backend/redis/lock/store.h"
+#include "backend/redis/node/node.h"
+#include "backend/redis/protocol/keys.h"
+#include "backend/redis/protocol/request.h"
+#include "backend/redis/topology/topology.h"
+#include "net/dialer.h"
+#include "net/endpoint.h"
+#include "util/list.h"
+#include "util/printable.h"
 
 static char empty_string[1];
 static const redisReply nil_reply = { .type = REDIS_REPLY_NIL, .str = empty_string };

@@ -1,9 +1,32 @@
 #include "backend/redis/conn/connection.h"
 
 #include <stdarg.h>
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <string.h>
 
+#include <hiredis/hiredis.h>
+
+#include <pawl.h>
+
+#include "backend/credentials.h"
 #include "backend/redis/conn/errors.h"
+#include "backend/redis/conn/resp.h"
+#include "core/backoff.h"
+#include "core/result.h"
+#include "net/dialer.h"
+#include "net/endpoint.h"
+#include "net/loop.h"
+#include "net/stream.h"
+#include "net/tls.h"
+#include "platform/platform.h"
+#include "util/buf.h"
+#include "util/list.h"
+#include "util/printable.h"
 #include "util/random.h"
+#include "util/timers.h"
 
 #define READ_SIZE 16384
 #define SILENT_CLOSES_BEFORE_PING 2

@@ -4,10 +4,26 @@
 #ifndef PAWLI_REDIS_CONN_CONNECTION_H
 #define PAWLI_REDIS_CONN_CONNECTION_H
 
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include <hiredis/hiredis.h>
+
+#include <pawl.h>
+
 #include "backend/credentials.h"
 #include "backend/redis/conn/resp.h"
+#include "core/backoff.h"
 #include "core/result.h"
 #include "net/dialer.h"
+#include "net/endpoint.h"
+#include "net/loop.h"
+#include "net/stream.h"
+#include "net/tls.h"
+#include "platform/trust_store.h"
+#include "util/buf.h"
+#include "util/timers.h"
 
 #define PAWLI_REDIS_DETAIL 256
 

@@ -1,6 +1,8 @@
 #include "backend/redis/conn/errors.h"
 
 #include <stdbool.h>
+#include <stdio.h>
+#include <string.h>
 
 #include <pawl.h>
 

@@ -1,5 +1,20 @@
 #include "backend/redis/conn/pipeline.h"
 
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include <hiredis/hiredis.h>
+
+#include "backend/redis/conn/connection.h"
+#include "net/endpoint.h"
+#include "net/loop.h"
+#include "platform/libc.h"
+#include "platform/platform.h"
+#include "util/buf.h"
+#include "util/list.h"
+#include "util/timers.h"
+
 /* The window limits the calls in flight. Without it, a burst would delay replies beyond
  * command_timeout_ms and a healthy connection would be dropped. */
 #define WINDOW_MIN 16

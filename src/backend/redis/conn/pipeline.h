@@ -3,7 +3,17 @@
 #ifndef PAWLI_REDIS_CONN_PIPELINE_H
 #define PAWLI_REDIS_CONN_PIPELINE_H
 
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include <hiredis/hiredis.h>
+
 #include "backend/redis/conn/connection.h"
+#include "net/endpoint.h"
+#include "util/buf.h"
+#include "util/list.h"
+#include "util/timers.h"
 
 /* Queued calls are sent in this order, and first in, first out within one priority. */
 enum pawli_priority {

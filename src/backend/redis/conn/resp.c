@@ -1,7 +1,17 @@
 /* See resp.h. Commands are encoded here because hiredis 0.14 limits lengths to int. */
 #include "backend/redis/conn/resp.h"
 
+#include <stdbool.h>
+#include <stdint.h>
+#include <string.h>
+
+#include <hiredis/hiredis.h>
+
 #include <pawl.h>
+
+#include "platform/libc.h"
+#include "util/buf.h"
+#include "util/printable.h"
 
 #define HEADER_MAX (PAWLI_DECIMAL_SIZE + 2) /* type byte, number, CR, LF */
 

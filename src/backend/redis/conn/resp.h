@@ -2,6 +2,10 @@
 #ifndef PAWLI_REDIS_CONN_RESP_H
 #define PAWLI_REDIS_CONN_RESP_H
 
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
 #include <hiredis/hiredis.h>
 
 #include "util/buf.h"

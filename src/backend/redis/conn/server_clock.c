@@ -1,5 +1,10 @@
 #include "backend/redis/conn/server_clock.h"
 
+#include <stdbool.h>
+#include <stdint.h>
+
+#include "platform/libc.h"
+
 #define DAY_US INT64_C(86400000000)
 
 int64_t pawli_server_clock_observe(struct pawli_server_clock *clock, int64_t server_us,

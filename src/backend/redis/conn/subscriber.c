@@ -1,5 +1,18 @@
 #include "backend/redis/conn/subscriber.h"
 
+#include <stdbool.h>
+#include <string.h>
+
+#include <hiredis/hiredis.h>
+
+#include "backend/redis/conn/connection.h"
+#include "backend/redis/conn/resp.h"
+#include "net/endpoint.h"
+#include "net/loop.h"
+#include "platform/platform.h"
+#include "util/list.h"
+#include "util/timers.h"
+
 #define PING_INTERVAL_NS (5000 * PAWLI_NS_PER_MS)
 
 void pawli_subscriber_send(struct pawli_subscriber *subscriber, const char *command,

@@ -3,7 +3,11 @@
 #ifndef PAWLI_REDIS_CONN_SUBSCRIBER_H
 #define PAWLI_REDIS_CONN_SUBSCRIBER_H
 
+#include <hiredis/hiredis.h>
+
 #include "backend/redis/conn/connection.h"
+#include "net/endpoint.h"
+#include "util/timers.h"
 
 struct pawli_subscriber {
     struct pawli_conn conn;

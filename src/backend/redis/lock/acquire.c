@@ -3,10 +3,34 @@
  * A waiter joins the lock's queue on the server and normally learns of its grant from a pub/sub
  * message. The client also sends a periodic heartbeat per lock. It shows the server that the
  * waiters are alive, and it detects lost messages and expired holders. */
-#include "backend/redis/lock/store.h"
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
 
+#include <pawl.h>
+
+#include "backend/backend.h"
+#include "backend/freeze.h"
+#include "backend/redis/conn/errors.h"
+#include "backend/redis/lock/acquire_fsm.h"
+#include "backend/redis/lock/store.h"
+#include "backend/redis/node/node.h"
+#include "backend/redis/protocol/format.h"
+#include "backend/redis/protocol/keys.h"
+#include "backend/redis/protocol/request.h"
+#include "core/lock_name.h"
+#include "core/result.h"
 #include "core/validity.h"
 #include "core/wait_policy.h"
+#include "net/loop.h"
+#include "platform/libc.h"
+#include "platform/platform.h"
+#include "util/list.h"
+#include "util/map.h"
+#include "util/random.h"
+#include "util/timers.h"
 
 #define HEARTBEAT_NS (500 * PAWLI_NS_PER_MS)
 #define HEARTBEAT_WAITERS_MAX 64 /* a heartbeat asks about this many waiters */

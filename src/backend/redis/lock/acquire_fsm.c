@@ -1,11 +1,19 @@
 /* The state machine of one acquire. */
 #include "backend/redis/lock/acquire_fsm.h"
 
-#include <assert.h>
+#include <stdbool.h>
+#include <stdint.h>
 
+#include <pawl.h>
+
+#include "backend/redis/protocol/format.h"
+#include "core/backoff.h"
 #include "core/result.h"
 #include "core/validity.h"
 #include "core/wait_policy.h"
+#include "platform/libc.h"
+#include "platform/platform.h"
+#include "util/invariant.h"
 
 #define TO(state) (1u << (PAWLI_WAIT_##state))
 static const unsigned next_states[] = {
@@ -19,7 +27,7 @@ static const unsigned next_states[] = {
 
 static void set_state(struct pawli_wait *w, enum pawli_wait_state to)
 {
-    assert((next_states[w->state] & (1u << to)) != 0);
+    PAWL_ASSERT((next_states[w->state] & (1u << to)) != 0);
     w->state = to;
 }
 
@@ -211,7 +219,7 @@ static void on_failure(struct pawli_wait *w, const struct pawli_wait_event *ev,
 static void on_reply(struct pawli_wait *w, const struct pawli_wait_event *ev,
                      struct pawli_wait_effects *fx)
 {
-    assert(w->state == PAWLI_WAIT_TRYING);
+    PAWL_ASSERT(w->state == PAWLI_WAIT_TRYING);
     if (ev->code == 0 && !(w->confirm && ev->provisional))
         report_result(w, 0, false, fx);
     else if (ev->code == 0 || ev->code == PAWLI_QUEUED)

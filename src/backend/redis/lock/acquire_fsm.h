@@ -15,6 +15,7 @@
 #define PAWLI_REDIS_LOCK_ACQUIRE_FSM_H
 
 #include <stdbool.h>
+#include <stdint.h>
 
 #include "backend/redis/protocol/format.h"
 #include "core/backoff.h"

@@ -1,6 +1,18 @@
 /* Releases holds, and cancels waits. Retries until the server replies or the lease has expired. A
  * release names its hold id, so repeating it is safe. */
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdlib.h>
+
+#include "backend/backend.h"
 #include "backend/redis/lock/store.h"
+#include "backend/redis/protocol/request.h"
+#include "core/backoff.h"
+#include "core/result.h"
+#include "net/loop.h"
+#include "platform/platform.h"
+#include "util/list.h"
+#include "util/timers.h"
 
 static void finish_release(struct pawli_redis_hold *hold)
 {

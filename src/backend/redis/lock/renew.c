@@ -1,5 +1,18 @@
 /* Batches lease renewals that are due in the same turn of the loop. */
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "backend/backend.h"
+#include "backend/freeze.h"
+#include "backend/redis/conn/errors.h"
 #include "backend/redis/lock/store.h"
+#include "backend/redis/node/node.h"
+#include "backend/redis/protocol/request.h"
+#include "platform/platform.h"
+#include "util/list.h"
+#include "util/random.h"
 
 /* At about 4 us per lock, a full batch blocks the server for half a millisecond. */
 #define BATCH_MAX 128

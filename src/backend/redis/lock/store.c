@@ -1,6 +1,26 @@
 /* Routes requests and manages the lifetime of holds. */
 #include "backend/redis/lock/store.h"
 
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdlib.h>
+
+#include <pawl.h>
+
+#include "backend/backend.h"
+#include "backend/freeze.h"
+#include "backend/redis/node/node.h"
+#include "backend/redis/protocol/format.h"
+#include "backend/redis/protocol/keys.h"
+#include "backend/redis/protocol/request.h"
+#include "backend/redis/topology/topology.h"
+#include "core/backoff.h"
+#include "platform/libc.h"
+#include "platform/platform.h"
+#include "util/list.h"
+#include "util/map.h"
+#include "util/random.h"
+
 void pawli_redis_send(struct pawli_redis_store *store, struct pawli_request *req)
 {
     struct pawli_topology *topology = store->topology;

@@ -2,9 +2,20 @@
 #ifndef PAWLI_REDIS_LOCK_STORE_H
 #define PAWLI_REDIS_LOCK_STORE_H
 
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include "backend/backend.h"
 #include "backend/redis/lock/acquire_fsm.h"
+#include "backend/redis/node/node.h"
+#include "backend/redis/protocol/keys.h"
+#include "backend/redis/protocol/request.h"
 #include "backend/redis/topology/topology.h"
+#include "core/backoff.h"
+#include "util/list.h"
 #include "util/map.h"
+#include "util/timers.h"
 
 #define PAWLI_OPEN_BATCHES 16
 

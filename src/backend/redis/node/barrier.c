@@ -1,9 +1,27 @@
 #include "backend/redis/node/barrier.h"
 
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <string.h>
+
+#include <hiredis/hiredis.h>
+
+#include <pawl.h>
+
+#include "backend/redis/conn/connection.h"
 #include "backend/redis/conn/errors.h"
+#include "backend/redis/conn/pipeline.h"
+#include "backend/redis/conn/resp.h"
 #include "backend/redis/node/preflight.h"
+#include "backend/redis/protocol/keys.h"
 #include "backend/redis/protocol/operations.h"
+#include "backend/redis/protocol/request.h"
 #include "backend/redis/protocol/script_texts.h"
+#include "platform/platform.h"
+#include "util/buf.h"
+#include "util/list.h"
+#include "util/printable.h"
 
 #define OTHER_SLOTS_TO_TRY 1000 /* see barrier.lua */
 #define CONTACT_CHECK_NS (500 * PAWLI_NS_PER_MS)

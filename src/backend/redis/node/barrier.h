@@ -6,7 +6,13 @@
 #ifndef PAWLI_REDIS_NODE_BARRIER_H
 #define PAWLI_REDIS_NODE_BARRIER_H
 
+#include <stdbool.h>
+#include <stdint.h>
+
+#include "backend/redis/conn/connection.h"
+#include "backend/redis/conn/pipeline.h"
 #include "backend/redis/protocol/request.h"
+#include "util/list.h"
 
 #define PAWLI_ACKS_CONNECTED (-1)
 #define PAWLI_REPLID_SIZE 41

@@ -1,6 +1,32 @@
 #include "backend/redis/node/node.h"
 
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <hiredis/hiredis.h>
+
+#include <pawl.h>
+
+#include "backend/redis/conn/connection.h"
+#include "backend/redis/conn/errors.h"
+#include "backend/redis/conn/pipeline.h"
+#include "backend/redis/conn/server_clock.h"
+#include "backend/redis/conn/subscriber.h"
+#include "backend/redis/node/barrier.h"
+#include "backend/redis/node/preflight.h"
+#include "backend/redis/protocol/format.h"
+#include "backend/redis/protocol/keys.h"
 #include "backend/redis/protocol/operations.h"
+#include "backend/redis/protocol/request.h"
+#include "net/endpoint.h"
+#include "platform/libc.h"
+#include "platform/platform.h"
+#include "util/buf.h"
+#include "util/list.h"
+#include "util/random.h"
 
 /* Added to the deadline that the acquire script checks, for errors of the clock estimate. */
 #define DEADLINE_SLACK_MS 100

@@ -3,11 +3,20 @@
 #ifndef PAWLI_REDIS_NODE_NODE_H
 #define PAWLI_REDIS_NODE_NODE_H
 
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include "backend/redis/conn/connection.h"
 #include "backend/redis/conn/errors.h"
+#include "backend/redis/conn/pipeline.h"
 #include "backend/redis/conn/server_clock.h"
 #include "backend/redis/conn/subscriber.h"
 #include "backend/redis/node/barrier.h"
 #include "backend/redis/node/preflight.h"
+#include "backend/redis/protocol/keys.h"
+#include "backend/redis/protocol/request.h"
+#include "net/endpoint.h"
 
 struct pawli_node;
 

@@ -1,7 +1,21 @@
 #include "backend/redis/node/preflight.h"
 
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <hiredis/hiredis.h>
+
+#include <pawl.h>
+
+#include "backend/redis/conn/connection.h"
 #include "backend/redis/conn/errors.h"
+#include "backend/redis/conn/resp.h"
+#include "backend/redis/protocol/keys.h"
 #include "backend/redis/protocol/operations.h"
+#include "util/printable.h"
 
 #define VERSION_MIN 6
 #define TIME_MAX_US (INT64_MAX / 2)

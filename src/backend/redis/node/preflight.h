@@ -3,6 +3,12 @@
 #ifndef PAWLI_REDIS_NODE_PREFLIGHT_H
 #define PAWLI_REDIS_NODE_PREFLIGHT_H
 
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include <hiredis/hiredis.h>
+
 #include "backend/redis/conn/connection.h"
 
 #define PAWLI_RUN_ID_SIZE 41

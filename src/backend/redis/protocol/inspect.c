@@ -1,8 +1,20 @@
 /* Decodes the reply of inspect.lua. */
 #include <limits.h>
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <hiredis/hiredis.h>
+
+#include <pawl.h>
+#include <pawl_admin.h>
 
 #include "backend/admin.h"
+#include "backend/redis/conn/resp.h"
+#include "backend/redis/protocol/keys.h"
 #include "backend/redis/protocol/operations.h"
+#include "platform/libc.h"
 
 /* Array indexes, as documented in inspect.lua. */
 enum { NOW_US = 1, LAYOUT, MODE, LIMIT, N_HOLDERS, HOLDERS, N_WAITERS, WAITERS };

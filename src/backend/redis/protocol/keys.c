@@ -1,7 +1,17 @@
 /* Computes hash slots and auxiliary key names. */
 #include "backend/redis/protocol/keys.h"
 
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <pawl.h>
+
+#include "core/lock_name.h"
 #include "core/result.h"
+#include "platform/libc.h"
 
 #define AUXILIARY_EXTRA sizeof "pawl:q:{abcd}:"
 

@@ -2,6 +2,10 @@
 #ifndef PAWLI_REDIS_PROTOCOL_KEYS_H
 #define PAWLI_REDIS_PROTOCOL_KEYS_H
 
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
 #include <pawl.h>
 
 #include "core/lock_name.h"

@@ -2,9 +2,31 @@
  * lists its replies. */
 #include "backend/redis/protocol/operations.h"
 
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <hiredis/hiredis.h>
+
+#include <pawl.h>
+#include <pawl_admin.h>
+
 #include "backend/admin.h"
 #include "backend/redis/conn/errors.h"
+#include "backend/redis/conn/pipeline.h"
+#include "backend/redis/conn/resp.h"
+#include "backend/redis/protocol/format.h"
+#include "backend/redis/protocol/keys.h"
+#include "backend/redis/protocol/request.h"
 #include "backend/redis/protocol/script_texts.h"
+#include "core/lock_name.h"
+#include "platform/libc.h"
+#include "util/buf.h"
+#include "util/list.h"
+#include "util/printable.h"
+#include "util/random.h"
 
 static const struct {
     const struct pawli_script_text *script;

@@ -2,7 +2,19 @@
 #ifndef PAWLI_REDIS_PROTOCOL_OPERATIONS_H
 #define PAWLI_REDIS_PROTOCOL_OPERATIONS_H
 
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include <hiredis/hiredis.h>
+
+#include <pawl_admin.h>
+
+#include "backend/redis/conn/pipeline.h"
+#include "backend/redis/protocol/keys.h"
 #include "backend/redis/protocol/request.h"
+#include "util/buf.h"
+#include "util/random.h"
 
 /* Server times for a call, in microseconds. */
 struct pawli_redis_times {

@@ -2,8 +2,16 @@
 #ifndef PAWLI_REDIS_PROTOCOL_REQUEST_H
 #define PAWLI_REDIS_PROTOCOL_REQUEST_H
 
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include <hiredis/hiredis.h>
+
+#include <pawl.h>
 #include <pawl_admin.h>
 
+#include "backend/redis/conn/connection.h"
 #include "backend/redis/conn/pipeline.h"
 #include "backend/redis/protocol/format.h"
 #include "backend/redis/protocol/keys.h"

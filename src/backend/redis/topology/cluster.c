@@ -4,8 +4,31 @@
  *
  * The slot map is only a hint. A server runs a script only if it has the keys, so an outdated map
  * costs a redirect. A request is sent again only if it is known not to have run. */
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <pawl.h>
+
+#include "backend/admin.h"
+#include "backend/backend.h"
+#include "backend/redis/conn/connection.h"
+#include "backend/redis/conn/errors.h"
+#include "backend/redis/node/node.h"
+#include "backend/redis/protocol/format.h"
+#include "backend/redis/protocol/keys.h"
+#include "backend/redis/protocol/request.h"
 #include "backend/redis/topology/primary_watch.h"
 #include "backend/redis/topology/slot_map.h"
+#include "backend/redis/topology/topology.h"
+#include "backend/url.h"
+#include "core/result.h"
+#include "net/endpoint.h"
+#include "net/loop.h"
+#include "platform/platform.h"
+#include "util/list.h"
+#include "util/timers.h"
 
 /* How often the slot map is read. */
 #define REFRESH_OUTAGE_MS 250

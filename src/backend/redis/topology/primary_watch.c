@@ -2,6 +2,35 @@
  * probes of the node's own server stay closed, so a single server needs no extra connection. */
 #include "backend/redis/topology/primary_watch.h"
 
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <hiredis/hiredis.h>
+
+#include <pawl.h>
+#include <pawl_admin.h>
+
+#include "backend/admin.h"
+#include "backend/redis/conn/connection.h"
+#include "backend/redis/conn/errors.h"
+#include "backend/redis/conn/pipeline.h"
+#include "backend/redis/conn/resp.h"
+#include "backend/redis/node/node.h"
+#include "backend/redis/node/preflight.h"
+#include "backend/redis/protocol/request.h"
+#include "backend/redis/topology/topology.h"
+#include "net/dialer.h"
+#include "net/endpoint.h"
+#include "net/loop.h"
+#include "net/resolver.h"
+#include "platform/libc.h"
+#include "platform/platform.h"
+#include "util/list.h"
+#include "util/timers.h"
+
 #define POLL_NS (1000 * PAWLI_NS_PER_MS)
 #define SETTLE_NS (1000 * PAWLI_NS_PER_MS) /* how long a silent server delays a decision */
 #define LOOKUP_MS 2000

@@ -5,7 +5,18 @@
 #ifndef PAWLI_REDIS_TOPOLOGY_PRIMARY_WATCH_H
 #define PAWLI_REDIS_TOPOLOGY_PRIMARY_WATCH_H
 
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include "backend/admin.h"
+#include "backend/redis/node/node.h"
+#include "backend/redis/protocol/request.h"
 #include "backend/redis/topology/topology.h"
+#include "backend/url.h"
+#include "net/endpoint.h"
+#include "util/list.h"
+#include "util/timers.h"
 
 struct pawli_watched_host {
     struct pawli_primary_watch *watch;

@@ -4,7 +4,38 @@
  * therefore polls all sentinels, and trusts a primary only for a short time after a majority has
  * named it. Any two majorities share a sentinel, so all clients leave the old primary within that
  * time after the first one has used the new primary. */
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <hiredis/hiredis.h>
+
+#include <pawl.h>
+#include <pawl_admin.h>
+
+#include "backend/admin.h"
+#include "backend/backend.h"
+#include "backend/credentials.h"
+#include "backend/redis/conn/connection.h"
+#include "backend/redis/conn/errors.h"
+#include "backend/redis/conn/resp.h"
+#include "backend/redis/node/node.h"
+#include "backend/redis/node/preflight.h"
+#include "backend/redis/protocol/keys.h"
+#include "backend/redis/protocol/request.h"
 #include "backend/redis/topology/topology.h"
+#include "backend/url.h"
+#include "core/result.h"
+#include "net/dialer.h"
+#include "net/endpoint.h"
+#include "net/loop.h"
+#include "platform/libc.h"
+#include "platform/platform.h"
+#include "util/list.h"
+#include "util/printable.h"
+#include "util/timers.h"
 
 #define POLL_NS (500 * PAWLI_NS_PER_MS)
 #define OUTAGE_POLL_NS (200 * PAWLI_NS_PER_MS)

@@ -3,6 +3,25 @@
 #include "backend/redis/topology/slot_map.h"
 
 #include <ctype.h>
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <hiredis/hiredis.h>
+
+#include "backend/redis/conn/connection.h"
+#include "backend/redis/protocol/keys.h"
+#include "backend/redis/topology/topology.h"
+#include "backend/url.h"
+#include "core/result.h"
+#include "net/endpoint.h"
+#include "net/loop.h"
+#include "platform/libc.h"
+#include "platform/platform.h"
+#include "util/list.h"
+#include "util/timers.h"
 
 /* Without a reply for this long, another node is tried in parallel. */
 #define NEXT_NODE_MS 250

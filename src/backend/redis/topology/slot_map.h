@@ -2,7 +2,16 @@
 #ifndef PAWLI_REDIS_TOPOLOGY_SLOT_MAP_H
 #define PAWLI_REDIS_TOPOLOGY_SLOT_MAP_H
 
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include "backend/redis/conn/connection.h"
 #include "backend/redis/topology/topology.h"
+#include "backend/url.h"
+#include "net/endpoint.h"
+#include "util/list.h"
+#include "util/timers.h"
 
 struct pawli_slot_range {
     uint16_t first;

@@ -1,5 +1,17 @@
 #include "backend/redis/topology/topology.h"
 
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "backend/backend.h"
+#include "backend/redis/conn/connection.h"
+#include "backend/redis/node/barrier.h"
+#include "backend/url.h"
+#include "net/endpoint.h"
+#include "platform/libc.h"
+
 #define ACKS_MAX 64
 
 static int take_address_map(struct pawli_url *url, struct pawli_address_map *map)

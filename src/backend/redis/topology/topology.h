@@ -3,8 +3,18 @@
 #ifndef PAWLI_REDIS_TOPOLOGY_TOPOLOGY_H
 #define PAWLI_REDIS_TOPOLOGY_TOPOLOGY_H
 
+#include <stdbool.h>
+#include <stddef.h>
+
+#include "backend/admin.h"
 #include "backend/backend.h"
+#include "backend/redis/conn/connection.h"
 #include "backend/redis/node/node.h"
+#include "backend/redis/protocol/keys.h"
+#include "backend/redis/protocol/request.h"
+#include "backend/url.h"
+#include "net/endpoint.h"
+#include "util/list.h"
 
 #define PAWLI_MAPPINGS_MAX 16
 #define PAWLI_ANNOUNCED_BY(who)                                                                    \

@@ -1,0 +1,21 @@
+/* The build compiles this file twice: without PAWLI_CHECKED for the library, and with it for tests.
+ */
+#include "util/invariant.h"
+
+#include <stdbool.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#ifdef PAWLI_CHECKED
+const bool pawli_check_invariants = true;
+#else
+const bool pawli_check_invariants = false;
+#endif
+
+void pawli_invariant_failed(const char *file, int line, const char *message)
+{
+    if (!pawli_check_invariants)
+        return;
+    (void)fprintf(stderr, "%s:%d: %s\n", file, line, message);
+    abort();
+}
