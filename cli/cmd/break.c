@@ -84,7 +84,8 @@ static bool write_audit_record(const struct break_command *b, struct pawl_owner_
 
 static void print_consequences(const struct break_command *b, const struct pawl_owner_info *holder)
 {
-    /* Revoking restores a missing expiry. */
+    /* A lock may have lost its expiry, for example through PERSIST. Revoking sets it again, so such
+     * a lock ends after one lease. */
     int64_t left_ms = holder->remaining_ms < 0 ? holder->lease_ms : holder->remaining_ms;
     const char *interval = format_duration(holder->lease_ms / 3);
 
@@ -189,7 +190,8 @@ static void select_holders(struct break_command *b)
     b->info.holders_len = n;
 }
 
-/* Breaks each holder by its token, so that later holders are safe. Returns the worst exit code. */
+/* The lock may pass to a new holder during this command. Each holder is broken by its token, so
+ * that the new one is not affected. Returns the worst exit code. */
 static int break_holders(const struct break_command *b)
 {
     const struct pawl_lock_info *info = &b->info;

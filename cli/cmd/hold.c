@@ -256,8 +256,9 @@ static int hold_until_exit(struct hold *h, int pid_fd)
         if (code != EXIT_OK && code != EXIT_MAX_HOLD && poll(fds, 1, 0) == 0)
             _exit(code);
     }
-    /* This command keeps a hold of its own, so no copy of the handle can free the lock under it.
-     * At the maximum hold, a live process may still rely on the handle's lease. */
+    /* There are two holds: the one whose handle was printed, and this command's own, which keeps
+     * the lock if a script releases the handle early. Release the printed one only if the process
+     * has exited. At the maximum hold it may still be running, and relies on that lease. */
     rc = poll(fds, 1, 0) > 0 ? release_handle(h) : PAWL_OK;
     if (code == EXIT_OK && is_failure(rc))
         code = report_result(h, rc);

@@ -226,7 +226,8 @@ static void apply_config_entry(const char *path, const struct config_entry *entr
     } else if ((field == &options.url || field == &options.client.prefix) &&
                options.config != NULL && !was_given(setting) &&
                strcmp(*(const char **)field, value) != 0) {
-        /* A stray variable on one host would make that host use different locks. */
+        /* If a forgotten variable on one host overrides the shared file, that host uses different
+         * locks and excludes nobody. So say when this happens. */
         print_notice(_("%s overrides the config file"),
                      field == &options.url ? "PAWL_URL" : "PAWL_PREFIX");
     }

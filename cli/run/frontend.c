@@ -99,8 +99,8 @@ static bool was_sent_to_group(const struct signalfd_siginfo *si)
            sig == SIGWINCH;
 }
 
-/* Blocking on a hung supervisor would miss the kill deadline. Signals therefore stay pending while
- * the socket is full. */
+/* If the supervisor hangs, its socket fills up. A blocking send would then make the frontend miss
+ * the deadline for killing the job, so signals stay pending while the socket is full. */
 static bool can_send(const struct frontend *f)
 {
     struct pollfd p = { f->socket, POLLOUT, 0 };

@@ -169,7 +169,8 @@ static void stop_job(struct supervisor *s, int code, const char *reason)
 
     if (s->state == SUPERVISOR_STOPPING)
         return;
-    /* Finish early: at the maximum hold, the library releases the lock after the grace period. */
+    /* At the maximum hold, the library releases the lock when the grace period ends. The job must
+     * be dead by then, so its own grace period is shorter. */
     grace =
         grace > 2 * kill_margin_ns(s->lease_ns) ? grace - kill_margin_ns(s->lease_ns) : grace / 2;
     s->state = SUPERVISOR_STOPPING;
@@ -329,7 +330,8 @@ static void start_job(struct supervisor *s)
     pid_t group = !s->run->has_terminal ? 0 : s->frontend_group > 0 ? s->frontend_group : -1;
     pid_t job;
 
-    /* Publish before the fork: this process could hang at any point after it. */
+    /* This process could hang at any point after the fork, and the frontend must then kill the job.
+     * So publish the deadline before the fork. */
     if (left_ns > 0) {
         s->valid_ns = now + left_ns;
         publish_deadline(s, kill_by_ns);
@@ -381,7 +383,8 @@ static void on_acquired(void *arg, int result, struct pawl_lock *lock)
         release_lock(s);
         return;
     }
-    /* The frontend cannot forward SIGSTOP, so check its state. */
+    /* A frontend that got SIGSTOP could not tell this process, and cannot kill the job if this
+     * process hangs. So check its state before using a grant. */
     if ((lock != NULL || missed) && tree_is_stopped(s->run->frontend))
         s->paused = true;
     if (result == PAWL_ECANCELED || missed || (lock != NULL && s->paused)) {

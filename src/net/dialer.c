@@ -208,7 +208,8 @@ static void on_resolved(void *arg)
     if (dialer->state != PAWLI_DIAL_RESOLVING)
         return; /* The next attempt uses this late result. */
     dialer->lookup_used = true;
-    /* The address of a deleted name may already belong to another server. */
+    /* During a DNS outage the last known addresses are used. But if DNS says that the name no
+     * longer exists, they may already belong to another server, so forget them. */
     if (pawli_resolve_not_found(dialer->lookup))
         free_lookup(&dialer->last_good);
     dialer->untried = pawli_resolve_addresses(dialer->lookup, &reason);

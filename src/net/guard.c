@@ -10,8 +10,9 @@
 #include "platform/platform.h"
 #include "platform/trust_store.h"
 
-/* The timeouts keep exit() and fork() from hanging. A large CA file can take seconds to load. A
- * lookup that is blocked on a slow DNS server holds no locks. */
+/* The timeouts keep exit() and fork() from hanging. A fork waits long for OpenSSL, because a large
+ * CA file can take seconds to load. It waits only briefly for a lookup: one that takes longer is
+ * blocked on a slow DNS server, and then holds no locks. */
 #define EXIT_TIMEOUT_MS 1000
 #define FORK_OPENSSL_TIMEOUT_MS 10000
 #define FORK_DNS_TIMEOUT_MS 100

@@ -231,7 +231,8 @@ static void flush(struct pawli_loop *loop)
         loop->flush(loop->flush_arg);
 }
 
-/* Keeps a burst of tasks from delaying renewals, or from making a healthy connection time out. */
+/* A long burst of tasks would delay renewals, and would leave replies unread until a healthy
+ * connection times out. So this runs in between. */
 static void serve_io_and_timers(struct pawli_loop *loop)
 {
     poll_watches(loop, 0);

@@ -109,8 +109,9 @@ static void finish_list(struct operation *op)
                rc == PAWL_EVERSION ? PAWLI_ETCD_OFFSET_KEY " must be a number up to 2^52" : NULL);
     } else if (request->n_entries > 0 && op->entries[0].key[0] == '\0' &&
                (request->id == NULL || op->entries[0].session == 0)) {
-        /* Remove a new entry first: the caller may exit, and leave it among the application's keys.
-         */
+        /* The name's range holds keys that are not lock entries, so it belongs to an application.
+         * If this request has just created an entry there, remove it before reporting the error:
+         * the caller may exit at once, and the entry would stay among those keys. */
         if (op->new_lease == 0 ||
             !call_with_lease(op, &lease_revoke, op->new_lease, finish_wrong_type))
             finish_wrong_type(op, 0, NULL, NULL);
@@ -151,8 +152,9 @@ static void on_transaction(void *arg, int result, void *reply, const char *detai
     if (result == 0 && op->reply->header == NULL)
         result = PAWL_EINDETERMINATE;
     if (result < 0) {
-        /* This stops a delayed CREATE from leaving an orphan. After an UPDATE the lease must stay,
-         * because a held lock may now depend on it. */
+        /* A transaction that failed here may still reach etcd later. A late CREATE would leave an
+         * entry that nobody manages, so revoke its lease, which makes it fail. A late UPDATE moves
+         * a held lock to the new lease, so that lease must stay. */
         if (request->op == PAWLI_ORDERED_CREATE)
             revoke_lease(op, op->new_lease);
         finish(op, result, detail);

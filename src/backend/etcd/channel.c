@@ -30,7 +30,8 @@
 #include "util/printable.h"
 #include "util/timers.h"
 
-/* A burst waits here instead of in the server, where it would run into the command timeout. */
+/* The most calls in flight. A call's timeout starts when it is sent, so the end of a large burst
+ * would time out in the server's queue. It waits in the client instead. */
 #define UNARY_MAX 192
 #define MEMBER_TIMEOUT_MIN_MS 1000
 #define NOT_GRPC "no valid gRPC reply (check the port, and use etcds:// if it has TLS)"
@@ -83,7 +84,7 @@ static void finish_rpc(struct pawli_etcd *etcd, struct pawli_rpc *rpc, int resul
     free(rpc);
 }
 
-/* Spares the calls that the callbacks add. */
+/* A callback may queue a retry. That call is not failed, or this would never end. */
 static void fail_all(struct pawli_etcd *etcd, struct pawli_list *list, int error,
                      const char *detail)
 {
@@ -135,7 +136,9 @@ static int start_rpc(struct pawli_etcd *etcd, struct pawli_rpc *rpc)
         rpc->deadline_ns = pawli_boot_ns() + timeout_ms * PAWLI_NS_PER_MS;
         etcd->n_unary++;
     }
-    /* Verifying a password is slow by design, so it gets the whole connect timeout. */
+    /* The anonymous probe gets only this member's share of the connect timeout, so that a silent
+     * member leaves time for the others. The later steps get all of it, because the server hashes a
+     * password slowly by design. */
     if (rpc->handshake && etcd->token == NULL && rpc->call.method != &authenticate)
         rpc->deadline_ns = current_dialer(etcd)->step_deadline_ns;
     etcd->ordered.stats.commands++;
@@ -281,7 +284,8 @@ static void continue_handshake(struct pawli_etcd *etcd, struct pawli_rpc *rpc, i
     }
     if (was_password && result == PAWL_EAUTH)
         pawli_credentials_rejected(etcd->credentials);
-    /* Like etcd's own client, allow credentials to be deployed before they are required. */
+    /* Operators deploy passwords to the clients first, and then turn authentication on. Until then
+     * etcd refuses the login. Like etcd's own client, continue without a token. */
     if (was_password && strstr(rpc->call.message, "authentication is not enabled") != NULL)
         result = 0;
     finish_rpc(etcd, rpc, result, reply, NULL);

@@ -84,7 +84,8 @@ bool pawli_etcd_decode_entry(const Pawli__KeyValue *kv, size_t prefix_len,
                                        .version = kv->mod_revision,
                                        .session = kv->lease,
                                        .value = "" };
-    /* Any other key in the range blocks the lock too, as it does for etcdctl. */
+    /* etcdctl waits for every older key in the range, whoever wrote it. So a key that cannot be a
+     * lock's entry still counts as one, with an empty key. */
     if (kv->lease != 0 && pawli_etcd_decode_id(kv, prefix_len, ret_entry->key))
         ret_entry->value = kv->value;
     pawli_entry_set_mode(ret_entry);

@@ -87,7 +87,8 @@ static void read_missed_changes(struct watcher *watcher)
         pawli_rpc_call(watcher->etcd, &pawli_etcd_range, &request.base, on_read, watcher);
 }
 
-/* If the server refuses every watch, waiters are left to poll. Waking them would be a busy loop. */
+/* A woken waiter lists the queue and starts a new watch. If the server refuses every watch, that
+ * would be a busy loop. So a stream that never worked wakes nobody, and its waiters poll. */
 static void end_stream(struct pawli_etcd *etcd)
 {
     bool wake = etcd->watch_stream_worked || etcd->state == PAWLI_CHANNEL_DOWN;
@@ -107,7 +108,8 @@ static void report_deletions(struct watcher *watcher, const Pawli__WatchReply *r
     struct pawli_ordered_watch *watch = watcher->watch;
     char key[PAWLI_ID_LEN + 1];
 
-    /* The proxy's confirmation may have no revision. */
+    /* The watch starts at the revision of its confirmation. Unless that is the list's revision, a
+     * deletion may lie between them. Test for inequality, because the proxy may send 0. */
     if (reply->created && reply->header->revision != watch->revision)
         pawli_watch_deleted(watch, "", 0);
     for (size_t i = 0; i < reply->n_events; i++) {
@@ -141,7 +143,8 @@ static void on_reply(void *etcd, int result, void *message, const char *detail)
     const Pawli__WatchReply *reply = message;
 
     (void)detail;
-    /* A watch is refused when the stream's token has expired. Only a new stream gets a new one. */
+    /* A stream keeps the authentication token with which it was opened. When that token expires,
+     * etcd refuses new watches (created and canceled at once), so open a new stream. */
     if (result < 0 || reply->header == NULL || (reply->created && reply->canceled))
         end_stream(etcd);
     else

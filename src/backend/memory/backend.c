@@ -167,7 +167,8 @@ static struct item *add_item(struct memory_store *store,
     return item;
 }
 
-/* A NULL item is created. As on etcd, every lease is a new session. */
+/* Creates the item if it is NULL. Each renewal gives it a new session, as on etcd: that is how the
+ * recipe notices that another client of the same owner has renewed the entry. */
 static int write_item(struct memory_store *store, struct item *item,
                       struct pawli_ordered_request *request)
 {
@@ -372,7 +373,8 @@ static const struct pawli_ordered_transport transport = {
 
 /* ---- The backend ---- */
 
-/* A forked child starts with an empty table: its parent's mutex may have been locked. */
+/* Another thread may have held the table's mutex during a fork, and it would never be unlocked in
+ * the child. So a forked child starts with a new, empty table. */
 static struct table *get_table(unsigned generation)
 {
     static struct table *_Atomic current;

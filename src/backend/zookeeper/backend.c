@@ -24,7 +24,8 @@
 #include "util/map.h"
 
 #define DEFAULT_TICK_MS 2000 /* as in ZooKeeper's sample configuration */
-/* Another client can delete an empty parent between two of our requests. */
+/* A lock's empty parent node can be deleted just after this client has created it. Creating the
+ * entry then fails, and both steps are repeated. */
 #define CREATE_ATTEMPTS_MAX 8
 /* The name of a contender's node, a slash, and the length of the path. */
 #define PATH_OVERHEAD_BYTES 71
@@ -40,7 +41,8 @@ static struct pawli_zk_session *session_by_id(const struct pawli_zk_store *store
     return NULL;
 }
 
-/* A lease always maps to the same session. Rounding to ticks bounds the number of sessions. */
+/* An entry lives as long as its session, so each lease length needs a session with a matching
+ * timeout. Lengths are rounded up to ticks, which bounds the number of sessions. */
 static struct pawli_zk_session *session_for_lease(struct pawli_zk_store *store, int64_t lease_ms)
 {
     int64_t tick_ms = store->tick_ms;
@@ -195,7 +197,8 @@ static void on_children(int rc, const struct String_vector *children, const void
     }
 }
 
-/* Replies arrive in the order of the requests. */
+/* A reply does not name its node. Replies arrive in the order of the requests, so this one is for
+ * the first entry that has not been read. */
 static void on_entry(int rc, const char *value, int len, const struct Stat *stat, const void *data)
 {
     struct operation *op = read_replied(rc, data);
@@ -289,7 +292,8 @@ static void start_read(struct pawli_zk_task *task)
     const struct pawli_ordered_request *request = op->request;
 
     task->step = read_entries;
-    /* The server catches up with the leader before it runs the next request. */
+    /* A follower answers reads from its own copy, which may be behind. After a sync it catches up
+     * with the leader before it runs the next request. */
     if (!request->may_lag)
         pawli_zk_sent(task, zoo_async(task->session->handle, "/", pawli_zk_on_string, task));
     if (request->lists || request->entry.created == 0) {
@@ -398,7 +402,8 @@ static void on_updated(int rc, const struct Stat *stat, const void *data)
     if (rc != ZOK)
         return;
     copy_stat(&op->request->entry, stat);
-    /* The nodes of an expired session can briefly outlive it. */
+    /* The nodes of an expired session can briefly outlive it, and the next session can still write
+     * to them. Such a node is about to be deleted, so the write promises no time. */
     if (stat->ephemeralOwner != op->task.session->id.client_id)
         op->request->ttl_ms = 0;
 }
@@ -444,7 +449,8 @@ static void start_remove(struct pawli_zk_task *task)
     }
 }
 
-/* All requests for an entry use its session, because only a session's requests are ordered. */
+/* ZooKeeper orders requests only within a session. A read on another session could miss a write
+ * whose reply was lost, so all requests for an entry use the entry's session. */
 static int submit(struct pawli_ordered_store *ordered, struct pawli_ordered_request *request)
 {
     static void (*const first_steps[])(struct pawli_zk_task *) = {
@@ -506,7 +512,8 @@ static void on_watched_entry(int rc, const char *value, int len, const struct St
     struct pawli_ordered_watch *owner = watch->owner;
 
     (void)stat;
-    /* If another session listed the node, this session's server may not have seen it yet. */
+    /* With several sessions, another one may have listed the node, and this session's server may
+     * not have seen it yet. So a missing node proves a deletion only if there is one session. */
     if (owner != NULL && rc == ZNONODE && watch->task.session->next == NULL) {
         pawli_watch_fired(owner, PAWLI_WATCH_GONE);
     } else if (owner != NULL && rc == ZOK && owner->on_downgrade) {

@@ -100,7 +100,8 @@ bool pawli_zk_parse_contender(const char *node, struct pawli_entry *entry)
     if (strspn(number, "-0123456789") == 0 ||
         strspn(number + 1, "0123456789") != SEQUENCE_WIDTH - 1)
         return false;
-    /* The minus sign of a number with ten digits cannot be told from the '-' that ends a name. */
+    /* After an overflow the sequence is negative, and the minus sign of a number with ten digits
+     * looks like the '-' that ends a name. So only a number that begins with 0 is trusted. */
     entry->version = number[0] == '0' ? strtol(number, NULL, 10) : -1;
     parse_mode(node, entry);
     return true;

@@ -383,7 +383,8 @@ static void start_attempt(struct pawli_zk_session *s)
     struct pawli_resolve **lookup = &s->lookups[s->endpoint];
     int rc = 0;
 
-    /* A silent server must leave time to try another one. */
+    /* A server may accept the connection and never reply. If there are others, it gets only half of
+     * the connect timeout, so that time is left to try one of them. */
     s->deadline_ns =
         pawli_after_ns(options_of(s)->connect_timeout_ms / (s->store->n_endpoints > 1 ? 2 : 1));
     if (s->untried != NULL) {
@@ -420,7 +421,8 @@ static void check_connection(struct pawli_zk_session *s)
     struct timeval unused; /* The heartbeats make the library's pings unnecessary. */
     int fd, interest = 0;
 
-    /* After a failed send, zookeeper_interest() would reconnect. */
+    /* When a send fails, libzookeeper drops the connection, and zookeeper_interest() would then
+     * reconnect by itself. This module chooses the server, so detect the loss before that call. */
     if (s->broken == ZOK && s->state != PAWLI_ZK_CONNECTING &&
         zoo_state(s->handle) != ZOO_CONNECTED_STATE)
         s->broken = ZCONNECTIONLOSS;
@@ -494,7 +496,8 @@ static void on_timer(struct pawli_timer *timer)
 {
     struct pawli_zk_session *s = PAWLI_CONTAINER(timer, struct pawli_zk_session, timer);
 
-    /* The reply may have arrived while this process was paused. */
+    /* If this process was paused, the deadline has passed although the reply may be waiting in the
+     * socket. Read it before giving up the connection. */
     if (s->state == PAWLI_ZK_CONNECTED && pawli_boot_ns() >= s->deadline_ns)
         process_socket(s, PAWLI_IN);
     run_session(s);
