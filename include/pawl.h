@@ -158,7 +158,9 @@ int pawl_is_lost(int result);
  * Explain the last negative result on this thread.
  *
  * The text names the rejected value and the rule, or quotes the server. It never contains a secret.
- * Inside a completion callback it explains the result passed to that callback.
+ * It gives units, and calls an option by its meaning or its URL parameter, so that a binding can
+ * show it unchanged. Do not parse it. Inside a completion callback it explains the result passed to
+ * that callback.
  *
  * @return A string valid until the next pawl call on this thread.
  * @note Thread-safe.
@@ -205,10 +207,25 @@ typedef int pawl_fd;
 
 enum pawl_log_level { PAWL_LOG_ERROR = 1, PAWL_LOG_WARN, PAWL_LOG_INFO, PAWL_LOG_DEBUG };
 
+/* What a log line is about. Filter lines by their kind, because their text can change in any
+ * version. Later versions can add kinds. */
+enum pawl_log_kind {
+    PAWL_LOG_KIND_STORE = 1,           /* The store's connections, replies or configuration. */
+    PAWL_LOG_KIND_CONNECTED,           /* The store became usable. */
+    PAWL_LOG_KIND_CREDENTIALS,         /* A password could not be renewed. */
+    PAWL_LOG_KIND_LINES_DROPPED,       /* The log callback fell behind. */
+    PAWL_LOG_KIND_LEASE_SHORTENED,     /* A lease was shortened to the recovery period. */
+    PAWL_LOG_KIND_RENEWAL,             /* A renewal succeeded, came late or failed. */
+    PAWL_LOG_KIND_LOCK_LOST,           /* A lock ended before its release. */
+    PAWL_LOG_KIND_RELEASE_UNCONFIRMED, /* pawl stopped retrying a release. */
+    PAWL_LOG_KIND_LEFT_TO_EXPIRE,      /* A lock was still held when its client was closed. */
+};
+
 /* Receives one log line, without a newline and without secrets, on pawl's log thread. The line is
  * valid until the callback returns. A slow callback delays only pawl_client_close(), which it must
  * not call. If it falls far behind, lines are dropped and a warning gives their number. */
-typedef void (*pawl_log_cb)(void *arg, enum pawl_log_level level, const char *line);
+typedef void (*pawl_log_cb)(void *arg, enum pawl_log_level level, enum pawl_log_kind kind,
+                            const char *line);
 
 struct pawl_credentials;
 

@@ -73,9 +73,11 @@ void log_line(enum log_level level, const char *format, ...)
     pthread_mutex_unlock(&mutex);
 }
 
-static void on_pawl_log(void *arg, enum pawl_log_level level, const char *line)
+static void on_pawl_log(void *arg, enum pawl_log_level level, enum pawl_log_kind kind,
+                        const char *line)
 {
     (void)arg;
+    (void)kind;
     log_line((enum log_level)(level - PAWL_LOG_ERROR), "pawl: %s", line);
 }
 

@@ -14,6 +14,9 @@ PROCESS_WIDE = re.compile(
     r"err|errx|warn|warnx)(?=\s*\()|\b(stdout|stderr)\b")
 REDIS_TERM = re.compile(r"(?<![a-z])((hi)?redis|slot|pttl|channel|script)s?(?![a-z])", re.I)
 COMMENT_OR_LITERAL = re.compile(r"""/\*.*?\*/|//[^\n]*|"(\\.|[^"\\\n])*"|'(\\.|[^'\\\n])*'""", re.S)
+# The bindings show the library's messages unchanged, and their users do not know the names of the C
+# API. Only a C caller can forget PAWL_SIZE.
+C_NAME = re.compile(r"\bPAWL_(?!SIZE\b)[A-Z]\w+|\bpawl_\w+\(\)|\b\w+_ms\b")
 INCLUDE = re.compile(r'\s*#\s*include\s*(["<])([^">]+)')
 
 # The folders of src/, lowest first. A file may include its own layer and the lower ones.
@@ -78,6 +81,10 @@ def check_file(path, text):
     top, *rest = path.split("/")
     layer = rest[0] if top == "src" and len(rest) > 1 else None
     code = COMMENT_OR_LITERAL.sub(lambda match: re.sub(r"[^\n]", " ", match[0]), text)
+    for literal in COMMENT_OR_LITERAL.finditer(text):
+        if layer and literal[0].startswith('"') and (found := C_NAME.search(literal[0])):
+            number = text.count("\n", 0, literal.start()) + 1
+            yield f"{path}:{number}: a message must not use the C name {found[0]}"
     for number, (line, code_line) in enumerate(zip(text.splitlines(), code.splitlines()), 1):
         place = f"{path}:{number}"
         if found := UNSAFE.search(code_line):

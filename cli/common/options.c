@@ -374,10 +374,12 @@ const char *hint_command(const char *command, const char *name)
     return format_text("%s%s %s", line, name[0] == '-' ? " --" : "", format_shell_word(name));
 }
 
-static void log_line(void *arg, enum pawl_log_level level, const char *line)
+static void log_line(void *arg, enum pawl_log_level level, enum pawl_log_kind kind,
+                     const char *line)
 {
     (void)arg;
     (void)level;
+    (void)kind;
     print_error("%s", line);
 }
 

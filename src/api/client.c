@@ -101,7 +101,7 @@ int pawl_client_ready(struct pawl_client *client, int64_t wait_ms)
     if (rc < 0)
         return rc;
     if (wait_ms < 0 || wait_ms > PAWL_WAIT_MAX_MS)
-        return pawli_fail(PAWL_ERANGE, "wait_ms=%lld: must be 0 to %lld (milliseconds)",
+        return pawli_fail(PAWL_ERANGE, "timeout of %lld ms: must be 0 to %lld ms",
                           (long long)wait_ms, (long long)PAWL_WAIT_MAX_MS);
     return pawli_client_wait_ready(client, wait_ms);
 }
@@ -137,7 +137,7 @@ int pawl_client_dispatch(struct pawl_client *client, int64_t wait_ms)
     if (rc < 0 || pawli_dispatching(client))
         return rc;
     if (wait_ms != PAWL_FOREVER && (wait_ms < 0 || wait_ms > PAWL_WAIT_MAX_MS))
-        return pawli_fail(PAWL_ERANGE, "wait_ms=%lld: must be 0 to %lld, or PAWL_FOREVER",
+        return pawli_fail(PAWL_ERANGE, "timeout of %lld ms: must be 0 to %lld ms, or unlimited",
                           (long long)wait_ms, (long long)PAWL_WAIT_MAX_MS);
     return pawli_completions_dispatch(client, wait_ms);
 }

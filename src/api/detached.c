@@ -74,7 +74,7 @@ int pawl_release_detached(struct pawl_client *client, const char *name, const ch
     if (rc < 0)
         return rc;
     if (text == NULL || !pawli_detached_parse(text, &detached))
-        return pawli_fail(PAWL_EINVAL, "text must be the output of pawl_lock_detach()");
+        return pawli_fail(PAWL_EINVAL, "the text does not describe a detached hold");
     if (name != NULL &&
         (strlen(name) != detached.name_len || memcmp(name, detached.name, detached.name_len) != 0))
         return pawli_fail(PAWL_ENOTHELD, "text belongs to a lock with another name");

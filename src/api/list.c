@@ -247,9 +247,9 @@ int pawl_store_init(struct pawl_client *client, uint64_t token_offset, unsigned 
     if (rc < 0)
         return rc;
     if ((flags & ~PAWL_INIT_FORCE) != 0)
-        return pawli_fail(PAWL_EINVAL, "flags=%#x: only PAWL_INIT_FORCE is valid", flags);
+        return pawli_fail(PAWL_EINVAL, "flags=%#x: only the force flag is valid", flags);
     if (token_offset > PAWL_TOKEN_OFFSET_MAX)
-        return pawli_fail(PAWL_ERANGE, "token_offset=%llu: must be at most 2^52",
+        return pawli_fail(PAWL_ERANGE, "token offset %llu: must be at most 2^52",
                           (unsigned long long)token_offset);
     if (client->backend->init == NULL)
         return pawli_fail(PAWL_ENOTSUP, "%s cannot be initialized", client->backend->name);

@@ -23,7 +23,7 @@
 static int check_mode(const struct pawl_client *client, const struct pawl_lock_options *opts)
 {
     if (opts->mode != PAWL_MODE_SEMAPHORE && opts->limit != 0)
-        return pawli_fail(PAWL_EINVAL, "limit=%d: requires PAWL_MODE_SEMAPHORE", opts->limit);
+        return pawli_fail(PAWL_EINVAL, "limit=%d: only a semaphore has a limit", opts->limit);
     switch (opts->mode) {
     case PAWL_MODE_EXCLUSIVE:
         return 0;
@@ -35,7 +35,8 @@ static int check_mode(const struct pawl_client *client, const struct pawl_lock_o
                               PAWL_LIMIT_MAX);
         return pawli_client_require(client, PAWL_CAP_SEMAPHORE, "semaphores");
     }
-    return pawli_fail(PAWL_EINVAL, "mode=%d: must be a PAWL_MODE_* value", (int)opts->mode);
+    return pawli_fail(PAWL_EINVAL, "mode=%d: must be exclusive, shared or semaphore",
+                      (int)opts->mode);
 }
 
 static int check_min_hold(const struct pawl_client *client, int64_t min_hold_ms)
@@ -43,7 +44,7 @@ static int check_min_hold(const struct pawl_client *client, int64_t min_hold_ms)
     if (min_hold_ms == 0)
         return 0;
     if (min_hold_ms < 0 || min_hold_ms > PAWL_MAX_HOLD_MAX_MS)
-        return pawli_fail(PAWL_ERANGE, "min_hold_ms=%lld: must be 0 to %lld (milliseconds)",
+        return pawli_fail(PAWL_ERANGE, "minimum hold time of %lld ms: must be 0 to %lld ms",
                           (long long)min_hold_ms, (long long)PAWL_MAX_HOLD_MAX_MS);
     return pawli_client_require(client, PAWL_CAP_MIN_HOLD, "a minimum hold time");
 }
@@ -56,10 +57,10 @@ static int cap_lease(struct pawl_client *client, unsigned flags, int64_t *lease_
     if ((flags & PAWL_NO_RENEW) != 0)
         return pawli_fail(
             PAWL_ERANGE,
-            "lease_ms=%lld: a lease without renewal must not exceed the URL's recovery_period of %lld ms",
+            "lease of %lld ms: without renewal, it must not exceed the URL's recovery_period of %lld ms",
             (long long)*lease_ms, (long long)client->max_lease_ms);
     if (!atomic_exchange(&client->warned_lease_cap, true))
-        pawli_log(&client->logger, PAWL_LOG_WARN,
+        pawli_log(&client->logger, PAWL_LOG_WARN, PAWL_LOG_KIND_LEASE_SHORTENED,
                   "a lease of %lld ms is shortened to the recovery_period of %lld ms",
                   (long long)*lease_ms, (long long)client->max_lease_ms);
     *lease_ms = client->max_lease_ms;
@@ -78,8 +79,8 @@ static int prepare_acquire(struct pawl_client *client, const char *const *names,
     if (rc < 0)
         return rc;
     if (names == NULL || n_names < 1 || n_names > PAWL_NAMES_MAX)
-        return pawli_fail(PAWL_EINVAL, "n_names=%zu: names must be an array of 1 to %d names",
-                          n_names, PAWL_NAMES_MAX);
+        return pawli_fail(PAWL_EINVAL, "%zu names: a lock must have 1 to %d names",
+                          names == NULL ? 0 : n_names, PAWL_NAMES_MAX);
     if (n_names > 1 && all.min_hold_ms != 0)
         return pawli_fail(PAWL_ENOTSUP, "a multi-key lock does not support a minimum hold time");
     rc = check_mode(client, &all);

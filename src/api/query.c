@@ -114,8 +114,8 @@ int pawl_force_release(struct pawl_client *client, const char *name, uint64_t to
     int rc;
 
     if ((flags & ~(PAWL_FORCE_NOW | PAWL_FORCE_FOREIGN)) != 0)
-        return pawli_fail(PAWL_EINVAL,
-                          "flags=%#x: only PAWL_FORCE_NOW and PAWL_FORCE_FOREIGN are valid", flags);
+        return pawli_fail(PAWL_EINVAL, "flags=%#x: only the now and foreign flags are valid",
+                          flags);
     rc = query_new(client, PAWLI_QUERY_REVOKE, name, &op);
     if (rc < 0)
         return rc;

@@ -37,7 +37,8 @@ int pawl_credentials_set(struct pawl_credentials *credentials, const char *usern
     if (credentials == NULL || password == NULL)
         return pawli_fail(PAWL_EINVAL, "credentials or password is NULL");
     if (valid_ms < 0)
-        return pawli_fail(PAWL_ERANGE, "valid_ms=%lld: must not be negative", (long long)valid_ms);
+        return pawli_fail(PAWL_ERANGE, "password lifetime of %lld ms: must not be negative",
+                          (long long)valid_ms);
     clear(credentials);
     if (valid_ms > 0)
         credentials->expires_ns = pawli_after_ns(MIN(valid_ms, PAWL_MAX_HOLD_MAX_MS));

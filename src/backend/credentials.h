@@ -31,7 +31,7 @@ struct pawli_credentials {
     /* Set before pawli_credentials_start(). */
     struct pawli_loop *loop;
     void (*ready)(void *arg);
-    pawl_log_cb log;
+    void (*log)(void *arg, enum pawl_log_level level, const char *line);
     void *arg;
 
     const struct pawl_client_options *opts;

@@ -21,15 +21,14 @@ struct duration {
     const char *name;
     int64_t min_ms;
     int64_t max_ms;
-    const char *endless; /* " or NAME" if the constant -1 is valid */
-    const char *none;    /* the same for the constant that stands for 0 ms */
+    bool allows_unlimited; /* PAWL_FOREVER or PAWL_UNLIMITED */
+    bool allows_zero;      /* PAWL_NO_WAIT or PAWL_NO_GRACE, because 0 selects the default */
 };
 
-static const struct duration lease_rule = { "lease_ms", PAWL_LEASE_MIN_MS, PAWL_LEASE_MAX_MS, NULL,
-                                            NULL };
-static const struct duration wait_rule = { "wait_ms", 1, PAWL_WAIT_MAX_MS, " or PAWL_FOREVER",
-                                           " or PAWL_NO_WAIT" };
-static const struct duration grace_rule = { "grace_ms", 1, MINUTE_MS, NULL, " or PAWL_NO_GRACE" };
+static const struct duration lease_rule = { "lease", PAWL_LEASE_MIN_MS, PAWL_LEASE_MAX_MS, false,
+                                            false };
+static const struct duration wait_rule = { "wait timeout", 1, PAWL_WAIT_MAX_MS, true, true };
+static const struct duration grace_rule = { "grace period", 1, MINUTE_MS, false, true };
 
 static const struct pawl_client_options default_times = { .lease_ms = 30 * SECOND_MS,
                                                           .wait_ms = 5 * SECOND_MS,
@@ -43,17 +42,16 @@ static int read_duration(const struct duration *rule, int64_t default_ms, int64_
         *value_ms = default_ms;
         return 0;
     }
-    if (*value_ms == PAWL_NO_WAIT && rule->none != NULL) {
+    if (*value_ms == PAWL_NO_WAIT && rule->allows_zero) {
         *value_ms = 0;
         return 0;
     }
     if ((*value_ms >= rule->min_ms && *value_ms <= rule->max_ms) ||
-        (*value_ms == PAWL_FOREVER && rule->endless != NULL))
+        (*value_ms == PAWL_FOREVER && rule->allows_unlimited))
         return 0;
-    return pawli_fail(PAWL_ERANGE, "%s=%lld: must be %lld to %lld (milliseconds)%s%s", rule->name,
-                      (long long)*value_ms, (long long)rule->min_ms, (long long)rule->max_ms,
-                      rule->none != NULL ? rule->none : "",
-                      rule->endless != NULL ? rule->endless : "");
+    return pawli_fail(PAWL_ERANGE, "%s of %lld ms: must be %lld to %lld ms%s", rule->name,
+                      (long long)*value_ms, rule->allows_zero ? 0 : (long long)rule->min_ms,
+                      (long long)rule->max_ms, rule->allows_unlimited ? ", or unlimited" : "");
 }
 
 static int64_t clamp(int64_t value, int64_t min, int64_t max)
@@ -70,8 +68,7 @@ int pawli_lease_ms_read(int64_t default_ms, int64_t *lease_ms)
 static int read_lock_times(const struct pawl_client_options *defaults, int64_t *lease_ms,
                            int64_t *max_hold_ms, int64_t *wait_ms, int64_t *grace_ms)
 {
-    struct duration max_hold = { "max_hold_ms", 0, PAWL_MAX_HOLD_MAX_MS, " or PAWL_UNLIMITED",
-                                 NULL };
+    struct duration max_hold = { "maximum hold time", 0, PAWL_MAX_HOLD_MAX_MS, true, false };
     int64_t default_ms = defaults->lease_ms;
     int rc;
 
@@ -101,13 +98,11 @@ static int read_connection_times(struct pawl_client_options *opts)
         int64_t default_ms;
         int64_t *value_ms;
     } rows[] = {
-        { { "connect_timeout_ms", 100, MINUTE_MS, NULL, NULL }, 2000, &opts->connect_timeout_ms },
-        { { "command_timeout_ms", 50, MINUTE_MS, NULL, NULL }, 1000, &opts->command_timeout_ms },
-        { { "release_timeout_ms", 1, MINUTE_MS, NULL, " or PAWL_NO_WAIT" },
-          1000,
-          &opts->release_timeout_ms },
-        { { "retry_min_ms", 10, MINUTE_MS, NULL, NULL }, retry_min_ms, &opts->retry_min_ms },
-        { { "retry_max_ms", retry_min_ms, MINUTE_MS, NULL, NULL },
+        { { "connect_timeout", 100, MINUTE_MS, false, false }, 2000, &opts->connect_timeout_ms },
+        { { "command_timeout", 50, MINUTE_MS, false, false }, 1000, &opts->command_timeout_ms },
+        { { "release_timeout", 1, MINUTE_MS, false, true }, 1000, &opts->release_timeout_ms },
+        { { "retry_min", 10, MINUTE_MS, false, false }, retry_min_ms, &opts->retry_min_ms },
+        { { "retry_max", retry_min_ms, MINUTE_MS, false, false },
           clamp(retry_min_ms, 1000, MINUTE_MS),
           &opts->retry_max_ms },
     };
@@ -193,7 +188,8 @@ int pawli_client_options_resolve(struct pawl_client_options *opts)
     if (opts->log_level == 0)
         opts->log_level = PAWL_LOG_WARN;
     if (rc == 0 && (opts->log_level < PAWL_LOG_ERROR || opts->log_level > PAWL_LOG_DEBUG))
-        rc = pawli_fail(PAWL_ERANGE, "log_level=%d: must be a PAWL_LOG_* value", opts->log_level);
+        rc = pawli_fail(PAWL_ERANGE, "log level %d: must be 1 (error) to 4 (debug)",
+                        opts->log_level);
     if (rc == 0)
         rc = read_connection_times(opts);
     if (rc == 0)

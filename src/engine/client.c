@@ -103,11 +103,12 @@ static void on_store_state(void *arg, int result, const char *detail)
     struct pawl_client *client = arg;
 
     if (result == 0) {
-        pawli_log(&client->logger, PAWL_LOG_INFO, "store connected");
+        pawli_log(&client->logger, PAWL_LOG_INFO, PAWL_LOG_KIND_CONNECTED, "store connected (%s)",
+                  client->backend->name);
         copy_store_stats(client);
         pawli_leases_step(client, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_UP });
     } else {
-        pawli_log(&client->logger, PAWL_LOG_DEBUG, "store not usable: %s (%s)",
+        pawli_log(&client->logger, PAWL_LOG_DEBUG, PAWL_LOG_KIND_STORE, "store not usable: %s (%s)",
                   pawl_strerror(result), detail == NULL ? "" : detail);
     }
     if (ends_ready_wait(result))
@@ -124,7 +125,14 @@ static void on_store_log(void *arg, enum pawl_log_level level, const char *line)
 {
     struct pawl_client *client = arg;
 
-    pawli_log(&client->logger, level, "%s", line);
+    pawli_log(&client->logger, level, PAWL_LOG_KIND_STORE, "%s", line);
+}
+
+static void on_credentials_log(void *arg, enum pawl_log_level level, const char *line)
+{
+    struct pawl_client *client = arg;
+
+    pawli_log(&client->logger, level, PAWL_LOG_KIND_CREDENTIALS, "%s", line);
 }
 
 static void on_flush(void *arg)
@@ -223,7 +231,7 @@ static int start_engine(struct pawl_client *client)
 {
     client->credentials.loop = client->loop;
     client->credentials.ready = start_store;
-    client->credentials.log = on_store_log;
+    client->credentials.log = on_credentials_log;
     client->credentials.arg = client;
     pawli_credentials_start(&client->credentials); /* no other thread runs the loop yet */
     if (pawli_runner_start(&client->runner) < 0)

@@ -181,7 +181,8 @@ static void on_finished(struct pawli_hold *hold)
     char name[PAWLI_PRINTABLE_LEN];
 
     if (part->release.error != 0)
-        pawli_log(&client->logger, PAWL_LOG_WARN, "release of %s was not confirmed: %s",
+        pawli_log(&client->logger, PAWL_LOG_WARN, PAWL_LOG_KIND_RELEASE_UNCONFIRMED,
+                  "release of %s was not confirmed: %s",
                   pawli_printable(hold->name->text, hold->name->len, name),
                   pawl_strerror(part->release.error));
     if (part->release.pending)
@@ -688,7 +689,7 @@ static void detach_for_close(struct pawl_lock *lock)
     for (size_t i = 0; i < lock->n_granted; i++) {
         const struct pawli_name *held = lock->parts[i]->hold.name;
 
-        pawli_log(&lock->client->logger, PAWL_LOG_WARN,
+        pawli_log(&lock->client->logger, PAWL_LOG_WARN, PAWL_LOG_KIND_LEFT_TO_EXPIRE,
                   "lock %s is still held at shutdown and is left to expire",
                   pawli_printable(held->text, held->len, name));
     }

@@ -169,7 +169,8 @@ static void handle_loss(const struct pawli_part *part, int reason)
 
     lease->loss_notified = true;
     pawli_count_loss(&client->stats, reason);
-    pawli_log(&client->logger, PAWL_LOG_ERROR, "lock %s %s; token %llu, owner %s",
+    pawli_log(&client->logger, PAWL_LOG_ERROR, PAWL_LOG_KIND_LOCK_LOST,
+              "lock %s %s; token %llu, owner %s",
               pawli_printable(part->hold.name->text, part->hold.name->len, name),
               pawl_strerror(reason), (unsigned long long)lease->token, part->owner.text);
     notify_parts(lease, PAWL_EVENT_LOST, reason);
@@ -338,7 +339,8 @@ static void report_renewal(struct pawli_lease *lease, int result, bool late, int
         client->stats.late_renewals++;
     if (!pawli_log_enabled(&client->logger, level))
         return;
-    pawli_log(&client->logger, level, "renewal of %s %s%s; %lld ms of %lld ms left",
+    pawli_log(&client->logger, level, PAWL_LOG_KIND_RENEWAL,
+              "renewal of %s %s%s; %lld ms of %lld ms left",
               pawli_printable(renewed->text, renewed->len, name),
               result == 0 ? (late ? "came late" : "done") : "failed: ",
               result == 0 ? "" : pawl_strerror(result),

@@ -169,6 +169,7 @@ struct line {
     struct pawli_task task;
     struct pawli_logger *logger;
     enum pawl_log_level level;
+    enum pawl_log_kind kind;
     char text[];
 };
 
@@ -182,9 +183,9 @@ static void deliver_line(struct pawli_task *task)
     line->logger->n_queued--;
     if (n_dropped > 0) {
         (void)snprintf(text, sizeof text, "%zu log lines were dropped", n_dropped);
-        opts->log(opts->log_arg, PAWL_LOG_WARN, text);
+        opts->log(opts->log_arg, PAWL_LOG_WARN, PAWL_LOG_KIND_LINES_DROPPED, text);
     }
-    opts->log(opts->log_arg, line->level, line->text);
+    opts->log(opts->log_arg, line->level, line->kind, line->text);
     free(line);
 }
 
@@ -193,7 +194,8 @@ bool pawli_log_enabled(const struct pawli_logger *logger, enum pawl_log_level le
     return logger->opts->log != NULL && (int)level <= logger->opts->log_level;
 }
 
-void pawli_log(struct pawli_logger *logger, enum pawl_log_level level, const char *format, ...)
+void pawli_log(struct pawli_logger *logger, enum pawl_log_level level, enum pawl_log_kind kind,
+               const char *format, ...)
 {
     const size_t max_lines = level == PAWL_LOG_ERROR ? ERRORS_MAX : LINES_MAX;
     char text[512];
@@ -211,7 +213,9 @@ void pawli_log(struct pawli_logger *logger, enum pawl_log_level level, const cha
         logger->n_dropped++;
         free(line);
     } else {
-        *line = (struct line){ .task.run = deliver_line, .logger = logger, .level = level };
+        *line = (struct line){
+            .task.run = deliver_line, .logger = logger, .level = level, .kind = kind
+        };
         (void)stpcpy(line->text, text);
         logger->n_queued++;
         enqueue(&logger->thread, &line->task);

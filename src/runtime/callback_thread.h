@@ -58,8 +58,8 @@ struct pawli_logger {
 };
 
 /* Queues a line. If the log callback falls behind, lines are dropped and counted. */
-void pawli_log(struct pawli_logger *logger, enum pawl_log_level level, const char *format, ...)
-    __attribute__((format(printf, 3, 4)));
+void pawli_log(struct pawli_logger *logger, enum pawl_log_level level, enum pawl_log_kind kind,
+               const char *format, ...) __attribute__((format(printf, 4, 5)));
 bool pawli_log_enabled(const struct pawli_logger *logger, enum pawl_log_level level);
 
 #endif

@@ -26,9 +26,10 @@ bool supports(unsigned capability)
     return (pawl_client_capabilities(client_a) & capability) != 0;
 }
 
-static void print_log_line(void *arg, enum pawl_log_level level, const char *line)
+static void print_log_line(void *arg, enum pawl_log_level level, enum pawl_log_kind kind,
+                           const char *line)
 {
-    (void)arg, (void)level;
+    (void)arg, (void)level, (void)kind;
     (void)fprintf(stderr, "[ LOG      ] %s\n", line);
 }
 

@@ -174,10 +174,11 @@ static void on_event(void *arg, struct pawl_lock *lock, enum pawl_event what, in
         event(c, boot_ns(), "lost %s %s", c->op, pawl_result_name(result));
 }
 
-static void on_log(void *arg, enum pawl_log_level level, const char *line)
+static void on_log(void *arg, enum pawl_log_level level, enum pawl_log_kind kind, const char *line)
 {
     (void)arg;
     (void)level;
+    (void)kind;
     fprintf(stderr, "%" PRId64 " %s\n", boot_ns(), line);
 }
 

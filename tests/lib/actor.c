@@ -446,10 +446,11 @@ static void read_option(struct pawl_client_options *o, char *arg)
         die(arg, PAWL_EINVAL);
 }
 
-static void on_log(void *arg, enum pawl_log_level level, const char *line)
+static void on_log(void *arg, enum pawl_log_level level, enum pawl_log_kind kind, const char *line)
 {
     (void)arg;
     (void)level;
+    (void)kind;
     fprintf(stderr, "actor: %s\n", line);
 }
 

@@ -221,11 +221,13 @@ void log_buffer_init(struct log_buffer *b)
     b->text[0] = '\0';
 }
 
-void log_buffer_write(void *logs, enum pawl_log_level level, const char *line)
+void log_buffer_write(void *logs, enum pawl_log_level level, enum pawl_log_kind kind,
+                      const char *line)
 {
     struct log_buffer *b = logs;
     int n;
 
+    (void)kind;
     pthread_mutex_lock(&b->mu);
     n = snprintf(b->text + b->len, sizeof b->text - b->len, "%c %s\n",
                  "EWID"[level - PAWL_LOG_ERROR], line);

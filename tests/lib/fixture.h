@@ -101,7 +101,8 @@ struct log_buffer {
     char text[1 << 17];
 };
 void log_buffer_init(struct log_buffer *b);
-void log_buffer_write(void *logs, enum pawl_log_level level, const char *line);
+void log_buffer_write(void *logs, enum pawl_log_level level, enum pawl_log_kind kind,
+                      const char *line);
 bool log_buffer_has(struct log_buffer *b, const char *part);
 size_t log_buffer_count(struct log_buffer *b, const char *part);
 

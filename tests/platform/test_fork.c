@@ -134,10 +134,12 @@ static void fork_once(void *arg, int result, struct pawl_lock_info *info)
         alarm(10);
 }
 
-static void ignore_log(void *arg, enum pawl_log_level level, const char *line)
+static void ignore_log(void *arg, enum pawl_log_level level, enum pawl_log_kind kind,
+                       const char *line)
 {
     (void)arg;
     (void)level;
+    (void)kind;
     (void)line;
 }
 

@@ -212,15 +212,17 @@ struct blocked_log {
     atomic_bool reported_drops;
 };
 
-static void log_when_allowed(void *arg, enum pawl_log_level level, const char *line)
+static void log_when_allowed(void *arg, enum pawl_log_level level, enum pawl_log_kind kind,
+                             const char *line)
 {
     struct blocked_log *log = arg;
 
     (void)level;
+    (void)line;
     log->entered = true;
     while (!log->may_return)
         pause_ms(2);
-    if (strstr(line, "log lines were dropped") != NULL)
+    if (kind == PAWL_LOG_KIND_LINES_DROPPED)
         log->reported_drops = true;
 }
 
@@ -314,9 +316,11 @@ static void report_crash(int sig)
     atomic_fetch_add(&n_reports, 1);
 }
 
-static void crash_once(void *crashed, enum pawl_log_level level, const char *line)
+static void crash_once(void *crashed, enum pawl_log_level level, enum pawl_log_kind kind,
+                       const char *line)
 {
     (void)level;
+    (void)kind;
     (void)line;
     if (!atomic_exchange((atomic_bool *)crashed, true))
         raise(SIGSEGV);
@@ -341,11 +345,13 @@ static void crash_in_a_callback_is_reported(void **state)
     assert_int_equal(n_reports, 1);
 }
 
-static void need_stack(void *arg, enum pawl_log_level level, const char *line)
+static void need_stack(void *arg, enum pawl_log_level level, enum pawl_log_kind kind,
+                       const char *line)
 {
     volatile char room[100 * 1024];
 
     (void)level;
+    (void)kind;
     for (size_t i = 0; i < sizeof room; i += 1024)
         room[i] = line[0];
     atomic_store((atomic_bool *)arg, room[0] == line[0]);

@@ -45,7 +45,7 @@ struct range {
     size_t offset; /* of an int64_t */
     const char *name;
     int64_t min, max;
-    const char *constants;
+    const char *suffix;
 };
 
 /* Tries the values at and beyond both ends of a range. */
@@ -64,8 +64,7 @@ static void check_range(const struct range *range, bool of_lock)
                sizeof *values);
         assert_int_equal(of_lock ? read_lock(&lock, &set) : read_client(&client),
                          i < 2 ? 0 : PAWL_ERANGE);
-        snprintf(expected, sizeof expected, " to %lld (milliseconds)%s", (long long)range->max,
-                 range->constants);
+        snprintf(expected, sizeof expected, " to %lld ms%s", (long long)range->max, range->suffix);
         assert_true(i < 2 || (strstr(pawl_error_detail(), range->name) == pawl_error_detail() &&
                               strstr(pawl_error_detail(), expected) != NULL));
     }
@@ -74,19 +73,19 @@ static void check_range(const struct range *range, bool of_lock)
 static void durations_are_range_checked(void **state)
 {
     static const struct range client[] = {
-        { C(connect_timeout_ms), "connect_timeout_ms", 100, 60000, "" },
-        { C(command_timeout_ms), "command_timeout_ms", 50, 60000, "" },
-        { C(release_timeout_ms), "release_timeout_ms", 1, 60000, " or PAWL_NO_WAIT" },
-        { C(retry_min_ms), "retry_min_ms", 10, 60000, "" },
-        { C(retry_max_ms), "retry_max_ms", 10, 60000, "" },
-        { C(lease_ms), "lease_ms", 100, 3600000, "" },
-        { C(max_hold_ms), "max_hold_ms", 100, 2592000000, " or PAWL_UNLIMITED" },
+        { C(connect_timeout_ms), "connect_timeout", 100, 60000, "" },
+        { C(command_timeout_ms), "command_timeout", 50, 60000, "" },
+        { C(release_timeout_ms), "release_timeout", 1, 60000, "" },
+        { C(retry_min_ms), "retry_min", 10, 60000, "" },
+        { C(retry_max_ms), "retry_max", 10, 60000, "" },
+        { C(lease_ms), "lease", 100, 3600000, "" },
+        { C(max_hold_ms), "maximum hold time", 100, 2592000000, ", or unlimited" },
     };
     static const struct range lock[] = {
-        { L(lease_ms), "lease_ms", 100, 3600000, "" },
-        { L(wait_ms), "wait_ms", 1, 604800000, " or PAWL_NO_WAIT or PAWL_FOREVER" },
-        { L(max_hold_ms), "max_hold_ms", 100, 2592000000, " or PAWL_UNLIMITED" },
-        { L(grace_ms), "grace_ms", 1, 60000, " or PAWL_NO_GRACE" },
+        { L(lease_ms), "lease", 100, 3600000, "" },
+        { L(wait_ms), "wait timeout", 1, 604800000, ", or unlimited" },
+        { L(max_hold_ms), "maximum hold time", 100, 2592000000, ", or unlimited" },
+        { L(grace_ms), "grace period", 1, 60000, "" },
     };
 
     (void)state;
@@ -106,10 +105,9 @@ static void conflicting_durations_are_refused(void **state)
     assert_int_equal(read_lock(&lock, &set), PAWL_ERANGE);
     assert_string_equal(
         pawl_error_detail(),
-        "max_hold_ms=1999: must be 2000 to 2592000000 (milliseconds) or PAWL_UNLIMITED");
+        "maximum hold time of 1999 ms: must be 2000 to 2592000000 ms, or unlimited");
     assert_int_equal(read_client(&client), PAWL_ERANGE);
-    assert_string_equal(pawl_error_detail(),
-                        "retry_max_ms=199: must be 200 to 60000 (milliseconds)");
+    assert_string_equal(pawl_error_detail(), "retry_max of 199 ms: must be 200 to 60000 ms");
 }
 
 static void zero_selects_a_default_that_fits_the_other_options(void **state)
@@ -212,7 +210,7 @@ static void unknown_flags_and_levels_are_refused(void **state)
     assert_int_equal(read_client(&opts), 0);
     opts.log_level = 5;
     assert_int_equal(read_client(&opts), PAWL_ERANGE);
-    assert_string_equal(pawl_error_detail(), "log_level=5: must be a PAWL_LOG_* value");
+    assert_string_equal(pawl_error_detail(), "log level 5: must be 1 (error) to 4 (debug)");
     opts.log_level = -1;
     assert_int_equal(read_client(&opts), PAWL_ERANGE);
     opts.log_level = 0;

@@ -2,7 +2,7 @@ using System.Runtime.CompilerServices;
 
 namespace Pawl;
 
-/// <summary>The valid values of a duration. libpawl checks them too, but reports them in the terms of C.</summary>
+/// <summary>The valid values of a duration. libpawl checks them too, but does not know the property names.</summary>
 internal sealed record DurationRange(TimeSpan Min, TimeSpan Max, bool AllowsInfinite = false)
 {
     private static readonly TimeSpan ShortestLease = TimeSpan.FromMilliseconds(Native.LEASE_MIN_MS);

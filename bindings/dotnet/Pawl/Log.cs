@@ -5,8 +5,11 @@ namespace Pawl;
 /// <summary>The events of the category "Pawl".</summary>
 internal static partial class Log
 {
-    [LoggerMessage(EventId = 1, Message = "{Line}")]
-    public static partial void Library(this ILogger logger, LogLevel level, string line);
+    private const int LibraryEventBase = 100;
+
+    /// <summary>Logs a line of libpawl. Each kind is an event of its own, also one that a later libpawl adds.</summary>
+    public static void Library(this ILogger logger, LogLevel level, LogKind kind, string line) =>
+        logger.Log(level, new EventId(LibraryEventBase + (int)kind, kind.ToString()), "{Line}", line);
 
     [LoggerMessage(2, LogLevel.Error, "Lock {LockName} with token {FencingToken} was lost: {Reason}")]
     public static partial void LockLost(this ILogger logger, string lockName, long fencingToken, LockLossReason reason);

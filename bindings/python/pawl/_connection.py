@@ -31,6 +31,8 @@ _Result = TypeVar("_Result")
 Completion = Callable[[int, "int | None"], None]
 
 _LOG_LEVELS = (logging.ERROR, logging.WARNING, logging.INFO, logging.DEBUG)
+_LOG_KINDS = {value: name.removeprefix("LOG_KIND_").lower()
+              for name, value in vars(native).items() if name.startswith("LOG_KIND_")}
 SIGNAL_CHECK_S = 0.2  # on Windows, Ctrl-C does not interrupt a wait
 _GREEN_POLL_S = 0.05
 _EXIT_TIMEOUT_S = 5  # a credentials callback or a log handler may be stuck
@@ -153,9 +155,10 @@ class Connection:
     # ---- Callbacks on libpawl's threads ----
     # Those threads must not use the locks of greenlets, so they defer the application's code.
 
-    def _log(self, _: None, level: int, line: bytes) -> None:
+    def _log(self, _: None, level: int, kind: int, line: bytes) -> None:
         log = functools.partial(logger.log, _LOG_LEVELS[level - native.LOG_ERROR], "%s",
-                                line.decode(errors="replace"))
+                                line.decode(errors="replace"),
+                                extra={"log_kind": _LOG_KINDS.get(kind, "other")})
         if self.is_green:
             self._deferred.append(log)
         else:

@@ -1,6 +1,5 @@
 """Exceptions, their translation from libpawl's results, and the logger."""
 import logging
-import re
 from typing import ClassVar
 
 from . import _native as native
@@ -74,14 +73,6 @@ def _fill(error: Error, result: int, names: tuple[str, ...], detail: str = "") -
     error.names, error.code = names, native.result_name(result).decode()
 
 
-def _in_python_terms(detail: str) -> str:
-    detail = re.sub(r"_ms=(\d+)", lambda found: f"={int(found[1]) / 1000:g}", detail)
-    detail = re.sub(r"(\d+) ms\b", lambda found: f"{int(found[1]) / 1000:g} s", detail)
-    detail = re.sub(r"^(name|url|flags): ", "", detail)
-    detail = detail.replace("the output of pawl_lock_detach()", "a DetachedHold.text")
-    return detail.replace("PAWL_FORCE_NOW | PAWL_FORCE_FOREIGN", "now=True, foreign=True")
-
-
 def loss(result: int, names: tuple[str, ...]) -> LockLost:
     """The exception for a holder. `result` is a key of LOSS_REASONS."""
     error = LockLost()
@@ -101,7 +92,7 @@ def error_for(result: int, names: tuple[str, ...] = ()) -> Error:
     if result == native.EBUSY:
         error = LockBusy()
     elif result_class == native.CLASS_USAGE:
-        error, detail = UsageError(), _in_python_terms(detail)
+        error = UsageError()
     elif result_class == native.CLASS_DENIED:
         error = AccessDenied()
     else:

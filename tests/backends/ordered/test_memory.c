@@ -13,10 +13,12 @@
 
 static atomic_int n_warnings;
 
-static void count_warnings(void *arg, enum pawl_log_level level, const char *line)
+static void count_warnings(void *arg, enum pawl_log_level level, enum pawl_log_kind kind,
+                           const char *line)
 {
     (void)arg;
-    n_warnings += level == PAWL_LOG_WARN && strstr(line, "not exclude other processes") != NULL;
+    n_warnings += level == PAWL_LOG_WARN && kind == PAWL_LOG_KIND_STORE &&
+                  strstr(line, "not exclude other processes") != NULL;
 }
 
 static struct pawl_client *open_client(const char *url)

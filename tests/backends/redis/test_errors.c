@@ -273,7 +273,7 @@ static void invalid_client_options_are_rejected(void **state)
     (void)state;
     opts.command_timeout_ms = 49;
     EXPECT_RESULT(pawl_client_open("redis://localhost", &opts, &client), PAWL_ERANGE);
-    assert_non_null(strstr(pawl_error_detail(), "command_timeout_ms"));
+    assert_non_null(strstr(pawl_error_detail(), "command_timeout of 49 ms"));
     opts = (struct pawl_client_options){ PAWL_SIZE };
     opts.size.client_options = 1;
     EXPECT_RESULT(pawl_client_open("redis://localhost", &opts, &client), PAWL_EINVAL);

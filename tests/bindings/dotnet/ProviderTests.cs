@@ -50,7 +50,17 @@ public sealed class ProviderTests : IDisposable
 
         using var capped = Connect(redis.Url + "?recovery_period=5s");
         var error = Assert.Throws<LockUsageException>(() => capped.Acquire(new("k") { Renew = false, Lease = Seconds(60) }));
-        Assert.Contains("Lease: ", error.Message);
+        Assert.Contains("lease of 60000 ms", error.Message);
+    }
+
+    [Fact]
+    public async Task EachKindOfLogLineIsAnEventOfItsOwn()
+    {
+        var log = new RecordingLogger();
+        using var memory = Connect(NewMemoryUrl(), log);
+        using var capped = Connect(redis.Url + "?recovery_period=100ms", log);
+        await Record.ExceptionAsync(() => capped.CanEnter("k")); // the line is logged before the request is sent
+        await Eventually(() => log.Named("Store").Any() && log.Named("LeaseShortened").Any());
     }
 
     [Fact]

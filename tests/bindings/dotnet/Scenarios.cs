@@ -42,6 +42,8 @@ public sealed class Scenarios
         var native = typeof(LockProvider).Assembly.GetType("Pawl.Native")!;
         foreach (var field in native.GetFields(BindingFlags.Public | BindingFlags.Static))
             output.WriteLine($"PAWL_{field.Name} == (int64_t){(ulong)Convert.ToInt64(field.GetValue(null))}u");
+        foreach (var kind in Enum.GetValues(native.Assembly.GetType("Pawl.LogKind")!))
+            output.WriteLine($"PAWL_LOG_KIND_{JsonNamingPolicy.SnakeCaseUpper.ConvertName($"{kind}")} == {(int)kind}");
         foreach (var type in native.GetNestedTypes())
         {
             var name = "struct pawl_" + JsonNamingPolicy.SnakeCaseLower.ConvertName(type.Name);

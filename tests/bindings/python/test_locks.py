@@ -181,10 +181,17 @@ def test_invalid_duration_is_reported_at_once_in_seconds(options, error, message
         client.lock("k", **options)
 
 
-def test_messages_of_the_library_use_seconds(redis):
+def test_messages_of_the_library_name_the_value_and_the_rule(redis):
     with pawl.Client(f"{redis.url}?recovery_period=5s") as client:
-        with pytest.raises(pawl.UsageError, match="lease=7.5: .* of 5 s"):
+        with pytest.raises(pawl.UsageError, match="lease of 7500 ms: .* of 5000 ms"):
             client.lock("k", lease=7.5, renew=False).acquire()
+
+
+def test_log_lines_of_the_library_have_a_kind(redis, caplog):
+    with pawl.Client(f"{redis.url}?recovery_period=100ms") as client:
+        with contextlib.suppress(pawl.Error):  # the line is logged before the request is sent
+            client.lock("k", wait=0).acquire().release()
+    assert "lease_shortened" in [getattr(record, "log_kind", None) for record in caplog.records]
 
 
 @pytest.mark.parametrize("names, options", [

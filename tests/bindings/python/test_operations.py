@@ -51,7 +51,7 @@ def test_force_release_notifies_only_the_chosen_holder_of_the_same_client():
 def test_foreign_lock_is_deleted_only_on_request(client, redis):
     redis("SET", "k", "token", "PX", 60000)
     assert client.inspect("k").foreign
-    with pytest.raises(pawl.UsageError, match="now=True, foreign=True"):
+    with pytest.raises(pawl.UsageError, match='"now" and "foreign"'):
         client.force_release("k", now=True)
     assert client.force_release("k", now=True, foreign=True) and is_free(client, "k")
 
@@ -61,7 +61,7 @@ def test_detached_hold_outlives_its_client_and_is_released_by_another(client, re
         hold = web.lock("job", lease=600).acquire_detached()
     [holder] = client.inspect("job").holders
     assert holder.token == hold.token and holder.remaining > 500
-    with pytest.raises(pawl.UsageError, match="DetachedHold"):
+    with pytest.raises(pawl.UsageError, match="detached hold"):
         client.release_detached("junk")
     assert client.release_detached(hold.text)
     with client.lock("job", wait=0):

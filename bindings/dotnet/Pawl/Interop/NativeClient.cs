@@ -113,13 +113,13 @@ internal sealed class NativeClient
     private static NativeClient From(nint arg) => (NativeClient)GCHandle.FromIntPtr(arg).Target!;
 
     [UnmanagedCallersOnly]
-    private static void OnLog(nint arg, int nativeLevel, nint text)
+    private static void OnLog(nint arg, int nativeLevel, LogKind kind, nint text)
     {
         var (client, line) = (From(arg), Native.Text(text));
         var level = nativeLevel switch
         {
-            // The binding logs the end of a lock itself, with the name as a field.
-            _ when line.StartsWith("lock ", StringComparison.Ordinal) => LogLevel.Debug,
+            // The binding logs these events itself, in its own terms and with the lock's name as a field.
+            _ when kind is LogKind.LockLost or LogKind.LeftToExpire => LogLevel.Debug,
             Native.LOG_ERROR => LogLevel.Error,
             Native.LOG_WARN => LogLevel.Warning,
             Native.LOG_INFO => LogLevel.Information,
@@ -127,7 +127,7 @@ internal sealed class NativeClient
         };
         // While the logger blocks, further lines stay in libpawl's queue, which is bounded.
         Task.WaitAny(client.lastReport, client.closing.Task);
-        client.Report(() => client.logger.Library(level, line));
+        client.Report(() => client.logger.Library(level, kind, line));
     }
 
     [UnmanagedCallersOnly]

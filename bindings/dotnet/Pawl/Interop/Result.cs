@@ -27,9 +27,7 @@ internal readonly record struct Result(int Code, string Detail = "", nint Pointe
     public Exception ToException(string? lockName)
     {
         var message = Native.Text(Native.pawl_strerror(Code));
-        if (Detail.StartsWith("lease_ms=", StringComparison.Ordinal)) // a store can have limits of its own
-            message += $": Lease{Detail[Detail.IndexOf(':')..]}";
-        else if (Detail != "" && Detail != message)
+        if (Detail != "" && Detail != message)
             message += $": {Detail}";
         if (lockName is not null && Code != Native.ENAME) // an invalid name may be huge
             message = $"Lock '{lockName}': {message}";

@@ -489,7 +489,7 @@ static int start_handshake(struct pawli_conn *conn)
     pawli_dialer_progress(&conn->dialer, "connected, but no reply yet", tls_hint(conn));
     if (conn->config->use_tls && conn->config->tls.insecure)
         pawli_conn_log(conn, PAWL_LOG_WARN,
-                       "PAWL_TLS_INSECURE: the server's certificate is not checked");
+                       "insecure TLS: the server's certificate is not checked");
     if (pawli_credentials_missing(conn->config->credentials))
         return pawli_conn_error(conn, PAWL_ENOTREADY, PAWLI_NO_CREDENTIALS_YET);
     pawli_credentials_refresh(conn->config->credentials);

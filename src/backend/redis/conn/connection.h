@@ -38,7 +38,7 @@ struct pawli_conn_config {
     bool has_replica_acks; /* the URL sets it; see node/barrier.h */
     int64_t replica_acks;
     const char *log_label; /* NULL: "redis" */
-    pawl_log_cb log;
+    void (*log)(void *arg, enum pawl_log_level level, const char *line);
     void *log_arg;
 
     struct pawli_tls_config tls;

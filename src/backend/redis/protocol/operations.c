@@ -615,9 +615,9 @@ static void describe_error(const struct pawli_request *req, const redisReply *re
         snprintf(detail, detail_len, "key %s holds something that is not a lock",
                  pawli_printable(req->key->name, req->key->name_len, name));
     else if (req->reply.code == PAWL_EINVAL)
-        snprintf(detail, detail_len,
-                 "flags: the key is not a pawl lock; deleting it requires "
-                 "PAWL_FORCE_NOW | PAWL_FORCE_FOREIGN");
+        snprintf(
+            detail, detail_len,
+            "the key is not a pawl lock; deleting it requires the options \"now\" and \"foreign\"");
     else if (req->reply.code == PAWL_EMODE)
         pawli_mode_conflict(req->hold.mode, req->hold.limit,
                             (enum pawl_mode)int_at(reply, FIRST_ELEMENT),
