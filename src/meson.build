@@ -122,6 +122,7 @@ sources = files(
   'engine/client.c',
   'engine/context.c',
   'engine/handle.c',
+  'engine/invariants.c',
   'engine/lease.c',
   'engine/operation.c',
 

@@ -102,7 +102,8 @@ static void on_inspected(struct pawli_query *query, int result, const char *deta
 {
     struct listing *l = PAWLI_CONTAINER(query, struct inspection, query)->listing;
 
-    /* An old server fails the scan, so after a scan this error is about one record. */
+    /* This result means either that the server is too old or that a newer pawl wrote the record. An
+     * old server would have failed the scan already, so here it concerns only this record. */
     if (result == PAWL_EVERSION && l->scanning) {
         l->list->n_unreadable++;
     } else if (pawli_is_error(result) && result != PAWL_EWRONGTYPE && result != PAWL_ENAME &&
@@ -120,7 +121,8 @@ static void start_batch(struct pawli_job *job, struct pawli_store *store)
     struct listing *l = PAWLI_CONTAINER(job, struct listing, job);
 
     l->n_pending = l->batch_len;
-    /* The listing may be gone after the last completion, so copy the length. */
+    /* The last completion wakes the caller, which may free the listing while this loop still runs.
+     * So copy the length. */
     for (size_t i = 0, n = l->batch_len; i < n; i++) {
         int rc = store->backend->query(store, &l->batch[i].query);
 

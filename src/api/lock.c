@@ -49,7 +49,9 @@ static int check_min_hold(const struct pawl_client *client, int64_t min_hold_ms)
     return pawli_client_require(client, PAWL_CAP_MIN_HOLD, "a minimum hold time");
 }
 
-/* A renewed lock works with a shorter lease, but a fixed lease would end too early. */
+/* A store with a recovery period allows no longer lease than that period. A renewed lock works as
+ * well with a shorter lease. A lease without renewal would end before the caller expects it, so it
+ * is refused. */
 static int cap_lease(struct pawl_client *client, unsigned flags, int64_t *lease_ms)
 {
     if (client->max_lease_ms == 0 || *lease_ms <= client->max_lease_ms)

@@ -130,8 +130,10 @@ static void record_success(struct pawli_lease_fsm *fsm, const struct pawli_lease
     pawli_backoff_reset(&fsm->backoff);
 }
 
-/* If the lease grew after the grant, its larger drift margin can end the lock just before the
- * maximum hold. */
+/* Whether the store keeps the lock until the maximum hold. The drift margin is added back, because
+ * a lease that was extended after the grant has a larger margin than the store was told to allow
+ * for. Its local deadline can then fall just before the maximum hold, although no renewal could
+ * move it. */
 static bool lasts_until_max_hold(const struct pawli_lease_fsm *fsm)
 {
     return pawli_add_ns(fsm->valid_until_ns, pawli_margin_ns(fsm->lease_ms)) >= fsm->max_end_ns;
@@ -147,7 +149,9 @@ static void on_renewed(struct pawli_lease_fsm *fsm, const struct pawli_lease_fsm
     fsm->provisional = false;
     record_success(fsm, ev);
     schedule_renewal(fsm, fsm->lease_ms);
-    /* Just after a stall, ZooKeeper confirms only a part of the lease. Renew before that ends. */
+    /* A store may confirm less than the full lease, as ZooKeeper does just after a stall. The
+     * regular renewal could then come after the deadline, so renew when half of the confirmed time
+     * has passed. */
     half_ns = (fsm->valid_until_ns - ev->now_ns) / 2;
     if (fsm->renew_on && half_ns >= MIN_INTERVAL_NS && !lasts_until_max_hold(fsm))
         fsm->renew_at_ns = earlier(fsm->renew_at_ns, ev->now_ns + half_ns);
@@ -186,7 +190,8 @@ static void on_revalidate(struct pawli_lease_fsm *fsm, const struct pawli_lease_
     else if (needs_renewal(fsm))
         fsm->renew_at_ns = ev->now_ns;
     if (ev->clock_step_ms > 0 && (!needs_renewal(fsm) || fsm->state == PAWLI_LEASE_EXPIRING)) {
-        /* No renewal will correct the deadline, so shorten it. The clamp prevents overflow. */
+        /* The store's clock has stepped forward, so the lock expires earlier there. No renewal will
+         * correct this lease's deadline, so shorten it by the step. The clamp prevents overflow. */
         int64_t clock_step_ns = earlier(ev->clock_step_ms, PAWL_LEASE_MAX_MS) * PAWLI_NS_PER_MS;
 
         fsm->valid_until_ns -= clock_step_ns;
@@ -266,7 +271,8 @@ static int expiry_reason(const struct pawli_lease_fsm *fsm)
 static void check_held_deadlines(struct pawli_lease_fsm *fsm, int64_t now_ns, bool success,
                                  struct pawli_lease_fsm_effects *fx)
 {
-    /* Check this first: with a zero grace period, both deadlines are equal. */
+    /* With a zero grace period, the maximum hold and the lease end at the same time. Check the
+     * maximum hold first, so that the holder gets EXPIRING and the right reason. */
     if (now_ns >= fsm->max_end_ns && fsm->max_end_ns <= fsm->valid_until_ns) {
         set_state(fsm, PAWLI_LEASE_EXPIRING);
         fx->notify_expiring = true;

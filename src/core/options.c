@@ -64,7 +64,8 @@ int pawli_lease_ms_read(int64_t default_ms, int64_t *lease_ms)
     return read_duration(&lease_rule, default_ms, lease_ms);
 }
 
-/* The lease must not exceed the maximum hold time. The one that is not set gives way. */
+/* The lease must not exceed the maximum hold time. If the caller sets only one of them, the default
+ * of the other is adjusted to fit. */
 static int read_lock_times(const struct pawl_client_options *defaults, int64_t *lease_ms,
                            int64_t *max_hold_ms, int64_t *wait_ms, int64_t *grace_ms)
 {
@@ -120,7 +121,7 @@ static int flags_check(unsigned flags, unsigned known)
     return pawli_fail(PAWL_EINVAL, "flags=0x%x: 0x%x is not a known flag", flags, flags & ~known);
 }
 
-/* CLIENT SETNAME rejects spaces. */
+/* The name is sent to the store to label the connections, and some stores reject spaces in it. */
 static int name_check(const char *name)
 {
     size_t len = strlen(name);

@@ -9,8 +9,8 @@
 /* The status of a connection or a store during its first connection attempt. */
 #define PAWLI_CONNECTING 50
 
-/* True if a request failed. "Busy", "not held" and "lost" are negative too, but they are answers.
- */
+/* True if a request failed. "Busy", "not held" and "lost" are negative too, but the store replied
+ * to those requests. */
 static inline bool pawli_is_error(int result)
 {
     return result < 0 && pawl_result_class(result) != PAWL_CLASS_NOT_HELD;

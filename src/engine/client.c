@@ -15,6 +15,7 @@
 #include "core/result.h"
 #include "engine/context.h"
 #include "engine/handle.h"
+#include "engine/invariants.h"
 #include "engine/lease.h"
 #include "engine/operation.h"
 #include "net/guard.h"
@@ -22,6 +23,7 @@
 #include "platform/platform.h"
 #include "runtime/callback_thread.h"
 #include "runtime/loop_runner.h"
+#include "util/invariant.h"
 #include "util/list.h"
 #include "util/timers.h"
 
@@ -143,7 +145,11 @@ static void on_flush(void *arg)
     if (client->backend->flush != NULL)
         client->backend->flush(client->store);
     copy_store_stats(client);
-    /* Let other threads take the completions that are queued behind a slow callback. */
+    if (PAWL_CHECK_INVARIANTS)
+        pawli_engine_check(client);
+    /* A dispatching thread does not signal the completions that it queues, because it will run them
+     * itself. If one of its callbacks is slow, the rest would wait. So any other thread that runs
+     * the loop signals them. */
     if (!pawli_dispatching(client))
         pawli_completions_signal(client);
 }

@@ -42,7 +42,8 @@ static bool is_idle(void *arg)
 {
     const struct pawl_client *client = arg;
 
-    /* A nested release can find a renewal due, and returns without running the loop. */
+    /* The release of a nested part returns without running the loop, but it may have found a
+     * renewal due. The client must then count as busy, so that the engine thread sends it. */
     return pawli_list_empty(&client->renewals_due) && pawli_list_empty(&client->ready_calls) &&
            client->backend->is_idle(client->store);
 }

@@ -73,9 +73,12 @@ struct pawl_client {
     bool uses_tls;
     bool is_local; /* the store is on this host */
     const struct pawli_backend *backend;
-    unsigned capabilities; /* these three are copies: other threads may outlive the store */
+    /* Copies of the store's constants. Other threads read them, also after close has freed the
+     * store. */
+    unsigned capabilities;
     size_t hold_size;
     int64_t max_lease_ms;
+
     atomic_bool warned_lease_cap;
     struct pawli_store_env env;
     struct pawli_loop *loop;

@@ -70,7 +70,9 @@ static void on_part_event(struct pawli_part *part, enum pawl_event event, int re
         lock->lost_notified = event == PAWL_EVENT_LOST;
         signal_fd(lock);
         pawli_events_add(&lock->events, event, result);
-    } else if (part->at_risk != at_risk) { /* else it joined the lease after PAWL_EVENT_AT_RISK */
+    } else if (part->at_risk != at_risk) {
+        /* A part that joined its lease after PAWL_EVENT_AT_RISK still gets PAWL_EVENT_RECOVERED. It
+         * was never counted as at risk, so only a change of the part's own state counts. */
         part->at_risk = at_risk;
         if (at_risk ? ++lock->n_at_risk == 1 : --lock->n_at_risk == 0)
             pawli_events_add(&lock->events, event, result);
@@ -145,11 +147,15 @@ static int resolve_missing_hold(struct pawli_part *part, int hold_count)
         result = PAWL_STILL_HELD;
 
     if (!pawli_lease_is_live(lease)) {
-        /* An expiry during a background release is not a loss. */
+        /* Nobody waits for a background release, and its holder stopped working when it began. If
+         * the lease runs out while the release is retried, no work was unprotected, so that is not
+         * reported as a loss. */
         if (pawl_is_lost(result) && (part->release.caller_waiting || !expired))
             pawli_lease_lose(part, result);
     } else if (hold_count > 0) {
-        pawli_lease_revalidate(lease); /* those holds may belong to a later grant */
+        /* The owner still has holds in the store, but they may belong to a later grant. Only a
+         * renewal shows whether this lease exists. */
+        pawli_lease_revalidate(lease);
     } else {
         pawli_lease_lose(part, PAWL_ELOST_TAKEN);
     }
@@ -300,13 +306,17 @@ static bool end_hold(struct pawl_lock *lock, bool detach)
 
     if (op == NULL)
         return false;
-    signal_fd(lock); /* wake the holder before anybody else can get the lock */
+    /* The holder did not ask for this release and may still be working. Wake it before anybody else
+     * can get the lock. */
+    signal_fd(lock);
     op->start.run(&op->start);
     return true;
 }
 
-/* On Redlock, the deadline of a lease may rely on servers that have only one of its holds, so no
- * handle may remain that shares it. A later re-entry starts a new lease from its own grant. */
+/* On Redlock, two holds of one lease can be on different majorities, and the lease's deadline may
+ * rely on servers that have only one of them. If another process released that hold, a handle that
+ * stayed here would trust a deadline that is no longer true. So a hold is detached with text only
+ * if no other handle shares its lease. */
 static int start_detach_alone(struct pawli_operation *op)
 {
     struct pawl_lock *lock = op->arg; /* the caller keeps it until the operation has ended */
@@ -391,8 +401,9 @@ static int accept_grant(struct pawli_part *part, const struct pawli_grant *grant
     return rc;
 }
 
-/* The caller gets the result when the granted parts are released. Otherwise its next try of one of
- * those names could find it busy. */
+/* A multi-key acquire has failed after it got some of its names. If the caller got the error now,
+ * its next try could find those names still locked by this handle. So the result is delayed until
+ * they are released. */
 static void refuse_after_release(struct pawl_lock *lock, int result, const char *detail)
 {
     lock->refusal.result = result;
@@ -460,7 +471,9 @@ static void on_waiting(struct pawli_hold *hold)
     part->waited = true;
     part->client->stats.waits++;
     lease = pawli_lease_find(part);
-    if (lease != NULL) /* this should have been a re-entry, so the lease may be lost or revoked */
+    /* The owner holds this lock, so the store should have granted a re-entry. As it reports the
+     * lock busy, the lease may be lost or revoked. A renewal finds out. */
+    if (lease != NULL)
         pawli_lease_revalidate(lease);
 }
 
@@ -661,7 +674,8 @@ int pawli_handle_new(struct pawl_client *client, const char *const *names, size_
 
 /* ---- Closing the client ---- */
 
-/* The visitor may cause any hold to finish. */
+/* A visitor can make any hold finish, which removes it from the list. So the walk keeps no pointer
+ * to the next element. */
 static void for_each_active(struct pawl_client *client, void (*visit)(struct pawli_part *part))
 {
     struct pawli_list unvisited;
@@ -701,7 +715,8 @@ static void end_for_close(struct pawli_part *part)
 {
     struct pawli_list *parts, *next;
 
-    postpone_close(part->client); /* queuing the releases takes time too */
+    /* With thousands of locks, starting their releases takes a part of the release timeout. */
+    postpone_close(part->client);
     if (part->state != PAWLI_HOLD_GRANTED)
         return;
     parts = &pawli_part_ref(part)->lease->parts;

@@ -1,5 +1,6 @@
 /* The caller's handle of a lock. It owns one part for each name, passes their holds to the backend,
- * and combines their results and events. */
+ * and combines their results and events. docs/engine.md has a diagram, and invariants.h the rules.
+ */
 #ifndef PAWLI_ENGINE_HANDLE_H
 #define PAWLI_ENGINE_HANDLE_H
 

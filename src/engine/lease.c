@@ -174,8 +174,10 @@ static void handle_loss(const struct pawli_part *part, int reason)
               pawli_printable(part->hold.name->text, part->hold.name->len, name),
               pawl_strerror(reason), (unsigned long long)lease->token, part->owner.text);
     notify_parts(lease, PAWL_EVENT_LOST, reason);
+    /* A revoked lock is still in the store, and its holder may still be working. It must keep
+     * excluding others until the holder releases it or it expires. */
     if (reason == PAWL_ELOST_REVOKED)
-        return; /* the lock keeps excluding others until the holder has stopped and released it */
+        return;
     FOR_EACH (struct pawli_part, member, &lease->parts, lease_link)
         pawli_part_release_hold(member->stored, reason);
 }
@@ -190,7 +192,9 @@ static void publish_state(struct pawli_lease *lease)
     STORE_RELAXED(lease->auto_renew, fsm->renew_on);
     STORE_RELAXED(lease->freeze_threshold_ns, pawli_jump_ns(fsm->lease_ms));
     STORE_RELAXED(lease->max_end_ns, fsm->max_end_ns);
-    /* Sequentially consistent: either pawl_lock_fd() sees the flag, or the loop sees the fd. */
+    /* pawl_lock_fd() stores its descriptor and then reads this flag. The loop stores the flag and
+     * then reads the descriptor. With sequential consistency at least one sees the other's write,
+     * so the descriptor is signaled. */
     if (LOAD_RELAXED(lease->expiring) != expiring)
         atomic_store(&lease->expiring, expiring);
     STORE_RELAXED(lease->unstepped_until_ns, fsm->valid_until_ns + fsm->clock_step_ns);
@@ -221,7 +225,8 @@ static void lease_step(struct pawli_lease *lease, struct pawli_lease_fsm_event e
         event = (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_LOST, .code = lost };
     event.now_ns = pawli_boot_ns();
     pawli_lease_fsm_step(&lease->fsm, &event, &effects);
-    /* Record the reason first: a thread that is woken below must not derive a different one. */
+    /* The notifications below wake the holder, which calls pawl_lock_check(). If no reason were
+     * recorded yet, that call would derive its own from the clock, and the two could differ. */
     if (effects.notify_lost)
         lost = record_loss(lease, effects.result);
     publish_state(lease);
@@ -486,8 +491,10 @@ static void add_hold(struct pawli_lease *lease, struct pawli_part *part, int hol
     if (hold_count == 0) {
         for (struct pawli_list *link = lease->holds.next; link != &lease->holds; link = link->next)
             hold_count++;
+        /* Replies can arrive out of order. A higher count means that the reply to a later
+         * re-entry has already included this hold. */
         if (hold_count + lease->n_nested < lease->hold_count)
-            return; /* the reply to a re-entry has already counted this hold */
+            return;
     }
     STORE_RELAXED(lease->hold_count, hold_count + lease->n_nested);
 }
@@ -534,7 +541,9 @@ static bool is_healthy(struct pawli_lease *lease)
     return pawli_lease_check(lease) == 0 && lease->fsm.last_failure == 0 && !lease->fsm.at_risk;
 }
 
-/* A minimum hold time is kept per hold, and a renewal for the count would prolong a fixed lease. */
+/* Two kinds of part need a hold of their own. The store applies a minimum hold time when a hold is
+ * released, and a nested part releases nothing. And the store learns of nested parts through a
+ * renewal, which would prolong a lease that must not be renewed. */
 static bool can_share_hold(const struct pawli_part *part)
 {
     return part->hold.min_hold_ms == 0 && (part->hold.flags & PAWL_NO_RENEW) == 0;
@@ -557,7 +566,9 @@ bool pawli_lease_nest(struct pawli_part *part)
         if (!covers(outer, part))
             continue;
         part->stored = pawli_part_ref(outer->stored);
-        part->lease_ms = outer->lease_ms; /* the store may not support a shorter one */
+        /* The store may have rounded the outer part's lease up to its minimum. The same would apply
+         * to this part. */
+        part->lease_ms = outer->lease_ms;
         add_part(lease, part);
         change_count(part->stored, 1);
         return true;
@@ -572,7 +583,9 @@ bool pawli_lease_leave(struct pawli_part *part)
 
     if (event.lease_ms == 0) /* no other part */
         event.kind = PAWLI_LEASE_RELEASE;
-    lease_step(part->lease, event); /* first, so that a pending loss still reaches this part */
+    /* Another thread may have recorded a loss that the loop has not reported yet. Step while the
+     * part is still in the lease, so that it is notified too. */
+    lease_step(part->lease, event);
     if (last)
         pawli_list_remove(&part->stored->hold.link);
     else
@@ -672,8 +685,10 @@ static int64_t remaining_ns(const struct pawli_lease *lease, int64_t *ret_frozen
     left_ns = atomic_load_explicit(&lease->valid_until_ns, memory_order_acquire) - now_ns;
     if (will_renew(lease))
         return left_ns;
-    /* No renewal will revalidate the lease, so count the freeze as elapsed time. It may also have
-     * shown as a step of the store's clock: do not subtract it twice. */
+    /* After a freeze of the machine, a renewal normally shows whether the lease still exists. This
+     * lease gets none, so the freeze counts as elapsed time. The same freeze may already have
+     * shortened valid_until_ns as a step of the store's clock, so start from the deadline without
+     * such steps. */
     after_freeze_ns = LOAD_RELAXED(lease->unstepped_until_ns) - now_ns - *ret_frozen_ns;
     return after_freeze_ns < left_ns ? after_freeze_ns : left_ns;
 }

@@ -2,7 +2,9 @@
  * same name and owner share one lease, which has the deadline and the watchdog.
  *
  * A part either has its own hold in the store, or is nested: it re-entered without a request and
- * relies on the hold of another part. A hold ends with the last part that relies on it. */
+ * relies on the hold of another part. A hold ends with the last part that relies on it.
+ *
+ * docs/engine.md has a diagram, and invariants.h the rules. */
 #ifndef PAWLI_ENGINE_LEASE_H
 #define PAWLI_ENGINE_LEASE_H
 
@@ -37,8 +39,9 @@ struct pawli_part {
     atomic_uint refs;
     struct pawl_client *client;
     struct pawl_owner owner;
-    /* Stays allocated while the part is being acquired, belongs to a lease or is being released.
-     * During a release, this is the handle that started it. */
+    /* The part has no reference to it. It is valid while the part is being acquired, belongs to a
+     * lease or is being released. If a nested part is the last to leave, its handle takes this
+     * place, so that it gets the result of the release. */
     struct pawl_lock *handle;
     void (*notify)(struct pawli_part *part, enum pawl_event event, int result);
     struct pawli_lease *lease; /* set before the user gets the handle */

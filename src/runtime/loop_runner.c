@@ -205,7 +205,9 @@ void pawli_runner_leave(struct pawli_runner *runner)
     if (runner->owner == PAWLI_RUNNER_DISPATCHER)
         runner->last_dispatch_ns = now_ns;
     runner->owner = PAWLI_RUNNER_FREE;
-    /* Check for tasks under the mutex. A later poster finds the loop unowned and signals. */
+    /* A thread that posts a task while this one owns the loop does not wake the engine thread. So
+     * check for tasks here, under the mutex: whoever posts later finds the loop unowned and wakes
+     * it. */
     if (!runner->parked || next_ns < runner->unpark_ns || pawli_loop_has_tasks(runner->loop) ||
         !can_skip_polling(runner, now_ns))
         pawli_cond_signal(&runner->wakeup);
