@@ -9,7 +9,7 @@ from sources import OPENSSL
 DISABLED = """
     shared module dso engine apps tests docs makedepend legacy deprecated autoload-config winstore
     ui-console async thread-pool filenames
-    sock dgram http quic dtls tls1 tls1_1 comp psk srp srtp nextprotoneg ssl-trace multiblock
+    dgram http quic dtls tls1 tls1_1 comp psk srp srtp nextprotoneg ssl-trace multiblock
     cms cmp ts ct ocsp rfc3779
     dsa ml-dsa slh-dsa ec2m gost sm2 sm3 sm4 aria camellia bf cast des idea rc2 rc4 seed ocb siv
     argon2 blake2 cmac md4 mdc2 rmd160 scrypt siphash whirlpool
