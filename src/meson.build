@@ -43,6 +43,7 @@ sources = files(
   'util/map.c',
   'util/printable.c',
   'util/random.c',
+  'util/text.c',
   'util/timers.c',
 
   'core/backoff.c',
@@ -67,6 +68,13 @@ sources = files(
   'backend/registry.c',
   'backend/report.c',
   'backend/url.c',
+
+  # The addresses of optional backends are parsed by every build.
+  'backend/etcd/address.c',
+  'backend/memory/address.c',
+  'backend/redis/address.c',
+  'backend/redlock/address.c',
+  'backend/zookeeper/address.c',
 
   'backend/ordered/query.c',
   'backend/ordered/recipe.c',

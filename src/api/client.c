@@ -8,6 +8,7 @@
 #include <pawl_admin.h>
 
 #include "backend/backend.h"
+#include "backend/scheme.h"
 #include "backend/url.h"
 #include "core/lock_name.h"
 #include "core/options.h"
@@ -27,7 +28,7 @@ int pawl_url_redact(const char *url, unsigned flags, char *buf, size_t size)
         return PAWL_EINVAL;
     rc = pawli_url_parse(&parsed, url != NULL ? url : "");
     if (rc == 0 && flags == PAWL_REDACT_REMOVE)
-        pawli_url_remove_passwords(&parsed, url, buf, size);
+        pawli_url_remove_passwords(&parsed, buf, size);
     else if (rc == 0)
         pawli_url_format(&parsed, buf, size);
     else
@@ -49,7 +50,7 @@ static int open_client(struct pawli_url *url, const struct pawl_client_options *
         return pawli_fail(PAWL_EURL,
                           "url: this libpawl was built without %s://. ZooKeeper is not available "
                           "on Windows; otherwise enable the Meson option of that name",
-                          url->scheme);
+                          url->scheme->name);
     rc = pawli_url_apply_options(url, &all);
     if (rc == 0)
         rc = pawli_client_options_resolve(&all);

@@ -1,25 +1,80 @@
-/* Finds the backend for a URL. */
+/* Lists the backends, and finds the one that an address belongs to. */
+#include <stdbool.h>
+#include <stddef.h>
 #include <string.h>
 
 #include "backend/backend.h"
+#include "backend/scheme.h"
 #include "backend/url.h"
 #include "backends.h"
+#include "platform/libc.h"
+#include "util/text.h"
 
-static const struct pawli_backend *const backends[] = {
-    &pawli_redis_backend,     &pawli_redlock_backend, &pawli_memory_backend,
 #ifdef PAWL_WITH_ETCD
-    &pawli_etcd_backend,
+#define ETCD_BACKEND (&pawli_etcd_backend)
+#else
+#define ETCD_BACKEND NULL
 #endif
 #ifdef PAWL_WITH_ZOOKEEPER
-    &pawli_zookeeper_backend,
+#define ZOOKEEPER_BACKEND (&pawli_zookeeper_backend)
+#else
+#define ZOOKEEPER_BACKEND NULL
 #endif
+
+/* Redis accepts any text as a connection string, so other stores that have one come before it. */
+static const struct store {
+    const struct pawli_scheme *schemes;
+    const struct pawli_backend *backend; /* NULL if this build lacks it */
+} stores[] = {
+    { pawli_redis_schemes, &pawli_redis_backend },
+    { pawli_redlock_schemes, &pawli_redlock_backend },
+    { pawli_etcd_schemes, ETCD_BACKEND },
+    { pawli_zookeeper_schemes, ZOOKEEPER_BACKEND },
+    { pawli_memory_schemes, &pawli_memory_backend },
 };
 
-/* The parser has validated the scheme. It is a backend's name, with an optional "+topology". */
+#define N_STORES (sizeof stores / sizeof stores[0])
+
+static bool has_scheme(const char *text, const char *name)
+{
+    return name != NULL && strncasecmp(text, name, strlen(name)) == 0 &&
+           strncmp(text + strlen(name), "://", 3) == 0;
+}
+
+static int fail_unknown_scheme(void)
+{
+    char names[200] = "";
+
+    for (size_t i = 0; i < N_STORES; i++)
+        for (const struct pawli_scheme *scheme = stores[i].schemes; scheme->name != NULL; scheme++)
+            if (scheme->same_as == NULL)
+                pawli_text_append(names, sizeof names, " %s://", scheme->name);
+    return pawli_url_error("unknown scheme; use one of%s (docs/urls.md lists more)", names);
+}
+
+int pawli_url_parse(struct pawli_url *url, const char *text)
+{
+    bool is_url = strncmp(text + strspn(text, PAWLI_UNRESERVED "+" PAWLI_SPACES), "://", 3) == 0;
+
+    for (size_t i = 0; i < N_STORES; i++) {
+        const struct pawli_dialect *dialect = stores[i].schemes->dialect;
+
+        if (!is_url && dialect != NULL && dialect->is_connection_string != NULL &&
+            dialect->is_connection_string(text))
+            return pawli_url_parse_connection_string(url, stores[i].schemes, text);
+        for (const struct pawli_scheme *scheme = stores[i].schemes; scheme->name != NULL; scheme++)
+            if (has_scheme(text, scheme->name) || has_scheme(text, scheme->tls_name))
+                return pawli_url_parse_with_scheme(url, scheme, text);
+    }
+    *url = (struct pawli_url){ 0 };
+    return fail_unknown_scheme();
+}
+
 const struct pawli_backend *pawli_backend_for(const struct pawli_url *url)
 {
-    for (size_t i = 0; i < sizeof backends / sizeof backends[0]; i++)
-        if (strncmp(url->scheme, backends[i]->name, strlen(backends[i]->name)) == 0)
-            return backends[i];
+    for (size_t i = 0; i < N_STORES; i++)
+        for (const struct pawli_scheme *scheme = stores[i].schemes; scheme->name != NULL; scheme++)
+            if (scheme == url->scheme)
+                return stores[i].backend;
     return NULL;
 }

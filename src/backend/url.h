@@ -1,4 +1,5 @@
-/* Parses store URLs and connection strings (docs/urls.md) for all backends.
+/* Parses store URLs and connection strings (docs/urls.md) for all backends. Each backend declares
+ * its own schemes and the dialects of other clients: see scheme.h.
  *
  * Each layer takes the parameters it knows, and pawli_url_check_unused() rejects the rest. A
  * function that returns PAWL_EURL explains it in the error detail, which never quotes a value. */
@@ -27,23 +28,25 @@ struct pawli_url_param {
 
 /* Strings are percent-decoded and valid until pawli_url_destroy(). */
 struct pawli_url {
-    const char *scheme; /* canonical: "redis" also for rediss://, valkey:// and unix:// */
+    const struct pawli_scheme *scheme; /* the same one for all spellings, and with TLS */
     bool tls;
     const char *username; /* NULL if absent */
     const char *password; /* NULL if absent */
     struct pawli_endpoint endpoints[PAWLI_URL_ENDPOINTS_MAX];
-    size_t n_endpoints; /* at least 1 */
-    const char *path;   /* without the leading '/', or "". A database is the parameter db. */
+    size_t n_endpoints; /* at least 1 if the scheme has a port */
+    const char *path;   /* without the leading '/', or "". */
     struct pawli_url_param params[PAWLI_URL_PARAMS_MAX];
     size_t n_params;
-    const char *userinfo_password; /* the password before '@', or NULL */
-    char separator;                /* of the parameters: '&' in a URL, ',' in a connection string */
-    int64_t reply_timeout_ms;      /* set by pawli_url_apply_options(); 0 if there is none */
+    char separator;           /* of the parameters: '&' only in a URL */
+    const char *form;         /* the syntax that the text should have, for error messages */
+    int64_t reply_timeout_ms; /* set by pawli_url_apply_options(); 0 if there is none */
     char *storage; /* a copy of the text, in which each part starts at its original offset */
-    size_t storage_len;
+    char *without_secrets; /* another copy, in which the passwords are overwritten with zeros */
+    size_t text_len;
 };
 
-/* Returns 0, PAWL_EURL or PAWL_ENOMEM. Call pawli_url_destroy() in every case. */
+/* Returns 0, PAWL_EURL or PAWL_ENOMEM. Call pawli_url_destroy() in every case. It is defined in
+ * registry.c, which knows the schemes. */
 int pawli_url_parse(struct pawli_url *url, const char *text);
 /* Wipes and frees the strings. */
 void pawli_url_destroy(struct pawli_url *url);
@@ -67,7 +70,9 @@ int pawli_url_take_duration(struct pawli_url *url, const char *name, int64_t *va
  * strings from @url. The caller validates ranges. Returns 0, PAWL_EURL or PAWL_EINVAL. */
 int pawli_url_apply_options(struct pawli_url *url, struct pawl_client_options *opts);
 
-/* True if every endpoint is a Unix socket or a loopback address. */
+/* True for a Unix socket or a loopback address. */
+bool pawli_endpoint_is_local(const struct pawli_endpoint *endpoint);
+/* True if every endpoint is local. */
 bool pawli_url_is_local(const struct pawli_url *url);
 
 /* Returns PAWL_EURL if a parameter has not been taken. */
@@ -76,8 +81,7 @@ int pawli_url_check_unused(struct pawli_url *url);
 /* Writes the address without the password, truncated to fit. Of the parameters, only those that
  * name the database, prefix, files or TLS server are included. @size is at least 1. */
 void pawli_url_format(struct pawli_url *url, char *buf, size_t size);
-/* Copies @text, from which @url was parsed, without its passwords. Truncates it to fit. */
-void pawli_url_remove_passwords(const struct pawli_url *url, const char *text, char *buf,
-                                size_t size);
+/* Copies the text that @url was parsed from, without its passwords. Truncates it to fit. */
+void pawli_url_remove_passwords(const struct pawli_url *url, char *buf, size_t size);
 
 #endif

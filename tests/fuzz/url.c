@@ -1,4 +1,5 @@
 /* Fuzzes the URL parser. Neither an error nor the redacted form may contain a password. */
+#include "backend/scheme.h"
 #include "backend/url.h"
 #include "fuzz.h"
 
@@ -39,9 +40,10 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t len)
     pawli_set_detail("%s", "");
     rc = pawli_url_parse(&url, text);
     if (rc == 0) {
-        FUZZ_CHECK(url.n_endpoints > 0 && url.endpoints[0].host[0] != '\0');
+        FUZZ_CHECK(url.scheme->port == 0 ||
+                   (url.n_endpoints > 0 && url.endpoints[0].host[0] != '\0'));
         pawli_url_format(&url, redacted, sizeof redacted);
-        pawli_url_remove_passwords(&url, text, removed, sizeof removed);
+        pawli_url_remove_passwords(&url, removed, sizeof removed);
         FUZZ_CHECK(strlen(removed) <= strlen(text));
         rc = pawli_url_apply_options(&url, &opts);
     }

@@ -113,6 +113,7 @@ static void errors_name_the_rule_and_no_secret(void **state)
         { "rediss://h?insecure=S3cret", "true or false" },
         { "rediss://h?ssl=false", "requires TLS" },
         { "redis://h?ca_file=/ca.pem", "rediss://" },
+        { "redis://h?ssl_cert_reqs=required", "rediss://" },
     };
     struct pawl_client *client;
     char buf[200];
@@ -130,6 +131,31 @@ static void errors_name_the_rule_and_no_secret(void **state)
     (void)snprintf(buf, sizeof buf, "unix:///%0107d", 0);
     assert_int_equal(pawl_client_open(buf, NULL, &client), PAWL_EURL);
     assert_int_equal(pawl_client_open("redis://h?command_timeout=1ms", NULL, &client), PAWL_ERANGE);
+}
+
+static void redis_dialects_apply_to_no_other_store(void **state)
+{
+    static const char *const cases[][2] = {
+        { "etcd://h?database=orders", "unknown parameter \"database\"" },
+        { "etcd://h?abortConnect=false", "unknown parameter \"abortConnect\"" },
+        { "etcds://h?ssl_cert_reqs=none", "unknown parameter \"ssl_cert_reqs\"" },
+        { "etcd://h?ca_file=/ca.pem", "etcds://" },
+        { "etcd://h:0", "use etcd[s]://" },
+        { "zookeeper://h?syncTimeout=500", "unknown parameter \"syncTimeout\"" },
+        { "memory://?poolSize=5", "unknown parameter \"poolSize\"" },
+    };
+
+    (void)state;
+    for (size_t i = 0; i < N_OF(cases); i++) {
+        struct pawl_client_options opts = { PAWL_SIZE };
+        struct pawli_url url;
+
+        assert_true(pawli_url_parse(&url, cases[i][0]) < 0 ||
+                    pawli_url_apply_options(&url, &opts) < 0 || pawli_url_check_unused(&url) < 0);
+        if (strstr(pawl_error_detail(), cases[i][1]) == NULL)
+            fail_msg("%s: %s", cases[i][0], pawl_error_detail());
+        pawli_url_destroy(&url);
+    }
 }
 
 static void parameters_become_options(void **state)
@@ -197,6 +223,7 @@ int main(void)
         cmocka_unit_test(accepted_forms_are_normalized_and_redacted),
         cmocka_unit_test(removing_passwords_keeps_everything_else),
         cmocka_unit_test(errors_name_the_rule_and_no_secret),
+        cmocka_unit_test(redis_dialects_apply_to_no_other_store),
         cmocka_unit_test(parameters_become_options),
         cmocka_unit_test(destroy_wipes_the_password),
     };

@@ -14,6 +14,7 @@
 #include "backend/redis/protocol/keys.h"
 #include "backend/redis/protocol/request.h"
 #include "backend/redis/topology/topology.h"
+#include "backend/scheme.h"
 #include "backend/url.h"
 #include "core/result.h"
 #include "platform/libc.h"
@@ -85,7 +86,7 @@ static int read_recovery_period(struct pawli_redis_store *store, struct pawli_ur
         (period_ms != 0 && (period_ms < PAWL_LEASE_MIN_MS || period_ms > PAWL_LEASE_MAX_MS)))
         return pawli_fail(PAWL_EURL, "recovery_period: must be 0, or from 100ms to 1h");
     store->recovery.follows_store =
-        strcmp(url->scheme, "redis") == 0 && pawli_url_take(url, "recovery_period") == NULL;
+        strcmp(url->scheme->name, "redis") == 0 && pawli_url_take(url, "recovery_period") == NULL;
     if (!store->recovery.follows_store)
         store->base.max_lease_ms = store->recovery.period_ms = period_ms;
     (void)pawli_marker_name(store->env->options->prefix, 0, store->recovery.marker);
@@ -102,7 +103,7 @@ static int redis_open(struct pawli_url *url, const struct pawli_store_env *env,
                                         .granted = on_granted,
                                         .arg = store };
     pawli_topology_open_fn *open_topology =
-        strcmp(url->scheme, "redis+sentinel") == 0 ? pawli_sentinel_open : pawli_cluster_open;
+        strcmp(url->scheme->name, "redis+sentinel") == 0 ? pawli_sentinel_open : pawli_cluster_open;
     int rc;
 
     if (store == NULL)

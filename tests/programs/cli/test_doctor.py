@@ -391,7 +391,7 @@ def test_ls_without_scan_permission_fails(redis):
 
 
 def test_acl_rejects_stores_other_than_redis():
-    for url in ("etcd://h", "etcds://u:S3cret@h", "zookeeper://h"):
+    for url in ("etcd://h", "etcds://u:S3cret@h", "zookeeper://h", "memory://"):
         done = pawl(url, "acl")
         assert done.code == USAGE and not done.out, done
         assert "Redis ACL" in done.err and "S3cret" not in done.err, done

@@ -22,6 +22,7 @@
 #include "backend/redis/topology/primary_watch.h"
 #include "backend/redis/topology/slot_map.h"
 #include "backend/redis/topology/topology.h"
+#include "backend/scheme.h"
 #include "backend/url.h"
 #include "core/result.h"
 #include "net/endpoint.h"
@@ -595,7 +596,7 @@ static int configure(struct cluster *self, struct pawli_url *url)
     struct pawli_conn_config *config = &self->config;
     struct shard *seed;
 
-    config->is_cluster = self->required = strcmp(url->scheme, "redis+cluster") == 0;
+    config->is_cluster = self->required = strcmp(url->scheme->name, "redis+cluster") == 0;
     if (self->required && config->db != 0)
         return pawli_url_error("a cluster has only database 0; use prefix to separate locks");
     pawli_conn_config_init(config);
