@@ -109,6 +109,7 @@ sources = files(
   'backend/redis/lock/release.c',
   'backend/redis/lock/renew.c',
   'backend/redis/lock/store.c',
+  'backend/redis/lock/wait_queue.c',
 
   'backend/redis/admin/diagnose.c',
   'backend/redis/admin/init.c',

@@ -242,12 +242,16 @@ static void check_timers(struct pawli_wait *w, int64_t now_ns, struct pawli_wait
 static void step_acquiring(struct pawli_wait *w, const struct pawli_wait_event *ev,
                            struct pawli_wait_effects *fx)
 {
+    w->confirm |= ev->confirm;
     switch (ev->kind) {
     case PAWLI_WAIT_START:
         send_attempt(w, ev->now_ns, fx);
         return; /* the first attempt is sent even after the deadline */
     case PAWLI_WAIT_CANCEL:
         report_result(w, ev->code, w->state == PAWLI_WAIT_TRYING, fx);
+        return;
+    case PAWLI_WAIT_NOT_SENT:
+        report_result(w, ev->code, false, fx);
         return;
     case PAWLI_WAIT_REPLY:
         on_reply(w, ev, fx);

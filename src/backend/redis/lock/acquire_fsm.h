@@ -1,5 +1,6 @@
 /* The state machine of one acquire: when to try, what to report, and what to clean up afterwards.
- * It is pure: events carry the time, and the caller does the I/O.
+ * It is pure: events carry the time, and the caller does the I/O. Only acquire_fsm.c writes to
+ * struct pawli_wait.
  *
  * An attempt is one acquire request. An acquire moves between TRYING, SLEEPING and QUEUED until it
  * reports its result. After a result other than a grant, the server may still have a queue entry or
@@ -43,8 +44,9 @@ enum pawli_wait_event_kind {
     PAWLI_WAIT_HEARTBEAT_PENDING, /* a heartbeat has had no reply since sent_ns */
     /* code: PAWLI_QUEUED, 0 (granted for ttl_ms), PAWL_ENOTLOCKED (neither), or an error. */
     PAWLI_WAIT_HEARTBEAT_REPLY,
-    PAWLI_WAIT_TICK,  /* the timer for wake_ns fired */
-    PAWLI_WAIT_CANCEL /* the application gave up; code is the result to report */
+    PAWLI_WAIT_NOT_SENT, /* send_acquire was not possible; code is the result to report */
+    PAWLI_WAIT_TICK,     /* the timer for wake_ns fired */
+    PAWLI_WAIT_CANCEL    /* the application gave up; code is the result to report */
 };
 
 struct pawli_wait_event {
@@ -54,6 +56,7 @@ struct pawli_wait_event {
     int64_t ttl_ms; /* of the lock; negative if unknown */
     int64_t sent_ns;
     bool searches;    /* REPLY with an error: no server was usable, and even a try-lock goes on */
+    bool confirm;     /* START or REPLY: from now on, never report a provisional grant */
     bool provisional; /* REPLY with code 0: the grant may be an unconfirmed handoff */
 };
 

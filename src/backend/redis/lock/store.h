@@ -35,7 +35,8 @@ struct pawli_redis_store {
     struct pawli_map waiters;    /* holds that have a queue entry, by id */
     struct pawli_map queues;     /* this client's waiters for each lock, by key */
     struct pawli_renewal_batch *batches[PAWLI_OPEN_BATCHES]; /* not submitted yet, or NULL */
-    /* pawli_redis_wake_waiters(), which depends on the files that use it. */
+    /* pawli_redis_wake_waiters(). store.c calls it through this pointer, because acquire.c calls
+     * store.c, and files must not form a cycle. */
     void (*wake_waiters)(struct pawli_redis_store *store, const struct pawli_request *req);
     /* The highest fencing token seen in each slot. Requests carry it as a minimum, so that tokens
      * keep increasing after the server loses its data. */

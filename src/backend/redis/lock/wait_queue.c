@@ -1,0 +1,323 @@
+/* See wait_queue.h. */
+#include "backend/redis/lock/wait_queue.h"
+
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "backend/redis/lock/store.h"
+#include "backend/redis/node/node.h"
+#include "backend/redis/protocol/format.h"
+#include "backend/redis/protocol/keys.h"
+#include "backend/redis/protocol/request.h"
+#include "core/result.h"
+#include "net/loop.h"
+#include "platform/libc.h"
+#include "platform/platform.h"
+#include "util/list.h"
+#include "util/map.h"
+#include "util/random.h"
+#include "util/timers.h"
+
+#define HEARTBEAT_NS (500 * PAWLI_NS_PER_MS)
+#define HEARTBEAT_WAITERS_MAX 64 /* a heartbeat covers this many waiters */
+#define MANY_QUEUES 1000         /* above this, heartbeats are sent half as often */
+
+/* This client's waiters for one lock. Once it is empty, it only awaits its heartbeat's reply. */
+struct pawli_wait_queue {
+    struct pawli_redis_store *store;
+    pawli_heartbeat_fn *on_heartbeat;
+    struct pawli_map_node table_node;
+    struct pawli_list waiters;
+    struct pawli_timer timer;
+    int64_t period_ns;
+    struct pawli_request heartbeat;
+    /* NULL unless the heartbeat is in flight. A waiter may leave before the reply, so each item
+     * has a reference to its hold. */
+    struct pawli_heartbeat_item *items;
+    int64_t heartbeat_started_ns;
+    bool repeat; /* send another one as soon as it completes */
+    int last_error;
+};
+
+static void send_heartbeat(struct pawli_wait_queue *queue);
+
+/* ---- Queue entries ---- */
+
+static uint64_t id_hash(const char *hold_id)
+{
+    return pawli_hash(PAWLI_HASH_START, hold_id, PAWLI_ID_LEN);
+}
+
+struct pawli_redis_hold *pawli_waiter_find(struct pawli_redis_store *store, const char *hold_id)
+{
+    struct pawli_map_node *node = pawli_map_first(&store->waiters, id_hash(hold_id));
+
+    for (; node != NULL; node = pawli_map_next(node)) {
+        struct pawli_redis_hold *hold = PAWLI_CONTAINER(node, struct pawli_redis_hold, waiter_node);
+
+        if (memcmp(hold->base.id, hold_id, PAWLI_ID_LEN) == 0)
+            return hold;
+    }
+    return NULL;
+}
+
+bool pawli_waiter_has_entry(const struct pawli_redis_hold *hold)
+{
+    return hold->waiter.subscriber != NULL;
+}
+
+void pawli_waiter_unregister(struct pawli_redis_hold *hold)
+{
+    if (pawli_waiter_has_entry(hold))
+        pawli_map_remove(&hold->store->waiters, &hold->waiter_node);
+}
+
+void pawli_waiter_drop_entry(struct pawli_redis_hold *hold)
+{
+    pawli_waiter_unregister(hold);
+    hold->waiter = (struct pawli_waiter_args){ 0 };
+}
+
+bool pawli_waiter_ensure_entry(struct pawli_redis_hold *hold, const struct pawli_node *node)
+{
+    /* A client that could not subscribe has queued under its polling name. Once it has subscribed,
+     * its heartbeats carry the other name, so that entry would look dead. No other client hands the
+     * lock to a polling entry, so it is safe to replace it. */
+    if (pawli_waiter_has_entry(hold) && (hold->waiter.subscriber[0] != PAWLI_POLLING_PREFIX[0] ||
+                                         node->subscriber_name[0] == PAWLI_POLLING_PREFIX[0]))
+        return true;
+    pawli_waiter_drop_entry(hold);
+    if (pawli_map_add(&hold->store->waiters, &hold->waiter_node, id_hash(hold->base.id)) < 0)
+        return false;
+    hold->waiter.subscriber = node->subscriber_name;
+    hold->waiter.requested_ms = pawli_node_server_us(node, hold->base.started_ns) / 1000;
+    if (hold->base.deadline_ns != PAWLI_NEVER)
+        hold->waiter.deadline_us = pawli_node_server_us(node, hold->base.deadline_ns);
+    return true;
+}
+
+/* ---- Heartbeats ---- */
+
+static struct pawli_redis_hold *waiter_at(struct pawli_list *link)
+{
+    return PAWLI_CONTAINER(link, struct pawli_redis_hold, queue_link);
+}
+
+/* reply is the latest one about this lock, or NULL. */
+static void schedule_heartbeat(struct pawli_wait_queue *queue, const struct pawli_reply *reply)
+{
+    struct pawli_redis_store *store = queue->store;
+    int64_t delay_ns = queue->period_ns;
+
+    /* With many queues, heartbeats load the server. Twice the period is still within the 1.5 s
+     * after which the server considers a client dead. */
+    if (store->queues.n > MANY_QUEUES && delay_ns == HEARTBEAT_NS)
+        delay_ns *= 2;
+    delay_ns -= (int64_t)pawli_jitter(&store->jitter_seed, (uint64_t)delay_ns / 5 + 1);
+    /* No script runs when a lock expires, so nobody hands it off. The client of the first waiter
+     * therefore sends a heartbeat right after the expiry. */
+    if (reply != NULL && reply->head && reply->ttl_ms >= 0 &&
+        reply->ttl_ms < delay_ns / PAWLI_NS_PER_MS)
+        delay_ns = (reply->ttl_ms + 1) * PAWLI_NS_PER_MS;
+    pawli_loop_timer_set(store->loop, &queue->timer, pawli_boot_ns() + delay_ns);
+}
+
+static void apply_heartbeat(struct pawli_wait_queue *queue, const struct pawli_request *req,
+                            const struct pawli_heartbeat_item *waiter)
+{
+    int code = pawli_is_error(req->reply.code) ? req->reply.code : waiter->code;
+
+    /* A waiter drops out when its client was silent for too long. Then the waiters behind it, which
+     * this heartbeat did not cover, have probably dropped out too. */
+    if (code == PAWL_ENOTLOCKED)
+        queue->repeat = true;
+    queue->on_heartbeat(waiter->arg, code, waiter, req);
+}
+
+static void on_heartbeat_reply(struct pawli_request *req)
+{
+    struct pawli_wait_queue *queue = PAWLI_CONTAINER(req, struct pawli_wait_queue, heartbeat);
+    struct pawli_redis_store *store = queue->store;
+
+    pawli_redis_request_done(store, req);
+    for (size_t i = 0; i < req->heartbeat.n; i++) {
+        const struct pawli_heartbeat_item *waiter = &queue->items[i];
+        struct pawli_redis_hold *hold = waiter->arg;
+
+        if (!store->closing && hold->queue == queue && strcmp(hold->base.id, waiter->hold_id) == 0)
+            apply_heartbeat(queue, req, waiter);
+        pawli_redis_hold_unref(hold);
+    }
+    free(queue->items);
+    queue->items = NULL;
+    if (pawli_list_empty(&queue->waiters)) {
+        free(queue);
+        return;
+    }
+    queue->last_error = req->reply.code;
+    schedule_heartbeat(queue, &req->reply);
+    if (queue->repeat && !store->closing)
+        send_heartbeat(queue);
+}
+
+static void send_heartbeat(struct pawli_wait_queue *queue)
+{
+    struct pawli_list *link = queue->waiters.next;
+    struct pawli_node *node = pawli_redis_node_of(waiter_at(link));
+    size_t n = 1;
+
+    queue->repeat = queue->items != NULL;
+    if (queue->repeat)
+        return;
+    for (; link->next != &queue->waiters && n < HEARTBEAT_WAITERS_MAX; link = link->next)
+        n++;
+    if (node->subscriber_name != NULL)
+        queue->items = malloc(n * sizeof *queue->items);
+    else /* the key has moved to a node without a subscriber: start one */
+        (void)pawli_node_subscriber(node);
+    if (queue->items == NULL) {
+        queue->last_error = node->subscriber_name != NULL ? PAWL_ENOMEM : PAWL_ECONNECT;
+        schedule_heartbeat(queue, NULL);
+        return;
+    }
+    link = queue->waiters.next;
+    queue->heartbeat_started_ns = pawli_boot_ns();
+    queue->heartbeat = (struct pawli_request){ .op = PAWLI_OP_HEARTBEAT,
+                                               .key = waiter_at(link)->key,
+                                               .subscriber = node->subscriber_name,
+                                               .heartbeat = { queue->items, n },
+                                               .done = on_heartbeat_reply };
+    for (size_t i = 0; i < n; i++, link = link->next) {
+        struct pawli_redis_hold *hold = waiter_at(link);
+        struct pawli_heartbeat_item *waiter = &queue->items[i];
+
+        *waiter = (struct pawli_heartbeat_item){ .hold = pawli_redis_hold_args(hold), .arg = hold };
+        waiter->hold.id = memcpy(waiter->hold_id, hold->base.id, sizeof waiter->hold_id);
+        hold->refs++;
+    }
+    pawli_redis_send(queue->store, &queue->heartbeat);
+}
+
+static void on_heartbeat_timer(struct pawli_timer *timer)
+{
+    send_heartbeat(PAWLI_CONTAINER(timer, struct pawli_wait_queue, timer));
+}
+
+/* A heartbeat covers only the first waiters, so this one moves to the front. */
+void pawli_wait_queue_poll(struct pawli_redis_hold *hold)
+{
+    if (hold->queue == NULL)
+        return;
+    pawli_list_remove(&hold->queue_link);
+    pawli_list_append(hold->queue->waiters.next, &hold->queue_link);
+    send_heartbeat(hold->queue);
+}
+
+/* ---- Joining and leaving a queue ---- */
+
+static uint64_t key_hash(const struct pawli_key *key)
+{
+    return pawli_hash(PAWLI_HASH_START, key->name, key->name_len);
+}
+
+static struct pawli_wait_queue *find_queue(struct pawli_redis_store *store,
+                                           const struct pawli_key *key)
+{
+    struct pawli_map_node *node = pawli_map_first(&store->queues, key_hash(key));
+
+    for (; node != NULL; node = pawli_map_next(node)) {
+        struct pawli_wait_queue *queue = PAWLI_CONTAINER(node, struct pawli_wait_queue, table_node);
+        const struct pawli_key *other = waiter_at(queue->waiters.next)->key;
+
+        if (other->name_len == key->name_len && memcmp(other->name, key->name, key->name_len) == 0)
+            return queue;
+    }
+    return NULL;
+}
+
+static void subscribe_to_slot(const struct pawli_redis_hold *hold)
+{
+    if (!hold->store->closing)
+        pawli_node_subscribe_to_slot(pawli_redis_node_of(hold), hold->key->slot);
+}
+
+bool pawli_wait_queue_join(struct pawli_redis_hold *hold, pawli_heartbeat_fn *on_heartbeat)
+{
+    struct pawli_redis_store *store = hold->store;
+    struct pawli_wait_queue *queue = find_queue(store, hold->key);
+    struct pawli_list *next;
+
+    if (queue == NULL) {
+        queue = calloc(1, sizeof *queue);
+        if (queue == NULL ||
+            pawli_map_add(&store->queues, &queue->table_node, key_hash(hold->key)) < 0) {
+            free(queue);
+            return false;
+        }
+        queue->store = store;
+        queue->on_heartbeat = on_heartbeat;
+        queue->timer.fire = on_heartbeat_timer;
+        queue->period_ns = HEARTBEAT_NS;
+        pawli_list_init(&queue->waiters);
+        subscribe_to_slot(hold);
+    }
+    queue->period_ns = MIN(queue->period_ns, hold->base.lease_ms * PAWLI_NS_PER_MS / 4);
+    if (pawli_list_empty(&queue->waiters))
+        schedule_heartbeat(queue, &hold->req.reply);
+    /* The server grants in the order of the tickets, and a heartbeat covers only the first waiters
+     * of this list. In another order, a client that polls could miss a grant. */
+    next = &queue->waiters;
+    while (next->prev != &queue->waiters && waiter_at(next->prev)->ticket > hold->ticket)
+        next = next->prev;
+    hold->queue = queue;
+    pawli_list_append(next, &hold->queue_link);
+    return true;
+}
+
+void pawli_wait_queue_leave(struct pawli_redis_hold *hold)
+{
+    struct pawli_wait_queue *queue = hold->queue;
+
+    if (queue == NULL)
+        return;
+    hold->queue = NULL;
+    pawli_list_remove(&hold->queue_link);
+    if (!pawli_list_empty(&queue->waiters))
+        return;
+    pawli_map_remove(&hold->store->queues, &queue->table_node);
+    pawli_loop_timer_clear(hold->store->loop, &queue->timer);
+    if (queue->items == NULL)
+        free(queue);
+}
+
+/* ---- Events of the store ---- */
+
+int64_t pawli_wait_queue_pending_since_ns(const struct pawli_wait_queue *queue)
+{
+    return queue->items != NULL ? queue->heartbeat_started_ns : PAWLI_NEVER;
+}
+
+int pawli_wait_queue_error(const struct pawli_wait_queue *queue)
+{
+    return MIN(queue->last_error, 0);
+}
+
+void pawli_wait_queue_released(struct pawli_redis_store *store, const struct pawli_key *key)
+{
+    struct pawli_wait_queue *queue = store->queues.n > 0 ? find_queue(store, key) : NULL;
+
+    /* Without Pub/Sub, only a heartbeat finds out whether the release admitted the waiters. */
+    if (queue != NULL && pawli_redis_node_of(waiter_at(queue->waiters.next))->subscription ==
+                             PAWLI_SUBSCRIPTION_REFUSED)
+        send_heartbeat(queue);
+}
+
+void pawli_wait_queue_resume(struct pawli_redis_hold *hold)
+{
+    if (hold->queue == NULL || hold->queue->waiters.next != &hold->queue_link)
+        return;
+    subscribe_to_slot(hold);
+    send_heartbeat(hold->queue);
+}
