@@ -30,7 +30,8 @@
 
 /* ---- Node events ---- */
 
-/* A client without a period would grant the locks that the other clients are about to reclaim. */
+/* Other clients of the store may use a recovery period although this URL has none. After a failover
+ * this client would grant the locks that they are about to reclaim, so it adopts their period. */
 static void adopt_recovery_period(struct pawli_redis_store *store)
 {
     struct pawli_topology *topology = store->topology;

@@ -27,7 +27,8 @@
 #define NODES_MIN 3
 #define CAPABILITIES (PAWL_CAP_SHARED_OWNER | PAWL_CAP_DETACH | PAWL_CAP_EXTEND | PAWL_CAP_MIN_HOLD)
 
-/* Such a node counts as failed. The other rejections show a wrong URL, and stop the client. */
+/* A node without a run id may be the same server as another one, so it counts as failed. The other
+ * reasons for a rejection prove that the URL is wrong, and stop the client. */
 static const char unidentified[] =
     "it cannot be identified, because INFO is refused or has no run_id";
 
@@ -258,7 +259,8 @@ static void redlock_flush(struct pawli_store *store)
         pawli_redis_backend.flush(&quorum->voters[i].store->base);
 }
 
-/* Replies after a majority can wait. Watching for them would cost a thread switch per call. */
+/* Once a majority has replied, nobody waits for the remaining replies of a ballot. Watching the
+ * sockets for them would cost a thread switch per call, so they do not count here. */
 static bool redlock_is_idle(const struct pawli_store *store)
 {
     const struct pawli_quorum *quorum = pawli_quorum_of(store);

@@ -234,7 +234,9 @@ int pawli_ballot_accept(struct pawli_ballot *ballot, uint64_t token, bool unanim
         return PAWL_ENOMEM;
     ballot->state = GRANTED;
     ballot->token = token;
-    /* A hold on a bare majority would not survive a crash. The losers release their votes soon. */
+    /* If some nodes voted for competitors, the hold may have a bare majority, which one crash would
+     * end. The competitors release their votes soon, so the timer then restores the hold on those
+     * nodes. */
     if (!unanimous)
         set_timer(ballot, PAWLI_STRAGGLER_NS);
     return 0;
@@ -407,11 +409,13 @@ static void on_release_reply(struct pawli_request *req)
     vote->voter->n_ballot_requests--;
     if (pawli_is_error(code) && ballot->must_report)
         ballot->hold->events->release_failed(ballot->hold, code, req->reply.detail);
-    /* A write that was resent comes after this release. Its reply starts another one. */
+    /* If a write is still in flight, it was resent and runs after this release, so the node may get
+     * the hold again. The write's reply then starts another release. */
     if (!pawli_is_error(code) && !vote->writing) {
         bool replaced = req->op == PAWLI_OP_VOTE;
 
-        /* Whether the sibling is lost too is for its next renewal to find out. */
+        /* A replace that fails says only that this node lacks the hold. The sibling still counts as
+         * a hold that is left: its next renewal finds out whether it is lost too. */
         count_release(vote, code == PAWL_ENOTHELD ? code : 0,
                       replaced && code != 0 ? 1 : req->reply.count);
         vote->present =
@@ -478,7 +482,8 @@ void pawli_ballot_release(struct pawli_ballot *ballot, int64_t give_up_ns)
     check_release(ballot, false);
 }
 
-/* The ballot has no token and so no sibling: no lease relies on a detached hold. */
+/* Releasing a hold normally hands its records to a sibling of the same lease. A detached hold
+ * belongs to no lease of this client, and its ballot has no token, so none is found. */
 void pawli_ballot_release_detached(struct pawli_ballot *ballot)
 {
     for (size_t i = 0; i < ballot->quorum->n_voters; i++)

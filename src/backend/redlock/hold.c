@@ -157,7 +157,8 @@ static struct pawli_voter *choose_gate_node(const struct hold *hold)
     return NULL;
 }
 
-/* After a failure, the next poll tries again. */
+/* Joins the gate's queue. If that is not possible, the waiter polls without it, and its next busy
+ * attempt calls this again. */
 static void enter_gate(struct hold *hold)
 {
     struct pawli_voter *voter = choose_gate_node(hold);
@@ -294,7 +295,8 @@ static void on_busy(struct hold *hold, bool split)
                                                      : pawli_backoff_next_ns(&hold->poll_backoff));
 }
 
-/* Other locks share the counter, so each retry leaves more room for their tokens. */
+/* The nodes refused the token as too low. All locks of a hash slot share the counter, and other
+ * clients keep raising it, so each retry proposes a token that is further ahead. */
 static void on_stale_token(struct hold *hold)
 {
     abandon_attempt(hold);
@@ -421,7 +423,8 @@ static void on_timer(struct pawli_timer *timer)
     } else if (hold->ballot == NULL) {
         start_attempt(hold);
     } else {
-        /* The missing node may be distant instead of frozen, so wait longer next time. */
+        /* A majority has replied without deciding, and the other nodes are overdue. They may be
+         * distant instead of frozen, so the next attempt waits longer for them. */
         hold->straggler_ns += PAWLI_STRAGGLER_NS / 4;
         on_no_majority(hold);
     }
@@ -490,7 +493,8 @@ int pawli_redlock_release_detached(struct pawli_store *store, struct pawli_hold 
     return 0;
 }
 
-/* After the error, the engine retries with another hold of the lease. */
+/* If the hold is released while its renewal is in flight, the nodes report it as missing. The lease
+ * may have other holds, so the result is an error, and the engine retries with one of them. */
 int pawli_redlock_renew(struct pawli_store *store, struct pawli_renewal *renewal)
 {
     (void)store;

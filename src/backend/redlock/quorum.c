@@ -14,7 +14,8 @@
 #include "platform/platform.h"
 #include "util/map.h"
 
-/* One misconfigured node must not end a wait, so temporary errors take precedence. */
+/* Nodes can fail in different ways. A permanent error of one misconfigured node would end a wait
+ * that the other nodes could still serve, so temporary errors take precedence. */
 static int error_rank(int code)
 {
     switch (pawl_result_class(code)) {

@@ -94,7 +94,8 @@ static void schedule_retry(struct pawli_wait *w, const struct pawli_wait_event *
     w->retry_at_ns = pawli_add_ns(ev->now_ns, pawli_backoff_next_ns(&w->backoff));
     if (w->saw_busy)
         w->retry_at_ns = MIN(w->retry_at_ns, pawli_wait_probe_ns(w->deadline_ns, ev->now_ns));
-    /* A Redis key lives through the last millisecond of its TTL. */
+    /* The holder may expire before the backoff ends. A Redis key lives through the last millisecond
+     * of its TTL, so retry one millisecond later. */
     if (ev->code == PAWL_EBUSY && ev->ttl_ms >= 0 && ev->ttl_ms < w->backoff.max_ms)
         w->retry_at_ns =
             MIN(w->retry_at_ns, pawli_add_ns(ev->now_ns, (ev->ttl_ms + 1) * PAWLI_NS_PER_MS));
@@ -150,8 +151,9 @@ static void on_handoff(struct pawli_wait *w, const struct pawli_wait_event *ev,
         w->retry_at_ns = ev->now_ns; /* the attempt without a reply did queue: retry now */
 }
 
-/* The waiter dropped out of the queue. It rejoins with a new hold id, because a late message about
- * an expired grant to the old id would be timed from the new entry.
+/* The waiter is neither queued nor granted. It may have been handed the lock, and that grant may
+ * have expired while its message is still on the way. With the same hold id, the message would be
+ * timed from the new queue entry and look valid. So the waiter rejoins with a new id.
  * model: handoff/rejoin */
 static void rejoin(struct pawli_wait *w, int64_t now_ns, struct pawli_wait_effects *fx)
 {
@@ -270,7 +272,8 @@ static void step_acquiring(struct pawli_wait *w, const struct pawli_wait_event *
         on_heartbeat_reply(w, ev, fx);
         break;
     case PAWLI_WAIT_SERVER_UP:
-        /* The backoff grew because of the outage, not because of contention. */
+        /* After an outage the backoff is long, although the lock may be free. Start again with a
+         * short one. */
         pawli_backoff_reset(&w->backoff);
         if (w->state == PAWLI_WAIT_SLEEPING && w->last_failure != 0)
             w->retry_at_ns = ev->now_ns;

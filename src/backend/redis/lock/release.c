@@ -28,7 +28,9 @@ static void on_reply(struct pawli_request *req)
     int result = req->reply.code == PAWL_EWRONGTYPE ? PAWL_ENOTHELD : req->reply.code;
     bool reports = !hold->canceled && hold->base.events->released != NULL;
 
-    if (req->release.removed) /* if the script failed, a heartbeat serves the queue */
+    /* HDEL has released the hold, so an error of the script that followed concerns only the
+     * handoff. The next heartbeat of a waiter makes up for that. */
+    if (req->release.removed)
         result = 0;
     pawli_redis_request_done(hold->store, req);
     if (reports && !pawli_is_error(result))
@@ -52,7 +54,9 @@ static void send_release(struct pawli_redis_hold *hold)
     hold->req.release.tombstone = hold->tombstone;
     hold->req.release.min_hold_ms = hold->canceled ? 0 : hold->base.min_hold_ms;
     hold->req.release.plain = hold->plain && !hold->tombstone && hold->base.min_hold_ms == 0;
-    hold->plain = false; /* a retry may find the lock free, and must serve its queue */
+    /* If this request gets no reply, its HDEL may have freed the lock without a handoff. Only the
+     * script serves the queue, so a retry uses that. */
+    hold->plain = false;
     pawli_redis_send(hold->store, &hold->req);
 }
 

@@ -74,7 +74,8 @@ static int send_reclaim(struct pawli_renewal *renewal)
         free(reclaim);
         return PAWL_ENOMEM;
     }
-    /* Only the release script leaves the tombstone that stops a delayed reclaim.
+    /* This reclaim may be delayed until after the release, and would then restore the lock. Only
+     * the release script leaves the tombstone that stops it, so the release must not use HDEL.
      * model: release/reclaim */
     FOR_EACH (struct pawli_redis_hold, each, renewal->holds, base.link)
         each->plain = false;
@@ -90,8 +91,9 @@ static int send_reclaim(struct pawli_renewal *renewal)
     return 0;
 }
 
-/* The server granted the hold after its acquire had started. It checks the lifetime itself if the
- * renewal is delayed for longer than the command timeout. */
+/* The fast path of renew.lua does not check the maximum lifetime, so the client must. The grant
+ * came after the acquire had started, so the age here is an upper bound. If the request is delayed
+ * for longer than the command timeout, the script takes the slow path. */
 static bool is_within_lifetime(const struct pawli_redis_hold *hold, int64_t lease_ms)
 {
     int64_t age_ms = (pawli_boot_ns() - hold->base.started_ns) / PAWLI_NS_PER_MS;
@@ -124,7 +126,8 @@ static struct pawli_renew_item start_renewal(struct pawli_renewal *renewal)
                                       .arg = renewal };
 }
 
-/* A freeze of this machine counts as elapsed time: a recovering server cannot verify the lease. */
+/* The local clock stands still while a virtual machine is frozen, and a server that has lost its
+ * data cannot tell that the lease ended meanwhile. So a freeze counts as elapsed time. */
 static bool is_past_deadline(const struct pawli_redis_store *store,
                              const struct pawli_renewal *renewal)
 {
@@ -139,8 +142,9 @@ static void complete_renewal(struct pawli_renewal *renewal, const struct pawli_r
 {
     struct pawli_redis_hold *hold = pawli_redis_hold_of(renewal->hold);
 
-    /* After the local deadline a whole recovery period may have passed, and the record that was
-     * renewed may lack this client's hold ids. model: recovery/deadline */
+    /* If the reply comes after the local deadline, a whole recovery period may have passed without
+     * a reclaim. The record that was renewed may then lack this client's hold ids, so the reply
+     * does not count. model: recovery/deadline */
     if (req->recovery != NULL && (result == 0 || req->reply.recovery_ms > 0) &&
         is_past_deadline(hold->store, renewal)) {
         result = PAWL_EDEADLINE;
@@ -163,7 +167,8 @@ static void on_reclaim_reply(struct pawli_request *req)
     struct pawli_redis_hold *hold = pawli_redis_hold_of(reclaim->renewal->hold);
     int result = req->reply.code;
 
-    /* The listed holds may all be released, but the lease may have gained others. */
+    /* If the application has released the listed holds since the request, the script refuses them.
+     * The lease may have gained other holds meanwhile, so that is no loss: the engine retries. */
     if (result == PAWL_ENOTHELD)
         result = hold->ended ? PAWL_ENOTREADY : PAWL_ELOST_TAKEN;
     pawli_redis_request_done(hold->store, req);

@@ -110,7 +110,8 @@ static int send_write(struct pawli_barrier *barrier, uint16_t slot)
 
     if (checks_contact)
         barrier->next_contact_check_ns = now_ns + CONTACT_CHECK_NS;
-    /* A new shard may have no slot but the one that it is importing. */
+    /* The write needs any slot of this node, and a new shard may have only the one that it is
+     * importing. That slot accepts writes only after ASKING. */
     barrier->step = barrier->cluster ? PAWLI_BARRIER_ASKING : PAWLI_BARRIER_WRITE;
     if (barrier->cluster && pawli_command_append(out, 1, (const char *[]){ "ASKING" }) < 0)
         return PAWL_ENOMEM;
@@ -156,7 +157,9 @@ static int on_write_reply(struct pawli_barrier *barrier, const redisReply *reply
     barrier->step = PAWLI_BARRIER_WAIT;
     if (replid[0] != '\0' && strcmp(replid, barrier->replid) == 0)
         return 0;
-    /* The server may have been a replica meanwhile, and have discarded the batch's writes. */
+    /* The replication ID has changed since the commands' connection was opened. The server may have
+     * been a replica meanwhile and have discarded the batch's writes, so WAIT would prove
+     * nothing. */
     reconnect_commands(barrier);
     return 0;
 }
@@ -200,7 +203,9 @@ static int on_reply(struct pawli_conn *conn, const redisReply *reply)
         barrier->step = PAWLI_BARRIER_WRITE; /* if a refusal matters, the write fails too */
         return 0;
     }
-    /* A retried acquire writes nothing, so only this connection may notice a demotion. */
+    /* A retried acquire that finds its own grant writes nothing, so it succeeds on a demoted
+     * server. Only this connection then sees READONLY, and must make the other one find the new
+     * primary. */
     if (reply->type == REDIS_REPLY_ERROR &&
         pawli_redis_error_kind(reply->str) == PAWLI_ERROR_REPLICA)
         reconnect_commands(barrier);

@@ -84,7 +84,8 @@ static int encode_request(struct pawli_pipeline_call *call, struct pawli_buf *ou
     call->two_commands = req->routing.asking || pawli_request_is_plain_release(req);
     if (pawli_request_may_grant(req) && !is_confirmed(node))
         return node->tenure.error;
-    /* The handshake can turn the period on, so this is decided only now. */
+    /* A client without recovery_period learns the store's period in the handshake, and this request
+     * may have been submitted before that. So the period is read only now. */
     if (req->recovery != NULL && req->recovery->period_ms == 0)
         req->recovery = NULL;
     if (req->recovery != NULL && req->recovery->follows_store &&
@@ -93,7 +94,8 @@ static int encode_request(struct pawli_pipeline_call *call, struct pawli_buf *ou
     times.tenure = &node->tenure;
     times.not_after_us = pawli_server_clock_us(
         &node->clock, call->sent_ns, node->config->opts->command_timeout_ms + DEADLINE_SLACK_MS);
-    /* A tombstone must outlast earlier attempts, which may have used a larger clock offset. */
+    /* An earlier attempt may have been sent with a larger estimate of the clock offset, and so with
+     * a later deadline than this request. A tombstone must outlast that attempt. */
     node->max_deadline_us = MAX(node->max_deadline_us, times.not_after_us);
     times.tombstone_us = node->max_deadline_us;
     if (req->deadline_ns != 0 && pawli_node_server_us(node, req->deadline_ns) < times.not_after_us)
@@ -165,7 +167,8 @@ static int on_server_error(struct pawli_node *node, struct pawli_request *req, c
     }
     if (kind == PAWLI_ERROR_CROSSSLOT)
         node->saw_crossslot = true;
-    /* The error may concern only one name. */
+    /* Redis rejects a whole batch if, for example, the ACL forbids one of its keys. So each acquire
+     * is sent again by itself. */
     if (req->call.batch_size > 1 && resend_once(req, RESENT_ALONE))
         return 0;
     if (kind == PAWLI_ERROR_CROSSSLOT && req->recovery != NULL) {
@@ -204,13 +207,15 @@ static int on_script_reply(struct pawli_node *node, struct pawli_request *req,
         observe_time(node, req->server_us, req->sent_ns);
     if (req->reply.server_error != NULL)
         return on_server_error(node, req, detail);
-    /* This reply has just corrected the clock estimate that the deadline is based on. */
+    /* After a step of the server's clock, a request can be late only by the old estimate of that
+     * clock. This reply has corrected the estimate, so a second try can succeed. */
     if (req->reply.code == PAWL_EDEADLINE && resend_once(req, RESENT_DEADLINE))
         return 0;
     if (overtook_release(node, req) &&
         (resend_once(req, RESENT_REORDERED) || resend_once(req, RESENT_REORDERED_AGAIN)))
         return 0;
-    /* A late reply may come from a server that has been replaced meanwhile. */
+    /* The tenure may have ended while this reply was on its way. Another server may be the primary
+     * by now, so a grant in the reply does not count. */
     if (!is_confirmed(node))
         req->reply.granted_id[0] = '\0';
     if (pawli_request_needs_acks(req) && !is_confirmed(node))
@@ -233,8 +238,8 @@ static int on_request_reply(struct pawli_pipeline_call *call, const redisReply *
     } else if (pawli_plain_release_decode(req, call->first_reply, reply)) {
         complete(req, "");
     } else {
-        /* The script also gets the errors of HDEL and EXISTS again, such as a cluster's redirects.
-         */
+        /* The hold was not plain, or somebody waits, or a command failed. The script handles all
+         * three: it meets an error such as a cluster's redirect again. */
         pawli_pipeline_resend(call);
         if (!req->release.removed)
             node->resent_release_offset = call->end_offset;

@@ -18,9 +18,9 @@
 /* TTL of a lock that was handed off, until its new holder confirms the grant. */
 #define PAWLI_PROVISIONAL_MS INT64_C(1500)
 
-/* starts the subscriber name of a client that cannot subscribe */
+/* Starts the subscriber name of a client that cannot subscribe. */
 #define PAWLI_POLLING_PREFIX "~"
-/* ends the subscriber name of a cluster client, which may also have shard channels */
+/* Ends the subscriber name of a cluster client, which may also have shard channels. */
 #define PAWLI_SHARDED_SUFFIX ":"
 
 /* Waiter states in a heartbeat reply. */

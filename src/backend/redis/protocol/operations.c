@@ -31,7 +31,9 @@
 static const struct {
     const struct pawli_script_text *script;
     enum pawli_priority priority;
-    bool may_grant; /* or prolong a lock; losing a release in a failover only delays others */
+    /* It can grant or prolong a lock, so only the true primary may run it. A release that is lost
+     * in a failover only delays others. */
+    bool may_grant;
 } operations[PAWLI_OPS] = {
     [PAWLI_OP_ACQUIRE] = { &pawli_script_acquire, PAWLI_PRIORITY_OTHER, true },
     [PAWLI_OP_RENEW] = { &pawli_script_renew, PAWLI_PRIORITY_RENEW, true },
@@ -78,7 +80,9 @@ bool pawli_request_needs_acks(const struct pawli_request *req)
 
     switch (req->op) {
     case PAWLI_OP_ACQUIRE:
-        /* The holder that makes a lock busy may itself be a grant that cannot be confirmed. */
+        /* A primary that is cut off from its replicas keeps the grants that it could not confirm.
+         * It would report such a lock as busy although nobody holds it, so that reply needs the
+         * replicas too. */
         return req->reply.code == 0 || req->reply.code == PAWL_EBUSY ||
                req->reply.code == PAWLI_QUEUED;
     case PAWLI_OP_RENEW:
@@ -137,8 +141,8 @@ static void begin_script(struct call *call, size_t n_keys, size_t n_args)
     pawli_command_text(&call->cmd, PAWLI_DECIMAL(n_keys));
 }
 
-/* In a cluster the marker is in another slot, so it cannot be declared. See lua/lib/recovery.lua.
- */
+/* In a cluster the marker is in another slot than the lock, so it cannot be a declared key. The
+ * lock's name takes its place, and the script finds the marker: see lua/lib/recovery.lua. */
 static void put_marker_key(struct call *call)
 {
     const struct pawli_request *req = call->req;
@@ -219,8 +223,9 @@ static void put_hold(struct pawli_command *cmd, const struct pawli_hold_args *ho
                                PAWLI_DECIMAL(hold->limit), PAWLI_DECIMAL(waiter->requested_ms)));
 }
 
-/* Deletes the two fields of a plain record: see lua/lib/record.lua. The order of the commands
- * matters: a waiter that joined before HDEL must be seen. model: release/plain */
+/* Deletes the two fields of a plain record: see lua/lib/record.lua. With EXISTS first, a waiter
+ * could join between the two commands, and nobody would hand it the lock. So HDEL goes first.
+ * model: release/plain */
 static void put_plain_release(struct pawli_command *cmd, const struct pawli_request *req)
 {
     char field[TEXT_SIZE];

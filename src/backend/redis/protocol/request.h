@@ -20,18 +20,19 @@
 /* Each comment gives "arguments -> reply codes (reply members)". Any request can also fail with an
  * error. operations.c has the script and the wire format of each operation. */
 enum pawli_op {
-    /* hold, acquire -> 0 (token, count, ttl_ms, hard_deadline_ms), BUSY or PAWLI_QUEUED (ttl_ms,
-     * ticket), NOT_OWNER if the id has a tombstone */
+    /* hold, acquire -> 0 (token, count, ttl_ms, hard_deadline_ms), PAWL_EBUSY or PAWLI_QUEUED
+     * (ttl_ms, ticket, head), PAWL_ENOTHELD if the id has a tombstone */
     PAWLI_OP_ACQUIRE,
     PAWLI_OP_RENEW,     /* renew -> 0 */
     PAWLI_OP_HEARTBEAT, /* heartbeat -> 0 (ttl_ms, head) */
-    PAWLI_OP_RELEASE,   /* hold, release -> 0, STILL_HELD or NOT_OWNER (count) */
+    PAWLI_OP_RELEASE,   /* hold, release -> 0, PAWL_STILL_HELD or PAWL_ENOTHELD (count) */
     PAWLI_OP_EXTEND,    /* as RENEW, with a lower priority */
-    PAWLI_OP_INSPECT,   /* -> 0 (info), NOT_LOCKED */
-    PAWLI_OP_FORCE,     /* force -> 0, NOT_LOCKED, NOT_OWNER */
-    PAWLI_OP_RECLAIM,   /* hold, reclaim -> 0 (ttl_ms), NOT_OWNER, LOST_REVOKED */
+    PAWLI_OP_INSPECT,   /* -> 0 (info), PAWL_ENOTLOCKED */
+    PAWLI_OP_FORCE,     /* force -> 0, PAWL_ENOTLOCKED, PAWL_ENOTHELD */
+    PAWLI_OP_RECLAIM,   /* hold, reclaim -> 0 (ttl_ms), PAWL_ENOTHELD, PAWL_ELOST_REVOKED */
     PAWLI_OP_INIT,      /* init -> 0 */
-    /* hold, vote -> 0 as ACQUIRE, BUSY or PAWLI_STALE_TOKEN (token), NOT_OWNER, LOST_REVOKED */
+    /* hold, vote -> 0 as ACQUIRE, PAWL_EBUSY or PAWLI_STALE_TOKEN (token), PAWL_ENOTHELD,
+     * PAWL_ELOST_REVOKED */
     PAWLI_OP_VOTE,
     PAWLI_OP_COMMAND /* command -> 0 (raw) */
 };
@@ -65,9 +66,9 @@ struct pawli_hold_args {
 struct pawli_release_args {
     int64_t min_hold_ms; /* keep the lock this long after the grant */
     bool tombstone;      /* reject an acquire with this hold id that is still in flight */
-    /* Try HDEL first. The node clears this, and sends the script, unless that was all there was to
-     * do. It sets `removed` if HDEL has released the hold: the script then only serves the queue.
-     */
+    /* With `plain`, the node first sends HDEL and EXISTS. If these do not finish the release, it
+     * clears `plain` and sends the script. It sets `removed` if HDEL has released the hold: the
+     * script then only serves the queue. */
     bool plain;
     bool removed;
 };
@@ -105,7 +106,7 @@ struct pawli_recovery {
     char marker[PAWL_NAME_MAX];
 };
 
-/* What a topology knows about a server's time as the primary. */
+/* A tenure is a server's time as the primary. This is what a topology knows about it. */
 struct pawli_tenure {
     int64_t epoch;         /* of the sentinels' configuration, or -1 */
     int64_t age_ms;        /* no other server has been in use for at least so long */

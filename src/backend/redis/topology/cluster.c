@@ -346,7 +346,8 @@ static void on_watch_changed(struct pawli_primary_watch *watch, bool state_chang
         finish_refreshes(self, 0, NULL);
 }
 
-/* The scripts themselves find out whether a cluster node has been promoted. */
+/* A cluster does not tell its clients how long a node has been the primary. The age is therefore
+ * unlimited here, and the scripts find out whether the node has been promoted. */
 static void set_cluster_tenure(struct pawli_node *node)
 {
     struct pawli_tenure *tenure = &node->tenure;
@@ -356,7 +357,8 @@ static void set_cluster_tenure(struct pawli_node *node)
     tenure->marker_tag = 0;
 }
 
-/* The node may have restarted. A first connection puts no lease in doubt. */
+/* A node that reconnects may have restarted and lost locks, so all leases are renewed at once. No
+ * lease depends on a node that connects for the first time. */
 static void revalidate_after_reconnect(struct cluster *self, const struct pawli_node *node)
 {
     FOR_EACH_SHARD (shard, self) {
@@ -462,7 +464,8 @@ static int assign_slots(struct cluster *self, const struct pawli_slot_map *map)
     return 0;
 }
 
-/* Saves the scripts from trying the slots of other nodes. */
+/* A script looks for its node's marker by trying hash tags in order. Tell it the first tag that the
+ * node serves, so that it need not try those of other nodes. */
 static void assign_marker_tags(struct cluster *self)
 {
     char name[PAWL_NAME_MAX];

@@ -114,7 +114,8 @@ static bool is_other_primary(const struct pawli_primary_watch *watch, const stru
            (probe->run_id[0] != '\0' || probe->host != watch->current);
 }
 
-/* A server whose run id is unknown refuses INFO. */
+/* INFO has both the run id and the role. If the run id is unknown, the server has refused INFO, so
+ * read the role from HELLO, which no ACL can deny. */
 static const char *const *role_query(const char *run_id)
 {
     static const char *const info[] = { "INFO", "replication" }, *const hello[] = { "HELLO", "2" };
@@ -156,7 +157,8 @@ static int read_role(struct pawli_conn *conn, const redisReply *reply)
         probe->primary = pawli_reports_role(reply, true);
     else if (pawli_redis_error_kind(reply->str) != PAWLI_ERROR_BUSY)
         probe->primary = true;
-    /* The node may be waiting for a host that does not reply. */
+    /* The node may be dialing another host that does not reply. This one has just become the
+     * primary, so do not wait for that timeout. */
     if (probe->primary && !was_primary && !pawli_node_is_up(watch->node) &&
         probe->host != watch->current)
         switch_to(probe->host);
@@ -167,7 +169,8 @@ static void on_probe_state(struct pawli_conn *conn, int code)
 {
     struct probe *probe = PAWLI_CONTAINER(conn, struct probe, conn);
 
-    /* Neither a lost connection nor a rejected login proves that the server is gone. */
+    /* A primary that closes this connection, or rejects the login, may still serve other clients.
+     * So it stops counting as a primary only when a new connection fails for another reason. */
     if (code < 0 && conn->dialer.error != 0 && conn->dialer.error != PAWL_EAUTH)
         probe->primary = false;
     probe->pending &= code == 0;
@@ -312,7 +315,8 @@ static void on_role_checked(struct pawli_request *req)
     watch->warned = watch->conflict;
 }
 
-/* Another primary may also mean that the node's server has been demoted. */
+/* After a planned failover, a probe finds the new primary before the node has noticed its own
+ * demotion. So ask the node's server for its role before reporting two primaries. */
 static void check_own_role(struct pawli_primary_watch *watch)
 {
     if (watch->checking_role)
@@ -383,7 +387,8 @@ static void decide(struct pawli_primary_watch *watch)
     bool was_settled = watch->settled, was_holding = watch->holding, had_conflict = watch->conflict;
     const struct probe *other = update_probes(watch);
 
-    /* The old server may stay a writable primary, so nothing else would end its connection. */
+    /* The name has moved away from the node's server. That server may stay a writable primary, so
+     * no error would ever end the connection: end it here. */
     if (watch->moved && pawli_node_is_up(watch->node) && (watch->settled || other != NULL)) {
         pawli_conn_log(pawli_node_conn(watch->node), PAWL_LOG_WARN,
                        "%s has a new address; reconnecting", watch->current->endpoint->host);

@@ -185,7 +185,8 @@ static void report_discovery_failure(struct service *service)
         pawli_conn_set_down(conn, PAWL_ENOTREADY, service->tenure->detail);
         return;
     }
-    /* A refusal says more than an unreachable address. */
+    /* The sentinels may have failed in different ways. Report one that refused the client, if any:
+     * a wrong password helps the user more than an unreachable address. */
     for (size_t i = 1; i < service->n_sentinels && chosen->status == PAWL_ECONNECT; i++)
         chosen = service->sentinels[i];
     (void)snprintf(detail, sizeof detail, "sentinel %.200s%s", pawli_conn_detail(&chosen->conn),
@@ -198,7 +199,9 @@ static void follow_view(struct service *service, const struct view *view)
 {
     struct pawli_conn *conn = pawli_node_conn(service->node);
     bool resumes = service->tenure->until_ns <= pawli_boot_ns();
-    /* A new epoch drops the connection even for the same address, and with it all late replies. */
+    /* The sentinels can choose the same server again after another one was the primary. Replies
+     * from its earlier tenure must not count, so a new epoch drops the connection even for the same
+     * address. */
     bool switches = !service->discovered || view->epoch != service->tenure->epoch ||
                     !pawli_endpoint_equal(&view->primary, &conn->dialer.endpoint);
 
@@ -298,7 +301,8 @@ static bool parse_address(const struct service *service, const char *host, const
     return true;
 }
 
-/* SENTINEL MYID needs Redis 6.2, and the usual ACL for sentinel clients lacks INFO. */
+/* Votes are counted by the sentinel's id, which comes from INFO or from SENTINEL MYID. Either can
+ * fail: MYID needs Redis 6.2, and the usual ACL for sentinel clients lacks INFO. */
 static int read_run_id(struct pawli_conn *conn, const redisReply *reply)
 {
     struct view *view = &sentinel_of(conn)->next_view;
@@ -379,7 +383,9 @@ static void connect_to_peer(struct service *service, const struct pawli_endpoint
         pawli_conn_retarget(&peer->conn, address);
 }
 
-/* If the URL lists all sentinels, their own addresses are only used once the majority is lost. */
+/* The addresses that sentinels announce often do not work from the client's network. If the URL
+ * lists as many sentinels as exist, these addresses are therefore used only once the majority is
+ * lost. */
 static int read_peers(struct pawli_conn *conn, const redisReply *reply)
 {
     struct service *service = sentinel_of(conn)->service;

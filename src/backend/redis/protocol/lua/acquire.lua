@@ -47,7 +47,7 @@ local function acquire(index)
     return token == now_text and now_us or {PAWL_OK, now_us, token + 0, 1, ttl_ms + 0, 0}
   end
 
-  -- Each waiter of a batch needs a ticket of its own.
+  -- The requests of a batch share one server time, but each waiter needs a ticket of its own.
   local ticket = now_us + index - 1
 
   -- The common case under contention.

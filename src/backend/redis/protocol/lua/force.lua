@@ -27,7 +27,8 @@ end
 for _, holder in ipairs((list_holders(record))) do
   if not err and (token == '0' or token == holder.token) then
     code, holder.revoked = PAWL_OK, true
-    -- During a recovery, a removed holder would reclaim the lock. A released one has no handle.
+    -- During a recovery, a holder that is removed would only reclaim the lock, so it is revoked
+    -- instead. A holder in its minimum hold time has no handle to notify, so it is always removed.
     if immediate and not recovering or holder.holds == '' then
       err = remove_holder(record, holder)
     else

@@ -16,7 +16,8 @@ if marker then
   --@import check_recovery
   local recovering, start_us = check_recovery(marker, settings, now_us)
   if start_us then
-    -- The old primary may have served these waiters. They must start again with new hold ids.
+    -- The old primary may have handed the lock to these waiters, and its messages may still arrive.
+    -- So they leave the queue, and start again with new hold ids.
     local reply = {PAWL_OK, now_us, NO_KEY, 0, ''}
     for _, entry in ipairs(entries) do
       redis.pcall('ZREM', queue, entry)

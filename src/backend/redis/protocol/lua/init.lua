@@ -10,7 +10,8 @@ if marker then
   local recovering, start_us, _, _, marker_name = check_recovery(marker, settings, now_us)
   if recovering and not start_us then return recovering end
   if recovering and not force then
-    -- A flush or a promotion explains a missing marker too.
+    -- Only a new server may skip the recovery. Its marker is missing, but so is that of a server
+    -- that was flushed, or promoted before it had received the marker.
     local info = redis.call('INFO', 'all')
     if recovering[4] ~= RECOVERY_NO_MARKER or string.find(info, 'cmdstat_flush') or
        string.find(info, 'second_repl_offset:%d') then

@@ -46,15 +46,20 @@ local own, stale = nil, {}
 for _, other in ipairs(can_share and {find_holder(record, hold.owner)} or list_holders(record)) do
   local is_own = other.owner == hold.owner and other.token == token
   if is_own and other.revoked then return {PAWL_ELOST_REVOKED, now_us} end
-  -- A reclaimed writer may have shared holds, which a newer reader must not remove.
+  -- A writer that downgrades keeps its shared holds, and newer readers can join it. If it was
+  -- reclaimed while it still listed its exclusive hold, a newer reader must not remove it as stale.
   local is_protected = mode == SHARED_MODE and record.mode == EXCLUSIVE_MODE and is_reclaimed(other)
   local is_newer = other.token - token >= 0
   if not is_own and (is_protected or is_newer) then return {PAWL_ENOTHELD, now_us} end
   if is_own and other.holds ~= '' then own = other end
-  -- An old holder may list released holds. Its live holds are covered by the recovery period.
+  -- A holder from before the data loss may list holds that were released since, so it is replaced
+  -- even if it is the caller's. The recovery period protects its live holds until they are
+  -- reclaimed.
   if not (is_own and is_reclaimed(other)) then table.insert(stale, other) end
 end
--- A full semaphore has a stale holder. If it is not the one chosen here, that one reclaims later.
+-- The caller has a valid permit, so if the semaphore is full without it, one of the stored holders
+-- is stale. The script cannot tell which, and removes any that has not reclaimed yet. If that one
+-- is live, it reclaims later in the same way.
 if can_share and not own and #stale == 0 and not has_room(record) then
   for _, other in ipairs((list_holders(record))) do
     stale[1] = stale[1] or not is_reclaimed(other) and other or nil
@@ -62,7 +67,8 @@ if can_share and not own and #stale == 0 and not has_room(record) then
   if #stale == 0 then return {PAWL_ENOTHELD, now_us} end
 end
 
--- There was a holder, so this is not a new deployment. Delete first, to work at maxmemory.
+-- A missing marker can mean a new deployment, whose recovery pawl init may skip. This reclaim shows
+-- that there was a holder, so record a data loss. Delete first, to work at maxmemory.
 local reply = redis.pcall('HDEL', marker_name, 'cause')
 if type(reply) == 'table' then return {PAWL_ESERVER, now_us, reply.err} end
 redis.call('HSET', marker_name, 'cause', RECOVERY_DATA_LOSS)

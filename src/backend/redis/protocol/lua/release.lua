@@ -30,7 +30,8 @@ if not was_plain then
   if record then code, n_holds, err = release_hold(record, owner, id, min_hold_ms + 0) end
   if err then return {PAWL_ESERVER, now_us, err} end
 end
--- A cancel removes the entry even after a grant: a retry may have queued a revoked hold again.
+-- A hold can be granted and queued at once: if its grant was revoked, a retry of the acquire joins
+-- the queue again. So a cancel removes the entry even if it has just released a grant.
 if waiting_subscriber ~= '' then
   --@import dequeue
   dequeue(queue, heartbeats, entry)
@@ -63,7 +64,8 @@ if tombstone_until_us ~= '0' or end_us then
   local err = write_tombstone(tombstones, id, math.max(tombstone_until_us, end_us or 0), now_us)
   if err and code == PAWL_ENOTHELD then return {PAWL_ESERVER, now_us, err} end
 end
--- The recovery period has protected a hold that the server lost, so that is no loss.
+-- During a recovery, the server may not know this hold because it has lost its data. Nobody else
+-- was granted the lock meanwhile, so the release does not report a loss.
 if end_us then code = n_holds > 0 and PAWL_STILL_HELD or PAWL_OK end
 
 if code == PAWL_OK then return notification or now_us end

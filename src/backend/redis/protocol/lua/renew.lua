@@ -32,7 +32,8 @@ local expiry_by_lease = {}
 for i = 1, n_locks do
   local lock = locks[i]
   local plain_field, expected, lease_ms = struct.unpack('sss', args[i + 2])
-  -- The common case: a plain record gets the same lease again. No deadline is later than that.
+  -- The common case: a plain record gets the same lease again. Every deadline so far came from that
+  -- lease at an earlier time, so PEXPIREAT cannot cut one short.
   -- model: lease/renew, watchdog/script, release/renew
   local grant = is_in_time and plain_field ~= '' and redis.pcall('HGET', lock, plain_field)
   local expiry_ms = expiry_by_lease[lease_ms] or string.format(INTEGER, now_ms + lease_ms)

@@ -27,7 +27,8 @@ if not needs_hold then
   if marker then
     local recovering, start_us = check_recovery(marker, settings, now_us)
     if recovering and not (start_us and action == VOTE_RESTORE) then return recovering end
-    -- There is a holder, so pawl init must not mistake this node for a new one.
+    -- A restore shows that locks existed before this node lost its data. Record that, so that pawl
+    -- init does not mistake the node for a new one.
     if recovering then redis.pcall('HSET', marker, 'cause', RECOVERY_DATA_LOSS) end
   end
   if action == VOTE_CONTEND then redis.pcall('SET', contended, '1', 'PX', CONTENDED_MS) end
@@ -42,7 +43,9 @@ if needs_hold or redis.call('EXISTS', lock, tombstones, contended) > 0 then
   local same_token = holder and holder.token == token
   local is_held = holder and has_hold(holder, hold.id)
 
-  -- The token alone is not enough: another process could release the record's only hold.
+  -- An owner can hold the lock in several processes, with one token. If this node has only the
+  -- other process's hold, that process can release the record at any time. So a vote needs the hold
+  -- id too.
   if same_token and is_held then
     if action == VOTE_REPLACE then
       remove_hold(holder, hold.id)
@@ -56,7 +59,8 @@ if needs_hold or redis.call('EXISTS', lock, tombstones, contended) > 0 then
   if needs_hold or has_tombstone(tombstones, hold.id) then return {PAWL_ENOTHELD, now_us} end
 
   if action == VOTE_RESTORE and is_held and count_holds(holder) == 1 then
-    -- A re-entry found this node free and left another token.
+    -- A re-entry found this node free and was granted its proposed token here, while the majority
+    -- kept the old token. Replace the record, so that all nodes agree.
     err = remove_holder(record, holder)
     if err then return {PAWL_ESERVER, now_us, err} end
   elseif holder and not (holder.revoked or is_held) and (same_token or action ~= VOTE_RESTORE) then

@@ -100,7 +100,8 @@ local function save_in_group(record, holder)
                       format_holder(holder), FIELD_HEADER, format_header(record))
   if type(reply) == 'table' then return reply.err end
   if record.size == 0 then redis.call('PEXPIRE', lock, ttl_ms) end
-  -- The old fields go last, because a migrating cluster slot cannot recreate a key.
+  -- Deleting the old fields first could empty the hash and so delete the key, which a migrating
+  -- cluster slot cannot create again. So they go last.
   if holder.field and holder.field ~= field then
     redis.call('HDEL', lock, holder.field, holder.count_field)
   end

@@ -30,7 +30,8 @@ local function first_live_waiter(context)
       --@import seen_within
       local polls = string.sub(subscriber, 1, 1) == POLLING_PREFIX
       alive = seen_within(context, entry, subscriber, WAITER_TIMEOUT_US, not polls)
-      -- The lock stays free until the next heartbeat of a client that cannot be notified.
+      -- A client that polls gets no message, so a provisional grant could expire unnoticed. The
+      -- lock stays free until its next heartbeat takes it.
       if alive and polls then return MUST_WAIT end
       -- Without PUBSUB permission the count is nil, and the waiter is assumed to be alive.
       alive = alive and redis.pcall('PUBSUB', 'NUMSUB', subscriber)[2] ~= 0
@@ -73,7 +74,8 @@ local function admit_waiters(context, record)
     local holder = find_holder(record, waiter.owner)
     if not admits(record, waiter) or holder and holder.revoked then return MUST_WAIT end
     if redis.pcall('ZREM', context.queue, entry) ~= 1 then return NO_WAITER end
-    -- A waiter whose owner is already a holder finds its entry gone, and re-enters.
+    -- An owner has only one holder. If this waiter's owner is one already, it gets no grant here:
+    -- its next heartbeat finds the entry gone, and it re-enters.
     if not holder then
       local token = grant_in_group(context, record, waiter, provisional_ms(waiter.ttl_ms))
       if not token then return NO_WAITER end

@@ -67,6 +67,7 @@ local function prolong(holder, lease_ms, now_ms)
   if lease_ms == KEEP_EXPIRY then return end
   holder.lease_ms, holder.longest_lease_ms = lease_ms, math.max(holder.longest_lease_ms, lease_ms)
   holder.expires_ms = math.max(holder.expires_ms, lease_end_ms(holder, lease_ms, now_ms), now_ms)
-  -- A later expiry comes from a backward clock step, and no handle relies on it.
+  -- After a backward clock step, the stored expiry can be further away than any lease. No handle
+  -- relies on more than the longest lease, so cut it to that.
   holder.expires_ms = math.min(holder.expires_ms, now_ms + holder.longest_lease_ms)
 end

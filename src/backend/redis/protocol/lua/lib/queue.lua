@@ -90,7 +90,8 @@ local function enqueue(context, entry, old_ticket)
   local added = redis.pcall('ZADD', queue, 'NX', score, entry)
   if type(added) == 'table' then return nil, nil, {PAWL_ESERVER, now_us, added.err} end
   if added == 0 then ticket = redis.call('ZSCORE', queue, entry) + 0 end
-  -- Only a ticket near the current time shows that its client is alive.
+  -- A waiter counts as alive if its ticket or its client's heartbeat is recent. An old or shifted
+  -- ticket would make this one look dead at once, so record a heartbeat.
   if old_ticket > 0 or math.abs(ticket - now_us) > CLOCK_STEP_US then
     --@import record_heartbeat
     record_heartbeat(context)

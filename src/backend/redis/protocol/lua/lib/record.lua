@@ -156,8 +156,9 @@ end
 local function save_holder(record, holder)
   if not (record.plain and not holder.revoked and holder.lease_ms == holder.plain_lease_ms and
           string.find(holder.holds, '^' .. holder.plain_id .. '%S+ $')) then
-    -- The server may have stalled between TIME and PTTL. A later time cannot shorten the lease. One
-    -- millisecond of difference is only rounding.
+    -- The expiry of a plain record was computed as TIME + PTTL. If the server stalled between those
+    -- two commands, it is too early, and storing it would shorten the lease. So compute it again
+    -- from a later time. One millisecond of difference is only rounding.
     if record.plain then
       local key_expires_ms = math.floor(server_time() / 1000) - 1 + record.ttl_ms
       holder.expires_ms = math.max(holder.expires_ms, key_expires_ms)

@@ -19,8 +19,8 @@
 --   cause    RECOVERY_NO_MARKER or RECOVERY_DATA_LOSS
 
 local NO_EPOCH = '-1'
--- With the margin, this covers the time that a cluster's primary needs to notice a partition: half
--- of the default cluster-node-timeout, and 1.5 s. See has_contact.
+-- A primary that is cut off keeps serving until it notices. That takes up to half of the default
+-- cluster-node-timeout, and 1.5 s: see has_contact. This time and the margin together cover it.
 local CONTACT_LOSS_US = 8000000
 local NOT_STARTED = 2 ^ 53
 
@@ -32,7 +32,8 @@ local function find_marker(location, replid)
   for tag = first_tag + 0, MARKER_TAGS do
     local name = stem .. '{' .. (tag < MARKER_TAGS and tag or lock_tag) .. '}'
     local fields = redis.pcall('HMGET', name, 'replid')
-    -- After resharding, a valid marker can be further on.
+    -- Resharding can give this node a lower tag than the one under which it keeps its marker. Copy
+    -- the marker there, or the node would start a recovery although it has lost nothing.
     if fields[1] == replid and first then
       redis.pcall('HSET', first, unpack(redis.call('HGETALL', name)))
     end
@@ -61,11 +62,15 @@ local function read_history(never_promoted, in_cluster)
   local run_id, uptime_s = string.match(server, 'run_id:(%w+).-uptime_in_seconds:(%d+)')
   if not run_id or stats == '' or (in_cluster and cluster == '') then return '', 0 end
 
-  -- One change of role is the promotion, which the sentinels' age covers. A cluster has no age.
+  -- A server that was a replica has replaced its data with that of another primary. Outside a
+  -- cluster, one change of role is the promotion itself, and the age from the sentinels counts only
+  -- from then. A cluster reports no such age, so there any change of role counts as a loss.
   local kept_role = role_changes <= 1
   if in_cluster then
-    -- A restart hides a promotion, but that leaves an epoch above the number of primaries. So does
-    -- joining or resharding, which Redis 7 counts.
+    -- A restart resets the statistics, so they do not show a promotion before it. The configuration
+    -- epoch does: a new cluster numbers its primaries from 1, and a promotion takes a higher
+    -- number. Joining and resharding also raise the epoch. Redis 7 counts those commands, which
+    -- clears the node.
     local size, epoch = string.match(cluster, 'cluster_size:(%d+).-cluster_my_epoch:(%d+)')
     local got_slots = string.find(stats, '|addslots') or string.find(stats, '|setslot')
     kept_role = role_changes == 0 and never_promoted and (epoch - size <= 0 or got_slots)
@@ -74,12 +79,14 @@ local function read_history(never_promoted, in_cluster)
   return run_id .. ' ' .. role_changes, kept_data and math.max(uptime_s - 1, 0) * 1000 or 0
 end
 
--- As long as a majority has not heard of a promotion, it can keep the old primary or elect another
--- one. That primary then serves until it notices that it is cut off. Returns when the recovery can
--- start, in us. model: failover/announce
+-- After a promotion, a majority that has not heard of it can keep the old primary, or elect another
+-- one. That primary then grants locks until it notices that it is cut off. So the recovery starts
+-- only once a majority has replied to this node. Returns that start, in us.
+-- model: failover/announce
 local function find_cluster_start(noticed_us, margin_us, now_us)
   local nodes = redis.pcall('CLUSTER', 'NODES')
-  -- If this node was cut off for long, it knows nothing about the other primary's last contact.
+  -- CLUSTER NODES shows only when this node last heard from the old primary. If this node was
+  -- itself cut off for long, the old primary may have reached the others until now.
   local last_contact_us = now_us > noticed_us + CONTACT_LOSS_US and now_us or 0
   local n_primaries, n_informed, own_vote = 1, 0, 1
   local other_primary = ' (master%S*) %- %d+ (%d+) %d+ %a+( ?)' -- see has_contact
@@ -88,7 +95,8 @@ local function find_cluster_start(noticed_us, margin_us, now_us)
     if slots ~= '' then
       n_primaries, n_informed = n_primaries + 1, n_informed + (is_informed and 1 or 0)
     elseif not is_informed then
-      -- This may be the old primary, which counts this shard's vote for its own majority.
+      -- A silent primary without slots may be this shard's old primary. It counts the shard toward
+      -- its own majority, so this node must not count the shard too.
       local has_failed = string.find(flags .. ',', ',fail,')
       last_contact_us = math.max(last_contact_us, has_failed and pong_ms * 1000 or now_us)
       own_vote = 0
@@ -103,7 +111,8 @@ end
 local function start_recovery(state, client, info, now_us)
   local never_promoted = string.find(info, 'second_repl_offset:-1', 1, true)
   local process, intact_ms = read_history(never_promoted, client.in_cluster)
-  -- A backup, or the first replica, changes the ID of a primary that has lost nothing.
+  -- Redis also changes the replication ID when it creates its backlog, for the first replica or for
+  -- a backup with redis-cli --rdb. The same process in the same role has then lost nothing.
   local is_same_data = never_promoted and process ~= '' and process == state.process
   state.process = process
   if is_same_data and client.epoch == state.epoch then return end

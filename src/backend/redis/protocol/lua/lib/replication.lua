@@ -3,8 +3,9 @@
 -- Redis lists an unreachable replica for 60 s, in which every default lease would expire. Outside
 -- a cluster, nobody else can tell that it has failed, so give up on it after this time.
 local MAX_LAG_S = 15
--- A node with an unanswered ping is silent after either time. A restart resets the pongs' age, and
--- a paused primary sends its pings late.
+-- A node with an unanswered ping counts as silent if either its ping or its last pong is this old.
+-- Neither is enough alone: a restart of this primary resets the age of the pongs, and after a pause
+-- it sends its pings late.
 local MAX_PING_AGE_MS = 1000
 local MAX_PONG_AGE_MS = 3000
 
@@ -24,7 +25,8 @@ local function has_contact(nodes)
   return 2 * n_silent < n_primaries
 end
 
--- Only a majority can mark a replica as failed, so an isolated primary keeps waiting for it.
+-- Counts this primary's replicas that are not marked as failed. Only a majority can mark one, so a
+-- primary that is cut off keeps waiting for its replicas and confirms nothing.
 local function count_working_replicas(nodes)
   local count = 0
   for flags in string.gmatch(nodes, ' (slave%S*) ' .. string.match(nodes, '(%x+) %S+ myself')) do
