@@ -246,6 +246,19 @@ TEST(waiter_gets_the_lock_after_the_min_hold)
     assert_true(now_ms() - start_ms >= MIN_HOLD_MS - CLOCK_ERROR_MS);
 }
 
+TEST(wait_that_times_out_during_the_owners_min_hold_does_not_block_later_tries)
+{
+    REQUIRE(PAWL_CAP_MIN_HOLD);
+    struct pawl_lock_options options = options_for(owner);
+    struct pawl_lock *lock = NULL;
+
+    EXPECT(release(acquire(client_a, with_min_hold(options, LONG_MIN_HOLD_MS))), PAWL_OK);
+    options.wait_ms = 1000;
+    EXPECT(pawl_lock_acquire(client_a, name, &options, &lock), PAWL_EBUSY);
+    EXPECT(pawl_force_release(client_b, name, 0, 0), PAWL_OK);
+    EXPECT(try_acquire(client_a, options_for(NULL)), PAWL_OK);
+}
+
 TEST(min_hold_counts_from_the_handoff_to_two_waiters_of_one_owner)
 {
     enum { MIN_HOLD_MS = 500, CLOCK_ERROR_MS = 5 };

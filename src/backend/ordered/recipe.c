@@ -1,15 +1,28 @@
-/* Acquires, renews and releases locks on an ordered queue of entries.
+/* Acquires, renews and releases locks on an ordered queue of entries. See docs/ordered-recipe.md.
  *
  * A contender manages one owner's entry in one lock. It keeps a copy of the entry and has at most
  * one request in flight. Every write is a compare-and-swap, and after a failed one the entry is
  * read again. That resolves lost replies and races with the owner's other processes in the same
  * way. Waiting contenders do not read the queue: the lock's view (view.h) notifies them.
  *
- * A hold is granted only if both of these are true (see settle_acquire):
- * 1. The contender is HOLDING: a list with its entry had no conflicting entry left ahead of it.
- * 2. An acknowledged write of that same entry lists the hold, and its lease has not run out.
+ * Calls from the engine only record what is wanted and schedule a step, so they never re-enter.
  *
- * Calls from the engine only record what is wanted and schedule a step, so they never re-enter. */
+ * These invariants hold after every step of a contender. check_invariants() tests them.
+ *
+ * 1. The state matches the copy. An ABSENT contender has no copy, and one that is QUEUED, BLOCKED,
+ *    HOLDING or RECHECKING has one. Only the last two have a token. Only the first two are waiters
+ *    of the view.
+ * 2. While the entry of a granted hold exists, it holds the lock: a list with that entry had no
+ *    conflicting entry left ahead of it.
+ * 3. A hold counts its lease only from an acknowledged write that listed it in the current entry.
+ * 4. A write that replaces the lease of an entry with holds covers every deadline that a handle may
+ *    have been given, in any process.
+ * 5. The hold that a request in flight adds or drops is not finished before the reply.
+ * 6. An unfinished hold is granted, or has something that will move it on: a request in flight, a
+ *    timer, or, while it is acquiring, a place in the backlog or among the view's waiters.
+ * 7. A hold that is leaving, and a renewal, wait for nothing but a reply or the delay of a retry.
+ * 8. Whatever a contender waits in makes progress. The backlog has a request in flight or a timer.
+ *    The view has a timer, or a list is in flight or requested. */
 #include "backend/ordered/recipe.h"
 
 #include <inttypes.h>
@@ -47,13 +60,17 @@
 #define CLOCK_SKEW_MS 5000
 /* How often an acquire checks whether its owner's closed entry has gone. */
 #define CLOSED_POLL_NS (200 * PAWLI_NS_PER_MS)
+/* Up to this part of the lease, and up to this age, a write counts as the time of the grant. */
+#define RECENT_WRITE_DIVISOR 30
+#define RECENT_WRITE_MAX_MS 1000
 #define OWNER_HASH_LEN 16 /* hex digits at the end of an id */
 
 /* What a contender knows about its entry, and the requests that it may send. */
 enum state {
     ABSENT,     /* no entry that it knows of. LIST for a try, then CREATE. */
     UNKNOWN,    /* an entry may exist. Only READ. */
-    WAITING,    /* the entry is queued, and is a waiter of the view. LIST, UPDATE or REMOVE. */
+    QUEUED,     /* the entry exists, and its position is not known yet. LIST, UPDATE or REMOVE. */
+    BLOCKED,    /* the entry has to wait. LIST, UPDATE or REMOVE. */
     HOLDING,    /* the entry holds the lock and has a token. UPDATE or REMOVE. */
     RECHECKING, /* the entry held the lock, but may have changed. Only READ. */
     INVALID
@@ -63,18 +80,20 @@ enum event {
     FOUND,    /* READ or CREATE returned the entry. Another creation revision is MISSING first. */
     MISSING,  /* READ found no entry, or REMOVE succeeded */
     AT_FRONT, /* a list or the view has the entry among the holders */
+    BEHIND,   /* a list or the view has the entry among the waiters */
     DOUBT,    /* a write failed, a list lacks the entry, or the session ended */
     N_EVENTS
 };
 
 /* clang-format off */
 static const enum state next_state[][N_EVENTS] = {
-    /*               FOUND    MISSING AT_FRONT DOUBT */
-    [ABSENT]     = { WAITING, ABSENT, INVALID, UNKNOWN },
-    [UNKNOWN]    = { WAITING, ABSENT, INVALID, UNKNOWN },
-    [WAITING]    = { WAITING, ABSENT, HOLDING, UNKNOWN },
-    [HOLDING]    = { HOLDING, ABSENT, INVALID, RECHECKING },
-    [RECHECKING] = { HOLDING, ABSENT, INVALID, RECHECKING },
+    /*               FOUND    MISSING AT_FRONT BEHIND   DOUBT */
+    [ABSENT]     = { QUEUED,  ABSENT, INVALID, INVALID, UNKNOWN },
+    [UNKNOWN]    = { QUEUED,  ABSENT, INVALID, INVALID, UNKNOWN },
+    [QUEUED]     = { QUEUED,  ABSENT, HOLDING, BLOCKED, UNKNOWN },
+    [BLOCKED]    = { BLOCKED, ABSENT, HOLDING, BLOCKED, UNKNOWN },
+    [HOLDING]    = { HOLDING, ABSENT, INVALID, INVALID, RECHECKING },
+    [RECHECKING] = { HOLDING, ABSENT, INVALID, INVALID, RECHECKING },
 };
 /* clang-format on */
 
@@ -95,28 +114,35 @@ struct hold {
     struct pawli_list link;
     enum hold_state state;
     int64_t entry_created; /* of the entry that granted it */
-    bool waited;
-    bool maybe_written;
-    bool removed;    /* by a write of ours that was acknowledged */
-    int64_t sent_ns; /* of the last acknowledged write for this hold; 0: none */
-    int64_t ttl_ms;
-    bool confirmed; /* that write recorded the grant */
+    bool waited;           /* it has been reported as waiting */
+    bool maybe_written;    /* a write that adds it may have taken effect, so it needs cleanup */
+    int64_t sent_ns;       /* of the last acknowledged write for this hold; 0: none */
+    int64_t ttl_ms;        /* the entry lives at least this long after sent_ns */
+    bool confirmed;        /* that write was made while HOLDING, and so recorded the grant */
     int64_t granted_ns;
     int64_t since_ns;  /* when the acquire, release or withdrawal began */
     int64_t expiry_ns; /* when a release or withdrawal may be given up */
 };
 
-/* The request in flight, and what it is for. */
+/* What the request in flight is for. */
+enum purpose {
+    NO_REQUEST,
+    OBSERVE,   /* READ or LIST */
+    ADD_HOLD,  /* queues a hold, keeps it queued, or records its grant */
+    DROP_HOLD, /* with the last hold, this removes the entry or starts its minimum hold */
+    RENEW,
+    EXPIRE, /* removes the contender's own entry from a store that does not expire it */
+    EVICT   /* removes `overdue` */
+};
+
 struct attempt {
-    bool in_flight;
-    int64_t sent_ns;
+    enum purpose purpose;
+    int64_t sent_ns; /* kept after the reply */
     char *value;
-    struct hold *hold; /* that it adds or drops */
-    bool drops;
-    struct pawli_renewal *renewal;
+    struct hold *hold;             /* for ADD_HOLD and DROP_HOLD */
+    struct pawli_renewal *renewal; /* for RENEW */
     bool lists_for_view;
-    bool is_eviction; /* it removes `overdue` */
-    bool doubted;     /* a DOUBT is due after the reply */
+    bool doubted; /* a DOUBT is due after the reply */
 };
 
 struct contender {
@@ -140,13 +166,12 @@ struct contender {
 
     /* Its place in the queue. */
     struct pawli_waiter waiter;
-    bool is_blocked; /* the entry is known to have to wait */
-    bool must_list;
+    bool must_list;             /* the next decision about its position needs a new list */
     struct pawli_entry overdue; /* an entry to evict, if created is not 0 */
 
     struct pawli_list backlog_link;
     int64_t backlog_ns;
-    bool is_admitted;
+    bool is_admitted;      /* its next request may skip the backlog */
     size_t reserved_bytes; /* for its entry, from the first request on */
 
     struct pawli_ordered_request request;
@@ -186,6 +211,16 @@ static bool is_leaving(const struct hold *h)
     return h->state == RELEASING || h->state == WITHDRAWING;
 }
 
+static bool is_waiter(enum state state)
+{
+    return state == QUEUED || state == BLOCKED;
+}
+
+static bool has_request(const struct contender *c)
+{
+    return c->attempt.purpose != NO_REQUEST;
+}
+
 static bool must_read(const struct contender *c)
 {
     return c->state == UNKNOWN || c->state == RECHECKING;
@@ -209,7 +244,9 @@ static void set_value(struct contender *c, char *value)
     c->entry.limit = c->record.limit;
 }
 
-/* The record has the times of its last write in the queue. They count from the handoff instead. */
+/* A waiter's record has the times of its last write in the queue, because a handoff needs no write.
+ * Left as they are, they would shorten the minimum and maximum hold by the time since that write.
+ */
 static void restart_hold_times(struct contender *c)
 {
     int64_t now_ms = pawli_unix_ms();
@@ -225,14 +262,12 @@ static void transition(struct contender *c, enum event event)
 
     c->state = next_state[old][event];
     PAWL_ASSERT(c->state != INVALID);
-    if (event == AT_FRONT && c->is_blocked)
+    if (old == BLOCKED && event == AT_FRONT)
         restart_hold_times(c);
-    if (old == WAITING && c->state != WAITING) {
+    if (is_waiter(old) && !is_waiter(c->state))
         pawli_view_remove_waiter(c->view, &c->waiter);
-        c->is_blocked = false;
-    } else if (old != WAITING && c->state == WAITING) {
+    else if (!is_waiter(old) && is_waiter(c->state))
         pawli_view_add_waiter(c->view, &c->waiter);
-    }
     if (event == AT_FRONT)
         c->token = (uint64_t)c->entry.created + c->view->token_offset;
     if (event == MISSING && c->entry.created != 0) {
@@ -246,10 +281,12 @@ static void transition(struct contender *c, enum event event)
     }
 }
 
-/* The reply to a request in flight may be older than the reason for the doubt. */
+/* Makes the contender read its entry again. The store may have run a request in flight before the
+ * change that causes the doubt. Its reply would then pass for a current copy, so the doubt applies
+ * only after that reply. */
 static void doubt(struct contender *c)
 {
-    if (c->attempt.in_flight)
+    if (has_request(c))
         c->attempt.doubted = true;
     else
         transition(c, DOUBT);
@@ -264,9 +301,12 @@ static void fail_hold(struct hold *h, int result, const char *detail)
     h->since_ns = pawli_boot_ns();
     h->expiry_ns = h->since_ns + h->base.lease_ms * PAWLI_NS_PER_MS;
     h->base.events->acquired(&h->base, result, NULL, detail);
+    schedule_step(h->contender); /* withdraws it */
 }
 
-/* Any recent reply shows that the store is up, even if this contender's own request is late. */
+/* Under load, this contender's request can be late although the store replies to others. That is a
+ * busy lock and not an outage, so the store counts as silent only since its last reply to anybody.
+ */
 static void time_out(struct contender *c, struct hold *h)
 {
     struct pawli_wait_status status = { .saw_busy = h->waited,
@@ -274,7 +314,7 @@ static void time_out(struct contender *c, struct hold *h)
                                         .pending_since_ns = PAWLI_NEVER };
     const char *detail = c->error != 0 ? c->detail : NULL;
 
-    if (c->attempt.in_flight)
+    if (has_request(c))
         status.pending_since_ns = MAX(c->attempt.sent_ns, c->store->replied_ns);
     if (c->error == 0 && c->store->status != 0) {
         status.error = c->store->status == PAWLI_CONNECTING ? PAWL_ECONNECT : c->store->status;
@@ -312,22 +352,30 @@ static int64_t write_age_ms(const struct hold *h)
 static bool write_is_recent(struct contender *c, const struct hold *h)
 {
     return h->confirmed ||
-           write_age_ms(h) < MIN(effective_lease_ms(c, h->base.lease_ms) / 30, 1000);
+           write_age_ms(h) < MIN(effective_lease_ms(c, h->base.lease_ms) / RECENT_WRITE_DIVISOR,
+                                 RECENT_WRITE_MAX_MS);
 }
 
-/* A waiter renews its entry, so a handoff needs no write unless the caller asks for a full lease.
- */
+/* Whether the hold's last write is good enough for a grant. Otherwise the hold is written again. A
+ * waiter renews its entry, so a handoff usually needs no write. */
 static bool can_grant(struct contender *c, const struct hold *h)
 {
-    const struct pawli_store_env *env = c->store->env;
     int64_t lease_ms = effective_lease_ms(c, h->base.lease_ms);
     int64_t left_ms = h->ttl_ms - write_age_ms(h);
 
-    if (h->sent_ns == 0 || left_ms < lease_ms / (h->confirmed ? 5 : 2) ||
-        pawli_freeze_since_ns(env->freeze, h->sent_ns, lease_ms) > 0)
+    /* Writing a confirmed hold again would take as long, so it may have less of its lease left. */
+    if (h->sent_ns == 0 || left_ms < lease_ms / (h->confirmed ? 5 : 2))
         return false;
-    return h->confirmed || ((h->base.flags & (PAWL_CONFIRM | PAWL_NO_RENEW)) == 0 &&
-                            (c->record.n_holds == 1 || write_is_recent(c, h)));
+    /* The boot clock stands still while a virtual machine is frozen. The write then looks recent,
+     * although the entry may have expired and another client may hold the lock. */
+    if (pawli_freeze_since_ns(c->store->env->freeze, h->sent_ns, lease_ms) > 0)
+        return false;
+    if (h->confirmed)
+        return true;
+    if ((h->base.flags & (PAWL_CONFIRM | PAWL_NO_RENEW)) != 0) /* they need a full lease */
+        return false;
+    /* The owner's other holds take their maximum hold from the entry, so it needs a recent time. */
+    return c->record.n_holds == 1 || write_is_recent(c, h);
 }
 
 static void record_grant_time(const struct hold *h, struct pawli_record *record)
@@ -352,7 +400,9 @@ static void grant(struct contender *c, struct hold *h)
                                  .lease_ms = effective_lease_ms(c, h->base.lease_ms),
                                  .provisional = !write_is_recent(c, h) };
 
-    if (grant.provisional) { /* the maximum hold counts from sent_ns */
+    /* The engine counts the maximum hold from sent_ns, which for a waiter can be long ago. So move
+     * sent_ns up to now, and shorten the TTL by as much. */
+    if (grant.provisional) {
         int64_t age_ms = write_age_ms(h) - 1;
 
         grant.sent_ns += age_ms * PAWLI_NS_PER_MS;
@@ -405,8 +455,19 @@ static void settle_acquire(struct contender *c, struct hold *h)
         fail_hold(h, PAWL_EUPGRADE, "release the shared lock before acquiring it exclusively");
     else if (c->state == HOLDING && can_grant(c, h))
         grant(c, h);
-    else if (c->is_blocked && !c->must_list)
+    else if (c->state == BLOCKED && !c->must_list)
         report_busy(h);
+}
+
+/* The copy of the entry no longer lists the hold. `was_held` is false if something else than this
+ * release may have removed it. */
+static void finish_release(const struct contender *c, struct hold *h, bool was_held)
+{
+    int count = h->entry_created == c->entry.created ? c->record.n_holds : 0;
+    int result = count > 0 ? PAWL_STILL_HELD : 0;
+
+    h->state = DONE;
+    h->base.events->released(&h->base, was_held ? result : PAWL_ENOTHELD, count);
 }
 
 /* Completes what the copy of the entry decides. */
@@ -425,13 +486,9 @@ static void settle_hold(struct contender *c, struct hold *h)
         h->base.events->lost(&h->base, PAWL_ELOST_TAKEN);
     }
 
-    if (h->state == RELEASING && !listed) {
-        int count = h->entry_created == c->entry.created ? c->record.n_holds : 0;
-        int result = count > 0 ? PAWL_STILL_HELD : 0;
-
-        h->base.events->released(&h->base, h->removed ? result : PAWL_ENOTHELD, count);
-    }
-    if (is_leaving(h) && !listed)
+    if (h->state == RELEASING && !listed)
+        finish_release(c, h, false);
+    else if (h->state == WITHDRAWING && !listed)
         h->state = DONE;
 }
 
@@ -463,8 +520,10 @@ static void on_waiter_event(struct pawli_waiter *waiter, enum pawli_waiter_event
     } else {
         size_t n_ahead = pawli_find_entry(view->entries, view->n_entries, &c->entry);
 
-        c->is_blocked = true;
-        FOR_EACH_HOLD (h, c) /* the view may be too old to refuse a hold */
+        transition(c, BEHIND);
+        /* The conflicting entry may have left since the view was listed. So only a new list may
+         * refuse a hold. */
+        FOR_EACH_HOLD (h, c)
             c->must_list |= find_conflict(c, h, view->entries, n_ahead) != 0;
     }
     schedule_step(c);
@@ -504,9 +563,9 @@ static void apply_list(struct contender *c)
 
     c->view->token_offset = c->request.token_offset;
     c->view->knows_offset = true;
-    if (c->state == WAITING && own == n_entries)
+    if (is_waiter(c->state) && own == n_entries)
         transition(c, DOUBT);
-    if (c->state != WAITING && c->state != ABSENT)
+    if (!is_waiter(c->state) && c->state != ABSENT)
         return;
     for (size_t i = 0; i < n_holders && own >= n_holders; i++)
         check_overdue(c, &entries[i]);
@@ -525,9 +584,8 @@ static void apply_list(struct contender *c)
                  try_would_wait(c, h, n_holders))
             report_busy(h);
     }
-    if (c->state == WAITING && own < n_holders)
-        transition(c, AT_FRONT);
-    c->is_blocked = c->state == WAITING;
+    if (is_waiter(c->state))
+        transition(c, own < n_holders ? AT_FRONT : BEHIND);
 }
 
 /* ---- Replies ---- */
@@ -547,7 +605,9 @@ static int apply_entry(struct contender *c, const struct pawli_entry *entry)
     c->entry = *entry;
     c->entry.value = NULL;
     set_value(c, value);
-    if (!same_session) /* another process may have renewed it */
+    /* A new lease means that another process of the owner may have renewed the entry. Its handle
+     * relies on that lease, so no later write of ours may end the entry sooner. */
+    if (!same_session)
         c->promised_ns = MAX(c->promised_ns, pawli_boot_ns() + c->record.ttl_ms * PAWLI_NS_PER_MS);
     check_overdue(c, entry);
     transition(c, FOUND);
@@ -569,15 +629,17 @@ static void acknowledge_write(struct contender *c)
     struct hold *h = c->attempt.hold;
 
     pawli_backoff_reset(&c->backoff);
-    if (renewal != NULL) {
+    if (c->attempt.purpose == RENEW) {
         renewal->lease_ms = effective_lease_ms(c, renewal->lease_ms);
         renewal->done(renewal, 0, c->attempt.sent_ns, promise_ttl_ms(c, renewal->lease_ms), NULL);
-    } else if (c->attempt.drops) {
-        h->removed = true;
-    } else if (h != NULL) {
+    } else if (c->attempt.purpose == DROP_HOLD && h->state == RELEASING) {
+        finish_release(c, h, true);
+    } else if (c->attempt.purpose == ADD_HOLD) {
         h->sent_ns = c->attempt.sent_ns;
         h->ttl_ms = promise_ttl_ms(c, h->base.lease_ms);
         h->confirmed = c->state == HOLDING;
+        /* ZooKeeper can accept a write and vouch for little or no time, as for a node whose session
+         * has expired. The next write is then due at once, so without a delay they would spin. */
         if (c->request.op == PAWLI_ORDERED_UPDATE && h->ttl_ms < c->record.lease_ms / 4)
             c->retry_ns = pawli_boot_ns() + pawli_backoff_next_ns(&c->backoff);
     }
@@ -635,6 +697,8 @@ static void apply_error(struct contender *c, int error, const char *detail)
     }
 }
 
+/* An entry that does not expire would block the lock for the rest of the session if it were left
+ * behind. So there, every error that may have come from the server counts as a possible write. */
 static bool may_have_written(const struct contender *c, int result)
 {
     if (result == PAWL_ECONNECT || result == PAWL_ERESOLVE || result == PAWL_EAUTH)
@@ -643,30 +707,46 @@ static bool may_have_written(const struct contender *c, int result)
            !c->store->transport->entries_expire;
 }
 
+/* Whether the copy of the entry can no longer be trusted after this result. */
+static bool causes_doubt(const struct contender *c, int result)
+{
+    /* The evicted entry may have been the contender's own. */
+    if (c->attempt.doubted || c->attempt.purpose == EVICT)
+        return true;
+    return result != 0 && c->request.op != PAWLI_ORDERED_LIST;
+}
+
+/* A store can serve reads and still refuse writes, as etcd does over its quota. The read that
+ * follows a refused CREATE then succeeds, and finds no entry. It must not clear the error, or a
+ * wait that times out would report an unknown outcome instead of the cause. */
+static void record_error(struct contender *c, int result)
+{
+    if (result != 0 || c->request.op != PAWLI_ORDERED_READ || c->value != NULL)
+        c->error = MIN(result, 0);
+}
+
 static void finish_attempt(struct contender *c, int result, const char *detail)
 {
     struct attempt *attempt = &c->attempt;
-    enum pawli_ordered_op op = c->request.op;
 
     if (attempt->hold != NULL && may_have_written(c, result))
         attempt->hold->maybe_written = true;
-    if (result == 0 && (op != PAWLI_ORDERED_LIST || !c->request.may_lag))
+    /* A server that is cut off from its majority can still serve a list that may lag. */
+    if (result == 0 && (c->request.op != PAWLI_ORDERED_LIST || !c->request.may_lag))
         c->store->replied_ns = pawli_boot_ns();
-    if (result == 0 && !attempt->is_eviction)
+    if (result == 0 && attempt->purpose != EVICT)
         result = apply_success(c);
     if (attempt->lists_for_view)
         pawli_view_end_list(c->view, result == 0 ? &c->request : NULL);
-    if (attempt->is_eviction || (result != 0 && c->request.lists))
+    if (attempt->purpose == EVICT || (result != 0 && c->request.lists))
         c->must_list = true;
-    if (result != 0 && attempt->renewal != NULL)
+    if (result != 0 && attempt->purpose == RENEW)
         pawli_list_append(&c->renewals, &attempt->renewal->link);
     if (result < 0)
         apply_error(c, result, detail);
-    if (attempt->doubted || attempt->is_eviction || (result != 0 && op != PAWLI_ORDERED_LIST))
+    if (causes_doubt(c, result))
         transition(c, DOUBT);
-    /* A successful read does not show that the store accepts the entry that it refused before. */
-    if (result != 0 || op != PAWLI_ORDERED_READ || c->value != NULL)
-        c->error = MIN(result, 0);
+    record_error(c, result);
     free(attempt->value);
     *attempt = (struct attempt){ .sent_ns = attempt->sent_ns };
 }
@@ -700,7 +780,6 @@ static bool reserve_entry(struct contender *c, struct hold *h)
             fail_hold(h, PAWL_ENOSPACE,
                       "the node paths of this client's holders and waiters would exceed 512 KiB; "
                       "use several clients or shorter names");
-            schedule_step(c);
             return false;
         }
         c->reserved_bytes = bytes;
@@ -768,13 +847,14 @@ static void request_list(struct contender *c, enum pawli_ordered_op op)
         request->for_reader |= h->base.mode == PAWL_MODE_SHARED;
     c->must_list = false;
     c->attempt.lists_for_view =
-        !c->view->is_listing && (op == PAWLI_ORDERED_CREATE || c->state == WAITING);
+        !c->view->is_listing && (op == PAWLI_ORDERED_CREATE || is_waiter(c->state));
     if (c->attempt.lists_for_view)
         pawli_view_begin_list(c->view);
 }
 
-/* The caller has set the purpose of the attempt, and the value of a CREATE or UPDATE. */
-static void submit(struct contender *c, enum pawli_ordered_op op, int64_t lease_ms)
+/* The caller has set the attempt's hold or renewal, and the value of a CREATE or UPDATE. */
+static void submit(struct contender *c, enum purpose purpose, enum pawli_ordered_op op,
+                   int64_t lease_ms)
 {
     const struct pawli_store_env *env = c->store->env;
     const struct pawli_view *view = c->view;
@@ -787,22 +867,23 @@ static void submit(struct contender *c, enum pawli_ordered_op op, int64_t lease_
         .op = op,
         .name = c->view->name,
         .id = c->id,
-        .entry = attempt->is_eviction ? c->overdue : c->entry,
+        .entry = purpose == EVICT ? c->overdue : c->entry,
         .value = attempt->value,
         .lease_ms = lease_ms,
         .lists = op == PAWLI_ORDERED_LIST,
         .done = on_reply,
     };
-    if (op == PAWLI_ORDERED_CREATE) { /* behind this client's waiters, the view is enough */
+    if (op == PAWLI_ORDERED_CREATE) {
         request->entry.mode = attempt->hold->base.mode;
         request->entry.limit = attempt->hold->base.limit;
+        /* An entry behind this client's other waiters needs no list until they have left. */
         request->lists = has_try(c) || (!view->is_listing && pawli_list_empty(&view->waiters));
     }
     if (request->lists)
         request_list(c, op);
     pawli_freeze_sample(env->freeze);
     attempt->sent_ns = pawli_boot_ns();
-    attempt->in_flight = true;
+    attempt->purpose = purpose;
     if (attempt->value != NULL || !needs_value)
         rc = c->store->transport->submit(c->store, request);
     if (rc < 0)
@@ -812,12 +893,13 @@ static void submit(struct contender *c, enum pawli_ordered_op op, int64_t lease_
 }
 
 /* READ, LIST and REMOVE pass the lease of the last write, because it selects the session. */
-static void send_without_value(struct contender *c, enum pawli_ordered_op op)
+static void send_without_value(struct contender *c, enum purpose purpose, enum pawli_ordered_op op)
 {
-    submit(c, op, c->request.lease_ms);
+    submit(c, purpose, op, c->request.lease_ms);
 }
 
-/* The new lease replaces the old one, so it must also cover every deadline given out so far. */
+/* The owner's holds can have different leases, and each write replaces the entry's lease. A short
+ * one would end the entry under a handle that was given a later deadline, so it is lengthened. */
 static void record_lease(struct contender *c, struct pawli_record *record, int64_t lease_ms)
 {
     int64_t promised_ms =
@@ -840,14 +922,14 @@ static void choose_id(struct contender *c, const struct pawli_hold *hold)
                        hold->id + PAWLI_VIEW_TAG_LEN, owner_hash);
 }
 
-/* Queues a hold, keeps it queued, or records its grant. */
 static void send_add(struct contender *c, struct hold *h)
 {
     struct pawli_record record = c->record;
     bool alone = record.n_holds == 1 && pawli_record_has_hold(&record, h->base.id);
 
     if (c->state == ABSENT) {
-        choose_id(c, &h->base); /* a late event about a deleted entry must not match the new one */
+        /* With the id of an earlier entry, a late event about its deletion would hide this one. */
+        choose_id(c, &h->base);
         record.mode = h->base.mode;
         record.limit = h->base.limit;
         record.queued_ms = pawli_unix_ms();
@@ -859,7 +941,8 @@ static void send_add(struct contender *c, struct hold *h)
     record_lease(c, &record, h->base.lease_ms);
     c->attempt.value = pawli_record_format(&record, NULL, &h->base);
     c->attempt.hold = h;
-    submit(c, c->state == ABSENT ? PAWLI_ORDERED_CREATE : PAWLI_ORDERED_UPDATE, record.ttl_ms);
+    submit(c, ADD_HOLD, c->state == ABSENT ? PAWLI_ORDERED_CREATE : PAWLI_ORDERED_UPDATE,
+           record.ttl_ms);
 }
 
 static void send_drop(struct contender *c, struct hold *h)
@@ -870,17 +953,16 @@ static void send_drop(struct contender *c, struct hold *h)
     bool last = record.n_holds == 1;
 
     c->attempt.hold = h;
-    c->attempt.drops = true;
     if (h->state == RELEASING)
         min_hold_ms = MAX(min_hold_ms, h->base.min_hold_ms -
                                            (pawli_boot_ns() - h->granted_ns) / PAWLI_NS_PER_MS);
     record.min_hold_end_ms = min_hold_ms > 0 ? unix_ms + min_hold_ms : 0;
     if (last && (min_hold_ms <= 0 || record.revoked)) {
-        send_without_value(c, PAWLI_ORDERED_REMOVE);
+        send_without_value(c, DROP_HOLD, PAWLI_ORDERED_REMOVE);
         return;
     }
     c->attempt.value = pawli_record_format(&record, h->base.id, NULL);
-    submit(c, PAWLI_ORDERED_UPDATE, last ? min_hold_ms : 0);
+    submit(c, DROP_HOLD, PAWLI_ORDERED_UPDATE, last ? min_hold_ms : 0);
 }
 
 static bool send_renewal(struct contender *c)
@@ -900,14 +982,15 @@ static bool send_renewal(struct contender *c)
             record_lease(c, &record, renewal->lease_ms);
             c->attempt.value = pawli_record_format(&record, NULL, NULL);
             c->attempt.renewal = renewal;
-            submit(c, PAWLI_ORDERED_UPDATE, record.ttl_ms);
+            submit(c, RENEW, PAWLI_ORDERED_UPDATE, record.ttl_ms);
             return true;
         }
     }
     return false;
 }
 
-/* Requests can overtake each other, and a try must see this client's earlier releases. */
+/* Requests can overtake each other. A try that overtook this client's earlier release would report
+ * a lock as busy that its caller has just freed, so it waits unless that release is failing. */
 static bool follows_release(const struct contender *c, const struct hold *later)
 {
     FOR_EACH (struct contender, other, &c->view->contenders, view_link) {
@@ -919,7 +1002,7 @@ static bool follows_release(const struct contender *c, const struct hold *later)
     return false;
 }
 
-/* Lowers *wake_ns to a time that is still ahead. */
+/* Returns true if at_ns has come. Otherwise lowers *wake_ns to it. */
 static bool is_due(int64_t at_ns, int64_t *wake_ns)
 {
     if (at_ns <= pawli_boot_ns())
@@ -937,63 +1020,162 @@ static void send_first_request(struct contender *c, struct hold *h, int64_t *wak
     else if (!request_admission(c) || !reserve_entry(c, h))
         return;
     else if (must_list)
-        send_without_value(c, PAWLI_ORDERED_LIST);
+        send_without_value(c, OBSERVE, PAWLI_ORDERED_LIST);
     else
         send_add(c, h);
-    /* A try that has listed also gets to create. */
-    c->is_admitted = c->attempt.in_flight && must_list;
+    /* A try needs two requests. Under overload it would time out in the backlog between them. */
+    c->is_admitted = has_request(c) && must_list;
+}
+
+/* When an acquiring hold must be written: for its grant, or so that its entry stays queued. */
+static int64_t next_write_ns(const struct contender *c, const struct hold *h)
+{
+    if (entry_is_closed(c))
+        return PAWLI_NEVER;
+    /* The entry is from another process of the owner, and may hold the lock. A write as a waiter
+     * would restart its maximum hold, so the new hold waits until the position is known. */
+    if (c->state == QUEUED && h->sent_ns == 0)
+        return PAWLI_NEVER;
+    if (c->state == HOLDING || h->sent_ns == 0)
+        return 0;
+    return h->sent_ns + h->ttl_ms * PAWLI_NS_PER_MS / 3;
+}
+
+/* When an acquiring hold must read its entry: to see a closed entry go, or to know at the wait
+ * timeout whether the store still replies. */
+static int64_t next_read_ns(const struct contender *c, const struct hold *h)
+{
+    int64_t probe_ns = pawli_wait_probe_ns(h->base.deadline_ns, c->store->replied_ns);
+
+    return entry_is_closed(c) ? MIN(probe_ns, c->attempt.sent_ns + CLOSED_POLL_NS) : probe_ns;
+}
+
+/* An operator can revoke an entry after it has reached the front, but before its hold is granted.
+ * No handle works under it, so it is dropped at once instead of blocking the lock for a lease. */
+static bool was_revoked_before_grant(const struct contender *c, const struct hold *h)
+{
+    return h->sent_ns != 0 && c->record.revoked;
 }
 
 /* Returns false if the hold needs no request now. */
 static bool send_for_acquire(struct contender *c, struct hold *h, int64_t *wake_ns)
 {
-    int64_t read_ns = pawli_wait_probe_ns(h->base.deadline_ns, c->store->replied_ns);
-    int64_t write_ns =
-        c->state == HOLDING || h->sent_ns == 0 ? 0 : h->sent_ns + h->ttl_ms * PAWLI_NS_PER_MS / 3;
-
-    if (entry_is_closed(c)) {
-        write_ns = PAWLI_NEVER;
-        read_ns = MIN(read_ns, c->attempt.sent_ns + CLOSED_POLL_NS);
-    }
     if (c->state == ABSENT)
         send_first_request(c, h, wake_ns);
-    else if (h->sent_ns != 0 && c->record.revoked) /* before the grant was reported */
+    else if (was_revoked_before_grant(c, h))
         send_drop(c, h);
-    else if (c->state == WAITING && !c->is_blocked && !entry_is_closed(c) && h->sent_ns == 0)
-        return false; /* a re-entry must not overwrite the time of the grant */
-    else if (is_due(write_ns, wake_ns))
+    else if (is_due(next_write_ns(c, h), wake_ns))
         send_add(c, h);
-    else if (is_due(read_ns, wake_ns))
-        send_without_value(c, PAWLI_ORDERED_READ);
+    else if (is_due(next_read_ns(c, h), wake_ns))
+        send_without_value(c, OBSERVE, PAWLI_ORDERED_READ);
     else
         return false;
     return true;
+}
+
+/* Whether nobody renews the entry any more, on a store that would keep it for the whole session. */
+static bool needs_expiry(const struct contender *c)
+{
+    return !c->store->transport->entries_expire && c->value != NULL &&
+           (c->record.revoked || pawli_list_empty(&c->holds));
 }
 
 /* Sends the most urgent request, if there is one. */
 static void send_next(struct contender *c, int64_t *wake_ns)
 {
     if (must_read(c)) {
-        send_without_value(c, PAWLI_ORDERED_READ);
+        send_without_value(c, OBSERVE, PAWLI_ORDERED_READ);
     } else if (next_to_drop(c) != NULL) {
         send_drop(c, next_to_drop(c));
     } else if (send_renewal(c)) {
         return;
     } else if (c->overdue.created != 0) {
-        c->attempt.is_eviction = true;
-        send_without_value(c, PAWLI_ORDERED_REMOVE);
+        send_without_value(c, EVICT, PAWLI_ORDERED_REMOVE);
         c->overdue.created = 0;
-    } else if (c->state == WAITING && c->must_list) {
-        send_without_value(c, PAWLI_ORDERED_LIST);
+    } else if (is_waiter(c->state) && c->must_list) {
+        send_without_value(c, OBSERVE, PAWLI_ORDERED_LIST);
     } else {
         FOR_EACH_HOLD (h, c) {
             if (h->state == ACQUIRING && send_for_acquire(c, h, wake_ns))
                 return;
         }
-        if (!c->store->transport->entries_expire && c->value != NULL &&
-            (c->record.revoked || pawli_list_empty(&c->holds)) && is_due(c->promised_ns, wake_ns))
-            send_without_value(c, PAWLI_ORDERED_REMOVE);
+        if (needs_expiry(c) && is_due(c->promised_ns, wake_ns))
+            send_without_value(c, EXPIRE, PAWLI_ORDERED_REMOVE);
     }
+}
+
+/* ---- Invariants. The numbers are those at the top of this file. ---- */
+
+static void check_copy(const struct contender *c)
+{
+    bool holds_lock = c->state == HOLDING || c->state == RECHECKING;
+
+    PAWL_INVARIANT(1, (c->value != NULL) == (c->entry.created != 0));
+    PAWL_INVARIANT(1, c->state == UNKNOWN || (c->value != NULL) == (c->state != ABSENT));
+    PAWL_INVARIANT(1, (c->token != 0) == holds_lock);
+    PAWL_INVARIANT(1, pawli_list_empty(&c->waiter.link) != is_waiter(c->state));
+}
+
+static void check_request(const struct contender *c)
+{
+    const struct attempt *attempt = &c->attempt;
+    int64_t lease_ms = c->request.lease_ms;
+
+    if (attempt->purpose == ADD_HOLD || attempt->purpose == RENEW)
+        PAWL_INVARIANT(4, attempt->sent_ns + lease_ms * PAWLI_NS_PER_MS >= c->promised_ns);
+    if (attempt->purpose == DROP_HOLD && c->record.n_holds > 1)
+        PAWL_INVARIANT(4, c->request.op == PAWLI_ORDERED_UPDATE && lease_ms == 0);
+    if (attempt->hold != NULL)
+        PAWL_INVARIANT(5, !pawli_list_empty(&attempt->hold->link));
+}
+
+/* Whether the next step follows a reply, or comes no later than the next retry. A timer that a
+ * timer sets for "now" is 1 ns ahead. */
+static bool continues_promptly(const struct contender *c)
+{
+    int64_t latest_ns = MAX(c->retry_ns, pawli_boot_ns() + 1);
+
+    return has_request(c) || (pawli_timer_is_set(&c->timer) && c->timer.at_ns <= latest_ns);
+}
+
+static void check_hold(const struct contender *c, const struct hold *h)
+{
+    bool copy_is_current = !has_request(c) && !must_read(c);
+    bool has_place = is_waiter(c->state) || !pawli_list_empty(&c->backlog_link);
+
+    if (h->state == GRANTED && copy_is_current)
+        PAWL_INVARIANT(2, h->entry_created != c->entry.created || c->state == HOLDING);
+    if (h->sent_ns != 0 && copy_is_current)
+        PAWL_INVARIANT(3, pawli_record_has_hold(&c->record, h->base.id));
+    if (h->state != GRANTED)
+        PAWL_INVARIANT(6, has_request(c) || pawli_timer_is_set(&c->timer) ||
+                              (h->state == ACQUIRING && has_place));
+    if (h->state != GRANTED && h->state != ACQUIRING)
+        PAWL_INVARIANT(7, continues_promptly(c));
+}
+
+static bool view_will_update(const struct pawli_view *view)
+{
+    const struct contender *first =
+        PAWLI_CONTAINER(view->waiters.next, struct contender, waiter.link);
+
+    return pawli_timer_is_set(&view->timer) || view->is_listing || first->must_list;
+}
+
+static void check_invariants(const struct contender *c)
+{
+    const struct pawli_ordered_store *store = c->store;
+
+    check_copy(c);
+    check_request(c);
+    FOR_EACH_HOLD (h, c)
+        check_hold(c, h);
+    if (!pawli_list_empty(&c->renewals))
+        PAWL_INVARIANT(7, continues_promptly(c));
+    if (!pawli_list_empty(&c->backlog_link))
+        PAWL_INVARIANT(8, store->n_in_flight > 0 || pawli_timer_is_set(&store->admission_timer));
+    if (is_waiter(c->state))
+        PAWL_INVARIANT(8, view_will_update(c->view));
 }
 
 /* ---- Steps ---- */
@@ -1004,9 +1186,12 @@ static bool is_finished(const struct contender *c, const struct hold *h)
         return false;
     if (h->state == DONE || c->store->closing)
         return true;
-    return is_leaving(h) &&
-           (!h->maybe_written || (c->store->transport->entries_expire && c->error != 0 &&
-                                  pawli_boot_ns() >= h->expiry_ns));
+    if (!is_leaving(h))
+        return false;
+    if (!h->maybe_written)
+        return true;
+    /* During an outage, cleanup can stop once the entry has expired by itself. */
+    return c->store->transport->entries_expire && c->error != 0 && pawli_boot_ns() >= h->expiry_ns;
 }
 
 static void finish_holds(struct contender *c)
@@ -1040,7 +1225,7 @@ static void contender_free(struct contender *c)
 
 static bool is_unused(const struct contender *c)
 {
-    return !c->attempt.in_flight && pawli_list_empty(&c->holds) && pawli_list_empty(&c->renewals) &&
+    return !has_request(c) && pawli_list_empty(&c->holds) && pawli_list_empty(&c->renewals) &&
            (c->value == NULL || c->store->transport->entries_expire || c->store->closing);
 }
 
@@ -1052,7 +1237,7 @@ static void step(struct contender *c)
 
     pawli_loop_timer_clear(loop, &c->timer);
     FOR_EACH_HOLD (h, c) {
-        if (!c->attempt.in_flight && !must_read(c))
+        if (!has_request(c) && !must_read(c))
             settle_hold(c, h);
         if (h->state == ACQUIRING && is_due(h->base.deadline_ns, &wake_ns))
             time_out(c, h);
@@ -1062,7 +1247,7 @@ static void step(struct contender *c)
         contender_free(c);
         return;
     }
-    if (!c->attempt.in_flight && is_due(c->retry_ns, &wake_ns)) {
+    if (!has_request(c) && is_due(c->retry_ns, &wake_ns)) {
         c->retry_ns = 0;
         send_next(c, &wake_ns);
         if (c->retry_ns != 0 || is_unused(c)) /* a request or renewal has failed at once */
@@ -1070,6 +1255,8 @@ static void step(struct contender *c)
     }
     if (!pawli_timer_is_set(&c->timer) && wake_ns != PAWLI_NEVER) /* a callback may have set it */
         pawli_loop_timer_set(loop, &c->timer, wake_ns);
+    if (PAWL_CHECK_INVARIANTS)
+        check_invariants(c);
 }
 
 static void on_timer(struct pawli_timer *timer)
@@ -1115,6 +1302,7 @@ static struct contender *find_or_add_contender(struct pawli_ordered_store *store
     pawli_list_init(&c->holds);
     pawli_list_init(&c->renewals);
     pawli_list_init(&c->backlog_link);
+    pawli_list_init(&c->waiter.link);
     pawli_list_append(&store->contenders, &c->store_link);
     pawli_list_append(&view->contenders, &c->view_link);
     return c;
@@ -1131,7 +1319,9 @@ int pawli_ordered_acquire(struct pawli_store *store, struct pawli_hold *hold)
     h->since_ns = pawli_boot_ns();
     pawli_list_append(&c->holds, &h->link);
     c->must_list |= hold->try_once;
-    /* A plain re-entry needs no read, because its write is checked. A refusal needs one. */
+    /* An old copy cannot cause a wrong grant, because the write that adds the hold compares
+     * versions. But a closed entry or another mode refuses the hold without a write, although the
+     * entry may be gone by now. So read it first. */
     if (c->value != NULL && (entry_is_closed(c) || hold->mode != c->record.mode))
         doubt(c);
     schedule_step(c);
@@ -1142,7 +1332,6 @@ void pawli_ordered_cancel(struct pawli_store *store, struct pawli_hold *hold, in
 {
     (void)store;
     fail_hold(hold_of(hold), result, NULL);
-    schedule_step(hold_of(hold)->contender);
 }
 
 void pawli_ordered_detach(struct pawli_store *store, struct pawli_hold *hold)
@@ -1160,7 +1349,6 @@ void pawli_ordered_release(struct pawli_store *store, struct pawli_hold *hold, i
     (void)store;
     (void)lost;
     h->state = RELEASING;
-    h->removed = false;
     h->since_ns = pawli_boot_ns();
     /* A leader election restarts leases, so the entry can outlive its nominal expiry. */
     h->expiry_ns = pawli_add_ns(expiry_ns, hold->lease_ms * PAWLI_NS_PER_MS);
@@ -1238,7 +1426,7 @@ void pawli_ordered_close(struct pawli_ordered_store *store)
     pawli_map_destroy(&store->by_owner);
     while ((c = PAWLI_LIST_POP(&store->contenders, struct contender, store_link)) != NULL) {
         pawli_view_clear(c->view);
-        if (!c->attempt.in_flight) { /* otherwise the transport fails the request */
+        if (!has_request(c)) { /* otherwise the transport fails the request */
             apply_error(c, PAWL_ECLOSED, NULL);
             step(c);
         }

@@ -2,7 +2,11 @@
  *
  * A lock is a queue of entries in creation order, one for each owner that holds it or waits for it.
  * The transport stores entries and keeps them alive. The recipe decides who holds the lock, retries
- * requests and resolves unknown outcomes. Everything runs on the event loop. */
+ * requests and resolves unknown outcomes. Everything runs on the event loop.
+ *
+ * Entries must become visible in the order of their creation revisions: a list that contains an
+ * entry also contains every earlier one that still exists. Otherwise two entries could each be
+ * listed first. docs/ordered-recipe.md lists all that a transport must guarantee. */
 #ifndef PAWLI_BACKEND_ORDERED_RECIPE_H
 #define PAWLI_BACKEND_ORDERED_RECIPE_H
 

@@ -25,7 +25,8 @@
 #define NEAR_PLACES_WHILE_WATCHING 32
 /* How soon a waiter notices that its entry was deleted, or that its watch is silent. */
 #define POLL_INTERVAL_NS (5000 * PAWLI_NS_PER_MS)
-/* No lock is granted from an older list. An operator may have deleted the waiter's own entry. */
+/* An operator may have deleted the waiter's own entry since the last list, and no watch reports
+ * that. So no lock is granted from a list that is older than this. */
 #define LIST_TRUSTED_NS (1000 * PAWLI_NS_PER_MS)
 /* A client knows when it removes an entry, so it watches its own entries only if the queue stalls.
  */
@@ -86,7 +87,8 @@ void pawli_view_delete(struct pawli_view *view, const char *key, int64_t revisio
     drop_entry(view, key, revision);
     if (!view->is_listing)
         return;
-    /* The list may be older than the deletion. */
+    /* The store may have read the list in flight before this deletion. That list would restore the
+     * entry, and no watch would report it again. So the deletion is applied to that list too. */
     memcpy(deletion.key, key, strlen(key) + 1);
     if (!pawli_buf_append(&view->deletions, &deletion, sizeof deletion))
         mark_stale(view);
@@ -311,7 +313,8 @@ static void update(struct pawli_timer *timer)
 
     if (pawli_boot_ns() < poll_ns) {
         update_at(view, poll_ns);
-    } else { /* The queue's watch may be dead. It starts again after the list. */
+    } else {
+        /* A watch can fail without notice, so the queue's watch starts again after the poll. */
         view->is_stale = true;
         stop_watch(view, find_watch(view, ""));
     }

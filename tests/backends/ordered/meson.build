@@ -1,8 +1,8 @@
 # The recipe of etcd, ZooKeeper and memory://, in simulated time. It needs no server.
-test('ordered_simulation',
-  executable('test_simulation', 'test_simulation.c', 'world.c',
-    include_directories: inc_tests,
-    dependencies: [libpawl_internal_dep, cmocka_dep]),
+ordered_simulation = executable('test_simulation', 'test_simulation.c', 'world.c',
+  include_directories: inc_tests,
+  dependencies: [libpawl_internal_dep, cmocka_dep])
+test('ordered_simulation', ordered_simulation,
   suite: 'backends',
   protocol: 'exitcode',
   env: test_env,

@@ -1,11 +1,21 @@
-"""The stores of the ordered recipe, through the pawl command."""
+"""The ordered recipe: its long simulations, and its stores through the pawl command."""
 import json
 
 import pytest
 
 import stores
-from cases import await_true
+from cases import BUILD, await_true
+from native import run_program
 from pawl_cli import USAGE, pawl, try_lock
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(1200)
+@pytest.mark.parametrize("case", ["leases_with_partitions", "leases_with_lost_and_late_messages",
+                                  "sessions_with_partitions", "sessions_with_lost_messages"])
+def test_simulation_passes_10000_seeds(case):
+    run_program([f"{BUILD}/tests/backends/ordered/test_simulation"], case,
+                {"PAWL_SIM_SEEDS": "10000"})
 
 
 def test_command_refuses_the_in_memory_store():

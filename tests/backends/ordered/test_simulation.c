@@ -13,6 +13,7 @@
 #include "world.h"
 
 #define LEASE_MS 6000
+#define POLL_NS (5000 * MS)
 #define WAKE_UP_NS (600 * MS) /* far less than the poll interval */
 
 /* One acquire, and the work under it. */
@@ -30,7 +31,9 @@ struct job {
     int64_t at_front_ns; /* since when its entry holds the lock in the store, or 0 */
     uint64_t token;
     bool was_renewed;
-    int64_t valid_until_ns;
+    int64_t valid_until_ns; /* on the server's clock */
+    struct pawli_grant grant;
+    int release_result;
     struct pawli_timer work_timer, renewal_timer;
     struct pawli_renewal renewal;
     struct pawli_hold hold; /* last: the recipe's part follows */
@@ -39,6 +42,8 @@ struct job {
 static struct pawli_list jobs;
 static struct {
     int n_unfinished, n_grants, n_losses, n_overloaded, n_renewals;
+    int last_result;
+    int64_t relies_on_poll_until_ns[CLIENTS_MAX];
     uint64_t last_token, last_exclusive_token;
     bool may_leave_entries; /* until their leases end */
 } run;
@@ -60,9 +65,17 @@ static bool one_in(int n)
 
 /* ---- Checks ---- */
 
+/* Like the engine, this counts the time for which the machine was frozen since sent_ns. */
+static int64_t deadline_ns(const struct job *job, int64_t sent_ns, int64_t ttl_ms)
+{
+    int64_t frozen_ns = pawli_freeze_since_ns(&world.freeze, sent_ns, job->hold.lease_ms);
+
+    return sent_ns + (world.frozen_ns - frozen_ns) + ttl_ms * MS;
+}
+
 static bool believes_it_holds(const struct job *job)
 {
-    return job->state == HOLDING && world.now_ns < job->valid_until_ns;
+    return job->state == HOLDING && world.now_ns + world.frozen_ns < job->valid_until_ns;
 }
 
 static bool is_undisturbed(const struct job *job)
@@ -89,6 +102,18 @@ static bool is_at_front(const struct job *job)
     return false;
 }
 
+/* An owner's clients write the same entry, and each grant to one of them makes the others read it
+ * again. That is progress, so the time limit of a wake-up counts from the last such conflict. */
+static bool has_just_lost_a_race(const struct job *job)
+{
+    return job->shares_owner && world.now_ns - job->client->conflict_ns < WAKE_UP_NS;
+}
+
+static int64_t *relies_on_poll_until_ns(const struct job *job)
+{
+    return &run.relies_on_poll_until_ns[job->client - world.clients];
+}
+
 static void check_step(void)
 {
     FOR_EACH (struct job, job, &jobs, link) {
@@ -98,7 +123,7 @@ static void check_step(void)
             job->at_front_ns = 0;
         else if (job->at_front_ns == 0)
             job->at_front_ns = world.now_ns;
-        else
+        else if (!has_just_lost_a_race(job) && world.now_ns > *relies_on_poll_until_ns(job))
             CHECK(world.now_ns - job->at_front_ns < WAKE_UP_NS, "a waiter is woken promptly");
     }
 }
@@ -178,8 +203,9 @@ static void on_renewed(struct pawli_renewal *renewal, int result, int64_t sent_n
 
     (void)detail;
     job->was_renewed |= result == 0;
-    if (result == 0 && believes_it_holds(job) && sent_ns + ttl_ms * MS > job->valid_until_ns)
-        job->valid_until_ns = sent_ns + ttl_ms * MS;
+    if (result == 0 && believes_it_holds(job) &&
+        deadline_ns(job, sent_ns, ttl_ms) > job->valid_until_ns)
+        job->valid_until_ns = deadline_ns(job, sent_ns, ttl_ms);
     if (pawl_is_lost(result))
         release(job, result);
     world_after(result == 0 ? ttl_ms * MS / 3 : 100 * MS, &job->renewal_timer, renew);
@@ -193,7 +219,7 @@ static void on_acquired(struct pawli_hold *hold, int result, const struct pawli_
 
     CHECK(job->state == ACQUIRING, "an acquire has one result");
     job->state = result == 0 ? HOLDING : ENDED;
-    job->result = result;
+    job->result = run.last_result = result;
     run.n_overloaded += result == PAWL_ENOTREADY && strstr(detail, "overloaded") != NULL;
     if (result == PAWL_EBUSY && !hold->try_once)
         CHECK(cut_ns == 0 || world.now_ns - cut_ns < 1000 * MS, "an outage is never busy");
@@ -201,7 +227,8 @@ static void on_acquired(struct pawli_hold *hold, int result, const struct pawli_
         return;
     run.n_grants++;
     job->token = grant->token;
-    job->valid_until_ns = grant->sent_ns + grant->ttl_ms * MS;
+    job->grant = *grant;
+    job->valid_until_ns = deadline_ns(job, grant->sent_ns, grant->ttl_ms);
     job->renewal = (struct pawli_renewal){ .hold = hold, .token = job->token, .done = on_renewed };
     if (hold->name == world.name)
         check_grant(job);
@@ -227,7 +254,8 @@ static void on_release_failed(struct pawli_hold *hold, int error, const char *de
 
 static void on_released(struct pawli_hold *hold, int result, int hold_count)
 {
-    (void)result, (void)hold_count;
+    (void)hold_count;
+    job_of(hold)->release_result = result;
     CHECK(!is_at_front(job_of(hold)) || world.settings.has_late_writes,
           "a confirmed release has taken effect");
 }
@@ -243,8 +271,22 @@ static bool is_listed(const struct pawli_hold *hold)
     return false;
 }
 
+/* When a writer gives up, its owner's entry becomes shared, and may then join the readers. A client
+ * does not watch its own entries. So if that owner has a reader in another client, that reader and
+ * the client's waiters behind it notice the change only when they poll. */
+static void expect_downgrade(const struct job *writer)
+{
+    FOR_EACH (struct job, job, &jobs, link) {
+        if (job->client != writer->client && job->hold.mode == PAWL_MODE_SHARED &&
+            strcmp(job->owner, writer->owner) == 0)
+            *relies_on_poll_until_ns(job) = world.now_ns + POLL_NS + WAKE_UP_NS;
+    }
+}
+
 static void on_finished(struct pawli_hold *hold)
 {
+    if (hold->mode == PAWL_MODE_EXCLUSIVE && job_of(hold)->token == 0)
+        expect_downgrade(job_of(hold));
     CHECK(job_of(hold)->state == ENDED, "a hold is finished only after its result");
     pawli_list_remove(&job_of(hold)->link);
     /* A removal is given up after the hold's lease, but another hold may have set a longer one. */
@@ -357,19 +399,35 @@ static void on_revoked(struct pawli_query *query, int result, const char *detail
     (void)query, (void)result, (void)detail;
 }
 
-static void inject_fault(bool revokes)
+static void revoke_holders(struct client *client)
 {
-    struct client *client = &world.clients[sim_below(&world.rng, world.settings.n_clients)];
     struct pawli_query *query = world_alloc(sizeof *query);
 
     *query =
         (struct pawli_query){ .kind = PAWLI_QUERY_REVOKE, .name = world.name, .done = on_revoked };
+    assert_int_equal(pawli_ordered_query(&client->store.base, query), 0);
+}
+
+static void freeze(int64_t duration_ns)
+{
+    world_freeze(duration_ns);
+    world_run(between(1, 300) * MS);
+    client_heal(&world.clients[0]); /* its session may have expired */
+}
+
+/* An undisturbed run checks that waiters keep their places, so it has only partitions. */
+static void inject_fault(bool may_disturb_all)
+{
+    struct client *client = &world.clients[sim_below(&world.rng, world.settings.n_clients)];
+
     FOR_EACH (struct job, job, &jobs, link) {
         if (job->state == HOLDING && one_in(2))
             client = job->client;
     }
-    if (revokes && one_in(4))
-        assert_int_equal(pawli_ordered_query(&client->store.base, query), 0);
+    if (may_disturb_all && one_in(4))
+        revoke_holders(client);
+    else if (may_disturb_all && one_in(8))
+        freeze(between(100, 2 * LEASE_MS) * MS);
     else if (client->cut_ns != 0)
         client_heal(client);
     else if (client != world.clients && one_in(2))
@@ -454,13 +512,22 @@ static void crashed_waiter_does_not_block_free_permits(void **state)
     }
 }
 
-/* Starts an exclusive job that works for 3 s, and lets it reach the store. */
-static struct job *enqueue(int client, const struct job *same_owner)
+/* An exclusive job that works for 3 s. With NULL, it has a new owner. */
+static struct job *job_of_owner(int client, const struct job *same_owner)
 {
     struct job *job = job_new(client, 0, 3000 * MS);
 
     if (same_owner != NULL)
         memcpy(job->owner, same_owner->owner, sizeof job->owner);
+    job->shares_owner = same_owner != NULL;
+    return job;
+}
+
+/* Starts such a job, and lets it reach the store. */
+static struct job *enqueue(int client, const struct job *same_owner)
+{
+    struct job *job = job_of_owner(client, same_owner);
+
     job_start(job);
     world_run(20 * MS);
     return job;
@@ -524,6 +591,168 @@ static void handoff_promises_only_the_rest_of_the_waiters_lease(void **state)
     client_cut(waiter->client);
     world_run(2 * LEASE_MS * MS);
     assert_true(waiter->token != 0 && !waiter->was_renewed);
+    stop();
+}
+
+static void wait_that_times_out_during_the_owners_minimum_hold_is_finished(void **state)
+{
+    (void)state;
+    start(0, (struct settings){ .n_clients = 1, .delay_max_ns = MS });
+    struct job *first = job_new(0, 0, MS);
+    first->hold.min_hold_ms = 3000;
+    job_start(first);
+    world_run(100 * MS);
+    struct job *second = job_of_owner(0, first);
+    second->hold.deadline_ns = world.now_ns + 1000 * MS;
+    job_start(second);
+    world_run(1100 * MS);
+    assert_int_equal(second->result, PAWL_EBUSY);
+    assert_int_equal(run.n_unfinished, 0);
+    stop();
+}
+
+/* The waiter's entry expires during the freeze, and the event that wakes it arrives afterwards. */
+static void frozen_waiter_is_not_granted_an_expired_entry(void **state)
+{
+    (void)state;
+    start(0, (struct settings){ .n_clients = 2, .delay_max_ns = MS });
+    world.clients[1].event_delay_ns = 100 * MS;
+    struct job *holder = enqueue(0, NULL);
+    struct job *waiter = enqueue(1, NULL);
+    uint64_t expired_token = (uint64_t)world.queue[1].created;
+    release(holder, 0);
+    world_run(20 * MS);
+    world_freeze(2 * LEASE_MS * MS);
+    world_run(500 * MS);
+    assert_true(waiter->state == HOLDING && waiter->token > expired_token);
+    stop();
+}
+
+static void writes_that_prove_no_lease_are_repeated_slowly(void **state)
+{
+    (void)state;
+    start(0, (struct settings){ .has_sessions = true, .n_clients = 1, .delay_max_ns = MS });
+    world.check = NULL; /* the job is at the front, but cannot be granted */
+    world.clients[0].gets_no_ttl = true;
+    struct job *job = enqueue(0, NULL);
+    world_run(1000 * MS);
+    assert_true(job->state == ACQUIRING);
+    assert_in_range(world.n_requests, 2, 100);
+    world.clients[0].gets_no_ttl = false;
+    world_run(1000 * MS);
+    assert_true(job->state == HOLDING);
+    stop();
+}
+
+/* The reply to the first job's CREATE is older than the hold that the other client detaches. */
+static void detached_hold_is_released_while_an_older_reply_is_on_its_way(void **state)
+{
+    (void)state;
+    start(0, (struct settings){ .n_clients = 2, .delay_max_ns = MS });
+    world.clients[0].reply_delay_ns = 300 * MS;
+    struct job *first = enqueue(0, NULL);
+    struct job *detached = enqueue(1, first);
+    first->shares_owner = true;
+    assert_true(first->state == ACQUIRING && detached->state == HOLDING);
+    detached->state = ENDED;
+    pawli_ordered_detach(&detached->client->store.base, &detached->hold);
+
+    struct job *releaser = job_of_owner(0, first);
+    releaser->state = ENDED;
+    memcpy(releaser->hold.id, detached->hold.id, sizeof releaser->hold.id);
+    run.n_unfinished++;
+    assert_int_equal(pawli_ordered_release_detached(&releaser->client->store.base, &releaser->hold),
+                     0);
+    world_run(1500 * MS);
+    assert_int_equal(releaser->release_result, PAWL_STILL_HELD);
+    assert_false(is_listed(&detached->hold));
+    stop();
+}
+
+/* The timeouts fall into every phase of the retries. */
+static void wait_reports_the_error_of_a_store_that_serves_only_reads(void **state)
+{
+    (void)state;
+    for (int64_t wait_ms = 1000; wait_ms < 3000; wait_ms += 20) {
+        start(0, (struct settings){ .n_clients = 1, .delay_max_ns = 100 * MS });
+        world.clients[0].write_error = PAWL_ENOSPACE;
+        struct job *job = job_new(0, 0, MS);
+        job->hold.deadline_ns = world.now_ns + wait_ms * MS;
+        job_start(job);
+        stop();
+        assert_int_equal(run.last_result, PAWL_ENOSPACE);
+    }
+}
+
+static void entry_revoked_before_its_grant_does_not_block_the_lock(void **state)
+{
+    (void)state;
+    start(0, (struct settings){ .n_clients = 2, .delay_max_ns = MS });
+    world.clients[1].event_delay_ns = 100 * MS;
+    struct job *holder = enqueue(0, NULL);
+    struct job *waiter = job_new(1, 0, 3000 * MS);
+    waiter->hold.flags = PAWL_CONFIRM; /* its write finds the revocation */
+    job_start(waiter);
+    world_run(20 * MS);
+    release(holder, 0);
+    world_run(20 * MS);
+    revoke_holders(holder->client);
+    world_run(300 * MS);
+    assert_true(waiter->state == HOLDING);
+    stop();
+}
+
+/* Behind the other waiter of its client, the re-entry gets its owner's entry without a list. */
+static void reentry_from_another_client_inherits_the_maximum_hold(void **state)
+{
+    (void)state;
+    start(0, (struct settings){ .n_clients = 2, .delay_max_ns = MS });
+    struct job *outer = job_new(0, 0, 3000 * MS);
+    outer->hold.max_lifetime_ms = 10000;
+    job_start(outer);
+    world_run(2000 * MS);
+    (void)enqueue(1, NULL);
+    struct job *inner = job_of_owner(1, outer);
+    inner->hold.max_lifetime_ms = 10000;
+    job_start(inner);
+    world_run(100 * MS);
+    assert_true(inner->state == HOLDING);
+    assert_in_range(inner->grant.hard_deadline_ms, 7500, 8000);
+    stop();
+}
+
+static void deleted_shared_entry_does_not_refuse_its_owners_write_lock(void **state)
+{
+    (void)state;
+    start(0, (struct settings){ .n_clients = 1, .delay_max_ns = MS });
+    world.check = NULL; /* the deletion takes the lock without notice */
+    struct job *reader = job_new(0, 0, 3000 * MS);
+    reader->hold.mode = PAWL_MODE_SHARED;
+    job_start(reader);
+    world_run(20 * MS);
+    world_delete(&world.queue[0]);
+    struct job *writer = enqueue(0, reader);
+    assert_true(writer->state == HOLDING && reader->state == ENDED);
+    stop();
+}
+
+/* The owner's waiter keeps a copy of the closed entry, and has not polled it again yet. */
+static void try_succeeds_as_soon_as_the_owners_minimum_hold_is_revoked(void **state)
+{
+    (void)state;
+    start(0, (struct settings){ .n_clients = 1, .delay_max_ns = MS });
+    struct job *first = job_new(0, 0, MS);
+    first->hold.min_hold_ms = 3000;
+    job_start(first);
+    world_run(100 * MS);
+    (void)enqueue(0, first);
+    revoke_holders(first->client);
+    world_run(20 * MS);
+    struct job *try = job_of_owner(0, first);
+    try->hold.try_once = true;
+    job_start(try);
+    world_run(20 * MS);
+    assert_true(try->state == HOLDING);
     stop();
 }
 
@@ -620,6 +849,15 @@ int main(void)
         cmocka_unit_test(waiter_whose_entry_was_deleted_queues_again),
         cmocka_unit_test(renewal_after_a_loss_does_not_use_the_owners_next_entry),
         cmocka_unit_test(handoff_promises_only_the_rest_of_the_waiters_lease),
+        cmocka_unit_test(wait_that_times_out_during_the_owners_minimum_hold_is_finished),
+        cmocka_unit_test(frozen_waiter_is_not_granted_an_expired_entry),
+        cmocka_unit_test(writes_that_prove_no_lease_are_repeated_slowly),
+        cmocka_unit_test(detached_hold_is_released_while_an_older_reply_is_on_its_way),
+        cmocka_unit_test(wait_reports_the_error_of_a_store_that_serves_only_reads),
+        cmocka_unit_test(entry_revoked_before_its_grant_does_not_block_the_lock),
+        cmocka_unit_test(reentry_from_another_client_inherits_the_maximum_hold),
+        cmocka_unit_test(deleted_shared_entry_does_not_refuse_its_owners_write_lock),
+        cmocka_unit_test(try_succeeds_as_soon_as_the_owners_minimum_hold_is_revoked),
         cmocka_unit_test(cost_of_a_grant_does_not_grow_with_the_queue),
         cmocka_unit_test(overload_loses_no_lock_and_ends_with_the_burst),
     };

@@ -1,6 +1,7 @@
 #include "world.h"
 
 #include <setjmp.h>
+#include <signal.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -59,17 +60,24 @@ static struct {
     struct node nodes[NODES_MAX];
     size_t n_nodes;
     int64_t last_session;
+    bool is_running; /* selects the server's clock */
 } server;
 
 static struct pawli_list allocations;
 static struct pawli_store_env client_env;
-static struct pawli_freeze freeze;
 
 void world_fail(const char *rule)
 {
     fail_msg("seed %llu with %s, at %lld ms: %s", (unsigned long long)world.seed,
              world.settings.has_sessions ? "sessions" : "leases",
              (long long)(world.now_ns % RUN_NS / MS), rule);
+}
+
+/* The recipe aborts when one of its invariants is violated. */
+static void on_abort(int signal_number)
+{
+    (void)signal_number;
+    world_fail("the recipe keeps its invariants");
 }
 
 void *world_alloc(size_t size)
@@ -148,7 +156,9 @@ static int call_store(struct pawli_ordered_request *request)
 
     call.request.done = on_executed;
     assert_int_equal(server.store->transport->submit(server.store, &call.request), 0);
+    server.is_running = true;
     pawli_loop_work(server.loop);
+    server.is_running = false;
     *request = call.request;
     return call.result;
 }
@@ -299,9 +309,11 @@ static void deliver_reply(struct pawli_timer *timer)
         request->entries = message->copy.entries;
         request->n_entries = message->copy.n_entries;
         request->revision = message->copy.revision;
-        request->ttl_ms = message->copy.ttl_ms;
+        request->ttl_ms = message->client->gets_no_ttl ? 0 : message->copy.ttl_ms;
         world.n_listed_entries += (int64_t)request->n_entries;
     }
+    if (result == PAWLI_ENTRY_CHANGED)
+        message->client->conflict_ns = world.now_ns;
     request->done(request, result, NULL);
 }
 
@@ -311,7 +323,9 @@ static void deliver_request(struct pawli_timer *timer)
     struct client *client = message->client;
     int result = PAWL_EINDETERMINATE;
 
-    if (client->cut_ns == 0) {
+    if (client->write_error != 0 && message->copy.value != NULL) {
+        result = client->write_error;
+    } else if (client->cut_ns == 0) {
         result =
             world.settings.has_sessions ? execute_in_session(message) : call_store(&message->copy);
         observe();
@@ -322,7 +336,8 @@ static void deliver_request(struct pawli_timer *timer)
     if (!pawli_timer_is_set(&message->reply) && message->reply.fire == NULL)
         world_after(message->result == PAWL_EINDETERMINATE
                         ? TIMEOUT_NS
-                        : delay_ns(world.settings.has_sessions ? &client->last_reply_ns : NULL),
+                        : client->reply_delay_ns +
+                              delay_ns(world.settings.has_sessions ? &client->last_reply_ns : NULL),
                     &message->reply, deliver_reply);
 }
 
@@ -423,17 +438,29 @@ void client_heal(struct client *client)
     pawli_ordered_set_state(&client->store, 0, NULL);
 }
 
+void world_freeze(int64_t duration_ns)
+{
+    world.frozen_ns += duration_ns;
+    observe();
+    if (!world.settings.has_sessions || duration_ns < SESSION_TIMEOUT_MS * MS)
+        return;
+    for (int i = 0; i < world.settings.n_clients; i++) {
+        client_cut(&world.clients[i]);
+        expire_session(&world.clients[i]);
+    }
+}
+
 /* ---- Running ---- */
 
 /* These two replace the system's clocks. */
 int64_t pawli_boot_ns(void)
 {
-    return world.now_ns;
+    return world.now_ns + (server.is_running ? world.frozen_ns : 0);
 }
 
 int64_t pawli_real_ns(void)
 {
-    return world.now_ns + 1700000000000 * MS;
+    return world.now_ns + world.frozen_ns + 1700000000000 * MS;
 }
 
 static void ignore_state(void *arg, int result, const char *detail)
@@ -455,9 +482,9 @@ void world_start(uint64_t seed, struct settings settings)
 
     world = (struct world){ .settings = settings, .seed = seed };
     world.now_ns = (int64_t)(seed + 1) * RUN_NS;
+    (void)signal(SIGABRT, on_abort);
     sim_rng_init(&world.rng, seed, 0);
     pawli_list_init(&allocations);
-    freeze = (struct pawli_freeze){ 0 };
     assert_int_equal(pawli_name_new(NULL, "k", 1, &world.name), 0);
     assert_int_equal(pawli_loop_new(&world.loop), 0);
     assert_int_equal(pawli_loop_new(&server.loop), 0);
@@ -474,7 +501,7 @@ void world_start(uint64_t seed, struct settings settings)
     client_env = (struct pawli_store_env){ .loop = world.loop,
                                            .options = &options,
                                            .holder_info = "host 1 1 boot",
-                                           .freeze = &freeze,
+                                           .freeze = &world.freeze,
                                            .state = ignore_state };
     for (int i = 0; i < settings.n_clients; i++) {
         pawli_ordered_init(&world.clients[i].store, NULL, &transport, &client_env);

@@ -26,6 +26,10 @@ struct client {
     int64_t cut_ns; /* when the current partition began, or 0 */
     bool was_cut;
     int64_t event_delay_ns; /* added to its watch events */
+    int64_t reply_delay_ns; /* added to its replies */
+    int write_error;        /* if not 0, the server refuses its writes with this */
+    bool gets_no_ttl;       /* the server accepts its writes, but vouches for no time */
+    int64_t conflict_ns;    /* when one of its writes last found that the entry had changed */
     int64_t session;
     bool has_expired;
     int64_t last_request_ns, last_reply_ns; /* keep the order of a session */
@@ -35,7 +39,9 @@ struct world {
     struct settings settings;
     uint64_t seed;
     struct sim_rng rng;
-    int64_t now_ns;
+    int64_t now_ns;    /* the boot clock of the clients' machine */
+    int64_t frozen_ns; /* how far the server's clock and the wall clock are ahead of that */
+    struct pawli_freeze freeze;
     struct pawli_loop *loop;
     struct client clients[CLIENTS_MAX];
     /* Only this lock can be watched. `queue` always shows its entries in the store. */
@@ -65,5 +71,9 @@ void world_delete(const struct pawli_entry *entry);
 /* Drops all of the client's messages until it is healed. Its session expires if that takes long. */
 void client_cut(struct client *client);
 void client_heal(struct client *client);
+
+/* Freezes the virtual machine of all clients. Time passes for the server, but not on their boot
+ * clock. Messages that were on their way arrive afterwards. */
+void world_freeze(int64_t duration_ns);
 
 #endif
