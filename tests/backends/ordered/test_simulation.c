@@ -649,6 +649,7 @@ static void detached_hold_is_released_while_an_older_reply_is_on_its_way(void **
 {
     (void)state;
     start(0, (struct settings){ .n_clients = 2, .delay_max_ns = MS });
+    world.check = NULL; /* these replies are too slow for a prompt grant */
     world.clients[0].reply_delay_ns = 300 * MS;
     struct job *first = enqueue(0, NULL);
     struct job *detached = enqueue(1, first);
