@@ -30,30 +30,30 @@ TEST(name_is_limited_in_length_including_the_prefix)
     pawl_client_close(prefixed);
 }
 
-#define EXPECT_REFUSED(member, value, expected)                                                    \
+#define EXPECT_REFUSED(member, value, expected, term)                                              \
     do {                                                                                           \
         struct pawl_lock_options options = options_for(NULL);                                      \
         struct pawl_lock *lock = NULL;                                                             \
                                                                                                    \
         options.member = (value);                                                                  \
         EXPECT(pawl_lock_acquire(client_a, name, &options, &lock), expected);                      \
-        assert_non_null(strstr(pawl_error_detail(), #member));                                     \
+        assert_non_null(strstr(pawl_error_detail(), term));                                        \
         assert_null(lock);                                                                         \
     } while (0)
 
 TEST(invalid_lock_options_are_refused)
 {
-    EXPECT_REFUSED(size, (struct pawl_size){ 0 }, PAWL_EINVAL);
-    EXPECT_REFUSED(lease_ms, PAWL_LEASE_MIN_MS - 1, PAWL_ERANGE);
-    EXPECT_REFUSED(lease_ms, PAWL_LEASE_MAX_MS + 1, PAWL_ERANGE);
-    EXPECT_REFUSED(wait_ms, -100, PAWL_ERANGE);
-    EXPECT_REFUSED(wait_ms, PAWL_WAIT_MAX_MS + 1, PAWL_ERANGE);
-    EXPECT_REFUSED(max_hold_ms, PAWL_LEASE_MIN_MS - 1, PAWL_ERANGE);
-    EXPECT_REFUSED(grace_ms, 60001, PAWL_ERANGE);
-    EXPECT_REFUSED(min_hold_ms, -1, PAWL_ERANGE);
-    EXPECT_REFUSED(flags, 0x80, PAWL_EINVAL);
-    EXPECT_REFUSED(mode, (enum pawl_mode)3, PAWL_EINVAL);
-    EXPECT_REFUSED(limit, 2, PAWL_EINVAL);
+    EXPECT_REFUSED(size, (struct pawl_size){ 0 }, PAWL_EINVAL, "size");
+    EXPECT_REFUSED(lease_ms, PAWL_LEASE_MIN_MS - 1, PAWL_ERANGE, "lease");
+    EXPECT_REFUSED(lease_ms, PAWL_LEASE_MAX_MS + 1, PAWL_ERANGE, "lease");
+    EXPECT_REFUSED(wait_ms, -100, PAWL_ERANGE, "wait timeout");
+    EXPECT_REFUSED(wait_ms, PAWL_WAIT_MAX_MS + 1, PAWL_ERANGE, "wait timeout");
+    EXPECT_REFUSED(max_hold_ms, PAWL_LEASE_MIN_MS - 1, PAWL_ERANGE, "maximum hold time");
+    EXPECT_REFUSED(grace_ms, 60001, PAWL_ERANGE, "grace period");
+    EXPECT_REFUSED(min_hold_ms, -1, PAWL_ERANGE, "minimum hold time");
+    EXPECT_REFUSED(flags, 0x80, PAWL_EINVAL, "flags");
+    EXPECT_REFUSED(mode, (enum pawl_mode)3, PAWL_EINVAL, "mode");
+    EXPECT_REFUSED(limit, 2, PAWL_EINVAL, "limit");
 
     struct pawl_lock_options no_limit = options_for(NULL);
     no_limit.mode = PAWL_MODE_SEMAPHORE;
