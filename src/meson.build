@@ -72,6 +72,7 @@ sources = files(
   # The addresses of optional backends are parsed by every build.
   'backend/etcd/address.c',
   'backend/memory/address.c',
+  'backend/postgresql/address.c',
   'backend/redis/address.c',
   'backend/redlock/address.c',
   'backend/zookeeper/address.c',

@@ -15,6 +15,11 @@
 #else
 #define ETCD_BACKEND NULL
 #endif
+#ifdef PAWL_WITH_POSTGRESQL
+#define POSTGRESQL_BACKEND (&pawli_postgresql_backend)
+#else
+#define POSTGRESQL_BACKEND NULL
+#endif
 #ifdef PAWL_WITH_ZOOKEEPER
 #define ZOOKEEPER_BACKEND (&pawli_zookeeper_backend)
 #else
@@ -26,6 +31,7 @@ static const struct store {
     const struct pawli_scheme *schemes;
     const struct pawli_backend *backend; /* NULL if this build lacks it */
 } stores[] = {
+    { pawli_postgresql_schemes, POSTGRESQL_BACKEND },
     { pawli_redis_schemes, &pawli_redis_backend },
     { pawli_redlock_schemes, &pawli_redlock_backend },
     { pawli_etcd_schemes, ETCD_BACKEND },

@@ -17,6 +17,7 @@ fuzz_targets = {
   'key': [[], []],
   'order': [[], ['../../examples/orders/order.c']],
   'peer': [[], ['peer_world.c']],
+  'postgresql_url': [[], []],
   'reply': [[], []],
   'settings': [[fuzz_cli], []],
   'url': [[fuzz_cli], []],

@@ -19,6 +19,7 @@ unit_tests = [
   'list',
   'loop',
   'owner_text',
+  'postgresql_url',
   'printable',
   'redis_offset',
   'result',

@@ -2,6 +2,7 @@
 using System.Net;
 using System.Reflection;
 using System.Text.Json;
+using Npgsql;
 using StackExchange.Redis;
 
 const BindingFlags Hidden = BindingFlags.Instance | BindingFlags.NonPublic | BindingFlags.Public;
@@ -12,6 +13,8 @@ while (Console.ReadLine() is { } line)
     {
         "StackExchange.Redis" => ParseStackExchange(line),
         "CSRedis" => ParseCSRedis(line),
+        "Npgsql" => ParseNpgsql(line),
+        "Npgsql.Keywords" => ListNpgsqlKeywords(),
         _ => ParseFreeRedis(line),
     }));
 }
@@ -55,3 +58,40 @@ static object ParseFreeRedis(string text)
     var options = FreeRedis.ConnectionStringBuilder.Parse(text);
     return Describe([options.Host], options.User, options.Password, options.Database, options.Ssl, prefix: options.Prefix);
 }
+
+// The names are libpq's. A setting that the string leaves out is null.
+static object ParseNpgsql(string text)
+{
+    var options = new NpgsqlConnectionStringBuilder(text);
+    var split = typeof(NpgsqlConnectionStringBuilder).GetMethod("TrySplitHostPort", BindingFlags.Static | BindingFlags.NonPublic)!
+        .CreateDelegate<TrySplitHostPort>();
+    string? IfGiven(string key, object value) => options.Keys.Contains(key) ? value.ToString() : null;
+    return new
+    {
+        hosts = options.Host!.Split(',', StringSplitOptions.TrimEntries)
+            .Select(item => !item.StartsWith('/') && split(item, out var host, out var port)
+                ? $"{host.Trim('[', ']')}:{port}"
+                : $"{item.Trim('[', ']')}:{options.Port}"),
+        user = options.Username,
+        password = options.Password,
+        dbname = string.IsNullOrEmpty(options.Database) ? options.Username : options.Database,
+        sslmode = IfGiven("SSL Mode", options.SslMode),
+        sslrootcert = options.RootCertificate,
+        channel_binding = IfGiven("Channel Binding", options.ChannelBinding),
+        application_name = options.ApplicationName,
+        options = options.Options,
+        passfile = options.Passfile,
+    };
+}
+
+// Every spelling of every keyword, with its default value.
+static object ListNpgsqlKeywords() => (
+    from property in typeof(NpgsqlConnectionStringBuilder).GetProperties()
+    let attribute = property.GetCustomAttributes().FirstOrDefault(found => found.GetType().Name == "NpgsqlConnectionStringPropertyAttribute")
+    where attribute is not null
+    let synonyms = (string[])attribute.GetType().GetProperty("Synonyms")!.GetValue(attribute)!
+    let displayName = property.GetCustomAttribute<System.ComponentModel.DisplayNameAttribute>()?.DisplayName ?? property.Name
+    from name in synonyms.Append(property.Name).Append(displayName).Distinct()
+    select (name, value: property.GetValue(new NpgsqlConnectionStringBuilder())?.ToString() ?? "")).ToDictionary();
+
+delegate bool TrySplitHostPort(ReadOnlySpan<char> text, out string host, out int port);

@@ -1,6 +1,5 @@
 """pawl gives a connection string the same meaning as the client library that it was written for."""
 import functools
-import json
 import random
 import re
 import subprocess
@@ -9,16 +8,10 @@ from urllib.parse import quote
 
 import pytest
 
-import dotnet_sdk
 from cases import BUILD
+from url_parsers import N_GENERATED, corpus, parse_with_dotnet, password
 
-N_GENERATED = 2000
 DOTNET_CLIENTS = ["StackExchange.Redis", "CSRedis", "FreeRedis"]
-
-
-def corpus(client):
-    text = Path(__file__).with_name("corpus.ini").read_text("utf-8")
-    return text.split(f"\n[{client}]\n")[1].split("\n\n")[0].splitlines()
 
 
 def parse_with_pawl(strings):
@@ -32,13 +25,6 @@ def parse_with_pawl(strings):
     output = subprocess.check_output([Path(BUILD, "tests/urls/describe")], text=True,
                                      input="".join(f"{string}\n" for string in strings))
     return [describe(line) for line in output.splitlines()]
-
-
-def parse_with_dotnet(client, strings):
-    dotnet_sdk.find()
-    dotnet_sdk.build("tests/urls/parsers/Parsers.csproj")
-    output = dotnet_sdk.run(dotnet_sdk.assembly("Parsers"), client, input="\n".join(strings))
-    return [json.loads(line) for line in output.splitlines()]
 
 
 def parse_with_redis_py(strings):
@@ -60,10 +46,6 @@ def assert_same_meaning(strings, parse):
     expected, found = parse(strings), parse_with_pawl(strings)
     assert len(strings) == len(expected) == len(found) > 0
     assert [case for case in zip(strings, expected, found) if case[1] != case[2]] == []
-
-
-def password(rng, punctuation):
-    return "".join(rng.choices("abcXYZ019" + punctuation, k=rng.randint(1, 24)))
 
 
 def generate_string(rng, client):

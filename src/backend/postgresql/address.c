@@ -1,0 +1,678 @@
+/* PostgreSQL addresses: the URLs of libpq and the connection strings of Npgsql. Both are read into
+ * parameters with libpq's names. libpq's own parser is not used: its errors quote passwords, it
+ * rejects pawl's parameters, and a build without libpq must still be able to redact an address. */
+#include "backend/postgresql/address.h"
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <pawl.h>
+
+#include "backend/scheme.h"
+#include "backend/url.h"
+#include "core/result.h"
+#include "net/endpoint.h"
+#include "platform/libc.h"
+#include "platform/platform.h"
+#include "util/invariant.h"
+#include "util/text.h"
+
+#define COUNT(array) (sizeof(array) / sizeof((array)[0]))
+#define URL_FORM "postgresql://[user[:password]@]host[:port],...[/database]"
+#define STRING_FORM "Host=...;Database=...;Username=...;Password=..."
+#define DEFAULT_PORT 5432
+#define DEFAULT_SOCKET_FOLDER "/var/run/postgresql" /* as in the Linux distributions' libpq */
+#define ITEM_SIZE 300                               /* for a host with its port */
+
+/* Npgsql's names, without their spaces. Those that differ from libpq's only in case need no entry.
+ */
+static const struct pawli_alias aliases[] = {
+    { "host", "host server", 0 },
+    { "dbname", "database db", 0 },
+    { "username", "username user userId uid", 0 },
+    { "password", "password psw pwd", 0 },
+    { "application_name", "applicationName", 0 },
+    { "ssl", "tls", 0 },
+    { "sslcert", "sslCertificate clientCertificate", 0 },
+    { "sslkey", "clientCertificateKey", 0 },
+    { "sslrootcert", "rootCertificate", 0 },
+    { "channel_binding", "channelBinding", 0 },
+    { "require_auth", "requireAuth", 0 },
+    { "gssencmode", "gssEncryptionMode", 0 },
+    { "target_session_attrs", "targetSessionAttributes", 0 },
+    { "connect_timeout", "connect_timeout timeout", 1000 },
+    { "reply_timeout", "commandTimeout", 1000 },
+    { 0 },
+};
+
+/* These only tune another client, or the sessions in which it runs the application's SQL. */
+static const char ignored[] =
+    /* libpq. There is only one primary, so the order of the hosts does not matter. */
+    "client_encoding fallback_application_name gssdelegation gsslib krbsrvname load_balance_hosts "
+    "sslcompression "
+    /* Npgsql 4 to 10. Since version 8 it ignores TrustServerCertificate too. */
+    "arrayNullabilityMode autoPrepareMinUsages cancellationTimeout clientEncoding "
+    "connectionIdleLifetime connectionLifetime connectionPruningInterval convertInfinityDateTime "
+    "encoding enlist entityAdminDatabase entityTemplateDatabase hostRecheckSeconds "
+    "includeErrorDetail includeErrorDetails includeFailedBatchedCommand includeRealm "
+    "internalCommandTimeout keepAlive kerberosServiceName loadBalanceHosts loadBalanceTimeout "
+    "loadTableComposites logParameters maxAutoPrepare maximumPoolSize maxPoolSize minimumPoolSize "
+    "minPoolSize multiplexing noResetOnClose persistSecurityInfo pooling readBufferSize searchPath "
+    "serverCompatibilityMode socketReceiveBufferSize socketSendBufferSize tcpKeepAlive "
+    "tcpKeepAliveInterval tcpKeepAliveTime timezone trustServerCertificate usePerfCounters "
+    "useSslStream writeBufferSize writeCoalescingBufferThresholdBytes "
+    /* Prisma and pgx */
+    "connection_limit pgbouncer pool_max_conns pool_min_conns pool_timeout schema search_path";
+
+/* These go to libpq unchanged. It checks their values when it connects. */
+static const char *const passed_to_libpq[] = {
+    "application_name",
+    "options",
+    "passfile",
+    "requirepeer",
+    "keepalives",
+    "keepalives_count",
+    "keepalives_idle",
+    "keepalives_interval",
+    "tcp_user_timeout",
+    "sslcertmode",
+    "sslcrl",
+    "sslcrldir",
+    "sslsni",
+    "ssl_max_protocol_version",
+    "ssl_min_protocol_version",
+};
+
+/* ---- Values ---- */
+
+static bool is_npgsql(const struct pawli_url *url)
+{
+    return url->separator == ';';
+}
+
+/* For libpq and Npgsql, an empty value selects the default. */
+static const char *take(struct pawli_url *url, const char *name)
+{
+    const char *value = pawli_url_take(url, name);
+
+    return value != NULL && value[0] != '\0' ? value : NULL;
+}
+
+/* Copies the first item of a list with commas, and advances *@list, to NULL after the last item.
+ * Returns the item without the spaces around it. One that does not fit is returned as "?". */
+static char *next_item(const char **list, char item[ITEM_SIZE])
+{
+    size_t len = strcspn(*list, ",");
+
+    (void)snprintf(item, ITEM_SIZE, "%.*s", len < ITEM_SIZE ? (int)len : 1,
+                   len < ITEM_SIZE ? *list : "?");
+    *list = (*list)[len] == ',' ? *list + len + 1 : NULL;
+    return pawli_text_trim(item);
+}
+
+/* Returns the choice that @text names, or NULL. Npgsql writes verify-full as VerifyFull. */
+static const char *find_choice(const char *text, const char *const *choices)
+{
+    for (; *choices != NULL; choices++) {
+        char joined[32];
+
+        (void)snprintf(joined, sizeof joined, "%s", *choices);
+        if (pawli_text_is_word(text, *choices) ||
+            pawli_text_is_word(text, pawli_text_replace(joined, "-", '\0')))
+            return *choices;
+    }
+    return NULL;
+}
+
+static int fail_choice(const char *name, const char *const *choices)
+{
+    char list[128] = "";
+
+    for (size_t i = 0; choices[i] != NULL; i++)
+        pawli_text_append(list, sizeof list, "%s%s", i > 0 ? ", " : "", choices[i]);
+    return pawli_url_error("%s must be one of: %s", name, list);
+}
+
+/* Replaces the parameter's value, if it has one, by libpq's spelling. @choices ends with NULL. */
+static int normalize_choice(struct pawli_url *url, const char *name, const char *const *choices)
+{
+    struct pawli_url_param *param = pawli_url_find_param(url, name);
+
+    if (take(url, name) == NULL)
+        return 0;
+    param->value = find_choice(param->value, choices);
+    return param->value != NULL ? 0 : fail_choice(param->given_name, choices);
+}
+
+/* ---- Hosts ---- */
+
+/* Adds "host[:port]", where the host may also be empty or a socket's folder. */
+static int add_host(struct pawli_url *url, char *text, uint16_t default_port)
+{
+    /* A folder may contain colons, as /cloudsql/project:region:instance does. */
+    char *colon = strrchr(text, ':');
+    bool has_port = colon != NULL && pawli_text_consists_of(colon + 1, PAWLI_DIGITS);
+    int64_t port = has_port ? pawli_text_parse_number(colon + 1, UINT16_MAX) : default_port;
+    bool is_empty = text[0] == '\0' || (has_port && colon == text);
+    struct pawli_endpoint *endpoint = &url->endpoints[url->n_endpoints];
+
+    if ((text[0] != '/' && !is_empty) || url->n_endpoints == PAWLI_URL_ENDPOINTS_MAX)
+        return pawli_url_add_endpoint(url, text, default_port);
+    if (has_port && port < 1)
+        return pawli_url_error("the port must be from 1 to 65535; use %s", url->form);
+    if (has_port)
+        *colon = '\0';
+    /* After a wrong separator, as in "Host=/tmp Password=...", the folder would hold a secret. */
+    if (strlen(text) > PAWLI_UNIX_PATH_MAX || strchr(text, '=') != NULL)
+        return pawli_url_error("a socket's folder has at most %d bytes and no '='; use %s",
+                               (int)PAWLI_UNIX_PATH_MAX, url->form);
+    *endpoint = (struct pawli_endpoint){ .port = (uint16_t)port };
+    memcpy(endpoint->host, text, strlen(text) + 1);
+    url->n_endpoints++;
+    return 0;
+}
+
+/* The ports that the URL has before its path are kept: "postgresql://:5433/db?host=/tmp". */
+static int replace_hosts(struct pawli_url *url, const char *list)
+{
+    size_t n_old = url->n_endpoints;
+    uint16_t first_port = url->endpoints[0].port;
+    char item[ITEM_SIZE];
+    int rc = 0;
+
+    for (url->n_endpoints = 0; rc == 0 && list != NULL;) {
+        uint16_t port =
+            url->n_endpoints < n_old ? url->endpoints[url->n_endpoints].port : first_port;
+
+        rc = add_host(url, next_item(&list, item), port);
+    }
+    return rc;
+}
+
+/* @list has one port for all hosts, or one for each. A host's own port stays unless @overrides. */
+static int apply_ports(struct pawli_url *url, const char *list, bool overrides)
+{
+    bool is_one_port = strchr(list, ',') == NULL;
+    const char *rest = list;
+    char item[ITEM_SIZE];
+    size_t i = 0;
+
+    for (; i < url->n_endpoints && rest != NULL; i++) {
+        const char *text = next_item(&rest, item);
+        int64_t port = text[0] != '\0' ? pawli_text_parse_number(text, UINT16_MAX) : DEFAULT_PORT;
+
+        if (port < 1)
+            return pawli_url_error("the port must be from 1 to 65535; use %s", url->form);
+        if (overrides || url->endpoints[i].port == 0)
+            url->endpoints[i].port = (uint16_t)port;
+        if (is_one_port && i + 1 < url->n_endpoints)
+            rest = list;
+    }
+    return i == url->n_endpoints && rest == NULL
+               ? 0
+               : pawli_url_error("give one port for all hosts, or one for each host");
+}
+
+/* libpq takes a missing host or port from the environment. pawl has to do that in its place,
+ * because it looks up the hosts itself. Npgsql does not read these variables. */
+static int apply_environment(struct pawli_url *url)
+{
+    bool lacks_host = url->n_endpoints == 1 && url->endpoints[0].host[0] == '\0';
+    bool lacks_port =
+        url->n_endpoints == 1 && url->endpoints[0].port == 0 && take(url, "port") == NULL;
+    char *hosts = NULL, *ports = NULL, *service = NULL;
+    int rc = 0;
+
+    if (pawli_getenv("PGHOST", &hosts) < 0 || pawli_getenv("PGPORT", &ports) < 0 ||
+        pawli_getenv("PGSERVICE", &service) < 0)
+        rc = pawli_status(PAWL_ENOMEM);
+    else if (service != NULL && (lacks_host || lacks_port))
+        rc = pawli_url_error(
+            "PGSERVICE is set, so name the host and the port: pawl does not read them from a service file");
+    else if (hosts != NULL && lacks_host)
+        rc = replace_hosts(url, hosts);
+    if (rc == 0 && ports != NULL && lacks_port)
+        rc = apply_ports(url, ports, false);
+    free(hosts);
+    free(ports);
+    free(service);
+    return rc;
+}
+
+static int complete_hosts(struct pawli_url *url)
+{
+    const char *hosts = take(url, "host"), *ports = take(url, "port");
+    int rc = 0;
+
+    if (hosts == NULL && is_npgsql(url))
+        return pawli_url_error("the host is missing; use " STRING_FORM);
+    if (hosts == NULL && url->endpoints[0].host[0] == '\0')
+        hosts = take(url, "hostaddr");
+    if (hosts != NULL)
+        rc = replace_hosts(url, hosts);
+    if (rc == 0 && !is_npgsql(url))
+        rc = apply_environment(url);
+    if (rc == 0)
+        rc = apply_ports(url, ports != NULL ? ports : "", ports != NULL && !is_npgsql(url));
+    for (size_t i = 0; i < url->n_endpoints; i++)
+        if (url->endpoints[i].host[0] == '\0')
+            memcpy(url->endpoints[i].host, DEFAULT_SOCKET_FOLDER, sizeof DEFAULT_SOCKET_FOLDER);
+    return rc;
+}
+
+/* ---- libpq's URLs ---- */
+
+static bool is_password(const char *name)
+{
+    return pawli_url_may_hold_password(name) &&
+           !pawli_text_is_one_of(name, "passfile require_auth requireAuth");
+}
+
+static int parse_query(struct pawli_url *url, char *query)
+{
+    int rc = 0;
+
+    while (rc == 0 && query != NULL && query[0] != '\0') {
+        char *name = strsep(&query, "&");
+        size_t item_len = strlen(name);
+        bool has_at = strchr(name, '@') != NULL;
+        char *value = pawli_text_split(name, '=');
+
+        /* In "user:12/a?b=c@host", the parameter is the end of a password. */
+        if (has_at && !pawli_text_is_one_of(name, "user password"))
+            return pawli_url_error(
+                "write '@' in a parameter as %%40, and '/' in a password as %%2F");
+        if (is_password(name))
+            pawli_url_mark_secret(url, name, item_len + 1);
+        rc = pawli_url_add_param(url, name, pawli_text_percent_decode(value));
+    }
+    return rc;
+}
+
+/* "host?password=a@b" and "host;Password=a@b" also have an '@' before the first '/'. The end of
+ * their password must not become the host. */
+static bool is_login(const char *text)
+{
+    const char *separator = strpbrk(text, "?;");
+
+    return strcspn(text, "=") >= strcspn(text, ":") &&
+           (separator == NULL || strcasestr(separator, "password=") == NULL);
+}
+
+/* Unlike the general grammar, libpq allows '?', '#' and spaces in a password, '@' in the parameter
+ * user, and an empty or percent-encoded host. A '+' is not a space. */
+static int parse_url(struct pawli_url *url, char *rest)
+{
+    char *hosts = rest, *query, *path;
+    int rc = 0;
+
+    if (strpbrk(rest, "\t\r\n") != NULL || strstr(rest, "%00") != NULL)
+        return pawli_url_error("it contains a line break, a tab or %%00");
+    for (char *c = rest; *c != '\0' && *c != '/'; c++)
+        if (*c == '@')
+            hosts = c + 1;
+    if (hosts != rest) {
+        hosts[-1] = '\0';
+        if (!is_login(rest))
+            return pawli_url_error("write '@' in a parameter as %%40; use " URL_FORM);
+        pawli_url_parse_login(url, rest);
+    }
+    query = pawli_text_split(hosts, '?');
+    path = pawli_text_split(hosts, '/');
+    if (path != NULL && strpbrk(path, "@=") != NULL)
+        return pawli_url_error(
+            "the database contains '@' or '='; in a password, write '/' as %%2F");
+    if (path != NULL)
+        url->path = pawli_text_percent_decode(path);
+    while (rc == 0 && hosts != NULL)
+        rc = add_host(url, pawli_text_percent_decode(strsep(&hosts, ",")), 0);
+    return rc < 0 ? rc : parse_query(url, query);
+}
+
+/* ---- Npgsql's connection strings ---- */
+
+/* Tests whether an item of "name=value;name=value" has one of the @names, spaces aside. */
+static bool has_key(const char *text, const char *names)
+{
+    for (const char *item = text; item != NULL; item = strchr(item + 1, ';')) {
+        size_t len = 1 + strcspn(item + 1, "=;"); /* it starts at its semicolon, if any */
+        char name[32];
+
+        if (item[len] != '=' || len >= sizeof name)
+            continue;
+        (void)snprintf(name, sizeof name, "%.*s", (int)len, item);
+        if (pawli_text_is_one_of(pawli_text_replace(name, ";" PAWLI_SPACES, '\0'), names))
+            return true;
+    }
+    return false;
+}
+
+/* A string of the usual Redis clients starts with a host. One Redis client writes
+ * "server=host;password=...;db=0", so the name Server alone does not mean PostgreSQL. */
+static bool is_connection_string(const char *text)
+{
+    if (text[strcspn(text, "=,:")] != '=')
+        return false;
+    return has_key(text, "host") ||
+           (has_key(text, "server") && has_key(text, "database username userId uid port"));
+}
+
+/* Reads a value in quotes, in which a quote is doubled. Returns the text after it, or NULL. */
+static char *unquote(char *value)
+{
+    char quote = value[0], *to = value, *from = value + 1;
+
+    for (; *from != quote || *++from == quote; from++) {
+        if (*from == '\0')
+            return NULL;
+        *to++ = *from;
+    }
+    *to = '\0';
+    return from;
+}
+
+/* Reads the item at *@rest, and advances past its semicolon. */
+static int parse_item(struct pawli_url *url, char **rest)
+{
+    char *name = *rest, *value = name + strcspn(name, "=;"), *end;
+    bool is_quoted, is_last;
+
+    if (*value != '=')
+        return pawli_url_error(
+            "an option must have the form name=value; put a value with ';' in quotes");
+    *value++ = '\0';
+    value += strspn(value, PAWLI_SPACES);
+    is_quoted = *value == '"' || *value == '\'';
+    end = is_quoted ? unquote(value) : value + strcspn(value, ";");
+    if (end != NULL)
+        end += strspn(end, PAWLI_SPACES);
+    if (end == NULL || (*end != ';' && *end != '\0'))
+        return pawli_url_error(
+            "a value in quotes must end with its quote; double a quote inside it");
+    is_last = *end == '\0';
+    *end = '\0';
+    *rest = end + !is_last;
+    pawli_text_replace(name, PAWLI_SPACES, '\0');
+    if (is_password(name) || pawli_text_is_word(name, "psw"))
+        pawli_url_mark_secret(url, name, (size_t)(*rest - name));
+    return pawli_url_add_param(url, name, is_quoted ? value : pawli_text_trim(value));
+}
+
+/* The syntax of ADO.NET's DbConnectionStringBuilder. */
+static int parse_connection_string(struct pawli_url *url, char *rest)
+{
+    int rc = 0;
+
+    url->separator = ';';
+    url->form = STRING_FORM;
+    while (rc == 0 && *(rest += strspn(rest, ";" PAWLI_SPACES)) != '\0')
+        rc = parse_item(url, &rest);
+    return rc;
+}
+
+/* ---- Both ---- */
+
+static bool is_verifying(const char *sslmode)
+{
+    return sslmode != NULL && pawli_text_is_one_of(sslmode, "verify-ca verify-full");
+}
+
+/* Returns the mode that JDBC's ssl=true or asyncpg's ssl=MODE stands for, or NULL. */
+static const char *take_ssl(struct pawli_url *url)
+{
+    const char *ssl = take(url, "ssl");
+
+    if (pawli_text_is_word("true", ssl))
+        return "require";
+    return pawli_text_is_word("false", ssl) ? "disable" : ssl;
+}
+
+/* Leaves the mode in the parameter sslmode, unless libpq's default applies. */
+static int complete_sslmode(struct pawli_url *url)
+{
+    static const char *const modes[] = { "disable",   "allow",       "prefer", "require",
+                                         "verify-ca", "verify-full", NULL };
+    const char *ssl = take_ssl(url), *roots = take(url, "sslrootcert"), *mode;
+    bool wants_system_roots = roots != NULL && strcmp(roots, "system") == 0;
+    int rc = 0;
+
+    if (pawli_url_find_param(url, "sslmode") == NULL && (ssl != NULL || wants_system_roots))
+        rc = pawli_url_add_param(url, "sslmode", ssl != NULL ? ssl : "verify-full");
+    if (rc < 0 || normalize_choice(url, "sslmode", modes) < 0)
+        return PAWL_EURL;
+    mode = take(url, "sslmode") != NULL ? take(url, "sslmode") : "";
+    if (ssl != NULL && !pawli_text_is_word(ssl, mode) &&
+        !(pawli_text_is_word(ssl, "require") && is_verifying(mode)))
+        return pawli_url_error("ssl contradicts sslmode; give only sslmode");
+    /* Before version 16, libpq takes "system" for a missing file, and then verifies nothing. */
+    if (wants_system_roots && strcmp(mode, "verify-full") != 0)
+        return pawli_url_error("sslrootcert=system needs sslmode=verify-full");
+    url->tls = strcmp(mode, "disable") != 0;
+    return 0;
+}
+
+/* As in libpq, a parameter overrides the same part of the URL. */
+static int complete(struct pawli_url *url)
+{
+    const char *username = take(url, "username"), *password = take(url, "password");
+    const char *database = take(url, "dbname");
+    int rc = complete_hosts(url);
+
+    if (username != NULL)
+        url->username = username;
+    if (password != NULL)
+        url->password = password;
+    if (database != NULL)
+        url->path = database;
+    /* Both are shown in logs. With a wrong separator, they would include the password. */
+    if (rc == 0 && is_npgsql(url) &&
+        (strchr(url->path, '=') != NULL || (username != NULL && strchr(username, '=') != NULL)))
+        return pawli_url_error("separate options with semicolons, as in " STRING_FORM);
+    return rc < 0 ? rc : complete_sslmode(url);
+}
+
+static void format(struct pawli_url *url, char *buf, size_t size)
+{
+    pawli_text_append(buf, size, "%s://", url->scheme->name);
+    pawli_url_format_login(url, buf, size);
+    pawli_url_format_location(url, buf, size);
+    pawli_url_format_param(url, "sslmode", buf, size);
+}
+
+static const struct pawli_dialect dialect = {
+    .aliases = aliases,
+    .ignored = ignored,
+    .password_is_optional = true, /* for trust, peer, certificates, PGPASSWORD and ~/.pgpass */
+    .parse_url = parse_url,
+    .is_connection_string = is_connection_string,
+    .parse_connection_string = parse_connection_string,
+    .complete = complete,
+    .format = format,
+};
+
+const struct pawli_scheme pawli_postgresql_schemes[] = {
+    { .name = "postgresql", .form = URL_FORM, .port = DEFAULT_PORT, .dialect = &dialect },
+    { .name = "postgres", .same_as = pawli_postgresql_schemes },
+    /* SQLAlchemy */
+    { .name = "postgresql+psycopg", .same_as = pawli_postgresql_schemes },
+    { .name = "postgresql+psycopg2", .same_as = pawli_postgresql_schemes },
+    { .name = "postgresql+asyncpg", .same_as = pawli_postgresql_schemes },
+    { 0 },
+};
+
+/* ---- libpq's keywords ---- */
+
+/* Does nothing if @value is NULL. A copy that cannot be allocated is stored as NULL. */
+static void add_keyword(struct pawli_pg_address *address, const char *keyword, const char *value)
+{
+    if (value == NULL)
+        return;
+    PAWL_ASSERT(address->n_keywords < PAWLI_PG_KEYWORDS_MAX);
+    address->keywords[address->n_keywords] = keyword;
+    address->values[address->n_keywords++] = strdup(value);
+}
+
+/* pawl's own option overrides the parameter. */
+static const char *take_unless_set(struct pawli_url *url, const char *name, const char *option)
+{
+    const char *value = take(url, name);
+
+    return option != NULL ? option : value;
+}
+
+/* With hostaddr, the hosts are only names, and the connections go to these addresses. */
+static int add_endpoints(struct pawli_pg_address *address, struct pawli_url *url,
+                         const struct pawl_client_options *opts)
+{
+    const char *ips = take(url, "hostaddr");
+    bool has_ips = ips != NULL;
+    char item[ITEM_SIZE];
+
+    for (size_t i = 0; i < url->n_endpoints; i++) {
+        struct pawli_endpoint *endpoint = &address->endpoints[address->n_endpoints++];
+        bool has_name = opts->server_name != NULL && !pawli_endpoint_is_unix(&url->endpoints[i]);
+
+        *endpoint = url->endpoints[i];
+        address->names[i] = strdup(has_name ? opts->server_name : endpoint->host);
+        if (address->names[i] == NULL)
+            return PAWL_ENOMEM;
+        if (has_ips &&
+            (ips == NULL ||
+             pawli_endpoint_parse(next_item(&ips, item), endpoint->port, endpoint) != NULL ||
+             !pawli_endpoint_is_ip(endpoint)))
+            return pawli_url_error("hostaddr must have one IP address for each host");
+    }
+    return ips == NULL ? 0 : pawli_url_error("hostaddr must have one IP address for each host");
+}
+
+static int add_certificates(struct pawli_pg_address *address, struct pawli_url *url,
+                            const struct pawl_client_options *opts)
+{
+    const char *certificate = take_unless_set(url, "sslcert", opts->cert_file);
+    const char *key = take_unless_set(url, "sslkey", opts->key_file);
+    const char *extension = certificate != NULL ? strrchr(certificate, '.') : NULL;
+    const char *key_password = take(url, "sslpassword");
+
+    if (extension != NULL && pawli_text_is_one_of(extension, ".pfx .p12"))
+        return pawli_url_error(
+            "libpq cannot read a PFX file; convert the client certificate to PEM");
+    add_keyword(address, "sslrootcert", take_unless_set(url, "sslrootcert", opts->ca_file));
+    add_keyword(address, "sslcert", certificate);
+    add_keyword(address, "sslkey", key == NULL && is_npgsql(url) ? certificate : key);
+    /* Without a password for an encrypted key, OpenSSL prompts on the terminal. That would block
+     * the loop, so give it one that fails. */
+    add_keyword(address, "sslpassword", key_password != NULL ? key_password : "none");
+    return 0;
+}
+
+static int add_tls(struct pawli_pg_address *address, struct pawli_url *url,
+                   const struct pawl_client_options *opts)
+{
+    static const char *const bindings[] = { "disable", "prefer", "require", NULL };
+    static const char *const negotiations[] = { "postgres", "direct", NULL };
+    const char *mode = take(url, "sslmode");
+    bool checks_revocation = false;
+
+    if (normalize_choice(url, "channel_binding", bindings) < 0 ||
+        normalize_choice(url, "sslnegotiation", negotiations) < 0 ||
+        pawli_url_take_bool(url, "checkCertificateRevocation", &checks_revocation) < 0)
+        return PAWL_EURL;
+    if (is_verifying(mode) && checks_revocation)
+        return pawli_url_error(
+            "pawl checks revocation only with a list in sslcrl; use Check Certificate Revocation=false");
+    if (is_verifying(mode) && (opts->flags & PAWL_TLS_INSECURE) != 0)
+        return pawli_url_error("insecure contradicts sslmode=%s; use sslmode=require", mode);
+    add_keyword(address, "sslmode", mode);
+    add_keyword(address, "channel_binding", take(url, "channel_binding"));
+    /* The default is left out, because libpq knows this keyword only since version 17. */
+    if (pawli_text_is_word("direct", take(url, "sslnegotiation")))
+        add_keyword(address, "sslnegotiation", "direct");
+    return add_certificates(address, url, opts);
+}
+
+/* A list of methods, such as Npgsql's "!Password, !MD5". */
+static int add_required_methods(struct pawli_pg_address *address, struct pawli_url *url)
+{
+    static const char *const methods[] = { "password",      "md5",  "gss", "sspi",
+                                           "scram-sha-256", "none", NULL };
+    char item[ITEM_SIZE], list[ITEM_SIZE] = "";
+
+    for (const char *rest = take(url, "require_auth"); rest != NULL;) {
+        const char *text = next_item(&rest, item);
+        bool is_negated = text[0] == '!';
+        const char *method = find_choice(text + is_negated, methods);
+
+        if (method == NULL)
+            return fail_choice("each method in require_auth", methods);
+        pawli_text_append(list, sizeof list, "%s%s%s", is_negated ? "!" : "", method,
+                          rest != NULL ? "," : "");
+    }
+    add_keyword(address, "require_auth", list[0] != '\0' ? list : NULL);
+    return 0;
+}
+
+/* Settings that pawl cannot honour. GSSAPI and SSPI would block the loop while they get a ticket.
+ */
+static int refuse_unsupported(struct pawli_url *url)
+{
+    static const char *const gss_modes[] = { "disable", "prefer", NULL };
+    static const char *const allow_primary[] = {
+        "any", "primary", "read-write", "prefer-primary", "prefer-standby", NULL
+    };
+    bool integrated_security = false;
+
+    if (normalize_choice(url, "target_session_attrs", allow_primary) < 0)
+        return pawli_url_error(
+            "locks need the primary; use target_session_attrs=primary, or leave it out");
+    if (pawli_url_take_bool(url, "integratedSecurity", &integrated_security) < 0)
+        return PAWL_EURL;
+    if (integrated_security || normalize_choice(url, "gssencmode", gss_modes) < 0)
+        return pawli_url_error(
+            "GSSAPI and Windows authentication are not supported; use TLS, and a password or a certificate");
+    if (take(url, "service") != NULL)
+        return pawli_url_error("pawl does not read service files; use " URL_FORM);
+    return 0;
+}
+
+int pawli_pg_address_init(struct pawli_pg_address *address, struct pawli_url *url,
+                          const struct pawl_client_options *opts)
+{
+    /* Without a database, Npgsql uses the user's name, whereas libpq would first try PGDATABASE. */
+    const char *default_database = is_npgsql(url) ? opts->username : NULL;
+    int rc;
+
+    *address = (struct pawli_pg_address){ 0 };
+    add_keyword(address, "dbname", url->path[0] != '\0' ? url->path : default_database);
+    add_keyword(address, "gssencmode", "disable");
+    for (size_t i = 0; i < COUNT(passed_to_libpq); i++)
+        add_keyword(address, passed_to_libpq[i], take(url, passed_to_libpq[i]));
+    rc = refuse_unsupported(url);
+    if (rc == 0)
+        rc = add_endpoints(address, url, opts);
+    if (rc == 0)
+        rc = add_tls(address, url, opts);
+    if (rc == 0)
+        rc = add_required_methods(address, url);
+    for (size_t i = 0; rc == 0 && i < address->n_keywords; i++)
+        if (address->values[i] == NULL)
+            rc = PAWL_ENOMEM;
+    return rc;
+}
+
+void pawli_pg_address_destroy(struct pawli_pg_address *address)
+{
+    for (size_t i = 0; i < address->n_endpoints; i++)
+        free((char *)address->names[i]);
+    for (size_t i = 0; i < address->n_keywords; i++) {
+        char *value = (char *)address->values[i];
+
+        if (value != NULL)
+            explicit_bzero(value, strlen(value));
+        free(value);
+    }
+    *address = (struct pawli_pg_address){ 0 };
+}

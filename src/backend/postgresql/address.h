@@ -1,0 +1,36 @@
+/* What libpq needs to know from a PostgreSQL address (docs/urls.md, "PostgreSQL"). */
+#ifndef PAWLI_BACKEND_POSTGRESQL_ADDRESS_H
+#define PAWLI_BACKEND_POSTGRESQL_ADDRESS_H
+
+#include <stddef.h>
+
+#include <pawl.h>
+
+#include "backend/url.h"
+#include "net/endpoint.h"
+
+#define PAWLI_PG_KEYWORDS_MAX 32
+
+/* It owns its strings. */
+struct pawli_pg_address {
+    /* Where to connect. For a Unix socket, the host is the socket's folder, and the port counts. */
+    struct pawli_endpoint endpoints[PAWLI_URL_ENDPOINTS_MAX];
+    /* libpq's `host` for each endpoint: the name in its certificate and in the password file. */
+    const char *names[PAWLI_URL_ENDPOINTS_MAX];
+    size_t n_endpoints;
+    /* For PQconnectStartParams(). The caller adds host, hostaddr, port, user, password,
+     * client_encoding and target_session_attrs, and enforces the connect timeout. */
+    const char *keywords[PAWLI_PG_KEYWORDS_MAX];
+    const char *values[PAWLI_PG_KEYWORDS_MAX];
+    size_t n_keywords;
+};
+
+/* Takes the parameters of libpq and Npgsql from @url. @opts is the result of
+ * pawli_url_apply_options(). Returns 0, PAWL_EURL or PAWL_ENOMEM. Destroy @address in every case.
+ */
+int pawli_pg_address_init(struct pawli_pg_address *address, struct pawli_url *url,
+                          const struct pawl_client_options *opts);
+/* Wipes and frees the strings. Also accepts a zeroed struct. */
+void pawli_pg_address_destroy(struct pawli_pg_address *address);
+
+#endif
