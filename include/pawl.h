@@ -863,18 +863,25 @@ uint64_t pawl_lock_name_token(const struct pawl_lock *lock, const char *name);
  * on write is not enough: a stale holder could write between the new holder's read and write.
  */
 
-enum pawl_sql_dialect { PAWL_SQL_SQLITE, PAWL_SQL_POSTGRESQL };
+enum pawl_sql_dialect {
+    PAWL_SQL_SQLITE,     /* Parameters: ?1, ?2, ?3. */
+    PAWL_SQL_POSTGRESQL, /* Parameters: $1, $2, $3. */
+    PAWL_SQL_MYSQL,      /* Also MariaDB. Parameters: @resource, @token, @owner. */
+    PAWL_SQL_SQLSERVER   /* The same parameters. These statements have never been run. */
+};
 
 enum pawl_sql_statement {
     PAWL_SQL_TABLE, /* Creates the table pawl_fence. Run it once, as a migration. */
     PAWL_SQL_CLAIM, /* Run it before reading. No changed row means that the token is stale. */
-    PAWL_SQL_CHECK  /* Run it last before COMMIT. If no row changed, roll back. */
+    PAWL_SQL_CHECK  /* Run it before COMMIT. If no row changed, roll back. */
 };
 
 /**
  * Get a SQL statement that fences a resource in a database.
  *
  * CLAIM and CHECK take three parameters: resource name, token (64-bit integer) and owner text.
+ * On MySQL and SQL Server, CHECK returns a row instead of reporting a changed one, and so does
+ * CLAIM on SQL Server. MySQL's CLAIM reports nothing reliable: run CHECK right after it.
  *
  * @return A static string, or NULL for an unknown dialect or statement.
  * @note Thread-safe. Example: docs/fencing.md.

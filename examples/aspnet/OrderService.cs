@@ -1,5 +1,6 @@
 using System.ComponentModel.DataAnnotations;
 using Microsoft.EntityFrameworkCore;
+using Microsoft.EntityFrameworkCore.Storage;
 using Pawl;
 
 namespace OrderApi;
@@ -22,7 +23,8 @@ public sealed class OrderService(ILockProvider locks, OrderDb db, PaymentGateway
         await using var handle = await locks.AcquireAsync($"order:{request.OrderId}", cancellationToken: ct);
 
         // Claim before reading, so that an earlier holder cannot write after this one has read.
-        await db.ClaimAsync(handle.Name, handle.FencingToken, ct);
+        var fence = new Fence(handle);
+        await fence.ClaimAsync(db.Database.GetDbConnection(), ct);
         var order = new Order(request.OrderId, request.UserId, request.Sku, request.Quantity);
         if (await db.Orders.FindAsync([order.OrderId], ct) is { } existing)
         {
@@ -35,7 +37,7 @@ public sealed class OrderService(ILockProvider locks, OrderDb db, PaymentGateway
 
         // From here on, finish even if the client has gone. If the lock was lost meanwhile, the database decides.
         await using var transaction = await db.Database.BeginTransactionAsync();
-        await db.CheckClaimAsync(handle.Name, handle.FencingToken);
+        await fence.CheckAsync(transaction.GetDbTransaction());
         var reserved = await db.Products
             .Where(product => product.Sku == order.Sku && product.Stock >= order.Quantity)
             .ExecuteUpdateAsync(

@@ -33,7 +33,9 @@ app.MapHealthChecks("/readyz");
 await app.Services.GetRequiredService<ILockProvider>().RunAsync("order-api:schema", async (_, ct) =>
 {
     await using var scope = app.Services.CreateAsyncScope();
-    await scope.ServiceProvider.GetRequiredService<OrderDb>().Database.EnsureCreatedAsync(ct);
+    var database = scope.ServiceProvider.GetRequiredService<OrderDb>().Database;
+    await database.EnsureCreatedAsync(ct);
+    await Fence.CreateTableAsync(database.GetDbConnection(), ct);
 }, timeout: TimeSpan.FromMinutes(1));
 
 app.Run();

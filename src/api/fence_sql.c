@@ -1,7 +1,8 @@
-/* The resource's side of fencing for SQL databases: statements as text, nothing is run here. */
-#include <stddef.h>
-
+/* The statements that fence a resource in a SQL database. Nothing is run here. The bindings get
+ * them from this file, and a test compares docs/fencing.md with it. */
 #include <pawl.h>
+
+#include <stddef.h>
 
 #define TABLE_SQL                                                                                  \
     "CREATE TABLE IF NOT EXISTS pawl_fence ("                                                      \
@@ -21,18 +22,61 @@
 #define CHECK_SQL(a, b, c)                                                                         \
     "UPDATE pawl_fence SET token = token WHERE resource = " a " AND token = " b " AND owner = " c
 
-static const char *const statements[2][3] = {
+/* Binary columns, because the default collation would treat names that differ in case as one. */
+#define MYSQL_TABLE_SQL                                                                            \
+    "CREATE TABLE IF NOT EXISTS pawl_fence (resource VARBINARY(512) PRIMARY KEY, "                 \
+    "token BIGINT NOT NULL, owner VARBINARY(255) NOT NULL) ENGINE = InnoDB"
+
+/* MySQL assigns from left to right, so the owner must be set while the old token is still there. */
+#define MYSQL_CLAIM_SQL                                                                            \
+    "INSERT INTO pawl_fence (resource, token, owner) VALUES (@resource, @token, @owner) "          \
+    "ON DUPLICATE KEY UPDATE owner = IF(@token > token, @owner, owner), "                          \
+    "token = GREATEST(token, @token)"
+
+/* Whether MySQL counts a row that an UPDATE leaves unchanged depends on the driver. A locking read
+ * takes the same lock, and sees the latest claim even in an older snapshot. */
+#define MYSQL_CHECK_SQL                                                                            \
+    "SELECT 1 FROM pawl_fence WHERE resource = @resource AND token = @token AND owner = @owner "   \
+    "FOR UPDATE"
+
+/* The key of a clustered index is limited to 900 bytes, which is too short for a lock name. */
+#define SQLSERVER_TABLE_SQL                                                                        \
+    "IF OBJECT_ID(N'pawl_fence', N'U') IS NULL CREATE TABLE pawl_fence ("                          \
+    "resource NVARCHAR(512) COLLATE Latin1_General_100_BIN2 PRIMARY KEY NONCLUSTERED, "            \
+    "token BIGINT NOT NULL, owner NVARCHAR(255) COLLATE Latin1_General_100_BIN2 NOT NULL)"
+
+/* HOLDLOCK keeps two first claims from both inserting. OUTPUT reports the row also under NOCOUNT.
+ * MERGE requires the semicolon. */
+#define SQLSERVER_CLAIM_SQL                                                                        \
+    "MERGE pawl_fence WITH (HOLDLOCK) AS fence "                                                   \
+    "USING (SELECT @resource AS resource) AS claim ON fence.resource = claim.resource "            \
+    "WHEN MATCHED AND (@token > fence.token OR (@token = fence.token AND @owner = fence.owner)) "  \
+    "THEN UPDATE SET token = @token, owner = @owner "                                              \
+    "WHEN NOT MATCHED THEN INSERT (resource, token, owner) VALUES (@resource, @token, @owner) "    \
+    "OUTPUT inserted.token;"
+
+#define SQLSERVER_CHECK_SQL                                                                        \
+    "UPDATE pawl_fence SET token = token OUTPUT inserted.token "                                   \
+    "WHERE resource = @resource AND token = @token AND owner = @owner"
+
+static const char *const statements[PAWL_SQL_SQLSERVER + 1][PAWL_SQL_CHECK + 1] = {
     [PAWL_SQL_SQLITE] = { [PAWL_SQL_TABLE] = TABLE_SQL,
                           [PAWL_SQL_CLAIM] = CLAIM_SQL("?1", "?2", "?3"),
                           [PAWL_SQL_CHECK] = CHECK_SQL("?1", "?2", "?3") },
     [PAWL_SQL_POSTGRESQL] = { [PAWL_SQL_TABLE] = TABLE_SQL,
                               [PAWL_SQL_CLAIM] = CLAIM_SQL("$1", "$2", "$3"),
                               [PAWL_SQL_CHECK] = CHECK_SQL("$1", "$2", "$3") },
+    [PAWL_SQL_MYSQL] = { [PAWL_SQL_TABLE] = MYSQL_TABLE_SQL,
+                         [PAWL_SQL_CLAIM] = MYSQL_CLAIM_SQL,
+                         [PAWL_SQL_CHECK] = MYSQL_CHECK_SQL },
+    [PAWL_SQL_SQLSERVER] = { [PAWL_SQL_TABLE] = SQLSERVER_TABLE_SQL,
+                             [PAWL_SQL_CLAIM] = SQLSERVER_CLAIM_SQL,
+                             [PAWL_SQL_CHECK] = SQLSERVER_CHECK_SQL },
 };
 
 const char *pawl_fence_sql(enum pawl_sql_dialect dialect, enum pawl_sql_statement statement)
 {
-    if ((unsigned)dialect > PAWL_SQL_POSTGRESQL || (unsigned)statement > PAWL_SQL_CHECK)
+    if ((unsigned)dialect > PAWL_SQL_SQLSERVER || (unsigned)statement > PAWL_SQL_CHECK)
         return NULL;
     return statements[dialect][statement];
 }

@@ -185,7 +185,7 @@ def test_example_database_rejects_a_holder_paused_past_its_lease(redis, database
     paused.resume()
     status, body = reply(stale)
     assert (status, json.loads(body)["type"]) == (503, "urn:pawl:lock-lost")
-    await_true(lambda: "rejected the stale fencing token" in paused.log.read_text(), "the log entry")
+    await_true(lambda: "does not have the latest claim" in paused.log.read_text(), "the log entry")
     assert get(other, "/api/order/1001")["userId"] == "next"
     assert get(other, "/api/stock/default")["stock"] == 99
 

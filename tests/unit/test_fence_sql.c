@@ -6,16 +6,18 @@
 
 static void every_dialect_has_every_statement(void **state)
 {
+    static const char *const last_parameter[] = { "?3", "$3", "@owner", "@owner" };
+
     (void)state;
-    for (int dialect = PAWL_SQL_SQLITE; dialect <= PAWL_SQL_POSTGRESQL; dialect++) {
+    for (int dialect = PAWL_SQL_SQLITE; dialect <= PAWL_SQL_SQLSERVER; dialect++) {
         for (int statement = PAWL_SQL_TABLE; statement <= PAWL_SQL_CHECK; statement++) {
             const char *text =
                 pawl_fence_sql((enum pawl_sql_dialect)dialect, (enum pawl_sql_statement)statement);
-            const char *last = dialect == PAWL_SQL_SQLITE ? "?3" : "$3";
 
             assert_non_null(text);
             assert_non_null(strstr(text, "pawl_fence"));
-            assert_int_equal(strstr(text, last) != NULL, statement != PAWL_SQL_TABLE);
+            assert_int_equal(strstr(text, last_parameter[dialect]) != NULL,
+                             statement != PAWL_SQL_TABLE);
         }
     }
 }
@@ -23,7 +25,7 @@ static void every_dialect_has_every_statement(void **state)
 static void unknown_dialect_or_statement_is_rejected(void **state)
 {
     (void)state;
-    assert_null(pawl_fence_sql((enum pawl_sql_dialect)2, PAWL_SQL_TABLE));
+    assert_null(pawl_fence_sql((enum pawl_sql_dialect)4, PAWL_SQL_TABLE));
     assert_null(pawl_fence_sql((enum pawl_sql_dialect) - 1, PAWL_SQL_TABLE));
     assert_null(pawl_fence_sql(PAWL_SQL_SQLITE, (enum pawl_sql_statement)3));
     assert_null(pawl_fence_sql(PAWL_SQL_SQLITE, (enum pawl_sql_statement) - 1));

@@ -42,6 +42,9 @@ public enum LockLossReason
 
     /// <summary>The provider was disposed. The lock stays in the store until its lease ends.</summary>
     ProviderDisposed,
+
+    /// <summary>The database rejected the holder's <see cref="Fence"/>, because it does not have the latest claim.</summary>
+    Fenced,
 }
 
 /// <summary>The store is unreachable or rejected the request. A retry may succeed.</summary>

@@ -1,10 +1,21 @@
-"""Fencing in a SQL database."""
+"""Fencing in a SQL database. The statements come from libpawl."""
+import inspect
 import re
-from typing import Any, Protocol
+from typing import Any, Literal, Protocol
 
 from . import _native as native
-from ._errors import LockLost, describe
+from ._errors import LockLost, UsageError, describe
 from ._handle import Handle
+
+Dialect = Literal["sqlite", "postgresql", "mysql"]
+
+_DIALECTS = {"sqlite": native.SQL_SQLITE, "postgresql": native.SQL_POSTGRESQL,
+             "mysql": native.SQL_MYSQL}
+_DRIVERS = {"sqlite3": "sqlite", "psycopg": "postgresql", "psycopg2": "postgresql",
+            "pymysql": "mysql", "MySQLdb": "mysql", "mysql": "mysql"}
+_PLACEHOLDER = re.compile(r"[?$@](\w+)")
+_POSITIONS = {"1": 0, "2": 1, "3": 2, "resource": 0, "token": 1, "owner": 2}
+_PSYCOPG_IDLE = 0  # libpq's transaction status outside a transaction
 
 
 class _Cursor(Protocol):
@@ -14,48 +25,108 @@ class _Cursor(Protocol):
     def execute(self, statement: Any, parameters: Any, /) -> object: ...
 
 
-def _execute(cursor: _Cursor, statement: int, parameters: tuple[object, ...]) -> None:
-    """The statements for SQLite and PostgreSQL differ only in their placeholders."""
-    placeholder = "?" if type(cursor).__module__ == "sqlite3" else "%s"
-    sql = native.fence_sql(native.SQL_POSTGRESQL, statement).decode()
-    cursor.execute(re.sub(r"\$\d", placeholder, sql), parameters)
+class _Database:
+    """Hides the differences between the drivers."""
+
+    def __init__(self, cursor: Any, dialect: Dialect | None) -> None:
+        # Its statement would never run, and the row count would be that of an earlier one.
+        if inspect.iscoroutinefunction(cursor.execute):
+            raise UsageError(f"{type(cursor).__name__} is asynchronous: Fence needs a synchronous "
+                             "cursor")
+        packages = (base.__module__.partition(".")[0] for base in type(cursor).__mro__)
+        self._driver = next((name for name in packages if name in _DRIVERS or name == "django"), "")
+        self._cursor = cursor
+        name = dialect or (cursor.db.vendor if self._driver == "django"
+                           else _DRIVERS.get(self._driver, type(cursor).__name__))
+        if name not in _DIALECTS:
+            raise UsageError(f"unknown database {name!r}: dialect must be 'sqlite', 'postgresql' "
+                             "or 'mysql'")
+        self.dialect = _DIALECTS[name]
+
+    def run(self, statement: int, parameters: tuple[object, ...] = ()) -> bool:
+        """Return whether the statement changed or returned a row."""
+        sql = native.fence_sql(self.dialect, statement).decode()
+        marker = "?" if self.dialect == native.SQL_SQLITE and self._driver != "django" else "%s"
+        self._cursor.execute(_PLACEHOLDER.sub(marker, sql),
+                             [parameters[_POSITIONS[name]] for name in _PLACEHOLDER.findall(sql)])
+        rows: int = len(self._cursor.fetchall()) if self._cursor.description else self._cursor.rowcount
+        return rows == 1
+
+    def has_committed(self) -> bool:
+        """Whether the last statement ran outside a transaction. False if the driver cannot tell."""
+        if self._driver == "django":
+            return bool(self._cursor.db.get_autocommit())
+        if self._driver == "sqlite3":
+            return not self._cursor.connection.in_transaction
+        if self._driver in ("psycopg", "psycopg2"):
+            return bool(self._cursor.connection.info.transaction_status == _PSYCOPG_IDLE)
+        return False
 
 
 class Fence:
-    """Makes SQLite or PostgreSQL reject the writes of a holder that has lost its lock.
+    """Makes PostgreSQL, MySQL or SQLite reject the writes of a holder that has lost its lock.
 
-    Call claim() before reading, and check() last in the transaction that writes. The methods take
-    a cursor of sqlite3, psycopg or Django. They do not commit.
+    Call claim() before reading, and check() in the transaction that writes. The methods take
+    a cursor of sqlite3, psycopg, PyMySQL, mysqlclient or Django. They do not commit.
 
     Args:
         handle: The hold of an exclusive lock.
-        resource: The name of the protected data. Default: handle.name. All writers of a resource
-            must use the same lock.
+        resource: The name of the protected data, at most 512 bytes. Default: handle.name. All
+            writers of a resource must use the same lock.
+        dialect: The database, for a cursor of another driver. MariaDB is "mysql".
+
+    Raises:
+        UsageError: The handle is a reader or a permit of a semaphore.
     """
 
-    def __init__(self, handle: Handle, resource: str | None = None) -> None:
-        self._names = handle.names
+    def __init__(self, handle: Handle, resource: str | None = None, *,
+                 dialect: Dialect | None = None) -> None:
+        if handle._lock._options.mode != native.MODE_EXCLUSIVE:
+            raise UsageError(f"{describe(handle.names)}: only an exclusive lock can fence, because "
+                             "other holders run concurrently")
+        self._handle, self._dialect = handle, dialect
         self._resource = handle.name if resource is None else resource
         name = self._resource if self._resource in handle.names else handle.name
         self._parameters = (self._resource, handle.token_for(name), str(handle.owner))
 
     @staticmethod
-    def create_table(cursor: _Cursor) -> None:
+    def create_table(cursor: _Cursor, *, dialect: Dialect | None = None) -> None:
         """Create the table pawl_fence if it is missing. Run it once, as a migration."""
-        _execute(cursor, native.SQL_TABLE, ())
+        _Database(cursor, dialect).run(native.SQL_TABLE)
 
     def claim(self, cursor: _Cursor) -> None:
-        """Lock out all earlier holders. Raises LockLost if a later holder has claimed already."""
-        self._require_row(cursor, native.SQL_CLAIM)
+        """Lock out all earlier holders.
+
+        Raises:
+            LockLost: A later holder has claimed already, or the handle has lost its lock.
+        """
+        database = _Database(cursor, self._dialect)
+        claimed = database.run(native.SQL_CLAIM, self._parameters)
+        if database.dialect == native.SQL_MYSQL:  # its row count does not tell
+            claimed = database.run(native.SQL_CHECK, self._parameters)
+        if not claimed:
+            raise self._rejection()
+        # A clean-up may have deleted a later holder's row, so that a stale claim succeeds. The
+        # holder must not then continue with what it read under its first claim.
+        self._handle.check()
 
     def check(self, cursor: _Cursor) -> None:
-        """Keep the claim until the transaction ends. Raises LockLost if it is gone: roll back."""
-        self._require_row(cursor, native.SQL_CHECK)
+        """Keep the claim until the transaction ends.
 
-    def _require_row(self, cursor: _Cursor, statement: int) -> None:
-        _execute(cursor, statement, self._parameters)
-        if cursor.rowcount != 1:
-            error = LockLost(f"{describe(self._names)}: lost: this holder does not have the latest "
-                             f"claim on {self._resource!r}")
-            error.names, error.reason = self._names, "fenced"
-            raise error
+        Raises:
+            LockLost: The claim is gone. Roll back.
+            UsageError: The connection is not in a transaction. Not detected with MySQL's drivers.
+        """
+        database = _Database(cursor, self._dialect)
+        is_latest = database.run(native.SQL_CHECK, self._parameters)
+        if database.has_committed():
+            raise UsageError("Fence.check() protects nothing in autocommit mode: call it inside "
+                             "the transaction that writes")
+        if not is_latest:
+            raise self._rejection()
+
+    def _rejection(self) -> LockLost:
+        error = LockLost(f"{describe(self._handle.names)}: lost: this holder does not have the "
+                         f"latest claim on {self._resource!r}")
+        error.names, error.reason = self._handle.names, "fenced"
+        return error

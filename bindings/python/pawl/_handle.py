@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from . import _native as native
 from ._block import Block, BlockManager
-from ._connection import TaskWaiter, ThreadWaiter
+from ._connection import Connection, TaskWaiter, ThreadWaiter
 from ._errors import (LOSS_REASONS, Error, LockBusy, LockLost, UsageError, check, describe,
                       error_for, logger, loss)
 from ._names import Name, to_text
@@ -47,7 +47,7 @@ class Handle(BlockManager):
     def __init__(self, lock: Lock, names: tuple[str, ...], is_sync_block: bool) -> None:
         self.names = names
         self._lock = lock  # also keeps the client from being garbage-collected and closed
-        self._connection = lock._client._connection()
+        self._connection: Connection = lock._client._connection()
         self._id = next(self._connection.ids)
         self._pointer: native.LockPointer = native.LockPointer()
         self._released: bool = False  # the caller no longer wants the lock

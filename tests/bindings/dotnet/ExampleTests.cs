@@ -62,7 +62,7 @@ public sealed class ExampleTests : IDisposable
 
         resume.SetResult();
         Assert.Equal(LockProblemTypes.Lost, (await (await stale).Content.ReadFromJsonAsync<ProblemDetails>())!.Type);
-        Assert.Contains("stale fencing token", Assert.Single(log.Named("RequestFailed")).Error!.Message);
+        Assert.Contains("does not have the latest claim", Assert.Single(log.Named("RequestFailed")).Error!.Message);
         Assert.Equal("next", (await factory.CreateClient().GetFromJsonAsync<Order>("/api/order/1001"))!.UserId);
         Assert.Equal(99, await StockAsync());
     }

@@ -162,3 +162,54 @@ def test_fence_rolls_back_the_write_of_a_stale_holder(client, redis, database):
             assert rejected.value.reason == "fenced"
     cursor.execute("SELECT count FROM stock")
     assert cursor.fetchone() == (9,)
+
+
+def test_fence_refuses_a_check_outside_a_transaction(client, database):
+    cursor = database.cursor()
+    with client.lock("k") as handle:
+        with database:
+            pawl.Fence.create_table(cursor)
+            pawl.Fence(handle).claim(cursor)
+        if isinstance(database, sqlite3.Connection):
+            database.isolation_level = None
+        else:
+            database.autocommit = True
+        with pytest.raises(pawl.UsageError, match="autocommit"):
+            pawl.Fence(handle).check(cursor)
+
+
+def test_deleting_its_row_does_not_revive_a_stale_holder(client):
+    cursor = sqlite3.connect(":memory:").cursor()
+    pawl.Fence.create_table(cursor)
+    stale = pawl.Fence(client.lock("k").acquire())
+    stale.claim(cursor)
+    client.force_release("k", now=True)
+    with client.lock("k") as handle:
+        pawl.Fence(handle).claim(cursor)
+    cursor.execute("DELETE FROM pawl_fence")
+    for step in (stale.check, stale.claim):
+        with pytest.raises(pawl.LockLost):
+            step(cursor)
+
+
+def test_fence_refuses_handles_and_cursors_that_it_cannot_use(client):
+    class Wrapper:
+        cursor = sqlite3.connect(":memory:").cursor()
+
+        def __getattr__(self, name):
+            return getattr(self.cursor, name)
+
+    class AsyncCursor(Wrapper):
+        async def execute(self, *_):
+            pass
+
+    for options in ({"shared": True}, {"limit": 2}):
+        with client.lock("k", **options) as handle, pytest.raises(pawl.UsageError, match="exclusive"):
+            pawl.Fence(handle)
+    with client.lock("k") as handle:
+        with pytest.raises(pawl.UsageError, match="'Wrapper': dialect must be"):
+            pawl.Fence(handle).claim(Wrapper())
+        pawl.Fence.create_table(Wrapper(), dialect="sqlite")
+        pawl.Fence(handle, dialect="sqlite").claim(Wrapper())
+        with pytest.raises(pawl.UsageError, match="asynchronous"):
+            pawl.Fence(handle, dialect="sqlite").check(AsyncCursor())

@@ -55,12 +55,13 @@ def test_postgresql():
         assert_stale_holder_is_rejected(database.cursor(), "postgresql")
 
 
-@pytest.mark.parametrize("number, dialect", enumerate(["sqlite", "postgresql"]))
+@pytest.mark.parametrize("number, dialect",
+                         enumerate(["sqlite", "postgresql", "mysql", "sqlserver"]))
 def test_library_returns_the_same_statements(number, dialect):
     fence_sql = ctypes.CDLL(f"{BUILD}/src/libpawl.so").pawl_fence_sql
     fence_sql.restype = ctypes.c_char_p
     assert [statement.split() for statement in statements(dialect)] == [
-        fence_sql(number, statement).decode().split() for statement in range(3)]
+        fence_sql(number, statement).decode().rstrip(";").split() for statement in range(3)]
 
 
 def test_redis(redis):

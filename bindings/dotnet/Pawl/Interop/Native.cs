@@ -19,6 +19,8 @@ internal static unsafe partial class Native
     public const int EVENT_LOST = 3;
     public const int MODE_EXCLUSIVE = 0, MODE_SHARED = 1, MODE_SEMAPHORE = 2;
     public const int KIND_PAWL = 0;
+    public const int SQL_SQLITE = 0, SQL_POSTGRESQL = 1, SQL_MYSQL = 2, SQL_SQLSERVER = 3;
+    public const int SQL_TABLE = 0, SQL_CLAIM = 1, SQL_CHECK = 2;
     public const int LOG_ERROR = 1, LOG_WARN = 2, LOG_INFO = 3, LOG_DEBUG = 4;
     public const int LABEL_MAX = 96, NAMES_MAX = 256, LIMIT_MAX = 10000;
     public const uint NO_RENEW = 1, CONFIRM = 2, FORCE_NOW = 1;
@@ -172,6 +174,8 @@ internal static unsafe partial class Native
     public static partial long pawl_lock_lease_ms(LockPointer handle);
     [LibraryImport(Library)]
     public static partial long pawl_lock_remaining_ms(LockPointer handle);
+    [LibraryImport(Library)]
+    public static partial nint pawl_fence_sql(int dialect, int statement);
     [LibraryImport(Library, StringMarshalling = StringMarshalling.Utf8)]
     public static partial int pawl_credentials_set(nint credentials, string? username, string password, long validMs);
     [LibraryImport(Library, StringMarshalling = StringMarshalling.Utf8)]

@@ -1,0 +1,219 @@
+using System.Data;
+using System.Data.Common;
+using System.Transactions;
+
+namespace Pawl;
+
+/// <summary>A kind of database that <see cref="Fence"/> supports.</summary>
+public enum SqlDialect
+{
+    /// <summary>SQLite 3.24 or later.</summary>
+    Sqlite = Native.SQL_SQLITE,
+
+    /// <summary>PostgreSQL.</summary>
+    PostgreSql = Native.SQL_POSTGRESQL,
+
+    /// <summary>MySQL or MariaDB, with InnoDB.</summary>
+    MySql = Native.SQL_MYSQL,
+
+    /// <summary>SQL Server. Its statements have never been run on a server.</summary>
+    SqlServer = Native.SQL_SQLSERVER,
+}
+
+/// <summary>Makes a SQL database reject the writes of a holder that has lost its lock. Immutable.</summary>
+/// <remarks>
+/// Claim before reading, and check in the transaction that writes. The methods do not commit. They open a closed
+/// connection, and close it again. Errors of the database pass through as <see cref="DbException"/>.
+/// </remarks>
+public sealed class Fence
+{
+    private readonly ILockHandle handle;
+    private readonly string resource, owner;
+    private readonly long token;
+
+    /// <summary>Describes the claim of one holder. Does not contact the database.</summary>
+    /// <param name="handle">The hold of an exclusive lock.</param>
+    /// <param name="resource">
+    /// The name of the protected data, at most 512 UTF-8 bytes. Default: <see cref="ILockHandle.Name"/>. All writers of
+    /// a resource must use the same lock. A name of a multi-key lock selects that name's token.
+    /// </param>
+    /// <exception cref="ArgumentException">The handle is a reader or a permit of a semaphore.</exception>
+    /// <exception cref="ObjectDisposedException">The handle was disposed.</exception>
+    public Fence(ILockHandle handle, string? resource = null)
+    {
+        ArgumentNullException.ThrowIfNull(handle);
+        var request = (handle as LockHandle)?.Request;
+        if (request is { Mode: not LockMode.Exclusive })
+        {
+            throw new ArgumentException(
+                $"Lock '{request}': only an exclusive lock can fence, because other holders run concurrently.",
+                nameof(handle));
+        }
+        this.handle = handle;
+        this.resource = resource ?? handle.Name;
+        owner = handle.Owner.ToString();
+        token = request?.Names.Contains(this.resource) == true ? handle.GetFencingToken(this.resource) : handle.FencingToken;
+    }
+
+    /// <summary>The database, if the connection is a wrapper such as a profiler's. Default: by the connection's type.</summary>
+    public SqlDialect? Dialect { get; init; }
+
+    /// <summary>Gets the statement that creates the table pawl_fence if it is missing, for a migration.</summary>
+    public static string GetCreateTableSql(SqlDialect dialect) => GetSql(dialect, Native.SQL_TABLE);
+
+    /// <summary>Creates the table pawl_fence if it is missing. Run it once, from one process.</summary>
+    /// <exception cref="NotSupportedException">The connection's type is unknown. Use <see cref="GetCreateTableSql"/>.</exception>
+    public static async Task CreateTableAsync(DbConnection connection, CancellationToken cancellationToken = default)
+    {
+        ArgumentNullException.ThrowIfNull(connection);
+        using var command = connection.CreateCommand();
+        command.CommandText = GetCreateTableSql(DialectOf(connection));
+        await MatchesRowAsync(connection, command, blocking: false, cancellationToken).ConfigureAwait(false);
+    }
+
+    /// <summary>Locks out all earlier holders. Call it before reading, and before the transaction begins.</summary>
+    /// <exception cref="LockLostException">A later holder has claimed already, or the handle has lost its lock.</exception>
+    /// <exception cref="NotSupportedException">The connection's type is unknown. Set <see cref="Dialect"/>.</exception>
+    public Task ClaimAsync(DbConnection connection, CancellationToken cancellationToken = default) =>
+        ClaimAsync(Target.Of(connection), blocking: false, cancellationToken);
+
+    /// <summary>Locks out all earlier holders, in a transaction that has not read anything yet.</summary>
+    /// <remarks>The next holder's claim waits until this transaction has ended, even if this process is paused.</remarks>
+    /// <inheritdoc cref="ClaimAsync(DbConnection, CancellationToken)" path="/exception"/>
+    public Task ClaimAsync(DbTransaction transaction, CancellationToken cancellationToken = default) =>
+        ClaimAsync(Target.Of(transaction), blocking: false, cancellationToken);
+
+    /// <summary>Verifies the claim, and keeps it until the transaction ends. Call it at any point before the commit.</summary>
+    /// <exception cref="LockLostException">The claim is gone. Roll back.</exception>
+    /// <exception cref="NotSupportedException">The connection's type is unknown. Set <see cref="Dialect"/>.</exception>
+    public Task CheckAsync(DbTransaction transaction, CancellationToken cancellationToken = default) =>
+        CheckAsync(Target.Of(transaction), blocking: false, cancellationToken);
+
+    /// <summary>Verifies the claim on a connection that takes part in the current <see cref="TransactionScope"/>.</summary>
+    /// <exception cref="LockLostException">The claim is gone. Do not complete the scope.</exception>
+    /// <exception cref="InvalidOperationException">There is no ambient transaction.</exception>
+    /// <exception cref="NotSupportedException">The connection's type is unknown. Set <see cref="Dialect"/>.</exception>
+    public Task CheckAsync(DbConnection connection, CancellationToken cancellationToken = default) =>
+        CheckAsync(Target.InAmbientTransaction(connection), blocking: false, cancellationToken);
+
+    /// <inheritdoc cref="ClaimAsync(DbConnection, CancellationToken)"/>
+    public void Claim(DbConnection connection) =>
+        ClaimAsync(Target.Of(connection), blocking: true, default).GetAwaiter().GetResult();
+
+    /// <inheritdoc cref="ClaimAsync(DbTransaction, CancellationToken)"/>
+    public void Claim(DbTransaction transaction) =>
+        ClaimAsync(Target.Of(transaction), blocking: true, default).GetAwaiter().GetResult();
+
+    /// <inheritdoc cref="CheckAsync(DbTransaction, CancellationToken)"/>
+    public void Check(DbTransaction transaction) =>
+        CheckAsync(Target.Of(transaction), blocking: true, default).GetAwaiter().GetResult();
+
+    /// <inheritdoc cref="CheckAsync(DbConnection, CancellationToken)"/>
+    public void Check(DbConnection connection) =>
+        CheckAsync(Target.InAmbientTransaction(connection), blocking: true, default).GetAwaiter().GetResult();
+
+    // If blocking, the methods below never yield.
+    private async Task ClaimAsync(Target target, bool blocking, CancellationToken cancellationToken)
+    {
+        var claimed = await RunAsync(target, Native.SQL_CLAIM, blocking, cancellationToken).ConfigureAwait(false);
+        if ((Dialect ?? DialectOf(target.Connection)) == SqlDialect.MySql) // its row count does not tell
+            claimed = await RunAsync(target, Native.SQL_CHECK, blocking, cancellationToken).ConfigureAwait(false);
+        if (!claimed)
+            throw CreateRejection();
+        // A clean-up may have deleted a later holder's row, so that a stale claim succeeds. The holder must not then
+        // continue with what it read under its first claim.
+        handle.ThrowIfLost();
+    }
+
+    private async Task CheckAsync(Target target, bool blocking, CancellationToken cancellationToken)
+    {
+        if (!await RunAsync(target, Native.SQL_CHECK, blocking, cancellationToken).ConfigureAwait(false))
+            throw CreateRejection();
+    }
+
+    private async Task<bool> RunAsync(Target target, int statement, bool blocking, CancellationToken cancellationToken)
+    {
+        using var command = target.Connection.CreateCommand();
+        command.Transaction = target.Transaction;
+        command.CommandText = GetSql(Dialect ?? DialectOf(target.Connection), statement);
+        Bind(command, 1, "@resource", resource);
+        Bind(command, 2, "@token", token);
+        Bind(command, 3, "@owner", owner);
+        return await MatchesRowAsync(target.Connection, command, blocking, cancellationToken).ConfigureAwait(false);
+    }
+
+    /// <summary>Uses a named parameter also where libpawl numbers it, because all ADO.NET providers support those.</summary>
+    private static void Bind(DbCommand command, int number, string name, object value)
+    {
+        command.CommandText = command.CommandText.Replace($"${number}", name).Replace($"?{number}", name);
+        var parameter = command.CreateParameter();
+        (parameter.ParameterName, parameter.Value) = (name, value);
+        command.Parameters.Add(parameter);
+    }
+
+    /// <summary>Runs a command, and returns whether it changed or returned a row.</summary>
+    private static async Task<bool> MatchesRowAsync(
+        DbConnection connection, DbCommand command, bool blocking, CancellationToken cancellationToken)
+    {
+        var wasClosed = connection.State == ConnectionState.Closed;
+        if (wasClosed && blocking)
+            connection.Open();
+        else if (wasClosed)
+            await connection.OpenAsync(cancellationToken).ConfigureAwait(false);
+        try
+        {
+            using var reader = blocking
+                ? command.ExecuteReader()
+                : await command.ExecuteReaderAsync(cancellationToken).ConfigureAwait(false);
+            return reader.HasRows || reader.RecordsAffected == 1;
+        }
+        finally
+        {
+            if (wasClosed)
+                connection.Close();
+        }
+    }
+
+    private static string GetSql(SqlDialect dialect, int statement) => Enum.IsDefined(dialect)
+        ? Native.Text(Native.pawl_fence_sql((int)dialect, statement))
+        : throw new ArgumentOutOfRangeException(nameof(dialect), dialect, "Not a member of SqlDialect.");
+
+    private static SqlDialect DialectOf(DbConnection connection) => connection.GetType().Name switch
+    {
+        "SqliteConnection" or "SQLiteConnection" => SqlDialect.Sqlite,
+        "NpgsqlConnection" => SqlDialect.PostgreSql,
+        "MySqlConnection" => SqlDialect.MySql,
+        "SqlConnection" => SqlDialect.SqlServer,
+        var name => throw new NotSupportedException(
+            $"{name} is not a known connection to PostgreSQL, MySQL, SQLite or SQL Server. Set Fence.Dialect."),
+    };
+
+    private LockLostException CreateRejection() =>
+        new($"Lock '{handle.Name}' was lost: the fencing token {token} does not have the latest claim on '{resource}'.")
+        {
+            LockName = handle.Name,
+            Reason = LockLossReason.Fenced,
+        };
+
+    /// <summary>Where a statement runs.</summary>
+    private readonly record struct Target(DbConnection Connection, DbTransaction? Transaction)
+    {
+        public static Target Of(DbConnection connection)
+        {
+            ArgumentNullException.ThrowIfNull(connection);
+            return new(connection, null);
+        }
+
+        public static Target Of(DbTransaction transaction)
+        {
+            ArgumentNullException.ThrowIfNull(transaction);
+            return new(transaction.Connection ?? throw new InvalidOperationException("The transaction has ended."), transaction);
+        }
+
+        public static Target InAmbientTransaction(DbConnection connection) =>
+            System.Transactions.Transaction.Current is not null ? Of(connection)
+            : throw new InvalidOperationException(
+                "A check protects nothing outside the transaction that writes. Pass that DbTransaction, or call it "
+                + "inside the TransactionScope.");
+    }
+}
