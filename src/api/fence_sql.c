@@ -1,8 +1,8 @@
 /* The statements that fence a resource in a SQL database. Nothing is run here. The bindings get
  * them from this file, and a test compares docs/fencing.md with it. */
-#include <pawl.h>
-
 #include <stddef.h>
+
+#include <pawl.h>
 
 #define TABLE_SQL                                                                                  \
     "CREATE TABLE IF NOT EXISTS pawl_fence ("                                                      \

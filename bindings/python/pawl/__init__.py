@@ -9,7 +9,8 @@ Durations are seconds or timedeltas. Renewal runs on a native thread and does no
 """
 from ._block import current_handle
 from ._client import Client
-from ._errors import AccessDenied, Error, LockBusy, LockLost, StoreError, UsageError
+from ._errors import (AccessDenied, Error, InvalidLockName, LockBusy, LockLost, StoreError,
+                      UsageError)
 from ._fence import Fence
 from ._handle import Handle
 from ._lock import Lock
@@ -17,5 +18,5 @@ from ._owner import Owner, owner
 from ._records import Credentials, DetachedHold, Event, Holder, LockInfo, Stats, Waiter
 
 __all__ = ["AccessDenied", "Client", "Credentials", "DetachedHold", "Error", "Event", "Fence",
-           "Handle", "Holder", "Lock", "LockBusy", "LockInfo", "LockLost", "Owner", "Stats",
-           "StoreError", "UsageError", "Waiter", "current_handle", "owner"]
+           "Handle", "Holder", "InvalidLockName", "Lock", "LockBusy", "LockInfo", "LockLost",
+           "Owner", "Stats", "StoreError", "UsageError", "Waiter", "current_handle", "owner"]

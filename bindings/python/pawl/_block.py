@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Any
 from . import _native as native
 from ._connection import call_in_loop
 from ._errors import LockLost, UsageError
+from ._request import RequestScope, keeper_for
 
 if TYPE_CHECKING:
     from ._handle import Handle
@@ -66,6 +67,7 @@ class Block:
     handle: Handle  # set before anything is acquired
     task: object
     outer: Block | None
+    _keeper: RequestScope | None = None  # takes over the hold when the block ends
     _earlier_cancels = 0
     _has_canceled = False
 
@@ -74,10 +76,16 @@ class Block:
         self.is_open = False
 
     def begin(self) -> None:
+        self._keeper = keeper_for(self.handle)
         self.task = current_task()
         self.outer = innermost.get() and next(enclosing_blocks(), None)
         self.is_open = True
         innermost.set(self)
+
+    def shares_a_name_with(self, handle: Handle) -> bool:
+        """Whether this block holds one of the handle's names through the same connection."""
+        return (not self.handle._released and self.handle._connection is handle._connection
+                and not set(self.handle.names).isdisjoint(handle.names))
 
     def cancel_on_loss(self) -> None:
         if sys.version_info >= (3, 11) and isinstance(self.task, asyncio.Task):
@@ -109,7 +117,7 @@ class Block:
             # The garbage collector closes generators on any thread or greenlet, which must not wait.
             if isinstance(error, GeneratorExit):
                 self.handle._abandon()
-            else:
+            elif not (self._keeper and self._keeper.keep(self)):
                 self.handle.release()
         except LockLost:
             if error is None:
@@ -121,7 +129,7 @@ class Block:
         released = None
         if isinstance(error, GeneratorExit):  # a coroutine that is being closed must not suspend
             self.handle._abandon()
-        else:
+        elif not (self._keeper and self._keeper.keep(self)):
             released = self.handle._start_release()
         canceled_by_loss = self._withdraw_cancel() and isinstance(error, asyncio.CancelledError)
 

@@ -15,7 +15,7 @@ from . import _native as native
 from ._connection import SIGNAL_CHECK_S, Connection
 from ._errors import AccessDenied, LockLost, StoreError, UsageError, check
 from ._lock import Lock
-from ._names import Name, NameFunction, to_text
+from ._names import Name, NameFunction, encode_name, to_text
 from ._options import (DEFAULT, DEFAULT_WAIT_S, TIMEOUT, WAIT, Duration, encode, lock_options,
                        lock_times)
 from ._owner import Owner
@@ -141,7 +141,7 @@ class Client(native.Unpicklable):
     def inspect(self, name: Name) -> LockInfo | None:
         """Return the holders and waiters of a lock, or None if it is free. Raises StoreError."""
         name, pointer = to_text(name), native.InfoPointer()
-        if not self._request((name,), native.inspect, encode("lock name", name), pointer):
+        if not self._request((name,), native.inspect, encode_name(name), pointer):
             return None
         return read_lock_info(ctypes.cast(pointer, ctypes.POINTER(native.LockInfo)).contents)
 
@@ -186,7 +186,7 @@ class Client(native.Unpicklable):
                    if name in handle.names and handle._pointer
                    and token in (None, handle.token_for(name))]
         flags = (native.FORCE_NOW if now else 0) | (native.FORCE_FOREIGN if foreign else 0)
-        if not self._request((name,), native.force_release, encode("lock name", name), token or 0,
+        if not self._request((name,), native.force_release, encode_name(name), token or 0,
                              flags):
             return False
         for handle in holders:

@@ -13,7 +13,8 @@ class Error(Exception):
     Attributes:
         names: The names of the lock concerned. Empty if the error is not about one lock.
         code: The name of libpawl's result, such as "PAWL_ECONNECT". Empty if there is none.
-        http_status: A suitable HTTP status: 409 if busy, 500 for misuse, otherwise 503.
+        http_status: A suitable HTTP status: 400 for an invalid name, 409 if busy, 500 for other
+            misuse, otherwise 503.
     """
 
     names: tuple[str, ...] = ()
@@ -50,6 +51,15 @@ class UsageError(Error, ValueError):
     """An argument is invalid, the client is closed, or the store lacks the feature."""
 
     http_status = 500
+
+
+class InvalidLockName(UsageError):
+    """A name is empty, too long or reserved, or a value for its template is missing or empty.
+
+    Names are usually made of a request's input, so the status blames the client.
+    """
+
+    http_status = 400
 
 
 LOSS_REASONS = {
@@ -92,7 +102,7 @@ def error_for(result: int, names: tuple[str, ...] = ()) -> Error:
     if result == native.EBUSY:
         error = LockBusy()
     elif result_class == native.CLASS_USAGE:
-        error = UsageError()
+        error = InvalidLockName() if result == native.ENAME else UsageError()
     elif result_class == native.CLASS_DENIED:
         error = AccessDenied()
     else:

@@ -12,12 +12,13 @@ from ctypes import byref, c_size_t
 from typing import TYPE_CHECKING, TypeVar
 
 from . import _native as native
+from . import _request
 from ._block import Block, BlockManager
 from ._connection import Connection, TaskWaiter, ThreadWaiter
 from ._errors import (LOSS_REASONS, Error, LockBusy, LockLost, UsageError, check, describe,
                       error_for, logger, loss)
-from ._names import Name, to_text
-from ._options import LEASE, Duration, encode
+from ._names import Name, encode_name, to_text
+from ._options import LEASE, Duration
 from ._owner import Owner
 from ._records import Event, EventKind
 
@@ -71,7 +72,7 @@ class Handle(BlockManager):
 
     def token_for(self, name: Name) -> int:
         """The fencing token of one name of a multi-key lock. Raises KeyError for other names."""
-        if token := native.lock_name_token(self._pointer, encode("lock name", to_text(name))):
+        if token := native.lock_name_token(self._pointer, encode_name(to_text(name))):
             return int(token)
         raise KeyError(name)
 
@@ -195,8 +196,8 @@ class Handle(BlockManager):
             options.owner = owner._pointer
         self._connection.handles[self._id] = self
         if len(self.names) == 1:  # much cheaper than an array
-            return ctypes.c_char_p(encode("lock name", self.names[0])), options
-        names = [encode("lock name", name) for name in self.names]
+            return ctypes.c_char_p(encode_name(self.names[0])), options
+        names = [encode_name(name) for name in self.names]
         return (ctypes.c_char_p * len(names))(*names), options
 
     def _acquire(self, options: native.LockOptions, owner: Owner | None,
@@ -272,6 +273,8 @@ class Handle(BlockManager):
         for outer in self._reentered:
             outer._check_reentry(self)
         self._granted_at = time.monotonic()
+        if request := _request.current.get():
+            request.add(self)
         if self._is_observed:
             self._report("acquired", self._granted_at - self._started_at)
 
@@ -320,10 +323,11 @@ class Handle(BlockManager):
             self._abandon()
 
     async def _await_release(self, released: asyncio.Future[None] | None) -> None:
+        if not released:
+            return
         try:
-            if released:
-                await released
-                self._raise_if_lost()
+            await released
+            self._raise_if_lost()
         finally:
             self._report_release()
 
@@ -381,6 +385,13 @@ class Handle(BlockManager):
     def _note_result(self, result: int) -> None:
         if result in LOSS_REASONS and result != native.ENOTHELD:
             self._losses.append(loss(result, self.names))
+
+    def _find_loss(self) -> LockLost | None:
+        if self._losses:
+            return copy.copy(self._losses[0])
+        result = native.lock_check(self._pointer)
+        is_lost = result in LOSS_REASONS and result != native.ENOTHELD
+        return loss(result, self.names) if is_lost else None
 
     def _raise_if_lost(self) -> None:
         if self._losses:

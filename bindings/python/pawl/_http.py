@@ -1,9 +1,9 @@
 """The HTTP response for a lock error, which the web middleware shares."""
 import json
 
-from ._errors import Error, LockBusy, LockLost, StoreError, logger
+from ._errors import Error, InvalidLockName, LockBusy, LockLost, StoreError, logger
 
-HANDLED = (LockBusy, LockLost, StoreError)
+HANDLED = (InvalidLockName, LockBusy, LockLost, StoreError)
 CONTENT_TYPE = "application/problem+json"
 
 
@@ -11,6 +11,8 @@ def response_body(error: Error) -> bytes:
     """Log the cause of a 503. The body omits it, because it may name a lock or a server."""
     if isinstance(error, LockBusy):
         title = "The resource is in use by another request."
+    elif isinstance(error, InvalidLockName):
+        title = "A value that identifies the resource is missing or invalid."
     else:
         logger.warning("%s", error, extra={"lock_names": error.names})
         title = ("The request lost its lock, and may have been partly executed."

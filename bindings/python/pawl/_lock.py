@@ -7,8 +7,9 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from . import _native as native
+from . import _request
 from ._block import Block, BlockManager, current_task, enclosing_blocks, innermost
-from ._errors import LockBusy, LockLost, UsageError, describe
+from ._errors import InvalidLockName, LockBusy, LockLost, UsageError, describe
 from ._handle import Handle
 from ._names import Name, NameFunction, compile_names, to_text
 from ._owner import Owner, scope_owner
@@ -30,11 +31,13 @@ class Lock(BlockManager):
     is propagating. An `async with` block is canceled at that moment, and raises LockLost too.
     """
 
+    _guards_endpoint = False  # True for one call of a decorated web endpoint
+
     def __init__(self, client: Client, names: tuple[Name | NameFunction, ...],
                  options: native.LockOptions, owner: Owner | None,
                  on_lost: Callable[[LockLost], object] | None, cancel_on_loss: bool) -> None:
         if not 1 <= len(names) <= native.NAMES_MAX:
-            raise UsageError(f"{len(names)} lock names: must be 1 to {native.NAMES_MAX}")
+            raise InvalidLockName(f"{len(names)} lock names: must be 1 to {native.NAMES_MAX}")
         self._are_texts = True
         for name in names:
             if not isinstance(name, str):
@@ -96,7 +99,8 @@ class Lock(BlockManager):
         """Decorate a function or coroutine function so that each call holds the lock.
 
         A str name is a template for the call's arguments, such as "order:{order.id}". The function
-        gets its handle from pawl.current_handle().
+        gets its handle from pawl.current_handle(). Under pawl's middleware, a web endpoint holds
+        the lock until its request has ended.
 
         Raises:
             UsageError: A template names an unknown parameter, or the function is a generator.
@@ -107,8 +111,11 @@ class Lock(BlockManager):
         names_for = compile_names(self._names, function)
 
         def lock_for(*args: object, **kwargs: object) -> Lock:
-            return Lock(self._client, names_for(*args, **kwargs), self._options, self._owner,
+            lock = Lock(self._client, names_for(*args, **kwargs), self._options, self._owner,
                         self._on_lost, self._cancel_on_loss)
+            if request := _request.current.get():
+                lock._guards_endpoint = request.is_endpoint(function, args)
+            return lock
 
         def locked(*args: object, **kwargs: object) -> object:
             with lock_for(*args, **kwargs):
@@ -161,9 +168,13 @@ class Lock(BlockManager):
         owner = self._owner or scope_owner()
         if self._options.mode == native.MODE_SEMAPHORE and not self._owner:
             return owner and Owner(owner.label)
-        if innermost.get() and (outer := _blocks_with_names(handle)):
-            owner = self._owner or _borrowed_owner(outer, handle, block is not None) or owner
-            handle._reentered = [held.handle for held in outer if held.handle.owner == owner]
+        outer = _blocks_with_names(handle) if innermost.get() else []
+        request = _request.current.get()
+        kept = request.lend(handle, outer) if request else []
+        if outer or kept:
+            lenders = [held for held in outer if held.task == current_task()] + kept
+            owner = self._owner or _borrowed_owner(lenders, handle, block is not None) or owner
+            handle._reentered = [held.handle for held in outer + kept if held.handle.owner == owner]
             for held in handle._reentered:
                 held._check_reentry(handle)
         return owner
@@ -176,15 +187,12 @@ def _literal_name(name: Name | NameFunction) -> str:
 
 
 def _blocks_with_names(handle: Handle) -> list[Block]:
-    """The enclosing blocks that hold one of the handle's names through the same connection."""
-    return [block for block in enclosing_blocks()
-            if not block.handle._released and block.handle._connection is handle._connection
-            and not set(block.handle.names).isdisjoint(handle.names)]
+    return [block for block in enclosing_blocks() if block.shares_a_name_with(handle)]
 
 
-def _borrowed_owner(outer: list[Block], handle: Handle, is_block: bool) -> Owner | None:
-    """A block lends its owner only to its own task, and only for its own names."""
-    owners = {name: block.handle.owner for block in reversed(outer) if block.task == current_task()
+def _borrowed_owner(lenders: list[Block], handle: Handle, is_block: bool) -> Owner | None:
+    """A block lends its owner only for its own names."""
+    owners = {name: block.handle.owner for block in reversed(lenders)
               for name in block.handle.names if name in handle.names}
     # A handle can outlive the blocks, so it must not take their owner to another name.
     if not owners or (not is_block and len(owners) < len(set(handle.names))):

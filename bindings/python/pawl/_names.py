@@ -3,10 +3,10 @@ import functools
 import inspect
 import re
 import string
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
-from ._errors import UsageError
+from ._errors import InvalidLockName, UsageError
 
 Name = str | bytes
 NameFunction = Callable[..., Name | Iterable[Name]]
@@ -17,11 +17,33 @@ def to_text(name: Name) -> str:
     return name.decode(errors="surrogateescape") if isinstance(name, bytes) else name
 
 
+def encode_name(name: str) -> bytes:
+    """libpawl checks the other rules, but would see only the part before a NUL."""
+    if not isinstance(name, str):
+        raise TypeError(f"lock name: must be a str, not {type(name).__name__}")
+    if "\0" in name:
+        raise InvalidLockName("lock name: must not contain NUL")
+    try:
+        return name.encode(errors="surrogateescape")
+    except UnicodeEncodeError:  # JSON can encode a lone surrogate
+        raise InvalidLockName(f"lock name {name!r}: must be valid Unicode") from None
+
+
 class _Formatter(string.Formatter):
+    def get_field(self, field_name: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
+        try:
+            return super().get_field(field_name, args, kwargs)
+        except (LookupError, AttributeError) as error:
+            if isinstance(error, AttributeError) and error.obj is not None:
+                raise  # a mistake in the template
+            raise InvalidLockName(f"{{{field_name}}} in a lock name has no value") from error
+
     def format_field(self, value: object, format_spec: str) -> str:
         text: str = format(value, format_spec) if value is not None else ""
+        if not text:
+            raise InvalidLockName(f"{value!r} cannot be part of a lock name: it is empty")
         # An address differs between processes, which would then not exclude each other.
-        if not text or text == object.__repr__(value):
+        if text == object.__repr__(value):
             raise UsageError(f"{value!r} cannot be part of a lock name: use a value such as an id")
         return text
 

@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NoReturn, TypeAlias
 
-OK, EXPIRING, EINVAL, EFORKED, ECLOSED = 0, 2, -1, -6, -7
+OK, EXPIRING, EINVAL, ENAME, EFORKED, ECLOSED = 0, 2, -1, -4, -6, -7
 EBUSY, ENOTHELD, ENOTLOCKED, EUNCONFIRMED = -100, -102, -103, -104
 ELOST_TAKEN, ELOST_EXPIRED, ELOST_UNREACHABLE, ELOST_MAX_HOLD, ELOST_REVOKED = range(-110, -115, -1)
 CLASS_USAGE, CLASS_DENIED = 1, 4

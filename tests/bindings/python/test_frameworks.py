@@ -1,9 +1,10 @@
 """The binding in FastAPI, Django, Celery, gevent and eventlet."""
 import asyncio
+import contextlib
 import time
 
 import pytest
-from python_binding import PROGRAMS, run_python, start_python
+from python_binding import PROGRAMS, is_free, pawl, run_python, start_python
 
 from cases import await_true
 
@@ -90,8 +91,140 @@ def test_fastapi_responds_with_409_if_busy_and_503_after_a_loss_or_outage(client
     assert get_statuses(app, ["/sync/2", "/async/2"], concurrency=2) == [503, 503]
 
 
+@pytest.fixture
+def app():
+    from fastapi import FastAPI
+    from pawl.asgi import ErrorMiddleware
+
+    app = FastAPI()
+    app.add_middleware(ErrorMiddleware)
+    return app
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_fastapi_sells_exactly_the_stock_when_a_dependency_commits(client, app, is_async):
+    from fastapi import Depends, HTTPException
+
+    stock = [5]
+
+    def session():
+        staged = []
+        yield staged
+        time.sleep(0.01)
+        stock[:] = staged
+
+    def sell(staged=Depends(session)):
+        staged.append(max(stock[0] - 1, 0))
+        if not stock[0]:
+            raise HTTPException(410)
+
+    async def sell_async(staged=Depends(session)):
+        sell(staged)
+
+    app.get("/")(client.lock("stock", wait=60)(sell_async if is_async else sell))
+    assert sorted(get_statuses(app, ["/"] * 20, concurrency=20)) == [200] * 5 + [410] * 15
+    assert is_free(client, "stock")
+
+
+@pytest.mark.parametrize("has_handler", [False, True])
+def test_fastapi_fails_after_a_loss_under_a_synchronous_dependency(client, app, has_handler):
+    from fastapi import Depends, Response
+
+    committed = []
+    if has_handler:
+        app.exception_handler(pawl.LockLost)(lambda *_: Response(status_code=503))
+
+    def hold():
+        with client.lock("k", max_hold=1) as handle:
+            yield handle
+
+    def session():
+        yield
+        committed.append(True)
+
+    @app.get("/")
+    def work(handle=Depends(hold), _=Depends(session), lose: bool = False):
+        if lose:
+            await_true(lambda: not handle.held, "the maximum hold time")
+
+    assert get_statuses(app, ["/?lose=1"]) == [503] and not committed
+    assert get_statuses(app, ["/"]) == [200] and committed
+
+
+def test_fastapi_lends_a_kept_lock_to_its_request_but_not_to_the_endpoints_tasks(client, app):
+    from fastapi import BackgroundTasks, Depends
+
+    entered, children = [], []
+
+    async def enter(who):
+        with contextlib.suppress(pawl.LockBusy):
+            async with client.lock("k", wait=0):
+                entered.append(who)
+                await asyncio.sleep(0.01)
+
+    async def session():
+        yield
+        await enter("commit")
+
+    async def in_parallel():
+        await asyncio.gather(*children, return_exceptions=True)
+        await asyncio.gather(enter("parallel"), enter("parallel"))
+
+    def on_a_thread():
+        with client.lock("k", wait=0):
+            entered.append("thread")
+
+    @app.get("/", dependencies=[Depends(session)])
+    @client.lock("k")
+    async def work(background: BackgroundTasks):
+        children.append(asyncio.create_task(enter("child")))
+        background.add_task(in_parallel)
+        background.add_task(on_a_thread)
+
+    assert get_statuses(app, ["/"]) == [200]
+    assert sorted(entered) == ["commit", "parallel", "thread"]
+    assert is_free(client, "k")
+
+
+def test_fastapi_keeps_only_the_endpoints_lock_and_aborts_a_stream_that_loses_it(client, app):
+    from fastapi.responses import StreamingResponse
+
+    @client.lock("helper")
+    def helper():
+        pass
+
+    def chunks():
+        assert not is_free(client, "k") and is_free(client, "helper")
+        yield b"first"
+        client.force_release("k")
+        yield b"second"
+
+    @app.get("/")
+    @client.lock("k")
+    def download():
+        helper()
+        return StreamingResponse(chunks())
+
+    with pytest.raises(pawl.LockLost):
+        get_statuses(app, ["/"])
+
+
+def test_fastapi_responds_with_400_to_an_invalid_value_in_a_name(client, app):
+    @app.get("/")
+    @client.lock("{name}")
+    async def work(name: str | None = None):
+        pass
+
+    paths = ["/", *(f"/?name={name}" for name in ("", "x" * 513, "a%00b", "pawl:x", "valid"))]
+    assert get_statuses(app, paths) == [400] * 5 + [200]
+
+
 def test_django_views(redis):
     run_python(PROGRAMS / "django_site.py", redis.url)
+
+
+def test_django_holds_a_lock_until_atomic_requests_commits(redis, tmp_path):
+    run_python(PROGRAMS / "django_atomic.py", redis.url, cwd=tmp_path)
 
 
 @pytest.mark.parametrize("pool", ["prefork", pytest.param("threads", marks=SLOW),

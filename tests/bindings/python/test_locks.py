@@ -255,6 +255,14 @@ def test_argument_that_does_not_identify_anything_is_refused(client, value):
         client.lock("order:{order}")(lambda order: None)(value)
 
 
+@pytest.mark.parametrize("template, value", [
+    ("{value.id}", None), ("{value[id]}", {}), ("{value}", "\ud800"), (lambda value: value, [])],
+    ids=["attribute of None", "missing item", "surrogate", "no names"])
+def test_missing_or_malformed_input_is_an_invalid_name(client, template, value):
+    with pytest.raises(pawl.InvalidLockName):
+        client.lock(template)(lambda value: None)(value)
+
+
 def test_decorator_refuses_work_that_would_run_after_the_release(client):
     with pytest.raises(pawl.UsageError, match="after the release"):
         client.lock("k")(lambda: asyncio.sleep(0))()

@@ -1,0 +1,122 @@
+"""Sends requests to locked Django views under ATOMIC_REQUESTS. Argument: the store's URL."""
+import asyncio
+import sys
+
+import django
+import pytest
+from django.conf import settings
+from django.db import connection, transaction
+from django.http import HttpResponse, StreamingHttpResponse
+from django.test import AsyncClient, Client, override_settings
+from django.urls import path
+from django.utils.decorators import method_decorator
+from django.views import View
+
+import pawl
+
+settings.configure(ROOT_URLCONF=__name__, SECRET_KEY="test", ALLOWED_HOSTS=["*"],
+                   MIDDLEWARE=["pawl.django.ErrorMiddleware"],
+                   DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "shop.db",
+                                          "ATOMIC_REQUESTS": True}})
+django.setup()
+locks, others = pawl.Client(sys.argv[1], wait=0), pawl.Client(sys.argv[1])
+held_after_commit = []
+
+
+def run(sql):
+    with connection.cursor() as cursor:
+        return cursor.execute(sql).fetchone()
+
+
+def after_commit():
+    is_held = others.inspect("stock") is not None
+    with locks.lock("stock"):  # must not wait for its own request
+        held_after_commit.append(is_held)
+
+
+def sell(request):
+    run("UPDATE stock SET quantity = quantity - 1")
+    transaction.on_commit(after_commit)
+    if "lose" in request.GET:
+        locks.force_release("stock")
+    if "fail" in request.GET:
+        raise ZeroDivisionError
+    return HttpResponse()
+
+
+class Sell(View):
+    @method_decorator(locks.lock("stock"))
+    def get(self, request):
+        return sell(request)
+
+
+def sell_in_block(request):
+    with locks.lock("stock"):
+        pass
+    with locks.lock("stock"):
+        return sell(request)
+
+
+def sell_in_service(request):
+    return locks.lock("stock")(lambda: sell(request))()
+
+
+@locks.lock("stock")
+def download(request):
+    def chunks():
+        after_commit()
+        yield b"first"
+        if "lose" in request.GET:
+            locks.force_release("stock")
+        yield b"second"
+
+    return StreamingHttpResponse(chunks())
+
+
+@locks.lock("order:{request.GET[id]}")
+def order(request):
+    return HttpResponse()
+
+
+VIEWS = {"function": locks.lock("stock")(sell), "class": Sell.as_view(), "block": sell_in_block,
+         "service": sell_in_service}
+urlpatterns = [path(name, view) for name, view in
+               {**VIEWS, "download": download, "order": order}.items()]
+
+
+def get(url):
+    return Client(raise_request_exception=False).get(url).status_code
+
+
+def get_async(url):
+    return asyncio.run(AsyncClient(raise_request_exception=False).get(url)).status_code
+
+
+run("CREATE TABLE stock AS SELECT 100 AS quantity")
+for send in (get, get_async):
+    for view in VIEWS:
+        run("UPDATE stock SET quantity = 5")
+        held_after_commit.clear()
+        statuses = [send(f"/{view}{query}") for query in ("", "?lose", "?fail", "")]
+        assert statuses == [200, 503, 500, 200], (view, statuses)
+        assert held_after_commit == [True, True], (view, held_after_commit)
+        assert run("SELECT quantity FROM stock") == (3,), view
+        assert others.inspect("stock") is None, view
+
+held_after_commit.clear()
+assert b"".join(Client().get("/download").streaming_content) == b"firstsecond"
+assert held_after_commit == [True] and others.inspect("stock") is None
+with pytest.raises(pawl.LockLost):
+    list(Client().get("/download?lose").streaming_content)
+assert others.inspect("stock") is None
+
+assert [get(f"/order{query}") for query in ("", "?id=", "?id=" + "x" * 600, "?id=1")] == [
+    400, 400, 400, 200]
+
+with override_settings(MIDDLEWARE=[]):
+    for view in VIEWS:
+        with pytest.raises(pawl.UsageError, match="ATOMIC_REQUESTS.*pawl.django.ErrorMiddleware"):
+            Client().get(f"/{view}")
+    assert run("SELECT quantity FROM stock") == (3,)
+    with locks.lock("stock", wait=20), transaction.atomic(), locks.lock("stock"):
+        pass  # the lock encloses this transaction
