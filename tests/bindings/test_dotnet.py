@@ -249,6 +249,24 @@ def test_new_project_runs_the_documented_web_example(redis, feed, tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.xdist_group("nuget")
+def test_new_project_gets_the_analyzers_with_the_package(feed, tmp_path):
+    app = dotnet_sdk.Application(tmp_path, feed, """using Pawl; using Pawl.AspNetCore;
+using var locks = new LockProvider("memory://");
+while (true)
+{
+    var handle = await locks.AcquireAsync("job");
+    _ = Task.Run(handle.Dispose);
+}
+class OrderService { [Lock("order")] public void Submit() { } }
+""", ["Pawl.AspNetCore"])
+    with pytest.raises(AssertionError) as failed:
+        app.publish("-p:TreatWarningsAsErrors=false")
+    assert set(re.findall(r"Program.cs\((\d+),\d+\): (\w+ \w+)", str(failed.value))) == {
+        ("5", "warning PAWL003"), ("8", "error PAWL002")}, failed.value
+
+
+@pytest.mark.slow
 def test_packing_or_publishing_without_a_library_is_an_error(tmp_path):
     project = "bindings/dotnet/Pawl/Pawl.csproj"
     with pytest.raises(AssertionError, match="PAWL001.*no native library to pack"):

@@ -33,6 +33,9 @@ internal sealed class Hold
     public SemaphoreSlim Gate => Volatile.Read(ref gate)
         ?? Interlocked.CompareExchange(ref gate, new(IsReadOnly ? int.MaxValue : 1), null) ?? gate;
 
+    /// <summary>True while a re-entry into an exclusive hold is running.</summary>
+    public bool HasReentry => Volatile.Read(ref gate) is { CurrentCount: 0 };
+
     /// <summary>Finds the hold of the caller's flow that a request would re-enter.</summary>
     public static Hold? Find(LockProvider provider, LockRequest request)
     {
@@ -47,6 +50,20 @@ internal sealed class Hold
         while (innermost is not null && (innermost.root != match.root || innermost.handle is null))
             innermost = innermost.outer;
         return innermost;
+    }
+
+    /// <summary>Whether the caller's flow holds one of a request's names with an owner that excludes this one.</summary>
+    public static bool IsHeldByAnotherOwner(LockProvider provider, LockRequest request, LockOwner owner)
+    {
+        for (var hold = Innermost.Value; hold is not null; hold = hold.outer)
+        {
+            if (hold.Overlaps(provider, request) && !(hold.IsReadOnly && request.Shared)
+                && hold.handle?.OwnerUnlessDisposed is { } other && other != owner)
+            {
+                return true;
+            }
+        }
+        return false;
     }
 
     /// <summary>Adds the hold to the caller's flow. An async method's caller does not see this.</summary>

@@ -306,6 +306,8 @@ internal sealed class LockHandle(LockProvider provider, LockRequest request) : I
                 return;
             Check();
             disposed = true;
+            if (Hold is { HasReentry: true })
+                provider.ReportOutlivingReentry(request);
             Hold?.End();
         }
         var call = NativeCall.Start(provider.Client.Pointer, pointer, StartRelease);

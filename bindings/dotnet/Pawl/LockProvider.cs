@@ -10,7 +10,7 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
     private static readonly TimeSpan DefaultWaitTimeout = TimeSpan.FromSeconds(5);
 
     private readonly TimeSpan waitTimeout;
-    private int disposed;
+    private int disposed, reportedReentry;
 
     /// <summary>Starts connecting in the background. The store may be down.</summary>
     /// <param name="url">
@@ -65,6 +65,13 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
         foreach (var handle in LockHandle.HeldThrough(this))
             handle.Abandon();
         Client.Close();
+    }
+
+    /// <summary>Logs only once, because a dispatcher loop makes this mistake for every job.</summary>
+    internal void ReportOutlivingReentry(LockRequest request)
+    {
+        if (Interlocked.Exchange(ref reportedReentry, 1) == 0)
+            Client.Report(() => Logger.ReentryOutlivesHolder(request.ToString()));
     }
 
     private PendingAcquire Begin(
@@ -142,6 +149,15 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
                     LockName = request.ToString(),
                 };
             }
+            if (request.NameArray.Length > 1 && hold.Handle?.OwnerUnlessDisposed is { } lender
+                && Hold.IsHeldByAnotherOwner(this, request, lender))
+            {
+                throw new LockUsageException($"Lock '{request}' would wait for itself: the caller holds its names with "
+                    + "different owners. Acquire them together from the start, or inside one LockOwner.BeginScope().")
+                {
+                    LockName = request.ToString(),
+                };
+            }
             var (limit, start) = (timeout ?? waitTimeout, Stopwatch.GetTimestamp());
             var admitted = blocking
                 ? hold.Gate.Wait(limit, cancellationToken)
@@ -169,8 +185,9 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
             held.TraceId == traceId && held.Request.NameArray.AsSpan().ContainsAny(request.NameArray));
         if (mayBeOwn)
         {
-            message += " The caller may hold it itself. A call does not re-enter with a timeout of zero, or after an"
-                + " async helper has returned the handle. To re-enter, set LockRequest.Owner to the handle's Owner.";
+            message += " The caller may hold it itself. A call does not re-enter with a timeout of zero, after an"
+                + " async helper has returned the handle, or after a yield return in an async iterator. To re-enter, set"
+                + " LockRequest.Owner to the handle's Owner.";
         }
         return new(message) { LockName = request.ToString() };
     }

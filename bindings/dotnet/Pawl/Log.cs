@@ -26,4 +26,9 @@ internal static partial class Log
 
     [LoggerMessage(6, LogLevel.Error, "The Credentials callback failed")]
     public static partial void CredentialsFailed(this ILogger logger, Exception error);
+
+    [LoggerMessage(7, LogLevel.Warning,
+        "Lock {LockName} was disposed while a task that had re-entered it was still running, so the two did not exclude "
+        + "each other. Set Reentrant = false, or await that task. This is logged only once")]
+    public static partial void ReentryOutlivesHolder(this ILogger logger, string lockName);
 }

@@ -152,6 +152,66 @@ public sealed class ReentryTests : IDisposable
     }
 
     [Fact]
+    public async Task NamesOfSeparateHoldsCanBeReenteredTogetherOnlyInAnOwnerScope()
+    {
+        await using (await locks.AcquireAsync("a"))
+        await using (await locks.AcquireAsync("b"))
+        {
+            Assert.Contains("BeginScope", (await Fails<LockUsageException>(() => locks.AcquireAsync(new("a", "b")))).Message);
+            Assert.True(await locks.CanEnter(new("b", "c"), Long));
+        }
+        using (LockOwner.Create().BeginScope())
+        await using (await locks.AcquireAsync("a"))
+        await using (await locks.AcquireAsync("b"))
+            Assert.True(await locks.CanEnter(new("a", "b"), Long));
+    }
+
+    [Fact]
+    public async Task AnAsyncIteratorNeedsAnExplicitOwnerAfterItsFirstItem()
+    {
+        async IAsyncEnumerable<bool> Stream()
+        {
+            await using var held = await locks.AcquireAsync("k");
+            yield return await locks.CanEnter("k", Long);
+            Assert.Contains("yield return", (await Fails<LockBusyException>(() => locks.AcquireAsync("k", Short))).Message);
+            yield return await locks.CanEnter(new("k") { Owner = held.Owner });
+        }
+
+        Assert.Equal([true, true], await Stream().ToListAsync());
+    }
+
+    [Theory]
+    [InlineData(true)]
+    [InlineData(false)]
+    public async Task ADispatcherLoopIsLoggedOnceUnlessReentryIsOff(bool reentrant)
+    {
+        var log = new RecordingLogger();
+        using var logged = Connect(NewMemoryUrl(), log);
+        async Task WorkAsync(ILockHandle handle, Task until)
+        {
+            await using (handle)
+                await section.PassAsync(until);
+        }
+
+        await logged.RunAsync("nested", (_, _) => logged.CanEnter("nested", Long));
+        var (leave, last) = (new TaskCompletionSource(), Task.CompletedTask);
+        for (var job = 0; job < 10; job++)
+        {
+            var handle = await logged.AcquireAsync(new("k") { Reentrant = reentrant });
+            last = WorkAsync(handle, reentrant && job == 0 ? leave.Task : last);
+        }
+        leave.SetResult();
+        await last;
+
+        // Entries are written in order, so this one comes last.
+        await using var marker = await logged.AcquireAsync("marker");
+        await logged.ForceReleaseAsync("marker");
+        await Eventually(() => log.Named("LockLost").Any());
+        Assert.Equal(reentrant ? 10 : 1, section.Peak);
+        Assert.Equal(reentrant ? ["k"] : [], log.Named("ReentryOutlivesHolder").Select(entry => entry.LockName));
+    }
+
+    [Fact]
     public async Task ANestedCallFailsAfterTheHolderHasLostTheLock()
     {
         await using (await locks.AcquireAsync("k"))

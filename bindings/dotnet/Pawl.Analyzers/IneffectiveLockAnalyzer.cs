@@ -1,0 +1,74 @@
+using System.Collections.Immutable;
+using Microsoft.CodeAnalysis;
+using Microsoft.CodeAnalysis.CSharp;
+using Microsoft.CodeAnalysis.CSharp.Syntax;
+using Microsoft.CodeAnalysis.Diagnostics;
+
+namespace Pawl.Analyzers;
+
+/// <summary>Reports [Lock] on a method that MVC never runs as an action, and that would therefore run unlocked.</summary>
+[DiagnosticAnalyzer(LanguageNames.CSharp)]
+internal sealed class IneffectiveLockAnalyzer : DiagnosticAnalyzer
+{
+    private static readonly DiagnosticDescriptor Rule = new("PAWL002", "[Lock] has no effect here",
+        "[Lock] has no effect on {0}, which is not a controller action. {1}.", "Usage", DiagnosticSeverity.Error,
+        isEnabledByDefault: true);
+
+    public override ImmutableArray<DiagnosticDescriptor> SupportedDiagnostics => ImmutableArray.Create(Rule);
+
+    public override void Initialize(AnalysisContext context)
+    {
+        // The code in a .cshtml or .razor file counts as generated.
+        context.ConfigureGeneratedCodeAnalysis(GeneratedCodeAnalysisFlags.Analyze | GeneratedCodeAnalysisFlags.ReportDiagnostics);
+        context.EnableConcurrentExecution();
+        context.RegisterCompilationStartAction(start =>
+        {
+            if (start.Compilation.GetTypeByMetadataName("Pawl.AspNetCore.LockAttribute") is { } lockAttribute)
+                start.RegisterSyntaxNodeAction(node => Analyze(node, lockAttribute), SyntaxKind.Attribute);
+        });
+    }
+
+    private static void Analyze(SyntaxNodeAnalysisContext context, INamedTypeSymbol lockAttribute)
+    {
+        var model = context.SemanticModel;
+        if (!(model.GetSymbolInfo(context.Node, context.CancellationToken).Symbol?.ContainingType).IsOrInherits(lockAttribute))
+            return;
+        var target = context.Node.Parent!.Parent!;
+        if (target is LambdaExpressionSyntax)
+        {
+            Report("a lambda", "For a minimal API, call WithLock on the endpoint");
+        }
+        else if (model.GetDeclaredSymbol(target, context.CancellationToken) is IMethodSymbol method
+            && !IsAction(method, context.Compilation))
+        {
+            Report($"'{method.Name}'", "Call ILockProvider.RunAsync in it, or WithLock on a minimal API endpoint");
+        }
+
+        void Report(string what, string fix) =>
+            context.ReportDiagnostic(Diagnostic.Create(Rule, context.Node.GetLocation(), what, fix));
+    }
+
+    /// <summary>The rules of MVC's DefaultApplicationModelProvider.</summary>
+    private static bool IsAction(IMethodSymbol method, Compilation compilation) =>
+        method is { MethodKind: MethodKind.Ordinary, DeclaredAccessibility: Accessibility.Public, IsStatic: false, IsGenericMethod: false }
+        && !HasMvcAttribute(method, "NonAction", compilation)
+        && MayBeController(method.ContainingType, compilation);
+
+    /// <summary>The rules of MVC's ControllerFeatureProvider, and of ABP's auto API controllers.</summary>
+    private static bool MayBeController(INamedTypeSymbol type, Compilation compilation)
+    {
+        var types = type.SelfAndBaseTypes().ToList();
+        if (type.TypeKind != TypeKind.Class || types.Any(each => HasMvcAttribute(each, "NonController", compilation)))
+            return false;
+        return type.Name.EndsWith("Controller", StringComparison.OrdinalIgnoreCase)
+            || types.Any(each => HasMvcAttribute(each, "Controller", compilation))
+            || type.IsOrInherits(compilation.GetTypeByMetadataName("Volo.Abp.IRemoteService"))
+            || type.IsOrInherits(compilation.GetTypeByMetadataName("Abp.Application.Services.IApplicationService"));
+    }
+
+    private static bool HasMvcAttribute(ISymbol symbol, string name, Compilation compilation)
+    {
+        var wanted = compilation.GetTypeByMetadataName($"Microsoft.AspNetCore.Mvc.{name}Attribute");
+        return symbol.GetAttributes().Any(attribute => attribute.AttributeClass.IsOrInherits(wanted));
+    }
+}

@@ -1,0 +1,114 @@
+using System.Reflection;
+using Microsoft.CodeAnalysis;
+using Microsoft.CodeAnalysis.CSharp;
+using Microsoft.CodeAnalysis.Diagnostics;
+
+/// <summary>Runs the analyzers on the oldest compiler that they support. test_dotnet.py runs them from the package.</summary>
+public sealed class AnalyzerTests
+{
+    private const string Usings = """
+        using System; using System.Collections.Generic; using System.Threading.Channels; using System.Threading.Tasks;
+        using Microsoft.AspNetCore.Mvc; using Pawl; using Pawl.AspNetCore;
+        """;
+
+    private static readonly MetadataReference[] References =
+    [
+        .. ((string)AppContext.GetData("TRUSTED_PLATFORM_ASSEMBLIES")!).Split(Path.PathSeparator)
+            .Select(path => MetadataReference.CreateFromFile(path)),
+    ];
+
+    private static readonly DiagnosticAnalyzer[] Analyzers =
+    [
+        .. Assembly.Load("Pawl.Analyzers").GetTypes().Where(type => type.IsSubclassOf(typeof(DiagnosticAnalyzer)))
+            .Select(type => (DiagnosticAnalyzer)Activator.CreateInstance(type)!),
+    ];
+
+    private static async Task<IReadOnlyList<Diagnostic>> AnalyzeAsync(string code)
+    {
+        var compilation = CSharpCompilation.Create("Sample", [CSharpSyntaxTree.ParseText(Usings + code)], References,
+            new(OutputKind.DynamicallyLinkedLibrary));
+        Assert.DoesNotContain(compilation.GetDiagnostics(), problem => problem.Severity == DiagnosticSeverity.Error);
+        return await compilation.WithAnalyzers([.. Analyzers]).GetAnalyzerDiagnosticsAsync();
+    }
+
+    private static Task<IReadOnlyList<Diagnostic>> AnalyzeLoopAsync(string body) => AnalyzeAsync($$"""
+        class Worker
+        {
+            static readonly LockRequest Plain = new("k"), Exclusive = new("k") { Reentrant = false };
+            ILockHandle field;
+            Task WorkAsync(ILockHandle handle) => Task.CompletedTask;
+
+            async Task Run(ILockProvider locks, LockRequest unknown, Channel<ILockHandle> channel, string name)
+            {
+                while (true) { {{body}} }
+            }
+        }
+        """);
+
+    [Theory]
+    [InlineData("""class OrderService { [Lock("k")] public void Submit() { } }""")]
+    [InlineData("""class Page : Microsoft.AspNetCore.Mvc.RazorPages.PageModel { [Lock("k")] public void OnPost() { } }""")]
+    [InlineData("""class Chat : Microsoft.AspNetCore.SignalR.Hub { [Lock("k")] public void Send() { } }""")]
+    [InlineData("""interface IOrderController { [Lock("k")] void Submit(); }""")]
+    [InlineData("""class Orders : ControllerBase { [Lock("k")] private void Submit() { } }""")]
+    [InlineData("""class Orders : ControllerBase { [Lock("k")] public static void Submit() { } }""")]
+    [InlineData("""class Orders : ControllerBase { [NonAction, Lock("k")] public void Submit() { } }""")]
+    [InlineData("""class Orders : ControllerBase { public void Submit() { [Lock("k")] void Local() { } } }""")]
+    [InlineData("""[NonController] class OrderController { [Lock("k")] public void Submit() { } }""")]
+    [InlineData("""class Routes { Action handler = [Lock("k")] () => { }; }""")]
+    public async Task ALockWithoutEffectIsAnError(string code)
+    {
+        var problem = Assert.Single(await AnalyzeAsync(code));
+        Assert.Equal(("PAWL002", DiagnosticSeverity.Error), (problem.Id, problem.Severity));
+    }
+
+    [Theory]
+    [InlineData("""public class Orders : Controller { [Lock("k")] public void Submit() { } }""")]
+    [InlineData("""public abstract class Crud<T> : ControllerBase { [Lock("k")] public virtual void Save(T item) { } }""")]
+    [InlineData("""public class OrderController { [Lock("k")] public void Submit() { } }""")]
+    [InlineData("""[ApiController] public class Orders { [Lock("k")] public void Submit() { } }""")]
+    [InlineData("""
+        namespace Volo.Abp { public interface IRemoteService { } }
+        public class OrderAppService : Volo.Abp.IRemoteService { [Lock("k")] public void Submit() { } }
+        """)]
+    public async Task ALockOnAnActionIsAccepted(string code) => Assert.Empty(await AnalyzeAsync(code));
+
+    [Theory]
+    [InlineData("var h = await locks.AcquireAsync(name); _ = Task.Run(async () => { await using (h) await Task.Yield(); });")]
+    [InlineData("var h = await locks.AcquireAsync(Plain).ConfigureAwait(false); _ = WorkAsync(h);")]
+    [InlineData("var h = locks.Acquire(new(name)); _ = Task.Delay(1).ContinueWith(_ => h.Dispose());")]
+    [InlineData("_ = WorkAsync(await locks.AcquireAsync(new LockRequest(name) { Reentrant = true }));")]
+    [InlineData("if (await locks.TryAcquireAsync(name, TimeSpan.FromSeconds(1)) is { } h) _ = WorkAsync(h);")]
+    [InlineData("var h = await locks.AcquireAsync(name); if (name is null) { h.Dispose(); continue; } _ = WorkAsync(h);")]
+    [InlineData("var h = await locks.AcquireAsync(name); try { _ = WorkAsync(h); } catch { h.Dispose(); }")]
+    [InlineData("var h = await locks.AcquireAsync(name); await channel.Writer.WriteAsync(h);")]
+    [InlineData("var request = new LockRequest(name); ILockHandle h; h = locks.Acquire(request); var alias = h; field = alias;")]
+    [InlineData("var pending = locks.AcquireAsync(name); new List<(int, ILockHandle)>().Add((1, await pending));")]
+    [InlineData("Task Start() { var h = locks.Acquire(name); return WorkAsync(h); }")]
+    [InlineData("IDisposable Enter() => locks.Acquire(name);")]
+    public async Task AHandleThatLeavesItsMethodIsAWarning(string body)
+    {
+        var problem = Assert.Single(await AnalyzeLoopAsync(body));
+        Assert.Equal(("PAWL003", DiagnosticSeverity.Warning), (problem.Id, problem.Severity));
+        Assert.Contains("Reentrant = false", problem.GetMessage());
+    }
+
+    [Theory]
+    [InlineData("await using var h = await locks.AcquireAsync(name); await Task.Run(() => WorkAsync(h));")]
+    [InlineData("using (var h = locks.Acquire(name)) WorkAsync(h).Wait();")]
+    [InlineData("await using (await locks.AcquireAsync(name)) await Task.Yield();")]
+    [InlineData("var h = await locks.AcquireAsync(name); await using (h.ConfigureAwait(false)) new Fence(h);")]
+    [InlineData("var h = await locks.AcquireAsync(name); await using var _ = h.ConfigureAwait(false); new Fence(h);")]
+    [InlineData("ILockHandle h = null; try { h = locks.Acquire(name); new Fence(h); } finally { h?.Dispose(); }")]
+    [InlineData("var h = locks.TryAcquire(name, TimeSpan.FromSeconds(1)); if (h != null) using (h) new Fence(h);")]
+    [InlineData("var h = await locks.AcquireAsync(name); new Fence(h); await h.DisposeAsync();")]
+    [InlineData("await WorkAsync(await locks.AcquireAsync(name));")]
+    [InlineData("_ = WorkAsync(await locks.AcquireAsync(new(name) { Reentrant = false }));")]
+    [InlineData("_ = WorkAsync(await locks.AcquireAsync(Exclusive));")]
+    [InlineData("_ = WorkAsync(await locks.AcquireAsync(new(name) { Limit = 3 }));")]
+    [InlineData("_ = WorkAsync(await locks.AcquireAsync(unknown));")]
+    [InlineData("if (await locks.TryAcquireAsync(name) is { } h) _ = WorkAsync(h);")]
+    [InlineData("field = await locks.AcquireAsync(name).AsTask();")]
+    [InlineData("async Task<ILockHandle> Enter() => await locks.AcquireAsync(name);")]
+    public async Task AHandleThatStaysOrDoesNotLendIsAccepted(string body) => Assert.Empty(await AnalyzeLoopAsync(body));
+}
