@@ -12,6 +12,8 @@
  *   -DRETRACT          a delivered grant is deleted because PUBLISH counted no receiver
  *   -DSAME_ID          a waiter rejoins with its old hold id, and accepts the delayed notification
  *                      of an expired grant
+ *   -DANY_QUEUED       validity is counted from any reply that says "queued", although a duplicate of
+ *                      the acquire may have queued the waiter again after its grant had expired
  */
 #ifndef PROVISIONAL
 #define PROVISIONAL 3
@@ -30,7 +32,8 @@ byte queue[2];                  /* FIFO */
 bit message[4];                 /* a notification is in flight */
 bit canceled[4];                /* its cancel has completed */
 byte deadline[4];               /* the waiter's local deadline */
-byte base[4];                   /* send time of the last request that reported it as queued */
+byte base[4];                   /* the waiter was provably not granted before this time */
+bit duplicated;
 byte served;                    /* bit per waiter */
 
 inline handoff() {              /* model: handoff/handoff */
@@ -142,7 +145,12 @@ proctype waiter(byte me; bit may_cancel) {
                 until = now + PROVISIONAL;
                 deadline[me] = sent + PROVISIONAL
             :: owner != me && queued(me) ->
+#ifdef ANY_QUEUED
                 base[me] = sent
+#else
+                /* model: handoff/ungranted */
+                base[me] = (now < base[me] + PROVISIONAL -> sent : base[me])
+#endif
             :: else ->                          /* model: handoff/rejoin, under a new hold id */
 #ifndef SAME_ID
                 message[me] = 0;                /* so an old message does not match any more */
@@ -155,6 +163,11 @@ proctype waiter(byte me; bit may_cancel) {
         :: deadline[me] > now -> goto work
         :: else
         fi
+#endif
+#ifndef LIVE
+    :: atomic {                                 /* a duplicate of the acquire arrives */
+        !may_cancel && !duplicated && owner != me && !queued(me) -> duplicated = 1; join(me)
+    }
 #endif
     :: may_cancel ->
 #ifdef TWO_STEP_CANCEL

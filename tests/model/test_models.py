@@ -23,6 +23,7 @@ MODELS = {
         (["TWO_STEP_CANCEL"], False),
         (["RETRACT"], False),
         (["SAME_ID"], False),
+        (["ANY_QUEUED"], False),
         (["LIVE", "NO_HEARTBEAT"], False),
     ]),
     "lease": (["TMAX=5", "ROUNDS=2" if FULL else "ROUNDS=1"], [

@@ -98,6 +98,39 @@ static void high_latency_handoff_is_confirmed_sooner(void **state)
     }
 }
 
+/* In the gap, a grant may have expired, and a duplicate of the acquire may have queued the id
+ * again.
+ */
+static void handoff_after_a_gap_in_the_heartbeats_needs_confirmation(void **state)
+{
+    (void)state;
+    for (int frozen = 0; frozen < 2; frozen++) {
+        struct pawli_wait_event late = { .kind = PAWLI_WAIT_HEARTBEAT_REPLY, .code = PAWLI_QUEUED };
+
+        queue();
+        late.frozen_ns = frozen ? PAWLI_PROVISIONAL_MS * MS : 0;
+        late.sent_ns = late.now_ns = r.now_ns = (frozen ? 700 : PAWLI_PROVISIONAL_MS) * MS;
+        pawli_wait_step(&r.wait, &late, &r.fx);
+        assert_int_equal(r.wait.ungranted_ns, 0);
+        r.now_ns = (PAWLI_PROVISIONAL_MS + 10) * MS;
+        checked(PAWLI_QUEUED, r.now_ns);
+        handoff();
+        asks_first();
+    }
+}
+
+/* A duplicate of the refused attempt may have queued, and may have been granted long ago. */
+static void handoff_counts_from_the_first_attempt_with_its_id(void **state)
+{
+    (void)state;
+    begin(false);
+    reply(PAWL_ENOTREADY);
+    tick_at(PAWLI_PROVISIONAL_MS * MS);
+    reply(PAWLI_QUEUED);
+    handoff();
+    asks_first();
+}
+
 static void handoff_before_the_queued_reply_is_accepted(void **state)
 {
     (void)state;
@@ -349,6 +382,8 @@ int main(void)
         cmocka_unit_test(grant_that_expired_in_transit_is_not_accepted),
         cmocka_unit_test(handoff_validity_starts_at_the_last_heartbeat),
         cmocka_unit_test(late_handoff_is_confirmed_first),
+        cmocka_unit_test(handoff_after_a_gap_in_the_heartbeats_needs_confirmation),
+        cmocka_unit_test(handoff_counts_from_the_first_attempt_with_its_id),
         cmocka_unit_test(high_latency_handoff_is_confirmed_sooner),
         cmocka_unit_test(handoff_before_the_queued_reply_is_accepted),
         cmocka_unit_test(handoff_proves_that_an_indeterminate_attempt_joined),

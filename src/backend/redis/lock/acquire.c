@@ -60,6 +60,7 @@ static void on_heartbeat(struct pawli_redis_hold *hold, int code,
     step(hold, (struct pawli_wait_event){ .kind = PAWLI_WAIT_HEARTBEAT_REPLY,
                                           .code = code,
                                           .ttl_ms = item->ttl_ms,
+                                          .frozen_ns = frozen_ns(hold, hold->fsm.ungranted_ns),
                                           .sent_ns = req->sent_ns });
 }
 
@@ -329,6 +330,15 @@ static void on_timer(struct pawli_timer *timer)
     pawli_redis_hold_unref(hold);
 }
 
+/* The state machine assumes that a handoff lasts for the provisional TTL or the lease. A very short
+ * maximum hold time ends it sooner. */
+static bool must_confirm(const struct pawli_hold *hold)
+{
+    return (hold->flags & (PAWL_CONFIRM | PAWL_NO_RENEW)) != 0 ||
+           (hold->max_lifetime_ms > 0 &&
+            hold->max_lifetime_ms < MIN(hold->lease_ms, PAWLI_PROVISIONAL_MS));
+}
+
 int pawli_redis_acquire(struct pawli_store *store, struct pawli_hold *base)
 {
     struct pawli_redis_hold *hold = pawli_redis_hold_of(base);
@@ -339,9 +349,8 @@ int pawli_redis_acquire(struct pawli_store *store, struct pawli_hold *base)
     hold->timer.fire = on_timer;
     pawli_wait_init(&hold->fsm, base->try_once, base->deadline_ns, base->lease_ms, &hold->backoff);
     pawli_list_append(&hold->store->acquiring, &hold->link);
-    step(hold, (struct pawli_wait_event){
-                   .kind = PAWLI_WAIT_START,
-                   .confirm = (base->flags & (PAWL_CONFIRM | PAWL_NO_RENEW)) != 0 });
+    step(hold,
+         (struct pawli_wait_event){ .kind = PAWLI_WAIT_START, .confirm = must_confirm(base) });
     return 0;
 }
 
@@ -364,7 +373,7 @@ void pawli_redis_handoff(struct pawli_redis_store *store, const char *hold_id, u
         return;
     }
     hold->token = token;
-    if (hold->queue != NULL && frozen_ns(hold, MAX(sent_ns, hold->fsm.seen_queued_ns)) > 0)
+    if (hold->queue != NULL && frozen_ns(hold, MAX(sent_ns, hold->fsm.ungranted_ns)) > 0)
         pawli_wait_queue_poll(hold); /* the grant may have expired during the freeze */
     else
         step(hold, (struct pawli_wait_event){ .kind = PAWLI_WAIT_HANDOFF, .sent_ns = sent_ns });

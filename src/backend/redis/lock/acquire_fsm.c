@@ -103,7 +103,26 @@ static void schedule_retry(struct pawli_wait *w, const struct pawli_wait_event *
 
 /* ---- In the queue ---- */
 
-/* A handoff does not say when its TTL started. The waiter was still queued at ttl_start_ns, so
+static int64_t provisional_ttl_ms(const struct pawli_wait *w)
+{
+    return MIN(w->lease_ms, PAWLI_PROVISIONAL_MS);
+}
+
+/* A request that was sent at sent_ns has found the waiter in the queue. That alone does not prove
+ * that it was never granted: a grant may have expired, and a duplicate of the acquire may have
+ * queued the same id again. The grant's message can still arrive, and must not look recent. So the
+ * reply counts as a proof only if no grant since the last proof can have expired yet. model:
+ * handoff/ungranted */
+static void record_queued(struct pawli_wait *w, int64_t sent_ns, const struct pawli_wait_event *ev)
+{
+    w->seen_queued_ns = sent_ns;
+    w->round_trip_ns = ev->now_ns - sent_ns;
+    if (ev->now_ns + ev->frozen_ns <
+        pawli_valid_until_ns(w->ungranted_ns, w->lease_ms, provisional_ttl_ms(w)))
+        w->ungranted_ns = sent_ns;
+}
+
+/* A handoff does not say when its TTL started. The waiter had no grant at ttl_start_ns, so
  * counting from there is safe. Accept the provisional grant if enough of it is left to renew it,
  * and otherwise confirm it first. Also confirm after an attempt without a reply: the message may
  * then be about an earlier grant.
@@ -111,7 +130,7 @@ static void schedule_retry(struct pawli_wait *w, const struct pawli_wait_event *
 static void accept_handoff(struct pawli_wait *w, int64_t ttl_start_ns, int64_t now_ns,
                            struct pawli_wait_effects *fx)
 {
-    int64_t ttl_ms = MIN(w->lease_ms, PAWLI_PROVISIONAL_MS);
+    int64_t ttl_ms = provisional_ttl_ms(w);
     int64_t needed_ns = MAX(ttl_ms * PAWLI_NS_PER_MS / 4, 2 * w->round_trip_ns);
 
     if (!w->confirm && !w->maybe_granted &&
@@ -133,18 +152,17 @@ static void on_queued(struct pawli_wait *w, const struct pawli_wait_event *ev,
     if (ev->code == PAWLI_QUEUED) /* an unconfirmed grant does not show that the lock was busy */
         w->saw_busy = true;
     w->last_failure = 0;
-    w->seen_queued_ns = w->sent_ns;
-    w->round_trip_ns = ev->now_ns - w->sent_ns;
+    record_queued(w, w->sent_ns, ev);
     w->heartbeat_sent_ns = 0;
     if (w->early_handoff || ev->code == 0)
-        accept_handoff(w, w->seen_queued_ns, ev->now_ns, fx);
+        accept_handoff(w, w->ungranted_ns, ev->now_ns, fx);
 }
 
 static void on_handoff(struct pawli_wait *w, const struct pawli_wait_event *ev,
                        struct pawli_wait_effects *fx)
 {
     if (w->state == PAWLI_WAIT_QUEUED)
-        accept_handoff(w, MAX(ev->sent_ns, w->seen_queued_ns), ev->now_ns, fx);
+        accept_handoff(w, MAX(ev->sent_ns, w->ungranted_ns), ev->now_ns, fx);
     else if (w->state == PAWLI_WAIT_TRYING)
         w->early_handoff = true;
     else
@@ -159,6 +177,7 @@ static void rejoin(struct pawli_wait *w, int64_t now_ns, struct pawli_wait_effec
 {
     w->rejoins++;
     w->seen_queued_ns = 0;
+    w->ungranted_ns = now_ns;
     w->early_handoff = false;
     fx->new_id = true;
     fx->tombstone = w->maybe_granted;
@@ -172,8 +191,7 @@ static void on_heartbeat_reply(struct pawli_wait *w, const struct pawli_wait_eve
     w->heartbeat_sent_ns = 0;
     w->last_failure = pawli_is_error(ev->code) ? ev->code : 0;
     if (ev->code == PAWLI_QUEUED) {
-        w->seen_queued_ns = ev->sent_ns;
-        w->round_trip_ns = ev->now_ns - ev->sent_ns;
+        record_queued(w, ev->sent_ns, ev);
     } else if (ev->code == 0 &&
                pawli_valid_until_ns(ev->sent_ns, w->lease_ms, ev->ttl_ms) <= ev->now_ns) {
         fx->send_heartbeat = true; /* the grant expired while this process was paused */
@@ -208,7 +226,7 @@ static void on_failure(struct pawli_wait *w, const struct pawli_wait_event *ev,
     w->last_failure = ev->code;
     if (pawl_result_class(ev->code) == PAWL_CLASS_INDETERMINATE) {
         if (w->early_handoff) /* the message proves that this or an earlier attempt queued */
-            accept_handoff(w, w->sent_ns, ev->now_ns, fx);
+            accept_handoff(w, w->ungranted_ns, ev->now_ns, fx);
         w->maybe_granted = true;
         fx->send_heartbeat = false; /* it may not be queued: the next attempt finds out */
     }
@@ -247,6 +265,7 @@ static void step_acquiring(struct pawli_wait *w, const struct pawli_wait_event *
     w->confirm |= ev->confirm;
     switch (ev->kind) {
     case PAWLI_WAIT_START:
+        w->ungranted_ns = ev->now_ns;
         send_attempt(w, ev->now_ns, fx);
         return; /* the first attempt is sent even after the deadline */
     case PAWLI_WAIT_CANCEL:

@@ -55,9 +55,10 @@ struct pawli_wait_event {
     int code;
     int64_t ttl_ms; /* of the lock; negative if unknown */
     int64_t sent_ns;
-    bool searches;    /* REPLY with an error: no server was usable, and even a try-lock goes on */
-    bool confirm;     /* START or REPLY: from now on, never report a provisional grant */
-    bool provisional; /* REPLY with code 0: the grant may be an unconfirmed handoff */
+    int64_t frozen_ns; /* HEARTBEAT_REPLY: how long the clock has stood still since ungranted_ns */
+    bool searches;     /* REPLY with an error: no server was usable, and even a try-lock goes on */
+    bool confirm;      /* START or REPLY: from now on, never report a provisional grant */
+    bool provisional;  /* REPLY with code 0: the grant may be an unconfirmed handoff */
 };
 
 /* What the caller must do. */
@@ -93,6 +94,7 @@ struct pawli_wait {
     int64_t lease_ms;
     int64_t seen_queued_ns;    /* send time of the last request that found this id queued */
     int64_t round_trip_ns;     /* of that request */
+    int64_t ungranted_ns;      /* this id was provably not granted before this time */
     int64_t heartbeat_sent_ns; /* QUEUED: send time of a heartbeat without a reply, or 0 */
     bool early_handoff;        /* TRYING: a handoff message arrived before the reply */
     unsigned rejoins;          /* how often the waiter dropped out of the queue */
