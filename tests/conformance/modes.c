@@ -1,4 +1,5 @@
 /* Read-write locks, semaphores and the minimum hold time. */
+#include <stdlib.h>
 #include <string.h>
 
 #include "fixture.h"
@@ -379,4 +380,113 @@ TEST(load_burst_of_waiters_costs_few_requests_per_grant)
     EXPECT(release(lock), PAWL_OK);
     EVENTUALLY(TIMEOUT_MS, has_granted(&n_granted, COUNT));
     assert_in_range(stats_of(client_b).commands - before, COUNT - 1, COUNT * REQUESTS_MAX);
+}
+
+/* Waiters of client_a and client_b that one event admits. */
+static struct {
+    int size;
+    int n_granted;
+    bool releases_at_once;
+    struct pawl_lock *locks[10000];
+} crowd;
+
+/* PAWL_TEST_CROWD selects another size, up to the limit of a wait queue. */
+static int crowd_size(void)
+{
+    const char *text = getenv("PAWL_TEST_CROWD");
+
+    return text != NULL ? (int)strtol(text, NULL, 10) : 1000;
+}
+
+static void on_crowd_granted(void *arg, int result, struct pawl_lock *lock)
+{
+    (void)arg;
+    EXPECT(result, PAWL_OK);
+    if (crowd.releases_at_once)
+        pawl_lock_free(lock);
+    else
+        crowd.locks[crowd.n_granted] = lock;
+    crowd.n_granted++;
+}
+
+static bool crowd_is_granted(void)
+{
+    assert_true(pawl_client_dispatch(client_a, 0) >= 0 && pawl_client_dispatch(client_b, 0) >= 0);
+    return crowd.n_granted == crowd.size;
+}
+
+static void start_crowd(struct pawl_lock_options options, bool releases_at_once)
+{
+    uint64_t id;
+
+    crowd.size = crowd_size();
+    crowd.n_granted = 0;
+    crowd.releases_at_once = releases_at_once;
+    options.wait_ms = 3 * TIMEOUT_MS;
+    for (int i = 0; i < crowd.size; i++)
+        EXPECT(pawl_lock_acquire_async(i % 4 == 0 ? client_a : client_b, name, &options,
+                                       on_crowd_granted, NULL, &id),
+               PAWL_OK);
+}
+
+static uint64_t count_waits(void)
+{
+    return stats_of(client_a).waits + stats_of(client_b).waits;
+}
+
+/* After a wait this long, a Redis client must confirm a handoff before it reports it. */
+#define LONG_WAIT_MS 1600
+
+/* A reader that is admitted too slowly loses its place, and the writer overtakes it. */
+TEST(load_crowd_of_readers_enters_before_the_next_writer)
+{
+    struct pawl_lock_options writing = options_for(NULL);
+    struct waiter writer;
+
+    REQUIRE(PAWL_CAP_SHARED);
+    struct pawl_lock *lock = acquire(client_a, writing);
+    start_crowd(reader(NULL), true);
+    EVENTUALLY(TIMEOUT_MS, count_waits() == (uint64_t)crowd.size);
+    pause_ms(LONG_WAIT_MS);
+    assert_int_equal(count_waiters(), crowd.size);
+    writing.wait_ms = 3 * TIMEOUT_MS;
+    enqueue(&writer, client_a, writing);
+
+    int64_t start_ms = now_ms();
+    EXPECT(release(lock), PAWL_OK);
+    EXPECT(waiter_result(&writer), PAWL_OK);
+    print_message("%d readers in %lld ms\n", crowd.size, (long long)(now_ms() - start_ms));
+    assert_true(crowd_is_granted());
+    EXPECT(release(writer.lock), PAWL_OK);
+}
+
+/* The waiter behind the crowd gets a permit only if one of the crowd loses its own. */
+TEST(load_crowd_keeps_the_permits_that_are_freed_at_once)
+{
+    struct pawl_lock_options options = permit(NULL, crowd_size());
+    static struct pawl_lock *first[10000];
+    struct waiter last;
+
+    REQUIRE(PAWL_CAP_SEMAPHORE);
+    start_crowd(options, false);
+    EVENTUALLY(TIMEOUT_MS, crowd_is_granted());
+    memcpy(first, crowd.locks, sizeof first);
+    uint64_t n_waits = count_waits();
+    start_crowd(options, false);
+    EVENTUALLY(TIMEOUT_MS, count_waits() == n_waits + (uint64_t)crowd.size);
+    pause_ms(LONG_WAIT_MS);
+    options.wait_ms = 3 * TIMEOUT_MS;
+    enqueue(&last, client_a, options);
+
+    int64_t start_ms = now_ms();
+    for (int i = 0; i < crowd.size; i++)
+        pawl_lock_free(first[i]);
+    EVENTUALLY(TIMEOUT_MS, crowd_is_granted());
+    print_message("%d permits in %lld ms\n", crowd.size, (long long)(now_ms() - start_ms));
+    assert_false(waiter_is_done(&last));
+    for (int i = 0; i < crowd.size; i++) {
+        assert_false(pawl_is_lost(pawl_lock_check(crowd.locks[i])));
+        pawl_lock_free(crowd.locks[i]);
+    }
+    expect_grant_and_release(&last);
 }

@@ -18,7 +18,7 @@
 /* Queued calls are sent in this order, and first in, first out within one priority. */
 enum pawli_priority {
     PAWLI_PRIORITY_RENEW,
-    PAWLI_PRIORITY_EXTEND,
+    PAWLI_PRIORITY_EXTEND,  /* also heartbeats: behind a burst of releases, handoffs would expire */
     PAWLI_PRIORITY_RELEASE, /* before acquires: a client must not find its own released lock busy */
     PAWLI_PRIORITY_OTHER,
     PAWLI_PRIORITIES

@@ -367,9 +367,10 @@ void pawli_redis_handoff(struct pawli_redis_store *store, const char *hold_id, u
 
     if (hold == NULL)
         return; /* the waiter has left, and its provisional grant expires by itself */
-    if (hold->base.events->owner_token != NULL &&
-        token < hold->base.events->owner_token(&hold->base)) {
-        pawli_wait_queue_poll(hold); /* a stale message: the owner has a newer grant */
+    /* No grant yet, or a stale message: the owner has a newer grant. */
+    if (token == 0 || (hold->base.events->owner_token != NULL &&
+                       token < hold->base.events->owner_token(&hold->base))) {
+        pawli_wait_queue_poll(hold);
         return;
     }
     hold->token = token;

@@ -118,8 +118,8 @@ bool pawli_token_observe(uint64_t *highest, uint64_t token, int64_t now_us);
 
 int pawli_redis_acquire(struct pawli_store *store, struct pawli_hold *base);
 void pawli_redis_cancel(struct pawli_store *store, struct pawli_hold *base, int result);
-/* The lock was handed to this waiter. sent_ns belongs to the request whose reply said so, and is 0
- * for a pub/sub message. */
+/* The lock was handed to this waiter, or with token 0 it is next in a crowd. sent_ns belongs to the
+ * request whose reply said so, and is 0 for a pub/sub message. */
 void pawli_redis_handoff(struct pawli_redis_store *store, const char *hold_id, uint64_t token,
                          int64_t sent_ns);
 /* Notifies the waiters of this client that a completed request may have admitted. */

@@ -21,8 +21,10 @@
 #include "util/timers.h"
 
 #define HEARTBEAT_NS (500 * PAWLI_NS_PER_MS)
-#define HEARTBEAT_WAITERS_MAX 64 /* a heartbeat covers this many waiters */
-#define MANY_QUEUES 1000         /* above this, heartbeats are sent half as often */
+/* A heartbeat covers the first waiters of its lock. While a crowd is admitted, it covers more. */
+#define COVERED_MIN 64
+#define COVERED_MAX 256
+#define MANY_QUEUES 1000 /* above this, heartbeats are sent half as often */
 
 /* This client's waiters for one lock. Once it is empty, it only awaits its heartbeat's reply. */
 struct pawli_wait_queue {
@@ -37,7 +39,8 @@ struct pawli_wait_queue {
      * has a reference to its hold. */
     struct pawli_heartbeat_item *items;
     int64_t heartbeat_started_ns;
-    bool repeat; /* send another one as soon as it completes */
+    bool repeat;      /* send another one as soon as it completes */
+    size_t n_granted; /* how many grants the last one found */
     int last_error;
 };
 
@@ -83,8 +86,8 @@ void pawli_waiter_drop_entry(struct pawli_redis_hold *hold)
 bool pawli_waiter_ensure_entry(struct pawli_redis_hold *hold, const struct pawli_node *node)
 {
     /* A client that could not subscribe has queued under its polling name. Once it has subscribed,
-     * its heartbeats carry the other name, so that entry would look dead. No other client hands the
-     * lock to a polling entry, so it is safe to replace it. */
+     * its heartbeats carry the other name, so that entry would look dead, and is replaced. The hold
+     * id stays the same, so the next attempt still finds a grant to the old entry. */
     if (pawli_waiter_has_entry(hold) && (hold->waiter.subscriber[0] != PAWLI_POLLING_PREFIX[0] ||
                                          node->subscriber_name[0] == PAWLI_POLLING_PREFIX[0]))
         return true;
@@ -136,12 +139,26 @@ static void apply_heartbeat(struct pawli_wait_queue *queue, const struct pawli_r
     queue->on_heartbeat(waiter->arg, code, waiter, req);
 }
 
+/* The server grants in order. If the last waiter that a full heartbeat covers has the lock, those
+ * behind it may have it too, and their provisional grants would expire before the next period. */
+static void count_grants(struct pawli_wait_queue *queue, const struct pawli_request *req)
+{
+    size_t n = req->reply.code == 0 ? req->heartbeat.n : 0;
+
+    queue->n_granted = 0;
+    for (size_t i = 0; i < n; i++)
+        queue->n_granted += queue->items[i].code == 0;
+    if (n >= COVERED_MIN && queue->items[n - 1].code == 0)
+        queue->repeat = true;
+}
+
 static void on_heartbeat_reply(struct pawli_request *req)
 {
     struct pawli_wait_queue *queue = PAWLI_CONTAINER(req, struct pawli_wait_queue, heartbeat);
     struct pawli_redis_store *store = queue->store;
 
     pawli_redis_request_done(store, req);
+    count_grants(queue, req);
     for (size_t i = 0; i < req->heartbeat.n; i++) {
         const struct pawli_heartbeat_item *waiter = &queue->items[i];
         struct pawli_redis_hold *hold = waiter->arg;
@@ -166,12 +183,13 @@ static void send_heartbeat(struct pawli_wait_queue *queue)
 {
     struct pawli_list *link = queue->waiters.next;
     struct pawli_node *node = pawli_redis_node_of(waiter_at(link));
+    size_t n_max = MIN(MAX(4 * queue->n_granted, COVERED_MIN), COVERED_MAX);
     size_t n = 1;
 
     queue->repeat = queue->items != NULL;
     if (queue->repeat)
         return;
-    for (; link->next != &queue->waiters && n < HEARTBEAT_WAITERS_MAX; link = link->next)
+    for (; link->next != &queue->waiters && n < n_max; link = link->next)
         n++;
     if (node->subscriber_name != NULL)
         queue->items = malloc(n * sizeof *queue->items);
@@ -205,14 +223,10 @@ static void on_heartbeat_timer(struct pawli_timer *timer)
     send_heartbeat(PAWLI_CONTAINER(timer, struct pawli_wait_queue, timer));
 }
 
-/* A heartbeat covers only the first waiters, so this one moves to the front. */
 void pawli_wait_queue_poll(struct pawli_redis_hold *hold)
 {
-    if (hold->queue == NULL)
-        return;
-    pawli_list_remove(&hold->queue_link);
-    pawli_list_append(hold->queue->waiters.next, &hold->queue_link);
-    send_heartbeat(hold->queue);
+    if (hold->queue != NULL)
+        send_heartbeat(hold->queue);
 }
 
 /* ---- Joining and leaving a queue ---- */
@@ -267,7 +281,7 @@ bool pawli_wait_queue_join(struct pawli_redis_hold *hold, pawli_heartbeat_fn *on
     if (pawli_list_empty(&queue->waiters))
         schedule_heartbeat(queue, &hold->req.reply);
     /* The server grants in the order of the tickets, and a heartbeat covers only the first waiters
-     * of this list. In another order, a client that polls could miss a grant. */
+     * of this list. In another order, it could miss a grant. */
     next = &queue->waiters;
     while (next->prev != &queue->waiters && waiter_at(next->prev)->ticket > hold->ticket)
         next = next->prev;

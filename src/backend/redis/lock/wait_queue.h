@@ -38,8 +38,8 @@ typedef void pawli_heartbeat_fn(struct pawli_redis_hold *hold, int code,
 
 /* Includes the hold in its lock's heartbeats. Returns false without memory. */
 bool pawli_wait_queue_join(struct pawli_redis_hold *hold, pawli_heartbeat_fn *on_heartbeat);
-/* These two do nothing if the hold has not joined. A poll sends a heartbeat for the hold now, or
- * right after the one in flight. */
+/* These two do nothing if the hold has not joined. A poll sends a heartbeat for the hold's lock
+ * now, or right after the one in flight. Heartbeats continue until they have found all grants. */
 void pawli_wait_queue_leave(struct pawli_redis_hold *hold);
 void pawli_wait_queue_poll(struct pawli_redis_hold *hold);
 

@@ -37,7 +37,7 @@ static const struct {
 } operations[PAWLI_OPS] = {
     [PAWLI_OP_ACQUIRE] = { &pawli_script_acquire, PAWLI_PRIORITY_OTHER, true },
     [PAWLI_OP_RENEW] = { &pawli_script_renew, PAWLI_PRIORITY_RENEW, true },
-    [PAWLI_OP_HEARTBEAT] = { &pawli_script_heartbeat, PAWLI_PRIORITY_OTHER, true },
+    [PAWLI_OP_HEARTBEAT] = { &pawli_script_heartbeat, PAWLI_PRIORITY_EXTEND, true },
     [PAWLI_OP_RELEASE] = { &pawli_script_release, PAWLI_PRIORITY_RELEASE, false },
     [PAWLI_OP_EXTEND] = { &pawli_script_renew, PAWLI_PRIORITY_EXTEND, true },
     [PAWLI_OP_INSPECT] = { &pawli_script_inspect, PAWLI_PRIORITY_OTHER, false },
@@ -458,7 +458,7 @@ bool pawli_notification_parse(const char *text, size_t len, char ret_id[PAWLI_ID
     if (len <= PAWLI_ID_LEN || text[PAWLI_ID_LEN] != ' ')
         return false;
     token = strtoull(text + PAWLI_ID_LEN, &end, 10);
-    if (end != text + len || token == 0 || token > PAWLI_TOKEN_MAX)
+    if (end != text + len || token > PAWLI_TOKEN_MAX)
         return false;
     memcpy(ret_id, text, PAWLI_ID_LEN);
     ret_id[PAWLI_ID_LEN] = '\0';
@@ -500,8 +500,9 @@ static bool read_element(struct pawli_reply *out, enum element element, const re
         out->recovery_ms = MIN(number, INT32_MAX);
         return number > 0;
     case NOTIFICATION: /* "" unless the script handed the lock to a waiter of this client */
-        return item->len == 0 ||
-               pawli_notification_parse(item->str, item->len, out->granted_id, &out->granted_token);
+        return item->len == 0 || (pawli_notification_parse(item->str, item->len, out->granted_id,
+                                                           &out->granted_token) &&
+                                  out->granted_token != 0);
     case ERROR_TEXT:
         return true;
     default:

@@ -51,8 +51,8 @@ int pawli_redis_read_info(const redisReply *reply, const struct pawli_key *key,
 bool pawli_plain_release_decode(struct pawli_request *req, int64_t n_deleted,
                                 const redisReply *n_queues);
 
-/* Parses "<hold id> <token>", the notification of a handoff. A NUL must follow @text. Returns false
- * for any other text. */
+/* Parses "<hold id> <token>", the notification of a handoff. The token is 0 in a request for a
+ * heartbeat. A NUL must follow @text. Returns false for any other text. */
 bool pawli_notification_parse(const char *text, size_t len, char ret_id[PAWLI_ID_LEN + 1],
                               uint64_t *ret_token);
 

@@ -217,7 +217,7 @@ struct pawli_node_events {
     void (*clock_jump)(void *arg, int64_t by_ms);
     /* The subscriber connected or disconnected. */
     void (*subscriber)(void *arg, bool up);
-    /* The lock was handed to the waiter with this hold id. */
+    /* The lock was handed to the waiter with this hold id. Token 0: its heartbeat will admit it. */
     void (*granted)(void *arg, const char *hold_id, uint64_t token);
     void *arg;
 };

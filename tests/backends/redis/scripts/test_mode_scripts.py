@@ -138,3 +138,28 @@ def test_holders_renew_and_release_at_maxmemory(lock):
     lock.client.command("CONFIG", "SET", "maxmemory", 1)
     assert lock.renew_holder(1, HOUR) == 0
     assert [lock.unlock(2, owner=1), lock.unlock(1, min_hold=HOUR)] == [STILL_HELD, 0]
+
+
+def test_crowd_is_admitted_no_faster_than_it_is_confirmed(lock):
+    readers = [hold_text(hold_id(n), n, *READ, LEASE, 0, subscriber="sub") for n in range(2, 402)]
+    lock.request(1, WRITE)
+    for reader in readers:
+        lock.send_acquire(reader)
+    lock.heartbeat(subscriber="sub")
+
+    def n_waiting():
+        return lock.client.command("ZCARD", lock.queue)
+    lock.unlock(1)
+    assert n_waiting() == 400 - 256
+    lock.heartbeat(*readers[:10], subscriber="sub")
+    assert n_waiting() == 400 - 266
+    lock.unlock(2)
+    assert n_waiting() == 400 - 266
+
+
+def test_readers_of_clients_that_poll_enter_together(lock):
+    lock.request(1, WRITE)
+    for number in (2, 3, 4):
+        lock.send_acquire(hold_text(hold_id(number), number, *READ, LEASE, 0, subscriber=f"~{number}"))
+    lock.unlock(1)
+    assert list(lock.holders()) == [2, 3, 4]

@@ -29,6 +29,7 @@ if marker then
 end
 
 local context = new_context(KEYS, subscriber, min_token, now_us, now_text)
+context.n_heartbeat_entries = #entries
 local record, err = open_record(lock, now_us)
 if not record then return {PAWL_ESERVER, now_us, err} end
 if record.error then return {record.error, now_us} end

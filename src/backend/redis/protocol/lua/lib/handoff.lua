@@ -5,9 +5,10 @@ local WAITER_TIMEOUT_US = 1500000
 -- A client that has been silent for this long has missed a heartbeat.
 local HEARTBEAT_OVERDUE_US = 1000000
 -- These limits bound the time for which one script blocks the server.
-local MAX_ADMITTED_WAITERS = 256
 local MAX_SKIPPED_WAITERS = 1000
 local MAX_OVERDUE_WAITERS = 128
+-- A lock with this many holders has a crowd: see admit_waiters.
+local CROWD_SIZE = 256
 
 -- Outcomes of a handoff. A newcomer may have the lock only after NO_WAITER.
 local NO_WAITER = 'no waiter'
@@ -30,11 +31,12 @@ local function first_live_waiter(context)
       --@import seen_within
       local polls = string.sub(subscriber, 1, 1) == POLLING_PREFIX
       alive = seen_within(context, entry, subscriber, WAITER_TIMEOUT_US, not polls)
-      -- A client that polls gets no message, so a provisional grant could expire unnoticed. The
-      -- lock stays free until its next heartbeat takes it.
-      if alive and polls then return MUST_WAIT end
+      -- A client that polls gets no message. An exclusive lock stays free until its next heartbeat
+      -- takes it. A reader or a semaphore holder is admitted anyway, and that heartbeat finds the
+      -- grant: otherwise the waiters of two such clients would enter at one per heartbeat.
+      if alive and polls and mode == EXCLUSIVE_MODE then return MUST_WAIT end
       -- Without PUBSUB permission the count is nil, and the waiter is assumed to be alive.
-      alive = alive and redis.pcall('PUBSUB', 'NUMSUB', subscriber)[2] ~= 0
+      alive = alive and (polls or redis.pcall('PUBSUB', 'NUMSUB', subscriber)[2] ~= 0)
     end
     if alive then return nil, entry, subscriber, mode, count_field, grant_field, terms, ttl_ms end
     redis.call('ZREM', context.queue, entry)
@@ -42,7 +44,8 @@ local function first_live_waiter(context)
   return UNFINISHED
 end
 
--- Publishes the notification of a grant, "<hold id> <token>".
+-- Publishes the notification of a grant, "<hold id> <token>". A token of 0 grants nothing, and
+-- asks for a heartbeat.
 --
 -- The grant is final whatever PUBLISH returns: subscribers on replicas and other cluster nodes
 -- receive the message uncounted. If PUBLISH is denied, the next heartbeat finds the grant.
@@ -65,14 +68,24 @@ local function provisional_ms(ttl_ms)
 end
 
 -- Admits readers or semaphore holders in order, until a waiter must wait. Returns an outcome.
+--
+-- If thousands were admitted at once, their provisional grants would expire before their clients
+-- could confirm them all. So once the lock has a crowd, only a heartbeat admits more, and no more
+-- than it can confirm. A script that stops for this reason asks the next waiter for a heartbeat.
 local function admit_waiters(context, record)
-  for _ = 1, MAX_ADMITTED_WAITERS do
+  local n_left = math.max(CROWD_SIZE - record.size, context.n_heartbeat_entries or 0)
+  while true do
     if not has_room(record) then return MUST_WAIT end
     local outcome, entry = first_live_waiter(context)
     if outcome then return outcome end
     local waiter = parse_hold(entry)
     local holder = find_holder(record, waiter.owner)
     if not admits(record, waiter) or holder and holder.revoked then return MUST_WAIT end
+    if n_left == 0 then
+      notify_waiter(waiter.subscriber, context.counter, waiter.id .. ' 0')
+      return UNFINISHED
+    end
+    n_left = n_left - 1
     if redis.pcall('ZREM', context.queue, entry) ~= 1 then return NO_WAITER end
     -- An owner has only one holder. If this waiter's owner is one already, it gets no grant here:
     -- its next heartbeat finds the entry gone, and it re-enters.
@@ -82,7 +95,6 @@ local function admit_waiters(context, record)
       notify_waiter(waiter.subscriber, context.counter, waiter.id .. ' ' .. token)
     end
   end
-  return UNFINISHED
 end
 
 -- Grants a free lock to its first live waiter. Returns an outcome. If that waiter is an exclusive
