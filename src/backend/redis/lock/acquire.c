@@ -179,6 +179,7 @@ static void send_acquire(struct pawli_redis_hold *hold)
     waits =
         !hold->base.try_once && !hold->sent_unsubscribed && pawli_waiter_ensure_entry(hold, node);
     hold->req = pawli_redis_hold_request(hold, PAWLI_OP_ACQUIRE, on_acquire_reply);
+    hold->req.acquire.alone = hold->fsm.maybe_granted;
     if (!waits) {
         hold->req.hold.waiter = (struct pawli_waiter_args){ 0 };
     } else {

@@ -177,17 +177,24 @@ static void on_reclaim_reply(struct pawli_request *req)
     free(reclaim);
 }
 
-/* A cluster rejects a batch whose locks are on both sides of a slot migration. A proxy that routes
- * by the first key, in a way that the handshake cannot see, makes the other locks look lost. */
+/* One lock can make the server reject a whole batch: the ACL may forbid its key, its record may be
+ * damaged, or its slot may be migrating. Only a few errors are known to concern every key. */
+static bool may_concern_one_lock(const struct pawli_reply *reply)
+{
+    if (reply->server_error == NULL || reply->code == PAWL_EREADONLY || reply->code == PAWL_EAUTH)
+        return false;
+    return reply->code != PAWL_ENOTREADY ||
+           pawli_redis_error_kind(reply->server_error) == PAWLI_ERROR_TRYAGAIN;
+}
+
 static bool must_send_alone(const struct pawli_request *req, const struct pawli_renew_item *item,
                             uint16_t first_slot)
 {
-    const char *error = req->reply.server_error;
-
-    if (req->reply.code == 0)
-        return item->code == PAWL_ELOST_TAKEN && item->key->slot != first_slot;
-    return req->renew.n > 1 && error != NULL &&
-           pawli_redis_error_kind(error) == PAWLI_ERROR_TRYAGAIN;
+    if (req->reply.code != 0)
+        return req->renew.n > 1 && may_concern_one_lock(&req->reply);
+    /* A proxy may route the batch by its first key, in a way that the handshake cannot see. The
+     * locks of other slots then look lost. */
+    return item->code == PAWL_ELOST_TAKEN && item->key->slot != first_slot;
 }
 
 static void on_batch_reply(struct pawli_request *req);

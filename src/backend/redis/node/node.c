@@ -168,8 +168,10 @@ static int on_server_error(struct pawli_node *node, struct pawli_request *req, c
     if (kind == PAWLI_ERROR_CROSSSLOT)
         node->saw_crossslot = true;
     /* Redis rejects a whole batch if, for example, the ACL forbids one of its keys. So each acquire
-     * is sent again by itself. */
-    if (req->call.batch_size > 1 && resend_once(req, RESENT_ALONE))
+     * is sent again by itself. If the script was aborted, it may have granted some of them first.
+     * Their callers must know that, so they get the error and retry by themselves. */
+    if (req->call.batch_size > 1 && pawl_result_class(code) != PAWL_CLASS_INDETERMINATE &&
+        resend_once(req, RESENT_ALONE))
         return 0;
     if (kind == PAWLI_ERROR_CROSSSLOT && req->recovery != NULL) {
         req->reply.code = PAWL_ENOTSUP;
@@ -263,7 +265,8 @@ void pawli_node_resubmit(struct pawli_node *node, struct pawli_request *req)
     req->call.on_failure = on_request_failure;
     /* The acquires of a batch share all arguments but the hold, and the check of the lease. */
     req->call.batch_key = 0;
-    if (req->op == PAWLI_OP_ACQUIRE && req->acquire.ticket == 0 && !pawli_node_one_slot(node))
+    if (req->op == PAWLI_OP_ACQUIRE && req->acquire.ticket == 0 && !req->acquire.alone &&
+        !pawli_node_one_slot(node))
         req->call.batch_key = req->hold.lease_ms;
     pawli_pipeline_submit(&node->pipeline, &req->call, pawli_request_priority(req));
 }

@@ -160,6 +160,7 @@ struct pawli_request {
         struct pawli_release_args release;
         struct {
             uint64_t ticket; /* queue position to resume; 0: join at the end */
+            bool alone;      /* do not batch it: another lock may have aborted the last attempt */
         } acquire;
         struct {
             struct pawli_renew_item *items;

@@ -1,0 +1,48 @@
+"""An error for one lock of a batch harms no other lock."""
+import pytest
+
+import redis_format
+from cases import await_true
+from proxy import Proxy
+from stores.redis import RedisServer
+
+
+@pytest.fixture
+def server():
+    with RedisServer(tcp=True) as running:
+        yield running
+
+
+def test_forbidden_key_does_not_stop_other_renewals(server, actor):
+    server("ACL", "SETUSER", "app", "on", ">pw", "+@all", "~*")
+    client = actor(f"redis://app:pw@127.0.0.1:{server.port}")
+    for key, count in (("bad", 50), ("good", 5), ("bad-too", 50)):
+        client.send("each", key, count, key, 2000, 5000, -1)
+    client.wait("got", n=105)
+    server("ACL", "SETUSER", "app", "resetkeys", "~good*", f"~{redis_format.RESERVED}*")
+    client.await_check("bad-too49", "PAWL_ELOST_UNREACHABLE")
+    assert [client.holds(f"good{i}") for i in range(5)] == [True] * 5
+
+
+def test_grants_of_an_aborted_batch_are_not_left_behind(server, actor):
+    """The batch grants its locks and then fails. The server refuses the retries for good."""
+    aborted, is_batch = [], set()
+
+    def change(number, to_server, data):
+        if to_server and b"job1" in data and b"job2" in data and not aborted:
+            is_batch.add(number)
+        elif not to_server and number in is_batch:
+            is_batch.remove(number)
+            aborted.append(server("EXISTS", *(f"job{i}" for i in range(8))))
+            server("ACL", "SETUSER", "default", "-pttl")  # a retry needs it, a release does not
+            return b"-ERR Error running script (call to f_0): @user_script:1: aborted\r\n"
+        return data
+
+    with Proxy(server.port) as proxy:
+        client = actor(proxy.url)
+        client.hold("loads-the-script", key="other")
+        proxy.change = change
+        client.send("each", "a", 8, "job", 30000, 1000, 0)
+        client.wait("got", n=9)
+        assert aborted[0] >= 2
+        await_true(lambda: not server("KEYS", "job*"), "the release of all grants")
