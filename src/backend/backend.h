@@ -181,7 +181,8 @@ struct pawli_backend {
      * hold has been passed to release or detach before. */
     void (*close)(struct pawli_store *store);
 
-    /* Waits for the lock: queues, retries, resolves unknown outcomes and times out. */
+    /* Waits for the lock: queues, retries, resolves unknown outcomes and times out. It never
+     * re-enters a grant whose last hold this client has already passed to release. */
     int (*acquire)(struct pawli_store *store, struct pawli_hold *hold);
     /* Ends a pending acquire with this result and cleans up, including a late grant. acquired may
      * run inside the call. Called at most once per hold. */

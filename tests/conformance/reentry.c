@@ -384,3 +384,19 @@ TEST(multi_key_lock_reenters_the_names_that_its_owner_holds)
     EXPECT(release(both), PAWL_OK);
     assert_false(is_locked());
 }
+
+/* A re-entry through the store makes the release take longer. */
+TEST(acquire_after_free_does_not_reenter_the_old_grant)
+{
+    for (int round = 0; round < 4; round++) {
+        struct pawl_lock *lock = acquire(client_a, options_for(owner));
+        uint64_t old_token = pawl_lock_token(lock);
+
+        if (round > 0)
+            EXPECT(release(acquire(client_a, confirmed(options_for(owner)))), PAWL_STILL_HELD);
+        pawl_lock_free(lock);
+        lock = acquire(client_a, options_for(owner));
+        assert_true(pawl_lock_token(lock) > old_token);
+        EXPECT(release(lock), PAWL_OK);
+    }
+}

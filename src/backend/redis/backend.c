@@ -179,6 +179,7 @@ static void redis_close(struct pawli_store *base)
     pawli_redis_releases_drop(store);
     pawli_map_destroy(&store->waiters);
     pawli_map_destroy(&store->queues);
+    pawli_map_destroy(&store->releases);
     free(store);
 }
 

@@ -166,6 +166,7 @@ static void redlock_close(struct pawli_store *store)
     pawli_ballots_drop(quorum);
     pawli_loop_timer_clear(quorum->loop, &quorum->startup_timer);
     pawli_map_destroy(&quorum->granted);
+    pawli_map_destroy(&quorum->releasing);
     free(quorum->probe_key);
     free(quorum);
 }

@@ -56,6 +56,8 @@ struct pawli_ballot {
     bool must_report; /* the released event is still due */
     struct pawli_list link;
     struct pawli_map_node granted_node;
+    struct pawli_map_node releasing_node;
+    int64_t released_ns; /* when the release began; 0 unless it is in quorum->releasing */
     struct pawli_timer timer;
     struct pawli_tally tally; /* of the release */
 
@@ -106,14 +108,22 @@ static void stop_using_hold(struct pawli_ballot *ballot)
     ballot->hold = NULL;
 }
 
+static void stop_awaiting_release(struct pawli_ballot *ballot)
+{
+    if (ballot->released_ns != 0)
+        pawli_map_remove(&ballot->quorum->releasing, &ballot->releasing_node);
+    ballot->released_ns = 0;
+    ballot->quorum->n_awaited -= ballot->must_report;
+    ballot->must_report = false;
+}
+
 /* Lets the hold finish, so that closing the client does not wait for a failed minority. */
 static void settle(struct pawli_ballot *ballot)
 {
     if (ballot->settled)
         return;
     ballot->settled = true;
-    ballot->quorum->n_awaited -= ballot->must_report;
-    ballot->must_report = false;
+    stop_awaiting_release(ballot);
     stop_using_hold(ballot);
 }
 
@@ -386,8 +396,7 @@ static void check_release(struct pawli_ballot *ballot, bool overdue)
         struct pawli_outcome result =
             lost ? pawli_tally_most_common(tally, PAWL_ENOTHELD) : removed;
 
-        ballot->must_report = false;
-        ballot->quorum->n_awaited--;
+        stop_awaiting_release(ballot);
         ballot->hold->events->released(ballot->hold,
                                        !lost && result.value > 0 ? PAWL_STILL_HELD : result.code,
                                        (int)result.value);
@@ -464,6 +473,9 @@ void pawli_ballot_release(struct pawli_ballot *ballot, int64_t give_up_ns)
     if (ballot->must_report && ballot->min_hold_ms < ballot->hold->min_hold_ms)
         ballot->min_hold_ms = ballot->hold->min_hold_ms;
     ballot->quorum->n_awaited += ballot->must_report;
+    if (ballot->must_report && pawli_map_add(&ballot->quorum->releasing, &ballot->releasing_node,
+                                             pawli_redis_owner_hash(ballot->hold)) == 0)
+        ballot->released_ns = pawli_boot_ns();
     set_state(ballot, RELEASING);
     ballot->give_up_ns = give_up_ns;
     ballot->retry_ns = PAWLI_STRAGGLER_NS;
@@ -542,6 +554,21 @@ struct pawli_ballot *pawli_ballot_new(struct pawli_quorum *quorum, struct pawli_
     }
     pawli_list_append(&quorum->ballots, &ballot->link);
     return ballot;
+}
+
+bool pawli_ballots_are_releasing(const struct pawli_quorum *quorum, const struct pawli_hold *hold,
+                                 int64_t before_ns)
+{
+    struct pawli_map_node *node = pawli_map_first(&quorum->releasing, pawli_redis_owner_hash(hold));
+
+    for (; node != NULL; node = pawli_map_next(node)) {
+        const struct pawli_ballot *ballot =
+            PAWLI_CONTAINER(node, struct pawli_ballot, releasing_node);
+
+        if (ballot->released_ns <= before_ns && pawli_redis_same_owner(ballot->hold, hold))
+            return true;
+    }
+    return false;
 }
 
 void pawli_ballots_node_up(struct pawli_quorum *quorum)

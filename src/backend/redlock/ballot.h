@@ -42,6 +42,10 @@ void pawli_ballot_detach(struct pawli_ballot *ballot);
 /* Instead of all other calls: releases the id once on every node, and reports the result. */
 void pawli_ballot_release_detached(struct pawli_ballot *ballot);
 
+/* Tests whether a release with the hold's name and owner began by before_ns, and has no result yet.
+ */
+bool pawli_ballots_are_releasing(const struct pawli_quorum *quorum, const struct pawli_hold *hold,
+                                 int64_t before_ns);
 /* Restores holds and retries releases, after a node has connected. */
 void pawli_ballots_node_up(struct pawli_quorum *quorum);
 /* Abandons all releases. The nodes must be closed already. */

@@ -67,6 +67,7 @@ struct hold {
     struct pawli_timer timer;
     struct pawli_backoff poll_backoff;
     struct pawli_backoff error_backoff;
+    int64_t began_ns;   /* when the acquire reached this backend */
     int64_t attempt_ns; /* when the last attempt started; 0 before the first */
     int64_t straggler_ns;
     unsigned n_busy; /* attempts that found the lock busy */
@@ -377,6 +378,13 @@ static unsigned next_action(const struct hold *hold)
                                                                             : PAWLI_VOTE_ACQUIRE;
 }
 
+/* A release that is resent runs after the requests that were sent behind it. An acquire by the same
+ * owner would then re-enter the grant that the application has just freed. */
+static bool follows_release(const struct hold *hold)
+{
+    return pawli_ballots_are_releasing(hold->quorum, &hold->base, hold->began_ns);
+}
+
 static void start_attempt(struct hold *hold)
 {
     struct pawli_quorum *quorum = hold->quorum;
@@ -387,6 +395,8 @@ static void start_attempt(struct hold *hold)
         return;
     if (token == 0 || quorum->status == PAWL_EURL)
         on_error(hold, quorum->status, quorum->detail);
+    else if (quorum->status == 0 && follows_release(hold))
+        wake_after(hold, pawli_backoff_next_ns(&hold->poll_backoff));
     else if (hold->attempt_ns != 0 && pawli_random_id(hold->base.id) < 0)
         complete(hold, PAWL_ESYSTEM, NULL);
     else if (!open_ballot(hold))
@@ -444,12 +454,13 @@ int pawli_redlock_acquire(struct pawli_store *store, struct pawli_hold *base)
     hold->timer.fire = on_timer;
     hold->straggler_ns = PAWLI_STRAGGLER_NS / 4;
     hold->token_increment = 1;
+    hold->began_ns = pawli_boot_ns();
     set_error(hold, PAWL_ECONNECT, "no majority of the nodes is connected yet");
     pawli_backoff_init(&hold->poll_backoff, POLL_MIN_MS, POLL_MAX_MS, seed);
     pawli_backoff_init(&hold->error_backoff, options->retry_min_ms, options->retry_max_ms, seed);
     pawli_list_append(&quorum->acquiring, &hold->link);
     /* A result must not be reported from inside this call, so failures are left to the timer. */
-    if (quorum->status == 0 && open_ballot(hold))
+    if (quorum->status == 0 && !follows_release(hold) && open_ballot(hold))
         pawli_ballot_acquire(hold->ballot, next_action(hold), pawli_quorum_next_token(quorum, 1));
     wake_after(hold, hold->ballot != NULL ? PAWLI_NEVER : 0);
     return 0;

@@ -55,7 +55,8 @@ struct pawli_quorum {
     uint64_t last_token;         /* the highest that this client has proposed or seen */
     struct pawli_list acquiring; /* holds */
     struct pawli_list ballots;
-    struct pawli_map granted; /* ballots, by token */
+    struct pawli_map granted;   /* ballots, by token */
+    struct pawli_map releasing; /* ballots whose release has no result yet, by name and owner */
 };
 
 /* Replies agree if they have the same code and value. */

@@ -137,10 +137,9 @@ static void on_acquire_reply(struct pawli_request *req)
     if (hold->store->closing)
         return;
     code = attempt_result(hold, req);
-    /* The application may have freed a hold in another mode just before. If that release was
-     * resent, this request has overtaken it, and the conflict is about to end. */
-    if ((code == PAWL_EUPGRADE || code == PAWL_EMODE) && hold->fsm.state == PAWLI_WAIT_TRYING &&
-        has_pending_release(hold)) {
+    /* Another owner in this client may have freed a hold with another limit just before. If that
+     * release was resent, this request has overtaken it, and the conflict is about to end. */
+    if (code == PAWL_EMODE && hold->fsm.state == PAWLI_WAIT_TRYING && has_pending_release(hold)) {
         send_acquire(hold);
         return;
     }
@@ -186,7 +185,7 @@ static void send_acquire(struct pawli_redis_hold *hold)
         hold->req.subscriber = node->subscriber_name;
         hold->req.acquire.ticket = hold->fsm.rejoins > REJOINS_WITH_TICKET ? 0 : hold->ticket;
     }
-    pawli_redis_send(hold->store, &hold->req);
+    pawli_redis_send_after_releases(hold);
 }
 
 /* Fails the current attempt if it has not been sent yet. */
@@ -348,6 +347,7 @@ int pawli_redis_acquire(struct pawli_store *store, struct pawli_hold *base)
     if (rc < 0)
         return rc;
     hold->timer.fire = on_timer;
+    hold->n_earlier_releases = hold->store->n_releases;
     pawli_wait_init(&hold->fsm, base->try_once, base->deadline_ns, base->lease_ms, &hold->backoff);
     pawli_list_append(&hold->store->acquiring, &hold->link);
     step(hold,

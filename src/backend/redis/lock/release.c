@@ -4,6 +4,8 @@
 #include <stdint.h>
 #include <stdlib.h>
 
+#include <pawl.h>
+
 #include "backend/backend.h"
 #include "backend/redis/lock/store.h"
 #include "backend/redis/protocol/request.h"
@@ -12,10 +14,80 @@
 #include "net/loop.h"
 #include "platform/platform.h"
 #include "util/list.h"
+#include "util/map.h"
 #include "util/timers.h"
+
+static void send_release(struct pawli_redis_hold *hold);
+
+/* ---- Acquires that follow a release ----
+ *
+ * The application can free a lock without waiting, and acquire it again with the same owner. The
+ * release may take several requests, which that acquire would overtake. It would then re-enter the
+ * old grant: with the old token and maximum hold time, and ahead of all waiters. */
+
+static struct pawli_redis_hold *find_earlier_release(const struct pawli_redis_hold *hold)
+{
+    const struct pawli_map *releases = &hold->store->releases;
+    struct pawli_map_node *node =
+        releases->n > 0 ? pawli_map_first(releases, pawli_redis_owner_hash(&hold->base)) : NULL;
+
+    for (; node != NULL; node = pawli_map_next(node)) {
+        struct pawli_redis_hold *other =
+            PAWLI_CONTAINER(node, struct pawli_redis_hold, release_node);
+
+        if (other->n_earlier_releases < hold->n_earlier_releases &&
+            pawli_redis_same_owner(&other->base, &hold->base))
+            return other;
+    }
+    return NULL;
+}
+
+void pawli_redis_send_after_releases(struct pawli_redis_hold *hold)
+{
+    struct pawli_redis_hold *release = find_earlier_release(hold);
+
+    if (release == NULL) {
+        pawli_redis_send(hold->store, &hold->req);
+        return;
+    }
+    /* The request counts as submitted, and can be withdrawn like any that is not sent yet. */
+    hold->store->n_requests++;
+    hold->req.call.withdrawable = true;
+    pawli_list_append(&release->followers, &hold->req.call.link);
+    if (pawli_timer_is_set(&release->timer))
+        send_release(release);
+}
+
+/* Sends the acquires that wait for this release, or fails them with its error. */
+static void resume_followers(struct pawli_redis_hold *hold, int error, const char *detail)
+{
+    struct pawli_request *req;
+    struct pawli_list followers;
+
+    /* The release may have been executed, but these requests were not. */
+    if (pawl_result_class(error) == PAWL_CLASS_INDETERMINATE)
+        error = PAWL_ECONNECT;
+    pawli_list_init(&followers);
+    pawli_list_splice(&followers, &hold->followers);
+    while ((req = PAWLI_LIST_POP(&followers, struct pawli_request, call.link)) != NULL) {
+        req->call.withdrawable = false;
+        if (error != 0) {
+            req->reply = (struct pawli_reply){ .code = error, .detail = detail };
+            req->done(req);
+        } else {
+            hold->store->n_requests--;
+            pawli_redis_send_after_releases(PAWLI_CONTAINER(req, struct pawli_redis_hold, req));
+        }
+    }
+}
+
+/* ---- Releases ---- */
 
 static void finish_release(struct pawli_redis_hold *hold)
 {
+    if (hold->is_listed)
+        pawli_map_remove(&hold->store->releases, &hold->release_node);
+    resume_followers(hold, hold->store->closing ? PAWL_ECLOSED : 0, NULL);
     pawli_list_remove(&hold->link);
     pawli_loop_timer_clear(hold->store->loop, &hold->timer);
     pawli_redis_hold_unref(hold);
@@ -38,6 +110,8 @@ static void on_reply(struct pawli_request *req)
                                     req->release.removed ? 0 : req->reply.count);
     else if (reports)
         hold->base.events->release_failed(&hold->base, result, req->reply.detail);
+    if (pawli_is_error(result))
+        resume_followers(hold, result, req->reply.detail);
     if (!pawli_is_error(result) || pawli_boot_ns() >= hold->give_up_ns) {
         finish_release(hold);
         return;
@@ -83,6 +157,10 @@ void pawli_redis_release(struct pawli_store *store, struct pawli_hold *base, int
     hold->give_up_ns = expiry_ns;
     hold->timer.fire = on_retry_timer;
     pawli_list_append(&pawli_redis_store_of(store)->releasing, &hold->link);
+    hold->n_earlier_releases = hold->store->n_releases++;
+    /* A release must work without memory. An acquire can then overtake it, which is still safe. */
+    hold->is_listed = pawli_map_add(&hold->store->releases, &hold->release_node,
+                                    pawli_redis_owner_hash(base)) == 0;
     send_release(hold);
 }
 

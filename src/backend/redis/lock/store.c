@@ -4,6 +4,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 #include <stdlib.h>
+#include <string.h>
 
 #include <pawl.h>
 
@@ -15,11 +16,24 @@
 #include "backend/redis/protocol/request.h"
 #include "backend/redis/topology/topology.h"
 #include "core/backoff.h"
+#include "core/lock_name.h"
 #include "platform/libc.h"
 #include "platform/platform.h"
 #include "util/list.h"
 #include "util/map.h"
 #include "util/random.h"
+
+uint64_t pawli_redis_owner_hash(const struct pawli_hold *hold)
+{
+    uint64_t hash = pawli_hash(PAWLI_HASH_START, hold->name->text, hold->name->len);
+
+    return pawli_hash(hash, hold->owner, strlen(hold->owner));
+}
+
+bool pawli_redis_same_owner(const struct pawli_hold *a, const struct pawli_hold *b)
+{
+    return pawli_name_equal(a->name, b->name) && strcmp(a->owner, b->owner) == 0;
+}
 
 void pawli_redis_send(struct pawli_redis_store *store, struct pawli_request *req)
 {
@@ -56,6 +70,7 @@ int pawli_redis_hold_init(struct pawli_redis_store *store, struct pawli_redis_ho
     hold->store = store;
     hold->refs = 1;
     pawli_list_init(&hold->link);
+    pawli_list_init(&hold->followers);
     pawli_backoff_init(&hold->backoff, options->retry_min_ms, options->retry_max_ms,
                        pawli_hash(PAWLI_HASH_START, hold->base.id, PAWLI_ID_LEN) | 1);
     return 0;

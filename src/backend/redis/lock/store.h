@@ -32,6 +32,8 @@ struct pawli_redis_store {
     int64_t recovery_end_ns;     /* of the last recovery period that was logged */
     struct pawli_list acquiring; /* holds */
     struct pawli_list releasing; /* holds */
+    struct pawli_map releases;   /* the same holds, by name and owner */
+    uint64_t n_releases;         /* started so far */
     struct pawli_map waiters;    /* holds that have a queue entry, by id */
     struct pawli_map queues;     /* this client's waiters for each lock, by key */
     struct pawli_renewal_batch *batches[PAWLI_OPEN_BATCHES]; /* not submitted yet, or NULL */
@@ -64,6 +66,8 @@ struct pawli_redis_hold {
     struct pawli_wait fsm;
     char *detail; /* of the last failed request */
     bool sent_unsubscribed;
+    uint64_t
+        n_earlier_releases; /* store->n_releases when the acquire, or later the release, began */
     struct pawli_waiter_args waiter; /* has a subscriber while the hold has a queue entry */
     uint64_t ticket;
     struct pawli_map_node waiter_node;
@@ -75,6 +79,9 @@ struct pawli_redis_hold {
     bool tombstone; /* an acquire got no reply and may still arrive */
     bool canceled;  /* it was never reported as granted */
     int64_t give_up_ns;
+    bool is_listed; /* in store->releases */
+    struct pawli_map_node release_node;
+    struct pawli_list followers; /* requests of acquires that wait for this release */
     struct pawli_backoff backoff;
     struct pawli_redis_hold *parent; /* set if this only removes an id that the parent gave up */
 };
@@ -93,6 +100,10 @@ static inline struct pawli_node *pawli_redis_node_of(const struct pawli_redis_ho
 {
     return hold->store->topology->ops->node_for_key(hold->store->topology, hold->key);
 }
+
+/* For maps of holds by name and owner. */
+uint64_t pawli_redis_owner_hash(const struct pawli_hold *hold);
+bool pawli_redis_same_owner(const struct pawli_hold *a, const struct pawli_hold *b);
 
 /* Submits a request to the node for req->key. req->done must call
  * pawli_redis_request_done(), which also delivers a handoff that the reply announces. */
@@ -134,6 +145,9 @@ void pawli_redis_acquires_drop(struct pawli_redis_store *store);
 void pawli_redis_release(struct pawli_store *store, struct pawli_hold *base, int lost,
                          int64_t expiry_ns);
 int pawli_redis_release_detached(struct pawli_store *store, struct pawli_hold *base);
+/* Like pawli_redis_send() for the acquire in hold->req, but only after the releases with the same
+ * name and owner that began before the acquire. If one of those fails, so does the request. */
+void pawli_redis_send_after_releases(struct pawli_redis_hold *hold);
 /* Cancels the hold's current id and queue entry in the background, so that the hold can take a new
  * id. Without memory this does nothing, and a grant to the old id expires by itself. */
 void pawli_redis_tombstone_id(struct pawli_redis_hold *hold);
