@@ -86,6 +86,7 @@ static void note_answer(uint64_t *hash, const struct pawli_request *req)
     FUZZ_CHECK(a->token == 0 || is_token(a->token));
     if (req->op == PAWLI_OP_ACQUIRE && a->code == 0)
         FUZZ_CHECK(is_token(a->token) && a->count > 0 && a->ttl_ms >= 0);
+    FUZZ_CHECK(req->server_us >= 0 && req->server_us <= PAWLI_TOKEN_MAX);
     if (a->code == PAWLI_QUEUED)
         FUZZ_CHECK(req->op == PAWLI_OP_ACQUIRE && a->ticket > 0);
     if (a->granted_id[0] != '\0')

@@ -9,6 +9,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 #include <stdlib.h>
+#include <string.h>
 
 #include "backend/etcd/grpc.h"
 #include "backend/etcd/store.h"
@@ -27,7 +28,6 @@ struct watcher {
     struct pawli_etcd *etcd;
     struct pawli_ordered_watch *watch;
     int64_t id;
-    size_t prefix_len; /* of the lock's keys */
     struct pawli_rpc *read;
 };
 
@@ -106,8 +106,10 @@ static void end_stream(struct pawli_etcd *etcd)
 static void report_deletions(struct watcher *watcher, const Pawli__WatchReply *reply)
 {
     struct pawli_ordered_watch *watch = watcher->watch;
+    struct pawli_etcd_keys keys;
     char key[PAWLI_ID_LEN + 1];
 
+    watched_keys(watcher, &keys);
     /* The watch starts at the revision of its confirmation. Unless that is the list's revision, a
      * deletion may lie between them. Test for inequality, because the proxy may send 0. */
     if (reply->created && reply->header->revision != watch->revision)
@@ -116,7 +118,12 @@ static void report_deletions(struct watcher *watcher, const Pawli__WatchReply *r
         const Pawli__KeyValue *kv = reply->events[i]->kv;
 
         if (reply->events[i]->type == EVENT_DELETE && kv != NULL) {
-            (void)pawli_etcd_decode_id(kv, watcher->prefix_len, key);
+            /* An owner's entries have the same id in all locks. If a proxy mixed up the watches, a
+             * deletion in another lock would remove a holder from this view. So it causes a list.
+             */
+            if (!pawli_etcd_decode_id(kv, keys.first.len, key) ||
+                memcmp(kv->key.data, keys.first.data, keys.first.len) != 0)
+                key[0] = '\0';
             pawli_watch_deleted(watch, key, kv->mod_revision);
         }
     }
@@ -166,7 +173,6 @@ void *pawli_etcd_watch(struct pawli_ordered_store *store, struct pawli_ordered_w
         return NULL;
     *watcher = (struct watcher){ .etcd = etcd, .watch = watch, .id = etcd->next_watch_id };
     watched_keys(watcher, &keys);
-    watcher->prefix_len = keys.first.len;
     create.key = keys.entry;
     create.range_end = keys.end;
     create.filters = &filter;

@@ -216,7 +216,7 @@ static void on_entry(int rc, const char *value, int len, const struct Stat *stat
     entry->mode = record.mode;
     entry->limit = record.limit;
     /* ZooKeeper does not reveal when a session ends, so count the lease from the last write. */
-    entry->remaining_ms = MAX(record.ttl_ms - MAX(now_ms - stat->mtime, 0), 0);
+    entry->remaining_ms = MAX(record.ttl_ms - MAX(now_ms - MAX(stat->mtime, 0), 0), 0);
 }
 
 static int compare_entries(const void *a, const void *b)
@@ -332,7 +332,7 @@ static void on_created(int rc, const char *path, const struct Stat *stat, const 
     struct operation *op = pawli_zk_replied(rc, data);
     struct pawli_entry *entry = &op->request->entry;
 
-    op->rc = rc == ZOK && path == NULL ? ZMARSHALLINGERROR : rc;
+    op->rc = rc == ZOK && (path == NULL || strchr(path, '/') == NULL) ? ZMARSHALLINGERROR : rc;
     if (op->rc == ZOK) {
         (void)snprintf(entry->key, sizeof entry->key, "%s", strrchr(path, '/') + 1);
         copy_stat(entry, stat);

@@ -387,3 +387,25 @@ def test_minority_grants_nothing_and_the_holder_is_stopped(job):
         assert "no leader" in try_lock(etcd.url, code=UNREACHABLE).err
         followers[0].start()
         assert job(etcd.url).token() > token
+
+
+def test_deletion_in_another_lock_grants_nothing(etcd, actor):
+    """The proxy attaches the waiter's watch to another lock, which has the same holder."""
+    holder, is_misrouted = actor(etcd.url), threading.Event()
+    for key in ("right", "wrong"):
+        holder.hold(key, key=key, owner="ab" * 16)
+
+    def change(_, to_server, data):
+        if to_server and re.search(rb"\n.\n\x06right/\x12\x06right0\x2a", data, re.S):
+            is_misrouted.set()
+            return data.replace(b"right", b"wrong")
+        return data
+
+    with Proxy(etcd.members[0].port) as proxy:
+        proxy.change = change
+        waiter = actor(f"etcd://127.0.0.1:{proxy.port}?{PATIENT}")
+        waiter.acq("w", key="right", wait=2000)
+        assert is_misrouted.wait(TIMEOUT_S)
+        time.sleep(0.2)  # The server confirms a watch in a message that the proxy cannot parse.
+        holder.release("wrong")
+        assert waiter.got("w").result == "PAWL_EBUSY"

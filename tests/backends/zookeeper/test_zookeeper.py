@@ -97,6 +97,21 @@ def lost_create_reply_leaves_no_orphan(zk):
     assert not zk.nodes()
 
 
+def created_path_without_a_slash_is_an_error(zk):
+    proxy, url = zk.proxy()
+    forward, damaged = proxy.change, []
+
+    def change(number, to_server, data):
+        if not to_server and b"/_c_" in data and not damaged:
+            damaged.append(data)
+            return data[:24] + data[24:].replace(b"/", b"x")
+        return forward(number, to_server, data)
+
+    proxy.change = change
+    zk.next_token(url + "&release_timeout=20s")
+    assert damaged and not zk.nodes()
+
+
 def lost_delete_is_repeated(zk):
     proxy, url = zk.proxy()
     proxy.cut_at = (DELETE, False)

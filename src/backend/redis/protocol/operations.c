@@ -444,6 +444,12 @@ static int64_t int_at(const redisReply *array, size_t i)
     return array->element[i]->integer;
 }
 
+/* The client computes with server times, and a token is at least the time. */
+static bool is_time(int64_t number)
+{
+    return number >= 0 && number <= PAWLI_TOKEN_MAX;
+}
+
 static bool is_token(int64_t number)
 {
     return number > 0 && number <= PAWLI_TOKEN_MAX;
@@ -488,7 +494,7 @@ static bool read_element(struct pawli_reply *out, enum element element, const re
         out->ttl_ms = number;
         return number >= (element == TTL ? 0 : -2);
     case LIFETIME:
-        out->hard_deadline_ms = number;
+        out->hard_deadline_ms = MIN(number, PAWLI_TOKEN_MAX / 1000);
         return number >= 0;
     case TICKET:
         out->ticket = (uint64_t)number;
@@ -515,7 +521,7 @@ static bool read_array(struct pawli_request *req, const redisReply *reply)
 {
     const struct reply_format *format = reply_formats;
 
-    if (!is_int(reply, 0) || !is_int(reply, 1) || int_at(reply, 1) < 0)
+    if (!is_int(reply, 0) || !is_int(reply, 1) || !is_time(int_at(reply, 1)))
         return false;
     for (; format->code != int_at(reply, 0) || (format->ops & (1u << req->op)) == 0; format++)
         if (format->ops == 0)
@@ -542,7 +548,7 @@ static bool read_time(struct pawli_request *req, int64_t number)
     }
     req->server_us = number;
     if (req->op != PAWLI_OP_ACQUIRE && req->op != PAWLI_OP_VOTE)
-        return req->op == PAWLI_OP_RELEASE && number >= 0;
+        return req->op == PAWLI_OP_RELEASE && is_time(number);
     out->token = req->op == PAWLI_OP_VOTE ? req->hold.token : (uint64_t)number;
     out->count = 1;
     out->ttl_ms = first_ttl_ms(&req->hold);

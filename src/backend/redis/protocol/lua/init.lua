@@ -11,10 +11,10 @@ if marker then
   if recovering and not start_us then return recovering end
   if recovering and not force then
     -- Only a new server may skip the recovery. Its marker is missing, but so is that of a server
-    -- that was flushed, or promoted before it had received the marker.
+    -- after FLUSHALL or SWAPDB, or one that was promoted before it had received the marker.
     local info = redis.call('INFO', 'all')
     if recovering[4] ~= RECOVERY_NO_MARKER or string.find(info, 'cmdstat_flush') or
-       string.find(info, 'second_repl_offset:%d') then
+       string.find(info, 'cmdstat_swapdb') or string.find(info, 'second_repl_offset:%d') then
       return recovering
     end
   end

@@ -75,7 +75,8 @@ local function read_history(never_promoted, in_cluster)
     local got_slots = string.find(stats, '|addslots') or string.find(stats, '|setslot')
     kept_role = role_changes == 0 and never_promoted and (epoch - size <= 0 or got_slots)
   end
-  local kept_data = kept_role and not string.find(stats, '_flush%l+:calls=[1-9]')
+  local kept_data = kept_role and not string.find(stats, '_flush%l+:calls=[1-9]') and
+                    not string.find(stats, '_swapdb:calls=[1-9]')
   return run_id .. ' ' .. role_changes, kept_data and math.max(uptime_s - 1, 0) * 1000 or 0
 end
 
