@@ -199,13 +199,14 @@ static void malformed_reply_drops_the_connection(void **state)
         "*0\r\n",
         "*1\r\n:0\r\n",
         "*2\r\n:0\r\n:1\r\n",
-        "*6\r\n:0\r\n:1\r\n:0\r\n:1\r\n:1\r\n:0\r\n",                /* token 0 */
-        "*6\r\n:0\r\n:1\r\n:9007199254740992\r\n:1\r\n:1\r\n:0\r\n", /* token 2^53 */
-        "*6\r\n:0\r\n:1\r\n:7\r\n:0\r\n:1\r\n:0\r\n",                /* count 0 */
-        "*6\r\n:0\r\n:1\r\n:7\r\n:1\r\n:-5\r\n:0\r\n",               /* remaining below 0 */
-        "*6\r\n:0\r\n:1\r\n$1\r\n7\r\n:1\r\n:5\r\n:0\r\n",           /* text for a number */
-        "*2\r\n:-77\r\n:1\r\n",                                      /* no such code */
-        "*3\r\n:-35\r\n:1\r\n:1\r\n",                                /* no text */
+        "*6\r\n:0\r\n:1\r\n:0\r\n:1\r\n:1\r\n:0\r\n",                  /* token 0 */
+        "*6\r\n:0\r\n:1\r\n:9007199254740992\r\n:1\r\n:1\r\n:0\r\n",   /* token 2^53 */
+        "*6\r\n:0\r\n:1\r\n:7\r\n:0\r\n:1\r\n:0\r\n",                  /* count 0 */
+        "*6\r\n:0\r\n:1\r\n:7\r\n:1\r\n:-5\r\n:0\r\n",                 /* remaining below 0 */
+        "*6\r\n:0\r\n:1\r\n$1\r\n7\r\n:1\r\n:5\r\n:0\r\n",             /* text for a number */
+        "*2\r\n:-77\r\n:1\r\n",                                        /* no such code */
+        "*3\r\n:-35\r\n:1\r\n:1\r\n",                                  /* no text */
+        "*5\r\n:-100\r\n:9223372036854775807\r\n:500\r\n:7\r\n:0\r\n", /* time 2^63 - 1 */
         "*1000000000\r\n",
         "*2147483647\r\n",
         "$2147483647\r\nxx",

@@ -1,7 +1,6 @@
 """An error for one lock of a batch harms no other lock."""
 import pytest
 
-import redis_format
 from cases import await_true
 from proxy import Proxy
 from stores.redis import RedisServer
@@ -19,7 +18,7 @@ def test_forbidden_key_does_not_stop_other_renewals(server, actor):
     for key, count in (("bad", 50), ("good", 5), ("bad-too", 50)):
         client.send("each", key, count, key, 2000, 5000, -1)
     client.wait("got", n=105)
-    server("ACL", "SETUSER", "app", "resetkeys", "~good*", f"~{redis_format.RESERVED}*")
+    server("ACL", "SETUSER", "app", "resetkeys", "~good*", "~pawl:*")
     client.await_check("bad-too49", "PAWL_ELOST_UNREACHABLE")
     assert [client.holds(f"good{i}") for i in range(5)] == [True] * 5
 
@@ -34,7 +33,7 @@ def test_grants_of_an_aborted_batch_are_not_left_behind(server, actor):
         elif not to_server and number in is_batch:
             is_batch.remove(number)
             aborted.append(server("EXISTS", *(f"job{i}" for i in range(8))))
-            server("ACL", "SETUSER", "default", "-pttl")  # a retry needs it, a release does not
+            server("ACL", "SETUSER", "default", "-hlen")  # a retry needs it, a release does not
             return b"-ERR Error running script (call to f_0): @user_script:1: aborted\r\n"
         return data
 

@@ -315,7 +315,7 @@ def sequential_node_of_any_library_blocks(zk):
         any_name_is_listed_and_leaves_no_parent, lease_is_capped_by_the_session_timeout,
         token_offset_is_never_lowered, doctor_states_the_guarantee,
         kazoo_and_pawl_exclude_each_other, sequential_node_of_any_library_blocks,
-        parent_of_another_library_is_kept,
+        parent_of_another_library_is_kept, created_path_without_a_slash_is_an_error,
         predecessor_that_leaves_during_a_read_does_not_hide_the_holder,
     ], id="requests"),
     pytest.param([
