@@ -12,6 +12,7 @@
 #include "net/loop.h"
 #include "platform/libc.h"
 #include "platform/platform.h"
+#include "util/instant.h"
 #include "util/list.h"
 
 struct pawli_resolve {
@@ -22,6 +23,7 @@ struct pawli_resolve {
     struct pawli_watch watch;
     void (*done)(void *arg);
     void *arg;
+    struct pawli_instant started;
     bool completed;
     uint16_t port;
     char host[];
@@ -62,6 +64,7 @@ static int start_lookup(struct pawli_resolve *resolve)
         pawli_wakeup_signal(resolve->finished);
         return 0;
     }
+    resolve->started = pawli_instant_now();
     pawli_guard_init();
     resolve->refs++;
     if (pawli_thread_start(lookup_thread, resolve, &thread) < 0) {
@@ -125,6 +128,11 @@ const struct pawli_address *pawli_resolve_addresses(const struct pawli_resolve *
 {
     *ret_reason = resolve->completed ? resolve->result.reason : "";
     return resolve->completed ? resolve->result.addresses : NULL;
+}
+
+struct pawli_instant pawli_resolve_started(const struct pawli_resolve *resolve)
+{
+    return resolve->started;
 }
 
 bool pawli_resolve_not_found(const struct pawli_resolve *resolve)

@@ -7,6 +7,7 @@
 
 #include "net/loop.h"
 #include "platform/platform.h"
+#include "util/instant.h"
 
 struct pawli_resolve;
 
@@ -21,6 +22,10 @@ bool pawli_resolve_is_done(const struct pawli_resolve *resolve);
 /* Returns the addresses, owned by @resolve, or NULL with an error message in @ret_reason. */
 const struct pawli_address *pawli_resolve_addresses(const struct pawli_resolve *resolve,
                                                     const char **ret_reason);
+
+/* Returns when the lookup started. Its result is no older than that, apart from DNS caches. It is
+ * zero for an IP address. */
+struct pawli_instant pawli_resolve_started(const struct pawli_resolve *resolve);
 
 /* True if the name definitely has no address. False after a temporary DNS failure. */
 bool pawli_resolve_not_found(const struct pawli_resolve *resolve);

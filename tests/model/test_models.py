@@ -95,6 +95,14 @@ MODELS = {
         (["CLUSTER", "FLAPPING"], False),
         (["CLUSTER", "FLAPPING", "NEVER_SKIP"], True),
     ]),
+    "trust": ([], [
+        ([], True),
+        (["BY_ADDRESS"], False),
+        (["UPTIME"], False),
+        (["NO_EXPIRY"], False),
+        (["DNS"], True),
+        (["DNS", "NO_EXPIRY"], False),
+    ]),
     "watchdog": (["TMAX=30" if FULL else "TMAX=16"], [
         ([], True),
         (["OUTLIVES"], False),
@@ -121,7 +129,7 @@ def search(model, flags, live):
         shutil.copy(os.path.join(HERE, model + ".pml"), folder)
         run(["spin", *flags, "-a", model + ".pml"], folder)
         run([os.environ.get("CC", "cc"),
-             "-O0" if model in ("recovery", "release", "failover") else "-O2",
+             "-O0" if model in ("recovery", "release", "failover", "trust") else "-O2",
              "-DMEMLIM=1500", "-DCOLLAPSE", *([] if live else ["-DSAFETY", "-DNOCLAIM"]),
              "-o", "pan", "pan.c"], folder)
         return run(["./pan", "-m100000", *(["-a", "-f"] if live else [])], folder)

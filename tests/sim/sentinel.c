@@ -58,10 +58,12 @@ static bool run_sentinel_command(struct fr_server *server, const struct fr_bytes
     if (!fr_is(&argv[0], "SENTINEL"))
         return false;
     if (fr_is(&argv[1], "MASTER")) {
-        fr_array(out, 10);
+        fr_array(out, 14);
         reply_text(out, "ip");
         reply_text(out, "127.0.0.1");
         reply_field(out, "port", port);
+        reply_field(out, "runid", port - SIM_FIRST_PORT);
+        reply_field(out, "info-refresh", (sim->now_ns - service.known_since_ns[index]) / SIM_MS);
         reply_field(out, "config-epoch", service.known_epoch[index]);
         reply_field(out, "num-other-sentinels", N_SENTINELS - 1);
         reply_field(out, "role-reported-time",

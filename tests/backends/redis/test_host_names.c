@@ -1,14 +1,31 @@
-/* Host names that have several servers, or none. */
+/* Host names that have several servers or none, or that move. */
 #include "lib/fixture.h"
 
 #include <dlfcn.h>
 #include <netdb.h>
+#include <signal.h>
 #include <stdatomic.h>
+#include <sys/syscall.h>
+#include <sys/wait.h>
+#include <time.h>
+#include <unistd.h>
 
 #define HOST "basketdata"
 #define TIMEOUT_MS 20000
 
-static atomic_int ports[2]; /* of the addresses of HOST; 0: no address */
+static atomic_int ports[2];    /* of the addresses of HOST; 0: no address */
+static atomic_int lookup_ms;   /* how long a lookup takes */
+static atomic_int wall_step_s; /* added to the wall clock */
+
+/* Interposes the libc function. */
+int clock_gettime(clockid_t id, struct timespec *ret_now)
+{
+    int rc = (int)syscall(SYS_clock_gettime, id, ret_now);
+
+    if (rc == 0 && id == CLOCK_REALTIME)
+        ret_now->tv_sec += wall_step_s;
+    return rc;
+}
 
 /* Interposes the libc function. */
 int getaddrinfo(const char *host, const char *port, const struct addrinfo *hints,
@@ -21,6 +38,8 @@ int getaddrinfo(const char *host, const char *port, const struct addrinfo *hints
 
     if (host == NULL || strcmp(host, HOST) != 0 || (hints->ai_flags & AI_NUMERICHOST) != 0)
         return real(host, port, hints, list);
+    for (int64_t start_ms = now_ms(); now_ms() - start_ms < lookup_ms;)
+        pause_ms(10);
     for (size_t i = 0; i < N_OF(ports) && ports[i] != 0; i++) {
         char text[16];
 
@@ -80,11 +99,91 @@ static void word_that_does_not_resolve_is_never_shown(void **state)
     assert_true(log_buffer_has(&logs, "cannot connect") && !log_buffer_has(&logs, HOST));
 }
 
+#define PROOF_MS 4000 /* how long a lookup confirms a server */
+
+static struct pawl_client *open_with_recovery(const struct server *s)
+{
+    struct pawl_client *client;
+
+    ports[0] = s->port;
+    ports[1] = 0;
+    client = open_client(HOST ",recovery_period=30s", NULL);
+    EXPECT_RESULT(pawl_store_init(client, 0, PAWL_INIT_FORCE), 0);
+    EXPECT_RESULT(release_and_free(acquire_ok(client, "job", 30000, 0)), 0);
+    return client;
+}
+
+static void stop_this_process(void)
+{
+    pid_t parent = getpid(), child = fork();
+
+    if (child == 0) {
+        kill(parent, SIGSTOP);
+        pause_ms(PROOF_MS + 200);
+        kill(parent, SIGCONT);
+        _exit(0);
+    }
+    assert_int_equal(waitpid(child, NULL, 0), child);
+}
+
+/* Only the wall clock shows that a virtual machine was frozen. */
+static void freeze_this_machine(void)
+{
+    wall_step_s += 60;
+}
+
+/* The new server is recovering, so any grant comes from the old one. */
+static void expect_no_grant_after(void (*pause_client)(void))
+{
+    struct server *old = server_start(&with_tcp), *new = server_start(&with_tcp);
+    struct pawl_client *client = open_with_recovery(old);
+
+    lookup_ms = 300;
+    ports[0] = new->port;
+    pause_client();
+    EXPECT_RESULT(acquire_fails(client, "job", 30000, 0), PAWL_ENOTREADY);
+    assert_non_null(strstr(pawl_error_detail(), "grants no locks for another"));
+    assert_false(exists(old, "job"));
+    lookup_ms = 0;
+    pawl_client_close(client);
+    server_free(old);
+    server_free(new);
+}
+
+static void paused_client_does_not_use_a_name_that_has_moved(void **state)
+{
+    (void)state;
+    expect_no_grant_after(stop_this_process);
+}
+
+static void frozen_client_does_not_use_a_name_that_has_moved(void **state)
+{
+    (void)state;
+    expect_no_grant_after(freeze_this_machine);
+}
+
+static void hanging_lookup_stops_no_grants(void **state)
+{
+    struct server *s = server_start(&with_tcp);
+    struct pawl_client *client = open_with_recovery(s);
+
+    (void)state;
+    lookup_ms = 3 * TIMEOUT_MS;
+    for (int64_t start_ms = now_ms(); now_ms() - start_ms < 2 * PROOF_MS; pause_ms(100))
+        EXPECT_RESULT(release_and_free(acquire_ok(client, "job", 30000, 0)), 0);
+    lookup_ms = 0;
+    pawl_client_close(client);
+    server_free(s);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(two_primaries_behind_one_name_grant_nothing),
         cmocka_unit_test(word_that_does_not_resolve_is_never_shown),
+        cmocka_unit_test(paused_client_does_not_use_a_name_that_has_moved),
+        cmocka_unit_test(frozen_client_does_not_use_a_name_that_has_moved),
+        cmocka_unit_test(hanging_lookup_stops_no_grants),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -1,5 +1,6 @@
 """Discovery and failover with real sentinels."""
 import contextlib
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -11,7 +12,7 @@ from pawl_cli import REFUSED, pawl, try_lock
 from proxy import Proxy
 from stores.base import free_port
 from stores.redis import make_certificates
-from stores.sentinel import SERVICE, Sentinel, Server, fields
+from stores.sentinel import SERVICE, Sentinel, Server, data_server, fields
 
 NEVER_MS = 600000  # as down_after_ms: only the test starts a failover
 
@@ -110,11 +111,15 @@ def await_refusal(actor):
                "a refusal")
 
 
+def run_id(server):
+    return server("INFO", "server").split(b"run_id:")[1][:40].decode()
+
+
 def await_agreement(store, server, age_ms=0):
-    """Wait until all sentinels have named this server for so long."""
+    """Wait until all sentinels name this process, and have named its address for so long."""
     def agrees(sentinel):
         primary = fields(sentinel("SENTINEL", "MASTER", SERVICE))
-        return int(primary["port"]) == server.port and int(primary["role-reported-time"]) >= age_ms
+        return primary["runid"] == run_id(server) and int(primary["role-reported-time"]) >= age_ms
     await_true(lambda: all(map(agrees, store.sentinels)), "agreement")
 
 
@@ -196,6 +201,76 @@ def test_time_without_clients_counts_toward_the_period():
         pawl(url + "&prefix=new:", "init", code=0)
         promoted("FLUSHALL")
         try_lock(url, code=REFUSED)
+
+
+@pytest.mark.slow
+def test_connections_of_the_sentinels_prove_a_longer_idle_time():
+    """The period is longer than the time since the sentinel's last INFO."""
+    with small(n_replicas=0, is_initialized=False) as store:
+        server, query = store.primary(), "?recovery_period=9s"
+        await_agreement(store, server, 12500)
+        await_true(lambda: server.uptime_s() > 12, "an uptime above the period")
+        server("ACL", "SETUSER", "app", "on", ">pw", "~*", "+@all", "-client")
+        try_lock(store.url.replace("//", "//app:pw@") + query + "&prefix=denied:", code=REFUSED)
+        try_lock(store.url + query, code=0)
+
+
+class BehindOneAddress(Sentinel):
+    """The sentinels monitor a proxy, whose target can change like that of a host name."""
+
+    def configure(self):
+        super().configure()
+        self.address = Proxy(self.servers[0].port)
+        for sentinel in self.sentinels:
+            sentinel.config.write_text(sentinel.config.read_text().replace(
+                f"127.0.0.1 {self.servers[0].port} ", f"127.0.0.1 {self.address.port} "))
+
+
+@pytest.mark.slow
+def test_new_process_at_the_primarys_address(tmp_path):
+    """The old process keeps serving the holder. The new one has run for longer than a recovery."""
+    with data_server(tmp_path / "new") as new, \
+            small(BehindOneAddress, n_replicas=0, is_initialized=False) as store, store.address:
+        old, url = store.servers[0], store.url + "?recovery_period=5s"
+        await_agreement(store, old)
+        pawl(url, "init", "--force", code=0)
+        with Actor(url) as holder:
+            holder.hold("a")
+            await_true(lambda: new.uptime_s() > 8, "an uptime above the period")
+            store.address.target = new.port
+            for line in old("CLIENT", "LIST").decode().splitlines():
+                if "name=sentinel-" in line:
+                    old("CLIENT", "KILL", "ID", line.split()[0].removeprefix("id="))
+            with Actor(url) as other:
+                other.acq("free", key="free")
+                await_agreement(store, new)
+                named_at = time.monotonic()
+                assert other.got("free").at > named_at + 5
+                assert (other.acquire("b", wait=0) == "PAWL_OK") != holder.holds("a")
+                holder.hold("c", key="follows")
+                assert new("EXISTS", "follows")
+
+
+class WithStuckReplica(Sentinel):
+    def configure(self):
+        super().configure()
+        self.servers[2].argv += ["--replica-priority", "0"]
+
+
+@pytest.mark.slow
+def test_leader_of_an_unfinished_failover_names_the_new_process():
+    """The second replica cannot be reconfigured, so the only sentinel stays in the failover."""
+    with small(WithStuckReplica, n_replicas=2) as store:
+        forbid_demotion(store.servers[2])
+        sentinel = store.sentinels[0]
+        sentinel("SENTINEL", "SET", SERVICE, "failover-timeout", NEVER_MS)
+        await_true(lambda: len([replica for replica in sentinel("SENTINEL", "REPLICAS", SERVICE)
+                                if fields(replica)["runid"]]) == 2, "monitoring")
+        with Actor(store.url) as holder:
+            token = holder.hold("a").token
+            new = store.failover()
+            await_true(lambda: redis_format.is_reclaimed(new, token), "the reclaim")
+            assert "failover_in_progress" in fields(sentinel("SENTINEL", "MASTER", SERVICE))["flags"]
 
 
 def test_other_sentinels_are_discovered():

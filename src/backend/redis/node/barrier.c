@@ -20,6 +20,7 @@
 #include "backend/redis/protocol/script_texts.h"
 #include "platform/platform.h"
 #include "util/buf.h"
+#include "util/instant.h"
 #include "util/list.h"
 #include "util/printable.h"
 
@@ -98,8 +99,8 @@ static int send_write(struct pawli_barrier *barrier, uint16_t slot)
 {
     struct pawli_buf *out = &barrier->conn.out;
     const char *prefix = barrier->conn.config->opts->prefix;
-    int64_t now_ns = pawli_boot_ns();
-    bool checks_contact = barrier->cluster && now_ns >= barrier->next_contact_check_ns;
+    bool checks_contact =
+        barrier->cluster && pawli_elapsed_ns(barrier->contact_checked) >= CONTACT_CHECK_NS;
     const char *argv[] = { "EVAL",
                            pawli_script_barrier.text,
                            "0",
@@ -109,7 +110,7 @@ static int send_write(struct pawli_barrier *barrier, uint16_t slot)
                            checks_contact ? "1" : "0" };
 
     if (checks_contact)
-        barrier->next_contact_check_ns = now_ns + CONTACT_CHECK_NS;
+        barrier->contact_checked = pawli_instant_now();
     /* The write needs any slot of this node, and a new shard may have only the one that it is
      * importing. That slot accepts writes only after ASKING. */
     barrier->step = barrier->cluster ? PAWLI_BARRIER_ASKING : PAWLI_BARRIER_WRITE;
@@ -226,7 +227,7 @@ static void on_state(struct pawli_conn *conn, int code)
     struct pawli_barrier *barrier = PAWLI_CONTAINER(conn, struct pawli_barrier, conn);
 
     barrier->step = PAWLI_BARRIER_IDLE;
-    barrier->next_contact_check_ns = 0;
+    barrier->contact_checked = (struct pawli_instant){ 0 };
     barrier->detail[0] = '\0';
     if (code == 0)
         return;

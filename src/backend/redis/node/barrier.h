@@ -12,6 +12,7 @@
 #include "backend/redis/conn/connection.h"
 #include "backend/redis/conn/pipeline.h"
 #include "backend/redis/protocol/request.h"
+#include "util/instant.h"
 #include "util/list.h"
 
 #define PAWLI_ACKS_CONNECTED (-1)
@@ -24,8 +25,8 @@ struct pawli_barrier {
 
     struct pawli_conn conn;
     bool cluster;
-    int64_t next_contact_check_ns;       /* see lua/lib/replication.lua */
-    struct pawli_pipeline_call identify; /* reads replid before any write of `commands` */
+    struct pawli_instant contact_checked; /* see lua/lib/replication.lua */
+    struct pawli_pipeline_call identify;  /* reads replid before any write of `commands` */
     char replid[PAWLI_REPLID_SIZE];
     enum {
         PAWLI_BARRIER_IDLE,

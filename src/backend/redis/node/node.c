@@ -25,6 +25,7 @@
 #include "platform/libc.h"
 #include "platform/platform.h"
 #include "util/buf.h"
+#include "util/instant.h"
 #include "util/list.h"
 #include "util/random.h"
 
@@ -55,10 +56,34 @@ static void observe_time(struct pawli_node *node, int64_t server_us, int64_t sen
     node->events.clock_jump(node->events.arg, jump_ms);
 }
 
-/* model: failover/confirmed */
-static bool is_confirmed(const struct pawli_node *node)
+/* ---- The tenure ---- */
+
+void pawli_node_confirm(struct pawli_node *node, struct pawli_instant proof, int64_t duration_ns)
 {
-    return node->tenure.until_ns == PAWLI_NEVER || pawli_boot_ns() < node->tenure.until_ns;
+    node->tenure.until_ns = proof.boot_ns + duration_ns;
+    node->tenure.until_real_ns = proof.real_ns + duration_ns;
+}
+
+/* A proxy may refuse INFO, and still run the probe scripts that read it. Where INFO is denied
+ * altogether, the scripts refuse to work with a recovery period, so no proof is needed. */
+bool pawli_node_may_be_process(const struct pawli_node *node, const char *run_id)
+{
+    const struct pawli_preflight *server = &node->server;
+    const char *own_id = server->run_id[0] == '\0' && server->n_shard_replies > 0
+                             ? server->shard_run_id
+                             : server->run_id;
+
+    return run_id[0] == '\0' || own_id[0] == '\0' || strcmp(run_id, own_id) == 0;
+}
+
+/* model: failover/confirmed, trust/confirmed */
+bool pawli_node_is_confirmed(const struct pawli_node *node)
+{
+    const struct pawli_tenure *tenure = &node->tenure;
+
+    return tenure->until_ns == PAWLI_NEVER ||
+           (pawli_boot_ns() < tenure->until_ns && pawli_real_ns() < tenure->until_real_ns &&
+            pawli_node_may_be_process(node, tenure->run_id));
 }
 
 /* ---- Requests ---- */
@@ -82,7 +107,7 @@ static int encode_request(struct pawli_pipeline_call *call, struct pawli_buf *ou
     if (req->op == PAWLI_OP_ACQUIRE && pawli_barrier_is_denied(&node->barrier))
         return PAWL_ENOPERM;
     call->two_commands = req->routing.asking || pawli_request_is_plain_release(req);
-    if (pawli_request_may_grant(req) && !is_confirmed(node))
+    if (pawli_request_may_grant(req) && !pawli_node_is_confirmed(node))
         return node->tenure.error;
     /* A client without recovery_period learns the store's period in the handshake, and this request
      * may have been submitted before that. So the period is read only now. */
@@ -218,9 +243,9 @@ static int on_script_reply(struct pawli_node *node, struct pawli_request *req,
         return 0;
     /* The tenure may have ended while this reply was on its way. Another server may be the primary
      * by now, so a grant in the reply does not count. */
-    if (!is_confirmed(node))
+    if (!pawli_node_is_confirmed(node))
         req->reply.granted_id[0] = '\0';
-    if (pawli_request_needs_acks(req) && !is_confirmed(node))
+    if (pawli_request_needs_acks(req) && !pawli_node_is_confirmed(node))
         pawli_pipeline_fail(&req->call, PAWL_EINDETERMINATE);
     else if (!pawli_barrier_delay(&node->barrier, req))
         complete(req, detail);
@@ -314,7 +339,7 @@ static void on_message(struct pawli_subscriber *subscriber, const redisReply *ch
         return;
     if (payload == NULL)
         set_subscription(node, PAWLI_SUBSCRIPTION_ACTIVE);
-    else if (is_confirmed(node) &&
+    else if (pawli_node_is_confirmed(node) &&
              pawli_notification_parse(payload->str, payload->len, hold_id, &token))
         node->events.granted(node->events.arg, hold_id, token);
 }
@@ -509,5 +534,6 @@ const char *pawli_node_detail(const struct pawli_node *node)
 {
     if (!pawli_node_is_up(node))
         return pawli_conn_detail(&node->pipeline.conn);
-    return is_confirmed(node) ? pawli_barrier_detail(&node->barrier) : node->tenure.detail;
+    return pawli_node_is_confirmed(node) ? pawli_barrier_detail(&node->barrier)
+                                         : node->tenure.detail;
 }

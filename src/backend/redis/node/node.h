@@ -14,9 +14,11 @@
 #include "backend/redis/conn/subscriber.h"
 #include "backend/redis/node/barrier.h"
 #include "backend/redis/node/preflight.h"
+#include "backend/redis/protocol/format.h"
 #include "backend/redis/protocol/keys.h"
 #include "backend/redis/protocol/request.h"
 #include "net/endpoint.h"
+#include "util/instant.h"
 
 struct pawli_node;
 
@@ -110,6 +112,13 @@ void pawli_node_free(struct pawli_node *node);
 /* Returns the command connection, to start it, retarget it or read its status. The subscriber
  * follows it automatically. */
 struct pawli_conn *pawli_node_conn(struct pawli_node *node);
+/* Lets the node grant and renew locks for @duration_ns after @proof, the time at which the topology
+ * requested its evidence that this server is the primary. */
+void pawli_node_confirm(struct pawli_node *node, struct pawli_instant proof, int64_t duration_ns);
+/* Tests whether the tenure lets the node grant and renew locks now. */
+bool pawli_node_is_confirmed(const struct pawli_node *node);
+/* Returns false if the latest handshake found another process than @run_id, which may be "". */
+bool pawli_node_may_be_process(const struct pawli_node *node, const char *run_id);
 /* Submits a request that the error hook has taken over, and keeps req->routing. */
 void pawli_node_resubmit(struct pawli_node *node, struct pawli_request *req);
 /* Writes what was submitted in this loop iteration. */

@@ -159,8 +159,8 @@ static int encode_probe(struct pawli_conn *conn)
     return pawli_probe_encode(conn->config->opts->prefix, &conn->out);
 }
 
-/* probe.lua returns [code, time], followed by the marker's period if there is one, or on
- * failure by the error and the command's name. */
+/* probe.lua returns [code, time], followed by the marker's period and process if there is one, or
+ * on failure by the error and the command's name. */
 static int check_probe(struct pawli_conn *conn, const redisReply *reply)
 {
     struct pawli_preflight *result = conn->steps_arg;
@@ -176,6 +176,8 @@ static int check_probe(struct pawli_conn *conn, const redisReply *reply)
     if (pawli_reply_has(reply, 2, REDIS_REPLY_INTEGER) &&
         reply->element[2]->integer >= PAWL_LEASE_MIN_MS)
         result->recovery_period_ms = reply->element[2]->integer;
+    result->wrote_marker =
+        strncmp(pawli_reply_string(reply, 3), result->run_id, strlen(result->run_id)) == 0;
     if (result->recovery_period_ms > 0 ||
         (reply->type == REDIS_REPLY_ARRAY && reply->elements == 2))
         return 0;

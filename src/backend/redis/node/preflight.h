@@ -10,14 +10,14 @@
 #include <hiredis/hiredis.h>
 
 #include "backend/redis/conn/connection.h"
-
-#define PAWLI_RUN_ID_SIZE 41
+#include "backend/redis/protocol/format.h"
 
 /* Describes the server while the connection is ready. */
 struct pawli_preflight {
     int64_t time_us;                /* during the handshake */
     char run_id[PAWLI_RUN_ID_SIZE]; /* "" if unknown */
     int64_t recovery_period_ms;     /* that other clients use, or 0 */
+    bool wrote_marker;              /* the recovery marker is from this process */
     bool cluster;
     int role_error;
     bool evicts;

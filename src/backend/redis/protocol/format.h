@@ -13,6 +13,7 @@
 #define PAWLI_QUEUED 100     /* the request is in the wait queue */
 
 #define PAWLI_TOKEN_MAX INT64_C(9007199254740991) /* 2^53 - 1 */
+#define PAWLI_RUN_ID_SIZE 41                      /* identifies a server process; with the NUL */
 #define PAWLI_DAY_US INT64_C(86400000000)
 
 /* TTL of a lock that was handed off, until its new holder confirms the grant. */

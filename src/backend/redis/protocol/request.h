@@ -114,7 +114,9 @@ struct pawli_tenure {
     int64_t down_after_ms; /* of the sentinels */
     int marker_tag;        /* in a cluster, the first numeric hash tag that it serves; else -1 */
     int64_t until_ns; /* after this time, the node requests and accepts no grants or renewals */
-    int error;        /* the result and the message for that case */
+    int64_t until_real_ns;          /* the same on the wall clock, unless until_ns is PAWLI_NEVER */
+    char run_id[PAWLI_RUN_ID_SIZE]; /* nor does it from another process than this; "": any */
+    int error;                      /* the result and the message for those cases */
     char detail[PAWLI_REDIS_DETAIL];
 };
 

@@ -20,6 +20,7 @@
 #include "backend/redis/conn/resp.h"
 #include "backend/redis/node/node.h"
 #include "backend/redis/node/preflight.h"
+#include "backend/redis/protocol/format.h"
 #include "backend/redis/protocol/request.h"
 #include "backend/redis/topology/topology.h"
 #include "net/dialer.h"
@@ -28,6 +29,7 @@
 #include "net/resolver.h"
 #include "platform/libc.h"
 #include "platform/platform.h"
+#include "util/instant.h"
 #include "util/list.h"
 #include "util/timers.h"
 
@@ -37,6 +39,9 @@
 #define LOOKUP_WITHOUT_RECOVERY_MS 10000
 /* One interval to notice that a name has moved, and the rest for the lookup and the probe. */
 #define MARGIN_MS (LOOKUP_MS + 3000)
+/* How long a lookup counts. The rest of the margin is for clients that see a change of DNS later.
+ */
+#define PROOF_NS ((MARGIN_MS - 1000) * PAWLI_NS_PER_MS)
 #define REDIALS_MAX 24 /* a load balancer may pick a replica many times in a row */
 #define SAMPLES 8
 
@@ -63,6 +68,11 @@ static void wake_at(struct pawli_primary_watch *watch, int64_t at_ns)
 static bool same_address(const struct pawli_address *a, const struct pawli_address *b)
 {
     return a->len == b->len && memcmp(a->bytes, b->bytes, a->len) == 0;
+}
+
+static bool is_name(const struct pawli_endpoint *endpoint)
+{
+    return !pawli_endpoint_is_unix(endpoint) && !pawli_endpoint_is_ip(endpoint);
 }
 
 /* ---- Dialing the primary ---- */
@@ -225,6 +235,15 @@ static void free_probe(struct probe *probe)
 
 /* ---- Addresses ---- */
 
+static bool has_address(const struct pawli_watched_host *host, const struct pawli_address *address)
+{
+    FOR_EACH_PROBE (probe, host->watch) {
+        if (probe->host == host && same_address(address, &probe->address))
+            return true;
+    }
+    return false;
+}
+
 /* Gives each address of a host one probe. If the host has addresses of the node's family, those of
  * the other family are taken for the same servers. */
 static void set_addresses(struct pawli_watched_host *host, const struct pawli_address *list)
@@ -248,11 +267,7 @@ static void set_addresses(struct pawli_watched_host *host, const struct pawli_ad
             free_probe(probe);
     }
     for (; list != NULL; list = list->next) {
-        bool needed = only_len == 0 || list->len == only_len;
-
-        FOR_EACH_PROBE (probe, watch)
-            needed &= probe->host != host || !same_address(list, &probe->address);
-        if (needed)
+        if ((only_len == 0 || list->len == only_len) && !has_address(host, list))
             add_probe(host, list, false);
     }
 }
@@ -273,6 +288,7 @@ static void on_resolved(void *arg)
     struct pawli_watched_host *host = arg;
 
     apply_lookup(host, host->lookup);
+    host->resolved = host->watch->lookups_started;
     wake_at(host->watch, 0);
 }
 
@@ -281,20 +297,56 @@ static bool is_resolving(const struct pawli_watched_host *host)
     return host->lookup != NULL && !pawli_resolve_is_done(host->lookup);
 }
 
+/* A lookup that is still running stands for this round too. But if the round is late, this process
+ * was paused, and the lookup may have got its result before that. So it is replaced. */
 static void start_lookups(struct pawli_primary_watch *watch)
 {
     int64_t interval_ms = watch->topology->has_recovery ? LOOKUP_MS : LOOKUP_WITHOUT_RECOVERY_MS;
+    bool was_paused = pawli_elapsed_ns(watch->lookups_started) > 2 * interval_ms * PAWLI_NS_PER_MS;
 
-    watch->lookup_ns = pawli_boot_ns() + interval_ms * PAWLI_NS_PER_MS;
+    watch->lookups_started = pawli_instant_now();
+    watch->lookup_ns = watch->lookups_started.boot_ns + interval_ms * PAWLI_NS_PER_MS;
     for (struct pawli_watched_host *host = watch->hosts; host < watch->hosts + watch->n_hosts;
          host++) {
-        if (is_resolving(host))
+        if (is_resolving(host) && !was_paused)
             continue;
         pawli_resolve_free(host->lookup);
         host->lookup = NULL;
-        (void)pawli_resolve_start(watch->topology->config->loop, host->endpoint->host,
-                                  host->endpoint->port, on_resolved, host, &host->lookup);
+        /* A lookup that cannot start has failed. */
+        if (pawli_resolve_start(watch->topology->config->loop, host->endpoint->host,
+                                host->endpoint->port, on_resolved, host, &host->lookup) < 0)
+            host->resolved = watch->lookups_started;
     }
+}
+
+static int64_t lookup_overdue_ns(const struct pawli_primary_watch *watch)
+{
+    return watch->lookups_started.boot_ns + SETTLE_NS;
+}
+
+/* In a DNS outage, a lookup can take many seconds to fail, and locks must keep working meanwhile.
+ * So an overdue lookup counts as failed. After a pause it does not: the name may have moved long
+ * ago, and only a lookup that has ended lets the client go on. */
+static void count_overdue_lookup(struct pawli_watched_host *host)
+{
+    if (is_resolving(host) && pawli_boot_ns() >= lookup_overdue_ns(host->watch) &&
+        pawli_elapsed_ns(host->resolved) < PROOF_NS)
+        host->resolved = host->watch->lookups_started;
+}
+
+/* The dialer has resolved the name itself. It may have used an old result, or the process may have
+ * been paused since. The watch's own lookups vouch for the address only if they had found it too.
+ */
+static void apply_dialer_lookup(struct pawli_watched_host *host, const struct pawli_dialer *dialer)
+{
+    struct pawli_instant started;
+
+    if (dialer->last_good == NULL)
+        return;
+    started = pawli_resolve_started(dialer->last_good);
+    if (!has_address(host, &dialer->address) || started.boot_ns > host->resolved.boot_ns)
+        host->resolved = started;
+    apply_lookup(host, dialer->last_good);
 }
 
 /* ---- Decisions ---- */
@@ -335,7 +387,6 @@ static void set_conflict(struct pawli_primary_watch *watch, const struct probe *
     struct pawli_tenure *tenure = &watch->node->tenure;
     char hosts[2][64] = { "", "" };
 
-    tenure->until_ns = other != NULL ? 0 : PAWLI_NEVER;
     if (other != NULL && !watch->conflict) {
         (void)pawli_address_host(&conn->dialer.address, hosts[0], sizeof hosts[0]);
         (void)pawli_address_host(&other->address, hosts[1], sizeof hosts[1]);
@@ -349,6 +400,31 @@ static void set_conflict(struct pawli_primary_watch *watch, const struct probe *
     watch->conflict = other != NULL;
     if (watch->conflict)
         check_own_role(watch);
+}
+
+/* A process that was paused while its host name moved would still use the old primary, and its
+ * first request would come before the overdue lookup. So a lookup confirms the node only for a
+ * limited time. model: trust/lookup */
+static void update_tenure(struct pawli_primary_watch *watch, bool is_connecting)
+{
+    struct pawli_node *node = watch->node;
+    /* The store adopts the period of other clients only once the connection has been reported. */
+    bool has_recovery =
+        watch->topology->has_recovery || (is_connecting && node->server.recovery_period_ms > 0);
+
+    if (watch->settled && !watch->moved)
+        watch->proof = watch->current->resolved;
+    node->tenure.error = watch->conflict ? PAWL_ENOTPRIMARY : PAWL_ENOTREADY;
+    if (watch->conflict) {
+        node->tenure.until_ns = 0;
+    } else if (has_recovery && is_name(watch->current->endpoint)) {
+        pawli_node_confirm(node, watch->proof, PROOF_NS);
+        (void)snprintf(
+            node->tenure.detail, sizeof node->tenure.detail,
+            "no locks are granted or renewed until the host name has been resolved again");
+    } else {
+        node->tenure.until_ns = PAWLI_NEVER;
+    }
 }
 
 /* Opens and closes the probes. Returns one that has found another primary, or NULL. */
@@ -385,6 +461,7 @@ static const struct probe *update_probes(struct pawli_primary_watch *watch)
 static void decide(struct pawli_primary_watch *watch)
 {
     bool was_settled = watch->settled, was_holding = watch->holding, had_conflict = watch->conflict;
+    bool was_confirmed = pawli_node_is_confirmed(watch->node);
     const struct probe *other = update_probes(watch);
 
     /* The name has moved away from the node's server. That server may stay a writable primary, so
@@ -396,8 +473,10 @@ static void decide(struct pawli_primary_watch *watch)
         return;
     }
     set_conflict(watch, other);
+    update_tenure(watch, was_holding);
     watch->holding &= !watch->settled;
-    if (watch->holding != was_holding || watch->conflict != had_conflict)
+    if (watch->holding != was_holding || watch->conflict != had_conflict ||
+        (!was_confirmed && pawli_node_is_up(watch->node) && pawli_node_is_confirmed(watch->node)))
         watch->changed(watch, true);
     else if (watch->settled && !was_settled)
         watch->changed(watch, false);
@@ -411,6 +490,8 @@ static void schedule(struct pawli_primary_watch *watch)
     FOR_EACH_PROBE (probe, watch) {
         at_ns = probe->open ? MIN(at_ns, watch->poll_ns) : at_ns;
     }
+    if (is_resolving(watch->current) && pawli_boot_ns() < lookup_overdue_ns(watch))
+        at_ns = MIN(at_ns, lookup_overdue_ns(watch));
     if (at_ns != PAWLI_NEVER)
         wake_at(watch, at_ns);
 }
@@ -419,6 +500,7 @@ static void on_timer(struct pawli_timer *timer)
 {
     struct pawli_primary_watch *watch = PAWLI_CONTAINER(timer, struct pawli_primary_watch, timer);
 
+    count_overdue_lookup(watch->current);
     if (pawli_boot_ns() >= watch->lookup_ns)
         start_lookups(watch);
     if (pawli_boot_ns() >= watch->poll_ns) {
@@ -440,9 +522,14 @@ void pawli_primary_watch_node_state(struct pawli_primary_watch *watch, int code)
         watch->n_failed_dials = 0;
         watch->redial_until_ns = PAWLI_NEVER;
         watch->address_len = dialer->address.len;
-        apply_lookup(watch->current, dialer->last_good);
+        watch->proof = (struct pawli_instant){ 0 };
+        apply_dialer_lookup(watch->current, dialer);
+        /* The handshake may have turned the recovery period on, which needs frequent lookups. */
+        if (is_name(watch->current->endpoint))
+            watch->lookup_ns = MIN(watch->lookup_ns, pawli_after_ns(LOOKUP_MS));
     }
     set_conflict(watch, update_probes(watch));
+    update_tenure(watch, code == 0);
     watch->holding &= !watch->settled;
     pawli_pipeline_hold(&watch->node->pipeline, watch->holding);
     schedule(watch);
@@ -491,10 +578,9 @@ void pawli_primary_watch_start(struct pawli_primary_watch *watch,
     pawli_list_init(&watch->probes);
     dialer->redial = redial;
     dialer->redial_arg = watch;
-    node->tenure.error = PAWL_ENOTPRIMARY;
     for (size_t i = 0; i < n_endpoints; i++) {
         watch->hosts[i] = (struct pawli_watched_host){ .watch = watch, .endpoint = &endpoints[i] };
-        if (pawli_endpoint_is_unix(&endpoints[i]) || pawli_endpoint_is_ip(&endpoints[i]))
+        if (!is_name(&endpoints[i]))
             continue;
         node->tenure.margin_ms = MARGIN_MS;
         watch->lookup_ns = pawli_boot_ns() + LOOKUP_MS * PAWLI_NS_PER_MS;

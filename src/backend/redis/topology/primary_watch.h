@@ -1,7 +1,8 @@
 /* Keeps one node connected to the primary where no Sentinel or Cluster names it. The URL lists
  * hosts, and each host name can have several addresses and can move. Only the servers' replies tell
  * which of them is the primary. While there are two, the node grants and renews nothing.
- * Runs on the loop. */
+ * With a recovery period, it also grants and renews nothing unless its host name was resolved in
+ * the last few seconds. Runs on the loop. */
 #ifndef PAWLI_REDIS_TOPOLOGY_PRIMARY_WATCH_H
 #define PAWLI_REDIS_TOPOLOGY_PRIMARY_WATCH_H
 
@@ -15,17 +16,20 @@
 #include "backend/redis/topology/topology.h"
 #include "backend/url.h"
 #include "net/endpoint.h"
+#include "util/instant.h"
 #include "util/list.h"
 #include "util/timers.h"
 
 struct pawli_watched_host {
     struct pawli_primary_watch *watch;
     const struct pawli_endpoint *endpoint;
-    struct pawli_resolve *lookup; /* the latest; NULL before the first */
+    struct pawli_resolve *lookup;  /* the latest; NULL before the first */
+    struct pawli_instant resolved; /* its addresses, or the failure of DNS, are known as of then */
 };
 
 struct pawli_primary_watch {
-    /* Set by the owner. Called when holding or conflict changes, or else when it has settled. */
+    /* Set by the owner. Called when holding or conflict changes or the node is confirmed again,
+     * or else when it has settled. */
     void (*changed)(struct pawli_primary_watch *watch, bool state_changed);
 
     /* Read by the owner. */
@@ -46,7 +50,9 @@ struct pawli_primary_watch {
     struct pawli_list probes;
     struct pawli_request role_check; /* on the node's own connection */
     bool checking_role;
-    bool warned; /* of this conflict */
+    bool warned;                          /* of this conflict */
+    struct pawli_instant lookups_started; /* the latest round */
+    struct pawli_instant proof;           /* the name still led to the node's server then */
     struct pawli_timer timer;
     int64_t poll_ns, lookup_ns, settle_ns;
 };

@@ -3,7 +3,11 @@
  * An old primary can stay writable long after a failover, and a sentinel can be stale. The client
  * therefore polls all sentinels, and trusts a primary only for a short time after a majority has
  * named it. Any two majorities share a sentinel, so all clients leave the old primary within that
- * time after the first one has used the new primary. */
+ * time after the first one has used the new primary.
+ *
+ * The client connects to the address that a majority names. But an address can pass to a new
+ * process without a failover, while the old process keeps serving its connections. So the client
+ * trusts only the process whose run id a majority names. */
 #include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
@@ -20,9 +24,11 @@
 #include "backend/credentials.h"
 #include "backend/redis/conn/connection.h"
 #include "backend/redis/conn/errors.h"
+#include "backend/redis/conn/pipeline.h"
 #include "backend/redis/conn/resp.h"
 #include "backend/redis/node/node.h"
 #include "backend/redis/node/preflight.h"
+#include "backend/redis/protocol/format.h"
 #include "backend/redis/protocol/keys.h"
 #include "backend/redis/protocol/request.h"
 #include "backend/redis/topology/topology.h"
@@ -33,6 +39,8 @@
 #include "net/loop.h"
 #include "platform/libc.h"
 #include "platform/platform.h"
+#include "util/buf.h"
+#include "util/instant.h"
 #include "util/list.h"
 #include "util/printable.h"
 #include "util/timers.h"
@@ -43,14 +51,21 @@
 #define SENTINELS_MAX (PAWLI_URL_ENDPOINTS_MAX + 16)
 /* A default lease may have only 20 s left, and the failover needs some of that. */
 #define DOWN_AFTER_MAX_MS 15000
+/* A sentinel learns the primary's run id from INFO, which it sends at this interval. Neither a new
+ * connection nor a failover makes it send one sooner. Source: sentinel.c of Redis 7. */
+#define INFO_PERIOD_MS 10000
+/* A sentinel reconnects within a second, and CLIENT LIST rounds the age of a connection. */
+#define LINK_SLACK_MS 2000
 
 /* A sentinel's reply to one poll. */
-struct view {
+struct vote {
     char id[PAWLI_RUN_ID_SIZE];    /* of the sentinel, which may have several addresses */
     struct pawli_endpoint primary; /* the port is 0 if there has been no reply */
     int64_t epoch;
-    int64_t age_ms; /* it has named this primary for at least so long */
-    int64_t sent_ns;
+    char run_id[PAWLI_RUN_ID_SIZE]; /* of the primary; "" if the sentinel does not know it */
+    int64_t address_age_ms;         /* it has named this address for at least so long */
+    int64_t process_age_ms;         /* it has named no other process for at least so long */
+    struct pawli_instant sent;
     int64_t n_sentinels;
     int64_t down_after_ms;
 };
@@ -58,10 +73,10 @@ struct view {
 struct sentinel {
     struct service *service;
     struct pawli_conn conn;
-    enum { EXPECT_NOTHING, EXPECT_PEERS, EXPECT_EPOCH, EXPECT_ADDRESS } expect;
+    enum { EXPECT_NOTHING, EXPECT_PEERS, EXPECT_EPOCH, EXPECT_ADDRESS, EXPECT_REPLICAS } expect;
     int status; /* 0 if the last poll succeeded, PAWLI_CONNECTING at first, else an error */
-    struct view view;
-    struct view next_view; /* of the poll in flight */
+    struct vote vote;
+    struct vote next_vote; /* of the poll in flight */
 };
 
 struct service {
@@ -70,9 +85,13 @@ struct service {
     struct pawli_conn_config config;
     struct pawli_node *node;
     struct pawli_node_events events;
-    struct pawli_tenure *tenure; /* of the node */
-    bool discovered;             /* the node has an address */
-    bool lapsed;                 /* the end of the tenure has been reported */
+    struct pawli_tenure *tenure;    /* of the node */
+    bool discovered;                /* the node has an address */
+    bool lapsed;                    /* the end of the tenure has been reported */
+    char run_id[PAWLI_RUN_ID_SIZE]; /* that a majority has named last */
+    int64_t address_age_ms;         /* according to that majority */
+    int64_t named_since_ns;         /* no majority has named another process since then */
+    struct pawli_pipeline_call list_links;
     bool warned_down_after;
     struct pawli_timer poll_timer;
     struct pawli_address_map address_map;
@@ -106,9 +125,9 @@ static size_t count_status(const struct service *service, int status)
     return n;
 }
 
-static bool is_recent(const struct view *view)
+static bool is_recent(const struct vote *vote)
 {
-    return view->primary.port != 0 && view->sent_ns + CONFIRMED_NS > pawli_boot_ns();
+    return vote->primary.port != 0 && pawli_elapsed_ns(vote->sent) < CONFIRMED_NS;
 }
 
 /* The number of sentinels that exist, according to the URL and to those that reply or can vote. */
@@ -119,59 +138,80 @@ static size_t total_sentinels(const struct service *service)
     for (size_t i = 0; i < service->n_sentinels; i++) {
         const struct sentinel *sentinel = service->sentinels[i];
 
-        if ((sentinel->status == 0 || is_recent(&sentinel->view)) &&
-            sentinel->view.n_sentinels > (int64_t)total)
-            total = (size_t)sentinel->view.n_sentinels;
+        if ((sentinel->status == 0 || is_recent(&sentinel->vote)) &&
+            sentinel->vote.n_sentinels > (int64_t)total)
+            total = (size_t)sentinel->vote.n_sentinels;
     }
     return total;
 }
 
-/* Counts the sentinels that have confirmed @view in a poll that was sent no earlier. Sets
- * @ret_age_ms to the time for which all of them have named that primary. */
-static size_t count_votes(const struct service *service, const struct view *view,
-                          int64_t *ret_age_ms)
+enum subject { ADDRESS, PROCESS };
+
+/* The sentinels that agree with a vote. The ages are the lowest of theirs. */
+struct tally {
+    size_t n_voters;
+    int64_t address_age_ms;
+    int64_t process_age_ms;
+};
+
+static bool agrees(const struct vote *other, const struct vote *vote, enum subject subject)
 {
+    if (other->epoch != vote->epoch || !pawli_endpoint_equal(&other->primary, &vote->primary))
+        return false;
+    return subject == ADDRESS ||
+           (vote->run_id[0] != '\0' && strcmp(other->run_id, vote->run_id) == 0);
+}
+
+/* Counts the sentinels that have agreed with @vote in a poll that was sent no earlier. */
+static struct tally count_votes(const struct service *service, const struct vote *vote,
+                                enum subject subject)
+{
+    struct tally tally = { 0, vote->address_age_ms, vote->process_age_ms };
     const char *voters[SENTINELS_MAX];
-    size_t n_voters = 0;
 
-    *ret_age_ms = view->age_ms;
     for (size_t i = 0; i < service->n_sentinels; i++) {
-        const struct view *other = &service->sentinels[i]->view;
-        bool counts = other->epoch == view->epoch && other->sent_ns >= view->sent_ns &&
-                      pawli_endpoint_equal(&other->primary, &view->primary);
+        const struct vote *other = &service->sentinels[i]->vote;
+        bool counts = other->sent.boot_ns >= vote->sent.boot_ns && agrees(other, vote, subject);
 
-        for (size_t j = 0; counts && j < n_voters; j++)
+        for (size_t j = 0; counts && j < tally.n_voters; j++)
             counts = strcmp(voters[j], other->id) != 0;
         if (!counts)
             continue;
-        voters[n_voters++] = other->id;
-        *ret_age_ms = MIN(*ret_age_ms, other->age_ms);
+        voters[tally.n_voters++] = other->id;
+        tally.address_age_ms = MIN(tally.address_age_ms, other->address_age_ms);
+        tally.process_age_ms = MIN(tally.process_age_ms, other->process_age_ms);
     }
-    return n_voters;
+    return tally;
 }
 
-/* Returns the latest recent view that has @quorum votes, or NULL. */
-static const struct view *latest_view(const struct service *service, size_t quorum)
+static size_t majority(const struct service *service)
 {
-    const struct view *latest = NULL;
-    int64_t age_ms;
+    return total_sentinels(service) / 2 + 1;
+}
+
+/* Returns the latest recent vote with which @quorum sentinels agree, or NULL. */
+static const struct vote *latest_vote(const struct service *service, size_t quorum,
+                                      enum subject subject)
+{
+    const struct vote *latest = NULL;
 
     for (size_t i = 0; i < service->n_sentinels; i++) {
-        const struct view *view = &service->sentinels[i]->view;
+        const struct vote *vote = &service->sentinels[i]->vote;
 
-        if (is_recent(view) && (latest == NULL || view->sent_ns > latest->sent_ns) &&
-            count_votes(service, view, &age_ms) >= quorum)
-            latest = view;
+        if (is_recent(vote) && (latest == NULL || vote->sent.boot_ns > latest->sent.boot_ns) &&
+            count_votes(service, vote, subject).n_voters >= quorum)
+            latest = vote;
     }
     return latest;
 }
 
 static void describe_missing_majority(struct service *service)
 {
-    (void)snprintf(service->tenure->detail, sizeof service->tenure->detail,
-                   "no locks are granted or renewed until %zu of the %zu sentinels of \"%.64s\" "
-                   "reply and name the same primary",
-                   total_sentinels(service) / 2 + 1, total_sentinels(service), service->name);
+    (void)snprintf(
+        service->tenure->detail, sizeof service->tenure->detail,
+        "no locks are granted or renewed until %zu of the %zu sentinels of \"%.64s\" "
+        "reply and name this server process, which can take 10 s after a failover or restart",
+        majority(service), total_sentinels(service), service->name);
 }
 
 static void report_discovery_failure(struct service *service)
@@ -194,63 +234,185 @@ static void report_discovery_failure(struct service *service)
     pawli_conn_set_down(conn, chosen->status, detail);
 }
 
-/* model: failover/poll */
-static void follow_view(struct service *service, const struct view *view)
+/* While the node is down, the process that it will reach is unknown. */
+static bool is_unconfirmed(const struct service *service)
+{
+    if (pawli_node_is_up(service->node))
+        return !pawli_node_is_confirmed(service->node);
+    return service->tenure->until_ns <= pawli_boot_ns();
+}
+
+static void follow_address(struct service *service, const struct vote *vote)
 {
     struct pawli_conn *conn = pawli_node_conn(service->node);
-    bool resumes = service->tenure->until_ns <= pawli_boot_ns();
+
+    service->tenure->down_after_ms = vote->down_after_ms;
     /* The sentinels can choose the same server again after another one was the primary. Replies
      * from its earlier tenure must not count, so a new epoch drops the connection even for the same
      * address. */
-    bool switches = !service->discovered || view->epoch != service->tenure->epoch ||
-                    !pawli_endpoint_equal(&view->primary, &conn->dialer.endpoint);
+    if (service->discovered && vote->epoch == service->tenure->epoch &&
+        pawli_endpoint_equal(&vote->primary, &conn->dialer.endpoint))
+        return;
+    pawli_conn_log(conn, service->discovered ? PAWL_LOG_WARN : PAWL_LOG_DEBUG,
+                   "the primary of %s is now %s:%u (epoch %lld)", service->name, vote->primary.host,
+                   vote->primary.port, (long long)vote->epoch);
+    service->discovered = true;
+    service->tenure->epoch = vote->epoch;
+    service->tenure->until_ns = service->base.has_recovery ? 0 : PAWLI_NEVER;
+    conn->dialer.unreachable_hint = PAWLI_ANNOUNCED_BY("Sentinel");
+    pawli_conn_retarget(conn, &vote->primary);
+}
 
-    describe_missing_majority(service); /* for when this confirmation runs out */
-    service->lapsed = false;
-    service->tenure->epoch = view->epoch;
-    service->tenure->down_after_ms = view->down_after_ms;
-    service->tenure->until_ns =
-        service->base.has_recovery ? view->sent_ns + CONFIRMED_NS : PAWLI_NEVER;
-    (void)count_votes(service, view, &service->tenure->age_ms);
-    if (switches) {
-        pawli_conn_log(conn, service->discovered ? PAWL_LOG_WARN : PAWL_LOG_DEBUG,
-                       "the primary of %s is now %s:%u (epoch %lld)", service->name,
-                       view->primary.host, view->primary.port, (long long)view->epoch);
-        service->discovered = true;
-        conn->dialer.unreachable_hint = PAWLI_ANNOUNCED_BY("Sentinel");
-        pawli_conn_retarget(conn, &view->primary);
-    } else if (resumes && pawli_node_is_up(service->node)) {
-        service->events.state(service->events.arg, 0, "");
+/* Time since the last possible grant on another server counts toward a recovery. A process may have
+ * run for long before it took over the address, so neither its uptime nor the age of the address
+ * proves that time. Records that no other process has been named for @age_ms. model: trust/age */
+static void record_age(struct service *service, int64_t age_ms)
+{
+    int64_t now_ns = pawli_boot_ns();
+
+    service->named_since_ns = MIN(service->named_since_ns, now_ns - age_ms * PAWLI_NS_PER_MS);
+    service->tenure->age_ms =
+        MIN(service->address_age_ms, (now_ns - service->named_since_ns) / PAWLI_NS_PER_MS);
+}
+
+/* model: failover/poll, trust/poll */
+static void follow_process(struct service *service, const struct vote *vote)
+{
+    struct pawli_node *node = service->node;
+    struct pawli_conn *conn = pawli_node_conn(node);
+    struct tally tally = count_votes(service, vote, PROCESS);
+    bool is_new = strcmp(service->run_id, vote->run_id) != 0;
+
+    memcpy(service->run_id, vote->run_id, sizeof service->run_id);
+    if (service->base.has_recovery) {
+        /* In a gap between two confirmations, the sentinels may have named another process. */
+        if (is_new || service->tenure->until_ns <= pawli_boot_ns())
+            service->named_since_ns = PAWLI_NEVER;
+        service->address_age_ms = tally.address_age_ms;
+        record_age(service, tally.process_age_ms);
+        memcpy(service->tenure->run_id, vote->run_id, sizeof service->tenure->run_id);
+        pawli_node_confirm(node, vote->sent, CONFIRMED_NS);
+    }
+    /* Either the address has passed to another process, or the sentinels have not yet noticed a
+     * restart. This client's DNS may lag behind theirs, so one reconnect may not be enough. */
+    if (pawli_node_is_up(node) && !pawli_node_may_be_process(node, vote->run_id) &&
+        (is_new ||
+         (service->base.has_recovery && pawli_boot_ns() - conn->ready_ns > CONFIRMED_NS))) {
+        pawli_conn_log(conn, is_new ? PAWL_LOG_WARN : PAWL_LOG_DEBUG,
+                       "the sentinels of %s name another server process; reconnecting",
+                       service->name);
+        pawli_conn_retarget(conn, &vote->primary);
     }
 }
 
 static void follow_primary(struct service *service)
 {
-    const struct view *view = latest_view(service, total_sentinels(service) / 2 + 1);
+    const struct vote *address = latest_vote(service, majority(service), ADDRESS);
+    const struct vote *process = latest_vote(service, majority(service), PROCESS);
     bool must_decide = !service->discovered && count_status(service, PAWLI_CONNECTING) == 0;
+    bool was_confirmed = pawli_node_is_confirmed(service->node);
 
     /* Without a recovery period nothing relies on a majority, so a client can start without one. */
-    if (view == NULL && must_decide && !service->base.has_recovery)
-        view = latest_view(service, 1);
-    if (view != NULL)
-        follow_view(service, view);
-    else if (must_decide)
-        report_discovery_failure(service);
+    if (address == NULL && must_decide && !service->base.has_recovery)
+        address = latest_vote(service, 1, ADDRESS);
+    if (address == NULL) {
+        if (must_decide)
+            report_discovery_failure(service);
+        return;
+    }
+    describe_missing_majority(service); /* for when the node is not confirmed */
+    follow_address(service, address);
+    if (process != NULL && agrees(process, address, ADDRESS))
+        follow_process(service, process);
+    if (!is_unconfirmed(service))
+        service->lapsed = false;
+    if (!was_confirmed && pawli_node_is_confirmed(service->node) && pawli_node_is_up(service->node))
+        service->events.state(service->events.arg, 0, "");
 }
 
 static void report_lapse(struct service *service)
 {
-    if (!service->discovered || service->lapsed || service->tenure->until_ns > pawli_boot_ns())
+    if (!service->discovered || service->lapsed || !is_unconfirmed(service))
         return;
     service->lapsed = true;
     pawli_conn_log(pawli_node_conn(service->node), PAWL_LOG_WARN, "%s", service->tenure->detail);
     service->events.state(service->events.arg, PAWL_ENOTREADY, service->tenure->detail);
 }
 
+/* ---- The sentinels' connections to the primary ----
+ *
+ * A new client cannot learn from the sentinels for how long they have named the same process,
+ * beyond their last INFO. Its first lock on an idle server would then wait for a whole recovery
+ * period. But the server knows for how long the sentinels have been connected to it. */
+
+static int encode_list_links(struct pawli_pipeline_call *call, struct pawli_buf *out)
+{
+    (void)call;
+    return pawli_command_append(out, 4, (const char *[]){ "CLIENT", "LIST", "TYPE", "normal" });
+}
+
+/* Returns the age of the youngest connection of a sentinel, or -1 if there are fewer than
+ * @n_needed. An older one may be from the time when the server was a replica. */
+static int64_t youngest_link_ms(const char *clients, size_t n_needed)
+{
+    int64_t youngest_s = INT32_MAX;
+    size_t n_links = 0;
+
+    while ((clients = strstr(clients, " name=sentinel-")) != NULL &&
+           (clients = strstr(clients, " age=")) != NULL) {
+        int64_t age_s = strtoll(clients + strlen(" age="), NULL, 10);
+
+        youngest_s = MIN(youngest_s, MAX(age_s, 0));
+        n_links++;
+    }
+    return n_links >= n_needed ? youngest_s * 1000 : -1;
+}
+
+static int on_links_listed(struct pawli_pipeline_call *call, const redisReply *reply)
+{
+    struct service *service = PAWLI_CONTAINER(call, struct service, list_links);
+    int64_t link_ms =
+        reply->type == REDIS_REPLY_STRING ? youngest_link_ms(reply->str, majority(service)) : -1;
+
+    /* If they connected when they began to name the address, they have known no other process.
+     * Otherwise they may have named another one until their next INFO. */
+    if (link_ms >= 0 && pawli_node_is_confirmed(service->node))
+        record_age(service, link_ms + LINK_SLACK_MS >= service->address_age_ms
+                                ? service->address_age_ms
+                                : MAX(link_ms - INFO_PERIOD_MS - LINK_SLACK_MS, 0));
+    pawli_pipeline_hold(call->pipeline, false);
+    return 0;
+}
+
+static void on_list_links_failure(struct pawli_pipeline_call *call, int code)
+{
+    (void)code;
+    pawli_pipeline_hold(call->pipeline, false);
+}
+
+/* CLIENT LIST is slow on a busy server. Only a new client needs it, and only if no script has run
+ * in this server process yet. */
+static void on_node_state(void *arg, struct pawli_node *node, int code)
+{
+    struct service *service = arg;
+
+    if (code == 0 && service->config.n_connects == 1 && service->base.has_recovery &&
+        !node->server.wrote_marker) {
+        service->list_links = (struct pawli_pipeline_call){ .encode = encode_list_links,
+                                                            .on_reply = on_links_listed,
+                                                            .on_failure = on_list_links_failure,
+                                                            .pipeline = &node->pipeline };
+        pawli_pipeline_hold(&node->pipeline, true);
+        pawli_pipeline_resend(&service->list_links); /* ahead of the held requests */
+    }
+    service->events.state(service->events.arg, code, pawli_node_detail(node));
+}
+
 /* ---- Polling ----
  *
  * During a failover, MASTER pairs the new epoch with the old address, so the address comes from a
- * second command. In this order, an address is never older than its epoch. */
+ * second command. In this order, an address is never older than its epoch. If the two
+ * addresses differ, the new primary is still among the REPLICAS, which have its run id. */
 
 static struct sentinel *sentinel_of(struct pawli_conn *conn)
 {
@@ -266,6 +428,7 @@ static int encode_query(struct pawli_conn *conn, const char *subcommand)
 
 static int encode_epoch_query(struct pawli_conn *conn)
 {
+    sentinel_of(conn)->next_vote.sent = pawli_instant_now();
     return encode_query(conn, "MASTER");
 }
 
@@ -305,28 +468,42 @@ static bool parse_address(const struct service *service, const char *host, const
  * fail: MYID needs Redis 6.2, and the usual ACL for sentinel clients lacks INFO. */
 static int read_run_id(struct pawli_conn *conn, const redisReply *reply)
 {
-    struct view *view = &sentinel_of(conn)->next_view;
+    struct vote *vote = &sentinel_of(conn)->next_vote;
 
-    pawli_info_field(reply, "run_id:", view->id, sizeof view->id);
-    view->sent_ns = conn->handshake_sent_ns;
+    pawli_info_field(reply, "run_id:", vote->id, sizeof vote->id);
     return 0;
 }
 
 static int read_id(struct pawli_conn *conn, const redisReply *reply)
 {
-    struct view *view = &sentinel_of(conn)->next_view;
+    struct vote *vote = &sentinel_of(conn)->next_vote;
 
     if (reply->type == REDIS_REPLY_STRING)
-        (void)snprintf(view->id, sizeof view->id, "%s", reply->str);
-    else if (reply->type == REDIS_REPLY_ERROR && view->id[0] == '\0')
+        (void)snprintf(vote->id, sizeof vote->id, "%s", reply->str);
+    else if (reply->type == REDIS_REPLY_ERROR && vote->id[0] == '\0')
         return pawli_conn_rejected(conn, "SENTINEL MYID", reply);
     return 0;
+}
+
+static void read_process(const redisReply *reply, struct vote *vote)
+{
+    int64_t address_ms = number_field(reply, "role-reported-time");
+    int64_t info_ms = number_field(reply, "info-refresh");
+
+    (void)snprintf(vote->run_id, sizeof vote->run_id, "%s", pawli_reply_field(reply, "runid"));
+    /* A sentinel resets this time, and forgets the run id, when it switches to another address. */
+    vote->address_age_ms = MIN(MAX(address_ms, 0), INT32_MAX);
+    /* It has named this process at least since its last INFO. If that was its first INFO after the
+     * switch, it has named no other. */
+    vote->process_age_ms = MIN(MAX(info_ms, 0), vote->address_age_ms);
+    if (info_ms >= 0 && address_ms - info_ms < INFO_PERIOD_MS)
+        vote->process_age_ms = vote->address_age_ms;
 }
 
 static int read_epoch(struct pawli_conn *conn, const redisReply *reply)
 {
     struct sentinel *sentinel = sentinel_of(conn);
-    struct view *view = &sentinel->next_view;
+    struct vote *vote = &sentinel->next_vote;
 
     if (reply->type == REDIS_REPLY_ERROR) {
         if (strstr(reply->str, "No such") != NULL)
@@ -338,13 +515,12 @@ static int read_epoch(struct pawli_conn *conn, const redisReply *reply)
                 "this is not a sentinel; for a data server, use redis://, or remove serviceName");
         return pawli_conn_rejected(conn, "SENTINEL MASTER", reply);
     }
-    view->epoch = number_field(reply, "config-epoch");
-    view->n_sentinels = number_field(reply, "num-other-sentinels") + 1;
-    view->down_after_ms = number_field(reply, "down-after-milliseconds");
-    /* A sentinel resets this time whenever it switches to another primary. */
-    view->age_ms = number_field(reply, "role-reported-time");
-    if (view->epoch >= 0 && parse_address(sentinel->service, pawli_reply_field(reply, "ip"),
-                                          pawli_reply_field(reply, "port"), &view->primary))
+    vote->epoch = number_field(reply, "config-epoch");
+    vote->n_sentinels = number_field(reply, "num-other-sentinels") + 1;
+    vote->down_after_ms = number_field(reply, "down-after-milliseconds");
+    read_process(reply, vote);
+    if (vote->epoch >= 0 && parse_address(sentinel->service, pawli_reply_field(reply, "ip"),
+                                          pawli_reply_field(reply, "port"), &vote->primary))
         return 0;
     return pawli_conn_error(conn, PAWL_EPROTOCOL, "malformed reply to SENTINEL MASTER");
 }
@@ -352,6 +528,7 @@ static int read_epoch(struct pawli_conn *conn, const redisReply *reply)
 static int read_address(struct pawli_conn *conn, const redisReply *reply)
 {
     struct sentinel *sentinel = sentinel_of(conn);
+    struct vote *vote = &sentinel->next_vote;
     struct pawli_endpoint primary;
 
     if (reply->type == REDIS_REPLY_ERROR)
@@ -359,11 +536,38 @@ static int read_address(struct pawli_conn *conn, const redisReply *reply)
     if (!parse_address(sentinel->service, pawli_reply_string(reply, 0),
                        pawli_reply_string(reply, 1), &primary))
         return pawli_conn_error(conn, PAWL_EPROTOCOL, "it announced a malformed address");
-    sentinel->view = sentinel->next_view;
-    if (sentinel->view.age_ms < 0 || !pawli_endpoint_equal(&primary, &sentinel->view.primary))
-        sentinel->view.age_ms = 0;
-    sentinel->view.primary = primary;
+    if (!pawli_endpoint_equal(&primary, &vote->primary)) {
+        vote->primary = primary;
+        vote->run_id[0] = '\0';
+        vote->address_age_ms = vote->process_age_ms = 0;
+        if (conn->state == PAWLI_CONN_READY) { /* a handshake leaves this to the next poll */
+            sentinel->expect = EXPECT_REPLICAS;
+            /* If memory runs out, the missing reply causes a reconnect. */
+            (void)encode_query(conn, "REPLICAS");
+            return 0;
+        }
+    }
+    sentinel->vote = *vote;
     return 0;
+}
+
+/* The sentinel that leads a failover is in this state until all replicas have synchronized, which
+ * can take minutes. If it refuses the command, its vote names no process for that long. */
+static void read_replicas(struct sentinel *sentinel, const redisReply *reply)
+{
+    struct vote *vote = &sentinel->next_vote;
+    struct pawli_endpoint address;
+
+    for (size_t i = 0; reply->type == REDIS_REPLY_ARRAY && i < reply->elements; i++) {
+        const redisReply *replica = reply->element[i];
+
+        if (parse_address(sentinel->service, pawli_reply_field(replica, "ip"),
+                          pawli_reply_field(replica, "port"), &address) &&
+            pawli_endpoint_equal(&address, &vote->primary))
+            (void)snprintf(vote->run_id, sizeof vote->run_id, "%s",
+                           pawli_reply_field(replica, "runid"));
+    }
+    sentinel->vote = *vote;
 }
 
 /* Once the table is full, a new sentinel replaces a discovered one that is down. */
@@ -406,12 +610,11 @@ static void poll_sentinel(struct sentinel *sentinel)
     struct pawli_conn *conn = &sentinel->conn;
     const struct service *service = sentinel->service;
     bool needs_peers = count_status(service, PAWLI_CONNECTING) == 0 &&
-                       latest_view(service, total_sentinels(service) / 2 + 1) == NULL;
+                       latest_vote(service, majority(service), ADDRESS) == NULL;
 
     if (conn->state != PAWLI_CONN_READY || sentinel->expect != EXPECT_NOTHING)
         return;
     sentinel->expect = needs_peers && encode_peers_query(conn) == 0 ? EXPECT_PEERS : EXPECT_EPOCH;
-    sentinel->next_view.sent_ns = pawli_boot_ns();
     /* If memory runs out, the missing reply causes a reconnect. */
     if (encode_epoch_query(conn) == 0)
         (void)encode_address_query(conn);
@@ -421,7 +624,6 @@ static void poll_sentinel(struct sentinel *sentinel)
 static int on_poll_reply(struct pawli_conn *conn, const redisReply *reply)
 {
     struct sentinel *sentinel = sentinel_of(conn);
-    int rc;
 
     if (sentinel->expect == EXPECT_NOTHING)
         return pawli_conn_error(conn, PAWL_EPROTOCOL, "received a reply without a request");
@@ -433,9 +635,14 @@ static int on_poll_reply(struct pawli_conn *conn, const redisReply *reply)
         sentinel->expect = EXPECT_ADDRESS;
         return read_epoch(conn, reply);
     }
-    rc = read_address(conn, reply);
-    if (rc < 0)
-        return rc;
+    if (sentinel->expect == EXPECT_REPLICAS) {
+        read_replicas(sentinel, reply);
+    } else {
+        int rc = read_address(conn, reply);
+
+        if (rc < 0 || sentinel->expect == EXPECT_REPLICAS)
+            return rc;
+    }
     sentinel->expect = EXPECT_NOTHING;
     pawli_conn_expect_reply(conn, PAWLI_NEVER);
     follow_primary(sentinel->service);
@@ -456,20 +663,21 @@ static void on_sentinel_state(struct pawli_conn *conn, int code)
     }
     sentinel->status = code;
     sentinel->expect = EXPECT_NOTHING;
-    if (code == 0 && sentinel->view.down_after_ms > DOWN_AFTER_MAX_MS &&
+    if (code == 0 && sentinel->vote.down_after_ms > DOWN_AFTER_MAX_MS &&
         !service->warned_down_after) {
         service->warned_down_after = true;
         pawli_conn_log(conn, PAWL_LOG_WARN,
                        "down-after-milliseconds is %lld: holders will lose their locks in a "
                        "failover; set it to about 5000",
-                       (long long)sentinel->view.down_after_ms);
+                       (long long)sentinel->vote.down_after_ms);
     }
     follow_primary(service);
 }
 
 static void schedule_poll(struct service *service)
 {
-    int64_t delay_ns = pawli_node_is_up(service->node) ? POLL_NS : OUTAGE_POLL_NS;
+    int64_t delay_ns =
+        pawli_node_is_up(service->node) && !service->lapsed ? POLL_NS : OUTAGE_POLL_NS;
 
     pawli_loop_timer_set(service->config.loop, &service->poll_timer, pawli_boot_ns() + delay_ns);
 }
@@ -537,8 +745,8 @@ static void service_diagnose(struct pawli_topology *topology, struct pawli_repor
     const struct service *service = service_of(topology);
     const struct pawli_endpoint *primary = &pawli_node_conn(service->node)->dialer.endpoint;
     int64_t down_after_ms = 0;
-    struct view named = { .primary = *primary, .epoch = service->tenure->epoch };
-    long long n_agree = (long long)count_votes(service, &named, &named.age_ms);
+    struct vote named = { .primary = *primary, .epoch = service->tenure->epoch };
+    long long n_agree = (long long)count_votes(service, &named, ADDRESS).n_voters;
 
     for (size_t i = 0; i < service->n_sentinels; i++) {
         const struct sentinel *sentinel = service->sentinels[i];
@@ -549,11 +757,11 @@ static void service_diagnose(struct pawli_topology *topology, struct pawli_repor
                 report,
                 sentinel->status == PAWLI_CONNECTING ? PAWL_SEVERITY_INFO : PAWL_SEVERITY_WARN,
                 "sentinel", NULL, N_("cannot use sentinel %s"), pawli_conn_detail(&sentinel->conn));
-        else if (!pawli_endpoint_equal(&sentinel->view.primary, primary))
+        else if (!pawli_endpoint_equal(&sentinel->vote.primary, primary))
             pawli_report_add(report, PAWL_SEVERITY_WARN, "sentinel", NULL,
                              N_("sentinel %s:%s names another primary"), address->host,
                              PAWLI_DECIMAL(address->port));
-        down_after_ms = MAX(down_after_ms, sentinel->view.down_after_ms);
+        down_after_ms = MAX(down_after_ms, sentinel->vote.down_after_ms);
     }
     pawli_report_add(report, total_sentinels(service) >= 3 ? PAWL_SEVERITY_OK : PAWL_SEVERITY_WARN,
                      "sentinels",
@@ -702,7 +910,9 @@ int pawli_sentinel_open(struct pawli_url *url, const struct pawli_store_env *env
                         struct pawli_topology **ret_topology)
 {
     struct service *service = calloc(1, sizeof *service);
-    const struct pawli_error_hook hook = { .decide = on_node_error, .arg = service };
+    const struct pawli_error_hook hook = { .decide = on_node_error,
+                                           .state = on_node_state,
+                                           .arg = service };
     int rc;
 
     if (service == NULL)

@@ -1,0 +1,35 @@
+/* A point in time on two clocks, for proofs that must not survive a pause.
+ *
+ * The boot clock stands still while a virtual machine is frozen, and the wall clock can be set
+ * back. So the elapsed time is the larger of the two. A forward step of the wall clock only makes a
+ * proof expire early. */
+#ifndef PAWLI_UTIL_INSTANT_H
+#define PAWLI_UTIL_INSTANT_H
+
+#include <stdint.h>
+
+#include "platform/libc.h"
+#include "platform/platform.h"
+
+/* A zeroed instant is long ago. */
+struct pawli_instant {
+    int64_t boot_ns;
+    int64_t real_ns;
+};
+
+static inline struct pawli_instant pawli_instant_now(void)
+{
+    struct pawli_instant now = { .boot_ns = pawli_boot_ns() };
+
+    now.real_ns = pawli_real_ns();
+    return now;
+}
+
+static inline int64_t pawli_elapsed_ns(struct pawli_instant since)
+{
+    struct pawli_instant now = pawli_instant_now();
+
+    return MAX(now.boot_ns - since.boot_ns, now.real_ns - since.real_ns);
+}
+
+#endif

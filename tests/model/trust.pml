@@ -1,0 +1,98 @@
+/* An address passes from one server process to another, without a failover. The old process keeps
+ * serving its connections. The new one has been running for a long time, and has no data. Two
+ * clients share one lock, and either may be paused for any time. Timers count down, so time is
+ * unbounded. failover.pml covers failovers and restarts.
+ *
+ * Safety: the two clients never have unexpired local deadlines at the same time.
+ *
+ * Sentinel: a majority of the sentinels names the new process at any later time. A client trusts the
+ * named process for MARGIN after a poll, and a recovery counts from when it was first named.
+ * -DDNS: a client trusts the process that a lookup leads to for MARGIN, and a recovery counts from
+ * the first request.
+ *
+ * Broken variants that must fail:
+ *   -DBY_ADDRESS  a poll confirms any process that the client has reached at the address
+ *   -DUPTIME      the recovery counts from the start of the process
+ *   -DNO_EXPIRY   a proof lasts until the next one, which a paused client does not get
+ */
+#define LEASE 2
+#define MARGIN 2
+#define count_down(timer) timer = (timer -> timer - 1 : 0)
+
+bit at_address;                 /* the process that a new connection reaches */
+bit named;                      /* by the sentinels */
+byte named_age;
+
+/* Servers. The lock exists while its ttl is positive. */
+byte ttl[2], holder[2], wait[2];
+bit has_marker[2];
+
+/* Clients. */
+bit connected[2], trusted[2];
+byte confirmed[2], known_age[2];
+byte valid[2];                  /* time until the local deadline */
+
+#ifdef BY_ADDRESS
+#define is_confirmed(c) (confirmed[c])
+#else
+#define is_confirmed(c) (confirmed[c] && trusted[c] == connected[c])
+#endif
+
+inline grant(s, c) {
+    ttl[s] = LEASE; holder[s] = c; valid[c] = LEASE;
+    assert(!(valid[0] && valid[1]))
+}
+
+inline request(s, c) {
+    if
+    :: !has_marker[s] -> has_marker[s] = 1; wait[s] = LEASE + MARGIN - known_age[c]
+    :: else
+    fi;
+    if
+    :: !valid[c] && !wait[s] && !ttl[s] -> grant(s, c)
+    :: valid[c] && !wait[s] && ttl[s] && holder[s] == c -> grant(s, c)
+    :: valid[c] && wait[s] && wait[s] <= LEASE -> grant(s, c)   /* a reclaim */
+    :: true
+    fi
+}
+
+active [2] proctype client() {
+end:
+    do
+    :: d_step { connected[_pid] = at_address }
+#ifdef DNS
+    :: d_step { trusted[_pid] = at_address; confirmed[_pid] = MARGIN }  /* model: trust/lookup */
+#else
+    :: d_step {                                 /* model: trust/poll */
+        trusted[_pid] = named; confirmed[_pid] = MARGIN;
+#ifdef UPTIME
+        known_age[_pid] = LEASE + MARGIN
+#else
+        known_age[_pid] = named_age             /* model: trust/age */
+#endif
+    }
+#endif
+    :: atomic {                                 /* model: trust/confirmed */
+        is_confirmed(_pid) -> request(connected[_pid], _pid)
+    }
+    od
+}
+
+active proctype environment() {
+    byte i;
+
+    has_marker[0] = 1;
+    do
+    :: d_step { at_address = 1 }
+    :: d_step { at_address && !named -> named = 1; named_age = 0 }
+    :: d_step {
+        for (i : 0 .. 1) {
+            count_down(ttl[i]); count_down(wait[i]); count_down(valid[i]);
+#ifndef NO_EXPIRY
+            count_down(confirmed[i])
+#endif
+        };
+        named_age = (named_age < LEASE + MARGIN -> named_age + 1 : named_age); i = 0
+    }
+    od
+}
