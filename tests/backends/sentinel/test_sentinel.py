@@ -215,6 +215,17 @@ def test_connections_of_the_sentinels_prove_a_longer_idle_time():
         try_lock(store.url + query, code=0)
 
 
+@pytest.mark.slow
+def test_swapped_database_recovers_like_a_flushed_one():
+    with small(n_replicas=0, is_initialized=False) as store:
+        url, server = store.url + "?recovery_period=1s", store.primary()
+        await_agreement(store, server, 3500)
+        await_true(lambda: server.uptime_s() > 4, "an uptime above the period")
+        try_lock(url, code=0)
+        server("SWAPDB", 0, 1)
+        try_lock(url, code=REFUSED)
+
+
 class BehindOneAddress(Sentinel):
     """The sentinels monitor a proxy, whose target can change like that of a host name."""
 
