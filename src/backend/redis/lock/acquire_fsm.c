@@ -111,8 +111,8 @@ static int64_t provisional_ttl_ms(const struct pawli_wait *w)
 /* A request that was sent at sent_ns has found the waiter in the queue. That alone does not prove
  * that it was never granted: a grant may have expired, and a duplicate of the acquire may have
  * queued the same id again. The grant's message can still arrive, and must not look recent. So the
- * reply counts as a proof only if no grant since the last proof can have expired yet. model:
- * handoff/ungranted */
+ * reply counts as a proof only if no grant since the last proof can have expired yet.
+ * model: handoff/ungranted */
 static void record_queued(struct pawli_wait *w, int64_t sent_ns, const struct pawli_wait_event *ev)
 {
     w->seen_queued_ns = sent_ns;
