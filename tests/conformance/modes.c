@@ -390,10 +390,10 @@ static struct {
     struct pawl_lock *locks[10000];
 } crowd;
 
-/* PAWL_TEST_CROWD selects another size, up to the limit of a wait queue. */
+/* CROWD_SIZE selects another size, up to the limit of a wait queue. */
 static int crowd_size(void)
 {
-    const char *text = getenv("PAWL_TEST_CROWD");
+    const char *text = getenv("CROWD_SIZE");
 
     return text != NULL ? (int)strtol(text, NULL, 10) : 1000;
 }
