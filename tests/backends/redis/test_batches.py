@@ -1,7 +1,11 @@
 """An error for one lock of a batch harms no other lock."""
+import re
+from pathlib import Path
+
 import pytest
 
-from cases import await_true
+import embed
+from cases import SOURCE, await_true
 from proxy import Proxy
 from stores.redis import RedisServer
 
@@ -25,16 +29,16 @@ def test_forbidden_key_does_not_stop_other_renewals(server, actor):
 
 def test_grants_of_an_aborted_batch_are_not_left_behind(server, actor):
     """The batch grants its locks and then fails. The server refuses the retries for good."""
-    aborted, is_batch = [], set()
+    script = embed.expand(Path(SOURCE, "src/backend/redis/protocol/lua/acquire.lua"))
+    failing = server("SCRIPT", "LOAD", f"(function() {script} end)() error('aborted')")
+    aborted = []
 
-    def change(number, to_server, data):
-        if to_server and b"job1" in data and b"job2" in data and not aborted:
-            is_batch.add(number)
-        elif not to_server and number in is_batch:
-            is_batch.remove(number)
+    def change(_, to_server, data):
+        if to_server:  # Only a batch has a number of keys with two digits.
+            return re.sub(rb"(?<=\$40\r\n)\w{40}(?=\r\n\$2\r\n)", failing, data)
+        if b"aborted" in data:
             aborted.append(server("EXISTS", *(f"job{i}" for i in range(8))))
             server("ACL", "SETUSER", "default", "-hlen")  # a retry needs it, a release does not
-            return b"-ERR Error running script (call to f_0): @user_script:1: aborted\r\n"
         return data
 
     with Proxy(server.port) as proxy:
