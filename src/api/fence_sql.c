@@ -9,8 +9,8 @@
     "resource TEXT PRIMARY KEY, token BIGINT NOT NULL, owner TEXT NOT NULL)"
 
 /* A higher token always claims the resource. During a failover, two primaries can give the same
- * token to different owners, so an equal token claims only for the same owner. model:
- * lease/claim */
+ * token to different owners, so an equal token claims only for the same owner.
+ * model: lease/claim */
 #define CLAIM_SQL(a, b, c)                                                                         \
     "INSERT INTO pawl_fence (resource, token, owner) VALUES (" a ", " b ", " c ") "                \
     "ON CONFLICT (resource) DO UPDATE SET token = excluded.token, owner = excluded.owner "         \
