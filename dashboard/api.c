@@ -114,6 +114,8 @@ static const char *holder_state(const struct pawl_lock_info *lock, const struct 
         return "corrupt";
     if (lock->kind != PAWL_KIND_PAWL)
         return "foreign";
+    if (h->in_transaction)
+        return "in-transaction";
     if (h->count == 0 && h->owner[0] != '\0')
         return "min-hold";
     return h->revoked ? "revoked" : "held";

@@ -42,6 +42,9 @@ struct pawl_owner_info {
     int64_t held_ms;          /* -1 if unknown. */
     int64_t hard_deadline_ms; /* End of maximum hold and grace, on the same clock; 0 if none. */
     int revoked;              /* 1 after pawl_force_release(). */
+    /* PostgreSQL only. 1 if the grant has ended, but the lock cannot pass on because a transaction
+     * that has called pawl.assert_held() for it is still open. remaining_ms is then 0. */
+    int in_transaction;
 };
 
 /* A snapshot of a held lock. It owns everything it points to. Later versions may append members. */
@@ -180,7 +183,8 @@ void pawl_report_free(struct pawl_report *report);
 #define PAWL_TOKEN_OFFSET_MAX 4503599627370496 /* 2^52 */
 
 /**
- * Prepare a new store. On Redis with recovery_period, this skips the first wait.
+ * Prepare a new store. On Redis with recovery_period, this skips the first wait. On PostgreSQL
+ * it creates the schema, as any first connection does.
  *
  * Call it once, before any lock is held. Do not call it at every start: a Redis server that
  * restarted empty looks new until a holder reconnects.

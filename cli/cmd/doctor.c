@@ -412,7 +412,7 @@ static void check_renewal(const struct pawl_lock_info *info, bool has_symptom)
         [VERDICT_ENDING] = LEVEL_OK,    [VERDICT_REVOKED] = LEVEL_INFO,
         [VERDICT_LATE] = LEVEL_WARN,    [VERDICT_DEAD] = LEVEL_WARN,
         [VERDICT_CORRUPT] = LEVEL_FAIL, [VERDICT_NO_EXPIRY] = LEVEL_FAIL,
-        [VERDICT_MIN_HOLD] = LEVEL_OK,
+        [VERDICT_MIN_HOLD] = LEVEL_OK,  [VERDICT_IN_TRANSACTION] = LEVEL_WARN,
     };
     const struct pawl_owner_info *holder = info_worst_holder(info);
     enum verdict verdict = holder_verdict(info, holder);
@@ -424,7 +424,7 @@ static void check_renewal(const struct pawl_lock_info *info, bool has_symptom)
     report_section("renewal", _("Renewal"));
     report_add(level_of[verdict], verdict_name(verdict), "%s", verdict_text(info, holder));
     if (info->kind != PAWL_KIND_PAWL || verdict == VERDICT_DEAD || verdict == VERDICT_REVOKED ||
-        verdict == VERDICT_MIN_HOLD)
+        verdict == VERDICT_MIN_HOLD || verdict == VERDICT_IN_TRANSACTION)
         return;
     if (holder->hard_deadline_ms == 0) {
         report_add(LEVEL_WARN, "max-hold", _("no maximum hold time"));

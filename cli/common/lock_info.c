@@ -115,6 +115,8 @@ enum verdict holder_verdict(const struct pawl_lock_info *info, const struct pawl
         return VERDICT_CORRUPT;
     if (info->kind != PAWL_KIND_PAWL)
         return VERDICT_FOREIGN;
+    if (holder->in_transaction)
+        return VERDICT_IN_TRANSACTION;
     if (holder->count == 0 && holder->owner[0] != '\0')
         return VERDICT_MIN_HOLD;
     if (holder->revoked)
@@ -149,8 +151,9 @@ bool info_is_held_by(const struct pawl_lock_info *info, const char *owner)
 
 const char *verdict_name(enum verdict verdict)
 {
-    static const char *const names[] = { "min-hold", "healthy", "foreign", "ending",   "revoked",
-                                         "late",     "dead",    "corrupt", "no-expiry" };
+    static const char *const names[] = { "min-hold", "healthy",        "foreign", "ending",
+                                         "revoked",  "in-transaction", "late",    "dead",
+                                         "corrupt",  "no-expiry" };
 
     return names[verdict];
 }
@@ -171,6 +174,8 @@ const char *verdict_text(const struct pawl_lock_info *info, const struct pawl_ow
                            left);
     case VERDICT_ENDING:
         return format_text(_("near or past its maximum hold time; the lease expires in %s"), left);
+    case VERDICT_IN_TRANSACTION:
+        return _("ended, but a transaction that checked it is still open; free when that ends");
     case VERDICT_REVOKED:
         return format_text(_("revoked by an operator; free within %s"), left);
     case VERDICT_LATE:

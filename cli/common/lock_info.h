@@ -18,9 +18,10 @@ enum verdict {
     VERDICT_FOREIGN, /* Held through another library, so its renewals are unknown. */
     VERDICT_ENDING,  /* Within one lease of its hard deadline. */
     VERDICT_REVOKED,
-    VERDICT_LATE,    /* A renewal is overdue. */
-    VERDICT_DEAD,    /* The holder ran on this host and has exited. */
-    VERDICT_CORRUPT, /* More holders than the limit. */
+    VERDICT_IN_TRANSACTION, /* Ended, but an open transaction keeps it from passing on. */
+    VERDICT_LATE,           /* A renewal is overdue. */
+    VERDICT_DEAD,           /* The holder ran on this host and has exited. */
+    VERDICT_CORRUPT,        /* More holders than the limit. */
     VERDICT_NO_EXPIRY
 };
 

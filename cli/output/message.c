@@ -210,13 +210,17 @@ const char *result_text(int result)
 
 const char *permission_hint(void)
 {
-    return _("check that this user may access the --prefix; pawl acl prints the "
+    return _("on Redis, check that this user may access the --prefix; pawl acl prints the "
              "required permissions");
 }
 
 int print_failure(const char *what, int result)
 {
-    const char *detail = is_failure(result) ? pawl_error_detail() : "";
+    /* Few busy locks have more to say than the result's own text. */
+    bool has_detail =
+        is_failure(result) ||
+        (result == PAWL_EBUSY && strcmp(pawl_error_detail(), pawl_strerror(result)) != 0);
+    const char *detail = has_detail ? pawl_error_detail() : "";
 
     if (what[0] == '\0')
         what = "''";

@@ -11,7 +11,7 @@ const PAGE_ZH = {
   "Wait queue": "等待队列", "Waiting": "已等待",
   "exclusive": "互斥锁", "shared": "读锁", "semaphore": "信号量",
   "min-hold": "最短持有", "revoked": "已撤销", "foreign": "其他库",
-  "no-expiry": "永不过期", "corrupt": "已损坏",
+  "no-expiry": "永不过期", "corrupt": "已损坏", "in-transaction": "事务未结束",
   "Store health": "存储诊断", "Other checks (%s)": "其他检查（%s 项）", "Fix: %s": "建议：%s",
   "ok": "正常", "info": "提示", "skipped": "跳过", "warn": "警告", "fail": "失败",
   "%s more are not shown.": "另有 %s 个未显示。",

@@ -250,7 +250,7 @@ bool pawli_operation_finish(struct pawli_operation *op, int result, const char *
         return false;
     }
     op->result = result;
-    if (pawli_is_error(result) && detail != NULL && detail[0] != '\0')
+    if ((pawli_is_error(result) || result == PAWL_EBUSY) && detail != NULL && detail[0] != '\0')
         op->detail = strdup(detail);
     atomic_store_explicit(&op->done, true, memory_order_release);
     if (op->id != 0)

@@ -70,7 +70,7 @@ class OwnerInfo(ctypes.Structure):
         *_fields(c_int64, "pid process_start"), ("boot_id", c_char_p),
         *_fields(c_int64, "waiting_ms count"), ("token", c_uint64),
         *_fields(c_int64, "remaining_ms lease_ms since_ms held_ms hard_deadline_ms"),
-        ("revoked", c_int)]
+        *_fields(c_int, "revoked in_transaction")]
 
 
 class LockInfo(ctypes.Structure):

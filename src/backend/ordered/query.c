@@ -82,6 +82,7 @@ static bool describe_entry(const struct query *q, const struct pawli_entry *entr
     item->held_ms = age_ms(record.since_ms);
     item->hard_deadline_ms = record.hard_deadline_ms;
     item->revoked = record.revoked;
+    item->in_transaction = entry->has_ended;
     return true;
 }
 
@@ -148,7 +149,7 @@ static void revoke_next_holder(struct query *q, size_t n_holders)
         if (token != 0 && token != (uint64_t)entries[i].created + q->request.token_offset)
             continue;
         q->matched = true;
-        if (revoke_entry(q, &entries[i]))
+        if (!entries[i].has_ended && revoke_entry(q, &entries[i]))
             return;
     }
     finish(q, q->matched ? 0 : PAWL_ENOTHELD, NULL);

@@ -271,7 +271,12 @@ static void transition(struct contender *c, enum event event)
     if (event == AT_FRONT)
         c->token = (uint64_t)c->entry.created + c->view->token_offset;
     if (event == MISSING && c->entry.created != 0) {
-        pawli_view_delete(c->view, c->entry.key, c->entry.created);
+        /* A store can keep an entry in its place after it has ended, as PostgreSQL does for an open
+         * transaction. If the view dropped it, this client's next waiter would be granted early. */
+        if (c->request.still_queued)
+            pawli_view_mark_stale(c->view);
+        else
+            pawli_view_delete(c->view, c->entry.key, c->entry.created);
         c->entry = (struct pawli_entry){ 0 };
         set_value(c, NULL);
         c->token = 0;
@@ -300,6 +305,8 @@ static void fail_hold(struct hold *h, int result, const char *detail)
     h->state = WITHDRAWING;
     h->since_ns = pawli_boot_ns();
     h->expiry_ns = h->since_ns + h->base.lease_ms * PAWLI_NS_PER_MS;
+    if (result == PAWL_EBUSY && h->contender->view->front_has_ended)
+        detail = h->contender->store->transport->ended_detail;
     h->base.events->acquired(&h->base, result, NULL, detail);
     schedule_step(h->contender); /* withdraws it */
 }
@@ -548,7 +555,7 @@ static bool try_would_wait(const struct contender *c, const struct hold *h, size
     size_t n_entries = c->request.n_entries;
 
     for (size_t i = 0; i < n_entries; i++)
-        if (strcmp(entries[i].key, c->id) == 0)
+        if (!entries[i].has_ended && strncmp(entries[i].key, c->id, PAWLI_ID_LEN) == 0)
             return false; /* the owner's entry from another process decides */
     return n_entries > 0 && (n_entries > n_holders || h->base.mode != entries->mode ||
                              n_entries >= pawli_capacity(entries->mode, entries->limit));
@@ -563,6 +570,7 @@ static void apply_list(struct contender *c)
 
     c->view->token_offset = c->request.token_offset;
     c->view->knows_offset = true;
+    c->view->front_has_ended = n_entries > 0 && entries->has_ended;
     if (is_waiter(c->state) && own == n_entries)
         transition(c, DOUBT);
     if (!is_waiter(c->state) && c->state != ABSENT)
@@ -870,6 +878,7 @@ static void submit(struct contender *c, enum purpose purpose, enum pawli_ordered
         .entry = purpose == EVICT ? c->overdue : c->entry,
         .value = attempt->value,
         .lease_ms = lease_ms,
+        .renews = purpose == RENEW,
         .lists = op == PAWLI_ORDERED_LIST,
         .done = on_reply,
     };
@@ -1437,6 +1446,9 @@ void pawli_ordered_set_state(struct pawli_ordered_store *store, int result, cons
 {
     store->env->state(store->env->arg, result, detail);
     FOR_EACH (struct contender, c, &store->contenders, store_link) {
+        /* Events may have been lost with the connection, and there is no watch to report that. */
+        if (result == 0 && store->transport->watch == NULL)
+            pawli_view_mark_stale(c->view);
         if (result == 0 && c->error != 0) {
             c->retry_ns = 0;
             schedule_step(c);

@@ -37,6 +37,8 @@ struct pawli_entry {
     /* A list may show an entry as exclusive after its downgrade, unless it is the first entry. */
     enum pawl_mode mode;
     int limit;
+    /* It has been removed or has expired, but the store still keeps its place. Only in a list. */
+    bool has_ended;
 
     /* A list may leave the rest zero, unless the request asks for details. */
     int64_t created;      /* creation revision, which increases along the queue */
@@ -74,6 +76,7 @@ struct pawli_ordered_request {
     struct pawli_entry entry;
     const char *value;
     int64_t lease_ms;
+    bool renews; /* the UPDATE renews a granted hold, so it cannot lead to a grant */
 
     /* What a list must provide. */
     bool lists;        /* set for LIST, and for a CREATE that also lists after its write */
@@ -88,6 +91,10 @@ struct pawli_ordered_request {
     size_t n_entries;
     int64_t revision;      /* passed on to watch */
     uint64_t token_offset; /* the stored offset. A token is created + offset. */
+    int64_t list_again_ns; /* if not 0: this long after the reply, the queue can move unreported */
+    /* After READ and REMOVE: the entry that was passed in may have ended without leaving the queue.
+     * Only a list or an event can then show that the lock has passed on. */
+    bool still_queued;
     /* After CREATE and UPDATE: the entry lives at least this long after submit was called. */
     int64_t ttl_ms;
 
@@ -123,6 +130,7 @@ struct pawli_ordered_store;
 
 struct pawli_ordered_transport {
     const char *foreign_layout; /* pawl_lock_info.layout of another library's lock */
+    const char *ended_detail;   /* explains why an entry that has ended keeps a lock busy */
     /* False if an entry that is not renewed lives as long as the client's session. The recipe then
      * never gives up a removal, and also removes detached and revoked entries when they are due. */
     bool entries_expire;
@@ -130,7 +138,8 @@ struct pawli_ordered_transport {
 
     /* Returns an error, or 0 and calls done later, within the connect and command timeouts. */
     int (*submit)(struct pawli_ordered_store *store, struct pawli_ordered_request *request);
-    /* Returns a handle, or NULL if out of memory. Each handle is passed to unwatch once. */
+    /* Returns a handle, or NULL if out of memory. Each handle is passed to unwatch once. Without
+     * these two, a transport uses list_again_ns and reports what it learns about any queue. */
     void *(*watch)(struct pawli_ordered_store *store, struct pawli_ordered_watch *watch);
     void (*unwatch)(void *handle);
     /* Optional. The lease that a request for lease_ms gets. session is 0 before the entry exists.
@@ -151,6 +160,8 @@ struct pawli_ordered_store {
     int status;
     const char *detail;
     struct pawli_store_stats stats;
+
+    size_t n_waiters; /* read by the transport: entries whose queues must be followed */
 
     /* Private to the recipe. */
     struct pawli_list contenders;
@@ -180,6 +191,14 @@ void pawli_watch_fired(struct pawli_ordered_watch *watch, enum pawli_watch_event
 /* For a whole queue: this key was deleted at this revision. The key is empty if unknown entries may
  * have been deleted. Does not call the transport. */
 void pawli_watch_deleted(struct pawli_ordered_watch *watch, const char *key, int64_t revision);
+
+/* For a transport without watches. The name has its prefix. They do not call the transport.
+ * This entry, of which key and created are set, has left the queue. */
+void pawli_ordered_entry_deleted(struct pawli_ordered_store *store, const char *name,
+                                 size_t name_len, const struct pawli_entry *entry);
+/* The queue has changed in another way. */
+void pawli_ordered_queue_changed(struct pawli_ordered_store *store, const char *name,
+                                 size_t name_len);
 
 /* Passes the matching names to scan->add, and consumes them. Each name ends with a NUL. */
 int pawli_scan_names(const struct pawli_admin *admin, struct pawli_scan *scan,

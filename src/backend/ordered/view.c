@@ -12,6 +12,7 @@
 #include "backend/ordered/record.h"
 #include "core/lock_name.h"
 #include "net/loop.h"
+#include "platform/libc.h"
 #include "platform/platform.h"
 #include "util/buf.h"
 #include "util/list.h"
@@ -43,7 +44,7 @@ static void update_at(struct pawli_view *view, int64_t at_ns)
         pawli_loop_timer_set(view->store->env->loop, &view->timer, at_ns);
 }
 
-static void mark_stale(struct pawli_view *view)
+void pawli_view_mark_stale(struct pawli_view *view)
 {
     view->is_stale = true;
     update_at(view, 0);
@@ -91,7 +92,7 @@ void pawli_view_delete(struct pawli_view *view, const char *key, int64_t revisio
      * entry, and no watch would report it again. So the deletion is applied to that list too. */
     memcpy(deletion.key, key, strlen(key) + 1);
     if (!pawli_buf_append(&view->deletions, &deletion, sizeof deletion))
-        mark_stale(view);
+        pawli_view_mark_stale(view);
 }
 
 void pawli_view_begin_list(struct pawli_view *view)
@@ -115,6 +116,7 @@ static bool copy_list(struct pawli_view *view, const struct pawli_ordered_reques
     view->entries = entries;
     view->n_entries = request->n_entries;
     view->revision = request->revision;
+    view->list_again_ns = request->list_again_ns;
     view->listed_ns = view->changed_ns = pawli_boot_ns();
     for (size_t i = 0; i < pawli_buf_len(&view->deletions) / sizeof *deletions; i++)
         drop_entry(view, deletions[i].key, deletions[i].revision);
@@ -182,9 +184,43 @@ void pawli_watch_fired(struct pawli_ordered_watch *watch, enum pawli_watch_event
 void pawli_watch_deleted(struct pawli_ordered_watch *watch, const char *key, int64_t revision)
 {
     if (key[0] == '\0')
-        mark_stale(watch->view);
+        pawli_view_mark_stale(watch->view);
     else
         pawli_view_delete(watch->view, key, revision);
+}
+
+/* Returns NULL if this client has no contender for the lock. */
+static struct pawli_view *find_view(const struct pawli_ordered_store *store, const char *name,
+                                    size_t len)
+{
+    struct pawli_map_node *node =
+        pawli_map_first(&store->views, pawli_hash(PAWLI_HASH_START, name, len));
+
+    for (; node != NULL; node = pawli_map_next(node)) {
+        struct pawli_view *view = PAWLI_CONTAINER(node, struct pawli_view, node);
+
+        if (view->name->len == len && memcmp(view->name->text, name, len) == 0)
+            return view;
+    }
+    return NULL;
+}
+
+void pawli_ordered_entry_deleted(struct pawli_ordered_store *store, const char *name,
+                                 size_t name_len, const struct pawli_entry *entry)
+{
+    struct pawli_view *view = find_view(store, name, name_len);
+
+    if (view != NULL)
+        pawli_view_delete(view, entry->key, entry->created);
+}
+
+void pawli_ordered_queue_changed(struct pawli_ordered_store *store, const char *name,
+                                 size_t name_len)
+{
+    struct pawli_view *view = find_view(store, name, name_len);
+
+    if (view != NULL)
+        pawli_view_mark_stale(view);
 }
 
 /* If this fails, the waiters are left to poll. */
@@ -260,12 +296,14 @@ void pawli_view_add_waiter(struct pawli_view *view, struct pawli_waiter *waiter)
         next = next->prev;
     pawli_list_append(next, &waiter->link);
     waiter->is_new = view->has_new_waiters = true;
+    view->store->n_waiters++;
     update_at(view, 0);
 }
 
 void pawli_view_remove_waiter(struct pawli_view *view, struct pawli_waiter *waiter)
 {
     pawli_list_remove(&waiter->link);
+    view->store->n_waiters--;
     update_at(view, 0);
 }
 
@@ -311,6 +349,8 @@ static void update(struct pawli_timer *timer)
     int64_t poll_ns = view->listed_ns + POLL_INTERVAL_NS;
     size_t own = view->n_entries > 0 ? advance(view) : 0;
 
+    if (view->list_again_ns != 0)
+        poll_ns = MIN(poll_ns, view->listed_ns + view->list_again_ns);
     if (pawli_boot_ns() < poll_ns) {
         update_at(view, poll_ns);
     } else {
@@ -323,7 +363,8 @@ static void update(struct pawli_timer *timer)
         if (view->is_stale && !view->is_listing)
             pawli_view_clear(view);
     } else if (own < view->n_entries && !view->is_stale) {
-        watch_blockers(view, own);
+        if (view->store->transport->watch != NULL)
+            watch_blockers(view, own);
     } else if (!view->is_listing) {
         waiter_at(view->waiters.next)
             ->notify(waiter_at(view->waiters.next), PAWLI_WAITER_MUST_LIST);
@@ -335,15 +376,12 @@ static void update(struct pawli_timer *timer)
 struct pawli_view *pawli_view_find_or_add(struct pawli_ordered_store *store,
                                           const struct pawli_hold *hold)
 {
-    uint64_t hash = pawli_hash(PAWLI_HASH_START, hold->name->text, hold->name->len);
-    struct pawli_map_node *node = pawli_map_first(&store->views, hash);
-    struct pawli_view *view;
+    struct pawli_view *view = find_view(store, hold->name->text, hold->name->len);
+    uint64_t hash;
 
-    for (; node != NULL; node = pawli_map_next(node)) {
-        view = PAWLI_CONTAINER(node, struct pawli_view, node);
-        if (pawli_name_equal(view->name, hold->name))
-            return view;
-    }
+    if (view != NULL)
+        return view;
+    hash = pawli_hash(PAWLI_HASH_START, hold->name->text, hold->name->len);
     view = calloc(1, sizeof *view);
     if (view == NULL || pawli_map_add(&store->views, &view->node, hash) < 0) {
         free(view);

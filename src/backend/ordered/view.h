@@ -48,12 +48,14 @@ struct pawli_view {
     struct pawli_list contenders;
     bool knows_offset;
     uint64_t token_offset;
+    bool front_has_ended; /* in the last list that any contender got */
 
     /* Private. */
     struct pawli_map_node node;
     bool has_new_waiters;
     int64_t revision;
     int64_t listed_ns;
+    int64_t list_again_ns; /* of that list */
     int64_t changed_ns;
     bool is_stale;        /* a deletion may have been missed */
     bool follows_changes; /* the watches cover all entries ahead of the first waiter */
@@ -80,6 +82,8 @@ void pawli_view_begin_list(struct pawli_view *view);
 void pawli_view_end_list(struct pawli_view *view, const struct pawli_ordered_request *request);
 /* The entry with this key that was created at or before `revision` no longer exists. */
 void pawli_view_delete(struct pawli_view *view, const char *key, int64_t revision);
+/* A change may have been missed, so the waiters need a new list. */
+void pawli_view_mark_stale(struct pawli_view *view);
 
 /* Returns the position of `entry` in a list, or n_entries. */
 size_t pawli_find_entry(const struct pawli_entry *entries, size_t n_entries,

@@ -27,6 +27,7 @@ struct job {
 
     enum { ACQUIRING, HOLDING, ENDED } state;
     int result;
+    bool has_detail;
     int64_t queued_ns;   /* when it was reported as waiting, or 0 */
     int64_t at_front_ns; /* since when its entry holds the lock in the store, or 0 */
     uint64_t token;
@@ -220,6 +221,7 @@ static void on_acquired(struct pawli_hold *hold, int result, const struct pawli_
     CHECK(job->state == ACQUIRING, "an acquire has one result");
     job->state = result == 0 ? HOLDING : ENDED;
     job->result = run.last_result = result;
+    job->has_detail = detail != NULL;
     run.n_overloaded += result == PAWL_ENOTREADY && strstr(detail, "overloaded") != NULL;
     if (result == PAWL_EBUSY && !hold->try_once)
         CHECK(cut_ns == 0 || world.now_ns - cut_ns < 1000 * MS, "an outage is never busy");
@@ -757,6 +759,29 @@ static void try_succeeds_as_soon_as_the_owners_minimum_hold_is_revoked(void **st
     stop();
 }
 
+static void entry_that_ends_but_stays_queued_blocks_its_own_clients_waiter(void **state)
+{
+    (void)state;
+    start(0, (struct settings){ .n_clients = 1, .delay_max_ns = MS, .has_no_watches = true });
+    struct job *holder = enqueue(0, NULL);
+    struct job *waiter = enqueue(0, NULL);
+    world.checked_entry = world.queue[0].created;
+    release(holder, 0);
+    world_run(1000 * MS);
+    assert_true(holder->release_result == 0 && waiter->state == ACQUIRING);
+
+    struct job *try = job_new(0, 0, MS);
+    try->hold.try_once = true;
+    job_start(try);
+    world_run(20 * MS);
+    assert_true(try->result == PAWL_EBUSY && try->has_detail);
+
+    world_delete(&world.queue[0]);
+    world_run(200 * MS);
+    assert_true(waiter->state == HOLDING);
+    stop();
+}
+
 static void queue_again(struct job *job)
 {
     struct job *next;
@@ -859,6 +884,7 @@ int main(void)
         cmocka_unit_test(reentry_from_another_client_inherits_the_maximum_hold),
         cmocka_unit_test(deleted_shared_entry_does_not_refuse_its_owners_write_lock),
         cmocka_unit_test(try_succeeds_as_soon_as_the_owners_minimum_hold_is_revoked),
+        cmocka_unit_test(entry_that_ends_but_stays_queued_blocks_its_own_clients_waiter),
         cmocka_unit_test(cost_of_a_grant_does_not_grow_with_the_queue),
         cmocka_unit_test(overload_loses_no_lock_and_ends_with_the_burst),
     };

@@ -14,6 +14,7 @@
 #define TIMEOUT_NS (500 * MS)
 #define RUN_NS (3600000 * MS) /* the store is shared, so each run gets its own hour */
 #define NODES_MAX 40000
+#define ENDED "ended" /* the value of an entry that has ended */
 
 /* A request on its way, with copies of everything that the client may free after a timeout. */
 struct message {
@@ -278,6 +279,23 @@ static int execute_in_session(struct message *message)
     return result;
 }
 
+static int execute_with_leases(struct pawli_ordered_request *request)
+{
+    struct pawli_entry *entries;
+    int result;
+
+    if (request->op == PAWLI_ORDERED_REMOVE && request->entry.created == world.checked_entry) {
+        request->op = PAWLI_ORDERED_UPDATE;
+        request->value = ENDED;
+        request->still_queued = true;
+    }
+    result = call_store(request);
+    entries = (struct pawli_entry *)request->entries;
+    for (size_t i = 0; i < request->n_entries; i++)
+        entries[i].has_ended = strcmp(entries[i].value, ENDED) == 0;
+    return result;
+}
+
 void world_delete(const struct pawli_entry *entry)
 {
     struct pawli_ordered_request remove = {
@@ -309,6 +327,8 @@ static void deliver_reply(struct pawli_timer *timer)
         request->entries = message->copy.entries;
         request->n_entries = message->copy.n_entries;
         request->revision = message->copy.revision;
+        request->still_queued = message->copy.still_queued;
+        request->list_again_ns = world.settings.has_no_watches ? 100 * MS : 0;
         request->ttl_ms = message->client->gets_no_ttl ? 0 : message->copy.ttl_ms;
         world.n_listed_entries += (int64_t)request->n_entries;
     }
@@ -326,8 +346,8 @@ static void deliver_request(struct pawli_timer *timer)
     if (client->write_error != 0 && message->copy.value != NULL) {
         result = client->write_error;
     } else if (client->cut_ns == 0) {
-        result =
-            world.settings.has_sessions ? execute_in_session(message) : call_store(&message->copy);
+        result = world.settings.has_sessions ? execute_in_session(message)
+                                             : execute_with_leases(&message->copy);
         observe();
         message->copy.revision = server.revision;
     }
@@ -473,7 +493,7 @@ void world_start(uint64_t seed, struct settings settings)
     static const struct pawl_client_options options = { .retry_min_ms = 50, .retry_max_ms = 1000 };
     /* The connection never reports a failure, as if the server were paused. */
     static struct pawli_ordered_transport transport = { .submit = submit,
-                                                        .watch = start_watch,
+                                                        .ended_detail = ENDED,
                                                         .unwatch = stop_watch,
                                                         .effective_lease_ms = effective_lease_ms };
     static unsigned n_runs;
@@ -498,6 +518,7 @@ void world_start(uint64_t seed, struct settings settings)
     server.busy_until_ns = 0;
 
     transport.entries_expire = transport.watches_queue = !settings.has_sessions;
+    transport.watch = settings.has_no_watches ? NULL : start_watch;
     client_env = (struct pawli_store_env){ .loop = world.loop,
                                            .options = &options,
                                            .holder_info = "host 1 1 boot",

@@ -19,6 +19,7 @@ struct settings {
     int64_t service_ns;   /* the server runs one request in this time */
     int64_t loss_ppm;     /* of a million requests or watch events */
     bool has_late_writes; /* a write may take effect after it has failed */
+    bool has_no_watches;  /* as on PostgreSQL behind a pooler, waiters list the queue again */
 };
 
 struct client {
@@ -48,6 +49,9 @@ struct world {
     struct pawli_name *name;
     struct pawli_entry *queue;
     size_t queue_len;
+    /* Like an open transaction on PostgreSQL: removing the entry with this creation revision only
+     * ends it. It keeps its place until world_delete(). */
+    int64_t checked_entry;
     void (*check)(void); /* called after every step */
     /* A ZooKeeper watch is a request, and so is the start of an etcd watch. */
     int64_t n_requests, n_listed_entries, n_events;

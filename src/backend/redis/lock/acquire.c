@@ -248,7 +248,7 @@ static void report_failure(struct pawli_redis_hold *hold, int result)
     const char *detail =
         hold->detail != NULL ? hold->detail : pawli_node_detail(pawli_redis_node_of(hold));
 
-    hold->base.events->acquired(&hold->base, result, NULL, detail);
+    hold->base.events->acquired(&hold->base, result, NULL, result == PAWL_EBUSY ? NULL : detail);
     if (hold->fsm.state == PAWLI_WAIT_ABANDONED)
         withdraw_attempt(hold);
 }
