@@ -179,9 +179,29 @@ if zookeeper_dep.found()
   libpawl_deps += zookeeper_dep
 endif
 
+libpq_dep = dependency('libpq', version: '>= 12', required: get_option('postgresql'))
+postgresql_schema = files('backend/postgresql/sql/schema.sql')
+if libpq_dep.found()
+  sources += custom_target('postgresql_sql.c',
+    command: [python, files('../tools/embed_text.py'), '@OUTPUT@', 'pawli_pg_', '@INPUT@'],
+    input: [postgresql_schema, 'backend/postgresql/sql/connect.sql',
+      'backend/postgresql/sql/diagnose.sql'],
+    output: 'postgresql_sql.c')
+  sources += files(
+    'backend/postgresql/admin.c',
+    'backend/postgresql/backend.c',
+    'backend/postgresql/connection.c',
+    'backend/postgresql/errors.c',
+    'backend/postgresql/protocol.c',
+  )
+  libpawl_deps += libpq_dep
+  install_data(postgresql_schema, rename: 'postgresql.sql')
+endif
+
 # A header instead of compiler flags, so that changing an option rebuilds only the registry.
 configure_file(output: 'backends.h',
-  configuration: {'PAWL_WITH_ETCD': with_etcd, 'PAWL_WITH_ZOOKEEPER': zookeeper_dep.found()})
+  configuration: {'PAWL_WITH_ETCD': with_etcd, 'PAWL_WITH_ZOOKEEPER': zookeeper_dep.found(),
+    'PAWL_WITH_POSTGRESQL': libpq_dep.found()})
 
 libpawl_static = static_library('pawl',
   sources, script_texts, slot_tags,
@@ -235,6 +255,9 @@ static_needs = [
 ]
 if with_etcd
   static_needs += [[nghttp2_dep, ['-lnghttp2']], [protobuf_c_dep, ['-lprotobuf-c']]]
+endif
+if libpq_dep.found()
+  static_needs = [[libpq_dep, ['-lpq']]] + static_needs
 endif
 static_flags = zookeeper_dep.found() ? ['-lzookeeper_st', '-lm'] : []
 foreach need : static_needs

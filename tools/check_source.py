@@ -23,13 +23,14 @@ INCLUDE = re.compile(r'\s*#\s*include\s*(["<])([^">]+)')
 LAYERS = ["platform", "util", "core", "net", "backend", "runtime", "engine", "api"]
 # The same for src/backend/redis/. The files directly in it are above all of these.
 REDIS_LAYERS = ["conn", "protocol", "node", "topology", "lock", "admin"]
-BUILT_ON = {"etcd": "ordered", "memory": "ordered", "zookeeper": "ordered", "redlock": "redis"}
+BUILT_ON = {"etcd": "ordered", "memory": "ordered", "postgresql": "ordered",
+            "zookeeper": "ordered", "redlock": "redis"}
 PROGRAMS = {"cli", "dashboard", "examples", "support"}
 STORE_NEUTRAL = {"core", "runtime", "engine", "api"}
 # Outside src/platform, the library includes only these headers in angle brackets.
 PORTABLE_HEADER = re.compile(
     r"(ctype|float|inttypes|limits|math|std(align|arg|atomic|bool|def|int|io|lib)|string|"
-    r"pawl|pawl_admin)\.h|(hiredis|nghttp2|openssl|protobuf-c|zookeeper)/.*")
+    r"pawl|pawl_admin|libpq-fe)\.h|(hiredis|nghttp2|openssl|protobuf-c|zookeeper)/.*")
 # Its conditionals test only the library's own macros and the versions of its dependencies.
 CONDITIONAL = re.compile(r"\s*#\s*(?:if|ifdef|ifndef|elif)\b(.*)")
 FOREIGN_MACRO = re.compile(r"\b(?!defined\b|PAWLI?_|HIREDIS_|OPENSSL_)[A-Za-z_]\w*")

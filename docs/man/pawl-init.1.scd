@@ -11,6 +11,7 @@ pawl init [OPTION...]
 # DESCRIPTION
 
 Prepare a new store. On Redis with recovery_period, this skips the first wait.
+On PostgreSQL it creates the schema, so run it as a user who may do that.
 Use the same URL and prefix as the clients.
 
 Run it once, before any lock is held. Do not put it in a startup script: a server that restarted

@@ -1,6 +1,5 @@
 # The order service. It is an example, so it is not installed.
 sqlite_dep = dependency('sqlite3', version: '>= 3.34')
-postgres_dep = dependency('libpq', required: get_option('postgres'))
 
 orders_static = custom_target('orders_static',
   input: ['static/index.html', 'static/demo.css', 'static/demo.js', 'static/openapi.json'],
@@ -9,9 +8,9 @@ orders_static = custom_target('orders_static',
 
 pawl_orders = executable('pawl-orders',
   'acquire.c', 'main.c', 'metrics.c', 'order.c', 'outcome.c', 'routes.c', 'settings.c', 'submit.c',
-  'db/orders.c', 'db/pool.c', 'db/sqlite.c', postgres_dep.found() ? 'db/postgres.c' : [],
+  'db/orders.c', 'db/pool.c', 'db/sqlite.c', libpq_dep.found() ? 'db/postgres.c' : [],
   orders_static,
-  c_args: postgres_dep.found() ? '-DWITH_POSTGRES' : [],
+  c_args: libpq_dep.found() ? '-DWITH_POSTGRES' : [],
   build_rpath: programs_rpath,
-  dependencies: [libpawl_dep, http_dep, sqlite_dep, postgres_dep])
+  dependencies: [libpawl_dep, http_dep, sqlite_dep, libpq_dep])
 programs += pawl_orders

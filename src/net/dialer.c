@@ -109,13 +109,28 @@ static int watch_stream(struct pawli_dialer *dialer, unsigned what)
     return rc;
 }
 
+/* Gives the owner until the end of the step for its own handshake. */
+static void pass_to_owner(struct pawli_dialer *dialer, int shares)
+{
+    begin_step(dialer, PAWLI_DIAL_IDLE, shares);
+    stop_waiting(dialer);
+    dialer->done(dialer, 0);
+}
+
 static int connect_address(struct pawli_dialer *dialer, const struct pawli_address *address)
 {
-    int rc = pawli_stream_open(dialer->stream, address);
     int n_addresses = 1;
+    int rc;
 
+    for (const struct pawli_address *next = dialer->untried; next != NULL; next = next->next)
+        n_addresses++;
     dialer->state = PAWLI_DIAL_CONNECTING;
     dialer->address = *address;
+    if (dialer->stream == NULL) {
+        pass_to_owner(dialer, n_addresses);
+        return 0;
+    }
+    rc = pawli_stream_open(dialer->stream, address);
     if (rc == 0)
         rc = watch_stream(dialer, PAWLI_OUT);
     if (rc < 0) {
@@ -126,8 +141,6 @@ static int connect_address(struct pawli_dialer *dialer, const struct pawli_addre
         pawli_stream_close(dialer->stream, true);
         return rc;
     }
-    for (const struct pawli_address *next = dialer->untried; next != NULL; next = next->next)
-        n_addresses++;
     begin_step(dialer, PAWLI_DIAL_CONNECTING, n_addresses);
     pawli_dialer_progress(dialer, "still connecting", "");
     return 0;
@@ -149,7 +162,8 @@ void pawli_dialer_reject(struct pawli_dialer *dialer, int code, const char *reas
 {
     record_error(dialer, code, reason);
     stop_waiting(dialer);
-    pawli_stream_close(dialer->stream, true);
+    if (dialer->stream != NULL)
+        pawli_stream_close(dialer->stream, true);
     try_next_address(dialer);
 }
 
@@ -180,13 +194,10 @@ static void on_socket_ready(struct pawli_watch *watch, unsigned what)
     }
     if (rc == 0)
         rc = watch_stream(dialer, dialer->stream->want);
-    if (rc < 0) {
+    if (rc < 0)
         pawli_dialer_reject(dialer, rc, dialer->stream->reason);
-    } else if (rc == 1) {
-        begin_step(dialer, PAWLI_DIAL_IDLE, shares);
-        stop_waiting(dialer);
-        dialer->done(dialer, 0);
-    }
+    else if (rc == 1)
+        pass_to_owner(dialer, shares);
 }
 
 /* ---- Resolving ---- */

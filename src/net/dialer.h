@@ -26,7 +26,7 @@ struct pawli_dialer {
     /* Set by the owner before the first attempt. All other members start as zero. */
     struct pawli_loop *loop;
     struct pawli_endpoint endpoint;
-    struct pawli_stream *stream;
+    struct pawli_stream *stream; /* NULL: the owner connects to `address` itself, from done */
     const struct pawli_tls_config *tls; /* NULL: plain text. server_name defaults to the host. */
     int64_t timeout_ms;                 /* for one attempt, over all addresses */
     const char *tls_hint;               /* appended to the message if the peer ignores TLS */

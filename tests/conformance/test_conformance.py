@@ -15,6 +15,7 @@ from cases import BUILD, SOURCE
 from conformance_runner import is_outage, runs_alone
 from secure_server import secure_server
 from stores.etcd import Etcd
+from stores.postgresql import PostgreSQL
 
 PROGRAM = os.path.join(BUILD, "tests/conformance/conformance")
 DARWIN_PROGRAM = PROGRAM + "_darwin"  # macOS's platform code, built for Linux
@@ -22,6 +23,7 @@ CASE_TIMEOUT_S = 300 if native.SANITIZER else 60
 STORES = {name: stores.store_class(name) for name in stores.names()}
 STORES["memory"] = conformance_runner.Memory
 STORES["etcd-proxy"] = functools.partial(Etcd, proxy=True)
+STORES["postgresql-pgbouncer"] = functools.partial(PostgreSQL, pooler=True)
 STORES["emulated-envoy"] = envoy.Redis
 
 ALL_CASES = sorted(native.list_cases([PROGRAM, "URL"]), key=runs_alone)

@@ -27,6 +27,10 @@ if with_etcd
   fuzz_targets += {'etcd': [[], [etcd_messages[1]]]}
 endif
 
+if libpq_dep.found()
+  fuzz_targets += {'postgresql_reply': [[], []]}
+endif
+
 # Functions replaced at link time.
 fuzz_wraps = {
   'doctor': ['-Wl,--wrap=pawli_session_next,--wrap=pawli_session_send'],

@@ -42,7 +42,7 @@ def test_library_links_only_the_expected_libraries():
     needed = [line.split("[")[1].split("]")[0]
               for line in run("readelf", "--dynamic", SHARED).splitlines() if "(NEEDED)" in line]
     allowed = ("libssl.", "libcrypto.",
-               "libnghttp2.", "libprotobuf-c.", "libzookeeper_st.",
+               "libnghttp2.", "libprotobuf-c.", "libzookeeper_st.", "libpq.",
                "libc.", "ld-linux", "libpthread.", "libm.")
     for name in needed:
         assert name.startswith(allowed), name

@@ -1,0 +1,450 @@
+/* The PostgreSQL backend: the ordered recipe on the table of sql/schema.sql, which states the rules
+ * that make it safe.
+ *
+ * Requests are sent in batches, one at a time. A batch is one transaction, so all its requests
+ * share one flush of the WAL. The server deletes nothing by itself, and has no watches. Instead it
+ * notifies the clients in a queue of a release, and they list the queue when an entry is due. */
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <libpq-fe.h>
+
+#include <pawl.h>
+
+#include "backend/backend.h"
+#include "backend/ordered/recipe.h"
+#include "backend/ordered/record.h"
+#include "backend/postgresql/connection.h"
+#include "backend/postgresql/protocol.h"
+#include "backend/postgresql/store.h"
+#include "backend/url.h"
+#include "core/lock_name.h"
+#include "core/result.h"
+#include "platform/libc.h"
+#include "platform/platform.h"
+#include "util/buf.h"
+#include "util/list.h"
+#include "util/map.h"
+#include "util/printable.h"
+#include "util/random.h"
+
+/* Each name takes an advisory lock, and max_locks_per_transaction is 64 by default. */
+#define BATCH_MAX 64
+#define DEFAULT_RECOVERY_PERIOD_MS 30000
+#define POLL_MIN_NS (PAWLI_NS_PER_MS / 2)
+#define POLL_MAX_NS (100 * PAWLI_NS_PER_MS)
+#define INVALID_REPLY "the reply of pawl.run_v1 is invalid"
+
+static struct pawli_pg_store *store_of(struct pawli_pg_connection *c)
+{
+    return PAWLI_CONTAINER(c, struct pawli_pg_store, connection);
+}
+
+static struct pawli_ordered_request *pop_request(struct pawli_list *list)
+{
+    return PAWLI_LIST_POP(list, struct pawli_ordered_request, link);
+}
+
+/* A callback may submit a retry. That request is not failed, or this would never end. */
+static void fail_requests(struct pawli_list *list, int error, const char *detail)
+{
+    struct pawli_ordered_request *request;
+    struct pawli_list failed;
+
+    pawli_list_init(&failed);
+    pawli_list_splice(&failed, list);
+    while ((request = pop_request(&failed)) != NULL)
+        request->done(request, error, detail);
+}
+
+static void fail_unsent(struct pawli_pg_store *store, int error, const char *detail)
+{
+    struct pawli_pg_statement *statement;
+
+    while ((statement = PAWLI_LIST_POP(&store->statements, struct pawli_pg_statement, link)) !=
+           NULL)
+        statement->job.finish(&statement->job, error, detail);
+    fail_requests(&store->queued, error, detail);
+}
+
+/* ---- Recent queues ---- */
+
+static struct pawli_pg_queue *slot_for(struct pawli_pg_store *store, const struct pawli_name *name)
+{
+    uint64_t hash = pawli_hash(PAWLI_HASH_START, name->text, name->len);
+
+    return &store->queues[hash % PAWLI_PG_RECENT_QUEUES];
+}
+
+static int64_t known_min_token(struct pawli_pg_store *store, const struct pawli_name *name)
+{
+    const struct pawli_pg_queue *queue = slot_for(store, name);
+
+    return queue->name != NULL && pawli_name_equal(queue->name, name) ? queue->min_token : 0;
+}
+
+static void forget_queue(struct pawli_pg_queue *queue)
+{
+    if (queue->name != NULL)
+        pawli_name_unref(queue->name);
+    *queue = (struct pawli_pg_queue){ 0 };
+}
+
+static void forget_queues(struct pawli_pg_store *store)
+{
+    for (size_t i = 0; i < PAWLI_PG_RECENT_QUEUES; i++)
+        forget_queue(&store->queues[i]);
+}
+
+static void remember_queue(struct pawli_pg_store *store, const struct pawli_name *name,
+                           int64_t min_token)
+{
+    struct pawli_pg_queue *queue = slot_for(store, name);
+
+    if (min_token <= known_min_token(store, name))
+        return;
+    forget_queue(queue);
+    *queue = (struct pawli_pg_queue){ .name = pawli_name_ref((struct pawli_name *)name),
+                                      .min_token = min_token,
+                                      .moved_ns = pawli_boot_ns() };
+}
+
+/* ---- Replies ---- */
+
+/* Returns how soon the queue can move without a notification. That happens when an entry expires,
+ * when the transaction that keeps an ended entry queued is over, and at any time behind a pooler.
+ * Polling slows down with the distance from the front, and with the time since the queue moved. */
+static int64_t list_again_ns(struct pawli_pg_store *store,
+                             const struct pawli_ordered_request *request)
+{
+    const struct pawli_entry *entries = request->entries;
+    size_t n_holders = pawli_count_holders(entries, request->n_entries);
+    int64_t still_ns = pawli_boot_ns() - slot_for(store, request->name)->moved_ns;
+    int64_t due_ms = PAWL_LEASE_MAX_MS, n_waiters_ahead = 0, poll_ns;
+    bool polls = store->connection.has_pooler;
+
+    for (size_t i = 0; i < request->n_entries; i++) {
+        if (entries[i].has_ended)
+            polls = true;
+        else
+            due_ms = MIN(due_ms, entries[i].remaining_ms);
+        n_waiters_ahead += i >= n_holders && entries[i].created < request->entry.created;
+    }
+    poll_ns = MIN(POLL_MIN_NS + MAX(n_waiters_ahead * POLL_MIN_NS, still_ns / 4), POLL_MAX_NS);
+    return MIN(due_ms * PAWLI_NS_PER_MS, polls ? poll_ns : PAWLI_NEVER);
+}
+
+/* Stores the owner's entry in the request. Returns false if the reply lacks a part of it. */
+static bool take_own_entry(struct pawli_ordered_request *request,
+                           const struct pawli_pg_reply *reply)
+{
+    const char *id = request->op == PAWLI_ORDERED_UPDATE ? request->entry.key : request->id;
+
+    for (size_t i = 0; i < reply->n_entries; i++) {
+        if (reply->entries[i].has_ended || strncmp(reply->entries[i].key, id, PAWLI_ID_LEN) != 0)
+            continue;
+        request->entry = reply->entries[i];
+        if (reply->status != PAWLI_PG_READ) {
+            request->entry.value = request->value;
+            request->ttl_ms = request->lease_ms;
+        }
+        return request->entry.value != NULL;
+    }
+    request->entry.created = 0;
+    return request->op == PAWLI_ORDERED_READ;
+}
+
+/* Returns the result of the request. The server notifies only the other clients of a change, so
+ * this reports it to this client's waiters. */
+static int apply_reply(struct pawli_pg_store *store, struct pawli_ordered_request *request,
+                       const struct pawli_pg_reply *reply)
+{
+    const struct pawli_name *name = request->name;
+
+    if (reply->status == PAWLI_PG_CHANGED)
+        return request->op == PAWLI_ORDERED_UPDATE || request->op == PAWLI_ORDERED_REMOVE
+                   ? PAWLI_ENTRY_CHANGED
+                   : PAWL_EPARTIAL;
+    remember_queue(store, name, reply->min_token);
+    if (reply->status == PAWLI_PG_DELETED || reply->status == PAWLI_PG_EMPTIED)
+        pawli_ordered_entry_deleted(&store->ordered, name->text, name->len, &request->entry);
+    else if (reply->status == PAWLI_PG_ENDED || reply->status == PAWLI_PG_REORDERED)
+        pawli_ordered_queue_changed(&store->ordered, name->text, name->len);
+
+    /* A read does not show whether an entry that it misses has left the queue. */
+    request->still_queued = reply->status == PAWLI_PG_ENDED || request->op == PAWLI_ORDERED_READ;
+    if (request->op != PAWLI_ORDERED_LIST && request->op != PAWLI_ORDERED_REMOVE &&
+        !take_own_entry(request, reply))
+        return PAWL_EPARTIAL;
+    if (request->lists) {
+        request->entries = reply->entries;
+        request->n_entries = reply->n_entries;
+        request->list_again_ns = list_again_ns(store, request);
+    }
+    return 0;
+}
+
+static void refuse_after_promotion(const struct pawli_pg_store *store,
+                                   struct pawli_ordered_request *request)
+{
+    char detail[128] = "the owner's entry from before a promotion has to expire first";
+
+    if (store->server.recovery_left_ms > 0)
+        (void)snprintf(detail, sizeof detail,
+                       "recovery_period: the server grants no locks for another %lld s, because "
+                       "it was promoted",
+                       (long long)(store->server.recovery_left_ms + 999) / 1000);
+    request->done(request, PAWL_ENOTREADY, detail);
+}
+
+static void finish_request(struct pawli_pg_store *store, struct pawli_ordered_request *request,
+                           char *line)
+{
+    struct pawli_pg_reply reply;
+    int rc = pawli_pg_parse_reply(line, &store->entries, &reply);
+
+    if (rc < 0) {
+        request->done(request, PAWL_EPARTIAL,
+                      rc == PAWL_ENOMEM ? pawl_strerror(rc) : INVALID_REPLY);
+    } else if (reply.status == PAWLI_PG_RECOVERING) {
+        refuse_after_promotion(store, request);
+    } else {
+        rc = apply_reply(store, request, &reply);
+        request->done(request, rc, rc < 0 ? INVALID_REPLY : NULL);
+    }
+}
+
+static void apply_header(struct pawli_pg_store *store, const struct pawli_pg_header *header)
+{
+    const struct pawli_store_env *env = store->ordered.env;
+    bool was_promoted =
+        store->server.epoch != 0 && header->promoted_token != store->server.promoted_token;
+
+    if (header->epoch != store->server.epoch)
+        forget_queues(store);
+    store->server = *header;
+    store->connection.clock_offset_us = header->now_us - pawli_boot_ns() / PAWLI_NS_PER_US;
+    if (was_promoted) {
+        env->log(env->arg, PAWL_LOG_WARN,
+                 "PostgreSQL has a new primary; held locks are being confirmed");
+        env->suspect(env->arg, 0);
+    }
+}
+
+static void finish_batch(struct pawli_pg_store *store, const PGresult *rows)
+{
+    char *lines = PQntuples(rows) == 1 && PQnfields(rows) == 1 ? PQgetvalue(rows, 0, 0) : NULL;
+    struct pawli_ordered_request *request;
+    struct pawli_pg_header header;
+
+    if (!pawli_pg_parse_header(strsep(&lines, "\n"), &header)) {
+        fail_requests(&store->running, PAWL_EPARTIAL, INVALID_REPLY);
+        return;
+    }
+    apply_header(store, &header);
+    /* The server found the batch past its deadline, although the reply came in time. So the clocks
+     * had drifted apart. The offset is correct now: send the same requests again. */
+    if (lines == NULL) {
+        pawli_list_splice(&store->running, &store->queued);
+        pawli_list_splice(&store->queued, &store->running);
+    }
+    while ((request = pop_request(&store->running)) != NULL)
+        finish_request(store, request, strsep(&lines, "\n"));
+}
+
+/* ---- Events of the connection ---- */
+
+static void on_reply(struct pawli_pg_connection *c, int result, PGresult *rows, const char *detail)
+{
+    struct pawli_pg_store *store = store_of(c);
+    struct pawli_pg_statement *statement = store->running_statement;
+
+    if (statement != NULL) {
+        store->running_statement = NULL;
+        statement->rows = rows;
+        statement->has_pooler = c->has_pooler;
+        statement->lacks_tls = c->lacks_tls;
+        statement->job.finish(&statement->job, result, detail);
+    } else if (result < 0) {
+        fail_requests(&store->running, result, detail);
+    } else {
+        finish_batch(store, rows);
+        PQclear(rows);
+    }
+}
+
+static void on_notification(struct pawli_pg_connection *c, char *payload)
+{
+    struct pawli_ordered_store *ordered = &store_of(c)->ordered;
+    struct pawli_pg_notification n;
+
+    if (!pawli_pg_parse_notification(payload, &n))
+        return;
+    if (n.deleted.created != 0)
+        pawli_ordered_entry_deleted(ordered, n.name, n.name_len, &n.deleted);
+    else
+        pawli_ordered_queue_changed(ordered, n.name, n.name_len);
+}
+
+static void on_state(struct pawli_pg_connection *c, int result, const char *detail)
+{
+    struct pawli_pg_store *store = store_of(c);
+
+    store->ordered.status = result;
+    store->ordered.detail = detail;
+    if (result == 0) {
+        store->ordered.stats.connects++;
+        store->must_send = true; /* after a promotion, the first batch starts the recovery period */
+    } else {
+        fail_unsent(store, result, detail);
+    }
+    pawli_ordered_set_state(&store->ordered, result, detail);
+}
+
+static const struct pawli_pg_events events = { .state = on_state,
+                                               .reply = on_reply,
+                                               .notification = on_notification };
+
+/* ---- Sending ---- */
+
+/* Moves the next requests to `running`, and formats them. Returns false if out of memory. */
+static bool format_batch(struct pawli_pg_store *store)
+{
+    struct pawli_ordered_request *request;
+    bool ok;
+
+    pawli_buf_clear(&store->text);
+    ok = pawli_buf_append(&store->text, "{", 1);
+    for (int n = 0; n < BATCH_MAX && (request = pop_request(&store->queued)) != NULL; n++) {
+        pawli_list_append(&store->running, &request->link);
+        ok = ok && (n == 0 || pawli_buf_append(&store->text, ",", 1)) &&
+             pawli_pg_format_request(&store->text, request, known_min_token(store, request->name));
+    }
+    return ok && pawli_buf_append(&store->text, "}", sizeof "}");
+}
+
+static void send_batch(struct pawli_pg_store *store)
+{
+    struct pawli_pg_connection *c = &store->connection;
+    int64_t timeout_ns = pawli_after_ns(store->ordered.env->options->command_timeout_ms);
+    const char *params[] = {
+        pawli_buf_data(&store->text),
+        PAWLI_DECIMAL(timeout_ns / PAWLI_NS_PER_US + c->clock_offset_us),
+        PAWLI_DECIMAL(store->server.epoch),
+        PAWLI_DECIMAL(store->ordered.base.max_lease_ms),
+        c->has_pooler ? NULL : c->channel,
+    };
+
+    pawli_pg_connection_send(c, "CALL pawl.run_v1($1, $2, $3, $4, $5, NULL)", 5, params);
+}
+
+static void flush(struct pawli_store *base)
+{
+    struct pawli_pg_store *store = pawli_pg_store_of(base);
+    struct pawli_pg_statement *statement;
+
+    if (store->connection.state != PAWLI_PG_IDLE)
+        return;
+    statement = PAWLI_LIST_POP(&store->statements, struct pawli_pg_statement, link);
+    if (statement != NULL) {
+        store->ordered.stats.commands++;
+        store->running_statement = statement;
+        pawli_pg_connection_send(&store->connection, statement->sql, statement->n_params,
+                                 statement->params);
+    } else if (store->must_send || !pawli_list_empty(&store->queued)) {
+        store->ordered.stats.commands++;
+        store->must_send = false;
+        if (format_batch(store))
+            send_batch(store);
+        else
+            fail_requests(&store->running, PAWL_ENOMEM, NULL);
+    }
+}
+
+static int submit(struct pawli_ordered_store *ordered, struct pawli_ordered_request *request)
+{
+    pawli_list_append(&pawli_pg_store_of(&ordered->base)->queued, &request->link);
+    return 0;
+}
+
+/* ---- The backend ---- */
+
+static const struct pawli_ordered_transport transport = {
+    .ended_detail = "its last grant has ended, but a transaction that called pawl.assert_held() "
+                    "for that grant is still open",
+    .entries_expire = true,
+    .submit = submit,
+};
+
+static void postgresql_close(struct pawli_store *base)
+{
+    struct pawli_pg_store *store = pawli_pg_store_of(base);
+
+    pawli_ordered_close(&store->ordered);
+    pawli_pg_connection_close(&store->connection);
+    on_reply(&store->connection, PAWL_ECLOSED, NULL, NULL);
+    fail_unsent(store, PAWL_ECLOSED, NULL);
+    forget_queues(store);
+    pawli_buf_destroy(&store->text);
+    pawli_buf_destroy(&store->entries);
+    free(store);
+}
+
+static int postgresql_open(struct pawli_url *url, const struct pawli_store_env *env,
+                           struct pawli_store **ret_store)
+{
+    int64_t period_ms = DEFAULT_RECOVERY_PERIOD_MS;
+    struct pawli_pg_store *store;
+    int rc;
+
+    if (pawli_url_take_duration(url, "recovery_period", &period_ms) < 0 ||
+        (period_ms != 0 && (period_ms < PAWL_LEASE_MIN_MS || period_ms > PAWL_LEASE_MAX_MS)))
+        return pawli_fail(PAWL_EURL, "recovery_period: must be 0, or from 100ms to 1h");
+    store = calloc(1, sizeof *store);
+    if (store == NULL)
+        return PAWL_ENOMEM;
+    pawli_ordered_init(&store->ordered, &pawli_postgresql_backend, &transport, env);
+    store->ordered.base.max_lease_ms = period_ms;
+    store->ordered.status = PAWLI_CONNECTING;
+    pawli_list_init(&store->queued);
+    pawli_list_init(&store->running);
+    pawli_list_init(&store->statements);
+    rc = pawli_pg_connection_open(&store->connection, url, env, &events);
+    if (rc < 0)
+        postgresql_close(&store->ordered.base);
+    else
+        *ret_store = &store->ordered.base;
+    return rc;
+}
+
+static void postgresql_start(struct pawli_store *base)
+{
+    struct pawli_pg_store *store = pawli_pg_store_of(base);
+
+    store->ordered.detail = pawli_pg_connection_progress(&store->connection);
+    pawli_pg_connection_start(&store->connection);
+}
+
+static bool postgresql_is_idle(const struct pawli_store *base)
+{
+    const struct pawli_pg_store *store = pawli_pg_store_of(base);
+
+    return store->connection.state == PAWLI_PG_IDLE && store->ordered.n_waiters == 0 &&
+           pawli_list_empty(&store->queued) && pawli_list_empty(&store->statements);
+}
+
+const struct pawli_backend pawli_postgresql_backend = {
+    .name = "postgresql",
+    .open = postgresql_open,
+    .start = postgresql_start,
+    .flush = flush,
+    .is_idle = postgresql_is_idle,
+    .close = postgresql_close,
+    .list = pawli_pg_list,
+    .diagnose = pawli_pg_diagnose,
+    .init = pawli_pg_init,
+    PAWLI_ORDERED_FUNCTIONS,
+};

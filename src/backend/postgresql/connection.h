@@ -1,0 +1,93 @@
+/* A client's one connection to the primary, through libpq's non-blocking interface.
+ *
+ * It tries the hosts in turn, creates the schema if that is missing, listens for notifications and
+ * reconnects by itself. It runs one query at a time. Everything runs on the event loop. */
+#ifndef PAWLI_BACKEND_POSTGRESQL_CONNECTION_H
+#define PAWLI_BACKEND_POSTGRESQL_CONNECTION_H
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include <libpq-fe.h>
+
+#include "backend/backend.h"
+#include "backend/postgresql/address.h"
+#include "backend/url.h"
+#include "core/backoff.h"
+#include "net/dialer.h"
+#include "net/loop.h"
+#include "util/random.h"
+#include "util/timers.h"
+
+struct pawli_pg_connection;
+
+struct pawli_pg_events {
+    /* The connection is usable (0), or every host has failed. `detail` stays valid. */
+    void (*state)(struct pawli_pg_connection *c, int result, const char *detail);
+    /* Ends a query. With result 0 it is committed, and the callback frees `rows`. */
+    void (*reply)(struct pawli_pg_connection *c, int result, PGresult *rows, const char *detail);
+    /* The callback may modify the payload. */
+    void (*notification)(struct pawli_pg_connection *c, char *payload);
+};
+
+enum pawli_pg_state {
+    PAWLI_PG_DOWN,       /* the dialer is resolving a host, or the timer starts the next attempt */
+    PAWLI_PG_LOGGING_IN, /* libpq connects, sets up TLS and authenticates */
+    PAWLI_PG_CHECKING,   /* runs connect.sql */
+    PAWLI_PG_INSTALLING, /* runs schema.sql */
+    PAWLI_PG_LISTENING,  /* runs LISTEN */
+    PAWLI_PG_IDLE,
+    PAWLI_PG_BUSY /* runs the owner's query */
+};
+
+struct pawli_pg_connection {
+    /* Read by the owner. */
+    enum pawli_pg_state state;
+    bool has_pooler; /* then no notifications arrive */
+    bool lacks_tls;  /* to another machine, although the address allows TLS */
+    char channel[sizeof "pawl_" + PAWLI_ID_LEN];
+
+    /* The server's clock is at least this far ahead of the boot clock. The owner updates it. */
+    int64_t clock_offset_us;
+
+    /* Private. */
+    const struct pawli_store_env *env;
+    const struct pawli_pg_events *events;
+    struct pawli_pg_address address;
+    bool prefers_tls;
+    struct pawli_pg_host {
+        struct pawli_dialer dialer;
+        struct pawli_pg_connection *connection;
+    } hosts[PAWLI_URL_ENDPOINTS_MAX];
+    size_t current;
+    size_t n_failed; /* hosts that have failed in this round of attempts */
+    struct pawli_backoff backoff;
+    char detail[256]; /* why the last round failed */
+
+    PGconn *conn;
+    struct pawli_watch watch;
+    struct pawli_timer timer;
+    PGresult *rows;      /* the first error of the running query, or else its last result */
+    bool is_unconfirmed; /* the query has committed without its synchronous standbys */
+};
+
+/* Does no I/O. Returns 0 or an error with its detail. Close the connection in either case. */
+int pawli_pg_connection_open(struct pawli_pg_connection *c, struct pawli_url *url,
+                             const struct pawli_store_env *env,
+                             const struct pawli_pg_events *events);
+void pawli_pg_connection_start(struct pawli_pg_connection *c);
+/* Calls no callback, not even for a running query. */
+void pawli_pg_connection_close(struct pawli_pg_connection *c);
+/* What the attempt in progress is waiting for. */
+const char *pawli_pg_connection_progress(const struct pawli_pg_connection *c);
+
+/* Sends one statement with parameters in text form. The state must be PAWLI_PG_IDLE. The reply
+ * callback runs within the command timeout, possibly inside this call. */
+void pawli_pg_connection_send(struct pawli_pg_connection *c, const char *sql, int n_params,
+                              const char *const *params);
+
+/* The value of a column in the first row, or "" if it is NULL or missing. */
+const char *pawli_pg_column(const PGresult *rows, const char *name);
+
+#endif

@@ -1,0 +1,84 @@
+/* The codes are those of the PostgreSQL manual, appendix "PostgreSQL Error Codes". */
+#include "backend/postgresql/errors.h"
+
+#include <stdio.h>
+#include <string.h>
+
+#include <libpq-fe.h>
+
+#include <pawl.h>
+
+#include "platform/libc.h"
+#include "util/printable.h"
+
+#define SQLSTATE_LEN 5
+
+static void copy_first_line(const char *message, char ret_reason[PAWLI_PG_REASON_SIZE])
+{
+    char escaped[PAWLI_ESCAPED_SIZE(PAWLI_PG_REASON_SIZE)];
+
+    (void)pawli_escape(escaped, message, MIN(strcspn(message, "\n"), PAWLI_PG_REASON_SIZE));
+    (void)snprintf(ret_reason, PAWLI_PG_REASON_SIZE, "%.*s", PAWLI_PG_REASON_SIZE - 1, escaped);
+}
+
+/* A server's error has the form "SEVERITY:  SQLSTATE: TEXT" in every language. */
+static const char *find_sqlstate(const char *message)
+{
+    for (const char *at = message; (at = strstr(at, ":  ")) != NULL;) {
+        at += strlen(":  ");
+        if (strspn(at, "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ") == SQLSTATE_LEN &&
+            strncmp(at + SQLSTATE_LEN, ": ", 2) == 0)
+            return at;
+    }
+    return NULL;
+}
+
+int pawli_pg_connection_error(const PGconn *conn, char ret_reason[PAWLI_PG_REASON_SIZE])
+{
+    const char *message = PQerrorMessage(conn);
+    const char *sqlstate = find_sqlstate(message);
+    const char *cause = strstr(message, "failed: "); /* follows the server's address */
+
+    if (sqlstate != NULL)
+        message = sqlstate + SQLSTATE_LEN + strlen(": ");
+    else if (cause != NULL)
+        message = cause + strlen("failed: ");
+    copy_first_line(message, ret_reason);
+
+    /* PgBouncer reports a wrong password as a protocol violation. */
+    if (PQconnectionNeedsPassword(conn) || strstr(ret_reason, "authentication failed") != NULL ||
+        (sqlstate != NULL && strncmp(sqlstate, "28", 2) == 0))
+        return PAWL_EAUTH;
+    if (sqlstate != NULL)
+        return strncmp(sqlstate, "42501", SQLSTATE_LEN) == 0 ? PAWL_ENOPERM : PAWL_ECONNECT;
+    if (strstr(ret_reason, "SSL") != NULL || strstr(ret_reason, "certificate") != NULL)
+        return PAWL_ETLS;
+    return PAWL_ECONNECT;
+}
+
+int pawli_pg_result_error(const PGresult *result, char ret_reason[PAWLI_PG_REASON_SIZE])
+{
+    /* pawl.run_v1 commits before it replies, so a cancellation or a lack of memory can follow the
+     * commit. The errors in this table cannot. */
+    static const struct {
+        const char *sqlstate;
+        int error;
+    } refusals[] = {
+        { "0A000", PAWL_ENOTPRIMARY }, /* a standby cannot read an unlogged table */
+        { "25006", PAWL_ENOTPRIMARY }, /* read_only_sql_transaction */
+        { "3F000", PAWL_EVERSION },    /* invalid_schema_name */
+        { "42501", PAWL_ENOPERM },     /* insufficient_privilege */
+        { "42883", PAWL_EVERSION },    /* undefined_function */
+        { "53100", PAWL_ENOSPACE },    /* disk_full */
+        { "55P03", PAWL_ENOTREADY },   /* lock_not_available */
+        { "PW002", PAWL_EVERSION },    /* see schema.sql */
+    };
+    const char *sqlstate = PQresultErrorField(result, PG_DIAG_SQLSTATE);
+    const char *message = PQresultErrorField(result, PG_DIAG_MESSAGE_PRIMARY);
+
+    copy_first_line(message != NULL ? message : PQresultErrorMessage(result), ret_reason);
+    for (size_t i = 0; sqlstate != NULL && i < sizeof refusals / sizeof refusals[0]; i++)
+        if (strcmp(sqlstate, refusals[i].sqlstate) == 0)
+            return refusals[i].error;
+    return PAWL_EPARTIAL;
+}

@@ -1,0 +1,7 @@
+/* The files of the folder sql, which the build embeds. */
+#ifndef PAWLI_BACKEND_POSTGRESQL_SQL_H
+#define PAWLI_BACKEND_POSTGRESQL_SQL_H
+
+extern const char pawli_pg_connect_sql[], pawli_pg_diagnose_sql[], pawli_pg_schema_sql[];
+
+#endif

@@ -1,0 +1,60 @@
+"""What the tests of the PostgreSQL backend share."""
+import json
+
+import psycopg2
+import pytest
+
+from cases import await_true
+from pawl_cli import pawl
+
+NOT_HELD = "PW001"
+NO_WAIT = -2  # PAWL_NO_WAIT
+NO_DEADLINE_US = 2**53
+
+
+def check(cursor, token, name=b"k"):
+    cursor.execute("SELECT pawl.assert_held(%s, %s)", (name, token))
+
+
+def error_of(function, *args):
+    """Return the SQLSTATE with which the call fails."""
+    with pytest.raises(psycopg2.Error) as raised:
+        function(*args)
+    return raised.value.pgcode
+
+
+def check_fails(cursor, token, name=b"k"):
+    """Return the SQLSTATE, and end the transaction."""
+    code = error_of(check, cursor, token, name)
+    cursor.connection.rollback()
+    return code
+
+
+def request(op, name="k"):
+    """A request of another client, as SQL."""
+    return f"('{op}', '{name}', 0, true, repeat('a', 32), 0, 0, 30000, 0, 0, '')::pawl.request_v1"
+
+
+def await_sql(server, query, expected="t"):
+    await_true(lambda: server.sql(query) == expected, f"{expected} from {query}")
+
+
+def await_wait_event(server, event):
+    await_sql(server, f"SELECT count(*) > 0 FROM pg_stat_activity WHERE wait_event = '{event}'")
+
+
+def configure(server, setting, value):
+    server.sql(f"ALTER SYSTEM SET {setting} = '{value}'")
+    server.sql("SELECT pg_reload_conf()")
+    await_sql(server, f"SHOW {setting}", value)
+
+
+def show(url, name="k"):
+    return json.loads(pawl(url, "show", "--json", name, code=0).out)
+
+
+def assert_keeps_waiting(client, name):
+    """Each request of the client gives a wrong grant time to happen."""
+    for _ in range(20):
+        client.query("inspect", "k")
+    assert not client.find("got", name)

@@ -1,0 +1,188 @@
+"""pawl.assert_held() in an application's transaction."""
+import psycopg2
+import pytest
+from postgresql_helpers import (NO_WAIT, NOT_HELD, assert_keeps_waiting, await_sql, check,
+                                check_fails, error_of, show)
+
+from cases import await_true
+from pawl_cli import BUSY, pawl, try_lock
+
+
+def await_renewal(server):
+    version = server.sql("SELECT version FROM pawl.entry")
+    await_sql(server, f"SELECT version > {version} FROM pawl.entry")
+
+
+def test_check_passes_only_for_the_current_grant(server, actor, connect):
+    client, cursor = actor(server.url), connect(server.url)
+    token = client.hold("a").token
+    assert check_fails(cursor, token + 1) == NOT_HELD
+    assert check_fails(cursor, token, b"other") == NOT_HELD
+    assert check_fails(cursor, None) == NOT_HELD
+    check(cursor, token)
+    cursor.connection.commit()
+    client.release("a")
+    assert check_fails(cursor, token) == NOT_HELD
+
+
+@pytest.mark.parametrize("same_client", [True, False], ids=["same-client", "other-client"])
+def test_released_lock_passes_on_only_after_the_commit(any_server, actor, connect, same_client):
+    holder, cursor = actor(any_server.url), connect(any_server.url)
+    waiter = holder if same_client else actor(any_server.url)
+    token = holder.hold("a").token
+    waiter.acq("b")
+    holder.await_waiters(1)
+    check(cursor, token)
+    assert holder.release("a") == "PAWL_OK"
+    assert_keeps_waiting(waiter, "b")
+    assert check_fails(connect(any_server.url), token) == NOT_HELD
+    cursor.connection.commit()
+    assert waiter.got("b", limit=2).result == "PAWL_OK"
+
+
+def test_owners_later_entry_does_not_take_the_ended_one_with_it(server, actor, connect):
+    """Both have the same id."""
+    client, cursor = actor(server.url), connect(server.url)
+    owner = client.query("owner", "test")[0]
+    check(cursor, client.hold("a", owner=owner).token)
+    client.acq("waiter")
+    client.await_waiters(1)
+    client.release("a")
+    assert client.acquire("again", wait=300, owner=owner) == "PAWL_EBUSY"
+    client.await_waiters(1)
+    assert_keeps_waiting(client, "waiter")
+
+
+def test_holder_that_was_paused_before_the_check_is_refused(any_server, actor, connect):
+    paused = actor(any_server.url)
+    token = paused.hold("a", lease=1000).token
+    paused.stop()
+    actor(any_server.url).hold("b")
+    assert check_fails(connect(any_server.url), token) == NOT_HELD
+
+
+def test_holder_that_is_paused_after_the_check_blocks_only_its_lock(any_server, actor, connect):
+    paused, other, cursor = actor(any_server.url), actor(any_server.url), connect(any_server.url)
+    check(cursor, paused.hold("a", lease=1000).token)
+    paused.stop()
+    other.acq("b")
+    await_true(lambda: show(any_server)["verdict"] == "in-transaction", "the end of the lease")
+    other.hold("c", key="other")
+    assert_keeps_waiting(other, "b")
+    cursor.connection.commit()
+    assert other.got("b", limit=2).result == "PAWL_OK"
+
+
+def test_idle_limit_frees_the_lock_of_a_frozen_transaction(any_server, actor, connect):
+    paused, cursor = actor(any_server.url), connect(any_server.url)
+    token = paused.hold("a", lease=1000).token
+    for own_limit, limit in ("0", "30s"), ("1500ms", "1500ms"):
+        cursor.connection.rollback()
+        cursor.execute("SHOW idle_in_transaction_session_timeout")
+        assert cursor.fetchone() == ("0",)
+        cursor.execute("SET LOCAL idle_in_transaction_session_timeout = %s", (own_limit,))
+        check(cursor, token)
+        cursor.execute("SHOW idle_in_transaction_session_timeout")
+        assert cursor.fetchone() == (limit,)
+    paused.stop()
+    actor(any_server.url).hold("b")
+    with pytest.raises(psycopg2.Error):
+        cursor.connection.commit()
+
+
+def test_check_does_not_block_renewals(server, actor, connect):
+    client = actor(server.url)
+    check(connect(server.url), client.hold("a", lease=1000).token)
+    for _ in range(4):
+        await_renewal(server)
+    assert client.check("a") == "PAWL_OK"
+
+
+@pytest.mark.parametrize("level", ["REPEATABLE READ", "SERIALIZABLE"])
+def test_check_with_one_snapshot_for_the_transaction(server, actor, connect, level):
+    def begin():
+        cursor = connect(server.url)
+        cursor.execute(f"SET TRANSACTION ISOLATION LEVEL {level}; SELECT 1")
+        return cursor
+
+    client = actor(server.url)
+    before_grant = begin()
+    token = client.hold("a", lease=1000).token
+    before_renewals, before_release = begin(), begin()
+    assert check_fails(before_grant, token) == NOT_HELD
+    for _ in range(4):
+        await_renewal(server)
+    check(before_renewals, token)
+    before_renewals.connection.commit()
+    client.release("a")
+    client.hold("b")
+    assert check_fails(before_release, token) == "40001"
+
+
+def test_rollback_to_an_earlier_savepoint_ends_the_protection(server, actor, connect):
+    client, cursor = actor(server.url), connect(server.url)
+    cursor.execute("SAVEPOINT before_check")
+    check(cursor, client.hold("a").token)
+    client.release("a")
+    try_lock(server, code=BUSY)
+    cursor.execute("ROLLBACK TO before_check")
+    try_lock(server, code=0)
+
+
+def test_acquire_inside_the_checking_transaction_is_busy_and_says_why(server, actor, connect):
+    client = actor(server.url)
+    owner = client.query("owner", "test")[0]
+    check(connect(server.url), client.hold("a", owner=owner).token)
+    client.release("a")
+    assert client.acquire("b", wait=NO_WAIT, owner=owner) == "PAWL_EBUSY"
+    assert "a transaction that called pawl.assert_held()" in try_lock(server, code=BUSY).err
+    assert "a transaction that checked it is still open" in pawl(server, "show", "k").out
+
+
+def test_open_transaction_outlasts_break_now(server, actor, connect):
+    cursor = connect(server.url)
+    check(cursor, actor(server.url).hold("a").token)
+    assert "open transaction" in pawl(server, "break", "--now", "--yes", "k", code=0).err
+    try_lock(server, code=BUSY)
+    cursor.connection.commit()
+    try_lock(server, code=0)
+
+
+def test_sweep_spares_a_checked_row(server, actor, connect):
+    paused = actor(server.url)
+    check(connect(server.url), paused.hold("a", lease=1000).token)
+    paused.stop()
+    await_sql(server, "SELECT expires_at < now() FROM pawl.entry")
+    server.sql("UPDATE pawl.epoch SET next_sweep_at = now()")
+    try_lock(server, "other", code=0)
+    try_lock(server, code=BUSY)
+
+
+def test_downgrade_admits_readers_only_after_the_commit(server, connect, job):
+    writer = pawl(server, "acquire", "k", code=0).out.strip()
+    reader = pawl(server, "acquire", "--shared", "--owner", writer, "k", code=0).out.strip()
+    cursor = connect(server.url)
+    check(cursor, show(server)["token"])
+    pawl(server, "release", "--owner", writer, "k", code=0)
+    pawl(server, "run", "-n", "--shared", "k", "--", "true", code=BUSY)
+    cursor.connection.commit()
+    job(server, "--shared", "--owner", reader).token()  # any later write applies the downgrade
+    pawl(server, "run", "-n", "--shared", "k", "--", "true", code=0)
+
+
+def test_check_needs_a_transaction_that_may_write(server, actor, connect):
+    token, cursor = actor(server.url).hold("a").token, connect(server.url)
+    cursor.execute("SET TRANSACTION READ ONLY")
+    assert check_fails(cursor, token) == "25006"
+
+
+def test_check_uses_the_whole_name_as_bytes(server, actor, connect):
+    server.sql("CREATE DATABASE chinese ENCODING 'EUC_CN' TEMPLATE template0")
+    url = server.url_of(server.primary(), database="chinese")
+    client, cursor = actor(f"{url}?prefix=shop:"), connect(url, client_encoding="EUC_CN")
+    token = client.hold("a", key="a%00%FF%27%5C").token
+    assert check_fails(cursor, token, b"a\0\xff'\\") == NOT_HELD
+    assert check_fails(cursor, token, b"shop:a") == NOT_HELD
+    check(cursor, token, b"shop:a\0\xff'\\")
+    check(cursor, client.hold("b", key="%E8%AE%A2%E5%8D%95").token, "shop:订单")
+    assert error_of(check, cursor, token, "shop:订单") == NOT_HELD

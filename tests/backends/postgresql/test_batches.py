@@ -1,0 +1,146 @@
+"""How batches of different clients meet in the server."""
+import select
+import threading
+import time
+
+import psycopg2
+import pytest
+from postgresql_helpers import NO_DEADLINE_US, NO_WAIT, await_sql, await_wait_event, request
+
+from cases import await_true
+from pawl_cli import BUSY, pawl, try_lock
+from proxy import Proxy
+
+
+@pytest.mark.parametrize("level", ["read committed", "repeatable read"])
+def test_entry_that_commits_last_is_not_overtaken(start, actor, connect, level):
+    server = start(settings={"default_transaction_isolation": level})
+    client, slow = actor(f"{server.url}?command_timeout=10s"), connect(server.url)
+    client.hold("first", key="other")
+    slow.execute(f"SELECT pawl.run_batch(ARRAY[{request('create')}], {NO_DEADLINE_US}, 0, 0, NULL)")
+    client.acq("a", wait=1500)
+    await_true(lambda: client.find("got", "a") or server.sql(
+        "SELECT count(*) FROM pg_locks WHERE NOT granted") != "0", "the second request")
+    slow.connection.commit()
+    assert client.got("a").result == "PAWL_EBUSY"
+
+
+def test_dead_rows_are_read_only_once(server, actor, connect):
+    """An old snapshot, as during pg_dump, keeps deleted rows in the index."""
+    n_dead, n_locks = 100000, 50
+    try_lock(server, code=0)
+    connect(server.url).execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT 1")
+    server.sql(f"""INSERT INTO pawl.entry
+        SELECT nextval('pawl.counter'), 0, now(), 0, 0, 'k', '', NULL, ''
+        FROM generate_series(1, {n_dead})""")
+    server.sql("TRUNCATE pawl.epoch; DELETE FROM pawl.entry")
+    client = actor(f"{server.url}?command_timeout=10s")
+    for i in range(n_locks):
+        assert client.acquire(str(i), wait=NO_WAIT if i % 2 else 5000) == "PAWL_OK"
+        client.release(str(i))
+    client.kill()  # A server process reports its statistics when it exits.
+    statistics = "FROM pg_stat_user_indexes WHERE relname = 'entry'"
+    await_sql(server, f"SELECT idx_scan > {2 * n_locks} {statistics}")
+    await_sql(server, "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'pawl'", "0")
+    assert int(server.sql(f"SELECT idx_tup_read {statistics}")) < 3 * n_dead
+    assert int(server.sql("SELECT seq_tup_read FROM pg_stat_user_tables "
+                          "WHERE relname = 'entry'")) < 3 * n_dead
+
+
+def test_client_that_stops_reading_a_long_reply_blocks_nobody(server):
+    try_lock(server, code=0)
+    server.sql("""INSERT INTO pawl.entry
+        SELECT n, n, now() + '1 hour', 0, 0, 'k', md5(n::text), NULL, repeat('x', 1000)::bytea
+        FROM generate_series(1, 500) n""")
+    frozen = psycopg2.connect(server.url, async_=True)
+    while frozen.poll() != psycopg2.extensions.POLL_OK:
+        select.select([frozen], [], [], 0.01)
+    cursor = frozen.cursor()
+    cursor.execute(f"CALL pawl.run_v1(array_fill({request('inspect')}, '{{20}}'), "
+                   f"{NO_DEADLINE_US}, 0, 0, NULL, NULL)")
+    await_wait_event(server, "ClientWrite")
+    try_lock(server, code=BUSY)
+    frozen.close()
+
+
+class DelayingProxy(Proxy):
+    """Holds back the first request that creates an entry, until `resume` is set."""
+
+    def __init__(self, target):
+        self.resume, self.delayed = threading.Event(), None
+        super().__init__(target)
+
+    def change(self, number, to_server, data):
+        if to_server and self.delayed is None and b"(create," in data:
+            self.delayed = number
+            self.resume.wait()
+        return data
+
+
+def test_batch_that_arrives_after_its_timeout_leaves_no_entry(server, actor):
+    with DelayingProxy(server.port) as proxy:
+        client = actor(f"{server.url_of(proxy)}?command_timeout=300ms&sslmode=disable")
+        client.hold("a")
+        client.release("a")
+        proxy.resume.set()
+        await_sql(server, "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'pawl'",
+                  "1")
+        assert proxy.delayed == 0
+        try_lock(server, code=0)
+
+
+def test_late_reading_of_the_servers_clock_fails_no_request(server, actor, connect):
+    """The client reads a reply long after it was sent, so its next deadline is too early."""
+    client = actor(f"{server.url}?command_timeout=1s")
+    client.hold("first", key="other")
+    blocker = connect(server.url)
+    blocker.execute("LOCK pawl.entry")
+    client.acq("a")
+    await_wait_event(server, "relation")
+    client.stop()
+    blocker.connection.commit()
+    time.sleep(2)
+    client.resume()
+    assert client.got("a").result == "PAWL_OK"
+    assert client.acquire("b", key="free", wait=NO_WAIT) == "PAWL_OK"
+
+
+def test_waiter_is_notified_and_does_not_poll(server, actor):
+    holder, waiter = actor(server.url), actor(server.url)
+    holder.hold("a")
+    waiter.acq("b")
+    holder.await_waiters(1)
+    await_sql(server, """SELECT count(*) = 2 FROM pg_stat_activity
+        WHERE application_name = 'pawl' AND state = 'idle' AND state_change < now() - interval '1 s'""")
+    holder.release("a")
+    assert waiter.got("b", limit=2).result == "PAWL_OK"
+
+
+def test_release_during_a_waiters_reconnect_wakes_it(server, actor):
+    with Proxy(server.port) as proxy:
+        holder, waiter = actor(server.url), actor(server.url_of(proxy))
+        holder.hold("a")
+        waiter.acq("b")
+        holder.await_waiters(1)
+        proxy.partitioned = True
+        holder.release("a")
+        holder.query("inspect", "k")
+        proxy.cut()
+        proxy.partitioned = False
+        assert waiter.got("b", limit=3).result == "PAWL_OK"
+
+
+def test_sweep_deletes_the_expired_rows_of_unused_names(server, actor):
+    client = actor(server.url)
+    client.hold("a")
+    server.sql("""INSERT INTO pawl.entry
+        SELECT n, n, now(), 0, 0, n::text::bytea, md5(''), NULL, '' FROM generate_series(1, 2500) n;
+        UPDATE pawl.epoch SET next_sweep_at = now()""")
+    for n_left in (1501, 501, 1):
+        client.query("inspect", "k")
+        assert server.sql("SELECT count(*) FROM pawl.entry") == str(n_left)
+    assert server.sql("SELECT next_sweep_at > now() FROM pawl.epoch") == "t"
+
+
+def test_verify_finds_no_overlap(any_server):
+    pawl(any_server, "verify", "--seconds", "1", code=0)

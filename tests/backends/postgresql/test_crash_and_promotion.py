@@ -1,0 +1,235 @@
+"""Restarts, crashes, synchronous standbys and promotions."""
+import contextlib
+import time
+
+import pytest
+from postgresql_helpers import (NO_WAIT, NOT_HELD, assert_keeps_waiting, await_sql,
+                                await_wait_event, check, check_fails, configure)
+
+from cases import await_true
+from pawl_cli import BUSY, pawl, try_lock
+
+LAZY = {"synchronous_commit": "off", "wal_writer_delay": "10s", "bgwriter_delay": "10s"}
+PERIOD_S = 4
+
+
+def end_connections(server):
+    server.sql("SELECT pg_terminate_backend(pid) FROM pg_stat_activity "
+               "WHERE application_name = 'pawl'")
+
+
+def restart(server):
+    server.primary().terminate()
+    server.servers[0].start()
+
+
+def crash(server):
+    server.primary().restart()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("event", [end_connections, restart, crash])
+def test_lock_survives_and_grants_go_on(start, actor, event):
+    server = start(settings=LAZY)
+    holder = actor(server.url)
+    token = holder.hold("a", lease=6000).token
+    event(server)
+    try_lock(server, code=BUSY)
+    assert int(try_lock(server, "other", code=0).out) > token
+    await_sql(server, f"SELECT version > {token} FROM pawl.entry WHERE name = 'k'")
+    assert holder.check("a") == "PAWL_OK"
+    assert holder.release("a") == "PAWL_OK"
+
+
+def test_release_that_a_crash_has_undone_is_seen_by_every_client(start, actor):
+    """Otherwise the client that released would get the lock, and later the old owner too."""
+    server = start(settings=LAZY)
+    client = actor(server.url)
+    client.hold("a")
+    client.release("a")
+    crash(server)
+    if server.sql("SELECT count(*) FROM pawl.entry") == "0":
+        pytest.skip("the server happened to flush the release")
+    for name in ("b", "c"):
+        assert client.acquire(name, wait=1500) == "PAWL_EBUSY"
+
+
+# ---- A synchronous standby that is down
+
+
+def lose_synchronous_standby(server):
+    configure(server, "synchronous_standby_names", "absent")
+    server.sql("CHECKPOINT")  # The checkpointer publishes that setting.
+
+
+def count_stuck(server):
+    return int(server.sql("SELECT count(*) FROM pg_stat_activity "
+                          "WHERE state = 'active' AND query LIKE 'CALL%'"))
+
+
+def test_server_processes_do_not_pile_up(any_server, actor):
+    client = actor(f"{any_server.url}?command_timeout=200ms")
+    client.hold("first", key="other")
+    lose_synchronous_standby(any_server)
+    client.acq("a", wait=2500)
+    counts = []
+    while not client.find("got", "a"):
+        counts.append(count_stuck(any_server))
+    assert client.got("a").result == "PAWL_EINDETERMINATE"
+    assert 1 <= max(counts) <= 2
+    configure(any_server, "synchronous_standby_names", "")
+    client.hold("b")
+
+
+def test_server_processes_of_clients_that_have_exited_do_not_pile_up(server):
+    try_lock(server, code=0)
+    lose_synchronous_standby(server)
+    for i in range(4):
+        url = f"{server.url}?command_timeout=200ms&release_timeout=1ms"
+        assert pawl(url, "run", "--wait", "300ms", f"k{i}", "--", "true").code != 0
+    assert count_stuck(server) <= 2
+    assert "canceling wait for synchronous replication" in server.primary().log.read_text()
+
+
+@pytest.mark.parametrize("function", ["pg_cancel_backend", "pg_terminate_backend"])
+def test_commit_whose_wait_for_the_standby_is_canceled_grants_nothing(start, actor, function):
+    server = start(settings={"client_min_messages": "error", "synchronous_commit": "local"})
+    client = actor(f"{server.url}?command_timeout=20s")
+    client.hold("first", key="other")
+    lose_synchronous_standby(server)
+    client.acq("a")
+    await_wait_event(server, "SyncRep")
+    server.sql(f"SELECT {function}(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'")
+    await_sql(server, "SELECT count(*) FROM pawl.entry WHERE name = 'k'", "1")
+    await_true(lambda: client.find("got", "a") or server.sql(
+        "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'") == "1", "a retry")
+    assert not client.find("got", "a")
+    configure(server, "synchronous_standby_names", "")
+    assert client.got("a").result == "PAWL_OK"
+
+
+# ---- Promotions
+
+
+@pytest.fixture
+def pair(start):
+    server = start(n_standbys=1)
+    server.plain_url = server.url
+    server.url += f"?recovery_period={PERIOD_S}s"
+    pawl(server, "init", code=0)
+    return server
+
+
+@contextlib.contextmanager
+def lost_in_a_failover(server):
+    """The standby has everything from before the block, and nothing from inside it."""
+    standby = server.standby()
+    position = server.sql("SELECT pg_current_wal_lsn()")
+    await_true(lambda: standby.sql(f"SELECT pg_last_wal_replay_lsn() >= '{position}'") == "t",
+               "replication")
+    standby.kill()
+    yield
+    server.crash()
+    standby.start().promote()
+
+
+def test_promotion_keeps_replicated_locks_and_outlasts_the_others(pair, actor, connect):
+    kept, lost, successor = (actor(pair.url) for _ in range(3))
+    kept_token = kept.hold("a", key="kept").token
+    with lost_in_a_failover(pair):
+        lost_token = lost.hold("a").token
+        last_token = max(lost.hold(str(i), key=str(i)).token for i in range(40))
+        crashed_at = time.monotonic()
+    cursor = connect(pair.primary().url)
+    assert check_fails(cursor, lost_token) == NOT_HELD
+    check(cursor, kept_token, b"kept")
+    assert "recovery_period" in try_lock(pair).err
+    assert "promoted" in pawl(pair, "doctor", code=1).out
+    assert "recovery period" in pawl(pair, "init").err
+
+    successor.acq("b")
+    granted = successor.got("b")
+    assert granted.result == "PAWL_OK" and granted.token > last_token
+    assert granted.at - crashed_at > PERIOD_S
+    assert lost.check("a").startswith("PAWL_ELOST")
+    assert kept.check("a") == "PAWL_OK"
+
+
+def test_lock_whose_renewals_were_lost_does_not_expire_during_the_recovery(pair, actor):
+    holder = actor(pair.url)
+    holder.hold("a")
+    with lost_in_a_failover(pair):
+        await_sql(pair, "SELECT version > token FROM pawl.entry")
+        holder.stop()
+    pair.sql("UPDATE pawl.entry SET expires_at = now()")  # as if the standby had lagged for longer
+    pawl(pair, "show", "k", code=0)
+    holder.resume()
+    await_sql(pair, "SELECT expires_at > now() FROM pawl.entry")
+
+
+def test_recovery_continues_after_a_crash_and_ends_by_force(pair):
+    pair.url = pair.plain_url
+    with lost_in_a_failover(pair):
+        pass
+    assert "recovery_period" in try_lock(pair).err
+    crash(pair)
+    assert "recovery_period" in try_lock(pair).err
+    pawl(pair, "init", "--force", code=0)
+    try_lock(pair, code=0)
+
+
+def test_recovery_covers_the_leases_of_a_client_with_a_longer_period(pair):
+    try_lock(f"{pair.plain_url}?recovery_period=10m", code=0)
+    with lost_in_a_failover(pair):
+        pass
+    assert int(try_lock(pair).err.split("another ")[1].split()[0]) > 500
+    try_lock(f"{pair.plain_url}?recovery_period=0", code=0)
+
+
+@pytest.mark.parametrize("period", [f"{PERIOD_S}s", "0"])
+def test_owner_does_not_regain_an_entry_whose_release_was_lost(pair, actor, connect, period):
+    url = f"{pair.plain_url}?recovery_period={period}"
+    first, second = actor(url), actor(url)
+    owner = first.query("owner", "test")[0]
+    old_token = first.hold("a", owner=owner).token
+    second.acq("b")
+    first.await_waiters(1)
+    with lost_in_a_failover(pair):
+        first.release("a")
+        new_token = second.got("b").token
+    assert first.acquire("again", wait=1000, owner=owner) == "PAWL_ENOTREADY"
+    assert first.acquire("try", wait=NO_WAIT, owner=owner) == "PAWL_ENOTREADY"
+    assert second.holds("b")
+
+    # Both rows exist now. Only one transaction may pass.
+    check(connect(pair.primary().url), old_token)
+    assert check_fails(connect(pair.primary().url), new_token) == NOT_HELD
+
+
+def test_waiter_does_not_revive_an_entry_whose_expiry_was_lost(pair, actor):
+    first, paused, last = (actor(pair.url) for _ in range(3))
+    first.hold("a")
+    paused.acq("b", lease=1500)
+    first.await_waiters(1)
+    paused.stop()
+    first.release("a")
+    last.acq("c")
+    await_sql(pair, "SELECT count(*) FROM pawl.entry", "2")
+    with lost_in_a_failover(pair):
+        assert last.got("c").result == "PAWL_OK"
+    if pair.sql("SELECT count(*) FROM pawl.entry") != "2":
+        pytest.skip("the waiter expired before the standby was stopped")
+    paused.resume()
+    await_true(lambda: paused.query("inspect", "k")[0] == "PAWL_OK", "the new connection")
+    assert paused.acquire("other", key="other", wait=1000) == "PAWL_ENOTREADY"
+    assert_keeps_waiting(paused, "b")
+    assert last.holds("c")
+
+
+def test_client_leaves_a_server_that_becomes_read_only(server, actor):
+    client = actor(server.url)
+    client.hold("first", key="other")
+    configure(server, "default_transaction_read_only", "on")
+    assert client.acquire("a", wait=1000) == "PAWL_ENOTPRIMARY"
+    configure(server, "default_transaction_read_only", "off")
+    client.hold("b")
