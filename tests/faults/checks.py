@@ -145,6 +145,20 @@ def check_fencing(history):
     yield from history.problems["order"]
 
 
+def stale_writes(history):
+    """Return the pairs of ledger rows in which the position repeats or the token falls."""
+    return [(earlier, later) for earlier, later in itertools.pairwise(history.ledger)
+            if later[0] == earlier[0] or later[1] <= earlier[1]]
+
+
+@check("no stale write passes pawl.assert_held()")
+def check_ledger(history):
+    for earlier, later in [] if history.settings.unprotected else stale_writes(history):
+        yield f"the ledger has (position, token) {later} after {earlier}"
+    if history.writes and not history.ledger:
+        yield "nothing was written"
+
+
 @check("hold counts are correct in the client and in the store")
 def check_counts(history):
     for op in history.ops:

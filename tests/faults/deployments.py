@@ -11,6 +11,7 @@ import tempfile
 import time
 
 import redis_format
+import writers
 from cases import BUILD, await_true
 from network import Relay
 from resp import ReplyError
@@ -104,6 +105,13 @@ class Deployment:
         """Return the entries in the store that should disappear when no client is left."""
         raise NotImplementedError
 
+    def start_own_clients(self, workload):
+        """Start what only this store can run, and return the futures."""
+        return []
+
+    def record_own_results(self, workload):
+        """Runs when all clients have stopped."""
+
     def sample(self):
         return {"keys store": len(self.keys())}
 
@@ -129,6 +137,51 @@ class ZooKeeper(Deployment):
 
     def keys(self):
         return re.findall(r"^\t(/.*)", self.store.leader().command("dump"), re.MULTILINE)
+
+
+class PostgreSQL(Deployment):
+    """A primary and an asynchronous standby. Clients with an odd number go through PgBouncer."""
+
+    store_type, options, lease_s = store_class("postgresql"), {"n_standbys": 1, "pooler": True}, 4
+    parameters = {"short": "recovery_period={lease_s}s", "off": "recovery_period=0"}
+
+    def configure(self):
+        self.folder.chmod(0o711)  # The servers do not run as root.
+        self.pooled_url = self.with_parameters(self.store.url)
+        self.store.url = self.store.url_of(*self.store.servers)
+        self.database_url = f"{self.store.url}?target_session_attrs=read-write&connect_timeout=2"
+        self.secrets.add(self.store.password)
+        super().configure()
+
+    def start(self):
+        super().start()
+        writers.create_ledger(self.store)
+
+    def stop(self):
+        super().stop()
+        self.store.remove_home()
+
+    def connect(self, client):
+        return self.pooled_url if client.name.endswith(("1", "3")) else self.store.url
+
+    def servers(self):
+        return self.store.servers + self.store.poolers
+
+    def victims(self, rng):
+        return [self.store.primary()]
+
+    def keys(self):
+        """A row expires when its name is used, or in the next sweep."""
+        self.store.sql("UPDATE pawl.epoch SET next_sweep_at = now()")
+        self.pawl("show", "sweep")
+        return self.store.sql("SELECT encode(name, 'escape') FROM pawl.entry").splitlines()
+
+    def start_own_clients(self, workload):
+        return [workload.threads.submit(writers.write_until_stopped, workload, i) for i in range(3)]
+
+    def record_own_results(self, workload):
+        for position, token in writers.read_ledger(self.store):
+            workload.record("ledger", position, token)
 
 
 def info(server, field):
@@ -301,5 +354,5 @@ class Cluster(Replicated):
 DEPLOYMENTS = {
     "redis": Redis, "sentinel": Sentinel, "sentinel-one-replica": SentinelOneReplica,
     "sentinel-acks": SentinelAcks, "cluster": Cluster, "redlock": Redlock, "etcd": Etcd,
-    "zookeeper": ZooKeeper,
+    "zookeeper": ZooKeeper, "postgresql": PostgreSQL,
 }

@@ -12,7 +12,8 @@ import subprocess
 import time
 
 from cases import await_true
-from deployments import HOT_SHARD, Cluster, Deployment, Redis, RedisFamily, Replicated, info
+from deployments import (HOT_SHARD, Cluster, Deployment, PostgreSQL, Redis, RedisFamily,
+                         Replicated, info)
 from history import CLOCK_STEP_NS, S
 from pawl_cli import try_lock
 from workload import Client, Runner, Service, Worker, signal_all
@@ -289,6 +290,38 @@ def resharded(f):
     migration.move(f"{HOT_SHARD}long.0.0")
     time.sleep(f.lease_s / 2)
     migration.finish()
+
+
+# ---- PostgreSQL
+
+
+@fault("kills", on=PostgreSQL, copies=2)
+def primary_crashed(f):
+    """It is back before the leases end."""
+    f.target.store.primary().restart()
+
+
+@fault("connections", on=PostgreSQL)
+def server_processes_terminated(f):
+    f.target.store.sql("SELECT pg_terminate_backend(pid) FROM pg_stat_activity "
+                       "WHERE application_name = 'pawl'")
+
+
+@fault("planned-failovers", on=PostgreSQL)
+def standby_promoted(f):
+    old = f.target.store.failover()
+    old.follow(f.target.store.primary())
+
+
+@fault("stalled-replication", on=PostgreSQL, copies=3)
+def lagging_standby_promoted(f):
+    """The standby lacks the last grants, renewals, expiries and releases."""
+    old, standby = f.target.store.primary(), f.target.store.standby()
+    standby.kill()
+    f.outage()
+    old.kill()
+    standby.start().promote()
+    old.follow(standby)
 
 
 # ---- a single Redis server

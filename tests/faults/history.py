@@ -116,6 +116,7 @@ class History:
         self.workers, self.fifo = set(), False
         self.listings, self.orders, self.late_renewals, self.exits = [], [], [], []
         self.quiet_phases, self.samples = [], []
+        self.ledger, self.writes = [], collections.Counter()
         self.problems = collections.defaultdict(list)
 
     @classmethod
@@ -206,6 +207,14 @@ class History:
 
     def on_order(self, at, start, service, status):
         self.orders.append(Order(int(start), at, service, int(status)))
+
+    def on_write(self, _at, outcome):
+        """A transaction of writers.py has ended."""
+        self.writes[outcome] += 1
+
+    def on_ledger(self, _at, position, token):
+        """A row that those transactions have left, in the order of the positions."""
+        self.ledger.append((int(position), int(token)))
 
     def on_quiet(self, at, begin, n_notifications):
         """A phase without faults has ended."""

@@ -43,6 +43,9 @@ def lines(history, violations):
     yield (f"double grants: {len(doubles)}, of which {sum(bool(excuse) for *_, excuse in doubles)} "
            "after faults outside the guarantee")
     yield f"fenced writes: {len(writes)}, of which {sum(not ok for _, ok, _ in writes)} rejected"
+    if history.writes:
+        yield (f"ledger: {len(history.ledger)} rows, of which {len(checks.stale_writes(history))} "
+               f"stale ({counts(history.writes.elements())})")
     if margins:
         yield f"shortest time from a holder's deadline to the next grant: {min(margins) // MS} ms"
     if takeovers:

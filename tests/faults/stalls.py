@@ -15,6 +15,7 @@ from actor import Actor  # noqa: E402
 from pawl_cli import pawl  # noqa: E402
 from stores.cluster import Cluster  # noqa: E402
 from stores.etcd import Etcd  # noqa: E402
+from stores.postgresql import PostgreSQL  # noqa: E402
 from stores.redis import Redis  # noqa: E402
 from stores.redlock import Redlock  # noqa: E402
 from stores.sentinel import Sentinel  # noqa: E402
@@ -44,6 +45,20 @@ def etcd():
 
 def zookeeper():
     return ZooKeeper(size=3, tick_ms=2000)
+
+
+def postgresql():
+    return PostgreSQL(n_standbys=1, settings={"fsync": "on"})
+
+
+def switch_over(store):
+    store.primary().terminate()
+    store.standby().promote()
+
+
+def replace_hanging_primary(store):
+    store.primary().pause()
+    store.standby().promote()
 
 
 def back_up(server):
@@ -76,6 +91,12 @@ EVENTS = {
     "Cluster: slot moves": (cluster, lambda s: s.reshard()),
     "Redlock: two of five hang": (Redlock, lambda s: [node.pause() for node in s.members[:2]]),
     "Redlock: three of five restart empty": (Redlock, lambda s: restart_together(s.members[:3])),
+    "PostgreSQL: primary crashes and restarts": (postgresql, lambda s: s.primary().restart()),
+    "PostgreSQL: primary crashes, standby promoted": (postgresql, lambda s: s.failover()),
+    "PostgreSQL: primary hangs, standby promoted": (postgresql, replace_hanging_primary),
+    "PostgreSQL: switchover": (postgresql, switch_over),
+    "PostgreSQL: standby hangs": (postgresql, lambda s: s.standby().pause()),
+    "PostgreSQL: backup": (postgresql, lambda s: s.run("pg_dump", s.primary().url)),
     "etcd: leader crashes": (etcd, lambda s: s.leader().kill()),
     "etcd: leader hangs": (etcd, lambda s: s.leader().pause()),
     "ZooKeeper: leader crashes": (zookeeper, lambda s: s.leader().kill()),

@@ -224,6 +224,7 @@ class Workload:
             client.start()
         self.loops = [self.threads.submit(runner.loop) for runner in self.runners]
         self.loops += [self.threads.submit(self.buy, i) for i in range(self.n_customers)]
+        self.loops += self.deployment.start_own_clients(self)
 
     def buy(self, customer):
         """Send each order to all services at once."""
@@ -242,6 +243,7 @@ class Workload:
         self.stopping.set()
         for loop in self.loops:
             loop.result()
+        self.deployment.record_own_results(self)
         sold = STOCK - self.services[0].request("GET", "/api/stock/default")[1]["quantity"]
         if sold != len(self.orders):
             self.record("problem order", len(self.orders), "orders, but the stock fell by", sold)
