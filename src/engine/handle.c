@@ -437,8 +437,10 @@ static void on_part_acquired(struct pawli_part *part, int result, const char *de
 {
     struct pawl_lock *lock = part->handle;
 
-    if (result == PAWL_EINDETERMINATE && started_too_late(lock, &part->hold))
+    if (result == PAWL_EINDETERMINATE && started_too_late(lock, &part->hold)) {
         result = PAWL_EBUSY;
+        detail = NULL;
+    }
     if (result != 0 || ++lock->n_granted == lock->n_parts) {
         end_acquire(lock, result, detail);
     } else if (lock->acquire_op.done) {
