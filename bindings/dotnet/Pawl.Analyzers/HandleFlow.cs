@@ -31,7 +31,7 @@ internal sealed class HandleFlow(IInvocationOperation acquire, ISymbol member)
             ILocalFunctionOperation local => !local.Symbol.IsAsync,
             _ => function is null && member is not IMethodSymbol { IsAsync: true },
         },
-        ITupleOperation or IArrayInitializerOperation or ISymbolInitializerOperation => true,
+        IMethodReferenceOperation or ITupleOperation or IArrayInitializerOperation or ISymbolInitializerOperation => true,
         _ => false,
     };
 

@@ -84,6 +84,7 @@ public sealed class AnalyzerTests
     [InlineData("var h = await locks.AcquireAsync(name); await channel.Writer.WriteAsync(h);")]
     [InlineData("var request = new LockRequest(name); ILockHandle h; h = locks.Acquire(request); var alias = h; field = alias;")]
     [InlineData("var pending = locks.AcquireAsync(name); new List<(int, ILockHandle)>().Add((1, await pending));")]
+    [InlineData("var h = await locks.AcquireAsync(name); _ = Task.Run(h.Dispose);")]
     [InlineData("Task Start() { var h = locks.Acquire(name); return WorkAsync(h); }")]
     [InlineData("IDisposable Enter() => locks.Acquire(name);")]
     public async Task AHandleThatLeavesItsMethodIsAWarning(string body)
