@@ -1,5 +1,6 @@
 # make            links the shared library; set PKG_CONFIG_PATH if pawl is not installed in /usr
-# make STATIC=1   links libpawl.a; add LDFLAGS=-static for a fully static program
+# make STATIC=1   links libpawl.a; add LDFLAGS=-static for a fully static program.
+#                 That needs a pawl built with -Dpostgresql=disabled, unless libpq is static too.
 PKG_CONFIG ?= pkg-config
 CFLAGS ?= -O2 -Wall -Wextra
 

@@ -162,10 +162,17 @@ def test_pkg_config_sample_runs_statically_linked():
     assert "libpawl.so" not in needed(program)
 
 
+@pytest.mark.slow
 def test_a_program_without_any_shared_library_takes_locks():
+    """Debian's libpq needs Kerberos, which has no static library."""
+    build, prefix = (os.path.join(FOLDER.name, name) for name in ("static-build", "static"))
+    run("meson", "setup", "--prefix", prefix, "--libdir", "lib", "-Dprograms=false",
+        "-Dpostgresql=disabled", "-Doptimization=0", build, SOURCE)
+    run("meson", "install", "-C", build)
     folder = sample("pkgconfig")
     shutil.copy(os.path.join(SOURCE, "examples/hello/hello.c"), os.path.join(folder, "main.c"))
-    run("make", "-C", folder, "STATIC=1", "LDFLAGS=-static", env=ENVIRONMENT)
+    run("make", "-C", folder, "STATIC=1", "LDFLAGS=-static",
+        env=dict(os.environ, PKG_CONFIG_PATH=os.path.join(prefix, "lib/pkgconfig")))
     program = os.path.join(folder, "sample")
     with RedisServer(tcp=True) as redis:
         assert run(program, redis.url).startswith("lock acquired, fencing token "), program
