@@ -143,4 +143,4 @@ def test_sweep_deletes_the_expired_rows_of_unused_names(server, actor):
 
 
 def test_verify_finds_no_overlap(any_server):
-    pawl(any_server, "verify", "--seconds", "1", code=0)
+    pawl(any_server, "verify", "--seconds", "1", "k", code=0)

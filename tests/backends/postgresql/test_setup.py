@@ -172,7 +172,7 @@ def test_ls_pages_through_the_names_of_its_prefix(server, actor):
     client.hold("after", key="shop;")
     client.wait("got", n=1102)
     locks = json.loads(pawl(url, "ls", "--json", code=0).out)
-    assert sorted(int(lock["name"]) for lock in locks) == list(range(1100))
+    assert sorted(int(lock["key"]) for lock in locks) == list(range(1100))
 
 
 @pytest.mark.parametrize("pooler", [False, True])
