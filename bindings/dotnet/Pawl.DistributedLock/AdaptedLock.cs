@@ -17,16 +17,29 @@ internal sealed class AdaptedLock(ILockProvider locks, string name, LockRequest 
     public IDistributedSynchronizationHandle Acquire(TimeSpan? timeout, CancellationToken cancellationToken) =>
         TryAcquire(timeout ?? Timeout.InfiniteTimeSpan, cancellationToken) ?? throw TimedOut();
 
-    public async ValueTask<IDistributedSynchronizationHandle?> TryAcquireAsync(
+    // These two are not async: as in DistributedLock, an invalid argument throws before a task is returned.
+    public ValueTask<IDistributedSynchronizationHandle?> TryAcquireAsync(
         TimeSpan timeout, CancellationToken cancellationToken) =>
-        Wrap(await locks.TryAcquireAsync(request, ToWait(timeout), cancellationToken).ConfigureAwait(false));
+        WrapAsync(locks.TryAcquireAsync(request, ToWait(timeout), cancellationToken));
 
-    public async ValueTask<IDistributedSynchronizationHandle> AcquireAsync(
-        TimeSpan? timeout, CancellationToken cancellationToken) =>
-        await TryAcquireAsync(timeout ?? Timeout.InfiniteTimeSpan, cancellationToken).ConfigureAwait(false)
-            ?? throw TimedOut();
+    public ValueTask<IDistributedSynchronizationHandle> AcquireAsync(TimeSpan? timeout, CancellationToken cancellationToken) =>
+        RequireAsync(TryAcquireAsync(timeout ?? Timeout.InfiniteTimeSpan, cancellationToken));
 
-    private static TimeSpan ToWait(TimeSpan timeout) => timeout > LongestFiniteWait ? Timeout.InfiniteTimeSpan : timeout;
+    /// <summary>Accepts DistributedLock's range, which is wider than pawl's.</summary>
+    private static TimeSpan ToWait(TimeSpan timeout) => (long)timeout.TotalMilliseconds switch
+    {
+        < Timeout.Infinite or > int.MaxValue => throw new ArgumentOutOfRangeException(
+            nameof(timeout), timeout, $"The timeout must be 0 to {int.MaxValue} ms, or Timeout.InfiniteTimeSpan."),
+        Timeout.Infinite => Timeout.InfiniteTimeSpan,
+        _ => timeout > LongestFiniteWait ? Timeout.InfiniteTimeSpan : timeout,
+    };
+
+    private static async ValueTask<IDistributedSynchronizationHandle?> WrapAsync(ValueTask<ILockHandle?> acquire) =>
+        Wrap(await acquire.ConfigureAwait(false));
+
+    private async ValueTask<IDistributedSynchronizationHandle> RequireAsync(
+        ValueTask<IDistributedSynchronizationHandle?> acquire) =>
+        await acquire.ConfigureAwait(false) ?? throw TimedOut();
 
     private static Handle? Wrap(ILockHandle? handle) => handle is null ? null : new(handle);
 

@@ -42,7 +42,12 @@ public sealed class AdapterTests : IDisposable
         await Assert.ThrowsAsync<TimeoutException>(async () => await mutex.AcquireAsync(TimeSpan.Zero));
         await Assert.ThrowsAnyAsync<OperationCanceledException>(async () =>
             await mutex.AcquireAsync(TimeSpan.FromDays(20), new CancellationTokenSource(Short).Token));
-        Assert.Throws<ArgumentOutOfRangeException>(() => mutex.TryAcquire(Seconds(-2)));
+        foreach (var invalid in new[] { Seconds(-2), Seconds(int.MaxValue) })
+        {
+            Assert.Throws<ArgumentOutOfRangeException>(() => mutex.TryAcquire(invalid));
+            Assert.Throws<ArgumentOutOfRangeException>(() => mutex.TryAcquireAsync(invalid).IsCompleted); // before any await
+            Assert.Throws<ArgumentOutOfRangeException>(() => mutex.AcquireAsync(invalid).IsCompleted);
+        }
 
         Assert.True(held.HandleLostToken.CanBeCanceled);
         await held.DisposeAsync();
