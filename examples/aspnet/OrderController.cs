@@ -6,7 +6,7 @@ namespace OrderApi;
 [ApiController, Route("api/order")]
 public sealed class OrderController(OrderService orders, OrderDb db) : ControllerBase
 {
-    [HttpPost("submit"), Lock("order:{request.OrderId}")] // 409 after 5 s of waiting; 503 on an outage
+    [HttpPost("submit"), Lock("lock:order:{request.OrderId}")] // 409 after 5 s of waiting; 503 on an outage
     public async Task<ActionResult<Receipt>> Submit(OrderRequest request, CancellationToken ct)
     {
         try

@@ -20,7 +20,7 @@ public sealed class OrderService(ILockProvider locks, OrderDb db, PaymentGateway
     public async Task<Receipt> SubmitAsync(OrderRequest request, CancellationToken ct)
     {
         // The service does not rely on its caller's lock. Under the controller's, this re-enters without a round trip.
-        await using var handle = await locks.AcquireAsync($"order:{request.OrderId}", cancellationToken: ct);
+        await using var handle = await locks.AcquireAsync($"lock:order:{request.OrderId}", cancellationToken: ct);
 
         // Claim before reading, so that an earlier holder cannot write after this one has read.
         var fence = new Fence(handle);

@@ -6,6 +6,7 @@ import re
 import subprocess
 import sys
 import urllib.parse
+import zipfile
 from pathlib import Path
 
 import pytest
@@ -52,6 +53,19 @@ def test_xunit_class(name):
 
 def test_lock_excludes_and_reenters_on_every_store(store):
     xunit(*scenario("ExcludeAndReenter"), PAWL_URL=store.url)
+
+
+def npgsql_connection_string(postgres):
+    url = urllib.parse.urlsplit(postgres.url)
+    return (f"Host={url.hostname};Port={url.port};Database=orders;"
+            f"Username={url.username};Password={url.password}")
+
+
+@pytest.mark.slow
+def test_lock_covers_the_transaction_whichever_layer_commits(redis):
+    with stores.create("postgres") as postgres:
+        xunit("-explicit", "only", "-class", "Transactions", PAWL_URL=redis.url,
+              DATABASE=npgsql_connection_string(postgres))
 
 
 def test_declarations_match_the_headers(tmp_path):
@@ -132,8 +146,8 @@ def serve(redis, tmp_path):
                            "--contentRoot", dotnet_sdk.assembly("OrderApi").parent,
                            "--PaymentMs", work_ms, "--urls", f"http://127.0.0.1:{port}",
                            "--ConnectionStrings:Redis", redis.url],
-                "c": [f"{BUILD}/bin/pawl-orders", "--port", port, "--url", redis.url,
-                      "--work-ms", work_ms]}[program]
+                "c": [f"{BUILD}/bin/pawl-orders", "--port", port, "--work-ms", work_ms,
+                      "--url", f"{redis.url}?prefix=lock:"]}[program]
         (tmp_path / program).mkdir(exist_ok=True)
         service = Member(argv, tmp_path / f"{port}.log",
                          lambda: reply(curl(port, "/readyz", "--retry", "1",
@@ -154,9 +168,7 @@ def database(request):
         yield []
         return
     with stores.create("postgres") as postgres:
-        url = urllib.parse.urlsplit(postgres.url)
-        yield ["--ConnectionStrings:PostgreSQL", f"Host={url.hostname};Port={url.port};"
-               f"Database=orders;Username={url.username};Password={url.password}"]
+        yield ["--ConnectionStrings:PostgreSQL", npgsql_connection_string(postgres)]
 
 
 @pytest.mark.slow
@@ -180,7 +192,7 @@ def test_example_database_rejects_a_holder_paused_past_its_lease(redis, database
     stale = submit(paused, "1001", user="stale")
     await_true(lambda: "payment for order 1001" in paused.log.read_text(), "the payment")
     paused.pause()
-    await_true(lambda: not redis("EXISTS", "order:1001"), "the end of the lease", seconds=90)
+    await_true(lambda: not redis("EXISTS", "lock:order:1001"), "the end of the lease", seconds=90)
     assert reply(submit(other, "1001", user="next"))[0] == 200
     paused.resume()
     status, body = reply(stale)
@@ -194,8 +206,8 @@ def test_example_database_rejects_a_holder_paused_past_its_lease(redis, database
 def test_example_and_pawl_orders_exclude_each_other(redis, serve):
     aspnet, native = serve(60000), serve(60000, program="c")
     holders = [submit(aspnet, "a"), submit(native, "c")]
-    await_true(lambda: redis("EXISTS", "order:a", "order:c") == 2, "both holders")
-    assert TRACE_ID in str(redis("HGETALL", "order:a"))
+    await_true(lambda: redis("EXISTS", "lock:order:a", "lock:order:c") == 2, "both holders")
+    assert TRACE_ID in str(redis("HGETALL", "lock:order:a"))
     for status, body in map(reply, [submit(aspnet, "c"), submit(native, "a")]):
         assert (status, json.loads(body)["message"]) == (409, "当前订单正在处理中，请勿重复提交")
     for holder in holders:
@@ -230,22 +242,78 @@ def test_new_project_runs_the_documented_console_example(redis, feed, tmp_path):
     app.publish("-r", "win-x64", "-p:UseAppHost=false", "-p:PawlUseSystemLibrary=true")
 
 
+@contextlib.contextmanager
+def running_app(command, redis, log):
+    port = free_port()
+    service = Member([*command, "--ConnectionStrings:Redis", redis.url,
+                      "--urls", f"http://127.0.0.1:{port}"], log,
+                     lambda: reply(curl(port, "/"))[0] == 404, dotnet_sdk.ENVIRONMENT)
+    service.port = port
+    try:
+        yield service.start()
+    finally:
+        service.kill()
+
+
 @pytest.mark.slow
 @pytest.mark.xdist_group("nuget")
-def test_new_project_runs_the_documented_web_example(redis, feed, tmp_path):
-    app = dotnet_sdk.Application(tmp_path, feed, documented("WebApplication.CreateBuilder"),
-                                 ["Pawl.AspNetCore"])
-    port = free_port()
-    service = Member([dotnet_sdk.find(), app.publish() / "app.dll", "--ConnectionStrings:Redis",
-                      redis.url, "--urls", f"http://127.0.0.1:{port}"], tmp_path / "log",
-                     lambda: reply(curl(port, "/readyz"))[0] == 200, dotnet_sdk.ENVIRONMENT)
-    with contextlib.ExitStack() as running:
-        running.callback(service.kill)
-        service.start()
-        status, token = reply(curl(port, "/orders/1", "-X", "POST"))
+def test_new_project_runs_the_documented_controller_and_leader(redis, feed, tmp_path):
+    program = documented("app.MapControllers()").replace(
+        "AddControllers();", "AddHostedService<Scheduler>().AddControllers();")
+    app = dotnet_sdk.Application(tmp_path, feed, program, ["Pawl.AspNetCore"])
+    for name in ("OrderController", "OrderLockAttribute", "LockExceptionFilter", "Scheduler"):
+        (tmp_path / f"{name}.cs").write_text(documented(f"class {name}"), "utf-8")
+    command = [dotnet_sdk.find(), app.publish() / "app.dll"]
+    with running_app(command, redis, tmp_path / "log") as service:
+        order = (service.port, "/orders", "--json", '{"orderId": "1"}')
+        status, token = reply(curl(*order))
         assert status == 200 and int(token) > 0
-        redis("SET", "order:1", "another holder")
-        assert reply(curl(port, "/orders/1", "-X", "POST"))[0] == 409
+        redis("SET", "lock:order:1", "another holder")
+        assert reply(curl(*order))[0] == 409
+        assert redis("DEL", "lock:scheduler") == 1
+        await_true(lambda: service.log.read_text().count("Leading in term") == 2, "the next term")
+
+
+AOT_ENDPOINT = """
+app.MapPost("/carts", (Cart cart, HttpContext http) => http.GetLock().Name)
+    .WithLock("lock:{cart.Id}:{cart.Customer.Name}:{@header:Shop}");
+app.Run();
+record Customer(string Name);
+record Cart(int Id, Customer Customer);
+[System.Text.Json.Serialization.JsonSerializable(typeof(Cart))]
+partial class Json : System.Text.Json.Serialization.JsonSerializerContext;
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.xdist_group("nuget")
+def test_documented_minimal_api_runs_under_native_aot(redis, feed, tmp_path):
+    """A trimming warning fails the build."""
+    program = "using Pawl.AspNetCore;\n" + documented('app.MapPost("/orders/{id}"').replace(
+        "app.Run();", AOT_ENDPOINT).replace(
+        "var app =", "builder.Services.ConfigureHttpJsonOptions(json =>"
+        " json.SerializerOptions.TypeInfoResolverChain.Add(Json.Default));\nvar app =")
+    app = dotnet_sdk.Application(tmp_path, feed, program, ["Pawl.AspNetCore"])
+    output = app.publish("-p:PublishAot=true", "-p:TrimmerSingleWarn=false", "-p:Optimize=false")
+    with running_app([output / "app"], redis, tmp_path / "log") as service:
+        cart = (service.port, "/carts", "--json", '{"id": 7, "customer": {"name": "li"}}')
+        assert reply(curl(*cart, "-H", "Shop: s1")) == (200, "lock:7:li:s1")
+        status, problem = reply(curl(*cart))
+        assert (status, json.loads(problem)["type"]) == (400, "urn:pawl:invalid-lock-name")
+        assert reply(curl(service.port, "/orders/1", "-X", "POST")) == (200, "")
+        redis("SET", "lock:order:1", "another holder")
+        assert reply(curl(service.port, "/orders/1", "-X", "POST"))[0] == 409
+
+
+@pytest.mark.slow
+def test_package_has_a_readme_that_works_alone_and_no_path_of_the_builder(feed):
+    [package] = feed.glob("Pawl.AspNetCore.*.nupkg")
+    with zipfile.ZipFile(package) as files:
+        readme = files.read("README.md").decode()
+        assert str(SOURCE).encode() not in files.read("lib/net8.0/Pawl.AspNetCore.dll")
+    assert not re.search(r"\]\((?!https:)", readme), "a relative link leads nowhere in a feed"
+    for code in re.findall(r"```csharp\n(.*?)```", readme, re.S):
+        assert documented(code) == code
 
 
 @pytest.mark.slow

@@ -1,108 +1,138 @@
 using System.Diagnostics;
+using System.Diagnostics.CodeAnalysis;
+using System.Globalization;
 using System.Reflection;
 using Microsoft.AspNetCore.Http;
-using Microsoft.AspNetCore.Mvc;
 using Microsoft.Extensions.DependencyInjection;
-using Microsoft.Extensions.Logging;
 
 namespace Pawl.AspNetCore;
 
-/// <summary>The lock of one controller action or minimal API handler.</summary>
-internal sealed partial class EndpointLock
+/// <summary>The lock of one controller action or minimal API handler: its settings, and how it is acquired.</summary>
+internal sealed class EndpointLock
 {
     private const int MaxLabelLength = 96;
     private static readonly TimeSpan MaxTimeout = TimeSpan.FromDays(7);
 
     private readonly LockAttribute settings;
+    private readonly string? displayName;
     private readonly NameTemplate[] templates;
-    private readonly TimeSpan? timeout;
+    private readonly TimeSpan? timeout, minHold;
 
     /// <exception cref="InvalidOperationException">
     /// A name does not fit the method, or a setting is out of range.
     /// </exception>
     public EndpointLock(LockAttribute settings, MethodInfo method, string? displayName)
     {
-        this.settings = settings;
+        (this.settings, this.displayName) = (settings, displayName);
         try
         {
             templates = [.. settings.Names.Select(name => new NameTemplate(name, method.GetParameters()))];
-            timeout = FromSeconds(settings.TimeoutSeconds);
-            if ((timeout < TimeSpan.Zero && timeout != Timeout.InfiniteTimeSpan) || timeout > MaxTimeout)
-                throw new ArgumentException($"TimeoutSeconds is {settings.TimeoutSeconds}, but must be up to 7 days.");
-            if (settings.Shared && settings.Limit != 0)
-                throw new ArgumentException("A lock cannot be Shared and have a Limit.");
-            if (method.GetParameters().FirstOrDefault(HidesCancellationToken) is { } hiding)
-                throw new ArgumentException($"A loss cannot cancel the token in '{hiding.Name}'. Make it a parameter.");
-            CreateRequest([.. settings.Names], label: null); // checks the other settings
+            minHold = settings.MinHoldSeconds == 0 ? null : TimeSpan.FromSeconds(settings.MinHoldSeconds);
+            // A repeat that waited out the minimum hold time would run after all.
+            timeout = FromSeconds(settings.TimeoutSeconds) ?? (minHold is null ? null : TimeSpan.Zero);
+            CheckSettings(method);
         }
-        catch (Exception error) when (error is FormatException or ArgumentException)
+        catch (Exception error) when (error is FormatException or ArgumentException or OverflowException)
         {
-            var names = string.Join(", ", settings.Names);
-            throw new InvalidOperationException($"The lock \"{names}\" of {displayName} is invalid. {error.Message}");
+            throw Invalid(error.Message);
         }
     }
 
-    /// <summary>Runs the endpoint under the lock.</summary>
-    /// <param name="http">The request.</param>
-    /// <param name="arguments">The bound arguments, in the order of the parameters.</param>
-    /// <param name="invoke">Runs the endpoint. It must pass the token in place of the endpoint's own.</param>
-    /// <returns>The reply that replaces the endpoint's result, or null.</returns>
-    public async Task<ProblemDetails?> RunAsync(
-        HttpContext http, IList<object?> arguments, Func<CancellationToken, Task> invoke)
+    /// <summary>The route values that the names contain.</summary>
+    public IEnumerable<string> RouteKeys => templates.SelectMany(template => template.RouteKeys);
+
+    public InvalidOperationException Invalid(string reason)
     {
-        var locks = settings.Provider is null
-            ? http.RequestServices.GetRequiredService<ILockProvider>()
-            : http.RequestServices.GetRequiredKeyedService<ILockProvider>(settings.Provider);
-        var entered = false;
-        try
-        {
-            var request = CreateRequest(Array.ConvertAll(templates, template => template.Format(arguments)), TraceId(http));
-            await locks.RunAsync(request, (handle, _) =>
-            {
-                entered = true;
-                return InvokeAsync(http, handle, invoke);
-            }, timeout, http.RequestAborted);
-            return null;
-        }
-        catch (InvalidLockNameException error) when (!entered)
-        {
-            return Problem(400, LockProblemTypes.InvalidName, "The request does not name a valid resource.", error.Message);
-        }
-        catch (LockBusyException) when (!http.Response.HasStarted)
-        {
-            return Problem(409, LockProblemTypes.Busy, "The resource is busy.",
-                "Another request is working on it. Try again later.");
-        }
-        catch (PawlException error) when (error is LockStoreException or LockLostException && !http.Response.HasStarted)
-        {
-            RequestFailed(http.RequestServices.GetRequiredService<ILogger<LockAttribute>>(), error, error.LockName);
-            return error is LockLostException
-                ? Problem(503, LockProblemTypes.Lost, "The lock was lost.",
-                    "The work may have been committed. Check its outcome before you repeat the request.")
-                : Problem(503, LockProblemTypes.Unavailable, "The lock store is unavailable.", "Try again later.");
-        }
+        var names = settings.GetName is null ? $" \"{string.Join(", ", settings.Names)}\"" : "";
+        return new($"The lock{names} of {displayName} is invalid. {reason}");
     }
 
-    private static bool HidesCancellationToken(ParameterInfo parameter) =>
-        parameter.IsDefined(typeof(AsParametersAttribute))
-        && parameter.ParameterType.GetProperties().Any(property => property.PropertyType == typeof(CancellationToken));
+    /// <exception cref="InvalidOperationException">The provider is not registered.</exception>
+    public ILockProvider GetProvider(IServiceProvider services) => settings.Provider is { } key
+        ? services.GetKeyedService<ILockProvider>(key)
+            ?? throw Invalid($"Its Provider is '{key}', but AddKeyedPawl was not called with that key.")
+        : services.GetService<ILockProvider>()
+            ?? throw Invalid("Call AddPawl, or set Provider to a key of AddKeyedPawl.");
 
-    private static async Task InvokeAsync(HttpContext http, ILockHandle handle, Func<CancellationToken, Task> invoke)
+    /// <summary>Acquires the lock, and runs the application's filters and the endpoint.</summary>
+    /// <param name="call">The request, and the bound arguments in the order of the parameters.</param>
+    /// <param name="invoke">It must pass the token in place of the endpoint's own.</param>
+    public async Task RunAsync(EndpointFilterInvocationContext call, Func<CancellationToken, Task> invoke)
     {
-        var (aborted, outerHandle) = (http.RequestAborted, http.Features.Get<ILockHandle>());
-        // A streamed result keeps this token after the release, so the source lives as long as the response.
-        var stop = CancellationTokenSource.CreateLinkedTokenSource(aborted, handle.LostToken);
-        http.Response.RegisterForDispose(stop);
-        http.RequestAborted = stop.Token;
-        http.Features.Set(handle);
+        var http = call.HttpContext;
+        var (locks, provider) = (RequestLocks.Of(http), GetProvider(http.RequestServices));
+        var request = CreateRequest(FormatNames(call), TraceId(http));
+        if (locks.FindPermit(provider, request) is { } permit)
+        {
+            await permit.RunAsync(invoke);
+            return;
+        }
+
+        ILockHandle handle;
         try
         {
-            await invoke(stop.Token);
+            handle = await provider.AcquireAsync(request, GetTimeout(provider, request), http.RequestAborted);
+        }
+        catch (LockBusyException error)
+        {
+            error.MinHold = minHold;
+            throw;
+        }
+        var held = new HeldLock(http, provider, request, handle, settings.Scope);
+        locks.Add(held);
+        var turn = settings.Scope == LockScope.Request ? locks.Holds.Add(handle) : null;
+        try
+        {
+            await held.RunAsync(invoke);
         }
         finally
         {
-            http.RequestAborted = aborted;
-            http.Features.Set(outerHandle);
+            turn?.End();
+        }
+    }
+
+    private void CheckSettings(MethodInfo method)
+    {
+        if ((timeout < TimeSpan.Zero && timeout != Timeout.InfiniteTimeSpan) || timeout > MaxTimeout)
+            throw new ArgumentException($"TimeoutSeconds is {settings.TimeoutSeconds}, but must be up to 7 days.");
+        if (settings.Shared && settings.Limit != 0)
+            throw new ArgumentException("A lock cannot be Shared and have a Limit.");
+        if (minHold is not null && templates.Length > 1)
+            throw new ArgumentException("A lock with several names cannot have MinHoldSeconds.");
+        if (!Enum.IsDefined(settings.Scope))
+            throw new ArgumentException($"Scope is {settings.Scope}, but must be Request or Action.");
+        if (method.GetParameters().FirstOrDefault(HidesCancellationToken) is { } hiding)
+            throw new ArgumentException($"A loss cannot cancel the token in '{hiding.Name}'. Make it a parameter.");
+        CreateRequest(settings.GetName is null ? [.. settings.Names] : ["name"], label: null); // checks the rest
+    }
+
+    /// <summary>
+    /// A timeout of zero never re-enters. But a request that has the lock already, from middleware or from an earlier
+    /// run of the pipeline, is not a duplicate of itself. It gets the shortest timeout that does re-enter.
+    /// </summary>
+    private TimeSpan? GetTimeout(ILockProvider provider, LockRequest request) =>
+        timeout == TimeSpan.Zero && request.Limit is null
+        && provider is LockProvider own && Hold.Find(own, request) is not null
+            ? TimeSpan.FromMilliseconds(1)
+            : timeout;
+
+    /// <exception cref="InvalidLockNameException">A value is null or empty. All such requests would share one lock.</exception>
+    private string[] FormatNames(EndpointFilterInvocationContext call)
+    {
+        // The name must not depend on the request's language. A record's ToString, for example, takes no culture.
+        var culture = CultureInfo.CurrentCulture;
+        CultureInfo.CurrentCulture = CultureInfo.InvariantCulture;
+        try
+        {
+            if (settings.GetName is null)
+                return Array.ConvertAll(templates, template => template.Format(call));
+            return settings.GetName(call) is { Length: > 0 } name
+                ? [name]
+                : throw new InvalidLockNameException("A value that identifies the resource is required.");
+        }
+        finally
+        {
+            CultureInfo.CurrentCulture = culture;
         }
     }
 
@@ -111,8 +141,14 @@ internal sealed partial class EndpointLock
         Shared = settings.Shared,
         Limit = settings.Limit == 0 ? null : settings.Limit,
         MaxHold = FromSeconds(settings.MaxHoldSeconds),
+        MinHold = minHold,
         Label = label,
     };
+
+    [UnconditionalSuppressMessage("Trimming", "IL2075", Justification = "ASP.NET Core keeps the properties that it binds.")]
+    private static bool HidesCancellationToken(ParameterInfo parameter) =>
+        parameter.IsDefined(typeof(AsParametersAttribute))
+        && parameter.ParameterType.GetProperties().Any(property => property.PropertyType == typeof(CancellationToken));
 
     private static TimeSpan? FromSeconds(double seconds) => seconds switch
     {
@@ -125,10 +161,4 @@ internal sealed partial class EndpointLock
     private static string TraceId(HttpContext http) => Activity.Current is { IdFormat: ActivityIdFormat.W3C } activity
         ? activity.TraceId.ToHexString()
         : string.Concat(http.TraceIdentifier.Where(c => c is >= ' ' and <= '~').Take(MaxLabelLength));
-
-    private static ProblemDetails Problem(int status, string type, string title, string detail) =>
-        new() { Status = status, Type = type, Title = title, Detail = detail };
-
-    [LoggerMessage(20, LogLevel.Warning, "The request failed with 503 because of lock {LockName}")]
-    private static partial void RequestFailed(ILogger logger, Exception error, string? lockName);
 }

@@ -1,28 +1,52 @@
+using Microsoft.AspNetCore.Http;
 using Microsoft.AspNetCore.Mvc.ApplicationModels;
 
 namespace Pawl.AspNetCore;
 
-/// <summary>Runs a controller action under a lock. For a minimal API, call <c>WithLock</c>.</summary>
+/// <summary>Runs the requests of a controller action under a lock. For a minimal API, call <c>WithLock</c>.</summary>
 /// <remarks>
-/// The lock covers the action, but not the writing of its result. The action's <see cref="CancellationToken"/> is
-/// canceled if the lock is lost or reaches its maximum hold time, 180 s by default. <c>HttpContext.GetLock()</c>
-/// returns the handle. <see cref="LockProblemTypes"/> lists the error replies.
+/// The lock is acquired after model validation and before the application's action filters. It is released when the
+/// request's pipeline has ended, so it covers a commit in a filter or in middleware. The action's
+/// <see cref="CancellationToken"/> is canceled if the lock is lost or reaches its maximum hold time, 180 s by default.
+/// <c>HttpContext.GetLock()</c> returns the handle. <see cref="LockProblemTypes"/> lists the error replies.
 /// </remarks>
-/// <param name="names">
-/// One name, or several that are acquired together. <c>{id}</c> or <c>{request.OrderId}</c> inserts an argument or its
-/// property, <c>{day:yyyy-MM-dd}</c> formats it, and <c>{{</c> and <c>}}</c> insert a brace.
-/// </param>
 [AttributeUsage(AttributeTargets.Method)]
-public sealed class LockAttribute(params string[] names) : Attribute, IActionModelConvention
+public class LockAttribute : Attribute, IActionModelConvention
 {
-    /// <summary>The templates of the lock names.</summary>
-    public IReadOnlyList<string> Names { get; } = names;
+    /// <summary>Names the lock with a template.</summary>
+    /// <param name="names">
+    /// One name, or several that are acquired together. <c>{id}</c> or <c>{request.OrderId}</c> inserts an argument or
+    /// its property, and <c>{day:yyyy-MM-dd}</c> formats it. <c>{@user}</c>, <c>{@claim:TYPE}</c>,
+    /// <c>{@header:NAME}</c> and <c>{@route:NAME}</c> insert values of the request. <c>{{</c> and <c>}}</c> insert a brace.
+    /// </param>
+    public LockAttribute(params string[] names) => Names = names ?? throw new ArgumentNullException(nameof(names));
 
-    /// <summary>How long to wait for the lock. 0 tries once. Default: <see cref="PawlOptions.WaitTimeout"/>.</summary>
+    /// <summary>Names the lock with a delegate. For a controller, call this from a derived attribute.</summary>
+    /// <param name="name">
+    /// Computes the name from the request and the bound arguments, in the invariant culture. Null or empty gives 400.
+    /// </param>
+    public LockAttribute(Func<EndpointFilterInvocationContext, string?> name) =>
+        GetName = name ?? throw new ArgumentNullException(nameof(name));
+
+    /// <summary>The templates of the lock names. Empty if a delegate computes the name.</summary>
+    public IReadOnlyList<string> Names { get; } = [];
+
+    /// <summary>
+    /// How long to wait for the lock. 0 tries once. Default: <see cref="PawlOptions.WaitTimeout"/>, or 0 if
+    /// <see cref="MinHoldSeconds"/> is set.
+    /// </summary>
     public double TimeoutSeconds { get; set; } = double.NaN;
+
+    /// <summary>
+    /// Rejects a repeat until this long after the grant, even if the request has ended or failed: up to 30 days.
+    /// </summary>
+    public double MinHoldSeconds { get; set; }
 
     /// <summary>Overrides <see cref="PawlOptions.MaxHold"/>. <see cref="Timeout.Infinite"/> means no limit.</summary>
     public double MaxHoldSeconds { get; set; } = double.NaN;
+
+    /// <summary>When the lock is released. Default: at the end of the request.</summary>
+    public LockScope Scope { get; set; }
 
     /// <summary>Acquires as a reader: other readers may hold the lock, but no writer.</summary>
     public bool Shared { get; set; }
@@ -33,10 +57,14 @@ public sealed class LockAttribute(params string[] names) : Attribute, IActionMod
     /// <summary>The key that was passed to <c>AddKeyedPawl</c>. Null selects the provider of <c>AddPawl</c>.</summary>
     public string? Provider { get; set; }
 
+    internal Func<EndpointFilterInvocationContext, string?>? GetName { get; }
+
     void IActionModelConvention.Apply(ActionModel action)
     {
         var method = action.ActionMethod;
         var endpointLock = new EndpointLock(this, method, $"{action.Controller.ControllerType.Name}.{method.Name}");
+        if (!action.Filters.OfType<LossActionFilter>().Any())
+            action.Filters.Add(new LossActionFilter());
         action.Filters.Add(new LockActionFilter(endpointLock, method));
     }
 }

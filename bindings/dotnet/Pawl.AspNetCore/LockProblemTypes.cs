@@ -1,6 +1,6 @@
 namespace Pawl.AspNetCore;
 
-/// <summary>The <c>type</c> of each problem details reply of a locked endpoint.</summary>
+/// <summary>The <c>type</c> of each <see cref="LockProblem"/>.</summary>
 /// <remarks>To change a reply, call <c>AddProblemDetails</c> and set <c>CustomizeProblemDetails</c>.</remarks>
 public static class LockProblemTypes
 {
@@ -13,6 +13,6 @@ public static class LockProblemTypes
     /// <summary>503: the lock store failed.</summary>
     public const string Unavailable = "urn:pawl:lock-store-unavailable";
 
-    /// <summary>503: the lock ended while the endpoint was running. Its work may have been committed.</summary>
+    /// <summary>503: the lock ended before the endpoint did. Its work may have been committed.</summary>
     public const string Lost = "urn:pawl:lock-lost";
 }

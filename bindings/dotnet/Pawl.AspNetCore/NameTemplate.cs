@@ -1,13 +1,18 @@
-using System.Globalization;
+using System.Diagnostics.CodeAnalysis;
 using System.Reflection;
+using System.Runtime.CompilerServices;
+using System.Security.Claims;
 using System.Text.RegularExpressions;
+using Microsoft.AspNetCore.Http;
 
 namespace Pawl.AspNetCore;
 
-/// <summary>A lock name with placeholders for the arguments of a method.</summary>
+/// <summary>A lock name with placeholders for the arguments of a method and for values of the request.</summary>
 internal sealed partial class NameTemplate
 {
-    private readonly List<Func<IList<object?>, string>> parts = [];
+    private const string TrimmedMembers = "A member that was trimmed is reported as missing, at start-up.";
+
+    private readonly List<Func<EndpointFilterInvocationContext, string>> parts = [];
 
     /// <exception cref="FormatException">The template does not fit the parameters.</exception>
     public NameTemplate(string template, ParameterInfo[] parameters)
@@ -22,63 +27,87 @@ internal sealed partial class NameTemplate
                 "{{" or "}}" => token.Value[..1],
                 _ => token.Value,
             };
-            var (path, format) = (token.Groups["path"], token.Groups["format"]);
-            parts.Add(path.Success ? Placeholder(path.Value, format.Success ? format.Value : null, parameters) : _ => text);
+            var (path, suffix) = (token.Groups["path"].Value, token.Groups["suffix"] is { Success: true } group ? group.Value : null);
+            parts.Add(path switch
+            {
+                "" => _ => text,
+                ['@', ..] => RequestValue(path, suffix),
+                _ => Argument(path, suffix, parameters),
+            });
         }
     }
 
-    /// <exception cref="InvalidLockNameException">
-    /// A value is null or empty. All such requests would share one lock.
-    /// </exception>
-    public string Format(IList<object?> arguments)
-    {
-        // The name must not depend on the request's language. A record's ToString, for example, takes no culture.
-        var culture = CultureInfo.CurrentCulture;
-        CultureInfo.CurrentCulture = CultureInfo.InvariantCulture;
-        try
-        {
-            return string.Concat(parts.Select(part => part(arguments)));
-        }
-        finally
-        {
-            CultureInfo.CurrentCulture = culture;
-        }
-    }
+    /// <summary>The route values that the name contains.</summary>
+    public List<string> RouteKeys { get; } = [];
 
-    [GeneratedRegex(@"\{\{|\}\}|\{(?<path>[^{}:]+)(:(?<format>[^{}]+))?\}|[^{}]+|[{}]")]
+    /// <summary>Call it in the invariant culture.</summary>
+    /// <exception cref="InvalidLockNameException">A value is null or empty.</exception>
+    public string Format(EndpointFilterInvocationContext call) => string.Concat(parts.Select(part => part(call)));
+
+    [GeneratedRegex(@"\{\{|\}\}|\{(?<path>[^{}:]+)(:(?<suffix>[^{}]+))?\}|[^{}]+|[{}]")]
     private static partial Regex Token();
 
-    private static Func<IList<object?>, string> Placeholder(string path, string? format, ParameterInfo[] parameters)
+    private Func<EndpointFilterInvocationContext, string> RequestValue(string source, string? key)
+    {
+        switch (source, key)
+        {
+            case ("@user", null): // a token's "sub" keeps that name only if the application does not map its claims
+                return call => Require("A signed-in user",
+                    call.HttpContext.User.FindFirstValue(ClaimTypes.NameIdentifier) ?? call.HttpContext.User.FindFirstValue("sub"));
+            case ("@claim", not null):
+                return call => Require($"The claim '{key}'", call.HttpContext.User.FindFirstValue(key));
+            case ("@header", not null):
+                return call => Require($"The header '{key}'", call.HttpContext.Request.Headers[key]);
+            case ("@route", not null):
+                RouteKeys.Add(key);
+                return call => Require($"'{key}'", call.HttpContext.Request.RouteValues[key]?.ToString());
+            default:
+                throw new FormatException($"{{{source}{(key is null ? "" : ":")}{key}}} is unknown. Write {{@user}},"
+                    + " {@claim:TYPE}, {@header:NAME} or {@route:NAME}.");
+        }
+    }
+
+    private static Func<EndpointFilterInvocationContext, string> Argument(string path, string? format, ParameterInfo[] parameters)
     {
         var steps = path.Split('.');
-        var parameter = Find(parameters, parameter => parameter.Name, steps[0], $"{{{path}}} matches no parameter of the method.");
+        var parameter = Find(parameters, parameter => parameter.Name, steps[0], $"{{{path}}} matches no parameter of the method.",
+            $" For a route value that the method does not bind, write {{@route:{steps[0]}}}.");
         var type = WithoutNullable(parameter.ParameterType);
         var properties = new List<PropertyInfo>();
         foreach (var step in steps[1..])
         {
-            properties.Add(Find(PropertiesOf(type), property => property.Name, step,
-                $"{{{path}}} matches no property of {type.Name}."));
+            properties.Add(Find(PropertiesOf(type), property => property.Name, step, $"{{{path}}} matches no property of {type.Name}.",
+                RuntimeFeature.IsDynamicCodeSupported ? "" : " If Native AOT has trimmed it, pass a delegate to WithLock."));
             type = WithoutNullable(properties[^1].PropertyType);
         }
-        if (!HasText(type))
-            throw new FormatException(
-                $"{{{path}}} is a {type.Name}, whose text is the same for every value. Name a property.");
+        // Native AOT does not tell whether a type overrides ToString. There, the first request shows it.
+        var sameText = $"{{{path}}} is a {type.Name}, whose text is the same for every value. Name a property.";
+        if (RuntimeFeature.IsDynamicCodeSupported && !HasText(type))
+            throw new FormatException(sameText);
 
-        return arguments =>
+        var description = $"'{path}'";
+        return call =>
         {
-            var value = arguments[parameter.Position];
+            var value = call.Arguments[parameter.Position];
             foreach (var property in properties)
                 value = value is null ? null : property.GetValue(value);
-            var text = value is IFormattable formattable ? formattable.ToString(format, null) : value?.ToString();
-            return string.IsNullOrEmpty(text) ? throw new InvalidLockNameException($"'{path}' is required.") : text;
+            var text = Require(description, value is IFormattable formattable ? formattable.ToString(format, null) : value?.ToString());
+            return value is string or IFormattable || text != value!.GetType().ToString()
+                ? text
+                : throw new InvalidOperationException(sameText);
         };
     }
 
-    private static T Find<T>(T[] candidates, Func<T, string?> nameOf, string name, string error) =>
+    /// <summary>All requests without the value would share one lock.</summary>
+    private static string Require(string description, string? text) =>
+        string.IsNullOrEmpty(text) ? throw new InvalidLockNameException($"{description} is required.") : text;
+
+    private static T Find<T>(T[] candidates, Func<T, string?> nameOf, string name, string error, string hint) =>
         candidates.FirstOrDefault(candidate => nameOf(candidate) == name)
         ?? candidates.FirstOrDefault(candidate => name.Equals(nameOf(candidate), StringComparison.OrdinalIgnoreCase))
-        ?? throw new FormatException($"{error} It has ({string.Join(", ", candidates.Select(nameOf))}).");
+        ?? throw new FormatException($"{error} It has ({string.Join(", ", candidates.Select(nameOf))}).{hint}");
 
+    [UnconditionalSuppressMessage("Trimming", "IL2070", Justification = TrimmedMembers)]
     private static PropertyInfo[] PropertiesOf(Type type) =>
     [
         .. (type.IsInterface ? type.GetInterfaces() : []).Prepend(type)
@@ -88,6 +117,7 @@ internal sealed partial class NameTemplate
 
     private static Type WithoutNullable(Type type) => Nullable.GetUnderlyingType(type) ?? type;
 
+    [UnconditionalSuppressMessage("Trimming", "IL2070", Justification = TrimmedMembers)]
     private static bool HasText(Type type) => type.IsAssignableTo(typeof(IFormattable))
         || (type.GetMethod(nameof(ToString), Type.EmptyTypes)?.DeclaringType is { } declaring
             && declaring != typeof(object) && declaring != typeof(ValueType));

@@ -7,6 +7,10 @@ namespace Microsoft.Extensions.DependencyInjection;
 public static class PawlHealthCheckExtensions
 {
     /// <summary>Adds a health check that tries a lock once. A busy lock counts as healthy.</summary>
+    /// <remarks>
+    /// A store that replies but is not ready to grant locks, as in the recovery period after a failover, counts as
+    /// degraded. That state ends by itself, and would take all instances out of the load balancer at once.
+    /// </remarks>
     /// <param name="builder">The result of <c>AddHealthChecks</c>.</param>
     /// <param name="name">The name of the check.</param>
     /// <param name="failureStatus">The status if the store fails. Default: unhealthy.</param>
@@ -31,6 +35,10 @@ public static class PawlHealthCheckExtensions
             {
                 await using var probe = await locks.TryAcquireAsync(lockName, cancellationToken: cancellationToken);
                 return HealthCheckResult.Healthy();
+            }
+            catch (LockStoreException error) when (error.IsNotReady)
+            {
+                return HealthCheckResult.Degraded(error.Message, error);
             }
             catch (PawlException error)
             {

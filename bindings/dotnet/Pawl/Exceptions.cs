@@ -12,7 +12,11 @@ public abstract class PawlException : Exception
 
 /// <summary>Another owner held the lock for the whole timeout. An outage is never reported this way.</summary>
 public sealed class LockBusyException(string message, Exception? innerException = null)
-    : PawlException(message, innerException);
+    : PawlException(message, innerException)
+{
+    /// <summary>The minimum hold time of the endpoint that was refused, if it has one.</summary>
+    internal TimeSpan? MinHold { get; set; }
+}
 
 /// <summary>The work must stop: the lock is no longer held, or its maximum hold time is reached.</summary>
 public sealed class LockLostException(string message, Exception? innerException = null)
@@ -49,7 +53,11 @@ public enum LockLossReason
 
 /// <summary>The store is unreachable or rejected the request. A retry may succeed.</summary>
 public class LockStoreException(string message, Exception? innerException = null)
-    : PawlException(message, innerException);
+    : PawlException(message, innerException)
+{
+    /// <summary>The store is reachable, but grants no locks yet, as in a recovery period.</summary>
+    internal bool IsNotReady { get; init; }
+}
 
 /// <summary>The credentials are wrong, or a permission is missing.</summary>
 public sealed class LockAccessDeniedException(string message, Exception? innerException = null)

@@ -33,15 +33,19 @@ internal sealed class Hold
     public SemaphoreSlim Gate => Volatile.Read(ref gate)
         ?? Interlocked.CompareExchange(ref gate, new(IsReadOnly ? int.MaxValue : 1), null) ?? gate;
 
-    /// <summary>True while a re-entry into an exclusive hold is running.</summary>
-    public bool HasReentry => Volatile.Read(ref gate) is { CurrentCount: 0 };
+    /// <summary>True while a re-entry into an exclusive hold is running. The lock of the caller's request is not one.</summary>
+    public bool HasReentry => Volatile.Read(ref gate) is { CurrentCount: 0 }
+        && !HoldScope.CurrentHolds.Any(hold => hold.handle is not null && hold.IsInside(this));
 
-    /// <summary>Finds the hold of the caller's flow that a request would re-enter.</summary>
+    /// <summary>Finds the hold of the caller's flow or scope that a request would re-enter.</summary>
     public static Hold? Find(LockProvider provider, LockRequest request)
     {
         var match = SkipEnded(Innermost.Value);
         while (match is not null && !match.Overlaps(provider, request))
             match = match.outer = SkipEnded(match.outer);
+        var scoped = HoldScope.CurrentHolds;
+        for (var i = 0; match is null && i < scoped.Length; i++)
+            match = scoped[i].Overlaps(provider, request) ? scoped[i] : null;
         if (match is null)
             return null;
 
@@ -49,6 +53,14 @@ internal sealed class Hold
         var innermost = Innermost.Value;
         while (innermost is not null && (innermost.root != match.root || innermost.handle is null))
             innermost = innermost.outer;
+
+        // A hold of the scope keeps the gate of the hold that it re-entered until the scope ends. A caller that went
+        // to that gate would wait for its own request.
+        foreach (var hold in scoped)
+        {
+            if (hold.root == match.root && hold.handle is not null && (innermost is null || hold.IsInside(innermost)))
+                return hold;
+        }
         return innermost;
     }
 
@@ -97,6 +109,8 @@ internal sealed class Hold
             hold = hold.outer;
         return hold;
     }
+
+    private bool IsInside(Hold other) => parent is not null && (parent == other || parent.IsInside(other));
 
     private bool Overlaps(LockProvider provider, LockRequest request) =>
         handle is { } held && held.Provider == provider && held.Request.NameArray.AsSpan().ContainsAny(request.NameArray);

@@ -187,7 +187,7 @@ internal sealed class LockHandle(LockProvider provider, LockRequest request) : I
     public void BeginHold(bool reentrant, Hold? parent)
     {
         Hold = reentrant ? new(this, parent) : null;
-        held = Telemetry.BeginHold(request, FencingToken);
+        held = provider.Telemetry.BeginHold(request, FencingToken);
     }
 
     // ---- Loss ----
@@ -253,7 +253,7 @@ internal sealed class LockHandle(LockProvider provider, LockRequest request) : I
             provider.Logger.LockLeftToExpire(request.ToString());
         else
             provider.Logger.LockLost(request.ToString(), FencingToken, reason);
-        Telemetry.CountLoss(request, reason);
+        provider.Telemetry.CountLoss(request, reason);
     });
 
     private void CancelLostToken(CancellationTokenSource source)
@@ -317,7 +317,7 @@ internal sealed class LockHandle(LockProvider provider, LockRequest request) : I
         else if (result.Code is < 0 and not Native.ECLOSED)
             ReportUnconfirmedRelease(result);
         Free();
-        Telemetry.EndHold(held, loss);
+        provider.Telemetry.EndHold(held, loss);
     }
 
     private static unsafe int StartRelease(LockPointer pointer, nint arg) =>

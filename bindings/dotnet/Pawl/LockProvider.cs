@@ -1,4 +1,5 @@
 using System.Diagnostics;
+using System.Diagnostics.Metrics;
 using Microsoft.Extensions.Logging;
 using Microsoft.Extensions.Logging.Abstractions;
 
@@ -18,19 +19,22 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
     /// </param>
     /// <param name="options">Null for the defaults. Copied.</param>
     /// <param name="logger">Receives losses and connection problems. No entry contains a secret.</param>
+    /// <param name="meterFactory">Creates the meter "Pawl". Null selects one that the whole process shares.</param>
     /// <exception cref="LockUsageException">The address or the prefix is invalid.</exception>
     /// <exception cref="DllNotFoundException">There is no native library for this platform.</exception>
-    public LockProvider(string url, PawlOptions? options = null, ILogger? logger = null)
+    public LockProvider(string url, PawlOptions? options = null, ILogger? logger = null, IMeterFactory? meterFactory = null)
     {
         ArgumentException.ThrowIfNullOrWhiteSpace(url);
         options ??= new();
         DurationRange.CheckLeaseFits(options.Lease, options.MaxHold);
         waitTimeout = options.WaitTimeout ?? DefaultWaitTimeout;
         Logger = logger ?? NullLogger.Instance;
+        Telemetry = Telemetry.For(meterFactory);
         Client = new(url, options, Logger);
     }
 
     internal ILogger Logger { get; }
+    internal Telemetry Telemetry { get; }
     internal NativeClient Client { get; }
     internal bool IsDisposed => Volatile.Read(ref disposed) != 0;
 

@@ -68,7 +68,7 @@ public static class LockProviderExtensions
         return handle.LostToken.IsCancellationRequested ? throw LossOf(handle, null) : result;
     }
 
-    private static LockLostException LossOf(ILockHandle handle, Exception? cause) =>
+    internal static LockLostException LossOf(ILockHandle handle, Exception? cause) =>
         handle is LockHandle own ? own.CreateLostException(cause) : new("The lock was lost.", cause);
 
     private static Func<ILockHandle, CancellationToken, Task<bool>> ReturningTrue(

@@ -1,3 +1,4 @@
+using System.Diagnostics.Metrics;
 using Microsoft.Extensions.Configuration;
 using Microsoft.Extensions.Hosting;
 using Microsoft.Extensions.Logging;
@@ -87,7 +88,8 @@ public static class PawlServiceCollectionExtensions
                 throw new OptionsValidationException(optionsName, typeof(PawlOptions),
                     [$"{setting} is not set. Examples: \"localhost:6379\", or \"memory://\" for tests."]);
             }
-            return new LockProvider(url, options, provider.GetService<ILoggerFactory>()?.CreateLogger("Pawl"));
+            return new LockProvider(url, options, provider.GetService<ILoggerFactory>()?.CreateLogger("Pawl"),
+                provider.GetService<IMeterFactory>());
         });
         AddSingleton<ILockProvider>(services, key, provider => Resolve<LockProvider>(provider, key));
         AddSingleton<ILockAdmin>(services, key, provider => Resolve<LockProvider>(provider, key));
@@ -95,7 +97,7 @@ public static class PawlServiceCollectionExtensions
             provider => new ConnectAtStartup(() => Resolve<ILockProvider>(provider, key)));
 
         // If the application has Pawl.AspNetCore, this call is its only registration.
-        Type.GetType("Pawl.AspNetCore.EndpointValidator, Pawl.AspNetCore")?.GetMethod("Register")?.Invoke(null, [services]);
+        Type.GetType("Pawl.AspNetCore.PawlStartupFilter, Pawl.AspNetCore")?.GetMethod("Register")?.Invoke(null, [services]);
         return services;
     }
 

@@ -4,41 +4,51 @@ using System.Diagnostics.Metrics;
 namespace Pawl;
 
 /// <summary>The meter and the activity source "Pawl". Lock names are unbounded, so only spans carry them.</summary>
-internal static class Telemetry
+internal sealed class Telemetry(Meter meter)
 {
-    private static readonly ActivitySource Source = new("Pawl");
-    private static readonly Meter Meter = new("Pawl");
+    private const string Name = "Pawl";
 
-    // Milliseconds fit OpenTelemetry's default buckets. .NET 8 cannot suggest others.
-    private static readonly Histogram<double> WaitDuration =
-        Meter.CreateHistogram<double>("pawl.lock.wait.duration", "ms", "Time from an acquire call to its outcome.");
-    private static readonly Histogram<double> HoldDuration =
-        Meter.CreateHistogram<double>("pawl.lock.hold.duration", "ms", "Time from a grant until its handle is disposed.");
-    private static readonly UpDownCounter<long> Held =
-        Meter.CreateUpDownCounter<long>("pawl.lock.held", "{handle}", "Handles that are not yet disposed.");
-    private static readonly Counter<long> Lost =
-        Meter.CreateCounter<long>("pawl.lock.lost", "{handle}", "Handles that lost their lock.");
+    private static readonly ActivitySource Source = new(Name);
+    private static readonly Meter SharedMeter = new(Name);
+
+    // OpenTelemetry's default buckets are made for milliseconds. These reach from a local grant to a long job.
+    private static readonly InstrumentAdvice<double> Seconds = new()
+    {
+        HistogramBucketBoundaries = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60, 180, 600],
+    };
+
+    private readonly Histogram<double> waitDuration = meter.CreateHistogram(
+        "pawl.lock.wait.duration", "s", "Time from an acquire call to its outcome.", advice: Seconds);
+    private readonly Histogram<double> holdDuration = meter.CreateHistogram(
+        "pawl.lock.hold.duration", "s", "Time from a grant until its handle is disposed.", advice: Seconds);
+    private readonly UpDownCounter<long> held =
+        meter.CreateUpDownCounter<long>("pawl.lock.held", "{handle}", "Handles that are not yet disposed.");
+    private readonly Counter<long> lost =
+        meter.CreateCounter<long>("pawl.lock.lost", "{handle}", "Handles that lost their lock.");
+
+    /// <summary>The factory owns its meter. Providers with the same meter share the instruments.</summary>
+    public static Telemetry For(IMeterFactory? factory) => new(factory?.Create(Name) ?? SharedMeter);
 
     public static Phase BeginWait(LockRequest request) => new(request, StartSpan("pawl.acquire", request));
 
-    public static void EndWait(Phase wait, string outcome, Exception? error = null) =>
-        wait.End(WaitDuration, outcome, error?.Message);
+    public void EndWait(Phase wait, string outcome, Exception? error = null) =>
+        wait.End(waitDuration, outcome, error?.Message);
 
     /// <summary>Call it from an async method, so that the span does not become the caller's current one.</summary>
-    public static Phase BeginHold(LockRequest request, long fencingToken)
+    public Phase BeginHold(LockRequest request, long fencingToken)
     {
-        Held.Add(1, ModeTag(request));
+        held.Add(1, ModeTag(request));
         return new(request, StartSpan("pawl.hold", request)?.SetTag("pawl.lock.fencing_token", fencingToken));
     }
 
-    public static void EndHold(Phase hold, LockLossReason? loss)
+    public void EndHold(Phase hold, LockLossReason? loss)
     {
-        Held.Add(-1, ModeTag(hold.Request));
-        hold.End(HoldDuration, loss is null ? "released" : "lost", loss is { } reason ? NameOf(reason) : null);
+        held.Add(-1, ModeTag(hold.Request));
+        hold.End(holdDuration, loss is null ? "released" : "lost", loss is { } reason ? NameOf(reason) : null);
     }
 
-    public static void CountLoss(LockRequest request, LockLossReason reason) =>
-        Lost.Add(1, ModeTag(request), new("pawl.loss.reason", NameOf(reason)));
+    public void CountLoss(LockRequest request, LockLossReason reason) =>
+        lost.Add(1, ModeTag(request), new("pawl.loss.reason", NameOf(reason)));
 
     private static Activity? StartSpan(string name, LockRequest request) =>
         Source.StartActivity(name)?.SetTag("pawl.lock.name", request.ToString())
@@ -71,7 +81,7 @@ internal static class Telemetry
         public void End(Histogram<double> duration, string outcome, string? error)
         {
             if (duration.Enabled)
-                duration.Record(Stopwatch.GetElapsedTime(start).TotalMilliseconds,
+                duration.Record(Stopwatch.GetElapsedTime(start).TotalSeconds,
                     ModeTag(request), new("pawl.outcome", outcome));
             if (error is not null)
                 span?.SetStatus(ActivityStatusCode.Error, error);

@@ -1,8 +1,11 @@
 using System.Diagnostics;
 using System.Globalization;
+using System.Security.Claims;
+using System.Text.Json.Nodes;
 using Microsoft.AspNetCore.Builder;
 using Microsoft.AspNetCore.Http;
 using Microsoft.AspNetCore.Mvc;
+using Microsoft.AspNetCore.SignalR;
 using Microsoft.Extensions.DependencyInjection;
 using Microsoft.Extensions.Diagnostics.HealthChecks;
 using Pawl.AspNetCore;
@@ -11,13 +14,17 @@ public sealed class EndpointTests
 {
     public static TheoryData<string> Styles => ["/mvc", "/minimal"];
 
-    private static Task<WebApp> StartAsync(string? url = null, TimeSpan? wait = null) =>
-        WebApp.StartAsync(services => services.AddPawl(url ?? NewMemoryUrl(), options => options.WaitTimeout = wait ?? Long));
+    private static async Task AssertStopsTheHost(string message, Action<WebApplication>? map = null, Type? controller = null)
+    {
+        var error = await Assert.ThrowsAsync<InvalidOperationException>(() =>
+            WebApp.StartAsync(services => services.AddPawl(NewMemoryUrl()).AddSignalR(), map, controller));
+        Assert.Contains(message, error.Message);
+    }
 
     [Theory, MemberData(nameof(Styles))]
     public async Task RequestsForOneNameRunOneAtATimeAndReenter(string style)
     {
-        await using var app = await StartAsync();
+        await using var app = await WebApp.StartAsync();
         var section = new Section();
         app.Work.Run = async (http, _) =>
         {
@@ -34,7 +41,7 @@ public sealed class EndpointTests
     [Theory, MemberData(nameof(Styles))]
     public async Task ABusyLockGives409AfterTheDefaultTimeout(string style)
     {
-        await using var app = await StartAsync(wait: Seconds(1));
+        await using var app = await WebApp.StartAsync(wait: Seconds(1));
         await using var held = await app.Locks.AcquireAsync("order:1");
         Assert.Equal((409, LockProblemTypes.Busy), await app.PostAsync($"{style}/order/1"));
         Assert.Equal((200, "done"), await app.PostAsync($"{style}/order/2"));
@@ -43,7 +50,7 @@ public sealed class EndpointTests
     [Theory, MemberData(nameof(Styles))]
     public async Task NamesComeFromPropertiesInTheInvariantCulture(string style)
     {
-        await using var app = await StartAsync();
+        await using var app = await WebApp.StartAsync();
         string[] names = [];
         app.Work.Run = async (_, _) => names = [.. (await app.Locks.ListAsync()).Select(info => info.Name)];
         var commas = (CultureInfo)CultureInfo.InvariantCulture.Clone();
@@ -57,7 +64,7 @@ public sealed class EndpointTests
     [Theory, MemberData(nameof(Styles))]
     public async Task AMissingOrInvalidValueGives400(string style)
     {
-        await using var app = await StartAsync();
+        await using var app = await WebApp.StartAsync();
         foreach (var customer in new Customer?[] { null, new(null), new(""), new("a\0b"), new(new string('x', 600)) })
             Assert.Equal((400, LockProblemTypes.InvalidName), await app.PostAsync($"{style}/cart", new Cart(customer)));
     }
@@ -65,7 +72,7 @@ public sealed class EndpointTests
     [Theory, MemberData(nameof(Styles))]
     public async Task ALossCancelsTheActionAndGives503(string style)
     {
-        await using var app = await StartAsync();
+        await using var app = await WebApp.StartAsync();
         Func<CancellationToken, Task>[] reactions =
         [
             ct => Task.Delay(Long, ct),
@@ -95,7 +102,7 @@ public sealed class EndpointTests
     public async Task AFailedReleaseKeepsTheReplyAndAnOutageGives503(string style)
     {
         using var redis = new RedisServer();
-        await using var app = await StartAsync(redis.Url, Seconds(2));
+        await using var app = await WebApp.StartAsync(redis.Url, Seconds(2));
         app.Work.Run = (_, _) => Task.Run(redis.Kill);
         Assert.Equal((200, "done"), await app.PostAsync($"{style}/order/1"));
         Assert.Equal((503, LockProblemTypes.Unavailable), await app.PostAsync($"{style}/order/2"));
@@ -105,42 +112,84 @@ public sealed class EndpointTests
     [Theory, MemberData(nameof(Styles))]
     public async Task AnErrorOfTheActionPassesThroughAndReleases(string style)
     {
-        await using var app = await StartAsync();
+        await using var app = await WebApp.StartAsync();
         app.Work.Run = (_, _) => throw new FormatException();
-        await Assert.ThrowsAsync<FormatException>(() => app.PostAsync($"{style}/order/1"));
+        Assert.Equal((500, ""), await app.PostAsync($"{style}/order/1"));
+        Assert.Contains(app.Log.Entries, entry => entry.Error is FormatException);
         Assert.Empty(await app.Locks.ListAsync());
         app.Work.Run = (_, _) => throw new LockBusyException("another lock");
         Assert.Equal((409, LockProblemTypes.Busy), await app.PostAsync($"{style}/order/1"));
     }
 
     [Theory, MemberData(nameof(Styles))]
-    public async Task AResultIsStreamedWithoutTheLockAndStillNoticesADisconnect(string style)
-    {
-        await using var app = await StartAsync();
-        using var disconnect = new CancellationTokenSource();
-        var seen = new TaskCompletionSource<LockInfo?>();
-        app.Work.Run = async (_, ct) =>
-        {
-            var held = await app.Locks.InspectAsync("stream");
-            disconnect.Cancel();
-            await Canceled(ct);
-            seen.SetResult(held);
-        };
-        _ = app.PostAsync($"{style}/stream", ct: disconnect.Token);
-        Assert.Null(await seen.Task.WaitAsync(Long));
-    }
-
-    [Theory, MemberData(nameof(Styles))]
     public async Task TheAttributeSelectsProviderModeAndTimes(string style)
     {
-        await using var app = await WebApp.StartAsync(services =>
-            services.AddKeyedPawl("jobs", NewMemoryUrl(), options => options.WaitTimeout = Timeout.InfiniteTimeSpan));
+        await using var app = await WebApp.StartAsync(
+            services => services.AddPawl(NewMemoryUrl())
+                .AddKeyedPawl("jobs", NewMemoryUrl(), options => options.WaitTimeout = Timeout.InfiniteTimeSpan),
+            host => host.MapPost("minimal/job", (CancellationToken ct) => Task.Delay(Long, ct))
+                .WithLock(new LockAttribute("job") { TimeoutSeconds = 0, MaxHoldSeconds = 2, Limit = 2, Provider = "jobs" }),
+            typeof(JobController));
         var jobs = app.Host.Services.GetRequiredKeyedService<ILockProvider>("jobs");
         await using var first = await jobs.AcquireAsync(new("job") { Limit = 2 });
         await using (await jobs.AcquireAsync(new("job") { Limit = 2 }))
             Assert.Equal((409, LockProblemTypes.Busy), await app.PostAsync($"{style}/job"));
-        app.Work.Run = (_, ct) => Task.Delay(Long, ct);
         Assert.Equal((503, LockProblemTypes.Lost), await app.PostAsync($"{style}/job"));
+    }
+
+    [Theory, MemberData(nameof(Styles))]
+    public async Task AMinimumHoldRejectsARepeatAtOnce(string style)
+    {
+        await using var app = await WebApp.StartAsync(wait: Timeout.InfiniteTimeSpan);
+        var released = new TaskCompletionSource();
+        app.Work.Run = async (http, _) => http.Response.OnCompleted(async () => released.TrySetResult());
+        Assert.Equal((200, "done"), await app.PostAsync($"{style}/once/1"));
+        await released.Task.WaitAsync(Long);
+        var repeat = await app.Client.PostAsync($"{style}/once/1", null);
+        Assert.Equal((409, LockProblemTypes.Busy), await WebApp.ReadAsync(repeat));
+        Assert.Equal(Seconds(60), repeat.Headers.RetryAfter!.Delta);
+        Assert.Equal((200, "done"), await app.PostAsync($"{style}/once/2"));
+    }
+
+    [Theory, MemberData(nameof(Styles))]
+    public async Task NamesComeFromTheRequestOrADelegate(string style)
+    {
+        await using var app = await WebApp.StartAsync();
+        var (name, userClaim) = ("", "");
+        app.Work.Run = (http, _) => Task.FromResult(name = http.GetLock().Name);
+        app.Work.Middleware = (http, next) =>
+        {
+            http.User = new(new ClaimsIdentity([new(userClaim, "u7"), new("urn:shop:tenant", "t1")], "test"));
+            return next();
+        };
+        async Task<(int, string?)> PostAsync(string claim)
+        {
+            userClaim = claim;
+            return await app.PostAsync($"{style}/values/s3");
+        }
+
+        Assert.Equal((400, LockProblemTypes.InvalidName), await PostAsync("sub"));
+        app.Client.DefaultRequestHeaders.Add("idempotency-key", "k9");
+        Assert.Equal((400, LockProblemTypes.InvalidName), await PostAsync("email"));
+        foreach (var claim in new[] { "sub", ClaimTypes.NameIdentifier })
+            Assert.Equal(((200, "done"), "u7:t1:k9:s3"), (await PostAsync(claim), name));
+
+        Assert.Equal(((200, "done"), "abc"), (await app.PostAsync($"{style}/computed", new Cart(new("AbC"))), name));
+        Assert.Equal((400, LockProblemTypes.InvalidName), await app.PostAsync($"{style}/computed", new Cart(null)));
+    }
+
+    [Theory, MemberData(nameof(Styles))]
+    public async Task OpenApiLists409And503BesideTheSuccess(string style)
+    {
+        await using var app = await WebApp.StartAsync(services => services.AddPawl(NewMemoryUrl()).AddOpenApi(), host => host.MapOpenApi());
+        var paths = JsonNode.Parse(await app.Client.GetStringAsync("/openapi/v1.json"))!["paths"]!;
+        JsonObject Replies(string path) => paths[$"{style}/{path}"]!["post"]!["responses"]!.AsObject();
+        foreach (var path in new[] { "order/{id}", "empty", "download" })
+        {
+            Assert.Equal(["200", "409", "503"], Replies(path).Select(reply => reply.Key).Order());
+            Assert.Contains("ProblemDetails", Replies(path)["409"]!["content"]!["application/problem+json"]!.ToJsonString());
+        }
+        Assert.Equal(["200"], Replies("unlocked").Select(reply => reply.Key));
     }
 
     [Theory, MemberData(nameof(Styles))]
@@ -157,35 +206,55 @@ public sealed class EndpointTests
     [InlineData("order:{other}", "whose text is the same for every value")]
     [InlineData("order:{id", "unmatched brace")]
     [InlineData("", "The name is empty")]
-    public async Task AnInvalidNameOfAMinimalApiStopsTheHost(string name, string message)
+    [InlineData("order:{@route:shop}", "{@route:shop} matches no parameter of the route")]
+    [InlineData("order:{@cookie:id}", "{@cookie:id} is unknown")]
+    public Task AnInvalidNameOfAMinimalApiStopsTheHost(string name, string message) =>
+        AssertStopsTheHost(message, host => host.MapPost("/", (int id, Cart cart, Work other) => "").WithLock(name));
+
+    [Fact]
+    public Task AnInvalidNameOfAnActionStopsTheHost() => AssertStopsTheHost(
+        "MistypedController.Submit is invalid. {orderId} matches no parameter", controller: typeof(MistypedController));
+
+    [Fact]
+    public async Task AnInvalidSettingStopsTheHost()
     {
-        await using var app = new WebApp(services => services.AddPawl(NewMemoryUrl()));
-        app.Host.MapPost("/", (int id, Cart cart, Work other) => "").WithLock(name);
-        Assert.Contains(message, (await Assert.ThrowsAsync<InvalidOperationException>(() => app.Host.StartAsync())).Message);
+        await AssertStopsTheHost("Its Provider is 'jobs'", controller: typeof(JobController));
+        await AssertStopsTheHost("Its Provider is 'typo'",
+            host => host.MapPost("/", () => "").WithLock(new LockAttribute("k") { Provider = "typo" }));
+        await AssertStopsTheHost("several names",
+            host => host.MapPost("/", () => "").WithLock(new LockAttribute("a", "b") { MinHoldSeconds = 1 }));
+        await AssertStopsTheHost("MinHold is -00:00:01",
+            host => host.MapPost("/", () => "").WithLock(new LockAttribute("k") { MinHoldSeconds = -1 }));
     }
 
     [Fact]
-    public async Task AnInvalidNameOfAnActionStopsTheHost()
+    public async Task TheAttributeOnAnythingButAnActionStopsTheHost()
     {
-        var error = await Assert.ThrowsAsync<InvalidOperationException>(() =>
-            new WebApp(services => services.AddPawl(NewMemoryUrl()), typeof(MistypedController)).Host.StartAsync());
-        Assert.Contains("MistypedController.Submit is invalid. {orderId} matches no parameter", error.Message);
+        await AssertStopsTheHost("Call WithLock", host => host.MapPost("/", [Lock("k")] () => ""));
+        await AssertStopsTheHost("no effect on LockedHub.Send", host => host.MapHub<LockedHub>("/hub"));
     }
 
     [Fact]
-    public async Task TheAttributeOnAMinimalApiStopsTheHost()
+    public Task ATokenThatALossCannotCancelStopsTheHost() =>
+        AssertStopsTheHost("'bundle'", host => host.MapPost("/", ([AsParameters] Bundle bundle) => "").WithLock("k"));
+
+    [Fact]
+    public async Task WithoutAddPawlALockedEndpointFailsAndSaysSo()
     {
-        await using var app = new WebApp(services => services.AddPawl(NewMemoryUrl()));
-        app.Host.MapPost("/", [Lock("k")] () => "");
-        Assert.Contains("Call WithLock", (await Assert.ThrowsAsync<InvalidOperationException>(() => app.Host.StartAsync())).Message);
+        using var locks = Connect(NewMemoryUrl());
+        await using var app = await WebApp.StartAsync(services => services.AddSingleton<ILockProvider>(locks));
+        Assert.Equal((500, ""), await app.PostAsync("/mvc/order/1"));
+        Assert.Contains(app.Log.Entries, entry => entry.Error?.Message.Contains("need AddPawl") == true);
     }
 
     [Fact]
-    public async Task ATokenThatALossCannotCancelStopsTheHost()
+    public async Task ARecoveryPeriodMakesTheHealthCheckDegraded()
     {
-        await using var app = new WebApp(services => services.AddPawl(NewMemoryUrl()));
-        app.Host.MapPost("/", ([AsParameters] Bundle bundle) => "").WithLock("k");
-        Assert.Contains("'bundle'", (await Assert.ThrowsAsync<InvalidOperationException>(() => app.Host.StartAsync())).Message);
+        using var redis = new RedisServer();
+        await using var app = await WebApp.StartAsync(
+            services => services.AddPawl(redis.Url + "?recovery_period=10m").AddHealthChecks().AddPawl(),
+            host => host.MapHealthChecks("/readyz"));
+        Assert.Equal((200, "Degraded"), await app.PostAsync("/readyz"));
     }
 
     [Fact]
@@ -207,4 +276,16 @@ public sealed class MistypedController : ControllerBase
 {
     [HttpPost("mistyped"), Lock("order:{orderId}")]
     public int Submit(int id) => id;
+}
+
+public sealed class JobController : ControllerBase
+{
+    [HttpPost("mvc/job"), Lock("job", TimeoutSeconds = 0, MaxHoldSeconds = 2, Limit = 2, Provider = "jobs")]
+    public Task Job(CancellationToken ct) => Task.Delay(Long, ct);
+}
+
+public sealed class LockedHub : Hub
+{
+    [Lock("k")]
+    public void Send() { }
 }

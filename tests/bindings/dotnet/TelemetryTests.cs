@@ -1,4 +1,6 @@
 using System.Diagnostics;
+using System.Diagnostics.Metrics;
+using Microsoft.Extensions.DependencyInjection;
 using OpenTelemetry;
 using OpenTelemetry.Metrics;
 using OpenTelemetry.Trace;
@@ -43,6 +45,26 @@ public sealed class TelemetryTests
             "pawl.lock.wait.duration exclusive busy = 1",
             "pawl.lock.wait.duration exclusive error = 1",
         ], metrics.SelectMany(Describe).Order(StringComparer.Ordinal));
+    }
+
+    [Fact]
+    public async Task DurationsAreSecondsOnTheMeterOfTheHost()
+    {
+        await using var services = new ServiceCollection().AddMetrics().AddPawl(NewMemoryUrl()).BuildServiceProvider();
+        var (factory, seconds) = (services.GetRequiredService<IMeterFactory>(), new List<double>());
+        using var listener = new MeterListener();
+        listener.InstrumentPublished = (instrument, _) =>
+        {
+            if (instrument is Histogram<double> { Name: "pawl.lock.hold.duration", Unit: "s", Advice: not null } && instrument.Meter.Scope == factory)
+                listener.EnableMeasurementEvents(instrument);
+        };
+        listener.SetMeasurementEventCallback<double>((_, value, _, _) => seconds.Add(value));
+        listener.Start();
+
+        await UseLocksAsync(); // another provider, which the listener must not see
+        var clock = Stopwatch.StartNew();
+        await services.GetRequiredService<ILockProvider>().RunAsync("k", (_, ct) => Task.Delay(50, ct));
+        Assert.InRange(Assert.Single(seconds), 0.04, clock.Elapsed.TotalSeconds);
     }
 
     [Fact]

@@ -37,7 +37,7 @@ internal readonly record struct Result(int Code, string Detail = "", nint Pointe
             (Native.ENAME, _) => new InvalidLockNameException(message) { LockName = lockName },
             (_, Native.CLASS_USAGE) => new LockUsageException(message) { LockName = lockName },
             (_, Native.CLASS_DENIED) => new LockAccessDeniedException(message) { LockName = lockName },
-            _ => new LockStoreException(message) { LockName = lockName },
+            _ => new LockStoreException(message) { LockName = lockName, IsNotReady = Code == Native.ENOTREADY },
         };
     }
 }

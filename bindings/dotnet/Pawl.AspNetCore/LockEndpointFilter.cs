@@ -1,0 +1,45 @@
+using Microsoft.AspNetCore.Builder;
+using Microsoft.AspNetCore.Http;
+using Microsoft.AspNetCore.Mvc.Controllers;
+
+namespace Pawl.AspNetCore;
+
+/// <summary>The outer filter of a minimal API endpoint, which acquires. See <see cref="RequestLocks"/>.</summary>
+internal sealed class LockEndpointFilter(EndpointBuilder endpoint, LockAttribute settings) : ILockFilter
+{
+    public EndpointLock? Lock { get; private set; }
+
+    public void Apply()
+    {
+        // The first filter is the outermost. A group's lock is acquired before its endpoint's.
+        var earlierLocks = endpoint.Metadata.OfType<LockEndpointFilter>().Count();
+        endpoint.FilterFactories.Insert(earlierLocks, Create);
+        LossEndpointFilter.AddTo(endpoint);
+        endpoint.Metadata.Add(this);
+    }
+
+    private EndpointFilterDelegate Create(EndpointFilterFactoryContext handler, EndpointFilterDelegate next)
+    {
+        var endpointLock = Lock = new(settings, handler.MethodInfo, endpoint.DisplayName);
+        LockApiDescription.AddReplies(endpoint.Metadata);
+        var parameters = handler.MethodInfo.GetParameters();
+        var tokens = Array.FindAll(parameters, parameter => parameter.ParameterType == typeof(CancellationToken));
+        var bindsArguments = !endpoint.Metadata.OfType<ControllerActionDescriptor>().Any()
+            && parameters.Any(parameter => parameter.ParameterType != typeof(HttpContext));
+        return async call =>
+        {
+            // If an argument could not be bound, ASP.NET Core runs the filters with default values, but not the
+            // handler. A name made of those values would lock somebody else's resource.
+            if (bindsArguments && call.HttpContext.Response.StatusCode == StatusCodes.Status400BadRequest)
+                return await next(call);
+            object? result = null;
+            await endpointLock.RunAsync(call, async stop =>
+            {
+                foreach (var parameter in tokens)
+                    call.Arguments[parameter.Position] = stop;
+                result = await next(call);
+            });
+            return result;
+        };
+    }
+}
