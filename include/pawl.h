@@ -529,8 +529,10 @@ struct pawl_lock_options {
     const struct pawl_owner *owner;
     /* PAWL_LEASE_MIN_MS to PAWL_LEASE_MAX_MS. The watchdog renews it every lease_ms / 3. */
     int64_t lease_ms;
-    /* Wait timeout: up to PAWL_WAIT_MAX_MS, PAWL_NO_WAIT to try once, or PAWL_FOREVER. A try
-     * still takes time to find a usable server: by default up to 4 s (docs/urls.md). */
+    /* Wait timeout: up to PAWL_WAIT_MAX_MS, PAWL_NO_WAIT to try once, or PAWL_FOREVER. It limits
+     * queueing: however short it is, the acquire gets the attempt of a try, which by default looks
+     * for a usable server for up to 4 s. Once an outage has lasted that long, a try fails at once,
+     * and a wait ends at its timeout (docs/urls.md). */
     int64_t wait_ms;
     /* lease_ms to PAWL_MAX_HOLD_MAX_MS, or PAWL_UNLIMITED. After this time the holder gets
      * PAWL_EVENT_EXPIRING. */

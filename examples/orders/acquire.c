@@ -4,6 +4,7 @@
 #include <poll.h>
 #include <string.h>
 #include <sys/eventfd.h>
+#include <time.h>
 #include <unistd.h>
 
 #include "support/log.h"
@@ -13,6 +14,14 @@ struct wait {
     int result;
     struct pawl_lock *lock;
 };
+
+static int64_t monotonic_ms(void)
+{
+    struct timespec now;
+
+    (void)clock_gettime(CLOCK_MONOTONIC, &now);
+    return (int64_t)now.tv_sec * 1000 + now.tv_nsec / 1000000;
+}
 
 static void on_acquired(void *arg, int result, struct pawl_lock *lock)
 {
@@ -55,13 +64,15 @@ int acquire_while_connected(struct app *app, int socket, const char *name,
                             const struct pawl_owner *owner, struct pawl_lock **ret_lock)
 {
     struct pawl_lock_options options = { PAWL_SIZE, .owner = owner, .wait_ms = PAWL_NO_WAIT };
+    int64_t started_ms = monotonic_ms();
 
-    /* Try once first: an order whose lock is free never competes with waiters for capacity. */
+    /* Try once first: an order whose lock is free never competes with waiters for capacity. At the
+     * start of an outage that takes seconds, which count toward the wait timeout. */
     int rc = pawl_lock_acquire(app->pawl, name, &options, ret_lock);
-    if (rc == PAWL_OK || app->settings.wait_ms == 0)
+    options.wait_ms = app->settings.wait_ms - (monotonic_ms() - started_ms);
+    if (rc == PAWL_OK || options.wait_ms <= 0)
         return rc;
 
-    options.wait_ms = app->settings.wait_ms;
     bool admitted = ++app->n_waiting <= (unsigned)app->settings.max_requests * 3 / 4;
     rc = admitted ? wait_for_lock(app, socket, name, &options, ret_lock) : PAWL_ESYSTEM;
     app->n_waiting--;

@@ -139,7 +139,7 @@ int pawl_lock_acquire_many(struct pawl_client *client, const char *const *names,
     rc = prepare_acquire(client, names, n_names, opts, &lock);
     if (rc < 0)
         return rc;
-    rc = pawli_operation_run(&lock->acquire_op, lock->parts[0]->hold.deadline_ns);
+    rc = pawli_operation_run(&lock->acquire_op, pawli_part_result_by_ns(lock->parts[0]));
     return deliver_handle(lock, rc, ret_lock);
 }
 

@@ -49,6 +49,7 @@ struct pawli_store_env {
     const char *holder_info; /* identifies this process to operators */
     /* Call pawli_freeze_sample() before sending a request that can grant or renew a lock. */
     struct pawli_freeze *freeze;
+    int64_t search_ms; /* how long a try looks for a usable server */
 
     /* The store became usable (0) or unusable (an error). With 0, failed renewals are retried. */
     void (*state)(void *arg, int result, const char *detail);
@@ -93,8 +94,10 @@ struct pawli_hold {
      * the engine releases the hold before that. */
     int64_t max_lifetime_ms;
     int64_t started_ns;
-    int64_t deadline_ns;     /* report the result by then; PAWLI_NEVER: no timeout */
-    int64_t search_until_ns; /* with try_once: look for a usable server until then */
+    /* pawli_wait_deadline_ns() combines these two into the time by which to report the result. */
+    int64_t deadline_ns; /* the wait timeout, or PAWLI_NEVER. With try_once: attempt_until_ns */
+    int64_t attempt_until_ns; /* when a try would give up */
+    int64_t search_until_ns;  /* a try looks for a usable server until then */
     /* The handles that rely on this hold; 1 at the grant. If it has changed, a renewal of the lease
      * writes it to the store. It is only for display: no rule may depend on it. */
     int count;
@@ -154,6 +157,13 @@ struct pawli_query {
     void (*done)(struct pawli_query *query, int result, const char *detail);
 };
 
+/* Why a store cannot reach a usable server, and since when. */
+struct pawli_outage {
+    int error;        /* 0: there is no outage, or the first connection attempt is still running */
+    int64_t since_ns; /* when the connection was lost, or a request was sent that got no reply */
+    const char *detail; /* valid until the loop runs again */
+};
+
 struct pawli_store_stats {
     uint64_t connects;
     uint64_t commands;
@@ -176,6 +186,10 @@ struct pawli_backend {
     /* 0 if usable, PAWLI_CONNECTING during the first connection attempt, otherwise the error.
      * *ret_detail explains it and is valid until the loop runs again. */
     int (*status)(const struct pawli_store *store, const char **ret_detail);
+    /* Like status, for the servers that this lock needs. During a long outage the engine fails a
+     * try without calling acquire, so the store must keep reconnecting by itself, at least every 2
+     * s. */
+    struct pawli_outage (*outage)(struct pawli_store *store, const struct pawli_name *name);
     struct pawli_store_stats (*stats)(const struct pawli_store *store);
     /* Fails all operations, finishes all holds and frees the store, without waiting. Every granted
      * hold has been passed to release or detach before. */

@@ -5,6 +5,7 @@
 
 #include <pawl.h>
 
+#include "platform/libc.h"
 #include "platform/platform.h"
 
 bool pawli_wait_retries(int error, bool try_once, bool maybe_granted)
@@ -24,6 +25,14 @@ bool pawli_wait_found_no_server(int error)
 {
     return error == PAWL_ECONNECT || error == PAWL_ERESOLVE || error == PAWL_ETLS ||
            error == PAWL_ENOTPRIMARY;
+}
+
+int64_t pawli_wait_deadline_ns(int64_t deadline_ns, int64_t attempt_until_ns, bool found_busy,
+                               int error, bool searches, bool maybe_granted)
+{
+    if (found_busy || (error != 0 && !pawli_wait_retries(error, !searches, maybe_granted)))
+        return deadline_ns;
+    return MAX(deadline_ns, attempt_until_ns);
 }
 
 int64_t pawli_wait_probe_ns(int64_t deadline_ns, int64_t replied_ns)

@@ -30,6 +30,14 @@ bool pawli_wait_retries(int error, bool try_once, bool maybe_granted);
  * that does not wait treats it like a waiter, for a limited time. */
 bool pawli_wait_found_no_server(int error);
 
+/* When an acquire times out, given what it has seen so far. The wait timeout (@deadline_ns) limits
+ * only queueing, because a short wait must not fail where a try would succeed. So the acquire goes
+ * on until @attempt_until_ns while a try would: no reply has shown that the lock is busy, and the
+ * last @error is 0, or is one that a try retries. @searches: a try would look for another server.
+ */
+int64_t pawli_wait_deadline_ns(int64_t deadline_ns, int64_t attempt_until_ns, bool found_busy,
+                               int error, bool searches, bool maybe_granted);
+
 /* When a waiter must send a request at the latest, if the store last replied at @replied_ns.
  * PAWLI_NEVER if that reply is recent enough, or if there is no deadline. */
 int64_t pawli_wait_probe_ns(int64_t deadline_ns, int64_t replied_ns);

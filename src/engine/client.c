@@ -197,6 +197,7 @@ static int open_store(struct pawl_client *client, struct pawli_url *url)
                                             .credentials = &client->credentials,
                                             .holder_info = client->holder_info,
                                             .freeze = &client->freeze,
+                                            .search_ms = pawli_client_search_ms(client),
                                             .state = on_store_state,
                                             .suspect = on_store_suspect,
                                             .log = on_store_log,

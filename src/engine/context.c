@@ -144,10 +144,15 @@ int64_t pawli_client_search_ms(const struct pawl_client *client)
     return client->opts.connect_timeout_ms + MIN(client->opts.connect_timeout_ms, NEXT_ATTEMPT_MS);
 }
 
+int64_t pawli_client_request_ms(const struct pawl_client *client)
+{
+    return pawli_client_search_ms(client) +
+           MAX(client->opts.command_timeout_ms, client->reply_timeout_ms);
+}
+
 int64_t pawli_client_request_deadline_ns(const struct pawl_client *client)
 {
-    return pawli_after_ns(pawli_client_search_ms(client) +
-                          MAX(client->opts.command_timeout_ms, client->reply_timeout_ms));
+    return pawli_after_ns(pawli_client_request_ms(client));
 }
 
 void pawli_client_post(struct pawl_client *client, struct pawli_task *task)

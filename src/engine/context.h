@@ -121,7 +121,9 @@ int pawli_client_require(const struct pawl_client *client, unsigned capability,
 
 /* How long a single request may take to find a usable server. */
 int64_t pawli_client_search_ms(const struct pawl_client *client);
-/* The deadline of such a request that starts now: that time, and then the time for the reply. */
+/* That time, and then the time for the reply. */
+int64_t pawli_client_request_ms(const struct pawl_client *client);
+/* The deadline of such a request that starts now. */
 int64_t pawli_client_request_deadline_ns(const struct pawl_client *client);
 
 /* Runs a task on the loop. It always runs, but may find the client stopped. */

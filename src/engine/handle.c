@@ -15,7 +15,6 @@
 #include "core/lock_name.h"
 #include "core/result.h"
 #include "core/validity.h"
-#include "core/wait_policy.h"
 #include "engine/context.h"
 #include "engine/lease.h"
 #include "engine/operation.h"
@@ -423,32 +422,48 @@ static void end_acquire(struct pawl_lock *lock, int result, const char *detail)
     pawli_operation_unref(&lock->acquire_op);
 }
 
-/* True if busy parts used up the timeout, so that a missing reply for the next is not an outage. */
-static bool started_too_late(const struct pawl_lock *lock, const struct pawli_hold *next)
+/* Gives a hold the time of a try that starts at from_ns. */
+static void set_attempt_time(const struct pawl_client *client, struct pawli_hold *hold,
+                             int64_t from_ns)
 {
+    hold->search_until_ns = from_ns + pawli_client_search_ms(client) * PAWLI_NS_PER_MS;
+    hold->attempt_until_ns = from_ns + pawli_client_request_ms(client) * PAWLI_NS_PER_MS;
+    if (hold->try_once)
+        hold->deadline_ns = hold->attempt_until_ns;
+}
+
+int64_t pawli_part_result_by_ns(const struct pawli_part *part)
+{
+    return MAX(part->hold.deadline_ns, part->hold.attempt_until_ns);
+}
+
+/* All names share the time of one try. But waiting for a busy name can use that time up, and a free
+ * name after it would then fail for want of a reply. So after a wait, the time starts again. */
+static void acquire_next_part(struct pawl_lock *lock)
+{
+    struct pawli_part *next = lock->parts[lock->n_granted];
     bool waited = false;
 
     for (size_t i = 0; i < lock->n_granted; i++)
         waited |= lock->parts[i]->waited;
-    return waited && next->deadline_ns - next->started_ns < PAWLI_STALLED_NS;
+    next->hold.started_ns = pawli_boot_ns();
+    if (waited && !next->hold.try_once) {
+        set_attempt_time(lock->client, &next->hold, next->hold.started_ns);
+        lock->acquire_op.deadline_ns = pawli_part_result_by_ns(next);
+    }
+    acquire_part(next);
 }
 
 static void on_part_acquired(struct pawli_part *part, int result, const char *detail)
 {
     struct pawl_lock *lock = part->handle;
 
-    if (result == PAWL_EINDETERMINATE && started_too_late(lock, &part->hold)) {
-        result = PAWL_EBUSY;
-        detail = NULL;
-    }
-    if (result != 0 || ++lock->n_granted == lock->n_parts) {
+    if (result != 0 || ++lock->n_granted == lock->n_parts)
         end_acquire(lock, result, detail);
-    } else if (lock->acquire_op.done) {
+    else if (lock->acquire_op.done)
         end_acquire(lock, PAWL_ECANCELED, NULL);
-    } else {
-        lock->parts[lock->n_granted]->hold.started_ns = pawli_boot_ns();
-        acquire_part(lock->parts[lock->n_granted]);
-    }
+    else
+        acquire_next_part(lock);
 }
 
 static void on_acquired(struct pawli_hold *hold, int result, const struct pawli_grant *grant,
@@ -504,9 +519,28 @@ static const struct pawli_hold_events hold_events = {
     .finished = on_finished,
 };
 
+/* If every try searched for a server anew, requests would pile up for as long as an outage lasts.
+ * So the search counts from the start of the outage. Returns true if it is over: a try then fails
+ * at once, and a waiter gets its wait timeout and no more. */
+static bool apply_outage(struct pawli_part *part, const struct pawli_outage *outage)
+{
+    struct pawli_hold *hold = &part->hold;
+
+    if (outage->error == 0)
+        return false;
+    if (outage->since_ns + pawli_client_search_ms(part->client) * PAWLI_NS_PER_MS <
+        hold->search_until_ns)
+        set_attempt_time(part->client, hold, outage->since_ns);
+    if (pawli_boot_ns() < hold->search_until_ns)
+        return false;
+    hold->attempt_until_ns = hold->search_until_ns;
+    return true;
+}
+
 static void acquire_part(struct pawli_part *part)
 {
     struct pawl_client *client = part->client;
+    struct pawli_outage outage;
     int rc;
 
     if (atomic_load(&client->closed)) {
@@ -517,6 +551,12 @@ static void acquire_part(struct pawli_part *part)
     if (pawli_lease_nest(part)) {
         count_acquire(part, 0, true);
         on_part_acquired(part, 0, NULL);
+        return;
+    }
+    outage = client->backend->outage(client->store, part->hold.name);
+    if (apply_outage(part, &outage) && part->hold.try_once) {
+        count_acquire(part, outage.error, false);
+        on_part_acquired(part, outage.error, outage.detail);
         return;
     }
     pawli_list_append(&client->active_parts, &pawli_part_ref(part)->active_link);
@@ -573,11 +613,9 @@ static struct pawli_hold describe_hold(const struct pawl_client *client,
                                .deadline_ns = PAWLI_NEVER,
                                .count = 1 };
 
-    hold.search_until_ns = hold.started_ns + pawli_client_search_ms(client) * PAWLI_NS_PER_MS;
-    if (hold.try_once)
-        hold.deadline_ns = pawli_client_request_deadline_ns(client);
-    else if (opts->wait_ms != PAWL_FOREVER)
+    if (opts->wait_ms != PAWL_FOREVER)
         hold.deadline_ns = hold.started_ns + opts->wait_ms * PAWLI_NS_PER_MS;
+    set_attempt_time(client, &hold, hold.started_ns);
     return hold;
 }
 

@@ -7,6 +7,7 @@
 #include <stdatomic.h>
 #include <stdbool.h>
 #include <stddef.h>
+#include <stdint.h>
 
 #include <pawl.h>
 
@@ -49,6 +50,8 @@ struct pawl_lock {
 int pawli_handle_new(struct pawl_client *client, const char *const *names, size_t n_names,
                      const struct pawl_lock_options *opts, struct pawl_lock **ret_lock);
 void pawli_handle_unref(struct pawl_lock *lock);
+/* The latest time at which the acquire of this part has its result, or PAWLI_NEVER. */
+int64_t pawli_part_result_by_ns(const struct pawli_part *part);
 
 /* Prepares release_op for the caller to run or post. Returns NULL if the handle was already
  * released or detached. */

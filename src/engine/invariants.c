@@ -47,8 +47,8 @@ static void check_acquiring(const struct pawli_part *part)
 
     PAWL_INVARIANT(2, lock->n_granted < lock->n_parts && lock->parts[lock->n_granted] == part);
     PAWL_INVARIANT(2, part->lease == NULL);
-    PAWL_INVARIANT(3,
-                   fires_by(pawli_loop_next_timer_ns(part->client->loop), part->hold.deadline_ns));
+    PAWL_INVARIANT(
+        3, fires_by(pawli_loop_next_timer_ns(part->client->loop), pawli_part_result_by_ns(part)));
     PAWL_INVARIANT(10, !part->client->draining);
 }
 

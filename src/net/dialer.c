@@ -311,3 +311,8 @@ void pawli_dialer_reset(struct pawli_dialer *dialer)
     free_lookup(&dialer->lookup);
     free_lookup(&dialer->last_good);
 }
+
+bool pawli_dialer_timed_out(const struct pawli_dialer *dialer)
+{
+    return pawli_boot_ns() >= dialer->deadline_ns;
+}

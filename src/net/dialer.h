@@ -70,5 +70,8 @@ void pawli_dialer_progress(struct pawli_dialer *dialer, const char *step, const 
 void pawli_dialer_accept(struct pawli_dialer *dialer);
 /* Closes the stream, which the owner must no longer watch, and tries the next address. */
 void pawli_dialer_reject(struct pawli_dialer *dialer, int code, const char *reason);
+/* Whether the attempt that has just failed used up its timeout. The next one then needs no backoff,
+ * which would only delay noticing that the server is back. */
+bool pawli_dialer_timed_out(const struct pawli_dialer *dialer);
 
 #endif

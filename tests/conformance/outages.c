@@ -45,6 +45,71 @@ TEST(outage_during_a_wait_is_reported_as_an_error_not_as_busy)
     expect_nothing_leaked();
 }
 
+TEST(outage_shorter_than_a_try_does_not_fail_a_short_wait)
+{
+    struct pawl_lock_options options = options_for(NULL);
+    struct waiter granted, canceled;
+
+    use_default_timeouts();
+    options.wait_ms = 20;
+    pause_store();
+    waiter_start(&granted, client_a, options);
+    waiter_start(&canceled, client_a, options);
+    ALWAYS(300, !waiter_is_done(&granted) && !waiter_is_done(&canceled));
+    EXPECT(pawl_cancel(client_a, canceled.id), PAWL_OK);
+    EXPECT(waiter_result(&canceled), PAWL_ECANCELED);
+    resume_store();
+    expect_grant_and_release(&granted);
+}
+
+TEST(outage_shorter_than_a_try_reports_a_busy_lock_to_a_short_wait)
+{
+    struct pawl_lock *lock = acquire(client_b, options_for(NULL));
+    struct pawl_lock_options options = options_for(NULL);
+    struct waiter waiter;
+
+    use_default_timeouts();
+    options.wait_ms = 20;
+    pause_store();
+    waiter_start(&waiter, client_a, options);
+    ALWAYS(300, !waiter_is_done(&waiter));
+    resume_store();
+    EVENTUALLY(2000, waiter_is_done(&waiter)); /* It does not queue for the time of a try. */
+    EXPECT(waiter_result(&waiter), PAWL_EBUSY);
+    pawl_lock_free(lock);
+    expect_nothing_leaked();
+}
+
+/* Returns how long an acquire took to fail. */
+static int64_t time_to_fail_ms(int64_t wait_ms)
+{
+    struct pawl_lock_options options = options_for(NULL);
+    struct pawl_lock *lock = NULL;
+    int64_t start_ms = now_ms();
+
+    options.wait_ms = wait_ms;
+    expect_store_error(pawl_lock_acquire(client_a, name, &options, &lock));
+    return now_ms() - start_ms;
+}
+
+TEST(outage_that_is_known_fails_a_try_at_once_until_the_store_is_back)
+{
+    struct waiter waiter;
+
+    use_default_timeouts();
+    pause_store();
+    assert_in_range(time_to_fail_ms(PAWL_NO_WAIT), 3900, 6000);
+    for (int i = 0; i < 3; i++) {
+        assert_in_range(time_to_fail_ms(PAWL_NO_WAIT), 0, 500);
+        assert_in_range(time_to_fail_ms(200), 190, 1000);
+    }
+    waiter_start(&waiter, client_a, options_for(NULL));
+    ALWAYS(200, !waiter_is_done(&waiter));
+    resume_store();
+    expect_grant_and_release(&waiter);
+    EVENTUALLY(2000, try_acquire(client_a, options_for(NULL)) == PAWL_OK);
+}
+
 TEST(outage_does_not_delay_a_cancel)
 {
     struct pawl_lock *lock = acquire(client_b, options_for(NULL));

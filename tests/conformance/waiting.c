@@ -125,3 +125,13 @@ TEST(closing_a_client_ends_its_waits_and_leaves_the_queue)
     EXPECT(release(lock), PAWL_OK);
     EXPECT(try_acquire(client_b, options_for(NULL)), PAWL_OK);
 }
+
+/* The release is still in flight when the next acquire starts. */
+TEST(shortest_wait_gets_a_lock_that_was_released_in_the_background)
+{
+    struct pawl_lock_options options = options_for(NULL);
+
+    options.wait_ms = 1;
+    for (int i = 0; i < 30; i++)
+        pawl_lock_free(acquire(client_a, options));
+}

@@ -233,11 +233,18 @@ static void check_time(const struct call *call, int result)
     struct sim_client *client = call->actor->client;
     int64_t took_ns = sim_boot_ns(client) - call->started_boot_ns;
     /* A try has twice the connect timeout to find a server, and then the command timeout. */
-    int64_t limit_ns = call->wait_ms == 0 ? 3100 * SIM_MS : call->wait_ms * SIM_MS;
+    const int64_t try_ns = 3100 * SIM_MS;
+    int64_t limit_ns = call->wait_ms * SIM_MS;
 
     if (result == PAWL_EBUSY && call->wait_ms != 0 && took_ns < limit_ns - SIM_MS)
         sim_fail(client->w, "I7: busy after %lld ms of %lld", (long long)(took_ns / SIM_MS),
                  (long long)call->wait_ms);
+    /* Every acquire gets the attempt of a try. Without faults, a busy lock needs only a few round
+     * trips of it: to connect, to load the script, and on Redlock to repeat a split vote. */
+    if (limit_ns < try_ns && client->w->fault_free && result == PAWL_EBUSY && call->wait_ms != 0)
+        limit_ns += 40 * client->w->plan.latency_ns + 300 * SIM_MS;
+    else if (limit_ns < try_ns)
+        limit_ns = try_ns;
     if (call->wait_ms != PAWL_FOREVER && client->disturbed_ns < call->started_ns &&
         took_ns > limit_ns + 10 * SIM_MS)
         sim_fail(client->w, "I7: an acquire with a timeout of %lld ms took %lld ms",
@@ -265,10 +272,6 @@ static void check_result(const struct call *call, int result)
         sim_fail(w, "I7: acquire returned %s", pawl_result_name(result));
     if (pawl_result_class(result) == PAWL_CLASS_USAGE)
         sim_fail(w, "I7: acquire returned %s", pawl_result_name(result));
-    /* A timeout shorter than a round trip cannot get a reply. */
-    if (pawl_result_class(result) == PAWL_CLASS_INDETERMINATE && call->wait_ms > 0 &&
-        call->wait_ms * SIM_MS < 6 * w->plan.latency_ns + 2 * SIM_MS)
-        return;
     /* The store granted a re-entry that the client could not use, and the wait ended first. */
     if (result == PAWL_EINDETERMINATE &&
         sim_check_reentered_too_late(w, call->lock, call->owner, call->started_ns))

@@ -37,7 +37,7 @@ static inline void begin_with(bool once, int64_t limit_ns)
 
     pawli_backoff_init(&backoff, MIN_MS, MAX_MS, 1);
     r.now_ns = 0;
-    pawli_wait_init(&r.wait, once, limit_ns, LEASE_MS, &backoff);
+    pawli_wait_init(&r.wait, once, limit_ns, 0, LEASE_MS, &backoff);
     step(PAWLI_WAIT_START, 0, -1);
     assert_true(r.fx.send_acquire);
 }

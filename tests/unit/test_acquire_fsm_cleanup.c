@@ -7,7 +7,7 @@ static void cancel_completes_immediately_in_every_state(void **state)
 
     (void)state;
     pawli_backoff_init(&backoff, MIN_MS, MAX_MS, 1);
-    pawli_wait_init(&r.wait, false, LIMIT_MS * MS, LEASE_MS, &backoff);
+    pawli_wait_init(&r.wait, false, LIMIT_MS * MS, 0, LEASE_MS, &backoff);
     cancel(); /* before it began */
     expect_finished(PAWL_ECANCELED);
 

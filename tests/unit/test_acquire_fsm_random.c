@@ -133,7 +133,7 @@ static void run(uint64_t seed)
         !once && pick(&w, 4) == 0 ? PAWLI_NEVER : w.now_ns + (int64_t)pick(&w, 6000) * MS;
     w.lease_ns = (int64_t)(100 + pick(&w, 5000)) * MS;
     pawli_backoff_init(&backoff, 50, 1000, seed);
-    pawli_wait_init(&w.wait, once, w.deadline_ns, w.lease_ns / MS, &backoff);
+    pawli_wait_init(&w.wait, once, w.deadline_ns, 0, w.lease_ns / MS, &backoff);
     step(&w, PAWLI_WAIT_START, 0, -1);
     for (int i = 0; i < 10000 && !w.finished; i++) {
         if (w.fx.wake_ns <= w.now_ns)

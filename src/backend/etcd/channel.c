@@ -179,7 +179,9 @@ static void member_failed(struct pawli_etcd *etcd)
     etcd->n_failed = 0;
     etcd->ordered.status = worst->error;
     etcd->ordered.detail = memcpy(etcd->detail, worst->detail, sizeof etcd->detail);
-    try_next_member(etcd, pawli_backoff_next_ns(&etcd->backoff));
+    try_next_member(etcd, pawli_dialer_timed_out(current_dialer(etcd))
+                              ? 0
+                              : pawli_backoff_next_ns(&etcd->backoff));
     fail_all(etcd, &etcd->queued, etcd->ordered.status, etcd->detail);
     pawli_ordered_set_state(&etcd->ordered, etcd->ordered.status, etcd->detail);
 }

@@ -39,6 +39,7 @@
 #include "backend/ordered/record.h"
 #include "backend/ordered/view.h"
 #include "core/backoff.h"
+#include "core/lock_name.h"
 #include "core/result.h"
 #include "core/wait_policy.h"
 #include "net/loop.h"
@@ -331,6 +332,12 @@ static void time_out(struct contender *c, struct hold *h)
         detail = "the client is overloaded: it starts acquires faster than the store replies";
     }
     fail_hold(h, pawli_wait_timeout_result(&status, pawli_boot_ns()), detail);
+}
+
+static int64_t timeout_ns(const struct contender *c, const struct hold *h)
+{
+    return pawli_wait_deadline_ns(h->base.deadline_ns, h->base.attempt_until_ns, h->waited,
+                                  c->error, pawli_wait_found_no_server(c->error), h->maybe_written);
 }
 
 static void report_busy(struct hold *h)
@@ -827,6 +834,8 @@ static void on_reply(struct pawli_ordered_request *request, int result, const ch
     struct pawli_ordered_store *store = c->store;
 
     store->n_in_flight--;
+    if (store->status == 0 && result != PAWL_EINDETERMINATE && !pawli_wait_found_no_server(result))
+        store->silent_since_ns = 0;
     if (!store->closing &&
         (!pawli_list_empty(&store->backlog) || !pawli_list_empty(&store->late_backlog)))
         pawli_loop_timer_set(store->env->loop, &store->admission_timer, 0);
@@ -890,6 +899,8 @@ static void submit(struct contender *c, enum purpose purpose, enum pawli_ordered
     }
     if (request->lists)
         request_list(c, op);
+    if (c->store->silent_since_ns == 0)
+        c->store->silent_since_ns = pawli_boot_ns();
     pawli_freeze_sample(env->freeze);
     attempt->sent_ns = pawli_boot_ns();
     attempt->purpose = purpose;
@@ -1024,7 +1035,8 @@ static void send_first_request(struct contender *c, struct hold *h, int64_t *wak
 {
     bool must_list = c->must_list && has_try(c);
 
-    if (must_list && follows_release(c, h))
+    /* A short wait could time out behind an entry that this client has already released. */
+    if ((must_list || h->base.deadline_ns < h->base.attempt_until_ns) && follows_release(c, h))
         *wake_ns = MIN(*wake_ns, pawli_boot_ns() + PAWLI_NS_PER_MS);
     else if (!request_admission(c) || !reserve_entry(c, h))
         return;
@@ -1248,7 +1260,7 @@ static void step(struct contender *c)
     FOR_EACH_HOLD (h, c) {
         if (!has_request(c) && !must_read(c))
             settle_hold(c, h);
-        if (h->state == ACQUIRING && is_due(h->base.deadline_ns, &wake_ns))
+        if (h->state == ACQUIRING && is_due(timeout_ns(c, h), &wake_ns))
             time_out(c, h);
     }
     finish_holds(c);
@@ -1395,6 +1407,16 @@ int pawli_ordered_status(const struct pawli_store *store, const char **ret_detai
     return store_of(store)->status;
 }
 
+struct pawli_outage pawli_ordered_outage(struct pawli_store *base, const struct pawli_name *name)
+{
+    const struct pawli_ordered_store *store = store_of(base);
+
+    (void)name;
+    if (store->status >= 0 || store->silent_since_ns == 0)
+        return (struct pawli_outage){ 0 };
+    return (struct pawli_outage){ store->status, store->silent_since_ns, store->detail };
+}
+
 struct pawli_store_stats pawli_ordered_stats(const struct pawli_store *store)
 {
     return store_of(store)->stats;
@@ -1444,6 +1466,8 @@ void pawli_ordered_close(struct pawli_ordered_store *store)
 
 void pawli_ordered_set_state(struct pawli_ordered_store *store, int result, const char *detail)
 {
+    if (result == 0 || store->silent_since_ns == 0)
+        store->silent_since_ns = result == 0 ? 0 : pawli_boot_ns();
     store->env->state(store->env->arg, result, detail);
     FOR_EACH (struct contender, c, &store->contenders, store_link) {
         /* Events may have been lost with the connection, and there is no watch to report that. */

@@ -172,6 +172,8 @@ struct pawli_ordered_store {
     struct pawli_list backlog, late_backlog; /* contenders that wait for admission */
     struct pawli_timer admission_timer;
     int64_t replied_ns; /* when a contender's request last succeeded */
+    /* Since when requests get no reply, or the transport reports an error. Otherwise 0. */
+    int64_t silent_since_ns;
     bool closing;
 };
 
@@ -206,6 +208,7 @@ int pawli_scan_names(const struct pawli_admin *admin, struct pawli_scan *scan,
 
 /* The part of a backend's function table that the recipe implements. */
 int pawli_ordered_status(const struct pawli_store *store, const char **ret_detail);
+struct pawli_outage pawli_ordered_outage(struct pawli_store *store, const struct pawli_name *name);
 struct pawli_store_stats pawli_ordered_stats(const struct pawli_store *store);
 int pawli_ordered_acquire(struct pawli_store *store, struct pawli_hold *hold);
 void pawli_ordered_cancel(struct pawli_store *store, struct pawli_hold *hold, int result);
@@ -220,6 +223,7 @@ int pawli_ordered_query(struct pawli_store *store, struct pawli_query *query);
     .acquire = pawli_ordered_acquire, .cancel = pawli_ordered_cancel,                              \
     .detach = pawli_ordered_detach, .release_detached = pawli_ordered_release_detached,            \
     .release = pawli_ordered_release, .renew = pawli_ordered_renew, .extend = pawli_ordered_renew, \
-    .query = pawli_ordered_query, .status = pawli_ordered_status, .stats = pawli_ordered_stats
+    .query = pawli_ordered_query, .status = pawli_ordered_status, .outage = pawli_ordered_outage,  \
+    .stats = pawli_ordered_stats
 
 #endif

@@ -11,11 +11,13 @@
 #include "backend/redis/conn/connection.h"
 #include "backend/redis/lock/acquire_fsm.h"
 #include "backend/redis/lock/store.h"
+#include "backend/redis/node/node.h"
 #include "backend/redis/protocol/keys.h"
 #include "backend/redis/protocol/request.h"
 #include "backend/redis/topology/topology.h"
 #include "backend/scheme.h"
 #include "backend/url.h"
+#include "core/lock_name.h"
 #include "core/result.h"
 #include "platform/libc.h"
 #include "platform/platform.h"
@@ -49,6 +51,8 @@ static void on_state(void *arg, int result, const char *detail)
 
     if (result == 0 && store->recovery.follows_store && store->recovery.period_ms == 0)
         adopt_recovery_period(store);
+    if (result == 0 || store->unusable_ns == 0)
+        store->unusable_ns = result == 0 ? 0 : pawli_boot_ns();
     store->env->state(store->env->arg, result, detail);
     if (result != 0)
         return;
@@ -152,6 +156,27 @@ static int redis_status(const struct pawli_store *base, const char **ret_detail)
     return topology->ops->status(topology, ret_detail);
 }
 
+static struct pawli_outage redis_outage(struct pawli_store *base, const struct pawli_name *name)
+{
+    const struct pawli_redis_store *store = pawli_redis_store_of(base);
+    struct pawli_topology *topology = store->topology;
+    struct pawli_key *key = topology->config->is_cluster ? pawli_key_from_name(name) : NULL;
+    struct pawli_outage outage = { .since_ns = store->unusable_ns };
+    const struct pawli_conn *conn;
+
+    if (key == NULL && topology->config->is_cluster)
+        return outage;
+    conn = pawli_node_conn(key != NULL ? topology->ops->node_for_key(topology, key)
+                                       : topology->ops->primary(topology, 0));
+    free(key);
+    if (conn->status != PAWLI_CONNECTING)
+        return pawli_conn_outage(conn);
+    /* A cluster node is not dialed before the slot map has been read. */
+    if (store->unusable_ns != 0)
+        outage.error = MIN(redis_status(base, &outage.detail), 0);
+    return outage;
+}
+
 static bool redis_is_idle(const struct pawli_store *base)
 {
     const struct pawli_redis_store *store = pawli_redis_store_of(base);
@@ -240,6 +265,7 @@ const struct pawli_backend pawli_redis_backend = {
     .flush = redis_flush,
     .is_idle = redis_is_idle,
     .status = redis_status,
+    .outage = redis_outage,
     .stats = redis_stats,
     .close = redis_close,
     .acquire = pawli_redis_acquire,

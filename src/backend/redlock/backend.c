@@ -8,6 +8,7 @@
 #include <pawl.h>
 
 #include "backend/backend.h"
+#include "backend/redis/conn/connection.h"
 #include "backend/redis/lock/store.h"
 #include "backend/redis/node/node.h"
 #include "backend/redis/node/preflight.h"
@@ -16,6 +17,7 @@
 #include "backend/redlock/ballot.h"
 #include "backend/redlock/quorum.h"
 #include "backend/url.h"
+#include "core/lock_name.h"
 #include "core/result.h"
 #include "net/loop.h"
 #include "platform/libc.h"
@@ -278,6 +280,35 @@ static int redlock_status(const struct pawli_store *store, const char **ret_deta
     return pawli_quorum_of(store)->status;
 }
 
+/* The outage began when the nodes that were down by then left no majority. */
+static struct pawli_outage redlock_outage(struct pawli_store *store, const struct pawli_name *name)
+{
+    const struct pawli_quorum *quorum = pawli_quorum_of(store);
+    struct pawli_outage outage = { .since_ns = PAWLI_NEVER, .detail = quorum->detail };
+    int64_t down_ns[PAWLI_QUORUM_MAX];
+    size_t n_down = 0;
+
+    (void)name;
+    for (size_t i = 0; i < quorum->n_voters && quorum->status < 0; i++) {
+        struct pawli_outage node =
+            pawli_conn_outage(pawli_node_conn(pawli_voter_node(&quorum->voters[i])));
+
+        if (node.error != 0)
+            down_ns[n_down++] = node.since_ns;
+    }
+    for (size_t i = 0; i < n_down; i++) {
+        size_t n_down_by_then = 0;
+
+        for (size_t j = 0; j < n_down; j++)
+            n_down_by_then += down_ns[j] <= down_ns[i];
+        if (pawli_quorum_blocked_by(quorum, n_down_by_then)) {
+            outage.error = quorum->status;
+            outage.since_ns = MIN(outage.since_ns, down_ns[i]);
+        }
+    }
+    return outage;
+}
+
 static struct pawli_store_stats redlock_stats(const struct pawli_store *store)
 {
     const struct pawli_quorum *quorum = pawli_quorum_of(store);
@@ -299,6 +330,7 @@ const struct pawli_backend pawli_redlock_backend = {
     .flush = redlock_flush,
     .is_idle = redlock_is_idle,
     .status = redlock_status,
+    .outage = redlock_outage,
     .stats = redlock_stats,
     .close = redlock_close,
     .acquire = pawli_redlock_acquire,

@@ -71,6 +71,7 @@ struct hold {
     int64_t attempt_ns; /* when the last attempt started; 0 before the first */
     int64_t straggler_ns;
     unsigned n_busy; /* attempts that found the lock busy */
+    bool found_held; /* one of them in a way that would have ended a try */
     uint64_t token_increment;
     int error; /* of the last attempt; 0 if it found the lock busy */
     char detail[PAWLI_REDIS_DETAIL];
@@ -83,12 +84,24 @@ static struct hold *hold_of(struct pawli_hold *base)
     return PAWLI_CONTAINER(base, struct hold, base);
 }
 
+static int64_t timeout_ns(const struct hold *hold)
+{
+    return pawli_wait_deadline_ns(hold->base.deadline_ns, hold->base.attempt_until_ns,
+                                  hold->found_held, hold->error,
+                                  pawli_wait_found_no_server(hold->error), false);
+}
+
+/* Past its wait timeout, a waiter that goes on acts as a try. */
+static bool is_try(const struct hold *hold, int64_t at_ns)
+{
+    return hold->base.try_once || at_ns >= hold->base.deadline_ns;
+}
+
 static void wake_after(struct hold *hold, int64_t delay_ns)
 {
     int64_t at_ns = pawli_add_ns(pawli_boot_ns(), delay_ns);
 
-    pawli_loop_timer_set(hold->quorum->loop, &hold->timer,
-                         at_ns < hold->base.deadline_ns ? at_ns : hold->base.deadline_ns);
+    pawli_loop_timer_set(hold->quorum->loop, &hold->timer, MIN(at_ns, timeout_ns(hold)));
 }
 
 static void hold_unref(struct pawli_hold *base)
@@ -272,7 +285,9 @@ static void on_error(struct hold *hold, int error, const char *detail)
         complete(hold, error, NULL);
 }
 
-static void on_busy(struct hold *hold, bool split)
+/* A split vote is repeated by a try too. And a busy reply without the holder's token may only mean
+ * that a waiter has left a free lock to those ahead of it, which a try does not do. */
+static void on_busy(struct hold *hold, bool split, uint64_t holder_token)
 {
     int64_t probe_in_ns =
         pawli_wait_probe_ns(hold->base.deadline_ns, pawli_boot_ns()) - pawli_boot_ns();
@@ -281,7 +296,9 @@ static void on_busy(struct hold *hold, bool split)
     hold->n_busy++;
     hold->error = 0;
     hold->base.events->waiting(&hold->base);
-    if (hold->base.try_once && (!split || hold->n_busy > SPLIT_RETRIES)) {
+    hold->found_held |= hold->n_busy > SPLIT_RETRIES ||
+                        (!split && (holder_token != 0 || is_try(hold, hold->attempt_ns)));
+    if (hold->found_held && is_try(hold, pawli_boot_ns())) {
         complete(hold, PAWL_EBUSY, NULL);
         return;
     }
@@ -289,11 +306,14 @@ static void on_busy(struct hold *hold, bool split)
         leave_gate(hold);
     if (hold->gate_state == GATE_HELD && pawli_boot_ns() >= hold->gate->renew_ns)
         renew_gate(hold->gate, pawli_boot_ns());
-    if (hold->gate_state == GATE_NONE && !hold->base.try_once &&
+    if (hold->gate_state == GATE_NONE && !is_try(hold, pawli_boot_ns()) &&
         hold->base.events->owner_token(&hold->base) == 0)
         enter_gate(hold);
-    wake_after(hold, hold->gate_state == GATE_QUEUED ? MIN(QUEUED_POLL_NS, probe_in_ns)
-                                                     : pawli_backoff_next_ns(&hold->poll_backoff));
+    if (hold->gate_state == GATE_QUEUED && !is_try(hold, pawli_boot_ns()))
+        wake_after(hold,
+                   MIN(MIN(QUEUED_POLL_NS, probe_in_ns), hold->base.deadline_ns - pawli_boot_ns()));
+    else
+        wake_after(hold, pawli_backoff_next_ns(&hold->poll_backoff));
 }
 
 /* The nodes refused the token as too low. All locks of a hash slot share the counter, and other
@@ -330,7 +350,7 @@ static void on_no_majority(struct hold *hold)
     else if (n_stale + pawli_tally_most_common(tally, 0).votes >= hold->quorum->majority)
         on_stale_token(hold);
     else
-        on_busy(hold, true);
+        on_busy(hold, true, 0);
 }
 
 static void on_voted(struct pawli_hold *base, const struct pawli_voter *voter,
@@ -344,7 +364,7 @@ static void on_voted(struct pawli_hold *base, const struct pawli_voter *voter,
     if (has_majority && reply->code == 0)
         on_granted(hold, reply->token);
     else if (has_majority && reply->code == PAWL_EBUSY)
-        on_busy(hold, false);
+        on_busy(hold, false, reply->token);
     else if (has_majority || tally->n_replies == quorum->n_voters ||
              (tally->error != 0 &&
               pawli_quorum_blocked_by(quorum, pawli_tally_count(tally, tally->error))))
@@ -370,7 +390,7 @@ static bool open_ballot(struct hold *hold)
  * gate, and it would never expire if those who found the gate free renewed it. */
 static unsigned next_action(const struct hold *hold)
 {
-    if (hold->base.try_once)
+    if (is_try(hold, hold->attempt_ns))
         return PAWLI_VOTE_ACQUIRE;
     if (hold->n_busy == 0 || hold->gate_state == GATE_QUEUED)
         return PAWLI_VOTE_YIELD;
@@ -428,7 +448,7 @@ static void on_timer(struct pawli_timer *timer)
 {
     struct hold *hold = PAWLI_CONTAINER(timer, struct hold, timer);
 
-    if (pawli_boot_ns() >= hold->base.deadline_ns) {
+    if (pawli_boot_ns() >= timeout_ns(hold)) {
         on_deadline(hold);
     } else if (hold->ballot == NULL) {
         start_attempt(hold);

@@ -232,6 +232,8 @@ static void disconnect(struct pawli_zk_session *s, int error, const char *reason
     const struct pawli_endpoint *endpoint = &store->endpoints[s->endpoint];
     bool was_connected = s->state == PAWLI_ZK_CONNECTED;
     bool give_up = error == PAWL_EAUTH;
+    /* After a timeout, a backoff would only delay noticing that the server is back. */
+    bool timed_out = pawli_boot_ns() >= s->deadline_ns;
 
     (void)snprintf(s->detail, sizeof s->detail, "%.100s:%u: %.140s", endpoint->host,
                    (unsigned)endpoint->port, reason);
@@ -240,7 +242,8 @@ static void disconnect(struct pawli_zk_session *s, int error, const char *reason
         s->endpoint = (s->endpoint + 1) % store->n_endpoints;
         give_up |= !was_connected && ++s->n_failures % store->n_endpoints == 0;
     }
-    s->deadline_ns = pawli_boot_ns() + (give_up ? pawli_backoff_next_ns(&s->backoff) : 0);
+    s->deadline_ns =
+        pawli_boot_ns() + (give_up && !timed_out ? pawli_backoff_next_ns(&s->backoff) : 0);
     s->status = error;
     fail_tasks(&s->in_flight, PAWL_EINDETERMINATE, s->detail);
     if (give_up)

@@ -11,6 +11,7 @@
 
 #include <pawl.h>
 
+#include "backend/backend.h"
 #include "backend/credentials.h"
 #include "backend/redis/conn/errors.h"
 #include "backend/redis/conn/resp.h"
@@ -21,6 +22,7 @@
 #include "net/loop.h"
 #include "net/stream.h"
 #include "net/tls.h"
+#include "platform/libc.h"
 #include "platform/platform.h"
 #include "util/buf.h"
 #include "util/list.h"
@@ -97,6 +99,13 @@ const char *pawli_conn_detail(const struct pawli_conn *conn)
     return conn->status == PAWLI_CONNECTING ? conn->dialer.detail : conn->detail;
 }
 
+struct pawli_outage pawli_conn_outage(const struct pawli_conn *conn)
+{
+    return (struct pawli_outage){ .error = conn->attempt_failed ? conn->status : 0,
+                                  .since_ns = conn->unusable_ns,
+                                  .detail = conn->detail };
+}
+
 static const char *tls_hint(const struct pawli_conn *conn)
 {
     if (conn->received_data || conn->config->use_tls ||
@@ -136,8 +145,18 @@ static void set_status(struct pawli_conn *conn, int code, const char *detail)
     (void)snprintf(conn->detail, sizeof conn->detail, "%s", detail);
 }
 
+/* If a reply is outstanding, the server may have been unusable since that command was sent. */
+static void mark_unusable(struct pawli_conn *conn)
+{
+    int64_t timeout_ns = conn->config->opts->command_timeout_ms * PAWLI_NS_PER_MS;
+
+    if (conn->unusable_ns == 0)
+        conn->unusable_ns = MIN(pawli_boot_ns(), conn->reply_deadline_ns - timeout_ns);
+}
+
 static void close_socket(struct pawli_conn *conn, bool reset)
 {
+    mark_unusable(conn);
     pawli_loop_timer_clear(conn->config->loop, &conn->timer);
     pawli_loop_unwatch(&conn->watch);
     pawli_stream_close(&conn->stream, reset);
@@ -181,7 +200,10 @@ static void fail_socket(struct pawli_conn *conn, int code)
 static void fail_attempt(struct pawli_conn *conn, int code)
 {
     set_status(conn, code, conn->dialer.detail);
+    conn->attempt_failed = true;
     schedule_dial(conn, false);
+    if (pawli_dialer_timed_out(&conn->dialer))
+        pawli_loop_timer_set(conn->config->loop, &conn->timer, 0);
     pawli_conn_log(conn, conn->logged_error == code ? PAWL_LOG_DEBUG : PAWL_LOG_WARN,
                    "cannot connect: %s (%s)", conn->detail, pawl_strerror(code));
     conn->logged_error = code;
@@ -205,6 +227,8 @@ void pawli_conn_retarget(struct pawli_conn *conn, const struct pawli_endpoint *e
 void pawli_conn_set_down(struct pawli_conn *conn, int code, const char *detail)
 {
     conn->state = PAWLI_CONN_DOWN;
+    mark_unusable(conn);
+    conn->attempt_failed = true;
     set_status(conn, code, detail);
     conn->on_state(conn, code);
 }
@@ -385,6 +409,8 @@ static int on_handshake_reply(struct pawli_conn *conn, const redisReply *reply)
     pawli_loop_timer_clear(conn->config->loop, &conn->timer);
     conn->state = PAWLI_CONN_READY;
     conn->ready_ns = pawli_boot_ns();
+    conn->unusable_ns = 0;
+    conn->attempt_failed = false;
     conn->logged_error = 0;
     set_status(conn, 0, "");
     pawli_conn_log(conn, PAWL_LOG_DEBUG, "ready");
@@ -561,6 +587,7 @@ void pawli_conn_start(struct pawli_conn *conn)
         return;
     }
     conn->state = PAWLI_CONN_DIALING;
+    mark_unusable(conn);
     pawli_conn_log(conn, PAWL_LOG_DEBUG, "connecting");
     pawli_dialer_start(&conn->dialer, conn->follows != NULL ? &conn->follows->dialer : NULL);
 }

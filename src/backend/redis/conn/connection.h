@@ -12,6 +12,7 @@
 
 #include <pawl.h>
 
+#include "backend/backend.h"
 #include "backend/credentials.h"
 #include "backend/redis/conn/resp.h"
 #include "core/backoff.h"
@@ -104,7 +105,9 @@ struct pawli_conn {
     struct pawli_timer timer; /* next attempt, handshake deadline or reply deadline */
     int64_t reply_deadline_ns;
     int64_t ready_ns;
-    size_t step; /* the handshake step whose reply is next */
+    int64_t unusable_ns; /* since when it is not ready, or its server has not replied; or 0 */
+    bool attempt_failed; /* since then */
+    size_t step;         /* the handshake step whose reply is next */
     bool write_blocked;
     bool received_data;
     unsigned n_silent_closes; /* handshakes in a row that the peer closed without a reply */
@@ -138,6 +141,9 @@ int pawli_conn_encode_auth(struct pawli_conn *conn);
 /* Returns false if that AUTH has failed. The connection then keeps its previous login. */
 bool pawli_conn_reauthenticated(struct pawli_conn *conn, const redisReply *reply);
 
+/* An outage needs a failed attempt: a connection that was merely dropped is usually back at once.
+ */
+struct pawli_outage pawli_conn_outage(const struct pawli_conn *conn);
 /* Explains why the connection is not ready; "" if it is. */
 const char *pawli_conn_detail(const struct pawli_conn *conn);
 /* Records the reason for an error that a callback is about to return. Returns @code. */

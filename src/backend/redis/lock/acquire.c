@@ -105,19 +105,35 @@ static bool may_be_provisional(const struct pawli_redis_hold *hold, const struct
            reply->ttl_ms <= PAWLI_PROVISIONAL_MS && reply->ttl_ms < hold->base.lease_ms;
 }
 
-/* A server that is loading its data or has been demoted is not usable either. A recovery period is
- * too long to wait for. */
-static bool searches_for_server(const struct pawli_redis_hold *hold,
-                                const struct pawli_reply *reply)
+/* Whether the server is connected but cannot serve anybody for now: it is loading its data, has
+ * been demoted, or has lost its cluster or its sentinels. A recovery period is too long to wait
+ * for. */
+static bool is_refusal(const struct pawli_reply *reply)
 {
     const char *error = reply->server_error;
     /* Without a reply, this code comes from a connection that a demotion has ended. */
     bool demoted = error != NULL ? pawli_redis_error_kind(error) == PAWLI_ERROR_REPLICA
                                  : reply->code == PAWL_EREADONLY;
 
-    return (pawli_wait_found_no_server(reply->code) || demoted ||
-            (reply->code == PAWL_ENOTREADY && reply->recovery_ms == 0)) &&
-           pawli_boot_ns() < hold->base.search_until_ns;
+    return demoted || (reply->code == PAWL_ENOTREADY && reply->recovery_ms == 0);
+}
+
+/* Whether a try goes on after this reply. Like an outage, a series of refusals is searched through
+ * only once. Each later try still sends its request, so it notices a recovery itself. */
+static bool searches_for_server(const struct pawli_redis_hold *hold,
+                                const struct pawli_reply *reply)
+{
+    struct pawli_node *node = pawli_redis_node_of(hold);
+    int64_t now_ns = pawli_boot_ns();
+
+    if (!is_refusal(reply)) {
+        node->refusing_since_ns = 0;
+        return pawli_wait_found_no_server(reply->code) && now_ns < hold->base.search_until_ns;
+    }
+    if (node->refusing_since_ns == 0)
+        node->refusing_since_ns = now_ns;
+    return now_ns < hold->base.search_until_ns &&
+           now_ns - node->refusing_since_ns < hold->store->env->search_ms * PAWLI_NS_PER_MS;
 }
 
 /* With replica_acks, a grant counts only once the replicas have it. A handoff message does not wait
@@ -348,7 +364,8 @@ int pawli_redis_acquire(struct pawli_store *store, struct pawli_hold *base)
         return rc;
     hold->timer.fire = on_timer;
     hold->n_earlier_releases = hold->store->n_releases;
-    pawli_wait_init(&hold->fsm, base->try_once, base->deadline_ns, base->lease_ms, &hold->backoff);
+    pawli_wait_init(&hold->fsm, base->try_once, base->deadline_ns, base->attempt_until_ns,
+                    base->lease_ms, &hold->backoff);
     pawli_list_append(&hold->store->acquiring, &hold->link);
     step(hold,
          (struct pawli_wait_event){ .kind = PAWLI_WAIT_START, .confirm = must_confirm(base) });

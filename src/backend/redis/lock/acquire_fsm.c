@@ -31,12 +31,14 @@ static void set_state(struct pawli_wait *w, enum pawli_wait_state to)
     w->state = to;
 }
 
-void pawli_wait_init(struct pawli_wait *w, bool try_once, int64_t deadline_ns, int64_t lease_ms,
+void pawli_wait_init(struct pawli_wait *w, bool try_once, int64_t deadline_ns,
+                     int64_t attempt_until_ns, int64_t lease_ms,
                      const struct pawli_backoff *backoff)
 {
     *w = (struct pawli_wait){ .state = PAWLI_WAIT_SLEEPING, /* until START */
                               .try_once = try_once,
                               .deadline_ns = deadline_ns,
+                              .attempt_until_ns = attempt_until_ns,
                               .retry_at_ns = PAWLI_NEVER,
                               .lease_ms = lease_ms,
                               .backoff = *backoff };
@@ -240,6 +242,8 @@ static void on_reply(struct pawli_wait *w, const struct pawli_wait_event *ev,
                      struct pawli_wait_effects *fx)
 {
     PAWL_ASSERT(w->state == PAWLI_WAIT_TRYING);
+    w->found_busy |= ev->code == PAWL_EBUSY || ev->code == PAWLI_QUEUED;
+    w->searches = ev->searches;
     if (ev->code == 0 && !(w->confirm && ev->provisional))
         report_result(w, 0, false, fx);
     else if (ev->code == 0 || ev->code == PAWLI_QUEUED)
@@ -250,10 +254,16 @@ static void on_reply(struct pawli_wait *w, const struct pawli_wait_event *ev,
         on_failure(w, ev, fx);
 }
 
+static int64_t timeout_ns(const struct pawli_wait *w)
+{
+    return pawli_wait_deadline_ns(w->deadline_ns, w->attempt_until_ns, w->found_busy,
+                                  w->last_failure, w->searches, w->maybe_granted);
+}
+
 /* Times out or retries, if either is due. */
 static void check_timers(struct pawli_wait *w, int64_t now_ns, struct pawli_wait_effects *fx)
 {
-    if (now_ns >= w->deadline_ns)
+    if (now_ns >= timeout_ns(w))
         report_at_deadline(w, now_ns, fx);
     else if (w->state == PAWLI_WAIT_SLEEPING && now_ns >= w->retry_at_ns)
         send_attempt(w, now_ns, fx);
@@ -327,7 +337,7 @@ void pawli_wait_step(struct pawli_wait *w, const struct pawli_wait_event *ev,
     else if (w->state == PAWLI_WAIT_ABANDONED && ev->kind == PAWLI_WAIT_REPLY)
         on_late_reply(w, ev->code, fx);
     if (w->state == PAWLI_WAIT_SLEEPING)
-        fx->wake_ns = MIN(w->retry_at_ns, w->deadline_ns);
+        fx->wake_ns = MIN(w->retry_at_ns, timeout_ns(w));
     else if (!has_result(w))
-        fx->wake_ns = w->deadline_ns;
+        fx->wake_ns = timeout_ns(w);
 }

@@ -83,12 +83,15 @@ struct pawli_wait_effects {
 
 struct pawli_wait {
     enum pawli_wait_state state;
-    bool try_once;      /* do not wait for a busy lock */
-    bool confirm;       /* never report a provisional grant */
-    bool maybe_granted; /* an attempt ended without a reply */
-    bool saw_busy;      /* the last reply showed that the lock was busy */
-    int last_failure;   /* error of the last request, or 0 */
-    int64_t deadline_ns;
+    bool try_once;       /* do not wait for a busy lock */
+    bool confirm;        /* never report a provisional grant */
+    bool maybe_granted;  /* an attempt ended without a reply */
+    bool saw_busy;       /* the last reply showed that the lock was busy */
+    bool found_busy;     /* any reply did */
+    bool searches;       /* the last failure was one after which a try looks for another server */
+    int last_failure;    /* error of the last request, or 0 */
+    int64_t deadline_ns; /* this and the next: see pawli_wait_deadline_ns() */
+    int64_t attempt_until_ns;
     int64_t sent_ns;     /* of the last attempt */
     int64_t retry_at_ns; /* SLEEPING: time of the next attempt */
     int64_t lease_ms;
@@ -101,7 +104,8 @@ struct pawli_wait {
     struct pawli_backoff backoff;
 };
 
-void pawli_wait_init(struct pawli_wait *w, bool try_once, int64_t deadline_ns, int64_t lease_ms,
+void pawli_wait_init(struct pawli_wait *w, bool try_once, int64_t deadline_ns,
+                     int64_t attempt_until_ns, int64_t lease_ms,
                      const struct pawli_backoff *backoff);
 
 /* Applies one event. The rules:

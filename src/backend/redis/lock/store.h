@@ -28,6 +28,7 @@ struct pawli_redis_store {
     size_t n_requests; /* submitted and not done */
     uint64_t jitter_seed;
     bool warned_token_ahead;
+    int64_t unusable_ns; /* since when the topology as a whole reports an error; or 0 */
     struct pawli_recovery recovery;
     int64_t recovery_end_ns;     /* of the last recovery period that was logged */
     struct pawli_list acquiring; /* holds */

@@ -451,6 +451,7 @@ static void on_pipeline_state(struct pawli_pipeline *pipeline, int code)
     if (code == 0) {
         node->config->n_connects++;
         node->resent_release_offset = 0;
+        node->refusing_since_ns = 0;
         memset(node->eval_offsets, 0, sizeof node->eval_offsets);
         observe_time(node, node->server.time_us, pipeline->conn.handshake_sent_ns);
         move_subscriber(node);

@@ -60,6 +60,7 @@ struct pawli_node {
     int64_t max_deadline_us;          /* of all requests sent so far, in server time */
     uint64_t resent_release_offset;   /* end_offset of the last release that was resent */
     uint64_t eval_offsets[PAWLI_OPS]; /* end_offset of the last request with its script's text */
+    int64_t refusing_since_ns; /* every acquire on this connection since then was refused; or 0 */
     bool saw_crossslot; /* Sharding proxies enforce hash slots without reporting cluster mode. */
 
     struct pawli_subscriber subscriber;
