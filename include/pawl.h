@@ -346,8 +346,8 @@ int pawl_url_redact(const char *url, unsigned flags, char *buf, size_t size);
  * Wait until the client is connected and authenticated.
  *
  * @param wait_ms 0 to PAWL_WAIT_MAX_MS. With 0 the call reports the current state.
- * @return PAWL_OK, or the reason why the store is not usable. An error of PAWL_CLASS_DENIED is
- *         returned at once, any other after wait_ms.
+ * @return PAWL_OK, or the reason why the store is not usable. PAWL_EVERSION and an error of
+ *         PAWL_CLASS_DENIED are returned at once, any other after wait_ms.
  * @note Thread-safe.
  */
 int pawl_client_ready(struct pawl_client *client, int64_t wait_ms);

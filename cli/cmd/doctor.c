@@ -553,7 +553,7 @@ static void report_error(int rc)
             "check --ca-file and --server-name, and --cert-file and --key-file if the server requires a client certificate"));
     else if (rc == PAWL_ENOTPRIMARY && strstr(pawl_error_detail(), "is a replica") != NULL)
         report_fix(_("use the primary's address, or list both addresses in the URL"));
-    else if (pawl_result_class(rc) == PAWL_CLASS_UNAVAILABLE)
+    else if (pawl_result_class(rc) == PAWL_CLASS_UNAVAILABLE && rc != PAWL_EVERSION)
         report_fix(_("check the address, the firewall, and that the server is running"));
 }
 

@@ -138,8 +138,8 @@ static bool is_transient(int result)
 {
     enum pawl_class class = pawl_result_class(result);
 
-    return class == PAWL_CLASS_UNAVAILABLE || class == PAWL_CLASS_RETRYABLE ||
-           class == PAWL_CLASS_INDETERMINATE;
+    return (class == PAWL_CLASS_UNAVAILABLE && result != PAWL_EVERSION) ||
+           class == PAWL_CLASS_RETRYABLE || class == PAWL_CLASS_INDETERMINATE;
 }
 
 static void on_result(void *arg, int result, struct pawl_lock *lock)

@@ -10,6 +10,8 @@
 
 bool pawli_wait_retries(int error, bool try_once, bool maybe_granted)
 {
+    if (error == PAWL_EVERSION) /* only an upgrade helps */
+        return maybe_granted;
     switch (pawl_result_class(error)) {
     case PAWL_CLASS_INDETERMINATE:
         return true;

@@ -37,7 +37,7 @@ struct ready_call {
 
 static bool ends_ready_wait(int result)
 {
-    return result == 0 || pawl_result_class(result) == PAWL_CLASS_DENIED;
+    return result == 0 || result == PAWL_EVERSION || pawl_result_class(result) == PAWL_CLASS_DENIED;
 }
 
 static void end_ready_call(struct ready_call *ready, int result, const char *detail)

@@ -445,7 +445,14 @@ static void handshake_failures_are_explained(void **state)
         { "+OK\r\n-ERR\r\n-ERR\r\n-ERR\r\n$19\r\nredis_mode:sentinel\r\n", PAWL_EPROTOCOL,
           "a Sentinel", NULL },
         { NAME_AND_TIME "*1\r\n$8\r\nsentinel\r\n", PAWL_EPROTOCOL, "Sentinel", NULL },
-        { NAME_AND_TIME PRIMARY "$19\r\nredis_version:5.0.7\r\n", PAWL_EVERSION, "5.0.7", NULL },
+        { NAME_AND_TIME PRIMARY "$39\r\nredis_version:5.0.7\r\nredis_mode:cluster\r\n",
+          PAWL_EVERSION, "5.0.7; Sentinel and Cluster need Redis 6.0", NULL },
+        { NAME_AND_TIME PRIMARY
+          "$21\r\nredis_version:3.2.100\r\n+OK\r\n*4\r\n:-35\r\n:1700000000000000\r\n"
+          "$59\r\nWrite commands not allowed after non deterministic commands\r\n$4\r\nHDEL\r\n",
+          PAWL_EVERSION, "3.2.100) does not let a script write after TIME", NULL },
+        { "-ERR wrong number of arguments for 'auth' command\r\n", PAWL_EVERSION, "no user names",
+          "S3cret" },
         /* If AUTH is renamed, the error quotes its arguments. */
         { "-ERR unknown command 'AUTH', with args beginning with: 'u' 'S3cret' \r\n", PAWL_EAUTH,
           "ERR", "S3cret" },

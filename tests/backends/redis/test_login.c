@@ -422,7 +422,7 @@ static void other_protocol_is_reported(void **state)
     close(fd);
 }
 
-static void old_server_is_refused(void **state)
+static void single_server_is_judged_by_its_scripts_not_by_its_version(void **state)
 {
     struct server *s = *state;
     struct relay *relay = relay_start(s->socket);
@@ -433,8 +433,8 @@ static void old_server_is_refused(void **state)
     assert_non_null(version);
     memcpy(now, version, sizeof now - 1);
     freeReplyObject(info);
-    relay_replace(relay, now, "redis_version:5");
-    EXPECT_RESULT(try_url(relay_url(relay), NULL), PAWL_EVERSION);
+    relay_replace(relay, now, "redis_version:4");
+    EXPECT_RESULT(try_url(relay_url(relay), NULL), PAWL_OK);
     relay_free(relay);
 }
 
@@ -457,7 +457,7 @@ int main(void)
         SERVED(maxclients_error_is_reported),
         cmocka_unit_test(dns_failure_is_reported),
         cmocka_unit_test(other_protocol_is_reported),
-        SERVED(old_server_is_refused),
+        SERVED(single_server_is_judged_by_its_scripts_not_by_its_version),
     };
 
     return RUN_SERVED(tests);

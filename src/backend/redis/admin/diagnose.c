@@ -37,9 +37,9 @@ struct server {
     char probe_key[PAWL_NAME_MAX];
     char probe_channel[PAWL_NAME_MAX];
 
-    char *info;      /* The reply to INFO ALL, with a NUL after each line. */
-    size_t info_len; /* 0 if INFO is denied. */
-    bool is_redis_6; /* 6.2.6 lets scripts write despite min-replicas-to-write; 7.0 does not. */
+    char *info;       /* The reply to INFO ALL, with a NUL after each line. */
+    size_t info_len;  /* 0 if INFO is denied. */
+    bool is_before_7; /* 6.2.6 lets scripts write despite min-replicas-to-write; 7.0 does not. */
     bool is_cluster;
     bool is_promoted;
     long long n_replicas;
@@ -107,7 +107,7 @@ static void check_writes(struct server *s)
         return;
     reply = SEND(s, "SET", s->probe_key, "x", "PX", "1");
     if (is_error(reply, "") && !is_denied(reply) && !is_error(reply, "MOVED") &&
-        !is_error(reply, "ASK ") && !(is_error(reply, "NOREPLICAS") && s->is_redis_6))
+        !is_error(reply, "ASK ") && !(is_error(reply, "NOREPLICAS") && s->is_before_7))
         REPORT(s, FAIL, "writes", N_("fix this first: no lock is granted, and renewals may fail"),
                N_("the server refuses to write: %s"), reply->str);
 }
@@ -120,8 +120,8 @@ static void check_version(struct server *s)
     if (*version == '\0')
         pawli_report_unverified(s->report, "version", "redis_version");
     else
-        REPORT(s, s->is_redis_6 ? WARN : OK, "version", N_("upgrade to Redis 7 or Valkey"), "%s %s",
-               valkey ? "Valkey" : "Redis", version);
+        REPORT(s, s->is_before_7 ? WARN : OK, "version", N_("upgrade to Redis 7 or Valkey"),
+               "%s %s", valkey ? "Valkey" : "Redis", version);
 }
 
 static void check_min_replicas(struct server *s)
@@ -137,7 +137,7 @@ static void check_min_replicas(struct server *s)
         return;
     if (connected == 0 && required == 0)
         REPORT(s, INFO, "replicas", NULL, N_("no replicas: failover is not possible"));
-    else if (s->is_redis_6)
+    else if (s->is_before_7)
         REPORT(
             s, required > 0 ? FAIL : WARN, id, N_("upgrade to Redis 7 or Valkey"),
             N_("before Redis 7, scripts can ignore min-replicas-to-write: an isolated primary keeps granting locks"));
@@ -577,7 +577,7 @@ static void check_server(struct server *s)
     s->info_len = strlen(s->info);
     for (char *end = s->info; (end = strpbrk(end, "\r\n")) != NULL; end++)
         *end = '\0';
-    s->is_redis_6 = info_number(s, "redis_version:") == 6;
+    s->is_before_7 = info_number(s, "redis_version:") == 5 || info_number(s, "redis_version:") == 6;
     s->is_cluster = info_number(s, "cluster_enabled:") == 1;
     s->is_promoted = info_number(s, "second_repl_offset:") > 0;
     s->n_replicas = info_number(s, "connected_slaves:");

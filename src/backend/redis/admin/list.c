@@ -49,6 +49,13 @@ static int scan_primary(struct pawli_session *session, struct pawli_scan *scan, 
         }
         reply = PAWLI_SEND(session, "SCAN", cursor, "MATCH", glob, "COUNT",
                            PAWLI_DECIMAL(PAGE_KEYS), type_option, "hash");
+        /* Redis 5 has no type filter. The inspection then drops the keys that are not locks. */
+        if (type_option != NULL && reply->type == REDIS_REPLY_ERROR &&
+            strstr(reply->str, "syntax error") != NULL) {
+            type_option = NULL;
+            reply = PAWLI_SEND(session, "SCAN", cursor, "MATCH", glob, "COUNT",
+                               PAWLI_DECIMAL(PAGE_KEYS));
+        }
         keys = pawli_reply_at(reply, 1);
         if (keys->type != REDIS_REPLY_ARRAY) {
             pawli_session_fail(session, reply);

@@ -253,17 +253,21 @@ static int check_auth(struct pawli_conn *conn, const redisReply *reply)
     if (reply->type != REDIS_REPLY_ERROR)
         return 0;
     pawli_credentials_rejected(conn->config->credentials);
-    if (strstr(reply->str, "without any password configured") != NULL)
+    if (strstr(reply->str, "without any password configured") != NULL ||
+        strstr(reply->str, "but no password is set") != NULL)
         return pawli_conn_error(
             conn, PAWL_EAUTH,
             "this server has no password; remove it from the address, or add serviceName=SERVICE if this is a Sentinel");
     if (pawli_redis_caught_error(reply->str) != PAWL_ESERVER)
         return pawli_conn_rejected(conn, "AUTH", reply);
+    if (strstr(reply->str, "wrong number of arg") != NULL)
+        return pawli_conn_error(
+            conn, PAWL_EVERSION,
+            "this server has no user names, which need Redis 6.0 or later; give only the password, as in redis://:PASSWORD@HOST");
     /* An unknown error may quote the arguments, including the password. */
     truncated.len = strcspn(reply->str, "'`\",:");
     (void)pawli_conn_rejected(conn, "AUTH", &truncated);
-    /* AUTH takes no user name before Redis 6.0. */
-    return strstr(reply->str, "wrong number of arg") != NULL ? PAWL_EVERSION : PAWL_EAUTH;
+    return PAWL_EAUTH;
 }
 
 bool pawli_conn_needs_auth(const struct pawli_conn *conn)

@@ -44,7 +44,8 @@ struct pawli_conn_config {
 
     struct pawli_tls_config tls;
     struct pawli_trust_store roots;
-    bool is_cluster; /* set by the topology; also covers nodes that have not connected yet */
+    bool is_sentinel; /* sentinels choose the primary */
+    bool is_cluster;  /* set by the topology; also covers nodes that have not connected yet */
     /* '~' and the client's channel. All nodes share it, because wait queues move between them. */
     char polling_name[PAWL_NAME_MAX];
     uint64_t n_connects; /* of all pipelines, present and former */

@@ -1,4 +1,4 @@
-/* Classifies the error replies of Redis 6.0 to 8.0 and Valkey 7.2 to 8.1. */
+/* Classifies the error replies of Redis 5.0 to 8.0 and Valkey 7.2 to 8.1. */
 #ifndef PAWLI_REDIS_CONN_ERRORS_H
 #define PAWLI_REDIS_CONN_ERRORS_H
 

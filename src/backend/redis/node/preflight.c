@@ -17,7 +17,7 @@
 #include "backend/redis/protocol/operations.h"
 #include "util/printable.h"
 
-#define VERSION_MIN 6
+#define FAILOVER_VERSION_MIN 6 /* for Sentinel and Cluster */
 #define TIME_MAX_US (INT64_MAX / 2)
 #define SHARD_PROBES 16 /* the chance to miss the second of two servers is 1 in 32,768 */
 
@@ -129,12 +129,16 @@ static int check_server(struct pawli_conn *conn, const redisReply *reply)
         return pawli_conn_error(
             conn, PAWL_ENOTSUP,
             "Garnet is not supported: its scripts are not atomic by default, so two clients could get the same lock");
-    pawli_info_field(reply, "redis_version:", value, sizeof value);
-    if (value[0] == '\0' || strtol(value, NULL, 10) >= VERSION_MIN)
+    /* Proxies and compatible servers report any version, so for a single server the probe decides.
+     * No probe can show how a server behaves in a failover. */
+    pawli_info_field(reply, "redis_version:", result->version, sizeof result->version);
+    if (!(conn->config->is_sentinel || conn->config->is_cluster || result->cluster) ||
+        result->version[0] == '\0' || strtol(result->version, NULL, 10) >= FAILOVER_VERSION_MIN)
         return 0;
-    return pawli_conn_error(conn, PAWL_EVERSION,
-                            "the server has version %s; 6.0 or later is required",
-                            pawli_printable(value, strlen(value), text));
+    return pawli_conn_error(
+        conn, PAWL_EVERSION,
+        "the server has version %s; Sentinel and Cluster need Redis 6.0 or later, or Valkey",
+        pawli_printable(result->version, strlen(result->version), text));
 }
 
 static int check_eviction(struct pawli_conn *conn, const redisReply *reply)
@@ -157,6 +161,20 @@ static int check_eviction(struct pawli_conn *conn, const redisReply *reply)
 static int encode_probe(struct pawli_conn *conn)
 {
     return pawli_probe_encode(conn->config->opts->prefix, &conn->out);
+}
+
+/* Before 5.0, Redis replicates a script's text, so a script that has read the time must not write.
+ */
+static int refuse_old_server(struct pawli_conn *conn)
+{
+    const struct pawli_preflight *result = conn->steps_arg;
+    char text[PAWLI_PRINTABLE_LEN];
+
+    return pawli_conn_error(
+        conn, PAWL_EVERSION,
+        "the server (version %s) does not let a script write after TIME, which locks need; install Redis 5.0 or later, or Valkey",
+        result->version[0] != '\0' ? pawli_printable(result->version, strlen(result->version), text)
+                                   : "unknown");
 }
 
 /* probe.lua returns [code, time], followed by the marker's period and process if there is one, or
@@ -191,6 +209,8 @@ static int check_probe(struct pawli_conn *conn, const redisReply *reply)
         /* The probe catches the errors of all its other commands. */
         (void)snprintf(what, sizeof what, "running a script that calls TIME, which locks need");
     }
+    if (strstr(error->str, "after non deterministic commands") != NULL)
+        return refuse_old_server(conn);
     code = pawli_conn_rejected(conn, what, error);
     kind = pawli_redis_error_kind(error->str);
     if (kind == PAWLI_ERROR_REPLICA)

@@ -1,5 +1,6 @@
-/* Handshake steps that verify that a server can hold locks: a primary, version 6.0 or later, with
- * scripting and the necessary permissions. TIME, ROLE, HELLO and INFO may be disabled. */
+/* Handshake steps that verify that a server can hold locks: a primary whose scripts can do what
+ * those of Redis 5.0 can, with the necessary permissions. TIME, ROLE, HELLO and INFO may be
+ * disabled. */
 #ifndef PAWLI_REDIS_NODE_PREFLIGHT_H
 #define PAWLI_REDIS_NODE_PREFLIGHT_H
 
@@ -18,6 +19,7 @@ struct pawli_preflight {
     char run_id[PAWLI_RUN_ID_SIZE]; /* "" if unknown */
     int64_t recovery_period_ms;     /* that other clients use, or 0 */
     bool wrote_marker;              /* the recovery marker is from this process */
+    char version[32];               /* "" if unknown */
     bool cluster;
     int role_error;
     bool evicts;

@@ -922,6 +922,7 @@ int pawli_sentinel_open(struct pawli_url *url, const struct pawli_store_env *env
     service->n_listed = url->n_endpoints;
     service->poll_timer.fire = on_poll_timer;
     rc = pawli_topology_configure(url, env, &service->config, &service->address_map);
+    service->config.is_sentinel = true;
     if (rc == 0)
         rc = configure(service, url);
     for (size_t i = 0; rc == 0 && i < url->n_endpoints; i++)
