@@ -219,6 +219,8 @@ enum pawl_log_kind {
     PAWL_LOG_KIND_LOCK_LOST,           /* A lock ended before its release. */
     PAWL_LOG_KIND_RELEASE_UNCONFIRMED, /* pawl stopped retrying a release. */
     PAWL_LOG_KIND_LEFT_TO_EXPIRE,      /* A lock was still held when its client was closed. */
+    PAWL_LOG_KIND_MAX_HOLD_NEAR,       /* A lock has used two thirds of its max_hold_ms. */
+    PAWL_LOG_KIND_MAX_HOLD_LOST,       /* Replaces LOCK_LOST if max_hold_ms ended the lock. */
 };
 
 /* Receives one log line, without a newline and without secrets, on pawl's log thread. The line is
@@ -535,7 +537,7 @@ struct pawl_lock_options {
      * and a wait ends at its timeout (docs/urls.md). */
     int64_t wait_ms;
     /* lease_ms to PAWL_MAX_HOLD_MAX_MS, or PAWL_UNLIMITED. After this time the holder gets
-     * PAWL_EVENT_EXPIRING. */
+     * PAWL_EVENT_EXPIRING. A warning is logged after two thirds of it. */
     int64_t max_hold_ms;
     /* Time from PAWL_EVENT_EXPIRING to the forced release: up to 60000, or PAWL_NO_GRACE. It is
      * capped at lease_ms / 3. */
@@ -646,6 +648,17 @@ int64_t pawl_lock_lease_ms(const struct pawl_lock *lock);
  * @note Thread-safe.
  */
 int64_t pawl_lock_max_hold_remaining_ms(struct pawl_lock *lock);
+
+/**
+ * Get the maximum hold time that applies to a lock, for a message about it.
+ *
+ * A re-entry has the limit of the outer handle. If that is in another client, this is what was left
+ * of it at the re-entry. A multi-key lock has the shortest limit of its names.
+ *
+ * @return Milliseconds, PAWL_UNLIMITED, or 0 if lock is NULL.
+ * @note Thread-safe.
+ */
+int64_t pawl_lock_max_hold_ms(const struct pawl_lock *lock);
 
 /**
  * Get the fencing token.

@@ -76,9 +76,11 @@ void log_line(enum log_level level, const char *format, ...)
 static void on_pawl_log(void *arg, enum pawl_log_level level, enum pawl_log_kind kind,
                         const char *line)
 {
+    bool max_hold = kind == PAWL_LOG_KIND_MAX_HOLD_NEAR || kind == PAWL_LOG_KIND_MAX_HOLD_LOST;
+
     (void)arg;
-    (void)kind;
-    log_line((enum log_level)(level - PAWL_LOG_ERROR), "pawl: %s", line);
+    log_line((enum log_level)(level - PAWL_LOG_ERROR), "pawl: %s%s", line,
+             max_hold ? "; for longer work, raise --max-hold-ms" : "");
 }
 
 void log_attach(struct pawl_client_options *options)

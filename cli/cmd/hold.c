@@ -2,6 +2,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <getopt.h>
+#include <limits.h>
 #include <poll.h>
 #include <stdbool.h>
 #include <stdint.h>
@@ -39,10 +40,13 @@ struct hold {
 /* Prints @result and returns its exit code. */
 static int report_result(const struct hold *h, int result)
 {
-    if (result != PAWL_EBUSY)
+    if (result == PAWL_EBUSY)
+        print_error(_("%s: another owner holds the lock. See: %s"), h->args.display_name,
+                    hint_command("show", h->args.name));
+    else if (exit_code_for(result) == EXIT_MAX_HOLD)
+        print_error("%s: %s", h->args.display_name, loss_text(h->lock, result));
+    else
         return print_failure(h->args.display_name, result);
-    print_error(_("%s: another owner holds the lock. See: %s"), h->args.display_name,
-                hint_command("show", h->args.name));
     return exit_code_for(result);
 }
 
@@ -248,7 +252,9 @@ static int hold_until_exit(struct hold *h, int pid_fd)
     int rc;
 
     while (code == EXIT_OK && fds[0].revents == 0) {
-        (void)poll(fds, 3, -1);
+        int64_t warn_in_ms = warn_before_max_hold(&h->acquire, h->lock);
+
+        (void)poll(fds, 3, warn_in_ms > INT_MAX ? INT_MAX : (int)warn_in_ms);
         if (fds[1].revents != 0)
             code = report_result(h, pawl_lock_check(h->lock));
         else

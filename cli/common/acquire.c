@@ -318,3 +318,28 @@ void acquire_tick(struct acquire *a)
         finish(a, rc < 0 ? rc : PAWL_EINDETERMINATE, NULL);
     }
 }
+
+int64_t warn_before_max_hold(struct acquire *a, struct pawl_lock *lock)
+{
+    int64_t limit_ms = pawl_lock_max_hold_ms(lock);
+    int64_t due_in_ms = pawl_lock_max_hold_remaining_ms(lock) - limit_ms / 3;
+
+    if (a->max_hold_reported || limit_ms == PAWL_UNLIMITED ||
+        (a->args->options.flags & PAWL_NO_RENEW) != 0)
+        return -1;
+    if (due_in_ms > 0)
+        return due_in_ms;
+    a->max_hold_reported = true;
+    print_notice(
+        _("%s: two thirds of the maximum hold of %s have passed; for longer work, raise --max-hold"),
+        a->args->display_name, format_duration(limit_ms));
+    return -1;
+}
+
+const char *loss_text(const struct pawl_lock *lock, int result)
+{
+    if (exit_code_for(result) != EXIT_MAX_HOLD)
+        return result_text(result);
+    return format_text(_("the maximum hold of %s is reached; for longer work, raise --max-hold"),
+                       format_duration(pawl_lock_max_hold_ms(lock)));
+}

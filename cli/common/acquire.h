@@ -65,6 +65,7 @@ struct acquire {
     bool wait_reported;
     bool outage_reported;
     bool canceled;
+    bool max_hold_reported;
 };
 
 /* Creates the owner and the client. Returns 0, or prints an error and returns an exit code. */
@@ -83,5 +84,11 @@ void acquire_tick(struct acquire *a);
 
 /* Returns what is left of the wait timeout, or PAWL_FOREVER. */
 int64_t acquire_remaining_ms(const struct acquire *a);
+
+/* Warns once, when @lock has used two thirds of its maximum hold. Returns the milliseconds until
+ * then, or -1 if no warning is left. */
+int64_t warn_before_max_hold(struct acquire *a, struct pawl_lock *lock);
+/* Like result_text() for a lock that has ended. Explains the maximum hold if that was the cause. */
+const char *loss_text(const struct pawl_lock *lock, int result);
 
 #endif

@@ -204,7 +204,7 @@ static void on_renewal_diagnosed(void *arg, int result, struct pawl_lock_info *i
 
 static void stop_after_loss(struct supervisor *s, int result)
 {
-    const char *reason = result_text(result);
+    const char *reason = loss_text(s->lock, result);
 
     if (result == PAWL_ELOST_UNREACHABLE && s->renewal_error != NULL)
         reason = format_text("%s (%s)", reason, s->renewal_error);
@@ -231,6 +231,7 @@ static int64_t check_lease(struct supervisor *s, int64_t now)
     int64_t overdue_ns = s->valid_ns - s->lease_ns / 2;
     int result = pawl_lock_check(s->lock);
     bool lost = result == PAWL_EXPIRING || pawl_is_lost(result);
+    int64_t next_ns, warn_in_ms;
 
     if (lost || now >= s->valid_ns - shutdown_ns) {
         stop_after_loss(s, lost ? result : expiry_reason(s, shutdown_ns));
@@ -242,7 +243,9 @@ static int64_t check_lease(struct supervisor *s, int64_t now)
         (void)pawl_inspect_async(s->acquire.client, s->run->lock.name, on_renewal_diagnosed, s);
     }
     s->renewal_overdue = now >= overdue_ns;
-    return s->renewal_overdue ? s->valid_ns - shutdown_ns : overdue_ns;
+    next_ns = s->renewal_overdue ? s->valid_ns - shutdown_ns : overdue_ns;
+    warn_in_ms = warn_before_max_hold(&s->acquire, s->lock);
+    return warn_in_ms >= 0 && now + warn_in_ms * MS < next_ns ? now + warn_in_ms * MS : next_ns;
 }
 
 static void stop_leftovers(struct supervisor *s)

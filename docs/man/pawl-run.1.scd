@@ -83,7 +83,8 @@ REDIS_URL belongs to the job and is passed unchanged.
 # SUPERVISION
 
 pawl runs as two processes. If one is killed, or the one that holds the lock hangs, the other kills
-the job before the lease expires. After a loss or at the maximum hold, every descendant receives
+the job before the lease expires. A warning is printed after two thirds of the maximum hold.
+After a loss or at the maximum hold, every descendant receives
 SIGTERM and then SIGKILL, whatever its process group or session.
 
 pawl cannot stop processes that a service starts for the job (docker run, systemd-run, at) or,

@@ -351,6 +351,21 @@ int64_t pawl_lock_max_hold_remaining_ms(struct pawl_lock *lock)
     return clamp_to_ms(end_ns - pawli_boot_ns());
 }
 
+int64_t pawl_lock_max_hold_ms(const struct pawl_lock *lock)
+{
+    int64_t least_ms = PAWL_UNLIMITED;
+
+    if (lock == NULL)
+        return 0;
+    for (size_t i = 0; i < lock->n_parts; i++) {
+        int64_t limit_ms = lock->parts[i]->lease->max_hold_ms;
+
+        if (least_ms == PAWL_UNLIMITED || (limit_ms != PAWL_UNLIMITED && limit_ms < least_ms))
+            least_ms = limit_ms;
+    }
+    return least_ms;
+}
+
 int64_t pawl_lock_lease_ms(const struct pawl_lock *lock)
 {
     return lock == NULL ? 0 : atomic_load(&lock->parts[0]->lease_ms);

@@ -4,6 +4,7 @@
 #include <stdatomic.h>
 #include <stdbool.h>
 #include <stdint.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -31,6 +32,7 @@
 #define RENEWAL_GRID_MAX_NS (100 * PAWLI_NS_PER_MS)
 /* The store learns of nested parts only if they last this long, so a short one costs no request. */
 #define COUNT_DELAY_MS 50
+#define DURATION_TEXT_LEN 24
 
 #define LOAD_RELAXED(member) atomic_load_explicit(&(member), memory_order_relaxed)
 #define STORE_RELAXED(member, value) atomic_store_explicit(&(member), value, memory_order_relaxed)
@@ -161,18 +163,55 @@ void pawli_part_release_hold(struct pawli_part *part, int lost)
         client->backend->release(client->store, &part->hold, lost, pawli_part_expiry_ns(part));
 }
 
+/* Writes "180 s" or "1500 ms". */
+static const char *format_duration(int64_t ms, char ret_text[DURATION_TEXT_LEN])
+{
+    bool whole = ms % 1000 == 0;
+
+    (void)snprintf(ret_text, DURATION_TEXT_LEN, "%lld %s", (long long)(whole ? ms / 1000 : ms),
+                   whole ? "s" : "ms");
+    return ret_text;
+}
+
+/* The bindings append the name of their setting to the two lines about the maximum hold. */
+static void log_max_hold_near(const struct pawli_lease *lease)
+{
+    const struct pawli_name *held = first_part(lease)->hold.name;
+    char name[PAWLI_PRINTABLE_LEN], limit[DURATION_TEXT_LEN];
+
+    pawli_log(
+        &lease->client->logger, PAWL_LOG_WARN, PAWL_LOG_KIND_MAX_HOLD_NEAR,
+        "lock %s has used two thirds of its maximum hold time of %s, after which it is lost even if its work is still running",
+        pawli_printable(held->text, held->len, name), format_duration(lease->max_hold_ms, limit));
+}
+
+static void log_loss(const struct pawli_part *part, int reason)
+{
+    const struct pawli_lease *lease = part->lease;
+    struct pawli_logger *logger = &lease->client->logger;
+    char name[PAWLI_PRINTABLE_LEN], limit[DURATION_TEXT_LEN];
+
+    (void)pawli_printable(part->hold.name->text, part->hold.name->len, name);
+    if (reason == PAWL_ELOST_MAX_HOLD)
+        pawli_log(
+            logger, PAWL_LOG_ERROR, PAWL_LOG_KIND_MAX_HOLD_LOST,
+            "lock %s lost: the maximum hold time of %s and the grace period have passed; token %llu, owner %s",
+            name, format_duration(lease->max_hold_ms, limit), (unsigned long long)lease->token,
+            part->owner.text);
+    else
+        pawli_log(logger, PAWL_LOG_ERROR, PAWL_LOG_KIND_LOCK_LOST,
+                  "lock %s %s; token %llu, owner %s", name, pawl_strerror(reason),
+                  (unsigned long long)lease->token, part->owner.text);
+}
+
 static void handle_loss(const struct pawli_part *part, int reason)
 {
     struct pawli_lease *lease = part->lease;
     struct pawl_client *client = lease->client;
-    char name[PAWLI_PRINTABLE_LEN];
 
     lease->loss_notified = true;
     pawli_count_loss(&client->stats, reason);
-    pawli_log(&client->logger, PAWL_LOG_ERROR, PAWL_LOG_KIND_LOCK_LOST,
-              "lock %s %s; token %llu, owner %s",
-              pawli_printable(part->hold.name->text, part->hold.name->len, name),
-              pawl_strerror(reason), (unsigned long long)lease->token, part->owner.text);
+    log_loss(part, reason);
     notify_parts(lease, PAWL_EVENT_LOST, reason);
     /* A revoked lock is still in the store, and its holder may still be working. It must keep
      * excluding others until the holder releases it or it expires. */
@@ -238,11 +277,16 @@ static void lease_step(struct pawli_lease *lease, struct pawli_lease_fsm_event e
         notify_parts(lease, PAWL_EVENT_RECOVERED, 0);
     if (effects.notify_expiring)
         notify_parts(lease, PAWL_EVENT_EXPIRING, PAWL_EXPIRING);
+    if (event.now_ns >= lease->warn_ns) {
+        lease->warn_ns = PAWLI_NEVER;
+        if (lease->fsm.state == PAWLI_LEASE_HELD && lease->fsm.renew_on)
+            log_max_hold_near(lease);
+    }
     if (effects.wake_ns == PAWLI_NEVER)
         lease_end(lease);
     else
         pawli_loop_timer_set(client->loop, &lease->timer,
-                             align_renewal_ns(&lease->fsm, effects.wake_ns));
+                             MIN(align_renewal_ns(&lease->fsm, effects.wake_ns), lease->warn_ns));
     if (effects.notify_lost)
         handle_loss(first_part(lease), lost);
 }
@@ -453,7 +497,9 @@ static struct pawli_lease *lease_new(const struct pawli_part *part, const struct
         return NULL;
     *lease = (struct pawli_lease){ .client = client,
                                    .token = grant->token,
+                                   .max_hold_ms = part->max_hold_ms,
                                    .granted_ns = grant->sent_ns,
+                                   .warn_ns = PAWLI_NEVER,
                                    .timer.fire = on_timer,
                                    .count_timer.fire = on_count_timer,
                                    .wake.run = on_wake };
@@ -471,6 +517,8 @@ static struct pawli_lease *lease_new(const struct pawli_part *part, const struct
     pawli_lease_fsm_init(&lease->fsm, grant->sent_ns, grant->ttl_ms, part->lease_ms,
                          part->max_hold_ms, part->grace_ms, (part->hold.flags & PAWL_NO_RENEW) == 0,
                          &backoff);
+    if (part->max_hold_ms != PAWL_UNLIMITED)
+        lease->warn_ns = grant->sent_ns + part->max_hold_ms * PAWLI_NS_PER_MS / 3 * 2;
     if (grant->provisional)
         pawli_lease_fsm_set_provisional(&lease->fsm, pawli_boot_ns());
     (void)record_confirmation(lease, grant->sent_ns);

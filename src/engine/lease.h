@@ -74,6 +74,7 @@ struct pawli_lease {
     atomic_uint refs;
     struct pawl_client *client; /* kept alive by the parts */
     uint64_t token;
+    int64_t max_hold_ms; /* or PAWL_UNLIMITED */
 
     /* Read by pawl_lock_check() on any thread, without a mutex. */
     _Atomic int64_t valid_until_ns;
@@ -104,6 +105,7 @@ struct pawli_lease {
     struct pawli_timer count_timer; /* set while those two differ */
     int64_t granted_ns;
     int64_t requested_until_ns; /* latest expiry that a renewal or extend asked for */
+    int64_t warn_ns; /* when to log that the maximum hold is near; PAWLI_NEVER afterwards */
     bool loss_notified;
 };
 

@@ -1,4 +1,7 @@
 /* The maximum hold time: the holder gets EXPIRING, and loses the lock after the grace period. */
+#include <stdatomic.h>
+#include <string.h>
+
 #include "fixture.h"
 
 /* The grace period is a third of the lease. */
@@ -26,6 +29,36 @@ TEST(maximum_hold_ends_a_hung_task)
     expect_lost_before_next_grant(lock, &events, PAWL_ELOST_MAX_HOLD);
     assert_string_equal(events.order, "EL");
     assert_int_equal(stats_of(client_a).lost_max_hold, 1);
+}
+
+static atomic_int n_warnings, n_losses;
+
+static void count_lines(void *arg, enum pawl_log_level level, enum pawl_log_kind kind,
+                        const char *line)
+{
+    bool complete = strstr(line, name) != NULL && strstr(line, "hold time of 3 s") != NULL;
+
+    (void)arg;
+    n_warnings += complete && kind == PAWL_LOG_KIND_MAX_HOLD_NEAR && level == PAWL_LOG_WARN;
+    n_losses += complete && kind == PAWL_LOG_KIND_MAX_HOLD_LOST && level == PAWL_LOG_ERROR;
+}
+
+TEST(maximum_hold_is_announced_once_and_both_lines_name_the_limit)
+{
+    struct pawl_client_options options = { PAWL_SIZE, .log = count_lines };
+
+    pawl_client_close(client_a);
+    EXPECT(pawl_client_open(store_url, &options, &client_a), PAWL_OK);
+    struct pawl_lock *outer = acquire(client_a, bounded(SHORT_LEASE_MS, 3000));
+    struct pawl_lock *inner = acquire(client_a, bounded(SHORT_LEASE_MS, 60000));
+
+    assert_int_equal(pawl_lock_max_hold_ms(inner), 3000);
+    EVENTUALLY(TIMEOUT_MS, n_warnings == 1);
+    assert_in_range(pawl_lock_max_hold_remaining_ms(outer), 1, 1000);
+    EVENTUALLY(TIMEOUT_MS, n_losses == 1);
+    assert_int_equal(n_warnings, 1);
+    pawl_lock_free(inner);
+    pawl_lock_free(outer);
 }
 
 TEST(release_during_the_grace_period_succeeds)

@@ -15,6 +15,7 @@ internal sealed class LockHandle(LockProvider provider, LockRequest request) : I
     private readonly nint id = (nint)Interlocked.Increment(ref lastId);
     private readonly LockPointer pointer = new();
     private ulong cancelId;
+    private double maxHoldSeconds; // for messages, which can be written after the release
     private Telemetry.Phase held;
 
     // Guarded by a lock on pointer.
@@ -162,6 +163,7 @@ internal sealed class LockHandle(LockProvider provider, LockRequest request) : I
         {
             Marshal.InitHandle(pointer, result.Pointer);
             FencingToken = Native.pawl_lock_token(pointer);
+            maxHoldSeconds = Native.pawl_lock_max_hold_ms(pointer) / 1000.0;
             if (request.NameArray.Length > 1)
                 Name = Native.Text(Native.pawl_lock_name(pointer));
             if (reentered?.FindFencingToken(Name) is { } outerToken and not 0 && outerToken != FencingToken)
@@ -251,6 +253,8 @@ internal sealed class LockHandle(LockProvider provider, LockRequest request) : I
     {
         if (reason == LockLossReason.ProviderDisposed)
             provider.Logger.LockLeftToExpire(request.ToString());
+        else if (reason == LockLossReason.MaxHold)
+            provider.Logger.MaxHoldReached(request.ToString(), FencingToken, maxHoldSeconds);
         else
             provider.Logger.LockLost(request.ToString(), FencingToken, reason);
         provider.Telemetry.CountLoss(request, reason);
@@ -285,7 +289,8 @@ internal sealed class LockHandle(LockProvider provider, LockRequest request) : I
             LockLossReason.Taken => "it was deleted, or has another owner",
             LockLossReason.Expired => "its lease ended before it was renewed",
             LockLossReason.Unreachable => "the store was unreachable, or rejected the renewals",
-            LockLossReason.MaxHold => "the work ran for longer than MaxHold (180 s unless you set it)",
+            LockLossReason.MaxHold => FormattableString.Invariant(
+                $"the work ran for longer than its maximum hold time of {maxHoldSeconds} s. {Log.MaxHoldAdvice}"),
             LockLossReason.Revoked => "it was force-released",
             _ => "the provider was disposed",
         };

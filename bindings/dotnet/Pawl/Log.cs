@@ -7,6 +7,9 @@ internal static partial class Log
 {
     private const int LibraryEventBase = 100;
 
+    public const string MaxHoldAdvice =
+        "For longer work, raise MaxHold in the LockRequest or in PawlOptions, or MaxHoldSeconds in [Lock]";
+
     /// <summary>Logs a line of libpawl. Each kind is an event of its own, also one that a later libpawl adds.</summary>
     public static void Library(this ILogger logger, LogLevel level, LogKind kind, string line) =>
         logger.Log(level, new EventId(LibraryEventBase + (int)kind, kind.ToString()), "{Line}", line);
@@ -31,4 +34,9 @@ internal static partial class Log
         "Lock {LockName} was disposed while a task that had re-entered it was still running, so the two did not exclude "
         + "each other. Set Reentrant = false, or await that task. This is logged only once")]
     public static partial void ReentryOutlivesHolder(this ILogger logger, string lockName);
+
+    [LoggerMessage(8, LogLevel.Error, "Lock {LockName} with token {FencingToken} was lost: it has reached its maximum"
+        + " hold time of {MaxHoldSeconds} s. " + MaxHoldAdvice)]
+    public static partial void MaxHoldReached(
+        this ILogger logger, string lockName, long fencingToken, double maxHoldSeconds);
 }

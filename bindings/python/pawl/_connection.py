@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from . import _credentials, _green
 from . import _native as native
-from ._errors import check, logger
+from ._errors import MAX_HOLD_ADVICE, check, logger
 
 if TYPE_CHECKING:
     from ._handle import Handle
@@ -156,8 +156,10 @@ class Connection:
     # Those threads must not use the locks of greenlets, so they defer the application's code.
 
     def _log(self, _: None, level: int, kind: int, line: bytes) -> None:
-        log = functools.partial(logger.log, _LOG_LEVELS[level - native.LOG_ERROR], "%s",
-                                line.decode(errors="replace"),
+        text = line.decode(errors="replace")
+        if kind in (native.LOG_KIND_MAX_HOLD_NEAR, native.LOG_KIND_MAX_HOLD_LOST):
+            text += f"; {MAX_HOLD_ADVICE}"
+        log = functools.partial(logger.log, _LOG_LEVELS[level - native.LOG_ERROR], "%s", text,
                                 extra={"log_kind": _LOG_KINDS.get(kind, "other")})
         if self.is_green:
             self._deferred.append(log)

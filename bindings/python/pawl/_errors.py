@@ -67,27 +67,31 @@ LOSS_REASONS = {
     native.ELOST_UNREACHABLE: "unreachable", native.ELOST_MAX_HOLD: "max_hold",
     native.EXPIRING: "max_hold", native.ELOST_REVOKED: "revoked", native.ENOTHELD: "released",
     native.ECLOSED: "closed"}
-_TOO_LONG = "held for longer than max_hold, which is 180 seconds unless you set it"
-_MESSAGES = {native.EXPIRING: _TOO_LONG, native.ELOST_MAX_HOLD: f"lost: {_TOO_LONG}"}
+MAX_HOLD_ADVICE = "for longer work, raise max_hold in lock() or in the Client"
 
 
 def describe(names: tuple[str, ...]) -> str:
     return "lock " + ", ".join(map(repr, names))
 
 
-def _fill(error: Error, result: int, names: tuple[str, ...], detail: str = "") -> None:
-    message = _MESSAGES.get(result) or native.strerror(result).decode()
+def _fill(error: Error, result: int, names: tuple[str, ...], detail: str = "",
+          message: str = "") -> None:
+    message = message or native.strerror(result).decode()
     parts = [describe(names)] if names else []
     parts += [message] if detail in ("", message) else [message, detail]
     error.args = (": ".join(parts),)
     error.names, error.code = names, native.result_name(result).decode()
 
 
-def loss(result: int, names: tuple[str, ...]) -> LockLost:
+def loss(result: int, names: tuple[str, ...], max_hold_ms: int = 0) -> LockLost:
     """The exception for a holder. `result` is a key of LOSS_REASONS."""
     error = LockLost()
     error.reason = LOSS_REASONS[result]
-    _fill(error, result, names)
+    message = ""
+    if error.reason == "max_hold" and max_hold_ms > 0:
+        message = (f"held for longer than its maximum hold time of {max_hold_ms / 1000:.10g} s; "
+                   f"{MAX_HOLD_ADVICE}")
+    _fill(error, result, names, message=message)
     return error
 
 

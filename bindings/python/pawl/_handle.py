@@ -287,7 +287,7 @@ class Handle(BlockManager):
         if self._losses and self._losses[0].code != "PAWL_EXPIRING":
             self._raise_if_lost()
         if result in LOSS_REASONS and result != native.EXPIRING:
-            raise loss(result, self.names)
+            raise self._loss(result)
 
     def _fail_acquire(self, error: BaseException) -> None:
         was_reported = self._granted_at is not None
@@ -358,11 +358,14 @@ class Handle(BlockManager):
 
     # ---- Loss ----
 
+    def _loss(self, result: int) -> LockLost:
+        return loss(result, self.names, native.lock_max_hold_ms(self._pointer))
+
     def _on_loss(self, result: int) -> None:
         """Notify the holder, once. Must not block: all locks share the dispatch thread."""
         if self._released:
             return
-        error = loss(result, self.names)
+        error = self._loss(result)
         self._losses.append(error)
         if self._losses[0] is not error:
             return
@@ -384,7 +387,7 @@ class Handle(BlockManager):
 
     def _note_result(self, result: int) -> None:
         if result in LOSS_REASONS and result != native.ENOTHELD:
-            self._losses.append(loss(result, self.names))
+            self._losses.append(self._loss(result))
 
     def _find_loss(self) -> LockLost | None:
         if self._losses:
@@ -399,7 +402,7 @@ class Handle(BlockManager):
 
     def _raise_unless_ok(self, result: int) -> None:
         if result in LOSS_REASONS:
-            raise loss(result, self.names)
+            raise self._loss(result)
         check(result, self.names)
 
     # ---- Logs and the observer ----

@@ -22,7 +22,7 @@ FORCE_NOW, FORCE_FOREIGN = 1, 2
 LOG_ERROR = 1
 (LOG_KIND_STORE, LOG_KIND_CONNECTED, LOG_KIND_CREDENTIALS, LOG_KIND_LINES_DROPPED,
  LOG_KIND_LEASE_SHORTENED, LOG_KIND_RENEWAL, LOG_KIND_LOCK_LOST, LOG_KIND_RELEASE_UNCONFIRMED,
- LOG_KIND_LEFT_TO_EXPIRE) = range(1, 10)
+ LOG_KIND_LEFT_TO_EXPIRE, LOG_KIND_MAX_HOLD_NEAR, LOG_KIND_MAX_HOLD_LOST) = range(1, 12)
 SQL_SQLITE, SQL_POSTGRESQL, SQL_MYSQL = 0, 1, 2
 SQL_TABLE, SQL_CLAIM, SQL_CHECK = 0, 1, 2
 FOREVER, NO_WAIT, UNLIMITED, NO_GRACE = -1, -2, -1, -2
@@ -171,6 +171,7 @@ lock_name_token = _function("lock_name_token", c_uint64, c_void_p, c_char_p)
 lock_hold_count = _function("lock_hold_count", c_int, c_void_p)
 lock_owner = _function("lock_owner", c_char_p, c_void_p)
 lock_lease_ms = _function("lock_lease_ms", c_int64, c_void_p)
+lock_max_hold_ms = _function("lock_max_hold_ms", c_int64, c_void_p)
 lock_remaining_ms = _function("lock_remaining_ms", c_int64, c_void_p)
 
 release_detached = _function("release_detached", c_int, c_void_p, c_char_p, c_char_p, blocks=True)

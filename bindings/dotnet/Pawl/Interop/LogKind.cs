@@ -12,4 +12,6 @@ internal enum LogKind
     LockLost,
     ReleaseUnconfirmed,
     LeftToExpire,
+    MaxHoldNear,
+    MaxHoldLost,
 }

@@ -173,6 +173,8 @@ internal static unsafe partial class Native
     [LibraryImport(Library)]
     public static partial long pawl_lock_lease_ms(LockPointer handle);
     [LibraryImport(Library)]
+    public static partial long pawl_lock_max_hold_ms(LockPointer handle);
+    [LibraryImport(Library)]
     public static partial long pawl_lock_remaining_ms(LockPointer handle);
     [LibraryImport(Library)]
     public static partial nint pawl_fence_sql(int dialect, int statement);

@@ -119,12 +119,14 @@ internal sealed class NativeClient
         var level = nativeLevel switch
         {
             // The binding logs these events itself, in its own terms and with the lock's name as a field.
-            _ when kind is LogKind.LockLost or LogKind.LeftToExpire => LogLevel.Debug,
+            _ when kind is LogKind.LockLost or LogKind.MaxHoldLost or LogKind.LeftToExpire => LogLevel.Debug,
             Native.LOG_ERROR => LogLevel.Error,
             Native.LOG_WARN => LogLevel.Warning,
             Native.LOG_INFO => LogLevel.Information,
             _ => LogLevel.Debug,
         };
+        if (kind == LogKind.MaxHoldNear)
+            line += $". {Log.MaxHoldAdvice}";
         // While the logger blocks, further lines stay in libpawl's queue, which is bounded.
         Task.WaitAny(client.lastReport, client.closing.Task);
         client.Report(() => client.logger.Library(level, kind, line));
