@@ -208,13 +208,12 @@ void acquire_start(struct acquire *a)
         request.grace_ms = PAWL_NO_GRACE;
     request.owner = a->owner;
     a->canceled = false;
+    a->recheck_ms = 0;
     if (a->inherited_owner != NULL) {
         a->state = ACQUIRE_CHECKING_OWNER;
-        a->recheck_ms = request.wait_ms > 0 ? a->started_ms + a->args->options.wait_ms : 0;
         rc = pawl_inspect_async(a->client, name, on_owner_checked, a);
     } else {
         a->state = ACQUIRE_WAITING;
-        a->recheck_ms = 0;
         rc = pawl_lock_acquire_async(a->client, name, &request, on_result, a, &a->request_id);
     }
     if (rc < 0)

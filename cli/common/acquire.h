@@ -61,7 +61,7 @@ struct acquire {
     uint64_t request_id;
     struct pawl_lock *unconfirmed; /* in ACQUIRE_CONFIRMING */
     int64_t started_ms;
-    int64_t recheck_ms; /* when a step is retried or the owner check times out; 0: never */
+    int64_t recheck_ms; /* when a step is retried; 0: never */
     bool wait_reported;
     bool outage_reported;
     bool canceled;

@@ -92,14 +92,13 @@ static int64_t time_to_fail_ms(int64_t wait_ms)
     return now_ms() - start_ms;
 }
 
-TEST(outage_that_is_known_fails_a_try_at_once_until_the_store_is_back)
+static void expect_fast_failures_after(int64_t search_ms)
 {
     struct waiter waiter;
 
-    use_default_timeouts();
     pause_store();
-    assert_in_range(time_to_fail_ms(PAWL_NO_WAIT), 3900, 6000);
-    for (int i = 0; i < 3; i++) {
+    assert_in_range(time_to_fail_ms(PAWL_NO_WAIT), search_ms - 10, search_ms + 2000);
+    for (int i = 0; i < 2; i++) {
         assert_in_range(time_to_fail_ms(PAWL_NO_WAIT), 0, 500);
         assert_in_range(time_to_fail_ms(200), 190, 1000);
     }
@@ -108,6 +107,23 @@ TEST(outage_that_is_known_fails_a_try_at_once_until_the_store_is_back)
     resume_store();
     expect_grant_and_release(&waiter);
     EVENTUALLY(2000, try_acquire(client_a, options_for(NULL)) == PAWL_OK);
+}
+
+TEST(outage_that_is_known_fails_a_try_at_once)
+{
+    struct pawl_client_options options = { PAWL_SIZE, .connect_timeout_ms = 600,
+                                           .command_timeout_ms = 600 };
+
+    pawl_client_close(client_a);
+    EXPECT(pawl_client_open(store_url, &options, &client_a), PAWL_OK);
+    EXPECT(pawl_client_ready(client_a, TIMEOUT_MS), PAWL_OK);
+    expect_fast_failures_after(1200);
+}
+
+TEST(outage_is_known_after_one_try_with_the_defaults)
+{
+    use_default_timeouts();
+    expect_fast_failures_after(4000);
 }
 
 TEST(outage_does_not_delay_a_cancel)

@@ -173,6 +173,31 @@ def test_readers_keep_and_release_their_lock_during_a_migration(cluster, job):
     assert not source("KEYS", "k")
 
 
+def test_known_outage_of_a_shard_fails_only_its_own_tries_at_once(cluster, actor):
+    client = actor(cluster.url + "?connect_timeout=500ms&command_timeout=500ms")
+    assert client.acquire("before", key="{b}1", wait=5000) == "PAWL_OK"
+    cluster.members[0].pause()
+    assert client.acquire("first", key="{b}2", wait=0) != "PAWL_OK"
+    begun = time.monotonic()
+    assert {client.acquire(f"next{i}", key="{b}3", wait=0) for i in range(10)} == {"PAWL_ECONNECT"}
+    assert time.monotonic() - begun < 1
+    assert client.acquire("other", key="{a}1", wait=0) == "PAWL_OK"
+    cluster.members[0].resume()
+    assert client.acquire("after", key="{b}4", wait=10000) == "PAWL_OK"
+
+
+def test_tries_search_only_once_through_a_cluster_that_is_down(cluster, actor):
+    client = actor(cluster.url + "?connect_timeout=500ms")
+    node = cluster.primary("b")
+    assert client.acquire("before", key="{b}1", wait=5000) == "PAWL_OK"
+    node("CLUSTER", "DELSLOTS", node("CLUSTER", "KEYSLOT", "b"))
+    begun = time.monotonic()
+    assert client.acquire("first", key="{b}2", wait=0) == "PAWL_ENOTREADY"
+    searched = time.monotonic()
+    assert {client.acquire(f"next{i}", key="{b}3", wait=0) for i in range(10)} == {"PAWL_ENOTREADY"}
+    assert searched - begun > 0.9 and time.monotonic() - searched < 2
+
+
 def test_frozen_shard_does_not_block_the_others(cluster, actor):
     url = cluster.url + "?command_timeout=60s&connect_timeout=60s"
     holder = actor(url)

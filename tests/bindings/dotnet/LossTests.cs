@@ -130,6 +130,17 @@ public sealed class LossTests : IDisposable
     }
 
     [Fact]
+    public async Task TheMaximumHoldTimeIsAnnouncedAndEveryMessageNamesTheSetting()
+    {
+        await using var held = await locks.AcquireAsync(new("k") { MaxHold = Seconds(3) });
+        await Eventually(() => log.Named("MaxHoldReached").Any());
+        Assert.Equal([("MaxHoldNear", LogLevel.Warning), ("MaxHoldReached", LogLevel.Error)],
+            log.Entries.Where(entry => entry.Text.Contains("hold time of 3 s") && entry.Text.Contains("raise MaxHold"))
+                .Select(entry => (entry.Event, entry.Level)));
+        Assert.Contains("hold time of 3 s", Assert.Throws<LockLostException>(held.ThrowIfLost).Message);
+    }
+
+    [Fact]
     public async Task RunThrowsEvenIfTheWorkIgnoresTheLoss()
     {
         var error = await Assert.ThrowsAsync<LockLostException>(() => locks.RunAsync("k", (_, _) => locks.ForceReleaseAsync("k")));

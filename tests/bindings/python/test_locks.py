@@ -154,6 +154,21 @@ def test_defaults_adapt_to_the_options_that_are_set(client, redis):
         assert handle.lease == 10
 
 
+def test_max_hold_is_announced_and_every_message_names_the_setting(redis, caplog):
+    def lines(kind):
+        return [record.getMessage() for record in caplog.records
+                if getattr(record, "log_kind", None) == kind]
+
+    with pawl.Client(redis.url, max_hold=2) as client:
+        with pytest.raises(pawl.LockLost) as lost, client.lock("job") as held:
+            await_true(lambda: lines("max_hold_near"), "the warning")
+            assert held.held
+            await_true(lambda: lines("max_hold_lost"), "the loss")
+    messages = [*lines("max_hold_near"), *lines("max_hold_lost"), str(lost.value)]
+    assert len(messages) == 3
+    assert all("hold time of 2 s" in text and "raise max_hold" in text for text in messages)
+
+
 @pytest.mark.parametrize("no_limit", [None, math.inf])
 def test_max_hold_none_overrides_a_default_limit(redis, no_limit):
     with pawl.Client(redis.url, max_hold=2) as client:

@@ -6,6 +6,8 @@ import subprocess
 import sys
 import time
 
+import pytest
+
 from clitest import (LOST, MAX_HOLD, SLOW, Redis, alive, await_renewals, await_text, await_true,
                      folder, full_pipe, held, supervisor_of, pawl, pids_in, queued, read_file,
                      started, state_of)
@@ -100,6 +102,16 @@ def test_max_hold_stops_the_job_before_the_next_grant(redis):
             time.sleep(0.001)
         assert not [pid for pid in pids_in(pids) if alive(pid)], f"released before exit: {name}"
         assert run.wait(5) == MAX_HOLD, name
+
+
+@pytest.mark.parametrize("command", [["run", "k", "--", "sleep", "30"],
+                                     ["hold", "--for-pid", str(os.getpid()), "k"]],
+                         ids=["run", "hold"])
+def test_max_hold_is_announced_and_both_lines_name_the_option(redis, command):
+    done = pawl(redis, command[0], "--max-hold", "3s", *command[1:])
+    lines = [line for line in done.err.splitlines() if "maximum hold of 3s" in line]
+    assert done.code == MAX_HOLD and len(lines) == 2 and "two thirds" in lines[0], done
+    assert all("raise --max-hold" in line for line in lines), done
 
 
 def test_max_hold_without_grace_is_not_reported_as_a_loss(redis):

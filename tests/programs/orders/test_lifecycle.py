@@ -3,6 +3,7 @@ import contextlib
 import os
 import resource
 import sqlite3
+import time
 
 import pytest
 
@@ -87,6 +88,27 @@ def test_lock_store_outage(start, redis):
     assert service.submit("old").outcome == "duplicate"
     redis.start()
     await_true(lambda: service.submit("new").status == 200, "the service recovers")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", ["kill", "pause"])
+def test_replies_are_prompt_during_an_outage_with_the_defaults(start, redis, fault):
+    def seconds_to_fail(request, *args):
+        begun = time.monotonic()
+        assert request(*args).outcome == "503 lock_unavailable"
+        return time.monotonic() - begun
+
+    service = start()
+    assert service.submit("before").outcome == "created"
+    server = redis.members[0]
+    getattr(server, fault)()
+    assert seconds_to_fail(service.submit, "first") < 6
+    assert 4.9 < seconds_to_fail(service.submit, "second") < 6
+    assert seconds_to_fail(service.get, "/readyz") < 1
+    (server.start if fault == "kill" else server.resume)()
+    begun = time.monotonic()
+    await_true(lambda: service.get("/readyz").status == 200, "the service recovers")
+    assert time.monotonic() - begun < 2
 
 
 def test_locked_database_still_reports_duplicates(start, tmp_path):
