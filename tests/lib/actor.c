@@ -7,7 +7,7 @@
  * - each PREFIX N KEY LEASE WAIT HOLD: the same on KEY0, KEY1, ...
  * - loop NAME KEY LEASE HOLD UNTIL_NS: acquire and release repeatedly.
  * - tries KEY N, extends NAME N: print the latency of N try-acquires or extends.
- * - rel NAME, check NAME, owner LABEL, inspect KEY, force KEY, stats, rss
+ * - rel NAME, cancel NAME, check NAME, owner LABEL, inspect KEY, force KEY, stats, rss
  * - exit: exit without closing the client, unlike at the end of the input.
  *
  * HOLD is the time in ms until the lock is released, or -1 to keep it.
@@ -30,6 +30,7 @@
 #define NEVER INT64_MAX
 
 struct request {
+    uint64_t id;
     struct request *next;
     char name[NAME_LEN];
     char key[PAWL_NAME_MAX + 1];
@@ -154,7 +155,7 @@ static void start_acquire(struct request *w)
     o.flags = w->flags;
     w->release_ns = NEVER;
     w->started_ns = now_ns();
-    rc = pawl_lock_acquire_async(client, w->key, &o, on_granted, w, NULL);
+    rc = pawl_lock_acquire_async(client, w->key, &o, on_granted, w, &w->id);
     if (rc != 0)
         die("acquire", rc);
     pawl_owner_free(owner);
@@ -363,6 +364,8 @@ static void run_command(char *line)
         do_loop(word);
     else if (strcmp(word[0], "rel") == 0)
         release(find(word[1]));
+    else if (strcmp(word[0], "cancel") == 0)
+        (void)pawl_cancel(client, find(word[1])->id);
     else if (strcmp(word[0], "check") == 0)
         do_check(word);
     else if (strcmp(word[0], "owner") == 0)

@@ -84,6 +84,11 @@ class Actor:
         self.acq(name, **options)
         return self.got(name).result
 
+    def cancel(self, name):
+        """Cancel an acquire and return its result."""
+        self.send("cancel", name)
+        return self.got(name).result
+
     def release(self, name):
         n = len(self.find("rel", name))
         self.send("rel", name)

@@ -445,8 +445,8 @@ static void handshake_failures_are_explained(void **state)
         { "+OK\r\n-ERR\r\n-ERR\r\n-ERR\r\n$19\r\nredis_mode:sentinel\r\n", PAWL_EPROTOCOL,
           "a Sentinel", NULL },
         { NAME_AND_TIME "*1\r\n$8\r\nsentinel\r\n", PAWL_EPROTOCOL, "Sentinel", NULL },
-        { NAME_AND_TIME PRIMARY "$39\r\nredis_version:5.0.7\r\nredis_mode:cluster\r\n",
-          PAWL_EVERSION, "5.0.7; Sentinel and Cluster need Redis 6.0", NULL },
+        { NAME_AND_TIME PRIMARY "$19\r\nredis_version:5.0.7\r\n", PAWL_EVERSION,
+          "5.0.7; Sentinel and Cluster need Redis 6.0", NULL },
         { NAME_AND_TIME PRIMARY
           "$21\r\nredis_version:3.2.100\r\n+OK\r\n*4\r\n:-35\r\n:1700000000000000\r\n"
           "$59\r\nWrite commands not allowed after non deterministic commands\r\n$4\r\nHDEL\r\n",
@@ -468,6 +468,7 @@ static void handshake_failures_are_explained(void **state)
         fx.opts.username = cases[i].password != NULL ? "u" : NULL;
         fx.opts.password = cases[i].password;
         open_peer();
+        fx.node->config->is_sentinel = strstr(cases[i].detail, "Sentinel and") != NULL;
         submit(&fx.call, PAWLI_OP_INSPECT, NULL);
         await_handshake();
         if (cases[i].reply == NULL)

@@ -75,11 +75,11 @@ static void each_failure_has_its_own_detail(void **state)
     EXPECT_RESULT(acquire_fails(client, "list", 1000, 300), PAWL_EWRONGTYPE);
     assert_non_null(strstr(pawl_error_detail(), "\"list\""));
     server_pause(s);
-    EXPECT_RESULT(acquire_fails(client, "job", 1000, 300), PAWL_EINDETERMINATE);
-    assert_string_equal(pawl_error_detail(), pawl_strerror(PAWL_EINDETERMINATE));
     EXPECT_RESULT(pawl_inspect(client, "list", &(struct pawl_lock_info *){ NULL }),
                   PAWL_EINDETERMINATE);
     assert_non_null(strstr(pawl_error_detail(), "no reply within 1000 ms"));
+    EXPECT_RESULT(acquire_fails(client, "job", 1000, 300), PAWL_ECONNECT);
+    assert_non_null(strstr(pawl_error_detail(), "connected, but no reply"));
     server_resume(s);
     pawl_client_close(client);
 }

@@ -51,7 +51,8 @@ static struct pawl_client *open_short(const char *url)
     return open_only(url, &opts);
 }
 
-/* Expects a timely error from both a one-second wait and a try-acquire. */
+/* A short wait gets the time of a try: 2 * connect_timeout_ms + command_timeout_ms. By then the
+ * client knows of the outage, so a try fails at once, and a wait at its timeout. */
 static void expect_unavailable(struct pawl_client *client, const char *what)
 {
     int64_t start_ms = now_ms();
@@ -59,16 +60,20 @@ static void expect_unavailable(struct pawl_client *client, const char *what)
     int64_t took_ms = now_ms() - start_ms;
 
     print_message("%s: %s after %lld ms\n", what, pawl_result_name(rc), (long long)took_ms);
-    assert_in_range(took_ms, 0, 1000 + slack_ms(300));
+    assert_in_range(took_ms, 1000 - 2, 1500 + slack_ms(300));
     assert_true(rc < 0 && rc != PAWL_EBUSY);
     assert_true(pawl_result_class(rc) == PAWL_CLASS_UNAVAILABLE ||
                 pawl_result_class(rc) == PAWL_CLASS_INDETERMINATE);
     assert_true(strlen(pawl_error_detail()) > 0);
     start_ms = now_ms();
     rc = acquire_fails(client, "job", 5000, 0);
-    assert_in_range(now_ms() - start_ms, 0,
-                    1500 + slack_ms(300)); /* 2 * connect_timeout_ms + command_timeout_ms */
-    assert_true(rc < 0 && rc != PAWL_EBUSY);
+    assert_in_range(now_ms() - start_ms, 0, slack_ms(300));
+    assert_int_equal(pawl_result_class(rc), PAWL_CLASS_UNAVAILABLE);
+    assert_true(strlen(pawl_error_detail()) > 0);
+    start_ms = now_ms();
+    rc = acquire_fails(client, "job", 5000, 50);
+    assert_in_range(now_ms() - start_ms, 50 - 2, 50 + slack_ms(300));
+    assert_int_equal(pawl_result_class(rc), PAWL_CLASS_UNAVAILABLE);
 }
 
 static int silent_port(int *ret_fd)

@@ -46,8 +46,10 @@ def test_reentry_waits_for_replicas_and_release_does_not(primary, replica):
         owner = actor.query("owner", "o")[0]
         actor.hold("outer", owner=owner)
         replica.pause()
-        assert actor.acquire("inner", owner=owner, wait=300,
-                             flags=CONFIRM) == "PAWL_EINDETERMINATE"
+        actor.acq("inner", owner=owner, flags=CONFIRM)
+        await_true(lambda: b"blocked_clients:1" in primary("INFO", "clients"), "the WAIT")
+        assert redis_format.hold_count(primary, "k", owner) == 2
+        assert actor.cancel("inner") == "PAWL_ECANCELED"
         await_true(lambda: redis_format.hold_count(primary, "k", owner) == 1, "the undo")
         assert actor.release("outer") == "PAWL_OK"
         assert b"blocked_clients:1" in primary("INFO", "clients")

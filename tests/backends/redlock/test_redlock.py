@@ -70,7 +70,9 @@ def test_late_votes_are_released(redlock, actor):
     client = actor(redlock.url)
     for node in redlock.members[2:]:
         node.pause()
-    assert client.acquire("a", wait=300) == "PAWL_EINDETERMINATE"
+    client.acq("a")
+    await_copies(redlock.members[:2], 2)
+    assert client.cancel("a") == "PAWL_ECANCELED"
     for node in redlock.members[2:]:
         node.resume()
     cycle(client, "b")

@@ -45,8 +45,8 @@ class Timeouts(Case):
             fill.append(sock)
         waiter = self.actor("ready_ms=0", "connect_timeout_ms=500",
                             url=f"redis://127.0.0.1:{address[1]}")
-        waiter.acq("w", wait=1000)
-        self.assertIn(self.late(waiter, "w", 1), TROUBLE)
+        waiter.acq("w", wait=2000)  # as long as a try can take
+        self.assertIn(self.late(waiter, "w", 2), TROUBLE)
 
     def test_with_replies_held_back(self):
         relay = self.relay()
