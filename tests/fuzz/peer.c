@@ -7,6 +7,7 @@
 
 #include "backend/redis/topology/topology.h"
 #include "backend/redis/lock/acquire_fsm.h"
+#include "backend/scheme.h"
 #include "core/options.h"
 #include "fuzz.h"
 #include "peer_world.h"
@@ -223,7 +224,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t len)
                                                      NULL };
     struct pawl_client_options opts = { PAWL_SIZE };
     struct fuzz_input in = { data, len };
-    struct pawli_url url = { .scheme = "redis",
+    struct pawli_url url = { .scheme = &pawli_redis_schemes[0],
                              .endpoints = { { .host = "/s" } },
                              .n_endpoints = 1 };
     struct pawli_credentials credentials = { .opts = &opts };
