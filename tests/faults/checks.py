@@ -238,9 +238,7 @@ def check_results(history):
     for op in history.ops:
         if not op.result or op.is_job or recent_faults(history, op.start, op.got, op.client):
             continue
-        # A wait timeout can be shorter than one round trip, especially on a busy machine.
-        too_short = 0 < op.wait_ns <= min(ALLOWANCE_NS, op.got - op.start)
-        if not op.held and op.result not in NOT_HELD and not too_short:
+        if not op.held and op.result not in NOT_HELD:
             yield f"{op}: {op.result} without a fault"
         late = op.got - op.start - op.wait_ns - PROVISIONAL_NS - ALLOWANCE_NS
         if late > 0:

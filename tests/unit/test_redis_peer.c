@@ -446,11 +446,11 @@ static void handshake_failures_are_explained(void **state)
           "a Sentinel", NULL },
         { NAME_AND_TIME "*1\r\n$8\r\nsentinel\r\n", PAWL_EPROTOCOL, "Sentinel", NULL },
         { NAME_AND_TIME PRIMARY "$19\r\nredis_version:5.0.7\r\n", PAWL_EVERSION,
-          "5.0.7; Sentinel and Cluster need Redis 6.0", NULL },
+          "5.0.7\"; Sentinel and Cluster need Redis 6.0", NULL },
         { NAME_AND_TIME PRIMARY
           "$21\r\nredis_version:3.2.100\r\n+OK\r\n*4\r\n:-35\r\n:1700000000000000\r\n"
           "$59\r\nWrite commands not allowed after non deterministic commands\r\n$4\r\nHDEL\r\n",
-          PAWL_EVERSION, "3.2.100) does not let a script write after TIME", NULL },
+          PAWL_EVERSION, "3.2.100\") does not let a script write after TIME", NULL },
         { "-ERR wrong number of arguments for 'auth' command\r\n", PAWL_EVERSION, "no user names",
           "S3cret" },
         /* If AUTH is renamed, the error quotes its arguments. */

@@ -1,5 +1,6 @@
 """Discovery and failover with real sentinels."""
 import contextlib
+import itertools
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -15,6 +16,7 @@ from stores.redis import make_certificates
 from stores.sentinel import SERVICE, Sentinel, Server, data_server, fields
 
 NEVER_MS = 600000  # as down_after_ms: only the test starts a failover
+PROBES = itertools.count()
 
 
 def small(cls=Sentinel, **options):
@@ -107,8 +109,15 @@ def through_proxies(store):
 
 
 def await_refusal(actor):
-    await_true(lambda: actor.acquire(f"probe{len(actor.events)}", wait=300) == "PAWL_ENOTREADY",
-               "a refusal")
+    """The probes overlap, because one that is sent before the refusals begin may get no reply."""
+    def is_refused():
+        name = f"probe{next(PROBES)}"
+        actor.acq(name, key=name, wait=0, hold=0)
+        time.sleep(0.3)
+        return any(event.result == "PAWL_ENOTREADY" for event in actor.find("got")[n_earlier:])
+
+    n_earlier = len(actor.find("got"))
+    await_true(is_refused, "a refusal")
 
 
 def run_id(server):
@@ -149,7 +158,7 @@ def test_client_cut_off_with_its_primary(period, overlap):
 
 def test_late_grant_is_not_accepted_without_a_majority():
     with small(n_replicas=0) as store, Proxy(store.primary().port) as proxy, Actor(
-            f"{store.url}?command_timeout=60s&address_map="
+            f"{store.url}?command_timeout=60s&connect_timeout=500ms&address_map="
             f"127.0.0.1:{store.primary().port}=127.0.0.1:{proxy.port}") as actor:
         actor.hold("loads-the-script", key="other")
         proxy.silent = True
