@@ -70,8 +70,10 @@ struct hold {
     int64_t began_ns;   /* when the acquire reached this backend */
     int64_t attempt_ns; /* when the last attempt started; 0 before the first */
     int64_t straggler_ns;
-    unsigned n_busy; /* attempts that found the lock busy */
-    bool found_held; /* one of them in a way that would have ended a try */
+    unsigned n_busy;   /* attempts that found the lock busy */
+    bool found_held;   /* one of them would have ended a try */
+    unsigned n_splits; /* of those, the split votes */
+    unsigned action;   /* of the last attempt */
     uint64_t token_increment;
     int error; /* of the last attempt; 0 if it found the lock busy */
     char detail[PAWLI_REDIS_DETAIL];
@@ -92,9 +94,9 @@ static int64_t timeout_ns(const struct hold *hold)
 }
 
 /* Past its wait timeout, a waiter that goes on acts as a try. */
-static bool is_try(const struct hold *hold, int64_t at_ns)
+static bool is_try(const struct hold *hold)
 {
-    return hold->base.try_once || at_ns >= hold->base.deadline_ns;
+    return hold->base.try_once || pawli_boot_ns() >= hold->base.deadline_ns;
 }
 
 static void wake_after(struct hold *hold, int64_t delay_ns)
@@ -296,9 +298,10 @@ static void on_busy(struct hold *hold, bool split, uint64_t holder_token)
     hold->n_busy++;
     hold->error = 0;
     hold->base.events->waiting(&hold->base);
-    hold->found_held |= hold->n_busy > SPLIT_RETRIES ||
-                        (!split && (holder_token != 0 || is_try(hold, hold->attempt_ns)));
-    if (hold->found_held && is_try(hold, pawli_boot_ns())) {
+    hold->n_splits += split;
+    hold->found_held |= split ? hold->n_splits > SPLIT_RETRIES
+                              : holder_token != 0 || hold->action != PAWLI_VOTE_YIELD;
+    if (hold->found_held && is_try(hold)) {
         complete(hold, PAWL_EBUSY, NULL);
         return;
     }
@@ -306,10 +309,10 @@ static void on_busy(struct hold *hold, bool split, uint64_t holder_token)
         leave_gate(hold);
     if (hold->gate_state == GATE_HELD && pawli_boot_ns() >= hold->gate->renew_ns)
         renew_gate(hold->gate, pawli_boot_ns());
-    if (hold->gate_state == GATE_NONE && !is_try(hold, pawli_boot_ns()) &&
+    if (hold->gate_state == GATE_NONE && !is_try(hold) &&
         hold->base.events->owner_token(&hold->base) == 0)
         enter_gate(hold);
-    if (hold->gate_state == GATE_QUEUED && !is_try(hold, pawli_boot_ns()))
+    if (hold->gate_state == GATE_QUEUED && !is_try(hold))
         wake_after(hold,
                    MIN(MIN(QUEUED_POLL_NS, probe_in_ns), hold->base.deadline_ns - pawli_boot_ns()));
     else
@@ -375,22 +378,16 @@ static void on_voted(struct pawli_hold *base, const struct pawli_voter *voter,
 
 /* ---- Attempts ---- */
 
-static bool open_ballot(struct hold *hold)
-{
-    static const struct pawli_ballot_events events = { on_voted, hold_unref };
-
-    hold->attempt_ns = pawli_boot_ns();
-    hold->tally = (struct pawli_tally){ 0 };
-    hold->ballot = pawli_ballot_new(hold->quorum, &hold->base, &events);
-    hold->refs += hold->ballot != NULL;
-    return hold->ballot != NULL;
-}
-
 /* Only a waiter that met a competitor marks the lock as contended. The mark sends newcomers to the
  * gate, and it would never expire if those who found the gate free renewed it. */
 static unsigned next_action(const struct hold *hold)
 {
-    if (is_try(hold, hold->attempt_ns))
+    if (hold->base.try_once)
+        return PAWLI_VOTE_ACQUIRE;
+    /* The waiters ahead may be stuck while the lock is free. A waiter that has only ever yielded to
+     * them would time out where a try succeeds, so its last attempt is that of a try. */
+    if (hold->n_busy > 0 && !hold->found_held &&
+        hold->attempt_ns >= hold->base.deadline_ns - PAWLI_PROBE_NS)
         return PAWLI_VOTE_ACQUIRE;
     if (hold->n_busy == 0 || hold->gate_state == GATE_QUEUED)
         return PAWLI_VOTE_YIELD;
@@ -403,6 +400,18 @@ static unsigned next_action(const struct hold *hold)
 static bool follows_release(const struct hold *hold)
 {
     return pawli_ballots_are_releasing(hold->quorum, &hold->base, hold->began_ns);
+}
+
+static bool open_ballot(struct hold *hold)
+{
+    static const struct pawli_ballot_events events = { on_voted, hold_unref };
+
+    hold->attempt_ns = pawli_boot_ns();
+    hold->action = next_action(hold);
+    hold->tally = (struct pawli_tally){ 0 };
+    hold->ballot = pawli_ballot_new(hold->quorum, &hold->base, &events);
+    hold->refs += hold->ballot != NULL;
+    return hold->ballot != NULL;
 }
 
 static void start_attempt(struct hold *hold)
@@ -422,7 +431,7 @@ static void start_attempt(struct hold *hold)
     else if (!open_ballot(hold))
         complete(hold, PAWL_ENOMEM, NULL);
     else
-        pawli_ballot_acquire(hold->ballot, next_action(hold), token);
+        pawli_ballot_acquire(hold->ballot, hold->action, token);
 }
 
 static void on_deadline(struct hold *hold)
@@ -481,7 +490,7 @@ int pawli_redlock_acquire(struct pawli_store *store, struct pawli_hold *base)
     pawli_list_append(&quorum->acquiring, &hold->link);
     /* A result must not be reported from inside this call, so failures are left to the timer. */
     if (quorum->status == 0 && !follows_release(hold) && open_ballot(hold))
-        pawli_ballot_acquire(hold->ballot, next_action(hold), pawli_quorum_next_token(quorum, 1));
+        pawli_ballot_acquire(hold->ballot, hold->action, pawli_quorum_next_token(quorum, 1));
     wake_after(hold, hold->ballot != NULL ? PAWLI_NEVER : 0);
     return 0;
 }

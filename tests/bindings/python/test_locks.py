@@ -5,6 +5,7 @@ import ctypes
 import math
 import pickle
 import re
+import time
 import types
 from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
@@ -320,6 +321,8 @@ def test_waiting_call_queues_behind_the_waiters_on_redlock(actor):
         for node in store.members:  # This waiter never leaves the queue.
             node("MSET", mark, 1, gate, 1)
         assert holder.release("a") == "PAWL_OK"
-        assert client.lock("k", wait=3.5).try_acquire() is None
+        begun = time.monotonic()
+        with client.lock("k", wait=6):  # It yields until its last attempt, which is that of a try.
+            assert time.monotonic() - begun > 5
         with client.lock("k", wait=0):
             pass

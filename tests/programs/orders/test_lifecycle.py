@@ -100,12 +100,11 @@ def test_replies_are_prompt_during_an_outage_with_the_defaults(start, redis, fau
 
     service = start()
     assert service.submit("before").outcome == "created"
-    server = redis.members[0]
-    getattr(server, fault)()
+    getattr(redis, fault)()
     assert seconds_to_fail(service.submit, "first") < 6
     assert 4.9 < seconds_to_fail(service.submit, "second") < 6
     assert seconds_to_fail(service.get, "/readyz") < 1
-    (server.start if fault == "kill" else server.resume)()
+    (redis.start if fault == "kill" else redis.resume)()
     begun = time.monotonic()
     await_true(lambda: service.get("/readyz").status == 200, "the service recovers")
     assert time.monotonic() - begun < 2
