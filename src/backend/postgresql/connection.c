@@ -79,7 +79,8 @@ static void host_failed(struct pawli_pg_connection *c)
             worst = &c->hosts[i].dialer;
     c->n_failed = 0;
     memcpy(c->detail, worst->detail, sizeof c->detail);
-    try_next_host(c, pawli_backoff_next_ns(&c->backoff));
+    try_next_host(
+        c, pawli_dialer_timed_out(current_dialer(c)) ? 0 : pawli_backoff_next_ns(&c->backoff));
     c->events->state(c, worst->error, c->detail);
 }
 
