@@ -194,6 +194,9 @@ if libpq_dep.found()
     'backend/postgresql/errors.c',
     'backend/postgresql/protocol.c',
   )
+  if get_option('bundled_openssl')
+    sources += files('backend/postgresql/bundled_libpq.c')
+  endif
   libpawl_deps += libpq_dep
   install_data(postgresql_schema, rename: 'postgresql.sql')
 endif

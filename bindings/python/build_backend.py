@@ -21,7 +21,7 @@ HERE = Path(__file__).resolve().parent
 # A source distribution has the C sources in a subfolder. In a clone they enclose this folder.
 SOURCE = HERE / "libpawl" if (HERE / "libpawl").exists() else HERE.parents[1]
 LIBRARY_SOURCES = ["LICENSE", "meson.build", "meson_options.txt", "include/*.h", "src/**/*",
-                   "tools/embed.py", "tools/man3.py", "tools/slots.py"]
+                   "tools/embed.py", "tools/embed_text.py", "tools/man3.py", "tools/slots.py"]
 # Python 3.10 has no TOML parser. The values needed here are plain strings.
 PROJECT = dict(re.findall(r'^([\w-]+) = "(.*)"$', (HERE / "pyproject.toml").read_text("utf-8"), re.M))
 VERSION = re.search(r'#define PAWL_VERSION "(.*)"', (SOURCE / "include/pawl.h").read_text("utf-8"))[1]
@@ -56,6 +56,7 @@ def write_wheel(folder, platform, library_name, library, license_expression, lic
     licenses = {"LICENSE": (SOURCE / "LICENSE").read_bytes(), **licenses}
     files = {
         **package_files(), f"pawl/{library_name}": library,
+        "pawl/postgresql.sql": (SOURCE / "src/backend/postgresql/sql/schema.sql").read_bytes(),
         **{f"{info}/licenses/{name}": text for name, text in licenses.items()},
         f"{info}/METADATA": metadata(license_expression, licenses),
         f"{info}/WHEEL": ("Wheel-Version: 1.0\nGenerator: pawl\nRoot-Is-Purelib: false\n"

@@ -2,6 +2,7 @@
 import os
 import shutil
 import subprocess
+import uuid
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -12,11 +13,23 @@ import stores
 from cases import DIES_WITH_PARENT
 from secure_server import secure_server
 from stores.etcd import Etcd
+from stores.postgresql import PostgreSQL
 from stores.redis import RedisServer
 
 CASE_TIMEOUT_S = 120
 ONE_CASE = "held_lock_is_busy_until_released"
 GLIBC_LIBRARIES = "x86_64-conda-linux-gnu/sysroot/lib64"
+ADD_WINDOWS_ROOT = """#include <windows.h>
+int main(int argc, char **argv)
+{
+    HCERTSTORE roots = CertOpenSystemStoreA(0, "ROOT");
+    const void *certificate;
+
+    return !(CryptQueryObject(CERT_QUERY_OBJECT_FILE, L"server.crt", CERT_QUERY_CONTENT_FLAG_CERT,
+                              CERT_QUERY_FORMAT_FLAG_ALL, 0, 0, 0, 0, 0, 0, &certificate) &&
+             CertAddCertificateContextToStore(roots, certificate, CERT_STORE_ADD_ALWAYS, 0) &&
+             CertCloseStore(roots, 0));
+}"""
 
 
 def on_targets(condition):
@@ -117,3 +130,45 @@ def test_certificate_bundle_of_the_distribution_is_found(command, tmp_path):
         (tmp_path / "etc/ssl/certs").mkdir(parents=True)
         shutil.copy(server.path("ca.crt"), tmp_path / "etc/ssl/certs/ca-certificates.crt")
         assert_pass(command, store, [ONE_CASE])
+
+
+def add_system_root(target, folder):
+    """Make the target's system trust the file server.crt in `folder`."""
+    if target.system == "windows":
+        (folder / "add.c").write_text(ADD_WINDOWS_ROOT)
+        runners.cache.run(*target.cc, "-O1", "-s", folder / "add.c", "-lcrypt32",
+                          "-o", folder / "add.exe")
+        runners.cache.run(*runners.wine(), "add.exe", cwd=folder)
+    else:
+        (folder / "etc/ssl/certs").mkdir(parents=True)
+        shutil.copy(folder / "server.crt", folder / "etc/ssl/certs/ca-certificates.crt")
+
+
+def test_postgresql_verifies_with_the_roots_of_the_system(target, command, tmp_path):
+    for name in "server", "other":
+        runners.cache.run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "1",
+                          "-subj", f"/O={uuid.uuid4()}/CN=localhost", "-out", f"{name}.crt",
+                          "-keyout", f"{name}.key", cwd=tmp_path)
+    with PostgreSQL() as store:
+        server, url = store.primary(), f"{store.url}?channel_binding=require"
+        for name in "server.crt", "server.key":
+            os.chown(shutil.copy(tmp_path / name, server.data), server.data.stat().st_uid, -1)
+        store.sql("ALTER SYSTEM SET ssl = on")
+        server.restart()
+
+        def check(parameters, error=None):
+            store.url = f"{url}&{parameters}"
+            if error:
+                assert_fails(command, store, error)
+            else:
+                assert_pass(command, store, [ONE_CASE])
+
+        check("sslmode=require")
+        check("sslmode=verify-ca&sslrootcert=server.crt")
+        check("sslmode=verify-ca", "certificate verify failed")
+        add_system_root(target, tmp_path)
+        check("sslmode=verify-ca")
+        check("sslmode=verify-full&server_name=localhost")
+        check("sslmode=verify-full", "does not match")
+        check("sslmode=verify-ca&sslrootcert=other.crt", "certificate verify failed")
+        check("sslmode=verify-ca&sslrootcert=missing.crt", "does not exist")

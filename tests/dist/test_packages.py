@@ -78,12 +78,13 @@ def test_wheel_names_all_licenses(target):
 
 
 @pytest.mark.parametrize("pattern", ["*.whl", "Pawl.[0-9]*.nupkg"])
-def test_packages_contain_the_licenses_of_bundled_code(pattern):
+def test_packages_contain_the_schema_and_the_licenses_of_bundled_code(pattern):
     if pattern == "Pawl.[0-9]*.nupkg":
         dotnet_sdk.find()
     packages = list(PACKAGES.glob(pattern))
     assert packages
     for package in packages:
         names = " ".join(zipfile.ZipFile(package).namelist())
-        for bundled in ["openssl", "hiredis", "nghttp2", "protobuf-c"]:
+        assert "postgresql.sql " in names + " ", package
+        for bundled in ["openssl", "hiredis", "nghttp2", "protobuf-c", "postgresql"]:
             assert f"licenses/{bundled}-" in names, package

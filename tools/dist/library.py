@@ -8,16 +8,17 @@ from pathlib import Path
 
 import cache
 import dependencies
+import libpq
 import openssl
 from check_symbols import declared
-from sources import HIREDIS, NGHTTP2, OPENSSL, PROTOBUF_C, ZOOKEEPER
+from sources import HIREDIS, NGHTTP2, OPENSSL, POSTGRESQL, PROTOBUF_C, ZOOKEEPER
 
 SOURCE = Path(__file__).resolve().parents[2]
 DIST = SOURCE / "build-dist"
 # The libraries that are part of each operating system or of its C library.
 SYSTEM_LIBRARIES = {
     "linux": r"lib(c|m|dl|rt|pthread)\.so(\.\d)?|ld-linux-.*",
-    "windows": r"(?i)(kernel32|advapi32|user32|ws2_32|bcrypt|crypt32|api-ms-win-.*)\.dll",
+    "windows": r"(?i)(kernel32|advapi32|user32|shell32|ws2_32|bcrypt|crypt32|api-ms-win-.*)\.dll",
     "darwin": r"/usr/lib/libSystem\.B\.dylib",
 }
 
@@ -26,18 +27,19 @@ def zig_libc():
     return Path(shutil.which("zig")).resolve().parents[1] / "lib/zig/libc"
 
 
-def write_cross_file(target, folder, ssl_prefix, prefix):
+def write_cross_file(target, folder, ssl_prefix, pq_prefix, prefix):
     """Describe the compiler to Meson, and the dependencies to pkg-config."""
     for name, source, root, flags in [("openssl", OPENSSL, ssl_prefix, "-lssl -lcrypto"),
                                       ("libcrypto", OPENSSL, ssl_prefix, "-lcrypto"),
+                                      ("libpq", POSTGRESQL, pq_prefix, "-lpq"),
                                       ("hiredis", HIREDIS, prefix, "-lhiredis"),
                                       ("libnghttp2", NGHTTP2, prefix, "-lnghttp2"),
                                       ("libprotobuf-c", PROTOBUF_C, prefix, "-lprotobuf-c")]:
         (folder / f"{name}.pc").write_text(
             f"libdir={root}/lib\nName: {name}\nDescription:\nVersion: {source.version}\n"
             f'Libs: "-L{root}/lib" {flags}\n')
-    c_args = [f"-isystem{ssl_prefix}/include", f"-isystem{prefix}/include", "-DNGHTTP2_STATICLIB",
-              "-ffunction-sections", "-fdata-sections"]
+    c_args = [*(f"-isystem{root}/include" for root in (ssl_prefix, pq_prefix, prefix)),
+              "-DNGHTTP2_STATICLIB", "-ffunction-sections", "-fdata-sections"]
     # Without these flags and -dynamic, zig spends minutes on libraries for Meson's test programs.
     cc = [*target.cc, "-g0", "-fno-sanitize=undefined"]
     (folder / "cross.ini").write_text(f"""[binaries]
@@ -59,17 +61,17 @@ endian = 'little'
 """)
 
 
-def compile_static(target, ssl_prefix, prefix):
+def compile_static(target, ssl_prefix, pq_prefix, prefix):
     """Return libpawl.a, compiled by the project's own Meson build."""
     # Meson reads a cross file only once, so a change to it needs a new folder.
-    inputs = (ssl_prefix, prefix, inspect.getsource(write_cross_file))
+    inputs = (ssl_prefix, pq_prefix, prefix, inspect.getsource(write_cross_file))
     folder = DIST / target.name / f"meson-{cache.digest(inputs)}"
     if not (folder / "build.ninja").exists():
         folder.mkdir(parents=True, exist_ok=True)
-        write_cross_file(target, folder, ssl_prefix, prefix)
+        write_cross_file(target, folder, ssl_prefix, pq_prefix, prefix)
         cache.run("meson", "setup", folder, SOURCE, "--cross-file", folder / "cross.ini",
                   "-Dprograms=false", "-Dbundled_openssl=true", "-Ddebug=false", "-Dwerror=true",
-                  "-Detcd=enabled",
+                  "-Detcd=enabled", "-Dpostgresql=enabled",
                   f"-Dzookeeper={'enabled' if target.has_zookeeper else 'disabled'}",
                   env=dict(os.environ, PKG_CONFIG_LIBDIR=str(folder)))
     cache.run("ninja", "-C", folder, "--quiet", "-k0", f"-j{cache.JOBS}", "src/libpawl.a")
@@ -88,7 +90,7 @@ def link(target, static, archives, output):
         exports.write_text("\n".join(["EXPORTS", *sorted(declared(SOURCE / "include")), ""]))
         cache.run(*target.cc, "-O2", "-s", "-shared", "-o", output, exports, static, *archives,
                   f"-Wl,--out-implib,{static.with_suffix('.lib')}", "-Wl,--gc-sections",
-                  "-Wl,-z,defs", "-lws2_32", "-lbcrypt", "-lcrypt32")
+                  "-Wl,-z,defs", "-lws2_32", "-lbcrypt", "-lcrypt32", "-lshell32")
     else:  # zig's own linker for macOS cannot limit the exports.
         oldest = target.triple.partition("macos.")[2]
         cache.run("ld64.lld", "-dylib", "-o", output, "-install_name", "@rpath/libpawl.dylib",
@@ -123,11 +125,12 @@ def check(target, library):
 def build(target):
     """Return the path of the library."""
     ssl_prefix, prefix = openssl.build(target), dependencies.build(target)
+    pq_prefix = libpq.build(target, ssl_prefix)
     cache.say(f"building libpawl for {target.name}")
-    static = compile_static(target, ssl_prefix, prefix)
+    static = compile_static(target, ssl_prefix, pq_prefix, prefix)
     library = DIST / target.name / target.library
-    link(target, static, [*sorted(prefix.glob("lib/*.a")), ssl_prefix / "lib/libssl.a",
-                          ssl_prefix / "lib/libcrypto.a"], library)
+    link(target, static, [*sorted(prefix.glob("lib/*.a")), pq_prefix / "lib/libpq.a",
+                          ssl_prefix / "lib/libssl.a", ssl_prefix / "lib/libcrypto.a"], library)
     check(target, library)
     return library
 
@@ -135,13 +138,14 @@ def build(target):
 def licenses(target):
     """Map a file name to the text, for everything that the library contains besides pawl."""
     files = {OPENSSL: ["LICENSE.txt"], HIREDIS: ["COPYING"], NGHTTP2: ["COPYING"],
-             PROTOBUF_C: ["LICENSE"]}
+             PROTOBUF_C: ["LICENSE"], POSTGRESQL: ["COPYRIGHT"]}
     if target.has_zookeeper:
         files[ZOOKEEPER] = [f"zookeeper-client/zookeeper-client-c/{name}"
                             for name in ["NOTICE.txt", "LICENSE", "src/hashtable/LICENSE.txt"]]
     texts = {f"{source.name}-{source.version}.txt":
              b"\n".join((source.unpack() / name).read_bytes() for name in names)
              for source, names in files.items()}
+    texts["postgresql-port.txt"] = libpq.notices()
     # For the compiler's runtime library. zig's conda package does not install this text.
     texts["zig.txt"] = (SOURCE / "tools/dist/zig-license.txt").read_bytes()
     if target.system == "windows":
@@ -152,4 +156,5 @@ def licenses(target):
 def license_expression(targets):
     """The SPDX expression for a package with the libraries of these targets."""
     has_mingw = any(target.system == "windows" for target in targets)
-    return "MIT AND Apache-2.0 AND BSD-2-Clause AND BSD-3-Clause" + " AND ZPL-2.1" * has_mingw
+    return ("MIT AND Apache-2.0 AND BSD-2-Clause AND BSD-3-Clause AND ISC AND PostgreSQL"
+            + " AND ZPL-2.1" * has_mingw)

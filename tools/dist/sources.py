@@ -77,6 +77,10 @@ ZOOKEEPER = Source(
     "zookeeper", "3.9.3",
     "https://archive.apache.org/dist/zookeeper/zookeeper-{0}/apache-zookeeper-{0}.tar.gz",
     "8bf0b9f872b3c0a6e64f8bc55ffb44cbff6e2712f6467ee5164ca6847466b31b")
+POSTGRESQL = Source(
+    "postgresql-17", "17.12",
+    "https://ftp.postgresql.org/pub/source/v{0}/postgresql-{0}.tar.bz2",
+    "9cf136a703d8ee2f83465c43be4e9e8e7930c82b0bfba13be7e2537be769ac55")
 CMOCKA = Source(
     "cmocka", "1.1.7",
     "https://cmocka.org/files/1.1/cmocka-{0}.tar.xz",
