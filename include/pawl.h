@@ -361,6 +361,7 @@ int pawl_client_ready(struct pawl_client *client, int64_t wait_ms);
 #define PAWL_CAP_SHARED_OWNER 0x010u /* An owner can re-enter a lock through another client. */
 #define PAWL_CAP_DETACH 0x020u       /* pawl_release_detached() */
 #define PAWL_CAP_EXTEND 0x040u       /* pawl_lock_extend() */
+#define PAWL_CAP_ASSERT_HELD 0x080u  /* pawl_lock_assert_sql() */
 
 /**
  * Get the optional features that the client's store supports.
@@ -902,6 +903,23 @@ enum pawl_sql_statement {
  * @note Thread-safe. Example: docs/fencing.md.
  */
 const char *pawl_fence_sql(enum pawl_sql_dialect dialect, enum pawl_sql_statement statement);
+
+/**
+ * Get the SQL with which a transaction checks a lock that is stored in the same PostgreSQL
+ * database.
+ *
+ * It calls pawl.assert_held() for each name of the handle, and replaces the claim and the check
+ * above. Run it in the transaction that writes. If it succeeds, the lock passes to nobody else
+ * until that transaction ends. It raises SQLSTATE PW001 if the grant no longer exists, and 25P01
+ * outside a transaction. The text is ASCII and has no parameters. Its statements are separated by
+ * "; ".
+ *
+ * @param[out] buf Receives the text, truncated to fit. May be NULL if size is 0.
+ * @return The length of the whole text without its NUL, as for snprintf(), or an error.
+ * @retval PAWL_ENOTSUP The store lacks PAWL_CAP_ASSERT_HELD: it is not PostgreSQL.
+ * @note Thread-safe. Does not contact the store. Limits: docs/fencing.md.
+ */
+int pawl_lock_assert_sql(const struct pawl_lock *lock, char *buf, size_t size);
 
 #ifdef __cplusplus
 }

@@ -76,7 +76,12 @@ def start_servers(options, cleanup):
         return started
 
     store = start_store(options.store)
-    database = RUN_DIR / "orders.db" if options.db == "sqlite" else start_store(options.db).url
+    if options.db == "sqlite":
+        database = RUN_DIR / "orders.db"
+    elif options.store == "postgresql":  # one database for both, so that it checks the locks itself
+        database = store.url
+    else:
+        database = start_store(options.db).url
     for number in INSTANCES:
         service = order_service(number, options.port, store.url, database)
         cleanup.callback(service.terminate)

@@ -15,7 +15,7 @@ public sealed record Receipt(Order Order, bool Duplicate);
 
 public sealed class OrderRejectedException(string message) : Exception(message);
 
-public sealed class OrderService(ILockProvider locks, OrderDb db, PaymentGateway payments)
+public sealed class OrderService(ILockProvider locks, LockStore store, OrderDb db, PaymentGateway payments)
 {
     public async Task<Receipt> SubmitAsync(OrderRequest request, CancellationToken ct)
     {
@@ -23,8 +23,10 @@ public sealed class OrderService(ILockProvider locks, OrderDb db, PaymentGateway
         await using var handle = await locks.AcquireAsync($"lock:order:{request.OrderId}", cancellationToken: ct);
 
         // Claim before reading, so that an earlier holder cannot write after this one has read.
-        var fence = new Fence(handle);
-        await fence.ClaimAsync(db.Database.GetDbConnection(), ct);
+        // A database that stores the lock needs no claim, because it can check the lock itself.
+        var fence = store.IsTheDatabase ? null : new Fence(handle);
+        if (fence is not null)
+            await fence.ClaimAsync(db.Database.GetDbConnection(), ct);
         var order = new Order(request.OrderId, request.UserId, request.Sku, request.Quantity);
         if (await db.Orders.FindAsync([order.OrderId], ct) is { } existing)
         {
@@ -37,7 +39,10 @@ public sealed class OrderService(ILockProvider locks, OrderDb db, PaymentGateway
 
         // From here on, finish even if the client has gone. If the lock was lost meanwhile, the database decides.
         await using var transaction = await db.Database.BeginTransactionAsync();
-        await fence.CheckAsync(transaction.GetDbTransaction());
+        if (fence is not null)
+            await fence.CheckAsync(transaction.GetDbTransaction());
+        else
+            await handle.AssertHeldAsync(transaction.GetDbTransaction());
         var reserved = await db.Products
             .Where(product => product.Sku == order.Sku && product.Stock >= order.Quantity)
             .ExecuteUpdateAsync(

@@ -1,4 +1,6 @@
 using Microsoft.EntityFrameworkCore;
+using Microsoft.EntityFrameworkCore.Infrastructure;
+using Microsoft.EntityFrameworkCore.Storage;
 using OrderApi;
 using Pawl;
 using Pawl.AspNetCore;
@@ -6,7 +8,8 @@ using Pawl.AspNetCore;
 var builder = WebApplication.CreateBuilder(args);
 
 // Only appsettings.Development.json has a default, memory://, which does not exclude other processes.
-builder.Services.AddPawl(builder.Configuration.GetConnectionString("Redis"));
+var store = LockStore.From(builder.Configuration);
+builder.Services.AddSingleton(store).AddPawl(store.Address);
 builder.Services.AddHealthChecks().AddPawl();
 
 builder.Services.AddDbContext<OrderDb>(options =>
@@ -34,8 +37,16 @@ await app.Services.GetRequiredService<ILockProvider>().RunAsync("lock:order-api:
 {
     await using var scope = app.Services.CreateAsyncScope();
     var database = scope.ServiceProvider.GetRequiredService<OrderDb>().Database;
-    await database.EnsureCreatedAsync(ct);
-    await Fence.CreateTableAsync(database.GetDbConnection(), ct);
+    if (!store.IsTheDatabase)
+    {
+        await database.EnsureCreatedAsync(ct);
+        await Fence.CreateTableAsync(database.GetDbConnection(), ct);
+    }
+    // EnsureCreated does nothing in a database that has any tables, and this one has pawl's.
+    else if (await database.SqlQuery<bool>($"""SELECT to_regclass('"Orders"') IS NULL AS "Value" """).SingleAsync(ct))
+    {
+        await database.GetService<IRelationalDatabaseCreator>().CreateTablesAsync(ct);
+    }
 }, timeout: TimeSpan.FromMinutes(1));
 
 app.Run();

@@ -1,8 +1,17 @@
 /* The statements that fence a resource in a SQL database. Nothing is run here. The bindings get
  * them from this file, and a test compares docs/fencing.md with it. */
+#include <inttypes.h>
+#include <stdarg.h>
 #include <stddef.h>
+#include <stdio.h>
 
 #include <pawl.h>
+
+#include "core/lock_name.h"
+#include "core/result.h"
+#include "engine/context.h"
+#include "engine/handle.h"
+#include "engine/lease.h"
 
 #define TABLE_SQL                                                                                  \
     "CREATE TABLE IF NOT EXISTS pawl_fence ("                                                      \
@@ -79,4 +88,51 @@ const char *pawl_fence_sql(enum pawl_sql_dialect dialect, enum pawl_sql_statemen
     if ((unsigned)dialect > PAWL_SQL_SQLSERVER || (unsigned)statement > PAWL_SQL_CHECK)
         return NULL;
     return statements[dialect][statement];
+}
+
+/* Outside a transaction, a check would pass and protect nothing. Not every driver can tell whether
+ * it is in one, but the server refuses a savepoint there. */
+#define REQUIRE_TRANSACTION_SQL "SAVEPOINT pawl; RELEASE SAVEPOINT pawl; "
+
+struct output {
+    char *buf;
+    size_t size;
+    size_t len; /* including what did not fit */
+};
+
+__attribute__((format(printf, 2, 3))) static void print(struct output *out, const char *format, ...)
+{
+    size_t room = out->len < out->size ? out->size - out->len : 0;
+    va_list args;
+
+    va_start(args, format);
+    out->len += (size_t)vsnprintf(room > 0 ? out->buf + out->len : NULL, room, format, args);
+    va_end(args);
+}
+
+/* Names are hexadecimal, so that neither the database's encoding nor a driver's placeholder syntax
+ * can change them. */
+int pawl_lock_assert_sql(const struct pawl_lock *lock, char *buf, size_t size)
+{
+    struct output out = { .buf = buf, .size = size };
+
+    if (lock == NULL || (buf == NULL && size > 0))
+        return pawli_fail(PAWL_EINVAL, "lock or buf is NULL");
+    if ((lock->client->capabilities & PAWL_CAP_ASSERT_HELD) == 0)
+        return pawli_fail(
+            PAWL_ENOTSUP,
+            "a transaction can check only a lock that is stored in its own PostgreSQL "
+            "database, but this one is in %s; use a fencing token (docs/fencing.md)",
+            lock->client->backend->name);
+    print(&out, REQUIRE_TRANSACTION_SQL "SELECT ");
+    for (size_t i = 0; i < lock->n_parts; i++) {
+        const struct pawli_lease *lease = lock->parts[i]->lease;
+        const struct pawli_name *name = lock->parts[i]->hold.name;
+
+        print(&out, "%spawl.assert_held(decode('", i > 0 ? ", " : "");
+        for (size_t j = 0; j < name->len; j++)
+            print(&out, "%02x", (unsigned char)name->text[j]);
+        print(&out, "', 'hex'), %" PRIu64 ")", lease->token);
+    }
+    return (int)out.len;
 }

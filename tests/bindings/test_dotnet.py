@@ -5,7 +5,6 @@ import os
 import re
 import subprocess
 import sys
-import urllib.parse
 import zipfile
 from pathlib import Path
 
@@ -55,17 +54,21 @@ def test_lock_excludes_and_reenters_on_every_store(store):
     xunit(*scenario("ExcludeAndReenter"), PAWL_URL=store.url)
 
 
-def npgsql_connection_string(postgres):
-    url = urllib.parse.urlsplit(postgres.url)
-    return (f"Host={url.hostname};Port={url.port};Database=orders;"
-            f"Username={url.username};Password={url.password}")
+def npgsql_string(server, database="postgres"):
+    return (f"Host=127.0.0.1;Port={server.port};Database={database};Username=pawl;"
+            f"Password={server.password}")
+
+
+def test_transaction_checks_a_lock_in_postgresql():
+    with stores.create("postgresql") as server:
+        xunit("-explicit", "only", "-class", "AssertHeldScenarios", PAWL_URL=npgsql_string(server))
 
 
 @pytest.mark.slow
 def test_lock_covers_the_transaction_whichever_layer_commits(redis):
     with stores.create("postgres") as postgres:
         xunit("-explicit", "only", "-class", "Transactions", PAWL_URL=redis.url,
-              DATABASE=npgsql_connection_string(postgres))
+              DATABASE=npgsql_string(postgres, "orders"))
 
 
 def test_declarations_match_the_headers(tmp_path):
@@ -142,10 +145,10 @@ def serve(redis, tmp_path):
     """A function that starts an order service."""
     def start(work_ms, *settings, program="aspnet"):
         port = free_port()
-        argv = {"aspnet": [dotnet_sdk.find(), dotnet_sdk.assembly("OrderApi"), *settings,
+        argv = {"aspnet": [dotnet_sdk.find(), dotnet_sdk.assembly("OrderApi"),
                            "--contentRoot", dotnet_sdk.assembly("OrderApi").parent,
                            "--PaymentMs", work_ms, "--urls", f"http://127.0.0.1:{port}",
-                           "--ConnectionStrings:Redis", redis.url],
+                           "--ConnectionStrings:Redis", redis.url, *settings],
                 "c": [f"{BUILD}/bin/pawl-orders", "--port", port, "--work-ms", work_ms,
                       "--url", f"{redis.url}?prefix=lock:"]}[program]
         (tmp_path / program).mkdir(exist_ok=True)
@@ -168,7 +171,7 @@ def database(request):
         yield []
         return
     with stores.create("postgres") as postgres:
-        yield ["--ConnectionStrings:PostgreSQL", npgsql_connection_string(postgres)]
+        yield ["--ConnectionStrings:PostgreSQL", npgsql_string(postgres, "orders")]
 
 
 @pytest.mark.slow
@@ -200,6 +203,25 @@ def test_example_database_rejects_a_holder_paused_past_its_lease(redis, database
     await_true(lambda: "does not have the latest claim" in paused.log.read_text(), "the log entry")
     assert get(other, "/api/order/1001")["userId"] == "next"
     assert get(other, "/api/stock/default")["stock"] == 99
+
+
+@pytest.mark.slow
+def test_example_needs_only_postgresql(serve):
+    with stores.create("postgresql") as server:
+        settings = ["--ConnectionStrings:PostgreSQL", npgsql_string(server),
+                    "--ConnectionStrings:Redis", ""]
+        slow, other = serve(3000, *settings), serve(0, *settings)
+        stale = submit(slow, "1001", user="stale")
+        await_true(lambda: "payment for order 1001" in slow.log.read_text(), "the payment")
+        slow.pause()
+        server.sql("DELETE FROM pawl.entry")  # instead of waiting for the end of the lease
+        assert reply(submit(other, "1001", user="next"))[0] == 200
+        slow.resume()
+        status, body = reply(stale)
+        assert (status, json.loads(body)["type"]) == (503, "urn:pawl:lock-lost")
+        await_true(lambda: "does not see its grant" in slow.log.read_text(), "the log entry")
+        assert get(other, "/api/order/1001")["userId"] == "next"
+        assert get(other, "/api/stock/default")["stock"] == 99
 
 
 @pytest.mark.slow

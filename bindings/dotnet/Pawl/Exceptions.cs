@@ -47,7 +47,7 @@ public enum LockLossReason
     /// <summary>The provider was disposed. The lock stays in the store until its lease ends.</summary>
     ProviderDisposed,
 
-    /// <summary>The database rejected the holder's <see cref="Fence"/>, because it does not have the latest claim.</summary>
+    /// <summary>The database rejected the holder: its <see cref="Fence"/> lacks the latest claim, or <c>AssertHeld</c> failed.</summary>
     Fenced,
 }
 

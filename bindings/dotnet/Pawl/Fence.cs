@@ -152,7 +152,7 @@ public sealed class Fence
     }
 
     /// <summary>Runs a command, and returns whether it changed or returned a row.</summary>
-    private static async Task<bool> MatchesRowAsync(
+    internal static async Task<bool> MatchesRowAsync(
         DbConnection connection, DbCommand command, bool blocking, CancellationToken cancellationToken)
     {
         var wasClosed = connection.State == ConnectionState.Closed;

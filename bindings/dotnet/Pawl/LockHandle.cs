@@ -5,7 +5,7 @@ using System.Runtime.InteropServices;
 namespace Pawl;
 
 /// <summary>One libpawl lock, from the request to the release.</summary>
-internal sealed class LockHandle(LockProvider provider, LockRequest request) : ILockHandle
+internal sealed partial class LockHandle(LockProvider provider, LockRequest request) : ILockHandle
 {
     // Pending and held locks, by the id that events carry. This also keeps the garbage collector from releasing a lock
     // whose work is still running.

@@ -2,17 +2,18 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import copy
 import ctypes
 import logging
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from ctypes import byref, c_size_t
 from typing import TYPE_CHECKING, TypeVar
 
 from . import _native as native
-from . import _request
+from . import _request, _transaction
 from ._block import Block, BlockManager
 from ._connection import Connection, TaskWaiter, ThreadWaiter
 from ._errors import (LOSS_REASONS, Error, LockBusy, LockLost, UsageError, check, describe,
@@ -112,6 +113,44 @@ class Handle(BlockManager):
         """
         self._raise_if_lost()
         self._raise_unless_ok(native.lock_check(self._pointer))
+
+    def assert_held(self, cursor: object) -> None:
+        """Make a transaction check a lock that is stored in the same PostgreSQL database.
+
+        If the check passes, the lock passes to nobody else until the transaction ends, even if this
+        process is paused. Call it at any point before the commit, and again after a rollback to an
+        earlier savepoint. It covers every name of the lock. Other errors of the database, such as
+        SQLSTATE 40001, pass through. With another store or database, use Fence.
+
+        Args:
+            cursor: A cursor of psycopg or Django, or a Connection of SQLAlchemy.
+
+        Raises:
+            LockLost: The work must stop. Roll back.
+            UsageError: There is no open transaction, or its database is not the lock's store.
+        """
+        with self._asserting() as sql:
+            _transaction.run(cursor, sql)
+
+    async def assert_held_async(self, connection: object) -> None:
+        """Like assert_held(), for an asynchronous connection of psycopg, asyncpg or SQLAlchemy."""
+        with self._asserting() as sql:
+            await _transaction.run_async(connection, sql)
+
+    @contextlib.contextmanager
+    def _asserting(self) -> Iterator[str]:
+        sql = _transaction.assert_sql(self._pointer, self.names)
+        # After the maximum hold time, the grant still exists for a while. The work must fail now,
+        # not after its commit.
+        self._raise_if_lost()
+        if (result := native.lock_check(self._pointer)) != native.EUNCONFIRMED:
+            self._raise_unless_ok(result)
+        try:
+            yield sql
+        except Exception as error:
+            if translated := _transaction.translate(error, self.names):
+                raise translated from error
+            raise
 
     def extend(self, lease: Duration) -> None:
         """Make the lock last at least this long from now, but not beyond its maximum hold time.

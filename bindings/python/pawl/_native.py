@@ -168,6 +168,7 @@ lock_detach = _function("lock_detach", c_int, c_void_p, c_char_p, c_size_t, bloc
 lock_name = _function("lock_name", c_char_p, c_void_p)
 lock_token = _function("lock_token", c_uint64, c_void_p)
 lock_name_token = _function("lock_name_token", c_uint64, c_void_p, c_char_p)
+lock_assert_sql = _function("lock_assert_sql", c_int, c_void_p, c_char_p, c_size_t)
 lock_hold_count = _function("lock_hold_count", c_int, c_void_p)
 lock_owner = _function("lock_owner", c_char_p, c_void_p)
 lock_lease_ms = _function("lock_lease_ms", c_int64, c_void_p)

@@ -7,6 +7,7 @@
 #include "settings.h"
 
 #define DB_COLUMNS_MAX 6
+#define DB_LOCK_NOT_HELD (-2) /* the error of pawl.assert_held() */
 
 struct db_row {
     char column[DB_COLUMNS_MAX][ID_SIZE];
@@ -25,7 +26,8 @@ struct db_driver {
     /* Tests whether an idle connection still works, without a round trip. */
     bool (*is_reusable)(void *handle);
     /* Runs one statement. Its parameters $1, $2... must first appear in that order. A SELECT needs
-     * @ret_row, and may match one row at most. Returns the rows read or changed, or -1. */
+     * @ret_row, and may match one row at most. Without parameters, PostgreSQL accepts several
+     * statements. Returns the rows read or changed, DB_LOCK_NOT_HELD or -1. */
     int (*run)(void *handle, const char *sql, const char *const *params, int n_params,
                struct db_row *ret_row);
     void (*close)(void *handle);

@@ -65,27 +65,49 @@ static enum outcome find_duplicate(struct db_conn *conn, struct order *order)
     return DUPLICATE;
 }
 
+/* The claim fails if a newer holder has claimed this order. Its row stays locked until the commit,
+ * so a single transaction needs no PAWL_SQL_CHECK. */
+static enum outcome claim_order(struct db_conn *conn, struct order *order, struct pawl_lock *lock)
+{
+    char resource[sizeof "order:" + ID_SIZE];
+    int rows;
+
+    (void)snprintf(resource, sizeof resource, "order:%s", order->id);
+    rows = db_run(conn, pawl_fence_sql(conn->driver->dialect, PAWL_SQL_CLAIM),
+                  PARAMS(resource, INTEGER(order->token), pawl_lock_owner(lock)), NULL);
+    /* After a move to another lock store, a valid holder can have a low token. It may read. */
+    if (rows == 0 && pawl_lock_check(lock) == PAWL_OK && find_duplicate(conn, order) == DUPLICATE)
+        return DUPLICATE;
+    return expect_row(rows, STALE_TOKEN);
+}
+
+/* A database that stores the lock needs no claim: it checks the lock itself, and keeps it from
+ * passing on until the commit. */
+static enum outcome assert_held(struct db_conn *conn, const struct pawl_lock *lock)
+{
+    char sql[2 * PAWL_NAME_MAX + 256]; /* enough for one name */
+    struct db_row row;
+    int rows;
+
+    if (pawl_lock_assert_sql(lock, sql, sizeof sql) < 0)
+        return DATABASE_UNAVAILABLE;
+    rows = db_run(conn, sql, NULL, &row);
+    return rows == DB_LOCK_NOT_HELD ? STALE_TOKEN : expect_row(rows, DATABASE_UNAVAILABLE);
+}
+
 /* The body of the transaction, with the three guards that back up the lock. */
 static enum outcome write_order(struct db_conn *conn, struct order *order, struct pawl_lock *lock)
 {
     struct db_row row;
     int rows;
 
-    /* 1. Fencing: the claim fails if a newer holder has claimed this order. Its row stays locked
-     *    until the commit, so a single transaction needs no PAWL_SQL_CHECK. */
+    /* 1. Fencing: the database rejects a holder that has lost the lock. */
     if (lock != NULL) {
-        char resource[sizeof "order:" + ID_SIZE];
-
-        (void)snprintf(resource, sizeof resource, "order:%s", order->id);
         order->token = (int64_t)pawl_lock_token(lock);
-        rows = db_run(conn, pawl_fence_sql(conn->driver->dialect, PAWL_SQL_CLAIM),
-                      PARAMS(resource, INTEGER(order->token), pawl_lock_owner(lock)), NULL);
-        /* After a move to another lock store, a valid holder can have a low token. It may read. */
-        if (rows == 0 && pawl_lock_check(lock) == PAWL_OK &&
-            find_duplicate(conn, order) == DUPLICATE)
-            return DUPLICATE;
-        if (rows <= 0)
-            return expect_row(rows, STALE_TOKEN);
+        enum outcome outcome =
+            conn->is_lock_store ? assert_held(conn, lock) : claim_order(conn, order, lock);
+        if (outcome != SUCCESS)
+            return outcome;
     }
 
     /* 2. Idempotency: the order id is the primary key. */

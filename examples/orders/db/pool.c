@@ -4,6 +4,7 @@
 #include <errno.h>
 #include <pthread.h>
 #include <stdlib.h>
+#include <string.h>
 #include <time.h>
 
 #include "support/log.h"
@@ -33,6 +34,17 @@ static const struct db_driver *find_driver(const char *location)
     return NULL;
 }
 
+/* Tests whether two URLs name the same PostgreSQL database, whatever their parameters. */
+static bool is_same_database(const char *db, const char *store)
+{
+    char a[512], b[512];
+
+    if (pawl_url_redact(db, 0, a, sizeof a) < 0 || pawl_url_redact(store, 0, b, sizeof b) < 0)
+        return false;
+    a[strcspn(a, "?")] = b[strcspn(b, "?")] = '\0';
+    return strncmp(a, "postgresql:", strlen("postgresql:")) == 0 && strcmp(a, b) == 0;
+}
+
 struct db_pool *db_pool_new(const struct settings *settings, db_setup_fn *setup)
 {
     const struct db_driver *driver = find_driver(settings->db);
@@ -50,7 +62,10 @@ struct db_pool *db_pool_new(const struct settings *settings, db_setup_fn *setup)
     pthread_cond_init(&pool->returned, NULL);
     for (size_t i = 0; i < size; i++) {
         pool->conns[i] =
-            (struct db_conn){ .driver = driver, .pool = pool, .next_idle = pool->idle };
+            (struct db_conn){ .driver = driver,
+                              .pool = pool,
+                              .next_idle = pool->idle,
+                              .is_lock_store = is_same_database(settings->db, settings->url) };
         pool->idle = &pool->conns[i];
     }
     return pool;

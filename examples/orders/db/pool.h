@@ -9,7 +9,8 @@ struct db_conn {
     void *handle; /* NULL while disconnected */
     struct db_pool *pool;
     struct db_conn *next_idle;
-    bool failed; /* a statement failed since db_borrow() */
+    bool is_lock_store; /* the locks are in this database too */
+    bool failed;        /* a statement failed since db_borrow() */
 };
 
 /* Prepares the database. The pool calls it on new connections until it has succeeded once. */

@@ -51,6 +51,10 @@ static bool is_readable(const struct postgres *pg, int timeout_ms)
 
 static int read_result(PGresult *result, struct db_row *ret_row)
 {
+    const char *state = PQresultErrorField(result, PG_DIAG_SQLSTATE);
+
+    if (state != NULL && strcmp(state, "PW001") == 0)
+        return DB_LOCK_NOT_HELD;
     if (PQresultStatus(result) != PGRES_COMMAND_OK && PQresultStatus(result) != PGRES_TUPLES_OK)
         return -1;
     if (ret_row != NULL && PQntuples(result) > 0)
@@ -66,7 +70,8 @@ static int postgres_run(void *handle, const char *sql, const char *const *params
     struct postgres *pg = handle;
     int rows = -1;
 
-    if (!PQsendQueryParams(pg->conn, sql, n_params, NULL, params, NULL, NULL, 0))
+    if (n_params == 0 ? !PQsendQuery(pg->conn, sql)
+                      : !PQsendQueryParams(pg->conn, sql, n_params, NULL, params, NULL, NULL, 0))
         return log_failure(pg);
     for (;;) {
         while (PQisBusy(pg->conn))
@@ -77,7 +82,7 @@ static int postgres_run(void *handle, const char *sql, const char *const *params
             return rows;
         rows = read_result(result, ret_row);
         PQclear(result);
-        if (rows < 0)
+        if (rows == -1)
             return log_failure(pg);
     }
 }

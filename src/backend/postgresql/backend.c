@@ -407,6 +407,7 @@ static int postgresql_open(struct pawli_url *url, const struct pawli_store_env *
     if (store == NULL)
         return PAWL_ENOMEM;
     pawli_ordered_init(&store->ordered, &pawli_postgresql_backend, &transport, env);
+    store->ordered.base.capabilities |= PAWL_CAP_ASSERT_HELD;
     store->ordered.base.max_lease_ms = period_ms;
     store->ordered.status = PAWLI_CONNECTING;
     pawli_list_init(&store->queued);

@@ -1,3 +1,4 @@
+using System.Data.Common;
 using Microsoft.Extensions.DependencyInjection;
 using Pawl.AspNetCore;
 
@@ -48,6 +49,10 @@ public sealed class MockTests
 
         public long GetFencingToken(string name) => FencingToken;
         public Task ExtendAsync(TimeSpan lease) => Task.CompletedTask;
+        public Task AssertHeldAsync(DbTransaction transaction, CancellationToken ct) => Task.CompletedTask;
+        public Task AssertHeldAsync(DbConnection connection, CancellationToken ct) => Task.CompletedTask;
+        public void AssertHeld(DbTransaction transaction) { }
+        public void AssertHeld(DbConnection connection) { }
         public void ThrowIfLost() { }
         public void Dispose() { }
         public ValueTask DisposeAsync() => default;

@@ -62,6 +62,19 @@ def test_paused_writer_is_rejected(db, start):
     assert successor.stock() == 98
 
 
+@pytest.mark.slow
+def test_database_that_stores_the_locks_checks_them_itself(postgres, start):
+    settings = f"--db={postgres.url}", f"--url={postgres.url}?command_timeout=2s"
+    successor = start(*settings, "--wait-ms=20000")
+    paused = start(*settings, "--lease-ms=1000", "--work-ms=2000", "--ignore-loss=1")
+    pending = paused.hold(1)
+    paused.pause()
+    assert successor.submit(1).outcome == "created"
+    paused.resume()
+    assert read_reply(pending).outcome == "503 stale_token"
+    assert (successor.stock(), postgres.sql("SELECT count(*) FROM pawl_fence")) == (99, "0")
+
+
 def check_orders_survive(instances, faults):
     """Inject the faults while customers retry their orders. Two customers send each order."""
     acknowledged, stop = [], threading.Event()

@@ -178,6 +178,8 @@ internal static unsafe partial class Native
     public static partial long pawl_lock_remaining_ms(LockPointer handle);
     [LibraryImport(Library)]
     public static partial nint pawl_fence_sql(int dialect, int statement);
+    [LibraryImport(Library)]
+    public static partial int pawl_lock_assert_sql(LockPointer handle, Span<byte> buffer, nuint size);
     [LibraryImport(Library, StringMarshalling = StringMarshalling.Utf8)]
     public static partial int pawl_credentials_set(nint credentials, string? username, string password, long validMs);
     [LibraryImport(Library, StringMarshalling = StringMarshalling.Utf8)]

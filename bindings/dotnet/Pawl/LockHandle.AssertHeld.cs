@@ -1,0 +1,90 @@
+using System.Data.Common;
+using System.Text;
+
+namespace Pawl;
+
+// The check of a lock inside the application's own PostgreSQL transaction. libpawl writes the SQL.
+internal sealed partial class LockHandle
+{
+    // Values of SQLSTATE.
+    private const string NotHeld = "PW001", NoTransaction = "25P01", NoSchema = "3F000";
+
+    public async Task AssertHeldAsync(DbTransaction transaction, CancellationToken cancellationToken = default) =>
+        await AssertHeldAsync(CreateCommand(transaction), blocking: false, cancellationToken).ConfigureAwait(false);
+
+    public async Task AssertHeldAsync(DbConnection connection, CancellationToken cancellationToken = default) =>
+        await AssertHeldAsync(CreateCommand(connection), blocking: false, cancellationToken).ConfigureAwait(false);
+
+    public void AssertHeld(DbTransaction transaction) =>
+        AssertHeldAsync(CreateCommand(transaction), blocking: true, default).GetAwaiter().GetResult();
+
+    public void AssertHeld(DbConnection connection) =>
+        AssertHeldAsync(CreateCommand(connection), blocking: true, default).GetAwaiter().GetResult();
+
+    private static DbCommand CreateCommand(DbConnection connection)
+    {
+        ArgumentNullException.ThrowIfNull(connection);
+        return connection.CreateCommand();
+    }
+
+    private DbCommand CreateCommand(DbTransaction transaction)
+    {
+        ArgumentNullException.ThrowIfNull(transaction);
+        try
+        {
+            var command = CreateCommand(transaction.Connection ?? throw new InvalidOperationException());
+            command.Transaction = transaction;
+            return command;
+        }
+        catch (InvalidOperationException error) // Npgsql throws it in one of the two properties
+        {
+            throw CreateUsageException("the transaction has ended", error);
+        }
+    }
+
+    // Disposes the command. If blocking, this never yields.
+    private async Task AssertHeldAsync(DbCommand command, bool blocking, CancellationToken cancellationToken)
+    {
+        using var _ = command;
+        command.CommandText = GetAssertSql();
+        // After the maximum hold time, the grant still exists for a while. The work must fail now, not after its commit.
+        if (IsLost)
+            throw CreateLostException(null);
+        try
+        {
+            await Fence.MatchesRowAsync(command.Connection!, command, blocking, cancellationToken).ConfigureAwait(false);
+        }
+        catch (DbException error) when (error.SqlState is NotHeld or NoTransaction or NoSchema)
+        {
+            throw Translate(error);
+        }
+    }
+
+    private string GetAssertSql()
+    {
+        var length = Native.pawl_lock_assert_sql(pointer, [], 0);
+        Result.Of(length).ThrowIfFailed(request.ToString());
+        var text = new byte[length + 1];
+        Native.pawl_lock_assert_sql(pointer, text, (nuint)text.Length);
+        return Encoding.ASCII.GetString(text, 0, length);
+    }
+
+    private PawlException Translate(DbException error) => error.SqlState switch
+    {
+        NoTransaction => CreateUsageException(
+            "the check protects nothing outside a transaction. Pass the DbTransaction that writes, or open the "
+            + "connection inside the TransactionScope", error),
+        NoSchema => CreateUsageException("the transaction's database is not the one that stores the lock", error),
+        _ when IsLost => CreateLostException(error),
+        _ => new LockLostException(
+            $"Lock '{request}' was lost: the transaction does not see its grant. This also happens if the transaction "
+            + "is in another database, or its snapshot is older than the grant.", error)
+        {
+            LockName = request.ToString(),
+            Reason = LockLossReason.Fenced,
+        },
+    };
+
+    private LockUsageException CreateUsageException(string reason, Exception cause) =>
+        new($"Lock '{request}': {reason}.", cause) { LockName = request.ToString() };
+}
