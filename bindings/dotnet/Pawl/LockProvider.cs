@@ -97,6 +97,7 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
         var joinsFlow = request is { Reentrant: true, Limit: null };
         var entry = new Entry(Parent: null, request.Owner, timeout);
         var granted = false;
+        var result = new Result(Native.EBUSY);
         try
         {
             cancellationToken.ThrowIfCancellationRequested();
@@ -110,7 +111,7 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
             {
                 var call = handle.Start(entry.Owner, entry.Timeout);
                 using var _ = cancellationToken.UnsafeRegister(static handle => ((LockHandle)handle!).Cancel(), handle);
-                var result = blocking ? call.Result : await call.ConfigureAwait(false);
+                result = blocking ? call.Result : await call.ConfigureAwait(false);
                 granted = handle.Accept(result, entry.Parent?.Handle, cancellationToken);
             }
         }
@@ -128,7 +129,7 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
 
         Telemetry.EndWait(wait, granted ? "acquired" : "busy");
         if (!granted)
-            return throwIfBusy ? throw CreateBusyException(request, handle.TraceId) : null;
+            return throwIfBusy ? throw CreateBusyException(request, result.Detail, handle.TraceId) : null;
         handle.BeginHold(joinsFlow, entry.Parent);
         return handle;
     }
@@ -182,9 +183,10 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
         return new(Parent: null, Owner: null, timeout);
     }
 
-    private LockBusyException CreateBusyException(LockRequest request, string? traceId)
+    private LockBusyException CreateBusyException(LockRequest request, string detail, string? traceId)
     {
-        var message = $"Lock '{request}' is busy.";
+        var hasDetail = detail != "" && detail != Native.Text(Native.pawl_strerror(Native.EBUSY));
+        var message = hasDetail ? $"Lock '{request}' is busy: {detail}." : $"Lock '{request}' is busy.";
         var mayBeOwn = request is { Reentrant: true, Limit: null } && LockHandle.HeldThrough(this).Any(held =>
             held.TraceId == traceId && held.Request.NameArray.AsSpan().ContainsAny(request.NameArray));
         if (mayBeOwn)

@@ -43,6 +43,7 @@ public sealed class AssertHeldScenarios : IDisposable
         using var transaction = Begin();
         await locks.RunAsync(new("a", "b"), (handle, ct) => handle.AssertHeldAsync(transaction, ct));
         Assert.Equal((false, false, true), (IsFree("a"), IsFree("b"), IsFree("c")));
+        Assert.Contains("is still open", Assert.Throws<LockBusyException>(() => locks.Acquire("a", Seconds(0.2))).Message);
         transaction.Commit();
         await using var next = await locks.AcquireAsync(new("a", "b"));
     }

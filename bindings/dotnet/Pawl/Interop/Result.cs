@@ -5,7 +5,7 @@ internal readonly record struct Result(int Code, string Detail = "", nint Pointe
 {
     /// <summary>Call this right after the native call: the detail belongs to the thread and its last call.</summary>
     public static Result Of(int code, nint pointer = 0) =>
-        new(code, code is < 0 and not Native.EBUSY ? Native.Text(Native.pawl_error_detail()) : "", pointer);
+        new(code, code < 0 ? Native.Text(Native.pawl_error_detail()) : "", pointer);
 
     /// <summary>Why the work must stop, or null if the result does not say so.</summary>
     public static LockLossReason? LossReason(int code) => code switch
