@@ -133,9 +133,14 @@ BEGIN
     END IF;
 
     -- The old primary may have issued tokens that this server has not seen. The counter grows more
-    -- slowly than the clock in microseconds, so the clock is beyond them. The margin covers a
-    -- counter that a token offset has put ahead of the clock.
-    new_token := greatest(pawl.unix_us(clock_timestamp()), nextval('pawl.counter') + 1000000000);
+    -- slowly than the clock in microseconds, so the clock is beyond them. If a token offset has put
+    -- the counter ahead of the clock, a margin has to cover them.
+    new_token := nextval('pawl.counter');
+    IF new_token < pawl.unix_us(clock_timestamp()) THEN
+        new_token := pawl.unix_us(clock_timestamp());
+    ELSIF old_history <> new_history THEN
+        new_token := new_token + 1000000000;
+    END IF;
     PERFORM setval('pawl.counter', new_token);
 
     IF old_history <> new_history THEN
