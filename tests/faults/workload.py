@@ -19,8 +19,8 @@ from stores.base import Member, free_port, process_tree
 
 WORKER = f"{BUILD}/tests/faults/worker"
 VALGRIND = [f"{SOURCE}/tools/valgrind.sh"] * (os.environ.get("PAWL_SANITIZE") == "valgrind")
-CRASH = re.compile(r"Sanitizer|runtime error:|^==\d+== |[Aa]ssert|double free|panic:|"
-                   r"stack smashing|Segmentation|REDIS BUG REPORT")
+CRASH = re.compile(r"Sanitizer|runtime error:|^==\d+== |[Aa]ssert(?!_held)|"
+                   r"double free|panic:|stack smashing|Segmentation|REDIS BUG REPORT")
 STOCK = 10**9
 LONG = f"{HOT_SHARD}long"
 

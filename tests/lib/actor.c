@@ -1,6 +1,6 @@
 /*
  * A client in a process of its own. It reads one command per line from stdin and prints
- * one line per result, with CLOCK_MONOTONIC timestamps. In keys, %XX encodes a byte.
+ * one line per result, with CLOCK_MONOTONIC timestamps.
  *
  * - acq NAME KEY LEASE WAIT HOLD FLAGS OWNER: acquire. OWNER "-" creates a new owner.
  * - line PREFIX N KEY LEASE WAIT HOLD: N acquires of KEY, named PREFIX0, PREFIX1, ...

@@ -176,13 +176,13 @@ def test_check_needs_a_transaction_that_may_write(server, actor, connect):
     assert check_fails(cursor, token) == "25006"
 
 
-def test_check_uses_the_whole_name_as_bytes(server, actor, connect):
+def test_check_uses_the_whole_name_as_bytes(server, job, connect):
     server.sql("CREATE DATABASE chinese ENCODING 'EUC_CN' TEMPLATE template0")
     url = server.url_of(server.primary(), database="chinese")
-    client, cursor = actor(f"{url}?prefix=shop:"), connect(url, client_encoding="EUC_CN")
-    token = client.hold("a", key="a%FF%27%5C").token
-    assert check_fails(cursor, token, b"a\xff'\\") == NOT_HELD
-    assert check_fails(cursor, token, b"shop:a\xff'\\\0") == NOT_HELD
-    check(cursor, token, b"shop:a\xff'\\")
-    check(cursor, client.hold("b", key="%E8%AE%A2%E5%8D%95").token, "shop:订单")
+    cursor, name = connect(url, client_encoding="EUC_CN"), b"a\xff'\\"
+    token = job(f"{url}?prefix=shop:", name=name).token()
+    assert check_fails(cursor, token, name) == NOT_HELD
+    assert check_fails(cursor, token, b"shop:" + name + b"\0") == NOT_HELD
+    check(cursor, token, b"shop:" + name)
+    check(cursor, job(f"{url}?prefix=shop:", name="订单".encode()).token(), "shop:订单")
     assert error_of(check, cursor, token, "shop:订单") == NOT_HELD
