@@ -23,6 +23,7 @@ from peer_drivers import DRIVER_OF, DRIVERS, Driver, DriverError, cpu_s  # noqa:
 from stores.base import Member, free_port  # noqa: E402
 from stores.cluster import Cluster  # noqa: E402
 from stores.etcd import Etcd  # noqa: E402
+from stores.file import Files  # noqa: E402
 from stores.redis import Redis  # noqa: E402
 from stores.redlock import Redlock  # noqa: E402
 from stores.sentinel import Sentinel  # noqa: E402
@@ -170,6 +171,28 @@ def etcd_semaphore(run):
         yield run.compare(load, peers)
 
 
+def handoff_between_processes(run, store):
+    """Each holder keeps the lock until the waiter polls at its slowest."""
+    actors, delays_ms = [run.enter_context(Actor(store.url)) for _ in range(2)], []
+    actors[0].hold("0")
+    for turn in range(10 * run.options.repeats):
+        holder, waiter = actors[turn % 2], actors[1 - turn % 2]
+        waiter.acq(turn + 1)
+        time.sleep(0.3 + turn / 1000)
+        released_s = time.monotonic()
+        holder.release(str(turn))
+        delays_ms.append((waiter.got(str(turn + 1)).at - released_s) * 1000)
+    return [{"handoff_ms": delay_ms, "max_wait_ms": delay_ms} for delay_ms in delays_ms]
+
+
+def files(run):
+    store = run.start(Files())
+    peers = run.candidates(store, "pawl")
+    for load in (ONE_CALLER, MANY_CALLERS, HOT):
+        yield run.compare(load, peers)
+    yield "Handoff to another process", {"pawl": handoff_between_processes(run, store)}
+
+
 def compare_with_curator(run, loads):
     peers = run.candidates(run.start(ZooKeeper(tick_ms=2000)), "pawl", "curator")
     for load in loads[:2]:
@@ -307,8 +330,8 @@ def held(run):
 
 
 GROUPS = {group.__name__: group
-          for group in (redis, etcd, etcd_semaphore, zookeeper, zookeeper_semaphore, overload,
-                        topologies, redlock, failover, held)}
+          for group in (redis, etcd, etcd_semaphore, zookeeper, zookeeper_semaphore, files,
+                        overload, topologies, redlock, failover, held)}
 GROUPS_OF_FIXED_LENGTH = ("overload", "failover", "held")
 
 

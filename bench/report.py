@@ -14,7 +14,7 @@ DOCS = HERE.parent / "docs"
 COLUMNS = {
     "grants_s": "Grants/s", "handoffs_s": "Handoffs/s", "max_wait_ms": "Longest wait, ms",
     "requests": "Requests", "renewal_requests": "Renewal requests",
-    "resumed_ms": "First grant after the end, ms",
+    "resumed_ms": "First grant after the end, ms", "handoff_ms": "Median wait, ms",
     "client_us": "Client CPU, µs", "server_us": "Server CPU, µs", "client_ms": "Client CPU, ms",
     "server_ms": "Server CPU, ms", "rss_mb": "Client RSS, MiB", "granted_twice": "Granted twice",
     "renewal_ms": "Promotion to renewal, ms", "lost": "Locks lost", "error": "Failed samples",
@@ -25,7 +25,8 @@ GROUPS = {
     "dotnet": ".NET", "python": "Python", "redis": "Redis", "instructions": "Instructions",
     "topologies": "Sentinel and Cluster", "failover": "Failover", "redlock": "Redlock",
     "etcd": "etcd", "etcd_semaphore": "etcd", "zookeeper": "ZooKeeper",
-    "zookeeper_semaphore": "ZooKeeper", "overload": "Overload", "held": "Held locks",
+    "zookeeper_semaphore": "ZooKeeper", "files": "Files", "overload": "Overload",
+    "held": "Held locks",
 }
 LOSS_COLUMNS = {  # heading: the columns of which a workload has at most one
     "Grants/s": ["grants_s"], "Longest wait": ["max_wait_ms", "total_ms"],

@@ -71,6 +71,7 @@ sources = files(
 
   # The addresses of optional backends are parsed by every build.
   'backend/etcd/address.c',
+  'backend/file/address.c',
   'backend/memory/address.c',
   'backend/postgresql/address.c',
   'backend/redis/address.c',
@@ -81,6 +82,9 @@ sources = files(
   'backend/ordered/recipe.c',
   'backend/ordered/record.c',
   'backend/ordered/view.c',
+
+  'backend/file/backend.c',
+  'backend/file/folder.c',
 
   'backend/memory/backend.c',
 

@@ -23,7 +23,7 @@ INCLUDE = re.compile(r'\s*#\s*include\s*(["<])([^">]+)')
 LAYERS = ["platform", "util", "core", "net", "backend", "runtime", "engine", "api"]
 # The same for src/backend/redis/. The files directly in it are above all of these.
 REDIS_LAYERS = ["conn", "protocol", "node", "topology", "lock", "admin"]
-BUILT_ON = {"etcd": "ordered", "memory": "ordered", "postgresql": "ordered",
+BUILT_ON = {"etcd": "ordered", "file": "ordered", "memory": "ordered", "postgresql": "ordered",
             "zookeeper": "ordered", "redlock": "redis"}
 PROGRAMS = {"cli", "dashboard", "examples", "support"}
 STORE_NEUTRAL = {"core", "runtime", "engine", "api"}

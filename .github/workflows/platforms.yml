@@ -81,6 +81,7 @@ jobs:
           cc -Iinclude -Itests tests/conformance/*.c tests/lib/{events,timing}.c \
             ${{ matrix.library }} ${{ matrix.link }} -lcmocka -o conformance
           ./conformance memory://
+          ./conformance "$(python3 -c 'import pathlib; print((pathlib.Path.cwd() / "locks").as_uri())')"
           ./conformance redis://localhost
       - name: .NET binding
         run: dotnet test tests/bindings/dotnet --filter 'ReentryTests|RegistrationTests|TelemetryTests'

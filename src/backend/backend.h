@@ -227,8 +227,8 @@ struct pawli_backend {
 };
 
 /* See docs/backends/. etcd, ZooKeeper and PostgreSQL are optional parts of the build. */
-extern const struct pawli_backend pawli_redis_backend, pawli_redlock_backend, pawli_memory_backend,
-    pawli_etcd_backend, pawli_zookeeper_backend, pawli_postgresql_backend;
+extern const struct pawli_backend pawli_redis_backend, pawli_redlock_backend, pawli_file_backend,
+    pawli_memory_backend, pawli_etcd_backend, pawli_zookeeper_backend, pawli_postgresql_backend;
 
 /* Returns the backend for the URL's scheme, or NULL if this build lacks it. */
 const struct pawli_backend *pawli_backend_for(const struct pawli_url *url);

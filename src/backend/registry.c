@@ -36,6 +36,7 @@ static const struct store {
     { pawli_redlock_schemes, &pawli_redlock_backend },
     { pawli_etcd_schemes, ETCD_BACKEND },
     { pawli_zookeeper_schemes, ZOOKEEPER_BACKEND },
+    { pawli_file_schemes, &pawli_file_backend },
     { pawli_memory_schemes, &pawli_memory_backend },
 };
 

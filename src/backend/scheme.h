@@ -60,7 +60,7 @@ struct pawli_scheme {
 /* Each list ends with an entry without a name. */
 extern const struct pawli_scheme pawli_redis_schemes[], pawli_redlock_schemes[],
     pawli_postgresql_schemes[], pawli_etcd_schemes[], pawli_zookeeper_schemes[],
-    pawli_memory_schemes[];
+    pawli_file_schemes[], pawli_memory_schemes[];
 
 /* ---- For the registry. Both return like pawli_url_parse(). ---- */
 

@@ -3,17 +3,21 @@
 posix_sources = files(
   'posix/clock.c',
   'posix/file.c',
+  'posix/folder.c',
   'posix/fork.c',
   'posix/socket.c',
   'posix/thread.c',
   'posix/trust_store.c',
 )
+# The tests build the rest of the code for macOS on Linux, which lacks the calls in this file.
+darwin_machine = host_machine.system() == 'darwin' ? 'darwin/machine.c' : 'linux/machine.c'
 platform_sources = {
-  'linux': posix_sources + files('linux/poller.c', 'linux/process.c'),
-  'darwin': posix_sources + files('darwin/poller.c', 'darwin/process.c'),
+  'linux': posix_sources + files('linux/machine.c', 'linux/poller.c', 'linux/process.c'),
+  'darwin': posix_sources + files(darwin_machine, 'darwin/poller.c', 'darwin/process.c'),
   'windows': files(
     'windows/clock.c',
     'windows/file.c',
+    'windows/folder.c',
     'windows/process.c',
     'windows/socket.c',
     'windows/thread.c',
@@ -37,7 +41,8 @@ endif
 
 platform_deps = [openssl_dep, threads_dep]
 if platform == 'windows'
-  platform_deps = [openssl_dep, declare_dependency(link_args: ['-lws2_32', '-lbcrypt', '-lcrypt32'])]
+  platform_deps = [openssl_dep,
+    declare_dependency(link_args: ['-ladvapi32', '-lws2_32', '-lbcrypt', '-lcrypt32'])]
 endif
 
 platform_lib = static_library('pawl_platform',

@@ -1,5 +1,5 @@
-/* Everything that the library needs from the operating system, apart from trust_store.h. No other
- * folder includes a system header or tests which system it runs on.
+/* Everything that the library needs from the operating system, apart from trust_store.h and
+ * folder.h. No other folder includes a system header or tests which system it runs on.
  *
  * Strings are UTF-8. Descriptors are non-blocking and are not inherited by child programs. After
  * PAWL_ESYSTEM or PAWL_ECONNECT, pawli_last_error() has the cause. */

@@ -90,6 +90,8 @@ def assert_secure_cases_pass(command, folder):
 
 
 def test_store(target, command, store):
+    if store.url.startswith("file:") and target.system == "windows":
+        store.url = store.url.replace("file://", "file:///Z:")  # Wine's drive for /
     if store.url.startswith("zookeeper:") and not target.has_zookeeper:
         assert_fails(command, store, "ZooKeeper is not available on Windows")
     else:

@@ -1,5 +1,6 @@
 """The configurations under test: a store from tests/lib/stores, and how faults can reach it."""
 import contextlib
+import json
 import os
 import re
 import secrets
@@ -9,11 +10,13 @@ import struct
 import subprocess
 import tempfile
 import time
+from pathlib import Path
 
 import redis_format
 import writers
 from cases import BUILD, await_true
 from network import Relay
+from pawl_cli import pawl
 from resp import ReplyError
 from stores import store_class
 from stores.base import Store
@@ -34,6 +37,7 @@ class Deployment:
     lease_s = 6
     uncovered = set()  # the faults after which docs/backends permits a double grant
     token_is_time = exact_busy = False  # see history.Settings
+    has_servers = True
     crowd = 20  # waiters that the store can queue for one lock without slowing down
 
     def __init__(self, folder, network, protection, soak):
@@ -95,6 +99,10 @@ class Deployment:
         """Wait until the store tolerates another fault."""
         for server in self.servers():
             server.wait_ready()
+
+    def is_blocked(self):
+        """Whether a paused client is stopping the store, in a way that the store documents."""
+        return False
 
     def await_service(self):
         await_true(lambda: self.pawl("run", "--wait", "1s", "--lease", f"{self.lease_s}s",
@@ -182,6 +190,27 @@ class PostgreSQL(Deployment):
     def record_own_results(self, workload):
         for position, token in writers.read_ledger(self.store):
             workload.record("ledger", position, token)
+
+
+class Files(Deployment):
+    store_type, lease_s, has_servers = store_class("file"), 3, False
+
+    def __init__(self, folder, network, protection, soak):
+        super().__init__(folder, None, protection, soak)
+
+    def is_blocked(self):
+        """A client was paused while it had a file locked."""
+        inodes = {str(entry.inode()) for entry in os.scandir(self.store.path)}
+        locks = re.findall(r"FLOCK +ADVISORY +WRITE +(\d+) \w+:\w+:(\d+)",
+                           Path("/proc/locks").read_text())
+        with contextlib.suppress(OSError):  # The process has ended.
+            return any("(stopped)" in Path(f"/proc/{pid}/status").read_text()
+                       for pid, inode in locks if inode in inodes)
+        return False
+
+    def keys(self):
+        listing = pawl(self.store, "ls", "--json")
+        return [lock["name"] for lock in json.loads(listing.out)] if listing.code == 0 else ["?"]
 
 
 def info(server, field):
@@ -354,5 +383,5 @@ class Cluster(Replicated):
 DEPLOYMENTS = {
     "redis": Redis, "sentinel": Sentinel, "sentinel-one-replica": SentinelOneReplica,
     "sentinel-acks": SentinelAcks, "cluster": Cluster, "redlock": Redlock, "etcd": Etcd,
-    "zookeeper": ZooKeeper, "postgresql": PostgreSQL,
+    "zookeeper": ZooKeeper, "postgresql": PostgreSQL, "file": Files,
 }

@@ -206,13 +206,13 @@ def connections_refused(f):
 # ---- servers
 
 
-@fault("pauses", on=Deployment)
+@fault("pauses", on=Deployment, needs="has_servers")
 def server_paused(f):
     with paused(f.target.victims(f.rng)):
         f.outage()
 
 
-@fault("kills", on=Deployment)
+@fault("kills", on=Deployment, needs="has_servers")
 def server_killed(f):
     victims = f.target.victims(f.rng)
     for server in victims:

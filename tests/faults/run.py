@@ -113,6 +113,8 @@ class Run:
         begin, wall_begin = now(), time.time_ns()
         while True:
             time.sleep(0.02)
+            while self.deployment.is_blocked():
+                time.sleep(0.02)
             end, wall_end = now(), time.time_ns()
             if max(end - begin, abs(wall_end - wall_begin)) > 220 * MS:
                 self.record_fault(Fault(STALL, [STORE], begin))

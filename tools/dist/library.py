@@ -90,7 +90,7 @@ def link(target, static, archives, output):
         exports.write_text("\n".join(["EXPORTS", *sorted(declared(SOURCE / "include")), ""]))
         cache.run(*target.cc, "-O2", "-s", "-shared", "-o", output, exports, static, *archives,
                   f"-Wl,--out-implib,{static.with_suffix('.lib')}", "-Wl,--gc-sections",
-                  "-Wl,-z,defs", "-lws2_32", "-lbcrypt", "-lcrypt32", "-lshell32")
+                  "-Wl,-z,defs", "-ladvapi32", "-lws2_32", "-lbcrypt", "-lcrypt32", "-lshell32")
     else:  # zig's own linker for macOS cannot limit the exports.
         oldest = target.triple.partition("macos.")[2]
         cache.run("ld64.lld", "-dylib", "-o", output, "-install_name", "@rpath/libpawl.dylib",

@@ -99,8 +99,9 @@ def test_redis_cli_examples(page, redis):
 @pytest.mark.parametrize("code", [
     pytest.param(code, id=f"{page}-{number}")
     for page in ORIGINALS for number, (_, code) in enumerate(blocks(page, "sh", "pawl"), 1)])
-def test_shell_example(code, redis):
-    env = {"PATH": f"{BUILD}/bin:{os.environ['PATH']}", "PAWL_URL": redis.url}
+def test_shell_example(code, redis, tmp_path):
+    env = {"PATH": f"{BUILD}/bin:{os.environ['PATH']}", "PAWL_URL": redis.url,
+           "HOME": str(tmp_path)}
     script = code.replace("redis://localhost", shlex.quote(redis.url))
     output = subprocess.check_output(["sh", "-ec", script], env=env, text=True)
     assert set(re.findall(r"# => (.+)", code)) <= set(output.splitlines())

@@ -101,6 +101,8 @@ def test_bad_option_is_rejected(option, tmp_path):
 
 
 def test_store_grants_locks_after_a_pause_and_a_restart(store):
+    if not store.members:
+        pytest.skip("this store has no server to pause")
     member = store.members[0]
     member.pause()
     await_true(lambda: "(stopped)" in Path(f"/proc/{member.pid}/status").read_text(), "the pause")

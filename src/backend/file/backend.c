@@ -1,0 +1,528 @@
+/* file:///DIR: the ordered recipe on files that the processes of one machine share (folder.h).
+ *
+ * A client runs its requests on its event loop. All requests for one bucket share one lock, read
+ * and write. If another process has the bucket locked, they are tried again from a timer, so the
+ * loop never waits for it. Nothing notifies waiters: each list says when to list again. */
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <pawl.h>
+#include <pawl_admin.h>
+
+#include "backend/admin.h"
+#include "backend/backend.h"
+#include "backend/file/folder.h"
+#include "backend/ordered/recipe.h"
+#include "backend/ordered/record.h"
+#include "backend/url.h"
+#include "core/lock_name.h"
+#include "core/result.h"
+#include "net/loop.h"
+#include "platform/folder.h"
+#include "platform/libc.h"
+#include "platform/platform.h"
+#include "util/buf.h"
+#include "util/list.h"
+#include "util/map.h"
+#include "util/timers.h"
+
+/* Polls and retries become slower while nothing changes. Windows rounds a timer up by 16 ms. */
+#define POLL_MIN_NS (200 * PAWLI_NS_PER_US)
+#define POLL_MAX_NS (20 * PAWLI_NS_PER_MS)
+#define REJOIN_NS (500 * PAWLI_NS_PER_MS)
+
+struct file_store {
+    struct pawli_ordered_store ordered;
+    struct pawli_folder folder;
+    struct pawli_list calls;
+    struct pawli_timer call_timer;
+    struct pawli_timer join_timer;
+    int64_t started_ns;
+    char status_detail[PAWLI_DETAIL_LEN];
+    char url_path[];
+};
+
+/* A request that has not completed. */
+struct call {
+    struct pawli_list link;
+    struct pawli_ordered_request *request;
+    unsigned bucket;
+    int64_t submitted_ns;
+    int result;
+};
+
+static struct file_store *file_of(const struct pawli_store *store)
+{
+    return PAWLI_CONTAINER(store, struct file_store, ordered.base);
+}
+
+static int64_t poll_delay_ns(int64_t unchanged_ns)
+{
+    return MIN(POLL_MIN_NS + unchanged_ns / 8, POLL_MAX_NS);
+}
+
+/* If a file was locked and the command timeout has not passed, sets the timer and returns true.
+ * Otherwise turns *result into the final result. */
+static bool retry_if_locked(struct file_store *store, int *result, int64_t since_ns,
+                            struct pawli_timer *timer)
+{
+    const struct pawli_store_env *env = store->ordered.env;
+    int64_t now_ns = pawli_boot_ns();
+    int64_t retry_ns = now_ns + poll_delay_ns(now_ns - since_ns);
+
+    if (*result != PAWL_EBUSY)
+        return false;
+    if (now_ns - since_ns >= env->options->command_timeout_ms * PAWLI_NS_PER_MS) {
+        *result = PAWL_ENOTREADY;
+        return false;
+    }
+    if (!pawli_timer_is_set(timer) || retry_ns < timer->at_ns)
+        pawli_loop_timer_set(env->loop, timer, retry_ns);
+    return true;
+}
+
+/* ---- Requests ---- */
+
+static struct pawli_item *find_item(const struct pawli_bucket *bucket,
+                                    const struct pawli_name *name, const char *key)
+{
+    for (size_t i = 0; i < bucket->n_items; i++) {
+        struct pawli_item *item = &bucket->items[i];
+
+        if (strcmp(item->key, key) == 0 && strcmp(item->name, name->text) == 0)
+            return item;
+    }
+    return NULL;
+}
+
+/* Revisions keep up with the wall clock in microseconds, like the tokens of Redis. So they also
+ * increase after the folder was deleted. */
+static int64_t next_revision(struct pawli_bucket *bucket)
+{
+    bucket->revision = MAX(bucket->revision + 1, pawli_real_ns() / PAWLI_NS_PER_US);
+    return bucket->revision;
+}
+
+/* As on etcd, every lease is a new session. Its expiry identifies it. */
+static void write_item(struct pawli_bucket *bucket, struct pawli_item *item,
+                       struct pawli_ordered_request *request)
+{
+    item->value = request->value;
+    item->version = next_revision(bucket);
+    if (request->lease_ms > 0)
+        item->expires_ns = bucket->now_ns + request->lease_ms * PAWLI_NS_PER_MS;
+    request->entry.version = item->version;
+    request->entry.session = item->expires_ns;
+    request->ttl_ms = request->lease_ms;
+}
+
+static void create_item(struct pawli_bucket *bucket, struct pawli_ordered_request *request)
+{
+    struct pawli_item *item = &bucket->items[bucket->n_items++];
+
+    *item = (struct pawli_item){ .name = request->name->text, .key = request->id };
+    write_item(bucket, item, request);
+    item->created = item->version;
+}
+
+static void remove_item(struct pawli_bucket *bucket, struct pawli_item *item)
+{
+    size_t n_after = --bucket->n_items - (size_t)(item - bucket->items);
+
+    memmove(item, item + 1, n_after * sizeof *item);
+    (void)next_revision(bucket);
+}
+
+static bool changes_entry(const struct pawli_ordered_request *request)
+{
+    return request->op == PAWLI_ORDERED_UPDATE || request->op == PAWLI_ORDERED_REMOVE;
+}
+
+/* Applies the request's write, if it has one, to the bucket in memory. */
+static int apply(struct pawli_bucket *bucket, struct pawli_ordered_request *request)
+{
+    struct pawli_item *item;
+
+    if (request->op == PAWLI_ORDERED_CREATE &&
+        find_item(bucket, request->name, request->id) == NULL)
+        create_item(bucket, request);
+    if (!changes_entry(request))
+        return 0;
+    item = find_item(bucket, request->name, request->entry.key);
+    if (item == NULL || item->version != request->entry.version)
+        return PAWLI_ENTRY_CHANGED;
+    if (request->op == PAWLI_ORDERED_UPDATE)
+        write_item(bucket, item, request);
+    else
+        remove_item(bucket, item);
+    return 0;
+}
+
+static struct pawli_entry entry_of(const struct pawli_bucket *bucket, const struct pawli_item *item)
+{
+    struct pawli_entry entry = {
+        .created = item->created,
+        .version = item->version,
+        .session = item->expires_ns,
+        .remaining_ms = MAX((item->expires_ns - bucket->now_ns) / PAWLI_NS_PER_MS, 1),
+        .value = item->value,
+    };
+
+    (void)snprintf(entry.key, sizeof entry.key, "%s", item->key);
+    pawli_entry_set_mode(&entry);
+    return entry;
+}
+
+/* Returns false if out of memory. A client that is far from the front lists again later, so that a
+ * crowd of waiting processes does not keep the bucket locked. */
+static bool list_entries(const struct pawli_bucket *bucket, struct pawli_ordered_request *request,
+                         struct pawli_buf *entries)
+{
+    int64_t n_ahead = 0;
+
+    request->n_entries = 0;
+    for (size_t i = 0; i < bucket->n_items; i++) {
+        struct pawli_entry entry;
+
+        if (strcmp(bucket->items[i].name, request->name->text) != 0)
+            continue;
+        entry = entry_of(bucket, &bucket->items[i]);
+        if (!pawli_buf_append(entries, &entry, sizeof entry))
+            return false;
+        if (request->id != NULL && strcmp(entry.key, request->id) == 0)
+            n_ahead = (int64_t)request->n_entries;
+        request->n_entries++;
+    }
+    request->entries = (const void *)pawli_buf_data(entries);
+    request->list_again_ns =
+        poll_delay_ns(bucket->now_ns - bucket->written_ns + n_ahead * PAWLI_NS_PER_MS);
+    return true;
+}
+
+/* Reads are served from the saved bucket, so they also reflect the other writes of their batch. */
+static void complete(const struct pawli_bucket *bucket, struct pawli_ordered_request *request,
+                     int result)
+{
+    struct pawli_buf entries = { 0 };
+
+    if (request->op == PAWLI_ORDERED_READ || request->op == PAWLI_ORDERED_CREATE) {
+        const struct pawli_item *item = find_item(bucket, request->name, request->id);
+
+        request->entry = item != NULL ? entry_of(bucket, item) : (struct pawli_entry){ 0 };
+    }
+    if (request->lists && !list_entries(bucket, request, &entries))
+        result = PAWL_EPARTIAL;
+    request->done(request, result, NULL);
+    pawli_buf_destroy(&entries);
+}
+
+/* Runs the calls of one bucket. Each completes, or goes back to store->calls. */
+static void run_batch(struct file_store *store, unsigned index, struct pawli_list *batch)
+{
+    struct pawli_bucket bucket;
+    struct call *call;
+    size_t n_new = 0;
+    int rc;
+
+    FOR_EACH (struct call, each, batch, link)
+        n_new += each->request->op == PAWLI_ORDERED_CREATE;
+    rc = pawli_bucket_begin(&store->folder, index, n_new, &bucket);
+    FOR_EACH (struct call, each, batch, link) {
+        each->request->ttl_ms = 0;
+        each->result = rc == 0 ? apply(&bucket, each->request) : rc;
+    }
+    rc = pawli_bucket_finish(&store->folder, &bucket, rc);
+
+    while ((call = PAWLI_LIST_POP(batch, struct call, link)) != NULL) {
+        int error = rc;
+
+        if (retry_if_locked(store, &error, call->submitted_ns, &store->call_timer)) {
+            pawli_list_append(&store->calls, &call->link);
+            continue;
+        }
+        if (error < 0)
+            call->request->done(call->request, error, store->folder.detail);
+        else
+            complete(&bucket, call->request, call->result);
+        free(call);
+    }
+    pawli_bucket_destroy(&bucket);
+}
+
+/* Requests that the callbacks submit wait for the next turn of the loop. */
+static void run_calls(struct pawli_timer *timer)
+{
+    struct file_store *store = PAWLI_CONTAINER(timer, struct file_store, call_timer);
+    struct pawli_list batches[PAWLI_N_BUCKETS];
+    struct call *call;
+
+    for (unsigned i = 0; i < PAWLI_N_BUCKETS; i++)
+        pawli_list_init(&batches[i]);
+    while ((call = PAWLI_LIST_POP(&store->calls, struct call, link)) != NULL)
+        pawli_list_append(&batches[call->bucket], &call->link);
+    for (unsigned i = 0; i < PAWLI_N_BUCKETS; i++)
+        if (!pawli_list_empty(&batches[i]))
+            run_batch(store, i, &batches[i]);
+}
+
+/* FNV-1a barely mixes the last byte into its high bits, so this uses the low ones. */
+static unsigned bucket_of(const struct pawli_name *name)
+{
+    return (unsigned)(pawli_hash(PAWLI_HASH_START, name->text, name->len) % PAWLI_N_BUCKETS);
+}
+
+static int submit(struct pawli_ordered_store *ordered, struct pawli_ordered_request *request)
+{
+    struct file_store *store = file_of(&ordered->base);
+    struct call *call = malloc(sizeof *call);
+
+    if (call == NULL)
+        return PAWL_ENOMEM;
+    *call = (struct call){ .request = request,
+                           .bucket = bucket_of(request->name),
+                           .submitted_ns = pawli_boot_ns() };
+    ordered->stats.commands++;
+    pawli_list_append(&store->calls, &call->link);
+    pawli_loop_timer_set(ordered->env->loop, &store->call_timer, 0);
+    return 0;
+}
+
+static const struct pawli_ordered_transport transport = {
+    .entries_expire = true,
+    .submit = submit,
+};
+
+/* ---- The store ---- */
+
+/* Joining the folder takes the place of connecting. */
+static void join(struct pawli_timer *timer)
+{
+    struct file_store *store = PAWLI_CONTAINER(timer, struct file_store, join_timer);
+    int rc = pawli_folder_join(&store->folder);
+
+    if (retry_if_locked(store, &rc, store->started_ns, timer))
+        return;
+    if (rc < 0)
+        pawli_loop_timer_set(store->ordered.env->loop, timer, pawli_boot_ns() + REJOIN_NS);
+    (void)snprintf(store->status_detail, sizeof store->status_detail, "%s",
+                   rc < 0 ? store->folder.detail : "");
+    store->ordered.stats.connects += rc == 0;
+    store->ordered.status = rc;
+    pawli_ordered_set_state(&store->ordered, rc, store->status_detail);
+}
+
+static int file_open(struct pawli_url *url, const struct pawli_store_env *env,
+                     struct pawli_store **ret_store)
+{
+    size_t size = strlen(url->path) + sizeof "/";
+    struct file_store *store = calloc(1, sizeof *store + size);
+    const char *path;
+
+    if (store == NULL)
+        return PAWL_ENOMEM;
+    (void)snprintf(store->url_path, size, "/%s", url->path);
+    path = pawli_path_in_url(store->url_path);
+    if (path == NULL) {
+        free(store);
+        return pawli_url_error("on Windows the path must have a drive, as in file:///C:/DIR");
+    }
+    pawli_ordered_init(&store->ordered, &pawli_file_backend, &transport, env);
+    pawli_folder_init(&store->folder, path);
+    pawli_list_init(&store->calls);
+    store->call_timer.fire = run_calls;
+    store->join_timer.fire = join;
+    store->ordered.status = PAWLI_CONNECTING;
+    store->ordered.detail = store->status_detail;
+    *ret_store = &store->ordered.base;
+    return 0;
+}
+
+static void file_start(struct pawli_store *base)
+{
+    file_of(base)->started_ns = pawli_boot_ns();
+    join(&file_of(base)->join_timer);
+}
+
+static bool file_is_idle(const struct pawli_store *base)
+{
+    return pawli_list_empty(&file_of(base)->calls) && file_of(base)->ordered.n_waiters == 0;
+}
+
+static void file_close(struct pawli_store *base)
+{
+    struct file_store *store = file_of(base);
+    struct call *call;
+
+    pawli_ordered_close(&store->ordered);
+    while ((call = PAWLI_LIST_POP(&store->calls, struct call, link)) != NULL) {
+        call->request->done(call->request, PAWL_ECLOSED, NULL);
+        free(call);
+    }
+    pawli_loop_timer_clear(store->ordered.env->loop, &store->call_timer);
+    pawli_loop_timer_clear(store->ordered.env->loop, &store->join_timer);
+    pawli_folder_destroy(&store->folder);
+    free(store);
+}
+
+/* ---- List, init and diagnose ---- */
+
+/* One step of an administrative call. Like a request, it is tried again while a file is locked. */
+struct admin_job {
+    struct pawli_job job;
+    int (*attempt)(struct admin_job *job, struct pawli_folder *folder);
+    unsigned bucket;
+    int64_t min_revision;
+    struct pawli_buf names; /* of the locks in the visited buckets, each with its NUL */
+    char path[PAWLI_DETAIL_LEN];
+
+    struct file_store *store;
+    struct pawli_timer timer;
+    int64_t started_ns;
+};
+
+static void attempt_job(struct pawli_timer *timer)
+{
+    struct admin_job *job = PAWLI_CONTAINER(timer, struct admin_job, timer);
+    int rc = job->attempt(job, &job->store->folder);
+
+    if (!retry_if_locked(job->store, &rc, job->started_ns, timer))
+        job->job.finish(&job->job, rc, rc < 0 ? job->store->folder.detail : NULL);
+}
+
+static void start_job(struct pawli_job *base, struct pawli_store *store)
+{
+    struct admin_job *job = PAWLI_CONTAINER(base, struct admin_job, job);
+
+    job->store = file_of(store);
+    job->timer.fire = attempt_job;
+    job->started_ns = pawli_boot_ns();
+    attempt_job(&job->timer);
+}
+
+static int run_job(struct pawli_admin *admin, struct admin_job *job,
+                   int (*attempt)(struct admin_job *job, struct pawli_folder *folder))
+{
+    job->job.start = start_job;
+    job->attempt = attempt;
+    return admin->run(admin, &job->job);
+}
+
+static bool is_first_of_its_lock(const struct pawli_bucket *bucket, size_t index)
+{
+    size_t first = 0;
+
+    while (strcmp(bucket->items[first].name, bucket->items[index].name) != 0)
+        first++;
+    return first == index;
+}
+
+/* Collects the bucket's lock names, and raises its revision to min_revision. */
+static int visit_bucket(struct admin_job *job, struct pawli_folder *folder)
+{
+    struct pawli_bucket bucket;
+    int rc = pawli_bucket_begin(folder, job->bucket, 0, &bucket);
+
+    bucket.revision = MAX(bucket.revision, job->min_revision);
+    rc = pawli_bucket_finish(folder, &bucket, rc);
+    for (size_t i = 0; rc == 0 && i < bucket.n_items; i++) {
+        const char *name = bucket.items[i].name;
+
+        if (is_first_of_its_lock(&bucket, i) &&
+            !pawli_buf_append(&job->names, name, strlen(name) + 1))
+            rc = PAWL_ENOMEM;
+    }
+    pawli_bucket_destroy(&bucket);
+    return rc;
+}
+
+static int visit_all_buckets(struct pawli_admin *admin, struct admin_job *job)
+{
+    int rc = 0;
+
+    for (job->bucket = 0; rc == 0 && job->bucket < PAWLI_N_BUCKETS; job->bucket++)
+        rc = run_job(admin, job, visit_bucket);
+    return rc;
+}
+
+static int file_list(struct pawli_admin *admin, struct pawli_scan *scan)
+{
+    struct admin_job job = { 0 };
+    int rc = visit_all_buckets(admin, &job);
+
+    if (rc == 0)
+        rc = pawli_scan_names(admin, scan, &job.names);
+    pawli_buf_destroy(&job.names);
+    return rc;
+}
+
+/* With a floor of 0, this only shows that the folder can be written. */
+static int raise_floor(struct admin_job *job, struct pawli_folder *folder)
+{
+    (void)snprintf(job->path, sizeof job->path, "%s", folder->path);
+    return pawli_folder_raise_floor(folder, job->min_revision);
+}
+
+static int file_init(struct pawli_admin *admin, uint64_t token_offset, unsigned flags)
+{
+    struct admin_job job = { .min_revision = (int64_t)token_offset };
+    int rc = run_job(admin, &job, raise_floor);
+
+    (void)flags;
+    if (rc == 0)
+        rc = visit_all_buckets(admin, &job);
+    pawli_buf_destroy(&job.names);
+    return rc;
+}
+
+/* Whether a part of the path is named tmp or temp, as in /var/tmp and in Windows' Temp. */
+static bool looks_temporary(const char *path)
+{
+    for (const char *part = path; *part != '\0'; part += strspn(part, "/\\")) {
+        size_t len = strcspn(part, "/\\");
+
+        if ((len == 3 && strncasecmp(part, "tmp", len) == 0) ||
+            (len == 4 && strncasecmp(part, "temp", len) == 0))
+            return true;
+        part += len;
+    }
+    return false;
+}
+
+static int file_diagnose(struct pawli_admin *admin, struct pawli_report *report)
+{
+    struct admin_job job = { 0 };
+    int rc = run_job(admin, &job, raise_floor);
+
+    if (rc < 0)
+        return rc;
+    if (looks_temporary(job.path))
+        pawli_report_add(report, PAWL_SEVERITY_WARN, "folder",
+                         N_("use a folder that nothing cleans, such as /var/lib/pawl"),
+                         N_("%s may be cleaned automatically, which would free held locks"),
+                         job.path);
+    if (visit_all_buckets(admin, &job) < 0)
+        pawli_report_add(report, PAWL_SEVERITY_FAIL, "files", NULL, "%s", admin->detail);
+    else
+        pawli_report_add(report, PAWL_SEVERITY_OK, "files", NULL,
+                         N_("the files are intact, on a local disk, and writable"));
+    pawli_report_add(report, PAWL_SEVERITY_OK, "guarantee", NULL,
+                     N_("locks exclude the processes of this machine, but not other hosts"));
+    pawli_buf_destroy(&job.names);
+    return 0;
+}
+
+const struct pawli_backend pawli_file_backend = {
+    .name = "file",
+    .open = file_open,
+    .start = file_start,
+    .is_idle = file_is_idle,
+    .close = file_close,
+    .list = file_list,
+    .diagnose = file_diagnose,
+    .init = file_init,
+    PAWLI_ORDERED_FUNCTIONS,
+};

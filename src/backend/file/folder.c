@@ -1,0 +1,468 @@
+/* Reads and writes the files of folder.h. They never leave the machine, so numbers are stored in
+ * its byte order.
+ *
+ * A bucket is a header and a body. A save writes the new body beside the old one, and then replaces
+ * the header with one small write. So a process that is killed at any point leaves a valid bucket.
+ *
+ * Buckets are not flushed, because a reboot ends all locks. But tokens must keep increasing, even
+ * if the clock is then behind. So the state reserves revisions ahead, and is flushed each time. */
+#include "backend/file/folder.h"
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <pawl.h>
+
+#include "platform/folder.h"
+#include "platform/libc.h"
+#include "platform/platform.h"
+#include "util/buf.h"
+#include "util/map.h"
+
+#define FORMAT "pawl/1\n"
+#define STATE "state"
+#define CLIENTS "clients"
+#define NEW_BUCKET "new"
+/* Revisions follow the wall clock in microseconds, so this is one flush in ten minutes. */
+#define RESERVED_REVISIONS INT64_C(600000000)
+#define BODY_MAX (INT64_C(1) << 30)
+/* An item is stored as its three numbers, and then its three strings with their NULs. */
+#define ITEM_NUMBERS_SIZE offsetof(struct pawli_item, name)
+
+/* The start of the state and of a bucket's header. */
+struct seal {
+    char format[8];
+    uint64_t checksum; /* of the rest of that struct */
+};
+
+struct state {
+    struct seal seal;
+    char boot_id[sizeof((struct pawli_boot *)NULL)->id];
+    int64_t floor;   /* the first revision of a new bucket */
+    int64_t ceiling; /* no revision is greater */
+};
+
+struct header {
+    struct seal seal;
+    int64_t revision;
+    int64_t written_ns;
+    int64_t body_offset;
+    int64_t body_len;
+    uint64_t body_checksum;
+};
+
+/* ---- Errors and checksums ---- */
+
+/* Passes on the result of a platform function, and explains an error. */
+static int explain(struct pawli_folder *folder, const char *action, const char *name, int rc)
+{
+    char reason[PAWLI_ERROR_TEXT_LEN];
+
+    if (rc == PAWL_EBUSY)
+        (void)snprintf(folder->detail, sizeof folder->detail,
+                       "another process keeps %.140s/%s locked; it may be stopped, as at a "
+                       "breakpoint: resume or end it",
+                       folder->path, name);
+    else if (rc < 0)
+        (void)snprintf(folder->detail, sizeof folder->detail, "cannot %s %.140s/%s: %.80s", action,
+                       folder->path, name, pawli_error_text(pawli_last_error(), reason));
+    return rc;
+}
+
+/* Nothing shows who holds the locks of a damaged file, so it must not count as empty. */
+static int fail_damaged(struct pawli_folder *folder, const char *name)
+{
+    (void)snprintf(folder->detail, sizeof folder->detail,
+                   "%.120s/%s is damaged or is not from this version of pawl; stop the programs "
+                   "that use this folder, and then delete the file",
+                   folder->path, name);
+    return PAWL_EVERSION;
+}
+
+static int fail_out_of_memory(struct pawli_folder *folder)
+{
+    (void)snprintf(folder->detail, sizeof folder->detail, "out of memory");
+    return PAWL_ENOMEM;
+}
+
+static uint64_t checksum(const void *data, size_t len)
+{
+    return pawli_hash(PAWLI_HASH_START, data, len);
+}
+
+/* `size` is that of the struct which begins with `seal`. */
+static struct seal seal_for(const struct seal *seal, size_t size)
+{
+    return (struct seal){ FORMAT, checksum(seal + 1, size - sizeof *seal) };
+}
+
+static int write_sealed(struct pawli_folder *folder, struct pawli_file file, const char *name,
+                        struct seal *seal, size_t size)
+{
+    *seal = seal_for(seal, size);
+    return explain(folder, "write", name, pawli_file_write(file, 0, seal, size));
+}
+
+/* Returns PAWLI_FILE_MISSING if the file is empty. */
+static int read_sealed(struct pawli_folder *folder, struct pawli_file file, const char *name,
+                       struct seal *ret_seal, size_t size)
+{
+    size_t len = 0;
+    int rc = explain(folder, "read", name, pawli_file_read(file, 0, ret_seal, size, &len));
+    struct seal expected;
+
+    if (rc < 0 || len == 0)
+        return rc < 0 ? rc : PAWLI_FILE_MISSING;
+    expected = seal_for(ret_seal, size);
+    if (len < size || memcmp(ret_seal, &expected, sizeof expected) != 0)
+        return fail_damaged(folder, name);
+    return 0;
+}
+
+/* Unlocks first, because a child that was forked meanwhile would keep the lock after the close. */
+static void unlock_and_close(struct pawli_file *file)
+{
+    if (file->handle != PAWLI_NO_FILE.handle)
+        pawli_file_unlock(*file);
+    pawli_file_close(file);
+}
+
+static int open_and_lock(struct pawli_folder *folder, const char *name, bool create,
+                         struct pawli_file *ret_file)
+{
+    int rc = explain(folder, "open", name, pawli_file_open(folder->path, name, create, ret_file));
+
+    return rc != 0 ? rc : explain(folder, "lock", name, pawli_file_lock(*ret_file, true));
+}
+
+static void name_bucket(unsigned index, char ret_name[3])
+{
+    (void)snprintf(ret_name, 3, "%02x", index % PAWLI_N_BUCKETS);
+}
+
+/* ---- The state ---- */
+
+struct locked_state {
+    struct pawli_file file;
+    struct state state;
+};
+
+static int write_state(struct pawli_folder *folder, struct locked_state *locked)
+{
+    return write_sealed(folder, locked->file, STATE, &locked->state.seal, sizeof locked->state);
+}
+
+/* The buckets have expiry times on a clock that has restarted, and may lack their last writes. */
+static int discard_earlier_boot(struct pawli_folder *folder, struct locked_state *locked)
+{
+    for (unsigned i = 0; i < PAWLI_N_BUCKETS; i++) {
+        char name[3];
+        int rc;
+
+        name_bucket(i, name);
+        rc = explain(folder, "delete", name, pawli_file_delete(folder->path, name));
+        if (rc < 0)
+            return rc;
+    }
+    locked->state.floor = locked->state.ceiling;
+    memcpy(locked->state.boot_id, folder->boot.id, sizeof folder->boot.id);
+    return write_state(folder, locked);
+}
+
+/* Some containers have a boot id of their own. Such a process must not discard the locks of running
+ * ones. File locks end with the kernel, so any other client proves that there was no reboot. */
+static int register_client(struct pawli_folder *folder, struct locked_state *locked)
+{
+    struct pawli_file clients = PAWLI_NO_FILE;
+    int rc = open_and_lock(folder, CLIENTS, true, &clients);
+
+    if (rc == 0) {
+        if (memcmp(locked->state.boot_id, folder->boot.id, sizeof folder->boot.id) != 0)
+            rc = discard_earlier_boot(folder, locked);
+        pawli_file_unlock(clients);
+    } else if (rc == PAWL_EBUSY && clients.handle != PAWLI_NO_FILE.handle) {
+        rc = 0;
+    }
+    if (rc == 0)
+        rc = explain(folder, "lock", CLIENTS, pawli_file_lock(clients, false));
+    if (rc < 0) {
+        pawli_file_close(&clients);
+        return rc;
+    }
+    pawli_file_close(&folder->clients);
+    folder->clients = clients;
+    return 0;
+}
+
+static int prepare_folder(struct pawli_folder *folder)
+{
+    int rc = explain(folder, "create", "", pawli_folder_create(folder->path));
+
+    if (rc == 0)
+        rc = explain(folder, "examine", "", pawli_folder_check_local(folder->path));
+    if (rc == PAWL_ENOTSUP)
+        (void)snprintf(folder->detail, sizeof folder->detail,
+                       "%.120s must be on a local disk: network file systems and folders that are "
+                       "shared with a virtual machine cannot hold locks safely",
+                       folder->path);
+    if (rc == 0)
+        rc = explain(folder, "read the boot id for", "", pawli_boot_identify(&folder->boot));
+    return rc;
+}
+
+/* Joins the folder each time, because it may have been deleted since the last time. The caller
+ * passes the file to unlock_and_close() in every case. */
+static int lock_state(struct pawli_folder *folder, struct locked_state *ret_locked)
+{
+    struct state *state = &ret_locked->state;
+    int rc = prepare_folder(folder);
+
+    *ret_locked = (struct locked_state){ .file = PAWLI_NO_FILE };
+    if (rc == 0)
+        rc = open_and_lock(folder, STATE, true, &ret_locked->file);
+    if (rc == 0)
+        rc = read_sealed(folder, ret_locked->file, STATE, &state->seal, sizeof *state);
+    if (rc == PAWLI_FILE_MISSING) {
+        memcpy(state->boot_id, folder->boot.id, sizeof state->boot_id);
+        rc = write_state(folder, ret_locked);
+        folder->ceiling = 0;
+    }
+    return rc < 0 ? rc : register_client(folder, ret_locked);
+}
+
+/* Makes sure that `revision` is reserved on disk, and raises the floor to at least `floor`. */
+static int reserve(struct pawli_folder *folder, int64_t revision, int64_t floor)
+{
+    struct locked_state locked;
+    int rc = lock_state(folder, &locked);
+
+    if (rc == 0 && (revision > locked.state.ceiling || floor > locked.state.floor)) {
+        locked.state.floor = MAX(locked.state.floor, floor);
+        locked.state.ceiling = MAX(locked.state.ceiling, revision + RESERVED_REVISIONS);
+        rc = write_state(folder, &locked);
+    }
+    /* Flush in either case: the process that raised the ceiling may have died before it did. */
+    if (rc == 0)
+        rc = explain(folder, "flush", STATE, pawli_file_flush(locked.file));
+    if (rc == 0)
+        folder->ceiling = locked.state.ceiling;
+    unlock_and_close(&locked.file);
+    return rc;
+}
+
+void pawli_folder_init(struct pawli_folder *folder, const char *path)
+{
+    *folder = (struct pawli_folder){ .path = path, .clients = PAWLI_NO_FILE };
+}
+
+void pawli_folder_destroy(struct pawli_folder *folder)
+{
+    pawli_file_close(&folder->clients);
+}
+
+int pawli_folder_join(struct pawli_folder *folder)
+{
+    struct locked_state locked;
+    int rc;
+
+    if (folder->clients.handle != PAWLI_NO_FILE.handle)
+        return 0;
+    rc = lock_state(folder, &locked);
+    unlock_and_close(&locked.file);
+    return rc;
+}
+
+int pawli_folder_raise_floor(struct pawli_folder *folder, int64_t floor)
+{
+    return reserve(folder, floor, floor);
+}
+
+/* ---- Buckets ---- */
+
+/* A bucket gets its name only once it has a header. So an empty one is damaged, and not new. */
+static int write_new_bucket(struct pawli_folder *folder, const char *name, int64_t revision)
+{
+    struct header header = { .revision = revision,
+                             .body_offset = sizeof header,
+                             .body_checksum = checksum("", 0) };
+    struct pawli_file file = PAWLI_NO_FILE;
+    int rc = explain(folder, "delete", NEW_BUCKET, pawli_file_delete(folder->path, NEW_BUCKET));
+
+    if (rc == 0)
+        rc = explain(folder, "create", NEW_BUCKET,
+                     pawli_file_open(folder->path, NEW_BUCKET, true, &file));
+    if (rc == 0)
+        rc = write_sealed(folder, file, NEW_BUCKET, &header.seal, sizeof header);
+    pawli_file_close(&file);
+    if (rc == 0)
+        rc = explain(folder, "create", name, pawli_file_rename(folder->path, NEW_BUCKET, name));
+    return rc;
+}
+
+/* The lock on the state keeps two processes from creating the same bucket. The second would replace
+ * the file in which the first has just stored a grant. */
+static int create_bucket(struct pawli_folder *folder, const char *name)
+{
+    struct pawli_file existing = PAWLI_NO_FILE;
+    struct locked_state locked;
+    int rc = lock_state(folder, &locked);
+
+    if (rc == 0)
+        rc = explain(folder, "open", name, pawli_file_open(folder->path, name, false, &existing));
+    if (rc == PAWLI_FILE_MISSING)
+        rc = write_new_bucket(folder, name, locked.state.floor);
+    pawli_file_close(&existing);
+    unlock_and_close(&locked.file);
+    return rc;
+}
+
+/* Returns the string at *at and moves past it, or returns NULL if it does not end before `end`. */
+static const char *take_string(const char **at, const char *end)
+{
+    const char *text = *at, *nul = memchr(text, '\0', (size_t)(end - text));
+
+    *at = nul != NULL ? nul + 1 : end;
+    return nul != NULL ? text : NULL;
+}
+
+/* Points the items into the body. Returns false if it is malformed. */
+static bool decode_items(struct pawli_bucket *bucket)
+{
+    const char *at = pawli_buf_data(&bucket->body), *end = at + pawli_buf_len(&bucket->body);
+
+    bucket->n_items = 0;
+    while ((size_t)(end - at) > ITEM_NUMBERS_SIZE) {
+        struct pawli_item item;
+
+        memcpy(&item, at, ITEM_NUMBERS_SIZE);
+        at += ITEM_NUMBERS_SIZE;
+        item.name = take_string(&at, end);
+        item.key = take_string(&at, end);
+        item.value = take_string(&at, end);
+        if (item.value == NULL)
+            return false;
+        if (item.expires_ns > bucket->now_ns)
+            bucket->items[bucket->n_items++] = item;
+    }
+    return at == end;
+}
+
+static bool append_string(struct pawli_buf *body, const char *text)
+{
+    return pawli_buf_append(body, text, strlen(text) + 1);
+}
+
+static bool encode_items(const struct pawli_bucket *bucket, struct pawli_buf *body)
+{
+    for (size_t i = 0; i < bucket->n_items; i++) {
+        const struct pawli_item *item = &bucket->items[i];
+
+        if (!pawli_buf_append(body, item, ITEM_NUMBERS_SIZE) || !append_string(body, item->name) ||
+            !append_string(body, item->key) || !append_string(body, item->value))
+            return false;
+    }
+    return pawli_buf_reserve(body, 1) != NULL; /* an empty body has data too */
+}
+
+static int read_bucket(struct pawli_folder *folder, struct pawli_bucket *bucket, size_t n_new)
+{
+    struct header header = { 0 };
+    int rc = read_sealed(folder, bucket->file, bucket->name, &header.seal, sizeof header);
+    size_t len = (size_t)header.body_len, n_read = 0;
+    char *body;
+
+    if (rc < 0)
+        return rc;
+    if (rc == PAWLI_FILE_MISSING || header.body_len < 0 || header.body_len > BODY_MAX)
+        return fail_damaged(folder, bucket->name);
+    body = pawli_buf_reserve(&bucket->body, len + 1);
+    bucket->items = malloc((len / ITEM_NUMBERS_SIZE + n_new + 1) * sizeof *bucket->items);
+    if (body == NULL || bucket->items == NULL)
+        return fail_out_of_memory(folder);
+    rc = pawli_file_read(bucket->file, header.body_offset, body, len, &n_read);
+    if (rc < 0)
+        return explain(folder, "read", bucket->name, rc);
+    pawli_buf_commit(&bucket->body, n_read);
+    if (n_read < len || checksum(body, len) != header.body_checksum || !decode_items(bucket))
+        return fail_damaged(folder, bucket->name);
+    bucket->revision = bucket->saved_revision = header.revision;
+    bucket->written_ns = header.written_ns;
+    bucket->body_offset = header.body_offset;
+    bucket->body_len = header.body_len;
+    return 0;
+}
+
+static int write_bucket(struct pawli_folder *folder, struct pawli_bucket *bucket)
+{
+    struct header header = { .revision = bucket->revision,
+                             .written_ns = bucket->now_ns,
+                             .body_offset = sizeof header };
+    struct pawli_buf body = { 0 };
+    int rc;
+
+    if (!encode_items(bucket, &body)) {
+        pawli_buf_destroy(&body);
+        return fail_out_of_memory(folder);
+    }
+    pawli_buf_destroy(&bucket->body);
+    bucket->body = body;
+    (void)decode_items(bucket);
+
+    header.body_len = (int64_t)pawli_buf_len(&body);
+    header.body_checksum = checksum(pawli_buf_data(&body), pawli_buf_len(&body));
+    if (header.body_offset + header.body_len >
+        bucket->body_offset) /* no room before the old body */
+        header.body_offset = bucket->body_offset + bucket->body_len;
+    rc = pawli_file_write(bucket->file, header.body_offset, pawli_buf_data(&body),
+                          pawli_buf_len(&body));
+    if (rc < 0)
+        return explain(folder, "write", bucket->name, rc);
+    bucket->written_ns = header.written_ns;
+    return write_sealed(folder, bucket->file, bucket->name, &header.seal, sizeof header);
+}
+
+int pawli_bucket_begin(struct pawli_folder *folder, unsigned index, size_t n_new,
+                       struct pawli_bucket *ret_bucket)
+{
+    int rc = pawli_folder_join(folder);
+
+    *ret_bucket = (struct pawli_bucket){ .file = PAWLI_NO_FILE };
+    name_bucket(index, ret_bucket->name);
+    if (rc == 0)
+        rc = open_and_lock(folder, ret_bucket->name, false, &ret_bucket->file);
+    while (rc == PAWLI_FILE_MISSING && n_new > 0) {
+        rc = create_bucket(folder, ret_bucket->name);
+        if (rc == 0)
+            rc = open_and_lock(folder, ret_bucket->name, false, &ret_bucket->file);
+    }
+    if (rc != 0)
+        return rc == PAWLI_FILE_MISSING ? 0 : rc;
+    /* Read the clock only under the lock. With an earlier time, this process could renew an entry
+     * that another one has meanwhile seen as expired, and has granted the lock to its successor. */
+    ret_bucket->now_ns = pawli_boot_ns() - folder->boot.clock_offset_ns;
+    return read_bucket(folder, ret_bucket, n_new);
+}
+
+int pawli_bucket_finish(struct pawli_folder *folder, struct pawli_bucket *bucket, int result)
+{
+    bool exists = bucket->file.handle != PAWLI_NO_FILE.handle;
+
+    if (result == 0 && exists && bucket->revision != bucket->saved_revision) {
+        if (bucket->revision > folder->ceiling)
+            result = reserve(folder, bucket->revision, 0);
+        if (result == 0)
+            result = write_bucket(folder, bucket);
+    }
+    unlock_and_close(&bucket->file);
+    return result;
+}
+
+void pawli_bucket_destroy(struct pawli_bucket *bucket)
+{
+    pawli_buf_destroy(&bucket->body);
+    free(bucket->items);
+}

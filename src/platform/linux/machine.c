@@ -1,0 +1,63 @@
+/* The current boot, and which file systems are local. */
+#include <stddef.h>
+#include <stdint.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/vfs.h>
+
+#include <pawl.h>
+
+#include "platform/folder.h"
+#include "platform/platform.h"
+
+/* The file has one line for each clock, such as "boottime 5 0". Older kernels lack it. */
+static int64_t time_namespace_offset_ns(void)
+{
+    char text[256];
+    char *field;
+    int64_t seconds;
+
+    if (pawli_read_first_line("/proc/self/timens_offsets", text, sizeof text) < 0 ||
+        (field = strstr(text, "boottime")) == NULL)
+        return 0;
+    seconds = strtoll(field + strlen("boottime"), &field, 10);
+    return seconds * 1000 * PAWLI_NS_PER_MS + strtoll(field, NULL, 10);
+}
+
+int pawli_boot_identify(struct pawli_boot *ret_boot)
+{
+    *ret_boot = (struct pawli_boot){ .clock_offset_ns = time_namespace_offset_ns() };
+    if (pawli_read_first_line("/proc/sys/kernel/random/boot_id", ret_boot->id,
+                              sizeof ret_boot->id) < 0)
+        return PAWL_ESYSTEM;
+    return 0;
+}
+
+/* New network and shared file systems keep appearing, so this lists the local ones instead. The
+ * numbers are from statfs(2) and the file systems' sources. */
+int pawli_folder_check_local(const char *path)
+{
+    static const uint32_t local_types[] = {
+        0xef53,     /* ext2, ext3, ext4 */
+        0x58465342, /* XFS */
+        0x9123683e, /* Btrfs */
+        0x2fc12fc1, /* ZFS */
+        0xf2f52010, /* F2FS */
+        0xca451a4e, /* bcachefs */
+        0x3153464a, /* JFS */
+        0x52654973, /* ReiserFS */
+        0x24051905, /* UBIFS */
+        0x794c7630, /* overlayfs */
+        0xf15f,     /* eCryptfs */
+        0x01021994, /* tmpfs */
+        0x858458f6, /* ramfs */
+    };
+    struct statfs fs;
+
+    if (statfs(path, &fs) != 0)
+        return PAWL_ESYSTEM;
+    for (size_t i = 0; i < sizeof local_types / sizeof local_types[0]; i++)
+        if ((uint32_t)fs.f_type == local_types[i])
+            return 0;
+    return PAWL_ENOTSUP;
+}

@@ -1,0 +1,175 @@
+#include "platform/folder.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <limits.h>
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/file.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include <pawl.h>
+
+#define OPEN_FLAGS (O_RDWR | O_CLOEXEC | O_NOCTTY | O_NOFOLLOW | O_NONBLOCK)
+
+static int result_of_errno(void)
+{
+    switch (errno) {
+    case EACCES:
+    case EPERM:
+    case ELOOP:
+        return PAWL_ENOPERM;
+    case EROFS:
+        return PAWL_EREADONLY;
+    case ENOSPC:
+    case EDQUOT:
+    case EFBIG:
+        return PAWL_ENOSPACE;
+    case EWOULDBLOCK:
+        return PAWL_EBUSY;
+    default:
+        return PAWL_ESYSTEM;
+    }
+}
+
+static bool join_path(const char *folder, const char *name, char ret_path[PATH_MAX])
+{
+    if (snprintf(ret_path, PATH_MAX, "%s/%s", folder, name) < PATH_MAX)
+        return true;
+    errno = ENAMETOOLONG;
+    return false;
+}
+
+const char *pawli_path_in_url(const char *path)
+{
+    return path;
+}
+
+int pawli_folder_create(const char *path)
+{
+    char part[PATH_MAX];
+    struct stat st;
+
+    if (!join_path(path, "", part))
+        return result_of_errno();
+    for (char *end = strchr(part + 1, '/'); end != NULL; end = strchr(end + 1, '/')) {
+        *end = '\0';
+        if (stat(part, &st) != 0 && mkdir(part, S_IRWXU) != 0 && errno != EEXIST)
+            return result_of_errno();
+        *end = '/';
+    }
+    return 0;
+}
+
+/* The umask would lock out the folder's other users, and so would a file that root created while it
+ * listed the locks. Best effort: some file systems have no owners or modes. */
+static void share_like_folder(int fd, const char *folder)
+{
+    struct stat st;
+    mode_t writers;
+
+    if (stat(folder, &st) != 0)
+        return;
+    writers = st.st_mode & (S_IWGRP | S_IWOTH);
+    (void)!fchown(fd, geteuid() == 0 ? st.st_uid : (uid_t)-1, st.st_gid);
+    (void)fchmod(fd, S_IRUSR | S_IWUSR | writers | writers << 1);
+}
+
+int pawli_file_open(const char *folder, const char *name, bool create, struct pawli_file *ret_file)
+{
+    char path[PATH_MAX];
+    int fd;
+
+    if (!join_path(folder, name, path))
+        return result_of_errno();
+    fd = open(path, OPEN_FLAGS);
+    if (fd < 0 && errno == ENOENT && !create)
+        return PAWLI_FILE_MISSING;
+    if (fd < 0 && errno == ENOENT) {
+        fd = open(path, OPEN_FLAGS | O_CREAT | O_EXCL, S_IRUSR | S_IWUSR);
+        if (fd >= 0)
+            share_like_folder(fd, folder);
+        else if (errno == EEXIST)
+            return PAWL_EBUSY;
+    }
+    ret_file->handle = fd;
+    return fd < 0 ? result_of_errno() : 0;
+}
+
+void pawli_file_close(struct pawli_file *file)
+{
+    if (file->handle >= 0)
+        (void)close((int)file->handle);
+    *file = PAWLI_NO_FILE;
+}
+
+/* Not fcntl(): its locks belong to the process, and end when it closes any copy of the file. */
+int pawli_file_lock(struct pawli_file file, bool exclusive)
+{
+    int operation = (exclusive ? LOCK_EX : LOCK_SH) | LOCK_NB;
+
+    return flock((int)file.handle, operation) == 0 ? 0 : result_of_errno();
+}
+
+void pawli_file_unlock(struct pawli_file file)
+{
+    (void)flock((int)file.handle, LOCK_UN);
+}
+
+int pawli_file_read(struct pawli_file file, int64_t offset, void *ret_data, size_t len,
+                    size_t *ret_len)
+{
+    ssize_t n = 1;
+
+    for (*ret_len = 0; *ret_len < len && n > 0; *ret_len += (size_t)n) {
+        n = pread((int)file.handle, (char *)ret_data + *ret_len, len - *ret_len,
+                  offset + (off_t)*ret_len);
+        if (n < 0)
+            return result_of_errno();
+    }
+    return 0;
+}
+
+int pawli_file_write(struct pawli_file file, int64_t offset, const void *data, size_t len)
+{
+    for (size_t done = 0; done < len;) {
+        ssize_t n =
+            pwrite((int)file.handle, (const char *)data + done, len - done, offset + (off_t)done);
+
+        if (n < 0)
+            return result_of_errno();
+        done += (size_t)n;
+    }
+    return 0;
+}
+
+int pawli_file_flush(struct pawli_file file)
+{
+#ifdef F_FULLFSYNC /* on macOS, fsync() leaves the data in the drive's cache */
+    if (fcntl((int)file.handle, F_FULLFSYNC) == 0)
+        return 0;
+#endif
+    return fsync((int)file.handle) == 0 ? 0 : result_of_errno();
+}
+
+int pawli_file_rename(const char *folder, const char *name, const char *new_name)
+{
+    char path[PATH_MAX], new_path[PATH_MAX];
+
+    if (!join_path(folder, name, path) || !join_path(folder, new_name, new_path) ||
+        rename(path, new_path) != 0)
+        return result_of_errno();
+    return 0;
+}
+
+int pawli_file_delete(const char *folder, const char *name)
+{
+    char path[PATH_MAX];
+
+    if (!join_path(folder, name, path) || (unlink(path) != 0 && errno != ENOENT))
+        return result_of_errno();
+    return 0;
+}

@@ -1,0 +1,225 @@
+#include "platform/folder.h"
+
+#include <ctype.h>
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <wchar.h>
+
+#include <pawl.h>
+
+#include "platform/windows/win32.h"
+
+#include <sddl.h>
+
+#define PATH_LEN 1024
+#define SHARE_ALL (FILE_SHARE_READ | FILE_SHARE_WRITE | FILE_SHARE_DELETE)
+/* KUSER_SHARED_DATA.BootId (ntddk.h), which Windows 10 maps into every process. */
+#define BOOT_ID_ADDRESS 0x7ffe02c4
+/* A locked range cannot be read by others, so the locked byte is far beyond the data. */
+#define LOCKED_BYTE ((OVERLAPPED){ .OffsetHigh = 0x40000000 })
+
+static int result_of_last_error(void)
+{
+    switch (GetLastError()) {
+    case ERROR_ACCESS_DENIED:
+        return PAWL_ENOPERM;
+    case ERROR_WRITE_PROTECT:
+        return PAWL_EREADONLY;
+    case ERROR_DISK_FULL:
+    case ERROR_HANDLE_DISK_FULL:
+        return PAWL_ENOSPACE;
+    case ERROR_LOCK_VIOLATION:
+    case ERROR_SHARING_VIOLATION: /* as from a virus scanner */
+        return PAWL_EBUSY;
+    default:
+        return PAWL_ESYSTEM;
+    }
+}
+
+static bool join_path(const char *folder, const char *name, wchar_t ret_path[PATH_LEN])
+{
+    char path[PATH_LEN];
+
+    if (snprintf(path, sizeof path, "%s\\%s", folder, name) >= PATH_LEN) {
+        SetLastError(ERROR_FILENAME_EXCED_RANGE);
+        return false;
+    }
+    return MultiByteToWideChar(CP_UTF8, MB_ERR_INVALID_CHARS, path, -1, ret_path, PATH_LEN) > 0;
+}
+
+static HANDLE handle_of(struct pawli_file file)
+{
+    return (HANDLE)file.handle;
+}
+
+static OVERLAPPED at_offset(int64_t offset)
+{
+    return (OVERLAPPED){ .Offset = (DWORD)offset, .OffsetHigh = (DWORD)(offset >> 32) };
+}
+
+int pawli_boot_identify(struct pawli_boot *ret_boot)
+{
+    *ret_boot = (struct pawli_boot){ 0 };
+    (void)snprintf(ret_boot->id, sizeof ret_boot->id, "%lu", *(volatile ULONG *)BOOT_ID_ADDRESS);
+    return 0;
+}
+
+/* Without a drive, the path would depend on each process's current drive. */
+const char *pawli_path_in_url(const char *path)
+{
+    bool has_drive =
+        isalpha((unsigned char)path[1]) && path[2] == ':' && (path[3] == '/' || path[3] == '\\');
+
+    return has_drive ? path + 1 : NULL;
+}
+
+/* Gives this user, the system and the administrators full access, which files inherit. Free the
+ * result with LocalFree(). Returns NULL after an error. */
+static PSECURITY_DESCRIPTOR private_descriptor(void)
+{
+    union {
+        TOKEN_USER user;
+        char bytes[sizeof(TOKEN_USER) + SECURITY_MAX_SID_SIZE];
+    } info;
+    PSECURITY_DESCRIPTOR descriptor = NULL;
+    char text[320], *sid = NULL;
+    HANDLE token;
+    DWORD len;
+
+    if (!OpenProcessToken(GetCurrentProcess(), TOKEN_QUERY, &token))
+        return NULL;
+    if (GetTokenInformation(token, TokenUser, &info, sizeof info, &len) &&
+        ConvertSidToStringSidA(info.user.User.Sid, &sid)) {
+        (void)snprintf(text, sizeof text, "D:P(A;OICI;FA;;;%s)(A;OICI;FA;;;SY)(A;OICI;FA;;;BA)",
+                       sid);
+        (void)ConvertStringSecurityDescriptorToSecurityDescriptorA(text, SDDL_REVISION_1,
+                                                                   &descriptor, NULL);
+    }
+    (void)LocalFree(sid);
+    (void)CloseHandle(token);
+    return descriptor;
+}
+
+static int create_private_folder(const wchar_t *path)
+{
+    SECURITY_ATTRIBUTES attributes = { sizeof attributes, private_descriptor(), FALSE };
+    int rc = 0;
+
+    if (attributes.lpSecurityDescriptor == NULL ||
+        (!CreateDirectoryW(path, &attributes) && GetLastError() != ERROR_ALREADY_EXISTS))
+        rc = result_of_last_error();
+    (void)LocalFree(attributes.lpSecurityDescriptor);
+    return rc;
+}
+
+int pawli_folder_create(const char *path)
+{
+    wchar_t part[PATH_LEN];
+    int rc = join_path(path, "", part) ? 0 : result_of_last_error();
+
+    for (wchar_t *end = part + wcslen(L"C:/"); rc == 0 && (end = wcspbrk(end, L"/\\")) != NULL;) {
+        *end = L'\0';
+        if (GetFileAttributesW(part) == INVALID_FILE_ATTRIBUTES)
+            rc = create_private_folder(part);
+        *end++ = L'\\';
+    }
+    return rc;
+}
+
+/* Mapped network drives, WSL's files and most shared folders of virtual machines are remote. */
+int pawli_folder_check_local(const char *path)
+{
+    wchar_t folder[PATH_LEN], volume[PATH_LEN];
+    UINT type;
+
+    if (!join_path(path, "", folder) || !GetVolumePathNameW(folder, volume, PATH_LEN))
+        return result_of_last_error();
+    type = GetDriveTypeW(volume);
+    return type == DRIVE_FIXED || type == DRIVE_REMOVABLE || type == DRIVE_RAMDISK ? 0
+                                                                                   : PAWL_ENOTSUP;
+}
+
+static bool is_missing(DWORD error)
+{
+    return error == ERROR_FILE_NOT_FOUND || error == ERROR_PATH_NOT_FOUND;
+}
+
+int pawli_file_open(const char *folder, const char *name, bool create, struct pawli_file *ret_file)
+{
+    wchar_t path[PATH_LEN];
+    HANDLE handle;
+
+    if (!join_path(folder, name, path))
+        return result_of_last_error();
+    handle = CreateFileW(path, GENERIC_READ | GENERIC_WRITE, SHARE_ALL, NULL,
+                         create ? OPEN_ALWAYS : OPEN_EXISTING, FILE_FLAG_OPEN_REPARSE_POINT, NULL);
+    if (handle == INVALID_HANDLE_VALUE)
+        return !create && is_missing(GetLastError()) ? PAWLI_FILE_MISSING : result_of_last_error();
+    ret_file->handle = (intptr_t)handle;
+    return 0;
+}
+
+void pawli_file_close(struct pawli_file *file)
+{
+    if (handle_of(*file) != INVALID_HANDLE_VALUE)
+        (void)CloseHandle(handle_of(*file));
+    *file = PAWLI_NO_FILE;
+}
+
+int pawli_file_lock(struct pawli_file file, bool exclusive)
+{
+    DWORD flags = LOCKFILE_FAIL_IMMEDIATELY | (exclusive ? LOCKFILE_EXCLUSIVE_LOCK : 0);
+
+    return LockFileEx(handle_of(file), flags, 0, 1, 0, &LOCKED_BYTE) ? 0 : result_of_last_error();
+}
+
+void pawli_file_unlock(struct pawli_file file)
+{
+    (void)UnlockFileEx(handle_of(file), 0, 1, 0, &LOCKED_BYTE);
+}
+
+int pawli_file_read(struct pawli_file file, int64_t offset, void *ret_data, size_t len,
+                    size_t *ret_len)
+{
+    OVERLAPPED position = at_offset(offset);
+    DWORD n = 0;
+
+    if (!ReadFile(handle_of(file), ret_data, (DWORD)len, &n, &position) &&
+        GetLastError() != ERROR_HANDLE_EOF)
+        return result_of_last_error();
+    *ret_len = n;
+    return 0;
+}
+
+int pawli_file_write(struct pawli_file file, int64_t offset, const void *data, size_t len)
+{
+    OVERLAPPED position = at_offset(offset);
+    DWORD n;
+
+    return WriteFile(handle_of(file), data, (DWORD)len, &n, &position) ? 0 : result_of_last_error();
+}
+
+int pawli_file_flush(struct pawli_file file)
+{
+    return FlushFileBuffers(handle_of(file)) ? 0 : result_of_last_error();
+}
+
+int pawli_file_rename(const char *folder, const char *name, const char *new_name)
+{
+    wchar_t path[PATH_LEN], new_path[PATH_LEN];
+
+    if (!join_path(folder, name, path) || !join_path(folder, new_name, new_path) ||
+        !MoveFileExW(path, new_path, 0))
+        return result_of_last_error();
+    return 0;
+}
+
+int pawli_file_delete(const char *folder, const char *name)
+{
+    wchar_t path[PATH_LEN];
+
+    if (!join_path(folder, name, path) || (!DeleteFileW(path) && !is_missing(GetLastError())))
+        return result_of_last_error();
+    return 0;
+}
