@@ -502,7 +502,7 @@ void world_start(uint64_t seed, struct settings settings)
 
     world = (struct world){ .settings = settings, .seed = seed };
     world.now_ns = (int64_t)(seed + 1) * RUN_NS;
-    (void)signal(SIGABRT, on_abort);
+    (void)sigaction(SIGABRT, &(struct sigaction){ .sa_handler = on_abort }, NULL);
     sim_rng_init(&world.rng, seed, 0);
     pawli_list_init(&allocations);
     assert_int_equal(pawli_name_new(NULL, "k", 1, &world.name), 0);
