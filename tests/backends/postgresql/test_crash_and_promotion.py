@@ -64,7 +64,7 @@ def lose_synchronous_standby(server):
 
 def count_stuck(server):
     return int(server.sql("SELECT count(*) FROM pg_stat_activity "
-                          "WHERE state = 'active' AND query LIKE 'CALL%'"))
+                          "WHERE wait_event = 'SyncRep' OR wait_event_type = 'Lock'"))
 
 
 def test_server_processes_do_not_pile_up(any_server, actor):
@@ -89,6 +89,15 @@ def test_server_processes_of_clients_that_have_exited_do_not_pile_up(server):
         assert pawl(url, "run", "--wait", "300ms", f"k{i}", "--", "true").code != 0
     assert count_stuck(server) <= 2
     assert "canceling wait for synchronous replication" in server.primary().log.read_text()
+
+
+@pytest.mark.slow
+def test_server_processes_of_init_do_not_pile_up(server):
+    """The first one is stuck while it creates the schema."""
+    lose_synchronous_standby(server)
+    for _ in range(5):
+        assert pawl(f"{server.url}?command_timeout=200ms&connect_timeout=1s", "init").code != 0
+    assert count_stuck(server) <= 2
 
 
 @pytest.mark.parametrize("function", ["pg_cancel_backend", "pg_terminate_backend"])

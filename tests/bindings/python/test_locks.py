@@ -13,6 +13,7 @@ from datetime import timedelta
 import pytest
 from python_binding import is_free, pawl, run_python
 
+import stores
 from cases import await_true
 from stores.redis import RedisServer
 from stores.redlock import Redlock
@@ -238,6 +239,23 @@ def test_credentials_callback_follows_a_rotated_password(caplog):
                 client.lock("other").acquire().release()
     assert "no token yet" in caplog.text
     assert "S3cret" not in repr(pawl.Credentials("S3cret"))
+
+
+def test_credentials_callback_supplies_the_login_on_postgresql():
+    with stores.create("postgresql") as server:
+        supplied = []
+
+        def credentials():
+            supplied.append("expired" if not supplied else server.password)
+            return pawl.Credentials(supplied[-1], "pawl")
+
+        with pawl.Client(f"postgresql://127.0.0.1:{server.port}/postgres",
+                         credentials=credentials) as client:
+            def is_granted():
+                with contextlib.suppress(pawl.AccessDenied), client.lock("k"):
+                    return True
+
+            await_true(is_granted, "a login with the second password")
 
 
 # ---- Names from arguments ----

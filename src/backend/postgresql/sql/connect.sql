@@ -14,10 +14,12 @@ SELECT
 
     -- While a synchronous standby is down, commits wait. A client then times out and connects
     -- again, but its old server process does not notice, and they would use up max_connections.
-    -- So cancel the batches that are stuck, also those of clients that have exited. This works
-    -- through a pooler, and a client that still waits for one of them repeats its requests.
+    -- So cancel pawl's writes that are stuck, also those of clients that have exited. This works
+    -- through a pooler, and a client that still waits for one of them repeats it. The last pattern
+    -- is the beginning of schema.sql.
     (SELECT count(pg_cancel_backend(pid)) FROM pg_stat_activity
      WHERE usename = current_user AND datname = current_database()
-       AND state = 'active' AND query LIKE 'CALL pawl.run%'
+       AND state = 'active'
+       AND query ~ '^(CALL pawl.run_|SELECT pawl.init_|-- The schema in which pawl)'
        AND (wait_event = 'SyncRep' OR wait_event_type = 'Lock')
        AND query_start < now() - $1::bigint * interval '1 ms') AS n_canceled
