@@ -1,7 +1,6 @@
 using System.Net.WebSockets;
 using Microsoft.AspNetCore.Http;
 using Microsoft.AspNetCore.Http.Features;
-using Microsoft.Extensions.Logging;
 
 namespace Pawl.AspNetCore;
 
@@ -16,7 +15,7 @@ internal sealed class HeldLock
     private readonly HttpContext http;
     private readonly IHttpResponseFeature response; // a loss arrives on another thread, which must not use http
     private readonly IHttpRequestLifetimeFeature? lifetime;
-    private readonly ILogger logger;
+    private readonly IServiceProvider services;
     private readonly ILockProvider provider;
     private readonly LockRequest request;
     private readonly ILockHandle handle;
@@ -33,7 +32,7 @@ internal sealed class HeldLock
         (this.http, this.provider, this.request, this.handle, this.scope) = (http, provider, request, handle, scope);
         response = http.Features.GetRequiredFeature<IHttpResponseFeature>();
         lifetime = http.Features.Get<IHttpRequestLifetimeFeature>();
-        logger = RequestLog.For(http);
+        services = http.RequestServices;
         (outerAborted, outerHandle) = (http.RequestAborted, http.Features.Get<ILockHandle>());
         var lost = handle.LostToken;
         // A streamed result can keep this token after the release, so the source lives as long as the response.
@@ -68,11 +67,10 @@ internal sealed class HeldLock
     /// <param name="invoke">It must pass the token in place of the endpoint's own.</param>
     public async Task RunAsync(Func<CancellationToken, Task> invoke)
     {
-        SurroundsEndpoint = true;
+        (SurroundsEndpoint, phase) = (true, Phase.Running);
         http.RequestAborted = stop.Token;
         try
         {
-            BeginEndpoint();
             await invoke(stop.Token);
         }
         catch (Exception error)
@@ -157,7 +155,7 @@ internal sealed class HeldLock
         if (Interlocked.Exchange(ref aborted, 1) != 0)
             return;
         lifetime?.Abort();
-        logger.ReplyAborted(request.ToString());
+        RequestLog.For(services).ReplyAborted(request.ToString());
     }
 
     private sealed class RefusedWebSocket(LockRequest request) : IHttpWebSocketFeature

@@ -67,7 +67,7 @@ public sealed class LockProblem : IResult, IActionResult
         ArgumentNullException.ThrowIfNull(httpContext);
         var (response, services) = (httpContext.Response, httpContext.RequestServices);
         if (Status == StatusCodes.Status503ServiceUnavailable)
-            RequestLog.For(httpContext).RequestFailed(error, error.LockName);
+            RequestLog.For(services).RequestFailed(error, error.LockName);
         if (response.HasStarted)
         {
             httpContext.Abort();

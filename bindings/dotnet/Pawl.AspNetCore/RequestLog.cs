@@ -1,4 +1,3 @@
-using Microsoft.AspNetCore.Http;
 using Microsoft.Extensions.DependencyInjection;
 using Microsoft.Extensions.Logging;
 
@@ -7,7 +6,7 @@ namespace Pawl.AspNetCore;
 /// <summary>The events of the category "Pawl.AspNetCore.LockAttribute".</summary>
 internal static partial class RequestLog
 {
-    public static ILogger For(HttpContext http) => http.RequestServices.GetRequiredService<ILogger<LockAttribute>>();
+    public static ILogger For(IServiceProvider services) => services.GetRequiredService<ILogger<LockAttribute>>();
 
     [LoggerMessage(20, LogLevel.Warning, "The request failed with 503 because of lock {LockName}")]
     public static partial void RequestFailed(this ILogger logger, Exception error, string? lockName);
