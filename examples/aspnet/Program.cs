@@ -7,8 +7,7 @@ using Pawl.AspNetCore;
 
 var builder = WebApplication.CreateBuilder(args);
 
-// Only appsettings.Development.json has a default, memory://, which does not exclude other processes.
-var store = LockStore.From(builder.Configuration);
+var store = LockStore.From(builder.Configuration, builder.Environment);
 builder.Services.AddSingleton(store).AddPawl(store.Address);
 builder.Services.AddHealthChecks().AddPawl();
 

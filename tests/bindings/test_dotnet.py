@@ -155,7 +155,8 @@ def serve(redis, tmp_path):
         service = Member(argv, tmp_path / f"{port}.log",
                          lambda: reply(curl(port, "/readyz", "--retry", "1",
                                             "--retry-connrefused"))[0] == 200,
-                         dotnet_sdk.ENVIRONMENT, cwd=tmp_path / program)
+                         {**dotnet_sdk.ENVIRONMENT, "XDG_DATA_HOME": str(tmp_path / "data")},
+                         cwd=tmp_path / program)
         service.port = port
         running.callback(service.kill)
         return service.start()
@@ -187,6 +188,16 @@ def test_example_gives_one_order_for_twenty_requests_on_two_instances(redis, dat
     redis.kill()
     assert reply(curl(services[0].port, "/readyz")) == (503, "Unhealthy")
     assert reply(submit(services[0], "1002"))[0] == 503
+
+
+@pytest.mark.slow
+def test_example_instances_in_development_exclude_each_other_without_a_server(serve, tmp_path):
+    services = [serve(200, "--environment", "Development", "--ConnectionStrings:Redis", "")
+                for _ in range(2)]
+    replies = [reply(request) for request in [submit(service, "1001") for service in services * 5]]
+    assert sum('"duplicate":false' in body for _, body in replies) == 1
+    assert sum(service.log.read_text().count("payment for order 1001") for service in services) == 1
+    assert (tmp_path / "data/OrderApi/locks/state").exists()
 
 
 @pytest.mark.slow

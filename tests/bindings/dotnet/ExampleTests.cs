@@ -9,7 +9,7 @@ using Microsoft.Extensions.Options;
 using OrderApi;
 using Pawl.AspNetCore;
 
-/// <summary>examples/aspnet with its own settings: memory:// and SQLite. test_dotnet.py runs it on real servers.</summary>
+/// <summary>examples/aspnet on a file store and SQLite. test_dotnet.py runs it on real servers.</summary>
 public sealed class ExampleTests : IDisposable
 {
     private readonly DirectoryInfo folder = Directory.CreateTempSubdirectory("pawl-test-");
@@ -18,6 +18,7 @@ public sealed class ExampleTests : IDisposable
     private readonly WebApplicationFactory<OrderController> factory;
 
     public ExampleTests() => factory = new WebApplicationFactory<OrderController>().WithWebHostBuilder(host => host
+        .UseSetting("ConnectionStrings:Redis", new Uri(Path.Combine(folder.FullName, "locks")).AbsoluteUri)
         .UseSetting("ConnectionStrings:Sqlite", $"Data Source={folder}/orders.db")
         .ConfigureLogging(logging => logging.ClearProviders().AddProvider(log))
         .ConfigureServices(services => services.AddSingleton<PaymentGateway>(payments)
@@ -69,7 +70,7 @@ public sealed class ExampleTests : IDisposable
 
     [Fact]
     public void ProductionHasNoDefaultStore() => Assert.Throws<OptionsValidationException>(() =>
-        factory.WithWebHostBuilder(host => host.UseEnvironment("Production")).CreateClient());
+        factory.WithWebHostBuilder(host => host.UseEnvironment("Production").UseSetting("ConnectionStrings:Redis", "")).CreateClient());
 
     private sealed class FakeGateway() : PaymentGateway(null!, null!)
     {
