@@ -1,5 +1,6 @@
 #include "core/options.h"
 
+#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 #include <string.h>
