@@ -569,7 +569,8 @@ struct pawl_lock_options {
  * @param opts          NULL for the client's defaults. Copied.
  * @param[out] ret_lock Set on success. Free with pawl_lock_free(), which also releases it.
  * @retval PAWL_OK             The lock is held.
- * @retval PAWL_EBUSY          Another owner held it for the whole wait timeout.
+ * @retval PAWL_EBUSY          Another owner held it for the whole wait timeout. If the key is not
+ *                             a pawl lock, pawl_error_detail() says so.
  * @retval PAWL_ENAME          The name is invalid.
  * @retval PAWL_ERANGE         An option is out of range.
  * @retval PAWL_EWRONGTYPE     The store has data that is not a lock under this name.

@@ -5,6 +5,9 @@
 #ifndef PAWL_ADMIN_H
 #define PAWL_ADMIN_H
 
+#include <stddef.h>
+#include <stdint.h>
+
 #include <pawl.h>
 
 #ifdef __cplusplus
@@ -45,6 +48,7 @@ struct pawl_owner_info {
     /* PostgreSQL only. 1 if the grant has ended, but the lock cannot pass on because a transaction
      * that has called pawl.assert_held() for it is still open. remaining_ms is then 0. */
     int in_transaction;
+    int fixed_lease; /* 1 if it was acquired with PAWL_NO_RENEW, so that no renewal is due. */
 };
 
 /* A snapshot of a held lock. It owns everything it points to. Later versions may append members. */
@@ -82,6 +86,30 @@ int pawl_inspect(struct pawl_client *client, const char *name, struct pawl_lock_
  */
 void pawl_lock_info_free(struct pawl_lock_info *info);
 
+/* What a snapshot shows about a holder. */
+enum pawl_holder_state {
+    PAWL_HOLDER_HEALTHY,        /* Its renewals are on time. Its work may still be hung. */
+    PAWL_HOLDER_FIXED_LEASE,    /* It has no watchdog, and ends with its lease. */
+    PAWL_HOLDER_MIN_HOLD,       /* Released, but kept for its minimum hold time. */
+    PAWL_HOLDER_FOREIGN,        /* Not a pawl lock, so its renewals are unknown. */
+    PAWL_HOLDER_ENDING,         /* Within one lease of its hard deadline. */
+    PAWL_HOLDER_REVOKED,        /* See pawl_force_release(). */
+    PAWL_HOLDER_IN_TRANSACTION, /* See pawl_owner_info.in_transaction. */
+    PAWL_HOLDER_LATE,           /* A renewal is overdue: it is dead, paused or disconnected. */
+    PAWL_HOLDER_CORRUPT,        /* The lock has more holders than its limit. */
+    PAWL_HOLDER_NO_EXPIRY       /* The lock stays taken until somebody deletes it. */
+};
+
+/**
+ * Assess a holder from a snapshot, as `pawl ls` does. Does not contact the store.
+ *
+ * @param holder One of info->holders.
+ * @return Its state. Later versions may add states.
+ * @note Thread-safe.
+ */
+enum pawl_holder_state pawl_holder_state(const struct pawl_lock_info *info,
+                                         const struct pawl_owner_info *holder);
+
 /* With PAWL_OK the callback owns the info and must free it. Otherwise the info is NULL. */
 typedef void (*pawl_inspect_cb)(void *arg, int result, struct pawl_lock_info *info);
 
@@ -93,7 +121,7 @@ typedef void (*pawl_inspect_cb)(void *arg, int result, struct pawl_lock_info *in
  */
 int pawl_inspect_async(struct pawl_client *client, const char *name, pawl_inspect_cb cb, void *arg);
 
-#define PAWL_LIST_AMBIGUOUS 1u /* Also list locks of PAWL_KIND_AMBIGUOUS. */
+#define PAWL_LIST_AMBIGUOUS 1u /* Also list Redis strings, which may be SET NX locks. */
 
 /* The list owns its locks. Later versions may append members. */
 struct pawl_lock_list {
@@ -159,7 +187,7 @@ struct pawl_report {
 };
 
 #define PAWL_DIAGNOSE_READ_ONLY 1u  /* Skip the checks that write a temporary key. */
-#define PAWL_DIAGNOSE_PRODUCTION 2u /* Require TLS, and warn if a safety check is skipped. */
+#define PAWL_DIAGNOSE_PRODUCTION 2u /* Require TLS and a password, and that all checks can run. */
 
 /**
  * Check whether the store is configured safely for locks.

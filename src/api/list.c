@@ -131,11 +131,17 @@ static void start_batch(struct pawli_job *job, struct pawli_store *store)
     }
 }
 
+/* A hash that only resembles a lock is application data, whose contents a list must not show. */
+static bool is_listed(const struct pawl_lock_info *info, unsigned flags)
+{
+    return info->kind != PAWL_KIND_AMBIGUOUS ||
+           ((flags & PAWL_LIST_AMBIGUOUS) != 0 && strcmp(info->layout, "string") == 0);
+}
+
 /* Inspects the batch and moves its locks to the list. If rc is an error, only frees the batch. */
 static int flush_batch(struct listing *l, int rc)
 {
     struct pawl_lock_list *list = l->list;
-    bool keep_ambiguous = (l->scan.flags & PAWL_LIST_AMBIGUOUS) != 0;
 
     if (rc == 0 && l->batch_len > 0) {
         struct pawl_lock_info **grown =
@@ -148,8 +154,7 @@ static int flush_batch(struct listing *l, int rc)
     while (l->batch_len > 0) {
         struct pawli_query *query = &l->batch[--l->batch_len].query;
 
-        if (rc == 0 && query->info != NULL &&
-            (keep_ambiguous || query->info->kind != PAWL_KIND_AMBIGUOUS))
+        if (rc == 0 && query->info != NULL && is_listed(query->info, l->scan.flags))
             list->locks[list->n_locks++] = query->info;
         else
             pawl_lock_info_free(query->info);
@@ -272,6 +277,12 @@ static void check_encryption(const struct pawl_client *client, struct pawli_repo
                          N_("the server certificate is not verified"));
 }
 
+static bool has_login(const struct pawl_client_options *opts)
+{
+    return (opts->password != NULL && opts->password[0] != '\0') || opts->password_env != NULL ||
+           opts->password_file != NULL || opts->credentials != NULL || opts->cert_file != NULL;
+}
+
 int pawl_diagnose(struct pawl_client *client, unsigned flags, struct pawl_report **ret_report)
 {
     struct pawli_report *report;
@@ -285,6 +296,7 @@ int pawl_diagnose(struct pawl_client *client, unsigned flags, struct pawl_report
     if (report == NULL)
         return pawli_fail(PAWL_ENOMEM, "no memory for the report");
     report->flags = flags;
+    report->has_login = has_login(&client->opts);
     admin = admin_begin(client);
     rc = client->backend->diagnose(&admin, report);
     if ((flags & PAWL_DIAGNOSE_PRODUCTION) != 0)

@@ -49,6 +49,7 @@ struct pawli_report {
     struct pawl_report result;
     unsigned flags;     /* PAWL_DIAGNOSE_* */
     char server[280];   /* Copied into each finding. The backend sets it. */
+    bool has_login;     /* The client has a password or a certificate. */
     bool out_of_memory; /* A finding was dropped, so pawl_diagnose() fails. */
 };
 
@@ -61,10 +62,16 @@ void pawli_report_add(struct pawli_report *report, enum pawl_severity severity, 
 /* Reports a safety check that could not be run. In production mode this is a warning. */
 void pawli_report_unverified(struct pawli_report *report, const char *id, const char *setting);
 
+/* In production mode, warns that anybody who reaches the store can use it. */
+void pawli_report_no_login(struct pawli_report *report);
+
 /* ---- Building a struct pawl_lock_info. Backends fill in the numeric members directly. ---- */
 
 /* Returns an exclusive pawl lock without holders, or NULL if out of memory. */
 struct pawl_lock_info *pawli_lock_info_new(const char *name, size_t name_len);
+
+/* The last word of the holder info of a hold with PAWL_NO_RENEW. */
+#define PAWLI_FIXED_LEASE "fixed"
 
 enum pawli_role { PAWLI_HOLDER, PAWLI_WAITER };
 
@@ -74,6 +81,9 @@ enum pawli_role { PAWLI_HOLDER, PAWLI_WAITER };
 struct pawl_owner_info *pawli_lock_info_add(struct pawl_lock_info *info, enum pawli_role role,
                                             const char *owner, size_t owner_len,
                                             const char *process);
+
+/* Returns the detail of PAWL_EBUSY if pawl did not write the key that is in the way. */
+const char *pawli_foreign_detail(bool expires);
 
 /* Writes the detail of PAWL_EMODE. A limit is used only with PAWL_MODE_SEMAPHORE. */
 void pawli_mode_conflict(enum pawl_mode mode, int limit, enum pawl_mode held_mode, int held_limit,

@@ -46,7 +46,8 @@ struct pawli_store_env {
     struct pawli_loop *loop;
     const struct pawl_client_options *options;
     struct pawli_credentials *credentials;
-    const char *holder_info; /* identifies this process to operators */
+    const char *holder_info; /* identifies this process to operators; see pawli_holder_info() */
+    const char *fixed_holder_info;
     /* Call pawli_freeze_sample() before sending a request that can grant or renew a lock. */
     struct pawli_freeze *freeze;
     int64_t search_ms; /* how long a try looks for a usable server */
@@ -103,6 +104,13 @@ struct pawli_hold {
     int count;
     struct pawli_list link; /* the caller's: in pawli_renewal.holds */
 };
+
+/* What a store records about the process of a hold. It tells operators if no renewal is due. */
+static inline const char *pawli_holder_info(const struct pawli_store_env *env,
+                                            const struct pawli_hold *hold)
+{
+    return (hold->flags & PAWL_NO_RENEW) != 0 ? env->fixed_holder_info : env->holder_info;
+}
 
 /* The Redis backend accepts NULL for owner_token, and for release_failed together with released. */
 struct pawli_hold_events {

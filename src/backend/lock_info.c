@@ -1,4 +1,6 @@
 /* Builds the result of pawl_inspect(). */
+#include <stdbool.h>
+#include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -9,6 +11,10 @@
 #include "backend/admin.h"
 #include "platform/libc.h"
 #include "util/printable.h"
+
+/* A handoff starts with a short provisional lease, which looks like a missed renewal. */
+#define HANDOFF_MS 2000
+#define HANDOFF_TOLERANCE_MS 50
 
 struct pawl_lock_info *pawli_lock_info_new(const char *name, size_t name_len)
 {
@@ -33,13 +39,13 @@ struct pawl_owner_info *pawli_lock_info_add(struct pawl_lock_info *info, enum pa
     size_t *len = role == PAWLI_HOLDER ? &info->holders_len : &info->waiters_len;
     struct pawl_owner_info **grown = reallocarray(*array, *len + 1, sizeof *grown);
     struct pawl_owner_info *entry;
-    char host[256] = "", pid[32] = "", start[32] = "", boot_id[32] = "";
+    char host[256] = "", pid[32] = "", start[32] = "", boot_id[32] = "", renewal[8] = "";
     char *text;
 
     if (grown == NULL)
         return NULL;
     *array = grown;
-    (void)sscanf(process, "%255s %31s %31s %31s", host, pid, start, boot_id);
+    (void)sscanf(process, "%255s %31s %31s %31s %7s", host, pid, start, boot_id, renewal);
     entry = calloc(1, sizeof *entry + PAWLI_ESCAPED_SIZE(owner_len) +
                           PAWLI_ESCAPED_SIZE(strlen(host)) + PAWLI_ESCAPED_SIZE(strlen(boot_id)));
     if (entry == NULL)
@@ -50,6 +56,7 @@ struct pawl_owner_info *pawli_lock_info_add(struct pawl_lock_info *info, enum pa
     (void)pawli_escape(text, boot_id, strlen(boot_id));
     entry->pid = strtoll(pid, NULL, 10);
     entry->process_start = strtoll(start, NULL, 10);
+    entry->fixed_lease = strcmp(renewal, PAWLI_FIXED_LEASE) == 0;
     entry->mode = info->mode;
     entry->held_ms = -1;
     grown[(*len)++] = entry;
@@ -69,6 +76,47 @@ void pawl_lock_info_free(struct pawl_lock_info *info)
     free(info->holders);
     free(info->waiters);
     free(info);
+}
+
+/* A renewal is due after a third of the lease. Another tenth allows for delays. */
+static bool is_renewal_overdue(const struct pawl_owner_info *holder)
+{
+    int64_t idle_ms = holder->lease_ms - holder->remaining_ms;
+
+    if (holder->held_ms <= HANDOFF_MS && idle_ms > holder->held_ms + HANDOFF_TOLERANCE_MS)
+        return false;
+    return idle_ms > holder->lease_ms / 3 + holder->lease_ms / 10;
+}
+
+enum pawl_holder_state pawl_holder_state(const struct pawl_lock_info *info,
+                                         const struct pawl_owner_info *holder)
+{
+    int64_t to_deadline_ms = holder->hard_deadline_ms - holder->since_ms - holder->held_ms;
+
+    if (holder->remaining_ms < 0)
+        return PAWL_HOLDER_NO_EXPIRY;
+    if (info->limit > 0 && info->n_holders > (size_t)info->limit)
+        return PAWL_HOLDER_CORRUPT;
+    if (info->kind != PAWL_KIND_PAWL)
+        return PAWL_HOLDER_FOREIGN;
+    if (holder->in_transaction)
+        return PAWL_HOLDER_IN_TRANSACTION;
+    if (holder->count == 0 && holder->owner[0] != '\0')
+        return PAWL_HOLDER_MIN_HOLD;
+    if (holder->revoked)
+        return PAWL_HOLDER_REVOKED;
+    if (holder->fixed_lease)
+        return PAWL_HOLDER_FIXED_LEASE;
+    if (holder->hard_deadline_ms > 0 && to_deadline_ms <= holder->lease_ms)
+        return PAWL_HOLDER_ENDING;
+    return is_renewal_overdue(holder) ? PAWL_HOLDER_LATE : PAWL_HOLDER_HEALTHY;
+}
+
+const char *pawli_foreign_detail(bool expires)
+{
+    return expires
+               ? "the key is not a pawl lock: it is another client's lock, or application data"
+               : "the key is not a pawl lock and has no expiry: it stays busy until it is deleted";
 }
 
 static const char *describe_mode(enum pawl_mode mode, int limit, char *buf, size_t size)

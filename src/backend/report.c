@@ -80,6 +80,15 @@ void pawli_report_unverified(struct pawli_report *report, const char *id, const 
                      N_("cannot check %s"), setting);
 }
 
+void pawli_report_no_login(struct pawli_report *report)
+{
+    if ((report->flags & PAWL_DIAGNOSE_PRODUCTION) != 0)
+        pawli_report_add(
+            report, PAWL_SEVERITY_WARN, "auth",
+            N_("require a password for every user, and add it to the address of every client"),
+            N_("the server requires no password: anybody who reaches it can delete locks"));
+}
+
 void pawl_report_free(struct pawl_report *report)
 {
     if (report == NULL)

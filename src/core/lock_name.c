@@ -11,7 +11,6 @@
 #include "core/result.h"
 #include "platform/libc.h"
 
-#define PREFIX_MAX 256
 #define RESERVED_LEN (sizeof PAWLI_RESERVED - 1)
 
 /* True if prefix followed by key begins with PAWLI_RESERVED. A valid prefix alone never does. */
@@ -76,9 +75,9 @@ int pawli_prefix_check(const char *prefix)
 {
     size_t len = strlen(prefix);
 
-    if (len > PREFIX_MAX)
+    if (len > PAWLI_PREFIX_MAX)
         return pawli_fail(PAWL_EINVAL, "prefix of %zu bytes: must have at most %d", len,
-                          PREFIX_MAX);
+                          PAWLI_PREFIX_MAX);
     for (size_t i = 0; i < len; i++) {
         if ((unsigned char)prefix[i] < 0x20 || strchr("{}\x7f", prefix[i]) != NULL)
             return pawli_fail(PAWL_EINVAL,

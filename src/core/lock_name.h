@@ -8,6 +8,7 @@
 
 /* Names that begin with this are reserved for a backend's own records. */
 #define PAWLI_RESERVED "pawl:"
+#define PAWLI_PREFIX_MAX 256 /* bytes */
 
 /* Immutable and reference-counted. */
 struct pawli_name {

@@ -8,6 +8,7 @@
 
 #include <pawl.h>
 
+#include "backend/admin.h"
 #include "backend/backend.h"
 #include "backend/credentials.h"
 #include "backend/url.h"
@@ -192,10 +193,13 @@ static int open_store(struct pawl_client *client, struct pawli_url *url)
         pawli_openssl_init();
     client->is_local = pawli_url_is_local(url);
     format_holder_info(client->holder_info, sizeof client->holder_info);
+    (void)snprintf(client->fixed_holder_info, sizeof client->fixed_holder_info,
+                   "%s " PAWLI_FIXED_LEASE, client->holder_info);
     client->env = (struct pawli_store_env){ .loop = client->loop,
                                             .options = &client->opts,
                                             .credentials = &client->credentials,
                                             .holder_info = client->holder_info,
+                                            .fixed_holder_info = client->fixed_holder_info,
                                             .freeze = &client->freeze,
                                             .search_ms = pawli_client_search_ms(client),
                                             .state = on_store_state,

@@ -10,6 +10,7 @@
 #include <pawl.h>
 #include <pawl_admin.h>
 
+#include "backend/admin.h"
 #include "backend/backend.h"
 #include "backend/credentials.h"
 #include "backend/freeze.h"
@@ -69,6 +70,7 @@ struct pawl_client {
     unsigned generation;             /* see pawli_fork_watch() */
     struct pawl_client_options opts; /* owns its strings */
     char holder_info[128];
+    char fixed_holder_info[128 + sizeof PAWLI_FIXED_LEASE];
     int64_t reply_timeout_ms; /* from the URL, or 0 */
     bool uses_tls;
     bool is_local; /* the store is on this host */

@@ -127,7 +127,7 @@ def n_waiters(redis, name=""):
 
 def has_redlock_gate(redis):
     """Whether the waiters of a Redlock lock queue on this node."""
-    return bool(redis("KEYS", ALL_QUEUES + "}"))
+    return bool(redis("KEYS", "*:pawl:q:{gate}"))
 
 
 def keys_for_replica_acks(redis):

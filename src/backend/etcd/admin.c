@@ -263,6 +263,8 @@ int pawli_etcd_diagnose(struct pawli_admin *admin, struct pawli_report *report)
     check_status(&s, report);
     check_members(&s, report);
     check_compaction(&s, report);
+    if (!report->has_login)
+        pawli_report_no_login(report);
     /* No key has revision -1, so this only tests the permission. */
     write_offset(&s, -1, offset);
     if (s.error < 0)

@@ -8,6 +8,7 @@
 
 #include <pawl.h>
 
+#include "backend/admin.h"
 #include "backend/etcd/store.h"
 #include "backend/ordered/recipe.h"
 #include "backend/ordered/record.h"
@@ -88,6 +89,8 @@ bool pawli_etcd_decode_entry(const Pawli__KeyValue *kv, size_t prefix_len,
      * lock's entry still counts as one, with an empty key. */
     if (kv->lease != 0 && pawli_etcd_decode_id(kv, prefix_len, ret_entry->key))
         ret_entry->value = kv->value;
+    if (strlen(ret_entry->key) != PAWLI_ID_LEN) /* etcdctl uses the lease id, which is shorter */
+        ret_entry->foreign_detail = pawli_foreign_detail(true);
     pawli_entry_set_mode(ret_entry);
     return kv->create_revision > 0 && kv->create_revision < PAWLI_TOKEN_PART_MAX;
 }

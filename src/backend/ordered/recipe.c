@@ -306,8 +306,9 @@ static void fail_hold(struct hold *h, int result, const char *detail)
     h->state = WITHDRAWING;
     h->since_ns = pawli_boot_ns();
     h->expiry_ns = h->since_ns + h->base.lease_ms * PAWLI_NS_PER_MS;
-    if (result == PAWL_EBUSY && h->contender->view->front_has_ended)
-        detail = h->contender->store->transport->ended_detail;
+    if (result == PAWL_EBUSY)
+        detail = h->contender->view->front_has_ended ? h->contender->store->transport->ended_detail
+                                                     : h->contender->view->front_foreign_detail;
     h->base.events->acquired(&h->base, result, NULL, detail);
     schedule_step(h->contender); /* withdraws it */
 }
@@ -578,6 +579,7 @@ static void apply_list(struct contender *c)
     c->view->token_offset = c->request.token_offset;
     c->view->knows_offset = true;
     c->view->front_has_ended = n_entries > 0 && entries->has_ended;
+    c->view->front_foreign_detail = n_entries > 0 ? entries->foreign_detail : NULL;
     if (is_waiter(c->state) && own == n_entries)
         transition(c, DOUBT);
     if (!is_waiter(c->state) && c->state != ABSENT)
@@ -954,7 +956,8 @@ static void send_add(struct contender *c, struct hold *h)
         record.limit = h->base.limit;
         record.queued_ms = pawli_unix_ms();
         memcpy(record.owner, c->owner, sizeof record.owner);
-        (void)snprintf(record.process, sizeof record.process, "%s", c->store->env->holder_info);
+        (void)snprintf(record.process, sizeof record.process, "%s",
+                       pawli_holder_info(c->store->env, &h->base));
     }
     if (c->state != HOLDING || alone)
         record_grant_time(h, &record);

@@ -39,6 +39,7 @@ struct pawli_entry {
     int limit;
     /* It has been removed or has expired, but the store still keeps its place. Only in a list. */
     bool has_ended;
+    const char *foreign_detail; /* pawli_foreign_detail() if pawl did not write it, or NULL */
 
     /* A list may leave the rest zero, unless the request asks for details. */
     int64_t created;      /* creation revision, which increases along the queue */

@@ -48,7 +48,8 @@ struct pawli_view {
     struct pawli_list contenders;
     bool knows_offset;
     uint64_t token_offset;
-    bool front_has_ended; /* in the last list that any contender got */
+    bool front_has_ended;             /* in the last list that any contender got */
+    const char *front_foreign_detail; /* likewise */
 
     /* Private. */
     struct pawli_map_node node;

@@ -238,6 +238,8 @@ int pawli_pg_diagnose(struct pawli_admin *admin, struct pawli_report *report)
         pawli_report_add(report, PAWL_SEVERITY_WARN, "tls",
                          N_("turn on ssl in the server, and use sslmode=verify-full"),
                          N_("the connection has fallen back to clear text"));
+    if (s.statement.is_trusted)
+        pawli_report_no_login(report);
     if (s.statement.has_pooler)
         pawli_report_add(report, PAWL_SEVERITY_INFO, "pooler", NULL,
                          N_("the connection goes through a pooler, so waiters poll"));

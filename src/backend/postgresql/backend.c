@@ -267,6 +267,7 @@ static void on_reply(struct pawli_pg_connection *c, int result, PGresult *rows, 
         statement->rows = rows;
         statement->has_pooler = c->has_pooler;
         statement->lacks_tls = c->lacks_tls;
+        statement->is_trusted = c->is_trusted;
         statement->job.finish(&statement->job, result, detail);
     } else if (result < 0) {
         fail_requests(&store->running, result, detail);

@@ -25,8 +25,8 @@ struct pawli_pg_statement {
     const char *sql;
     int n_params;
     const char *const *params;
-    PGresult *rows;             /* after a success; the caller frees them */
-    bool has_pooler, lacks_tls; /* of the connection that ran it */
+    PGresult *rows;                         /* after a success; the caller frees them */
+    bool has_pooler, lacks_tls, is_trusted; /* of the connection that ran it */
 };
 
 struct pawli_pg_store {

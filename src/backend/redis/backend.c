@@ -12,6 +12,7 @@
 #include "backend/redis/lock/acquire_fsm.h"
 #include "backend/redis/lock/store.h"
 #include "backend/redis/node/node.h"
+#include "backend/redis/node/preflight.h"
 #include "backend/redis/protocol/keys.h"
 #include "backend/redis/protocol/request.h"
 #include "backend/redis/topology/topology.h"
@@ -45,12 +46,29 @@ static void adopt_recovery_period(struct pawli_redis_store *store)
     topology->has_recovery = period_ms > 0;
 }
 
+static void warn_of_unsafe_failover(struct pawli_redis_store *store)
+{
+    struct pawli_topology *topology = store->topology;
+    struct pawli_node *node = topology->ops->primary(topology, 0);
+
+    if (store->warned_of_failover || !topology->config->safety_warnings ||
+        !node->server.has_replicas)
+        return;
+    store->warned_of_failover = true;
+    pawli_conn_log(
+        pawli_node_conn(node), PAWL_LOG_WARN,
+        "the server has replicas and recovery_period is off: a failover can grant a lock "
+        "twice. Add recovery_period=30s to the address of every client." PAWLI_HOW_TO_SILENCE);
+}
+
 static void on_state(void *arg, int result, const char *detail)
 {
     struct pawli_redis_store *store = arg;
 
     if (result == 0 && store->recovery.follows_store && store->recovery.period_ms == 0)
         adopt_recovery_period(store);
+    if (result == 0 && store->recovery.period_ms == 0)
+        warn_of_unsafe_failover(store);
     if (result == 0 || store->unusable_ns == 0)
         store->unusable_ns = result == 0 ? 0 : pawli_boot_ns();
     store->env->state(store->env->arg, result, detail);

@@ -15,6 +15,7 @@
 #include "backend/redis/protocol/request.h"
 #include "backend/redlock/quorum.h"
 #include "core/lock_name.h"
+#include "net/endpoint.h"
 #include "net/loop.h"
 #include "platform/libc.h"
 #include "platform/platform.h"
@@ -197,6 +198,7 @@ struct snapshot {
         struct pawli_admin admin; /* runs jobs on this node's store */
         bool is_up;
         const char *rejected;
+        struct pawli_endpoint endpoint;
     } nodes[PAWLI_QUORUM_MAX];
 };
 
@@ -213,6 +215,8 @@ static void copy_state(struct pawli_job *job, struct pawli_store *store)
         s->nodes[i].admin.store = &quorum->voters[i].store->base;
         s->nodes[i].is_up = pawli_node_is_up(pawli_voter_node(&quorum->voters[i]));
         s->nodes[i].rejected = quorum->voters[i].rejected;
+        s->nodes[i].endpoint =
+            pawli_node_conn(pawli_voter_node(&quorum->voters[i]))->dialer.endpoint;
     }
     job->finish(job, 0, NULL);
 }
@@ -283,6 +287,21 @@ static void report_quorum(const struct snapshot *s, struct pawli_report *report)
             N_("recovery_period is off: one node that restarts empty can cause a double grant"));
 }
 
+static void report_shared_host(const struct snapshot *s, struct pawli_report *report)
+{
+    for (size_t i = 0; i < s->n_nodes; i++) {
+        for (size_t j = 0; j < i; j++) {
+            if (strcasecmp(s->nodes[i].endpoint.host, s->nodes[j].endpoint.host) != 0)
+                continue;
+            pawli_report_add(report, PAWL_SEVERITY_WARN, "same-host",
+                             N_("run each node on a machine of its own"),
+                             N_("nodes %s and %s have the same host, so they can fail together"),
+                             PAWLI_DECIMAL(j + 1), PAWLI_DECIMAL(i + 1));
+            return;
+        }
+    }
+}
+
 int pawli_redlock_diagnose(struct pawli_admin *admin, struct pawli_report *report)
 {
     struct snapshot s = { .job.start = copy_state, .admin = admin };
@@ -299,6 +318,8 @@ int pawli_redlock_diagnose(struct pawli_admin *admin, struct pawli_report *repor
         return rc;
     rc = admin->run(admin, &s.job); /* every node has now tried to connect */
     report_quorum(&s, report);
+    if ((report->flags & PAWL_DIAGNOSE_PRODUCTION) != 0)
+        report_shared_host(&s, report);
     return rc;
 }
 

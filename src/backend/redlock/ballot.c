@@ -65,6 +65,7 @@ struct pawli_ballot {
     char *owner;
     char id[PAWLI_ID_LEN + 1];
     uint64_t token; /* 0 until accepted */
+    const char *holder_info;
     int64_t lease_ms;
     int64_t min_hold_ms;
     int64_t sent_ns;
@@ -157,7 +158,7 @@ static struct pawli_request request_for(const struct pawli_ballot *ballot, unsig
                                    .key = ballot->key,
                                    .hold = { .owner = ballot->owner,
                                              .id = ballot->id,
-                                             .holder_info = ballot->quorum->env->holder_info,
+                                             .holder_info = ballot->holder_info,
                                              .lease_ms = ballot->lease_ms,
                                              .token = ballot->token },
                                    .vote.action = action,
@@ -546,6 +547,7 @@ struct pawli_ballot *pawli_ballot_new(struct pawli_quorum *quorum, struct pawli_
     ballot->key = key;
     ballot->owner = memcpy(&ballot->votes[quorum->n_voters], hold->owner, owner_size);
     memcpy(ballot->id, hold->id, sizeof ballot->id);
+    ballot->holder_info = pawli_holder_info(quorum->env, hold);
     ballot->lease_ms = hold->lease_ms;
     ballot->sent_ns = pawli_boot_ns();
     for (size_t i = 0; i < quorum->n_voters; i++) {

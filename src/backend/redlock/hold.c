@@ -70,10 +70,11 @@ struct hold {
     int64_t began_ns;   /* when the acquire reached this backend */
     int64_t attempt_ns; /* when the last attempt started; 0 before the first */
     int64_t straggler_ns;
-    unsigned n_busy;   /* attempts that found the lock busy */
-    bool found_held;   /* one of them would have ended a try */
-    unsigned n_splits; /* of those, the split votes */
-    unsigned action;   /* of the last attempt */
+    unsigned n_busy;         /* attempts that found the lock busy */
+    bool found_held;         /* one of them would have ended a try */
+    unsigned n_splits;       /* of those, the split votes */
+    unsigned action;         /* of the last attempt */
+    const char *busy_detail; /* of the last vote that found the lock busy */
     uint64_t token_increment;
     int error; /* of the last attempt; 0 if it found the lock busy */
     char detail[PAWLI_REDIS_DETAIL];
@@ -257,6 +258,8 @@ static void abandon_attempt(struct hold *hold)
 
 static void complete(struct hold *hold, int result, const struct pawli_grant *grant)
 {
+    const char *detail = result != 0 && result == hold->error ? hold->detail : NULL;
+
     pawli_list_remove(&hold->link);
     pawli_loop_timer_clear(hold->quorum->loop, &hold->timer);
     if (grant == NULL)
@@ -264,7 +267,7 @@ static void complete(struct hold *hold, int result, const struct pawli_grant *gr
     if (grant == NULL || hold->gate_state == GATE_QUEUED)
         leave_gate(hold);
     hold->base.events->acquired(&hold->base, result, grant,
-                                result != 0 && result == hold->error ? hold->detail : NULL);
+                                result == PAWL_EBUSY ? hold->busy_detail : detail);
     hold_unref(&hold->base);
 }
 
@@ -364,6 +367,8 @@ static void on_voted(struct pawli_hold *base, const struct pawli_voter *voter,
     struct pawli_tally *tally = &hold->tally;
     bool has_majority = pawli_tally_add(tally, voter, reply->code, reply->token, reply->detail);
 
+    if (reply->code == PAWL_EBUSY)
+        hold->busy_detail = reply->busy_detail;
     if (has_majority && reply->code == 0)
         on_granted(hold, reply->token);
     else if (has_majority && reply->code == PAWL_EBUSY)

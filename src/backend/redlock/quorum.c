@@ -4,6 +4,7 @@
 #include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 
 #include <pawl.h>
 
@@ -11,6 +12,7 @@
 #include "backend/redis/protocol/keys.h"
 #include "core/lock_name.h"
 #include "core/result.h"
+#include "platform/libc.h"
 #include "platform/platform.h"
 #include "util/map.h"
 
@@ -107,14 +109,14 @@ uint64_t pawli_quorum_next_token(struct pawli_quorum *quorum, uint64_t increment
 
 struct pawli_name *pawli_gate_name(const struct pawli_name *lock_name)
 {
-    size_t size = lock_name->prefix_len + sizeof PAWLI_QUEUE_STEM "{0123456789abcdef}";
-    uint64_t hash = pawli_hash(PAWLI_HASH_START, lock_name->text, lock_name->len);
-    struct pawli_name *name = malloc(sizeof *name + size);
+    static const char suffix[] = ":" PAWLI_QUEUE_STEM "{gate}";
+    struct pawli_name *name = malloc(sizeof *name + lock_name->len + sizeof suffix);
 
     if (name == NULL)
         return NULL;
-    *name = (struct pawli_name){ .refs = 1, .prefix_len = lock_name->prefix_len, .len = size - 1 };
-    (void)snprintf(name->text, size, "%.*s" PAWLI_QUEUE_STEM "{%016llx}", (int)name->prefix_len,
-                   lock_name->text, (unsigned long long)hash);
+    *name = (struct pawli_name){ .refs = 1,
+                                 .prefix_len = lock_name->prefix_len,
+                                 .len = lock_name->len + strlen(suffix) };
+    memcpy(mempcpy(name->text, lock_name->text, lock_name->len), suffix, sizeof suffix);
     return name;
 }

@@ -9,9 +9,11 @@
 
 #include <pawl.h>
 
+#include "backend/admin.h"
 #include "backend/ordered/recipe.h"
 #include "platform/libc.h"
 #include "util/printable.h"
+#include "util/random.h"
 
 #define SEQUENCE_WIDTH 10
 
@@ -104,6 +106,9 @@ bool pawli_zk_parse_contender(const char *node, struct pawli_entry *entry)
      * looks like the '-' that ends a name. So only a number that begins with 0 is trusted. */
     entry->version = number[0] == '0' ? strtol(number, NULL, 10) : -1;
     parse_mode(node, entry);
+    /* Curator's id is a UUID with dashes, and kazoo has no "_c_". */
+    if (strncmp(node, "_c_", 3) != 0 || strcspn(node + 3, "-") != PAWLI_ID_LEN)
+        entry->foreign_detail = pawli_foreign_detail(true);
     return true;
 }
 

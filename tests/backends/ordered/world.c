@@ -522,6 +522,7 @@ void world_start(uint64_t seed, struct settings settings)
     client_env = (struct pawli_store_env){ .loop = world.loop,
                                            .options = &options,
                                            .holder_info = "host 1 1 boot",
+                                           .fixed_holder_info = "host 1 1 boot " PAWLI_FIXED_LEASE,
                                            .freeze = &world.freeze,
                                            .state = ignore_state };
     for (int i = 0; i < settings.n_clients; i++) {

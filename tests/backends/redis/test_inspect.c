@@ -49,10 +49,10 @@ static void inspect_reports_foreign_locks(void **state)
     assert_string_equal(info->holders[0]->owner, "stranger");
     assert_in_range(info->holders[0]->remaining_ms, 1, 5000);
     pawl_lock_info_free(info);
-    server_do(s, "HSET hash someone:7 3");
+    server_do(s, "HSET hash 6b1f40e8:7 3");
     info = inspect(client, "hash");
     assert_string_equal(info->layout, "hash");
-    assert_string_equal(info->holders[0]->owner, "someone:7");
+    assert_string_equal(info->holders[0]->owner, "6b1f40e8:7");
     assert_int_equal(info->holders[0]->count, 3);
     assert_int_equal(info->holders[0]->remaining_ms, -1); /* no TTL */
     pawl_lock_info_free(info);

@@ -69,7 +69,7 @@ internal static unsafe partial class Native
         public long pid, process_start;
         public nint boot_id;
         public long waiting_ms, count, token, remaining_ms, lease_ms, since_ms, held_ms, hard_deadline_ms;
-        public int revoked, in_transaction;
+        public int revoked, in_transaction, fixed_lease;
     }
 
     public struct LockInfo

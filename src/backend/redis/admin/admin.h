@@ -29,6 +29,8 @@ struct pawli_session {
     uint16_t first_slot;
     int64_t replica_acks; /* See barrier.h. */
     int64_t recovery_period_ms;
+    bool follows_store;       /* The URL has no recovery_period. */
+    int64_t marker_period_ms; /* Of other clients, when this one connected; otherwise 0. */
     struct pawli_tenure tenure;
 
     size_t n_visited;    /* Including the current primary. */

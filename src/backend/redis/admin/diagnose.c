@@ -99,6 +99,26 @@ static bool survives_partitions(const struct server *s)
            (s->is_cluster ? s->session.replica_acks != 0 : s->session.tenure.epoch >= 0);
 }
 
+static bool is_production(const struct server *s)
+{
+    return (s->report->flags & PAWL_DIAGNOSE_PRODUCTION) != 0;
+}
+
+/* A promoted server has had a failover, even if its replica is not back yet. */
+static bool can_fail_over(const struct server *s)
+{
+    return s->n_replicas > 0 || s->is_promoted || s->session.tenure.epoch >= 0;
+}
+
+/* AOF does not make a failover safe, so the advice for a server with replicas leaves it out. */
+static const char *data_loss_fix(const struct server *s)
+{
+    if (can_fail_over(s))
+        return N_("add recovery_period=30s to the address of every client");
+    return N_(
+        "add recovery_period=30s to the address of every client. If the server can never fail over, appendonly yes with appendfsync always is enough");
+}
+
 static void check_writes(struct server *s)
 {
     const redisReply *reply;
@@ -136,7 +156,7 @@ static void check_min_replicas(struct server *s)
     if (connected > 0 && required == 0 && survives_partitions(s))
         return;
     if (connected == 0 && required == 0)
-        REPORT(s, INFO, "replicas", NULL, N_("no replicas: failover is not possible"));
+        REPORT(s, INFO, "replicas", NULL, N_("no replicas are connected"));
     else if (s->is_before_7)
         REPORT(
             s, required > 0 ? FAIL : WARN, id, N_("upgrade to Redis 7 or Valkey"),
@@ -190,7 +210,7 @@ static void check_replication(struct server *s)
 static void check_cluster(struct server *s)
 {
     const char *fix = N_("run redis-cli --cluster check");
-    const char *state, *slots_ok;
+    const char *state, *slots_ok, *coverage;
 
     if (!s->is_cluster)
         return;
@@ -209,8 +229,11 @@ static void check_cluster(struct server *s)
         REPORT(
             s, WARN, "migration", fix,
             N_("a hash slot is migrating: its new locks wait, and a failover can grant them twice"));
-    if (strcmp(config_get(s, "cluster-require-full-coverage"), "yes") == 0)
-        REPORT(s, WARN, "coverage", "CONFIG SET cluster-require-full-coverage no",
+    coverage = config_get(s, "cluster-require-full-coverage");
+    if (*coverage == '\0')
+        pawli_report_unverified(s->report, "coverage", "cluster-require-full-coverage");
+    else if (strcmp(coverage, "yes") == 0)
+        REPORT(s, WARN, "coverage", N_("set cluster-require-full-coverage no on all nodes"),
                N_("one failed shard stops the locks of all shards"));
     if (is_denied(SEND(s, "ASKING")))
         REPORT(s, FAIL, "permission", N_("pawl acl prints the required ACL rule"),
@@ -253,8 +276,7 @@ static void check_fsync(struct server *s)
     else if (strcmp(policy, "always") == 0)
         REPORT(s, OK, "appendfsync", NULL, "appendfsync always");
     else
-        REPORT(s, strcmp(policy, "everysec") == 0 ? WARN : FAIL, "appendfsync",
-               N_("set appendfsync always, or protect the resource with fencing tokens"),
+        REPORT(s, strcmp(policy, "everysec") == 0 ? WARN : FAIL, "appendfsync", data_loss_fix(s),
                N_("appendfsync %s: a power failure loses recently granted locks"), policy);
     if (strcmp(config_get(s, "no-appendfsync-on-rewrite"), "yes") == 0)
         REPORT(s, WARN, "fsync-on-rewrite", "CONFIG SET no-appendfsync-on-rewrite no",
@@ -275,8 +297,7 @@ static void check_persistence(struct server *s)
     } else if (s->session.recovery_period_ms > 0) {
         REPORT(s, OK, "aof", NULL, N_("AOF is not needed: recovery_period covers a restart"));
     } else if (info_equals(s, "aof_enabled:", "0")) {
-        REPORT(s, FAIL, "aof", N_("run CONFIG SET appendonly yes, and also set it in redis.conf"),
-               N_("AOF is disabled: a restart loses held locks"));
+        REPORT(s, FAIL, "aof", data_loss_fix(s), N_("AOF is disabled: a restart loses held locks"));
     } else {
         pawli_report_unverified(s->report, "aof", "appendonly");
     }
@@ -440,7 +461,11 @@ static void check_node_timeout(struct server *s)
     long long outage_ms = failover_ms(s) + s->session.tenure.margin_ms;
     long long lease_ms = s->session.admin->options->lease_ms;
 
-    if (s->is_cluster && s->n_replicas > 0 && outage_ms > lease_ms * 2 / 3)
+    if (!s->is_cluster || s->n_replicas == 0)
+        return;
+    if (*config_get(s, "cluster-node-timeout") == '\0')
+        pawli_report_unverified(s->report, "node-timeout", "cluster-node-timeout");
+    else if (outage_ms > lease_ms * 2 / 3)
         REPORT(s, WARN, "node-timeout", N_("set cluster-node-timeout to about 5000 on all nodes"),
                N_("a failover can take %s ms: holders with a lease of %s ms can lose their locks"),
                PAWLI_DECIMAL(outage_ms), PAWLI_DECIMAL(lease_ms));
@@ -451,9 +476,14 @@ static void check_recovery(struct server *s)
     long long stall_ms = s->session.recovery_period_ms + s->session.tenure.margin_ms;
 
     if (s->session.recovery_period_ms == 0) {
-        REPORT(
-            s, INFO, "recovery", NULL,
-            N_("recovery_period is off: locks are exclusive only while the server keeps its data"));
+        if (can_fail_over(s))
+            REPORT(s, is_production(s) ? FAIL : WARN, "recovery", data_loss_fix(s),
+                   N_("recovery_period is off: a failover can grant a lock twice"));
+        else
+            REPORT(
+                s, INFO, "recovery",
+                N_("a managed service may hide its replicas: if it can fail over, add recovery_period=30s to the address of every client"),
+                N_("recovery_period is off: locks are exclusive only while the server keeps its data"));
         if (strcmp(config_get(s, "replica-read-only"), "no") == 0)
             REPORT(
                 s, WARN, "writable-replica", "CONFIG SET replica-read-only yes",
@@ -477,6 +507,54 @@ static void check_recovery(struct server *s)
     check_recovery_marker(s);
 }
 
+/* The marker shows the period of the other clients. A cluster's default needs no parameter. */
+static void check_same_period(struct server *s)
+{
+    const char *fix = N_("give every client the same recovery_period");
+    const struct pawli_session *session = &s->session;
+
+    if (s->is_cluster || session->marker_period_ms == 0)
+        return;
+    if (session->follows_store)
+        REPORT(
+            s, WARN, "same-period", fix,
+            N_("other clients have a recovery_period of %s ms, but this address has none: it is not protected after a restart"),
+            PAWLI_DECIMAL(session->marker_period_ms));
+    else if (session->marker_period_ms != session->recovery_period_ms)
+        REPORT(s, WARN, "same-period", fix,
+               N_("the last clients had a recovery_period of %s ms, but this address has %s ms"),
+               PAWLI_DECIMAL(session->marker_period_ms),
+               PAWLI_DECIMAL(session->recovery_period_ms));
+}
+
+static bool has_flag(const redisReply *flags, const char *name)
+{
+    for (size_t i = 0; i < flags->elements; i++)
+        if (strcmp(flags->element[i]->str, name) == 0)
+            return true;
+    return false;
+}
+
+/* A password for a named user protects nothing while the default user has none. */
+static void check_login(struct server *s)
+{
+    const char *user = s->session.admin->options->username;
+    const redisReply *flags;
+
+    if (!s->report->has_login) {
+        pawli_report_no_login(s->report);
+        return;
+    }
+    if (!is_production(s) || user == NULL || s->session.admin->options->cert_file != NULL)
+        return;
+    flags = pawli_reply_at(SEND(s, "ACL", "GETUSER", "default"), 1);
+    if (flags->type != REDIS_REPLY_ARRAY)
+        REPORT(s, PAWL_SEVERITY_SKIPPED, "auth", NULL,
+               N_("cannot check whether the user \"default\" needs a password"));
+    else if (has_flag(flags, "on") && has_flag(flags, "nopass"))
+        pawli_report_no_login(s->report);
+}
+
 static void check_replica_acks(struct server *s)
 {
     const char *id = "replica-acks";
@@ -487,7 +565,8 @@ static void check_replica_acks(struct server *s)
         return;
     if (acks == 0)
         REPORT(
-            s, INFO, id, NULL,
+            s, INFO, id,
+            N_("if partitions must be safe, set replica_acks to the number of replicas, in addition to recovery_period"),
             N_("replica_acks is off: an old primary can keep granting locks during a partition"));
     else if (s->info_len == 0)
         report_denied(s, "info", LOCKING);
@@ -558,11 +637,23 @@ static void check_server(struct server *s)
 {
     /* The gravest problems come first. The latency samples give all sentinels time to reply. */
     static void (*const checks[])(struct server *) = {
-        check_writes,   check_version,           check_replication,
-        check_cluster,  check_latency_and_clock, check_topology,
-        check_memory,   check_persistence,       check_clients,
-        check_history,  check_slow_scripts,      check_permissions,
-        check_recovery, check_replica_acks,      check_node_timeout,
+        check_writes,
+        check_version,
+        check_replication,
+        check_cluster,
+        check_latency_and_clock,
+        check_topology,
+        check_memory,
+        check_persistence,
+        check_clients,
+        check_history,
+        check_slow_scripts,
+        check_permissions,
+        check_recovery,
+        check_replica_acks,
+        check_node_timeout,
+        check_same_period,
+        check_login,
     };
     const redisReply *info = SEND(s, "INFO", "ALL");
 

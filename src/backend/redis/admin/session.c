@@ -82,6 +82,8 @@ static void end_job(struct pawli_session *session, int code, const char *detail)
                        pawli_dialer_host(dialer), dialer->endpoint.port);
         session->replica_acks = node->barrier.acks;
         session->recovery_period_ms = session->store->recovery.period_ms;
+        session->follows_store = session->store->recovery.follows_store;
+        session->marker_period_ms = node->server.recovery_period_ms;
         session->tenure = node->tenure;
     }
     session->store->n_requests--;

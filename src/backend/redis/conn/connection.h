@@ -38,6 +38,7 @@ struct pawli_conn_config {
     int64_t db;
     bool has_replica_acks; /* the URL sets it; see node/barrier.h */
     int64_t replica_acks;
+    bool safety_warnings;  /* the URL parameter */
     const char *log_label; /* NULL: "redis" */
     void (*log)(void *arg, enum pawl_log_level level, const char *line);
     void *log_arg;
@@ -48,6 +49,7 @@ struct pawli_conn_config {
     bool is_cluster;  /* set by the topology; also covers nodes that have not connected yet */
     /* '~' and the client's channel. All nodes share it, because wait queues move between them. */
     char polling_name[PAWL_NAME_MAX];
+    bool warned_of_eviction;
     uint64_t n_connects; /* of all pipelines, present and former */
     uint64_t n_commands;
 };

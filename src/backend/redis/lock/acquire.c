@@ -159,8 +159,10 @@ static void on_acquire_reply(struct pawli_request *req)
         send_acquire(hold);
         return;
     }
-    if (code == PAWL_EBUSY || code == PAWLI_QUEUED)
+    if (code == PAWL_EBUSY || code == PAWLI_QUEUED) {
+        hold->busy_detail = req->reply.busy_detail;
         hold->base.events->waiting(&hold->base);
+    }
     /* A client subscribes only when it first has to wait, and cannot queue before that. The busy
      * reply has a ticket, with which a later attempt takes the position that this one would have.
      */
@@ -264,7 +266,8 @@ static void report_failure(struct pawli_redis_hold *hold, int result)
     const char *detail =
         hold->detail != NULL ? hold->detail : pawli_node_detail(pawli_redis_node_of(hold));
 
-    hold->base.events->acquired(&hold->base, result, NULL, result == PAWL_EBUSY ? NULL : detail);
+    hold->base.events->acquired(&hold->base, result, NULL,
+                                result == PAWL_EBUSY ? hold->busy_detail : detail);
     if (hold->fsm.state == PAWLI_WAIT_ABANDONED)
         withdraw_attempt(hold);
 }

@@ -89,7 +89,8 @@ struct pawli_hold_args pawli_redis_hold_args(const struct pawli_redis_hold *hold
 {
     return (struct pawli_hold_args){ .owner = hold->base.owner,
                                      .id = hold->base.id,
-                                     .holder_info = hold->store->env->holder_info,
+                                     .holder_info =
+                                         pawli_holder_info(hold->store->env, &hold->base),
                                      .mode = hold->base.mode,
                                      .limit = hold->base.limit,
                                      .lease_ms = hold->base.lease_ms,

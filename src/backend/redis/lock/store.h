@@ -24,7 +24,8 @@ struct pawli_redis_store {
     const struct pawli_store_env *env;
     struct pawli_loop *loop;
     struct pawli_topology *topology;
-    bool closing;      /* requests are failing for good: do not use a node */
+    bool closing; /* requests are failing for good: do not use a node */
+    bool warned_of_failover;
     size_t n_requests; /* submitted and not done */
     uint64_t jitter_seed;
     bool warned_token_ahead;
@@ -65,7 +66,8 @@ struct pawli_redis_hold {
 
     /* Acquire. */
     struct pawli_wait fsm;
-    char *detail; /* of the last failed request */
+    char *detail;            /* of the last failed request */
+    const char *busy_detail; /* of the last attempt that found the lock busy */
     bool sent_unsubscribed;
     uint64_t
         n_earlier_releases; /* store->n_releases when the acquire, or later the release, began */

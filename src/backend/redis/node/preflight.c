@@ -54,6 +54,9 @@ static int check_role(struct pawli_conn *conn, const redisReply *reply)
     char host[PAWLI_PRINTABLE_LEN];
 
     result->role_error = 0;
+    /* A primary lists its replicas. Some users may run only one of ROLE and INFO. */
+    result->has_replicas =
+        pawli_reply_has(reply, 2, REDIS_REPLY_ARRAY) && reply->element[2]->elements > 0;
     if (strcmp(role, "sentinel") == 0)
         return this_is_a_sentinel(conn);
     /* After any other reply, the probe still detects a read-only replica. */
@@ -141,20 +144,25 @@ static int check_server(struct pawli_conn *conn, const redisReply *reply)
         pawli_printable(result->version, strlen(result->version), text));
 }
 
-static int check_eviction(struct pawli_conn *conn, const redisReply *reply)
+/* Reads the default sections of INFO. A server that refuses it is used without these checks. */
+static int check_settings(struct pawli_conn *conn, const redisReply *reply)
 {
     struct pawli_preflight *result = conn->steps_arg;
-    bool already_warned = result->evicts;
+    struct pawli_conn_config *config = conn->config;
     char text[PAWLI_PRINTABLE_LEN];
-    char policy[32];
+    char value[32];
 
-    pawli_info_field(reply, "maxmemory_policy:", policy, sizeof policy);
-    result->evicts = policy[0] != '\0' && strcmp(policy, "noeviction") != 0;
-    if (result->evicts && !already_warned)
-        pawli_conn_log(conn, PAWL_LOG_WARN,
-                       "maxmemory-policy is %s: locks may be evicted before their lease "
-                       "ends; use noeviction",
-                       pawli_printable(policy, strlen(policy), text));
+    pawli_info_field(reply, "connected_slaves:", value, sizeof value);
+    result->has_replicas |= strtol(value, NULL, 10) > 0;
+    pawli_info_field(reply, "maxmemory_policy:", value, sizeof value);
+    if (value[0] == '\0' || strcmp(value, "noeviction") == 0 || !config->safety_warnings ||
+        config->warned_of_eviction)
+        return 0;
+    config->warned_of_eviction = true;
+    pawli_conn_log(conn, PAWL_LOG_WARN,
+                   "maxmemory-policy is %s: the server can evict a held lock and grant it again. "
+                   "Set it to noeviction." PAWLI_HOW_TO_SILENCE,
+                   pawli_printable(value, strlen(value), text));
     return 0;
 }
 
@@ -270,7 +278,7 @@ void pawli_preflight_install(struct pawli_conn *conn, struct pawli_preflight *re
         { .command = "ROLE", .check = check_role },
         { .command = "HELLO", .argument = "2", .check = check_hello },
         { .command = "INFO", .argument = "server", .check = check_server },
-        { .command = "INFO", .argument = "memory", .check = check_eviction },
+        { .command = "INFO", .check = check_settings },
         { .encode = encode_probe, .check = check_probe },
         { .encode = encode_shard_probe, .check = check_shard_probe, .repeats = SHARD_PROBES - 1 },
     };

@@ -13,6 +13,9 @@
 #include "backend/redis/conn/connection.h"
 #include "backend/redis/protocol/format.h"
 
+/* Ends each warning about an unsafe server. */
+#define PAWLI_HOW_TO_SILENCE " To accept the risk, add safety_warnings=false to the address"
+
 /* Describes the server while the connection is ready. */
 struct pawli_preflight {
     int64_t time_us;                /* during the handshake */
@@ -22,7 +25,7 @@ struct pawli_preflight {
     char version[32];               /* "" if unknown */
     bool cluster;
     int role_error;
-    bool evicts;
+    bool has_replicas;
     int n_shard_replies;
     char shard_run_id[PAWLI_RUN_ID_SIZE];
 };

@@ -1,4 +1,5 @@
 /* Decodes the reply of inspect.lua. */
+#include <ctype.h>
 #include <limits.h>
 #include <stdbool.h>
 #include <stdint.h>
@@ -22,7 +23,7 @@ enum { OWNER, PROCESS, COUNT, TTL_MS, TOKEN, GRANTED_MS, LEASE_MS, LIFETIME_MS, 
 enum { WAITER_MODE = PROCESS + 1, REQUESTED_MS };
 
 #define NUMBER_MAX (INT64_C(1) << 53)
-#define MIN_RANDOM_OWNER_LEN 16
+#define MIN_CLIENT_ID_LEN 4
 
 /* Any client may have written the record, so a missing or out-of-range number reads as 0. */
 static int64_t number_at(const redisReply *array, size_t i, int64_t max)
@@ -50,6 +51,18 @@ static bool is_entry_list(const redisReply *reply, size_t index, size_t min_len)
     return list->elements >= min_len && list->elements <= PAWL_INFO_LIST_MAX;
 }
 
+/* Redisson, and the locks that copy it, name an owner "<UUID>:<thread id>". A hash with any other
+ * field is more likely application data, such as {"code": 482913} or {"sku:42": 3}. */
+static bool looks_like_an_owner(const char *field)
+{
+    size_t len = strspn(field, "0123456789abcdefABCDEF-");
+    bool has_letter = strspn(field, "0123456789-") < len;
+    bool has_digit = strcspn(field, "0123456789") < len;
+
+    return len >= MIN_CLIENT_ID_LEN && has_letter && has_digit && field[len] == ':' &&
+           isdigit((unsigned char)field[len + 1]);
+}
+
 static bool add_holder(struct pawl_lock_info *info, const redisReply *entry, int64_t now_ms)
 {
     const redisReply *owner = entry->element[OWNER];
@@ -68,10 +81,12 @@ static bool add_holder(struct pawl_lock_info *info, const redisReply *entry, int
     holder->lease_ms = number_at(entry, LEASE_MS, NUMBER_MAX);
     holder->hard_deadline_ms = lifetime_ms == 0 ? 0 : holder->since_ms + lifetime_ms;
     holder->revoked = (int)number_at(entry, REVOKED, 1);
-    if (info->kind == PAWL_KIND_PAWL)
+    if (info->kind == PAWL_KIND_PAWL) {
         holder->held_ms = MAX(now_ms - holder->since_ms, 0); /* the clock may have been set back */
-    else if (persistent && owner->len < MIN_RANDOM_OWNER_LEN)
-        info->kind = PAWL_KIND_AMBIGUOUS; /* Probably a counter, such as {"visits": 7}. */
+    } else if (!looks_like_an_owner(owner->str)) {
+        info->kind = PAWL_KIND_AMBIGUOUS;
+        holder->count = 1; /* the value may be a secret */
+    }
     return true;
 }
 

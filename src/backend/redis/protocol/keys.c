@@ -63,6 +63,22 @@ static size_t write_auxiliary(char *out, const struct pawli_key *key, char kind,
     return (size_t)(at - out);
 }
 
+size_t pawli_key_longest_prefix(const struct pawli_key *key)
+{
+    size_t len = strcspn(key->name, "{}"); /* a prefix has no braces, and a name is not empty */
+
+    return MAX(MIN(len, MIN(key->name_len - 1, PAWLI_PREFIX_MAX)), key->prefix_len);
+}
+
+size_t pawli_key_queue_name(const struct pawli_key *key, size_t prefix_len,
+                            char name[PAWLI_QUEUE_NAME_SIZE])
+{
+    struct pawli_key other = *key;
+
+    other.prefix_len = prefix_len;
+    return write_auxiliary(name, &other, 'q', true);
+}
+
 uint16_t pawli_marker_name(const char *prefix, int tag, char name[PAWL_NAME_MAX])
 {
     (void)snprintf(name, PAWL_NAME_MAX, "%s" PAWLI_MARKER_STEM "{%d}", prefix != NULL ? prefix : "",

@@ -44,6 +44,16 @@ struct pawli_key {
     const char *counter;    /* <prefix>pawl:f:{tag} */
 };
 
+/* A client that has none of the application's prefix, or only its start, sees the rest as part of
+ * the name. Returns the length of the longest prefix that the lock's other clients can have. */
+size_t pawli_key_longest_prefix(const struct pawli_key *key);
+
+#define PAWLI_QUEUE_NAME_SIZE (2 * PAWL_NAME_MAX)
+/* Writes the name of the queue that clients with a prefix of this length use. Returns its length.
+ */
+size_t pawli_key_queue_name(const struct pawli_key *key, size_t prefix_len,
+                            char name[PAWLI_QUEUE_NAME_SIZE]);
+
 /* Builds the keys of a lock. Arguments and results: pawli_name_new(). */
 int pawli_key_new(const char *prefix, const void *name, size_t name_len,
                   struct pawli_key **ret_key);

@@ -141,6 +141,19 @@ static void begin_script(struct call *call, size_t n_keys, size_t n_args)
     pawli_command_text(&call->cmd, PAWLI_DECIMAL(n_keys));
 }
 
+/* Waiters under an unknown prefix must not be reported as none, so this names every possible queue.
+ * All of them begin with this client's prefix and are in the lock's hash slot. */
+static void put_inspect(struct call *call, const struct pawli_key *key)
+{
+    size_t longest = pawli_key_longest_prefix(key);
+    char queue[PAWLI_QUEUE_NAME_SIZE];
+
+    begin_script(call, 2 + longest - key->prefix_len, 0);
+    pawli_command_arg(&call->cmd, key->name, key->name_len);
+    for (size_t len = key->prefix_len; len <= longest; len++)
+        pawli_command_arg(&call->cmd, queue, pawli_key_queue_name(key, len, queue));
+}
+
 /* In a cluster the marker is in another slot than the lock, so it cannot be a declared key. The
  * lock's name takes its place, and the script finds the marker: see lua/lib/recovery.lua. */
 static void put_marker_key(struct call *call)
@@ -328,9 +341,7 @@ static void put_script(struct call *call)
                                        PAWLI_DECIMAL(req->reclaim.age_ms)));
         break;
     case PAWLI_OP_INSPECT:
-        begin_script(call, 2, 0);
-        pawli_command_arg(cmd, req->key->name, req->key->name_len);
-        pawli_command_arg(cmd, req->key->queue, req->key->queue_len);
+        put_inspect(call, req->key);
         break;
     case PAWLI_OP_FORCE:
         begin_with_lock_keys(call, 4);
@@ -392,6 +403,7 @@ enum element {
     LIFETIME,
     TICKET,
     HEAD,
+    FOREIGN, /* the PTTL of a key that is not a pawl lock; otherwise absent */
     RECOVERY_MS,
     NUMBER, /* only for an error message */
     NOTIFICATION,
@@ -409,8 +421,8 @@ static const struct reply_format {
     enum element elements[5];
 } reply_formats[] = {
     { OP(ACQUIRE) | OP(VOTE), PAWL_OK, { TOKEN, HOLDS, TTL, LIFETIME } },
-    { OP(ACQUIRE), PAWLI_QUEUED, { PTTL, TICKET, HEAD } },
-    { OP(ACQUIRE), PAWL_EBUSY, { PTTL, TICKET, HEAD } },
+    { OP(ACQUIRE), PAWLI_QUEUED, { PTTL, TICKET, HEAD, FOREIGN } },
+    { OP(ACQUIRE), PAWL_EBUSY, { PTTL, TICKET, HEAD, FOREIGN } },
     { OP(ACQUIRE), PAWL_EMODE, { NUMBER, NUMBER } },
     { OP(ACQUIRE), PAWL_EUPGRADE, { END } },
     { OP(ACQUIRE), PAWL_EQUEUEFULL, { END } },
@@ -419,7 +431,7 @@ static const struct reply_format {
     { OP(RELEASE), PAWL_STILL_HELD, { HOLDS_LEFT, NOTIFICATION } },
     { OP(RELEASE), PAWL_ENOTHELD, { HOLDS_LEFT, NOTIFICATION } },
     { OP(RECLAIM), PAWL_OK, { TTL } },
-    { OP(VOTE), PAWL_EBUSY, { OTHER_TOKEN } },
+    { OP(VOTE), PAWL_EBUSY, { OTHER_TOKEN, FOREIGN } },
     { OP(VOTE), PAWLI_STALE_TOKEN, { OTHER_TOKEN } },
     { OP(RENEW) | OP(EXTEND) | OP(INSPECT) | OP(FORCE) | OP(INIT), PAWL_OK, { END } },
     { OP(ACQUIRE) | OP(RECLAIM) | OP(VOTE) | OP(FORCE), PAWL_ENOTHELD, { END } },
@@ -502,6 +514,9 @@ static bool read_element(struct pawli_reply *out, enum element element, const re
     case HEAD:
         out->head = number == 1;
         return true;
+    case FOREIGN:
+        out->busy_detail = pawli_foreign_detail(number >= 0);
+        return true;
     case RECOVERY_MS:
         out->recovery_ms = MIN(number, INT32_MAX);
         return number > 0;
@@ -529,8 +544,9 @@ static bool read_array(struct pawli_request *req, const redisReply *reply)
     req->reply.code = format->code;
     req->server_us = int_at(reply, 1);
     for (size_t i = 0; format->elements[i] != END; i++)
-        if (FIRST_ELEMENT + i >= reply->elements ||
-            !read_element(&req->reply, format->elements[i], reply->element[FIRST_ELEMENT + i]))
+        if (FIRST_ELEMENT + i >= reply->elements ? format->elements[i] != FOREIGN
+                                                 : !read_element(&req->reply, format->elements[i],
+                                                                 reply->element[FIRST_ELEMENT + i]))
             return false;
     return req->reply.code != PAWL_ENOTREADY || req->recovery != NULL;
 }

@@ -50,7 +50,7 @@ struct pawli_waiter_args {
 struct pawli_hold_args {
     const char *owner;
     const char *id;          /* 32 hex digits; a secret */
-    const char *holder_info; /* "host pid start boot" for operators */
+    const char *holder_info; /* see pawli_holder_info() */
     enum pawl_mode mode;
     int limit; /* of a semaphore; otherwise 0 */
     int64_t lease_ms;
@@ -125,7 +125,8 @@ struct pawli_tenure {
 
 struct pawli_reply {
     int code;
-    const char *detail; /* explains an error, or NULL; valid until done returns */
+    const char *detail;      /* explains an error, or NULL; valid until done returns */
+    const char *busy_detail; /* static; NULL unless a key that is not a pawl lock is in the way */
     int64_t ttl_ms;
     int64_t hard_deadline_ms; /* time left of an earlier grant; 0: not reported */
     uint64_t token;

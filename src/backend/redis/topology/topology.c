@@ -47,6 +47,7 @@ int pawli_topology_configure(struct pawli_url *url, const struct pawli_store_env
                                           .credentials = env->credentials,
                                           .use_tls = url->tls,
                                           .has_replica_acks = acks != NULL,
+                                          .safety_warnings = true,
                                           .log = env->log,
                                           .log_arg = env->arg };
     if (acks != NULL && strcasecmp(acks, "connected") == 0)
@@ -54,7 +55,8 @@ int pawli_topology_configure(struct pawli_url *url, const struct pawli_store_env
     else if (pawli_url_take_int(url, "replica_acks", ACKS_MAX, &config->replica_acks) < 0)
         return pawli_url_error("replica_acks must be \"connected\" or a number from 0 to %d",
                                ACKS_MAX);
-    if (pawli_url_take_int(url, "db", INT32_MAX, &config->db) < 0)
+    if (pawli_url_take_int(url, "db", INT32_MAX, &config->db) < 0 ||
+        pawli_url_take_bool(url, "safety_warnings", &config->safety_warnings) < 0)
         return PAWL_EURL;
     return take_address_map(url, map);
 }

@@ -7,7 +7,8 @@
 --   now_us   granted with the full lease; the token is now_us (an integer is the cheapest reply)
 --   -ticket  queued behind other waiters
 --   {PAWL_OK, now_us, token, number of holds, ttl_ms, remaining lifetime in ms (0: not reported)}
---   {PAWL_EBUSY or QUEUED, now_us, ttl_ms, ticket, 1 if first in the queue}
+--   {PAWL_EBUSY or QUEUED, now_us, ttl_ms, ticket, 1 if first in the queue,
+--    ttl_ms again if the key is not a pawl lock}
 --   {PAWL_ENOTHELD, now_us}   the hold id was canceled
 --   {PAWL_ENOTREADY, ...}     see check_recovery
 --   {PAWL_EMODE, now_us, the holders' mode, their limit}
@@ -117,10 +118,12 @@ local function acquire(index)
   end
 
   --@import next_expiry_ms, enqueue
-  if subscriber == '' then return {PAWL_EBUSY, now_us, next_expiry_ms(record), ticket, 0} end
+  local expiry_ms = next_expiry_ms(record)
+  local foreign_ttl_ms = record.foreign and expiry_ms or nil
+  if subscriber == '' then return {PAWL_EBUSY, now_us, expiry_ms, ticket, 0, foreign_ttl_ms} end
   local was_empty, failure
   ticket, was_empty, failure = enqueue(context, entry, old_ticket + 0)
-  return failure or {QUEUED, now_us, next_expiry_ms(record), ticket, was_empty and 1 or 0}
+  return failure or {QUEUED, now_us, expiry_ms, ticket, was_empty and 1 or 0, foreign_ttl_ms}
 end
 
 if n_requests == 1 then return acquire(1) end

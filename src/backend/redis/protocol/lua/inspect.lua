@@ -6,7 +6,8 @@
 -- holder:  {owner, holder_info, count, ttl_ms, token, granted_ms, lease_ms, lifetime_ms, revoked}
 --          Another client's holder ends after ttl_ms.
 -- waiter:  {owner, holder_info, mode, requested_ms}
-local lock, queue = unpack(KEYS)
+-- The other keys are the names that the wait queue has under each prefix that the waiters may use.
+local lock = KEYS[1]
 -- Holders, and waiters, in a reply. Equals PAWL_INFO_LIST_MAX.
 local max_listed = 100
 -- Bytes returned of an owner or holder info, and of a string lock's value.
@@ -19,14 +20,19 @@ if not record then return {PAWL_ESERVER, now_us, err} end
 if record.error then return {record.error, now_us} end
 
 local n_waiters, waiters = 0, {}
-if redis.call('TYPE', queue).ok == 'zset' then
-  n_waiters = redis.call('ZCARD', queue)
+local function add_waiters(queue)
+  if redis.call('TYPE', queue).ok ~= 'zset' then return end
+  n_waiters = n_waiters + redis.call('ZCARD', queue)
   for _, entry in ipairs(redis.call('ZRANGE', queue, 0, max_listed - 1)) do
     local waiter = parse_hold(entry)
-    if waiter then
+    if waiter and #waiters < max_listed then
       table.insert(waiters, {waiter.owner, waiter.holder_info, waiter.mode, waiter.requested_ms})
     end
   end
+end
+
+if record.size > 0 and redis.call('EXISTS', unpack(KEYS, 2)) > 0 then
+  for i = 2, #KEYS do add_waiters(KEYS[i]) end
 end
 
 local holders = {}
