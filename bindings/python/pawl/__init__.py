@@ -15,8 +15,10 @@ from ._fence import Fence
 from ._handle import Handle
 from ._lock import Lock
 from ._owner import Owner, owner
-from ._records import Credentials, DetachedHold, Event, Holder, LockInfo, Stats, Waiter
+from ._records import (Credentials, DetachedHold, Event, Finding, Holder, LockInfo, Report, Stats,
+                       Waiter)
 
 __all__ = ["AccessDenied", "Client", "Credentials", "DetachedHold", "Error", "Event", "Fence",
-           "Handle", "Holder", "InvalidLockName", "Lock", "LockBusy", "LockInfo", "LockLost",
-           "Owner", "Stats", "StoreError", "UsageError", "Waiter", "current_handle", "owner"]
+           "Finding", "Handle", "Holder", "InvalidLockName", "Lock", "LockBusy", "LockInfo",
+           "LockLost", "Owner", "Report", "Stats", "StoreError", "UsageError", "Waiter",
+           "current_handle", "owner"]

@@ -19,7 +19,7 @@ from ._names import Name, NameFunction, encode_name, to_text
 from ._options import (DEFAULT, DEFAULT_WAIT_S, TIMEOUT, WAIT, Duration, encode, lock_options,
                        lock_times)
 from ._owner import Owner
-from ._records import Credentials, Event, LockInfo, Stats, read_lock_info
+from ._records import Credentials, Event, LockInfo, Report, Stats, read_lock_info, read_report
 
 
 class Client(native.Unpicklable):
@@ -158,6 +158,25 @@ class Client(native.Unpicklable):
         self._request((), native.list_locks, encode("pattern", pattern), 0, 0, pointer)
         found = ctypes.cast(pointer, ctypes.POINTER(native.LockList)).contents
         return [read_lock_info(info.contents) for info in found.locks[:found.n_locks]]
+
+    def diagnose(self, *, production: bool = False) -> Report:
+        """Check whether the store is configured safely for locks, as `pawl doctor` does.
+
+        The call sends about 50 requests to each server, and writes a temporary key.
+
+        Args:
+            production: Also require TLS and a password, and warn if a safety check cannot run.
+
+        Raises:
+            StoreError: No server could be checked.
+        """
+        pointer = native.ReportPointer()
+        self._request((), native.diagnose, native.DIAGNOSE_PRODUCTION if production else 0, pointer)
+        return read_report(ctypes.cast(pointer, ctypes.POINTER(native.Report)).contents)
+
+    async def diagnose_async(self, *, production: bool = False) -> Report:
+        """Like diagnose(), without blocking the event loop."""
+        return await asyncio.to_thread(self.diagnose, production=production)
 
     def force_release(self, name: Name, *, token: int | None = None, now: bool = False,
                       foreign: bool = False) -> bool:

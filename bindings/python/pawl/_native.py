@@ -19,6 +19,7 @@ NO_RENEW, CONFIRM = 1, 2
 CAP_FIFO = 1
 KIND_PAWL = 0
 FORCE_NOW, FORCE_FOREIGN = 1, 2
+DIAGNOSE_PRODUCTION = 2
 LOG_ERROR = 1
 (LOG_KIND_STORE, LOG_KIND_CONNECTED, LOG_KIND_CREDENTIALS, LOG_KIND_LINES_DROPPED,
  LOG_KIND_LEASE_SHORTENED, LOG_KIND_RENEWAL, LOG_KIND_LOCK_LOST, LOG_KIND_RELEASE_UNCONFIRMED,
@@ -70,7 +71,7 @@ class OwnerInfo(ctypes.Structure):
         *_fields(c_int64, "pid process_start"), ("boot_id", c_char_p),
         *_fields(c_int64, "waiting_ms count"), ("token", c_uint64),
         *_fields(c_int64, "remaining_ms lease_ms since_ms held_ms hard_deadline_ms"),
-        *_fields(c_int, "revoked in_transaction")]
+        *_fields(c_int, "revoked in_transaction fixed_lease")]
 
 
 class LockInfo(ctypes.Structure):
@@ -84,6 +85,15 @@ class LockInfo(ctypes.Structure):
 class LockList(ctypes.Structure):
     _fields_ = [("n_locks", c_size_t), ("locks", POINTER(POINTER(LockInfo))),
                 ("truncated", c_int), ("n_unreadable", c_size_t)]
+
+
+class Finding(ctypes.Structure):
+    _fields_ = [("severity", c_int), *_fields(c_char_p, "id server message fix format"),
+                ("n_args", c_size_t), ("args", c_void_p)]
+
+
+class Report(ctypes.Structure):
+    _fields_ = [("worst", c_int), ("n_findings", c_size_t), ("findings", POINTER(POINTER(Finding)))]
 
 
 class Stats(ctypes.Structure):
@@ -179,6 +189,9 @@ release_detached = _function("release_detached", c_int, c_void_p, c_char_p, c_ch
 force_release = _function("force_release", c_int, c_void_p, c_char_p, c_uint64, c_uint, blocks=True)
 inspect = _function("inspect", c_int, c_void_p, c_char_p, _OUT, blocks=True)
 list_locks = _function("list", c_int, c_void_p, c_char_p, c_uint, c_size_t, _OUT, blocks=True)
+holder_state = _function("holder_state", c_int, POINTER(LockInfo), POINTER(OwnerInfo))
+diagnose = _function("diagnose", c_int, c_void_p, c_uint, _OUT, blocks=True)
+report_free = _function("report_free", None, c_void_p)
 lock_info_free = _function("lock_info_free", None, c_void_p)
 lock_list_free = _function("lock_list_free", None, c_void_p)
 
@@ -208,6 +221,10 @@ class InfoPointer(c_void_p):
 
 class ListPointer(c_void_p):
     __del__ = _finalizer(lock_list_free)
+
+
+class ReportPointer(c_void_p):
+    __del__ = _finalizer(report_free)
 
 
 class Unpicklable:

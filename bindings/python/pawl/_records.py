@@ -2,12 +2,16 @@
 import ctypes
 from dataclasses import dataclass, field
 from datetime import timedelta
-from typing import Literal
+from typing import Literal, get_args
 
 from . import _native as native
 from ._errors import Error
 
 EventKind = Literal["acquired", "busy", "canceled", "error", "lost", "released"]
+# These two are in the order of their enums in pawl_admin.h.
+Severity = Literal["ok", "info", "skipped", "warn", "fail"]
+HolderState = Literal["healthy", "fixed-lease", "min-hold", "foreign", "ending", "revoked",
+                      "in-transaction", "late", "corrupt", "no-expiry"]
 
 
 @dataclass(frozen=True)
@@ -68,6 +72,7 @@ class Holder:
         held: Seconds since the grant.
         remaining: Seconds until the lease expires. None if it never does.
         revoked: Whether Client.force_release() has stopped the renewal.
+        state: As in `pawl ls`. A holder whose process has died is "late" once a renewal is overdue.
     """
 
     owner: str
@@ -78,6 +83,7 @@ class Holder:
     held: float | None
     remaining: float | None
     revoked: bool
+    state: HolderState
 
 
 @dataclass(frozen=True)
@@ -111,6 +117,44 @@ class LockInfo:
     waiters: tuple[Waiter, ...]
     holder_count: int
     waiter_count: int
+
+
+@dataclass(frozen=True)
+class Finding:
+    """The result of one check of the store.
+
+    Attributes:
+        severity: "skipped" if the check could not be run.
+        id: The stable name of the check, such as "eviction".
+        server: The address of the server concerned. "" for the store as a whole.
+        message, fix: What was observed and what to do, in English. The fix may be "".
+    """
+
+    severity: Severity
+    id: str
+    server: str
+    message: str
+    fix: str
+
+    def __str__(self) -> str:
+        server, fix = self.server and f" [{self.server}]", self.fix and f" -> {self.fix}"
+        return f"{self.severity}: {self.message}{server}{fix}"
+
+
+@dataclass(frozen=True)
+class Report:
+    """The result of Client.diagnose(). It contains no secrets, and prints as one line per finding.
+
+    Attributes:
+        worst: The highest severity of the findings.
+        findings: The results of all checks, the most serious first.
+    """
+
+    worst: Severity
+    findings: tuple[Finding, ...]
+
+    def __str__(self) -> str:
+        return "\n".join(map(str, self.findings))
 
 
 @dataclass(frozen=True)
@@ -150,8 +194,18 @@ def read_lock_info(info: native.LockInfo) -> LockInfo:
         name=ctypes.string_at(info.name, info.name_len).decode(errors="surrogateescape"),
         mode=modes[info.mode], limit=info.limit or None, foreign=info.kind != native.KIND_PAWL,
         holders=tuple(Holder(one.owner.decode(), one.host.decode(), one.pid, one.token, one.count,
-                             _seconds(one.held_ms), _seconds(one.remaining_ms), bool(one.revoked))
+                             _seconds(one.held_ms), _seconds(one.remaining_ms), bool(one.revoked),
+                             get_args(HolderState)[native.holder_state(info, one)])
                       for one in holders),
         waiters=tuple(Waiter(one.owner.decode(), one.host.decode(), one.pid, one.waiting_ms / 1000)
                       for one in waiters),
         holder_count=info.n_holders, waiter_count=info.n_waiters)
+
+
+def read_report(report: native.Report) -> Report:
+    findings = sorted((pointer.contents for pointer in report.findings[:report.n_findings]),
+                      key=lambda one: -one.severity)
+    severities = get_args(Severity)
+    return Report(severities[report.worst],
+                  tuple(Finding(severities[one.severity], one.id.decode(), one.server.decode(),
+                                one.message.decode(), one.fix.decode()) for one in findings))

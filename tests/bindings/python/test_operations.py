@@ -13,6 +13,7 @@ from python_binding import ENVIRONMENT, PROGRAMS, is_free, pawl
 
 import stores
 from cases import BUILD, await_true
+from stores.redis import RedisServer
 
 
 def test_inspect_and_list_show_holders_and_waiters(client):
@@ -28,6 +29,47 @@ def test_inspect_and_list_show_holders_and_waiters(client):
     assert (holder.owner, holder.token, holder.count) == (str(handle.owner), handle.token, 1)
     assert 0 < holder.remaining <= 30 and holder.pid == waiter.pid == os.getpid()
     assert (permits.mode, permits.limit) == ("semaphore", 3)
+
+
+def test_diagnose_returns_the_report_of_the_doctor(client, redis):
+    redis("CONFIG", "SET", "maxmemory", "100mb", "maxmemory-policy", "allkeys-lru")
+    report = asyncio.run(client.diagnose_async(production=True))
+    found = {finding.id: finding for finding in report.findings}
+    assert (report.worst, found["eviction"].severity, found["auth"].severity) == ("fail", "fail", "warn")
+    assert "noeviction" in found["eviction"].fix and str(report).startswith("fail: ")
+    assert "auth" not in {finding.id for finding in client.diagnose().findings}
+    redis.kill()
+    with pytest.raises(pawl.StoreError):
+        client.diagnose()
+
+
+@pytest.mark.parametrize("query, denied, wanted", [
+    ("", (), {"failover", "evict"}),
+    ("?recovery_period=100ms", (), {"evict"}),
+    ("?safety_warnings=false", (), set()),
+    ("", ("-role",), {"failover", "evict"}),
+    ("", ("-info",), {"failover"}),
+    ("", ("-role", "-info"), set())])
+def test_an_unsafe_server_is_logged_once(caplog, query, denied, wanted):
+    with RedisServer("--maxmemory-policy", "allkeys-lru", "--repl-diskless-sync-delay", "0",
+                     tcp=True) as primary, RedisServer("--replicaof", "127.0.0.1", primary.port):
+        await_true(lambda: b"state=online" in primary("INFO"), "a replica")
+        primary("ACL", "SETUSER", "default", *denied)
+        with pawl.Client(primary.url + query) as locks:
+            for _ in range(2):
+                locks.lock("k", wait=30).acquire().release()
+                primary("CLIENT", "KILL", "TYPE", "normal")
+    lines = [line for line in caplog.messages if "safety_warnings=false" in line]
+    assert sorted(word for line in lines for word in ("failover", "evict") if word in line) == \
+        sorted(wanted)
+
+
+def test_busy_error_names_a_key_that_is_not_a_pawl_lock(client, redis):
+    redis("SETNX", "k", "1")
+    assert client.inspect("k").holders[0].state == "no-expiry"
+    for wait in (0, 0.3):
+        with pytest.raises(pawl.LockBusy, match="not a pawl lock and has no expiry"):
+            client.lock("k", wait=wait).acquire()
 
 
 def test_revoked_lock_stays_taken_until_its_holder_stops(client, redis):

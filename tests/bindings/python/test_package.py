@@ -3,6 +3,7 @@ import ctypes
 import re
 import shutil
 import subprocess
+import typing
 import sys
 from pathlib import Path
 
@@ -16,8 +17,12 @@ def test_declarations_match_the_headers():
     native = pawl._native
     facts = [f"PAWL_{name} == (int64_t){value % 2**64}u" for name, value in vars(native).items()
              if name.isupper() and isinstance(value, int)]
+    facts += [f"PAWL_{enum}_{name.upper().replace('-', '_')} == {value}"
+              for enum, names in (("HOLDER", pawl._records.HolderState),
+                                  ("SEVERITY", pawl._records.Severity))
+              for value, name in enumerate(typing.get_args(names))]
     for name in ("size", "client_options", "lock_options", "owner_info", "lock_info", "lock_list",
-                 "stats"):
+                 "finding", "report", "stats"):
         struct = getattr(native, name.title().replace("_", ""))
         size = ("offsetof(struct pawl_stats, wait_ms)" if name == "stats"
                 else f"sizeof(struct pawl_{name})")
