@@ -28,7 +28,8 @@ static const char overview[] = N_(
 "  acl                     print the Redis ACL rule that pawl needs\n"
 "  verify NAME             test mutual exclusion\n"
 "\n"
-"The store is the first of: --url, PAWL_URL, 'url = ...' in ~/.config/pawl/config, REDIS_URL.\n"
+"The store is the first of: --url, PAWL_URL, 'url = ...' in the config file, REDIS_URL.\n"
+"The config file is ~/.config/pawl/config, or else /etc/pawl.conf.\n"
 "  redis://[user[:password]@]host[:port][/db], rediss://..., redis+unix:///path[?db=N]\n"
 "Common options: --prefix PREFIX, --password-file FILE, --json, --quiet, --verbose, --version.\n"
 "See pawl COMMAND --help for examples, and pawl(1) for all options and exit codes.\n");
@@ -183,7 +184,7 @@ static const struct command {
 { "lease", command_lease, N_(
 "usage: pawl lease [OPTION...] NAME|PATTERN\n"
 "\n"
-"Measure how long locks are held. Recommend a lease (2 to 3 times the P99) and a maximum hold.\n"
+"Measure how long locks are held. Recommend a lease and a maximum hold.\n"
 "\n"
 "  --for TIME      sampling time (default: 60s)\n"
 "  --every TIME    polling interval (default: 200ms)\n"
@@ -231,7 +232,7 @@ int main(int argc, char **argv)
     fill_standard_fds();
     i18n_init();
     options.help_text = overview;
-    options_parse_leading(argc, argv, "", NULL);
+    (void)options_parse_leading(argc, argv, "", NULL);
     argc -= optind;
     argv += optind;
     if (argc < 1 || strcmp(argv[0], "help") == 0) {

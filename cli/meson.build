@@ -15,8 +15,20 @@ cli_texts = custom_target('cli_texts.c',
   command: [python, files('../tools/po.py'), '@OUTPUT@', files('../po/zh_CN.po')],
   output: 'cli_texts.c')
 
+# The dashboard uses these too, so that it finds the same store and gives the same verdicts.
+cli_shared_sources = files(
+  'common/lock_info.c',
+  'common/options.c',
+  'output/format.c',
+  'output/i18n.c',
+  'output/message.c',
+  'output/printable.c',
+  'sys/process.c',
+  'sys/signals.c',
+)
+
 # Everything but main(); the fuzz targets use it too.
-cli_sources = files(
+cli_sources = cli_shared_sources + files(
   'cmd/acl.c',
   'cmd/break.c',
   'cmd/doctor.c',
@@ -27,18 +39,10 @@ cli_sources = files(
   'cmd/show.c',
   'cmd/verify.c',
   'common/acquire.c',
-  'common/lock_info.c',
-  'common/options.c',
-  'output/format.c',
-  'output/i18n.c',
-  'output/message.c',
-  'output/printable.c',
   'run/child.c',
   'run/frontend.c',
   'run/run.c',
   'run/supervisor.c',
-  'sys/process.c',
-  'sys/signals.c',
 )
 
 pawl_command = executable('pawl',

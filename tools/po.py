@@ -55,8 +55,8 @@ def run(*command, stdin=None):
 
 def merged_catalog():
     """Return the catalog with exactly the messages that the sources use."""
-    sources = [*ROOT.glob("cli/**/*.c"), *ROOT.glob("support/*.c"), *ROOT.glob("src/**/*.c"),
-               ROOT / "include" / "pawl.h"]
+    sources = [*ROOT.glob("cli/**/*.c"), *ROOT.glob("dashboard/*.c"), *ROOT.glob("support/*.c"),
+               *ROOT.glob("src/**/*.c"), ROOT / "include" / "pawl.h"]
     with tempfile.NamedTemporaryFile(suffix=".pot") as template:
         # X:4 extracts the descriptions in pawl.h's table of result codes.
         run("xgettext", "--omit-header", "--from-code=UTF-8", "-k_", "-kN_", "-kX:4",

@@ -54,13 +54,6 @@ static const char *take_url_prefix(char *url)
     return url;
 }
 
-/* pawl_url_redact() writes every Redis address with one of these schemes, or a longer one. */
-static bool is_redis_url(const char *url)
-{
-    return strncmp(url, "redis", strlen("redis")) == 0 ||
-           strncmp(url, "redlock", strlen("redlock")) == 0;
-}
-
 static void print_rule(const char *user, const char *prefix, bool for_operator)
 {
     const char *keys = build_pattern(prefix, "*"), *channels = build_pattern(prefix, "pawl:i:*");
@@ -102,7 +95,7 @@ int command_acl(int argc, char **argv)
                    user);
     options_load_defaults();
     url = format_url(options.url);
-    if (options.url != NULL && !is_redis_url(url))
+    if (options.url != NULL && !store_is_redis())
         exit_usage(_("this command prints Redis ACL rules, but the store is %s"), url);
     prefix = options.client.prefix == NULL ? take_url_prefix(url) : options.client.prefix;
     if (strlen(prefix) >= PAWL_NAME_MAX)

@@ -341,7 +341,7 @@ static void check_expiry(const struct pawl_lock_info *info, const char *name)
                    hint_command("run -n", info->name));
     else
         report_fix(
-            _("fix the client that sets no expiry (SETNX, or a separate EXPIRE). Once the holder is gone, run: %s"),
+            _("fix the client that sets no expiry (on Redis: SETNX, or a separate EXPIRE). Once the holder is gone, run: %s"),
             hint_break(info, ""));
 }
 
@@ -394,7 +394,7 @@ static void check_holders(const struct pawl_lock_info *info)
             report_add(LEVEL_WARN, "count",
                        _("the hold count is high: a code path may be missing a release"));
         if (info->kind == PAWL_KIND_PAWL) {
-            if (holder->count > 0)
+            if (holder->count > 0 && !holder->fixed_lease)
                 check_process(holder);
         } else if (strlen(holder->owner) < MIN_RANDOM_OWNER_LEN) {
             report_add(LEVEL_WARN, "weak-owner", _("owner '%s' is too short to be unique"),
@@ -408,11 +408,12 @@ static void check_holders(const struct pawl_lock_info *info)
 static void check_renewal(const struct pawl_lock_info *info, bool has_symptom)
 {
     static const enum level level_of[] = {
-        [VERDICT_HEALTHY] = LEVEL_OK,   [VERDICT_FOREIGN] = LEVEL_INFO,
-        [VERDICT_ENDING] = LEVEL_OK,    [VERDICT_REVOKED] = LEVEL_INFO,
-        [VERDICT_LATE] = LEVEL_WARN,    [VERDICT_DEAD] = LEVEL_WARN,
-        [VERDICT_CORRUPT] = LEVEL_FAIL, [VERDICT_NO_EXPIRY] = LEVEL_FAIL,
-        [VERDICT_MIN_HOLD] = LEVEL_OK,  [VERDICT_IN_TRANSACTION] = LEVEL_WARN,
+        [VERDICT_HEALTHY] = LEVEL_OK,          [VERDICT_FOREIGN] = LEVEL_INFO,
+        [VERDICT_ENDING] = LEVEL_OK,           [VERDICT_REVOKED] = LEVEL_INFO,
+        [VERDICT_LATE] = LEVEL_WARN,           [VERDICT_DEAD] = LEVEL_WARN,
+        [VERDICT_CORRUPT] = LEVEL_FAIL,        [VERDICT_NO_EXPIRY] = LEVEL_FAIL,
+        [VERDICT_MIN_HOLD] = LEVEL_OK,         [VERDICT_FIXED] = LEVEL_OK,
+        [VERDICT_IN_TRANSACTION] = LEVEL_WARN,
     };
     const struct pawl_owner_info *holder = info_worst_holder(info);
     enum verdict verdict = holder_verdict(info, holder);
@@ -424,7 +425,8 @@ static void check_renewal(const struct pawl_lock_info *info, bool has_symptom)
     report_section("renewal", _("Renewal"));
     report_add(level_of[verdict], verdict_name(verdict), "%s", verdict_text(info, holder));
     if (info->kind != PAWL_KIND_PAWL || verdict == VERDICT_DEAD || verdict == VERDICT_REVOKED ||
-        verdict == VERDICT_MIN_HOLD || verdict == VERDICT_IN_TRANSACTION)
+        verdict == VERDICT_MIN_HOLD || verdict == VERDICT_IN_TRANSACTION ||
+        verdict == VERDICT_FIXED)
         return;
     if (holder->hard_deadline_ms == 0) {
         report_add(LEVEL_WARN, "max-hold", _("no maximum hold time"));
@@ -548,11 +550,17 @@ static void report_error(int rc)
         report_fix("%s", permission_hint());
     else if (rc == PAWL_ESECRET || pawl_result_class(rc) == PAWL_CLASS_DENIED)
         report_fix(_("check the credentials in the URL, --username and --password-file"));
+    else if (rc == PAWL_ETLS &&
+             strncmp(format_url(options.url), "postgres", strlen("postgres")) == 0)
+        report_fix(_("check sslmode and sslrootcert in the address"));
     else if (rc == PAWL_ETLS)
         report_fix(_(
             "check --ca-file and --server-name, and --cert-file and --key-file if the server requires a client certificate"));
     else if (rc == PAWL_ENOTPRIMARY && strstr(pawl_error_detail(), "is a replica") != NULL)
         report_fix(_("use the primary's address, or list both addresses in the URL"));
+    else if (strncmp(format_url(options.url), "file:", strlen("file:")) == 0)
+        report_fix(
+            _("check that the folder is on a local disk, and that this user may write to it"));
     else if (pawl_result_class(rc) == PAWL_CLASS_UNAVAILABLE && rc != PAWL_EVERSION)
         report_fix(_("check the address, the firewall, and that the server is running"));
 }

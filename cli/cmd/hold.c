@@ -66,8 +66,14 @@ static void on_acquired(void *arg, int result, struct pawl_lock *lock)
     struct hold *h = arg;
 
     h->lock = lock;
-    if (h->wait_code == 0 && result != PAWL_OK)
+    if (h->wait_code != 0 || result == PAWL_OK)
+        return;
+    if (result == PAWL_EBUSY && h->acquire.busy_reason != NULL) {
+        print_error("%s: %s", h->args.display_name, h->acquire.busy_reason);
+        h->wait_code = h->acquire.is_stuck ? EXIT_REFUSED : EXIT_BUSY;
+    } else {
         h->wait_code = report_result(h, result);
+    }
 }
 
 static void parse_arguments(struct hold *h, const struct option_spec *specs, int argc, char **argv,
@@ -80,6 +86,8 @@ static void parse_arguments(struct hold *h, const struct option_spec *specs, int
     if (argc - optind < 1 || argc - optind > n_args)
         exit_usage(_("expected exactly one lock name"));
     h->args.name = argv[optind];
+    if (argc - optind == 2 && h->args.owner != NULL)
+        exit_usage(_("expected exactly one lock name"));
     if (argc - optind == 2)
         h->args.owner = argv[optind + 1];
     lock_args_finish(&h->args);

@@ -21,6 +21,9 @@
 #include "output/message.h"
 #include "sys/clock.h"
 
+/* The default lease, and the longest one that Sentinel and Cluster grant by default. */
+#define LONGEST_LEASE_MS 30000
+
 /* @n holds that each lasted @ms. */
 struct bucket {
     int64_t ms;
@@ -126,6 +129,7 @@ static int64_t round_up(int64_t ms)
 static int print_recommendation(struct holds *h)
 {
     int64_t p50, p99, longest, lease, max;
+    bool is_capped;
 
     if (h->n == 0) {
         print_error(_("no held lock was observed; increase --for, or retry under load"));
@@ -135,8 +139,10 @@ static int print_recommendation(struct holds *h)
     p50 = hold_time_at(h, h->n / 2);
     p99 = hold_time_at(h, h->n - h->n / 100 - 1);
     longest = hold_time_at(h, h->n - 1);
-    /* With 2 to 3 times the P99, most work finishes even if no renewal succeeds. */
-    lease = round_up(MIN(p99 * 5 / 2, PAWL_LEASE_MAX_MS));
+    /* With 2 to 3 times the P99, most work finishes even if no renewal succeeds. Longer work
+     * relies on renewal, because a longer lease would only delay the recovery from a crash. */
+    is_capped = p99 * 5 / 2 > LONGEST_LEASE_MS;
+    lease = is_capped ? LONGEST_LEASE_MS : round_up(p99 * 5 / 2);
     max = round_up(MAX(longest * 3, lease));
     if (options.json) {
         json_print(json_pack("{s:I,s:I,s:I,s:I,s:I,s:I,s:I,s:I,s:I}", "holds", (json_int_t)h->n,
@@ -148,15 +154,16 @@ static int print_recommendation(struct holds *h)
     }
     (void)printf(_("observed: %zu holds (%zu still active): median %s, P99 %s, longest %s\n"), h->n,
                  h->open, format_duration(p50), format_duration(p99), format_duration(longest));
-    (void)printf(_("recommended: lease %s (2 to 3 times the P99, rounded up), maximum hold %s\n"),
-                 format_duration(lease), format_duration(max));
+    (void)printf(
+        is_capped
+            ? _("recommended: lease %s (automatic renewal covers longer work), maximum hold %s\n")
+            : _("recommended: lease %s (2 to 3 times the P99, rounded up), maximum hold %s\n"),
+        format_duration(lease), format_duration(max));
     (void)printf(_("recovery: after a crash, the next waiter acquires the lock within %s\n"),
                  format_duration(lease));
     (void)printf(_("outage tolerance: the lock survives a store outage of %s "
                    "(minus the grace period with pawl run)\n"),
                  format_duration(lease * 2 / 3));
-    if (lease > 60000)
-        (void)printf("%s\n", _("with automatic renewal, a 30s lease is enough even for long jobs"));
     return EXIT_OK;
 }
 

@@ -17,10 +17,11 @@
 #include "common/lock_info.h"
 #include "common/options.h"
 #include "output/format.h"
+#include "output/i18n.h"
 #include "output/message.h"
 #include "output/printable.h"
 
-#define FIXED_WIDTH 36 /* All columns except lock and holder. */
+#define FIXED_WIDTH 40 /* All columns except lock and holder. */
 #define MIN_NAMES_WIDTH 20
 
 /* Longest held first. */
@@ -38,6 +39,19 @@ static const char *format_cell(const char *text, int width, bool truncate)
     if (truncate && (int)text_columns(text) > width)
         text = format_text("%.*s~", (int)text_fit(text, (size_t)width - 1), text);
     return format_text("%s%*s", text, MAX(width - (int)text_columns(text), 0), "");
+}
+
+static const char *align_right(const char *text, int width)
+{
+    return format_text("%*s%s", MAX(width - (int)text_columns(text), 0), "", text);
+}
+
+/* printf() pads by bytes, which would misalign Chinese text. */
+static const char *format_fixed(const char *count, const char *held, const char *left,
+                                const char *waiters, const char *state)
+{
+    return format_text("%s %s %s %s  %s", align_right(count, 3), align_right(held, 7),
+                       align_right(left, 7), align_right(waiters, 4), state);
 }
 
 /* The lock and the holder share the width that the fixed columns leave. With 0 columns, as when the
@@ -64,12 +78,11 @@ static void print_row(const struct pawl_lock_info *info, int columns, bool color
     if (info->n_holders > 1)
         owner = format_text(_("%zu holders (%s)"), info->n_holders, mode_name(info->mode));
     if (color) /* Green, yellow or red. */
-        (void)printf("\033[%dm", verdict <= VERDICT_HEALTHY ? 32
-                                 : verdict < VERDICT_LATE   ? 33
-                                                            : 31);
+        (void)printf("\033[%dm", verdict <= VERDICT_FIXED ? 32 : verdict < VERDICT_LATE ? 33 : 31);
     print_line(format_name(info->name, info->name_len), owner,
-               format_text("%3" PRId64 " %7s %7s %4zu  %s", holder->count, held, left,
-                           info->n_waiters, verdict_name(verdict)),
+               format_fixed(format_text("%" PRId64, holder->count), held, left,
+                            format_text("%zu", info->n_waiters),
+                            i18n_translate(verdict_name(verdict))),
                columns);
     if (color)
         (void)fputs("\033[0m", stdout);
@@ -92,14 +105,13 @@ static void print_list(struct pawl_lock_list *list, bool strings)
             (void)json_array_append_new(array, info_json(list->locks[i]));
         json_print(array);
     } else if (list->n_locks == 0) {
-        print_notice(strings ? _("no locks")
-                             : _("no locks; add --strings to include SET NX locks"));
+        print_notice(strings || !store_is_redis()
+                         ? _("no locks")
+                         : _("no locks; add --strings to include SET NX locks"));
     } else {
         (void)ioctl(STDOUT_FILENO, TIOCGWINSZ, &size);
-        print_line(
-            _("LOCK"), _("HOLDER"),
-            format_text("%3s %7s %7s %4s  %s", "N", _("HELD"), _("LEFT"), _("WAIT"), _("STATE")),
-            size.ws_col);
+        print_line(_("LOCK"), _("HOLDER"),
+                   format_fixed("N", _("HELD"), _("LEFT"), _("WAIT"), _("STATE")), size.ws_col);
         for (size_t i = 0; i < list->n_locks; i++)
             print_row(list->locks[i], size.ws_col, use_color());
     }

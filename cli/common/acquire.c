@@ -142,6 +142,48 @@ static bool is_transient(int result)
            class == PAWL_CLASS_RETRYABLE || class == PAWL_CLASS_INDETERMINATE;
 }
 
+static bool never_expires(const struct pawl_lock_info *info)
+{
+    return info->kind != PAWL_KIND_PAWL && info_worst_holder(info)->remaining_ms < 0;
+}
+
+static const char *describe_foreign(const struct pawl_lock_info *info)
+{
+    if (!never_expires(info))
+        return verdict_text(info, info->holders[0]);
+    return format_text(
+        _("the key is not a pawl lock and has no expiry, so it stays busy until it is deleted. It may be application data. If nothing uses it, run: %s"),
+        hint_break(info, ""));
+}
+
+static void on_explained(void *arg, int result, struct pawl_lock_info *info)
+{
+    struct acquire *a = arg;
+
+    if (a->state == ACQUIRE_EXPLAINING) {
+        if (result == PAWL_OK && info->kind != PAWL_KIND_PAWL) {
+            a->busy_reason = describe_foreign(info);
+            a->is_stuck = never_expires(info);
+        } else if (result == PAWL_OK && !info_worst_holder(info)->in_transaction) {
+            a->busy_reason = NULL; /* an ordinary holder has taken over during the wait */
+        }
+        finish(a, PAWL_EBUSY, NULL);
+    }
+    pawl_lock_info_free(info);
+}
+
+/* A busy result has a detail only if something unusual is in the way. Returns whether an inspection
+ * has started to find out what it is. */
+static bool explain_busy(struct acquire *a)
+{
+    a->busy_reason = NULL;
+    if (strcmp(pawl_error_detail(), pawl_strerror(PAWL_EBUSY)) == 0)
+        return false;
+    a->busy_reason = format_text("%s", pawl_error_detail());
+    a->state = ACQUIRE_EXPLAINING;
+    return pawl_inspect_async(a->client, a->args->name, on_explained, a) == 0;
+}
+
 static void on_result(void *arg, int result, struct pawl_lock *lock)
 {
     struct acquire *a = arg;
@@ -154,6 +196,8 @@ static void on_result(void *arg, int result, struct pawl_lock *lock)
         a->recheck_ms = now_ms + RECHECK_INTERVAL_MS;
         return;
     }
+    if (result == PAWL_EBUSY && explain_busy(a))
+        return;
     if (!is_transient(result) || !a->outwaits_outage || a->canceled ||
         now_ms >= a->started_ms + NOT_READY_MAX_MS) {
         finish(a, result, lock);
@@ -234,7 +278,12 @@ static void report_holder(const char *name, const struct pawl_lock_info *info)
     const struct pawl_owner_info *first = info->holders[0];
     bool nested = false;
 
-    if (info->kind != PAWL_KIND_PAWL || first->count == 0)
+    if (never_expires(
+            info)) /* ignores --quiet: otherwise a cron job could wait forever unnoticed */
+        print_error(_("waiting for '%s': %s"), name, describe_foreign(info));
+    else if (info->kind != PAWL_KIND_PAWL) /* its "owner" may be application data */
+        print_notice(_("waiting for '%s': %s"), name, describe_foreign(info));
+    else if (first->count == 0)
         print_notice(_("waiting for '%s': held by %s: %s"), name, first->owner,
                      verdict_text(info, first));
     else

@@ -44,7 +44,8 @@ enum acquire_state {
     ACQUIRE_CHECKING_OWNER,
     ACQUIRE_WAITING,
     ACQUIRE_NOT_READY,
-    ACQUIRE_CONFIRMING
+    ACQUIRE_CONFIRMING,
+    ACQUIRE_EXPLAINING /* the lock was busy, but not because of an ordinary holder */
 };
 
 struct acquire {
@@ -61,7 +62,9 @@ struct acquire {
     uint64_t request_id;
     struct pawl_lock *unconfirmed; /* in ACQUIRE_CONFIRMING */
     int64_t started_ms;
-    int64_t recheck_ms; /* when a step is retried; 0: never */
+    int64_t recheck_ms;      /* when a step is retried; 0: never */
+    const char *busy_reason; /* after PAWL_EBUSY; NULL for an ordinary holder */
+    bool is_stuck;           /* after PAWL_EBUSY: the lock will not become free by itself */
     bool wait_reported;
     bool outage_reported;
     bool canceled;

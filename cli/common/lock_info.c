@@ -104,31 +104,23 @@ static int64_t since_renewal_ms(const struct pawl_owner_info *holder)
 
 enum verdict holder_verdict(const struct pawl_lock_info *info, const struct pawl_owner_info *holder)
 {
-    int64_t to_deadline_ms = holder->hard_deadline_ms - holder->since_ms - holder->held_ms;
-    int64_t idle_ms = since_renewal_ms(holder);
-    /* A handoff starts with a short provisional lease, which looks like a missed renewal. */
-    bool provisional = holder->held_ms <= 2000 && idle_ms > holder->held_ms + 50;
+    static const enum verdict verdict_of[] = {
+        [PAWL_HOLDER_HEALTHY] = VERDICT_HEALTHY,
+        [PAWL_HOLDER_FIXED_LEASE] = VERDICT_FIXED,
+        [PAWL_HOLDER_MIN_HOLD] = VERDICT_MIN_HOLD,
+        [PAWL_HOLDER_FOREIGN] = VERDICT_FOREIGN,
+        [PAWL_HOLDER_ENDING] = VERDICT_ENDING,
+        [PAWL_HOLDER_REVOKED] = VERDICT_REVOKED,
+        [PAWL_HOLDER_IN_TRANSACTION] = VERDICT_IN_TRANSACTION,
+        [PAWL_HOLDER_LATE] = VERDICT_LATE,
+        [PAWL_HOLDER_CORRUPT] = VERDICT_CORRUPT,
+        [PAWL_HOLDER_NO_EXPIRY] = VERDICT_NO_EXPIRY,
+    };
+    enum verdict verdict = verdict_of[pawl_holder_state(info, holder)];
+    bool should_be_alive =
+        verdict == VERDICT_HEALTHY || verdict == VERDICT_ENDING || verdict == VERDICT_LATE;
 
-    if (holder->remaining_ms < 0)
-        return VERDICT_NO_EXPIRY;
-    if (info->limit > 0 && info->n_holders > (size_t)info->limit)
-        return VERDICT_CORRUPT;
-    if (info->kind != PAWL_KIND_PAWL)
-        return VERDICT_FOREIGN;
-    if (holder->in_transaction)
-        return VERDICT_IN_TRANSACTION;
-    if (holder->count == 0 && holder->owner[0] != '\0')
-        return VERDICT_MIN_HOLD;
-    if (holder->revoked)
-        return VERDICT_REVOKED;
-    if (owner_liveness(holder) == LIVENESS_EXITED)
-        return VERDICT_DEAD;
-    if (holder->hard_deadline_ms > 0 && to_deadline_ms <= holder->lease_ms)
-        return VERDICT_ENDING;
-    /* A renewal is due after a third of the lease. Allow another tenth for delays. */
-    if (idle_ms > holder->lease_ms / 3 + holder->lease_ms / 10 && !provisional)
-        return VERDICT_LATE;
-    return VERDICT_HEALTHY;
+    return should_be_alive && owner_liveness(holder) == LIVENESS_EXITED ? VERDICT_DEAD : verdict;
 }
 
 const struct pawl_owner_info *info_worst_holder(const struct pawl_lock_info *info)
@@ -151,9 +143,19 @@ bool info_is_held_by(const struct pawl_lock_info *info, const char *owner)
 
 const char *verdict_name(enum verdict verdict)
 {
-    static const char *const names[] = { "min-hold", "healthy",        "foreign", "ending",
-                                         "revoked",  "in-transaction", "late",    "dead",
-                                         "corrupt",  "no-expiry" };
+    static const char *const names[] = {
+        [VERDICT_MIN_HOLD] = N_("min-hold"),
+        [VERDICT_HEALTHY] = N_("healthy"),
+        [VERDICT_FIXED] = N_("fixed-lease"),
+        [VERDICT_FOREIGN] = N_("foreign"),
+        [VERDICT_ENDING] = N_("ending"),
+        [VERDICT_REVOKED] = N_("revoked"),
+        [VERDICT_IN_TRANSACTION] = N_("in-transaction"),
+        [VERDICT_LATE] = N_("late"),
+        [VERDICT_DEAD] = N_("dead"),
+        [VERDICT_CORRUPT] = N_("corrupt"),
+        [VERDICT_NO_EXPIRY] = N_("no-expiry"),
+    };
 
     return names[verdict];
 }
@@ -169,9 +171,14 @@ const char *verdict_text(const struct pawl_lock_info *info, const struct pawl_ow
         return format_text(_("released; its minimum hold time ends in %s"), left);
     case VERDICT_HEALTHY:
         return format_text(_("healthy: renewed about %s ago, due every %s"), idle, interval);
+    case VERDICT_FIXED:
+        return format_text(_("valid without renewal, as after pawl acquire; expires in %s"), left);
     case VERDICT_FOREIGN:
-        return format_text(_("held by another client, not pawl; expires in %s unless renewed"),
-                           left);
+        return format_text(
+            info->kind == PAWL_KIND_FOREIGN
+                ? _("not a pawl lock: another library holds it; expires in %s unless renewed")
+                : _("not a pawl lock: application data, or another client's lock; expires in %s"),
+            left);
     case VERDICT_ENDING:
         return format_text(_("near or past its maximum hold time; the lease expires in %s"), left);
     case VERDICT_IN_TRANSACTION:
@@ -184,7 +191,7 @@ const char *verdict_text(const struct pawl_lock_info *info, const struct pawl_ow
             idle, interval, left);
     case VERDICT_DEAD:
         return format_text(
-            _("process %lld has exited (normal after pawl acquire); expires in %s unless another process renews it"),
+            _("process %lld has exited; expires in %s unless another process renews it"),
             (long long)holder->pid, left);
     case VERDICT_CORRUPT:
         return format_text(
@@ -196,7 +203,7 @@ const char *verdict_text(const struct pawl_lock_info *info, const struct pawl_ow
     if (info->kind == PAWL_KIND_PAWL)
         return _("ALARM: no expiry; the lock is stuck if its holder dies");
     return _(
-        "ALARM: no expiry; either application data, or a lock that is stuck if its holder dies");
+        "ALARM: not a pawl lock, and no expiry; either application data, or a lock that is stuck if its holder dies");
 }
 
 const char *mode_name(enum pawl_mode mode)
@@ -236,15 +243,25 @@ const struct pawl_owner_info *lock_find_holder(const struct pawl_lock_info *lock
     return NULL;
 }
 
-const char *hint_break(const struct pawl_lock_info *info, const char *flags)
+const char *break_words(const struct pawl_lock_info *info, const struct pawl_owner_info *holder,
+                        char words[BREAK_WORDS_SIZE])
 {
-    const char *now = strstr(flags, "--now") == NULL ? " --now" : "";
-    uint64_t token = info_worst_holder(info)->token;
-
     /* A foreign lock has no token and cannot be revoked. */
     if (info->kind != PAWL_KIND_PAWL)
-        return hint_command(format_text("break%s --foreign%s", now, flags), info->name);
-    return hint_command(format_text("break --token %" PRIu64 "%s", token, flags), info->name);
+        (void)snprintf(words, BREAK_WORDS_SIZE, "break --now --foreign");
+    else
+        (void)snprintf(words, BREAK_WORDS_SIZE, "break --token %" PRIu64, holder->token);
+    return words;
+}
+
+const char *hint_break(const struct pawl_lock_info *info, const char *flags)
+{
+    char words[BREAK_WORDS_SIZE];
+    const char *command = break_words(info, info_worst_holder(info), words);
+
+    if (info->kind != PAWL_KIND_PAWL && strncmp(flags, " --now", strlen(" --now")) == 0)
+        flags += strlen(" --now");
+    return hint_command(format_text("%s%s", command, flags), info->name);
 }
 
 static void set_int(json_t *object, const char *name, int64_t value)

@@ -15,6 +15,7 @@
 enum verdict {
     VERDICT_MIN_HOLD, /* Released, but kept for its minimum hold time. */
     VERDICT_HEALTHY,
+    VERDICT_FIXED,   /* Not renewed by design, as after pawl acquire. */
     VERDICT_FOREIGN, /* Held through another library, so its renewals are unknown. */
     VERDICT_ENDING,  /* Within one lease of its hard deadline. */
     VERDICT_REVOKED,
@@ -25,13 +26,15 @@ enum verdict {
     VERDICT_NO_EXPIRY
 };
 
+/* pawl_holder_state(), and what only the holder's own host can see. This function and the next are
+ * thread-safe. */
 enum verdict holder_verdict(const struct pawl_lock_info *info,
                             const struct pawl_owner_info *holder);
 /* The holder with the worst verdict, which represents the lock in one-line summaries. */
 const struct pawl_owner_info *info_worst_holder(const struct pawl_lock_info *info);
 /* Whether a listed holder has this owner and has not released the lock. */
 bool info_is_held_by(const struct pawl_lock_info *info, const char *owner);
-/* The stable name of a verdict in JSON. */
+/* The stable name of a verdict in JSON. The catalog translates it. */
 const char *verdict_name(enum verdict verdict);
 /* Explains a holder's verdict (its diagnosed health). */
 const char *verdict_text(const struct pawl_lock_info *info, const struct pawl_owner_info *holder);
@@ -58,6 +61,11 @@ const struct pawl_lock_info *list_find(const struct pawl_lock_list *list,
 const struct pawl_owner_info *lock_find_holder(const struct pawl_lock_info *lock,
                                                const struct pawl_owner_info *holder);
 
+#define BREAK_WORDS_SIZE 64
+/* Writes the subcommand and the options that break this holder, and returns `words`. Thread-safe.
+ */
+const char *break_words(const struct pawl_lock_info *info, const struct pawl_owner_info *holder,
+                        char words[BREAK_WORDS_SIZE]);
 /* Like hint_command(), for a `pawl break` of the worst holder. `flags` is "" or starts with a
  * space. */
 const char *hint_break(const struct pawl_lock_info *info, const char *flags);

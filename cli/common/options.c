@@ -11,6 +11,7 @@
 #include <string.h>
 #include <strings.h>
 #include <sys/mman.h>
+#include <sys/param.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -137,6 +138,31 @@ static _Noreturn void exit_bad_option(const struct option_spec *specs, int code,
     exit_usage(optopt >= FIRST_CODE ? _("%s takes no value") : _("unknown option %s"), name);
 }
 
+/* getopt_long() accepts some typing errors as something else: it completes "--key" to "--key-file",
+ * and takes the next option as the value of one whose variable was empty. */
+static void check_spelling(const struct option_spec *spec, bool is_long, char **argv)
+{
+    bool has_separate_value = optarg != NULL && optarg == argv[optind - 1];
+    const char *word = argv[optind - 1 - has_separate_value];
+    int len = (int)strcspn(word, "=");
+
+    if (is_long && (size_t)len != strlen("--") + strlen(spec->name))
+        exit_usage(_("unknown option '%.*s'; did you mean --%s?"), len, word, spec->name);
+    if (has_separate_value && spec->type == OPTION_STRING && optarg[0] == '-' && optarg[1] != '\0')
+        exit_usage(_("--%s needs a value; if it begins with '-', write --%s=VALUE"), spec->name,
+                   spec->name);
+}
+
+/* "-url" would be -u with the value "rl". */
+static void check_single_dash(const struct option_spec *specs, const char *word)
+{
+    for (; word[0] == '-' && specs->type != OPTION_END; specs++)
+        if (specs->name != NULL && strlen(specs->name) == strcspn(word + 1, "=") &&
+            strncmp(word + 1, specs->name, strlen(specs->name)) == 0)
+            exit_usage(_("unknown option '%.*s'; did you mean --%s?"), (int)strcspn(word, "="),
+                       word, specs->name);
+}
+
 static _Noreturn void exit_with_version(void)
 {
     (void)printf(options.json ? "{\"pawl\":\"%s\",\"commit\":\"%s\",\"library\":\"%s\"}\n"
@@ -145,11 +171,11 @@ static _Noreturn void exit_with_version(void)
     exit_program(EXIT_OK);
 }
 
-static void parse(int argc, char **argv, const char *shorts, const struct option_spec *own)
+static bool parse(int argc, char **argv, const char *shorts, const struct option_spec *own)
 {
     struct option_spec specs[MAX_OPTIONS + 1] = { 0 };
     struct option longs[MAX_OPTIONS + 1] = { 0 };
-    int n = N_COMMON, code;
+    int n = N_COMMON, next = 1, code;
 
     memcpy(specs, settings, N_COMMON * sizeof *specs);
     while (own != NULL && own->type != OPTION_END && n < MAX_OPTIONS)
@@ -165,47 +191,62 @@ static void parse(int argc, char **argv, const char *shorts, const struct option
     while ((code = getopt_long(argc, argv, shorts, longs, NULL)) != -1) {
         const struct option_spec *spec = find_option(specs, code);
 
+        /* The word of this option is one of those since the previous option. */
+        for (int i = next; code < FIRST_CODE && i < MAX(optind, next + 1); i++)
+            check_single_dash(specs, argv[i]);
         if (spec->type == OPTION_END)
             exit_bad_option(specs, code, argv[optind - 1]);
+        check_spelling(spec, code >= FIRST_CODE, argv);
+        next = optind;
         if (spec->variable == &options.url)
             options.url = hide_password(optarg);
         else
             store_option(spec, spec->implied != NULL ? spec->implied : optarg);
-        if (options.help) {
-            (void)fputs(i18n_translate(options.help_text), stdout);
-            exit_program(EXIT_OK);
-        }
         if (spec < &specs[N_COMMON])
             options.given |= 1u << (spec - specs);
         message_init(options.command, options.json, options.quiet);
     }
+    /* Not before the end, because a mistyped word such as "-shard" contains -h. */
+    if (options.help) {
+        (void)fputs(i18n_translate(options.help_text), stdout);
+        exit_program(EXIT_OK);
+    }
     if (options.version)
         exit_with_version();
+    return optind > next;
 }
 
 void options_parse(int argc, char **argv, const struct option_spec *own)
 {
-    parse(argc, argv, ":" COMMON_LETTERS, own);
+    (void)parse(argc, argv, ":" COMMON_LETTERS, own);
 }
 
-void options_parse_leading(int argc, char **argv, const char *letters,
+bool options_parse_leading(int argc, char **argv, const char *letters,
                            const struct option_spec *own)
 {
-    parse(argc, argv, format_text("+:" COMMON_LETTERS "%s", letters), own);
+    return parse(argc, argv, format_text("+:" COMMON_LETTERS "%s", letters), own);
+}
+
+static const struct option_spec *find_setting(const char *name)
+{
+    for (const struct option_spec *s = settings; s < settings + N_SETTINGS; s++)
+        if (strcmp(s->name, name) == 0)
+            return s;
+    for (const struct option_spec *s = options.own_settings; s != NULL && s->name != NULL; s++)
+        if (strcmp(s->name, name) == 0)
+            return s;
+    return NULL;
 }
 
 /* Validates an entry, and applies it if the option is still unset. */
 static void apply_config_entry(const char *path, const struct config_entry *entry)
 {
-    const struct option_spec *setting = settings;
+    const struct option_spec *setting = find_setting(entry->name);
     const char *value = entry->value;
     char where[1024];
-    void *field;
+    void *field = setting != NULL ? setting->variable : NULL;
 
     (void)snprintf(where, sizeof where, "%.900s:%d: %s", path, entry->line, entry->name);
-    while (setting < settings + N_SETTINGS && strcmp(setting->name, entry->name) != 0)
-        setting++;
-    field = setting < settings + N_SETTINGS ? setting->variable : NULL;
     if (field == NULL || field == &options.config || field == &options.help ||
         field == &options.version)
         exit_usage(_("%s: unknown setting"), where);
@@ -311,6 +352,16 @@ void options_load_defaults(void)
     if (options.url == NULL)
         options.url = getenv_nonempty("REDIS_URL");
     message_init(options.command, options.json, options.quiet);
+    message_set_store(store_is_redis());
+}
+
+/* The redacted form of a connection string begins with its scheme. */
+bool store_is_redis(void)
+{
+    const char *url = options.url != NULL ? format_url(options.url) : "";
+
+    return strncmp(url, "redis", strlen("redis")) == 0 ||
+           strncmp(url, "redlock", strlen("redlock")) == 0;
 }
 
 /* The library rereads credential files when it reconnects, but a pipe such as <(command) can be
@@ -344,7 +395,7 @@ void options_finish(void)
         exit_usage(_("--cert-file and --key-file must be used together"));
     if (options.url == NULL)
         exit_usage(_("no store is configured: use --url redis://HOST, PAWL_URL, REDIS_URL, "
-                     "or 'url = ' in ~/.config/pawl/config"));
+                     "or 'url = ' in ~/.config/pawl/config or /etc/pawl.conf"));
     if (strncasecmp(options.url, "memory://", strlen("memory://")) == 0)
         exit_usage(_("memory:// does not exclude other processes: use a store such as "
                      "redis://HOST"));
@@ -354,9 +405,15 @@ void options_finish(void)
     options.client.key_file = buffer_pipe(options.client.key_file);
 }
 
-const char *hint_command(const char *command, const char *name)
+static const char *append_option(const char *line, const char *name, const char *value)
 {
-    const char *line = format_text("pawl %s", command);
+    return format_text("%s --%s%s%s", line, name, value[0] == '-' ? "=" : " ",
+                       format_shell_word(value));
+}
+
+const char *hint_options(void)
+{
+    const char *line = "";
 
     for (const struct option_spec *s = settings; s < settings + N_COMMON; s++) {
         const char *value;
@@ -365,13 +422,19 @@ const char *hint_command(const char *command, const char *name)
             continue;
         value = s->variable == &options.url ? format_url(options.url) : *(const char **)s->variable;
         if (strncmp(value, FD_PATH, strlen(FD_PATH)) != 0) /* useless to another process */
-            line = format_text("%s --%s %s", line, s->name, format_shell_word(value));
+            line = append_option(line, s->name, value);
     }
     if (options.insecure)
         line = format_text("%s --insecure", line);
     if (options.client.prefix != NULL)
-        line = format_text("%s --prefix %s", line, format_shell_word(options.client.prefix));
-    return format_text("%s%s %s", line, name[0] == '-' ? " --" : "", format_shell_word(name));
+        line = append_option(line, "prefix", options.client.prefix);
+    return line;
+}
+
+const char *hint_command(const char *command, const char *name)
+{
+    return format_text("pawl %s%s%s %s", command, hint_options(), name[0] == '-' ? " --" : "",
+                       format_shell_word(name));
 }
 
 static void log_line(void *arg, enum pawl_log_level level, enum pawl_log_kind kind,

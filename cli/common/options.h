@@ -12,11 +12,14 @@
 
 #include "support/config.h"
 
+struct option_spec;
+
 struct options {
-    const char *command;            /* the subcommand's name; NULL before it is known */
-    const char *help_text;          /* untranslated */
-    unsigned given;                 /* bit mask of settings that came from the command line */
-    struct config_file config_file; /* owns the strings that came from it */
+    const char *command;   /* the subcommand's name; NULL before it is known */
+    const char *help_text; /* untranslated */
+    unsigned given;        /* bit mask of settings that came from the command line */
+    const struct option_spec *own_settings; /* strings that the file may also set, or NULL */
+    struct config_file config_file;         /* owns the strings that came from it */
 
     struct pawl_client_options client; /* prefix, credentials, TLS and timeouts */
     const char *url;
@@ -56,8 +59,8 @@ struct option_spec {
  * operand. Exits after --help and --version. */
 void options_parse(int argc, char **argv, const struct option_spec *own);
 /* Like options_parse(), but stops at the first operand. @letters lists the short options of @own,
- * in the syntax of getopt(). */
-void options_parse_leading(int argc, char **argv, const char *letters,
+ * in the syntax of getopt(). Returns whether "--" ended the options. */
+bool options_parse_leading(int argc, char **argv, const char *letters,
                            const struct option_spec *own);
 
 /* Fills unset options from the environment and the configuration file. */
@@ -65,6 +68,11 @@ void options_load_defaults(void);
 /* Like options_load_defaults(), and also requires a store URL. */
 void options_finish(void);
 
+/* Whether the configured store is Redis, in any topology, or Redlock. */
+bool store_is_redis(void);
+
+/* Returns the options that select the same store in another command, each after a space. */
+const char *hint_options(void);
 /* Returns "pawl COMMAND OPTIONS NAME", a shell command for a message to suggest. The options select
  * the same store. A password in the URL is redacted. */
 const char *hint_command(const char *command, const char *name);

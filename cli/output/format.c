@@ -82,23 +82,5 @@ char *format_url(const char *url)
 
 const char *format_shell_word(const char *word)
 {
-    static const char safe[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
-                               "_-./:@%+=,";
-    /* bash, zsh and ksh read $'\x0a' as a newline. */
-    bool escape = !is_printable(word, strlen(word));
-    char *quoted, *out;
-
-    if (word[0] != '\0' && word[strspn(word, safe)] == '\0')
-        return word;
-    quoted = format_text("%*s", (int)(4 * strlen(word) + strlen("$''")), "");
-    for (out = stpcpy(quoted, escape ? "$'" : "'"); *word != '\0'; word++) {
-        if (escape && strchr(safe, *word) == NULL)
-            out += snprintf(out, sizeof "\\xff", "\\x%02x", (unsigned char)*word);
-        else if (*word == '\'')
-            out = stpcpy(out, "'\\''");
-        else
-            *out++ = *word;
-    }
-    (void)stpcpy(out, "'");
-    return quoted;
+    return shell_word(word, format_text("%*s", (int)SHELL_WORD_SIZE(strlen(word)), ""));
 }

@@ -23,9 +23,11 @@
 
 #define MESSAGE_TEXT 2048
 
+static const char *program_name = "pawl";
 static const char *command_name;
 static bool as_json;
 static bool be_quiet;
+static bool uses_redis;
 static struct deferred_messages *deferred; /* NULL: writes may block */
 
 /* In the order of enum cli_exit, from EXIT_USAGE. */
@@ -101,6 +103,16 @@ void message_init(const char *command, bool json, bool quiet)
     be_quiet = quiet;
 }
 
+void message_set_program(const char *name)
+{
+    program_name = name;
+}
+
+void message_set_store(bool is_redis)
+{
+    uses_redis = is_redis;
+}
+
 void message_defer(struct deferred_messages *buffer)
 {
     deferred = buffer;
@@ -165,7 +177,7 @@ __attribute__((format(printf, 1, 0))) static void print_formatted(const char *fm
         free(dump);
         json_decref(object);
     } else {
-        (void)snprintf(line, sizeof line, "pawl: %s\n", text);
+        (void)snprintf(line, sizeof line, "%s: %s\n", program_name, text);
     }
     write_line(line, strlen(line));
 }
@@ -198,7 +210,7 @@ void exit_usage(const char *fmt, ...)
     print_formatted(fmt, ap);
     va_end(ap);
     if (!as_json)
-        print_error(_("try: pawl %s%s--help"), command_name == NULL ? "" : command_name,
+        print_error(_("try: %s %s%s--help"), program_name, command_name == NULL ? "" : command_name,
                     command_name == NULL ? "" : " ");
     exit_program(EXIT_USAGE);
 }
@@ -210,17 +222,15 @@ const char *result_text(int result)
 
 const char *permission_hint(void)
 {
-    return _("on Redis, check that this user may access the --prefix; pawl acl prints the "
+    if (!uses_redis)
+        return _("give this user permission to read and write the store's locks");
+    return _("check that this user may access the --prefix; pawl acl prints the "
              "required permissions");
 }
 
 int print_failure(const char *what, int result)
 {
-    /* Few busy locks have more to say than the result's own text. */
-    bool has_detail =
-        is_failure(result) ||
-        (result == PAWL_EBUSY && strcmp(pawl_error_detail(), pawl_strerror(result)) != 0);
-    const char *detail = has_detail ? pawl_error_detail() : "";
+    const char *detail = is_failure(result) ? pawl_error_detail() : "";
 
     if (what[0] == '\0')
         what = "''";
@@ -237,7 +247,7 @@ int print_list_failure(int result)
 {
     int code = print_failure(_("cannot list locks"), result);
 
-    if (result == PAWL_ENOPERM)
+    if (result == PAWL_ENOPERM && uses_redis)
         print_error(_("on Redis, listing needs the permissions from pawl acl --operator"));
     return code;
 }

@@ -43,6 +43,11 @@ void *check_allocation(void *memory) __attribute__((returns_nonnull));
 /* @command is the subcommand's name, or NULL. */
 void message_init(const char *command, bool json, bool quiet);
 
+/* For a program other than pawl: its name in messages. */
+void message_set_program(const char *name);
+/* Selects the advice in messages. Only Redis has pawl acl. */
+void message_set_store(bool is_redis);
+
 /* Prints "pawl: ..." on stderr, or {"message": ...} with --json. Escapes control characters. */
 void print_error(const char *fmt, ...) __attribute__((format(printf, 1, 2)));
 /* Like print_error(), but suppressed by --quiet. */

@@ -135,3 +135,25 @@ size_t text_fit(const char *text, size_t columns)
 {
     return walk_columns(text, columns, &columns);
 }
+
+const char *shell_word(const char *word, char *quoted)
+{
+    static const char safe[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
+                               "_-./:@%+=,";
+    /* bash, zsh and ksh read $'\x0a' as a newline. */
+    bool escape = !is_printable(word, strlen(word));
+    char *out;
+
+    if (word[0] != '\0' && word[strspn(word, safe)] == '\0')
+        return word;
+    for (out = stpcpy(quoted, escape ? "$'" : "'"); *word != '\0'; word++) {
+        if (escape && strchr(safe, *word) == NULL)
+            out += snprintf(out, sizeof "\\xff", "\\x%02x", (unsigned char)*word);
+        else if (*word == '\'')
+            out = stpcpy(out, "'\\''");
+        else
+            *out++ = *word;
+    }
+    (void)stpcpy(out, "'");
+    return quoted;
+}

@@ -13,6 +13,9 @@ const char *printable(const void *bytes, size_t n, char *buf, size_t len);
 const char *printable_message(const char *text, char *buf, size_t len);
 /* True if @bytes are UTF-8 without NUL and control characters. */
 bool is_printable(const void *bytes, size_t n);
+/* Returns @word as one word of a shell command: itself, or its quoted form in @quoted. */
+#define SHELL_WORD_SIZE(len) (4 * (len) + sizeof "$''")
+const char *shell_word(const char *word, char *quoted);
 /* Returns the display width in columns. */
 size_t text_columns(const char *text);
 /* Returns how many bytes of @text fit in @columns. */

@@ -50,11 +50,13 @@ static enum leftover parse_leftover(const char *text)
     exit_usage(_("--leftover must be 'stop', 'wait' or 'leave', not '%s'"), text);
 }
 
-/* Options may appear before and after the lock name. */
+/* Options may appear before and after the lock name. "--" is required: without it, a forgotten name
+ * would make the command the name, and its first argument the command. */
 static void parse_arguments(struct run *run, int argc, char **argv)
 {
     static const char letters[] = "nsw:E:";
     const char *leftover = "stop";
+    bool has_separator;
     const struct option_spec specs[] = {
         LOCK_OPTIONS(run->lock),
         { NULL, OPTION_DURATION, &run->lock.options.wait_ms, .implied = "0", .letter = 'n' },
@@ -70,15 +72,18 @@ static void parse_arguments(struct run *run, int argc, char **argv)
         { 0 },
     };
 
-    options_parse_leading(argc, argv, letters, specs);
-    if (optind >= argc)
+    has_separator = options_parse_leading(argc, argv, letters, specs);
+    if (optind >= argc || (has_separator && argv[optind][0] != '-'))
         exit_usage(_("the lock name is missing"));
     argc -= optind;
     argv += optind;
     run->lock.name = argv[0];
-    options_parse_leading(argc, argv, letters, specs);
+    has_separator = options_parse_leading(argc, argv, letters, specs);
     if (optind >= argc)
         exit_usage(_("the command is missing: pawl run NAME -- COMMAND"));
+    if (!has_separator)
+        exit_usage(
+            _("'--' must come between the lock name and the command: pawl run NAME -- COMMAND"));
     run->argv = argv + optind;
     run->leftover = parse_leftover(leftover);
     if (run->on_busy != NULL && strcmp(run->on_busy, "fail") != 0 &&

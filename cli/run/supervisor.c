@@ -355,17 +355,26 @@ static void start_job(struct supervisor *s)
     inherited_fds_close();
 }
 
-static int report_acquire_failure(const struct run *run, int result)
+static int report_acquire_failure(const struct supervisor *s, int result)
 {
-    int code = exit_code_for(result);
+    const char *name = s->run->lock.display_name, *reason = s->acquire.busy_reason;
 
-    if (code == EXIT_BUSY && run->on_busy != NULL && strcmp(run->on_busy, "skip") == 0) {
-        print_notice(_("'%s' is held by another owner; skipping the job"), run->lock.display_name);
+    if (result != PAWL_EBUSY)
+        return print_failure(name, result);
+    /* Nobody is running the job in this host's place, so neither skip it nor stay quiet. */
+    if (s->acquire.is_stuck) {
+        print_error("%s: %s", name, reason);
+        return EXIT_REFUSED;
+    }
+    if (reason != NULL)
+        print_notice("%s: %s", name, reason);
+    if (s->run->on_busy != NULL && strcmp(s->run->on_busy, "skip") == 0) {
+        print_notice(_("'%s' is held by another owner; skipping the job"), name);
         return EXIT_OK;
     }
-    if (code != EXIT_BUSY || !options.quiet)
-        (void)print_failure(run->lock.display_name, result);
-    return code;
+    if (reason == NULL)
+        print_notice("%s: %s", name, result_text(result));
+    return EXIT_BUSY;
 }
 
 static void start_waiting(struct supervisor *s)
@@ -397,7 +406,7 @@ static void on_acquired(void *arg, int result, struct pawl_lock *lock)
         s->lock = lock;
         start_job(s);
     } else {
-        s->code = report_acquire_failure(s->run, result);
+        s->code = report_acquire_failure(s, result);
         s->state = SUPERVISOR_DONE;
     }
 }

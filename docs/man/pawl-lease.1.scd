@@ -10,7 +10,8 @@ pawl lease [OPTION...] NAME|PATTERN
 
 # DESCRIPTION
 
-Measure how long locks are held. Recommend a lease (2 to 3 times the P99) and a maximum hold.
+Measure how long locks are held. Recommend a lease and a maximum hold.
+The lease is 2 to 3 times the P99, but at most 30s: automatic renewal covers longer work.
 
 # OPTIONS
 

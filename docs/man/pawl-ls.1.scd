@@ -21,6 +21,22 @@ Locks of compatible clients, such as Redisson, are included. Listing does not bl
 *--json*
 	Print a JSON array.
 
+# STATES
+
+- healthy: renewals are on time. The work may still be hung
+- fixed-lease: valid, and not renewed by design, as after *pawl-acquire*(1)
+- min-hold: released, but kept for its minimum hold time
+- foreign: not a pawl lock. A hash is listed only if its owner has Redisson's form, ID:THREAD
+- ending: within one lease of the end of its maximum hold time
+- revoked: *pawl-break*(1) has stopped the renewal
+- in-transaction: ended, but a PostgreSQL transaction that checked it is still open
+- late: a renewal is overdue
+- dead: the holder ran on this host and has exited
+- corrupt: more holders than the limit
+- no-expiry: it stays taken until it is deleted
+
+Without the application's prefix, names include the prefix, and waiters are still counted.
+
 # EXAMPLES
 
 ```

@@ -17,6 +17,10 @@ COMMAND receives PAWL_KEY, PAWL_FENCE (the fencing token), PAWL_OWNER and PAWL_D
 The exit code is COMMAND's, with 126, 127 and 128+N as in a shell, or one of: usage 245,
 busy 246, unreachable 247, denied 248, lost 249, max-hold 250, refused 251, unknown 252.
 
+If the lock is busy because of a key that is not a pawl lock and never expires, the exit code is
+251, also with --on-busy skip. --quiet does not hide that error.
+
+The -- is required, so that a forgotten NAME cannot lock or run something else.
 Your shell handles > FILE, $(...) and && outside the lock. To protect them: -- sh -c 'LINE'.
 
 # OPTIONS

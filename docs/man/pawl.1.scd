@@ -60,6 +60,8 @@ These options apply to every command. A TIME needs a unit: 500ms, 30s, 1h30m.
 
 # CONFIGURATION
 
+Options cannot be abbreviated. Write a value that begins with - as --option=VALUE.
+
 The command line overrides the environment, which overrides the configuration file. The variables
 are PAWL_URL, PAWL_CONFIG, PAWL_PREFIX, PAWL_PASSWORD_FILE and PAWL_AUDIT. REDIS_URL is used if
 nothing else names a store. Empty values count as unset.

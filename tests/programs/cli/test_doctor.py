@@ -9,6 +9,9 @@ import subprocess
 import redis_format
 from clitest import (BUSY, PAWL, SOURCE, USAGE, Redis, await_text, await_true, environment, folder,
                      free_port, pawl, read_file, skip_unless_permitted, started, state_of)
+from stores.etcd import Etcd
+from stores.redis import RedisServer
+from stores.redlock import Redlock
 
 
 def diagnose(redis, *args, code=None):
@@ -32,8 +35,11 @@ def test_safe_server_passes():
         done = pawl(redis, "doctor")
         assert done.code == 0 and "all checks passed" in done.out and "\x1b" not in done.out, done
         assert levels(diagnose(redis, "--read-only", code=0))["permissions"] == "not-permitted"
-        assert diagnose(redis, "--production", code=0)
-        strict = diagnose(redis, "--production", "--read-only", code=1)
+        assert levels(diagnose(redis, "--production", code=1))["auth"] == "warn"
+        redis("CONFIG", "SET", "requirepass", "pw")
+        url = redis.url.replace("://", "://:pw@")
+        assert diagnose(url, "--production", code=0)
+        strict = diagnose(url, "--production", "--read-only", code=1)
         assert levels(strict)["permissions"] == "warn"
 
 
@@ -66,6 +72,61 @@ def test_unsafe_settings_are_reported(redis):
         assert levels(diagnose(master))["min-replicas"] == "ok"
         master("CONFIG", "SET", "min-replicas-max-lag", "0")
         assert levels(diagnose(master))["min-replicas"] == "warn"
+
+
+def test_following_the_advice_makes_a_replicated_server_safe():
+    """A managed Redis: one address, a replica, and no AOF."""
+    with Redis(tcp=True) as primary, Redis("--replicaof", "127.0.0.1", primary.port):
+        await_true(lambda: b"connected_slaves:1" in primary("INFO"), "a replica")
+        found = {f["id"]: f for f in diagnose(primary, "--production", code=2)}
+        for check in ("aof", "recovery"):
+            assert found[check]["level"] == "fail", found
+            assert found[check]["advice"] == "add recovery_period=30s to the address of every client"
+        assert "set replica_acks" in found["replica-acks"]["advice"]
+        primary("CONFIG", "SET", "appendonly", "yes", "appendfsync", "always")
+        assert levels(diagnose(primary, code=1))["recovery"] == "warn"
+        assert levels(diagnose(primary, "--production", code=2))["recovery"] == "fail"
+        assert levels(diagnose(primary.url + "?recovery_period=30s"))["recovery"] == "ok"
+
+
+def test_promoted_server_needs_a_recovery_period_even_without_replicas():
+    with Redis("--appendonly", "yes", "--replicaof", "127.0.0.1", free_port()) as redis:
+        redis("REPLICAOF", "NO", "ONE")
+        assert levels(diagnose(redis, "--production", code=2))["recovery"] == "fail"
+
+
+def test_clients_must_have_the_same_recovery_period(redis):
+    url = redis.url + "?recovery_period=20s"
+    pawl(url, "init", code=0)
+    pawl(url, "run", "k", "--", "true", code=0)
+    assert "same-period" not in levels(diagnose(url, code=0))
+    for other in ("", "?recovery_period=0", "?recovery_period=5s"):
+        assert levels(diagnose(redis.url + other))["same-period"] == "warn", other
+
+
+def test_a_named_user_does_not_hide_an_open_default_user(redis):
+    redis("ACL", "SETUSER", "app", "on", ">pw", "~*", "&*", "+@all")
+    url = redis.url.replace("://", "://app:pw@")
+    assert levels(diagnose(url, "--production"))["auth"] == "warn"
+    redis("ACL", "SETUSER", "default", "off")
+    assert "auth" not in levels(diagnose(url, "--production"))
+    redis("ACL", "SETUSER", "app", "-acl")
+    assert levels(diagnose(url, "--production"))["auth"] == "not-permitted"
+
+
+def test_hidden_cluster_settings_are_warnings():
+    with RedisServer("--rename-command", "CONFIG", "", cluster=True) as redis:
+        assert levels(diagnose(redis, "--production"))["coverage"] == "warn"
+
+
+def test_redlock_nodes_on_one_host_are_a_warning():
+    with Redlock(size=3) as redlock:
+        assert levels(diagnose(redlock, "--production"))["same-host"] == "warn"
+
+
+def test_production_asks_etcd_for_a_password():
+    with Etcd(size=1) as etcd:
+        assert levels(diagnose(etcd, "--production"))["auth"] == "warn"
 
 
 def test_fsync_suspended_during_rewrites_is_a_warning():

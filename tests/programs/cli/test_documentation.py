@@ -154,6 +154,13 @@ def test_translations_are_complete_and_format_strings_match():
     subprocess.run([sys.executable, os.path.join(SOURCE, "tools", "po.py"), "--check"], check=True)
 
 
+def test_chinese_texts_use_one_term_per_concept():
+    synonyms = {"租期": "租约", "续约": "续期", "读锁": "共享锁", "看板": "监控面板", "故障转移": "主从切换"}
+    for pattern in ("po/*.po", "*.zh-CN.md", "docs/**/*.zh-CN.md", "dashboard/static/*.js"):
+        for path in glob.glob(os.path.join(SOURCE, pattern), recursive=True):
+            assert not {old: new for old, new in synonyms.items() if old in read_file(path)}, path
+
+
 def test_the_language_follows_the_locale():
     chinese = "锁"
     for settings, expected in (({"LANG": "zh_CN.UTF-8"}, True), ({"LC_ALL": "zh_CN.utf8"}, True),

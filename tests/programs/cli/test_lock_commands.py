@@ -8,8 +8,12 @@ import shlex
 import signal
 import subprocess
 import threading
+import unicodedata
+
+import pytest
 
 import redis_format
+import stores
 from clitest import (BUSY, DENIED, LOST, MAX_HOLD, PAWL, REFUSED, UNREACHABLE, USAGE, Redis,
                      Terminal, await_true, environment, pawl, read_file, skip_unless_permitted,
                      started)
@@ -45,6 +49,11 @@ def test_ls_lists_locks_and_nothing_else(redis):
     assert rows(redis) == [] and pawl(redis, "ls").code == 0
     redis("HSET", "user:1", "name", "x", "age", "7")
     redis("HSET", "numbers", *[str(i) for i in range(40)])
+    for key, field in (("sms:1", "code"), ("cart:1", "sku:42"), ("cart:2", "1001:2"),
+                       ("cart:3", "8743c9c0-0795-4907-87fd-6c719a6b4586")):
+        redis("HSET", key, field, "482913")
+        redis("PEXPIRE", key, "60000")
+        assert rows(redis, "--strings") == [] and "482913" not in pawl(redis, "show", key).text
     redis("SET", "plain", "x")
     redis("SET", "setnx", "x", "PX", "60000")
     redis("HSET", "redisson", "6b1f:57", "2")
@@ -73,6 +82,36 @@ def test_ls_lists_locks_and_nothing_else(redis):
             assert len(out) == 5 and "sleep@" in out[1] and "healthy" in out[1], out
             assert "\x1b" not in "".join(out)
     assert b"cmdstat_keys" not in redis("INFO", "commandstats")
+
+
+@pytest.mark.parametrize("kind", ["redis", "redlock", "cluster"])
+def test_waiters_are_found_without_the_prefix(kind):
+    with stores.create(kind) as store, contextlib.ExitStack() as jobs:
+        pawl(store, "init", "--force", "--prefix", "my:app", code=0)
+        for _ in range(4):
+            jobs.enter_context(started(store, "run", "--prefix", "my:app", "k", "--", "sleep", "60"))
+        for prefix in ("my:app", "my:", ""):
+            await_true(lambda: [r["n_waiters"] for r in rows(store, "--prefix", prefix)] == [3],
+                       f"three waiters under {prefix!r}")
+        assert "ok: 3 waiting" in pawl(store, "doctor", "my:appk").out
+
+
+def test_a_lock_from_acquire_is_neither_dead_nor_late(redis):
+    pawl(redis, "acquire", "k", code=0)
+    redis_format.shift_grant_time(redis, "k", -20000)
+    redis("PEXPIRE", "k", "10000")
+    assert [row["verdict"] for row in rows(redis)] == ["fixed-lease"]
+    found = json.loads(pawl(redis, "doctor", "--json", "k").out)["findings"]
+    assert {f["level"] for f in found if f["step"] != "server"} <= {"ok", "info"}, found
+
+
+def test_chinese_ls_is_translated_and_aligned(redis):
+    def width(text):
+        return sum(1 + (unicodedata.east_asian_width(c) == "W") for c in text)
+
+    with held(redis):
+        header, row = pawl(redis, "ls", env=environment(redis, LANG="zh_CN.UTF-8")).out.splitlines()
+    assert row.endswith("正常") and width(header) == width(row), (header, row)
 
 
 def test_ls_hides_auxiliary_keys(redis):
@@ -211,7 +250,7 @@ def test_commands_agree_on_the_verdict(redis):
         redis("PEXPIRE", "k", "25000")
     redis("DEL", "k")
     owner = json.loads(pawl(redis, "acquire", "--json", "k").out)["owner"]
-    compare("dead")
+    compare("fixed-lease")
     redis_format.add_owner(redis, "k", "f" * 32)
     compare("corrupt")
     redis_format.remove_owner(redis, "k", owner)

@@ -6,6 +6,8 @@ import re
 import subprocess
 import unittest
 
+import pytest
+
 from clitest import (PAWL, REFUSED, UNREACHABLE, USAGE, Redis, environment, pawl,
                      skip_unless_permitted)
 
@@ -344,3 +346,17 @@ def test_mistyped_password_option_is_not_echoed(top):
                  ["ls", "--config", path]):
         done = pawl(None, *args)
         assert done.code == USAGE and "secret77" not in done.err, done
+
+
+@pytest.mark.parametrize("line", [
+    "run echo echo", "run -- echo echo", "run -- echo -- echo", "run k echo -- echo",
+    "run --prefix -n k -- echo", "run --label --shared k -- echo", "run k --label -- echo",
+    "run --no k -- echo", "run --user x k -- echo", "run -shared k -- echo", "run -shard k -- echo",
+    "run -url x k -- echo", "acquire --pre x k", "acquire k -shared", "acquire k 5m"])
+def test_a_mistyped_command_line_locks_and_runs_nothing(redis, line):
+    done = pawl(redis, *line.split(), code=USAGE)
+    assert done.err and not done.out and redis("DBSIZE") == 0, done
+
+
+def test_help_and_error_name_the_system_config_file():
+    assert "/etc/pawl.conf" in pawl(None, "--help").out and "/etc/pawl.conf" in pawl(None, "ls").err

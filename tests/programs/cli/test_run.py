@@ -113,7 +113,7 @@ def test_not_found_and_not_executable_as_in_a_shell(redis, top):
     done = pawl(redis, "run", "k", "--", "does-not-exist")
     assert done.code == 127 and "sh -c" not in done.err, done
     for line in ("cd / && ls", "LANG=C"):
-        done = pawl(redis, "run", "k", line)
+        done = pawl(redis, "run", "k", "--", line)
         assert done.code == 127 and "sh -c" in done.err, done
     assert pawl(redis, "run", "k", "--", top).code == 126
     path = os.path.join(top, "file")

@@ -109,3 +109,10 @@ def test_lease_from_metrics():
     text += text.replace(" 50\n", " 200\n").replace(" 99\n", " 200\n").replace(" 100\n", " 200\n")
     done = pawl(None, "lease", "--metrics", "-", "--json", stdin=text.encode())
     assert json.loads(done.out)["holds"] == 300, done
+
+
+def test_long_work_gets_the_default_lease_and_a_long_maximum_hold():
+    text = b'job_hold_seconds_bucket{le="200"} 9\n'
+    assert "lease 30s (automatic" in pawl(None, "lease", "--metrics", "-", stdin=text).out
+    report = json.loads(pawl(None, "lease", "--metrics", "-", "--json", stdin=text).out)
+    assert (report["lease_ms"], report["max_hold_ms"]) == (30000, 600000)
