@@ -3,11 +3,19 @@
 #include "api.h"
 
 #include <pthread.h>
+#include <stdbool.h>
+#include <stdint.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <sys/param.h>
 #include <time.h>
 
+#include <pawl.h>
+#include <pawl_admin.h>
+
+#include "common/lock_info.h"
+#include "common/options.h"
 #include "output/printable.h"
 #include "support/log.h"
 
@@ -15,6 +23,13 @@
 #define PAUSE_FACTOR 4 /* a scan is followed by a pause this many times as long */
 #define PAGE_DEFAULT 100
 #define PAGE_MAX 10000
+
+/* A lock, and the holder that represents it in the list. */
+struct row {
+    const struct pawl_lock_info *lock;
+    const struct pawl_owner_info *holder;
+    enum verdict verdict;
+};
 
 struct cache {
     int (*load)(struct cache *cache);
@@ -24,19 +39,21 @@ struct cache {
     int result;
     char detail[512];
     struct pawl_lock_list *list;
+    struct row *rows; /* of that list, most urgent first */
     struct pawl_report *report;
 };
 
 struct totals {
     json_int_t locks, holders, waiters, longest_hold_ms, longest_wait_ms;
+    const struct pawl_lock_info *longest_held; /* may be NULL */
 };
 
-static const char *const mode_names[] = { "exclusive", "shared", "semaphore" };
 static const char *const severity_names[] = { "ok", "info", "skipped", "warn", "fail" };
 
 static const struct settings *config;
 static struct pawl_client *client;
 static char redacted_url[1024];
+static const char *command_options; /* select the same store for the pawl command */
 
 /* ==== Caches ==== */
 
@@ -48,9 +65,40 @@ static int64_t now_ms(void)
     return (int64_t)now.tv_sec * 1000 + now.tv_nsec / 1000000;
 }
 
+static int urgency(const struct row *row)
+{
+    return row->verdict > VERDICT_FOREIGN ? (int)row->verdict : 0;
+}
+
+/* Holders with a problem come first, and then the oldest. */
+static int compare_rows(const void *a, const void *b)
+{
+    const struct row *x = a, *y = b;
+
+    if (urgency(x) != urgency(y))
+        return urgency(y) - urgency(x);
+    if (x->holder->held_ms != y->holder->held_ms)
+        return x->holder->held_ms < y->holder->held_ms ? 1 : -1;
+    return info_compare_names(&x->lock, &y->lock);
+}
+
 static int load_locks(struct cache *cache)
 {
-    return pawl_list(client, config->pattern, 0, config->max_keys, &cache->list);
+    int rc = pawl_list(client, config->pattern, 0, config->max_keys, &cache->list);
+
+    if (rc < 0)
+        return rc;
+    cache->rows = calloc(cache->list->n_locks + 1, sizeof *cache->rows);
+    if (cache->rows == NULL)
+        return PAWL_ENOMEM;
+    for (size_t i = 0; i < cache->list->n_locks; i++) {
+        const struct pawl_lock_info *lock = cache->list->locks[i];
+        const struct pawl_owner_info *holder = info_worst_holder(lock);
+
+        cache->rows[i] = (struct row){ lock, holder, holder_verdict(lock, holder) };
+    }
+    qsort(cache->rows, cache->list->n_locks, sizeof *cache->rows, compare_rows);
+    return 0;
 }
 
 static int load_report(struct cache *cache)
@@ -65,7 +113,9 @@ static void cache_clear(struct cache *cache)
 {
     pawl_lock_list_free(cache->list);
     pawl_report_free(cache->report);
+    free(cache->rows);
     cache->list = NULL;
+    cache->rows = NULL;
     cache->report = NULL;
 }
 
@@ -106,48 +156,45 @@ static json_t *text_json(const char *text)
     return json_string(printable_message(text, escaped, sizeof escaped));
 }
 
-static const char *holder_state(const struct pawl_lock_info *lock, const struct pawl_owner_info *h)
+static json_t *break_command_json(const struct pawl_lock_info *lock,
+                                  const struct pawl_owner_info *h)
 {
-    if (h->remaining_ms < 0)
-        return "no-expiry";
-    if (lock->limit > 0 && lock->n_holders > (size_t)lock->limit)
-        return "corrupt";
-    if (lock->kind != PAWL_KIND_PAWL)
-        return "foreign";
-    if (h->in_transaction)
-        return "in-transaction";
-    if (h->count == 0 && h->owner[0] != '\0')
-        return "min-hold";
-    return h->revoked ? "revoked" : "held";
+    char words[BREAK_WORDS_SIZE], quoted[SHELL_WORD_SIZE(PAWL_NAME_MAX)];
+
+    return json_sprintf("pawl %s%s%s %s", break_words(lock, h, words), command_options,
+                        lock->name[0] == '-' ? " --" : "", shell_word(lock->name, quoted));
 }
 
 static json_t *holder_json(const struct pawl_lock_info *lock, const struct pawl_owner_info *h)
 {
-    return json_pack("{so so sI ss sI sI sI sI sI}", "owner", text_json(h->owner), "host",
-                     text_json(h->host), "pid", (json_int_t)h->pid, "state", holder_state(lock, h),
-                     "count", (json_int_t)h->count, "token", (json_int_t)h->token, "held_ms",
-                     (json_int_t)h->held_ms, "remaining_ms", (json_int_t)h->remaining_ms,
-                     "lease_ms", (json_int_t)h->lease_ms);
+    return json_pack("{so so sI ss sI sI sI sI sI so}", "owner", text_json(h->owner), "host",
+                     text_json(h->host), "pid", (json_int_t)h->pid, "state",
+                     verdict_name(holder_verdict(lock, h)), "count", (json_int_t)h->count, "token",
+                     (json_int_t)h->token, "held_ms", (json_int_t)h->held_ms, "remaining_ms",
+                     (json_int_t)h->remaining_ms, "lease_ms", (json_int_t)h->lease_ms,
+                     "break_command", break_command_json(lock, h));
 }
 
 static json_t *waiter_json(const struct pawl_owner_info *w)
 {
     return json_pack("{so so sI ss sI}", "owner", text_json(w->owner), "host", text_json(w->host),
-                     "pid", (json_int_t)w->pid, "mode", mode_names[w->mode], "waiting_ms",
+                     "pid", (json_int_t)w->pid, "mode", mode_name(w->mode), "waiting_ms",
                      (json_int_t)w->waiting_ms);
 }
 
-static json_t *lock_json(const struct pawl_lock_info *lock, const char *name)
+static json_t *lock_json(const struct row *row, const char *name)
 {
+    const struct pawl_lock_info *lock = row->lock;
     json_t *holders = json_array(), *waiters = json_array();
 
     for (size_t i = 0; i < lock->holders_len; i++)
         holders = append(holders, holder_json(lock, lock->holders[i]));
     for (size_t i = 0; i < lock->waiters_len; i++)
         waiters = append(waiters, waiter_json(lock->waiters[i]));
-    return json_pack("{ss ss si sI sI so so}", "name", name, "mode", mode_names[lock->mode],
-                     "limit", lock->limit, "n_holders", (json_int_t)lock->n_holders, "n_waiters",
-                     (json_int_t)lock->n_waiters, "holders", holders, "waiters", waiters);
+    return json_pack("{ss ss ss si sI sI so so}", "name", name, "state", verdict_name(row->verdict),
+                     "mode", mode_name(lock->mode), "limit", lock->limit, "n_holders",
+                     (json_int_t)lock->n_holders, "n_waiters", (json_int_t)lock->n_waiters,
+                     "holders", holders, "waiters", waiters);
 }
 
 static json_t *finding_json(const struct pawl_finding *f)
@@ -170,9 +217,13 @@ static struct totals add_up(const struct pawl_lock_list *list)
 
         t.holders += (json_int_t)lock->n_holders;
         t.waiters += (json_int_t)lock->n_waiters;
-        for (size_t j = 0; j < lock->holders_len; j++)
-            if (lock->holders[j]->count > 0) /* a minimum hold is not running work */
-                t.longest_hold_ms = MAX(t.longest_hold_ms, lock->holders[j]->held_ms);
+        for (size_t j = 0; j < lock->holders_len; j++) {
+            /* A minimum hold is not running work. */
+            if (lock->holders[j]->count > 0 && lock->holders[j]->held_ms > t.longest_hold_ms) {
+                t.longest_hold_ms = lock->holders[j]->held_ms;
+                t.longest_held = lock;
+            }
+        }
         for (size_t j = 0; j < lock->waiters_len; j++)
             t.longest_wait_ms = MAX(t.longest_wait_ms, lock->waiters[j]->waiting_ms);
     }
@@ -181,9 +232,13 @@ static struct totals add_up(const struct pawl_lock_list *list)
 
 static json_t *totals_json(struct totals t)
 {
-    return json_pack("{sI sI sI sI sI}", "locks", t.locks, "holders", t.holders, "waiters",
-                     t.waiters, "longest_hold_ms", t.longest_hold_ms, "longest_wait_ms",
-                     t.longest_wait_ms);
+    char name[NAME_TEXT] = "";
+
+    if (t.longest_held != NULL)
+        (void)printable(t.longest_held->name, t.longest_held->name_len, name, sizeof name);
+    return json_pack("{ss sI sI sI sI sI}", "longest_hold_name", name, "locks", t.locks, "holders",
+                     t.holders, "waiters", t.waiters, "longest_hold_ms", t.longest_hold_ms,
+                     "longest_wait_ms", t.longest_wait_ms);
 }
 
 /* ==== Routes ==== */
@@ -233,14 +288,14 @@ static void reply_locks(struct http_request *request, const struct cache *cache)
         return;
     json_t *locks = json_array();
     for (size_t i = 0; i < cache->list->n_locks; i++) {
-        const struct pawl_lock_info *lock = cache->list->locks[i];
+        const struct pawl_lock_info *lock = cache->rows[i].lock;
 
         (void)printable(lock->name, lock->name_len, name, sizeof name);
         if ((contended && lock->n_waiters == 0) || (exact != NULL && strcmp(name, exact) != 0) ||
             !matches(lock, name, search))
             continue;
         if (matched >= offset && matched < offset + limit)
-            locks = append(locks, lock_json(lock, name));
+            locks = append(locks, lock_json(&cache->rows[i], name));
         matched++;
     }
     json_t *reply =
@@ -328,14 +383,16 @@ void api_handle(struct http_request *request)
 
 int api_open(const struct settings *settings)
 {
-    struct pawl_client_options options = settings->client;
+    struct pawl_client_options client_options = options.client;
 
     config = settings;
     locks_cache.ttl_ms = settings->interval_ms;
     report_cache.ttl_ms = MAX(REPORT_TTL_MS, settings->interval_ms);
-    (void)pawl_url_redact(settings->url, 0, redacted_url, sizeof redacted_url);
-    log_attach(&options);
-    return pawl_client_open(settings->url, &options, &client);
+    (void)pawl_url_redact(options.url, 0, redacted_url, sizeof redacted_url);
+    command_options = hint_options();
+    client_options.flags = options.insecure ? PAWL_TLS_INSECURE : 0u;
+    log_attach(&client_options);
+    return pawl_client_open(options.url, &client_options, &client);
 }
 
 void api_close(void)

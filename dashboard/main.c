@@ -1,11 +1,14 @@
 /* pawl-dashboard: startup, access control and routing. */
-#include <err.h>
 #include <signal.h>
+#include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
+#include <pawl.h>
+
 #include "api.h"
+#include "output/message.h"
 #include "support/log.h"
 
 extern const struct http_file static_files[];
@@ -70,11 +73,11 @@ int main(int argc, char **argv)
     pthread_sigmask(SIG_BLOCK, &stop_signals, NULL);
 
     if (api_open(settings) != PAWL_OK)
-        errx(EXIT_USAGE, "%s", pawl_error_detail());
+        exit_usage("%s", pawl_error_detail());
     struct http_server *server = http_server_start(&(struct http_options){
         .address = settings->bind,
         .port = settings->port,
-        .max_connections = 400, /* two addresses fit the usual limit of 1024 descriptors */
+        .max_connections = 400, /* fits the usual limit of 1024 descriptors */
         .idle_timeout_s = 15,
         .handler = handle_request,
         .arg = (void *)settings->token,

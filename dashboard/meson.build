@@ -9,9 +9,8 @@ dashboard_static = custom_target('dashboard_static',
   output: 'static_files.c',
   command: embed_files)
 
-# printable.c makes lock names look the same as in "pawl ls".
 programs += executable('pawl-dashboard',
-  'api.c', 'main.c', 'settings.c', '../cli/output/printable.c', dashboard_static,
+  'api.c', 'main.c', 'settings.c', dashboard_static, cli_shared_sources, cli_texts, commit_c,
   include_directories: include_directories('../cli'),
   build_rpath: programs_rpath,
   install_rpath: installed_rpath,

@@ -1,23 +1,22 @@
-/* The dashboard's settings. Reference: pawl-dashboard(1). */
+/* The dashboard's own settings. Those of the store are the pawl command's: see common/options.h.
+ * Reference: pawl-dashboard(1). */
 #ifndef DASHBOARD_SETTINGS_H
 #define DASHBOARD_SETTINGS_H
 
 #include <stdbool.h>
-
-#include <pawl_admin.h>
-
-#define EXIT_USAGE 2
+#include <stddef.h>
+#include <stdint.h>
 
 struct settings {
-    const char *url, *bind, *pattern;
+    const char *bind, *pattern;
     const char *token; /* NULL if requests need none */
     int port;
     size_t max_keys;
     int64_t interval_ms;
-    struct pawl_client_options client;
 };
 
-/* Returns the settings, which are static. Exits after --help, --version or an invalid value. */
+/* Returns the settings, which are static, and fills in the global `options`. Exits after --help,
+ * --version or an invalid value. */
 const struct settings *settings_load(int argc, char **argv);
 
 /* True for "localhost", "::1" and the addresses in 127.0.0.0/8. */

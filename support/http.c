@@ -2,20 +2,30 @@
 #include "http.h"
 
 #include <errno.h>
+#include <microhttpd.h>
 #include <netdb.h>
 #include <netinet/in.h>
 #include <poll.h>
+#include <pthread.h>
 #include <stdatomic.h>
+#include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/queue.h>
 #include <unistd.h>
-
-#include <microhttpd.h>
 
 #include "log.h"
 
 #define THREAD_STACK_BYTES ((size_t)1 << 20)
+/* libmicrohttpd counts a replaced connection until its thread has ended. */
+#define CLOSING_CONNECTIONS_MAX 100
+
+struct peer {
+    int socket;
+    bool is_replaced;
+    TAILQ_ENTRY(peer) link; /* in idle_peers, unless it is replaced or its handler is running */
+};
 
 struct http_server {
     struct http_options options;
@@ -23,6 +33,10 @@ struct http_server {
     size_t n_daemons;
     atomic_int n_active; /* requests that were received and are not fully answered */
     atomic_bool stopping;
+
+    pthread_mutex_t mutex;         /* guards the members below, and all peers */
+    TAILQ_HEAD(, peer) idle_peers; /* the longest idle first */
+    unsigned n_peers;              /* without the replaced ones */
 };
 
 struct exchange {
@@ -151,6 +165,67 @@ static enum MHD_Result append_body(struct exchange *x, const char *data, size_t 
     return MHD_YES;
 }
 
+/* ---- Connections. Idle ones need no token, so they must not be able to keep others out. ---- */
+
+static void replace_longest_idle(struct http_server *server)
+{
+    struct peer *peer = TAILQ_FIRST(&server->idle_peers);
+
+    TAILQ_REMOVE(&server->idle_peers, peer, link);
+    peer->is_replaced = true;
+    server->n_peers--;
+    (void)shutdown(peer->socket, SHUT_RDWR);
+}
+
+/* libmicrohttpd closes a socket only after it has reported the end of its connection. */
+static void on_connection(void *arg, struct MHD_Connection *connection, void **context,
+                          enum MHD_ConnectionNotificationCode event)
+{
+    struct http_server *server = arg;
+    struct peer *peer = *context;
+
+    pthread_mutex_lock(&server->mutex);
+    if (event == MHD_CONNECTION_NOTIFY_STARTED && (peer = calloc(1, sizeof *peer)) != NULL) {
+        *context = peer;
+        peer->socket =
+            MHD_get_connection_info(connection, MHD_CONNECTION_INFO_CONNECTION_FD)->connect_fd;
+        TAILQ_INSERT_TAIL(&server->idle_peers, peer, link);
+        if (++server->n_peers > server->options.max_connections)
+            replace_longest_idle(server);
+    } else if (peer != NULL) {
+        if (!peer->is_replaced) {
+            TAILQ_REMOVE(&server->idle_peers, peer, link);
+            server->n_peers--;
+        }
+        free(peer);
+    }
+    pthread_mutex_unlock(&server->mutex);
+}
+
+/* Returns false if the connection was replaced, so that no reply can reach the client. */
+static bool run_handler(struct http_server *server, struct exchange *x)
+{
+    struct peer *peer =
+        MHD_get_connection_info(x->connection, MHD_CONNECTION_INFO_SOCKET_CONTEXT)->socket_context;
+    bool is_open;
+
+    pthread_mutex_lock(&server->mutex);
+    is_open = peer != NULL && !peer->is_replaced;
+    if (is_open)
+        TAILQ_REMOVE(&server->idle_peers, peer, link);
+    pthread_mutex_unlock(&server->mutex);
+    if (!is_open)
+        return false;
+    x->request.socket = peer->socket;
+    server->options.handler(server->options.arg, &x->request);
+    pthread_mutex_lock(&server->mutex);
+    TAILQ_INSERT_TAIL(&server->idle_peers, peer, link);
+    pthread_mutex_unlock(&server->mutex);
+    return true;
+}
+
+/* ---- Requests ---- */
+
 /* Called once for the headers, once for each part of the body, and once at the end. */
 static enum MHD_Result on_request(void *arg, struct MHD_Connection *connection, const char *path,
                                   const char *method, const char *version, const char *data,
@@ -176,9 +251,8 @@ static enum MHD_Result on_request(void *arg, struct MHD_Connection *connection, 
     x->active = true;
     x->request.method = strcmp(method, "HEAD") == 0 ? "GET" : method;
     x->request.path = path;
-    x->request.socket =
-        MHD_get_connection_info(connection, MHD_CONNECTION_INFO_CONNECTION_FD)->connect_fd;
-    server->options.handler(server->options.arg, &x->request);
+    if (!run_handler(server, x))
+        return MHD_NO;
     if (x->response == NULL)
         return reject(x, 500, "internal_error", "The reply could not be created");
     if (server->stopping)
@@ -238,7 +312,7 @@ static int start_daemon(struct http_server *server, const char *address)
     int fd = open_listener(o, address);
     struct MHD_OptionItem items[] = {
         { MHD_OPTION_LISTEN_SOCKET, fd, NULL },
-        { MHD_OPTION_CONNECTION_LIMIT, o->max_connections > 0 ? o->max_connections : 1024, NULL },
+        { MHD_OPTION_CONNECTION_LIMIT, o->max_connections + CLOSING_CONNECTIONS_MAX, NULL },
         { MHD_OPTION_CONNECTION_TIMEOUT, o->idle_timeout_s > 0 ? o->idle_timeout_s : 75, NULL },
         { MHD_OPTION_THREAD_STACK_SIZE, THREAD_STACK_BYTES, NULL },
         { MHD_OPTION_STRICT_FOR_CLIENT, 1, NULL },
@@ -248,10 +322,10 @@ static int start_daemon(struct http_server *server, const char *address)
 
     if (fd < 0)
         return fd;
-    daemon =
-        MHD_start_daemon(MHD_USE_THREAD_PER_CONNECTION | MHD_USE_POLL_INTERNAL_THREAD | MHD_USE_ITC,
-                         0, NULL, NULL, on_request, server, MHD_OPTION_ARRAY, items,
-                         MHD_OPTION_NOTIFY_COMPLETED, on_completed, server, MHD_OPTION_END);
+    daemon = MHD_start_daemon(
+        MHD_USE_THREAD_PER_CONNECTION | MHD_USE_POLL_INTERNAL_THREAD | MHD_USE_ITC, 0, NULL, NULL,
+        on_request, server, MHD_OPTION_ARRAY, items, MHD_OPTION_NOTIFY_COMPLETED, on_completed,
+        server, MHD_OPTION_NOTIFY_CONNECTION, on_connection, server, MHD_OPTION_END);
     if (daemon == NULL)
         return -EAGAIN;
     server->daemons[server->n_daemons++] = daemon;
@@ -266,6 +340,10 @@ struct http_server *http_server_start(const struct http_options *options)
 
     if (server != NULL) {
         server->options = *options;
+        if (options->max_connections == 0)
+            server->options.max_connections = 1024;
+        server->mutex = (pthread_mutex_t)PTHREAD_MUTEX_INITIALIZER;
+        TAILQ_INIT(&server->idle_peers);
         rc = start_daemon(server, localhost ? "127.0.0.1" : options->address);
     }
     if (rc < 0) {

@@ -56,7 +56,8 @@ def responds(port, path):
 
 def dashboard(port, store_url):
     return Member([Path(BUILD, "bin/pawl-dashboard"), "--port", port, "--url", store_url],
-                  RUN_DIR / "dashboard.log", lambda: responds(port, "/"), {"PAWL_PREFIX": ""})
+                  RUN_DIR / "dashboard.log", lambda: responds(port, "/"),
+                  {"PAWL_PREFIX": "", "PAWL_CONFIG": os.devnull})
 
 
 def order_service(number, port, store_url, database):

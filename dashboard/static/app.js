@@ -44,17 +44,18 @@ function table(headings, rows) {
     el("tbody", ...rows.map(cells => el("tr", ...cells.map(cell => el("td", cell))))));
 }
 
-function ownerCell({ owner, host, pid, state = "held" }, others = 0) {
+function ownerCell({ owner, host, pid }, others = 0) {
   const [, id, label] = owner.match(/^([0-9a-f]{8})[0-9a-f]{24}(?::(.*))?$/) ?? [];
   const cell = el("span.owner", el("bdi", label || id || owner || "–"), " ",
     el("small", host && `${host} · ${pid}`), " ",
-    state === "held" ? "" : badge(state), others > 0 ? badge("more", `+${others}`) : "");
+    others > 0 ? badge("more", `+${others}`) : "");
   return Object.assign(cell, { title: owner });
 }
 
-function leaseCell({ remaining_ms, lease_ms }) {
+function leaseCell({ remaining_ms, lease_ms, state }) {
   if (remaining_ms < 0) return "∞";
-  const bar = lease_ms > 0 && Object.assign(el("progress"), { value: remaining_ms / lease_ms });
+  const bar = lease_ms > 0 &&
+    Object.assign(el(`progress.${state}`), { value: remaining_ms / lease_ms });
   return el("span.lease", bar || "", duration(remaining_ms));
 }
 
@@ -62,12 +63,15 @@ function modeBadge({ mode, n_holders, limit }) {
   return badge(mode, t(mode) + (mode === "semaphore" ? ` ${n_holders}/${limit}` : ""));
 }
 
+const worstHolder = lock => lock.holders.find(h => h.state === lock.state) ?? lock.holders[0];
+
 function lockRow(lock) {
-  const holder = lock.holders.find(h => h.state !== "held") ?? lock.holders[0];
+  const holder = worstHolder(lock);
   return [
     el(lock.name === selectedName() ? "code.selected" : "code", link(lock.name, { lock: lock.name })),
-    modeBadge(lock), ownerCell(holder, lock.n_holders - 1), holder.count, duration(holder.held_ms),
-    leaseCell(holder), lock.n_waiters ? badge("warn", lock.n_waiters) : el("small", "–"),
+    badge(lock.state), modeBadge(lock), ownerCell(holder, lock.n_holders - 1), holder.count,
+    duration(holder.held_ms), leaseCell(holder),
+    lock.n_waiters ? badge("warn", lock.n_waiters) : el("small", "–"),
   ];
 }
 
@@ -75,10 +79,13 @@ function showList({ totals, locks, matched, truncated, n_unreadable, age_ms }) {
   patch($("status"), badge("ok", age_ms < 3000 ? t("Live") : t("Updated %s ago", duration(age_ms))));
   patch($("totals"), ...Object.entries({
     "Locks": totals.locks, "Holders": totals.holders, "Waiters": totals.waiters,
-    "Longest hold": duration(totals.longest_hold_ms || -1),
+    "Longest hold": totals.longest_hold_ms
+      ? link(duration(totals.longest_hold_ms), { lock: totals.longest_hold_name }) : duration(-1),
     "Longest wait": duration(totals.longest_wait_ms || -1),
-  }).map(([name, value]) => el("div", el("dt", t(name)), el("dd", value.toLocaleString()))));
-  const headings = ["Name", "Mode", "Holder", "Holds", "Age", "Remaining lease", "Waiters"];
+  }).map(([name, value]) => el("div", el("dt", t(name)),
+    el("dd", typeof value === "number" ? value.toLocaleString() : value))));
+  const headings =
+    ["Name", "State", "Mode", "Holder", "Holds", "Age", "Remaining lease", "Waiters"];
   patch($("locks"), matched ? table(headings, locks.map(lockRow))
     : empty(totals.locks || truncated || n_unreadable ? "No locks match."
       : "No locks are held right now."));
@@ -94,13 +101,15 @@ function showDetail(name, lock) {
   const header = el("header", el("h2", el("code", name)), link(t("Close"), { lock: "" }));
   if (!lock) return patch($("detail"), header, empty("The last scan did not find this lock."));
   const omitted = n => n > 0 ? [el("p", t("%s more are not shown.", n))] : [];
-  const holders = lock.holders.map(h =>
-    [ownerCell(h), h.count, duration(h.held_ms), el("code.token", h.token || "–"), leaseCell(h)]);
+  const holders = lock.holders.map(h => [ownerCell(h), badge(h.state), h.count,
+    duration(h.held_ms), el("code.token", h.token || "–"), leaseCell(h)]);
   const waiters = lock.waiters.map((w, i) =>
     [el("span", badge("more", i + 1), " ", ownerCell(w)), badge(w.mode), duration(w.waiting_ms)]);
   patch($("detail"), header,
-    table(["Holders", "Holds", "Age", "Fencing token", "Remaining lease"], holders),
+    table(["Holders", "State", "Holds", "Age", "Fencing token", "Remaining lease"], holders),
     ...omitted(lock.n_holders - holders.length),
+    el("p.command", el("small", t("If the holder is stuck and you cannot stop its process, run:")),
+      el("code", worstHolder(lock).break_command)),
     lock.n_waiters ? table(["Wait queue", "Mode", "Waiting"], waiters) : empty("Nobody is waiting."),
     ...omitted(lock.n_waiters - waiters.length));
 }

@@ -16,9 +16,6 @@ Prometheus text.
 
 # OPTIONS
 
-*--url URL*
-	The lock store. Default: $PAWL_URL, or redis://127.0.0.1:6379.
-
 *--port N*
 	Default: 5004. 0 selects a free port.
 
@@ -37,15 +34,9 @@ Prometheus text.
 *--max-keys N*
 	Stop a scan after about N keys. 0 means no limit. Default: 1000000.
 
-*--prefix TEXT*
-	Prefix of the lock names. Default: $PAWL_PREFIX.
-
-*--username, --password-file, --password-env, --ca-file, --cert-file, --key-file, --server-name*
-	Credentials and TLS settings for the store, as in *pawl*(1).
-
-*--config FILE*
-	Read these options from NAME = VALUE lines. Arguments and the environment
-	override the file.
+The store, its prefix and its credentials come from the same options, variables
+and configuration file as in *pawl*(1). There is no default store. A file that only
+the dashboard reads, named with *--config*, may also set the options above.
 
 # EXIT STATUS
 

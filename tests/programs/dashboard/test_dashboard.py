@@ -2,7 +2,11 @@
 import contextlib
 import http.client
 import json
+import os
 import re
+import shlex
+import signal
+import socket
 import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -12,7 +16,8 @@ import pytest
 
 from browser import chromium
 from cases import BUILD
-from redis_format import write_lock_of_newer_format
+from pawl_cli import environment, pawl
+from redis_format import shift_grant_time, write_lock_of_newer_format
 from stores.base import Member, free_port
 
 PROGRAM = f"{BUILD}/bin/pawl-dashboard"
@@ -29,10 +34,12 @@ def until(condition):
 
 
 class Dashboard(Member):
-    def __init__(self, folder, url, *options, interval="100ms"):
+    def __init__(self, folder, url, *options, interval="100ms", config=os.devnull):
         self.port = free_port()
-        super().__init__([PROGRAM, "--url", url, "--port", self.port, "--interval", interval,
-                          *options], folder / "dashboard.log", lambda: self.get("/"))
+        store = ["--url", url] if url else []
+        super().__init__([PROGRAM, *store, "--port", self.port, "--interval", interval, *options],
+                         folder / "dashboard.log", lambda: self.get("/"),
+                         {"PAWL_URL": "", "PAWL_PREFIX": "", "PAWL_CONFIG": str(config)})
 
     def __exit__(self, *_):
         process = self.process
@@ -73,7 +80,7 @@ def test_lists_and_diagnoses_every_store(store, tmp_path):
     with Dashboard(tmp_path, store.url) as board, job(store.url, "job", "first"):
         [lock] = until(lambda: board.api("locks")["locks"])
         [holder] = lock["holders"]
-        assert (lock["name"], holder["count"], holder["state"]) == ("job", 1, "held")
+        assert (lock["name"], holder["count"], holder["state"]) == ("job", 1, "healthy")
         assert holder["owner"].endswith(":first") and holder["remaining_ms"] > 0
         assert board.api("doctor")["findings"]
 
@@ -95,6 +102,51 @@ def test_modes_queue_and_metrics(redis, tmp_path):
         assert board.api("locks?q=PERMIT")["matched"] == 1
         assert {"pawl_store_up 1", "pawl_store_locks 3", "pawl_store_holders 4",
                 "pawl_store_waiters 1"} <= set(board.get("/metrics")[1].splitlines())
+
+
+def test_stuck_holders_come_first_with_the_verdicts_of_ls(redis, tmp_path):
+    def states(locks):
+        return [(lock["name"], lock["state"]) for lock in locks]
+
+    with Dashboard(tmp_path, redis.url) as board, contextlib.ExitStack() as jobs:
+        for name in ("old", "new", "frozen", "killed's"):
+            jobs.enter_context(job(redis.url, name, "job")).stdout.readline()
+        holders = {lock["key"]: lock for lock in json.loads(pawl(redis, "ls", "--json").out)}
+        os.kill(holders["killed's"]["pid"], signal.SIGKILL)
+        os.kill(holders["frozen"]["pid"], signal.SIGSTOP)
+        jobs.callback(os.kill, holders["frozen"]["pid"], signal.SIGKILL)
+        shift_grant_time(redis, "frozen", -15000)
+        redis("PEXPIRE", "frozen", 15000)
+        wanted = [("killed's", "dead"), ("frozen", "late"), ("old", "healthy"), ("new", "healthy")]
+        until(lambda: states(board.api("locks")["locks"]) == wanted)
+        listed = json.loads(pawl(redis, "ls", "--json").out)
+        assert {lock["key"]: lock["verdict"] for lock in listed} == dict(wanted)
+        page = board.api("locks")
+        assert page["totals"]["longest_hold_name"] == "frozen"
+        command = shlex.split(page["locks"][0]["holders"][0]["break_command"])
+        pawl(None, *command[1:], "--yes", code=0)
+        until(lambda: ("killed's", "revoked") in states(board.api("locks")["locks"]))
+
+
+def test_uses_the_config_file_of_the_command(redis, tmp_path):
+    config = tmp_path / "pawl.conf"
+    config.write_text(f"url = {redis.url}\nprefix = shop:\naudit = /dev/null\njson = no\n")
+    pawl(None, "acquire", "--config", config, "k", code=0)
+    with Dashboard(tmp_path, None, config=config) as board:
+        assert [lock["name"] for lock in board.api("locks")["locks"]] == ["k"]
+
+
+def test_has_no_default_store():
+    done = subprocess.run([PROGRAM], env=environment(), capture_output=True, text=True, check=False)
+    assert done.returncode == 2 and "no store is configured" in done.stderr
+
+
+def test_idle_connections_keep_nobody_out(redis, tmp_path):
+    with Dashboard(tmp_path, redis.url) as board, contextlib.ExitStack() as idle:
+        for i in range(600):
+            connection = idle.enter_context(socket.create_connection(("127.0.0.1", board.port)))
+            connection.sendall(b"GET / HTTP/1.1\r\n"[:i % 17])
+        assert board.get("/api/locks")[0] == 200
 
 
 def test_viewers_share_one_scan_of_10000_locks(redis, tmp_path):
@@ -153,9 +205,10 @@ def test_token_protects_all_data(redis, tmp_path):
 @pytest.mark.parametrize("option, message", [
     ("--bind=0.0.0.0", "requires --token-file"), ("--bind=::", "requires --token-file"),
     ("--token-file=/dev/null", "16 to 256"), ("--port=65536", "0 to 65535"),
-    ("--interval=1", "100ms"), ("--url", "one value")])
+    ("--interval=1", "100ms"), ("--url", "needs a value"), ("--token=x", "--token-file")])
 def test_invalid_setting(option, message):
-    done = subprocess.run([PROGRAM, option], capture_output=True, text=True, check=False)
+    done = subprocess.run([PROGRAM, option], env=environment("redis://127.0.0.1:1"),
+                          capture_output=True, text=True, check=False)
     assert done.returncode == 2 and message in done.stderr
 
 
@@ -178,7 +231,8 @@ def test_page(redis, tmp_path):
             shows("#locks", HOSTILE)
             with job(redis.url, HOSTILE, "<img src=waiter>"):
                 find("#locks a").click()
-                for text in (HOSTILE, "<img src=holder>", "<img src=waiter>"):
+                for text in (HOSTILE, "<img src=holder>", "<img src=waiter>", "healthy",
+                             "pawl break --token"):
                     shows("#detail", text)
                 assert not driver.find_elements("tag name", "img")
         write_lock_of_newer_format(redis, "newer")
@@ -191,7 +245,7 @@ def test_page(redis, tmp_path):
         shows("#range", "1–1 of 1")
         shows("#doctor", "AOF is disabled")
         driver.get(find("#language").get_attribute("href"))
-        shows("#locks", "剩余租期")
+        shows("#locks", "剩余租约")
         shows("#doctor", "AOF")
         assert "AOF is disabled" not in find("#doctor").text
         redis.kill()
