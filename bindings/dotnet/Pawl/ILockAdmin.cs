@@ -1,6 +1,6 @@
 namespace Pawl;
 
-/// <summary>Shows and force-releases locks, whichever process holds them. Thread-safe.</summary>
+/// <summary>Shows and force-releases locks, whichever process holds them, and checks the store. Thread-safe.</summary>
 /// <remarks>
 /// Names do not include <see cref="PawlOptions.Prefix"/>. Every method can throw <see cref="LockStoreException"/> and
 /// <see cref="LockUsageException"/>. A cancellation token ends the wait for a result, but not the request.
@@ -26,6 +26,13 @@ public interface ILockAdmin
     /// <returns>False if there was no such holder.</returns>
     Task<bool> ForceReleaseAsync(
         string name, bool immediately = false, long? fencingToken = null, CancellationToken cancellationToken = default);
+
+    /// <summary>Checks whether the store is configured safely for locks, as <c>pawl doctor</c> does.</summary>
+    /// <remarks>It sends about 50 requests to each server, and writes a temporary key.</remarks>
+    /// <param name="production">Also requires TLS and a password, and warns if a safety check cannot run.</param>
+    /// <param name="cancellationToken">Ends the wait for the result.</param>
+    /// <returns>The report, whatever it finds. If no server can be checked, the method throws.</returns>
+    Task<StoreReport> DiagnoseAsync(bool production = false, CancellationToken cancellationToken = default);
 }
 
 /// <summary>How a lock is held.</summary>
@@ -64,6 +71,59 @@ public sealed class LockInfo
 
     /// <summary>The number of callers in the wait queue.</summary>
     public int WaiterCount { get; init; }
+
+    /// <summary>The first 100 of those callers, in queue order.</summary>
+    public IReadOnlyList<LockWaiter> Waiters { get; init; } = [];
+}
+
+/// <summary>What a snapshot shows about a holder. These are the states of <c>pawl ls</c>.</summary>
+public enum LockHolderState
+{
+    /// <summary>Its renewals are on time. Its work may still be hung.</summary>
+    Healthy,
+
+    /// <summary>It has no watchdog, and ends with its lease.</summary>
+    FixedLease,
+
+    /// <summary>Released, but kept for its minimum hold time.</summary>
+    MinHold,
+
+    /// <summary>Not a pawl lock: another client's lock, or application data.</summary>
+    Foreign,
+
+    /// <summary>Near or past its maximum hold time.</summary>
+    Ending,
+
+    /// <summary>Force-released, but it has not yet ended.</summary>
+    Revoked,
+
+    /// <summary>Ended, but a PostgreSQL transaction that checked it is still open.</summary>
+    InTransaction,
+
+    /// <summary>A renewal is overdue: its process is dead, paused or disconnected.</summary>
+    Late,
+
+    /// <summary>The lock has more holders than its limit.</summary>
+    Corrupt,
+
+    /// <summary>The lock stays taken until somebody deletes it.</summary>
+    NoExpiry,
+}
+
+/// <summary>A caller in a lock's wait queue.</summary>
+public sealed class LockWaiter
+{
+    /// <summary>The text of its <see cref="LockOwner"/>, which ends with the label or trace id.</summary>
+    public required string Owner { get; init; }
+
+    /// <summary>The name of its machine.</summary>
+    public string Host { get; init; } = "";
+
+    /// <summary>Its process id on that machine.</summary>
+    public long ProcessId { get; init; }
+
+    /// <summary>The time since it asked for the lock.</summary>
+    public TimeSpan WaitingFor { get; init; }
 }
 
 /// <summary>One holder of a lock. For a foreign lock, an unknown value is empty, zero or null.</summary>
@@ -77,6 +137,15 @@ public sealed class LockHolder
 
     /// <summary>Its process id on that machine.</summary>
     public long ProcessId { get; init; }
+
+    /// <summary>Whether it is healthy, and otherwise what is wrong.</summary>
+    public LockHolderState State { get; init; }
+
+    /// <summary>How many acquires of this owner are not yet released.</summary>
+    public long HoldCount { get; init; }
+
+    /// <summary>False if it has no maximum hold time, so that hung work keeps the lock forever.</summary>
+    public bool HasMaxHold { get; init; }
 
     /// <summary>Its fencing token.</summary>
     public long FencingToken { get; init; }

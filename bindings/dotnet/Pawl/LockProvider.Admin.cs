@@ -27,6 +27,14 @@ public sealed partial class LockProvider : ILockAdmin
         return Task.Run(() => ForceRelease(name, immediately, fencingToken)).WaitAsync(cancellationToken);
     }
 
+    /// <inheritdoc/>
+    public Task<StoreReport> DiagnoseAsync(bool production = false, CancellationToken cancellationToken = default)
+    {
+        ObjectDisposedException.ThrowIf(IsDisposed, this);
+        cancellationToken.ThrowIfCancellationRequested();
+        return Task.Run(() => Diagnose(production)).WaitAsync(cancellationToken);
+    }
+
     private void CheckAdminCall(string name, CancellationToken cancellationToken)
     {
         LockRequest.CheckName(name);
@@ -58,6 +66,17 @@ public sealed partial class LockProvider : ILockAdmin
         return locks;
     }
 
+    private unsafe StoreReport Diagnose(bool production)
+    {
+        var flags = production ? Native.DIAGNOSE_PRODUCTION : 0;
+        Result.Of(Native.pawl_diagnose(Client.Pointer, flags, out var report)).ThrowIfFailed();
+        var findings = new StoreFinding[report->n_findings];
+        for (var i = 0; i < findings.Length; i++)
+            findings[i] = Copy(*report->findings[i]);
+        Native.pawl_report_free(report);
+        return new() { Findings = findings };
+    }
+
     private bool ForceRelease(string name, bool immediately, long? fencingToken)
     {
         // Find them first: afterwards a waiter of this provider may be the new holder.
@@ -78,7 +97,10 @@ public sealed partial class LockProvider : ILockAdmin
         var info = (Native.LockInfo*)pointer;
         var holders = new LockHolder[info->holders_len];
         for (var i = 0; i < holders.Length; i++)
-            holders[i] = Copy(*info->holders[i]);
+            holders[i] = CopyHolder(*info->holders[i], Native.pawl_holder_state(info, info->holders[i]));
+        var waiters = new LockWaiter[info->waiters_len];
+        for (var i = 0; i < waiters.Length; i++)
+            waiters[i] = CopyWaiter(*info->waiters[i]);
         return new()
         {
             Name = Marshal.PtrToStringUTF8(info->name, (int)info->name_len),
@@ -93,14 +115,35 @@ public sealed partial class LockProvider : ILockAdmin
             Holders = holders,
             HolderCount = (int)info->n_holders,
             WaiterCount = (int)info->n_waiters,
+            Waiters = waiters,
         };
     }
 
-    private static LockHolder Copy(in Native.OwnerInfo holder) => new()
+    private static StoreFinding Copy(in Native.Finding finding) => new()
+    {
+        Id = Native.Text(finding.id),
+        Severity = (FindingSeverity)finding.severity,
+        Server = Native.Text(finding.server),
+        Message = Native.Text(finding.message),
+        Fix = Native.Text(finding.fix),
+    };
+
+    private static LockWaiter CopyWaiter(in Native.OwnerInfo waiter) => new()
+    {
+        Owner = Native.Text(waiter.owner),
+        Host = Native.Text(waiter.host),
+        ProcessId = waiter.pid,
+        WaitingFor = TimeSpan.FromMilliseconds(waiter.waiting_ms),
+    };
+
+    private static LockHolder CopyHolder(in Native.OwnerInfo holder, LockHolderState state) => new()
     {
         Owner = Native.Text(holder.owner),
         Host = Native.Text(holder.host),
         ProcessId = holder.pid,
+        State = state,
+        HoldCount = holder.count,
+        HasMaxHold = holder.hard_deadline_ms != 0,
         FencingToken = holder.token,
         HeldFor = holder.held_ms < 0 ? null : TimeSpan.FromMilliseconds(holder.held_ms),
         Remaining = holder.remaining_ms < 0 ? null : TimeSpan.FromMilliseconds(holder.remaining_ms),

@@ -44,6 +44,8 @@ public sealed class Scenarios
             output.WriteLine($"PAWL_{field.Name} == (int64_t){(ulong)Convert.ToInt64(field.GetValue(null))}u");
         foreach (var kind in Enum.GetValues(native.Assembly.GetType("Pawl.LogKind")!))
             output.WriteLine($"PAWL_LOG_KIND_{JsonNamingPolicy.SnakeCaseUpper.ConvertName($"{kind}")} == {(int)kind}");
+        foreach (var state in Enum.GetValues<LockHolderState>())
+            output.WriteLine($"PAWL_HOLDER_{JsonNamingPolicy.SnakeCaseUpper.ConvertName($"{state}")} == {(int)state}");
         foreach (var type in native.GetNestedTypes())
         {
             var name = "struct pawl_" + JsonNamingPolicy.SnakeCaseLower.ConvertName(type.Name);

@@ -23,7 +23,7 @@ internal static unsafe partial class Native
     public const int SQL_TABLE = 0, SQL_CLAIM = 1, SQL_CHECK = 2;
     public const int LOG_ERROR = 1, LOG_WARN = 2, LOG_INFO = 3, LOG_DEBUG = 4;
     public const int LABEL_MAX = 96, NAMES_MAX = 256, LIMIT_MAX = 10000;
-    public const uint NO_RENEW = 1, CONFIRM = 2, FORCE_NOW = 1;
+    public const uint NO_RENEW = 1, CONFIRM = 2, FORCE_NOW = 1, DIAGNOSE_PRODUCTION = 2;
     public const long FOREVER = -1, NO_WAIT = -2, NO_GRACE = -2;
     public const long LEASE_MIN_MS = 100, LEASE_MAX_MS = 3600000, WAIT_MAX_MS = 604800000, MAX_HOLD_MAX_MS = 2592000000;
 
@@ -88,6 +88,19 @@ internal static unsafe partial class Native
         public LockInfo** locks;
         public int truncated;
         public nint n_unreadable;
+    }
+
+    public struct Finding
+    {
+        public int severity;
+        public nint id, server, message, fix, format, n_args, args;
+    }
+
+    public struct Report
+    {
+        public int worst;
+        public nint n_findings;
+        public Finding** findings;
     }
 
     static Native() => NativeLibrary.SetDllImportResolver(typeof(Native).Assembly, Load);
@@ -191,6 +204,12 @@ internal static unsafe partial class Native
     public static partial int pawl_list(ClientPointer client, string pattern, uint flags, nint maxKeys, out LockList* list);
     [LibraryImport(Library)]
     public static partial void pawl_lock_list_free(LockList* list);
+    [LibraryImport(Library)]
+    public static partial LockHolderState pawl_holder_state(LockInfo* info, OwnerInfo* holder);
+    [LibraryImport(Library)]
+    public static partial int pawl_diagnose(ClientPointer client, uint flags, out Report* report);
+    [LibraryImport(Library)]
+    public static partial void pawl_report_free(Report* report);
     [LibraryImport(Library, StringMarshalling = StringMarshalling.Utf8)]
     public static partial int pawl_force_release(ClientPointer client, string name, long token, uint flags);
 }
