@@ -125,12 +125,12 @@ static int run_init(struct session *s, uint64_t token_offset, bool force)
     const char *params[] = { PAWLI_DECIMAL(token_offset), force ? "t" : "f",
                              PAWLI_DECIMAL(s->recovery_period_ms) };
 
-    return run(s, "SELECT pawl.init_v1($1, $2, $3) AS recovery_left_ms", 3, params);
+    return run(s, "SELECT pawl.init_v1($1, $2, $3) AS recovery_left", 3, params);
 }
 
 static int64_t recovery_left_s(const struct session *s)
 {
-    int64_t left_ms = number_of(s, "recovery_left_ms");
+    int64_t left_ms = number_of(s, "recovery_left");
 
     return left_ms > 0 ? (left_ms - 1) / 1000 + 1 : 0;
 }

@@ -111,7 +111,8 @@ def test_waiter_is_notified_and_does_not_poll(server, actor):
     waiter.acq("b")
     holder.await_waiters(1)
     await_sql(server, """SELECT count(*) = 2 FROM pg_stat_activity
-        WHERE application_name = 'pawl' AND state = 'idle' AND state_change < now() - interval '1 s'""")
+        WHERE application_name = 'pawl' AND state = 'idle'
+          AND state_change < now() - interval '1 s'""")
     holder.release("a")
     assert waiter.got("b", limit=2).result == "PAWL_OK"
 

@@ -146,8 +146,8 @@ def test_promotion_keeps_replicated_locks_and_outlasts_the_others(pair, actor, c
     kept, lost, successor = (actor(pair.url) for _ in range(3))
     kept_token = kept.hold("a", key="kept").token
     with lost_in_a_failover(pair):
+        pair.sql("SELECT max(nextval('pawl.counter')) FROM generate_series(1, 10000)")  # more grants
         lost_token = lost.hold("a").token
-        last_token = max(lost.hold(str(i), key=str(i)).token for i in range(40))
         crashed_at = time.monotonic()
     cursor = connect(pair.primary().url)
     assert check_fails(cursor, lost_token) == NOT_HELD
@@ -158,7 +158,7 @@ def test_promotion_keeps_replicated_locks_and_outlasts_the_others(pair, actor, c
 
     successor.acq("b")
     granted = successor.got("b")
-    assert granted.result == "PAWL_OK" and granted.token > last_token
+    assert granted.result == "PAWL_OK" and granted.token > lost_token
     assert granted.at - crashed_at > PERIOD_S
     assert lost.check("a").startswith("PAWL_ELOST")
     assert kept.check("a") == "PAWL_OK"
