@@ -204,7 +204,7 @@ def read_lock_info(info: native.LockInfo) -> LockInfo:
 
 def read_report(report: native.Report) -> Report:
     findings = sorted((pointer.contents for pointer in report.findings[:report.n_findings]),
-                      key=lambda one: -one.severity)
+                      key=lambda one: -int(one.severity))
     severities = get_args(Severity)
     return Report(severities[report.worst],
                   tuple(Finding(severities[one.severity], one.id.decode(), one.server.decode(),

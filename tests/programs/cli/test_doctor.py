@@ -457,3 +457,9 @@ def test_acl_rejects_stores_other_than_redis():
         assert done.code == USAGE and not done.out, done
         assert "Redis ACL" in done.err and "S3cret" not in done.err, done
     assert pawl("etcd-host:6379", "acl").code == pawl("redlock://a,b,c", "acl").code == 0
+
+
+def test_other_stores_get_no_advice_for_redis(top):
+    assert pawl(f"file://{top}", "ls", code=0).err == "pawl: no locks\n"
+    [finding] = diagnose("file:///proc/locks/x", code=2)
+    assert "folder" in finding["advice"], finding
