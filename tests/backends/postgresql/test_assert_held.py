@@ -119,6 +119,28 @@ def test_check_with_one_snapshot_for_the_transaction(server, actor, connect, lev
     assert check_fails(before_release, token) == "40001"
 
 
+def test_check_fails_for_a_waiter_and_for_a_snapshot_from_its_wait(server, actor, connect):
+    """That snapshot has the waiter's row, but not the previous holder's last writes."""
+    client, early = actor(server.url), connect(server.url)
+    client.hold("a")
+    client.acq("b")
+    client.await_waiters(1)
+    early.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
+    early.execute("SELECT max(token) FROM pawl.entry")
+    token, = early.fetchone()
+    assert check_fails(connect(server.url), token) == NOT_HELD
+    client.release("a")
+    assert client.got("b").token == token
+    assert check_fails(early, token) == NOT_HELD
+    check(early, token)
+
+
+@pytest.mark.parametrize("mode", [["--shared"], ["--limit", "2"]], ids=["readers", "permits"])
+def test_check_passes_for_each_of_several_holders(server, job, connect, mode):
+    for token in [job(server, *mode).token() for _ in range(2)]:
+        check(connect(server.url), token)
+
+
 def test_rollback_to_an_earlier_savepoint_ends_the_protection(server, actor, connect):
     client, cursor = actor(server.url), connect(server.url)
     cursor.execute("SAVEPOINT before_check")

@@ -5,7 +5,7 @@ import time
 
 import psycopg2
 import pytest
-from postgresql_helpers import NO_DEADLINE_US, NO_WAIT, await_sql, await_wait_event, request
+from postgresql_helpers import NO_DEADLINE_US, NO_WAIT, await_sql, await_wait_event, check, request
 
 from cases import await_true
 from pawl_cli import BUSY, pawl, try_lock
@@ -35,9 +35,13 @@ def test_dead_rows_are_read_only_once(server, actor, connect):
         FROM generate_series(1, {n_dead})""")
     server.sql("TRUNCATE pawl.epoch; DELETE FROM pawl.entry")
     client = actor(f"{server.url}?command_timeout=10s")
+    cursor = connect(server.url, application_name="pawl")
     for i in range(n_locks):
         assert client.acquire(str(i), wait=NO_WAIT if i % 2 else 5000) == "PAWL_OK"
+        check(cursor, client.got(str(i)).token)
+        cursor.connection.commit()
         client.release(str(i))
+    cursor.connection.close()
     client.kill()  # A server process reports its statistics when it exits.
     statistics = "FROM pg_stat_user_indexes WHERE relname = 'entry'"
     await_sql(server, f"SELECT idx_scan > {2 * n_locks} {statistics}")

@@ -54,6 +54,21 @@ def test_release_that_a_crash_has_undone_is_seen_by_every_client(start, actor):
         assert client.acquire(name, wait=1500) == "PAWL_EBUSY"
 
 
+def test_dump_that_is_restored_on_the_same_server_begins_an_epoch(server, actor):
+    """The counter goes back. A client would then overlook rows below the tokens that it has seen."""
+    client = actor(server.url)
+    client.hold("first", key="other")
+    dump = server.home / "pawl.dump"
+    server.run("pg_dump", "--format=custom", "--file", dump, server.url)
+    for i in range(5):
+        token = client.hold(str(i)).token
+        client.release(str(i))
+    server.run("pg_restore", "--clean", "--single-transaction", "--dbname", server.url, dump)
+    new_token = actor(server.url).hold("a").token
+    assert client.acquire("b", wait=NO_WAIT) == "PAWL_EBUSY"
+    assert new_token > token
+
+
 # ---- A synchronous standby that is down
 
 
@@ -151,6 +166,8 @@ def test_promotion_keeps_replicated_locks_and_outlasts_the_others(pair, actor, c
         crashed_at = time.monotonic()
     cursor = connect(pair.primary().url)
     assert check_fails(cursor, lost_token) == NOT_HELD
+    await_sql(pair, "SELECT version > promoted_token FROM pawl.entry, pawl.state "
+                    "WHERE name = 'kept' AND promoted_token > 0")
     check(cursor, kept_token, b"kept")
     assert "recovery_period" in try_lock(pair).err
     assert "promoted" in pawl(pair, "doctor", code=1).out
@@ -210,9 +227,21 @@ def test_owner_does_not_regain_an_entry_whose_release_was_lost(pair, actor, conn
     assert first.acquire("try", wait=NO_WAIT, owner=owner) == "PAWL_ENOTREADY"
     assert second.holds("b")
 
-    # Both rows exist now. Only one transaction may pass.
+    # Both rows exist now. Only one transaction may pass, even if neither row has expired.
+    pair.sql("UPDATE pawl.entry SET expires_at = now() + '1 minute'")
     check(connect(pair.primary().url), old_token)
     assert check_fails(connect(pair.primary().url), new_token) == NOT_HELD
+
+
+def test_holder_whose_expiry_was_lost_does_not_pass_the_check(pair, actor, connect):
+    """Its successor may already have read the data."""
+    paused, successor = actor(pair.url), actor(pair.url)
+    token = paused.hold("a", lease=1000).token
+    paused.stop()
+    with lost_in_a_failover(pair):
+        successor.hold("b")
+    assert pair.sql("SELECT token FROM pawl.entry") == str(token)
+    assert check_fails(connect(pair.primary().url), token) == NOT_HELD
 
 
 def test_waiter_does_not_revive_an_entry_whose_expiry_was_lost(pair, actor):

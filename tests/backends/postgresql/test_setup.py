@@ -130,11 +130,12 @@ def test_usage_of_the_schema_does_not_allow_locking(server):
     try_lock(reader, code=DENIED)
 
 
-def test_script_can_run_again_under_held_locks(server, actor):
+def test_script_can_run_again_under_held_locks(server, actor, connect):
+    """If it waited for a transaction that has checked a lock, all clients would wait behind it."""
     server.sql(SCRIPT.read_text())
     client = actor(server.url)
-    client.hold("a")
-    server.sql(SCRIPT.read_text())
+    check(connect(server.url), client.hold("a").token)
+    server.sql("SET lock_timeout = '5s';" + SCRIPT.read_text())
     assert client.release("a") == "PAWL_OK"
 
 

@@ -59,6 +59,7 @@ BEGIN
         id         text COLLATE "C" NOT NULL, -- the same for all processes of one owner
         channel    text COLLATE "C",     -- where the client listens; NULL if it polls
         value      bytea NOT NULL,       -- the owner and its holds, which only clients interpret
+        min_token  bigint NOT NULL DEFAULT 0, -- no row ahead of this one has a lower token
         PRIMARY KEY (name, token)
     ) WITH (vacuum_truncate = false, autovacuum_vacuum_scale_factor = 0,
             autovacuum_vacuum_threshold = 1000);
@@ -77,7 +78,10 @@ BEGIN
     -- is unlogged, it is empty after a crash and on a promoted standby.
     CREATE UNLOGGED TABLE pawl.epoch (
         first_token       bigint NOT NULL,      -- also identifies the epoch
-        server_started_at timestamptz NOT NULL, -- exposes a row that was restored from a dump
+        -- A restored dump or a copy of the database has this row too, but has lost commits. It is
+        -- in another file, or on another server.
+        file              text NOT NULL,
+        server_started_at timestamptz NOT NULL,
         next_sweep_at     timestamptz NOT NULL
     );
 
@@ -116,9 +120,11 @@ $$;
 
 -- The epoch of this server, or no row if none has begun.
 CREATE OR REPLACE VIEW pawl.current_epoch AS
-    SELECT * FROM pawl.epoch WHERE server_started_at = pg_postmaster_start_time();
+    SELECT * FROM pawl.epoch
+    WHERE file = pg_relation_filepath('pawl.epoch')
+      AND server_started_at = pg_postmaster_start_time();
 
--- Runs on first use, and after a restart, a crash or a promotion.
+-- Runs on first use, and after a restart, a crash, a promotion or a restore.
 CREATE OR REPLACE FUNCTION pawl.begin_epoch() RETURNS void
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -148,7 +154,8 @@ BEGIN
     END IF;
     UPDATE pawl.state SET history = new_history;
     DELETE FROM pawl.epoch;
-    INSERT INTO pawl.epoch VALUES (new_token, pg_postmaster_start_time(), clock_timestamp());
+    INSERT INTO pawl.epoch VALUES (new_token, pg_relation_filepath('pawl.epoch'),
+                                   pg_postmaster_start_time(), clock_timestamp());
 END $$;
 
 -- The end of the recovery period for a client with this setting, or NULL if it is over.
@@ -239,7 +246,8 @@ BEGIN
         status := 'written';
         own_token := nextval('pawl.counter');
         INSERT INTO pawl.entry VALUES (own_token, own_token, b.now + r.lease_ms * interval '1 ms',
-                                       r.mode, r.permits, r.name, r.id, b.channel, r.value);
+                                       r.mode, r.permits, r.name, r.id, b.channel, r.value,
+                                       coalesce(first_token, own_token));
     END IF;
 
     RETURN concat(status, ' ', coalesce(first_token, own_token, r.min_token), (
@@ -257,7 +265,7 @@ DECLARE
 BEGIN
     INSERT INTO pawl.entry
     SELECT new_token, new_token, b.now + r.lease_ms * interval '1 ms',
-           r.mode, r.permits, r.name, r.id, b.channel, r.value
+           r.mode, r.permits, r.name, r.id, b.channel, r.value, new_token
     WHERE b.recovery_end IS NULL
       AND NOT EXISTS (SELECT FROM pawl.entry WHERE name = r.name AND token >= r.min_token);
     IF NOT FOUND THEN
@@ -472,7 +480,7 @@ LANGUAGE sql STABLE AS $$
     SELECT count(*) = 0
            OR bool_and(mode = e.mode AND permits = e.permits)
               AND (e.mode = 1 OR count(*) < e.permits)
-    FROM pawl.entry WHERE name = e.name AND token < e.token
+    FROM pawl.entry WHERE name = e.name AND token >= e.min_token AND token < e.token
 $$;
 
 -- Raises SQLSTATE PW001 unless the grant with this token still exists. Until the calling
@@ -482,22 +490,19 @@ CREATE OR REPLACE FUNCTION pawl.assert_held(name bytea, token bigint) RETURNS vo
 LANGUAGE plpgsql SECURITY DEFINER
 SET search_path = pg_catalog, pg_temp SET jit = off SET enable_seqscan = off AS $$
 DECLARE
-    e       pawl.entry;
-    is_held boolean;
+    e pawl.entry;
 BEGIN
-    -- FOR KEY SHARE prevents the deletion of the row, but not its renewal.
+    -- FOR KEY SHARE prevents the deletion of the row, but not its renewal. A promotion can bring
+    -- back a row that had expired, while its successor is already working. So the row must not have
+    -- expired before this transaction began.
     SELECT * INTO e FROM pawl.entry own
     WHERE own.name = assert_held.name AND own.token = assert_held.token
-      AND own.expires_at > '-infinity'
+      AND own.expires_at > now()
     FOR KEY SHARE;
-    is_held := FOUND;
 
-    -- A promotion can bring back the row of the previous holder, ahead of this one. Both would then
-    -- pass, so a row from an earlier epoch must also be at the front.
-    IF is_held AND NOT EXISTS (SELECT FROM pawl.current_epoch WHERE first_token < e.token) THEN
-        is_held := pawl.is_at_front(e);
-    END IF;
-    IF NOT is_held THEN
+    -- A waiter has a row too, so a snapshot from before the grant can see it, and would miss the
+    -- previous holder's writes. And a promotion can bring back that holder's row, ahead of it.
+    IF NOT FOUND OR NOT pawl.is_at_front(e) THEN
         RAISE 'pawl: the lock "%" is no longer held with token %', encode(name, 'escape'), token
         USING ERRCODE = 'PW001';
     END IF;
