@@ -317,6 +317,15 @@ class Redis(RedisFamily):
         return self.server.calls("publish")
 
 
+class RedisRecovery(Redis):
+    """The recovery period makes restarts that lose writes safe."""
+
+    lease_s = 4
+    parameters = {"short": Redis.parameters["short"] + "&recovery_period={lease_s}s",
+                  "default": "recovery_period={lease_s}s"}
+    uncovered = {"locks_evicted", "clock_stepped"}
+
+
 class Redlock(RedisFamily):
     store_type = store_class("redlock")
     parameters = {"short": "recovery_period={lease_s}s", "off": "recovery_period=0"}
@@ -358,6 +367,8 @@ class Sentinel(Replicated):
                 return all(replica("ROLE")[2:4] == [port, b"connected"]
                            for replica in self.replicas())
         await_true(replicating, "replication", 90)
+        await_true(lambda: time.sleep(0.1) or self.store.agrees_on(self.store.primary()),
+                   "the primary's run id on all sentinels", 90)
 
 
 class SentinelOneReplica(Sentinel):
@@ -381,7 +392,8 @@ class Cluster(Replicated):
 
 
 DEPLOYMENTS = {
-    "redis": Redis, "sentinel": Sentinel, "sentinel-one-replica": SentinelOneReplica,
+    "redis": Redis, "redis-recovery": RedisRecovery,
+    "sentinel": Sentinel, "sentinel-one-replica": SentinelOneReplica,
     "sentinel-acks": SentinelAcks, "cluster": Cluster, "redlock": Redlock, "etcd": Etcd,
     "zookeeper": ZooKeeper, "postgresql": PostgreSQL, "file": Files,
 }

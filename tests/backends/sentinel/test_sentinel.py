@@ -120,16 +120,8 @@ def await_refusal(actor):
     await_true(is_refused, "a refusal")
 
 
-def run_id(server):
-    return server("INFO", "server").split(b"run_id:")[1][:40].decode()
-
-
 def await_agreement(store, server, age_ms=0):
-    """Wait until all sentinels name this process, and have named its address for so long."""
-    def agrees(sentinel):
-        primary = fields(sentinel("SENTINEL", "MASTER", SERVICE))
-        return primary["runid"] == run_id(server) and int(primary["role-reported-time"]) >= age_ms
-    await_true(lambda: all(map(agrees, store.sentinels)), "agreement")
+    await_true(lambda: store.agrees_on(server, age_ms), "agreement")
 
 
 def forbid_demotion(server):

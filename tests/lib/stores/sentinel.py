@@ -130,6 +130,14 @@ class Sentinel(Store):
                        in map(fields, sentinel("SENTINEL", "REPLICAS", SERVICE)))
         await_true(lambda: all(knows_replica(s) for s in self.sentinels if s.running), "monitoring")
 
+    def agrees_on(self, server, age_ms=0):
+        """Whether all sentinels name this process, and have named its address for so long."""
+        def agrees(sentinel):
+            primary = fields(sentinel("SENTINEL", "MASTER", SERVICE))
+            return primary["runid"] == run_id and int(primary["role-reported-time"]) >= age_ms
+        run_id = server("INFO", "server").split(b"run_id:")[1][:40].decode()
+        return all(map(agrees, self.sentinels))
+
     def await_promotion(self, old):
         """Wait until another server than `old` is the primary, and return it."""
         await_true(lambda: self.primary() is not old, "a promotion")
