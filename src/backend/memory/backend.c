@@ -36,7 +36,8 @@ struct table {
     int64_t revision; /* of the last write. It keeps up with the wall clock in microseconds. */
     struct pawli_list queues;
     struct pawli_map queues_by_name;
-    struct pawli_timers expiries; /* run whenever the table is locked */
+    struct pawli_map items_by_key; /* of all queues */
+    struct pawli_timers expiries;  /* run whenever the table is locked */
 };
 
 /* Exists while it has entries. */
@@ -52,6 +53,7 @@ struct item {
     struct pawli_entry entry; /* owns its value */
     struct queue *queue;
     struct pawli_list link;
+    struct pawli_map_node node;
     struct pawli_list watchers;
     struct pawli_timer expiry;
 };
@@ -95,20 +97,26 @@ static void notify_watchers(struct item *item)
         post(PAWLI_LIST_POP(&item->watchers, struct watcher, link));
 }
 
+static void free_queue_if_empty(struct queue *queue)
+{
+    if (!pawli_list_empty(&queue->items))
+        return;
+    pawli_map_remove(&queue->table->queues_by_name, &queue->node);
+    pawli_list_remove(&queue->link);
+    free(queue);
+}
+
 static void remove_item(struct item *item)
 {
     struct queue *queue = item->queue;
 
     notify_watchers(item);
     pawli_timers_clear(&queue->table->expiries, &item->expiry);
+    pawli_map_remove(&queue->table->items_by_key, &item->node);
     pawli_list_remove(&item->link);
     free((char *)item->entry.value);
     free(item);
-    if (pawli_list_empty(&queue->items)) {
-        pawli_map_remove(&queue->table->queues_by_name, &queue->node);
-        pawli_list_remove(&queue->link);
-        free(queue);
-    }
+    free_queue_if_empty(queue);
 }
 
 static void on_expiry(struct pawli_timer *timer)
@@ -140,12 +148,20 @@ static struct queue *find_queue(struct memory_store *store, const struct pawli_n
     return queue;
 }
 
+static uint64_t hash_item(const struct queue *queue, const char *key)
+{
+    return pawli_hash(queue->node.hash, key, strlen(key));
+}
+
 static struct item *find_item(struct queue *queue, const char *key)
 {
-    if (queue == NULL)
-        return NULL;
-    FOR_EACH (struct item, item, &queue->items, link) {
-        if (strcmp(item->entry.key, key) == 0)
+    struct pawli_map_node *node =
+        queue != NULL ? pawli_map_first(&queue->table->items_by_key, hash_item(queue, key)) : NULL;
+
+    for (; node != NULL; node = pawli_map_next(node)) {
+        struct item *item = PAWLI_CONTAINER(node, struct item, node);
+
+        if (item->queue == queue && strcmp(item->entry.key, key) == 0)
             return item;
     }
     return NULL;
@@ -157,6 +173,12 @@ static struct item *add_item(struct memory_store *store,
     struct item *item = calloc(1, sizeof *item);
 
     if (item == NULL || (item->queue = find_queue(store, request->name, true)) == NULL) {
+        free(item);
+        return NULL;
+    }
+    if (pawli_map_add(&store->table->items_by_key, &item->node,
+                      hash_item(item->queue, request->id)) < 0) {
+        free_queue_if_empty(item->queue);
         free(item);
         return NULL;
     }
@@ -195,45 +217,44 @@ static int write_item(struct memory_store *store, struct item *item,
     return 0;
 }
 
-static bool is_requested(const struct pawli_ordered_request *request, const struct item *item)
-{
-    return request->op != PAWLI_ORDERED_LIST && strcmp(item->entry.key, request->id) == 0;
-}
-
 /* Copies what READ, LIST and CREATE return, because another thread may change it during done.
  * request->entries is one allocation: the entries, and then their values. */
 static int copy_entries(struct memory_store *store, struct pawli_ordered_request *request)
 {
     struct queue *queue = find_queue(store, request->name, false);
+    struct item *own = NULL;
+    struct pawli_list *first, *end;
+    int64_t now_ns = pawli_boot_ns();
     size_t n = 0, values_size = 1;
     struct pawli_entry *copy;
     char *values;
 
-    if (request->op != PAWLI_ORDERED_LIST)
+    if (request->op != PAWLI_ORDERED_LIST) {
         request->entry.created = 0;
-    if (queue == NULL)
+        own = find_item(queue, request->id);
+    }
+    if (queue == NULL || (own == NULL && !request->lists))
         return 0;
-    FOR_EACH (struct item, item, &queue->items, link) {
-        if (request->lists || is_requested(request, item)) {
-            n++;
-            values_size += strlen(item->entry.value) + 1;
-        }
+    first = request->lists ? queue->items.next : &own->link;
+    end = request->lists ? &queue->items : own->link.next;
+    for (struct pawli_list *link = first; link != end; link = link->next) {
+        n++;
+        values_size += strlen(PAWLI_CONTAINER(link, struct item, link)->entry.value) + 1;
     }
     request->entries = copy = malloc(n * sizeof *copy + values_size);
     if (copy == NULL)
         return PAWL_EPARTIAL;
     request->n_entries = n;
     values = (char *)(copy + n);
-    FOR_EACH (struct item, item, &queue->items, link) {
-        if (!request->lists && !is_requested(request, item))
-            continue;
+    for (struct pawli_list *link = first; link != end; link = link->next, copy++) {
+        const struct item *item = PAWLI_CONTAINER(link, struct item, link);
+
         *copy = item->entry;
-        copy->remaining_ms = MAX((item->expiry.at_ns - pawli_boot_ns()) / PAWLI_NS_PER_MS, 1);
+        copy->remaining_ms = MAX((item->expiry.at_ns - now_ns) / PAWLI_NS_PER_MS, 1);
         copy->value = values;
         values = stpcpy(values, item->entry.value) + 1;
-        if (is_requested(request, item))
+        if (item == own)
             request->entry = *copy;
-        copy++;
     }
     return 0;
 }

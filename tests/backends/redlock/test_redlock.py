@@ -254,3 +254,11 @@ def test_administration_with_a_node_down(redlock, actor):
     assert holder.query("force", "stock") == ["PAWL_OK"]
     assert holder.release("a") == "PAWL_ELOST_TAKEN"
     assert "no majority" in pawl(reaching(redlock, 1, 2), "show", "stock").text
+
+
+def test_acquire_does_not_overtake_a_release_that_is_resent(redlock, actor):
+    """The nodes do not have the release script yet."""
+    client = actor(redlock.url)
+    old = client.hold("a", owner=OWNER)
+    client.send(f"rel a\nacq b k 30000 5000 -1 0 {OWNER}")
+    assert client.got("b").token > old.token
