@@ -74,6 +74,9 @@ static void on_state(void *arg, int result, const char *detail)
     store->env->state(store->env->arg, result, detail);
     if (result != 0)
         return;
+    /* Refusals from before this recovery must not cut short the search during a later outage. */
+    if (!store->topology->config->is_cluster)
+        store->topology->ops->primary(store->topology, 0)->refusing_since_ns = 0;
     /* The server may have restarted: reclaim at once. A cluster decides this for each node. */
     if (store->recovery.period_ms > 0 && !store->topology->config->is_cluster)
         store->env->suspect(store->env->arg, 0);
@@ -187,9 +190,10 @@ static struct pawli_outage redis_outage(struct pawli_store *base, const struct p
     conn = pawli_node_conn(key != NULL ? topology->ops->node_for_key(topology, key)
                                        : topology->ops->primary(topology, 0));
     free(key);
-    if (conn->status != PAWLI_CONNECTING)
+    if (conn->status < 0)
         return pawli_conn_outage(conn);
-    /* A cluster node is not dialed before the slot map has been read. */
+    /* The connection has not failed, but the topology may keep it from being used: the slot map is
+     * unknown, the sentinels have no majority, or there is a second primary. */
     if (store->unusable_ns != 0)
         outage.error = MIN(redis_status(base, &outage.detail), 0);
     return outage;

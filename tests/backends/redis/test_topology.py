@@ -120,6 +120,15 @@ def test_second_primary_stops_grants_and_renewals_until_it_is_demoted(pair, acto
     assert new("EXISTS", "other")
 
 
+def test_second_primary_is_searched_past_only_once(pair, actor):
+    pair[1]("REPLICAOF", "NO", "ONE")
+    client = actor(hosts(*pair) + ",connect_timeout=1s")
+    assert client.acquire("first", wait=0) == "PAWL_ENOTPRIMARY"
+    assert client.acquire("second", wait=500) == "PAWL_ENOTPRIMARY"
+    assert client.acquire("third", wait=0) == "PAWL_ENOTPRIMARY"
+    assert client.got("third").took < 1
+
+
 def test_two_addresses_of_one_server_are_one_primary(pair):
     with Proxy(pair[0].port) as alias:
         try_lock(hosts(pair[0], alias), code=0)

@@ -293,6 +293,26 @@ def test_other_sentinels_are_discovered():
         await_switch(actor, store.failover())
 
 
+@pytest.mark.slow
+def test_outage_of_the_sentinels_is_known_until_it_ends():
+    with small(n_replicas=0) as store, Actor(store.url + "?connect_timeout=1s") as actor:
+        actor.hold("a")
+        store.sentinels[0].pause()
+        time.sleep(5.5)  # The last vote expires after 2 s, and a search takes 2 s.
+        assert actor.acquire("try", key="other", wait=0) == "PAWL_ENOTREADY"
+        assert actor.got("try").took < 1
+        assert actor.acquire("wait", key="other", wait=100) == "PAWL_ENOTREADY"
+        store.sentinels[0].resume()
+        time.sleep(2.5)  # No acquire may end the series of refusals.
+
+        store.sentinels[0].pause()
+        time.sleep(2.1)
+        actor.acq("next-outage", key="other", wait=0)
+        time.sleep(0.2)
+        store.sentinels[0].resume()
+        assert actor.got("next-outage").result == "PAWL_OK"
+
+
 def test_minority_of_sentinels_grants_nothing():
     with small(n_replicas=0, n_sentinels=3) as store:
         store.sentinels[0].kill()
