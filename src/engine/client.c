@@ -142,6 +142,7 @@ static void on_flush(void *arg)
 {
     struct pawl_client *client = arg;
 
+    (void)pawli_client_record_turn(client);
     pawli_leases_send_renewals(client);
     if (client->backend->flush != NULL)
         client->backend->flush(client->store);

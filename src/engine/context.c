@@ -19,6 +19,7 @@
 
 /* Time to find another server after a connection attempt has timed out. */
 #define NEXT_ATTEMPT_MS 2000
+#define LATE_TURN_MS 1000 /* how late a timer may fire on a busy machine */
 
 /* Replaces a string by a copy. Returns false, and leaves NULL, if there is no memory. */
 static bool copy_option(const char **text, bool is_path)
@@ -153,6 +154,19 @@ int64_t pawli_client_request_ms(const struct pawl_client *client)
 int64_t pawli_client_request_deadline_ns(const struct pawl_client *client)
 {
     return pawli_after_ns(pawli_client_request_ms(client));
+}
+
+int64_t pawli_client_record_turn(struct pawl_client *client)
+{
+    const struct pawl_client_options *opts = &client->opts;
+    int64_t timeout_ms = MAX(opts->connect_timeout_ms, opts->command_timeout_ms);
+    int64_t gap_ms = MAX(timeout_ms, opts->retry_max_ms) + LATE_TURN_MS;
+    int64_t now_ns = pawli_boot_ns();
+
+    if (now_ns - client->last_turn_ns > gap_ms * PAWLI_NS_PER_MS)
+        client->awake_since_ns = now_ns;
+    client->last_turn_ns = now_ns;
+    return client->awake_since_ns;
 }
 
 void pawli_client_post(struct pawl_client *client, struct pawli_task *task)

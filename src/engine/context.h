@@ -101,6 +101,8 @@ struct pawl_client {
     bool stopped;  /* the store is closed and must not be called */
     struct pawli_credentials credentials;
     struct pawli_freeze freeze;
+    int64_t last_turn_ns; /* these two: see pawli_client_record_turn() */
+    int64_t awake_since_ns;
     struct pawli_list active_parts; /* parts whose hold the backend has not finished */
     struct pawli_list leases;       /* leases that have not ended */
     struct pawli_map lease_table;   /* the same, by name and owner */
@@ -127,6 +129,11 @@ int64_t pawli_client_search_ms(const struct pawl_client *client);
 int64_t pawli_client_request_ms(const struct pawl_client *client);
 /* The deadline of such a request that starts now. */
 int64_t pawli_client_request_deadline_ns(const struct pawl_client *client);
+
+/* Records that the loop is running. Returns since when it has run without a gap in which a store
+ * with an outage would have tried to reconnect. Such a gap means that the client was idle and
+ * healthy, or that the process was paused. */
+int64_t pawli_client_record_turn(struct pawl_client *client);
 
 /* Runs a task on the loop. It always runs, but may find the client stopped. */
 void pawli_client_post(struct pawl_client *client, struct pawli_task *task);

@@ -525,12 +525,16 @@ static const struct pawli_hold_events hold_events = {
 static bool apply_outage(struct pawli_part *part, const struct pawli_outage *outage)
 {
     struct pawli_hold *hold = &part->hold;
+    int64_t since_ns;
 
     if (outage->error == 0)
         return false;
-    if (outage->since_ns + pawli_client_search_ms(part->client) * PAWLI_NS_PER_MS <
-        hold->search_until_ns)
-        set_attempt_time(part->client, hold, outage->since_ns);
+    /* The store may have come back while this process was paused. A process that runs only during
+     * its requests would then fail each of them before it has had the time to reconnect. */
+    since_ns = pawli_client_record_turn(part->client);
+    since_ns = MAX(since_ns, outage->since_ns);
+    if (since_ns + pawli_client_search_ms(part->client) * PAWLI_NS_PER_MS < hold->search_until_ns)
+        set_attempt_time(part->client, hold, since_ns);
     if (pawli_boot_ns() < hold->search_until_ns)
         return false;
     hold->attempt_until_ns = hold->search_until_ns;

@@ -29,6 +29,18 @@ class Timeouts(Case):
         self.redis.kill()
         self.assertIn(self.late(waiter, "w", 1), TROUBLE)
 
+    def test_paused_process_does_not_trust_an_old_outage(self):
+        client = self.actor(url=self.redis.url + "?connect_timeout=500ms")
+        client.hold("h")
+        self.redis.kill()
+        self.assertEqual(client.acquire("during", key="other", wait=0), "PAWL_ECONNECT")
+        client.stop()
+        self.redis.start()
+        time.sleep(2.1)
+        client.acq("after", key="other", wait=0)
+        client.resume()
+        self.assertEqual(client.got("after").result, "PAWL_OK")
+
     def test_with_packets_dropped(self):
         # With a full listen backlog, the kernel drops SYN packets.
         listener = socket.socket()
