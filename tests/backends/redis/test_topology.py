@@ -120,6 +120,7 @@ def test_second_primary_stops_grants_and_renewals_until_it_is_demoted(pair, acto
     assert new("EXISTS", "other")
 
 
+@pytest.mark.slow
 def test_second_primary_is_searched_past_only_once(pair, actor):
     pair[1]("REPLICAOF", "NO", "ONE")
     client = actor(hosts(*pair) + ",connect_timeout=1s")
