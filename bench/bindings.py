@@ -1,9 +1,10 @@
 """Compares the .NET binding with its peers and with C, and the Python binding with redis-py's Lock.
 
-Rates are acquire-release pairs per second on a private Redis over loopback TCP. The candidates take
-turns, and the first round is a warm-up. The .NET peers are restored from NuGet.
+Rates are acquire-release pairs per second on a private Redis or PostgreSQL over loopback TCP. The
+candidates take turns, and the first round is a warm-up. The .NET peers are restored from NuGet.
 """
 import argparse
+import contextlib
 import os
 import re
 import statistics
@@ -21,10 +22,10 @@ import python_peers  # noqa: E402
 import results  # noqa: E402
 from peer_drivers import cpu_s  # noqa: E402
 from report import table  # noqa: E402
+from stores.postgresql import PostgreSQL  # noqa: E402
 from stores.redis import RedisServer  # noqa: E402
 
 JIT_WARMUP_S = 2.5
-DOTNET_LIBRARIES = ["pawl", "DistributedLock", "RedLock.net", "hash-recipe"]
 DOTNET_WORKLOADS = {  # name: title, (callers, locks, work in ms), columns of report.py
     "one": ("One caller", (1, 1, 0), ["grants_s"]),
     "many": ("64 callers, 64 locks", (64, 64, 0),
@@ -33,13 +34,17 @@ DOTNET_WORKLOADS = {  # name: title, (callers, locks, work in ms), columns of re
     "work": ("Hot lock, 1 ms critical section", (16, 1, 1), ["grants_s", "max_wait_ms"]),
     "duplicates": ("20 duplicates of 20 ms", (20, 1, 20), ["total_ms"]),
 }
+POSTGRESQL_WORKLOADS = [  # the hot lock comes last, because it connects the other clients
+    ("One caller", (1, 1, 0), ["grants_s", "server_us"]),
+    ("64 callers, 64 locks", (64, 64, 0), ["grants_s", "server_us", "client_us", "connections"]),
+    ("Hot lock, 32 callers", (32, 1, 0), ["grants_s", "max_wait_ms"]),
+]
 
 
 class DotnetDriver(subprocess.Popen):
-    def __init__(self, server):
-        super().__init__([dotnet_sdk.find(), dotnet_sdk.assembly("Bench"),
-                          f"127.0.0.1:{server.port}"], stdin=subprocess.PIPE,
-                         stdout=subprocess.PIPE, text=True,
+    def __init__(self, server, *arguments):
+        super().__init__([dotnet_sdk.find(), dotnet_sdk.assembly("Bench"), *arguments],
+                         stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
                          env={**os.environ, **dotnet_sdk.ENVIRONMENT})
         self.server = server
 
@@ -47,30 +52,71 @@ class DotnetDriver(subprocess.Popen):
         print(*words, file=self.stdin, flush=True)
         return [float(word) for word in self.stdout.readline().split()]
 
+    def warm_up(self):
+        for library in self.libraries:
+            self.sample(library, (64, 64, 0), JIT_WARMUP_S)
+
+    def sample(self, library, workload, seconds):
+        """CPU time and allocations are per grant."""
+        server_s, client_s = self.server_cpu_s(), cpu_s(self)
+        grants, grants_in_time, took_s, wait_ms, allocated = self.request(
+            "run", library, *workload, seconds)
+        return {"grants": grants,
+                "grants_s": grants_in_time / seconds if seconds else grants / took_s,
+                "total_ms": took_s * 1000, "max_wait_ms": wait_ms,
+                "server_us": (self.server_cpu_s() - server_s) * 1e6 / grants,
+                "client_us": (cpu_s(self) - client_s) * 1e6 / grants,
+                "allocated": allocated / grants}
+
+
+class RedisDriver(DotnetDriver):
+    libraries = ["pawl", "DistributedLock", "RedLock.net", "hash-recipe"]
+
+    def __init__(self, server):
+        super().__init__(server, "redis", f"127.0.0.1:{server.port}")
+
+    def server_cpu_s(self):
+        return cpu_s(self.server)
+
     def server_reads(self):
         return int(re.search(rb"total_reads_processed:(\d+)", self.server("INFO", "stats"))[1])
 
     def sample(self, library, workload, seconds):
-        """CPU time and allocations are per grant."""
-        reads, server_s, client_s = self.server_reads(), cpu_s(self.server), cpu_s(self)
-        grants, grants_in_time, took_s, wait_ms, allocated = self.request(
-            "run", library, *workload, seconds)
-        return {"grants_s": grants_in_time / seconds if seconds else grants / took_s,
-                "total_ms": took_s * 1000, "max_wait_ms": wait_ms,
-                "server_us": (cpu_s(self.server) - server_s) * 1e6 / grants,
-                "client_us": (cpu_s(self) - client_s) * 1e6 / grants,
-                "reads": (self.server_reads() - reads) * 100 / grants,
-                "allocated": allocated / grants}
+        reads = self.server_reads()
+        sample = super().sample(library, workload, seconds)
+        return sample | {"reads": (self.server_reads() - reads) * 100 / sample["grants"]}
 
 
-def compare_dotnet_peers(driver, name, seconds, rounds):
+class PostgreSQLDriver(DotnetDriver):
+    libraries = ["pawl", "DistributedLock"]
+
+    def __init__(self, server):
+        super().__init__(server, "postgresql", f"Host=127.0.0.1;Port={server.port};"
+                         f"Database=postgres;Username=pawl;Password={server.password}")
+
+    def server_cpu_s(self):
+        """Of the postmaster, its running children and those that have ended."""
+        postmaster, ticks = self.server.primary().pid, 0
+        for path in Path("/proc").glob("[0-9]*/stat"):
+            with contextlib.suppress(OSError):
+                fields = path.read_text().rpartition(")")[2].split()  # from the third of proc(5)
+                if postmaster in (int(path.parent.name), int(fields[1])):
+                    ticks += sum(map(int, fields[11:15]))
+        return ticks / os.sysconf("SC_CLK_TCK")
+
+    def sample(self, library, workload, seconds):
+        return super().sample(library, workload, seconds) | {"connections": int(self.server.sql(
+            f"SELECT count(*) FROM pg_stat_activity WHERE application_name = '{library}'"))}
+
+
+def compare_dotnet_peers(driver, description, seconds, rounds):
     """Print and return a table, and print the ratio of pawl's rate to the best peer's."""
-    title, workload, columns = DOTNET_WORKLOADS[name]
-    samples = [[driver.sample(library, workload, 0 if name == "duplicates" else seconds)
-                for library in DOTNET_LIBRARIES] for _ in range(1 + rounds)][1:]
+    title, workload, columns = description
+    samples = [[driver.sample(library, workload, 0 if "total_ms" in columns else seconds)
+                for library in driver.libraries] for _ in range(1 + rounds)][1:]
     candidates = {library: [{column: round(sample[column], 1) for column in columns}
                             for sample in own]
-                  for library, own in zip(DOTNET_LIBRARIES, zip(*samples))}
+                  for library, own in zip(driver.libraries, zip(*samples))}
     ratios = [own["grants_s"] / max(peer["grants_s"] for peer in peers) for own, *peers in samples]
     print(table(title, candidates))
     print(f"ratio {statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})\n",
@@ -99,37 +145,49 @@ def compare_dotnet_with_c(driver, seconds, rounds):
 
 
 def compare_dotnet(server, parts, args):
-    if not args.no_build:
-        dotnet_sdk.build("bench/dotnet/Bench.csproj")
     workloads = {}
-    with DotnetDriver(server) as driver:
-        for library in DOTNET_LIBRARIES:
-            driver.sample(library, (64, 64, 0), JIT_WARMUP_S)
+    with RedisDriver(server) as driver:
+        driver.warm_up()
         for part in parts:
             if part == "c":
                 compare_dotnet_with_c(driver, args.seconds, args.rounds)
             else:
-                workloads |= compare_dotnet_peers(driver, part, args.seconds, args.rounds)
+                workloads |= compare_dotnet_peers(driver, DOTNET_WORKLOADS[part], args.seconds,
+                                                  args.rounds)
+    return workloads
+
+
+def compare_on_postgresql(args):
+    workloads = {}
+    with PostgreSQL(settings={"fsync": "on"}) as server, PostgreSQLDriver(server) as driver:
+        driver.warm_up()
+        for description in POSTGRESQL_WORKLOADS:
+            workloads |= compare_dotnet_peers(driver, description, args.seconds, args.rounds)
     return workloads
 
 
 def main():
-    known = [*DOTNET_WORKLOADS, "c", "python"]
+    known = [*DOTNET_WORKLOADS, "c", "postgresql", "python"]
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("parts", nargs="*", help=f"any of {', '.join(known)}; default all")
     parser.add_argument("--seconds", type=float, default=2, help="length of one measurement")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--no-build", action="store_true", help="use the existing .NET driver")
     parser.add_argument("--save", action="store_true",
-                        help="write results/dotnet.json and python.json")
+                        help="write results/dotnet.json, postgresql.json and python.json")
     args = parser.parse_args()
     if unknown := set(args.parts) - set(known):
         parser.error(f"unknown part {', '.join(unknown)}; choose from {', '.join(known)}")
     parts, groups = args.parts or known, {}
-    if args.save and parts != ["python"] and set(DOTNET_WORKLOADS) - set(parts):
-        parser.error(f"--save needs all of {', '.join(DOTNET_WORKLOADS)}, or only python")
+    dotnet_parts = [part for part in parts if part not in ("postgresql", "python")]
+    if args.save and dotnet_parts and set(DOTNET_WORKLOADS) - set(parts):
+        parser.error(f"--save needs all of {', '.join(DOTNET_WORKLOADS)}, or none of them")
+    if parts != ["python"] and not args.no_build:
+        dotnet_sdk.build("bench/dotnet/Bench.csproj")
+    if "postgresql" in parts:
+        groups["postgresql"] = compare_on_postgresql(args)
     with RedisServer(tcp=True) as server:
-        if dotnet_parts := [part for part in parts if part != "python"]:
+        if dotnet_parts:
             groups["dotnet"] = compare_dotnet(server, dotnet_parts, args)
         if "python" in parts:
             groups["python"] = python_peers.compare(f"redis://127.0.0.1:{server.port}",

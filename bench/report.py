@@ -20,9 +20,11 @@ COLUMNS = {
     "renewal_ms": "Promotion to renewal, ms", "lost": "Locks lost", "error": "Failed samples",
     "reads": "Server reads per 100 grants", "allocated": "Bytes allocated",
     "total_ms": "Until the last ends, ms", "instructions_k": "Instructions, thousands",
+    "connections": "Connections",
 }
 GROUPS = {
-    "dotnet": ".NET", "python": "Python", "redis": "Redis", "instructions": "Instructions",
+    "dotnet": ".NET", "python": "Python", "postgresql": "PostgreSQL",
+    "redis": "Redis", "instructions": "Instructions",
     "topologies": "Sentinel and Cluster", "failover": "Failover", "redlock": "Redlock",
     "etcd": "etcd", "etcd_semaphore": "etcd", "zookeeper": "ZooKeeper",
     "zookeeper_semaphore": "ZooKeeper", "files": "Files", "overload": "Overload",

@@ -1,31 +1,49 @@
+using Medallion.Threading.Postgres;
 using Medallion.Threading.Redis;
 using Pawl;
 using RedLockNet.SERedis;
 using RedLockNet.SERedis.Configuration;
 using StackExchange.Redis;
 
-/// <summary>Waits for a lock, and returns what releases it.</summary>
-delegate Task<IAsyncDisposable> Acquire(string name);
+/// <summary>Waits for a lock, and returns what releases it. A library with several clients uses the one with that number.</summary>
+delegate Task<IAsyncDisposable> Acquire(string name, int client);
 
-/// <summary>The compared libraries. The peers share one StackExchange.Redis connection.</summary>
+/// <summary>The compared libraries.</summary>
 static class Libraries
 {
     static readonly TimeSpan Lease = TimeSpan.FromSeconds(30), Timeout = TimeSpan.FromMinutes(1);
     static readonly TimeSpan Poll = TimeSpan.FromMilliseconds(50);
 
-    public static Dictionary<string, Acquire> Create(LockProvider pawl, ConnectionMultiplexer redis)
+    /// <summary>pawl has four clients, which connect on first use. DistributedLock has one pool of connections.</summary>
+    public static Dictionary<string, Acquire> OnPostgreSql(string address)
     {
+        var pawl = Enumerable.Range(0, 4)
+            .Select(_ => new Lazy<LockProvider>(() => new($"{address};Application Name=pawl"))).ToArray();
+        var distributedLock = new PostgresDistributedSynchronizationProvider($"{address};Application Name=DistributedLock");
+        return new()
+        {
+            ["pawl"] = async (name, client) => await pawl[client % pawl.Length].Value.AcquireAsync(name, Timeout),
+            ["DistributedLock"] = async (name, _) =>
+                await distributedLock.CreateLock(new(name, allowHashing: true)).AcquireAsync(Timeout),
+        };
+    }
+
+    /// <summary>Each library has one client. The peers share one StackExchange.Redis connection.</summary>
+    public static Dictionary<string, Acquire> OnRedis(string address)
+    {
+        var pawl = new LockProvider(address);
+        var redis = ConnectionMultiplexer.Connect(address);
         var database = redis.GetDatabase();
         var distributedLock = new RedisDistributedSynchronizationProvider(database);
         var redLock = RedLockFactory.Create(new List<RedLockMultiplexer> { redis });
         return new()
         {
-            ["pawl"] = async name => await pawl.AcquireAsync(name, Timeout),
-            ["DistributedLock"] = async name => await distributedLock.CreateLock(name).AcquireAsync(Timeout),
-            ["RedLock.net"] = async name =>
+            ["pawl"] = async (name, _) => await pawl.AcquireAsync(name, Timeout),
+            ["DistributedLock"] = async (name, _) => await distributedLock.CreateLock(name).AcquireAsync(Timeout),
+            ["RedLock.net"] = async (name, _) =>
                 await redLock.CreateLockAsync(name, Lease, Timeout, Poll) is { IsAcquired: true } held
                     ? held : throw new TimeoutException(name),
-            ["hash-recipe"] = name => new HashLock(database, name).AcquireAsync(),
+            ["hash-recipe"] = (name, _) => new HashLock(database, name).AcquireAsync(),
         };
     }
 

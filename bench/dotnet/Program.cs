@@ -1,14 +1,11 @@
-// usage: Bench HOST:PORT. Reads commands and prints one line of numbers for each. See ../bindings.py.
+// usage: Bench redis|postgresql ADDRESS. Reads commands and prints one line of numbers for each. See ../bindings.py.
 //   waits                                        threads that 10,000 pending waits add
 //   run LIBRARY CALLERS LOCKS WORK_MS SECONDS    grants, grants within SECONDS, seconds, longest wait in ms, bytes allocated
-// Each caller acquires at least once, so 0 seconds means exactly once.
+// Each caller acquires at least once, so 0 seconds means exactly once. The callers of one lock use different clients, if there are several.
 using System.Diagnostics;
 using Pawl;
-using StackExchange.Redis;
 
-using var locks = new LockProvider(args[0]);
-using var redis = ConnectionMultiplexer.Connect(args[0]);
-var libraries = Libraries.Create(locks, redis);
+var libraries = args[0] == "redis" ? Libraries.OnRedis(args[1]) : Libraries.OnPostgreSql(args[1]);
 while (Console.ReadLine()?.Split() is { } words)
 {
     Console.WriteLine(words is ["run", var library, var callers, var names, var workMs, var seconds]
@@ -26,7 +23,7 @@ string Run(Acquire acquire, int callers, int names, int workMs, double seconds)
         do
         {
             var start = clock.Elapsed;
-            await using var handle = await acquire(name);
+            await using var handle = await acquire(name, client: caller / names);
             longestWaitMs = Math.Max(longestWaitMs, (clock.Elapsed - start).TotalMilliseconds);
             grants++;
             if (clock.Elapsed.TotalSeconds < seconds)
@@ -42,6 +39,7 @@ string Run(Acquire acquire, int callers, int names, int workMs, double seconds)
 
 int ThreadsAddedByWaits()
 {
+    using var locks = new LockProvider(args[1]);
     var held = Enumerable.Range(0, 100).Select(i => locks.Acquire($"k:{i}")).ToList();
     var before = Process.GetCurrentProcess().Threads.Count;
     var waits = Enumerable.Range(0, 10000).Select(async i =>
