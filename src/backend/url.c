@@ -179,14 +179,16 @@ void pawli_url_mark_secret(struct pawli_url *url, const char *start, size_t len)
 
 void pawli_url_remove_passwords(const struct pawli_url *url, char *buf, size_t size)
 {
-    const char *separators = url->separator == '&' ? "?&" : (char[]){ url->separator, ' ', '\0' };
+    bool ends_with_secret = url->text_len > 0 && url->without_secrets[url->text_len - 1] == '\0';
     size_t len = 0;
 
     for (size_t i = 0; i < url->text_len && len + 1 < size; i++)
         if (url->without_secrets[i] != '\0')
             buf[len++] = url->without_secrets[i];
     /* If the last parameter was removed, so is the separator before it. */
-    while (len > 0 && strchr(separators, buf[len - 1]) != NULL)
+    while (ends_with_secret && len > 0 && buf[len - 1] == ' ')
+        len--;
+    if (ends_with_secret && len > 0 && (buf[len - 1] == url->separator || buf[len - 1] == '?'))
         len--;
     buf[len] = '\0';
 }

@@ -7,12 +7,14 @@
 #include "backend/url.h"
 #include "core/result.h"
 #include "fuzz.h"
+#include "util/text.h"
 
 static const char secret[] = "S3CRET"; /* the password in the corpus */
 
-static bool has_secret_only_as_password(const struct pawli_url *url, const char *text)
+/* Modifies @text. An escape, or a space inside a name, could hide a second copy of the secret. */
+static bool has_secret_only_as_password(const struct pawli_url *url, char *text)
 {
-    const char *found = strstr(text, secret);
+    const char *found = strstr(pawli_text_replace(text, PAWLI_SPACES, '\0'), secret);
 
     return url->password != NULL && strstr(url->password, secret) != NULL && found != NULL &&
            strstr(found + 1, secret) == NULL && strchr(text, '%') == NULL;
@@ -31,7 +33,7 @@ static void check_same_store(const struct pawli_url *url, const char *text)
     pawli_url_destroy(&other);
 }
 
-static void check_address(struct pawli_url *url, const char *text)
+static void check_address(struct pawli_url *url, char *text)
 {
     struct pawl_client_options opts = { PAWL_SIZE };
     struct pawli_pg_address address = { 0 };
