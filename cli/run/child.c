@@ -75,7 +75,7 @@ static bool url_names_variable(const char *url, const char *setting)
     while (url != NULL && (url = strcasestr(url, "password_env")) != NULL) {
         url += strlen("password_env");
         url += strspn(url, " =");
-        if (strcspn(url, " ,&") == len && strncmp(url, setting, len) == 0)
+        if (strcspn(url, " ,;&") == len && strncmp(url, setting, len) == 0)
             return true;
     }
     return false;
