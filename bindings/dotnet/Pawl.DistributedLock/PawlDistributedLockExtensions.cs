@@ -12,7 +12,7 @@ public static class PawlDistributedLockExtensions
     /// <see cref="IDistributedReaderWriterLockProvider"/> and <see cref="IDistributedSemaphoreProvider"/>.
     /// </summary>
     /// <param name="services">The application's services.</param>
-    /// <param name="url">A StackExchange.Redis connection string, or a store URL such as <c>memory://</c>.</param>
+    /// <param name="url">A StackExchange.Redis or Npgsql connection string, or a store URL such as <c>memory://</c>.</param>
     /// <param name="configure">
     /// Changes the prefix or the lease. WaitTimeout and MaxHold do not apply to these interfaces.
     /// </param>

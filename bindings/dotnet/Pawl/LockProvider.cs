@@ -15,7 +15,7 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
 
     /// <summary>Starts connecting in the background. The store may be down.</summary>
     /// <param name="url">
-    /// A StackExchange.Redis connection string, or a store URL such as <c>redis://host</c> or <c>memory://</c>.
+    /// A StackExchange.Redis or Npgsql connection string, or a store URL such as <c>redis://host</c> or <c>memory://</c>.
     /// </param>
     /// <param name="options">Null for the defaults. Copied.</param>
     /// <param name="logger">Receives losses and connection problems. No entry contains a secret.</param>

@@ -14,7 +14,7 @@ public static class PawlServiceCollectionExtensions
     /// <remarks>A missing address or an invalid setting stops the host at start-up. A store outage does not.</remarks>
     /// <param name="services">The application's services.</param>
     /// <param name="url">
-    /// A StackExchange.Redis connection string, or a store URL such as <c>redis://host</c> or <c>memory://</c>.
+    /// A StackExchange.Redis or Npgsql connection string, or a store URL such as <c>redis://host</c> or <c>memory://</c>.
     /// </param>
     /// <param name="configure">Changes the defaults for all locks.</param>
     /// <exception cref="InvalidOperationException">A provider is already registered. Give the second one a key.</exception>
