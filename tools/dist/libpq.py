@@ -1,7 +1,7 @@
 """Builds a static libpq, without PostgreSQL's own build systems.
 
 Those probe the compiler for the whole server, and need bison and flex. libpq needs few of their
-results, and they are known for every target. It gets TLS, but no GSSAPI, SSPI, LDAP or translations.
+results, and they are known for every target. It gets TLS, but no GSSAPI, LDAP or translations.
 """
 import shutil
 import sys
@@ -50,6 +50,8 @@ TLS_CHANGES = [
      """static BIO_METHOD *my_bio_methods;
         static long my_sock_ctrl(BIO *h, int cmd, long num, void *ptr) { return cmd == BIO_CTRL_FLUSH; }"""),
 ]
+# Only the server needs this function. Wine lacks it, and then libpq can open no file.
+NTDLL_CHANGES = [('{"NtFlushBuffersFileEx",', "}", "")]
 
 
 def change(path, changes):
@@ -125,8 +127,10 @@ def build(target, ssl_prefix):
         with tempfile.TemporaryDirectory(prefix="pawl-libpq-") as folder:
             work = Path(folder)
             write_headers(target, source, work)
-            files["fe-secure-openssl"] = Path(shutil.copy(files["fe-secure-openssl"], work))
-            change(files["fe-secure-openssl"], TLS_CHANGES)
+            for name, changes in ("fe-secure-openssl", TLS_CHANGES), ("win32ntdll", NTDLL_CHANGES):
+                if name in files:
+                    files[name] = Path(shutil.copy(files[name], work))
+                    change(files[name], changes)
             dependencies.install_headers(
                 [source / "interfaces/libpq/libpq-fe.h", source / "include/postgres_ext.h",
                  work / "pg_config_ext.h"], prefix / "include")

@@ -18,7 +18,8 @@ DIST = SOURCE / "build-dist"
 # The libraries that are part of each operating system or of its C library.
 SYSTEM_LIBRARIES = {
     "linux": r"lib(c|m|dl|rt|pthread)\.so(\.\d)?|ld-linux-.*",
-    "windows": r"(?i)(kernel32|advapi32|user32|shell32|ws2_32|bcrypt|crypt32|api-ms-win-.*)\.dll",
+    "windows": r"(?i)(kernel32|advapi32|user32|secur32|shell32|ws2_32|bcrypt|crypt32|"
+               r"api-ms-win-.*)\.dll",
     "darwin": r"/usr/lib/libSystem\.B\.dylib",
 }
 
@@ -90,7 +91,8 @@ def link(target, static, archives, output):
         exports.write_text("\n".join(["EXPORTS", *sorted(declared(SOURCE / "include")), ""]))
         cache.run(*target.cc, "-O2", "-s", "-shared", "-o", output, exports, static, *archives,
                   f"-Wl,--out-implib,{static.with_suffix('.lib')}", "-Wl,--gc-sections",
-                  "-Wl,-z,defs", "-ladvapi32", "-lws2_32", "-lbcrypt", "-lcrypt32", "-lshell32")
+                  "-Wl,-z,defs", "-ladvapi32", "-lws2_32", "-lbcrypt", "-lcrypt32", "-lsecur32",
+                  "-lshell32")
     else:  # zig's own linker for macOS cannot limit the exports.
         oldest = target.triple.partition("macos.")[2]
         cache.run("ld64.lld", "-dylib", "-o", output, "-install_name", "@rpath/libpawl.dylib",
