@@ -194,13 +194,11 @@ if libpq_dep.found()
   sources += files(
     'backend/postgresql/admin.c',
     'backend/postgresql/backend.c',
+    'backend/postgresql/bundled_libpq.c',
     'backend/postgresql/connection.c',
     'backend/postgresql/errors.c',
     'backend/postgresql/protocol.c',
   )
-  if get_option('bundled_openssl')
-    sources += files('backend/postgresql/bundled_libpq.c')
-  endif
   libpawl_deps += libpq_dep
   install_data(postgresql_schema, rename: 'postgresql.sql')
 endif

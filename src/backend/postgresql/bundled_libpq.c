@@ -1,6 +1,6 @@
 /* Lets the libpq in the self-contained libraries use the system's root certificates. Their OpenSSL
  * knows no place for those, and on Windows they are not in a file. tools/dist/libpq.py makes libpq
- * call this function. */
+ * call this function. The system's libpq never calls it. */
 #include <openssl/err.h>
 #include <openssl/ssl.h>
 
