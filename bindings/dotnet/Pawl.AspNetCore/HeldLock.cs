@@ -138,7 +138,8 @@ internal sealed class HeldLock
         IsReleased = true;
         // The server reuses the HttpContext, so a late callback would abort another request. This waits for it.
         await onLoss.DisposeAsync();
-        http.Features.Set(outerHandle);
+        if (http.Features.Get<ILockHandle>() == handle) // an inner lock can have the longer scope
+            http.Features.Set(outerHandle);
         await handle.DisposeAsync();
     }
 

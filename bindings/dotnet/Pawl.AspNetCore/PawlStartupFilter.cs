@@ -49,7 +49,10 @@ internal sealed class PawlStartupFilter : IStartupFilter
         {
             await pipeline(http);
             if (locks.AreHeld && !http.Response.HasStarted)
+            {
+                http.Features.Set(body); // a buffer that middleware has left behind would not start the reply
                 await StartEmptyReplyAsync(http);
+            }
         }
         catch (PawlException error) when (!http.Response.HasStarted && LockProblem.From(error) is { } mapped)
         {

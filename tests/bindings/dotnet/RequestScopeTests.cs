@@ -55,6 +55,33 @@ public sealed class RequestScopeTests
         await app.ReleasedAsync();
     }
 
+    [Theory, MemberData(nameof(Styles))]
+    public async Task OnStartingHasTheLockAlsoIfMiddlewareLeavesItsBufferBehind(string style)
+    {
+        await using var app = await WebApp.StartAsync();
+        app.Work.Middleware = (http, next) =>
+        {
+            http.Response.Body = new MemoryStream();
+            http.Response.OnStarting(() => AssertReentersAsync(app, http));
+            return next();
+        };
+        Assert.Equal((200, ""), await app.PostAsync($"{style}/empty"));
+    }
+
+    [Fact]
+    public async Task TheLockOfAnEndpointOutlastsAGroupsLockWithTheActionScope()
+    {
+        await using var app = await WebApp.StartAsync(configure: host => host
+            .MapGroup("group").WithLock(new LockAttribute("permit") { Limit = 3, Scope = LockScope.Action })
+            .MapPost("inner", () => { }).WithLock("k"));
+        app.Work.Middleware = async (http, next) =>
+        {
+            await next();
+            await AssertReentersAsync(app, http);
+        };
+        Assert.Equal((200, ""), await app.PostAsync("/group/inner"));
+    }
+
     [Fact]
     public async Task TheLockOutlastsTheMiddlewareOfAnEarlierStartupFilter()
     {
