@@ -62,9 +62,18 @@ internal sealed class IneffectiveLockAnalyzer : DiagnosticAnalyzer
             return false;
         return type.Name.EndsWith("Controller", StringComparison.OrdinalIgnoreCase)
             || types.Any(each => HasMvcAttribute(each, "Controller", compilation))
-            || type.IsOrInherits(compilation.GetTypeByMetadataName("Volo.Abp.IRemoteService"))
-            || type.IsOrInherits(compilation.GetTypeByMetadataName("Abp.Application.Services.IApplicationService"));
+            || (IsAbpService(type, compilation) && !type.GetAttributes().Any(DisablesRemoteService));
     }
+
+    private static bool IsAbpService(INamedTypeSymbol type, Compilation compilation) =>
+        type.IsOrInherits(compilation.GetTypeByMetadataName("Volo.Abp.IRemoteService"))
+        || type.IsOrInherits(compilation.GetTypeByMetadataName("Abp.Application.Services.IApplicationService"));
+
+    /// <summary>Such a service is called by a hand-written controller, so MVC never sees its attributes.</summary>
+    private static bool DisablesRemoteService(AttributeData attribute) =>
+        attribute.AttributeClass?.Name == "RemoteServiceAttribute"
+        && (attribute.ConstructorArguments.Any(isEnabled => isEnabled.Value is false)
+            || attribute.NamedArguments.Any(option => option is { Key: "IsEnabled", Value.Value: false }));
 
     private static bool HasMvcAttribute(ISymbol symbol, string name, Compilation compilation)
     {

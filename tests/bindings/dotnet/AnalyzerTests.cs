@@ -45,6 +45,18 @@ public sealed class AnalyzerTests
         }
         """);
 
+    private const string Abp = """
+        namespace Volo.Abp
+        {
+            interface IRemoteService { }
+            class RemoteServiceAttribute : Attribute
+            {
+                public RemoteServiceAttribute(bool isEnabled = true) { }
+                public bool IsEnabled { get; set; }
+            }
+        }
+        """;
+
     [Theory]
     [InlineData("""class OrderService { [Lock("k")] public void Submit() { } }""")]
     [InlineData("""class Page : Microsoft.AspNetCore.Mvc.RazorPages.PageModel { [Lock("k")] public void OnPost() { } }""")]
@@ -56,6 +68,10 @@ public sealed class AnalyzerTests
     [InlineData("""class Orders : ControllerBase { public void Submit() { [Lock("k")] void Local() { } } }""")]
     [InlineData("""[NonController] class OrderController { [Lock("k")] public void Submit() { } }""")]
     [InlineData("""class Routes { Action handler = [Lock("k")] () => { }; }""")]
+    [InlineData(Abp + """[Volo.Abp.RemoteService(false)] class Orders : Volo.Abp.IRemoteService { [Lock("k")] public void Submit() { } }""")]
+    [InlineData(Abp + """
+        [Volo.Abp.RemoteService(IsEnabled = false)] class Orders : Volo.Abp.IRemoteService { [Lock("k")] public void Submit() { } }
+        """)]
     public async Task ALockWithoutEffectIsAnError(string code)
     {
         var problem = Assert.Single(await AnalyzeAsync(code));
@@ -67,10 +83,7 @@ public sealed class AnalyzerTests
     [InlineData("""public abstract class Crud<T> : ControllerBase { [Lock("k")] public virtual void Save(T item) { } }""")]
     [InlineData("""public class OrderController { [Lock("k")] public void Submit() { } }""")]
     [InlineData("""[ApiController] public class Orders { [Lock("k")] public void Submit() { } }""")]
-    [InlineData("""
-        namespace Volo.Abp { public interface IRemoteService { } }
-        public class OrderAppService : Volo.Abp.IRemoteService { [Lock("k")] public void Submit() { } }
-        """)]
+    [InlineData(Abp + """[Volo.Abp.RemoteService] class Orders : Volo.Abp.IRemoteService { [Lock("k")] public void Submit() { } }""")]
     public async Task ALockOnAnActionIsAccepted(string code) => Assert.Empty(await AnalyzeAsync(code));
 
     [Theory]
