@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Any
 from . import _native as native
 from ._connection import call_in_loop
 from ._errors import LockLost, UsageError
-from ._request import RequestScope, keeper_for
+from ._request import RequestScope, keeper_for, require_middleware_for_dependency
 
 if TYPE_CHECKING:
     from ._handle import Handle
@@ -224,6 +224,7 @@ class BlockManager(native.Unpicklable):
         block = self._claim_block()
         try:
             handle = self._acquire_for(block)
+            require_middleware_for_dependency(sys._getframe(1))
             block.begin()
             return handle
         except BaseException:

@@ -9,7 +9,7 @@ from typing import Any
 from ._errors import InvalidLockName, UsageError
 
 Name = str | bytes
-NameFunction = Callable[..., Name | Iterable[Name]]
+NameFunction = Callable[..., Name | Iterable[Name] | None]
 
 
 def to_text(name: Name) -> str:
@@ -81,6 +81,8 @@ def compile_names(names: Iterable[Name | NameFunction],
         computed: list[Name] = []
         for part in parts:
             value = part(*args, **kwargs) if callable(part) else part
+            if value is None:
+                raise InvalidLockName("lock name: the function that computes it returned None")
             if isinstance(value, Iterable) and not isinstance(value, (str, bytes)):
                 computed += value
             else:

@@ -7,13 +7,15 @@ from __future__ import annotations
 
 import contextlib
 import contextvars
+import inspect
 import sys
 import threading
 from collections.abc import Callable, Iterator, Sequence
+from types import FrameType
 from typing import TYPE_CHECKING, Any
 
 from . import _native as native
-from ._errors import LockLost
+from ._errors import LockLost, UsageError
 
 if TYPE_CHECKING:
     from ._block import Block
@@ -113,6 +115,27 @@ def entered(scope: RequestScope) -> Iterator[None]:
         yield
     finally:
         current.reset(token)
+
+
+def require_middleware_for_dependency(caller: FrameType) -> None:
+    """Refuse a `with` block in a synchronous FastAPI dependency, unless the middleware guards it.
+
+    FastAPI leaves that block after it has sent the response, too late to report a loss.
+    """
+    if "fastapi" in sys.modules and not current.get() and _is_sync_dependency(caller):
+        raise UsageError("a lock in a synchronous FastAPI dependency could be lost without failing "
+                         "the request. Call app.add_middleware(pawl.asgi.ErrorMiddleware)")
+
+
+def _is_sync_dependency(frame: FrameType | None) -> bool:
+    """FastAPI wraps the generator with contextlib, and enters that on a worker thread of AnyIO."""
+    is_wrapped = False
+    while frame:
+        package = frame.f_globals.get("__name__", "").partition(".")[0]
+        if package != "contextlib" and not frame.f_code.co_flags & inspect.CO_GENERATOR:
+            return is_wrapped and package == "anyio"
+        is_wrapped, frame = package == "contextlib", frame.f_back
+    return False
 
 
 def keeper_for(handle: Handle) -> RequestScope | None:

@@ -1,11 +1,13 @@
 """Middleware for Django."""
 # Django has type stubs only in some environments.
 # mypy: no-warn-unused-ignores
+import asyncio
+import contextlib
 import inspect
 from collections.abc import AsyncIterator, Iterator
 from typing import Any
 
-from asgiref.sync import iscoroutinefunction  # type: ignore
+from asgiref.sync import iscoroutinefunction, sync_to_async  # type: ignore
 from django.conf import settings  # type: ignore
 from django.db import connections  # type: ignore
 from django.http import HttpResponse  # type: ignore
@@ -38,7 +40,7 @@ class ErrorMiddleware(MiddlewareMixin):  # type: ignore
             scope.close()
             raise
         if response.streaming:
-            return _close_after_stream(scope, response)
+            return _close_after_stream(scope, request, response)
         return _unless_lost(response, scope.close())
 
     async def _call_async(self, request: Any) -> Any:
@@ -47,10 +49,12 @@ class ErrorMiddleware(MiddlewareMixin):  # type: ignore
             with _request.entered(scope):
                 response = await self.get_response(request)
         except BaseException:
-            await scope.close_async()
+            # A disconnect cancels this task, but a synchronous view goes on and commits. So the
+            # release takes its turn on the view's thread.
+            await asyncio.shield(sync_to_async(scope.close)())
             raise
         if response.streaming:
-            return _close_after_stream(scope, response)
+            return _close_after_stream(scope, request, response)
         return _unless_lost(response, await scope.close_async())
 
     def process_exception(self, request: object, exception: Exception) -> HttpResponse | None:
@@ -71,7 +75,7 @@ def _unless_lost(response: Any, lost: LockLost | None) -> Any:
     return _error_response(lost) if lost and response.status_code < 400 else response
 
 
-def _close_after_stream(scope: RequestScope, response: Any) -> Any:
+def _close_after_stream(scope: RequestScope, request: Any, response: Any) -> Any:
     """The server iterates the response after the middleware has returned, and then closes it."""
     def chunks(content: Iterator[bytes]) -> Iterator[bytes]:
         while True:
@@ -97,7 +101,12 @@ def _close_after_stream(scope: RequestScope, response: Any) -> Any:
     content = response.streaming_content
     response.streaming_content = (chunks_async(content) if isinstance(content, AsyncIterator)
                                   else chunks(content))
-    response._resource_closers.append(scope.close)
+    # Outer middleware can replace this response, as with 304, and then nothing closes it. But
+    # Django always closes the request, together with the response that it has sent.
+    cleanup = contextlib.ExitStack()
+    cleanup.callback(request.close)
+    cleanup.callback(scope.close)
+    request.close = cleanup.close
     return response
 
 

@@ -28,10 +28,10 @@ def get_statuses(app, paths, concurrency=1):
 
 
 @pytest.mark.parametrize("is_async", [False, True])
-def test_fastapi_dependency_releases_its_own_permit_of_a_shared_lock(client, is_async):
-    from fastapi import Depends, FastAPI
+def test_fastapi_dependency_releases_its_own_permit_of_a_shared_lock(client, app, is_async):
+    from fastapi import Depends
 
-    app, exports, inside = FastAPI(), client.lock("e", limit=3, wait=60), []
+    exports, inside = client.lock("e", limit=3, wait=60), []
 
     def permit():
         with exports as handle:
@@ -149,6 +149,35 @@ def test_fastapi_fails_after_a_loss_under_a_synchronous_dependency(client, app, 
 
     assert get_statuses(app, ["/?lose=1"]) == [503] and not committed
     assert get_statuses(app, ["/"]) == [200] and committed
+
+
+def test_fastapi_refuses_a_synchronous_dependency_without_the_middleware(client):
+    from fastapi import Depends, FastAPI
+
+    app = FastAPI()
+
+    def hold():
+        with client.lock("k"):
+            yield
+
+    def hold_in_a_stack():
+        with contextlib.ExitStack() as stack:
+            yield stack.enter_context(client.lock("k"))
+
+    @client.lock("k")
+    def helper():
+        pass
+
+    def call_helper():
+        yield helper()
+
+    for dependency in (hold, hold_in_a_stack, call_helper):
+        app.get(f"/{dependency.__name__}", dependencies=[Depends(dependency)])(lambda: None)
+
+    for path in ("/hold", "/hold_in_a_stack"):
+        with pytest.raises(pawl.UsageError, match="add_middleware"):
+            get_statuses(app, [path])
+    assert get_statuses(app, ["/call_helper"]) == [200]  # that lock ends before the endpoint
 
 
 def test_fastapi_lends_a_kept_lock_to_its_request_but_not_to_the_endpoints_tasks(client, app):

@@ -1,6 +1,7 @@
 """Sends requests to locked Django views under ATOMIC_REQUESTS. Argument: the store's URL."""
 import asyncio
 import sys
+import threading
 
 import django
 import pytest
@@ -21,6 +22,7 @@ settings.configure(ROOT_URLCONF=__name__, SECRET_KEY="test", ALLOWED_HOSTS=["*"]
 django.setup()
 locks, others = pawl.Client(sys.argv[1], wait=0), pawl.Client(sys.argv[1])
 held_after_commit = []
+is_running, may_return = threading.Event(), threading.Event()
 
 
 def run(sql):
@@ -70,7 +72,7 @@ def download(request):
             locks.force_release("stock")
         yield b"second"
 
-    return StreamingHttpResponse(chunks())
+    return StreamingHttpResponse(chunks(), headers={"ETag": '"1"'})
 
 
 @locks.lock("order:{request.GET[id]}")
@@ -78,10 +80,23 @@ def order(request):
     return HttpResponse()
 
 
+@locks.lock(lambda request: request.GET.get("id"))
+def computed(request):
+    return HttpResponse()
+
+
+@locks.lock("stock")
+def slow(request):
+    is_running.set()
+    assert may_return.wait(60)
+    return sell(request)
+
+
 VIEWS = {"function": locks.lock("stock")(sell), "class": Sell.as_view(), "block": sell_in_block,
          "service": sell_in_service}
 urlpatterns = [path(name, view) for name, view in
-               {**VIEWS, "download": download, "order": order}.items()]
+               {**VIEWS, "download": download, "order": order, "computed": computed,
+                "slow": slow}.items()]
 
 
 def get(url):
@@ -90,6 +105,16 @@ def get(url):
 
 def get_async(url):
     return asyncio.run(AsyncClient(raise_request_exception=False).get(url)).status_code
+
+
+async def disconnect_during_view():
+    """Django 5 cancels the request's task when the client disconnects."""
+    request = asyncio.create_task(AsyncClient().get("/slow"))
+    await asyncio.to_thread(is_running.wait, 60)
+    request.cancel()
+    await asyncio.wait([request], timeout=0.2)  # time for a release that does not wait for the view
+    may_return.set()
+    await asyncio.wait([request])
 
 
 run("CREATE TABLE stock AS SELECT 100 AS quantity")
@@ -112,6 +137,12 @@ assert others.inspect("stock") is None
 
 assert [get(f"/order{query}") for query in ("", "?id=", "?id=" + "x" * 600, "?id=1")] == [
     400, 400, 400, 200]
+assert [get("/computed"), get("/computed?id=1")] == [400, 200]
+
+with override_settings(MIDDLEWARE=["django.middleware.http.ConditionalGetMiddleware",
+                                   *settings.MIDDLEWARE]):
+    assert Client().get("/download", HTTP_IF_NONE_MATCH='"1"').status_code == 304
+    assert others.inspect("stock") is None
 
 with override_settings(MIDDLEWARE=[]):
     for view in VIEWS:
@@ -120,3 +151,8 @@ with override_settings(MIDDLEWARE=[]):
     assert run("SELECT quantity FROM stock") == (3,)
     with locks.lock("stock", wait=20), transaction.atomic(), locks.lock("stock"):
         pass  # the lock encloses this transaction
+
+held_after_commit.clear()
+asyncio.run(disconnect_during_view())
+locks.lock("stock", wait=20).acquire().release()
+assert held_after_commit == [True], held_after_commit
