@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from postgresql_helpers import check, error_of
 
-from cases import SOURCE
+from cases import SOURCE, await_true
 from pawl_cli import DENIED, UNREACHABLE, environment, pawl, try_lock
 from stores.base import find_program, free_port
 
@@ -182,6 +182,14 @@ def test_doctor_describes_the_server(start, pooler):
     assert ("pooler" in report) == pooler
     assert {report[id]["level"] for id in ("version", "schema", "fsync", "snapshot", "dead-rows")} \
         == {"ok"}
+
+
+def test_production_doctor_finds_a_server_that_asks_for_no_password(start):
+    server = start()
+    assert "auth" not in findings(server.url, "--production")
+    server.sql("DO $$ BEGIN EXECUTE format('COPY (SELECT %L) TO %L', 'host all all all trust', "
+               "current_setting('hba_file')); END $$; SELECT pg_reload_conf()")
+    await_true(lambda: "auth" in findings(server.url, "--production"), "the warning")
 
 
 def test_doctor_finds_unsafe_settings(start):
