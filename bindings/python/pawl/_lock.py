@@ -114,7 +114,11 @@ class Lock(BlockManager):
             lock = Lock(self._client, names_for(*args, **kwargs), self._options, self._owner,
                         self._on_lost, self._cancel_on_loss)
             if request := _request.current.get():
-                lock._guards_endpoint = request.is_endpoint(function, args)
+                is_endpoint = request.is_endpoint(function, args)
+                # In doubt, keep the lock. But a throttled helper would use up its own permits.
+                if is_endpoint is None:
+                    is_endpoint = self._options.mode != native.MODE_SEMAPHORE
+                lock._guards_endpoint = is_endpoint
             return lock
 
         def locked(*args: object, **kwargs: object) -> object:

@@ -21,8 +21,8 @@ if TYPE_CHECKING:
     from ._block import Block
     from ._handle import Handle
 
-# Gets a decorated function and the positional arguments of its call.
-EndpointTest = Callable[[Callable[..., Any], Sequence[object]], bool]
+# Gets a decorated function and the positional arguments of its call. None means unknown.
+EndpointTest = Callable[[Callable[..., Any], Sequence[object]], "bool | None"]
 
 current: contextvars.ContextVar[RequestScope | None] = contextvars.ContextVar("request",
                                                                               default=None)

@@ -40,8 +40,10 @@ class ErrorMiddleware:
             await response.send_error(error)
 
 
-def _is_endpoint(scope: Any, function: Callable[..., Any]) -> bool:
+def _is_endpoint(scope: Any, function: Callable[..., Any]) -> bool | None:
     endpoint = scope.get("endpoint")  # set by Starlette's router
+    if endpoint is None:  # another framework, or an inner middleware has copied the scope
+        return None
     if isinstance(endpoint, type):
         endpoint = getattr(endpoint, scope["method"].lower(), None)
     return endpoint is not None and inspect.unwrap(endpoint) is inspect.unwrap(function)

@@ -101,11 +101,20 @@ def app():
     return app
 
 
-@pytest.mark.parametrize("is_async", [False, True])
-def test_fastapi_sells_exactly_the_stock_when_a_dependency_commits(client, app, is_async):
-    from fastapi import Depends, HTTPException
+def copying_the_scope(app):
+    """ASGI middleware that follows the specification's advice for changing the scope."""
+    return lambda scope, receive, send: app(dict(scope), receive, send)
 
-    stock = [5]
+
+@pytest.mark.parametrize("is_async, copies_scope", [(False, False), (True, False), (False, True)])
+def test_fastapi_sells_exactly_the_stock_when_a_dependency_commits(client, is_async, copies_scope):
+    from fastapi import Depends, FastAPI, HTTPException
+    from pawl.asgi import ErrorMiddleware
+
+    app, stock = FastAPI(), [5]
+    if copies_scope:
+        app.add_middleware(copying_the_scope)
+    app.add_middleware(ErrorMiddleware)
 
     def session():
         staged = []
