@@ -166,6 +166,8 @@ static void on_explained(void *arg, int result, struct pawl_lock_info *info)
             a->is_stuck = never_expires(info);
         } else if (result == PAWL_OK && !info_worst_holder(info)->in_transaction) {
             a->busy_reason = NULL; /* an ordinary holder has taken over during the wait */
+        } else if (is_failure(result)) {
+            a->is_stuck = true; /* it may be, so a job must not be skipped quietly */
         }
         finish(a, PAWL_EBUSY, NULL);
     }

@@ -51,7 +51,7 @@ static void warn_of_unsafe_failover(struct pawli_redis_store *store)
     struct pawli_topology *topology = store->topology;
     struct pawli_node *node = topology->ops->primary(topology, 0);
 
-    if (store->warned_of_failover || !topology->config->safety_warnings ||
+    if (store->warned_of_failover || !topology->config->safety_warnings || node == NULL ||
         !node->server.has_replicas)
         return;
     store->warned_of_failover = true;
@@ -250,6 +250,10 @@ static void on_query_reply(struct pawli_request *req)
     struct query_request *request = PAWLI_CONTAINER(req, struct query_request, req);
 
     pawli_redis_request_done(request->store, req);
+    if (pawli_narrow_inspection(req)) {
+        pawli_redis_send(request->store, req);
+        return;
+    }
     request->query->info = req->reply.info;
     request->query->done(request->query, req->reply.code, req->reply.detail);
     free(request->key);

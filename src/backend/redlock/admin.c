@@ -133,6 +133,10 @@ static void on_reply(struct pawli_request *req)
     struct pawli_loop *loop = round->quorum->loop;
 
     pawli_redis_request_done(request->voter->store, req);
+    if (pawli_narrow_inspection(req)) {
+        pawli_redis_send(request->voter->store, req);
+        return;
+    }
     if (req->key == round->lock_key &&
         pawli_tally_add(&round->tally, request->voter, req->reply.code, token_of(req->reply.info),
                         req->reply.detail))

@@ -54,3 +54,19 @@ def test_a_pawl_holder_is_not_called_foreign(store, job):
     job(store.url).token()
     done = pawl(store, "run", "-n", "k", "--", "true", code=BUSY)
     assert done.err == "pawl: k: another owner holds the lock\n"
+
+
+def test_a_job_is_not_skipped_if_the_key_cannot_be_inspected(redis):
+    redis("SETNX", "k", "1")
+    redis("ACL", "SETUSER", "default", "-getrange")
+    assert "no expiry" in pawl(redis, *CRON, "k", "--", "echo", code=REFUSED).err
+
+
+@pytest.mark.parametrize("kind", ["redis", "redlock"])
+def test_inspection_needs_no_access_to_the_queues_of_other_prefixes(kind):
+    with stores.create(kind) as store:
+        for node in store.members:
+            node("SETNX", "job:1", "1")
+            node("ACL", "SETUSER", "default", "resetkeys", "~job:*", "~pawl:*")
+        assert "no expiry" in pawl(store, "show", "job:1", code=0).out
+        pawl(store, *CRON, "job:1", "--", "echo", code=REFUSED)

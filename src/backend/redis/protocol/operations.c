@@ -143,9 +143,10 @@ static void begin_script(struct call *call, size_t n_keys, size_t n_args)
 
 /* Waiters under an unknown prefix must not be reported as none, so this names every possible queue.
  * All of them begin with this client's prefix and are in the lock's hash slot. */
-static void put_inspect(struct call *call, const struct pawli_key *key)
+static void put_inspect(struct call *call, const struct pawli_request *req)
 {
-    size_t longest = pawli_key_longest_prefix(key);
+    const struct pawli_key *key = req->key;
+    size_t longest = req->own_prefix_only ? key->prefix_len : pawli_key_longest_prefix(key);
     char queue[PAWLI_QUEUE_NAME_SIZE];
 
     begin_script(call, 2 + longest - key->prefix_len, 0);
@@ -341,7 +342,7 @@ static void put_script(struct call *call)
                                        PAWLI_DECIMAL(req->reclaim.age_ms)));
         break;
     case PAWLI_OP_INSPECT:
-        put_inspect(call, req->key);
+        put_inspect(call, req);
         break;
     case PAWLI_OP_FORCE:
         begin_with_lock_keys(call, 4);

@@ -155,6 +155,7 @@ struct pawli_request {
     /* Set by the caller. */
     enum pawli_op op;
     bool skip_recovery;          /* the lock has no queue and is never reclaimed */
+    bool own_prefix_only;        /* INSPECT: do not look for the queues of longer prefixes */
     const struct pawli_key *key; /* selects the node; NULL for COMMAND */
     const char *subscriber;      /* this client's name in wait queues, or NULL */
     int64_t deadline_ns;         /* the server grants nothing after this local time; 0: none */
@@ -212,6 +213,16 @@ struct pawli_request {
     unsigned resent;
     bool awaits_replicas;
 };
+
+/* An ACL such as "~order:* ~pawl:*" denies the queues of other prefixes, and with them the whole
+ * inspection. Returns whether to send the request again, now without those queues. */
+static inline bool pawli_narrow_inspection(struct pawli_request *req)
+{
+    if (req->op != PAWLI_OP_INSPECT || req->reply.code != PAWL_ENOPERM || req->own_prefix_only)
+        return false;
+    req->own_prefix_only = true;
+    return true;
+}
 
 /* Callbacks of a node. They run on the loop. */
 struct pawli_node_events {
