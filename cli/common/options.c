@@ -216,9 +216,24 @@ static bool parse(int argc, char **argv, const char *shorts, const struct option
     return optind > next;
 }
 
+/* "host:6379" is an address too, but it cannot be told from a lock name. */
+static bool is_address(const char *word)
+{
+    char redacted[1];
+
+    return (strstr(word, "://") != NULL || strcasestr(word, "password=") != NULL) &&
+           pawl_url_redact(word, 0, redacted, sizeof redacted) == PAWL_OK;
+}
+
 void options_parse(int argc, char **argv, const struct option_spec *own)
 {
     (void)parse(argc, argv, ":" COMMON_LETTERS, own);
+    /* "pawl doctor URL" would check the configured store instead, and print the URL's password as
+     * part of a lock name. */
+    for (int i = optind; i < argc; i++)
+        if (is_address(argv[i]))
+            exit_usage(_("'%s' is the address of a store: write --url before it"),
+                       format_url(argv[i]));
 }
 
 bool options_parse_leading(int argc, char **argv, const char *letters,

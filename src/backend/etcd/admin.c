@@ -36,7 +36,8 @@ struct session {
     const struct pawli_grpc_method *method;
     const ProtobufCMessage *request;
     void *reply;
-    int error; /* of the last request */
+    int error;      /* of the last request */
+    bool has_token; /* etcd has checked the password, which it ignores if authentication is off */
 };
 
 static void on_reply(void *arg, int result, void *reply, const char *detail)
@@ -52,6 +53,7 @@ static void start_call(struct pawli_job *job, struct pawli_store *store)
 {
     struct session *s = PAWLI_CONTAINER(job, struct session, job);
 
+    s->has_token |= pawli_etcd_of(store)->token != NULL;
     if (pawli_rpc_call(pawli_etcd_of(store), s->method, s->request, on_reply, s) == NULL)
         job->finish(job, PAWL_ENOMEM, NULL);
 }
@@ -263,7 +265,7 @@ int pawli_etcd_diagnose(struct pawli_admin *admin, struct pawli_report *report)
     check_status(&s, report);
     check_members(&s, report);
     check_compaction(&s, report);
-    if (!report->has_login)
+    if (!s.has_token && admin->options->cert_file == NULL)
         pawli_report_no_login(report);
     /* No key has revision -1, so this only tests the permission. */
     write_offset(&s, -1, offset);

@@ -222,6 +222,13 @@ static int64_t number_in(const PGresult *rows, const char *column)
     return MIN(MAX(number, 0), INT64_MAX / 2);
 }
 
+static bool has_client_certificate(PGconn *conn)
+{
+    const SSL *ssl = PQsslStruct(conn, "OpenSSL");
+
+    return ssl != NULL && SSL_get_certificate(ssl) != NULL;
+}
+
 static void on_checked(struct pawli_pg_connection *c, const PGresult *rows)
 {
     const char *may_run = pawli_pg_column(rows, "may_run");
@@ -229,8 +236,8 @@ static void on_checked(struct pawli_pg_connection *c, const PGresult *rows)
     /* A pooler invents the process id that it reports at the login. */
     c->has_pooler = number_in(rows, "pid") != PQbackendPID(c->conn);
     c->lacks_tls = c->prefers_tls && !PQsslInUse(c->conn);
-    c->is_trusted =
-        !PQconnectionUsedPassword(c->conn) && PQhost(c->conn)[0] != '/' && !PQsslInUse(c->conn);
+    c->is_trusted = !PQconnectionUsedPassword(c->conn) && PQhost(c->conn)[0] != '/' &&
+                    !has_client_certificate(c->conn);
     c->clock_offset_us = number_in(rows, "now_us") - pawli_boot_ns() / PAWLI_NS_PER_US;
     if (number_in(rows, "version") < OLDEST_VERSION)
         disconnect(c, PAWL_EVERSION, "pawl needs PostgreSQL 12 or later");

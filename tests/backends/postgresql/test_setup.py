@@ -76,13 +76,18 @@ def test_new_connection_uses_the_rotated_password(server, actor, tmp_path):
 
 
 @pytest.mark.slow
-def test_tls_verifies_the_name_and_carries_long_replies(server, actor):
-    primary = server.primary()
+def make_certificate(primary):
     key, certificate = primary.data / "server.key", primary.data / "server.crt"
     subprocess.run([find_program("openssl"), "req", "-x509", "-newkey", "rsa:2048", "-nodes",
                     "-subj", "/CN=localhost", "-keyout", key, "-out", certificate],
                    check=True, capture_output=True)
     os.chown(key, primary.data.stat().st_uid, -1)
+    return certificate
+
+
+def test_tls_verifies_the_name_and_carries_long_replies(server, actor):
+    primary = server.primary()
+    certificate = make_certificate(primary)
     url = f"{server.url}?sslmode=verify-full&sslrootcert={certificate}"
     assert "SSL" in try_lock(url, code=UNREACHABLE).err
     server.sql("ALTER SYSTEM SET ssl = on")
@@ -184,12 +189,17 @@ def test_doctor_describes_the_server(start, pooler):
         == {"ok"}
 
 
-def test_production_doctor_finds_a_server_that_asks_for_no_password(start):
+@pytest.mark.parametrize("sslmode", ["disable", "require"])
+def test_production_doctor_finds_a_server_that_asks_for_no_password(start, sslmode):
     server = start()
-    assert "auth" not in findings(server.url, "--production")
+    make_certificate(server.primary())
+    server.sql("ALTER SYSTEM SET ssl = on")
+    server.primary().restart()
+    url = f"{server.url}?sslmode={sslmode}"
+    assert "auth" not in findings(url, "--production")
     server.sql("DO $$ BEGIN EXECUTE format('COPY (SELECT %L) TO %L', 'host all all all trust', "
                "current_setting('hba_file')); END $$; SELECT pg_reload_conf()")
-    await_true(lambda: "auth" in findings(server.url, "--production"), "the warning")
+    await_true(lambda: "auth" in findings(url, "--production"), "the warning")
 
 
 def test_doctor_finds_unsafe_settings(start):

@@ -111,7 +111,7 @@ def test_a_named_user_does_not_hide_an_open_default_user(redis):
     redis("ACL", "SETUSER", "default", "off")
     assert "auth" not in levels(diagnose(url, "--production"))
     redis("ACL", "SETUSER", "app", "-acl")
-    assert levels(diagnose(url, "--production"))["auth"] == "not-permitted"
+    assert levels(diagnose(url, "--production"))["auth"] == "warn"
 
 
 def test_hidden_cluster_settings_are_warnings():
@@ -126,7 +126,8 @@ def test_redlock_nodes_on_one_host_are_a_warning():
 
 def test_production_asks_etcd_for_a_password():
     with Etcd(size=1) as etcd:
-        assert levels(diagnose(etcd, "--production"))["auth"] == "warn"
+        for url in (etcd.url, etcd.url.replace("://", "://app:ignored@")):
+            assert levels(diagnose(url, "--production"))["auth"] == "warn", url
 
 
 def test_fsync_suspended_during_rewrites_is_a_warning():

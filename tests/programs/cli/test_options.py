@@ -358,5 +358,13 @@ def test_a_mistyped_command_line_locks_and_runs_nothing(redis, line):
     assert done.err and not done.out and redis("DBSIZE") == 0, done
 
 
+@pytest.mark.parametrize("command", ["doctor", "ls", "verify"])
+def test_an_address_is_not_taken_for_a_lock_name(redis, command):
+    for address in ("rediss://:secret77@other", "other:6379,password=secret77"):
+        done = pawl(redis, command, address, code=USAGE)
+        assert "--url" in done.err and "secret77" not in done.text, done
+    pawl(redis, "acquire", "https://example.com/page", code=0)
+
+
 def test_help_and_error_name_the_system_config_file():
     assert "/etc/pawl.conf" in pawl(None, "--help").out and "/etc/pawl.conf" in pawl(None, "ls").err

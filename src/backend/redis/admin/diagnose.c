@@ -530,7 +530,7 @@ static void check_same_period(struct server *s)
 static bool has_flag(const redisReply *flags, const char *name)
 {
     for (size_t i = 0; i < flags->elements; i++)
-        if (strcmp(flags->element[i]->str, name) == 0)
+        if (strcmp(pawli_reply_at(flags, i)->str, name) == 0)
             return true;
     return false;
 }
@@ -549,8 +549,10 @@ static void check_login(struct server *s)
         return;
     flags = pawli_reply_at(SEND(s, "ACL", "GETUSER", "default"), 1);
     if (flags->type != REDIS_REPLY_ARRAY)
-        REPORT(s, PAWL_SEVERITY_SKIPPED, "auth", NULL,
-               N_("cannot check whether the user \"default\" needs a password"));
+        REPORT(
+            s, WARN, "auth",
+            N_("make sure that it is off or has a password; with +acl|getuser, pawl can check that"),
+            N_("cannot check whether the user \"default\" needs a password"));
     else if (has_flag(flags, "on") && has_flag(flags, "nopass"))
         pawli_report_no_login(s->report);
 }
