@@ -9,7 +9,8 @@
  *    find all of them.
  * 2. A hold that is being acquired is the next part of its handle, and has no lease. So a handle
  *    acquires one name at a time, in the order that prevents deadlocks.
- * 3. If that acquire has a deadline, a timer of the loop fires by then.
+ * 3. If that acquire has a wait timeout, a timer of the loop fires by then, or by the end of the
+ *    time that a try would get, if that is later.
  * 4. A granted hold is in the holds of its lease, and at least one part relies on it. hold.count is
  *    the number of those parts. So somebody will release it, and not before the last of them.
  * 5. A hold stays granted after its lease has ended only if an operator has revoked the lock. After

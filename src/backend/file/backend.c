@@ -33,6 +33,8 @@
 /* Polls and retries become slower while nothing changes. Windows rounds a timer up by 16 ms. */
 #define POLL_MIN_NS (200 * PAWLI_NS_PER_US)
 #define POLL_MAX_NS (20 * PAWLI_NS_PER_MS)
+/* A file that stays locked for this long is not merely contended. */
+#define STALLED_NS (50 * PAWLI_NS_PER_MS)
 #define REJOIN_NS (500 * PAWLI_NS_PER_MS)
 
 struct file_store {
@@ -241,6 +243,7 @@ static void run_batch(struct file_store *store, unsigned index, struct pawli_lis
         int error = rc;
 
         if (retry_if_locked(store, &error, call->submitted_ns, &store->call_timer)) {
+            call->result = PAWL_EBUSY;
             pawli_list_append(&store->calls, &call->link);
             continue;
         }
@@ -251,6 +254,16 @@ static void run_batch(struct file_store *store, unsigned index, struct pawli_lis
         free(call);
     }
     pawli_bucket_destroy(&bucket);
+}
+
+static size_t count_stalled(const struct file_store *store)
+{
+    int64_t since_ns = pawli_boot_ns() - STALLED_NS;
+    size_t n_stalled = 0;
+
+    FOR_EACH (struct call, call, &store->calls, link)
+        n_stalled += call->result == PAWL_EBUSY && call->submitted_ns < since_ns;
+    return n_stalled;
 }
 
 /* Requests that the callbacks submit wait for the next turn of the loop. */
@@ -267,6 +280,7 @@ static void run_calls(struct pawli_timer *timer)
     for (unsigned i = 0; i < PAWLI_N_BUCKETS; i++)
         if (!pawli_list_empty(&batches[i]))
             run_batch(store, i, &batches[i]);
+    pawli_ordered_set_stalled(&store->ordered, count_stalled(store));
 }
 
 /* FNV-1a barely mixes the last byte into its high bits, so this uses the low ones. */
@@ -459,7 +473,7 @@ static int file_list(struct pawli_admin *admin, struct pawli_scan *scan)
     return rc;
 }
 
-/* With a floor of 0, this only shows that the folder can be written. */
+/* With a floor of 0, this only shows that the state is intact and can be opened for writing. */
 static int raise_floor(struct admin_job *job, struct pawli_folder *folder)
 {
     (void)snprintf(job->path, sizeof job->path, "%s", folder->path);

@@ -44,6 +44,7 @@ struct state {
     char boot_id[sizeof((struct pawli_boot *)NULL)->id];
     int64_t floor;   /* the first revision of a new bucket */
     int64_t ceiling; /* no revision is greater */
+    int64_t flushed; /* a ceiling that has reached the disk. Revisions up to it may be used. */
 };
 
 struct header {
@@ -144,6 +145,22 @@ static void name_bucket(unsigned index, char ret_name[3])
     (void)snprintf(ret_name, 3, "%02x", index % PAWLI_N_BUCKETS);
 }
 
+/* Without `create`, it may return PAWLI_FILE_MISSING. No other client may be using the file. */
+static int write_empty_bucket(struct pawli_folder *folder, const char *name, bool create,
+                              int64_t revision)
+{
+    struct header header = { .revision = revision,
+                             .body_offset = sizeof header,
+                             .body_checksum = checksum("", 0) };
+    struct pawli_file file = PAWLI_NO_FILE;
+    int rc = explain(folder, "open", name, pawli_file_open(folder->path, name, create, &file));
+
+    if (rc == 0)
+        rc = write_sealed(folder, file, name, &header.seal, sizeof header);
+    pawli_file_close(&file);
+    return rc;
+}
+
 /* ---- The state ---- */
 
 struct locked_state {
@@ -156,19 +173,21 @@ static int write_state(struct pawli_folder *folder, struct locked_state *locked)
     return write_sealed(folder, locked->file, STATE, &locked->state.seal, sizeof locked->state);
 }
 
-/* The buckets have expiry times on a clock that has restarted, and may lack their last writes. */
+/* The buckets have expiry times on a clock that has restarted, and may lack their last writes. They
+ * are emptied and not deleted, because a folder with mode 1777 lets only a file's owner delete it.
+ */
 static int discard_earlier_boot(struct pawli_folder *folder, struct locked_state *locked)
 {
+    locked->state.floor = locked->state.ceiling;
     for (unsigned i = 0; i < PAWLI_N_BUCKETS; i++) {
         char name[3];
         int rc;
 
         name_bucket(i, name);
-        rc = explain(folder, "delete", name, pawli_file_delete(folder->path, name));
+        rc = write_empty_bucket(folder, name, false, locked->state.floor);
         if (rc < 0)
             return rc;
     }
-    locked->state.floor = locked->state.ceiling;
     memcpy(locked->state.boot_id, folder->boot.id, sizeof folder->boot.id);
     return write_state(folder, locked);
 }
@@ -229,9 +248,25 @@ static int lock_state(struct pawli_folder *folder, struct locked_state *ret_lock
     if (rc == PAWLI_FILE_MISSING) {
         memcpy(state->boot_id, folder->boot.id, sizeof state->boot_id);
         rc = write_state(folder, ret_locked);
-        folder->ceiling = 0;
     }
-    return rc < 0 ? rc : register_client(folder, ret_locked);
+    if (rc < 0)
+        return rc;
+    folder->ceiling = state->flushed;
+    return register_client(folder, ret_locked);
+}
+
+/* A process can die between its write and its flush. Others must then not rely on the new ceiling,
+ * so a second write records that the flush has returned. */
+static int flush_state(struct pawli_folder *folder, struct locked_state *locked)
+{
+    int rc = write_state(folder, locked);
+
+    if (rc == 0)
+        rc = explain(folder, "flush", STATE, pawli_file_flush(locked->file));
+    if (rc < 0)
+        return rc;
+    folder->ceiling = locked->state.flushed = locked->state.ceiling;
+    return write_state(folder, locked);
 }
 
 /* Makes sure that `revision` is reserved on disk, and raises the floor to at least `floor`. */
@@ -240,16 +275,11 @@ static int reserve(struct pawli_folder *folder, int64_t revision, int64_t floor)
     struct locked_state locked;
     int rc = lock_state(folder, &locked);
 
-    if (rc == 0 && (revision > locked.state.ceiling || floor > locked.state.floor)) {
+    if (rc == 0 && (revision > locked.state.flushed || floor > locked.state.floor)) {
         locked.state.floor = MAX(locked.state.floor, floor);
         locked.state.ceiling = MAX(locked.state.ceiling, revision + RESERVED_REVISIONS);
-        rc = write_state(folder, &locked);
+        rc = flush_state(folder, &locked);
     }
-    /* Flush in either case: the process that raised the ceiling may have died before it did. */
-    if (rc == 0)
-        rc = explain(folder, "flush", STATE, pawli_file_flush(locked.file));
-    if (rc == 0)
-        folder->ceiling = locked.state.ceiling;
     unlock_and_close(&locked.file);
     return rc;
 }
@@ -286,18 +316,10 @@ int pawli_folder_raise_floor(struct pawli_folder *folder, int64_t floor)
 /* A bucket gets its name only once it has a header. So an empty one is damaged, and not new. */
 static int write_new_bucket(struct pawli_folder *folder, const char *name, int64_t revision)
 {
-    struct header header = { .revision = revision,
-                             .body_offset = sizeof header,
-                             .body_checksum = checksum("", 0) };
-    struct pawli_file file = PAWLI_NO_FILE;
     int rc = explain(folder, "delete", NEW_BUCKET, pawli_file_delete(folder->path, NEW_BUCKET));
 
     if (rc == 0)
-        rc = explain(folder, "create", NEW_BUCKET,
-                     pawli_file_open(folder->path, NEW_BUCKET, true, &file));
-    if (rc == 0)
-        rc = write_sealed(folder, file, NEW_BUCKET, &header.seal, sizeof header);
-    pawli_file_close(&file);
+        rc = write_empty_bucket(folder, NEW_BUCKET, true, revision);
     if (rc == 0)
         rc = explain(folder, "create", name, pawli_file_rename(folder->path, NEW_BUCKET, name));
     return rc;
@@ -368,6 +390,16 @@ static bool encode_items(const struct pawli_bucket *bucket, struct pawli_buf *bo
     return pawli_buf_reserve(body, 1) != NULL; /* an empty body has data too */
 }
 
+/* A reboot goes unnoticed if the state was deleted, or if the boot id repeats, as under Wine. The
+ * entries would then outlive their leases by the earlier uptime. So if the last write seems to lie
+ * ahead, it counts as made now. Each entry then ends within one lease. */
+static void adopt_restarted_clock(struct pawli_bucket *bucket)
+{
+    for (size_t i = 0; i < bucket->n_items; i++)
+        bucket->items[i].expires_ns -= bucket->written_ns - bucket->now_ns;
+    bucket->revision++;
+}
+
 static int read_bucket(struct pawli_folder *folder, struct pawli_bucket *bucket, size_t n_new)
 {
     struct header header = { 0 };
@@ -393,6 +425,8 @@ static int read_bucket(struct pawli_folder *folder, struct pawli_bucket *bucket,
     bucket->written_ns = header.written_ns;
     bucket->body_offset = header.body_offset;
     bucket->body_len = header.body_len;
+    if (bucket->written_ns > bucket->now_ns)
+        adopt_restarted_clock(bucket);
     return 0;
 }
 

@@ -770,6 +770,11 @@ static void finish_attempt(struct contender *c, int result, const char *detail)
 
 /* ---- Admission ---- */
 
+static bool has_room(const struct pawli_ordered_store *store)
+{
+    return store->n_in_flight < IN_FLIGHT_MAX + store->n_stalled;
+}
+
 /* Returns true if the contender may send a request that starts an acquire. Otherwise it waits in
  * the backlog. */
 static bool request_admission(struct contender *c)
@@ -778,7 +783,7 @@ static bool request_admission(struct contender *c)
 
     if (!pawli_list_empty(&c->backlog_link))
         return false;
-    if (c->is_admitted || (store->n_in_flight < IN_FLIGHT_MAX && pawli_list_empty(&store->backlog)))
+    if (c->is_admitted || (has_room(store) && pawli_list_empty(&store->backlog)))
         return true;
     c->backlog_ns = pawli_boot_ns();
     pawli_list_append(&store->backlog, &c->backlog_link);
@@ -812,7 +817,7 @@ static void admit_backlog(struct pawli_timer *timer)
     struct pawli_ordered_store *store =
         PAWLI_CONTAINER(timer, struct pawli_ordered_store, admission_timer);
 
-    while (store->n_in_flight < IN_FLIGHT_MAX) {
+    while (has_room(store)) {
         bool late = pawli_list_empty(&store->backlog);
         struct pawli_list *backlog = late ? &store->late_backlog : &store->backlog;
         struct contender *c = PAWLI_LIST_POP(backlog, struct contender, backlog_link);
@@ -1481,6 +1486,13 @@ void pawli_ordered_set_state(struct pawli_ordered_store *store, int result, cons
             schedule_step(c);
         }
     }
+}
+
+void pawli_ordered_set_stalled(struct pawli_ordered_store *store, size_t n_stalled)
+{
+    if (n_stalled > store->n_stalled)
+        pawli_loop_timer_set(store->env->loop, &store->admission_timer, 0);
+    store->n_stalled = n_stalled;
 }
 
 void pawli_ordered_session_lost(struct pawli_ordered_store *store, int64_t session)

@@ -1,4 +1,4 @@
-/* The lock recipe that etcd, ZooKeeper and the in-memory store share, and what it needs from them.
+/* The lock recipe that all stores except Redis share, and what it needs from them.
  *
  * A lock is a queue of entries in creation order, one for each owner that holds it or waits for it.
  * The transport stores entries and keeps them alive. The recipe decides who holds the lock, retries
@@ -168,7 +168,7 @@ struct pawli_ordered_store {
     struct pawli_list contenders;
     struct pawli_map views;    /* by name */
     struct pawli_map by_owner; /* the contenders, by name and owner */
-    size_t n_in_flight;
+    size_t n_in_flight, n_stalled;
     size_t reserved_bytes;                   /* by all contenders */
     struct pawli_list backlog, late_backlog; /* contenders that wait for admission */
     struct pawli_timer admission_timer;
@@ -186,6 +186,9 @@ void pawli_ordered_init(struct pawli_ordered_store *store, const struct pawli_ba
 void pawli_ordered_close(struct pawli_ordered_store *store);
 /* Reports the state of the connection to the engine. With 0, failed requests are retried now. */
 void pawli_ordered_set_state(struct pawli_ordered_store *store, int result, const char *detail);
+/* Reports how many requests wait for something that blocks only their own lock. They do not count
+ * as load, or enough of them would keep the acquires of all other locks in the backlog. */
+void pawli_ordered_set_stalled(struct pawli_ordered_store *store, size_t n_stalled);
 /* The entries of this session are gone. Holders lose their locks, and waiters queue again. */
 void pawli_ordered_session_lost(struct pawli_ordered_store *store, int64_t session);
 

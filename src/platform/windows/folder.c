@@ -113,6 +113,12 @@ static int create_private_folder(const wchar_t *path)
     return rc;
 }
 
+static bool is_missing(DWORD error)
+{
+    return error == ERROR_FILE_NOT_FOUND || error == ERROR_PATH_NOT_FOUND;
+}
+
+/* A user can have access to a folder and none to its parents, so only a missing part is created. */
 int pawli_folder_create(const char *path)
 {
     wchar_t part[PATH_LEN];
@@ -120,7 +126,7 @@ int pawli_folder_create(const char *path)
 
     for (wchar_t *end = part + wcslen(L"C:/"); rc == 0 && (end = wcspbrk(end, L"/\\")) != NULL;) {
         *end = L'\0';
-        if (GetFileAttributesW(part) == INVALID_FILE_ATTRIBUTES)
+        if (GetFileAttributesW(part) == INVALID_FILE_ATTRIBUTES && is_missing(GetLastError()))
             rc = create_private_folder(part);
         *end++ = L'\\';
     }
@@ -138,11 +144,6 @@ int pawli_folder_check_local(const char *path)
     type = GetDriveTypeW(volume);
     return type == DRIVE_FIXED || type == DRIVE_REMOVABLE || type == DRIVE_RAMDISK ? 0
                                                                                    : PAWL_ENOTSUP;
-}
-
-static bool is_missing(DWORD error)
-{
-    return error == ERROR_FILE_NOT_FOUND || error == ERROR_PATH_NOT_FOUND;
 }
 
 int pawli_file_open(const char *folder, const char *name, bool create, struct pawli_file *ret_file)

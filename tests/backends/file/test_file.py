@@ -101,6 +101,17 @@ def test_process_stopped_inside_a_file_lock_affects_only_that_bucket(store, acto
     assert client.got("waits").result == "PAWL_OK"
 
 
+def test_crowd_behind_a_locked_bucket_does_not_delay_other_locks(store, actor):
+    client = actor(store.url + "?command_timeout=20s")
+    try_lock(store, "stuck", code=0)
+    [bucket] = buckets(store)
+    with bucket.open() as stopped:
+        fcntl.flock(stopped, fcntl.LOCK_EX)
+        client.send("line", "crowd", 300, "stuck", 30000, 60000, 0)
+        assert client.acquire("new", key="other", wait=5000) == "PAWL_OK"
+        assert client.got("new").took < 5
+
+
 def test_killing_busy_processes_damages_nothing(store, actor):
     rng, last_token = random.Random(1), 0
     for _ in range(15):
@@ -193,6 +204,16 @@ def test_reboot_frees_locks_and_keeps_tokens_increasing(store):
     assert after.code == 0 and int(after.out) > token, after
 
 
+def test_lock_of_an_unnoticed_reboot_is_free_after_one_lease(store):
+    long_uptime = ["unshare", "--map-root-user", "--mount", "--time", f"--boottime={DAY_S}",
+                   "--fork", "sh", "-c",
+                   'mount --bind /dev/null /proc/$$/timens_offsets && exec "$@"', "sh"]
+    skip_unless_permitted(*long_uptime, "true")
+    assert run(store, *long_uptime, PAWL, "acquire", "--lease", "1s", "k").code == 0
+    try_lock(store, code=BUSY)
+    pawl(store, "run", "--wait", "10s", "k", "--", "true", code=0)
+
+
 def test_container_with_its_own_boot_id_does_not_free_the_locks_of_running_processes(store, actor):
     container = another_boot(store)
     actor(store.url).hold("held")
@@ -216,7 +237,8 @@ def test_steps_of_the_wall_clock_end_no_lease_and_lower_no_token(store):
 def test_tokens_are_reserved_by_one_flush_and_not_by_one_per_grant(store, actor, monkeypatch):
     (fails := store.folder / "flushes-fail").touch()
     env = {**preloaded(store, "programs/orders/libsync_shim.so"), "PAWL_SYNC_FAILS": str(fails)}
-    assert "cannot flush" in try_with(store, **env).err
+    for _ in range(2):  # the second process must not rely on what the first could not flush
+        assert "cannot flush" in try_with(store, **env).err
     fails.unlink()
     for name, value in env.items():
         monkeypatch.setenv(name, value)
@@ -225,6 +247,7 @@ def test_tokens_are_reserved_by_one_flush_and_not_by_one_per_grant(store, actor,
     fails.touch()
     for i in range(20):
         client.hold(f"later{i}", key=f"k{i}")
+    actor(store.url).hold("in-a-new-process", key="other")
 
 
 def test_token_offset_reaches_running_clients(store, actor):
@@ -268,8 +291,8 @@ def as_user(store):
             Path(folder, part).parent.mkdir()
             shutil.copy(Path(BUILD, part), Path(folder, part))
         subprocess.run(["chmod", "-R", "a+rX", folder, store.folder], check=True)
-        yield lambda uid, name="k": run(
-            store, "setpriv", f"--reuid={uid}", f"--regid={uid}", f"--groups={NOBODY}",
+        yield lambda uid, name="k", prefix=(): run(
+            store, *prefix, "setpriv", f"--reuid={uid}", f"--regid={uid}", f"--groups={NOBODY}",
             f"{folder}/bin/pawl", "acquire", "--wait", "0", name)
 
 
@@ -284,6 +307,14 @@ def test_members_of_the_folders_group_exclude_each_other(store, as_user):
     os.chown(store.path, 0, NOBODY)
     store.path.chmod(0o770)
     assert [as_user(uid).code for uid in (1001, 1002)] == [0, BUSY]
+
+
+def test_reboot_frees_another_users_lock_in_a_folder_with_the_sticky_bit(store, as_user):
+    reboot = [word for word in another_boot(store) if word != "--map-root-user"]
+    skip_unless_permitted(*reboot, "true")
+    store.path.mkdir()
+    store.path.chmod(0o1777)
+    assert [as_user(1001).code, as_user(1002, prefix=reboot).code] == [0, 0]
 
 
 def test_root_leaves_files_that_the_folders_owner_can_use(store, as_user):

@@ -1,4 +1,4 @@
-# The recipe of etcd, ZooKeeper and memory://, in simulated time. It needs no server.
+# The ordered recipe, in simulated time. It needs no server.
 ordered_simulation = executable('test_simulation', 'test_simulation.c', 'world.c',
   include_directories: inc_tests,
   dependencies: [libpawl_internal_dep, cmocka_dep])
