@@ -75,7 +75,7 @@ static void share_like_folder(int fd, const char *folder)
         return;
     writers = st.st_mode & (S_IWGRP | S_IWOTH);
     (void)!fchown(fd, geteuid() == 0 ? st.st_uid : (uid_t)-1, st.st_gid);
-    (void)fchmod(fd, S_IRUSR | S_IWUSR | writers | writers << 1);
+    (void)fchmod(fd, (mode_t)(S_IRUSR | S_IWUSR | writers | writers << 1));
 }
 
 int pawli_file_open(const char *folder, const char *name, bool create, struct pawli_file *ret_file)
