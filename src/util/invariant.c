@@ -12,10 +12,11 @@ const bool pawli_check_invariants = true;
 const bool pawli_check_invariants = false;
 #endif
 
-void pawli_invariant_failed(const char *file, int line, const char *message)
+_Noreturn void pawli_invariant_failed(const char *file, int line, const char *message)
 {
+    /* Nothing calls this while the checks are off, so that library does not even import abort(). */
     if (!pawli_check_invariants)
-        return;
+        __builtin_unreachable();
     (void)fprintf(stderr, "%s:%d: %s\n", file, line, message);
     abort();
 }

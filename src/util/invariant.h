@@ -24,6 +24,6 @@
 
 extern const bool pawli_check_invariants;
 
-void pawli_invariant_failed(const char *file, int line, const char *message);
+_Noreturn void pawli_invariant_failed(const char *file, int line, const char *message);
 
 #endif
