@@ -1,5 +1,6 @@
 /* A store that stops replying, and later continues with its data. */
 #include <stdatomic.h>
+#include <stdio.h>
 #include <string.h>
 
 #include "fixture.h"
@@ -48,13 +49,18 @@ TEST(outage_during_a_wait_is_reported_as_an_error_not_as_busy)
 TEST(outage_shorter_than_a_try_does_not_fail_a_short_wait)
 {
     struct pawl_lock_options options = options_for(NULL);
-    struct waiter granted, canceled;
+    struct waiter granted, canceled = { 0 };
+    char other_name[sizeof name + 8];
 
+    /* With the same name, the canceled request could reach the store first and make it busy. */
+    (void)snprintf(other_name, sizeof other_name, "%s:other", name);
     use_default_timeouts();
     options.wait_ms = 20;
     pause_store();
     waiter_start(&granted, client_a, options);
-    waiter_start(&canceled, client_a, options);
+    EXPECT(pawl_lock_acquire_async(client_a, other_name, &options, waiter_complete, &canceled,
+                                   &canceled.id),
+           PAWL_OK);
     ALWAYS(300, !waiter_is_done(&granted) && !waiter_is_done(&canceled));
     EXPECT(pawl_cancel(client_a, canceled.id), PAWL_OK);
     EXPECT(waiter_result(&canceled), PAWL_ECANCELED);

@@ -422,6 +422,18 @@ static void other_protocol_is_reported(void **state)
     close(fd);
 }
 
+/* The reply is that of Redis 5, whose AUTH takes only a password. */
+static void user_name_is_refused_by_a_server_without_users(void **state)
+{
+    struct server *s = *state;
+    struct relay *relay = relay_start(s->socket);
+    const struct pawl_client_options login = { PAWL_SIZE, .username = "app", .password = "secret" };
+
+    relay_inject_reply(relay, "AUTH", "-ERR wrong number of arguments for 'auth' command\r\n", 100);
+    EXPECT_RESULT(try_url(relay_url(relay), &login), PAWL_EVERSION);
+    relay_free(relay);
+}
+
 static void single_server_is_judged_by_its_scripts_not_by_its_version(void **state)
 {
     struct server *s = *state;
@@ -457,6 +469,7 @@ int main(void)
         SERVED(maxclients_error_is_reported),
         cmocka_unit_test(dns_failure_is_reported),
         cmocka_unit_test(other_protocol_is_reported),
+        SERVED(user_name_is_refused_by_a_server_without_users),
         SERVED(single_server_is_judged_by_its_scripts_not_by_its_version),
     };
 

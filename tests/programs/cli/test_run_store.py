@@ -26,7 +26,7 @@ def test_store_error_is_reported_and_the_job_does_not_run():
                 ("redis://127.0.0.1:1", "k", UNREACHABLE, "refused"),
                 (closed, "k", DENIED, "password"), (wrong, "k", DENIED, "wrong"),
                 (reader, "k", DENIED, "permissions"), (replica, "k", UNREACHABLE, "replica"),
-                (redis, "list", REFUSED, "not a lock"), (redis, "foreign", BUSY, "the lock"),
+                (redis, "list", REFUSED, "not a lock"), (redis, "foreign", BUSY, "not a pawl lock"),
                 (redis, "pawl:x", USAGE, "pawl:"), (redis, "", USAGE, "name"),
                 ("nonsense://x", "k", USAGE, "scheme")):
             for wait in ("0", "1500ms"):
