@@ -519,7 +519,7 @@ static const struct pawli_hold_events hold_events = {
     .finished = on_finished,
 };
 
-/* If every try searched for a server anew, requests would pile up for as long as an outage lasts.
+/* If every try searched for a server again, requests would pile up for as long as an outage lasts.
  * So the search counts from the start of the outage. Returns true if it is over: a try then fails
  * at once, and a waiter gets its wait timeout and no more. */
 static bool apply_outage(struct pawli_part *part, const struct pawli_outage *outage)

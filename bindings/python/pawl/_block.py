@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Any
 from . import _native as native
 from ._connection import call_in_loop
 from ._errors import LockLost, UsageError
-from ._request import RequestScope, keeper_for, require_middleware_for_dependency
+from ._request import RequestScope, scope_that_keeps, require_middleware_for_dependency
 
 if TYPE_CHECKING:
     from ._handle import Handle
@@ -67,7 +67,7 @@ class Block:
     handle: Handle  # set before anything is acquired
     task: object
     outer: Block | None
-    _keeper: RequestScope | None = None  # takes over the hold when the block ends
+    _request_scope: RequestScope | None = None  # takes over the hold when the block ends
     _earlier_cancels = 0
     _has_canceled = False
 
@@ -76,7 +76,7 @@ class Block:
         self.is_open = False
 
     def begin(self) -> None:
-        self._keeper = keeper_for(self.handle)
+        self._request_scope = scope_that_keeps(self.handle)
         self.task = current_task()
         self.outer = innermost.get() and next(enclosing_blocks(), None)
         self.is_open = True
@@ -117,7 +117,7 @@ class Block:
             # The garbage collector closes generators on any thread or greenlet, which must not wait.
             if isinstance(error, GeneratorExit):
                 self.handle._abandon()
-            elif not (self._keeper and self._keeper.keep(self)):
+            elif not (self._request_scope and self._request_scope.keep(self)):
                 self.handle.release()
         except LockLost:
             if error is None:
@@ -129,7 +129,7 @@ class Block:
         released = None
         if isinstance(error, GeneratorExit):  # a coroutine that is being closed must not suspend
             self.handle._abandon()
-        elif not (self._keeper and self._keeper.keep(self)):
+        elif not (self._request_scope and self._request_scope.keep(self)):
             released = self.handle._start_release()
         canceled_by_loss = self._withdraw_cancel() and isinstance(error, asyncio.CancelledError)
 

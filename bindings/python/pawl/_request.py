@@ -138,7 +138,7 @@ def _is_sync_dependency(frame: FrameType | None) -> bool:
     return False
 
 
-def keeper_for(handle: Handle) -> RequestScope | None:
+def scope_that_keeps(handle: Handle) -> RequestScope | None:
     """Return the request that must keep a block's hold after the block, if any.
 
     Raises:
@@ -150,5 +150,5 @@ def keeper_for(handle: Handle) -> RequestScope | None:
         return None
     if set(handle.names) <= {name for outer in handle._reentered for name in outer.names}:
         return None  # the outer holds last long enough
-    from .django import _keeper_of_atomic_request
-    return _keeper_of_atomic_request(handle.names)
+    from .django import _scope_of_atomic_request
+    return _scope_of_atomic_request(handle.names)

@@ -110,8 +110,8 @@ def _close_after_stream(scope: RequestScope, request: Any, response: Any) -> Any
     return response
 
 
-def _keeper_of_atomic_request(names: tuple[str, ...]) -> RequestScope | None:
-    """See _request.keeper_for(). Outside a request, such as in a test of a view, there is none."""
+def _scope_of_atomic_request(names: tuple[str, ...]) -> RequestScope | None:
+    """See _request.scope_that_keeps(). Outside a request, as in a view's test, there is none."""
     if not settings.configured or not any(
             database.get("ATOMIC_REQUESTS") and connections[alias].in_atomic_block
             for alias, database in settings.DATABASES.items()):
