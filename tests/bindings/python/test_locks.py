@@ -334,7 +334,7 @@ def test_waiting_call_queues_behind_the_waiters_on_redlock(actor):
         holder.hold("a")
         waiter.acq("b")
         mark = await_true(lambda: keys("pawl:w:*"), "the mark of a contended lock")[0]
-        gate = await_true(lambda: keys("pawl:q:*"), "the gate")[0]
+        gate = await_true(lambda: keys("*:pawl:q:{gate}"), "the gate")[0]
         waiter.kill()
         for node in store.members:  # This waiter never leaves the queue.
             node("MSET", mark, 1, gate, 1)
