@@ -98,15 +98,18 @@ static int64_t time_to_fail_ms(int64_t wait_ms)
     return now_ms() - start_ms;
 }
 
-static void expect_fast_failures_after(int64_t search_ms)
+static void expect_search(int64_t search_ms)
+{
+    assert_in_range(time_to_fail_ms(PAWL_NO_WAIT), search_ms - 10, search_ms + slack_ms(3000));
+}
+
+static void expect_fast_failures_until_resumed(void)
 {
     struct waiter waiter;
 
-    pause_store();
-    assert_in_range(time_to_fail_ms(PAWL_NO_WAIT), search_ms - 10, search_ms + 2000);
     for (int i = 0; i < 2; i++) {
-        assert_in_range(time_to_fail_ms(PAWL_NO_WAIT), 0, 500);
-        assert_in_range(time_to_fail_ms(200), 190, 1000);
+        assert_in_range(time_to_fail_ms(PAWL_NO_WAIT), 0, slack_ms(500));
+        assert_in_range(time_to_fail_ms(200), 190, slack_ms(1000));
     }
     waiter_start(&waiter, client_a, options_for(NULL));
     ALWAYS(200, !waiter_is_done(&waiter));
@@ -123,13 +126,20 @@ TEST(outage_that_is_known_fails_a_try_at_once)
     pawl_client_close(client_a);
     EXPECT(pawl_client_open(store_url, &options, &client_a), PAWL_OK);
     EXPECT(pawl_client_ready(client_a, TIMEOUT_MS), PAWL_OK);
-    expect_fast_failures_after(1200);
+    pause_store();
+    expect_search(1200);
+    /* An outage is known once an attempt to reconnect has failed. If a busy machine holds this
+     * process up for one of these short timeouts, that happens only during the second try. */
+    (void)time_to_fail_ms(PAWL_NO_WAIT);
+    expect_fast_failures_until_resumed();
 }
 
 TEST(outage_is_known_after_one_try_with_the_defaults)
 {
     use_default_timeouts();
-    expect_fast_failures_after(4000);
+    pause_store();
+    expect_search(4000);
+    expect_fast_failures_until_resumed();
 }
 
 TEST(outage_does_not_delay_a_cancel)

@@ -370,11 +370,13 @@ static void tls_handshake_times_out(void **state)
     assert_int_equal(listen(fd, 4), 0);
     getsockname(fd, (struct sockaddr *)&address, &len);
     opts.connect_timeout_ms = slack_ms(500); /* includes loading the system CAs */
+    opts.command_timeout_ms = opts.connect_timeout_ms;
     snprintf(url, sizeof url, "rediss://localhost:%d", ntohs(address.sin_port));
     client = open_only(url, &opts);
     start_ms = now_ms();
-    assert_true(acquire_fails(client, "job", 1000, slack_ms(1000)) < 0);
-    assert_in_range(now_ms() - start_ms, 0, slack_ms(1300));
+    assert_true(acquire_fails(client, "job", 1000, PAWL_NO_WAIT) < 0);
+    /* A try has two connect timeouts to find a server, and then one command timeout. */
+    assert_in_range(now_ms() - start_ms, 0, 3 * opts.connect_timeout_ms + slack_ms(1000));
     assert_non_null(strstr(pawl_error_detail(), "TLS"));
     pawl_client_close(client);
     close(fd);

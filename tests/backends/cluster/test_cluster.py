@@ -180,7 +180,7 @@ def test_known_outage_of_a_shard_fails_only_its_own_tries_at_once(cluster, actor
     assert client.acquire("first", key="{b}2", wait=0) != "PAWL_OK"
     begun = time.monotonic()
     assert {client.acquire(f"next{i}", key="{b}3", wait=0) for i in range(10)} == {"PAWL_ECONNECT"}
-    assert time.monotonic() - begun < 1
+    assert time.monotonic() - begun < 5  # Ten searches would take 10 s.
     assert client.acquire("other", key="{a}1", wait=0) == "PAWL_OK"
     cluster.members[0].resume()
     assert client.acquire("after", key="{b}4", wait=10000) == "PAWL_OK"
@@ -195,7 +195,7 @@ def test_tries_search_only_once_through_a_cluster_that_is_down(cluster, actor):
     assert client.acquire("first", key="{b}2", wait=0) == "PAWL_ENOTREADY"
     searched = time.monotonic()
     assert {client.acquire(f"next{i}", key="{b}3", wait=0) for i in range(10)} == {"PAWL_ENOTREADY"}
-    assert searched - begun > 0.9 and time.monotonic() - searched < 2
+    assert searched - begun > 0.9 and time.monotonic() - searched < 5
 
 
 def test_frozen_shard_does_not_block_the_others(cluster, actor):

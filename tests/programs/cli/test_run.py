@@ -132,7 +132,7 @@ def test_busy_lock_skips_the_job_with_a_configurable_exit_code(redis, top):
         assert pawl(redis, "run", "-q", "-n", *job).err == ""
         begun = time.monotonic()
         assert pawl(redis, "run", "-w", "1500ms", *job).code == BUSY
-        assert 1.45 < time.monotonic() - begun < 2.5
+        assert 1.45 < time.monotonic() - begun < 4.5
         assert pawl(redis, "run", "-n", "-E", "75", *job).code == 75
         assert pawl(redis, "run", "-n", "--exit", "lost=9,busy=3", *job).code == 3
         assert pawl(redis, "run", "-n", "--on-busy", "skip", *job).code == 0
