@@ -257,22 +257,31 @@ BEGIN
         WHERE name = r.name AND token >= r.min_token AND (r.lists OR token = own_token)));
 END $$;
 
--- Most locks are free, and then one statement is enough.
+-- Most queues have no expired row and none of this owner, and then an INSERT is enough.
 CREATE OR REPLACE FUNCTION pawl.create_entry(r pawl.request_v1, b pawl.batch) RETURNS text
 LANGUAGE plpgsql AS $$
 DECLARE
-    new_token bigint := nextval('pawl.counter');
+    new_token   bigint := nextval('pawl.counter');
+    first_token bigint;
+    rows_ahead  text;
 BEGIN
     INSERT INTO pawl.entry
     SELECT new_token, new_token, b.now + r.lease_ms * interval '1 ms',
-           r.mode, r.permits, r.name, r.id, b.channel, r.value, new_token
-    WHERE b.recovery_end IS NULL
-      AND NOT EXISTS (SELECT FROM pawl.entry WHERE name = r.name AND token >= r.min_token);
+           r.mode, r.permits, r.name, r.id, b.channel, r.value, coalesce(min(token), new_token)
+    FROM pawl.entry WHERE name = r.name AND token >= r.min_token
+    HAVING b.recovery_end IS NULL
+       AND count(*) FILTER (WHERE id = r.id OR expires_at <= b.expired_until) = 0
+    RETURNING min_token INTO first_token;
     IF NOT FOUND THEN
         RETURN pawl.read_queue(r, b);
     END IF;
-    RETURN format('written %1$s;%2$s %1$s %1$s %3$s %4$s %5$s',
-                  new_token, r.id, r.mode, r.permits, r.lease_ms);
+
+    IF r.lists AND first_token <> new_token THEN
+        SELECT string_agg(';' || pawl.format_entry(e, b, false), '' ORDER BY token) INTO rows_ahead
+        FROM pawl.entry e WHERE name = r.name AND token >= first_token AND token < new_token;
+    END IF;
+    RETURN format('written %1$s%2$s;%3$s %4$s %4$s %5$s %6$s %7$s',
+                  first_token, rows_ahead, r.id, new_token, r.mode, r.permits, r.lease_ms);
 END $$;
 
 -- update, and renew, which is an update by a client that holds the lock.
