@@ -3,6 +3,8 @@ import subprocess
 
 import pytest
 
+import redis_format
+from actor import CONFIRM
 from cases import await_true
 from pawl_cli import REFUSED, USAGE, pawl, try_lock
 from stores.base import find_program
@@ -55,6 +57,25 @@ def test_writable_replica_grants_nothing(primary, actor):
     client.hold("a", key="other")
     primary("REPLICAOF", "127.0.0.1", 1)
     assert client.acquire("b", wait=0) == "PAWL_ENOTPRIMARY"
+
+
+def test_waiter_that_a_short_recovery_drops_does_not_reenter_its_own_handoff(primary, actor):
+    holder, waiter = actor(primary.protected), actor(primary.protected)
+    owner = waiter.query("owner", "o")[0]
+    holder.hold("a", lease=20000)
+    waiter.acq("b", lease=20000, flags=CONFIRM, owner=owner)
+    holder.await_waiters(1)
+    waiter.stop()
+    assert holder.release("a") == "PAWL_OK"
+    primary("PEXPIRE", "k", 60000)  # The handoff outlasts the recovery, however slow this test is.
+    primary("HSET", "pawl:r:{0}", "replid", "old", "process", "old")
+    waiter.resume()
+    await_true(lambda: primary("HGET", "pawl:r:{0}", "replid") != b"old", "the heartbeat")
+    pawl(primary.protected, "init", "--force", code=0)
+    assert waiter.got("b").result == "PAWL_OK"
+    assert redis_format.hold_count(primary, "k", owner) == 1
+    assert waiter.release("b") == "PAWL_OK"
+    assert not primary("EXISTS", "k")
 
 
 def test_client_without_a_period_adopts_that_of_the_store(primary):

@@ -274,7 +274,10 @@ static void report_failure(struct pawli_redis_hold *hold, int result)
 
 static int replace_id(struct pawli_redis_hold *hold, bool tombstone)
 {
-    if (tombstone)
+    /* A recovering server drops a waiter even if it has just handed it the lock. If the recovery is
+     * short, the new id would re-enter that grant, and the old hold would keep the lock after the
+     * release. So release the old id. */
+    if (tombstone || hold->req.recovery != NULL)
         pawli_redis_tombstone_id(hold);
     pawli_waiter_drop_entry(hold);
     return pawli_random_id(hold->base.id);
