@@ -249,9 +249,9 @@ def topologies(run):
         "Sentinel, no protection": (unprotected, f"{unprotected.url}?recovery_period=0"),
         "Sentinel, recovery period": (sentinel, sentinel.url),
         "Sentinel, recovery period and replica ack": (sentinel, f"{sentinel.url}?replica_acks=1"),
-        "Cluster, no protection": (cluster, f"{cluster.url}?replica_acks=0&recovery_period=0"),
-        "Cluster, replica ack": (cluster, f"{cluster.url}?recovery_period=0"),
-        "Cluster, recovery period and replica ack": (cluster, cluster.url),
+        "Cluster, no protection": (cluster, f"{cluster.url}?recovery_period=0"),
+        "Cluster, recovery period": (cluster, cluster.url),
+        "Cluster, recovery period and replica ack": (cluster, f"{cluster.url}?replica_acks=1"),
     }
     yield run.compare(ONE_CALLER,
                       {name: run.candidate("pawl", *setup) for name, setup in setups.items()})

@@ -381,7 +381,7 @@ class SentinelAcks(Sentinel):
 
 class Cluster(Replicated):
     store_type, options = store_class("cluster"), {"more": ["--cluster-node-timeout", 2000]}
-    parameters = {"short": "recovery_period={lease_s}s", "off": "recovery_period=0&replica_acks=0"}
+    parameters = {"short": "recovery_period={lease_s}s", "off": "recovery_period=0"}
 
     def replicas(self):
         return [self.store.replica()]

@@ -252,9 +252,33 @@ def replication_stalled(f):
     primary.start()
 
 
+@fault("pauses", on=Cluster)
+def replica_paused(f):
+    with paused(f.target.replicas()):
+        f.outage()
+
+
+@fault("stalled-replication", on=Cluster)
+def replica_lags(f):
+    """The replica applies writes up to a second late, and keeps replying on the cluster bus."""
+    replica, end = f.target.store.replica(), time.monotonic() + f.lease_s
+    while time.monotonic() < end:
+        replica("CLIENT", "PAUSE", 1000)
+    replica("PING")  # returns when the last pause is over
+
+
+@fault("pauses", on=Cluster)
+def primary_paused_until_replaced(f):
+    """It resumes when its successor already grants locks."""
+    primary, replica = f.target.store.primary(), f.target.store.replica()
+    with paused([primary]):
+        await_true(lambda: time.sleep(0.1) or replica("ROLE")[0] == b"master", "a promotion", 60)
+        time.sleep(f.lease_s + 12)
+
+
 @fault("partitions", on=Cluster, needs="network")
 def skipped_replica_promoted(f):
-    """The primary stops waiting for its replica, and is then cut off together with one client."""
+    """The replica disconnects, and the primary is then cut off together with one client."""
     primary, replica = f.target.store.primary(), f.target.store.replica()
     with f.target.network.cut([primary], [replica]):
         primary("CLIENT", "KILL", "TYPE", "replica")

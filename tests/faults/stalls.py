@@ -12,7 +12,9 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "lib"))
 
 from actor import Actor  # noqa: E402
+from cases import await_true  # noqa: E402
 from pawl_cli import pawl  # noqa: E402
+from proxy import ReplicationDelay  # noqa: E402
 from stores.cluster import Cluster  # noqa: E402
 from stores.etcd import Etcd  # noqa: E402
 from stores.postgresql import PostgreSQL  # noqa: E402
@@ -37,6 +39,18 @@ def sentinel():
 
 def cluster(node_timeout_ms=5000):
     return Cluster(more=["--cluster-node-timeout", node_timeout_ms])
+
+
+class ProxiedCluster(Cluster):
+    """The replica of the holders' shard reaches its primary through `proxy`."""
+
+    def initialize(self):
+        super().initialize()
+        primary, replica = self.primary(), self.replica()
+        self.proxy = ReplicationDelay(primary.port)
+        primary("CONFIG", "SET", "cluster-announce-bus-port", primary.port + 10000)
+        primary("CONFIG", "SET", "cluster-announce-port", self.proxy.port)
+        await_true(lambda: replica("ROLE")[2:4] == [self.proxy.port, b"connected"], "the proxy")
 
 
 def etcd():
@@ -88,6 +102,8 @@ EVENTS = {
     "Cluster: CLUSTER FAILOVER": (cluster, lambda s: s.failover()),
     "Cluster: primary restarts empty": (cluster, lambda s: s.primary().restart_empty()),
     "Cluster: replica hangs": (cluster, lambda s: s.replica().pause()),
+    "Cluster: replica hangs, 15 s timeout": (lambda: cluster(15000), lambda s: s.replica().pause()),
+    "Cluster: replica lags by 1 s": (ProxiedCluster, lambda s: setattr(s.proxy, "lag_s", 1)),
     "Cluster: slot moves": (cluster, lambda s: s.reshard()),
     "Redlock: two of five hang": (Redlock, lambda s: [node.pause() for node in s.members[:2]]),
     "Redlock: three of five restart empty": (Redlock, lambda s: restart_together(s.members[:3])),

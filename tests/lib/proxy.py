@@ -76,3 +76,33 @@ class Proxy(contextlib.AbstractContextManager):
                 if data and not self.partitioned:
                     sink.sendall(data)
         shut_down(source, sink)
+
+
+class ReplicationDelay(Proxy):
+    """A proxy for a Redis primary. Delays the stream to its replicas by `lag_s`, and nothing else."""
+
+    def __init__(self, target):
+        self.lag_s = 0
+        self.senders = {}  # the latest one of each replication stream
+        super().__init__(target)
+
+    def change(self, number, to_server, data):
+        if to_server and b"PSYNC" in data:
+            self.senders[number] = None
+        if to_server or number not in self.senders:
+            return data
+        self._send_later(number, data)
+        return b""
+
+    def _send_later(self, number, data):
+        due, previous = time.monotonic() + self.lag_s, self.senders[number]
+
+        def send():
+            if previous:
+                previous.join()
+            time.sleep(max(due - time.monotonic(), 0))
+            with contextlib.suppress(OSError):
+                self.pairs[number][0].sendall(data)
+
+        self.senders[number] = threading.Thread(target=send, daemon=True)
+        self.senders[number].start()

@@ -6,11 +6,11 @@
  *
  * Sentinel: a client uses a primary for MARGIN after a majority of the sentinels named it. The
  * majority learns of a failover at any later time, and the old primary may never be demoted.
- * -DCLUSTER: a write counts once the replica has it, unless the replica is out of sync. The majority
- * marks the primary as failed after it has not heard from it for TIMEOUT. The primary pings within
- * half of that, and confirms nothing once those pings are unanswered. The replica may be promoted
- * at any time (CLUSTER FAILOVER TAKEOVER), and the majority learns of that at any later time.
- * -DNEVER_SKIP models a fixed replica_acks.
+ * -DCLUSTER: the majority marks the primary as failed after it has not heard from it for TIMEOUT.
+ * The primary pings within half of that, and grants nothing once those pings are unanswered. If it
+ * is paused instead, it sends no pings, and may resume at any time with a pong in its socket. The
+ * replica may be promoted at any time (CLUSTER FAILOVER TAKEOVER), and the majority learns of that
+ * at any later time. With -DREPLICA_ACKS, a write counts only once the replica has it.
  *
  * Broken variants that must fail:
  *   -DNO_MARGIN        the recovery lasts only one lease
@@ -23,10 +23,11 @@
  *   -DFROM_PROMOTION   the recovery counts from the promotion, not from the majority's agreement
  *   -DSAME_RUN_ID      the same process is trusted, even if it has been a replica meanwhile
  * With CLUSTER:
- *   -DNO_MARKER        acknowledged writes alone
+ *   -DNO_MARKER        with REPLICA_ACKS: acknowledged writes alone
  *   -DTRUST_PROMOTION  a promoted replica that has its primary's marker does not recover
- *   -DSKIP_SILENT      a primary stops waiting for its replica after a timeout, even if cut off
  *   -DNO_CONTACT_CHECK an isolated primary stops only when Redis stops it, after 1.5 TIMEOUT
+ *   -DNO_PAUSE_CHECK   a primary without unanswered pings believes that it has contact
+ *   -DTRUST_NEW_PONG   a pong that waited in the socket during a pause counts as recent
  *   -DTRUST_RESTART    a primary that restarts while it is cut off believes that it has contact
  *   -DNO_DELAY         a forced promotion recovers for no longer than an elected one
  *   -DUNANNOUNCED      the recovery starts before the majority knows of the promotion
@@ -47,6 +48,7 @@
 #endif
 #define MARGIN 2
 #define TIMEOUT 8
+#define PAUSE 4
 #define NOBODY 2
 #define min(a, b) ((a) < (b) -> (a) : (b))
 #define max(a, b) ((a) > (b) -> (a) : (b))
@@ -78,8 +80,11 @@
 #ifndef TRUST_PROMOTION
 #define TRUST_PROMOTION 0
 #endif
-#ifndef SKIP_SILENT
-#define SKIP_SILENT 0
+#ifndef NO_PAUSE_CHECK
+#define NO_PAUSE_CHECK 0
+#endif
+#ifndef TRUST_NEW_PONG
+#define TRUST_NEW_PONG 0
 #endif
 #ifndef NO_CONTACT_CHECK
 #define NO_CONTACT_CHECK 0
@@ -99,8 +104,8 @@
 #ifndef FLAPPING
 #define FLAPPING 0
 #endif
-#ifndef NEVER_SKIP
-#define NEVER_SKIP 0
+#ifndef REPLICA_ACKS
+#define REPLICA_ACKS 0
 #endif
 
 /* Servers. The lock exists while its ttl is positive. */
@@ -115,9 +120,10 @@ bit role_changed[2];
 /* Failovers. The primary of an epoch is epoch % 2. */
 byte latest, agreed;            /* the newest epoch, and the one that a majority names */
 byte tenure;                    /* how long the majority has named the same server */
-bit restarted, skipping;
+bit restarted;
 byte silence;                   /* how long the first Cluster primary has been cut off */
-byte link_closed;               /* a promoted replica has disconnected, and is about to say why */
+bit paused;                     /* it has sent no ping in that time */
+bit pong_waits;                 /* and a reply to an earlier ping is in its socket */
 bit announced;                  /* the majority of a cluster knows of the promotion */
 bit flagged;                    /* the replica has not heard from the primary since it failed */
 byte unstarted;                 /* 1 + the age of a recovery that waits for the announcement */
@@ -171,18 +177,19 @@ inline detect(s, c) {                           /* model: failover/detect */
     author[s] = s; role_changed[s] = 0; marker_epoch[s] = epoch[c]
 }
 
-/* model: failover/contact */
-#define has_contact (silence <= (NO_CONTACT_CHECK -> TIMEOUT * 3 / 2 : TIMEOUT / 2 + 1))
+/* model: failover/contact, failover/pause */
+#define is_answered (paused || silence <= (NO_CONTACT_CHECK -> TIMEOUT * 3 / 2 : TIMEOUT / 2 + 1))
+#define has_kept_running (!paused || silence <= PAUSE || pong_waits && TRUST_NEW_PONG)
+#define has_contact (is_answered && (has_kept_running || NO_PAUSE_CHECK))
 
 inline confirm(s, c) {
     ttl[s] = lease_of(c); holder[s] = c;
 #ifdef CLUSTER
     if                                          /* model: failover/acknowledge */
-    :: s == 0 && !skipping && is_replica[1] -> replicate(1); valid[c] = lease_of(c)
-    :: s == 0 && (skipping || link_closed) && has_contact -> valid[c] = lease_of(c)
-    :: s == 0 && SKIP_SILENT && silence >= TIMEOUT -> valid[c] = lease_of(c)
+    :: s == 0 && REPLICA_ACKS && is_replica[1] -> replicate(1); valid[c] = lease_of(c)
+    :: s == 0 && !REPLICA_ACKS && has_contact -> valid[c] = lease_of(c)
     :: s == 1 -> valid[c] = lease_of(c)
-    :: s == 0                                   /* no acknowledgement */
+    :: s == 0                                   /* refused, or not acknowledged */
     fi;
 #else
     valid[c] = lease_of(c);
@@ -238,8 +245,8 @@ inline restart(s) {
     author[1 - s] = (author[1 - s] == s -> NOBODY : author[1 - s]);
 #ifdef CLUSTER
     unstarted = (s == 1 -> 0 : unstarted);
-    /* A restarted primary lists no replica, and pings all nodes before it serves. */
-    skipping = skipping || (s == 0 && !NEVER_SKIP && (is_replica[1] || silence));
+    /* A restarted primary pings all nodes before it serves. */
+    paused = paused && s == 1; pong_waits = pong_waits && paused;
     silence = (s == 1 || !silence -> silence : (TRUST_RESTART -> 1 : max(silence, TIMEOUT)))
 #endif
 }
@@ -253,16 +260,15 @@ active proctype environment() {
         uptime[0] = LEASE + MARGIN; uptime[1] = LEASE + MARGIN; tenure = LEASE + MARGIN
     };
     do
-    :: d_step { is_replica[1] && !is_replica[0] -> replicate(1); skipping = 0 }
+    :: d_step { is_replica[1] && !is_replica[0] -> replicate(1) }
 #ifdef CLUSTER
-    :: d_step {
-        latest < FAILOVERS ->
-        latest++; change_role(1, 0); link_closed = (NEVER_SKIP -> 0 : MARGIN)
-    }
-    :: d_step { is_replica[1] && !NEVER_SKIP -> skipping = 1 }
+    :: d_step { latest < FAILOVERS -> latest++; change_role(1, 0) }
     /* A restart would forget that the announcement is late. */
     :: d_step { !silence && (!flagged || is_late && restarted || FLAPPING) -> silence = 1 }
-    :: d_step { !announced -> silence = 0 }
+    :: d_step { silence == 1 -> paused = 1 }
+    :: d_step { silence == 1 && paused -> pong_waits = 1 }
+    :: d_step { paused = 0; pong_waits = 0 }
+    :: d_step { !announced -> silence = 0; paused = 0; pong_waits = 0 }
     :: d_step { flagged = silence > TIMEOUT }
     /* The majority notifies a primary that it can reach. */
     :: d_step { latest -> announced = 1; is_replica[0] = is_replica[0] || !silence }
@@ -297,7 +303,7 @@ active proctype environment() {
             epoch[i] = (confirmed[i] -> epoch[i] : 0);
             known_tenure[i] = (confirmed[i] -> known_tenure[i] : 0)
         };
-        count_up(tenure); count_down(link_closed); i = 0;
+        count_up(tenure); i = 0;
         unstarted = (unstarted && !is_late -> unstarted + 1 : unstarted);
         silence = (silence -> min(silence + 1, 2 * TIMEOUT) : 0)
     }

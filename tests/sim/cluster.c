@@ -1,11 +1,13 @@
-/* See cluster.h. The replica receives writes only when a client waits for it, which is the longest
- * lag that WAIT permits. An isolated primary keeps serving until the partition heals. */
+/* See cluster.h. The replica receives writes only when a client waits for it, and just before some
+ * failovers. An isolated primary keeps serving until the partition heals. */
 #include "cluster.h"
 
 #include <stdio.h>
 #include <string.h>
 
 #define NODE_TIMEOUT_NS (8 * SIM_SECOND)
+#define USUAL_PONG_AGE_MS 500
+#define CRON_PERIOD_MS 100
 
 enum link { LINK_UP, LINK_SILENT, LINK_CLOSED };
 
@@ -15,6 +17,8 @@ static struct {
     enum link link;
     int isolated; /* the node that the other primaries cannot reach, unless the link is up */
     int64_t silent_since_ns;
+    int64_t resumes_ns; /* if the isolated primary is also paused; otherwise 0 */
+    bool pong_waits;    /* in the socket of the paused primary */
     unsigned last_replid;
 } shard;
 
@@ -27,7 +31,7 @@ void sim_cluster_url(const struct sim_world *w, char *url, size_t size)
 {
     (void)snprintf(url, size, "redis+cluster://127.0.0.1:%d,127.0.0.1:%d?recovery_period=%lldms%s",
                    SIM_FIRST_PORT, SIM_FIRST_PORT + 1, (long long)w->plan.recovery_ms,
-                   w->plan.recovery_ms > 0 ? "" : "&replica_acks=0");
+                   w->plan.recovery_ms > 0 && w->plan.n_faults % 4 == 0 ? "&replica_acks=1" : "");
 }
 
 /* ---- commands ---- */
@@ -45,28 +49,49 @@ static void describe_replication(int index)
                        SIM_FIRST_PORT + 1 - index, (long long)lag_s);
 }
 
+/* Returns the columns ping-sent and pong-received of CLUSTER NODES. A node pings a peer after half
+ * of the node timeout, or with its first timer after a pause. */
+static const char *describe_pings(int index, bool has_waiting_pong, char text[48])
+{
+    int64_t now_ms = fr_now_ms(&node_at(index)->server.db);
+    int64_t pong_ms = now_ms - USUAL_PONG_AGE_MS;
+    int64_t resumed_ms = 0;
+    int64_t ping_ms;
+
+    if (index == shard.isolated && shard.link != LINK_UP) {
+        pong_ms -= (sim->now_ns - shard.silent_since_ns) / SIM_MS;
+        if (shard.resumes_ns != 0)
+            resumed_ms = now_ms - (sim->now_ns - shard.resumes_ns) / SIM_MS;
+        if (shard.resumes_ns != 0 && has_waiting_pong)
+            pong_ms = resumed_ms;
+    }
+    ping_ms = pong_ms + NODE_TIMEOUT_NS / SIM_MS / 2;
+    if (ping_ms < resumed_ms + CRON_PERIOD_MS)
+        ping_ms = resumed_ms + CRON_PERIOD_MS;
+    (void)snprintf(text, 48, "%lld %lld", ping_ms > now_ms ? 0 : (long long)ping_ms,
+                   (long long)pong_ms);
+    return text;
+}
+
 /* The two other primaries have no server. A promoted replica lists its old primary without slots.
  */
 static void describe_nodes(int index)
 {
     struct fr_db *db = &node_at(index)->server.db;
-    bool is_isolated = index == shard.isolated && shard.link != LINK_UP;
     bool is_promoted = shard.is_primary[index] && index != shard.primary;
-    int64_t silence_ms = is_isolated ? (sim->now_ns - shard.silent_since_ns) / SIM_MS : 0;
-    long long pong_ms = fr_now_ms(db) - silence_ms;
-    long long ping_ms = pong_ms + NODE_TIMEOUT_NS / SIM_MS / 2;
+    char buffers[2][48];
+    const char *pings = describe_pings(index, false, buffers[0]);
 
-    if (ping_ms > fr_now_ms(db))
-        ping_ms = 0;
     (void)snprintf(db->cluster_nodes, sizeof db->cluster_nodes,
                    "a :0@0 myself,master - 0 0 1 connected 0\n"
-                   "d :0@0 %s 0 0 1 connected\n"
-                   "b :0@0 master - %lld %lld 2 connected 1\n"
-                   "c :0@0 master - %lld %lld 3 connected 2\n",
-                   !is_promoted  ? "slave a"
-                   : is_isolated ? "master -"
-                                 : "master,fail -",
-                   ping_ms, pong_ms, ping_ms, pong_ms);
+                   "d :0@0 %s %s 1 connected\n"
+                   "b :0@0 master - %s 2 connected 1\n"
+                   "c :0@0 master - %s 3 connected 2\n",
+                   !is_promoted              ? "slave a"
+                   : index == shard.isolated ? "master -"
+                                             : "master,fail -",
+                   is_promoted ? "1 0" : pings, describe_pings(index, shard.pong_waits, buffers[1]),
+                   pings);
 }
 
 static void reply_info(const struct fr_db *db, int index, struct fr_out *out)
@@ -163,8 +188,21 @@ static void promote(struct sim_world *w, void *arg, int64_t rejoin_in_ns)
     sim_at(w, w->now_ns + rejoin_in_ns, rejoin, NULL, 0);
 }
 
-/* Each client ends up on one side of the partition. A replica that has disconnected is not waited
- * for. It wins an election, or takes over while it is isolated. Any other may be forced. */
+/* Requests wait in the sockets until the primary resumes. It is still cut off then. */
+static void pause_primary(int64_t until_ns, bool pong_waits)
+{
+    shard.resumes_ns = until_ns;
+    shard.pong_waits = pong_waits;
+    for (int i = 0; i < SIM_CLIENTS_MAX; i++) {
+        int64_t *blocked_until_ns = node_at(shard.primary)->blocked_until_ns[i];
+
+        if (blocked_until_ns[0] < until_ns)
+            blocked_until_ns[0] = until_ns;
+    }
+}
+
+/* Each client ends up on one side of the partition. A replica that has disconnected wins an
+ * election, or takes over while it is isolated. Any other may be forced. */
 static void start_failover(struct sim_world *w, const struct sim_fault *fault)
 {
     bool is_closed = fault->amount % 3 == 0;
@@ -172,6 +210,9 @@ static void start_failover(struct sim_world *w, const struct sim_fault *fault)
     int64_t promote_in_ns = is_closed && !takes_over ? NODE_TIMEOUT_NS : fault->for_ns;
     int64_t rejoin_in_ns = (1 + fault->amount % 5) * w->plan.lease_ms * SIM_MS;
 
+    if (fault->amount % 7 < 4)
+        replicate();
+    shard.resumes_ns = 0;
     shard.link = is_closed ? LINK_CLOSED : LINK_SILENT;
     shard.isolated = takes_over ? 1 - shard.primary : shard.primary;
     shard.silent_since_ns = w->now_ns;
@@ -180,6 +221,8 @@ static void start_failover(struct sim_world *w, const struct sim_fault *fault)
 
         blocked_until_ns[0] = blocked_until_ns[1] = w->now_ns + promote_in_ns + rejoin_in_ns;
     }
+    if (!takes_over && fault->amount % 11 < 5)
+        pause_primary(w->now_ns + promote_in_ns + rejoin_in_ns * 3 / 4, fault->amount % 11 < 2);
     sim_at(w, w->now_ns + promote_in_ns, promote, NULL, rejoin_in_ns);
 }
 

@@ -1,4 +1,4 @@
-/* Cluster runs: one shard of two nodes (quorum.h), with acknowledged writes and promotions. */
+/* Cluster runs: one shard of two nodes (quorum.h), with partitions, pauses and promotions. */
 #ifndef SIM_CLUSTER_H
 #define SIM_CLUSTER_H
 

@@ -56,7 +56,7 @@ struct fr_db {
     bool misconf;   /* reject writes with MISCONF */
     unsigned replid;
     char replication[128]; /* further lines of INFO replication */
-    char cluster_nodes[256];
+    char cluster_nodes[384];
 };
 
 /* The context of one command. */

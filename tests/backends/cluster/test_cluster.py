@@ -89,8 +89,7 @@ def test_every_form_of_address_reaches_every_shard(cluster, actor):
     for node in cluster.members:
         node("ACL", "SETUSER", "default", "-info")
     assert "INFO" in try_lock(f"redis://{one}", "b").err  # It is still known to be a cluster.
-    assert "replica_acks" in try_lock(cluster.url + "?recovery_period=0", "a").err
-    assert_lockable(cluster.url + "?replica_acks=0&recovery_period=0")
+    assert_lockable(cluster.url + "?recovery_period=0")
     for command in ("ASKING", "CLUSTER"):
         for node in cluster.members:
             node("ACL", "SETUSER", "default", "+info", "-" + command)
@@ -240,8 +239,8 @@ def test_holder_and_waiter_survive_a_failover(replicated, actor, fault):
 def test_only_replica_acks_prevent_a_grant_that_a_failover_loses(actor):
     with Cluster(shards=1, more=["--cluster-node-timeout", 15000]) as cluster:
         old, new = cluster.members
-        careful = [actor(url + "?recovery_period=0") for url in (cluster.url, old.url)]
-        careless = actor(cluster.url + "?recovery_period=0&replica_acks=0")
+        careful = [actor(url + "?recovery_period=0&replica_acks=1") for url in (cluster.url, old.url)]
+        careless = actor(cluster.url + "?recovery_period=0")
         careful[0].hold("safe", "safe")
         new.pause()
         careless.hold("lost", "lost", lease=170000)
@@ -253,7 +252,7 @@ def test_only_replica_acks_prevent_a_grant_that_a_failover_loses(actor):
         new("CLUSTER", "FAILOVER", "TAKEOVER")
         # The next regular renewal is a minute away.
         careless.await_check("lost", "PAWL_ELOST_TAKEN")
-        careful[0].await_check("safe", "PAWL_OK")
+        assert careful[0].holds("safe") and new("EXISTS", "safe")
         assert careful[0].release("safe") == "PAWL_OK"
 
 
@@ -383,16 +382,61 @@ def test_long_running_cluster_grants_its_first_lock_at_once(cluster):
     try_lock(cluster.url + "?recovery_period=1s&prefix=new:", "{k}", code=0)
 
 
+def test_hung_replica_stops_no_lock(actor):
+    with Cluster(more=["--cluster-node-timeout", 600000]) as cluster:
+        for node in cluster.members:
+            node(*shlex.split(pawl(cluster.url, "acl").out))
+        primary = cluster.primary()
+        client = actor(cluster.url + "?username=pawl&password=PASSWORD")
+        cluster.replica().pause()
+        client.hold("a", lease=6000)
+        await_renewal(primary, "k")
+        client.await_check("a", "PAWL_OK")
+        assert client.acquire("b", key="{k}other", wait=10000) == "PAWL_OK"
+        assert primary.calls("wait") == 0
+
+
+def test_contact_is_checked_only_twice_a_second(cluster, actor):
+    node, client = cluster.primary(), actor(cluster.url)
+    if is_redis_6(cluster):
+        pytest.skip("Redis 6 does not count subcommands")
+    client.hold("first")
+    before, begun = node.calls(r"cluster\|nodes"), time.monotonic()
+    for i in range(200):
+        client.hold(str(i), f"{{k}}{i}")
+    assert node.calls(r"cluster\|nodes") - before <= 2 * (time.monotonic() - begun) + 10
+
+    node("ACL", "SETUSER", "default", "-cluster|nodes")
+    await_true(lambda: "needs CLUSTER NODES" in try_lock(cluster, "{k}x").err, "the next check")
+    assert "FAIL: no permission for cluster|nodes" in pawl(cluster, "doctor").out
+
+
 @pytest.mark.slow
-def test_isolated_primary_keeps_waiting_for_its_replica(actor):
-    with Cluster(shards=1, more=["--cluster-node-timeout", 60000]) as cluster:
-        primary, replica = cluster.members
-        client = actor(cluster.url)
-        client.hold("a")
-        replica.pause()
-        await_true(lambda: re.search(rb"lag=(1[6-9]|2\d)", primary("INFO", "replication")),
-                   "a long silence", 40)
-        assert client.acquire("b", key="other", wait=1000) == "PAWL_EINDETERMINATE"
+@pytest.mark.parametrize("has_waiting_pong", [False, True])
+def test_primary_that_was_paused_until_it_was_replaced_grants_nothing(actor, has_waiting_pong):
+    """With hz 100, it serves a request before it pings anybody or learns of its successor."""
+    with Cluster(more=["--cluster-node-timeout", 4000, "--hz", 100],
+                 query="recovery_period=6s") as cluster:
+        old, new, other = cluster.primary(), cluster.replica(), cluster.primary("b")
+        idle = actor(cluster.url + "&command_timeout=60s")
+        idle.hold("warm", lease=6000)
+        assert idle.release("warm") == "PAWL_OK"
+        if has_waiting_pong:
+            other.pause()
+            await_true(lambda: re.search(rf":{other.port}@\S+ master - [1-9]".encode(),
+                                         old("CLUSTER", "NODES")), "an unanswered ping")
+        old.pause()
+        other.resume()
+        await_true(lambda: new("ROLE")[0] == b"master", "the promotion", 60)
+        holder = actor(new.url + "?recovery_period=6s")
+        holder.acq("a", lease=6000)
+        assert holder.got("a", limit=60).result == "PAWL_OK"
+
+        idle.acq("b", lease=6000, wait=0)
+        idle.query("stats")  # The request is now on its way.
+        old.resume()
+        assert idle.got("b").result != "PAWL_OK"
+        assert holder.holds("a")
 
 
 @pytest.mark.slow
@@ -407,17 +451,20 @@ def test_primary_without_a_replica_stops_before_an_election_can_start(actor):
                              primary("CLUSTER", "NODES"))
             return int(line[1]) > 0 and time.time() - int(line[2]) / 1000 > 4
 
-        for node, result in zip(others, ["PAWL_OK", "PAWL_EINDETERMINATE"]):
+        for node, result in zip(others, ["PAWL_OK", "PAWL_ENOTREADY"]):
             node.pause()
             await_true(lambda: is_silent(node), "an unanswered ping", 60)
+            time.sleep(0.5)  # the last check of the contact is valid for so long
             assert client.acquire(result, key=f"{{b}}{result}", wait=2000) == result
         assert b"cluster_state:ok" in primary("CLUSTER", "INFO")
         assert "cannot reach the majority" in try_lock(cluster, "{b}x").err
         primary.restart()  # It now lists the pongs as recent, and serves again.
         await_true(lambda: b"cluster_state:ok" in primary("CLUSTER", "INFO"), "the restart")
-        assert "cannot reach the majority" in try_lock(f"{primary.url}?recovery_period=0", "b").err
+        assert "grants no locks" in try_lock(primary.url, "b").err
+        primary("HSET", *primary("KEYS", "pawl:r:*"), "wait", 0)  # pawl init needs every shard
+        assert "cannot reach the majority" in try_lock(primary.url, "b").err
         others[0].resume()
-        actor(f"{primary.url}?recovery_period=0").hold("resumed", "{b}y")
+        assert actor(primary.url).acquire("resumed", key="{b}y") == "PAWL_OK"
 
 
 @pytest.mark.slow
@@ -442,7 +489,8 @@ def test_promoted_replica_whose_clock_is_ahead_grants_nothing_early(tmp_path):
 
 @pytest.mark.slow
 def test_unconfirmed_grant_is_not_reported_as_busy(actor):
-    with Cluster(shards=1, more=["--cluster-node-timeout", 600000]) as cluster:
+    with Cluster(shards=1, more=["--cluster-node-timeout", 600000],
+                 query="replica_acks=1") as cluster:
         primary, replica = cluster.members
         first, second = actor(cluster.url), actor(cluster.url)
         first.hold("other", "other")
@@ -457,22 +505,9 @@ def test_unconfirmed_grant_is_not_reported_as_busy(actor):
         hosts = [subprocess.Popen([PAWL, *command], env=environment(cluster), text=True,
                                   stdout=subprocess.PIPE, stderr=subprocess.PIPE) for _ in range(3)]
         for host in hosts:
-            assert any("retrying" in line for line in host.stderr)
+            assert any("replication lags" in line for line in host.stderr)
         replica.resume()
         assert sorted(host.communicate()[0] for host in hosts) == ["", "", "ran\n"]
-
-
-@pytest.mark.slow
-def test_shard_resumes_once_its_replica_is_marked_as_failed(replicated, actor):
-    for node in replicated.members:
-        node(*shlex.split(pawl(replicated.url, "acl").out))
-    primary, replica = replicated.primary(), replicated.replica()
-    replica("CONFIG", "SET", "cluster-replica-no-failover", "yes")
-    await_true(lambda: b"nofailover" in primary("CLUSTER", "NODES"), "a further flag")
-    client = actor(replicated.url + "?username=pawl&password=PASSWORD")
-    replica.pause()
-    assert client.acquire("a", wait=40000) == "PAWL_OK"
-    assert b"state=online" in primary("INFO", "replication")
 
 
 @pytest.mark.slow

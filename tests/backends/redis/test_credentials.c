@@ -76,16 +76,21 @@ static struct log_buffer logs;
 /* The command, subscriber and replica_acks connections. */
 static void all_connections_use_the_new_token_before_the_old_one_ends(void **state)
 {
-    struct server *s = *state;
+    struct server *s =
+        server_start(&(struct server_options){ .tcp = true, .config = "repl-diskless-sync no" });
+    struct server *replica = server_start(NULL);
     struct pawl_lock_options wait = lock_options(30000, 3 * TIMEOUT_MS);
     struct pawl_client *other = open_client(s->url, NULL), *client;
     struct pawl_lock *busy = acquire_ok(other, "busy", 30000, 0), *held;
     struct done done = { 0 };
 
+    (void)state;
+    server_do(replica, "REPLICAOF 127.0.0.1 %d", s->port);
+    EVENTUALLY(TIMEOUT_MS, server_int(s, "WAIT 1 10") == 1);
     accept_token(s, 1);
     accept_token(s, 2);
-    client = open_with_callback(s, "?replica_acks=connected", 1, 400, &logs);
-    held = acquire_ok(client, "held", 30000, 0);
+    client = open_with_callback(s, "?replica_acks=1", 1, 400, &logs);
+    held = acquire_ok(client, "held", 30000, TIMEOUT_MS);
     EXPECT_RESULT(pawl_lock_acquire_async(client, "busy", &wait, on_acquired, &done, NULL), 0);
     EVENTUALLY(TIMEOUT_MS, count_connections(s, "app1") == 3);
     source.token = 2;
@@ -100,6 +105,8 @@ static void all_connections_use_the_new_token_before_the_old_one_ends(void **sta
     pawl_client_close(client);
     pawl_client_close(other);
     assert_false(log_buffer_has(&logs, "11111") || log_buffer_has(&logs, "22222"));
+    server_free(replica);
+    server_free(s);
 }
 
 static void await_renewals(struct server *s, struct pawl_lock *lock)

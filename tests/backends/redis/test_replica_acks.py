@@ -1,5 +1,7 @@
 """With replica_acks, nothing counts until enough replicas have it."""
+import re
 import subprocess
+import time
 
 import pytest
 
@@ -7,6 +9,7 @@ import redis_format
 from actor import CONFIRM, Actor
 from cases import await_true
 from pawl_cli import pawl
+from proxy import ReplicationDelay
 from stores.redis import server_program
 from stores.sentinel import data_server
 
@@ -26,13 +29,20 @@ def replica(primary, tmp_path):
         yield server
 
 
-@pytest.mark.parametrize("acks", ["1", "connected"])
-def test_unacknowledged_grant_is_undone_and_explained(primary, replica, acks):
-    url = f"{primary.url}?replica_acks={acks}"
+@pytest.fixture
+def link(primary, tmp_path):
+    """The link to a replica. A test sets its lag_s."""
+    with ReplicationDelay(primary.port) as proxy, data_server(tmp_path / "replica", proxy):
+        primary.await_replicas(1)
+        yield proxy
+
+
+def test_unacknowledged_grant_is_undone_and_explained(primary, replica):
+    url = f"{primary.url}?replica_acks=1"
     replica.pause()
     done = pawl(url, "run", "--wait", "1500ms", "k", "--", "echo", "RAN")
     assert done.code != 0 and "RAN" not in done.text
-    assert "replica_acks" in done.err.splitlines()[-1]
+    assert "replica_acks: replication lags by at least" in done.err.splitlines()[-1]
     assert primary("EXISTS", "k") == 0
     replica.resume()
     with Actor(url) as actor:
@@ -67,7 +77,7 @@ def test_unacknowledged_extend_fails(primary, replica, capfd):
         actor.hold("a")
         replica.pause()
         actor.send("extends", "a", 1)
-        assert actor.process.wait(20) == 1
+        assert actor.process.wait(30) == 1
     assert "extend: PAWL_EINDETERMINATE" in capfd.readouterr().err
 
 
@@ -85,26 +95,43 @@ def test_waiter_confirms_a_handoff_before_it_returns(primary, replica):
         assert waiter.got("b").result == "PAWL_OK"
 
 
-def test_connected_follows_replicas_that_join_and_leave(primary, tmp_path):
-    with Actor(f"{primary.url}?replica_acks=connected") as actor:
-        actor.hold("alone", key="1")
-        with data_server(tmp_path / "replica", primary) as replica:
-            primary.await_replicas(1)
-            actor.hold("joined", key="2")
-            replica.pause()
-            assert actor.acquire("stalled", key="3", wait=300) == "PAWL_EINDETERMINATE"
-        actor.hold("left", key="4")
+def test_missing_replica_is_explained(primary):
+    done = pawl(f"{primary.url}?replica_acks=1", "run", "--wait", "1500ms", "k", "--", "true")
+    assert done.code != 0 and "fewer than 1 replicas are online" in done.err
 
 
-def test_connected_does_not_wait_for_a_loading_replica(primary, tmp_path):
-    primary("DEBUG", "POPULATE", 5000)
-    slow = ["--key-load-delay", 20000, "--loading-process-events-interval-bytes", 1024]
-    replica = data_server(tmp_path / "replica", primary, args=slow)
-    replica.ready = replica.accepts_connections
-    with replica, Actor(f"{primary.url}?replica_acks=connected") as actor:
-        await_true(lambda: b"state=online,offset=0" in primary("INFO", "replication"), "the load")
-        actor.hold("a")
-        assert not replica.has_loaded()
+@pytest.mark.slow
+def test_late_acknowledgement_counts(primary, link):
+    """The lag is longer than any single WAIT."""
+    link.lag_s = 1
+    with Actor(f"{primary.url}?replica_acks=1") as actor:
+        actor.acq("a", lease=12000, wait=20000)
+        assert actor.got("a").result == "PAWL_OK" and actor.got("a").took >= 1
+        end = actor.got("a").at + 12
+        while time.monotonic() < end:
+            assert actor.holds("a")
+            time.sleep(0.1)
+
+
+def test_late_acknowledgement_needs_enough_replicas(primary, replica, tmp_path):
+    with data_server(tmp_path / "second", primary), Actor(f"{primary.url}?replica_acks=2") as actor:
+        primary.await_replicas(2)
+        replica.pause()
+        before = primary.calls("wait")
+        actor.acq("a")
+        await_true(lambda: actor.find("got") or primary.calls("wait") >= before + 5, "timeouts")
+        assert not actor.find("got")
+        replica.resume()
+        assert actor.got("a").result == "PAWL_OK"
+
+
+@pytest.mark.slow
+def test_doctor_measures_the_lag(primary, link):
+    url = f"{primary.url}?replica_acks=1"
+    link.lag_s = 1
+    assert re.search(r"WARN: replication lags by about \d{4} ms", pawl(url, "doctor").out)
+    link.lag_s = 60
+    assert "FAIL: replication lags by more than 5000 ms" in pawl(url, "doctor").out
 
 
 def test_grant_from_another_replication_history_is_not_confirmed(primary, replica):
@@ -152,7 +179,7 @@ def test_doctor_states_the_guarantee(primary):
     for query, text in [
             ("replica_acks=0", "replica_acks is off"),
             ("replica_acks=2", "replica_acks is 2 with 1 replicas: no lock is granted"),
-            ("replica_acks=connected", "only if the promoted replica has acknowledged"),
+            ("replica_acks=1", "only if the promoted replica has acknowledged"),
             ("replica_acks=1&recovery_period=5s", "also during a partition"),
-            ("replica_acks=all", 'must be "connected" or a number')]:
+            ("replica_acks=all", "replica_acks must be a number from 0 to 64")]:
         assert text in pawl(f"{primary.url}?{query}", "doctor").text

@@ -27,7 +27,7 @@ struct pawli_session {
     /* The current primary, as of its latest reply. */
     char address[280];
     uint16_t first_slot;
-    int64_t replica_acks; /* See barrier.h. */
+    int64_t replica_acks;
     int64_t recovery_period_ms;
     bool follows_store;       /* The URL has no recovery_period. */
     int64_t marker_period_ms; /* Of other clients, when this one connected; otherwise 0. */

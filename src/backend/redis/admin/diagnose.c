@@ -1,4 +1,5 @@
 /* Checks whether each Redis primary is configured safely for locks. */
+#include <limits.h>
 #include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
@@ -12,8 +13,10 @@
 
 #include "backend/admin.h"
 #include "backend/redis/admin/admin.h"
+#include "backend/redis/node/barrier.h"
 #include "backend/redis/protocol/keys.h"
 #include "backend/redis/protocol/request.h"
+#include "backend/redis/protocol/script_texts.h"
 #include "platform/libc.h"
 #include "platform/platform.h"
 #include "util/printable.h"
@@ -29,6 +32,8 @@
 #define MAX_CLOCK_SKEW_MS 1000
 #define RECENT_RESTART_S 600
 #define ELECTION_MS 2000
+#define MAX_LAG_MS 5000 /* the default wait timeout */
+#define LAG_STEP_MS 250
 #define MEGABYTE 1000000
 
 struct server {
@@ -95,8 +100,7 @@ static bool is_denied(const redisReply *reply)
 /* Whether pawl itself stops using an isolated primary. */
 static bool survives_partitions(const struct server *s)
 {
-    return s->session.recovery_period_ms > 0 &&
-           (s->is_cluster ? s->session.replica_acks != 0 : s->session.tenure.epoch >= 0);
+    return s->session.recovery_period_ms > 0 && (s->is_cluster || s->session.tenure.epoch >= 0);
 }
 
 static bool is_production(const struct server *s)
@@ -494,6 +498,10 @@ static void check_recovery(struct server *s)
         report_denied(s, "info", LOCKING);
         return;
     }
+    if (s->is_cluster && is_denied(SEND(s, "CLUSTER", "NODES"))) {
+        report_denied(s, "cluster|nodes", LOCKING);
+        return;
+    }
     if (!survives_partitions(s))
         REPORT(
             s, OK, "recovery", NULL,
@@ -587,7 +595,69 @@ static void check_replica_acks(struct server *s)
         REPORT(
             s, INFO, id, NULL,
             N_("replica_acks waits for %s of %s replicas: a failover keeps a lock's record only if the promoted replica has acknowledged it"),
-            PAWLI_DECIMAL(acks > 0 ? acks : connected), PAWLI_DECIMAL(connected));
+            PAWLI_DECIMAL(acks), PAWLI_DECIMAL(connected));
+}
+
+/* Makes the write of barrier.lua, and returns its reply. */
+static const redisReply *send_replicated_write(struct server *s)
+{
+    const char *prefix = s->session.admin->options->prefix;
+
+    return SEND(s, "EVAL", pawli_script_barrier.text, "0", prefix != NULL ? prefix : "",
+                pawli_slot_tags[s->session.first_slot],
+                PAWLI_DECIMAL(s->is_cluster ? PAWLI_BARRIER_OTHER_SLOTS : 0),
+                PAWLI_DECIMAL(s->session.replica_acks));
+}
+
+/* Waits for the replicas as the barrier does. Returns how long that took, at most MAX_LAG_MS, or -1
+ * if the server refuses the commands. */
+static long long measure_lag_ms(struct server *s)
+{
+    long long step_ms = MIN(LAG_STEP_MS, s->session.admin->options->command_timeout_ms / 2 + 1);
+    int64_t started_ns = pawli_boot_ns();
+    long long offset = LLONG_MAX;
+    long long lag_ms = 0;
+
+    while (lag_ms < MAX_LAG_MS) {
+        const redisReply *reply = send_replicated_write(s);
+
+        if (reply->type != REDIS_REPLY_ARRAY)
+            return -1;
+        offset = MIN(offset, pawli_reply_at(reply, 1)->integer);
+        if (pawli_reply_at(reply, 2)->integer >= offset && lag_ms > 0)
+            return lag_ms;
+        reply = SEND(s, "WAIT", PAWLI_DECIMAL(s->session.replica_acks), PAWLI_DECIMAL(step_ms));
+        if (reply->type != REDIS_REPLY_INTEGER)
+            return -1;
+        lag_ms = (pawli_boot_ns() - started_ns) / PAWLI_NS_PER_MS;
+        if (reply->integer >= s->session.replica_acks)
+            return lag_ms;
+    }
+    return MAX_LAG_MS;
+}
+
+/* The lag in INFO is only the time since a replica's last message, so it is 0 for a slow link. */
+static void check_replication_lag(struct server *s)
+{
+    const char *id = "replication-lag";
+    const char *fix = N_("fix the slow replica, or lower replica_acks");
+    long long lag_ms;
+
+    if (s->session.replica_acks == 0 || s->session.replica_acks > s->n_replicas)
+        return;
+    lag_ms = (s->report->flags & PAWL_DIAGNOSE_READ_ONLY) != 0 ? -1 : measure_lag_ms(s);
+    if (lag_ms < 0)
+        pawli_report_unverified(s->report, id, "WAIT");
+    else if (lag_ms >= MAX_LAG_MS)
+        REPORT(s, FAIL, id, fix, N_("replication lags by more than %s ms: acquires time out"),
+               PAWLI_DECIMAL(MAX_LAG_MS));
+    else if (lag_ms >= LAG_STEP_MS)
+        REPORT(s, WARN, id, fix,
+               N_("replication lags by about %s ms: every acquire and renewal waits that long"),
+               PAWLI_DECIMAL(lag_ms));
+    else
+        REPORT(s, OK, id, NULL, N_("the replicas acknowledged a write in %s ms"),
+               PAWLI_DECIMAL(lag_ms));
 }
 
 static void check_topology(struct server *s)
@@ -639,23 +709,12 @@ static void check_server(struct server *s)
 {
     /* The gravest problems come first. The latency samples give all sentinels time to reply. */
     static void (*const checks[])(struct server *) = {
-        check_writes,
-        check_version,
-        check_replication,
-        check_cluster,
-        check_latency_and_clock,
-        check_topology,
-        check_memory,
-        check_persistence,
-        check_clients,
-        check_history,
-        check_slow_scripts,
-        check_permissions,
-        check_recovery,
-        check_replica_acks,
-        check_node_timeout,
-        check_same_period,
-        check_login,
+        check_writes,       check_version,           check_replication,
+        check_cluster,      check_latency_and_clock, check_topology,
+        check_memory,       check_persistence,       check_clients,
+        check_history,      check_slow_scripts,      check_permissions,
+        check_recovery,     check_replica_acks,      check_replication_lag,
+        check_node_timeout, check_same_period,       check_login,
     };
     const redisReply *info = SEND(s, "INFO", "ALL");
 

@@ -36,7 +36,6 @@ struct pawli_conn_config {
     struct pawli_credentials *credentials;
     bool use_tls;
     int64_t db;
-    bool has_replica_acks; /* the URL sets it; see node/barrier.h */
     int64_t replica_acks;
     bool safety_warnings;  /* the URL parameter */
     const char *log_label; /* NULL: "redis" */

@@ -18,14 +18,15 @@
 #include "backend/redis/protocol/operations.h"
 #include "backend/redis/protocol/request.h"
 #include "backend/redis/protocol/script_texts.h"
+#include "platform/libc.h"
 #include "platform/platform.h"
 #include "util/buf.h"
-#include "util/instant.h"
 #include "util/list.h"
 #include "util/printable.h"
 
-#define OTHER_SLOTS_TO_TRY 1000 /* see barrier.lua */
-#define CONTACT_CHECK_NS (500 * PAWLI_NS_PER_MS)
+/* A request fails after this time, unless its caller gives up first. With more lag than half of its
+ * lease, a lock cannot be kept anyway. */
+#define MAX_LAG_MS 15000
 
 /* ---- Delayed requests ---- */
 
@@ -39,6 +40,7 @@ bool pawli_barrier_delay(struct pawli_barrier *barrier, struct pawli_request *re
     if (barrier->acks == 0 || !pawli_request_needs_acks(req))
         return false;
     req->awaits_replicas = true;
+    req->replication_offset = INT64_MAX;
     pawli_list_append(&barrier->next_batch, &req->call.link);
     if (barrier->conn.state == PAWLI_CONN_DOWN)
         pawli_barrier_abandon(req);
@@ -64,9 +66,17 @@ static void fail_all(struct pawli_barrier *barrier)
     fail_batch(&barrier->next_batch);
 }
 
-static void complete_batch(struct pawli_list *batch)
+static int64_t oldest_age_ms(const struct pawli_list *batch)
 {
-    while (!pawli_list_empty(batch)) {
+    if (pawli_list_empty(batch))
+        return 0;
+    return (pawli_boot_ns() - first_request(batch)->sent_ns) / PAWLI_NS_PER_MS;
+}
+
+/* model: failover/acknowledge */
+static void complete_up_to(struct pawli_list *batch, int64_t offset)
+{
+    while (!pawli_list_empty(batch) && first_request(batch)->replication_offset <= offset) {
         struct pawli_request *req = first_request(batch);
 
         req->awaits_replicas = false;
@@ -85,10 +95,9 @@ static int64_t wait_timeout_ms(const struct pawli_barrier *barrier)
 static int send_wait(struct pawli_barrier *barrier)
 {
     struct pawli_conn *conn = &barrier->conn;
-    const char *argv[] = { "WAIT", PAWLI_DECIMAL(barrier->required),
+    const char *argv[] = { "WAIT", PAWLI_DECIMAL(barrier->acks),
                            PAWLI_DECIMAL(wait_timeout_ms(barrier)) };
 
-    barrier->requested = barrier->required;
     pawli_conn_expect_reply(conn, pawli_boot_ns());
     return pawli_command_append(&conn->out, 3, argv) < 0
                ? pawli_conn_error(conn, PAWL_ENOMEM, "out of memory")
@@ -99,18 +108,14 @@ static int send_write(struct pawli_barrier *barrier, uint16_t slot)
 {
     struct pawli_buf *out = &barrier->conn.out;
     const char *prefix = barrier->conn.config->opts->prefix;
-    bool checks_contact =
-        barrier->cluster && pawli_elapsed_ns(barrier->contact_checked) >= CONTACT_CHECK_NS;
     const char *argv[] = { "EVAL",
                            pawli_script_barrier.text,
                            "0",
                            prefix != NULL ? prefix : "",
                            pawli_slot_tags[slot],
-                           PAWLI_DECIMAL(barrier->cluster ? OTHER_SLOTS_TO_TRY : 0),
-                           checks_contact ? "1" : "0" };
+                           PAWLI_DECIMAL(barrier->cluster ? PAWLI_BARRIER_OTHER_SLOTS : 0),
+                           PAWLI_DECIMAL(barrier->acks) };
 
-    if (checks_contact)
-        barrier->contact_checked = pawli_instant_now();
     /* The write needs any slot of this node, and a new shard may have only the one that it is
      * importing. That slot accepts writes only after ASKING. */
     barrier->step = barrier->cluster ? PAWLI_BARRIER_ASKING : PAWLI_BARRIER_WRITE;
@@ -140,7 +145,7 @@ void pawli_barrier_flush(struct pawli_barrier *barrier)
         pawli_conn_expect_reply(&barrier->conn, pawli_boot_ns());
     }
     if (barrier->conn.state == PAWLI_CONN_READY && barrier->step == PAWLI_BARRIER_IDLE &&
-        !pawli_list_empty(&barrier->next_batch)) {
+        !(pawli_list_empty(&barrier->batch) && pawli_list_empty(&barrier->next_batch))) {
         pawli_list_splice(&barrier->batch, &barrier->next_batch);
         if (send_write(barrier, first_request(&barrier->batch)->key->slot) < 0 ||
             send_wait(barrier) < 0)
@@ -152,41 +157,56 @@ void pawli_barrier_flush(struct pawli_barrier *barrier)
 static int on_write_reply(struct pawli_barrier *barrier, const redisReply *reply)
 {
     const char *replid = reply->element[0]->str;
+    int64_t primary_offset = reply->element[1]->integer;
+    int64_t acknowledged_offset = reply->element[2]->integer;
 
-    if (barrier->acks == PAWLI_ACKS_CONNECTED)
-        barrier->required = reply->element[1]->integer;
     barrier->step = PAWLI_BARRIER_WAIT;
-    if (replid[0] != '\0' && strcmp(replid, barrier->replid) == 0)
+    barrier->has_enough_replicas = acknowledged_offset >= 0;
+    /* If the replication ID has changed since the commands' connection was opened, the server may
+     * have been a replica meanwhile and have discarded the batch's writes. Acknowledgements would
+     * then prove nothing. */
+    if (replid[0] == '\0' || strcmp(replid, barrier->replid) != 0) {
+        reconnect_commands(barrier);
         return 0;
-    /* The replication ID has changed since the commands' connection was opened. The server may have
-     * been a replica meanwhile and have discarded the batch's writes, so WAIT would prove
-     * nothing. */
-    reconnect_commands(barrier);
+    }
+    FOR_EACH (struct pawli_request, req, &barrier->batch, call.link)
+        req->replication_offset = MIN(req->replication_offset, primary_offset);
+    complete_up_to(&barrier->batch, acknowledged_offset);
     return 0;
+}
+
+static void explain_timeout(struct pawli_barrier *barrier)
+{
+    bool was_failing = barrier->detail[0] != '\0';
+
+    if (barrier->has_enough_replicas)
+        (void)snprintf(
+            barrier->detail, sizeof barrier->detail,
+            "replica_acks: replication lags by at least %lld ms; fix the slow replica, or lower replica_acks",
+            (long long)MAX(oldest_age_ms(&barrier->batch), wait_timeout_ms(barrier)));
+    else
+        (void)snprintf(
+            barrier->detail, sizeof barrier->detail,
+            "replica_acks: fewer than %lld replicas are online; restore one, or lower replica_acks",
+            (long long)barrier->acks);
+    if (!was_failing)
+        pawli_conn_log(&barrier->conn, PAWL_LOG_WARN, "%s", barrier->detail);
 }
 
 static int on_wait_reply(struct pawli_barrier *barrier, long long n_acks)
 {
-    bool was_failing = barrier->detail[0] != '\0';
-
-    if (n_acks < barrier->required && barrier->requested < barrier->required)
-        return send_wait(barrier); /* there are more replicas than for the previous batch */
     barrier->step = PAWLI_BARRIER_IDLE;
     pawli_conn_expect_reply(&barrier->conn, PAWLI_NEVER);
-    if (n_acks >= barrier->required) {
+    if (n_acks >= barrier->acks) {
         barrier->detail[0] = '\0';
-        complete_batch(&barrier->batch);
+        complete_up_to(&barrier->batch, INT64_MAX);
         return 0;
     }
-    (void)snprintf(barrier->detail, sizeof barrier->detail,
-                   "replica_acks: %lld of %lld replicas acknowledged the write within %lld ms%s",
-                   n_acks, (long long)barrier->required, (long long)wait_timeout_ms(barrier),
-                   barrier->cluster && barrier->acks == PAWLI_ACKS_CONNECTED
-                       ? "; a silent replica stops its shard for up to twice cluster-node-timeout"
-                       : "");
-    if (!was_failing)
-        pawli_conn_log(&barrier->conn, PAWL_LOG_WARN, "%s", barrier->detail);
-    fail_batch(&barrier->batch);
+    explain_timeout(barrier);
+    if (!barrier->has_enough_replicas)
+        fail_batch(&barrier->batch);
+    while (oldest_age_ms(&barrier->batch) >= MAX_LAG_MS)
+        pawli_barrier_abandon(first_request(&barrier->batch));
     return 0;
 }
 
@@ -213,7 +233,8 @@ static int on_reply(struct pawli_conn *conn, const redisReply *reply)
     if (reply->type == REDIS_REPLY_ERROR)
         return pawli_conn_rejected(conn, "waiting for replicas", reply);
     if (barrier->step == PAWLI_BARRIER_WRITE && pawli_reply_has(reply, 0, REDIS_REPLY_STRING) &&
-        pawli_reply_has(reply, 1, REDIS_REPLY_INTEGER))
+        pawli_reply_has(reply, 1, REDIS_REPLY_INTEGER) &&
+        pawli_reply_has(reply, 2, REDIS_REPLY_INTEGER))
         return on_write_reply(barrier, reply);
     if (barrier->step == PAWLI_BARRIER_WAIT && reply->type == REDIS_REPLY_INTEGER)
         return on_wait_reply(barrier, reply->integer);
@@ -227,7 +248,6 @@ static void on_state(struct pawli_conn *conn, int code)
     struct pawli_barrier *barrier = PAWLI_CONTAINER(conn, struct pawli_barrier, conn);
 
     barrier->step = PAWLI_BARRIER_IDLE;
-    barrier->contact_checked = (struct pawli_instant){ 0 };
     barrier->detail[0] = '\0';
     if (code == 0)
         return;
@@ -292,11 +312,9 @@ void pawli_barrier_reset(struct pawli_barrier *barrier, bool cluster)
     if (barrier->commands->conn.state != PAWLI_CONN_READY)
         return;
     barrier->cluster = cluster;
-    barrier->acks =
-        cluster && !config->has_replica_acks ? PAWLI_ACKS_CONNECTED : config->replica_acks;
+    barrier->acks = config->replica_acks;
     if (barrier->acks == 0)
         return;
-    barrier->required = barrier->acks == PAWLI_ACKS_CONNECTED ? 0 : barrier->acks;
     reconnect(&barrier->conn);
     barrier->detail[0] = '\0';
     pawli_pipeline_resend(&barrier->identify); /* ahead of the queued requests */

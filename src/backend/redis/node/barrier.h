@@ -2,7 +2,10 @@
  *
  * WAIT blocks its connection, so the barrier has its own and releases are never stalled. Each batch
  * of replies costs one write and one WAIT. Replication is ordered, so a replica that acknowledges
- * that write has all earlier writes with the same replication ID. Runs on the loop. */
+ * that write has all earlier writes with the same replication ID.
+ *
+ * If replication lags, each WAIT times out, because it asks for the newest write. So a request also
+ * completes once INFO shows that the replicas have reached its offset. Runs on the loop. */
 #ifndef PAWLI_REDIS_NODE_BARRIER_H
 #define PAWLI_REDIS_NODE_BARRIER_H
 
@@ -12,21 +15,19 @@
 #include "backend/redis/conn/connection.h"
 #include "backend/redis/conn/pipeline.h"
 #include "backend/redis/protocol/request.h"
-#include "util/instant.h"
 #include "util/list.h"
 
-#define PAWLI_ACKS_CONNECTED (-1)
+#define PAWLI_BARRIER_OTHER_SLOTS 1000 /* to try in a cluster; see barrier.lua */
 #define PAWLI_REPLID_SIZE 41
 
 struct pawli_barrier {
     struct pawli_pipeline *commands; /* the connection whose writes are confirmed */
-    int64_t acks;                    /* 0 (off), a number of replicas, or PAWLI_ACKS_CONNECTED */
-    char detail[PAWLI_REDIS_DETAIL]; /* why the last batch failed, or "" */
+    int64_t acks;                    /* a number of replicas, or 0 */
+    char detail[PAWLI_REDIS_DETAIL]; /* why the last WAIT failed, or "" */
 
     struct pawli_conn conn;
     bool cluster;
-    struct pawli_instant contact_checked; /* see lua/lib/replication.lua */
-    struct pawli_pipeline_call identify;  /* reads replid before any write of `commands` */
+    struct pawli_pipeline_call identify; /* reads replid before any write of `commands` */
     char replid[PAWLI_REPLID_SIZE];
     enum {
         PAWLI_BARRIER_IDLE,
@@ -35,9 +36,8 @@ struct pawli_barrier {
         PAWLI_BARRIER_WRITE,
         PAWLI_BARRIER_WAIT
     } step;
-    int64_t required;        /* according to the latest write */
-    int64_t requested;       /* by the WAIT in flight */
-    struct pawli_list batch; /* requests that the WAIT in flight covers */
+    bool has_enough_replicas; /* online, according to the latest write */
+    struct pawli_list batch;  /* requests that the latest write covers, oldest first */
     struct pawli_list next_batch;
 };
 

@@ -212,6 +212,7 @@ struct pawli_request {
     struct pawli_pipeline_call call;
     unsigned resent;
     bool awaits_replicas;
+    int64_t replication_offset; /* that the replicas must reach; INT64_MAX until it is known */
 };
 
 /* An ACL such as "~order:* ~pawl:*" denies the queues of other prefixes, and with them the whole

@@ -7,7 +7,6 @@
 
 #include "backend/backend.h"
 #include "backend/redis/conn/connection.h"
-#include "backend/redis/node/barrier.h"
 #include "backend/url.h"
 #include "net/endpoint.h"
 #include "platform/libc.h"
@@ -40,22 +39,15 @@ static int take_address_map(struct pawli_url *url, struct pawli_address_map *map
 int pawli_topology_configure(struct pawli_url *url, const struct pawli_store_env *env,
                              struct pawli_conn_config *config, struct pawli_address_map *map)
 {
-    const char *acks = pawli_url_take(url, "replica_acks");
-
     *config = (struct pawli_conn_config){ .loop = env->loop,
                                           .opts = env->options,
                                           .credentials = env->credentials,
                                           .use_tls = url->tls,
-                                          .has_replica_acks = acks != NULL,
                                           .safety_warnings = true,
                                           .log = env->log,
                                           .log_arg = env->arg };
-    if (acks != NULL && strcasecmp(acks, "connected") == 0)
-        config->replica_acks = PAWLI_ACKS_CONNECTED;
-    else if (pawli_url_take_int(url, "replica_acks", ACKS_MAX, &config->replica_acks) < 0)
-        return pawli_url_error("replica_acks must be \"connected\" or a number from 0 to %d",
-                               ACKS_MAX);
-    if (pawli_url_take_int(url, "db", INT32_MAX, &config->db) < 0 ||
+    if (pawli_url_take_int(url, "replica_acks", ACKS_MAX, &config->replica_acks) < 0 ||
+        pawli_url_take_int(url, "db", INT32_MAX, &config->db) < 0 ||
         pawli_url_take_bool(url, "safety_warnings", &config->safety_warnings) < 0)
         return PAWL_EURL;
     return take_address_map(url, map);

@@ -15,10 +15,10 @@ local settings, hold_text, not_after_us, token, holds, age_ms = unpack(ARGV)
 --@import open_record, find_holder, list_holders, remove_holder, has_room, new_holder, add_hold
 --@import update_handles, renew_holder
 local now_us = server_time()
-local recovering, start_us, end_us, margin_end_us, marker_name =
+local recovering, start_us, end_us, reclaims_from_us, marker_name =
   check_recovery(marker, settings, now_us)
 -- During the margin, an old primary may still grant the lock. model: failover/reclaim
-if recovering and not (start_us and now_us >= margin_end_us) then return recovering end
+if recovering and not (start_us and now_us >= reclaims_from_us) then return recovering end
 -- model: recovery/reclaim
 if not recovering or now_us > not_after_us + 0 then return {PAWL_EDEADLINE, now_us} end
 

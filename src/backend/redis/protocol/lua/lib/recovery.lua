@@ -19,6 +19,7 @@
 --   start    when the last recovery started, or will start at the latest, in us
 --   wait     how long it lasts, in ms; 0 once it is over
 --   cause    RECOVERY_NO_MARKER or RECOVERY_DATA_LOSS
+--   contact  when a cluster's primary last found that it reaches the majority, in us
 
 -- A cluster node keeps its marker under the first numeric hash tag that it serves, or else in the
 -- lock's slot. The client knows the first tag to try. Returns nil if no slot is available.
@@ -58,11 +59,12 @@ end
 
 local function read_marker(key)
   local fields = redis.call('HMGET', key, 'replid', 'epoch', 'process', 'period', 'expires',
-                            'start', 'wait', 'cause', 'noticed')
+                            'start', 'wait', 'cause', 'noticed', 'contact')
   return {replid = fields[1], epoch = fields[2] or NO_EPOCH, process = fields[3] or '',
           period = tonumber(fields[4]) or 0, expires = tonumber(fields[5]) or 0,
           start = tonumber(fields[6]) or 0, wait = tonumber(fields[7]) or 0,
-          cause = tonumber(fields[8]) or RECOVERY_NO_MARKER, noticed = tonumber(fields[9]) or 0}
+          cause = tonumber(fields[8]) or RECOVERY_NO_MARKER, noticed = tonumber(fields[9]) or 0,
+          contact = tonumber(fields[10]) or 0}
 end
 
 -- Writes the marker if it differs from the stored one. Returns the server's error, if any.
@@ -80,16 +82,29 @@ local function save_marker(key, marker, stored)
   return type(reply) == 'table' and reply.err or nil
 end
 
+-- Updates marker.contact if it is due. Returns an error if this primary may have been replaced.
+local function check_contact(marker, now_us)
+  if math.abs(now_us - marker.contact) < CONTACT_CHECK_US then return nil end
+  local nodes = redis.pcall('CLUSTER', 'NODES')
+  if nodes.err then return 'NOPERM recovery_period needs CLUSTER NODES' end
+  if not has_contact(parse_peers(nodes), marker.contact, now_us) then
+    return 'CLUSTERDOWN This primary cannot reach the majority of the primaries.'
+  end
+  marker.contact = now_us
+end
+
 -- Returns the results of check_recovery for a marker that is up to date.
-local function describe_recovery(key, marker, client, now_us)
-  if marker.wait == 0 then return nil end
+local function describe_recovery(key, marker, client, contact_err, now_us)
+  if marker.wait == 0 then return contact_err and {PAWL_ESERVER, now_us, contact_err} end
   local end_us = marker.start + marker.wait * 1000
   local reply = {PAWL_ENOTREADY, now_us, math.ceil((end_us - now_us) / 1000), marker.cause}
   if marker.start == NOT_STARTED then
     reply = {PAWL_ESERVER, now_us, 'TRYAGAIN Waiting for a majority of primaries; see pawl doctor'}
     end_us = now_us + marker.wait * 1000
   end
-  return reply, marker.start, end_us, marker.start + client.margin_ms * 1000, key
+  -- A reclaim extends a lease, so it needs the contact too.
+  local reclaims_from_us = contact_err and NOT_STARTED or marker.start + client.margin_ms * 1000
+  return reply, marker.start, end_us, reclaims_from_us, key
 end
 
 -- The uncommon part of check_recovery, with the same results.
@@ -110,17 +125,18 @@ local function update_marker(key, client, replication, now_us)
   end
   advance_recovery(marker, client, now_us)
   record_period(marker, client, now_us)
+  local contact_err = client.in_cluster and check_contact(marker, now_us) or nil
 
   local err = save_marker(key, marker, stored)
   if err then return {PAWL_ESERVER, now_us, err} end
   if client.in_cluster then leave_marker_slot() end
-  return describe_recovery(key, marker, client, now_us)
+  return describe_recovery(key, marker, client, contact_err, now_us)
 end
 
 -- Returns nil if the server may grant locks. Otherwise returns the script's reply: either
 -- {PAWL_ESERVER, now_us, message} or {PAWL_ENOTREADY, now_us, remaining ms, cause}. During a
--- recovery it is followed by its start, its earliest end and the end of its margin, all in us, and
--- by the name of the marker.
+-- recovery it is followed by its start, its earliest end and the time from which it accepts
+-- reclaims, all in us, and by the name of the marker.
 local function check_recovery(key, settings, now_us)
   local period_ms, margin_ms, epoch, age_ms, location =
     string.match(settings, '^(%d+) (%d+) (%S+) (%d+) ?(.*)')
@@ -135,13 +151,16 @@ local function check_recovery(key, settings, now_us)
   end
 
   -- The common case: no rule would change the marker.
-  local fields = redis.pcall('HMGET', key, 'replid', 'epoch', 'wait', 'period', 'expires')
+  local fields = redis.pcall('HMGET', key, 'replid', 'epoch', 'wait', 'period', 'expires', 'contact')
   if fields.err then return {PAWL_ESERVER, now_us, fields.err} end
   period_ms = period_ms + 0
   if fields[1] == replid and (epoch == NO_EPOCH or epoch == fields[2]) and fields[3] == '0' and
      period_ms <= fields[4] + 0 and period_ms <= (fields[5] or 0) - now_us / 1000 then
-    if location ~= '' then leave_marker_slot() end
-    return nil
+    if location == '' then return nil end
+    if math.abs(now_us - (fields[6] or 0)) < CONTACT_CHECK_US then
+      leave_marker_slot()
+      return nil
+    end
   end
   --@import update_marker
   local client = {replid = replid, period_ms = period_ms, margin_ms = margin_ms + 0, epoch = epoch,

@@ -8,6 +8,17 @@ local NOT_STARTED = 2 ^ 53
 -- A primary that is cut off keeps serving until it notices. That takes up to half of the default
 -- cluster-node-timeout, and 1.5 s: see has_contact. This time and the margin together cover it.
 local CONTACT_LOSS_US = 8000000
+-- A successful check of the contact is valid for this long.
+local CONTACT_CHECK_US = 500000
+-- See is_silent.
+local MAX_PING_AGE_US = 1000000
+local MAX_PONG_AGE_US = 3000000
+-- See has_kept_running. The pings that wait during a pause bring news of other peers, from up to
+-- half of cluster-node-timeout after its start. If that timeout is at least 4 s, such news is too
+-- old by the time that the margin of a new primary ends.
+local PAUSE_US = 4000000
+local BUFFERED_PONG_US = 100000
+local ENOUGH_PONGS = 3
 
 -- ---- Parsing ----
 
@@ -63,11 +74,58 @@ local function parse_peers(nodes)
     if not string.find(flags, 'myself') then
       table.insert(peers, {is_primary = string.find(flags, 'master') ~= nil,
                            has_slots = first_slot ~= '',
+                           has_address = not string.find(flags, 'noaddr'),
                            has_failed = string.find(flags .. ',', ',fail,') ~= nil,
                            ping_us = ping_ms * 1000, pong_us = pong_ms * 1000})
     end
   end
   return peers
+end
+
+-- ---- Whether a cluster's primary may have been replaced ----
+
+-- Neither age is enough alone: a restart of this node resets the age of the pongs, and after a
+-- pause it sends its pings late. A node without an address is never pinged.
+local function is_silent(peer, now_us)
+  if peer.ping_us == 0 then return not peer.has_address end
+  return now_us - peer.ping_us > MAX_PING_AGE_US or now_us - peer.pong_us > MAX_PONG_AGE_US
+end
+
+-- A primary can be paused until it is replaced. When it resumes, it has no unanswered pings yet, so
+-- no peer looks silent. But a running node pings another peer every second, and has recent pongs.
+-- model: failover/pause
+local function has_kept_running(peers, last_contact_us, now_us)
+  -- Without a recent check, the node was either idle or paused. After a pause it first reads the
+  -- pongs that have waited in its sockets, and stamps them with the current time. So the newest
+  -- pongs do not count, and the others must outnumber the peers that it has failed to ping.
+  local is_suspect = now_us - last_contact_us > PAUSE_US
+  local n_recent, n_neglected = 0, 0
+  for _, peer in ipairs(peers) do
+    local age_us = now_us - peer.pong_us
+    local ping_us = peer.ping_us > 0 and peer.ping_us or now_us
+    if age_us < PAUSE_US then
+      if not is_suspect or age_us > BUFFERED_PONG_US then n_recent = n_recent + 1 end
+    elseif is_suspect and peer.has_address and
+           ping_us - peer.pong_us > PAUSE_US and now_us - ping_us < PAUSE_US then
+      n_neglected = n_neglected + 1
+    end
+  end
+  -- A large cluster always has many peers whose turn has not come yet.
+  return n_recent > n_neglected or n_recent >= ENOUGH_PONGS
+end
+
+-- A primary that is cut off would grant locks that its successor never sees. An election needs a
+-- majority that has not heard from this primary for cluster-node-timeout. The primary pings each
+-- peer within half of that, so it notices first. model: failover/contact
+local function has_contact(peers, last_contact_us, now_us)
+  local n_primaries, n_silent = 1, 0
+  for _, peer in ipairs(peers) do
+    if peer.has_slots then
+      n_primaries, n_silent = n_primaries + 1, n_silent + (is_silent(peer, now_us) and 1 or 0)
+    end
+  end
+  if n_primaries == 1 then return true end -- nobody could vote for its replica
+  return 2 * n_silent < n_primaries and has_kept_running(peers, last_contact_us, now_us)
 end
 
 -- ---- Whether a recovery is needed, and for how long ----

@@ -1,0 +1,178 @@
+"""The rules of recovery_rules.lua, on the output that capture_outputs.py has recorded from real
+servers. The server of the test only runs the Lua."""
+import json
+import re
+from pathlib import Path
+
+import pytest
+
+import embed
+from cases import SOURCE
+
+LIBRARY = embed.Library(Path(SOURCE, "src/backend/redis/protocol/lua"))
+OUTPUTS = {path.stem: json.loads(path.read_text())
+           for path in sorted(Path(__file__).with_name("outputs").glob("*.json"))}
+S = 10**6
+NOT_STARTED = 2**53
+
+
+@pytest.fixture(name="evaluate")
+def evaluate_fixture(redis):
+    """Return the value of a Lua expression, in which the keyword arguments are variables."""
+    def evaluate(expression, **variables):
+        functions = ", ".join(name for name in re.findall(r"(\w+)\(", expression)
+                              if name in LIBRARY.definitions)
+        source = [f"--@import {functions}",
+                  *(f"local {name} = cjson.decode(ARGV[1]).{name}" for name in variables),
+                  f"return {expression}"]
+        script = LIBRARY.substitute("\n".join(LIBRARY.expand_imports("\n".join(source), {})))
+        return redis("EVAL", script, 0, json.dumps(variables))
+    return evaluate
+
+
+def captured(event):
+    """Yield the name of each server, and its texts after the event."""
+    assert len(OUTPUTS) >= 4
+    for server, events in OUTPUTS.items():
+        yield server, {name: ("\n" if name == "nodes" else "\r\n").join([*value, ""])
+                       if isinstance(value, list) else value
+                       for name, value in events[event].items()}
+
+
+@pytest.mark.parametrize("event, is_primary", [("new", True), ("promoted", True),
+                                               ("cluster: elected", True), ("replica", False)])
+def test_only_a_primary_has_a_replication_id(evaluate, event, is_primary):
+    for server, texts in captured(event):
+        replid = evaluate("parse_primary_replid(text)", text=texts["replication"])
+        assert bool(replid) == is_primary, server
+        assert not replid or f"master_replid:{replid.decode()}\r" in texts["replication"]
+
+
+@pytest.mark.parametrize("event, counts, counts_on_redis_6", [
+    ("new", True, True),
+    ("got a replica", True, True),
+    ("promoted", True, True),
+    ("demoted and promoted", False, False),
+    ("FLUSHALL", False, False),
+    ("FLUSHDB", False, False),
+    ("SWAPDB", False, False),
+    ("cluster: new", True, True),
+    ("cluster: received a slot", True, False),
+    ("cluster: CLUSTER FAILOVER", False, False),
+    ("cluster: elected", False, False),
+    ("cluster: elected and restarted", False, False),
+])
+def test_uptime_counts_only_if_the_server_has_kept_its_data(evaluate, event, counts,
+                                                            counts_on_redis_6):
+    for server, texts in captured(event):
+        intact_ms = evaluate("intact_ms(parse_history(texts))", texts=texts)
+        uptime_s = int(re.search(r"uptime_in_seconds:(\d+)", texts["server"])[1])
+        expected = counts_on_redis_6 if server.startswith("redis-6") else counts
+        assert intact_ms == ((uptime_s - 1) * 1000 if expected else 0), server
+
+
+@pytest.mark.parametrize("refused", ["server", "commandstats", "cluster"])
+def test_uptime_does_not_count_if_a_command_is_refused(evaluate, refused):
+    for _, texts in captured("cluster: new"):
+        assert evaluate("intact_ms(parse_history(texts))", texts=texts | {refused: ""}) == 0
+
+
+@pytest.mark.parametrize("event, is_same", [("got a replica", True), ("promoted", False),
+                                            ("demoted and promoted", False), ("FLUSHALL", False)])
+def test_only_the_same_process_in_the_same_role_has_the_same_data(evaluate, event, is_same):
+    for (server, before), (_, after) in zip(captured("new"), captured(event)):
+        assert bool(evaluate("has_same_data(parse_history(before), parse_history(after))",
+                             before=before, after=after)) == is_same, server
+
+
+def has_contact(evaluate, texts, last_contact_s):
+    return bool(evaluate("has_contact(parse_peers(t.nodes), t.now_us - age_us, t.now_us)",
+                         t=texts, age_us=last_contact_s * S))
+
+
+@pytest.mark.parametrize("event, expected", [
+    ("healthy", True),
+    ("its replica silent", True),
+    ("a primary silent", True),
+    ("source of a migration", True),
+    ("importing its first slot", True),
+    ("after an election", True),
+    ("two primaries silent", False),
+    ("restarted without a majority", False),
+    ("resumed", False),
+    ("resumed with a waiting pong", False),
+])
+def test_contact_with_the_majority(evaluate, event, expected):
+    for server, texts in captured("nodes: " + event):
+        assert has_contact(evaluate, texts, last_contact_s=60) == expected, server
+
+
+def test_pong_that_waited_during_a_pause_proves_nothing_later(evaluate):
+    """The primary is also cut off, so it has learned nothing in the meantime."""
+    for server, texts in captured("nodes: resumed with a waiting pong"):
+        for delay_s in range(1, 6):
+            later = texts | {"now_us": texts["now_us"] + delay_s * S}
+            assert not has_contact(evaluate, later, last_contact_s=60), server
+
+
+def cluster_of(*peers):
+    """A primary at the time 1000 s. A peer is its flags, and its ping's and pong's age in s."""
+    def ms(age_s):
+        return 0 if age_s is None else round((1000 - age_s) * 1000)
+    lines = [f"b :1@2 {flags} - {ms(ping)} {ms(pong)} 1 connected{' 1' * ('master' in flags)}\n"
+             for flags, ping, pong in peers]
+    return {"now_us": 1000 * S, "nodes": "a :1@2 myself,master - 0 0 1 connected 0\n" + "".join(lines)}
+
+
+@pytest.mark.parametrize("peers, when_idle, when_busy", [
+    pytest.param([("master", None, 0.01)] * 2, False, True, id="all pongs may have waited"),
+    pytest.param([("master", None, 5)] * 2, False, False, id="no recent pong"),
+    pytest.param([("master", None, 1), ("master", None, 5)], False, True, id="a late ping"),
+    pytest.param([("master", None, 1)] * 2 + [("slave", 2, 5)] * 3, True, True,
+                 id="replicas have just failed"),
+    pytest.param([("master", None, 1)] * 2 + [("slave", 5, 60)] * 3, True, True,
+                 id="replicas failed during an earlier pause"),
+    pytest.param([("master", None, 1)] * 2 + [("slave,noaddr", None, 60)] * 3, True, True,
+                 id="replaced replicas"),
+    pytest.param([("master", None, 1)] * 3 + [("master", None, 20)] * 97, True, True,
+                 id="a large cluster"),
+    pytest.param([("slave", None, 1)] * 3 + [("master,noaddr", None, 60)] * 2, False, False,
+                 id="replaced primaries"),
+    pytest.param([("slave", 9, 9)], True, True, id="a single shard"),
+])
+def test_contact_in_states_that_are_hard_to_capture(evaluate, peers, when_idle, when_busy):
+    assert has_contact(evaluate, cluster_of(*peers), last_contact_s=60) == when_idle
+    assert has_contact(evaluate, cluster_of(*peers), last_contact_s=1) == when_busy
+
+
+def cluster_start_s(evaluate, texts, noticed_s):
+    """The times are relative to that of the capture. None: the recovery has not started."""
+    start_us = evaluate("find_cluster_start(parse_peers(t.nodes), t.now_us + noticed_us, 2e6, "
+                        "t.now_us)", t=texts, noticed_us=noticed_s * S)
+    return None if start_us == NOT_STARTED else (start_us - texts["now_us"]) / S
+
+
+@pytest.mark.parametrize("event, noticed_s, start_s", [
+    ("healthy", -7, -2),
+    ("healthy", 0, None),
+    ("after CLUSTER FAILOVER", -7, -2),
+    ("after TAKEOVER", -7, 8),
+    ("after TAKEOVER, a primary silent", -7, None),
+])
+def test_recovery_starts_when_no_old_primary_can_grant(evaluate, event, noticed_s, start_s):
+    for server, texts in captured("nodes: " + event):
+        assert cluster_start_s(evaluate, texts, noticed_s) == start_s, server
+
+
+def test_recovery_after_an_election_counts_from_the_old_primarys_last_pong(evaluate):
+    for server, texts in captured("nodes: after an election"):
+        pong_s = int(re.search(r"master,fail - \d+ (\d+)", texts["nodes"])[1]) / 1000
+        assert cluster_start_s(evaluate, texts, -3) == pytest.approx(
+            max(pong_s + 8 - texts["now_us"] / S, -2), abs=0.001), server
+
+
+def test_primary_without_contact_accepts_no_reclaim(evaluate):
+    reclaims_from_us = "(select(4, describe_recovery('k', marker, client, err or nil, 5e6)))"
+    state = {"marker": {"start": S, "wait": 32000, "cause": 1}, "client": {"margin_ms": 2000}}
+    assert evaluate(reclaims_from_us, err=False, **state) == 3 * S
+    assert evaluate(reclaims_from_us, err="CLUSTERDOWN", **state) == NOT_STARTED
