@@ -80,12 +80,12 @@ class Candidate(namedtuple("Candidate", "library url store driver")):
         return sample
 
     def cost_per_grant(self, before, grants):
-        """pawl writes its entry to create it and to delete it. Any other write renews it."""
+        """pawl writes its entry to create it and to delete it. Any other write renews entries."""
         requests, writes = (end - start for start, end in
                             zip(before, self.store.members[0].traffic()))
         if self.library != "pawl":
             return {"requests": requests / grants}
-        renewals = max(writes - 2 * grants, 0) * (3 if isinstance(self.store, Etcd) else 1)
+        renewals = max(writes - 2 * grants, 0)
         return {"requests": (requests - renewals) / grants, "renewal_requests": renewals / grants}
 
 

@@ -36,9 +36,10 @@
 /* First member of a backend's per-client state. Constant after open. */
 struct pawli_store {
     const struct pawli_backend *backend;
-    unsigned capabilities; /* PAWL_CAP_*; the engine rejects calls that need a missing one */
-    size_t hold_size;      /* of the backend's struct that begins with struct pawli_hold */
-    int64_t max_lease_ms;  /* set by recovery_period; the engine requests no more. 0: no limit */
+    unsigned capabilities;    /* PAWL_CAP_*; the engine rejects calls that need a missing one */
+    size_t hold_size;         /* of the backend's struct that begins with struct pawli_hold */
+    int64_t max_lease_ms;     /* set by recovery_period; the engine requests no more. 0: no limit */
+    bool has_costly_renewals; /* the engine delays renewals longer, so that more form one batch */
 };
 
 /* What the engine provides to a store. Valid until close returns. */
@@ -147,6 +148,7 @@ struct pawli_renewal {
                  const char *detail);
     struct pawli_list link; /* for the backend's use */
     int64_t started_ns;     /* for the backend's use */
+    bool is_extend;         /* for the backend's use */
 };
 
 /* Each kind has the results of the public function named here. */

@@ -29,7 +29,9 @@
 #include "util/random.h"
 #include "util/timers.h"
 
+#define RENEWAL_GRID_DIVISOR 100
 #define RENEWAL_GRID_MAX_NS (100 * PAWLI_NS_PER_MS)
+#define COSTLY_RENEWAL_GRID_DIVISOR 30
 /* The store learns of nested parts only if they last this long, so a short one costs no request. */
 #define COUNT_DELAY_MS 50
 #define DURATION_TEXT_LEN 24
@@ -240,14 +242,28 @@ static void publish_state(struct pawli_lease *lease)
     atomic_store_explicit(&lease->valid_until_ns, fsm->valid_until_ns, memory_order_release);
 }
 
-/* Delays a renewal by up to 1 % of the lease, so that renewals coincide and can be batched. */
-static int64_t align_renewal_ns(const struct pawli_lease_fsm *fsm, int64_t wake_ns)
+/* A renewal is urgent if it confirms a grant, repeats a failed one, or has little time left. */
+static int64_t renewal_grid_ns(const struct pawli_lease *lease)
 {
-    int64_t grid_ns = MIN(fsm->lease_ms * PAWLI_NS_PER_MS / 100, RENEWAL_GRID_MAX_NS);
-    int64_t aligned_ns;
+    const struct pawli_lease_fsm *fsm = &lease->fsm;
+    int64_t lease_ns = fsm->lease_ms * PAWLI_NS_PER_MS;
+    bool is_urgent = fsm->provisional || fsm->last_failure != 0 ||
+                     fsm->valid_until_ns - fsm->renew_at_ns < lease_ns / 2;
+
+    if (lease->client->store->has_costly_renewals && !is_urgent)
+        return lease_ns / COSTLY_RENEWAL_GRID_DIVISOR;
+    return MIN(lease_ns / RENEWAL_GRID_DIVISOR, RENEWAL_GRID_MAX_NS);
+}
+
+/* Delays a renewal by a small part of the lease, so that renewals coincide and can be batched. */
+static int64_t align_renewal_ns(const struct pawli_lease *lease, int64_t wake_ns)
+{
+    const struct pawli_lease_fsm *fsm = &lease->fsm;
+    int64_t grid_ns, aligned_ns;
 
     if (wake_ns != fsm->renew_at_ns)
         return wake_ns;
+    grid_ns = renewal_grid_ns(lease);
     aligned_ns = (wake_ns / grid_ns + 1) * grid_ns;
     return aligned_ns < fsm->valid_until_ns && aligned_ns < fsm->max_end_ns ? aligned_ns : wake_ns;
 }
@@ -286,7 +302,7 @@ static void lease_step(struct pawli_lease *lease, struct pawli_lease_fsm_event e
         lease_end(lease);
     else
         pawli_loop_timer_set(client->loop, &lease->timer,
-                             MIN(align_renewal_ns(&lease->fsm, effects.wake_ns), lease->warn_ns));
+                             MIN(align_renewal_ns(lease, effects.wake_ns), lease->warn_ns));
     if (effects.notify_lost)
         handle_loss(first_part(lease), lost);
 }

@@ -7,7 +7,8 @@
  * - each PREFIX N KEY LEASE WAIT HOLD: the same on KEY0, KEY1, ...
  * - loop NAME KEY LEASE HOLD UNTIL_NS: acquire and release repeatedly.
  * - tries KEY N, extends NAME N: print the latency of N try-acquires or extends.
- * - rel NAME, cancel NAME, check NAME, owner LABEL, inspect KEY, force KEY, stats, rss
+ * - rel NAME, cancel NAME, check NAME, remaining NAME
+ * - owner LABEL, inspect KEY, force KEY, stats, rss
  * - exit: exit without closing the client, unlike at the end of the input.
  *
  * HOLD is the time in ms until the lock is released, or -1 to keep it.
@@ -223,6 +224,11 @@ static void do_check(char **word)
            (long long)now_ns());
 }
 
+static void do_remaining(char **word)
+{
+    printf("remaining %lld\n", (long long)pawl_lock_remaining_ms(find(word[1])->lock));
+}
+
 static void do_owner(char **word)
 {
     struct pawl_owner *owner;
@@ -368,6 +374,8 @@ static void run_command(char *line)
         (void)pawl_cancel(client, find(word[1])->id);
     else if (strcmp(word[0], "check") == 0)
         do_check(word);
+    else if (strcmp(word[0], "remaining") == 0)
+        do_remaining(word);
     else if (strcmp(word[0], "owner") == 0)
         do_owner(word);
     else if (strcmp(word[0], "inspect") == 0)

@@ -7,6 +7,7 @@ import threading
 from cases import BUILD, TIMEOUT_S, await_true
 
 ACTOR = os.path.join(BUILD, "tests/lib/actor")
+NO_RENEW = 1  # PAWL_NO_RENEW
 CONFIRM = 2  # PAWL_CONFIRM
 
 
@@ -112,6 +113,20 @@ class Actor:
         event = self.wait("got", name)
         assert event.result == "PAWL_OK", event
         return event
+
+    def hold_many(self, count, lease):
+        """Acquire the free locks k0, k1, ... at once, as h0, h1, ... Returns the events."""
+        self.send("each", "h", count, "k", lease, 60000, -1)
+        events = [self.got(f"h{i}") for i in range(count)]
+        assert {event.result for event in events} == {"PAWL_OK"}
+        return events
+
+    def losses(self, count):
+        """The reason for each lock of hold_many() that is no longer held, by its number."""
+        return {i: self.check(f"h{i}") for i in range(count) if not self.holds(f"h{i}")}
+
+    def failed_renewals(self):
+        return int(self.query("stats")[5])
 
     def got(self, name, limit=None):
         return self.wait("got", name, limit=limit)

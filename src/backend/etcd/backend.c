@@ -1,8 +1,14 @@
-/* The etcd backend. It runs each request of the recipe as one transaction.
+/* The etcd backend. It runs each request of the recipe as one transaction, or as part of one.
  *
  * Leases are rotated instead of kept alive: a renewal moves the key to a new lease. A leader that
  * resumes after a pause can revoke leases that expired by its own clock, although they were kept
- * alive through its successor (etcd issue 15247). After a rotation such a lease has no key. */
+ * alive through its successor (etcd issue 15247). A lease that is never kept alive has then really
+ * expired.
+ *
+ * Entries that a client writes at about the same time share a lease. Revoking it would free all
+ * their locks, so a shared lease is left to expire. A private lease has one entry. Only the client
+ * that created it knows this, and revokes it when the entry has left. */
+#include <inttypes.h>
 #include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
@@ -14,16 +20,28 @@
 #include "backend/backend.h"
 #include "backend/etcd/grpc.h"
 #include "backend/etcd/store.h"
+#include "backend/freeze.h"
 #include "backend/ordered/recipe.h"
 #include "backend/ordered/record.h"
 #include "backend/url.h"
+#include "core/lock_name.h"
 #include "platform/libc.h"
+#include "platform/platform.h"
 #include "util/list.h"
 
 #define PATH_MAX_LEN 256
 #define MIN_TTL_S 2 /* with etcd's default election timeout */
 #define SORT_DESCENDING 2
 #define SORT_BY_CREATE_REVISION 2
+#define COMPARE_VALUE 3
+#define COMPARE_LEASE 4
+#define BATCH_MAX 128 /* etcd's default --max-txn-ops */
+/* With authentication, etcd 3.5 checks each write against all keys that its lease already has. */
+#define WRITES_PER_LEASE_MAX 128
+/* Shared leases that take entries at one time. With more lease lengths in use, most leases would
+ * serve one entry, and all would be left to expire. */
+#define OPEN_LEASES_MAX 8
+#define ABORT_KEY_SIZE (PAWLI_ETCD_ROOT_SIZE + 64)
 
 static const struct pawli_grpc_method lease_grant = { "/etcdserverpb.Lease/LeaseGrant",
                                                       &pawli__lease_reply__descriptor, false };
@@ -35,12 +53,37 @@ static const struct pawli_grpc_method lease_ttl = { "/etcdserverpb.Lease/LeaseTi
 struct operation {
     struct pawli_etcd *etcd;
     struct pawli_ordered_request *request;
-    int64_t new_lease;
-    int64_t ttl_ms;
+    struct pawli_list link; /* while it waits for a lease, or for or in a batch */
+    uint64_t number;        /* unique in this client */
+    int64_t submitted_ns;
+
+    int64_t new_lease; /* 0 if the write needs none */
+    int64_t ttl_ms;    /* new_lease lasts at least this long after submitted_ns */
+    bool shares_lease;
+    bool has_replaced_lease;
+
     size_t prefix_len;
     Pawli__TxnReply *reply;
     struct pawli_entry *entries;
     size_t n_without_ttl; /* holders that an inspection has yet to look up */
+};
+
+struct shared_lease {
+    struct pawli_list link;
+    int64_t id; /* 0 until it is granted */
+    int64_t lease_ms;
+    int64_t sent_ns;
+    size_t n_writes_left;
+    struct pawli_list waiting; /* operations; empty unless the grant is in flight */
+};
+
+/* The parts of a transaction that change one entry, if it has the expected version. */
+struct write {
+    struct pawli_etcd_keys keys;
+    Pawli__Compare unchanged;
+    Pawli__Put put;
+    Pawli__Delete remove;
+    Pawli__Op step;
 };
 
 static int64_t effective_lease_ms(struct pawli_ordered_store *store, int64_t session,
@@ -67,12 +110,117 @@ static bool call_with_lease(struct operation *op, const struct pawli_grpc_method
     return pawli_rpc_call(op->etcd, method, &request.base, cb, op) != NULL;
 }
 
-/* Best effort: the lease also expires by itself. */
-static void revoke_lease(struct operation *op, int64_t lease)
+/* Best effort: the lease also expires by itself. But etcd expires only 1,000 leases per second, so
+ * a heap of unused ones would delay the expiry of a crashed holder's lock. */
+static void revoke_private_lease(struct operation *op, int64_t lease)
 {
-    if (lease != 0)
-        (void)call_with_lease(op, &lease_revoke, lease, NULL);
+    (void)call_with_lease(op, &lease_revoke, lease, NULL);
 }
+
+static bool has_private_lease(const struct operation *op)
+{
+    return op->new_lease != 0 && !op->shares_lease;
+}
+
+static void stop_sharing_lease(const struct operation *op)
+{
+    FOR_EACH (struct shared_lease, lease, &op->etcd->shared_leases, link) {
+        if (lease->id == op->new_lease)
+            lease->n_writes_left = 0;
+    }
+}
+
+/* Whether the request finds the entry by its id, and returns it. */
+static bool reads_entry(const struct pawli_ordered_request *request)
+{
+    return request->op == PAWLI_ORDERED_READ || request->op == PAWLI_ORDERED_CREATE;
+}
+
+/* `kind` is the request's own operation, or REMOVE to undo its CREATE. */
+static void prepare_write(const struct operation *op, enum pawli_ordered_op kind,
+                          struct write *ret_write)
+{
+    const struct pawli_ordered_request *request = op->request;
+
+    pawli_etcd_keys(op->etcd->root, request->name->text, request->name->len,
+                    reads_entry(request) ? request->id : request->entry.key, &ret_write->keys);
+    pawli__compare__init(&ret_write->unchanged);
+    pawli__put__init(&ret_write->put);
+    pawli__delete__init(&ret_write->remove);
+    pawli__op__init(&ret_write->step);
+    ret_write->unchanged.key = ret_write->put.key = ret_write->remove.key = ret_write->keys.entry;
+    ret_write->unchanged.target = PAWLI_ETCD_COMPARE_MOD_REVISION;
+    ret_write->unchanged.mod_revision = kind == PAWLI_ORDERED_CREATE ? 0 : request->entry.version;
+    ret_write->put.value = pawli_etcd_bytes(request->value != NULL ? request->value : "");
+    ret_write->put.lease = op->new_lease != 0 ? op->new_lease : request->entry.session;
+    if (kind == PAWLI_ORDERED_REMOVE)
+        ret_write->step.remove = &ret_write->remove;
+    else
+        ret_write->step.put = &ret_write->put;
+}
+
+/* ---- Undoing a CREATE ---- */
+
+/* A CREATE on a shared lease requires that this key is missing. */
+static ProtobufCBinaryData abort_key(const struct operation *op, char ret_key[ABORT_KEY_SIZE])
+{
+    (void)snprintf(ret_key, ABORT_KEY_SIZE, "%s" PAWLI_RESERVED "aborted-%" PRIx64 "-%" PRIx64,
+                   op->etcd->root, (uint64_t)op->new_lease, op->number);
+    return pawli_etcd_bytes(ret_key);
+}
+
+/* A CREATE without a reply may have taken effect, or may still reach etcd later. Its entry would
+ * block the lock, with nobody to manage it. So delete the entry, and write the abort key. That key
+ * ends with the lease, without which the CREATE fails too. */
+static void abort_shared_create(struct operation *op)
+{
+    struct write undo;
+    Pawli__Compare value = PAWLI__COMPARE__INIT, lease = PAWLI__COMPARE__INIT;
+    Pawli__Compare *conditions[] = { &value, &lease };
+    Pawli__Put mark = PAWLI__PUT__INIT;
+    Pawli__Op write_mark = PAWLI__OP__INIT, *steps[] = { &write_mark, &undo.step };
+    Pawli__Txn txn = PAWLI__TXN__INIT;
+    char key[ABORT_KEY_SIZE];
+
+    /* This transaction can be late too, and must not delete an entry that has been granted since.
+     * A grant needs another write, which from now on gets another lease and fails the comparison.
+     */
+    stop_sharing_lease(op);
+    prepare_write(op, PAWLI_ORDERED_REMOVE, &undo);
+    value.key = lease.key = undo.keys.entry;
+    value.target = COMPARE_VALUE;
+    value.value = undo.put.value;
+    lease.target = COMPARE_LEASE;
+    lease.lease = mark.lease = op->new_lease;
+    mark.key = abort_key(op, key);
+    write_mark.put = &mark;
+    txn.compare = conditions;
+    txn.success = txn.failure = steps;
+    txn.n_compare = txn.n_success = 2;
+    txn.n_failure = 1;
+    (void)pawli_rpc_call(op->etcd, &pawli_etcd_txn, &txn.base, NULL, op);
+}
+
+/* Deletes the entry if the transaction has just created it. Returns false if cb will not run. */
+static bool remove_new_entry(struct operation *op, pawli_rpc_cb cb)
+{
+    struct write undo;
+    Pawli__Compare *condition = &undo.unchanged;
+    Pawli__Op *step = &undo.step;
+    Pawli__Txn txn = PAWLI__TXN__INIT;
+
+    if (op->request->op != PAWLI_ORDERED_CREATE || !op->reply->succeeded)
+        return false;
+    if (has_private_lease(op))
+        return call_with_lease(op, &lease_revoke, op->new_lease, cb);
+    prepare_write(op, PAWLI_ORDERED_REMOVE, &undo);
+    txn.compare = &condition;
+    txn.success = &step;
+    txn.n_compare = txn.n_success = 1;
+    return pawli_rpc_call(op->etcd, &pawli_etcd_txn, &txn.base, cb, op) != NULL;
+}
+
+/* ---- Transactions ---- */
 
 /* Stores one holder's remaining time, if there is a reply, and requests the next. */
 static void collect_ttls(void *arg, int result, void *reply, const char *detail)
@@ -104,7 +252,7 @@ static void finish_list(struct operation *op)
     int rc = pawli_etcd_decode_list(op->reply, op->prefix_len, request, &op->entries);
 
     if (rc < 0) {
-        revoke_lease(op, op->new_lease);
+        (void)remove_new_entry(op, NULL);
         finish(op, rc,
                rc == PAWL_EVERSION ? PAWLI_ETCD_OFFSET_KEY " must be a number up to 2^52" : NULL);
     } else if (request->n_entries > 0 && op->entries[0].key[0] == '\0' &&
@@ -112,8 +260,7 @@ static void finish_list(struct operation *op)
         /* The name's range holds keys that are not lock entries, so it belongs to an application.
          * If this request has just created an entry there, remove it before reporting the error:
          * the caller may exit at once, and the entry would stay among those keys. */
-        if (op->new_lease == 0 ||
-            !call_with_lease(op, &lease_revoke, op->new_lease, finish_wrong_type))
+        if (!remove_new_entry(op, finish_wrong_type))
             finish_wrong_type(op, 0, NULL, NULL);
     } else {
         if (request->inspect)
@@ -127,20 +274,58 @@ static void finish_list(struct operation *op)
 static bool decode_own_entry(struct operation *op)
 {
     struct pawli_ordered_request *request = op->request;
+    struct pawli_entry *entry = &request->entry;
     size_t at = request->op == PAWLI_ORDERED_CREATE && op->reply->succeeded ? 1 : 0;
     const Pawli__RangeReply *range =
         op->reply->n_replies > at ? op->reply->replies[at]->range : NULL;
+    int64_t private_lease = entry->has_private_lease ? entry->session : 0;
 
-    request->entry.created = 0;
+    if (has_private_lease(op))
+        private_lease = op->new_lease;
+    entry->created = 0;
     if (range == NULL || range->n_kvs == 0)
         return range != NULL && request->op == PAWLI_ORDERED_READ;
-    return pawli_etcd_decode_entry(range->kvs[0], op->prefix_len, &request->entry);
+    if (!pawli_etcd_decode_entry(range->kvs[0], op->prefix_len, entry))
+        return false;
+    entry->has_private_lease = private_lease != 0 && entry->session == private_lease;
+    return true;
 }
 
-/* Whether the request finds the entry by its id, and returns it. */
-static bool reads_entry(const struct pawli_ordered_request *request)
+/* An UPDATE or REMOVE has taken effect at this revision. */
+static void finish_write(struct operation *op, int64_t revision)
 {
-    return request->op == PAWLI_ORDERED_READ || request->op == PAWLI_ORDERED_CREATE;
+    struct pawli_entry *entry = &op->request->entry;
+
+    if (op->new_lease != 0 || op->request->op == PAWLI_ORDERED_REMOVE) {
+        if (entry->has_private_lease)
+            revoke_private_lease(op, entry->session);
+        entry->session = op->new_lease;
+        entry->has_private_lease = has_private_lease(op);
+    }
+    entry->version = revision;
+    op->request->ttl_ms = op->ttl_ms;
+    finish(op, 0, NULL);
+}
+
+static void fail_transaction(struct operation *op, int error, const char *detail)
+{
+    bool create = op->request->op == PAWLI_ORDERED_CREATE;
+
+    /* The lease is gone, so nothing was written. An operator may have revoked it. */
+    if (error == PAWL_EDEADLINE && op->shares_lease && !op->has_replaced_lease) {
+        stop_sharing_lease(op);
+        op->has_replaced_lease = true;
+        pawli_list_append(&op->etcd->without_lease, &op->link);
+        return;
+    }
+    /* A transaction that failed here may still reach etcd later. A late CREATE would leave an entry
+     * that nobody manages, so make it fail. A late UPDATE moves a held lock to the new lease, so
+     * that lease must stay. */
+    if (create && has_private_lease(op))
+        revoke_private_lease(op, op->new_lease);
+    else if (create && error == PAWL_EINDETERMINATE)
+        abort_shared_create(op);
+    finish(op, error, detail);
 }
 
 static void on_transaction(void *arg, int result, void *reply, const char *detail)
@@ -152,35 +337,24 @@ static void on_transaction(void *arg, int result, void *reply, const char *detai
     if (result == 0 && op->reply->header == NULL)
         result = PAWL_EINDETERMINATE;
     if (result < 0) {
-        /* A transaction that failed here may still reach etcd later. A late CREATE would leave an
-         * entry that nobody manages, so revoke its lease, which makes it fail. A late UPDATE moves
-         * a held lock to the new lease, so that lease must stay. */
-        if (request->op == PAWLI_ORDERED_CREATE)
-            revoke_lease(op, op->new_lease);
-        finish(op, result, detail);
+        fail_transaction(op, result, detail);
         return;
     }
     if (op->reply->succeeded)
         request->ttl_ms = op->ttl_ms;
-    else
-        revoke_lease(op, op->new_lease);
+    else if (has_private_lease(op))
+        revoke_private_lease(op, op->new_lease);
 
-    if (reads_entry(request) && !decode_own_entry(op)) {
+    if (reads_entry(request) && !decode_own_entry(op))
         finish(op, PAWL_EINDETERMINATE, NULL);
-    } else if (request->lists) {
+    else if (request->lists)
         finish_list(op);
-    } else if (reads_entry(request)) {
+    else if (reads_entry(request))
         finish(op, 0, NULL);
-    } else if (!op->reply->succeeded) {
+    else if (!op->reply->succeeded)
         finish(op, PAWLI_ENTRY_CHANGED, NULL);
-    } else {
-        if (op->new_lease != 0 || request->op == PAWLI_ORDERED_REMOVE) {
-            revoke_lease(op, request->entry.session);
-            request->entry.session = op->new_lease;
-        }
-        request->entry.version = op->reply->header->revision;
-        finish(op, 0, NULL);
-    }
+    else
+        finish_write(op, op->reply->header->revision);
 }
 
 /* The steps are the write, the entry and the list, each if the request needs it. If the entry has
@@ -188,40 +362,36 @@ static void on_transaction(void *arg, int result, void *reply, const char *detai
 static bool send_transaction(struct operation *op)
 {
     const struct pawli_ordered_request *request = op->request;
-    bool create = request->op == PAWLI_ORDERED_CREATE;
     bool writes = request->op != PAWLI_ORDERED_READ && request->op != PAWLI_ORDERED_LIST;
-    Pawli__Compare unchanged = PAWLI__COMPARE__INIT, *conditions[] = { &unchanged };
-    Pawli__Put put = PAWLI__PUT__INIT;
-    Pawli__Delete remove = PAWLI__DELETE__INIT;
+    struct write write;
+    Pawli__Compare not_aborted = PAWLI__COMPARE__INIT, *conditions[2];
     Pawli__Range own = PAWLI__RANGE__INIT, list = PAWLI__RANGE__INIT, offset = PAWLI__RANGE__INIT;
-    Pawli__Op write = PAWLI__OP__INIT, read_own = PAWLI__OP__INIT;
-    Pawli__Op read_list = PAWLI__OP__INIT, read_offset = PAWLI__OP__INIT, *steps[4];
+    Pawli__Op read_own = PAWLI__OP__INIT, read_list = PAWLI__OP__INIT;
+    Pawli__Op read_offset = PAWLI__OP__INIT, *steps[4];
     Pawli__Txn txn = PAWLI__TXN__INIT;
-    struct pawli_etcd_keys keys;
+    char key[ABORT_KEY_SIZE];
 
-    pawli_etcd_keys(op->etcd->root, request->name->text, request->name->len,
-                    reads_entry(request) ? request->id : request->entry.key, &keys);
-    op->prefix_len = keys.first.len;
-    unchanged.key = put.key = remove.key = own.key = keys.entry;
+    prepare_write(op, request->op, &write);
+    op->prefix_len = write.keys.first.len;
+    txn.compare = conditions;
     txn.success = steps;
     if (writes) {
-        unchanged.target = PAWLI_ETCD_COMPARE_MOD_REVISION;
-        unchanged.mod_revision = create ? 0 : request->entry.version;
-        txn.compare = conditions;
-        txn.n_compare = 1;
-        put.value = pawli_etcd_bytes(request->value != NULL ? request->value : "");
-        put.lease = op->new_lease != 0 ? op->new_lease : request->entry.session;
-        write.put = request->op == PAWLI_ORDERED_REMOVE ? NULL : &put;
-        write.remove = request->op == PAWLI_ORDERED_REMOVE ? &remove : NULL;
-        steps[txn.n_success++] = &write;
+        conditions[txn.n_compare++] = &write.unchanged;
+        steps[txn.n_success++] = &write.step;
+    }
+    if (request->op == PAWLI_ORDERED_CREATE && op->shares_lease) {
+        not_aborted.target = PAWLI_ETCD_COMPARE_MOD_REVISION;
+        not_aborted.key = abort_key(op, key);
+        conditions[txn.n_compare++] = &not_aborted;
     }
     if (reads_entry(request)) {
+        own.key = write.keys.entry;
         read_own.range = &own;
         steps[txn.n_success++] = &read_own;
     }
     if (request->lists) {
-        list.key = keys.first;
-        list.range_end = keys.end;
+        list.key = write.keys.first;
+        list.range_end = write.keys.end;
         list.sort_order = SORT_DESCENDING;
         list.sort_target = SORT_BY_CREATE_REVISION;
         offset.key = pawli_etcd_bytes(op->etcd->offset_key);
@@ -235,43 +405,247 @@ static bool send_transaction(struct operation *op)
     return pawli_rpc_call(op->etcd, &pawli_etcd_txn, &txn.base, on_transaction, op) != NULL;
 }
 
-static void on_lease_granted(void *arg, int result, void *reply, const char *detail)
+static void send_alone(struct operation *op)
 {
-    struct operation *op = arg;
-    const Pawli__LeaseReply *lease = reply;
+    if (!send_transaction(op))
+        finish(op, PAWL_ENOMEM, NULL);
+}
 
-    if (result == 0 && (lease->id == 0 || lease->ttl < op->ttl_ms / 1000))
-        result = PAWL_EPROTOCOL;
-    if (result == 0) {
-        op->new_lease = lease->id;
-        result = send_transaction(op) ? 0 : PAWL_ENOMEM;
+/* ---- Batches of renewals ---- */
+
+/* Whether the error can be due to one of the batch's entries or leases, or to its size. */
+static bool may_succeed_alone(int error)
+{
+    return error == PAWL_ENOPERM || error == PAWL_ESERVER || error == PAWL_ENOTREADY ||
+           error == PAWL_EDEADLINE;
+}
+
+/* etcd renews all entries or none. One entry that has changed or is refused must not cost the other
+ * locks their renewal, so each is then sent again alone. */
+static void on_batch(void *arg, int result, void *reply, const char *detail)
+{
+    struct pawli_list *batch = arg;
+    const Pawli__TxnReply *txn = reply;
+    struct operation *op;
+
+    if (result == 0 && txn->header == NULL)
+        result = PAWL_EINDETERMINATE;
+    while ((op = PAWLI_LIST_POP(batch, struct operation, link)) != NULL) {
+        if (result == 0 && txn->succeeded)
+            finish_write(op, txn->header->revision);
+        else if (result == 0 || may_succeed_alone(result))
+            send_alone(op);
+        else
+            fail_transaction(op, result, detail);
     }
     pawli_grpc_free_reply(reply);
+    free(batch);
+}
+
+/* Sends the first renewals in one transaction. Returns false, and takes none, if out of memory. */
+static bool send_batch(struct pawli_etcd *etcd)
+{
+    struct pawli_list *batch = malloc(sizeof *batch);
+    struct write *writes = malloc(BATCH_MAX * sizeof *writes);
+    Pawli__Compare *conditions[BATCH_MAX];
+    Pawli__Op *steps[BATCH_MAX];
+    Pawli__Txn txn = PAWLI__TXN__INIT;
+    struct operation *op;
+    size_t n = 0;
+
+    if (batch == NULL || writes == NULL) {
+        free(batch);
+        free(writes);
+        return false;
+    }
+    pawli_list_init(batch);
+    while (n < BATCH_MAX &&
+           (op = PAWLI_LIST_POP(&etcd->renewals, struct operation, link)) != NULL) {
+        pawli_list_append(batch, &op->link);
+        prepare_write(op, PAWLI_ORDERED_UPDATE, &writes[n]);
+        conditions[n] = &writes[n].unchanged;
+        steps[n] = &writes[n].step;
+        n++;
+    }
+    txn.compare = conditions;
+    txn.success = steps;
+    txn.n_compare = txn.n_success = n;
+    if (pawli_rpc_call(etcd, &pawli_etcd_txn, &txn.base, on_batch, batch) == NULL)
+        on_batch(batch, PAWL_ENOMEM, NULL, NULL);
+    free(writes);
+    return true;
+}
+
+static void send_renewals(struct pawli_etcd *etcd)
+{
+    while (!pawli_list_empty(&etcd->renewals)) {
+        bool is_last = etcd->renewals.next == etcd->renewals.prev;
+
+        if (is_last || !send_batch(etcd))
+            send_alone(PAWLI_LIST_POP(&etcd->renewals, struct operation, link));
+    }
+}
+
+/* ---- Leases ---- */
+
+static int64_t new_lease_ms(const struct operation *op)
+{
+    return effective_lease_ms(&op->etcd->ordered, 0, op->request->lease_ms);
+}
+
+/* A CREATE is never batched. The entries of one transaction would have the same creation revision,
+ * and so the same token and no order. */
+static void send_with_lease(struct operation *op, int64_t lease)
+{
+    op->new_lease = lease;
+    if (op->request->op == PAWLI_ORDERED_UPDATE)
+        pawli_list_append(&op->etcd->renewals, &op->link);
+    else
+        send_alone(op);
+}
+
+static bool request_lease(struct operation *op, pawli_rpc_cb cb, void *arg)
+{
+    Pawli__LeaseGrant grant = PAWLI__LEASE_GRANT__INIT;
+
+    grant.ttl = new_lease_ms(op) / 1000;
+    return pawli_rpc_call(op->etcd, &lease_grant, &grant.base, cb, arg) != NULL;
+}
+
+/* Stores the id of a granted lease, or returns the error. Frees the reply. */
+static int decode_lease(int result, Pawli__LeaseReply *reply, int64_t lease_ms, int64_t *ret_id)
+{
+    if (result == 0 && (reply->id == 0 || reply->ttl < lease_ms / 1000))
+        result = PAWL_EPROTOCOL;
+    *ret_id = result == 0 ? reply->id : 0;
+    pawli_grpc_free_reply(reply);
+    return result;
+}
+
+static void on_private_lease(void *arg, int result, void *reply, const char *detail)
+{
+    struct operation *op = arg;
+    int64_t id;
+
+    result = decode_lease(result, reply, new_lease_ms(op), &id);
     if (result < 0)
         finish(op, result, detail);
+    else
+        send_with_lease(op, id);
+}
+
+static void on_shared_lease(void *arg, int result, void *reply, const char *detail)
+{
+    struct shared_lease *lease = arg;
+    struct operation *op;
+
+    result = decode_lease(result, reply, lease->lease_ms, &lease->id);
+    if (result < 0)
+        lease->n_writes_left = 0;
+    while ((op = PAWLI_LIST_POP(&lease->waiting, struct operation, link)) != NULL) {
+        if (result < 0)
+            finish(op, result, detail);
+        else
+            send_with_lease(op, lease->id);
+    }
+}
+
+static bool is_open(const struct shared_lease *lease)
+{
+    int64_t sharing_ns = lease->lease_ms * PAWLI_NS_PER_MS / PAWLI_LEASE_SHARING_DIVISOR;
+
+    return lease->n_writes_left > 0 && pawli_boot_ns() - lease->sent_ns < sharing_ns;
+}
+
+/* Returns NULL if out of memory. The caller must add an operation that waits for the lease. */
+static struct shared_lease *request_shared_lease(struct operation *op)
+{
+    struct shared_lease *lease = malloc(sizeof *lease);
+
+    if (lease == NULL || !request_lease(op, on_shared_lease, lease)) {
+        free(lease);
+        return NULL;
+    }
+    pawli_freeze_sample(op->etcd->ordered.env->freeze);
+    *lease = (struct shared_lease){ .lease_ms = new_lease_ms(op),
+                                    .sent_ns = pawli_boot_ns(),
+                                    .n_writes_left = WRITES_PER_LEASE_MAX };
+    pawli_list_init(&lease->waiting);
+    pawli_list_append(&op->etcd->shared_leases, &lease->link);
+    return lease;
+}
+
+/* Returns NULL if the operation needs a private lease. Frees the leases that are no longer used. */
+static struct shared_lease *find_or_request_shared_lease(struct operation *op)
+{
+    struct pawli_etcd *etcd = op->etcd;
+    size_t n_open = 0;
+
+    if (!op->request->may_share_lease)
+        return NULL;
+    FOR_EACH_SAFE (struct shared_lease, lease, &etcd->shared_leases, link) {
+        if (is_open(lease)) {
+            if (pawli_ordered_can_share_lease(&etcd->ordered, op->request, lease->sent_ns,
+                                              lease->lease_ms))
+                return lease;
+            n_open++;
+        } else if (pawli_list_empty(&lease->waiting)) {
+            pawli_list_remove(&lease->link);
+            free(lease);
+        }
+    }
+    return n_open < OPEN_LEASES_MAX ? request_shared_lease(op) : NULL;
+}
+
+static void assign_lease(struct operation *op)
+{
+    struct shared_lease *lease = find_or_request_shared_lease(op);
+
+    op->ttl_ms = new_lease_ms(op);
+    op->shares_lease = lease != NULL;
+    if (lease == NULL) {
+        if (!request_lease(op, on_private_lease, op))
+            finish(op, PAWL_ENOMEM, NULL);
+        return;
+    }
+    lease->n_writes_left--;
+    if (lease->sent_ns < op->submitted_ns)
+        op->ttl_ms -= (op->submitted_ns - lease->sent_ns + PAWLI_NS_PER_MS - 1) / PAWLI_NS_PER_MS;
+    if (lease->id == 0)
+        pawli_list_append(&lease->waiting, &op->link);
+    else
+        send_with_lease(op, lease->id);
+}
+
+/* Runs at the end of the loop's turn. A lease that is requested then is new enough for all
+ * operations of that turn. */
+static void queue_waiting_operations(struct pawli_etcd *etcd)
+{
+    struct operation *op;
+
+    while ((op = PAWLI_LIST_POP(&etcd->without_lease, struct operation, link)) != NULL)
+        assign_lease(op);
+    send_renewals(etcd);
 }
 
 static int submit(struct pawli_ordered_store *store, struct pawli_ordered_request *request)
 {
     struct operation *op = calloc(1, sizeof *op);
-    Pawli__LeaseGrant grant = PAWLI__LEASE_GRANT__INIT;
-    bool sent;
 
     if (op == NULL)
         return PAWL_ENOMEM;
     op->etcd = pawli_etcd_of(&store->base);
     op->request = request;
+    op->number = op->etcd->n_operations++;
+    op->submitted_ns = pawli_boot_ns();
     if (request->op == PAWLI_ORDERED_CREATE ||
         (request->op == PAWLI_ORDERED_UPDATE && request->lease_ms > 0)) {
-        op->ttl_ms = effective_lease_ms(store, 0, request->lease_ms);
-        grant.ttl = op->ttl_ms / 1000;
-        sent = pawli_rpc_call(op->etcd, &lease_grant, &grant.base, on_lease_granted, op) != NULL;
-    } else {
-        sent = send_transaction(op);
-    }
-    if (!sent)
+        pawli_list_append(&op->etcd->without_lease, &op->link);
+    } else if (!send_transaction(op)) {
         free(op);
-    return sent ? 0 : PAWL_ENOMEM;
+        return PAWL_ENOMEM;
+    }
+    return 0;
 }
 
 /* ---- The backend ---- */
@@ -285,6 +659,22 @@ static const struct pawli_ordered_transport transport = {
     .unwatch = pawli_etcd_unwatch,
     .effective_lease_ms = effective_lease_ms,
 };
+
+static void etcd_close(struct pawli_store *store)
+{
+    struct pawli_etcd *etcd = pawli_etcd_of(store);
+    struct shared_lease *lease;
+    struct operation *op;
+
+    pawli_ordered_close(&etcd->ordered);
+    pawli_channel_close(etcd);
+    pawli_list_splice(&etcd->without_lease, &etcd->renewals);
+    while ((op = PAWLI_LIST_POP(&etcd->without_lease, struct operation, link)) != NULL)
+        finish(op, PAWL_ECLOSED, NULL);
+    while ((lease = PAWLI_LIST_POP(&etcd->shared_leases, struct shared_lease, link)) != NULL)
+        free(lease);
+    free(etcd);
+}
 
 static int etcd_open(struct pawli_url *url, const struct pawli_store_env *env,
                      struct pawli_store **ret_store)
@@ -301,6 +691,10 @@ static int etcd_open(struct pawli_url *url, const struct pawli_store_env *env,
     if (etcd == NULL)
         return PAWL_ENOMEM;
     pawli_ordered_init(&etcd->ordered, &pawli_etcd_backend, &transport, env);
+    etcd->ordered.base.has_costly_renewals = true;
+    pawli_list_init(&etcd->shared_leases);
+    pawli_list_init(&etcd->without_lease);
+    pawli_list_init(&etcd->renewals);
     pawli_list_init(&etcd->watches);
     if (path_len > 0)
         (void)snprintf(etcd->root, sizeof etcd->root, "/%.*s/", (int)path_len, url->path);
@@ -308,7 +702,7 @@ static int etcd_open(struct pawli_url *url, const struct pawli_store_env *env,
                    etcd->root);
     rc = pawli_channel_open(etcd, url);
     if (rc < 0)
-        pawli_channel_close(&etcd->ordered.base);
+        etcd_close(&etcd->ordered.base);
     else
         *ret_store = &etcd->ordered.base;
     return rc;
@@ -319,16 +713,23 @@ static bool etcd_is_idle(const struct pawli_store *store)
     const struct pawli_etcd *etcd = pawli_etcd_of(store);
 
     return etcd->state == PAWLI_CHANNEL_UP && etcd->n_unary == 0 &&
+           pawli_list_empty(&etcd->without_lease) && pawli_list_empty(&etcd->renewals) &&
            pawli_list_empty(&etcd->queued) && pawli_list_empty(&etcd->watches);
+}
+
+static void etcd_flush(struct pawli_store *store)
+{
+    queue_waiting_operations(pawli_etcd_of(store));
+    pawli_channel_flush(store);
 }
 
 const struct pawli_backend pawli_etcd_backend = {
     .name = "etcd",
     .open = etcd_open,
     .start = pawli_channel_start,
-    .flush = pawli_channel_flush,
+    .flush = etcd_flush,
     .is_idle = etcd_is_idle,
-    .close = pawli_channel_close,
+    .close = etcd_close,
     .list = pawli_etcd_list,
     .diagnose = pawli_etcd_diagnose,
     .init = pawli_etcd_init,

@@ -526,11 +526,8 @@ void pawli_channel_start(struct pawli_store *store)
     pawli_dialer_start(current_dialer(etcd), NULL);
 }
 
-void pawli_channel_close(struct pawli_store *store)
+void pawli_channel_close(struct pawli_etcd *etcd)
 {
-    struct pawli_etcd *etcd = pawli_etcd_of(store);
-
-    pawli_ordered_close(&etcd->ordered);
     etcd->state = PAWLI_CHANNEL_CLOSED;
     pawli_loop_unwatch(&etcd->watch);
     pawli_grpc_close(&etcd->grpc);
@@ -542,5 +539,4 @@ void pawli_channel_close(struct pawli_store *store)
     pawli_loop_timer_clear(etcd->ordered.env->loop, &etcd->timer);
     clear_token(etcd);
     pawli_tls_free_roots(&etcd->roots);
-    free(etcd);
 }

@@ -58,6 +58,12 @@ struct pawli_etcd {
     char root[PAWLI_ETCD_ROOT_SIZE]; /* "" or "/PATH/" */
     char offset_key[PAWLI_ETCD_ROOT_SIZE + sizeof PAWLI_ETCD_OFFSET_KEY];
 
+    /* backend.c */
+    struct pawli_list shared_leases;
+    /* Operations that wait for the end of the loop's turn: to get a lease, and to form a batch. */
+    struct pawli_list without_lease, renewals;
+    uint64_t n_operations;
+
     /* channel.c */
     struct pawli_credentials *credentials;
     struct pawli_tls_config tls;
@@ -114,11 +120,12 @@ static inline struct pawli_etcd *pawli_etcd_of(const struct pawli_store *store)
 /* channel.c. The functions that take a pawli_store are those of struct pawli_backend. */
 extern const struct pawli_grpc_method pawli_etcd_range, pawli_etcd_txn;
 
-/* Close the store even after an error. */
+/* Close the channel even after an error. */
 int pawli_channel_open(struct pawli_etcd *etcd, const struct pawli_url *url);
 void pawli_channel_start(struct pawli_store *store);
 void pawli_channel_flush(struct pawli_store *store);
-void pawli_channel_close(struct pawli_store *store);
+/* Fails all calls. */
+void pawli_channel_close(struct pawli_etcd *etcd);
 
 /* Copies and queues a request. cb may be NULL, and never runs inside this call. The handle is valid
  * until the last callback. Returns NULL if out of memory or closed. */

@@ -117,8 +117,6 @@ static bool revoke_entry(struct query *q, const struct pawli_entry *entry)
     unsigned needed = native ? PAWL_FORCE_NOW : PAWL_FORCE_NOW | PAWL_FORCE_FOREIGN;
 
     q->request.entry = *entry;
-    if (!native)
-        q->request.entry.session = 0;
     /* An entry without holds only serves a minimum hold, so nobody is working under it. */
     if ((q->query->flags & needed) == needed || (native && record.n_holds == 0)) {
         submit(q, PAWLI_ORDERED_REMOVE);

@@ -16,7 +16,7 @@
  *    conflicting entry left ahead of it.
  * 3. A hold counts its lease only from an acknowledged write that listed it in the current entry.
  * 4. A write that replaces the lease of an entry with holds covers every deadline that a handle may
- *    have been given, in any process.
+ *    have been given, in any process. So does a shared lease that the transport uses instead.
  * 5. The hold that a request in flight adds or drops is not finished before the reply.
  * 6. An unfinished hold is granted, or has something that will move it on: a request in flight, a
  *    timer, or, while it is acquiring, a place in the backlog or among the view's waiters.
@@ -609,7 +609,7 @@ static void apply_list(struct contender *c)
 
 static int apply_entry(struct contender *c, const struct pawli_entry *entry)
 {
-    bool same_session = entry->session == c->entry.session;
+    bool same_session;
     char *value;
 
     if (entry->created == 0 || entry->created != c->entry.created)
@@ -619,6 +619,9 @@ static int apply_entry(struct contender *c, const struct pawli_entry *entry)
     value = strdup(entry->value);
     if (value == NULL)
         return PAWL_ENOMEM;
+    /* The owner's next entry can have the same shared lease as its last. That lease must count as
+     * new, so compare only after MISSING has cleared the copy. */
+    same_session = entry->session == c->entry.session;
     c->entry = *entry;
     c->entry.value = NULL;
     set_value(c, value);
@@ -876,6 +879,22 @@ static void request_list(struct contender *c, enum pawli_ordered_op op)
         pawli_view_begin_list(c->view);
 }
 
+/* A shared lease has partly run out, so a caller that relies on the full length gets its own.
+ *
+ * So does a write that record_lease() has lengthened, because the store may round that length up. A
+ * later write on the same lease could then promise more than the owner's other processes have read
+ * in the entry, and they would see no new lease that warns them. */
+static bool may_share_lease(struct contender *c, enum purpose purpose, int64_t lease_ms)
+{
+    const struct pawli_renewal *renewal = c->attempt.renewal;
+    const struct hold *h = c->attempt.hold;
+
+    if (purpose == RENEW)
+        return !renewal->is_extend && lease_ms == effective_lease_ms(c, renewal->lease_ms);
+    return purpose == ADD_HOLD && (h->base.flags & (PAWL_CONFIRM | PAWL_NO_RENEW)) == 0 &&
+           lease_ms == effective_lease_ms(c, h->base.lease_ms);
+}
+
 /* The caller has set the attempt's hold or renewal, and the value of a CREATE or UPDATE. */
 static void submit(struct contender *c, enum purpose purpose, enum pawli_ordered_op op,
                    int64_t lease_ms)
@@ -895,6 +914,8 @@ static void submit(struct contender *c, enum purpose purpose, enum pawli_ordered
         .value = attempt->value,
         .lease_ms = lease_ms,
         .renews = purpose == RENEW,
+        .may_share_lease = may_share_lease(c, purpose, lease_ms),
+        .promised_ns = c->promised_ns,
         .lists = op == PAWLI_ORDERED_LIST,
         .done = on_reply,
     };
@@ -1409,6 +1430,12 @@ int pawli_ordered_renew(struct pawli_store *store, struct pawli_renewal *renewal
     return 0;
 }
 
+int pawli_ordered_extend(struct pawli_store *store, struct pawli_renewal *renewal)
+{
+    renewal->is_extend = true;
+    return pawli_ordered_renew(store, renewal);
+}
+
 int pawli_ordered_status(const struct pawli_store *store, const char **ret_detail)
 {
     *ret_detail = store_of(store)->detail;
@@ -1493,6 +1520,24 @@ void pawli_ordered_set_stalled(struct pawli_ordered_store *store, size_t n_stall
     if (n_stalled > store->n_stalled)
         pawli_loop_timer_set(store->env->loop, &store->admission_timer, 0);
     store->n_stalled = n_stalled;
+}
+
+bool pawli_ordered_can_share_lease(const struct pawli_ordered_store *store,
+                                   const struct pawli_ordered_request *request, int64_t sent_ns,
+                                   int64_t lease_ms)
+{
+    int64_t lease_ns = lease_ms * PAWLI_NS_PER_MS;
+
+    if (lease_ms != request->lease_ms ||
+        pawli_boot_ns() - sent_ns >= lease_ns / PAWLI_LEASE_SHARING_DIVISOR)
+        return false;
+    /* Another process of the owner may have renewed the entry after this lease began. Moving the
+     * entry to this lease would then end the lock before that process's deadline. */
+    if (sent_ns + lease_ns < request->promised_ns)
+        return false;
+    /* The boot clock stands still while a virtual machine is frozen. A lease from before the freeze
+     * then looks new, and the lock would expire long before its holder's deadline. */
+    return pawli_freeze_since_ns(store->env->freeze, sent_ns, lease_ms) == 0;
 }
 
 void pawli_ordered_session_lost(struct pawli_ordered_store *store, int64_t session)

@@ -29,6 +29,9 @@
  * exceeds 1 MB, the whole ensemble stops and may not restart (ZOOKEEPER-4306). */
 #define PAWLI_SESSION_BYTES_MAX (512 * 1024)
 
+/* A shared lease takes new entries for this part of its length. They lose as much of their time. */
+#define PAWLI_LEASE_SHARING_DIVISOR 30
+
 /* Result of UPDATE and REMOVE if the entry is gone or has another version. */
 #define PAWLI_ENTRY_CHANGED 51
 
@@ -39,6 +42,8 @@ struct pawli_entry {
     int limit;
     /* It has been removed or has expired, but the store still keeps its place. Only in a list. */
     bool has_ended;
+    /* For the transport's use: this client created `session`, and only for this entry. */
+    bool has_private_lease;
     const char *foreign_detail; /* pawli_foreign_detail() if pawl did not write it, or NULL */
 
     /* A list may leave the rest zero, unless the request asks for details. */
@@ -64,7 +69,7 @@ enum pawli_ordered_op {
      * With lease_ms > 0 this is also the renewal. With 0 the expiry stays as it is, and the entry
      * may belong to another client. */
     PAWLI_ORDERED_UPDATE,
-    /* Deletes `entry` if it is unchanged. Its session is 0 if another library created it. */
+    /* Deletes `entry` if it is unchanged. */
     PAWLI_ORDERED_REMOVE
 };
 
@@ -78,6 +83,9 @@ struct pawli_ordered_request {
     const char *value;
     int64_t lease_ms;
     bool renews; /* the UPDATE renews a granted hold, so it cannot lead to a grant */
+    /* The entry may get a lease that began shortly before: see pawli_ordered_can_share_lease(). */
+    bool may_share_lease;
+    int64_t promised_ns; /* no handle of the entry has a later deadline */
 
     /* What a list must provide. */
     bool lists;        /* set for LIST, and for a CREATE that also lists after its write */
@@ -192,6 +200,12 @@ void pawli_ordered_set_stalled(struct pawli_ordered_store *store, size_t n_stall
 /* The entries of this session are gone. Holders lose their locks, and waiters queue again. */
 void pawli_ordered_session_lost(struct pawli_ordered_store *store, int64_t session);
 
+/* Whether a request with may_share_lease can use an existing lease of lease_ms, which this client
+ * requested at sent_ns. Call pawli_freeze_sample() before requesting such a lease. */
+bool pawli_ordered_can_share_lease(const struct pawli_ordered_store *store,
+                                   const struct pawli_ordered_request *request, int64_t sent_ns,
+                                   int64_t lease_ms);
+
 /* Calls unwatch and frees the watch. For a whole queue, the event is PAWLI_WATCH_UNKNOWN. */
 void pawli_watch_fired(struct pawli_ordered_watch *watch, enum pawli_watch_event event);
 /* For a whole queue: this key was deleted at this revision. The key is empty if unknown entries may
@@ -221,13 +235,14 @@ void pawli_ordered_release(struct pawli_store *store, struct pawli_hold *hold, i
                            int64_t expiry_ns);
 int pawli_ordered_release_detached(struct pawli_store *store, struct pawli_hold *hold);
 int pawli_ordered_renew(struct pawli_store *store, struct pawli_renewal *renewal);
+int pawli_ordered_extend(struct pawli_store *store, struct pawli_renewal *renewal);
 int pawli_ordered_query(struct pawli_store *store, struct pawli_query *query);
 
 #define PAWLI_ORDERED_FUNCTIONS                                                                    \
     .acquire = pawli_ordered_acquire, .cancel = pawli_ordered_cancel,                              \
     .detach = pawli_ordered_detach, .release_detached = pawli_ordered_release_detached,            \
-    .release = pawli_ordered_release, .renew = pawli_ordered_renew, .extend = pawli_ordered_renew, \
-    .query = pawli_ordered_query, .status = pawli_ordered_status, .outage = pawli_ordered_outage,  \
-    .stats = pawli_ordered_stats
+    .release = pawli_ordered_release, .renew = pawli_ordered_renew,                                \
+    .extend = pawli_ordered_extend, .query = pawli_ordered_query, .status = pawli_ordered_status,  \
+    .outage = pawli_ordered_outage, .stats = pawli_ordered_stats
 
 #endif

@@ -14,7 +14,7 @@
 #include "platform/libc.h"
 #include "util/random.h"
 
-#define MAGIC "pawl1"
+#define MAGIC "pawl2"
 #define HEADER_SIZE 192
 #define COUNT_DIGITS 6
 #define COUNT_MAX 999999

@@ -1,6 +1,6 @@
 /* The value of an entry, and the rule that decides which entries hold the lock.
  *
- *     pawl1 MODE LIMIT REVOKED QUEUED SINCE LEASE TTL HARD_DEADLINE MIN_HOLD_END
+ *     pawl2 MODE LIMIT REVOKED QUEUED SINCE LEASE TTL HARD_DEADLINE MIN_HOLD_END
  *     PROCESS
  *     OWNER
  *     HOLD_ID COUNT MODE  (one line for each hold)

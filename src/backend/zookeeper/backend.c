@@ -29,6 +29,9 @@
 #define CREATE_ATTEMPTS_MAX 8
 /* The name of a contender's node, a slash, and the length of the path. */
 #define PATH_OVERHEAD_BYTES 71
+#define BATCH_MAX 128
+/* A server disconnects a client whose request exceeds jute.maxbuffer, by default 1 MB. */
+#define BATCH_BYTES_MAX ((size_t)64 * 1024)
 #define PATH_SIZE (PAWLI_ZK_ROOT_SIZE + PAWLI_ZK_NAME_SIZE + PAWLI_ENTRY_KEY_SIZE + 1)
 
 /* ---- Sessions ---- */
@@ -394,18 +397,22 @@ static void finish_write(struct pawli_zk_task *task)
         pawli_zk_fail(task, rc);
 }
 
-static void on_updated(int rc, const struct Stat *stat, const void *data)
+static void apply_update(struct operation *op, const struct Stat *stat)
 {
-    struct operation *op = pawli_zk_replied(rc, data);
-
-    op->rc = rc;
-    if (rc != ZOK)
-        return;
     copy_stat(&op->request->entry, stat);
     /* The nodes of an expired session can briefly outlive it, and the next session can still write
      * to them. Such a node is about to be deleted, so the write promises no time. */
     if (stat->ephemeralOwner != op->task.session->id.client_id)
         op->request->ttl_ms = 0;
+}
+
+static void on_updated(int rc, const struct Stat *stat, const void *data)
+{
+    struct operation *op = pawli_zk_replied(rc, data);
+
+    op->rc = rc;
+    if (rc == ZOK)
+        apply_update(op, stat);
 }
 
 static void start_update(struct pawli_zk_task *task)
@@ -449,6 +456,102 @@ static void start_remove(struct pawli_zk_task *task)
     }
 }
 
+/* Renewals that were submitted in the same turn of the loop, and are sent in one multi. */
+struct pawli_zk_batch {
+    struct pawli_zk_task task;
+    size_t n_operations;
+    size_t bytes; /* of their paths and values */
+    struct operation *operations[BATCH_MAX];
+    zoo_op_result_t results[BATCH_MAX];
+    struct Stat stats[BATCH_MAX];
+};
+
+static struct pawli_zk_batch *close_batch(struct pawli_zk_task *task)
+{
+    struct pawli_zk_batch *batch = (struct pawli_zk_batch *)task;
+
+    if (task->session->open_batch == batch)
+        task->session->open_batch = NULL;
+    return batch;
+}
+
+static void fail_batch(struct pawli_zk_task *task, int error, const char *detail)
+{
+    struct pawli_zk_batch *batch = close_batch(task);
+
+    for (size_t i = 0; i < batch->n_operations; i++)
+        finish(&batch->operations[i]->task, error, detail);
+    free(batch);
+}
+
+static void send_each_alone(struct pawli_zk_batch *batch)
+{
+    for (size_t i = 0; i < batch->n_operations; i++)
+        pawli_zk_submit(batch->task.session, &batch->operations[i]->task);
+    free(batch);
+}
+
+/* ZooKeeper renews all entries or none. One entry that has changed or is refused must not cost the
+ * other locks their renewal. */
+static void finish_batch(struct pawli_zk_task *task)
+{
+    struct pawli_zk_batch *batch = (struct pawli_zk_batch *)task;
+
+    if (task->rc != ZOK) {
+        send_each_alone(batch);
+        return;
+    }
+    for (size_t i = 0; i < batch->n_operations; i++) {
+        apply_update(batch->operations[i], &batch->stats[i]);
+        finish(&batch->operations[i]->task, 0, NULL);
+    }
+    free(batch);
+}
+
+static void start_batch(struct pawli_zk_task *task)
+{
+    struct pawli_zk_batch *batch = close_batch(task);
+    zoo_op_t writes[BATCH_MAX];
+
+    if (batch->n_operations == 1) {
+        send_each_alone(batch);
+        return;
+    }
+    task->step = finish_batch;
+    for (size_t i = 0; i < batch->n_operations; i++) {
+        struct operation *op = batch->operations[i];
+        const struct pawli_ordered_request *request = op->request;
+
+        set_ttl(op);
+        zoo_set_op_init(&writes[i], entry_path(op, request->entry.key), request->value,
+                        (int)strlen(request->value), (int)request->entry.version, &batch->stats[i]);
+    }
+    pawli_zk_sent(task, zoo_amulti(task->session->handle, (int)batch->n_operations, writes,
+                                   batch->results, pawli_zk_on_void, task));
+}
+
+/* Returns false if out of memory. */
+static bool add_to_batch(struct pawli_zk_session *session, struct operation *op)
+{
+    struct pawli_zk_batch *batch = session->open_batch;
+    size_t bytes = op->parent_len + PATH_OVERHEAD_BYTES + strlen(op->request->value);
+
+    if (batch == NULL || batch->n_operations == BATCH_MAX ||
+        batch->bytes + bytes > BATCH_BYTES_MAX) {
+        batch = session->open_batch = calloc(1, sizeof *batch);
+        if (batch == NULL)
+            return false;
+        batch->task.step = start_batch;
+        batch->task.fail = fail_batch;
+        pawli_zk_submit(session, &batch->task);
+    }
+    op->task.session = session;
+    op->task.submitted_ns = pawli_boot_ns();
+    batch->operations[batch->n_operations++] = op;
+    batch->bytes += bytes;
+    return true;
+}
+
 /* ZooKeeper orders requests only within a session. A read on another session could miss a write
  * whose reply was lost, so all requests for an entry use the entry's session. */
 static int submit(struct pawli_ordered_store *ordered, struct pawli_ordered_request *request)
@@ -472,7 +575,8 @@ static int submit(struct pawli_ordered_store *ordered, struct pawli_ordered_requ
     op->task.fail = finish;
     op->request = request;
     op->parent_len = lock_path(store, request->name, op->path);
-    pawli_zk_submit(session, &op->task);
+    if (request->op != PAWLI_ORDERED_UPDATE || request->lease_ms == 0 || !add_to_batch(session, op))
+        pawli_zk_submit(session, &op->task);
     return 0;
 }
 
@@ -660,6 +764,7 @@ static int zk_open(struct pawli_url *url, const struct pawli_store_env *env,
     if (store == NULL)
         return PAWL_ENOMEM;
     pawli_ordered_init(&store->ordered, &pawli_zookeeper_backend, &transport, env);
+    store->ordered.base.has_costly_renewals = true;
     pawli_list_init(&store->watches);
     store->status_changed = on_status_changed;
     store->node_changed = on_node_changed;

@@ -91,7 +91,8 @@ struct pawli_zk_session {
 
     /* The owner's. */
     struct pawli_zk_session *next;
-    size_t n_ephemerals; /* an upper bound */
+    size_t n_ephemerals;               /* an upper bound */
+    struct pawli_zk_batch *open_batch; /* still queued, so it can take more renewals; or NULL */
 
     /* Private. */
     enum pawli_zk_state state;

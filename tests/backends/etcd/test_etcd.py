@@ -1,17 +1,21 @@
-"""etcd: lost replies, leader changes, authentication, etcdctl lock, and moving from Redis."""
+"""etcd: lost replies, shared leases, leader changes, authentication, etcdctl lock, migration."""
 import base64
+import collections
 import contextlib
 import json
 import re
+import shutil
 import socket
 import sqlite3
+import struct
 import subprocess
 import threading
 import time
 
 import pytest
 
-from cases import TIMEOUT_S, await_true
+from actor import CONFIRM, NO_RENEW
+from cases import BUILD, TIMEOUT_S, await_true
 from orders_harness import Instance
 from pawl_cli import BUSY, DENIED, LOST, REFUSED, UNREACHABLE, pawl, try_lock
 from proxy import Proxy, shut_down
@@ -19,6 +23,8 @@ from stores.base import free_port
 from stores.etcd import Etcd
 
 PATIENT = "command_timeout=10s&connect_timeout=10s&release_timeout=10s"
+LONG_MS = 3_600_000  # a shared lease of this length takes new entries for two minutes
+OWNER = "ab" * 16
 
 
 @pytest.fixture
@@ -33,6 +39,15 @@ def entries(etcd, prefix="k/"):
     return json.loads(reply).get("kvs", [])
 
 
+def lease_of(etcd, name):
+    entry, = entries(etcd, f"{name}/")
+    return entry["lease"]
+
+
+def leases(etcd):
+    return {int(word, 16) for word in etcd.etcdctl("lease", "list").splitlines()[1:]}
+
+
 def listed(url):
     return [row["key"] for row in json.loads(pawl(url, "ls", "--json", code=0).out)]
 
@@ -45,11 +60,12 @@ class CuttingProxy(Proxy):
     """Disconnects the client at the next request that contains `marker`.
 
     The server gets that request at once, or with `delay` only when deliver() is called.
+    With `through`, it forwards to that proxy, and waits until that one has disconnected the client.
     """
 
-    def __init__(self, etcd, marker=None, delay=False):
-        super().__init__(etcd.members[0].port)
-        self.marker, self.delay = marker, delay
+    def __init__(self, etcd, marker=None, delay=False, through=None):
+        super().__init__((through or etcd.members[0]).port)
+        self.marker, self.delay, self.through = marker, delay, through
         self.held = self.held_number = None
         self.replies, self.delivered = b"", threading.Event()
         self.url = f"etcd://127.0.0.1:{self.port}?{PATIENT}"
@@ -59,6 +75,8 @@ class CuttingProxy(Proxy):
             self.replies += data
             return b""
         if not (to_server and self.marker and self.marker in data):
+            return data
+        if self.through and not self.through.held:
             return data
         self.marker, self.held, self.held_number = None, data, number
         if not self.delay:
@@ -86,7 +104,7 @@ class CuttingProxy(Proxy):
 
 @pytest.mark.parametrize("delay", [False, True])
 def test_interrupted_acquire_leaves_no_orphan(etcd, delay):
-    with CuttingProxy(etcd, b"pawl1 ", delay) as proxy:
+    with CuttingProxy(etcd, b"pawl2 ", delay) as proxy:
         try_lock(proxy.url, code=0)
         if delay:
             proxy.deliver()
@@ -95,7 +113,7 @@ def test_interrupted_acquire_leaves_no_orphan(etcd, delay):
 
 @pytest.mark.parametrize("delay", [False, True])
 def test_interrupted_release_is_repeated_and_spares_the_owners_next_lock(etcd, job, delay):
-    owner = ["--owner", "ab" * 16]
+    owner = ["--owner", OWNER]
     with CuttingProxy(etcd, delay=delay) as proxy:
         holder = job(proxy.url, *owner)
         token = holder.token()
@@ -111,7 +129,7 @@ def test_lost_renewal_reply_keeps_the_lock(etcd, job):
     with CuttingProxy(etcd) as proxy:
         holder = job(proxy.url, "--lease", "6s")
         holder.token()
-        proxy.marker = b"pawl1 "
+        proxy.marker = b"pawl2 "
         await_true(lambda: proxy.held, "the renewal")
         await_true(lambda: entries(etcd)[0]["version"] >= 3, "the second attempt")
         holder.finish()
@@ -129,7 +147,7 @@ def test_revoking_a_lease_after_its_renewal_keeps_the_lock(etcd, job):
 
 
 def test_reentry_from_another_process_never_shortens_the_lease(etcd, job):
-    owner = ["--owner", "ab" * 16]
+    owner = ["--owner", OWNER]
     token = job(etcd.url, *owner, "--lease", "10m").token()
     assert job(etcd.url, *owner, "--lease", "5s").token() == token
     lease = etcd.etcdctl("lease", "timetolive", f"{entries(etcd)[0]['lease']:x}", "-w", "json")
@@ -151,7 +169,7 @@ def test_waiter_keeps_waiting_when_its_predecessor_gives_up(etcd, job):
 
 def test_waiter_that_becomes_a_reader_stays_behind_the_writer(etcd, job):
     """The owner's entry becomes shared when its other process gives up."""
-    owner = ["--owner", "ab" * 16]
+    owner = ["--owner", OWNER]
     jobs = []
     for options in ([], ["--shared"], owner):
         jobs.append(job(etcd.url, *options))
@@ -293,7 +311,7 @@ def test_password_authentication_and_token_refresh(job):
         token = holder.token()
         waiter = job(url)
         await_true(lambda: etcd.etcdctl("--user=root:root", "get", "--prefix", "/locks/")
-                   .count("pawl1") == 2, "the waiter is queued")
+                   .count("pawl2") == 2, "the waiter is queued")
         for change in ("disable", "enable"):  # invalidates all tokens
             etcd.etcdctl("--user=root:root", "auth", change)
         holder.finish()
@@ -393,7 +411,7 @@ def test_deletion_in_another_lock_grants_nothing(etcd, actor):
     """The proxy attaches the waiter's watch to another lock, which has the same holder."""
     holder, is_misrouted = actor(etcd.url), threading.Event()
     for key in ("right", "wrong"):
-        holder.hold(key, key=key, owner="ab" * 16)
+        holder.hold(key, key=key, owner=OWNER)
 
     def change(_, to_server, data):
         if to_server and re.search(rb"\n.\n\x06right/\x12\x06right0\x2a", data, re.S):
@@ -409,3 +427,244 @@ def test_deletion_in_another_lock_grants_nothing(etcd, actor):
         time.sleep(0.2)  # The server confirms a watch in a message that the proxy cannot parse.
         holder.release("wrong")
         assert waiter.got("w").result == "PAWL_EBUSY"
+
+
+# ---- Shared leases ----
+
+def share_a_lease(client, name="other"):
+    """The client's next locks of this length get the same lease."""
+    client.hold(name, key=name, lease=LONG_MS)
+
+
+@pytest.mark.parametrize("how", ["release", "break", "reentry"])
+def test_lock_that_leaves_a_shared_lease_spares_the_others(etcd, actor, how):
+    client = actor(etcd.url)
+    share_a_lease(client)
+    client.hold("k", lease=LONG_MS, owner=OWNER)
+    assert lease_of(etcd, "k") == lease_of(etcd, "other")
+    if how == "release":
+        client.release("k")
+    elif how == "break":
+        pawl(etcd.url, "break", "--now", "--yes", "k", code=0)
+    else:
+        pawl(etcd.url, "run", "--owner", OWNER, "k", "--", "true", code=0)
+    try_lock(etcd.url, "other", code=BUSY)
+
+
+def test_holder_counts_only_the_rest_of_a_shared_lease(etcd, actor):
+    client = actor(etcd.url)
+    share_a_lease(client)
+    time.sleep(1)
+    client.hold("k", lease=LONG_MS)
+    first_ms, second_ms = (int(client.query("remaining", name)[0]) for name in ("other", "k"))
+    assert lease_of(etcd, "k") == lease_of(etcd, "other")
+    assert second_ms <= first_ms + 100  # The drift margin is smaller for a shorter time.
+
+
+def test_acquire_and_release_take_one_request_each(etcd, actor):
+    client = actor(etcd.url)
+    share_a_lease(client)
+    before = etcd.members[0].traffic()[0]
+    for i in range(20):
+        client.hold(f"k{i}", lease=LONG_MS)
+        client.release(f"k{i}")
+    assert etcd.members[0].traffic()[0] - before == 40
+
+
+def test_locks_that_are_acquired_together_have_different_tokens(etcd, actor):
+    assert len({event.token for event in actor(etcd.url).hold_many(100, LONG_MS)}) == 100
+
+
+def test_lease_has_a_limited_number_of_keys(etcd, actor):
+    """With authentication, the cost of a write grows with that number."""
+    actor(etcd.url).hold_many(300, LONG_MS)
+    keys_by_lease = collections.Counter(entry["lease"] for entry in entries(etcd, "k"))
+    assert sorted(keys_by_lease.values()) == [44, 128, 128]
+
+
+@pytest.mark.parametrize("delay", [False, True])
+def test_interrupted_acquire_leaves_no_orphan_on_a_shared_lease(etcd, actor, delay):
+    with CuttingProxy(etcd, delay=delay) as proxy:
+        client = actor(proxy.url)
+        share_a_lease(client)
+        proxy.marker = b"pawl2 "
+        assert client.acquire("k", lease=LONG_MS) == "PAWL_OK"
+        assert lease_of(etcd, "k") != lease_of(etcd, "other"), "a late abort could match this entry"
+        client.release("k")
+        await_true(lambda: entries(etcd, "pawl:aborted-"), "the abort")
+        if delay:
+            proxy.deliver()
+    assert not entries(etcd)
+    try_lock(etcd.url, "other", code=BUSY)
+
+
+def test_late_abort_of_an_acquire_spares_the_granted_lock(etcd, actor):
+    """The entry is created without a reply. The request to undo that arrives after the grant."""
+    with CuttingProxy(etcd) as first, CuttingProxy(etcd, delay=True, through=first) as second:
+        client = actor(second.url)
+        share_a_lease(client)
+        first.marker = second.marker = b"pawl:aborted-"
+        assert client.acquire("k", lease=LONG_MS) == "PAWL_OK"
+        second.deliver()
+        await_true(lambda: entries(etcd, "pawl:aborted-"), "the abort")
+    try_lock(etcd.url, code=BUSY)
+
+
+def test_reentry_does_not_move_a_lock_to_a_lease_that_ends_earlier(etcd, actor):
+    inner, outer = actor(etcd.url), actor(etcd.url)
+    share_a_lease(inner)
+    outer.hold("k", lease=LONG_MS, owner=OWNER)
+    inner.hold("k", lease=LONG_MS, owner=OWNER)
+    assert lease_of(etcd, "k") != lease_of(etcd, "other")
+
+
+def test_lease_that_is_lengthened_for_another_process_is_private(etcd, actor):
+    inner, outer = actor(etcd.url), actor(etcd.url)
+    outer.hold("k", lease=LONG_MS, owner=OWNER)
+    inner.hold("k", lease=LONG_MS // 2, owner=OWNER)
+    share_a_lease(inner)
+    assert lease_of(etcd, "k") != lease_of(etcd, "other")
+
+
+@pytest.mark.parametrize("how", ["no_renew", "confirm", "extend"])
+def test_full_lease_is_private_and_revoked_at_release(etcd, actor, how):
+    client = actor(etcd.url)
+    share_a_lease(client)
+    flags = {"no_renew": NO_RENEW, "confirm": CONFIRM, "extend": 0}[how]
+    assert client.acquire("k", lease=LONG_MS, flags=flags) == "PAWL_OK"
+    if how == "extend":
+        client.query("extends", "k", 3)
+    assert lease_of(etcd, "k") != lease_of(etcd, "other")
+    client.release("k")
+    await_true(lambda: leases(etcd) == {lease_of(etcd, "other")}, "the revocation")
+
+
+def test_many_lease_lengths_leave_few_leases_behind(etcd, actor):
+    client = actor(etcd.url)
+    for i in range(30):
+        client.hold(f"k{i}", lease=LONG_MS - 1000 * i)
+        client.release(f"k{i}")
+    await_true(lambda: len(leases(etcd)) <= 8, "the revocations")
+
+
+def test_lease_from_before_a_freeze_is_not_reused(etcd, actor, tmp_path, monkeypatch):
+    (clock := tmp_path / "clock").write_bytes(struct.pack("q", 0))
+    with monkeypatch.context() as patch:
+        patch.setenv("LD_PRELOAD", shutil.copy(f"{BUILD}/tests/lib/libclock_shim.so", tmp_path))
+        patch.setenv("PAWL_CLOCK_FILE", str(clock))
+        patch.setenv("ASAN_OPTIONS", "verify_asan_link_order=0", prepend=":")
+        client = actor(etcd.url)
+    share_a_lease(client)
+    old = lease_of(etcd, "other")
+    with clock.open("r+b") as file:
+        file.write(struct.pack("q", 300 * 10**9))
+    client.hold("k", lease=LONG_MS)
+    assert lease_of(etcd, "k") != old
+
+
+@pytest.mark.parametrize("wait_ms", [0, 5000])
+def test_shared_lease_that_has_vanished_is_replaced(etcd, actor, wait_ms):
+    client = actor(etcd.url)
+    share_a_lease(client)
+    etcd.etcdctl("lease", "revoke", f"{lease_of(etcd, 'other'):x}")
+    assert client.acquire("k", lease=LONG_MS, wait=wait_ms) == "PAWL_OK"
+
+
+def test_application_keys_get_no_entry_on_a_shared_lease(etcd, actor):
+    client = actor(etcd.url)
+    share_a_lease(client)
+    etcd.etcdctl("put", "k/1", "data")
+    assert client.acquire("k", lease=LONG_MS) == "PAWL_EWRONGTYPE"
+    assert len(entries(etcd, "")) == 2 and entries(etcd, "other/")
+
+
+def test_crashed_holders_locks_end_with_their_lease(etcd, actor):
+    """etcd expires leases at a limited rate, so there must be few of them."""
+    client, successor = actor(etcd.url), actor(etcd.url)
+    client.hold_many(300, 3000)
+    client.kill()
+    assert len(leases(etcd)) < 60
+    assert successor.acquire("k", key="k150", wait=15000) == "PAWL_OK"
+
+
+# ---- Batched renewals ----
+
+def await_renewal_of_all(etcd, prefix, count, *flags):
+    """Returns the entries, once this many have been written again."""
+    def renewed():
+        time.sleep(0.2)
+        reply = json.loads(etcd.etcdctl(*flags, "get", "--prefix", prefix, "-w", "json"))
+        found = [entry for entry in reply["kvs"] if entry["mod_revision"] > revision]
+        return len(found) >= count and found
+
+    revision = etcd.members[0].traffic()[1]
+    return await_true(renewed, "the renewals", 30)
+
+
+def test_renewals_that_are_due_together_take_few_transactions(etcd, actor):
+    client = actor(etcd.url)
+    client.hold_many(300, 9000)
+    renewed = await_renewal_of_all(etcd, "k", 300)
+    assert len({entry["mod_revision"] for entry in renewed}) < 60
+    assert not client.losses(300)
+
+
+def test_handoff_is_confirmed_without_waiting_for_a_batch(etcd, actor):
+    holder, waiter = actor(etcd.url), actor(etcd.url)
+    holder.hold("k")
+    waiter.acq("k", lease=LONG_MS)
+    await_entries(etcd, 2)
+    time.sleep(1.1)  # A write of the last second would need no confirmation.
+    holder.release("k")
+    assert waiter.got("k").result == "PAWL_OK"
+    await_true(lambda: entries(etcd)[0]["version"] == 2, "the confirmation")
+
+
+@pytest.mark.parametrize("options", [[], ["--max-txn-ops=4"]], ids=["default", "small-limit"])
+def test_broken_locks_do_not_fail_their_batch(actor, options):
+    with Etcd(options=options) as etcd:
+        client = actor(f"{etcd.url}?{PATIENT}")
+        client.hold_many(300, 9000)
+        pawl(etcd.url, "break", "--now", "--yes", "k7", code=0)
+        pawl(etcd.url, "break", "--yes", "k200", code=0)
+        client.await_check("h7", "PAWL_ELOST_TAKEN")
+        client.await_check("h200", "PAWL_ELOST_REVOKED")
+        assert client.losses(300).keys() == {7, 200}
+        assert client.failed_renewals() == 0
+
+
+def test_denied_lock_changes_nothing_and_does_not_fail_its_batch(actor):
+    root = "--user=root:root"
+    with Etcd(options=["--bcrypt-cost=4"]) as etcd:
+        for command in ("user add root:root", "user grant-role root root", "user add app:S3CRET",
+                        "role add locks", "user grant-role app locks",
+                        "role grant-permission locks --prefix readwrite pawl:",
+                        "role grant-permission locks --prefix readwrite k0/",
+                        "role grant-permission locks readwrite k1 l", "auth enable"):
+            etcd.etcdctl(*command.split())
+        client = actor(f"etcd://app:S3CRET@{etcd.members[0].address}?{PATIENT}")
+        revision = etcd.members[0].traffic()[1]
+        for name in "abc":
+            assert client.acquire(name, key="denied", lease=LONG_MS) == "PAWL_ENOPERM"
+        assert etcd.members[0].traffic()[1] == revision
+        assert len(etcd.etcdctl(root, "lease", "list").splitlines()[1:]) == 1
+
+        client.hold_many(50, 9000)
+        etcd.etcdctl(root, "role", "revoke-permission", "locks", "--prefix", "k0/")
+        await_renewal_of_all(etcd, "k", 49, root)
+        assert client.losses(50).keys() <= {0}
+
+
+@pytest.mark.slow
+def test_many_locks_survive_a_paused_leader(actor):
+    """By its own clock, every lease that the leader knows expires during the pause."""
+    with Etcd(size=3, options=["--heartbeat-interval=50", "--election-timeout=500"]) as etcd:
+        leader = etcd.leader()
+        client = actor(etcd.url_of(*sorted(etcd.members, key=lambda member: member is not leader)))
+        client.hold_many(300, 15000)
+        leader.pause()
+        time.sleep(16)
+        leader.resume()
+        time.sleep(2)
+        await_renewal_of_all(etcd, "k", 300)
+        assert not client.losses(300)

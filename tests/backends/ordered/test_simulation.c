@@ -442,6 +442,7 @@ static void run_seeds(bool has_sessions, int64_t loss_ppm)
     uint64_t seed = first != NULL ? strtoull(first, NULL, 10) : 0;
     uint64_t end = seed + (count != NULL ? strtoull(count, NULL, 10) : 60);
     int n_grants = 0, n_losses = 0;
+    int64_t n_reused_leases = 0;
 
     for (; seed < end; seed++) {
         bool has_late_writes = !has_sessions && loss_ppm > 0 && seed % 2 == 1;
@@ -450,7 +451,8 @@ static void run_seeds(bool has_sessions, int64_t loss_ppm)
                                        .n_clients = 2 + (int)(seed % 5),
                                        .delay_max_ns = (seed % 7 < 3 ? 2 : 30) * MS,
                                        .loss_ppm = loss_ppm,
-                                       .has_late_writes = has_late_writes });
+                                       .has_late_writes = has_late_writes,
+                                       .shares_leases = !has_sessions && seed % 4 >= 2 });
         int limit = seed % 3 == 0 ? (int)between(1, 4) : 0;
         for (int i = 0; i < 80; i++) {
             start_random_job(limit, seed % 3 == 1);
@@ -462,9 +464,11 @@ static void run_seeds(bool has_sessions, int64_t loss_ppm)
         stop();
         n_grants += run.n_grants;
         n_losses += run.n_losses;
+        n_reused_leases += world.n_reused_leases;
     }
     print_message("%d grants, %d losses\n", n_grants, n_losses);
     assert_true(count != NULL || (n_grants > 500 && n_losses > 0));
+    assert_true(count != NULL || has_sessions || n_reused_leases > 100);
 }
 
 static void leases_with_partitions(void **state)
@@ -782,6 +786,92 @@ static void entry_that_ends_but_stays_queued_blocks_its_own_clients_waiter(void 
     stop();
 }
 
+/* Gives the client a new shared lease. The lock must be free. */
+static void start_shared_lease(int client)
+{
+    job_start(job_new(client, 0, MS));
+    while (run.n_unfinished > 0)
+        world_run(1);
+}
+
+/* Returns at the grant, while the shared leases still take entries. */
+static struct job *acquire_now(struct job *job)
+{
+    job_start(job);
+    while (job->state == ACQUIRING)
+        world_run(1);
+    assert_true(job->state == HOLDING);
+    return job;
+}
+
+/* Lets every lease run out. check_step() fails if a lock ends before its holder's deadline. */
+static void cut_all_and_stop(void)
+{
+    for (int i = 0; i < world.settings.n_clients; i++)
+        client_cut(&world.clients[i]);
+    world_run(2 * LEASE_MS * MS);
+    stop();
+}
+
+static void shared_lease_promises_only_its_rest_and_takes_entries_briefly(void **state)
+{
+    (void)state;
+    for (int64_t age_ms = 0; age_ms < LEASE_MS / 2; age_ms += 50) {
+        start(0, (struct settings){ .n_clients = 1, .delay_max_ns = MS, .shares_leases = true });
+        start_shared_lease(0);
+        world_run(age_ms * MS);
+        struct job *job = acquire_now(job_new(0, 0, 20000 * MS));
+        assert_in_range(job->grant.ttl_ms, LEASE_MS - LEASE_MS / 30, LEASE_MS);
+        assert_int_equal(world.n_reused_leases, age_ms < LEASE_MS / 30);
+        cut_all_and_stop();
+    }
+}
+
+static void reentry_does_not_move_a_lock_to_an_older_shared_lease(void **state)
+{
+    (void)state;
+    start(0, (struct settings){ .n_clients = 2, .delay_max_ns = MS, .shares_leases = true });
+    start_shared_lease(1);
+    world_run(150 * MS);
+    struct job *outer = acquire_now(job_new(0, 0, 20000 * MS));
+    (void)acquire_now(job_of_owner(1, outer));
+    assert_true(world.n_reused_leases > 0);
+    cut_all_and_stop();
+}
+
+static void acquire_again_for_long(struct job *released)
+{
+    struct job *next = job_of_owner(0, released);
+
+    next->work_ns = 20000 * MS;
+    job_start(next);
+}
+
+/* The second client's copy is of an entry that the first has since replaced, on the same lease. */
+static void reentry_does_not_shorten_the_next_entry_on_the_same_lease(void **state)
+{
+    (void)state;
+    start(0, (struct settings){ .n_clients = 2, .delay_max_ns = MS, .shares_leases = true });
+    struct job *first = job_new(0, 0, 10 * MS);
+    first->after_release = acquire_again_for_long;
+    struct job *inner = job_of_owner(1, acquire_now(first));
+    inner->hold.lease_ms = LEASE_MS / 3;
+    inner->client->reply_delay_ns = 40 * MS;
+    (void)acquire_now(inner);
+    assert_true(run.n_grants == 3 && inner->token > first->token && world.n_reused_leases > 0);
+    cut_all_and_stop();
+}
+
+static void shared_lease_from_before_a_freeze_is_not_reused(void **state)
+{
+    (void)state;
+    start(0, (struct settings){ .n_clients = 1, .delay_max_ns = MS, .shares_leases = true });
+    start_shared_lease(0);
+    world_freeze(LEASE_MS * MS / 2);
+    (void)acquire_now(job_new(0, 0, 20000 * MS));
+    cut_all_and_stop();
+}
+
 static void queue_again(struct job *job)
 {
     struct job *next;
@@ -885,6 +975,10 @@ int main(void)
         cmocka_unit_test(deleted_shared_entry_does_not_refuse_its_owners_write_lock),
         cmocka_unit_test(try_succeeds_as_soon_as_the_owners_minimum_hold_is_revoked),
         cmocka_unit_test(entry_that_ends_but_stays_queued_blocks_its_own_clients_waiter),
+        cmocka_unit_test(shared_lease_promises_only_its_rest_and_takes_entries_briefly),
+        cmocka_unit_test(reentry_does_not_move_a_lock_to_an_older_shared_lease),
+        cmocka_unit_test(reentry_does_not_shorten_the_next_entry_on_the_same_lease),
+        cmocka_unit_test(shared_lease_from_before_a_freeze_is_not_reused),
         cmocka_unit_test(cost_of_a_grant_does_not_grow_with_the_queue),
         cmocka_unit_test(overload_loses_no_lock_and_ends_with_the_burst),
     };

@@ -14,6 +14,7 @@
 #define TIMEOUT_NS (500 * MS)
 #define RUN_NS (3600000 * MS) /* the store is shared, so each run gets its own hour */
 #define NODES_MAX 40000
+#define SHARED_WRITES_MAX 40000
 #define ENDED "ended" /* the value of an entry that has ended */
 
 /* A request on its way, with copies of everything that the client may free after a timeout. */
@@ -23,6 +24,8 @@ struct message {
     struct pawli_ordered_request *original;
     struct pawli_ordered_request copy;
     char id[PAWLI_ENTRY_KEY_SIZE];
+    struct shared_lease lease; /* its id is 0 if the write has a lease of its own */
+    int64_t sent_ns;
     bool loses_reply;
     int result;
 };
@@ -49,6 +52,11 @@ struct node {
     int64_t session;
 };
 
+/* The in-memory store gives every write a new session. Clients see the shared lease instead. */
+struct shared_write {
+    int64_t session, lease_id;
+};
+
 struct world world;
 
 static struct {
@@ -60,6 +68,8 @@ static struct {
     struct watcher *watchers;
     struct node nodes[NODES_MAX];
     size_t n_nodes;
+    struct shared_write shared_writes[SHARED_WRITES_MAX];
+    size_t n_shared_writes;
     int64_t last_session;
     bool is_running; /* selects the server's clock */
 } server;
@@ -296,6 +306,30 @@ static int execute_with_leases(struct pawli_ordered_request *request)
     return result;
 }
 
+static int execute_with_shared_leases(struct message *message)
+{
+    struct pawli_ordered_request *request = &message->copy;
+    const struct shared_lease *lease = &message->lease;
+    int result;
+
+    if (lease->id != 0) {
+        request->lease_ms = (lease->end_ns - world.now_ns - world.frozen_ns + MS - 1) / MS;
+        if (request->lease_ms <= 0)
+            return PAWL_EDEADLINE;
+    }
+    result = execute_with_leases(request);
+    if (lease->id != 0 && request->ttl_ms > 0) {
+        assert_true(server.n_shared_writes < SHARED_WRITES_MAX);
+        server.shared_writes[server.n_shared_writes++] =
+            (struct shared_write){ request->entry.session, lease->id };
+        request->ttl_ms = (lease->sent_ns + lease->lease_ms * MS - message->sent_ns) / MS;
+    }
+    for (size_t i = 0; i < server.n_shared_writes; i++)
+        if (server.shared_writes[i].session == request->entry.session)
+            request->entry.session = server.shared_writes[i].lease_id;
+    return result;
+}
+
 void world_delete(const struct pawli_entry *entry)
 {
     struct pawli_ordered_request remove = {
@@ -347,7 +381,7 @@ static void deliver_request(struct pawli_timer *timer)
         result = client->write_error;
     } else if (client->cut_ns == 0) {
         result = world.settings.has_sessions ? execute_in_session(message)
-                                             : execute_with_leases(&message->copy);
+                                             : execute_with_shared_leases(message);
         observe();
         message->copy.revision = server.revision;
     }
@@ -361,6 +395,27 @@ static void deliver_request(struct pawli_timer *timer)
                     &message->reply, deliver_reply);
 }
 
+static struct shared_lease share_lease(struct client *client,
+                                       const struct pawli_ordered_request *request)
+{
+    struct shared_lease *leases = client->leases;
+
+    for (size_t i = 0; i < 2; i++) {
+        if (pawli_ordered_can_share_lease(&client->store, request, leases[i].sent_ns,
+                                          leases[i].lease_ms)) {
+            world.n_reused_leases++;
+            return leases[i];
+        }
+    }
+    leases[1] = leases[0];
+    leases[0] =
+        (struct shared_lease){ .id = ++server.last_session,
+                               .lease_ms = request->lease_ms,
+                               .sent_ns = world.now_ns,
+                               .end_ns = world.now_ns + world.frozen_ns + request->lease_ms * MS };
+    return leases[0];
+}
+
 static int submit(struct pawli_ordered_store *store, struct pawli_ordered_request *request)
 {
     struct client *client = PAWLI_CONTAINER(store, struct client, store);
@@ -371,6 +426,7 @@ static int submit(struct pawli_ordered_store *store, struct pawli_ordered_reques
     *message = (struct message){ .client = client,
                                  .original = request,
                                  .copy = *request,
+                                 .sent_ns = world.now_ns,
                                  .loses_reply = is_lost(),
                                  .result = PAWL_EINDETERMINATE };
     (void)snprintf(message->id, sizeof message->id, "%s", request->id != NULL ? request->id : "-");
@@ -378,6 +434,8 @@ static int submit(struct pawli_ordered_store *store, struct pawli_ordered_reques
     message->copy.value = duplicate_text(request->value);
     message->copy.n_entries = 0;
     message->copy.entry.value = NULL;
+    if (world.settings.shares_leases && request->may_share_lease)
+        message->lease = share_lease(client, request);
     if (world.settings.service_ns > 0) {
         if (server.busy_until_ns < world.now_ns + arrival_ns)
             server.busy_until_ns = world.now_ns + arrival_ns;
@@ -460,6 +518,9 @@ void client_heal(struct client *client)
 
 void world_freeze(int64_t duration_ns)
 {
+    /* A real clock ticks between two requests. Otherwise a request from just before the freeze
+     * would have the same time as one from after it. */
+    world.now_ns++;
     world.frozen_ns += duration_ns;
     observe();
     if (!world.settings.has_sessions || duration_ns < SESSION_TIMEOUT_MS * MS)
@@ -514,7 +575,7 @@ void world_start(uint64_t seed, struct settings settings)
     assert_int_equal(pawli_memory_backend.open(&url, &server.env, &store), 0);
     server.store = PAWLI_CONTAINER(store, struct pawli_ordered_store, base);
     server.watchers = NULL;
-    server.n_nodes = 0;
+    server.n_nodes = server.n_shared_writes = 0;
     server.busy_until_ns = 0;
 
     transport.entries_expire = transport.watches_queue = !settings.has_sessions;

@@ -20,6 +20,13 @@ struct settings {
     int64_t loss_ppm;     /* of a million requests or watch events */
     bool has_late_writes; /* a write may take effect after it has failed */
     bool has_no_watches;  /* as on PostgreSQL behind a pooler, waiters list the queue again */
+    bool shares_leases;   /* as on etcd, a write may get the rest of a lease that began earlier */
+};
+
+struct shared_lease {
+    int64_t id, lease_ms;
+    int64_t sent_ns; /* on the client's clock */
+    int64_t end_ns;  /* on the server's */
 };
 
 struct client {
@@ -34,6 +41,7 @@ struct client {
     int64_t session;
     bool has_expired;
     int64_t last_request_ns, last_reply_ns; /* keep the order of a session */
+    struct shared_lease leases[2];          /* the latest ones */
 };
 
 struct world {
@@ -55,6 +63,7 @@ struct world {
     void (*check)(void); /* called after every step */
     /* A ZooKeeper watch is a request, and so is the start of an etcd watch. */
     int64_t n_requests, n_listed_entries, n_events;
+    int64_t n_reused_leases;
 };
 
 extern struct world world;

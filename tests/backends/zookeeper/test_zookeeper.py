@@ -19,7 +19,7 @@ kazoo_client = pytest.importorskip("kazoo.client")
 NoNodeError = pytest.importorskip("kazoo.exceptions").NoNodeError
 
 JAVA_SOURCES = Path(__file__).parent
-DELETE, GET_DATA, CREATE2, CLOSE_SESSION = 2, 4, 15, -11  # request types
+DELETE, GET_DATA, MULTI, CREATE2, CLOSE_SESSION = 2, 4, 14, 15, -11  # request types
 
 
 class ClientProxy(Proxy):
@@ -307,6 +307,40 @@ def sequential_node_of_any_library_blocks(zk):
     zk.next_token()
 
 
+def renewals_that_are_due_together_take_few_transactions(zk):
+    def stats():
+        return [zk.kazoo.exists(path) for path in paths]
+
+    with Actor(zk.url) as client:
+        client.hold_many(300, 9000)
+        paths = [f"{zk.chroot}/k{i}/{zk.nodes(f'k{i}')[0]}" for i in range(300)]
+        await_true(lambda: all(stat.version > 0 for stat in stats()), "the renewals", 30)
+        assert len({stat.mzxid for stat in stats()}) < 60
+        assert not client.losses(300)
+
+
+def broken_locks_do_not_fail_their_batch(zk):
+    with Actor(zk.url) as client:
+        client.hold_many(300, 9000)
+        pawl(zk, "break", "--now", "--yes", "k7", code=0)
+        pawl(zk, "break", "--yes", "k200", code=0)
+        client.await_check("h7", "PAWL_ELOST_TAKEN")
+        client.await_check("h200", "PAWL_ELOST_REVOKED")
+        assert client.losses(300).keys() == {7, 200}
+
+
+def lost_reply_to_a_batch_keeps_its_locks(zk):
+    proxy, url = zk.proxy()
+    with Actor(url) as client:
+        client.hold_many(50, 9000)
+        proxy.cut_at = (MULTI, True)
+        await_true(lambda: proxy.cut_at is None, "a batch")
+        await_true(lambda: client.failed_renewals() > 1, "the lost reply")
+        path = f"{zk.chroot}/k0/{zk.nodes('k0')[0]}"
+        await_true(lambda: zk.kazoo.exists(path).version >= 2, "the next renewal", 30)
+        assert not client.losses(50)
+
+
 @pytest.mark.parametrize("scenarios", [
     pytest.param([
         lost_create_reply_leaves_no_orphan, lost_delete_is_repeated,
@@ -323,6 +357,10 @@ def sequential_node_of_any_library_blocks(zk):
         parent_of_a_crashed_holder_is_removed, kazoo_lock_can_be_reused_with_persistent_parents,
         waiter_whose_node_was_deleted_queues_again,
     ], id="expiry", marks=pytest.mark.slow),
+    pytest.param([
+        renewals_that_are_due_together_take_few_transactions, broken_locks_do_not_fail_their_batch,
+        lost_reply_to_a_batch_keeps_its_locks,
+    ], id="batches", marks=pytest.mark.slow),
 ])
 def test_single_server(scenarios, subtests):
     """Starting a JVM is expensive, so the scenarios share one, each in its own chroot."""
