@@ -346,6 +346,113 @@ static void one_grant_is_no_reply_to_a_batch(void **state)
     assert_int_equal(await_result(&calls[1]), PAWL_EINDETERMINATE);
 }
 
+static void submit_in_mode(struct call *call, enum pawli_op op, const char *hold_id,
+                           enum pawl_mode mode)
+{
+    prepare(call, op, hold_id)->hold.mode = mode;
+    pawli_node_submit(fx.node, &call->req);
+}
+
+static bool is_sent(const struct call *call)
+{
+    return !call->req.call.withdrawable;
+}
+
+/* The peer never replies, and the loop does not run, so no timeout interferes. */
+static void open_with_calls_in_flight(size_t n_calls, bool is_near)
+{
+    static struct call calls[8];
+
+    open_ready();
+    for (size_t i = 0; i < n_calls; i++)
+        submit(&calls[i], PAWLI_OP_INSPECT, ID3);
+    fx.node->pipeline.is_near = is_near;
+}
+
+static void only_releases_of_one_lock_share_a_command(void **state)
+{
+    static struct call calls[4];
+    struct pawli_key *other;
+
+    (void)state;
+    open_ready();
+    assert_int_equal(pawli_key_new(NULL, "other", strlen("other"), &other), 0);
+    for (size_t i = 0; i < N_OF(calls); i++) {
+        struct pawli_request *req = prepare(&calls[i], PAWLI_OP_RELEASE, ID1);
+
+        req->hold.mode = PAWL_MODE_SHARED;
+        req->key = i < 2 ? fx.key : other;
+        req->release.min_hold_ms = i == 3 ? 1000 : 0;
+        pawli_node_submit(fx.node, req);
+    }
+    pawli_node_flush(fx.node);
+    close_node();
+    free(other);
+    for (size_t i = 0; i < N_OF(calls); i++)
+        assert_int_equal(calls[i].req.call.batch_size, i < 2 ? 2 : 1);
+}
+
+static void acquire_does_not_overtake_a_release_that_waits_for_its_batch(void **state)
+{
+    static struct call release, acquire;
+
+    (void)state;
+    open_ready();
+    submit_in_mode(&release, PAWLI_OP_RELEASE, ID1, PAWL_MODE_SHARED);
+    prepare(&acquire, PAWLI_OP_ACQUIRE, ID2)->acquire.alone = true;
+    pawli_node_submit(fx.node, &acquire.req);
+    pawli_node_flush(fx.node);
+    assert_true(is_sent(&release) && is_sent(&acquire));
+    assert_true(release.req.call.end_offset < acquire.req.call.end_offset);
+}
+
+static void only_readers_of_a_busy_nearby_server_wait_for_a_batch(void **state)
+{
+    static const struct {
+        size_t n_in_flight;
+        bool is_near;
+        enum pawl_mode mode;
+        bool is_sent;
+    } rows[] = {
+        { 8, true, PAWL_MODE_SHARED, false },   { 0, true, PAWL_MODE_SHARED, true },
+        { 7, true, PAWL_MODE_SHARED, true },    { 8, false, PAWL_MODE_SHARED, true },
+        { 8, true, PAWL_MODE_EXCLUSIVE, true },
+    };
+
+    (void)state;
+    for (size_t i = 0; i < N_OF(rows); i++) {
+        open_with_calls_in_flight(rows[i].n_in_flight, rows[i].is_near);
+        submit_in_mode(&fx.call, PAWLI_OP_ACQUIRE, ID1, rows[i].mode);
+        pawli_node_flush(fx.node);
+        assert_int_equal(is_sent(&fx.call), rows[i].is_sent);
+    }
+}
+
+static void batch_waits_only_until_it_is_full(void **state)
+{
+    static struct call calls[32];
+
+    (void)state;
+    open_with_calls_in_flight(8, true);
+    for (size_t i = 0; i < N_OF(calls); i++) {
+        assert_true(i == 0 || !is_sent(&calls[0]));
+        submit_in_mode(&calls[i], PAWLI_OP_ACQUIRE, ID1, PAWL_MODE_SHARED);
+        pawli_node_flush(fx.node);
+    }
+    assert_int_equal(calls[0].req.call.batch_size, N_OF(calls));
+}
+
+static void slow_replies_do_not_make_a_server_near(void **state)
+{
+    (void)state;
+    open_ready();
+    send_acquire();
+    UNTIL(pawli_boot_ns() > fx.call.req.sent_ns + 2 * MS);
+    reply(granted);
+    (void)await_result(&fx.call);
+    assert_false(fx.node->pipeline.is_near);
+}
+
 static void partly_written_request_was_not_executed(void **state)
 {
     static char value[16 * 1024 * 1024];
@@ -542,6 +649,11 @@ int main(void)
         TEST(moved_fails_only_the_request),
         TEST(each_acquire_of_a_batch_gets_its_reply),
         TEST(one_grant_is_no_reply_to_a_batch),
+        TEST(only_releases_of_one_lock_share_a_command),
+        TEST(acquire_does_not_overtake_a_release_that_waits_for_its_batch),
+        TEST(only_readers_of_a_busy_nearby_server_wait_for_a_batch),
+        TEST(batch_waits_only_until_it_is_full),
+        TEST(slow_replies_do_not_make_a_server_near),
         TEST(partly_written_request_was_not_executed),
         TEST(unwritten_request_was_not_executed),
         TEST(a_waiting_request_can_be_withdrawn),

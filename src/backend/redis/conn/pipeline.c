@@ -21,7 +21,10 @@
 #define WINDOW_INITIAL 64
 #define WINDOW_MAX 512
 /* Bounds the time for which one command blocks the server. */
-#define BATCH_MAX 16
+#define BATCH_MAX 32
+/* Batches fill up only with this many calls in flight, and only for a server this near. */
+#define BUSY_CALLS 8
+#define NEAR_RTT_NS PAWLI_NS_PER_MS
 
 static struct pawli_pipeline_call *call_of(struct pawli_list *link)
 {
@@ -116,13 +119,21 @@ static void send_call(struct pawli_pipeline *pipeline, struct pawli_pipeline_cal
     }
 }
 
+static bool can_share_command(const struct pawli_pipeline_call *a,
+                              const struct pawli_pipeline_call *b)
+{
+    return a->batch_key != 0 && a->batch_key == b->batch_key &&
+           a->batch_name_len == b->batch_name_len &&
+           (a->batch_name_len == 0 || memcmp(a->batch_name, b->batch_name, a->batch_name_len) == 0);
+}
+
 static void send_batch(struct pawli_pipeline *pipeline, struct pawli_list *queue, size_t max_size)
 {
     struct pawli_pipeline_call *first = call_of(pawli_list_pop(queue)), *last = first;
     size_t size = 1;
 
-    for (; size < max_size && first->batch_key != 0 && !pawli_list_empty(queue) &&
-           call_of(queue->next)->batch_key == first->batch_key;
+    for (; size < max_size && !pawli_list_empty(queue) &&
+           can_share_command(first, call_of(queue->next));
          size++) {
         last->next_in_batch = call_of(pawli_list_pop(queue));
         last = last->next_in_batch;
@@ -132,16 +143,20 @@ static void send_batch(struct pawli_pipeline *pipeline, struct pawli_list *queue
 
 /* Each higher priority may exceed the window by a further third, so that it need not wait for a
  * reply when lower priorities have filled the window. */
-static void send_queued(struct pawli_pipeline *pipeline, bool turn_ends)
+static void send_queued(struct pawli_pipeline *pipeline, bool with_batches)
 {
     for (size_t priority = 0; priority < PAWLI_PRIORITIES && !pipeline->held; priority++) {
         size_t limit = pipeline->window + (PAWLI_PRIORITY_OTHER - priority) * pipeline->window / 3;
         struct pawli_list *queue = &pipeline->queued[priority];
         size_t batch_max = pipeline->conn.is_direct ? BATCH_MAX : 1;
 
-        while (pipeline->n_in_flight < limit && !pawli_list_empty(queue) &&
-               (turn_ends || call_of(queue->next)->batch_key == 0))
+        while (pipeline->n_in_flight < limit && !pawli_list_empty(queue)) {
+            /* A call that waits for its batch also holds back all lower priorities. Otherwise an
+             * acquire would overtake a release, and find the client's own lock busy. */
+            if (!with_batches && call_of(queue->next)->batch_key != 0)
+                return;
             send_batch(pipeline, queue, MIN(limit - pipeline->n_in_flight, batch_max));
+        }
     }
 }
 
@@ -158,9 +173,28 @@ void pawli_pipeline_submit(struct pawli_pipeline *pipeline, struct pawli_pipelin
     send_queued(pipeline, false);
 }
 
+/* A busy server would not start on a small batch at once, so the batch can grow until replies
+ * arrive. For a distant server, calls in flight do not show that it is busy, and the wait would
+ * add a long round trip. */
+static bool lets_batches_fill(const struct pawli_pipeline *pipeline)
+{
+    size_t n_queued = 0;
+
+    if (pipeline->n_in_flight < BUSY_CALLS || !pipeline->is_near || !pipeline->conn.is_direct)
+        return false;
+    for (size_t priority = 0; priority < PAWLI_PRIORITIES; priority++) {
+        const struct pawli_list *queue = &pipeline->queued[priority];
+
+        for (struct pawli_list *link = queue->next; link != queue; link = link->next)
+            if (!call_of(link)->prefers_full_batch || ++n_queued == BATCH_MAX)
+                return false;
+    }
+    return true;
+}
+
 void pawli_pipeline_flush(struct pawli_pipeline *pipeline)
 {
-    send_queued(pipeline, true);
+    send_queued(pipeline, !lets_batches_fill(pipeline));
     pawli_conn_flush(&pipeline->conn);
 }
 
@@ -195,6 +229,7 @@ static void adapt_window(struct pawli_pipeline *pipeline, int64_t sent_ns)
     int64_t timeout_ns = config->opts->command_timeout_ms * PAWLI_NS_PER_MS;
     size_t window = pipeline->window;
 
+    pipeline->is_near |= rtt_ns < NEAR_RTT_NS;
     pipeline->replies_since_shrink++;
     if (rtt_ns > timeout_ns / 4 && pipeline->replies_since_shrink > window) {
         pipeline->window = MAX(window / 2, WINDOW_MIN);
@@ -248,6 +283,7 @@ static void on_state(struct pawli_conn *conn, int code)
      * they precede the acquires that were queued during the reconnect. */
     pipeline->on_state(pipeline, code);
     if (conn->state == PAWLI_CONN_READY) {
+        pipeline->is_near = false;
         pipeline->window = WINDOW_INITIAL;
         pipeline->replies_since_shrink = WINDOW_INITIAL;
         send_queued(pipeline, false);

@@ -35,6 +35,9 @@ struct pawli_pipeline_call {
     /* Consecutive calls of one loop turn share a command if this is equal and not 0. The first one
      * encodes it. Each gets its element of the array reply, or the error of the whole command. */
     int64_t batch_key;
+    const char *batch_name; /* must be equal too; need not end with a NUL */
+    size_t batch_name_len;
+    bool prefers_full_batch; /* it costs the server much less in a large batch */
 
     struct pawli_pipeline *pipeline;
     struct pawli_list link;
@@ -64,6 +67,7 @@ struct pawli_pipeline {
     size_t window; /* limit of n_in_flight; 0 while disconnected */
     size_t replies_since_shrink;
     bool held;
+    bool is_near; /* this connection has had a short round trip */
 };
 
 /* @pipeline must be zeroed. Start it through its conn. */
@@ -78,7 +82,8 @@ void pawli_pipeline_submit(struct pawli_pipeline *pipeline, struct pawli_pipelin
                            enum pawli_priority priority);
 /* While the pipeline is held, calls stay queued. */
 void pawli_pipeline_hold(struct pawli_pipeline *pipeline, bool held);
-/* Writes the commands of this loop turn. */
+/* Writes the commands of this loop turn. While a nearby server is busy, calls that prefer a full
+ * batch can stay queued until a later turn. */
 void pawli_pipeline_flush(struct pawli_pipeline *pipeline);
 /* Cancels a call without a callback. Returns false if the server may have received it. */
 bool pawli_pipeline_withdraw(struct pawli_pipeline_call *call);

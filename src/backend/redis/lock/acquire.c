@@ -410,7 +410,8 @@ void pawli_redis_wake_waiters(struct pawli_redis_store *store, const struct pawl
 
     if (reply->granted_id[0] != '\0')
         pawli_redis_handoff(store, reply->granted_id, reply->granted_token, req->sent_ns);
-    else if (req->op == PAWLI_OP_RELEASE && reply->code == 0)
+    /* The release may have admitted more waiters than its reply can name. */
+    if (req->op == PAWLI_OP_RELEASE && reply->code == 0)
         pawli_wait_queue_released(store, req->key);
 }
 

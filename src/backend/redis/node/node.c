@@ -35,6 +35,9 @@
 /* Bounds the memory that one client uses on a node. Further slots are notified by PUBLISH. */
 #define MAX_SHARD_CHANNELS 1024
 
+/* Differs from every lease, which is the batch key of an acquire. */
+#define RELEASE_BATCH_KEY (-1)
+
 /* Reasons to send a request again. Each applies at most once. */
 #define RESENT_NOSCRIPT 1u
 #define RESENT_DEADLINE 2u
@@ -178,6 +181,15 @@ static bool resend_after_noscript(struct pawli_node *node, struct pawli_request 
     return true;
 }
 
+/* Redis rejects a whole batch if, for example, the ACL forbids one of its keys. So each request is
+ * sent again by itself. If the script was aborted, it may have served some of them first. Their
+ * callers must know that, so they get the error and retry by themselves. */
+static bool resend_alone(struct pawli_request *req, int code)
+{
+    return req->call.batch_size > 1 && pawl_result_class(code) != PAWL_CLASS_INDETERMINATE &&
+           resend_once(req, RESENT_ALONE);
+}
+
 static int on_server_error(struct pawli_node *node, struct pawli_request *req, const char *detail)
 {
     const char *text = req->reply.server_error;
@@ -185,19 +197,14 @@ static int on_server_error(struct pawli_node *node, struct pawli_request *req, c
     enum pawli_error_action action = PAWLI_ACTION_RECONNECT;
     int code = kind == PAWLI_ERROR_REPLICA ? PAWL_EREADONLY : req->reply.code;
 
-    if (kind == PAWLI_ERROR_NOSCRIPT && resend_after_noscript(node, req)) {
+    if (kind == PAWLI_ERROR_CROSSSLOT)
+        node->saw_crossslot = true;
+    if ((kind == PAWLI_ERROR_NOSCRIPT && resend_after_noscript(node, req)) ||
+        resend_alone(req, code)) {
         if (pawli_request_priority(req) == PAWLI_PRIORITY_RELEASE)
             node->resent_release_offset = req->call.end_offset;
         return 0;
     }
-    if (kind == PAWLI_ERROR_CROSSSLOT)
-        node->saw_crossslot = true;
-    /* Redis rejects a whole batch if, for example, the ACL forbids one of its keys. So each acquire
-     * is sent again by itself. If the script was aborted, it may have granted some of them first.
-     * Their callers must know that, so they get the error and retry by themselves. */
-    if (req->call.batch_size > 1 && pawl_result_class(code) != PAWL_CLASS_INDETERMINATE &&
-        resend_once(req, RESENT_ALONE))
-        return 0;
     if (kind == PAWLI_ERROR_CROSSSLOT && req->recovery != NULL) {
         req->reply.code = PAWL_ENOTSUP;
         detail = PAWLI_RECOVERY_UNSUPPORTED;
@@ -274,6 +281,36 @@ static int on_request_reply(struct pawli_pipeline_call *call, const redisReply *
     return 0;
 }
 
+/* The requests of a batch share all arguments but the hold, so these must have their usual values.
+ * An exclusive lock has no other holders whose releases could share a write. */
+static bool can_batch(const struct pawli_request *req)
+{
+    if (req->routing.asking || req->routing.lock_key_only)
+        return false;
+    if (req->op == PAWLI_OP_ACQUIRE)
+        return req->acquire.ticket == 0 && !req->acquire.alone;
+    return req->op == PAWLI_OP_RELEASE && req->hold.mode != PAWL_MODE_EXCLUSIVE &&
+           req->hold.waiter.subscriber == NULL && !req->release.tombstone &&
+           req->release.min_hold_ms == 0;
+}
+
+/* The acquires of a batch share the check of the lease. Releases share their lock, and so do
+ * acquires if the server enforces hash slots. */
+static void choose_batch(const struct pawli_node *node, struct pawli_request *req)
+{
+    struct pawli_pipeline_call *call = &req->call;
+    bool is_release = req->op == PAWLI_OP_RELEASE;
+
+    call->batch_key = 0;
+    call->prefers_full_batch = false;
+    if (!can_batch(req))
+        return;
+    call->batch_key = is_release ? RELEASE_BATCH_KEY : req->hold.lease_ms;
+    call->batch_name = req->key->name;
+    call->batch_name_len = is_release || pawli_node_one_slot(node) ? req->key->name_len : 0;
+    call->prefers_full_batch = req->hold.mode != PAWL_MODE_EXCLUSIVE;
+}
+
 void pawli_node_submit(struct pawli_node *node, struct pawli_request *req)
 {
     req->routing = (struct pawli_routing){ 0 };
@@ -288,11 +325,7 @@ void pawli_node_resubmit(struct pawli_node *node, struct pawli_request *req)
     req->call.encode = encode_request;
     req->call.on_reply = on_request_reply;
     req->call.on_failure = on_request_failure;
-    /* The acquires of a batch share all arguments but the hold, and the check of the lease. */
-    req->call.batch_key = 0;
-    if (req->op == PAWLI_OP_ACQUIRE && req->acquire.ticket == 0 && !req->acquire.alone &&
-        !pawli_node_one_slot(node))
-        req->call.batch_key = req->hold.lease_ms;
+    choose_batch(node, req);
     pawli_pipeline_submit(&node->pipeline, &req->call, pawli_request_priority(req));
 }
 

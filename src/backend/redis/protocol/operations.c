@@ -167,14 +167,26 @@ static void put_marker_key(struct call *call)
         pawli_command_text(&call->cmd, req->recovery->marker);
 }
 
+static bool batch_has_one_lock(const struct pawli_request *req)
+{
+    const struct pawli_key *key = req->key;
+
+    while ((req = pawli_request_next_in_batch(req)) != NULL)
+        if (req->key->name_len != key->name_len ||
+            memcmp(req->key->name, key->name, key->name_len) != 0)
+            return false;
+    return true;
+}
+
 /* @n_args is for one request. Each further request of a batch adds one. */
 static void begin_with_lock_keys(struct call *call, size_t n_args)
 {
     const struct pawli_request *req = call->req;
-    size_t n_keys = req->routing.lock_key_only ? 1 : 5 * req->call.batch_size;
+    size_t n_locks = batch_has_one_lock(req) ? 1 : req->call.batch_size;
+    size_t n_keys = req->routing.lock_key_only ? 1 : 5 * n_locks;
 
     begin_script(call, n_keys + (req->recovery != NULL), n_args + req->call.batch_size - 1);
-    for (; req != NULL; req = pawli_request_next_in_batch(req)) {
+    for (size_t i = 0; i < n_locks; i++, req = pawli_request_next_in_batch(req)) {
         const struct pawli_key *key = req->key;
 
         pawli_command_arg(&call->cmd, key->name, key->name_len);
@@ -331,7 +343,8 @@ static void put_script(struct call *call)
             cmd, TEXTS(settings, or_empty(req->subscriber), PAWLI_DECIMAL(min_token(call)),
                        PAWLI_DECIMAL(req->release.min_hold_ms),
                        PAWLI_DECIMAL(req->release.tombstone ? times->tombstone_us : 0)));
-        put_hold(cmd, &req->hold);
+        for (; req != NULL; req = pawli_request_next_in_batch(req))
+            put_hold(cmd, &req->hold);
         break;
     case PAWLI_OP_RECLAIM:
         begin_with_lock_keys(call, 6);

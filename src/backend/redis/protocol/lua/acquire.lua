@@ -2,9 +2,9 @@
 -- docs/protocol.md explains the steps. tools/embed.py expands imports and constants.
 -- The "model" comments name the matching steps in tests/model.
 --
--- A call has one or more requests. Each has five keys and one argument, and gets one of these
--- replies. Several replies are returned as an array.
---   now_us   granted with the full lease; the token is now_us (an integer is the cheapest reply)
+-- A call has one or more requests. Each has one argument and five keys, but if all name the same
+-- lock, its keys may be sent only once. Each gets one of these replies, several as an array.
+--   token    granted with the full lease; the token is the time (an integer is the cheapest reply)
 --   -ticket  queued behind other waiters
 --   {PAWL_OK, now_us, token, number of holds, ttl_ms, remaining lifetime in ms (0: not reported)}
 --   {PAWL_EBUSY or QUEUED, now_us, ttl_ms, ticket, 1 if first in the queue,
@@ -14,7 +14,8 @@
 --   {PAWL_EMODE, now_us, the holders' mode, their limit}
 --   {error code, now_us}, {PAWL_ESERVER, now_us, message}
 local n_requests = #ARGV - 1
-local marker = KEYS[5 * n_requests + 1]
+local keys_per_request = #KEYS < 10 and 0 or 5
+local marker = #KEYS % 5 == 1 and KEYS[#KEYS]
 -- Redis handles one packed argument faster than four short ones.
 local settings, not_after_us, min_token, old_ticket = struct.unpack('ssss', ARGV[1])
 
@@ -30,9 +31,12 @@ elseif marker then
   refusal = check_recovery(marker, settings, now_us)
 end
 
+local replies = {}
+
+-- Returns the reply to a request. If later requests share its write, it also sets their replies.
 local function acquire(index)
   if refusal then return refusal end
-  local first_key, entry = 5 * index - 4, ARGV[index + 1]
+  local first_key, entry = keys_per_request * (index - 1) + 1, ARGV[index + 1]
   local lock, queue = KEYS[first_key], KEYS[first_key + 1]
   local tombstones, counter = KEYS[first_key + 3], KEYS[first_key + 4]
   local _, mode, subscriber, _, count_field, grant_field, terms, ttl_ms =
@@ -41,8 +45,8 @@ local function acquire(index)
   -- The common case: nobody holds the lock or waits for it.
   local n_keys = redis.call('EXISTS', lock, queue, tombstones)
   if n_keys == 0 and mode == EXCLUSIVE_MODE then
-    --@import next_token, create_plain_record
-    local token, err = next_token(counter, min_token, now_us, now_text)
+    --@import take_tokens, create_plain_record
+    local token, err = take_tokens(counter, 1, min_token, now_us, now_text)
     err = err or create_plain_record(lock, count_field, grant_field, terms, token, ttl_ms, now_text)
     if err then return {PAWL_ESERVER, now_us, err} end
     return token == now_text and now_us or {PAWL_OK, now_us, token + 0, 1, ttl_ms + 0, 0}
@@ -51,17 +55,27 @@ local function acquire(index)
   -- The requests of a batch share one server time, but each waiter needs a ticket of its own.
   local ticket = now_us + index - 1
 
-  -- The common case under contention.
-  if n_keys == 2 and subscriber ~= '' and old_ticket == '0' and mode ~= SEMAPHORE_MODE then
-    --@import enqueue_behind_others
+  -- The common cases under contention.
+  local may_join = n_keys == 2 and subscriber ~= '' and old_ticket == '0'
+  if may_join and mode ~= SEMAPHORE_MODE then
+    --@import is_held_by_another, enqueue_behind_others
     local score = index == 1 and now_text or string.format(INTEGER, ticket)
-    if enqueue_behind_others(lock, queue, entry, count_field, score) then return -ticket end
+    if is_held_by_another(lock, count_field) and enqueue_behind_others(queue, 1, score, entry) then
+      return -ticket
+    end
+  elseif may_join then
+    --@import requests_from, enqueue_for_permits
+    local indexes, entries = requests_from(index, KEYS, keys_per_request, ARGV)
+    for i = 1, enqueue_for_permits(lock, queue, entries, ticket, now_us) do
+      replies[indexes[i]] = -(ticket + i - 1)
+    end
+    if replies[index] then return replies[index] end
   end
 
   -- The general case.
   --@import new_context, parse_hold, new_record, has_room, find_holder
   local keys = {unpack(KEYS, first_key, first_key + 4)}
-  local context = new_context(keys, subscriber, min_token, now_us, now_text)
+  local context = new_context(keys, subscriber, 0, min_token, now_us, now_text)
   local hold = parse_hold(entry)
   local record, err = new_record(lock, now_us), nil
   if n_keys > 0 then
@@ -84,11 +98,9 @@ local function acquire(index)
   -- Waiters go first. One of them may be an earlier attempt of this request.
   local is_first = has_room(record)
   if is_first and has_other_keys then
-    --@import serve_queue, notify_waiter, read_record
+    --@import serve_queue, read_record
     -- model: release/serve-first
-    local outcome, notification = serve_queue(context, record)
-    if notification then notify_waiter(subscriber, counter, notification) end
-    is_first = outcome == NO_WAITER
+    is_first = serve_queue(context, record) == NO_WAITER
     record = read_record(lock, now_us)
   end
 
@@ -103,18 +115,20 @@ local function acquire(index)
     return reenter(record, holder, hold, now_us)
   end
   --@import admits
-  if is_first and not holder and admits(record, hold) then
-    --@import next_token, create_plain_record, grant_in_group
+  local is_granted = is_first and not holder and admits(record, hold)
+  if is_granted and mode == EXCLUSIVE_MODE then
+    --@import take_tokens, create_plain_record
     local token
-    if mode == EXCLUSIVE_MODE then
-      token, err = next_token(counter, min_token, now_us, now_text)
-      err = err or
-            create_plain_record(lock, count_field, grant_field, terms, token, ttl_ms, now_text)
-    else
-      token, err = grant_in_group(context, record, hold, ttl_ms)
-    end
+    token, err = take_tokens(counter, 1, min_token, now_us, now_text)
+    err = err or create_plain_record(lock, count_field, grant_field, terms, token, ttl_ms, now_text)
     if err then return {PAWL_ESERVER, now_us, err} end
     return token == now_text and now_us or {PAWL_OK, now_us, token + 0, 1, ttl_ms + 0, 0}
+  elseif is_granted then
+    --@import requests_from, grant_newcomers
+    local indexes, entries = requests_from(index, KEYS, keys_per_request, ARGV)
+    local granted = grant_newcomers(context, record, hold, entries, has_other_keys and tombstones)
+    for i = 1, #granted do replies[indexes[i]] = granted[i] end
+    return replies[index]
   end
 
   --@import next_expiry_ms, enqueue
@@ -127,6 +141,5 @@ local function acquire(index)
 end
 
 if n_requests == 1 then return acquire(1) end
-local replies = {}
-for i = 1, n_requests do replies[i] = acquire(i) end
+for i = 1, n_requests do replies[i] = replies[i] or acquire(i) end
 return replies

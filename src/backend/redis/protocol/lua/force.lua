@@ -37,5 +37,5 @@ for _, holder in ipairs((list_holders(record))) do
   end
 end
 if err then return {PAWL_ESERVER, now_us, err} end
-if not recovering then serve_queue(new_context(KEYS, '', '0', now_us, now_text), record) end
+if not recovering then serve_queue(new_context(KEYS, '', 0, '0', now_us, now_text), record) end
 return {code, now_us}

@@ -28,13 +28,13 @@ if marker then
   if recovering then return recovering end
 end
 
-local context = new_context(KEYS, subscriber, min_token, now_us, now_text)
+local context = new_context(KEYS, subscriber, 1, min_token, now_us, now_text)
 context.n_heartbeat_entries = #entries
 local record, err = open_record(lock, now_us)
 if not record then return {PAWL_ESERVER, now_us, err} end
 if record.error then return {record.error, now_us} end
 
-local outcome, notification
+local outcome
 if redis.call('EXISTS', queue) == 1 then
   local failure = check_queue(queue, now_us)
   if failure then return failure end
@@ -43,12 +43,12 @@ if redis.call('EXISTS', queue) == 1 then
   maintain_queue(context)
   if has_room(record) then
     --@import serve_queue
-    outcome, notification = serve_queue(context, record)
+    outcome = serve_queue(context, record)
     record = read_record(lock, now_us)
   end
 end
 
-local states = {}
+local states, notification = {}, context.notifications[1]
 -- model: handoff/heartbeat
 for i, entry in ipairs(entries) do
   local waiter = parse_hold(entry)

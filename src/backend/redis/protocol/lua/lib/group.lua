@@ -14,8 +14,21 @@ local HEADER_PATTERN = '^m([012]) (%d+) (%d+) (%d+) ' .. FORMAT_VERSION .. '$'
 
 local HOLDER_PREFIX = '@o '
 local RELEASED_PREFIX = '@k'
-local HOLDER_FORMAT = '%s %s %s %.0f %d %d %d %d\n%s\n%s'
+
+-- The text of a holder. Only HOLDER_PATTERN and the next two functions know its layout.
 local HOLDER_PATTERN = '^(%d+) (%d+) (%d+) (%d+) (%d+) (%d+) (%d+) ([01])\n([^\n]*)\n(.*)$'
+
+-- The part of the text that decides what a release does. The arguments are strings.
+local function release_part(min_hold_ms, revoked, holds)
+  return ' ' .. min_hold_ms .. ' ' .. revoked .. '\n' .. holds .. '\n'
+end
+
+-- The arguments are strings, because formatting a number is slow.
+local function holder_text(token, granted_ms, lifetime_ms, expires_ms, lease_ms, longest_lease_ms,
+                           min_hold_ms, revoked, holds, info)
+  return token .. ' ' .. granted_ms .. ' ' .. lifetime_ms .. ' ' .. expires_ms .. ' ' .. lease_ms ..
+         ' ' .. longest_lease_ms .. release_part(min_hold_ms, revoked, holds) .. info
+end
 
 -- Returns a holder (see holder.lua), or nil if the field is not one.
 local function parse_holder(field, text)
@@ -31,10 +44,12 @@ local function parse_holder(field, text)
 end
 
 local function format_holder(holder)
-  return string.format(HOLDER_FORMAT, holder.token, holder.granted_ms, holder.max_lifetime_ms,
-                       holder.expires_ms, holder.lease_ms, holder.longest_lease_ms,
-                       holder.min_hold_ms, holder.revoked and 1 or 0, holder.holds,
-                       holder.holder_info)
+  return holder_text(holder.token, holder.granted_ms, holder.max_lifetime_ms,
+                     string.format(INTEGER, holder.expires_ms),
+                     string.format('%d', holder.lease_ms),
+                     string.format('%d', holder.longest_lease_ms),
+                     string.format('%d', holder.min_hold_ms), holder.revoked and '1' or '0',
+                     holder.holds, holder.holder_info)
 end
 
 local function format_header(record)
@@ -78,34 +93,88 @@ local function sweep_group(record)
   return nil
 end
 
--- save_holder for the group form. Converts a plain record.
-local function save_in_group(record, holder)
-  local lock, now_ms, owner = record.lock, record.now_ms, holder.owner
-  local size = holder.field and record.size or record.size + 1
-  local key_ttl_ms = size == 1 and 0 or redis.call('PTTL', lock)
-  local ttl_ms = string.format('%d', math.max(key_ttl_ms, holder.expires_ms - now_ms, 1))
+-- Writes the header and a list of fields and values. They belong to n_holders holders, which expire
+-- from first_ms to last_ms. The record then has size holders. Returns the server's error, if any.
+local function write_group(record, fields, n_holders, first_ms, last_ms, size)
+  local lock, now_ms, has_others = record.lock, record.now_ms, size > n_holders
+  local key_ttl_ms = has_others and redis.call('PTTL', lock) or 0
+  local ttl_ms = string.format('%d', math.max(key_ttl_ms, last_ms - now_ms, 1))
   -- PEXPIRE goes first: it works at maxmemory, and it checks the permission before the key exists.
   local reply = key_ttl_ms >= 0 and redis.pcall('PEXPIRE', lock, ttl_ms)
   if type(reply) == 'table' then return reply.err end
 
-  if size == 1 then record.swept_ms, record.next_sweep_ms = now_ms, holder.expires_ms end
-  record.next_sweep_ms = math.min(record.next_sweep_ms, holder.expires_ms)
+  if not has_others then record.swept_ms, record.next_sweep_ms = now_ms, first_ms end
+  record.next_sweep_ms = math.min(record.next_sweep_ms, first_ms)
+  reply = redis.pcall('HSET', lock, FIELD_HEADER, format_header(record), unpack(fields))
+  if type(reply) == 'table' then return reply.err end
+  if record.size == 0 then redis.call('PEXPIRE', lock, ttl_ms) end
+  record.size, record.plain, record.ttl_ms = size, nil, nil
+  return nil
+end
+
+-- save_holder for the group form. Converts a plain record.
+local function save_in_group(record, holder)
+  local owner, expires_ms = holder.owner, holder.expires_ms
   local field, count_field = HOLDER_PREFIX .. owner, owner
   if holder.holds == '' then
     field = RELEASED_PREFIX .. holder.token .. ' ' .. owner
     count_field = owner .. ':' .. holder.token
   end
   local _, n_handles = count_holds(holder)
-  reply = redis.pcall('HSET', lock, count_field, n_handles == 1 and '1' or n_handles, field,
-                      format_holder(holder), FIELD_HEADER, format_header(record))
-  if type(reply) == 'table' then return reply.err end
-  if record.size == 0 then redis.call('PEXPIRE', lock, ttl_ms) end
+  local fields = {count_field, n_handles == 1 and '1' or n_handles, field, format_holder(holder)}
+  local size = holder.field and record.size or record.size + 1
+  local err = write_group(record, fields, 1, expires_ms, expires_ms, size)
+  if err then return err end
   -- Deleting the old fields first could empty the hash and so delete the key, which a migrating
   -- cluster slot cannot create again. So they go last.
   if holder.field and holder.field ~= field then
-    redis.call('HDEL', lock, holder.field, holder.count_field)
+    redis.call('HDEL', record.lock, holder.field, holder.count_field)
   end
   holder.field, holder.count_field = field, count_field
-  record.size, record.plain, record.ttl_ms = size, nil, nil
   return nil
+end
+
+-- Stores a new holder for each of these holds, with one write. Each gets the token and the ttl_ms
+-- of its hold. Returns the server's error, if any.
+local function add_to_group(record, holds, granted_ms)
+  local fields, expiry_by_ttl, first_ms, last_ms = {}, {}, math.huge, 0
+  for i = 1, #holds do
+    local hold = holds[i]
+    if not expiry_by_ttl[hold.ttl_ms] then
+      local expires_ms = record.now_ms + hold.ttl_ms
+      expiry_by_ttl[hold.ttl_ms] = string.format(INTEGER, expires_ms)
+      first_ms, last_ms = math.min(first_ms, expires_ms), math.max(last_ms, expires_ms)
+    end
+    fields[4 * i - 3], fields[4 * i - 2] = hold.owner, '1'
+    fields[4 * i - 1] = HOLDER_PREFIX .. hold.owner
+    fields[4 * i] = holder_text(hold.token, granted_ms, hold.max_lifetime_ms,
+                                expiry_by_ttl[hold.ttl_ms], hold.lease_ms, hold.lease_ms, '0', '0',
+                                format_hold(hold.id, hold.mode), hold.holder_info)
+  end
+  return write_group(record, fields, #holds, first_ms, last_ms, record.size + #holds)
+end
+
+-- Takes the texts of holds, and releases the simple ones with one read and one write: those that
+-- are the only hold of a holder without a minimum hold time.
+-- Returns the set of their indexes, or nil if it has changed nothing.
+local function remove_from_group(record, entries)
+  local owners, holder_fields, expected = {}, {}, {}
+  for i = 1, #entries do
+    local _, mode, _, _, count_field, grant_field = struct.unpack('ssssss', entries[i])
+    local owner, id = split_fields(count_field, grant_field)
+    owners[i], holder_fields[i] = owner, HOLDER_PREFIX .. owner
+    expected[i] = release_part('0', '0', format_hold(id, mode))
+  end
+
+  local texts = redis.call('HMGET', record.lock, unpack(holder_fields))
+  local removed, seen, fields = {}, {}, {}
+  for i = 1, #entries do
+    -- If a duplicated release counted twice, another holder could be deleted with the key.
+    if texts[i] and not seen[owners[i]] and string.find(texts[i], expected[i], 1, true) then
+      removed[i], fields[#fields + 1], fields[#fields + 2] = true, holder_fields[i], owners[i]
+    end
+    seen[owners[i]] = true
+  end
+  if #fields == 0 or delete_holders(record, #fields / 2, fields) then return nil end
+  return removed
 end

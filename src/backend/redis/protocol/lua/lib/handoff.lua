@@ -16,12 +16,12 @@ local MUST_WAIT = 'must wait'
 -- A limit was reached. The next heartbeat continues.
 local UNFINISHED = 'unfinished'
 
--- Removes the dead waiters at the front of the queue.
+-- Removes the dead waiters at a position of the queue, a string that counts from 0.
 -- Returns an outcome, or nil and the entry of the first live waiter, followed by some of its fields.
-local function first_live_waiter(context)
+local function live_waiter_at(context, position)
   for _ = 1, MAX_SKIPPED_WAITERS do
     -- Use pcall: a user without ZRANGE permission must still be able to release.
-    local entry = redis.pcall('ZRANGE', context.queue, '0', '0')[1]
+    local entry = redis.pcall('ZRANGE', context.queue, position, position)[1]
     if not entry then return NO_WAITER end
     local ok, version, mode, subscriber, deadline_us, count_field, grant_field, terms, ttl_ms =
       pcall(struct.unpack, 'ssssssss', entry)
@@ -62,9 +62,48 @@ local function notify_waiter(subscriber, counter, notification)
   redis.pcall('PUBLISH', subscriber, notification)
 end
 
+-- Notifies a waiter of its grant: in a reply of the running script if possible, which is cheaper.
+local function announce_grant(context, subscriber, hold_id, token)
+  local notification, in_replies = hold_id .. ' ' .. token, context.notifications
+  if subscriber == context.subscriber and #in_replies < context.max_notifications then
+    in_replies[#in_replies + 1] = notification
+    return
+  end
+  --@import notify_waiter
+  notify_waiter(subscriber, context.counter, notification)
+end
+
 -- A grant lasts only this long until its waiter confirms it.
 local function provisional_ms(ttl_ms)
   return ttl_ms - PROVISIONAL_MS < 0 and ttl_ms or tostring(PROVISIONAL_MS)
+end
+
+-- Returns the first live waiters, as long as the record admits them together, but at most n_max.
+-- Then returns an outcome and, if only n_max has ended the list, the next waiter.
+local function list_admissible_waiters(context, record, n_max)
+  local waiters, planned = {}, record
+  while has_room(planned) do
+    local outcome, entry = live_waiter_at(context, string.format('%d', #waiters))
+    if outcome then return waiters, outcome end
+    local waiter = parse_hold(entry)
+    if not admits(planned, waiter) then break end
+    if #waiters == n_max then return waiters, UNFINISHED, waiter end
+    waiter.entry, waiter.ttl_ms = entry, provisional_ms(waiter.ttl_ms)
+    waiters[#waiters + 1], planned = waiter, after_grant(planned, waiter)
+  end
+  return waiters, MUST_WAIT
+end
+
+-- Removes entries from the queue, and grants the lock to the holds among them.
+-- Returns false if the server rejects a write.
+local function grant_to_waiters(context, record, entries, holds)
+  -- One deletion goes first, so that a handoff works at maxmemory. The others follow the grant, so
+  -- that an error costs only one waiter its position.
+  if redis.pcall('ZREM', context.queue, entries[1]) ~= 1 then return false end
+  if holds[1] and grant_in_group(context, record, holds) then return false end
+  if entries[2] then redis.call('ZREM', context.queue, unpack(entries, 2)) end
+  for _, hold in ipairs(holds) do announce_grant(context, hold.subscriber, hold.id, hold.token) end
+  return true
 end
 
 -- Admits readers or semaphore holders in order, until a waiter must wait. Returns an outcome.
@@ -75,36 +114,37 @@ end
 local function admit_waiters(context, record)
   local n_left = math.max(CROWD_SIZE - record.size, context.n_heartbeat_entries or 0)
   while true do
-    if not has_room(record) then return MUST_WAIT end
-    local outcome, entry = first_live_waiter(context)
-    if outcome then return outcome end
-    local waiter = parse_hold(entry)
-    local holder = find_holder(record, waiter.owner)
-    if not admits(record, waiter) or holder and holder.revoked then return MUST_WAIT end
-    if n_left == 0 then
-      notify_waiter(waiter.subscriber, context.counter, waiter.id .. ' 0')
-      return UNFINISHED
+    local waiters, outcome, next_waiter = list_admissible_waiters(context, record, n_left)
+    local holders, entries, holds = find_holders(record, waiters), {}, {}
+    for i, waiter in ipairs(waiters) do
+      local holder = holders[waiter.owner]
+      if holder and holder.revoked then break end
+      entries[i] = waiter.entry
+      -- An owner has only one holder. If this waiter's owner is one already, it gets no grant here:
+      -- its next heartbeat finds the entry gone, and it re-enters.
+      if not holder then holds[#holds + 1], holders[waiter.owner] = waiter, waiter end
     end
-    n_left = n_left - 1
-    if redis.pcall('ZREM', context.queue, entry) ~= 1 then return NO_WAITER end
-    -- An owner has only one holder. If this waiter's owner is one already, it gets no grant here:
-    -- its next heartbeat finds the entry gone, and it re-enters.
-    if not holder then
-      local token = grant_in_group(context, record, waiter, provisional_ms(waiter.ttl_ms))
-      if not token then return NO_WAITER end
-      notify_waiter(waiter.subscriber, context.counter, waiter.id .. ' ' .. token)
+    if entries[1] and not grant_to_waiters(context, record, entries, holds) then
+      return NO_WAITER
     end
+    if #entries < #waiters then return MUST_WAIT end
+    if next_waiter then
+      --@import notify_waiter
+      notify_waiter(next_waiter.subscriber, context.counter, next_waiter.id .. ' 0')
+    end
+    -- A waiter that re-enters leaves its permit to the next one.
+    if #holds == #waiters or outcome ~= MUST_WAIT then return outcome end
+    n_left = n_left - #waiters
   end
 end
 
--- Grants a free lock to its first live waiter. Returns an outcome. If that waiter is an exclusive
--- one of the calling client, its notification is the second result and is not published.
+-- Grants a free lock to its first live waiter. Returns an outcome.
 --
 -- If the server rejects a write, it will reject those of a newcomer too, and the waiter gets the
 -- error from its own request.
 local function hand_off(context)
   local outcome, entry, subscriber, mode, count_field, grant_field, terms, ttl_ms =
-    first_live_waiter(context)
+    live_waiter_at(context, '0')
   if outcome then return outcome end
   if mode ~= EXCLUSIVE_MODE then
     --@import new_record, admit_waiters
@@ -113,19 +153,16 @@ local function hand_off(context)
   -- Delete first, so that a handoff works at maxmemory.
   if redis.pcall('ZREM', context.queue, entry) ~= 1 then return NO_WAITER end
   -- model: handoff/handoff
-  local token = next_token(context.counter, context.min_token, context.now_us, context.now_text)
+  local token = take_tokens(context.counter, 1, context.min_token, context.now_us, context.now_text)
   if not token or create_plain_record(context.lock, count_field, grant_field, terms, token,
                                       provisional_ms(ttl_ms), context.now_text) then
     return NO_WAITER
   end
-  local notification = string.sub(grant_field, 2) .. ' ' .. token
-  if subscriber == context.subscriber then return MUST_WAIT, notification end
-  --@import notify_waiter
-  notify_waiter(subscriber, context.counter, notification)
+  announce_grant(context, subscriber, string.sub(grant_field, 2), token)
   return MUST_WAIT
 end
 
--- Serves the waiters of any lock. Returns what hand_off does. The record is out of date afterwards.
+-- Serves the waiters of any lock. Returns an outcome. The record is out of date afterwards.
 local function serve_queue(context, record)
   if record.size > 0 then return admit_waiters(context, record) end
   return hand_off(context)

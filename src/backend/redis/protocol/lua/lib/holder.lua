@@ -26,8 +26,13 @@ local function has_hold(holder, id)
   return string.find(holder.holds, id .. ':', 1, true) ~= nil
 end
 
+-- The element of holder.holds for a hold with one handle.
+local function format_hold(id, mode)
+  return id .. ':' .. mode .. ':1 '
+end
+
 local function add_hold(holder, id, mode)
-  if not has_hold(holder, id) then holder.holds = holder.holds .. id .. ':' .. mode .. ':1 ' end
+  if not has_hold(holder, id) then holder.holds = holder.holds .. format_hold(id, mode) end
 end
 
 -- Returns whether the hold was there.

@@ -100,18 +100,46 @@ local function enqueue(context, entry, old_ticket)
   return ticket, n_waiters == 0
 end
 
--- enqueue for the common case under contention: another owner has a plain record, and others
--- already wait. ticket is a string. Returns false, and changes nothing, in any other case.
-local function enqueue_behind_others(lock, queue, entry, count_field, ticket)
-  local n_waiters = redis.pcall('ZCARD', queue)
-  if n_waiters == 0 or type(n_waiters) == 'table' or n_waiters >= MAX_WAITERS then return false end
+-- Whether a lock has the plain record of another owner.
+local function is_held_by_another(lock, count_field)
   local fields = redis.pcall('HLEN', lock) == 2 and redis.call('HKEYS', lock)
   local owner = string.sub(count_field, 1, -PLAIN_FIELD_LENGTH)
   return fields and (#fields[1] == PLAIN_FIELD_LENGTH or #fields[2] == PLAIN_FIELD_LENGTH) and
-         not string.find(fields[1] .. fields[2], owner, 1, true) and
-         redis.call('ZCOUNT', queue, ticket, '+inf') == 0 and
+         not string.find(fields[1] .. fields[2], owner, 1, true)
+end
+
+-- enqueue for the common case under contention, in which others already wait. The arguments end
+-- with n_new pairs of a ticket, as a string, and an entry. Returns whether all of them were added.
+local function enqueue_behind_others(queue, n_new, first_ticket, ...)
+  local n_waiters = redis.pcall('ZCARD', queue)
+  if n_waiters == 0 or type(n_waiters) == 'table' then return false end
+  return n_waiters + n_new <= MAX_WAITERS and
+         redis.call('ZCOUNT', queue, first_ticket, '+inf') == 0 and
          redis.call('PTTL', queue) > QUEUE_TTL_MS - SWEEP_INTERVAL_MS and
-         redis.pcall('ZADD', queue, 'NX', ticket, entry) == 1
+         redis.pcall('ZADD', queue, 'NX', first_ticket, ...) == n_new
+end
+
+-- enqueue_behind_others for a semaphore without a free permit. Takes the texts of requests, and
+-- stops before the first that needs any other rule. Their tickets are consecutive.
+-- Returns how many requests it has served.
+local function enqueue_for_permits(lock, queue, entries, first_ticket, now_us)
+  local record = read_record(lock, now_us)
+  if not record or has_room(record) or is_sweep_due(record) then return 0 end
+  local waiters = {}
+  for i = 1, #entries do
+    local _, _, subscriber, _, count_field, grant_field, _, _, limit =
+      struct.unpack('sssssssss', entries[i])
+    if subscriber == '' or limit ~= record.limit then break end
+    waiters[i] = {owner = (split_fields(count_field, grant_field))}
+  end
+
+  local holders, n_new, members = find_holders(record, waiters), 0, {}
+  for i = 1, #waiters do
+    if holders[waiters[i].owner] then break end
+    members[2 * i - 1], members[2 * i] = string.format(INTEGER, first_ticket + i - 1), entries[i]
+    n_new = i
+  end
+  return n_new > 0 and enqueue_behind_others(queue, n_new, unpack(members)) and n_new or 0
 end
 
 -- Removes a waiter, and the heartbeats with the last one.

@@ -105,6 +105,12 @@ local function read_record(lock, now_us)
   return record
 end
 
+-- Whether a holder of a group may have expired, or the clock has stepped back.
+local function is_sweep_due(record)
+  local now_ms = record.now_ms
+  return record.swept_ms and (now_ms > record.next_sweep_ms or now_ms < record.swept_ms)
+end
+
 -- read_record for scripts that write. It first removes expired holders, and repairs an expiry that
 -- is missing (PERSIST) or later than any lease allows (a backward clock step).
 local function open_record(lock, now_us)
@@ -117,7 +123,7 @@ local function open_record(lock, now_us)
     holder.expires_ms = now_ms + record.ttl_ms
     local reply = redis.pcall('PEXPIRE', lock, record.ttl_ms)
     if reply ~= 1 then return nil, reply.err end
-  elseif record.swept_ms and (now_ms > record.next_sweep_ms or now_ms < record.swept_ms) then
+  elseif is_sweep_due(record) then
     --@import sweep_group
     err = sweep_group(record)
     if err then return nil, err end
@@ -129,9 +135,28 @@ end
 local function find_holder(record, owner)
   if record.plain then return record.plain.owner == owner and record.plain or nil end
   if not record.swept_ms then return nil end
-  --@import parse_holder
   local field = HOLDER_PREFIX .. owner
-  return parse_holder(field, redis.call('HGET', record.lock, field))
+  local text = redis.call('HGET', record.lock, field)
+  if not text then return nil end
+  --@import parse_holder
+  return parse_holder(field, text)
+end
+
+-- find_holder for the owners of a list of holds, with one read. The record must be a group or
+-- free. Returns a table that is indexed by owner.
+local function find_holders(record, holds)
+  local holders = {}
+  if not (record.swept_ms and holds[1]) then return holders end
+  local fields = {}
+  for i = 1, #holds do fields[i] = HOLDER_PREFIX .. holds[i].owner end
+  local texts = redis.call('HMGET', record.lock, unpack(fields))
+  for i = 1, #holds do
+    if texts[i] then
+      --@import parse_holder
+      holders[holds[i].owner] = parse_holder(fields[i], texts[i])
+    end
+  end
+  return holders
 end
 
 -- Returns the holders whose lease lasts, and the expired ones.
@@ -175,12 +200,18 @@ local function save_holder(record, holder)
   return nil
 end
 
--- Removes a holder, and the key with the last one. Returns the server's error, if any.
-local function remove_holder(record, holder)
-  local reply = record.size == 1 and redis.pcall('DEL', record.lock) or
-                redis.pcall('HDEL', record.lock, holder.field, holder.count_field)
+-- Deletes the fields of n_holders holders, and the key with the last one.
+-- Returns the server's error, if any.
+local function delete_holders(record, n_holders, fields)
+  local reply = n_holders == record.size and redis.pcall('DEL', record.lock) or
+                redis.pcall('HDEL', record.lock, unpack(fields))
   if type(reply) == 'table' then return reply.err end
-  record.size = record.size - 1
+  record.size = record.size - n_holders
   if record.size == 0 then record.plain, record.ttl_ms, record.swept_ms = nil, nil, nil end
   return nil
+end
+
+-- Returns the server's error, if any.
+local function remove_holder(record, holder)
+  return delete_holders(record, 1, {holder.field, holder.count_field})
 end

@@ -20,9 +20,23 @@ local function server_time()
   return text + 0, text
 end
 
+-- Returns the indexes and the texts of a request of acquire.lua and of all later ones for its lock.
+local function requests_from(first, keys, keys_per_request, args)
+  local lock = keys[keys_per_request * (first - 1) + 1]
+  local indexes, entries = {first}, {args[first + 1]}
+  for index = first + 1, #args - 1 do
+    if keys[keys_per_request * (index - 1) + 1] == lock then
+      indexes[#indexes + 1], entries[#entries + 1] = index, args[index + 1]
+    end
+  end
+  return indexes, entries
+end
+
 -- What the functions that grant a lock need to know about the running script. subscriber is that
--- of the calling client, or ''.
-local function new_context(keys, subscriber, min_token, now_us, now_text)
+-- of the calling client, or ''. The script's replies have room for max_notifications handoffs to
+-- that client, which are collected in notifications.
+local function new_context(keys, subscriber, max_notifications, min_token, now_us, now_text)
   return {lock = keys[1], queue = keys[2], heartbeats = keys[3], counter = keys[5],
-          subscriber = subscriber, min_token = min_token, now_us = now_us, now_text = now_text}
+          subscriber = subscriber, max_notifications = max_notifications, notifications = {},
+          min_token = min_token, now_us = now_us, now_text = now_text}
 end

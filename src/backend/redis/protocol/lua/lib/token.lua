@@ -28,14 +28,16 @@ local function raise_counter(counter, token, now_us)
   return last
 end
 
--- Sets the counter to max(counter + 1, now_us, min_token). min_token is a string.
--- Returns the token as a string, or nil and the server's error.
-local function next_token(counter, min_token, now_us, now_text)
+-- Takes n_tokens consecutive tokens, from max(counter + 1, now_us, min_token) on, and leaves the
+-- last one in the counter. min_token is a string.
+-- Returns the first token as a string, or nil and the server's error.
+local function take_tokens(counter, n_tokens, min_token, now_us, now_text)
   -- model: lease/token
   local previous
   if redis.REDIS_VERSION_NUM then
     -- Redis 7 needs one command if the token is the time, and the counter is from this hour.
-    previous = redis.pcall('SET', counter, now_text, 'KEEPTTL', 'GET') or '0'
+    local end_text = n_tokens == 1 and now_text or string.format(INTEGER, now_us + n_tokens - 1)
+    previous = redis.pcall('SET', counter, end_text, 'KEEPTTL', 'GET') or '0'
     local last = tonumber(previous) or 0
     if last < now_us and last >= now_us - now_us % HOUR_US and min_token <= now_text then
       return now_text
@@ -46,10 +48,16 @@ local function next_token(counter, min_token, now_us, now_text)
 
   if previous.err then return nil, previous.err end
   local token, last, minimum = now_us, tonumber(previous) or 0, min_token + 0
-  if last >= token and last < MAX_TOKEN then token = last + 1 end
-  if minimum > token and minimum <= token + MAX_TOKEN_LEAD then token = minimum end
+  -- Above MAX_TOKEN, two holders would get the same token. So a counter or a minimum that leaves no
+  -- room for all tokens is ignored.
+  local highest_start = MAX_TOKEN - (n_tokens - 1)
+  if last >= token and last < highest_start then token = last + 1 end
+  if minimum > token and minimum <= token + MAX_TOKEN_LEAD and minimum <= highest_start then
+    token = minimum
+  end
   --@import store_counter
   local text = token == now_us and now_text or string.format(INTEGER, token)
-  local err = store_counter(counter, text, now_us)
+  local end_text = n_tokens == 1 and text or string.format(INTEGER, token + (n_tokens - 1))
+  local err = store_counter(counter, end_text, now_us)
   return not err and text, err
 end
