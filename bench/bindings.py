@@ -26,14 +26,19 @@ from stores.postgresql import PostgreSQL  # noqa: E402
 from stores.redis import RedisServer  # noqa: E402
 
 JIT_WARMUP_S = 2.5
-DOTNET_WORKLOADS = {  # name: title, (callers, locks, work in ms), columns of report.py
+DOTNET_WORKLOADS = {  # name: title, (callers, locks, work in ms, mode...), columns of report.py
     "one": ("One caller", (1, 1, 0), ["grants_s"]),
     "many": ("64 callers, 64 locks", (64, 64, 0),
              ["grants_s", "server_us", "client_us", "reads", "allocated"]),
     "hot": ("Hot lock, 16 callers", (16, 1, 0), ["grants_s", "max_wait_ms"]),
     "work": ("Hot lock, 1 ms critical section", (16, 1, 1), ["grants_s", "max_wait_ms"]),
     "duplicates": ("20 duplicates of 20 ms", (20, 1, 20), ["total_ms"]),
+    "readers": ("64 readers of one lock", (64, 1, 0, "shared"), ["grants_s", "server_us"]),
+    "permits": ("64 callers for 100 permits", (64, 1, 0, "semaphore", 100),
+                ["grants_s", "server_us"]),
+    "full": ("16 callers for 4 permits", (16, 1, 0, "semaphore", 4), ["grants_s", "max_wait_ms"]),
 }
+LIBRARIES_WITH_MODES = ["pawl", "DistributedLock"]
 POSTGRESQL_WORKLOADS = [  # the hot lock comes last, because it connects the other clients
     ("One caller", (1, 1, 0), ["grants_s", "server_us"]),
     ("64 callers, 64 locks", (64, 64, 0), ["grants_s", "server_us", "client_us", "connections"]),
@@ -52,15 +57,15 @@ class DotnetDriver(subprocess.Popen):
         print(*words, file=self.stdin, flush=True)
         return [float(word) for word in self.stdout.readline().split()]
 
-    def warm_up(self):
-        for library in self.libraries:
-            self.sample(library, (64, 64, 0), JIT_WARMUP_S)
+    def warm_up(self, libraries=None, workload=(64, 64, 0)):
+        for library in libraries or self.libraries:
+            self.sample(library, workload, JIT_WARMUP_S)
 
     def sample(self, library, workload, seconds):
         """CPU time and allocations are per grant."""
         server_s, client_s = self.server_cpu_s(), cpu_s(self)
         grants, grants_in_time, took_s, wait_ms, allocated = self.request(
-            "run", library, *workload, seconds)
+            "run", library, *workload[:3], seconds, *workload[3:])
         return {"grants": grants,
                 "grants_s": grants_in_time / seconds if seconds else grants / took_s,
                 "total_ms": took_s * 1000, "max_wait_ms": wait_ms,
@@ -112,11 +117,15 @@ class PostgreSQLDriver(DotnetDriver):
 def compare_dotnet_peers(driver, description, seconds, rounds):
     """Print and return a table, and print the ratio of pawl's rate to the best peer's."""
     title, workload, columns = description
+    libraries = driver.libraries
+    if workload[3:]:  # A mode has code of its own, which the JIT has not seen yet.
+        libraries = LIBRARIES_WITH_MODES
+        driver.warm_up(libraries, workload)
     samples = [[driver.sample(library, workload, 0 if "total_ms" in columns else seconds)
-                for library in driver.libraries] for _ in range(1 + rounds)][1:]
+                for library in libraries] for _ in range(1 + rounds)][1:]
     candidates = {library: [{column: round(sample[column], 1) for column in columns}
                             for sample in own]
-                  for library, own in zip(driver.libraries, zip(*samples))}
+                  for library, own in zip(libraries, zip(*samples))}
     ratios = [own["grants_s"] / max(peer["grants_s"] for peer in peers) for own, *peers in samples]
     print(table(title, candidates))
     print(f"ratio {statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})\n",

@@ -29,8 +29,10 @@ WORKLOADS = {  # name: callers, locks, mode
     "Join and handoff": (8, 1, "exclusive"),
     "Reader, alone": (16, 16, "shared"),
     "Reader, one of 8": (8, 1, "shared"),
+    "Reader, one of 64": (64, 1, "shared"),
     "Semaphore, alone": (16, 16, "semaphore"),
     "Semaphore, 8 callers for 4 permits": (8, 1, "semaphore"),
+    "Semaphore, 16 callers for 4 permits": (16, 1, "semaphore"),
 }
 
 

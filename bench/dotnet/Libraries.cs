@@ -8,6 +8,18 @@ using StackExchange.Redis;
 /// <summary>Waits for a lock, and returns what releases it. A library with several clients uses the one with that number.</summary>
 delegate Task<IAsyncDisposable> Acquire(string name, int client);
 
+/// <summary>The kinds of lock that a library has.</summary>
+record Library(Acquire Exclusive, Acquire? Shared = null, Func<int, Acquire>? Semaphore = null)
+{
+    public Acquire In(string[] mode) => mode switch
+    {
+        [] => Exclusive,
+        ["shared"] when Shared is not null => Shared,
+        ["semaphore", var permits] when Semaphore is not null => Semaphore(int.Parse(permits)),
+        _ => throw new NotSupportedException($"The library has no mode '{string.Join(' ', mode)}'."),
+    };
+}
+
 /// <summary>The compared libraries.</summary>
 static class Libraries
 {
@@ -15,21 +27,21 @@ static class Libraries
     static readonly TimeSpan Poll = TimeSpan.FromMilliseconds(50);
 
     /// <summary>pawl has four clients, which connect on first use. DistributedLock has one pool of connections.</summary>
-    public static Dictionary<string, Acquire> OnPostgreSql(string address)
+    public static Dictionary<string, Library> OnPostgreSql(string address)
     {
         var pawl = Enumerable.Range(0, 4)
             .Select(_ => new Lazy<LockProvider>(() => new($"{address};Application Name=pawl"))).ToArray();
         var distributedLock = new PostgresDistributedSynchronizationProvider($"{address};Application Name=DistributedLock");
         return new()
         {
-            ["pawl"] = async (name, client) => await pawl[client % pawl.Length].Value.AcquireAsync(name, Timeout),
-            ["DistributedLock"] = async (name, _) =>
-                await distributedLock.CreateLock(new(name, allowHashing: true)).AcquireAsync(Timeout),
+            ["pawl"] = new(async (name, client) => await pawl[client % pawl.Length].Value.AcquireAsync(name, Timeout)),
+            ["DistributedLock"] = new(async (name, _) =>
+                await distributedLock.CreateLock(new(name, allowHashing: true)).AcquireAsync(Timeout)),
         };
     }
 
     /// <summary>Each library has one client. The peers share one StackExchange.Redis connection.</summary>
-    public static Dictionary<string, Acquire> OnRedis(string address)
+    public static Dictionary<string, Library> OnRedis(string address)
     {
         var pawl = new LockProvider(address);
         var redis = ConnectionMultiplexer.Connect(address);
@@ -38,12 +50,18 @@ static class Libraries
         var redLock = RedLockFactory.Create(new List<RedLockMultiplexer> { redis });
         return new()
         {
-            ["pawl"] = async (name, _) => await pawl.AcquireAsync(name, Timeout),
-            ["DistributedLock"] = async (name, _) => await distributedLock.CreateLock(name).AcquireAsync(Timeout),
-            ["RedLock.net"] = async (name, _) =>
+            ["pawl"] = new(
+                async (name, _) => await pawl.AcquireAsync(name, Timeout),
+                async (name, _) => await pawl.AcquireAsync(new LockRequest(name) { Shared = true }, Timeout),
+                permits => async (name, _) => await pawl.AcquireAsync(new LockRequest(name) { Limit = permits }, Timeout)),
+            ["DistributedLock"] = new(
+                async (name, _) => await distributedLock.CreateLock(name).AcquireAsync(Timeout),
+                async (name, _) => await distributedLock.CreateReaderWriterLock(name).AcquireReadLockAsync(Timeout),
+                permits => async (name, _) => await distributedLock.CreateSemaphore(name, permits).AcquireAsync(Timeout)),
+            ["RedLock.net"] = new(async (name, _) =>
                 await redLock.CreateLockAsync(name, Lease, Timeout, Poll) is { IsAcquired: true } held
-                    ? held : throw new TimeoutException(name),
-            ["hash-recipe"] = (name, _) => new HashLock(database, name).AcquireAsync(),
+                    ? held : throw new TimeoutException(name)),
+            ["hash-recipe"] = new((name, _) => new HashLock(database, name).AcquireAsync()),
         };
     }
 

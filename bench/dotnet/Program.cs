@@ -1,6 +1,7 @@
 // usage: Bench redis|postgresql ADDRESS. Reads commands and prints one line of numbers for each. See ../bindings.py.
 //   waits                                        threads that 10,000 pending waits add
 //   run LIBRARY CALLERS LOCKS WORK_MS SECONDS    grants, grants within SECONDS, seconds, longest wait in ms, bytes allocated
+//   run ... shared, run ... semaphore PERMITS    the same for readers, or for a semaphore
 // Each caller acquires at least once, so 0 seconds means exactly once. The callers of one lock use different clients, if there are several.
 using System.Diagnostics;
 using Pawl;
@@ -8,8 +9,8 @@ using Pawl;
 var libraries = args[0] == "redis" ? Libraries.OnRedis(args[1]) : Libraries.OnPostgreSql(args[1]);
 while (Console.ReadLine()?.Split() is { } words)
 {
-    Console.WriteLine(words is ["run", var library, var callers, var names, var workMs, var seconds]
-        ? Run(libraries[library], int.Parse(callers), int.Parse(names), int.Parse(workMs), double.Parse(seconds))
+    Console.WriteLine(words is ["run", var library, var callers, var names, var workMs, var seconds, .. var mode]
+        ? Run(libraries[library].In(mode), int.Parse(callers), int.Parse(names), int.Parse(workMs), double.Parse(seconds))
         : ThreadsAddedByWaits());
 }
 
