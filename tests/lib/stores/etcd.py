@@ -79,6 +79,7 @@ class Etcd(Store):
             self.url = f"etcd://127.0.0.1:{port}"
             self.proxy = Member(
                 [server_program(), "grpc-proxy", "start", f"--listen-addr=127.0.0.1:{port}",
+                 f"--advertise-client-url=127.0.0.1:{port}",  # It exits if it cannot reach itself.
                  "--endpoints=" + ",".join(member.address for member in self.members),
                  f"--data-dir={self.folder / 'proxy'}"],
                 self.folder / "proxy.log", lambda: is_listening(port), env=ENVIRONMENT)
