@@ -277,7 +277,7 @@ def primary_paused_until_replaced(f):
 
 
 @fault("partitions", on=Cluster, needs="network")
-def skipped_replica_promoted(f):
+def disconnected_replica_promoted(f):
     """The replica disconnects, and the primary is then cut off together with one client."""
     primary, replica = f.target.store.primary(), f.target.store.replica()
     with f.target.network.cut([primary], [replica]):

@@ -272,7 +272,7 @@ def test_primary_that_restarts_empty(cluster, actor, query, result):
         assert holder.holds("a")
 
 
-def test_promoted_replica_that_was_skipped_recovers(actor):
+def test_promoted_replica_that_missed_a_grant_recovers(actor):
     with Cluster(shards=1, more=STABLE, query="recovery_period=1s") as cluster:
         old, new = cluster.members
         assert "and in a partition; a crash stops new locks for up to 14 s" in pawl(cluster, "doctor").out

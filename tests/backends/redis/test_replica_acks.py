@@ -40,7 +40,7 @@ def link(primary, tmp_path):
 def test_unacknowledged_grant_is_undone_and_explained(primary, replica):
     url = f"{primary.url}?replica_acks=1"
     replica.pause()
-    done = pawl(url, "run", "--wait", "1500ms", "k", "--", "echo", "RAN")
+    done = pawl(url, "run", "--wait", "4s", "k", "--", "echo", "RAN")
     assert done.code != 0 and "RAN" not in done.text
     assert "replica_acks: replication lags by at least" in done.err.splitlines()[-1]
     assert primary("EXISTS", "k") == 0
@@ -96,7 +96,7 @@ def test_waiter_confirms_a_handoff_before_it_returns(primary, replica):
 
 
 def test_missing_replica_is_explained(primary):
-    done = pawl(f"{primary.url}?replica_acks=1", "run", "--wait", "1500ms", "k", "--", "true")
+    done = pawl(f"{primary.url}?replica_acks=1", "run", "--wait", "4s", "k", "--", "true")
     assert done.code != 0 and "fewer than 1 replicas are online" in done.err
 
 
