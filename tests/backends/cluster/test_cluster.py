@@ -433,7 +433,7 @@ def test_primary_that_was_paused_until_it_was_replaced_grants_nothing(actor, has
         assert holder.got("a", limit=60).result == "PAWL_OK"
 
         idle.acq("b", lease=6000, wait=0)
-        idle.query("stats")  # The request is now on its way.
+        time.sleep(1)  # The request must be in the socket when the primary resumes.
         old.resume()
         assert idle.got("b").result != "PAWL_OK"
         assert holder.holds("a")

@@ -86,6 +86,8 @@ def test_waiter_confirms_a_handoff_before_it_returns(primary, replica):
         holder.hold("a")
         waiter.acq("b")
         holder.await_waiters(1)
+        scripts = primary.calls("evalsha")
+        await_true(lambda: primary.calls("evalsha") >= scripts + 2, "the waiter's heartbeats")
         replica.pause()
         before = primary.calls("wait")
         holder.send("rel", "a")

@@ -115,11 +115,11 @@ def test_pong_that_waited_during_a_pause_proves_nothing_later(evaluate):
             assert not has_contact(evaluate, later, last_contact_s=60), server
 
 
-def cluster_of(*peers):
+def cluster_of(*peers, link="connected"):
     """A primary at the time 1000 s. A peer is its flags, and its ping's and pong's age in s."""
     def ms(age_s):
         return 0 if age_s is None else round((1000 - age_s) * 1000)
-    lines = [f"b :1@2 {flags} - {ms(ping)} {ms(pong)} 1 connected{' 1' * ('master' in flags)}\n"
+    lines = [f"b :1@2 {flags} - {ms(ping)} {ms(pong)} 1 {link}{' 1' * ('master' in flags)}\n"
              for flags, ping, pong in peers]
     return {"now_us": 1000 * S, "nodes": "a :1@2 myself,master - 0 0 1 connected 0\n" + "".join(lines)}
 
@@ -143,6 +143,12 @@ def cluster_of(*peers):
 def test_contact_in_states_that_are_hard_to_capture(evaluate, peers, when_idle, when_busy):
     assert has_contact(evaluate, cluster_of(*peers), last_contact_s=60) == when_idle
     assert has_contact(evaluate, cluster_of(*peers), last_contact_s=1) == when_busy
+
+
+@pytest.mark.parametrize("pong_age_s, expected", [(7.5, True), (9, False)])
+def test_crashed_peer_does_not_look_like_a_pause(evaluate, pong_age_s, expected):
+    peers = cluster_of(("master", None, 1), ("master", None, pong_age_s), link="disconnected")
+    assert has_contact(evaluate, peers, last_contact_s=60) == expected
 
 
 def cluster_start_s(evaluate, texts, noticed_s):

@@ -69,12 +69,13 @@ local function parse_peers(nodes)
   local peers = {}
   -- A line is "id address flags primary ping-sent pong-received epoch link slots". A slot that is
   -- being imported is listed in brackets.
-  local line = '%x+ %S+ (%S+) %S+ (%d+) (%d+) %d+ %a+ ?(%d?)[^\n]*'
-  for flags, ping_ms, pong_ms, first_slot in string.gmatch(nodes, line) do
+  local line = '%x+ %S+ (%S+) %S+ (%d+) (%d+) %d+ (%a+) ?(%d?)[^\n]*'
+  for flags, ping_ms, pong_ms, link, first_slot in string.gmatch(nodes, line) do
     if not string.find(flags, 'myself') then
       table.insert(peers, {is_primary = string.find(flags, 'master') ~= nil,
                            has_slots = first_slot ~= '',
                            has_address = not string.find(flags, 'noaddr'),
+                           is_connected = link == 'connected',
                            has_failed = string.find(flags .. ',', ',fail,') ~= nil,
                            ping_us = ping_ms * 1000, pong_us = pong_ms * 1000})
     end
@@ -91,6 +92,14 @@ local function is_silent(peer, now_us)
   return now_us - peer.ping_us > MAX_PING_AGE_US or now_us - peer.pong_us > MAX_PONG_AGE_US
 end
 
+-- Whether this node has lately left a peer without a ping for longer than a running node would.
+local function is_neglected(peer, now_us)
+  local ping_us = peer.ping_us > 0 and peer.ping_us or now_us
+  -- A peer that refuses connections, as after a crash, is pinged only after half of the timeout.
+  local usual_us = peer.is_connected and PAUSE_US or CONTACT_LOSS_US
+  return peer.has_address and ping_us - peer.pong_us > usual_us and now_us - ping_us < PAUSE_US
+end
+
 -- A primary can be paused until it is replaced. When it resumes, it has no unanswered pings yet, so
 -- no peer looks silent. But a running node pings another peer every second, and has recent pongs.
 -- model: failover/pause
@@ -102,11 +111,9 @@ local function has_kept_running(peers, last_contact_us, now_us)
   local n_recent, n_neglected = 0, 0
   for _, peer in ipairs(peers) do
     local age_us = now_us - peer.pong_us
-    local ping_us = peer.ping_us > 0 and peer.ping_us or now_us
     if age_us < PAUSE_US then
       if not is_suspect or age_us > BUFFERED_PONG_US then n_recent = n_recent + 1 end
-    elseif is_suspect and peer.has_address and
-           ping_us - peer.pong_us > PAUSE_US and now_us - ping_us < PAUSE_US then
+    elseif is_suspect and is_neglected(peer, now_us) then
       n_neglected = n_neglected + 1
     end
   end
