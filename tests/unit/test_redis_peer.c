@@ -359,13 +359,14 @@ static bool is_sent(const struct call *call)
 }
 
 /* The peer never replies, and the loop does not run, so no timeout interferes. */
-static void open_with_calls_in_flight(size_t n_calls, bool is_near)
+static void open_with_readers_in_flight(size_t n_calls, bool is_near)
 {
     static struct call calls[8];
 
     open_ready();
     for (size_t i = 0; i < n_calls; i++)
-        submit(&calls[i], PAWLI_OP_INSPECT, ID3);
+        submit_in_mode(&calls[i], PAWLI_OP_ACQUIRE, ID3, PAWL_MODE_SHARED);
+    pawli_node_flush(fx.node);
     fx.node->pipeline.is_near = is_near;
 }
 
@@ -421,11 +422,24 @@ static void only_readers_of_a_busy_nearby_server_wait_for_a_batch(void **state)
 
     (void)state;
     for (size_t i = 0; i < N_OF(rows); i++) {
-        open_with_calls_in_flight(rows[i].n_in_flight, rows[i].is_near);
+        open_with_readers_in_flight(rows[i].n_in_flight, rows[i].is_near);
         submit_in_mode(&fx.call, PAWLI_OP_ACQUIRE, ID1, rows[i].mode);
         pawli_node_flush(fx.node);
         assert_int_equal(is_sent(&fx.call), rows[i].is_sent);
     }
+}
+
+static void lone_reader_does_not_wait_behind_other_requests(void **state)
+{
+    static struct call others[16];
+
+    (void)state;
+    open_with_readers_in_flight(0, true);
+    for (size_t i = 0; i < N_OF(others); i++)
+        submit(&others[i], PAWLI_OP_INSPECT, ID3);
+    submit_in_mode(&fx.call, PAWLI_OP_ACQUIRE, ID1, PAWL_MODE_SHARED);
+    pawli_node_flush(fx.node);
+    assert_true(is_sent(&fx.call));
 }
 
 static void batch_waits_only_until_it_is_full(void **state)
@@ -433,7 +447,7 @@ static void batch_waits_only_until_it_is_full(void **state)
     static struct call calls[32];
 
     (void)state;
-    open_with_calls_in_flight(8, true);
+    open_with_readers_in_flight(8, true);
     for (size_t i = 0; i < N_OF(calls); i++) {
         assert_true(i == 0 || !is_sent(&calls[0]));
         submit_in_mode(&calls[i], PAWLI_OP_ACQUIRE, ID1, PAWL_MODE_SHARED);
@@ -652,6 +666,7 @@ int main(void)
         TEST(only_releases_of_one_lock_share_a_command),
         TEST(acquire_does_not_overtake_a_release_that_waits_for_its_batch),
         TEST(only_readers_of_a_busy_nearby_server_wait_for_a_batch),
+        TEST(lone_reader_does_not_wait_behind_other_requests),
         TEST(batch_waits_only_until_it_is_full),
         TEST(slow_replies_do_not_make_a_server_near),
         TEST(partly_written_request_was_not_executed),

@@ -22,7 +22,7 @@
 #define WINDOW_MAX 512
 /* Bounds the time for which one command blocks the server. */
 #define BATCH_MAX 32
-/* Batches fill up only with this many calls in flight, and only for a server this near. */
+/* Batches fill up only with this many of their calls in flight, and only for a server this near. */
 #define BUSY_CALLS 8
 #define NEAR_RTT_NS PAWLI_NS_PER_MS
 
@@ -173,6 +173,19 @@ void pawli_pipeline_submit(struct pawli_pipeline *pipeline, struct pawli_pipelin
     send_queued(pipeline, false);
 }
 
+/* Other calls, such as heartbeats, are still sent while a batch fills. If they counted, a steady
+ * stream of them would hold back a lone reader without end. */
+static bool is_busy_with_batches(const struct pawli_pipeline *pipeline)
+{
+    size_t n_calls = 0;
+
+    FOR_EACH (struct pawli_pipeline_call, call, &pipeline->in_flight, link) {
+        if (call->prefers_full_batch && ++n_calls == BUSY_CALLS)
+            return true;
+    }
+    return false;
+}
+
 /* A busy server would not start on a small batch at once, so the batch can grow until replies
  * arrive. For a distant server, calls in flight do not show that it is busy, and the wait would
  * add a long round trip. */
@@ -180,7 +193,7 @@ static bool lets_batches_fill(const struct pawli_pipeline *pipeline)
 {
     size_t n_queued = 0;
 
-    if (pipeline->n_in_flight < BUSY_CALLS || !pipeline->is_near || !pipeline->conn.is_direct)
+    if (!pipeline->is_near || !pipeline->conn.is_direct)
         return false;
     for (size_t priority = 0; priority < PAWLI_PRIORITIES; priority++) {
         const struct pawli_list *queue = &pipeline->queued[priority];
@@ -189,7 +202,7 @@ static bool lets_batches_fill(const struct pawli_pipeline *pipeline)
             if (!call_of(link)->prefers_full_batch || ++n_queued == BATCH_MAX)
                 return false;
     }
-    return true;
+    return n_queued > 0 && is_busy_with_batches(pipeline);
 }
 
 void pawli_pipeline_flush(struct pawli_pipeline *pipeline)
