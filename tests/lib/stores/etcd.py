@@ -31,14 +31,14 @@ class EtcdMember(Member):
             "--auto-compaction-retention=5m", "--logger=zap", "--pre-vote", *store.options,
         ], store.folder / f"{name}.log", lambda: '"true"' in self.get("/health"), env=ENVIRONMENT)
 
-    def get(self, path):
+    def get(self, path, timeout_s=1):
         opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        with opener.open(f"http://127.0.0.1:{self.metrics_port}{path}", timeout=1) as reply:
+        with opener.open(f"http://127.0.0.1:{self.metrics_port}{path}", timeout=timeout_s) as reply:
             return reply.read().decode()
 
     def traffic(self):
         """The number of requests so far, including messages on streams, and the revision."""
-        lines = self.get("/metrics").splitlines()
+        lines = self.get("/metrics", START_TIMEOUT_S).splitlines()
         return [sum(float(line.split()[-1]) for line in lines if line.startswith(name))
                 for name in ("grpc_server_msg_received_total", "etcd_debugging_mvcc_current_rev")]
 

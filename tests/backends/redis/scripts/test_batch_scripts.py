@@ -87,7 +87,7 @@ def patient_scripts():
     for name in ("PROVISIONAL_MS", "WAITER_TIMEOUT_US", "QUEUE_TTL_MS", "SWEEP_INTERVAL_MS"):
         library.definitions[name] = str(int(library.lookup(name)) * 200)
     with pytest.MonkeyPatch.context() as patch:
-        for script in ("acquire", "release"):
+        for script in ("acquire", "release", "force"):
             lines = library.expand_imports(embed.read_lua(folder / f"{script}.lua"), {})
             patch.setitem(TEXTS, script, library.substitute("\n".join(lines)))
         yield
