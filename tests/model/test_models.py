@@ -99,6 +99,9 @@ MODELS = {
     "trust": ([], [
         ([], True),
         (["BY_ADDRESS"], False),
+        (["ANY_SUCCESSOR"], False),
+        (["FROM_SWITCH"], False),
+        (["EARLY_START"], False),
         (["UPTIME"], False),
         (["NO_EXPIRY"], False),
         (["DNS"], True),

@@ -7,13 +7,17 @@
  *
  * Sentinel: a majority of the sentinels names the new process at any later time. A client trusts the
  * named process for MARGIN after a poll, and a recovery counts from when it was first named.
+ * Until they know a run id after a failover, their votes count for the promoted process, number 0.
  * -DDNS: a client trusts the process that a lookup leads to for MARGIN, and a recovery counts from
  * the first request.
  *
  * Broken variants that must fail:
- *   -DBY_ADDRESS  a poll confirms any process that the client has reached at the address
- *   -DUPTIME      the recovery counts from the start of the process
- *   -DNO_EXPIRY   a proof lasts until the next one, which a paused client does not get
+ *   -DBY_ADDRESS     a poll confirms any process that the client has reached at the address
+ *   -DANY_SUCCESSOR  it does so only while the sentinels know no run id
+ *   -DFROM_SWITCH    the recovery of the first process with a known run id counts from the failover
+ *   -DEARLY_START    a release starts the recovery of a process that has not been named
+ *   -DUPTIME         the recovery counts from the start of the process
+ *   -DNO_EXPIRY      a proof lasts until the next one, which a paused client does not get
  */
 #define LEASE 2
 #define MARGIN 2
@@ -21,6 +25,7 @@
 
 bit at_address;                 /* the process that a new connection reaches */
 bit named;                      /* by the sentinels */
+bit knows_run_id;
 byte named_age;
 
 /* Servers. The lock exists while its ttl is positive. */
@@ -65,12 +70,18 @@ end:
 #else
     :: d_step {                                 /* model: trust/poll */
         trusted[_pid] = named; confirmed[_pid] = MARGIN;
+#ifdef ANY_SUCCESSOR                            /* model: trust/successor */
+        trusted[_pid] = (knows_run_id -> named : connected[_pid]);
+#endif
 #ifdef UPTIME
         known_age[_pid] = LEASE + MARGIN
 #else
         known_age[_pid] = named_age             /* model: trust/age */
 #endif
     }
+#endif
+#ifdef EARLY_START                              /* model: trust/start */
+    :: d_step { connected[_pid] && !has_marker[1] -> has_marker[1] = 1; wait[1] = LEASE + MARGIN }
 #endif
     :: atomic {                                 /* model: trust/confirmed */
         is_confirmed(_pid) -> request(connected[_pid], _pid)
@@ -84,7 +95,16 @@ active proctype environment() {
     has_marker[0] = 1;
     do
     :: d_step { at_address = 1 }
-    :: d_step { at_address && !named -> named = 1; named_age = 0 }
+    :: d_step { !at_address -> knows_run_id = 1 }
+    :: d_step {
+        at_address && !named -> named = 1;
+#ifdef FROM_SWITCH
+        named_age = (knows_run_id -> 0 : named_age);
+#else
+        named_age = 0;
+#endif
+        knows_run_id = 1
+    }
     :: d_step {
         for (i : 0 .. 1) {
             count_down(ttl[i]); count_down(wait[i]); count_down(valid[i]);

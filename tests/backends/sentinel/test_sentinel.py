@@ -263,6 +263,75 @@ def test_new_process_at_the_primarys_address(tmp_path):
                 assert new("EXISTS", "follows")
 
 
+def stop_reading_run_ids(sentinel):
+    sentinel("SENTINEL", "SET", SERVICE, "rename-command", "INFO", "PING")
+
+
+def announce_failover(store, server):
+    """Switch the only sentinel to `server`, as a peer would. It then never learns a run id."""
+    sentinel = store.sentinels[0]
+    stop_reading_run_ids(sentinel)
+    sentinel("PUBLISH", "__sentinel__:hello",
+             f"127.0.0.1,1,{1:040},9,{SERVICE},127.0.0.1,{server.port},9")
+    sentinel("SENTINEL", "RESET", SERVICE)  # forgets that peer
+
+
+def promote(server):
+    server("REPLICAOF", "NO", "ONE")
+    return server
+
+
+@pytest.mark.slow
+def test_promoted_replica_is_used_before_the_sentinels_know_its_run_id():
+    with small() as store, Actor(store.url) as holder:
+        token = holder.hold("a").token
+        new = promote(store.servers[1])
+        announce_failover(store, new)
+        await_true(lambda: redis_format.is_reclaimed(new, token), "the reclaim")
+        assert "grants no locks" in try_lock(store.url, "other", code=REFUSED).err
+        assert fields(store.sentinels[0]("SENTINEL", "MASTER", SERVICE))["runid"] == ""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("impostor", ["new", "restarted from a snapshot", "former primary"])
+def test_other_process_is_not_taken_for_the_promoted_replica(impostor):
+    with small() as store:
+        store.await_monitoring()
+        server = store.servers[1]
+        if impostor == "former primary":
+            store.failover()
+            try_lock(store.url, code=REFUSED)  # writes the marker
+        else:
+            promote(server)("SAVE")
+            server("CONFIG", "REWRITE")
+            server.restart_empty() if impostor == "new" else server.restart()
+        announce_failover(store, server)
+        assert "name this server process" in try_lock(store.url, code=REFUSED).err
+
+
+@pytest.mark.slow
+def test_release_starts_no_recovery_on_a_process_that_is_not_named():
+    with small(n_replicas=0) as store, Actor(store.url) as holder:
+        holder.hold("a")
+        stop_reading_run_ids(store.sentinels[0])
+        store.servers[0].restart_empty()
+        await_refusal(holder)
+        assert holder.release("a") != "PAWL_OK"
+        assert store.servers[0]("DBSIZE") == 0
+
+
+@pytest.mark.slow
+def test_recovery_of_another_process_does_not_count_from_the_failover(tmp_path):
+    """Until the sentinel named it, its vote counted for the promoted replica."""
+    with data_server(tmp_path / "new") as new, small() as store:
+        sentinel = store.sentinels[0]
+        await_agreement(store, store.servers[0])
+        announce_failover(store, new)
+        sentinel("SENTINEL", "SET", SERVICE, "rename-command", "INFO", "INFO")
+        await_agreement(store, new)  # 10 s after its first INFO
+        assert "grants no locks" in try_lock(store.url + "?recovery_period=4s", code=REFUSED).err
+
+
 class WithStuckReplica(Sentinel):
     def configure(self):
         super().configure()

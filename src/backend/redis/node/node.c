@@ -89,6 +89,21 @@ bool pawli_node_is_confirmed(const struct pawli_node *node)
             pawli_node_may_be_process(node, tenure->run_id));
 }
 
+/* A release grants nothing, but its script can start a recovery. On a process that the sentinels
+ * have not named yet, that start would be too early: other clients may still use the previous one.
+ * model: trust/start */
+static bool may_send(const struct pawli_node *node, const struct pawli_request *req)
+{
+    const struct pawli_tenure *tenure = &node->tenure;
+    bool checks_recovery = req->op == PAWLI_OP_FORCE ||
+                           (req->op == PAWLI_OP_RELEASE && !pawli_request_is_plain_release(req));
+
+    if (pawli_request_may_grant(req))
+        return pawli_node_is_confirmed(node);
+    return !checks_recovery || !node->config->is_sentinel ||
+           (tenure->until_ns != 0 && pawli_node_may_be_process(node, tenure->run_id));
+}
+
 /* ---- Requests ---- */
 
 /* The lease that the application chose in this request, or 0. */
@@ -110,7 +125,7 @@ static int encode_request(struct pawli_pipeline_call *call, struct pawli_buf *ou
     if (req->op == PAWLI_OP_ACQUIRE && pawli_barrier_is_denied(&node->barrier))
         return PAWL_ENOPERM;
     call->two_commands = req->routing.asking || pawli_request_is_plain_release(req);
-    if (pawli_request_may_grant(req) && !pawli_node_is_confirmed(node))
+    if (!may_send(node, req))
         return node->tenure.error;
     /* A client without recovery_period learns the store's period in the handshake, and this request
      * may have been submitted before that. So the period is read only now. */

@@ -154,6 +154,12 @@ static int check_settings(struct pawli_conn *conn, const redisReply *reply)
 
     pawli_info_field(reply, "connected_slaves:", value, sizeof value);
     result->has_replicas |= strtol(value, NULL, 10) > 0;
+    /* Since Redis 7, a primary that starts from a snapshot also has a previous replication ID. But
+     * it has received nothing from another primary. Redis 6 does not report that. */
+    pawli_info_field(reply, "second_repl_offset:", value, sizeof value);
+    result->was_promoted = strtoll(value, NULL, 10) > 0;
+    pawli_info_field(reply, "total_net_repl_input_bytes:", value, sizeof value);
+    result->was_promoted &= strcmp(value, "0") != 0;
     pawli_info_field(reply, "maxmemory_policy:", value, sizeof value);
     if (value[0] == '\0' || strcmp(value, "noeviction") == 0 || !config->safety_warnings ||
         config->warned_of_eviction)
@@ -185,8 +191,8 @@ static int refuse_old_server(struct pawli_conn *conn)
                                    : "unknown");
 }
 
-/* probe.lua returns [code, time], followed by the marker's period and process if there is one, or
- * on failure by the error and the command's name. */
+/* probe.lua returns [code, time], followed by the marker's period, process and epoch if there is
+ * one, or on failure by the error and the command's name. */
 static int check_probe(struct pawli_conn *conn, const redisReply *reply)
 {
     struct pawli_preflight *result = conn->steps_arg;
@@ -204,6 +210,8 @@ static int check_probe(struct pawli_conn *conn, const redisReply *reply)
         result->recovery_period_ms = reply->element[2]->integer;
     result->wrote_marker =
         strncmp(pawli_reply_string(reply, 3), result->run_id, strlen(result->run_id)) == 0;
+    result->marker_epoch =
+        pawli_reply_has(reply, 4, REDIS_REPLY_INTEGER) ? reply->element[4]->integer : -1;
     if (result->recovery_period_ms > 0 ||
         (reply->type == REDIS_REPLY_ARRAY && reply->elements == 2))
         return 0;

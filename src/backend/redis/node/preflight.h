@@ -22,6 +22,8 @@ struct pawli_preflight {
     char run_id[PAWLI_RUN_ID_SIZE]; /* "" if unknown */
     int64_t recovery_period_ms;     /* that other clients use, or 0 */
     bool wrote_marker;              /* the recovery marker is from this process */
+    int64_t marker_epoch;           /* or -1 */
+    bool was_promoted;              /* this process has been a replica */
     char version[32];               /* "" if unknown */
     bool cluster;
     int role_error;

@@ -7,7 +7,10 @@
  *
  * The client connects to the address that a majority names. But an address can pass to a new
  * process without a failover, while the old process keeps serving its connections. So the client
- * trusts only the process whose run id a majority names. */
+ * trusts only the process whose run id a majority names.
+ *
+ * After a failover, a sentinel knows no run id for up to 10 s. Its vote then counts for the
+ * successor: the one process that the failover has promoted. See find_successor(). */
 #include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
@@ -64,7 +67,8 @@ struct vote {
     int64_t epoch;
     char run_id[PAWLI_RUN_ID_SIZE]; /* of the primary; "" if the sentinel does not know it */
     int64_t address_age_ms;         /* it has named this address for at least so long */
-    int64_t process_age_ms;         /* it has named no other process for at least so long */
+    int64_t process_age_ms;         /* it has named this run id for at least so long */
+    bool is_first_run_id;           /* it has named no other run id at this address */
     struct pawli_instant sent;
     int64_t n_sentinels;
     int64_t down_after_ms;
@@ -73,7 +77,7 @@ struct vote {
 struct sentinel {
     struct service *service;
     struct pawli_conn conn;
-    enum { EXPECT_NOTHING, EXPECT_PEERS, EXPECT_EPOCH, EXPECT_ADDRESS, EXPECT_REPLICAS } expect;
+    enum { EXPECT_NOTHING, EXPECT_PEERS, EXPECT_EPOCH, EXPECT_ADDRESS } expect;
     int status; /* 0 if the last poll succeeded, PAWLI_CONNECTING at first, else an error */
     struct vote vote;
     struct vote next_vote; /* of the poll in flight */
@@ -85,12 +89,13 @@ struct service {
     struct pawli_conn_config config;
     struct pawli_node *node;
     struct pawli_node_events events;
-    struct pawli_tenure *tenure;    /* of the node */
-    bool discovered;                /* the node has an address */
-    bool lapsed;                    /* the end of the tenure has been reported */
-    char run_id[PAWLI_RUN_ID_SIZE]; /* that a majority has named last */
-    int64_t address_age_ms;         /* according to that majority */
-    int64_t named_since_ns;         /* no majority has named another process since then */
+    struct pawli_tenure *tenure;       /* of the node */
+    bool discovered;                   /* the node has an address */
+    bool lapsed;                       /* the end of the tenure has been reported */
+    char run_id[PAWLI_RUN_ID_SIZE];    /* that a majority has named last */
+    char successor[PAWLI_RUN_ID_SIZE]; /* in the tenure's epoch; "" if it has not been found */
+    int64_t address_age_ms;            /* according to that majority */
+    int64_t named_since_ns;            /* no majority has named another process since then */
     struct pawli_pipeline_call list_links;
     bool warned_down_after;
     struct pawli_timer poll_timer;
@@ -154,24 +159,56 @@ struct tally {
     int64_t process_age_ms;
 };
 
-static bool agrees(const struct vote *other, const struct vote *vote, enum subject subject)
+static bool names_tenure(const struct service *service, const struct vote *vote)
 {
+    return vote->epoch == service->tenure->epoch &&
+           pawli_endpoint_equal(&vote->primary, &pawli_node_conn(service->node)->dialer.endpoint);
+}
+
+/* Returns the run id for which a vote counts, or "". */
+static const char *named_process(const struct service *service, const struct vote *vote)
+{
+    return vote->run_id[0] == '\0' && names_tenure(service, vote) ? service->successor
+                                                                  : vote->run_id;
+}
+
+/* Whether no other process can have had the votes without a run id. In epoch 0, there has been no
+ * failover. */
+static bool had_early_votes(const struct service *service, const char *run_id)
+{
+    return service->tenure->epoch == 0 || strcmp(run_id, service->successor) == 0;
+}
+
+/* Returns for how long a sentinel's votes have counted for no other process. */
+static int64_t named_for_ms(const struct service *service, const struct vote *vote)
+{
+    return vote->is_first_run_id && had_early_votes(service, named_process(service, vote))
+               ? vote->address_age_ms
+               : vote->process_age_ms;
+}
+
+static bool agrees(const struct service *service, const struct vote *other, const struct vote *vote,
+                   enum subject subject)
+{
+    const char *run_id = named_process(service, vote);
+
     if (other->epoch != vote->epoch || !pawli_endpoint_equal(&other->primary, &vote->primary))
         return false;
     return subject == ADDRESS ||
-           (vote->run_id[0] != '\0' && strcmp(other->run_id, vote->run_id) == 0);
+           (run_id[0] != '\0' && strcmp(named_process(service, other), run_id) == 0);
 }
 
 /* Counts the sentinels that have agreed with @vote in a poll that was sent no earlier. */
 static struct tally count_votes(const struct service *service, const struct vote *vote,
                                 enum subject subject)
 {
-    struct tally tally = { 0, vote->address_age_ms, vote->process_age_ms };
+    struct tally tally = { 0, vote->address_age_ms, named_for_ms(service, vote) };
     const char *voters[SENTINELS_MAX];
 
     for (size_t i = 0; i < service->n_sentinels; i++) {
         const struct vote *other = &service->sentinels[i]->vote;
-        bool counts = other->sent.boot_ns >= vote->sent.boot_ns && agrees(other, vote, subject);
+        bool counts =
+            other->sent.boot_ns >= vote->sent.boot_ns && agrees(service, other, vote, subject);
 
         for (size_t j = 0; counts && j < tally.n_voters; j++)
             counts = strcmp(voters[j], other->id) != 0;
@@ -179,7 +216,7 @@ static struct tally count_votes(const struct service *service, const struct vote
             continue;
         voters[tally.n_voters++] = other->id;
         tally.address_age_ms = MIN(tally.address_age_ms, other->address_age_ms);
-        tally.process_age_ms = MIN(tally.process_age_ms, other->process_age_ms);
+        tally.process_age_ms = MIN(tally.process_age_ms, named_for_ms(service, other));
     }
     return tally;
 }
@@ -207,11 +244,10 @@ static const struct vote *latest_vote(const struct service *service, size_t quor
 
 static void describe_missing_majority(struct service *service)
 {
-    (void)snprintf(
-        service->tenure->detail, sizeof service->tenure->detail,
-        "no locks are granted or renewed until %zu of the %zu sentinels of \"%.64s\" "
-        "reply and name this server process, which can take 10 s after a failover or restart",
-        majority(service), total_sentinels(service), service->name);
+    (void)snprintf(service->tenure->detail, sizeof service->tenure->detail,
+                   "no locks are granted or renewed until %zu of the %zu sentinels of \"%.64s\" "
+                   "reply and name this server process, which can take 10 s after a restart",
+                   majority(service), total_sentinels(service), service->name);
 }
 
 static void report_discovery_failure(struct service *service)
@@ -250,13 +286,13 @@ static void follow_address(struct service *service, const struct vote *vote)
     /* The sentinels can choose the same server again after another one was the primary. Replies
      * from its earlier tenure must not count, so a new epoch drops the connection even for the same
      * address. */
-    if (service->discovered && vote->epoch == service->tenure->epoch &&
-        pawli_endpoint_equal(&vote->primary, &conn->dialer.endpoint))
+    if (service->discovered && names_tenure(service, vote))
         return;
     pawli_conn_log(conn, service->discovered ? PAWL_LOG_WARN : PAWL_LOG_DEBUG,
                    "the primary of %s is now %s:%u (epoch %lld)", service->name, vote->primary.host,
                    vote->primary.port, (long long)vote->epoch);
     service->discovered = true;
+    service->successor[0] = '\0';
     service->tenure->epoch = vote->epoch;
     service->tenure->until_ns = service->base.has_recovery ? 0 : PAWLI_NEVER;
     conn->dialer.unreachable_hint = PAWLI_ANNOUNCED_BY("Sentinel");
@@ -281,21 +317,22 @@ static void follow_process(struct service *service, const struct vote *vote)
     struct pawli_node *node = service->node;
     struct pawli_conn *conn = pawli_node_conn(node);
     struct tally tally = count_votes(service, vote, PROCESS);
-    bool is_new = strcmp(service->run_id, vote->run_id) != 0;
+    const char *run_id = named_process(service, vote);
+    bool is_new = strcmp(service->run_id, run_id) != 0;
 
-    memcpy(service->run_id, vote->run_id, sizeof service->run_id);
+    memcpy(service->run_id, run_id, sizeof service->run_id);
     if (service->base.has_recovery) {
         /* In a gap between two confirmations, the sentinels may have named another process. */
         if (is_new || service->tenure->until_ns <= pawli_boot_ns())
             service->named_since_ns = PAWLI_NEVER;
         service->address_age_ms = tally.address_age_ms;
         record_age(service, tally.process_age_ms);
-        memcpy(service->tenure->run_id, vote->run_id, sizeof service->tenure->run_id);
+        memcpy(service->tenure->run_id, run_id, sizeof service->tenure->run_id);
         pawli_node_confirm(node, vote->sent, CONFIRMED_NS);
     }
     /* Either the address has passed to another process, or the sentinels have not yet noticed a
      * restart. This client's DNS may lag behind theirs, so one reconnect may not be enough. */
-    if (pawli_node_is_up(node) && !pawli_node_may_be_process(node, vote->run_id) &&
+    if (pawli_node_is_up(node) && !pawli_node_may_be_process(node, run_id) &&
         (is_new ||
          (service->base.has_recovery && pawli_boot_ns() - conn->ready_ns > CONFIRMED_NS))) {
         pawli_conn_log(conn, is_new ? PAWL_LOG_WARN : PAWL_LOG_DEBUG,
@@ -322,12 +359,30 @@ static void follow_primary(struct service *service)
     }
     describe_missing_majority(service); /* for when the node is not confirmed */
     follow_address(service, address);
-    if (process != NULL && agrees(process, address, ADDRESS))
+    if (process != NULL && names_tenure(service, process))
         follow_process(service, process);
     if (!is_unconfirmed(service))
         service->lapsed = false;
     if (!was_confirmed && pawli_node_is_confirmed(service->node) && pawli_node_is_up(service->node))
         service->events.state(service->events.arg, 0, "");
+}
+
+/* A failover promotes one replica. A process that takes over its address afterwards was never a
+ * replica, even if it has loaded the same data. A former primary that takes it over has written the
+ * recovery marker in an earlier epoch. model: trust/successor */
+static void find_successor(struct service *service)
+{
+    const struct pawli_preflight *server = &service->node->server;
+    const struct vote *vote;
+
+    if (service->tenure->epoch == 0 || !server->was_promoted ||
+        (server->wrote_marker && server->marker_epoch != service->tenure->epoch))
+        return;
+    memcpy(service->successor, server->run_id, sizeof service->successor);
+    vote = latest_vote(service, majority(service), PROCESS);
+    if (vote != NULL && names_tenure(service, vote) &&
+        strcmp(named_process(service, vote), service->successor) == 0)
+        follow_process(service, vote);
 }
 
 static void report_lapse(struct service *service)
@@ -374,10 +429,11 @@ static int on_links_listed(struct pawli_pipeline_call *call, const redisReply *r
     int64_t link_ms =
         reply->type == REDIS_REPLY_STRING ? youngest_link_ms(reply->str, majority(service)) : -1;
 
-    /* If they connected when they began to name the address, they have known no other process.
-     * Otherwise they may have named another one until their next INFO. */
+    /* If they connected when they began to name the address, they have named no other run id.
+     * Otherwise their votes may have counted for another process until their next INFO. */
     if (link_ms >= 0 && pawli_node_is_confirmed(service->node))
-        record_age(service, link_ms + LINK_SLACK_MS >= service->address_age_ms
+        record_age(service, link_ms + LINK_SLACK_MS >= service->address_age_ms &&
+                                    had_early_votes(service, service->run_id)
                                 ? service->address_age_ms
                                 : MAX(link_ms - INFO_PERIOD_MS - LINK_SLACK_MS, 0));
     pawli_pipeline_hold(call->pipeline, false);
@@ -396,6 +452,8 @@ static void on_node_state(void *arg, struct pawli_node *node, int code)
 {
     struct service *service = arg;
 
+    if (code == 0)
+        find_successor(service);
     if (code == 0 && service->config.n_connects == 1 && service->base.has_recovery &&
         !node->server.wrote_marker) {
         service->list_links = (struct pawli_pipeline_call){ .encode = encode_list_links,
@@ -411,8 +469,7 @@ static void on_node_state(void *arg, struct pawli_node *node, int code)
 /* ---- Polling ----
  *
  * During a failover, MASTER pairs the new epoch with the old address, so the address comes from a
- * second command. In this order, an address is never older than its epoch. If the two
- * addresses differ, the new primary is still among the REPLICAS, which have its run id. */
+ * second command. In this order, an address is never older than its epoch. */
 
 static struct sentinel *sentinel_of(struct pawli_conn *conn)
 {
@@ -493,11 +550,10 @@ static void read_process(const redisReply *reply, struct vote *vote)
     (void)snprintf(vote->run_id, sizeof vote->run_id, "%s", pawli_reply_field(reply, "runid"));
     /* A sentinel resets this time, and forgets the run id, when it switches to another address. */
     vote->address_age_ms = MIN(MAX(address_ms, 0), INT32_MAX);
-    /* It has named this process at least since its last INFO. If that was its first INFO after the
-     * switch, it has named no other. */
+    /* It has named this run id at least since its last INFO. If that was its first INFO after the
+     * switch, or came before the switch, it has named no other. */
     vote->process_age_ms = MIN(MAX(info_ms, 0), vote->address_age_ms);
-    if (info_ms >= 0 && address_ms - info_ms < INFO_PERIOD_MS)
-        vote->process_age_ms = vote->address_age_ms;
+    vote->is_first_run_id = info_ms >= 0 && address_ms - info_ms < INFO_PERIOD_MS;
 }
 
 static int read_epoch(struct pawli_conn *conn, const redisReply *reply)
@@ -540,34 +596,9 @@ static int read_address(struct pawli_conn *conn, const redisReply *reply)
         vote->primary = primary;
         vote->run_id[0] = '\0';
         vote->address_age_ms = vote->process_age_ms = 0;
-        if (conn->state == PAWLI_CONN_READY) { /* a handshake leaves this to the next poll */
-            sentinel->expect = EXPECT_REPLICAS;
-            /* If memory runs out, the missing reply causes a reconnect. */
-            (void)encode_query(conn, "REPLICAS");
-            return 0;
-        }
     }
     sentinel->vote = *vote;
     return 0;
-}
-
-/* The sentinel that leads a failover is in this state until all replicas have synchronized, which
- * can take minutes. If it refuses the command, its vote names no process for that long. */
-static void read_replicas(struct sentinel *sentinel, const redisReply *reply)
-{
-    struct vote *vote = &sentinel->next_vote;
-    struct pawli_endpoint address;
-
-    for (size_t i = 0; reply->type == REDIS_REPLY_ARRAY && i < reply->elements; i++) {
-        const redisReply *replica = reply->element[i];
-
-        if (parse_address(sentinel->service, pawli_reply_field(replica, "ip"),
-                          pawli_reply_field(replica, "port"), &address) &&
-            pawli_endpoint_equal(&address, &vote->primary))
-            (void)snprintf(vote->run_id, sizeof vote->run_id, "%s",
-                           pawli_reply_field(replica, "runid"));
-    }
-    sentinel->vote = *vote;
 }
 
 /* Once the table is full, a new sentinel replaces a discovered one that is down. */
@@ -624,6 +655,7 @@ static void poll_sentinel(struct sentinel *sentinel)
 static int on_poll_reply(struct pawli_conn *conn, const redisReply *reply)
 {
     struct sentinel *sentinel = sentinel_of(conn);
+    int rc;
 
     if (sentinel->expect == EXPECT_NOTHING)
         return pawli_conn_error(conn, PAWL_EPROTOCOL, "received a reply without a request");
@@ -635,14 +667,9 @@ static int on_poll_reply(struct pawli_conn *conn, const redisReply *reply)
         sentinel->expect = EXPECT_ADDRESS;
         return read_epoch(conn, reply);
     }
-    if (sentinel->expect == EXPECT_REPLICAS) {
-        read_replicas(sentinel, reply);
-    } else {
-        int rc = read_address(conn, reply);
-
-        if (rc < 0 || sentinel->expect == EXPECT_REPLICAS)
-            return rc;
-    }
+    rc = read_address(conn, reply);
+    if (rc < 0)
+        return rc;
     sentinel->expect = EXPECT_NOTHING;
     pawli_conn_expect_reply(conn, PAWLI_NEVER);
     follow_primary(sentinel->service);

@@ -2,7 +2,7 @@
 -- handshake, so that a missing permission is reported before a lock is held.
 --
 -- Replies:
---   {PAWL_OK, now_us, the period and the process of the recovery marker if there is one}
+--   {PAWL_OK, now_us, the period, the process and the epoch of the recovery marker if there is one}
 --   {PAWL_ESERVER, now_us, message, the first rejected command}
 -- The key has the client's prefix and does not exist, so the commands change nothing.
 local key, marker = KEYS[1], ARGV[1]
@@ -22,5 +22,5 @@ for _, command in ipairs(commands) do
     return {PAWL_ESERVER, now_us, reply.err, command[1]}
   end
 end
-local fields = redis.pcall('HMGET', marker, 'period', 'process')
-return {PAWL_OK, now_us, tonumber(fields[1]), fields[2] or nil}
+local fields = redis.pcall('HMGET', marker, 'period', 'process', 'epoch')
+return {PAWL_OK, now_us, tonumber(fields[1]), fields[2] or nil, tonumber(fields[3])}
