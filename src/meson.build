@@ -6,6 +6,7 @@ script_names = [
   'acquire',
   'barrier',
   'force',
+  'handover',
   'heartbeat',
   'init',
   'inspect',
@@ -88,6 +89,7 @@ sources = files(
 
   'backend/memory/backend.c',
 
+  'backend/redis/conn/address_map.c',
   'backend/redis/conn/connection.c',
   'backend/redis/conn/errors.c',
   'backend/redis/conn/pipeline.c',
@@ -100,8 +102,10 @@ sources = files(
   'backend/redis/protocol/operations.c',
 
   'backend/redis/node/barrier.c',
+  'backend/redis/node/handover.c',
   'backend/redis/node/node.c',
   'backend/redis/node/preflight.c',
+  'backend/redis/node/replicas.c',
 
   'backend/redis/topology/topology.c',
   'backend/redis/topology/cluster.c',

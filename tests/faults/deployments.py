@@ -359,6 +359,12 @@ class Sentinel(Replicated):
     def replicas(self):
         return self.store.replicas()
 
+    def hand_over(self):
+        if self.store.can_coordinate():
+            self.store.failover("COORDINATED")
+        else:
+            self.store.hand_over()
+
     def settle(self):
         def replicating():
             time.sleep(0.2)
@@ -385,6 +391,9 @@ class Cluster(Replicated):
 
     def replicas(self):
         return [self.store.replica()]
+
+    def hand_over(self):
+        self.store.failover()
 
     def settle(self):
         time.sleep(3)  # A failover that the fault started may still complete.

@@ -308,6 +308,14 @@ def planned_failover(f):
     f.target.store.failover()
 
 
+@fault("planned-failovers", on=Replicated, copies=2)
+def handed_over(f):
+    """The old primary can prove this failover lossless, unless it was recovering itself."""
+    f.target.await_service()
+    f.target.hand_over()
+    f.wait(2, 4)
+
+
 @fault("resharding", on=Cluster)
 def resharded(f):
     migration = f.target.store.begin_migration()

@@ -1,9 +1,10 @@
 #!/usr/bin/env python3
 """Measures how long each event stops grants, for docs/faults.md and the pages in docs/backends.
 
-All events run at the same time, each on its own store. It takes about 90 s. Arguments, such as
-Cluster, select backends."""
+All events run at the same time, each on its own store. It takes about 90 s."""
+import argparse
 import itertools
+import statistics
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -31,6 +32,20 @@ class Protected(Redis):
     def initialize(self):
         self.url += "?recovery_period=30s"
         pawl(self, "init", code=0)
+
+
+class ShortSentinel(Sentinel):
+    def configure(self):
+        super().configure()
+        self.url += "?recovery_period=15s"
+
+
+def short_sentinel():
+    return ShortSentinel(down_after_ms=5000)
+
+
+def short_cluster():
+    return Cluster(query="recovery_period=15s")
 
 
 def sentinel():
@@ -65,6 +80,10 @@ def postgresql():
     return PostgreSQL(n_standbys=1, settings={"fsync": "on"})
 
 
+def hand_over(store):
+    return store.failover("COORDINATED") if store.can_coordinate() else store.hand_over()
+
+
 def switch_over(store):
     store.primary().terminate()
     store.standby().promote()
@@ -94,6 +113,7 @@ EVENTS = {
     "Redis: backup": (Protected, lambda s: back_up(s.members[0])),
     "Sentinel: primary crashes": (sentinel, lambda s: s.primary().kill()),
     "Sentinel: SENTINEL FAILOVER": (sentinel, lambda s: s.failover()),
+    "Sentinel: lossless failover": (sentinel, hand_over),
     "Sentinel: primary restarts empty": (sentinel, lambda s: s.primary().restart_empty()),
     "Sentinel: a replica and a sentinel hang":
         (sentinel, lambda s: (s.replicas()[0].pause(), s.sentinels[0].pause())),
@@ -105,6 +125,13 @@ EVENTS = {
     "Cluster: replica hangs, 15 s timeout": (lambda: cluster(15000), lambda s: s.replica().pause()),
     "Cluster: replica lags by 1 s": (ProxiedCluster, lambda s: setattr(s.proxy, "lag_s", 1)),
     "Cluster: slot moves": (cluster, lambda s: s.reshard()),
+    "Sentinel with 15 s: primary crashes": (short_sentinel, lambda s: s.primary().kill()),
+    "Sentinel with 15 s: SENTINEL FAILOVER": (short_sentinel, lambda s: s.failover()),
+    "Sentinel with 15 s: primary restarts empty":
+        (short_sentinel, lambda s: s.primary().restart_empty()),
+    "Cluster with 15 s: primary crashes": (short_cluster, lambda s: s.primary().kill()),
+    "Cluster with 15 s: primary restarts empty":
+        (short_cluster, lambda s: s.primary().restart_empty()),
     "Redlock: two of five hang": (Redlock, lambda s: [node.pause() for node in s.members[:2]]),
     "Redlock: three of five restart empty": (Redlock, lambda s: restart_together(s.members[:3])),
     "PostgreSQL: primary crashes and restarts": (postgresql, lambda s: s.primary().restart()),
@@ -129,6 +156,7 @@ def probe(actor, end):
 
 
 def measure(name):
+    """Return the longest time without a grant in s, and how many holders kept their locks."""
     create, inject = EVENTS[name]
     with create() as store, Actor(store.url) as holder, Actor(store.url) as prober:
         for i in range(N_HOLDERS):  # spread over one renewal interval
@@ -141,13 +169,25 @@ def measure(name):
             inject(store)
             grants += probing.result()
         stall_s = max(later - earlier for earlier, later in itertools.pairwise([*grants, end]))
-        n_kept = sum(holder.holds(str(i)) for i in range(N_HOLDERS))
-        return f"| {name} | {stall_s:.1f} s | {n_kept} of {N_HOLDERS} |"
+        return stall_s, sum(holder.holds(str(i)) for i in range(N_HOLDERS))
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("words", metavar="WORD", nargs="*",
+                        help='select the events whose name contains one, such as "Cluster:"')
+    parser.add_argument("--runs", type=int, default=1, help="report the median of so many runs")
+    options = parser.parse_args()
+    names = [name for name in EVENTS if any(word in name for word in options.words or [""])]
+    print("| Event | Time without grants | Holders that kept their locks |\n|---|--:|--:|")
+    with ThreadPoolExecutor(len(EVENTS) * options.runs) as pool:
+        runs = {name: [pool.submit(measure, name) for _ in range(options.runs)] for name in names}
+        for name in names:
+            stalls_s, kept = zip(*(run.result() for run in runs[name]))
+            spread = f" ({min(stalls_s):.1f} to {max(stalls_s):.1f})" if options.runs > 1 else ""
+            print(f"| {name} | {statistics.median(stalls_s):.1f} s{spread} | "
+                  f"{sum(kept)} of {N_HOLDERS * options.runs} |", flush=True)
 
 
 if __name__ == "__main__":
-    print("| Event | Time without grants | Holders that kept their locks |\n|---|--:|--:|")
-    names = [name for name in EVENTS if not sys.argv[1:] or name.split(":")[0] in sys.argv[1:]]
-    with ThreadPoolExecutor(len(EVENTS)) as pool:
-        for row in pool.map(measure, names):
-            print(row, flush=True)
+    main()

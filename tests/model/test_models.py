@@ -107,6 +107,15 @@ MODELS = {
         (["DNS"], True),
         (["DNS", "NO_EXPIRY"], False),
     ]),
+    "handover": ([], [
+        ([], True),
+        (["REACH"], False),
+        (["FULL_SYNC"], False),
+        (["NO_RUN_ID"], False),
+        (["ANY_EPOCH"], False),
+        (["FORGET_WAIT"], False),
+        (["KEEP_WITNESS"], False),
+    ]),
     "watchdog": (["TMAX=30" if FULL else "TMAX=16"], [
         ([], True),
         (["OUTLIVES"], False),

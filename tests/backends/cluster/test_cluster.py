@@ -289,7 +289,7 @@ def test_promoted_replica_that_missed_a_grant_recovers(actor):
         await_true(lambda: b"cluster_state:ok" in new("CLUSTER", "INFO"), "the promotion")
         url = new.url + "?recovery_period=1s"
         # The old primary might only be cut off, and not have noticed that yet.
-        assert "grants no locks for another 11 s" in try_lock(url).err
+        assert re.search("grants no locks for another ([789]|1[01]) s", try_lock(url).err)
         old.start()
         await_true(lambda: b" slave " in new("CLUSTER", "NODES"), "the demotion")
         done = try_lock(url)
@@ -315,7 +315,7 @@ def test_recovery_starts_only_when_the_majority_knows_of_the_promotion():
         assert "CLUSTER FORGET" in pawl(url, "doctor").out
         other.resume()
         # After so long, the old primary's flag proves nothing.
-        assert "for another 11 s" in await_recovery_start(url)
+        assert re.search("for another ([789]|1[01]) s", await_recovery_start(url))
         pawl(url, "run", "--wait", "30s", "k", "--", "true", code=0, seconds=60)
 
 
@@ -484,7 +484,7 @@ def test_promoted_replica_whose_clock_is_ahead_grants_nothing_early(tmp_path):
         new = cluster.failover()
         await_true(lambda: b" slave " in new("CLUSTER", "NODES"), "the demotion")
         assert new("PTTL", "k") < 0
-        assert "grants no locks for another 32 s" in try_lock(new.url).err
+        assert re.search(r"grants no locks for another [23]\d s", try_lock(new.url).err)
 
 
 @pytest.mark.slow

@@ -238,6 +238,12 @@ class BehindOneAddress(Sentinel):
                 f"127.0.0.1 {self.servers[0].port} ", f"127.0.0.1 {self.address.port} "))
 
 
+def disconnect_sentinels(server):
+    for line in server("CLIENT", "LIST").decode().splitlines():
+        if "name=sentinel-" in line:
+            server("CLIENT", "KILL", "ID", line.split()[0].removeprefix("id="))
+
+
 @pytest.mark.slow
 def test_new_process_at_the_primarys_address(tmp_path):
     """The old process keeps serving the holder. The new one has run for longer than a recovery."""
@@ -250,9 +256,7 @@ def test_new_process_at_the_primarys_address(tmp_path):
             holder.hold("a")
             await_true(lambda: new.uptime_s() > 8, "an uptime above the period")
             store.address.target = new.port
-            for line in old("CLIENT", "LIST").decode().splitlines():
-                if "name=sentinel-" in line:
-                    old("CLIENT", "KILL", "ID", line.split()[0].removeprefix("id="))
+            disconnect_sentinels(old)
             with Actor(url) as other:
                 other.acq("free", key="free")
                 await_agreement(store, new)
@@ -263,17 +267,14 @@ def test_new_process_at_the_primarys_address(tmp_path):
                 assert new("EXISTS", "follows")
 
 
-def stop_reading_run_ids(sentinel):
-    sentinel("SENTINEL", "SET", SERVICE, "rename-command", "INFO", "PING")
+def stop_reading_run_ids(store):
+    store.sentinels[0]("SENTINEL", "SET", SERVICE, "rename-command", "INFO", "PING")
 
 
 def announce_failover(store, server):
-    """Switch the only sentinel to `server`, as a peer would. It then never learns a run id."""
-    sentinel = store.sentinels[0]
-    stop_reading_run_ids(sentinel)
-    sentinel("PUBLISH", "__sentinel__:hello",
-             f"127.0.0.1,1,{1:040},9,{SERVICE},127.0.0.1,{server.port},9")
-    sentinel("SENTINEL", "RESET", SERVICE)  # forgets that peer
+    """The sentinel then never learns a run id."""
+    stop_reading_run_ids(store)
+    store.announce(server, epoch=9)
 
 
 def promote(server):
@@ -304,7 +305,10 @@ def test_other_process_is_not_taken_for_the_promoted_replica(impostor):
         else:
             promote(server)("SAVE")
             server("CONFIG", "REWRITE")
-            server.restart_empty() if impostor == "new" else server.restart()
+            if impostor == "new":
+                server.restart_empty()
+            else:
+                server.restart()
         announce_failover(store, server)
         assert "name this server process" in try_lock(store.url, code=REFUSED).err
 
@@ -313,7 +317,7 @@ def test_other_process_is_not_taken_for_the_promoted_replica(impostor):
 def test_release_starts_no_recovery_on_a_process_that_is_not_named():
     with small(n_replicas=0) as store, Actor(store.url) as holder:
         holder.hold("a")
-        stop_reading_run_ids(store.sentinels[0])
+        stop_reading_run_ids(store)
         store.servers[0].restart_empty()
         await_refusal(holder)
         assert holder.release("a") != "PAWL_OK"
@@ -330,6 +334,25 @@ def test_recovery_of_another_process_does_not_count_from_the_failover(tmp_path):
         sentinel("SENTINEL", "SET", SERVICE, "rename-command", "INFO", "INFO")
         await_agreement(store, new)  # 10 s after its first INFO
         assert "grants no locks" in try_lock(store.url + "?recovery_period=4s", code=REFUSED).err
+
+
+@pytest.mark.slow
+def test_reset_of_the_sentinels_does_not_bring_back_a_replaced_process(tmp_path):
+    """With address_map, the client keeps reaching that process, as it would with stale DNS."""
+    with data_server(tmp_path / "new") as new, small() as store, \
+            Proxy(store.servers[1].port) as address:
+        old = promote(store.servers[1])
+        store.announce(address, epoch=9)
+        pawl(store, "init", "--force", code=0)
+        with Actor(f"{store.url}?address_map=127.0.0.1:{address.port}=127.0.0.1:{old.port}") as actor:
+            actor.hold("a")
+            address.target = new.port
+            disconnect_sentinels(old)
+            await_agreement(store, new)
+            await_refusal(actor)
+            stop_reading_run_ids(store)
+            store.sentinels[0]("SENTINEL", "RESET", SERVICE)
+            assert actor.acquire("b", key="other", wait=3000) == "PAWL_ENOTREADY"
 
 
 class WithStuckReplica(Sentinel):

@@ -150,16 +150,43 @@ class Sentinel(Store):
         old.kill()
         return self.await_promotion(old)
 
-    def failover(self):
-        """Run a planned failover and return the new primary. The old one is writable for 10 s."""
+    def failover(self, *option):
+        """Run a planned failover and return the new primary. The old one is writable for 10 s,
+        unless the option is Valkey's COORDINATED."""
         old = self.primary()
         sentinel = next(sentinel for sentinel in self.sentinels if sentinel.running)
 
         def started():
             with contextlib.suppress(ReplyError):  # no suitable replica yet, or one is in progress
-                return sentinel("SENTINEL", "FAILOVER", SERVICE)
+                return sentinel("SENTINEL", "FAILOVER", SERVICE, *option)
+        if option:  # A coordinated failover needs an election.
+            await_true(lambda: all(fields(peer)["flags"] == "sentinel"
+                                   for peer in sentinel("SENTINEL", "SENTINELS", SERVICE)),
+                       "connections to the other sentinels")
         await_true(started, "the start of a failover")
         return self.await_promotion(old)
+
+    def can_coordinate(self):
+        return b"valkey_version:9" in self.sentinels[0]("INFO", "server")
+
+    def hand_over(self):
+        """Run the procedure of docs/backends/sentinel.md, and return the new primary."""
+        self.await_monitoring()
+        old = self.primary()
+        old("CONFIG", "SET", "repl-ping-replica-period", 3600)
+        old("CLIENT", "PAUSE", 4000, "WRITE")
+        new = self.failover()
+        old("REPLICAOF", "127.0.0.1", new.port)
+        old("CLIENT", "UNPAUSE")
+        old("CONFIG", "SET", "repl-ping-replica-period", 10)
+        return new
+
+    def announce(self, server, epoch):
+        """Make the only sentinel name `server`, as a peer does after a failover."""
+        sentinel, = self.sentinels
+        sentinel("PUBLISH", "__sentinel__:hello",
+                 f"127.0.0.1,1,{1:040},{epoch},{SERVICE},127.0.0.1,{server.port},{epoch}")
+        sentinel("SENTINEL", "RESET", SERVICE)  # forgets that peer
 
     def cut_replication(self):
         """Disconnect the current primary's replicas until restore_replication() is called on it."""

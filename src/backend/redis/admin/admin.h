@@ -13,6 +13,9 @@
 #include "backend/redis/protocol/request.h"
 #include "backend/redis/topology/topology.h"
 
+/* Clocks that differ by more get a warning. The handover proof has the same limit. */
+#define PAWLI_MAX_CLOCK_SKEW_MS 1000
+
 /* See struct pawli_backend. */
 int pawli_redis_list(struct pawli_admin *admin, struct pawli_scan *scan);
 int pawli_redis_diagnose(struct pawli_admin *admin, struct pawli_report *report);
@@ -48,6 +51,9 @@ bool pawli_session_next(struct pawli_session *session);
 void pawli_session_close(struct pawli_session *session);
 /* Brings the set of primaries up to date. With a report, also diagnoses the topology. */
 void pawli_session_refresh(struct pawli_session *session, struct pawli_report *report);
+
+/* Reports how far the clock of each replica of the current primary is from the primary's. */
+void pawli_session_compare_clocks(struct pawli_session *session, struct pawli_report *report);
 
 /* Runs session->request: a command on the current primary, or a script on the node for its key. */
 void pawli_session_request(struct pawli_session *session);

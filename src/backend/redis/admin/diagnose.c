@@ -29,7 +29,6 @@
 #define NUMBER_MAX 1000000000000000 /* Keeps arithmetic on untrusted numbers from overflowing. */
 #define LATENCY_SAMPLES 20
 #define SLOW_US 100000
-#define MAX_CLOCK_SKEW_MS 1000
 #define RECENT_RESTART_S 600
 #define ELECTION_MS 2000
 #define MAX_LAG_MS 5000 /* the default wait timeout */
@@ -368,7 +367,7 @@ static void check_latency_and_clock(struct server *s)
            N_("use a lease of at least 100 times the latency"),
            N_("round trip: %s us on average, %s us at most"),
            PAWLI_DECIMAL(total_us / LATENCY_SAMPLES), PAWLI_DECIMAL(max_us));
-    REPORT(s, llabs(skew_ms) > MAX_CLOCK_SKEW_MS ? WARN : OK, "clock",
+    REPORT(s, llabs(skew_ms) > PAWLI_MAX_CLOCK_SKEW_MS ? WARN : OK, "clock",
            N_("run NTP in slew mode on both hosts: a forward step on the server ends leases early"),
            skew_ms < 0 ? N_("the server's clock is %s ms behind this host")
                        : N_("the server's clock is %s ms ahead of this host"),
@@ -660,6 +659,13 @@ static void check_replication_lag(struct server *s)
                PAWLI_DECIMAL(lag_ms));
 }
 
+/* Only on Sentinel and Cluster can a planned failover end the recovery early. */
+static void check_replica_clocks(struct server *s)
+{
+    if (s->n_replicas > 0 && survives_partitions(s))
+        pawli_session_compare_clocks(&s->session, s->report);
+}
+
 static void check_topology(struct server *s)
 {
     pawli_session_refresh(&s->session, s->report);
@@ -709,12 +715,25 @@ static void check_server(struct server *s)
 {
     /* The gravest problems come first. The latency samples give all sentinels time to reply. */
     static void (*const checks[])(struct server *) = {
-        check_writes,       check_version,           check_replication,
-        check_cluster,      check_latency_and_clock, check_topology,
-        check_memory,       check_persistence,       check_clients,
-        check_history,      check_slow_scripts,      check_permissions,
-        check_recovery,     check_replica_acks,      check_replication_lag,
-        check_node_timeout, check_same_period,       check_login,
+        check_writes,
+        check_version,
+        check_replication,
+        check_cluster,
+        check_latency_and_clock,
+        check_topology,
+        check_replica_clocks,
+        check_memory,
+        check_persistence,
+        check_clients,
+        check_history,
+        check_slow_scripts,
+        check_permissions,
+        check_recovery,
+        check_replica_acks,
+        check_replication_lag,
+        check_node_timeout,
+        check_same_period,
+        check_login,
     };
     const redisReply *info = SEND(s, "INFO", "ALL");
 

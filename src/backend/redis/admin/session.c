@@ -1,22 +1,30 @@
 /* See struct pawli_session. */
 #include <stdbool.h>
+#include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include <hiredis/hiredis.h>
 
+#include <pawl_admin.h>
+
 #include "backend/admin.h"
 #include "backend/backend.h"
 #include "backend/redis/admin/admin.h"
+#include "backend/redis/conn/connection.h"
 #include "backend/redis/conn/errors.h"
 #include "backend/redis/lock/store.h"
 #include "backend/redis/node/node.h"
+#include "backend/redis/node/preflight.h"
+#include "backend/redis/node/replicas.h"
 #include "backend/redis/protocol/keys.h"
 #include "backend/redis/protocol/request.h"
 #include "backend/redis/topology/topology.h"
 #include "net/dialer.h"
 #include "net/endpoint.h"
+#include "platform/libc.h"
+#include "platform/platform.h"
 #include "util/list.h"
 #include "util/printable.h"
 
@@ -139,7 +147,80 @@ static void start_refresh(struct pawli_job *job, struct pawli_store *store)
         on_refreshed(&session->refresh, 0, NULL);
 }
 
+/* The replica has read its clock at some time during the handshake. */
+static int64_t clock_lead_ms(const struct pawli_node *node, const struct pawli_conn *conn,
+                             int64_t replica_us)
+{
+    int64_t earliest_us = pawli_node_server_us(node, conn->handshake_sent_ns);
+    int64_t latest_us = pawli_node_server_us(node, pawli_boot_ns());
+
+    return (replica_us - MIN(MAX(replica_us, earliest_us), latest_us)) / 1000;
+}
+
+static void report_replica_clock(struct pawli_replica_survey *survey, const struct pawli_conn *conn,
+                                 const redisReply *info)
+{
+    const struct pawli_session *session = survey->arg;
+    const struct pawli_endpoint *address = &conn->dialer.endpoint;
+    char time_us[18] = "";
+    int64_t lead_ms;
+
+    if (info != NULL)
+        pawli_info_field(info, "server_time_usec:", time_us, sizeof time_us);
+    if (time_us[0] == '\0') {
+        pawli_report_add(
+            session->report, PAWL_SEVERITY_INFO, "replica-clock",
+            N_("let clients run INFO on all replicas; the time in it needs Redis 6.2"),
+            N_("cannot read the clock of replica %s:%s: a planned failover may need the whole recovery period"),
+            address->host, PAWLI_DECIMAL(address->port));
+        return;
+    }
+    lead_ms = clock_lead_ms(PAWLI_CONTAINER(survey, struct pawli_node, survey), conn,
+                            strtoll(time_us, NULL, 10));
+    pawli_report_add(
+        session->report,
+        llabs(lead_ms) > PAWLI_MAX_CLOCK_SKEW_MS ? PAWL_SEVERITY_WARN : PAWL_SEVERITY_OK,
+        "replica-clock",
+        N_("run NTP on all servers: after a failover, leases end by the new primary's clock"),
+        lead_ms < 0 ? N_("the clock of replica %s:%s is %s ms behind its primary")
+                    : N_("the clock of replica %s:%s is %s ms ahead of its primary"),
+        address->host, PAWLI_DECIMAL(address->port), PAWLI_DECIMAL(llabs(lead_ms)));
+}
+
+/* The node may be closing, so this does not look at it again. */
+static void on_survey_done(struct pawli_replica_survey *survey)
+{
+    struct pawli_session *session = survey->arg;
+
+    session->store->n_requests--;
+    session->job.finish(&session->job, 0, NULL);
+}
+
+static void start_survey(struct pawli_job *job, struct pawli_store *store)
+{
+    struct pawli_session *session = begin_job(job, store);
+    struct pawli_topology *topology = session->store->topology;
+    struct pawli_node *node = topology->ops->primary(topology, session->n_visited - 1);
+
+    if (node == NULL || node->survey.is_running) { /* for another thread */
+        pawli_report_unverified(session->report, "replica-clock", "server_time_usec");
+        end_job(session, 0, NULL);
+        return;
+    }
+    node->survey.on_replica = report_replica_clock;
+    node->survey.done = on_survey_done;
+    node->survey.arg = session;
+    pawli_replica_survey_start(&node->survey);
+}
+
 /* ---- On the caller's thread ---- */
+
+void pawli_session_compare_clocks(struct pawli_session *session, struct pawli_report *report)
+{
+    session->report = report;
+    session->job.start = start_survey;
+    session->error = session->admin->run(session->admin, &session->job);
+}
 
 void pawli_session_refresh(struct pawli_session *session, struct pawli_report *report)
 {

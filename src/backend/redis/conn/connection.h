@@ -14,6 +14,7 @@
 
 #include "backend/backend.h"
 #include "backend/credentials.h"
+#include "backend/redis/conn/address_map.h"
 #include "backend/redis/conn/resp.h"
 #include "core/backoff.h"
 #include "core/result.h"
@@ -34,6 +35,7 @@ struct pawli_conn_config {
     struct pawli_loop *loop;
     const struct pawl_client_options *opts;
     struct pawli_credentials *credentials;
+    const struct pawli_address_map *address_map;
     bool use_tls;
     int64_t db;
     int64_t replica_acks;

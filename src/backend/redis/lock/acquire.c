@@ -107,15 +107,16 @@ static bool may_be_provisional(const struct pawli_redis_hold *hold, const struct
 
 /* Whether the server is connected but cannot serve anybody for now: it is loading its data, has
  * been demoted, or has lost its cluster or its sentinels. A recovery period is too long to wait
- * for. */
-static bool is_refusal(const struct pawli_reply *reply)
+ * for, unless the old primary may be about to end it. */
+static bool is_refusal(const struct pawli_node *node, const struct pawli_reply *reply)
 {
     const char *error = reply->server_error;
     /* Without a reply, this code comes from a connection that a demotion has ended. */
     bool demoted = error != NULL ? pawli_redis_error_kind(error) == PAWLI_ERROR_REPLICA
                                  : reply->code == PAWL_EREADONLY;
 
-    return demoted || (reply->code == PAWL_ENOTREADY && reply->recovery_ms == 0);
+    return demoted || (reply->code == PAWL_ENOTREADY &&
+                       (reply->recovery_ms == 0 || node->handover.is_first_search));
 }
 
 /* Whether a try goes on after this reply. Like an outage, a series of refusals is searched through
@@ -126,7 +127,7 @@ static bool searches_for_server(const struct pawli_redis_hold *hold,
     struct pawli_node *node = pawli_redis_node_of(hold);
     int64_t now_ns = pawli_boot_ns();
 
-    if (!is_refusal(reply)) {
+    if (!is_refusal(node, reply)) {
         node->refusing_since_ns = 0;
         return pawli_wait_found_no_server(reply->code) && now_ns < hold->base.search_until_ns;
     }

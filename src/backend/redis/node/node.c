@@ -16,7 +16,9 @@
 #include "backend/redis/conn/server_clock.h"
 #include "backend/redis/conn/subscriber.h"
 #include "backend/redis/node/barrier.h"
+#include "backend/redis/node/handover.h"
 #include "backend/redis/node/preflight.h"
+#include "backend/redis/node/replicas.h"
 #include "backend/redis/protocol/format.h"
 #include "backend/redis/protocol/keys.h"
 #include "backend/redis/protocol/operations.h"
@@ -240,6 +242,16 @@ static bool overtook_release(const struct pawli_node *node, const struct pawli_r
     return req->reply.code == PAWL_EBUSY && req->call.end_offset < node->resent_release_offset;
 }
 
+/* Until the recovery of a cluster node has started, the script itself replies TRYAGAIN. */
+static bool met_recovery(const struct pawli_request *req)
+{
+    const char *error = req->reply.server_error;
+
+    return req->reply.recovery_ms > 0 ||
+           (error != NULL && req->server_us > 0 && req->recovery != NULL &&
+            pawli_redis_error_kind(error) == PAWLI_ERROR_TRYAGAIN);
+}
+
 static int on_script_reply(struct pawli_node *node, struct pawli_request *req,
                            const redisReply *reply)
 {
@@ -254,6 +266,8 @@ static int on_script_reply(struct pawli_node *node, struct pawli_request *req,
         req->reply.code = rc;
     if (req->server_us > 0)
         observe_time(node, req->server_us, req->sent_ns);
+    if (met_recovery(req) && (node->config->is_sentinel || node->config->is_cluster))
+        pawli_handover_try(&node->handover, req->key->slot);
     if (req->reply.server_error != NULL)
         return on_server_error(node, req, detail);
     /* After a step of the server's clock, a request can be late only by the old estimate of that
@@ -491,6 +505,15 @@ static void on_auth_failure(struct pawli_pipeline_call *call, int code)
 
 /* ---- Lifetime and status ---- */
 
+/* Requests that the recovery has refused need not wait for their next retry. */
+static void on_recovered(struct pawli_handover *handover)
+{
+    struct pawli_node *node = PAWLI_CONTAINER(handover, struct pawli_node, handover);
+
+    if (pawli_node_is_confirmed(node))
+        node->events.state(node->events.arg, 0, "");
+}
+
 static void on_pipeline_state(struct pawli_pipeline *pipeline, int code)
 {
     struct pawli_node *node = PAWLI_CONTAINER(pipeline, struct pawli_node, pipeline);
@@ -503,6 +526,7 @@ static void on_pipeline_state(struct pawli_pipeline *pipeline, int code)
         memset(node->eval_offsets, 0, sizeof node->eval_offsets);
         observe_time(node, node->server.time_us, pipeline->conn.handshake_sent_ns);
         move_subscriber(node);
+        pawli_handover_reset(&node->handover);
     }
     if (node->hook.state != NULL)
         node->hook.state(node->hook.arg, node, code);
@@ -522,6 +546,8 @@ struct pawli_node *pawli_node_new(struct pawli_conn_config *config,
     pawli_pipeline_init(&node->pipeline, config, endpoint);
     pawli_subscriber_init(&node->subscriber, config, endpoint);
     pawli_barrier_init(&node->barrier, &node->pipeline);
+    pawli_handover_init(&node->handover, &node->pipeline, &node->tenure);
+    pawli_replica_survey_init(&node->survey, &node->pipeline);
     node->config = config;
     node->events = *events;
     node->hook = hook;
@@ -532,6 +558,7 @@ struct pawli_node *pawli_node_new(struct pawli_conn_config *config,
                                                .on_reply = on_auth_reply,
                                                .on_failure = on_auth_failure };
     node->pipeline.on_state = on_pipeline_state;
+    node->handover.on_recovered = on_recovered;
     pawli_preflight_install(&node->pipeline.conn, &node->server);
     node->subscriber.conn.follows = &node->pipeline.conn;
     node->subscriber.on_state = on_subscriber_state;
@@ -544,6 +571,8 @@ void pawli_node_free(struct pawli_node *node)
 {
     pawli_barrier_destroy(&node->barrier);
     pawli_pipeline_destroy(&node->pipeline);
+    pawli_handover_destroy(&node->handover);
+    pawli_replica_survey_destroy(&node->survey);
     pawli_subscriber_destroy(&node->subscriber);
     free(node);
 }

@@ -13,7 +13,9 @@
 #include "backend/redis/conn/server_clock.h"
 #include "backend/redis/conn/subscriber.h"
 #include "backend/redis/node/barrier.h"
+#include "backend/redis/node/handover.h"
 #include "backend/redis/node/preflight.h"
+#include "backend/redis/node/replicas.h"
 #include "backend/redis/protocol/format.h"
 #include "backend/redis/protocol/keys.h"
 #include "backend/redis/protocol/request.h"
@@ -55,7 +57,9 @@ struct pawli_node {
     struct pawli_pipeline_call auth;
     bool authenticating;
     struct pawli_barrier barrier;
-    struct pawli_preflight server; /* of the latest handshake */
+    struct pawli_handover handover;
+    struct pawli_replica_survey survey; /* for diagnose */
+    struct pawli_preflight server;      /* of the latest handshake */
     struct pawli_server_clock clock;
     int64_t max_deadline_us;          /* of all requests sent so far, in server time */
     uint64_t resent_release_offset;   /* end_offset of the last release that was resent */

@@ -34,6 +34,10 @@
 /* A cluster node's marker has a hash tag below this number. */
 #define PAWLI_MARKER_TAGS 1000
 
+/* Replies of lua/handover.lua. */
+#define PAWLI_HANDOVER_IMPOSSIBLE 0
+#define PAWLI_HANDOVER_PROVEN 1
+
 /* Actions of lua/vote.lua. */
 #define PAWLI_VOTE_ACQUIRE 1
 #define PAWLI_VOTE_YIELD 2

@@ -403,6 +403,21 @@ int pawli_probe_encode(const char *prefix, struct pawli_buf *buf)
     return pawli_command_append(buf, 5, TEXTS("EVAL", pawli_script_probe.text, "1", key, marker));
 }
 
+int pawli_handover_encode(const char *prefix, const struct pawli_tenure *tenure, uint16_t slot,
+                          const char *witness_info, struct pawli_buf *buf)
+{
+    const char *script = pawli_script_handover.text, *info = or_empty(witness_info);
+    char text[PAWL_NAME_MAX];
+
+    if (tenure->marker_tag < 0) {
+        (void)pawli_marker_name(prefix, 0, text);
+        return pawli_command_append(buf, 6, TEXTS("EVAL", script, "1", text, "", info));
+    }
+    (void)snprintf(text, sizeof text, "%d %.4s %s" PAWLI_MARKER_STEM, tenure->marker_tag,
+                   pawli_slot_tags[slot], or_empty(prefix));
+    return pawli_command_append(buf, 5, TEXTS("EVAL", script, "0", text, info));
+}
+
 /* ---- Decoding ---- */
 
 /* What can follow the code and the server time in a reply. */

@@ -25,6 +25,7 @@
 #include "backend/admin.h"
 #include "backend/backend.h"
 #include "backend/credentials.h"
+#include "backend/redis/conn/address_map.h"
 #include "backend/redis/conn/connection.h"
 #include "backend/redis/conn/errors.h"
 #include "backend/redis/conn/pipeline.h"
@@ -321,6 +322,8 @@ static void follow_process(struct service *service, const struct vote *vote)
     bool is_new = strcmp(service->run_id, run_id) != 0;
 
     memcpy(service->run_id, run_id, sizeof service->run_id);
+    if (strcmp(run_id, service->successor) != 0)
+        service->successor[0] = '\0';
     if (service->base.has_recovery) {
         /* In a gap between two confirmations, the sentinels may have named another process. */
         if (is_new || service->tenure->until_ns <= pawli_boot_ns())
@@ -377,6 +380,10 @@ static void find_successor(struct service *service)
 
     if (service->tenure->epoch == 0 || !server->was_promoted ||
         (server->wrote_marker && server->marker_epoch != service->tenure->epoch))
+        return;
+    /* SENTINEL RESET also makes a sentinel forget the run id. That must not bring back a successor
+     * that another process has replaced. */
+    if (service->tenure->until_ns != 0 && strcmp(service->run_id, server->run_id) != 0)
         return;
     memcpy(service->successor, server->run_id, sizeof service->successor);
     vote = latest_vote(service, majority(service), PROCESS);

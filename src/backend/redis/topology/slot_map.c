@@ -11,6 +11,7 @@
 
 #include <hiredis/hiredis.h>
 
+#include "backend/redis/conn/address_map.h"
 #include "backend/redis/conn/connection.h"
 #include "backend/redis/protocol/keys.h"
 #include "backend/redis/topology/topology.h"

@@ -6,6 +6,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include "backend/redis/conn/address_map.h"
 #include "backend/redis/conn/connection.h"
 #include "backend/redis/topology/topology.h"
 #include "backend/url.h"

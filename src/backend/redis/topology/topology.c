@@ -6,6 +6,7 @@
 #include <string.h>
 
 #include "backend/backend.h"
+#include "backend/redis/conn/address_map.h"
 #include "backend/redis/conn/connection.h"
 #include "backend/url.h"
 #include "net/endpoint.h"
@@ -43,6 +44,7 @@ int pawli_topology_configure(struct pawli_url *url, const struct pawli_store_env
                                           .opts = env->options,
                                           .credentials = env->credentials,
                                           .use_tls = url->tls,
+                                          .address_map = map,
                                           .safety_warnings = true,
                                           .log = env->log,
                                           .log_arg = env->arg };
@@ -51,18 +53,4 @@ int pawli_topology_configure(struct pawli_url *url, const struct pawli_store_env
         pawli_url_take_bool(url, "safety_warnings", &config->safety_warnings) < 0)
         return PAWL_EURL;
     return take_address_map(url, map);
-}
-
-void pawli_address_map_apply(const struct pawli_address_map *map, struct pawli_endpoint *address)
-{
-    for (const struct pawli_mapping *mapping = map->mappings; mapping < map->mappings + map->n;
-         mapping++) {
-        if (strcasecmp(mapping->from.host, address->host) != 0 ||
-            (mapping->from.port != 0 && mapping->from.port != address->port))
-            continue;
-        memcpy(address->host, mapping->to.host, sizeof address->host);
-        if (mapping->to.port != 0)
-            address->port = mapping->to.port;
-        return;
-    }
 }

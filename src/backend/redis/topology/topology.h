@@ -8,28 +8,17 @@
 
 #include "backend/admin.h"
 #include "backend/backend.h"
+#include "backend/redis/conn/address_map.h"
 #include "backend/redis/conn/connection.h"
 #include "backend/redis/node/node.h"
 #include "backend/redis/protocol/keys.h"
 #include "backend/redis/protocol/request.h"
 #include "backend/url.h"
-#include "net/endpoint.h"
 #include "util/list.h"
 
-#define PAWLI_MAPPINGS_MAX 16
 #define PAWLI_ANNOUNCED_BY(who)                                                                    \
     " (" who                                                                                       \
     " announced this address: wait for a failover, or set address_map if it cannot work from here)"
-
-/* The URL parameter address_map: replaces addresses that sentinels and cluster nodes announce. */
-struct pawli_address_map {
-    struct pawli_mapping {
-        struct pawli_endpoint from, to; /* a port of 0 matches any port, or keeps it */
-    } mappings[PAWLI_MAPPINGS_MAX];
-    size_t n;
-};
-
-void pawli_address_map_apply(const struct pawli_address_map *map, struct pawli_endpoint *address);
 
 /* Embedded in each implementation's own struct. */
 struct pawli_topology {

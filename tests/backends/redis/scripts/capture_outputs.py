@@ -87,6 +87,32 @@ def changes_of_role():
         yield "cluster: elected and restarted", history(new, True)
 
 
+def replid(server):
+    return re.search(r"master_replid:(\w+)", server("INFO", "replication").decode())[1]
+
+
+def demotions():
+    """The texts are those of the old primary."""
+    def demoted(before_demotion):
+        with tempfile.TemporaryDirectory() as folder, data_server(Path(folder) / "a") as old, \
+                data_server(Path(folder) / "b", old) as new:
+            old.await_replicas(1)
+            old_replid = replid(old)
+            new("REPLICAOF", "NO", "ONE")
+            before_demotion(old)
+            old("REPLICAOF", "127.0.0.1", new.port)
+            new.await_replicas(1)
+            return history(old) | {"old_replid": old_replid, "new_replid": replid(new)}
+
+    yield "demoted", demoted(lambda old: None)
+    yield "demoted after a write", demoted(lambda old: old("SET", "lost", 1))
+    yield "demoted after MIGRATE", demoted(lambda old: old("MIGRATE", "127.0.0.1", 1, "none", 0, 1))
+    yield "demoted after RESETSTAT", demoted(lambda old: old("CONFIG", "RESETSTAT"))
+    for option in "FORCE", "TAKEOVER":
+        with PlainCluster(shards=1) as cluster:
+            yield f"cluster: {option}", history(cluster.failover("k", option), True)
+
+
 def resharding():
     with PlainCluster(replicas=0) as cluster:
         target = cluster.primary()
@@ -148,7 +174,7 @@ def pauses():
 
 
 if __name__ == "__main__":
-    groups = single_server, changes_of_role, resharding, silence, takeover, pauses
+    groups = single_server, changes_of_role, demotions, resharding, silence, takeover, pauses
     with ThreadPoolExecutor(len(groups)) as pool:
         outputs = [pair for group in pool.map(lambda group: list(group()), groups) for pair in group]
     print("{\n" + ",\n".join(f"{json.dumps(name)}: {json.dumps(texts)}" for name, texts in outputs)

@@ -1,5 +1,5 @@
-"""The rules of recovery_rules.lua, on the output that capture_outputs.py has recorded from real
-servers. The server of the test only runs the Lua."""
+"""The rules of recovery_rules.lua and handover_rules.lua, on the output that capture_outputs.py has
+recorded from real servers. The server of the test only runs the Lua."""
 import json
 import re
 from pathlib import Path
@@ -182,3 +182,90 @@ def test_primary_without_contact_accepts_no_reclaim(evaluate):
     state = {"marker": {"start": S, "wait": 32000, "cause": 1}, "client": {"margin_ms": 2000}}
     assert evaluate(reclaims_from_us, err=False, **state) == 3 * S
     assert evaluate(reclaims_from_us, err="CLUSTERDOWN", **state) == NOT_STARTED
+
+
+# ---- The handover proof
+
+
+def field(text, name):
+    return re.search(rf"\b{name}:(\w+)", text)[1]
+
+
+def finds_witness(evaluate, texts, client_epoch="-1", **changes):
+    """The marker is from the server's previous primary."""
+    marker = {"process": "old 0", "replid": field(texts["replication"], "master_replid2"),
+              "epoch": "-1", "wait": 0} | changes
+    witness = evaluate("find_witness(marker, {epoch = epoch}, texts)", marker=marker,
+                       epoch=client_epoch, texts=texts).decode()
+    assert witness in ("", f"old {marker['replid']}")
+    return witness != ""
+
+
+@pytest.mark.parametrize("client_epoch, marker, expected", [
+    pytest.param("5", {"epoch": "4"}, True, id="the next epoch"),
+    pytest.param("6", {"epoch": "4"}, False, id="an epoch in between"),
+    pytest.param("4", {"epoch": "4"}, False, id="promoted by hand"),
+    pytest.param("0", {"epoch": "-1"}, False, id="no client knew the epoch"),
+    pytest.param("5", {"epoch": "4", "wait": 32000}, False, id="an unfinished recovery"),
+    pytest.param("5", {"epoch": "4", "replid": "earlier"}, False, id="an older marker"),
+    pytest.param("5", {"epoch": "4", "process": ""}, False, id="an unknown process"),
+])
+def test_witness_on_sentinel(evaluate, client_epoch, marker, expected):
+    for server, texts in captured("promoted"):
+        assert finds_witness(evaluate, texts, client_epoch, **marker) == expected, server
+
+
+@pytest.mark.parametrize("event, expected", [
+    ("CLUSTER FAILOVER", True), ("FORCE", False), ("TAKEOVER", False), ("elected", False),
+    ("elected and restarted", False)])
+def test_witness_on_cluster(evaluate, event, expected):
+    for server, texts in captured("cluster: " + event):
+        is_possible = not server.startswith("redis-6")
+        assert finds_witness(evaluate, texts) == (expected and is_possible), server
+
+
+def proves_handover(evaluate, texts, in_cluster=False, lead_s=0, **changes):
+    info = "".join(texts[section] for section in ("server", "replication", "commandstats"))
+    ids = texts | {"run_id": field(info, "run_id")} | changes
+    marker = {"witness": f"{ids['run_id']} {ids['old_replid']}", "replid": ids["new_replid"]}
+    return bool(evaluate("proves_handover(info, marker, in_cluster, now_us)", info=info,
+                         marker=marker, in_cluster=in_cluster,
+                         now_us=int(field(info, "server_time_usec")) + lead_s * S))
+
+
+@pytest.mark.parametrize("event, on_sentinel, on_cluster", [
+    ("demoted", True, True),
+    ("demoted after a write", False, False),
+    ("demoted after MIGRATE", True, False),
+    ("demoted after RESETSTAT", True, False),
+])
+def test_only_a_partial_resynchronization_proves_a_handover(evaluate, event, on_sentinel, on_cluster):
+    for server, texts in captured(event):
+        assert proves_handover(evaluate, texts) == on_sentinel, server
+        if not server.startswith("redis-6"):
+            assert proves_handover(evaluate, texts, in_cluster=True) == on_cluster, server
+
+
+@pytest.mark.parametrize("other", ["run_id", "old_replid", "new_replid"])
+def test_only_the_witness_itself_proves_a_handover(evaluate, other):
+    for server, texts in captured("demoted"):
+        assert not proves_handover(evaluate, texts, **{other: "another"}), server
+
+
+@pytest.mark.parametrize("lead_s, expected", [(-60, True), (1, True), (2, False)])
+def test_no_handover_to_a_clock_that_is_ahead(evaluate, lead_s, expected):
+    for server, texts in captured("demoted"):
+        assert proves_handover(evaluate, texts, lead_s=lead_s) == expected, server
+
+
+@pytest.mark.parametrize("stale, holds, expires_ms, expected", [
+    pytest.param("{}", "a1:0:1 ", 9, True, id="nothing is replaced"),
+    pytest.param("{own}", "b2:0:1 a1:0:3 ", 9, True, id="the same holds"),
+    pytest.param("{own}", "a1:0:1 ", 9, False, id="a hold of another client"),
+    pytest.param("{own}", "a1:0:1 b2:0:1 ", 8, False, id="a longer lease"),
+    pytest.param("{{holds = '', expires_ms = 0}}", "a1:0:1 ", 9, False, id="another holder"),
+])
+def test_lossless_reclaim(evaluate, stale, holds, expires_ms, expected):
+    assert bool(evaluate(f"is_lossless_reclaim({stale}, own, holds, expires_ms)", holds=holds,
+                         own={"holds": "a1:0:1 b2:0:1 ", "expires_ms": 9},
+                         expires_ms=expires_ms)) == expected

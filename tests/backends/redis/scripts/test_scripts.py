@@ -908,10 +908,10 @@ class EveryScript(Case):
             self.assertEqual(self.command("ZCARD", self.s.queue), left, ttl_ms)
 
     def test_list_of_tested_scripts_is_complete(self):
-        # tests/backends covers barrier and vote, which need several servers.
+        # tests/backends covers barrier, handover and vote, which need several servers.
         self.assertEqual(set(TEXTS), {"acquire", "heartbeat", "force", "inspect",
                                       "init", "probe", "reclaim", "release", "renew",
-                                      "barrier", "vote"})
+                                      "barrier", "handover", "vote"})
 
 
 def setUpModule():

@@ -13,7 +13,7 @@ local settings, hold_text, not_after_us, token, holds, age_ms = unpack(ARGV)
 
 --@import server_time, parse_hold, check_recovery, has_tombstone, write_tombstone, raise_counter
 --@import open_record, find_holder, list_holders, remove_holder, has_room, new_holder, add_hold
---@import update_handles, renew_holder
+--@import update_handles, renew_holder, is_lossless_reclaim
 local now_us = server_time()
 local recovering, start_us, end_us, reclaims_from_us, marker_name =
   check_recovery(marker, settings, now_us)
@@ -72,6 +72,9 @@ end
 local reply = redis.pcall('HDEL', marker_name, 'cause')
 if type(reply) == 'table' then return {PAWL_ESERVER, now_us, reply.err} end
 redis.call('HSET', marker_name, 'cause', RECOVERY_DATA_LOSS)
+if not is_lossless_reclaim(stale, own, holds, record.now_ms + hold.lease_ms) then
+  redis.call('HDEL', marker_name, 'witness')
+end
 _, err = raise_counter(counter, token, now_us)
 for _, other in ipairs(stale) do err = err or remove_holder(record, other) end
 if err then return {PAWL_ESERVER, now_us, err} end

@@ -20,6 +20,7 @@
 --   wait     how long it lasts, in ms; 0 once it is over
 --   cause    RECOVERY_NO_MARKER or RECOVERY_DATA_LOSS
 --   contact  when a cluster's primary last found that it reaches the majority, in us
+--   witness  "<run id> <replication ID>" of the old primary that can end the recovery, or ''
 
 -- A cluster node keeps its marker under the first numeric hash tag that it serves, or else in the
 -- lock's slot. The client knows the first tag to try. Returns nil if no slot is available.
@@ -51,20 +52,21 @@ local function read_text(command, argument)
   return type(reply) == 'string' and reply or ''
 end
 
+-- Returns the texts for parse_history.
 local function read_history(replication, in_cluster)
-  return parse_history({replication = replication, server = read_text('INFO', 'server'),
-                        commandstats = read_text('INFO', 'commandstats'),
-                        cluster = in_cluster and read_text('CLUSTER', 'INFO') or nil})
+  return {replication = replication, server = read_text('INFO', 'server'),
+          commandstats = read_text('INFO', 'commandstats'),
+          cluster = in_cluster and read_text('CLUSTER', 'INFO') or nil}
 end
 
 local function read_marker(key)
   local fields = redis.call('HMGET', key, 'replid', 'epoch', 'process', 'period', 'expires',
-                            'start', 'wait', 'cause', 'noticed', 'contact')
+                            'start', 'wait', 'cause', 'noticed', 'contact', 'witness')
   return {replid = fields[1], epoch = fields[2] or NO_EPOCH, process = fields[3] or '',
           period = tonumber(fields[4]) or 0, expires = tonumber(fields[5]) or 0,
           start = tonumber(fields[6]) or 0, wait = tonumber(fields[7]) or 0,
           cause = tonumber(fields[8]) or RECOVERY_NO_MARKER, noticed = tonumber(fields[9]) or 0,
-          contact = tonumber(fields[10]) or 0}
+          contact = tonumber(fields[10]) or 0, witness = fields[11] or ''}
 end
 
 -- Writes the marker if it differs from the stored one. Returns the server's error, if any.
@@ -114,8 +116,10 @@ local function update_marker(key, client, replication, now_us)
   if client.epoch == NO_EPOCH then client.epoch = marker.epoch end
 
   if client.replid ~= marker.replid or client.epoch ~= marker.epoch then
-    --@import start_recovery, read_history
-    start_recovery(marker, client, read_history(replication, client.in_cluster), now_us)
+    --@import read_history, find_witness, parse_history, start_recovery
+    local texts = read_history(replication, client.in_cluster)
+    marker.witness = find_witness(marker, client, texts)
+    start_recovery(marker, client, parse_history(texts), now_us)
     marker.replid, marker.epoch = client.replid, client.epoch
   end
   if client.in_cluster and now_us < marker.start then

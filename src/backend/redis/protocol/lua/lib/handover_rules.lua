@@ -1,0 +1,78 @@
+-- The rules of the handover proof, as pure functions in the manner of recovery_rules.lua.
+--
+-- Redis accepts a partial resynchronization only from a server that has no write which the new
+-- primary lacks. So if the old primary has become a replica in that way, the failover lost no lock,
+-- and the old primary grants no more. The recovery is then needless. The old primary is the witness.
+
+-- Expiry times now count on the new primary's clock. If that is ahead, leases end early.
+local MAX_CLOCK_LEAD_US = 1000000
+
+local function parse_field(info, name)
+  return string.match(info, '\n' .. name .. ':(%w+)')
+end
+
+-- CONFIG RESETSTAT erases the evidence of the commands that these rules look for.
+local function has_all_statistics(commandstats)
+  return string.find(commandstats, 'cmdstat_') ~= nil and
+         count_calls(commandstats, 'config|resetstat') == 0
+end
+
+-- CLUSTER FAILOVER FORCE and TAKEOVER do not ask the old primary, and TAKEOVER asks no majority
+-- either. Another replica may have been the primary meanwhile. Only the plain command sends an
+-- mfstart message, so each call must have sent one. Redis 6 does not count the calls.
+local function used_only_plain_failovers(commandstats, cluster)
+  local n_calls, n_failed =
+    string.match(commandstats, 'cmdstat_cluster|failover:calls=(%d+)[^\n]-failed_calls=(%d+)')
+  return n_calls ~= nil and has_all_statistics(commandstats) and
+         n_calls - n_failed == tonumber(string.match(cluster, 'mfstart_sent:(%d+)'))
+end
+
+-- A third primary in between may have granted locks of which neither server knows.
+-- model: handover/successor
+local function is_direct_successor(marker, client, texts)
+  if texts.cluster then return used_only_plain_failovers(texts.commandstats, texts.cluster) end
+  return marker.epoch ~= NO_EPOCH and client.epoch - marker.epoch == 1
+end
+
+-- Returns the witness for the recovery that is about to start, or '' if there can be none. The
+-- marker is still that of the old primary. texts is as for parse_history.
+local function find_witness(marker, client, texts)
+  local run_id = string.match(marker.process, '^%w+')
+  -- The old primary's own recovery protects leases that it never knew. model: handover/unfinished
+  if marker.wait > 0 then return '' end
+  -- A marker from an earlier replication history does not name the last primary.
+  if not run_id or marker.replid ~= parse_field(texts.replication, 'master_replid2') then return '' end
+  return is_direct_successor(marker, client, texts) and run_id .. ' ' .. marker.replid or ''
+end
+
+-- Tests whether info, a server's reply to INFO ALL, is that of the marker's witness, and shows that
+-- it has handed over all its writes. model: handover/proof
+local function proves_handover(info, marker, in_cluster, now_us)
+  local run_id, old_replid = string.match(marker.witness, '(%w+) (%w+)')
+  -- A process that has restarted from a file may lack its last writes, and then resynchronizes
+  -- partially although they are lost.
+  if parse_field(info, 'run_id') ~= run_id then return false end
+  -- Until it has the new primary's replication ID, it may still grant locks.
+  if parse_field(info, 'master_replid') ~= marker.replid then return false end
+  -- A full resynchronization discards its last writes, and clears the previous replication ID.
+  if parse_field(info, 'master_replid2') ~= old_replid then return false end
+  -- Replicas do not learn that a slot is migrating. The new primary would take a lock that has
+  -- moved to another node for a free one.
+  if in_cluster and (count_calls(info, 'migrate') > 0 or not has_all_statistics(info)) then
+    return false
+  end
+  return now_us - (parse_field(info, 'server_time_usec') or 0) <= MAX_CLOCK_LEAD_US
+end
+
+-- A reclaim replaces the stale holders, and relies on the recovery to protect their live holds.
+-- Tests whether it would discard nothing: no other holder, no hold, and none of the lease.
+-- model: handover/reclaim
+local function is_lossless_reclaim(stale, own, holds, expires_ms)
+  for _, holder in ipairs(stale) do
+    if holder ~= own or holder.expires_ms > expires_ms then return false end
+    for id in string.gmatch(holder.holds, '(%x+):%d:') do
+      if not string.find(holds, id, 1, true) then return false end
+    end
+  end
+  return true
+end
