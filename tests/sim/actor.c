@@ -68,11 +68,17 @@ struct sim_actor *sim_actor_new(struct sim_client *client, int number)
     return actor;
 }
 
+static void act_at(struct sim_actor *actor, int64_t at_ns)
+{
+    sim_at(actor->client->w, at_ns, act, actor, ++actor->step);
+}
+
 static void next(struct sim_actor *actor, int64_t in_ns)
 {
-    struct sim_world *w = actor->client->w;
+    const struct sim_world *w = actor->client->w;
+    int64_t tick_ns = w->plan.lockstep ? w->plan.lease_ms * SIM_MS / 2 : 1;
 
-    sim_at(w, w->now_ns + in_ns, act, actor, ++actor->step);
+    act_at(actor, (w->now_ns + in_ns + tick_ns - 1) / tick_ns * tick_ns);
 }
 
 static int64_t random_ns(struct sim_actor *actor, int64_t max_ns)
@@ -222,7 +228,7 @@ static void on_event(void *arg, struct pawl_lock *lock, enum pawl_event event, i
             sim_log(actor->client->w, "event", actor->client->number, (int64_t)event);
             sim_check_event(actor->client->w, &actor->handle[i], event, result);
             if (event == PAWL_EVENT_LOST || event == PAWL_EVENT_EXPIRING)
-                next(actor, random_ns(actor, 5 * SIM_MS));
+                act_at(actor, actor->client->w->now_ns + random_ns(actor, 5 * SIM_MS));
         }
     if (early)
         record_early_event(&actor->early, lock, event);
@@ -358,6 +364,8 @@ static int64_t choose_lease_ms(struct sim_actor *actor)
 
     if (sim_chance(&actor->rng, plan->long_lease_ppm))
         return plan->lease_ms * SIM_LONG_LEASE;
+    if (plan->lockstep) /* only acquires with the same lease share a batch */
+        return 2 * plan->lease_ms;
     return lease_ms < PAWL_LEASE_MIN_MS ? PAWL_LEASE_MIN_MS : lease_ms;
 }
 

@@ -131,6 +131,7 @@ void sim_plan_make(struct sim_plan *plan, uint64_t seed)
         plan->reader_ppm = 600000;
         plan->semaphore_ppm = sim_chance(&rng, 400000) ? 900000 : 0;
         plan->min_hold_ppm = sim_chance(&rng, 500000) ? 300000 : 0;
+        plan->lockstep = sim_chance(&rng, 300000);
     }
     if (plan->n_faults == 0) { /* keep fault-free runs fast enough that no lease expires */
         plan->preempt = 0;
@@ -142,6 +143,7 @@ void sim_plan_make(struct sim_plan *plan, uint64_t seed)
 void sim_plan_add_failovers(struct sim_plan *plan, bool protect)
 {
     plan->failover = true;
+    plan->lockstep = false;
     plan->long_lease_ppm = 0;
     plan->recovery_ms = protect ? 2 * plan->lease_ms : 0; /* the longest lease that remains */
     for (int i = 0; i < plan->n_faults; i++) {

@@ -101,6 +101,7 @@ struct sim_plan {
     int64_t reader_ppm;     /* an acquire is shared */
     int64_t semaphore_ppm;  /* an acquire requests a permit */
     int64_t min_hold_ppm;   /* an acquire has a minimum hold time */
+    bool lockstep;          /* actors act at the same instants, so that requests form batches */
     int n_faults;
     struct sim_fault fault[SIM_FAULTS_MAX];
     uint32_t mask; /* faults disabled by the shrinker */
