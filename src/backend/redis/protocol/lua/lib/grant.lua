@@ -46,7 +46,7 @@ local function grant_in_group(context, record, holds)
     take_tokens(context.counter, #holds, context.min_token, context.now_us, context.now_text)
   if not first_token then return err end
   holds[1].token = first_token
-  for i = 2, #holds do holds[i].token = string.format(INTEGER, first_token + (i - 1)) end
+  for i = 2, #holds do holds[i].token = format_integer(first_token + (i - 1)) end
   record.mode, record.limit = holds[1].mode, holds[1].limit
   return add_to_group(record, holds, string.sub(context.now_text, 1, -4))
 end

@@ -9,7 +9,6 @@
 -- before the next sweep, and only a sweep reads all of them.
 
 local FIELD_HEADER = '@t'
-local HEADER_FORMAT = 'm%s %s %.0f %.0f ' .. FORMAT_VERSION
 local HEADER_PATTERN = '^m([012]) (%d+) (%d+) (%d+) ' .. FORMAT_VERSION .. '$'
 
 local HOLDER_PREFIX = '@o '
@@ -45,16 +44,15 @@ end
 
 local function format_holder(holder)
   return holder_text(holder.token, holder.granted_ms, holder.max_lifetime_ms,
-                     string.format(INTEGER, holder.expires_ms),
-                     string.format('%d', holder.lease_ms),
+                     format_integer(holder.expires_ms), string.format('%d', holder.lease_ms),
                      string.format('%d', holder.longest_lease_ms),
                      string.format('%d', holder.min_hold_ms), holder.revoked and '1' or '0',
                      holder.holds, holder.holder_info)
 end
 
 local function format_header(record)
-  return string.format(HEADER_FORMAT, record.mode, record.limit, record.swept_ms,
-                       record.next_sweep_ms)
+  return 'm' .. record.mode .. ' ' .. record.limit .. ' ' .. format_integer(record.swept_ms) ..
+         ' ' .. format_integer(record.next_sweep_ms) .. ' ' .. FORMAT_VERSION
 end
 
 -- Reads the header of a hash. Returns whether it is a group.
@@ -142,7 +140,7 @@ local function add_to_group(record, holds, granted_ms)
     local hold = holds[i]
     if not expiry_by_ttl[hold.ttl_ms] then
       local expires_ms = record.now_ms + hold.ttl_ms
-      expiry_by_ttl[hold.ttl_ms] = string.format(INTEGER, expires_ms)
+      expiry_by_ttl[hold.ttl_ms] = format_integer(expires_ms)
       first_ms, last_ms = math.min(first_ms, expires_ms), math.max(last_ms, expires_ms)
     end
     fields[4 * i - 3], fields[4 * i - 2] = hold.owner, '1'

@@ -136,7 +136,7 @@ local function enqueue_for_permits(lock, queue, entries, first_ticket, now_us)
   local holders, n_new, members = find_holders(record, waiters), 0, {}
   for i = 1, #waiters do
     if holders[waiters[i].owner] then break end
-    members[2 * i - 1], members[2 * i] = string.format(INTEGER, first_ticket + i - 1), entries[i]
+    members[2 * i - 1], members[2 * i] = format_integer(first_ticket + i - 1), entries[i]
     n_new = i
   end
   return n_new > 0 and enqueue_behind_others(queue, n_new, unpack(members)) and n_new or 0

@@ -10,6 +10,13 @@ local NO_KEY = -2
 -- Format for tokens and times. tostring keeps only 14 digits, and %d can have only 32 bits.
 local INTEGER = '%.0f'
 
+-- Gives the same text as INTEGER in less than half the time, for a number that is not negative.
+local function format_integer(number)
+  if number < 1e9 then return string.format('%d', number) end
+  local low = number % 1e9
+  return string.format('%d%09d', (number - low) / 1e9, low)
+end
+
 -- Returns the server time in microseconds, as a number and as a string. The scripts pass numbers
 -- on as strings where they can: converting one costs about a quarter as much as a command.
 local function server_time()
