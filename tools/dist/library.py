@@ -7,9 +7,8 @@ import sys
 from pathlib import Path
 
 import cache
-import dependencies
 import libpq
-import openssl
+import prepare
 from check_symbols import declared
 from sources import HIREDIS, NGHTTP2, OPENSSL, POSTGRESQL, PROTOBUF_C, ZOOKEEPER
 
@@ -126,8 +125,7 @@ def check(target, library):
 
 def build(target):
     """Return the path of the library."""
-    ssl_prefix, prefix = openssl.build(target), dependencies.build(target)
-    pq_prefix = libpq.build(target, ssl_prefix)
+    ssl_prefix, pq_prefix, prefix = prepare.build_dependencies(target)
     cache.say(f"building libpawl for {target.name}")
     static = compile_static(target, ssl_prefix, pq_prefix, prefix)
     library = DIST / target.name / target.library

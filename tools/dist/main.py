@@ -10,15 +10,13 @@ sys.path += [str(Path(__file__).resolve().parents[2] / folder)
 import cache
 import library
 import packages
-from targets import TARGETS
+import targets
 
 
 def main(names):
-    for name in names:
-        if name not in TARGETS:
-            sys.exit(f"dev: unknown target '{name}'; choose from {', '.join(TARGETS)}")
+    selected = targets.select(names)
     cache.use_toolchain()
-    libraries = {TARGETS[name]: library.build(TARGETS[name]) for name in names or TARGETS}
+    libraries = {target: library.build(target) for target in selected}
     shutil.rmtree(packages.PACKAGES, ignore_errors=True)
     packages.PACKAGES.mkdir()
     for target, path in libraries.items():

@@ -1,4 +1,5 @@
 """The platforms that ./dev dist builds for, named by their .NET runtime identifiers."""
+import sys
 from dataclasses import dataclass
 
 
@@ -41,3 +42,11 @@ TARGETS = {target.name: target for target in [
     Target("osx-arm64", "aarch64-macos.11.0", "darwin64-arm64", "macosx_11_0_arm64"),
     Target("osx-x64", "x86_64-macos.11.0", "darwin64-x86_64", "macosx_11_0_x86_64"),
 ]}
+
+
+def select(names):
+    """Return the targets with these names, or all targets if there is no name."""
+    for name in names:
+        if name not in TARGETS:
+            sys.exit(f"dev: unknown target '{name}'; choose from {', '.join(TARGETS)}")
+    return [TARGETS[name] for name in names or TARGETS]
