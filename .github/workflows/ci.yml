@@ -48,3 +48,6 @@ jobs:
 
   platforms:
     uses: ./.github/workflows/platforms.yml
+
+  containers:
+    uses: ./.github/workflows/containers.yml
