@@ -276,9 +276,9 @@ def test_new_project_runs_the_documented_console_example(redis, feed, tmp_path):
 
 
 @contextlib.contextmanager
-def running_app(command, redis, log):
+def running_app(command, store, log):
     port = free_port()
-    service = Member([*command, "--ConnectionStrings:Redis", redis.url,
+    service = Member([*command, "--ConnectionStrings:Redis", store.url,
                       "--urls", f"http://127.0.0.1:{port}"], log,
                      lambda: reply(curl(port, "/"))[0] == 404, dotnet_sdk.ENVIRONMENT)
     service.port = port
@@ -305,6 +305,37 @@ def test_new_project_runs_the_documented_controller_and_leader(redis, feed, tmp_
         assert reply(curl(*order))[0] == 409
         assert redis("DEL", "lock:scheduler") == 1
         await_true(lambda: service.log.read_text().count("Leading in term") == 2, "the next term")
+
+
+SHOP_PROGRAM = """using Microsoft.EntityFrameworkCore;
+var builder = WebApplication.CreateBuilder(args);
+builder.Services.AddDbContext<ShopDb>(db => db.UseNpgsql(builder.Configuration.GetConnectionString("Shop")));
+%s
+builder.Services.AddControllers();
+var app = builder.Build();
+app.MapControllers();
+app.Run();
+public record Product([property: System.ComponentModel.DataAnnotations.Key] string Sku) { public int Stock { get; set; } }
+public class ShopDb(DbContextOptions options) : DbContext(options) { public DbSet<Product> Products => Set<Product>(); }
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.xdist_group("nuget")
+def test_new_project_runs_the_documented_check_in_a_transaction(feed, tmp_path):
+    app = dotnet_sdk.Application(tmp_path, feed, SHOP_PROGRAM % documented('GetConnectionString("Shop")'),
+                                 ["Pawl.AspNetCore"])
+    (tmp_path / "StockController.cs").write_text(documented("class StockController"), "utf-8")
+    example = Path(SOURCE, "examples/aspnet/OrderApi.csproj").read_text("utf-8")
+    [provider] = re.findall(r'<PackageReference Include="Npgsql.*', example)
+    (tmp_path / "Directory.Build.props").write_text(f"<Project><ItemGroup>{provider}</ItemGroup></Project>")
+    command = [dotnet_sdk.find(), app.publish() / "app.dll"]
+    with stores.create("postgresql") as store:
+        store.sql("""CREATE TABLE "Products" AS SELECT 'tea' AS "Sku", 10 AS "Stock" """)
+        setting = f"--ConnectionStrings:Shop={npgsql_string(store)}"
+        with running_app([*command, setting], store, tmp_path / "log") as service:
+            assert reply(curl(service.port, "/sell/tea", "-X", "POST"))[0] == 200
+        assert int(store.sql('SELECT "Stock" FROM "Products"')) == 9
 
 
 AOT_ENDPOINT = """
