@@ -279,6 +279,9 @@ def test_promoted_replica_that_missed_a_grant_recovers(actor):
         assert "set cluster-node-timeout" not in pawl(cluster, "doctor").out
         old("CONFIG", "SET", "cluster-node-timeout", 15000)
         assert "set cluster-node-timeout" in pawl(cluster, "doctor").out
+        for timeout_ms in (3999, 17001):
+            old("CONFIG", "SET", "cluster-node-timeout", timeout_ms)
+            assert "outside 4000 to 17000" in pawl(cluster, "doctor").out
         await_true(lambda: new.uptime_s() > 4, "an uptime above the period")
         old("ACL", "SETUSER", "default", "-psync", "-sync")
         old("CLIENT", "KILL", "TYPE", "replica")

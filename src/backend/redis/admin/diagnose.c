@@ -31,6 +31,9 @@
 #define SLOW_US 100000
 #define RECENT_RESTART_S 600
 #define ELECTION_MS 2000
+/* The values of cluster-node-timeout for which the times in recovery_rules.lua hold. */
+#define MIN_NODE_TIMEOUT_MS 4000
+#define MAX_NODE_TIMEOUT_MS 17000
 #define MAX_LAG_MS 5000 /* the default wait timeout */
 #define LAG_STEP_MS 250
 #define MEGABYTE 1000000
@@ -463,13 +466,22 @@ static void check_node_timeout(struct server *s)
 {
     long long outage_ms = failover_ms(s) + s->session.tenure.margin_ms;
     long long lease_ms = s->session.admin->options->lease_ms;
+    const char *fix = N_("set cluster-node-timeout to about 5000 on all nodes");
+    long long timeout_ms;
 
     if (!s->is_cluster || s->n_replicas == 0)
         return;
-    if (*config_get(s, "cluster-node-timeout") == '\0')
+    timeout_ms = parse_number(config_get(s, "cluster-node-timeout"));
+    if (timeout_ms <= 0)
         pawli_report_unverified(s->report, "node-timeout", "cluster-node-timeout");
+    else if (timeout_ms < MIN_NODE_TIMEOUT_MS || timeout_ms > MAX_NODE_TIMEOUT_MS)
+        REPORT(
+            s, WARN, "node-timeout", fix,
+            N_("cluster-node-timeout is %s ms: outside %s to %s, a replaced primary may stop granting locks too late"),
+            PAWLI_DECIMAL(timeout_ms), PAWLI_DECIMAL(MIN_NODE_TIMEOUT_MS),
+            PAWLI_DECIMAL(MAX_NODE_TIMEOUT_MS));
     else if (outage_ms > lease_ms * 2 / 3)
-        REPORT(s, WARN, "node-timeout", N_("set cluster-node-timeout to about 5000 on all nodes"),
+        REPORT(s, WARN, "node-timeout", fix,
                N_("a failover can take %s ms: holders with a lease of %s ms can lose their locks"),
                PAWLI_DECIMAL(outage_ms), PAWLI_DECIMAL(lease_ms));
 }
