@@ -443,6 +443,28 @@ def test_primary_that_was_paused_until_it_was_replaced_grants_nothing(actor, has
 
 
 @pytest.mark.slow
+def test_only_primary_that_was_paused_until_a_takeover_grants_nothing(actor):
+    with Cluster(shards=1, more=["--cluster-node-timeout", 4000, "--hz", 100],
+                 query="recovery_period=6s") as cluster:
+        old, new = cluster.members
+        idle = actor(cluster.url + "&command_timeout=60s")
+        idle.hold("warm", lease=6000)
+        assert idle.release("warm") == "PAWL_OK"
+        old.pause()
+        await_true(lambda: b"fail?" in new("CLUSTER", "NODES"), "the timeout", 60)
+        new("CLUSTER", "FAILOVER", "TAKEOVER")
+        holder = actor(new.url + "?recovery_period=6s")
+        holder.acq("a", lease=6000)
+        assert holder.got("a", limit=60).result == "PAWL_OK"
+
+        idle.acq("b", lease=6000, wait=0)
+        time.sleep(1)  # The request must be in the socket when the primary resumes.
+        old.resume()
+        assert idle.got("b").result != "PAWL_OK"
+        assert holder.holds("a")
+
+
+@pytest.mark.slow
 def test_primary_without_a_replica_stops_before_an_election_can_start(actor):
     """It cannot know whether a replica has crashed, or has disconnected and will be elected."""
     with Cluster(replicas=0, more=["--cluster-node-timeout", 600000]) as cluster:

@@ -158,6 +158,23 @@ def test_old_primary_that_restarted_from_a_snapshot_proves_nothing():
         assert_recovering(store.url, "k")
 
 
+def test_new_primary_that_restarted_from_a_snapshot_gets_no_proof():
+    with sentinel() as store:
+        old, new = store.servers
+        stop_writes(old, new)
+        new("SAVE")
+        new("REPLICAOF", "NO", "ONE")
+        new("CONFIG", "REWRITE")
+        store.announce(new, epoch=1)
+        pawl(store, "init", "--force", code=0)  # instead of waiting for the recovery
+        pawl(store, "acquire", "--lease", "30s", "k", code=0)
+        new.restart()
+        demote(old, new)
+        store.sentinels[0]("SENTINEL", "RESET", SERVICE)  # It reads the new run id at once.
+        await_true(lambda: store.agrees_on(new), "the new run id")
+        assert_recovering(store.url, "k")
+
+
 def test_proof_is_not_accepted_if_another_primary_may_have_come_between():
     with sentinel() as store:
         demote(*promote(store, epoch=2))
@@ -280,6 +297,48 @@ def test_forced_cluster_failover_keeps_the_recovery(option):
     with cluster() as store:
         fail_over(store, option)
         assert_recovering(store.url)
+
+
+@pytest.mark.slow
+def test_election_in_place_of_a_third_primary_keeps_the_recovery():
+    with Cluster(replicas=0, more=["--cluster-node-timeout", 4000]) as store:
+        third, last, old = store.primary(), store.add_shard(), store.add_shard()
+        for node in (last, old):
+            node("CLUSTER", "REPLICATE", third.id)
+
+        def hand_over(to):
+            store.await_healthy()
+            to("CLUSTER", "FAILOVER")
+            await_true(lambda: all(primary_id(node) == to.id for node in store.members
+                                   if node in (third, last, old) and node is not to), "the failover")
+            store.skip_recovery()
+
+        def primary_id(node):
+            return re.search(rb"myself\S* (\S+)", node("CLUSTER", "NODES"))[1]
+
+        hand_over(last)
+        hand_over(old)
+        third("ACL", "SETUSER", "default", "-psync", "-sync")
+        hand_over(third)
+        pawl(store, "acquire", "--lease", "30s", "k", code=0)
+        old("CONFIG", "SET", "cluster-replica-no-failover", "yes")
+        third.kill()
+        await_true(lambda: last("ROLE")[0] == b"master", "the election", 90)
+        await_true(lambda: info(old, "master_replid") == info(last, "master_replid"), "the resync")
+        assert info(old, "master_replid2") == info(last, "master_replid2")
+        assert_recovering(last.url.replace("redis:", "redis+cluster:"), "k")
+
+
+@pytest.mark.slow
+def test_cluster_failovers_after_a_node_has_failed():
+    with Cluster(more=["--cluster-node-timeout", 4000]) as store:
+        store.replica("a").kill()
+        for node in (store.replica("k"), store.replica("b")):
+            await_true(lambda: b"slave,fail " in node("CLUSTER", "NODES"), "the failure", 60)
+        store.skip_recovery()
+        for key in ("b", "k"):  # The second shard is idle during the first failover.
+            store.failover(key)
+            assert_granted(store.url, key)
 
 
 @pytest.mark.slow

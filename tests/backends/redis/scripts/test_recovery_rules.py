@@ -139,6 +139,8 @@ def cluster_of(*peers, link="connected"):
     pytest.param([("slave", None, 1)] * 3 + [("master,noaddr", None, 60)] * 2, False, False,
                  id="replaced primaries"),
     pytest.param([("slave", 9, 9)], True, True, id="a single shard"),
+    pytest.param([("slave", None, 9)], False, False, id="a single shard after a pause"),
+    pytest.param([], True, True, id="a single node"),
 ])
 def test_contact_in_states_that_are_hard_to_capture(evaluate, peers, when_idle, when_busy):
     assert has_contact(evaluate, cluster_of(*peers), last_contact_s=60) == when_idle
@@ -149,6 +151,11 @@ def test_contact_in_states_that_are_hard_to_capture(evaluate, peers, when_idle, 
 def test_crashed_peer_does_not_look_like_a_pause(evaluate, pong_age_s, expected):
     peers = cluster_of(("master", None, 1), ("master", None, pong_age_s), link="disconnected")
     assert has_contact(evaluate, peers, last_contact_s=60) == expected
+
+
+def test_only_shard_keeps_working_after_its_replica_has_crashed(evaluate):
+    peers = cluster_of(("slave", None, 60), link="disconnected")
+    assert has_contact(evaluate, peers, last_contact_s=60)
 
 
 def cluster_start_s(evaluate, texts, noticed_s):
@@ -196,7 +203,7 @@ def finds_witness(evaluate, texts, client_epoch="-1", **changes):
     marker = {"process": "old 0", "replid": field(texts["replication"], "master_replid2"),
               "epoch": "-1", "wait": 0} | changes
     witness = evaluate("find_witness(marker, {epoch = epoch}, texts)", marker=marker,
-                       epoch=client_epoch, texts=texts).decode()
+                       epoch=client_epoch, texts={"stats": "", "nodes": ""} | texts).decode()
     assert witness in ("", f"old {marker['replid']}")
     return witness != ""
 
@@ -222,6 +229,22 @@ def test_witness_on_cluster(evaluate, event, expected):
     for server, texts in captured("cluster: " + event):
         is_possible = not server.startswith("redis-6")
         assert finds_witness(evaluate, texts) == (expected and is_possible), server
+
+
+@pytest.mark.parametrize("marker_epoch, other_shards, expected", [
+    pytest.param("8", [], True, id="the next epoch"),
+    pytest.param("7", [3], False, id="an epoch in between"),
+    pytest.param("6", [6, 7, 8], True, id="other shards have failed over"),
+    pytest.param("6", [8, 8], False, id="another shard and a third primary"),
+    pytest.param("9", [], False, id="the old primary served during the election"),
+])
+def test_epochs_since_the_old_primary_last_served(evaluate, marker_epoch, other_shards, expected):
+    nodes = "b :1@2 master,fail - 0 0 8 disconnected\n" + "".join(
+        f"c :1@2 master - 0 0 {epoch} connected 1\n" for epoch in other_shards)
+    for failure, result in [("\ncluster_stats_messages_fail_received:1", expected), ("", True)]:
+        assert bool(evaluate("follows_no_other_election({epoch = epoch}, texts)", epoch=marker_epoch,
+                             texts={"cluster": "\ncluster_my_epoch:9" + failure,
+                                    "nodes": nodes})) == result
 
 
 def proves_handover(evaluate, texts, in_cluster=False, lead_s=0, **changes):

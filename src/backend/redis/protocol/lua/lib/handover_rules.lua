@@ -27,19 +27,39 @@ local function used_only_plain_failovers(commandstats, cluster)
          n_calls - n_failed == tonumber(string.match(cluster, 'mfstart_sent:(%d+)'))
 end
 
+-- A node that once ran the plain command can later be elected in place of a third primary that it
+-- has never reached. But such an election needs a node that is marked as failed, and the third
+-- primary has used up an epoch that no other shard has.
+local function follows_no_other_election(marker, texts)
+  if not string.find(texts.cluster, 'messages_fail_') then return true end
+  local own_epoch, is_of_other_shard = parse_field(texts.cluster, 'cluster_my_epoch') + 0, {}
+  for _, peer in ipairs(parse_peers(texts.nodes)) do
+    if peer.has_slots then is_of_other_shard[peer.epoch] = true end
+  end
+  local epoch = own_epoch - 1
+  while is_of_other_shard[epoch] and epoch > marker.epoch + 0 do epoch = epoch - 1 end
+  return epoch == marker.epoch + 0
+end
+
 -- A third primary in between may have granted locks of which neither server knows.
 -- model: handover/successor
 local function is_direct_successor(marker, client, texts)
-  if texts.cluster then return used_only_plain_failovers(texts.commandstats, texts.cluster) end
+  if texts.cluster then
+    return used_only_plain_failovers(texts.commandstats, texts.cluster) and
+           follows_no_other_election(marker, texts)
+  end
   return marker.epoch ~= NO_EPOCH and client.epoch - marker.epoch == 1
 end
 
 -- Returns the witness for the recovery that is about to start, or '' if there can be none. The
--- marker is still that of the old primary. texts is as for parse_history.
+-- marker is still that of the old primary. texts is from read_history.
 local function find_witness(marker, client, texts)
   local run_id = string.match(marker.process, '^%w+')
   -- The old primary's own recovery protects leases that it never knew. model: handover/unfinished
   if marker.wait > 0 then return '' end
+  -- A primary that restarts from a file of its time as a replica looks as if it had just been
+  -- promoted, but has lost its own grants. That process has never been a replica.
+  if parse_field(texts.stats, 'total_net_repl_input_bytes') == '0' then return '' end
   -- A marker from an earlier replication history does not name the last primary.
   if not run_id or marker.replid ~= parse_field(texts.replication, 'master_replid2') then return '' end
   return is_direct_successor(marker, client, texts) and run_id .. ' ' .. marker.replid or ''

@@ -11,7 +11,8 @@
 --
 -- The marker is a hash, and becomes the table marker:
 --   replid   the replication ID that the data belongs to. A restart or a promotion changes the ID.
---   epoch    a primary that the sentinels choose again keeps its ID, but not its epoch
+--   epoch    a primary that the sentinels choose again keeps its ID, but not its epoch. In a
+--            cluster: the latest epoch at which this was still the primary.
 --   process  the server process, and how often it had changed its role
 --   period   the longest period, and therefore the longest lease, of recent clients
 --   expires  no lease ends later than this, in ms
@@ -52,11 +53,12 @@ local function read_text(command, argument)
   return type(reply) == 'string' and reply or ''
 end
 
--- Returns the texts for parse_history.
+-- Returns the texts for parse_history and find_witness.
 local function read_history(replication, in_cluster)
   return {replication = replication, server = read_text('INFO', 'server'),
-          commandstats = read_text('INFO', 'commandstats'),
-          cluster = in_cluster and read_text('CLUSTER', 'INFO') or nil}
+          stats = read_text('INFO', 'stats'), commandstats = read_text('INFO', 'commandstats'),
+          cluster = in_cluster and read_text('CLUSTER', 'INFO') or nil,
+          nodes = in_cluster and read_text('CLUSTER', 'NODES') or nil}
 end
 
 local function read_marker(key)
@@ -130,6 +132,9 @@ local function update_marker(key, client, replication, now_us)
   advance_recovery(marker, client, now_us)
   record_period(marker, client, now_us)
   local contact_err = client.in_cluster and check_contact(marker, now_us) or nil
+  if client.in_cluster and not contact_err then
+    marker.epoch = parse_current_epoch(read_text('CLUSTER', 'INFO'))
+  end
 
   local err = save_marker(key, marker, stored)
   if err then return {PAWL_ESERVER, now_us, err} end

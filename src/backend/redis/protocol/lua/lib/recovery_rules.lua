@@ -64,16 +64,21 @@ local function parse_history(texts)
   }
 end
 
+-- Returns the epoch of the latest election that a node knows of, from CLUSTER INFO.
+local function parse_current_epoch(cluster)
+  return string.match(cluster, 'cluster_current_epoch:(%d+)') or NO_EPOCH
+end
+
 -- Returns the other nodes of CLUSTER NODES. ping_us is 0 unless a ping is unanswered.
 local function parse_peers(nodes)
   local peers = {}
   -- A line is "id address flags primary ping-sent pong-received epoch link slots". A slot that is
   -- being imported is listed in brackets.
-  local line = '%x+ %S+ (%S+) %S+ (%d+) (%d+) %d+ (%a+) ?(%d?)[^\n]*'
-  for flags, ping_ms, pong_ms, link, first_slot in string.gmatch(nodes, line) do
+  local line = '%x+ %S+ (%S+) %S+ (%d+) (%d+) (%d+) (%a+) ?(%d?)[^\n]*'
+  for flags, ping_ms, pong_ms, epoch, link, first_slot in string.gmatch(nodes, line) do
     if not string.find(flags, 'myself') then
       table.insert(peers, {is_primary = string.find(flags, 'master') ~= nil,
-                           has_slots = first_slot ~= '',
+                           has_slots = first_slot ~= '', epoch = epoch + 0,
                            has_address = not string.find(flags, 'noaddr'),
                            is_connected = link == 'connected',
                            has_failed = string.find(flags .. ',', ',fail,') ~= nil,
@@ -121,6 +126,15 @@ local function has_kept_running(peers, last_contact_us, now_us)
   return n_recent > n_neglected or n_recent >= ENOUGH_PONGS
 end
 
+-- TAKEOVER can replace the only primary while it is paused. But that primary must keep working when
+-- its replicas fail, so it needs pongs only after it has failed to ping one that it can reach.
+local function may_have_paused(peers, now_us)
+  for _, peer in ipairs(peers) do
+    if peer.is_connected and is_neglected(peer, now_us) then return true end
+  end
+  return false
+end
+
 -- A primary that is cut off would grant locks that its successor never sees. An election needs a
 -- majority that has not heard from this primary for cluster-node-timeout. The primary pings each
 -- peer within half of that, so it notices first. model: failover/contact
@@ -131,7 +145,7 @@ local function has_contact(peers, last_contact_us, now_us)
       n_primaries, n_silent = n_primaries + 1, n_silent + (is_silent(peer, now_us) and 1 or 0)
     end
   end
-  if n_primaries == 1 then return true end -- nobody could vote for its replica
+  if n_primaries == 1 and not may_have_paused(peers, now_us) then return true end
   return 2 * n_silent < n_primaries and has_kept_running(peers, last_contact_us, now_us)
 end
 
