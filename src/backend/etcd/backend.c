@@ -60,7 +60,7 @@ struct operation {
     int64_t new_lease; /* 0 if the write needs none */
     int64_t ttl_ms;    /* new_lease lasts at least this long after submitted_ns */
     bool shares_lease;
-    bool has_replaced_lease;
+    bool needs_private_lease; /* etcd has refused the write on a shared one */
 
     size_t prefix_len;
     Pawli__TxnReply *reply;
@@ -152,7 +152,10 @@ static void prepare_write(const struct operation *op, enum pawli_ordered_op kind
     ret_write->unchanged.target = PAWLI_ETCD_COMPARE_MOD_REVISION;
     ret_write->unchanged.mod_revision = kind == PAWLI_ORDERED_CREATE ? 0 : request->entry.version;
     ret_write->put.value = pawli_etcd_bytes(request->value != NULL ? request->value : "");
-    ret_write->put.lease = op->new_lease != 0 ? op->new_lease : request->entry.session;
+    /* A write that names a lease needs the permission for all keys of that lease, which belong to
+     * other locks. So one that keeps the entry's lease does not name it. */
+    ret_write->put.lease = op->new_lease;
+    ret_write->put.ignore_lease = ret_write->put.lease == 0;
     if (kind == PAWLI_ORDERED_REMOVE)
         ret_write->step.remove = &ret_write->remove;
     else
@@ -311,10 +314,12 @@ static void fail_transaction(struct operation *op, int error, const char *detail
 {
     bool create = op->request->op == PAWLI_ORDERED_CREATE;
 
-    /* The lease is gone, so nothing was written. An operator may have revoked it. */
-    if (error == PAWL_EDEADLINE && op->shares_lease && !op->has_replaced_lease) {
-        stop_sharing_lease(op);
-        op->has_replaced_lease = true;
+    /* Nothing was written, and the cause may be the shared lease: an operator has revoked it, or
+     * has taken away the permission for one of its other keys. */
+    if (op->shares_lease && (error == PAWL_EDEADLINE || error == PAWL_ENOPERM)) {
+        if (error == PAWL_EDEADLINE)
+            stop_sharing_lease(op);
+        op->needs_private_lease = true;
         pawli_list_append(&op->etcd->without_lease, &op->link);
         return;
     }
@@ -581,7 +586,7 @@ static struct shared_lease *find_or_request_shared_lease(struct operation *op)
     struct pawli_etcd *etcd = op->etcd;
     size_t n_open = 0;
 
-    if (!op->request->may_share_lease)
+    if (!op->request->may_share_lease || op->needs_private_lease)
         return NULL;
     FOR_EACH_SAFE (struct shared_lease, lease, &etcd->shared_leases, link) {
         if (is_open(lease)) {

@@ -44,8 +44,8 @@ def lease_of(etcd, name):
     return entry["lease"]
 
 
-def leases(etcd):
-    return {int(word, 16) for word in etcd.etcdctl("lease", "list").splitlines()[1:]}
+def leases(etcd, *flags):
+    return {int(word, 16) for word in etcd.etcdctl(*flags, "lease", "list").splitlines()[1:]}
 
 
 def listed(url):
@@ -578,6 +578,31 @@ def test_application_keys_get_no_entry_on_a_shared_lease(etcd, actor):
     assert len(entries(etcd, "")) == 2 and entries(etcd, "other/")
 
 
+def test_lock_needs_no_permission_for_the_others_on_its_lease(actor):
+    """Recent versions of etcd check all keys of the lease that a transaction names."""
+    with Etcd(options=["--bcrypt-cost=4"]) as etcd:
+        for command in ("user add root:root", "user grant-role root root", "user add app:S3CRET",
+                        "role add locks", "user grant-role app locks",
+                        "role grant-permission locks --prefix readwrite pawl:",
+                        "role grant-permission locks --prefix readwrite k",
+                        "role grant-permission locks --prefix readwrite other/", "auth enable"):
+            etcd.etcdctl(*command.split())
+        url = f"etcd://app:S3CRET@{etcd.members[0].address}?{PATIENT}"
+        client = actor(url)
+        share_a_lease(client)
+        client.hold("k1", key="k1", lease=LONG_MS)
+        etcd.etcdctl("--user=root:root", "role", "revoke-permission", "locks", "--prefix", "other/")
+        pawl(url, "break", "--yes", "k1", code=0)
+        assert client.acquire("k2", key="k2", lease=LONG_MS) == "PAWL_OK"
+
+
+def test_graceful_break_keeps_the_lease(etcd, actor):
+    actor(etcd.url).hold("k", lease=LONG_MS)
+    lease = lease_of(etcd, "k")
+    pawl(etcd.url, "break", "--yes", "k", code=0)
+    assert lease_of(etcd, "k") == lease
+
+
 def test_crashed_holders_locks_end_with_their_lease(etcd, actor):
     """etcd expires leases at a limited rate, so there must be few of them."""
     client, successor = actor(etcd.url), actor(etcd.url)
@@ -647,7 +672,7 @@ def test_denied_lock_changes_nothing_and_does_not_fail_its_batch(actor):
         for name in "abc":
             assert client.acquire(name, key="denied", lease=LONG_MS) == "PAWL_ENOPERM"
         assert etcd.members[0].traffic()[1] == revision
-        assert len(etcd.etcdctl(root, "lease", "list").splitlines()[1:]) == 1
+        await_true(lambda: len(leases(etcd, root)) == 1, "the revocation of all private leases")
 
         client.hold_many(50, 9000)
         etcd.etcdctl(root, "role", "revoke-permission", "locks", "--prefix", "k0/")
