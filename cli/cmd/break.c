@@ -96,12 +96,12 @@ static void print_consequences(const struct break_command *b, const struct pawl_
     if (!b->now)
         (void)fprintf(
             stderr,
-            _("Its renewals will be refused. The holder is notified within %s, and the lock is free within %s.\n"),
+            _("Its renewals will be refused. The holder is notified within about %s, and the lock is free within %s.\n"),
             interval, format_duration(left_ms));
     else if (b->info.kind == PAWL_KIND_PAWL)
         (void)fprintf(
             stderr,
-            _("DANGER: the next waiter gets the lock immediately, while the holder may keep working for %s. Only fencing protects the resource.\n"),
+            _("DANGER: the next waiter gets the lock immediately, while the holder may keep working for about %s. Only fencing protects the resource.\n"),
             interval);
     else
         (void)fputs(_("DANGER: this is another client's lock; its holder will not be notified.\n"),
