@@ -328,6 +328,10 @@ static void report_wait(void *arg, int result, struct pawl_lock_info *info)
 
     if (is_failure(result))
         report_store_error(a, result, NULL);
+    else if (a->state == ACQUIRE_WAITING && result == PAWL_OK && a->args->owner == NULL &&
+             info_is_held_by(info, pawl_owner_text(a->owner)))
+        print_notice(_("waiting for '%s': granted, but not yet confirmed; replicas may be slow"),
+                     a->args->display_name);
     else if (a->state == ACQUIRE_WAITING && result == PAWL_OK)
         report_holder(a->args->display_name, info);
     else if (a->state == ACQUIRE_WAITING)

@@ -225,6 +225,15 @@ def test_proof_uses_the_password_tls_and_address_map(tmp_path):
                        f"&ca_file={tmp_path}/ca.crt&address_map={mapping}")
 
 
+def test_doctor_asks_for_a_lock_after_a_failover_without_clients():
+    with sentinel() as store:
+        assert_granted(store.url)
+        demote(*promote(store))
+        assert "before you stop the old primary" in pawl(store.url, "doctor", code=1).out
+        assert_granted(store.url)
+        assert "grants no locks" not in pawl(store.url, "doctor").out
+
+
 def run_documented_procedure(store):
     """A slow machine gets more time than the procedure allows."""
     page = Path(SOURCE, "docs/backends/sentinel.md").read_text(encoding="utf-8")

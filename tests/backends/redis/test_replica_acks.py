@@ -136,6 +136,13 @@ def test_doctor_measures_the_lag(primary, link):
     assert "FAIL: replication lags by more than 5000 ms" in pawl(url, "doctor").out
 
 
+@pytest.mark.slow
+def test_run_does_not_report_its_own_unconfirmed_grant_as_a_holder(primary, link):
+    link.lag_s = 6
+    err = pawl(f"{primary.url}?replica_acks=1", "run", "k", "--", "true").err
+    assert "granted, but not yet confirmed" in err and "held by" not in err
+
+
 def test_grant_from_another_replication_history_is_not_confirmed(primary, replica):
     """The grant waits behind a blocked WAIT while the server loses it and changes its ID."""
     with Actor(f"{primary.url}?replica_acks=1&command_timeout=60s") as actor:

@@ -445,6 +445,12 @@ static void check_recovery_marker(struct server *s)
         REPORT(s, WARN, "recovering",
                N_("restore the failed nodes, or remove them with CLUSTER FORGET"),
                N_("the node grants no locks until a majority of the primaries has replied to it"));
+    else if (wait_ms >= 1000 && s->is_promoted && survives_partitions(s))
+        REPORT(
+            s, WARN, "recovering",
+            N_("after a planned failover, acquire a lock on this server before you stop the old primary"),
+            N_("the server grants no locks for about %s s, unless an old primary proves that its failover lost nothing"),
+            PAWLI_DECIMAL(wait_ms / 1000));
     else if (wait_ms >= 1000)
         REPORT(s, WARN, "recovering",
                s->is_promoted ? NULL : N_("wait, or run pawl init if this is a new deployment"),
