@@ -7,6 +7,7 @@
 
 #define NODE_TIMEOUT_NS (8 * SIM_SECOND)
 #define USUAL_PONG_AGE_MS 500
+#define OLDER_PONG_AGE_MS 700
 #define CRON_PERIOD_MS 100
 
 enum link { LINK_UP, LINK_SILENT, LINK_CLOSED };
@@ -18,7 +19,7 @@ static struct {
     int isolated; /* the node that the other primaries cannot reach, unless the link is up */
     int64_t silent_since_ns;
     int64_t resumes_ns; /* if the isolated primary is also paused; otherwise 0 */
-    bool pong_waits;    /* in the socket of the paused primary */
+    bool pongs_wait;    /* in the sockets of the paused primary */
     unsigned last_replid;
 } shard;
 
@@ -51,10 +52,11 @@ static void describe_replication(int index)
 
 /* Returns the columns ping-sent and pong-received of CLUSTER NODES. A node pings a peer after half
  * of the node timeout, or with its first timer after a pause. */
-static const char *describe_pings(int index, bool has_waiting_pong, char text[48])
+static const char *describe_pings(int index, int64_t pong_age_ms, bool has_waiting_pong,
+                                  char text[48])
 {
     int64_t now_ms = fr_now_ms(&node_at(index)->server.db);
-    int64_t pong_ms = now_ms - USUAL_PONG_AGE_MS;
+    int64_t pong_ms = now_ms - pong_age_ms;
     int64_t resumed_ms = 0;
     int64_t ping_ms;
 
@@ -79,8 +81,7 @@ static void describe_nodes(int index)
 {
     struct fr_db *db = &node_at(index)->server.db;
     bool is_promoted = shard.is_primary[index] && index != shard.primary;
-    char buffers[2][48];
-    const char *pings = describe_pings(index, false, buffers[0]);
+    char buffers[3][48];
 
     (void)snprintf(db->cluster_nodes, sizeof db->cluster_nodes,
                    "a :0@0 myself,master - 0 0 1 connected 0\n"
@@ -90,8 +91,10 @@ static void describe_nodes(int index)
                    !is_promoted              ? "slave a"
                    : index == shard.isolated ? "master -"
                                              : "master,fail -",
-                   is_promoted ? "1 0" : pings, describe_pings(index, shard.pong_waits, buffers[1]),
-                   pings);
+                   is_promoted ? "1 0"
+                               : describe_pings(index, USUAL_PONG_AGE_MS, false, buffers[0]),
+                   describe_pings(index, OLDER_PONG_AGE_MS, shard.pongs_wait, buffers[1]),
+                   describe_pings(index, USUAL_PONG_AGE_MS, shard.pongs_wait, buffers[2]));
 }
 
 static void reply_info(const struct fr_db *db, int index, struct fr_out *out)
@@ -192,7 +195,7 @@ static void promote(struct sim_world *w, void *arg, int64_t rejoin_in_ns)
 static void pause_primary(int64_t until_ns, bool pong_waits)
 {
     shard.resumes_ns = until_ns;
-    shard.pong_waits = pong_waits;
+    shard.pongs_wait = pong_waits;
     for (int i = 0; i < SIM_CLIENTS_MAX; i++) {
         int64_t *blocked_until_ns = node_at(shard.primary)->blocked_until_ns[i];
 

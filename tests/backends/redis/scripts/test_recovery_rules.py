@@ -14,6 +14,7 @@ OUTPUTS = {path.stem: json.loads(path.read_text())
            for path in sorted(Path(__file__).with_name("outputs").glob("*.json"))}
 S = 10**6
 NOT_STARTED = 2**53
+RUNNING = [("master", None, 1), ("master", None, 2)]  # peers for cluster_of()
 
 
 @pytest.fixture(name="evaluate")
@@ -125,19 +126,25 @@ def cluster_of(*peers, link="connected"):
 
 
 @pytest.mark.parametrize("peers, when_idle, when_busy", [
-    pytest.param([("master", None, 0.01)] * 2, False, True, id="all pongs may have waited"),
+    pytest.param([("master", None, 0.01), ("master", 9, 9)], False, True,
+                 id="all pongs may have waited"),
+    pytest.param([("master", None, 1), ("master", None, 1.01), ("slave", 1, 40)], False, True,
+                 id="several pongs have waited"),
+    pytest.param([("master", None, 1)] * 2, True, True, id="no replica could be elected"),
+    pytest.param([("master", None, 1), ("master", None, 1), ("slave", None, 0.01)], True, True,
+                 id="a pong follows those that have waited"),
     pytest.param([("master", None, 5)] * 2, False, False, id="no recent pong"),
     pytest.param([("master", None, 1), ("master", None, 5)], False, True, id="a late ping"),
-    pytest.param([("master", None, 1)] * 2 + [("slave", 2, 5)] * 3, True, True,
+    pytest.param(RUNNING + [("slave", 2, 5)] * 3, True, True,
                  id="replicas have just failed"),
-    pytest.param([("master", None, 1)] * 2 + [("slave", 5, 60)] * 3, True, True,
+    pytest.param(RUNNING + [("slave", 5, 60)] * 3, True, True,
                  id="replicas failed during an earlier pause"),
-    pytest.param([("master", None, 1)] * 2 + [("slave,noaddr", None, 60)] * 3, True, True,
+    pytest.param(RUNNING + [("slave,noaddr", None, 60)] * 3, True, True,
                  id="replaced replicas"),
-    pytest.param([("master", None, 1)] * 3 + [("master", None, 20)] * 97, True, True,
+    pytest.param(RUNNING * 2 + [("master", None, 20)] * 96, True, True,
                  id="a large cluster"),
-    pytest.param([("slave", None, 1)] * 3 + [("master,noaddr", None, 60)] * 2, False, False,
-                 id="replaced primaries"),
+    pytest.param([("slave", None, age_s) for age_s in (1, 2, 3)] + [("master,noaddr", None, 60)] * 2,
+                 False, False, id="replaced primaries"),
     pytest.param([("slave", 9, 9)], True, True, id="a single shard"),
     pytest.param([("slave", None, 9)], False, False, id="a single shard after a pause"),
     pytest.param([], True, True, id="a single node"),

@@ -113,15 +113,23 @@ local function has_kept_running(peers, last_contact_us, now_us)
   -- pongs that have waited in its sockets, and stamps them with the current time. So the newest
   -- pongs do not count, and the others must outnumber the peers that it has failed to ping.
   local is_suspect = now_us - last_contact_us > PAUSE_US
-  local n_recent, n_neglected = 0, 0
+  local n_recent, n_neglected, oldest_us, newest_us = 0, 0, math.huge, 0
+  local has_replicas = false
   for _, peer in ipairs(peers) do
+    has_replicas = has_replicas or not peer.is_primary
     local age_us = now_us - peer.pong_us
     if age_us < PAUSE_US then
       if not is_suspect or age_us > BUFFERED_PONG_US then n_recent = n_recent + 1 end
+      oldest_us, newest_us = math.min(oldest_us, peer.pong_us), math.max(newest_us, peer.pong_us)
     elseif is_suspect and is_neglected(peer, now_us) then
       n_neglected = n_neglected + 1
     end
   end
+  -- If it is also cut off, the pongs that have waited grow older, but all have the same time. A
+  -- running node with few peers can look the same for a second, so it stops only if there is a
+  -- replica that could have replaced it.
+  local is_one_batch = n_recent > 1 and newest_us - oldest_us < BUFFERED_PONG_US
+  if is_suspect and is_one_batch and has_replicas then return false end
   -- A large cluster always has many peers whose turn has not come yet.
   return n_recent > n_neglected or n_recent >= ENOUGH_PONGS
 end
