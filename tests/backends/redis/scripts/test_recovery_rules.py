@@ -128,8 +128,12 @@ def cluster_of(*peers, link="connected"):
 @pytest.mark.parametrize("peers, when_idle, when_busy", [
     pytest.param([("master", None, 0.01), ("master", 9, 9)], False, True,
                  id="all pongs may have waited"),
-    pytest.param([("master", None, 1), ("master", None, 1.01), ("slave", 1, 40)], False, True,
+    pytest.param([("master", None, 1), ("master", None, 1.01), ("slave", 1, 40)], False, False,
                  id="several pongs have waited"),
+    pytest.param([("master", None, 1), ("master", 1, 4.5), ("slave", 1, 4.5)], False, False,
+                 id="one pong has waited, and the news of the others has grown old"),
+    pytest.param([("master", None, 1), ("slave,fail", 9, 20)], True, True,
+                 id="the only replica has failed"),
     pytest.param([("master", None, 1)] * 2, True, True, id="no replica could be elected"),
     pytest.param([("master", None, 1), ("master", None, 1), ("slave", None, 0.01)], True, True,
                  id="a pong follows those that have waited"),

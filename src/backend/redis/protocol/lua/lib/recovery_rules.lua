@@ -116,7 +116,7 @@ local function has_kept_running(peers, last_contact_us, now_us)
   local n_recent, n_neglected, oldest_us, newest_us = 0, 0, math.huge, 0
   local has_replicas = false
   for _, peer in ipairs(peers) do
-    has_replicas = has_replicas or not peer.is_primary
+    has_replicas = has_replicas or not (peer.is_primary or peer.has_failed)
     local age_us = now_us - peer.pong_us
     if age_us < PAUSE_US then
       if not is_suspect or age_us > BUFFERED_PONG_US then n_recent = n_recent + 1 end
@@ -125,11 +125,11 @@ local function has_kept_running(peers, last_contact_us, now_us)
       n_neglected = n_neglected + 1
     end
   end
-  -- If it is also cut off, the pongs that have waited grow older, but all have the same time. A
-  -- running node with few peers can look the same for a second, so it stops only if there is a
-  -- replica that could have replaced it.
-  local is_one_batch = n_recent > 1 and newest_us - oldest_us < BUFFERED_PONG_US
-  if is_suspect and is_one_batch and has_replicas then return false end
+  -- If it is also cut off, the pongs that have waited grow older, but all have the same time. They
+  -- prove nothing, also after a check that has passed because of an earlier pong. A running node
+  -- with few peers can look the same, so it stops only if a replica could have replaced it.
+  local is_one_batch = newest_us - oldest_us < BUFFERED_PONG_US
+  if is_one_batch and has_replicas then return false end
   -- A large cluster always has many peers whose turn has not come yet.
   return n_recent > n_neglected or n_recent >= ENOUGH_PONGS
 end
