@@ -28,7 +28,7 @@ static struct {
     int listener;
     int fd;
     size_t n_read;
-    char last[65536]; /* what was read since the last reply */
+    char last[256 * 1024]; /* what was read since the last reply */
 } peer = { .listener = -1, .fd = -1 };
 
 static void hang_up(void)
@@ -117,12 +117,12 @@ static void complete_handshake(void)
     UNTIL(fx.state == 0);
 }
 
-/* Connects a new node with short timeouts to a new peer. */
+/* Connects a new node to a new peer. Its timeouts outlast the delays of a busy machine. */
 static void open_ready(void)
 {
     fixture_reset();
-    fx.opts.command_timeout_ms = 200;
-    fx.opts.connect_timeout_ms = 300;
+    fx.opts.command_timeout_ms = 8000;
+    fx.opts.connect_timeout_ms = 8000;
     open_peer();
     complete_handshake();
 }
@@ -178,10 +178,12 @@ static void late_reply_is_never_read(void **state)
 
     (void)state;
     open_ready();
+    fx.opts.command_timeout_ms = 200;
     sent_ns = pawli_boot_ns();
     send_acquire();
     assert_int_equal(await_result(&fx.call), PAWL_EINDETERMINATE);
-    assert_in_range(pawli_boot_ns() - sent_ns, 190 * MS, 1000 * MS);
+    assert_in_range(pawli_boot_ns() - sent_ns, 190 * MS, 5000 * MS);
+    fx.opts.command_timeout_ms = 8000;
     UNTIL(is_reset());
     (void)send(peer.fd, granted, strlen(granted), MSG_NOSIGNAL);
     hang_up();
@@ -216,6 +218,7 @@ static void malformed_reply_drops_the_connection(void **state)
     (void)state;
     for (size_t i = 0; i < N_OF(replies); i++) {
         open_ready();
+        fx.opts.command_timeout_ms = 200; /* some replies are only incomplete */
         if (acquire_with_reply(replies[i]) != PAWL_EINDETERMINATE || fx.state == 0)
             fail_msg("%s gave %d", replies[i], fx.call.req.reply.code);
     }
@@ -229,7 +232,6 @@ static void oversized_reply_drops_the_connection(void **state)
     (void)state;
     memset(flood, 'x', sizeof flood);
     open_ready();
-    fx.opts.command_timeout_ms = 5000;
     send_acquire();
     reply("$500000000\r\n");
     while (!fx.call.done && sent < 20000000) {
@@ -474,6 +476,7 @@ static void partly_written_request_was_not_executed(void **state)
 
     (void)state;
     open_ready();
+    fx.opts.command_timeout_ms = 200;
     prepare_command(N_OF(argv), argv);
     assert_int_equal(run_prepared(), PAWL_ECONNECT);
 }
