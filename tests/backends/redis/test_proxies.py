@@ -65,6 +65,22 @@ def test_envoy_with_one_server_works(redis, job):
         assert "connected and authenticated" in pawl(envoy.url, "doctor").text
 
 
+def test_envoy_is_not_taken_for_a_cluster_after_an_interrupted_handshake(redis, actor, monkeypatch):
+    """A cluster would get a recovery period, and a new server would then refuse the lock."""
+    reply, dropped = envoy.Connection.reply, []
+
+    def drop_at_first_script(self, words, upstreams):
+        if words[0] == b"EVAL" and not dropped:
+            dropped.append(words)
+            raise ConnectionResetError
+        return reply(self, words, upstreams)
+
+    monkeypatch.setattr(envoy.Connection, "reply", drop_at_first_script)
+    with Envoy(redis) as proxy:
+        assert actor(proxy.url, "ready_ms=1").acquire("k", wait=10000) == "PAWL_OK"
+    assert dropped
+
+
 def test_proxy_that_spreads_keys_is_refused(redis):
     with RedisServer() as second, Envoy(redis, second) as envoy:
         assert_refused(envoy.url, "spreads keys over several servers")

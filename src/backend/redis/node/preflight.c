@@ -44,6 +44,7 @@ static int read_time(struct pawli_conn *conn, const redisReply *reply)
             ? seconds * 1000000 + micros
             : 0;
     result->n_shard_replies = 0;
+    result->cluster = false;
     return 0;
 }
 
@@ -104,7 +105,7 @@ static int check_hello(struct pawli_conn *conn, const redisReply *reply)
 {
     struct pawli_preflight *result = conn->steps_arg;
 
-    result->cluster = strcmp(pawli_reply_field(reply, "mode"), "cluster") == 0;
+    result->reports_cluster = strcmp(pawli_reply_field(reply, "mode"), "cluster") == 0;
     if (result->role_error == 0 && pawli_reports_role(reply, false))
         result->role_error = pawli_conn_error(conn, PAWL_ENOTPRIMARY, "this is a replica");
     return 0;
@@ -122,9 +123,11 @@ static int check_server(struct pawli_conn *conn, const redisReply *reply)
     pawli_info_field(reply, "run_id:", result->run_id, sizeof result->run_id);
     /* redis_mode, or Valkey's server_mode */
     pawli_info_field(reply, "_mode:", value, sizeof value);
-    result->cluster |= strcmp(value, "cluster") == 0;
-    if (result->role_error != 0)
+    result->reports_cluster |= strcmp(value, "cluster") == 0;
+    if (result->role_error != 0) {
+        result->cluster = result->reports_cluster;
         return result->role_error;
+    }
     if (strcmp(value, "sentinel") == 0)
         return this_is_a_sentinel(conn);
     pawli_info_field(reply, "garnet_version:", value, sizeof value);
@@ -135,7 +138,7 @@ static int check_server(struct pawli_conn *conn, const redisReply *reply)
     /* Proxies and compatible servers report any version, so for a single server the probe decides.
      * No probe can show how a server behaves in a failover. */
     pawli_info_field(reply, "redis_version:", result->version, sizeof result->version);
-    if (!(conn->config->is_sentinel || conn->config->is_cluster || result->cluster) ||
+    if (!(conn->config->is_sentinel || conn->config->is_cluster || result->reports_cluster) ||
         result->version[0] == '\0' || strtol(result->version, NULL, 10) >= FAILOVER_VERSION_MIN)
         return 0;
     return pawli_conn_error(
@@ -263,8 +266,10 @@ static int check_shard_probe(struct pawli_conn *conn, const redisReply *reply)
 {
     struct pawli_preflight *result = conn->steps_arg;
 
-    if (reply->type != REDIS_REPLY_STRING)
+    if (reply->type != REDIS_REPLY_STRING) {
+        result->cluster = result->reports_cluster;
         return 0;
+    }
     conn->is_direct &= reply->len > 0; /* without INFO, all servers look alike */
     if (result->n_shard_replies++ == 0)
         (void)snprintf(result->shard_run_id, sizeof result->shard_run_id, "%s", reply->str);
@@ -274,8 +279,6 @@ static int check_shard_probe(struct pawli_conn *conn, const redisReply *reply)
             conn, PAWL_ENOTSUP,
             "a proxy, such as Envoy, spreads keys over several servers; connect to one server, or to a cluster directly");
     }
-    /* Envoy reports cluster mode for any server. */
-    result->cluster &= result->n_shard_replies < SHARD_PROBES;
     return 0;
 }
 

@@ -25,7 +25,8 @@ struct pawli_preflight {
     int64_t marker_epoch;           /* or -1 */
     bool was_promoted;              /* this process has been a replica */
     char version[32];               /* "" if unknown */
-    bool cluster;
+    bool reports_cluster;           /* Envoy reports that for any server */
+    bool cluster;                   /* also valid after a failed handshake */
     int role_error;
     bool has_replicas;
     int n_shard_replies;
