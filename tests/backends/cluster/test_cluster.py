@@ -29,7 +29,7 @@ def cluster():
 
 @pytest.fixture
 def replicated():
-    with Cluster(more=["--cluster-node-timeout", 2000]) as started:
+    with Cluster(more=["--cluster-node-timeout", 4000]) as started:
         yield started
 
 
@@ -397,6 +397,19 @@ def test_hung_replica_stops_no_lock(actor):
         client.await_check("a", "PAWL_OK")
         assert client.acquire("b", key="{k}other", wait=10000) == "PAWL_OK"
         assert primary.calls("wait") == 0
+
+
+@pytest.mark.slow
+def test_primary_that_pings_all_peers_at_once_keeps_working(actor):
+    """Its pongs all have the same time, like those that have waited during a pause."""
+    with Cluster(more=STABLE) as cluster:
+        primary, client = cluster.primary(), actor(cluster.url + "?command_timeout=5s")
+        primary("CONFIG", "SET", "hz", 1)
+        primary("CONFIG", "SET", "cluster-node-timeout", 1900)
+        time.sleep(5)  # until the last check of the contact has expired
+        for i in range(20):
+            assert client.acquire(str(i), key=f"{{k}}{i}", wait=0) == "PAWL_OK"
+            time.sleep(0.2)
 
 
 def test_contact_is_checked_only_twice_a_second(cluster, actor):

@@ -250,7 +250,8 @@ static enum pawli_error_action on_error(void *arg, struct pawli_node *node,
         return on_try_again(self, req);
     case PAWLI_ERROR_CLUSTERDOWN: /* This node may be on the minority side of a partition. */
         pawli_slot_reader_request(&self->reader, REFRESH_OUTAGE_MS);
-        return PAWLI_ACTION_FAIL;
+        /* A script's reply has the time. Its check of the contact may only need the next pong. */
+        return req->server_us > 0 ? retry_later(self, req) : PAWLI_ACTION_FAIL;
     case PAWLI_ERROR_UNSENT:
         if (awaits_first_map(self))
             return defer(self, req);

@@ -86,9 +86,13 @@ def test_only_the_same_process_in_the_same_role_has_the_same_data(evaluate, even
                              before=before, after=after)) == is_same, server
 
 
-def has_contact(evaluate, texts, last_contact_s):
-    return bool(evaluate("has_contact(parse_peers(t.nodes), t.now_us - age_us, t.now_us)",
-                         t=texts, age_us=last_contact_s * S))
+def has_contact(evaluate, *checks, last_contact_s):
+    """Return the result of the last of several checks, which share a marker."""
+    marker = {"contact": checks[-1]["now_us"] - last_contact_s * S, "pong": 0, "earlier_pong": 0}
+    return bool(evaluate("""(function()
+                              for _, t in ipairs(checks) do record_pongs(marker, parse_peers(t.nodes)) end
+                              return has_contact(parse_peers(last.nodes), marker, last.now_us)
+                            end)()""", checks=checks, last=checks[-1], marker=marker))
 
 
 @pytest.mark.parametrize("event, expected", [
@@ -113,7 +117,7 @@ def test_pong_that_waited_during_a_pause_proves_nothing_later(evaluate):
     for server, texts in captured("nodes: resumed with a waiting pong"):
         for delay_s in range(1, 6):
             later = texts | {"now_us": texts["now_us"] + delay_s * S}
-            assert not has_contact(evaluate, later, last_contact_s=60), server
+            assert not has_contact(evaluate, texts, later, last_contact_s=60), server
 
 
 def cluster_of(*peers, link="connected"):
@@ -156,6 +160,20 @@ def cluster_of(*peers, link="connected"):
 def test_contact_in_states_that_are_hard_to_capture(evaluate, peers, when_idle, when_busy):
     assert has_contact(evaluate, cluster_of(*peers), last_contact_s=60) == when_idle
     assert has_contact(evaluate, cluster_of(*peers), last_contact_s=1) == when_busy
+
+
+@pytest.mark.parametrize("pong_ages_s, expected", [
+    pytest.param([0.5], False, id="first check"),
+    pytest.param([0.5, 0.5], False, id="no new pong"),
+    pytest.param([1.5, 0.5], True, id="a new round of pongs"),
+    pytest.param([1.5, 0.5, 0.5], True, id="a check between two rounds"),
+    pytest.param([6, 5, 0.5, 0.5], False, id="a pause between two rounds"),
+])
+def test_primary_that_pings_all_peers_at_once_needs_two_rounds(evaluate, pong_ages_s, expected):
+    """Redis can do that for minutes if cluster-node-timeout is 2 s or less."""
+    checks = [cluster_of(*[(flags, None, age_s) for flags in ("master", "master", "slave")])
+              for age_s in pong_ages_s]
+    assert has_contact(evaluate, *checks, last_contact_s=1) == expected
 
 
 @pytest.mark.parametrize("pong_age_s, expected", [(7.5, True), (9, False)])

@@ -21,6 +21,7 @@
 --   wait     how long it lasts, in ms; 0 once it is over
 --   cause    RECOVERY_NO_MARKER or RECOVERY_DATA_LOSS
 --   contact  when a cluster's primary last found that it reaches the majority, in us
+--   pong     the newest pong at the last check of the contact, and earlier_pong the one before, in us
 --   witness  "<run id> <replication ID>" of the old primary that can end the recovery, or ''
 
 -- A cluster node keeps its marker under the first numeric hash tag that it serves, or else in the
@@ -63,12 +64,14 @@ end
 
 local function read_marker(key)
   local fields = redis.call('HMGET', key, 'replid', 'epoch', 'process', 'period', 'expires',
-                            'start', 'wait', 'cause', 'noticed', 'contact', 'witness')
+                            'start', 'wait', 'cause', 'noticed', 'contact', 'witness',
+                            'pong', 'earlier_pong')
   return {replid = fields[1], epoch = fields[2] or NO_EPOCH, process = fields[3] or '',
           period = tonumber(fields[4]) or 0, expires = tonumber(fields[5]) or 0,
           start = tonumber(fields[6]) or 0, wait = tonumber(fields[7]) or 0,
           cause = tonumber(fields[8]) or RECOVERY_NO_MARKER, noticed = tonumber(fields[9]) or 0,
-          contact = tonumber(fields[10]) or 0, witness = fields[11] or ''}
+          contact = tonumber(fields[10]) or 0, witness = fields[11] or '',
+          pong = tonumber(fields[12]) or 0, earlier_pong = tonumber(fields[13]) or 0}
 end
 
 -- Writes the marker if it differs from the stored one. Returns the server's error, if any.
@@ -91,7 +94,9 @@ local function check_contact(marker, now_us)
   if math.abs(now_us - marker.contact) < CONTACT_CHECK_US then return nil end
   local nodes = redis.pcall('CLUSTER', 'NODES')
   if nodes.err then return 'NOPERM recovery_period needs CLUSTER NODES' end
-  if not has_contact(parse_peers(nodes), marker.contact, now_us) then
+  local peers = parse_peers(nodes)
+  record_pongs(marker, peers)
+  if not has_contact(peers, marker, now_us) then
     return 'CLUSTERDOWN This primary cannot reach the majority of the primaries.'
   end
   marker.contact = now_us

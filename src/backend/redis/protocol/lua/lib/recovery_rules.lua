@@ -105,22 +105,37 @@ local function is_neglected(peer, now_us)
   return peer.has_address and ping_us - peer.pong_us > usual_us and now_us - ping_us < PAUSE_US
 end
 
+-- Pongs that wait in the sockets during a pause all get the time at which the node resumes. Only an
+-- earlier pong shows when it last had contact. The marker remembers that pong, because a running
+-- node that pings all its peers at once also has pongs of only one time.
+local function record_pongs(marker, peers)
+  local times_us, newest_us = {marker.pong}, 0
+  for _, peer in ipairs(peers) do
+    table.insert(times_us, peer.pong_us)
+    newest_us = math.max(newest_us, peer.pong_us)
+  end
+  for _, pong_us in ipairs(times_us) do
+    if newest_us - pong_us >= BUFFERED_PONG_US then
+      marker.earlier_pong = math.max(marker.earlier_pong, pong_us)
+    end
+  end
+  marker.pong = newest_us
+end
+
 -- A primary can be paused until it is replaced. When it resumes, it has no unanswered pings yet, so
 -- no peer looks silent. But a running node pings another peer every second, and has recent pongs.
 -- model: failover/pause
-local function has_kept_running(peers, last_contact_us, now_us)
+local function has_kept_running(peers, marker, now_us)
   -- Without a recent check, the node was either idle or paused. After a pause it first reads the
   -- pongs that have waited in its sockets, and stamps them with the current time. So the newest
   -- pongs do not count, and the others must outnumber the peers that it has failed to ping.
-  local is_suspect = now_us - last_contact_us > PAUSE_US
-  local n_recent, n_neglected, oldest_us, newest_us = 0, 0, math.huge, 0
-  local has_replicas = false
+  local is_suspect = now_us - marker.contact > PAUSE_US
+  local n_recent, n_neglected, has_replicas = 0, 0, false
   for _, peer in ipairs(peers) do
     has_replicas = has_replicas or not (peer.is_primary or peer.has_failed)
     local age_us = now_us - peer.pong_us
     if age_us < PAUSE_US then
       if not is_suspect or age_us > BUFFERED_PONG_US then n_recent = n_recent + 1 end
-      oldest_us, newest_us = math.min(oldest_us, peer.pong_us), math.max(newest_us, peer.pong_us)
     elseif is_suspect and is_neglected(peer, now_us) then
       n_neglected = n_neglected + 1
     end
@@ -128,7 +143,7 @@ local function has_kept_running(peers, last_contact_us, now_us)
   -- If it is also cut off, the pongs that have waited grow older, but all have the same time. They
   -- prove nothing, also after a check that has passed because of an earlier pong. A running node
   -- with few peers can look the same, so it stops only if a replica could have replaced it.
-  local is_one_batch = newest_us - oldest_us < BUFFERED_PONG_US
+  local is_one_batch = now_us - marker.earlier_pong >= PAUSE_US
   if is_one_batch and has_replicas then return false end
   -- A large cluster always has many peers whose turn has not come yet.
   return n_recent > n_neglected or n_recent >= ENOUGH_PONGS
@@ -145,8 +160,8 @@ end
 
 -- A primary that is cut off would grant locks that its successor never sees. An election needs a
 -- majority that has not heard from this primary for cluster-node-timeout. The primary pings each
--- peer within half of that, so it notices first. model: failover/contact
-local function has_contact(peers, last_contact_us, now_us)
+-- peer within half of that, so it notices first. Call record_pongs first. model: failover/contact
+local function has_contact(peers, marker, now_us)
   local n_primaries, n_silent = 1, 0
   for _, peer in ipairs(peers) do
     if peer.has_slots then
@@ -154,7 +169,7 @@ local function has_contact(peers, last_contact_us, now_us)
     end
   end
   if n_primaries == 1 and not may_have_paused(peers, now_us) then return true end
-  return 2 * n_silent < n_primaries and has_kept_running(peers, last_contact_us, now_us)
+  return 2 * n_silent < n_primaries and has_kept_running(peers, marker, now_us)
 end
 
 -- ---- Whether a recovery is needed, and for how long ----
