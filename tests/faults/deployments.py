@@ -386,7 +386,7 @@ class SentinelAcks(Sentinel):
 
 
 class Cluster(Replicated):
-    store_type, options = store_class("cluster"), {"more": ["--cluster-node-timeout", 2000]}
+    store_type, options = store_class("cluster"), {"more": ["--cluster-node-timeout", 4000]}
     parameters = {"short": "recovery_period={lease_s}s", "off": "recovery_period=0"}
 
     def replicas(self):
@@ -396,7 +396,7 @@ class Cluster(Replicated):
         self.store.failover()
 
     def settle(self):
-        time.sleep(3)  # A failover that the fault started may still complete.
+        time.sleep(5)  # A failover that the fault started may still complete.
         self.store.await_healthy()
 
 

@@ -318,12 +318,9 @@ def test_election_in_place_of_a_third_primary_keeps_the_recovery():
         def hand_over(to):
             store.await_healthy()
             to("CLUSTER", "FAILOVER")
-            await_true(lambda: all(primary_id(node) == to.id for node in store.members
-                                   if node in (third, last, old) and node is not to), "the failover")
+            await_true(lambda: all(node.primary_id_of(node) == to.id
+                                   for node in (third, last, old) if node is not to), "the failover")
             store.skip_recovery()
-
-        def primary_id(node):
-            return re.search(rb"myself\S* (\S+)", node("CLUSTER", "NODES"))[1]
 
         hand_over(last)
         hand_over(old)

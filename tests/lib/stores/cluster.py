@@ -37,6 +37,11 @@ class Node(RedisServer):
     def id(self):
         return self("CLUSTER", "MYID")
 
+    def primary_id_of(self, node):
+        """The primary of a node, as far as this one knows: b"-" for none, or None if unknown."""
+        rows = (line.split() for line in self("CLUSTER", "NODES").splitlines())
+        return {row[0]: row[3] for row in rows}.get(node.id)
+
     def pause(self):
         self.paused = True
         super().pause()
@@ -116,8 +121,9 @@ class Cluster(Store):
                 return False
             return (b"cluster_state:ok\r\ncluster_slots_assigned:16384" in node("CLUSTER", "INFO")
                     and (role[0] == b"master" or role[3] == b"connected")
-                    and node("CLUSTER", "NODES").count(b"slave ")
-                    >= sum(other("ROLE")[0] == b"slave" for other in self.live()))
+                    # A node ignores a failover of a replica that it lists under another primary.
+                    and all(node.primary_id_of(other) == other.primary_id_of(other)
+                            for other in self.live() if other("ROLE")[0] == b"slave"))
 
         for node in self.live():
             await_true(lambda: healthy(node), "a healthy cluster", START_TIMEOUT_S)
