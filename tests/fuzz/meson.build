@@ -12,6 +12,7 @@ fuzz_cli = static_library('fuzz_cli', cli_sources, cli_texts, commit_c, 'cli_exi
 # name: [libraries, extra sources]
 fuzz_targets = {
   'args': [[fuzz_cli], []],
+  'bucket': [[], []],
   'client': [[fake_redis], sim_world],
   'doctor': [[], []],
   'key': [[], []],
