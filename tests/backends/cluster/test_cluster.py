@@ -427,6 +427,17 @@ def test_contact_is_checked_only_twice_a_second(cluster, actor):
     assert "FAIL: no permission for cluster|nodes" in pawl(cluster, "doctor").out
 
 
+def assert_resumes_without_a_grant(paused, its_client, holder):
+    holder.acq("a", lease=6000)
+    assert holder.got("a", limit=60).result == "PAWL_OK"
+
+    its_client.acq("b", lease=6000, wait=0)
+    time.sleep(1)  # The request must be in the socket when the primary resumes.
+    paused.resume()
+    assert its_client.got("b").result != "PAWL_OK"
+    assert holder.holds("a")
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("has_waiting_pong", [False, True])
 def test_primary_that_was_paused_until_it_was_replaced_grants_nothing(actor, has_waiting_pong):
@@ -444,15 +455,7 @@ def test_primary_that_was_paused_until_it_was_replaced_grants_nothing(actor, has
         old.pause()
         other.resume()
         await_true(lambda: new("ROLE")[0] == b"master", "the promotion", 60)
-        holder = actor(new.url + "?recovery_period=6s")
-        holder.acq("a", lease=6000)
-        assert holder.got("a", limit=60).result == "PAWL_OK"
-
-        idle.acq("b", lease=6000, wait=0)
-        time.sleep(1)  # The request must be in the socket when the primary resumes.
-        old.resume()
-        assert idle.got("b").result != "PAWL_OK"
-        assert holder.holds("a")
+        assert_resumes_without_a_grant(old, idle, holder=actor(new.url + "?recovery_period=6s"))
 
 
 @pytest.mark.slow
@@ -466,15 +469,7 @@ def test_only_primary_that_was_paused_until_a_takeover_grants_nothing(actor):
         old.pause()
         await_true(lambda: b"fail?" in new("CLUSTER", "NODES"), "the timeout", 60)
         new("CLUSTER", "FAILOVER", "TAKEOVER")
-        holder = actor(new.url + "?recovery_period=6s")
-        holder.acq("a", lease=6000)
-        assert holder.got("a", limit=60).result == "PAWL_OK"
-
-        idle.acq("b", lease=6000, wait=0)
-        time.sleep(1)  # The request must be in the socket when the primary resumes.
-        old.resume()
-        assert idle.got("b").result != "PAWL_OK"
-        assert holder.holds("a")
+        assert_resumes_without_a_grant(old, idle, holder=actor(new.url + "?recovery_period=6s"))
 
 
 @pytest.mark.slow
