@@ -137,8 +137,9 @@ def test_fastapi_sells_exactly_the_stock_when_a_dependency_commits(client, is_as
 
 @pytest.mark.parametrize("has_handler", [False, True])
 def test_fastapi_fails_after_a_loss_under_a_synchronous_dependency(client, app, has_handler):
-    from fastapi import Depends, Response
+    from fastapi import Depends, Response, __version__
 
+    commits_before_response = (0, 106) <= tuple(map(int, __version__.split(".")[:2])) < (0, 118)
     committed = []
     if has_handler:
         app.exception_handler(pawl.LockLost)(lambda *_: Response(status_code=503))
@@ -147,8 +148,10 @@ def test_fastapi_fails_after_a_loss_under_a_synchronous_dependency(client, app, 
         with client.lock("k", max_hold=1) as handle:
             yield handle
 
-    def session():
+    def session(handle=Depends(hold)):
         yield
+        if commits_before_response:  # too early for the middleware, as the guide says
+            handle.check()
         committed.append(True)
 
     @app.get("/")
