@@ -680,6 +680,15 @@ def test_denied_lock_changes_nothing_and_does_not_fail_its_batch(actor):
         assert client.losses(50).keys() <= {0}
 
 
+def test_request_that_is_too_large_is_not_undone(actor):
+    """An undo would end the use of the shared lease, so that each acquire leaves a lease behind."""
+    with Etcd(options=["--max-request-bytes=800"]) as etcd:
+        client = actor(f"{etcd.url}?{PATIENT}")
+        for name in "abc":
+            assert client.acquire(name, key="k" * 500, lease=LONG_MS, wait=0) == "PAWL_ESERVER"
+        assert len(leases(etcd)) == 1
+
+
 @pytest.mark.slow
 def test_many_locks_survive_a_paused_leader(actor):
     """By its own clock, every lease that the leader knows expires during the pause."""

@@ -130,6 +130,11 @@ def test_longer_period_expires_with_its_last_lease(s):
     assert s.acquire(2)[::2] == [NOT_READY, 100]
 
 
+def test_recovery_outlasts_the_period_by_the_margin(s):
+    s.margin = 2000
+    assert s.acquire(1)[::2] == [NOT_READY, s.period + s.margin]
+
+
 def test_reclaim_waits_for_the_margin(s):
     s.margin = 2000
     assert s.reclaim(5) == NOT_READY
