@@ -1,19 +1,18 @@
 """A proxy or compatible server either works, or fails with the cause even without a timeout."""
 import re
+import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
-import conformance_runner
 import dotnet_sdk
 import envoy
-from cases import BUILD
+from cases import await_true
 from envoy import Envoy
 from pawl_cli import BUSY, pawl, try_lock
 from proxy import Proxy
-from resp import Client
+from resp import Client, ReplyError
 from stores.base import Member, find_program, free_port, is_listening
 from stores.redis import RedisServer
 
@@ -120,19 +119,29 @@ def test_garnet_is_named_as_unsupported(tmp_path):
         assert_refused(f"127.0.0.1:{port}", "Garnet is not supported")
 
 
-def test_polling_waiters_that_join_out_of_order_are_all_served(monkeypatch):
-    """While SUBSCRIBE has no reply, the waiters back off, and they keep their tickets."""
-    reply = envoy.Connection.reply
+def test_polling_waiter_that_joins_late_is_served_in_its_turn(redis, actor, monkeypatch):
+    """It gets its ticket with its first request, which cannot queue before SUBSCRIBE has a reply.
+    A heartbeat covers only the first 64 waiters."""
+    reply, owner, requests = envoy.Connection.reply, "ab" * 16, []
+    accepts_first = threading.Event()
 
-    def slow_reply(self, words, upstreams):
-        time.sleep(0.3 if words[0] == b"SUBSCRIBE" else 0.001)
+    def refuse_first_waiter(self, words, upstreams):
+        if owner.encode() in b" ".join(words):
+            requests.append(words)
+            if len(requests) > 1 and not accepts_first.is_set():
+                return ReplyError("TRYAGAIN")
         return reply(self, words, upstreams)
 
-    def burst(_):
-        return conformance_runner.run([f"{BUILD}/tests/conformance/conformance"], store, 120,
-                                      "load_burst_of_waiters_costs_few_requests_per_grant", False)
-
-    monkeypatch.setattr(envoy.Connection, "reply", slow_reply)
-    with envoy.Redis() as store, ThreadPoolExecutor() as pool:
-        for code, output in pool.map(burst, range(3)):
-            assert code == 0, output
+    monkeypatch.setattr(envoy.Connection, "reply", refuse_first_waiter)
+    with Envoy(redis) as proxy:
+        holder, waiters = actor(proxy.url), actor(proxy.url)
+        holder.hold("k")
+        waiters.acq("first", owner=owner)
+        await_true(lambda: len(requests) > 1, "the request that would queue")
+        for i in range(100):
+            waiters.acq(str(i))
+        holder.await_waiters(100)
+        accepts_first.set()
+        holder.await_waiters(101)
+        assert holder.release("k") == "PAWL_OK"
+        assert waiters.got("first").result == "PAWL_OK"
