@@ -50,6 +50,7 @@ struct request {
 static struct pawl_client *client;
 static struct request *requests;
 static int64_t ready_ms = 5000;
+static int permits; /* if not 0, every lock is a semaphore */
 
 static int64_t now_ns(void)
 {
@@ -154,6 +155,8 @@ static void start_acquire(struct request *w)
     o.wait_ms = w->wait_ms == 0 ? PAWL_NO_WAIT : w->wait_ms;
     o.max_hold_ms = PAWL_UNLIMITED;
     o.flags = w->flags;
+    o.mode = permits > 0 ? PAWL_MODE_SEMAPHORE : PAWL_MODE_EXCLUSIVE;
+    o.limit = permits;
     w->release_ns = NEVER;
     w->started_ns = now_ns();
     rc = pawl_lock_acquire_async(client, w->key, &o, on_granted, w, &w->id);
@@ -451,6 +454,8 @@ static void read_option(struct pawl_client_options *o, char *arg)
         o->flags = (unsigned)number(value);
     else if (strcmp(arg, "ready_ms") == 0)
         ready_ms = number(value);
+    else if (strcmp(arg, "permits") == 0)
+        permits = (int)number(value);
     else if (strcmp(arg, "prefix") == 0)
         o->prefix = value;
     else

@@ -121,7 +121,7 @@ def test_garnet_is_named_as_unsupported(tmp_path):
 
 def test_polling_waiter_that_joins_late_is_served_in_its_turn(redis, actor, monkeypatch):
     """It gets its ticket with its first request, which cannot queue before SUBSCRIBE has a reply.
-    A heartbeat covers only the first 64 waiters."""
+    A heartbeat covers only the first 64 waiters, and only a heartbeat finds a permit's grant."""
     reply, owner, requests = envoy.Connection.reply, "ab" * 16, []
     accepts_first = threading.Event()
 
@@ -134,7 +134,7 @@ def test_polling_waiter_that_joins_late_is_served_in_its_turn(redis, actor, monk
 
     monkeypatch.setattr(envoy.Connection, "reply", refuse_first_waiter)
     with Envoy(redis) as proxy:
-        holder, waiters = actor(proxy.url), actor(proxy.url)
+        holder, waiters = actor(proxy.url, "permits=1"), actor(proxy.url, "permits=1")
         holder.hold("k")
         waiters.acq("first", owner=owner)
         await_true(lambda: len(requests) > 1, "the request that would queue")
