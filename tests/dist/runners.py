@@ -17,6 +17,7 @@ from targets import TARGETS
 
 BUILT = [TARGETS[name] for name in os.environ.get("PAWL_DIST_TARGETS", "").split() or TARGETS]
 RUNNABLE = [target for target in BUILT if target.system != "darwin"]
+BOOT_ID = "proc/sys/kernel/random/boot_id"  # which the file store needs
 
 
 def debian_root(target):
@@ -86,6 +87,8 @@ def install_conformance(target, folder):
                     ignore=shutil.ignore_patterns("gconv", "share"))
     (folder / "etc").mkdir(exist_ok=True)
     (folder / "etc/hosts").write_text("127.0.0.1 localhost\n")
+    (folder / BOOT_ID).parent.mkdir(parents=True)
+    shutil.copyfile(f"/{BOOT_ID}", folder / BOOT_ID)
     if target.cpu == "aarch64":
         return [*start, "qemu-aarch64", "-L", str(folder), "./conformance.exe"]
     skip_unless_permitted("unshare", "--map-root-user", "true")
