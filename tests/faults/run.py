@@ -108,11 +108,10 @@ class Run:
         for drill in drills:
             drill.result()
 
-    def watch_for_stalls(self):
+    def watch_for_stalls(self, ended):
         """The wall clock also jumps when a frozen virtual machine resumes."""
         begin, wall_begin = now(), time.time_ns()
-        while True:
-            time.sleep(0.02)
+        while not ended.wait(0.02):
             while self.deployment.is_blocked():
                 time.sleep(0.02)
             end, wall_end = now(), time.time_ns()
@@ -163,7 +162,9 @@ class Run:
             self.workload = Workload(self.folder, self.deployment, self.options.seed,
                                      self.options.soak, self.threads)
             cleanup.callback(self.workload.kill)
-            threading.Thread(target=self.watch_for_stalls, daemon=True).start()
+            ended = threading.Event()
+            cleanup.callback(ended.set)
+            threading.Thread(target=self.watch_for_stalls, args=[ended], daemon=True).start()
             start = Fault("cold_start", [STORE], now())
             self.workload.start()
             self.record_fault(start)
