@@ -24,7 +24,7 @@
 static struct server *all_servers;
 
 /* Reserves @port (0 for any) by leaving it in TIME_WAIT. The kernel then does not assign it, but a
- * server with SO_REUSEADDR can bind it. Returns the port, or 0 if it is in use. */
+ * server with SO_REUSEADDR can bind it. Returns the port, or 0 if it is in use or reserved. */
 static int reserve_port(int port)
 {
     struct sockaddr_in address = { .sin_family = AF_INET, .sin_port = htons((uint16_t)port) };
@@ -36,8 +36,9 @@ static int reserve_port(int port)
     bool reserved;
 
     address.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
-    reserved = setsockopt(listener, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on) == 0 &&
-               bind(listener, at, len) == 0 && getsockname(listener, at, &len) == 0 &&
+    /* Set the option only after bind(), which would otherwise take another test's reservation. */
+    reserved = bind(listener, at, len) == 0 && getsockname(listener, at, &len) == 0 &&
+               setsockopt(listener, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on) == 0 &&
                listen(listener, 1) == 0 && connect(client, at, len) == 0 &&
                close(accept(listener, NULL, NULL)) == 0;
     if (!reserved && port == 0)

@@ -30,6 +30,13 @@ def free_port(port=0):
         return listener.getsockname()[1]
 
 
+def claim_port(port):
+    """Like free_port(), but also raises OSError if another test has reserved the port."""
+    with socket.socket() as probe:
+        probe.bind(("127.0.0.1", port))
+    return free_port(port)
+
+
 def find_program(*names):
     """Return the path of the first of these programs that is installed, or skip the test."""
     for name in names:

@@ -2,13 +2,12 @@
 import os
 import re
 import shutil
-import socket
 import subprocess
 import tempfile
 
 from cases import await_true
 from resp import Client
-from stores.base import Member, Store, find_program, free_port
+from stores.base import Member, Store, claim_port, find_program, free_port
 
 
 def server_program():
@@ -19,10 +18,7 @@ def free_cluster_port():
     """Reserve a port together with its cluster bus port, which is 10000 higher."""
     while True:
         try:
-            port = free_port() - 10000
-            with socket.socket() as probe:  # Without SO_REUSEADDR, this fails on a reserved port.
-                probe.bind(("127.0.0.1", port))
-            return free_port(port)
+            return claim_port(free_port() - 10000)
         except OSError:
             continue
 

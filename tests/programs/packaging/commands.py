@@ -4,13 +4,13 @@ import http.client
 import json
 import os
 import random
-import socket
 import subprocess
 import sys
 import tempfile
 import unittest
 
 from cases import BUILD, SOURCE, await_true, die_with_parent  # noqa: F401
+from stores.base import claim_port
 from stores.redis import RedisServer  # noqa: F401
 
 
@@ -65,13 +65,10 @@ def fetch(port, path, body=None):
 
 
 def free_ports(count):
-    """Return the first of `count` consecutive free ports."""
+    """Reserve `count` consecutive ports, and return the first."""
     for first in random.sample(range(20000, 32000), 200):
-        with contextlib.ExitStack() as stack:
-            try:
-                for port in range(first, first + count):
-                    stack.enter_context(socket.socket()).bind(("127.0.0.1", port))
-                return first
-            except OSError:
-                continue
+        with contextlib.suppress(OSError):
+            for port in range(first, first + count):
+                claim_port(port)
+            return first
     raise unittest.SkipTest("no free ports in a row")
