@@ -12,6 +12,7 @@ import pytest
 import redis_format
 from cases import BUILD, await_true
 from pawl_cli import PAWL, environment, pawl, try_lock
+from proxy import Proxy
 from stores.base import free_port
 from stores.cluster import Cluster
 from stores.redis import RedisServer, make_certificates
@@ -94,6 +95,18 @@ def test_every_form_of_address_reaches_every_shard(cluster, actor):
         for node in cluster.members:
             node("ACL", "SETUSER", "default", "+info", "-" + command)
         assert re.search(f"FAIL: .*{command}", pawl(cluster.url, "doctor").out)
+
+
+def test_holder_can_lose_its_only_seed_right_after_the_grant(cluster, actor):
+    class SlowMap(Proxy):
+        def change(self, _number, _to_server, data):
+            time.sleep(0.5 if b"SLOTS" in data else 0)
+            return data
+
+    with SlowMap(cluster.primary().port) as seed:
+        holder = actor(seed.url)
+        holder.hold("k")
+    assert holder.release("k") == "PAWL_OK"
 
 
 def test_wrong_addresses_are_explained():

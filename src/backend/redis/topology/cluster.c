@@ -93,9 +93,11 @@ static bool awaits_first_map(const struct cluster *self)
     return self->config.is_cluster && !self->mapped && self->map_error == 0;
 }
 
+/* A holder that knows only its seed cannot follow a failover of that node. So requests wait for the
+ * first map. If that fails, a seed that was not named as a cluster can still serve them. */
 static bool can_route(const struct cluster *self)
 {
-    return self->mapped || !self->required;
+    return self->mapped || !(self->required || awaits_first_map(self));
 }
 
 static bool allocate_owners(struct cluster *self)
