@@ -165,7 +165,9 @@ static void reentry_after_the_maximum_lifetime_is_discarded(void **state)
     struct pawl_lock *outer;
     struct pawl_lock *inner = NULL;
 
-    no_retry.retry_min_ms = no_retry.retry_max_ms = 9000;
+    /* A retry would get a new lock. Jitter can halve the delay, and the acquire goes on for the
+     * 5 s of one attempt, although its wait timeout is shorter. */
+    no_retry.retry_min_ms = no_retry.retry_max_ms = 60000;
     client = open_client(s->url, &no_retry);
     opts.owner = owner;
     opts.flags = PAWL_CONFIRM;
