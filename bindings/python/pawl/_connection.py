@@ -45,16 +45,19 @@ class ThreadWaiter:
     Unlike threading.Event, it has no internal lock that a signal handler could leave locked.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
+        self._is_done = False  # also ends the wait if a signal kills the greenlet that wakes it
         self._pending = threading.Lock()
         self._pending.acquire()
 
     def wake(self) -> None:
-        self._pending.release()
+        self._is_done = True
+        self._connection.run_or_defer(self._pending.release)
 
     def wait(self) -> None:
-        while not self._pending.acquire(timeout=SIGNAL_CHECK_S):
-            pass
+        while not self._is_done:
+            self._pending.acquire(timeout=SIGNAL_CHECK_S)
 
 
 class TaskWaiter:
@@ -152,8 +155,14 @@ class Connection:
         if completion := self._completions.pop(number, None):
             completion(result, address)
 
-    # ---- Callbacks on libpawl's threads ----
-    # Those threads must not use the locks of greenlets, so they defer the application's code.
+    # ---- Callbacks on other threads ----
+
+    def run_or_defer(self, function: Callable[[], object]) -> None:
+        """Real threads must not use the locks of greenlets, so they leave that to a greenlet."""
+        if self.is_green:
+            self._deferred.append(function)
+        else:
+            function()
 
     def _log(self, _: None, level: int, kind: int, line: bytes) -> None:
         text = line.decode(errors="replace")
@@ -161,10 +170,7 @@ class Connection:
             text += f"; {MAX_HOLD_ADVICE}"
         log = functools.partial(logger.log, _LOG_LEVELS[level - native.LOG_ERROR], "%s", text,
                                 extra={"log_kind": _LOG_KINDS.get(kind, "other")})
-        if self.is_green:
-            self._deferred.append(log)
-        else:
-            log()
+        self.run_or_defer(log)
 
     def _supply(self, source: _credentials.CredentialsSource, _: None, target: int) -> None:
         if not self.is_green:
@@ -200,11 +206,19 @@ class Connection:
     def _dispatch_in_greenlet(self) -> None:
         with selectors.DefaultSelector() as selector:
             selector.register(native.client_fd(self._address), selectors.EVENT_READ)
+            is_ready = False
             # Unlike a thread, a greenlet also continues in a forked child.
-            while not self._closing and native.client_dispatch(self._address, 0) != native.EFORKED:
-                while self._deferred:  # each in a greenlet of its own, because it may wait
-                    _thread.start_new_thread(self._deferred.popleft(), ())
-                selector.select(_GREEN_POLL_S)
+            while not self._closing and self._pid == os.getpid():
+                try:
+                    if is_ready:
+                        _green.run_without_signals(lambda: self.call(native.client_dispatch, 0))
+                    while self._deferred:  # each in a greenlet of its own, because it may wait
+                        _thread.start_new_thread(self._deferred.popleft(), ())
+                    is_ready = bool(selector.select(_GREEN_POLL_S))
+                except (KeyboardInterrupt, SystemExit) as error:
+                    # A signal handler raises in whichever greenlet is running. If this one ended,
+                    # the client would close while the application is still finishing its work.
+                    _green.raise_in_application(error)
 
     def _run_deferred(self) -> None:
         while self._deferred:

@@ -1,4 +1,7 @@
 """Support for gevent and eventlet, whose monkey patches turn threads into greenlets."""
+from __future__ import annotations
+
+import _thread
 import sys
 import time
 from collections.abc import Callable
@@ -57,3 +60,30 @@ def run_in_thread(function: Callable[[], _Result]) -> _Result:
     if errors:
         raise errors[0]
     return results[0]
+
+
+def run_without_signals(function: Callable[[], object]) -> None:
+    """Run a short function on a real thread. No greenlet runs meanwhile.
+
+    Python runs signal handlers on the main thread. If one raises in a callback of libpawl, ctypes
+    discards the exception, and the callback does not finish.
+    """
+    running = original("_thread", "allocate_lock")()
+    running.acquire()
+
+    def run() -> None:
+        try:
+            function()
+        finally:
+            running.release()
+
+    original("_thread", "start_new_thread")(run, ())
+    running.acquire()
+
+
+def raise_in_application(error: KeyboardInterrupt | SystemExit) -> None:
+    """Both libraries pass these exceptions to the main greenlet if they end another one."""
+    def fail() -> None:
+        raise error
+
+    _thread.start_new_thread(fail, ())

@@ -182,7 +182,7 @@ class Handle(BlockManager):
             if result := native.lock_check(self._pointer):
                 self._note_result(result)
             if self._connection.is_green:
-                waiter = ThreadWaiter()
+                waiter = ThreadWaiter(self._connection)
                 self._send_release(waiter.wake)
                 waiter.wait()
             elif result := native.lock_release(self._pointer):
@@ -245,7 +245,7 @@ class Handle(BlockManager):
             names, options = self._register(options, owner, default_wait_ms)
             if not self._try_on_this_thread(names, options):
                 self._connection.warn_if_in_event_loop()
-                waiter = ThreadWaiter()
+                waiter = ThreadWaiter(self._connection)
                 self._send_acquire(names, options, waiter.wake)
                 waiter.wait()
             self._end_acquire()

@@ -2,6 +2,7 @@
 
 Arguments: gevent or eventlet, when to patch, the URL, and the server's pid.
 """
+import itertools
 import logging
 import os
 import signal
@@ -25,6 +26,7 @@ if moment == "first":
 import threading
 import time
 
+import greenlet
 import pawl
 
 locks = pawl.Client(url, wait=60)
@@ -74,6 +76,31 @@ def timeout_ends_a_wait():
         with timeout(0.05, False):
             locks.lock("k", owner=pawl.Owner(), wait=None).acquire()
     locks.lock("k").acquire().release()
+
+
+def signal_reaches_the_application_wherever_its_handler_runs():
+    """Like a signal handler, a trace function runs in any greenlet of the main thread."""
+    def interrupt(frame, _event, _):
+        code = frame.f_code
+        is_in_pawl = code.co_filename.startswith(os.path.dirname(pawl.__file__))
+        if is_in_pawl and greenlet.getcurrent() is not application and next(calls) == step:
+            raise SystemExit
+
+    application = greenlet.getcurrent()
+    with locks.lock("held") as held:
+        for step in range(30):
+            calls = itertools.count()
+            sys.settrace(interrupt)
+            try:
+                while sys.gettrace():  # Python removes a trace function that raises.
+                    with locks.lock("k"):
+                        pass
+                time.sleep(10)
+                raise AssertionError(f"the exception in call {step} was swallowed")
+            except SystemExit:
+                pass
+            locks.lock("k", owner=pawl.Owner()).acquire().release()
+            held.check()
 
 
 def callbacks_and_logs_run_in_greenlets():
@@ -128,6 +155,7 @@ def forked_child_can_lock():
 greenlets_exclude_each_other_and_nested_blocks_reenter()
 every_call_yields_while_the_store_is_stalled()
 timeout_ends_a_wait()
+signal_reaches_the_application_wherever_its_handler_runs()
 callbacks_and_logs_run_in_greenlets()
 credentials_callback_runs_in_a_greenlet()
 closing_a_generator_does_not_wait()
