@@ -481,8 +481,8 @@ TEST(load_crowd_keeps_the_permits_that_are_freed_at_once)
     int64_t start_ms = now_ms();
     for (int i = 0; i < crowd.size; i++)
         pawl_lock_free(first[i]);
-    EVENTUALLY(TIMEOUT_MS, crowd_is_granted());
-    print_message("%d permits in %lld ms\n", crowd.size, (long long)(now_ms() - start_ms));
+    EVENTUALLY(TIMEOUT_MS, crowd_is_granted() || waiter_is_done(&last));
+    print_message("%d permits in %lld ms\n", crowd.n_granted, (long long)(now_ms() - start_ms));
     assert_false(waiter_is_done(&last));
     for (int i = 0; i < crowd.size; i++) {
         assert_false(pawl_is_lost(pawl_lock_check(crowd.locks[i])));

@@ -29,6 +29,9 @@ STORES["emulated-envoy"] = envoy.Redis
 ALL_CASES = sorted(native.list_cases([PROGRAM, "URL"]), key=runs_alone)
 SECURE_CASES = [case for case in ALL_CASES if case.startswith("secure_")]
 CASES = [case for case in ALL_CASES if case not in SECURE_CASES]
+# A waiter keeps its place only if its heartbeats, which queue behind a burst of releases, are less
+# than 1.5 s apart. On a busy machine, the proxy that is emulated in Python is too slow for that.
+CROWD_CASES = [case for case in CASES if case.startswith("load_crowd_")]
 
 
 def run_case(store, case, program=PROGRAM):
@@ -52,6 +55,8 @@ def result_of(request):
                 return started[case].result()
             if is_outage(case) and not store.members:
                 pytest.skip("this store has no server to pause")
+            if case in CROWD_CASES and isinstance(store, envoy.Redis):
+                pytest.skip("the emulated proxy is too slow; see test_crowd_that_polls")
             wait(started.values())
             return run_case(store, case)
 
@@ -64,6 +69,17 @@ def test_store(result_of, case):
     code, output = result_of(case)
     print(output)
     native.check_outcome([PROGRAM], case, code, output)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("case", CROWD_CASES)
+def test_crowd_that_polls(case):
+    with STORES["redis"]() as store:
+        store.members[0]("ACL", "SETUSER", "default", "-subscribe")
+        code, output = run_case(store, case)
+    print(output)
+    native.check_outcome([PROGRAM], case, code, output)
+    assert "waiters will poll" in output
 
 
 @pytest.mark.slow
