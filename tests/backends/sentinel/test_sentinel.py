@@ -417,19 +417,25 @@ def test_minority_of_sentinels_grants_nothing():
             actor.hold("a")
             store.sentinels[1].kill()
             await_refusal(actor)
-            port = store.sentinels[2].port
-            for hosts in (f"127.0.0.1:{port}", f"127.0.0.1:{port},localhost:{port}"):
-                url = f"redis+sentinel://{hosts}/{SERVICE}"
-                assert "until 2 of the 3 sentinels" in try_lock(url, "other", code=REFUSED).err
-                try_lock(url + "?recovery_period=0", "other", code=0)
-            with Actor(f"redis+sentinel://127.0.0.1:{port}/{SERVICE}") as lonely:
-                await_refusal(lonely)
-                lonely.acq("waiting", key="third", wait=2000)
-                store.sentinels[2].restart()  # Its last reply must not become a majority of one.
-                assert lonely.got("waiting").result != "PAWL_OK"
             store.sentinels[1].start()
-            actor.hold("b", key="other")
+            assert actor.acquire("b", key="other") == "PAWL_OK"
             assert actor.holds("a")
+
+
+def test_only_listed_sentinel_is_no_majority():
+    with small(n_replicas=0, n_sentinels=3) as store:
+        store.sentinels[0].kill()
+        store.sentinels[1].kill()
+        port = store.sentinels[2].port
+        for hosts in (f"127.0.0.1:{port}", f"127.0.0.1:{port},localhost:{port}"):
+            url = f"redis+sentinel://{hosts}/{SERVICE}"
+            assert "until 2 of the 3 sentinels" in try_lock(url, code=REFUSED).err
+            try_lock(url + "?recovery_period=0", code=0)
+        with Actor(f"redis+sentinel://127.0.0.1:{port}/{SERVICE}") as lonely:
+            await_refusal(lonely)
+            lonely.acq("waiting", wait=2000)
+            store.sentinels[2].restart()  # Its last reply must not become a majority of one.
+            assert lonely.got("waiting").result != "PAWL_OK"
 
 
 def test_stale_sentinel_is_outvoted(tmp_path):
