@@ -162,7 +162,8 @@ static void release_burst_after_flush(void **state)
     int n = getenv("PAWL_SANITIZE") == NULL ? 10000 : 500;
     struct server *s = *state;
     struct pawl_client *client = open_client(s->url, NULL);
-    struct pawl_lock_options opts = lock_options(30000, 0);
+    /* On a slow machine, renewals of the earlier locks would crowd out the later acquires. */
+    struct pawl_lock_options opts = lock_options(3600000, 0);
     char key[32];
 
     opts.mode = PAWL_MODE_SHARED; /* so that the release needs a script */
@@ -177,8 +178,7 @@ static void release_burst_after_flush(void **state)
         pawl_lock_free(locks[i]);
     server_resume(s);
     EVENTUALLY(10000, !exists(s, key));
-    /* The script's text is sent once. A slow run may add a renewal, or reconnects, whose handshakes
-     * run 17 scripts. */
+    /* The script's text is sent once. A slow run may reconnect, and a handshake runs 17 scripts. */
     assert_in_range(server_calls(s, "eval"), 1, 5 + 17 * (stats_of(client).connects - 1));
     pawl_client_close(client);
 }
