@@ -148,7 +148,8 @@ def pair(start):
 def lost_in_a_failover(server):
     """The standby has everything from before the block, and nothing from inside it."""
     standby = server.standby()
-    position = server.sql("SELECT pg_current_wal_lsn()")
+    # A release commits asynchronously. The switch writes it out, so that it can be replicated.
+    position = server.sql("SELECT pg_switch_wal()")
     await_true(lambda: standby.sql(f"SELECT pg_last_wal_replay_lsn() >= '{position}'") == "t",
                "replication")
     standby.kill()
