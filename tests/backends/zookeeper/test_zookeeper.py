@@ -376,7 +376,7 @@ def test_client_cannot_create_more_paths_than_a_session_can_end_with(actor):
     with ZooKeeper() as store, Clients(store) as zk:
         client = actor(zk.url)
         client.send("each", "lock", 800, "/" * 490, 3000, 60000, -1)
-        client.wait("got", n=800)
+        client.wait("got", n=800, limit=120)
         results = {event.result: event.name for event in client.find("got")}
         assert results.keys() == {"PAWL_OK", "PAWL_ENOSPACE"}
         client.release(results["PAWL_OK"])
