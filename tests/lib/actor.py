@@ -85,6 +85,17 @@ class Actor:
         self.acq(name, **options)
         return self.got(name).result
 
+    def acquire_despite_refusals(self, name, **options):
+        """Like acquire(), for a store that may refuse every attempt.
+
+        The result is indeterminate if a retry happens to be in flight at the wait timeout. A try
+        then gets the store's reply.
+        """
+        result = self.acquire(name, **options)
+        if result == "PAWL_EINDETERMINATE":
+            return self.acquire(f"{name}-try", **{**options, "wait": 0})
+        return result
+
     def cancel(self, name):
         """Cancel an acquire and return its result."""
         self.send("cancel", name)

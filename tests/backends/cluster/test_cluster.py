@@ -277,7 +277,7 @@ def test_primary_that_restarts_empty(cluster, actor, query, result):
     holder.stop()  # so that the other client reaches the server first
     node.restart_empty()
     cluster.await_healthy()
-    assert actor(cluster.url + query).acquire("b", wait=500) == result
+    assert actor(cluster.url + query).acquire_despite_refusals("b", wait=500) == result
     assert_lockable(cluster.url, "ba")
     holder.resume()
     if not query:
@@ -501,7 +501,8 @@ def test_primary_without_a_replica_stops_before_an_election_can_start(actor):
             node.pause()
             await_true(lambda: is_silent(node), "an unanswered ping", 60)
             time.sleep(0.5)  # the last check of the contact is valid for so long
-            assert client.acquire(result, key=f"{{b}}{result}", wait=2000) == result
+            key = f"{{b}}{result}"
+            assert client.acquire_despite_refusals(result, key=key, wait=2000) == result
         assert b"cluster_state:ok" in primary("CLUSTER", "INFO")
         assert "cannot reach the majority" in try_lock(cluster, "{b}x").err
         primary.restart()  # It now lists the pongs as recent, and serves again.

@@ -15,7 +15,7 @@ import pytest
 import redis_format
 from actor import Actor
 from cases import BUILD, SOURCE, await_true
-from pawl_cli import REFUSED, pawl, try_lock
+from pawl_cli import REFUSED, UNKNOWN, pawl, try_lock
 from stores.base import free_port
 from stores.cluster import Cluster
 from stores.redis import make_certificates, server_program
@@ -80,7 +80,11 @@ def assert_busy(url):
 
 def assert_recovering(url, name=FREE):
     """The wait leaves time for several attempts at the proof."""
-    error = pawl(url, "run", "--wait", "1500ms", name, "--", "true", code=REFUSED).err
+    done = pawl(url, "run", "--wait", "1500ms", name, "--", "true")
+    if done.code == UNKNOWN:  # a retry happened to be in flight at the wait timeout
+        done = try_lock(url, name)
+    assert done.code == REFUSED, done
+    error = done.err
     assert re.search("grants no locks|Waiting for a majority|being migrated|TRYAGAIN|ASK", error), error
 
 

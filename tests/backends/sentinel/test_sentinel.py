@@ -73,7 +73,7 @@ def test_failover_that_loses_the_lock(query, overlap, capfd):
         new = store.failover()
         assert new("EXISTS", "k") == 0
         with Actor(store.url + query) as other:
-            result = other.acquire("b", wait=1000)
+            result = other.acquire_despite_refusals("b", wait=1000)
         assert result == ("PAWL_OK" if overlap else "PAWL_ENOTREADY")
         holder.resume()
         if not overlap:
@@ -352,7 +352,7 @@ def test_reset_of_the_sentinels_does_not_bring_back_a_replaced_process(tmp_path)
             await_refusal(actor)
             stop_reading_run_ids(store)
             store.sentinels[0]("SENTINEL", "RESET", SERVICE)
-            assert actor.acquire("b", key="other", wait=3000) == "PAWL_ENOTREADY"
+            assert actor.acquire_despite_refusals("b", key="other", wait=3000) == "PAWL_ENOTREADY"
 
 
 class WithStuckReplica(Sentinel):
@@ -393,7 +393,7 @@ def test_outage_of_the_sentinels_is_known_until_it_ends():
         time.sleep(5.5)  # The last vote expires after 2 s, and a search takes 2 s.
         assert actor.acquire("try", key="other", wait=0) == "PAWL_ENOTREADY"
         assert actor.got("try").took < 1
-        assert actor.acquire("wait", key="other", wait=100) == "PAWL_ENOTREADY"
+        assert actor.acquire_despite_refusals("wait", key="other", wait=100) == "PAWL_ENOTREADY"
         store.sentinels[0].resume()
         time.sleep(2.5)  # No acquire may end the series of refusals.
 
