@@ -337,7 +337,7 @@ static void late_renewal_is_counted_and_warned_of(void **state)
     opts.log = log_buffer_write;
     opts.log_arg = &logs;
     client = open_client(relay_url(relay), &opts);
-    lock = acquire_ok(client, "warm", 300, 0); /* loads the renew script */
+    lock = acquire_ok(client, "warm", 1500, 0); /* loads the renew script */
     EVENTUALLY(2000, stats_of(client).renewals > 0);
     EXPECT_RESULT(release_and_free(lock), 0);
     lock = acquire_ok(client, "job", 2000, 0);
