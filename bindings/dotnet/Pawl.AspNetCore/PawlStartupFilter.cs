@@ -60,6 +60,8 @@ internal sealed class PawlStartupFilter : IStartupFilter
         }
         finally
         {
+            // Completing the response first would save a socket write. But the release can find that the lock was lost,
+            // and only an unfinished reply can still be aborted.
             await locks.ReleaseAsync(reportsFailure: problem is not null);
         }
         if (problem is not null)

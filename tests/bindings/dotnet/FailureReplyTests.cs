@@ -184,13 +184,17 @@ public sealed class FailureReplyTests
         await AssertAbortedAsync("stream", 3);
     }
 
-    [Theory, MemberData(nameof(Styles))]
-    public async Task ALossThatOnlyTheReleaseFindsAbortsTheReply(string style)
+    [Theory]
+    [InlineData("/mvc/empty", "k")]
+    [InlineData("/minimal/empty", "k")]
+    [InlineData("/mvc/order/1", "order:1")] // these two have already sent their body, but not its last chunk
+    [InlineData("/minimal/order/1", "order:1")]
+    public async Task ALossThatOnlyTheReleaseFindsAbortsTheReply(string path, string name)
     {
         using var redis = new RedisServer();
         await using var app = await WebApp.StartAsync(redis.Url);
-        app.Work.Run = (_, _) => Task.FromResult(redis.Send("DEL k"));
-        await Assert.ThrowsAsync<HttpRequestException>(() => app.PostAsync($"{style}/empty"));
+        app.Work.Run = (_, _) => Task.FromResult(redis.Send($"DEL {name}"));
+        await Assert.ThrowsAsync<HttpRequestException>(() => app.PostAsync(path));
         await Eventually(() => app.Log.Named("ReplyAborted").Any());
     }
 
