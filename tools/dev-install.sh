@@ -146,3 +146,16 @@ install_groups()
             "Check network and disk space; if apt says that dpkg was interrupted," \
             "run 'dpkg --configure -a' as root; then run ./dev again."
 }
+
+# Debian does not package ruff. Without micromamba, lint uses the one in PATH, or skips it.
+install_ruff()
+{
+    version=$(sed -n 's/^required-version = "==\(.*\)"$/\1/p' "$top/ruff.toml")
+    prefix=${XDG_CACHE_HOME:-$HOME/.cache}/pawl/ruff-$version
+    export PATH="$prefix/bin:$PATH"
+    [ "$(ruff --version 2>/dev/null)" != "ruff $version" ] || return 0
+    command -v micromamba >/dev/null || return 0
+    say "installing ruff $version in $prefix"
+    logged micromamba create -y -p "$prefix" -c conda-forge "ruff==$version" ||
+        fail "installing ruff failed; see $top/install.log"
+}

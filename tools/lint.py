@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Implements ./dev lint [CHECK...].
+"""Implements ./dev lint [CHECK...], and ./dev format as lint.py --format.
 
 Each check yields its problems as text, or raises SkipTest if it cannot run on this machine.
 """
@@ -12,7 +12,9 @@ import subprocess
 import sys
 import tempfile
 import time
+import tomllib
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from unittest import SkipTest
 
@@ -62,17 +64,36 @@ def cycles():
             if path.startswith(folder) and not entry["output"].startswith("tests/")})
 
 
-def clang_format():
+def clang_format(rewrite=False):
     version = subprocess.check_output(["clang-format", "--version"], text=True)
     if f"version {CLANG_FORMAT_VERSION}." not in version:
         raise SkipTest(f"it needs clang-format {CLANG_FORMAT_VERSION}")
-    return run("clang-format", "--dry-run", "-Werror", "--ferror-limit=1", *files("*.[ch]"))
+    options = ["-i"] if rewrite else ["--dry-run", "-Werror", "--ferror-limit=1"]
+    return run("clang-format", *options, *files("*.[ch]"))
 
 
-def dotnet_format():
+def dotnet_format(rewrite=False):
+    options = [] if rewrite else ["--verify-no-changes"]
     return run("env", *(f"{name}={value}" for name, value in dotnet_sdk.ENVIRONMENT.items()),
-               dotnet_sdk.find(), "format", "whitespace", "--folder", "--verify-no-changes",
+               dotnet_sdk.find(), "format", "whitespace", "--folder", *options,
                "--include", *files("*.cs"))
+
+
+def run_ruff(*arguments):
+    pin = tomllib.loads(Path("ruff.toml").read_text("utf-8"))["required-version"]
+    wanted = "ruff " + pin.removeprefix("==")
+    if subprocess.getoutput("ruff --version") != wanted:
+        raise SkipTest(f"it needs {wanted}, or micromamba to install it")
+    return run("ruff", *arguments, *files("*.py"))
+
+
+def ruff_format(rewrite=False):
+    options = [] if rewrite else ["--diff"]
+    return run_ruff("format", *options)
+
+
+def ruff_check():
+    return run_ruff("check")
 
 
 def actionlint():
@@ -103,12 +124,6 @@ def abi():
 
 def shellcheck():
     return run("shellcheck", "-x", *files("*.sh", "dev", ".ci/run"))
-
-
-def flake8():
-    # Errors only, not style. Helper modules re-export names (F401).
-    return run(sys.executable, "-m", "flake8", "--select=E9,F", "--per-file-ignores=tests/*:F401",
-               *files("*.py"))
 
 
 def mypy():
@@ -146,28 +161,40 @@ def clang_tidy():
             yield from problems
 
 
-CHECKS = {check.__name__.replace("_", "-"): check
-          for check in (rules, cycles, version, abi, clang_format, dotnet_format, shellcheck,
-                        flake8, mypy, luacheck, actionlint, clang_tidy)}
+def by_name(*checks):
+    return {check.__name__.replace("_", "-"): check for check in checks}
 
 
-def main(names):
-    if unknown := set(names) - set(CHECKS):
-        sys.exit(f"lint: unknown check {', '.join(unknown)}; choose from {', '.join(CHECKS)}")
-    os.chdir(Path(__file__).resolve().parents[1])
+FORMATTERS = by_name(clang_format, dotnet_format, ruff_format)
+CHECKS = (by_name(rules, cycles, version, abi) | FORMATTERS
+          | by_name(shellcheck, ruff_check, mypy, luacheck, actionlint, clang_tidy))
+
+
+def run_steps(command, steps):
+    """Run {name: check}, and return whether all of them passed or were skipped."""
     failed = False
-    for name in names or CHECKS:
+    for name, step in steps.items():
         start = time.monotonic()
         try:
-            problems = list(CHECKS[name]())
+            problems = list(step())
         except SkipTest as reason:
-            print(f"lint: {name} SKIPPED: {reason}", flush=True)
+            print(f"{command}: {name} SKIPPED: {reason}", flush=True)
             continue
         failed |= bool(problems)
-        print(*problems, f"lint: {name} {'FAILED' if problems else 'ok'} "
+        print(*problems, f"{command}: {name} {'FAILED' if problems else 'ok'} "
               f"({time.monotonic() - start:.0f} s)", sep="\n", flush=True)
-    sys.exit(1 if failed else 0)
+    return not failed
+
+
+def main(arguments):
+    os.chdir(Path(__file__).resolve().parents[1])
+    if arguments == ["--format"]:
+        steps = {name: partial(step, rewrite=True) for name, step in FORMATTERS.items()}
+        return run_steps("format", steps)
+    if unknown := set(arguments) - set(CHECKS):
+        sys.exit(f"lint: unknown check {', '.join(unknown)}; choose from {', '.join(CHECKS)}")
+    return run_steps("lint", {name: CHECKS[name] for name in arguments or CHECKS})
 
 
 if __name__ == "__main__":
-    main(sys.argv[1:])
+    sys.exit(0 if main(sys.argv[1:]) else 1)

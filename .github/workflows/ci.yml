@@ -27,6 +27,11 @@ jobs:
       - uses: actions/setup-dotnet@v4
         with:
           dotnet-version: "10.0.x"
+      - name: Install the version of ruff that ruff.toml requires
+        if: matrix.image == 'debian:12'
+        run: |
+          apt-get install -y pipx
+          PIPX_BIN_DIR=/usr/local/bin pipx install "ruff$(grep -o '==[0-9.]*' ruff.toml)"
       - run: ./dev lint
         if: matrix.image == 'debian:12'
       - run: ./dev test --all
