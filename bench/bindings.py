@@ -3,6 +3,7 @@
 Rates are acquire-release pairs per second on a private Redis or PostgreSQL over loopback TCP. The
 candidates take turns, and the first round is a warm-up. The .NET peers are restored from NuGet.
 """
+
 import argparse
 import contextlib
 import os
@@ -28,14 +29,20 @@ from stores.redis import RedisServer  # noqa: E402
 JIT_WARMUP_S = 2.5
 DOTNET_WORKLOADS = {  # name: title, (callers, locks, work in ms, mode...), columns of report.py
     "one": ("One caller", (1, 1, 0), ["grants_s"]),
-    "many": ("64 callers, 64 locks", (64, 64, 0),
-             ["grants_s", "server_us", "client_us", "reads", "allocated"]),
+    "many": (
+        "64 callers, 64 locks",
+        (64, 64, 0),
+        ["grants_s", "server_us", "client_us", "reads", "allocated"],
+    ),
     "hot": ("Hot lock, 16 callers", (16, 1, 0), ["grants_s", "max_wait_ms"]),
     "work": ("Hot lock, 1 ms critical section", (16, 1, 1), ["grants_s", "max_wait_ms"]),
     "duplicates": ("20 duplicates of 20 ms", (20, 1, 20), ["total_ms"]),
     "readers": ("64 readers of one lock", (64, 1, 0, "shared"), ["grants_s", "server_us"]),
-    "permits": ("64 callers for 100 permits", (64, 1, 0, "semaphore", 100),
-                ["grants_s", "server_us"]),
+    "permits": (
+        "64 callers for 100 permits",
+        (64, 1, 0, "semaphore", 100),
+        ["grants_s", "server_us"],
+    ),
     "full": ("16 callers for 4 permits", (16, 1, 0, "semaphore", 4), ["grants_s", "max_wait_ms"]),
 }
 LIBRARIES_WITH_MODES = ["pawl", "DistributedLock"]
@@ -48,9 +55,13 @@ POSTGRESQL_WORKLOADS = [  # the hot lock comes last, because it connects the oth
 
 class DotnetDriver(subprocess.Popen):
     def __init__(self, server, *arguments):
-        super().__init__([dotnet_sdk.find(), dotnet_sdk.assembly("Bench"), *arguments],
-                         stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
-                         env={**os.environ, **dotnet_sdk.ENVIRONMENT})
+        super().__init__(
+            [dotnet_sdk.find(), dotnet_sdk.assembly("Bench"), *arguments],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+            env={**os.environ, **dotnet_sdk.ENVIRONMENT},
+        )
         self.server = server
 
     def request(self, *words):
@@ -65,13 +76,17 @@ class DotnetDriver(subprocess.Popen):
         """CPU time and allocations are per grant."""
         server_s, client_s = self.server_cpu_s(), cpu_s(self)
         grants, grants_in_time, took_s, wait_ms, allocated = self.request(
-            "run", library, *workload[:3], seconds, *workload[3:])
-        return {"grants": grants,
-                "grants_s": grants_in_time / seconds if seconds else grants / took_s,
-                "total_ms": took_s * 1000, "max_wait_ms": wait_ms,
-                "server_us": (self.server_cpu_s() - server_s) * 1e6 / grants,
-                "client_us": (cpu_s(self) - client_s) * 1e6 / grants,
-                "allocated": allocated / grants}
+            "run", library, *workload[:3], seconds, *workload[3:]
+        )
+        return {
+            "grants": grants,
+            "grants_s": grants_in_time / seconds if seconds else grants / took_s,
+            "total_ms": took_s * 1000,
+            "max_wait_ms": wait_ms,
+            "server_us": (self.server_cpu_s() - server_s) * 1e6 / grants,
+            "client_us": (cpu_s(self) - client_s) * 1e6 / grants,
+            "allocated": allocated / grants,
+        }
 
 
 class RedisDriver(DotnetDriver):
@@ -96,8 +111,12 @@ class PostgreSQLDriver(DotnetDriver):
     libraries = ["pawl", "DistributedLock"]
 
     def __init__(self, server):
-        super().__init__(server, "postgresql", f"Host=127.0.0.1;Port={server.port};"
-                         f"Database=postgres;Username=pawl;Password={server.password}")
+        super().__init__(
+            server,
+            "postgresql",
+            f"Host=127.0.0.1;Port={server.port};"
+            f"Database=postgres;Username=pawl;Password={server.password}",
+        )
 
     def server_cpu_s(self):
         """Of the postmaster, its running children and those that have ended."""
@@ -110,8 +129,13 @@ class PostgreSQLDriver(DotnetDriver):
         return ticks / os.sysconf("SC_CLK_TCK")
 
     def sample(self, library, workload, seconds):
-        return super().sample(library, workload, seconds) | {"connections": int(self.server.sql(
-            f"SELECT count(*) FROM pg_stat_activity WHERE application_name = '{library}'"))}
+        return super().sample(library, workload, seconds) | {
+            "connections": int(
+                self.server.sql(
+                    f"SELECT count(*) FROM pg_stat_activity WHERE application_name = '{library}'"
+                )
+            )
+        }
 
 
 def compare_dotnet_peers(driver, description, seconds, rounds):
@@ -121,15 +145,23 @@ def compare_dotnet_peers(driver, description, seconds, rounds):
     if workload[3:]:  # A mode has code of its own, which the JIT has not seen yet.
         libraries = LIBRARIES_WITH_MODES
         driver.warm_up(libraries, workload)
-    samples = [[driver.sample(library, workload, 0 if "total_ms" in columns else seconds)
-                for library in libraries] for _ in range(1 + rounds)][1:]
-    candidates = {library: [{column: round(sample[column], 1) for column in columns}
-                            for sample in own]
-                  for library, own in zip(libraries, zip(*samples))}
+    samples = [
+        [
+            driver.sample(library, workload, 0 if "total_ms" in columns else seconds)
+            for library in libraries
+        ]
+        for _ in range(1 + rounds)
+    ][1:]
+    candidates = {
+        library: [{column: round(sample[column], 1) for column in columns} for sample in own]
+        for library, own in zip(libraries, zip(*samples))
+    }
     ratios = [own["grants_s"] / max(peer["grants_s"] for peer in peers) for own, *peers in samples]
     print(table(title, candidates))
-    print(f"ratio {statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})\n",
-          flush=True)
+    print(
+        f"ratio {statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})\n",
+        flush=True,
+    )
     return {title: candidates}
 
 
@@ -149,8 +181,14 @@ def compare(candidates, target, rounds):
 
 def compare_dotnet_with_c(driver, seconds, rounds):
     print(f".NET threads added by 10,000 pending waits: {driver.request('waits')[0]:.0f}\n")
-    compare({".NET, 64 callers": lambda: driver.sample("pawl", (64, 64, 0), seconds)["grants_s"],
-             "C, 64 callers": lambda: c_rate(driver.server.port, seconds)}, 0.7, rounds)
+    compare(
+        {
+            ".NET, 64 callers": lambda: driver.sample("pawl", (64, 64, 0), seconds)["grants_s"],
+            "C, 64 callers": lambda: c_rate(driver.server.port, seconds),
+        },
+        0.7,
+        rounds,
+    )
 
 
 def compare_dotnet(server, parts, args):
@@ -161,8 +199,9 @@ def compare_dotnet(server, parts, args):
             if part == "c":
                 compare_dotnet_with_c(driver, args.seconds, args.rounds)
             else:
-                workloads |= compare_dotnet_peers(driver, DOTNET_WORKLOADS[part], args.seconds,
-                                                  args.rounds)
+                workloads |= compare_dotnet_peers(
+                    driver, DOTNET_WORKLOADS[part], args.seconds, args.rounds
+                )
     return workloads
 
 
@@ -182,8 +221,11 @@ def main():
     parser.add_argument("--seconds", type=float, default=2, help="length of one measurement")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--no-build", action="store_true", help="use the existing .NET driver")
-    parser.add_argument("--save", action="store_true",
-                        help="write results/dotnet.json, postgresql.json and python.json")
+    parser.add_argument(
+        "--save",
+        action="store_true",
+        help="write results/dotnet.json, postgresql.json and python.json",
+    )
     args = parser.parse_args()
     if unknown := set(args.parts) - set(known):
         parser.error(f"unknown part {', '.join(unknown)}; choose from {', '.join(known)}")
@@ -199,8 +241,9 @@ def main():
         if dotnet_parts:
             groups["dotnet"] = compare_dotnet(server, dotnet_parts, args)
         if "python" in parts:
-            groups["python"] = python_peers.compare(f"redis://127.0.0.1:{server.port}",
-                                                    args.seconds, args.rounds)
+            groups["python"] = python_peers.compare(
+                f"redis://127.0.0.1:{server.port}", args.seconds, args.rounds
+            )
     if args.save:
         for group, workloads in groups.items():
             results.save(group, workloads, seconds=args.seconds, repeats=args.rounds)

@@ -3,6 +3,7 @@
 The count covers parsing and running the commands that the library sends. Unlike a time, it does not
 depend on the load of the machine.
 """
+
 import argparse
 import re
 import signal
@@ -41,8 +42,13 @@ class ProfiledServer(RedisServer):
 
     def __init__(self):
         super().__init__()
-        self.argv[:0] = ["valgrind", "--tool=callgrind", "--toggle-collect=readQueryFromClient",
-                         "--dump-before=echoCommand", f"--callgrind-out-file={self.path('count')}"]
+        self.argv[:0] = [
+            "valgrind",
+            "--tool=callgrind",
+            "--toggle-collect=readQueryFromClient",
+            "--dump-before=echoCommand",
+            f"--callgrind-out-file={self.path('count')}",
+        ]
 
     @property
     def url(self):
@@ -62,14 +68,16 @@ def per_grant(server, url, callers, locks, mode):
         # The first run connects.
         for grants in (2 * callers, GRANTS):
             server.take_count()
-            driver.request("run", "pawl-async", url, mode, callers, locks, 1, 60000, 0, mode,
-                           grants)
+            driver.request(
+                "run", "pawl-async", url, mode, callers, locks, 1, 60000, 0, mode, grants
+            )
         return server.take_count() / GRANTS
 
 
 def per_renewal(server):
     """Pauses the client until all renewals are due, so that the batches are always the same."""
     with Driver("pawl") as driver:
+
         def renewals():
             return driver.request("renewals", "pawl", server.url, "held")[0]
 
@@ -94,10 +102,15 @@ def measure(server):
     yield "Renewal", per_renewal(server)
     server("FLUSHALL")
     url = f"{server.url}&recovery_period=30s"
-    subprocess.run([f"{BUILD}/bin/pawl", "--url", url, "-q", "init", "--force"], check=True,
-                   stdout=subprocess.DEVNULL)
-    yield ("Acquire and release with a recovery period",
-           per_grant(server, url, *WORKLOADS["Acquire and release"]))
+    subprocess.run(
+        [f"{BUILD}/bin/pawl", "--url", url, "-q", "init", "--force"],
+        check=True,
+        stdout=subprocess.DEVNULL,
+    )
+    yield (
+        "Acquire and release with a recovery period",
+        per_grant(server, url, *WORKLOADS["Acquire and release"]),
+    )
 
 
 def main():

@@ -3,6 +3,7 @@
 wrk loads two groups of three instances in turn. One group uses the lock, and the other relies on
 the database alone. The results are medians of the rounds. Compare only numbers from the same run.
 """
+
 import argparse
 import collections
 import contextlib
@@ -52,9 +53,24 @@ def start_group(stack, server, group, args):
     folder, port = Path(server.folder, group), free_port()
     folder.mkdir()
     for number in range(3):
-        instance = Instance(folder, server.url, f"orders-{number}", *GROUPS[group], "--port", port,
-                            "--db-sync", args.sync, "--work-ms", args.work_ms, "--wait-ms", 20000,
-                            "--log-level", "error", "--stock", "default=1000000000")
+        instance = Instance(
+            folder,
+            server.url,
+            f"orders-{number}",
+            *GROUPS[group],
+            "--port",
+            port,
+            "--db-sync",
+            args.sync,
+            "--work-ms",
+            args.work_ms,
+            "--wait-ms",
+            20000,
+            "--log-level",
+            "error",
+            "--stock",
+            "default=1000000000",
+        )
         stack.callback(instance.start().kill)
     return port
 
@@ -68,8 +84,21 @@ def measure(args):
         ports = {group: start_group(stack, server, group, args) for group in GROUPS}
         for number, mode, group in itertools.product(range(args.rounds), MODES, GROUPS):
             output = subprocess.check_output(
-                ["wrk", "-t2", f"-c{args.connections}", f"-d{args.seconds}", "--timeout", "20",
-                 "-s", script, f"http://127.0.0.1:{ports[group]}/", "--", mode, str(number)])
+                [
+                    "wrk",
+                    "-t2",
+                    f"-c{args.connections}",
+                    f"-d{args.seconds}",
+                    "--timeout",
+                    "20",
+                    "-s",
+                    script,
+                    f"http://127.0.0.1:{ports[group]}/",
+                    "--",
+                    mode,
+                    str(number),
+                ]
+            )
             results[mode, group].append([float(n) for n in output.split(b"RESULT")[1].split()])
     return results
 
@@ -83,8 +112,10 @@ def main():
     parser.add_argument("--work-ms", type=int, default=0)
     args = parser.parse_args()
     results = measure(args)
-    print(f"3 instances, {args.connections} connections, {args.rounds} rounds of {args.seconds} s, "
-          f"db-sync {args.sync}, work {args.work_ms} ms")
+    print(
+        f"3 instances, {args.connections} connections, {args.rounds} rounds of {args.seconds} s, "
+        f"db-sync {args.sync}, work {args.work_ms} ms"
+    )
     print(f"{'orders':16} {'requests/s':>12} {'p99 ms':>10} {'errors':>8}")
     for mode in MODES:
         rate, p99 = {}, {}
@@ -93,8 +124,10 @@ def main():
             rate[group], p99[group] = statistics.median_low(rates), statistics.median_low(p99s)
             name = f"{mode},{group}"
             print(f"{name:16} {rate[group]:12.0f} {p99[group]:10.2f} {sum(errors):8.0f}")
-        print(f"{mode:16} {rate['lock'] / rate['no lock']:11.2f}x "
-              f"{p99['lock'] / p99['no lock']:9.2f}x   with the lock over without")
+        print(
+            f"{mode:16} {rate['lock'] / rate['no lock']:11.2f}x "
+            f"{p99['lock'] / p99['no lock']:9.2f}x   with the lock over without"
+        )
 
 
 if __name__ == "__main__":

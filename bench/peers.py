@@ -2,6 +2,7 @@
 
 Each group yields (workload, {candidate: [sample, ...]}), and is saved when it has finished.
 """
+
 import argparse
 import contextlib
 import itertools
@@ -29,8 +30,9 @@ from stores.redlock import Redlock  # noqa: E402
 from stores.sentinel import Sentinel  # noqa: E402
 from stores.zookeeper import ZooKeeper  # noqa: E402
 
-Workload = namedtuple("Workload", "name callers keys clients hold_ms mode",
-                      defaults=(16, 1, 4, 0, "exclusive"))
+Workload = namedtuple(
+    "Workload", "name callers keys clients hold_ms mode", defaults=(16, 1, 4, 0, "exclusive")
+)
 ONE_CALLER = Workload("One caller", callers=1, clients=1)
 MANY_CALLERS = Workload("64 callers, 64 locks", callers=64, keys=64, clients=1)
 HOT_LOCAL = Workload("Hot lock, 1 client x 16 callers", clients=1)
@@ -39,9 +41,13 @@ HOT_HELD = Workload("Hot lock, 1 ms critical section", hold_ms=1)
 HOT_REMOTE = Workload("Hot lock, 1 ms round trip")
 READ_WRITE = Workload("Read-write lock, 10% writes", mode="read-write")
 SEMAPHORE = Workload("Semaphore, 4 permits", mode="semaphore")
-QUEUES = {mode: [Workload(f"{name}, {count:,} waiters", callers=count, mode=mode)
-                 for count in (10, 100, 1000)]
-          for name, mode in (("Mutex", "exclusive"), ("Semaphore", "semaphore"))}
+QUEUES = {
+    mode: [
+        Workload(f"{name}, {count:,} waiters", callers=count, mode=mode)
+        for count in (10, 100, 1000)
+    ]
+    for name, mode in (("Mutex", "exclusive"), ("Semaphore", "semaphore"))
+}
 
 HELD_SAMPLE_S = 30
 OVERLOAD_S = 20
@@ -62,9 +68,18 @@ class Candidate(namedtuple("Candidate", "library url store driver")):
         before = self.cpu_s()
         try:
             grants, handoffs, max_wait_us = self.driver.request(
-                "run", self.library, self.url, f"k{next(key_numbers)}", load.callers, load.keys,
-                load.clients, round(seconds * 1000), load.hold_ms, load.mode,
-                timeout_s=seconds + 25)
+                "run",
+                self.library,
+                self.url,
+                f"k{next(key_numbers)}",
+                load.callers,
+                load.keys,
+                load.clients,
+                round(seconds * 1000),
+                load.hold_ms,
+                load.mode,
+                timeout_s=seconds + 25,
+            )
         except (DriverError, BrokenPipeError) as error:
             return {"error": str(error)}
         sample = {"grants_s": grants / seconds, "max_wait_ms": max_wait_us / 1000}
@@ -81,8 +96,9 @@ class Candidate(namedtuple("Candidate", "library url store driver")):
 
     def cost_per_grant(self, before, grants):
         """pawl writes its entry to create it and to delete it. Any other write renews entries."""
-        requests, writes = (end - start for start, end in
-                            zip(before, self.store.members[0].traffic()))
+        requests, writes = (
+            end - start for start, end in zip(before, self.store.members[0].traffic())
+        )
         if self.library != "pawl":
             return {"requests": requests / grants}
         renewals = max(writes - 2 * grants, 0)
@@ -104,9 +120,13 @@ class Run(contextlib.ExitStack):
 
     def delayed_url(self, store, round_trip_ms):
         port, server_port = free_port(), store.members[0].port
-        self.enter_context(Member(
-            [sys.executable, HERE / "lib/delay_proxy.py", port, server_port, round_trip_ms],
-            store.folder / "proxy.log", lambda: socket.create_connection(("127.0.0.1", port))))
+        self.enter_context(
+            Member(
+                [sys.executable, HERE / "lib/delay_proxy.py", port, server_port, round_trip_ms],
+                store.folder / "proxy.log",
+                lambda: socket.create_connection(("127.0.0.1", port)),
+            )
+        )
         return store.url.replace(f":{server_port}", f":{port}")
 
     def candidate(self, library, store, url=None):
@@ -131,8 +151,16 @@ class Run(contextlib.ExitStack):
 
 def redis(run):
     store = run.start(Redis())
-    peers = run.candidates(store, "pawl", "pawl-async", "redisson", "redsync", "redislock",
-                           "rueidislock", "redis-semaphore")
+    peers = run.candidates(
+        store,
+        "pawl",
+        "pawl-async",
+        "redisson",
+        "redsync",
+        "redislock",
+        "rueidislock",
+        "redis-semaphore",
+    )
     if "redisson" in peers:
         peers["redisson-fair"] = peers["redisson"]._replace(library="redisson-fair")
         for load in (MANY_CALLERS, HOT, READ_WRITE, SEMAPHORE, ONE_CALLER) * 2:
@@ -141,8 +169,9 @@ def redis(run):
     if "redis-semaphore" in peers:
         peers["redis-semaphore"].sample(MANY_CALLERS, run.options.warmup / 20)
     for load in (READ_WRITE, SEMAPHORE):
-        yield run.compare(load, {name: peers[name]
-                                 for name in run.selected("pawl", "pawl-async", "redisson")})
+        yield run.compare(
+            load, {name: peers[name] for name in run.selected("pawl", "pawl-async", "redisson")}
+        )
     uncontended = dict(peers)
     if "rueidislock" in peers:
         uncontended["rueidislock"] = run.candidate("rueidislock-noloop", store)
@@ -154,9 +183,13 @@ def redis(run):
     yield run.compare(HOT_HELD, peers)
 
     url = run.delayed_url(store, 1)
-    yield run.compare(HOT_REMOTE, {
-        name: peer._replace(url=url) if "redisson" in name else run.candidate(name, store, url)
-        for name, peer in peers.items()})
+    yield run.compare(
+        HOT_REMOTE,
+        {
+            name: peer._replace(url=url) if "redisson" in name else run.candidate(name, store, url)
+            for name, peer in peers.items()
+        },
+    )
 
 
 def etcd(run):
@@ -222,8 +255,10 @@ def overload_store(run, store):
         client.send("each", phase, count, f"k{step}-", 30000, 5000, 0)
     grants = [event for event in client.find("got") if event.result == "PAWL_OK"]
     end_s = start_s + OVERLOAD_S
-    sample = {"grants_s": sum(event.at < end_s for event in grants) / OVERLOAD_S,
-              "lost": int(not client.holds("held"))}
+    sample = {
+        "grants_s": sum(event.at < end_s for event in grants) / OVERLOAD_S,
+        "lost": int(not client.holds("held")),
+    }
     if resumed_s := [event.at for event in grants if event.name == "after0"]:
         sample["resumed_ms"] = (resumed_s[0] - end_s) * 1000
     run.close()
@@ -231,8 +266,13 @@ def overload_store(run, store):
 
 
 def overload(run):
-    yield "Overload", {"etcd": overload_store(run, Etcd()),
-                       "ZooKeeper": overload_store(run, ZooKeeper(tick_ms=2000))}
+    yield (
+        "Overload",
+        {
+            "etcd": overload_store(run, Etcd()),
+            "ZooKeeper": overload_store(run, ZooKeeper(tick_ms=2000)),
+        },
+    )
 
 
 def topologies(run):
@@ -240,8 +280,11 @@ def topologies(run):
     sentinel, cluster = run.start(Sentinel(n_replicas=1)), run.start(Cluster())
     unprotected = run.start(Sentinel(n_replicas=1))
     unprotected.primary()("FLUSHALL")  # Removes the recorded recovery period.
-    subprocess.run([f"{BUILD}/bin/pawl", "--url", f"{protected.url}?recovery_period=30s", "init"],
-                   check=True, stdout=subprocess.DEVNULL)
+    subprocess.run(
+        [f"{BUILD}/bin/pawl", "--url", f"{protected.url}?recovery_period=30s", "init"],
+        check=True,
+        stdout=subprocess.DEVNULL,
+    )
     setups = {
         "standalone": (standalone, standalone.url),
         "standalone, recovery period": (protected, f"{protected.url}?recovery_period=30s"),
@@ -253,8 +296,9 @@ def topologies(run):
         "Cluster, recovery period": (cluster, cluster.url),
         "Cluster, recovery period and replica ack": (cluster, f"{cluster.url}?replica_acks=1"),
     }
-    yield run.compare(ONE_CALLER,
-                      {name: run.candidate("pawl", *setup) for name, setup in setups.items()})
+    yield run.compare(
+        ONE_CALLER, {name: run.candidate("pawl", *setup) for name, setup in setups.items()}
+    )
 
 
 def redlock(run):
@@ -292,14 +336,22 @@ def lose_lock(library):
             store.await_promotion(primary)
             if holder.request("try"):
                 return {"granted_twice": 1}
-            return {"granted_twice": 0, "renewal_ms": renewal.result(),
-                    "lost": 1 - holder.request("check")}
+            return {
+                "granted_twice": 0,
+                "renewal_ms": renewal.result(),
+                "lost": 1 - holder.request("check"),
+            }
 
 
 def failover(run):
     with ThreadPoolExecutor(3) as pool:
-        yield "Lost write", {library: list(pool.map(lose_lock, [library] * run.options.repeats))
-                             for library in run.selected("pawl", "redisson")}
+        yield (
+            "Lost write",
+            {
+                library: list(pool.map(lose_lock, [library] * run.options.repeats))
+                for library in run.selected("pawl", "redisson")
+            },
+        )
 
 
 def hold_locks(run, new_store, count, *libraries):
@@ -315,9 +367,14 @@ def hold_locks(run, new_store, count, *libraries):
         time.sleep(HELD_SAMPLE_S)
         after = [peer.cpu_s() for peer in peers]
         for name, peer, start, end in zip(samples, peers, before, after):
-            samples[name].append({
-                "client_ms": (end[0] - start[0]) * 1000, "server_ms": (end[1] - start[1]) * 1000,
-                "rss_mb": peer.driver.rss_mb(), "lost": count - peer.request("check")})
+            samples[name].append(
+                {
+                    "client_ms": (end[0] - start[0]) * 1000,
+                    "server_ms": (end[1] - start[1]) * 1000,
+                    "rss_mb": peer.driver.rss_mb(),
+                    "lost": count - peer.request("check"),
+                }
+            )
     run.close()
     return f"{count:,} locks on {type(peers[0].store).__name__}", samples
 
@@ -329,9 +386,22 @@ def held(run):
     yield hold_locks(run, Redis, count, "pawl", "redisson", "rueidislock-noloop", "redis-semaphore")
 
 
-GROUPS = {group.__name__: group
-          for group in (redis, etcd, etcd_semaphore, zookeeper, zookeeper_semaphore, files,
-                        overload, topologies, redlock, failover, held)}
+GROUPS = {
+    group.__name__: group
+    for group in (
+        redis,
+        etcd,
+        etcd_semaphore,
+        zookeeper,
+        zookeeper_semaphore,
+        files,
+        overload,
+        topologies,
+        redlock,
+        failover,
+        held,
+    )
+}
 GROUPS_OF_FIXED_LENGTH = ("overload", "failover", "held")
 
 
@@ -340,12 +410,18 @@ def main():
     parser.add_argument("groups", nargs="*", help=f"any of {', '.join(GROUPS)}; default all")
     parser.add_argument("--seconds", type=float, default=2, help="length of one sample")
     parser.add_argument("--repeats", type=int, default=3)
-    parser.add_argument("--warmup", type=float, default=60,
-                        help="seconds for Redisson; Curator gets a third")
+    parser.add_argument(
+        "--warmup", type=float, default=60, help="seconds for Redisson; Curator gets a third"
+    )
     parser.add_argument("--locks", type=int, default=10000, help="held locks on Redis")
-    parser.add_argument("--without", action="append", default=[], metavar="DRIVER",
-                        choices=[name for name in DRIVERS if name != "pawl"],
-                        help="leave out a driver that cannot be built: %(choices)s")
+    parser.add_argument(
+        "--without",
+        action="append",
+        default=[],
+        metavar="DRIVER",
+        choices=[name for name in DRIVERS if name != "pawl"],
+        help="leave out a driver that cannot be built: %(choices)s",
+    )
     options = parser.parse_args()
     if unknown := set(options.groups) - set(GROUPS):
         parser.error(f"unknown group {', '.join(unknown)}; choose from {', '.join(GROUPS)}")

@@ -1,4 +1,5 @@
 """Writes docs/benchmarks.md and its chart from benchmarks.md.in and the saved results."""
+
 import sys
 from html import escape
 from pathlib import Path
@@ -12,27 +13,50 @@ import results  # noqa: E402
 
 DOCS = HERE.parent / "docs"
 COLUMNS = {
-    "grants_s": "Grants/s", "handoffs_s": "Handoffs/s", "max_wait_ms": "Longest wait, ms",
-    "requests": "Requests", "renewal_requests": "Renewal requests",
-    "resumed_ms": "First grant after the end, ms", "handoff_ms": "Median wait, ms",
-    "client_us": "Client CPU, µs", "server_us": "Server CPU, µs", "client_ms": "Client CPU, ms",
-    "server_ms": "Server CPU, ms", "rss_mb": "Client RSS, MiB", "granted_twice": "Granted twice",
-    "renewal_ms": "Promotion to renewal, ms", "lost": "Locks lost", "error": "Failed samples",
-    "reads": "Server reads per 100 grants", "allocated": "Bytes allocated",
-    "total_ms": "Until the last ends, ms", "instructions_k": "Instructions, thousands",
+    "grants_s": "Grants/s",
+    "handoffs_s": "Handoffs/s",
+    "max_wait_ms": "Longest wait, ms",
+    "requests": "Requests",
+    "renewal_requests": "Renewal requests",
+    "resumed_ms": "First grant after the end, ms",
+    "handoff_ms": "Median wait, ms",
+    "client_us": "Client CPU, µs",
+    "server_us": "Server CPU, µs",
+    "client_ms": "Client CPU, ms",
+    "server_ms": "Server CPU, ms",
+    "rss_mb": "Client RSS, MiB",
+    "granted_twice": "Granted twice",
+    "renewal_ms": "Promotion to renewal, ms",
+    "lost": "Locks lost",
+    "error": "Failed samples",
+    "reads": "Server reads per 100 grants",
+    "allocated": "Bytes allocated",
+    "total_ms": "Until the last ends, ms",
+    "instructions_k": "Instructions, thousands",
     "connections": "Connections",
 }
 GROUPS = {
-    "dotnet": ".NET", "python": "Python", "postgresql": "PostgreSQL",
-    "redis": "Redis", "instructions": "Instructions",
-    "topologies": "Sentinel and Cluster", "failover": "Failover", "redlock": "Redlock",
-    "etcd": "etcd", "etcd_semaphore": "etcd", "zookeeper": "ZooKeeper",
-    "zookeeper_semaphore": "ZooKeeper", "files": "Files", "overload": "Overload",
+    "dotnet": ".NET",
+    "python": "Python",
+    "postgresql": "PostgreSQL",
+    "redis": "Redis",
+    "instructions": "Instructions",
+    "topologies": "Sentinel and Cluster",
+    "failover": "Failover",
+    "redlock": "Redlock",
+    "etcd": "etcd",
+    "etcd_semaphore": "etcd",
+    "zookeeper": "ZooKeeper",
+    "zookeeper_semaphore": "ZooKeeper",
+    "files": "Files",
+    "overload": "Overload",
     "held": "Held locks",
 }
 LOSS_COLUMNS = {  # heading: the columns of which a workload has at most one
-    "Grants/s": ["grants_s"], "Longest wait": ["max_wait_ms", "total_ms"],
-    "Client CPU": ["client_us", "client_ms"], "Server CPU": ["server_us", "server_ms"],
+    "Grants/s": ["grants_s"],
+    "Longest wait": ["max_wait_ms", "total_ms"],
+    "Client CPU": ["client_us", "client_ms"],
+    "Server CPU": ["server_us", "server_ms"],
 }
 TIE = 1.05
 HOT = "Hot lock, 1 ms critical section"
@@ -94,8 +118,9 @@ def tables(run):
 def loss(candidates, column):
     """Return pawl's figure as a multiple of the best peer's, or "" unless that peer is better."""
     figures = {name: figure(samples, column) for name, samples in candidates.items()}
-    peers = [(value, name) for name, value in figures.items()
-             if value and not name.startswith("pawl")]
+    peers = [
+        (value, name) for name, value in figures.items() if value and not name.startswith("pawl")
+    ]
     if not peers or not figures.get("pawl"):
         return ""
     best, name = max(peers) if column == "grants_s" else min(peers)
@@ -109,8 +134,10 @@ def losses(runs):
     rows = [["Section", "Workload", *LOSS_COLUMNS], ["---"] * (2 + len(LOSS_COLUMNS))]
     for group, run in runs:
         for workload, candidates in run["workloads"].items():
-            cells = ["".join(loss(candidates, column) for column in columns)
-                     for columns in LOSS_COLUMNS.values()]
+            cells = [
+                "".join(loss(candidates, column) for column in columns)
+                for columns in LOSS_COLUMNS.values()
+            ]
             if any(cells):
                 rows.append([GROUPS[group], workload, *cells])
     return markdown(rows)
@@ -118,18 +145,29 @@ def losses(runs):
 
 def only(run, peers):
     """Reduce a run to the workloads of these peers, with pawl's rows for comparison."""
-    return run | {"workloads": {
-        workload: {name: samples for name, samples in candidates.items()
-                   if name in peers or name.startswith("pawl")}
-        for workload, candidates in run["workloads"].items() if peers & set(candidates)}}
+    return run | {
+        "workloads": {
+            workload: {
+                name: samples
+                for name, samples in candidates.items()
+                if name in peers or name.startswith("pawl")
+            }
+            for workload, candidates in run["workloads"].items()
+            if peers & set(candidates)
+        }
+    }
 
 
 def earlier_section(runs):
     if not runs:
         return "There are none: the results above include every peer."
-    return "\n\n".join(["The rows that pawl lost in these runs:", losses(runs),
-                        *(f"### {GROUPS[group]} at {run['commit']}\n\n{tables(run)}"
-                          for group, run in runs)])
+    return "\n\n".join(
+        [
+            "The rows that pawl lost in these runs:",
+            losses(runs),
+            *(f"### {GROUPS[group]} at {run['commit']}\n\n{tables(run)}" for group, run in runs),
+        ]
+    )
 
 
 def panel(title, subtitle, figures):
@@ -138,24 +176,34 @@ def panel(title, subtitle, figures):
     for row, (name, value) in enumerate(figures.items()):
         y, width = 68 + row * ROW_HEIGHT, max(round(BAR_WIDTH * value / max(figures.values())), 1)
         color = "#0969da" if name == "pawl" else "#afb8c1"
-        yield (f'<text x="{LABEL_WIDTH - 8}" y="{y}" text-anchor="end">{escape(name)}</text>'
-               f'<rect x="{LABEL_WIDTH}" y="{y - 12}" width="{width}" height="16" fill="{color}"/>'
-               f'<text x="{LABEL_WIDTH + width + 6}" y="{y}">{value:,.0f}</text>')
+        yield (
+            f'<text x="{LABEL_WIDTH - 8}" y="{y}" text-anchor="end">{escape(name)}</text>'
+            f'<rect x="{LABEL_WIDTH}" y="{y - 12}" width="{width}" height="16" fill="{color}"/>'
+            f'<text x="{LABEL_WIDTH + width + 6}" y="{y}">{value:,.0f}</text>'
+        )
 
 
 def chart(run):
     """Return an SVG image of the .NET run, with two bar charts per row."""
     height = len(PANELS) // 2 * PANEL_HEIGHT + ROW_HEIGHT
-    lines = [f'<svg xmlns="http://www.w3.org/2000/svg" width="{2 * PANEL_WIDTH}" '
-             f'height="{height}" font-family="sans-serif" font-size="13">',
-             '<rect width="100%" height="100%" fill="white"/>']
+    lines = [
+        f'<svg xmlns="http://www.w3.org/2000/svg" width="{2 * PANEL_WIDTH}" '
+        f'height="{height}" font-family="sans-serif" font-size="13">',
+        '<rect width="100%" height="100%" fill="white"/>',
+    ]
     for i, (workload, column, subtitle) in enumerate(PANELS):
-        figures = {name: figure(samples, column)
-                   for name, samples in run["workloads"][workload].items()}
-        lines += [f'<g transform="translate({i % 2 * PANEL_WIDTH} {i // 2 * PANEL_HEIGHT})">',
-                  *panel(workload, subtitle, figures), "</g>"]
-    lines.append(f'<text x="16" y="{height - 10}" font-size="11" fill="#57606a">'
-                 f".NET and one Redis on the same machine. {caption(run)}.</text>")
+        figures = {
+            name: figure(samples, column) for name, samples in run["workloads"][workload].items()
+        }
+        lines += [
+            f'<g transform="translate({i % 2 * PANEL_WIDTH} {i // 2 * PANEL_HEIGHT})">',
+            *panel(workload, subtitle, figures),
+            "</g>",
+        ]
+    lines.append(
+        f'<text x="16" y="{height - 10}" font-size="11" fill="#57606a">'
+        f".NET and one Redis on the same machine. {caption(run)}.</text>"
+    )
     return "\n".join([*lines, "</svg>\n"])
 
 
@@ -165,11 +213,13 @@ def main():
     for group in GROUPS:
         for run, peers in results.earlier_runs(group, latest[group]):
             earlier.append((group, only(run, peers)))
-            sections[group] += (f"\n\nFor {', '.join(sorted(peers))}, see the "
-                                "[earlier results](#earlier-results).")
+            sections[group] += (
+                f"\n\nFor {', '.join(sorted(peers))}, see the [earlier results](#earlier-results)."
+            )
     template = Template((HERE / "benchmarks.md.in").read_text("utf-8"))
-    page = template.substitute(sections, losses=losses(latest.items()),
-                               earlier=earlier_section(earlier))
+    page = template.substitute(
+        sections, losses=losses(latest.items()), earlier=earlier_section(earlier)
+    )
     (DOCS / "benchmarks.md").write_text(page, "utf-8")
     (DOCS / "images/benchmark.svg").write_text(chart(latest["dotnet"]), "utf-8")
 

@@ -1,4 +1,5 @@
 """pytest configuration for all suites. CONTRIBUTING.md explains how to run and select tests."""
+
 import contextlib
 import fnmatch
 import os
@@ -62,8 +63,20 @@ def pytest_cmdline_main(config):
         unshare = ["unshare", *user, "--fork", "--pid", "--mount-proc", "--kill-child"]
         if subprocess.run([*unshare, "true"], capture_output=True, check=False).returncode == 0:
             os.environ["PAWL_CLI_NAMESPACE"] = "1"  # required by tests/programs/cli/tree_probe.c
-            os.execvp("unshare", [*unshare, "sh", "-c", '"$@"; exit $?', "sh", sys.executable,
-                                  "-m", "pytest", *config.invocation_params.args])
+            os.execvp(
+                "unshare",
+                [
+                    *unshare,
+                    "sh",
+                    "-c",
+                    '"$@"; exit $?',
+                    "sh",
+                    sys.executable,
+                    "-m",
+                    "pytest",
+                    *config.invocation_params.args,
+                ],
+            )
 
 
 def pytest_collect_file(file_path, parent):
@@ -108,5 +121,7 @@ def pytest_unconfigure(config):
         return {report.nodeid for name in outcomes for report in reporter.stats.get(name, [])}
 
     failed = tests("failed", "error")
-    print(f"{len(tests('passed') - failed)} passed, {len(failed)} failed, "
-          f"{len(tests('skipped'))} skipped")
+    print(
+        f"{len(tests('passed') - failed)} passed, {len(failed)} failed, "
+        f"{len(tests('skipped'))} skipped"
+    )

@@ -2,6 +2,7 @@
 """Check that binaries are hardened: check_hardening.py FILE...
 
 Each must have PIE, full RELRO, a non-executable stack, and no relative library search path."""
+
 import os
 import re
 import subprocess
@@ -10,9 +11,13 @@ import sys
 
 def readelf(path):
     """readelf translates its output unless the locale is C."""
-    return subprocess.run(["readelf", "--wide", "--file-header", "--program-headers", "--dynamic",
-                           path], check=True, capture_output=True, text=True,
-                          env=dict(os.environ, LC_ALL="C")).stdout
+    return subprocess.run(
+        ["readelf", "--wide", "--file-header", "--program-headers", "--dynamic", path],
+        check=True,
+        capture_output=True,
+        text=True,
+        env=dict(os.environ, LC_ALL="C"),
+    ).stdout
 
 
 def check(path):

@@ -1,4 +1,5 @@
 """pawl's own lint rules: layering, module cycles and banned functions. Used by lint.py."""
+
 import graphlib
 import os
 import re
@@ -6,12 +7,14 @@ import subprocess
 
 UNSAFE = re.compile(
     r"(?<![\w.>])(strcpy|strcat|sprintf|vsprintf|gets|strtok|atoi|atol|atof|system|popen|alloca|"
-    r"signal|setlocale|localeconv|strncpy|strncat|mktemp|tmpnam)(?=\s*\()")
+    r"signal|setlocale|localeconv|strncpy|strncat|mktemp|tmpnam)(?=\s*\()"
+)
 # The library never prints, exits or installs signal handlers. Only its checks for tests may abort.
 INVARIANT_CHECKS = "src/util/invariant.c"
 PROCESS_WIDE = re.compile(
     r"(?<![\w.>])(printf|vprintf|puts|putchar|perror|exit|_exit|abort|quick_exit|sigaction|syslog|"
-    r"err|errx|warn|warnx)(?=\s*\()|\b(stdout|stderr)\b")
+    r"err|errx|warn|warnx)(?=\s*\()|\b(stdout|stderr)\b"
+)
 REDIS_TERM = re.compile(r"(?<![a-z])((hi)?redis|slot|pttl|channel|script)s?(?![a-z])", re.I)
 COMMENT_OR_LITERAL = re.compile(r"""/\*.*?\*/|//[^\n]*|"(\\.|[^"\\\n])*"|'(\\.|[^'\\\n])*'""", re.S)
 # The bindings show the library's messages unchanged, and their users do not know the names of the C
@@ -23,38 +26,50 @@ INCLUDE = re.compile(r'\s*#\s*include\s*(["<])([^">]+)')
 LAYERS = ["platform", "util", "core", "net", "backend", "runtime", "engine", "api"]
 # The same for src/backend/redis/. The files directly in it are above all of these.
 REDIS_LAYERS = ["conn", "protocol", "node", "topology", "lock", "admin"]
-BUILT_ON = {"etcd": "ordered", "file": "ordered", "memory": "ordered", "postgresql": "ordered",
-            "zookeeper": "ordered", "redlock": "redis"}
+BUILT_ON = {
+    "etcd": "ordered",
+    "file": "ordered",
+    "memory": "ordered",
+    "postgresql": "ordered",
+    "zookeeper": "ordered",
+    "redlock": "redis",
+}
 PROGRAMS = {"cli", "dashboard", "examples", "support"}
 STORE_NEUTRAL = {"core", "runtime", "engine", "api"}
 # Outside src/platform, the library includes only these headers in angle brackets.
 PORTABLE_HEADER = re.compile(
     r"(ctype|float|inttypes|limits|math|std(align|arg|atomic|bool|def|int|io|lib)|string|"
-    r"pawl|pawl_admin|libpq-fe)\.h|(hiredis|nghttp2|openssl|protobuf-c|zookeeper)/.*")
+    r"pawl|pawl_admin|libpq-fe)\.h|(hiredis|nghttp2|openssl|protobuf-c|zookeeper)/.*"
+)
 # Its conditionals test only the library's own macros and the versions of its dependencies.
 CONDITIONAL = re.compile(r"\s*#\s*(?:if|ifdef|ifndef|elif)\b(.*)")
 FOREIGN_MACRO = re.compile(r"\b(?!defined\b|PAWLI?_|HIREDIS_|OPENSSL_)[A-Za-z_]\w*")
 # These are declared by portable headers, but are not portable or not UTF-8 on Windows.
 SYSTEM_CALL = re.compile(r"(?<![\w.>])(pthread_\w+|errno\b|(getenv|fopen|strerror)(?=\s*\())")
 # core holds pure state machines: no sockets, clocks or threads.
-IO_CALL = re.compile(r"\bpawli_(boot_ns|real_ns|(thread|mutex|cond|socket|wakeup|poller)_\w+)(?=\()")
+IO_CALL = re.compile(
+    r"\bpawli_(boot_ns|real_ns|(thread|mutex|cond|socket|wakeup|poller)_\w+)(?=\()"
+)
 
 
 def points_up_in_redis(user, used):
     """Whether both paths are in the Redis backend, and `used` is in a higher folder."""
+
     def level(path):
         folder = os.path.dirname(path).split("/")[3:]
         return REDIS_LAYERS.index(folder[0]) if folder else len(REDIS_LAYERS)
 
-    return (all(path.startswith("src/backend/redis/") for path in (user, used))
-            and level(used) > level(user))
+    return all(path.startswith("src/backend/redis/") for path in (user, used)) and level(
+        used
+    ) > level(user)
 
 
 def library_may_include(path, header, quoted):
     layer, module = path.split("/")[1:3]
     if not quoted:
-        return layer == "platform" or (PORTABLE_HEADER.fullmatch(header)
-                                       and (layer != "core" or "/" not in header))
+        return layer == "platform" or (
+            PORTABLE_HEADER.fullmatch(header) and (layer != "core" or "/" not in header)
+        )
     target, *rest = header.split("/")
     if not rest:  # in the same folder, or generated
         return True
@@ -64,7 +79,7 @@ def library_may_include(path, header, quoted):
         return False
     if target == "backend" and len(rest) > 1:  # private to one backend
         return layer == "backend" and rest[0] in (module, BUILT_ON.get(module))
-    return target in LAYERS[:LAYERS.index(layer) + 1]
+    return target in LAYERS[: LAYERS.index(layer) + 1]
 
 
 def program_may_include(header):
@@ -118,16 +133,23 @@ def find_cycles(objects):
                 used_by[source].append(symbol)
             else:
                 defined_in[symbol] = source
-    graph = {source: {defined_in[symbol]: symbol for symbol in symbols if symbol in defined_in}
-             for source, symbols in used_by.items()}
+    graph = {
+        source: {defined_in[symbol]: symbol for symbol in symbols if symbol in defined_in}
+        for source, symbols in used_by.items()
+    }
     for caller, callees in graph.items():
-        yield from (f"{caller}: this layer must not use {symbol} of {callee}"
-                    for callee, symbol in callees.items() if points_up_in_redis(caller, callee))
+        yield from (
+            f"{caller}: this layer must not use {symbol} of {callee}"
+            for callee, symbol in callees.items()
+            if points_up_in_redis(caller, callee)
+        )
     while True:
         try:
             graphlib.TopologicalSorter(graph).prepare()
             return
         except graphlib.CycleError as error:
             cycle = error.args[1][::-1]
-        yield f"cycle: {cycle[0]}" + "".join(f" -> {callee} ({graph[caller].pop(callee)})"
-                                             for caller, callee in zip(cycle, cycle[1:]))
+        yield f"cycle: {cycle[0]}" + "".join(
+            f" -> {callee} ({graph[caller].pop(callee)})"
+            for caller, callee in zip(cycle, cycle[1:])
+        )

@@ -3,6 +3,7 @@
 
 The shared library must export exactly the functions in the headers. The static library cannot hide
 its internal symbols, so they must all start with pawl_ or pawli_."""
+
 import re
 import subprocess
 import sys
@@ -10,8 +11,9 @@ from pathlib import Path
 
 
 def defined(*args):
-    out = subprocess.run(["nm", "--defined-only", "--extern-only", *args], check=True,
-                         capture_output=True, text=True).stdout
+    out = subprocess.run(
+        ["nm", "--defined-only", "--extern-only", *args], check=True, capture_output=True, text=True
+    ).stdout
     rows = [line.split() for line in out.splitlines()]
     return {row[2].split("@")[0] for row in rows if len(row) == 3 and row[1] != "A"}
 

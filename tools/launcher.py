@@ -5,6 +5,7 @@ Usage: launcher.py run|packages|stop [OPTION...]. "packages" prints the package 
 needs. One supervisor process is the parent of all servers. It holds a file lock on RUN_DIR/lock,
 which contains its PID, so "stop" never signals a stale PID.
 """
+
 import argparse
 import contextlib
 import fcntl
@@ -55,15 +56,32 @@ def responds(port, path):
 
 
 def dashboard(port, store_url):
-    return Member([Path(BUILD, "bin/pawl-dashboard"), "--port", port, "--url", store_url],
-                  RUN_DIR / "dashboard.log", lambda: responds(port, "/"),
-                  {"PAWL_PREFIX": "", "PAWL_CONFIG": os.devnull})
+    return Member(
+        [Path(BUILD, "bin/pawl-dashboard"), "--port", port, "--url", store_url],
+        RUN_DIR / "dashboard.log",
+        lambda: responds(port, "/"),
+        {"PAWL_PREFIX": "", "PAWL_CONFIG": os.devnull},
+    )
 
 
 def order_service(number, port, store_url, database):
-    return Member([Path(BUILD, "bin/pawl-orders"), "--port", port, "--own-port", port + number,
-                   "--url", store_url, "--db", database, "--instance", f"orders-{number}"],
-                  RUN_DIR / f"orders-{number}.log", lambda: responds(port + number, "/readyz"))
+    return Member(
+        [
+            Path(BUILD, "bin/pawl-orders"),
+            "--port",
+            port,
+            "--own-port",
+            port + number,
+            "--url",
+            store_url,
+            "--db",
+            database,
+            "--instance",
+            f"orders-{number}",
+        ],
+        RUN_DIR / f"orders-{number}.log",
+        lambda: responds(port + number, "/readyz"),
+    )
 
 
 def start_servers(options, cleanup):
@@ -102,18 +120,21 @@ def print_instructions(options, store):
     proxied = any(map(os.environ.get, ("http_proxy", "all_proxy", "ALL_PROXY")))
     curl = "curl --noproxy '*' -s" if proxied else "curl -s"
     order = """-H 'Content-Type: application/json' -d '{"orderId":"1001","userId":"u001"}'"""
-    print(f"Three order services share port {port}. Their own ports are {port + 1} to {port + 3}.",
-          f"Demo page: http://127.0.0.1:{port}/",
-          f"Dashboard: http://127.0.0.1:{port + DASHBOARD_OFFSET}/",
-          f"Logs and PIDs: {RUN_DIR}",
-          f"Lock store: {store.url}",
-          "Try next:",
-          f"  {curl} {order} {api}/order/submit",
-          f"  {curl} {api}/order/1001",
-          f"  {curl} {api}/stock/default",
-          *store.hints(),
-          "Run ./dev stop to stop them." if options.detach else "Press Ctrl-C to stop them.",
-          sep="\n", flush=True)
+    print(
+        f"Three order services share port {port}. Their own ports are {port + 1} to {port + 3}.",
+        f"Demo page: http://127.0.0.1:{port}/",
+        f"Dashboard: http://127.0.0.1:{port + DASHBOARD_OFFSET}/",
+        f"Logs and PIDs: {RUN_DIR}",
+        f"Lock store: {store.url}",
+        "Try next:",
+        f"  {curl} {order} {api}/order/submit",
+        f"  {curl} {api}/order/1001",
+        f"  {curl} {api}/stock/default",
+        *store.hints(),
+        "Run ./dev stop to stop them." if options.detach else "Press Ctrl-C to stop them.",
+        sep="\n",
+        flush=True,
+    )
 
 
 def fork_supervisor():

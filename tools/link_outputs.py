@@ -4,6 +4,7 @@
 link_outputs.py STAMP BUILD_ROOT --lib FILE... --bin FILE...
 
 These are symbolic links because a program finds its library relative to its real path."""
+
 import glob
 import os
 import sys
@@ -32,9 +33,12 @@ def main():
         path = os.path.abspath(arg)
         names = [path]
         if ".so" in os.path.basename(path):
-            stem = path[:path.index(".so", len(os.path.dirname(path))) + 3]
-            names = [name for name in glob.glob(glob.escape(stem) + "*")
-                     if not name.endswith((".p", ".symbols"))]
+            stem = path[: path.index(".so", len(os.path.dirname(path))) + 3]
+            names = [
+                name
+                for name in glob.glob(glob.escape(stem) + "*")
+                if not name.endswith((".p", ".symbols"))
+            ]
         for name in names:
             link(folder, name)
     with open(stamp, "w", encoding="ascii"):

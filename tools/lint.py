@@ -3,6 +3,7 @@
 
 Each check yields its problems as text, or raises SkipTest if it cannot run on this machine.
 """
+
 import hashlib
 import json
 import os
@@ -33,8 +34,17 @@ CLANG_FORMAT_VERSION = 14
 def files(*patterns):
     """Source files that match."""
     listed = subprocess.check_output(
-        ["git", "-c", f"safe.directory={Path.cwd()}", "ls-files", "-co", "--exclude-standard",
-         *patterns], text=True)
+        [
+            "git",
+            "-c",
+            f"safe.directory={Path.cwd()}",
+            "ls-files",
+            "-co",
+            "--exclude-standard",
+            *patterns,
+        ],
+        text=True,
+    )
     return [path for path in listed.splitlines() if os.path.exists(path)]
 
 
@@ -52,16 +62,22 @@ def run(*command):
 def rules():
     for path in files("*.[ch]"):
         yield from check_source.check_file(path, Path(path).read_text("utf-8"))
-    sources = files("src/*.c", "cli/*.c", "support/*.c", ":!src/platform/windows", ":!src/platform/darwin")
+    sources = files(
+        "src/*.c", "cli/*.c", "support/*.c", ":!src/platform/windows", ":!src/platform/darwin"
+    )
     for path in set(sources) - set(compile_commands()):
         yield f"{path}: not listed in any meson.build"
 
 
 def cycles():
     for folder in ("src/", "cli/"):
-        yield from check_source.find_cycles({
-            path: BUILD / entry["output"] for path, entry in compile_commands().items()
-            if path.startswith(folder) and not entry["output"].startswith("tests/")})
+        yield from check_source.find_cycles(
+            {
+                path: BUILD / entry["output"]
+                for path, entry in compile_commands().items()
+                if path.startswith(folder) and not entry["output"].startswith("tests/")
+            }
+        )
 
 
 def clang_format(rewrite=False):
@@ -74,9 +90,17 @@ def clang_format(rewrite=False):
 
 def dotnet_format(rewrite=False):
     options = [] if rewrite else ["--verify-no-changes"]
-    return run("env", *(f"{name}={value}" for name, value in dotnet_sdk.ENVIRONMENT.items()),
-               dotnet_sdk.find(), "format", "whitespace", "--folder", *options,
-               "--include", *files("*.cs"))
+    return run(
+        "env",
+        *(f"{name}={value}" for name, value in dotnet_sdk.ENVIRONMENT.items()),
+        dotnet_sdk.find(),
+        "format",
+        "whitespace",
+        "--folder",
+        *options,
+        "--include",
+        *files("*.cs"),
+    )
 
 
 def run_ruff(*arguments):
@@ -114,11 +138,22 @@ def abi():
     if os.uname().machine != "x86_64":
         raise SkipTest("the baseline is for x86-64")
     current = BUILD / ABI_BASELINE.name
-    problems = (run("abidw", "--headers-dir", "include", "--drop-private-types",
-                    "--exported-interfaces-only", "--no-corpus-path", "--no-comp-dir-path",
-                    "--no-show-locs", "--no-elf-needed", "--type-id-style", "hash",
-                    "--out-file", current, BUILD / "lib/libpawl.so")
-                or run("abidiff", "--harmless", ABI_BASELINE, current))
+    problems = run(
+        "abidw",
+        "--headers-dir",
+        "include",
+        "--drop-private-types",
+        "--exported-interfaces-only",
+        "--no-corpus-path",
+        "--no-comp-dir-path",
+        "--no-show-locs",
+        "--no-elf-needed",
+        "--type-id-style",
+        "hash",
+        "--out-file",
+        current,
+        BUILD / "lib/libpawl.so",
+    ) or run("abidiff", "--harmless", ABI_BASELINE, current)
     return problems and [*problems, f"If docs/abi.md allows this: cp {current} {ABI_BASELINE}"]
 
 
@@ -127,17 +162,36 @@ def shellcheck():
 
 
 def mypy():
-    return run(sys.executable, "-m", "mypy", "--strict", "--python-version=3.10",
-               f"--cache-dir={BUILD}/mypy", "bindings/python/pawl", "tests/bindings/python/typed_use.py")
+    return run(
+        sys.executable,
+        "-m",
+        "mypy",
+        "--strict",
+        "--python-version=3.10",
+        f"--cache-dir={BUILD}/mypy",
+        "bindings/python/pawl",
+        "tests/bindings/python/typed_use.py",
+    )
 
 
 def luacheck():
     scripts = Path("src/backend/redis/protocol/lua").glob("*.lua")
     with tempfile.TemporaryDirectory() as folder:
-        return (run(sys.executable, "tools/embed.py", "--expand", folder, *scripts)
-                or run("luacheck", "-q", "--no-color", "--std=lua51", "--no-max-line-length",
-                       "--ignore=43",  # library functions may shadow the importer's names
-                       "--read-globals", "redis", "struct", "KEYS", "ARGV", "--", folder))
+        return run(sys.executable, "tools/embed.py", "--expand", folder, *scripts) or run(
+            "luacheck",
+            "-q",
+            "--no-color",
+            "--std=lua51",
+            "--no-max-line-length",
+            "--ignore=43",  # library functions may shadow the importer's names
+            "--read-globals",
+            "redis",
+            "struct",
+            "KEYS",
+            "ARGV",
+            "--",
+            folder,
+        )
 
 
 def clang_tidy():
@@ -166,8 +220,11 @@ def by_name(*checks):
 
 
 FORMATTERS = by_name(clang_format, dotnet_format, ruff_format)
-CHECKS = (by_name(rules, cycles, version, abi) | FORMATTERS
-          | by_name(shellcheck, ruff_check, mypy, luacheck, actionlint, clang_tidy))
+CHECKS = (
+    by_name(rules, cycles, version, abi)
+    | FORMATTERS
+    | by_name(shellcheck, ruff_check, mypy, luacheck, actionlint, clang_tidy)
+)
 
 
 def run_steps(command, steps):
@@ -181,8 +238,13 @@ def run_steps(command, steps):
             print(f"{command}: {name} SKIPPED: {reason}", flush=True)
             continue
         failed |= bool(problems)
-        print(*problems, f"{command}: {name} {'FAILED' if problems else 'ok'} "
-              f"({time.monotonic() - start:.0f} s)", sep="\n", flush=True)
+        print(
+            *problems,
+            f"{command}: {name} {'FAILED' if problems else 'ok'} "
+            f"({time.monotonic() - start:.0f} s)",
+            sep="\n",
+            flush=True,
+        )
     return not failed
 
 

@@ -6,16 +6,24 @@ Usage: man3.py HEADER FOLDER    write one page per function, and HEADER.3 for ty
 
 Fails if a function has no doc comment or no @note about thread safety.
 """
+
 import re
 import sys
 from pathlib import Path
 
 DOCUMENTED = re.compile(r"^/\*\*\n(.*?)\n \*/\n([^;(]*?(pawl_\w+)\([^;]*\);)\n", re.S | re.M)
 PROTOTYPE = re.compile(r"^(?!typedef|static)[a-z][\w ]*[ *](pawl_\w+)\(", re.M)
-VERSION = re.search(r'#define PAWL_VERSION "(.+)"',
-                    (Path(__file__).parents[1] / "include/pawl.h").read_text("utf-8"))[1]
-HEADINGS = {"param": "PARAMETERS", "param[out]": "PARAMETERS", "return": "RETURN VALUE",
-            "retval": "RETURN VALUE", "note": "NOTES"}
+VERSION = re.search(
+    r'#define PAWL_VERSION "(.+)"',
+    (Path(__file__).parents[1] / "include/pawl.h").read_text("utf-8"),
+)[1]
+HEADINGS = {
+    "param": "PARAMETERS",
+    "param[out]": "PARAMETERS",
+    "return": "RETURN VALUE",
+    "retval": "RETURN VALUE",
+    "note": "NOTES",
+}
 
 
 def escape(text):
@@ -36,9 +44,14 @@ def uncomment(comment):
 
 
 def page(name, header, summary, synopsis, sections):
-    lines = [f'.TH {name} 3 "" "pawl {VERSION}" "pawl"', ".ad l", ".SH NAME",
-             f"{name} \\- {paragraphs(summary[0].lower() + summary[1:]).rstrip('.')}",
-             ".SH SYNOPSIS", code(f"#include <{header}>\n\n{synopsis}")]
+    lines = [
+        f'.TH {name} 3 "" "pawl {VERSION}" "pawl"',
+        ".ad l",
+        ".SH NAME",
+        f"{name} \\- {paragraphs(summary[0].lower() + summary[1:]).rstrip('.')}",
+        ".SH SYNOPSIS",
+        code(f"#include <{header}>\n\n{synopsis}"),
+    ]
     for heading, body in sections.items():
         lines += [f".SH {heading}", *body]
     return "\n".join(lines) + "\n"
@@ -62,18 +75,29 @@ def function_page(name, header, comment, prototype):
 def pages(path):
     """Returns the text of every page by name."""
     header = path.read_text("utf-8")
-    result = {name: function_page(name, path.name, comment, prototype)
-              for comment, prototype, name in DOCUMENTED.findall(header)}
+    result = {
+        name: function_page(name, path.name, comment, prototype)
+        for comment, prototype, name in DOCUMENTED.findall(header)
+    }
     for name in PROTOTYPE.findall(header):
         if name not in result:
             sys.exit(f"{name}: the function has no doc comment")
 
     summary, rules = uncomment(header.split("*/")[0]).split(": ", 1)[1].split("\n\n", 1)
     definitions = header.split('extern "C" {\n#endif')[1].split("#ifdef __cplusplus")[0]
-    result[path.name] = page(path.name, path.name, summary, "", {
-        "DESCRIPTION": [paragraphs(rules)],
-        "TYPES AND CONSTANTS": [code(re.sub(r"\n{3,}", "\n\n", DOCUMENTED.sub("", definitions)))],
-        "SEE ALSO": [f".BR {name} (3)," for name in result] + [".BR pawl (1)"]})
+    result[path.name] = page(
+        path.name,
+        path.name,
+        summary,
+        "",
+        {
+            "DESCRIPTION": [paragraphs(rules)],
+            "TYPES AND CONSTANTS": [
+                code(re.sub(r"\n{3,}", "\n\n", DOCUMENTED.sub("", definitions)))
+            ],
+            "SEE ALSO": [f".BR {name} (3)," for name in result] + [".BR pawl (1)"],
+        },
+    )
     return result
 
 

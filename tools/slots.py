@@ -3,6 +3,7 @@
 
 Candidates are ordered by length, then by 0-9a-z. Each slot gets the first tag that hashes to it,
 so the output is deterministic. Declared in src/backend/redis/protocol/keys.h."""
+
 import itertools
 import sys
 
@@ -50,7 +51,7 @@ def main():
         out.write('#include "backend/redis/protocol/keys.h"\n\n')
         out.write("const char pawli_slot_tags[PAWLI_SLOTS][5] = {\n")
         for start in range(0, N_SLOTS, 8):
-            row = ", ".join(f'"{tag}"' for tag in tags[start:start + 8])
+            row = ", ".join(f'"{tag}"' for tag in tags[start : start + 8])
             out.write(f"    {row},\n")
         out.write("};\n")
 

@@ -1,4 +1,5 @@
 """usage: delay_proxy.py PORT SERVER_PORT DELAY_MS. A TCP proxy that delays each reply."""
+
 import asyncio
 import contextlib
 import selectors
@@ -14,8 +15,9 @@ async def forward(reader, writer, delay_s):
 
 async def serve(from_client, to_client):
     from_server, to_server = await asyncio.open_connection("127.0.0.1", sys.argv[2])
-    await asyncio.gather(forward(from_client, to_server, 0),
-                         forward(from_server, to_client, int(sys.argv[3]) / 1000))
+    await asyncio.gather(
+        forward(from_client, to_server, 0), forward(from_server, to_client, int(sys.argv[3]) / 1000)
+    )
 
 
 # epoll would round each timeout up to a whole millisecond.

@@ -1,4 +1,5 @@
 """Builds and controls the driver programs. Their protocol is in ../README.md."""
+
 import functools
 import os
 import select
@@ -37,28 +38,62 @@ def go_etcd():
     if (GO_PATH / "src/go.etcd.io/etcd/clientv3").exists():  # the import path before etcd 3.5
         source = folder / "etcd.go"
         source.write_text(source.read_text().replace("client/v3", "clientv3"))
-    build(folder, "go", "build", "-o", OUTPUT / "go-etcd", "main.go", "etcd.go",
-          GO111MODULE="off", GOPATH=str(GO_PATH))
+    build(
+        folder,
+        "go",
+        "build",
+        "-o",
+        OUTPUT / "go-etcd",
+        "main.go",
+        "etcd.go",
+        GO111MODULE="off",
+        GOPATH=str(GO_PATH),
+    )
     return [OUTPUT / "go-etcd"]
 
 
 def java(main_class, *jars):
     classpath = ":".join([f"{OUTPUT}/java", *jars])
-    build(SOURCES / "java", "javac", "-cp", classpath, "-d", OUTPUT / "java", "Driver.java",
-          f"{main_class}.java")
+    build(
+        SOURCES / "java",
+        "javac",
+        "-cp",
+        classpath,
+        "-d",
+        OUTPUT / "java",
+        "Driver.java",
+        f"{main_class}.java",
+    )
     return ["java", "-Xmx1g", "-cp", classpath, main_class]
 
 
 def redisson():
-    build(SOURCES / "java", "mvn", "-q", "-B", "dependency:copy-dependencies",
-          f"-DoutputDirectory={OUTPUT}/redisson")
+    build(
+        SOURCES / "java",
+        "mvn",
+        "-q",
+        "-B",
+        "dependency:copy-dependencies",
+        f"-DoutputDirectory={OUTPUT}/redisson",
+    )
     return java("RedissonDriver", f"{OUTPUT}/redisson/*")
 
 
 def curator():
-    return java("CuratorDriver", *(f"/usr/share/java/{name}.jar" for name in (
-        "slf4j-nop", "zookeeper", "curator-client", "curator-framework", "curator-recipes",
-        "guava")))
+    return java(
+        "CuratorDriver",
+        *(
+            f"/usr/share/java/{name}.jar"
+            for name in (
+                "slf4j-nop",
+                "zookeeper",
+                "curator-client",
+                "curator-framework",
+                "curator-recipes",
+                "guava",
+            )
+        ),
+    )
 
 
 def node():
@@ -69,8 +104,10 @@ def node():
 
 DRIVERS = {  # name: the function that builds the driver and returns its command, and its libraries
     "pawl": (pawl, ["pawl", "pawl-async"]),
-    "go-redis": (go_redis, ["redsync", "redsync-failfast", "redislock", "rueidislock",
-                            "rueidislock-noloop"]),
+    "go-redis": (
+        go_redis,
+        ["redsync", "redsync-failfast", "redislock", "rueidislock", "rueidislock-noloop"],
+    ),
     "go-etcd": (go_etcd, ["etcd-mutex"]),
     "redisson": (redisson, ["redisson", "redisson-fair"]),
     "curator": (curator, ["curator"]),
@@ -98,8 +135,9 @@ class Driver(subprocess.Popen):
     def __init__(self, library):
         with BUILD_LOCK:
             command = build_once(DRIVER_OF[library])
-        super().__init__(DIES_WITH_PARENT + command, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
-                         bufsize=0)
+        super().__init__(
+            DIES_WITH_PARENT + command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0
+        )
 
     def __exit__(self, *error):
         self.kill()

@@ -1,4 +1,5 @@
 """Compares the Python binding with redis-py's Lock. Both use their defaults and a 30 s lease."""
+
 import asyncio
 import statistics
 import time
@@ -21,6 +22,7 @@ WORKLOADS = {  # title: uses asyncio, callers, locks, work in seconds
 
 def run_threads(lock, names, work_s, end):
     """Return the number of grants before `end` and the longest wait of each caller."""
+
     def caller(name):
         grants = longest = 0
         while (start := time.monotonic()) < end:
@@ -55,8 +57,10 @@ def sample(lock, loop, workload, seconds):
     else:
         results = run_threads(lock, names, work_s, start + seconds)
     grants, waits = zip(*results)
-    values = {"grants_s": sum(grants) / seconds,
-              "client_us": (time.process_time() - cpu_start) * 1e6 / sum(grants)}
+    values = {
+        "grants_s": sum(grants) / seconds,
+        "client_us": (time.process_time() - cpu_start) * 1e6 / sum(grants),
+    }
     if callers > locks:
         values["max_wait_ms"] = max(waits) * 1000
     return {column: round(value, 1) for column, value in values.items()}
@@ -69,13 +73,16 @@ def compare(url, seconds, rounds):
     with pawl.Client(url) as client:
         for title, workload in WORKLOADS.items():
             locks = [client.lock, lambda name: peers[workload[0]].lock(name, timeout=30)]
-            samples = [[sample(lock, loop, workload, seconds) for lock in locks]
-                       for _ in range(1 + rounds)][1:]
+            samples = [
+                [sample(lock, loop, workload, seconds) for lock in locks] for _ in range(1 + rounds)
+            ][1:]
             tables[title] = dict(zip(["pawl", PEER], zip(*samples)))
             ratios = [own["grants_s"] / peer["grants_s"] for own, peer in samples]
             print(table(title, tables[title]))
-            print(f"ratio {statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})\n",
-                  flush=True)
+            print(
+                f"ratio {statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})\n",
+                flush=True,
+            )
     loop.run_until_complete(peers[True].connection_pool.disconnect())
     loop.close()
     return tables

@@ -1,4 +1,5 @@
 """Saves and loads benchmark results: one file per group, with the samples of one run."""
+
 import datetime
 import json
 import os
@@ -22,10 +23,19 @@ def save(group, workloads, **settings):
 
     `workloads` is {title: {library: [{column: value}, ...]}}.
     """
-    commit = subprocess.run(["git", "rev-parse", "--short", "HEAD"], cwd=FOLDER, text=True,
-                            stdout=subprocess.PIPE).stdout.strip() or "unknown"
-    run = {"commit": commit, "date": str(datetime.date.today()), "cores": os.cpu_count(),
-           **settings, "workloads": workloads}
+    commit = (
+        subprocess.run(
+            ["git", "rev-parse", "--short", "HEAD"], cwd=FOLDER, text=True, stdout=subprocess.PIPE
+        ).stdout.strip()
+        or "unknown"
+    )
+    run = {
+        "commit": commit,
+        "date": str(datetime.date.today()),
+        "cores": os.cpu_count(),
+        **settings,
+        "workloads": workloads,
+    }
     path = FOLDER / f"{group}.json"
     if path.exists() and libraries(old := load(path)) - libraries(run):
         EARLIER.mkdir(exist_ok=True)

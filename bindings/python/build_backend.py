@@ -2,6 +2,7 @@
 
 It needs no package from an index if Meson and Ninja are installed.
 """
+
 import base64
 import hashlib
 import io
@@ -20,17 +21,34 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 # A source distribution has the C sources in a subfolder. In a clone they enclose this folder.
 SOURCE = HERE / "libpawl" if (HERE / "libpawl").exists() else HERE.parents[1]
-LIBRARY_SOURCES = ["LICENSE", "meson.build", "meson_options.txt", "include/*.h", "src/**/*",
-                   "tools/embed.py", "tools/embed_text.py", "tools/man3.py", "tools/slots.py"]
+LIBRARY_SOURCES = [
+    "LICENSE",
+    "meson.build",
+    "meson_options.txt",
+    "include/*.h",
+    "src/**/*",
+    "tools/embed.py",
+    "tools/embed_text.py",
+    "tools/man3.py",
+    "tools/slots.py",
+]
 # Python 3.10 has no TOML parser. The values needed here are plain strings.
-PROJECT = dict(re.findall(r'^([\w-]+) = "(.*)"$', (HERE / "pyproject.toml").read_text("utf-8"), re.M))
-VERSION = re.search(r'#define PAWL_VERSION "(.*)"', (SOURCE / "include/pawl.h").read_text("utf-8"))[1]
+PROJECT = dict(
+    re.findall(r'^([\w-]+) = "(.*)"$', (HERE / "pyproject.toml").read_text("utf-8"), re.M)
+)
+VERSION = re.search(r'#define PAWL_VERSION "(.*)"', (SOURCE / "include/pawl.h").read_text("utf-8"))[
+    1
+]
 STEM = f"{PROJECT['name'].replace('-', '_')}-{VERSION}"
 
 
 def read_files(root, *patterns):
-    return {path.relative_to(root).as_posix(): path.read_bytes()
-            for pattern in patterns for path in sorted(root.glob(pattern)) if path.is_file()}
+    return {
+        path.relative_to(root).as_posix(): path.read_bytes()
+        for pattern in patterns
+        for path in sorted(root.glob(pattern))
+        if path.is_file()
+    }
 
 
 def package_files():
@@ -39,13 +57,18 @@ def package_files():
 
 def metadata(license_expression, license_files, dynamic=()):
     fields = [
-        ("Metadata-Version", "2.4"), ("Name", PROJECT["name"]), ("Version", VERSION),
-        ("Summary", PROJECT["description"]), ("Requires-Python", PROJECT["requires-python"]),
+        ("Metadata-Version", "2.4"),
+        ("Name", PROJECT["name"]),
+        ("Version", VERSION),
+        ("Summary", PROJECT["description"]),
+        ("Requires-Python", PROJECT["requires-python"]),
         ("License-Expression", license_expression),
         *(("License-File", name) for name in license_files),
         *(("Dynamic", name) for name in dynamic),
         ("Classifier", "Programming Language :: Python :: Implementation :: CPython"),
-        ("Classifier", "Typing :: Typed"), ("Description-Content-Type", "text/markdown")]
+        ("Classifier", "Typing :: Typed"),
+        ("Description-Content-Type", "text/markdown"),
+    ]
     header = "".join(f"{name}: {value}\n" for name, value in fields)
     return f"{header}\n".encode() + (HERE / PROJECT["readme"]).read_bytes()
 
@@ -55,12 +78,15 @@ def write_wheel(folder, platform, library_name, library, license_expression, lic
     info, tag = f"{STEM}.dist-info", f"py3-none-{platform}"
     licenses = {"LICENSE": (SOURCE / "LICENSE").read_bytes(), **licenses}
     files = {
-        **package_files(), f"pawl/{library_name}": library,
+        **package_files(),
+        f"pawl/{library_name}": library,
         "pawl/postgresql.sql": (SOURCE / "src/backend/postgresql/sql/schema.sql").read_bytes(),
         **{f"{info}/licenses/{name}": text for name, text in licenses.items()},
         f"{info}/METADATA": metadata(license_expression, licenses),
-        f"{info}/WHEEL": ("Wheel-Version: 1.0\nGenerator: pawl\nRoot-Is-Purelib: false\n"
-                          f"Tag: {tag}\n").encode()}
+        f"{info}/WHEEL": (
+            f"Wheel-Version: 1.0\nGenerator: pawl\nRoot-Is-Purelib: false\nTag: {tag}\n"
+        ).encode(),
+    }
     record = ""
     for path, data in files.items():
         digest = base64.urlsafe_b64encode(hashlib.sha256(data).digest()).rstrip(b"=").decode()
@@ -81,16 +107,23 @@ def build_library(build):
     # pip's isolation would hide the modules of a Meson that pip did not install.
     if subprocess.run(["meson", "--version"], capture_output=True, check=False).returncode != 0:
         env.pop("PYTHONPATH", None)
-    if subprocess.call(["meson", "setup", "-Dprograms=false", "-Ddebug=false", build, SOURCE],
-                       env=env) != 0:
-        raise SystemExit("Cannot build libpawl: see Meson's error above. It needs a C compiler, "
-                         "pkg-config, hiredis and OpenSSL 3. On Debian, run: "
-                         "apt install gcc pkgconf libhiredis-dev libssl-dev")
+    if (
+        subprocess.call(
+            ["meson", "setup", "-Dprograms=false", "-Ddebug=false", build, SOURCE], env=env
+        )
+        != 0
+    ):
+        raise SystemExit(
+            "Cannot build libpawl: see Meson's error above. It needs a C compiler, "
+            "pkg-config, hiredis and OpenSSL 3. On Debian, run: "
+            "apt install gcc pkgconf libhiredis-dev libssl-dev"
+        )
     subprocess.check_call(["meson", "compile", "-C", build], env=env)
     return Path(build, "src/libpawl.so.0").read_bytes()
 
 
 # ---- The hooks of PEP 517 ----
+
 
 def get_requires_for_build_wheel(config_settings=None):
     return [tool for tool in ("meson", "ninja") if shutil.which(tool) is None]
@@ -99,16 +132,24 @@ def get_requires_for_build_wheel(config_settings=None):
 def build_wheel(wheel_directory, config_settings=None, metadata_directory=None):
     """The wheel is only for this system, because it uses the system's shared libraries."""
     with tempfile.TemporaryDirectory() as build:
-        return write_wheel(wheel_directory, re.sub(r"[-.]", "_", sysconfig.get_platform()),
-                           "libpawl.so", build_library(build), "MIT", {})
+        return write_wheel(
+            wheel_directory,
+            re.sub(r"[-.]", "_", sysconfig.get_platform()),
+            "libpawl.so",
+            build_library(build),
+            "MIT",
+            {},
+        )
 
 
 def build_sdist(sdist_directory, config_settings=None):
     files = {
-        **package_files(), **read_files(HERE, "build_backend.py", "pyproject.toml", "README.md"),
+        **package_files(),
+        **read_files(HERE, "build_backend.py", "pyproject.toml", "README.md"),
         **{f"libpawl/{path}": data for path, data in read_files(SOURCE, *LIBRARY_SOURCES).items()},
         "LICENSE": (SOURCE / "LICENSE").read_bytes(),
-        "PKG-INFO": metadata("MIT", ["LICENSE"], dynamic=["License-Expression", "License-File"])}
+        "PKG-INFO": metadata("MIT", ["LICENSE"], dynamic=["License-Expression", "License-File"]),
+    }
     with tarfile.open(Path(sdist_directory, f"{STEM}.tar.gz"), "w:gz") as archive:
         for path, data in files.items():
             entry = tarfile.TarInfo(f"{STEM}/{path}")

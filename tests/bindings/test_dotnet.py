@@ -1,4 +1,5 @@
 """The .NET packages and the ASP.NET Core example on real servers. The xunit tests are in dotnet/."""
+
 import contextlib
 import json
 import os
@@ -36,9 +37,12 @@ def built():
 
 
 def xunit(*selection, **env):
-    output = dotnet_sdk.run(TESTS, "-noColor", *selection,
-                            env={"PAWL_REDIS_SERVER": server_program(), **env})
-    assert re.search(r"Total: [1-9]\d*, Errors: 0, Failed: 0, Skipped: 0, Not Run: 0", output), output
+    output = dotnet_sdk.run(
+        TESTS, "-noColor", *selection, env={"PAWL_REDIS_SERVER": server_program(), **env}
+    )
+    assert re.search(r"Total: [1-9]\d*, Errors: 0, Failed: 0, Skipped: 0, Not Run: 0", output), (
+        output
+    )
 
 
 def scenario(name):
@@ -55,8 +59,10 @@ def test_lock_excludes_and_reenters_on_every_store(store):
 
 
 def npgsql_string(server, database="postgres"):
-    return (f"Host=127.0.0.1;Port={server.port};Database={database};Username=pawl;"
-            f"Password={server.password}")
+    return (
+        f"Host=127.0.0.1;Port={server.port};Database={database};Username=pawl;"
+        f"Password={server.password}"
+    )
 
 
 def test_transaction_checks_a_lock_in_postgresql():
@@ -67,8 +73,14 @@ def test_transaction_checks_a_lock_in_postgresql():
 @pytest.mark.slow
 def test_lock_covers_the_transaction_whichever_layer_commits(redis):
     with stores.create("postgres") as postgres:
-        xunit("-explicit", "only", "-class", "Transactions", PAWL_URL=redis.url,
-              DATABASE=npgsql_string(postgres, "orders"))
+        xunit(
+            "-explicit",
+            "only",
+            "-class",
+            "Transactions",
+            PAWL_URL=redis.url,
+            DATABASE=npgsql_string(postgres, "orders"),
+        )
 
 
 def test_declarations_match_the_headers(tmp_path):
@@ -87,8 +99,18 @@ def test_four_languages_lose_no_update(redis, tmp_path):
     counter, program, times = tmp_path / "count", tmp_path / "counter", 25
     counter.write_text("0")
     library = f"{BUILD}/lib/libpawl.so.0"
-    subprocess.run(["cc", f"-I{SOURCE}/include", HERE / "counter.c", library,
-                    f"-Wl,-rpath,{BUILD}/lib", "-o", program], check=True)
+    subprocess.run(
+        [
+            "cc",
+            f"-I{SOURCE}/include",
+            HERE / "counter.c",
+            library,
+            f"-Wl,-rpath,{BUILD}/lib",
+            "-o",
+            program,
+        ],
+        check=True,
+    )
     python = f"""import pathlib, pawl, time
 client, counter = pawl.Client({redis.url!r}), pathlib.Path("count")
 for _ in range({times}):
@@ -98,20 +120,30 @@ for _ in range({times}):
         counter.write_text(str(value + 1))"""
     shell = f"""for _ in $(seq {times}); do
 "$0" run --wait 60s counter -- sh -c 'n=$(cat count); echo $((n + 1)) >count'; done"""
-    env = {**os.environ, **dotnet_sdk.ENVIRONMENT, "PAWL_URL": redis.url, "PAWL_LIBRARY": library,
-           "COUNTER": str(counter), "TIMES": str(times),
-           "PYTHONPATH": f"{SOURCE}/bindings/python"}
+    env = {
+        **os.environ,
+        **dotnet_sdk.ENVIRONMENT,
+        "PAWL_URL": redis.url,
+        "PAWL_LIBRARY": library,
+        "COUNTER": str(counter),
+        "TIMES": str(times),
+        "PYTHONPATH": f"{SOURCE}/bindings/python",
+    }
 
     def start(*argv, **options):
-        return subprocess.Popen([*DIES_WITH_PARENT, *map(str, argv)], env=env, cwd=tmp_path,
-                                **options)
+        return subprocess.Popen(
+            [*DIES_WITH_PARENT, *map(str, argv)], env=env, cwd=tmp_path, **options
+        )
 
     # Hold the lock until all four are queued, so that they compete from the first increment.
     with start(PAWL, "run", "counter", "--", "cat", stdin=subprocess.PIPE):
         await_true(lambda: redis("EXISTS", "counter"), "the first holder")
-        workers = [start(program, redis.url, counter, times), start(sys.executable, "-c", python),
-                   start(dotnet_sdk.find(), TESTS, *scenario("Increment")),
-                   start("sh", "-ec", shell, PAWL)]
+        workers = [
+            start(program, redis.url, counter, times),
+            start(sys.executable, "-c", python),
+            start(dotnet_sdk.find(), TESTS, *scenario("Increment")),
+            start("sh", "-ec", shell, PAWL),
+        ]
         await_true(lambda: n_waiters(redis) == 4, "four waiters")
     assert [worker.wait() for worker in workers] == [0] * 4
     assert int(counter.read_text()) == 4 * times
@@ -119,16 +151,33 @@ for _ in range({times}):
 
 # ---- examples/aspnet ----
 
+
 def curl(port, path, *options):
-    return subprocess.Popen(["curl", "-s", "--noproxy", "*", "-w", "%{http_code}", *options,
-                             f"http://127.0.0.1:{port}{path}"], stdout=subprocess.PIPE)
+    return subprocess.Popen(
+        [
+            "curl",
+            "-s",
+            "--noproxy",
+            "*",
+            "-w",
+            "%{http_code}",
+            *options,
+            f"http://127.0.0.1:{port}{path}",
+        ],
+        stdout=subprocess.PIPE,
+    )
 
 
 def submit(service, order, user="u001"):
     """All requests have the same trace id, which must not make them the same owner."""
-    return curl(service.port, "/api/order/submit",
-                "-H", f"traceparent: 00-{TRACE_ID}-b7ad6b7169203331-01",
-                "--json", json.dumps({"orderId": order, "userId": user}))
+    return curl(
+        service.port,
+        "/api/order/submit",
+        "-H",
+        f"traceparent: 00-{TRACE_ID}-b7ad6b7169203331-01",
+        "--json",
+        json.dumps({"orderId": order, "userId": user}),
+    )
 
 
 def reply(request):
@@ -143,20 +192,41 @@ def get(service, path):
 @pytest.fixture
 def serve(redis, tmp_path):
     """A function that starts an order service."""
+
     def start(work_ms, *settings, program="aspnet"):
         port = free_port()
-        argv = {"aspnet": [dotnet_sdk.find(), dotnet_sdk.assembly("OrderApi"),
-                           "--contentRoot", dotnet_sdk.assembly("OrderApi").parent,
-                           "--PaymentMs", work_ms, "--urls", f"http://127.0.0.1:{port}",
-                           "--ConnectionStrings:Redis", redis.url, *settings],
-                "c": [f"{BUILD}/bin/pawl-orders", "--port", port, "--work-ms", work_ms,
-                      "--url", f"{redis.url}?prefix=lock:"]}[program]
+        argv = {
+            "aspnet": [
+                dotnet_sdk.find(),
+                dotnet_sdk.assembly("OrderApi"),
+                "--contentRoot",
+                dotnet_sdk.assembly("OrderApi").parent,
+                "--PaymentMs",
+                work_ms,
+                "--urls",
+                f"http://127.0.0.1:{port}",
+                "--ConnectionStrings:Redis",
+                redis.url,
+                *settings,
+            ],
+            "c": [
+                f"{BUILD}/bin/pawl-orders",
+                "--port",
+                port,
+                "--work-ms",
+                work_ms,
+                "--url",
+                f"{redis.url}?prefix=lock:",
+            ],
+        }[program]
         (tmp_path / program).mkdir(exist_ok=True)
-        service = Member(argv, tmp_path / f"{port}.log",
-                         lambda: reply(curl(port, "/readyz", "--retry", "1",
-                                            "--retry-connrefused"))[0] == 200,
-                         {**dotnet_sdk.ENVIRONMENT, "XDG_DATA_HOME": str(tmp_path / "data")},
-                         cwd=tmp_path / program)
+        service = Member(
+            argv,
+            tmp_path / f"{port}.log",
+            lambda: reply(curl(port, "/readyz", "--retry", "1", "--retry-connrefused"))[0] == 200,
+            {**dotnet_sdk.ENVIRONMENT, "XDG_DATA_HOME": str(tmp_path / "data")},
+            cwd=tmp_path / program,
+        )
         service.port = port
         running.callback(service.kill)
         return service.start()
@@ -192,8 +262,10 @@ def test_example_gives_one_order_for_twenty_requests_on_two_instances(redis, dat
 
 @pytest.mark.slow
 def test_example_instances_in_development_exclude_each_other_without_a_server(serve, tmp_path):
-    services = [serve(200, "--environment", "Development", "--ConnectionStrings:Redis", "")
-                for _ in range(2)]
+    services = [
+        serve(200, "--environment", "Development", "--ConnectionStrings:Redis", "")
+        for _ in range(2)
+    ]
     replies = [reply(request) for request in [submit(service, "1001") for service in services * 5]]
     assert sum('"duplicate":false' in body for _, body in replies) == 1
     assert sum(service.log.read_text().count("payment for order 1001") for service in services) == 1
@@ -219,8 +291,12 @@ def test_example_database_rejects_a_holder_paused_past_its_lease(redis, database
 @pytest.mark.slow
 def test_example_needs_only_postgresql(serve):
     with stores.create("postgresql") as server:
-        settings = ["--ConnectionStrings:PostgreSQL", npgsql_string(server),
-                    "--ConnectionStrings:Redis", ""]
+        settings = [
+            "--ConnectionStrings:PostgreSQL",
+            npgsql_string(server),
+            "--ConnectionStrings:Redis",
+            "",
+        ]
         slow, other = serve(3000, *settings), serve(0, *settings)
         stale = submit(slow, "1001", user="stale")
         await_true(lambda: "payment for order 1001" in slow.log.read_text(), "the payment")
@@ -250,6 +326,7 @@ def test_example_and_pawl_orders_exclude_each_other(redis, serve):
 
 # ---- Packages with the library of ./dev build. tests/dist has those of ./dev dist. ----
 
+
 def documented(start):
     page = Path(SOURCE, "docs/bindings/dotnet.md").read_text("utf-8")
     [code] = (code for code in re.findall(r"```csharp\n(.*?)```", page, re.S) if start in code)
@@ -278,9 +355,12 @@ def test_new_project_runs_the_documented_console_example(redis, feed, tmp_path):
 @contextlib.contextmanager
 def running_app(command, store, log):
     port = free_port()
-    service = Member([*command, "--ConnectionStrings:Redis", store.url,
-                      "--urls", f"http://127.0.0.1:{port}"], log,
-                     lambda: reply(curl(port, "/"))[0] == 404, dotnet_sdk.ENVIRONMENT)
+    service = Member(
+        [*command, "--ConnectionStrings:Redis", store.url, "--urls", f"http://127.0.0.1:{port}"],
+        log,
+        lambda: reply(curl(port, "/"))[0] == 404,
+        dotnet_sdk.ENVIRONMENT,
+    )
     service.port = port
     try:
         yield service.start()
@@ -292,7 +372,8 @@ def running_app(command, store, log):
 @pytest.mark.xdist_group("nuget")
 def test_new_project_runs_the_documented_controller_and_leader(redis, feed, tmp_path):
     program = documented("app.MapControllers()").replace(
-        "AddControllers();", "AddHostedService<Scheduler>().AddControllers();")
+        "AddControllers();", "AddHostedService<Scheduler>().AddControllers();"
+    )
     app = dotnet_sdk.Application(tmp_path, feed, program, ["Pawl.AspNetCore"])
     for name in ("OrderController", "OrderLockAttribute", "LockExceptionFilter", "Scheduler"):
         (tmp_path / f"{name}.cs").write_text(documented(f"class {name}"), "utf-8")
@@ -323,12 +404,18 @@ public class ShopDb(DbContextOptions options) : DbContext(options) { public DbSe
 @pytest.mark.slow
 @pytest.mark.xdist_group("nuget")
 def test_new_project_runs_the_documented_check_in_a_transaction(feed, tmp_path):
-    app = dotnet_sdk.Application(tmp_path, feed, SHOP_PROGRAM % documented('GetConnectionString("Shop")'),
-                                 ["Pawl.AspNetCore"])
+    app = dotnet_sdk.Application(
+        tmp_path,
+        feed,
+        SHOP_PROGRAM % documented('GetConnectionString("Shop")'),
+        ["Pawl.AspNetCore"],
+    )
     (tmp_path / "StockController.cs").write_text(documented("class StockController"), "utf-8")
     example = Path(SOURCE, "examples/aspnet/OrderApi.csproj").read_text("utf-8")
     [provider] = re.findall(r'<PackageReference Include="Npgsql.*', example)
-    (tmp_path / "Directory.Build.props").write_text(f"<Project><ItemGroup>{provider}</ItemGroup></Project>")
+    (tmp_path / "Directory.Build.props").write_text(
+        f"<Project><ItemGroup>{provider}</ItemGroup></Project>"
+    )
     command = [dotnet_sdk.find(), app.publish() / "app.dll"]
     with stores.create("postgresql") as store:
         store.sql("""CREATE TABLE "Products" AS SELECT 'tea' AS "Sku", 10 AS "Stock" """)
@@ -354,9 +441,12 @@ partial class Json : System.Text.Json.Serialization.JsonSerializerContext;
 def test_documented_minimal_api_runs_under_native_aot(redis, feed, tmp_path):
     """A trimming warning fails the build."""
     program = "using Pawl.AspNetCore;\n" + documented('app.MapPost("/orders/{id}"').replace(
-        "app.Run();", AOT_ENDPOINT).replace(
-        "var app =", "builder.Services.ConfigureHttpJsonOptions(json =>"
-        " json.SerializerOptions.TypeInfoResolverChain.Add(Json.Default));\nvar app =")
+        "app.Run();", AOT_ENDPOINT
+    ).replace(
+        "var app =",
+        "builder.Services.ConfigureHttpJsonOptions(json =>"
+        " json.SerializerOptions.TypeInfoResolverChain.Add(Json.Default));\nvar app =",
+    )
     app = dotnet_sdk.Application(tmp_path, feed, program, ["Pawl.AspNetCore"])
     output = app.publish("-p:PublishAot=true", "-p:TrimmerSingleWarn=false", "-p:Optimize=false")
     with running_app([output / "app"], redis, tmp_path / "log") as service:
@@ -383,7 +473,10 @@ def test_package_has_a_readme_that_works_alone_and_no_path_of_the_builder(feed):
 @pytest.mark.slow
 @pytest.mark.xdist_group("nuget")
 def test_new_project_gets_the_analyzers_with_the_package(feed, tmp_path):
-    app = dotnet_sdk.Application(tmp_path, feed, """using Pawl; using Pawl.AspNetCore;
+    app = dotnet_sdk.Application(
+        tmp_path,
+        feed,
+        """using Pawl; using Pawl.AspNetCore;
 using var locks = new LockProvider("memory://");
 while (true)
 {
@@ -391,11 +484,15 @@ while (true)
     _ = Task.Run(handle.Dispose);
 }
 class OrderService { [Lock("order")] public void Submit() { } }
-""", ["Pawl.AspNetCore"])
+""",
+        ["Pawl.AspNetCore"],
+    )
     with pytest.raises(AssertionError) as failed:
         app.publish("-p:TreatWarningsAsErrors=false")
     assert set(re.findall(r"Program.cs\((\d+),\d+\): (\w+ \w+)", str(failed.value))) == {
-        ("5", "warning PAWL003"), ("8", "error PAWL002")}, failed.value
+        ("5", "warning PAWL003"),
+        ("8", "error PAWL002"),
+    }, failed.value
 
 
 @pytest.mark.slow
@@ -404,5 +501,6 @@ def test_packing_or_publishing_without_a_library_is_an_error(tmp_path):
     with pytest.raises(AssertionError, match="PAWL001.*no native library to pack"):
         dotnet_sdk.msbuild("pack", project, "--no-build", "-o", tmp_path, "-p:PawlLibrary=/missing")
     with pytest.raises(AssertionError, match="PAWL001.*no native library for win-x64"):
-        dotnet_sdk.msbuild("publish", "examples/aspnet", "-r", "win-x64", "-p:UseAppHost=false",
-                           artifacts=tmp_path)
+        dotnet_sdk.msbuild(
+            "publish", "examples/aspnet", "-r", "win-x64", "-p:UseAppHost=false", artifacts=tmp_path
+        )

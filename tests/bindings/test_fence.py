@@ -4,6 +4,7 @@ The sellers are python/programs/seller.py and dotnet/Seller.cs. Each reports a s
 "locked", "read N" after its claim, "checked" after its write, and "committed". A seller that has
 lost its lock rolls back, and reports the reason instead.
 """
+
 import contextlib
 import importlib
 import json
@@ -27,10 +28,23 @@ if os.environ.get("PAWL_SANITIZE"):
 HERE = Path(__file__).parent
 SHORT_LEASE_S, LONG_LEASE_S = 2, 60
 # The database, the driver, and the variant of a .NET seller.
-SELLERS = ["sqlite-sqlite3", *(pytest.param(name, marks=pytest.mark.slow) for name in [
-    "postgres-psycopg2", "postgres-psycopg", "mariadb-pymysql", "mariadb-MySQLdb",
-    "sqlite-Sqlite", "postgres-Npgsql", "postgres-Npgsql-ambient",
-    "mariadb-MySqlConnector", "mariadb-MySqlConnector-ambient"])]
+SELLERS = [
+    "sqlite-sqlite3",
+    *(
+        pytest.param(name, marks=pytest.mark.slow)
+        for name in [
+            "postgres-psycopg2",
+            "postgres-psycopg",
+            "mariadb-pymysql",
+            "mariadb-MySQLdb",
+            "sqlite-Sqlite",
+            "postgres-Npgsql",
+            "postgres-Npgsql-ambient",
+            "mariadb-MySqlConnector",
+            "mariadb-MySqlConnector-ambient",
+        ]
+    ),
+]
 DOTNET_DRIVERS = ("Sqlite", "Npgsql", "MySqlConnector")
 
 
@@ -59,19 +73,28 @@ def open_database(name, folder):
         return
     with stores.create(name) as server:
         if name == "mariadb":
-            yield Database("pymysql",
-                           {"unix_socket": server.socket, "database": "shop", "charset": "utf8mb4"},
-                           f"Server={server.socket};Protocol=Unix;Database=shop;User=pawl",
-                           "SELECT variable_value > 0 FROM information_schema.global_status "
-                           "WHERE variable_name = 'innodb_row_lock_current_waits'")
+            yield Database(
+                "pymysql",
+                {"unix_socket": server.socket, "database": "shop", "charset": "utf8mb4"},
+                f"Server={server.socket};Protocol=Unix;Database=shop;User=pawl",
+                "SELECT variable_value > 0 FROM information_schema.global_status "
+                "WHERE variable_name = 'innodb_row_lock_current_waits'",
+            )
             return
         url = urllib.parse.urlsplit(server.url)
-        yield Database("psycopg2",
-                       {"host": url.hostname, "port": url.port, "dbname": url.path[1:],
-                        "user": url.username, "password": url.password},
-                       f"Host={url.hostname};Port={url.port};Database={url.path[1:]};"
-                       f"Username={url.username};Password={url.password}",
-                       "SELECT count(*) FROM pg_locks WHERE NOT granted")
+        yield Database(
+            "psycopg2",
+            {
+                "host": url.hostname,
+                "port": url.port,
+                "dbname": url.path[1:],
+                "user": url.username,
+                "password": url.password,
+            },
+            f"Host={url.hostname};Port={url.port};Database={url.path[1:]};"
+            f"Username={url.username};Password={url.password}",
+            "SELECT count(*) FROM pg_locks WHERE NOT granted",
+        )
 
 
 class Seller:
@@ -81,9 +104,14 @@ class Seller:
         self.socket, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         running.enter_context(self.socket).settimeout(60)
         with theirs:
-            self.process = running.enter_context(subprocess.Popen(
-                [*DIES_WITH_PARENT, *argv], env={**env, "STEPS_FD": str(theirs.fileno())},
-                stdin=subprocess.DEVNULL, pass_fds=[theirs.fileno()]))
+            self.process = running.enter_context(
+                subprocess.Popen(
+                    [*DIES_WITH_PARENT, *argv],
+                    env={**env, "STEPS_FD": str(theirs.fileno())},
+                    stdin=subprocess.DEVNULL,
+                    pass_fds=[theirs.fileno()],
+                )
+            )
         running.callback(self.process.kill)
 
     def pause(self):
@@ -107,16 +135,33 @@ def shop(request, redis, tmp_path):
     name, driver, *variant = request.param.split("-")
     if driver in DOTNET_DRIVERS:
         dotnet_sdk.build(HERE / "dotnet/Tests.csproj")
-        argv = [dotnet_sdk.find(), dotnet_sdk.assembly("Tests"), "-explicit", "only", "-class", "Seller"]
+        argv = [
+            dotnet_sdk.find(),
+            dotnet_sdk.assembly("Tests"),
+            "-explicit",
+            "only",
+            "-class",
+            "Seller",
+        ]
     else:
         argv = [sys.executable, HERE / "python/programs/seller.py"]
 
     def start(lease_s):
-        env = {**os.environ, **dotnet_sdk.ENVIRONMENT, "PAWL_URL": redis.url, "DRIVER": driver,
-               "PAWL_LIBRARY": f"{BUILD}/src/libpawl.so.0", "PYTHONPATH": f"{SOURCE}/bindings/python",
-               "LEASE_S": str(lease_s), "AMBIENT": str(len(variant)),
-               "DATABASE": (database.connection_string if driver in DOTNET_DRIVERS
-                            else json.dumps(database.arguments))}
+        env = {
+            **os.environ,
+            **dotnet_sdk.ENVIRONMENT,
+            "PAWL_URL": redis.url,
+            "DRIVER": driver,
+            "PAWL_LIBRARY": f"{BUILD}/src/libpawl.so.0",
+            "PYTHONPATH": f"{SOURCE}/bindings/python",
+            "LEASE_S": str(lease_s),
+            "AMBIENT": str(len(variant)),
+            "DATABASE": (
+                database.connection_string
+                if driver in DOTNET_DRIVERS
+                else json.dumps(database.arguments)
+            ),
+        }
         seller = Seller(running, argv, env)
         assert seller.read_step() == "locked"
         return seller

@@ -1,4 +1,5 @@
 """Runs each case of the conformance program against every store."""
+
 import functools
 import os
 import re
@@ -35,20 +36,27 @@ CROWD_CASES = [case for case in CASES if case.startswith("load_crowd_")]
 
 
 def run_case(store, case, program=PROGRAM):
-    return conformance_runner.run([*native.WRAPPER, program], store, CASE_TIMEOUT_S, case,
-                                  may_pause=is_outage(case))
+    return conformance_runner.run(
+        [*native.WRAPPER, program], store, CASE_TIMEOUT_S, case, may_pause=is_outage(case)
+    )
 
 
-@pytest.fixture(scope="module", params=[pytest.param(name, marks=pytest.mark.xdist_group(name))
-                                        for name in STORES])
+@pytest.fixture(
+    scope="module",
+    params=[pytest.param(name, marks=pytest.mark.xdist_group(name)) for name in STORES],
+)
 def result_of(request):
     """Starting a store is expensive and most cases sleep, so they share it and run concurrently."""
-    selected = [item.callspec.params["case"] for item in request.session.items
-                if getattr(item, "function", None) is test_store
-                and item.callspec.params["result_of"] == request.param]
+    selected = [
+        item.callspec.params["case"]
+        for item in request.session.items
+        if getattr(item, "function", None) is test_store
+        and item.callspec.params["result_of"] == request.param
+    ]
     with STORES[request.param]() as store, ThreadPoolExecutor(8) as pool:
-        started = {case: pool.submit(run_case, store, case)
-                   for case in selected if not runs_alone(case)}
+        started = {
+            case: pool.submit(run_case, store, case) for case in selected if not runs_alone(case)
+        }
 
         def result(case):
             if case in started:
@@ -105,7 +113,10 @@ def test_program_is_built():
 def test_every_result_is_expected_by_a_test_of_the_public_api():
     header = Path(SOURCE, "include/pawl.h").read_text("utf-8")
     results = re.findall(r"^    X\((\w+), -?\d+,", header, re.M)
-    tests = "".join(path.read_text("utf-8") for folder in ("conformance", "backends", "platform")
-                    for path in Path(SOURCE, "tests", folder).rglob("*.c"))
+    tests = "".join(
+        path.read_text("utf-8")
+        for folder in ("conformance", "backends", "platform")
+        for path in Path(SOURCE, "tests", folder).rglob("*.c")
+    )
     assert results
     assert set(results) - set(re.findall(r"PAWL_(\w+)", tests)) == set()

@@ -1,4 +1,5 @@
 """Runs programs of other platforms on x64 Linux: under Wine, under qemu, or in a chroot."""
+
 import os
 import shutil
 import subprocess
@@ -27,10 +28,16 @@ def debian_root(target):
 
     def unpack(root):
         with tempfile.TemporaryDirectory() as folder:
-            apt = ["apt-get", f"-oAPT::Architecture={architecture}", f"-oDir::Cache={folder}",
-                   f"-oAPT::Architectures={architecture}", f"-oDir::State::lists={folder}",
-                   "-oDir::State::status=/dev/null", "-oAPT::Update::Post-Invoke-Success=",
-                   "-oAcquire::Retries=0"]
+            apt = [
+                "apt-get",
+                f"-oAPT::Architecture={architecture}",
+                f"-oDir::Cache={folder}",
+                f"-oAPT::Architectures={architecture}",
+                f"-oDir::State::lists={folder}",
+                "-oDir::State::status=/dev/null",
+                "-oAPT::Update::Post-Invoke-Success=",
+                "-oAcquire::Retries=0",
+            ]
             cache.run(*apt, "update")
             cache.run(*apt, "download", package, cwd=folder)
             cache.run("dpkg-deb", "-x", *Path(folder).glob("*.deb"), root)
@@ -43,10 +50,16 @@ def debian_root(target):
 
 def wine():
     """Return the command prefix for Windows programs."""
+
     def environment(prefix):
         # With the debugger enabled, a .NET program exits with 0 after an unhandled exception.
-        return ["env", f"WINEPREFIX={prefix}", "WINEDEBUG=-all", "LC_ALL=C.UTF-8",
-                "WINEDLLOVERRIDES=mshtml,winedbg.exe,winemenubuilder.exe=d"]
+        return [
+            "env",
+            f"WINEPREFIX={prefix}",
+            "WINEDEBUG=-all",
+            "LC_ALL=C.UTF-8",
+            "WINEDLLOVERRIDES=mshtml,winedbg.exe,winemenubuilder.exe=d",
+        ]
 
     def create(prefix):
         cache.run(*environment(prefix), "WINEDLLOVERRIDES=mscoree,mshtml=", "wineboot", "--init")
@@ -67,24 +80,58 @@ def install_conformance(target, folder):
     cache.use_toolchain()
     shutil.copy(library.DIST / target.name / target.library, folder)
     cmocka, tests = CMOCKA.unpack(), Path(SOURCE, "tests")
-    features = ["HAVE_SIGNAL_H", "HAVE_STRINGS_H", "HAVE_STRUCT_TIMESPEC", "HAVE_INTTYPES_H",
-                "HAVE_GCC_THREAD_LOCAL_STORAGE", "HAVE_UINTPTR_T", "_GNU_SOURCE"]
+    features = [
+        "HAVE_SIGNAL_H",
+        "HAVE_STRINGS_H",
+        "HAVE_STRUCT_TIMESPEC",
+        "HAVE_INTTYPES_H",
+        "HAVE_GCC_THREAD_LOCAL_STORAGE",
+        "HAVE_UINTPTR_T",
+        "_GNU_SOURCE",
+    ]
     # Without -fPIC, zig's stub of musl makes stdin, stdout and stderr the same variable.
-    cc = [*target.cc, "-O1", "-s", "-w", "-fPIC", *(f"-D{feature}" for feature in features),
-          f"-I{cmocka}/include", f"-I{SOURCE}/include", f"-I{tests}"]
+    cc = [
+        *target.cc,
+        "-O1",
+        "-s",
+        "-w",
+        "-fPIC",
+        *(f"-D{feature}" for feature in features),
+        f"-I{cmocka}/include",
+        f"-I{SOURCE}/include",
+        f"-I{tests}",
+    ]
     # zig's linkers lack --wrap, which select_case.c needs. Renaming has the same effect.
     run_group = "_cmocka_run_group_tests"
-    cache.run(*cc, f"-D{run_group}=__real_{run_group}", "-c", cmocka / "src/cmocka.c",
-              "-o", folder / "cmocka.o")
-    cache.run(*cc, f"-D{run_group}=__wrap_{run_group}", *sorted(tests.glob("conformance/*.c")),
-              *(tests / f"lib/{name}.c" for name in ["events", "select_case", "timing"]),
-              folder / "cmocka.o", folder / target.library, "-o", folder / "conformance.exe",
-              *(["-lws2_32", "-lcrypt32"] if target.system == "windows" else []))
+    cache.run(
+        *cc,
+        f"-D{run_group}=__real_{run_group}",
+        "-c",
+        cmocka / "src/cmocka.c",
+        "-o",
+        folder / "cmocka.o",
+    )
+    cache.run(
+        *cc,
+        f"-D{run_group}=__wrap_{run_group}",
+        *sorted(tests.glob("conformance/*.c")),
+        *(tests / f"lib/{name}.c" for name in ["events", "select_case", "timing"]),
+        folder / "cmocka.o",
+        folder / target.library,
+        "-o",
+        folder / "conformance.exe",
+        *(["-lws2_32", "-lcrypt32"] if target.system == "windows" else []),
+    )
     start = ["env", f"--chdir={folder}", "LD_LIBRARY_PATH=."]
     if target.system == "windows":
         return [*start, *wine(), "conformance.exe"]
-    shutil.copytree(debian_root(target), folder, symlinks=True, dirs_exist_ok=True,
-                    ignore=shutil.ignore_patterns("gconv", "share"))
+    shutil.copytree(
+        debian_root(target),
+        folder,
+        symlinks=True,
+        dirs_exist_ok=True,
+        ignore=shutil.ignore_patterns("gconv", "share"),
+    )
     (folder / "etc").mkdir(exist_ok=True)
     (folder / "etc/hosts").write_text("127.0.0.1 localhost\n")
     (folder / BOOT_ID).parent.mkdir(parents=True)

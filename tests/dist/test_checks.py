@@ -1,4 +1,5 @@
 """The checks of ./dev dist reject what they should."""
+
 import dataclasses
 from pathlib import Path
 
@@ -20,10 +21,19 @@ def compile_c(target, output, code, *options):
 
 @each_target
 def test_wrong_exports_and_another_library_are_reported(target, tmp_path):
-    other = compile_c(target, tmp_path / target.library.replace("pawl", "other"),
-                      "int other(void) { return 1; }", "-shared")
-    built = compile_c(target, tmp_path / target.library,
-                      "int other(void); int internal(void) { return other(); }", "-shared", other)
+    other = compile_c(
+        target,
+        tmp_path / target.library.replace("pawl", "other"),
+        "int other(void) { return 1; }",
+        "-shared",
+    )
+    built = compile_c(
+        target,
+        tmp_path / target.library,
+        "int other(void); int internal(void) { return other(); }",
+        "-shared",
+        other,
+    )
     with pytest.raises(SystemExit) as error:
         library.check(target, built)
     for problem in ["exports internal,", "does not export pawl_lock_acquire\n", "libother"]:
@@ -32,8 +42,10 @@ def test_wrong_exports_and_another_library_are_reported(target, tmp_path):
 
 @each_target
 def test_undefined_symbol_fails_the_link(target, tmp_path):
-    code = "int missing(void);" + "".join(f"int {name}(void) {{ return missing(); }}"
-                                          for name in library.declared(f"{SOURCE}/include"))
+    code = "int missing(void);" + "".join(
+        f"int {name}(void) {{ return missing(); }}"
+        for name in library.declared(f"{SOURCE}/include")
+    )
     static = tmp_path / "libpawl.a"
     cache.run("zig", "ar", "rcs", static, compile_c(target, tmp_path / "a.o", code, "-c"))
     with pytest.raises(SystemExit, match="undefined symbol: _?missing"):

@@ -1,4 +1,5 @@
 """Runs the conformance suite on the self-contained libraries that ./dev dist has built."""
+
 import os
 import shutil
 import subprocess
@@ -33,8 +34,9 @@ int main(int argc, char **argv)
 
 
 def on_targets(condition):
-    return pytest.mark.parametrize("target", list(filter(condition, runners.RUNNABLE)),
-                                   ids=lambda target: target.name)
+    return pytest.mark.parametrize(
+        "target", list(filter(condition, runners.RUNNABLE)), ids=lambda target: target.name
+    )
 
 
 @pytest.fixture(params=runners.RUNNABLE, ids=lambda target: target.name)
@@ -49,8 +51,9 @@ def command(target, tmp_path):
 
 def list_cases(command, secure=False):
     """The cases that take any store, or those that need secure_server()."""
-    output = subprocess.check_output([*command, "URL"], text=True,
-                                     env=dict(os.environ, PAWL_TEST_LIST="1"))
+    output = subprocess.check_output(
+        [*command, "URL"], text=True, env=dict(os.environ, PAWL_TEST_LIST="1")
+    )
     cases = [line.removeprefix("case: ") for line in output.splitlines()]
     return [case for case in cases if case.startswith("secure_") == secure]
 
@@ -111,14 +114,36 @@ def test_tls_and_secrets(command, tmp_path):
 def test_oldest_glibc(command, tmp_path):
     libraries = runners.cache.conda("glibc", "sysroot_linux-64=2.17") / GLIBC_LIBRARIES
     assert_secure_cases_pass(
-        ["env", f"--chdir={tmp_path}", libraries / "ld-2.17.so", "--library-path",
-         f"{libraries}:.", "./conformance.exe"], tmp_path)
+        [
+            "env",
+            f"--chdir={tmp_path}",
+            libraries / "ld-2.17.so",
+            "--library-path",
+            f"{libraries}:.",
+            "./conformance.exe",
+        ],
+        tmp_path,
+    )
 
 
 def test_etcd_over_tls_with_an_rsa_certificate(command, tmp_path):
-    runners.cache.run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=a",
-                      "-addext", "subjectAltName=IP:127.0.0.1", "-out", "cert", "-keyout", "key",
-                      cwd=tmp_path)
+    runners.cache.run(
+        "openssl",
+        "req",
+        "-x509",
+        "-newkey",
+        "rsa:2048",
+        "-nodes",
+        "-subj",
+        "/CN=a",
+        "-addext",
+        "subjectAltName=IP:127.0.0.1",
+        "-out",
+        "cert",
+        "-keyout",
+        "key",
+        cwd=tmp_path,
+    )
     with Etcd(options=[f"--cert-file={tmp_path}/cert", f"--key-file={tmp_path}/key"]) as store:
         store.url += "?ca_file=cert"
         assert_pass(command, store, [ONE_CASE])
@@ -138,8 +163,9 @@ def add_system_root(target, folder):
     """Make the target's system trust the file server.crt in `folder`."""
     if target.system == "windows":
         (folder / "add.c").write_text(ADD_WINDOWS_ROOT)
-        runners.cache.run(*target.cc, "-O1", "-s", folder / "add.c", "-lcrypt32",
-                          "-o", folder / "add.exe")
+        runners.cache.run(
+            *target.cc, "-O1", "-s", folder / "add.c", "-lcrypt32", "-o", folder / "add.exe"
+        )
         runners.cache.run(*runners.wine(), "add.exe", cwd=folder)
     else:
         (folder / "etc/ssl/certs").mkdir(parents=True)
@@ -148,9 +174,23 @@ def add_system_root(target, folder):
 
 def test_postgresql_verifies_with_the_roots_of_the_system(target, command, tmp_path):
     for name in "server", "other":
-        runners.cache.run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "1",
-                          "-subj", f"/O={uuid.uuid4()}/CN=localhost", "-out", f"{name}.crt",
-                          "-keyout", f"{name}.key", cwd=tmp_path)
+        runners.cache.run(
+            "openssl",
+            "req",
+            "-x509",
+            "-newkey",
+            "rsa:2048",
+            "-nodes",
+            "-days",
+            "1",
+            "-subj",
+            f"/O={uuid.uuid4()}/CN=localhost",
+            "-out",
+            f"{name}.crt",
+            "-keyout",
+            f"{name}.key",
+            cwd=tmp_path,
+        )
     with PostgreSQL() as store:
         server, url = store.primary(), f"{store.url}?channel_binding=require"
         for name in "server.crt", "server.key":

@@ -1,4 +1,5 @@
 """Installs the NuGet packages of ./dev dist into new projects, which hold a lock past its lease."""
+
 import os
 import shutil
 import subprocess
@@ -56,8 +57,14 @@ def needs(name):
 
 
 def run(*command, cwd):
-    return subprocess.run(command, cwd=cwd, input="", capture_output=True, text=True,
-                          env={**os.environ, **dotnet_sdk.ENVIRONMENT})
+    return subprocess.run(
+        command,
+        cwd=cwd,
+        input="",
+        capture_output=True,
+        text=True,
+        env={**os.environ, **dotnet_sdk.ENVIRONMENT},
+    )
 
 
 def assert_holds_lock(*command, cwd, version=10, url=None):
@@ -83,8 +90,9 @@ def test_portable_application_on_linux(console):
 
 @needs("win-x64")
 def test_portable_application_under_wine(console):
-    runtime = cache.conda("windows-dotnet", "--platform=win-64", "dotnet-runtime=10",
-                          "dotnet-aspnetcore=10")
+    runtime = cache.conda(
+        "windows-dotnet", "--platform=win-64", "dotnet-runtime=10", "dotnet-aspnetcore=10"
+    )
     command = [*runners.wine(), runtime / "dotnet/dotnet.exe", "app.dll"]
     assert_holds_lock(*command, cwd=console.publish())
     done = run(*command, "zookeeper://localhost", cwd=console.output)
@@ -92,20 +100,33 @@ def test_portable_application_under_wine(console):
 
 
 @needs("linux-x64")
-@pytest.mark.parametrize("code, packages", [
-    pytest.param(CONSOLE, ["Pawl"], id="console"),
-    pytest.param(WEB, ["Pawl.AspNetCore", "Pawl.DistributedLock"], id="web")])
+@pytest.mark.parametrize(
+    "code, packages",
+    [
+        pytest.param(CONSOLE, ["Pawl"], id="console"),
+        pytest.param(WEB, ["Pawl.AspNetCore", "Pawl.DistributedLock"], id="web"),
+    ],
+)
 def test_dotnet_8(code, packages, tmp_path):
     app = dotnet_sdk.Application(tmp_path, PACKAGES, code, packages, framework="net8.0")
     assert_holds_lock("./app", cwd=app.publish("-r", "linux-x64", "--self-contained"), version=8)
 
 
 @needs("linux-x64")
-@pytest.mark.parametrize("properties, files", [
-    pytest.param("PublishSingleFile=true;IncludeNativeLibrariesForSelfExtract=true", {"app"},
-                 id="single-file"),
-    pytest.param("PublishSingleFile=true;PublishTrimmed=true", {"app", "libpawl.so"}, id="trimmed"),
-    pytest.param("PublishAot=true", {"app", "libpawl.so"}, id="native-aot")])
+@pytest.mark.parametrize(
+    "properties, files",
+    [
+        pytest.param(
+            "PublishSingleFile=true;IncludeNativeLibrariesForSelfExtract=true",
+            {"app"},
+            id="single-file",
+        ),
+        pytest.param(
+            "PublishSingleFile=true;PublishTrimmed=true", {"app", "libpawl.so"}, id="trimmed"
+        ),
+        pytest.param("PublishAot=true", {"app", "libpawl.so"}, id="native-aot"),
+    ],
+)
 def test_deployment_form(properties, files, console, tmp_path):
     """A trimming warning fails the build."""
     output = console.publish("-r", "linux-x64", "--self-contained", f"-p:{properties}")
@@ -121,11 +142,17 @@ def test_musl(console):
 
     for name in ["libstdc++.so.6", "libgcc_s.so.1"]:
         shutil.copy(cache.conda("libstdcxx", "libstdcxx=16") / "lib" / name, output)
-    subprocess.run(["cc", "-shared", "-nostdlib", "-xc", "-", "-o", output / "ld-linux-x86-64.so.2"],
-                   input=GLIBC_STUB, text=True, check=True)
+    subprocess.run(
+        ["cc", "-shared", "-nostdlib", "-xc", "-", "-o", output / "ld-linux-x86-64.so.2"],
+        input=GLIBC_STUB,
+        text=True,
+        check=True,
+    )
     # The application looks for its files beside the running program, which is the loader.
-    shutil.copy(runners.debian_root(TARGETS["linux-musl-x64"]) / "lib/x86_64-linux-musl/libc.so",
-                output / "ld-musl")
+    shutil.copy(
+        runners.debian_root(TARGETS["linux-musl-x64"]) / "lib/x86_64-linux-musl/libc.so",
+        output / "ld-musl",
+    )
     assert_holds_lock("./ld-musl", "--library-path", output, "./app", cwd=output)
 
 
@@ -137,7 +164,10 @@ def test_publishing_for_a_platform_without_a_library_is_an_error(runtime, consol
 
 def test_metadata_names_the_licenses_of_bundled_code():
     dotnet_sdk.find()
-    for name, license in [("Pawl", library.license_expression(BUILT)), ("Pawl.AspNetCore", "MIT"),
-                          ("Pawl.DistributedLock", "MIT")]:
+    for name, license in [
+        ("Pawl", library.license_expression(BUILT)),
+        ("Pawl.AspNetCore", "MIT"),
+        ("Pawl.DistributedLock", "MIT"),
+    ]:
         with zipfile.ZipFile(PACKAGES / f"{name}.{VERSION}.nupkg") as package:
             assert f">{license}</license>" in package.read(f"{name}.nuspec").decode()

@@ -1,4 +1,5 @@
 """Installs the packages of ./dev dist without an index, and holds a lock past its first lease."""
+
 import email
 import os
 import subprocess
@@ -32,8 +33,14 @@ print("token", handle.token)
 def assert_holds_lock(*command, cwd=None):
     with RedisServer(tcp=True, unix=None) as redis:
         # Under Wine, Python fails to start unless all three streams are pipes.
-        done = subprocess.run([*command, redis.url], cwd=cwd, input="", capture_output=True,
-                              text=True, env={**os.environ, **dotnet_sdk.ENVIRONMENT})
+        done = subprocess.run(
+            [*command, redis.url],
+            cwd=cwd,
+            input="",
+            capture_output=True,
+            text=True,
+            env={**os.environ, **dotnet_sdk.ENVIRONMENT},
+        )
     assert done.returncode == 0 and done.stdout.startswith("token "), done.stdout + done.stderr
 
 
@@ -44,10 +51,18 @@ def install_wheel(name, folder):
         # From Python 3.12 on, pip makes a WMI call that Wine 8 lacks.
         host = cache.conda("windows-python", "--platform=win-64", "python=3.11") / "python.exe"
         python, run = folder / "Scripts/python.exe", runners.wine()
-    install = ["install", "--no-index", "--only-binary=:all:", "--no-compile",
-               f"--find-links={os.path.relpath(PACKAGES, folder)}", "pawl-lock"]
+    install = [
+        "install",
+        "--no-index",
+        "--only-binary=:all:",
+        "--no-compile",
+        f"--find-links={os.path.relpath(PACKAGES, folder)}",
+        "pawl-lock",
+    ]
     for command in ([host, "-m", "venv", "."], [python, "-m", "pip", *install]):
-        done = subprocess.run([*run, *command], cwd=folder, input="", capture_output=True, text=True)
+        done = subprocess.run(
+            [*run, *command], cwd=folder, input="", capture_output=True, text=True
+        )
         assert done.returncode == 0, done.stdout + done.stderr
     return [*run, python]
 
@@ -61,8 +76,13 @@ def test_wheel(name, tmp_path):
         with stores.create("zookeeper") as store:
             assert cache.run(*command, store.url, cwd=tmp_path).startswith("token ")
     else:
-        done = subprocess.run([*command, "zookeeper://localhost"], cwd=tmp_path, input="",
-                              capture_output=True, text=True)
+        done = subprocess.run(
+            [*command, "zookeeper://localhost"],
+            cwd=tmp_path,
+            input="",
+            capture_output=True,
+            text=True,
+        )
         assert "ZooKeeper is not available on Windows" in done.stderr
 
 

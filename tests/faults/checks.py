@@ -1,4 +1,5 @@
 """The checks. Each takes a History and yields violations. All of them apply to every store."""
+
 import collections
 import itertools
 import os
@@ -23,16 +24,25 @@ def check(title):
 def recent_faults(history, begin, end, client=None):
     """Return the faults during an interval, and those whose effects can last into it."""
     faults = history.faults_between(begin - min(history.settings.lease_ns, 8 * S), end, client)
-    return [fault for fault in faults
-            if fault.name != STALL or fault.end + 2 * (fault.end - fault.begin) >= begin]
+    return [
+        fault
+        for fault in faults
+        if fault.name != STALL or fault.end + 2 * (fault.end - fault.begin) >= begin
+    ]
 
 
 def voided_by(history, op, at):
     """Return the fault outside the guarantee that may have removed op's lock by this time, or None.
     The holder finds out at its next renewal, or when the lease ends.
     """
-    return next((fault for fault in history.faults_between(op.start, at)
-                 if op.start <= fault.voids_until >= at - history.settings.lease_ns), None)
+    return next(
+        (
+            fault
+            for fault in history.faults_between(op.start, at)
+            if op.start <= fault.voids_until >= at - history.settings.lease_ns
+        ),
+        None,
+    )
 
 
 def overlaps(history, end_of):
@@ -72,8 +82,10 @@ def check_exclusion(history):
     doubles = double_grants(history)
     for one, other, excuse in doubles:
         if not excuse:
-            yield (f"{one.key}: {other} was granted {(one.valid_until - other.granted) // MS} ms "
-                   f"before the end of {one}")
+            yield (
+                f"{one.key}: {other} was granted {(one.valid_until - other.granted) // MS} ms "
+                f"before the end of {one}"
+            )
     if history.settings.unprotected and not doubles:
         yield "expected a double grant with the protections off"
 
@@ -82,8 +94,10 @@ def check_exclusion(history):
 def check_loss_notification(history):
     for one, other, excuse in overlaps(history, lambda op: op.last_held):
         if not excuse:
-            yield (f"{one.key}: {one} still reported held {(one.last_held - other.granted) // MS} "
-                   f"ms after the grant of {other}")
+            yield (
+                f"{one.key}: {one} still reported held {(one.last_held - other.granted) // MS} "
+                f"ms after the grant of {other}"
+            )
 
 
 def clock_and_data_lost(history, begin, end):
@@ -101,8 +115,12 @@ def token_may_decrease(history, higher, op):
     stepped = clock_and_data_lost(history, higher.start, op.got)
     process = op.id.split(".")[:2]
     return stepped and not any(
-        higher.got < before.start and before.got < stepped and before.id.split(".")[:2] == process
-        and (before.held or before.result == "PAWL_EBUSY") for before in history.ops)
+        higher.got < before.start
+        and before.got < stepped
+        and before.id.split(".")[:2] == process
+        and (before.held or before.result == "PAWL_EBUSY")
+        for before in history.ops
+    )
 
 
 def fenced_writes(history):
@@ -112,8 +130,13 @@ def fenced_writes(history):
     Yields (writer, whether the write was accepted, a later holder that has already tried to claim).
     """
     for grants in history.grants.values():
-        steps = [(at, is_write, op) for op in grants if op.exclusive
-                 for is_write, at in enumerate((op.got, op.release)) if at != NEVER]
+        steps = [
+            (at, is_write, op)
+            for op in grants
+            if op.exclusive
+            for is_write, at in enumerate((op.got, op.release))
+            if at != NEVER
+        ]
         claim = newest = None
         for _, is_write, op in sorted(steps, key=lambda step: step[:2]):
             if is_write:
@@ -129,8 +152,11 @@ def check_fencing(history):
         earliest = {}  # of the exclusive and the other grants with a higher token
         for op in sorted(grants, key=lambda op: (-op.token, op.got)):
             for higher in earliest.values():
-                if (op.exclusive or higher.exclusive) and higher.got < op.start and \
-                        not token_may_decrease(history, higher, op):
+                if (
+                    (op.exclusive or higher.exclusive)
+                    and higher.got < op.start
+                    and not token_may_decrease(history, higher, op)
+                ):
                     yield f"{op.key}: the token of {op} is not above that of {higher}"
             if op.got <= earliest.get(op.exclusive, op).got:
                 earliest[op.exclusive] = op
@@ -147,8 +173,11 @@ def check_fencing(history):
 
 def stale_writes(history):
     """Return the pairs of ledger rows in which the position repeats or the token falls."""
-    return [(earlier, later) for earlier, later in itertools.pairwise(history.ledger)
-            if later[0] == earlier[0] or later[1] <= earlier[1]]
+    return [
+        (earlier, later)
+        for earlier, later in itertools.pairwise(history.ledger)
+        if later[0] == earlier[0] or later[1] <= earlier[1]
+    ]
 
 
 @check("no stale write passes pawl.assert_held()")
@@ -162,14 +191,23 @@ def check_ledger(history):
 @check("hold counts are correct in the client and in the store")
 def check_counts(history):
     for op in history.ops:
-        if op.held and op.reentered and op.count != 2 and not any(
+        if (
+            op.held
+            and op.reentered
+            and op.count != 2
+            and not any(
                 fault.name == "request_repeated"
-                for fault in history.faults_between(op.outer.start, op.got, op.client)):
+                for fault in history.faults_between(op.outer.start, op.got, op.client)
+            )
+        ):
             yield f"{op} entered twice, and its count was {op.count}"
     acquires = collections.Counter((op.key, op.owner) for op in history.ops)
     for seen in history.listings:
-        if seen.count > acquires.get((seen.key, seen.owner), 2) or seen.left_ms == -1 or \
-                0 < seen.limit < seen.n_holders:
+        if (
+            seen.count > acquires.get((seen.key, seen.owner), 2)
+            or seen.left_ms == -1
+            or 0 < seen.limit < seen.n_holders
+        ):
             yield f"the store reports {seen}"
 
 
@@ -177,15 +215,29 @@ def takeovers(history):
     """Yield (grant, time taken, time allowed) where a healthy waiter succeeded a dead holder."""
     settings = history.settings
     for one, other in successions(history):
-        gone = max((fault.begin for fault in history.faults_between(one.got, other.granted)
-                    if fault.targets == [one.client] and
-                    fault.name in ("client_killed", "client_paused", "client_isolated")), default=0)
-        if gone and one.release > other.granted and \
-                not recent_faults(history, gone, other.got, other.client):
+        gone = max(
+            (
+                fault.begin
+                for fault in history.faults_between(one.got, other.granted)
+                if fault.targets == [one.client]
+                and fault.name in ("client_killed", "client_paused", "client_isolated")
+            ),
+            default=0,
+        )
+        if (
+            gone
+            and one.release > other.granted
+            and not recent_faults(history, gone, other.got, other.client)
+        ):
             dead_waiters = len(recent_faults(history, gone, other.got)) - 1
-            yield other, other.got - max(gone, other.start), \
-                settings.lease_ns + HEARTBEAT_NS + ALLOWANCE_NS + \
-                settings.dead_waiter_ns * dead_waiters
+            yield (
+                other,
+                other.got - max(gone, other.start),
+                settings.lease_ns
+                + HEARTBEAT_NS
+                + ALLOWANCE_NS
+                + settings.dead_waiter_ns * dead_waiters,
+            )
 
 
 @check("waiters acquire in time")
@@ -193,16 +245,22 @@ def check_waits(history):
     for op, took, allowed in takeovers(history):
         if took > allowed:
             yield f"{op.key}: {op} got the lock of a dead holder after {took // MS} ms"
-    handoffs = [(one, other) for one, other in successions(history)
-                if other.start < one.release < other.granted]
+    handoffs = [
+        (one, other)
+        for one, other in successions(history)
+        if other.start < one.release < other.granted
+    ]
     for one, other in handoffs:
-        if other.got - one.release > HEARTBEAT_NS + ALLOWANCE_NS and \
-                not recent_faults(history, one.release - 2 * S, other.got):
+        if other.got - one.release > HEARTBEAT_NS + ALLOWANCE_NS and not recent_faults(
+            history, one.release - 2 * S, other.got
+        ):
             yield f"{one.key}: {other} came {(other.got - one.release) // MS} ms after the release"
     for begin, end, n_notifications in history.quiet_phases:
-        waited = sum(begin <= other.got <= end and other.start < one.release
-                     for grants in history.grants.values()
-                     for one, other in itertools.pairwise(grants))
+        waited = sum(
+            begin <= other.got <= end and other.start < one.release
+            for grants in history.grants.values()
+            for one, other in itertools.pairwise(grants)
+        )
         waited += sum(begin <= order.end <= end for order in history.orders) // 2
         if n_notifications > 20 + 1.2 * waited:
             yield f"{n_notifications} notifications for {waited} handoffs"
@@ -219,8 +277,13 @@ def check_progress(history):
     for begin, end, _ in history.quiet_phases:
         if sum(stall.end - stall.begin for stall in history.faults_between(begin + 1, end)) > S:
             continue
-        active = {user for grants in history.grants.values() for op in grants
-                  if op.got <= end and op.last_held >= begin for user in users(op)}
+        active = {
+            user
+            for grants in history.grants.values()
+            for op in grants
+            if op.got <= end and op.last_held >= begin
+            for user in users(op)
+        }
         for name in sorted(expected - active):
             yield f"{name}: no lock was held in the {(end - begin) // S} s after {begin}"
 
@@ -255,8 +318,11 @@ def check_losses(history):
         at, result = op.lost
         faults = recent_faults(history, at - lease_ns, at, op.client)
         if history.settings.keeps_locks and at - op.got > PROVISIONAL_NS + ALLOWANCE_NS:
-            faults = [fault for fault in faults
-                      if fault.name == STALL and fault.end - fault.begin > lease_ns / 4]
+            faults = [
+                fault
+                for fault in faults
+                if fault.name == STALL and fault.end - fault.begin > lease_ns / 4
+            ]
         if not faults:
             yield f"{op}: {result} without a fault that explains it"
     for at, client in history.late_renewals:
@@ -272,8 +338,13 @@ def check_orphans(history):
         if op.result not in ("PAWL_EINDETERMINATE", "PAWL_EPARTIAL") or op.outer or seen < op.got:
             continue
         # A new leader restarts all leases, and a clock that is set back delays their end.
-        since = max([op.got] + [fault.end + CLOCK_STEP_NS * (fault.name == "clock_stepped")
-                                for fault in history.faults_between(op.got, seen, STORE)])
+        since = max(
+            [op.got]
+            + [
+                fault.end + CLOCK_STEP_NS * (fault.name == "clock_stepped")
+                for fault in history.faults_between(op.got, seen, STORE)
+            ]
+        )
         if seen - since > history.settings.lease_ns + PROVISIONAL_NS + ALLOWANCE_NS:
             yield f"{op}: an orphaned lock remained for {(seen - op.got) // MS} ms"
 
@@ -283,10 +354,15 @@ def check_order(history):
     for grants in simple_locks(history).values() if history.fifo else ():
         waiting = None  # the earliest request among those granted later
         for op in reversed(grants):
-            if waiting and waiting.start + JOIN_NS < op.start and \
-                    not recent_faults(history, waiting.start - 2 * S, op.got):
-                yield (f"{op.key}: {op} overtook {waiting}, which started "
-                       f"{(op.start - waiting.start) // MS} ms earlier")
+            if (
+                waiting
+                and waiting.start + JOIN_NS < op.start
+                and not recent_faults(history, waiting.start - 2 * S, op.got)
+            ):
+                yield (
+                    f"{op.key}: {op} overtook {waiting}, which started "
+                    f"{(op.start - waiting.start) // MS} ms earlier"
+                )
             # The start of `pawl run` is recorded before its process exists.
             if op.wait_ns and not op.is_job and (not waiting or op.start < waiting.start):
                 waiting = op
@@ -322,11 +398,20 @@ def check_linearizable(history):
             continue  # Only the names that rotate have histories short enough to search.
         unclear = {op: unreported_hold(history, op) for op in by_key[key]}
         # A fault of the store can bring a released lock back, and so can a repeated request.
-        tries = [op for op in by_key[key] if op.result == "PAWL_EBUSY" and not op.wait_ns
-                 and not any(STORE in fault.targets or fault.name == "request_repeated" for fault
-                             in recent_faults(history, op.start - CLOCK_STEP_NS, op.got))
-                 and not any(other is not op and begin < op.got and op.start < end
-                             for other, (begin, end) in unclear.items())]
+        tries = [
+            op
+            for op in by_key[key]
+            if op.result == "PAWL_EBUSY"
+            and not op.wait_ns
+            and not any(
+                STORE in fault.targets or fault.name == "request_repeated"
+                for fault in recent_faults(history, op.start - CLOCK_STEP_NS, op.got)
+            )
+            and not any(
+                other is not op and begin < op.got and op.start < end
+                for other, (begin, end) in unclear.items()
+            )
+        ]
         if linear.exhaustive(linear.steps_of(grants, tries, expiry)) is False:
             yield f"{key}: no order explains the history"
 

@@ -1,4 +1,5 @@
 """The configurations under test: a store from tests/lib/stores, and how faults can reach it."""
+
 import contextlib
 import json
 import os
@@ -77,8 +78,15 @@ class Deployment:
     def pawl(self, *args):
         """Run the command from outside all partitions. Return whether it succeeded."""
         with (self.folder / "pawl.log").open("a") as log:
-            return subprocess.call([f"{BUILD}/bin/pawl", *args], stdout=log, stderr=log,
-                                   env=dict(os.environ, PAWL_URL=self.store.url)) == 0
+            return (
+                subprocess.call(
+                    [f"{BUILD}/bin/pawl", *args],
+                    stdout=log,
+                    stderr=log,
+                    env=dict(os.environ, PAWL_URL=self.store.url),
+                )
+                == 0
+            )
 
     def connect(self, client):
         """Return the URL for a client. A deployment may set client.relay."""
@@ -105,9 +113,23 @@ class Deployment:
         return False
 
     def await_service(self):
-        await_true(lambda: self.pawl("run", "--wait", "1s", "--lease", f"{self.lease_s}s",
-                                     f"{HOT_SHARD}probe", "--", "true") or time.sleep(0.1),
-                   "a grant after the store was repaired", 60 + self.lease_s)
+        await_true(
+            lambda: (
+                self.pawl(
+                    "run",
+                    "--wait",
+                    "1s",
+                    "--lease",
+                    f"{self.lease_s}s",
+                    f"{HOT_SHARD}probe",
+                    "--",
+                    "true",
+                )
+                or time.sleep(0.1)
+            ),
+            "a grant after the store was repaired",
+            60 + self.lease_s,
+        )
 
     def keys(self):
         """Return the entries in the store that should disappear when no client is left."""
@@ -201,11 +223,15 @@ class Files(Deployment):
     def is_blocked(self):
         """A client was paused while it had a file locked."""
         inodes = {str(entry.inode()) for entry in os.scandir(self.store.path)}
-        locks = re.findall(r"FLOCK +ADVISORY +WRITE +(\d+) \w+:\w+:(\d+)",
-                           Path("/proc/locks").read_text())
+        locks = re.findall(
+            r"FLOCK +ADVISORY +WRITE +(\d+) \w+:\w+:(\d+)", Path("/proc/locks").read_text()
+        )
         with contextlib.suppress(OSError):  # The process has ended.
-            return any("(stopped)" in Path(f"/proc/{pid}/status").read_text()
-                       for pid, inode in locks if inode in inodes)
+            return any(
+                "(stopped)" in Path(f"/proc/{pid}/status").read_text()
+                for pid, inode in locks
+                if inode in inodes
+            )
         return False
 
     def keys(self):
@@ -245,9 +271,11 @@ class RedisFamily(Deployment):
 
     def sample(self):
         servers = self.data_servers()
-        return {**super().sample(),
-                "keys with_counters": sum(server("DBSIZE") for server in servers),
-                "memory_mb store": sum(info(s, "used_memory_dataset") for s in servers) / 1e6}
+        return {
+            **super().sample(),
+            "keys with_counters": sum(server("DBSIZE") for server in servers),
+            "memory_mb store": sum(info(s, "used_memory_dataset") for s in servers) / 1e6,
+        }
 
 
 class SingleServer(Store):
@@ -272,17 +300,35 @@ class Redis(RedisFamily):
         self.data, self.clock = folder / "data", folder / "clock"
         self.data.mkdir()
         self.clock.write_bytes(bytes(8))
-        self.small_disk = bool(network) and subprocess.call(
-            ["mount", "-t", "tmpfs", "-o", "size=128m", "tmpfs", self.data]) == 0
+        self.small_disk = (
+            bool(network)
+            and subprocess.call(["mount", "-t", "tmpfs", "-o", "size=128m", "tmpfs", self.data])
+            == 0
+        )
         rule = shlex.split(subprocess.check_output([f"{BUILD}/bin/pawl", "acl"], text=True))
         # LD_PRELOAD cannot handle a build path that contains spaces.
         shim = shutil.copy(f"{BUILD}/tests/lib/libclock_shim.so", folder)
         self.server = RedisServer(
-            "--dir", self.data, "--appendfsync", "no" if soak else "always",
-            "--auto-aof-rewrite-min-size", "16mb",
-            "--tls-auth-clients", "no", "--user", self.user, "on", f">{self.password}", *rule[5:],
-            "+scan", tcp=True, tls=True, appendonly=True, folder=tempfile.mkdtemp(dir=folder),
-            env={"LD_PRELOAD": shim, "PAWL_CLOCK_FILE": self.clock})
+            "--dir",
+            self.data,
+            "--appendfsync",
+            "no" if soak else "always",
+            "--auto-aof-rewrite-min-size",
+            "16mb",
+            "--tls-auth-clients",
+            "no",
+            "--user",
+            self.user,
+            "on",
+            f">{self.password}",
+            *rule[5:],
+            "+scan",
+            tcp=True,
+            tls=True,
+            appendonly=True,
+            folder=tempfile.mkdtemp(dir=folder),
+            env={"LD_PRELOAD": shim, "PAWL_CLOCK_FILE": self.clock},
+        )
         self.options = {"server": self.server}
         super().__init__(folder, network, protection, soak)
         self.secrets.add(self.password)
@@ -296,7 +342,8 @@ class Redis(RedisFamily):
         login = f"{self.user}:{self.password}@127.0.0.1"
         if client.name.endswith("1"):
             return self.with_parameters(
-                f"rediss://{login}:{self.server.tls_port}?ca_file={self.server.path('ca.crt')}")
+                f"rediss://{login}:{self.server.tls_port}?ca_file={self.server.path('ca.crt')}"
+            )
         client.relay = Relay(self.server.socket, f"AUTH {self.user} {self.password}\r\n")
         return self.with_parameters(f"redis://{login}:{client.relay.port}")
 
@@ -321,8 +368,10 @@ class RedisRecovery(Redis):
     """The recovery period makes restarts that lose writes safe."""
 
     lease_s = 4
-    parameters = {"short": Redis.parameters["short"] + "&recovery_period={lease_s}s",
-                  "default": "recovery_period={lease_s}s"}
+    parameters = {
+        "short": Redis.parameters["short"] + "&recovery_period={lease_s}s",
+        "default": "recovery_period={lease_s}s",
+    }
     uncovered = {"locks_evicted", "clock_stepped"}
 
 
@@ -370,11 +419,16 @@ class Sentinel(Replicated):
             time.sleep(0.2)
             port = self.store.primary().port
             with contextlib.suppress(OSError):  # A change of role closes connections.
-                return all(replica("ROLE")[2:4] == [port, b"connected"]
-                           for replica in self.replicas())
+                return all(
+                    replica("ROLE")[2:4] == [port, b"connected"] for replica in self.replicas()
+                )
+
         await_true(replicating, "replication", 90)
-        await_true(lambda: time.sleep(0.1) or self.store.agrees_on(self.store.primary()),
-                   "the primary's run id on all sentinels", 90)
+        await_true(
+            lambda: time.sleep(0.1) or self.store.agrees_on(self.store.primary()),
+            "the primary's run id on all sentinels",
+            90,
+        )
 
 
 class SentinelOneReplica(Sentinel):
@@ -401,8 +455,15 @@ class Cluster(Replicated):
 
 
 DEPLOYMENTS = {
-    "redis": Redis, "redis-recovery": RedisRecovery,
-    "sentinel": Sentinel, "sentinel-one-replica": SentinelOneReplica,
-    "sentinel-acks": SentinelAcks, "cluster": Cluster, "redlock": Redlock, "etcd": Etcd,
-    "zookeeper": ZooKeeper, "postgresql": PostgreSQL, "file": Files,
+    "redis": Redis,
+    "redis-recovery": RedisRecovery,
+    "sentinel": Sentinel,
+    "sentinel-one-replica": SentinelOneReplica,
+    "sentinel-acks": SentinelAcks,
+    "cluster": Cluster,
+    "redlock": Redlock,
+    "etcd": Etcd,
+    "zookeeper": ZooKeeper,
+    "postgresql": PostgreSQL,
+    "file": Files,
 }

@@ -4,6 +4,7 @@ The store and each client have their own sequence of faults, so faults of differ
 overlap. A function gets an Injection, and may return True if it did something that no guarantee
 covers.
 """
+
 import collections
 import contextlib
 import itertools
@@ -12,8 +13,16 @@ import subprocess
 import time
 
 from cases import await_true
-from deployments import (HOT_SHARD, Cluster, Deployment, PostgreSQL, Redis, RedisFamily,
-                         Replicated, info)
+from deployments import (
+    HOT_SHARD,
+    Cluster,
+    Deployment,
+    PostgreSQL,
+    Redis,
+    RedisFamily,
+    Replicated,
+    info,
+)
 from history import CLOCK_STEP_NS, S
 from pawl_cli import try_lock
 from workload import Client, Runner, Service, Worker, signal_all
@@ -38,16 +47,23 @@ class Injection(collections.namedtuple("Injection", "target workload rng")):
 def fault(group, on, needs=None, copies=1):
     """on: the class of the target. needs: an attribute that the target must have set.
     copies: how often it occurs in one round of all faults."""
+
     def register(function):
         KINDS.append(Kind(function.__name__, function, group, on, needs, copies))
         return function
+
     return register
 
 
 def kinds_for(target, selected):
-    return [kind for kind in KINDS if kind.name in selected and isinstance(target, kind.on)
-            and (kind.needs is None or getattr(target, kind.needs))
-            for _ in range(kind.copies)]
+    return [
+        kind
+        for kind in KINDS
+        if kind.name in selected
+        and isinstance(target, kind.on)
+        and (kind.needs is None or getattr(target, kind.needs))
+        for _ in range(kind.copies)
+    ]
 
 
 @contextlib.contextmanager
@@ -137,12 +153,15 @@ def server_isolated(f):
 @fault("partitions", on=Deployment, needs="network", copies=4)
 def random_partition(f):
     """Separate two random sets of servers and clients. The rest may still reach both."""
-    servers, clients = (f.rng.sample(members, len(members))
-                        for members in (f.target.servers(), f.workload.clients))
+    servers, clients = (
+        f.rng.sample(members, len(members)) for members in (f.target.servers(), f.workload.clients)
+    )
     n_servers, n_clients = f.rng.randint(1, (len(servers) + 1) // 2), f.rng.randrange(len(clients))
     others = servers[n_servers:] + clients[n_clients:]
-    with f.target.network.cut(servers[:n_servers] + clients[:n_clients],
-                              f.rng.choice([others, f.rng.sample(others, (len(others) + 1) // 2)])):
+    with f.target.network.cut(
+        servers[:n_servers] + clients[:n_clients],
+        f.rng.choice([others, f.rng.sample(others, (len(others) + 1) // 2)]),
+    ):
         f.outage()
 
 
@@ -183,8 +202,15 @@ def cut_at_a_byte(f):
 @fault("streams", on=Client, needs="relay")
 def replies_delayed_then_stalled(f):
     """Catches a client that measures its lease from the arrival of the reply."""
-    relayed(f, "delay down 200 400", (1, 1), "hold up 1", (f.lease_s, 1.5 * f.lease_s),
-            "hold up 0", "delay down 0 0")
+    relayed(
+        f,
+        "delay down 200 400",
+        (1, 1),
+        "hold up 1",
+        (f.lease_s, 1.5 * f.lease_s),
+        "hold up 0",
+        "delay down 0 0",
+    )
 
 
 @fault("streams", on=Client, needs="relay")
@@ -284,7 +310,9 @@ def disconnected_replica_promoted(f):
         primary("CLIENT", "KILL", "TYPE", "replica")
         f.wait(1, 3)
         with f.target.network.cut([primary, f.rng.choice(f.workload.workers)]):
-            await_true(lambda: time.sleep(0.1) or replica("ROLE")[0] == b"master", "a promotion", 60)
+            await_true(
+                lambda: time.sleep(0.1) or replica("ROLE")[0] == b"master", "a promotion", 60
+            )
             f.outage()
 
 
@@ -335,8 +363,9 @@ def primary_crashed(f):
 
 @fault("connections", on=PostgreSQL)
 def server_processes_terminated(f):
-    f.target.store.sql("SELECT pg_terminate_backend(pid) FROM pg_stat_activity "
-                       "WHERE application_name = 'pawl'")
+    f.target.store.sql(
+        "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'pawl'"
+    )
 
 
 @fault("planned-failovers", on=PostgreSQL)
@@ -396,8 +425,12 @@ def disk_full(f):
     with contextlib.suppress(RuntimeError):
         server.start()
         return False
-    subprocess.run(["redis-check-aof", "--fix", *f.target.data.glob("appendonlydir/*.manifest")],
-                   input=b"y\n", check=True, stdout=subprocess.DEVNULL)
+    subprocess.run(
+        ["redis-check-aof", "--fix", *f.target.data.glob("appendonlydir/*.manifest")],
+        input=b"y\n",
+        check=True,
+        stdout=subprocess.DEVNULL,
+    )
     server.start()
     return True
 
@@ -419,8 +452,10 @@ def locks_evicted(f):
 @fault("administration", on=Redis)
 def permissions_revoked(f):
     redis = f.target
-    for rules in ([f.rng.choice(["off", "-evalsha", f"<{redis.password}"])],
-                  ["on", "+evalsha", f">{redis.password}"]):
+    for rules in (
+        [f.rng.choice(["off", "-evalsha", f"<{redis.password}"])],
+        ["on", "+evalsha", f">{redis.password}"],
+    ):
         f.wait(0.1, 2)
         redis.server("ACL", "SETUSER", redis.user, *rules)
         redis.server("CLIENT", "KILL", "USER", redis.user)

@@ -3,6 +3,7 @@
 Every process appends lines "TIME KIND WORD..." to a file NAME.events. TIME is CLOCK_BOOTTIME in
 nanoseconds, which is comparable across processes. History has a method on_KIND for each kind.
 """
+
 import bisect
 import collections
 import dataclasses
@@ -141,10 +142,15 @@ class History:
 
     def faults_between(self, begin, end, client=None):
         """Return the faults that overlap an interval. With `client`, only those that affect it."""
-        first, last = (bisect.bisect(self.faults, at, key=lambda fault: fault.begin)
-                       for at in (begin - self.longest_fault - 1, end))
-        return [fault for fault in self.faults[first:last]
-                if fault.end >= begin and (client is None or fault.affects(client))]
+        first, last = (
+            bisect.bisect(self.faults, at, key=lambda fault: fault.begin)
+            for at in (begin - self.longest_fault - 1, end)
+        )
+        return [
+            fault
+            for fault in self.faults[first:last]
+            if fault.end >= begin and (client is None or fault.affects(client))
+        ]
 
     # ---- events of an operation
 
@@ -163,16 +169,23 @@ class History:
         op.result, op.token, op.count = "PAWL_OK", int(token), int(count)
         # Such a token dates the grant more exactly than a reply, which may have been delayed.
         dated = at - (int(wall_us) - op.token) * 1000
-        if self.settings.token_is_time and op.start <= dated <= at and not any(
+        if (
+            self.settings.token_is_time
+            and op.start <= dated <= at
+            and not any(
                 fault.name in ("clock_stepped", STALL)
-                for fault in self.faults_between(op.start - CLOCK_STEP_NS, at)):
+                for fault in self.faults_between(op.start - CLOCK_STEP_NS, at)
+            )
+        ):
             op.granted = dated
 
     def on_held(self, at, id, left_ms):
         for op in self.by_id[id]:
             # A paused or killed `pawl run` cannot stop its job in time; see pawl-run(1).
-            if op.is_job and any(fault.name in ("pawl_run_paused", "pawl_run_killed", STALL)
-                                 for fault in self.faults_between(op.start, at, op.client)):
+            if op.is_job and any(
+                fault.name in ("pawl_run_paused", "pawl_run_killed", STALL)
+                for fault in self.faults_between(op.start, at, op.client)
+            ):
                 return
             op.last_held, op.until = at, max(op.until, at + int(left_ms) * MS)
 

@@ -5,6 +5,7 @@ earlier ones. A release or an expiry frees it. Expiry is not a call, so the chec
 one, but only from expiry(op) on: the deadline reported to the holder, or a fault that removed the
 lock. Without that bound, every history would pass.
 """
+
 import collections
 
 from history import NEVER
@@ -28,8 +29,14 @@ def steps_of(grants, refused_tries, expiry):
     steps = [Step(op.start, op.got, "busy", 0) for op in refused_tries]
     for op in grants:
         steps.append(Step(op.start, op.got, "acquire", op.token))
-        steps.append(Step(min(op.release, expiry(op)), op.end if op.end_result == "PAWL_OK"
-                          else NEVER, "free", op.token))
+        steps.append(
+            Step(
+                min(op.release, expiry(op)),
+                op.end if op.end_result == "PAWL_OK" else NEVER,
+                "free",
+                op.token,
+            )
+        )
     return sorted(steps)
 
 

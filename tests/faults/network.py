@@ -1,4 +1,5 @@
 """Network faults: packet filters between any processes, and a relay for one client's streams."""
+
 import contextlib
 import itertools
 import os
@@ -18,8 +19,10 @@ def nft(script):
 def mark_connections(group, bit):
     rule = f"add rule inet tags c meta skgid {group}"
     # A new connection with the ports of another process's dropped one would inherit its mark.
-    nft(f"{rule} tcp flags & (syn | ack) == syn ct mark and {bit} == 0 ct mark set 0; "
-        f"{rule} ct mark set ct mark or {bit}")
+    nft(
+        f"{rule} tcp flags & (syn | ack) == syn ct mark and {bit} == 0 ct mark set 0; "
+        f"{rule} ct mark set ct mark or {bit}"
+    )
 
 
 class Network:
@@ -44,11 +47,15 @@ class Network:
     @contextlib.contextmanager
     def cut(self, side, others=None, action="drop"):
         """Drop all packets between two lists of processes. The default is all the others."""
-        one, two = (sum(self.bits[member] for member in members)
-                    for members in (side, others or self.bits.keys() - side))
+        one, two = (
+            sum(self.bits[member] for member in members)
+            for members in (side, others or self.bits.keys() - side)
+        )
         table = f"inet cut{next(self.numbers)}"
-        nft(f"add table {table}; add chain {table} c {{ type filter hook input priority 0; }}; "
-            f"add rule {table} c ct mark and {one} != 0 ct mark and {two} != 0 counter {action}")
+        nft(
+            f"add table {table}; add chain {table} c {{ type filter hook input priority 0; }}; "
+            f"add rule {table} c ct mark and {one} != 0 ct mark and {two} != 0 counter {action}"
+        )
         yield
         self.packets.append(int(re.search(r"packets (\d+)", nft(f"list table {table}"))[1]))
         nft(f"delete table {table}")
@@ -58,8 +65,12 @@ class Relay:
     """Forwards `port` to a Unix socket. relay_main.c lists the commands."""
 
     def __init__(self, socket, login):
-        self.process = subprocess.Popen([f"{BUILD}/tests/faults/relay", socket, login], text=True,
-                                        stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        self.process = subprocess.Popen(
+            [f"{BUILD}/tests/faults/relay", socket, login],
+            text=True,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+        )
         self.port = int(self.process.stdout.readline())
 
     def command(self, line):

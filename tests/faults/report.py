@@ -1,4 +1,5 @@
 """The measurements of a run, and the result of each check."""
+
 import collections
 import itertools
 
@@ -19,10 +20,18 @@ def fault_table(history, grants, doubles):
         faults = [fault for fault in history.faults if fault.name == name]
         row = f"{name:30} {len(faults):5}"
         if STORE in faults[0].targets and name != STALL:
-            gap = max(after - before for fault in faults for before, after in itertools.pairwise(
-                [fault.begin, *(at for at in grants if fault.begin < at < fault.end), fault.end]))
-            lost = sum(fault.begin < at < fault.end + history.settings.lease_ns / 3
-                       for fault in faults for at in losses)
+            gap = max(
+                after - before
+                for fault in faults
+                for before, after in itertools.pairwise(
+                    [fault.begin, *(at for at in grants if fault.begin < at < fault.end), fault.end]
+                )
+            )
+            lost = sum(
+                fault.begin < at < fault.end + history.settings.lease_ns / 3
+                for fault in faults
+                for at in losses
+            )
             doubled = sum(excuse in faults for _, _, excuse in doubles)
             row += f" {gap / S:14.1f} {lost:11} {doubled:14}"
         yield row
@@ -32,20 +41,29 @@ def lines(history, violations):
     grants = [op for ops in history.grants.values() for op in ops]
     doubles = checks.double_grants(history)
     writes = list(checks.fenced_writes(history))
-    margins = [other.granted - one.until for one, other in checks.successions(history)
-               if one.until and one.release > other.granted and not one.is_job
-               and not checks.voided_by(history, one, other.granted)]
+    margins = [
+        other.granted - one.until
+        for one, other in checks.successions(history)
+        if one.until
+        and one.release > other.granted
+        and not one.is_job
+        and not checks.voided_by(history, one, other.granted)
+    ]
     takeovers = [took / history.settings.lease_ns for _, took, _ in checks.takeovers(history)]
     yield from fault_table(history, sorted(op.got for op in grants if "{" in op.key), doubles)
     yield f"grants: {len(grants)} ({counts(op.mode for op in grants)})"
     yield f"results: {counts(op.result or 'none' for op in history.ops)}"
     yield f"orders by status: {counts(order.status for order in history.orders)}"
-    yield (f"double grants: {len(doubles)}, of which {sum(bool(excuse) for *_, excuse in doubles)} "
-           "after faults outside the guarantee")
+    yield (
+        f"double grants: {len(doubles)}, of which {sum(bool(excuse) for *_, excuse in doubles)} "
+        "after faults outside the guarantee"
+    )
     yield f"fenced writes: {len(writes)}, of which {sum(not ok for _, ok, _ in writes)} rejected"
     if history.writes:
-        yield (f"ledger: {len(history.ledger)} rows, of which {len(checks.stale_writes(history))} "
-               f"stale ({counts(history.writes.elements())})")
+        yield (
+            f"ledger: {len(history.ledger)} rows, of which {len(checks.stale_writes(history))} "
+            f"stale ({counts(history.writes.elements())})"
+        )
     if margins:
         yield f"shortest time from a holder's deadline to the next grant: {min(margins) // MS} ms"
     if takeovers:

@@ -1,4 +1,5 @@
 """Run real clients and servers under faults, then check the recorded history. See README.md."""
+
 import argparse
 import collections
 import concurrent.futures
@@ -29,8 +30,12 @@ from network import Network  # noqa: E402
 from workload import Workload  # noqa: E402
 
 SOAK_FAULTS = "connections,scripts_flushed,restarted_cleanly,client_killed"
-HOLDER_FAULTS = {"client_killed", "client_paused", "client_isolated",
-                 "replies_delayed_then_stalled"}
+HOLDER_FAULTS = {
+    "client_killed",
+    "client_paused",
+    "client_isolated",
+    "replies_delayed_then_stalled",
+}
 SKIPPED = 77  # exit code
 UNSHARE = ["unshare", "--net", "--mount"]
 
@@ -41,15 +46,27 @@ class Run:
     def __init__(self, folder, name, options):
         self.folder, self.options = folder, options
         self.threads = concurrent.futures.ThreadPoolExecutor(64)
-        self.deployment = DEPLOYMENTS[name](folder, Network() if options.in_namespace else None,
-                                            options.protection, options.soak)
+        self.deployment = DEPLOYMENTS[name](
+            folder, Network() if options.in_namespace else None, options.protection, options.soak
+        )
         self.lease_s = self.deployment.lease_s
         self.fault_log = (folder / "faults.jsonl").open("ab", buffering=0)
         self.store_faulty = threading.Lock()
         self.decks, self.rngs, self.schedstat = {}, {}, {}
-        (folder / "settings.json").write_text(json.dumps(dataclasses.asdict(Settings(
-            self.lease_s * S, int(self.deployment.dead_waiter_s * S), self.deployment.token_is_time,
-            self.deployment.exact_busy, options.soak, options.protection == "off"))))
+        (folder / "settings.json").write_text(
+            json.dumps(
+                dataclasses.asdict(
+                    Settings(
+                        self.lease_s * S,
+                        int(self.deployment.dead_waiter_s * S),
+                        self.deployment.token_is_time,
+                        self.deployment.exact_busy,
+                        options.soak,
+                        options.protection == "off",
+                    )
+                )
+            )
+        )
 
     def record_fault(self, fault):
         fault.end = now()
@@ -64,8 +81,11 @@ class Run:
                 uncovered = kind.inject(faults.Injection(target, self.workload, rng))
                 if on_store:
                     deployment.settle()
-                    if uncovered or kind.name in deployment.uncovered or \
-                            self.options.protection == "off":
+                    if (
+                        uncovered
+                        or kind.name in deployment.uncovered
+                        or self.options.protection == "off"
+                    ):
                         fault.voids_until = now()
                     deployment.await_service()
         finally:
@@ -75,7 +95,8 @@ class Run:
         """Deal the target's faults like cards, so that each occurs in every round."""
         on_store = target is self.deployment
         rng = self.rngs.setdefault(
-            target, random.Random(f"{self.options.seed} {STORE if on_store else target.name}"))
+            target, random.Random(f"{self.options.seed} {STORE if on_store else target.name}")
+        )
         deck = self.decks.setdefault(target, [])
         mean_pause_s = min(self.lease_s / 2, 5) if on_store else 3 * self.lease_s
         if self.options.soak:
@@ -93,17 +114,20 @@ class Run:
         quiet_s, takeover_s = 2 * self.lease_s + 1, self.lease_s + 3
         end = now() + int(max(seconds - quiet_s - takeover_s, seconds / 2) * S)
         for stream in concurrent.futures.as_completed(
-                self.threads.submit(self.inject_until, end, target, selected)
-                for target in [self.deployment, *workload.clients]):
+            self.threads.submit(self.inject_until, end, target, selected)
+            for target in [self.deployment, *workload.clients]
+        ):
             stream.result()
         begin, n_before = now(), self.deployment.n_notifications()
         time.sleep(quiet_s)
         workload.record("quiet", begin, self.deployment.n_notifications() - n_before)
         if self.options.soak:
             return
-        drills = [self.threads.submit(self.inject, worker.rng.choice(kinds), worker, worker.rng)
-                  for worker in workload.workers[::2]
-                  if (kinds := faults.kinds_for(worker, selected & HOLDER_FAULTS))]
+        drills = [
+            self.threads.submit(self.inject, worker.rng.choice(kinds), worker, worker.rng)
+            for worker in workload.workers[::2]
+            if (kinds := faults.kinds_for(worker, selected & HOLDER_FAULTS))
+        ]
         time.sleep(takeover_s)
         for drill in drills:
             drill.result()
@@ -159,8 +183,9 @@ class Run:
         with contextlib.ExitStack() as cleanup:
             cleanup.callback(self.deployment.stop)
             self.deployment.start()
-            self.workload = Workload(self.folder, self.deployment, self.options.seed,
-                                     self.options.soak, self.threads)
+            self.workload = Workload(
+                self.folder, self.deployment, self.options.seed, self.options.soak, self.threads
+            )
             cleanup.callback(self.workload.kill)
             ended = threading.Event()
             cleanup.callback(ended.set)
@@ -225,10 +250,19 @@ def arguments():
     add("--seed", type=int, default=random.randrange(1 << 31), help="fixes the choice of faults")
     add("--faults", type=fault_names, metavar="NAME,...", help="only these faults or groups")
     add("--without", type=fault_names, metavar="NAME,...", default=set(), help="not these")
-    add("--defaults", dest="protection", action="store_const", const="default", default="short",
-        help="use the default client settings, such as leases of 30 s")
-    add("--unprotected", action="store_true",
-        help="also run with the protections off, and expect a double grant there")
+    add(
+        "--defaults",
+        dest="protection",
+        action="store_const",
+        const="default",
+        default="short",
+        help="use the default client settings, such as leases of 30 s",
+    )
+    add(
+        "--unprotected",
+        action="store_true",
+        help="also run with the protections off, and expect a double grant there",
+    )
     add("--soak", action="store_true", help="look for leaks and slowdowns under light faults")
     add("--keep", action="store_true", help="keep the history and logs of a successful run")
     add("--check", type=Path, metavar="FOLDER", help="check a saved run again")
@@ -249,12 +283,25 @@ def arguments():
 
 def can_partition():
     probe = subprocess.run(
-        [*UNSHARE, "setpriv", "--regid=60000", "--clear-groups", "sh", "-c", "ip link set lo up && "
-         "nft 'add table inet t; add chain inet t c; add rule inet t c ct mark set 1'"],
-        capture_output=True, text=True, check=False)
+        [
+            *UNSHARE,
+            "setpriv",
+            "--regid=60000",
+            "--clear-groups",
+            "sh",
+            "-c",
+            "ip link set lo up && "
+            "nft 'add table inet t; add chain inet t c; add rule inet t c ct mark set 1'",
+        ],
+        capture_output=True,
+        text=True,
+        check=False,
+    )
     if probe.returncode != 0:
-        print("Skipping partitions, stalled replication and full disks, which need root and "
-              f"nftables: {probe.stderr.strip()}")
+        print(
+            "Skipping partitions, stalled replication and full disks, which need root and "
+            f"nftables: {probe.stderr.strip()}"
+        )
     return probe.returncode == 0
 
 
@@ -268,12 +315,29 @@ def main():
         sys.stdout.flush()
         os._exit(code)  # Do not wait for threads that a failure has left behind.
     runs = [(name, options.protection) for name in options.stores]
-    runs += [(name, "off") for name in options.stores
-             if options.unprotected and "off" in DEPLOYMENTS[name].parameters]
+    runs += [
+        (name, "off")
+        for name in options.stores
+        if options.unprotected and "off" in DEPLOYMENTS[name].parameters
+    ]
     prefix, suffix = (UNSHARE, ["--in-namespace"]) if can_partition() else ([], [])
     print(f"To repeat the choice of faults: --seed {options.seed}", flush=True)
-    children = [subprocess.Popen([*DIES_WITH_PARENT, *prefix, sys.executable, *sys.argv, *suffix,
-                                  "--seed", str(options.seed), "--child", *run]) for run in runs]
+    children = [
+        subprocess.Popen(
+            [
+                *DIES_WITH_PARENT,
+                *prefix,
+                sys.executable,
+                *sys.argv,
+                *suffix,
+                "--seed",
+                str(options.seed),
+                "--child",
+                *run,
+            ]
+        )
+        for run in runs
+    ]
     codes = [child.wait() for child in children]
     passed, skipped = codes.count(0), codes.count(SKIPPED)
     print(f"\n{passed} passed, {len(codes) - passed - skipped} failed, {skipped} skipped")

@@ -2,6 +2,7 @@
 """Measures how long each event stops grants, for docs/faults.md and the pages in docs/backends.
 
 All events run at the same time, each on its own store. It takes about 90 s."""
+
 import argparse
 import itertools
 import statistics
@@ -115,8 +116,10 @@ EVENTS = {
     "Sentinel: SENTINEL FAILOVER": (sentinel, lambda s: s.failover()),
     "Sentinel: lossless failover": (sentinel, hand_over),
     "Sentinel: primary restarts empty": (sentinel, lambda s: s.primary().restart_empty()),
-    "Sentinel: a replica and a sentinel hang":
-        (sentinel, lambda s: (s.replicas()[0].pause(), s.sentinels[0].pause())),
+    "Sentinel: a replica and a sentinel hang": (
+        sentinel,
+        lambda s: (s.replicas()[0].pause(), s.sentinels[0].pause()),
+    ),
     "Cluster: primary crashes": (cluster, lambda s: s.primary().kill()),
     "Cluster: primary hangs, 15 s timeout": (lambda: cluster(15000), lambda s: s.primary().pause()),
     "Cluster: CLUSTER FAILOVER": (cluster, lambda s: s.failover()),
@@ -127,11 +130,15 @@ EVENTS = {
     "Cluster: slot moves": (cluster, lambda s: s.reshard()),
     "Sentinel with 15 s: primary crashes": (short_sentinel, lambda s: s.primary().kill()),
     "Sentinel with 15 s: SENTINEL FAILOVER": (short_sentinel, lambda s: s.failover()),
-    "Sentinel with 15 s: primary restarts empty":
-        (short_sentinel, lambda s: s.primary().restart_empty()),
+    "Sentinel with 15 s: primary restarts empty": (
+        short_sentinel,
+        lambda s: s.primary().restart_empty(),
+    ),
     "Cluster with 15 s: primary crashes": (short_cluster, lambda s: s.primary().kill()),
-    "Cluster with 15 s: primary restarts empty":
-        (short_cluster, lambda s: s.primary().restart_empty()),
+    "Cluster with 15 s: primary restarts empty": (
+        short_cluster,
+        lambda s: s.primary().restart_empty(),
+    ),
     "Redlock: two of five hang": (Redlock, lambda s: [node.pause() for node in s.members[:2]]),
     "Redlock: three of five restart empty": (Redlock, lambda s: restart_together(s.members[:3])),
     "PostgreSQL: primary crashes and restarts": (postgresql, lambda s: s.primary().restart()),
@@ -174,8 +181,12 @@ def measure(name):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("words", metavar="WORD", nargs="*",
-                        help='select the events whose name contains one, such as "Cluster:"')
+    parser.add_argument(
+        "words",
+        metavar="WORD",
+        nargs="*",
+        help='select the events whose name contains one, such as "Cluster:"',
+    )
     parser.add_argument("--runs", type=int, default=1, help="report the median of so many runs")
     options = parser.parse_args()
     names = [name for name in EVENTS if any(word in name for word in options.words or [""])]
@@ -185,8 +196,11 @@ def main():
         for name in names:
             stalls_s, kept = zip(*(run.result() for run in runs[name]))
             spread = f" ({min(stalls_s):.1f} to {max(stalls_s):.1f})" if options.runs > 1 else ""
-            print(f"| {name} | {statistics.median(stalls_s):.1f} s{spread} | "
-                  f"{sum(kept)} of {N_HOLDERS * options.runs} |", flush=True)
+            print(
+                f"| {name} | {statistics.median(stalls_s):.1f} s{spread} | "
+                f"{sum(kept)} of {N_HOLDERS * options.runs} |",
+                flush=True,
+            )
 
 
 if __name__ == "__main__":

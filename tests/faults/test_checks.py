@@ -1,4 +1,5 @@
 """Each check accepts valid histories and detects invalid ones. Times here are milliseconds."""
+
 import random
 
 import checks
@@ -24,7 +25,8 @@ def hold(n, start, got, release=None, token=None, key="k.0.0", mode="exclusive",
     token = token or n
     lines = acquire(n, start, key, mode) + [
         (got, f"granted worker{n}.1 {key} {token} 1 {token + age * 1000}"),
-        (got, f"held worker{n}.1 1900")]
+        (got, f"held worker{n}.1 1900"),
+    ]
     if release:
         lines += [(release, f"release worker{n}.1"), (release + 1, f"released worker{n}.1 PAWL_OK")]
     return lines
@@ -39,17 +41,25 @@ def fault(name, target, begin, end, voids=None):
 
 
 def history_of(lines, **settings):
-    history = History(Settings(2 * S, 1500 * MS, True, True, **settings),
-                      [line for line in lines if isinstance(line, Fault)])
-    history.read(f"{ns(line[0])} {line[1]}" for line in [(0, "opened observer 1"), *lines]
-                 if not isinstance(line, Fault))
+    history = History(
+        Settings(2 * S, 1500 * MS, True, True, **settings),
+        [line for line in lines if isinstance(line, Fault)],
+    )
+    history.read(
+        f"{ns(line[0])} {line[1]}"
+        for line in [(0, "opened observer 1"), *lines]
+        if not isinstance(line, Fault)
+    )
     return history.sort()
 
 
 def failed(lines, **settings):
     history = history_of(lines, **settings)
-    return {check.__name__.removeprefix("check_") for check in checks.CHECKS.values()
-            if list(check(history))}
+    return {
+        check.__name__.removeprefix("check_")
+        for check in checks.CHECKS.values()
+        if list(check(history))
+    }
 
 
 FIRST, SECOND = hold(1, 0, 5, 20), hold(2, 10, 22, 30)
@@ -58,8 +68,13 @@ UNRELEASED, AFTER_EXPIRY = hold(1, 0, 5), hold(2, 10, 2050, 2060)
 DOUBLE = "exclusion linearizable"
 FALLING = hold(1, 0, 5, 20, token=9) + hold(2, 30, 32, 40)
 LOSS, CLOCK = fault("restarted_empty", STORE, 22, 23, 23), fault("clock_stepped", STORE, 24, 60, 60)
-JOB = [(0, "acquire run0.1 k.0.0 exclusive 3000 -"), (5, "granted run0.1 k.0.0 1 1 0"),
-       (100, "held run0.1 0"), (2900, "held run0.1 0"), *AFTER_EXPIRY]
+JOB = [
+    (0, "acquire run0.1 k.0.0 exclusive 3000 -"),
+    (5, "granted run0.1 k.0.0 1 1 0"),
+    (100, "held run0.1 0"),
+    (2900, "held run0.1 0"),
+    *AFTER_EXPIRY,
+]
 INNER = FIRST + [(6, "acquire worker1.1.inner k.0.0 exclusive 0 owner1")]
 NO_REPLY = FIRST + refused(2, 0, 5, "EINDETERMINATE") + fault("cut_at_a_byte", "worker2", 0, 3)
 LOST = hold(1, 0, 5) + [(9000, "lost worker1.1 PAWL_ELOST_TAKEN")]
@@ -81,20 +96,30 @@ CASES = {
     "after earlier data loss": (DOUBLE, OVERLAP + fault("restarted_empty", STORE, -99, 15, -90)),
     "after a covered fault": (DOUBLE, OVERLAP + fault("server_paused", STORE, 8, 15)),
     "reply after the next grant": (DOUBLE, hold(1, 0, 300, 400) + hold(2, 10, 250, 350)),
-    "the same after eviction": ("", hold(1, 0, 300, 400) + hold(2, 10, 250, 350)
-                                + fault("locks_evicted", STORE, 200, 240, 240)),
+    "the same after eviction": (
+        "",
+        hold(1, 0, 300, 400) + hold(2, 10, 250, 350) + fault("locks_evicted", STORE, 200, 240, 240),
+    ),
     "token dates the grant": ("exclusion", hold(1, 0, 5, 245) + hold(2, 10, 270, 280, age=200)),
-    "not with a stepped clock": ("", hold(1, 0, 5, 245) + hold(2, 10, 270, 280, age=200)
-                                 + fault("clock_stepped", STORE, 100, 260)),
+    "not with a stepped clock": (
+        "",
+        hold(1, 0, 5, 245)
+        + hold(2, 10, 270, 280, age=200)
+        + fault("clock_stepped", STORE, 100, 260),
+    ),
     "two readers": ("", hold(2, 0, 5, 99, mode="shared") + hold(1, 9, 22, 30, mode="shared")),
     "writer after reader": ("exclusion", hold(1, 0, 5, 200, mode="shared") + SECOND),
     "reader after writer": ("exclusion", hold(1, 0, 5, 200) + hold(2, 9, 22, 30, mode="shared")),
     "two permits": ("", [x for n in (1, 2) for x in hold(n, n, 5, 99, mode="semaphore")]),
-    "three permits": ("exclusion", [x for n in (1, 2, 3)
-                                    for x in hold(n, n, 5, 99, mode="semaphore")]),
+    "three permits": (
+        "exclusion",
+        [x for n in (1, 2, 3) for x in hold(n, n, 5, 99, mode="semaphore")],
+    ),
     "within the minimum hold": ("exclusion", hold(1, 0, 5, 20, mode="min-hold") + SECOND),
-    "held after the next grant": (f"{DOUBLE} loss_notification",
-                                  UNRELEASED + [(2100, "held worker1.1 0")] + AFTER_EXPIRY),
+    "held after the next grant": (
+        f"{DOUBLE} loss_notification",
+        UNRELEASED + [(2100, "held worker1.1 0")] + AFTER_EXPIRY,
+    ),
     "job outlives its lease": (f"{DOUBLE} loss_notification", JOB),
     "job of a paused supervisor": ("", JOB + fault("pawl_run_paused", "run0", 104, 2899)),
     "lower token": ("fencing linearizable", FALLING),
@@ -104,8 +129,13 @@ CASES = {
     "lower token after a clock step": ("fencing linearizable", FALLING + CLOCK),
     "lower token after both": ("", FALLING + LOSS + CLOCK),
     "equal token after both": ("", FIRST + hold(2, 30, 32, 40, token=1) + LOSS + CLOCK),
-    "the client knew the higher one": ("fencing", FALLING + LOSS + CLOCK + [
-        (8, "acquire worker2.1.x x.0.0 exclusive 0 x"), (9, "granted worker2.1.x x.0.0 10 1 0")]),
+    "the client knew the higher one": (
+        "fencing",
+        FALLING
+        + LOSS
+        + CLOCK
+        + [(8, "acquire worker2.1.x x.0.0 exclusive 0 x"), (9, "granted worker2.1.x x.0.0 10 1 0")],
+    ),
     "duplicate order": ("fencing", FIRST + [(0, "problem order placed twice")]),
     "re-entry": ("", INNER + [(7, "granted worker1.1.inner k.0.0 1 2 0")]),
     "re-entry counted twice": ("counts", INNER + [(7, "granted worker1.1.inner k.0.0 1 3 0")]),
@@ -114,8 +144,10 @@ CASES = {
     "store has no expiry": ("counts", FIRST + [(9, "listed k.0.0 owner1 1 -1 1 1")]),
     "store has two holders": ("counts", FIRST + [(9, "listed k.0.0 owner1 1 500 2 1")]),
     "takeover": ("", UNRELEASED + AFTER_EXPIRY + fault("client_killed", "worker1", 50, 60)),
-    "late takeover": ("waits", UNRELEASED + hold(2, 10, 4000, 4001)
-                      + fault("client_killed", "worker1", 50, 60)),
+    "late takeover": (
+        "waits",
+        UNRELEASED + hold(2, 10, 4000, 4001) + fault("client_killed", "worker1", 50, 60),
+    ),
     "late handoff": ("waits", FIRST + hold(2, 10, 1900, 1901)),
     "late handoff in a stall": ("", FIRST + hold(2, 10, 1900, 1901) + fault(STALL, STORE, 9, 400)),
     "all waiters woken": ("waits", FIRST + SECOND + [(99, f"quiet {ns(0)} 50")]),
@@ -168,36 +200,48 @@ def test_write_of_a_paused_holder(token, stale):
 
 
 def test_logs_are_searched_for_secrets_and_crashes():
-    assert list(bad_output("connected\nredis://u:s3cret@host\ndouble free", {"s3cret"})) \
-        == ["a secret in the output", "double free"]
+    assert list(bad_output("connected\nredis://u:s3cret@host\ndouble free", {"s3cret"})) == [
+        "a secret in the output",
+        "double free",
+    ]
 
 
 def test_exhaustive_search_agrees_with_the_fast_check():
     for got in range(12, 300, 10):
         grants = history_of(hold(1, 0, 5, 200) + hold(2, 10, got, 400)).grants["k.0.0"]
         steps = linear.steps_of(grants, [], lambda op: op.until)
-        assert linear.exhaustive(steps) == (not linear.fast(grants, lambda op: op.until)) \
+        assert (
+            linear.exhaustive(steps)
+            == (not linear.fast(grants, lambda op: op.until))
             == (got >= 200)
+        )
 
 
-@pytest.mark.parametrize("name, value, bad", [
-    ("memory_mb x", lambda hour, noise: 10 + 1.5 * hour + noise, True),
-    ("memory_mb x", lambda hour, noise: 10 + 0.3 * hour + noise / 2, False),
-    ("memory_mb x", lambda hour, noise: 10 + min(8 * hour, 1.4), False),  # warm-up
-    ("fds x", lambda hour, noise: 20 + (hour > 0.5), True),
-    ("fds x", lambda hour, noise: 20 + int(4 * noise), False),
-    ("threads x", lambda hour, noise: 7, False),
-    ("keys x", lambda hour, noise: 100 + 20 * (noise + hour), True),
-    # The scheduling delay is (1 + hour) * (1 + 3 * noise).
-    ("p99_ms x", lambda hour, noise: (1 + hour) * (1 + 3 * noise), False),
-    ("p99_ms x", lambda hour, noise: (1 + hour) ** 2 * (1 + 3 * noise), True),
-])
+@pytest.mark.parametrize(
+    "name, value, bad",
+    [
+        ("memory_mb x", lambda hour, noise: 10 + 1.5 * hour + noise, True),
+        ("memory_mb x", lambda hour, noise: 10 + 0.3 * hour + noise / 2, False),
+        ("memory_mb x", lambda hour, noise: 10 + min(8 * hour, 1.4), False),  # warm-up
+        ("fds x", lambda hour, noise: 20 + (hour > 0.5), True),
+        ("fds x", lambda hour, noise: 20 + int(4 * noise), False),
+        ("threads x", lambda hour, noise: 7, False),
+        ("keys x", lambda hour, noise: 100 + 20 * (noise + hour), True),
+        # The scheduling delay is (1 + hour) * (1 + 3 * noise).
+        ("p99_ms x", lambda hour, noise: (1 + hour) * (1 + 3 * noise), False),
+        ("p99_ms x", lambda hour, noise: (1 + hour) ** 2 * (1 + 3 * noise), True),
+    ],
+)
 def test_trends(name, value, bad):
     history, rng = history_of([]), random.Random(1)
     for second in range(0, 2700, 5):
         hour, noise = second / 3600, rng.random()
-        history.samples.append((second * S, {
-            name: value(hour, noise), "scheduling_delay_ms": (1 + hour) * (1 + 3 * noise)}))
+        history.samples.append(
+            (
+                second * S,
+                {name: value(hour, noise), "scheduling_delay_ms": (1 + hour) * (1 + 3 * noise)},
+            )
+        )
     assert bool(list(trends.check(history))) == bad
     assert len(list(trends.report(history))) == 1
 

@@ -1,4 +1,5 @@
 """Short runs on real servers. Without root they leave out the faults that need it."""
+
 import subprocess
 import sys
 from pathlib import Path
@@ -11,8 +12,9 @@ SKIPPED = 77
 
 
 def run(*args):
-    code = subprocess.call([sys.executable, Path(__file__).with_name("run.py"), "--seed", "589",
-                            *args])
+    code = subprocess.call(
+        [sys.executable, Path(__file__).with_name("run.py"), "--seed", "589", *args]
+    )
     if code == SKIPPED:
         pytest.skip("the store's server is not installed; run ./dev install")
     assert code == 0
@@ -20,9 +22,13 @@ def run(*args):
 
 # Two at a time. More would overload a small machine, and the checks would report the slow replies
 # as errors without a fault.
-@pytest.mark.parametrize("store", [
-    pytest.param(name, marks=pytest.mark.xdist_group(f"faults{i % 2}"))
-    for i, name in enumerate(DEPLOYMENTS)])
+@pytest.mark.parametrize(
+    "store",
+    [
+        pytest.param(name, marks=pytest.mark.xdist_group(f"faults{i % 2}"))
+        for i, name in enumerate(DEPLOYMENTS)
+    ],
+)
 def test_guarantees_hold_under_faults(store):
     run("--store", store, "--minutes", "2" if store == "redis" else "0.75")
 

@@ -1,4 +1,5 @@
 """Detects growth and slowdown in the samples of a soak run."""
+
 import bisect
 import collections
 import math
@@ -40,8 +41,10 @@ def series(history):
 
 
 def block_means(values, n):
-    return [statistics.fmean(values[len(values) * i // n:len(values) * (i + 1) // n])
-            for i in range(n)]
+    return [
+        statistics.fmean(values[len(values) * i // n : len(values) * (i + 1) // n])
+        for i in range(n)
+    ]
 
 
 def grows(name, points):

@@ -1,4 +1,5 @@
 """The clients: workers, `pawl run` loops and order services."""
+
 import binascii
 import collections
 import contextlib
@@ -19,8 +20,10 @@ from stores.base import Member, free_port, process_tree
 
 WORKER = f"{BUILD}/tests/faults/worker"
 VALGRIND = [f"{SOURCE}/tools/valgrind.sh"] * (os.environ.get("PAWL_SANITIZE") == "valgrind")
-CRASH = re.compile(r"Sanitizer|runtime error:|^==\d+== |[Aa]ssert(?!_held)|"
-                   r"double free|panic:|stack smashing|Segmentation|REDIS BUG REPORT")
+CRASH = re.compile(
+    r"Sanitizer|runtime error:|^==\d+== |[Aa]ssert(?!_held)|"
+    r"double free|panic:|stack smashing|Segmentation|REDIS BUG REPORT"
+)
 STOCK = 10**9
 LONG = f"{HOT_SHARD}long"
 
@@ -31,7 +34,8 @@ LONG = f"{HOT_SHARD}long"
 #   wait_ms, hold_ms, idle_ms: upper bounds of random durations
 #   record_every: only every nth operation enters the history. Use 1 for a contended name.
 Caller = collections.namedtuple(
-    "Caller", "api mode name n_names rotate_s wait_ms hold_ms idle_ms record_every", defaults=[1])
+    "Caller", "api mode name n_names rotate_s wait_ms hold_ms idle_ms record_every", defaults=[1]
+)
 
 
 def contending_callers(number, lease_ms):
@@ -46,17 +50,21 @@ def contending_callers(number, lease_ms):
         Caller("blocking", "shared", f"{HOT_SHARD}mixed", 1, 0, 3000, 400, 800),
         Caller("reopening", "multi-key", f"{HOT_SHARD}mixed", 1, 0, 3000, 200, 800),
         Caller("blocking", "semaphore", f"{HOT_SHARD}permits", 1, 0, 3000, lease_ms // 2, 800),
-        Caller("blocking", "min-hold", f"{HOT_SHARD}cron", 1, 0, 3000, 100, 2000)]
+        Caller("blocking", "min-hold", f"{HOT_SHARD}cron", 1, 0, 3000, 100, 2000),
+    ]
 
 
 def soak_callers(number, lease_ms):
     """Most operations are uncontended, and only a sample of those is recorded."""
     return [
-        *[Caller("async", "exclusive", f"own{number}-{i}", 16, 0, 0, 100, 2000, 10)
-          for i in range(28)],
+        *[
+            Caller("async", "exclusive", f"own{number}-{i}", 16, 0, 0, 100, 2000, 10)
+            for i in range(28)
+        ],
         *[Caller("async", "exclusive", "contended", 8, 0, 5000, 400, 4000)] * 3,
         *[Caller("reopening", "exclusive", "contended", 8, 0, 5000, 400, 2000)] * 2,
-        Caller("blocking", "exclusive", LONG, 3, 0, lease_ms, 3 * lease_ms, 2000)]
+        Caller("blocking", "exclusive", LONG, 3, 0, lease_ms, 3 * lease_ms, 2000),
+    ]
 
 
 def bad_output(text, secrets):
@@ -81,8 +89,12 @@ class Client(Member):
 
     def __init__(self, workload, name):
         # glibc's per-thread caches grow for hours and would look like a leak.
-        super().__init__([], workload.folder / f"{name}.log", lambda: True,
-                         {"GLIBC_TUNABLES": "glibc.malloc.tcache_count=0"})
+        super().__init__(
+            [],
+            workload.folder / f"{name}.log",
+            lambda: True,
+            {"GLIBC_TUNABLES": "glibc.malloc.tcache_count=0"},
+        )
         self.workload, self.name, self.generation = workload, name, 0
         self.rng = random.Random(f"{workload.seed} {name}")
         self.events = workload.folder / f"{name}.events"
@@ -97,9 +109,14 @@ class Client(Member):
         self.argv = [str(word) for word in self.command(f"{self.name}.{self.generation}")]
         with self.log.open("ab") as log, self.events.open("ab") as events:
             self.process = subprocess.Popen(
-                DIES_WITH_PARENT + self.argv, stdin=subprocess.DEVNULL, stderr=log, env=self.env,
-                stdout=log if isinstance(self, Service) else events, start_new_session=True,
-                **self.options)
+                DIES_WITH_PARENT + self.argv,
+                stdin=subprocess.DEVNULL,
+                stderr=log,
+                env=self.env,
+                stdout=log if isinstance(self, Service) else events,
+                start_new_session=True,
+                **self.options,
+            )
 
     def kill(self):
         if self.process and not self.running:
@@ -119,15 +136,25 @@ class Worker(Client):
         self.callers = [" ".join(map(str, caller)) for caller in callers]
 
     def command(self, process):
-        return [*VALGRIND, WORKER, self.url, process, self.rng.randrange(1 << 30), self.lease_ms,
-                *self.callers]
+        return [
+            *VALGRIND,
+            WORKER,
+            self.url,
+            process,
+            self.rng.randrange(1 << 30),
+            self.lease_ms,
+            *self.callers,
+        ]
 
     def wait_ready(self):
         """Until then, a signal would end the process."""
         size, line = self.events.stat().st_size, f"opened {self.name}.{self.generation} ".encode()
         with self.events.open("rb") as file:
-            await_true(lambda: file.seek(max(0, size - 10**6)) >= 0 and line in file.read(),
-                       f"the start of {self.name}", 60)
+            await_true(
+                lambda: file.seek(max(0, size - 10**6)) >= 0 and line in file.read(),
+                f"the start of {self.name}",
+                60,
+            )
 
 
 class Runner(Client):
@@ -135,9 +162,21 @@ class Runner(Client):
 
     def command(self, process):
         self.record("acquire", process, f"{HOT_SHARD}short.0.0 exclusive 2000 -")
-        return [f"{BUILD}/bin/pawl", "run", "--wait", "2s", "--lease", f"{self.lease_ms}ms",
-                "--grace", "200ms", f"{HOT_SHARD}short.0.0", "--",
-                WORKER, process, self.rng.randrange(100)]
+        return [
+            f"{BUILD}/bin/pawl",
+            "run",
+            "--wait",
+            "2s",
+            "--lease",
+            f"{self.lease_ms}ms",
+            "--grace",
+            "200ms",
+            f"{HOT_SHARD}short.0.0",
+            "--",
+            WORKER,
+            process,
+            self.rng.randrange(100),
+        ]
 
     def record(self, *words):
         with self.events.open("a") as file:
@@ -161,18 +200,39 @@ class Service(Client):
     def command(self, _process):
         self.port = free_port()
         self.ready = lambda: self.request("GET", "/api/stock/default")[0]
-        return [f"{BUILD}/bin/pawl-orders", "--port", 0, "--own-port", self.port, "--url", self.url,
-                "--db", self.workload.folder / "orders.db", "--instance", self.name,
-                "--lease-ms", self.lease_ms, "--wait-ms", 2000, "--work-ms", 5,
-                "--log-level", "warn", *["--stock", f"default={STOCK}"] * (self.generation == 1)]
+        return [
+            f"{BUILD}/bin/pawl-orders",
+            "--port",
+            0,
+            "--own-port",
+            self.port,
+            "--url",
+            self.url,
+            "--db",
+            self.workload.folder / "orders.db",
+            "--instance",
+            self.name,
+            "--lease-ms",
+            self.lease_ms,
+            "--wait-ms",
+            2000,
+            "--work-ms",
+            5,
+            "--log-level",
+            "warn",
+            *["--stock", f"default={STOCK}"] * (self.generation == 1),
+        ]
 
     def request(self, method, path, body=None):
         """Return the status and the decoded response. The status is 0 if there is no response."""
         connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=8)
-        with contextlib.closing(connection), \
-                contextlib.suppress(OSError, ValueError, http.client.HTTPException):
-            connection.request(method, path, body and json.dumps(body),
-                               {"Content-Type": "application/json"})
+        with (
+            contextlib.closing(connection),
+            contextlib.suppress(OSError, ValueError, http.client.HTTPException),
+        ):
+            connection.request(
+                method, path, body and json.dumps(body), {"Content-Type": "application/json"}
+            )
             response = connection.getresponse()
             return response.status, json.load(response)
         return 0, {}
@@ -181,8 +241,9 @@ class Service(Client):
         """Retry the order until it is placed, and return its token."""
         for _ in range(600):
             start = now()
-            status, reply = self.request("POST", "/api/order/submit",
-                                         {"orderId": order, "userId": "u"})
+            status, reply = self.request(
+                "POST", "/api/order/submit", {"orderId": order, "userId": "u"}
+            )
             self.workload.record("order", start, self.name, status)
             if status == 200:
                 return reply["token"]
@@ -201,8 +262,9 @@ class Workload:
         self.events = (folder / "harness.events").open("ab", buffering=0)
         self.stopping = threading.Event()
         callers = soak_callers if soak else contending_callers
-        self.workers = [Worker(self, f"worker{i}", callers(i, deployment.lease_s * 1000))
-                        for i in range(4)]
+        self.workers = [
+            Worker(self, f"worker{i}", callers(i, deployment.lease_s * 1000)) for i in range(4)
+        ]
         self.runners = [Runner(self, f"run{i}") for i in range(0 if soak else 2)]
         self.services = [Service(self, f"orders{i}") for i in range(2)]
         self.clients = self.workers + self.runners + self.services

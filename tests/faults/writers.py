@@ -3,6 +3,7 @@
 Each transaction reads the length of a ledger, and appends that position with its token. A stale
 write shows as a repeated position or a falling token.
 """
+
 import collections
 import contextlib
 import random
@@ -60,8 +61,10 @@ def write_until_stopped(workload, number):
     lease_ms, n_locks = deployment.lease_s * 1000, 0
     with Actor(deployment.store.url) as client:
         while not workload.stopping.wait(0.1):
-            with contextlib.suppress(psycopg2.OperationalError, psycopg2.InterfaceError), \
-                    contextlib.closing(psycopg2.connect(deployment.database_url)) as database:
+            with (
+                contextlib.suppress(psycopg2.OperationalError, psycopg2.InterfaceError),
+                contextlib.closing(psycopg2.connect(deployment.database_url)) as database,
+            ):
                 writer = Writer(client, database.cursor(), rng, deployment.lease_s)
                 while not workload.stopping.wait(0.1):
                     op = str(n_locks := n_locks + 1)
@@ -69,7 +72,8 @@ def write_until_stopped(workload, number):
                     if (grant := client.got(op, limit=60)).result != "PAWL_OK":
                         continue
                     try:
-                        workload.record("write", append(writer, grant.token,
-                                                        deployment.protection != "off"))
+                        workload.record(
+                            "write", append(writer, grant.token, deployment.protection != "off")
+                        )
                     finally:
                         client.release(op)

@@ -3,6 +3,7 @@
 Unprintable bytes are escaped as \\n, \\r, \\t or \\xNN. Lines starting with '#' are comments.
 Hand-written inputs come before MARK, and generated ones after it.
 """
+
 import os
 import re
 
@@ -12,8 +13,9 @@ LONG = {"n": b"\n", "r": b"\r", "t": b"\t", "\\": b"\\"}
 
 
 def escape(data):
-    text = "".join(SHORT.get(byte) or (chr(byte) if 32 <= byte < 127 else f"\\x{byte:02x}")
-                   for byte in data)
+    text = "".join(
+        SHORT.get(byte) or (chr(byte) if 32 <= byte < 127 else f"\\x{byte:02x}") for byte in data
+    )
     if text.startswith("#"):
         text = "\\x23" + text[1:]
     return text[:-1] + "\\x20" if text.endswith(" ") else text
@@ -21,15 +23,17 @@ def escape(data):
 
 def unescape(line):
     parts = re.findall(r"\\x([0-9a-f]{2})|\\([nrt\\])|([^\\]+)", line)
-    return b"".join(bytes.fromhex(code) if code else LONG[name] if name else text.encode()
-                    for code, name, text in parts)
+    return b"".join(
+        bytes.fromhex(code) if code else LONG[name] if name else text.encode()
+        for code, name, text in parts
+    )
 
 
 def read(path):
     """Return (hand-written lines, all inputs)."""
     with open(path, encoding="ascii") as file:
         lines = file.read().splitlines()
-    own = lines[:lines.index(MARK)] if MARK in lines else lines
+    own = lines[: lines.index(MARK)] if MARK in lines else lines
     return own, [unescape(line) for line in lines if not line.startswith("#")]
 
 
@@ -48,7 +52,10 @@ def pack(folder, path):
     for name in os.listdir(folder):
         with open(os.path.join(folder, name), "rb") as file:
             found.add(file.read())
-    lines = own + [MARK] + [escape(data)
-                            for data in sorted(found - known, key=lambda data: (len(data), data))]
+    lines = (
+        own
+        + [MARK]
+        + [escape(data) for data in sorted(found - known, key=lambda data: (len(data), data))]
+    )
     with open(path, "w", encoding="ascii") as file:
         file.write("\n".join(lines) + "\n")

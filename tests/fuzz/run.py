@@ -4,6 +4,7 @@
 Each target starts from its corpus and the inputs of earlier runs in BUILD. A failing input is
 printed as a line for corpus/TARGET.txt. --keep saves a minimized corpus to that file.
 """
+
 import argparse
 import glob
 import os
@@ -34,9 +35,16 @@ class Target:
 
     def call(self, *args):
         environment = dict(os.environ, UBSAN_OPTIONS="halt_on_error=1:print_stacktrace=1")
-        return subprocess.run([self.program, *args], env=environment, stdin=subprocess.DEVNULL,
-                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
-                              errors="replace", check=False).stdout
+        return subprocess.run(
+            [self.program, *args],
+            env=environment,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            errors="replace",
+            check=False,
+        ).stdout
 
     def run(self, minutes):
         """Return True if the fuzzer found no failure."""
@@ -44,13 +52,23 @@ class Target:
         os.makedirs(self.faults)
         corpus.unpack(self.corpus_file, self.inputs)
         words = os.path.join(HERE, "words", self.name + ".dict")
-        out = self.call(*LIMITS, f"-max_total_time={int(minutes * 60)}", "-print_final_stats=1",
-                        "-max_len=2048", f"-artifact_prefix={self.faults}", "-reload=0",
-                        *([f"-dict={words}"] if os.path.exists(words) else []), self.inputs)
+        out = self.call(
+            *LIMITS,
+            f"-max_total_time={int(minutes * 60)}",
+            "-print_final_stats=1",
+            "-max_len=2048",
+            f"-artifact_prefix={self.faults}",
+            "-reload=0",
+            *([f"-dict={words}"] if os.path.exists(words) else []),
+            self.inputs,
+        )
         faults = sorted(glob.glob(self.faults + "*"))
-        print(f"{self.name:10} {number(r'stat::number_of_executed_units: *([0-9]+)', out):>10} "
-              f"executions, {number(r'cov: ([0-9]+)', out):5} edges, "
-              f"{len(os.listdir(self.inputs)):5} inputs, {len(faults)} faults", flush=True)
+        print(
+            f"{self.name:10} {number(r'stat::number_of_executed_units: *([0-9]+)', out):>10} "
+            f"executions, {number(r'cov: ([0-9]+)', out):5} edges, "
+            f"{len(os.listdir(self.inputs)):5} inputs, {len(faults)} faults",
+            flush=True,
+        )
         for path in faults:
             self.print_failure(path)
         if "stat::number_of_executed_units" not in out:
@@ -76,8 +94,9 @@ def main():
     parser = argparse.ArgumentParser(prog="./dev fuzz", description="Run fuzz targets.")
     parser.add_argument("build", help=argparse.SUPPRESS)
     parser.add_argument("--minutes", type=float, default=1, help="per target (default: 1)")
-    parser.add_argument("--keep", action="store_true",
-                        help="save the minimized corpus in tests/fuzz/corpus")
+    parser.add_argument(
+        "--keep", action="store_true", help="save the minimized corpus in tests/fuzz/corpus"
+    )
     parser.add_argument("targets", nargs="*", metavar="TARGET", help="of: " + " ".join(names))
     options = parser.parse_intermixed_args()
     for name in options.targets:

@@ -1,4 +1,5 @@
 """A pawl client in a process of its own. actor.c lists its commands."""
+
 import os
 import signal
 import subprocess
@@ -42,8 +43,13 @@ class Actor:
         self.events = []
         self.changed = threading.Condition()
         self.sent = 0
-        self.process = subprocess.Popen([ACTOR, url, *options], stdin=subprocess.PIPE,
-                                        stdout=subprocess.PIPE, text=True, bufsize=1)
+        self.process = subprocess.Popen(
+            [ACTOR, url, *options],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+            bufsize=1,
+        )
         self.thread = threading.Thread(target=self.read, daemon=True)
         self.thread.start()
         self.wait("ready")
@@ -60,8 +66,9 @@ class Actor:
 
     def find(self, kind, name=None):
         with self.changed:
-            return [event for event in self.events
-                    if event.kind == kind and name in (None, event.name)]
+            return [
+                event for event in self.events if event.kind == kind and name in (None, event.name)
+            ]
 
     def wait(self, kind, name=None, n=1, limit=None):
         """Wait for the n-th event with this kind and name, and return it."""

@@ -1,4 +1,5 @@
 """Headless Chromium for the tests of web pages."""
+
 import contextlib
 
 import pytest
@@ -12,13 +13,22 @@ def chromium(language="en", size=(1200, 800)):
     webdriver = pytest.importorskip("selenium.webdriver")
     options = webdriver.ChromeOptions()
     options.binary_location = find_program("chromium", "chromium-browser")
-    for flag in ("headless", "no-sandbox", "disable-gpu", "disable-dev-shm-usage",
-                 "no-proxy-server", "hide-scrollbars", f"accept-lang={language}",
-                 "host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost"):
+    for flag in (
+        "headless",
+        "no-sandbox",
+        "disable-gpu",
+        "disable-dev-shm-usage",
+        "no-proxy-server",
+        "hide-scrollbars",
+        f"accept-lang={language}",
+        "host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost",
+    ):
         options.add_argument("--" + flag)
     options.ignore_local_proxy_environment_variables()
     service = webdriver.chrome.service.Service(find_program("chromedriver"))
     with webdriver.Chrome(service=service, options=options) as driver:
-        driver.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", {
-            "width": size[0], "height": size[1], "deviceScaleFactor": 1, "mobile": False})
+        driver.execute_cdp_cmd(
+            "Emulation.setDeviceMetricsOverride",
+            {"width": size[0], "height": size[1], "deviceScaleFactor": 1, "mobile": False},
+        )
         yield driver

@@ -1,4 +1,5 @@
 """Paths and small helpers shared by all Python tests."""
+
 import ctypes
 import os
 import re

@@ -1,4 +1,5 @@
 """Runs the conformance program, and pauses the store when the program asks for it."""
+
 import os
 import re
 import subprocess
@@ -33,8 +34,11 @@ def documented_capabilities(store):
     page = Path(SOURCE, "docs/backends/README.md").read_text("utf-8").split("## Capabilities")[1]
     header, *rows = (line.strip("| ").split(" | ") for line in re.findall(r"^\| .*", page, re.M))
     column = [name.lower() for name in header].index(type(store).__name__.lower())
-    bits = dict(re.findall(r"#define (PAWL_CAP_\w+) +(0x\w+)u",
-                           Path(SOURCE, "include/pawl.h").read_text("utf-8")))
+    bits = dict(
+        re.findall(
+            r"#define (PAWL_CAP_\w+) +(0x\w+)u", Path(SOURCE, "include/pawl.h").read_text("utf-8")
+        )
+    )
     return sum(int(bits[row[1].strip("`")], 16) for row in rows if row[column] == "yes")
 
 
@@ -43,14 +47,24 @@ def run(command, store, timeout_s, case, may_pause, env=None):
 
     Return the exit code and the output. conformance/fixture.c describes the controller's protocol.
     """
-    env = dict(ENVIRONMENT, **env or {}, PAWL_TEST_CASE=case,
-               PAWL_TEST_CAPABILITIES=str(documented_capabilities(store)))
+    env = dict(
+        ENVIRONMENT,
+        **env or {},
+        PAWL_TEST_CASE=case,
+        PAWL_TEST_CAPABILITIES=str(documented_capabilities(store)),
+    )
     if may_pause:
         env["PAWL_TEST_CONTROLLER"] = "1"
     output = ""
-    with subprocess.Popen([*command, store.url], env=env, stdin=subprocess.PIPE,
-                          stdout=subprocess.PIPE, stderr=subprocess.STDOUT, errors="replace",
-                          bufsize=1) as process:
+    with subprocess.Popen(
+        [*command, store.url],
+        env=env,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        errors="replace",
+        bufsize=1,
+    ) as process:
         timeout = threading.Timer(timeout_s, process.kill)
         timeout.start()
         for line in process.stdout:

@@ -1,4 +1,5 @@
 """Finds the .NET SDK and builds projects into the build folder."""
+
 import fcntl
 import functools
 import os
@@ -12,11 +13,16 @@ from cases import BUILD, DIES_WITH_PARENT, SOURCE, VERSION
 
 ARTIFACTS = Path(BUILD, "dotnet")
 NUGET_CACHE = ARTIFACTS / ".nuget/packages"
-ENVIRONMENT = {"DOTNET_CLI_TELEMETRY_OPTOUT": "1", "DOTNET_NOLOGO": "1",
-               "NUGET_PACKAGES": str(NUGET_CACHE),
-               "DOTNET_CLI_HOME": str(ARTIFACTS), "DOTNET_GENERATE_ASPNET_CERTIFICATE": "0",
-               "DOTNET_CLI_WORKLOAD_UPDATE_NOTIFY_DISABLE": "1", "DOTNET_EnableDiagnostics": "0",
-               "DOTNET_SYSTEM_GLOBALIZATION_INVARIANT": "1"}
+ENVIRONMENT = {
+    "DOTNET_CLI_TELEMETRY_OPTOUT": "1",
+    "DOTNET_NOLOGO": "1",
+    "NUGET_PACKAGES": str(NUGET_CACHE),
+    "DOTNET_CLI_HOME": str(ARTIFACTS),
+    "DOTNET_GENERATE_ASPNET_CERTIFICATE": "0",
+    "DOTNET_CLI_WORKLOAD_UPDATE_NOTIFY_DISABLE": "1",
+    "DOTNET_EnableDiagnostics": "0",
+    "DOTNET_SYSTEM_GLOBALIZATION_INVARIANT": "1",
+}
 NUGET_UNREACHABLE = "error NU1301"
 RUN_ID = os.environ.get("PYTEST_XDIST_TESTRUNUID") or uuid.uuid4().hex
 
@@ -38,20 +44,36 @@ def find():
 
 def run(*arguments, env=None, **options):
     """Run dotnet and return its output. Fail with the output unless it succeeds."""
-    done = subprocess.run([*DIES_WITH_PARENT, find(), *map(str, arguments)], encoding="utf-8",
-                          env={**os.environ, **ENVIRONMENT, **(env or {})}, capture_output=True,
-                          check=False, **options)
+    done = subprocess.run(
+        [*DIES_WITH_PARENT, find(), *map(str, arguments)],
+        encoding="utf-8",
+        env={**os.environ, **ENVIRONMENT, **(env or {})},
+        capture_output=True,
+        check=False,
+        **options,
+    )
     assert done.returncode == 0, f"exit status {done.returncode}\n{done.stdout}{done.stderr}"
     return done.stdout
 
 
 def msbuild(verb, project, *arguments, artifacts=ARTIFACTS, env=None):
     """Run `dotnet build` or `dotnet pack` without leaving a build server behind."""
-    run(verb, Path(SOURCE, project), "-c", "Release", "--artifacts-path", artifacts, "-m:1",
-        "--disable-build-servers", "-p:TreatWarningsAsErrors=true", "-p:NuGetAudit=false",
+    run(
+        verb,
+        Path(SOURCE, project),
+        "-c",
+        "Release",
+        "--artifacts-path",
+        artifacts,
+        "-m:1",
+        "--disable-build-servers",
+        "-p:TreatWarningsAsErrors=true",
+        "-p:NuGetAudit=false",
         "-p:EnableSourceControlManagerQueries=false",
-        f"-p:PawlLibrary={Path(BUILD, 'lib/libpawl.so.0').resolve()}", *arguments,
-        env={"DOTNET_TieredPGO": "0", "DOTNET_gcServer": "0", **(env or {})})
+        f"-p:PawlLibrary={Path(BUILD, 'lib/libpawl.so.0').resolve()}",
+        *arguments,
+        env={"DOTNET_TieredPGO": "0", "DOTNET_gcServer": "0", **(env or {})},
+    )
 
 
 def build(project):
@@ -88,8 +110,9 @@ class Application:
         self.folder, self.output = folder, folder / "out"
         for earlier in NUGET_CACHE.glob("pawl*"):  # it has the same version number
             shutil.rmtree(earlier)
-        references = "".join(f'<PackageReference Include="{name}" Version="[{VERSION}]" />'
-                             for name in packages)
+        references = "".join(
+            f'<PackageReference Include="{name}" Version="[{VERSION}]" />' for name in packages
+        )
         (folder / "Program.cs").write_text(code, "utf-8")
         (folder / "app.csproj").write_text(f"""
 <Project Sdk="Microsoft.NET.Sdk{".Web" if "Pawl.AspNetCore" in packages else ""}">

@@ -1,4 +1,5 @@
 """Emulates Envoy's redis_proxy filter, as versions 1.36 and 1.40 were observed to reply."""
+
 import contextlib
 import socketserver
 import threading
@@ -31,11 +32,14 @@ class Connection(socketserver.StreamRequestHandler):
 
     def handle(self):
         with contextlib.suppress(OSError), contextlib.ExitStack() as stack:
-            upstreams = [stack.enter_context(one.client(timeout=None))
-                         for one in self.server.upstreams]
+            upstreams = [
+                stack.enter_context(one.client(timeout=None)) for one in self.server.upstreams
+            ]
             while line := self.rfile.readline():
-                words = [self.rfile.read(int(self.rfile.readline()[1:]) + 2)[:-2]
-                         for _ in range(int(line[1:]))]
+                words = [
+                    self.rfile.read(int(self.rfile.readline()[1:]) + 2)[:-2]
+                    for _ in range(int(line[1:]))
+                ]
                 self.wfile.write(encode(self.reply(words, upstreams)))
 
     def reply(self, words, upstreams):

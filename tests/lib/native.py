@@ -4,6 +4,7 @@ A program appears under its first source file. Each cmocka case is a separate te
 own process (see select_case.c), for example tests/unit/test_map.c::CASE. Any other program is one
 test, which passes with exit code 0 and is skipped with 77.
 """
+
 import functools
 import json
 import os
@@ -18,20 +19,30 @@ from cases import BUILD, DIES_WITH_PARENT
 
 EXIT_SKIPPED = 77
 SANITIZER = os.environ.get("PAWL_SANITIZE")
-VALGRIND = ["valgrind", "-q", "--error-exitcode=99", "--leak-check=full",
-            "--show-leak-kinds=definite,indirect", "--errors-for-leak-kinds=definite,indirect",
-            "--child-silent-after-fork=yes"]
+VALGRIND = [
+    "valgrind",
+    "-q",
+    "--error-exitcode=99",
+    "--leak-check=full",
+    "--show-leak-kinds=definite,indirect",
+    "--errors-for-leak-kinds=definite,indirect",
+    "--child-silent-after-fork=yes",
+]
 WRAPPER = DIES_WITH_PARENT + (VALGRIND if SANITIZER == "valgrind" else [])
 
 
 @functools.cache
 def meson_tests():
     """Map the first source file of each test program to Meson's descriptions of its tests."""
+
     def introspect(what):
         return json.loads(Path(BUILD, f"meson-info/intro-{what}.json").read_bytes())
 
-    sources = {target["filename"][0]: target["target_sources"][0]["sources"]
-               for target in introspect("targets") if target["type"] == "executable"}
+    sources = {
+        target["filename"][0]: target["target_sources"][0]["sources"]
+        for target in introspect("targets")
+        if target["type"] == "executable"
+    }
     tests = {}
     for test in introspect("tests"):
         if test["cmd"][0] in sources:
@@ -45,8 +56,9 @@ def list_cases(command):
     if not program.exists() or b"PAWL_TEST_LIST" not in program.read_bytes():
         return []
     output = subprocess.check_output(command, env=dict(os.environ, PAWL_TEST_LIST="1"), text=True)
-    return sorted({line.removeprefix("case: ") for line in output.splitlines()
-                   if line.startswith("case: ")})
+    return sorted(
+        {line.removeprefix("case: ") for line in output.splitlines() if line.startswith("case: ")}
+    )
 
 
 def run_program(command, case=None, env=None):
@@ -55,8 +67,14 @@ def run_program(command, case=None, env=None):
     # A pipe would block for as long as any descendant of a crashed test keeps it open.
     with tempfile.TemporaryFile("w+", errors="replace") as log:
         try:
-            code = subprocess.call([*WRAPPER, *command], env=env, cwd=BUILD,
-                                   stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+            code = subprocess.call(
+                [*WRAPPER, *command],
+                env=env,
+                cwd=BUILD,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+            )
         finally:
             log.seek(0)
             output = log.read()

@@ -1,4 +1,5 @@
 """Runs instances of the order service and sends requests to them."""
+
 import collections
 import contextlib
 import http.client
@@ -42,9 +43,24 @@ class Instance(Member):
     def __init__(self, folder, url, name, *args, env=None):
         self.name, self.port = name, free_port()
         super().__init__(
-            [PROGRAM, "--port", 0, "--own-port", self.port, "--url", url, "--instance", name,
-             "--db", Path(folder, "orders.db"), *args], Path(folder, f"{name}.log"),
-            lambda: f" pid={self.pid}\n" in self.output(), env)
+            [
+                PROGRAM,
+                "--port",
+                0,
+                "--own-port",
+                self.port,
+                "--url",
+                url,
+                "--instance",
+                name,
+                "--db",
+                Path(folder, "orders.db"),
+                *args,
+            ],
+            Path(folder, f"{name}.log"),
+            lambda: f" pid={self.pid}\n" in self.output(),
+            env,
+        )
 
     def output(self):
         return self.log.read_text("utf-8", "replace")
@@ -67,8 +83,10 @@ class Instance(Member):
     def send(self, order, **fields):
         """Submit an order without waiting. Pass the returned socket to read_reply()."""
         body = json.dumps({"orderId": str(order), "userId": "u001", **fields})
-        return self.send_raw(f"POST {SUBMIT} HTTP/1.1\r\nHost: t\r\nContent-Length: {len(body)}\r\n"
-                             f"Content-Type: application/json\r\n\r\n{body}")
+        return self.send_raw(
+            f"POST {SUBMIT} HTTP/1.1\r\nHost: t\r\nContent-Length: {len(body)}\r\n"
+            f"Content-Type: application/json\r\n\r\n{body}"
+        )
 
     def submit(self, order, **fields):
         return read_reply(self.send(order, **fields))

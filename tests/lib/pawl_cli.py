@@ -1,4 +1,5 @@
 """Runs the pawl command. `store` is a URL, anything that has one, or None."""
+
 import collections
 import os
 import select
@@ -14,9 +15,12 @@ USAGE, BUSY, UNREACHABLE, DENIED, LOST, MAX_HOLD, REFUSED, UNKNOWN = range(245, 
 
 def environment(store=None, **more):
     """An environment without the user's settings. A value of None removes a variable."""
-    env = {name: value for name, value in os.environ.items()
-           if not name.startswith(("PAWL_", "REDIS_URL", "LC_", "LANG", "NO_COLOR"))
-           or name == "PAWL_SANITIZE"}
+    env = {
+        name: value
+        for name, value in os.environ.items()
+        if not name.startswith(("PAWL_", "REDIS_URL", "LC_", "LANG", "NO_COLOR"))
+        or name == "PAWL_SANITIZE"
+    }
     env |= {"PAWL_CONFIG": os.devnull, "PAWL_URL": getattr(store, "url", store), **more}
     return {name: value for name, value in env.items() if value is not None}
 
@@ -30,10 +34,19 @@ class Result(collections.namedtuple("Result", "code out err")):
 def pawl(store, *args, code=None, stdin=None, env=None, seconds=30, **options):
     """Run pawl to its end. code: the exit code to require. stdin: its input, as bytes."""
     options.update({"stdin": subprocess.DEVNULL} if stdin is None else {"input": stdin})
-    done = subprocess.run([PAWL, *args], env=env or environment(store), capture_output=True,
-                          preexec_fn=die_with_parent, timeout=seconds, check=False, **options)
-    result = Result(done.returncode, *(text.decode(errors="surrogateescape")
-                                       for text in (done.stdout, done.stderr)))
+    done = subprocess.run(
+        [PAWL, *args],
+        env=env or environment(store),
+        capture_output=True,
+        preexec_fn=die_with_parent,
+        timeout=seconds,
+        check=False,
+        **options,
+    )
+    result = Result(
+        done.returncode,
+        *(text.decode(errors="surrogateescape") for text in (done.stdout, done.stderr)),
+    )
     assert code in (None, result.code), (args, result)
     return result
 
@@ -50,10 +63,24 @@ class Job(subprocess.Popen):
     """
 
     def __init__(self, store, *args, name="k", command=None, **options):
-        command = command or [PAWL, "run", *args, name, "--", "sh", "-c",
-                              "echo $PAWL_FENCE; exec cat"]
-        super().__init__(DIES_WITH_PARENT + command, env=environment(store), text=True,
-                         stdin=subprocess.PIPE, stdout=subprocess.PIPE, **options)
+        command = command or [
+            PAWL,
+            "run",
+            *args,
+            name,
+            "--",
+            "sh",
+            "-c",
+            "echo $PAWL_FENCE; exec cat",
+        ]
+        super().__init__(
+            DIES_WITH_PARENT + command,
+            env=environment(store),
+            text=True,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            **options,
+        )
 
     def has_started(self, wait_s=0):
         return bool(select.select([self.stdout], [], [], wait_s)[0])

@@ -1,4 +1,5 @@
 """A proxy for faults that depend on the content of the traffic."""
+
 import contextlib
 import socket
 import threading
@@ -63,8 +64,11 @@ class Proxy(contextlib.AbstractContextManager):
         for source, sink in ((client, server), (server, client)):
             if sink.family == socket.AF_INET:
                 sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            threading.Thread(target=self._forward, daemon=True,
-                             args=(len(self.pairs) - 1, source, sink, sink is server)).start()
+            threading.Thread(
+                target=self._forward,
+                daemon=True,
+                args=(len(self.pairs) - 1, source, sink, sink is server),
+            ).start()
 
     def _forward(self, number, source, sink, to_server):
         with contextlib.suppress(OSError):

@@ -3,6 +3,7 @@ Only the script tests and the simulator also know them.
 
 `redis` is a RedisServer, or any other function that runs a command.
 """
+
 import re
 import time
 
@@ -38,11 +39,25 @@ def holders(redis, name):
             ids, revoked = re.findall(r"(\w+):\d:", holds), numbers.endswith("1")
         elif re.fullmatch("@[0-9a-f]{32}", field):
             count_field = next(other for other in fields if other != field)
-            owner, ids, revoked, info = count_field[:-33], [field[1:]], False, value.split(" v2 ")[1]
+            owner, ids, revoked, info = (
+                count_field[:-33],
+                [field[1:]],
+                False,
+                value.split(" v2 ")[1],
+            )
         else:
             continue
-        found.append(dict(owner=owner, ids=ids, count=int(fields[count_field]), revoked=revoked,
-                          info=info, field=field, value=value))
+        found.append(
+            dict(
+                owner=owner,
+                ids=ids,
+                count=int(fields[count_field]),
+                revoked=revoked,
+                info=info,
+                field=field,
+                value=value,
+            )
+        )
     return found
 
 
@@ -68,10 +83,24 @@ def add_owner(redis, name, owner):
     [holder] = holders(redis, name)
     granted_us, token, lease_ms, lifetime_ms = holder["value"].split()[:4]
     expires_ms = int(time.time() * 1000) + redis("PTTL", name)
-    value = (f"{token} {granted_us[:-3]} {lifetime_ms} {expires_ms} {lease_ms} {lease_ms} 0 0\n"
-             f"{holder['ids'][0]}:0:1 \n{holder['info']}")
-    redis("HSET", name, "@t", f"m0 0 0 {expires_ms} v2", owner, 1, "@o " + owner, value,
-          holder["owner"], 1, "@o " + holder["owner"], value)
+    value = (
+        f"{token} {granted_us[:-3]} {lifetime_ms} {expires_ms} {lease_ms} {lease_ms} 0 0\n"
+        f"{holder['ids'][0]}:0:1 \n{holder['info']}"
+    )
+    redis(
+        "HSET",
+        name,
+        "@t",
+        f"m0 0 0 {expires_ms} v2",
+        owner,
+        1,
+        "@o " + owner,
+        value,
+        holder["owner"],
+        1,
+        "@o " + holder["owner"],
+        value,
+    )
     redis("HDEL", name, holder["field"], f"{holder['owner']}:{holder['ids'][0]}")
 
 
@@ -99,12 +128,31 @@ def write_lock_of_newer_format(redis, name):
 MALFORMED_RECORD = ["@t", "x", "@o x", ""]
 
 
-def hold_text(hold_id, owner, mode=0, limit=0, lease_ms=30000, lifetime_ms=0, info="host 1 2 3",
-              subscriber="", deadline_us=0, requested_ms=1):
+def hold_text(
+    hold_id,
+    owner,
+    mode=0,
+    limit=0,
+    lease_ms=30000,
+    lifetime_ms=0,
+    info="host 1 2 3",
+    subscriber="",
+    deadline_us=0,
+    requested_ms=1,
+):
     """A hold as the scripts take it, and as the wait queue stores it."""
-    return pack("v2", mode, subscriber, deadline_us, f"{owner}:{hold_id}", f"@{hold_id}",
-                f"{lease_ms} {lifetime_ms} v2 {info}", min(lease_ms, lifetime_ms or lease_ms), limit,
-                requested_ms)
+    return pack(
+        "v2",
+        mode,
+        subscriber,
+        deadline_us,
+        f"{owner}:{hold_id}",
+        f"@{hold_id}",
+        f"{lease_ms} {lifetime_ms} v2 {info}",
+        min(lease_ms, lifetime_ms or lease_ms),
+        limit,
+        requested_ms,
+    )
 
 
 def pack(*fields):
@@ -159,8 +207,15 @@ def repeat_first_waiter(redis, queue, count):
     """Add waiters behind it that differ only in their hold id."""
     entry, ticket = redis("ZRANGE", queue, 0, 0, "WITHSCORES")
     hold_id = entry.split(b"\0")[5][1:]
-    redis("ZADD", queue, *(word for i in range(1, count + 1)
-                           for word in (int(float(ticket)) + i, entry.replace(hold_id, b"%032x" % i))))
+    redis(
+        "ZADD",
+        queue,
+        *(
+            word
+            for i in range(1, count + 1)
+            for word in (int(float(ticket)) + i, entry.replace(hold_id, b"%032x" % i))
+        ),
+    )
 
 
 def add_dead_waiters(redis, queue, count):
@@ -178,5 +233,8 @@ def add_malformed_waiters(redis, queue, count):
 
 def is_reclaimed(redis, token):
     """A reclaim leaves a tombstone that ends with the token."""
-    return any(member.startswith(b"r") and member.endswith(b":%d" % token)
-               for key in redis("KEYS", "pawl:x:*") for member in redis("ZRANGE", key, 0, -1))
+    return any(
+        member.startswith(b"r") and member.endswith(b":%d" % token)
+        for key in redis("KEYS", "pawl:x:*")
+        for member in redis("ZRANGE", key, 0, -1)
+    )

@@ -1,4 +1,5 @@
 """A small RESP2 client for tests, on the standard library only."""
+
 import os
 import socket
 

@@ -1,4 +1,5 @@
 """Helpers for tests/urls, which compares pawl's parser with those of other clients."""
+
 import json
 from pathlib import Path
 

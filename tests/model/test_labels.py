@@ -3,6 +3,7 @@
 
 A comment "model: NAME/STEP" marks a step in NAME.pml and the code that implements it. When you
 change one of them, review the other."""
+
 import glob
 import os
 import re
@@ -24,13 +25,19 @@ def labels(paths):
 
 
 def test_models_and_code_have_the_same_labels():
-    code = labels(path for ending in ("c", "lua")
-                  for path in glob.glob(os.path.join(SOURCE, "src/**/*." + ending), recursive=True))
+    code = labels(
+        path
+        for ending in ("c", "lua")
+        for path in glob.glob(os.path.join(SOURCE, "src/**/*." + ending), recursive=True)
+    )
     for path in sorted(glob.glob(os.path.join(SOURCE, "tests/model/*.pml"))):
         name = os.path.basename(path)[:-4]
         model = labels([path])
         ours = {label: place for label, place in code.items() if label.startswith(name + "/")}
-        errors = [f"{place}: {label} has no counterpart" for label, place in
-                  {**model, **ours}.items() if label not in model or label not in ours]
+        errors = [
+            f"{place}: {label} has no counterpart"
+            for label, place in {**model, **ours}.items()
+            if label not in model or label not in ours
+        ]
         errors += [f"{path}: no labels"] if not model else []
         assert not errors

@@ -1,4 +1,5 @@
 """Reads mutants.txt and applies its entries. README.md describes the format."""
+
 import contextlib
 import re
 from pathlib import Path
@@ -15,8 +16,9 @@ class Mutant:
         """Return the mutated text of the file. Matching ignores whitespace."""
         path = self.fields["file"]
         pattern = r"\s*".join(map(re.escape, re.findall(r"\w+|\S", self.old)))
-        text, count = re.subn(pattern, lambda _: self.new.strip(),
-                              Path(source, path).read_text("utf-8"))
+        text, count = re.subn(
+            pattern, lambda _: self.new.strip(), Path(source, path).read_text("utf-8")
+        )
         if count != 1:
             raise ValueError(f"the original code occurs {count} times in {path}, expected once")
         return text

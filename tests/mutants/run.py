@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
 """Apply each mutant to a copy of the source tree and check that its killing test fails."""
+
 import argparse
 import json
 import os
@@ -23,19 +24,38 @@ class Tree:
     def __init__(self, number):
         self.path = SOURCE / "build-mutants" / str(number)
         self.path.mkdir(parents=True, exist_ok=True)
-        self.check("rsync", "-rlp", "--checksum", "--delete", "--exclude=/.git",
-                   f"--exclude-from={SOURCE}/.gitignore", f"{SOURCE}/", ".")
+        self.check(
+            "rsync",
+            "-rlp",
+            "--checksum",
+            "--delete",
+            "--exclude=/.git",
+            f"--exclude-from={SOURCE}/.gitignore",
+            f"{SOURCE}/",
+            ".",
+        )
         if not (self.path / "build/build.ninja").exists():
             self.check("meson", "setup", "build", "-Doptimization=0", "-Ddebug=false")
         self.check("ninja", "-C", "build")
         targets = json.loads((self.path / "build/meson-info/intro-targets.json").read_bytes())
-        self.programs = {Path(target["target_sources"][0]["sources"][0]): target["filename"][0]
-                         for target in targets if target["type"] == "executable"}
+        self.programs = {
+            Path(target["target_sources"][0]["sources"][0]): target["filename"][0]
+            for target in targets
+            if target["type"] == "executable"
+        }
 
     def run(self, *command):
         env = dict(os.environ, PAWL_SOURCE=str(self.path), PAWL_BUILD=str(self.path / "build"))
-        return subprocess.run(command, cwd=self.path, env=env, stdin=subprocess.DEVNULL,
-                              capture_output=True, text=True, errors="replace", check=False)
+        return subprocess.run(
+            command,
+            cwd=self.path,
+            env=env,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            errors="replace",
+            check=False,
+        )
 
     def check(self, *command):
         done = self.run(*command)
@@ -47,14 +67,22 @@ class Tree:
         path = self.path / selection.partition("::")[0]
         # C tests outside unit/ may start the helper programs next to them and in lib/.
         scope = path.parent if path.is_file() and path.parent.name != "unit" else path
-        self.check("ninja", "-C", "build", "outputs.stamp", *(
-            os.path.relpath(program, self.path / "build")
-            for source, program in self.programs.items()
-            if source.is_relative_to(scope) or source.parent.name == "lib"))
+        self.check(
+            "ninja",
+            "-C",
+            "build",
+            "outputs.stamp",
+            *(
+                os.path.relpath(program, self.path / "build")
+                for source, program in self.programs.items()
+                if source.is_relative_to(scope) or source.parent.name == "lib"
+            ),
+        )
         done = self.run(sys.executable, "-m", "pytest", "-qx", "-rf", *options, selection)
         # xdist appends "@group" to an id, which then no longer selects the test.
-        failed = re.findall(r"^(?:FAILED|.*SUBFAIL.*?) (tests/.+?)(?:@[\w-]+)?(?: - .*)?$",
-                            done.stdout, re.M)
+        failed = re.findall(
+            r"^(?:FAILED|.*SUBFAIL.*?) (tests/.+?)(?:@[\w-]+)?(?: - .*)?$", done.stdout, re.M
+        )
         return failed[0] if failed else None
 
     def find_killer(self, mutant, known, search):
@@ -73,13 +101,19 @@ class Tree:
 def main():
     parser = argparse.ArgumentParser(prog="./dev mutants", description=__doc__)
     parser.add_argument("words", metavar="WORD", nargs="*", help="select mutants by name")
-    parser.add_argument("--update", action="store_true",
-                        help="search for new killing tests where needed, and record them")
+    parser.add_argument(
+        "--update",
+        action="store_true",
+        help="search for new killing tests where needed, and record them",
+    )
     options = parser.parse_args()
     known = json.loads(KILLERS.read_bytes())
     killers = {mutant.name: known.get(mutant.name) for mutant in mutants.read_all()}
-    selected = [mutant for mutant in mutants.read_all()
-                if any(word in mutant.name for word in options.words or [""])]
+    selected = [
+        mutant
+        for mutant in mutants.read_all()
+        if any(word in mutant.name for word in options.words or [""])
+    ]
     if not selected:
         sys.exit(f"no mutant matches {' '.join(options.words)}")
     jobs = min(int(os.environ.get("JOBS", "2")), 4, len(selected))

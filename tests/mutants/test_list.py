@@ -1,4 +1,5 @@
 """Every mutant is well formed and still matches the source code."""
+
 import pytest
 
 import mutants

@@ -1,4 +1,5 @@
 """Simulated Redlock runs with and without recovery_period."""
+
 import subprocess
 
 import pytest
@@ -7,8 +8,12 @@ from cases import BUILD
 
 
 def simulate(*args):
-    return subprocess.run([f"{BUILD}/tests/sim/sim", "--redlock", *map(str, args)], text=True,
-                          stdout=subprocess.PIPE, check=False)
+    return subprocess.run(
+        [f"{BUILD}/tests/sim/sim", "--redlock", *map(str, args)],
+        text=True,
+        stdout=subprocess.PIPE,
+        check=False,
+    )
 
 
 @pytest.mark.parametrize("seeds", [15, pytest.param(200, marks=pytest.mark.slow)])

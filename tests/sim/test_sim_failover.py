@@ -1,4 +1,5 @@
 """The same simulated failovers with and without recovery_period, and regression seeds."""
+
 import subprocess
 
 import pytest
@@ -7,8 +8,9 @@ from cases import BUILD
 
 
 def simulate(*args):
-    return subprocess.run([f"{BUILD}/tests/sim/sim", *map(str, args)], text=True,
-                          stdout=subprocess.PIPE, check=False)
+    return subprocess.run(
+        [f"{BUILD}/tests/sim/sim", *map(str, args)], text=True, stdout=subprocess.PIPE, check=False
+    )
 
 
 @pytest.mark.parametrize("seeds", [100, pytest.param(1000, marks=pytest.mark.slow)])
@@ -21,14 +23,17 @@ def test_failover_without_recovery_period_grants_twice():
     assert "double grant" in simulate("--unprotected-failover", "--seeds", 100, "--stop", 1).stdout
 
 
-@pytest.mark.parametrize("args", [
-    pytest.param([205948, "--failover"], id="resets_after_a_failover_are_not_a_proxy"),
-    pytest.param([10183], id="resets_are_not_a_proxy"),
-    pytest.param([40729], id="expired_readers_on_a_read_only_server_are_not_busy"),
-    pytest.param([88909], id="a_cancel_does_not_hand_off_to_itself"),
-    pytest.param([93403], id="killed_during_a_callback"),
-    pytest.param([66929], id="renewal_in_flight_at_the_maximum_hold"),
-])
+@pytest.mark.parametrize(
+    "args",
+    [
+        pytest.param([205948, "--failover"], id="resets_after_a_failover_are_not_a_proxy"),
+        pytest.param([10183], id="resets_are_not_a_proxy"),
+        pytest.param([40729], id="expired_readers_on_a_read_only_server_are_not_busy"),
+        pytest.param([88909], id="a_cancel_does_not_hand_off_to_itself"),
+        pytest.param([93403], id="killed_during_a_callback"),
+        pytest.param([66929], id="renewal_in_flight_at_the_maximum_hold"),
+    ],
+)
 def test_seed_that_once_failed(args):
     result = simulate("--quiet", "--seed", *args)
     assert result.returncode == 0, result.stdout

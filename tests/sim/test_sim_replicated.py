@@ -1,4 +1,5 @@
 """Simulated failovers and partitions on Cluster and Sentinel, with and without the protections."""
+
 import subprocess
 
 import pytest
@@ -9,8 +10,12 @@ pytestmark = pytest.mark.parametrize("store", ["cluster", "sentinel"])
 
 
 def simulate(store, *args):
-    return subprocess.run([f"{BUILD}/tests/sim/sim", f"--{store}", *map(str, args)], text=True,
-                          stdout=subprocess.PIPE, check=False)
+    return subprocess.run(
+        [f"{BUILD}/tests/sim/sim", f"--{store}", *map(str, args)],
+        text=True,
+        stdout=subprocess.PIPE,
+        check=False,
+    )
 
 
 @pytest.mark.parametrize("seeds", [30, pytest.param(300, marks=pytest.mark.slow)])

@@ -1,4 +1,5 @@
 """pawl gives a PostgreSQL address the same meaning as libpq and Npgsql do."""
+
 import random
 import subprocess
 from pathlib import Path
@@ -9,8 +10,17 @@ import pytest
 from cases import BUILD
 from url_parsers import N_GENERATED, corpus, parse_with_dotnet, password
 
-COMPARED = ["user", "password", "dbname", "sslmode", "sslrootcert", "channel_binding",
-            "application_name", "options", "passfile"]
+COMPARED = [
+    "user",
+    "password",
+    "dbname",
+    "sslmode",
+    "sslrootcert",
+    "channel_binding",
+    "application_name",
+    "options",
+    "passfile",
+]
 
 
 def meaning(hosts, settings):
@@ -27,9 +37,12 @@ def parse_with_pawl(strings, **environment):
         settings = dict(item.split("=", 1) for item in line.split("\t"))
         return meaning(settings["hosts"].split(), settings)
 
-    output = subprocess.check_output([Path(BUILD, "tests/urls/describe")], encoding="utf-8",
-                                     input="".join(f"{string}\n" for string in strings),
-                                     env=environment)
+    output = subprocess.check_output(
+        [Path(BUILD, "tests/urls/describe")],
+        encoding="utf-8",
+        input="".join(f"{string}\n" for string in strings),
+        env=environment,
+    )
     return [describe(line) for line in output.splitlines()]
 
 
@@ -55,32 +68,53 @@ def generate_hosts(rng):
 def generate_url(rng):
     secret = quote(password(rng, "=+/:@#%&?!$*(); "), safe=rng.choice(["", "=+:#&?!$*();"]))
     login = rng.choice(["", "app@", f"app:{secret}@", f"app%40shop:{secret}@"])
-    query = rng.sample([f"sslmode={rng.choice(['disable', 'prefer', 'require', 'verify-ca'])}",
-                        f"password={quote(password(rng, '=+/@%& '), safe='+/@')}", "user=other",
-                        "dbname=other", "port=6432", "application_name=a+b%20c",
-                        "connect_timeout=3", "keepalives_idle=30", "client_encoding=GBK"],
-                       rng.randint(0, 4))
-    return (f"{rng.choice(['postgres', 'postgresql'])}://{login}{generate_hosts(rng)}"
-            f"/{rng.choice(['', 'shop', 'my%2Fshop'])}?{'&'.join(query)}").rstrip("?")
+    query = rng.sample(
+        [
+            f"sslmode={rng.choice(['disable', 'prefer', 'require', 'verify-ca'])}",
+            f"password={quote(password(rng, '=+/@%& '), safe='+/@')}",
+            "user=other",
+            "dbname=other",
+            "port=6432",
+            "application_name=a+b%20c",
+            "connect_timeout=3",
+            "keepalives_idle=30",
+            "client_encoding=GBK",
+        ],
+        rng.randint(0, 4),
+    )
+    return (
+        f"{rng.choice(['postgres', 'postgresql'])}://{login}{generate_hosts(rng)}"
+        f"/{rng.choice(['', 'shop', 'my%2Fshop'])}?{'&'.join(query)}"
+    ).rstrip("?")
 
 
 def generate_string(rng):
     def write(value):
         mark = rng.choice("'\"")
         is_plain = value == value.strip().lstrip("=") and not set(value) & set(";'\"")
-        return value if is_plain and rng.random() < 0.7 else mark + value.replace(mark, 2 * mark) + mark
+        return (
+            value
+            if is_plain and rng.random() < 0.7
+            else mark + value.replace(mark, 2 * mark) + mark
+        )
 
-    choices = [(["Port"], "6432"), (["Database", "DB"], rng.choice(["shop", "my shop", ""])),
-               (["Username", "User Name", "UserId", "User Id", "UID"], rng.choice(["app", "a@b"])),
-               (["Password", "PSW", "PWD"], password(rng, "=+/:@#%&?,;'\"\\{} ")),
-               (["SSL Mode", "SslMode"], rng.choice(["Disable", "prefer", "Require", "VerifyCA"])),
-               (["Application Name", "ApplicationName"], "my app"), (["Timeout"], "300"),
-               (["Command Timeout"], "0"), (["Maximum Pool Size", "MaxPoolSize"], "20")]
+    choices = [
+        (["Port"], "6432"),
+        (["Database", "DB"], rng.choice(["shop", "my shop", ""])),
+        (["Username", "User Name", "UserId", "User Id", "UID"], rng.choice(["app", "a@b"])),
+        (["Password", "PSW", "PWD"], password(rng, "=+/:@#%&?,;'\"\\{} ")),
+        (["SSL Mode", "SslMode"], rng.choice(["Disable", "prefer", "Require", "VerifyCA"])),
+        (["Application Name", "ApplicationName"], "my app"),
+        (["Timeout"], "300"),
+        (["Command Timeout"], "0"),
+        (["Maximum Pool Size", "MaxPoolSize"], "20"),
+    ]
     options = [(["Host"], generate_hosts(rng)), *rng.choices(choices, k=rng.randint(0, 8))]
     rng.shuffle(options)
     space, case = rng.choice(["", " "]), rng.choice([str, str.lower, str.upper])
-    return f"{space};{space}".join(f"{case(rng.choice(names))}{space}={space}{write(value)}"
-                                   for names, value in options) + rng.choice(["", ";", ";; "])
+    return f"{space};{space}".join(
+        f"{case(rng.choice(names))}{space}={space}{write(value)}" for names, value in options
+    ) + rng.choice(["", ";", ";; "])
 
 
 def test_libpq_agrees():
@@ -94,8 +128,10 @@ def test_libpq_agrees():
 def test_npgsql_agrees():
     rng = random.Random(1)
     strings = corpus("Npgsql") + [generate_string(rng) for _ in range(N_GENERATED)]
-    assert_same_meaning(strings, [meaning(settings["hosts"], settings)
-                                  for settings in parse_with_dotnet("Npgsql", strings)])
+    assert_same_meaning(
+        strings,
+        [meaning(settings["hosts"], settings) for settings in parse_with_dotnet("Npgsql", strings)],
+    )
 
 
 @pytest.mark.slow
@@ -104,8 +140,9 @@ def test_every_npgsql_keyword_is_known():
     [defaults] = parse_with_dotnet("Npgsql.Keywords", ["list"])
     results = parse_with_pawl([f"{name}={value};Host=db" for name, value in defaults.items()])
     assert len(defaults) > 100
-    refused = {name.replace(" ", "") for name, result in zip(defaults, results)
-               if isinstance(result, str)}
+    refused = {
+        name.replace(" ", "") for name, result in zip(defaults, results) if isinstance(result, str)
+    }
     assert refused <= {"ReplicationMode"}  # Npgsql sets it internally
 
 
@@ -113,13 +150,16 @@ def test_npgsql_corpus_is_accepted():
     assert [result for result in parse_with_pawl(corpus("Npgsql")) if isinstance(result, str)] == []
 
 
-@pytest.mark.parametrize("address, environment, hosts", [
-    ("postgresql:///shop", {}, ["/var/run/postgresql:5432"]),
-    ("postgresql:///shop", {"PGHOST": "a,b", "PGPORT": "1,2"}, ["a:1", "b:2"]),
-    ("postgresql://db/shop", {"PGHOST": "a", "PGPORT": "1"}, ["db:1"]),
-    ("postgresql://db:2/shop", {"PGPORT": "1", "PGSERVICE": "shop"}, ["db:2"]),
-    ("Host=db", {"PGPORT": "1"}, ["db:5432"]),
-])
+@pytest.mark.parametrize(
+    "address, environment, hosts",
+    [
+        ("postgresql:///shop", {}, ["/var/run/postgresql:5432"]),
+        ("postgresql:///shop", {"PGHOST": "a,b", "PGPORT": "1,2"}, ["a:1", "b:2"]),
+        ("postgresql://db/shop", {"PGHOST": "a", "PGPORT": "1"}, ["db:1"]),
+        ("postgresql://db:2/shop", {"PGPORT": "1", "PGSERVICE": "shop"}, ["db:2"]),
+        ("Host=db", {"PGPORT": "1"}, ["db:5432"]),
+    ],
+)
 def test_missing_host_and_port_come_from_the_environment(address, environment, hosts):
     assert parse_with_pawl([address], **environment)[0]["hosts"] == hosts
 

@@ -1,4 +1,5 @@
 """pawl gives a connection string the same meaning as the client library that it was written for."""
+
 import functools
 import random
 import re
@@ -19,11 +20,21 @@ def parse_with_pawl(strings):
         if "\t" not in line:
             return line
         hosts, user, password, db, tls, service, prefix = line.split("\t")
-        return {"hosts": hosts.split(), "user": user, "password": password, "db": int(db),
-                "tls": tls == "1", "service": service, "prefix": prefix}
+        return {
+            "hosts": hosts.split(),
+            "user": user,
+            "password": password,
+            "db": int(db),
+            "tls": tls == "1",
+            "service": service,
+            "prefix": prefix,
+        }
 
-    output = subprocess.check_output([Path(BUILD, "tests/urls/describe")], text=True,
-                                     input="".join(f"{string}\n" for string in strings))
+    output = subprocess.check_output(
+        [Path(BUILD, "tests/urls/describe")],
+        text=True,
+        input="".join(f"{string}\n" for string in strings),
+    )
     return [describe(line) for line in output.splitlines()]
 
 
@@ -33,11 +44,18 @@ def parse_with_redis_py(strings):
     def describe(string):
         pool = redis.ConnectionPool.from_url(string)
         names = ("host", "port", "path", "db", "username", "password")
-        conn = pool.connection_class(**{name: value for name, value
-                                        in pool.connection_kwargs.items() if name in names})
-        return {"hosts": [getattr(conn, "path", None) or f"{conn.host}:{conn.port}"],
-                "user": conn.username or "", "password": conn.password or "", "db": conn.db,
-                "tls": isinstance(conn, redis.SSLConnection), "service": "", "prefix": ""}
+        conn = pool.connection_class(
+            **{name: value for name, value in pool.connection_kwargs.items() if name in names}
+        )
+        return {
+            "hosts": [getattr(conn, "path", None) or f"{conn.host}:{conn.port}"],
+            "user": conn.username or "",
+            "password": conn.password or "",
+            "db": conn.db,
+            "tls": isinstance(conn, redis.SSLConnection),
+            "service": "",
+            "prefix": "",
+        }
 
     return [describe(string) for string in strings]
 
@@ -55,14 +73,23 @@ def generate_string(rng, client):
     if is_stackexchange:
         names += ["[::1]", "[2001:db8::7]", "a.redis.cache.windows.net", "a.eu.redis.azure.net"]
     ports = [":6379", ":6380", ":10000", f":{rng.randint(1, 65535)}", *[""] * is_stackexchange]
-    hosts = [name + rng.choice(ports)
-             for name in rng.sample(names, rng.randint(1, 3) if is_stackexchange else 1)]
-    choices = [("ssl", rng.choice(["true", "True", "false"])),
-               ("defaultDatabase", rng.randint(1, 15)), ("name", "my app"),
-               ("connectTimeout", rng.randint(1, 10 ** rng.randint(1, 8))),
-               ("syncTimeout", rng.randint(1, 10 ** rng.randint(1, 8)))]
-    choices += [item.split("=") for string in corpus(client) for item in string.split(",")
-                if re.fullmatch(r"(?i)(?!.*(user|password|ssl|database))[$\w ]+=.*", item)]
+    hosts = [
+        name + rng.choice(ports)
+        for name in rng.sample(names, rng.randint(1, 3) if is_stackexchange else 1)
+    ]
+    choices = [
+        ("ssl", rng.choice(["true", "True", "false"])),
+        ("defaultDatabase", rng.randint(1, 15)),
+        ("name", "my app"),
+        ("connectTimeout", rng.randint(1, 10 ** rng.randint(1, 8))),
+        ("syncTimeout", rng.randint(1, 10 ** rng.randint(1, 8))),
+    ]
+    choices += [
+        item.split("=")
+        for string in corpus(client)
+        for item in string.split(",")
+        if re.fullmatch(r"(?i)(?!.*(user|password|ssl|database))[$\w ]+=.*", item)
+    ]
     options = rng.sample(choices[:5], rng.randint(0, 5)) + rng.choices(choices, k=rng.randint(0, 6))
     if rng.random() < 0.7:
         options += [("password", password(rng, "=+/:@#%&?!$*()[]{}'\"\\"))] * rng.randint(1, 2)
@@ -82,9 +109,16 @@ def generate_url(rng):
     login = rng.choice(["", f":{quote(secret, safe='')}@", f"app:{quote(secret, safe=':@+=&')}@"])
     host = rng.choice(["cache", "10.0.0.7", "[::1]", ""]) + rng.choice(["", ":6380"])
     path, db = rng.choice([("", []), ("/", []), ("/7", []), ("", ["db=3"])])
-    query = db + rng.sample(["client_name=my+app", "retry_on_timeout=true", "max_connections=9",
-                             f"socket_timeout={rng.uniform(0, 99):.3f}",
-                             f"socket_connect_timeout={rng.uniform(0, 99):.1f}"], rng.randint(0, 4))
+    query = db + rng.sample(
+        [
+            "client_name=my+app",
+            "retry_on_timeout=true",
+            "max_connections=9",
+            f"socket_timeout={rng.uniform(0, 99):.3f}",
+            f"socket_connect_timeout={rng.uniform(0, 99):.1f}",
+        ],
+        rng.randint(0, 4),
+    )
     return f"{rng.choice(['redis', 'rediss'])}://{login}{host}{path}?{'&'.join(query)}".rstrip("?")
 
 
@@ -93,14 +127,17 @@ def generate_url(rng):
 @pytest.mark.parametrize("client", DOTNET_CLIENTS)
 def test_dotnet_client_agrees(client):
     rng = random.Random(client)
-    assert_same_meaning(corpus(client) + [generate_string(rng, client) for _ in range(N_GENERATED)],
-                        functools.partial(parse_with_dotnet, client))
+    assert_same_meaning(
+        corpus(client) + [generate_string(rng, client) for _ in range(N_GENERATED)],
+        functools.partial(parse_with_dotnet, client),
+    )
 
 
 def test_redis_py_agrees():
     rng = random.Random(1)
-    assert_same_meaning(corpus("redis-py") + [generate_url(rng) for _ in range(N_GENERATED)],
-                        parse_with_redis_py)
+    assert_same_meaning(
+        corpus("redis-py") + [generate_url(rng) for _ in range(N_GENERATED)], parse_with_redis_py
+    )
 
 
 @pytest.mark.parametrize("client", [*DOTNET_CLIENTS, "redis-py"])

@@ -1,4 +1,5 @@
 """The cache of ./dev dist, which all clones share: toolchain, sources and built dependencies."""
+
 import fcntl
 import hashlib
 import os
@@ -19,8 +20,15 @@ def say(message):
 def run(*command, **options):
     """Run a command and return its output. If it fails, exit with the end of the output."""
     words = [str(word) for word in command]
-    result = subprocess.run(words, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
-                            stderr=subprocess.STDOUT, text=True, errors="replace", **options)
+    result = subprocess.run(
+        words,
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        errors="replace",
+        **options,
+    )
     if result.returncode != 0:
         sys.exit(f"{result.stdout[-8000:]}\ndev: failed: {' '.join(words)}")
     return result.stdout
@@ -46,10 +54,13 @@ def folder(name, inputs, fill):
 
 def conda(name, *arguments):
     """Return a folder with packages from conda-forge."""
+
     def install(path):
         if not shutil.which("micromamba"):
-            sys.exit(f"dev: micromamba is needed to install {' '.join(arguments)} from conda-forge.\n"
-                     "     Get it from https://mamba.readthedocs.io and put it in PATH.")
+            sys.exit(
+                f"dev: micromamba is needed to install {' '.join(arguments)} from conda-forge.\n"
+                "     Get it from https://mamba.readthedocs.io and put it in PATH."
+            )
         run("micromamba", "create", "-q", "-y", "-p", path, "-c", "conda-forge", *arguments)
 
     return folder(name, arguments, install)

@@ -1,4 +1,5 @@
 """Builds libpawl's small dependencies as static libraries, without their own build systems."""
+
 import shutil
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
@@ -8,8 +9,16 @@ import cache
 from sources import HIREDIS, NGHTTP2, PROTOBUF_C, ZOOKEEPER
 
 JUTE_COMPILER = "/usr/share/java/zookeeper-jute.jar"  # from libzookeeper-java
-CFLAGS = ["-O2", "-g0", "-w", "-fPIC", "-fvisibility=hidden", "-ffunction-sections",
-          "-fdata-sections", "-fstack-protector-strong"]
+CFLAGS = [
+    "-O2",
+    "-g0",
+    "-w",
+    "-fPIC",
+    "-fvisibility=hidden",
+    "-ffunction-sections",
+    "-fdata-sections",
+    "-fstack-protector-strong",
+]
 
 
 def install_headers(headers, folder):
@@ -20,6 +29,7 @@ def install_headers(headers, folder):
 
 def compile_archive(target, archive, sources, flags=()):
     with tempfile.TemporaryDirectory() as folder, ThreadPoolExecutor(int(cache.JOBS)) as pool:
+
         def compile_source(source):
             output = Path(folder, f"{source.stem}.o")
             cache.run(*target.cc, *CFLAGS, *flags, "-c", source, "-o", output)
@@ -41,15 +51,19 @@ def build_nghttp2(target, prefix):
     source, headers = NGHTTP2.unpack() / "lib", prefix / "include/nghttp2"
     install_headers([source / "includes/nghttp2/nghttp2.h"], headers)
     number = "0x" + bytes(map(int, NGHTTP2.version.split("."))).hex()
-    (headers / "nghttp2ver.h").write_text(f'#define NGHTTP2_VERSION "{NGHTTP2.version}"\n'
-                                          f"#define NGHTTP2_VERSION_NUM {number}\n")
+    (headers / "nghttp2ver.h").write_text(
+        f'#define NGHTTP2_VERSION "{NGHTTP2.version}"\n#define NGHTTP2_VERSION_NUM {number}\n'
+    )
     if target.system == "windows":
         features = ["WIN32", "HAVE_WINDOWS_H", "HAVE_GETTICKCOUNT64"]
     else:
         features = ["HAVE_ARPA_INET_H", "HAVE_CLOCK_GETTIME", "HAVE_DECL_CLOCK_MONOTONIC"]
-    compile_archive(target, prefix / "lib/libnghttp2.a", sorted(source.glob("*.c")),
-                    [f"-I{prefix}/include", "-DNGHTTP2_STATICLIB",
-                     *(f"-D{feature}" for feature in features)])
+    compile_archive(
+        target,
+        prefix / "lib/libnghttp2.a",
+        sorted(source.glob("*.c")),
+        [f"-I{prefix}/include", "-DNGHTTP2_STATICLIB", *(f"-D{feature}" for feature in features)],
+    )
 
 
 def build_protobuf_c(target, prefix):
@@ -63,22 +77,35 @@ def build_zookeeper(target, prefix):
     root, headers = ZOOKEEPER.unpack(), prefix / "include/zookeeper"
     client = root / "zookeeper-client/zookeeper-client-c"
     install_headers(client.glob("include/*.h"), headers)
-    cache.run("java", "-cp", JUTE_COMPILER, "org.apache.jute.compiler.generated.Rcc", "-l", "c",
-              root / "zookeeper-jute/src/main/resources/zookeeper.jute", cwd=headers)
+    cache.run(
+        "java",
+        "-cp",
+        JUTE_COMPILER,
+        "org.apache.jute.compiler.generated.Rcc",
+        "-l",
+        "c",
+        root / "zookeeper-jute/src/main/resources/zookeeper.jute",
+        cwd=headers,
+    )
     features = """ARPA_INET_H GETCWD GETHOSTNAME GETLOGIN GETPWUID_R GETUID NETDB_H NETINET_IN_H
                   POLL SYS_SOCKET_H SYS_TIME_H SYS_UTSNAME_H UNISTD_H""".split()
     (headers / "config.h").write_text(
         f'#define PACKAGE_STRING "zookeeper C client {ZOOKEEPER.version}"\n'
-        + "".join(f"#define HAVE_{feature} 1\n" for feature in features))
+        + "".join(f"#define HAVE_{feature} 1\n" for feature in features)
+    )
     names = """addrvec recordio st_adaptor zk_hashtable zk_log zookeeper hashtable/hashtable
                hashtable/hashtable_itr""".split()
-    compile_archive(target, prefix / "lib/libzookeeper_st.a",
-                    [headers / "zookeeper.jute.c", *(client / f"src/{name}.c" for name in names)],
-                    [f"-I{headers}", "-D_GNU_SOURCE"])
+    compile_archive(
+        target,
+        prefix / "lib/libzookeeper_st.a",
+        [headers / "zookeeper.jute.c", *(client / f"src/{name}.c" for name in names)],
+        [f"-I{headers}", "-D_GNU_SOURCE"],
+    )
 
 
 def build(target):
     """Return a cached folder with include/ and lib/."""
+
     def compile_into(prefix):
         build_hiredis(target, prefix)
         build_nghttp2(target, prefix)
@@ -86,5 +113,13 @@ def build(target):
         if target.has_zookeeper:
             build_zookeeper(target, prefix)
 
-    inputs = (HIREDIS, NGHTTP2, PROTOBUF_C, ZOOKEEPER, cache.ZIG, target, Path(__file__).read_text())
+    inputs = (
+        HIREDIS,
+        NGHTTP2,
+        PROTOBUF_C,
+        ZOOKEEPER,
+        cache.ZIG,
+        target,
+        Path(__file__).read_text(),
+    )
     return cache.folder(f"dependencies-{target.name}", inputs, compile_into)

@@ -3,6 +3,7 @@
 Those probe the compiler for the whole server, and need bison and flex. libpq needs few of their
 results, and they are known for every target. It gets TLS, but no GSSAPI, LDAP or translations.
 """
+
 import shutil
 import sys
 import tempfile
@@ -32,23 +33,40 @@ WINDOWS_SOURCES = {
 TLS_CHANGES = [
     # Use the system's roots if the server must be verified and there is no file of roots. A list of
     # revoked certificates works only with such a file, so with a list the error stays.
-    ('if (strcmp(fnbuf, "system") == 0)', "",
-     """if (strcmp(fnbuf, "system") == 0 ||
+    (
+        'if (strcmp(fnbuf, "system") == 0)',
+        "",
+        """if (strcmp(fnbuf, "system") == 0 ||
             (conn->sslmode[0] == 'v' && !conn->sslrootcert && !conn->sslcrl && !conn->sslcrldir &&
-             stat(fnbuf, &buf) != 0))"""),
+             stat(fnbuf, &buf) != 0))""",
+    ),
     # pawl knows where those roots are: see src/backend/postgresql/bundled_libpq.c.
-    ("static int	verify_cb(", "", "int pawli_pg_use_system_roots(SSL_CTX *ctx);\nstatic int verify_cb("),
+    (
+        "static int	verify_cb(",
+        "",
+        "int pawli_pg_use_system_roots(SSL_CTX *ctx);\nstatic int verify_cb(",
+    ),
     ("SSL_CTX_set_default_verify_paths(", "", "pawli_pg_use_system_roots("),
     ("&&\n\t\t\t\t\t\tstrcmp(conn->sslrootcert,", '"system") == 0', ""),  # it may be NULL now
     # Windows verifies on a helper thread. The socket is writable, so the caller polls meanwhile.
-    ("return PGRES_POLLING_READING;", "",
-     "return PGRES_POLLING_READING;\ncase SSL_ERROR_WANT_RETRY_VERIFY:"),
+    (
+        "return PGRES_POLLING_READING;",
+        "",
+        "return PGRES_POLLING_READING;\ncase SSL_ERROR_WANT_RETRY_VERIFY:",
+    ),
     # libpq copies functions of OpenSSL's socket BIO, with getters that are deprecated since OpenSSL
     # 3.5. Of those functions it needs only a successful flush.
-    ("!BIO_meth_set_gets(res,", "BIO_meth_get_callback_ctrl(biom))", "!BIO_meth_set_ctrl(res, my_sock_ctrl)"),
-    ("static BIO_METHOD *my_bio_methods;", "",
-     """static BIO_METHOD *my_bio_methods;
-        static long my_sock_ctrl(BIO *h, int cmd, long num, void *ptr) { return cmd == BIO_CTRL_FLUSH; }"""),
+    (
+        "!BIO_meth_set_gets(res,",
+        "BIO_meth_get_callback_ctrl(biom))",
+        "!BIO_meth_set_ctrl(res, my_sock_ctrl)",
+    ),
+    (
+        "static BIO_METHOD *my_bio_methods;",
+        "",
+        """static BIO_METHOD *my_bio_methods;
+        static long my_sock_ctrl(BIO *h, int cmd, long num, void *ptr) { return cmd == BIO_CTRL_FLUSH; }""",
+    ),
 ]
 # Only the server needs this function. Wine lacks it, and then libpq can open no file.
 NTDLL_CHANGES = [('{"NtFlushBuffersFileEx",', "}", "")]
@@ -58,7 +76,9 @@ def change(path, changes):
     text = path.read_text()
     for first, last, replacement in changes:
         if text.count(first) != 1:
-            sys.exit(f"dev: {path.name} of PostgreSQL {POSTGRESQL.version} must have {first!r} once")
+            sys.exit(
+                f"dev: {path.name} of PostgreSQL {POSTGRESQL.version} must have {first!r} once"
+            )
         start = text.index(first)
         end = text.index(last, start + len(first)) + len(last)
         text = text[:start] + replacement + text[end:]
@@ -76,34 +96,52 @@ def configuration(target):
     if is_windows:
         features += ["HAVE_LONG_LONG_INT_64", "HAVE_CRTDEFS_H"]
     else:
-        features += ["HAVE_LONG_INT_64", "HAVE_INET_ATON", "HAVE_LANGINFO_H", "HAVE_STRERROR_R",
-                     "HAVE_DECL_FDATASYNC"]
+        features += [
+            "HAVE_LONG_INT_64",
+            "HAVE_INET_ATON",
+            "HAVE_LANGINFO_H",
+            "HAVE_STRERROR_R",
+            "HAVE_DECL_FDATASYNC",
+        ]
     if is_mac:
         features += ["HAVE_GETPEEREID", "HAVE_DECL_STRLCAT", "HAVE_DECL_STRLCPY"]
     if is_mac or "musl" in target.name:
         features += ["STRERROR_R_INT"]
     return {
         **dict.fromkeys(features, 1),
-        "PG_VERSION": f'"{POSTGRESQL.version}"', "PG_MAJORVERSION": f'"{major}"',
-        "PG_VERSION_NUM": major * 10000 + minor, "DEF_PGPORT": 5432, "DEF_PGPORT_STR": '"5432"',
+        "PG_VERSION": f'"{POSTGRESQL.version}"',
+        "PG_MAJORVERSION": f'"{major}"',
+        "PG_VERSION_NUM": major * 10000 + minor,
+        "DEF_PGPORT": 5432,
+        "DEF_PGPORT_STR": '"5432"',
         "PG_INT64_TYPE": "long long int" if is_windows else "long int",
         "INT64_MODIFIER": '"ll"' if is_windows else '"l"',
-        "SIZEOF_LONG": 4 if is_windows else 8, "SIZEOF_SIZE_T": 8, "SIZEOF_VOID_P": 8,
-        "MAXIMUM_ALIGNOF": 8, "BLCKSZ": 8192, "XLOG_BLCKSZ": 8192, "MEMSET_LOOP_LIMIT": 1024,
-        "PG_KRB_SRVNAM": '"postgres"', "PG_C_PRINTF_ATTRIBUTE": "printf", "pg_restrict": "__restrict",
+        "SIZEOF_LONG": 4 if is_windows else 8,
+        "SIZEOF_SIZE_T": 8,
+        "SIZEOF_VOID_P": 8,
+        "MAXIMUM_ALIGNOF": 8,
+        "BLCKSZ": 8192,
+        "XLOG_BLCKSZ": 8192,
+        "MEMSET_LOOP_LIMIT": 1024,
+        "PG_KRB_SRVNAM": '"postgres"',
+        "PG_C_PRINTF_ATTRIBUTE": "printf",
+        "pg_restrict": "__restrict",
         # Old names, which pawl's OpenSSL lacks.
-        "SSL_get_peer_certificate": "SSL_get1_peer_certificate", "SSLerr(function, reason)": "",
+        "SSL_get_peer_certificate": "SSL_get1_peer_certificate",
+        "SSLerr(function, reason)": "",
     }
 
 
 def write_headers(target, source, folder):
     macros = configuration(target)
     (folder / "pg_config.h").write_text(
-        "".join(f"#define {name} {value}\n" for name, value in macros.items()))
+        "".join(f"#define {name} {value}\n" for name, value in macros.items())
+    )
     (folder / "pg_config_ext.h").write_text(f"#define PG_INT64_TYPE {macros['PG_INT64_TYPE']}\n")
     # The place of pg_service.conf. On Windows, any user could create a folder with this path.
     (folder / "pg_config_paths.h").write_text(
-        f'#define SYSCONFDIR "{"NUL:" if target.system == "windows" else "/etc/postgresql-common"}"\n')
+        f'#define SYSCONFDIR "{"NUL:" if target.system == "windows" else "/etc/postgresql-common"}"\n'
+    )
     system = "win32" if target.system == "windows" else target.system
     shutil.copy(source / f"include/port/{system}.h", folder / "pg_config_os.h")
 
@@ -111,17 +149,28 @@ def write_headers(target, source, folder):
 def notices():
     """Return the opening comments of the files that PostgreSQL has taken from other projects."""
     port = POSTGRESQL.unpack() / "src/port"
-    return b"\n".join((port / f"{name}.c").read_bytes().partition(b"#include")[0]
-                      for name in ["inet_aton", "inet_net_ntop", "snprintf", "strlcat", "strlcpy",
-                                   "timingsafe_bcmp"])
+    return b"\n".join(
+        (port / f"{name}.c").read_bytes().partition(b"#include")[0]
+        for name in [
+            "inet_aton",
+            "inet_net_ntop",
+            "snprintf",
+            "strlcat",
+            "strlcpy",
+            "timingsafe_bcmp",
+        ]
+    )
 
 
 def build(target, ssl_prefix):
     """Return a cached folder with include/ and lib/."""
+
     def compile_into(prefix):
         source = POSTGRESQL.unpack() / "src"
         lists = [*SOURCES.items(), *(WINDOWS_SOURCES.items() if target.system == "windows" else [])]
-        files = {name: source / folder / f"{name}.c" for folder, names in lists for name in names.split()}
+        files = {
+            name: source / folder / f"{name}.c" for folder, names in lists for name in names.split()
+        }
         if target.system == "darwin":  # its C library has these
             del files["getpeereid"], files["strlcat"], files["strlcpy"]
         with tempfile.TemporaryDirectory(prefix="pawl-libpq-") as folder:
@@ -132,15 +181,36 @@ def build(target, ssl_prefix):
                     files[name] = Path(shutil.copy(files[name], work))
                     change(files[name], changes)
             dependencies.install_headers(
-                [source / "interfaces/libpq/libpq-fe.h", source / "include/postgres_ext.h",
-                 work / "pg_config_ext.h"], prefix / "include")
-            folders = [work, ssl_prefix / "include", source / "include", source / "port",
-                       source / "interfaces/libpq"]
+                [
+                    source / "interfaces/libpq/libpq-fe.h",
+                    source / "include/postgres_ext.h",
+                    work / "pg_config_ext.h",
+                ],
+                prefix / "include",
+            )
+            folders = [
+                work,
+                ssl_prefix / "include",
+                source / "include",
+                source / "port",
+                source / "interfaces/libpq",
+            ]
             if target.system == "windows":
                 folders += [source / "include/port/win32"]
             flags = ["-DFRONTEND", "-D_GNU_SOURCE", "-fno-strict-aliasing", "-fwrapv"]
-            dependencies.compile_archive(target, prefix / "lib/libpq.a", files.values(),
-                                         [*flags, *(f"-I{folder}" for folder in folders)])
+            dependencies.compile_archive(
+                target,
+                prefix / "lib/libpq.a",
+                files.values(),
+                [*flags, *(f"-I{folder}" for folder in folders)],
+            )
 
-    inputs = (POSTGRESQL, cache.ZIG, target, ssl_prefix, dependencies.CFLAGS, Path(__file__).read_text())
+    inputs = (
+        POSTGRESQL,
+        cache.ZIG,
+        target,
+        ssl_prefix,
+        dependencies.CFLAGS,
+        Path(__file__).read_text(),
+    )
     return cache.folder(f"libpq-{target.name}", inputs, compile_into)

@@ -1,11 +1,14 @@
 #!/usr/bin/env python3
 """Implements ./dev dist [TARGET...]."""
+
 import shutil
 import sys
 from pathlib import Path
 
-sys.path += [str(Path(__file__).resolve().parents[2] / folder)
-             for folder in ["tools", "tests/lib", "bindings/python"]]
+sys.path += [
+    str(Path(__file__).resolve().parents[2] / folder)
+    for folder in ["tools", "tests/lib", "bindings/python"]
+]
 
 import cache
 import library

@@ -1,4 +1,5 @@
 """Builds a static OpenSSL with only what a TLS client needs."""
+
 import re
 import shutil
 import tempfile
@@ -40,9 +41,19 @@ COMPILER_WITHOUT_AVX = '[ "$1" != --version ] || echo clang without a version'
 
 
 def configure_arguments(target):
-    arguments = [target.openssl, *(f"no-{feature}" for feature in DISABLED), "-O1", "-g0", "-w",
-                 "-ffunction-sections", "-fdata-sections", "-fstack-protector-strong",
-                 f"CC={' '.join(target.cc)}", "AR=zig ar", "RANLIB=zig ranlib"]
+    arguments = [
+        target.openssl,
+        *(f"no-{feature}" for feature in DISABLED),
+        "-O1",
+        "-g0",
+        "-w",
+        "-ffunction-sections",
+        "-fdata-sections",
+        "-fstack-protector-strong",
+        f"CC={' '.join(target.cc)}",
+        "AR=zig ar",
+        "RANLIB=zig ranlib",
+    ]
     if target.system == "windows":
         # Skips unused parts of windows.h, which take two thirds of the compile time.
         arguments += ["-D__X86INTRIN_H", "-DNOGDI", "-DNOSERVICE", "-DNOMCX", "-DNOIME"]
@@ -54,19 +65,26 @@ def configure_arguments(target):
 
 def needed_objects(makefile, library):
     lines = re.findall(rf"^\t\$\(AR\) \$\(ARFLAGS\) {library} (.*)", makefile, re.M)
-    return [path for path in " ".join(lines).split()
-            if Path(path).stem.partition("-lib-")[2] not in UNUSED]
+    return [
+        path
+        for path in " ".join(lines).split()
+        if Path(path).stem.partition("-lib-")[2] not in UNUSED
+    ]
 
 
 def compile_libraries(work, prefix, variables):
     """Build libssl.a and libcrypto.a in the configured folder `work`."""
+
     def make(*arguments):
         cache.run("make", "-s", f"-j{cache.JOBS}", *variables, *arguments, cwd=work)
 
     makefile = (work / "Makefile").read_text()
     libraries = {name: needed_objects(makefile, name) for name in ["libssl.a", "libcrypto.a"]}
-    assembly = [source for path, source in re.findall(r"^(\S+): (\S+\.s)$", makefile, re.M)
-                if path in libraries["libcrypto.a"]]
+    assembly = [
+        source
+        for path, source in re.findall(r"^(\S+): (\S+\.s)$", makefile, re.M)
+        if path in libraries["libcrypto.a"]
+    ]
     (work / "without-avx").write_text(COMPILER_WITHOUT_AVX)
     make("CC=sh without-avx", "build_generated", *assembly)
     (prefix / "lib").mkdir(parents=True)
@@ -88,8 +106,9 @@ def build(target):
             cache.run("perl", source / "Configure", *arguments, cwd=work)
             compile_libraries(work, prefix, [no_folder])
             for tree in [source, work]:
-                shutil.copytree(tree / "include/openssl", prefix / "include/openssl",
-                                dirs_exist_ok=True)
+                shutil.copytree(
+                    tree / "include/openssl", prefix / "include/openssl", dirs_exist_ok=True
+                )
 
     inputs = (OPENSSL.sha256, cache.ZIG, arguments, no_folder, UNUSED, COMPILER_WITHOUT_AVX)
     return cache.folder(f"openssl-{target.name}", inputs, compile_into)

@@ -1,4 +1,5 @@
 """Packs the self-contained libraries into wheels and NuGet packages, in build-dist/packages."""
+
 import os
 import tempfile
 import unittest
@@ -13,8 +14,14 @@ PACKAGES = DIST / "packages"
 
 
 def write_wheel(target, library):
-    build_backend.write_wheel(PACKAGES, target.wheel_tag, library.name, library.read_bytes(),
-                              license_expression([target]), licenses(target))
+    build_backend.write_wheel(
+        PACKAGES,
+        target.wheel_tag,
+        library.name,
+        library.read_bytes(),
+        license_expression([target]),
+        licenses(target),
+    )
 
 
 def write_sdist():
@@ -36,7 +43,16 @@ def write_nuget(libraries):
         for name, data in files.items():
             Path(folder, name).parent.mkdir(parents=True, exist_ok=True)
             Path(folder, name).write_bytes(data)
-        cache.run(dotnet, "pack", SOURCE / "bindings/dotnet", "-o", PACKAGES,
-                  "--artifacts-path", DIST / "dotnet", "--disable-build-servers",
-                  f"-p:PawlDistFiles={folder}", f"-p:PawlDistLicense={license_expression(libraries)}",
-                  env={**os.environ, **dotnet_sdk.ENVIRONMENT})
+        cache.run(
+            dotnet,
+            "pack",
+            SOURCE / "bindings/dotnet",
+            "-o",
+            PACKAGES,
+            "--artifacts-path",
+            DIST / "dotnet",
+            "--disable-build-servers",
+            f"-p:PawlDistFiles={folder}",
+            f"-p:PawlDistLicense={license_expression(libraries)}",
+            env={**os.environ, **dotnet_sdk.ENVIRONMENT},
+        )

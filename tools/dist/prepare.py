@@ -4,6 +4,7 @@
 It reads only this folder, so the Dockerfile runs it in a layer that a change of pawl does not
 rebuild.
 """
+
 import sys
 import tempfile
 from pathlib import Path

@@ -1,4 +1,5 @@
 """The third-party sources of the self-contained libraries, pinned by checksum."""
+
 import hashlib
 import shutil
 import subprocess
@@ -36,8 +37,10 @@ class Source:
                 archive.unlink()
                 return
             failures.append(f"the SHA-256 is {found}, not {self.sha256}")
-        sys.exit(f"dev: cannot download {self.url.format(self.version)}: {failures[0]}\n"
-                 f"     nor Debian's copy: {failures[1]}")
+        sys.exit(
+            f"dev: cannot download {self.url.format(self.version)}: {failures[0]}\n"
+            f"     nor Debian's copy: {failures[1]}"
+        )
 
     def _from_upstream(self, archive):
         with urllib.request.urlopen(self.url.format(self.version), timeout=20) as reply:
@@ -47,41 +50,59 @@ class Source:
     def _from_debian(self, archive):
         """Download Debian's copy of the same file from the mirror that apt is configured for."""
         mirrors = subprocess.check_output(
-            ["apt-get", "indextargets", "--format", "$(REPO_URI)", "Label: Debian"], text=True)
+            ["apt-get", "indextargets", "--format", "$(REPO_URI)", "Label: Debian"], text=True
+        )
         if not mirrors:
             raise OSError("apt knows no Debian mirror")
         file = f"{self.name}_{self.version}.orig.tar.{self.url.rpartition('.')[2]}"
         url = f"{mirrors.split()[0]}pool/main/{self.name[0]}/{self.name}/{file}"
         archive.unlink(missing_ok=True)
-        subprocess.run(["/usr/lib/apt/apt-helper", "download-file", url, str(archive)],
-                       capture_output=True, check=True)
+        subprocess.run(
+            ["/usr/lib/apt/apt-helper", "download-file", url, str(archive)],
+            capture_output=True,
+            check=True,
+        )
 
 
 OPENSSL = Source(
-    "openssl", "3.5.7",
+    "openssl",
+    "3.5.7",
     "https://github.com/openssl/openssl/releases/download/openssl-{0}/openssl-{0}.tar.gz",
-    "a8c0d28a529ca480f9f36cf5792e2cd21984552a3c8e4aa11a24aa31aeac98e8")
+    "a8c0d28a529ca480f9f36cf5792e2cd21984552a3c8e4aa11a24aa31aeac98e8",
+)
 HIREDIS = Source(
-    "hiredis", "1.2.0",
+    "hiredis",
+    "1.2.0",
     "https://github.com/redis/hiredis/archive/refs/tags/v{0}.tar.gz",
-    "82ad632d31ee05da13b537c124f819eb88e18851d9cb0c30ae0552084811588c")
+    "82ad632d31ee05da13b537c124f819eb88e18851d9cb0c30ae0552084811588c",
+)
 NGHTTP2 = Source(
-    "nghttp2", "1.64.0",
+    "nghttp2",
+    "1.64.0",
     "https://github.com/nghttp2/nghttp2/archive/refs/tags/v{0}.tar.gz",
-    "b452dc69a1fcbc9375389b8b154175d8b7b125cdd713fc426774c2b79a1ebd77")
+    "b452dc69a1fcbc9375389b8b154175d8b7b125cdd713fc426774c2b79a1ebd77",
+)
 PROTOBUF_C = Source(
-    "protobuf-c", "1.5.1",
+    "protobuf-c",
+    "1.5.1",
     "https://github.com/protobuf-c/protobuf-c/releases/download/v{0}/protobuf-c-{0}.tar.gz",
-    "20d1dc257da96f8ddff8be4dd9779215bbd0a6069ed53bbe9de38fa7629be06b")
+    "20d1dc257da96f8ddff8be4dd9779215bbd0a6069ed53bbe9de38fa7629be06b",
+)
 ZOOKEEPER = Source(
-    "zookeeper", "3.9.3",
+    "zookeeper",
+    "3.9.3",
     "https://archive.apache.org/dist/zookeeper/zookeeper-{0}/apache-zookeeper-{0}.tar.gz",
-    "8bf0b9f872b3c0a6e64f8bc55ffb44cbff6e2712f6467ee5164ca6847466b31b")
+    "8bf0b9f872b3c0a6e64f8bc55ffb44cbff6e2712f6467ee5164ca6847466b31b",
+)
 POSTGRESQL = Source(
-    "postgresql-17", "17.12",
+    "postgresql-17",
+    "17.12",
     "https://ftp.postgresql.org/pub/source/v{0}/postgresql-{0}.tar.bz2",
-    "9cf136a703d8ee2f83465c43be4e9e8e7930c82b0bfba13be7e2537be769ac55")
+    "9cf136a703d8ee2f83465c43be4e9e8e7930c82b0bfba13be7e2537be769ac55",
+)
 CMOCKA = Source(
-    "cmocka", "1.1.7",
+    "cmocka",
+    "1.1.7",
     "https://cmocka.org/files/1.1/cmocka-{0}.tar.xz",
-    "810570eb0b8d64804331f82b29ff47c790ce9cd6b163e98d47a4807047ecad82")
+    "810570eb0b8d64804331f82b29ff47c790ce9cd6b163e98d47a4807047ecad82",
+)

@@ -1,4 +1,5 @@
 """The platforms that ./dev dist builds for, named by their .NET runtime identifiers."""
+
 import sys
 from dataclasses import dataclass
 
@@ -33,15 +34,18 @@ class Target:
         return ["zig", "cc", "-target", self.triple]
 
 
-TARGETS = {target.name: target for target in [
-    Target("linux-x64", "x86_64-linux-gnu.2.17", "linux-x86_64", "manylinux_2_17_x86_64"),
-    Target("linux-arm64", "aarch64-linux-gnu.2.17", "linux-aarch64", "manylinux_2_17_aarch64"),
-    Target("linux-musl-x64", "x86_64-linux-musl", "linux-x86_64", "musllinux_1_2_x86_64"),
-    Target("linux-musl-arm64", "aarch64-linux-musl", "linux-aarch64", "musllinux_1_2_aarch64"),
-    Target("win-x64", "x86_64-windows-gnu", "mingw64", "win_amd64"),
-    Target("osx-arm64", "aarch64-macos.11.0", "darwin64-arm64", "macosx_11_0_arm64"),
-    Target("osx-x64", "x86_64-macos.11.0", "darwin64-x86_64", "macosx_11_0_x86_64"),
-]}
+TARGETS = {
+    target.name: target
+    for target in [
+        Target("linux-x64", "x86_64-linux-gnu.2.17", "linux-x86_64", "manylinux_2_17_x86_64"),
+        Target("linux-arm64", "aarch64-linux-gnu.2.17", "linux-aarch64", "manylinux_2_17_aarch64"),
+        Target("linux-musl-x64", "x86_64-linux-musl", "linux-x86_64", "musllinux_1_2_x86_64"),
+        Target("linux-musl-arm64", "aarch64-linux-musl", "linux-aarch64", "musllinux_1_2_aarch64"),
+        Target("win-x64", "x86_64-windows-gnu", "mingw64", "win_amd64"),
+        Target("osx-arm64", "aarch64-macos.11.0", "darwin64-arm64", "macosx_11_0_arm64"),
+        Target("osx-x64", "x86_64-macos.11.0", "darwin64-x86_64", "macosx_11_0_x86_64"),
+    ]
+}
 
 
 def select(names):

@@ -7,18 +7,56 @@
 
 Durations are seconds or timedeltas. Renewal runs on a native thread and does not need the GIL.
 """
+
 from ._block import current_handle
 from ._client import Client
-from ._errors import (AccessDenied, Error, InvalidLockName, LockBusy, LockLost, StoreError,
-                      UsageError)
+from ._errors import (
+    AccessDenied,
+    Error,
+    InvalidLockName,
+    LockBusy,
+    LockLost,
+    StoreError,
+    UsageError,
+)
 from ._fence import Fence
 from ._handle import Handle
 from ._lock import Lock
 from ._owner import Owner, owner
-from ._records import (Credentials, DetachedHold, Event, Finding, Holder, LockInfo, Report, Stats,
-                       Waiter)
+from ._records import (
+    Credentials,
+    DetachedHold,
+    Event,
+    Finding,
+    Holder,
+    LockInfo,
+    Report,
+    Stats,
+    Waiter,
+)
 
-__all__ = ["AccessDenied", "Client", "Credentials", "DetachedHold", "Error", "Event", "Fence",
-           "Finding", "Handle", "Holder", "InvalidLockName", "Lock", "LockBusy", "LockInfo",
-           "LockLost", "Owner", "Report", "Stats", "StoreError", "UsageError", "Waiter",
-           "current_handle", "owner"]
+__all__ = [
+    "AccessDenied",
+    "Client",
+    "Credentials",
+    "DetachedHold",
+    "Error",
+    "Event",
+    "Fence",
+    "Finding",
+    "Handle",
+    "Holder",
+    "InvalidLockName",
+    "Lock",
+    "LockBusy",
+    "LockInfo",
+    "LockLost",
+    "Owner",
+    "Report",
+    "Stats",
+    "StoreError",
+    "UsageError",
+    "Waiter",
+    "current_handle",
+    "owner",
+]

@@ -8,6 +8,7 @@ is therefore a descriptor. Each lookup returns a function for a new Block, which
 This also covers a signal whose handler raises before the first line of __exit__. The statement then
 drops the function, and a weak reference to that function releases the hold.
 """
+
 from __future__ import annotations
 
 import asyncio
@@ -84,13 +85,18 @@ class Block:
 
     def shares_a_name_with(self, handle: Handle) -> bool:
         """Whether this block holds one of the handle's names through the same connection."""
-        return (not self.handle._released and self.handle._connection is handle._connection
-                and not set(self.handle.names).isdisjoint(handle.names))
+        return (
+            not self.handle._released
+            and self.handle._connection is handle._connection
+            and not set(self.handle.names).isdisjoint(handle.names)
+        )
 
     def cancel_on_loss(self) -> None:
         if sys.version_info >= (3, 11) and isinstance(self.task, asyncio.Task):
             self._earlier_cancels = self.task.cancelling()
-        self.handle._watch(functools.partial(call_in_loop, asyncio.get_running_loop(), self._cancel))
+        self.handle._watch(
+            functools.partial(call_in_loop, asyncio.get_running_loop(), self._cancel)
+        )
 
     def _cancel(self) -> None:
         if self.is_open and not self._has_canceled and isinstance(self.task, asyncio.Task):
@@ -169,8 +175,15 @@ class _Exit:
         _last_lookup.block = block
         return function
 
-    def _exit(self, guard: list[object], block: Block, manager: BlockManager, _type: object,
-              error: BaseException | None, _traceback: object) -> Any:
+    def _exit(
+        self,
+        guard: list[object],
+        block: Block,
+        manager: BlockManager,
+        _type: object,
+        error: BaseException | None,
+        _traceback: object,
+    ) -> Any:
         if not block.is_open:  # __enter__ was called directly, or not at all
             block.abandon()
             block = vars(manager).pop("_direct_block", None) or manager._block_without_enter()
@@ -211,8 +224,10 @@ class BlockManager(native.Unpicklable):
         block = Block(self)
         first: Block = vars(self).setdefault("_direct_block", block)
         if first is not block:
-            raise UsageError("this object is in use, and a direct call of __enter__ cannot share "
-                             "it: use a `with` statement, or call Client.lock() for each block")
+            raise UsageError(
+                "this object is in use, and a direct call of __enter__ cannot share "
+                "it: use a `with` statement, or call Client.lock() for each block"
+            )
         return block
 
     def _give_up(self, block: Block) -> None:
@@ -246,6 +261,7 @@ class BlockManager(native.Unpicklable):
             raise
 
     if TYPE_CHECKING:
+
         def __exit__(self, *_: object) -> None: ...
         async def __aexit__(self, *_: object) -> None: ...
     else:

@@ -1,4 +1,5 @@
 """Client: the entry point of the package."""
+
 from __future__ import annotations
 
 import _thread
@@ -16,8 +17,16 @@ from ._connection import SIGNAL_CHECK_S, Connection
 from ._errors import AccessDenied, LockLost, StoreError, UsageError, check
 from ._lock import Lock
 from ._names import Name, NameFunction, encode_name, to_text
-from ._options import (DEFAULT, DEFAULT_WAIT_S, TIMEOUT, WAIT, Duration, encode, lock_options,
-                       lock_times)
+from ._options import (
+    DEFAULT,
+    DEFAULT_WAIT_S,
+    TIMEOUT,
+    WAIT,
+    Duration,
+    encode,
+    lock_options,
+    lock_times,
+)
 from ._owner import Owner
 from ._records import Credentials, Event, LockInfo, Report, Stats, read_lock_info, read_report
 
@@ -50,17 +59,28 @@ class Client(native.Unpicklable):
         ImportError: libpawl cannot be loaded.
     """
 
-    def __init__(self, url: str, *, wait: Duration | None = DEFAULT_WAIT_S,
-                 lease: Duration = DEFAULT, max_hold: Duration | None = DEFAULT,
-                 grace: Duration = DEFAULT, prefix: str | None = None, name: str | None = None,
-                 username: str | None = None, password: str | None = None,
-                 credentials: Callable[[], str | Credentials] | None = None,
-                 observer: Callable[[Event], object] | None = None) -> None:
+    def __init__(
+        self,
+        url: str,
+        *,
+        wait: Duration | None = DEFAULT_WAIT_S,
+        lease: Duration = DEFAULT,
+        max_hold: Duration | None = DEFAULT,
+        grace: Duration = DEFAULT,
+        prefix: str | None = None,
+        name: str | None = None,
+        username: str | None = None,
+        password: str | None = None,
+        credentials: Callable[[], str | Credentials] | None = None,
+        observer: Callable[[Event], object] | None = None,
+    ) -> None:
         texts = {"prefix": prefix, "name": name, "username": username, "password": password}
         self._url = encode("url", url)
         self._options = native.ClientOptions(
-            native.SIZE, **lock_times(wait, lease, max_hold, grace),
-            **{key: encode(key, text) for key, text in texts.items() if text is not None})
+            native.SIZE,
+            **lock_times(wait, lease, max_hold, grace),
+            **{key: encode(key, text) for key, text in texts.items() if text is not None},
+        )
         self._credentials = credentials
         self._wait_ms = WAIT.to_ms(wait)
         self._observer = observer
@@ -81,12 +101,22 @@ class Client(native.Unpicklable):
                 connection.close()  # another thread was faster
         return self._connections[key]
 
-    def lock(self, *names: Name | NameFunction, wait: Duration | None = DEFAULT,
-             lease: Duration = DEFAULT, max_hold: Duration | None = DEFAULT,
-             grace: Duration = DEFAULT, min_hold: Duration = 0, shared: bool = False,
-             limit: int | None = None, renew: bool = True, confirm: bool = False,
-             owner: Owner | None = None, on_lost: Callable[[LockLost], object] | None = None,
-             cancel_on_loss: bool = True) -> Lock:
+    def lock(
+        self,
+        *names: Name | NameFunction,
+        wait: Duration | None = DEFAULT,
+        lease: Duration = DEFAULT,
+        max_hold: Duration | None = DEFAULT,
+        grace: Duration = DEFAULT,
+        min_hold: Duration = 0,
+        shared: bool = False,
+        limit: int | None = None,
+        renew: bool = True,
+        confirm: bool = False,
+        owner: Owner | None = None,
+        on_lost: Callable[[LockLost], object] | None = None,
+        cancel_on_loss: bool = True,
+    ) -> Lock:
         """Describe a lock, for `with`, `async with` or as a decorator. Nothing is acquired yet.
 
         Args:
@@ -113,7 +143,9 @@ class Client(native.Unpicklable):
         """
         if owner is not None and not isinstance(owner, Owner):
             raise TypeError(f"owner={owner!r}: must be a pawl.Owner")
-        options = lock_options(wait, lease, max_hold, grace, min_hold, shared, limit, renew, confirm)
+        options = lock_options(
+            wait, lease, max_hold, grace, min_hold, shared, limit, renew, confirm
+        )
         return Lock(self, names, options, owner, on_lost, cancel_on_loss)
 
     def wait_ready(self, timeout: Duration = 5) -> None:
@@ -129,7 +161,8 @@ class Client(native.Unpicklable):
             step_ms = round(min(max(deadline - time.monotonic(), 0), SIGNAL_CHECK_S) * 1000)
             try:
                 return connection.blocking(
-                    lambda: check(connection.call(native.client_ready, step_ms)))
+                    lambda: check(connection.call(native.client_ready, step_ms))
+                )
             except StoreError as error:
                 if isinstance(error, AccessDenied) or step_ms == 0:
                     raise
@@ -157,7 +190,7 @@ class Client(native.Unpicklable):
         pointer = native.ListPointer()
         self._request((), native.list_locks, encode("pattern", pattern), 0, 0, pointer)
         found = ctypes.cast(pointer, ctypes.POINTER(native.LockList)).contents
-        return [read_lock_info(info.contents) for info in found.locks[:found.n_locks]]
+        return [read_lock_info(info.contents) for info in found.locks[: found.n_locks]]
 
     def diagnose(self, *, production: bool = False) -> Report:
         """Check whether the store is configured safely for locks, as `pawl doctor` does.
@@ -178,8 +211,9 @@ class Client(native.Unpicklable):
         """Like diagnose(), without blocking the event loop."""
         return await asyncio.to_thread(self.diagnose, production=production)
 
-    def force_release(self, name: Name, *, token: int | None = None, now: bool = False,
-                      foreign: bool = False) -> bool:
+    def force_release(
+        self, name: Name, *, token: int | None = None, now: bool = False, foreign: bool = False
+    ) -> bool:
         """Take a lock away from its holders.
 
         By default the lock is revoked: it becomes free when its holder releases it or its lease
@@ -201,12 +235,13 @@ class Client(native.Unpicklable):
         if token is not None and not 0 < token < 2**53:
             raise UsageError(f"token={token}: must be 1 to 2**53 - 1")
         name = to_text(name)
-        holders = [handle for handle in self._connection().handles.copy().values()
-                   if name in handle.names and handle._pointer
-                   and token in (None, handle.token_for(name))]
+        holders = [
+            handle
+            for handle in self._connection().handles.copy().values()
+            if name in handle.names and handle._pointer and token in (None, handle.token_for(name))
+        ]
         flags = (native.FORCE_NOW if now else 0) | (native.FORCE_FOREIGN if foreign else 0)
-        if not self._request((name,), native.force_release, encode_name(name), token or 0,
-                             flags):
+        if not self._request((name,), native.force_release, encode_name(name), token or 0, flags):
             return False
         for handle in holders:
             handle._on_loss(native.ELOST_REVOKED)
@@ -226,8 +261,9 @@ class Client(native.Unpicklable):
         """
         return self._request((), native.release_detached, None, encode("text", text))
 
-    def _request(self, names: tuple[str, ...], function: Callable[..., int],
-                 *arguments: object) -> bool:
+    def _request(
+        self, names: tuple[str, ...], function: Callable[..., int], *arguments: object
+    ) -> bool:
         """Return False if the lock or the hold does not exist."""
         connection = self._connection()
 
@@ -244,8 +280,12 @@ class Client(native.Unpicklable):
         connection, values = self._connection(), native.Stats(ctypes.sizeof(native.Stats))
         repeated = connection.repeated_tries.copy()  # libpawl counts those as separate acquires
         check(connection.call(native.client_stats, values))
-        return Stats(**{field.name: getattr(values, field.name) - repeated[field.name]
-                        for field in dataclasses.fields(Stats)})
+        return Stats(
+            **{
+                field.name: getattr(values, field.name) - repeated[field.name]
+                for field in dataclasses.fields(Stats)
+            }
+        )
 
     def close(self) -> None:
         """End all waits and disconnect. The interpreter's exit does this too.

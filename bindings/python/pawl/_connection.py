@@ -1,4 +1,5 @@
 """One process's native client, and the thread that delivers its completions."""
+
 from __future__ import annotations
 
 import _thread
@@ -31,8 +32,11 @@ _Result = TypeVar("_Result")
 Completion = Callable[[int, "int | None"], None]
 
 _LOG_LEVELS = (logging.ERROR, logging.WARNING, logging.INFO, logging.DEBUG)
-_LOG_KINDS = {value: name.removeprefix("LOG_KIND_").lower()
-              for name, value in vars(native).items() if name.startswith("LOG_KIND_")}
+_LOG_KINDS = {
+    value: name.removeprefix("LOG_KIND_").lower()
+    for name, value in vars(native).items()
+    if name.startswith("LOG_KIND_")
+}
 SIGNAL_CHECK_S = 0.2  # on Windows, Ctrl-C does not interrupt a wait
 _GREEN_POLL_S = 0.05
 _EXIT_TIMEOUT_S = 5  # a credentials callback or a log handler may be stuck
@@ -82,8 +86,12 @@ def call_in_loop(loop: asyncio.AbstractEventLoop, function: Callable[[], object]
 class Connection:
     """Under gevent and eventlet, the dispatch thread is a greenlet."""
 
-    def __init__(self, url: bytes, shared_options: native.ClientOptions,
-                 credentials: _credentials.Callback | None) -> None:
+    def __init__(
+        self,
+        url: bytes,
+        shared_options: native.ClientOptions,
+        credentials: _credentials.Callback | None,
+    ) -> None:
         self.is_green = _green.is_active()
         self.store_responds = False  # as of the last acquire
         self.ids = itertools.count(1)
@@ -103,7 +111,8 @@ class Connection:
         options.log = self._on_log
         if credentials:
             options.credentials = self._on_credentials = native.CredentialsCallback(
-                functools.partial(self._supply, _credentials.CredentialsSource(credentials)))
+                functools.partial(self._supply, _credentials.CredentialsSource(credentials))
+            )
         self._pointer: native.ClientPointer | None = native.ClientPointer()
         check(native.client_open(url, options, self._pointer))
         self._address = self._pointer.value
@@ -134,15 +143,25 @@ class Connection:
     def warn_if_in_event_loop(self) -> None:
         if asyncio._get_running_loop() and not self.is_green and not self._has_warned:
             self._has_warned = True
-            logger.warning("a synchronous acquire is blocking the event loop: use `async with` or "
-                           "acquire_async()", stack_info=True)
+            logger.warning(
+                "a synchronous acquire is blocking the event loop: use `async with` or "
+                "acquire_async()",
+                stack_info=True,
+            )
 
-    def start_acquire(self, names: native.Names, count: int, options: native.LockOptions,
-                      cancel_id: ctypes.c_uint64, completion: Completion) -> None:
+    def start_acquire(
+        self,
+        names: native.Names,
+        count: int,
+        options: native.LockOptions,
+        cancel_id: ctypes.c_uint64,
+        completion: Completion,
+    ) -> None:
         number = next(self.ids)
         self._completions[number] = completion
-        if result := self.call(native.acquire_async, names, count, options, self._on_acquired,
-                               number, cancel_id):
+        if result := self.call(
+            native.acquire_async, names, count, options, self._on_acquired, number, cancel_id
+        ):
             self._complete(number, result)
 
     def start_release(self, pointer: native.LockPointer, completion: Completion) -> None:
@@ -168,8 +187,13 @@ class Connection:
         text = line.decode(errors="replace")
         if kind in (native.LOG_KIND_MAX_HOLD_NEAR, native.LOG_KIND_MAX_HOLD_LOST):
             text += f"; {MAX_HOLD_ADVICE}"
-        log = functools.partial(logger.log, _LOG_LEVELS[level - native.LOG_ERROR], "%s", text,
-                                extra={"log_kind": _LOG_KINDS.get(kind, "other")})
+        log = functools.partial(
+            logger.log,
+            _LOG_LEVELS[level - native.LOG_ERROR],
+            "%s",
+            text,
+            extra={"log_kind": _LOG_KINDS.get(kind, "other")},
+        )
         self.run_or_defer(log)
 
     def _supply(self, source: _credentials.CredentialsSource, _: None, target: int) -> None:

@@ -1,4 +1,5 @@
 """Runs the application's credentials callback for libpawl."""
+
 import os
 import threading
 import weakref
@@ -36,9 +37,11 @@ class CredentialsSource:
             given = result if isinstance(result, Credentials) else Credentials(result)
             valid = given.valid_for
             seconds = valid.total_seconds() if isinstance(valid, timedelta) else valid
-            return (None if given.username is None else encode("username", given.username),
-                    encode("password", given.password),
-                    0 if seconds is None else max(int(seconds * 1000), 1))
+            return (
+                None if given.username is None else encode("username", given.username),
+                encode("password", given.password),
+                0 if seconds is None else max(int(seconds * 1000), 1),
+            )
         except Exception:
             logger.exception("the credentials callback failed")
             return None
@@ -51,8 +54,11 @@ def supply(target: int, values: Values | None) -> None:
 
 def _before_fork() -> None:
     """A lock that a callback holds during fork(), as token caches do, stays locked in the child."""
-    _forking.paused = [source for source in list(_sources) if source.pid == os.getpid()
-                       and source.running.acquire(timeout=_FORK_TIMEOUT_S)]
+    _forking.paused = [
+        source
+        for source in list(_sources)
+        if source.pid == os.getpid() and source.running.acquire(timeout=_FORK_TIMEOUT_S)
+    ]
 
 
 def _after_fork() -> None:

@@ -1,4 +1,5 @@
 """Exceptions, their translation from libpawl's results, and the logger."""
+
 import logging
 from typing import ClassVar
 
@@ -63,10 +64,15 @@ class InvalidLockName(UsageError):
 
 
 LOSS_REASONS = {
-    native.ELOST_TAKEN: "taken", native.ELOST_EXPIRED: "expired",
-    native.ELOST_UNREACHABLE: "unreachable", native.ELOST_MAX_HOLD: "max_hold",
-    native.EXPIRING: "max_hold", native.ELOST_REVOKED: "revoked", native.ENOTHELD: "released",
-    native.ECLOSED: "closed"}
+    native.ELOST_TAKEN: "taken",
+    native.ELOST_EXPIRED: "expired",
+    native.ELOST_UNREACHABLE: "unreachable",
+    native.ELOST_MAX_HOLD: "max_hold",
+    native.EXPIRING: "max_hold",
+    native.ELOST_REVOKED: "revoked",
+    native.ENOTHELD: "released",
+    native.ECLOSED: "closed",
+}
 MAX_HOLD_ADVICE = "for longer work, raise max_hold in lock() or in the Client"
 
 
@@ -74,8 +80,9 @@ def describe(names: tuple[str, ...]) -> str:
     return "lock " + ", ".join(map(repr, names))
 
 
-def _fill(error: Error, result: int, names: tuple[str, ...], detail: str = "",
-          message: str = "") -> None:
+def _fill(
+    error: Error, result: int, names: tuple[str, ...], detail: str = "", message: str = ""
+) -> None:
     message = message or native.strerror(result).decode()
     parts = [describe(names)] if names else []
     parts += [message] if detail in ("", message) else [message, detail]
@@ -89,8 +96,10 @@ def loss(result: int, names: tuple[str, ...], max_hold_ms: int = 0) -> LockLost:
     error.reason = LOSS_REASONS[result]
     message = ""
     if error.reason == "max_hold" and max_hold_ms > 0:
-        message = (f"held for longer than its maximum hold time of {max_hold_ms / 1000:.10g} s; "
-                   f"{MAX_HOLD_ADVICE}")
+        message = (
+            f"held for longer than its maximum hold time of {max_hold_ms / 1000:.10g} s; "
+            f"{MAX_HOLD_ADVICE}"
+        )
     _fill(error, result, names, message=message)
     return error
 

@@ -1,4 +1,5 @@
 """Fencing in a SQL database. The statements come from libpawl."""
+
 import inspect
 import re
 from typing import Any, Literal, Protocol
@@ -9,10 +10,19 @@ from ._handle import Handle
 
 Dialect = Literal["sqlite", "postgresql", "mysql"]
 
-_DIALECTS = {"sqlite": native.SQL_SQLITE, "postgresql": native.SQL_POSTGRESQL,
-             "mysql": native.SQL_MYSQL}
-_DRIVERS = {"sqlite3": "sqlite", "psycopg": "postgresql", "psycopg2": "postgresql",
-            "pymysql": "mysql", "MySQLdb": "mysql", "mysql": "mysql"}
+_DIALECTS = {
+    "sqlite": native.SQL_SQLITE,
+    "postgresql": native.SQL_POSTGRESQL,
+    "mysql": native.SQL_MYSQL,
+}
+_DRIVERS = {
+    "sqlite3": "sqlite",
+    "psycopg": "postgresql",
+    "psycopg2": "postgresql",
+    "pymysql": "mysql",
+    "MySQLdb": "mysql",
+    "mysql": "mysql",
+}
 _PLACEHOLDER = re.compile(r"[?$@](\w+)")
 _POSITIONS = {"1": 0, "2": 1, "3": 2, "resource": 0, "token": 1, "owner": 2}
 _PSYCOPG_IDLE = 0  # libpq's transaction status outside a transaction
@@ -31,25 +41,34 @@ class _Database:
     def __init__(self, cursor: Any, dialect: Dialect | None) -> None:
         # Its statement would never run, and the row count would be that of an earlier one.
         if inspect.iscoroutinefunction(cursor.execute):
-            raise UsageError(f"{type(cursor).__name__} is asynchronous: Fence needs a synchronous "
-                             "cursor")
+            raise UsageError(
+                f"{type(cursor).__name__} is asynchronous: Fence needs a synchronous cursor"
+            )
         packages = (base.__module__.partition(".")[0] for base in type(cursor).__mro__)
         self._driver = next((name for name in packages if name in _DRIVERS or name == "django"), "")
         self._cursor = cursor
-        name = dialect or (cursor.db.vendor if self._driver == "django"
-                           else _DRIVERS.get(self._driver, type(cursor).__name__))
+        name = dialect or (
+            cursor.db.vendor
+            if self._driver == "django"
+            else _DRIVERS.get(self._driver, type(cursor).__name__)
+        )
         if name not in _DIALECTS:
-            raise UsageError(f"unknown database {name!r}: dialect must be 'sqlite', 'postgresql' "
-                             "or 'mysql'")
+            raise UsageError(
+                f"unknown database {name!r}: dialect must be 'sqlite', 'postgresql' or 'mysql'"
+            )
         self.dialect = _DIALECTS[name]
 
     def run(self, statement: int, parameters: tuple[object, ...] = ()) -> bool:
         """Return whether the statement changed or returned a row."""
         sql = native.fence_sql(self.dialect, statement).decode()
         marker = "?" if self.dialect == native.SQL_SQLITE and self._driver != "django" else "%s"
-        self._cursor.execute(_PLACEHOLDER.sub(marker, sql),
-                             [parameters[_POSITIONS[name]] for name in _PLACEHOLDER.findall(sql)])
-        rows: int = len(self._cursor.fetchall()) if self._cursor.description else self._cursor.rowcount
+        self._cursor.execute(
+            _PLACEHOLDER.sub(marker, sql),
+            [parameters[_POSITIONS[name]] for name in _PLACEHOLDER.findall(sql)],
+        )
+        rows: int = (
+            len(self._cursor.fetchall()) if self._cursor.description else self._cursor.rowcount
+        )
         return rows == 1
 
     def has_committed(self) -> bool:
@@ -79,11 +98,14 @@ class Fence:
         UsageError: The handle is a reader or a permit of a semaphore.
     """
 
-    def __init__(self, handle: Handle, resource: str | None = None, *,
-                 dialect: Dialect | None = None) -> None:
+    def __init__(
+        self, handle: Handle, resource: str | None = None, *, dialect: Dialect | None = None
+    ) -> None:
         if handle._lock._options.mode != native.MODE_EXCLUSIVE:
-            raise UsageError(f"{describe(handle.names)}: only an exclusive lock can fence, because "
-                             "other holders run concurrently")
+            raise UsageError(
+                f"{describe(handle.names)}: only an exclusive lock can fence, because "
+                "other holders run concurrently"
+            )
         self._handle, self._dialect = handle, dialect
         self._resource = handle.name if resource is None else resource
         name = self._resource if self._resource in handle.names else handle.name
@@ -120,13 +142,17 @@ class Fence:
         database = _Database(cursor, self._dialect)
         is_latest = database.run(native.SQL_CHECK, self._parameters)
         if database.has_committed():
-            raise UsageError("Fence.check() protects nothing in autocommit mode: call it inside "
-                             "the transaction that writes")
+            raise UsageError(
+                "Fence.check() protects nothing in autocommit mode: call it inside "
+                "the transaction that writes"
+            )
         if not is_latest:
             raise self._rejection()
 
     def _rejection(self) -> LockLost:
-        error = LockLost(f"{describe(self._handle.names)}: lost: this holder does not have the "
-                         f"latest claim on {self._resource!r}")
+        error = LockLost(
+            f"{describe(self._handle.names)}: lost: this holder does not have the "
+            f"latest claim on {self._resource!r}"
+        )
         error.names, error.reason = self._handle.names, "fenced"
         return error

@@ -1,4 +1,5 @@
 """Support for gevent and eventlet, whose monkey patches turn threads into greenlets."""
+
 from __future__ import annotations
 
 import _thread
@@ -17,12 +18,17 @@ def _library() -> tuple[set[str], Callable[[str, str], Any]]:
     """The relevant modules that are patched, and the function behind original()."""
     modules = ("thread", "time", "select", "socket")
     if monkey := sys.modules.get("gevent.monkey"):
-        if patched := {name for name in modules
-                       if monkey.is_module_patched("threading" if name == "thread" else name)}:
+        if patched := {
+            name
+            for name in modules
+            if monkey.is_module_patched("threading" if name == "thread" else name)
+        }:
             return patched, monkey.get_original
     patcher: Any = sys.modules.get("eventlet.patcher")
-    return (set(filter(patcher.is_monkey_patched, modules)) if patcher else set(),
-            lambda module, name: getattr(patcher.original(module), name))
+    return (
+        set(filter(patcher.is_monkey_patched, modules)) if patcher else set(),
+        lambda module, name: getattr(patcher.original(module), name),
+    )
 
 
 def original(module: str, name: str) -> Any:
@@ -35,8 +41,10 @@ def is_active() -> bool:
     """Whether threads are greenlets. Raises UsageError if a wait could not yield."""
     patched, _ = _library()
     if patched and (missing := {"thread", "time", "select"} - patched):
-        raise UsageError("under gevent and eventlet, pawl needs these modules to be monkey-patched "
-                         f"too: {', '.join(sorted(missing))}")
+        raise UsageError(
+            "under gevent and eventlet, pawl needs these modules to be monkey-patched "
+            f"too: {', '.join(sorted(missing))}"
+        )
     return bool(patched)
 
 
@@ -83,6 +91,7 @@ def run_without_signals(function: Callable[[], object]) -> None:
 
 def raise_in_application(error: KeyboardInterrupt | SystemExit) -> None:
     """Both libraries pass these exceptions to the main greenlet if they end another one."""
+
     def fail() -> None:
         raise error
 

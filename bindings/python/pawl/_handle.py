@@ -1,4 +1,5 @@
 """Handle: one hold on a lock, from the start of its acquire to its release."""
+
 from __future__ import annotations
 
 import asyncio
@@ -16,8 +17,18 @@ from . import _native as native
 from . import _request, _transaction
 from ._block import Block, BlockManager
 from ._connection import Connection, TaskWaiter, ThreadWaiter
-from ._errors import (LOSS_REASONS, Error, LockBusy, LockLost, UsageError, check, describe,
-                      error_for, logger, loss)
+from ._errors import (
+    LOSS_REASONS,
+    Error,
+    LockBusy,
+    LockLost,
+    UsageError,
+    check,
+    describe,
+    error_for,
+    logger,
+    loss,
+)
 from ._names import Name, encode_name, to_text
 from ._options import LEASE, Duration
 from ._owner import Owner
@@ -162,7 +173,8 @@ class Handle(BlockManager):
         lease_ms = LEASE.to_ms(lease)
         self._raise_if_lost()
         self._connection.blocking(
-            lambda: self._raise_unless_ok(native.lock_extend(self._pointer, lease_ms)))
+            lambda: self._raise_unless_ok(native.lock_extend(self._pointer, lease_ms))
+        )
 
     async def extend_async(self, lease: Duration) -> None:
         """Like extend(), without blocking the event loop."""
@@ -224,8 +236,9 @@ class Handle(BlockManager):
 
     # ---- Acquire ----
 
-    def _register(self, options: native.LockOptions, owner: Owner | None,
-                  default_wait_ms: int) -> tuple[native.Names, native.LockOptions]:
+    def _register(
+        self, options: native.LockOptions, owner: Owner | None, default_wait_ms: int
+    ) -> tuple[native.Names, native.LockOptions]:
         """Return the arguments for libpawl's acquire."""
         options = native.LockOptions.from_buffer_copy(options)
         options.wait_ms = options.wait_ms or default_wait_ms
@@ -239,8 +252,9 @@ class Handle(BlockManager):
         names = [encode_name(name) for name in self.names]
         return (ctypes.c_char_p * len(names))(*names), options
 
-    def _acquire(self, options: native.LockOptions, owner: Owner | None,
-                 default_wait_ms: int) -> None:
+    def _acquire(
+        self, options: native.LockOptions, owner: Owner | None, default_wait_ms: int
+    ) -> None:
         try:
             names, options = self._register(options, owner, default_wait_ms)
             if not self._try_on_this_thread(names, options):
@@ -253,8 +267,9 @@ class Handle(BlockManager):
             self._fail_acquire(error)
             raise
 
-    async def _acquire_async(self, options: native.LockOptions, owner: Owner | None,
-                             default_wait_ms: int) -> None:
+    async def _acquire_async(
+        self, options: native.LockOptions, owner: Owner | None, default_wait_ms: int
+    ) -> None:
         try:
             waiter = TaskWaiter()
             self._send_acquire(*self._register(options, owner, default_wait_ms), waiter.wake)
@@ -272,25 +287,36 @@ class Handle(BlockManager):
         """
         connection, wait_ms = self._connection, options.wait_ms
         would_overtake = wait_ms != native.NO_WAIT and not connection.is_fifo
-        if (connection.is_green or not connection.store_responds or would_overtake
-                or 0 < wait_ms < _TRY_TIMEOUT_MS):
+        if (
+            connection.is_green
+            or not connection.store_responds
+            or would_overtake
+            or 0 < wait_ms < _TRY_TIMEOUT_MS
+        ):
             return False
         options.wait_ms = native.NO_WAIT
-        result = connection.call(native.acquire, byref(names), c_size_t(len(self.names)),
-                                 byref(options), byref(self._pointer))
+        result = connection.call(
+            native.acquire,
+            byref(names),
+            c_size_t(len(self.names)),
+            byref(options),
+            byref(self._pointer),
+        )
         if result == native.OK:
             return True
         connection.store_responds = result == native.EBUSY
         left_ms = wait_ms - int((time.monotonic() - self._started_at) * 1000)
-        if (native.result_class(result) == native.CLASS_USAGE
-                or (wait_ms != native.FOREVER and left_ms <= 0)):
+        if native.result_class(result) == native.CLASS_USAGE or (
+            wait_ms != native.FOREVER and left_ms <= 0
+        ):
             raise error_for(result, self.names)
         connection.repeated_tries["busy" if result == native.EBUSY else "failed"] += 1
         options.wait_ms = wait_ms if wait_ms == native.FOREVER else left_ms
         return False
 
-    def _send_acquire(self, names: native.Names, options: native.LockOptions,
-                      wake: Callable[[], None]) -> None:
+    def _send_acquire(
+        self, names: native.Names, options: native.LockOptions, wake: Callable[[], None]
+    ) -> None:
         def complete(result: int, address: int | None) -> None:
             self._connection.store_responds = result in (native.OK, native.EBUSY)
             if result != native.OK:
@@ -320,8 +346,11 @@ class Handle(BlockManager):
     def _check_reentry(self, inner: Handle) -> None:
         """After a loss, a nested acquire would be a new grant, whose token passes every fence."""
         result = native.lock_check(self._pointer)
-        if inner._pointer and any(inner.token_for(name) != self.token_for(name)
-                                  for name in inner.names if name in self.names):
+        if inner._pointer and any(
+            inner.token_for(name) != self.token_for(name)
+            for name in inner.names
+            if name in self.names
+        ):
             result = native.ELOST_TAKEN
         if self._losses and self._losses[0].code != "PAWL_EXPIRING":
             self._raise_if_lost()
@@ -412,8 +441,9 @@ class Handle(BlockManager):
             watcher()
         if on_lost := self._lock._on_lost:
             try:
-                threading.Thread(target=on_lost, args=(error,), name="pawl-on-lost",
-                                 daemon=False).start()
+                threading.Thread(
+                    target=on_lost, args=(error,), name="pawl-on-lost", daemon=False
+                ).start()
             except RuntimeError:  # out of threads, or the interpreter is exiting
                 _call_logged("on_lost", on_lost, error)
         self._report_loss()
@@ -456,14 +486,21 @@ class Handle(BlockManager):
             self._report_loss()
         granted_at, self._granted_at = self._granted_at, None
         if granted_at is not None:
-            self._report("released", time.monotonic() - granted_at,
-                         self._losses[0] if self._losses else None)
+            self._report(
+                "released", time.monotonic() - granted_at, self._losses[0] if self._losses else None
+            )
 
     def _report(self, kind: EventKind, seconds: float, error: Error | None = None) -> None:
         level = logging.WARNING if isinstance(error, LockLost) else logging.DEBUG
         if logger.isEnabledFor(level):
-            logger.log(level, "%s (%s after %.3f s)", error or describe(self.names), kind, seconds,
-                       extra={"lock_names": self.names, "lock_event": kind})
+            logger.log(
+                level,
+                "%s (%s after %.3f s)",
+                error or describe(self.names),
+                kind,
+                seconds,
+                extra={"lock_names": self.names, "lock_event": kind},
+            )
         self._observe(kind, seconds, error)
 
     def _observe(self, kind: EventKind, seconds: float, error: Error | None) -> None:

@@ -1,4 +1,5 @@
 """The HTTP response for a lock error, which the web middleware shares."""
+
 import json
 
 from ._errors import Error, InvalidLockName, LockBusy, LockLost, StoreError, logger
@@ -15,6 +16,9 @@ def response_body(error: Error) -> bytes:
         title = "A value that identifies the resource is missing or invalid."
     else:
         logger.warning("%s", error, extra={"lock_names": error.names})
-        title = ("The request lost its lock, and may have been partly executed."
-                 if isinstance(error, LockLost) else "The lock service is unavailable.")
+        title = (
+            "The request lost its lock, and may have been partly executed."
+            if isinstance(error, LockLost)
+            else "The lock service is unavailable."
+        )
     return json.dumps({"title": title, "status": error.http_status}).encode()

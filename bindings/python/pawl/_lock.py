@@ -1,4 +1,5 @@
 """Lock: the description of what to acquire."""
+
 from __future__ import annotations
 
 import functools
@@ -33,9 +34,15 @@ class Lock(BlockManager):
 
     _guards_endpoint = False  # True for one call of a decorated web endpoint
 
-    def __init__(self, client: Client, names: tuple[Name | NameFunction, ...],
-                 options: native.LockOptions, owner: Owner | None,
-                 on_lost: Callable[[LockLost], object] | None, cancel_on_loss: bool) -> None:
+    def __init__(
+        self,
+        client: Client,
+        names: tuple[Name | NameFunction, ...],
+        options: native.LockOptions,
+        owner: Owner | None,
+        on_lost: Callable[[LockLost], object] | None,
+        cancel_on_loss: bool,
+    ) -> None:
         if not 1 <= len(names) <= native.NAMES_MAX:
             raise InvalidLockName(f"{len(names)} lock names: must be 1 to {native.NAMES_MAX}")
         self._are_texts = True
@@ -111,8 +118,14 @@ class Lock(BlockManager):
         names_for = compile_names(self._names, function)
 
         def lock_for(*args: object, **kwargs: object) -> Lock:
-            lock = Lock(self._client, names_for(*args, **kwargs), self._options, self._owner,
-                        self._on_lost, self._cancel_on_loss)
+            lock = Lock(
+                self._client,
+                names_for(*args, **kwargs),
+                self._options,
+                self._owner,
+                self._on_lost,
+                self._cancel_on_loss,
+            )
             if request := _request.current.get():
                 is_endpoint = request.is_endpoint(function, args)
                 # In doubt, keep the lock. But a throttled helper would use up its own permits.
@@ -126,8 +139,10 @@ class Lock(BlockManager):
                 result = function(*args, **kwargs)
             if inspect.iscoroutine(result):  # another decorator hides an `async def`
                 result.close()
-                raise UsageError(f"{result.__name__} would run after the release: "
-                                 "put the lock decorator directly above `async def`")
+                raise UsageError(
+                    f"{result.__name__} would run after the release: "
+                    "put the lock decorator directly above `async def`"
+                )
             return result
 
         async def locked_async(*args: object, **kwargs: object) -> object:
@@ -143,8 +158,11 @@ class Lock(BlockManager):
     def _acquire_for(self, block: Block | None, default_wait_ms: int = 0) -> Handle:
         handle = self._new_handle(block)
         try:
-            handle._acquire(self._options, self._choose_owner(handle, block),
-                            default_wait_ms or self._client._wait_ms)
+            handle._acquire(
+                self._options,
+                self._choose_owner(handle, block),
+                default_wait_ms or self._client._wait_ms,
+            )
         except LockBusy as error:
             _explain_own_hold(error, handle)
             raise
@@ -153,8 +171,11 @@ class Lock(BlockManager):
     async def _acquire_for_async(self, block: Block | None, default_wait_ms: int = 0) -> Handle:
         handle = self._new_handle(block, is_async=True)
         try:
-            await handle._acquire_async(self._options, self._choose_owner(handle, block),
-                                        default_wait_ms or self._client._wait_ms)
+            await handle._acquire_async(
+                self._options,
+                self._choose_owner(handle, block),
+                default_wait_ms or self._client._wait_ms,
+            )
         except LockBusy as error:
             _explain_own_hold(error, handle)
             raise
@@ -196,18 +217,26 @@ def _blocks_with_names(handle: Handle) -> list[Block]:
 
 def _borrowed_owner(lenders: list[Block], handle: Handle, is_block: bool) -> Owner | None:
     """A block lends its owner only for its own names."""
-    owners = {name: block.handle.owner for block in reversed(lenders)
-              for name in block.handle.names if name in handle.names}
+    owners = {
+        name: block.handle.owner
+        for block in reversed(lenders)
+        for name in block.handle.names
+        if name in handle.names
+    }
     # A handle can outlive the blocks, so it must not take their owner to another name.
     if not owners or (not is_block and len(owners) < len(set(handle.names))):
         return None
     if len(set(owners.values())) > 1:
-        raise UsageError(f"{describe(handle.names)}: separate blocks hold these names with "
-                         "different owners. Put those blocks inside `with pawl.owner():`")
+        raise UsageError(
+            f"{describe(handle.names)}: separate blocks hold these names with "
+            "different owners. Put those blocks inside `with pawl.owner():`"
+        )
     return owners.popitem()[1]
 
 
 def _explain_own_hold(error: LockBusy, handle: Handle) -> None:
     if not handle._lock._options.limit and _blocks_with_names(handle):
-        error.args = (f"{error}. An enclosing block holds it, but only the same task or thread "
-                      "re-enters without owner=handle.owner",)
+        error.args = (
+            f"{error}. An enclosing block holds it, but only the same task or thread "
+            "re-enters without owner=handle.owner",
+        )

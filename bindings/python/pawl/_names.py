@@ -1,4 +1,5 @@
 """Lock names, and the templates that compute them from a function's arguments."""
+
 import functools
 import inspect
 import re
@@ -50,30 +51,40 @@ class _Formatter(string.Formatter):
 
 def _template(template: str, function: Callable[..., Any]) -> NameFunction:
     # Django's method_decorator passes a partial, whose __wrapped__ still has `self`.
-    signature = inspect.signature(function,
-                                  follow_wrapped=not isinstance(function, functools.partial))
+    signature = inspect.signature(
+        function, follow_wrapped=not isinstance(function, functools.partial)
+    )
     parameters = signature.parameters
-    keywords = next((name for name, parameter in parameters.items()
-                     if parameter.kind is parameter.VAR_KEYWORD), "")
+    keywords = next(
+        (name for name, parameter in parameters.items() if parameter.kind is parameter.VAR_KEYWORD),
+        "",
+    )
     formatter = _Formatter()
-    fields = [re.split(r"[.[]", field)[0] for _, field, _, _ in formatter.parse(template)
-              if field is not None]
+    fields = [
+        re.split(r"[.[]", field)[0]
+        for _, field, _, _ in formatter.parse(template)
+        if field is not None
+    ]
     for field in fields:
         if field not in parameters and not (keywords and field.isidentifier()):
-            raise UsageError(f"lock name {template!r}: the function has no parameter {field!r}. "
-                             "Write {{ and }} for literal braces")
+            raise UsageError(
+                f"lock name {template!r}: the function has no parameter {field!r}. "
+                "Write {{ and }} for literal braces"
+            )
 
     def name(*args: object, **kwargs: object) -> str:
         bound = signature.bind(*args, **kwargs)
         bound.apply_defaults()
-        return formatter.vformat(template, (),
-                                 {**bound.arguments, **bound.arguments.get(keywords, {})})
+        return formatter.vformat(
+            template, (), {**bound.arguments, **bound.arguments.get(keywords, {})}
+        )
 
     return name
 
 
-def compile_names(names: Iterable[Name | NameFunction],
-                  function: Callable[..., Any]) -> Callable[..., tuple[Name, ...]]:
+def compile_names(
+    names: Iterable[Name | NameFunction], function: Callable[..., Any]
+) -> Callable[..., tuple[Name, ...]]:
     """Return a function that maps the arguments of a call of `function` to its lock names."""
     parts = [_template(name, function) if isinstance(name, str) else name for name in names]
 

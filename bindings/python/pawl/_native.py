@@ -1,10 +1,21 @@
 """The declarations of libpawl that this package uses. A test compares them with the headers."""
+
 import ctypes
 import os
 import sys
 from collections.abc import Callable
-from ctypes import (CFUNCTYPE, POINTER, c_char_p, c_int, c_int64, c_size_t, c_uint, c_uint32,
-                    c_uint64, c_void_p)
+from ctypes import (
+    CFUNCTYPE,
+    POINTER,
+    c_char_p,
+    c_int,
+    c_int64,
+    c_size_t,
+    c_uint,
+    c_uint32,
+    c_uint64,
+    c_void_p,
+)
 from functools import partial
 from pathlib import Path
 from typing import Any, NoReturn, TypeAlias
@@ -21,9 +32,19 @@ KIND_PAWL = 0
 FORCE_NOW, FORCE_FOREIGN = 1, 2
 DIAGNOSE_PRODUCTION = 2
 LOG_ERROR = 1
-(LOG_KIND_STORE, LOG_KIND_CONNECTED, LOG_KIND_CREDENTIALS, LOG_KIND_LINES_DROPPED,
- LOG_KIND_LEASE_SHORTENED, LOG_KIND_RENEWAL, LOG_KIND_LOCK_LOST, LOG_KIND_RELEASE_UNCONFIRMED,
- LOG_KIND_LEFT_TO_EXPIRE, LOG_KIND_MAX_HOLD_NEAR, LOG_KIND_MAX_HOLD_LOST) = range(1, 12)
+(
+    LOG_KIND_STORE,
+    LOG_KIND_CONNECTED,
+    LOG_KIND_CREDENTIALS,
+    LOG_KIND_LINES_DROPPED,
+    LOG_KIND_LEASE_SHORTENED,
+    LOG_KIND_RENEWAL,
+    LOG_KIND_LOCK_LOST,
+    LOG_KIND_RELEASE_UNCONFIRMED,
+    LOG_KIND_LEFT_TO_EXPIRE,
+    LOG_KIND_MAX_HOLD_NEAR,
+    LOG_KIND_MAX_HOLD_LOST,
+) = range(1, 12)
 SQL_SQLITE, SQL_POSTGRESQL, SQL_MYSQL = 0, 1, 2
 SQL_TABLE, SQL_CLAIM, SQL_CHECK = 0, 1, 2
 FOREVER, NO_WAIT, UNLIMITED, NO_GRACE = -1, -2, -1, -2
@@ -50,46 +71,77 @@ class ClientOptions(ctypes.Structure):
     _fields_ = [
         ("size", Size),
         *_fields(c_char_p, "name prefix username password password_env password_file"),
-        ("credentials", CredentialsCallback), ("credentials_arg", c_void_p),
+        ("credentials", CredentialsCallback),
+        ("credentials_arg", c_void_p),
         *_fields(c_char_p, "ca_file cert_file key_file server_name"),
-        ("flags", c_uint), ("log_level", c_int), ("log", LogCallback), ("log_arg", c_void_p),
-        *_fields(c_int64, "connect_timeout_ms command_timeout_ms release_timeout_ms retry_min_ms "
-                          "retry_max_ms lease_ms wait_ms max_hold_ms grace_ms")]
+        ("flags", c_uint),
+        ("log_level", c_int),
+        ("log", LogCallback),
+        ("log_arg", c_void_p),
+        *_fields(
+            c_int64,
+            "connect_timeout_ms command_timeout_ms release_timeout_ms retry_min_ms "
+            "retry_max_ms lease_ms wait_ms max_hold_ms grace_ms",
+        ),
+    ]
 
 
 class LockOptions(ctypes.Structure):
     _fields_ = [
-        ("size", Size), ("owner", c_void_p),
+        ("size", Size),
+        ("owner", c_void_p),
         *_fields(c_int64, "lease_ms wait_ms max_hold_ms grace_ms"),
-        ("flags", c_uint), ("on_event", EventCallback), ("on_event_arg", c_void_p),
-        ("mode", c_int), ("limit", c_int), ("min_hold_ms", c_int64)]
+        ("flags", c_uint),
+        ("on_event", EventCallback),
+        ("on_event_arg", c_void_p),
+        ("mode", c_int),
+        ("limit", c_int),
+        ("min_hold_ms", c_int64),
+    ]
 
 
 class OwnerInfo(ctypes.Structure):
     _fields_ = [
-        ("owner", c_char_p), ("mode", c_int), ("host", c_char_p),
-        *_fields(c_int64, "pid process_start"), ("boot_id", c_char_p),
-        *_fields(c_int64, "waiting_ms count"), ("token", c_uint64),
+        ("owner", c_char_p),
+        ("mode", c_int),
+        ("host", c_char_p),
+        *_fields(c_int64, "pid process_start"),
+        ("boot_id", c_char_p),
+        *_fields(c_int64, "waiting_ms count"),
+        ("token", c_uint64),
         *_fields(c_int64, "remaining_ms lease_ms since_ms held_ms hard_deadline_ms"),
-        *_fields(c_int, "revoked in_transaction fixed_lease")]
+        *_fields(c_int, "revoked in_transaction fixed_lease"),
+    ]
 
 
 class LockInfo(ctypes.Structure):
     _fields_ = [
-        ("name", c_void_p), ("name_len", c_size_t), ("kind", c_int), ("layout", c_char_p),
+        ("name", c_void_p),
+        ("name_len", c_size_t),
+        ("kind", c_int),
+        ("layout", c_char_p),
         *_fields(c_int, "mode limit"),
         *_fields(c_size_t, "n_holders n_waiters holders_len waiters_len"),
-        *_fields(POINTER(POINTER(OwnerInfo)), "holders waiters")]
+        *_fields(POINTER(POINTER(OwnerInfo)), "holders waiters"),
+    ]
 
 
 class LockList(ctypes.Structure):
-    _fields_ = [("n_locks", c_size_t), ("locks", POINTER(POINTER(LockInfo))),
-                ("truncated", c_int), ("n_unreadable", c_size_t)]
+    _fields_ = [
+        ("n_locks", c_size_t),
+        ("locks", POINTER(POINTER(LockInfo))),
+        ("truncated", c_int),
+        ("n_unreadable", c_size_t),
+    ]
 
 
 class Finding(ctypes.Structure):
-    _fields_ = [("severity", c_int), *_fields(c_char_p, "id server message fix format"),
-                ("n_args", c_size_t), ("args", c_void_p)]
+    _fields_ = [
+        ("severity", c_int),
+        *_fields(c_char_p, "id server message fix format"),
+        ("n_args", c_size_t),
+        ("args", c_void_p),
+    ]
 
 
 class Report(ctypes.Structure):
@@ -101,9 +153,13 @@ class Stats(ctypes.Structure):
 
     _fields_ = [
         ("size", c_size_t),
-        *_fields(c_uint64, "acquires reentries waits busy canceled failed releases renewals "
-                           "late_renewals failed_renewals lost_taken lost_expired lost_unreachable "
-                           "lost_max_hold lost_revoked connects commands held waiting")]
+        *_fields(
+            c_uint64,
+            "acquires reentries waits busy canceled failed releases renewals "
+            "late_renewals failed_renewals lost_taken lost_expired lost_unreachable "
+            "lost_max_hold lost_revoked connects commands held waiting",
+        ),
+    ]
 
 
 SIZE = Size(ctypes.sizeof(ClientOptions), ctypes.sizeof(LockOptions))
@@ -125,8 +181,10 @@ except OSError as _error:
 
 
 def _missing(*_: object) -> NoReturn:
-    raise ImportError(f"cannot load libpawl ({load_error}): install pawl-lock with pip, install "
-                      "libpawl0, or set PAWL_LIBRARY to the library's path")
+    raise ImportError(
+        f"cannot load libpawl ({load_error}): install pawl-lock with pip, install "
+        "libpawl0, or set PAWL_LIBRARY to the library's path"
+    )
 
 
 def _function(name: str, result: Any, *arguments: Any, blocks: bool = False) -> Callable[..., Any]:
@@ -167,12 +225,22 @@ lock_check = _function("lock_check", c_int)
 lock_release = _function("lock_release", c_int, blocks=True)
 lock_free = _function("lock_free", None, blocks=True)
 
-acquire_async = _function("lock_acquire_many_async", c_int, c_void_p, POINTER(c_char_p), c_size_t,
-                          POINTER(LockOptions), AcquireCallback, c_void_p, POINTER(c_uint64),
-                          blocks=True)
+acquire_async = _function(
+    "lock_acquire_many_async",
+    c_int,
+    c_void_p,
+    POINTER(c_char_p),
+    c_size_t,
+    POINTER(LockOptions),
+    AcquireCallback,
+    c_void_p,
+    POINTER(c_uint64),
+    blocks=True,
+)
 cancel = _function("cancel", c_int, c_void_p, c_uint64, blocks=True)
-lock_release_async = _function("lock_release_async", c_int, c_void_p, DoneCallback, c_void_p,
-                               blocks=True)
+lock_release_async = _function(
+    "lock_release_async", c_int, c_void_p, DoneCallback, c_void_p, blocks=True
+)
 lock_extend = _function("lock_extend", c_int, c_void_p, c_int64, blocks=True)
 lock_detach = _function("lock_detach", c_int, c_void_p, c_char_p, c_size_t, blocks=True)
 lock_name = _function("lock_name", c_char_p, c_void_p)
@@ -231,5 +299,7 @@ class Unpicklable:
     """Base class of objects that contain pointers, or a password."""
 
     def __reduce__(self) -> NoReturn:
-        raise TypeError(f"cannot pickle or copy a pawl.{type(self).__name__}: create a Client in "
-                        "each process, and pass it the lock's name or Owner")
+        raise TypeError(
+            f"cannot pickle or copy a pawl.{type(self).__name__}: create a Client in "
+            "each process, and pass it the lock's name or Owner"
+        )

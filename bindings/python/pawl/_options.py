@@ -1,4 +1,5 @@
 """Checks arguments in this package's names and units, and converts them for libpawl."""
+
 import functools
 import math
 from datetime import timedelta
@@ -40,7 +41,8 @@ class Range(NamedTuple):
         if not self.min_ms / 1000 <= seconds <= self.max_ms / 1000:
             raise UsageError(
                 f"{self.name}={seconds}: must be {self.min_ms / 1000:g} to {self.max_ms // 1000} "
-                f"seconds{'' if self.endless is None else ', or None for no limit'}")
+                f"seconds{'' if self.endless is None else ', or None for no limit'}"
+            )
         return max(round(seconds * 1000), 1) if seconds else self.zero
 
 
@@ -52,27 +54,43 @@ MIN_HOLD = Range("min_hold", 0, native.MAX_HOLD_MAX_MS)
 TIMEOUT = Range("timeout", 0, native.WAIT_MAX_MS)
 
 
-def lock_times(wait: Duration | None, lease: Duration, max_hold: Duration | None,
-               grace: Duration) -> dict[str, int]:
+def lock_times(
+    wait: Duration | None, lease: Duration, max_hold: Duration | None, grace: Duration
+) -> dict[str, int]:
     """The members that libpawl's client options and lock options have in common."""
     lease_ms, max_hold_ms = LEASE.to_ms(lease), MAX_HOLD.to_ms(max_hold)
     if 0 < max_hold_ms < lease_ms:
-        raise UsageError(f"max_hold={max_hold_ms / 1000:g}: must not be shorter than "
-                         f"lease={lease_ms / 1000:g}")
-    return {"wait_ms": WAIT.to_ms(wait), "lease_ms": lease_ms, "max_hold_ms": max_hold_ms,
-            "grace_ms": GRACE.to_ms(grace)}
+        raise UsageError(
+            f"max_hold={max_hold_ms / 1000:g}: must not be shorter than lease={lease_ms / 1000:g}"
+        )
+    return {
+        "wait_ms": WAIT.to_ms(wait),
+        "lease_ms": lease_ms,
+        "max_hold_ms": max_hold_ms,
+        "grace_ms": GRACE.to_ms(grace),
+    }
 
 
 @functools.lru_cache(typed=True)
-def lock_options(wait: Duration | None, lease: Duration, max_hold: Duration | None, grace: Duration,
-                 min_hold: Duration, shared: bool, limit: int | None, renew: bool,
-                 confirm: bool) -> native.LockOptions:
+def lock_options(
+    wait: Duration | None,
+    lease: Duration,
+    max_hold: Duration | None,
+    grace: Duration,
+    min_hold: Duration,
+    shared: bool,
+    limit: int | None,
+    renew: bool,
+    confirm: bool,
+) -> native.LockOptions:
     """The result is shared: copy it before changing it."""
     options = native.LockOptions(
-        native.SIZE, **lock_times(wait, lease, max_hold, grace),
+        native.SIZE,
+        **lock_times(wait, lease, max_hold, grace),
         min_hold_ms=MIN_HOLD.to_ms(min_hold),
         flags=(0 if renew else native.NO_RENEW) | (native.CONFIRM if confirm else 0),
-        mode=native.MODE_SHARED if shared else native.MODE_EXCLUSIVE)
+        mode=native.MODE_SHARED if shared else native.MODE_EXCLUSIVE,
+    )
     if limit is not None:
         if shared or not 1 <= limit <= native.LIMIT_MAX:
             raise UsageError(f"limit={limit}: must be 1 to {native.LIMIT_MAX}, without shared=True")

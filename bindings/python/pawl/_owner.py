@@ -1,4 +1,5 @@
 """Owners, and the scope that makes one the default."""
+
 import contextlib
 import contextvars
 import os

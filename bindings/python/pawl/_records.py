@@ -1,4 +1,5 @@
 """The plain data types of the API."""
+
 import ctypes
 from dataclasses import dataclass, field
 from datetime import timedelta
@@ -10,8 +11,18 @@ from ._errors import Error
 EventKind = Literal["acquired", "busy", "canceled", "error", "lost", "released"]
 # These two are in the order of their enums in pawl_admin.h.
 Severity = Literal["ok", "info", "skipped", "warn", "fail"]
-HolderState = Literal["healthy", "fixed-lease", "min-hold", "foreign", "ending", "revoked",
-                      "in-transaction", "late", "corrupt", "no-expiry"]
+HolderState = Literal[
+    "healthy",
+    "fixed-lease",
+    "min-hold",
+    "foreign",
+    "ending",
+    "revoked",
+    "in-transaction",
+    "late",
+    "corrupt",
+    "no-expiry",
+]
 
 
 @dataclass(frozen=True)
@@ -186,26 +197,57 @@ def _seconds(ms: int) -> float | None:
 
 
 def read_lock_info(info: native.LockInfo) -> LockInfo:
-    holders = (pointer.contents for pointer in info.holders[:info.holders_len])
-    waiters = (pointer.contents for pointer in info.waiters[:info.waiters_len])
-    modes = {native.MODE_EXCLUSIVE: "exclusive", native.MODE_SHARED: "shared",
-             native.MODE_SEMAPHORE: "semaphore"}
+    holders = (pointer.contents for pointer in info.holders[: info.holders_len])
+    waiters = (pointer.contents for pointer in info.waiters[: info.waiters_len])
+    modes = {
+        native.MODE_EXCLUSIVE: "exclusive",
+        native.MODE_SHARED: "shared",
+        native.MODE_SEMAPHORE: "semaphore",
+    }
     return LockInfo(
         name=ctypes.string_at(info.name, info.name_len).decode(errors="surrogateescape"),
-        mode=modes[info.mode], limit=info.limit or None, foreign=info.kind != native.KIND_PAWL,
-        holders=tuple(Holder(one.owner.decode(), one.host.decode(), one.pid, one.token, one.count,
-                             _seconds(one.held_ms), _seconds(one.remaining_ms), bool(one.revoked),
-                             get_args(HolderState)[native.holder_state(info, one)])
-                      for one in holders),
-        waiters=tuple(Waiter(one.owner.decode(), one.host.decode(), one.pid, one.waiting_ms / 1000)
-                      for one in waiters),
-        holder_count=info.n_holders, waiter_count=info.n_waiters)
+        mode=modes[info.mode],
+        limit=info.limit or None,
+        foreign=info.kind != native.KIND_PAWL,
+        holders=tuple(
+            Holder(
+                one.owner.decode(),
+                one.host.decode(),
+                one.pid,
+                one.token,
+                one.count,
+                _seconds(one.held_ms),
+                _seconds(one.remaining_ms),
+                bool(one.revoked),
+                get_args(HolderState)[native.holder_state(info, one)],
+            )
+            for one in holders
+        ),
+        waiters=tuple(
+            Waiter(one.owner.decode(), one.host.decode(), one.pid, one.waiting_ms / 1000)
+            for one in waiters
+        ),
+        holder_count=info.n_holders,
+        waiter_count=info.n_waiters,
+    )
 
 
 def read_report(report: native.Report) -> Report:
-    findings = sorted((pointer.contents for pointer in report.findings[:report.n_findings]),
-                      key=lambda one: -int(one.severity))
+    findings = sorted(
+        (pointer.contents for pointer in report.findings[: report.n_findings]),
+        key=lambda one: -int(one.severity),
+    )
     severities = get_args(Severity)
-    return Report(severities[report.worst],
-                  tuple(Finding(severities[one.severity], one.id.decode(), one.server.decode(),
-                                one.message.decode(), one.fix.decode()) for one in findings))
+    return Report(
+        severities[report.worst],
+        tuple(
+            Finding(
+                severities[one.severity],
+                one.id.decode(),
+                one.server.decode(),
+                one.message.decode(),
+                one.fix.decode(),
+            )
+            for one in findings
+        ),
+    )

@@ -3,6 +3,7 @@
 A framework commits after the endpoint has returned: Django under ATOMIC_REQUESTS, and FastAPI in a
 dependency. If the endpoint's lock ended with the endpoint, the next holder would read old data.
 """
+
 from __future__ import annotations
 
 import contextlib
@@ -24,8 +25,9 @@ if TYPE_CHECKING:
 # Gets a decorated function and the positional arguments of its call. None means unknown.
 EndpointTest = Callable[[Callable[..., Any], Sequence[object]], "bool | None"]
 
-current: contextvars.ContextVar[RequestScope | None] = contextvars.ContextVar("request",
-                                                                              default=None)
+current: contextvars.ContextVar[RequestScope | None] = contextvars.ContextVar(
+    "request", default=None
+)
 
 
 class RequestScope:
@@ -70,9 +72,13 @@ class RequestScope:
         wait, because it would run beside the commit.
         """
         with self._mutex:
-            lenders = [block for block, borrower in self._kept.items()
-                       if block not in enclosing and block.shares_a_name_with(handle)
-                       and (borrower is None or borrower._released)]
+            lenders = [
+                block
+                for block, borrower in self._kept.items()
+                if block not in enclosing
+                and block.shares_a_name_with(handle)
+                and (borrower is None or borrower._released)
+            ]
             self._kept.update(dict.fromkeys(lenders, handle))
         return lenders
 
@@ -123,8 +129,10 @@ def require_middleware_for_dependency(caller: FrameType) -> None:
     FastAPI leaves that block after it has sent the response, too late to report a loss.
     """
     if "fastapi" in sys.modules and not current.get() and _is_sync_dependency(caller):
-        raise UsageError("a lock in a synchronous FastAPI dependency could be lost without failing "
-                         "the request. Call app.add_middleware(pawl.asgi.ErrorMiddleware)")
+        raise UsageError(
+            "a lock in a synchronous FastAPI dependency could be lost without failing "
+            "the request. Call app.add_middleware(pawl.asgi.ErrorMiddleware)"
+        )
 
 
 def _is_sync_dependency(frame: FrameType | None) -> bool:
@@ -151,4 +159,5 @@ def scope_that_keeps(handle: Handle) -> RequestScope | None:
     if set(handle.names) <= {name for outer in handle._reentered for name in outer.names}:
         return None  # the outer holds last long enough
     from .django import _scope_of_atomic_request
+
     return _scope_of_atomic_request(handle.names)

@@ -1,4 +1,5 @@
 """The check of a lock inside the application's own PostgreSQL transaction."""
+
 import ctypes
 import inspect
 from typing import Any
@@ -10,8 +11,9 @@ from ._errors import Error, LockLost, UsageError, describe, error_for
 _NOT_HELD = "PW001"
 _MISUSES = {
     "25P01": "assert_held() protects nothing in autocommit mode: call it inside the transaction "
-             "that writes",
-    "3F000": "the transaction's database is not the one that stores the lock"}
+    "that writes",
+    "3F000": "the transaction's database is not the one that stores the lock",
+}
 
 
 def assert_sql(pointer: native.LockPointer, names: tuple[str, ...]) -> str:
@@ -49,8 +51,11 @@ async def run_async(target: Any, sql: str) -> None:
 def translate(error: BaseException, names: tuple[str, ...]) -> Error | None:
     """Return pawl's exception for a driver's, or None if that one passes through."""
     # Django and SQLAlchemy wrap the driver's exception.
-    states = (getattr(source, name, None) for source in (error, error.__cause__)
-              for name in ("sqlstate", "pgcode"))
+    states = (
+        getattr(source, name, None)
+        for source in (error, error.__cause__)
+        for name in ("sqlstate", "pgcode")
+    )
     state = next(filter(None, states), "")
     translated: Error
     if state in _MISUSES:
@@ -58,7 +63,8 @@ def translate(error: BaseException, names: tuple[str, ...]) -> Error | None:
     elif state == _NOT_HELD:
         translated = LockLost(
             f"{describe(names)}: lost: the transaction does not see its grant. This also happens "
-            "if the transaction is in another database, or its snapshot is older than the grant")
+            "if the transaction is in another database, or its snapshot is older than the grant"
+        )
         translated.reason = "fenced"
     else:
         return None

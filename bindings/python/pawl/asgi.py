@@ -1,4 +1,5 @@
 """Middleware for FastAPI, Starlette and other ASGI frameworks."""
+
 import inspect
 from collections.abc import Awaitable, Callable
 from typing import Any
@@ -73,6 +74,11 @@ class _Response:
         await self._send(message)
 
     async def send_error(self, error: Error) -> None:
-        await self._send({"type": "http.response.start", "status": error.http_status,
-                          "headers": [(b"content-type", CONTENT_TYPE.encode())]})
+        await self._send(
+            {
+                "type": "http.response.start",
+                "status": error.http_status,
+                "headers": [(b"content-type", CONTENT_TYPE.encode())],
+            }
+        )
         await self._send({"type": "http.response.body", "body": response_body(error)})

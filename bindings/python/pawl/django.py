@@ -1,4 +1,5 @@
 """Middleware for Django."""
+
 # Django has type stubs only in some environments.
 # mypy: no-warn-unused-ignores
 import asyncio
@@ -63,8 +64,12 @@ class ErrorMiddleware(MiddlewareMixin):  # type: ignore
 
 def _new_scope(request: object) -> RequestScope:
     """A view is a function or method that takes the request, or REST framework's wrapper of it."""
-    return RequestScope(lambda _, args: any(
-        inspect.getattr_static(argument, "_request", argument) is request for argument in args[:2]))
+    return RequestScope(
+        lambda _, args: any(
+            inspect.getattr_static(argument, "_request", argument) is request
+            for argument in args[:2]
+        )
+    )
 
 
 def _error_response(error: Error) -> HttpResponse:
@@ -77,6 +82,7 @@ def _unless_lost(response: Any, lost: LockLost | None) -> Any:
 
 def _close_after_stream(scope: RequestScope, request: Any, response: Any) -> Any:
     """The server iterates the response after the middleware has returned, and then closes it."""
+
     def chunks(content: Iterator[bytes]) -> Iterator[bytes]:
         while True:
             with _request.entered(scope):
@@ -99,8 +105,9 @@ def _close_after_stream(scope: RequestScope, request: Any, response: Any) -> Any
         scope.close()
         return response
     content = response.streaming_content
-    response.streaming_content = (chunks_async(content) if isinstance(content, AsyncIterator)
-                                  else chunks(content))
+    response.streaming_content = (
+        chunks_async(content) if isinstance(content, AsyncIterator) else chunks(content)
+    )
     # Outer middleware can replace this response, as with 304, and then nothing closes it. But
     # Django always closes the request, together with the response that it has sent.
     cleanup = contextlib.ExitStack()
@@ -113,12 +120,17 @@ def _close_after_stream(scope: RequestScope, request: Any, response: Any) -> Any
 def _scope_of_atomic_request(names: tuple[str, ...]) -> RequestScope | None:
     """See _request.scope_that_keeps(). Outside a request, as in a view's test, there is none."""
     if not settings.configured or not any(
-            database.get("ATOMIC_REQUESTS") and connections[alias].in_atomic_block
-            for alias, database in settings.DATABASES.items()):
+        database.get("ATOMIC_REQUESTS") and connections[alias].in_atomic_block
+        for alias, database in settings.DATABASES.items()
+    ):
         return None
     scope = _request.current.get()
-    if not scope and not any(isinstance(middleware, type) and issubclass(middleware, ErrorMiddleware)
-                             for middleware in map(import_string, settings.MIDDLEWARE)):
-        raise UsageError(f"{describe(names)}: it would be released before ATOMIC_REQUESTS commits. "
-                         "Add 'pawl.django.ErrorMiddleware' to MIDDLEWARE, which keeps it until then")
+    if not scope and not any(
+        isinstance(middleware, type) and issubclass(middleware, ErrorMiddleware)
+        for middleware in map(import_string, settings.MIDDLEWARE)
+    ):
+        raise UsageError(
+            f"{describe(names)}: it would be released before ATOMIC_REQUESTS commits. "
+            "Add 'pawl.django.ErrorMiddleware' to MIDDLEWARE, which keeps it until then"
+        )
     return scope

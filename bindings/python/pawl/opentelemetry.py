@@ -1,4 +1,5 @@
 """Metrics and spans for OpenTelemetry. Needs the package opentelemetry-api."""
+
 # That package is optional.
 # mypy: no-warn-unused-ignores
 import time
@@ -28,11 +29,17 @@ class Observer:
         meter = metrics.get_meter("pawl", meter_provider=meter_provider)
         self._tracer = trace.get_tracer("pawl", tracer_provider=tracer_provider)
         self._wait = meter.create_histogram(
-            "pawl.lock.wait.duration", "s", "Time from the start of an acquire to its result",
-            explicit_bucket_boundaries_advisory=_BUCKETS_S)
+            "pawl.lock.wait.duration",
+            "s",
+            "Time from the start of an acquire to its result",
+            explicit_bucket_boundaries_advisory=_BUCKETS_S,
+        )
         self._hold = meter.create_histogram(
-            "pawl.lock.hold.duration", "s", "Time from the grant to the release",
-            explicit_bucket_boundaries_advisory=_BUCKETS_S)
+            "pawl.lock.hold.duration",
+            "s",
+            "Time from the grant to the release",
+            explicit_bucket_boundaries_advisory=_BUCKETS_S,
+        )
         self._held = meter.create_up_down_counter("pawl.lock.held", "{lock}", "Unreleased holds")
         self._lost = meter.create_counter("pawl.lock.lost", "{lock}", "Lost locks")
 
@@ -53,8 +60,10 @@ class Observer:
     def _record_span(self, name: str, event: Event, outcome: str) -> None:
         end_ns = time.time_ns()
         span = self._tracer.start_span(
-            name, start_time=end_ns - int(event.seconds * 1e9),
-            attributes={"pawl.lock.name": ", ".join(event.names), "pawl.outcome": outcome})
+            name,
+            start_time=end_ns - int(event.seconds * 1e9),
+            attributes={"pawl.lock.name": ", ".join(event.names), "pawl.outcome": outcome},
+        )
         if outcome in ("error", "lost"):
             span.set_status(trace.StatusCode.ERROR, str(event.error))
         span.end(end_ns)

@@ -1,4 +1,5 @@
 """Redis Cluster on real servers: routing, slot migration, failover and dead shards."""
+
 import itertools
 import re
 import shlex
@@ -72,12 +73,18 @@ def await_renewal(node, key):
 
 def test_every_form_of_address_reaches_every_shard(cluster, actor):
     one, two, _ = (node.address for node in cluster.members)
-    for url in (cluster.url + "/0", f"redis://{one}", f"redis://{two}",
-                f"127.0.0.1:{free_port()},{two},abortConnect=False"):
+    for url in (
+        cluster.url + "/0",
+        f"redis://{one}",
+        f"redis://{two}",
+        f"127.0.0.1:{free_port()},{two},abortConnect=False",
+    ):
         assert_lockable(url)
     assert try_lock(f"redis://{two}", "a").err == ""
-    assert "add recovery_period=30000ms" in pawl(f"redis://{one}", "run", "--lease", "1m", "a",
-                                                 "--", "true").err
+    assert (
+        "add recovery_period=30000ms"
+        in pawl(f"redis://{one}", "run", "--lease", "1m", "a", "--", "true").err
+    )
 
     holder = actor(cluster.url)
     for key in KEYS:
@@ -167,7 +174,8 @@ def test_waiter_gets_a_lock_that_is_released_during_a_migration(cluster, actor, 
     enqueue(cluster, waiter, "k")
     migration = cluster.begin_migration()
     for key in set(migration.source("KEYS", moved)).intersection(
-            migration.source("CLUSTER", "GETKEYSINSLOT", migration.slot, 10)):
+        migration.source("CLUSTER", "GETKEYSINSLOT", migration.slot, 10)
+    ):
         migration.move(key)
     assert not waiter.find("got")
     assert holder.release("k") == "PAWL_OK"
@@ -252,7 +260,9 @@ def test_holder_and_waiter_survive_a_failover(replicated, actor, fault):
 def test_only_replica_acks_prevent_a_grant_that_a_failover_loses(actor):
     with Cluster(shards=1, more=["--cluster-node-timeout", 15000]) as cluster:
         old, new = cluster.members
-        careful = [actor(url + "?recovery_period=0&replica_acks=1") for url in (cluster.url, old.url)]
+        careful = [
+            actor(url + "?recovery_period=0&replica_acks=1") for url in (cluster.url, old.url)
+        ]
         careless = actor(cluster.url + "?recovery_period=0")
         careful[0].hold("safe", "safe")
         new.pause()
@@ -269,8 +279,9 @@ def test_only_replica_acks_prevent_a_grant_that_a_failover_loses(actor):
         assert careful[0].release("safe") == "PAWL_OK"
 
 
-@pytest.mark.parametrize("query, result",
-                         [("", "PAWL_ENOTREADY"), ("?recovery_period=0", "PAWL_OK")])
+@pytest.mark.parametrize(
+    "query, result", [("", "PAWL_ENOTREADY"), ("?recovery_period=0", "PAWL_OK")]
+)
 def test_primary_that_restarts_empty(cluster, actor, query, result):
     holder, node = actor(cluster.url + query), cluster.primary()
     holder.hold("a")
@@ -288,7 +299,10 @@ def test_primary_that_restarts_empty(cluster, actor, query, result):
 def test_promoted_replica_that_missed_a_grant_recovers(actor):
     with Cluster(shards=1, more=STABLE, query="recovery_period=1s") as cluster:
         old, new = cluster.members
-        assert "and in a partition; a crash stops new locks for up to 14 s" in pawl(cluster, "doctor").out
+        assert (
+            "and in a partition; a crash stops new locks for up to 14 s"
+            in pawl(cluster, "doctor").out
+        )
         assert "set cluster-node-timeout" not in pawl(cluster, "doctor").out
         old("CONFIG", "SET", "cluster-node-timeout", 15000)
         assert "set cluster-node-timeout" in pawl(cluster, "doctor").out
@@ -343,8 +357,11 @@ def test_recovery_needs_a_majority_even_if_the_old_primary_has_become_a_replica(
         others = cluster.primary("a"), cluster.primary("b")
         for node in others:
             node.pause()
-        await_true(lambda: len(re.findall(rb" master - [1-9]", new("CLUSTER", "NODES"))) >= 2,
-                   "unanswered pings", 60)
+        await_true(
+            lambda: len(re.findall(rb" master - [1-9]", new("CLUSTER", "NODES"))) >= 2,
+            "unanswered pings",
+            60,
+        )
         new("CLUSTER", "FAILOVER", "TAKEOVER")
         await_true(lambda: new("CLUSTER", "NODES").count(b" slave ") == 3, "the demotion")
         assert old("ROLE")[0] == b"slave"
@@ -455,16 +472,21 @@ def assert_resumes_without_a_grant(paused, its_client, holder):
 @pytest.mark.parametrize("has_waiting_pong", [False, True])
 def test_primary_that_was_paused_until_it_was_replaced_grants_nothing(actor, has_waiting_pong):
     """With hz 100, it serves a request before it pings anybody or learns of its successor."""
-    with Cluster(more=["--cluster-node-timeout", 4000, "--hz", 100],
-                 query="recovery_period=6s") as cluster:
+    with Cluster(
+        more=["--cluster-node-timeout", 4000, "--hz", 100], query="recovery_period=6s"
+    ) as cluster:
         old, new, other = cluster.primary(), cluster.replica(), cluster.primary("b")
         idle = actor(cluster.url + "&command_timeout=60s")
         idle.hold("warm", lease=6000)
         assert idle.release("warm") == "PAWL_OK"
         if has_waiting_pong:
             other.pause()
-            await_true(lambda: re.search(rf":{other.port}@\S+ master - [1-9]".encode(),
-                                         old("CLUSTER", "NODES")), "an unanswered ping")
+            await_true(
+                lambda: re.search(
+                    rf":{other.port}@\S+ master - [1-9]".encode(), old("CLUSTER", "NODES")
+                ),
+                "an unanswered ping",
+            )
         old.pause()
         other.resume()
         await_true(lambda: new("ROLE")[0] == b"master", "the promotion", 60)
@@ -473,8 +495,9 @@ def test_primary_that_was_paused_until_it_was_replaced_grants_nothing(actor, has
 
 @pytest.mark.slow
 def test_only_primary_that_was_paused_until_a_takeover_grants_nothing(actor):
-    with Cluster(shards=1, more=["--cluster-node-timeout", 4000, "--hz", 100],
-                 query="recovery_period=6s") as cluster:
+    with Cluster(
+        shards=1, more=["--cluster-node-timeout", 4000, "--hz", 100], query="recovery_period=6s"
+    ) as cluster:
         old, new = cluster.members
         idle = actor(cluster.url + "&command_timeout=60s")
         idle.hold("warm", lease=6000)
@@ -493,8 +516,9 @@ def test_primary_without_a_replica_stops_before_an_election_can_start(actor):
         client = actor(cluster.url)
 
         def is_silent(node):
-            line = re.search(rf":{node.port}@\S+ master - (\d+) (\d+)".encode(),
-                             primary("CLUSTER", "NODES"))
+            line = re.search(
+                rf":{node.port}@\S+ master - (\d+) (\d+)".encode(), primary("CLUSTER", "NODES")
+            )
             return int(line[1]) > 0 and time.time() - int(line[2]) / 1000 > 4
 
         for node, result in zip(others, ["PAWL_OK", "PAWL_ENOTREADY"]):
@@ -536,8 +560,9 @@ def test_promoted_replica_whose_clock_is_ahead_grants_nothing_early(tmp_path):
 
 @pytest.mark.slow
 def test_unconfirmed_grant_is_not_reported_as_busy(actor):
-    with Cluster(shards=1, more=["--cluster-node-timeout", 600000],
-                 query="replica_acks=1") as cluster:
+    with Cluster(
+        shards=1, more=["--cluster-node-timeout", 600000], query="replica_acks=1"
+    ) as cluster:
         primary, replica = cluster.members
         first, second = actor(cluster.url), actor(cluster.url)
         first.hold("other", "other")
@@ -549,8 +574,16 @@ def test_unconfirmed_grant_is_not_reported_as_busy(actor):
             assert second.acquire(f"b{wait}", wait=wait) == "PAWL_EINDETERMINATE"
 
         command = "run --on-busy skip --min-hold 5m nightly -- echo ran".split()
-        hosts = [subprocess.Popen([PAWL, *command], env=environment(cluster), text=True,
-                                  stdout=subprocess.PIPE, stderr=subprocess.PIPE) for _ in range(3)]
+        hosts = [
+            subprocess.Popen(
+                [PAWL, *command],
+                env=environment(cluster),
+                text=True,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.PIPE,
+            )
+            for _ in range(3)
+        ]
         for host in hosts:
             assert any("replication lags" in line for line in host.stderr)
         replica.resume()
@@ -578,17 +611,39 @@ def test_adding_and_removing_a_shard_under_load_loses_no_lock(cluster, actor):
         holder.await_check(f"h{i}", "PAWL_OK")
     for worker in workers:
         assert {event.result for event in worker.find("got") + worker.find("rel")} == {"PAWL_OK"}
-    holds = sorted((got.at, out.at, got.token) for worker in workers
-                   for got, out in zip(worker.find("got"), worker.find("out")))
+    holds = sorted(
+        (got.at, out.at, got.token)
+        for worker in workers
+        for got, out in zip(worker.find("got"), worker.find("out"))
+    )
     for (_, end, token), (start, _, next_token) in itertools.pairwise(holds):
         assert end <= start and token < next_token
 
 
 def test_tls_verifies_announced_addresses(redis, tmp_path):
     make_certificates(tmp_path)
-    subprocess.run(["openssl", "req", "-x509", "-key", "server.key", "-subj", "/CN=server",
-                    "-addext", "subjectAltName=DNS:localhost", "-CA", "ca.crt", "-CAkey", "ca.key",
-                    "-out", "name-only.crt"], cwd=tmp_path, check=True, capture_output=True)
+    subprocess.run(
+        [
+            "openssl",
+            "req",
+            "-x509",
+            "-key",
+            "server.key",
+            "-subj",
+            "/CN=server",
+            "-addext",
+            "subjectAltName=DNS:localhost",
+            "-CA",
+            "ca.crt",
+            "-CAkey",
+            "ca.key",
+            "-out",
+            "name-only.crt",
+        ],
+        cwd=tmp_path,
+        check=True,
+        capture_output=True,
+    )
 
     class TlsCluster(Cluster):
         def skip_recovery(self):
@@ -597,12 +652,27 @@ def test_tls_verifies_announced_addresses(redis, tmp_path):
         def new_node(self):
             node = super().new_node()
             node.tls_port = free_port()
-            node.argv += map(str, [
-                "--tls-port", node.tls_port, "--tls-cluster", "yes", "--tls-auth-clients", "no",
-                "--cluster-port", node.port + 10000, "--tls-ca-cert-file", tmp_path / "ca.crt",
-                "--tls-cert-file", tmp_path / "name-only.crt",
-                "--tls-key-file", tmp_path / "server.key",
-                "--cluster-announce-hostname", "localhost"])
+            node.argv += map(
+                str,
+                [
+                    "--tls-port",
+                    node.tls_port,
+                    "--tls-cluster",
+                    "yes",
+                    "--tls-auth-clients",
+                    "no",
+                    "--cluster-port",
+                    node.port + 10000,
+                    "--tls-ca-cert-file",
+                    tmp_path / "ca.crt",
+                    "--tls-cert-file",
+                    tmp_path / "name-only.crt",
+                    "--tls-key-file",
+                    tmp_path / "server.key",
+                    "--cluster-announce-hostname",
+                    "localhost",
+                ],
+            )
             return node
 
     if not redis("CONFIG", "GET", "cluster-announce-hostname"):

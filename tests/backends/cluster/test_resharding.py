@@ -1,4 +1,5 @@
 """Moves a hash slot between the shards, key by key, while clients use its locks."""
+
 import collections
 import itertools
 import time
@@ -20,8 +21,9 @@ def grants_by_key(clients, keys):
     for client, (name, key) in itertools.product(clients, keys.items()):
         got, out, released = (client.find(kind, name) for kind in ("got", "out", "rel"))
         assert {event.result for event in got + released} == {"PAWL_OK"}
-        grants[key.format(id(client))] += [(start.at, end.at, start.token)
-                                           for start, end in zip(got, out)]
+        grants[key.format(id(client))] += [
+            (start.at, end.at, start.token) for start, end in zip(got, out)
+        ]
     return grants
 
 

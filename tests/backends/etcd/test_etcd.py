@@ -1,4 +1,5 @@
 """etcd: lost replies, shared leases, leader changes, authentication, etcdctl lock, migration."""
+
 import base64
 import collections
 import contextlib
@@ -40,7 +41,7 @@ def entries(etcd, prefix="k/"):
 
 
 def lease_of(etcd, name):
-    entry, = entries(etcd, f"{name}/")
+    (entry,) = entries(etcd, f"{name}/")
     return entry["lease"]
 
 
@@ -89,7 +90,7 @@ class CuttingProxy(Proxy):
         """Whether the HTTP/2 frames from the server include HEADERS."""
         frames = self.replies
         while len(frames) >= 9 and frames[3] != 1:
-            frames = frames[9 + int.from_bytes(frames[:3], "big"):]
+            frames = frames[9 + int.from_bytes(frames[:3], "big") :]
         return len(frames) >= 9
 
     def deliver(self):
@@ -140,8 +141,10 @@ def test_revoking_a_lease_after_its_renewal_keeps_the_lock(etcd, job):
     holder = job(etcd.url, "--lease", "4s")
     holder.token()
     old = entries(etcd)[0]["lease"]
-    await_true(lambda: time.sleep(0.3) or f"{old:x}" not in etcd.etcdctl("lease", "list"),
-               "the first lease is revoked")
+    await_true(
+        lambda: time.sleep(0.3) or f"{old:x}" not in etcd.etcdctl("lease", "list"),
+        "the first lease is revoked",
+    )
     try_lock(etcd.url, code=BUSY)
     holder.finish()
 
@@ -198,7 +201,7 @@ def test_minimum_hold_counts_from_the_grant_of_a_detached_hold(etcd):
 def test_minimum_hold_ends_although_its_lease_was_restarted(etcd, ended_s_ago, status):
     """After an election, the lease of an entry without holds runs past the recorded end."""
     pawl(etcd.url, "run", "--min-hold", "10m", "k", "--", "true", code=0)
-    entry, = entries(etcd)
+    (entry,) = entries(etcd)
     key, value = (base64.b64decode(entry[part]).decode() for part in ("key", "value"))
     end_ms = int((time.time() - ended_s_ago) * 1000)
     etcd.etcdctl("put", "--ignore-lease", key, re.sub(r"\d+\n", f"{end_ms}\n", value, count=1))
@@ -264,8 +267,7 @@ def test_waiter_is_notified_through_the_grpc_proxy(actor):
 
 def test_application_keys_are_not_locks(etcd):
     etcd.etcdctl("put", "k/1", "data")
-    for command in (["run", "k", "--", "true"], ["run", "-n", "k", "--", "true"],
-                    ["show", "k"]):
+    for command in (["run", "k", "--", "true"], ["run", "-n", "k", "--", "true"], ["show", "k"]):
         assert "other keys" in pawl(etcd.url, *command, code=REFUSED).err
     assert "k" not in listed(etcd.url)
     assert len(entries(etcd)) == 1
@@ -274,8 +276,13 @@ def test_application_keys_are_not_locks(etcd):
 def test_list_reads_several_pages(etcd, job):
     for page in range(10):
         puts = "".join(f"put a{page}-{i} data\n" for i in range(120))
-        subprocess.run(etcd.etcdctl_command("txn"), input=f"\n{puts}\n\n", text=True, check=True,
-                       stdout=subprocess.DEVNULL)
+        subprocess.run(
+            etcd.etcdctl_command("txn"),
+            input=f"\n{puts}\n\n",
+            text=True,
+            check=True,
+            stdout=subprocess.DEVNULL,
+        )
     job(etcd.url).token()
     assert "k" in listed(etcd.url)
 
@@ -284,14 +291,26 @@ def test_dead_and_silent_endpoints_are_skipped(etcd):
     dead = f"etcd://127.0.0.1:{free_port()}"
     assert "refused" in try_lock(dead, code=UNREACHABLE).err
     with socket.create_server(("127.0.0.1", 0)) as silent:
-        pawl(f"{dead},127.0.0.1:{silent.getsockname()[1]},{etcd.members[0].address}",
-             "run", "k", "--", "true", code=0)
+        pawl(
+            f"{dead},127.0.0.1:{silent.getsockname()[1]},{etcd.members[0].address}",
+            "run",
+            "k",
+            "--",
+            "true",
+            code=0,
+        )
 
 
 def enable_auth(etcd, *flags):
-    for command in ("user add root:root", "user grant-role root root", "user add app:S3CRET",
-                    "role add locks", "role grant-permission locks --prefix readwrite /locks/",
-                    "user grant-role app locks", "auth enable"):
+    for command in (
+        "user add root:root",
+        "user grant-role root root",
+        "user add app:S3CRET",
+        "role add locks",
+        "role grant-permission locks --prefix readwrite /locks/",
+        "user grant-role app locks",
+        "auth enable",
+    ):
         etcd.etcdctl(*flags, *command.split())
 
 
@@ -302,16 +321,22 @@ def test_password_authentication_and_token_refresh(job):
         early.token()
         enable_auth(etcd)
         early.finish()
-        for wrong, reason in [(url.replace("S3CRET", "S3CRET2"), "authentication failed"),
-                              (url.replace("app:S3CRET@", ""), "user name is empty"),
-                              (url.replace("/locks", "/other"), "permission denied")]:
+        for wrong, reason in [
+            (url.replace("S3CRET", "S3CRET2"), "authentication failed"),
+            (url.replace("app:S3CRET@", ""), "user name is empty"),
+            (url.replace("/locks", "/other"), "permission denied"),
+        ]:
             message = try_lock(wrong, code=DENIED).err
             assert reason in message and "S3CRET" not in message
         holder = job(url)
         token = holder.token()
         waiter = job(url)
-        await_true(lambda: etcd.etcdctl("--user=root:root", "get", "--prefix", "/locks/")
-                   .count("pawl2") == 2, "the waiter is queued")
+        await_true(
+            lambda: (
+                etcd.etcdctl("--user=root:root", "get", "--prefix", "/locks/").count("pawl2") == 2
+            ),
+            "the waiter is queued",
+        )
         for change in ("disable", "enable"):  # invalidates all tokens
             etcd.etcdctl("--user=root:root", "auth", change)
         holder.finish()
@@ -334,11 +359,37 @@ def test_next_login_uses_a_rotated_password(actor, tmp_path):
 
 def test_tls_with_a_client_certificate_as_the_user(tmp_path):
     cert, key = tmp_path / "cert.pem", tmp_path / "key.pem"
-    subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-nodes", "-subj", "/CN=app",
-                    "-pkeyopt", "ec_paramgen_curve:P-256", "-addext", "subjectAltName=IP:127.0.0.1",
-                    "-out", cert, "-keyout", key], check=True, capture_output=True)
-    with Etcd(options=[f"--cert-file={cert}", f"--key-file={key}", f"--trusted-ca-file={cert}",
-                       "--client-cert-auth", "--bcrypt-cost=4"]) as etcd:
+    subprocess.run(
+        [
+            "openssl",
+            "req",
+            "-x509",
+            "-newkey",
+            "ec",
+            "-nodes",
+            "-subj",
+            "/CN=app",
+            "-pkeyopt",
+            "ec_paramgen_curve:P-256",
+            "-addext",
+            "subjectAltName=IP:127.0.0.1",
+            "-out",
+            cert,
+            "-keyout",
+            key,
+        ],
+        check=True,
+        capture_output=True,
+    )
+    with Etcd(
+        options=[
+            f"--cert-file={cert}",
+            f"--key-file={key}",
+            f"--trusted-ca-file={cert}",
+            "--client-cert-auth",
+            "--bcrypt-cost=4",
+        ]
+    ) as etcd:
         enable_auth(etcd, f"--cacert={cert}", f"--cert={cert}", f"--key={key}")
         url = f"{etcd.url}/locks?{PATIENT}"
         trust, identity = f"&ca_file={cert}", f"&cert_file={cert}&key_file={key}"
@@ -358,13 +409,14 @@ def test_doctor_reports_members_compaction_and_the_guarantee(etcd):
 
 def test_order_service_moves_from_redis_on_the_same_database(etcd, redis, tmp_path):
     """The procedure in docs/backends/etcd.md."""
+
     def submit(url):
         with Instance(tmp_path, url, "orders") as instance:
             return instance.submit("order-1").outcome
 
     assert submit(redis.url) == "created"
     with contextlib.closing(sqlite3.connect(tmp_path / "orders.db")) as database:
-        largest, = database.execute("SELECT max(token) FROM pawl_fence").fetchone()
+        (largest,) = database.execute("SELECT max(token) FROM pawl_fence").fetchone()
         database.executescript("DELETE FROM orders")  # so that the fenced order is written again
     assert submit(etcd.url) == "503 stale_token"
     pawl(None, "--url", etcd.url, "init", "--token-offset", str(largest), code=0)
@@ -430,6 +482,7 @@ def test_deletion_in_another_lock_grants_nothing(etcd, actor):
 
 
 # ---- Shared leases ----
+
 
 def share_a_lease(client, name="other"):
     """The client's next locks of this length get the same lease."""
@@ -581,11 +634,17 @@ def test_application_keys_get_no_entry_on_a_shared_lease(etcd, actor):
 def test_lock_needs_no_permission_for_the_others_on_its_lease(actor):
     """Recent versions of etcd check all keys of the lease that a transaction names."""
     with Etcd(options=["--bcrypt-cost=4"]) as etcd:
-        for command in ("user add root:root", "user grant-role root root", "user add app:S3CRET",
-                        "role add locks", "user grant-role app locks",
-                        "role grant-permission locks --prefix readwrite pawl:",
-                        "role grant-permission locks --prefix readwrite k",
-                        "role grant-permission locks --prefix readwrite other/", "auth enable"):
+        for command in (
+            "user add root:root",
+            "user grant-role root root",
+            "user add app:S3CRET",
+            "role add locks",
+            "user grant-role app locks",
+            "role grant-permission locks --prefix readwrite pawl:",
+            "role grant-permission locks --prefix readwrite k",
+            "role grant-permission locks --prefix readwrite other/",
+            "auth enable",
+        ):
             etcd.etcdctl(*command.split())
         url = f"etcd://app:S3CRET@{etcd.members[0].address}?{PATIENT}"
         client = actor(url)
@@ -614,8 +673,10 @@ def test_crashed_holders_locks_end_with_their_lease(etcd, actor):
 
 # ---- Batched renewals ----
 
+
 def await_renewal_of_all(etcd, prefix, count, *flags):
     """Returns the entries, once this many have been written again."""
+
     def renewed():
         time.sleep(0.2)
         reply = json.loads(etcd.etcdctl(*flags, "get", "--prefix", prefix, "-w", "json"))
@@ -661,11 +722,17 @@ def test_broken_locks_do_not_fail_their_batch(actor, options):
 def test_denied_lock_changes_nothing_and_does_not_fail_its_batch(actor):
     root = "--user=root:root"
     with Etcd(options=["--bcrypt-cost=4"]) as etcd:
-        for command in ("user add root:root", "user grant-role root root", "user add app:S3CRET",
-                        "role add locks", "user grant-role app locks",
-                        "role grant-permission locks --prefix readwrite pawl:",
-                        "role grant-permission locks --prefix readwrite k0/",
-                        "role grant-permission locks readwrite k1 l", "auth enable"):
+        for command in (
+            "user add root:root",
+            "user grant-role root root",
+            "user add app:S3CRET",
+            "role add locks",
+            "user grant-role app locks",
+            "role grant-permission locks --prefix readwrite pawl:",
+            "role grant-permission locks --prefix readwrite k0/",
+            "role grant-permission locks readwrite k1 l",
+            "auth enable",
+        ):
             etcd.etcdctl(*command.split())
         client = actor(f"etcd://app:S3CRET@{etcd.members[0].address}?{PATIENT}")
         revision = etcd.members[0].traffic()[1]

@@ -1,4 +1,5 @@
 """What the file store promises beyond the conformance suite."""
+
 import fcntl
 import os
 import random
@@ -14,8 +15,18 @@ import pytest
 
 import stores
 from cases import BUILD, DIES_WITH_PARENT, await_true, skip_unless_permitted
-from pawl_cli import (BUSY, DENIED, PAWL, REFUSED, UNREACHABLE, USAGE, Result, environment, pawl,
-                      try_lock)
+from pawl_cli import (
+    BUSY,
+    DENIED,
+    PAWL,
+    REFUSED,
+    UNREACHABLE,
+    USAGE,
+    Result,
+    environment,
+    pawl,
+    try_lock,
+)
 
 PRIVATE_MOUNTS = ["unshare", "--map-root-user", "--mount"]
 DAY_S = 86400
@@ -34,8 +45,14 @@ def buckets(store):
 
 def run(store, *command, **env):
     """Run a command that starts pawl."""
-    done = subprocess.run([*DIES_WITH_PARENT, *map(str, command)], env=environment(store, **env),
-                          stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
+    done = subprocess.run(
+        [*DIES_WITH_PARENT, *map(str, command)],
+        env=environment(store, **env),
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
     return Result(done.returncode, done.stdout, done.stderr)
 
 
@@ -50,8 +67,10 @@ def hold_without_a_process(store):
 
 def preloaded(store, library):
     """LD_PRELOAD cannot handle a build path that contains spaces."""
-    return {"LD_PRELOAD": shutil.copy(f"{BUILD}/tests/{library}", store.folder),
-            "ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"}
+    return {
+        "LD_PRELOAD": shutil.copy(f"{BUILD}/tests/{library}", store.folder),
+        "ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0",
+    }
 
 
 def clock_offset(store, offset_s):
@@ -63,8 +82,13 @@ def clock_offset(store, offset_s):
 def another_boot(store):
     """A command prefix for a process that sees another boot id."""
     (boot_id := store.folder / "boot_id").write_text("00000000-0000-4000-8000-000000000000\n")
-    prefix = [*PRIVATE_MOUNTS, "sh", "-c",
-              'mount --bind "$0" /proc/sys/kernel/random/boot_id && exec "$@"', str(boot_id)]
+    prefix = [
+        *PRIVATE_MOUNTS,
+        "sh",
+        "-c",
+        'mount --bind "$0" /proc/sys/kernel/random/boot_id && exec "$@"',
+        str(boot_id),
+    ]
     skip_unless_permitted(*prefix, "true")
     return prefix
 
@@ -205,9 +229,18 @@ def test_reboot_frees_locks_and_keeps_tokens_increasing(store):
 
 
 def test_lock_of_an_unnoticed_reboot_is_free_after_one_lease(store):
-    long_uptime = ["unshare", "--map-root-user", "--mount", "--time", f"--boottime={DAY_S}",
-                   "--fork", "sh", "-c",
-                   'mount --bind /dev/null /proc/$$/timens_offsets && exec "$@"', "sh"]
+    long_uptime = [
+        "unshare",
+        "--map-root-user",
+        "--mount",
+        "--time",
+        f"--boottime={DAY_S}",
+        "--fork",
+        "sh",
+        "-c",
+        'mount --bind /dev/null /proc/$$/timens_offsets && exec "$@"',
+        "sh",
+    ]
     skip_unless_permitted(*long_uptime, "true")
     assert run(store, *long_uptime, PAWL, "acquire", "--lease", "1s", "k").code == 0
     try_lock(store, code=BUSY)
@@ -292,8 +325,18 @@ def as_user(store):
             shutil.copy(Path(BUILD, part), Path(folder, part))
         subprocess.run(["chmod", "-R", "a+rX", folder, store.folder], check=True)
         yield lambda uid, name="k", prefix=(): run(
-            store, *prefix, "setpriv", f"--reuid={uid}", f"--regid={uid}", f"--groups={NOBODY}",
-            f"{folder}/bin/pawl", "acquire", "--wait", "0", name)
+            store,
+            *prefix,
+            "setpriv",
+            f"--reuid={uid}",
+            f"--regid={uid}",
+            f"--groups={NOBODY}",
+            f"{folder}/bin/pawl",
+            "acquire",
+            "--wait",
+            "0",
+            name,
+        )
 
 
 def test_private_folder_refuses_a_second_user(store, as_user):
@@ -324,8 +367,17 @@ def test_root_leaves_files_that_the_folders_owner_can_use(store, as_user):
     assert as_user(NOBODY).code == 0
 
 
-@pytest.mark.parametrize("url", ["file://", "file:///", "file://tmp/locks", "file://C:/locks",
-                                 "file:////server/share", "file://u:p@/tmp/locks"])
+@pytest.mark.parametrize(
+    "url",
+    [
+        "file://",
+        "file:///",
+        "file://tmp/locks",
+        "file://C:/locks",
+        "file:////server/share",
+        "file://u:p@/tmp/locks",
+    ],
+)
 def test_address_must_be_an_absolute_path_on_this_machine(url):
     assert "file:///DIR" in try_lock(url, code=USAGE).err
 

@@ -1,4 +1,5 @@
 """The ordered recipe: its long simulations, and its stores through the pawl command."""
+
 import json
 
 import pytest
@@ -11,11 +12,19 @@ from pawl_cli import USAGE, pawl, try_lock
 
 @pytest.mark.slow
 @pytest.mark.timeout(1200)
-@pytest.mark.parametrize("case", ["leases_with_partitions", "leases_with_lost_and_late_messages",
-                                  "sessions_with_partitions", "sessions_with_lost_messages"])
+@pytest.mark.parametrize(
+    "case",
+    [
+        "leases_with_partitions",
+        "leases_with_lost_and_late_messages",
+        "sessions_with_partitions",
+        "sessions_with_lost_messages",
+    ],
+)
 def test_simulation_passes_10000_seeds(case):
-    run_program([f"{BUILD}/tests/backends/ordered/test_simulation"], case,
-                {"PAWL_SIM_SEEDS": "10000"})
+    run_program(
+        [f"{BUILD}/tests/backends/ordered/test_simulation"], case, {"PAWL_SIM_SEEDS": "10000"}
+    )
 
 
 def test_command_refuses_the_in_memory_store():
@@ -25,9 +34,12 @@ def test_command_refuses_the_in_memory_store():
 @pytest.mark.parametrize("store_name", ["etcd", pytest.param("zookeeper", marks=pytest.mark.slow)])
 def test_crashed_waiter_does_not_block_free_permits(job, store_name):
     with stores.create(store_name) as store:
+
         def await_waiters(count):
-            await_true(lambda: len(json.loads(pawl(store, "show", "--json", "k").out)["waiters"])
-                       == count, f"{count} waiters")
+            await_true(
+                lambda: len(json.loads(pawl(store, "show", "--json", "k").out)["waiters"]) == count,
+                f"{count} waiters",
+            )
 
         holders = [job(store, "--limit", "2") for _ in range(2)]
         for holder in holders:

@@ -28,4 +28,5 @@ def connect():
     """A function that opens an application's connection, and returns a cursor."""
     with contextlib.ExitStack() as stack:
         yield lambda url, **options: stack.enter_context(
-            contextlib.closing(psycopg2.connect(url, **options))).cursor()
+            contextlib.closing(psycopg2.connect(url, **options))
+        ).cursor()

@@ -1,4 +1,5 @@
 """What the tests of the PostgreSQL backend share."""
+
 import json
 
 import psycopg2

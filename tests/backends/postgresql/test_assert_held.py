@@ -1,8 +1,17 @@
 """pawl.assert_held() in an application's transaction."""
+
 import psycopg2
 import pytest
-from postgresql_helpers import (NO_WAIT, NOT_HELD, assert_keeps_waiting, await_sql, check,
-                                check_fails, error_of, show)
+from postgresql_helpers import (
+    NO_WAIT,
+    NOT_HELD,
+    assert_keeps_waiting,
+    await_sql,
+    check,
+    check_fails,
+    error_of,
+    show,
+)
 
 from cases import await_true
 from pawl_cli import BUSY, pawl, try_lock
@@ -127,7 +136,7 @@ def test_check_fails_for_a_waiter_and_for_a_snapshot_from_its_wait(server, actor
     client.await_waiters(1)
     early.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
     early.execute("SELECT max(token) FROM pawl.entry")
-    token, = early.fetchone()
+    (token,) = early.fetchone()
     assert check_fails(connect(server.url), token) == NOT_HELD
     client.release("a")
     assert client.got("b").token == token

@@ -1,4 +1,5 @@
 """How batches of different clients meet in the server."""
+
 import select
 import threading
 import time
@@ -19,8 +20,13 @@ def test_entry_that_commits_last_is_not_overtaken(start, actor, connect, level):
     client.hold("first", key="other")
     slow.execute(f"SELECT pawl.run_batch(ARRAY[{request('create')}], {NO_DEADLINE_US}, 0, 0, NULL)")
     client.acq("a", wait=1500)
-    await_true(lambda: client.find("got", "a") or server.sql(
-        "SELECT count(*) FROM pg_locks WHERE NOT granted") != "0", "the second request")
+    await_true(
+        lambda: (
+            client.find("got", "a")
+            or server.sql("SELECT count(*) FROM pg_locks WHERE NOT granted") != "0"
+        ),
+        "the second request",
+    )
     slow.connection.commit()
     assert client.got("a").result == "PAWL_EBUSY"
 
@@ -47,8 +53,10 @@ def test_dead_rows_are_read_only_once(server, actor, connect):
     await_sql(server, f"SELECT idx_scan > {2 * n_locks} {statistics}")
     await_sql(server, "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'pawl'", "0")
     assert int(server.sql(f"SELECT idx_tup_read {statistics}")) < 3 * n_dead
-    assert int(server.sql("SELECT seq_tup_read FROM pg_stat_user_tables "
-                          "WHERE relname = 'entry'")) < 3 * n_dead
+    assert (
+        int(server.sql("SELECT seq_tup_read FROM pg_stat_user_tables WHERE relname = 'entry'"))
+        < 3 * n_dead
+    )
 
 
 def test_client_that_stops_reading_a_long_reply_blocks_nobody(server):
@@ -60,8 +68,10 @@ def test_client_that_stops_reading_a_long_reply_blocks_nobody(server):
     while frozen.poll() != psycopg2.extensions.POLL_OK:
         select.select([frozen], [], [], 0.01)
     cursor = frozen.cursor()
-    cursor.execute(f"CALL pawl.run_v1(array_fill({request('inspect')}, '{{20}}'), "
-                   f"{NO_DEADLINE_US}, 0, 0, NULL, NULL)")
+    cursor.execute(
+        f"CALL pawl.run_v1(array_fill({request('inspect')}, '{{20}}'), "
+        f"{NO_DEADLINE_US}, 0, 0, NULL, NULL)"
+    )
     await_wait_event(server, "ClientWrite")
     try_lock(server, code=BUSY)
     frozen.close()
@@ -87,8 +97,9 @@ def test_batch_that_arrives_after_its_timeout_leaves_no_entry(server, actor):
         client.hold("a")
         client.release("a")
         proxy.resume.set()
-        await_sql(server, "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'pawl'",
-                  "1")
+        await_sql(
+            server, "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'pawl'", "1"
+        )
         assert proxy.delayed == 0
         try_lock(server, code=0)
 
@@ -114,9 +125,12 @@ def test_waiter_is_notified_and_does_not_poll(server, actor):
     holder.hold("a")
     waiter.acq("b")
     holder.await_waiters(1)
-    await_sql(server, """SELECT count(*) = 2 FROM pg_stat_activity
+    await_sql(
+        server,
+        """SELECT count(*) = 2 FROM pg_stat_activity
         WHERE application_name = 'pawl' AND state = 'idle'
-          AND state_change < now() - interval '1 s'""")
+          AND state_change < now() - interval '1 s'""",
+    )
     holder.release("a")
     assert waiter.got("b", limit=2).result == "PAWL_OK"
 

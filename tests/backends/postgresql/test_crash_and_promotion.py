@@ -1,10 +1,19 @@
 """Restarts, crashes, synchronous standbys and promotions."""
+
 import contextlib
 import time
 
 import pytest
-from postgresql_helpers import (NO_WAIT, NOT_HELD, assert_keeps_waiting, await_sql,
-                                await_wait_event, check, check_fails, configure)
+from postgresql_helpers import (
+    NO_WAIT,
+    NOT_HELD,
+    assert_keeps_waiting,
+    await_sql,
+    await_wait_event,
+    check,
+    check_fails,
+    configure,
+)
 
 from cases import await_true
 from pawl_cli import BUSY, pawl, try_lock
@@ -14,8 +23,9 @@ PERIOD_S = 4
 
 
 def end_connections(server):
-    server.sql("SELECT pg_terminate_backend(pid) FROM pg_stat_activity "
-               "WHERE application_name = 'pawl'")
+    server.sql(
+        "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'pawl'"
+    )
 
 
 def restart(server):
@@ -78,8 +88,12 @@ def lose_synchronous_standby(server):
 
 
 def count_stuck(server):
-    return int(server.sql("SELECT count(*) FROM pg_stat_activity "
-                          "WHERE wait_event = 'SyncRep' OR wait_event_type = 'Lock'"))
+    return int(
+        server.sql(
+            "SELECT count(*) FROM pg_stat_activity "
+            "WHERE wait_event = 'SyncRep' OR wait_event_type = 'Lock'"
+        )
+    )
 
 
 def test_server_processes_do_not_pile_up(any_server, actor):
@@ -125,8 +139,14 @@ def test_commit_whose_wait_for_the_standby_is_canceled_grants_nothing(start, act
     await_wait_event(server, "SyncRep")
     server.sql(f"SELECT {function}(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'")
     await_sql(server, "SELECT count(*) FROM pawl.entry WHERE name = 'k'", "1")
-    await_true(lambda: client.find("got", "a") or server.sql(
-        "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'") == "1", "a retry")
+    await_true(
+        lambda: (
+            client.find("got", "a")
+            or server.sql("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'")
+            == "1"
+        ),
+        "a retry",
+    )
     assert not client.find("got", "a")
     configure(server, "synchronous_standby_names", "")
     assert client.got("a").result == "PAWL_OK"
@@ -150,8 +170,10 @@ def lost_in_a_failover(server):
     standby = server.standby()
     # A release commits asynchronously. The switch writes it out, so that it can be replicated.
     position = server.sql("SELECT pg_switch_wal()")
-    await_true(lambda: standby.sql(f"SELECT pg_last_wal_replay_lsn() >= '{position}'") == "t",
-               "replication")
+    await_true(
+        lambda: standby.sql(f"SELECT pg_last_wal_replay_lsn() >= '{position}'") == "t",
+        "replication",
+    )
     standby.kill()
     yield
     server.crash()
@@ -162,13 +184,18 @@ def test_promotion_keeps_replicated_locks_and_outlasts_the_others(pair, actor, c
     kept, lost, successor = (actor(pair.url) for _ in range(3))
     kept_token = kept.hold("a", key="kept").token
     with lost_in_a_failover(pair):
-        pair.sql("SELECT max(nextval('pawl.counter')) FROM generate_series(1, 10000)")  # more grants
+        pair.sql(
+            "SELECT max(nextval('pawl.counter')) FROM generate_series(1, 10000)"
+        )  # more grants
         lost_token = lost.hold("a").token
         crashed_at = time.monotonic()
     cursor = connect(pair.primary().url)
     assert check_fails(cursor, lost_token) == NOT_HELD
-    await_sql(pair, "SELECT version > promoted_token FROM pawl.entry, pawl.state "
-                    "WHERE name = 'kept' AND promoted_token > 0")
+    await_sql(
+        pair,
+        "SELECT version > promoted_token FROM pawl.entry, pawl.state "
+        "WHERE name = 'kept' AND promoted_token > 0",
+    )
     check(cursor, kept_token, b"kept")
     assert "recovery_period" in try_lock(pair).err
     assert "promoted" in pawl(pair, "doctor", code=1).out

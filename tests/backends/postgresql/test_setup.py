@@ -1,4 +1,5 @@
 """Connecting, the schema, privileges and the commands for operators."""
+
 import json
 import os
 import socket
@@ -36,8 +37,9 @@ def findings(url, *args):
 def test_client_skips_a_dead_host_a_silent_one_and_a_standby(start):
     server = start(n_standbys=1)
     with socket.create_server(("127.0.0.1", 0)) as listener:
-        dead, silent = (types.SimpleNamespace(port=port)
-                        for port in (free_port(), listener.getsockname()[1]))
+        dead, silent = (
+            types.SimpleNamespace(port=port) for port in (free_port(), listener.getsockname()[1])
+        )
         url = server.url_of(dead, silent, server.standby(), server.primary())
         pawl(url, "run", "--wait", "10s", "k", "--", "true", code=0)
         assert "standby" in try_lock(server.url_of(server.standby(), dead)).err
@@ -59,8 +61,10 @@ def test_wrong_password_is_denied_and_not_shown(any_server):
 
 
 def test_missing_database_is_named(server):
-    assert '"absent" does not exist' in try_lock(
-        server.url_of(server.primary(), database="absent"), code=UNREACHABLE).err
+    assert (
+        '"absent" does not exist'
+        in try_lock(server.url_of(server.primary(), database="absent"), code=UNREACHABLE).err
+    )
 
 
 def test_new_connection_uses_the_rotated_password(server, actor, tmp_path):
@@ -78,9 +82,24 @@ def test_new_connection_uses_the_rotated_password(server, actor, tmp_path):
 @pytest.mark.slow
 def make_certificate(primary):
     key, certificate = primary.data / "server.key", primary.data / "server.crt"
-    subprocess.run([find_program("openssl"), "req", "-x509", "-newkey", "rsa:2048", "-nodes",
-                    "-subj", "/CN=localhost", "-keyout", key, "-out", certificate],
-                   check=True, capture_output=True)
+    subprocess.run(
+        [
+            find_program("openssl"),
+            "req",
+            "-x509",
+            "-newkey",
+            "rsa:2048",
+            "-nodes",
+            "-subj",
+            "/CN=localhost",
+            "-keyout",
+            key,
+            "-out",
+            certificate,
+        ],
+        check=True,
+        capture_output=True,
+    )
     os.chown(key, primary.data.stat().st_uid, -1)
     return certificate
 
@@ -121,8 +140,12 @@ def test_errors_name_the_fixes_and_they_are_enough(server, actor, connect):
     check(cursor, actor(app).hold("a").token)
     assert "k" in pawl(app, "ls", code=0).out
     assert findings(app)["write"]["level"] != "fail"
-    for statement in ("TABLE pawl.entry", "DELETE FROM pawl.entry", "SELECT pawl.begin_epoch()",
-                      "SELECT nextval('pawl.counter')"):
+    for statement in (
+        "TABLE pawl.entry",
+        "DELETE FROM pawl.entry",
+        "SELECT pawl.begin_epoch()",
+        "SELECT nextval('pawl.counter')",
+    ):
         assert error_of(cursor.execute, statement) == "42501"
         cursor.connection.rollback()
 
@@ -185,8 +208,9 @@ def test_ls_pages_through_the_names_of_its_prefix(server, actor):
 def test_doctor_describes_the_server(start, pooler):
     report = findings(start(pooler=pooler, settings={"fsync": "on"}))
     assert ("pooler" in report) == pooler
-    assert {report[id]["level"] for id in ("version", "schema", "fsync", "snapshot", "dead-rows")} \
-        == {"ok"}
+    assert {
+        report[id]["level"] for id in ("version", "schema", "fsync", "snapshot", "dead-rows")
+    } == {"ok"}
 
 
 @pytest.mark.parametrize("sslmode", ["disable", "require"])
@@ -197,8 +221,10 @@ def test_production_doctor_finds_a_server_that_asks_for_no_password(start, sslmo
     server.primary().restart()
     url = f"{server.url}?sslmode={sslmode}"
     assert "auth" not in findings(url, "--production")
-    server.sql("DO $$ BEGIN EXECUTE format('COPY (SELECT %L) TO %L', 'host all all all trust', "
-               "current_setting('hba_file')); END $$; SELECT pg_reload_conf()")
+    server.sql(
+        "DO $$ BEGIN EXECUTE format('COPY (SELECT %L) TO %L', 'host all all all trust', "
+        "current_setting('hba_file')); END $$; SELECT pg_reload_conf()"
+    )
     await_true(lambda: "auth" in findings(url, "--production"), "the warning")
 
 

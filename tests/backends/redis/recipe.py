@@ -4,6 +4,7 @@
 ArticleLock  a hash of owner and count: exists/hset/pexpire, hexists/hincrby/pexpire; release by
              hincrby -1 and del at zero; renewal by hexists and pexpire. Redisson's layout.
 StringLock   SET NX PX; release by compare and delete."""
+
 import time
 
 ACQUIRE = """
@@ -71,8 +72,9 @@ class StringLock:
         self.client, self.key, self.owner, self.lease_ms = client, key, owner, lease_ms
 
     def try_acquire(self):
-        return self.client.command("SET", self.key, self.owner, "NX", "PX",
-                                   self.lease_ms) is not None
+        return (
+            self.client.command("SET", self.key, self.owner, "NX", "PX", self.lease_ms) is not None
+        )
 
     def acquire(self, wait_s):
         return wait_for(self.try_acquire, wait_s)

@@ -1,4 +1,5 @@
 """An error for one lock of a batch harms no other lock."""
+
 import re
 from pathlib import Path
 

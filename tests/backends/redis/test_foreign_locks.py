@@ -1,4 +1,5 @@
 """Mutual exclusion between pawl and common hand-written Redis locks on the same key."""
+
 import time
 import uuid
 from concurrent.futures import ThreadPoolExecutor

@@ -2,6 +2,7 @@
 
 The recovery period is the default of 30 s, so a lock that is granted within a test was granted early.
 """
+
 import os
 import re
 import shlex
@@ -47,7 +48,9 @@ def stop_writes(old, new):
     """Pause the primary until demote(), and wait until its replica has everything."""
     old("CONFIG", "SET", "repl-ping-replica-period", 3600)
     old("CLIENT", "PAUSE", NEVER_MS, "WRITE")
-    await_true(lambda: info(old, "master_repl_offset") == info(new, "master_repl_offset"), "the sync")
+    await_true(
+        lambda: info(old, "master_repl_offset") == info(new, "master_repl_offset"), "the sync"
+    )
 
 
 def promote(store, epoch=1):
@@ -85,7 +88,9 @@ def assert_recovering(url, name=FREE):
         done = try_lock(url, name)
     assert done.code == REFUSED, done
     error = done.err
-    assert re.search("grants no locks|Waiting for a majority|being migrated|TRYAGAIN|ASK", error), error
+    assert re.search("grants no locks|Waiting for a majority|being migrated|TRYAGAIN|ASK", error), (
+        error
+    )
 
 
 def create_acl_user(store, servers):
@@ -126,7 +131,7 @@ def test_recovery_ends_when_the_old_primary_follows_after_the_reclaims():
 @pytest.mark.slow
 def test_reclaim_that_discards_a_hold_rules_out_the_proof():
     with sentinel() as store, Actor(store.url) as one, Actor(store.url) as other:
-        owner, = one.query("owner", "shared")
+        (owner,) = one.query("owner", "shared")
         token = one.hold("a", owner=owner).token
         other.hold("a", owner=owner)
         other.stop()
@@ -208,10 +213,22 @@ def test_user_who_cannot_ask_the_old_primary_waits(change):
 
 def with_tls(server, folder, *more):
     server.tls_port = free_port()
-    server.argv += map(str, ["--tls-port", server.tls_port, "--tls-auth-clients", "no",
-                             "--tls-ca-cert-file", folder / "ca.crt",
-                             "--tls-cert-file", folder / "server.crt",
-                             "--tls-key-file", folder / "server.key", *more])
+    server.argv += map(
+        str,
+        [
+            "--tls-port",
+            server.tls_port,
+            "--tls-auth-clients",
+            "no",
+            "--tls-ca-cert-file",
+            folder / "ca.crt",
+            "--tls-cert-file",
+            folder / "server.crt",
+            "--tls-key-file",
+            folder / "server.key",
+            *more,
+        ],
+    )
 
 
 def test_proof_uses_the_password_tls_and_address_map(tmp_path):
@@ -225,8 +242,10 @@ def test_proof_uses_the_password_tls_and_address_map(tmp_path):
     with sentinel(WithTls, password="secret") as store:
         mapping = ",".join(f"127.0.0.1:{s.port}=localhost:{s.tls_port}" for s in store.servers)
         demote(*promote(store))
-        assert_granted(f"{store.url.replace('redis+', 'rediss+')}?sentinel_tls=false"
-                       f"&ca_file={tmp_path}/ca.crt&address_map={mapping}")
+        assert_granted(
+            f"{store.url.replace('redis+', 'rediss+')}?sentinel_tls=false"
+            f"&ca_file={tmp_path}/ca.crt&address_map={mapping}"
+        )
 
 
 def test_doctor_asks_for_a_lock_after_a_failover_without_clients():
@@ -241,10 +260,12 @@ def test_doctor_asks_for_a_lock_after_a_failover_without_clients():
 def run_documented_procedure(store):
     """A slow machine gets more time than the procedure allows."""
     page = Path(SOURCE, "docs/backends/sentinel.md").read_text(encoding="utf-8")
-    script, = re.findall(r"^```sh.*\n((?:[^`].*\n)*?.*CLIENT PAUSE[^`]*)", page, re.M)
-    subprocess.run(["sh", "-ec", script.replace("PAUSE 4000", "PAUSE 60000").replace(
-        "seq 40", "seq 600")], check=True, env=os.environ | {
-            "SENTINEL": f"-p {store.sentinels[0].port}", "SERVICE": SERVICE})
+    (script,) = re.findall(r"^```sh.*\n((?:[^`].*\n)*?.*CLIENT PAUSE[^`]*)", page, re.M)
+    subprocess.run(
+        ["sh", "-ec", script.replace("PAUSE 4000", "PAUSE 60000").replace("seq 40", "seq 600")],
+        check=True,
+        env=os.environ | {"SENTINEL": f"-p {store.sentinels[0].port}", "SERVICE": SERVICE},
+    )
 
 
 @pytest.mark.slow
@@ -322,8 +343,14 @@ def test_election_in_place_of_a_third_primary_keeps_the_recovery():
         def hand_over(to):
             store.await_healthy()
             to("CLUSTER", "FAILOVER")
-            await_true(lambda: all(node.primary_id_of(node) == to.id
-                                   for node in (third, last, old) if node is not to), "the failover")
+            await_true(
+                lambda: all(
+                    node.primary_id_of(node) == to.id
+                    for node in (third, last, old)
+                    if node is not to
+                ),
+                "the failover",
+            )
             store.skip_recovery()
 
         hand_over(last)
@@ -375,8 +402,10 @@ def test_doctor_compares_the_clocks_of_the_replicas(tmp_path):
             self.servers[1].env |= {"LD_PRELOAD": shim, "PAWL_CLOCK_FILE": str(clock)}
 
     def lead_s():
-        lead_ms, side = re.search(rf"replica 127.0.0.1:{store.servers[1].port} is (\d+) ms (\w+)",
-                                  pawl(store, "doctor").out).groups()
+        lead_ms, side = re.search(
+            rf"replica 127.0.0.1:{store.servers[1].port} is (\d+) ms (\w+)",
+            pawl(store, "doctor").out,
+        ).groups()
         return int(lead_ms) / (1000 if side == "ahead" else -1000)
 
     with sentinel(Skewed) as store:

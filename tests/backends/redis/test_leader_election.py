@@ -1,4 +1,5 @@
 """Tests examples/leader: the program and the command line of the systemd unit."""
+
 import os
 import re
 import subprocess
@@ -17,13 +18,19 @@ class Candidates:
 
     def start(self, *command):
         with self.log.open("a") as log:
-            self.processes.append(subprocess.Popen([*DIES_WITH_PARENT, *command], stdout=log,
-                                                   env=dict(os.environ, PAWL_URL=self.redis.url)))
+            self.processes.append(
+                subprocess.Popen(
+                    [*DIES_WITH_PARENT, *command],
+                    stdout=log,
+                    env=dict(os.environ, PAWL_URL=self.redis.url),
+                )
+            )
 
     def events(self, count):
         await_true(lambda: self.log.read_text().count("\n") >= count, f"{count} events")
-        return [(word, int(token)) for word, token in re.findall(r"(\w+) (\d+)",
-                                                                 self.log.read_text())]
+        return [
+            (word, int(token)) for word, token in re.findall(r"(\w+) (\d+)", self.log.read_text())
+        ]
 
 
 @pytest.fixture
@@ -49,8 +56,10 @@ def test_leader_is_deposed_without_the_store_and_the_next_term_is_larger(candida
 def test_standby_starts_after_the_active_service_has_stopped(candidates):
     unit = Path(SOURCE, "examples/leader/active-standby.service").read_text()
     arguments = re.search(r"^ExecStart=\S+ (.* --) ", unit, re.M)[1].split()
-    service = ("trap 'echo stopped $PAWL_FENCE; exit' TERM; echo started $PAWL_FENCE;"
-               "while :; do sleep 0.1; done")
+    service = (
+        "trap 'echo stopped $PAWL_FENCE; exit' TERM; echo started $PAWL_FENCE;"
+        "while :; do sleep 0.1; done"
+    )
     for _ in range(2):
         candidates.start(f"{BUILD}/bin/pawl", *arguments, "sh", "-c", service)
         [(_, term)] = candidates.events(1)

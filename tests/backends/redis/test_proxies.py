@@ -1,4 +1,5 @@
 """A proxy or compatible server either works, or fails with the cause even without a timeout."""
+
 import re
 import threading
 import time
@@ -27,11 +28,16 @@ def assert_refused(url, cause):
 def test_twemproxy_is_named_as_unsupported(tmp_path, password):
     program, port, config = find_program("nutcracker"), free_port(), tmp_path / "proxy.yml"
     with RedisServer("--requirepass", password, tcp=True) as server:
-        config.write_text(f"pool:\n  listen: 127.0.0.1:{port}\n  redis: true\n"
-                          + (f"  redis_auth: {password}\n" if password else "")
-                          + f"  servers:\n    - 127.0.0.1:{server.port}:1\n")
-        with Member([program, "-c", config, "-a", "127.0.0.1", "-s", free_port(),
-                     "-o", tmp_path / "log"], tmp_path / "log", lambda: is_listening(port)):
+        config.write_text(
+            f"pool:\n  listen: 127.0.0.1:{port}\n  redis: true\n"
+            + (f"  redis_auth: {password}\n" if password else "")
+            + f"  servers:\n    - 127.0.0.1:{server.port}:1\n"
+        )
+        with Member(
+            [program, "-c", config, "-a", "127.0.0.1", "-s", free_port(), "-o", tmp_path / "log"],
+            tmp_path / "log",
+            lambda: is_listening(port),
+        ):
             assert_refused(f"redis://127.0.0.1:{port}?password={password}", "twemproxy")
 
 
@@ -46,8 +52,9 @@ def reject_scripts(data):
     return re.sub(rb"(?s)\*\d+\r\n\$\d\r\nEVAL.*", error, data)
 
 
-@pytest.mark.parametrize("change, cause", [(forbid_time, "calls TIME"),
-                                           (reject_scripts, "bad lua script")])
+@pytest.mark.parametrize(
+    "change, cause", [(forbid_time, "calls TIME"), (reject_scripts, "bad lua script")]
+)
 def test_script_restriction_is_named(redis, change, cause):
     with Proxy(redis.socket) as relay:
         relay.change = lambda _, to_server, data: change(data) if to_server else data
@@ -92,8 +99,10 @@ def test_routing_that_the_handshake_cannot_see_loses_no_lock(redis, actor, monke
         monkeypatch.setattr(envoy, "UNSUPPORTED", envoy.UNSUPPORTED - {b"CLIENT"})
         redis("ACL", "SETUSER", "default", "-info")
     odd_digits = tuple(b"%d" % digit for digit in range(1, 10, 2))
-    with RedisServer() as second, \
-            Envoy(redis, second, route=lambda key: key.endswith(odd_digits)) as proxy:
+    with (
+        RedisServer() as second,
+        Envoy(redis, second, route=lambda key: key.endswith(odd_digits)) as proxy,
+    ):
         actor(proxy.url).hold("warm", key="warm")  # A batch is split after NOSCRIPT.
         redis.pause()  # The acquires wait for the handshake, and then leave in one loop turn.
         client = actor(proxy.url, "ready_ms=1", "connect_timeout_ms=20000")
@@ -110,12 +119,30 @@ def test_routing_that_the_handshake_cannot_see_loses_no_lock(redis, actor, monke
 def test_garnet_is_named_as_unsupported(tmp_path):
     tools, port = dotnet_sdk.ARTIFACTS / "tools", free_port()
     if not (tools / "garnet-server").exists():
-        dotnet_sdk.run("tool", "install", "garnet-server", "--version", "2.2.13",
-                       "--tool-path", tools)
+        dotnet_sdk.run(
+            "tool", "install", "garnet-server", "--version", "2.2.13", "--tool-path", tools
+        )
     env = {**dotnet_sdk.ENVIRONMENT, "DOTNET_ROOT": str(Path(dotnet_sdk.find()).resolve().parent)}
-    with Member([tools / "garnet-server", "--bind", "127.0.0.1", "--port", port, "--lua",
-                 "--memory", "64m", "--page", "1m", "--index", "1m"], tmp_path / "log",
-                lambda: is_listening(port), env, cwd=tmp_path):
+    with Member(
+        [
+            tools / "garnet-server",
+            "--bind",
+            "127.0.0.1",
+            "--port",
+            port,
+            "--lua",
+            "--memory",
+            "64m",
+            "--page",
+            "1m",
+            "--index",
+            "1m",
+        ],
+        tmp_path / "log",
+        lambda: is_listening(port),
+        env,
+        cwd=tmp_path,
+    ):
         assert_refused(f"127.0.0.1:{port}", "Garnet is not supported")
 
 

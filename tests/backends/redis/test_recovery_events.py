@@ -1,4 +1,5 @@
 """Which events start a recovery period behind one address, and for whom."""
+
 import subprocess
 
 import pytest
@@ -26,8 +27,17 @@ def replid(server):
 def test_backup_stops_no_grants(primary, tmp_path):
     primary("CONFIG", "SET", "repl-backlog-ttl", 1)
     first = replid(primary)
-    subprocess.run([find_program("redis-cli", "valkey-cli"), "-p", str(primary.port), "--rdb",
-                    tmp_path / "backup.rdb"], check=True, capture_output=True)
+    subprocess.run(
+        [
+            find_program("redis-cli", "valkey-cli"),
+            "-p",
+            str(primary.port),
+            "--rdb",
+            tmp_path / "backup.rdb",
+        ],
+        check=True,
+        capture_output=True,
+    )
     second = replid(primary)
     assert second != first
     try_lock(primary.protected, code=0)
@@ -45,8 +55,10 @@ def test_same_process_recovers_after_it_was_a_replica(primary, tmp_path):
         await_true(lambda: not primary("EXISTS", "k") and primary.has_loaded(), "the lost write")
     primary("REPLICAOF", "NO", "ONE")
     primary("CONFIG", "SET", "repl-backlog-ttl", 1)
-    await_true(lambda: b"second_repl_offset:-1" in primary("INFO", "replication"),
-               "the end of the backlog, which hides the promotion")
+    await_true(
+        lambda: b"second_repl_offset:-1" in primary("INFO", "replication"),
+        "the end of the backlog, which hides the promotion",
+    )
     assert "grants no locks" in try_lock(primary.protected, code=REFUSED).err
 
 

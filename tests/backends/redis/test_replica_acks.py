@@ -1,4 +1,5 @@
 """With replica_acks, nothing counts until enough replicas have it."""
+
 import re
 import subprocess
 import time
@@ -186,9 +187,10 @@ def test_missing_permission_ends_the_wait(primary, command):
 @pytest.mark.usefixtures("replica")
 def test_doctor_states_the_guarantee(primary):
     for query, text in [
-            ("replica_acks=0", "replica_acks is off"),
-            ("replica_acks=2", "replica_acks is 2 with 1 replicas: no lock is granted"),
-            ("replica_acks=1", "only if the promoted replica has acknowledged"),
-            ("replica_acks=1&recovery_period=5s", "also during a partition"),
-            ("replica_acks=all", "replica_acks must be a number from 0 to 64")]:
+        ("replica_acks=0", "replica_acks is off"),
+        ("replica_acks=2", "replica_acks is 2 with 1 replicas: no lock is granted"),
+        ("replica_acks=1", "only if the promoted replica has acknowledged"),
+        ("replica_acks=1&recovery_period=5s", "also during a partition"),
+        ("replica_acks=all", "replica_acks must be a number from 0 to 64"),
+    ]:
         assert text in pawl(f"{primary.url}?{query}", "doctor").text

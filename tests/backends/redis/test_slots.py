@@ -1,4 +1,5 @@
 """Compares the library's hash slots with CLUSTER KEYSLOT on a real server."""
+
 import os
 import random
 import subprocess
@@ -9,8 +10,25 @@ from stores.redis import RedisServer
 PROGRAM = os.path.join(os.environ["PAWL_BUILD"], "tests/backends/redis/slot_keys")
 N_NAMES = 10000
 AT_ONCE = 1000
-ODD = [b"a}b", b"{}x", b"x{y}z", b"}", b"a{b}c}", b"{", b"{}", b"}{", b"{{}", b"{}}", b"foo{}{bar}",
-       b"foo{{bar}}zap", b"foo{bar}{zap}", b"{user1000}.following", b"foo", b"\x00", b"\xff{\x00}"]
+ODD = [
+    b"a}b",
+    b"{}x",
+    b"x{y}z",
+    b"}",
+    b"a{b}c}",
+    b"{",
+    b"{}",
+    b"}{",
+    b"{{}",
+    b"{}}",
+    b"foo{}{bar}",
+    b"foo{{bar}}zap",
+    b"foo{bar}{zap}",
+    b"{user1000}.following",
+    b"foo",
+    b"\x00",
+    b"\xff{\x00}",
+]
 
 
 def keys_of(names, prefix):
@@ -30,7 +48,7 @@ def slots_of(client, keys):
     """Return the server's slot for each key, using a pipeline."""
     slots = []
     for start in range(0, len(keys), AT_ONCE):
-        some = keys[start:start + AT_ONCE]
+        some = keys[start : start + AT_ONCE]
         client.sock.sendall(b"".join(client.encode("CLUSTER", "KEYSLOT", key) for key in some))
         slots += [client.read() for _ in some]
     return slots
@@ -53,7 +71,7 @@ class Slots(unittest.TestCase):
             all_keys += [name, *keys]
         expected = slots_of(self.client, all_keys)
         for number, (name, (slot, _)) in enumerate(zip(full, found)):
-            self.assertEqual(expected[3 * number:3 * number + 3], [slot] * 3, name)
+            self.assertEqual(expected[3 * number : 3 * number + 3], [slot] * 3, name)
 
     def test_odd_names(self):
         self.check(ODD)

@@ -1,4 +1,5 @@
 """The servers' replies decide which of the listed hosts a client uses, and how."""
+
 import contextlib
 import socket
 import time
@@ -30,11 +31,16 @@ def pair(tmp_path):
 @contextlib.contextmanager
 def haproxy(folder, balance, *servers):
     port, config = free_port(), folder / "haproxy.cfg"
-    config.write_text(f"global\n nbthread 1\n maxconn 200\nlisten redis\n mode tcp\n"
-                      f" bind 127.0.0.1:{port}\n balance {balance}\n"
-                      + "".join(f" server s{s.port} 127.0.0.1:{s.port}\n" for s in servers))
-    with Member([find_program("haproxy"), "-db", "-f", config], folder / "haproxy.log",
-                lambda: is_listening(port)):
+    config.write_text(
+        f"global\n nbthread 1\n maxconn 200\nlisten redis\n mode tcp\n"
+        f" bind 127.0.0.1:{port}\n balance {balance}\n"
+        + "".join(f" server s{s.port} 127.0.0.1:{s.port}\n" for s in servers)
+    )
+    with Member(
+        [find_program("haproxy"), "-db", "-f", config],
+        folder / "haproxy.log",
+        lambda: is_listening(port),
+    ):
         yield f"127.0.0.1:{port}"
 
 
@@ -148,10 +154,22 @@ def test_address_map_replaces_what_cluster_nodes_announce():
         if not cluster.members[0]("CONFIG", "GET", "cluster-announce-hostname"):
             pytest.skip("needs Redis 7")
         for node in cluster.members:  # Nothing listens on this address.
-            node("CONFIG", "SET", "cluster-announce-hostname", "127.0.0.9",
-                 "cluster-preferred-endpoint-type", "hostname")
-        await_true(lambda: all(slots[2][0] == b"127.0.0.9" for node in cluster.members
-                               for slots in node("CLUSTER", "SLOTS")), "the new addresses")
+            node(
+                "CONFIG",
+                "SET",
+                "cluster-announce-hostname",
+                "127.0.0.9",
+                "cluster-preferred-endpoint-type",
+                "hostname",
+            )
+        await_true(
+            lambda: all(
+                slots[2][0] == b"127.0.0.9"
+                for node in cluster.members
+                for slots in node("CLUSTER", "SLOTS")
+            ),
+            "the new addresses",
+        )
         error = try_lock(cluster.url + "?connect_timeout=500ms", code=UNREACHABLE).err
         assert "127.0.0.9" in error and "cluster announced" in error and "address_map" in error
         for name in "abc":
@@ -160,9 +178,12 @@ def test_address_map_replaces_what_cluster_nodes_announce():
 
 @pytest.mark.parametrize("sentinel_password", ["Pw1", None])
 def test_sentinel_gets_the_password_of_a_string_only_if_it_asks(sentinel_password):
-    with Sentinel(n_replicas=0, n_sentinels=1, password="Pw1",
-                  sentinel_password=sentinel_password) as store, \
-            Proxy(store.sentinels[0].port) as relay:
+    with (
+        Sentinel(
+            n_replicas=0, n_sentinels=1, password="Pw1", sentinel_password=sentinel_password
+        ) as store,
+        Proxy(store.sentinels[0].port) as relay,
+    ):
         sent = []
         relay.change = lambda _, to_server, data: sent.append(data * to_server) or data
         try_lock(f"{hosts(relay)},serviceName={SERVICE},password=Pw1", code=0)
@@ -172,8 +193,10 @@ def test_sentinel_gets_the_password_of_a_string_only_if_it_asks(sentinel_passwor
 
 
 def test_balancer_over_replicas_serves_every_try_lock(pair, tmp_path):
-    with data_server(tmp_path / "c", pair[0]) as third, \
-            haproxy(tmp_path, "random(1)", *pair, third) as url:
+    with (
+        data_server(tmp_path / "c", pair[0]) as third,
+        haproxy(tmp_path, "random(1)", *pair, third) as url,
+    ):
         pair[0].await_replicas(2)
         for _ in range(15):
             try_lock(url, code=0)

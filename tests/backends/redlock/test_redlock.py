@@ -1,4 +1,5 @@
 """Redlock on real servers: majorities, node failures, tokens, fairness and administration."""
+
 import struct
 import time
 
@@ -23,13 +24,15 @@ def redlock():
 
 def reaching(redlock, *indexes):
     """The URL of a client that is cut off from all other nodes."""
-    return redlock.url_for(node.port if index in indexes else free_port()
-                           for index, node in enumerate(redlock.members))
+    return redlock.url_for(
+        node.port if index in indexes else free_port() for index, node in enumerate(redlock.members)
+    )
 
 
 def await_copies(nodes, count):
-    await_true(lambda: sum(node("EXISTS", "k") for node in nodes) == count,
-               f"the lock on {count} nodes")
+    await_true(
+        lambda: sum(node("EXISTS", "k") for node in nodes) == count, f"the lock on {count} nodes"
+    )
 
 
 def cycle(client, name):
@@ -46,9 +49,17 @@ def test_majority_is_counted_over_the_configured_nodes(redlock, actor):
     assert "no majority of 5" in try_lock(reaching(redlock, 0, 1)).err
 
 
-@pytest.mark.parametrize("fault", [
-    "kill", "pause", "restart", "CONFIG SET maxmemory 1", "REPLICAOF 127.0.0.1 1",
-    "ACL SETUSER default -@scripting"])
+@pytest.mark.parametrize(
+    "fault",
+    [
+        "kill",
+        "pause",
+        "restart",
+        "CONFIG SET maxmemory 1",
+        "REPLICAOF 127.0.0.1 1",
+        "ACL SETUSER default -@scripting",
+    ],
+)
 def test_failed_minority_is_not_waited_for(redlock, actor, fault):
     client = actor(redlock.url)
     client.hold("before")
@@ -122,7 +133,7 @@ def test_release_keeps_the_record_on_a_node_that_missed_the_reentry(redlock, act
     client, node = actor(redlock.url), redlock.members[0]
     client.hold("outer", owner=OWNER)
     await_copies(redlock.members, 5)
-    outer_id, = redis_format.hold_ids(node, "k")
+    (outer_id,) = redis_format.hold_ids(node, "k")
     node("CONFIG", "SET", "maxmemory", 1)
     assert client.acquire("inner", owner=OWNER, flags=CONFIRM) == "PAWL_OK"
     assert client.release("outer") == "PAWL_STILL_HELD"
@@ -166,12 +177,16 @@ def test_reentry_on_another_majority_survives_the_release_of_a_detached_hold(red
 def test_tokens_increase_with_skewed_clocks_and_changing_majorities(redlock, actor, tmp_path):
     (tmp_path / "offset").write_bytes(struct.pack("q", 7 * 86400 * 10**9))
     for node in redlock.members[:2]:
-        node.env.update(LD_PRELOAD=f"{BUILD}/tests/lib/libclock_shim.so",
-                        PAWL_CLOCK_FILE=str(tmp_path / "offset"))
+        node.env.update(
+            LD_PRELOAD=f"{BUILD}/tests/lib/libclock_shim.so",
+            PAWL_CLOCK_FILE=str(tmp_path / "offset"),
+        )
         node.restart()
     redlock.initialize()
-    tokens = [cycle(actor(reaching(redlock, *nodes)), "a")
-              for nodes in [(0, 1, 2), (2, 3, 4), (0, 3, 4), (0, 1, 4), (1, 2, 3)]]
+    tokens = [
+        cycle(actor(reaching(redlock, *nodes)), "a")
+        for nodes in [(0, 1, 2), (2, 3, 4), (0, 3, 4), (0, 1, 4), (1, 2, 3)]
+    ]
     assert tokens[0] > (time.time() + 86400) * 10**6
     assert tokens == sorted(set(tokens))
 

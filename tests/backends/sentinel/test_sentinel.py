@@ -1,4 +1,5 @@
 """Discovery and failover with real sentinels."""
+
 import contextlib
 import itertools
 import time
@@ -41,8 +42,11 @@ def await_switch(actor, server):
 @pytest.mark.slow
 @pytest.mark.parametrize("event", ["crash_primary", "failover"])
 def test_holder_and_waiter_survive(event):
-    with Sentinel(down_after_ms=1500) as store, Actor(store.url) as holder, \
-            Actor(store.url) as waiter:
+    with (
+        Sentinel(down_after_ms=1500) as store,
+        Actor(store.url) as holder,
+        Actor(store.url) as waiter,
+    ):
         first = holder.hold("a")
         waiter.acq("b", wait=120000)
         holder.await_waiters(1)
@@ -65,9 +69,12 @@ def test_failover_that_loses_the_lock(query, overlap, capfd):
         def has_logged(text):  # The log has its own thread.
             log.append(capfd.readouterr().err)
             return text in "".join(log)
+
         await_true(lambda: has_logged(f"down-after-milliseconds is {NEVER_MS}"), "the warning")
-        await_true(lambda: has_logged("is shortened to the recovery_period of 30000 ms") != overlap,
-                   "a warning only about a shortened lease")
+        await_true(
+            lambda: has_logged("is shortened to the recovery_period of 30000 ms") != overlap,
+            "a warning only about a shortened lease",
+        )
         holder.stop()  # so that the other client reaches the new primary first
         old.kill()
         new = store.failover()
@@ -110,6 +117,7 @@ def through_proxies(store):
 
 def await_refusal(actor):
     """The probes overlap, because one that is sent before the refusals begin may get no reply."""
+
     def is_refused():
         name = f"probe{next(PROBES)}"
         actor.acq(name, key=name, wait=0, hold=0)
@@ -145,13 +153,19 @@ def test_client_cut_off_with_its_primary(period, overlap):
                 assert other.acquire("b") == "PAWL_OK"
                 assert holder.holds("a") == overlap
                 assert holder.acquire("c", key="other", wait=0) == (
-                    "PAWL_OK" if overlap else "PAWL_ENOTREADY")
+                    "PAWL_OK" if overlap else "PAWL_ENOTREADY"
+                )
 
 
 def test_late_grant_is_not_accepted_without_a_majority():
-    with small(n_replicas=0) as store, Proxy(store.primary().port) as proxy, Actor(
+    with (
+        small(n_replicas=0) as store,
+        Proxy(store.primary().port) as proxy,
+        Actor(
             f"{store.url}?command_timeout=60s&connect_timeout=500ms&address_map="
-            f"127.0.0.1:{store.primary().port}=127.0.0.1:{proxy.port}") as actor:
+            f"127.0.0.1:{store.primary().port}=127.0.0.1:{proxy.port}"
+        ) as actor,
+    ):
         actor.hold("loads-the-script", key="other")
         proxy.silent = True
         actor.acq("late")
@@ -234,8 +248,11 @@ class BehindOneAddress(Sentinel):
         super().configure()
         self.address = Proxy(self.servers[0].port)
         for sentinel in self.sentinels:
-            sentinel.config.write_text(sentinel.config.read_text().replace(
-                f"127.0.0.1 {self.servers[0].port} ", f"127.0.0.1 {self.address.port} "))
+            sentinel.config.write_text(
+                sentinel.config.read_text().replace(
+                    f"127.0.0.1 {self.servers[0].port} ", f"127.0.0.1 {self.address.port} "
+                )
+            )
 
 
 def disconnect_sentinels(server):
@@ -247,8 +264,11 @@ def disconnect_sentinels(server):
 @pytest.mark.slow
 def test_new_process_at_the_primarys_address(tmp_path):
     """The old process keeps serving the holder. The new one has run for longer than a recovery."""
-    with data_server(tmp_path / "new") as new, \
-            small(BehindOneAddress, n_replicas=0, is_initialized=False) as store, store.address:
+    with (
+        data_server(tmp_path / "new") as new,
+        small(BehindOneAddress, n_replicas=0, is_initialized=False) as store,
+        store.address,
+    ):
         old, url = store.servers[0], store.url + "?recovery_period=5s"
         await_agreement(store, old)
         pawl(url, "init", "--force", code=0)
@@ -339,12 +359,17 @@ def test_recovery_of_another_process_does_not_count_from_the_failover(tmp_path):
 @pytest.mark.slow
 def test_reset_of_the_sentinels_does_not_bring_back_a_replaced_process(tmp_path):
     """With address_map, the client keeps reaching that process, as it would with stale DNS."""
-    with data_server(tmp_path / "new") as new, small() as store, \
-            Proxy(store.servers[1].port) as address:
+    with (
+        data_server(tmp_path / "new") as new,
+        small() as store,
+        Proxy(store.servers[1].port) as address,
+    ):
         old = promote(store.servers[1])
         store.announce(address, epoch=9)
         pawl(store, "init", "--force", code=0)
-        with Actor(f"{store.url}?address_map=127.0.0.1:{address.port}=127.0.0.1:{old.port}") as actor:
+        with Actor(
+            f"{store.url}?address_map=127.0.0.1:{address.port}=127.0.0.1:{old.port}"
+        ) as actor:
             actor.hold("a")
             address.target = new.port
             disconnect_sentinels(old)
@@ -368,18 +393,34 @@ def test_leader_of_an_unfinished_failover_names_the_new_process():
         forbid_demotion(store.servers[2])
         sentinel = store.sentinels[0]
         sentinel("SENTINEL", "SET", SERVICE, "failover-timeout", NEVER_MS)
-        await_true(lambda: len([replica for replica in sentinel("SENTINEL", "REPLICAS", SERVICE)
-                                if fields(replica)["runid"]]) == 2, "monitoring")
+        await_true(
+            lambda: (
+                len(
+                    [
+                        replica
+                        for replica in sentinel("SENTINEL", "REPLICAS", SERVICE)
+                        if fields(replica)["runid"]
+                    ]
+                )
+                == 2
+            ),
+            "monitoring",
+        )
         with Actor(store.url) as holder:
             token = holder.hold("a").token
             new = store.failover()
             await_true(lambda: redis_format.is_reclaimed(new, token), "the reclaim")
-            assert "failover_in_progress" in fields(sentinel("SENTINEL", "MASTER", SERVICE))["flags"]
+            assert (
+                "failover_in_progress" in fields(sentinel("SENTINEL", "MASTER", SERVICE))["flags"]
+            )
 
 
 def test_other_sentinels_are_discovered():
-    with small(n_sentinels=3) as store, Proxy(store.sentinels[2].port) as proxy, \
-            Actor(f"redis+sentinel://127.0.0.1:{proxy.port}/{SERVICE}") as actor:
+    with (
+        small(n_sentinels=3) as store,
+        Proxy(store.sentinels[2].port) as proxy,
+        Actor(f"redis+sentinel://127.0.0.1:{proxy.port}/{SERVICE}") as actor,
+    ):
         actor.hold("a")
         proxy.partitioned = True
         await_switch(actor, store.failover())
@@ -443,12 +484,16 @@ def test_stale_sentinel_is_outvoted(tmp_path):
         old = store.primary()
         forbid_demotion(old)
         # This sentinel never learns of the failover.
-        config = [f"sentinel monitor {SERVICE} 127.0.0.1 {old.port} 9",
-                  f"sentinel rename-command {SERVICE} SUBSCRIBE ECHO",
-                  f"sentinel rename-command {SERVICE} PUBLISH ECHO",
-                  f"sentinel rename-command {SERVICE} INFO PING"]
-        with Server(tmp_path / "stale", config, "--sentinel") as stale, Actor(
-                f"redis+sentinel://127.0.0.1:{stale.port},{store.hosts}/{SERVICE}") as actor:
+        config = [
+            f"sentinel monitor {SERVICE} 127.0.0.1 {old.port} 9",
+            f"sentinel rename-command {SERVICE} SUBSCRIBE ECHO",
+            f"sentinel rename-command {SERVICE} PUBLISH ECHO",
+            f"sentinel rename-command {SERVICE} INFO PING",
+        ]
+        with (
+            Server(tmp_path / "stale", config, "--sentinel") as stale,
+            Actor(f"redis+sentinel://127.0.0.1:{stale.port},{store.hosts}/{SERVICE}") as actor,
+        ):
             await_switch(actor, store.failover())
             assert int(stale("SENTINEL", "GET-MASTER-ADDR-BY-NAME", SERVICE)[1]) == old.port
 
@@ -484,22 +529,33 @@ class WithTls(Sentinel):
         make_certificates(self.folder)
         for member in self.servers + self.sentinels:
             member.tls_port = free_port()
-            member.argv += ["--tls-port", str(member.tls_port), "--tls-auth-clients", "no",
-                            "--tls-cert-file", f"{self.folder}/client.crt",
-                            "--tls-key-file", f"{self.folder}/client.key"]
+            member.argv += [
+                "--tls-port",
+                str(member.tls_port),
+                "--tls-auth-clients",
+                "no",
+                "--tls-cert-file",
+                f"{self.folder}/client.crt",
+                "--tls-key-file",
+                f"{self.folder}/client.key",
+            ]
 
 
 def test_credentials_tls_names_and_address_map_survive_a_failover():
     with small(WithTls, password="data-secret", sentinel_password="other-secret") as store:
         mapping = ",".join(f"127.0.0.1:{s.port}=localhost:{s.tls_port}" for s in store.servers)
         sentinel = store.sentinels[0]
-        url = (f"rediss+sentinel://:data-secret@localhost:{sentinel.tls_port}/{SERVICE}"
-               f"?ca_file={store.folder}/ca.crt&address_map={mapping}&server_name=client"
-               "&sentinel_server_name=client&sentinel_password=other-secret")
-        for right, wrong, refuser in [("data-secret", "bad-secret", store.servers[0]),
-                                      ("other-secret", "bad-secret", sentinel),
-                                      ("&server_name=client", "", store.servers[0]),
-                                      ("&sentinel_server_name=client", "", sentinel)]:
+        url = (
+            f"rediss+sentinel://:data-secret@localhost:{sentinel.tls_port}/{SERVICE}"
+            f"?ca_file={store.folder}/ca.crt&address_map={mapping}&server_name=client"
+            "&sentinel_server_name=client&sentinel_password=other-secret"
+        )
+        for right, wrong, refuser in [
+            ("data-secret", "bad-secret", store.servers[0]),
+            ("other-secret", "bad-secret", sentinel),
+            ("&server_name=client", "", store.servers[0]),
+            ("&sentinel_server_name=client", "", sentinel),
+        ]:
             done = pawl(url.replace(right, wrong), "ls")
             assert done.code != 0 and "-secret" not in done.text
             assert ('sentinel "localhost"' in done.text) == (refuser is sentinel)
@@ -512,18 +568,21 @@ def test_credentials_tls_names_and_address_map_survive_a_failover():
 
 def test_address_forms_and_mistakes():
     with small(n_replicas=0) as store:
-        for url in (f"{store.hosts},serviceName={SERVICE},defaultDatabase=2,recovery_period=0",
-                    f"{store.url}/2?recovery_period=0"):
+        for url in (
+            f"{store.hosts},serviceName={SERVICE},defaultDatabase=2,recovery_period=0",
+            f"{store.url}/2?recovery_period=0",
+        ):
             with Actor(url) as actor, store.primary().client() as redis:
                 actor.hold("a")
                 redis.command("SELECT", 2)
                 assert redis.command("DEL", "k") == 1
         for url, text in [
-                (f"redis://{store.hosts}", "use redis+sentinel://"),
-                (f"redis+sentinel://{store.hosts}", "the service name is missing"),
-                (f"redis+sentinel://{store.hosts}/typo", 'no service named "typo"'),
-                (f"redis+sentinel://127.0.0.1:{store.primary().port}/x", "not a sentinel"),
-                (f"{store.url}?address_map=a", "address_map must be"),
-                (f"{store.url}?sentinel_username=a", "sentinel_password")]:
+            (f"redis://{store.hosts}", "use redis+sentinel://"),
+            (f"redis+sentinel://{store.hosts}", "the service name is missing"),
+            (f"redis+sentinel://{store.hosts}/typo", 'no service named "typo"'),
+            (f"redis+sentinel://127.0.0.1:{store.primary().port}/x", "not a sentinel"),
+            (f"{store.url}?address_map=a", "address_map must be"),
+            (f"{store.url}?sentinel_username=a", "sentinel_password"),
+        ]:
             done = pawl(url, "ls")
             assert done.code != 0 and text in done.text and "replica" not in done.text

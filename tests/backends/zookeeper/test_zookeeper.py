@@ -1,4 +1,5 @@
 """ZooKeeper: sessions, lost replies, authentication, node layout and other lock libraries."""
+
 import contextlib
 import socket
 import subprocess
@@ -139,8 +140,10 @@ def timeout_does_not_end_the_session(zk):
 
 
 def predecessor_that_leaves_during_a_read_does_not_hide_the_holder(zk):
-    queue = [zk.kazoo.create(f"{zk.chroot}/k/lock-", ephemeral=True, sequence=True, makepath=True)
-             for _ in range(12)]
+    queue = [
+        zk.kazoo.create(f"{zk.chroot}/k/lock-", ephemeral=True, sequence=True, makepath=True)
+        for _ in range(12)
+    ]
     proxy, url = zk.proxy()
     watches_holder = threading.Event()
 
@@ -222,8 +225,9 @@ def unusable_settings_are_explained(zk):
 def dead_and_silent_endpoints_are_skipped(zk):
     proxy, _ = zk.proxy()
     proxy.partitioned = True
-    zk.next_token(zk.url.replace(
-        "127.0.0.1", f"127.0.0.1:{free_port()},127.0.0.1:{proxy.port},localhost"))
+    zk.next_token(
+        zk.url.replace("127.0.0.1", f"127.0.0.1:{free_port()},127.0.0.1:{proxy.port},localhost")
+    )
 
 
 def any_name_is_listed_and_leaves_no_parent(zk):
@@ -341,27 +345,51 @@ def lost_reply_to_a_batch_keeps_its_locks(zk):
         assert not client.losses(50)
 
 
-@pytest.mark.parametrize("scenarios", [
-    pytest.param([
-        lost_create_reply_leaves_no_orphan, lost_delete_is_repeated,
-        timeout_does_not_end_the_session, digest_authentication_protects_the_chroot,
-        unusable_settings_are_explained, dead_and_silent_endpoints_are_skipped,
-        any_name_is_listed_and_leaves_no_parent, lease_is_capped_by_the_session_timeout,
-        token_offset_is_never_lowered, doctor_states_the_guarantee,
-        kazoo_and_pawl_exclude_each_other, sequential_node_of_any_library_blocks,
-        parent_of_another_library_is_kept, created_path_without_a_slash_is_an_error,
-        predecessor_that_leaves_during_a_read_does_not_hide_the_holder,
-    ], id="requests"),
-    pytest.param([
-        partitioned_holder_loses_the_lock, waiter_with_an_expired_session_queues_again,
-        parent_of_a_crashed_holder_is_removed, kazoo_lock_can_be_reused_with_persistent_parents,
-        waiter_whose_node_was_deleted_queues_again,
-    ], id="expiry", marks=pytest.mark.slow),
-    pytest.param([
-        renewals_that_are_due_together_take_few_transactions, broken_locks_do_not_fail_their_batch,
-        lost_reply_to_a_batch_keeps_its_locks,
-    ], id="batches", marks=pytest.mark.slow),
-])
+@pytest.mark.parametrize(
+    "scenarios",
+    [
+        pytest.param(
+            [
+                lost_create_reply_leaves_no_orphan,
+                lost_delete_is_repeated,
+                timeout_does_not_end_the_session,
+                digest_authentication_protects_the_chroot,
+                unusable_settings_are_explained,
+                dead_and_silent_endpoints_are_skipped,
+                any_name_is_listed_and_leaves_no_parent,
+                lease_is_capped_by_the_session_timeout,
+                token_offset_is_never_lowered,
+                doctor_states_the_guarantee,
+                kazoo_and_pawl_exclude_each_other,
+                sequential_node_of_any_library_blocks,
+                parent_of_another_library_is_kept,
+                created_path_without_a_slash_is_an_error,
+                predecessor_that_leaves_during_a_read_does_not_hide_the_holder,
+            ],
+            id="requests",
+        ),
+        pytest.param(
+            [
+                partitioned_holder_loses_the_lock,
+                waiter_with_an_expired_session_queues_again,
+                parent_of_a_crashed_holder_is_removed,
+                kazoo_lock_can_be_reused_with_persistent_parents,
+                waiter_whose_node_was_deleted_queues_again,
+            ],
+            id="expiry",
+            marks=pytest.mark.slow,
+        ),
+        pytest.param(
+            [
+                renewals_that_are_due_together_take_few_transactions,
+                broken_locks_do_not_fail_their_batch,
+                lost_reply_to_a_batch_keeps_its_locks,
+            ],
+            id="batches",
+            marks=pytest.mark.slow,
+        ),
+    ],
+)
 def test_single_server(scenarios, subtests):
     """Starting a JVM is expensive, so the scenarios share one, each in its own chroot."""
     with ZooKeeper() as store:
@@ -395,11 +423,18 @@ def test_acquire_that_was_never_sent_needs_no_cleanup():
 
 @pytest.mark.slow
 def test_curator_and_pawl_exclude_each_other():
-    command = java(*(f"{JARS}/{name}.jar" for name in (
-        "curator-client", "curator-framework", "curator-recipes", "guava")))
+    command = java(
+        *(
+            f"{JARS}/{name}.jar"
+            for name in ("curator-client", "curator-framework", "curator-recipes", "guava")
+        )
+    )
     with ZooKeeper() as store, Clients(store) as zk:
-        command += [JAVA_SOURCES / "CuratorLock.java", f"127.0.0.1:{store.members[0].port}",
-                    "/pawl/k"]
+        command += [
+            JAVA_SOURCES / "CuratorLock.java",
+            f"127.0.0.1:{store.members[0].port}",
+            "/pawl/k",
+        ]
         curator = zk.enter_context(Job(None, command=command, bufsize=1))
         holder = zk.contend()
         holder.token()

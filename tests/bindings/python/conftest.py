@@ -1,4 +1,5 @@
 """Fixtures for the tests of the Python binding."""
+
 import pytest
 
 

@@ -1,4 +1,5 @@
 """Imports the package from the source tree, and runs programs that use it."""
+
 import os
 import subprocess
 import sys
@@ -14,8 +15,11 @@ if os.environ.get("PAWL_SANITIZE"):
 
 PACKAGE = f"{SOURCE}/bindings/python"
 PROGRAMS = Path(__file__).with_name("programs")
-ENVIRONMENT = {**os.environ, "PAWL_LIBRARY": f"{BUILD}/src/libpawl.so.0",
-               "PYTHONPATH": f"{PACKAGE}:{PROGRAMS}"}
+ENVIRONMENT = {
+    **os.environ,
+    "PAWL_LIBRARY": f"{BUILD}/src/libpawl.so.0",
+    "PYTHONPATH": f"{PACKAGE}:{PROGRAMS}",
+}
 
 sys.path.append(PACKAGE)
 with mock.patch.dict(os.environ, PAWL_LIBRARY=ENVIRONMENT["PAWL_LIBRARY"]):
@@ -23,14 +27,19 @@ with mock.patch.dict(os.environ, PAWL_LIBRARY=ENVIRONMENT["PAWL_LIBRARY"]):
 
 
 def start_python(*arguments, env=None, **options):
-    return subprocess.Popen([*DIES_WITH_PARENT, sys.executable, *map(str, arguments)], text=True,
-                            env={**ENVIRONMENT, **(env or {})}, **options)
+    return subprocess.Popen(
+        [*DIES_WITH_PARENT, sys.executable, *map(str, arguments)],
+        text=True,
+        env={**ENVIRONMENT, **(env or {})},
+        **options,
+    )
 
 
 def run_python(*arguments, **options):
     """Return what the program wrote to stdout and stderr. Fail unless it succeeds."""
-    with start_python(*arguments, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-                      **options) as program:
+    with start_python(
+        *arguments, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, **options
+    ) as program:
         try:
             output, _ = program.communicate(timeout=200)
         finally:

@@ -1,4 +1,5 @@
 """A transaction checks a lock that is stored in its own PostgreSQL database."""
+
 import asyncio
 import contextlib
 
@@ -60,7 +61,9 @@ def test_losing_any_name_raises(server, client, db, name):
     assert (error.value.reason, error.value.__cause__.pgcode) == ("fenced", "PW001")
 
 
-@pytest.mark.parametrize("options", [{}, {"shared": True}, {"limit": 2}], ids=["mutex", "reader", "permit"])
+@pytest.mark.parametrize(
+    "options", [{}, {"shared": True}, {"limit": 2}], ids=["mutex", "reader", "permit"]
+)
 def test_nested_and_concurrent_holders_pass(client, db, options):
     with client.lock("a", **options), client.lock("a", **options) as inner, db:
         inner.assert_held(db.cursor())
@@ -119,7 +122,8 @@ async def psycopg_transaction(url):
 async def sqlalchemy_transaction(url):
     pytest.importorskip("asyncpg")
     engine = pytest.importorskip("sqlalchemy.ext.asyncio").create_async_engine(
-        url.replace("postgresql:", "postgresql+asyncpg:"))
+        url.replace("postgresql:", "postgresql+asyncpg:")
+    )
     try:
         async with engine.begin() as connection:
             yield connection
@@ -127,7 +131,9 @@ async def sqlalchemy_transaction(url):
         await engine.dispose()
 
 
-@pytest.mark.parametrize("begin", [asyncpg_transaction, psycopg_transaction, sqlalchemy_transaction])
+@pytest.mark.parametrize(
+    "begin", [asyncpg_transaction, psycopg_transaction, sqlalchemy_transaction]
+)
 def test_asynchronous_drivers(server, client, begin):
     async def main():
         async with begin(server.url) as connection:

@@ -1,4 +1,5 @@
 """The binding in FastAPI, Django, Celery, gevent and eventlet."""
+
 import asyncio
 import contextlib
 import time
@@ -21,7 +22,9 @@ def get_statuses(app, paths, concurrency=1):
             async with limit:
                 return (await http.get(path)).status_code
 
-        async with httpx.AsyncClient(transport=httpx.ASGITransport(app), base_url="http://a") as http:
+        async with httpx.AsyncClient(
+            transport=httpx.ASGITransport(app), base_url="http://a"
+        ) as http:
             return await asyncio.gather(*map(get, paths))
 
     return asyncio.run(main())
@@ -268,8 +271,15 @@ def test_django_holds_a_lock_until_atomic_requests_commits(redis, tmp_path):
     run_python(PROGRAMS / "django_atomic.py", redis.url, cwd=tmp_path)
 
 
-@pytest.mark.parametrize("pool", ["prefork", pytest.param("threads", marks=SLOW),
-                                  pytest.param("gevent", marks=SLOW), "eventlet"])
+@pytest.mark.parametrize(
+    "pool",
+    [
+        "prefork",
+        pytest.param("threads", marks=SLOW),
+        pytest.param("gevent", marks=SLOW),
+        "eventlet",
+    ],
+)
 def test_celery_tasks_exclude_each_other(client, redis, pool):
     import celery
 
@@ -277,12 +287,26 @@ def test_celery_tasks_exclude_each_other(client, redis, pool):
         for _ in range(12):
             app.send_task("increment", ["n"])
         app.send_task("finish_job", [client.lock("job", lease=600).acquire_detached().text])
-    with start_python("-m", "celery", "-A", "celery_app", "worker", "-P", pool, "-c", 4,
-                      "--without-mingle", "--without-gossip",
-                      env={"REDIS_SOCKET": redis.socket}) as worker:
+    with start_python(
+        "-m",
+        "celery",
+        "-A",
+        "celery_app",
+        "worker",
+        "-P",
+        pool,
+        "-c",
+        4,
+        "--without-mingle",
+        "--without-gossip",
+        env={"REDIS_SOCKET": redis.socket},
+    ) as worker:
         try:
-            await_true(lambda: redis("GET", "done") == b"12" and not client.inspect("job"),
-                       "all tasks", 120)
+            await_true(
+                lambda: redis("GET", "done") == b"12" and not client.inspect("job"),
+                "all tasks",
+                120,
+            )
             worker.terminate()
             assert worker.wait(120) == 0
         finally:
@@ -298,14 +322,22 @@ def test_green_threads(redis, library, moment):
     assert "Traceback" not in output
 
 
-@pytest.mark.parametrize("patch", ["import gevent.monkey; gevent.monkey.patch_all(thread=False)",
-                                   "import eventlet; eventlet.monkey_patch(thread=False)"])
+@pytest.mark.parametrize(
+    "patch",
+    [
+        "import gevent.monkey; gevent.monkey.patch_all(thread=False)",
+        "import eventlet; eventlet.monkey_patch(thread=False)",
+    ],
+)
 def test_partial_monkey_patch_is_refused(patch):
-    output = run_python("-c", f"""{patch}
+    output = run_python(
+        "-c",
+        f"""{patch}
 import pawl
 try:
     pawl.Client("memory://")
 except pawl.UsageError as error:
     print(error)
-""")
+""",
+    )
     assert "monkey-patched too: thread" in output

@@ -1,4 +1,5 @@
 """Loss, the maximum hold time, cancellation, signals, shutdown and fork."""
+
 import asyncio
 import contextlib
 import contextvars
@@ -29,6 +30,7 @@ def ending_lock(client, reason, **options):
 
 
 # ---- Loss ----
+
 
 @ENDS
 def test_synchronous_work_is_notified_once_and_raises_at_its_end(client, redis, reason):
@@ -126,8 +128,12 @@ def test_handle_that_is_lost_before_its_block_is_canceled(client):
 
 def test_on_lost_does_not_pass_blocked_signals_to_its_subprocesses(client):
     masks = queue.Queue()
-    client.lock("k", lease=1, renew=False,
-                on_lost=lambda _: masks.put(signal.pthread_sigmask(signal.SIG_BLOCK, []))).acquire()
+    client.lock(
+        "k",
+        lease=1,
+        renew=False,
+        on_lost=lambda _: masks.put(signal.pthread_sigmask(signal.SIG_BLOCK, [])),
+    ).acquire()
     assert signal.SIGTERM not in masks.get(timeout=20)
 
 
@@ -153,6 +159,7 @@ def test_blocked_callback_does_not_delay_on_lost(client, redis, monkeypatch, blo
 
 
 # ---- Cancellation and signals ----
+
 
 def test_cancellation_at_any_await_leaks_nothing(client):
     async def use(in_body):
@@ -239,7 +246,10 @@ def test_exception_at_any_line_leaks_nothing(client, style):
 
 
 def test_timer_signal_is_never_swallowed_and_leaks_nothing(redis):
-    output = run_python(*with_client(redis.url, """
+    output = run_python(
+        *with_client(
+            redis.url,
+            """
 import random
 signal.signal(signal.SIGALRM, signal.default_int_handler)
 lock, tracebacks = client.lock("k", wait=20), []
@@ -252,7 +262,9 @@ for _ in range(1000):
     except KeyboardInterrupt as error:
         tracebacks.append(error)
     client.lock("k", wait=20, owner=pawl.Owner()).acquire().release()
-"""))
+""",
+        )
+    )
     assert "Exception ignored" not in output
 
 
@@ -264,8 +276,10 @@ try:
 except KeyboardInterrupt:
     sys.exit(int(input()))
 """
-    with client.lock("k"), start_python(*with_client(redis.url, code),
-                                        stdin=subprocess.PIPE) as child:
+    with (
+        client.lock("k"),
+        start_python(*with_client(redis.url, code), stdin=subprocess.PIPE) as child,
+    ):
         await_true(lambda: n_waiters(redis) == 1, "the waiter")
         child.send_signal(signal.SIGINT)
         await_true(lambda: n_waiters(redis) == 0, "an empty queue")
@@ -274,6 +288,7 @@ except KeyboardInterrupt:
 
 
 # ---- Shutdown ----
+
 
 def test_close_ends_pending_waits(client, redis):
     with pawl.Client(redis.url) as other, other.lock("k"), ThreadPoolExecutor() as pool:
@@ -318,7 +333,10 @@ def test_close_cancels_async_work(redis):
 
 
 def test_exit_does_not_free_the_lock_of_a_running_daemon_thread(redis):
-    output = run_python(*with_client(redis.url, """
+    output = run_python(
+        *with_client(
+            redis.url,
+            """
 import threading
 entered = threading.Event()
 @client.lock("report", on_lost=lambda _: os._exit(1))
@@ -327,18 +345,25 @@ def work():
     threading.Event().wait()
 threading.Thread(target=work, daemon=True).start()
 entered.wait()
-"""))
+""",
+        )
+    )
     assert redis("PTTL", "report") > 0
     assert '"report" is still held at shutdown' in output
 
 
 def test_signal_handler_can_close_the_client_during_a_call(redis):
     redis.kill()
-    run_python(*with_client(redis.url, """
+    run_python(
+        *with_client(
+            redis.url,
+            """
 signal.signal(signal.SIGALRM, lambda *_: sys.exit(client.close()))
 signal.setitimer(signal.ITIMER_REAL, 0.1)
 client.wait_ready(60)
-"""))
+""",
+        )
+    )
 
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
@@ -372,8 +397,12 @@ def test_temporary_client_lives_as_long_as_its_lock(redis):
 
 # ---- Fork ----
 
+
 def test_forked_child_reconnects_and_neither_inherits_nor_releases_a_lock(redis):
-    run_python(*with_client(redis.url, """
+    run_python(
+        *with_client(
+            redis.url,
+            """
 with pawl.owner(), client.lock("k") as handle:
     if os.fork() == 0:
         assert not handle.held and client.lock("k").try_acquire() is None
@@ -382,12 +411,16 @@ with pawl.owner(), client.lock("k") as handle:
         sys.exit(0)
     assert os.wait()[1] == 0
     assert client.inspect("k") and not client.inspect("other")
-"""))
+""",
+        )
+    )
 
 
 def test_fork_waits_for_a_running_credentials_callback(redis):
     redis("CONFIG", "SET", "requirepass", "secret")
-    run_python("-c", f"""
+    run_python(
+        "-c",
+        f"""
 import os, sys, threading, time, pawl
 cache, entered = threading.Lock(), threading.Event()
 def token():
@@ -401,7 +434,8 @@ if os.fork() == 0:
     client.lock("k").acquire().release()
     sys.exit(0)
 assert os.wait()[1] == 0
-""")
+""",
+    )
 
 
 def test_workers_that_fork_while_a_large_ca_file_loads_can_use_tls():
@@ -409,7 +443,10 @@ def test_workers_that_fork_while_a_large_ca_file_loads_can_use_tls():
         bundle = Path(redis.path("bundle.crt"))
         bundle.write_text(Path(redis.path("ca.crt")).read_text() * 600)
         url = f"rediss://localhost:{redis.tls_port}?ca_file={bundle}&connect_timeout=60s"
-        run_python(*with_client(url, """
+        run_python(
+            *with_client(
+                url,
+                """
 import time
 for _ in range(4):
     time.sleep(0.005)  # spread the forks over the time of the load
@@ -419,4 +456,6 @@ for _ in range(4):
             pass
         sys.exit(0)
 assert [os.wait()[1] for _ in range(4)] == [0] * 4
-"""))
+""",
+            )
+        )

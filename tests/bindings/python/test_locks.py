@@ -1,4 +1,5 @@
 """Acquire and release, options, errors and names."""
+
 import asyncio
 import contextlib
 import ctypes
@@ -139,6 +140,7 @@ def test_errors_are_typed_and_an_outage_is_not_busy(client, redis):
 
 # ---- Options ----
 
+
 def test_client_sets_defaults_and_a_prefix(redis):
     with pawl.Client(redis.url, lease=timedelta(seconds=20), wait=0, prefix="shop:") as client:
         with client.lock("a") as default, client.lock("b", lease=25) as own:
@@ -158,8 +160,11 @@ def test_defaults_adapt_to_the_options_that_are_set(client, redis):
 
 def test_max_hold_is_announced_and_every_message_names_the_setting(redis, caplog):
     def lines(kind):
-        return [record.getMessage() for record in caplog.records
-                if getattr(record, "log_kind", None) == kind]
+        return [
+            record.getMessage()
+            for record in caplog.records
+            if getattr(record, "log_kind", None) == kind
+        ]
 
     with pawl.Client(redis.url, max_hold=2) as client:
         with pytest.raises(pawl.LockLost) as lost, client.lock("job") as held:
@@ -181,16 +186,24 @@ def test_max_hold_none_overrides_a_default_limit(redis, no_limit):
             assert unlimited.remaining > 3000
 
 
-@pytest.mark.parametrize("options, error, message", [
-    ({"lease": 0.001}, pawl.UsageError, "lease=0.001: must be 0.1 to 3600 seconds"),
-    ({"lease": None}, TypeError, "lease=None: must be seconds or a timedelta"),
-    ({"lease": 20, "max_hold": 10}, pawl.UsageError, "max_hold=10: must not be shorter than lease=20"),
-    ({"max_hold": 0}, pawl.UsageError, "max_hold=0: must be 0.1 to 2592000 seconds, or None"),
-    ({"wait": -1}, pawl.UsageError, "wait=-1: must be 0 to 604800 seconds, or None"),
-    ({"wait": math.nan}, pawl.UsageError, "wait=nan"),
-    ({"wait": True}, TypeError, "wait=True"),
-    ({"wait": "5"}, TypeError, "wait='5'"),
-    ({"grace": timedelta(days=1)}, pawl.UsageError, "grace=86400.0: must be 0 to 60 seconds")])
+@pytest.mark.parametrize(
+    "options, error, message",
+    [
+        ({"lease": 0.001}, pawl.UsageError, "lease=0.001: must be 0.1 to 3600 seconds"),
+        ({"lease": None}, TypeError, "lease=None: must be seconds or a timedelta"),
+        (
+            {"lease": 20, "max_hold": 10},
+            pawl.UsageError,
+            "max_hold=10: must not be shorter than lease=20",
+        ),
+        ({"max_hold": 0}, pawl.UsageError, "max_hold=0: must be 0.1 to 2592000 seconds, or None"),
+        ({"wait": -1}, pawl.UsageError, "wait=-1: must be 0 to 604800 seconds, or None"),
+        ({"wait": math.nan}, pawl.UsageError, "wait=nan"),
+        ({"wait": True}, TypeError, "wait=True"),
+        ({"wait": "5"}, TypeError, "wait='5'"),
+        ({"grace": timedelta(days=1)}, pawl.UsageError, "grace=86400.0: must be 0 to 60 seconds"),
+    ],
+)
 def test_invalid_duration_is_reported_at_once_in_seconds(options, error, message):
     with pytest.raises(error, match=re.escape(message)):
         pawl.Client("memory://", **options)
@@ -211,9 +224,19 @@ def test_log_lines_of_the_library_have_a_kind(redis, caplog):
     assert "lease_shortened" in [getattr(record, "log_kind", None) for record in caplog.records]
 
 
-@pytest.mark.parametrize("names, options", [
-    ([], {}), ([""], {}), (["a\0b"], {}), ([1], {}), ([lambda: "k"], {}), (["k"], {"limit": 0}),
-    (["k"], {"limit": 2, "shared": True}), (["k"], {"owner": "me"})])
+@pytest.mark.parametrize(
+    "names, options",
+    [
+        ([], {}),
+        ([""], {}),
+        (["a\0b"], {}),
+        ([1], {}),
+        ([lambda: "k"], {}),
+        (["k"], {"limit": 0}),
+        (["k"], {"limit": 2, "shared": True}),
+        (["k"], {"owner": "me"}),
+    ],
+)
 def test_invalid_lock_is_refused(client, names, options):
     with pytest.raises((pawl.UsageError, TypeError)), client.lock(*names, **options):
         pass
@@ -249,8 +272,10 @@ def test_credentials_callback_supplies_the_login_on_postgresql():
             supplied.append("expired" if not supplied else server.password)
             return pawl.Credentials(supplied[-1], "pawl")
 
-        with pawl.Client(f"postgresql://127.0.0.1:{server.port}/postgres",
-                         credentials=credentials) as client:
+        with pawl.Client(
+            f"postgresql://127.0.0.1:{server.port}/postgres", credentials=credentials
+        ) as client:
+
             def is_granted():
                 with contextlib.suppress(pawl.AccessDenied), client.lock("k"):
                     return True
@@ -260,13 +285,18 @@ def test_credentials_callback_supplies_the_login_on_postgresql():
 
 # ---- Names from arguments ----
 
-@pytest.mark.parametrize("name, expected", [
-    ("order:{order_id}", ["order:7"]),
-    ("{user.name}:{tags[0]}:{region}:{order_id:03}", ["ann:x:eu:007"]),
-    ("{{user}}:{channel}", ["{user}:web"]),
-    (b"{literal}", ["{literal}"]),
-    (lambda order_id, *_, **__: f"order:{order_id}", ["order:7"]),
-    (lambda order_id, user, **_: [f"order:{order_id}", user.name], ["order:7", "ann"])])
+
+@pytest.mark.parametrize(
+    "name, expected",
+    [
+        ("order:{order_id}", ["order:7"]),
+        ("{user.name}:{tags[0]}:{region}:{order_id:03}", ["ann:x:eu:007"]),
+        ("{{user}}:{channel}", ["{user}:web"]),
+        (b"{literal}", ["{literal}"]),
+        (lambda order_id, *_, **__: f"order:{order_id}", ["order:7"]),
+        (lambda order_id, user, **_: [f"order:{order_id}", user.name], ["order:7", "ann"]),
+    ],
+)
 def test_decorator_computes_names_from_the_arguments(client, name, expected):
     @client.lock(name)
     def held_names(order_id, user, *, tags, region="eu", **extra):
@@ -289,9 +319,11 @@ def test_argument_that_does_not_identify_anything_is_refused(client, value):
         client.lock("order:{order}")(lambda order: None)(value)
 
 
-@pytest.mark.parametrize("template, value", [
-    ("{value.id}", None), ("{value[id]}", {}), ("{value}", "\ud800"), (lambda value: value, [])],
-    ids=["attribute of None", "missing item", "surrogate", "no names"])
+@pytest.mark.parametrize(
+    "template, value",
+    [("{value.id}", None), ("{value[id]}", {}), ("{value}", "\ud800"), (lambda value: value, [])],
+    ids=["attribute of None", "missing item", "surrogate", "no names"],
+)
 def test_missing_or_malformed_input_is_an_invalid_name(client, template, value):
     with pytest.raises(pawl.InvalidLockName):
         client.lock(template)(lambda value: None)(value)
@@ -307,8 +339,11 @@ def test_decorator_refuses_work_that_would_run_after_the_release(client):
 
 # ---- Tests of applications ----
 
+
 def test_mock_client_needs_no_native_library():
-    run_python("-c", """
+    run_python(
+        "-c",
+        """
 from unittest import mock
 import pawl, pawl.asgi
 locks = mock.create_autospec(pawl.Client, instance=True)
@@ -321,7 +356,9 @@ except ImportError as error:
     assert "/missing.so" in str(error)
 else:
     raise AssertionError
-""", env={"PAWL_LIBRARY": "/missing.so"})
+""",
+        env={"PAWL_LIBRARY": "/missing.so"},
+    )
 
 
 @pytest.mark.slow

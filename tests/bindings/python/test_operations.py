@@ -1,4 +1,5 @@
 """Monitoring, administration and fencing."""
+
 import asyncio
 import contextlib
 import logging
@@ -35,7 +36,11 @@ def test_diagnose_returns_the_report_of_the_doctor(client, redis):
     redis("CONFIG", "SET", "maxmemory", "100mb", "maxmemory-policy", "allkeys-lru")
     report = asyncio.run(client.diagnose_async(production=True))
     found = {finding.id: finding for finding in report.findings}
-    assert (report.worst, found["eviction"].severity, found["auth"].severity) == ("fail", "fail", "warn")
+    assert (report.worst, found["eviction"].severity, found["auth"].severity) == (
+        "fail",
+        "fail",
+        "warn",
+    )
     assert "noeviction" in found["eviction"].fix and str(report).startswith("fail: ")
     assert "auth" not in {finding.id for finding in client.diagnose().findings}
     redis.kill()
@@ -43,16 +48,24 @@ def test_diagnose_returns_the_report_of_the_doctor(client, redis):
         client.diagnose()
 
 
-@pytest.mark.parametrize("query, denied, wanted", [
-    ("", (), {"failover", "evict"}),
-    ("?recovery_period=100ms", (), {"evict"}),
-    ("?safety_warnings=false", (), set()),
-    ("", ("-role",), {"failover", "evict"}),
-    ("", ("-info",), {"failover"}),
-    ("", ("-role", "-info"), set())])
+@pytest.mark.parametrize(
+    "query, denied, wanted",
+    [
+        ("", (), {"failover", "evict"}),
+        ("?recovery_period=100ms", (), {"evict"}),
+        ("?safety_warnings=false", (), set()),
+        ("", ("-role",), {"failover", "evict"}),
+        ("", ("-info",), {"failover"}),
+        ("", ("-role", "-info"), set()),
+    ],
+)
 def test_an_unsafe_server_is_logged_once(caplog, query, denied, wanted):
-    with RedisServer("--maxmemory-policy", "allkeys-lru", "--repl-diskless-sync-delay", "0",
-                     tcp=True) as primary, RedisServer("--replicaof", "127.0.0.1", primary.port):
+    with (
+        RedisServer(
+            "--maxmemory-policy", "allkeys-lru", "--repl-diskless-sync-delay", "0", tcp=True
+        ) as primary,
+        RedisServer("--replicaof", "127.0.0.1", primary.port),
+    ):
         await_true(lambda: b"state=online" in primary("INFO"), "a replica")
         primary("ACL", "SETUSER", "default", *denied)
         with pawl.Client(primary.url + query) as locks:
@@ -60,8 +73,9 @@ def test_an_unsafe_server_is_logged_once(caplog, query, denied, wanted):
                 locks.lock("k", wait=30).acquire().release()
                 primary("CLIENT", "KILL", "TYPE", "normal")
     lines = [line for line in caplog.messages if "safety_warnings=false" in line]
-    assert sorted(word for line in lines for word in ("failover", "evict") if word in line) == \
-        sorted(wanted)
+    assert sorted(
+        word for line in lines for word in ("failover", "evict") if word in line
+    ) == sorted(wanted)
 
 
 def test_busy_error_names_a_key_that_is_not_a_pawl_lock(client, redis):
@@ -141,8 +155,11 @@ def test_observer_and_log_get_every_outcome_with_the_name(redis, caplog):
     assert {event.names for event in events} == {("k",)}
     assert events[3].seconds >= events[2].seconds > 0 and events[3].error is None
     assert events[5].error.reason == events[6].error.reason == "taken"
-    assert [(record.lock_event, record.lock_names) for record in caplog.records
-            if hasattr(record, "lock_event")] == [(kind, ("k",)) for kind in kinds if kind != "lost"]
+    assert [
+        (record.lock_event, record.lock_names)
+        for record in caplog.records
+        if hasattr(record, "lock_event")
+    ] == [(kind, ("k",)) for kind in kinds if kind != "lost"]
 
 
 def test_failing_observer_is_logged_and_does_not_affect_the_lock(redis, caplog):
@@ -159,13 +176,28 @@ def test_opentelemetry_records_metrics_and_spans():
         pytest.skip("Debian 12 has no OpenTelemetry, and micromamba is not installed")
     prefix = f"{BUILD}/opentelemetry"
     if not os.path.exists(f"{prefix}/bin/python"):
-        subprocess.run(["micromamba", "create", "-q", "-y", "-p", prefix, "-c", "conda-forge",
-                        "python=3.13", "opentelemetry-sdk"], check=True)
-    subprocess.run([f"{prefix}/bin/python", "-P", PROGRAMS / "telemetry.py"], env=ENVIRONMENT,
-                   check=True)
+        subprocess.run(
+            [
+                "micromamba",
+                "create",
+                "-q",
+                "-y",
+                "-p",
+                prefix,
+                "-c",
+                "conda-forge",
+                "python=3.13",
+                "opentelemetry-sdk",
+            ],
+            check=True,
+        )
+    subprocess.run(
+        [f"{prefix}/bin/python", "-P", PROGRAMS / "telemetry.py"], env=ENVIRONMENT, check=True
+    )
 
 
 # ---- Fencing ----
+
 
 @pytest.fixture(params=["sqlite", "postgres"])
 def database(request):
@@ -246,7 +278,10 @@ def test_fence_refuses_handles_and_cursors_that_it_cannot_use(client):
             pass
 
     for options in ({"shared": True}, {"limit": 2}):
-        with client.lock("k", **options) as handle, pytest.raises(pawl.UsageError, match="exclusive"):
+        with (
+            client.lock("k", **options) as handle,
+            pytest.raises(pawl.UsageError, match="exclusive"),
+        ):
             pawl.Fence(handle)
     with client.lock("k") as handle:
         with pytest.raises(pawl.UsageError, match="'Wrapper': dialect must be"):

@@ -1,4 +1,5 @@
 """The declarations, the documented examples, and installation from source."""
+
 import ctypes
 import re
 import shutil
@@ -15,27 +16,53 @@ from cases import SOURCE
 
 def test_declarations_match_the_headers():
     native = pawl._native
-    facts = [f"PAWL_{name} == (int64_t){value % 2**64}u" for name, value in vars(native).items()
-             if name.isupper() and isinstance(value, int)]
-    facts += [f"PAWL_{enum}_{name.upper().replace('-', '_')} == {value}"
-              for enum, names in (("HOLDER", pawl._records.HolderState),
-                                  ("SEVERITY", pawl._records.Severity))
-              for value, name in enumerate(typing.get_args(names))]
-    for name in ("size", "client_options", "lock_options", "owner_info", "lock_info", "lock_list",
-                 "finding", "report", "stats"):
+    facts = [
+        f"PAWL_{name} == (int64_t){value % 2**64}u"
+        for name, value in vars(native).items()
+        if name.isupper() and isinstance(value, int)
+    ]
+    facts += [
+        f"PAWL_{enum}_{name.upper().replace('-', '_')} == {value}"
+        for enum, names in (
+            ("HOLDER", pawl._records.HolderState),
+            ("SEVERITY", pawl._records.Severity),
+        )
+        for value, name in enumerate(typing.get_args(names))
+    ]
+    for name in (
+        "size",
+        "client_options",
+        "lock_options",
+        "owner_info",
+        "lock_info",
+        "lock_list",
+        "finding",
+        "report",
+        "stats",
+    ):
         struct = getattr(native, name.title().replace("_", ""))
-        size = ("offsetof(struct pawl_stats, wait_ms)" if name == "stats"
-                else f"sizeof(struct pawl_{name})")
+        size = (
+            "offsetof(struct pawl_stats, wait_ms)"
+            if name == "stats"
+            else f"sizeof(struct pawl_{name})"
+        )
         facts.append(f"{size} == {ctypes.sizeof(struct)}")
-        facts += [f"offsetof(struct pawl_{name}, {field}) == {getattr(struct, field).offset}"
-                  for field, _ in struct._fields_]
+        facts += [
+            f"offsetof(struct pawl_{name}, {field}) == {getattr(struct, field).offset}"
+            for field, _ in struct._fields_
+        ]
     code = "".join(f'_Static_assert({fact}, "{fact}");\n' for fact in facts)
-    subprocess.run(["cc", "-fsyntax-only", f"-I{SOURCE}/include", "-include", "pawl_admin.h", "-xc",
-                    "-"], input=code, text=True, check=True)
+    subprocess.run(
+        ["cc", "-fsyntax-only", f"-I{SOURCE}/include", "-include", "pawl_admin.h", "-xc", "-"],
+        input=code,
+        text=True,
+        check=True,
+    )
 
 
-@pytest.mark.parametrize("name", ["README.md", "README.zh-CN.md", "bindings/python/README.md",
-                                  "docs/bindings/python.md"])
+@pytest.mark.parametrize(
+    "name", ["README.md", "README.zh-CN.md", "bindings/python/README.md", "docs/bindings/python.md"]
+)
 def test_documented_examples_run(redis, tmp_path, name):
     code = "".join(re.findall(r"```python\n(.*?)```", Path(SOURCE, name).read_text("utf-8"), re.S))
     for test in re.findall(r"^def (test_\w+)", code, re.M):
@@ -57,8 +84,11 @@ def test_pip_builds_and_installs_without_an_index(redis, tmp_path, origin):
         run_python("-c", f"import build_backend; build_backend.build_sdist({str(source)!r})")
         [requirement] = source.glob("pawl_lock-*.tar.gz")
     subprocess.run([sys.executable, "-m", "venv", venv], check=True)
-    subprocess.run([venv / "bin/pip", "install", "--no-index", "--no-cache-dir", requirement],
-                   cwd=source, check=True)
+    subprocess.run(
+        [venv / "bin/pip", "install", "--no-index", "--no-cache-dir", requirement],
+        cwd=source,
+        check=True,
+    )
     shutil.rmtree(source)
     [info] = venv.glob("lib/*/site-packages/pawl_lock-*.dist-info")
     assert "Tag: py3-none-linux_" in (info / "WHEEL").read_text()

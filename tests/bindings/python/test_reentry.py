@@ -1,4 +1,5 @@
 """Who re-enters a lock, and which hold a block releases."""
+
 import asyncio
 import contextlib
 import contextvars
@@ -73,8 +74,9 @@ def test_each_acquire_of_a_semaphore_takes_a_permit(client):
 
 def test_thread_with_a_copy_of_the_context_does_not_reenter(client):
     with client.lock("k"), ThreadPoolExecutor() as pool:
-        error = pool.submit(contextvars.copy_context().run,
-                            client.lock("k", wait=0).acquire).exception()
+        error = pool.submit(
+            contextvars.copy_context().run, client.lock("k", wait=0).acquire
+        ).exception()
     assert isinstance(error, pawl.LockBusy) and "owner=handle.owner" in str(error)
 
 
@@ -118,7 +120,9 @@ def test_thread_that_outlives_its_block_keeps_that_handle(client):
             context = contextvars.copy_context()
         with ThreadPoolExecutor() as pool:
             assert pool.submit(context.run, pawl.current_handle).result() is job
-            assert pool.submit(contextvars.copy_context().run, pawl.current_handle).result() is leader
+            assert (
+                pool.submit(contextvars.copy_context().run, pawl.current_handle).result() is leader
+            )
 
 
 def test_handle_serves_one_block(client):
@@ -152,6 +156,7 @@ def test_collected_generator_holds_its_lock_until_its_block_ends(client):
 
 # ---- A shared Lock ----
 
+
 def hold_in_statement(lock):
     with lock as handle:
         yield handle
@@ -169,8 +174,11 @@ def test_block_releases_its_own_hold_in_any_order(client, hold, on_other_thread)
     blocks = [hold(lock) for _ in range(3)]
     handles = [next(block) for block in blocks]
     with ThreadPoolExecutor() as pool:
-        for index, still_held in [(1, [True, False, True]), (0, [False, False, True]),
-                                  (2, [False, False, False])]:
+        for index, still_held in [
+            (1, [True, False, True]),
+            (0, [False, False, True]),
+            (2, [False, False, False]),
+        ]:
             if on_other_thread:
                 pool.submit(next, blocks[index], None).result()
             else:
@@ -241,6 +249,7 @@ def test_late_task_does_not_release_the_next_holder(client, redis):
 
 
 # ---- Other processes ----
+
 
 def test_owner_reenters_in_a_spawned_worker(client, redis, monkeypatch):
     monkeypatch.setenv("PAWL_LIBRARY", ENVIRONMENT["PAWL_LIBRARY"])

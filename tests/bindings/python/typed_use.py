@@ -1,4 +1,5 @@
 """./dev lint checks this with mypy. In strict mode, each `type: ignore` must hide a real error."""
+
 import sqlite3
 from datetime import timedelta
 

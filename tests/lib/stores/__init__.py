@@ -3,6 +3,7 @@
 Each module here, except base, defines one store: a subclass of Store, exported as STORE. The
 module's name, with "-" for "_", is the store's name and its group in tools/packages.list.
 """
+
 import importlib
 import pkgutil
 

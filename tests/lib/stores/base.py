@@ -1,4 +1,5 @@
 """Base classes: a Store is a group of server processes (Member) that clients reach by one URL."""
+
 import contextlib
 import os
 import shutil
@@ -100,8 +101,14 @@ class Member:
     def spawn(self):
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(
-                DIES_WITH_PARENT + self.argv, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-                env=self.env, start_new_session=True, **self.options)
+                DIES_WITH_PARENT + self.argv,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                env=self.env,
+                start_new_session=True,
+                **self.options,
+            )
 
     def wait_ready(self):
         deadline = time.monotonic() + START_TIMEOUT_S
@@ -110,8 +117,10 @@ class Member:
                 if self.ready():
                     return
             time.sleep(0.01)
-        raise RuntimeError(f"{self.argv[0]} did not start. End of {self.log}:\n"
-                           + self.log.read_text("utf-8", "replace")[-2000:])
+        raise RuntimeError(
+            f"{self.argv[0]} did not start. End of {self.log}:\n"
+            + self.log.read_text("utf-8", "replace")[-2000:]
+        )
 
     def start(self):
         """Start the server on its existing data and ports, and wait until it is ready."""

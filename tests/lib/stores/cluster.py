@@ -1,4 +1,5 @@
 """A Redis Cluster of three shards with one replica each."""
+
 import binascii
 import itertools
 import shutil
@@ -24,10 +25,24 @@ class Node(RedisServer):
         shutil.rmtree(folder, ignore_errors=True)
         folder.mkdir()
         super().__init__(
-            "--cluster-node-timeout", 5000, "--cluster-require-full-coverage", "no",
-            "--cluster-replica-validity-factor", 0, "--cluster-migration-barrier", 99,
-            "--repl-diskless-sync", "no", "--repl-ping-replica-period", 1, *more,
-            folder=folder, cluster=True, unix=None, appendonly=True)
+            "--cluster-node-timeout",
+            5000,
+            "--cluster-require-full-coverage",
+            "no",
+            "--cluster-replica-validity-factor",
+            0,
+            "--cluster-migration-barrier",
+            99,
+            "--repl-diskless-sync",
+            "no",
+            "--repl-ping-replica-period",
+            1,
+            *more,
+            folder=folder,
+            cluster=True,
+            unix=None,
+            appendonly=True,
+        )
         self.cluster = False  # Do not assign all slots at start.
         self.ready = self.has_loaded
         self.paused = False
@@ -78,20 +93,23 @@ class Cluster(Store):
     def configure(self):
         for _ in range(self.shards * (1 + self.replicas)):
             self.new_node()
-        self.url = "redis+cluster://" + ",".join(n.address for n in self.members[:self.shards])
+        self.url = "redis+cluster://" + ",".join(n.address for n in self.members[: self.shards])
         self.url += self.query and "?" + self.query
 
     def initialize(self):
-        primaries = self.members[:self.shards]
+        primaries = self.members[: self.shards]
         for i, node in enumerate(self.members):
             node("CLUSTER", "SET-CONFIG-EPOCH", i + 1)
         for i, node in enumerate(primaries):
-            node("CLUSTER", "ADDSLOTS",
-                 *range(SLOTS * i // self.shards, SLOTS * (i + 1) // self.shards))
+            node(
+                "CLUSTER",
+                "ADDSLOTS",
+                *range(SLOTS * i // self.shards, SLOTS * (i + 1) // self.shards),
+            )
         for one, other in itertools.combinations(self.members, 2):
             one("CLUSTER", "MEET", "127.0.0.1", other.port)
         self.await_members()
-        for replica, primary in zip(self.members[self.shards:], itertools.cycle(primaries)):
+        for replica, primary in zip(self.members[self.shards :], itertools.cycle(primaries)):
             replica("CLUSTER", "REPLICATE", primary.id)
         self.await_healthy()
         self.skip_recovery()
@@ -100,8 +118,10 @@ class Cluster(Store):
         pawl(self, "init", "--force", code=0)
 
     def hints(self):
-        return [f"Kill the primary of one shard: kill -9 {self.members[0].pid}",
-                "Its new orders then get status 503 until the 30 s recovery period has ended."]
+        return [
+            f"Kill the primary of one shard: kill -9 {self.members[0].pid}",
+            "Its new orders then get status 503 until the 30 s recovery period has ended.",
+        ]
 
     def live(self):
         return [node for node in self.members if node.running and not node.paused]
@@ -109,29 +129,41 @@ class Cluster(Store):
     def await_members(self):
         ids = [node.id for node in self.live()]
         for node in self.live():
-            await_true(lambda: set(ids) <= set(node("CLUSTER", "NODES").split()), "the nodes meet",
-                       START_TIMEOUT_S)
+            await_true(
+                lambda: set(ids) <= set(node("CLUSTER", "NODES").split()),
+                "the nodes meet",
+                START_TIMEOUT_S,
+            )
 
     def await_healthy(self):
         """Wait until all live nodes serve requests and know the replicas, which are in sync."""
+
         def healthy(node):
             role = node("ROLE")
             # A primary streams writes to a replica only after its first acknowledgement.
             if role[0] == b"master" and any(int(offset) == 0 for *_, offset in role[2]):
                 return False
-            return (b"cluster_state:ok\r\ncluster_slots_assigned:16384" in node("CLUSTER", "INFO")
-                    and (role[0] == b"master" or role[3] == b"connected")
-                    # A node ignores a failover of a replica that it lists under another primary.
-                    and all(node.primary_id_of(other) == other.primary_id_of(other)
-                            for other in self.live() if other("ROLE")[0] == b"slave"))
+            return (
+                b"cluster_state:ok\r\ncluster_slots_assigned:16384" in node("CLUSTER", "INFO")
+                and (role[0] == b"master" or role[3] == b"connected")
+                # A node ignores a failover of a replica that it lists under another primary.
+                and all(
+                    node.primary_id_of(other) == other.primary_id_of(other)
+                    for other in self.live()
+                    if other("ROLE")[0] == b"slave"
+                )
+            )
 
         for node in self.live():
             await_true(lambda: healthy(node), "a healthy cluster", START_TIMEOUT_S)
 
     def primary(self, key="k"):
         """The node that serves a key, according to the first live node."""
-        port = next(owner[1] for first, last, owner, *_ in self.live()[0]("CLUSTER", "SLOTS")
-                    if first <= slot_of(key) <= last)
+        port = next(
+            owner[1]
+            for first, last, owner, *_ in self.live()[0]("CLUSTER", "SLOTS")
+            if first <= slot_of(key) <= last
+        )
         return next(node for node in self.members if node.port == port)
 
     def primaries(self):
@@ -145,6 +177,7 @@ class Cluster(Store):
         """Promote the replica of a key's shard and return it. option: FORCE or TAKEOVER."""
         replica = self.replica(key)
         replica("CLUSTER", "FAILOVER", *option)
+
         def is_promoted():
             try:
                 return self.primary(key) is replica
@@ -194,8 +227,10 @@ class Migration:
                 if node("ROLE")[0] == b"master":  # Losing the last slot makes it a replica.
                     raise
         # The next migration is safe only once every node has seen the target's new epoch.
-        await_true(lambda: len({frozenset(self.epochs(node)) for node in self.cluster.live()}) == 1,
-                   "the nodes agree")
+        await_true(
+            lambda: len({frozenset(self.epochs(node)) for node in self.cluster.live()}) == 1,
+            "the nodes agree",
+        )
 
     @staticmethod
     def epochs(node):

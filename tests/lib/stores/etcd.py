@@ -1,4 +1,5 @@
 """An etcd cluster. PAWL_ETCD_SERVER selects the server program."""
+
 import json
 import os
 import subprocess
@@ -21,15 +22,26 @@ class EtcdMember(Member):
         self.data = store.folder / name
         self.client_url = f"{'https' if store.tls else 'http'}://{self.address}"
         peers = ",".join(f"{key}=http://127.0.0.1:{value[1]}" for key, value in ports.items())
-        super().__init__([
-            server_program(), f"--name={name}",
-            f"--data-dir={self.data}", f"--initial-cluster={peers}",
-            f"--listen-client-urls={self.client_url}", f"--advertise-client-urls={self.client_url}",
-            f"--listen-peer-urls=http://127.0.0.1:{peer_port}",
-            f"--initial-advertise-peer-urls=http://127.0.0.1:{peer_port}",
-            f"--listen-metrics-urls=http://127.0.0.1:{self.metrics_port}",
-            "--auto-compaction-retention=5m", "--logger=zap", "--pre-vote", *store.options,
-        ], store.folder / f"{name}.log", lambda: '"true"' in self.get("/health"), env=ENVIRONMENT)
+        super().__init__(
+            [
+                server_program(),
+                f"--name={name}",
+                f"--data-dir={self.data}",
+                f"--initial-cluster={peers}",
+                f"--listen-client-urls={self.client_url}",
+                f"--advertise-client-urls={self.client_url}",
+                f"--listen-peer-urls=http://127.0.0.1:{peer_port}",
+                f"--initial-advertise-peer-urls=http://127.0.0.1:{peer_port}",
+                f"--listen-metrics-urls=http://127.0.0.1:{self.metrics_port}",
+                "--auto-compaction-retention=5m",
+                "--logger=zap",
+                "--pre-vote",
+                *store.options,
+            ],
+            store.folder / f"{name}.log",
+            lambda: '"true"' in self.get("/health"),
+            env=ENVIRONMENT,
+        )
 
     def get(self, path, timeout_s=1):
         opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
@@ -39,8 +51,10 @@ class EtcdMember(Member):
     def traffic(self):
         """The number of requests so far, including messages on streams, and the revision."""
         lines = self.get("/metrics", START_TIMEOUT_S).splitlines()
-        return [sum(float(line.split()[-1]) for line in lines if line.startswith(name))
-                for name in ("grpc_server_msg_received_total", "etcd_debugging_mvcc_current_rev")]
+        return [
+            sum(float(line.split()[-1]) for line in lines if line.startswith(name))
+            for name in ("grpc_server_msg_received_total", "etcd_debugging_mvcc_current_rev")
+        ]
 
     def is_leader(self):
         try:
@@ -67,8 +81,9 @@ class Etcd(Store):
     def configure(self):
         saved = self.folder / "ports.json"  # The members' data refers to the peer ports.
         if not saved.exists():
-            saved.write_text(json.dumps(
-                {f"etcd{i}": [free_port() for _ in range(3)] for i in range(self.size)}))
+            saved.write_text(
+                json.dumps({f"etcd{i}": [free_port() for _ in range(3)] for i in range(self.size)})
+            )
         ports = json.loads(saved.read_text())
         self.members = [EtcdMember(self, name, ports) for name in ports]
         self.url = self.url_of(*self.members)
@@ -78,11 +93,19 @@ class Etcd(Store):
             port = free_port()
             self.url = f"etcd://127.0.0.1:{port}"
             self.proxy = Member(
-                [server_program(), "grpc-proxy", "start", f"--listen-addr=127.0.0.1:{port}",
-                 f"--advertise-client-url=127.0.0.1:{port}",  # It exits if it cannot reach itself.
-                 "--endpoints=" + ",".join(member.address for member in self.members),
-                 f"--data-dir={self.folder / 'proxy'}"],
-                self.folder / "proxy.log", lambda: is_listening(port), env=ENVIRONMENT)
+                [
+                    server_program(),
+                    "grpc-proxy",
+                    "start",
+                    f"--listen-addr=127.0.0.1:{port}",
+                    f"--advertise-client-url=127.0.0.1:{port}",  # It exits if it cannot reach itself.
+                    "--endpoints=" + ",".join(member.address for member in self.members),
+                    f"--data-dir={self.folder / 'proxy'}",
+                ],
+                self.folder / "proxy.log",
+                lambda: is_listening(port),
+                env=ENVIRONMENT,
+            )
             self.proxy.start()
 
     def stop(self):
@@ -119,8 +142,9 @@ class Etcd(Store):
         return [find_program("etcdctl"), f"--endpoints={endpoints}", *args]
 
     def etcdctl(self, *args):
-        return subprocess.run(self.etcdctl_command(*args), stdout=subprocess.PIPE, text=True,
-                              check=True, timeout=30).stdout
+        return subprocess.run(
+            self.etcdctl_command(*args), stdout=subprocess.PIPE, text=True, check=True, timeout=30
+        ).stdout
 
 
 STORE = Etcd

@@ -1,4 +1,5 @@
 """A file store. It has no server, and its folder is left for pawl to create."""
+
 from stores.base import Store
 
 

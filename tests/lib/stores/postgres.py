@@ -1,4 +1,5 @@
 """A PostgreSQL server as the order service's database."""
+
 from stores.postgresql import PostgreSQL
 
 

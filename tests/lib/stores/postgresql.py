@@ -2,6 +2,7 @@
 
 PAWL_POSTGRESQL_BIN selects the folder of another version's programs.
 """
+
 import glob
 import os
 import pwd
@@ -18,8 +19,10 @@ from stores.base import Member, Store, find_program, free_port, is_listening, si
 
 def programs_folder():
     installed = sorted(glob.glob("/usr/lib/postgresql/*/bin/initdb"), reverse=True)
-    return Path(os.environ.get("PAWL_POSTGRESQL_BIN")
-                or Path(find_program(*installed, "initdb")).resolve().parent)
+    return Path(
+        os.environ.get("PAWL_POSTGRESQL_BIN")
+        or Path(find_program(*installed, "initdb")).resolve().parent
+    )
 
 
 class Server(Member):
@@ -28,12 +31,29 @@ class Server(Member):
     def __init__(self, store, name):
         self.store, self.data, self.port = store, store.home / name, free_port()
         self.url = store.url_of(self)
-        settings = {"shared_buffers": "16MB", "dynamic_shared_memory_type": "mmap",
-                    "fsync": not store.temporary, **store.settings}
-        super().__init__([store.programs / "postgres", "-D", self.data, "-p", self.port,
-                          "-h", "127.0.0.1", "-k", "",
-                          *(f"--{key}={value}" for key, value in settings.items())],
-                         store.folder / f"{name}.log", self._is_ready, **store.run_as)
+        settings = {
+            "shared_buffers": "16MB",
+            "dynamic_shared_memory_type": "mmap",
+            "fsync": not store.temporary,
+            **store.settings,
+        }
+        super().__init__(
+            [
+                store.programs / "postgres",
+                "-D",
+                self.data,
+                "-p",
+                self.port,
+                "-h",
+                "127.0.0.1",
+                "-k",
+                "",
+                *(f"--{key}={value}" for key, value in settings.items()),
+            ],
+            store.folder / f"{name}.log",
+            self._is_ready,
+            **store.run_as,
+        )
 
     def _is_ready(self):
         lines = [line.strip() for line in (self.data / "postmaster.pid").read_text().splitlines()]
@@ -59,11 +79,21 @@ class Server(Member):
         """Replace this server's data with a copy of the primary's, and start it as a standby."""
         self.kill()
         shutil.rmtree(self.data, ignore_errors=True)
-        self.store.run("pg_basebackup", "-D", self.data, "-d", primary.url, "--checkpoint=fast",
-                       "--write-recovery-conf", "--no-sync")
+        self.store.run(
+            "pg_basebackup",
+            "-D",
+            self.data,
+            "-d",
+            primary.url,
+            "--checkpoint=fast",
+            "--write-recovery-conf",
+            "--no-sync",
+        )
         self.start()
-        await_true(lambda: self.sql("SELECT status FROM pg_stat_wal_receiver") == "streaming",
-                   "replication")
+        await_true(
+            lambda: self.sql("SELECT status FROM pg_stat_wal_receiver") == "streaming",
+            "replication",
+        )
 
     def promote(self):
         assert self.sql("SELECT pg_promote()") == "t"
@@ -80,10 +110,14 @@ class Pooler(Member):
             f"[databases]\n* = host=127.0.0.1 port={server.port}\n"
             f"[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {self.port}\nunix_socket_dir =\n"
             f"auth_type = scram-sha-256\nauth_file = {users}\npool_mode = transaction\n"
-            "server_round_robin = 1\nserver_login_retry = 1\n")
-        super().__init__([find_program("pgbouncer"), config],
-                         store.folder / f"{server.data.name}-pgbouncer.log",
-                         lambda: is_listening(self.port), **store.run_as)
+            "server_round_robin = 1\nserver_login_retry = 1\n"
+        )
+        super().__init__(
+            [find_program("pgbouncer"), config],
+            store.folder / f"{server.data.name}-pgbouncer.log",
+            lambda: is_listening(self.port),
+            **store.run_as,
+        )
 
 
 class PostgreSQL(Store):
@@ -107,11 +141,22 @@ class PostgreSQL(Store):
             self.home.chmod(0o700)
             password.write_text(secrets.token_hex(16))
             password.chmod(0o644)
-            self.run("initdb", data, "--username=pawl", f"--pwfile={password}", "--no-sync",
-                     "--auth=scram-sha-256", "--encoding=UTF8", "--no-locale", "--wal-segsize=1")
+            self.run(
+                "initdb",
+                data,
+                "--username=pawl",
+                f"--pwfile={password}",
+                "--no-sync",
+                "--auth=scram-sha-256",
+                "--encoding=UTF8",
+                "--no-locale",
+                "--wal-segsize=1",
+            )
         self.password = password.read_text()
-        self.servers = [Server(self, "data"),
-                        *(Server(self, f"standby{i}") for i in range(self.n_standbys))]
+        self.servers = [
+            Server(self, "data"),
+            *(Server(self, f"standby{i}") for i in range(self.n_standbys)),
+        ]
         self.poolers = [Pooler(self, server) for server in self.servers if self.has_pooler]
         self.members = [self.servers[0], *self.poolers]
         self.port = (self.poolers or self.servers)[0].port
@@ -135,8 +180,15 @@ class PostgreSQL(Store):
         os.chown(self.home, account.pw_uid, account.pw_gid, follow_symlinks=False)
 
     def run(self, program, *args):
-        done = subprocess.run([self.programs / program, *args], capture_output=True, text=True,
-                              check=False, env={"LC_ALL": "C"}, timeout=60, **self.run_as)
+        done = subprocess.run(
+            [self.programs / program, *args],
+            capture_output=True,
+            text=True,
+            check=False,
+            env={"LC_ALL": "C"},
+            timeout=60,
+            **self.run_as,
+        )
         if done.returncode != 0:
             raise RuntimeError(f"{program} failed: {done.stderr}")
         return done.stdout.strip()

@@ -1,4 +1,5 @@
 """A single Redis or Valkey server, and the server process that all Redis stores are built from."""
+
 import os
 import re
 import shutil
@@ -25,16 +26,37 @@ def free_cluster_port():
 
 def make_certificates(folder):
     """Write ca.crt, server.crt (localhost, 127.0.0.1), client.crt and their keys to folder."""
+
     def openssl(*args):
-        subprocess.run(["openssl", *args], check=True, cwd=folder, stdin=subprocess.DEVNULL,
-                       stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        subprocess.run(
+            ["openssl", *args],
+            check=True,
+            cwd=folder,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+        )
 
     key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "2"]
     openssl("req", "-x509", *key, "-subj", "/CN=test ca", "-keyout", "ca.key", "-out", "ca.crt")
     for name, alt in (("server", "DNS:localhost,IP:127.0.0.1"), ("client", "DNS:client")):
-        openssl("req", "-x509", *key, "-subj", f"/CN={name}", "-addext", f"subjectAltName={alt}",
-                "-CA", "ca.crt", "-CAkey", "ca.key", "-keyout", f"{name}.key",
-                "-out", f"{name}.crt")
+        openssl(
+            "req",
+            "-x509",
+            *key,
+            "-subj",
+            f"/CN={name}",
+            "-addext",
+            f"subjectAltName={alt}",
+            "-CA",
+            "ca.crt",
+            "-CAkey",
+            "ca.key",
+            "-keyout",
+            f"{name}.key",
+            "-out",
+            f"{name}.crt",
+        )
 
 
 class RedisServer(Member):
@@ -49,23 +71,51 @@ class RedisServer(Member):
     folder: holds the data and the log; temporary by default. stop() removes it.
     """
 
-    def __init__(self, *args, tcp=False, tls=False, cluster=False, appendonly=False, users=(),
-                 env=None, folder=None, unix="s"):
+    def __init__(
+        self,
+        *args,
+        tcp=False,
+        tls=False,
+        cluster=False,
+        appendonly=False,
+        users=(),
+        env=None,
+        folder=None,
+        unix="s",
+    ):
         program = server_program()
         self.folder = str(folder or tempfile.mkdtemp(prefix="pawl-test-"))
         self.socket = self.path(unix) if unix else None
         self.port = free_cluster_port() if cluster else free_port() if tcp else None
         self.tls_port = free_port() if tls else None
         self.cluster = cluster
-        command = [program, "--port", self.port or 0, "--bind", "127.0.0.1", "--dir", self.folder,
-                   "--save", "", "--appendonly", "yes" if appendonly else "no"]
+        command = [
+            program,
+            "--port",
+            self.port or 0,
+            "--bind",
+            "127.0.0.1",
+            "--dir",
+            self.folder,
+            "--save",
+            "",
+            "--appendonly",
+            "yes" if appendonly else "no",
+        ]
         if unix:
             command += ["--unixsocket", self.socket]
         if tls:
             make_certificates(self.folder)
-            command += ["--tls-port", self.tls_port, "--tls-ca-cert-file", self.path("ca.crt"),
-                        "--tls-cert-file", self.path("server.crt"),
-                        "--tls-key-file", self.path("server.key")]
+            command += [
+                "--tls-port",
+                self.tls_port,
+                "--tls-ca-cert-file",
+                self.path("ca.crt"),
+                "--tls-cert-file",
+                self.path("server.crt"),
+                "--tls-key-file",
+                self.path("server.key"),
+            ]
         if cluster:
             command += ["--cluster-enabled", "yes"]
         for user in users:
@@ -125,8 +175,14 @@ class Redis(Store):
         # path must fit in a socket address and need no escaping.
         path = f"{self.folder}.sock"
         unix = not self.temporary and re.fullmatch(r"[\w/.-]{1,100}", path, re.ASCII)
-        server = RedisServer("--unixsocketperm", "700", folder=self.folder, tcp=not unix,
-                             unix=path if unix else None, appendonly=True)
+        server = RedisServer(
+            "--unixsocketperm",
+            "700",
+            folder=self.folder,
+            tcp=not unix,
+            unix=path if unix else None,
+            appendonly=True,
+        )
         server.ready = server.has_loaded
         self.members = [server]
         self.url = server.url

@@ -1,4 +1,5 @@
 """Five independent Redis servers without persistence, so that Member.restart() loses all data."""
+
 from pawl_cli import pawl
 from stores.redis import RedisServer
 from stores.base import Store

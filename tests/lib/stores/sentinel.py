@@ -1,4 +1,5 @@
 """A Redis primary with replicas, monitored by sentinels."""
+
 import contextlib
 from pathlib import Path
 
@@ -38,11 +39,15 @@ class Server(RedisServer):
 
     def await_replicas(self, count):
         """Wait until this many replicas acknowledge writes. WAIT alone can succeed at offset 0."""
+
         def acknowledged():
             with self.client() as client:
                 client.command("PUBLISH", "replicated", "")
-                return client.command("WAIT", count, 50) >= count and \
-                    sum(int(offset) > 0 for *_, offset in client.command("ROLE")[2]) >= count
+                return (
+                    client.command("WAIT", count, 50) >= count
+                    and sum(int(offset) > 0 for *_, offset in client.command("ROLE")[2]) >= count
+                )
+
         await_true(acknowledged, f"{count} replicas")
 
 
@@ -66,8 +71,16 @@ class Sentinel(Store):
     is_initialized: whether to run pawl init.
     """
 
-    def __init__(self, folder=None, n_replicas=2, n_sentinels=3, down_after_ms=3000,
-                 password=None, sentinel_password=None, is_initialized=True):
+    def __init__(
+        self,
+        folder=None,
+        n_replicas=2,
+        n_sentinels=3,
+        down_after_ms=3000,
+        password=None,
+        sentinel_password=None,
+        is_initialized=True,
+    ):
         super().__init__(folder)
         self.is_initialized = is_initialized
         self.n_replicas, self.n_sentinels = n_replicas, n_sentinels
@@ -77,23 +90,35 @@ class Sentinel(Store):
 
     def configure(self):
         primary = data_server(self.folder / "server0", password=self.password)
-        self.servers = [primary] + [data_server(self.folder / f"server{i + 1}", primary,
-                                                self.password) for i in range(self.n_replicas)]
+        self.servers = [primary] + [
+            data_server(self.folder / f"server{i + 1}", primary, self.password)
+            for i in range(self.n_replicas)
+        ]
         self.members = [primary]  # The others would retry only after a second if it is not up.
-        config = [f"monitor {SERVICE} 127.0.0.1 {primary.port} {self.n_sentinels // 2 + 1}",
-                  f"down-after-milliseconds {SERVICE} {self.down_after_ms}",
-                  f"failover-timeout {SERVICE} 4000"]
+        config = [
+            f"monitor {SERVICE} 127.0.0.1 {primary.port} {self.n_sentinels // 2 + 1}",
+            f"down-after-milliseconds {SERVICE} {self.down_after_ms}",
+            f"failover-timeout {SERVICE} 4000",
+        ]
         if self.password:
             config.append(f"auth-pass {SERVICE} {self.password}")
-        self.sentinels = [Server(self.folder / f"sentinel{i}",
-                                 [f"sentinel {line}" for line in [f"myid {i:040}", *config]],
-                                 "--sentinel", password=self.sentinel_password)
-                          for i in range(self.n_sentinels)]
+        self.sentinels = [
+            Server(
+                self.folder / f"sentinel{i}",
+                [f"sentinel {line}" for line in [f"myid {i:040}", *config]],
+                "--sentinel",
+                password=self.sentinel_password,
+            )
+            for i in range(self.n_sentinels)
+        ]
         # Discovering each other would take the sentinels several seconds.
         for sentinel in self.sentinels:
             with sentinel.config.open("a") as file:
-                file.writelines(f"sentinel known-sentinel {SERVICE} 127.0.0.1 {peer.port} {i:040}\n"
-                                for i, peer in enumerate(self.sentinels) if peer is not sentinel)
+                file.writelines(
+                    f"sentinel known-sentinel {SERVICE} 127.0.0.1 {peer.port} {i:040}\n"
+                    for i, peer in enumerate(self.sentinels)
+                    if peer is not sentinel
+                )
         self.hosts = ",".join(f"127.0.0.1:{sentinel.port}" for sentinel in self.sentinels)
         login = f":{self.password}@" if self.password else ""
         query = f"?sentinel_password={self.sentinel_password}" if self.sentinel_password else ""
@@ -110,8 +135,10 @@ class Sentinel(Store):
             pawl(self, "init", "--force", code=0)
 
     def hints(self):
-        return [f"Kill the primary to see a failover: kill -9 {self.primary().pid}",
-                "New orders then get status 503 until the 30 s recovery period has ended."]
+        return [
+            f"Kill the primary to see a failover: kill -9 {self.primary().pid}",
+            "New orders then get status 503 until the 30 s recovery period has ended.",
+        ]
 
     def primary(self):
         """Return the primary according to the first running sentinel."""
@@ -125,16 +152,22 @@ class Sentinel(Store):
 
     def await_monitoring(self):
         """Wait until every running sentinel has reached a replica that it could promote."""
+
         def knows_replica(sentinel):
-            return any(replica["flags"] == "slave" and replica["runid"] for replica
-                       in map(fields, sentinel("SENTINEL", "REPLICAS", SERVICE)))
+            return any(
+                replica["flags"] == "slave" and replica["runid"]
+                for replica in map(fields, sentinel("SENTINEL", "REPLICAS", SERVICE))
+            )
+
         await_true(lambda: all(knows_replica(s) for s in self.sentinels if s.running), "monitoring")
 
     def agrees_on(self, server, age_ms=0):
         """Whether all sentinels name this process, and have named its address for so long."""
+
         def agrees(sentinel):
             primary = fields(sentinel("SENTINEL", "MASTER", SERVICE))
             return primary["runid"] == run_id and int(primary["role-reported-time"]) >= age_ms
+
         run_id = server("INFO", "server").split(b"run_id:")[1][:40].decode()
         return all(map(agrees, self.sentinels))
 
@@ -159,10 +192,15 @@ class Sentinel(Store):
         def started():
             with contextlib.suppress(ReplyError):  # no suitable replica yet, or one is in progress
                 return sentinel("SENTINEL", "FAILOVER", SERVICE, *option)
+
         if option:  # A coordinated failover needs an election.
-            await_true(lambda: all(fields(peer)["flags"] == "sentinel"
-                                   for peer in sentinel("SENTINEL", "SENTINELS", SERVICE)),
-                       "connections to the other sentinels")
+            await_true(
+                lambda: all(
+                    fields(peer)["flags"] == "sentinel"
+                    for peer in sentinel("SENTINEL", "SENTINELS", SERVICE)
+                ),
+                "connections to the other sentinels",
+            )
         await_true(started, "the start of a failover")
         return self.await_promotion(old)
 
@@ -183,9 +221,12 @@ class Sentinel(Store):
 
     def announce(self, server, epoch):
         """Make the only sentinel name `server`, as a peer does after a failover."""
-        sentinel, = self.sentinels
-        sentinel("PUBLISH", "__sentinel__:hello",
-                 f"127.0.0.1,1,{1:040},{epoch},{SERVICE},127.0.0.1,{server.port},{epoch}")
+        (sentinel,) = self.sentinels
+        sentinel(
+            "PUBLISH",
+            "__sentinel__:hello",
+            f"127.0.0.1,1,{1:040},{epoch},{SERVICE},127.0.0.1,{server.port},{epoch}",
+        )
         sentinel("SENTINEL", "RESET", SERVICE)  # forgets that peer
 
     def cut_replication(self):

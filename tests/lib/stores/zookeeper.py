@@ -2,6 +2,7 @@
 
 PAWL_ZOOKEEPER_CLASSPATH selects another version.
 """
+
 import contextlib
 import os
 import shutil
@@ -20,8 +21,15 @@ def java(*jars):
     for jar in (CLASSPATH.split(":")[0], *jars):
         if not os.path.exists(jar):
             raise unittest.SkipTest(f"{jar} is not installed; run ./dev install")
-    return [find_program("java"), "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1",
-            "-XX:-UsePerfData", "-cp", ":".join([CLASSPATH, *map(str, jars)])]
+    return [
+        find_program("java"),
+        "-Xmx256m",
+        "-XX:+UseSerialGC",
+        "-XX:TieredStopAtLevel=1",
+        "-XX:-UsePerfData",
+        "-cp",
+        ":".join([CLASSPATH, *map(str, jars)]),
+    ]
 
 
 class Server(Member):
@@ -29,10 +37,17 @@ class Server(Member):
         self.folder = folder
         self.port, self.quorum_port, self.election_port = free_port(), free_port(), free_port()
         super().__init__(
-            [*java(f"{JARS}/slf4j-simple.jar"), "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
-             "-Dzookeeper.jmx.log4j.disable=true", "-Dznode.container.checkIntervalMs=1000",
-             "org.apache.zookeeper.server.quorum.QuorumPeerMain", folder / "zoo.cfg"],
-            folder / "log", self.mode)
+            [
+                *java(f"{JARS}/slf4j-simple.jar"),
+                "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
+                "-Dzookeeper.jmx.log4j.disable=true",
+                "-Dznode.container.checkIntervalMs=1000",
+                "org.apache.zookeeper.server.quorum.QuorumPeerMain",
+                folder / "zoo.cfg",
+            ],
+            folder / "log",
+            self.mode,
+        )
 
     def command(self, word):
         """Run a four-letter command and return its output."""
@@ -72,11 +87,18 @@ class ZooKeeper(Store):
         self.members = [Server(self.folder / str(n + 1)) for n in range(self.size)]
         for member in self.members:
             settings = {
-                "dataDir": member.folder, "clientPortAddress": "127.0.0.1",
-                "clientPort": member.port, "tickTime": self.tick_ms, "initLimit": 40,
-                "syncLimit": 10, "maxSessionTimeout": 40000, "maxClientCnxns": 0,
-                "admin.enableServer": "false", "4lw.commands.whitelist": "srvr,dump,cons",
-                "preAllocSize": 1024, "forceSync": "no" if self.temporary else "yes",
+                "dataDir": member.folder,
+                "clientPortAddress": "127.0.0.1",
+                "clientPort": member.port,
+                "tickTime": self.tick_ms,
+                "initLimit": 40,
+                "syncLimit": 10,
+                "maxSessionTimeout": 40000,
+                "maxClientCnxns": 0,
+                "admin.enableServer": "false",
+                "4lw.commands.whitelist": "srvr,dump,cons",
+                "preAllocSize": 1024,
+                "forceSync": "no" if self.temporary else "yes",
             }
             for peer in self.members if self.size > 1 else []:
                 port = peer.quorum_port if peer is member else self.quorum_port(member, peer)
@@ -84,7 +106,8 @@ class ZooKeeper(Store):
             member.folder.mkdir(exist_ok=True)
             (member.folder / "myid").write_text(member.folder.name)
             (member.folder / "zoo.cfg").write_text(
-                "".join(f"{name}={value}\n" for name, value in settings.items()))
+                "".join(f"{name}={value}\n" for name, value in settings.items())
+            )
         self.url = self.url_for(self.members)
 
     def url_for(self, servers, chroot="/pawl"):
@@ -95,7 +118,9 @@ class ZooKeeper(Store):
     def leader(self):
         return await_true(
             lambda: next((m for m in self.members if m.mode() in ("leader", "standalone")), None),
-            "a ZooKeeper leader", START_TIMEOUT_S)
+            "a ZooKeeper leader",
+            START_TIMEOUT_S,
+        )
 
     def failover(self):
         """Kill the leader and wait for the next one. Return the killed member."""

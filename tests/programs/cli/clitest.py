@@ -1,4 +1,5 @@
 """Helpers for CLI tests: a private Redis, process control, overlap logs and a terminal."""
+
 import contextlib
 import os
 import pty
@@ -10,14 +11,31 @@ import time
 
 import redis_format
 from cases import BUILD, SOURCE, await_true, die_with_parent, skip_unless_permitted  # noqa: F401
-from pawl_cli import (BUSY, DENIED, LOST, MAX_HOLD, PAWL, REFUSED, UNKNOWN,  # noqa: F401
-                      UNREACHABLE, USAGE, environment, pawl)
+from pawl_cli import (
+    BUSY,
+    DENIED,
+    LOST,
+    MAX_HOLD,
+    PAWL,
+    REFUSED,
+    UNKNOWN,  # noqa: F401
+    UNREACHABLE,
+    USAGE,
+    environment,
+    pawl,
+)
 from stores.base import free_port  # noqa: F401
 from stores.redis import RedisServer
 
 # Jobs would inherit signals that the test runner ignores, for example under nohup.
-for ending in (signal.SIGHUP, signal.SIGQUIT, signal.SIGTERM, signal.SIGUSR1, signal.SIGUSR2,
-               signal.SIGALRM):
+for ending in (
+    signal.SIGHUP,
+    signal.SIGQUIT,
+    signal.SIGTERM,
+    signal.SIGUSR1,
+    signal.SIGUSR2,
+    signal.SIGALRM,
+):
     signal.signal(ending, signal.SIG_DFL)
 
 # Sanitizer builds need longer timeouts.
@@ -68,20 +86,24 @@ def await_renewals(redis, n, key="k"):
         n -= left > last
         last = left
         return n <= 0
+
     await_true(renewed, "renewals", 30)
 
 
 def start(redis, *args, env=None, setsid=True, **kwargs):
     """Start pawl in a new session, as cron does."""
+
     def before():
         die_with_parent()
         if setsid:
             os.setsid()
+
     kwargs.setdefault("stdin", subprocess.DEVNULL)
     kwargs.setdefault("stdout", subprocess.PIPE)
     kwargs.setdefault("stderr", subprocess.PIPE)
-    return subprocess.Popen([PAWL, *args], env=env or environment(redis), preexec_fn=before,
-                            **kwargs)
+    return subprocess.Popen(
+        [PAWL, *args], env=env or environment(redis), preexec_fn=before, **kwargs
+    )
 
 
 @contextlib.contextmanager
@@ -116,9 +138,11 @@ def parent_of(pid):
 
 def await_signals_read(process):
     """Wait until the process has no pending signals."""
+
     def seen():
         text = read_file(f"/proc/{process.pid}/status")
         return not text or int(text.split("ShdPnd:")[1].split()[0], 16) == 0
+
     await_true(seen, "signal delivery")
 
 
@@ -147,6 +171,7 @@ def full_pipe():
         writer = -1
         with open(reader, "rb", closefd=False) as file:
             return file.read().lstrip(b".").decode()
+
     try:
         yield writer, read_all
     finally:
@@ -183,6 +208,7 @@ class Terminal:
         import fcntl
         import struct
         import termios
+
         fcntl.ioctl(self.fd, termios.TIOCSWINSZ, struct.pack("HHHH", rows, columns, 0, 0))
         self.text = ""
         self.status = None

@@ -1,4 +1,5 @@
 """Fixtures for the CLI tests."""
+
 import tempfile
 
 import pytest
@@ -7,6 +8,7 @@ import pytest
 @pytest.fixture
 def redis():
     from clitest import Redis  # importable only after test collection
+
     with Redis() as server:
         yield server
 

@@ -1,4 +1,5 @@
 """pawl doctor and pawl acl."""
+
 import json
 import os
 import re
@@ -7,8 +8,23 @@ import signal
 import subprocess
 
 import redis_format
-from clitest import (BUSY, PAWL, SOURCE, USAGE, Redis, await_text, await_true, environment, folder,
-                     free_port, pawl, read_file, skip_unless_permitted, started, state_of)
+from clitest import (
+    BUSY,
+    PAWL,
+    SOURCE,
+    USAGE,
+    Redis,
+    await_text,
+    await_true,
+    environment,
+    folder,
+    free_port,
+    pawl,
+    read_file,
+    skip_unless_permitted,
+    started,
+    state_of,
+)
 from stores.etcd import Etcd
 from stores.redis import RedisServer
 from stores.redlock import Redlock
@@ -81,7 +97,9 @@ def test_following_the_advice_makes_a_replicated_server_safe():
         found = {f["id"]: f for f in diagnose(primary, "--production", code=2)}
         for check in ("aof", "recovery"):
             assert found[check]["level"] == "fail", found
-            assert found[check]["advice"] == "add recovery_period=30s to the address of every client"
+            assert (
+                found[check]["advice"] == "add recovery_period=30s to the address of every client"
+            )
         assert "set replica_acks" in found["replica-acks"]["advice"]
         primary("CONFIG", "SET", "appendonly", "yes", "appendfsync", "always")
         assert levels(diagnose(primary, code=1))["recovery"] == "warn"
@@ -145,8 +163,15 @@ def test_min_replicas_report_matches_what_the_server_does():
 
 
 def test_cluster_must_serve_all_slots():
-    with Redis("--cluster-enabled", "yes", "--cluster-require-full-coverage", "no",
-               "--cluster-port", free_port(), tcp=True) as redis:
+    with Redis(
+        "--cluster-enabled",
+        "yes",
+        "--cluster-require-full-coverage",
+        "no",
+        "--cluster-port",
+        free_port(),
+        tcp=True,
+    ) as redis:
         redis("CLUSTER", "ADDSLOTSRANGE", 0, 5460)
         await_true(lambda: b"cluster_state:ok" in redis("CLUSTER", "INFO"), "cluster is up")
         assert levels(diagnose(redis, "--production"))["cluster"] == "fail"
@@ -157,8 +182,16 @@ def test_cluster_must_serve_all_slots():
 
 
 def test_loading_server_is_not_reported_as_lacking_aof():
-    with Redis("--appendonly", "yes", "--rdbcompression", "no", "--key-load-delay", "1000",
-               "--loading-process-events-interval-bytes", "1024") as redis:
+    with Redis(
+        "--appendonly",
+        "yes",
+        "--rdbcompression",
+        "no",
+        "--key-load-delay",
+        "1000",
+        "--loading-process-events-interval-bytes",
+        "1024",
+    ) as redis:
         redis("EVAL", "for i = 1, 5000 do redis.call('SET', i, string.rep('x', 1024)) end", 0)
         redis("BGREWRITEAOF")
         await_true(lambda: b"aof_rewrite_in_progress:0" in redis("INFO", "persistence"), "written")
@@ -172,20 +205,26 @@ def test_host_with_several_addresses_checks_the_primary(top):
     """The name resolves to the replica first."""
     skip_unless_permitted("unshare", "--mount", "mount", "--bind", "/etc/hosts", "/etc/hosts")
     with Redis("--bind", "127.0.0.1", "127.0.0.2", tcp=True) as master:
-        with Redis("--bind", "127.0.0.3", "--port", master.port, "--replicaof", "127.0.0.1",
-                   master.port):
+        with Redis(
+            "--bind", "127.0.0.3", "--port", master.port, "--replicaof", "127.0.0.1", master.port
+        ):
             with open(os.path.join(top, "hosts"), "w", encoding="ascii") as hosts:
                 hosts.write("127.0.0.3 every-server\n127.0.0.2 every-server\n")
             line = 'mount --bind "$0" /etc/hosts && exec "$@"'
-            done = subprocess.run(["unshare", "--mount", "sh", "-c", line, hosts.name, PAWL,
-                                   "doctor", "--json"], capture_output=True, check=False,
-                                  env=environment(f"redis://every-server:{master.port}"))
+            done = subprocess.run(
+                ["unshare", "--mount", "sh", "-c", line, hosts.name, PAWL, "doctor", "--json"],
+                capture_output=True,
+                check=False,
+                env=environment(f"redis://every-server:{master.port}"),
+            )
             assert levels(json.loads(done.stdout)["findings"])["role"] == "ok", done
 
 
 def test_refused_writes_are_the_headline():
-    for name, value, word in (("min-replicas-to-write", "1", "NOREPLICAS"),
-                              ("maxmemory", "1kb", "OOM")):
+    for name, value, word in (
+        ("min-replicas-to-write", "1", "NOREPLICAS"),
+        ("maxmemory", "1kb", "OOM"),
+    ):
         with Redis() as redis:
             redis("CONFIG", "SET", name, value)
             done = pawl(redis, "doctor")
@@ -220,9 +259,14 @@ def test_unusable_server_gives_one_finding():
 
 def test_a_lock_under_a_similar_name_is_found(redis):
     assert pawl(redis, "--prefix", "shop:", "acquire", "order:1").code == 0
-    for words in (["order:1"], ["--prefix", "shp:", "order:1"],
-                  ["--prefix", "shop:", "shop:order:1"], ["Order:1"], ["order:1\r\n"],
-                  ["--prefix", "shop:", "order: 1"]):
+    for words in (
+        ["order:1"],
+        ["--prefix", "shp:", "order:1"],
+        ["--prefix", "shop:", "shop:order:1"],
+        ["Order:1"],
+        ["order:1\r\n"],
+        ["--prefix", "shop:", "order: 1"],
+    ):
         found = [f for f in diagnose(redis, *words) if f["id"] == "namesake"]
         assert found and found[0]["advice"].endswith("shop:order:1"), (words, found)
     for words in (["rder:1"], ["order:2"], ["--prefix", "shop:", "order:1"]):
@@ -251,8 +295,11 @@ def test_deadlock_search_stops_after_a_million_keys():
 
 
 def test_disabled_commands_skip_their_checks():
-    refused = [word for name in ("CONFIG", "CLIENT", "SLOWLOG", "ROLE")
-               for word in ("--rename-command", name, "")]
+    refused = [
+        word
+        for name in ("CONFIG", "CLIENT", "SLOWLOG", "ROLE")
+        for word in ("--rename-command", name, "")
+    ]
     with Redis("--appendonly", "yes", "--appendfsync", "always", *refused) as redis:
         assert levels(diagnose(redis, "--production", code=1))["appendfsync"] == "warn"
         assert "all checks passed" not in pawl(redis, "doctor").out
@@ -332,8 +379,10 @@ def test_detects_a_deadlock(redis):
     owners = ["1" * 32, "2" * 32]
     for owner, key in zip(owners, "ab"):
         assert pawl(redis, "acquire", "--owner", owner, key).code == 0
-    with started(redis, "acquire", "--owner", owners[0], "b"), \
-            started(redis, "acquire", "--owner", owners[1], "a"):
+    with (
+        started(redis, "acquire", "--owner", owners[0], "b"),
+        started(redis, "acquire", "--owner", owners[1], "a"),
+    ):
         await_true(lambda: levels(diagnose(redis, "a")).get("cycle") == "fail", "cycle")
         found = [f for f in diagnose(redis, "a", code=2) if f["id"] == "cycle"]
         assert "a -> b -> a" in found[0]["seen"], found
@@ -343,9 +392,11 @@ def test_detects_a_deadlock_between_nested_runs(redis, top):
     # Each run has its own owner, so only the process tree reveals the deadlock.
     script = f'touch "$1"; until [ -e "$2" ]; do sleep 0.01; done; "{PAWL}" run "$3" -- true'
     go = [os.path.join(top, name) for name in "ab"]
-    with started(redis, "run", "a", "--", "sh", "-c", script, "sh", *go, "b"), \
-            started(redis, "run", "b", "--", "sh", "-c", script, "sh", *reversed(go), "a"), \
-            started(redis, "run", "c", "--", "sleep", "60"):
+    with (
+        started(redis, "run", "a", "--", "sh", "-c", script, "sh", *go, "b"),
+        started(redis, "run", "b", "--", "sh", "-c", script, "sh", *reversed(go), "a"),
+        started(redis, "run", "c", "--", "sleep", "60"),
+    ):
         await_true(lambda: levels(diagnose(redis, "a")).get("cycle") == "fail", "cycle")
         found = [f for f in diagnose(redis, "a", code=2) if f["id"] == "cycle"][0]
         assert "a -> b -> a" in found["seen"], found
@@ -377,13 +428,33 @@ def test_acl_rule_suffices_and_missing_permissions_are_named():
         assert len(commands) > 25
         for command in commands:
             url = user(redis, "-" + command)
-            done = pawl(url, "run", "--prefix", "p:", "--wait", "300ms", "--lease", "300ms", "x",
-                        "--", "true")
+            done = pawl(
+                url,
+                "run",
+                "--prefix",
+                "p:",
+                "--wait",
+                "300ms",
+                "--lease",
+                "300ms",
+                "x",
+                "--",
+                "true",
+            )
             assert done.code in (0, 247, 248, 251, 252), (command, done)
             assert done.code == 0 or done.err, command
             # The last five are for replica_acks and clusters, which this server does not use.
-            if command not in ("select", "client|setname", "info", "role", "wait", "asking",
-                               "cluster|slots", "cluster|info", "cluster|nodes"):
+            if command not in (
+                "select",
+                "client|setname",
+                "info",
+                "role",
+                "wait",
+                "asking",
+                "cluster|slots",
+                "cluster|info",
+                "cluster|nodes",
+            ):
                 done = pawl(url, "doctor", "--prefix", "p:")
                 named = rf"(FAIL|WARN): .*\b{re.escape(command)}\b"
                 assert re.search(named, done.out, re.I), (command, done)
@@ -399,8 +470,11 @@ def test_permission_error_suggests_the_prefix(redis):
 def test_acl_agrees_with_the_protocol_page():
     page = read_file(os.path.join(SOURCE, "docs", "protocol.md"))
     line = pawl(None, "acl", "--prefix", "shop:", "--user", "shop").out
-    there = {word for word in shlex.split(page.split("ACL SETUSER shop", 1)[1].split("\n", 1)[0])
-             if word.startswith("+")}
+    there = {
+        word
+        for word in shlex.split(page.split("ACL SETUSER shop", 1)[1].split("\n", 1)[0])
+        if word.startswith("+")
+    }
     assert there == {word for word in shlex.split(line) if word.startswith("+")}
     # A shell would read an unquoted | as a pipe.
     for word in line.split():

@@ -1,4 +1,5 @@
 """Man pages, completions and translations match the program."""
+
 import glob
 import json
 import os
@@ -10,8 +11,7 @@ import unittest
 
 from clitest import BUILD, SOURCE, USAGE, Terminal, environment, pawl, read_file
 
-COMMANDS = re.findall(r'\{ "([a-z]+)", command_',
-                      read_file(os.path.join(SOURCE, "cli", "main.c")))
+COMMANDS = re.findall(r'\{ "([a-z]+)", command_', read_file(os.path.join(SOURCE, "cli", "main.c")))
 
 
 def source(*names):
@@ -47,8 +47,13 @@ def test_man_pages_are_well_formed():
         raise unittest.SkipTest("groff is not installed")
     for page in glob.glob(os.path.join(SOURCE, "docs", "man", "*.scd")):
         roff = subprocess.check_output(["scdoc"], input=read_file(page), text=True)
-        done = subprocess.run(["groff", "-man", "-Tutf8", "-ww", "-z"], input=roff, text=True,
-                              stderr=subprocess.PIPE, check=False)
+        done = subprocess.run(
+            ["groff", "-man", "-Tutf8", "-ww", "-z"],
+            input=roff,
+            text=True,
+            stderr=subprocess.PIPE,
+            check=False,
+        )
         assert done.returncode == 0 and not done.stderr, (page, done.stderr)
 
 
@@ -57,20 +62,32 @@ def test_every_public_function_has_a_man_page(top):
     calls = set(re.findall(r"^[a-z][\w ]*[ *](pawl_\w+[a-z0-9])\(.*[,;]$", header, re.M))
     assert len(calls) > 35, calls
     os.mkdir(os.path.join(top, "man3"))
-    subprocess.run([sys.executable, os.path.join(SOURCE, "tools", "man3.py"),
-                    os.path.join(SOURCE, "include", "pawl.h"), os.path.join(top, "man3")],
-                   check=True)
-    pages = {name[:-2]: read_file(os.path.join(top, "man3", name))
-             for name in os.listdir(os.path.join(top, "man3"))}
+    subprocess.run(
+        [
+            sys.executable,
+            os.path.join(SOURCE, "tools", "man3.py"),
+            os.path.join(SOURCE, "include", "pawl.h"),
+            os.path.join(top, "man3"),
+        ],
+        check=True,
+    )
+    pages = {
+        name[:-2]: read_file(os.path.join(top, "man3", name))
+        for name in os.listdir(os.path.join(top, "man3"))
+    }
     assert set(pages) == calls | {"pawl.h"}, set(pages) ^ calls
     for name, text in pages.items():
         target = re.match(r"\.so man3/(.+)\.3\n$", text)
         text = pages[target.group(1)] if target else text
         assert name == "pawl.h" or f"{name}(" in text, name
         if shutil.which("groff") is not None:
-            done = subprocess.run(["groff", "-man", "-Tutf8", "-ww", "-z",
-                                   os.path.join("man3", name + ".3")], cwd=top, text=True,
-                                  stderr=subprocess.PIPE, check=False)
+            done = subprocess.run(
+                ["groff", "-man", "-Tutf8", "-ww", "-z", os.path.join("man3", name + ".3")],
+                cwd=top,
+                text=True,
+                stderr=subprocess.PIPE,
+                check=False,
+            )
             assert done.returncode == 0 and not done.stderr, (name, done.stderr)
     # Pages include the description as well as the prototype.
     for word in ("wait timeout", "RETURN", "PAWL_EBUSY", "pawl_lock_free"):
@@ -79,13 +96,16 @@ def test_every_public_function_has_a_man_page(top):
 
 
 def complete(line):
-    script = f'source "{SOURCE}/cli/completion/pawl.bash"; COMP_WORDS=({line}); ' \
-             'COMP_CWORD=$((${#COMP_WORDS[@]} - 1)); COMPREPLY=(); _pawl; ' \
-             'printf "%s\\n" "${COMPREPLY[@]}"'
+    script = (
+        f'source "{SOURCE}/cli/completion/pawl.bash"; COMP_WORDS=({line}); '
+        "COMP_CWORD=$((${#COMP_WORDS[@]} - 1)); COMPREPLY=(); _pawl; "
+        'printf "%s\\n" "${COMPREPLY[@]}"'
+    )
     env = environment(None)
     env["PATH"] = os.path.join(BUILD, "bin") + ":" + env["PATH"]
-    return subprocess.run(["bash", "-c", script], text=True, stdout=subprocess.PIPE, check=True,
-                          env=env).stdout.split()
+    return subprocess.run(
+        ["bash", "-c", script], text=True, stdout=subprocess.PIPE, check=True, env=env
+    ).stdout.split()
 
 
 def test_bash_completion():
@@ -117,10 +137,15 @@ def test_names_of_locks_are_completed_in_real_shells(redis):
     for words, setup in ((["bash", "--norc", "-i"], source_it), (["zsh", "-f", "-i"], load_it)):
         if shutil.which(words[0]) is None:
             raise unittest.SkipTest(f"{words[0]} is not installed")
-        for typed, wanted in (("show order:4", "order:42"), ("show us", "user:1"),
-                              ("show order:s", r"order:stock\ 7"), ("show 订", "订单:7"),
-                              ("doctor --sy", "--symptom"),
-                              ("doctor --symptom ov", "oversold"), ("verif", "verify")):
+        for typed, wanted in (
+            ("show order:4", "order:42"),
+            ("show us", "user:1"),
+            ("show order:s", r"order:stock\ 7"),
+            ("show 订", "订单:7"),
+            ("doctor --sy", "--symptom"),
+            ("doctor --symptom ov", "oversold"),
+            ("verif", "verify"),
+        ):
             with shell(redis, *words, setup=setup) as terminal:
                 terminal.type(f"pawl {typed}\t")
                 terminal.await_text(wanted)
@@ -136,15 +161,21 @@ def test_zsh_completion_names_every_command():
 
 
 def test_commands_in_the_documents_exist():
-    common = set(re.findall(r'\{ "([a-z-]+)", (?:no|required)_argument',
-                            source("cli", "common", "options.h")))
+    common = set(
+        re.findall(
+            r'\{ "([a-z-]+)", (?:no|required)_argument', source("cli", "common", "options.h")
+        )
+    )
     found = 0
     for path in glob.glob(os.path.join(SOURCE, "docs", "*.md")):
         for command, rest in re.findall(r"`pawl ([a-z]+)([^`]*)`", read_file(path)):
             found += 1
             assert command in COMMANDS, (path, command)
-            known = common | options_of(command) | set(
-                re.findall(r"--([a-z-]+)", pawl(None, command, "--help").out))
+            known = (
+                common
+                | options_of(command)
+                | set(re.findall(r"--([a-z-]+)", pawl(None, command, "--help").out))
+            )
             used = set(re.findall(r"(?<!\S)--([a-z][a-z-]*)", rest.split(" -- ")[0]))
             assert used <= known, (path, command, rest)
     assert found > 40, found
@@ -155,7 +186,13 @@ def test_translations_are_complete_and_format_strings_match():
 
 
 def test_chinese_texts_use_one_term_per_concept():
-    synonyms = {"租期": "租约", "续约": "续期", "读锁": "共享锁", "看板": "监控面板", "故障转移": "主从切换"}
+    synonyms = {
+        "租期": "租约",
+        "续约": "续期",
+        "读锁": "共享锁",
+        "看板": "监控面板",
+        "故障转移": "主从切换",
+    }
     for pattern in ("po/*.po", "*.zh-CN.md", "docs/**/*.zh-CN.md", "dashboard/static/*.js"):
         for path in glob.glob(os.path.join(SOURCE, pattern), recursive=True):
             assert not {old: new for old, new in synonyms.items() if old in read_file(path)}, path
@@ -163,15 +200,19 @@ def test_chinese_texts_use_one_term_per_concept():
 
 def test_the_language_follows_the_locale():
     chinese = "锁"
-    for settings, expected in (({"LANG": "zh_CN.UTF-8"}, True), ({"LC_ALL": "zh_CN.utf8"}, True),
-                               ({"LC_ALL": "C", "LANG": "zh_CN.UTF-8"}, False),
-                               ({"LC_MESSAGES": "zh_CN.UTF-8"}, True),
-                               ({"LANG": "en_US.UTF-8"}, False),
-                               ({"LANG": "en_US.UTF-8", "LANGUAGE": "zh:en"}, True),
-                               ({"LANG": "zh_CN.UTF-8", "LANGUAGE": "en:zh"}, False),
-                               ({"LANG": "zh_CN.GB18030"}, False), ({}, False),
-                               ({"LANG": "zh_CN.GBK", "LANGUAGE": "zh_CN:zh"}, False),
-                               ({"LANG": "zh_CN.Utf-8"}, True)):
+    for settings, expected in (
+        ({"LANG": "zh_CN.UTF-8"}, True),
+        ({"LC_ALL": "zh_CN.utf8"}, True),
+        ({"LC_ALL": "C", "LANG": "zh_CN.UTF-8"}, False),
+        ({"LC_MESSAGES": "zh_CN.UTF-8"}, True),
+        ({"LANG": "en_US.UTF-8"}, False),
+        ({"LANG": "en_US.UTF-8", "LANGUAGE": "zh:en"}, True),
+        ({"LANG": "zh_CN.UTF-8", "LANGUAGE": "en:zh"}, False),
+        ({"LANG": "zh_CN.GB18030"}, False),
+        ({}, False),
+        ({"LANG": "zh_CN.GBK", "LANGUAGE": "zh_CN:zh"}, False),
+        ({"LANG": "zh_CN.Utf-8"}, True),
+    ):
         done = pawl(None, "--help", env=environment(None, **settings))
         assert (chinese in done.out) == expected, settings
 

@@ -1,4 +1,5 @@
 """A key that pawl did not write is in the way of an acquire."""
+
 import re
 
 import pytest
@@ -12,9 +13,12 @@ CRON = re.search("root pawl (run .*) cron:backup", read_file(f"{SOURCE}/docs/cro
 @pytest.mark.parametrize("write", [("SETNX", "k", "1"), ("HSET", "k", "visits", "7")], ids=str)
 def test_a_key_without_an_expiry_is_an_error_even_if_quiet(redis, write):
     redis(*write)
-    for command in ([*CRON, "k", "--", "echo"], ["run", "-qnE0", "k", "--", "echo"],
-                    ["run", "-q", "--wait", "300ms", "k", "--", "echo"],
-                    ["acquire", "-q", "--wait", "0", "k"]):
+    for command in (
+        [*CRON, "k", "--", "echo"],
+        ["run", "-qnE0", "k", "--", "echo"],
+        ["run", "-q", "--wait", "300ms", "k", "--", "echo"],
+        ["acquire", "-q", "--wait", "0", "k"],
+    ):
         done = pawl(redis, *command, code=REFUSED)
         assert "not a pawl lock" in done.err and "break --now --foreign" in done.err, done
         assert not done.out

@@ -1,4 +1,5 @@
 """pawl ls, show, break, acquire, release, hold."""
+
 import contextlib
 import json
 import os
@@ -14,9 +15,24 @@ import pytest
 
 import redis_format
 import stores
-from clitest import (BUSY, DENIED, LOST, MAX_HOLD, PAWL, REFUSED, UNREACHABLE, USAGE, Redis,
-                     Terminal, await_true, environment, pawl, read_file, skip_unless_permitted,
-                     started)
+from clitest import (
+    BUSY,
+    DENIED,
+    LOST,
+    MAX_HOLD,
+    PAWL,
+    REFUSED,
+    UNREACHABLE,
+    USAGE,
+    Redis,
+    Terminal,
+    await_true,
+    environment,
+    pawl,
+    read_file,
+    skip_unless_permitted,
+    started,
+)
 
 ODD = ("a b", "q'\"`$(id)", "l1\nl2", "tab\t", "замок-锁-🔒", "{a}b}", "%s%n")
 
@@ -38,8 +54,10 @@ def test_ls_survives_stop_and_continue(redis):
     """Simulates Ctrl-Z and fg during a scan."""
     redis("EVAL", "for i = 1, 300000 do redis.call('SET', 'key:' .. i, '') end", "0")
     with started(redis, "ls") as ls:
-        await_true(lambda: ls.poll() is not None or b"cmd=scan" in redis("CLIENT", "LIST"),
-                   "the scan starts")
+        await_true(
+            lambda: ls.poll() is not None or b"cmd=scan" in redis("CLIENT", "LIST"),
+            "the scan starts",
+        )
         ls.send_signal(signal.SIGSTOP)
         ls.send_signal(signal.SIGCONT)
         assert ls.wait(20) == 0, ls.stderr.read()
@@ -49,8 +67,12 @@ def test_ls_lists_locks_and_nothing_else(redis):
     assert rows(redis) == [] and pawl(redis, "ls").code == 0
     redis("HSET", "user:1", "name", "x", "age", "7")
     redis("HSET", "numbers", *[str(i) for i in range(40)])
-    for key, field in (("sms:1", "code"), ("cart:1", "sku:42"), ("cart:2", "1001:2"),
-                       ("cart:3", "8743c9c0-0795-4907-87fd-6c719a6b4586")):
+    for key, field in (
+        ("sms:1", "code"),
+        ("cart:1", "sku:42"),
+        ("cart:2", "1001:2"),
+        ("cart:3", "8743c9c0-0795-4907-87fd-6c719a6b4586"),
+    ):
         redis("HSET", key, field, "482913")
         redis("PEXPIRE", key, "60000")
         assert rows(redis, "--strings") == [] and "482913" not in pawl(redis, "show", key).text
@@ -63,8 +85,9 @@ def test_ls_lists_locks_and_nothing_else(redis):
     with held(redis, "first"):
         await_true(lambda: rows(redis, "first")[0]["held_ms"] > 1, "a nonzero hold time")
         with held(redis, "second"), started(redis, "run", "second", "--", "true"):
-            await_true(lambda: [r for r in rows(redis, "second") if r["n_waiters"] == 1],
-                       "a waiter")
+            await_true(
+                lambda: [r for r in rows(redis, "second") if r["n_waiters"] == 1], "a waiter"
+            )
             found = rows(redis)
             assert [row["key"] for row in found] == ["first", "second", "redisson", "rw"], found
             assert found[0]["verdict"] == "healthy" and found[0]["count"] == 1
@@ -89,10 +112,14 @@ def test_waiters_are_found_without_the_prefix(kind):
     with stores.create(kind) as store, contextlib.ExitStack() as jobs:
         pawl(store, "init", "--force", "--prefix", "my:app", code=0)
         for _ in range(4):
-            jobs.enter_context(started(store, "run", "--prefix", "my:app", "k", "--", "sleep", "60"))
+            jobs.enter_context(
+                started(store, "run", "--prefix", "my:app", "k", "--", "sleep", "60")
+            )
         for prefix in ("my:app", "my:", ""):
-            await_true(lambda: [r["n_waiters"] for r in rows(store, "--prefix", prefix)] == [3],
-                       f"three waiters under {prefix!r}")
+            await_true(
+                lambda: [r["n_waiters"] for r in rows(store, "--prefix", prefix)] == [3],
+                f"three waiters under {prefix!r}",
+            )
         assert "ok: 3 waiting" in pawl(store, "doctor", "my:appk").out
 
 
@@ -119,7 +146,9 @@ def test_ls_hides_auxiliary_keys(redis):
     with started(redis, "--prefix", "shop:", "run", "k", "--", "sleep", "60"):
         await_true(lambda: redis("EXISTS", "shop:k"), "a holder")
         with started(redis, "--prefix", "shop:", "run", "k", "--", "true"):
-            await_true(lambda: len(redis("KEYS", "shop:pawl:*")) == 3, "a counter, a queue, heartbeats")
+            await_true(
+                lambda: len(redis("KEYS", "shop:pawl:*")) == 3, "a counter, a queue, heartbeats"
+            )
             assert [row["key"] for row in rows(redis, "--strings")] == ["shop:k"]
 
 
@@ -138,12 +167,14 @@ def test_ls_of_many_locks(redis):
 def test_ls_handles_prefixes_and_unusual_names(redis):
     with contextlib.ExitStack() as stack:
         for name in ODD:
-            stack.enter_context(started(redis, "run", "--prefix", "p[1]:", name, "--", "sleep",
-                                        "60"))
+            stack.enter_context(
+                started(redis, "run", "--prefix", "p[1]:", name, "--", "sleep", "60")
+            )
         await_true(lambda: len(rows(redis, "--prefix", "p[1]:")) == len(ODD), "all held")
         found = rows(redis, "--prefix", "p[1]:")
-        names = {bytes.fromhex(r["key_hex"]).decode() if "key_hex" in r else r["key"]
-                 for r in found}
+        names = {
+            bytes.fromhex(r["key_hex"]).decode() if "key_hex" in r else r["key"] for r in found
+        }
         assert names == set(ODD), names
         text = pawl(redis, "ls", "--prefix", "p[1]:").out
         assert "l1\\nl2" in text and len(text.splitlines()) == len(ODD) + 1, text
@@ -154,12 +185,20 @@ def test_ls_handles_prefixes_and_unusual_names(redis):
 
 def test_show_prints_holder_and_waiters(redis):
     with held(redis), started(redis, "run", "--label", "next", "k", "--", "true"):
-        await_true(lambda: json.loads(pawl(redis, "show", "--json", "k").out)["n_waiters"] == 1,
-                   "a waiter")
+        await_true(
+            lambda: json.loads(pawl(redis, "show", "--json", "k").out)["n_waiters"] == 1, "a waiter"
+        )
         done = pawl(redis, "show", "k")
         assert done.code == 0
-        for word in ("owner", "token", "alive", "healthy", "of a lease of 30s", ":next",
-                     "waiting     1"):
+        for word in (
+            "owner",
+            "token",
+            "alive",
+            "healthy",
+            "of a lease of 30s",
+            ":next",
+            "waiting     1",
+        ):
             assert word in done.out, (word, done)
         assert redis_format.hold_ids(redis, "k")[0] not in done.out
 
@@ -179,7 +218,9 @@ def test_short_lease_is_reported_late_before_it_expires(redis):
     with started(redis, "hold", "--for-pid", str(os.getpid()), "--lease", "1900ms", "k") as hold:
         await_true(lambda: redis("EXISTS", "k") == 1, "held")
         hold.send_signal(signal.SIGSTOP)
-        found = await_true(lambda: {row["verdict"] for row in rows(redis)} - {"healthy"}, "a change")
+        found = await_true(
+            lambda: {row["verdict"] for row in rows(redis)} - {"healthy"}, "a change"
+        )
         assert found == {"late"}
 
 
@@ -189,8 +230,20 @@ def test_holder_in_another_container_is_not_reported_dead():
         skip_unless_permitted("unshare", *inner, "--fork", "true")
         with Redis() as redis:
             inside = subprocess.Popen(
-                ["unshare", *inner, "--fork", "--kill-child", PAWL, "run", "k", "--", "sleep",
-                 "60"], env=environment(redis))
+                [
+                    "unshare",
+                    *inner,
+                    "--fork",
+                    "--kill-child",
+                    PAWL,
+                    "run",
+                    "k",
+                    "--",
+                    "sleep",
+                    "60",
+                ],
+                env=environment(redis),
+            )
             try:
                 await_true(lambda db=redis: db("EXISTS", "k") == 1, "held")
                 shown = json.loads(pawl(redis, "show", "--json", "k").out)
@@ -205,10 +258,16 @@ def test_holder_in_another_container_is_not_reported_dead():
 
 
 def test_all_commands_reject_a_bad_url_alike(redis):
-    for url in ("redis://127.0.0.1:x", "redis://127.0.0.1:99999", "redis://:x",
-                "redis://127.0.0.1:1?db=3", "redis://:%00@127.0.0.1:1", redis.url + "?db=99"):
+    for url in (
+        "redis://127.0.0.1:x",
+        "redis://127.0.0.1:99999",
+        "redis://:x",
+        "redis://127.0.0.1:1?db=3",
+        "redis://:%00@127.0.0.1:1",
+        redis.url + "?db=99",
+    ):
         shown = pawl(url, "show", "k")
-        why = shown.err[shown.err.rindex(": ", 0, shown.err.index(" (")) + 2:]
+        why = shown.err[shown.err.rindex(": ", 0, shown.err.index(" (")) + 2 :]
         for command in ("ls", "lease k", "verify k"):
             done = pawl(url, *command.split())
             assert done.code == shown.code and why in done.err, (command, shown, done)
@@ -220,13 +279,22 @@ def test_exit_code_reflects_the_cause():
         assert pawl("nonsense:", *command).code == USAGE, command
         with Redis("--requirepass", "x") as redis:
             assert pawl(redis, *command).code == DENIED, command
-    for command in (["show"], ["show", "a", "b"], ["ls", "a", "b"], ["break"], ["release", "k"],
-                    ["hold", "k"], ["break", "--token", "x", "k"], ["release", "k", "owner"]):
+    for command in (
+        ["show"],
+        ["show", "a", "b"],
+        ["ls", "a", "b"],
+        ["break"],
+        ["release", "k"],
+        ["hold", "k"],
+        ["break", "--token", "x", "k"],
+        ["release", "k", "owner"],
+    ):
         assert pawl("redis://127.0.0.1:1", *command).code == USAGE, command
 
 
 def test_commands_agree_on_the_verdict(redis):
     """ls, show, doctor and break report the same verdict."""
+
     def compare(verdict):
         shown = json.loads(pawl(redis, "show", "--json", "k").out)
         listed = rows(redis, "--strings", "k")
@@ -234,8 +302,9 @@ def test_commands_agree_on_the_verdict(redis):
         assert shown["verdict"] == verdict, shown
         assert [row["verdict"] for row in listed] == [verdict], listed
         assert verdict in [f["id"] for f in found if f["step"] == "renewal"], found
-        state = [line for line in pawl(redis, "show", "k").out.splitlines()
-                 if line.startswith("state")][0].split(None, 1)[1]
+        state = [
+            line for line in pawl(redis, "show", "k").out.splitlines() if line.startswith("state")
+        ][0].split(None, 1)[1]
         sentence = re.sub(r"[0-9.]+(ms|s)\b", "TIME", state)
         output = pawl(redis, "break", "--now", "--foreign", "k")
         assert sentence in re.sub(r"[0-9.]+(ms|s)\b", "TIME", output.err), (state, output)
@@ -268,9 +337,13 @@ def test_every_command_rejects_a_data_hash(redis):
         redis("DEL", "u")
         redis("HSET", "u", *fields)
         redis("PEXPIRE", "u", "60000")
-        for command in (["show", "u"], ["run", "u", "--", "true"], ["acquire", "u"],
-                        ["break", "--now", "--yes", "u"],
-                        ["break", "--now", "--foreign", "--yes", "u"]):
+        for command in (
+            ["show", "u"],
+            ["run", "u", "--", "true"],
+            ["acquire", "u"],
+            ["break", "--now", "--yes", "u"],
+            ["break", "--now", "--foreign", "--yes", "u"],
+        ):
             done = pawl(redis, *command)
             assert done.code == REFUSED and "not a lock" in done.err, done
         assert rows(redis) == [] and redis("HLEN", "u") == len(fields) // 2
@@ -286,10 +359,16 @@ def test_a_waiter_fails_when_the_key_becomes_data(redis):
     assert redis("HLEN", "u") == 2
 
 
-EVERY = [["ls"], ["show", "k"], ["break", "--yes", "k"], ["acquire", "--wait", "0", "new"],
-         ["release", "k", "0" * 32], ["lease", "--for", "50ms", "k"],
-         ["hold", "--wait", "0", "--for-pid", str(os.getpid()), "new"],
-         ["verify", "--seconds", "1", "k"]]
+EVERY = [
+    ["ls"],
+    ["show", "k"],
+    ["break", "--yes", "k"],
+    ["acquire", "--wait", "0", "new"],
+    ["release", "k", "0" * 32],
+    ["lease", "--for", "50ms", "k"],
+    ["hold", "--wait", "0", "--for-pid", str(os.getpid()), "new"],
+    ["verify", "--seconds", "1", "k"],
+]
 
 
 def test_every_command_explains_an_unusable_server():
@@ -297,6 +376,7 @@ def test_every_command_explains_an_unusable_server():
         for command in commands or EVERY:
             done = pawl(redis, *command)
             assert done.code == code and word in done.err, (command, word, done)
+
     with Redis("--repl-diskless-sync-delay", "0", tcp=True) as redis, Redis(tcp=True) as replica:
         assert pawl(redis, "acquire", "k").code == 0
         replica("REPLICAOF", "127.0.0.1", redis.port)
@@ -345,9 +425,13 @@ def test_break_fails_if_the_audit_line_cannot_be_written(redis):
 def test_audit_line_has_the_uid_of_a_user_without_a_name(redis):
     skip_unless_permitted("unshare", "--user", "--map-user=54321", PAWL, "--version")
     assert pawl(redis, "acquire", "k").code == 0
-    done = subprocess.run(["unshare", "--user", "--map-user=54321", PAWL, "break", "--yes",
-                           "--json", "k"], env=environment(redis, SUDO_USER=None),
-                          stdout=subprocess.PIPE, stderr=subprocess.PIPE, check=True)
+    done = subprocess.run(
+        ["unshare", "--user", "--map-user=54321", PAWL, "break", "--yes", "--json", "k"],
+        env=environment(redis, SUDO_USER=None),
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        check=True,
+    )
     assert json.loads(done.stderr.splitlines()[0])["by"] == "54321", done
 
 
@@ -378,8 +462,7 @@ def test_break_prompts_on_a_terminal(redis):
 
 def test_foreign_break_spares_a_new_holder(redis):
     redis("SET", "k", "old", "PX", "60000")
-    with Terminal(PAWL, "break", "--now", "--foreign", "k",
-                  env=environment(redis)) as terminal:
+    with Terminal(PAWL, "break", "--now", "--foreign", "k", env=environment(redis)) as terminal:
         terminal.await_text("[y/N]")
         redis("DEL", "k")
         assert pawl(redis, "acquire", "k").code == 0
@@ -454,8 +537,9 @@ def test_reentry_is_capped_by_the_maximum_hold(redis):
 
 def test_acquire_releases_if_the_handle_cannot_be_printed(redis):
     with open("/dev/full", "w", encoding="utf-8") as full:
-        code = subprocess.call([PAWL, "acquire", "k"], env=environment(redis), stdout=full,
-                               stderr=subprocess.DEVNULL)
+        code = subprocess.call(
+            [PAWL, "acquire", "k"], env=environment(redis), stdout=full, stderr=subprocess.DEVNULL
+        )
         assert code == REFUSED and redis("EXISTS", "k") == 0
 
 
@@ -463,8 +547,9 @@ def test_hold_releases_when_the_process_exits():
     with Redis() as redis:
         owner = pawl(redis, "acquire", "--lease", "600ms", "k").out.strip()
         job = subprocess.Popen(["sleep", "60"])
-        with started(redis, "hold", "--for-pid", str(job.pid), "--lease", "600ms", "--owner", owner,
-                     "k") as hold:
+        with started(
+            redis, "hold", "--for-pid", str(job.pid), "--lease", "600ms", "--owner", owner, "k"
+        ) as hold:
             await_true(lambda: rows(redis)[0]["held_ms"] > 2 * 600, "renewed beyond its lease")
             assert hold.poll() is None
             job.kill()
@@ -497,8 +582,9 @@ def test_holds_of_one_owner_last_until_the_last_process_ends(redis):
         stack.callback(lambda: [job.kill() for job in jobs])
         holds, owner = [], []
         for job in jobs:
-            holds.append(stack.enter_context(
-                started(redis, "hold", "--for-pid", str(job.pid), *owner, "k")))
+            holds.append(
+                stack.enter_context(started(redis, "hold", "--for-pid", str(job.pid), *owner, "k"))
+            )
             owner = ["--owner", holds[-1].stdout.readline().decode().strip()]
         for job, hold, counts in zip(jobs, holds, ([2], [1], [])):
             job.kill()
@@ -509,8 +595,10 @@ def test_holds_of_one_owner_last_until_the_last_process_ends(redis):
 @contextlib.contextmanager
 def holding(redis, *options):
     """Runs pawl hold for the duration of the block, and yields what it printed."""
-    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as job, \
-            started(redis, "hold", "--for-pid", str(job.pid), *options, "k") as hold:
+    with (
+        subprocess.Popen(["cat"], stdin=subprocess.PIPE) as job,
+        started(redis, "hold", "--for-pid", str(job.pid), *options, "k") as hold,
+    ):
         yield hold.stdout.readline().decode().strip()
         job.stdin.close()
         assert hold.wait(10) == 0
@@ -567,9 +655,13 @@ def test_release_works_during_a_recovery_period(redis):
 
 def test_release_reports_an_unreachable_store(redis):
     handle = pawl(redis, "acquire", "k").out.strip()
-    for url in ("redis://127.0.0.1:1", "redis+cluster://127.0.0.1:1",
-                "redis+sentinel://127.0.0.1:1/main", "etcd://127.0.0.1:1",
-                "redlock://127.0.0.1:1,127.0.0.1:2,127.0.0.1:3"):
+    for url in (
+        "redis://127.0.0.1:1",
+        "redis+cluster://127.0.0.1:1",
+        "redis+sentinel://127.0.0.1:1/main",
+        "etcd://127.0.0.1:1",
+        "redlock://127.0.0.1:1,127.0.0.1:2,127.0.0.1:3",
+    ):
         done = pawl(url, "release", "k", handle)
         assert done.code == UNREACHABLE, (url, done)
 
@@ -593,16 +685,16 @@ def test_hold_reports_a_loss_before_the_process_exited(redis):
 
 
 def test_hold_releases_at_the_maximum_hold(redis):
-    with started(redis, "hold", "--for-pid", str(os.getpid()), "--max-hold", "400ms",
-                 "k") as hold:
+    with started(redis, "hold", "--for-pid", str(os.getpid()), "--max-hold", "400ms", "k") as hold:
         assert hold.wait(5) == MAX_HOLD
     await_true(lambda: redis("EXISTS", "k") == 0, "released")
 
 
 def test_maximum_hold_leaves_the_handle_of_a_live_process(redis):
     handle = pawl(redis, "acquire", "--lease", "10m", "k").out.strip()
-    done = pawl(redis, "hold", "--for-pid", str(os.getpid()), "--max-hold", "400ms",
-                "--owner", handle, "k")
+    done = pawl(
+        redis, "hold", "--for-pid", str(os.getpid()), "--max-hold", "400ms", "--owner", handle, "k"
+    )
     assert done.code == MAX_HOLD and redis("EXISTS", "k") == 1, done
     assert pawl(redis, "release", "k", handle).code == 0 and redis("EXISTS", "k") == 0
 
@@ -610,11 +702,18 @@ def test_maximum_hold_leaves_the_handle_of_a_live_process(redis):
 def test_ls_fits_the_terminal_and_respects_no_color(redis):
     def listing(columns, **variables):
         # The shell waits until the terminal has its size.
-        with Terminal("sh", "-c", 'read line; exec "$0" ls', PAWL, columns=columns,
-                      env=environment(redis, **variables)) as terminal:
+        with Terminal(
+            "sh",
+            "-c",
+            'read line; exec "$0" ls',
+            PAWL,
+            columns=columns,
+            env=environment(redis, **variables),
+        ) as terminal:
             terminal.type("\n")
             assert terminal.end() == 0
             return terminal.text
+
     for name in ("long" * 100, "锁" * 100):
         assert pawl(redis, "acquire", name).code == 0
     assert "\x1b[3" in listing(65535, TERM="xterm")
@@ -638,8 +737,9 @@ def test_ls_counts_locks_of_an_unknown_format_version(redis):
 def test_hold_warns_that_the_original_maximum_hold_applies(redis):
     owner = pawl(redis, "acquire", "--max-hold", "20s", "k").out.strip()
     job = subprocess.Popen(["sleep", "60"])
-    with started(redis, "hold", "--for-pid", str(job.pid), "--max-hold", "none", "--owner",
-                 owner, "k") as hold:
+    with started(
+        redis, "hold", "--for-pid", str(job.pid), "--max-hold", "none", "--owner", owner, "k"
+    ) as hold:
         assert hold.stdout.readline()
         job.kill()
         job.wait()
@@ -680,20 +780,35 @@ def test_signal_or_process_exit_cancels_the_wait(redis):
 
 
 def test_hold_in_the_background(redis):
-    script = f'"{PAWL}" hold --for-pid $$ --background k || exit; ' \
-             f'"{PAWL}" run -n k -- true; exit $?'
-    done = subprocess.run(["sh", "-c", script], env=environment(redis), check=False,
-                          stderr=subprocess.DEVNULL, stdout=subprocess.DEVNULL, timeout=10)
+    script = (
+        f'"{PAWL}" hold --for-pid $$ --background k || exit; "{PAWL}" run -n k -- true; exit $?'
+    )
+    done = subprocess.run(
+        ["sh", "-c", script],
+        env=environment(redis),
+        check=False,
+        stderr=subprocess.DEVNULL,
+        stdout=subprocess.DEVNULL,
+        timeout=10,
+    )
     assert done.returncode == BUSY
     await_true(lambda: redis("EXISTS", "k") == 0, "released after the script")
 
 
 def test_background_hold_closes_inherited_descriptors(redis, top):
     job = subprocess.Popen(["sleep", "60"])
-    script = f'exec 9>{top}/file; flock 9; ' \
-             f'all=$("{PAWL}" hold --for-pid {job.pid} --background k 2>&1); echo "$all"'
-    done = subprocess.run(["bash", "-c", script], env=environment(redis), check=True,
-                          stderr=subprocess.PIPE, stdout=subprocess.PIPE, timeout=10)
+    script = (
+        f"exec 9>{top}/file; flock 9; "
+        f'all=$("{PAWL}" hold --for-pid {job.pid} --background k 2>&1); echo "$all"'
+    )
+    done = subprocess.run(
+        ["bash", "-c", script],
+        env=environment(redis),
+        check=True,
+        stderr=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        timeout=10,
+    )
     assert len(done.stdout) == 33 and not done.stderr, done
     assert subprocess.call(["flock", "-n", f"{top}/file", "true"]) == 0
     assert redis("EXISTS", "k") == 1
@@ -705,8 +820,16 @@ def test_background_hold_closes_inherited_descriptors(redis, top):
 
 def test_killing_the_parent_cancels_a_background_wait(redis):
     with held(redis):
-        with started(redis, "hold", "--for-pid", str(os.getpid()), "--background", "k",
-                     stderr=subprocess.DEVNULL, stdout=subprocess.DEVNULL) as hold:
+        with started(
+            redis,
+            "hold",
+            "--for-pid",
+            str(os.getpid()),
+            "--background",
+            "k",
+            stderr=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,
+        ) as hold:
             await_true(lambda: rows(redis)[0]["n_waiters"] == 1, "a waiter")
             hold.send_signal(signal.SIGINT)
             assert hold.wait(5) == -signal.SIGINT

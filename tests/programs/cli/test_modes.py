@@ -1,4 +1,5 @@
 """--shared, --limit and --min-hold, and the commands that inspect and break such locks."""
+
 import json
 
 from clitest import BUSY, PAWL, REFUSED, USAGE, held, pawl

@@ -1,4 +1,5 @@
 """Options, durations, config file, exit codes and help."""
+
 import errno
 import json
 import os
@@ -8,11 +9,30 @@ import unittest
 
 import pytest
 
-from clitest import (PAWL, REFUSED, UNREACHABLE, USAGE, Redis, environment, pawl,
-                     skip_unless_permitted)
+from clitest import (
+    PAWL,
+    REFUSED,
+    UNREACHABLE,
+    USAGE,
+    Redis,
+    environment,
+    pawl,
+    skip_unless_permitted,
+)
 
-COMMANDS = ["run", "ls", "show", "break", "acquire", "release", "hold", "doctor",
-            "acl", "lease", "verify"]
+COMMANDS = [
+    "run",
+    "ls",
+    "show",
+    "break",
+    "acquire",
+    "release",
+    "hold",
+    "doctor",
+    "acl",
+    "lease",
+    "verify",
+]
 
 
 def test_help_of_every_command_fits_a_screen_and_has_examples():
@@ -34,22 +54,38 @@ def test_help_of_every_command_fits_a_screen_and_has_examples():
 def test_version_names_commit_and_library():
     done = pawl(None, "--version")
     assert done.code == 0 and "commit " in done.out and "libpawl " in done.out
-    for words in (["--json", "--version"], ["--version", "--json"], ["run", "--version", "-j"],
-                  ["ls", "--version", "-j"]):
+    for words in (
+        ["--json", "--version"],
+        ["--version", "--json"],
+        ["run", "--version", "-j"],
+        ["ls", "--version", "-j"],
+    ):
         assert set(json.loads(pawl(None, *words).out)) == {"pawl", "commit", "library"}, words
 
 
 def test_unknown_commands_and_options_are_usage_errors():
-    for args in ([], ["nonsense"], ["--nonsense"], ["run", "--nonsense", "k", "--", "true"],
-                 ["run"], ["run", "k"], ["run", "k", "--"], ["help", "nonsense"]):
+    for args in (
+        [],
+        ["nonsense"],
+        ["--nonsense"],
+        ["run", "--nonsense", "k", "--", "true"],
+        ["run"],
+        ["run", "k"],
+        ["run", "k", "--"],
+        ["help", "nonsense"],
+    ):
         done = pawl("redis://127.0.0.1:1", *args)
         assert done.code == USAGE, (args, done)
 
 
 def test_options_of_other_commands_are_refused():
     """Ignoring them would mislead the user."""
-    for args in (["acquire", "--background", "k"], ["acquire", "--for-pid", "1", "k"],
-                 ["acquire", "--grace", "1s", "k"], ["release", "--lease", "5s", "k", "0" * 32]):
+    for args in (
+        ["acquire", "--background", "k"],
+        ["acquire", "--for-pid", "1", "k"],
+        ["acquire", "--grace", "1s", "k"],
+        ["release", "--lease", "5s", "k", "0" * 32],
+    ):
         done = pawl("redis://127.0.0.1:1", *args)
         assert done.code == USAGE and args[1] in done.err, (args, done)
 
@@ -69,6 +105,7 @@ def test_range_errors_name_the_option():
         done = pawl("redis://127.0.0.1:1", command[0], option, value, *command[1:])
         assert done.code == USAGE and f"{option} must be" in done.err, done
         assert word in done.err and value in done.err, done
+
     run = ["run", "k", "--", "true"]
     for command in (run, ["acquire", "k"], ["hold", "--for-pid", str(os.getpid()), "k"]):
         refused(command, "--lease", "50ms", "100ms")
@@ -126,15 +163,20 @@ def test_config_values_are_never_truncated(tmp_path, redis):
 
 
 def test_config_errors_name_the_file_and_line(top):
-    for text, rule in (("url redis://x", "name = value"), ("nonsense = 1", "nonsense"),
-                       ("connect-timeout = 5", "5s"), ("insecure = true", "yes"),
-                       ("help = yes", "help"), ("config = x", "config")):
+    for text, rule in (
+        ("url redis://x", "name = value"),
+        ("nonsense = 1", "nonsense"),
+        ("connect-timeout = 5", "5s"),
+        ("insecure = true", "yes"),
+        ("help = yes", "help"),
+        ("config = x", "config"),
+    ):
         path = os.path.join(top, "config")
         with open(path, "w", encoding="utf-8") as out:
             out.write(f"\n{text}\n")
         done = pawl(None, "run", "--config", path, "k", "--", "true")
         assert done.code == USAGE and f"{path}:2" in done.err and rule in done.err, done
-    for name in ("none", "."): # a folder can be opened, but not read
+    for name in ("none", "."):  # a folder can be opened, but not read
         path = os.path.join(top, name)
         done = pawl(None, "run", "--config", path, "k", "--", "true")
         assert done.code == USAGE and f"cannot read the config file {path}" in done.err, done
@@ -168,11 +210,18 @@ def test_unreadable_user_config_is_an_error(redis, top):
 
 def test_unreadable_system_config_is_an_error(redis):
     skip_unless_permitted("unshare", "--mount", "mount", "-t", "tmpfs", "none", "/etc")
-    line = "mount -t tmpfs none /etc && touch /etc/pawl.conf && chmod 0 /etc/pawl.conf && " \
-           'exec setpriv --bounding-set=-all "$0" ls'
+    line = (
+        "mount -t tmpfs none /etc && touch /etc/pawl.conf && chmod 0 /etc/pawl.conf && "
+        'exec setpriv --bounding-set=-all "$0" ls'
+    )
     env = environment(redis, PAWL_CONFIG=None, XDG_CONFIG_HOME=None, HOME="/none")
-    done = subprocess.run(["unshare", "--mount", "sh", "-c", line, PAWL], env=env, check=False,
-                          capture_output=True, text=True)
+    done = subprocess.run(
+        ["unshare", "--mount", "sh", "-c", line, PAWL],
+        env=env,
+        check=False,
+        capture_output=True,
+        text=True,
+    )
     # 126, 127: without capabilities, root cannot run pawl from a private home directory.
     if done.stderr.startswith("unshare:") or done.returncode in (126, 127):
         raise unittest.SkipTest(done.stderr.strip())
@@ -240,9 +289,15 @@ def test_passwords_from_files_and_pipes(top):
         for command in ("ls", "show --json", "doctor", "acquire", "verify --seconds 1"):
             for file, good in (("<(echo right)", True), (empty, False), ("/none", False)):
                 key = "" if command == "ls" else "k"
-                done = subprocess.run(["bash", "-c", f'"{PAWL}" {command} --password-file {file} '
-                                       f"{key}"], env=environment(redis), check=False, text=True,
-                                      stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=20)
+                done = subprocess.run(
+                    ["bash", "-c", f'"{PAWL}" {command} --password-file {file} {key}'],
+                    env=environment(redis),
+                    check=False,
+                    text=True,
+                    stdout=subprocess.PIPE,
+                    stderr=subprocess.STDOUT,
+                    timeout=20,
+                )
                 assert ("password" not in done.stdout) == good, (command, done)
                 assert good or file in done.stdout, (command, done)
 
@@ -254,13 +309,14 @@ def test_config_accepts_bom_crlf_quotes_and_comments(redis, top):
     done = pawl(None, "run", "--config", path, "k", "--", "true")
     assert (done.code, done.err) == (0, ""), done
     with open(path, "w", encoding="ascii") as out:
-        out.write(f'url = "{redis.url}" # the one\nprefix=\'app:\'\n')
+        out.write(f"url = \"{redis.url}\" # the one\nprefix='app:'\n")
     done = pawl(None, "run", "--config", path, "k", "--", "true")
     assert (done.code, done.err) == (0, ""), done
     with open(path, "w", encoding="ascii") as out:
         out.write(f"url = {redis.url} # the one\nprefix = a#b: # not a comment in the middle\n")
-    done = pawl(None, "run", "--config", path, "k", "--", "sh", "-c", '"$0" ls -u $1', PAWL,
-                redis.url)
+    done = pawl(
+        None, "run", "--config", path, "k", "--", "sh", "-c", '"$0" ls -u $1', PAWL, redis.url
+    )
     assert done.code == 0 and "\na#b:k " in done.out, done
 
 
@@ -282,9 +338,14 @@ def test_messages_escape_untrusted_arguments():
 
 
 def test_option_errors_use_the_common_message_format():
-    for args, words in ((["--nonsense"], "'--nonsense'"), (["--con", "x"], "'--con'"),
-                        (["-X"], "-X"), (["--url"], "--url"), (["-u"], "-u"),
-                        (["--quiet=5"], "--quiet")):
+    for args, words in (
+        (["--nonsense"], "'--nonsense'"),
+        (["--con", "x"], "'--con'"),
+        (["-X"], "-X"),
+        (["--url"], "--url"),
+        (["-u"], "-u"),
+        (["--quiet=5"], "--quiet"),
+    ):
         for command in ([], ["ls"], ["run"]):
             done = pawl(None, *command, *args)
             assert done.code == USAGE and words in done.err, (command, done)
@@ -297,43 +358,81 @@ def test_full_or_closed_output_is_a_failure():
     with open("/dev/full", "w", encoding="utf-8") as full:
         code = subprocess.call([PAWL, "--help"], stdout=full, stderr=subprocess.DEVNULL)
     assert code == REFUSED, code
-    code = subprocess.call(["sh", "-c", '"$1" --help >&-', "sh", PAWL],
-                           stderr=subprocess.DEVNULL)
+    code = subprocess.call(["sh", "-c", '"$1" --help >&-', "sh", PAWL], stderr=subprocess.DEVNULL)
     assert code == REFUSED, code
 
 
 def test_closed_stdout_fails_without_writing_to_a_socket(redis):
     assert pawl(redis, "acquire", "held").code == 0
-    for command in ("ls", "show held", "doctor held", "acquire free", "acl",
-                    "lease --for 100ms held", "verify --seconds 1 v", "hold --for-pid $$ free"):
+    for command in (
+        "ls",
+        "show held",
+        "doctor held",
+        "acquire free",
+        "acl",
+        "lease --for 100ms held",
+        "verify --seconds 1 v",
+        "hold --for-pid $$ free",
+    ):
         for closed in (">&-", "> /dev/full"):
-            done = subprocess.run(["sh", "-c", f'"$1" {command} {closed}; exit $?', "sh", PAWL],
-                                  env=environment(redis), stderr=subprocess.PIPE, text=True,
-                                  check=False, timeout=20)
+            done = subprocess.run(
+                ["sh", "-c", f'"$1" {command} {closed}; exit $?', "sh", PAWL],
+                env=environment(redis),
+                stderr=subprocess.PIPE,
+                text=True,
+                check=False,
+                timeout=20,
+            )
             assert done.returncode == REFUSED, (command, closed, done)
             assert done.stderr.count("cannot write the output") == 1, (command, closed, done)
     assert redis("EXISTS", "free") == 0
-    refused = [line for line in redis("INFO", "errorstats").decode().splitlines()
-               if line.startswith("errorstat_ERR")]
+    refused = [
+        line
+        for line in redis("INFO", "errorstats").decode().splitlines()
+        if line.startswith("errorstat_ERR")
+    ]
     assert not refused, refused
 
 
 def test_a_password_on_the_command_line_is_not_seen_in_ps():
     with Redis("--requirepass", "secret-in-ps") as redis:
         url = redis.url.replace("redis+unix://", "redis+unix://:secret-in-ps@")
-        done = pawl(None, "run", "--url", url, "k", "--", "sh", "-c",
-                    "cat /proc/[0-9]*/cmdline 2>/dev/null | tr '\\0' ' ' | grep -c '[s]ecret-in-ps@'")
+        done = pawl(
+            None,
+            "run",
+            "--url",
+            url,
+            "k",
+            "--",
+            "sh",
+            "-c",
+            "cat /proc/[0-9]*/cmdline 2>/dev/null | tr '\\0' ' ' | grep -c '[s]ecret-in-ps@'",
+        )
         assert done.out.strip() in ("0",), done
 
 
 def test_unparsed_connection_strings_are_never_printed(redis):
-    for url in ("localhost:1,password=S3cret,ssl=True", "redis://localhost,password=S3cret",
-                "redis://localhost:1,password=a@S3cret", "redis://localhost;pwd=S3cret",
-                "redis://localhost?Pwd=S3cret", "redis://localhost/0,S3cret", ":S3cret@host",
-                "redis+unix:///s,pwd=S3cret", "redis+unix:///joe:S3cret@/s"):
-        for args in (["doctor"], ["ls"], ["-v", "run", "-n", "k", "--", "true"], [url],
-                     ["help", url], ["--url " + url], ["break", "--yes", "k"],
-                     ["run", "--url", redis.url, "k", "--", "printenv", "PAWL_URL"]):
+    for url in (
+        "localhost:1,password=S3cret,ssl=True",
+        "redis://localhost,password=S3cret",
+        "redis://localhost:1,password=a@S3cret",
+        "redis://localhost;pwd=S3cret",
+        "redis://localhost?Pwd=S3cret",
+        "redis://localhost/0,S3cret",
+        ":S3cret@host",
+        "redis+unix:///s,pwd=S3cret",
+        "redis+unix:///joe:S3cret@/s",
+    ):
+        for args in (
+            ["doctor"],
+            ["ls"],
+            ["-v", "run", "-n", "k", "--", "true"],
+            [url],
+            ["help", url],
+            ["--url " + url],
+            ["break", "--yes", "k"],
+            ["run", "--url", redis.url, "k", "--", "printenv", "PAWL_URL"],
+        ):
             done = pawl(url, *args)
             assert done.out + done.err and "S3cret" not in done.out + done.err, (args, done)
 
@@ -342,17 +441,35 @@ def test_mistyped_password_option_is_not_echoed(top):
     path = os.path.join(top, "config")
     with open(path, "w", encoding="utf-8") as file:
         file.write("redis://:secret77=@host\n")
-    for args in (["ls", "--password=secret77"], ["redis://:secret77@host", "ls"],
-                 ["ls", "--config", path]):
+    for args in (
+        ["ls", "--password=secret77"],
+        ["redis://:secret77@host", "ls"],
+        ["ls", "--config", path],
+    ):
         done = pawl(None, *args)
         assert done.code == USAGE and "secret77" not in done.err, done
 
 
-@pytest.mark.parametrize("line", [
-    "run echo echo", "run -- echo echo", "run -- echo -- echo", "run k echo -- echo",
-    "run --prefix -n k -- echo", "run --label --shared k -- echo", "run k --label -- echo",
-    "run --no k -- echo", "run --user x k -- echo", "run -shared k -- echo", "run -shard k -- echo",
-    "run -url x k -- echo", "acquire --pre x k", "acquire k -shared", "acquire k 5m"])
+@pytest.mark.parametrize(
+    "line",
+    [
+        "run echo echo",
+        "run -- echo echo",
+        "run -- echo -- echo",
+        "run k echo -- echo",
+        "run --prefix -n k -- echo",
+        "run --label --shared k -- echo",
+        "run k --label -- echo",
+        "run --no k -- echo",
+        "run --user x k -- echo",
+        "run -shared k -- echo",
+        "run -shard k -- echo",
+        "run -url x k -- echo",
+        "acquire --pre x k",
+        "acquire k -shared",
+        "acquire k 5m",
+    ],
+)
 def test_a_mistyped_command_line_locks_and_runs_nothing(redis, line):
     done = pawl(redis, *line.split(), code=USAGE)
     assert done.err and not done.out and redis("DBSIZE") == 0, done

@@ -1,4 +1,5 @@
 """pawl run: the job's environment, exit codes and mutual exclusion."""
+
 import json
 import os
 import resource
@@ -8,9 +9,28 @@ import time
 import unittest
 
 import redis_format
-from clitest import (BUSY, PAWL, UNREACHABLE, USAGE, Redis, alive, await_text, await_true,
-                     environment, folder, full_pipe, held, supervisor_of, parent_of, pawl, queued,
-                     read_file, start, started, state_of)
+from clitest import (
+    BUSY,
+    PAWL,
+    UNREACHABLE,
+    USAGE,
+    Redis,
+    alive,
+    await_text,
+    await_true,
+    environment,
+    folder,
+    full_pipe,
+    held,
+    supervisor_of,
+    parent_of,
+    pawl,
+    queued,
+    read_file,
+    start,
+    started,
+    state_of,
+)
 
 SHOW = r"""
 import json, os, resource, signal, sys
@@ -51,9 +71,15 @@ def test_job_inherits_the_process_state(redis, top):
         os.umask(0o27)
 
     def look(*words):
-        out = subprocess.Popen([*words, *command], env=env, stdin=subprocess.PIPE,
-                               stdout=open(os.path.join(top, "out"), "w+b"), cwd=top,
-                               close_fds=False, preexec_fn=before)
+        out = subprocess.Popen(
+            [*words, *command],
+            env=env,
+            stdin=subprocess.PIPE,
+            stdout=open(os.path.join(top, "out"), "w+b"),
+            cwd=top,
+            close_fds=False,
+            preexec_fn=before,
+        )
         out.communicate(b"to the job\n")
         assert out.returncode == 0
         seen = json.loads(read_file(os.path.join(top, "out")))
@@ -62,8 +88,10 @@ def test_job_inherits_the_process_state(redis, top):
 
     plain, wrapped = look(), look(PAWL, "run", "k", "--")
     os.close(extra)
-    added = {name: wrapped["env"].pop(name)
-             for name in ("PAWL_KEY", "PAWL_FENCE", "PAWL_OWNER", "PAWL_DEADLINE")}
+    added = {
+        name: wrapped["env"].pop(name)
+        for name in ("PAWL_KEY", "PAWL_FENCE", "PAWL_OWNER", "PAWL_DEADLINE")
+    }
     assert plain == wrapped, f"\n{plain}\n{wrapped}"
     assert added["PAWL_KEY"] == "k" and int(added["PAWL_FENCE"]) > 0
     assert 86300 < int(added["PAWL_DEADLINE"]) - time.time() < 86402
@@ -74,28 +102,47 @@ def test_job_can_call_setsid(redis):
     done = pawl(redis, "run", "k", "--", "setsid", "sh", "-c", "sleep 0.2; echo done; exit 7")
     assert (done.code, done.out, done.err) == (7, "done\n", ""), done
     for setsid in (True, False):
-        with started(redis, "run", "k", "--", "python3", "-c", "import os; os.setsid()",
-                     setsid=setsid) as run:
+        with started(
+            redis, "run", "k", "--", "python3", "-c", "import os; os.setsid()", setsid=setsid
+        ) as run:
             assert run.wait(20) == 0, run.stderr.read()
 
 
 def test_job_receives_systemd_sockets_and_watchdog(redis):
     """LISTEN_PID and WATCHDOG_PID must name the job."""
     line = 'export LISTEN_PID=$$ LISTEN_FDS=1 WATCHDOG_PID=$$ LISTEN_PIDFDID=7; exec "$@"'
-    job = 'echo $((LISTEN_PID - $$)) $((WATCHDOG_PID - $$)) $LISTEN_FDS ${LISTEN_PIDFDID-none}'
+    job = "echo $((LISTEN_PID - $$)) $((WATCHDOG_PID - $$)) $LISTEN_FDS ${LISTEN_PIDFDID-none}"
     for first, seen in ((line, "0 0 1 none"), (line.replace("$$", "1"), None)):
-        done = subprocess.run(["sh", "-c", first, "sh", PAWL, "run", "k", "--", "sh", "-c",
-                               job], env=environment(redis), check=True,
-                              stdout=subprocess.PIPE, text=True)
+        done = subprocess.run(
+            ["sh", "-c", first, "sh", PAWL, "run", "k", "--", "sh", "-c", job],
+            env=environment(redis),
+            check=True,
+            stdout=subprocess.PIPE,
+            text=True,
+        )
         assert (done.stdout == seen + "\n") if seen else done.stdout[0] == "-", done.stdout
 
 
 def test_a_closed_stdin_stays_closed(redis):
     for fd in (0, 2):
         line = f'exec {fd}<&-; exec "$@"'
-        done = subprocess.run(["sh", "-c", line, "sh", PAWL, "run", "k", "--", "sh", "-c",
-                               f"[ ! -e /proc/self/fd/{fd} ]"], env=environment(redis),
-                              check=False)
+        done = subprocess.run(
+            [
+                "sh",
+                "-c",
+                line,
+                "sh",
+                PAWL,
+                "run",
+                "k",
+                "--",
+                "sh",
+                "-c",
+                f"[ ! -e /proc/self/fd/{fd} ]",
+            ],
+            env=environment(redis),
+            check=False,
+        )
         assert done.returncode == 0, fd
 
 
@@ -157,8 +204,7 @@ def test_jobs_never_overlap(redis, top):
 
 
 def test_nested_run_reenters_only_the_same_lock(redis):
-    inner = '"$0" run -n k -- sh -c \'echo $PAWL_OWNER $PAWL_FENCE\'; echo $PAWL_OWNER ' \
-            '$PAWL_FENCE'
+    inner = "\"$0\" run -n k -- sh -c 'echo $PAWL_OWNER $PAWL_FENCE'; echo $PAWL_OWNER $PAWL_FENCE"
     done = pawl(redis, "run", "k", "--", "sh", "-c", inner, PAWL)
     lines = done.out.splitlines()
     assert done.code == 0 and len(lines) == 2 and lines[0] == lines[1], done
@@ -193,8 +239,10 @@ def test_inherited_owner_is_used_only_while_it_holds_the_lock(redis, top):
             await_true(lambda: held(redis), "held")
             assert pawl(redis, "run", "-n", "k", "--", "true", env=old).code == BUSY
         # The same name on another server is another lock.
-        line = '"$0" run --url "$1" k -- sleep 60 & while ! "$0" show --url "$1" k >$2; do :; ' \
-               'done; "$0" run -n --url "$1" k -- true'
+        line = (
+            '"$0" run --url "$1" k -- sleep 60 & while ! "$0" show --url "$1" k >$2; do :; '
+            'done; "$0" run -n --url "$1" k -- true'
+        )
         done = pawl(redis, "run", "k", "--", "sh", "-c", line, PAWL, elsewhere.url, os.devnull)
         assert done.code == BUSY, done
 
@@ -203,6 +251,7 @@ def test_deadline_variable_matches_sigterm(redis):
     def left(*options):
         done = pawl(redis, "run", *options, "k", "--", "sh", "-c", "echo $PAWL_DEADLINE")
         return float(done.out) - time.time() if done.out.strip() else None
+
     assert 86300 < left() < 86401
     assert 9 - 2 < left("--max-hold", "9s") < 9.1  # also shortens the default lease
     assert left("--max-hold", "none") is None
@@ -210,8 +259,9 @@ def test_deadline_variable_matches_sigterm(redis):
     assert 22 < left("--no-renew") < 25
     with started(redis, "run", "k", "--", "sleep", "60") as first:
         await_true(lambda: held(redis), "held")
-        with started(redis, "run", "--no-renew", "k", "--", "sh", "-c",
-                     "echo $PAWL_DEADLINE") as second:
+        with started(
+            redis, "run", "--no-renew", "k", "--", "sh", "-c", "echo $PAWL_DEADLINE"
+        ) as second:
             await_true(lambda: queued(redis), "a waiter")
             first.terminate()
             assert 22 < float(second.communicate()[0]) - time.time() < 25
@@ -237,32 +287,53 @@ def test_password_is_withheld_from_the_job():
 def test_password_variable_of_the_url_is_withheld():
     with Redis("--requirepass", "secret77") as redis:
         url = redis.url + "?password_env=THEPASS&prefix=a:"
-        for address, options in ((url, []), (None, ["--url", url]), (url, ["--pass-url"]),
-                                 (url, ["--url", redis.url + "?password=secret77"])):
+        for address, options in (
+            (url, []),
+            (None, ["--url", url]),
+            (url, ["--pass-url"]),
+            (url, ["--url", redis.url + "?password=secret77"]),
+        ):
             env = environment(address, THEPASS="secret77", THE="kept")
             done = pawl(None, "run", *options, "k", "--", "env", env=env)
             assert done.code == 0 and "THE=kept" in done.out, done.err
             assert ("secret77" in done.out) == ("--pass-url" in options)
         env = environment("Host=db;password_env=THEPASS;Database=shop", THEPASS="secret77")
-        done = pawl(None, "run", "--url", redis.url + "?password=secret77", "k", "--", "env", env=env)
+        done = pawl(
+            None, "run", "--url", redis.url + "?password=secret77", "k", "--", "env", env=env
+        )
         assert done.code == 0 and "secret77" not in done.out, done
 
 
 def test_odd_names_are_used_literally(redis):
-    for name in (b"a b", b"q'\"`$(id)", b"l1\nl2", b"%s%n", "ключ-锁-🔒".encode(), b"\xff\xfe",
-                 b"-x", b"{}", b"x" * 512):
+    for name in (
+        b"a b",
+        b"q'\"`$(id)",
+        b"l1\nl2",
+        b"%s%n",
+        "ключ-锁-🔒".encode(),
+        b"\xff\xfe",
+        b"-x",
+        b"{}",
+        b"x" * 512,
+    ):
         env = environment(redis)
         args = [PAWL, "run", "--", name] if name.startswith(b"-") else [PAWL, "run", name]
-        done = subprocess.run([*args, "--", "sh", "-c", 'printf %s "$PAWL_KEY"'],
-                              env=env, stdout=subprocess.PIPE, check=False)
+        done = subprocess.run(
+            [*args, "--", "sh", "-c", 'printf %s "$PAWL_KEY"'],
+            env=env,
+            stdout=subprocess.PIPE,
+            check=False,
+        )
         assert done.returncode == 0 and done.stdout == name, (name, done)
     assert pawl(redis, "run", "x" * 513, "--", "true").code == USAGE
 
 
 def test_background_processes_are_stopped_before_the_release(redis, top):
     pids = os.path.join(top, "pids")
-    line = f"sleep 300 & echo $! >>{pids}; setsid sleep 300 & echo $! >>{pids}; " \
-           f"(sleep 300 & echo $! >>{pids}) & wait %3; exit 5"
+    line = (
+        f"sleep 300 & echo $! >>{pids}; setsid sleep 300 & echo $! >>{pids}; "
+        f"(sleep 300 & echo $! >>{pids}) & wait %3; exit 5"
+    )
     done = pawl(redis, "run", "k", "--", "sh", "-c", line)
     assert done.code == 5 and "left" in done.err, done
     assert not [pid for pid in read_file(pids).split() if alive(pid)]
@@ -278,14 +349,17 @@ def test_output_filter_can_finish_after_the_job(redis, top):
         done = pawl(redis, "run", "k", "--", "bash", "-c", line)
         assert done.code == 0, done
         return done.err == "" and read_file(log).endswith("\n999\n")
+
     # The filter has one second, which a busy machine can miss.
     assert any(is_read() for _ in range(5)), read_file(log)[-20:]
 
 
 def test_a_background_process_that_ignores_term_is_killed(redis, top):
     pids = os.path.join(top, "pids")
-    line = f"trap '' TERM; (echo in >{pids}; while :; do sleep 0.1; done) & " \
-           f"until [ -s {pids} ]; do :; done"
+    line = (
+        f"trap '' TERM; (echo in >{pids}; while :; do sleep 0.1; done) & "
+        f"until [ -s {pids} ]; do :; done"
+    )
     begun = time.monotonic()
     assert pawl(redis, "run", "--grace", "1s", "k", "--", "sh", "-c", line).code == 0
     # Half a second to exit, then SIGTERM and the full grace period.
@@ -316,36 +390,65 @@ def test_orphans_do_not_change_the_exit_code(redis):
 
 def supervisor_outside(outer):
     """Return the supervisor's PID as seen from outside its namespace."""
+
     def child(pid):
         return int(read_file(f"/proc/{pid}/task/{pid}/children").split()[0])
+
     return child(child(outer.pid))
 
 
 def test_reaps_orphans_as_pid_1(redis):
     # Ends once there is no zombie left.
-    line = "i=0; while [ $i -lt 200 ]; do (true & true) & i=$((i+1)); done; wait; " \
-           "while grep -q 'State:.Z' /proc/[0-9]*/status 2>/dev/null; do :; done; echo 0"
-    done = subprocess.run(["unshare", "--fork", "--pid", "--mount-proc", PAWL, "run", "k",
-                           "--", "sh", "-c", line], env=environment(redis), text=True,
-                          stdout=subprocess.PIPE, stderr=subprocess.PIPE, check=False)
+    line = (
+        "i=0; while [ $i -lt 200 ]; do (true & true) & i=$((i+1)); done; wait; "
+        "while grep -q 'State:.Z' /proc/[0-9]*/status 2>/dev/null; do :; done; echo 0"
+    )
+    done = subprocess.run(
+        ["unshare", "--fork", "--pid", "--mount-proc", PAWL, "run", "k", "--", "sh", "-c", line],
+        env=environment(redis),
+        text=True,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        check=False,
+    )
     if "unshare" in done.stderr:
         raise unittest.SkipTest(done.stderr.strip())
     assert done.returncode == 0 and int(done.stdout) == 0, done
     # PID 1 ignores unhandled signals, but pawl must still forward them.
-    with folder() as top, subprocess.Popen(
-            ["unshare", "--fork", "--pid", "--mount-proc", PAWL, "run", "k", "--", "sh", "-c",
-             f"echo x >{top}/in; exec sleep 60"], env=environment(redis)) as outer:
+    with (
+        folder() as top,
+        subprocess.Popen(
+            [
+                "unshare",
+                "--fork",
+                "--pid",
+                "--mount-proc",
+                PAWL,
+                "run",
+                "k",
+                "--",
+                "sh",
+                "-c",
+                f"echo x >{top}/in; exec sleep 60",
+            ],
+            env=environment(redis),
+        ) as outer,
+    ):
         await_text(f"{top}/in")
         os.kill(parent_of(supervisor_outside(outer)), signal.SIGTERM)
         assert outer.wait(5) == 143 and not held(redis)
 
 
 def test_stdin_and_stdout_close_with_the_job(redis):
-    command = f'("{PAWL}" run k -- sh -c "exec >&-; sleep 30" &) | cat; ' \
-              f'"{PAWL}" run -n k -- true'
+    command = f'("{PAWL}" run k -- sh -c "exec >&-; sleep 30" &) | cat; "{PAWL}" run -n k -- true'
     begun = time.monotonic()
-    done = subprocess.run(["sh", "-c", command], env=environment(redis), check=False,
-                          timeout=20, stderr=subprocess.DEVNULL)
+    done = subprocess.run(
+        ["sh", "-c", command],
+        env=environment(redis),
+        check=False,
+        timeout=20,
+        stderr=subprocess.DEVNULL,
+    )
     assert done.returncode == BUSY and time.monotonic() - begun < 5
     info = redis_format.holder_info(redis, "k")
     os.kill(int(info[1]), signal.SIGTERM)
@@ -353,9 +456,14 @@ def test_stdin_and_stdout_close_with_the_job(redis):
 
 
 def test_survives_a_closed_output_pipe(redis):
-    done = subprocess.run(["bash", "-c", f'"{PAWL}" run k -- yes | head -1; '
-                           'echo ${PIPESTATUS[0]}'], env=environment(redis),
-                          stdout=subprocess.PIPE, text=True, check=False, timeout=20)
+    done = subprocess.run(
+        ["bash", "-c", f'"{PAWL}" run k -- yes | head -1; echo ${{PIPESTATUS[0]}}'],
+        env=environment(redis),
+        stdout=subprocess.PIPE,
+        text=True,
+        check=False,
+        timeout=20,
+    )
     assert done.stdout == "y\n141\n", done
     assert redis("EXISTS", "k") == 0
 
@@ -370,11 +478,14 @@ def await_note(redis):
 
 
 def test_unread_stderr_does_not_delay_the_job(redis):
-    with full_pipe() as (stderr, read_all), \
-            started(redis, "run", "k", "--", "cat", stdin=subprocess.PIPE) as first:
+    with (
+        full_pipe() as (stderr, read_all),
+        started(redis, "run", "k", "--", "cat", stdin=subprocess.PIPE) as first,
+    ):
         await_true(lambda: held(redis), "held")
-        with started(redis, "run", "k", "--", "true", stderr=stderr,
-                     stdout=subprocess.DEVNULL) as second:
+        with started(
+            redis, "run", "k", "--", "true", stderr=stderr, stdout=subprocess.DEVNULL
+        ) as second:
             await_note(redis)
             first.communicate()
             await_true(lambda: not held(redis), "the second job ran")
@@ -384,9 +495,11 @@ def test_unread_stderr_does_not_delay_the_job(redis):
 
 def test_unread_stderr_does_not_delay_the_release(redis):
     """pawl hold must release and exit even if stderr is blocked."""
-    with full_pipe() as (stderr, read_all), \
-            started(redis, "run", "k", "--", "cat", stdin=subprocess.PIPE) as first, \
-            subprocess.Popen(["cat"], stdin=subprocess.PIPE) as work:
+    with (
+        full_pipe() as (stderr, read_all),
+        started(redis, "run", "k", "--", "cat", stdin=subprocess.PIPE) as first,
+        subprocess.Popen(["cat"], stdin=subprocess.PIPE) as work,
+    ):
         await_true(lambda: held(redis), "held")
         with started(redis, "hold", "--for-pid", str(work.pid), "k", stderr=stderr) as hold:
             await_note(redis)
@@ -408,8 +521,10 @@ def test_messages_wait_on_a_full_nonblocking_stderr():
 
 
 def test_log_size_limit_does_not_cancel_the_wait(redis, top):
-    with open(os.path.join(top, "log"), "wb") as log, \
-            started(redis, "run", "k", "--", "cat", stdin=subprocess.PIPE) as first:
+    with (
+        open(os.path.join(top, "log"), "wb") as log,
+        started(redis, "run", "k", "--", "cat", stdin=subprocess.PIPE) as first,
+    ):
         await_true(lambda: held(redis), "held")
         with started(redis, "run", "k", "--", "true", stderr=log) as second:
             await_true(lambda: queued(redis), "a waiter")
@@ -430,8 +545,7 @@ def test_waiting_for_possible_data_prints_a_warning(redis):
 def test_warns_when_waiting_for_an_ancestor(redis):
     """sudo and env -i remove PAWL_OWNER, and pawl acquire never reads it."""
     bare = ["env", "-i", f"PAWL_URL={redis.url}"]
-    for inner in ([*bare, PAWL, "run", "k", "--", "true"],
-                  [PAWL, "acquire", "--wait", "1m", "k"]):
+    for inner in ([*bare, PAWL, "run", "k", "--", "true"], [PAWL, "acquire", "--wait", "1m", "k"]):
         with started(redis, "run", "--pass-url", "k", "--", *inner) as run:
             assert b"waiting for 'k': held by" in run.stderr.readline()
             assert b"PAWL_OWNER" in run.stderr.readline()
@@ -440,10 +554,13 @@ def test_warns_when_waiting_for_an_ancestor(redis):
 def test_warns_about_suspicious_lock_names(redis):
     """A mistyped name is a different lock, so jobs could overlap."""
     for words, expected in (
-            (["order:1\r"], "part of the lock name"), ([" order:1"], "part of the lock name"),
-            (["--prefix", '"shop:"', "order:1"], "part of the lock name"),
-            (["order:"], "variable"), (["order:$ID"], "variable"),
-            (["--prefix", "shop:", "order: 1"], None)):
+        (["order:1\r"], "part of the lock name"),
+        ([" order:1"], "part of the lock name"),
+        (["--prefix", '"shop:"', "order:1"], "part of the lock name"),
+        (["order:"], "variable"),
+        (["order:$ID"], "variable"),
+        (["--prefix", "shop:", "order: 1"], None),
+    ):
         for done in (pawl(redis, "run", *words, "--", "true"), pawl(redis, "acquire", *words)):
             assert done.code == 0 and (expected or "") in done.err, (words, done)
             assert expected is not None or done.err == "", (words, done)
@@ -456,13 +573,15 @@ def test_warns_about_suspicious_lock_names(redis):
 
 
 def test_password_is_removed_from_every_url_form(redis):
-    for url, expected in (("redis://h?password=x", "redis://h"),
-                          ("redis://u:x@h?password=x&prefix=p", "redis://u@h?prefix=p"),
-                          ("redis://h?db=1&password=x", "redis://h?db=1"),
-                          ("redis://h?password_file=/f", "redis://h?password_file=/f"),
-                          ("redis://h?auth=x", "redis://h"),
-                          ("redis://x@h", "(invalid URL)"),
-                          ("redis://u@h?password_file=/f", "redis://u@h?password_file=/f"),
-                          ("h:1, Password=x=,ssl=True", "h:1,ssl=True")):
+    for url, expected in (
+        ("redis://h?password=x", "redis://h"),
+        ("redis://u:x@h?password=x&prefix=p", "redis://u@h?prefix=p"),
+        ("redis://h?db=1&password=x", "redis://h?db=1"),
+        ("redis://h?password_file=/f", "redis://h?password_file=/f"),
+        ("redis://h?auth=x", "redis://h"),
+        ("redis://x@h", "(invalid URL)"),
+        ("redis://u@h?password_file=/f", "redis://u@h?password_file=/f"),
+        ("h:1, Password=x=,ssl=True", "h:1,ssl=True"),
+    ):
         done = pawl(url, "run", "--url", redis.url, "k", "--", "printenv", "PAWL_URL")
         assert done.out == expected + "\n", done

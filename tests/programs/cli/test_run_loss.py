@@ -1,4 +1,5 @@
 """pawl run stops the job after lock loss, an outage, the maximum hold or a crash."""
+
 import contextlib
 import os
 import signal
@@ -8,9 +9,26 @@ import time
 
 import pytest
 
-from clitest import (LOST, MAX_HOLD, SLOW, Redis, alive, await_renewals, await_text, await_true,
-                     folder, full_pipe, held, supervisor_of, pawl, pids_in, queued, read_file,
-                     started, state_of)
+from clitest import (
+    LOST,
+    MAX_HOLD,
+    SLOW,
+    Redis,
+    alive,
+    await_renewals,
+    await_text,
+    await_true,
+    folder,
+    full_pipe,
+    held,
+    supervisor_of,
+    pawl,
+    pids_in,
+    queued,
+    read_file,
+    started,
+    state_of,
+)
 
 # Process trees that survive a signal to one process or one group.
 TREES = {
@@ -40,8 +58,9 @@ def each_tree(redis, *options):
     for name, line in TREES.items():
         with folder() as top:
             pids = os.path.join(top, "pids")
-            with started(redis, "run", *options, "k", "--", "bash", "-c",
-                         line.format(pids=pids)) as run:
+            with started(
+                redis, "run", *options, "k", "--", "bash", "-c", line.format(pids=pids)
+            ) as run:
                 await_text(pids)
                 yield run, pids, name
 
@@ -57,8 +76,18 @@ def test_a_deleted_lock_stops_the_whole_tree(redis):
 
 def test_a_job_whose_first_thread_has_ended_is_stopped(redis, top):
     pids = os.path.join(top, "pids")
-    with started(redis, "run", "--lease", "600ms", "k", "--", sys.executable, "-c",
-                 WITHOUT_FIRST_THREAD, pids) as run:
+    with started(
+        redis,
+        "run",
+        "--lease",
+        "600ms",
+        "k",
+        "--",
+        sys.executable,
+        "-c",
+        WITHOUT_FIRST_THREAD,
+        pids,
+    ) as run:
         await_text(pids)
         redis("DEL", "k")
         assert run.wait(5) == LOST
@@ -69,8 +98,19 @@ def test_store_outage_stops_the_tree_before_the_lease_expires():
     for name, line in TREES.items():
         with Redis() as redis, folder() as top:
             pids = os.path.join(top, "pids")
-            with started(redis, "run", "--lease", "1s", "--grace", "200ms", "k", "--", "bash",
-                         "-c", line.format(pids=pids)) as run:
+            with started(
+                redis,
+                "run",
+                "--lease",
+                "1s",
+                "--grace",
+                "200ms",
+                "k",
+                "--",
+                "bash",
+                "-c",
+                line.format(pids=pids),
+            ) as run:
                 await_text(pids)
                 await_renewals(redis, 1)
                 redis.pause()
@@ -85,9 +125,21 @@ def test_blocked_stderr_does_not_delay_shutdown():
     for lose in (lambda redis: redis.pause(), lambda redis: redis("DEL", "k")):
         with Redis() as redis, folder() as top, full_pipe() as (stderr, read_all):
             pids = os.path.join(top, "pids")
-            with started(redis, "run", "--lease", "1s", "--grace", "200ms", "k", "--", "bash", "-c",
-                         TREES["ignores TERM"].format(pids=pids), stderr=stderr,
-                         stdout=subprocess.DEVNULL) as run:
+            with started(
+                redis,
+                "run",
+                "--lease",
+                "1s",
+                "--grace",
+                "200ms",
+                "k",
+                "--",
+                "bash",
+                "-c",
+                TREES["ignores TERM"].format(pids=pids),
+                stderr=stderr,
+                stdout=subprocess.DEVNULL,
+            ) as run:
                 await_text(pids)
                 lose(redis)
                 await_true(lambda: not alive(pids_in(pids)[0]), "the job exits", 1.5 * SLOW)
@@ -104,9 +156,11 @@ def test_max_hold_stops_the_job_before_the_next_grant(redis):
         assert run.wait(5) == MAX_HOLD, name
 
 
-@pytest.mark.parametrize("command", [["run", "k", "--", "sleep", "30"],
-                                     ["hold", "--for-pid", str(os.getpid()), "k"]],
-                         ids=["run", "hold"])
+@pytest.mark.parametrize(
+    "command",
+    [["run", "k", "--", "sleep", "30"], ["hold", "--for-pid", str(os.getpid()), "k"]],
+    ids=["run", "hold"],
+)
 def test_max_hold_is_announced_and_both_lines_name_the_option(redis, command):
     done = pawl(redis, command[0], "--max-hold", "3s", *command[1:])
     lines = [line for line in done.err.splitlines() if "maximum hold of 3s" in line]
@@ -117,8 +171,10 @@ def test_max_hold_is_announced_and_both_lines_name_the_option(redis, command):
 def test_max_hold_without_grace_is_not_reported_as_a_loss(redis):
     with contextlib.ExitStack() as stack:
         options = ("--lease", "900ms", "--max-hold", "1s", "--grace", "0")
-        runs = [stack.enter_context(started(redis, "run", *options, f"k{i}", "--", "sleep", "30"))
-                for i in range(8)]
+        runs = [
+            stack.enter_context(started(redis, "run", *options, f"k{i}", "--", "sleep", "30"))
+            for i in range(8)
+        ]
         assert {run.wait(5) for run in runs} == {MAX_HOLD}
 
 
@@ -131,8 +187,7 @@ def test_no_renew_ends_with_the_lease(redis):
 
 
 def test_restart_at_job_exit_is_not_reported_as_a_loss(redis):
-    with started(redis, "run", "--lease", "10s", "k", "--", "cat",
-                 stdin=subprocess.PIPE) as run:
+    with started(redis, "run", "--lease", "10s", "k", "--", "cat", stdin=subprocess.PIPE) as run:
         await_true(lambda: held(redis), "held")
         redis.kill()
         redis.start()
@@ -157,8 +212,7 @@ def test_sigkill_of_the_supervisor_kills_the_tree(redis):
 
 def test_sigkill_of_both_processes_kills_the_job(redis, top):
     pids = os.path.join(top, "pids")
-    with started(redis, "run", "k", "--", "sh", "-c",
-                 f"echo $$ >{pids}; exec sleep 300") as run:
+    with started(redis, "run", "k", "--", "sh", "-c", f"echo $$ >{pids}; exec sleep 300") as run:
         await_text(pids)
         supervisor = supervisor_of(redis)
         os.kill(run.pid, signal.SIGSTOP)
@@ -169,8 +223,9 @@ def test_sigkill_of_both_processes_kills_the_job(redis, top):
 
 def test_suspended_frontend_keeps_the_lock(redis, top):
     pids = os.path.join(top, "pids")
-    with started(redis, "run", "--lease", "600ms", "k", "--", "sh", "-c",
-                 f"echo $$ >{pids}; exec sleep 300") as run:
+    with started(
+        redis, "run", "--lease", "600ms", "k", "--", "sh", "-c", f"echo $$ >{pids}; exec sleep 300"
+    ) as run:
         await_text(pids)
         os.kill(run.pid, signal.SIGSTOP)
         await_true(lambda: state_of(run.pid) == "T", "stopped")
@@ -182,8 +237,17 @@ def test_suspended_frontend_keeps_the_lock(redis, top):
 
 def test_hung_supervisor_cannot_cause_an_overlap(redis, top):
     pids, log = os.path.join(top, "pids"), os.path.join(top, "log")
-    with started(redis, "run", "--lease", "1s", "k", "--", "bash", "-c",
-                 TREES["new session"].format(pids=pids)) as run:
+    with started(
+        redis,
+        "run",
+        "--lease",
+        "1s",
+        "k",
+        "--",
+        "bash",
+        "-c",
+        TREES["new session"].format(pids=pids),
+    ) as run:
         await_text(pids)
         with started(redis, "run", "k", "--", "sh", "-c", f"echo in >{log}; sleep 60"):
             await_true(lambda: queued(redis), "a waiter")
@@ -198,8 +262,9 @@ def test_hung_supervisor_cannot_cause_an_overlap(redis, top):
 def test_signal_flood_with_a_hung_supervisor_does_not_delay_shutdown(redis, top):
     """Resizing a terminal window causes such a flood."""
     pids = os.path.join(top, "pids")
-    with started(redis, "run", "--lease", "3s", "k", "--", "sh", "-c",
-                 f"echo $$ >{pids}; exec sleep 300") as run:
+    with started(
+        redis, "run", "--lease", "3s", "k", "--", "sh", "-c", f"echo $$ >{pids}; exec sleep 300"
+    ) as run:
         await_text(pids)
         os.kill(supervisor_of(redis), signal.SIGSTOP)
         while held(redis):

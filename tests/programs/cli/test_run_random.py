@@ -1,5 +1,6 @@
 """pawl run under random signals and store pauses. PAWL_TEST_SEED selects the random sequence,
 and PAWL_TEST_FULL=1 runs for two minutes."""
+
 import contextlib
 import os
 import random
@@ -26,10 +27,27 @@ sleep "$2"
 def run_repeatedly(redis, top, dice, end, stuck):
     while time.monotonic() < end:
         options = dice.choice(([], ["--no-renew"], ["--max-hold", f"{2 * LEASE_S}s"]))
-        with started(redis, "run", "--lease", f"{LEASE_S}s", "--grace", "200ms", *options,
-                     "--leftover", dice.choice(("stop", "wait")), "k", "--", "bash", "-c", JOB,
-                     "job", top, str(dice.random() * 4 * LEASE_S), stdout=subprocess.DEVNULL,
-                     stderr=subprocess.DEVNULL) as run:
+        with started(
+            redis,
+            "run",
+            "--lease",
+            f"{LEASE_S}s",
+            "--grace",
+            "200ms",
+            *options,
+            "--leftover",
+            dice.choice(("stop", "wait")),
+            "k",
+            "--",
+            "bash",
+            "-c",
+            JOB,
+            "job",
+            top,
+            str(dice.random() * 4 * LEASE_S),
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+        ) as run:
             try:
                 run.wait(60)
             except subprocess.TimeoutExpired:
@@ -54,9 +72,12 @@ def test_random_faults_cause_no_overlap_or_leftover_process(redis, top):
     dice = random.Random(SEED)
     stuck = []
     end = time.monotonic() + SECONDS
-    threads = [threading.Thread(target=run_repeatedly,
-                                args=(redis, top, random.Random(dice.random()), end, stuck))
-               for _ in range(3)]
+    threads = [
+        threading.Thread(
+            target=run_repeatedly, args=(redis, top, random.Random(dice.random()), end, stuck)
+        )
+        for _ in range(3)
+    ]
     for thread in threads:
         thread.start()
     while time.monotonic() < end:

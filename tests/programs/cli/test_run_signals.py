@@ -1,15 +1,38 @@
 """pawl run without a terminal: each signal in each state."""
+
 import contextlib
 import os
 import signal
 import subprocess
 import threading
 
-from clitest import (PAWL, Redis, alive, await_signals_read, await_text, await_true, environment,
-                     folder, held, supervisor_of, queued, read_file, started, state_of)
+from clitest import (
+    PAWL,
+    Redis,
+    alive,
+    await_signals_read,
+    await_text,
+    await_true,
+    environment,
+    folder,
+    held,
+    supervisor_of,
+    queued,
+    read_file,
+    started,
+    state_of,
+)
 
-ENDING = (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM, signal.SIGUSR1,
-          signal.SIGUSR2, signal.SIGALRM, signal.SIGPIPE)
+ENDING = (
+    signal.SIGHUP,
+    signal.SIGINT,
+    signal.SIGQUIT,
+    signal.SIGTERM,
+    signal.SIGUSR1,
+    signal.SIGUSR2,
+    signal.SIGALRM,
+    signal.SIGPIPE,
+)
 ALL = (*ENDING, signal.SIGTSTP, signal.SIGCONT)
 RECORDER = """
 import os, signal, sys, time
@@ -30,8 +53,12 @@ while True:
 @contextlib.contextmanager
 def job(redis, *options, line="exec sleep 60"):
     """Start a job under the lock. Return the pawl process and the job's PID."""
-    with folder() as top, started(redis, "run", *options, "k", "--", "sh", "-c",
-                                  f"echo $$ >{top}/pid; {line}") as run:
+    with (
+        folder() as top,
+        started(
+            redis, "run", *options, "k", "--", "sh", "-c", f"echo $$ >{top}/pid; {line}"
+        ) as run,
+    ):
         yield run, int(await_text(f"{top}/pid"))
 
 
@@ -110,15 +137,18 @@ def test_signal_during_release_keeps_the_exit_code(redis, top):
 def test_each_signal_is_forwarded_exactly_once(redis, top):
     log, ready = os.path.join(top, "log"), os.path.join(top, "ready")
     names = "SIGHUP,SIGINT,SIGQUIT,SIGUSR1,SIGUSR2,SIGALRM,SIGWINCH,SIGABRT,SIGTERM"
-    with started(redis, "run", "k", "--", "/usr/bin/python3", "-S", "-c", RECORDER, log, ready,
-                 names) as run:
+    with started(
+        redis, "run", "k", "--", "/usr/bin/python3", "-S", "-c", RECORDER, log, ready, names
+    ) as run:
         await_text(ready)
         expected = []
         for name in names.split(",")[:-1] + ["SIGINT"]:
             run.send_signal(getattr(signal, name))
             expected.append(name)
-            await_true(lambda: read_file(log).split() == expected,
-                       f"{expected} in the job, not {read_file(log).split()}")
+            await_true(
+                lambda: read_file(log).split() == expected,
+                f"{expected} in the job, not {read_file(log).split()}",
+            )
         run.send_signal(signal.SIGTERM)
         assert run.wait(5) == 11
         assert read_file(log).split() == expected + ["SIGTERM"]
@@ -139,8 +169,9 @@ def test_a_job_that_ignores_term_keeps_the_lock_until_killed(redis):
 def test_signal_cancels_a_wait_for_an_unreachable_store():
     outer = {"PAWL_KEY": "k", "PAWL_OWNER": "0" * 32}
     for sig, env in ((signal.SIGINT, {}), (signal.SIGTERM, outer)):
-        with started(None, "run", "k", "--", "true",
-                     env=environment("redis://127.0.0.1:1", **env)) as waiter:
+        with started(
+            None, "run", "k", "--", "true", env=environment("redis://127.0.0.1:1", **env)
+        ) as waiter:
             # The notice shows that pawl is waiting.
             assert "waiting for 'k'" in waiter.stderr.readline().decode()
             waiter.send_signal(sig)
@@ -148,10 +179,17 @@ def test_signal_cancels_a_wait_for_an_unreachable_store():
 
 
 def test_ignored_signal_does_not_cancel_the_wait():
-    with Redis() as redis, job(redis), \
-            subprocess.Popen(["nohup", PAWL, "run", "k", "--", "true"], env=environment(redis),
-                             stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL,
-                             stderr=subprocess.DEVNULL) as waiter:
+    with (
+        Redis() as redis,
+        job(redis),
+        subprocess.Popen(
+            ["nohup", PAWL, "run", "k", "--", "true"],
+            env=environment(redis),
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+        ) as waiter,
+    ):
         try:
             await_true(lambda: queued(redis), "in the queue")
             waiter.send_signal(signal.SIGHUP)
@@ -176,11 +214,14 @@ def test_suspended_waiter_does_not_start_the_job():
     for who in ("front", "supervisor"):
         with Redis() as redis, folder() as top:
             mark = os.path.join(top, "mark")
-            with job(redis) as (holder, _), \
-                    started(redis, "run", "k", "--", "touch", mark) as waiter:
+            with (
+                job(redis) as (holder, _),
+                started(redis, "run", "k", "--", "touch", mark) as waiter,
+            ):
                 await_true(lambda: queued(redis), "in the queue")
-                with open(f"/proc/{waiter.pid}/task/{waiter.pid}/children",
-                          encoding="utf-8") as children:
+                with open(
+                    f"/proc/{waiter.pid}/task/{waiter.pid}/children", encoding="utf-8"
+                ) as children:
                     frozen = waiter.pid if who == "front" else int(children.read())
                 os.kill(frozen, signal.SIGSTOP)
                 await_true(lambda pid=frozen: state_of(pid) == "T", "frozen")
@@ -221,9 +262,16 @@ def test_ignored_signal_does_not_stop_a_kept_daemon(redis):
 
 def test_with_parent_ends_when_the_parent_does(redis, top):
     ready = os.path.join(top, "ready")
-    with subprocess.Popen(["sh", "-c", '"$0" run --with-parent k -- sh -c "$1"; true', PAWL,
-                           f"echo $$ >{ready}; exec sleep 60"],
-                          env=environment(redis)) as shell:
+    with subprocess.Popen(
+        [
+            "sh",
+            "-c",
+            '"$0" run --with-parent k -- sh -c "$1"; true',
+            PAWL,
+            f"echo $$ >{ready}; exec sleep 60",
+        ],
+        env=environment(redis),
+    ) as shell:
         pid = int(await_text(ready))
         shell.kill()
     await_true(lambda: not alive(pid) and not held(redis), "exit and release", 5)
@@ -234,11 +282,15 @@ def test_with_parent_survives_the_exit_of_a_parent_thread():
     begun = []
 
     def begin(redis):
-        run = subprocess.Popen([PAWL, "run", "--with-parent", "k", "--", "sh", "-c",
-                                "echo in; read line; exit 7"], env=environment(redis),
-                               stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        run = subprocess.Popen(
+            [PAWL, "run", "--with-parent", "k", "--", "sh", "-c", "echo in; read line; exit 7"],
+            env=environment(redis),
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+        )
         begun.extend((run, threading.get_native_id()))
         assert run.stdout.readline() == b"in\n"
+
     with Redis() as redis:
         thread = threading.Thread(target=begin, args=(redis,))
         thread.start()

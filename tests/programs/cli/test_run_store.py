@@ -1,12 +1,30 @@
 """pawl run with store failures before and during the job."""
+
 import os
 import subprocess
 
 import pytest
 
-from clitest import (BUSY, DENIED, LOST, REFUSED, UNREACHABLE, USAGE, Redis, alive, await_renewals,
-                     await_text, await_true, folder, held, pawl, pids_in, queued, read_file,
-                     started)
+from clitest import (
+    BUSY,
+    DENIED,
+    LOST,
+    REFUSED,
+    UNREACHABLE,
+    USAGE,
+    Redis,
+    alive,
+    await_renewals,
+    await_text,
+    await_true,
+    folder,
+    held,
+    pawl,
+    pids_in,
+    queued,
+    read_file,
+    started,
+)
 from proxy import Proxy
 from redis_format import internal_keys
 
@@ -14,8 +32,13 @@ READ_ONLY = ("ACL", "SETUSER", "reader", "on", ">p", "~*", "&*", "+@read", "+@co
 
 
 def test_store_error_is_reported_and_the_job_does_not_run():
-    with folder() as top, Redis("--requirepass", "permissions") as closed, Redis() as redis, \
-            Redis(tcp=True) as master, Redis("--replicaof", f"127.0.0.1 {master.port}") as replica:
+    with (
+        folder() as top,
+        Redis("--requirepass", "permissions") as closed,
+        Redis() as redis,
+        Redis(tcp=True) as master,
+        Redis("--replicaof", f"127.0.0.1 {master.port}") as replica,
+    ):
         redis(*READ_ONLY)
         redis("LPUSH", "list", "x")
         redis("SET", "foreign", "x", "PX", "60000")
@@ -23,12 +46,17 @@ def test_store_error_is_reported_and_the_job_does_not_run():
         wrong = closed.url.replace("unix://", "unix://:wrong@")
         reader = redis.url.replace("unix://", "unix://reader:p@")
         for store, key, code, word in (
-                ("redis://127.0.0.1:1", "k", UNREACHABLE, "refused"),
-                (closed, "k", DENIED, "password"), (wrong, "k", DENIED, "wrong"),
-                (reader, "k", DENIED, "permissions"), (replica, "k", UNREACHABLE, "replica"),
-                (redis, "list", REFUSED, "not a lock"), (redis, "foreign", BUSY, "not a pawl lock"),
-                (redis, "pawl:x", USAGE, "pawl:"), (redis, "", USAGE, "name"),
-                ("nonsense://x", "k", USAGE, "scheme")):
+            ("redis://127.0.0.1:1", "k", UNREACHABLE, "refused"),
+            (closed, "k", DENIED, "password"),
+            (wrong, "k", DENIED, "wrong"),
+            (reader, "k", DENIED, "permissions"),
+            (replica, "k", UNREACHABLE, "replica"),
+            (redis, "list", REFUSED, "not a lock"),
+            (redis, "foreign", BUSY, "not a pawl lock"),
+            (redis, "pawl:x", USAGE, "pawl:"),
+            (redis, "", USAGE, "name"),
+            ("nonsense://x", "k", USAGE, "scheme"),
+        ):
             for wait in ("0", "1500ms"):
                 done = pawl(store, "run", "--wait", wait, key, "--", "touch", f"{top}/mark")
                 assert done.code == code and word in done.err, (store, key, wait, done)
@@ -51,8 +79,10 @@ def test_renews_and_releases_on_a_full_server(redis):
 @pytest.mark.parametrize("wait", [[], ["--wait", "1m"]])
 def test_waiter_reports_rejected_writes(wait):
     """--quiet must not hide this, or a cron job could wait unnoticed."""
-    with Redis("--maxmemory", "1") as redis, \
-            started(redis, "run", "-q", *wait, "k", "--", "true") as run:
+    with (
+        Redis("--maxmemory", "1") as redis,
+        started(redis, "run", "-q", *wait, "k", "--", "true") as run,
+    ):
         line = run.stderr.readline()
         assert b"memory or storage limit" in line and (b"use --wait" in line) == (not wait), line
         redis("CONFIG", "SET", "maxmemory", "0")
@@ -73,9 +103,16 @@ def test_partition_stops_the_job_before_the_next_one_starts(redis, top):
         line = f"setsid sh -c 'echo $$ >{top}/pids; exec sleep 300' & wait"
         with started(relay.url, "run", "--lease", "2s", "k", "--", "sh", "-c", line) as first:
             await_text(f"{top}/pids")
-            with started(redis, "run", "k", "--", "sh", "-c",
-                         f"kill -0 $(cat {top}/pids) 2>/dev/null && echo both >{top}/log; "
-                         f"echo in >>{top}/log") as second:
+            with started(
+                redis,
+                "run",
+                "k",
+                "--",
+                "sh",
+                "-c",
+                f"kill -0 $(cat {top}/pids) 2>/dev/null && echo both >{top}/log; "
+                f"echo in >>{top}/log",
+            ) as second:
                 await_true(lambda: queued(redis), "a waiter")
                 relay.partitioned = True
                 assert first.wait(10) == LOST
@@ -84,9 +121,10 @@ def test_partition_stops_the_job_before_the_next_one_starts(redis, top):
 
 
 def test_repeated_restarts_cause_no_fatal_signal():
-    with Redis("--appendonly", "yes", "--appendfsync", "always") as redis, \
-            started(redis, "run", "--lease", "10s", "k", "--", "cat",
-                    stdin=subprocess.PIPE) as run:
+    with (
+        Redis("--appendonly", "yes", "--appendfsync", "always") as redis,
+        started(redis, "run", "--lease", "10s", "k", "--", "cat", stdin=subprocess.PIPE) as run,
+    ):
         await_true(lambda: held(redis), "held")
         for _ in range(10):
             redis.kill()

@@ -1,4 +1,5 @@
 """Fails each system call of pawl run once and checks that the job never outlives the lock."""
+
 import collections
 import errno
 import os
@@ -10,12 +11,27 @@ from pathlib import Path
 
 import pytest
 
-from clitest import (BUILD, LOST, REFUSED, Redis, alive, await_true, environment, folder, held,
-                     supervisor_of, pids_in, read_file, started, state_of)
+from clitest import (
+    BUILD,
+    LOST,
+    REFUSED,
+    Redis,
+    alive,
+    await_true,
+    environment,
+    folder,
+    held,
+    supervisor_of,
+    pids_in,
+    read_file,
+    started,
+    state_of,
+)
 from proxy import Proxy
 
-pytestmark = pytest.mark.skipif("PAWL_SANITIZE" in os.environ,
-                                reason="nothing can be preloaded before a sanitizer")
+pytestmark = pytest.mark.skipif(
+    "PAWL_SANITIZE" in os.environ, reason="nothing can be preloaded before a sanitizer"
+)
 
 SHIM = os.path.join(BUILD, "tests", "programs", "cli", "libcalls_shim.so")
 # Errors to inject for each call.
@@ -48,8 +64,9 @@ def run_once(redis, lease_ms, disturb, fails=""):
         pids, calls = os.path.join(top, "pids"), os.path.join(top, "calls")
         job = f"echo $$ >>{pids}; sleep 300 >&- 2>&- & echo $! >>{pids}; wait"
         env = environment(redis, LD_PRELOAD=SHIM, PAWL_CALLS=calls, PAWL_CALL_FAILS=fails)
-        with started(redis, "run", "--lease", f"{lease_ms}ms", "k", "--", "sh", "-c",
-                     job, env=env) as run:
+        with started(
+            redis, "run", "--lease", f"{lease_ms}ms", "k", "--", "sh", "-c", job, env=env
+        ) as run:
             await_true(lambda: len(pids_in(pids)) == 2 or run.poll() is not None, "the job")
             if run.poll() is None:
                 disturb(redis, pids_in(pids)[0])
@@ -87,8 +104,11 @@ def each_call_fails(code, message, disturb, lease_ms=30000):
 
 
 def test_syscall_failures_during_leftover_cleanup():
-    each_call_fails(128 + signal.SIGTERM, "left 1 processes behind; stopping them",
-                    lambda redis, job: os.kill(job, signal.SIGTERM))
+    each_call_fails(
+        128 + signal.SIGTERM,
+        "left 1 processes behind; stopping them",
+        lambda redis, job: os.kill(job, signal.SIGTERM),
+    )
 
 
 def test_syscall_failures_during_lock_loss():
@@ -96,8 +116,11 @@ def test_syscall_failures_during_lock_loss():
 
 
 def test_syscall_failures_after_the_supervisor_is_killed():
-    each_call_fails(LOST, "the supervisor process was killed",
-                    lambda redis, job: os.kill(supervisor_of(redis), signal.SIGKILL))
+    each_call_fails(
+        LOST,
+        "the supervisor process was killed",
+        lambda redis, job: os.kill(supervisor_of(redis), signal.SIGKILL),
+    )
 
 
 def test_job_does_not_start_after_the_lock_expired(redis, top):
@@ -105,9 +128,17 @@ def test_job_does_not_start_after_the_lock_expired(redis, top):
     calls, mark = os.path.join(top, "calls"), os.path.join(top, "mark")
 
     def run(fails=""):
-        return started(redis, "run", "--lease", "2s", "k", "--", "touch", mark,
-                       env=environment(redis, LD_PRELOAD=SHIM, PAWL_CALLS=calls,
-                                       PAWL_CALL_FAILS=fails))
+        return started(
+            redis,
+            "run",
+            "--lease",
+            "2s",
+            "k",
+            "--",
+            "touch",
+            mark,
+            env=environment(redis, LD_PRELOAD=SHIM, PAWL_CALLS=calls, PAWL_CALL_FAILS=fails),
+        )
 
     with run() as whole:
         assert whole.wait(10) == 0
@@ -144,8 +175,10 @@ def test_job_starts_once_a_new_lock_is_confirmed(redis, top):
 
     shim = shutil.copy(os.path.join(BUILD, "tests", "lib", "libclock_shim.so"), top)
     env = environment(redis, LD_PRELOAD=shim, PAWL_CLOCK_FILE=str(clock))
-    with JumpDuringAcquire(redis.socket) as proxy, started(
-            redis, "run", "--url", proxy.url, "job-lock", "--", "echo", "ran", env=env) as run:
+    with (
+        JumpDuringAcquire(redis.socket) as proxy,
+        started(redis, "run", "--url", proxy.url, "job-lock", "--", "echo", "ran", env=env) as run,
+    ):
         out, err = run.communicate(timeout=60)
     assert (run.returncode, out) == (0, b"ran\n"), err
 
@@ -153,10 +186,21 @@ def test_job_starts_once_a_new_lock_is_confirmed(redis, top):
 def test_job_is_killed_if_the_supervisor_hangs_right_after_the_fork(redis, top):
     calls, pids = os.path.join(top, "calls"), os.path.join(top, "pids")
     # The supervisor calls setpgid() for itself, for the group leader and then for the job.
-    env = environment(redis, LD_PRELOAD=SHIM, PAWL_CALLS=calls,
-                      PAWL_CALL_FAILS="0.1 setpgid 3 stop")
-    with started(redis, "run", "--lease", "3s", "k", "--", "sh", "-c",
-                 f"echo $$ >{pids}; exec sleep 300", env=env) as run:
+    env = environment(
+        redis, LD_PRELOAD=SHIM, PAWL_CALLS=calls, PAWL_CALL_FAILS="0.1 setpgid 3 stop"
+    )
+    with started(
+        redis,
+        "run",
+        "--lease",
+        "3s",
+        "k",
+        "--",
+        "sh",
+        "-c",
+        f"echo $$ >{pids}; exec sleep 300",
+        env=env,
+    ) as run:
         await_true(lambda: read_file(pids), "the job starts")
         await_true(lambda: not held(redis), "the lease expires")
         assert not alive(int(read_file(pids))), "the job ran without the lock"

@@ -1,18 +1,39 @@
 """pawl run on a terminal: Ctrl-C, Ctrl-Z, fg, bg, reading, closing it."""
+
 import os
 import signal
 import termios
 
 from cases import skip_unless_permitted
-from clitest import (PAWL, Redis, Terminal, alive, await_renewals, await_text, await_true,
-                     environment, folder, held, supervisor_of, parent_of, queued, read_file,
-                     started, state_of)
+from clitest import (
+    PAWL,
+    Redis,
+    Terminal,
+    alive,
+    await_renewals,
+    await_text,
+    await_true,
+    environment,
+    folder,
+    held,
+    supervisor_of,
+    parent_of,
+    queued,
+    read_file,
+    started,
+    state_of,
+)
 from test_run_signals import RECORDER
 
 
 def shell_on(redis):
-    shell = Terminal("bash", "--norc", "--noprofile", "-i",
-                     env=environment(redis, PS1="ready> ", TERM="xterm", PAWL=PAWL))
+    shell = Terminal(
+        "bash",
+        "--norc",
+        "--noprofile",
+        "-i",
+        env=environment(redis, PS1="ready> ", TERM="xterm", PAWL=PAWL),
+    )
     shell.await_text("ready> ")
     return shell
 
@@ -42,8 +63,9 @@ def test_ctrl_c_ends_job_and_script(redis):
     """Bash continues a loop unless the command was killed by SIGINT."""
     with shell_on(redis) as shell:
         with folder() as top:
-            shell.type(f"for i in 1 2; do $PAWL run k -- sh -c 'echo $$ >{top}/in; exec sleep 60'; "
-                       "done\n")
+            shell.type(
+                f"for i in 1 2; do $PAWL run k -- sh -c 'echo $$ >{top}/in; exec sleep 60'; done\n"
+            )
             await_text(f"{top}/in")
             shell.type("\x03")
             shell.await_text("ready> ")
@@ -55,8 +77,10 @@ def test_ctrl_c_ends_job_and_script(redis):
 def test_ctrl_c_during_startup_is_not_lost():
     """Before, while and after the job is started; none may be lost."""
     for _ in range(20):
-        with Redis() as redis, Terminal(PAWL, "run", "k", "--", "sleep", "60",
-                                        env=environment(redis)) as run:
+        with (
+            Redis() as redis,
+            Terminal(PAWL, "run", "k", "--", "sleep", "60", env=environment(redis)) as run,
+        ):
             await_true(lambda: held(redis), "held")
             run.type("\x03")
             assert run.end(5) == -signal.SIGINT
@@ -117,7 +141,9 @@ def test_ctrl_z_while_the_job_is_being_started(redis, top):
         shell.await_text("Stopped")
         shell.type("fg\n")
         shell.await_text(f"sh {top}/start")
-        await_true(lambda: "sleep" in read_file(f"/proc/{read_file(children).strip()}/comm"), "runs")
+        await_true(
+            lambda: "sleep" in read_file(f"/proc/{read_file(children).strip()}/comm"), "runs"
+        )
         shell.type("\x03")
         await_true(lambda: not held(redis), "ended")
 
@@ -190,8 +216,7 @@ def test_reading_the_terminal_in_a_pid_namespace(redis):
     """The inherited process group has no ID inside the namespace."""
     skip_unless_permitted("unshare", "--pid", "--fork", "--mount-proc", "true")
     inside = ("unshare", "--fork", "--pid", "--mount-proc", PAWL, "run", "k", "--")
-    with Terminal(*inside, "sh", "-c", "read line; echo got $line",
-                  env=environment(redis)) as run:
+    with Terminal(*inside, "sh", "-c", "read line; echo got $line", env=environment(redis)) as run:
         run.type("it\n")
         run.await_text("got it")
         assert run.end() == 0 and not held(redis)
@@ -210,8 +235,9 @@ def test_a_closed_terminal_ends_the_job():
                 terminal = shell_on(redis)
                 terminal.type(f"$PAWL run k -- sh -c '{line}'\n")
             else:
-                terminal = Terminal(PAWL, "run", "k", "--", "sh", "-c", line,
-                                    env=environment(redis))
+                terminal = Terminal(
+                    PAWL, "run", "k", "--", "sh", "-c", line, env=environment(redis)
+                )
             pid = int(await_text(f"{top}/pid"))
             os.close(terminal.fd)
             await_true(lambda: not alive(pid) and not held(redis), "exit and release", 5)
@@ -223,8 +249,10 @@ def test_terminal_is_restored_after_the_job_is_killed(redis, top):
     with shell_on(redis) as shell:
         for job in ("sh -c 'stty -echo -icanon; sleep 60'", "bash --norc -i"):
             with open(f"{top}/script", "w", encoding="utf-8") as script:
-                script.write(f"$PAWL run --lease 500ms --max-hold 500ms k -- {job}\n"
-                             "read -p 'name? ' name; echo \"name=$name\"\n")
+                script.write(
+                    f"$PAWL run --lease 500ms --max-hold 500ms k -- {job}\n"
+                    "read -p 'name? ' name; echo \"name=$name\"\n"
+                )
             shell.type(f"sh {top}/script\n")
             shell.await_text("name? ")
             modes = termios.tcgetattr(shell.fd)[3]
@@ -237,8 +265,10 @@ def test_terminal_is_restored_after_the_job_is_killed(redis, top):
 def test_pager_keeps_its_terminal_modes_after_the_job_is_killed(redis, top):
     with shell_on(redis) as shell:
         with open(f"{top}/pager", "w", encoding="utf-8") as pager:
-            pager.write(f"read pid; stty -echo -icanon </dev/tty; echo $pid >{top}/pid; cat\n"
-                        "read key </dev/tty; stty sane </dev/tty\n")
+            pager.write(
+                f"read pid; stty -echo -icanon </dev/tty; echo $pid >{top}/pid; cat\n"
+                "read key </dev/tty; stty sane </dev/tty\n"
+            )
         shell.type(f"$PAWL run k -- sh -c 'echo $$; exec sleep 60' | sh {top}/pager\n")
         pid = int(await_text(f"{top}/pid"))
         front = parent_of(supervisor_of(redis))
@@ -251,6 +281,16 @@ def test_pager_keeps_its_terminal_modes_after_the_job_is_killed(redis, top):
 
 
 def test_inherited_alarm_reaches_the_job(redis):
-    with Terminal("perl", "-e", "alarm 1; exec @ARGV", PAWL, "run", "k", "--", "sleep", "60",
-                  env=environment(redis)) as run:
+    with Terminal(
+        "perl",
+        "-e",
+        "alarm 1; exec @ARGV",
+        PAWL,
+        "run",
+        "k",
+        "--",
+        "sleep",
+        "60",
+        env=environment(redis),
+    ) as run:
         assert run.end(10) == 128 + signal.SIGALRM

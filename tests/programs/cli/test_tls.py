@@ -1,10 +1,22 @@
 """CLI connections over TLS."""
+
 import os
 import socket
 import subprocess
 
-from clitest import (PAWL, UNREACHABLE, USAGE, Redis, await_renewals, await_true, environment,
-                     free_port, held, pawl, started)
+from clitest import (
+    PAWL,
+    UNREACHABLE,
+    USAGE,
+    Redis,
+    await_renewals,
+    await_true,
+    environment,
+    free_port,
+    held,
+    pawl,
+    started,
+)
 
 # A permissive system configuration, so that only pawl can reject old protocols.
 WEAK = """openssl_conf = main
@@ -21,10 +33,29 @@ CipherString = ALL:@SECLEVEL=0
 def certificate(top, name):
     """Create a self-signed certificate. Return its path without the extension."""
     path = os.path.join(top, name)
-    subprocess.run(["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "2",
-                    "-subj", "/CN=" + name, "-addext", f"subjectAltName=DNS:{name}",
-                    "-keyout", path + ".key", "-out", path + ".crt"], check=True,
-                   stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    subprocess.run(
+        [
+            "openssl",
+            "req",
+            "-x509",
+            "-newkey",
+            "rsa:2048",
+            "-nodes",
+            "-days",
+            "2",
+            "-subj",
+            "/CN=" + name,
+            "-addext",
+            f"subjectAltName=DNS:{name}",
+            "-keyout",
+            path + ".key",
+            "-out",
+            path + ".crt",
+        ],
+        check=True,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,
+    )
     return path
 
 
@@ -32,9 +63,18 @@ class TlsRedis(Redis):
     def __init__(self, cert, *words):
         super().__init__(*words)
         self.tls_port = free_port()
-        self.argv += ["--tls-port", str(self.tls_port), "--tls-cert-file", cert + ".crt",
-                      "--tls-key-file", cert + ".key", "--tls-ca-cert-file", cert + ".crt",
-                      "--tls-auth-clients", "no"]
+        self.argv += [
+            "--tls-port",
+            str(self.tls_port),
+            "--tls-cert-file",
+            cert + ".crt",
+            "--tls-key-file",
+            cert + ".key",
+            "--tls-ca-cert-file",
+            cert + ".crt",
+            "--tls-auth-clients",
+            "no",
+        ]
 
 
 def accepted(redis, *options, **env):
@@ -42,8 +82,12 @@ def accepted(redis, *options, **env):
     env = environment(f"rediss://localhost:{redis.tls_port}", **env)
     found = []
     for command in (["ls"], ["show", "k"]):
-        done = subprocess.run([PAWL, *command, "--connect-timeout",
-                               "2s", *options], env=env, capture_output=True, check=False)
+        done = subprocess.run(
+            [PAWL, *command, "--connect-timeout", "2s", *options],
+            env=env,
+            capture_output=True,
+            check=False,
+        )
         found.append(done.returncode in (0, 1))
         assert found[-1] or b"TLS" in done.stderr or b"certificate" in done.stderr, done
     assert found[0] == found[1], (options, found)
@@ -62,19 +106,30 @@ def test_only_a_valid_certificate_is_accepted(top):
         assert half.code == USAGE and "--key-file" in half.err, half
     with TlsRedis(other) as redis:
         assert not accepted(redis, "--ca-file", other + ".crt")
-        assert accepted(redis, "--ca-file", other + ".crt", "--server-name",
-                        "elsewhere.example")
+        assert accepted(redis, "--ca-file", other + ".crt", "--server-name", "elsewhere.example")
 
 
 def test_certificate_from_a_pipe_survives_a_reconnect(top):
     """--ca-file <(...) can be read only once."""
     cert = certificate(top, "localhost")
-    with TlsRedis(cert) as redis, \
-            subprocess.Popen(["cat", cert + ".crt"], stdout=subprocess.PIPE) as cat:
+    with (
+        TlsRedis(cert) as redis,
+        subprocess.Popen(["cat", cert + ".crt"], stdout=subprocess.PIPE) as cat,
+    ):
         pipe = cat.stdout.fileno()
-        with started(f"rediss://localhost:{redis.tls_port}", "run", "--lease", "3s",
-                     "--ca-file", f"/dev/fd/{pipe}", "k", "--", "sleep", "60",
-                     pass_fds=[pipe]):
+        with started(
+            f"rediss://localhost:{redis.tls_port}",
+            "run",
+            "--lease",
+            "3s",
+            "--ca-file",
+            f"/dev/fd/{pipe}",
+            "k",
+            "--",
+            "sleep",
+            "60",
+            pass_fds=[pipe],
+        ):
             await_true(lambda: held(redis), "the lock")
             redis("CLIENT", "KILL", "TYPE", "normal")
             await_renewals(redis, 2)
@@ -99,9 +154,12 @@ def test_old_protocols_are_refused_though_the_system_allows_them(top):
     os.environ["OPENSSL_CONF"] = config
     try:
         with TlsRedis(good, "--tls-protocols", "TLSv1.1") as redis:
-            plain = subprocess.run(["openssl", "s_client", "-connect",
-                                    f"localhost:{redis.tls_port}"], input=b"", check=False,
-                                   capture_output=True)
+            plain = subprocess.run(
+                ["openssl", "s_client", "-connect", f"localhost:{redis.tls_port}"],
+                input=b"",
+                check=False,
+                capture_output=True,
+            )
             assert b"TLSv1.1" in plain.stdout, plain
             assert not accepted(redis, "--ca-file", good + ".crt")
     finally:

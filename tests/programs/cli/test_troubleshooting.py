@@ -1,4 +1,5 @@
 """Reproduces each mistake in docs/troubleshooting.md and checks the quoted doctor output."""
+
 import contextlib
 import ctypes
 import os
@@ -33,6 +34,7 @@ def expect_output(redis, cause, *args):
         nonlocal done
         done = pawl(redis, "doctor", *args)
         return all(re.search("^ *" + text, done.out, re.M) for text in wanted)
+
     try:
         await_true(printed, cause)
     except AssertionError:
@@ -64,8 +66,9 @@ def test_acquire_and_release_mistakes(redis):
     with held(redis, "order:2"):
         redis("DEL", "order:2")
         expect_output(redis, "Deleted lock", "order:2")
-    with started(redis, "run", "order:3", "--", PAWL, "run", "--new-owner", "order:3",
-                 "--", "true"):
+    with started(
+        redis, "run", "order:3", "--", PAWL, "run", "--new-owner", "order:3", "--", "true"
+    ):
         expect_output(redis, "Self-deadlock", "order:3")
 
 
@@ -73,8 +76,7 @@ def test_missed_release(redis):
     with held(redis, "--lease", "300ms", "order:1"):
         owner = redis_format.owners(redis, "order:1")[0]
         for _ in range(25):
-            assert pawl(redis, "acquire", "--lease", "200ms", "--owner", owner,
-                        "order:1").code == 0
+            assert pawl(redis, "acquire", "--lease", "200ms", "--owner", owner, "order:1").code == 0
         expect_output(redis, "Missed release", "order:1")
 
 
@@ -96,8 +98,7 @@ def test_lease_mistakes(redis):
         os.kill(supervisor, signal.SIGKILL)
         run.wait(10)
         expect_output(redis, "Crashed holder", "order:3")
-    with started(redis, "hold", "--for-pid", str(os.getpid()), "--lease", "8s",
-                 "order:4") as hold:
+    with started(redis, "hold", "--for-pid", str(os.getpid()), "--lease", "8s", "order:4") as hold:
         await_true(lambda: redis("EXISTS", "order:4"), "held")
         os.kill(hold.pid, signal.SIGSTOP)
         expect_output(redis, "No renewal", "order:4")
@@ -108,11 +109,11 @@ def test_diagnoses_clock_steps(top):
     shim = os.path.join(BUILD, "tests", "lib", "libclock_shim.so")
     path = os.path.join(top, "clock")
     with open(path, "wb") as out:
-        out.write(bytes(ctypes.c_int64(90 * 10 ** 9)))
+        out.write(bytes(ctypes.c_int64(90 * 10**9)))
     with Redis(env={"LD_PRELOAD": shim, "PAWL_CLOCK_FILE": path}) as redis:
         expect_output(redis, "Clock step")
         with open(path, "r+b") as out:
-            out.write(bytes(ctypes.c_int64(-90 * 10 ** 9)))
+            out.write(bytes(ctypes.c_int64(-90 * 10**9)))
         assert re.search("clock is [0-9]+ ms behind this host", pawl(redis, "doctor").out)
 
 
@@ -150,6 +151,7 @@ def test_high_latency():
         def delay():
             while slow:
                 redis("DEBUG", "SLEEP", "0.11")
+
         thread = threading.Thread(target=delay)
         thread.start()
         try:

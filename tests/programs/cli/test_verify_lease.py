@@ -1,4 +1,5 @@
 """pawl lease and pawl verify."""
+
 import json
 import signal
 
@@ -17,8 +18,12 @@ def test_verify_passes_on_a_healthy_store(redis):
 
 def test_verify_detects_overlapping_holders():
     # A hold outlasts a waiter's heartbeat interval, so the waiter finds the deleted lock free.
-    with Redis() as redis, started(redis, "verify", "--clients", "4", "--seconds", "2", "--hold",
-                                   "1s", "--json", "k") as verify:
+    with (
+        Redis() as redis,
+        started(
+            redis, "verify", "--clients", "4", "--seconds", "2", "--hold", "1s", "--json", "k"
+        ) as verify,
+    ):
         while verify.poll() is None:
             redis("DEL", "k")
         report = json.loads(verify.stdout.read())
@@ -68,8 +73,9 @@ def test_lease_from_sampled_holds(redis):
         done = pawl(redis, "lease", "--for", "1500ms", "--every", "50ms", "--json", "k")
     report = json.loads(done.out)
     assert done.code == 0 and report["holds"] == 1 and report["open"] == 0, report
-    assert 600 < report["p99_ms"] < 1200 and report["lease_ms"] == 3000 or \
-        report["lease_ms"] == 2000, report
+    assert (
+        600 < report["p99_ms"] < 1200 and report["lease_ms"] == 3000 or report["lease_ms"] == 2000
+    ), report
     assert report["takeover_ms"] == report["lease_ms"] > report["outage_ms"]
     assert pawl(redis, "lease", "--for", "100ms", "--every", "60s", "k", seconds=5).code == 1
 
@@ -77,9 +83,11 @@ def test_lease_from_sampled_holds(redis):
 def test_lease_sampling_survives_a_restart(redis):
     assert pawl(redis, "acquire", "--lease", "1h", "k").code == 0
     with started(redis, "lease", "--for", "3s", "--every", "50ms", "--json", "*") as lease:
+
         def has_scanned():
             stats = redis("INFO", "commandstats")
             return b"cmdstat_scan:" in stats and b"cmdstat_scan:calls=1," not in stats
+
         await_true(has_scanned, "a complete scan")
         redis.kill()
         redis.start()
@@ -88,8 +96,10 @@ def test_lease_sampling_survives_a_restart(redis):
 
 
 def test_lease_from_metrics():
-    text = "".join(f'pawld_hold_seconds_bucket{{le="{le}"}} {n}\n'
-                   for le, n in (("0.1", 50), ("1", 99), ("10", 100), ("+Inf", 100)))
+    text = "".join(
+        f'pawld_hold_seconds_bucket{{le="{le}"}} {n}\n'
+        for le, n in (("0.1", 50), ("1", 99), ("10", 100), ("+Inf", 100))
+    )
     done = pawl(None, "lease", "--metrics", "-", "--json", stdin=text.encode())
     report = json.loads(done.out)
     assert done.code == 0 and report["holds"] == 100, done

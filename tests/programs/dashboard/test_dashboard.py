@@ -1,4 +1,5 @@
 """pawl-dashboard on real stores: the API, access control, and the page in Chromium."""
+
 import contextlib
 import http.client
 import json
@@ -37,9 +38,12 @@ class Dashboard(Member):
     def __init__(self, folder, url, *options, interval="100ms", config=os.devnull):
         self.port = free_port()
         store = ["--url", url] if url else []
-        super().__init__([PROGRAM, *store, "--port", self.port, "--interval", interval, *options],
-                         folder / "dashboard.log", lambda: self.get("/"),
-                         {"PAWL_URL": "", "PAWL_PREFIX": "", "PAWL_CONFIG": str(config)})
+        super().__init__(
+            [PROGRAM, *store, "--port", self.port, "--interval", interval, *options],
+            folder / "dashboard.log",
+            lambda: self.get("/"),
+            {"PAWL_URL": "", "PAWL_PREFIX": "", "PAWL_CONFIG": str(config)},
+        )
 
     def __exit__(self, *_):
         process = self.process
@@ -59,9 +63,26 @@ class Dashboard(Member):
 @contextlib.contextmanager
 def job(url, name, label, *options):
     """A process that waits for a lock and holds it. It prints a line when it gets the lock."""
-    with subprocess.Popen([f"{BUILD}/bin/pawl", "run", "--url", url, "--wait", "2m", "--label",
-                           label, *options, name, "--", "sh", "-c", "echo; exec cat"],
-                          stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+    with subprocess.Popen(
+        [
+            f"{BUILD}/bin/pawl",
+            "run",
+            "--url",
+            url,
+            "--wait",
+            "2m",
+            "--label",
+            label,
+            *options,
+            name,
+            "--",
+            "sh",
+            "-c",
+            "echo; exec cat",
+        ],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+    ) as process:
         try:
             yield process
         finally:
@@ -69,10 +90,15 @@ def job(url, name, label, *options):
 
 
 def add_foreign_locks(redis, count):
-    redis("EVAL", """for i = 1, ARGV[1] do
+    redis(
+        "EVAL",
+        """for i = 1, ARGV[1] do
         local name = string.format('bulk:%05d', i)
         redis.call('HSET', name, '8743c9c0-0795-4907-87fd-6c719a6b4586:1', 1)
-        redis.call('EXPIRE', name, 600) end""", 0, count)
+        redis.call('EXPIRE', name, 600) end""",
+        0,
+        count,
+    )
 
 
 @pytest.mark.slow
@@ -89,8 +115,11 @@ def test_modes_queue_and_metrics(redis, tmp_path):
     with job(redis.url, b"cron\xff\n", "done", "--min-hold=2m") as process:
         process.communicate()
     with Dashboard(tmp_path, redis.url) as board, contextlib.ExitStack() as jobs:
-        for arguments in (("doc", "r1", "--shared"), ("doc", "r2", "--shared"),
-                          ("pool", "permit", "--limit=3")):
+        for arguments in (
+            ("doc", "r1", "--shared"),
+            ("doc", "r2", "--shared"),
+            ("pool", "permit", "--limit=3"),
+        ):
             jobs.enter_context(job(redis.url, *arguments)).stdout.readline()
         jobs.enter_context(job(redis.url, "doc", "writer"))
         until(lambda: board.api("locks?contended=1")["matched"] == 1)
@@ -100,8 +129,12 @@ def test_modes_queue_and_metrics(redis, tmp_path):
         assert [(w["owner"][33:], w["mode"]) for w in doc["waiters"]] == [("writer", "exclusive")]
         assert (pool["mode"], pool["limit"]) == ("semaphore", 3)
         assert board.api("locks?q=PERMIT")["matched"] == 1
-        assert {"pawl_store_up 1", "pawl_store_locks 3", "pawl_store_holders 4",
-                "pawl_store_waiters 1"} <= set(board.get("/metrics")[1].splitlines())
+        assert {
+            "pawl_store_up 1",
+            "pawl_store_locks 3",
+            "pawl_store_holders 4",
+            "pawl_store_waiters 1",
+        } <= set(board.get("/metrics")[1].splitlines())
 
 
 def test_stuck_holders_come_first_with_the_verdicts_of_ls(redis, tmp_path):
@@ -145,7 +178,7 @@ def test_idle_connections_keep_nobody_out(redis, tmp_path):
     with Dashboard(tmp_path, redis.url) as board, contextlib.ExitStack() as idle:
         for i in range(600):
             connection = idle.enter_context(socket.create_connection(("127.0.0.1", board.port)))
-            connection.sendall(b"GET / HTTP/1.1\r\n"[:i % 17])
+            connection.sendall(b"GET / HTTP/1.1\r\n"[: i % 17])
         assert board.get("/api/locks")[0] == 200
 
 
@@ -202,21 +235,37 @@ def test_token_protects_all_data(redis, tmp_path):
             assert board.get(path, Authorization=f"Bearer {TOKEN}", Host="a.example")[0] == 200
 
 
-@pytest.mark.parametrize("option, message", [
-    ("--bind=0.0.0.0", "requires --token-file"), ("--bind=::", "requires --token-file"),
-    ("--token-file=/dev/null", "16 to 256"), ("--port=65536", "0 to 65535"),
-    ("--interval=1", "100ms"), ("--url", "needs a value"), ("--token=x", "--token-file")])
+@pytest.mark.parametrize(
+    "option, message",
+    [
+        ("--bind=0.0.0.0", "requires --token-file"),
+        ("--bind=::", "requires --token-file"),
+        ("--token-file=/dev/null", "16 to 256"),
+        ("--port=65536", "0 to 65535"),
+        ("--interval=1", "100ms"),
+        ("--url", "needs a value"),
+        ("--token=x", "--token-file"),
+    ],
+)
 def test_invalid_setting(option, message):
-    done = subprocess.run([PROGRAM, option], env=environment("redis://127.0.0.1:1"),
-                          capture_output=True, text=True, check=False)
+    done = subprocess.run(
+        [PROGRAM, option],
+        env=environment("redis://127.0.0.1:1"),
+        capture_output=True,
+        text=True,
+        check=False,
+    )
     assert done.returncode == 2 and message in done.stderr
 
 
 @pytest.mark.slow
 def test_page(redis, tmp_path):
     (tmp_path / "token").write_text(TOKEN)
-    with Dashboard(tmp_path, redis.url, "--token-file", tmp_path / "token") as board, \
-            chromium() as driver:
+    with (
+        Dashboard(tmp_path, redis.url, "--token-file", tmp_path / "token") as board,
+        chromium() as driver,
+    ):
+
         def find(selector):
             return driver.find_element("css selector", selector)
 
@@ -231,8 +280,13 @@ def test_page(redis, tmp_path):
             shows("#locks", HOSTILE)
             with job(redis.url, HOSTILE, "<img src=waiter>"):
                 find("#locks a").click()
-                for text in (HOSTILE, "<img src=holder>", "<img src=waiter>", "healthy",
-                             "pawl break --token"):
+                for text in (
+                    HOSTILE,
+                    "<img src=holder>",
+                    "<img src=waiter>",
+                    "healthy",
+                    "pawl break --token",
+                ):
                     shows("#detail", text)
                 assert not driver.find_elements("tag name", "img")
         write_lock_of_newer_format(redis, "newer")

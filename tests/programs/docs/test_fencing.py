@@ -1,4 +1,5 @@
 """Runs the statements and scripts of the fencing guide."""
+
 import contextlib
 import ctypes
 import re
@@ -50,18 +51,22 @@ def test_sqlite():
 
 @pytest.mark.slow
 def test_postgresql():
-    with stores.create("postgres") as server, \
-            contextlib.closing(psycopg2.connect(server.url)) as database:
+    with (
+        stores.create("postgres") as server,
+        contextlib.closing(psycopg2.connect(server.url)) as database,
+    ):
         assert_stale_holder_is_rejected(database.cursor(), "postgresql")
 
 
-@pytest.mark.parametrize("number, dialect",
-                         enumerate(["sqlite", "postgresql", "mysql", "sqlserver"]))
+@pytest.mark.parametrize(
+    "number, dialect", enumerate(["sqlite", "postgresql", "mysql", "sqlserver"])
+)
 def test_library_returns_the_same_statements(number, dialect):
     fence_sql = ctypes.CDLL(f"{BUILD}/src/libpawl.so").pawl_fence_sql
     fence_sql.restype = ctypes.c_char_p
     assert [statement.split() for statement in statements(dialect)] == [
-        fence_sql(number, statement).decode().rstrip(";").split() for statement in range(3)]
+        fence_sql(number, statement).decode().rstrip(";").split() for statement in range(3)
+    ]
 
 
 def test_redis(redis):

@@ -8,6 +8,7 @@ The words after a code fence select the check. Every C block needs one.
   sh redis        run each redis-cli command, on one server per page
   sh pawl         run with PAWL_URL set; a comment "# => TEXT" names a line of the output
 """
+
 import contextlib
 import os
 import re
@@ -29,10 +30,16 @@ LINK = re.compile(r"\]\(([^)\s]+)\)")
 
 def find_pages():
     for folder, subfolders, names in os.walk(SOURCE):
-        subfolders[:] = [name for name in subfolders if name not in ("node_modules", "subprojects")
-                         and not name.startswith((".", "build"))]
-        yield from (os.path.relpath(os.path.join(folder, name), SOURCE)
-                    for name in names if name.endswith(".md"))
+        subfolders[:] = [
+            name
+            for name in subfolders
+            if name not in ("node_modules", "subprojects") and not name.startswith((".", "build"))
+        ]
+        yield from (
+            os.path.relpath(os.path.join(folder, name), SOURCE)
+            for name in names
+            if name.endswith(".md")
+        )
 
 
 PAGES = sorted(find_pages())
@@ -46,8 +53,11 @@ def read(page):
 
 def blocks(page, *tags):
     """(tags, code) for each code block whose fence starts with the given tags."""
-    return [(fence.split(), code) for fence, code in BLOCK.findall(read(page))
-            if tuple(fence.split()[:len(tags)]) == tags]
+    return [
+        (fence.split(), code)
+        for fence, code in BLOCK.findall(read(page))
+        if tuple(fence.split()[: len(tags)]) == tags
+    ]
 
 
 def prose(page):
@@ -56,20 +66,35 @@ def prose(page):
 
 def anchors(page):
     """The anchors that GitHub generates for the page's headings."""
-    titles = (re.sub(r"\[([^\]]*)\]\([^)]*\)", r"\1", title).strip().lower()
-              for _, title in HEADING.findall(prose(page)))
+    titles = (
+        re.sub(r"\[([^\]]*)\]\([^)]*\)", r"\1", title).strip().lower()
+        for _, title in HEADING.findall(prose(page))
+    )
     return {re.sub(r"[^\w\- ]", "", title).replace(" ", "-") for title in titles}
 
 
-@pytest.mark.parametrize("tags, code", [
-    pytest.param(*block, id=f"{page}-{number}")
-    for page in ORIGINALS for number, block in enumerate(blocks(page, "c"), 1)])
+@pytest.mark.parametrize(
+    "tags, code",
+    [
+        pytest.param(*block, id=f"{page}-{number}")
+        for page in ORIGINALS
+        for number, block in enumerate(blocks(page, "c"), 1)
+    ],
+)
 def test_c_example(tags, code, redis, tmp_path):
     assert "program" in tags or "unit" in tags
     source, output = tmp_path / "example.c", tmp_path / "example"
     source.write_text(code, "utf-8")
-    command = [*shlex.split(os.environ.get("CC", "cc")), *FLAGS, f"-I{SOURCE}/include",
-               "-iquote", f"{SOURCE}/src", source, "-o", output]
+    command = [
+        *shlex.split(os.environ.get("CC", "cc")),
+        *FLAGS,
+        f"-I{SOURCE}/include",
+        "-iquote",
+        f"{SOURCE}/src",
+        source,
+        "-o",
+        output,
+    ]
     if "program" in tags:
         command += [f"-L{BUILD}/src", f"-Wl,-rpath,{BUILD}/src", "-lpawl", "-pthread"]
     else:
@@ -84,7 +109,7 @@ def test_sql_examples(page):
     with contextlib.closing(sqlite3.connect(":memory:")) as database:
         for _, code in blocks(page, "sql", "sqlite"):
             for statement in filter(str.strip, code.split(";")):
-                database.execute(statement, ("resource", 1, "owner")[:statement.count("?")])
+                database.execute(statement, ("resource", 1, "owner")[: statement.count("?")])
 
 
 @pytest.mark.parametrize("page", [page for page in ORIGINALS if blocks(page, "sh", "redis")])
@@ -92,16 +117,25 @@ def test_redis_cli_examples(page, redis):
     lines = [line for _, code in blocks(page, "sh", "redis") for line in code.splitlines()]
     for program, *args in filter(None, (shlex.split(line, comments=True) for line in lines)):
         assert program == "redis-cli"
-        subprocess.run([find_program(program, "valkey-cli"), "-e", "-s", redis.socket, *args],
-                       check=True)
+        subprocess.run(
+            [find_program(program, "valkey-cli"), "-e", "-s", redis.socket, *args], check=True
+        )
 
 
-@pytest.mark.parametrize("code", [
-    pytest.param(code, id=f"{page}-{number}")
-    for page in ORIGINALS for number, (_, code) in enumerate(blocks(page, "sh", "pawl"), 1)])
+@pytest.mark.parametrize(
+    "code",
+    [
+        pytest.param(code, id=f"{page}-{number}")
+        for page in ORIGINALS
+        for number, (_, code) in enumerate(blocks(page, "sh", "pawl"), 1)
+    ],
+)
 def test_shell_example(code, redis, tmp_path):
-    env = {"PATH": f"{BUILD}/bin:{os.environ['PATH']}", "PAWL_URL": redis.url,
-           "HOME": str(tmp_path)}
+    env = {
+        "PATH": f"{BUILD}/bin:{os.environ['PATH']}",
+        "PAWL_URL": redis.url,
+        "HOME": str(tmp_path),
+    }
     script = code.replace("redis://localhost", shlex.quote(redis.url))
     output = subprocess.check_output(["sh", "-ec", script], env=env, text=True)
     assert set(re.findall(r"# => (.+)", code)) <= set(output.splitlines())
@@ -109,7 +143,9 @@ def test_shell_example(code, redis, tmp_path):
 
 def test_readme_shows_the_csharp_examples_of_the_binding_page():
     examples = blocks("README.md", "csharp")
-    assert examples and all(code in blocks("docs/bindings/dotnet.md", "csharp") for code in examples)
+    assert examples and all(
+        code in blocks("docs/bindings/dotnet.md", "csharp") for code in examples
+    )
 
 
 @pytest.mark.parametrize("page", PAGES)
@@ -136,8 +172,14 @@ def test_translation_has_the_same_code_sections_and_tables(page):
 
 
 def test_protocol_page_has_a_section_for_each_script():
-    scripts = {path.stem for path in Path(SOURCE, "src/backend/redis/protocol/lua").glob("*.lua")
-               if not path.name.endswith(".inc.lua")}
+    scripts = {
+        path.stem
+        for path in Path(SOURCE, "src/backend/redis/protocol/lua").glob("*.lua")
+        if not path.name.endswith(".inc.lua")
+    }
     text = read("docs/protocol.md").split("\n## Scripts\n")[1].split("\n## ")[0]
-    assert scripts == {name for title in re.findall(r"^### (.+)$", text, re.M)
-                       for name in title.lower().split(", ")}
+    assert scripts == {
+        name
+        for title in re.findall(r"^### (.+)$", text, re.M)
+        for name in title.lower().split(", ")
+    }

@@ -1,4 +1,5 @@
 """Fixtures for the order service."""
+
 import contextlib
 import itertools
 

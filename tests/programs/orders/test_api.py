@@ -1,4 +1,5 @@
 """Request parsing, replies, the OpenAPI document and the demo page."""
+
 import json
 import os
 import re
@@ -15,28 +16,37 @@ from stores.base import free_port
 
 def test_accepts_what_aspnet_core_accepts(start):
     service = start()
-    for body in ['{"OrderId":"1","UserId":"u"}',
-                 '{"orderId":"2","userId":"u","extra":[99999999999999999999,"\\u0000"]}',
-                 '{"orderId":"3","userId":"u","sku":null,"quantity":null}',
-                 '{"orderId":"订单4","userId":"a@example.com"}',
-                 '\ufeff{"orderId":"5","userId":"u"}',
-                 '{"orderId":"6","userId":"u","quantity":"2"}',
-                 json.dumps({"orderId": "{a}/b %s'+?", "userId": "长" * 42})]:
+    for body in [
+        '{"OrderId":"1","UserId":"u"}',
+        '{"orderId":"2","userId":"u","extra":[99999999999999999999,"\\u0000"]}',
+        '{"orderId":"3","userId":"u","sku":null,"quantity":null}',
+        '{"orderId":"订单4","userId":"a@example.com"}',
+        '\ufeff{"orderId":"5","userId":"u"}',
+        '{"orderId":"6","userId":"u","quantity":"2"}',
+        json.dumps({"orderId": "{a}/b %s'+?", "userId": "长" * 42}),
+    ]:
         reply = service.request("POST", SUBMIT, body.encode())
         assert reply.outcome == "created", body
         stored = service.get("/api/order/" + urllib.parse.quote(reply.json["orderId"], safe=""))
         assert stored.json.items() <= reply.json.items()
     assert service.stock() == 92
-    for path, media in [("/api/Order/Submit", "text/json"), (SUBMIT + "/", "application/x+json"),
-                        (SUBMIT + "?a=1", "Application/JSON; charset=utf-8")]:
+    for path, media in [
+        ("/api/Order/Submit", "text/json"),
+        (SUBMIT + "/", "application/x+json"),
+        (SUBMIT + "?a=1", "Application/JSON; charset=utf-8"),
+    ]:
         chunks = [b'{"orderId":"1",', b'"userId":"u"}']
         assert service.request("POST", path, chunks, {"Content-Type": media}).outcome == "duplicate"
 
 
 def test_invalid_field_is_named(start):
     service = start()
-    for field, values in {"orderId": [None, 1, "", "长" * 43, "a\nb", "a\0b"], "userId": [None, {}],
-                          "sku": ["", True], "quantity": [0, 1001, 1.5, "1x", 10**30, []]}.items():
+    for field, values in {
+        "orderId": [None, 1, "", "长" * 43, "a\nb", "a\0b"],
+        "userId": [None, {}],
+        "sku": ["", True],
+        "quantity": [0, 1001, 1.5, "1x", 10**30, []],
+    }.items():
         for value in values:
             reply = service.submit(1, **{field: value})
             assert (reply.outcome, reply.json["field"]) == ("400 bad_field", field), value
@@ -57,8 +67,10 @@ def test_replies_match_the_openapi_document(start):
         if "$ref" in response:
             response = components["responses"][response["$ref"].split("/")[-1]]
         media = reply.headers.get_content_type()
-        jsonschema.validate(reply.json if "json" in media else reply.body.decode(),
-                            {**response["content"][media]["schema"], "components": components})
+        jsonschema.validate(
+            reply.json if "json" in media else reply.body.decode(),
+            {**response["content"][media]["schema"], "components": components},
+        )
         return reply
 
     for path, operations in document["paths"].items():
@@ -69,16 +81,17 @@ def test_replies_match_the_openapi_document(start):
             reply = service.request(method.upper(), path.format(**values), body)
             assert check(path, reply).status == 200
     for expected, reply in [
-            ("duplicate", service.submit(1001)),
-            ("409 order_conflict", service.submit(1001, userId="other")),
-            ("409 order_conflict", service.submit(1001, quantity=2)),
-            ("409 out_of_stock", service.submit(2, quantity=100)),
-            ("409 sku_unknown", service.submit(2, sku="none")),
-            ("400 bad_field", service.submit("")),
-            ("400 bad_json", service.request("POST", SUBMIT, b'{"\xff')),
-            ("400 bad_json", service.request("POST", SUBMIT)),
-            ("413 body_too_large", service.submit("x" * 70000)),
-            ("415 unsupported_media_type", service.request("POST", SUBMIT, "{}", {}))]:
+        ("duplicate", service.submit(1001)),
+        ("409 order_conflict", service.submit(1001, userId="other")),
+        ("409 order_conflict", service.submit(1001, quantity=2)),
+        ("409 out_of_stock", service.submit(2, quantity=100)),
+        ("409 sku_unknown", service.submit(2, sku="none")),
+        ("400 bad_field", service.submit("")),
+        ("400 bad_json", service.request("POST", SUBMIT, b'{"\xff')),
+        ("400 bad_json", service.request("POST", SUBMIT)),
+        ("413 body_too_large", service.submit("x" * 70000)),
+        ("415 unsupported_media_type", service.request("POST", SUBMIT, "{}", {})),
+    ]:
         assert check(SUBMIT, reply).outcome == expected
     for path, code in [("/api/order/{orderId}", "order"), ("/api/stock/{sku}", "sku")]:
         reply = service.get(path.format(orderId=2, sku="none"))
@@ -91,13 +104,15 @@ def test_replies_match_the_openapi_document(start):
 def test_headers_and_methods(start):
     service = start()
     for header, value, field, expected in [
-            ("Accept-Language", "fr", "message", "提交成功"),
-            ("Accept-Language", "en;q=0.5, zh-CN", "message", "提交成功"),
-            ("Accept-Language", "fr, en-US;q=0.8, zh;q=0.5", "message", "Order submitted"),
-            ("X-Request-Id", "abc-1", "requestId", "abc-1"),
-            ("traceparent", f"00-{'a' * 32}-{'b' * 16}-01", "requestId", "a" * 32)]:
-        reply = service.request("POST", SUBMIT, '{"orderId":"1","userId":"u"}',
-                                {**JSON, header: value})
+        ("Accept-Language", "fr", "message", "提交成功"),
+        ("Accept-Language", "en;q=0.5, zh-CN", "message", "提交成功"),
+        ("Accept-Language", "fr, en-US;q=0.8, zh;q=0.5", "message", "Order submitted"),
+        ("X-Request-Id", "abc-1", "requestId", "abc-1"),
+        ("traceparent", f"00-{'a' * 32}-{'b' * 16}-01", "requestId", "a" * 32),
+    ]:
+        reply = service.request(
+            "POST", SUBMIT, '{"orderId":"1","userId":"u"}', {**JSON, header: value}
+        )
         assert reply.json[field] == expected
         assert reply.headers["X-Request-Id"] == reply.json["requestId"]
     assert service.get(SUBMIT).headers["Allow"] == "POST"
@@ -107,9 +122,14 @@ def test_headers_and_methods(start):
 
 def test_ambiguous_framing_is_rejected(start):
     service = start()
-    for headers in ["Content-Length: 5\r\nContent-Length: 0", "Content-Length : 5",
-                    "Content-Length: 5\r\nTransfer-Encoding: chunked", "Content-Length: +5",
-                    "Transfer-Encoding: gzip", "Host: second"]:
+    for headers in [
+        "Content-Length: 5\r\nContent-Length: 0",
+        "Content-Length : 5",
+        "Content-Length: 5\r\nTransfer-Encoding: chunked",
+        "Content-Length: +5",
+        "Transfer-Encoding: gzip",
+        "Host: second",
+    ]:
         sent = service.send_raw(f"POST {SUBMIT} HTTP/1.1\r\nHost: t\r\n{headers}\r\n\r\n0\r\n\r\n")
         assert read_reply(sent).status == 400, headers
 
@@ -120,6 +140,7 @@ def test_demo_page(start):
     port = free_port()
     instances = [start("--port", port, "--wait-ms=20000") for _ in range(3)]
     with chromium(size=(1120, 800)) as page:
+
         def text(name):
             return page.find_element("id", name).text
 
@@ -132,11 +153,16 @@ def test_demo_page(start):
 
         assert "exactly once" in run_demo(port)
         assert [*map(text, ["created", "duplicates", "concurrent", "stock"])] == [
-            "1", "19", "1", "100 → 99"]
+            "1",
+            "19",
+            "1",
+            "100 → 99",
+        ]
         for lane in page.find_elements("css selector", ".lane:has(.track)"):
             (instance,) = (one for one in instances if one.name == lane.text)
-            assert len(lane.find_elements("css selector", ".request")) == \
-                instance.output().count(" enter ")
+            assert len(lane.find_elements("css selector", ".request")) == instance.output().count(
+                " enter "
+            )
         assert len(page.find_elements("css selector", ".request")) == 20
         assert page.get_log("browser") == []
         if path := os.environ.get("PAWL_SCREENSHOT"):

@@ -1,4 +1,5 @@
 """Each order is created once and stock is never oversold, despite races, pauses and crashes."""
+
 import concurrent.futures
 import contextlib
 import http.client
@@ -46,7 +47,10 @@ def test_flash_sale_does_not_oversell(db, start):
         instances = [start(db, "--stock=hot=5", "--db-busy-ms=20000", *options) for _ in range(2)]
         replies = submit_at_once(instances, [f"{options}{i // 2}" for i in range(200)], sku="hot")
         assert Counter(reply.outcome for reply in replies) == {
-            "created": 5, "duplicate": 5, "409 out_of_stock": 190}
+            "created": 5,
+            "duplicate": 5,
+            "409 out_of_stock": 190,
+        }
         assert instances[0].stock("hot") == 0
 
 
@@ -92,7 +96,8 @@ def check_orders_survive(instances, faults):
             if stop.is_set():
                 return
             acknowledged.append(
-                await_true(lambda: try_submit(instances[number % 2], order), "the order succeeds"))
+                await_true(lambda: try_submit(instances[number % 2], order), "the order succeeds")
+            )
 
     with concurrent.futures.ThreadPoolExecutor(6) as pool:
         customers = pool.map(customer, range(6))
@@ -130,9 +135,12 @@ def test_database_crashes_and_restarts(postgres, start):
     check_orders_survive(instances, [crash_and_recover] * 3)
 
 
-@pytest.mark.parametrize("options, verdict", [
-    ([], "VERIFIED"), (["--unsafe", "--work-ms", "1000"], "OVERSOLD")])
+@pytest.mark.parametrize(
+    "options, verdict", [([], "VERIFIED"), (["--unsafe", "--work-ms", "1000"], "OVERSOLD")]
+)
 def test_verify_script(options, verdict):
     assert verdict in subprocess.check_output(
-        [f"{SOURCE}/examples/orders/verify.sh", *options], text=True,
-        env={**os.environ, "PAWL_ORDERS": PROGRAM})
+        [f"{SOURCE}/examples/orders/verify.sh", *options],
+        text=True,
+        env={**os.environ, "PAWL_ORDERS": PROGRAM},
+    )

@@ -1,4 +1,5 @@
 """Waiting, overload, shutdown, and outages of the lock store and the database."""
+
 import contextlib
 import os
 import resource
@@ -148,10 +149,13 @@ def test_missing_database_is_an_outage(start, tmp_path):
 
 def test_failed_commit_has_an_unknown_outcome(start, tmp_path):
     broken = tmp_path / "broken"
-    service = start(env={
-        "LD_PRELOAD": f"{BUILD}/tests/programs/orders/libsync_shim.so",
-        "PAWL_SYNC_FAILS": str(broken),
-        "ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"})
+    service = start(
+        env={
+            "LD_PRELOAD": f"{BUILD}/tests/programs/orders/libsync_shim.so",
+            "PAWL_SYNC_FAILS": str(broken),
+            "ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0",
+        }
+    )
     broken.touch()
     assert service.submit(1).outcome == "503 outcome_unknown"
     broken.unlink()

@@ -1,4 +1,5 @@
 """Helpers for the packaging tests: commands, files, processes, ports."""
+
 import contextlib
 import http.client
 import json
@@ -16,8 +17,15 @@ from stores.redis import RedisServer  # noqa: F401
 
 def run(*args, ok=True, **kwargs):
     """Run a command and return its output. ok: True must succeed, False must fail, None either."""
-    done = subprocess.run(args, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
-                          stderr=subprocess.STDOUT, text=True, check=False, **kwargs)
+    done = subprocess.run(
+        args,
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        check=False,
+        **kwargs,
+    )
     if ok is not None and (done.returncode == 0) != ok:
         raise AssertionError(f"{' '.join(args)}\nexited with {done.returncode}:\n{done.stdout}")
     return done.stdout
@@ -58,8 +66,12 @@ def fetch(port, path, body=None):
     """Send a GET, or a POST with a JSON body, without a proxy. Return the status and text."""
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=15)
     with contextlib.closing(connection):
-        connection.request("POST" if body else "GET", path, body and json.dumps(body),
-                           {"Content-Type": "application/json"})
+        connection.request(
+            "POST" if body else "GET",
+            path,
+            body and json.dumps(body),
+            {"Content-Type": "application/json"},
+        )
         response = connection.getresponse()
         return response.status, response.read().decode()
 

@@ -1,4 +1,5 @@
 """What can be checked of the Dockerfile and compose.yaml without a container engine."""
+
 import contextlib
 import json
 import os
@@ -33,7 +34,9 @@ def test_source_stage_repairs_line_endings_and_lists_the_packages(tmp_path):
 def test_dependency_layer_has_the_modules_that_it_imports(tmp_path):
     for name in re.findall(r"/src/(tools/dist/\S+)", DOCKERFILE):
         shutil.copy(Path(SOURCE, name), tmp_path)
-    assert "unknown target 'vax'" in run(sys.executable, "-E", "prepare.py", "vax", cwd=tmp_path, ok=False)
+    assert "unknown target 'vax'" in run(
+        sys.executable, "-E", "prepare.py", "vax", cwd=tmp_path, ok=False
+    )
 
 
 def test_ports_are_published_on_loopback_only():
@@ -51,18 +54,32 @@ def test_commands_of_the_services_work(redis, tmp_path):
     dashboard_port = orders_port + 1
 
     def local(text):
-        return (text.replace("0.0.0.0", "127.0.0.1").replace("redis://redis", redis.url)
-                .replace("pawl-dashboard", f"pawl-dashboard --port {dashboard_port}"))
+        return (
+            text.replace("0.0.0.0", "127.0.0.1")
+            .replace("redis://redis", redis.url)
+            .replace("pawl-dashboard", f"pawl-dashboard --port {dashboard_port}")
+        )
 
     with contextlib.ExitStack() as stack:
         for service in filter(lambda service: "build" in service, SERVICES.values()):
-            env = {"PATH": f"{BUILD}/bin:{os.environ['PATH']}", "PAWL_ORDERS_PORT": str(orders_port),
-                   **{name: local(value) for name, value in service["environment"].items()}}
+            env = {
+                "PATH": f"{BUILD}/bin:{os.environ['PATH']}",
+                "PAWL_ORDERS_PORT": str(orders_port),
+                **{name: local(value) for name, value in service["environment"].items()},
+            }
             stack.enter_context(started(*map(local, service["command"]), cwd=tmp_path, env=env))
         await_true(lambda: status(orders_port, "/readyz") == 200, "an order service")
         assert fetch(orders_port, "/api/order/submit", {"orderId": "1", "userId": "u"})[0] == 200
         await_true(lambda: status(dashboard_port, "/api/locks") == 401, "the dashboard's refusal")
         token = (tmp_path / "token").read_text().strip()
-        assert "locks" in json.loads(run(
-            "curl", "-fsS", "--noproxy", "*", "-H", f"Authorization: Bearer {token}",
-            f"http://127.0.0.1:{dashboard_port}/api/locks"))
+        assert "locks" in json.loads(
+            run(
+                "curl",
+                "-fsS",
+                "--noproxy",
+                "*",
+                "-H",
+                f"Authorization: Bearer {token}",
+                f"http://127.0.0.1:{dashboard_port}/api/locks",
+            )
+        )

@@ -1,4 +1,5 @@
 """./dev's argument handling, builds and package installation. A stub replaces apt."""
+
 import fcntl
 import os
 import re
@@ -44,15 +45,25 @@ test rare optional
 def install(groups="build", installed="", offered="", after_update="", broken="", ok=True):
     with temporary_folder() as folder:
         write(folder, "tools/packages.list", LIST)
-        environment = dict(os.environ, SOURCE=SOURCE, groups=groups, installed=installed,
-                           offered=offered, after_update=after_update, broken=broken)
+        environment = dict(
+            os.environ,
+            SOURCE=SOURCE,
+            groups=groups,
+            installed=installed,
+            offered=offered,
+            after_update=after_update,
+            broken=broken,
+        )
         out = run("sh", "-c", STUB, "sh", folder, env=environment, ok=ok)
     return [line for line in out.splitlines() if "policy-rc.d" not in line]
 
 
 def installs(out):
-    return [line.split("install -q -y --no-install-recommends ")[1].split()
-            for line in out if line.startswith("root env")]
+    return [
+        line.split("install -q -y --no-install-recommends ")[1].split()
+        for line in out
+        if line.startswith("root env")
+    ]
 
 
 def test_nothing_missing_touches_nothing():
@@ -63,8 +74,13 @@ def test_nothing_missing_touches_nothing():
 def test_a_package_may_be_there_for_two_architectures():
     with temporary_folder() as folder:
         os.chmod(write(folder, "dpkg-query", "#!/bin/sh\necho installed\necho installed\n"), 0o755)
-        run("sh", "-c", '. "$0"; is_installed gcc', os.path.join(SOURCE, "tools/dev-install.sh"),
-            env=dict(os.environ, PATH=f"{folder}:{os.environ['PATH']}"))
+        run(
+            "sh",
+            "-c",
+            '. "$0"; is_installed gcc',
+            os.path.join(SOURCE, "tools/dev-install.sh"),
+            env=dict(os.environ, PATH=f"{folder}:{os.environ['PATH']}"),
+        )
 
 
 def test_missing_is_installed_without_update():
@@ -96,12 +112,24 @@ def test_a_package_that_does_not_exist_is_named():
 
 def test_translated_apt_output_is_handled():
     with temporary_folder() as folder:
-        os.chmod(write(folder, "apt-cache", """#!/bin/sh
+        os.chmod(
+            write(
+                folder,
+                "apt-cache",
+                """#!/bin/sh
 [ "${LC_ALL:-}" = C ] && word='Candidate:' || word='候选：'
 printf 'gcc:\\n  %s 12\\n' "$word"
-"""), 0o755)
-        run("sh", "-c", '. "$0"; is_offered gcc', os.path.join(SOURCE, "tools/dev-install.sh"),
-            env=dict(os.environ, LC_ALL="C.UTF-8", PATH=f"{folder}:{os.environ['PATH']}"))
+""",
+            ),
+            0o755,
+        )
+        run(
+            "sh",
+            "-c",
+            '. "$0"; is_offered gcc',
+            os.path.join(SOURCE, "tools/dev-install.sh"),
+            env=dict(os.environ, LC_ALL="C.UTF-8", PATH=f"{folder}:{os.environ['PATH']}"),
+        )
 
 
 def test_optional_may_be_missing():
@@ -124,9 +152,15 @@ def test_interrupt_removes_the_service_policy():
         policy = os.path.join(folder, "policy-rc.d")
         with open(os.path.join(SOURCE, "tools/dev-install.sh"), encoding="utf-8") as part:
             text = part.read().replace("/usr/sbin/policy-rc.d", policy)
-        run("sh", "-c", '''. "$0"; top=${0%/*}
+        run(
+            "sh",
+            "-c",
+            """. "$0"; top=${0%/*}
             as_root() { case $* in *apt-get*) cat "$policy"; kill $$ ;; *) "$@" ;; esac; }
-            apt_install gcc''', write(folder, "install.sh", text), ok=False)
+            apt_install gcc""",
+            write(folder, "install.sh", text),
+            ok=False,
+        )
         assert not os.path.exists(policy)
 
 
@@ -138,8 +172,18 @@ def test_failed_update_says_what_to_do():
 def test_help_from_any_folder_names_every_command():
     with temporary_folder() as folder:
         out = run(DEV, "help", cwd=folder)
-    for word in ("run", "stop", "test", "build", "lint", "format", "sanitize", "bench", "install",
-                 "clean"):
+    for word in (
+        "run",
+        "stop",
+        "test",
+        "build",
+        "lint",
+        "format",
+        "sanitize",
+        "bench",
+        "install",
+        "clean",
+    ):
         assert f"  {word}" in out, word
     assert run(DEV) == out
 
@@ -166,8 +210,9 @@ def test_concurrent_builds_are_serialised():
         make_empty_checkout(folder)
         turn = os.open(folder, os.O_RDONLY)
         fcntl.flock(turn, fcntl.LOCK_EX)
-        with started(os.path.join(folder, "dev"), "build", stderr=subprocess.PIPE,
-                     text=True) as second:
+        with started(
+            os.path.join(folder, "dev"), "build", stderr=subprocess.PIPE, text=True
+        ) as second:
             assert "waiting for another ./dev" in second.stderr.readline()
             os.close(turn)
             assert "configuring" in second.stderr.read()  # it continued, and found no project
@@ -203,8 +248,12 @@ def test_a_user_without_a_home_can_build():
         write(folder, "meson.build", "project('x', 'c')\nexecutable('x', 'x.c')\n")
         for name in ("", "x.c", "meson.build"):  # root's umask may keep them from others
             shutil.chown(os.path.join(folder, name), "nobody")
-        run(os.path.join(folder, "dev"), "build", user="nobody",
-            env={"PATH": os.environ["PATH"], "HOME": "/nonexistent"})
+        run(
+            os.path.join(folder, "dev"),
+            "build",
+            user="nobody",
+            env={"PATH": os.environ["PATH"], "HOME": "/nonexistent"},
+        )
         assert os.path.exists(os.path.join(folder, "build", "x"))
 
 
@@ -223,15 +272,29 @@ def test_noexec_tmpdir_is_avoided():
     """For example, under "docker run --tmpfs /tmp"."""
     with temporary_folder() as folder:
         make_empty_checkout(folder)
-        os.chmod(write(folder, "x.sh", """#!/bin/sh
+        os.chmod(
+            write(
+                folder,
+                "x.sh",
+                """#!/bin/sh
 program=$(mktemp) && cp /bin/true "$program" && chmod 700 "$program" && "$program" && rm "$program"
-"""), 0o755)
+""",
+            ),
+            0o755,
+        )
         write(folder, "meson.build", "project('x')\n")
         write(folder, "test_x.py", "import os\ndef test_x(): assert os.system('./x.sh') == 0\n")
         tmp = os.path.join(folder, "tmp")
         os.mkdir(tmp)
-        inside = ["unshare", "--map-root-user", "--mount", "sh", "-c",
-                  'mount -t tmpfs -o noexec tmp "$0" && TMPDIR=$0 exec "$@"', tmp]
+        inside = [
+            "unshare",
+            "--map-root-user",
+            "--mount",
+            "sh",
+            "-c",
+            'mount -t tmpfs -o noexec tmp "$0" && TMPDIR=$0 exec "$@"',
+            tmp,
+        ]
         if subprocess.run([*inside, "true"], check=False).returncode != 0:
             raise unittest.SkipTest("mounting is not permitted")
         assert "\n1 passed" in run(*inside, os.path.join(folder, "dev"), "test", "-n0")
@@ -249,8 +312,13 @@ def test_cpu_count_respects_the_container_quota():
     with temporary_folder() as folder:
         for limit, expected in (("max 100000", 64), ("150000 100000", 2), ("50000 100000", 1)):
             cpu_max = write(folder, "cpu.max", limit + "\n")
-            out = run("sh", "-euc", f"nproc() {{ echo 64; }}; cpu_max=$0\n{jobs}\ncpu_count",
-                      cpu_max, env=environment)
+            out = run(
+                "sh",
+                "-euc",
+                f"nproc() {{ echo 64; }}; cpu_max=$0\n{jobs}\ncpu_count",
+                cpu_max,
+                env=environment,
+            )
             assert out == f"{expected}\n", (limit, out)
 
 

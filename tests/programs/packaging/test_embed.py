@@ -1,4 +1,5 @@
 """Tests of tools/embed.py."""
+
 import glob
 import hashlib
 import os
@@ -46,9 +47,20 @@ def embedded(scripts):
         source = os.path.join(folder, "texts.c")
         run_tool("embed.py", source, source + ".d", *paths)
         program = os.path.join(folder, "program")
-        run(os.environ.get("CC", "cc"), "-std=c11", "-Wall", "-Wextra", "-Wpedantic", "-Werror",
-            "-I", os.path.join(SOURCE, "src"), "-o", program, source,
-            write(folder, "main.c", PRINTER))
+        run(
+            os.environ.get("CC", "cc"),
+            "-std=c11",
+            "-Wall",
+            "-Wextra",
+            "-Wpedantic",
+            "-Werror",
+            "-I",
+            os.path.join(SOURCE, "src"),
+            "-o",
+            program,
+            source,
+            write(folder, "main.c", PRINTER),
+        )
         return run(program)
 
 
@@ -62,8 +74,9 @@ def test_comments_and_indentation_are_removed():
 
 
 def test_order_is_that_of_the_arguments():
-    assert embedded({"b": "return 1\n", "a-x": "return 2\n"}) == \
-        expected("b", "return 1\n") + expected("a-x", "return 2\n")
+    assert embedded({"b": "return 1\n", "a-x": "return 2\n"}) == expected(
+        "b", "return 1\n"
+    ) + expected("a-x", "return 2\n")
 
 
 def test_no_script_is_no_error():
@@ -82,21 +95,26 @@ def test_a_long_script_passes():
 def expand(folder, script, ok=True):
     (folder / "lib").mkdir(exist_ok=True)
     (folder / "lib/part.lua").write_text(LIBRARY)
-    output = run_tool("embed.py", "--expand", str(folder / "out"),
-                      write(str(folder), "one.lua", script), ok=ok)
+    output = run_tool(
+        "embed.py", "--expand", str(folder / "out"), write(str(folder), "one.lua", script), ok=ok
+    )
     return (folder / "out/one.lua").read_text() if ok else output
 
 
 def test_import_adds_callees_once_per_scope(tmp_path):
     inner = "local function inner()\nreturn (2 + 3) * 1\nend\n"
     outer = "local function outer()\nreturn inner()\nend\n"
-    assert expand(tmp_path, "do\n  --@import outer, inner\nend\n--@import inner\n") == \
-        f"do\n{inner}{outer}end\n{inner}"
+    assert (
+        expand(tmp_path, "do\n  --@import outer, inner\nend\n--@import inner\n")
+        == f"do\n{inner}{outer}end\n{inner}"
+    )
 
 
 def test_constants_are_replaced_outside_strings(tmp_path):
-    assert expand(tmp_path, "return 'QUEUED ' .. tostring(QUEUED), 1-PAWL_EINVAL, KEYS\n") == \
-        "return 'QUEUED 100', 1-(-1), KEYS\n"
+    assert (
+        expand(tmp_path, "return 'QUEUED ' .. tostring(QUEUED), 1-PAWL_EINVAL, KEYS\n")
+        == "return 'QUEUED 100', 1-(-1), KEYS\n"
+    )
 
 
 def test_undefined_name_is_an_error(tmp_path):
@@ -106,7 +124,9 @@ def test_undefined_name_is_an_error(tmp_path):
 
 def test_build_depends_on_every_lua_file():
     known = run("ninja", "-C", BUILD, "-t", "deps", "src/script_texts.c")
-    parts = glob.glob(os.path.join(SOURCE, "src/backend/redis/protocol/lua/**/*.lua"), recursive=True)
+    parts = glob.glob(
+        os.path.join(SOURCE, "src/backend/redis/protocol/lua/**/*.lua"), recursive=True
+    )
     assert parts
     for part in parts:
         assert os.path.basename(part) in known, (part, known)
@@ -115,6 +135,11 @@ def test_build_depends_on_every_lua_file():
 def test_long_brackets_are_refused():
     with temporary_folder() as folder:
         for text in ("x = [[\n-- text\n]]\n", "--[==[\nreturn 1\n]==]\n"):
-            out = run_tool("embed.py", os.path.join(folder, "out.c"), os.path.join(folder, "out.d"),
-                           write(folder, "bad.lua", text), ok=False)
+            out = run_tool(
+                "embed.py",
+                os.path.join(folder, "out.c"),
+                os.path.join(folder, "out.d"),
+                write(folder, "bad.lua", text),
+                ok=False,
+            )
             assert "long brackets" in out, out

@@ -1,4 +1,5 @@
 """Tests of the samples in examples/: they run against a real server and leave no lock behind."""
+
 import os
 
 from commands import BUILD, run

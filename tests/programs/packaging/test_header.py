@@ -1,4 +1,5 @@
 """<pawl.h> compiles on its own as C and C++ with each installed compiler."""
+
 import os
 import shutil
 import unittest

@@ -1,4 +1,5 @@
 """An installed pawl has the expected files, and other projects can build against it."""
+
 import glob
 import json
 import os
@@ -82,12 +83,22 @@ def test_header_and_libraries_are_installed():
 
 def test_man_pages_and_completions_are_installed():
     share = os.path.join(DESTDIR, "usr/local/share")
-    for page in ("man1/pawl.1", "man1/pawl-run.1", "man3/pawl.h.3", "man3/pawl_lock_acquire.3",
-                 "man3/pawl_lock_release.3"):
+    for page in (
+        "man1/pawl.1",
+        "man1/pawl-run.1",
+        "man3/pawl.h.3",
+        "man3/pawl_lock_acquire.3",
+        "man3/pawl_lock_release.3",
+    ):
         assert os.path.isfile(os.path.join(share, "man", page)), page
     if shutil.which("man") is not None:
-        text = run("man", "-M", os.path.join(share, "man"), "pawl_lock_release",
-                   env=dict(os.environ, MANPAGER="cat", MANWIDTH="100", TERM="dumb"))
+        text = run(
+            "man",
+            "-M",
+            os.path.join(share, "man"),
+            "pawl_lock_release",
+            env=dict(os.environ, MANPAGER="cat", MANWIDTH="100", TERM="dumb"),
+        )
         assert "pawl_lock_release(" in text, text
     for path in ("bash-completion/completions/pawl", "zsh/site-functions/_pawl"):
         assert os.path.isfile(os.path.join(share, path)), path
@@ -130,15 +141,37 @@ def test_source_archive_installs_to_a_custom_prefix():
     """The sources have no .git of their own and are inside another project's repository."""
     top = os.path.join(FOLDER.name, "the other")
     sources, build, prefix = (os.path.join(top, name) for name in ("pawl 0.1", "out", "my pawl"))
-    for name in ("bench", "cli", "dashboard", "docs", "examples", "include", "po", "src", "support",
-                 "tests", "tools"):
+    for name in (
+        "bench",
+        "cli",
+        "dashboard",
+        "docs",
+        "examples",
+        "include",
+        "po",
+        "src",
+        "support",
+        "tests",
+        "tools",
+    ):
         shutil.copytree(os.path.join(SOURCE, name), os.path.join(sources, name))
     for name in ("meson.build", "meson_options.txt"):
         shutil.copy(os.path.join(SOURCE, name), sources)
     if shutil.which("git") is not None:
         run("git", "init", top)
-        run("git", "-C", top, "-c", "user.name=a", "-c", "user.email=a@b", "commit",
-            "--allow-empty", "--message", "another project")
+        run(
+            "git",
+            "-C",
+            top,
+            "-c",
+            "user.name=a",
+            "-c",
+            "user.email=a@b",
+            "commit",
+            "--allow-empty",
+            "--message",
+            "another project",
+        )
     run("meson", "setup", "--prefix", prefix, "-Dtests=false", "-Doptimization=0", build, sources)
     run("ninja", "-C", build, "cli/pawl", "dashboard/pawl-dashboard")
     run("meson", "install", "-C", build, "--no-rebuild", "--tags", "runtime")
@@ -166,13 +199,30 @@ def test_pkg_config_sample_runs_statically_linked():
 def test_a_program_without_any_shared_library_takes_locks():
     """Debian's libpq needs Kerberos, which has no static library."""
     build, prefix = (os.path.join(FOLDER.name, name) for name in ("static-build", "static"))
-    run("meson", "setup", "--prefix", prefix, "--libdir", "lib", "-Dprograms=false",
-        "-Dpostgresql=disabled", "-Doptimization=0", build, SOURCE)
+    run(
+        "meson",
+        "setup",
+        "--prefix",
+        prefix,
+        "--libdir",
+        "lib",
+        "-Dprograms=false",
+        "-Dpostgresql=disabled",
+        "-Doptimization=0",
+        build,
+        SOURCE,
+    )
     run("meson", "install", "-C", build)
     folder = sample("pkgconfig")
     shutil.copy(os.path.join(SOURCE, "examples/hello/hello.c"), os.path.join(folder, "main.c"))
-    run("make", "-C", folder, "STATIC=1", "LDFLAGS=-static",
-        env=dict(os.environ, PKG_CONFIG_PATH=os.path.join(prefix, "lib/pkgconfig")))
+    run(
+        "make",
+        "-C",
+        folder,
+        "STATIC=1",
+        "LDFLAGS=-static",
+        env=dict(os.environ, PKG_CONFIG_PATH=os.path.join(prefix, "lib/pkgconfig")),
+    )
     program = os.path.join(folder, "sample")
     with RedisServer(tcp=True) as redis:
         assert run(program, redis.url).startswith("lock acquired, fencing token "), program
@@ -201,6 +251,11 @@ def test_cmake_sample_runs():
 def test_uninstalled_package_file_is_found():
     # For programs that are built beside pawl, before it is installed.
     folder = os.path.join(BUILD, "meson-uninstalled")
-    done = subprocess.run(["pkg-config", "--libs", "pawl"], check=True, capture_output=True,
-                          text=True, env=dict(os.environ, PKG_CONFIG_PATH=folder))
+    done = subprocess.run(
+        ["pkg-config", "--libs", "pawl"],
+        check=True,
+        capture_output=True,
+        text=True,
+        env=dict(os.environ, PKG_CONFIG_PATH=folder),
+    )
     assert "-L" + os.path.join(BUILD, "src") in shlex.split(done.stdout), done.stdout

@@ -1,35 +1,45 @@
 """Each lint rule rejects a file that breaks it and accepts a similar one that does not."""
+
 import pytest
 
 from check_source import check_file, find_cycles
 from commands import SOURCE, run, write
 
 
-@pytest.mark.parametrize("path, bad, good", [
-    ("cli/a.c", "strcpy(a, b);", 'x->system("strcpy(a)"); /* strcpy(a) */'),
-    ("src/engine/a.c", "exit(1);", "thread_exit(1);"),
-    ("src/net/a.c", "fputs(a, stderr);", "fputs(a, file);"),
-    ("src/core/a.c", "#include <time.h>", "#include <stdint.h>"),
-    ("src/core/a.c", "pawli_boot_ns();", "event->now_ns;"),
-    ("src/net/a.c", "#include <unistd.h>", "#include <openssl/ssl.h>"),
-    ("src/net/a.c", '#include "platform/posix/poll.h"', '#include "platform/platform.h"'),
-    ("src/net/a.c", "#if PAWL_WITH_ETCD && defined(_WIN32)", "#if defined(PAWL_WITH_ETCD)"),
-    ("src/net/a.c", "pthread_self();", "pawli_thread_join(a);"),
-    ("src/api/a.c", 'getenv("A");', 'pawli_getenv("A", &a);'),
-    ("src/platform/a.c", '#include "util/a.h"', "#include <unistd.h>"),
-    ("src/core/a.c", '#include "net/a.h"', '#include "util/a.h"'),
-    ("src/engine/a.c", '#include "api/a.h"', '#include "runtime/a.h"'),
-    ("src/engine/a.c", '#include "backend/etcd/a.h"', '#include "backend/backend.h"'),
-    ("src/backend/etcd/a.c", '#include "backend/redis/a.h"', '#include "backend/etcd/a.h"'),
-    ("src/backend/etcd/a.c", '#include "engine/a.h"', '#include "net/a.h"'),
-    ("src/backend/redis/node/a.c", '#include "backend/redis/lock/a.h"',
-     '#include "backend/redis/protocol/a.h"'),
-    ("src/backend/redis/admin/a.c", '#include "backend/redis/backend.h"',
-     '#include "backend/redis/admin/a.h"'),
-    ("src/api/a.c", "int n_scripts;", "int descriptor;"),
-    ("src/runtime/a.c", "/* PTTL */", "/* TTL */"),
-    ("cli/a.c", '#include "net/loop.h"', "#include <pawl.h>"),
-])
+@pytest.mark.parametrize(
+    "path, bad, good",
+    [
+        ("cli/a.c", "strcpy(a, b);", 'x->system("strcpy(a)"); /* strcpy(a) */'),
+        ("src/engine/a.c", "exit(1);", "thread_exit(1);"),
+        ("src/net/a.c", "fputs(a, stderr);", "fputs(a, file);"),
+        ("src/core/a.c", "#include <time.h>", "#include <stdint.h>"),
+        ("src/core/a.c", "pawli_boot_ns();", "event->now_ns;"),
+        ("src/net/a.c", "#include <unistd.h>", "#include <openssl/ssl.h>"),
+        ("src/net/a.c", '#include "platform/posix/poll.h"', '#include "platform/platform.h"'),
+        ("src/net/a.c", "#if PAWL_WITH_ETCD && defined(_WIN32)", "#if defined(PAWL_WITH_ETCD)"),
+        ("src/net/a.c", "pthread_self();", "pawli_thread_join(a);"),
+        ("src/api/a.c", 'getenv("A");', 'pawli_getenv("A", &a);'),
+        ("src/platform/a.c", '#include "util/a.h"', "#include <unistd.h>"),
+        ("src/core/a.c", '#include "net/a.h"', '#include "util/a.h"'),
+        ("src/engine/a.c", '#include "api/a.h"', '#include "runtime/a.h"'),
+        ("src/engine/a.c", '#include "backend/etcd/a.h"', '#include "backend/backend.h"'),
+        ("src/backend/etcd/a.c", '#include "backend/redis/a.h"', '#include "backend/etcd/a.h"'),
+        ("src/backend/etcd/a.c", '#include "engine/a.h"', '#include "net/a.h"'),
+        (
+            "src/backend/redis/node/a.c",
+            '#include "backend/redis/lock/a.h"',
+            '#include "backend/redis/protocol/a.h"',
+        ),
+        (
+            "src/backend/redis/admin/a.c",
+            '#include "backend/redis/backend.h"',
+            '#include "backend/redis/admin/a.h"',
+        ),
+        ("src/api/a.c", "int n_scripts;", "int descriptor;"),
+        ("src/runtime/a.c", "/* PTTL */", "/* TTL */"),
+        ("cli/a.c", '#include "net/loop.h"', "#include <pawl.h>"),
+    ],
+)
 def test_rule(path, bad, good, monkeypatch):
     monkeypatch.chdir(SOURCE)
     assert len(list(check_file(path, bad))) == 1
@@ -45,8 +55,13 @@ def test_files_that_call_each_other_are_a_cycle(tmp_path):
 
 
 def test_call_into_a_higher_redis_folder_is_reported(tmp_path):
-    run("cc", "-c", write(tmp_path, "a.c", "void b(void); void a(void) { b(); }"),
-        write(tmp_path, "b.c", "void b(void) {}"), cwd=tmp_path)
+    run(
+        "cc",
+        "-c",
+        write(tmp_path, "a.c", "void b(void); void a(void) { b(); }"),
+        write(tmp_path, "b.c", "void b(void) {}"),
+        cwd=tmp_path,
+    )
     node, lock = "src/backend/redis/node/x.c", "src/backend/redis/lock/x.c"
     assert len(list(find_cycles({node: tmp_path / "a.o", lock: tmp_path / "b.o"}))) == 1
     assert not list(find_cycles({lock: tmp_path / "a.o", node: tmp_path / "b.o"}))

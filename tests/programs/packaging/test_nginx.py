@@ -1,4 +1,5 @@
 """Test of examples/nginx: one address in front of two order services, of which one is killed."""
+
 import concurrent.futures
 import contextlib
 import json
@@ -29,8 +30,19 @@ def port(services, tmp_path):
         text = text.replace(f"127.0.0.1:{sample}", f"127.0.0.1:{here}")
     # A single process that keeps its user needs no privileges.
     directives = "daemon off; master_process off;" + ("user root;" if os.getuid() == 0 else "")
-    with Member([find_program("nginx"), "-p", tmp_path, "-c", write(tmp_path, "nginx.conf", text),
-                 "-g", directives], tmp_path / "nginx.log", lambda: is_listening(front)):
+    with Member(
+        [
+            find_program("nginx"),
+            "-p",
+            tmp_path,
+            "-c",
+            write(tmp_path, "nginx.conf", text),
+            "-g",
+            directives,
+        ],
+        tmp_path / "nginx.log",
+        lambda: is_listening(front),
+    ):
         yield front
 
 

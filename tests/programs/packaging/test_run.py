@@ -1,4 +1,5 @@
 """./dev run and ./dev stop, and the private stores that they share with the tests."""
+
 import contextlib
 import json
 import os
@@ -78,9 +79,17 @@ def test_other_services_continue_when_one_is_killed(tmp_path):
 
 
 def test_ctrl_c_stops_everything(tmp_path):
-    with started(sys.executable, tool("launcher.py"), "run", "--port", str(free_ports(5)),
-                 env=dict(os.environ, PAWL_RUN_DIR=str(tmp_path)), stdout=subprocess.PIPE,
-                 text=True, start_new_session=True) as process:
+    with started(
+        sys.executable,
+        tool("launcher.py"),
+        "run",
+        "--port",
+        str(free_ports(5)),
+        env=dict(os.environ, PAWL_RUN_DIR=str(tmp_path)),
+        stdout=subprocess.PIPE,
+        text=True,
+        start_new_session=True,
+    ) as process:
         assert any("Ctrl-C" in line for line in process.stdout)
         processes = pids(tmp_path).values()
         os.killpg(process.pid, signal.SIGINT)

@@ -1,4 +1,5 @@
 """Tests of tools/slots.py: the table against a second way to compute it."""
+
 import itertools
 import os
 import re

@@ -1,4 +1,5 @@
 """The libraries export only pawl's symbols, and the symbol check detects any other."""
+
 import os
 import shutil
 

@@ -4,6 +4,7 @@
     PAWL_REDIS_SERVER=/path/to/server capture_outputs.py > outputs/NAME.json
 
 It takes about a minute."""
+
 import json
 import re
 import sys
@@ -33,8 +34,10 @@ def lines(reply):
 
 def history(server, in_cluster=False):
     await_true(lambda: server.uptime_s() >= 2, "an uptime that counts")
-    texts = {section: lines(server("INFO", section))
-             for section in ("replication", "server", "commandstats")}
+    texts = {
+        section: lines(server("INFO", section))
+        for section in ("replication", "server", "commandstats")
+    }
     return texts | ({"cluster": lines(server("CLUSTER", "INFO"))} if in_cluster else {})
 
 
@@ -48,8 +51,11 @@ def nodes(server):
 
 
 def await_ping(server, peer):
-    await_true(lambda: re.search(rf":{peer.port}@\S+ \S+ \S+ [1-9]".encode(),
-                                 server("CLUSTER", "NODES")), "an unanswered ping", 60)
+    await_true(
+        lambda: re.search(rf":{peer.port}@\S+ \S+ \S+ [1-9]".encode(), server("CLUSTER", "NODES")),
+        "an unanswered ping",
+        60,
+    )
 
 
 def single_server():
@@ -93,9 +99,13 @@ def replid(server):
 
 def demotions():
     """The texts are those of the old primary."""
+
     def demoted(before_demotion):
-        with tempfile.TemporaryDirectory() as folder, data_server(Path(folder) / "a") as old, \
-                data_server(Path(folder) / "b", old) as new:
+        with (
+            tempfile.TemporaryDirectory() as folder,
+            data_server(Path(folder) / "a") as old,
+            data_server(Path(folder) / "b", old) as new,
+        ):
             old.await_replicas(1)
             old_replid = replid(old)
             new("REPLICAOF", "NO", "ONE")
@@ -176,6 +186,11 @@ def pauses():
 if __name__ == "__main__":
     groups = single_server, changes_of_role, demotions, resharding, silence, takeover, pauses
     with ThreadPoolExecutor(len(groups)) as pool:
-        outputs = [pair for group in pool.map(lambda group: list(group()), groups) for pair in group]
-    print("{\n" + ",\n".join(f"{json.dumps(name)}: {json.dumps(texts)}" for name, texts in outputs)
-          + "\n}")
+        outputs = [
+            pair for group in pool.map(lambda group: list(group()), groups) for pair in group
+        ]
+    print(
+        "{\n"
+        + ",\n".join(f"{json.dumps(name)}: {json.dumps(texts)}" for name, texts in outputs)
+        + "\n}"
+    )

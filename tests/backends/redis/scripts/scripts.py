@@ -1,4 +1,5 @@
 """Calls the Lua scripts on a real server, exactly as they are embedded in the library."""
+
 import time
 from pathlib import Path
 
@@ -20,8 +21,10 @@ MARKER = "pawl:r:{0}"
 DAY_US = 86400 * 10**6
 ME = "00112233445566778899aabbccddeeff:me"
 OTHER = "ffeeddccbbaa99887766554433221100:other"
-TEXTS = {path.stem: embed.expand(path)
-         for path in sorted(Path(SOURCE).glob("src/backend/redis/protocol/lua/*.lua"))}
+TEXTS = {
+    path.stem: embed.expand(path)
+    for path in sorted(Path(SOURCE).glob("src/backend/redis/protocol/lua/*.lua"))
+}
 
 
 def hold_id(number):
@@ -38,12 +41,14 @@ def queue_entry(number, subscriber, deadline=0):
 
 class Scripts:
     """One lock name on one connection."""
+
     period = margin = 0
 
     def __init__(self, client, lock="k", tag="0"):
         self.client, self.lock, self.counter = client, lock, f"pawl:f:{{{tag}}}"
-        self.queue, self.heartbeats, self.tombstones = (f"pawl:{kind}:{{{tag}}}:{lock}"
-                                                        for kind in "qhx")
+        self.queue, self.heartbeats, self.tombstones = (
+            f"pawl:{kind}:{{{tag}}}:{lock}" for kind in "qhx"
+        )
 
     def run(self, name, keys, *args):
         """The recovery settings come first: as a field of args[0] if that is a tuple."""
@@ -57,13 +62,22 @@ class Scripts:
         return [self.lock, self.queue, self.heartbeats, self.tombstones, self.counter]
 
     def send_acquire(self, hold, not_after=None, min_token=0, ticket=0):
-        reply = self.run("acquire", self.keys(), (not_after or now_us() + 10**8, min_token, ticket), hold)
+        reply = self.run(
+            "acquire", self.keys(), (not_after or now_us() + 10**8, min_token, ticket), hold
+        )
         return [QUEUED, -reply, -1, -reply, 0] if isinstance(reply, int) and reply < 0 else reply
 
-    def acquire(self, number=1, owner=ME, lease=30000, lifetime=180000, not_after=None, min_token=0):
+    def acquire(
+        self, number=1, owner=ME, lease=30000, lifetime=180000, not_after=None, min_token=0
+    ):
         """An integer reply is converted to the equivalent array."""
-        hold = hold_text(hold_id(number), owner, lease_ms=lease, lifetime_ms=lifetime,
-                         info="host 12 345 abcdef01")
+        hold = hold_text(
+            hold_id(number),
+            owner,
+            lease_ms=lease,
+            lifetime_ms=lifetime,
+            info="host 12 345 abcdef01",
+        )
         reply = self.send_acquire(hold, not_after, min_token)
         if isinstance(reply, int):
             return [0, reply, reply, 1, min(lease, lifetime or lease), 0]
@@ -75,16 +89,21 @@ class Scripts:
 
     def release(self, number=1, owner=ME, tombstone=0, subscriber="", min_hold=0, hold=None):
         """A short reply is converted to the equivalent array."""
-        reply = self.run("release", self.keys(), (subscriber, 0, min_hold, tombstone),
-                         hold or hold_text(hold_id(number), owner))
+        reply = self.run(
+            "release",
+            self.keys(),
+            (subscriber, 0, min_hold, tombstone),
+            hold or hold_text(hold_id(number), owner),
+        )
         if isinstance(reply, bytes):
             return [0, 0, 0, reply]
         return [0, reply, 0, b""] if isinstance(reply, int) else reply
 
     def release_plain(self, number=1, owner=ME):
         """The release without a script. Returns the number of deleted fields."""
-        return self.client.command("HDEL", self.lock, f"{owner}:{hold_id(number)}",
-                                   "@" + hold_id(number))
+        return self.client.command(
+            "HDEL", self.lock, f"{owner}:{hold_id(number)}", "@" + hold_id(number)
+        )
 
     def heartbeat(self, *entries, subscriber="pawl:i:me"):
         return self.run("heartbeat", self.keys(), subscriber, 0, *entries)
@@ -92,9 +111,12 @@ class Scripts:
     def renew(self, *locks, owner=ME, number=1, holds="", not_after=None, plain=True):
         """locks: (name, token, lease)"""
         field = "@" + hold_id(number) if plain and not holds else ""
-        return self.run("renew", [lock[0] for lock in locks], not_after or now_us() + 10**8,
-                        *(pack(field, f" {token} {lease} ", lease, owner, holds)
-                          for _, token, lease in locks))
+        return self.run(
+            "renew",
+            [lock[0] for lock in locks],
+            not_after or now_us() + 10**8,
+            *(pack(field, f" {token} {lease} ", lease, owner, holds) for _, token, lease in locks),
+        )
 
     def extend(self, number, token, lease, owner=ME):
         """Renew this lock alone. Returns the code and the TTL."""

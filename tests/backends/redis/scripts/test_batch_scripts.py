@@ -1,4 +1,5 @@
 """Requests for one lock that share a call: same results as one by one, with one read and write."""
+
 import itertools
 import random
 import re
@@ -9,8 +10,18 @@ import pytest
 import embed
 from cases import SOURCE, await_true
 from redis_format import hold_text
-from scripts import (BUSY, ESERVER, NOT_OWNER, QUEUED, STILL_HELD, TEXTS, Scripts, codes, hold_id,
-                     now_us)
+from scripts import (
+    BUSY,
+    ESERVER,
+    NOT_OWNER,
+    QUEUED,
+    STILL_HELD,
+    TEXTS,
+    Scripts,
+    codes,
+    hold_id,
+    now_us,
+)
 
 EMODE, EQUEUEFULL = codes("EMODE EQUEUEFULL")
 WRITE, READ, FOUR_PERMITS = (0, 0), (1, 0), (2, 4)
@@ -21,8 +32,9 @@ SUBSCRIBER = "sub"
 
 def hold(number, mode=READ, owner=None, lease=HOUR, wait=False):
     """Hold number N belongs to the owner "N" unless another one is given."""
-    return hold_text(hold_id(number), owner or number, *mode, lease,
-                     subscriber=SUBSCRIBER if wait else "")
+    return hold_text(
+        hold_id(number), owner or number, *mode, lease, subscriber=SUBSCRIBER if wait else ""
+    )
 
 
 def holds(numbers, *args, **options):
@@ -67,7 +79,9 @@ class Lock(Scripts):
 
     def waiters(self):
         """The owner and the hold number of each."""
-        fields = (entry.split(b"\0")[4] for entry in self.client.command("ZRANGE", self.queue, 0, -1))
+        fields = (
+            entry.split(b"\0")[4] for entry in self.client.command("ZRANGE", self.queue, 0, -1)
+        )
         return [(int(field[:-33]), int(field[-32:], 16)) for field in fields]
 
     def count_commands(self, action):
@@ -75,8 +89,10 @@ class Lock(Scripts):
         self.client.command("CONFIG", "RESETSTAT")
         action()
         stats = self.client.command("INFO", "commandstats").decode()
-        return [sum(map(int, re.findall(rf"cmdstat_(?:{names}):calls=(\d+)", stats)))
-                for names in ("hget|hmget|hgetall", "hset|hdel")]
+        return [
+            sum(map(int, re.findall(rf"cmdstat_(?:{names}):calls=(\d+)", stats)))
+            for names in ("hget|hmget|hgetall", "hset|hdel")
+        ]
 
 
 @pytest.fixture(scope="module")
@@ -114,14 +130,17 @@ def deny(redis, command):
 
 # ---- Random requests ----
 
+
 def state(lock):
     """Everything but the exact times. Also checks the tokens and the key's TTL."""
     ttl_ms, holders, tokens = lock.pttl(), lock.holders(), lock.tokens()
     assert len(set(tokens)) == len(tokens)
     assert max(tokens, default=0) <= int(lock.client.command("GET", lock.counter) or 0)
     assert all(holder[3] <= ttl_ms + 1000 for holder in holders)
-    rounded = [(owner, info, n_holds, round(left_ms / (5 * MINUTE)), round(lease_ms / (5 * MINUTE)),
-                *rest) for owner, info, n_holds, left_ms, _, _, lease_ms, *rest in holders]
+    rounded = [
+        (owner, info, n_holds, round(left_ms / (5 * MINUTE)), round(lease_ms / (5 * MINUTE)), *rest)
+        for owner, info, n_holds, left_ms, _, _, lease_ms, *rest in holders
+    ]
     return rounded, holders and lock.inspect()[3:5], lock.holds(), lock.waiters()
 
 
@@ -140,19 +159,29 @@ class Twins:
         if sent and rng.random() < 0.15:
             return hold(*rng.choice(list(sent.values())[-12:]))  # a duplicate
         number = next(self.numbers)
-        sent[number] = (number, rng.choice(self.modes), rng.randint(1, 40),
-                        rng.choice((HOUR, 2 * HOUR)), rng.random() < 0.6)
+        sent[number] = (
+            number,
+            rng.choice(self.modes),
+            rng.randint(1, 40),
+            rng.choice((HOUR, 2 * HOUR)),
+            rng.random() < 0.6,
+        )
         return hold(*sent[number])
 
     def acquire(self):
-        targets = self.rng.choices((0, 1), weights=self.rng.choice(((1, 0), (3, 1))),
-                                   k=self.rng.randint(1, 8))
+        targets = self.rng.choices(
+            (0, 1), weights=self.rng.choice(((1, 0), (3, 1))), k=self.rng.randint(1, 8)
+        )
         texts = [self.new_request(which) for which in targets]
-        keys = [key for which in (targets if any(targets) else [0])
-                for key in self.batched[which].keys()]
+        keys = [
+            key
+            for which in (targets if any(targets) else [0])
+            for key in self.batched[which].keys()
+        ]
         replies = self.batched[0].acquire_all(texts, keys)
-        assert codes_of(replies) == [code_of(*self.single[which].acquire_all([text]))
-                                     for which, text in zip(targets, texts)]
+        assert codes_of(replies) == [
+            code_of(*self.single[which].acquire_all([text])) for which, text in zip(targets, texts)
+        ]
         for which, text, reply in zip(targets, texts, replies):
             if code_of(reply) == 0:
                 lock, owner = self.batched[which], int(text.split("\0")[4][:-33])
@@ -169,10 +198,12 @@ class Twins:
         if {owner for owner, _ in lock.waiters()} & {arguments[2] for arguments in chosen}:
             del chosen[1:]
         texts = [hold(*arguments) for arguments in chosen]
-        options = rng.choices(({}, {"min_hold": HOUR}, {"tombstone": now_us() + 10**9}),
-                              weights=(60, 1, 2))[0]
+        options = rng.choices(
+            ({}, {"min_hold": HOUR}, {"tombstone": now_us() + 10**9}), weights=(60, 1, 2)
+        )[0]
         assert codes_of(lock.release_all(texts, **options)) == [
-            code_of(*self.single[which].release_all([text], **options)) for text in texts]
+            code_of(*self.single[which].release_all([text], **options)) for text in texts
+        ]
 
     def step(self):
         choice = self.rng.random()
@@ -187,8 +218,12 @@ class Twins:
         assert [state(lock) for lock in self.batched] == [state(lock) for lock in self.single]
 
 
-MODES = {"readers": [READ], "readers-and-writers": [READ] * 8 + [WRITE], "permits": [(2, 12)],
-         "mixed": [(2, 3)] * 20 + [FOUR_PERMITS, READ]}
+MODES = {
+    "readers": [READ],
+    "readers-and-writers": [READ] * 8 + [WRITE],
+    "permits": [(2, 12)],
+    "mixed": [(2, 3)] * 20 + [FOUR_PERMITS, READ],
+}
 
 
 @pytest.mark.parametrize("modes", MODES)
@@ -201,6 +236,7 @@ def test_batches_equal_single_requests(lock, modes, seed):
 
 # ---- Acquires ----
 
+
 def test_new_holders_share_one_read_and_one_write(lock):
     lock.acquire_all([hold(1)])
     few = lock.count_commands(lambda: lock.acquire_all(holds(range(2, 4))))
@@ -209,7 +245,9 @@ def test_new_holders_share_one_read_and_one_write(lock):
 
 
 def test_each_new_holder_has_its_own_token_and_lease(lock):
-    replies = lock.acquire_all([hold(1, lease=HOUR), hold(2, lease=MINUTE), hold(3, lease=2 * HOUR)])
+    replies = lock.acquire_all(
+        [hold(1, lease=HOUR), hold(2, lease=MINUTE), hold(3, lease=2 * HOUR)]
+    )
     assert [token_of(reply) for reply in replies] == lock.tokens() == sorted(set(lock.tokens()))
     assert [-(-holder[3] // MINUTE) for holder in lock.holders()] == [60, 1, 120]
     assert lock.pttl() > HOUR
@@ -274,6 +312,7 @@ def test_refused_batch_changes_nothing_and_harms_no_other_lock(redis, lock):
 
 # ---- Waiters of a semaphore ----
 
+
 @pytest.fixture
 def full(lock):
     """A semaphore with the holders 1 to 4, and the waiter 5."""
@@ -287,10 +326,15 @@ def test_waiters_join_in_order_with_one_read(full):
     assert [owner for owner, _ in full.waiters()] == [5, *range(20, 5, -1)]
 
 
-@pytest.mark.parametrize("text, code", [(hold(7, FOUR_PERMITS, owner=1, wait=True), 0),
-                                        (hold(7, (2, 5), wait=True), EMODE),
-                                        (hold(7, FOUR_PERMITS), BUSY)],
-                         ids=("reentry", "another-limit", "try"))
+@pytest.mark.parametrize(
+    "text, code",
+    [
+        (hold(7, FOUR_PERMITS, owner=1, wait=True), 0),
+        (hold(7, (2, 5), wait=True), EMODE),
+        (hold(7, FOUR_PERMITS), BUSY),
+    ],
+    ids=("reentry", "another-limit", "try"),
+)
 def test_only_a_waiter_joins_with_its_batch(full, text, code):
     assert codes_of(full.acquire_all([hold(6, FOUR_PERMITS, wait=True), text])) == [QUEUED, code]
 
@@ -304,13 +348,17 @@ def test_new_waiter_finds_an_expired_permit(full):
 
 
 def test_batch_does_not_overfill_the_queue(full):
-    full.client.command("ZADD", full.queue, *(word for n in range(100, 100 + 9997)
-                                              for word in (n, hold(n, FOUR_PERMITS, wait=True))))
+    full.client.command(
+        "ZADD",
+        full.queue,
+        *(word for n in range(100, 100 + 9997) for word in (n, hold(n, FOUR_PERMITS, wait=True))),
+    )
     replies = full.acquire_all(holds((6, 7, 8), FOUR_PERMITS, wait=True))
     assert codes_of(replies) == [QUEUED, QUEUED, EQUEUEFULL]
 
 
 # ---- Releases and handoffs ----
+
 
 def test_releases_share_one_read_and_one_write(lock):
     lock.acquire_all(holds(range(1, 33)))
@@ -359,12 +407,15 @@ def test_each_handoff_is_announced_once(lock, subscriber):
     announced = lock.release_all([hold(2, owner=1), hold(1, WRITE)])
     lock.client.command("PUBLISH", SUBSCRIBER, "end")
     assert [announced[0][3], announced[1], subscriber.read()[2], subscriber.read()[2]] == [
-        *(f"{hold_id(n)} {token}".encode() for n, token in zip((3, 4, 5), lock.tokens())), b"end"]
+        *(f"{hold_id(n)} {token}".encode() for n, token in zip((3, 4, 5), lock.tokens())),
+        b"end",
+    ]
 
 
 def test_waiter_that_reenters_leaves_its_permit_to_the_next(full):
-    full.acquire_all([hold(6, FOUR_PERMITS, owner=5, wait=True),
-                      *holds((7, 8), FOUR_PERMITS, wait=True)])
+    full.acquire_all(
+        [hold(6, FOUR_PERMITS, owner=5, wait=True), *holds((7, 8), FOUR_PERMITS, wait=True)]
+    )
     full.release_all(holds((1, 2), FOUR_PERMITS))
     assert full.holds() == [3, 4, 5, 7] and full.waiters() == [(8, 8)]
 

@@ -1,8 +1,19 @@
 """The rules of shared locks, semaphores and the minimum hold time, on a real redis-server."""
+
 import pytest
 
-from scripts import (BUSY, NOT_LOCKED, NOT_OWNER, QUEUED, REVOKED, STILL_HELD, TAKEN, Scripts, codes,
-                     hold_id)
+from scripts import (
+    BUSY,
+    NOT_LOCKED,
+    NOT_OWNER,
+    QUEUED,
+    REVOKED,
+    STILL_HELD,
+    TAKEN,
+    Scripts,
+    codes,
+    hold_id,
+)
 from cases import await_true
 from redis_format import hold_text
 
@@ -15,8 +26,16 @@ class Lock(Scripts):
     """Hold number N belongs to the owner "N" unless another one is given."""
 
     def request(self, number, mode, owner=None, lease=LEASE, lifetime=0, wait=False):
-        reply = self.send_acquire(hold_text(hold_id(number), owner or number, *mode, lease, lifetime,
-                                            subscriber="sub" if wait else ""))
+        reply = self.send_acquire(
+            hold_text(
+                hold_id(number),
+                owner or number,
+                *mode,
+                lease,
+                lifetime,
+                subscriber="sub" if wait else "",
+            )
+        )
         return 0 if isinstance(reply, int) else reply[0]
 
     def unlock(self, number, owner=None, min_hold=0):
@@ -149,6 +168,7 @@ def test_crowd_is_admitted_no_faster_than_it_is_confirmed(lock):
 
     def n_waiting():
         return lock.client.command("ZCARD", lock.queue)
+
     lock.unlock(1)
     assert n_waiting() == 400 - 256
     lock.heartbeat(*readers[:10], subscriber="sub")
@@ -160,6 +180,8 @@ def test_crowd_is_admitted_no_faster_than_it_is_confirmed(lock):
 def test_readers_of_clients_that_poll_enter_together(lock):
     lock.request(1, WRITE)
     for number in (2, 3, 4):
-        lock.send_acquire(hold_text(hold_id(number), number, *READ, LEASE, 0, subscriber=f"~{number}"))
+        lock.send_acquire(
+            hold_text(hold_id(number), number, *READ, LEASE, 0, subscriber=f"~{number}")
+        )
     lock.unlock(1)
     assert list(lock.holders()) == [2, 3, 4]

@@ -1,5 +1,6 @@
 """The rules of recovery_rules.lua and handover_rules.lua, on the output that capture_outputs.py has
 recorded from real servers. The server of the test only runs the Lua."""
+
 import json
 import re
 from pathlib import Path
@@ -10,8 +11,10 @@ import embed
 from cases import SOURCE
 
 LIBRARY = embed.Library(Path(SOURCE, "src/backend/redis/protocol/lua"))
-OUTPUTS = {path.stem: json.loads(path.read_text())
-           for path in sorted(Path(__file__).with_name("outputs").glob("*.json"))}
+OUTPUTS = {
+    path.stem: json.loads(path.read_text())
+    for path in sorted(Path(__file__).with_name("outputs").glob("*.json"))
+}
 S = 10**6
 NOT_STARTED = 2**53
 RUNNING = [("master", None, 1), ("master", None, 2)]  # peers for cluster_of()
@@ -20,14 +23,19 @@ RUNNING = [("master", None, 1), ("master", None, 2)]  # peers for cluster_of()
 @pytest.fixture(name="evaluate")
 def evaluate_fixture(redis):
     """Return the value of a Lua expression, in which the keyword arguments are variables."""
+
     def evaluate(expression, **variables):
-        functions = ", ".join(name for name in re.findall(r"(\w+)\(", expression)
-                              if name in LIBRARY.definitions)
-        source = [f"--@import {functions}",
-                  *(f"local {name} = cjson.decode(ARGV[1]).{name}" for name in variables),
-                  f"return {expression}"]
+        functions = ", ".join(
+            name for name in re.findall(r"(\w+)\(", expression) if name in LIBRARY.definitions
+        )
+        source = [
+            f"--@import {functions}",
+            *(f"local {name} = cjson.decode(ARGV[1]).{name}" for name in variables),
+            f"return {expression}",
+        ]
         script = LIBRARY.substitute("\n".join(LIBRARY.expand_imports("\n".join(source), {})))
         return redis("EVAL", script, 0, json.dumps(variables))
+
     return evaluate
 
 
@@ -35,13 +43,21 @@ def captured(event):
     """Yield the name of each server, and its texts after the event."""
     assert len(OUTPUTS) >= 4
     for server, events in OUTPUTS.items():
-        yield server, {name: ("\n" if name == "nodes" else "\r\n").join([*value, ""])
-                       if isinstance(value, list) else value
-                       for name, value in events[event].items()}
+        yield (
+            server,
+            {
+                name: ("\n" if name == "nodes" else "\r\n").join([*value, ""])
+                if isinstance(value, list)
+                else value
+                for name, value in events[event].items()
+            },
+        )
 
 
-@pytest.mark.parametrize("event, is_primary", [("new", True), ("promoted", True),
-                                               ("cluster: elected", True), ("replica", False)])
+@pytest.mark.parametrize(
+    "event, is_primary",
+    [("new", True), ("promoted", True), ("cluster: elected", True), ("replica", False)],
+)
 def test_only_a_primary_has_a_replication_id(evaluate, event, is_primary):
     for server, texts in captured(event):
         replid = evaluate("parse_primary_replid(text)", text=texts["replication"])
@@ -49,22 +65,26 @@ def test_only_a_primary_has_a_replication_id(evaluate, event, is_primary):
         assert not replid or f"master_replid:{replid.decode()}\r" in texts["replication"]
 
 
-@pytest.mark.parametrize("event, counts, counts_on_redis_6", [
-    ("new", True, True),
-    ("got a replica", True, True),
-    ("promoted", True, True),
-    ("demoted and promoted", False, False),
-    ("FLUSHALL", False, False),
-    ("FLUSHDB", False, False),
-    ("SWAPDB", False, False),
-    ("cluster: new", True, True),
-    ("cluster: received a slot", True, False),
-    ("cluster: CLUSTER FAILOVER", False, False),
-    ("cluster: elected", False, False),
-    ("cluster: elected and restarted", False, False),
-])
-def test_uptime_counts_only_if_the_server_has_kept_its_data(evaluate, event, counts,
-                                                            counts_on_redis_6):
+@pytest.mark.parametrize(
+    "event, counts, counts_on_redis_6",
+    [
+        ("new", True, True),
+        ("got a replica", True, True),
+        ("promoted", True, True),
+        ("demoted and promoted", False, False),
+        ("FLUSHALL", False, False),
+        ("FLUSHDB", False, False),
+        ("SWAPDB", False, False),
+        ("cluster: new", True, True),
+        ("cluster: received a slot", True, False),
+        ("cluster: CLUSTER FAILOVER", False, False),
+        ("cluster: elected", False, False),
+        ("cluster: elected and restarted", False, False),
+    ],
+)
+def test_uptime_counts_only_if_the_server_has_kept_its_data(
+    evaluate, event, counts, counts_on_redis_6
+):
     for server, texts in captured(event):
         intact_ms = evaluate("intact_ms(parse_history(texts))", texts=texts)
         uptime_s = int(re.search(r"uptime_in_seconds:(\d+)", texts["server"])[1])
@@ -78,35 +98,60 @@ def test_uptime_does_not_count_if_a_command_is_refused(evaluate, refused):
         assert evaluate("intact_ms(parse_history(texts))", texts=texts | {refused: ""}) == 0
 
 
-@pytest.mark.parametrize("event, is_same", [("got a replica", True), ("promoted", False),
-                                            ("demoted and promoted", False), ("FLUSHALL", False)])
+@pytest.mark.parametrize(
+    "event, is_same",
+    [
+        ("got a replica", True),
+        ("promoted", False),
+        ("demoted and promoted", False),
+        ("FLUSHALL", False),
+    ],
+)
 def test_only_the_same_process_in_the_same_role_has_the_same_data(evaluate, event, is_same):
     for (server, before), (_, after) in zip(captured("new"), captured(event)):
-        assert bool(evaluate("has_same_data(parse_history(before), parse_history(after))",
-                             before=before, after=after)) == is_same, server
+        assert (
+            bool(
+                evaluate(
+                    "has_same_data(parse_history(before), parse_history(after))",
+                    before=before,
+                    after=after,
+                )
+            )
+            == is_same
+        ), server
 
 
 def has_contact(evaluate, *checks, last_contact_s):
     """Return the result of the last of several checks, which share a marker."""
     marker = {"contact": checks[-1]["now_us"] - last_contact_s * S, "pong": 0, "earlier_pong": 0}
-    return bool(evaluate("""(function()
+    return bool(
+        evaluate(
+            """(function()
                               for _, t in ipairs(checks) do record_pongs(marker, parse_peers(t.nodes)) end
                               return has_contact(parse_peers(last.nodes), marker, last.now_us)
-                            end)()""", checks=checks, last=checks[-1], marker=marker))
+                            end)()""",
+            checks=checks,
+            last=checks[-1],
+            marker=marker,
+        )
+    )
 
 
-@pytest.mark.parametrize("event, expected", [
-    ("healthy", True),
-    ("its replica silent", True),
-    ("a primary silent", True),
-    ("source of a migration", True),
-    ("importing its first slot", True),
-    ("after an election", True),
-    ("two primaries silent", False),
-    ("restarted without a majority", False),
-    ("resumed", False),
-    ("resumed with a waiting pong", False),
-])
+@pytest.mark.parametrize(
+    "event, expected",
+    [
+        ("healthy", True),
+        ("its replica silent", True),
+        ("a primary silent", True),
+        ("source of a migration", True),
+        ("importing its first slot", True),
+        ("after an election", True),
+        ("two primaries silent", False),
+        ("restarted without a majority", False),
+        ("resumed", False),
+        ("resumed with a waiting pong", False),
+    ],
+)
 def test_contact_with_the_majority(evaluate, event, expected):
     for server, texts in captured("nodes: " + event):
         assert has_contact(evaluate, texts, last_contact_s=60) == expected, server
@@ -122,57 +167,96 @@ def test_pong_that_waited_during_a_pause_proves_nothing_later(evaluate):
 
 def cluster_of(*peers, link="connected"):
     """A primary at the time 1000 s. A peer is its flags, and its ping's and pong's age in s."""
+
     def ms(age_s):
         return 0 if age_s is None else round((1000 - age_s) * 1000)
-    lines = [f"b :1@2 {flags} - {ms(ping)} {ms(pong)} 1 {link}{' 1' * ('master' in flags)}\n"
-             for flags, ping, pong in peers]
-    return {"now_us": 1000 * S, "nodes": "a :1@2 myself,master - 0 0 1 connected 0\n" + "".join(lines)}
+
+    lines = [
+        f"b :1@2 {flags} - {ms(ping)} {ms(pong)} 1 {link}{' 1' * ('master' in flags)}\n"
+        for flags, ping, pong in peers
+    ]
+    return {
+        "now_us": 1000 * S,
+        "nodes": "a :1@2 myself,master - 0 0 1 connected 0\n" + "".join(lines),
+    }
 
 
-@pytest.mark.parametrize("peers, when_idle, when_busy", [
-    pytest.param([("master", None, 0.01), ("master", 9, 9)], False, True,
-                 id="all pongs may have waited"),
-    pytest.param([("master", None, 1), ("master", None, 1.01), ("slave", 1, 40)], False, False,
-                 id="several pongs have waited"),
-    pytest.param([("master", None, 1), ("master", 1, 4.5), ("slave", 1, 4.5)], False, False,
-                 id="one pong has waited, and the news of the others has grown old"),
-    pytest.param([("master", None, 1), ("slave,fail", 9, 20)], True, True,
-                 id="the only replica has failed"),
-    pytest.param([("master", None, 1)] * 2, True, True, id="no replica could be elected"),
-    pytest.param([("master", None, 1), ("master", None, 1), ("slave", None, 0.01)], True, True,
-                 id="a pong follows those that have waited"),
-    pytest.param([("master", None, 5)] * 2, False, False, id="no recent pong"),
-    pytest.param([("master", None, 1), ("master", None, 5)], False, True, id="a late ping"),
-    pytest.param(RUNNING + [("slave", 2, 5)] * 3, True, True,
-                 id="replicas have just failed"),
-    pytest.param(RUNNING + [("slave", 5, 60)] * 3, True, True,
-                 id="replicas failed during an earlier pause"),
-    pytest.param(RUNNING + [("slave,noaddr", None, 60)] * 3, True, True,
-                 id="replaced replicas"),
-    pytest.param(RUNNING * 2 + [("master", None, 20)] * 96, True, True,
-                 id="a large cluster"),
-    pytest.param([("slave", None, age_s) for age_s in (1, 2, 3)] + [("master,noaddr", None, 60)] * 2,
-                 False, False, id="replaced primaries"),
-    pytest.param([("slave", 9, 9)], True, True, id="a single shard"),
-    pytest.param([("slave", None, 9)], False, False, id="a single shard after a pause"),
-    pytest.param([], True, True, id="a single node"),
-])
+@pytest.mark.parametrize(
+    "peers, when_idle, when_busy",
+    [
+        pytest.param(
+            [("master", None, 0.01), ("master", 9, 9)], False, True, id="all pongs may have waited"
+        ),
+        pytest.param(
+            [("master", None, 1), ("master", None, 1.01), ("slave", 1, 40)],
+            False,
+            False,
+            id="several pongs have waited",
+        ),
+        pytest.param(
+            [("master", None, 1), ("master", 1, 4.5), ("slave", 1, 4.5)],
+            False,
+            False,
+            id="one pong has waited, and the news of the others has grown old",
+        ),
+        pytest.param(
+            [("master", None, 1), ("slave,fail", 9, 20)],
+            True,
+            True,
+            id="the only replica has failed",
+        ),
+        pytest.param([("master", None, 1)] * 2, True, True, id="no replica could be elected"),
+        pytest.param(
+            [("master", None, 1), ("master", None, 1), ("slave", None, 0.01)],
+            True,
+            True,
+            id="a pong follows those that have waited",
+        ),
+        pytest.param([("master", None, 5)] * 2, False, False, id="no recent pong"),
+        pytest.param([("master", None, 1), ("master", None, 5)], False, True, id="a late ping"),
+        pytest.param(RUNNING + [("slave", 2, 5)] * 3, True, True, id="replicas have just failed"),
+        pytest.param(
+            RUNNING + [("slave", 5, 60)] * 3,
+            True,
+            True,
+            id="replicas failed during an earlier pause",
+        ),
+        pytest.param(
+            RUNNING + [("slave,noaddr", None, 60)] * 3, True, True, id="replaced replicas"
+        ),
+        pytest.param(RUNNING * 2 + [("master", None, 20)] * 96, True, True, id="a large cluster"),
+        pytest.param(
+            [("slave", None, age_s) for age_s in (1, 2, 3)] + [("master,noaddr", None, 60)] * 2,
+            False,
+            False,
+            id="replaced primaries",
+        ),
+        pytest.param([("slave", 9, 9)], True, True, id="a single shard"),
+        pytest.param([("slave", None, 9)], False, False, id="a single shard after a pause"),
+        pytest.param([], True, True, id="a single node"),
+    ],
+)
 def test_contact_in_states_that_are_hard_to_capture(evaluate, peers, when_idle, when_busy):
     assert has_contact(evaluate, cluster_of(*peers), last_contact_s=60) == when_idle
     assert has_contact(evaluate, cluster_of(*peers), last_contact_s=1) == when_busy
 
 
-@pytest.mark.parametrize("pong_ages_s, expected", [
-    pytest.param([0.5], False, id="first check"),
-    pytest.param([0.5, 0.5], False, id="no new pong"),
-    pytest.param([1.5, 0.5], True, id="a new round of pongs"),
-    pytest.param([1.5, 0.5, 0.5], True, id="a check between two rounds"),
-    pytest.param([6, 5, 0.5, 0.5], False, id="a pause between two rounds"),
-])
+@pytest.mark.parametrize(
+    "pong_ages_s, expected",
+    [
+        pytest.param([0.5], False, id="first check"),
+        pytest.param([0.5, 0.5], False, id="no new pong"),
+        pytest.param([1.5, 0.5], True, id="a new round of pongs"),
+        pytest.param([1.5, 0.5, 0.5], True, id="a check between two rounds"),
+        pytest.param([6, 5, 0.5, 0.5], False, id="a pause between two rounds"),
+    ],
+)
 def test_primary_that_pings_all_peers_at_once_needs_two_rounds(evaluate, pong_ages_s, expected):
     """Redis can do that for minutes if cluster-node-timeout is 2 s or less."""
-    checks = [cluster_of(*[(flags, None, age_s) for flags in ("master", "master", "slave")])
-              for age_s in pong_ages_s]
+    checks = [
+        cluster_of(*[(flags, None, age_s) for flags in ("master", "master", "slave")])
+        for age_s in pong_ages_s
+    ]
     assert has_contact(evaluate, *checks, last_contact_s=1) == expected
 
 
@@ -189,18 +273,24 @@ def test_only_shard_keeps_working_after_its_replica_has_crashed(evaluate):
 
 def cluster_start_s(evaluate, texts, noticed_s):
     """The times are relative to that of the capture. None: the recovery has not started."""
-    start_us = evaluate("find_cluster_start(parse_peers(t.nodes), t.now_us + noticed_us, 2e6, "
-                        "t.now_us)", t=texts, noticed_us=noticed_s * S)
+    start_us = evaluate(
+        "find_cluster_start(parse_peers(t.nodes), t.now_us + noticed_us, 2e6, t.now_us)",
+        t=texts,
+        noticed_us=noticed_s * S,
+    )
     return None if start_us == NOT_STARTED else (start_us - texts["now_us"]) / S
 
 
-@pytest.mark.parametrize("event, noticed_s, start_s", [
-    ("healthy", -7, -2),
-    ("healthy", 0, None),
-    ("after CLUSTER FAILOVER", -7, -2),
-    ("after TAKEOVER", -7, 8),
-    ("after TAKEOVER, a primary silent", -7, None),
-])
+@pytest.mark.parametrize(
+    "event, noticed_s, start_s",
+    [
+        ("healthy", -7, -2),
+        ("healthy", 0, None),
+        ("after CLUSTER FAILOVER", -7, -2),
+        ("after TAKEOVER", -7, 8),
+        ("after TAKEOVER, a primary silent", -7, None),
+    ],
+)
 def test_recovery_starts_when_no_old_primary_can_grant(evaluate, event, noticed_s, start_s):
     for server, texts in captured("nodes: " + event):
         assert cluster_start_s(evaluate, texts, noticed_s) == start_s, server
@@ -210,7 +300,8 @@ def test_recovery_after_an_election_counts_from_the_old_primarys_last_pong(evalu
     for server, texts in captured("nodes: after an election"):
         pong_s = int(re.search(r"master,fail - \d+ (\d+)", texts["nodes"])[1]) / 1000
         assert cluster_start_s(evaluate, texts, -3) == pytest.approx(
-            max(pong_s + 8 - texts["now_us"] / S, -2), abs=0.001), server
+            max(pong_s + 8 - texts["now_us"] / S, -2), abs=0.001
+        ), server
 
 
 def test_primary_without_contact_accepts_no_reclaim(evaluate):
@@ -229,69 +320,109 @@ def field(text, name):
 
 def finds_witness(evaluate, texts, client_epoch="-1", **changes):
     """The marker is from the server's previous primary."""
-    marker = {"process": "old 0", "replid": field(texts["replication"], "master_replid2"),
-              "epoch": "-1", "wait": 0} | changes
-    witness = evaluate("find_witness(marker, {epoch = epoch}, texts)", marker=marker,
-                       epoch=client_epoch, texts={"stats": "", "nodes": ""} | texts).decode()
+    marker = {
+        "process": "old 0",
+        "replid": field(texts["replication"], "master_replid2"),
+        "epoch": "-1",
+        "wait": 0,
+    } | changes
+    witness = evaluate(
+        "find_witness(marker, {epoch = epoch}, texts)",
+        marker=marker,
+        epoch=client_epoch,
+        texts={"stats": "", "nodes": ""} | texts,
+    ).decode()
     assert witness in ("", f"old {marker['replid']}")
     return witness != ""
 
 
-@pytest.mark.parametrize("client_epoch, marker, expected", [
-    pytest.param("5", {"epoch": "4"}, True, id="the next epoch"),
-    pytest.param("6", {"epoch": "4"}, False, id="an epoch in between"),
-    pytest.param("4", {"epoch": "4"}, False, id="promoted by hand"),
-    pytest.param("0", {"epoch": "-1"}, False, id="no client knew the epoch"),
-    pytest.param("5", {"epoch": "4", "wait": 32000}, False, id="an unfinished recovery"),
-    pytest.param("5", {"epoch": "4", "replid": "earlier"}, False, id="an older marker"),
-    pytest.param("5", {"epoch": "4", "process": ""}, False, id="an unknown process"),
-])
+@pytest.mark.parametrize(
+    "client_epoch, marker, expected",
+    [
+        pytest.param("5", {"epoch": "4"}, True, id="the next epoch"),
+        pytest.param("6", {"epoch": "4"}, False, id="an epoch in between"),
+        pytest.param("4", {"epoch": "4"}, False, id="promoted by hand"),
+        pytest.param("0", {"epoch": "-1"}, False, id="no client knew the epoch"),
+        pytest.param("5", {"epoch": "4", "wait": 32000}, False, id="an unfinished recovery"),
+        pytest.param("5", {"epoch": "4", "replid": "earlier"}, False, id="an older marker"),
+        pytest.param("5", {"epoch": "4", "process": ""}, False, id="an unknown process"),
+    ],
+)
 def test_witness_on_sentinel(evaluate, client_epoch, marker, expected):
     for server, texts in captured("promoted"):
         assert finds_witness(evaluate, texts, client_epoch, **marker) == expected, server
 
 
-@pytest.mark.parametrize("event, expected", [
-    ("CLUSTER FAILOVER", True), ("FORCE", False), ("TAKEOVER", False), ("elected", False),
-    ("elected and restarted", False)])
+@pytest.mark.parametrize(
+    "event, expected",
+    [
+        ("CLUSTER FAILOVER", True),
+        ("FORCE", False),
+        ("TAKEOVER", False),
+        ("elected", False),
+        ("elected and restarted", False),
+    ],
+)
 def test_witness_on_cluster(evaluate, event, expected):
     for server, texts in captured("cluster: " + event):
         is_possible = not server.startswith("redis-6")
         assert finds_witness(evaluate, texts) == (expected and is_possible), server
 
 
-@pytest.mark.parametrize("marker_epoch, other_shards, expected", [
-    pytest.param("8", [], True, id="the next epoch"),
-    pytest.param("7", [3], False, id="an epoch in between"),
-    pytest.param("6", [6, 7, 8], True, id="other shards have failed over"),
-    pytest.param("6", [8, 8], False, id="another shard and a third primary"),
-    pytest.param("9", [], False, id="the old primary served during the election"),
-])
+@pytest.mark.parametrize(
+    "marker_epoch, other_shards, expected",
+    [
+        pytest.param("8", [], True, id="the next epoch"),
+        pytest.param("7", [3], False, id="an epoch in between"),
+        pytest.param("6", [6, 7, 8], True, id="other shards have failed over"),
+        pytest.param("6", [8, 8], False, id="another shard and a third primary"),
+        pytest.param("9", [], False, id="the old primary served during the election"),
+    ],
+)
 def test_epochs_since_the_old_primary_last_served(evaluate, marker_epoch, other_shards, expected):
     nodes = "b :1@2 master,fail - 0 0 8 disconnected\n" + "".join(
-        f"c :1@2 master - 0 0 {epoch} connected 1\n" for epoch in other_shards)
+        f"c :1@2 master - 0 0 {epoch} connected 1\n" for epoch in other_shards
+    )
     for failure, result in [("\ncluster_stats_messages_fail_received:1", expected), ("", True)]:
-        assert bool(evaluate("follows_no_other_election({epoch = epoch}, texts)", epoch=marker_epoch,
-                             texts={"cluster": "\ncluster_my_epoch:9" + failure,
-                                    "nodes": nodes})) == result
+        assert (
+            bool(
+                evaluate(
+                    "follows_no_other_election({epoch = epoch}, texts)",
+                    epoch=marker_epoch,
+                    texts={"cluster": "\ncluster_my_epoch:9" + failure, "nodes": nodes},
+                )
+            )
+            == result
+        )
 
 
 def proves_handover(evaluate, texts, in_cluster=False, lead_s=0, **changes):
     info = "".join(texts[section] for section in ("server", "replication", "commandstats"))
     ids = texts | {"run_id": field(info, "run_id")} | changes
     marker = {"witness": f"{ids['run_id']} {ids['old_replid']}", "replid": ids["new_replid"]}
-    return bool(evaluate("proves_handover(info, marker, in_cluster, now_us)", info=info,
-                         marker=marker, in_cluster=in_cluster,
-                         now_us=int(field(info, "server_time_usec")) + lead_s * S))
+    return bool(
+        evaluate(
+            "proves_handover(info, marker, in_cluster, now_us)",
+            info=info,
+            marker=marker,
+            in_cluster=in_cluster,
+            now_us=int(field(info, "server_time_usec")) + lead_s * S,
+        )
+    )
 
 
-@pytest.mark.parametrize("event, on_sentinel, on_cluster", [
-    ("demoted", True, True),
-    ("demoted after a write", False, False),
-    ("demoted after MIGRATE", True, False),
-    ("demoted after RESETSTAT", True, False),
-])
-def test_only_a_partial_resynchronization_proves_a_handover(evaluate, event, on_sentinel, on_cluster):
+@pytest.mark.parametrize(
+    "event, on_sentinel, on_cluster",
+    [
+        ("demoted", True, True),
+        ("demoted after a write", False, False),
+        ("demoted after MIGRATE", True, False),
+        ("demoted after RESETSTAT", True, False),
+    ],
+)
+def test_only_a_partial_resynchronization_proves_a_handover(
+    evaluate, event, on_sentinel, on_cluster
+):
     for server, texts in captured(event):
         assert proves_handover(evaluate, texts) == on_sentinel, server
         if not server.startswith("redis-6"):
@@ -310,14 +441,25 @@ def test_no_handover_to_a_clock_that_is_ahead(evaluate, lead_s, expected):
         assert proves_handover(evaluate, texts, lead_s=lead_s) == expected, server
 
 
-@pytest.mark.parametrize("stale, holds, expires_ms, expected", [
-    pytest.param("{}", "a1:0:1 ", 9, True, id="nothing is replaced"),
-    pytest.param("{own}", "b2:0:1 a1:0:3 ", 9, True, id="the same holds"),
-    pytest.param("{own}", "a1:0:1 ", 9, False, id="a hold of another client"),
-    pytest.param("{own}", "a1:0:1 b2:0:1 ", 8, False, id="a longer lease"),
-    pytest.param("{{holds = '', expires_ms = 0}}", "a1:0:1 ", 9, False, id="another holder"),
-])
+@pytest.mark.parametrize(
+    "stale, holds, expires_ms, expected",
+    [
+        pytest.param("{}", "a1:0:1 ", 9, True, id="nothing is replaced"),
+        pytest.param("{own}", "b2:0:1 a1:0:3 ", 9, True, id="the same holds"),
+        pytest.param("{own}", "a1:0:1 ", 9, False, id="a hold of another client"),
+        pytest.param("{own}", "a1:0:1 b2:0:1 ", 8, False, id="a longer lease"),
+        pytest.param("{{holds = '', expires_ms = 0}}", "a1:0:1 ", 9, False, id="another holder"),
+    ],
+)
 def test_lossless_reclaim(evaluate, stale, holds, expires_ms, expected):
-    assert bool(evaluate(f"is_lossless_reclaim({stale}, own, holds, expires_ms)", holds=holds,
-                         own={"holds": "a1:0:1 b2:0:1 ", "expires_ms": 9},
-                         expires_ms=expires_ms)) == expected
+    assert (
+        bool(
+            evaluate(
+                f"is_lossless_reclaim({stale}, own, holds, expires_ms)",
+                holds=holds,
+                own={"holds": "a1:0:1 b2:0:1 ", "expires_ms": 9},
+                expires_ms=expires_ms,
+            )
+        )
+        == expected
+    )

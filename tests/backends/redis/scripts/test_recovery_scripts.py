@@ -1,11 +1,23 @@
 """The scripts during a recovery period, and the commands that report on it."""
+
 import pytest
 
 from cases import await_true
 from pawl_cli import pawl
 from redis_format import hold_text
-from scripts import (DAY_US, EDEADLINE, MARKER, ME, NOT_OWNER, OTHER, REVOKED, Scripts, codes,
-                     hold_id, now_us)
+from scripts import (
+    DAY_US,
+    EDEADLINE,
+    MARKER,
+    ME,
+    NOT_OWNER,
+    OTHER,
+    REVOKED,
+    Scripts,
+    codes,
+    hold_id,
+    now_us,
+)
 
 (NOT_READY,) = codes("ENOTREADY")
 SHARED, SEMAPHORE = 1, 2
@@ -13,11 +25,19 @@ SHARED, SEMAPHORE = 1, 2
 
 class Recovering(Scripts):
     """Calls the scripts with recovery_period. The marker is missing, so a recovery starts."""
+
     period = 60000
 
     def reclaim(self, token, number=1, owner=ME, deadline=None, mode=0, limit=0):
-        return self.run("reclaim", self.keys(), hold_text(hold_id(number), owner, mode, limit),
-                        deadline or now_us() + DAY_US, token, f"{hold_id(number)}:{mode}:1 ", 0)[0]
+        return self.run(
+            "reclaim",
+            self.keys(),
+            hold_text(hold_id(number), owner, mode, limit),
+            deadline or now_us() + DAY_US,
+            token,
+            f"{hold_id(number)}:{mode}:1 ",
+            0,
+        )[0]
 
     def tokens(self):
         return sorted(int(holder[4]) for holder in self.inspect()[6])

@@ -1,4 +1,5 @@
 """Runs each Lua script directly on a real redis-server."""
+
 import itertools
 import time
 import unittest
@@ -6,19 +7,46 @@ import unittest.mock
 
 from cases import await_true
 from redis_format import hold_text, holders, is_revoked, record
-from scripts import (BUSY, DAY_US, EDEADLINE, EINVAL, ESERVER, EVERSION, ME, NOT_LOCKED, NOT_OWNER,
-                     OTHER, QUEUED, REVOKED, STILL_HELD, TAKEN, TEXTS, WRONGTYPE, Scripts,
-                     hold_id, now_us, queue_entry)
+from scripts import (
+    BUSY,
+    DAY_US,
+    EDEADLINE,
+    EINVAL,
+    ESERVER,
+    EVERSION,
+    ME,
+    NOT_LOCKED,
+    NOT_OWNER,
+    OTHER,
+    QUEUED,
+    REVOKED,
+    STILL_HELD,
+    TAKEN,
+    TEXTS,
+    WRONGTYPE,
+    Scripts,
+    hold_id,
+    now_us,
+    queue_entry,
+)
 from stores.redis import RedisServer
 import slots
 
-SERVER = RedisServer(users=["default on nopass ~* &* +@all",
-                            "noexpire on nopass ~* &* +@all -pexpire -pexpireat",
-                            "noset on nopass ~* &* +@all -set",
-                            "nopubsub on nopass ~* &* +@all -pubsub",
-                            "nopublish on nopass ~* +@all resetchannels"])
-OTHER_TYPES = {"list": ("RPUSH", "a"), "set": ("SADD", "a"), "zset": ("ZADD", 1, "a"),
-               "stream": ("XADD", "*", "f", "v")}
+SERVER = RedisServer(
+    users=[
+        "default on nopass ~* &* +@all",
+        "noexpire on nopass ~* &* +@all -pexpire -pexpireat",
+        "noset on nopass ~* &* +@all -set",
+        "nopubsub on nopass ~* &* +@all -pubsub",
+        "nopublish on nopass ~* +@all resetchannels",
+    ]
+)
+OTHER_TYPES = {
+    "list": ("RPUSH", "a"),
+    "set": ("SADD", "a"),
+    "zset": ("ZADD", 1, "a"),
+    "stream": ("XADD", "*", "f", "v"),
+}
 
 
 class Case(unittest.TestCase):
@@ -40,7 +68,9 @@ class Case(unittest.TestCase):
         """Rewrite the grant so that its maximum lifetime ends in in_ms."""
         token, _, lease, _ = self.s.grant()
         since = now_us() // 1000 - 1000
-        self.command("HSET", "k", "@" + hold_id(1), f"{since}000 {token} {lease} {in_ms + 1000} v2 host")
+        self.command(
+            "HSET", "k", "@" + hold_id(1), f"{since}000 {token} {lease} {in_ms + 1000} v2 host"
+        )
 
     def near(self, value, wanted, by=2000):
         self.assertLessEqual(value, wanted)
@@ -63,9 +93,13 @@ class Acquire(Case):
         self.assertEqual((code, count, left), (0, 1, 30000))
         self.assertGreaterEqual(now, before)
         self.assertEqual(token, now)
-        self.assertEqual(record(self.command, "k"), {
-            f"{ME}:{hold_id(1)}": "1",
-            f"@{hold_id(1)}": f"{now} {token} 30000 180000 v2 host 12 345 abcdef01"})
+        self.assertEqual(
+            record(self.command, "k"),
+            {
+                f"{ME}:{hold_id(1)}": "1",
+                f"@{hold_id(1)}": f"{now} {token} 30000 180000 v2 host 12 345 abcdef01",
+            },
+        )
         self.near(self.s.pttl(), 30000)
         self.assertEqual(self.command("GET", "pawl:f:{0}"), b"%d" % token)
         self.assertEqual(self.command("EXISTS", self.s.queue), 0)
@@ -152,18 +186,32 @@ class Acquire(Case):
         self.assertEqual(self.s.acquire()[0], BUSY)
 
     def test_a_data_hash_is_wrong_type_and_unchanged(self):
-        for fields in (("name", "Ann"), ("apples", 2, "pears", 3), ("price", "1.5"), ("a", ""),
-                       ("created", 1700000000), ("mode", "read"), ("mode", "read", "path", "/"),
-                       ("@t", "2024-01-01", "@w", "x"), ("@id", 1)):
+        for fields in (
+            ("name", "Ann"),
+            ("apples", 2, "pears", 3),
+            ("price", "1.5"),
+            ("a", ""),
+            ("created", 1700000000),
+            ("mode", "read"),
+            ("mode", "read", "path", "/"),
+            ("@t", "2024-01-01", "@w", "x"),
+            ("@id", 1),
+        ):
             for ttl_ms in (None, 60000):
                 self.command("DEL", "k")
                 self.command("HSET", "k", *fields)
                 if ttl_ms:
                     self.command("PEXPIRE", "k", ttl_ms)
                 before = self.client.hgetall("k")
-                replies = [self.s.acquire(), self.s.join(2, "subscriber"), self.s.inspect(),
-                           self.s.heartbeat(), self.s.force(),
-                           self.s.force(0, 1), self.s.force(0, 1, foreign=1)]
+                replies = [
+                    self.s.acquire(),
+                    self.s.join(2, "subscriber"),
+                    self.s.inspect(),
+                    self.s.heartbeat(),
+                    self.s.force(),
+                    self.s.force(0, 1),
+                    self.s.force(0, 1, foreign=1),
+                ]
                 self.assertEqual([reply[0] for reply in replies], [WRONGTYPE] * 7, fields)
                 self.assertEqual(self.client.hgetall("k"), before)
                 self.assertEqual(self.command("KEYS", "*"), [b"k"])
@@ -353,8 +401,11 @@ class PlainRelease(Case):
         self.assertEqual((self.s.release_plain(1), self.s.holds()), (0, [2]))
 
     def test_it_changes_nothing_after_a_conversion(self):
-        for convert in (lambda _: self.s.acquire(2), self.s.force,
-                        lambda token: self.s.extend(1, token, 60000)):
+        for convert in (
+            lambda _: self.s.acquire(2),
+            self.s.force,
+            lambda token: self.s.extend(1, token, 60000),
+        ):
             self.command("DEL", "k")
             convert(self.s.acquire(1)[2])
             self.assertEqual(self.s.release_plain(1), 0)
@@ -465,22 +516,32 @@ class Handoff(Case):
 
 class FormatVersion(Case):
     def test_record_of_another_version_is_an_error_and_unchanged(self):
-        for fields in ((ME, 1, "@t", "7 1 30000 0 v1", "@w", "host", "@h" + hold_id(1), 30000),
-                       ("@t", "m1 0 1 2 v1", "@o " + ME, f"7 1 0 30000 2 0 0\n{hold_id(1)} \nhost"),
-                       (f"{ME}:{hold_id(9)}", 1, "@" + hold_id(9), "7 1 30000 0 v3 host")):
+        for fields in (
+            (ME, 1, "@t", "7 1 30000 0 v1", "@w", "host", "@h" + hold_id(1), 30000),
+            ("@t", "m1 0 1 2 v1", "@o " + ME, f"7 1 0 30000 2 0 0\n{hold_id(1)} \nhost"),
+            (f"{ME}:{hold_id(9)}", 1, "@" + hold_id(9), "7 1 30000 0 v3 host"),
+        ):
             self.command("DEL", "k")
             self.command("HSET", "k", *fields)
             before = self.client.hgetall("k")
-            replies = [self.s.acquire(), self.s.join(2, "pawl:i:me"), self.s.inspect(),
-                       self.s.force(), self.s.heartbeat(), self.s.force(0, 1, 1)]
+            replies = [
+                self.s.acquire(),
+                self.s.join(2, "pawl:i:me"),
+                self.s.inspect(),
+                self.s.force(),
+                self.s.heartbeat(),
+                self.s.force(0, 1, 1),
+            ]
             self.assertEqual([reply[0] for reply in replies], [EVERSION] * 6)
             self.assertEqual(self.s.renew(("k", 7, 30000))[3], TAKEN)
             self.assertEqual((self.s.release_plain(), self.s.release()[0]), (0, NOT_OWNER))
             self.assertEqual((self.client.hgetall("k"), self.s.pttl()), (before, -1))
 
     def test_queue_of_another_version_is_an_error_and_unchanged(self):
-        for entry in (f"w{hold_id(2)}\npawl:i:old\nv1 0 0\n30000\n0\n0\n1\n{OTHER}\nhost",
-                      queue_entry(2, "pawl:i:new").replace("v2", "v3")):
+        for entry in (
+            f"w{hold_id(2)}\npawl:i:old\nv1 0 0\n30000\n0\n0\n1\n{OTHER}\nhost",
+            queue_entry(2, "pawl:i:new").replace("v2", "v3"),
+        ):
             self.command("FLUSHALL")
             self.s.acquire(1)
             self.command("ZADD", self.s.queue, 1, entry)
@@ -518,7 +579,9 @@ class Renew(Case):
 
     def test_the_same_token_of_another_owner_is_taken(self):
         token = self.s.acquire()[2]
-        self.assertEqual(self.s.renew(("k", token, 60000), owner=OTHER, number=2)[2:], [1, TAKEN, 0])
+        self.assertEqual(
+            self.s.renew(("k", token, 60000), owner=OTHER, number=2)[2:], [1, TAKEN, 0]
+        )
         self.near(self.s.pttl(), 30000)
 
     def test_a_revoked_lock_is_not_renewed(self):
@@ -571,7 +634,9 @@ class Renew(Case):
         self.assertEqual(record(self.command, "k")[f"{ME}:{hold_id(1)}"], "3")
         self.s.acquire(2)
         self.assertEqual(record(self.command, "k")[ME], "4")
-        self.s.renew(("k", token, 30000), holds=f"{hold_id(1)}:0:1 {hold_id(2)}:0:5 {hold_id(9)}:0:7 ")
+        self.s.renew(
+            ("k", token, 30000), holds=f"{hold_id(1)}:0:1 {hold_id(2)}:0:5 {hold_id(9)}:0:7 "
+        )
         self.assertEqual((record(self.command, "k")[ME], self.s.inspect()[6][0][2]), ("6", 6))
         self.assertEqual(self.s.release(2)[::2], [STILL_HELD, 1])
 
@@ -625,9 +690,15 @@ class Expiry(Case):
             "revoke": s.force,
             "persist": lambda _: self.command("PERSIST", "k"),
         }
-        leases_ms = {"short extend": 10000, "long extend": 120000, "short renew": 20000,
-                     "long renew": 150000, "short re-entry": 10000, "long re-entry": 90000,
-                     "heartbeat": 10000}
+        leases_ms = {
+            "short extend": 10000,
+            "long extend": 120000,
+            "short renew": 20000,
+            "long renew": 150000,
+            "short re-entry": 10000,
+            "long re-entry": 90000,
+            "heartbeat": 10000,
+        }
         for order in itertools.product(requests, repeat=3):
             self.command("DEL", "k")
             token = s.acquire(1, lease=10000)[2]
@@ -673,12 +744,17 @@ class Cluster(unittest.TestCase):
         """PUBLISH reaches a subscriber on another node without counting it."""
         remote = RedisServer(cluster=True)
         remote.cluster = False  # Start it without slots.
-        with RedisServer(cluster=True) as local, remote, local.client() as client, \
-                remote.client() as subscriber:
+        with (
+            RedisServer(cluster=True) as local,
+            remote,
+            local.client() as client,
+            remote.client() as subscriber,
+        ):
             client.command("CLUSTER", "MEET", "127.0.0.1", remote.port)
             deadline = time.monotonic() + 30
-            while (b"0-16383" not in subscriber.command("CLUSTER", "NODES") or
-                   b"handshake" in client.command("CLUSTER", "NODES")):
+            while b"0-16383" not in subscriber.command(
+                "CLUSTER", "NODES"
+            ) or b"handshake" in client.command("CLUSTER", "NODES"):
                 self.assertLess(time.monotonic(), deadline, "the nodes did not meet")
                 time.sleep(0.02)
             subscriber.command("SUBSCRIBE", "pawl:i:remote")
@@ -703,14 +779,13 @@ class Inspect(Case):
         self.assertEqual((owner, count), (ME.encode(), 2))
         self.near(ttl_ms, 30000)
         self.command("SET", "k", "v" * 200)
-        self.assertEqual(self.s.inspect()[2:7],
-                         [b"string", b"0", 1, 1, [[b"v" * 128, b"", 1, -1]]])
+        self.assertEqual(self.s.inspect()[2:7], [b"string", b"0", 1, 1, [[b"v" * 128, b"", 1, -1]]])
         self.command("DEL", "k")
         self.put_other_type("list")
         self.assertEqual(self.s.inspect()[0], WRONGTYPE)
 
     def test_hold_ids_are_not_returned(self):
-        self.s.acquire(0x1234abcd)
+        self.s.acquire(0x1234ABCD)
         self.assertNotIn("1234abcd", repr(self.s.inspect()))
 
     def test_lease_of_a_released_hold_is_ignored(self):
@@ -722,8 +797,10 @@ class Inspect(Case):
 
     def test_redisson_read_lock_is_shared(self):
         self.command("HSET", "k", "mode", "read", "u1:1", 1, "u2:7", 2)
-        self.assertEqual(self.s.inspect()[2:7],
-                         [b"hash", b"1", 0, 2, [[b"u1:1", b"", 1, -1], [b"u2:7", b"", 2, -1]]])
+        self.assertEqual(
+            self.s.inspect()[2:7],
+            [b"hash", b"1", 0, 2, [[b"u1:1", b"", 1, -1], [b"u2:7", b"", 2, -1]]],
+        )
 
     def test_owner_is_found_among_many_holds(self):
         for number in range(600):
@@ -818,15 +895,20 @@ class Permissions(Case):
 
 class OtherClients(Case):
     """Other recipes on the same key."""
-    ACQUIRE = ("if redis.call('exists',KEYS[1])==0 then redis.call('hset',KEYS[1],ARGV[1],1) "
-               "redis.call('pexpire',KEYS[1],ARGV[2]) return nil end "
-               "if redis.call('hexists',KEYS[1],ARGV[1])==1 then "
-               "redis.call('hincrby',KEYS[1],ARGV[1],1) redis.call('pexpire',KEYS[1],ARGV[2]) "
-               "return nil end return redis.call('pttl',KEYS[1])")
-    RELEASE = ("if redis.call('hexists',KEYS[1],ARGV[1])==0 then return nil end "
-               "if redis.call('hincrby',KEYS[1],ARGV[1],-1)>0 then "
-               "redis.call('pexpire',KEYS[1],ARGV[2]) return 0 end "
-               "redis.call('del',KEYS[1]) return 1")
+
+    ACQUIRE = (
+        "if redis.call('exists',KEYS[1])==0 then redis.call('hset',KEYS[1],ARGV[1],1) "
+        "redis.call('pexpire',KEYS[1],ARGV[2]) return nil end "
+        "if redis.call('hexists',KEYS[1],ARGV[1])==1 then "
+        "redis.call('hincrby',KEYS[1],ARGV[1],1) redis.call('pexpire',KEYS[1],ARGV[2]) "
+        "return nil end return redis.call('pttl',KEYS[1])"
+    )
+    RELEASE = (
+        "if redis.call('hexists',KEYS[1],ARGV[1])==0 then return nil end "
+        "if redis.call('hincrby',KEYS[1],ARGV[1],-1)>0 then "
+        "redis.call('pexpire',KEYS[1],ARGV[2]) return 0 end "
+        "redis.call('del',KEYS[1]) return 1"
+    )
 
     def theirs(self, text):
         return self.command("EVAL", text, 1, "k", "app:1", 20000)
@@ -880,8 +962,9 @@ class EveryScript(Case):
         self.assertEqual(self.command("KEYS", "*"), [b"pawl:f:{0}"])
 
     def add_waiter(self, number, client, age_s):
-        self.command("ZADD", self.s.queue, now_us() - age_s * 10**6,
-                     queue_entry(number, f"pawl:i:{client}"))
+        self.command(
+            "ZADD", self.s.queue, now_us() - age_s * 10**6, queue_entry(number, f"pawl:i:{client}")
+        )
 
     def test_dead_waiters_are_swept_while_the_lock_is_held(self):
         self.s.acquire(1)
@@ -889,12 +972,20 @@ class EveryScript(Case):
         self.add_waiter(3, "silent", 60)
         self.add_waiter(4, "unknown", 11)
         self.add_waiter(5, "recent", 5)
-        self.command("ZADD", self.s.heartbeats, now_us() - 400000, "pawl:i:alive",
-                     now_us() - 11 * 10**6, "pawl:i:silent")
+        self.command(
+            "ZADD",
+            self.s.heartbeats,
+            now_us() - 400000,
+            "pawl:i:alive",
+            now_us() - 11 * 10**6,
+            "pawl:i:silent",
+        )
         self.command("PEXPIRE", self.s.queue, 4000)
         self.s.heartbeat()
-        self.assertEqual([entry.decode() for entry in self.command("ZRANGE", self.s.queue, 0, -1)],
-                         [queue_entry(2, "pawl:i:alive"), queue_entry(5, "pawl:i:recent")])
+        self.assertEqual(
+            [entry.decode() for entry in self.command("ZRANGE", self.s.queue, 0, -1)],
+            [queue_entry(2, "pawl:i:alive"), queue_entry(5, "pawl:i:recent")],
+        )
         self.assertEqual(self.command("ZCARD", self.s.heartbeats), 2)
         self.check_invariants()
 
@@ -909,9 +1000,23 @@ class EveryScript(Case):
 
     def test_list_of_tested_scripts_is_complete(self):
         # tests/backends covers barrier, handover and vote, which need several servers.
-        self.assertEqual(set(TEXTS), {"acquire", "heartbeat", "force", "inspect",
-                                      "init", "probe", "reclaim", "release", "renew",
-                                      "barrier", "handover", "vote"})
+        self.assertEqual(
+            set(TEXTS),
+            {
+                "acquire",
+                "heartbeat",
+                "force",
+                "inspect",
+                "init",
+                "probe",
+                "reclaim",
+                "release",
+                "renew",
+                "barrier",
+                "handover",
+                "vote",
+            },
+        )
 
 
 def setUpModule():

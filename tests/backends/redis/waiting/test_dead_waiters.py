@@ -1,4 +1,5 @@
 """The delay that dead or paused waiters cause for live ones."""
+
 import hashlib
 import time
 from pathlib import Path
@@ -12,8 +13,17 @@ from waiting_harness import PROVISIONAL_S, HEARTBEAT_S, SLOW
 
 class Dead(harness.Case):
     def longest_script_ms(self):
-        return max((entry[2] for entry in self.db.command("SLOWLOG", "GET", 1000)
-                    if entry[3][0].upper().startswith(b"EVAL")), default=0) / 1000
+        return (
+            max(
+                (
+                    entry[2]
+                    for entry in self.db.command("SLOWLOG", "GET", 1000)
+                    if entry[3][0].upper().startswith(b"EVAL")
+                ),
+                default=0,
+            )
+            / 1000
+        )
 
     def test_dead_holder_and_dead_waiters(self):
         holder, dead, live = self.actor(), self.actor(), self.actor()
@@ -105,8 +115,9 @@ class Dead(harness.Case):
         for i, actor in enumerate(frozen):  # queue positions are preserved
             actor.got(f"f{i}")
             actor.release(f"f{i}")
-        self.assertEqual([event.name for event in self.grants()],
-                         ["h", "w", "f0", "f1", "f2", "f3"])
+        self.assertEqual(
+            [event.name for event in self.grants()], ["h", "w", "f0", "f1", "f2", "f3"]
+        )
         self.assert_no_overlap()
 
     def test_waiter_killed_before_confirmation(self):
@@ -139,7 +150,8 @@ class Dead(harness.Case):
         script = embed.expand(Path(SOURCE, "src/backend/redis/protocol/lua/heartbeat.lua"))
         heartbeat = hashlib.sha1(script.encode()).hexdigest().encode()
         relay.change = lambda number, to_server, data: (
-            data.replace(heartbeat, b"0" * len(heartbeat)) if to_server else time.sleep(60))
+            data.replace(heartbeat, b"0" * len(heartbeat)) if to_server else time.sleep(60)
+        )
         holder.send("rel", "h")
         # The handoff to the releaser's own waiter is in the blocked reply.
         harness.await_true(lambda: self.n_queued() == 1, "the handoff")
@@ -153,7 +165,8 @@ class Dead(harness.Case):
         relay, holder, live = self.holder_with_own_waiter()
         cut = []
         relay.change = lambda number, to_server, data: (
-            data if to_server or cut or number != 0 else cut.append(1))
+            data if to_server or cut or number != 0 else cut.append(1)
+        )
         holder.send("rel", "h")
         own = holder.got("own")
         self.assertEqual(own.result, "PAWL_OK")
@@ -189,14 +202,19 @@ class Dead(harness.Case):
         end = time.monotonic() + 0.8
         n = 0
         while time.monotonic() < end:
-            bad = self.db.command("EVAL", """
+            bad = self.db.command(
+                "EVAL",
+                """
                 local bad = {}
                 for _, key in ipairs(redis.call('KEYS', '*')) do
                   if string.sub(key, 1, #ARGV[1]) ~= ARGV[1] and redis.call('PTTL', key) == -1 then
                     bad[#bad + 1] = key
                   end
                 end
-                return bad""", 0, redis_format.COUNTER_PREFIX)
+                return bad""",
+                0,
+                redis_format.COUNTER_PREFIX,
+            )
             self.assertEqual(bad, [])
             n += 1
         self.assertGreater(n, 100 / SLOW)

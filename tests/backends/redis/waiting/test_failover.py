@@ -1,4 +1,5 @@
 """Primary and replica swap roles under load. Connections to the old primary stay open."""
+
 import time
 
 import redis_format
@@ -13,14 +14,17 @@ class Failover(harness.Case):
 
     def setUp(self):
         super().setUp()
-        self.second = self.enterContext(RedisServer(
-            *self.server_args, "--replicaof", "127.0.0.1", self.redis.port, tcp=True))
+        self.second = self.enterContext(
+            RedisServer(*self.server_args, "--replicaof", "127.0.0.1", self.redis.port, tcp=True)
+        )
         self.second_db = self.enterContext(self.second.client())
         self.await_sync(self.second_db)
 
     def await_sync(self, db):
-        await_true(lambda: b"master_link_status:up" in db.command("INFO", "replication"),
-                   "the replica is up to date")
+        await_true(
+            lambda: b"master_link_status:up" in db.command("INFO", "replication"),
+            "the replica is up to date",
+        )
 
     def swap(self, relay):
         """Promote the synchronized replica and route new connections to it."""
@@ -34,9 +38,13 @@ class Failover(harness.Case):
     def await_heartbeats(self, n):
         """Wait until n clients have subscribed and sent a heartbeat to the new primary."""
         seconds = int(self.second_db.command("TIME")[0])
-        await_true(lambda: len(redis_format.subscribers(self.second)) == n and
-                   redis_format.n_heartbeats(self.second, self.queue_key(), seconds) == n,
-                   f"{n} waiters at the new master")
+        await_true(
+            lambda: (
+                len(redis_format.subscribers(self.second)) == n
+                and redis_format.n_heartbeats(self.second, self.queue_key(), seconds) == n
+            ),
+            f"{n} waiters at the new master",
+        )
 
     def test_waiters_are_served_in_order_at_the_new_master(self):
         relay = self.relay()
@@ -65,13 +73,16 @@ class Failover(harness.Case):
             grants = len(self.grants())
             await_true(lambda n=grants: len(self.grants()) > n + 20, "the loops go on")
             old[1].command("FAILOVER", "TO", "127.0.0.1", new[0].port)
-            await_true(lambda db=new[1]: b"role:master" in db.command("INFO", "replication"),
-                       "the replica is the master")
+            await_true(
+                lambda db=new[1]: b"role:master" in db.command("INFO", "replication"),
+                "the replica is the master",
+            )
             relay.target = new[0].socket
             self.await_sync(old[1])
             old, new = new, old
         for i, actor in enumerate(actors):
             actor.wait("looped", f"l{i}")
-        self.assertEqual({event.result for actor in actors for event in actor.find("got")},
-                         {"PAWL_OK"})
+        self.assertEqual(
+            {event.result for actor in actors for event in actor.find("got")}, {"PAWL_OK"}
+        )
         self.assert_no_overlap()

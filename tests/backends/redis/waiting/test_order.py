@@ -1,4 +1,5 @@
 """Queue positions across processes, and the cost of a handoff."""
+
 import time
 
 import redis_format
@@ -21,8 +22,9 @@ class Order(harness.Case):
         out = holder.wait("out", "h")
         self.assert_in_time(waiters.got("w0").at - out.at, 0.3 * SLOW)
         waiters.wait("rel", "w99")
-        self.assertEqual([event.name for event in self.grants()],
-                         ["h"] + [f"w{i}" for i in range(100)])
+        self.assertEqual(
+            [event.name for event in self.grants()], ["h"] + [f"w{i}" for i in range(100)]
+        )
 
     def test_timed_out_paused_waiter_is_skipped(self):
         holder, stopped, live = self.actor(), self.actor(), self.actor()
@@ -43,8 +45,7 @@ class Names(harness.Case):
 
     def test_names_with_braces_share_their_slot(self):
         holder, waiter = (self.actor(url=self.redis.url + "?recovery_period=0") for _ in range(2))
-        for n, key in enumerate(["a}b", "{}x", "x{y}z", "}", "a{b}c}", "{", "{{x}}", "{é",
-                                 "a%b"]):
+        for n, key in enumerate(["a}b", "{}x", "x{y}z", "}", "a{b}c}", "{", "{{x}}", "{é", "a%b"]):
             holder.hold(f"h{n}", key)
             waiter.acq(f"w{n}", key, hold=0)
             harness.await_true(lambda: int(waiter.query("stats")[1]) == 1, "a wait")
@@ -105,5 +106,6 @@ class Cost(harness.Case):
             actors[i % 2].wait("rel", f"w{i}")
         published = self.stats().get("publish", 0) - before.get("publish", 0)
         self.assertEqual(published, n)
-        self.assertEqual([event.name for event in self.grants()],
-                         ["h"] + [f"w{i}" for i in range(n)])
+        self.assertEqual(
+            [event.name for event in self.grants()], ["h"] + [f"w{i}" for i in range(n)]
+        )

@@ -1,4 +1,5 @@
 """Thousands of waiters on one lock or on many. Set PAWL_TEST_FULL=1 for the full size."""
+
 import re
 import time
 
@@ -133,6 +134,9 @@ class Scale(harness.Case):
         # Scripts stay fast on a full queue.
         holder.send("rel", "h")
         self.assertEqual(waiter.got("first").result, "PAWL_OK")
-        took = [entry[2] / 1000 for entry in self.db.command("SLOWLOG", "GET", 128)
-                if entry[3][0].upper() == b"EVALSHA"]
+        took = [
+            entry[2] / 1000
+            for entry in self.db.command("SLOWLOG", "GET", 128)
+            if entry[3][0].upper() == b"EVALSHA"
+        ]
         self.assert_in_time(max(took) / 1000, 0.05 * SLOW, before)

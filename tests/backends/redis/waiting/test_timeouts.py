@@ -1,4 +1,5 @@
 """Wait timeouts under connection faults, and the load that waiters put on a failing server."""
+
 import collections
 import socket
 import threading
@@ -55,8 +56,9 @@ class Timeouts(Case):
             sock.setblocking(False)
             sock.connect_ex(address)
             fill.append(sock)
-        waiter = self.actor("ready_ms=0", "connect_timeout_ms=500",
-                            url=f"redis://127.0.0.1:{address[1]}")
+        waiter = self.actor(
+            "ready_ms=0", "connect_timeout_ms=500", url=f"redis://127.0.0.1:{address[1]}"
+        )
         waiter.acq("w", wait=2000)  # as long as a try can take
         self.assertIn(self.late(waiter, "w", 2), TROUBLE)
 
@@ -104,8 +106,9 @@ class Outages(Case):
                 if waiter.got(f"w{j}").result == "PAWL_OK":
                     waiter.wait("rel", f"w{j}", limit=60)
             holder.wait("rel", f"h{i}", limit=60)
-            harness.await_true(lambda: self.n_queued() == 0 and
-                               self.db.command("EXISTS", "k") == 0, "all gone", 40)
+            harness.await_true(
+                lambda: self.n_queued() == 0 and self.db.command("EXISTS", "k") == 0, "all gone", 40
+            )
         for j in range(n):
             self.assertEqual(len(waiter.find("got", f"w{j}")), 1)
         before = sum(self.stats().values())
@@ -150,8 +153,9 @@ class Outages(Case):
         self.assertLess(rates[-1], 150)
         self.assertLess(cpu / 1e9, 0.3 * SLOW)
         self.db.command("REPLICAOF", "NO", "ONE")
-        harness.await_true(lambda: [e for e in waiter.find("got") if e.name != "warm"],
-                           "one is served", 10)
+        harness.await_true(
+            lambda: [e for e in waiter.find("got") if e.name != "warm"], "one is served", 10
+        )
 
     def test_refused_connections_are_not_hammered(self):
         port = harness.free_port()

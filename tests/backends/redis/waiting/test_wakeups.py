@@ -1,4 +1,5 @@
 """Lost, late, early and forged handoff messages delay a waiter by at most one heartbeat."""
+
 import threading
 import time
 
@@ -170,7 +171,8 @@ class Wakeups(harness.Case):
         self.acq_queued(live, "after")
         # Block its subscriber connection but not its commands.
         relay.change = lambda number, to_server, data: (
-            None if b"SUBSCRIBE" in data or b"pong" in data else data)
+            None if b"SUBSCRIBE" in data or b"pong" in data else data
+        )
         self.db.command("CLIENT", "KILL", "TYPE", "pubsub")
         channel = redis_format.subscriber_of(self.redis, self.queue_key(), blip.process.pid)
         harness.await_true(lambda: channel not in redis_format.subscribers(self.redis), "the cut")
@@ -213,8 +215,10 @@ class Wakeups(harness.Case):
 
     def test_waits_for_foreign_lock(self):
         waiter, other = self.actor(), self.actor()
-        recipe = ("redis.call('HINCRBY', KEYS[1], ARGV[1], 1) "
-                  "return redis.call('PEXPIRE', KEYS[1], ARGV[2])")
+        recipe = (
+            "redis.call('HINCRBY', KEYS[1], ARGV[1], 1) "
+            "return redis.call('PEXPIRE', KEYS[1], ARGV[2])"
+        )
         self.db.command("EVAL", recipe, 1, "k", "somebody", 30000)
         self.acq_queued(waiter, "w", hold=0)
         self.acq_queued(other, "o", hold=0)
@@ -262,9 +266,13 @@ class OutputBuffer(harness.Case):
 
 
 class Permissions(harness.Case):
-    server_options = {"users": ["deaf on >p ~* +@all -subscribe resetchannels &*",
-                                "mute on >p ~* +@all resetchannels &none",
-                                "silent on >p ~* +@all -ping resetchannels &*"]}
+    server_options = {
+        "users": [
+            "deaf on >p ~* +@all -subscribe resetchannels &*",
+            "mute on >p ~* +@all resetchannels &none",
+            "silent on >p ~* +@all -ping resetchannels &*",
+        ]
+    }
 
     def url_of(self, user):
         return f"redis+unix://{user}:p@{self.redis.socket}"
@@ -302,15 +310,20 @@ class Permissions(harness.Case):
 
     def test_restricted_subscriber_does_not_reconnect(self):
         """The subscriber is pinged every 5 s, with a 1 s timeout."""
-        holder, *waiters = self.actor(), *(self.actor(url=self.url_of(user))
-                                           for user in ("deaf", "silent"))
+        holder, *waiters = (
+            self.actor(),
+            *(self.actor(url=self.url_of(user)) for user in ("deaf", "silent")),
+        )
         holder.hold("h")
         for i, waiter in enumerate(waiters):
             self.acq_queued(waiter, f"w{i}")
 
         def connections():
-            return {line.split()[0] for line in self.db.command("CLIENT", "LIST").split(b"\n")
-                    if b"user=deaf" in line or b"user=silent" in line}
+            return {
+                line.split()[0]
+                for line in self.db.command("CLIENT", "LIST").split(b"\n")
+                if b"user=deaf" in line or b"user=silent" in line
+            }
 
         before, began = connections(), time.monotonic()
         harness.await_true(lambda: time.monotonic() > began + 6.5, "one ping and its timeout")

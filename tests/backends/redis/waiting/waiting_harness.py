@@ -1,4 +1,5 @@
 """The base class of the wait queue tests. Their time bounds allow for the measured CPU wait."""
+
 import glob
 import os
 import re
@@ -36,6 +37,7 @@ MESSAGE = re.compile(rb"\*3\r\n\$7\r\nmessage\r\n.*", re.S)
 
 class Case(unittest.TestCase):
     """A test with a private server (self.redis) and a connection to it (self.db)."""
+
     server_args = ()
     server_options = {}
 
@@ -85,8 +87,12 @@ class Case(unittest.TestCase):
 
     def grants(self, kind="got"):
         """All grants of all actors in the order of their tokens."""
-        found = [event for actor in self.actors for event in actor.find(kind)
-                 if event.result == "PAWL_OK"]
+        found = [
+            event
+            for actor in self.actors
+            for event in actor.find(kind)
+            if event.result == "PAWL_OK"
+        ]
         return sorted(found, key=lambda event: event.token)
 
     def assert_no_overlap(self):

@@ -1,4 +1,5 @@
 """A Celery application. REDIS_SOCKET is the broker, the lock store and the data store."""
+
 import os
 import time
 

@@ -1,4 +1,5 @@
 """Sends requests to locked Django views under ATOMIC_REQUESTS. Argument: the store's URL."""
+
 import asyncio
 import sys
 import threading
@@ -15,10 +16,19 @@ from django.views import View
 
 import pawl
 
-settings.configure(ROOT_URLCONF=__name__, SECRET_KEY="test", ALLOWED_HOSTS=["*"],
-                   MIDDLEWARE=["pawl.django.ErrorMiddleware"],
-                   DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "shop.db",
-                                          "ATOMIC_REQUESTS": True}})
+settings.configure(
+    ROOT_URLCONF=__name__,
+    SECRET_KEY="test",
+    ALLOWED_HOSTS=["*"],
+    MIDDLEWARE=["pawl.django.ErrorMiddleware"],
+    DATABASES={
+        "default": {
+            "ENGINE": "django.db.backends.sqlite3",
+            "NAME": "shop.db",
+            "ATOMIC_REQUESTS": True,
+        }
+    },
+)
 django.setup()
 locks, others = pawl.Client(sys.argv[1], wait=0), pawl.Client(sys.argv[1])
 held_after_commit = []
@@ -92,11 +102,22 @@ def slow(request):
     return sell(request)
 
 
-VIEWS = {"function": locks.lock("stock")(sell), "class": Sell.as_view(), "block": sell_in_block,
-         "service": sell_in_service}
-urlpatterns = [path(name, view) for name, view in
-               {**VIEWS, "download": download, "order": order, "computed": computed,
-                "slow": slow}.items()]
+VIEWS = {
+    "function": locks.lock("stock")(sell),
+    "class": Sell.as_view(),
+    "block": sell_in_block,
+    "service": sell_in_service,
+}
+urlpatterns = [
+    path(name, view)
+    for name, view in {
+        **VIEWS,
+        "download": download,
+        "order": order,
+        "computed": computed,
+        "slow": slow,
+    }.items()
+]
 
 
 def get(url):
@@ -136,11 +157,16 @@ with pytest.raises(pawl.LockLost):
 assert others.inspect("stock") is None
 
 assert [get(f"/order{query}") for query in ("", "?id=", "?id=" + "x" * 600, "?id=1")] == [
-    400, 400, 400, 200]
+    400,
+    400,
+    400,
+    200,
+]
 assert [get("/computed"), get("/computed?id=1")] == [400, 200]
 
-with override_settings(MIDDLEWARE=["django.middleware.http.ConditionalGetMiddleware",
-                                   *settings.MIDDLEWARE]):
+with override_settings(
+    MIDDLEWARE=["django.middleware.http.ConditionalGetMiddleware", *settings.MIDDLEWARE]
+):
     assert Client().get("/download", HTTP_IF_NONE_MATCH='"1"').status_code == 304
     assert others.inspect("stock") is None
 

@@ -1,4 +1,5 @@
 """Sends requests to Django views that use locks. Argument: the store's URL."""
+
 import asyncio
 import sys
 
@@ -13,10 +14,13 @@ from django.views import View
 
 import pawl
 
-settings.configure(ROOT_URLCONF=__name__, SECRET_KEY="test", ALLOWED_HOSTS=["*"],
-                   MIDDLEWARE=["pawl.django.ErrorMiddleware"],
-                   DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3",
-                                          "NAME": ":memory:"}})
+settings.configure(
+    ROOT_URLCONF=__name__,
+    SECRET_KEY="test",
+    ALLOWED_HOSTS=["*"],
+    MIDDLEWARE=["pawl.django.ErrorMiddleware"],
+    DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}},
+)
 django.setup()
 locks = pawl.Client(sys.argv[1], wait=0)
 
@@ -46,8 +50,11 @@ class Submit(View):
         return submit(request, order_id)
 
 
-urlpatterns = [path("sync/<int:order_id>", submit), path("async/<int:order_id>", submit_async),
-               path("class/<int:order_id>", Submit.as_view())]
+urlpatterns = [
+    path("sync/<int:order_id>", submit),
+    path("async/<int:order_id>", submit_async),
+    path("class/<int:order_id>", Submit.as_view()),
+]
 
 pawl.Fence.create_table(connection.cursor())
 locks.lock("order:1", wait=20).acquire()

@@ -2,6 +2,7 @@
 
 Arguments: gevent or eventlet, when to patch, the URL, and the server's pid.
 """
+
 import itertools
 import logging
 import os
@@ -14,9 +15,11 @@ library, moment, url, server_pid = sys.argv[1:]
 def patch():
     if library == "gevent":
         from gevent import monkey
+
         monkey.patch_all()
     else:
         import eventlet
+
         eventlet.monkey_patch()
 
 
@@ -58,8 +61,13 @@ def greenlets_exclude_each_other_and_nested_blocks_reenter():
 def every_call_yields_while_the_store_is_stalled():
     """Only this greenlet resumes the server, so a call that does not yield ends with a timeout."""
     handle = locks.lock("k").acquire()
-    for call in (lambda: handle.extend(60), lambda: locks.inspect("k"), handle.release,
-                 lambda: locks.lock("k", wait=0).acquire().release(), locks.list_locks):
+    for call in (
+        lambda: handle.extend(60),
+        lambda: locks.inspect("k"),
+        handle.release,
+        lambda: locks.lock("k", wait=0).acquire().release(),
+        locks.list_locks,
+    ):
         os.kill(int(server_pid), signal.SIGSTOP)
         ended = []
         thread = spawn(lambda: ended.append(call()))
@@ -80,6 +88,7 @@ def timeout_ends_a_wait():
 
 def signal_reaches_the_application_wherever_its_handler_runs():
     """Like a signal handler, a trace function runs in any greenlet of the main thread."""
+
     def interrupt(frame, _event, _):
         code = frame.f_code
         is_in_pawl = code.co_filename.startswith(os.path.dirname(pawl.__file__))
@@ -106,8 +115,9 @@ def signal_reaches_the_application_wherever_its_handler_runs():
 def callbacks_and_logs_run_in_greenlets():
     threads = []
     logging.getLogger("pawl").addFilter(lambda _: threads.append(threading.get_native_id()))
-    locks.lock("lost", lease=2, renew=False,
-               on_lost=lambda _: threads.append(threading.get_native_id())).acquire()
+    locks.lock(
+        "lost", lease=2, renew=False, on_lost=lambda _: threads.append(threading.get_native_id())
+    ).acquire()
     while len(threads) < 2:
         time.sleep(0.01)
     assert set(threads) == {os_thread}
@@ -127,6 +137,7 @@ def credentials_callback_runs_in_a_greenlet():
 
 def closing_a_generator_does_not_wait():
     """The garbage collector may close it in the hub or in pawl's own greenlet."""
+
     def stream():
         with locks.lock("k"):
             yield

@@ -1,4 +1,5 @@
 """Sells one item with a fence, step by step. test_fence.py describes the steps."""
+
 import importlib
 import json
 import os
@@ -11,7 +12,9 @@ def step(text):
     os.read(int(os.environ["STEPS_FD"]), 1)
 
 
-database = importlib.import_module(os.environ["DRIVER"]).connect(**json.loads(os.environ["DATABASE"]))
+database = importlib.import_module(os.environ["DRIVER"]).connect(
+    **json.loads(os.environ["DATABASE"])
+)
 cursor = database.cursor()
 pawl.Fence.create_table(cursor)
 database.commit()
