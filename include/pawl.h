@@ -884,7 +884,7 @@ enum pawl_sql_dialect {
     PAWL_SQL_SQLITE,     /* Parameters: ?1, ?2, ?3. */
     PAWL_SQL_POSTGRESQL, /* Parameters: $1, $2, $3. */
     PAWL_SQL_MYSQL,      /* Also MariaDB. Parameters: @resource, @token, @owner. */
-    PAWL_SQL_SQLSERVER   /* The same parameters. These statements have never been run. */
+    PAWL_SQL_SQLSERVER   /* Experimental: never run on a server. Parameters as for MySQL. */
 };
 
 enum pawl_sql_statement {

@@ -1,5 +1,6 @@
 using System.Data;
 using System.Data.Common;
+using System.Diagnostics.CodeAnalysis;
 using System.Transactions;
 
 namespace Pawl;
@@ -16,7 +17,9 @@ public enum SqlDialect
     /// <summary>MySQL or MariaDB, with InnoDB.</summary>
     MySql = Native.SQL_MYSQL,
 
-    /// <summary>SQL Server. Its statements have never been run on a server.</summary>
+    /// <summary>SQL Server. Experimental: its statements have never been run on a server.</summary>
+    /// <remarks>To try it, set <see cref="Fence.Dialect"/> and suppress PAWL004.</remarks>
+    [Experimental("PAWL004")]
     SqlServer = Native.SQL_SQLSERVER,
 }
 
@@ -183,9 +186,11 @@ public sealed class Fence
         "SqliteConnection" or "SQLiteConnection" => SqlDialect.Sqlite,
         "NpgsqlConnection" => SqlDialect.PostgreSql,
         "MySqlConnection" => SqlDialect.MySql,
-        "SqlConnection" => SqlDialect.SqlServer,
+        "SqlConnection" => throw new NotSupportedException(
+            "Fencing on SQL Server is experimental: its statements have never been run. To try it, pass"
+            + " SqlDialect.SqlServer to Fence.Dialect and GetCreateTableSql, and suppress PAWL004."),
         var name => throw new NotSupportedException(
-            $"{name} is not a known connection to PostgreSQL, MySQL, SQLite or SQL Server. Set Fence.Dialect."),
+            $"{name} is not a known connection to PostgreSQL, MySQL or SQLite. Set Fence.Dialect."),
     };
 
     private LockLostException CreateRejection() =>

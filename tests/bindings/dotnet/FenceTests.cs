@@ -82,5 +82,16 @@ public sealed class FenceTests : IDisposable
         new Fence(handle) { Dialect = SqlDialect.Sqlite }.Claim(wrapped);
     }
 
+    [Fact]
+    public async Task SqlServerIsNotSelectedWithoutAnOptIn()
+    {
+        await using var handle = await locks.AcquireAsync("k");
+        using var server = new SqlConnection();
+        Assert.Contains("experimental", Assert.Throws<NotSupportedException>(() => new Fence(handle).Claim(server)).Message);
+    }
+
+    // Fence recognizes a driver by the name of this type.
+    private sealed class SqlConnection : SqliteConnection;
+
     private sealed class ProfiledConnection() : SqliteConnection("Data Source=:memory:");
 }
