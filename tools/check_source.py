@@ -1,5 +1,6 @@
 """pawl's own lint rules: layering, module cycles and banned functions. Used by lint.py."""
 
+import ast
 import graphlib
 import os
 import re
@@ -34,6 +35,24 @@ BUILT_ON = {
     "zookeeper": "ordered",
     "redlock": "redis",
 }
+# The modules of the Python binding, lowest first. A module may import only from lower layers, so
+# there can be no cycle.
+PYTHON_LAYERS = [
+    {"_native"},
+    {"_errors"},
+    {"_green", "_http", "_names", "_options", "_records", "_transaction"},
+    {"_credentials", "_owner"},
+    {"_connection"},
+    {"_hold"},
+    {"_request"},
+    {"_frameworks"},
+    {"_block"},
+    {"_handle"},
+    {"_fence", "_lock"},
+    {"_client"},
+    {"__init__"},
+    {"asgi", "django", "opentelemetry"},
+]
 PROGRAMS = {"cli", "dashboard", "examples", "support"}
 STORE_NEUTRAL = {"core", "runtime", "engine", "api"}
 # Outside src/platform, the library includes only these headers in angle brackets.
@@ -118,6 +137,30 @@ def check_file(path, text):
                 yield f"{place}: this layer must not include {found[2]}"
             if top in PROGRAMS and not program_may_include(found[2]):
                 yield f"{place}: programs use only the public headers, not {found[2]}"
+
+
+def imported_names(node):
+    """The absolute names that a syntax node of the Python binding imports."""
+    if isinstance(node, ast.Import):
+        return [alias.name for alias in node.names]
+    if isinstance(node, ast.ImportFrom):
+        source = ".".join(filter(None, ["pawl" if node.level else None, node.module]))
+        return [f"pawl.{alias.name}" for alias in node.names] if source == "pawl" else [source]
+    return []
+
+
+def check_python_module(path, text):
+    """Yield the upward imports of a module of the binding, also those in functions or for types."""
+    levels = {module: level for level, layer in enumerate(PYTHON_LAYERS) for module in layer}
+    module = path.removeprefix("bindings/python/pawl/").removesuffix(".py")
+    if module not in levels:
+        yield f"{path}: not listed in PYTHON_LAYERS of tools/check_source.py"
+        return
+    for node in ast.walk(ast.parse(text)):
+        for name in imported_names(node):
+            package, _, used = name.partition(".")
+            if package == "pawl" and levels.get(used, levels["__init__"]) >= levels[module]:
+                yield f"{path}:{node.lineno}: this layer must not import {name}"
 
 
 def find_cycles(objects):

@@ -62,6 +62,8 @@ def run(*command):
 def rules():
     for path in files("*.[ch]"):
         yield from check_source.check_file(path, Path(path).read_text("utf-8"))
+    for path in files("bindings/python/pawl/*.py"):
+        yield from check_source.check_python_module(path, Path(path).read_text("utf-8"))
     sources = files(
         "src/*.c", "cli/*.c", "support/*.c", ":!src/platform/windows", ":!src/platform/darwin"
     )

@@ -8,7 +8,6 @@
 Durations are seconds or timedeltas. Renewal runs on a native thread and does not need the GIL.
 """
 
-from ._block import current_handle
 from ._client import Client
 from ._errors import (
     AccessDenied,
@@ -20,7 +19,7 @@ from ._errors import (
     UsageError,
 )
 from ._fence import Fence
-from ._handle import Handle
+from ._handle import Handle, current_handle
 from ._lock import Lock
 from ._owner import Owner, owner
 from ._records import (

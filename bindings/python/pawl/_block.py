@@ -19,15 +19,16 @@ import threading
 import weakref
 from collections.abc import Callable, Coroutine, Iterator
 from types import FrameType
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from . import _native as native
 from ._connection import call_in_loop
 from ._errors import LockLost, UsageError
-from ._request import RequestScope, scope_that_keeps, require_middleware_for_dependency
+from ._frameworks import require_middleware_for_dependency, scope_that_keeps
+from ._hold import Hold
+from ._request import RequestScope
 
-if TYPE_CHECKING:
-    from ._handle import Handle
+_Handle = TypeVar("_Handle", bound=Hold)
 
 innermost: contextvars.ContextVar[Block | None] = contextvars.ContextVar("block", default=None)
 _last_lookup = threading.local()
@@ -48,55 +49,31 @@ def enclosing_blocks() -> Iterator[Block]:
         block = block.outer
 
 
-def current_handle() -> Handle:
-    """Return the handle of the innermost `with` block or decorated function.
-
-    Tasks and asyncio.to_thread() calls that were started there get that handle too, even after its
-    release.
-
-    Raises:
-        UsageError: The caller is not inside one.
-    """
-    for block in enclosing_blocks():
-        return block.handle
-    raise UsageError("current_handle() needs an enclosing `with` block or decorated function")
-
-
 class Block:
     """One execution of a `with` statement."""
 
-    handle: Handle  # set before anything is acquired
+    hold: Hold  # set before anything is acquired
     task: object
     outer: Block | None
     _request_scope: RequestScope | None = None  # takes over the hold when the block ends
     _earlier_cancels = 0
     _has_canceled = False
 
-    def __init__(self, manager: BlockManager | None) -> None:
+    def __init__(self, manager: BlockManager[Any] | None) -> None:
         self.manager = manager  # the object that may claim this block
         self.is_open = False
 
     def begin(self) -> None:
-        self._request_scope = scope_that_keeps(self.handle)
+        self._request_scope = scope_that_keeps(self.hold)
         self.task = current_task()
         self.outer = innermost.get() and next(enclosing_blocks(), None)
         self.is_open = True
         innermost.set(self)
 
-    def shares_a_name_with(self, handle: Handle) -> bool:
-        """Whether this block holds one of the handle's names through the same connection."""
-        return (
-            not self.handle._released
-            and self.handle._connection is handle._connection
-            and not set(self.handle.names).isdisjoint(handle.names)
-        )
-
     def cancel_on_loss(self) -> None:
         if sys.version_info >= (3, 11) and isinstance(self.task, asyncio.Task):
             self._earlier_cancels = self.task.cancelling()
-        self.handle._watch(
-            functools.partial(call_in_loop, asyncio.get_running_loop(), self._cancel)
-        )
+        self.hold._watch(functools.partial(call_in_loop, asyncio.get_running_loop(), self._cancel))
 
     def _cancel(self) -> None:
         if self.is_open and not self._has_canceled and isinstance(self.task, asyncio.Task):
@@ -122,9 +99,9 @@ class Block:
         try:
             # The garbage collector closes generators on any thread or greenlet, which must not wait.
             if isinstance(error, GeneratorExit):
-                self.handle._abandon()
-            elif not (self._request_scope and self._request_scope.keep(self)):
-                self.handle.release()
+                self.hold._abandon()
+            elif not (self._request_scope and self._request_scope.keep(self.hold)):
+                self.hold.release()
         except LockLost:
             if error is None:
                 raise
@@ -134,14 +111,14 @@ class Block:
         self._end()
         released = None
         if isinstance(error, GeneratorExit):  # a coroutine that is being closed must not suspend
-            self.handle._abandon()
-        elif not (self._request_scope and self._request_scope.keep(self)):
-            released = self.handle._start_release()
+            self.hold._abandon()
+        elif not (self._request_scope and self._request_scope.keep(self.hold)):
+            released = self.hold._start_release()
         canceled_by_loss = self._withdraw_cancel() and isinstance(error, asyncio.CancelledError)
 
         async def finish() -> None:
             try:
-                await self.handle._await_release(released)
+                await self.hold._await_release(released)
             except LockLost as lost:
                 if error is None or canceled_by_loss:
                     raise lost from error
@@ -151,8 +128,8 @@ class Block:
     def abandon(self, _: object = None) -> None:
         """End the block, releasing its hold in the background. Can be repeated."""
         self.is_open, self.manager = False, None
-        if hasattr(self, "handle"):
-            self.handle._abandon()
+        if hasattr(self, "hold"):
+            self.hold._abandon()
 
 
 class _Exit:
@@ -161,7 +138,7 @@ class _Exit:
     def __init__(self, leave: Callable[[Block, BaseException | None], Any]) -> None:
         self._leave = leave
 
-    def __get__(self, manager: BlockManager | None, _: object = None) -> Callable[..., Any]:
+    def __get__(self, manager: BlockManager[Any] | None, _: object = None) -> Callable[..., Any]:
         block = Block(manager)
         # Only the function owns the guard. When both are garbage in a generator's frame, Python
         # therefore skips the guard, and closes the generator as usual.
@@ -179,7 +156,7 @@ class _Exit:
         self,
         guard: list[object],
         block: Block,
-        manager: BlockManager,
+        manager: BlockManager[Any],
         _type: object,
         error: BaseException | None,
         _traceback: object,
@@ -202,14 +179,14 @@ def _was_looked_up_by(block: Block, caller: FrameType) -> bool:
     return bool(looked_up is block and function() and frame_id == id(caller))
 
 
-class BlockManager(native.Unpicklable):
+class BlockManager(native.Unpicklable, Generic[_Handle]):
     """Base class of Lock and Handle."""
 
-    def _acquire_for(self, block: Block) -> Handle:
-        """Set block.handle, and return it when it is held."""
+    def _acquire_for(self, block: Block) -> _Handle:
+        """Set block.hold, and return it when it is held."""
         raise NotImplementedError
 
-    async def _acquire_for_async(self, block: Block) -> Handle:
+    async def _acquire_for_async(self, block: Block) -> _Handle:
         return self._acquire_for(block)
 
     def _block_without_enter(self) -> Block:
@@ -235,7 +212,7 @@ class BlockManager(native.Unpicklable):
         if vars(self).get("_direct_block") is block:
             del vars(self)["_direct_block"]
 
-    def __enter__(self) -> Handle:
+    def __enter__(self) -> _Handle:
         block = self._claim_block()
         try:
             handle = self._acquire_for(block)
@@ -246,14 +223,14 @@ class BlockManager(native.Unpicklable):
             self._give_up(block)
             raise
 
-    def __aenter__(self) -> Coroutine[Any, Any, Handle]:
+    def __aenter__(self) -> Coroutine[Any, Any, _Handle]:
         return self._enter_async(self._claim_block())
 
-    async def _enter_async(self, block: Block) -> Handle:
+    async def _enter_async(self, block: Block) -> _Handle:
         try:
             handle = await self._acquire_for_async(block)
             block.begin()
-            if handle._lock._cancel_on_loss:
+            if handle._settings.cancel_on_loss:
                 block.cancel_on_loss()
             return handle
         except BaseException:

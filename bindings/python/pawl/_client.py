@@ -2,26 +2,22 @@
 
 from __future__ import annotations
 
-import _thread
 import asyncio
 import ctypes
 import dataclasses
-import os
 import time
-import weakref
 from collections.abc import Callable
-from typing import Any
 
 from . import _native as native
-from ._connection import SIGNAL_CHECK_S, Connection
+from ._connection import SIGNAL_CHECK_S, Connector
 from ._errors import AccessDenied, LockLost, StoreError, UsageError, check
+from ._hold import Settings
 from ._lock import Lock
 from ._names import Name, NameFunction, encode_name, to_text
 from ._options import (
     DEFAULT,
     DEFAULT_WAIT_S,
     TIMEOUT,
-    WAIT,
     Duration,
     encode,
     lock_options,
@@ -75,31 +71,13 @@ class Client(native.Unpicklable):
         observer: Callable[[Event], object] | None = None,
     ) -> None:
         texts = {"prefix": prefix, "name": name, "username": username, "password": password}
-        self._url = encode("url", url)
-        self._options = native.ClientOptions(
+        options = native.ClientOptions(
             native.SIZE,
             **lock_times(wait, lease, max_hold, grace),
             **{key: encode(key, text) for key, text in texts.items() if text is not None},
         )
-        self._credentials = credentials
-        self._wait_ms = WAIT.to_ms(wait)
-        self._observer = observer
-        self._closed = False
-        self._connections: dict[object, Connection] = {}
-        self._connection()
-
-    def _connection(self) -> Connection:
-        # A connection works neither in a forked child nor after gevent or eventlet patch threads.
-        key = (os.getpid(), _thread.get_ident)
-        if key not in self._connections:
-            if self._closed:
-                check(native.ECLOSED)
-            connection = Connection(self._url, self._options, self._credentials)
-            finalizer: Any = weakref.finalize(self, connection.close_soon)
-            finalizer.atexit = False  # an exit must not notify holders
-            if self._connections.setdefault(key, connection) is not connection:
-                connection.close()  # another thread was faster
-        return self._connections[key]
+        self._connector = Connector(encode("url", url), options, credentials, observer)
+        self._connector.connection()
 
     def lock(
         self,
@@ -146,7 +124,7 @@ class Client(native.Unpicklable):
         options = lock_options(
             wait, lease, max_hold, grace, min_hold, shared, limit, renew, confirm
         )
-        return Lock(self, names, options, owner, on_lost, cancel_on_loss)
+        return Lock(names, Settings(self._connector, options, owner, on_lost, cancel_on_loss))
 
     def wait_ready(self, timeout: Duration = 5) -> None:
         """Wait until the client is connected and authenticated.
@@ -155,7 +133,7 @@ class Client(native.Unpicklable):
             AccessDenied: The store rejected the credentials.
             StoreError: The store was not usable within the timeout.
         """
-        connection = self._connection()
+        connection = self._connector.connection()
         deadline = time.monotonic() + TIMEOUT.to_ms(timeout) / 1000
         while True:  # in short steps, because Ctrl-C cannot end a call of libpawl
             step_ms = round(min(max(deadline - time.monotonic(), 0), SIGNAL_CHECK_S) * 1000)
@@ -237,7 +215,7 @@ class Client(native.Unpicklable):
         name = to_text(name)
         holders = [
             handle
-            for handle in self._connection().handles.copy().values()
+            for handle in self._connector.connection().handles.copy().values()
             if name in handle.names and handle._pointer and token in (None, handle.token_for(name))
         ]
         flags = (native.FORCE_NOW if now else 0) | (native.FORCE_FOREIGN if foreign else 0)
@@ -265,7 +243,7 @@ class Client(native.Unpicklable):
         self, names: tuple[str, ...], function: Callable[..., int], *arguments: object
     ) -> bool:
         """Return False if the lock or the hold does not exist."""
-        connection = self._connection()
+        connection = self._connector.connection()
 
         def request() -> bool:
             result = connection.call(function, *arguments)
@@ -277,7 +255,7 @@ class Client(native.Unpicklable):
 
     def stats(self) -> Stats:
         """Return the client's counters. Does not contact the store."""
-        connection, values = self._connection(), native.Stats(ctypes.sizeof(native.Stats))
+        connection, values = self._connector.connection(), native.Stats(ctypes.sizeof(native.Stats))
         repeated = connection.repeated_tries.copy()  # libpawl counts those as separate acquires
         check(connection.call(native.client_stats, values))
         return Stats(
@@ -293,9 +271,7 @@ class Client(native.Unpicklable):
         A lock that is still held is not released, because its work may still be running. It is
         logged and left to expire with its lease, and its holder is notified of a loss.
         """
-        self._closed = True
-        for connection in self._connections.copy().values():
-            connection.close()
+        self._connector.close()
 
     async def close_async(self) -> None:
         """Like close(), without blocking the event loop."""

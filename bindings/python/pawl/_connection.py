@@ -18,14 +18,12 @@ import threading
 import time
 import weakref
 from collections.abc import Callable
-from typing import TYPE_CHECKING, TypeVar
+from typing import Any, Protocol, TypeVar
 
 from . import _credentials, _green
 from . import _native as native
 from ._errors import MAX_HOLD_ADVICE, check, logger
-
-if TYPE_CHECKING:
-    from ._handle import Handle
+from ._records import Event
 
 _Result = TypeVar("_Result")
 # Receives the result, and the address of the lock if one was granted.
@@ -41,6 +39,17 @@ SIGNAL_CHECK_S = 0.2  # on Windows, Ctrl-C does not interrupt a wait
 _GREEN_POLL_S = 0.05
 _EXIT_TIMEOUT_S = 5  # a credentials callback or a log handler may be stuck
 _open: set[Connection] = set()
+
+
+class LossListener(Protocol):
+    """What is needed to find the holds of a lock and notify them."""
+
+    names: tuple[str, ...]
+    _pointer: native.LockPointer
+
+    def token_for(self, name: str) -> int: ...
+
+    def _on_loss(self, result: int) -> None: ...
 
 
 class ThreadWaiter:
@@ -96,7 +105,7 @@ class Connection:
         self.store_responds = False  # as of the last acquire
         self.ids = itertools.count(1)
         # Without this reference, `if lock.try_acquire(): work()` would release before the work.
-        self.handles: dict[int, Handle] = {}
+        self.handles: dict[int, LossListener] = {}
         self.repeated_tries: collections.Counter[str] = collections.Counter()
         self.on_event = native.EventCallback(self._on_event)
         self._on_log = native.LogCallback(self._log)
@@ -281,6 +290,43 @@ class Connection:
         deadline = time.monotonic() + (_EXIT_TIMEOUT_S if exiting else math.inf)
         while self in _open and self._pid == os.getpid() and time.monotonic() < deadline:
             time.sleep(0.001)
+
+
+class Connector:
+    """What a client shares with its locks. It opens a Connection in each process that needs one."""
+
+    def __init__(
+        self,
+        url: bytes,
+        options: native.ClientOptions,
+        credentials: _credentials.Callback | None,
+        observer: Callable[[Event], object] | None,
+    ) -> None:
+        self.wait_ms: int = options.wait_ms
+        self.observer = observer
+        self._url = url
+        self._options = options
+        self._credentials = credentials
+        self._closed = False
+        self._connections: dict[object, Connection] = {}
+
+    def connection(self) -> Connection:
+        # A connection works neither in a forked child nor after gevent or eventlet patch threads.
+        key = (os.getpid(), _thread.get_ident)
+        if key not in self._connections:
+            if self._closed:
+                check(native.ECLOSED)
+            connection = Connection(self._url, self._options, self._credentials)
+            finalizer: Any = weakref.finalize(self, connection.close_soon)
+            finalizer.atexit = False  # an exit must not notify holders
+            if self._connections.setdefault(key, connection) is not connection:
+                connection.close()  # another thread was faster
+        return self._connections[key]
+
+    def close(self) -> None:
+        self._closed = True
+        for connection in self._connections.copy().values():
+            connection.close()
 
 
 @atexit.register

@@ -101,7 +101,7 @@ class Fence:
     def __init__(
         self, handle: Handle, resource: str | None = None, *, dialect: Dialect | None = None
     ) -> None:
-        if handle._lock._options.mode != native.MODE_EXCLUSIVE:
+        if handle._settings.options.mode != native.MODE_EXCLUSIVE:
             raise UsageError(
                 f"{describe(handle.names)}: only an exclusive lock can fence, because "
                 "other holders run concurrently"

@@ -5,24 +5,22 @@ from __future__ import annotations
 import functools
 import inspect
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import Any, TypeVar, cast
 
 from . import _native as native
 from . import _request
 from ._block import Block, BlockManager, current_task, enclosing_blocks, innermost
-from ._errors import InvalidLockName, LockBusy, LockLost, UsageError, describe
+from ._errors import InvalidLockName, LockBusy, UsageError, describe
 from ._handle import Handle
+from ._hold import Hold, Settings
 from ._names import Name, NameFunction, compile_names, to_text
 from ._owner import Owner, scope_owner
 from ._records import DetachedHold
 
-if TYPE_CHECKING:
-    from ._client import Client
-
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 
 
-class Lock(BlockManager):
+class Lock(BlockManager[Handle]):
     """A lock to acquire with `with`, `async with`, a decorator or a method. See Client.lock().
 
     Threads and tasks can share a Lock: each acquire has its own Handle.
@@ -32,17 +30,7 @@ class Lock(BlockManager):
     is propagating. An `async with` block is canceled at that moment, and raises LockLost too.
     """
 
-    _guards_endpoint = False  # True for one call of a decorated web endpoint
-
-    def __init__(
-        self,
-        client: Client,
-        names: tuple[Name | NameFunction, ...],
-        options: native.LockOptions,
-        owner: Owner | None,
-        on_lost: Callable[[LockLost], object] | None,
-        cancel_on_loss: bool,
-    ) -> None:
+    def __init__(self, names: tuple[Name | NameFunction, ...], settings: Settings) -> None:
         if not 1 <= len(names) <= native.NAMES_MAX:
             raise InvalidLockName(f"{len(names)} lock names: must be 1 to {native.NAMES_MAX}")
         self._are_texts = True
@@ -51,12 +39,8 @@ class Lock(BlockManager):
                 self._are_texts = False
                 if not isinstance(name, bytes) and not callable(name):
                     raise TypeError(f"lock name {name!r}: must be a str, bytes or a function")
-        self._client = client
         self._names = names
-        self._options = options
-        self._owner = owner
-        self._on_lost = on_lost
-        self._cancel_on_loss = cancel_on_loss
+        self._settings = settings
 
     def acquire(self) -> Handle:
         """Wait for the lock. Ctrl-C ends the wait. The caller must release the handle.
@@ -97,9 +81,9 @@ class Lock(BlockManager):
         does not re-enter the lock of an enclosing block or owner scope.
         """
         handle = self._new_handle(None)
-        options = native.LockOptions.from_buffer_copy(self._options)
+        options = native.LockOptions.from_buffer_copy(self._settings.options)
         options.flags |= native.NO_RENEW
-        handle._acquire(options, self._owner, self._client._wait_ms)
+        handle._acquire(options, self._settings.owner, self._settings.connector.wait_ms)
         return DetachedHold(handle.token, handle._connection.blocking(handle._detach))
 
     def __call__(self, function: _Function) -> _Function:
@@ -118,21 +102,14 @@ class Lock(BlockManager):
         names_for = compile_names(self._names, function)
 
         def lock_for(*args: object, **kwargs: object) -> Lock:
-            lock = Lock(
-                self._client,
-                names_for(*args, **kwargs),
-                self._options,
-                self._owner,
-                self._on_lost,
-                self._cancel_on_loss,
-            )
+            settings = self._settings
             if request := _request.current.get():
                 is_endpoint = request.is_endpoint(function, args)
                 # In doubt, keep the lock. But a throttled helper would use up its own permits.
                 if is_endpoint is None:
-                    is_endpoint = self._options.mode != native.MODE_SEMAPHORE
-                lock._guards_endpoint = is_endpoint
-            return lock
+                    is_endpoint = self._settings.options.mode != native.MODE_SEMAPHORE
+                settings = settings._replace(guards_endpoint=is_endpoint)
+            return Lock(names_for(*args, **kwargs), settings)
 
         def locked(*args: object, **kwargs: object) -> object:
             with lock_for(*args, **kwargs):
@@ -159,9 +136,9 @@ class Lock(BlockManager):
         handle = self._new_handle(block)
         try:
             handle._acquire(
-                self._options,
+                self._settings.options,
                 self._choose_owner(handle, block),
-                default_wait_ms or self._client._wait_ms,
+                default_wait_ms or self._settings.connector.wait_ms,
             )
         except LockBusy as error:
             _explain_own_hold(error, handle)
@@ -172,9 +149,9 @@ class Lock(BlockManager):
         handle = self._new_handle(block, is_async=True)
         try:
             await handle._acquire_async(
-                self._options,
+                self._settings.options,
                 self._choose_owner(handle, block),
-                default_wait_ms or self._client._wait_ms,
+                default_wait_ms or self._settings.connector.wait_ms,
             )
         except LockBusy as error:
             _explain_own_hold(error, handle)
@@ -183,23 +160,25 @@ class Lock(BlockManager):
 
     def _new_handle(self, block: Block | None, is_async: bool = False) -> Handle:
         names: Any = self._names if self._are_texts else tuple(map(_literal_name, self._names))
-        handle = Handle(self, names, block is not None and not is_async)
+        handle = Handle(self._settings, names, block is not None and not is_async)
         if block:
-            block.handle = handle
+            block.hold = handle
         return handle
 
     def _choose_owner(self, handle: Handle, block: Block | None) -> Owner | None:
         """None selects a new owner, which cannot re-enter anything."""
-        owner = self._owner or scope_owner()
-        if self._options.mode == native.MODE_SEMAPHORE and not self._owner:
+        explicit = self._settings.owner
+        owner = explicit or scope_owner()
+        if self._settings.options.mode == native.MODE_SEMAPHORE and not explicit:
             return owner and Owner(owner.label)
-        outer = _blocks_with_names(handle) if innermost.get() else []
+        blocks = _blocks_with_names(handle) if innermost.get() else []
+        enclosing = [outer.hold for outer in blocks]
         request = _request.current.get()
-        kept = request.lend(handle, outer) if request else []
-        if outer or kept:
-            lenders = [held for held in outer if held.task == current_task()] + kept
-            owner = self._owner or _borrowed_owner(lenders, handle, block is not None) or owner
-            handle._reentered = [held.handle for held in outer + kept if held.handle.owner == owner]
+        kept = request.lend(handle, enclosing) if request else []
+        if enclosing or kept:
+            lenders = [outer.hold for outer in blocks if outer.task == current_task()] + kept
+            owner = explicit or _borrowed_owner(lenders, handle, block is not None) or owner
+            handle._reentered = [held for held in enclosing + kept if held.owner == owner]
             for held in handle._reentered:
                 held._check_reentry(handle)
         return owner
@@ -212,15 +191,15 @@ def _literal_name(name: Name | NameFunction) -> str:
 
 
 def _blocks_with_names(handle: Handle) -> list[Block]:
-    return [block for block in enclosing_blocks() if block.shares_a_name_with(handle)]
+    return [block for block in enclosing_blocks() if block.hold._shares_a_name_with(handle)]
 
 
-def _borrowed_owner(lenders: list[Block], handle: Handle, is_block: bool) -> Owner | None:
+def _borrowed_owner(lenders: list[Hold], handle: Handle, is_block: bool) -> Owner | None:
     """A block lends its owner only for its own names."""
     owners = {
-        name: block.handle.owner
-        for block in reversed(lenders)
-        for name in block.handle.names
+        name: lender.owner
+        for lender in reversed(lenders)
+        for name in lender.names
         if name in handle.names
     }
     # A handle can outlive the blocks, so it must not take their owner to another name.
@@ -235,7 +214,7 @@ def _borrowed_owner(lenders: list[Block], handle: Handle, is_block: bool) -> Own
 
 
 def _explain_own_hold(error: LockBusy, handle: Handle) -> None:
-    if not handle._lock._options.limit and _blocks_with_names(handle):
+    if not handle._settings.options.limit and _blocks_with_names(handle):
         error.args = (
             f"{error}. An enclosing block holds it, but only the same task or thread "
             "re-enters without owner=handle.owner",

@@ -9,21 +9,18 @@ from collections.abc import AsyncIterator, Iterator
 from typing import Any
 
 from asgiref.sync import iscoroutinefunction, sync_to_async  # type: ignore
-from django.conf import settings  # type: ignore
-from django.db import connections  # type: ignore
 from django.http import HttpResponse  # type: ignore
 from django.utils.deprecation import MiddlewareMixin  # type: ignore
-from django.utils.module_loading import import_string  # type: ignore
 
 from . import _request
-from ._errors import Error, LockLost, UsageError, describe
+from ._errors import Error, LockLost
 from ._http import CONTENT_TYPE, HANDLED, response_body
 from ._request import RequestScope
 
 __all__ = ["ErrorMiddleware"]
 
 
-class ErrorMiddleware(MiddlewareMixin):  # type: ignore
+class ErrorMiddleware(MiddlewareMixin, _request.Middleware):  # type: ignore
     """Keeps a decorated view's lock until the request ends, and responds to lock errors.
 
     Add "pawl.django.ErrorMiddleware" to MIDDLEWARE, above any middleware that commits. It supports
@@ -115,22 +112,3 @@ def _close_after_stream(scope: RequestScope, request: Any, response: Any) -> Any
     cleanup.callback(scope.close)
     request.close = cleanup.close
     return response
-
-
-def _scope_of_atomic_request(names: tuple[str, ...]) -> RequestScope | None:
-    """See _request.scope_that_keeps(). Outside a request, as in a view's test, there is none."""
-    if not settings.configured or not any(
-        database.get("ATOMIC_REQUESTS") and connections[alias].in_atomic_block
-        for alias, database in settings.DATABASES.items()
-    ):
-        return None
-    scope = _request.current.get()
-    if not scope and not any(
-        isinstance(middleware, type) and issubclass(middleware, ErrorMiddleware)
-        for middleware in map(import_string, settings.MIDDLEWARE)
-    ):
-        raise UsageError(
-            f"{describe(names)}: it would be released before ATOMIC_REQUESTS commits. "
-            "Add 'pawl.django.ErrorMiddleware' to MIDDLEWARE, which keeps it until then"
-        )
-    return scope

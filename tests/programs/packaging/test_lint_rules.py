@@ -2,7 +2,7 @@
 
 import pytest
 
-from check_source import check_file, find_cycles
+from check_source import check_file, check_python_module, find_cycles
 from commands import SOURCE, run, write
 
 
@@ -44,6 +44,31 @@ def test_rule(path, bad, good, monkeypatch):
     monkeypatch.chdir(SOURCE)
     assert len(list(check_file(path, bad))) == 1
     assert not list(check_file(path, good))
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "from .{} import a, b",
+        "from . import _errors, {} as other",
+        "import pawl.{}",
+        "from pawl import {}",
+        "from pawl.{} import a",
+        "if TYPE_CHECKING: from .{} import a",
+        "def function(): from .{} import a",
+    ],
+)
+def test_python_module_imports_only_lower_layers(statement):
+    def problems(used):
+        return list(check_python_module("bindings/python/pawl/_lock.py", statement.format(used)))
+
+    for used in ("django", "_client", "_fence", "Client"):
+        assert len(problems(used)) == 1, used
+    assert not problems("_handle")
+
+
+def test_python_module_needs_a_layer():
+    assert list(check_python_module("bindings/python/pawl/_new.py", ""))
 
 
 def test_files_that_call_each_other_are_a_cycle(tmp_path):
