@@ -78,3 +78,13 @@ foreach name : ['redis_errors', 'redis_peer', 'redis_server', 'redis_url']
     env: test_env,
     timeout: 120)
 endforeach
+
+test('file_folder',
+  executable('test_file_folder', 'test_file_folder.c',
+    link_args: ['-Wl,--wrap=pawli_file_lock,--wrap=pawli_file_rename,--wrap=pawli_file_write',
+      '-Wl,--wrap=pawli_boot_identify,--wrap=pawli_boot_ns'],
+    dependencies: [libpawl_internal_dep, test_server_dep]),
+  suite: 'unit',
+  protocol: 'exitcode',
+  env: test_env,
+  timeout: 60)

@@ -30,6 +30,7 @@ from pawl_cli import (
 
 PRIVATE_MOUNTS = ["unshare", "--map-root-user", "--mount"]
 DAY_S = 86400
+NO_WAIT = -2  # PAWL_NO_WAIT
 NOBODY = 65534
 
 
@@ -91,6 +92,17 @@ def another_boot(store):
     ]
     skip_unless_permitted(*prefix, "true")
     return prefix
+
+
+def test_names_that_share_a_bucket_are_independent_locks(store, actor):
+    client = actor(store.url)
+    (owner,) = client.query("owner", "test")
+    names = [f"k{i}" for i in range(100)]
+    for name in names:
+        client.hold(name, key=name, owner=owner)
+    assert len(buckets(store)) < len(names)
+    for name in names:
+        assert client.acquire(f"second-{name}", key=name, wait=NO_WAIT) == "PAWL_EBUSY"
 
 
 # ---- Processes that die or stop ----
@@ -190,6 +202,7 @@ def test_damaged_bucket_grants_nothing_until_it_is_deleted(store, damage):
     hold_without_a_process(store)
     [bucket] = buckets(store)
     bucket.write_bytes(DAMAGES[damage](bucket.read_bytes()))
+    assert f"{bucket} is damaged" in pawl(store, "init", "--token-offset", "5").err
     assert f"{bucket} is damaged" in try_lock(store, code=UNREACHABLE).err
     assert f"{bucket} is damaged" in pawl(store, "doctor", code=2).out
     try_lock(store, "other", code=0)
@@ -262,6 +275,7 @@ def test_process_in_a_time_namespace_sees_the_same_expiry(store, actor):
 
 def test_steps_of_the_wall_clock_end_no_lease_and_lower_no_token(store):
     token = int(try_lock(store, code=0).out)
+    pawl(store, "ls", code=0)
     assert int(try_with(store, **clock_offset(store, -DAY_S)).out) > token
     hold_without_a_process(store)
     assert try_with(store, **clock_offset(store, DAY_S)).code == BUSY

@@ -179,6 +179,17 @@ def test_open_transaction_outlasts_break_now(server, actor, connect):
     try_lock(server, code=0)
 
 
+@pytest.mark.slow
+def test_holder_that_finds_its_entry_ended_does_not_pass_the_lock_on(server, actor, connect):
+    client = actor(server.url)
+    check(connect(server.url), client.hold("a").token)
+    client.acq("waiter")
+    client.await_waiters(1)
+    pawl(server, "break", "--now", "--yes", "k", code=0)
+    assert client.release("a") != "PAWL_OK"
+    assert_keeps_waiting(client, "waiter")
+
+
 def test_sweep_spares_a_checked_row(server, actor, connect):
     paused = actor(server.url)
     check(connect(server.url), paused.hold("a", lease=1000).token)

@@ -59,6 +59,16 @@ def test_dead_rows_are_read_only_once(server, actor, connect):
     )
 
 
+@pytest.mark.slow
+def test_lower_bound_of_one_name_hides_no_holder_of_another(server, actor):
+    """With this many names, some share a slot in the client's cache."""
+    holder, client = (actor(f"{server.url}?command_timeout=20s") for _ in range(2))
+    holder.hold_many(200, lease=30000)
+    for i in reversed(range(200)):
+        client.hold(f"free{i}", key=f"free{i}")
+        assert client.acquire(f"held{i}", key=f"k{i}", wait=NO_WAIT) == "PAWL_EBUSY"
+
+
 def test_client_that_stops_reading_a_long_reply_blocks_nobody(server):
     try_lock(server, code=0)
     server.sql("""INSERT INTO pawl.entry
@@ -102,6 +112,39 @@ def test_batch_that_arrives_after_its_timeout_leaves_no_entry(server, actor):
         )
         assert proxy.delayed == 0
         try_lock(server, code=0)
+
+
+class FailingProxy(Proxy):
+    """Replaces the reply to each write with `failure`. None closes the connection."""
+
+    failure = None
+
+    def change(self, _number, to_server, data):
+        return self.failure if not to_server and b"\nwritten " in data else data
+
+
+def error_message(sqlstate):
+    """ErrorResponse and ReadyForQuery, in PostgreSQL's protocol."""
+    fields = f"SERROR\0C{sqlstate}\0Mfailed\0\0".encode()
+    return b"E" + (4 + len(fields)).to_bytes(4, "big") + fields + b"Z\0\0\0\5I"
+
+
+@pytest.mark.parametrize(
+    "failure", [None, b"", error_message("57014")], ids=["closed", "silent", "canceled"]
+)
+@pytest.mark.slow
+def test_acquire_that_fails_after_its_commit_leaves_no_entry(server, actor, failure):
+    url = f"{server.url}?connect_timeout=20s&command_timeout=20s"
+    pawl(url, "init", code=0)
+    with FailingProxy(server.port) as proxy:
+        proxy.failure = failure
+        client = actor(f"{server.url_of(proxy)}?sslmode=disable&recovery_period=1h")
+        await_true(lambda: client.query("inspect", "k")[0] == "PAWL_ENOTLOCKED", "the connection")
+        assert client.acquire("a", lease=3600000, wait=NO_WAIT) in (
+            "PAWL_EINDETERMINATE",
+            "PAWL_EPARTIAL",
+        )
+        assert actor(url).acquire("b") == "PAWL_OK"
 
 
 def test_late_reading_of_the_servers_clock_fails_no_request(server, actor, connect):

@@ -1,6 +1,9 @@
 """Restarts, crashes, synchronous standbys and promotions."""
 
 import contextlib
+import os
+import shutil
+import signal
 import time
 
 import pytest
@@ -20,6 +23,7 @@ from pawl_cli import BUSY, pawl, try_lock
 
 LAZY = {"synchronous_commit": "off", "wal_writer_delay": "10s", "bgwriter_delay": "10s"}
 PERIOD_S = 4
+HOUR_MS = 3600000
 
 
 def end_connections(server):
@@ -77,6 +81,48 @@ def test_dump_that_is_restored_on_the_same_server_begins_an_epoch(server, actor)
     new_token = actor(server.url).hold("a").token
     assert client.acquire("b", wait=NO_WAIT) == "PAWL_EBUSY"
     assert new_token > token
+
+
+@pytest.mark.slow
+def test_dump_that_is_restored_on_another_server_begins_a_recovery(start, actor):
+    old, new = start(), start()
+    actor(old.url).hold("a", key="other")
+    old.run("pg_dump", "--format=custom", "--file", old.home / "pawl.dump", old.url)
+    new.run("pg_restore", "--dbname", new.url, old.home / "pawl.dump")
+    assert "recovery_period" in try_lock(f"{new.url}?command_timeout=20s").err
+
+
+@pytest.mark.slow
+def test_copy_of_a_stopped_server_repeats_no_token(server, actor):
+    primary, copy = server.primary(), server.home / "copy"
+    actor(server.url).hold("a", key="other")
+    primary.terminate()
+    server.run(shutil.which("cp"), "-a", primary.data, copy)
+    primary.start()
+    token = actor(server.url).hold("a").token
+    primary.kill()
+    shutil.rmtree(primary.data)
+    copy.rename(primary.data)
+    primary.start()
+    assert actor(server.url).hold("a").token > token
+
+
+@pytest.mark.slow
+def test_crash_of_one_server_process_begins_an_epoch(server, actor, connect):
+    """The server can then lose commits, but keeps its start time."""
+    client = actor(server.url)
+    client.hold("a", key="other")
+    epoch = server.sql("SELECT first_token FROM pawl.epoch")
+    os.kill(connect(server.url).connection.get_backend_pid(), signal.SIGKILL)
+    await_true(lambda: "reinitializing" in server.primary().log.read_text(), "the restart")
+    assert client.acquire("b") == "PAWL_OK"
+    assert server.sql("SELECT first_token FROM pawl.epoch") != epoch
+
+
+@pytest.mark.slow
+def test_lease_is_no_longer_than_the_recovery_period(server, actor):
+    actor(f"{server.url}?recovery_period=1m").hold("a", lease=HOUR_MS)
+    assert server.sql("SELECT expires_at <= now() + '1 minute' FROM pawl.entry") == "t"
 
 
 # ---- A synchronous standby that is down
@@ -207,6 +253,21 @@ def test_promotion_keeps_replicated_locks_and_outlasts_the_others(pair, actor, c
     assert granted.at - crashed_at > PERIOD_S
     assert lost.check("a").startswith("PAWL_ELOST")
     assert kept.check("a") == "PAWL_OK"
+
+
+def test_promotion_keeps_tokens_increasing_that_are_ahead_of_the_clock(pair, actor):
+    url = f"{pair.plain_url}?recovery_period=0&command_timeout=20s"
+    pawl(url, "init", "--token-offset", str(2**52), code=0)
+    with lost_in_a_failover(pair):
+        lost_token = max(grant.token for grant in actor(url).hold_many(100, lease=HOUR_MS))
+    assert actor(url).hold("a").token > lost_token
+
+
+def test_promotion_notifies_a_holder_of_its_loss_before_the_next_renewal(pair, actor):
+    holder = actor(f"{pair.plain_url}?recovery_period=1h")
+    with lost_in_a_failover(pair):
+        holder.hold("a", lease=HOUR_MS)
+    holder.await_check("a", "PAWL_ELOST_TAKEN")
 
 
 def test_lock_whose_renewals_were_lost_does_not_expire_during_the_recovery(pair, actor):

@@ -370,6 +370,18 @@ def test_witness_on_cluster(evaluate, event, expected):
 
 
 @pytest.mark.parametrize(
+    "section, line",
+    [
+        pytest.param("commandstats", "cmdstat_config|resetstat:calls=1,", id="RESETSTAT"),
+        pytest.param("cluster", "cluster_stats_messages_fail_received:1", id="another election"),
+    ],
+)
+def test_plain_failover_that_may_hide_another_has_no_witness(evaluate, section, line):
+    for server, texts in captured("cluster: CLUSTER FAILOVER"):
+        assert not finds_witness(evaluate, texts | {section: texts[section] + line}), server
+
+
+@pytest.mark.parametrize(
     "marker_epoch, other_shards, expected",
     [
         pytest.param("8", [], True, id="the next epoch"),
@@ -427,6 +439,11 @@ def test_only_a_partial_resynchronization_proves_a_handover(
         assert proves_handover(evaluate, texts) == on_sentinel, server
         if not server.startswith("redis-6"):
             assert proves_handover(evaluate, texts, in_cluster=True) == on_cluster, server
+
+
+def test_cluster_node_without_statistics_proves_no_handover(evaluate):
+    for server, texts in captured("demoted after MIGRATE"):
+        assert not proves_handover(evaluate, texts | {"commandstats": ""}, in_cluster=True), server
 
 
 @pytest.mark.parametrize("other", ["run_id", "old_replid", "new_replid"])

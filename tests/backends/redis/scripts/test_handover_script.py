@@ -1,0 +1,72 @@
+"""handover.lua, on a server whose marker names a witness."""
+
+import re
+
+import pytest
+
+import embed
+from scripts import DAY_US, MARKER, TEXTS, Scripts, codes, now_us
+
+(NOT_READY,) = codes("ENOTREADY")
+PROVEN = int(embed.c_constants()["HANDOVER_PROVEN"])
+IMPOSSIBLE = int(embed.c_constants()["HANDOVER_IMPOSSIBLE"])
+
+
+@pytest.fixture(name="s")
+def scripts_fixture(redis):
+    with redis.client() as client:
+        scripts = Scripts(client)
+        scripts.period = 3600000
+        assert scripts.acquire()[0] == NOT_READY
+        redis("HSET", MARKER, "witness", "oldprocess oldhistory")
+        yield scripts
+
+
+def proof_for(redis):
+    """The INFO of a witness that has followed this server without losing a write."""
+    replid = re.search(r"master_replid:(\w+)", redis("INFO", "replication").decode())[1]
+    return (
+        f"\nrun_id:oldprocess\nserver_time_usec:{now_us() + DAY_US}"
+        f"\nmaster_replid:{replid}\nmaster_replid2:oldhistory"
+    )
+
+
+def hand_over(redis, info):
+    return redis("EVAL", TEXTS["handover"], 1, MARKER, "", info)
+
+
+def test_only_the_proof_ends_the_recovery(redis, s):
+    assert hand_over(redis, "") == b"oldprocess"
+    assert s.acquire()[0] == NOT_READY
+    assert hand_over(redis, proof_for(redis)) == PROVEN
+    assert s.acquire()[0] == 0
+    assert hand_over(redis, "") == PROVEN
+
+
+def test_proof_for_an_earlier_failover_does_not_end_a_later_recovery(redis, s):
+    proof = proof_for(redis)
+    redis("REPLICAOF", "127.0.0.1", 1)
+    assert hand_over(redis, proof) == IMPOSSIBLE
+    redis("REPLICAOF", "NO", "ONE")
+    assert hand_over(redis, proof) == IMPOSSIBLE
+    assert s.acquire()[0] == NOT_READY
+
+
+@pytest.mark.parametrize(
+    "field, value",
+    [
+        pytest.param("witness", "", id="no witness"),
+        pytest.param("wait", 0, id="the recovery has ended"),
+        pytest.param("start", 1, id="the period has passed"),
+    ],
+)
+def test_proof_that_comes_too_late_changes_nothing(redis, s, field, value):
+    redis("HSET", MARKER, field, value)
+    marker = redis("HGETALL", MARKER)
+    assert hand_over(redis, proof_for(redis)) == IMPOSSIBLE
+    assert redis("HGETALL", MARKER) == marker
+
+
+def test_witness_that_hides_its_clock_proves_nothing(redis, s):
+    assert hand_over(redis, proof_for(redis).replace("server_time_usec", "other")) == b"oldprocess"
+    assert s.acquire()[0] == NOT_READY

@@ -1,0 +1,281 @@
+/* Two clients of one file store, in an exact order. The test controls the clock and the boot id,
+ * and lets the second client act between two system calls of the first. */
+#include <errno.h>
+#include <stdbool.h>
+#include <stdint.h>
+#include <unistd.h>
+
+#include <pawl.h>
+
+#include "backend/file/folder.h"
+#include "lib/files.h"
+#include "platform/folder.h"
+#include "unit/unit.h"
+
+#define BUCKET 0
+#define OTHER_BUCKET 1
+#define LEASE_NS (30000 * MS)
+#define HIGH_TOKEN (INT64_C(1) << 50)
+
+static char path[256];
+static struct pawli_folder first, second;
+
+/* ---- The platform ---- */
+
+static int64_t now_ns;
+static struct pawli_boot boot;
+static void (*before_next_lock)(void);
+static void (*before_next_rename)(void);
+static bool next_write_fails;
+
+__typeof__(pawli_file_lock) __real_pawli_file_lock, __wrap_pawli_file_lock;
+__typeof__(pawli_file_rename) __real_pawli_file_rename, __wrap_pawli_file_rename;
+__typeof__(pawli_file_write) __real_pawli_file_write, __wrap_pawli_file_write;
+__typeof__(pawli_boot_identify) __wrap_pawli_boot_identify;
+int64_t __wrap_pawli_boot_ns(void);
+
+static void run_once(void (**hook)(void))
+{
+    void (*function)(void) = *hook;
+
+    *hook = NULL;
+    if (function != NULL)
+        function();
+}
+
+int __wrap_pawli_file_lock(struct pawli_file file, bool exclusive)
+{
+    run_once(&before_next_lock);
+    return __real_pawli_file_lock(file, exclusive);
+}
+
+int __wrap_pawli_file_rename(const char *folder, const char *name, const char *new_name)
+{
+    run_once(&before_next_rename);
+    return __real_pawli_file_rename(folder, name, new_name);
+}
+
+int __wrap_pawli_file_write(struct pawli_file file, int64_t offset, const void *data, size_t len)
+{
+    if (!next_write_fails)
+        return __real_pawli_file_write(file, offset, data, len);
+    next_write_fails = false;
+    errno = ENOSPC;
+    return PAWL_ENOSPACE;
+}
+
+int __wrap_pawli_boot_identify(struct pawli_boot *ret_boot)
+{
+    *ret_boot = boot;
+    return 0;
+}
+
+int64_t __wrap_pawli_boot_ns(void)
+{
+    return now_ns;
+}
+
+/* ---- The clients ---- */
+
+static int set_up(void **state)
+{
+    (void)state;
+    boot = (struct pawli_boot){ .id = "a" };
+    make_folder(path, sizeof path);
+    pawli_folder_init(&first, path);
+    pawli_folder_init(&second, path);
+    return pawli_folder_join(&first);
+}
+
+static int tear_down(void **state)
+{
+    (void)state;
+    pawli_folder_destroy(&first);
+    pawli_folder_destroy(&second);
+    remove_folder(path);
+    return 0;
+}
+
+static void restart_clients(void)
+{
+    pawli_folder_destroy(&first);
+    pawli_folder_destroy(&second);
+    pawli_folder_init(&first, path);
+    pawli_folder_init(&second, path);
+}
+
+static void reboot_machine(void)
+{
+    restart_clients();
+    boot.id[0]++;
+}
+
+/* Raises the bucket's revision by `step`. Returns the entry's token, or an error. */
+static int64_t add_entry(struct pawli_folder *client, unsigned index, int64_t step)
+{
+    struct pawli_bucket bucket;
+    int rc = pawli_bucket_begin(client, index, 1, &bucket);
+
+    bucket.revision += step;
+    if (rc == 0)
+        bucket.items[bucket.n_items++] = (struct pawli_item){
+            .expires_ns = bucket.now_ns + LEASE_NS, .name = "k", .key = "id", .value = ""
+        };
+    rc = pawli_bucket_finish(client, &bucket, rc);
+    pawli_bucket_destroy(&bucket);
+    return rc < 0 ? rc : bucket.revision;
+}
+
+static size_t count_entries(struct pawli_folder *client)
+{
+    struct pawli_bucket bucket;
+
+    assert_int_equal(pawli_bucket_begin(client, BUCKET, 0, &bucket), 0);
+    assert_int_equal(pawli_bucket_finish(client, &bucket, 0), 0);
+    pawli_bucket_destroy(&bucket);
+    return bucket.n_items;
+}
+
+static void first_adds_an_entry(void)
+{
+    assert_true(add_entry(&first, BUCKET, 1) > 0);
+}
+
+static void second_adds_an_entry(void)
+{
+    assert_true(add_entry(&second, BUCKET, 1) > 0);
+}
+
+static void second_has_to_wait(void)
+{
+    assert_int_equal(add_entry(&second, BUCKET, 1), PAWL_EBUSY);
+}
+
+static void second_sees_the_entry_expire(void)
+{
+    now_ns += LEASE_NS - 1;
+    assert_int_equal(count_entries(&second), 1);
+    now_ns++;
+    assert_int_equal(count_entries(&second), 0);
+}
+
+/* ---- Races and failures ---- */
+
+static void bucket_that_another_client_has_just_created_is_kept(void **state)
+{
+    (void)state;
+    before_next_lock = second_adds_an_entry;
+    first_adds_an_entry();
+    assert_int_equal(count_entries(&first), 2);
+}
+
+static void one_client_at_a_time_creates_a_bucket(void **state)
+{
+    (void)state;
+    before_next_rename = second_has_to_wait;
+    first_adds_an_entry();
+    assert_true(before_next_rename == NULL);
+}
+
+static void one_client_at_a_time_uses_a_bucket(void **state)
+{
+    struct pawli_bucket bucket;
+    int inherited; /* as by a forked child */
+
+    (void)state;
+    assert_int_equal(pawli_bucket_begin(&first, BUCKET, 1, &bucket), 0);
+    second_has_to_wait();
+    inherited = dup((int)bucket.file.handle);
+    assert_int_equal(pawli_bucket_finish(&first, &bucket, 0), 0);
+    pawli_bucket_destroy(&bucket);
+    second_adds_an_entry();
+    assert_int_equal(close(inherited), 0);
+}
+
+static void entry_that_one_client_saw_expire_is_gone_for_a_slower_one(void **state)
+{
+    (void)state;
+    first_adds_an_entry();
+    before_next_lock = second_sees_the_entry_expire;
+    assert_int_equal(count_entries(&first), 0);
+}
+
+static void failed_write_changes_nothing(void **state)
+{
+    (void)state;
+    first_adds_an_entry();
+    next_write_fails = true;
+    assert_int_equal(add_entry(&first, BUCKET, 1), PAWL_ENOSPACE);
+    assert_int_equal(count_entries(&second), 1);
+}
+
+/* ---- Boots ---- */
+
+static void reboot_discards_entries_only_once(void **state)
+{
+    (void)state;
+    first_adds_an_entry();
+    reboot_machine();
+    assert_int_equal(count_entries(&first), 0);
+    first_adds_an_entry();
+    restart_clients();
+    assert_int_equal(count_entries(&first), 1);
+}
+
+static void deleted_state_is_no_reboot(void **state)
+{
+    (void)state;
+    first_adds_an_entry();
+    restart_clients();
+    assert_int_equal(pawli_file_delete(path, "state"), 0);
+    assert_int_equal(count_entries(&first), 1);
+}
+
+static void running_client_disproves_a_reboot_in_a_recreated_folder(void **state)
+{
+    (void)state;
+    remove_folder(path);
+    first_adds_an_entry();
+    boot.id[0]++;
+    assert_int_equal(count_entries(&second), 1);
+}
+
+/* ---- Tokens ---- */
+
+static void low_offset_lowers_no_token_after_a_reboot(void **state)
+{
+    (void)state;
+    assert_int_equal(add_entry(&first, BUCKET, HIGH_TOKEN), HIGH_TOKEN);
+    assert_int_equal(pawli_folder_raise_floor(&first, 5), 0);
+    reboot_machine();
+    assert_true(add_entry(&first, BUCKET, 1) > HIGH_TOKEN);
+}
+
+static void offset_between_two_reservations_reaches_a_new_bucket(void **state)
+{
+    (void)state;
+    first_adds_an_entry();
+    assert_int_equal(pawli_folder_raise_floor(&first, 5), 0);
+    assert_true(add_entry(&first, BUCKET, HIGH_TOKEN) > 0);
+    assert_true(add_entry(&second, OTHER_BUCKET, 1) > 5);
+}
+
+#define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        TEST(bucket_that_another_client_has_just_created_is_kept),
+        TEST(one_client_at_a_time_creates_a_bucket),
+        TEST(one_client_at_a_time_uses_a_bucket),
+        TEST(entry_that_one_client_saw_expire_is_gone_for_a_slower_one),
+        TEST(failed_write_changes_nothing),
+        TEST(reboot_discards_entries_only_once),
+        TEST(deleted_state_is_no_reboot),
+        TEST(running_client_disproves_a_reboot_in_a_recreated_folder),
+        TEST(low_offset_lowers_no_token_after_a_reboot),
+        TEST(offset_between_two_reservations_reaches_a_new_bucket),
+    };
+
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
