@@ -105,6 +105,15 @@ def test_names_that_share_a_bucket_are_independent_locks(store, actor):
         assert client.acquire(f"second-{name}", key=name, wait=NO_WAIT) == "PAWL_EBUSY"
 
 
+def test_reentry_from_another_process_leaves_no_entry_behind(store, actor):
+    clients = actor(store.url), actor(store.url)
+    (owner,) = clients[0].query("owner", "test")
+    for client in clients:
+        client.hold("a", owner=owner)
+    assert [client.release("a") for client in clients] == ["PAWL_STILL_HELD", "PAWL_OK"]
+    try_lock(store, code=0)
+
+
 # ---- Processes that die or stop ----
 
 

@@ -170,6 +170,20 @@ def test_acquire_inside_the_checking_transaction_is_busy_and_says_why(server, ac
     assert "a transaction that checked it is still open" in pawl(server, "show", "k").out
 
 
+@pytest.mark.slow
+def test_owner_behind_its_ended_entry_is_busy_and_then_gets_a_new_grant(server, actor, connect):
+    client, cursor = actor(f"{server.url}?command_timeout=20s"), connect(server.url)
+    (owner,) = client.query("owner", "test")
+    token = client.hold("a", owner=owner).token
+    check(cursor, token)
+    client.release("a")
+    client.acq("b", owner=owner)
+    client.await_waiters(1)
+    assert actor(server.url).acquire("c", wait=NO_WAIT, owner=owner) == "PAWL_EBUSY"
+    cursor.connection.commit()
+    assert client.got("b").token > token
+
+
 def test_open_transaction_outlasts_break_now(server, actor, connect):
     cursor = connect(server.url)
     check(cursor, actor(server.url).hold("a").token)
