@@ -51,27 +51,33 @@ internal sealed class IneffectiveLockAnalyzer : DiagnosticAnalyzer
     /// <summary>The rules of MVC's DefaultApplicationModelProvider.</summary>
     private static bool IsAction(IMethodSymbol method, Compilation compilation) =>
         method is { MethodKind: MethodKind.Ordinary, DeclaredAccessibility: Accessibility.Public, IsStatic: false, IsGenericMethod: false }
-        && !HasMvcAttribute(method, "NonAction", compilation)
-        && MayBeController(method.ContainingType, compilation);
+        && !method.SelfAndOverridden().Any(each => HasMvcAttribute(each, "NonAction", compilation))
+        && (IsController(method.ContainingType, compilation) || IsAbpAction(method, compilation));
 
-    /// <summary>The rules of MVC's ControllerFeatureProvider, and of ABP's auto API controllers.</summary>
-    private static bool MayBeController(INamedTypeSymbol type, Compilation compilation)
+    /// <summary>The rules of MVC's ControllerFeatureProvider.</summary>
+    private static bool IsController(INamedTypeSymbol type, Compilation compilation)
     {
         var types = type.SelfAndBaseTypes().ToList();
         if (type.TypeKind != TypeKind.Class || types.Any(each => HasMvcAttribute(each, "NonController", compilation)))
             return false;
         return type.Name.EndsWith("Controller", StringComparison.OrdinalIgnoreCase)
-            || types.Any(each => HasMvcAttribute(each, "Controller", compilation))
-            || (IsAbpService(type, compilation) && !type.GetAttributes().Any(DisablesRemoteService));
+            || types.Any(each => HasMvcAttribute(each, "Controller", compilation));
     }
+
+    /// <summary>The rules of ABP's auto API controllers.</summary>
+    private static bool IsAbpAction(IMethodSymbol method, Compilation compilation) =>
+        method.ContainingType is { TypeKind: TypeKind.Class } type && IsAbpService(type, compilation)
+        && !type.SelfAndBaseTypes().Any(each => HasMvcAttribute(each, "NonController", compilation))
+        && !DisablesRemoteService(type.SelfAndBaseTypes()) && !DisablesRemoteService(method.SelfAndOverridden());
 
     private static bool IsAbpService(INamedTypeSymbol type, Compilation compilation) =>
         type.IsOrInherits(compilation.GetTypeByMetadataName("Volo.Abp.IRemoteService"))
         || type.IsOrInherits(compilation.GetTypeByMetadataName("Abp.Application.Services.IApplicationService"));
 
     /// <summary>Such a service is called by a hand-written controller, so MVC never sees its attributes.</summary>
-    private static bool DisablesRemoteService(AttributeData attribute) =>
-        attribute.AttributeClass?.Name == "RemoteServiceAttribute"
+    private static bool DisablesRemoteService(IEnumerable<ISymbol> selfAndAncestors) =>
+        selfAndAncestors.SelectMany(symbol => symbol.GetAttributes())
+            .FirstOrDefault(each => each.AttributeClass?.Name == "RemoteServiceAttribute") is { } attribute
         && (attribute.ConstructorArguments.Any(isEnabled => isEnabled.Value is false)
             || attribute.NamedArguments.Any(option => option is { Key: "IsEnabled", Value.Value: false }));
 

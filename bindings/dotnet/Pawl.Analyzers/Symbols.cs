@@ -13,6 +13,12 @@ internal static class Symbols
             yield return type;
     }
 
+    public static IEnumerable<IMethodSymbol> SelfAndOverridden(this IMethodSymbol? method)
+    {
+        for (; method is not null; method = method.OverriddenMethod)
+            yield return method;
+    }
+
     public static bool IsOrInherits(this INamedTypeSymbol? type, INamedTypeSymbol? ancestor) =>
         type is not null && type.SelfAndBaseTypes().Concat(type.AllInterfaces).Any(candidate => candidate.Is(ancestor));
 }

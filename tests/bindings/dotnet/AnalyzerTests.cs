@@ -72,6 +72,12 @@ public sealed class AnalyzerTests
     [InlineData(Abp + """
         [Volo.Abp.RemoteService(IsEnabled = false)] class Orders : Volo.Abp.IRemoteService { [Lock("k")] public void Submit() { } }
         """)]
+    [InlineData(Abp + """class Orders : Volo.Abp.IRemoteService { [Volo.Abp.RemoteService(false), Lock("k")] public void Submit() { } }""")]
+    [InlineData(Abp + """
+        [Volo.Abp.RemoteService(false)] class Local : Volo.Abp.IRemoteService { }
+        class Orders : Local { [Lock("k")] public void Submit() { } }
+        """)]
+    [InlineData("""class Orders : ControllerBase { [Lock("k")] public override OkResult Ok() => null; }""")]
     public async Task ALockWithoutEffectIsAnError(string code)
     {
         var problem = Assert.Single(await AnalyzeAsync(code));
@@ -85,6 +91,24 @@ public sealed class AnalyzerTests
     [InlineData("""[ApiController] public class Orders { [Lock("k")] public void Submit() { } }""")]
     [InlineData(Abp + """[Volo.Abp.RemoteService] class Orders : Volo.Abp.IRemoteService { [Lock("k")] public void Submit() { } }""")]
     public async Task ALockOnAnActionIsAccepted(string code) => Assert.Empty(await AnalyzeAsync(code));
+
+    [Theory]
+    [InlineData("orders.Submit();", true)]
+    [InlineData("((IOrders)orders).Submit();", true)]
+    [InlineData("new Derived().Submit();", true)]
+    [InlineData("Task.Run(orders.Submit);", true)]
+    [InlineData("((IOrders)orders).List();", false)]
+    [InlineData("_ = nameof(orders.Submit);", false)]
+    public async Task ADirectCallToALockedActionIsAWarning(string statement, bool warns)
+    {
+        var problems = await AnalyzeAsync($$"""
+            interface IOrders { void Submit(); void List(); }
+            class Orders : ControllerBase, IOrders { [Lock("k")] public virtual void Submit() { } public void List() { } }
+            class Derived : Orders { public override void Submit() => base.Submit(); }
+            class Caller { void Run(Orders orders) { {{statement}} } }
+            """);
+        Assert.Equal(warns ? ["PAWL005"] : [], problems.Select(problem => problem.Id));
+    }
 
     [Theory]
     [InlineData("var h = await locks.AcquireAsync(name); _ = Task.Run(async () => { await using (h) await Task.Yield(); });")]
