@@ -112,6 +112,6 @@ internal sealed class Hold
 
     private bool IsInside(Hold other) => parent is not null && (parent == other || parent.IsInside(other));
 
-    private bool Overlaps(LockProvider provider, LockRequest request) =>
+    public bool Overlaps(LockProvider provider, LockRequest request) =>
         handle is { } held && held.Provider == provider && held.Request.NameArray.AsSpan().ContainsAny(request.NameArray);
 }

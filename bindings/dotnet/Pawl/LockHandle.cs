@@ -28,7 +28,7 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
     public LockRequest Request => request;
 
     /// <summary>The trace in which the acquire began, if any.</summary>
-    public string? TraceId { get; } =
+    private string? TraceId { get; } =
         Activity.Current is { IdFormat: ActivityIdFormat.W3C } activity ? activity.TraceId.ToHexString() : null;
 
     /// <summary>Null if nested calls do not re-enter this lock through the call chain.</summary>

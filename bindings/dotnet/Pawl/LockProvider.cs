@@ -8,6 +8,7 @@ namespace Pawl;
 /// <summary>A connection to a lock store. Thread-safe: create one per store, usually with <c>AddPawl</c>.</summary>
 public sealed partial class LockProvider : ILockProvider, IDisposable
 {
+    private const string LastHoldProperty = "Pawl.LastHold"; // of an Activity
     private static readonly TimeSpan DefaultWaitTimeout = TimeSpan.FromSeconds(5);
 
     private readonly TimeSpan waitTimeout;
@@ -92,6 +93,7 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
     private async Task<LockHandle?> AcquireCoreAsync(
         LockRequest request, TimeSpan? timeout, bool throwIfBusy, bool blocking, CancellationToken cancellationToken)
     {
+        var caller = Activity.Current;
         var wait = Telemetry.BeginWait(request);
         var handle = new LockHandle(this, request);
         var joinsFlow = request is { Reentrant: true, Limit: null };
@@ -129,8 +131,10 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
 
         Telemetry.EndWait(wait, granted ? "acquired" : "busy");
         if (!granted)
-            return throwIfBusy ? throw CreateBusyException(request, result.Detail, handle.TraceId) : null;
+            return throwIfBusy ? throw CreateBusyException(request, result.Detail, caller) : null;
         handle.BeginHold(joinsFlow, entry.Parent);
+        if (entry.Parent is null)
+            caller?.SetCustomProperty(LastHoldProperty, handle.Hold);
         return handle;
     }
 
@@ -183,17 +187,16 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
         return new(Parent: null, Owner: null, timeout);
     }
 
-    private LockBusyException CreateBusyException(LockRequest request, string detail, string? traceId)
+    private LockBusyException CreateBusyException(LockRequest request, string detail, Activity? caller)
     {
         var hasDetail = detail != "" && detail != Native.Text(Native.pawl_strerror(Native.EBUSY));
         var message = hasDetail ? $"Lock '{request}' is busy: {detail}." : $"Lock '{request}' is busy.";
-        var mayBeOwn = request is { Reentrant: true, Limit: null } && LockHandle.HeldThrough(this).Any(held =>
-            held.TraceId == traceId && held.Request.NameArray.AsSpan().ContainsAny(request.NameArray));
-        if (mayBeOwn)
+        // A trace id would not identify the caller: all consumers of one request's messages share it.
+        var own = Hold.Find(this, request) ?? caller?.GetCustomProperty(LastHoldProperty) as Hold;
+        if (request is { Reentrant: true, Limit: null } && own?.Overlaps(this, request) == true)
         {
-            message += " The caller may hold it itself. A call does not re-enter with a timeout of zero, after an"
-                + " async helper has returned the handle, or after a yield return in an async iterator. To re-enter, set"
-                + " LockRequest.Owner to the handle's Owner.";
+            message += " The same request or job holds it. Parallel tasks take turns. A call does not re-enter with a"
+                + " timeout of zero, after an async helper has returned the handle, or after a yield return.";
         }
         return new(message) { LockName = request.ToString() };
     }

@@ -177,6 +177,7 @@ public sealed class ReentryTests : IDisposable
             yield return await locks.CanEnter(new("k") { Owner = held.Owner });
         }
 
+        using var request = new System.Diagnostics.Activity("request").Start();
         Assert.Equal([true, true], await Stream().ToListAsync());
     }
 
@@ -243,11 +244,16 @@ public sealed class ReentryTests : IDisposable
     {
         async Task<ILockHandle> Helper() => await locks.AcquireAsync("k");
 
+        await using (await Helper()) // without an activity, nothing tells this from another consumer
+            Assert.Equal("Lock 'k' is busy.", (await Fails<LockBusyException>(() => locks.AcquireAsync("k", Short))).Message);
+
+        using var request = new System.Diagnostics.Activity("request").Start();
         await using (var held = await Helper())
         {
             var busy = await Fails<LockBusyException>(() => locks.AcquireAsync("k", Short));
             Assert.Contains("async helper", busy.Message);
-            using (new System.Diagnostics.Activity("another request").Start())
+            Assert.DoesNotContain("Owner", busy.Message);
+            using (new System.Diagnostics.Activity("a consumer in the same trace").Start())
                 Assert.Equal("Lock 'k' is busy.", (await Fails<LockBusyException>(() => locks.AcquireAsync("k", Short))).Message);
             Assert.True(await locks.CanEnter(new("k") { Owner = LockOwner.Parse(held.Owner.ToString()) }));
         }
