@@ -427,10 +427,10 @@ def test_new_project_runs_the_documented_check_in_a_transaction(feed, tmp_path):
 
 AOT_ENDPOINT = """
 app.MapPost("/carts", (Cart cart, HttpContext http) => http.GetLock().Name)
-    .WithLock("lock:{cart.Id}:{cart.Customer.Name}:{@header:Shop}");
+    .WithLock("lock:{cart.Id}:{cart.Customer.Name}:{@header:Shop}:{cart.Guests.Name}");
 app.Run();
 record Customer(string Name);
-record Cart(int Id, Customer Customer);
+record Cart(int Id, Customer Customer, List<Customer> Guests);
 [System.Text.Json.Serialization.JsonSerializable(typeof(Cart))]
 partial class Json : System.Text.Json.Serialization.JsonSerializerContext;
 """
@@ -450,8 +450,9 @@ def test_documented_minimal_api_runs_under_native_aot(redis, feed, tmp_path):
     app = dotnet_sdk.Application(tmp_path, feed, program, ["Pawl.AspNetCore"])
     output = app.publish("-p:PublishAot=true", "-p:TrimmerSingleWarn=false", "-p:Optimize=false")
     with running_app([output / "app"], redis, tmp_path / "log") as service:
-        cart = (service.port, "/carts", "--json", '{"id": 7, "customer": {"name": "li"}}')
-        assert reply(curl(*cart, "-H", "Shop: s1")) == (200, "lock:7:li:s1")
+        body = {"id": 7, "customer": {"name": "li"}, "guests": [{"name": "wu"}, {"name": "an"}]}
+        cart = (service.port, "/carts", "--json", json.dumps(body))
+        assert reply(curl(*cart, "-H", "Shop: s1")) == (200, "lock:7:li:s1:an")
         status, problem = reply(curl(*cart))
         assert (status, json.loads(problem)["type"]) == (400, "urn:pawl:invalid-lock-name")
         assert reply(curl(service.port, "/orders/1", "-X", "POST")) == (200, "")

@@ -23,20 +23,27 @@ internal sealed class EndpointLock
     /// </exception>
     public EndpointLock(LockAttribute settings, MethodInfo method, string? displayName)
     {
-        (this.settings, this.displayName) = (settings, displayName);
+        (this.settings, this.displayName, Parameters) = (settings, displayName, method.GetParameters());
         try
         {
-            templates = [.. settings.Names.Select(name => new NameTemplate(name, method.GetParameters()))];
+            templates = [.. settings.Names.Select(name => new NameTemplate(name, Parameters))];
             minHold = settings.MinHoldSeconds == 0 ? null : TimeSpan.FromSeconds(settings.MinHoldSeconds);
             // A repeat that waited out the minimum hold time would run after all.
             timeout = FromSeconds(settings.TimeoutSeconds) ?? (minHold is null ? null : TimeSpan.Zero);
-            CheckSettings(method);
+            CheckSettings();
         }
         catch (Exception error) when (error is FormatException or ArgumentException or OverflowException)
         {
             throw Invalid(error.Message);
         }
     }
+
+    public LockAttribute Settings => settings;
+
+    public ParameterInfo[] Parameters { get; }
+
+    /// <summary>The headers that the names contain.</summary>
+    public IEnumerable<string> HeaderKeys => templates.SelectMany(template => template.HeaderKeys);
 
     /// <summary>The route values that the names contain.</summary>
     public IEnumerable<string> RouteKeys => templates.SelectMany(template => template.RouteKeys);
@@ -61,29 +68,35 @@ internal sealed class EndpointLock
     {
         var http = call.HttpContext;
         var (locks, provider) = (RequestLocks.Of(http), GetProvider(http.RequestServices));
-        var request = CreateRequest(FormatNames(call), TraceId(http));
+        var request = CreateRequest(FormatNames(call), TraceId(http), minHold);
+        var chain = new LockChain(http, this, request.NameArray);
         if (locks.FindPermit(provider, request) is { } permit)
         {
-            await permit.RunAsync(invoke);
+            await permit.RunAsync(stop => chain.RunAsync(invoke, stop));
             return;
         }
 
+        // If a later lock is busy, the endpoint does not run. A minimum hold would then reject the client's retry.
+        var defersMinHold = minHold is not null && !chain.IsComplete;
+        var initial = defersMinHold ? CreateRequest(request.NameArray, request.Label, minHold: null) : request;
         ILockHandle handle;
         try
         {
-            handle = await provider.AcquireAsync(request, GetTimeout(provider, request), http.RequestAborted);
+            handle = await provider.AcquireAsync(initial, GetTimeout(provider, request), http.RequestAborted);
         }
         catch (LockBusyException error)
         {
             error.MinHold = minHold;
             throw;
         }
+        if (defersMinHold)
+            chain.OnComplete = () => AddMinHoldAsync(provider, request, handle);
         var held = new HeldLock(http, provider, request, handle, settings.Scope);
         locks.Add(held);
         var turn = settings.Scope == LockScope.Request ? locks.Holds.Add(handle) : null;
         try
         {
-            await held.RunAsync(invoke);
+            await held.RunAsync(stop => chain.RunAsync(invoke, stop));
         }
         finally
         {
@@ -91,19 +104,41 @@ internal sealed class EndpointLock
         }
     }
 
-    private void CheckSettings(MethodInfo method)
+    /// <exception cref="LockUsageException">The arguments now need a lock that is not among <paramref name="held"/>.</exception>
+    public void CheckNames(EndpointFilterInvocationContext call, string[] held)
+    {
+        if (Array.Find(FormatNames(call), name => !held.Contains(name)) is not { } needed)
+            return;
+        var locked = string.Join(", ", held);
+        throw new LockUsageException($"{displayName} did not run: the name of its lock changed from '{locked}' to '{needed}'"
+            + " after it was acquired. Normalize the value before any filter runs, in the property's setter or a model"
+            + " binder, or name the lock with a delegate that normalizes it in the same way.")
+        {
+            LockName = locked,
+        };
+    }
+
+    /// <summary>The minimum hold of a re-entry applies to the whole lock, and counts from its grant.</summary>
+    private async Task AddMinHoldAsync(ILockProvider provider, LockRequest request, ILockHandle handle)
+    {
+        handle.ThrowIfLost();
+        var reentry = await provider.AcquireAsync(CreateRequest(request.NameArray, request.Label, minHold, handle.Owner), TimeSpan.Zero);
+        await reentry.DisposeAsync();
+    }
+
+    private void CheckSettings()
     {
         if ((timeout < TimeSpan.Zero && timeout != Timeout.InfiniteTimeSpan) || timeout > MaxTimeout)
             throw new ArgumentException($"TimeoutSeconds is {settings.TimeoutSeconds}, but must be up to 7 days.");
         if (settings.Shared && settings.Limit != 0)
             throw new ArgumentException("A lock cannot be Shared and have a Limit.");
-        if (minHold is not null && templates.Length > 1)
-            throw new ArgumentException("A lock with several names cannot have MinHoldSeconds.");
+        if (minHold is not null && (templates.Length > 1 || templates.Any(template => template.HasCollection)))
+            throw new ArgumentException("A lock with several names or a collection cannot have MinHoldSeconds. Add a second lock for that.");
         if (!Enum.IsDefined(settings.Scope))
             throw new ArgumentException($"Scope is {settings.Scope}, but must be Request or Action.");
-        if (method.GetParameters().FirstOrDefault(HidesCancellationToken) is { } hiding)
+        if (Parameters.FirstOrDefault(HidesCancellationToken) is { } hiding)
             throw new ArgumentException($"A loss cannot cancel the token in '{hiding.Name}'. Make it a parameter.");
-        CreateRequest(settings.GetName is null ? [.. settings.Names] : ["name"], label: null); // checks the rest
+        CreateRequest(settings.GetName is null ? [.. settings.Names] : ["name"], label: null, minHold); // checks the rest
     }
 
     /// <summary>
@@ -119,13 +154,13 @@ internal sealed class EndpointLock
     /// <exception cref="InvalidLockNameException">A value is null or empty. All such requests would share one lock.</exception>
     private string[] FormatNames(EndpointFilterInvocationContext call)
     {
-        // The name must not depend on the request's language. A record's ToString, for example, takes no culture.
+        // The name must not depend on the request's language. An application's ToString takes no culture.
         var culture = CultureInfo.CurrentCulture;
         CultureInfo.CurrentCulture = CultureInfo.InvariantCulture;
         try
         {
             if (settings.GetName is null)
-                return Array.ConvertAll(templates, template => template.Format(call));
+                return FormatTemplates(call);
             return settings.GetName(call) is { Length: > 0 } name
                 ? [name]
                 : throw new InvalidLockNameException("A value that identifies the resource is required.");
@@ -136,13 +171,22 @@ internal sealed class EndpointLock
         }
     }
 
-    private LockRequest CreateRequest(string[] names, string? label) => new(names)
+    private string[] FormatTemplates(EndpointFilterInvocationContext call)
+    {
+        var names = templates.SelectMany(template => template.Format(call)).Distinct().Take(Native.NAMES_MAX + 1).ToArray();
+        return names.Length <= Native.NAMES_MAX
+            ? names
+            : throw new InvalidLockNameException($"A request can name at most {Native.NAMES_MAX} different resources.");
+    }
+
+    private LockRequest CreateRequest(string[] names, string? label, TimeSpan? minHold, LockOwner? owner = null) => new(names)
     {
         Shared = settings.Shared,
         Limit = settings.Limit == 0 ? null : settings.Limit,
         MaxHold = FromSeconds(settings.MaxHoldSeconds),
         MinHold = minHold,
         Label = label,
+        Owner = owner,
     };
 
     [UnconditionalSuppressMessage("Trimming", "IL2075", Justification = "ASP.NET Core keeps the properties that it binds.")]

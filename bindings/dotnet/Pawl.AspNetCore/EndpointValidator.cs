@@ -39,6 +39,22 @@ internal static class EndpointValidator
             routes.Key.GetProvider(scope.ServiceProvider);
             if (routes.Key.RouteKeys.FirstOrDefault(key => !routes.Any(route => MayHaveValue(route, key))) is { } missing)
                 throw routes.Key.Invalid($"{{@route:{missing}}} matches no parameter of the route.");
+            RejectRawTextOfBoundValue(routes.Key, routes.First());
+        }
+    }
+
+    /// <summary>The texts "1" and "01" bind to one number, and in MVC a form field overrides a route value.</summary>
+    private static void RejectRawTextOfBoundValue(EndpointLock endpointLock, Endpoint endpoint)
+    {
+        var action = endpoint.Metadata.GetMetadata<ControllerActionDescriptor>();
+        foreach (var value in endpointLock.Parameters.SelectMany(parameter => BoundValue.In(parameter, action)))
+        {
+            var (source, keys) = value.IsParsedHeader ? ("@header", endpointLock.HeaderKeys) : ("@route", endpointLock.RouteKeys);
+            if (keys.FirstOrDefault(key => key.Equals(value.Key, StringComparison.OrdinalIgnoreCase)) is { } raw)
+            {
+                throw endpointLock.Invalid($"{{{source}:{raw}}} is the client's text, which can differ from the value"
+                    + $" that the method binds. Write {{{value.Path}}}.");
+            }
         }
     }
 

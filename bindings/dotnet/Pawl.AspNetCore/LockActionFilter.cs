@@ -6,25 +6,27 @@ using Microsoft.AspNetCore.Mvc.Filters;
 namespace Pawl.AspNetCore;
 
 /// <summary>The outer filter of a controller action, which acquires. See <see cref="RequestLocks"/>.</summary>
-internal sealed class LockActionFilter(EndpointLock endpointLock, MethodInfo action)
-    : IAsyncActionFilter, IOrderedFilter, ILockFilter
+internal sealed class LockActionFilter(EndpointLock endpointLock) : IAsyncActionFilter, IOrderedFilter, ILockFilter
 {
     private const int ModelValidationOrder = -2000; // ModelStateInvalidFilter.Order
-
-    private readonly ParameterInfo[] parameters = action.GetParameters();
 
     public int Order => ModelValidationOrder + 1;
 
     public EndpointLock Lock => endpointLock;
 
-    public Task OnActionExecutionAsync(ActionExecutingContext context, ActionExecutionDelegate next)
+    public static EndpointFilterInvocationContext CallOf(ActionExecutingContext context, ParameterInfo[] parameters)
     {
         var arguments = Array.ConvertAll(parameters, parameter =>
             context.ActionArguments.TryGetValue(parameter.Name!, out var value) ? value
             : parameter.HasDefaultValue ? parameter.DefaultValue : null);
-        return endpointLock.RunAsync(new DefaultEndpointFilterInvocationContext(context.HttpContext, arguments), async stop =>
+        return new DefaultEndpointFilterInvocationContext(context.HttpContext, arguments);
+    }
+
+    public Task OnActionExecutionAsync(ActionExecutingContext context, ActionExecutionDelegate next)
+    {
+        return endpointLock.RunAsync(CallOf(context, Lock.Parameters), async stop =>
         {
-            foreach (var parameter in parameters)
+            foreach (var parameter in Lock.Parameters)
             {
                 if (parameter.ParameterType == typeof(CancellationToken))
                     context.ActionArguments[parameter.Name!] = stop;
@@ -33,6 +35,16 @@ internal sealed class LockActionFilter(EndpointLock endpointLock, MethodInfo act
                 ExceptionDispatchInfo.Throw(error);
         });
     }
+}
+
+/// <summary>Stops an action if a filter has changed a value in the name of one of its locks.</summary>
+internal sealed class NameActionFilter(ParameterInfo[] parameters) : IActionFilter, IOrderedFilter
+{
+    public int Order => int.MaxValue;
+
+    public void OnActionExecuting(ActionExecutingContext context) => LockChain.CheckNames(LockActionFilter.CallOf(context, parameters));
+
+    public void OnActionExecuted(ActionExecutedContext context) { }
 }
 
 /// <summary>The inner filter of a controller action, which shows a loss to the filters that would commit.</summary>

@@ -1,3 +1,4 @@
+using System.Reflection;
 using Microsoft.AspNetCore.Http;
 using Microsoft.AspNetCore.Mvc.ApplicationModels;
 
@@ -9,8 +10,10 @@ namespace Pawl.AspNetCore;
 /// request's pipeline has ended, so it covers a commit in a filter or in middleware. The action's
 /// <see cref="CancellationToken"/> is canceled if the lock is lost or reaches its maximum hold time, 180 s by default.
 /// <c>HttpContext.GetLock()</c> returns the handle. <see cref="LockProblemTypes"/> lists the error replies.
+/// An action can have several locks. Those that reject a repeat are acquired first, and the others in the order of their
+/// templates. <c>GetLock()</c> returns the last.
 /// </remarks>
-[AttributeUsage(AttributeTargets.Method)]
+[AttributeUsage(AttributeTargets.Method, AllowMultiple = true)]
 public class LockAttribute : Attribute, IActionModelConvention
 {
     /// <summary>Names the lock with a template.</summary>
@@ -18,12 +21,15 @@ public class LockAttribute : Attribute, IActionModelConvention
     /// One name, or several that are acquired together. <c>{id}</c> or <c>{request.OrderId}</c> inserts an argument or
     /// its property, and <c>{day:yyyy-MM-dd}</c> formats it. <c>{@user}</c>, <c>{@claim:TYPE}</c>,
     /// <c>{@header:NAME}</c> and <c>{@route:NAME}</c> insert values of the request. <c>{{</c> and <c>}}</c> insert a brace.
+    /// A collection, as in <c>{ids}</c> or <c>{cart.Lines.Sku}</c>, gives one lock for each of its 1 to 256 values.
+    /// A type without a stable text, such as a record, stops the host. If a filter changes a value, the request fails.
     /// </param>
     public LockAttribute(params string[] names) => Names = names ?? throw new ArgumentNullException(nameof(names));
 
     /// <summary>Names the lock with a delegate. For a controller, call this from a derived attribute.</summary>
     /// <param name="name">
     /// Computes the name from the request and the bound arguments, in the invariant culture. Null or empty gives 400.
+    /// It is called again after the application's filters, and must return the same name.
     /// </param>
     public LockAttribute(Func<EndpointFilterInvocationContext, string?> name) =>
         GetName = name ?? throw new ArgumentNullException(nameof(name));
@@ -59,12 +65,36 @@ public class LockAttribute : Attribute, IActionModelConvention
 
     internal Func<EndpointFilterInvocationContext, string?>? GetName { get; }
 
+    private bool RejectsRepeats => MinHoldSeconds > 0 || TimeoutSeconds == 0;
+
+    private string? SortKey => Names.Min(StringComparer.Ordinal) ?? GetType().FullName;
+
     void IActionModelConvention.Apply(ActionModel action)
     {
         var method = action.ActionMethod;
         var endpointLock = new EndpointLock(this, method, $"{action.Controller.ControllerType.Name}.{method.Name}");
         if (!action.Filters.OfType<LossActionFilter>().Any())
             action.Filters.Add(new LossActionFilter());
-        action.Filters.Add(new LockActionFilter(endpointLock, method));
+        var others = action.Filters.OfType<LockActionFilter>().ToList();
+        if (others.Exists(other => HasSameNames(other.Lock.Settings)))
+        {
+            if (method.GetCustomAttributes<LockAttribute>(inherit: false).Count(HasSameNames) > 1)
+                throw endpointLock.Invalid("The action has it twice.");
+            return; // an override's attribute comes first, and replaces this inherited one
+        }
+        if (others.Count == 0)
+            action.Filters.Add(new NameActionFilter(endpointLock.Parameters));
+        var next = others.Find(other => IsAcquiredBefore(other.Lock.Settings));
+        action.Filters.Insert(next is null ? action.Filters.Count : action.Filters.IndexOf(next), new LockActionFilter(endpointLock));
     }
+
+    private bool HasSameNames(LockAttribute other) =>
+        Provider == other.Provider && GetName == other.GetName && Names.SequenceEqual(other.Names);
+
+    /// <summary>
+    /// A repeat that first waited for another lock could find this one free again, and run. Apart from that, all actions
+    /// need the same order, however their attributes are written, or they would deadlock.
+    /// </summary>
+    private bool IsAcquiredBefore(LockAttribute other) =>
+        RejectsRepeats != other.RejectsRepeats ? RejectsRepeats : string.CompareOrdinal(SortKey, other.SortKey) < 0;
 }

@@ -69,6 +69,7 @@ internal sealed class LossEndpointFilter(EndpointBuilder endpoint)
             return next;
         return async call =>
         {
+            LockChain.CheckNames(call);
             var locks = RequestLocks.Of(call.HttpContext);
             locks.BeginEndpoint();
             object? result;

@@ -203,7 +203,7 @@ public sealed class EndpointTests
     [Theory]
     [InlineData("order:{orderId}", "POST / is invalid. {orderId} matches no parameter of the method. It has (id, cart, other)")]
     [InlineData("cart:{cart.Owner}", "{cart.Owner} matches no property of Cart")]
-    [InlineData("order:{other}", "whose text is the same for every value")]
+    [InlineData("order:{other}", "which has no stable text")]
     [InlineData("order:{id", "unmatched brace")]
     [InlineData("", "The name is empty")]
     [InlineData("order:{@route:shop}", "{@route:shop} matches no parameter of the route")]
