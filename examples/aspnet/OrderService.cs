@@ -38,11 +38,21 @@ public sealed class OrderService(ILockProvider locks, LockStore store, OrderDb d
         await payments.AuthorizeAsync(order); // lapses unless the order is committed
 
         // From here on, finish even if the client has gone. If the lock was lost meanwhile, the database decides.
+        await db.Database.CreateExecutionStrategy().ExecuteAsync(() => CommitAsync(order, handle, fence));
+        return new Receipt(order, Duplicate: false);
+    }
+
+    /// <summary>EnableRetryOnFailure runs this again after a broken connection.</summary>
+    private async Task CommitAsync(Order order, ILockHandle handle, Fence? fence)
+    {
+        db.Entry(order).State = EntityState.Detached; // a failed attempt has left it tracked
         await using var transaction = await db.Database.BeginTransactionAsync();
         if (fence is not null)
             await fence.CheckAsync(transaction.GetDbTransaction());
         else
             await handle.AssertHeldAsync(transaction.GetDbTransaction());
+        if (await db.Orders.AnyAsync(saved => saved.OrderId == order.OrderId))
+            return; // the last attempt was committed, and only its reply was lost
         var reserved = await db.Products
             .Where(product => product.Sku == order.Sku && product.Stock >= order.Quantity)
             .ExecuteUpdateAsync(
@@ -52,7 +62,6 @@ public sealed class OrderService(ILockProvider locks, LockStore store, OrderDb d
         db.Orders.Add(order);
         await db.SaveChangesAsync();
         await transaction.CommitAsync();
-        return new Receipt(order, Duplicate: false);
     }
 }
 

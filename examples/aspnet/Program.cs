@@ -14,7 +14,7 @@ builder.Services.AddHealthChecks().AddPawl();
 builder.Services.AddDbContext<OrderDb>(options =>
 {
     if (builder.Configuration.GetConnectionString("PostgreSQL") is { } postgres)
-        options.UseNpgsql(postgres);
+        options.UseNpgsql(postgres, npgsql => npgsql.EnableRetryOnFailure());
     else
         options.UseSqlite(builder.Configuration.GetConnectionString("Sqlite"));
 });

@@ -7,6 +7,7 @@ import re
 import subprocess
 import sys
 import zipfile
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -260,6 +261,42 @@ def test_example_gives_one_order_for_twenty_requests_on_two_instances(redis, dat
     assert reply(submit(services[0], "1002"))[0] == 503
 
 
+def fail_commits(server, condition, statement="PERFORM pg_terminate_backend(pg_backend_pid())"):
+    """Fail the commit of the n-th change of a product if the SQL condition on n holds."""
+    server.sql(f"""
+        DROP SEQUENCE IF EXISTS commits; CREATE SEQUENCE commits;
+        DROP FUNCTION IF EXISTS fail CASCADE;
+        CREATE FUNCTION fail() RETURNS trigger LANGUAGE plpgsql AS $$
+            DECLARE n bigint := nextval('commits');
+            BEGIN
+                PERFORM pg_sleep(0.05); -- code without a lock must get the time to oversell
+                IF {condition} THEN {statement}; END IF;
+                RETURN NULL;
+            END $$;
+        CREATE CONSTRAINT TRIGGER fail AFTER UPDATE ON "Products" INITIALLY DEFERRED
+            FOR EACH ROW EXECUTE FUNCTION fail()""")
+
+
+def stocks(server):
+    return [int(n) for n in server.sql('SELECT "Stock" FROM "Products" ORDER BY "Sku"').split()]
+
+
+def statuses(requests):
+    return sorted(reply(request)[0] for request in requests)
+
+
+@pytest.mark.slow
+def test_example_sells_exactly_its_stock_although_a_connection_breaks(serve):
+    with stores.create("postgresql") as server:
+        setting = f"--ConnectionStrings:PostgreSQL={npgsql_string(server)}"
+        services = [serve(0, setting), serve(0, setting)]
+        server.sql('UPDATE "Products" SET "Stock" = 5')
+        fail_commits(server, "n = 2")
+        buyers = [submit(service, str(order)) for order, service in enumerate(services * 10)]
+        assert statuses(buyers) == [200] * 5 + [409] * 15
+        assert (stocks(server), int(server.sql('SELECT count(*) FROM "Orders"'))) == ([0], 5)
+
+
 @pytest.mark.slow
 def test_example_instances_in_development_exclude_each_other_without_a_server(serve, tmp_path):
     services = [
@@ -327,8 +364,8 @@ def test_example_and_pawl_orders_exclude_each_other(redis, serve):
 # ---- Packages with the library of ./dev build. tests/dist has those of ./dev dist. ----
 
 
-def documented(start):
-    page = Path(SOURCE, "docs/bindings/dotnet.md").read_text("utf-8")
+def documented(start, path="docs/bindings/dotnet.md"):
+    page = Path(SOURCE, path).read_text("utf-8")
     [code] = (code for code in re.findall(r"```csharp\n(.*?)```", page, re.S) if start in code)
     return code
 
@@ -345,7 +382,9 @@ def feed(tmp_path_factory):
 def test_new_project_runs_the_documented_console_example(redis, feed, tmp_path):
     code = documented('new LockProvider("redis://localhost")')
     app = dotnet_sdk.Application(tmp_path, feed, code.replace("redis://localhost", redis.url))
-    assert int(dotnet_sdk.run(app.publish() / "app.dll")) > 0
+    with ThreadPoolExecutor() as pool:
+        tokens = set(map(int, pool.map(dotnet_sdk.run, [app.publish() / "app.dll"] * 2)))
+    assert len(tokens) == 2 and min(tokens) > 0
     for runtime in ["linux-musl-x64", "win-x64"]:
         with pytest.raises(AssertionError, match=f"PAWL001.*no native library for {runtime}"):
             app.publish("-r", runtime, "-p:UseAppHost=false")
@@ -388,41 +427,75 @@ def test_new_project_runs_the_documented_controller_and_leader(redis, feed, tmp_
         await_true(lambda: service.log.read_text().count("Leading in term") == 2, "the next term")
 
 
-SHOP_PROGRAM = """using Microsoft.EntityFrameworkCore;
-var builder = WebApplication.CreateBuilder(args);
-builder.Services.AddDbContext<ShopDb>(db => db.UseNpgsql(builder.Configuration.GetConnectionString("Shop")));
-%s
-builder.Services.AddControllers();
-var app = builder.Build();
-app.MapControllers();
-app.Run();
-public record Product([property: System.ComponentModel.DataAnnotations.Key] string Sku) { public int Stock { get; set; } }
-public class ShopDb(DbContextOptions options) : DbContext(options) { public DbSet<Product> Products => Set<Product>(); }
-"""
+@pytest.fixture(scope="module")
+def shop_command(feed, tmp_path_factory):
+    """Builds shop/Program.cs with the examples of the documentation pasted in."""
+    folder = tmp_path_factory.mktemp("shop")
+    program = re.sub(
+        r"// Paste from (\S+): (.+)",
+        lambda line: documented(line[2], line[1]),
+        (HERE / "shop/Program.cs").read_text("utf-8"),
+    )
+    app = dotnet_sdk.Application(folder, feed, program, ["Pawl.AspNetCore"])
+    for name in ("StockController", "UnitOfWorkFilter"):
+        (folder / f"{name}.cs").write_text(documented(f"class {name}"), "utf-8")
+    example = Path(SOURCE, "examples/aspnet/OrderApi.csproj").read_text("utf-8")
+    [provider] = re.findall(r'<PackageReference Include="Npgsql.*', example)
+    (folder / "Directory.Build.props").write_text(
+        f"<Project><ItemGroup>{provider}</ItemGroup></Project>"
+    )
+    return [dotnet_sdk.find(), app.publish() / "app.dll"]
+
+
+@pytest.fixture(scope="module")
+def shops(shop_command, tmp_path_factory):
+    """The database, and the ports of two instances for each lock store."""
+    logs = tmp_path_factory.mktemp("logs")
+    with contextlib.ExitStack() as running:
+        server = running.enter_context(stores.create("postgresql"))
+        redis = running.enter_context(stores.create("redis"))
+        command = [*shop_command, f"--ConnectionStrings:Shop={npgsql_string(server)}"]
+        ports = {"redis": [], "postgresql": []}
+        for number, locks in enumerate([*ports] * 2):
+            app = running_app([*command, f"--Locks={locks}"], redis, logs / f"{number}.log")
+            ports[locks].append(running.enter_context(app).port)
+        yield server, ports
+
+
+def restock(server):
+    server.sql("""TRUNCATE "Products"; INSERT INTO "Products" VALUES ('tea', 5)""")
+
+
+SALES = [
+    ("redis", "/sell/tea"),
+    ("postgresql", "/sell/tea"),
+    ("redis", "/unit-of-work/tea"),
+    ("redis", "/fence/tea"),
+    ("postgresql", "/assert-held/tea"),
+]
 
 
 @pytest.mark.slow
 @pytest.mark.xdist_group("nuget")
-def test_new_project_runs_the_documented_check_in_a_transaction(feed, tmp_path):
-    app = dotnet_sdk.Application(
-        tmp_path,
-        feed,
-        SHOP_PROGRAM % documented('GetConnectionString("Shop")'),
-        ["Pawl.AspNetCore"],
-    )
-    (tmp_path / "StockController.cs").write_text(documented("class StockController"), "utf-8")
-    example = Path(SOURCE, "examples/aspnet/OrderApi.csproj").read_text("utf-8")
-    [provider] = re.findall(r'<PackageReference Include="Npgsql.*', example)
-    (tmp_path / "Directory.Build.props").write_text(
-        f"<Project><ItemGroup>{provider}</ItemGroup></Project>"
-    )
-    command = [dotnet_sdk.find(), app.publish() / "app.dll"]
-    with stores.create("postgresql") as store:
-        store.sql("""CREATE TABLE "Products" AS SELECT 'tea' AS "Sku", 10 AS "Stock" """)
-        setting = f"--ConnectionStrings:Shop={npgsql_string(store)}"
-        with running_app([*command, setting], store, tmp_path / "log") as service:
-            assert reply(curl(service.port, "/sell/tea", "-X", "POST"))[0] == 200
-        assert int(store.sql('SELECT "Stock" FROM "Products"')) == 9
+@pytest.mark.parametrize("locks, path", SALES)
+def test_documented_sale_sells_exactly_the_stock_although_connections_break(shops, locks, path):
+    server, ports = shops
+    restock(server)
+    fail_commits(server, "n = 2")
+    buyers = [curl(port, path, "-X", "POST") for port in ports[locks] * 10]
+    assert statuses(buyers) == [200] * 5 + [422] * 15
+    assert stocks(server) == [0]
+
+
+@pytest.mark.slow
+@pytest.mark.xdist_group("nuget")
+@pytest.mark.parametrize("locks, path", SALES)
+def test_documented_sale_commits_before_it_replies(shops, locks, path):
+    server, ports = shops
+    restock(server)
+    fail_commits(server, "true", "RAISE 'refused'")
+    assert reply(curl(ports[locks][0], path, "-X", "POST"))[0] == 500
+    assert stocks(server) == [5]
 
 
 AOT_ENDPOINT = """
