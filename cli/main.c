@@ -231,7 +231,7 @@ int main(int argc, char **argv)
 
     fill_standard_fds();
     i18n_init();
-    options.help_text = overview;
+    common_options.help_text = overview;
     (void)options_parse_leading(argc, argv, "", NULL);
     argc -= optind;
     argv += optind;
@@ -240,7 +240,7 @@ int main(int argc, char **argv)
         return flush_output(argc < 1 ? EXIT_USAGE : EXIT_OK);
     }
     command = find_command(argv[0]);
-    options.command = command->name;
-    options.help_text = command->help;
+    common_options.command = command->name;
+    common_options.help_text = command->help;
     return flush_output(command->run(argc, argv));
 }

@@ -38,7 +38,7 @@ cli_sources = cli_shared_sources + files(
   'cmd/list.c',
   'cmd/show.c',
   'cmd/verify.c',
-  'common/acquire.c',
+  'common/lock_request.c',
   'run/child.c',
   'run/frontend.c',
   'run/run.c',

@@ -383,16 +383,16 @@ void api_handle(struct http_request *request)
 
 int api_open(const struct settings *settings)
 {
-    struct pawl_client_options client_options = options.client;
+    struct pawl_client_options client_options = common_options.client;
 
     config = settings;
     locks_cache.ttl_ms = settings->interval_ms;
     report_cache.ttl_ms = MAX(REPORT_TTL_MS, settings->interval_ms);
-    (void)pawl_url_redact(options.url, 0, redacted_url, sizeof redacted_url);
+    (void)pawl_url_redact(common_options.url, 0, redacted_url, sizeof redacted_url);
     command_options = hint_options();
-    client_options.flags = options.insecure ? PAWL_TLS_INSECURE : 0u;
+    client_options.flags = common_options.insecure ? PAWL_TLS_INSECURE : 0u;
     log_attach(&client_options);
-    return pawl_client_open(options.url, &client_options, &client);
+    return pawl_client_open(common_options.url, &client_options, &client);
 }
 
 void api_close(void)

@@ -106,8 +106,8 @@ const struct settings *settings_load(int argc, char **argv)
     i18n_init();
     message_set_program("pawl-dashboard");
     (void)exit_code_override("usage", INVALID_SETTING_STATUS);
-    options.help_text = help;
-    options.own_settings = specs;
+    common_options.help_text = help;
+    common_options.own_settings = specs;
     options_parse(argc, argv, specs);
     if (optind < argc)
         exit_usage(_("this command takes no arguments"));

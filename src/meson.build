@@ -144,10 +144,10 @@ sources = files(
   'engine/lease.c',
   'engine/operation.c',
 
+  'api/admin.c',
   'api/client.c',
   'api/detached.c',
   'api/fence_sql.c',
-  'api/list.c',
   'api/lock.c',
   'api/owner.c',
   'api/query.c',

@@ -59,7 +59,7 @@ static void print_rule(const char *user, const char *prefix, bool for_operator)
     const char *keys = build_pattern(prefix, "*"), *channels = build_pattern(prefix, "pawl:i:*");
     char *commands = format_text(LOCK_COMMANDS "%s", for_operator ? OPERATOR_COMMANDS : "");
 
-    if (options.json) {
+    if (common_options.json) {
         json_t *array = json_array();
 
         while (commands != NULL)
@@ -94,10 +94,11 @@ int command_acl(int argc, char **argv)
         exit_usage(_("--user '%s': expected a name without whitespace, quotes or backslashes"),
                    user);
     options_load_defaults();
-    url = format_url(options.url);
-    if (options.url != NULL && !store_is_redis())
+    url = format_url(common_options.url);
+    if (common_options.url != NULL && !store_is_redis())
         exit_usage(_("this command prints Redis ACL rules, but the store is %s"), url);
-    prefix = options.client.prefix == NULL ? take_url_prefix(url) : options.client.prefix;
+    prefix =
+        common_options.client.prefix == NULL ? take_url_prefix(url) : common_options.client.prefix;
     if (strlen(prefix) >= PAWL_NAME_MAX)
         exit_usage("--prefix: %s", result_text(PAWL_ENAME));
     print_rule(user, prefix, for_operator);

@@ -55,8 +55,8 @@ static bool write_audit_record(const struct break_command *b, struct pawl_owner_
         { "from", host },
         { "action", b->now ? "break-now" : "revoke" },
         { "result", pawl_result_name(result) },
-        { "store", format_url(options.url) },
-        { "prefix", options.client.prefix == NULL ? "" : options.client.prefix },
+        { "store", format_url(common_options.url) },
+        { "prefix", common_options.client.prefix == NULL ? "" : common_options.client.prefix },
     };
     struct pawl_lock_info affected = b->info;
     json_t *record;
@@ -74,10 +74,10 @@ static bool write_audit_record(const struct break_command *b, struct pawl_owner_
     json_decref(record);
     if (line == NULL)
         return false;
-    (void)fprintf(stderr, "%s%s\n", options.json ? "" : "audit: ", line);
+    (void)fprintf(stderr, "%s%s\n", common_options.json ? "" : "audit: ", line);
     written = b->audit_fd < 0 || dprintf(b->audit_fd, "%s\n", line) >= 0;
     if (!written)
-        print_error(_("cannot write the audit file %s: %s"), options.audit, strerror(errno));
+        print_error(_("cannot write the audit file %s: %s"), common_options.audit, strerror(errno));
     free(line);
     return written;
 }
@@ -114,7 +114,7 @@ static int confirm(const struct break_command *b)
     bool prompt = !b->yes && isatty(STDIN_FILENO) == 1;
     char answer[16];
 
-    for (size_t i = 0; i < b->info.holders_len && (prompt || !options.json); i++)
+    for (size_t i = 0; i < b->info.holders_len && (prompt || !common_options.json); i++)
         print_consequences(b, b->info.holders[i]);
     if (b->yes)
         return 0;
@@ -168,7 +168,7 @@ static int report_result(const struct break_command *b, struct pawl_owner_info *
 {
     bool audited = write_audit_record(b, holder, result);
 
-    if (options.json) {
+    if (common_options.json) {
         json_t *object = json_pack("{s:I,s:s}", "token", (json_int_t)holder->token, "result",
                                    pawl_result_name(result));
 
@@ -250,7 +250,7 @@ static int break_lock(struct break_command *b, const char *name)
 /* Opened first, so that no lock is broken without a record. Returns -1 without an audit file. */
 static int open_audit_file(void)
 {
-    const char *path = options.audit;
+    const char *path = common_options.audit;
     int fd = path == NULL ? -1 : open(path, O_WRONLY | O_APPEND | O_CREAT | O_CLOEXEC, 0640);
 
     if (path == NULL || fd >= 0)
@@ -268,7 +268,7 @@ int command_break(int argc, char **argv)
         { "yes", OPTION_FLAG, .variable = &b.yes },
         { "now", OPTION_FLAG, .variable = &b.now },
         { "foreign", OPTION_FLAG, .variable = &b.foreign },
-        { "audit", OPTION_STRING, .variable = &options.audit },
+        { "audit", OPTION_STRING, .variable = &common_options.audit },
         { 0 },
     };
     int rc;

@@ -59,7 +59,7 @@ static struct {
 static void report_section(const char *id, const char *title)
 {
     report.section = id;
-    if (!options.json)
+    if (!common_options.json)
         (void)printf("\n%s\n", title);
 }
 
@@ -82,7 +82,7 @@ __attribute__((format(printf, 3, 4))) static void report_add(enum level level, c
     report.last = json_pack("{s:s,s:s,s:s,s:o*,s:s}", "step", report.section, "id", id, "level",
                             levels[level].json_name, "seen", json_string(text), "advice", "");
     (void)json_array_append_new(report.findings, report.last);
-    if (!options.json)
+    if (!common_options.json)
         (void)printf("  %s%s%s: %s\n", color ? levels[level].color : "",
                      i18n_translate(levels[level].label), color ? "\033[0m" : "", text);
 }
@@ -97,7 +97,7 @@ __attribute__((format(printf, 1, 2))) static void report_fix(const char *format,
     text = format_text_va(format, ap);
     va_end(ap);
     (void)json_object_set_new(report.last, "advice", json_string(text));
-    if (!options.json)
+    if (!common_options.json)
         (void)printf("      -> %s\n", text);
 }
 
@@ -139,7 +139,7 @@ static int report_finish(void)
 {
     enum level worst = report.worst;
 
-    if (options.json)
+    if (common_options.json)
         json_print(
             json_pack("{s:s,s:O}", "worst", levels[worst].json_name, "findings", report.findings));
     else if (worst >= LEVEL_WARN)
@@ -462,12 +462,12 @@ static bool names_are_similar(const char *a, const char *b)
  * omitted if the user may not list keys outside the prefix. */
 static void suggest_similar_name(const char *name, const char *full_name)
 {
-    const char *prefix = options.client.prefix;
+    const char *prefix = common_options.client.prefix;
     struct pawl_client *client = NULL;
     struct pawl_lock_list *list = NULL;
 
     /* "" makes the suggested command override PAWL_PREFIX. */
-    options.client.prefix = prefix == NULL ? NULL : "";
+    common_options.client.prefix = prefix == NULL ? NULL : "";
     if (client_open(&client) == 0)
         (void)pawl_list(client, NULL, 0, MAX_SCANNED_KEYS, &list);
     for (size_t i = 0; list != NULL && i < list->n_locks; i++) {
@@ -480,7 +480,7 @@ static void suggest_similar_name(const char *name, const char *full_name)
         report_fix(_("prefix, case or whitespace differ: %s"), hint_command("doctor", other->name));
         break;
     }
-    options.client.prefix = prefix;
+    common_options.client.prefix = prefix;
     pawl_lock_list_free(list);
     pawl_client_close(client);
 }
@@ -489,8 +489,8 @@ static void suggest_similar_name(const char *name, const char *full_name)
 static void check_lock(struct pawl_client *client, const char *name, bool has_symptom)
 {
     struct pawl_lock_info *info = NULL;
-    const char *full_name =
-        format_text("%s%s", options.client.prefix == NULL ? "" : options.client.prefix, name);
+    const char *full_name = format_text(
+        "%s%s", common_options.client.prefix == NULL ? "" : common_options.client.prefix, name);
     const char *display_name = format_name(full_name, strlen(full_name));
     int rc = pawl_inspect(client, name, &info);
 
@@ -551,14 +551,14 @@ static void report_error(int rc)
     else if (rc == PAWL_ESECRET || pawl_result_class(rc) == PAWL_CLASS_DENIED)
         report_fix(_("check the credentials in the URL, --username and --password-file"));
     else if (rc == PAWL_ETLS &&
-             strncmp(format_url(options.url), "postgres", strlen("postgres")) == 0)
+             strncmp(format_url(common_options.url), "postgres", strlen("postgres")) == 0)
         report_fix(_("check sslmode and sslrootcert in the address"));
     else if (rc == PAWL_ETLS)
         report_fix(_(
             "check --ca-file and --server-name, and --cert-file and --key-file if the server requires a client certificate"));
     else if (rc == PAWL_ENOTPRIMARY && strstr(pawl_error_detail(), "is a replica") != NULL)
         report_fix(_("use the primary's address, or list both addresses in the URL"));
-    else if (strncmp(format_url(options.url), "file:", strlen("file:")) == 0)
+    else if (strncmp(format_url(common_options.url), "file:", strlen("file:")) == 0)
         report_fix(
             _("check that the folder is on a local disk, and that this user may write to it"));
     else if (pawl_result_class(rc) == PAWL_CLASS_UNAVAILABLE && rc != PAWL_EVERSION)

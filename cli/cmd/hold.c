@@ -18,8 +18,8 @@
 #include <pawl_admin.h>
 
 #include "cmd/commands.h"
-#include "common/acquire.h"
 #include "common/lock_info.h"
+#include "common/lock_request.h"
 #include "common/options.h"
 #include "output/format.h"
 #include "output/message.h"
@@ -28,7 +28,7 @@
 
 struct hold {
     struct lock_args args;
-    struct acquire acquire;
+    struct lock_request request;
     int signal_fd;
     struct pawl_lock *lock;
     int wait_code; /* exit code of a failed or interrupted wait, otherwise 0 */
@@ -68,9 +68,9 @@ static void on_acquired(void *arg, int result, struct pawl_lock *lock)
     h->lock = lock;
     if (h->wait_code != 0 || result == PAWL_OK)
         return;
-    if (result == PAWL_EBUSY && h->acquire.busy_reason != NULL) {
-        print_error("%s: %s", h->args.display_name, h->acquire.busy_reason);
-        h->wait_code = h->acquire.is_stuck ? EXIT_REFUSED : EXIT_BUSY;
+    if (result == PAWL_EBUSY && h->request.busy_reason != NULL) {
+        print_error("%s: %s", h->args.display_name, h->request.busy_reason);
+        h->wait_code = h->request.is_stuck ? EXIT_REFUSED : EXIT_BUSY;
     } else {
         h->wait_code = report_result(h, result);
     }
@@ -79,7 +79,7 @@ static void on_acquired(void *arg, int result, struct pawl_lock *lock)
 static void parse_arguments(struct hold *h, const struct option_spec *specs, int argc, char **argv,
                             int n_args)
 {
-    *h = (struct hold){ .acquire = { .args = &h->args, .done = on_acquired, .arg = h },
+    *h = (struct hold){ .request = { .args = &h->args, .done = on_acquired, .arg = h },
                         .status_fd = -1 };
     lock_args_init(&h->args);
     options_parse(argc, argv, specs);
@@ -98,16 +98,16 @@ static void parse_arguments(struct hold *h, const struct option_spec *specs, int
  * or of the parent with --background. Returns 0 or an exit code. */
 static int wait_for_lock(struct hold *h, int pid_fd)
 {
-    struct pollfd fds[] = { { pawl_client_fd(h->acquire.client), POLLIN, 0 },
+    struct pollfd fds[] = { { pawl_client_fd(h->request.client), POLLIN, 0 },
                             { h->signal_fd, POLLIN, 0 },
                             { pid_fd, POLLIN, 0 },
                             { h->status_fd, 0, 0 } };
 
-    acquire_start(&h->acquire);
-    while (h->acquire.state != ACQUIRE_IDLE) {
-        (void)poll(fds, h->wait_code == 0 ? 4 : 1, acquire_poll_timeout(&h->acquire));
-        (void)pawl_client_dispatch(h->acquire.client, 0);
-        acquire_tick(&h->acquire);
+    lock_request_start(&h->request);
+    while (h->request.state != REQUEST_IDLE) {
+        (void)poll(fds, h->wait_code == 0 ? 4 : 1, lock_request_poll_timeout(&h->request));
+        (void)pawl_client_dispatch(h->request.client, 0);
+        lock_request_tick(&h->request);
         if (h->wait_code != 0)
             continue;
         h->wait_code = pending_signal_code(h->signal_fd);
@@ -116,7 +116,7 @@ static int wait_for_lock(struct hold *h, int pid_fd)
         if (h->wait_code == 0 && (fds[2].revents != 0 || fds[3].revents != 0))
             h->wait_code = EXIT_NO;
         if (h->wait_code != 0)
-            acquire_cancel(&h->acquire);
+            lock_request_cancel(&h->request);
     }
     return h->wait_code;
 }
@@ -126,16 +126,16 @@ static int open_and_wait(struct hold *h, int pid_fd)
     int code;
 
     h->signal_fd = signals_init();
-    code = h->signal_fd < 0 ? print_system_error("signalfd") : acquire_open(&h->acquire);
+    code = h->signal_fd < 0 ? print_system_error("signalfd") : lock_request_open(&h->request);
     return code == 0 ? wait_for_lock(h, pid_fd) : code;
 }
 
 /* @handle is NULL if the caller gets no hold to release; then the owner is printed. */
 static int print_handle(const struct hold *h, uint64_t token, const char *handle)
 {
-    const char *owner = pawl_owner_text(h->acquire.owner);
+    const char *owner = pawl_owner_text(h->request.owner);
 
-    if (options.json) {
+    if (common_options.json) {
         json_t *object =
             json_pack("{s:s,s:s*,s:I,s:I}", "owner", owner, "handle", handle, "token",
                       (json_int_t)token, "lease_ms", (json_int_t)h->args.options.lease_ms);
@@ -165,9 +165,9 @@ static bool warn_if_capped(const struct hold *h, int64_t wanted_ms)
 /* Releases the hold that --owner names. A plain owner names none: PAWL_ENOTHELD. */
 static int release_handle(const struct hold *h)
 {
-    if (h->args.owner == NULL || strcmp(h->args.owner, pawl_owner_text(h->acquire.owner)) == 0)
+    if (h->args.owner == NULL || strcmp(h->args.owner, pawl_owner_text(h->request.owner)) == 0)
         return PAWL_ENOTHELD;
-    return pawl_release_detached(h->acquire.client, h->args.name, h->args.owner);
+    return pawl_release_detached(h->request.client, h->args.name, h->args.owner);
 }
 
 /* Detaches the hold and prints its handle. Releases the hold if the handle cannot be printed. */
@@ -182,7 +182,7 @@ static int detach_and_print(struct hold *h)
         return report_result(h, rc);
     h->lock = NULL;
     code = print_handle(h, token, handle);
-    if (code != EXIT_OK && is_failure(rc = pawl_release_detached(h->acquire.client, NULL, handle)))
+    if (code != EXIT_OK && is_failure(rc = pawl_release_detached(h->request.client, NULL, handle)))
         (void)report_result(h, rc);
     return code;
 }
@@ -201,7 +201,7 @@ int command_acquire(int argc, char **argv)
     if (code == 0)
         code = detach_and_print(&h);
     pawl_lock_free(h.lock);
-    acquire_close(&h.acquire);
+    lock_request_close(&h.request);
     return code;
 }
 
@@ -209,8 +209,8 @@ int command_acquire(int argc, char **argv)
 static int report_not_held(const struct hold *h)
 {
     struct pawl_lock_info *info = NULL;
-    int rc = pawl_inspect(h->acquire.client, h->args.name, &info);
-    bool same_owner = rc == PAWL_OK && info_is_held_by(info, pawl_owner_text(h->acquire.owner));
+    int rc = pawl_inspect(h->request.client, h->args.name, &info);
+    bool same_owner = rc == PAWL_OK && info_is_held_by(info, pawl_owner_text(h->request.owner));
 
     pawl_lock_info_free(info);
     if (rc != PAWL_OK)
@@ -235,7 +235,7 @@ int command_release(int argc, char **argv)
     parse_arguments(&h, specs, argc, argv, 2);
     if (h.args.owner == NULL)
         exit_usage(_("missing the handle that 'pawl acquire' printed"));
-    code = acquire_open(&h.acquire);
+    code = lock_request_open(&h.request);
     if (code == 0) {
         rc = release_handle(&h);
         if (rc == PAWL_ENOTHELD)
@@ -245,7 +245,7 @@ int command_release(int argc, char **argv)
         else if (rc != PAWL_OK)
             code = report_result(&h, rc);
     }
-    acquire_close(&h.acquire);
+    lock_request_close(&h.request);
     return code;
 }
 
@@ -260,7 +260,7 @@ static int hold_until_exit(struct hold *h, int pid_fd)
     int rc;
 
     while (code == EXIT_OK && fds[0].revents == 0) {
-        int64_t warn_in_ms = warn_before_max_hold(&h->acquire, h->lock);
+        int64_t warn_in_ms = warn_before_max_hold(&h->request, h->lock);
 
         (void)poll(fds, 3, warn_in_ms > INT_MAX ? INT_MAX : (int)warn_in_ms);
         if (fds[1].revents != 0)
@@ -355,7 +355,7 @@ int command_hold(int argc, char **argv)
     if (code == 0)
         code = hold_until_exit(&h, pid_fd);
     pawl_lock_free(h.lock);
-    acquire_close(&h.acquire);
+    lock_request_close(&h.request);
     message_flush_deferred();
     return code;
 }

@@ -31,7 +31,7 @@ int command_init(int argc, char **argv)
     rc = pawl_store_init(client, (uint64_t)token_offset, force ? PAWL_INIT_FORCE : 0u);
     if (rc != PAWL_OK)
         rc = print_failure("init", rc);
-    else if (options.json)
+    else if (common_options.json)
         (void)puts("{\"initialized\":true}");
     else
         print_notice(_("the store is ready"));

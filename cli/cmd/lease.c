@@ -144,7 +144,7 @@ static int print_recommendation(struct holds *h)
     is_capped = p99 * 5 / 2 > LONGEST_LEASE_MS;
     lease = is_capped ? LONGEST_LEASE_MS : round_up(p99 * 5 / 2);
     max = round_up(MAX(longest * 3, lease));
-    if (options.json) {
+    if (common_options.json) {
         json_print(json_pack("{s:I,s:I,s:I,s:I,s:I,s:I,s:I,s:I,s:I}", "holds", (json_int_t)h->n,
                              "open", (json_int_t)h->open, "p50_ms", (json_int_t)p50, "p99_ms",
                              (json_int_t)p99, "longest_ms", (json_int_t)longest, "lease_ms",

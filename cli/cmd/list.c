@@ -98,7 +98,7 @@ static void print_list(struct pawl_lock_list *list, bool strings)
             list->n_unreadable);
     if (list->n_locks > 1)
         qsort(list->locks, list->n_locks, sizeof *list->locks, compare_age);
-    if (options.json) {
+    if (common_options.json) {
         json_t *array = json_array();
 
         for (size_t i = 0; i < list->n_locks; i++)

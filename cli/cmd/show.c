@@ -109,7 +109,7 @@ int command_show(int argc, char **argv)
     rc = pawl_inspect(client, argv[optind], &info);
     if (rc != PAWL_OK)
         rc = print_failure(format_name(argv[optind], strlen(argv[optind])), rc);
-    else if (options.json)
+    else if (common_options.json)
         json_print(info_json(info));
     else
         print_lock(info);

@@ -156,7 +156,7 @@ static void print_timeline(const struct verify *v)
 
 static void print_results(const struct verify *v, size_t overlaps, size_t misordered, bool passed)
 {
-    if (options.json) {
+    if (common_options.json) {
         json_t *counts = json_array();
 
         for (int i = 0; i < v->n_workers; i++)

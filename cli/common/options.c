@@ -24,30 +24,30 @@
 #include "support/config.h"
 #include "support/duration.h"
 
-struct options options = { .client = { PAWL_SIZE } };
+struct common_options common_options = { .client = { PAWL_SIZE } };
 
 /* The common options. Most can also be set in the configuration file. */
 static const struct option_spec settings[] = {
-    { "url", OPTION_STRING, &options.url, .letter = 'u' },
-    { "config", OPTION_STRING, .variable = &options.config },
-    { "prefix", OPTION_STRING, .variable = &options.client.prefix },
-    { "username", OPTION_STRING, .variable = &options.client.username },
-    { "password-file", OPTION_STRING, .variable = &options.client.password_file },
-    { "password-env", OPTION_STRING, .variable = &options.client.password_env },
-    { "ca-file", OPTION_STRING, .variable = &options.client.ca_file },
-    { "cert-file", OPTION_STRING, .variable = &options.client.cert_file },
-    { "key-file", OPTION_STRING, .variable = &options.client.key_file },
-    { "server-name", OPTION_STRING, .variable = &options.client.server_name },
-    { "insecure", OPTION_FLAG, .variable = &options.insecure },
-    { "json", OPTION_FLAG, &options.json, .letter = 'j' },
-    { "quiet", OPTION_FLAG, &options.quiet, .letter = 'q' },
-    { "verbose", OPTION_FLAG, &options.verbose, .letter = 'v' },
-    { "help", OPTION_FLAG, &options.help, .letter = 'h' },
-    { "version", OPTION_FLAG, .variable = &options.version },
-    { "connect-timeout", OPTION_DURATION, .variable = &options.client.connect_timeout_ms },
-    { "command-timeout", OPTION_DURATION, .variable = &options.client.command_timeout_ms },
+    { "url", OPTION_STRING, &common_options.url, .letter = 'u' },
+    { "config", OPTION_STRING, .variable = &common_options.config },
+    { "prefix", OPTION_STRING, .variable = &common_options.client.prefix },
+    { "username", OPTION_STRING, .variable = &common_options.client.username },
+    { "password-file", OPTION_STRING, .variable = &common_options.client.password_file },
+    { "password-env", OPTION_STRING, .variable = &common_options.client.password_env },
+    { "ca-file", OPTION_STRING, .variable = &common_options.client.ca_file },
+    { "cert-file", OPTION_STRING, .variable = &common_options.client.cert_file },
+    { "key-file", OPTION_STRING, .variable = &common_options.client.key_file },
+    { "server-name", OPTION_STRING, .variable = &common_options.client.server_name },
+    { "insecure", OPTION_FLAG, .variable = &common_options.insecure },
+    { "json", OPTION_FLAG, &common_options.json, .letter = 'j' },
+    { "quiet", OPTION_FLAG, &common_options.quiet, .letter = 'q' },
+    { "verbose", OPTION_FLAG, &common_options.verbose, .letter = 'v' },
+    { "help", OPTION_FLAG, &common_options.help, .letter = 'h' },
+    { "version", OPTION_FLAG, .variable = &common_options.version },
+    { "connect-timeout", OPTION_DURATION, .variable = &common_options.client.connect_timeout_ms },
+    { "command-timeout", OPTION_DURATION, .variable = &common_options.client.command_timeout_ms },
     /* Last, because on the command line only pawl break has it. */
-    { "audit", OPTION_STRING, .variable = &options.audit },
+    { "audit", OPTION_STRING, .variable = &common_options.audit },
 };
 
 #define N_SETTINGS (sizeof settings / sizeof settings[0])
@@ -59,7 +59,7 @@ static const struct option_spec settings[] = {
 
 static bool was_given(const struct option_spec *setting)
 {
-    return (options.given & 1u << (setting - settings)) != 0;
+    return (common_options.given & 1u << (setting - settings)) != 0;
 }
 
 static int64_t parse_duration(const char *name, const char *text)
@@ -165,8 +165,8 @@ static void check_single_dash(const struct option_spec *specs, const char *word)
 
 static _Noreturn void exit_with_version(void)
 {
-    (void)printf(options.json ? "{\"pawl\":\"%s\",\"commit\":\"%s\",\"library\":\"%s\"}\n"
-                              : "pawl %s (commit %s), libpawl %s\n",
+    (void)printf(common_options.json ? "{\"pawl\":\"%s\",\"commit\":\"%s\",\"library\":\"%s\"}\n"
+                                     : "pawl %s (commit %s), libpawl %s\n",
                  PAWL_VERSION, cli_commit, pawl_version());
     exit_program(EXIT_OK);
 }
@@ -186,7 +186,7 @@ static bool parse(int argc, char **argv, const char *shorts, const struct option
         if (specs[i].name != NULL)
             longs[n_longs++] = (struct option){ specs[i].name, has_value, NULL, FIRST_CODE + i };
     }
-    message_init(options.command, options.json, options.quiet);
+    message_init(common_options.command, common_options.json, common_options.quiet);
     optind = 0;
     while ((code = getopt_long(argc, argv, shorts, longs, NULL)) != -1) {
         const struct option_spec *spec = find_option(specs, code);
@@ -198,20 +198,20 @@ static bool parse(int argc, char **argv, const char *shorts, const struct option
             exit_bad_option(specs, code, argv[optind - 1]);
         check_spelling(spec, code >= FIRST_CODE, argv);
         next = optind;
-        if (spec->variable == &options.url)
-            options.url = hide_password(optarg);
+        if (spec->variable == &common_options.url)
+            common_options.url = hide_password(optarg);
         else
             store_option(spec, spec->implied != NULL ? spec->implied : optarg);
         if (spec < &specs[N_COMMON])
-            options.given |= 1u << (spec - specs);
-        message_init(options.command, options.json, options.quiet);
+            common_options.given |= 1u << (spec - specs);
+        message_init(common_options.command, common_options.json, common_options.quiet);
     }
     /* Not before the end, because a mistyped word such as "-shard" contains -h. */
-    if (options.help) {
-        (void)fputs(i18n_translate(options.help_text), stdout);
+    if (common_options.help) {
+        (void)fputs(i18n_translate(common_options.help_text), stdout);
         exit_program(EXIT_OK);
     }
-    if (options.version)
+    if (common_options.version)
         exit_with_version();
     return optind > next;
 }
@@ -247,7 +247,8 @@ static const struct option_spec *find_setting(const char *name)
     for (const struct option_spec *s = settings; s < settings + N_SETTINGS; s++)
         if (strcmp(s->name, name) == 0)
             return s;
-    for (const struct option_spec *s = options.own_settings; s != NULL && s->name != NULL; s++)
+    for (const struct option_spec *s = common_options.own_settings; s != NULL && s->name != NULL;
+         s++)
         if (strcmp(s->name, name) == 0)
             return s;
     return NULL;
@@ -262,8 +263,8 @@ static void apply_config_entry(const char *path, const struct config_entry *entr
     void *field = setting != NULL ? setting->variable : NULL;
 
     (void)snprintf(where, sizeof where, "%.900s:%d: %s", path, entry->line, entry->name);
-    if (field == NULL || field == &options.config || field == &options.help ||
-        field == &options.version)
+    if (field == NULL || field == &common_options.config || field == &common_options.help ||
+        field == &common_options.version)
         exit_usage(_("%s: unknown setting"), where);
     if (value[0] == '\0')
         return;
@@ -279,13 +280,13 @@ static void apply_config_entry(const char *path, const struct config_entry *entr
             exit_usage(_("%s: expected 'yes' or 'no', not '%s'"), where, value);
     } else if (*(const char **)field == NULL) {
         *(const char **)field = value;
-    } else if ((field == &options.url || field == &options.client.prefix) &&
-               options.config != NULL && !was_given(setting) &&
+    } else if ((field == &common_options.url || field == &common_options.client.prefix) &&
+               common_options.config != NULL && !was_given(setting) &&
                strcmp(*(const char **)field, value) != 0) {
         /* If a forgotten variable on one host overrides the shared file, that host uses different
          * locks and excludes nobody. So say when this happens. */
         print_notice(_("%s overrides the config file"),
-                     field == &options.url ? "PAWL_URL" : "PAWL_PREFIX");
+                     field == &common_options.url ? "PAWL_URL" : "PAWL_PREFIX");
     }
 }
 
@@ -309,8 +310,9 @@ static const char *default_config_path(void)
 /* An unreadable file is an error: without its URL or prefix, pawl would use different locks. */
 static void load_config(void)
 {
-    const char *path = options.config != NULL ? options.config : getenv_nonempty("PAWL_CONFIG");
-    struct config_file *file = &options.config_file;
+    const char *path =
+        common_options.config != NULL ? common_options.config : getenv_nonempty("PAWL_CONFIG");
+    struct config_file *file = &common_options.config_file;
     int rc;
 
     if (path == NULL)
@@ -333,22 +335,22 @@ static void load_config(void)
 /* Returns the position of a non-empty password in the redacted form of the URL, or NULL. */
 static const char *find_url_password(void)
 {
-    return options.url == NULL ? NULL : strstr(format_url(options.url), ":***@");
+    return common_options.url == NULL ? NULL : strstr(format_url(common_options.url), ":***@");
 }
 
 void options_load_defaults(void)
 {
     const char *in_url = find_url_password();
-    struct pawl_client_options *client = &options.client, before;
+    struct pawl_client_options *client = &common_options.client, before;
 
-    if (options.url == NULL)
-        options.url = getenv_nonempty("PAWL_URL");
+    if (common_options.url == NULL)
+        common_options.url = getenv_nonempty("PAWL_URL");
     if (client->prefix == NULL)
         client->prefix = getenv_nonempty("PAWL_PREFIX");
     if (client->password_file == NULL && client->password_env == NULL && in_url == NULL)
         client->password_file = getenv_nonempty("PAWL_PASSWORD_FILE");
-    if (options.audit == NULL)
-        options.audit = getenv_nonempty("PAWL_AUDIT");
+    if (common_options.audit == NULL)
+        common_options.audit = getenv_nonempty("PAWL_AUDIT");
     before = *client;
     in_url = find_url_password();
     load_config();
@@ -364,16 +366,16 @@ void options_load_defaults(void)
         client->password_file = before.password_file;
         client->password_env = before.password_env;
     }
-    if (options.url == NULL)
-        options.url = getenv_nonempty("REDIS_URL");
-    message_init(options.command, options.json, options.quiet);
+    if (common_options.url == NULL)
+        common_options.url = getenv_nonempty("REDIS_URL");
+    message_init(common_options.command, common_options.json, common_options.quiet);
     message_set_store(store_is_redis());
 }
 
 /* The redacted form of a connection string begins with its scheme. */
 bool store_is_redis(void)
 {
-    const char *url = options.url != NULL ? format_url(options.url) : "";
+    const char *url = common_options.url != NULL ? format_url(common_options.url) : "";
 
     return strncmp(url, "redis", strlen("redis")) == 0 ||
            strncmp(url, "redlock", strlen("redlock")) == 0;
@@ -406,18 +408,18 @@ static const char *buffer_pipe(const char *path)
 void options_finish(void)
 {
     options_load_defaults();
-    if ((options.client.cert_file == NULL) != (options.client.key_file == NULL))
+    if ((common_options.client.cert_file == NULL) != (common_options.client.key_file == NULL))
         exit_usage(_("--cert-file and --key-file must be used together"));
-    if (options.url == NULL)
+    if (common_options.url == NULL)
         exit_usage(_("no store is configured: use --url redis://HOST, PAWL_URL, REDIS_URL, "
                      "or 'url = ' in ~/.config/pawl/config or /etc/pawl.conf"));
-    if (strncasecmp(options.url, "memory://", strlen("memory://")) == 0)
+    if (strncasecmp(common_options.url, "memory://", strlen("memory://")) == 0)
         exit_usage(_("memory:// does not exclude other processes: use a store such as "
                      "redis://HOST"));
-    options.client.password_file = buffer_pipe(options.client.password_file);
-    options.client.ca_file = buffer_pipe(options.client.ca_file);
-    options.client.cert_file = buffer_pipe(options.client.cert_file);
-    options.client.key_file = buffer_pipe(options.client.key_file);
+    common_options.client.password_file = buffer_pipe(common_options.client.password_file);
+    common_options.client.ca_file = buffer_pipe(common_options.client.ca_file);
+    common_options.client.cert_file = buffer_pipe(common_options.client.cert_file);
+    common_options.client.key_file = buffer_pipe(common_options.client.key_file);
 }
 
 static const char *append_option(const char *line, const char *name, const char *value)
@@ -433,16 +435,18 @@ const char *hint_options(void)
     for (const struct option_spec *s = settings; s < settings + N_COMMON; s++) {
         const char *value;
 
-        if (!was_given(s) || s->type != OPTION_STRING || s->variable == &options.client.prefix)
+        if (!was_given(s) || s->type != OPTION_STRING ||
+            s->variable == &common_options.client.prefix)
             continue;
-        value = s->variable == &options.url ? format_url(options.url) : *(const char **)s->variable;
+        value = s->variable == &common_options.url ? format_url(common_options.url)
+                                                   : *(const char **)s->variable;
         if (strncmp(value, FD_PATH, strlen(FD_PATH)) != 0) /* useless to another process */
             line = append_option(line, s->name, value);
     }
-    if (options.insecure)
+    if (common_options.insecure)
         line = format_text("%s --insecure", line);
-    if (options.client.prefix != NULL)
-        line = append_option(line, "prefix", options.client.prefix);
+    if (common_options.client.prefix != NULL)
+        line = append_option(line, "prefix", common_options.client.prefix);
     return line;
 }
 
@@ -463,13 +467,13 @@ static void log_line(void *arg, enum pawl_log_level level, enum pawl_log_kind ki
 
 int client_open(struct pawl_client **ret_client)
 {
-    struct pawl_client_options c = options.client;
+    struct pawl_client_options c = common_options.client;
 
     c.name = "pawl";
-    c.flags = options.insecure ? PAWL_TLS_INSECURE : 0u;
-    c.log = options.verbose ? log_line : NULL;
+    c.flags = common_options.insecure ? PAWL_TLS_INSECURE : 0u;
+    c.log = common_options.verbose ? log_line : NULL;
     c.log_level = PAWL_LOG_DEBUG;
-    return pawl_client_open(options.url, &c, ret_client);
+    return pawl_client_open(common_options.url, &c, ret_client);
 }
 
 struct pawl_client *client_open_or_exit(void)

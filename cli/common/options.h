@@ -14,7 +14,7 @@
 
 struct option_spec;
 
-struct options {
+struct common_options {
     const char *command;   /* the subcommand's name; NULL before it is known */
     const char *help_text; /* untranslated */
     unsigned given;        /* bit mask of settings that came from the command line */
@@ -32,7 +32,7 @@ struct options {
     bool help;
     bool version;
 };
-extern struct options options;
+extern struct common_options common_options;
 
 /* The comments give the type of the variable that receives the value. */
 enum option_type {

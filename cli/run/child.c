@@ -15,7 +15,7 @@
 
 #include <pawl.h>
 
-#include "common/acquire.h"
+#include "common/lock_request.h"
 #include "common/options.h"
 #include "output/format.h"
 #include "output/message.h"
@@ -91,9 +91,9 @@ static const char *value_of(const char *setting, const char *name)
 
 static bool holds_password(const char *setting)
 {
-    return (options.client.password_env != NULL &&
-            value_of(setting, options.client.password_env) != NULL) ||
-           url_names_variable(options.url, setting) ||
+    return (common_options.client.password_env != NULL &&
+            value_of(setting, common_options.client.password_env) != NULL) ||
+           url_names_variable(common_options.url, setting) ||
            url_names_variable(getenv("PAWL_URL"), setting);
 }
 
@@ -103,7 +103,7 @@ static char *url_setting_without_passwords(const char *url)
 
     /* In "redis://word@host", the word is a user name only if the password has another source. */
     if (strstr(format_url(url), "://***@") != NULL && strcasestr(url, "password_") == NULL &&
-        options.client.password_file == NULL && options.client.password_env == NULL)
+        common_options.client.password_file == NULL && common_options.client.password_env == NULL)
         return format_text("PAWL_URL=(invalid URL)");
     (void)pawl_url_redact(url, PAWL_REDACT_REMOVE, without, strlen(without) + 1);
     return format_text("PAWL_URL=%s", without);

@@ -15,7 +15,7 @@
 #include <stdint.h>
 #include <sys/types.h>
 
-#include "common/acquire.h"
+#include "common/lock_request.h"
 #include "output/format.h"
 #include "output/message.h"
 #include "sys/clock.h"

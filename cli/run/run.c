@@ -11,7 +11,7 @@
 #include <pawl.h>
 
 #include "cmd/commands.h"
-#include "common/acquire.h"
+#include "common/lock_request.h"
 #include "common/options.h"
 #include "output/format.h"
 #include "output/message.h"

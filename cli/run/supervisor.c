@@ -16,7 +16,7 @@
 #include <pawl.h>
 #include <pawl_admin.h>
 
-#include "common/acquire.h"
+#include "common/lock_request.h"
 #include "common/options.h"
 #include "output/format.h"
 #include "output/message.h"
@@ -48,7 +48,7 @@ struct supervisor {
     bool paused; /* the frontend is suspended, or is about to be */
 
     enum supervisor_state state;
-    struct acquire acquire;
+    struct lock_request request;
     struct pawl_lock *lock;
     int64_t valid_ns; /* the lock is known to be held until this time */
     int64_t lease_ns; /* longest remaining validity seen: the effective lease */
@@ -240,11 +240,11 @@ static int64_t check_lease(struct supervisor *s, int64_t now)
     /* Query the store once, so that a loss message can name the cause. */
     if (now >= overdue_ns && !s->renewal_overdue) {
         s->renewal_error = NULL;
-        (void)pawl_inspect_async(s->acquire.client, s->run->lock.name, on_renewal_diagnosed, s);
+        (void)pawl_inspect_async(s->request.client, s->run->lock.name, on_renewal_diagnosed, s);
     }
     s->renewal_overdue = now >= overdue_ns;
     next_ns = s->renewal_overdue ? s->valid_ns - shutdown_ns : overdue_ns;
-    warn_in_ms = warn_before_max_hold(&s->acquire, s->lock);
+    warn_in_ms = warn_before_max_hold(&s->request, s->lock);
     return warn_in_ms >= 0 && now + warn_in_ms * MS < next_ns ? now + warn_in_ms * MS : next_ns;
 }
 
@@ -357,12 +357,12 @@ static void start_job(struct supervisor *s)
 
 static int report_acquire_failure(const struct supervisor *s, int result)
 {
-    const char *name = s->run->lock.display_name, *reason = s->acquire.busy_reason;
+    const char *name = s->run->lock.display_name, *reason = s->request.busy_reason;
 
     if (result != PAWL_EBUSY)
         return print_failure(name, result);
     /* Nobody is running the job in this host's place, so neither skip it nor stay quiet. */
-    if (s->acquire.is_stuck) {
+    if (s->request.is_stuck) {
         print_error("%s: %s", name, reason);
         return EXIT_REFUSED;
     }
@@ -381,14 +381,14 @@ static void start_waiting(struct supervisor *s)
 {
     s->state = s->paused ? SUPERVISOR_PAUSED : SUPERVISOR_ACQUIRING;
     if (!s->paused)
-        acquire_start(&s->acquire);
+        lock_request_start(&s->request);
 }
 
 static void on_acquired(void *arg, int result, struct pawl_lock *lock)
 {
     struct supervisor *s = arg;
     /* A grant can expire unused while this process is suspended. */
-    bool missed = result == PAWL_EINDETERMINATE && acquire_remaining_ms(&s->acquire) != 0;
+    bool missed = result == PAWL_EINDETERMINATE && lock_request_remaining_ms(&s->request) != 0;
 
     if (s->code >= 0) { /* see abort_wait() */
         s->lock = lock;
@@ -417,7 +417,7 @@ static void abort_wait(struct supervisor *s, int code)
     if (s->state == SUPERVISOR_PAUSED)
         s->state = SUPERVISOR_DONE;
     else
-        acquire_cancel(&s->acquire);
+        lock_request_cancel(&s->request);
 }
 
 static void resume_waiting(struct supervisor *s)
@@ -443,7 +443,7 @@ static void handle_signal_while_waiting(struct supervisor *s, int sig)
         /* Leave the wait queue: a suspended waiter must not block others. */
         s->paused = true;
         notify_frontend(s, RUN_STOPPED, sig);
-        acquire_cancel(&s->acquire);
+        lock_request_cancel(&s->request);
     } else if (signal_terminates(sig)) {
         s->exit_signal = sig;
         abort_wait(s, 128 + sig);
@@ -579,13 +579,13 @@ static void poll_once(struct supervisor *s)
         { s->run->signal_fd, POLLIN, 0 },
         { s->socket, POLLIN, 0 },
         { s->timer, POLLIN, 0 },
-        { pawl_client_fd(s->acquire.client), POLLIN, 0 },
+        { pawl_client_fd(s->request.client), POLLIN, 0 },
         /* This descriptor stays readable after a loss, so skip it during shutdown. */
         { needs_lease(s) ? pawl_lock_fd(s->lock) : -1, POLLIN, 0 },
     };
 
     check_deadlines(s);
-    (void)poll(fds, sizeof fds / sizeof fds[0], acquire_poll_timeout(&s->acquire));
+    (void)poll(fds, sizeof fds / sizeof fds[0], lock_request_poll_timeout(&s->request));
     /* Check the lock first: it may have expired during a system suspend. */
     check_deadlines(s);
     if (fds[0].revents != 0)
@@ -593,9 +593,9 @@ static void poll_once(struct supervisor *s)
     read_signals(s);
     if (s->socket >= 0)
         read_messages(s);
-    acquire_tick(&s->acquire);
+    lock_request_tick(&s->request);
     if (s->state != SUPERVISOR_DONE)
-        (void)pawl_client_dispatch(s->acquire.client, 0);
+        (void)pawl_client_dispatch(s->request.client, 0);
     reap(s);
 }
 
@@ -616,12 +616,12 @@ static int supervisor_init(struct supervisor *s)
     s->timer = timerfd_create(CLOCK_BOOTTIME, TFD_CLOEXEC | TFD_NONBLOCK);
     if (s->timer < 0)
         return print_system_error("timerfd_create");
-    s->acquire = (struct acquire){ .args = &s->run->lock,
-                                   .inherited_owner = s->run->outer_owner,
-                                   .outwaits_outage = s->run->on_busy != NULL,
-                                   .done = on_acquired,
-                                   .arg = s };
-    return acquire_open(&s->acquire);
+    s->request = (struct lock_request){ .args = &s->run->lock,
+                                        .inherited_owner = s->run->outer_owner,
+                                        .outwaits_outage = s->run->on_busy != NULL,
+                                        .done = on_acquired,
+                                        .arg = s };
+    return lock_request_open(&s->request);
 }
 
 int supervisor_run(const struct run *run, int socket)
@@ -643,7 +643,7 @@ int supervisor_run(const struct run *run, int socket)
     /* After a confirmed release, process exit does the remaining cleanup. */
     if (!s.release_confirmed) {
         pawl_lock_free(s.lock);
-        acquire_close(&s.acquire);
+        lock_request_close(&s.request);
     }
     return code;
 }

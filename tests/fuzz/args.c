@@ -53,7 +53,8 @@ static void read_options(int argc, char **argv)
     int code = fuzz_run_cli(parse_options, &line);
 
     FUZZ_CHECK(code >= -1 && code <= 255);
-    FUZZ_CHECK(options.client.connect_timeout_ms >= 0 && options.client.command_timeout_ms >= 0);
+    FUZZ_CHECK(common_options.client.connect_timeout_ms >= 0 &&
+               common_options.client.command_timeout_ms >= 0);
     FUZZ_CHECK(line.number >= 1 && line.number <= 1000);
 }
 

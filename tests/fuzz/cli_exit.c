@@ -9,8 +9,8 @@ static int exit_code;
 
 int fuzz_run_cli(void (*function)(void *arg), void *arg)
 {
-    config_file_free(&options.config_file);
-    options = (struct options){ .command = "run", .help_text = "" };
+    config_file_free(&common_options.config_file);
+    common_options = (struct common_options){ .command = "run", .help_text = "" };
     exit_code = -1;
     if (setjmp(on_exit_call) == 0)
         function(arg);

@@ -25,8 +25,8 @@ static void load_options(void *arg)
 {
     (void)arg;
     options_finish();
-    FUZZ_CHECK(options.url != NULL && options.client.connect_timeout_ms >= -1 &&
-               options.client.command_timeout_ms >= -1);
+    FUZZ_CHECK(common_options.url != NULL && common_options.client.connect_timeout_ms >= -1 &&
+               common_options.client.command_timeout_ms >= -1);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t len)

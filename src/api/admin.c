@@ -1,4 +1,5 @@
-/* The public functions that run a blocking backend function on the caller's thread. */
+/* Administration of a whole store: listing, initialization and diagnosis. Each runs a blocking
+ * backend function on the caller's thread. */
 #include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>

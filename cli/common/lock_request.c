@@ -1,5 +1,5 @@
 /* Validates lock options, waits for a lock and explains a long wait. */
-#include "common/acquire.h"
+#include "common/lock_request.h"
 
 #include <stdbool.h>
 #include <stdint.h>
@@ -86,11 +86,11 @@ static void warn_about_name(const char *prefix, const struct lock_args *args)
                      args->display_name);
 }
 
-int acquire_open(struct acquire *a)
+int lock_request_open(struct lock_request *request)
 {
-    const char *owner = a->args->owner;
-    int rc = owner != NULL ? pawl_owner_parse(owner, &a->owner)
-                           : pawl_owner_new(a->args->label, &a->owner);
+    const char *owner = request->args->owner;
+    int rc = owner != NULL ? pawl_owner_parse(owner, &request->owner)
+                           : pawl_owner_new(request->args->label, &request->owner);
 
     if (rc == PAWL_EOWNER && owner != NULL) {
         print_error(_("invalid owner or handle: pass the whole text that pawl printed"));
@@ -98,21 +98,22 @@ int acquire_open(struct acquire *a)
     }
     if (rc < 0)
         return print_failure("--label", rc);
-    warn_about_name(options.client.prefix == NULL ? "" : options.client.prefix, a->args);
-    rc = client_open(&a->client);
+    warn_about_name(common_options.client.prefix == NULL ? "" : common_options.client.prefix,
+                    request->args);
+    rc = client_open(&request->client);
     return rc < 0 ? print_failure(_("cannot open the store"), rc) : 0;
 }
 
-void acquire_close(struct acquire *a)
+void lock_request_close(struct lock_request *request)
 {
-    pawl_client_close(a->client);
-    pawl_owner_free(a->owner);
+    pawl_client_close(request->client);
+    pawl_owner_free(request->owner);
 }
 
-int64_t acquire_remaining_ms(const struct acquire *a)
+int64_t lock_request_remaining_ms(const struct lock_request *request)
 {
-    int64_t wait_ms = a->args->options.wait_ms;
-    int64_t elapsed_ms = boot_ns() / MS - a->started_ms;
+    int64_t wait_ms = request->args->options.wait_ms;
+    int64_t elapsed_ms = boot_ns() / MS - request->started_ms;
 
     if (wait_ms == PAWL_FOREVER)
         return PAWL_FOREVER;
@@ -121,17 +122,17 @@ int64_t acquire_remaining_ms(const struct acquire *a)
 
 static void finish(void *arg, int result, struct pawl_lock *lock)
 {
-    struct acquire *a = arg;
+    struct lock_request *request = arg;
 
-    a->state = ACQUIRE_IDLE;
-    a->recheck_ms = 0;
-    if (lock != NULL && a->args->owner != NULL && pawl_lock_hold_count(lock) == 1)
+    request->state = REQUEST_IDLE;
+    request->recheck_ms = 0;
+    if (lock != NULL && request->args->owner != NULL && pawl_lock_hold_count(lock) == 1)
         print_notice(_("%s: the given owner did not hold the lock; acquired it again"),
-                     a->args->display_name);
-    if (lock != NULL && pawl_lock_lease_ms(lock) < a->args->options.lease_ms)
-        print_notice(_("%s: the store limits the lease to %lld ms"), a->args->display_name,
+                     request->args->display_name);
+    if (lock != NULL && pawl_lock_lease_ms(lock) < request->args->options.lease_ms)
+        print_notice(_("%s: the store limits the lease to %lld ms"), request->args->display_name,
                      (long long)pawl_lock_lease_ms(lock));
-    a->done(a->arg, result, lock);
+    request->done(request->arg, result, lock);
 }
 
 static bool is_transient(int result)
@@ -158,121 +159,122 @@ static const char *describe_foreign(const struct pawl_lock_info *info)
 
 static void on_explained(void *arg, int result, struct pawl_lock_info *info)
 {
-    struct acquire *a = arg;
+    struct lock_request *request = arg;
 
-    if (a->state == ACQUIRE_EXPLAINING) {
+    if (request->state == REQUEST_EXPLAINING) {
         if (result == PAWL_OK && info->kind != PAWL_KIND_PAWL) {
-            a->busy_reason = describe_foreign(info);
-            a->is_stuck = never_expires(info);
+            request->busy_reason = describe_foreign(info);
+            request->is_stuck = never_expires(info);
         } else if (result == PAWL_OK && !info_worst_holder(info)->in_transaction) {
-            a->busy_reason = NULL; /* an ordinary holder has taken over during the wait */
+            request->busy_reason = NULL; /* an ordinary holder has taken over during the wait */
         } else if (is_failure(result)) {
-            a->is_stuck = true; /* it may be, so a job must not be skipped quietly */
+            request->is_stuck = true; /* it may be, so a job must not be skipped quietly */
         }
-        finish(a, PAWL_EBUSY, NULL);
+        finish(request, PAWL_EBUSY, NULL);
     }
     pawl_lock_info_free(info);
 }
 
 /* A busy result has a detail only if something unusual is in the way. Returns whether an inspection
  * has started to find out what it is. */
-static bool explain_busy(struct acquire *a)
+static bool explain_busy(struct lock_request *request)
 {
-    a->busy_reason = NULL;
+    request->busy_reason = NULL;
     if (strcmp(pawl_error_detail(), pawl_strerror(PAWL_EBUSY)) == 0)
         return false;
-    a->busy_reason = format_text("%s", pawl_error_detail());
-    a->state = ACQUIRE_EXPLAINING;
-    return pawl_inspect_async(a->client, a->args->name, on_explained, a) == 0;
+    request->busy_reason = format_text("%s", pawl_error_detail());
+    request->state = REQUEST_EXPLAINING;
+    return pawl_inspect_async(request->client, request->args->name, on_explained, request) == 0;
 }
 
 static void on_result(void *arg, int result, struct pawl_lock *lock)
 {
-    struct acquire *a = arg;
+    struct lock_request *request = arg;
     int64_t now_ms = boot_ns() / MS;
 
     /* After a clock jump or a failover, a new lock has no deadline until it is confirmed. */
-    if (lock != NULL && !a->canceled && pawl_lock_check(lock) == PAWL_EUNCONFIRMED) {
-        a->state = ACQUIRE_CONFIRMING;
-        a->unconfirmed = lock;
-        a->recheck_ms = now_ms + RECHECK_INTERVAL_MS;
+    if (lock != NULL && !request->canceled && pawl_lock_check(lock) == PAWL_EUNCONFIRMED) {
+        request->state = REQUEST_CONFIRMING;
+        request->unconfirmed = lock;
+        request->recheck_ms = now_ms + RECHECK_INTERVAL_MS;
         return;
     }
-    if (result == PAWL_EBUSY && explain_busy(a))
+    if (result == PAWL_EBUSY && explain_busy(request))
         return;
-    if (!is_transient(result) || !a->outwaits_outage || a->canceled ||
-        now_ms >= a->started_ms + NOT_READY_MAX_MS) {
-        finish(a, result, lock);
+    if (!is_transient(result) || !request->outwaits_outage || request->canceled ||
+        now_ms >= request->started_ms + NOT_READY_MAX_MS) {
+        finish(request, result, lock);
         return;
     }
-    if (!a->outage_reported)
-        print_notice(_("waiting for '%s': %s (%s); retrying"), a->args->display_name,
+    if (!request->outage_reported)
+        print_notice(_("waiting for '%s': %s (%s); retrying"), request->args->display_name,
                      result_text(result), pawl_error_detail());
-    a->outage_reported = a->wait_reported = true;
-    a->state = ACQUIRE_NOT_READY;
-    a->recheck_ms = now_ms + RECHECK_INTERVAL_MS;
+    request->outage_reported = request->wait_reported = true;
+    request->state = REQUEST_NOT_READY;
+    request->recheck_ms = now_ms + RECHECK_INTERVAL_MS;
 }
 
 /* An inherited owner is used only while it holds the lock. Otherwise two processes that outlived
  * the enclosing run would share an owner and would not exclude each other. */
 static void on_owner_checked(void *arg, int result, struct pawl_lock_info *info)
 {
-    struct acquire *a = arg;
-    bool checking = a->state == ACQUIRE_CHECKING_OWNER;
-    bool holds = checking && result == PAWL_OK && info_is_held_by(info, a->inherited_owner);
+    struct lock_request *request = arg;
+    bool checking = request->state == REQUEST_CHECKING_OWNER;
+    bool holds = checking && result == PAWL_OK && info_is_held_by(info, request->inherited_owner);
 
     pawl_lock_info_free(info);
     if (!checking)
         return;
     if (holds) {
-        pawl_owner_free(a->owner);
-        a->owner = NULL;
-        result = pawl_owner_parse(a->inherited_owner, &a->owner);
+        pawl_owner_free(request->owner);
+        request->owner = NULL;
+        result = pawl_owner_parse(request->inherited_owner, &request->owner);
     }
     if (!is_failure(result)) {
-        a->inherited_owner = NULL;
-        acquire_start(a);
-    } else if (!holds && is_transient(result) && acquire_remaining_ms(a) != 0) {
-        a->recheck_ms = boot_ns() / MS + RECHECK_INTERVAL_MS;
+        request->inherited_owner = NULL;
+        lock_request_start(request);
+    } else if (!holds && is_transient(result) && lock_request_remaining_ms(request) != 0) {
+        request->recheck_ms = boot_ns() / MS + RECHECK_INTERVAL_MS;
     } else {
-        finish(a, result, NULL);
+        finish(request, result, NULL);
     }
 }
 
-void acquire_start(struct acquire *a)
+void lock_request_start(struct lock_request *request)
 {
-    struct pawl_lock_options request = a->args->options;
-    const char *name = a->args->name;
+    struct pawl_lock_options options = request->args->options;
+    const char *name = request->args->name;
     int rc;
 
-    if (a->started_ms == 0)
-        a->started_ms = boot_ns() / MS;
-    request.wait_ms = acquire_remaining_ms(a);
-    if (request.wait_ms == 0)
-        request.wait_ms = PAWL_NO_WAIT;
-    if (request.grace_ms == 0)
-        request.grace_ms = PAWL_NO_GRACE;
-    request.owner = a->owner;
-    a->canceled = false;
-    a->recheck_ms = 0;
-    if (a->inherited_owner != NULL) {
-        a->state = ACQUIRE_CHECKING_OWNER;
-        rc = pawl_inspect_async(a->client, name, on_owner_checked, a);
+    if (request->started_ms == 0)
+        request->started_ms = boot_ns() / MS;
+    options.wait_ms = lock_request_remaining_ms(request);
+    if (options.wait_ms == 0)
+        options.wait_ms = PAWL_NO_WAIT;
+    if (options.grace_ms == 0)
+        options.grace_ms = PAWL_NO_GRACE;
+    options.owner = request->owner;
+    request->canceled = false;
+    request->recheck_ms = 0;
+    if (request->inherited_owner != NULL) {
+        request->state = REQUEST_CHECKING_OWNER;
+        rc = pawl_inspect_async(request->client, name, on_owner_checked, request);
     } else {
-        a->state = ACQUIRE_WAITING;
-        rc = pawl_lock_acquire_async(a->client, name, &request, on_result, a, &a->request_id);
+        request->state = REQUEST_WAITING;
+        rc = pawl_lock_acquire_async(request->client, name, &options, on_result, request,
+                                     &request->request_id);
     }
     if (rc < 0)
-        finish(a, rc, NULL);
+        finish(request, rc, NULL);
 }
 
-void acquire_cancel(struct acquire *a)
+void lock_request_cancel(struct lock_request *request)
 {
-    a->canceled = true;
-    if (a->state == ACQUIRE_WAITING)
-        (void)pawl_cancel(a->client, a->request_id);
-    else if (a->state != ACQUIRE_IDLE && a->state != ACQUIRE_CONFIRMING)
-        finish(a, PAWL_ECANCELED, NULL);
+    request->canceled = true;
+    if (request->state == REQUEST_WAITING)
+        (void)pawl_cancel(request->client, request->request_id);
+    else if (request->state != REQUEST_IDLE && request->state != REQUEST_CONFIRMING)
+        finish(request, PAWL_ECANCELED, NULL);
 }
 
 static void report_holder(const char *name, const struct pawl_lock_info *info)
@@ -301,92 +303,93 @@ static void report_holder(const char *name, const struct pawl_lock_info *info)
 /* Ignores --quiet: otherwise a cron job could wait forever unnoticed. */
 static void report_store_error(void *arg, int result, struct pawl_lock *lock)
 {
-    const struct acquire *a = arg;
+    const struct lock_request *request = arg;
 
-    if (a->state != ACQUIRE_IDLE && is_failure(result))
-        print_error(a->args->options.wait_ms == PAWL_FOREVER
+    if (request->state != REQUEST_IDLE && is_failure(result))
+        print_error(request->args->options.wait_ms == PAWL_FOREVER
                         ? _("waiting for '%s': %s (%s); retrying, use --wait to set a timeout")
                         : _("waiting for '%s': %s (%s); retrying"),
-                    a->args->display_name, result_text(result), pawl_error_detail());
+                    request->args->display_name, result_text(result), pawl_error_detail());
     pawl_lock_free(lock);
 }
 
 /* If a free lock is not granted, the store is probably rejecting writes. A single attempt by a new
  * owner returns the reason. */
-static void probe_store(struct acquire *a)
+static void probe_store(struct lock_request *request)
 {
-    const struct pawl_lock_options request = { PAWL_SIZE, .wait_ms = PAWL_NO_WAIT,
-                                               .mode = a->args->options.mode,
-                                               .limit = a->args->options.limit };
+    const struct pawl_lock_options options = { PAWL_SIZE, .wait_ms = PAWL_NO_WAIT,
+                                               .mode = request->args->options.mode,
+                                               .limit = request->args->options.limit };
 
-    (void)pawl_lock_acquire_async(a->client, a->args->name, &request, report_store_error, a, NULL);
+    (void)pawl_lock_acquire_async(request->client, request->args->name, &options,
+                                  report_store_error, request, NULL);
 }
 
 static void report_wait(void *arg, int result, struct pawl_lock_info *info)
 {
-    struct acquire *a = arg;
+    struct lock_request *request = arg;
 
     if (is_failure(result))
-        report_store_error(a, result, NULL);
-    else if (a->state == ACQUIRE_WAITING && result == PAWL_OK && a->args->owner == NULL &&
-             info_is_held_by(info, pawl_owner_text(a->owner)))
+        report_store_error(request, result, NULL);
+    else if (request->state == REQUEST_WAITING && result == PAWL_OK &&
+             request->args->owner == NULL && info_is_held_by(info, pawl_owner_text(request->owner)))
         print_notice(_("waiting for '%s': granted, but not yet confirmed; replicas may be slow"),
-                     a->args->display_name);
-    else if (a->state == ACQUIRE_WAITING && result == PAWL_OK)
-        report_holder(a->args->display_name, info);
-    else if (a->state == ACQUIRE_WAITING)
-        probe_store(a);
+                     request->args->display_name);
+    else if (request->state == REQUEST_WAITING && result == PAWL_OK)
+        report_holder(request->args->display_name, info);
+    else if (request->state == REQUEST_WAITING)
+        probe_store(request);
     pawl_lock_info_free(info);
 }
 
-int acquire_poll_timeout(const struct acquire *a)
+int lock_request_poll_timeout(const struct lock_request *request)
 {
     int64_t now_ms = boot_ns() / MS;
-    int64_t due_ms = a->wait_reported ? INT64_MAX : a->started_ms + REPORT_AFTER_MS;
+    int64_t due_ms = request->wait_reported ? INT64_MAX : request->started_ms + REPORT_AFTER_MS;
 
-    if (a->recheck_ms != 0 && a->recheck_ms < due_ms)
-        due_ms = a->recheck_ms;
-    if (a->state == ACQUIRE_IDLE || due_ms == INT64_MAX)
+    if (request->recheck_ms != 0 && request->recheck_ms < due_ms)
+        due_ms = request->recheck_ms;
+    if (request->state == REQUEST_IDLE || due_ms == INT64_MAX)
         return -1;
     return due_ms > now_ms ? (int)(due_ms - now_ms) : 0;
 }
 
-void acquire_tick(struct acquire *a)
+void lock_request_tick(struct lock_request *request)
 {
     int64_t now_ms = boot_ns() / MS;
 
-    if (a->state != ACQUIRE_IDLE && !a->wait_reported &&
-        now_ms >= a->started_ms + REPORT_AFTER_MS) {
-        a->wait_reported = true;
-        (void)pawl_inspect_async(a->client, a->args->name, report_wait, a);
+    if (request->state != REQUEST_IDLE && !request->wait_reported &&
+        now_ms >= request->started_ms + REPORT_AFTER_MS) {
+        request->wait_reported = true;
+        (void)pawl_inspect_async(request->client, request->args->name, report_wait, request);
     }
-    if (a->recheck_ms == 0 || now_ms < a->recheck_ms)
+    if (request->recheck_ms == 0 || now_ms < request->recheck_ms)
         return;
-    if (a->state == ACQUIRE_CONFIRMING) {
-        on_result(a, PAWL_OK, a->unconfirmed);
-    } else if (a->state == ACQUIRE_NOT_READY || acquire_remaining_ms(a) != 0) {
-        acquire_start(a);
+    if (request->state == REQUEST_CONFIRMING) {
+        on_result(request, PAWL_OK, request->unconfirmed);
+    } else if (request->state == REQUEST_NOT_READY || lock_request_remaining_ms(request) != 0) {
+        lock_request_start(request);
     } else {
-        int rc = pawl_client_ready(a->client, 0);
+        int rc = pawl_client_ready(request->client, 0);
 
-        finish(a, rc < 0 ? rc : PAWL_EINDETERMINATE, NULL);
+        finish(request, rc < 0 ? rc : PAWL_EINDETERMINATE, NULL);
     }
 }
 
-int64_t warn_before_max_hold(struct acquire *a, struct pawl_lock *lock)
+int64_t warn_before_max_hold(struct lock_request *request, struct pawl_lock *lock)
 {
     int64_t limit_ms = pawl_lock_max_hold_ms(lock);
     int64_t due_in_ms = pawl_lock_max_hold_remaining_ms(lock) - limit_ms / 3;
 
-    if (a->max_hold_reported || limit_ms == PAWL_UNLIMITED ||
-        (a->args->options.flags & PAWL_NO_RENEW) != 0)
+    if (request->max_hold_reported || limit_ms == PAWL_UNLIMITED ||
+        (request->args->options.flags & PAWL_NO_RENEW) != 0)
         return -1;
     if (due_in_ms > 0)
         return due_in_ms;
-    a->max_hold_reported = true;
+    request->max_hold_reported = true;
     print_notice(
         _("%s: two thirds of the maximum hold of %s have passed; for longer work, raise --max-hold"),
-        a->args->display_name, format_duration(limit_ms));
+        request->args->display_name, format_duration(limit_ms));
     return -1;
 }
 

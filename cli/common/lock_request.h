@@ -1,7 +1,7 @@
 /* What run, acquire and hold share: their lock options, and a wait that explains itself on stderr.
- * The caller's event loop dispatches the client and calls acquire_tick(). */
-#ifndef CLI_COMMON_ACQUIRE_H
-#define CLI_COMMON_ACQUIRE_H
+ * The caller's event loop dispatches the client and calls lock_request_tick(). */
+#ifndef CLI_COMMON_LOCK_REQUEST_H
+#define CLI_COMMON_LOCK_REQUEST_H
 
 #include <stdbool.h>
 #include <stdint.h>
@@ -39,16 +39,16 @@ void lock_args_init(struct lock_args *args);
 /* Fills in defaults and checks ranges. The name must be set. */
 void lock_args_finish(struct lock_args *args);
 
-enum acquire_state {
-    ACQUIRE_IDLE,
-    ACQUIRE_CHECKING_OWNER,
-    ACQUIRE_WAITING,
-    ACQUIRE_NOT_READY,
-    ACQUIRE_CONFIRMING,
-    ACQUIRE_EXPLAINING /* the lock was busy, but not because of an ordinary holder */
+enum lock_request_state {
+    REQUEST_IDLE,
+    REQUEST_CHECKING_OWNER,
+    REQUEST_WAITING,
+    REQUEST_NOT_READY,
+    REQUEST_CONFIRMING,
+    REQUEST_EXPLAINING /* the lock was busy, but not because of an ordinary holder */
 };
 
-struct acquire {
+struct lock_request {
     /* Set by the caller. */
     const struct lock_args *args;
     const char *inherited_owner; /* owner of an enclosing pawl run, or NULL */
@@ -58,9 +58,9 @@ struct acquire {
 
     struct pawl_client *client;
     struct pawl_owner *owner;
-    enum acquire_state state;
+    enum lock_request_state state;
     uint64_t request_id;
-    struct pawl_lock *unconfirmed; /* in ACQUIRE_CONFIRMING */
+    struct pawl_lock *unconfirmed; /* in REQUEST_CONFIRMING */
     int64_t started_ms;
     int64_t recheck_ms;      /* when a step is retried; 0: never */
     const char *busy_reason; /* after PAWL_EBUSY; NULL for an ordinary holder */
@@ -72,25 +72,25 @@ struct acquire {
 };
 
 /* Creates the owner and the client. Returns 0, or prints an error and returns an exit code. */
-int acquire_open(struct acquire *a);
-void acquire_close(struct acquire *a);
+int lock_request_open(struct lock_request *request);
+void lock_request_close(struct lock_request *request);
 
 /* Starts an attempt, which calls done() once, possibly before this function returns. All attempts
  * share one wait timeout. */
-void acquire_start(struct acquire *a);
+void lock_request_start(struct lock_request *request);
 /* Ends the current attempt early. done() may still receive a lock. */
-void acquire_cancel(struct acquire *a);
+void lock_request_cancel(struct lock_request *request);
 
-/* Returns the poll() timeout after which acquire_tick() is due. */
-int acquire_poll_timeout(const struct acquire *a);
-void acquire_tick(struct acquire *a);
+/* Returns the poll() timeout after which lock_request_tick() is due. */
+int lock_request_poll_timeout(const struct lock_request *request);
+void lock_request_tick(struct lock_request *request);
 
 /* Returns what is left of the wait timeout, or PAWL_FOREVER. */
-int64_t acquire_remaining_ms(const struct acquire *a);
+int64_t lock_request_remaining_ms(const struct lock_request *request);
 
 /* Warns once, when @lock has used two thirds of its maximum hold. Returns the milliseconds until
  * then, or -1 if no warning is left. */
-int64_t warn_before_max_hold(struct acquire *a, struct pawl_lock *lock);
+int64_t warn_before_max_hold(struct lock_request *request, struct pawl_lock *lock);
 /* Like result_text() for a lock that has ended. Explains the maximum hold if that was the cause. */
 const char *loss_text(const struct pawl_lock *lock, int result);
 
