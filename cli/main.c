@@ -57,7 +57,6 @@ static const struct command {
 "  --on-busy fail|skip      exit with 246 or 0 if the lock is busy; --wait defaults to 0\n"
 "  -E, --exit CODE          exit code for a busy lock; REASON=CODE,... sets the others\n"
 "  --leftover POLICY        for processes that outlive COMMAND: stop (default), wait or leave\n"
-"  --keep-for-daemon        same as --leftover wait\n"
 "  --owner OWNER            reenter the lock as OWNER\n"
 "  --new-owner              do not reenter the lock of an enclosing pawl run\n"
 "  --with-parent            stop when the parent process exits\n"

@@ -68,7 +68,6 @@ static void parse_arguments(struct run *run, int argc, char **argv)
         { "with-parent", OPTION_FLAG, .variable = &run->with_parent },
         { "pass-url", OPTION_FLAG, .variable = &run->pass_url },
         { "leftover", OPTION_STRING, .variable = &leftover },
-        { "keep-for-daemon", OPTION_STRING, &leftover, .implied = "wait" },
         { 0 },
     };
 

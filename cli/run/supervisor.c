@@ -256,7 +256,7 @@ static void stop_leftovers(struct supervisor *s)
     s->kill_ns = kill_time(s, s->run->lock.options.grace_ms * MS, boot_ns());
     if (n > 0)
         print_notice(
-            _("the job left %d processes behind; stopping them (--keep-for-daemon holds the lock "
+            _("the job left %d processes behind; stopping them (--leftover wait holds the lock "
               "for them)"),
             n);
 }
@@ -507,7 +507,7 @@ static void handle_signal(struct supervisor *s, int sig, bool sent_to_group)
         if (s->job > 0)
             forward_signal(s, sig, sent_to_group);
     } else if (needs_lease(s)) {
-        /* With --keep-for-daemon, only SIGINT, SIGQUIT and SIGTERM end the daemon, so it survives a
+        /* With --leftover wait, only SIGINT, SIGQUIT and SIGTERM end the daemon, so it survives a
          * logout. */
         if (sig == SIGTSTP && !is_ignored(s, sig))
             notify_frontend(s, RUN_STOPPED, sig);

@@ -62,9 +62,6 @@ Your shell handles > FILE, $(...) and && outside the lock. To protect them: -- s
 *--leftover POLICY*
 	For processes that outlive COMMAND: stop (default), wait or leave.
 
-*--keep-for-daemon*
-	Same as --leftover wait.
-
 *--owner OWNER*
 	Reenter the lock as OWNER.
 

@@ -367,10 +367,10 @@ def test_a_background_process_that_ignores_term_is_killed(redis, top):
     assert redis("EXISTS", "k") == 0
 
 
-def test_keep_for_daemon_holds_until_it_ends(redis, top):
+def test_leftover_wait_holds_until_a_daemon_ends(redis, top):
     pids = os.path.join(top, "pids")
     line = f"setsid sleep 300 & echo $! >{pids}; exit 6"
-    with started(redis, "run", "--keep-for-daemon", "k", "--", "sh", "-c", line) as run:
+    with started(redis, "run", "--leftover=wait", "k", "--", "sh", "-c", line) as run:
         pid = int(await_text(pids))
         assert b"holding the lock" in run.stderr.readline()
         assert run.poll() is None and held(redis) and alive(pid)

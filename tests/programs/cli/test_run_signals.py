@@ -237,7 +237,7 @@ def test_suspended_waiter_does_not_start_the_job():
 
 
 def test_kept_daemon_survives_hangup_but_not_termination(redis):
-    with job(redis, "--keep-for-daemon", line="setsid sleep 60 & exit 6") as (run, _):
+    with job(redis, "--leftover=wait", line="setsid sleep 60 & exit 6") as (run, _):
         assert b"holding the lock" in run.stderr.readline()
         run.send_signal(signal.SIGHUP)  # a logout must not stop it
         await_signals_read(run)
@@ -250,7 +250,7 @@ def test_ignored_signal_does_not_stop_a_kept_daemon(redis):
     """A shell ignores SIGINT and SIGQUIT for background commands in a script."""
     was = signal.signal(signal.SIGQUIT, signal.SIG_IGN)
     try:
-        with job(redis, "--keep-for-daemon", line="setsid sleep 60 &") as (run, _):
+        with job(redis, "--leftover=wait", line="setsid sleep 60 &") as (run, _):
             assert b"holding the lock" in run.stderr.readline()
             run.send_signal(signal.SIGQUIT)
             await_signals_read(run)

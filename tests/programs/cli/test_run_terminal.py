@@ -115,7 +115,7 @@ def test_ctrl_z_fg_and_bg(redis, top):
 
 def test_ctrl_z_and_bg_while_a_daemon_is_waited_for(redis, top):
     with shell_on(redis) as shell:
-        shell.type(f"$PAWL run --keep-for-daemon k -- sh -c 'sleep 60 & echo $! >{top}/pid'\n")
+        shell.type(f"$PAWL run --leftover wait k -- sh -c 'sleep 60 & echo $! >{top}/pid'\n")
         shell.await_text("holding the lock")
         pid = int(read_file(f"{top}/pid"))
         shell.type("\x1a")
