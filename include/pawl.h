@@ -293,13 +293,12 @@ struct pawl_client_options {
 
     /* DNS, TCP, TLS and authentication together. 100 to 60000, default 2000. */
     int64_t connect_timeout_ms;
-    /* A connection that does not reply in this time is replaced. 50 to 60000, default 1000. Keep it
-     * and retry_max_ms below a third of the shortest lease, so that a renewal can be retried. */
+    /* A connection that does not reply in this time is replaced, and no delay before a retry is
+     * longer. 50 to 60000, default 1000. Keep it below a third of the shortest lease, so that a
+     * renewal can be retried. */
     int64_t command_timeout_ms;
     /* How long a release waits for confirmation. Up to 60000, or PAWL_NO_WAIT. Default 1000. */
     int64_t release_timeout_ms;
-    int64_t retry_min_ms; /* First retry delay. 10 to 60000, default 50. */
-    int64_t retry_max_ms; /* Longest retry delay. retry_min_ms to 60000, default 1000. */
 
     /* Defaults for the lock options of the same names. Ranges: struct pawl_lock_options. */
     int64_t lease_ms;    /* Default 30000. */

@@ -15,6 +15,11 @@ void pawli_backoff_init(struct pawli_backoff *b, int64_t min_ms, int64_t max_ms,
     };
 }
 
+void pawli_backoff_init_retry(struct pawli_backoff *b, int64_t command_timeout_ms, uint64_t seed)
+{
+    pawli_backoff_init(b, PAWLI_RETRY_MIN_MS, MIN(command_timeout_ms, PAWLI_RETRY_MAX_MS), seed);
+}
+
 void pawli_backoff_reset(struct pawli_backoff *b)
 {
     b->next_ms = b->min_ms;

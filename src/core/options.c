@@ -92,9 +92,6 @@ static int read_lock_times(const struct pawl_client_options *defaults, int64_t *
 
 static int read_connection_times(struct pawl_client_options *opts)
 {
-    int64_t retry_min_ms = opts->retry_min_ms != 0   ? opts->retry_min_ms
-                           : opts->retry_max_ms != 0 ? clamp(opts->retry_max_ms, 10, 50)
-                                                     : 50;
     const struct {
         struct duration rule;
         int64_t default_ms;
@@ -103,10 +100,6 @@ static int read_connection_times(struct pawl_client_options *opts)
         { { "connect_timeout", 100, MINUTE_MS, false, false }, 2000, &opts->connect_timeout_ms },
         { { "command_timeout", 50, MINUTE_MS, false, false }, 1000, &opts->command_timeout_ms },
         { { "release_timeout", 1, MINUTE_MS, false, true }, 1000, &opts->release_timeout_ms },
-        { { "retry_min", 10, MINUTE_MS, false, false }, retry_min_ms, &opts->retry_min_ms },
-        { { "retry_max", retry_min_ms, MINUTE_MS, false, false },
-          clamp(retry_min_ms, 1000, MINUTE_MS),
-          &opts->retry_max_ms },
     };
     int rc = 0;
 

@@ -8,6 +8,7 @@
 
 #include <pawl.h>
 
+#include "core/backoff.h"
 #include "core/result.h"
 #include "net/loop.h"
 #include "platform/libc.h"
@@ -160,7 +161,7 @@ int64_t pawli_client_record_turn(struct pawl_client *client)
 {
     const struct pawl_client_options *opts = &client->opts;
     int64_t timeout_ms = MAX(opts->connect_timeout_ms, opts->command_timeout_ms);
-    int64_t gap_ms = MAX(timeout_ms, opts->retry_max_ms) + LATE_TURN_MS;
+    int64_t gap_ms = MAX(timeout_ms, PAWLI_RETRY_MAX_MS) + LATE_TURN_MS;
     int64_t now_ns = pawli_boot_ns();
 
     if (now_ns - client->last_turn_ns > gap_ms * PAWLI_NS_PER_MS)

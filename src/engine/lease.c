@@ -528,8 +528,8 @@ static struct pawli_lease *lease_new(const struct pawli_part *part, const struct
     pawli_list_init(&lease->holds);
     pawli_list_append(&client->leases, &lease->link);
     client->stats.held++;
-    pawli_backoff_init(&backoff, client->opts.retry_min_ms, client->opts.retry_max_ms,
-                       pawli_jitter(&client->jitter_seed, UINT64_MAX - 1) + 1);
+    pawli_backoff_init_retry(&backoff, client->opts.command_timeout_ms,
+                             pawli_jitter(&client->jitter_seed, UINT64_MAX - 1) + 1);
     pawli_lease_fsm_init(&lease->fsm, grant->sent_ns, grant->ttl_ms, part->lease_ms,
                          part->max_hold_ms, part->grace_ms, (part->hold.flags & PAWL_NO_RENEW) == 0,
                          &backoff);

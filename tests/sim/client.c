@@ -152,7 +152,6 @@ void sim_client_open(struct sim_client *client)
     opts.connect_timeout_ms = 1000;
     opts.command_timeout_ms = sim_chance(&client->rng, 300000) ? 200 : 1000;
     opts.release_timeout_ms = sim_between(&client->rng, 1, 3) * 400;
-    opts.retry_max_ms = 500;
     (void)snprintf(url, sizeof url, "redis+unix:///sim?recovery_period=%lldms",
                    (long long)w->plan.recovery_ms);
     if (w->plan.store == SIM_CLUSTER)

@@ -62,6 +62,24 @@ static void smallest_and_equal_limits_work(void **state)
         assert_in_range(pawli_backoff_next_ns(&b), 50 * MS, 100 * MS);
 }
 
+static void retry_delay_is_limited_by_the_command_timeout_and_one_second(void **state)
+{
+    static const struct {
+        int64_t command_timeout_ms, longest_ms;
+    } rows[] = { { 50, 50 }, { 200, 200 }, { 1000, 1000 }, { 60000, 1000 } };
+
+    (void)state;
+    for (size_t i = 0; i < N_OF(rows); i++) {
+        int64_t longest_ns = rows[i].longest_ms * MS;
+        struct pawli_backoff b;
+
+        pawli_backoff_init_retry(&b, rows[i].command_timeout_ms, 1);
+        for (int retry = 0; retry < 20; retry++)
+            assert_in_range(pawli_backoff_next_ns(&b), 25 * MS, longest_ns);
+        assert_in_range(pawli_backoff_next_ns(&b), longest_ns / 2, longest_ns);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -69,6 +87,7 @@ int main(void)
         cmocka_unit_test(delays_are_jittered),
         cmocka_unit_test(reset_restores_the_minimum_delay),
         cmocka_unit_test(smallest_and_equal_limits_work),
+        cmocka_unit_test(retry_delay_is_limited_by_the_command_timeout_and_one_second),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -76,8 +76,6 @@ static void durations_are_range_checked(void **state)
         { C(connect_timeout_ms), "connect_timeout", 100, 60000, "" },
         { C(command_timeout_ms), "command_timeout", 50, 60000, "" },
         { C(release_timeout_ms), "release_timeout", 1, 60000, "" },
-        { C(retry_min_ms), "retry_min", 10, 60000, "" },
-        { C(retry_max_ms), "retry_max", 10, 60000, "" },
         { C(lease_ms), "lease", 100, 3600000, "" },
         { C(max_hold_ms), "maximum hold time", 100, 2592000000, ", or unlimited" },
     };
@@ -98,7 +96,6 @@ static void durations_are_range_checked(void **state)
 static void conflicting_durations_are_refused(void **state)
 {
     struct pawl_lock_options lock = { PAWL_SIZE, .lease_ms = 2000, .max_hold_ms = 1999 };
-    client_options client = { PAWL_SIZE, .retry_min_ms = 200, .retry_max_ms = 199 };
     struct pawl_lock_options set;
 
     (void)state;
@@ -106,8 +103,6 @@ static void conflicting_durations_are_refused(void **state)
     assert_string_equal(
         pawl_error_detail(),
         "maximum hold time of 1999 ms: must be 2000 to 2592000000 ms, or unlimited");
-    assert_int_equal(read_client(&client), PAWL_ERANGE);
-    assert_string_equal(pawl_error_detail(), "retry_max of 199 ms: must be 200 to 60000 ms");
 }
 
 static void zero_selects_a_default_that_fits_the_other_options(void **state)

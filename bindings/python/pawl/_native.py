@@ -80,8 +80,8 @@ class ClientOptions(ctypes.Structure):
         ("log_arg", c_void_p),
         *_fields(
             c_int64,
-            "connect_timeout_ms command_timeout_ms release_timeout_ms retry_min_ms "
-            "retry_max_ms lease_ms wait_ms max_hold_ms grace_ms",
+            "connect_timeout_ms command_timeout_ms release_timeout_ms "
+            "lease_ms wait_ms max_hold_ms grace_ms",
         ),
     ]
 

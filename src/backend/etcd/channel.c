@@ -483,8 +483,8 @@ int pawli_channel_open(struct pawli_etcd *etcd, const struct pawli_url *url)
     pawli_list_init(&etcd->queued);
     pawli_list_init(&etcd->running);
     pawli_stream_init(&etcd->stream);
-    pawli_backoff_init(&etcd->backoff, opts->retry_min_ms, opts->retry_max_ms,
-                       (uint64_t)pawli_boot_ns() | 1);
+    pawli_backoff_init_retry(&etcd->backoff, opts->command_timeout_ms,
+                             (uint64_t)pawli_boot_ns() | 1);
     etcd->ordered.status = PAWLI_CONNECTING;
     etcd->watch.ready = on_socket_ready;
     etcd->tls = (struct pawli_tls_config){ .server_name = opts->server_name,

@@ -1347,8 +1347,8 @@ static struct contender *find_or_add_contender(struct pawli_ordered_store *store
     c->request.lease_ms = hold->lease_ms;
     (void)snprintf(c->owner, sizeof c->owner, "%s", hold->owner);
     choose_id(c, hold);
-    pawli_backoff_init(&c->backoff, options->retry_min_ms, options->retry_max_ms,
-                       (uint64_t)pawli_boot_ns() | 1);
+    pawli_backoff_init_retry(&c->backoff, options->command_timeout_ms,
+                             (uint64_t)pawli_boot_ns() | 1);
     pawli_list_init(&c->holds);
     pawli_list_init(&c->renewals);
     pawli_list_init(&c->backlog_link);

@@ -519,8 +519,7 @@ int pawli_pg_connection_open(struct pawli_pg_connection *c, struct pawli_url *ur
     if (pawli_random_id(stpcpy(c->channel, "pawl_")) < 0)
         return pawli_fail(PAWL_ESYSTEM, "no random numbers are available");
     pawli_openssl_init(); /* libpq also needs it for passwords */
-    pawli_backoff_init(&c->backoff, opts->retry_min_ms, opts->retry_max_ms,
-                       (uint64_t)pawli_boot_ns() | 1);
+    pawli_backoff_init_retry(&c->backoff, opts->command_timeout_ms, (uint64_t)pawli_boot_ns() | 1);
     share_ms = MAX(opts->connect_timeout_ms / (int64_t)c->address.n_endpoints, HOST_TIMEOUT_MIN_MS);
     for (size_t i = 0; i < c->address.n_endpoints; i++) {
         c->hosts[i].connection = c;

@@ -491,7 +491,7 @@ int pawli_redlock_acquire(struct pawli_store *store, struct pawli_hold *base)
     hold->began_ns = pawli_boot_ns();
     set_error(hold, PAWL_ECONNECT, "no majority of the nodes is connected yet");
     pawli_backoff_init(&hold->poll_backoff, POLL_MIN_MS, POLL_MAX_MS, seed);
-    pawli_backoff_init(&hold->error_backoff, options->retry_min_ms, options->retry_max_ms, seed);
+    pawli_backoff_init_retry(&hold->error_backoff, options->command_timeout_ms, seed);
     pawli_list_append(&quorum->acquiring, &hold->link);
     /* A result must not be reported from inside this call, so failures are left to the timer. */
     if (quorum->status == 0 && !follows_release(hold) && open_ballot(hold))

@@ -532,8 +532,8 @@ struct pawli_zk_session *pawli_zk_session_new(struct pawli_zk_store *store, int6
         .probe.session = s,
         .heartbeat_at_ns = PAWLI_NEVER,
     };
-    pawli_backoff_init(&s->backoff, options_of(s)->retry_min_ms, options_of(s)->retry_max_ms,
-                       (uint64_t)pawli_boot_ns() | 1);
+    pawli_backoff_init_retry(&s->backoff, options_of(s)->command_timeout_ms,
+                             (uint64_t)pawli_boot_ns() | 1);
     pawli_list_init(&s->queued);
     pawli_list_init(&s->in_flight);
     pawli_list_init(&s->replied);

@@ -551,7 +551,7 @@ static void ignore_state(void *arg, int result, const char *detail)
 
 void world_start(uint64_t seed, struct settings settings)
 {
-    static const struct pawl_client_options options = { .retry_min_ms = 50, .retry_max_ms = 1000 };
+    static const struct pawl_client_options options = { .command_timeout_ms = 1000 };
     /* The connection never reports a failure, as if the server were paused. */
     static struct pawli_ordered_transport transport = { .submit = submit,
                                                         .ended_detail = ENDED,

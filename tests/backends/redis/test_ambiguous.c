@@ -154,28 +154,22 @@ static void lease_shorter_than_round_trip_is_reported(void **state)
     relay_free(relay);
 }
 
-/* The store accepts the re-entry, but can only give it the last millisecond of the lock. */
+/* The store accepts the re-entry, but can only give it the last millisecond of the lock. The client
+ * discards that grant, and its retry gets a new lock. */
 static void reentry_after_the_maximum_lifetime_is_discarded(void **state)
 {
     struct server *s = *state;
-    struct pawl_client_options no_retry = { PAWL_SIZE };
-    struct pawl_lock_options opts = lock_options(30000, 1000);
+    struct pawl_lock_options opts = lock_options(30000, 20000);
     struct pawl_owner *owner = new_owner(NULL);
-    struct pawl_client *client;
+    struct pawl_client *client = open_client(s->url, NULL);
     struct pawl_lock *outer;
-    struct pawl_lock *inner = NULL;
+    struct pawl_lock *inner;
 
-    /* A retry would get a new lock. Jitter can halve the delay, and the acquire goes on for the
-     * 5 s of one attempt, although its wait timeout is shorter. */
-    no_retry.retry_min_ms = no_retry.retry_max_ms = 60000;
-    client = open_client(s->url, &no_retry);
     opts.owner = owner;
     opts.flags = PAWL_CONFIRM;
     outer = acquire_with(client, "job", &opts);
     end_lifetime(s, "job");
 
-    EXPECT_RESULT(pawl_lock_acquire(client, "job", &opts, &inner), PAWL_EINDETERMINATE);
-    assert_non_null(strstr(pawl_error_detail(), "maximum hold time was over"));
     inner = acquire_with(client, "job", &opts);
     assert_true(pawl_lock_token(inner) > pawl_lock_token(outer));
     EXPECT_RESULT(release_and_free(inner), 0);

@@ -79,17 +79,14 @@ static void lost_release_is_resent_before_the_next_acquire(void **state)
 {
     struct server *s = *state;
     struct relay *relay = relay_start(s->socket);
-    struct pawl_client_options opts = { PAWL_SIZE };
     struct pawl_lock_options once = lock_options(30000, 0);
     struct pawl_client *client;
     struct pawl_lock *lock;
     struct done done = { 0 };
 
-    opts.retry_min_ms = 1000;
-    opts.retry_max_ms = 1000;
-    client = open_client(relay_url(relay), &opts);
+    client = open_client(relay_url(relay), NULL);
     lock = acquire_ok(client, "job", 30000, 0);
-    pause_ms(opts.retry_max_ms); /* a connection of this age is replaced without a backoff */
+    pause_ms(1000); /* a connection of this age is replaced without a backoff */
     relay_hold(relay, RELAY_DOWN, true); /* the acquire is submitted during the next login */
     relay_cut_after(relay, RELAY_UP, 1);
     pawl_lock_free(lock);

@@ -140,8 +140,6 @@ static void init_fixture(struct fixture *fx, const struct sweep *sweep, unsigned
     fx->opts.connect_timeout_ms = limit_ms;
     fx->opts.command_timeout_ms = limit_ms;
     fx->opts.release_timeout_ms = limit_ms;
-    fx->opts.retry_min_ms = 10;
-    fx->opts.retry_max_ms = 20;
     /* Use a new key, because an earlier run may have left a lock that has not expired. */
     snprintf(fx->key, sizeof fx->key, "%s%c%u.%u", scenario->name, "-+"[sweep->persistent], n,
              ++n_runs);

@@ -46,7 +46,7 @@ internal static unsafe partial class Native
         public delegate* unmanaged<nint, int, LogKind, nint, void> log;
         public nint log_arg;
         public long connect_timeout_ms, command_timeout_ms, release_timeout_ms;
-        public long retry_min_ms, retry_max_ms, lease_ms, wait_ms, max_hold_ms, grace_ms;
+        public long lease_ms, wait_ms, max_hold_ms, grace_ms;
     }
 
     public struct LockOptions

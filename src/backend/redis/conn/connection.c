@@ -191,7 +191,7 @@ static void fail_socket(struct pawli_conn *conn, int code)
     }
     set_status(conn, code, conn->reason);
     /* Back off from a server that drops every new connection. */
-    schedule_dial(conn, uptime_ns >= conn->config->opts->retry_max_ms * PAWLI_NS_PER_MS);
+    schedule_dial(conn, uptime_ns >= conn->backoff.max_ms * PAWLI_NS_PER_MS);
     /* Many servers close idle connections routinely. */
     pawli_conn_log(conn, idle ? PAWL_LOG_INFO : PAWL_LOG_WARN, "connection lost: %s", conn->detail);
     conn->on_state(conn, code);
@@ -603,8 +603,7 @@ void pawli_conn_init(struct pawli_conn *conn, struct pawli_conn_config *config,
 
     if (pawli_random_bytes(&seed, sizeof seed) < 0 || seed == 0)
         seed = (uint64_t)(uintptr_t)conn;
-    pawli_backoff_init(&conn->backoff, config->opts->retry_min_ms, config->opts->retry_max_ms,
-                       seed);
+    pawli_backoff_init_retry(&conn->backoff, config->opts->command_timeout_ms, seed);
     pawli_stream_init(&conn->stream);
     conn->config = config;
     conn->status = PAWLI_CONNECTING;

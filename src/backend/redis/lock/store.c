@@ -71,8 +71,8 @@ int pawli_redis_hold_init(struct pawli_redis_store *store, struct pawli_redis_ho
     hold->refs = 1;
     pawli_list_init(&hold->link);
     pawli_list_init(&hold->followers);
-    pawli_backoff_init(&hold->backoff, options->retry_min_ms, options->retry_max_ms,
-                       pawli_hash(PAWLI_HASH_START, hold->base.id, PAWLI_ID_LEN) | 1);
+    pawli_backoff_init_retry(&hold->backoff, options->command_timeout_ms,
+                             pawli_hash(PAWLI_HASH_START, hold->base.id, PAWLI_ID_LEN) | 1);
     return 0;
 }
 
