@@ -111,6 +111,7 @@ sources = files(
   'backend/redis/topology/cluster.c',
   'backend/redis/topology/primary_watch.c',
   'backend/redis/topology/sentinel.c',
+  'backend/redis/topology/sentinel_rules.c',
   'backend/redis/topology/slot_map.c',
 
   'backend/redis/lock/acquire.c',

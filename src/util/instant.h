@@ -25,11 +25,14 @@ static inline struct pawli_instant pawli_instant_now(void)
     return now;
 }
 
+static inline int64_t pawli_between_ns(struct pawli_instant since, struct pawli_instant now)
+{
+    return MAX(now.boot_ns - since.boot_ns, now.real_ns - since.real_ns);
+}
+
 static inline int64_t pawli_elapsed_ns(struct pawli_instant since)
 {
-    struct pawli_instant now = pawli_instant_now();
-
-    return MAX(now.boot_ns - since.boot_ns, now.real_ns - since.real_ns);
+    return pawli_between_ns(since, pawli_instant_now());
 }
 
 #endif

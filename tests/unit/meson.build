@@ -23,6 +23,7 @@ unit_tests = [
   'printable',
   'redis_offset',
   'result',
+  'sentinel_rules',
   'slot_tags',
   'tls',
   'validity',
