@@ -1,4 +1,5 @@
 # Takes a store URL. test_conformance.py runs it against every store in tests/lib/stores.
+# It uses only the public API, but links the library with the checks of its invariants turned on.
 conformance_sources = files(
   'fixture.c',
   'arguments.c',
@@ -18,7 +19,7 @@ conformance_sources = files(
 )
 conformance = executable('conformance', conformance_sources,
   include_directories: inc_tests,
-  dependencies: [libpawl_dep, cmocka_dep, threads_dep])
+  dependencies: [libpawl_internal_dep, cmocka_dep, threads_dep])
 
 # The same with the platform code of macOS, as -Ddarwin_on_linux=true -Dbundled_openssl=true builds
 # it. Only the platform code is compiled again.
