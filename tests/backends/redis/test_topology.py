@@ -1,6 +1,7 @@
 """The servers' replies decide which of the listed hosts a client uses, and how."""
 
 import contextlib
+import itertools
 import socket
 import time
 
@@ -99,6 +100,30 @@ def test_rejected_login_does_not_end_a_conflict(pair, actor):
         admin.command("CLIENT", "KILL", "TYPE", "normal")
     assert client.acquire("b", wait=2000) == "PAWL_ENOTPRIMARY"
     assert "cannot check for a second primary" in pawl(hosts(*pair), "doctor").text
+
+
+@pytest.mark.slow
+def test_server_that_stops_revealing_its_role_counts_as_a_primary(pair, actor):
+    client = actor(hosts(*pair) + QUICK)
+    client.hold("a")
+    await_true(lambda: b"cmd=info" in pair[1]("CLIENT", "LIST"), "a probe")
+    pair[1]("ACL", "SETUSER", "default", "-info")
+    pair[1]("REPLICAOF", "NO", "ONE")
+    tries = (client.acquire(f"b{n}", key=f"k{n}", wait=0) for n in itertools.count())
+    await_true(lambda: next(tries) == "PAWL_ENOTPRIMARY", "the conflict")
+
+
+@pytest.mark.slow
+def test_primary_that_locks_the_client_out_still_counts(pair, actor):
+    old, new = pair
+    client = actor(hosts(old, new) + QUICK)
+    client.hold("a")
+    new("REPLICAOF", "NO", "ONE")
+    with old.client() as admin:
+        admin.command("CONFIG", "SET", "requirepass", "Pw1")
+        admin.command("CLIENT", "KILL", "TYPE", "normal")
+    assert client.acquire("b", key="other", wait=3000) != "PAWL_OK"
+    assert not new("EXISTS", "other")
 
 
 def test_password_without_its_name_is_not_printed(pair):
