@@ -2,12 +2,16 @@
 
 import functools
 import inspect
+import itertools
+import math
 import re
 import string
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
+from . import _native as native
 from ._errors import InvalidLockName, UsageError
+from ._values import elements, format_value
 
 Name = str | bytes
 NameFunction = Callable[..., Name | Iterable[Name] | None]
@@ -30,23 +34,30 @@ def encode_name(name: str) -> bytes:
         raise InvalidLockName(f"lock name {name!r}: must be valid Unicode") from None
 
 
-class _Formatter(string.Formatter):
-    def get_field(self, field_name: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
-        try:
-            return super().get_field(field_name, args, kwargs)
-        except (LookupError, AttributeError) as error:
-            if isinstance(error, AttributeError) and error.obj is not None:
-                raise  # a mistake in the template
-            raise InvalidLockName(f"{{{field_name}}} in a lock name has no value") from error
+def _look_up(field: str, arguments: Mapping[str, object]) -> object:
+    try:
+        return string.Formatter().get_field(field, (), arguments)[0]
+    except (LookupError, AttributeError) as error:
+        if isinstance(error, AttributeError) and error.obj is not None:
+            raise  # a mistake in the template
+        raise InvalidLockName(f"{{{field}}} in a lock name has no value") from error
 
-    def format_field(self, value: object, format_spec: str) -> str:
-        text: str = format(value, format_spec) if value is not None else ""
-        if not text:
-            raise InvalidLockName(f"{value!r} cannot be part of a lock name: it is empty")
-        # An address differs between processes, which would then not exclude each other.
-        if text == object.__repr__(value):
-            raise UsageError(f"{value!r} cannot be part of a lock name: use a value such as an id")
-        return text
+
+def _expand(template: str, arguments: Mapping[str, object]) -> list[str]:
+    """Return one name for each combination of the elements of the template's collections."""
+    choices: list[list[str]] = []
+    for literal, field, format_spec, conversion in string.Formatter().parse(template):
+        choices.append([literal])
+        if field is not None:
+            values = elements(_look_up(field, arguments))
+            texts = {format_value(value, format_spec or "", conversion == "s") for value in values}
+            choices.append(sorted(texts))
+    count = math.prod(map(len, choices))
+    if not 1 <= count <= native.NAMES_MAX:
+        raise InvalidLockName(
+            f"{template!r} gives {count} lock names: must be 1 to {native.NAMES_MAX}"
+        )
+    return ["".join(parts) for parts in itertools.product(*choices)]
 
 
 def _template(template: str, function: Callable[..., Any]) -> NameFunction:
@@ -59,25 +70,25 @@ def _template(template: str, function: Callable[..., Any]) -> NameFunction:
         (name for name, parameter in parameters.items() if parameter.kind is parameter.VAR_KEYWORD),
         "",
     )
-    formatter = _Formatter()
-    fields = [
-        re.split(r"[.[]", field)[0]
-        for _, field, _, _ in formatter.parse(template)
-        if field is not None
-    ]
-    for field in fields:
+    for _, path, format_spec, conversion in string.Formatter().parse(template):
+        if path is None:
+            continue
+        if conversion not in (None, "s") or "{" in (format_spec or ""):
+            raise UsageError(
+                f"lock name {template!r}: !r, !a and nested fields are not supported, because "
+                "equal values could get different names"
+            )
+        field = re.split(r"[.[]", path)[0]
         if field not in parameters and not (keywords and field.isidentifier()):
             raise UsageError(
                 f"lock name {template!r}: the function has no parameter {field!r}. "
                 "Write {{ and }} for literal braces"
             )
 
-    def name(*args: object, **kwargs: object) -> str:
+    def name(*args: object, **kwargs: object) -> list[str]:
         bound = signature.bind(*args, **kwargs)
         bound.apply_defaults()
-        return formatter.vformat(
-            template, (), {**bound.arguments, **bound.arguments.get(keywords, {})}
-        )
+        return _expand(template, {**bound.arguments, **bound.arguments.get(keywords, {})})
 
     return name
 
