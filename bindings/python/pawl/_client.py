@@ -51,7 +51,7 @@ class Client(native.Unpicklable):
             this client. It runs in the caller's thread or task, except for a loss.
 
     Raises:
-        UsageError: The URL or an option is invalid.
+        UsageError: The URL or an option is invalid, or uWSGI runs without --enable-threads.
         ImportError: libpawl cannot be loaded.
     """
 
@@ -77,7 +77,6 @@ class Client(native.Unpicklable):
             **{key: encode(key, text) for key, text in texts.items() if text is not None},
         )
         self._connector = Connector(encode("url", url), options, credentials, observer)
-        self._connector.connection()
 
     def lock(
         self,
@@ -100,7 +99,8 @@ class Client(native.Unpicklable):
         Args:
             names: One name, or several to acquire all or none. At most 512 bytes each. For a
                 decorator, a str is a template such as "order:{order_id}", and a function computes
-                one or more names from the call's arguments.
+                one or more names from the call's arguments. Duplicates count once, and there can
+                be 256 different names.
             wait: The wait timeout. 0 tries once, and None waits forever. Default: 5 seconds.
             lease: How long the lock outlives a crash: 0.1 to 3600 seconds. Default: 30.
             max_hold: When the work must stop. None means no limit. Default: 180 seconds.

@@ -14,6 +14,7 @@ import logging
 import math
 import os
 import selectors
+import sys
 import threading
 import time
 import weakref
@@ -22,7 +23,7 @@ from typing import Any, Protocol, TypeVar
 
 from . import _credentials, _green
 from . import _native as native
-from ._errors import MAX_HOLD_ADVICE, check, logger
+from ._errors import MAX_HOLD_ADVICE, UsageError, check, logger
 from ._records import Event
 
 _Result = TypeVar("_Result")
@@ -309,6 +310,18 @@ class Connector:
         self._credentials = credentials
         self._closed = False
         self._connections: dict[object, Connection] = {}
+        uwsgi: Any = sys.modules.get("uwsgi")
+        if not getattr(uwsgi, "has_threads", True):
+            raise UsageError(
+                "pawl needs threads, which uWSGI has disabled: start uWSGI with --enable-threads, "
+                "or set enable-threads = true in its configuration"
+            )
+        if hasattr(uwsgi, "worker_id") and uwsgi.worker_id() == 0:
+            # uWSGI's master forks without the GIL. If one of our threads had it at that moment, the
+            # worker would wait for it forever. So only check the URL and the options here.
+            Connection(url, options, credentials).close()
+        else:
+            self.connection()
 
     def connection(self) -> Connection:
         # A connection works neither in a forked child nor after gevent or eventlet patch threads.
