@@ -24,8 +24,8 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 from . import _native as native
 from ._connection import call_in_loop
 from ._errors import LockLost, UsageError
-from ._frameworks import require_middleware_for_dependency, scope_that_keeps
-from ._hold import Hold
+from ._frameworks import check_before_commit, require_middleware_for_dependency, scope_that_keeps
+from ._hold import Hold, logging_late_loss
 from ._request import RequestScope
 
 _Handle = TypeVar("_Handle", bound=Hold)
@@ -65,6 +65,11 @@ class Block:
 
     def begin(self) -> None:
         self._request_scope = scope_that_keeps(self.hold)
+        if self._request_scope:
+            check_before_commit(self.hold)
+        self.enclose_caller()
+
+    def enclose_caller(self) -> None:
         self.task = current_task()
         self.outer = innermost.get() and next(enclosing_blocks(), None)
         self.is_open = True
@@ -130,6 +135,14 @@ class Block:
         self.is_open, self.manager = False, None
         if hasattr(self, "hold"):
             self.hold._abandon()
+
+
+class TransactionBlock(Block):
+    """The rest of a transaction. It lends its hold as a `with` statement does."""
+
+    def end(self) -> None:
+        with logging_late_loss():
+            self.leave(None)
 
 
 class _Exit:

@@ -11,6 +11,7 @@ import sys
 from types import FrameType
 
 from . import _native as native
+from ._atomic import open_transaction
 from ._errors import UsageError, describe
 from ._hold import Hold
 from ._request import Middleware, RequestScope, current
@@ -52,6 +53,14 @@ def scope_that_keeps(hold: Hold) -> RequestScope | None:
     if set(hold.names) <= {name for outer in hold._reentered for name in outer.names}:
         return None  # the outer holds last long enough
     return _scope_of_atomic_request(hold.names)
+
+
+def check_before_commit(hold: Hold) -> None:
+    """Make Django's open transactions roll back if a hold is lost after its block has ended."""
+    if "django.db" in sys.modules and sys.modules["django.conf"].settings.configured:
+        connections = sys.modules["django.db"].connections.all()
+        for transaction in filter(None, map(open_transaction, connections)):
+            transaction.holds.append(hold)
 
 
 def _scope_of_atomic_request(names: tuple[str, ...]) -> RequestScope | None:

@@ -10,7 +10,7 @@ from typing import cast
 
 from . import _native as native
 from . import _request, _transaction
-from ._block import Block, BlockManager, enclosing_blocks
+from ._block import Block, BlockManager, TransactionBlock, enclosing_blocks
 from ._errors import LOSS_REASONS, UsageError, check, describe, loss
 from ._hold import Hold
 from ._names import to_text
@@ -175,5 +175,6 @@ def current_handle() -> Handle:
         UsageError: The caller is not inside one.
     """
     for block in enclosing_blocks():
-        return cast(Handle, block.hold)
+        if not isinstance(block, TransactionBlock):
+            return cast(Handle, block.hold)
     raise UsageError("current_handle() needs an enclosing `with` block or decorated function")

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import copy
 import ctypes
 import logging
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from ctypes import byref, c_size_t
 from typing import NamedTuple, TypeVar
 
@@ -341,7 +342,7 @@ class Hold:
             return copy.copy(self._losses[0])
         result = native.lock_check(self._pointer)
         is_lost = result in LOSS_REASONS and result != native.ENOTHELD
-        return loss(result, self.names) if is_lost else None
+        return self._loss(result) if is_lost else None
 
     def _raise_if_lost(self) -> None:
         if self._losses:
@@ -379,6 +380,27 @@ class Hold:
     def _observe(self, kind: EventKind, seconds: float, error: Error | None) -> None:
         if observer := self._settings.connector.observer:
             _call_logged("the observer", observer, Event(kind, self.names, seconds, error))
+
+
+def check_unreleased(holds: Iterable[Hold]) -> None:
+    """Raise LockLost if a hold that is still in use is lost. Does not contact the store."""
+    for hold in holds:
+        if not hold._released and (error := hold._find_loss()):
+            raise error
+
+
+@contextlib.contextmanager
+def logging_late_loss() -> Iterator[None]:
+    """For a release after the commit, when an exception would only make the caller repeat the work."""
+    try:
+        yield
+    except LockLost as error:
+        logger.error(
+            "%s. Its work has ended, and any commit stands: it may have overlapped with the work "
+            "of another holder",
+            error,
+            extra={"lock_names": error.names, "lock_event": "lost"},
+        )
 
 
 def _call_logged(what: str, callback: Callable[[_Argument], object], argument: _Argument) -> None:

@@ -22,3 +22,22 @@ def response_body(error: Error) -> bytes:
             else "The lock service is unavailable."
         )
     return json.dumps({"title": title, "status": error.http_status}).encode()
+
+
+class Body:
+    """Counts the bytes of a response, because one that is cut off must never look complete.
+
+    `is_chunked` means that the server marks the body's end, and does not just close the connection.
+    """
+
+    def __init__(
+        self, method: str, status: int, content_length: str | bytes | None, is_chunked: bool
+    ) -> None:
+        self.sent_bytes = 0
+        self._length = "0" if method == "HEAD" or status in (204, 304) else content_length
+        self._is_chunked = is_chunked
+
+    @property
+    def looks_incomplete(self) -> bool:
+        """Whether the client would notice if the connection closed now."""
+        return self._is_chunked if self._length is None else self.sent_bytes < int(self._length)

@@ -8,8 +8,9 @@ from collections.abc import Callable
 from typing import Any, TypeVar, cast
 
 from . import _native as native
-from . import _request
-from ._block import Block, BlockManager, current_task, enclosing_blocks, innermost
+from . import _owner, _request
+from ._atomic import Transaction
+from ._block import Block, BlockManager, TransactionBlock, current_task, enclosing_blocks, innermost
 from ._errors import InvalidLockName, LockBusy, UsageError, describe
 from ._handle import Handle
 from ._hold import Hold, Settings
@@ -31,14 +32,19 @@ class Lock(BlockManager[Handle]):
     """
 
     def __init__(self, names: tuple[Name | NameFunction, ...], settings: Settings) -> None:
-        if not 1 <= len(names) <= native.NAMES_MAX:
-            raise InvalidLockName(f"{len(names)} lock names: must be 1 to {native.NAMES_MAX}")
         self._are_texts = True
         for name in names:
             if not isinstance(name, str):
                 self._are_texts = False
                 if not isinstance(name, bytes) and not callable(name):
-                    raise TypeError(f"lock name {name!r}: must be a str, bytes or a function")
+                    raise TypeError(
+                        f"lock name {name!r}: must be a str, bytes or a function. For a list, "
+                        "write lock(*names)"
+                    )
+        if len(names) > 1:
+            names = tuple(dict.fromkeys(names))
+        if not 1 <= len(names) <= native.NAMES_MAX:
+            raise InvalidLockName(f"{len(names)} lock names: must be 1 to {native.NAMES_MAX}")
         self._names = names
         self._settings = settings
 
@@ -92,6 +98,10 @@ class Lock(BlockManager[Handle]):
         A str name is a template for the call's arguments, such as "order:{order.id}". The function
         gets its handle from pawl.current_handle(). Under pawl's middleware, a web endpoint holds
         the lock until its request has ended.
+
+        Equal values give the same name, and a collection gives one name for each element. A call
+        raises InvalidLockName for an empty value, and UsageError for one without a stable text,
+        such as a model or a dict.
 
         Raises:
             UsageError: A template names an unknown parameter, or the function is a generator.
@@ -158,6 +168,21 @@ class Lock(BlockManager[Handle]):
             raise
         return handle
 
+    def _acquire_until_end_of(self, transaction: Transaction) -> Handle:
+        block = TransactionBlock(None)
+        try:
+            with _owner.owner(scope_owner() or transaction.owner):
+                handle = self._acquire_for(block)
+            transaction.holds.append(handle)
+            transaction.at_end.callback(block.end)
+            # A loop that repeats a name must not make each later acquire check more blocks.
+            if not _is_lent_by_transaction(handle):
+                block.enclose_caller()
+            return handle
+        except BaseException:
+            block.abandon()
+            raise
+
     def _new_handle(self, block: Block | None, is_async: bool = False) -> Handle:
         names: Any = self._names if self._are_texts else tuple(map(_literal_name, self._names))
         handle = Handle(self._settings, names, block is not None and not is_async)
@@ -192,6 +217,15 @@ def _literal_name(name: Name | NameFunction) -> str:
 
 def _blocks_with_names(handle: Handle) -> list[Block]:
     return [block for block in enclosing_blocks() if block.hold._shares_a_name_with(handle)]
+
+
+def _is_lent_by_transaction(handle: Handle) -> bool:
+    return any(
+        isinstance(block, TransactionBlock)
+        and block.hold in handle._reentered
+        and set(handle.names) <= set(block.hold.names)
+        for block in enclosing_blocks()
+    )
 
 
 def _borrowed_owner(lenders: list[Hold], handle: Handle, is_block: bool) -> Owner | None:

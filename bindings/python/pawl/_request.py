@@ -12,8 +12,7 @@ import threading
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
-from ._errors import LockLost
-from ._hold import Hold
+from ._hold import Hold, check_unreleased, logging_late_loss
 
 # Gets a decorated function and the positional arguments of its call. None means unknown.
 EndpointTest = Callable[[Callable[..., Any], Sequence[object]], "bool | None"]
@@ -41,6 +40,10 @@ class RequestScope:
     def keeps_locks(self) -> bool:
         return bool(self._kept)
 
+    @property
+    def uses_locks(self) -> bool:
+        return any(not hold._released for hold in self._acquired)
+
     def add(self, hold: Hold) -> None:
         """Let check() cover a hold until its release."""
         with self._mutex:
@@ -48,9 +51,7 @@ class RequestScope:
 
     def check(self) -> None:
         """Raise LockLost if the request still uses a lock that it has lost."""
-        for hold in self._acquired:
-            if not hold._released and (error := hold._find_loss()):
-                raise error
+        check_unreleased(self._acquired)
 
     def keep(self, hold: Hold) -> bool:
         """Take over the hold of a block that ends. Return False if the block must release it."""
@@ -79,27 +80,19 @@ class RequestScope:
             self._kept.update(dict.fromkeys(lenders, hold))
         return lenders
 
-    def close(self) -> LockLost | None:
-        """Release the kept locks. Return the error if one of them was lost."""
-        lost = None
+    def close(self) -> None:
+        """Release the kept locks. A loss is logged, not raised."""
         with contextlib.ExitStack() as cleanup:
             for hold in self._take_kept(cleanup):
-                try:
+                with logging_late_loss():
                     hold.release()
-                except LockLost as error:
-                    lost = error
-        return lost
 
-    async def close_async(self) -> LockLost | None:
+    async def close_async(self) -> None:
         """Like close(), without blocking the event loop."""
-        lost = None
         with contextlib.ExitStack() as cleanup:
             for hold in self._take_kept(cleanup):
-                try:
+                with logging_late_loss():
                     await hold.release_async()
-                except LockLost as error:
-                    lost = error
-        return lost
 
     def _take_kept(self, cleanup: contextlib.ExitStack) -> list[Hold]:
         """`cleanup` releases the rest in the background if a signal or a cancellation arrives."""

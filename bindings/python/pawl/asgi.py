@@ -6,7 +6,8 @@ from typing import Any
 
 from . import _request
 from ._errors import Error, LockLost
-from ._http import CONTENT_TYPE, HANDLED, response_body
+from ._hold import logging_late_loss
+from ._http import CONTENT_TYPE, HANDLED, Body, response_body
 
 __all__ = ["ErrorMiddleware"]
 
@@ -15,9 +16,9 @@ class ErrorMiddleware:
     """Keeps a decorated endpoint's lock until the request ends, and responds to lock errors.
 
     Install it with `app.add_middleware(pawl.asgi.ErrorMiddleware)`, after any middleware that
-    commits. The status is the exception's http_status. A request that has lost a lock cannot send
-    a successful response. If the response has already started, the exception propagates to the
-    server, which aborts it.
+    commits. The status is the exception's http_status. A loss that is known before the response
+    gives 503, and one during the response aborts it. Once the response looks complete to the
+    client, a loss is only logged and counted.
     """
 
     def __init__(self, app: Callable[..., Awaitable[None]]) -> None:
@@ -27,18 +28,25 @@ class ErrorMiddleware:
         if scope["type"] != "http":
             return await self.app(scope, receive, send)
         request = _request.RequestScope(lambda function, _: _is_endpoint(scope, function))
-        response = _Response(request, send)
+        response = _Response(scope, request, send)
         try:
             try:
                 with _request.entered(request):
                     await self.app(scope, receive, response.send)
+                if response.loss:  # the application has caught it, but has not responded
+                    raise response.loss
             finally:
-                await request.close_async()  # a loss is logged
+                await request.close_async()
         except Exception as raised:
             error = response.loss or raised  # Starlette can replace an exception of send()
-            if response.status or not isinstance(error, HANDLED):
+            if response.has_ended:
+                # The server would close the connection, which may carry the next request by now.
+                with logging_late_loss():
+                    raise
+            elif response.has_started or not isinstance(error, HANDLED):
                 raise
-            await response.send_error(error)
+            else:
+                await response.send_error(error)
 
 
 def _is_endpoint(scope: Any, function: Callable[..., Any]) -> bool | None:
@@ -54,24 +62,58 @@ class _Response:
     """Checks the request's locks before each part of a successful response.
 
     Nothing cancels a synchronous dependency, and its block ends only after the response.
+
+    Under a lock, the headers wait for the first part of the body. A server may buffer them, and an
+    abort would then close the connection before the first byte, which makes clients resend.
     """
 
-    status = 0  # until the response has started
-    loss: LockLost | None = None
+    has_started = False
+    has_ended = False
+    loss: LockLost | None = None  # has interrupted this response
+    _body: Body | None = None  # only of a successful response
+    _start: Any = None  # the message with the headers, until it is sent
 
-    def __init__(self, request: _request.RequestScope, send: Any) -> None:
-        self._request, self._send = request, send
+    def __init__(self, scope: Any, request: _request.RequestScope, send: Any) -> None:
+        self._scope, self._request, self._send = scope, request, send
 
     async def send(self, message: Any) -> None:
-        status = message.get("status", self.status)
-        if status < 400:
+        if message["type"] == "http.response.start" and not self.has_started:
+            self._begin(message)
+            self._check()
+            if not self._request.uses_locks:
+                await self._send_start()
+            return
+        self._check()
+        await self._send_start()
+        await self._send(message)
+        if self._body:
+            self._body.sent_bytes += len(message.get("body", b""))
+        self.has_ended = self.has_started and not message.get("more_body")
+
+    def _begin(self, message: Any) -> None:
+        headers = list(message.get("headers", ()))  # it may be an iterator
+        self._start = {**message, "headers": headers}
+        if message["status"] >= 400:
+            self._body = self.loss = None
+            return
+        length = next((value for name, value in headers if name.lower() == b"content-length"), None)
+        is_chunked = self._scope.get("http_version") != "1.0"
+        self._body = Body(self._scope["method"], message["status"], length, is_chunked)
+
+    def _check(self) -> None:
+        if self.loss:
+            raise self.loss
+        if self._body and (not self.has_started or self._body.looks_incomplete):
             try:
                 self._request.check()
             except LockLost as error:
                 self.loss = error
                 raise
-        self.status = status
-        await self._send(message)
+
+    async def _send_start(self) -> None:
+        if start := self._start:
+            self._start, self.has_started = None, True
+            await self._send(start)
 
     async def send_error(self, error: Error) -> None:
         await self._send(

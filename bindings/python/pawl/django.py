@@ -1,4 +1,4 @@
-"""Middleware for Django."""
+"""Middleware for Django, and locks that last as long as a transaction."""
 
 # Django has type stubs only in some environments.
 # mypy: no-warn-unused-ignores
@@ -9,22 +9,57 @@ from collections.abc import AsyncIterator, Iterator
 from typing import Any
 
 from asgiref.sync import iscoroutinefunction, sync_to_async  # type: ignore
+from django.db.transaction import get_connection  # type: ignore
 from django.http import HttpResponse  # type: ignore
 from django.utils.deprecation import MiddlewareMixin  # type: ignore
 
 from . import _request
-from ._errors import Error, LockLost
-from ._http import CONTENT_TYPE, HANDLED, response_body
+from ._atomic import open_transaction
+from ._errors import UsageError
+from ._handle import Handle
+from ._http import CONTENT_TYPE, HANDLED, Body, response_body
+from ._lock import Lock
 from ._request import RequestScope
 
-__all__ = ["ErrorMiddleware"]
+__all__ = ["ErrorMiddleware", "acquire_for_transaction"]
+
+
+def acquire_for_transaction(lock: Lock, *, using: str | None = None) -> Handle:
+    """Acquire a lock, and hold it until the outermost transaction.atomic() commits or rolls back.
+
+    It needs neither a request nor the middleware. Later acquires in the same transaction re-enter,
+    and other threads wait. If the lock is known to be lost at the commit, atomic() rolls back and
+    raises LockLost. A loss that only the release finds is logged and counted, but not raised.
+
+    Args:
+        lock: From Client.lock(), with one name or several.
+        using: The alias of the database. Default: "default".
+
+    Returns:
+        The handle, for its token and check(). pawl releases it before the on_commit() callbacks.
+
+    Raises:
+        UsageError: That database has no open transaction on this thread.
+        Error: As for Lock.acquire().
+    """
+    if not hasattr(lock, "acquire"):
+        raise TypeError(f"lock={lock!r}: must be the result of Client.lock()")
+    connection = get_connection(using)
+    transaction = open_transaction(connection)
+    if not transaction:
+        raise UsageError(
+            f"{lock!r}: the database {connection.alias!r} has no open transaction. "
+            "Call acquire_for_transaction() inside transaction.atomic()"
+        )
+    return lock._acquire_until_end_of(transaction)
 
 
 class ErrorMiddleware(MiddlewareMixin, _request.Middleware):  # type: ignore
     """Keeps a decorated view's lock until the request ends, and responds to lock errors.
 
     Add "pawl.django.ErrorMiddleware" to MIDDLEWARE, above any middleware that commits. It supports
-    synchronous and async views. The status is the exception's http_status.
+    synchronous and async views. The status is the exception's http_status. A loss that is found
+    after the commit is logged and counted, and does not replace the response.
     """
 
     def __call__(self, request: Any) -> Any:
@@ -39,7 +74,8 @@ class ErrorMiddleware(MiddlewareMixin, _request.Middleware):  # type: ignore
             raise
         if response.streaming:
             return _close_after_stream(scope, request, response)
-        return _unless_lost(response, scope.close())
+        scope.close()
+        return response
 
     async def _call_async(self, request: Any) -> Any:
         scope = _new_scope(request)
@@ -53,10 +89,15 @@ class ErrorMiddleware(MiddlewareMixin, _request.Middleware):  # type: ignore
             raise
         if response.streaming:
             return _close_after_stream(scope, request, response)
-        return _unless_lost(response, await scope.close_async())
+        await scope.close_async()
+        return response
 
     def process_exception(self, request: object, exception: Exception) -> HttpResponse | None:
-        return _error_response(exception) if isinstance(exception, HANDLED) else None
+        if not isinstance(exception, HANDLED):
+            return None
+        return HttpResponse(
+            response_body(exception), status=exception.http_status, content_type=CONTENT_TYPE
+        )
 
 
 def _new_scope(request: object) -> RequestScope:
@@ -69,34 +110,50 @@ def _new_scope(request: object) -> RequestScope:
     )
 
 
-def _error_response(error: Error) -> HttpResponse:
-    return HttpResponse(response_body(error), status=error.http_status, content_type=CONTENT_TYPE)
-
-
-def _unless_lost(response: Any, lost: LockLost | None) -> Any:
-    return _error_response(lost) if lost and response.status_code < 400 else response
+def _is_chunked(request: Any) -> bool:
+    """WSGI does not tell. uWSGI and runserver end a body by closing the connection."""
+    if hasattr(request, "scope"):  # ASGI
+        return bool(request.scope.get("http_version") != "1.0")
+    return "gunicorn.socket" in request.META and request.META["SERVER_PROTOCOL"] != "HTTP/1.0"
 
 
 def _close_after_stream(scope: RequestScope, request: Any, response: Any) -> Any:
     """The server iterates the response after the middleware has returned, and then closes it."""
+    body = Body(
+        request.method, response.status_code, response.get("Content-Length"), _is_chunked(request)
+    )
 
-    def chunks(content: Iterator[bytes]) -> Iterator[bytes]:
-        while True:
-            with _request.entered(scope):
-                chunk = next(content, None)
+    def checked(chunk: bytes) -> bytes:
+        # If the connection closed before the first byte, the client would resend the request.
+        if body.sent_bytes and body.looks_incomplete:
             scope.check()
-            if chunk is None:
-                return
-            yield chunk
+        body.sent_bytes += len(chunk)
+        return chunk
+
+    # Under ASGI, Django does not close a response whose stream has failed.
+    def chunks(content: Iterator[bytes]) -> Iterator[bytes]:
+        try:
+            while True:
+                with _request.entered(scope):
+                    chunk = next(content, None)
+                if chunk is None:
+                    return
+                yield checked(chunk)
+        except Exception:
+            scope.close()
+            raise
 
     async def chunks_async(content: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-        while True:
-            with _request.entered(scope):
-                chunk = await anext(content, None)
-            scope.check()
-            if chunk is None:
-                return
-            yield chunk
+        try:
+            while True:
+                with _request.entered(scope):
+                    chunk = await anext(content, None)
+                if chunk is None:
+                    return
+                yield checked(chunk)
+        except Exception:
+            await scope.close_async()
+            raise
 
     if not scope.keeps_locks:  # a wrapped FileResponse could not use sendfile
         scope.close()

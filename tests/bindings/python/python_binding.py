@@ -1,6 +1,7 @@
 """Imports the package from the source tree, and runs programs that use it."""
 
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -51,6 +52,11 @@ def run_python(*arguments, **options):
 def with_client(url, code):
     """The arguments that run `code`, in which `client` is connected to `url`."""
     return "-c", f"import os, signal, sys, pawl\nclient = pawl.Client({url!r})\n{code}"
+
+
+def examples(document):
+    """The blocks of Python code in a Markdown file."""
+    return re.findall(r"```python\n(.*?)```", Path(SOURCE, document).read_text("utf-8"), re.S)
 
 
 def is_free(client, *names):

@@ -253,6 +253,19 @@ def test_fastapi_keeps_only_the_endpoints_lock_and_aborts_a_stream_that_loses_it
         get_statuses(app, ["/"])
 
 
+def test_asgi_loss_after_the_response_does_not_reach_the_server(client, redis, caplog):
+    from pawl.asgi import ErrorMiddleware
+
+    async def app(scope, receive, send):
+        async with client.lock("k", lease=180):
+            await send({"type": "http.response.start", "status": 204})
+            await send({"type": "http.response.body"})
+            redis("FLUSHALL")
+
+    assert get_statuses(ErrorMiddleware(app), ["/"]) == [204]
+    assert "any commit stands" in caplog.text and client.stats().lost_taken == 1
+
+
 def test_fastapi_responds_with_400_to_an_invalid_value_in_a_name(client, app):
     @app.get("/")
     @client.lock("{name}")
@@ -265,6 +278,11 @@ def test_fastapi_responds_with_400_to_an_invalid_value_in_a_name(client, app):
 
 def test_django_views(redis):
     run_python(PROGRAMS / "django_site.py", redis.url)
+
+
+@SLOW
+def test_django_holds_a_lock_until_any_transaction_ends(redis, tmp_path):
+    run_python(PROGRAMS / "django_transaction.py", redis.url, cwd=tmp_path)
 
 
 def test_django_holds_a_lock_until_atomic_requests_commits(redis, tmp_path):

@@ -9,8 +9,9 @@ import sys
 from pathlib import Path
 
 import pytest
-from python_binding import pawl, run_python
+from python_binding import PROGRAMS, examples, pawl, run_python
 
+import stores
 from cases import SOURCE
 
 
@@ -64,11 +65,20 @@ def test_declarations_match_the_headers():
     "name", ["README.md", "README.zh-CN.md", "bindings/python/README.md", "docs/bindings/python.md"]
 )
 def test_documented_examples_run(redis, tmp_path, name):
-    code = "".join(re.findall(r"```python\n(.*?)```", Path(SOURCE, name).read_text("utf-8"), re.S))
+    code = "".join(examples(name))
     for test in re.findall(r"^def (test_\w+)", code, re.M):
         code += f"{test}()\n"
     assert "locks.lock(" in code
     run_python("-c", code.replace("redis://localhost", redis.url), cwd=tmp_path)
+
+
+@pytest.mark.slow
+def test_examples_of_the_guide_sell_exactly_the_stock(redis, tmp_path):
+    code = "".join(examples("docs/bindings/python.md"))
+    code = code.replace('"redis://localhost"', f"{redis.url!r}, wait=120")
+    (tmp_path / "guide.py").write_text(code.replace('"shop.db"', '"shop.db", timeout=120'))
+    with stores.create("postgresql") as database:
+        run_python("-m", "guide_buyers", database.url, cwd=tmp_path)
 
 
 @pytest.mark.slow

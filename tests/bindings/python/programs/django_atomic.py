@@ -82,7 +82,7 @@ def download(request):
             locks.force_release("stock")
         yield b"second"
 
-    return StreamingHttpResponse(chunks(), headers={"ETag": '"1"'})
+    return StreamingHttpResponse(chunks(), headers={"ETag": '"1"', "Content-Length": "11"})
 
 
 @locks.lock("order:{request.GET[id]}")
@@ -102,6 +102,12 @@ def slow(request):
     return sell(request)
 
 
+def lose_after_block(request):
+    response = sell_in_block(request)
+    locks.force_release("stock")
+    return response
+
+
 VIEWS = {
     "function": locks.lock("stock")(sell),
     "class": Sell.as_view(),
@@ -116,6 +122,7 @@ urlpatterns = [
         "order": order,
         "computed": computed,
         "slow": slow,
+        "lose-after-block": lose_after_block,
     }.items()
 ]
 
@@ -148,6 +155,8 @@ for send in (get, get_async):
         assert held_after_commit == [True, True], (view, held_after_commit)
         assert run("SELECT quantity FROM stock") == (3,), view
         assert others.inspect("stock") is None, view
+    assert send("/lose-after-block") == 503
+    assert run("SELECT quantity FROM stock") == (3,)
 
 held_after_commit.clear()
 assert b"".join(Client().get("/download").streaming_content) == b"firstsecond"
