@@ -152,7 +152,8 @@ install_ruff()
 {
     version=$(sed -n 's/^required-version = "==\(.*\)"$/\1/p' "$top/ruff.toml")
     prefix=${XDG_CACHE_HOME:-$HOME/.cache}/pawl/ruff-$version
-    export PATH="$prefix/bin:$PATH"
+    # The prefix also has a python3, which must not hide Debian's.
+    export PATH="/usr/bin:$prefix/bin:$PATH"
     [ "$(ruff --version 2>/dev/null)" != "ruff $version" ] || return 0
     command -v micromamba >/dev/null || return 0
     say "installing ruff $version in $prefix"
