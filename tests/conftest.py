@@ -20,6 +20,8 @@ from stores.redis import RedisServer
 os.environ.update(PAWL_SOURCE=SOURCE, PAWL_BUILD=BUILD)
 # On a busy disk, the four syncs of an acquire and its first renewal outlast a short lease.
 os.environ["ETCD_UNSAFE_NO_FSYNC"] = "true"
+# It only ends a hung test. Many slow tests run a compiler, which takes minutes on a busy machine.
+SLOW_TIMEOUT_S = 900
 
 
 @pytest.fixture(params=stores.names())
@@ -103,6 +105,9 @@ def pytest_collection_modifyitems(items):
         if any(fnmatch.fnmatchcase(item.nodeid, pattern) for pattern in patterns):
             item.add_marker("slow")
     items.sort(key=runs_for_minutes, reverse=True)
+    for item in items:
+        if item.get_closest_marker("slow") and not runs_for_minutes(item):
+            item.add_marker(pytest.mark.timeout(SLOW_TIMEOUT_S), append=False)
 
 
 def runs_for_minutes(item):

@@ -33,5 +33,5 @@ foreach name : ['memory', 'calls', 'replies']
     suite: ['failures', 'slow'],
     protocol: 'exitcode',
     env: test_env,
-    timeout: 300)
+    timeout: 1200) # a sweep has thousands of points, and detects a hang at each of them itself
 endforeach
