@@ -293,9 +293,9 @@ struct pawl_client_options {
 
     /* DNS, TCP, TLS and authentication together. 100 to 60000, default 2000. */
     int64_t connect_timeout_ms;
-    /* A connection that does not reply in this time is replaced, and no delay before a retry is
-     * longer. 50 to 60000, default 1000. Keep it below a third of the shortest lease, so that a
-     * renewal can be retried. */
+    /* A connection that does not reply in this time is replaced. It also limits the delay before a
+     * reconnect or a renewal is retried. 50 to 60000, default 1000. Keep it below a third of the
+     * shortest lease, so that there is time for that retry. */
     int64_t command_timeout_ms;
     /* How long a release waits for confirmation. Up to 60000, or PAWL_NO_WAIT. Default 1000. */
     int64_t release_timeout_ms;

@@ -1,4 +1,7 @@
-/* Tables of cases for the rules on the votes of Redis Sentinel. */
+/* Tables of cases for the rules on the votes of Redis Sentinel.
+ *
+ * The times follow from three constants: a vote is valid for 2 s, a sentinel sends INFO every 10 s,
+ * and the age of its connection may be wrong by 2 s. */
 #include "unit/unit.h"
 
 #include <pawl.h>

@@ -2,10 +2,13 @@
  * has been in use. These functions do no I/O and read no clock. sentinel.c polls the sentinels and
  * acts on the results. tests/unit/test_sentinel_rules.c has the tables of cases.
  *
+ * The epoch is Sentinel's configuration epoch, which each failover raises. A recovery is the time
+ * in which a new primary grants no locks: see docs/protocol.md.
+ *
  * 1. Majority. An old primary can stay writable long after a failover, and a sentinel can be stale.
- *    So the client trusts a primary only for a short time after a majority has named it. Any two
- *    majorities share a sentinel, so all clients leave the old primary within that time after the
- *    first one has used the new primary.
+ *    So the client trusts a primary only for PAWLI_VOTE_VALID_NS after a majority has named it. Any
+ *    two majorities share a sentinel, so all clients leave the old primary within that time after
+ *    the first one has used the new primary.
  * 2. Process. The client connects to the address that a majority names. But an address can pass to
  *    a new process without a failover, while the old process keeps serving its connections. So the
  *    client trusts only the process whose run id a majority names.
