@@ -258,7 +258,7 @@ typedef void (*pawl_credentials_cb)(void *arg, struct pawl_credentials *credenti
 int pawl_credentials_set(struct pawl_credentials *credentials, const char *username,
                          const char *password, int64_t valid_ms);
 
-/* Client flag: accept any TLS certificate. Every connection logs a warning. */
+/* Client flag: accept any TLS certificate. The client logs a warning. */
 #define PAWL_TLS_INSECURE 1u
 #define PAWL_CLIENT_FLAGS_ALL PAWL_TLS_INSECURE
 
@@ -280,7 +280,8 @@ struct pawl_client_options {
     pawl_credentials_cb credentials; /* Instead of those three. Not with ZooKeeper. */
     void *credentials_arg;
 
-    /* TLS settings, used only with a TLS URL. The PEM files are read again at each connect. */
+    /* TLS settings. Each requires verified TLS: a server address that does not allow TLS is refused
+     * with PAWL_EURL. The PEM files are read again at each connect. */
     const char *ca_file;     /* Default: the system's trust store. */
     const char *cert_file;   /* Client certificate. Needs key_file. */
     const char *key_file;    /* Private key of the client certificate. */

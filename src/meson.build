@@ -58,6 +58,7 @@ sources = files(
 
   'net/dialer.c',
   'net/guard.c',
+  'net/hosts.c',
   'net/loop.c',
   'net/resolver.c',
   'net/stream.c',
@@ -194,7 +195,8 @@ if libpq_dep.found()
   sources += custom_target('postgresql_sql.c',
     command: [python, files('../tools/embed_text.py'), '@OUTPUT@', 'pawli_pg_', '@INPUT@'],
     input: [postgresql_schema, 'backend/postgresql/sql/connect.sql',
-      'backend/postgresql/sql/diagnose.sql'],
+      'backend/postgresql/sql/diagnose.sql', 'backend/postgresql/sql/processes.sql',
+      'backend/postgresql/sql/timeline.sql'],
     output: 'postgresql_sql.c')
   sources += files(
     'backend/postgresql/admin.c',
@@ -203,6 +205,7 @@ if libpq_dep.found()
     'backend/postgresql/connection.c',
     'backend/postgresql/errors.c',
     'backend/postgresql/protocol.c',
+    'backend/postgresql/stalled.c',
   )
   libpawl_deps += libpq_dep
   install_data(postgresql_schema, rename: 'postgresql.sql')

@@ -3,6 +3,7 @@
 import contextlib
 import fnmatch
 import os
+import re
 import subprocess
 import sys
 import warnings
@@ -13,7 +14,7 @@ import pytest
 import native
 import stores
 from actor import Actor
-from cases import BUILD, SOURCE
+from cases import BUILD, SOURCE, await_true
 from pawl_cli import Job
 from stores.redis import RedisServer
 
@@ -38,10 +39,25 @@ def redis():
 
 
 @pytest.fixture
-def actor():
+def actor(request):
     """A function that starts an Actor for the rest of the test."""
+    log = request.getfixturevalue("log_file") if "await_log" in request.fixturenames else None
     with contextlib.ExitStack() as stack:
-        yield lambda url, *options: stack.enter_context(Actor(url, *options))
+        yield lambda url, *options: stack.enter_context(Actor(url, *options, log=log))
+
+
+@pytest.fixture
+def log_file(tmp_path):
+    with (path := tmp_path / "actors.log").open("a") as file:
+        yield file
+    print(path.read_text())
+
+
+@pytest.fixture
+def await_log(log_file):
+    """A function that waits for a pattern in the log of the test's actors, and returns that log."""
+    path = Path(log_file.name)
+    return lambda pattern: await_true(lambda: re.search(pattern, path.read_text()), pattern).string
 
 
 @pytest.fixture

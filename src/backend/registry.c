@@ -48,10 +48,41 @@ static bool has_scheme(const char *text, const char *name)
            strncmp(text + strlen(name), "://", 3) == 0;
 }
 
-static int fail_unknown_scheme(void)
+/* Returns the scheme with the longest name that @text begins with, or NULL. */
+static const struct pawli_scheme *find_similar_scheme(const char *text)
 {
+    const struct pawli_scheme *found = NULL;
+
+    for (size_t i = 0; i < N_STORES; i++)
+        for (const struct pawli_scheme *scheme = stores[i].schemes; scheme->name != NULL; scheme++)
+            if (strncasecmp(text, scheme->name, strlen(scheme->name)) == 0 &&
+                (found == NULL || strlen(scheme->name) > strlen(found->name)))
+                found = scheme;
+    return found != NULL && found->same_as != NULL ? found->same_as : found;
+}
+
+/* Also true for "etcd:/host", "file:locks" and a path, which no connection string begins with. */
+static bool is_meant_as_url(const char *text)
+{
+    const char *rest = text + strspn(text, PAWLI_UNRESERVED "+" PAWLI_SPACES);
+    bool is_name = strncasecmp(text, "file:", 5) == 0 || strncasecmp(text, "jdbc:", 5) == 0;
+
+    if (rest[0] != ':')
+        return rest[0] == '/' && (strchr("/.", text[0]) != NULL || rest[1] == '/');
+    return rest[1] == '/' || rest[1] == '\\' || (is_name && strspn(rest + 1, PAWLI_DIGITS) == 0);
+}
+
+static int fail_unknown_scheme(const char *text)
+{
+    const struct pawli_scheme *similar =
+        find_similar_scheme(strncasecmp(text, "jdbc:", 5) == 0 ? text + 5 : text);
     char names[200] = "";
 
+    if (similar != NULL)
+        return pawli_url_error("unknown scheme; use %s (docs/urls.md lists more)", similar->form);
+    if (text[0] == '/' || text[0] == '.' || text[1] == ':')
+        return pawli_url_error(
+            "a path needs a scheme: file:///path for a folder, or redis+unix:///path for a socket");
     for (size_t i = 0; i < N_STORES; i++)
         for (const struct pawli_scheme *scheme = stores[i].schemes; scheme->name != NULL; scheme++)
             if (scheme->same_as == NULL)
@@ -61,7 +92,7 @@ static int fail_unknown_scheme(void)
 
 int pawli_url_parse(struct pawli_url *url, const char *text)
 {
-    bool is_url = strncmp(text + strspn(text, PAWLI_UNRESERVED "+" PAWLI_SPACES), "://", 3) == 0;
+    bool is_url = is_meant_as_url(text);
 
     for (size_t i = 0; i < N_STORES; i++) {
         const struct pawli_dialect *dialect = stores[i].schemes->dialect;
@@ -74,7 +105,7 @@ int pawli_url_parse(struct pawli_url *url, const char *text)
                 return pawli_url_parse_with_scheme(url, scheme, text);
     }
     *url = (struct pawli_url){ 0 };
-    return fail_unknown_scheme();
+    return fail_unknown_scheme(text);
 }
 
 const struct pawli_backend *pawli_backend_for(const struct pawli_url *url)

@@ -30,6 +30,7 @@ struct pawli_dialect {
     const struct pawli_alias *aliases; /* ends with an entry without a name */
     const char *ignored;       /* parameters that only tune those libraries, separated by spaces */
     bool password_is_optional; /* a user name is valid without a password */
+    bool negotiates_tls;       /* on the same port, so there is no TLS scheme */
 
     /* Replaces the general URL grammar. @rest is the text after "://". */
     int (*parse_url)(struct pawli_url *url, char *rest);
@@ -80,6 +81,8 @@ void pawli_url_parse_login(struct pawli_url *url, char *login);
 int pawli_url_add_endpoint(struct pawli_url *url, char *host, uint16_t default_port);
 /* Applies the dialect's aliases and ignored names. @value is NULL if the '=' is missing. */
 int pawli_url_add_param(struct pawli_url *url, const char *name, const char *value);
+/* Adds the parameter from an environment variable, unless it is there. May return PAWL_ENOMEM. */
+int pawli_url_add_variable(struct pawli_url *url, const char *name, const char *variable);
 /* Returns the parameter without taking it, or NULL. If it is repeated, the last one applies. */
 struct pawli_url_param *pawli_url_find_param(struct pawli_url *url, const char *name);
 

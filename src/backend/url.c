@@ -65,6 +65,28 @@ int pawli_url_add_param(struct pawli_url *url, const char *name, const char *val
     return 0;
 }
 
+int pawli_url_add_variable(struct pawli_url *url, const char *name, const char *variable)
+{
+    struct pawli_url_param *param = pawli_url_find_param(url, name);
+    char *value;
+    int rc = 0;
+
+    if (param != NULL)
+        return 0;
+    if (pawli_getenv(variable, &value) < 0)
+        return pawli_status(PAWL_ENOMEM);
+    if (value != NULL && value[0] != '\0')
+        rc = pawli_url_add_param(url, name, value);
+    param = pawli_url_find_param(url, name);
+    if (param == NULL) {
+        free(value);
+        return rc;
+    }
+    param->given_name = variable;
+    param->copy = value;
+    return 0;
+}
+
 const char *pawli_url_take(struct pawli_url *url, const char *name)
 {
     const struct pawli_url_param *param = pawli_url_find_param(url, name);
@@ -320,6 +342,14 @@ static int parse_url(struct pawli_url *url, const struct pawli_scheme *scheme, c
     return rc < 0 ? rc : parse_query(url, query);
 }
 
+static bool supports_tls(const struct pawli_url *url)
+{
+    for (size_t i = 0; i < url->n_endpoints; i++)
+        if (pawli_endpoint_is_unix(&url->endpoints[i]))
+            return false;
+    return url->scheme->tls_name != NULL || dialect_of(url)->negotiates_tls;
+}
+
 /* Applies the parameters that are part of every address. */
 static int complete_address(struct pawli_url *url)
 {
@@ -337,8 +367,9 @@ static int complete_address(struct pawli_url *url)
         return PAWL_EURL;
     if (tls_scheme && !url->tls)
         return pawli_url_error("the scheme requires TLS, but a parameter disables it");
-    if (url->tls && (url->scheme->tls_name == NULL || pawli_endpoint_is_unix(&url->endpoints[0])))
+    if (url->tls && !supports_tls(url))
         return pawli_url_error("TLS is not supported for this kind of address");
+    url->requires_tls = url->tls;
     return dialect_of(url)->complete != NULL ? dialect_of(url)->complete(url) : 0;
 }
 
@@ -388,6 +419,8 @@ int pawli_url_parse_connection_string(struct pawli_url *url, const struct pawli_
 
 void pawli_url_destroy(struct pawli_url *url)
 {
+    while (url->n_params > 0)
+        free(url->params[--url->n_params].copy);
     if (url->storage != NULL)
         explicit_bzero(url->storage, 2 * (url->text_len + 1));
     free(url->storage);
@@ -462,17 +495,25 @@ static int apply_credentials(struct pawli_url *url, struct pawl_client_options *
                       "password alone, or 'user:@' for an empty one");
 }
 
+/* The TLS policy of all stores: a certificate setting requires TLS, and is never ignored. */
 static int apply_tls(struct pawli_url *url, struct pawl_client_options *opts)
 {
-    bool needs_tls = take_default(url, "ca_file", &opts->ca_file);
+    bool has_option = opts->ca_file != NULL || opts->cert_file != NULL || opts->key_file != NULL ||
+                      opts->server_name != NULL;
     bool insecure = false;
 
-    needs_tls |= take_default(url, "cert_file", &opts->cert_file);
-    needs_tls |= take_default(url, "key_file", &opts->key_file);
-    needs_tls |= take_default(url, "server_name", &opts->server_name);
-    if (needs_tls && !url->tls && url->scheme->tls_name == NULL)
-        return pawli_url_error("%s:// has no certificate parameters", url->scheme->name);
-    if (needs_tls && !url->tls)
+    url->requires_tls |= has_option && url->n_endpoints > 0 && !url->discovery_tls;
+    url->requires_tls |= take_default(url, "ca_file", &opts->ca_file);
+    url->requires_tls |= take_default(url, "cert_file", &opts->cert_file);
+    url->requires_tls |= take_default(url, "key_file", &opts->key_file);
+    url->requires_tls |= take_default(url, "server_name", &opts->server_name);
+    if (url->requires_tls && !supports_tls(url))
+        return pawli_url_error(
+            "TLS is not supported for this kind of address, so it has no certificate parameters");
+    if (url->requires_tls && !url->tls && dialect_of(url)->negotiates_tls)
+        return pawli_url_error(
+            "tls=true and certificate parameters need TLS, but another setting disables it");
+    if (url->requires_tls && !url->tls)
         return pawli_url_error("certificate parameters need the TLS scheme, %s://",
                                url->scheme->tls_name);
     if (pawli_url_take_bool(url, "insecure", &insecure) < 0)

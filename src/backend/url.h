@@ -14,8 +14,9 @@
 
 #include "core/result.h"
 #include "net/endpoint.h"
+#include "net/hosts.h"
 
-#define PAWLI_URL_ENDPOINTS_MAX 16
+#define PAWLI_URL_ENDPOINTS_MAX PAWLI_HOSTS_MAX
 #define PAWLI_URL_PARAMS_MAX 48
 
 struct pawli_url_param {
@@ -24,12 +25,17 @@ struct pawli_url_param {
     const char *value; /* NULL: an empty alias, which counts as absent */
     int unit_ms;       /* of a duration without a suffix; 0: the suffix is required */
     bool taken;
+    char *copy; /* owns a value from the environment */
 };
 
 /* Strings are percent-decoded and valid until pawli_url_destroy(). */
 struct pawli_url {
     const struct pawli_scheme *scheme; /* the same one for all spellings, and with TLS */
-    bool tls;
+    bool tls;                          /* is used, or at least tried if the store negotiates it */
+    /* The scheme or one of pawl's own settings asks for TLS. Then clear text is never used, and the
+     * server's certificate and name are verified unless PAWL_TLS_INSECURE is set. */
+    bool requires_tls;
+    bool discovery_tls;   /* TLS is turned on for the servers that name the primary */
     const char *username; /* NULL if absent */
     const char *password; /* NULL if absent */
     struct pawli_endpoint endpoints[PAWLI_URL_ENDPOINTS_MAX];

@@ -212,6 +212,9 @@ static int open_store(struct pawl_client *client, struct pawli_url *url)
         rc = client->backend->open(url, &client->env, &client->store);
     if (rc < 0)
         return rc == PAWL_ENOMEM ? pawli_status(rc) : rc;
+    if ((url->tls || url->discovery_tls) && (client->opts.flags & PAWL_TLS_INSECURE) != 0)
+        on_store_log(client, PAWL_LOG_WARN,
+                     "insecure TLS: the server's certificate is not checked");
     client->capabilities = client->store->capabilities;
     client->hold_size = client->store->hold_size;
     client->max_lease_ms = client->store->max_lease_ms;

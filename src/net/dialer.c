@@ -45,8 +45,7 @@ void pawli_dialer_progress(struct pawli_dialer *dialer, const char *step, const 
         set_detail(dialer, step, hint);
 }
 
-/* When several addresses fail, a wrong password explains more than a refused connection. */
-static int error_rank(int code)
+int pawli_dialer_error_rank(int code)
 {
     if (code == 0 || code == PAWL_ECONNECT || code == PAWL_ERESOLVE || code == PAWL_ESYSTEM)
         return 0;
@@ -55,7 +54,7 @@ static int error_rank(int code)
 
 static void record_error(struct pawli_dialer *dialer, int code, const char *reason)
 {
-    if (error_rank(code) < error_rank(dialer->error))
+    if (pawli_dialer_error_rank(code) < pawli_dialer_error_rank(dialer->error))
         return;
     dialer->error = code;
     set_detail(dialer, reason, "");
@@ -303,6 +302,15 @@ void pawli_dialer_accept(struct pawli_dialer *dialer)
         dialer->lookup = NULL;
     }
     free_lookup(&dialer->lookup); /* Its result would be stale by the next attempt. */
+}
+
+void pawli_dialer_abandon(struct pawli_dialer *dialer)
+{
+    stop_waiting(dialer);
+    free_lookup(&dialer->lookup);
+    dialer->lookup_used = false;
+    dialer->untried = NULL;
+    dialer->error = 0;
 }
 
 void pawli_dialer_reset(struct pawli_dialer *dialer)

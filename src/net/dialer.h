@@ -58,6 +58,8 @@ struct pawli_dialer {
 
 /* Starts an attempt. If @same_as is not NULL, only the address it is connected to is tried. */
 void pawli_dialer_start(struct pawli_dialer *dialer, const struct pawli_dialer *same_as);
+/* Abandons the attempt, but keeps the addresses for a DNS outage. */
+void pawli_dialer_abandon(struct pawli_dialer *dialer);
 /* Abandons the attempt and forgets all cached addresses. The owner closes the stream. Call it
  * before the dialer is freed. */
 void pawli_dialer_reset(struct pawli_dialer *dialer);
@@ -73,5 +75,7 @@ void pawli_dialer_reject(struct pawli_dialer *dialer, int code, const char *reas
 /* Whether the attempt that has just failed used up its timeout. The next one then needs no backoff,
  * which would only delay noticing that the server is back. */
 bool pawli_dialer_timed_out(const struct pawli_dialer *dialer);
+/* Higher for an error that explains more: a refused connection, a standby, a wrong password. */
+int pawli_dialer_error_rank(int code);
 
 #endif

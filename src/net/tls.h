@@ -4,6 +4,8 @@
 
 #include <stdbool.h>
 
+#include <pawl.h>
+
 #include "net/stream.h"
 #include "platform/trust_store.h"
 
@@ -17,6 +19,18 @@ struct pawli_tls_config {
     bool insecure; /* accept any certificate */
     bool http2;    /* offer HTTP/2 through ALPN */
 };
+
+/* The settings of a client. The result borrows from both arguments. */
+static inline struct pawli_tls_config pawli_tls_config_of(const struct pawl_client_options *opts,
+                                                          struct pawli_trust_store *roots)
+{
+    return (struct pawli_tls_config){ .server_name = opts->server_name,
+                                      .ca_file = opts->ca_file,
+                                      .roots = roots,
+                                      .cert_file = opts->cert_file,
+                                      .key_file = opts->key_file,
+                                      .insecure = (opts->flags & PAWL_TLS_INSECURE) != 0 };
+}
 
 /* Starts TLS on a connected stream. Complete the handshake with pawli_stream_step(). Certificate
  * files are read on every call, so rotation takes effect on the next connection. Returns 0,

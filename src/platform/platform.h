@@ -186,6 +186,8 @@ pawl_fd pawli_socket_duplicate(pawl_fd fd);
  * the cause of both. */
 int pawli_read_first_line(const char *path, char *ret_text, size_t size);
 bool pawli_is_regular_file(const char *path);
+/* True if permissions forbid looking for @path below the home folder. Never on Windows. */
+bool pawli_home_denies(const char *path);
 /* The caller frees the result. Returns NULL if out of memory. */
 char *pawli_absolute_path(const char *path);
 /* Sets a copy that the caller frees, or NULL if @name is not set. Returns 0 or PAWL_ENOMEM. */

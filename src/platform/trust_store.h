@@ -31,6 +31,9 @@ struct pawli_trust_store {
 /* Returns the options for OPENSSL_init_ssl() that select the system's configuration, if any. */
 uint64_t pawli_openssl_config_options(void);
 
+/* Returns the path of the system's CA file, or NULL on Windows. May be called at any time. */
+const char *pawli_trust_store_file(void);
+
 /* Brings the cache up to date. Returns 0 or PAWL_ENOMEM. */
 int pawli_trust_store_load(struct pawli_trust_store *roots);
 /* Makes @ctx verify against the trust store, which must be loaded. */

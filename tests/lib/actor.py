@@ -39,7 +39,7 @@ class Event:
 
 
 class Actor:
-    def __init__(self, url, *options):
+    def __init__(self, url, *options, log=None):
         self.events = []
         self.changed = threading.Condition()
         self.sent = 0
@@ -47,6 +47,7 @@ class Actor:
             [ACTOR, url, *options],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
+            stderr=log,
             text=True,
             bufsize=1,
         )

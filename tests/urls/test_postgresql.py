@@ -156,7 +156,9 @@ def test_npgsql_corpus_is_accepted():
         ("postgresql:///shop", {}, ["/var/run/postgresql:5432"]),
         ("postgresql:///shop", {"PGHOST": "a,b", "PGPORT": "1,2"}, ["a:1", "b:2"]),
         ("postgresql://db/shop", {"PGHOST": "a", "PGPORT": "1"}, ["db:1"]),
-        ("postgresql://db:2/shop", {"PGPORT": "1", "PGSERVICE": "shop"}, ["db:2"]),
+        ("postgresql://db:2/shop", {"PGPORT": "1"}, ["db:2"]),
+        ("postgresql://db/shop", {"PGHOSTADDR": "10.0.0.1"}, ["10.0.0.1:5432"]),
+        ("postgresql:///shop", {"PGHOSTADDR": "10.0.0.1"}, ["10.0.0.1:5432"]),
         ("Host=db", {"PGPORT": "1"}, ["db:5432"]),
     ],
 )
@@ -164,5 +166,29 @@ def test_missing_host_and_port_come_from_the_environment(address, environment, h
     assert parse_with_pawl([address], **environment)[0]["hosts"] == hosts
 
 
-def test_host_in_a_service_file_is_not_silently_replaced():
-    assert "PGSERVICE" in parse_with_pawl(["postgresql:///shop"], PGSERVICE="shop")[0]
+@pytest.mark.parametrize("address", ["postgresql://db:1/shop", "Host=db"])
+@pytest.mark.parametrize(
+    "variable, value",
+    [
+        ("PGSERVICE", "shop"),
+        ("PGGSSENCMODE", "require"),
+        ("PGTARGETSESSIONATTRS", "standby"),
+        ("PGSSLMODE", "verify"),
+        ("PGSSLMINPROTOCOLVERSION", "1.3"),
+    ],
+)
+def test_variable_that_cannot_be_honoured_is_refused(address, variable, value):
+    assert variable in parse_with_pawl([address], **{variable: value})[0]
+
+
+@pytest.mark.parametrize(
+    "query, mode",
+    [
+        ("", "allow"),
+        ("sslmode=require", "require"),
+        ("tls=true", "verifyfull"),
+        ("ca_file=a", "verifyfull"),
+    ],
+)
+def test_address_overrides_the_environment(query, mode):
+    assert parse_with_pawl([f"postgresql://db?{query}"], PGSSLMODE="allow")[0]["sslmode"] == mode

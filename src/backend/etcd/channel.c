@@ -20,6 +20,7 @@
 #include "core/backoff.h"
 #include "core/result.h"
 #include "net/dialer.h"
+#include "net/hosts.h"
 #include "net/loop.h"
 #include "net/stream.h"
 #include "net/tls.h"
@@ -33,7 +34,6 @@
 /* The most calls in flight. A call's timeout starts when it is sent, so the end of a large burst
  * would time out in the server's queue. It waits in the client instead. */
 #define UNARY_MAX 192
-#define MEMBER_TIMEOUT_MIN_MS 1000
 #define NOT_GRPC "no valid gRPC reply (check the port, and use etcds:// if it has TLS)"
 
 enum grpc_status {
@@ -59,7 +59,7 @@ static const struct pawli_grpc_method authenticate = { "/etcdserverpb.Auth/Authe
 
 static struct pawli_dialer *current_dialer(struct pawli_etcd *etcd)
 {
-    return &etcd->members[etcd->current].dialer;
+    return &pawli_hosts_current(&etcd->hosts)->dialer;
 }
 
 /* ---- Calls ---- */
@@ -155,35 +155,14 @@ static void clear_token(struct pawli_etcd *etcd)
     etcd->token = NULL;
 }
 
-static void try_next_member(struct pawli_etcd *etcd, int64_t delay_ns)
+static void on_all_failed(struct pawli_hosts *hosts, int error, const char *detail)
 {
-    struct pawli_loop *loop = etcd->ordered.env->loop;
+    struct pawli_etcd *etcd = PAWLI_CONTAINER(hosts, struct pawli_etcd, hosts);
 
-    etcd->current = (etcd->current + 1) % etcd->n_members;
-    pawli_loop_timer_set(loop, &etcd->timer, pawli_boot_ns() + delay_ns);
-}
-
-/* The store counts as unusable only when every member has failed. */
-static void member_failed(struct pawli_etcd *etcd)
-{
-    const struct pawli_dialer *worst = current_dialer(etcd);
-
-    if (++etcd->n_failed < etcd->n_members) {
-        try_next_member(etcd, 0);
-        return;
-    }
-    /* A wrong password or a missing leader explains more than a refused connection. */
-    for (size_t i = 0; i < etcd->n_members && worst->error == PAWL_ECONNECT; i++)
-        if (etcd->members[i].reached || etcd->members[i].dialer.error != PAWL_ECONNECT)
-            worst = &etcd->members[i].dialer;
-    etcd->n_failed = 0;
-    etcd->ordered.status = worst->error;
-    etcd->ordered.detail = memcpy(etcd->detail, worst->detail, sizeof etcd->detail);
-    try_next_member(etcd, pawli_dialer_timed_out(current_dialer(etcd))
-                              ? 0
-                              : pawli_backoff_next_ns(&etcd->backoff));
-    fail_all(etcd, &etcd->queued, etcd->ordered.status, etcd->detail);
-    pawli_ordered_set_state(&etcd->ordered, etcd->ordered.status, etcd->detail);
+    etcd->ordered.status = error;
+    etcd->ordered.detail = detail;
+    fail_all(etcd, &etcd->queued, error, detail);
+    pawli_ordered_set_state(&etcd->ordered, error, detail);
 }
 
 static void disconnect(struct pawli_etcd *etcd, int error, const char *reason)
@@ -203,9 +182,8 @@ static void disconnect(struct pawli_etcd *etcd, int error, const char *reason)
                             error == PAWL_EINDETERMINATE ? PAWL_ECONNECT : error, reason);
         return;
     }
-    env->log(env->arg, PAWL_LOG_WARN, detail);
     pawli_stream_close(&etcd->stream, true);
-    try_next_member(etcd, pawli_backoff_next_ns(&etcd->backoff));
+    pawli_hosts_lost(&etcd->hosts, detail, true); /* any other member serves the same data */
 }
 
 static void send_handshake(struct pawli_etcd *etcd, const struct pawli_grpc_method *method,
@@ -239,16 +217,15 @@ static void send_probe(struct pawli_etcd *etcd)
     send_handshake(etcd, &pawli_etcd_range, &request.base);
 }
 
-static void on_dialed(struct pawli_dialer *dialer, int code)
+static void on_dialed(struct pawli_hosts *hosts)
 {
-    struct pawli_etcd *etcd = PAWLI_CONTAINER(dialer, struct pawli_channel_member, dialer)->etcd;
+    struct pawli_etcd *etcd = PAWLI_CONTAINER(hosts, struct pawli_etcd, hosts);
+    struct pawli_dialer *dialer = current_dialer(etcd);
 
-    if (code != 0) {
-        member_failed(etcd);
-        return;
-    }
+    if (etcd->ordered.status == PAWLI_CONNECTING)
+        etcd->ordered.detail = dialer->detail;
     etcd->state = PAWLI_CHANNEL_HANDSHAKE;
-    etcd->members[etcd->current].reached = true;
+    pawli_hosts_current(hosts)->was_reached = true;
     (void)snprintf(etcd->authority, sizeof etcd->authority,
                    strchr(dialer->endpoint.host, ':') != NULL ? "[%s]:%u" : "%s:%u",
                    dialer->endpoint.host, dialer->endpoint.port);
@@ -266,10 +243,7 @@ static void on_timer(struct pawli_timer *timer)
 {
     struct pawli_etcd *etcd = PAWLI_CONTAINER(timer, struct pawli_etcd, timer);
 
-    if (etcd->state == PAWLI_CHANNEL_DOWN)
-        pawli_channel_start(&etcd->ordered.base);
-    else
-        disconnect(etcd, PAWL_ECONNECT, "no reply within the timeout");
+    disconnect(etcd, PAWL_ECONNECT, "no reply within the timeout");
 }
 
 /* The steps are: an anonymous probe, which finds an unresponsive member quickly, then the password
@@ -301,12 +275,11 @@ static void continue_handshake(struct pawli_etcd *etcd, struct pawli_rpc *rpc, i
     } else if (was_password && etcd->token != NULL) {
         send_probe(etcd);
     } else {
-        pawli_dialer_accept(current_dialer(etcd));
-        pawli_backoff_reset(&etcd->backoff);
+        pawli_hosts_accept(&etcd->hosts);
+        pawli_backoff_reset(&etcd->hosts.backoff);
         etcd->state = PAWLI_CHANNEL_UP;
         etcd->ordered.status = 0;
         etcd->ordered.detail = "";
-        etcd->n_failed = 0;
         etcd->ordered.stats.connects++;
         pawli_ordered_set_state(&etcd->ordered, 0, NULL);
     }
@@ -475,44 +448,30 @@ void pawli_channel_flush(struct pawli_store *store)
 
 int pawli_channel_open(struct pawli_etcd *etcd, const struct pawli_url *url)
 {
-    struct pawli_loop *loop = etcd->ordered.env->loop;
-    const struct pawl_client_options *opts = etcd->ordered.env->options;
-    int64_t share_ms =
-        MAX(opts->connect_timeout_ms / (int64_t)url->n_endpoints, MEMBER_TIMEOUT_MIN_MS);
+    const struct pawli_store_env *env = etcd->ordered.env;
+    const struct pawl_client_options *opts = env->options;
+    const struct pawli_dialer dialer = { .loop = env->loop,
+                                         .stream = &etcd->stream,
+                                         .tls = url->tls ? &etcd->tls : NULL,
+                                         .tls_hint = " (use etcd:// if the port has no TLS)" };
 
     pawli_list_init(&etcd->queued);
     pawli_list_init(&etcd->running);
     pawli_stream_init(&etcd->stream);
-    pawli_backoff_init_retry(&etcd->backoff, opts->command_timeout_ms,
-                             (uint64_t)pawli_boot_ns() | 1);
     etcd->ordered.status = PAWLI_CONNECTING;
     etcd->watch.ready = on_socket_ready;
-    etcd->tls = (struct pawli_tls_config){ .server_name = opts->server_name,
-                                           .ca_file = opts->ca_file,
-                                           .roots = &etcd->roots,
-                                           .cert_file = opts->cert_file,
-                                           .key_file = opts->key_file,
-                                           .insecure = (opts->flags & PAWL_TLS_INSECURE) != 0,
-                                           .http2 = true };
+    etcd->tls = pawli_tls_config_of(opts, &etcd->roots);
+    etcd->tls.http2 = true;
     etcd->credentials = etcd->ordered.env->credentials;
     if (etcd->credentials->password != NULL && etcd->credentials->username == NULL)
         return pawli_url_error("etcd needs a user name with the password");
     if (url->tls && opts->ca_file == NULL && !etcd->tls.insecure)
         pawli_tls_load_roots(&etcd->roots); /* slow, so keep it off the loop */
     etcd->timer.fire = on_timer;
-    for (; etcd->n_members < url->n_endpoints; etcd->n_members++) {
-        struct pawli_channel_member *member = &etcd->members[etcd->n_members];
-
-        member->etcd = etcd;
-        member->dialer =
-            (struct pawli_dialer){ .loop = loop,
-                                   .endpoint = url->endpoints[etcd->n_members],
-                                   .stream = &etcd->stream,
-                                   .tls = url->tls ? &etcd->tls : NULL,
-                                   .timeout_ms = MIN(share_ms, opts->connect_timeout_ms),
-                                   .tls_hint = " (use etcd:// if the port has no TLS)",
-                                   .done = on_dialed };
-    }
+    etcd->hosts = (struct pawli_hosts){
+        .dialed = on_dialed, .failed = on_all_failed, .log = env->log, .log_arg = env->arg
+    };
+    pawli_hosts_init(&etcd->hosts, &dialer, url->endpoints, url->n_endpoints, opts);
     return 0;
 }
 
@@ -520,10 +479,8 @@ void pawli_channel_start(struct pawli_store *store)
 {
     struct pawli_etcd *etcd = pawli_etcd_of(store);
 
-    if (etcd->ordered.status == PAWLI_CONNECTING)
-        etcd->ordered.detail = current_dialer(etcd)->detail;
-    etcd->members[etcd->current].reached = false;
-    pawli_dialer_start(current_dialer(etcd), NULL);
+    etcd->ordered.detail = current_dialer(etcd)->detail;
+    pawli_hosts_start(&etcd->hosts);
 }
 
 void pawli_channel_close(struct pawli_etcd *etcd)
@@ -533,8 +490,7 @@ void pawli_channel_close(struct pawli_etcd *etcd)
     pawli_grpc_close(&etcd->grpc);
     fail_all(etcd, &etcd->running, PAWL_ECLOSED, NULL);
     fail_all(etcd, &etcd->queued, PAWL_ECLOSED, NULL);
-    for (size_t i = 0; i < etcd->n_members; i++)
-        pawli_dialer_reset(&etcd->members[i].dialer);
+    pawli_hosts_stop(&etcd->hosts);
     pawli_stream_close(&etcd->stream, false);
     pawli_loop_timer_clear(etcd->ordered.env->loop, &etcd->timer);
     clear_token(etcd);

@@ -20,10 +20,9 @@
 #include "backend/ordered/recipe.h"
 #include "backend/ordered/record.h"
 #include "backend/url.h"
-#include "core/backoff.h"
 #include "core/lock_name.h"
 #include "etcd.pb-c.h"
-#include "net/dialer.h"
+#include "net/hosts.h"
 #include "net/loop.h"
 #include "net/stream.h"
 #include "net/tls.h"
@@ -68,14 +67,7 @@ struct pawli_etcd {
     struct pawli_credentials *credentials;
     struct pawli_tls_config tls;
     struct pawli_trust_store roots;
-    struct pawli_channel_member {
-        struct pawli_dialer dialer;
-        struct pawli_etcd *etcd;
-        bool reached; /* the last attempt got as far as the handshake */
-    } members[PAWLI_URL_ENDPOINTS_MAX];
-    size_t n_members;
-    size_t current;
-    size_t n_failed; /* members that have failed in this round of attempts */
+    struct pawli_hosts hosts;
 
     enum {
         PAWLI_CHANNEL_DOWN,
@@ -88,15 +80,12 @@ struct pawli_etcd {
     struct pawli_watch watch;
     struct pawli_grpc grpc;
     struct pawli_timer timer;
-    struct pawli_backoff backoff;
     char authority[280];
     char *token;
 
     struct pawli_list queued;
     struct pawli_list running; /* oldest first */
     size_t n_unary;            /* in running */
-
-    char detail[256]; /* why the last round of attempts failed */
 
     /* watch.c */
     struct pawli_rpc *watch_stream; /* shared by all watches */

@@ -24,7 +24,10 @@
 #define COUNT(array) (sizeof(array) / sizeof((array)[0]))
 #define URL_FORM "postgresql://[user[:password]@]host[:port],...[/database]"
 #define STRING_FORM "Host=...;Database=...;Username=...;Password=..."
+#define OTHER_DATABASES_KEYS                                                                       \
+    "dataSource initialCatalog trusted_connection multipleActiveResultSets encrypt charset"
 #define DEFAULT_PORT 5432
+#define MYSQL_PORT 3306
 #define DEFAULT_SOCKET_FOLDER "/var/run/postgresql" /* as in the Linux distributions' libpq */
 #define ITEM_SIZE 300                               /* for a host with its port */
 
@@ -36,7 +39,6 @@ static const struct pawli_alias aliases[] = {
     { "username", "username user userId uid", 0 },
     { "password", "password psw pwd", 0 },
     { "application_name", "applicationName", 0 },
-    { "ssl", "tls", 0 },
     { "sslcert", "sslCertificate clientCertificate", 0 },
     { "sslkey", "clientCertificateKey", 0 },
     { "sslrootcert", "rootCertificate", 0 },
@@ -68,23 +70,45 @@ static const char ignored[] =
     /* Prisma and pgx */
     "connection_limit pgbouncer pool_max_conns pool_min_conns pool_timeout schema search_path";
 
-/* These go to libpq unchanged. It checks their values when it connects. */
+/* These go to libpq unchanged. */
 static const char *const passed_to_libpq[] = {
     "application_name",
     "options",
     "passfile",
     "requirepeer",
-    "keepalives",
-    "keepalives_count",
-    "keepalives_idle",
-    "keepalives_interval",
-    "tcp_user_timeout",
     "sslcertmode",
     "sslcrl",
     "sslcrldir",
-    "sslsni",
     "ssl_max_protocol_version",
     "ssl_min_protocol_version",
+};
+static const char *const numbers_for_libpq[] = {
+    "keepalives",          "keepalives_count", "keepalives_idle",
+    "keepalives_interval", "tcp_user_timeout", "sslsni",
+};
+
+/* libpq reads its environment variables itself. But pawl overrides or checks these settings, and an
+ * older libpq would ignore some of them. */
+static const struct {
+    const char *variable, *name;
+    bool is_only_for_urls; /* Npgsql does not read it */
+} variables[] = {
+    { "PGHOSTADDR", "hostaddr", true },
+    { "PGCONNECT_TIMEOUT", "connect_timeout", true },
+    { "PGCHANNELBINDING", "channel_binding", false },
+    { "PGGSSENCMODE", "gssencmode", false },
+    { "PGREQUIREAUTH", "require_auth", false },
+    { "PGSERVICE", "service", false },
+    { "PGSSLCERT", "sslcert", false },
+    { "PGSSLCERTMODE", "sslcertmode", false },
+    { "PGSSLCRL", "sslcrl", false },
+    { "PGSSLCRLDIR", "sslcrldir", false },
+    { "PGSSLKEY", "sslkey", false },
+    { "PGSSLMAXPROTOCOLVERSION", "ssl_max_protocol_version", false },
+    { "PGSSLMINPROTOCOLVERSION", "ssl_min_protocol_version", false },
+    { "PGSSLNEGOTIATION", "sslnegotiation", false },
+    { "PGSSLROOTCERT", "sslrootcert", false },
+    { "PGTARGETSESSIONATTRS", "target_session_attrs", false },
 };
 
 /* ---- Values ---- */
@@ -224,22 +248,17 @@ static int apply_environment(struct pawli_url *url)
     bool lacks_host = url->n_endpoints == 1 && url->endpoints[0].host[0] == '\0';
     bool lacks_port =
         url->n_endpoints == 1 && url->endpoints[0].port == 0 && take(url, "port") == NULL;
-    char *hosts = NULL, *ports = NULL, *service = NULL;
+    char *hosts = NULL, *ports = NULL;
     int rc = 0;
 
-    if (pawli_getenv("PGHOST", &hosts) < 0 || pawli_getenv("PGPORT", &ports) < 0 ||
-        pawli_getenv("PGSERVICE", &service) < 0)
+    if (pawli_getenv("PGHOST", &hosts) < 0 || pawli_getenv("PGPORT", &ports) < 0)
         rc = pawli_status(PAWL_ENOMEM);
-    else if (service != NULL && (lacks_host || lacks_port))
-        rc = pawli_url_error(
-            "PGSERVICE is set, so name the host and the port: pawl does not read them from a service file");
     else if (hosts != NULL && lacks_host)
         rc = replace_hosts(url, hosts);
     if (rc == 0 && ports != NULL && lacks_port)
         rc = apply_ports(url, ports, false);
     free(hosts);
     free(ports);
-    free(service);
     return rc;
 }
 
@@ -250,12 +269,13 @@ static int complete_hosts(struct pawli_url *url)
 
     if (hosts == NULL && is_npgsql(url))
         return pawli_url_error("the host is missing; use " STRING_FORM);
-    if (hosts == NULL && url->endpoints[0].host[0] == '\0')
-        hosts = take(url, "hostaddr");
     if (hosts != NULL)
         rc = replace_hosts(url, hosts);
     if (rc == 0 && !is_npgsql(url))
         rc = apply_environment(url);
+    if (rc == 0 && url->n_endpoints == 1 && url->endpoints[0].host[0] == '\0' &&
+        take(url, "hostaddr") != NULL)
+        rc = replace_hosts(url, take(url, "hostaddr"));
     if (rc == 0)
         rc = apply_ports(url, ports != NULL ? ports : "", ports != NULL && !is_npgsql(url));
     for (size_t i = 0; i < url->n_endpoints; i++)
@@ -357,8 +377,19 @@ static bool is_connection_string(const char *text)
 {
     if (text[strcspn(text, "=,:")] != '=')
         return false;
-    return has_key(text, "host") ||
+    if (strchr(text, ',') == NULL &&
+        has_key(text, "database dbname hostaddr user username " OTHER_DATABASES_KEYS))
+        return true;
+    return has_key(text, "host initialCatalog") ||
            (has_key(text, "server") && has_key(text, "database username userId uid port"));
+}
+
+static bool is_for_another_database(const char *text)
+{
+    const char *port = strcasestr(text, ";port=");
+    bool has_mysql_port = port != NULL && strtol(port + strlen(";port="), NULL, 10) == MYSQL_PORT;
+
+    return !has_key(text, "host") && (has_mysql_port || has_key(text, OTHER_DATABASES_KEYS));
 }
 
 /* Reads a value in quotes, in which a quote is doubled. Returns the text after it, or NULL. */
@@ -409,6 +440,9 @@ static int parse_connection_string(struct pawli_url *url, char *rest)
 
     url->separator = ';';
     url->form = STRING_FORM;
+    if (is_for_another_database(rest))
+        return pawli_url_error(
+            "this looks like a string for SQL Server, MySQL or SQLite, which cannot store pawl's locks; for PostgreSQL use " STRING_FORM);
     while (rc == 0 && *(rest += strspn(rest, ";" PAWLI_SPACES)) != '\0')
         rc = parse_item(url, &rest);
     return rc;
@@ -421,11 +455,13 @@ static bool is_verifying(const char *sslmode)
     return sslmode != NULL && pawli_text_is_one_of(sslmode, "verify-ca verify-full");
 }
 
-/* Returns the mode that JDBC's ssl=true or asyncpg's ssl=MODE stands for, or NULL. */
+/* Returns the mode that tls=false, JDBC's ssl=true or asyncpg's ssl=MODE stands for, or NULL. */
 static const char *take_ssl(struct pawli_url *url)
 {
     const char *ssl = take(url, "ssl");
 
+    if (ssl == NULL && take(url, "tls") != NULL && !url->requires_tls)
+        return "disable";
     if (pawli_text_is_word("true", ssl))
         return "require";
     return pawli_text_is_word("false", ssl) ? "disable" : ssl;
@@ -442,13 +478,17 @@ static int complete_sslmode(struct pawli_url *url)
 
     if (pawli_url_find_param(url, "sslmode") == NULL && (ssl != NULL || wants_system_roots))
         rc = pawli_url_add_param(url, "sslmode", ssl != NULL ? ssl : "verify-full");
-    if (rc < 0 || normalize_choice(url, "sslmode", modes) < 0)
+    if (rc == 0 && !url->requires_tls)
+        rc = pawli_url_add_variable(url, "sslmode", "PGSSLMODE");
+    if (rc < 0)
+        return rc;
+    if (normalize_choice(url, "sslmode", modes) < 0)
         return PAWL_EURL;
     mode = take(url, "sslmode") != NULL ? take(url, "sslmode") : "";
     if (ssl != NULL && !pawli_text_is_word(ssl, mode) &&
         !(pawli_text_is_word(ssl, "require") && is_verifying(mode)))
-        return pawli_url_error("ssl contradicts sslmode; give only sslmode");
-    /* Before version 16, libpq takes "system" for a missing file, and then verifies nothing. */
+        return pawli_url_error("ssl or tls contradicts sslmode; give only sslmode");
+    /* Anybody can get a certificate from a public authority, so the name must be verified too. */
     if (wants_system_roots && strcmp(mode, "verify-full") != 0)
         return pawli_url_error("sslrootcert=system needs sslmode=verify-full");
     url->tls = strcmp(mode, "disable") != 0;
@@ -475,8 +515,13 @@ static int complete(struct pawli_url *url)
 {
     const char *username = take(url, "username"), *password = take(url, "password");
     const char *database = take(url, "dbname");
-    int rc = complete_hosts(url);
+    int rc = 0;
 
+    for (size_t i = 0; rc == 0 && i < COUNT(variables); i++)
+        if (!variables[i].is_only_for_urls || !is_npgsql(url))
+            rc = pawli_url_add_variable(url, variables[i].name, variables[i].variable);
+    if (rc == 0)
+        rc = complete_hosts(url);
     if (username != NULL)
         url->username = username;
     if (password != NULL)
@@ -500,12 +545,14 @@ static void format(struct pawli_url *url, char *buf, size_t size)
     pawli_url_format_login(url, buf, size);
     pawli_url_format_location(url, buf, size);
     pawli_url_format_param(url, "sslmode", buf, size);
+    pawli_url_format_param(url, "tls", buf, size);
 }
 
 static const struct pawli_dialect dialect = {
     .aliases = aliases,
     .ignored = ignored,
     .password_is_optional = true, /* for trust, peer, certificates, PGPASSWORD and ~/.pgpass */
+    .negotiates_tls = true,
     .parse_url = parse_url,
     .is_connection_string = is_connection_string,
     .parse_connection_string = parse_connection_string,
@@ -568,6 +615,27 @@ static int add_endpoints(struct pawli_pg_address *address, struct pawli_url *url
     return ips == NULL ? 0 : pawli_url_error("hostaddr must have one IP address for each host");
 }
 
+static const char *choose_roots(struct pawli_url *url, const struct pawl_client_options *opts)
+{
+    const char *roots = take_unless_set(url, "sslrootcert", opts->ca_file);
+    /* With the system's roots, libpq would ignore the list of revoked certificates. */
+    bool has_crl = take(url, "sslcrl") != NULL || take(url, "sslcrldir") != NULL;
+
+    if ((opts->flags & PAWL_TLS_INSECURE) != 0)
+        return PAWLI_PG_NO_FILE; /* libpq verifies in every mode if it finds a file */
+    return roots == NULL && url->requires_tls && !has_crl ? "system" : roots;
+}
+
+/* pawl's own TLS settings raise the mode to what they mean on every store. */
+static const char *choose_sslmode(struct pawli_url *url, const struct pawl_client_options *opts)
+{
+    const char *mode = take(url, "sslmode");
+
+    if (!url->requires_tls)
+        return mode;
+    return (opts->flags & PAWL_TLS_INSECURE) != 0 ? "require" : "verify-full";
+}
+
 static int add_certificates(struct pawli_pg_address *address, struct pawli_url *url,
                             const struct pawl_client_options *opts)
 {
@@ -579,7 +647,7 @@ static int add_certificates(struct pawli_pg_address *address, struct pawli_url *
     if (extension != NULL && pawli_text_is_one_of(extension, ".pfx .p12"))
         return pawli_url_error(
             "libpq cannot read a PFX file; convert the client certificate to PEM");
-    add_keyword(address, "sslrootcert", take_unless_set(url, "sslrootcert", opts->ca_file));
+    add_keyword(address, "sslrootcert", choose_roots(url, opts));
     add_keyword(address, "sslcert", certificate);
     add_keyword(address, "sslkey", key == NULL && is_npgsql(url) ? certificate : key);
     /* Without a password for an encrypted key, OpenSSL prompts on the terminal. That would block
@@ -600,12 +668,12 @@ static int add_tls(struct pawli_pg_address *address, struct pawli_url *url,
         normalize_choice(url, "sslnegotiation", negotiations) < 0 ||
         pawli_url_take_bool(url, "checkCertificateRevocation", &checks_revocation) < 0)
         return PAWL_EURL;
-    if (is_verifying(mode) && checks_revocation)
+    if (is_verifying(choose_sslmode(url, opts)) && checks_revocation)
         return pawli_url_error(
             "pawl checks revocation only with a list in sslcrl; use Check Certificate Revocation=false");
     if (is_verifying(mode) && (opts->flags & PAWL_TLS_INSECURE) != 0)
         return pawli_url_error("insecure contradicts sslmode=%s; use sslmode=require", mode);
-    add_keyword(address, "sslmode", mode);
+    add_keyword(address, "sslmode", choose_sslmode(url, opts));
     add_keyword(address, "channel_binding", take(url, "channel_binding"));
     /* The default is left out, because libpq knows this keyword only since version 17. */
     if (pawli_text_is_word("direct", take(url, "sslnegotiation")))
@@ -646,14 +714,38 @@ static int refuse_unsupported(struct pawli_url *url)
 
     if (normalize_choice(url, "target_session_attrs", allow_primary) < 0)
         return pawli_url_error(
-            "locks need the primary; use target_session_attrs=primary, or leave it out");
+            "locks need the primary; use target_session_attrs=primary, or leave it and PGTARGETSESSIONATTRS out");
     if (pawli_url_take_bool(url, "integratedSecurity", &integrated_security) < 0)
         return PAWL_EURL;
     if (integrated_security || normalize_choice(url, "gssencmode", gss_modes) < 0)
         return pawli_url_error(
-            "GSSAPI and Windows authentication are not supported; use TLS, and a password or a certificate");
+            "GSSAPI (gssencmode, PGGSSENCMODE) and Windows authentication are not supported; use TLS, and a password or a certificate");
     if (take(url, "service") != NULL)
-        return pawli_url_error("pawl does not read service files; use " URL_FORM);
+        return pawli_url_error(
+            "pawl does not read service files (service, PGSERVICE); use " URL_FORM);
+    return 0;
+}
+
+/* libpq would report a wrong value only as a failed connection, which pawl retries. */
+static int add_passed_settings(struct pawli_pg_address *address, struct pawli_url *url)
+{
+    static const char *const versions[] = { "TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3", NULL };
+    static const char *const certificate_modes[] = { "disable", "allow", "require", NULL };
+
+    if (normalize_choice(url, "ssl_min_protocol_version", versions) < 0 ||
+        normalize_choice(url, "ssl_max_protocol_version", versions) < 0 ||
+        normalize_choice(url, "sslcertmode", certificate_modes) < 0)
+        return PAWL_EURL;
+    for (size_t i = 0; i < COUNT(passed_to_libpq); i++)
+        add_keyword(address, passed_to_libpq[i], take(url, passed_to_libpq[i]));
+    for (size_t i = 0; i < COUNT(numbers_for_libpq); i++) {
+        const char *name = numbers_for_libpq[i], *value = take(url, name);
+        int64_t number;
+
+        if (value != NULL && pawli_url_take_int(url, name, INT32_MAX, &number) < 0)
+            return PAWL_EURL;
+        add_keyword(address, name, value);
+    }
     return 0;
 }
 
@@ -667,9 +759,9 @@ int pawli_pg_address_init(struct pawli_pg_address *address, struct pawli_url *ur
     *address = (struct pawli_pg_address){ 0 };
     add_keyword(address, "dbname", url->path[0] != '\0' ? url->path : default_database);
     add_keyword(address, "gssencmode", "disable");
-    for (size_t i = 0; i < COUNT(passed_to_libpq); i++)
-        add_keyword(address, passed_to_libpq[i], take(url, passed_to_libpq[i]));
     rc = refuse_unsupported(url);
+    if (rc == 0)
+        rc = add_passed_settings(address, url);
     if (rc == 0)
         rc = add_endpoints(address, url, opts);
     if (rc == 0)

@@ -10,6 +10,8 @@
 #include "net/endpoint.h"
 
 #define PAWLI_PG_KEYWORDS_MAX 32
+/* A path that cannot exist. It keeps libpq from using a default file. */
+#define PAWLI_PG_NO_FILE "/dev/null/none"
 
 /* It owns its strings. */
 struct pawli_pg_address {

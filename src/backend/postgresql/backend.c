@@ -414,7 +414,8 @@ static int postgresql_open(struct pawli_url *url, const struct pawli_store_env *
     pawli_list_init(&store->queued);
     pawli_list_init(&store->running);
     pawli_list_init(&store->statements);
-    rc = pawli_pg_connection_open(&store->connection, url, env, &events);
+    rc = pawli_pg_connection_open(&store->connection, url, env, &events,
+                                  period_ms != 0 ? period_ms : DEFAULT_RECOVERY_PERIOD_MS);
     if (rc < 0)
         postgresql_close(&store->ordered.base);
     else

@@ -18,28 +18,32 @@
 #include "backend/postgresql/address.h"
 #include "backend/postgresql/errors.h"
 #include "backend/postgresql/sql.h"
+#include "backend/postgresql/stalled.h"
 #include "backend/url.h"
 #include "core/backoff.h"
 #include "core/result.h"
 #include "net/dialer.h"
 #include "net/endpoint.h"
 #include "net/guard.h"
+#include "net/hosts.h"
 #include "net/loop.h"
 #include "platform/libc.h"
 #include "platform/platform.h"
+#include "platform/trust_store.h"
 #include "util/list.h"
 #include "util/printable.h"
 #include "util/random.h"
 #include "util/timers.h"
 
-#define HOST_TIMEOUT_MIN_MS 1000
 #define OLDEST_VERSION 120000
 #define OWN_KEYWORDS_MAX 16
 #define NO_OPENSSL "OpenSSL has been shut down"
+#define PROCESSES_HANG "no reply from the server processes of this client's earlier connections"
+#define LIBPQ_WITH_SYSTEM_ROOTS 160000
 
 static struct pawli_dialer *current_dialer(struct pawli_pg_connection *c)
 {
-    return &c->hosts[c->current].dialer;
+    return &pawli_hosts_current(&c->hosts)->dialer;
 }
 
 const char *pawli_pg_column(const PGresult *rows, const char *name)
@@ -51,39 +55,6 @@ const char *pawli_pg_column(const PGresult *rows, const char *name)
 
 /* ---- Failures ---- */
 
-static void try_next_host(struct pawli_pg_connection *c, int64_t delay_ns)
-{
-    c->current = (c->current + 1) % c->address.n_endpoints;
-    pawli_loop_timer_set(c->env->loop, &c->timer, pawli_boot_ns() + delay_ns);
-}
-
-/* A wrong password explains more than a standby, and a standby more than a refused connection. */
-static int error_rank(int error)
-{
-    if (error == PAWL_ECONNECT || error == PAWL_ERESOLVE)
-        return 0;
-    return error == PAWL_ENOTPRIMARY ? 1 : 2;
-}
-
-/* The store counts as unusable only when every host has failed. */
-static void host_failed(struct pawli_pg_connection *c)
-{
-    const struct pawli_dialer *worst = current_dialer(c);
-
-    if (++c->n_failed < c->address.n_endpoints) {
-        try_next_host(c, 0);
-        return;
-    }
-    for (size_t i = 0; i < c->address.n_endpoints; i++)
-        if (error_rank(c->hosts[i].dialer.error) > error_rank(worst->error))
-            worst = &c->hosts[i].dialer;
-    c->n_failed = 0;
-    memcpy(c->detail, worst->detail, sizeof c->detail);
-    try_next_host(
-        c, pawli_dialer_timed_out(current_dialer(c)) ? 0 : pawli_backoff_next_ns(&c->backoff));
-    c->events->state(c, worst->error, c->detail);
-}
-
 static void close_socket(struct pawli_pg_connection *c)
 {
     c->state = PAWLI_PG_DOWN;
@@ -91,11 +62,13 @@ static void close_socket(struct pawli_pg_connection *c)
     pawli_loop_timer_clear(c->env->loop, &c->timer);
     PQclear(c->rows);
     c->rows = NULL;
-    if (c->conn != NULL && pawli_openssl_enter()) { /* otherwise the process is exiting */
-        PQfinish(c->conn);
-        pawli_openssl_leave();
-    }
+    PQclear(c->check);
+    c->check = NULL;
+    pawli_pg_finish(c->conn);
     c->conn = NULL;
+    c->has_replied = false;
+    c->was_resumed = false;
+    c->process[0] = '\0';
 }
 
 static void disconnect(struct pawli_pg_connection *c, int error, const char *reason)
@@ -104,6 +77,9 @@ static void disconnect(struct pawli_pg_connection *c, int error, const char *rea
     enum pawli_pg_state state = c->state;
     char detail[256];
 
+    /* The last primary is still there, although it may be full or starting. */
+    if (c->has_replied && c->hosts.current == c->primary.host && error != PAWL_ENOTPRIMARY)
+        c->primary.fallback_ns = 0;
     close_socket(c);
     if (state < PAWLI_PG_IDLE) {
         bool is_unknown = pawl_result_class(error) == PAWL_CLASS_INDETERMINATE;
@@ -113,8 +89,8 @@ static void disconnect(struct pawli_pg_connection *c, int error, const char *rea
     }
     (void)snprintf(detail, sizeof detail, "PostgreSQL %.60s port %u: %.160s",
                    pawli_dialer_host(dialer), (unsigned)dialer->endpoint.port, reason);
-    c->env->log(c->env->arg, PAWL_LOG_WARN, detail);
-    try_next_host(c, pawli_backoff_next_ns(&c->backoff));
+    /* Another host may accept writes too, while the other clients stay on this one. */
+    pawli_hosts_lost(&c->hosts, detail, false);
     if (state == PAWLI_PG_BUSY)
         c->events->reply(c, error, NULL, detail);
 }
@@ -125,6 +101,9 @@ static void connection_failed(struct pawli_pg_connection *c)
     char reason[PAWLI_PG_REASON_SIZE];
     int error = pawli_pg_connection_error(c->conn, reason);
 
+    /* A proxy without a server closes the connection, which is no reply. */
+    c->has_replied = pawli_pg_is_server_error(c->conn);
+    pawli_hosts_current(&c->hosts)->was_reached |= c->has_replied;
     if (error == PAWL_EAUTH)
         pawli_credentials_rejected(c->env->credentials);
     disconnect(c, c->state == PAWLI_PG_BUSY ? PAWL_EINDETERMINATE : error, reason);
@@ -178,16 +157,40 @@ static void send_check(struct pawli_pg_connection *c)
 {
     const char *params[] = { PAWLI_DECIMAL(c->env->options->command_timeout_ms / 2) };
 
-    pawli_dialer_progress(current_dialer(c), "waiting for the reply to the first query", "");
     send_query(c, PAWLI_PG_CHECKING, current_dialer(c)->timeout_ms, pawli_pg_connect_sql, 1,
                params);
+}
+
+static void send_cleanup(struct pawli_pg_connection *c)
+{
+    char processes[PAWLI_HOSTS_MAX * PAWLI_PG_STALLED_MAX * PAWLI_PG_PROCESS_SIZE];
+    const char *params[] = { processes };
+
+    pawli_pg_stalled_format(&c->stalled, processes, sizeof processes);
+    pawli_dialer_progress(current_dialer(c), "waiting for the reply to the first query", "");
+    send_query(c, PAWLI_PG_CLEANING, current_dialer(c)->timeout_ms, pawli_pg_processes_sql, 1,
+               params);
+}
+
+/* If the server has refused the query, the columns are empty. */
+static void on_cleaned(struct pawli_pg_connection *c, const PGresult *rows)
+{
+    const char *own = pawli_pg_column(rows, "own"), *alive = pawli_pg_column(rows, "alive");
+
+    /* A pooler's process also serves other clients, and must never be terminated. */
+    if (strtol(own, NULL, 10) == PQbackendPID(c->conn))
+        (void)snprintf(c->process, sizeof c->process, "%s", own);
+    if (PQntuples(rows) > 0 && pawli_pg_stalled_keep(&c->stalled, &current_dialer(c)->address,
+                                                     alive) >= PAWLI_PG_STALLED_MAX)
+        disconnect(c, PAWL_ECONNECT, PROCESSES_HANG);
+    else
+        send_check(c);
 }
 
 static void become_usable(struct pawli_pg_connection *c)
 {
     c->state = PAWLI_PG_IDLE;
-    c->n_failed = 0;
-    pawli_dialer_accept(current_dialer(c));
+    pawli_hosts_accept(&c->hosts);
     c->events->state(c, 0, "");
 }
 
@@ -252,6 +255,49 @@ static void on_checked(struct pawli_pg_connection *c, const PGresult *rows)
                    0, NULL);
 }
 
+/* An old primary that starts again after a failover does not know the new primary's locks. But an
+ * operator may also have gone back to it, or to a backup. So it is refused until the newer primary
+ * has been away for as long as its leases last. */
+static bool accept_timeline(struct pawli_pg_connection *c, const PGresult *rows)
+{
+    const char *system = pawli_pg_column(rows, "system_identifier");
+    unsigned long timeline = strtoul(pawli_pg_column(rows, "timeline"), NULL, 16);
+
+    if (strcmp(system, c->primary.system) == 0 && timeline < c->primary.timeline) {
+        if (c->primary.fallback_ns == 0)
+            c->primary.fallback_ns = pawli_after_ns(c->fallback_ms);
+        if (c->primary.missed_ns < c->primary.fallback_ns)
+            return false;
+        c->env->log(
+            c->env->arg, PAWL_LOG_WARN,
+            "PostgreSQL's last primary stays unreachable; using one with an older timeline");
+    }
+    c->primary = (struct pawli_pg_primary){ .timeline = timeline, .host = c->hosts.current };
+    (void)snprintf(c->primary.system, sizeof c->primary.system, "%s", system);
+    return true;
+}
+
+/* Takes ownership of the rows of connect.sql. A standby has no current timeline. */
+static void request_timeline(struct pawli_pg_connection *c, PGresult *check)
+{
+    c->check = check;
+    send_query(c, PAWLI_PG_COMPARING, current_dialer(c)->timeout_ms, pawli_pg_timeline_sql, 0,
+               NULL);
+}
+
+static void on_timeline(struct pawli_pg_connection *c, const PGresult *rows)
+{
+    PGresult *check = c->check;
+
+    c->check = NULL;
+    if (PQntuples(rows) == 0 || accept_timeline(c, rows))
+        on_checked(c, check);
+    else
+        disconnect(c, PAWL_ENOTPRIMARY,
+                   "the server is an old primary: this client has used a newer timeline");
+    PQclear(check);
+}
+
 static void install_failed(struct pawli_pg_connection *c, int error, const char *cause)
 {
     char reason[256];
@@ -300,7 +346,9 @@ static void finish_owner_query(struct pawli_pg_connection *c, int error, PGresul
         return;
     }
     c->state = PAWLI_PG_IDLE;
-    pawli_backoff_reset(&c->backoff);
+    pawli_backoff_reset(&c->hosts.backoff);
+    if (error == 0) /* the server works, so these connections are probably dead */
+        pawli_pg_stalled_close_unknown(&c->stalled);
     c->events->reply(c, error, rows, error < 0 ? reason : NULL);
 }
 
@@ -316,7 +364,15 @@ static void finish_query(struct pawli_pg_connection *c)
         finish_owner_query(c, error, rows, reason);
         return;
     }
-    if (error < 0 && c->state == PAWLI_PG_INSTALLING)
+    if (c->state == PAWLI_PG_CHECKING && strcmp(pawli_pg_column(rows, "is_read_only"), "f") == 0) {
+        request_timeline(c, rows);
+        return;
+    }
+    if (c->state == PAWLI_PG_CLEANING)
+        on_cleaned(c, rows);
+    else if (c->state == PAWLI_PG_COMPARING)
+        on_timeline(c, rows);
+    else if (error < 0 && c->state == PAWLI_PG_INSTALLING)
         install_failed(c, error, reason);
     else if (error < 0)
         disconnect(c, error, reason);
@@ -327,20 +383,6 @@ static void finish_query(struct pawli_pg_connection *c)
     else
         become_usable(c);
     PQclear(rows);
-}
-
-/* libpq may read only a part of a TLS record. The rest is then inside OpenSSL, and the socket does
- * not become readable again. */
-static bool read_input(PGconn *conn)
-{
-    const SSL *ssl;
-
-    do {
-        if (!PQconsumeInput(conn))
-            return false;
-        ssl = PQsslStruct(conn, "OpenSSL");
-    } while (ssl != NULL && SSL_pending(ssl) > 0);
-    return true;
 }
 
 /* Returns true once the server is ready for the next query, and so has committed this one. */
@@ -367,7 +409,7 @@ static bool collect_results(struct pawli_pg_connection *c)
 /* Returns false if the running query is still waiting for its reply. */
 static bool receive(struct pawli_pg_connection *c)
 {
-    bool has_read = read_input(c->conn);
+    bool has_read = pawli_pg_read_input(c->conn);
     bool is_complete = has_read && c->state != PAWLI_PG_IDLE && collect_results(c);
     PGnotify *notification;
 
@@ -401,7 +443,7 @@ static void continue_login(struct pawli_pg_connection *c)
     if (status == PGRES_POLLING_READING || status == PGRES_POLLING_WRITING)
         watch_socket(c, status == PGRES_POLLING_READING ? PAWLI_IN : PAWLI_OUT);
     else if (status == PGRES_POLLING_OK && PQsetnonblocking(c->conn, 1) == 0)
-        send_check(c);
+        send_cleanup(c);
     else
         connection_failed(c);
 }
@@ -414,7 +456,7 @@ static PGconn *start_libpq(struct pawli_pg_connection *c)
     char ip[64] = "";
     /* libpq skips a value that is NULL or empty. A later keyword overrides an earlier one. */
     const char *const own[][2] = {
-        { "host", c->address.names[c->current] }, /* for TLS and the password file */
+        { "host", c->address.names[c->hosts.current] }, /* for TLS and the password file */
         { "hostaddr", ip },
         { "port", PAWLI_DECIMAL(dialer->endpoint.port) },
         { "user",
@@ -426,6 +468,9 @@ static PGconn *start_libpq(struct pawli_pg_connection *c)
         { "keepalives_idle", PAWLI_DECIMAL(PAWLI_KEEPALIVE_IDLE_S) },
         { "keepalives_interval", PAWLI_DECIMAL(PAWLI_KEEPALIVE_INTERVAL_S) },
         { "keepalives_count", PAWLI_DECIMAL(PAWLI_KEEPALIVE_PROBES) },
+        /* libpq gives up TLS if it may not look for its default client certificate. That is usual
+         * after a supervisor has changed the user, but not HOME. */
+        { "sslcert", pawli_home_denies(".postgresql/postgresql.crt") ? PAWLI_PG_NO_FILE : NULL },
     };
     const char *keywords[OWN_KEYWORDS_MAX + PAWLI_PG_KEYWORDS_MAX] = { NULL };
     const char *values[OWN_KEYWORDS_MAX + PAWLI_PG_KEYWORDS_MAX] = { NULL };
@@ -439,6 +484,9 @@ static PGconn *start_libpq(struct pawli_pg_connection *c)
     }
     memcpy(keywords + n, c->address.keywords, c->address.n_keywords * sizeof *keywords);
     memcpy(values + n, c->address.values, c->address.n_keywords * sizeof *values);
+    for (; keywords[n] != NULL && PQlibVersion() < LIBPQ_WITH_SYSTEM_ROOTS; n++)
+        if (strcmp(keywords[n], "sslrootcert") == 0 && strcmp(values[n], "system") == 0)
+            values[n] = pawli_trust_store_file();
     return PQconnectStartParams(keywords, values, 0);
 }
 
@@ -465,17 +513,69 @@ static void start_login(struct pawli_pg_connection *c)
         watch_socket(c, PAWLI_OUT);
 }
 
+/* ---- Stalls ---- */
+
+static bool resume(void *arg, const struct pawli_pg_stalled *stalled);
+
+/* Keeps the socket open if a server process owes a reply on it. */
+static void set_aside(struct pawli_pg_connection *c)
+{
+    struct pawli_pg_stalled stalled = { .conn = c->conn,
+                                        .host = c->hosts.current,
+                                        .address = current_dialer(c)->address,
+                                        .resume = c->state == PAWLI_PG_BUSY || c->was_resumed
+                                                      ? resume
+                                                      : NULL,
+                                        .arg = c };
+
+    if (!c->has_replied || (c->watch.what & PAWLI_IN) == 0)
+        return;
+    memcpy(stalled.process, c->process, sizeof stalled.process);
+    pawli_loop_unwatch(&c->watch);
+    c->conn = NULL;
+    pawli_pg_stalled_add(&c->stalled, c->env->loop, &stalled);
+}
+
+/* A connection that replies before its replacement is ready is checked like a new one. */
+static bool resume(void *arg, const struct pawli_pg_stalled *stalled)
+{
+    struct pawli_pg_connection *c = arg;
+    bool has_logged_in = c->state > PAWLI_PG_LOGGING_IN;
+
+    /* A replacement on the same host has its slot, and is terminating the stalled process. */
+    if (c->state >= PAWLI_PG_IDLE || c->was_resumed ||
+        (has_logged_in && c->hosts.current == stalled->host))
+        return false;
+    set_aside(c);
+    close_socket(c);
+    pawli_hosts_return_to(&c->hosts, stalled->host, &stalled->address);
+    c->conn = stalled->conn;
+    memcpy(c->process, stalled->process, sizeof c->process);
+    c->has_replied = true;
+    c->was_resumed = true;
+    (void)PQsetNoticeReceiver(c->conn, on_notice, c);
+    send_cleanup(c);
+    return true;
+}
+
 /* ---- Events ---- */
 
-static void on_dialed(struct pawli_dialer *dialer, int code)
+static void on_dialed(struct pawli_hosts *hosts)
 {
-    struct pawli_pg_connection *c =
-        PAWLI_CONTAINER(dialer, struct pawli_pg_host, dialer)->connection;
+    struct pawli_pg_connection *c = PAWLI_CONTAINER(hosts, struct pawli_pg_connection, hosts);
 
-    if (code == 0)
+    if (pawli_pg_stalled_allow_login(&c->stalled, &current_dialer(c)->address))
         start_login(c);
     else
-        host_failed(c);
+        disconnect(c, PAWL_ECONNECT, PROCESSES_HANG);
+}
+
+static void on_all_failed(struct pawli_hosts *hosts, int error, const char *detail)
+{
+    struct pawli_pg_connection *c = PAWLI_CONTAINER(hosts, struct pawli_pg_connection, hosts);
+
+    c->primary.missed_ns = pawli_boot_ns();
+    c->events->state(c, error, detail);
 }
 
 static void on_socket_ready(struct pawli_watch *watch, unsigned what)
@@ -483,6 +583,13 @@ static void on_socket_ready(struct pawli_watch *watch, unsigned what)
     struct pawli_pg_connection *c = PAWLI_CONTAINER(watch, struct pawli_pg_connection, watch);
 
     (void)what;
+    /* A silent host gets only its share of the connect timeout. One that replies gets all of it,
+     * because a password is hashed slowly by design. */
+    if (!c->has_replied && watch->what == PAWLI_IN) {
+        c->has_replied = true;
+        pawli_loop_timer_set(c->env->loop, &c->timer,
+                             pawli_after_ns(c->env->options->connect_timeout_ms));
+    }
     if (c->state == PAWLI_PG_LOGGING_IN)
         continue_login(c);
     else if (!receive(c))
@@ -495,57 +602,75 @@ static void on_timer(struct pawli_timer *timer)
 
     /* If this process was paused, the deadline has passed although the reply may be waiting in the
      * socket. So read before giving up. */
-    if (c->state == PAWLI_PG_DOWN)
-        pawli_pg_connection_start(c);
-    else if (c->state == PAWLI_PG_LOGGING_IN || !receive(c))
-        disconnect(c, PAWL_EINDETERMINATE, "no reply within the timeout");
+    if (c->state != PAWLI_PG_LOGGING_IN && receive(c))
+        return;
+    set_aside(c);
+    disconnect(c, PAWL_EINDETERMINATE, "no reply within the timeout");
+}
+
+/* An older libpq would refuse a newer keyword at every login. */
+static int check_keywords(const struct pawli_pg_address *address)
+{
+    PQconninfoOption *known = PQconninfoParse("", NULL);
+    int rc = known != NULL ? 0 : PAWL_ENOMEM;
+
+    for (size_t i = 0; rc == 0 && i < address->n_keywords; i++) {
+        const PQconninfoOption *option = known;
+
+        while (option->keyword != NULL && strcmp(option->keyword, address->keywords[i]) != 0)
+            option++;
+        if (option->keyword == NULL)
+            rc = pawli_url_error(
+                "libpq %d does not support %s; upgrade libpq, or remove the setting from the address and the environment",
+                PQlibVersion() / 10000, address->keywords[i]);
+    }
+    PQconninfoFree(known);
+    return rc;
 }
 
 int pawli_pg_connection_open(struct pawli_pg_connection *c, struct pawli_url *url,
                              const struct pawli_store_env *env,
-                             const struct pawli_pg_events *events)
+                             const struct pawli_pg_events *events, int64_t fallback_ms)
 {
     const struct pawl_client_options *opts = env->options;
-    int64_t share_ms;
     int rc;
 
     *c = (struct pawli_pg_connection){
         .env = env, .events = events, .watch.ready = on_socket_ready, .timer.fire = on_timer
     };
+    c->fallback_ms = fallback_ms;
+    pawli_list_init(&c->stalled);
     rc = pawli_pg_address_init(&c->address, url, opts);
+    if (rc == 0)
+        rc = check_keywords(&c->address);
     if (rc < 0)
         return rc;
     c->prefers_tls = url->tls && !pawli_url_is_local(url);
     if (pawli_random_id(stpcpy(c->channel, "pawl_")) < 0)
         return pawli_fail(PAWL_ESYSTEM, "no random numbers are available");
     pawli_openssl_init(); /* libpq also needs it for passwords */
-    pawli_backoff_init_retry(&c->backoff, opts->command_timeout_ms, (uint64_t)pawli_boot_ns() | 1);
-    share_ms = MAX(opts->connect_timeout_ms / (int64_t)c->address.n_endpoints, HOST_TIMEOUT_MIN_MS);
-    for (size_t i = 0; i < c->address.n_endpoints; i++) {
-        c->hosts[i].connection = c;
-        c->hosts[i].dialer =
-            (struct pawli_dialer){ .loop = env->loop,
-                                   .endpoint = c->address.endpoints[i],
-                                   .timeout_ms = MIN(share_ms, opts->connect_timeout_ms),
-                                   .done = on_dialed };
-    }
+    c->hosts = (struct pawli_hosts){
+        .dialed = on_dialed, .failed = on_all_failed, .log = env->log, .log_arg = env->arg
+    };
+    pawli_hosts_init(&c->hosts, &(struct pawli_dialer){ .loop = env->loop }, c->address.endpoints,
+                     c->address.n_endpoints, opts);
     return 0;
 }
 
 void pawli_pg_connection_start(struct pawli_pg_connection *c)
 {
-    pawli_dialer_start(current_dialer(c), NULL);
+    pawli_hosts_start(&c->hosts);
 }
 
 const char *pawli_pg_connection_progress(const struct pawli_pg_connection *c)
 {
-    return c->hosts[c->current].dialer.detail;
+    return c->hosts.all[c->hosts.current].dialer.detail;
 }
 
 void pawli_pg_connection_close(struct pawli_pg_connection *c)
 {
     close_socket(c);
-    for (size_t i = 0; i < PAWLI_URL_ENDPOINTS_MAX && c->hosts[i].connection != NULL; i++)
-        pawli_dialer_reset(&c->hosts[i].dialer);
+    pawli_pg_stalled_close_all(&c->stalled);
+    pawli_hosts_stop(&c->hosts);
     pawli_pg_address_destroy(&c->address);
 }

@@ -13,10 +13,11 @@
 
 #include "backend/backend.h"
 #include "backend/postgresql/address.h"
+#include "backend/postgresql/stalled.h"
 #include "backend/url.h"
-#include "core/backoff.h"
-#include "net/dialer.h"
+#include "net/hosts.h"
 #include "net/loop.h"
+#include "util/list.h"
 #include "util/random.h"
 #include "util/timers.h"
 
@@ -32,9 +33,11 @@ struct pawli_pg_events {
 };
 
 enum pawli_pg_state {
-    PAWLI_PG_DOWN,       /* the dialer is resolving a host, or the timer starts the next attempt */
+    PAWLI_PG_DOWN,       /* the dialer is resolving a host, or the next attempt is scheduled */
     PAWLI_PG_LOGGING_IN, /* libpq connects, sets up TLS and authenticates */
+    PAWLI_PG_CLEANING,   /* runs processes.sql */
     PAWLI_PG_CHECKING,   /* runs connect.sql */
+    PAWLI_PG_COMPARING,  /* runs timeline.sql */
     PAWLI_PG_INSTALLING, /* runs schema.sql */
     PAWLI_PG_LISTENING,  /* runs LISTEN */
     PAWLI_PG_IDLE,
@@ -57,15 +60,23 @@ struct pawli_pg_connection {
     const struct pawli_pg_events *events;
     struct pawli_pg_address address;
     bool prefers_tls;
-    struct pawli_pg_host {
-        struct pawli_dialer dialer;
-        struct pawli_pg_connection *connection;
-    } hosts[PAWLI_URL_ENDPOINTS_MAX];
-    size_t current;
-    size_t n_failed; /* hosts that have failed in this round of attempts */
-    struct pawli_backoff backoff;
-    char detail[256]; /* why the last round failed */
+    struct pawli_hosts hosts;
+    struct pawli_list stalled;
 
+    /* The last primary that was accepted. */
+    struct pawli_pg_primary {
+        char system[24];
+        unsigned long timeline;
+        size_t host;
+        int64_t fallback_ns; /* when an older timeline becomes acceptable; 0: none was found */
+        int64_t missed_ns;   /* when a round over all hosts last failed */
+    } primary;
+    int64_t fallback_ms;
+
+    bool has_replied; /* so a server process exists for conn */
+    bool was_resumed; /* conn has been stalled */
+    char process[PAWLI_PG_PROCESS_SIZE];
+    PGresult *check; /* the result of connect.sql */
     PGconn *conn;
     struct pawli_watch watch;
     struct pawli_timer timer;
@@ -73,10 +84,11 @@ struct pawli_pg_connection {
     bool is_unconfirmed; /* the query has committed without its synchronous standbys */
 };
 
-/* Does no I/O. Returns 0 or an error with its detail. Close the connection in either case. */
+/* Does no I/O. Returns 0 or an error with its detail. Close the connection in either case.
+ * A primary with an older timeline than the last one is refused for `fallback_ms`. */
 int pawli_pg_connection_open(struct pawli_pg_connection *c, struct pawli_url *url,
                              const struct pawli_store_env *env,
-                             const struct pawli_pg_events *events);
+                             const struct pawli_pg_events *events, int64_t fallback_ms);
 void pawli_pg_connection_start(struct pawli_pg_connection *c);
 /* Calls no callback, not even for a running query. */
 void pawli_pg_connection_close(struct pawli_pg_connection *c);

@@ -1,6 +1,7 @@
 /* The codes are those of the PostgreSQL manual, appendix "PostgreSQL Error Codes". */
 #include "backend/postgresql/errors.h"
 
+#include <stdbool.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -33,12 +34,22 @@ static const char *find_sqlstate(const char *message)
     return NULL;
 }
 
+bool pawli_pg_is_server_error(const PGconn *conn)
+{
+    return find_sqlstate(PQerrorMessage(conn)) != NULL;
+}
+
 int pawli_pg_connection_error(const PGconn *conn, char ret_reason[PAWLI_PG_REASON_SIZE])
 {
     const char *message = PQerrorMessage(conn);
     const char *sqlstate = find_sqlstate(message);
     const char *cause = strstr(message, "failed: "); /* follows the server's address */
 
+    /* After TLS has failed, libpq may try clear text. If pg_hba.conf refuses that, the first error
+     * is the one to fix. */
+    if (sqlstate != NULL && sqlstate > message + strcspn(message, "\n") &&
+        strncmp(sqlstate, "28000", SQLSTATE_LEN) == 0)
+        sqlstate = NULL;
     if (sqlstate != NULL)
         message = sqlstate + SQLSTATE_LEN + strlen(": ");
     else if (cause != NULL)

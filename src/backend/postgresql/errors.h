@@ -2,6 +2,8 @@
 #ifndef PAWLI_BACKEND_POSTGRESQL_ERRORS_H
 #define PAWLI_BACKEND_POSTGRESQL_ERRORS_H
 
+#include <stdbool.h>
+
 #include <libpq-fe.h>
 
 #define PAWLI_PG_REASON_SIZE 208
@@ -13,5 +15,7 @@
 int pawli_pg_connection_error(const PGconn *conn, char ret_reason[PAWLI_PG_REASON_SIZE]);
 /* For a failed query. The class is PAWL_CLASS_INDETERMINATE unless nothing was committed. */
 int pawli_pg_result_error(const PGresult *result, char ret_reason[PAWLI_PG_REASON_SIZE]);
+/* Whether the error of the connection is a message from the server. */
+bool pawli_pg_is_server_error(const PGconn *conn);
 
 #endif

@@ -3,5 +3,6 @@
 #define PAWLI_BACKEND_POSTGRESQL_SQL_H
 
 extern const char pawli_pg_connect_sql[], pawli_pg_diagnose_sql[], pawli_pg_schema_sql[];
+extern const char pawli_pg_processes_sql[], pawli_pg_timeline_sql[];
 
 #endif

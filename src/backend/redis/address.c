@@ -217,6 +217,9 @@ static int complete(struct pawli_url *url)
     const struct pawli_url_param *db = pawli_url_find_param(url, "db");
     bool has_tls_port = url->tls && url->scheme == &pawli_redis_schemes[SCHEME_REDIS];
 
+    if (url->scheme == &pawli_redis_schemes[SCHEME_SENTINEL] &&
+        pawli_url_take_bool(url, "sentinel_tls", &url->discovery_tls) < 0)
+        return PAWL_EURL;
     if (db != NULL && pawli_text_parse_number(db->value, INT32_MAX) < 0)
         return pawli_url_error("the database must be a number from 0 to %d", INT32_MAX);
     for (size_t i = 0; i < url->n_endpoints; i++)

@@ -225,6 +225,20 @@ static void close_handle(struct pawli_zk_session *s, enum pawli_close_mode mode)
     pawli_list_splice(&s->in_flight, &s->replied);
 }
 
+/* Uses the wording of net/hosts.c. An error that repeats is a warning only the first time. */
+static void log_failure(const struct pawli_zk_session *s, int error)
+{
+    const struct pawli_store_env *env = s->store->ordered.env;
+    bool is_new =
+        s->n_failures < s->store->n_endpoints || (error == PAWL_EAUTH && s->status != error);
+    char line[sizeof s->detail + 100];
+
+    (void)snprintf(line, sizeof line, "%s: %s (%s)",
+                   s->state == PAWLI_ZK_CONNECTED ? "connection lost" : "cannot connect", s->detail,
+                   pawl_strerror(error));
+    env->log(env->arg, is_new && s == s->store->sessions ? PAWL_LOG_WARN : PAWL_LOG_DEBUG, line);
+}
+
 /* Moves on to the next address. Queued tasks fail only after every endpoint has been tried. */
 static void disconnect(struct pawli_zk_session *s, int error, const char *reason)
 {
@@ -237,6 +251,7 @@ static void disconnect(struct pawli_zk_session *s, int error, const char *reason
 
     (void)snprintf(s->detail, sizeof s->detail, "%.100s:%u: %.140s", endpoint->host,
                    (unsigned)endpoint->port, reason);
+    log_failure(s, error);
     close_handle(s, PAWLI_CLOSE_ORDERLY);
     if (s->untried == NULL) {
         s->endpoint = (s->endpoint + 1) % store->n_endpoints;

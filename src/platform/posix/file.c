@@ -1,7 +1,9 @@
 /* Errors, files and the environment. */
 #include <errno.h>
 #include <fcntl.h>
+#include <limits.h>
 #include <poll.h>
+#include <pwd.h>
 #include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
@@ -72,6 +74,22 @@ bool pawli_is_regular_file(const char *path)
     struct stat st;
 
     return stat(path, &st) == 0 && S_ISREG(st.st_mode);
+}
+
+bool pawli_home_denies(const char *path)
+{
+    const char *home = getenv("HOME");
+    char strings[1024], full_path[PATH_MAX];
+    struct passwd entry, *user = NULL;
+    struct stat st;
+
+    if (home == NULL || home[0] == '\0') {
+        if (getpwuid_r(geteuid(), &entry, strings, sizeof strings, &user) != 0 || user == NULL)
+            return false;
+        home = user->pw_dir;
+    }
+    (void)snprintf(full_path, sizeof full_path, "%s/%s", home, path);
+    return stat(full_path, &st) != 0 && (errno == EACCES || errno == EPERM);
 }
 
 char *pawli_absolute_path(const char *path)

@@ -58,6 +58,11 @@ static const char *choose_path(const char *variable, const char *default_path)
     return path != NULL ? path : default_path;
 }
 
+const char *pawli_trust_store_file(void)
+{
+    return choose_path("SSL_CERT_FILE", DEFAULT_FILE);
+}
+
 /* Returns all zeros if the path does not exist. */
 static struct pawli_file_version file_version(const char *path)
 {
@@ -74,7 +79,7 @@ static struct pawli_file_version file_version(const char *path)
 
 int pawli_trust_store_load(struct pawli_trust_store *roots)
 {
-    const char *file_path = choose_path("SSL_CERT_FILE", DEFAULT_FILE);
+    const char *file_path = pawli_trust_store_file();
     const char *dir_path = choose_path("SSL_CERT_DIR", DEFAULT_DIR);
     /* Stat before loading, so that a concurrent update triggers another reload. */
     struct pawli_file_version file = file_version(file_path);

@@ -83,6 +83,12 @@ int pawli_read_first_line(const char *path, char *ret_text, size_t size)
 }
 
 /* Pipes and devices begin with \\.\, and asking for their attributes would open them. */
+bool pawli_home_denies(const char *path)
+{
+    (void)path;
+    return false;
+}
+
 bool pawli_is_regular_file(const char *path)
 {
     wchar_t *wide = strncmp(path, "\\\\.\\", 4) != 0 ? utf16_copy(path) : NULL;

@@ -199,3 +199,8 @@ void pawli_trust_store_clear(struct pawli_trust_store *roots)
 {
     (void)roots;
 }
+
+const char *pawli_trust_store_file(void)
+{
+    return NULL;
+}

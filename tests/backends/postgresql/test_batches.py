@@ -102,6 +102,7 @@ class DelayingProxy(Proxy):
 
 
 def test_batch_that_arrives_after_its_timeout_leaves_no_entry(server, actor):
+    server.sql("ALTER FUNCTION pg_terminate_backend RENAME TO withheld")  # or the batch never runs
     with DelayingProxy(server.port) as proxy:
         client = actor(f"{server.url_of(proxy)}?command_timeout=300ms&sslmode=disable")
         client.hold("a")

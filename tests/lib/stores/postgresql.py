@@ -15,6 +15,7 @@ from pathlib import Path
 
 from cases import await_true
 from stores.base import Member, Store, find_program, free_port, is_listening, signal_tree
+from stores.redis import make_certificates
 
 
 def programs_folder():
@@ -94,6 +95,14 @@ class Server(Member):
             lambda: self.sql("SELECT status FROM pg_stat_wal_receiver") == "streaming",
             "replication",
         )
+
+    def require_tls(self):
+        """Restart with TLS only. The data folder gets the files of make_certificates()."""
+        make_certificates(self.data)
+        os.chown(self.data / "server.key", self.data.stat().st_uid, -1)
+        self.sql("ALTER SYSTEM SET ssl = on")
+        (self.data / "pg_hba.conf").write_text("hostssl all all all scram-sha-256\n")
+        self.restart()
 
     def promote(self):
         assert self.sql("SELECT pg_promote()") == "t"

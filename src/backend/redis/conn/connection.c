@@ -38,14 +38,7 @@ void pawli_conn_config_init(struct pawli_conn_config *config)
 {
     const struct pawl_client_options *opts = config->opts;
 
-    config->tls = (struct pawli_tls_config){
-        .server_name = opts->server_name,
-        .ca_file = opts->ca_file,
-        .roots = &config->roots,
-        .cert_file = opts->cert_file,
-        .key_file = opts->key_file,
-        .insecure = (opts->flags & PAWL_TLS_INSECURE) != 0,
-    };
+    config->tls = pawli_tls_config_of(opts, &config->roots);
     /* Loading takes tens of milliseconds, so keep it off the loop. */
     if (config->use_tls && opts->ca_file == NULL && !config->tls.insecure)
         pawli_tls_load_roots(&config->roots);
@@ -517,9 +510,6 @@ static int start_handshake(struct pawli_conn *conn)
     conn->handshake_sent_ns = pawli_boot_ns();
     pawli_loop_timer_set(conn->config->loop, &conn->timer, conn->dialer.step_deadline_ns);
     pawli_dialer_progress(&conn->dialer, "connected, but no reply yet", tls_hint(conn));
-    if (conn->config->use_tls && conn->config->tls.insecure)
-        pawli_conn_log(conn, PAWL_LOG_WARN,
-                       "insecure TLS: the server's certificate is not checked");
     if (pawli_credentials_missing(conn->config->credentials))
         return pawli_conn_error(conn, PAWL_ENOTREADY, PAWLI_NO_CREDENTIALS_YET);
     pawli_credentials_refresh(conn->config->credentials);

@@ -194,6 +194,9 @@ static void set_open(struct probe *probe, bool open)
                                                       .argument = "server",
                                                       .check = read_run_id };
     struct pawli_conn *conn = &probe->conn;
+    /* A listed host that is down deserves a warning. localhost often has an unused IPv6 address. */
+    bool is_listed = probe->host->watch->n_hosts > 1 && !probe->is_sample &&
+                     strcmp(probe->host->endpoint->host, "localhost") != 0;
 
     if (probe->open && !open)
         pawli_conn_destroy(conn);
@@ -202,7 +205,7 @@ static void set_open(struct probe *probe, bool open)
                                      .n_steps = 1,
                                      .on_state = on_probe_state,
                                      .on_reply = read_role,
-                                     .logged_error = PAWL_ECONNECT };
+                                     .logged_error = is_listed ? 0 : PAWL_ECONNECT };
         pawli_conn_init(conn, pawli_node_conn(probe->host->watch->node)->config,
                         probe->host->endpoint);
         conn->dialer.pinned = &probe->address;

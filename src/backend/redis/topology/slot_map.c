@@ -221,8 +221,9 @@ static void start_lookup(struct pawli_slot_reader *reader)
     lookup->conn.n_steps = 1;
     lookup->conn.on_state = on_lookup_state;
     lookup->conn.on_reply = on_lookup_reply;
-    /* One unreachable node is routine here, so do not log a warning for it. */
-    lookup->conn.logged_error = reader->error != 0 ? reader->error : PAWL_ECONNECT;
+    /* One unreachable node is routine here. Only the first attempt at a seed logs a warning. */
+    if (reader->next_node > reader->n_seeds)
+        lookup->conn.logged_error = reader->error != 0 ? reader->error : PAWL_ECONNECT;
     pawli_list_append(&reader->lookups, &lookup->link);
     pawli_conn_retarget(&lookup->conn, endpoint);
 }

@@ -1,0 +1,195 @@
+"""Stalled server processes, the choice between two primaries, and libpq's files."""
+
+import os
+import signal
+import subprocess
+import threading
+
+import pytest
+from postgresql_helpers import await_sql
+
+from cases import await_true
+from pawl_cli import PAWL, environment
+from proxy import Proxy
+
+PROCESSES = "FROM pg_stat_activity WHERE application_name = 'pawl'"
+STALLED_MAX = 3
+
+
+def processes(server):
+    return {int(pid) for pid in server.sql(f"SELECT pid {PROCESSES}").split()}
+
+
+def await_reply(client):
+    await_true(lambda: client.query("inspect", "k")[0] == "PAWL_OK", "a reply")
+
+
+# ---- Stalls
+
+
+def test_stall_does_not_cost_the_only_connection(server, actor, await_log):
+    server.sql(
+        f"CREATE USER app PASSWORD '{server.password}'; GRANT CREATE ON DATABASE postgres TO app"
+    )
+    client = actor(server.url_of(server.primary(), user="app"))
+    client.hold("a")
+    server.sql("ALTER USER app CONNECTION LIMIT 0")
+    await_sql(server, f"SELECT count(*) {PROCESSES}", "1")
+    (pid,) = processes(server)
+    os.kill(pid, signal.SIGSTOP)
+    client.acq("b", key="other")
+    await_log("too many connections")
+    os.kill(pid, signal.SIGCONT)
+    assert client.got("b").result == "PAWL_OK"
+    assert client.release("a") == "PAWL_OK"
+
+
+class ForgetfulProxy(Proxy):
+    """Discards the traffic of its first `n_dead` connections, and never closes them."""
+
+    def __init__(self, target):
+        self.n_dead, self.closed = 0, threading.Event()
+        super().__init__(target)
+
+    def receive(self, source):
+        if not (data := super().receive(source)):
+            self.closed.wait()
+        return data
+
+    def close(self):
+        self.closed.set()
+        super().close()
+
+    def change(self, number, _to_server, data):
+        return data if number >= self.n_dead else b""
+
+
+@pytest.mark.slow
+def test_dead_connections_are_replaced_and_leave_no_process(any_server, actor):
+    with ForgetfulProxy(any_server.port) as proxy:
+        client = actor(f"{any_server.url_of(proxy)}?command_timeout=300ms")
+        assert client.acquire("a") == "PAWL_OK"
+        for _ in range(2 * STALLED_MAX):
+            proxy.n_dead = len(proxy.pairs)
+            await_reply(client)
+        assert client.holds("a")
+        await_sql(any_server, f"SELECT count(*) <= {STALLED_MAX} {PROCESSES}")
+
+
+@pytest.mark.slow
+def test_processes_that_hang_do_not_pile_up(server, actor, await_log):
+    client = actor(f"{server.url}?recovery_period=1h")
+    client.hold("a", lease=3600000)
+    for _ in range(STALLED_MAX):
+        await_reply(client)
+        for pid in processes(server):
+            os.kill(pid, signal.SIGSTOP)
+    assert client.acquire("b", key="other", wait=14000) != "PAWL_OK"  # outlasts the first probe
+    await_log("earlier connections")
+    assert len(processes(server)) <= STALLED_MAX + 1
+    server.primary().resume()
+    await_reply(client)
+    await_sql(server, f"SELECT count(*) {PROCESSES}", "1")
+
+
+@pytest.mark.slow
+def test_logins_that_hang_do_not_pile_up(server, actor, connect):
+    blocker = connect(server.url)
+    blocker.execute("LOCK pg_db_role_setting")  # every login reads it
+    client = actor(f"{server.url}?connect_timeout=300ms", "ready_ms=0")
+    assert client.acquire("a", wait=4000) != "PAWL_OK"
+    blocker.execute("SELECT count(*) FROM pg_locks WHERE NOT granted")
+    assert 1 <= blocker.fetchone()[0] <= STALLED_MAX + 1  # autovacuum may wait too
+    blocker.connection.commit()
+    await_true(lambda: client.query("inspect", "k")[0] == "PAWL_ENOTLOCKED", "a connection")
+
+
+def test_stalled_connection_terminates_no_process_of_a_pooler(start, actor, connect):
+    server = start(pooler=True)
+    with ForgetfulProxy(server.port) as proxy:
+        client = actor(server.url_of(proxy))
+        client.hold("a")
+        application = connect(server.url)
+        application.execute("SELECT 1")  # takes the process that has served the client
+        proxy.n_dead = len(proxy.pairs)
+        await_reply(client)
+        application.execute("SELECT 1")
+
+
+# ---- Two primaries
+
+
+@pytest.fixture
+def split(start):
+    """A store whose standby was promoted while its primary keeps running."""
+    server = start(n_standbys=1)
+    server.servers[1].promote()
+    return server
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("order", [(0, 1), (1, 0)], ids=["old first", "new first"])
+def test_client_returns_to_its_host_after_a_lost_connection(split, actor, order):
+    first, second = (split.servers[i] for i in order)
+    client = actor(f"{split.url_of(first, second)}?connect_timeout=20s")
+    client.hold("a")
+    first.sql(f"SELECT pg_terminate_backend(pid) {PROCESSES}")
+    assert client.acquire("b", wait=1000) == "PAWL_EBUSY"
+
+
+@pytest.mark.slow
+def test_old_primary_is_refused_while_the_new_one_restarts(split, actor, await_log):
+    old, new = split.servers
+    client = actor(f"{split.url_of(new, old)}?connect_timeout=20s&recovery_period=1h")
+    client.hold("a")
+    new.kill()
+    await_log("old primary")
+    assert client.query("inspect", "k")[0] == "PAWL_ENOTPRIMARY"
+    new.start()
+    await_reply(client)
+
+
+@pytest.mark.slow
+def test_old_primary_is_used_only_after_the_new_one_has_gone(split, actor):
+    old, new = split.servers
+    client = actor(f"{split.url_of(new, old)}?connect_timeout=20s&recovery_period=1s")
+    admin = split.url_of(new, database="template1")
+    for statement in (
+        "ALTER DATABASE postgres ALLOW_CONNECTIONS false",
+        f"SELECT pg_terminate_backend(pid) {PROCESSES}",
+    ):
+        split.run("psql", "-Xc", statement, admin)
+    client.acq("a")
+    await_true(
+        lambda: new.log.read_text().count("not currently accepting") >= 12 or client.find("got"),
+        "attempts for longer than the period",
+        60,
+    )
+    assert not client.find("got")
+    new.kill()
+    assert client.got("a").result == "PAWL_OK"
+
+
+# ---- TLS
+
+
+@pytest.mark.parametrize("query", ["", "?sslmode=require"])
+def test_unreadable_home_does_not_turn_tls_off(server, tmp_path, query):
+    server.primary().require_tls()
+    (home := tmp_path / "home").mkdir(mode=0)
+    unprivileged = ["setpriv", "--bounding-set=-all"] if os.getuid() == 0 else []
+    try:
+        subprocess.run(
+            [*unprivileged, PAWL, "run", "k", "--", "true"],
+            env=environment(server.url + query, HOME=str(home)),
+            check=True,
+        )
+    finally:
+        home.rmdir()
+
+
+def test_failed_tls_is_not_reported_as_a_wrong_password(server, actor, await_log):
+    primary = server.primary()
+    primary.require_tls()
+    actor(f"{server.url}?sslcert={primary.data}/PG_VERSION", "ready_ms=0")
+    await_log("could not read certificate")

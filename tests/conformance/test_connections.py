@@ -1,0 +1,170 @@
+"""Connections behave alike on all stores with a server, and the log says what is wrong."""
+
+import contextlib
+import re
+import socket
+
+import pytest
+
+import stores
+from pawl_cli import USAGE, pawl, try_lock
+from proxy import Proxy
+from stores.base import free_port
+from stores.etcd import Etcd
+from stores.redis import RedisServer, make_certificates
+
+SERVERS = [name for name in stores.names() if name != "file"]
+PORT = re.compile(r"(?<=127\.0\.0\.1:)\d+")
+
+
+def each(names, fast=("redis", "etcd", "postgresql")):
+    return [
+        pytest.param(
+            name,
+            marks=[
+                pytest.mark.xdist_group(f"connections-{name}"),
+                *([] if name in fast else [pytest.mark.slow]),
+            ],
+        )
+        for name in names
+    ]
+
+
+def add_query(url, query):
+    return f"{url}{'&' if '?' in url else '?'}{query}"
+
+
+@pytest.fixture(scope="module", params=each(SERVERS))
+def server(request):
+    with stores.create(request.param) as running:
+        yield running
+
+
+def test_refused_connection_is_logged_once(server, actor, await_log):
+    url = PORT.sub(lambda _: str(free_port()), server.url)
+    client = actor(url, "ready_ms=500")
+    assert client.wait("ready").name != "PAWL_OK"
+    line = rf"cannot connect: .*{PORT.search(url)[0]}.*refused"
+    assert len(re.findall(line, await_log(line))) == 1
+
+
+def test_silent_first_host_is_skipped(server, actor, await_log):
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        port = silent.getsockname()[1]
+        is_redlock = server.url.startswith("redlock")  # its list of nodes has a fixed length
+        hosts = str(port) if is_redlock else rf"{port},127.0.0.1:\g<0>"
+        client = actor(PORT.sub(hosts, server.url, 1))
+        assert client.acquire("a", key="silent") == "PAWL_OK"
+        if "cluster" not in server.url:  # which has asked the next seed long before the timeout
+            await_log(rf"cannot connect: .*{port}.*no reply")
+
+
+class DroppingProxy(Proxy):
+    drops = False
+
+    def change(self, _number, to_server, data):
+        if to_server and self.drops and (b"dropped" in data or b"dropped".hex().encode() in data):
+            self.drops = False
+            return None
+        return data
+
+
+def test_dropped_connection_is_replaced_and_loses_no_lock(server, actor, await_log):
+    with contextlib.ExitStack() as stack:
+        proxies = {m.port: stack.enter_context(DroppingProxy(m.port)) for m in server.members}
+        url = PORT.sub(lambda port: str(proxies[int(port[0])].port), server.url)
+        if url.startswith("redis+"):
+            pairs = (f"127.0.0.1:{port}=127.0.0.1:{proxy.port}" for port, proxy in proxies.items())
+            url = add_query(url, "address_map=" + ";".join(pairs))
+        client = actor(url)
+        assert client.acquire("a", key="kept") == "PAWL_OK"
+        for proxy in proxies.values():
+            proxy.drops = True
+        assert client.acquire("b", key="dropped") == "PAWL_OK"
+        await_log("connection lost: ")
+        assert client.holds("a")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", SERVERS)
+def test_wrong_password_is_denied_and_not_logged(name, actor, await_log):
+    def login(password):
+        return re.sub("://(.*@)?", f"://root:{password}@", store.url)
+
+    with stores.create(name) as store:
+        if name == "etcd":
+            for command in ("user add root:right", "user grant-role root root", "auth enable"):
+                store.etcdctl(*command.split())
+        if name == "zookeeper":  # the chroot belongs to the user who creates it
+            try_lock(login("right"), code=0)
+        assert actor(login("S3CRET")).acquire("a") == "PAWL_EAUTH"
+        assert "S3CRET" not in await_log("cannot connect: .*password is wrong")
+
+
+def test_certificate_option_never_allows_clear_text(server):
+    result = pawl(server, "ls", "--server-name", "localhost")
+    assert result.code != 0 and "TLS" in result.err
+
+
+@pytest.mark.parametrize(
+    "address, advice",
+    [
+        ("etcd:/host", "etcd["),
+        ("zookeepers://host", "zookeeper://"),
+        ("postgresql+pg8000://host", "postgresql://"),
+        ("postgres//host", "postgresql://"),
+        ("file:locks", "file://"),
+        ("/var/lib/pawl", "file://"),
+        ("C:\\locks", "file://"),
+    ],
+)
+def test_wrong_address_gets_advice_for_its_own_store(address, advice):
+    message = try_lock(address, code=USAGE).err
+    assert advice in message and "redis[" not in message and "redis:" not in message
+
+
+# ---- TLS. ZooKeeper has none, and all Redis stores share their connections.
+
+
+@pytest.fixture(scope="module", params=each(["redis", "etcd", "postgresql"]))
+def secure(request, tmp_path_factory):
+    """The URL of a server with TLS, its authority's certificate, and another authority's."""
+    own, other = (tmp_path_factory.mktemp("certificates") for _ in range(2))
+    make_certificates(other)
+    with contextlib.ExitStack() as stack:
+        if request.param == "redis":
+            redis = stack.enter_context(RedisServer("--tls-auth-clients", "no", tls=True))
+            url, own = f"redis://127.0.0.1:{redis.tls_port}", redis.folder
+        elif request.param == "etcd":
+            make_certificates(own)
+            options = [f"--cert-file={own}/server.crt", f"--key-file={own}/server.key"]
+            url = stack.enter_context(Etcd(options=options)).url
+        else:
+            primary = stack.enter_context(stores.create("postgresql")).primary()
+            primary.require_tls()
+            url, own = primary.url, primary.data
+        yield f"{url}?tls=true&connect_timeout=20s", f"{own}/ca.crt", f"{other}/ca.crt"
+
+
+def test_right_certificate_is_accepted(secure, monkeypatch):
+    url, own, _ = secure
+    try_lock(f"{url}&ca_file={own}&server_name=localhost", code=0)
+    monkeypatch.setenv("SSL_CERT_FILE", own)
+    try_lock(url, code=0)
+
+
+@pytest.mark.parametrize(
+    "query",
+    ["", "&ca_file={other}", "&ca_file={own}.missing", "&ca_file={own}&server_name=db.example"],
+)
+def test_wrong_certificate_is_refused(secure, actor, await_log, query):
+    url, own, other = secure
+    client = actor(url + query.format(own=own, other=other), "ready_ms=0")
+    await_log("cannot connect: .*the TLS connection failed")
+    assert client.query("inspect", "k")[0] == "PAWL_ETLS"
+
+
+def test_insecure_accepts_any_certificate_and_warns(secure, actor, await_log):
+    url, _, other = secure
+    assert actor(f"{url}&insecure=true&ca_file={other}").acquire("a", key="any") == "PAWL_OK"
+    await_log("insecure TLS")
