@@ -2,8 +2,9 @@
  * read and write, and the identity of the current boot.
  *
  * Paths are UTF-8. A function that returns int returns 0 or one of these, with the cause in
- * pawli_last_error(): PAWL_ENOPERM, PAWL_EREADONLY, PAWL_ENOSPACE, PAWL_ENOMEM, PAWL_ESYSTEM, and
- * PAWL_EBUSY if another process is in the way for now. None of them waits for another process. */
+ * pawli_last_error(): PAWL_ENOPERM, PAWL_EREADONLY, PAWL_ENOSPACE, PAWL_ENOMEM, PAWL_ESYSTEM,
+ * PAWL_EURL if the path cannot be a folder, and PAWL_EBUSY if another process is in the way for
+ * now. None of them waits for another process. */
 #ifndef PAWLI_PLATFORM_FOLDER_H
 #define PAWLI_PLATFORM_FOLDER_H
 
@@ -29,7 +30,13 @@ const char *pawli_path_in_url(const char *path);
 
 /* Creates the folder and its missing parents, for this user only. An existing one is unchanged. */
 int pawli_folder_create(const char *path);
-/* Also returns PAWL_ENOTSUP, unless only this kernel can be using the folder's file system. */
+/* Tests whether this user may create files in the folder, as far as the system can tell without
+ * trying. May return PAWLI_FILE_MISSING. */
+int pawli_folder_check_writable(const char *path);
+
+#define PAWLI_FOLDER_PRIVATE 1
+/* Also returns PAWL_ENOTSUP, unless only this kernel can be using the folder's file system, and
+ * PAWLI_FOLDER_PRIVATE if that seems to be a container's own. */
 int pawli_folder_check_local(const char *path);
 
 /* ---- Files ---- */

@@ -227,7 +227,7 @@ static void deleted_state_is_no_reboot(void **state)
     (void)state;
     first_adds_an_entry();
     restart_clients();
-    assert_int_equal(pawli_file_delete(path, "state"), 0);
+    assert_int_equal(pawli_file_delete(path, "pawl-state"), 0);
     assert_int_equal(count_entries(&first), 1);
 }
 

@@ -312,11 +312,11 @@ static const struct pawli_ordered_transport transport = {
 
 /* ---- The store ---- */
 
-/* Joining the folder takes the place of connecting. */
+/* Checking the folder takes the place of connecting. */
 static void join(struct pawli_timer *timer)
 {
     struct file_store *store = PAWLI_CONTAINER(timer, struct file_store, join_timer);
-    int rc = pawli_folder_join(&store->folder);
+    int rc = pawli_folder_check(&store->folder);
 
     if (retry_if_locked(store, &rc, store->started_ns, timer))
         return;
@@ -324,6 +324,8 @@ static void join(struct pawli_timer *timer)
         pawli_loop_timer_set(store->ordered.env->loop, timer, pawli_boot_ns() + REJOIN_NS);
     (void)snprintf(store->status_detail, sizeof store->status_detail, "%s",
                    rc < 0 ? store->folder.detail : "");
+    if (rc < 0 && rc != store->ordered.status)
+        store->ordered.env->log(store->ordered.env->arg, PAWL_LOG_WARN, store->status_detail);
     store->ordered.stats.connects += rc == 0;
     store->ordered.status = rc;
     pawli_ordered_set_state(&store->ordered, rc, store->status_detail);
@@ -392,6 +394,7 @@ struct admin_job {
     int64_t min_revision;
     struct pawli_buf names; /* of the locks in the visited buckets, each with its NUL */
     char path[PAWLI_DETAIL_LEN];
+    bool is_private;
 
     struct file_store *store;
     struct pawli_timer timer;
@@ -473,10 +476,8 @@ static int file_list(struct pawli_admin *admin, struct pawli_scan *scan)
     return rc;
 }
 
-/* With a floor of 0, this only shows that the state is intact and can be opened for writing. */
 static int raise_floor(struct admin_job *job, struct pawli_folder *folder)
 {
-    (void)snprintf(job->path, sizeof job->path, "%s", folder->path);
     return pawli_folder_raise_floor(folder, job->min_revision);
 }
 
@@ -506,10 +507,19 @@ static bool looks_temporary(const char *path)
     return false;
 }
 
+static int check_folder(struct admin_job *job, struct pawli_folder *folder)
+{
+    int rc = pawli_folder_check(folder);
+
+    (void)snprintf(job->path, sizeof job->path, "%s", folder->path);
+    job->is_private = folder->is_private;
+    return rc;
+}
+
 static int file_diagnose(struct pawli_admin *admin, struct pawli_report *report)
 {
     struct admin_job job = { 0 };
-    int rc = run_job(admin, &job, raise_floor);
+    int rc = run_job(admin, &job, check_folder);
 
     if (rc < 0)
         return rc;
@@ -523,8 +533,15 @@ static int file_diagnose(struct pawli_admin *admin, struct pawli_report *report)
     else
         pawli_report_add(report, PAWL_SEVERITY_OK, "files", NULL,
                          N_("the files are intact, on a local disk, and writable"));
-    pawli_report_add(report, PAWL_SEVERITY_OK, "guarantee", NULL,
-                     N_("locks exclude the processes of this machine, but not other hosts"));
+    if (job.is_private)
+        pawli_report_add(
+            report, PAWL_SEVERITY_WARN, "guarantee",
+            N_("mount the same volume at this path in every container"),
+            N_("%s is on a container's private file system: locks exclude the processes of this container, but not other hosts or containers"),
+            job.path);
+    else
+        pawli_report_add(report, PAWL_SEVERITY_OK, "guarantee", NULL,
+                         N_("locks exclude the processes of this machine, but not other hosts"));
     pawli_buf_destroy(&job.names);
     return 0;
 }

@@ -24,9 +24,9 @@
 #include "util/map.h"
 
 #define FORMAT "pawl/1\n"
-#define STATE "state"
-#define CLIENTS "clients"
-#define NEW_BUCKET "new"
+#define STATE "pawl-state"
+#define CLIENTS "pawl-clients"
+#define NEW_BUCKET "pawl-new"
 /* Revisions follow the wall clock in microseconds, so this is one flush in ten minutes. */
 #define RESERVED_REVISIONS INT64_C(600000000)
 #define BODY_MAX (INT64_C(1) << 30)
@@ -140,9 +140,19 @@ static int open_and_lock(struct pawli_folder *folder, const char *name, bool cre
     return rc != 0 ? rc : explain(folder, "lock", name, pawli_file_lock(*ret_file, true));
 }
 
-static void name_bucket(unsigned index, char ret_name[3])
+/* Returns 0, PAWLI_FILE_MISSING or an error. */
+static int find_file(struct pawli_folder *folder, const char *name)
 {
-    (void)snprintf(ret_name, 3, "%02x", index % PAWLI_N_BUCKETS);
+    struct pawli_file file = PAWLI_NO_FILE;
+    int rc = explain(folder, "open", name, pawli_file_open(folder->path, name, false, &file));
+
+    pawli_file_close(&file);
+    return rc;
+}
+
+static void name_bucket(unsigned index, char ret_name[PAWLI_BUCKET_NAME_SIZE])
+{
+    (void)snprintf(ret_name, PAWLI_BUCKET_NAME_SIZE, "pawl-%02x", index % PAWLI_N_BUCKETS);
 }
 
 /* Without `create`, it may return PAWLI_FILE_MISSING. No other client may be using the file. */
@@ -180,7 +190,7 @@ static int discard_earlier_boot(struct pawli_folder *folder, struct locked_state
 {
     locked->state.floor = locked->state.ceiling;
     for (unsigned i = 0; i < PAWLI_N_BUCKETS; i++) {
-        char name[3];
+        char name[PAWLI_BUCKET_NAME_SIZE];
         int rc;
 
         name_bucket(i, name);
@@ -217,17 +227,45 @@ static int register_client(struct pawli_folder *folder, struct locked_state *loc
     return 0;
 }
 
-static int prepare_folder(struct pawli_folder *folder)
+static int check_file_system(struct pawli_folder *folder, const char *path)
 {
-    int rc = explain(folder, "create", "", pawli_folder_create(folder->path));
+    int rc = explain(folder, "examine", "", pawli_folder_check_local(path));
 
-    if (rc == 0)
-        rc = explain(folder, "examine", "", pawli_folder_check_local(folder->path));
+    folder->is_private = rc == PAWLI_FOLDER_PRIVATE;
     if (rc == PAWL_ENOTSUP)
         (void)snprintf(folder->detail, sizeof folder->detail,
                        "%.120s must be on a local disk: network file systems and folders that are "
                        "shared with a virtual machine cannot hold locks safely",
                        folder->path);
+    return MIN(rc, 0);
+}
+
+/* Checks the folder or, if it is missing, the nearest parent in which it would be created. */
+static int check_unused_folder(struct pawli_folder *folder)
+{
+    char *path = strdup(folder->path);
+    int rc, local_rc;
+
+    if (path == NULL)
+        return fail_out_of_memory(folder);
+    rc = pawli_folder_check_writable(path);
+    for (size_t len = strlen(path) - 1; rc == PAWLI_FILE_MISSING && len > 0; len--) {
+        path[len] = '\0';
+        if (path[len - 1] == '/' || path[len - 1] == '\\')
+            rc = pawli_folder_check_writable(path);
+    }
+    rc = explain(folder, "create files in", "", rc == PAWLI_FILE_MISSING ? PAWL_EURL : rc);
+    local_rc = check_file_system(folder, path);
+    free(path);
+    return local_rc < 0 ? local_rc : rc;
+}
+
+static int prepare_folder(struct pawli_folder *folder)
+{
+    int rc = explain(folder, "create", "", pawli_folder_create(folder->path));
+
+    if (rc == 0)
+        rc = check_file_system(folder, folder->path);
     if (rc == 0)
         rc = explain(folder, "read the boot id for", "", pawli_boot_identify(&folder->boot));
     return rc;
@@ -294,16 +332,23 @@ void pawli_folder_destroy(struct pawli_folder *folder)
     pawli_file_close(&folder->clients);
 }
 
+int pawli_folder_check(struct pawli_folder *folder)
+{
+    int rc = find_file(folder, STATE);
+
+    if (rc == PAWLI_FILE_MISSING)
+        return check_unused_folder(folder);
+    return rc < 0 ? rc : reserve(folder, 0, 0);
+}
+
+static bool has_joined(const struct pawli_folder *folder)
+{
+    return folder->clients.handle != PAWLI_NO_FILE.handle;
+}
+
 int pawli_folder_join(struct pawli_folder *folder)
 {
-    struct locked_state locked;
-    int rc;
-
-    if (folder->clients.handle != PAWLI_NO_FILE.handle)
-        return 0;
-    rc = lock_state(folder, &locked);
-    unlock_and_close(&locked.file);
-    return rc;
+    return has_joined(folder) ? 0 : reserve(folder, 0, 0);
 }
 
 int pawli_folder_raise_floor(struct pawli_folder *folder, int64_t floor)
@@ -329,15 +374,13 @@ static int write_new_bucket(struct pawli_folder *folder, const char *name, int64
  * the file in which the first has just stored a grant. */
 static int create_bucket(struct pawli_folder *folder, const char *name)
 {
-    struct pawli_file existing = PAWLI_NO_FILE;
     struct locked_state locked;
     int rc = lock_state(folder, &locked);
 
     if (rc == 0)
-        rc = explain(folder, "open", name, pawli_file_open(folder->path, name, false, &existing));
+        rc = find_file(folder, name);
     if (rc == PAWLI_FILE_MISSING)
         rc = write_new_bucket(folder, name, locked.state.floor);
-    pawli_file_close(&existing);
     unlock_and_close(&locked.file);
     return rc;
 }
@@ -462,10 +505,14 @@ static int write_bucket(struct pawli_folder *folder, struct pawli_bucket *bucket
 int pawli_bucket_begin(struct pawli_folder *folder, unsigned index, size_t n_new,
                        struct pawli_bucket *ret_bucket)
 {
-    int rc = pawli_folder_join(folder);
+    int rc = 0;
 
     *ret_bucket = (struct pawli_bucket){ .file = PAWLI_NO_FILE };
     name_bucket(index, ret_bucket->name);
+    if (n_new == 0 && !has_joined(folder))
+        rc = find_file(folder, ret_bucket->name);
+    if (rc == 0)
+        rc = pawli_folder_join(folder);
     if (rc == 0)
         rc = open_and_lock(folder, ret_bucket->name, false, &ret_bucket->file);
     while (rc == PAWLI_FILE_MISSING && n_new > 0) {

@@ -1,4 +1,4 @@
-/* The files of a file store.
+/* The files of a file store. The folder may have other files too, so each name begins with "pawl-".
  *
  *     00 to ff  The buckets. Each has the entries of the locks whose names hash to it.
  *     state     The boot that wrote the buckets, and the bounds of revisions. Only it is flushed.
@@ -19,10 +19,12 @@
 #include "util/buf.h"
 
 #define PAWLI_N_BUCKETS 256
+#define PAWLI_BUCKET_NAME_SIZE (sizeof "pawl-00")
 
 struct pawli_folder {
     const char *path;
     char detail[PAWLI_DETAIL_LEN];
+    bool is_private; /* to a container; known after a successful check */
 
     /* Private. */
     struct pawli_file clients; /* PAWLI_NO_FILE until the client has joined */
@@ -49,7 +51,7 @@ struct pawli_bucket {
     size_t n_items;
 
     /* Private. */
-    char name[3];
+    char name[PAWLI_BUCKET_NAME_SIZE];
     struct pawli_file file;
     int64_t saved_revision, body_offset, body_len;
     struct pawli_buf body;
@@ -58,8 +60,10 @@ struct pawli_bucket {
 /* `path` is borrowed. */
 void pawli_folder_init(struct pawli_folder *folder, const char *path);
 void pawli_folder_destroy(struct pawli_folder *folder);
+/* Joins the folder if it is in use. Otherwise checks that it could be used, and creates nothing. */
+int pawli_folder_check(struct pawli_folder *folder);
 /* Creates and checks the folder, and discards the entries of an earlier boot. The other functions
- * do this first if it has not succeeded yet. */
+ * do this first if it has not succeeded yet, unless they only find a bucket missing. */
 int pawli_folder_join(struct pawli_folder *folder);
 /* Makes the revisions of buckets that do not exist yet greater than `floor`. */
 int pawli_folder_raise_floor(struct pawli_folder *folder, int64_t floor);

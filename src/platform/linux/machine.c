@@ -1,14 +1,18 @@
 /* The current boot, and which file systems are local. */
+#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/stat.h>
 #include <sys/vfs.h>
 
 #include <pawl.h>
 
 #include "platform/folder.h"
 #include "platform/platform.h"
+
+#define OVERLAYFS 0x794c7630
 
 /* The file has one line for each clock, such as "boottime 5 0". Older kernels lack it. */
 static int64_t time_namespace_offset_ns(void)
@@ -33,24 +37,32 @@ int pawli_boot_identify(struct pawli_boot *ret_boot)
     return 0;
 }
 
+/* Docker and Podman can also keep a container's files on Btrfs or ZFS. */
+static bool is_on_container_root(const char *path)
+{
+    struct stat root, folder;
+
+    return (pawli_is_regular_file("/.dockerenv") || pawli_is_regular_file("/run/.containerenv")) &&
+           stat("/", &root) == 0 && stat(path, &folder) == 0 && root.st_dev == folder.st_dev;
+}
+
 /* New network and shared file systems keep appearing, so this lists the local ones instead. The
  * numbers are from statfs(2) and the file systems' sources. */
 int pawli_folder_check_local(const char *path)
 {
     static const uint32_t local_types[] = {
-        0xef53,     /* ext2, ext3, ext4 */
-        0x58465342, /* XFS */
-        0x9123683e, /* Btrfs */
-        0x2fc12fc1, /* ZFS */
-        0xf2f52010, /* F2FS */
-        0xca451a4e, /* bcachefs */
-        0x3153464a, /* JFS */
-        0x52654973, /* ReiserFS */
-        0x24051905, /* UBIFS */
-        0x794c7630, /* overlayfs */
-        0xf15f,     /* eCryptfs */
-        0x01021994, /* tmpfs */
-        0x858458f6, /* ramfs */
+        0xef53,             /* ext2, ext3, ext4 */
+        0x58465342,         /* XFS */
+        0x9123683e,         /* Btrfs */
+        0x2fc12fc1,         /* ZFS */
+        0xf2f52010,         /* F2FS */
+        0xca451a4e,         /* bcachefs */
+        0x3153464a,         /* JFS */
+        0x52654973,         /* ReiserFS */
+        0x24051905,         /* UBIFS */
+        OVERLAYFS,  0xf15f, /* eCryptfs */
+        0x01021994,         /* tmpfs */
+        0x858458f6,         /* ramfs */
     };
     struct statfs fs;
 
@@ -58,6 +70,7 @@ int pawli_folder_check_local(const char *path)
         return PAWL_ESYSTEM;
     for (size_t i = 0; i < sizeof local_types / sizeof local_types[0]; i++)
         if ((uint32_t)fs.f_type == local_types[i])
-            return 0;
+            return local_types[i] == OVERLAYFS || is_on_container_root(path) ? PAWLI_FOLDER_PRIVATE
+                                                                             : 0;
     return PAWL_ENOTSUP;
 }

@@ -22,6 +22,9 @@ static int result_of_errno(void)
     case EPERM:
     case ELOOP:
         return PAWL_ENOPERM;
+    case ENOTDIR:
+    case ENAMETOOLONG:
+        return PAWL_EURL;
     case EROFS:
         return PAWL_EREADONLY;
     case ENOSPC:
@@ -64,8 +67,17 @@ int pawli_folder_create(const char *path)
     return 0;
 }
 
-/* The umask would lock out the folder's other users, and so would a file that root created while it
- * listed the locks. Best effort: some file systems have no owners or modes. */
+int pawli_folder_check_writable(const char *path)
+{
+    char folder[PATH_MAX];
+
+    if (join_path(path, ".", folder) && faccessat(AT_FDCWD, folder, W_OK, AT_EACCESS) == 0)
+        return 0;
+    return errno == ENOENT ? PAWLI_FILE_MISSING : result_of_errno();
+}
+
+/* The umask would lock out the folder's other users, and so would a file that root has
+ * created. Best effort: some file systems have no owners or modes. */
 static void share_like_folder(int fd, const char *folder)
 {
     struct stat st;

@@ -133,6 +133,15 @@ int pawli_folder_create(const char *path)
     return rc;
 }
 
+int pawli_folder_check_writable(const char *path)
+{
+    wchar_t folder[PATH_LEN];
+
+    if (join_path(path, "", folder) && GetFileAttributesW(folder) != INVALID_FILE_ATTRIBUTES)
+        return 0;
+    return is_missing(GetLastError()) ? PAWLI_FILE_MISSING : result_of_last_error();
+}
+
 /* Mapped network drives, WSL's files and most shared folders of virtual machines are remote. */
 int pawli_folder_check_local(const char *path)
 {

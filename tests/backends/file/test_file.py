@@ -41,7 +41,7 @@ def store():
 
 
 def buckets(store):
-    return sorted(store.path.glob("[0-9a-f][0-9a-f]"))
+    return sorted(store.path.glob("pawl-[0-9a-f][0-9a-f]"))
 
 
 def run(store, *command, **env):
@@ -221,7 +221,7 @@ def test_damaged_bucket_grants_nothing_until_it_is_deleted(store, damage):
 
 def test_damaged_state_grants_nothing(store):
     hold_without_a_process(store)
-    (store.path / "state").write_bytes(b"x" * 100)
+    (store.path / "pawl-state").write_bytes(b"x" * 100)
     assert "state is damaged" in try_lock(store, code=UNREACHABLE).err
 
 
@@ -331,7 +331,7 @@ def test_symbolic_link_in_the_folder_is_not_followed(store, name):
     [bucket] = buckets(store)
     bucket.unlink()
     (victim := store.folder / "victim").touch()
-    link = bucket if name == "bucket" else store.path / name
+    link = bucket if name == "bucket" else store.path / f"pawl-{name}"
     link.unlink(missing_ok=True)
     link.symlink_to(victim)
     try_lock(store, code=0 if name == "new" else DENIED)
@@ -365,7 +365,7 @@ def as_user(store):
 def test_private_folder_refuses_a_second_user(store, as_user):
     try_lock(store, code=0)
     refused = as_user(NOBODY)
-    assert refused.code == DENIED and f"{store.path}/state: Permission denied" in refused.err
+    assert refused.code == DENIED and f"{store.path}/pawl-state: Permission denied" in refused.err
 
 
 def test_members_of_the_folders_group_exclude_each_other(store, as_user):
@@ -418,3 +418,39 @@ def test_commands_work(store, job):
 def test_doctor_warns_of_a_temporary_folder(store):
     report = pawl((store.folder / "Temp/locks").as_uri(), "doctor", code=1).out
     assert "may be cleaned automatically" in report
+
+
+def test_doctor_warns_of_a_containers_private_file_system(store):
+    script = """mount -t tmpfs tmpfs "$0" && cd "$0" && mkdir lower upper work locks &&
+                mount -t overlay -o lowerdir=lower,upperdir=upper,workdir=work overlay locks &&
+                exec "$@" """
+    container = [*PRIVATE_MOUNTS, "sh", "-c", script, str(store.folder)]
+    skip_unless_permitted(*container, "true")
+    assert "same volume" in run(store, *container, PAWL, "doctor").out
+    volume = (store.folder / "volume").as_uri()
+    assert "this machine" in run(volume, *container, PAWL, "doctor").out
+
+
+def test_other_files_in_the_folder_are_left_alone(store):
+    reboot = another_boot(store)
+    store.path.mkdir()
+    names = ["new", "state", "clients", *(f"{i:02x}" for i in range(256))]
+    for name in names:
+        (store.path / name).write_text(name)
+    hold_without_a_process(store)
+    assert try_with(store, *reboot).code == 0
+    pawl(store, "init", "--token-offset", "5", code=0)
+    assert [(store.path / name).read_text() for name in names] == names
+
+
+def test_path_of_a_file_is_refused_at_once(store):
+    store.path.touch()
+    assert (
+        "Not a directory" in pawl(store, "run", "--wait", "1h", "k", "--", "true", code=USAGE).err
+    )
+
+
+def test_client_that_started_before_the_folder_sees_its_locks(store, actor):
+    early = actor(store.url)
+    hold_without_a_process(store)
+    assert early.query("inspect", "k")[0] == "PAWL_OK"
