@@ -8,10 +8,8 @@
 #include "backend/redis/conn/connection.h"
 #include "backend/redis/conn/resp.h"
 #include "net/endpoint.h"
-#include "net/loop.h"
 #include "platform/platform.h"
 #include "util/list.h"
-#include "util/timers.h"
 
 #define PING_INTERVAL_NS (5000 * PAWLI_NS_PER_MS)
 
@@ -29,10 +27,11 @@ void pawli_subscriber_send(struct pawli_subscriber *subscriber, const char *comm
         pawli_conn_expect_reply(conn, pawli_boot_ns());
 }
 
-static void send_ping(struct pawli_timer *timer)
+void pawli_subscriber_check(struct pawli_subscriber *subscriber)
 {
-    pawli_subscriber_send(PAWLI_CONTAINER(timer, struct pawli_subscriber, ping_timer), "PING",
-                          NULL);
+    if (subscriber->conn.reply_deadline_ns == PAWLI_NEVER &&
+        pawli_boot_ns() >= subscriber->ping_due_ns)
+        pawli_subscriber_send(subscriber, "PING", NULL);
 }
 
 /* Tests for an array [type, channel, value]. */
@@ -46,7 +45,6 @@ static bool is_event(const redisReply *reply, const char *type)
 static int on_reply(struct pawli_conn *conn, const redisReply *reply)
 {
     struct pawli_subscriber *subscriber = PAWLI_CONTAINER(conn, struct pawli_subscriber, conn);
-    struct pawli_loop *loop = conn->config->loop;
 
     if (is_event(reply, "message") || is_event(reply, "smessage")) {
         if (reply->element[2]->type == REDIS_REPLY_STRING)
@@ -54,7 +52,7 @@ static int on_reply(struct pawli_conn *conn, const redisReply *reply)
         return 0;
     }
     pawli_conn_expect_reply(conn, PAWLI_NEVER);
-    pawli_loop_timer_set(loop, &subscriber->ping_timer, pawli_boot_ns() + PING_INTERVAL_NS);
+    subscriber->ping_due_ns = pawli_boot_ns() + PING_INTERVAL_NS;
     if (is_event(reply, "subscribe"))
         subscriber->on_message(subscriber, reply->element[1], NULL);
     return reply->type == REDIS_REPLY_ERROR ? subscriber->on_error(subscriber, reply) : 0;
@@ -64,14 +62,12 @@ static void on_state(struct pawli_conn *conn, int code)
 {
     struct pawli_subscriber *subscriber = PAWLI_CONTAINER(conn, struct pawli_subscriber, conn);
 
-    pawli_loop_timer_clear(conn->config->loop, &subscriber->ping_timer);
     subscriber->on_state(subscriber, code);
 }
 
 void pawli_subscriber_init(struct pawli_subscriber *subscriber, struct pawli_conn_config *config,
                            const struct pawli_endpoint *endpoint)
 {
-    subscriber->ping_timer.fire = send_ping;
     subscriber->conn.on_state = on_state;
     subscriber->conn.on_reply = on_reply;
     pawli_conn_init(&subscriber->conn, config, endpoint);
@@ -79,6 +75,5 @@ void pawli_subscriber_init(struct pawli_subscriber *subscriber, struct pawli_con
 
 void pawli_subscriber_destroy(struct pawli_subscriber *subscriber)
 {
-    pawli_loop_timer_clear(subscriber->conn.config->loop, &subscriber->ping_timer);
     pawli_conn_destroy(&subscriber->conn);
 }

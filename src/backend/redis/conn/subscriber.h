@@ -3,11 +3,12 @@
 #ifndef PAWLI_REDIS_CONN_SUBSCRIBER_H
 #define PAWLI_REDIS_CONN_SUBSCRIBER_H
 
+#include <stdint.h>
+
 #include <hiredis/hiredis.h>
 
 #include "backend/redis/conn/connection.h"
 #include "net/endpoint.h"
-#include "util/timers.h"
 
 struct pawli_subscriber {
     struct pawli_conn conn;
@@ -19,7 +20,7 @@ struct pawli_subscriber {
     /* Gets an error reply. Returns 0, or pawli_conn_error() to drop the connection. */
     int (*on_error)(struct pawli_subscriber *subscriber, const redisReply *reply);
 
-    struct pawli_timer ping_timer;
+    int64_t ping_due_ns;
 };
 
 /* @subscriber must be zeroed. Start and flush it through its conn. */
@@ -30,5 +31,7 @@ void pawli_subscriber_destroy(struct pawli_subscriber *subscriber);
 /* Sends a command such as SUBSCRIBE. @channel may be NULL. Does nothing while disconnected. */
 void pawli_subscriber_send(struct pawli_subscriber *subscriber, const char *command,
                            const char *channel);
+/* Sends a PING if one is due. Call it regularly while messages are expected. */
+void pawli_subscriber_check(struct pawli_subscriber *subscriber);
 
 #endif

@@ -6,6 +6,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "backend/redis/conn/subscriber.h"
 #include "backend/redis/lock/store.h"
 #include "backend/redis/node/node.h"
 #include "backend/redis/protocol/format.h"
@@ -186,6 +187,7 @@ static void send_heartbeat(struct pawli_wait_queue *queue)
     size_t n_max = MIN(MAX(4 * queue->n_granted, COVERED_MIN), COVERED_MAX);
     size_t n = 1;
 
+    pawli_subscriber_check(&node->subscriber);
     queue->repeat = queue->items != NULL;
     if (queue->repeat)
         return;
