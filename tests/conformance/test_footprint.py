@@ -7,8 +7,9 @@ import urllib.request
 
 import pytest
 
+import stores
 from cases import BUILD, await_true
-from pawl_cli import BUSY, environment, pawl, try_lock
+from pawl_cli import BUSY, USAGE, environment, pawl, try_lock
 from stores.base import Member, free_port
 from stores.redis import RedisServer
 
@@ -101,3 +102,29 @@ def test_idle_client_sends_nothing(store, actor):
         return time.monotonic() - changed_at > IDLE_S
 
     await_true(has_been_quiet, "a time without requests", 60)
+
+
+@pytest.mark.parametrize("name", [name for name in stores.names() if name != "zookeeper"])
+def test_refused_requests_leave_the_lock_as_it_was(name):
+    """ZooKeeper has no detached locks."""
+
+    def holders():
+        shown = json.loads(pawl(store, "show", "--json", "k", code=0).out)
+        return [(holder["owner"], holder["token"]) for holder in shown["holders"]]
+
+    with stores.create(name) as store:
+        for mode in [[]] if name == "redlock" else [[], ["--shared"]]:
+            handle = pawl(
+                store, "acquire", *mode, "--lease", "30s", "--label", "night", "k", code=0
+            ).out.strip()
+            before = holders()
+            for refused in (
+                ["release", "k", handle[:-1]],
+                ["release", "k", handle.replace(handle.split(".")[1], "0" * 32)],
+                ["release", "other", handle],
+                ["break", "--yes", "--now", "--token", "1", "k"],
+            ):
+                assert pawl(store, *refused).code not in (0, USAGE), refused
+                try_lock(store, code=BUSY)
+                assert holders() == before
+            pawl(store, "release", "k", handle, code=0)

@@ -18,9 +18,12 @@ local _, mode, waiting_subscriber, _, count_field, grant_field = struct.unpack('
 --@import server_time
 local now_us, now_text = server_time()
 
+-- A damaged handle can have the right hold id and a wrong owner. Only count_field names both, so
+-- grant_field is deleted after it. Otherwise that refused release would remove half of the record.
 -- model: lease/release, exactly_once/by-id, handoff/release, release/script
 local was_plain = n_requests == 1 and mode == EXCLUSIVE_MODE and min_hold_ms == '0' and
-                  redis.pcall('HDEL', lock, count_field, grant_field) == 2
+                  redis.pcall('HDEL', lock, count_field) == 1 and
+                  redis.pcall('HDEL', lock, grant_field) == 1
 -- A hold without a result was released, and its holder is gone.
 local results, record, has_failed = {}, nil, false
 if not was_plain then
