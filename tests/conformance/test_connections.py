@@ -55,7 +55,8 @@ def test_silent_first_host_is_skipped(server, actor, await_log):
         hosts = str(port) if is_redlock else rf"{port},127.0.0.1:\g<0>"
         client = actor(PORT.sub(hosts, server.url, 1))
         assert client.acquire("a", key="silent") == "PAWL_OK"
-        if "cluster" not in server.url:  # which has asked the next seed long before the timeout
+        # Cluster has its slot map long before the timeout, and ZooKeeper starts at a random host.
+        if not server.url.startswith(("redis+cluster", "zookeeper")):
             await_log(rf"cannot connect: .*{port}.*no reply")
 
 

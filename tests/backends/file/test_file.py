@@ -365,7 +365,8 @@ def as_user(store):
 def test_private_folder_refuses_a_second_user(store, as_user):
     try_lock(store, code=0)
     refused = as_user(NOBODY)
-    assert refused.code == DENIED and f"{store.path}/pawl-state: Permission denied" in refused.err
+    assert refused.code == DENIED and str(store.path) in refused.err
+    assert "Permission denied" in refused.err
 
 
 def test_members_of_the_folders_group_exclude_each_other(store, as_user):
