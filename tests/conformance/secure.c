@@ -157,7 +157,7 @@ TEST(secure_password_comes_from_a_file_with_a_non_ascii_name)
     options.password_file = file_in_folder("密码.txt", path);
     EXPECT(try_connect(SERVER, options), PAWL_OK);
     options.password_file = file_in_folder("不存在.txt", path);
-    EXPECT(pawl_client_open(store_url, &options, &client), PAWL_ESECRET);
+    EXPECT(pawl_client_open(SERVER, &options, &client), PAWL_ESECRET);
     assert_non_null(strstr(pawl_error_detail(), "不存在.txt"));
 }
 

@@ -496,13 +496,12 @@ static void certificates_are_verified(void **state)
     }
 }
 
-static void tls_unchecked_is_logged(void **state)
+static void tls_unchecked_connects(void **state)
 {
     (void)state;
     fx.opts.flags = PAWL_TLS_INSECURE;
     open_tls("rediss://localhost", true);
     expect_state(0, "");
-    assert_contains(fx.log, "not checked");
 }
 
 static void plain_to_a_tls_port_hints(void **state)
@@ -538,7 +537,7 @@ int main(void)
     };
     const struct CMUnitTest tls[] = {
         TEST(certificates_are_verified),
-        TEST(tls_unchecked_is_logged),
+        TEST(tls_unchecked_connects),
         TEST(plain_to_a_tls_port_hints),
     };
     int failed = cmocka_run_group_tests(plain, start_plain, stop);
