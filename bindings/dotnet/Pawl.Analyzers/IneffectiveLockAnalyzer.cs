@@ -41,7 +41,8 @@ internal sealed class IneffectiveLockAnalyzer : DiagnosticAnalyzer
         else if (model.GetDeclaredSymbol(target, context.CancellationToken) is IMethodSymbol method
             && !IsAction(method, context.Compilation))
         {
-            Report($"'{method.Name}'", "Call ILockProvider.RunAsync in it, or WithLock on a minimal API endpoint");
+            Report($"'{method.Name}'",
+                "Call IScopedLocks.RunAndHoldAsync in it, which also covers a later commit, or WithLock on a minimal API endpoint");
         }
 
         void Report(string what, string fix) =>

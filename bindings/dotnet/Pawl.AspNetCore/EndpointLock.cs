@@ -72,13 +72,15 @@ internal sealed class EndpointLock
         var chain = new LockChain(http, this, request.NameArray);
         if (locks.FindPermit(provider, request) is { } permit)
         {
-            await permit.RunAsync(stop => chain.RunAsync(invoke, stop));
+            await locks.RunAsync(permit, LockScope.Request, stop => chain.RunAsync(invoke, stop));
             return;
         }
 
         // If a later lock is busy, the endpoint does not run. A minimum hold would then reject the client's retry.
         var defersMinHold = minHold is not null && !chain.IsComplete;
         var initial = defersMinHold ? CreateRequest(request.NameArray, request.Label, minHold: null) : request;
+        if (minHold is not null)
+            locks.IgnoreDisconnect(settings.Scope);
         ILockHandle handle;
         try
         {
@@ -91,17 +93,7 @@ internal sealed class EndpointLock
         }
         if (defersMinHold)
             chain.OnComplete = () => AddMinHoldAsync(provider, request, handle);
-        var held = new HeldLock(http, provider, request, handle, settings.Scope);
-        locks.Add(held);
-        var turn = settings.Scope == LockScope.Request ? locks.Holds.Add(handle) : null;
-        try
-        {
-            await held.RunAsync(stop => chain.RunAsync(invoke, stop));
-        }
-        finally
-        {
-            turn?.End();
-        }
+        await locks.AddAndRunAsync(new(provider, request, handle), settings.Scope, stop => chain.RunAsync(invoke, stop));
     }
 
     /// <exception cref="LockUsageException">The arguments now need a lock that is not among <paramref name="held"/>.</exception>

@@ -68,7 +68,7 @@ internal static class EndpointValidator
         {
             throw new InvalidOperationException(
                 $"[Lock] has no effect on {handler.DeclaringType?.Name}.{handler.Name}, which is not a controller action."
-                + " Call ILockProvider.RunAsync instead.");
+                + " Call IScopedLocks.RunAndHoldAsync instead.");
         }
         if (endpoint.Metadata.GetMetadata<LockAttribute>() is not null
             && endpoint.Metadata.GetMetadata<ControllerActionDescriptor>() is null)

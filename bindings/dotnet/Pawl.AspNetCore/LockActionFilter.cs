@@ -47,16 +47,27 @@ internal sealed class NameActionFilter(ParameterInfo[] parameters) : IActionFilt
     public void OnActionExecuted(ActionExecutedContext context) { }
 }
 
-/// <summary>The inner filter of a controller action, which shows a loss to the filters that would commit.</summary>
-internal sealed class LossActionFilter : IActionFilter, IOrderedFilter
+/// <summary>The inner filter of every action and Razor page, which shows a loss to the filters that would commit.</summary>
+internal sealed class LossActionFilter : IActionFilter, IPageFilter, IFilterProvider
 {
-    public int Order => int.MaxValue;
+    public int Order => int.MinValue; // as a provider, it finishes last
 
-    public void OnActionExecuting(ActionExecutingContext context) => RequestLocks.Of(context.HttpContext).BeginEndpoint();
+    public void OnProvidersExecuting(FilterProviderContext context) { }
 
-    public void OnActionExecuted(ActionExecutedContext context)
-    {
-        if (RequestLocks.Of(context.HttpContext).EndEndpoint(context.ExceptionHandled ? null : context.Exception) is { } loss)
-            throw loss;
-    }
+    public void OnProvidersExecuted(FilterProviderContext context) =>
+        context.Results.Add(new(new(this, FilterScope.Last), this) { IsReusable = true });
+
+    public void OnActionExecuting(ActionExecutingContext context) => LocksOf(context)?.BeginEndpoint();
+
+    public void OnActionExecuted(ActionExecutedContext context) =>
+        LocksOf(context)?.EndEndpoint(context.ExceptionHandled ? null : context.Exception);
+
+    public void OnPageHandlerSelected(PageHandlerSelectedContext context) { }
+
+    public void OnPageHandlerExecuting(PageHandlerExecutingContext context) => LocksOf(context)?.BeginEndpoint();
+
+    public void OnPageHandlerExecuted(PageHandlerExecutedContext context) =>
+        LocksOf(context)?.EndEndpoint(context.ExceptionHandled ? null : context.Exception);
+
+    private static RequestLocks? LocksOf(FilterContext context) => context.HttpContext.Features.Get<RequestLocks>();
 }

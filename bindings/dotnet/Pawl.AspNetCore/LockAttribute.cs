@@ -45,6 +45,7 @@ public class LockAttribute : Attribute, IActionModelConvention
 
     /// <summary>
     /// Rejects a repeat until this long after the grant, even if the request has ended or failed: up to 30 days.
+    /// A disconnect then does not cancel the request, because no repeat could finish its work.
     /// </summary>
     public double MinHoldSeconds { get; set; }
 
@@ -73,8 +74,6 @@ public class LockAttribute : Attribute, IActionModelConvention
     {
         var method = action.ActionMethod;
         var endpointLock = new EndpointLock(this, method, $"{action.Controller.ControllerType.Name}.{method.Name}");
-        if (!action.Filters.OfType<LossActionFilter>().Any())
-            action.Filters.Add(new LossActionFilter());
         var others = action.Filters.OfType<LockActionFilter>().ToList();
         if (others.Exists(other => HasSameNames(other.Lock.Settings)))
         {

@@ -61,18 +61,20 @@ public sealed class LockProblem : IResult, IActionResult
     };
 
     /// <summary>Replaces the response, with all of its headers, by problem details. Logs the cause of a 503.</summary>
-    /// <remarks>It applies <c>CustomizeProblemDetails</c>. If the response has already started, it is aborted.</remarks>
+    /// <remarks>It applies <c>CustomizeProblemDetails</c>. If the response has already started, it is cut off.</remarks>
     public async Task ExecuteAsync(HttpContext httpContext)
     {
         ArgumentNullException.ThrowIfNull(httpContext);
         var (response, services) = (httpContext.Response, httpContext.RequestServices);
-        if (Status == StatusCodes.Status503ServiceUnavailable)
-            RequestLog.For(services).RequestFailed(error, error.LockName);
+        var locks = httpContext.Features.Get<RequestLocks>();
+        locks?.TakeLoss(error); // this reply reports it
         if (response.HasStarted)
         {
-            httpContext.Abort();
+            (locks ?? throw error).LateFailure ??= error;
             return;
         }
+        if (Status == StatusCodes.Status503ServiceUnavailable)
+            RequestLog.For(services).RequestFailed(error, error.LockName);
         response.Clear();
         response.StatusCode = Status;
         if (RetryAfter is { } delay)

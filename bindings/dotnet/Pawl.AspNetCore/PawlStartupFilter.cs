@@ -1,3 +1,4 @@
+using System.Runtime.ExceptionServices;
 using System.Text.Json;
 using Microsoft.AspNetCore.Builder;
 using Microsoft.AspNetCore.Diagnostics;
@@ -6,6 +7,8 @@ using Microsoft.AspNetCore.Http;
 using Microsoft.AspNetCore.Http.Features;
 using Microsoft.AspNetCore.Http.Json;
 using Microsoft.AspNetCore.Mvc.ApiExplorer;
+using Microsoft.AspNetCore.Mvc.Controllers;
+using Microsoft.AspNetCore.Mvc.Filters;
 using Microsoft.AspNetCore.Routing;
 using Microsoft.Extensions.DependencyInjection;
 
@@ -14,6 +17,8 @@ namespace Pawl.AspNetCore;
 /// <summary>Puts pawl's middleware around the application's pipeline, and checks the endpoints.</summary>
 internal sealed class PawlStartupFilter : IStartupFilter
 {
+    private static readonly TimeSpan ResetDelay = TimeSpan.FromSeconds(1);
+
     /// <summary>AddPawl calls this by name, because its assembly does not reference ASP.NET Core.</summary>
     public static void Register(IServiceCollection services)
     {
@@ -23,6 +28,7 @@ internal sealed class PawlStartupFilter : IStartupFilter
         services.Insert(0, ServiceDescriptor.Singleton<IStartupFilter>(new PawlStartupFilter()));
         var handler = new LockExceptionHandler();
         services.AddSingleton<IExceptionHandler>(handler).AddSingleton<IDeveloperPageExceptionFilter>(handler);
+        services.AddSingleton<IFilterProvider>(new LossActionFilter());
         services.AddSingleton<IApiDescriptionProvider>(provider => new LockApiDescription(provider));
         if (!JsonSerializer.IsReflectionEnabledByDefault)
         {
@@ -36,38 +42,69 @@ internal sealed class PawlStartupFilter : IStartupFilter
         app.Use(pipeline => http => RunPipelineAsync(http, pipeline));
         next(app);
         if (app.ApplicationServices.GetService<EndpointDataSource>() is CompositeEndpointDataSource endpoints)
-            LossEndpointFilter.AddToActions(endpoints.DataSources);
+        {
+            FrameworkInternals.AddConvention(endpoints.DataSources, LossEndpointFilter.Apply);
+            FrameworkInternals.ReportMissing(RequestLog.For(app.ApplicationServices),
+                endpoints.Endpoints.Any(endpoint => endpoint.Metadata.GetMetadata<ControllerActionDescriptor>() is not null));
+        }
         EndpointValidator.Validate(app.ApplicationServices);
     };
 
     private static async Task RunPipelineAsync(HttpContext http, RequestDelegate pipeline)
     {
-        var locks = RequestLocks.Begin(http);
-        var body = http.Features.Get<IHttpResponseBodyFeature>();
-        LockProblem? problem = null;
+        var locks = new RequestLocks(http);
+        var body = http.Features.GetRequiredFeature<IHttpResponseBodyFeature>();
+        http.Features.Set<IHttpResponseBodyFeature>(new GuardedResponseBody(locks, body));
+        Exception? failure;
         try
         {
             await pipeline(http);
-            if (locks.AreHeld && !http.Response.HasStarted)
+            // A known loss has canceled RequestAborted. Exception handlers and serializers take that for a disconnect
+            // and return quietly, so a normal end does not show that the work was committed.
+            failure = locks.TakeLoss(cause: null) ?? locks.LateFailure;
+            if (failure is null && locks.AreHeld && !http.Response.HasStarted)
             {
                 http.Features.Set(body); // a buffer that middleware has left behind would not start the reply
                 await StartEmptyReplyAsync(http);
             }
         }
-        catch (PawlException error) when (!http.Response.HasStarted && LockProblem.From(error) is { } mapped)
+        catch (Exception error) when (error is PawlException || locks.AreHeld)
         {
-            problem = mapped;
+            failure = locks.TakeLoss(error) ?? error;
         }
         finally
         {
-            // Completing the response first would save a socket write. But the release can find that the lock was lost,
-            // and only an unfinished reply can still be aborted.
-            await locks.ReleaseAsync(reportsFailure: problem is not null);
+            // Completing the response first would save a socket write. But the client's next request could then reach
+            // another instance before the release has reached the store.
+            await locks.ReleaseAsync();
         }
-        if (problem is not null)
+        if (failure is null)
+            return;
+        http.Features.Set(body); // middleware that buffers replies often leaves its stream behind when it fails
+        if (!http.Response.HasStarted && LockProblem.From(failure) is { } problem)
         {
-            http.Features.Set(body); // middleware that buffers replies often leaves its stream behind when it fails
             await problem.ExecuteAsync(http);
+            return;
+        }
+        if (http.Response.HasStarted && failure is PawlException late)
+            await PrepareCutOffAsync(http, late);
+        ExceptionDispatchInfo.Throw(failure);
+    }
+
+    /// <summary>At an exception, the server ends a started reply without its last chunk.</summary>
+    /// <remarks>
+    /// An abort would discard what is still buffered. A client that receives no byte on a reused connection silently
+    /// sends its request again.
+    /// </remarks>
+    private static async Task PrepareCutOffAsync(HttpContext http, PawlException failure)
+    {
+        RequestLog.For(http.RequestServices).ReplyCutOff(failure.LockName);
+        await http.Response.Body.FlushAsync();
+        // HTTP/1.0, which nginx uses by default, has no chunks. Only a reset shows that the body is incomplete.
+        if (HttpProtocol.IsHttp10(http.Request.Protocol) && http.Response.ContentLength is null)
+        {
+            await Task.Delay(ResetDelay); // a flush does not wait for the socket
+            http.Abort();
         }
     }
 

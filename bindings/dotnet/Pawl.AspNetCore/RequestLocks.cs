@@ -1,87 +1,302 @@
+using System.Net.WebSockets;
 using Microsoft.AspNetCore.Http;
+using Microsoft.AspNetCore.Http.Features;
+using Microsoft.AspNetCore.SignalR;
+using Microsoft.Extensions.DependencyInjection;
 
 namespace Pawl.AspNetCore;
 
-/// <summary>The locks that the endpoints of one request have acquired. It is a feature of the request.</summary>
+/// <summary>The locks of one request, and what their loss does to it. It is a feature of the request.</summary>
 /// <remarks>
 /// Three layers work on it. From the outside in:
 /// <code>
 /// middleware          releases; turns an unhandled failure into the reply       PawlStartupFilter
 ///   the application's middleware, exception filters, result filters and the result
-///     outer filter    acquires                                                  EndpointLock.RunAsync
+///     outer filter    acquires, if the endpoint has a lock                      EndpointLock.RunAsync
 ///       the application's action and endpoint filters
-///         inner filter    throws if the lock is lost                            BeginEndpoint, EndEndpoint
+///         inner filter    throws if a lock is lost                              BeginEndpoint, EndEndpoint
 ///           the endpoint
 /// </code>
-/// A request has several locks if its endpoint has several, or if middleware runs the pipeline again.
+/// A loss cancels RequestAborted at once. The next of these layers, or the next write of the reply, reports it by
+/// throwing. What the application makes of that exception stands, unless the reply had already started.
+/// A loss that is unknown when the pipeline ends does not affect the request, whose work is committed.
 /// </remarks>
-internal sealed class RequestLocks
+internal sealed class RequestLocks : HoldScope
 {
-    private HeldLock[] locks = []; // newest first
-
-    public HoldScope Holds { get; } = new();
-
-    public bool AreHeld => Array.Exists(locks, held => !held.IsReleased);
+    private readonly HttpContext http; // the server reuses it, so background tasks must check HasEnded under Sync
+    private readonly RequestCancellation cancellation;
+    private volatile Watch[] watches = []; // changed under Sync
+    private int outerFilters; // how many are running
+    private bool inEndpoint, needsNewToken;
 
     /// <summary>Call it from the outermost middleware, so that all code of the request can re-enter its locks.</summary>
-    public static RequestLocks Begin(HttpContext http)
+    public RequestLocks(HttpContext http) : base(outer: null)
     {
-        var locks = new RequestLocks();
-        http.Features.Set(locks);
-        locks.Holds.Begin();
-        return locks;
+        this.http = http;
+        cancellation = new(this, http.Features.Get<IHttpRequestLifetimeFeature>() ?? new HttpRequestLifetimeFeature());
+        http.Features.Set<IHttpRequestLifetimeFeature>(cancellation);
+        http.Features.Set(this);
+        Enter();
     }
+
+    public bool AreHeld => watches.Length > 0;
+
+    public bool HasUnreportedLoss => Array.Exists(watches, watch => !watch.IsReported && watch.IsLost);
+
+    /// <summary>A failure after the start of the reply. That reply must not look complete, whoever handles it.</summary>
+    public PawlException? LateFailure { get; set; }
+
+    protected override HoldScope Request => this;
+
+    /// <summary>A WebSocket or a hub's connection is one request, but each of its messages commits by itself.</summary>
+    protected override bool CoversInnerScopes
+    {
+        get
+        {
+            lock (Sync)
+                return !HasEnded && !IsWebSocket && http.GetEndpoint()?.Metadata.GetMetadata<HubMetadata>() is null;
+        }
+    }
+
+    private bool IsWebSocket => http.Features.Get<IHttpWebSocketFeature>() is { IsWebSocketRequest: true };
 
     public static RequestLocks Of(HttpContext http) => http.Features.Get<RequestLocks>()
         ?? throw new InvalidOperationException(
             "[Lock] and WithLock need AddPawl or AddKeyedPawl, also if you register an ILockProvider of your own.");
 
-    public void Add(HeldLock held) => locks = [held, .. locks];
+    public override bool Owns(ServiceScope services)
+    {
+        IServiceProvider? own;
+        lock (Sync)
+            own = HasEnded ? null : http.RequestServices;
+        try
+        {
+            return own?.GetService<ServiceScope>() == services;
+        }
+        catch (ObjectDisposedException) // the caller runs in the background, and the request has just ended
+        {
+            return false;
+        }
+    }
+
+    public override void OnThrowingLoss() => TakeLoss(cause: null);
+
+    /// <summary>Call it before acquiring a lock with a minimum hold time.</summary>
+    /// <remarks>At a double click, a browser drops the first request. The second is rejected, so the first must finish.</remarks>
+    public void IgnoreDisconnect(LockScope scope)
+    {
+        cancellation.IgnoreDisconnect();
+        if (scope == LockScope.Action && !http.Response.HasStarted) // no maximum hold time would end its stream
+        {
+            http.Response.OnStarting(() =>
+            {
+                cancellation.ObserveDisconnect();
+                return Task.CompletedTask;
+            });
+        }
+    }
 
     /// <summary>Finds the permit that an earlier run of the pipeline acquired. A semaphore cannot be re-entered.</summary>
-    public HeldLock? FindPermit(ILockProvider provider, LockRequest request)
+    public ILockHandle? FindPermit(ILockProvider provider, LockRequest request) =>
+        request.Limit is not null && Find(provider, request.NameArray[0]) is { } held
+        && held.Request.Limit == request.Limit && held.Request.Names.SequenceEqual(request.Names)
+            ? held.Handle
+            : null;
+
+    /// <summary>Takes over an endpoint's new lock, and runs the application's filters and the endpoint.</summary>
+    public async Task AddAndRunAsync(ScopedLock held, LockScope scope, Func<CancellationToken, Task> invoke)
     {
-        foreach (var held in locks)
+        if (scope == LockScope.Action)
         {
-            if (held.IsPermitFor(provider, request))
-                return held;
+            await RunAsync(held.Handle, scope, invoke);
+            return;
         }
-        return null;
+        // Outer code may have started a task that runs beside the endpoint. That task must not re-enter while the
+        // endpoint works, so the endpoint takes the first turn.
+        var turn = held.IsReentrant ? held.Hold!.TakeFirstTurn() : null;
+        try
+        {
+            await AddAsync(held);
+            RefuseWebSocket(held.Request);
+            await RunAsync(held.Handle, scope, invoke);
+        }
+        finally
+        {
+            turn?.End();
+        }
+    }
+
+    /// <summary>Runs the application's filters and the endpoint. With the action scope, it then releases the lock.</summary>
+    public async Task RunAsync(ILockHandle handle, LockScope scope, Func<CancellationToken, Task> invoke)
+    {
+        var (watch, outerHandle) = (AddWatch(handle), http.Features.Get<ILockHandle>());
+        http.Features.Set(handle);
+        watch.SurroundsEndpoint = true;
+        outerFilters++;
+        try
+        {
+            await invoke(LinkRequestAborted(handle));
+        }
+        catch (Exception error)
+        {
+            await LeaveFiltersAsync(error);
+            throw;
+        }
+        await LeaveFiltersAsync(error: null);
+
+        async ValueTask LeaveFiltersAsync(Exception? error)
+        {
+            if (scope == LockScope.Action)
+            {
+                if (http.Features.Get<ILockHandle>() == handle) // an inner lock can have the longer scope
+                    http.Features.Set(outerHandle);
+                await handle.DisposeAsync();
+            }
+            (watch.SurroundsEndpoint, inEndpoint) = (false, false);
+            outerFilters--;
+            // A loss during a filter's commit is thrown too, because middleware may not have committed yet.
+            var loss = TakeLoss(error);
+            if (scope == LockScope.Action)
+            {
+                lock (Sync)
+                    watches = Array.FindAll(watches, other => other != watch);
+            }
+            if (loss is not null)
+                throw loss;
+        }
     }
 
     /// <exception cref="LockLostException">The endpoint must not run.</exception>
     public void BeginEndpoint()
     {
-        foreach (var held in locks)
+        foreach (var watch in watches)
         {
-            if (held.SurroundsEndpoint)
-                held.BeginEndpoint();
+            if (watch.SurroundsEndpoint) // a filter may be retrying after the loss
+                watch.IsReported = false;
         }
+        if (TakeLoss(cause: null) is { } loss)
+            throw loss;
+        inEndpoint = true;
     }
 
-    /// <summary>Returns the exception that replaces the endpoint's outcome, or null.</summary>
     /// <param name="error">The endpoint's own exception, if any.</param>
-    public LockLostException? EndEndpoint(Exception? error)
+    /// <exception cref="LockLostException">It replaces the endpoint's outcome.</exception>
+    public void EndEndpoint(Exception? error)
     {
-        // One loss fails the endpoint under all of its locks, so none of them may treat it as returned.
-        LockLostException? loss = null;
-        foreach (var held in locks)
-        {
-            if (held.SurroundsEndpoint)
-                loss = held.TakeLoss(loss ?? error) ?? loss;
-        }
-        foreach (var held in locks)
-        {
-            if (held.SurroundsEndpoint && loss is null && error is null)
-                held.MarkReturned();
-        }
-        return loss;
+        inEndpoint = false;
+        if (TakeLoss(error) is { } loss)
+            throw loss;
     }
 
-    /// <param name="reportsFailure">True if the reply will be a <see cref="LockProblem"/>, which need not be aborted.</param>
-    public async ValueTask ReleaseAsync(bool reportsFailure)
+    /// <summary>If a loss is unreported, returns the exception that the caller must throw in place of its outcome.</summary>
+    public LockLostException? TakeLoss(Exception? cause)
     {
-        foreach (var held in locks)
-            await held.EndRequestAsync(reportsFailure);
+        if (!AreHeld)
+            return null;
+        LockLostException? loss = null;
+        lock (Sync)
+        {
+            foreach (var watch in watches)
+            {
+                // The canceled token can make a filter's rollback fail, which hides the first exception.
+                if ((watch.IsReported && cause is not OperationCanceledException) || !watch.IsLost)
+                    continue;
+                loss ??= cause as LockLostException ?? LockProviderExtensions.LossOf(watch.Handle, cause);
+                if (!inEndpoint) // an endpoint that catches the exception must still fail
+                    watch.IsReported = needsNewToken = true;
+            }
+            if (loss is not null)
+            {
+                _ = cancellation.Source.CancelAsync(); // the lock's own callback may not have run yet
+                if (http.Response.HasStarted)
+                    LateFailure ??= loss;
+            }
+            if (needsNewToken && outerFilters == 0)
+            {
+                needsNewToken = false;
+                cancellation.Renew();
+            }
+        }
+        return loss == cause ? null : loss;
+    }
+
+    /// <summary>Ends the request's locks. From now on, a loss is only logged and counted.</summary>
+    public Task ReleaseAsync()
+    {
+        lock (Sync)
+        {
+            if (AreHeld)
+                http.Features.Set<ILockHandle>(null);
+            watches = [];
+            return EndAsync(blocking: false);
+        }
+    }
+
+    protected override async Task<ILockHandle> AcquireFromStoreAsync(LockWait wait, LockRequest request)
+    {
+        if (request.MinHold > TimeSpan.Zero)
+            cancellation.IgnoreDisconnect();
+        var handle = await base.AcquireFromStoreAsync(wait, request).ConfigureAwait(false);
+        AddWatch(handle);
+        RefuseWebSocket(request);
+        return handle;
+    }
+
+    private Watch AddWatch(ILockHandle handle)
+    {
+        var watch = new Watch(handle);
+        lock (Sync)
+        {
+            if (!HasEnded)
+                watches = [watch, .. watches];
+        }
+        handle.LostToken.UnsafeRegister(static self => ((RequestLocks)self!).CancelAtLoss(), this);
+        return watch;
+    }
+
+    private void CancelAtLoss()
+    {
+        CancellationTokenSource? source;
+        lock (Sync)
+            source = HasUnreportedLoss ? cancellation.Source : null;
+        source?.Cancel();
+    }
+
+    /// <summary>Middleware may have replaced RequestAborted by a token that a loss would not cancel.</summary>
+    private CancellationToken LinkRequestAborted(ILockHandle handle)
+    {
+        if (http.RequestAborted == cancellation.Source.Token)
+            return http.RequestAborted;
+        var linked = CancellationTokenSource.CreateLinkedTokenSource(http.RequestAborted, handle.LostToken);
+        http.Response.RegisterForDispose(linked);
+        return http.RequestAborted = linked.Token;
+    }
+
+    private void RefuseWebSocket(LockRequest request)
+    {
+        lock (Sync)
+        {
+            if (!HasEnded && IsWebSocket)
+                http.Features.Set<IHttpWebSocketFeature>(new RefusedWebSocket(request));
+        }
+    }
+
+    /// <summary>A lock whose loss fails the request.</summary>
+    private sealed class Watch(ILockHandle handle)
+    {
+        public ILockHandle Handle => handle;
+        public bool IsLost => handle.LostToken.IsCancellationRequested;
+        public bool IsReported { get; set; }
+        public bool SurroundsEndpoint { get; set; }
+    }
+
+    private sealed class RefusedWebSocket(LockRequest request) : IHttpWebSocketFeature
+    {
+        public bool IsWebSocketRequest => true;
+
+        public Task<WebSocket> AcceptAsync(WebSocketAcceptContext context) => throw new InvalidOperationException(
+            $"Lock '{request}' lasts for the whole request, so it would last as long as the WebSocket. Set"
+            + " Scope = LockScope.Action, and accept the WebSocket in the endpoint's result. For IScopedLocks, create"
+            + " a scope for each message.");
     }
 }

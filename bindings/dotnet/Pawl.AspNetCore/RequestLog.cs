@@ -12,6 +12,10 @@ internal static partial class RequestLog
     public static partial void RequestFailed(this ILogger logger, Exception error, string? lockName);
 
     [LoggerMessage(21, LogLevel.Error,
-        "The reply was aborted, because lock {LockName} ended before the request did. Its work may have been committed")]
-    public static partial void ReplyAborted(this ILogger logger, string lockName);
+        "The reply was cut off, because lock {LockName} failed after it had started. Its work may have been committed")]
+    public static partial void ReplyCutOff(this ILogger logger, string? lockName);
+
+    [LoggerMessage(22, LogLevel.Warning, "This version of ASP.NET Core lacks the non-public member {Member}. An endpoint"
+        + " filter or middleware may commit after a lock is lost, unless it passes RequestAborted. Update Pawl.AspNetCore")]
+    public static partial void FrameworkMemberMissing(this ILogger logger, string member);
 }

@@ -46,19 +46,22 @@ internal sealed class Hold
         var scoped = HoldScope.CurrentHolds;
         for (var i = 0; match is null && i < scoped.Length; i++)
             match = scoped[i].Overlaps(provider, request) ? scoped[i] : null;
-        if (match is null)
-            return null;
+        return match?.FindInnermost();
+    }
 
+    /// <summary>Finds the hold of the same owner at whose gate the caller must wait for its turn.</summary>
+    public Hold? FindInnermost()
+    {
         // Inside a multi-key lock, the flow may have passed the gate already, for another of its names.
         var innermost = Innermost.Value;
-        while (innermost is not null && (innermost.root != match.root || innermost.handle is null))
+        while (innermost is not null && (innermost.root != root || innermost.handle is null))
             innermost = innermost.outer;
 
         // A hold of the scope keeps the gate of the hold that it re-entered until the scope ends. A caller that went
         // to that gate would wait for its own request.
-        foreach (var hold in scoped)
+        foreach (var hold in HoldScope.CurrentHolds)
         {
-            if (hold.root == match.root && hold.handle is not null && (innermost is null || hold.IsInside(innermost)))
+            if (hold.root == root && hold.handle is not null && (innermost is null || hold.IsInside(innermost)))
                 return hold;
         }
         return innermost;
@@ -76,6 +79,27 @@ internal sealed class Hold
             }
         }
         return false;
+    }
+
+    /// <exception cref="LockUsageException">The owner is a reader, and the request is a writer's.</exception>
+    public void RefuseUpgrade(LockRequest request)
+    {
+        if (IsReadOnly && !request.Shared)
+        {
+            throw new LockUsageException($"Lock '{request}': a reader cannot upgrade. Release the lock first.")
+            {
+                LockName = request.ToString(),
+            };
+        }
+    }
+
+    /// <summary>Makes the caller's flow a re-entry of a hold that no other task knows yet. The caller must end it.</summary>
+    public Hold TakeFirstTurn()
+    {
+        Gate.Wait();
+        var turn = new Hold(handle!, parent: this);
+        turn.JoinFlow();
+        return turn;
     }
 
     /// <summary>Adds the hold to the caller's flow. An async method's caller does not see this.</summary>

@@ -1,36 +1,185 @@
 namespace Pawl;
 
-/// <summary>The holds that outlast the method that acquired them, as an endpoint's lock lasts for its request.</summary>
+/// <summary>The locks that last until a request or a dependency-injection scope ends. Thread-safe.</summary>
 /// <remarks>
 /// A hold joins only the flow of the method that awaited it, so that method's callers would wait for their own lock.
 /// A scope begins further out, and lets all code inside it re-enter, one task at a time.
 /// </remarks>
-internal sealed class HoldScope
+/// <param name="outer">
+/// The request in which this scope was created. Either of them may commit, so a lock lasts until both have ended.
+/// </param>
+internal class HoldScope(HoldScope? outer)
 {
     private static readonly AsyncLocal<HoldScope?> Current = new();
 
-    private volatile Hold[] holds = [];
+    // Changed only under a lock on Sync.
+    private volatile ScopedLock[] locks = []; // newest first
+    private volatile bool ended;
+    private List<(string[] Names, Task Done)>? acquiring;
+    private CancellationTokenSource? lost;
 
-    /// <summary>The holds of the caller's scope, newest first. Some may have ended.</summary>
-    public static Hold[] CurrentHolds => Current.Value?.holds ?? [];
+    /// <summary>The reentrant holds of the caller's scope, newest first. Some may have ended.</summary>
+    public static Hold[] CurrentHolds => Current.Value?.Holds ?? [];
+
+    /// <summary>The scope of the request that started the caller's flow. It may have ended.</summary>
+    public static HoldScope? CurrentRequest => Current.Value?.Request;
+
+    public bool HasEnded => ended;
+
+    public CancellationToken LostToken
+    {
+        get
+        {
+            lock (Sync)
+            {
+                if (lost is null)
+                {
+                    lost = new();
+                    foreach (var held in locks)
+                        CancelAtLoss(held, lost);
+                }
+                return lost.Token;
+            }
+        }
+    }
+
+    protected object Sync { get; } = new();
+
+    protected virtual HoldScope? Request => outer;
+
+    /// <summary>Whether the locks of an inner scope must also last until this one ends.</summary>
+    protected virtual bool CoversInnerScopes => false;
+
+    private Hold[] Holds => locks.Length == 0 && outer is null ? []
+        : [.. locks.Where(held => held.IsReentrant).Select(held => held.Hold!), .. outer?.Holds ?? []];
+
+    public static ObjectDisposedException CreateEndedException() => new(nameof(IScopedLocks),
+        "Its request or scope has ended. Work that continues in the background needs a scope of its own.");
 
     /// <summary>Makes this the scope of the caller's flow.</summary>
-    public void Begin() => Current.Value = this;
+    public void Enter() => Current.Value = this;
 
-    /// <summary>Adds a lock that the caller has just acquired, and gives the caller the first turn in it.</summary>
-    /// <remarks>
-    /// Outer code may have started a task that runs beside the caller. That task must not re-enter while the caller
-    /// works, so the caller counts as a re-entry itself.
-    /// </remarks>
-    /// <returns>The hold to end when the caller's work is done, or null if the lock cannot be re-entered.</returns>
-    public Hold? Add(ILockHandle handle)
+    /// <summary>Whether these are the services of this request.</summary>
+    public virtual bool Owns(ServiceScope services) => false;
+
+    /// <summary>Called before the application gets an exception for a loss.</summary>
+    public virtual void OnThrowingLoss() { }
+
+    public ScopedLock? Find(ILockProvider provider, string name) =>
+        Array.Find(locks, held => held.Provider == provider && held.Request.NameArray.Contains(name));
+
+    public void ThrowIfLost()
     {
-        if (handle is not LockHandle { Hold: { } hold } own)
-            return null;
-        hold.Gate.Wait(); // does not block: no other task knows the hold yet
-        var turn = new Hold(own, parent: hold);
-        turn.JoinFlow();
-        holds = [hold, .. holds];
-        return turn;
+        foreach (var held in locks)
+        {
+            if (held.Handle.LostToken.IsCancellationRequested)
+                OnThrowingLoss();
+            held.Handle.ThrowIfLost();
+        }
+    }
+
+    /// <summary>Acquires those of the names that the scope does not hold yet.</summary>
+    /// <returns>
+    /// The locks that cover the names, with one reference for the caller. All callers get them in the same order, so
+    /// their turns cannot deadlock. Null if the scope has ended.
+    /// </returns>
+    public async Task<ScopedLock[]?> AcquireAsync(LockWait wait, string[] names)
+    {
+        while (true)
+        {
+            var done = new TaskCompletionSource(TaskCreationOptions.RunContinuationsAsynchronously);
+            string[] missing;
+            Task? earlier;
+            lock (Sync)
+            {
+                if (ended)
+                    return null;
+                var found = Array.ConvertAll(names, name => FindInSameMode(wait, name));
+                missing = [.. names.Where((_, i) => found[i] is null)];
+                if (missing.Length == 0)
+                {
+                    var covering = Array.FindAll(locks, held => found.Contains(held));
+                    Array.ForEach(covering, held => held.AddReference());
+                    return covering;
+                }
+                // In the store, the second of two parallel tasks would wait for the end of its own scope.
+                acquiring ??= [];
+                earlier = acquiring.Find(other => other.Names.Intersect(missing).Any()).Done;
+                if (earlier is null)
+                    acquiring.Add((missing, done.Task));
+            }
+            try
+            {
+                var step = earlier?.WaitAsync(wait.Remaining, wait.CancellationToken) ?? AcquireMissingAsync(wait, missing);
+                await step.ConfigureAwait(false);
+            }
+            catch (TimeoutException) when (earlier is not null)
+            {
+                throw wait.CreateBusyException();
+            }
+            finally
+            {
+                lock (Sync)
+                    acquiring.Remove((missing, done.Task));
+                done.SetResult();
+            }
+        }
+    }
+
+    /// <summary>Releases the locks. A lock whose work is still running is released after that work.</summary>
+    public Task EndAsync(bool blocking)
+    {
+        ScopedLock[] held;
+        lock (Sync)
+            (held, locks, ended) = (locks, [], true);
+        return ScopedLock.ReleaseAllAsync(held, blocking);
+    }
+
+    /// <summary>Takes over the caller's reference. If the scope has ended, that releases the lock.</summary>
+    protected Task AddAsync(ScopedLock held)
+    {
+        CancellationTokenSource? source;
+        lock (Sync)
+        {
+            if (ended)
+                return ScopedLock.ReleaseAllAsync([held]);
+            (locks, source) = ([held, .. locks], lost);
+        }
+        if (source is not null)
+            CancelAtLoss(held, source);
+        return Task.CompletedTask;
+    }
+
+    protected virtual async Task<ILockHandle> AcquireFromStoreAsync(LockWait wait, LockRequest request) =>
+        await wait.Provider.AcquireAsync(request, wait.Remaining, wait.CancellationToken).ConfigureAwait(false);
+
+    private static void CancelAtLoss(ScopedLock held, CancellationTokenSource source) =>
+        held.Handle.LostToken.UnsafeRegister(static source => ((CancellationTokenSource)source!).Cancel(), source);
+
+    private ScopedLock? FindInSameMode(LockWait wait, string name)
+    {
+        var held = Find(wait.Provider, name);
+        return held is null || held.Request.Limit == wait.Request.Limit ? held
+            : throw new LockUsageException($"The scope already holds lock '{name}' with another Limit.") { LockName = name };
+    }
+
+    private async Task AcquireMissingAsync(LockWait wait, string[] names)
+    {
+        if (outer is not { CoversInnerScopes: true } || await outer.AcquireAsync(wait, names).ConfigureAwait(false) is not { } shared)
+        {
+            var request = wait.Request.WithNames(names);
+            var handle = await AcquireFromStoreAsync(wait, request).ConfigureAwait(false);
+            await AddAsync(new(wait.Provider, request, handle)).ConfigureAwait(false);
+            return;
+        }
+        try
+        {
+            foreach (var held in shared)
+                await AddAsync(await held.ShareAsync(wait).ConfigureAwait(false)).ConfigureAwait(false);
+        }
+        finally
+        {
+            await ScopedLock.ReleaseAllAsync(shared).ConfigureAwait(false);
+        }
     }
 }

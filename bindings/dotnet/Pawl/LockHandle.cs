@@ -1,6 +1,7 @@
 using System.Collections.Concurrent;
 using System.Diagnostics;
 using System.Runtime.InteropServices;
+using System.Transactions;
 
 namespace Pawl;
 
@@ -17,6 +18,7 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
     private ulong cancelId;
     private double maxHoldSeconds; // for messages, which can be written after the release
     private Telemetry.Phase held;
+    private readonly TransactionInformation? transaction = FindAmbientTransaction();
 
     // Guarded by a lock on pointer.
     private CancellationTokenSource? lostSource;
@@ -192,6 +194,18 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
         held = provider.Telemetry.BeginHold(request, FencingToken);
     }
 
+    private static TransactionInformation? FindAmbientTransaction()
+    {
+        try
+        {
+            return Transaction.Current?.TransactionInformation;
+        }
+        catch (InvalidOperationException) // the scope is complete or disposed, so no more work can join it
+        {
+            return null;
+        }
+    }
+
     // ---- Loss ----
 
     [UnmanagedCallersOnly]
@@ -315,6 +329,8 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
                 provider.ReportOutlivingReentry(request);
             Hold?.End();
         }
+        if (transaction is { Status: TransactionStatus.Active } && HoldCount == 1) // a re-entry frees nothing
+            provider.ReportReleaseBeforeCommit(request);
         var call = NativeCall.Start(provider.Client.Pointer, pointer, StartRelease);
         var result = blocking ? call.Result : await call.ConfigureAwait(false);
         if (Result.LossReason(result.Code) is { } reason)

@@ -9,10 +9,9 @@ namespace Pawl;
 public sealed partial class LockProvider : ILockProvider, IDisposable
 {
     private const string LastHoldProperty = "Pawl.LastHold"; // of an Activity
-    private static readonly TimeSpan DefaultWaitTimeout = TimeSpan.FromSeconds(5);
+    internal static readonly TimeSpan DefaultWaitTimeout = TimeSpan.FromSeconds(5);
 
-    private readonly TimeSpan waitTimeout;
-    private int disposed, reportedReentry;
+    private int disposed, reportedReentry, reportedEarlyRelease;
 
     /// <summary>Starts connecting in the background. The store may be down.</summary>
     /// <param name="url">
@@ -28,12 +27,13 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
         ArgumentException.ThrowIfNullOrWhiteSpace(url);
         options ??= new();
         DurationRange.CheckLeaseFits(options.Lease, options.MaxHold);
-        waitTimeout = options.WaitTimeout ?? DefaultWaitTimeout;
+        WaitTimeout = options.WaitTimeout ?? DefaultWaitTimeout;
         Logger = logger ?? NullLogger.Instance;
         Telemetry = Telemetry.For(meterFactory);
         Client = new(url, options, Logger);
     }
 
+    internal TimeSpan WaitTimeout { get; }
     internal ILogger Logger { get; }
     internal Telemetry Telemetry { get; }
     internal NativeClient Client { get; }
@@ -77,6 +77,13 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
     {
         if (Interlocked.Exchange(ref reportedReentry, 1) == 0)
             Client.Report(() => Logger.ReentryOutlivesHolder(request.ToString()));
+    }
+
+    /// <summary>Logs only once, because the same code makes this mistake for every request.</summary>
+    internal void ReportReleaseBeforeCommit(LockRequest request)
+    {
+        if (Interlocked.Exchange(ref reportedEarlyRelease, 1) == 0)
+            Client.Report(() => Logger.ReleasedBeforeCommit(request.ToString()));
     }
 
     private PendingAcquire Begin(
@@ -151,13 +158,7 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
     {
         while (Hold.Find(this, request) is { } hold)
         {
-            if (hold.IsReadOnly && !request.Shared)
-            {
-                throw new LockUsageException($"Lock '{request}': a reader cannot upgrade. Release the lock first.")
-                {
-                    LockName = request.ToString(),
-                };
-            }
+            hold.RefuseUpgrade(request);
             if (request.NameArray.Length > 1 && hold.Handle?.OwnerUnlessDisposed is { } lender
                 && Hold.IsHeldByAnotherOwner(this, request, lender))
             {
@@ -167,7 +168,7 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
                     LockName = request.ToString(),
                 };
             }
-            var (limit, start) = (timeout ?? waitTimeout, Stopwatch.GetTimestamp());
+            var (limit, start) = (timeout ?? WaitTimeout, Stopwatch.GetTimestamp());
             var admitted = blocking
                 ? hold.Gate.Wait(limit, cancellationToken)
                 : await hold.Gate.WaitAsync(limit, cancellationToken).ConfigureAwait(false);

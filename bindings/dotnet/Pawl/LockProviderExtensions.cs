@@ -4,6 +4,10 @@ namespace Pawl;
 public static class LockProviderExtensions
 {
     /// <summary>Acquires a lock, runs the work, and releases the lock.</summary>
+    /// <remarks>
+    /// <b>The commit belongs inside the work.</b> If a caller or a unit of work commits later, the next holder reads
+    /// the old data. Use <see cref="IScopedLocks"/> there.
+    /// </remarks>
     /// <param name="locks">The provider.</param>
     /// <param name="request">A lock name, or a <see cref="LockRequest"/> with options.</param>
     /// <param name="work">

@@ -4,13 +4,15 @@ namespace Pawl;
 public sealed class LockRequest
 {
     /// <summary>Describes one lock, or several that are acquired together or not at all.</summary>
-    /// <param name="names">1 to 256 names of 1 to 512 UTF-8 bytes, without NUL and not starting with "pawl:".</param>
+    /// <param name="names">
+    /// 1 to 256 names of 1 to 512 UTF-8 bytes, without NUL and not starting with "pawl:". Duplicates count once.
+    /// </param>
     public LockRequest(params string[] names)
     {
         ArgumentNullException.ThrowIfNull(names);
         ArgumentOutOfRangeException.ThrowIfZero(names.Length);
-        ArgumentOutOfRangeException.ThrowIfGreaterThan(names.Length, Native.NAMES_MAX);
-        NameArray = [.. names];
+        NameArray = names.Length == 1 ? [names[0]] : [.. names.Distinct()];
+        ArgumentOutOfRangeException.ThrowIfGreaterThan(NameArray.Length, Native.NAMES_MAX, nameof(names));
         foreach (var name in NameArray)
             CheckName(name);
     }
@@ -59,7 +61,7 @@ public sealed class LockRequest
     /// </summary>
     public string? Label { get; init; }
 
-    internal string[] NameArray { get; }
+    internal string[] NameArray { get; private set; }
 
     internal LockMode Mode => Limit is not null ? LockMode.Semaphore : Shared ? LockMode.Shared : LockMode.Exclusive;
 
@@ -75,6 +77,14 @@ public sealed class LockRequest
         ArgumentNullException.ThrowIfNull(name);
         if (name.Contains('\0'))
             throw new InvalidLockNameException("A lock name must not contain NUL.");
+    }
+
+    /// <summary>Copies the options for some of the names.</summary>
+    internal LockRequest WithNames(string[] names)
+    {
+        var copy = (LockRequest)MemberwiseClone();
+        copy.NameArray = names;
+        return copy;
     }
 
     /// <summary>Checks the rules that involve two properties.</summary>

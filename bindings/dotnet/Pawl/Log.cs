@@ -39,4 +39,9 @@ internal static partial class Log
         + " hold time of {MaxHoldSeconds} s. " + MaxHoldAdvice)]
     public static partial void MaxHoldReached(
         this ILogger logger, string lockName, long fencingToken, double maxHoldSeconds);
+
+    [LoggerMessage(9, LogLevel.Warning,
+        "Lock {LockName} was released while its TransactionScope was still open, so it does not cover the commit. Use "
+        + "IScopedLocks.RunAndHoldAsync, or begin and end the transaction inside the lock. This is logged only once")]
+    public static partial void ReleasedBeforeCommit(this ILogger logger, string lockName);
 }

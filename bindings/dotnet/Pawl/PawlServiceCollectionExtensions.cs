@@ -1,5 +1,6 @@
 using System.Diagnostics.Metrics;
 using Microsoft.Extensions.Configuration;
+using Microsoft.Extensions.DependencyInjection.Extensions;
 using Microsoft.Extensions.Hosting;
 using Microsoft.Extensions.Logging;
 using Microsoft.Extensions.Options;
@@ -10,7 +11,7 @@ namespace Microsoft.Extensions.DependencyInjection;
 /// <summary>Adds pawl to an application's services.</summary>
 public static class PawlServiceCollectionExtensions
 {
-    /// <summary>Registers <see cref="ILockProvider"/> and <see cref="ILockAdmin"/> as singletons.</summary>
+    /// <summary>Registers <see cref="ILockProvider"/> and <see cref="ILockAdmin"/> as singletons, and <see cref="IScopedLocks"/>.</summary>
     /// <remarks>A missing address or an invalid setting stops the host at start-up. A store outage does not.</remarks>
     /// <param name="services">The application's services.</param>
     /// <param name="url">
@@ -93,12 +94,29 @@ public static class PawlServiceCollectionExtensions
         });
         AddSingleton<ILockProvider>(services, key, provider => Resolve<LockProvider>(provider, key));
         AddSingleton<ILockAdmin>(services, key, provider => Resolve<LockProvider>(provider, key));
-        services.AddSingleton<IHostedService>(
-            provider => new ConnectAtStartup(() => Resolve<ILockProvider>(provider, key)));
+        AddScopedLocks(services, key);
+        services.AddSingleton<IHostedService>(provider =>
+        {
+            // Some containers give a singleton the scope that resolves it first. Here that is the root.
+            provider.GetRequiredService<RootServiceScope>();
+            return new ConnectAtStartup(() => Resolve<ILockProvider>(provider, key));
+        });
 
         // If the application has Pawl.AspNetCore, this call is its only registration.
         Type.GetType("Pawl.AspNetCore.PawlStartupFilter, Pawl.AspNetCore")?.GetMethod("Register")?.Invoke(null, [services]);
         return services;
+    }
+
+    private static void AddScopedLocks(IServiceCollection services, string? key)
+    {
+        services.TryAddSingleton(provider => new RootServiceScope(provider));
+        services.TryAddScoped(_ => new ServiceScope());
+        services.Add(key is null
+            ? ServiceDescriptor.Scoped(Create)
+            : ServiceDescriptor.KeyedScoped(key, (provider, _) => Create(provider)));
+
+        IScopedLocks Create(IServiceProvider provider) => new ScopedLocks(Resolve<ILockProvider>(provider, key),
+            provider.GetRequiredService<ServiceScope>(), provider.GetRequiredService<RootServiceScope>());
     }
 
     private static void AddSingleton<T>(IServiceCollection services, string? key, Func<IServiceProvider, T> create)

@@ -159,43 +159,18 @@ public sealed class FailureReplyTests
     }
 
     [Theory, MemberData(nameof(Styles))]
-    public async Task ALossAfterTheEndpointCancelsTheCommitAndAbortsTheReply(string style)
+    public async Task ALossDuringAFiltersCommitCancelsItAndGives503(string style)
     {
         await using var app = await WebApp.StartAsync();
-        var canceled = 0;
-        async Task CommitAsync(HttpContext http, Task earlier)
+        var canceled = false;
+        app.Work.Filter = async (http, next) =>
         {
-            await earlier;
+            await next();
             await app.LoseAsync(http);
-            canceled++;
-        }
-        async Task AssertAbortedAsync(string path, int losses)
-        {
-            await Assert.ThrowsAsync<HttpRequestException>(() => app.PostAsync($"{style}/{path}"));
-            await Eventually(() => canceled == losses && app.Log.Named("ReplyAborted").Count() == losses);
-            (app.Work.Filter, app.Work.Middleware) = ((_, next) => next(), (_, next) => next());
-        }
-
-        app.Work.Filter = (http, next) => CommitAsync(http, next());
-        await AssertAbortedAsync("empty", 1);
-        app.Work.Middleware = (http, next) => CommitAsync(http, next());
-        await AssertAbortedAsync("empty", 2);
-        app.Work.Run = (http, _) => CommitAsync(http, Task.CompletedTask);
-        await AssertAbortedAsync("stream", 3);
-    }
-
-    [Theory]
-    [InlineData("/mvc/empty", "k")]
-    [InlineData("/minimal/empty", "k")]
-    [InlineData("/mvc/order/1", "order:1")] // these two have already sent their body, but not its last chunk
-    [InlineData("/minimal/order/1", "order:1")]
-    public async Task ALossThatOnlyTheReleaseFindsAbortsTheReply(string path, string name)
-    {
-        using var redis = new RedisServer();
-        await using var app = await WebApp.StartAsync(redis.Url);
-        app.Work.Run = (_, _) => Task.FromResult(redis.Send($"DEL {name}"));
-        await Assert.ThrowsAsync<HttpRequestException>(() => app.PostAsync(path));
-        await Eventually(() => app.Log.Named("ReplyAborted").Any());
+            canceled = true;
+        };
+        Assert.Equal((503, LockProblemTypes.Lost), await app.PostAsync($"{style}/order/1"));
+        Assert.True(canceled);
     }
 
     private sealed class TeapotHandler : IExceptionHandler, IDeveloperPageExceptionFilter

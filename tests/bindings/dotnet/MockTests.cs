@@ -23,6 +23,17 @@ public sealed class MockTests
         Assert.False(started, "the lock was lost before the action");
     }
 
+    [Fact]
+    public async Task AFakeProviderServesScopedLocks()
+    {
+        var fake = new FakeLocks();
+        await using var services = new ServiceCollection().AddPawl(url: null).AddSingleton<ILockProvider>(fake)
+            .BuildServiceProvider(validateScopes: true);
+        await using var scope = services.CreateAsyncScope();
+        Assert.Equal(42, await scope.Locks.RunAndHoldAsync("k", _ => Task.FromResult(scope.Locks.GetLock("k").FencingToken)));
+        await Assert.ThrowsAsync<LockLostException>(() => scope.Locks.RunAndHoldAsync("k", _ => fake.Loss.CancelAsync()));
+    }
+
     private sealed class FakeLocks : ILockProvider, ILockHandle
     {
         public CancellationTokenSource Loss { get; } = new();

@@ -285,7 +285,7 @@ public sealed class RequestScopeTests
         using var download = new HttpRequestMessage(HttpMethod.Post, $"{style}/download") { Content = JsonContent.Create(0) };
         using var response = await app.Client.SendAsync(download, HttpCompletionOption.ResponseHeadersRead);
         await app.ReleasedAsync();
-        Assert.Equal("k", Assert.Single(app.Log.Named("ReplyAborted")).LockName);
+        await Eventually(() => app.Log.Named("ReplyCutOff").Any(entry => entry.LockName is "k"));
         using var timeout = new CancellationTokenSource(Long);
         await Assert.ThrowsAsync<HttpRequestException>(() => response.Content.CopyToAsync(Stream.Null, timeout.Token));
     }

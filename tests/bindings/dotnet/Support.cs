@@ -3,6 +3,8 @@ using System.Diagnostics;
 using System.Net.Sockets;
 using System.Runtime.CompilerServices;
 using System.Text;
+using Microsoft.AspNetCore.Http;
+using Microsoft.Extensions.DependencyInjection;
 using Microsoft.Extensions.Logging;
 
 // Some tests starve the thread pool, count threads, or listen to the process-wide meter.
@@ -43,6 +45,19 @@ static class Support
     {
         await using var handle = await locks.TryAcquireAsync(request, timeout);
         return handle is not null;
+    }
+
+    public static Task HoldAsync(this IScopedLocks locks, LockRequest request, TimeSpan? timeout = null) =>
+        locks.RunAndHoldAsync(request, _ => Task.CompletedTask, timeout);
+
+    extension(IServiceScope scope)
+    {
+        public IScopedLocks Locks => scope.ServiceProvider.GetRequiredService<IScopedLocks>();
+    }
+
+    extension(HttpContext http)
+    {
+        public IScopedLocks Locks => http.RequestServices.GetRequiredService<IScopedLocks>();
     }
 }
 

@@ -1,0 +1,73 @@
+using System.Collections;
+using System.Diagnostics.CodeAnalysis;
+using System.Reflection;
+using Microsoft.AspNetCore.Builder;
+using Microsoft.AspNetCore.Routing;
+using Microsoft.Extensions.Logging;
+
+namespace Pawl.AspNetCore;
+
+/// <summary>The non-public members of ASP.NET Core that pawl uses. No other file does.</summary>
+/// <remarks>
+/// There is no public way to add a filter to all endpoints, or to keep it the innermost: the final conventions run after
+/// the filters are built. If a member is missing, locks still exclude, and a loss still cancels and fails the request.
+/// But code that commits without the token may miss the loss, so pawl warns at start-up.
+/// </remarks>
+internal static class FrameworkInternals
+{
+    private const BindingFlags Private = BindingFlags.Instance | BindingFlags.NonPublic;
+    private const string Namespace = "Microsoft.AspNetCore.Routing.", Assembly = ", Microsoft.AspNetCore.Routing";
+
+    public static readonly FieldInfo? FilterFactories = typeof(EndpointBuilder).GetField("_filterFactories", Private);
+
+    // The trimmer keeps these, because their names are constants.
+    private static readonly FieldInfo? Group =
+        Type.GetType(Namespace + "RouteGroupBuilder+GroupEndpointDataSource" + Assembly)?.GetField("_routeGroupBuilder", Private);
+    private static readonly FieldInfo? Routes =
+        Type.GetType(Namespace + "RouteEndpointDataSource" + Assembly)?.GetField("_routeEntries", Private);
+    private static readonly PropertyInfo? Conventions =
+        Type.GetType(Namespace + "RouteEndpointDataSource+RouteEntry" + Assembly)?.GetProperty("Conventions");
+
+    /// <summary>Applies a convention to all actions and minimal API endpoints. Call it before they are built.</summary>
+    public static void AddConvention(IEnumerable<EndpointDataSource> sources, Action<EndpointBuilder> convention)
+    {
+        foreach (var source in sources)
+        {
+            if (ControllersOf(source.GetType())?.GetValue(source) is ControllerActionEndpointConventionBuilder controllers)
+                controllers.Add(convention);
+            if (Read(Group, source) is IEndpointRouteBuilder group)
+                AddConvention(group.DataSources, convention);
+            foreach (var route in Read(Routes, source) as IEnumerable ?? Array.Empty<object>())
+                (Conventions?.GetValue(route) as List<Action<EndpointBuilder>>)?.Add(convention);
+        }
+    }
+
+    /// <summary>Logs a warning for each member that this version of ASP.NET Core lacks.</summary>
+    [UnconditionalSuppressMessage("Trimming", "IL2026", Justification = "Controllers do not work in a trimmed application.")]
+    public static void ReportMissing(ILogger logger, bool hasControllers)
+    {
+        Check<IList>(FilterFactories?.FieldType, "EndpointBuilder._filterFactories");
+        Check<IEndpointRouteBuilder>(Group?.FieldType, "GroupEndpointDataSource._routeGroupBuilder");
+        Check<IEnumerable>(Routes?.FieldType, "RouteEndpointDataSource._routeEntries");
+        Check<List<Action<EndpointBuilder>>>(Conventions?.PropertyType, "RouteEntry.Conventions");
+        if (hasControllers)
+        {
+            var source = typeof(ControllerActionEndpointConventionBuilder).Assembly
+                .GetType("Microsoft.AspNetCore.Mvc.Routing.ControllerActionEndpointDataSource");
+            Check<ControllerActionEndpointConventionBuilder>(
+                ControllersOf(source)?.PropertyType, "ControllerActionEndpointDataSource.DefaultBuilder");
+        }
+
+        void Check<T>(Type? type, string member)
+        {
+            if (!typeof(T).IsAssignableFrom(type))
+                logger.FrameworkMemberMissing(member);
+        }
+    }
+
+    [UnconditionalSuppressMessage("Trimming", "IL2070", Justification = "Controllers do not work in a trimmed application.")]
+    private static PropertyInfo? ControllersOf(Type? source) => source?.GetProperty("DefaultBuilder");
+
+    private static object? Read(FieldInfo? field, object source) =>
+        field?.DeclaringType == source.GetType() ? field.GetValue(source) : null;
+}

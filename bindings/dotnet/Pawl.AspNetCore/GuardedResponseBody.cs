@@ -1,0 +1,23 @@
+using System.IO.Pipelines;
+using Microsoft.AspNetCore.Http.Features;
+
+namespace Pawl.AspNetCore;
+
+/// <summary>Throws a known loss at code that is about to write a reply, so that the reply can still become a 503.</summary>
+internal sealed class GuardedResponseBody(RequestLocks locks, IHttpResponseBodyFeature server) : IHttpResponseBodyFeature
+{
+    public Stream Stream => Checked().Stream;
+
+    public PipeWriter Writer => Checked().Writer;
+
+    public void DisableBuffering() => server.DisableBuffering();
+
+    public Task StartAsync(CancellationToken cancellationToken) => Checked().StartAsync(cancellationToken);
+
+    public Task SendFileAsync(string path, long offset, long? count, CancellationToken cancellationToken) =>
+        Checked().SendFileAsync(path, offset, count, cancellationToken);
+
+    public Task CompleteAsync() => Checked().CompleteAsync();
+
+    private IHttpResponseBodyFeature Checked() => locks.TakeLoss(cause: null) is { } loss ? throw loss : server;
+}

@@ -1,0 +1,59 @@
+namespace Pawl;
+
+/// <summary>Acquires locks that last until the surrounding scope ends, and thus cover its commit. Thread-safe.</summary>
+/// <remarks>
+/// <c>AddPawl</c> registers it as a scoped service. With Pawl.AspNetCore, the scope of a request is its pipeline, and a
+/// loss fails the request as it does with <c>[Lock]</c>. Elsewhere it is the dependency-injection scope of the message
+/// or job, and the code that commits must call <see cref="ThrowIfLost"/> first.
+/// </remarks>
+public interface IScopedLocks
+{
+    /// <summary>Canceled when any lock of the scope is lost, also one that is acquired later.</summary>
+    /// <exception cref="InvalidOperationException">There is no scope, or it has ended.</exception>
+    CancellationToken LostToken { get; }
+
+    /// <summary>Acquires a lock, runs the work, and holds the lock until the scope ends, even if the work fails.</summary>
+    /// <remarks>
+    /// A name that the scope already holds is not acquired again, and keeps its first options. Parallel calls in one
+    /// scope run their work one at a time if they share a lock. Nested calls do not wait.
+    /// </remarks>
+    /// <param name="request">
+    /// A lock name, or a <see cref="LockRequest"/> with options or several names. Duplicates count once.
+    /// </param>
+    /// <param name="work">
+    /// Its token is canceled when the lock is lost, at the maximum hold time (180 s by default), and with
+    /// <paramref name="cancellationToken"/>. The lock is not released until the work has ended.
+    /// </param>
+    /// <param name="timeout">How long to wait for the lock. Null selects <see cref="PawlOptions.WaitTimeout"/>.</param>
+    /// <param name="cancellationToken">Cancels the wait and the work.</param>
+    /// <exception cref="LockLostException">The lock is lost. This replaces the work's result or exception.</exception>
+    /// <exception cref="LockBusyException">Another owner or task held the lock for the whole timeout.</exception>
+    /// <exception cref="LockStoreException">The store failed until the timeout.</exception>
+    /// <exception cref="LockUsageException">The request is invalid, or sets <c>Reentrant = false</c>.</exception>
+    /// <exception cref="InvalidOperationException">There is no scope, or it has ended.</exception>
+    Task RunAndHoldAsync(LockRequest request, Func<CancellationToken, Task> work, TimeSpan? timeout = null,
+        CancellationToken cancellationToken = default);
+
+    /// <inheritdoc cref="RunAndHoldAsync"/>
+    /// <remarks>It calls the overload without a result, so a mock needs only that one.</remarks>
+    sealed async Task<T> RunAndHoldAsync<T>(LockRequest request, Func<CancellationToken, Task<T>> work,
+        TimeSpan? timeout = null, CancellationToken cancellationToken = default)
+    {
+        ArgumentNullException.ThrowIfNull(work);
+        T result = default!;
+        await RunAndHoldAsync(request, StoreResultAsync, timeout, cancellationToken).ConfigureAwait(false);
+        return result;
+
+        async Task StoreResultAsync(CancellationToken stop) => result = await work(stop).ConfigureAwait(false);
+    }
+
+    /// <summary>Gets the handle that holds a name, for example for fencing. Do not dispose it.</summary>
+    /// <exception cref="InvalidOperationException">The scope does not hold the name, or there is no scope.</exception>
+    ILockHandle GetLock(string name);
+
+    /// <summary>Checks all locks of the scope, if it has any. Does not contact the store.</summary>
+    /// <exception cref="LockLostException">Do not commit.</exception>
+    /// <exception cref="LockStoreException">A clock jumped, and the store has not yet confirmed a lock.</exception>
+    /// <exception cref="InvalidOperationException">There is no scope, or it has ended.</exception>
+    void ThrowIfLost();
+}

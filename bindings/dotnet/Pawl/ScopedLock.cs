@@ -1,0 +1,93 @@
+using System.Diagnostics;
+
+namespace Pawl;
+
+/// <summary>A lock of a <see cref="HoldScope"/>. The scope and each running work have a reference to it.</summary>
+internal sealed class ScopedLock(ILockProvider provider, LockRequest request, ILockHandle handle)
+{
+    private ScopedLock? source; // the outer scope's lock, if this is only a turn in it
+    private int references = 1;
+
+    public ILockProvider Provider => provider;
+    public LockRequest Request => request;
+    public ILockHandle Handle => handle;
+
+    /// <summary>Where the scope's tasks take turns. Null for the handle of a mocked provider.</summary>
+    public Hold? Hold { get; private init; } = handle is LockHandle own ? own.Hold ?? new(own, parent: null) : null;
+
+    /// <summary>Whether calls of <see cref="ILockProvider"/> re-enter it. They never re-enter a semaphore.</summary>
+    public bool IsReentrant => handle is LockHandle { Hold: not null };
+
+    /// <summary>Drops one reference to each lock. The last reference releases the lock.</summary>
+    public static async Task ReleaseAllAsync(ScopedLock[] locks, bool blocking = false)
+    {
+        foreach (var held in locks)
+            await held.ReleaseAsync(blocking).ConfigureAwait(false);
+    }
+
+    public void AddReference() => Interlocked.Increment(ref references);
+
+    /// <summary>Waits until no parallel task works under the lock. The caller must end the result.</summary>
+    public async Task<Hold?> WaitForTurnAsync(LockWait wait)
+    {
+        while (Hold is not null)
+        {
+            ObjectDisposedException.ThrowIf(Hold.Handle is null, typeof(ILockHandle));
+            var parent = Hold.FindInnermost() ?? Hold;
+            parent.RefuseUpgrade(wait.Request);
+            if (!await parent.Gate.WaitAsync(wait.Remaining, wait.CancellationToken).ConfigureAwait(false))
+                throw wait.CreateBusyException();
+            if (parent.Handle is not null)
+                return new((LockHandle)handle, parent);
+            parent.Gate.Release();
+        }
+        return null;
+    }
+
+    /// <summary>Waits for a turn that lasts as long as an inner scope, which may have a commit of its own.</summary>
+    public async Task<ScopedLock> ShareAsync(LockWait wait)
+    {
+        var turn = await WaitForTurnAsync(wait).ConfigureAwait(false);
+        AddReference();
+        return new(provider, request, handle) { Hold = turn, source = this };
+    }
+
+    private ValueTask ReleaseAsync(bool blocking)
+    {
+        if (Interlocked.Decrement(ref references) > 0)
+            return default;
+        if (source is not null)
+        {
+            Hold?.End();
+            return source.ReleaseAsync(blocking);
+        }
+        if (!blocking)
+            return handle.DisposeAsync();
+        handle.Dispose();
+        return default;
+    }
+}
+
+/// <summary>One call's wait, whose timeout covers both the store and the other tasks of its scope.</summary>
+internal sealed record LockWait(
+    ILockProvider Provider, LockRequest Request, TimeSpan? Timeout, CancellationToken CancellationToken)
+{
+    private readonly long start = Stopwatch.GetTimestamp();
+
+    /// <summary>It is zero only for a timeout of zero, which has its own rule of re-entry.</summary>
+    public TimeSpan Remaining
+    {
+        get
+        {
+            var total = Timeout ?? (Provider as LockProvider)?.WaitTimeout ?? LockProvider.DefaultWaitTimeout;
+            return total <= TimeSpan.Zero ? total
+                : TimeSpan.FromMilliseconds(Math.Max(1, (total - Stopwatch.GetElapsedTime(start)).TotalMilliseconds));
+        }
+    }
+
+    public LockBusyException CreateBusyException() =>
+        new($"Lock '{Request}' is busy: another task or inner scope of the same request or job is using it.")
+        {
+            LockName = Request.ToString(),
+        };
+}

@@ -1,0 +1,131 @@
+using System.Diagnostics;
+using Microsoft.AspNetCore.Builder;
+using Microsoft.AspNetCore.Connections.Features;
+using Microsoft.AspNetCore.Http;
+using Microsoft.AspNetCore.Http.Features;
+using Microsoft.Extensions.DependencyInjection;
+using Pawl.AspNetCore;
+
+/// <summary>One click runs once. curl silently repeats a request if a reused connection ends before the reply's first byte.</summary>
+public sealed class RepeatTests
+{
+    public static TheoryData<string> Styles => EndpointTests.Styles;
+
+    private static async Task<(int Status, bool Complete)> PostOnReusedConnectionAsync(WebApp app, string path, string version = "--http1.1")
+    {
+        var url = app.Host.Urls.Single();
+        string[] quiet = ["-s", "--noproxy", "*", "-m", "90", "-o", "/dev/null"];
+        string[] arguments = [.. quiet, url, "--next", .. quiet, version, "-d", "", "-w", "%{http_code} %{num_connects}", url + path];
+        using var curl = Process.Start(new ProcessStartInfo("curl", arguments) { RedirectStandardOutput = true })!;
+        var output = (await curl.StandardOutput.ReadToEndAsync()).Split(' ');
+        await curl.WaitForExitAsync();
+        Assert.Equal("0", output[1]);
+        return (int.Parse(output[0]), curl.ExitCode == 0);
+    }
+
+    [Theory, MemberData(nameof(Styles))]
+    public async Task ALossThatOnlyTheReleaseFindsIsLoggedAndLeavesTheReplyAlone(string style)
+    {
+        using var redis = new RedisServer();
+        await using var app = await WebApp.StartAsync(services => services.AddPawl(redis.Url,
+            options => (options.Lease, options.WaitTimeout) = (Seconds(170), Long)));
+        foreach (var (path, status) in new[] { ("empty", 200), ("empty", 204), ("empty", 302), ("permit", 200), ("unlocked", 200) })
+        {
+            var runs = 0;
+            app.Log.Entries.Clear();
+            app.Work.Run = async (http, _) =>
+            {
+                runs++;
+                if (path == "unlocked")
+                    await http.Locks.HoldAsync("k");
+                http.Response.StatusCode = status;
+                redis.Send("FLUSHDB");
+            };
+            Assert.Equal((status, true), await PostOnReusedConnectionAsync(app, $"{style}/{path}"));
+            Assert.Equal(1, runs);
+            await Eventually(() => app.Log.Named("LockLost").Any());
+        }
+    }
+
+    [Theory]
+    [InlineData("throws")]
+    [InlineData("returns")]
+    [InlineData("aborts")]
+    [InlineData("writes")]
+    public async Task ALossDuringTheCommitCancelsItAndGives503(string reaction)
+    {
+        await using var app = await WebApp.StartAsync(configure: host => host.UseExceptionHandler("/mvc/unlocked"));
+        var canceled = 0;
+        app.Work.Middleware = async (http, next) =>
+        {
+            var early = http.RequestAborted;
+            await next();
+            if (http.Request.Method == "GET")
+                return;
+            await app.LoseAsync(http);
+            canceled += early.IsCancellationRequested ? 1 : 0;
+            if (reaction == "throws")
+                early.ThrowIfCancellationRequested();
+            else if (reaction == "aborts")
+                http.Abort();
+            else if (reaction == "writes")
+                await http.Response.WriteAsync("done");
+        };
+        Assert.Equal((503, true), await PostOnReusedConnectionAsync(app, "/mvc/empty"));
+        Assert.Equal(1, canceled);
+    }
+
+    [Theory]
+    [InlineData("/mvc/empty", "--http1.1")]
+    [InlineData("/minimal/empty", "--http1.1")]
+    [InlineData("/mvc/stream", "--http1.1")]
+    [InlineData("/minimal/stream", "--http1.0")]
+    public async Task AStartedReplyIsCutOffAfterItsFirstByteEvenIfTheLossIsSwallowed(string path, string version)
+    {
+        await using var app = await WebApp.StartAsync();
+        var runs = 0;
+        app.Work.Middleware = async (_, next) => await Record.ExceptionAsync(next);
+        app.Work.Run = async (http, _) =>
+        {
+            runs++;
+            await http.Response.StartAsync(); // sends nothing yet
+            await app.LoseAsync(http);
+        };
+        Assert.Equal((200, false), await PostOnReusedConnectionAsync(app, path, version));
+        Assert.Equal((1, 1), (runs, app.Log.Named("ReplyCutOff").Count()));
+    }
+
+    [Theory, MemberData(nameof(Styles))]
+    public async Task WithAMinimumHoldADisconnectCancelsNeitherTheWorkNorTheCommit(string style)
+    {
+        await using var app = await WebApp.StartAsync();
+        using var firstClick = new CancellationTokenSource();
+        var committed = new TaskCompletionSource<bool>();
+        var worked = false;
+        app.Work.Run = async (http, ct) =>
+        {
+            var closed = http.Features.GetRequiredFeature<IConnectionLifetimeFeature>().ConnectionClosed;
+            firstClick.Cancel();
+            await Canceled(closed);
+            worked = await app.PostAsync($"{style}/once/1") == (409, LockProblemTypes.Busy) && !ct.IsCancellationRequested;
+        };
+        app.Work.Middleware = async (http, next) =>
+        {
+            var early = http.RequestAborted;
+            await next();
+            committed.SetResult(worked && !early.IsCancellationRequested && !http.RequestAborted.IsCancellationRequested);
+        };
+        _ = app.PostAsync($"{style}/once/1", ct: firstClick.Token);
+        Assert.True(await committed.Task.WaitAsync(Long));
+    }
+
+    [Theory, MemberData(nameof(Styles))]
+    public async Task WithAMinimumHoldARequestTimeoutStillCancels(string style)
+    {
+        await using var app = await WebApp.StartAsync(
+            services => services.AddPawl(NewMemoryUrl()).AddRequestTimeouts(options => options.DefaultPolicy = new() { Timeout = Short }),
+            host => host.UseRequestTimeouts());
+        app.Work.Run = (_, ct) => Task.Delay(Long, ct);
+        Assert.Equal(504, (await app.PostAsync($"{style}/once/1")).Status);
+    }
+}
