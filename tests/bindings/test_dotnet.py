@@ -4,8 +4,10 @@ import contextlib
 import json
 import os
 import re
+import shutil
 import subprocess
 import sys
+import uuid
 import zipfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -15,6 +17,7 @@ import pytest
 import dotnet_sdk
 import stores
 from binding_helpers import assert_true_in_c
+from browser import chromium
 from cases import BUILD, DIES_WITH_PARENT, SOURCE, await_true
 from redis_format import n_waiters
 from stores.base import Member, free_port
@@ -578,3 +581,122 @@ def test_packing_or_publishing_without_a_library_is_an_error(tmp_path):
         dotnet_sdk.msbuild(
             "publish", "examples/aspnet", "-r", "win-x64", "-p:UseAppHost=false", artifacts=tmp_path
         )
+
+
+# ---- The guide's recipes in real frameworks and in a browser ----
+
+
+@pytest.fixture(scope="module")
+def frameworks_app(feed, tmp_path_factory):
+    folder = tmp_path_factory.mktemp("frameworks")
+    shutil.copytree(HERE / "dotnet_frameworks", folder, dirs_exist_ok=True)
+    for name in ("CartService", "CartConsumer", "CheckoutController"):
+        # MassTransit refuses a message type without a namespace.
+        (folder / f"{name}.cs").write_text("namespace Shop;\n" + documented(f"class {name}"))
+    program = (folder / "Program.cs").read_text()
+    program = program.replace("// LOGGING", documented("UseLockProblems"))
+    return dotnet_sdk.Application(folder, feed, program, ["Pawl.AspNetCore"]).publish()
+
+
+@pytest.fixture
+def start_frameworks_app(frameworks_app, redis, tmp_path):
+    def start(*settings, folder=frameworks_app):
+        command = [dotnet_sdk.find(), folder / "app.dll", "--contentRoot", folder, *settings]
+        return running.enter_context(running_app(command, redis, tmp_path / f"{uuid.uuid4()}.log"))
+
+    with contextlib.ExitStack() as running:
+        yield start
+
+
+def n_logged(text, *services):
+    return sum(service.log.read_text().count(text) for service in services)
+
+
+@pytest.mark.slow
+@pytest.mark.xdist_group("nuget")
+@pytest.mark.parametrize("framework", ["middleware", "mediatr", "masstransit", "boilerplate"])
+def test_documented_service_sells_five_of_five_from_overlapping_carts(
+    framework, start_frameworks_app, redis
+):
+    path = "/api/services/app/Cart/Sell" if framework == "boilerplate" else f"/{framework}"
+    with stores.create("postgresql") as db:
+        db.sql("""CREATE TABLE "Products" AS SELECT 'tea' AS "Sku", 5 AS "Stock"
+            UNION SELECT 'cup' || n, 2 FROM generate_series(0, 19) n""")
+        settings = [f"--ConnectionStrings:Shop={npgsql_string(db)}", f"--Framework={framework}"]
+        services = [start_frameworks_app(*settings) for _ in range(2)]
+        carts = [json.dumps({"skus": [f"cup{n}", "tea", f"cup{n}"]}) for n in range(20)]
+        buyers = [curl(services[n % 2].port, path, "--json", cart) for n, cart in enumerate(carts)]
+        assert [reply(buyer)[0] for buyer in buyers] == [200] * 20, services[0].log.read_text()
+        if framework == "masstransit":
+            await_true(lambda: n_logged("cart consumed", *services) == 20, "all carts", seconds=120)
+        sold_out = db.sql('SELECT "Sku" FROM "Products" WHERE "Stock" = 0').split()
+        assert "tea" in sold_out and len(sold_out) == 1 + 5
+        await_true(lambda: not redis("EXISTS", "lock:stock:tea"), "the last release")
+        assert n_logged("IScopedLocks was resolved outside a scope", *services) == 2
+
+
+@pytest.mark.slow
+@pytest.mark.xdist_group("nuget")
+def test_documented_checkout_gives_every_repeat_the_same_order(start_frameworks_app):
+    order = str(uuid.uuid4())
+    with stores.create("postgresql") as db:
+        db.sql('CREATE TABLE "Orders" ("Id" uuid PRIMARY KEY)')
+        service = start_frameworks_app(f"--ConnectionStrings:Shop={npgsql_string(db)}")
+        clicks = [curl(service.port, f"/checkout/{order}", "-X", "POST") for _ in range(10)]
+        assert set(map(reply, clicks)) == {(200, f'{{"id":"{order}"}}')}
+        assert db.sql('SELECT "Id" FROM "Orders"').split() == [order]
+
+
+@pytest.mark.slow
+@pytest.mark.xdist_group("nuget")
+def test_browser_pays_once_if_only_the_release_finds_the_loss(start_frameworks_app, redis):
+    service = start_frameworks_app()
+    with chromium() as page:
+        page.get(f"http://127.0.0.1:{service.port}/form/pay")  # opens the connection
+        page.execute_script("setTimeout(() => document.forms[0].submit())")
+        await_true(lambda: n_logged("payment began", service), "the payment")
+        redis("FLUSHDB")
+        reply(curl(service.port, "/finish"))
+        await_true(lambda: n_logged("GET /paid responded 200", service), "the redirect")
+    await_true(lambda: n_logged("was lost", service), "the log entry")
+    assert n_logged("payment began", service) == 1
+
+
+@pytest.mark.slow
+@pytest.mark.xdist_group("nuget")
+def test_double_click_pays_once_and_shows_as_409_in_logs_and_metrics(start_frameworks_app):
+    service = start_frameworks_app()
+    with chromium() as page:
+        page.get(f"http://127.0.0.1:{service.port}/form/pay-once")
+        for event in ("payment began", "INF] HTTP POST /pay-once responded 409"):
+            page.execute_script("setTimeout(() => document.forms[0].submit())")
+            await_true(lambda event=event: n_logged(event, service), event)
+    reply(curl(service.port, "/finish"))
+    await_true(lambda: n_logged("payment committed", service), "the commit")
+    assert n_logged("payment began", service) == 1
+    metrics = reply(curl(service.port, "/metrics"))[1]
+    assert re.search(r'^http_requests_received_total\{code="409".*\} 1$', metrics, re.M)
+
+
+@pytest.mark.slow
+@pytest.mark.xdist_group("nuget")
+def test_missing_members_of_aspnet_core_are_named_at_start_up(
+    frameworks_app, start_frameworks_app, tmp_path
+):
+    """Renames the members that pawl looks for, as if ASP.NET Core had renamed its own."""
+    library = shutil.copytree(frameworks_app, tmp_path / "app") / "Pawl.AspNetCore.dll"
+    members = [
+        "_filterFactories",
+        "_routeGroupBuilder",
+        "_routeEntries",
+        "Conventions",
+        "DefaultBuilder",
+    ]
+    for member in members:
+        old, new = member.encode("utf-16-le"), member.upper().encode("utf-16-le")
+        library.write_bytes(library.read_bytes().replace(old, new))
+    service = start_frameworks_app(folder=library.parent)
+    named = re.findall(r"lacks the non-public member \w+\.(\w+)", service.log.read_text())
+    assert named == [member.upper() for member in members]
+    reply(curl(service.port, "/finish"))
+    assert [reply(curl(service.port, "/pay-once", "-X", "POST"))[0] for _ in range(2)] == [302, 409]
