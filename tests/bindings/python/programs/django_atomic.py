@@ -15,6 +15,7 @@ from django.utils.decorators import method_decorator
 from django.views import View
 
 import pawl
+from pawl.django import acquire_for_transaction
 
 settings.configure(
     ROOT_URLCONF=__name__,
@@ -108,6 +109,14 @@ def lose_after_block(request):
     return response
 
 
+def sell_cart(request):
+    with transaction.atomic():  # a savepoint, whose end must not release
+        acquire_for_transaction(locks.lock("stock", "cup", "stock"))
+    acquire_for_transaction(locks.lock("cup", "tea"))
+    assert all(map(others.inspect, ("stock", "cup", "tea")))
+    return sell(request)
+
+
 VIEWS = {
     "function": locks.lock("stock")(sell),
     "class": Sell.as_view(),
@@ -122,6 +131,8 @@ urlpatterns = [
         "order": order,
         "computed": computed,
         "slow": slow,
+        "cart": sell_cart,
+        "locked-cart": locks.lock("stock")(sell_cart),
         "lose-after-block": lose_after_block,
     }.items()
 ]
@@ -147,14 +158,15 @@ async def disconnect_during_view():
 
 run("CREATE TABLE stock AS SELECT 100 AS quantity")
 for send in (get, get_async):
-    for view in VIEWS:
+    for view in (*VIEWS, "cart", "locked-cart"):
         run("UPDATE stock SET quantity = 5")
         held_after_commit.clear()
         statuses = [send(f"/{view}{query}") for query in ("", "?lose", "?fail", "")]
         assert statuses == [200, 503, 500, 200], (view, statuses)
-        assert held_after_commit == [True, True], (view, held_after_commit)
+        # A transaction's lock ends before the on_commit() callbacks.
+        assert held_after_commit == [view != "cart"] * 2, (view, held_after_commit)
         assert run("SELECT quantity FROM stock") == (3,), view
-        assert others.inspect("stock") is None, view
+        assert not any(map(others.inspect, ("stock", "cup", "tea"))), view
     assert send("/lose-after-block") == 503
     assert run("SELECT quantity FROM stock") == (3,)
 
