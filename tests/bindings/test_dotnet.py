@@ -594,7 +594,7 @@ def frameworks_app(feed, tmp_path_factory):
         # MassTransit refuses a message type without a namespace.
         (folder / f"{name}.cs").write_text("namespace Shop;\n" + documented(f"class {name}"))
     program = (folder / "Program.cs").read_text()
-    program = program.replace("// LOGGING", documented("UseLockProblems"))
+    program = program.replace("// LOGGING", documented("UseSerilogRequestLogging"))
     return dotnet_sdk.Application(folder, feed, program, ["Pawl.AspNetCore"]).publish()
 
 
@@ -674,6 +674,7 @@ def test_double_click_pays_once_and_shows_as_409_in_logs_and_metrics(start_frame
     reply(curl(service.port, "/finish"))
     await_true(lambda: n_logged("payment committed", service), "the commit")
     assert n_logged("payment began", service) == 1
+    assert n_logged("ERR]", service) == 0
     metrics = reply(curl(service.port, "/metrics"))[1]
     assert re.search(r'^http_requests_received_total\{code="409".*\} 1$', metrics, re.M)
 

@@ -83,9 +83,11 @@ internal sealed class RequestLocks : HoldScope
 
     /// <summary>Call it before acquiring a lock with a minimum hold time.</summary>
     /// <remarks>At a double click, a browser drops the first request. The second is rejected, so the first must finish.</remarks>
+    /// <exception cref="OperationCanceledException">It is too late. The repeat must find the lock free.</exception>
     public void IgnoreDisconnect(LockScope scope)
     {
         cancellation.IgnoreDisconnect();
+        cancellation.Source.Token.ThrowIfCancellationRequested();
         if (scope == LockScope.Action && !http.Response.HasStarted) // no maximum hold time would end its stream
         {
             http.Response.OnStarting(() =>
@@ -235,7 +237,7 @@ internal sealed class RequestLocks : HoldScope
     protected override async Task<ILockHandle> AcquireFromStoreAsync(LockWait wait, LockRequest request)
     {
         if (request.MinHold > TimeSpan.Zero)
-            cancellation.IgnoreDisconnect();
+            IgnoreDisconnect(LockScope.Request);
         var handle = await base.AcquireFromStoreAsync(wait, request).ConfigureAwait(false);
         AddWatch(handle);
         RefuseWebSocket(request);

@@ -119,6 +119,23 @@ public sealed class RepeatTests
         Assert.True(await committed.Task.WaitAsync(Long));
     }
 
+    [Fact]
+    public async Task ARequestThatIsAlreadyCanceledStartsNoMinimumHold()
+    {
+        await using var app = await WebApp.StartAsync();
+        using var firstClick = new CancellationTokenSource();
+        var outcome = new TaskCompletionSource<Exception?>();
+        app.Work.Run = async (http, ct) =>
+        {
+            firstClick.Cancel();
+            await Canceled(ct);
+            outcome.SetResult(await Record.ExceptionAsync(() => http.Locks.HoldAsync(new("k") { MinHold = Long })));
+        };
+        _ = app.PostAsync("/mvc/unlocked", ct: firstClick.Token);
+        Assert.IsType<OperationCanceledException>(await outcome.Task.WaitAsync(Long));
+        Assert.Empty(await app.Locks.ListAsync());
+    }
+
     [Theory, MemberData(nameof(Styles))]
     public async Task WithAMinimumHoldARequestTimeoutStillCancels(string style)
     {

@@ -16,7 +16,7 @@ builder.Services.AddPawl(builder.Configuration.GetConnectionString("Redis"),
     options => (options.WaitTimeout, options.Lease) = (TimeSpan.FromSeconds(60), TimeSpan.FromSeconds(170)));
 builder.Services.AddDbContext<ShopDb>(db =>
     db.UseNpgsql(builder.Configuration.GetConnectionString("Shop"), npgsql => npgsql.EnableRetryOnFailure()));
-builder.Services.AddScoped<CartService>().AddControllersWithViews();
+builder.Services.AddScoped<CartService>().AddProblemDetails().AddControllersWithViews();
 builder.Services.AddSerilog(log => log.WriteTo.Console());
 if (boilerplate)
 {
