@@ -14,7 +14,7 @@ internal sealed class ArgumentPath
     private readonly string path;
     private readonly string? format;
     private readonly int position;
-    private readonly List<Func<object, IEnumerable<object?>>> steps = [];
+    private readonly List<PropertyInfo?> steps = []; // null steps to the elements of a collection
     private Type type; // of the values after the last step
 
     /// <exception cref="FormatException">The path does not lead to values with a stable text.</exception>
@@ -40,13 +40,27 @@ internal sealed class ArgumentPath
     private string NoStableText =>
         $"{{{path}}} is a {type.Name}, which has no stable text. Name a property that is a string, a number, a Guid or a date.";
 
+    /// <summary>Returns the text of a path without a collection. A null value gives null.</summary>
+    /// <exception cref="LockUsageException">The value has no stable text.</exception>
+    public string? Read(EndpointFilterInvocationContext call)
+    {
+        var value = call.Arguments[position];
+        foreach (var step in steps)
+            value = value is null ? null : step!.GetValue(value);
+        return Format(value);
+    }
+
     /// <summary>Returns at least one text. A null value or an empty collection gives null.</summary>
     /// <exception cref="LockUsageException">A value has no stable text.</exception>
-    public IEnumerable<string?> Read(EndpointFilterInvocationContext call)
+    public IEnumerable<string?> ReadAll(EndpointFilterInvocationContext call)
     {
         IEnumerable<object?> values = [call.Arguments[position]];
         foreach (var step in steps)
-            values = values.SelectMany(value => value is null ? [null] : step(value));
+        {
+            values = step is null
+                ? values.SelectMany(value => ((IEnumerable?)value)?.Cast<object?>() ?? [null])
+                : values.Select(value => value is null ? null : step.GetValue(value));
+        }
         return values.DefaultIfEmpty().Select(Format);
     }
 
@@ -78,7 +92,7 @@ internal sealed class ArgumentPath
             var hint = RuntimeFeature.IsDynamicCodeSupported ? "" : " If Native AOT has trimmed it, pass a delegate to WithLock.";
             throw new FormatException($"{{{path}}} matches no property of {type.Name}. It has ({known}).{hint}");
         }
-        steps.Add(value => [property.GetValue(value)]);
+        steps.Add(property);
         type = WithoutNullable(property.PropertyType);
     }
 
@@ -86,7 +100,7 @@ internal sealed class ArgumentPath
     {
         if (NameValue.IsStable(type) || ElementTypeOf(type) is not { } element)
             return false;
-        steps.Add(value => ((IEnumerable)value).Cast<object?>());
+        steps.Add(null);
         (type, IsCollection) = (WithoutNullable(element), true);
         return true;
     }

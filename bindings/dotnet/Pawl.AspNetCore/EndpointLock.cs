@@ -165,10 +165,16 @@ internal sealed class EndpointLock
 
     private string[] FormatTemplates(EndpointFilterInvocationContext call)
     {
-        var names = templates.SelectMany(template => template.Format(call)).Distinct().Take(Native.NAMES_MAX + 1).ToArray();
-        return names.Length <= Native.NAMES_MAX
-            ? names
-            : throw new InvalidLockNameException($"A request can name at most {Native.NAMES_MAX} different resources.");
+        var names = new HashSet<string>();
+        foreach (var template in templates)
+        {
+            foreach (var name in template.Format(call))
+            {
+                if (names.Add(name) && names.Count > Native.NAMES_MAX)
+                    throw new InvalidLockNameException($"A request can name at most {Native.NAMES_MAX} different resources.");
+            }
+        }
+        return [.. names];
     }
 
     private LockRequest CreateRequest(string[] names, string? label, TimeSpan? minHold, LockOwner? owner = null) => new(names)
@@ -193,8 +199,14 @@ internal sealed class EndpointLock
         _ => TimeSpan.FromSeconds(seconds),
     };
 
-    // Applications often copy TraceIdentifier from a header, so it may not be a valid label.
-    private static string TraceId(HttpContext http) => Activity.Current is { IdFormat: ActivityIdFormat.W3C } activity
-        ? activity.TraceId.ToHexString()
-        : string.Concat(http.TraceIdentifier.Where(c => c is >= ' ' and <= '~').Take(MaxLabelLength));
+    private static string TraceId(HttpContext http)
+    {
+        if (Activity.Current is { IdFormat: ActivityIdFormat.W3C } activity)
+            return activity.TraceId.ToHexString();
+        // Applications often copy TraceIdentifier from a header, so it may not be a valid label.
+        var id = http.TraceIdentifier;
+        return id.Length <= MaxLabelLength && !id.AsSpan().ContainsAnyExceptInRange(' ', '~')
+            ? id
+            : string.Concat(id.Where(c => c is >= ' ' and <= '~').Take(MaxLabelLength));
+    }
 }

@@ -2,14 +2,15 @@ using System.Reflection;
 using System.Security.Claims;
 using System.Text.RegularExpressions;
 using Microsoft.AspNetCore.Http;
-using Part = System.Func<Microsoft.AspNetCore.Http.EndpointFilterInvocationContext, System.Collections.Generic.IEnumerable<string>>;
+using Part = System.Func<Microsoft.AspNetCore.Http.EndpointFilterInvocationContext, string>;
 
 namespace Pawl.AspNetCore;
 
 /// <summary>A lock name with placeholders for the arguments of a method and for values of the request.</summary>
 internal sealed partial class NameTemplate
 {
-    private readonly List<Part> parts = [];
+    private readonly List<Part?> parts = []; // null stands for an element of the collection
+    private Func<EndpointFilterInvocationContext, IEnumerable<string>>? elements;
 
     /// <exception cref="FormatException">The template does not fit the parameters.</exception>
     public NameTemplate(string template, ParameterInfo[] parameters)
@@ -27,7 +28,7 @@ internal sealed partial class NameTemplate
             var (path, suffix) = (token.Groups["path"].Value, token.Groups["suffix"] is { Success: true } group ? group.Value : null);
             parts.Add(path switch
             {
-                "" => _ => [text],
+                "" => _ => text,
                 ['@', ..] => RequestValue(path, suffix),
                 _ => Argument(path, suffix, parameters),
             });
@@ -40,16 +41,19 @@ internal sealed partial class NameTemplate
     /// <summary>The headers that the name contains.</summary>
     public List<string> HeaderKeys { get; } = [];
 
-    public bool HasCollection { get; private set; }
+    public bool HasCollection => elements is not null;
 
     /// <summary>Returns one name, or one for each element of the collection. Enumerate it in the invariant culture.</summary>
     /// <exception cref="InvalidLockNameException">A value is null or empty.</exception>
-    public IEnumerable<string> Format(EndpointFilterInvocationContext call)
+    public IEnumerable<string> Format(EndpointFilterInvocationContext call) =>
+        elements?.Invoke(call).Select(element => Join(call, element)) ?? [Join(call, element: null)];
+
+    private string Join(EndpointFilterInvocationContext call, string? element)
     {
-        IEnumerable<string> names = [""];
+        var name = "";
         foreach (var part in parts)
-            names = names.SelectMany(_ => part(call), (name, text) => name + text);
-        return names;
+            name += part is null ? element : part(call);
+        return name;
     }
 
     [GeneratedRegex(@"\{\{|\}\}|\{(?<path>[^{}:]+)(:(?<suffix>[^{}]+))?\}|[^{}]+|[{}]")]
@@ -60,22 +64,22 @@ internal sealed partial class NameTemplate
         switch (source, key)
         {
             case ("@user", null):
-                return call => [Require("A signed-in user", IdOf(call.HttpContext.User))];
+                return call => Require("A signed-in user", IdOf(call.HttpContext.User));
             case ("@claim", not null):
-                return call => [Require($"The claim '{key}'", call.HttpContext.User.FindFirstValue(key))];
+                return call => Require($"The claim '{key}'", call.HttpContext.User.FindFirstValue(key));
             case ("@header", not null): // of a repeated header, the application might use any one value
                 HeaderKeys.Add(key);
-                return call => [Require($"Exactly one header '{key}'", call.HttpContext.Request.Headers[key] is [var only] ? only : null)];
+                return call => Require($"Exactly one header '{key}'", call.HttpContext.Request.Headers[key] is [var only] ? only : null);
             case ("@route", not null):
                 RouteKeys.Add(key);
-                return call => [Require($"'{key}'", call.HttpContext.Request.RouteValues[key]?.ToString())];
+                return call => Require($"'{key}'", call.HttpContext.Request.RouteValues[key]?.ToString());
             default:
                 throw new FormatException($"{{{source}{(key is null ? "" : ":")}{key}}} is unknown. Write {{@user}},"
                     + " {@claim:TYPE}, {@header:NAME} or {@route:NAME}.");
         }
     }
 
-    private Part Argument(string path, string? format, ParameterInfo[] parameters)
+    private Part? Argument(string path, string? format, ParameterInfo[] parameters)
     {
         var argument = new ArgumentPath(path, format, parameters);
         if (argument.IsCollection && HasCollection)
@@ -83,9 +87,11 @@ internal sealed partial class NameTemplate
             throw new FormatException($"{{{path}}} is the second collection in one name. Write two names, or give the"
                 + " elements a property that joins both values.");
         }
-        HasCollection |= argument.IsCollection;
         var description = $"'{path}'";
-        return call => argument.Read(call).Select(text => Require(description, text));
+        if (!argument.IsCollection)
+            return call => Require(description, argument.Read(call));
+        elements = call => argument.ReadAll(call).Select(text => Require(description, text));
+        return null;
     }
 
     /// <summary>A token's "sub" keeps that name only if the application does not map its claims.</summary>
