@@ -631,7 +631,7 @@ def test_documented_service_sells_five_of_five_from_overlapping_carts(
             await_true(lambda: n_logged("cart consumed", *services) == 20, "all carts", seconds=120)
         sold_out = db.sql('SELECT "Sku" FROM "Products" WHERE "Stock" = 0').split()
         assert "tea" in sold_out and len(sold_out) == 1 + 5
-        await_true(lambda: not redis("EXISTS", "lock:stock:tea"), "the last release")
+        await_true(lambda: not redis("EXISTS", "lock:stock:tea", "lock:job"), "the releases")
         assert n_logged("IScopedLocks was resolved outside a scope", *services) == 2
 
 

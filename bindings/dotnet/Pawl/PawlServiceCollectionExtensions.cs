@@ -116,7 +116,7 @@ public static class PawlServiceCollectionExtensions
             : ServiceDescriptor.KeyedScoped(key, (provider, _) => Create(provider)));
 
         IScopedLocks Create(IServiceProvider provider) => new ScopedLocks(Resolve<ILockProvider>(provider, key),
-            provider.GetRequiredService<ServiceScope>(), provider.GetRequiredService<RootServiceScope>());
+            provider.GetRequiredService<RootServiceScope>().FindScope(provider));
     }
 
     private static void AddSingleton<T>(IServiceCollection services, string? key, Func<IServiceProvider, T> create)

@@ -3,7 +3,7 @@ using Microsoft.Extensions.DependencyInjection;
 namespace Pawl;
 
 /// <summary>The locks of one provider in one dependency-injection scope.</summary>
-internal sealed class ScopedLocks(ILockProvider provider, ServiceScope services, RootServiceScope root) : IScopedLocks
+internal sealed class ScopedLocks(ILockProvider provider, ServiceScope? services) : IScopedLocks
 {
     public CancellationToken LostToken => Scope.LostToken;
 
@@ -11,7 +11,7 @@ internal sealed class ScopedLocks(ILockProvider provider, ServiceScope services,
     {
         get
         {
-            var scope = services != root.Scope ? services.Holds : HoldScope.CurrentRequest
+            var scope = services?.Holds ?? HoldScope.CurrentRequest
                 ?? throw new InvalidOperationException("IScopedLocks was resolved outside a scope, so its locks would"
                     + " never be released. Resolve it from IServiceScopeFactory.CreateAsyncScope(), or use ILockProvider.");
             return scope.HasEnded ? throw HoldScope.CreateEndedException() : scope;
@@ -102,11 +102,13 @@ internal sealed class ServiceScope : IDisposable, IAsyncDisposable
 /// <summary>A singleton that identifies the container's root, which lasts as long as the application.</summary>
 internal sealed class RootServiceScope
 {
+    private readonly ServiceScope? rootScope;
+
     public RootServiceScope(IServiceProvider root)
     {
         try
         {
-            Scope = root.GetService<ServiceScope>();
+            rootScope = root.GetService<ServiceScope>();
         }
         catch (InvalidOperationException)
         {
@@ -114,5 +116,11 @@ internal sealed class RootServiceScope
         }
     }
 
-    public ServiceScope? Scope { get; }
+    /// <summary>Returns null if the services belong to no scope that will end.</summary>
+    public ServiceScope? FindScope(IServiceProvider services)
+    {
+        // Outside a scope, Castle Windsor creates a new instance each time. Other containers return the root's.
+        var scope = services.GetRequiredService<ServiceScope>();
+        return scope != rootScope && scope == services.GetService<ServiceScope>() ? scope : null;
+    }
 }

@@ -75,6 +75,8 @@ catch (InvalidOperationException error)
 {
     Console.WriteLine(error.Message);
 }
+await using (var job = app.Services.CreateAsyncScope())
+    await job.ServiceProvider.GetRequiredService<IScopedLocks>().RunAndHoldAsync("lock:job", _ => Task.CompletedTask);
 app.Run();
 
 async Task<IResult> PayAsync(CancellationToken ct)
