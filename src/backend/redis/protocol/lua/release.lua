@@ -13,17 +13,18 @@ local lock, queue, heartbeats, tombstones, marker = KEYS[1], KEYS[2], KEYS[3], K
 local settings, subscriber, min_token, min_hold_ms, tombstone_until_us =
   struct.unpack('sssss', ARGV[1])
 local n_requests = #ARGV - 1
-local _, mode, waiting_subscriber, _, count_field, grant_field = struct.unpack('ssssss', ARGV[2])
+local _, mode, waiting_subscriber, _, count_field, grant_field, _, ttl_ms =
+  struct.unpack('ssssssss', ARGV[2])
 
 --@import server_time
 local now_us, now_text = server_time()
 
--- A damaged handle can have the right hold id and a wrong owner. Only count_field names both, so
--- grant_field is deleted after it. Otherwise that refused release would remove half of the record.
+-- A detached hold, which has no lease, comes from a text that may be damaged. With the right hold id
+-- and a wrong owner, HDEL would remove half of the record. So its record is read first.
+local is_detached = ttl_ms == '0'
 -- model: lease/release, exactly_once/by-id, handoff/release, release/script
 local was_plain = n_requests == 1 and mode == EXCLUSIVE_MODE and min_hold_ms == '0' and
-                  redis.pcall('HDEL', lock, count_field) == 1 and
-                  redis.pcall('HDEL', lock, grant_field) == 1
+                  not is_detached and redis.pcall('HDEL', lock, count_field, grant_field) == 2
 -- A hold without a result was released, and its holder is gone.
 local results, record, has_failed = {}, nil, false
 if not was_plain then
