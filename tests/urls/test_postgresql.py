@@ -192,3 +192,7 @@ def test_variable_that_cannot_be_honoured_is_refused(address, variable, value):
 )
 def test_address_overrides_the_environment(query, mode):
     assert parse_with_pawl([f"postgresql://db?{query}"], PGSSLMODE="allow")[0]["sslmode"] == mode
+
+
+def test_socket_of_npgsql_is_not_silently_replaced():
+    assert "PGHOSTADDR" in parse_with_pawl(["Host=/tmp"], PGHOSTADDR="10.0.0.1")[0]

@@ -749,6 +749,20 @@ static int add_passed_settings(struct pawli_pg_address *address, struct pawli_ur
     return 0;
 }
 
+/* Npgsql does not read PGHOSTADDR. pawl overrides it for a host, but cannot do so for a socket, and
+ * libpq would then connect to another server than the application. */
+static int refuse_redirected_socket(const struct pawli_pg_address *address)
+{
+    char *ips;
+    int rc = pawli_getenv("PGHOSTADDR", &ips);
+
+    for (size_t i = 0; i < address->n_endpoints; i++)
+        if (ips != NULL && ips[0] != '\0' && pawli_endpoint_is_unix(&address->endpoints[i]))
+            rc = pawli_url_error("PGHOSTADDR would replace the Unix socket; unset it");
+    free(ips);
+    return rc;
+}
+
 int pawli_pg_address_init(struct pawli_pg_address *address, struct pawli_url *url,
                           const struct pawl_client_options *opts)
 {
@@ -764,6 +778,8 @@ int pawli_pg_address_init(struct pawli_pg_address *address, struct pawli_url *ur
         rc = add_passed_settings(address, url);
     if (rc == 0)
         rc = add_endpoints(address, url, opts);
+    if (rc == 0)
+        rc = refuse_redirected_socket(address);
     if (rc == 0)
         rc = add_tls(address, url, opts);
     if (rc == 0)
