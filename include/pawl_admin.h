@@ -212,7 +212,7 @@ void pawl_report_free(struct pawl_report *report);
 
 /**
  * Prepare a new store. On Redis with recovery_period, this skips the first wait. On PostgreSQL
- * it creates the schema, as any first connection does.
+ * it creates, repairs or upgrades the schema.
  *
  * Call it once, before any lock is held. Do not call it at every start: a Redis server that
  * restarted empty looks new until a holder reconnects.

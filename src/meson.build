@@ -195,6 +195,7 @@ if libpq_dep.found()
   sources += custom_target('postgresql_sql.c',
     command: [python, files('../tools/embed_text.py'), '@OUTPUT@', 'pawli_pg_', '@INPUT@'],
     input: [postgresql_schema, 'backend/postgresql/sql/connect.sql',
+      'backend/postgresql/sql/cancel.sql', 'backend/postgresql/sql/statistics.sql',
       'backend/postgresql/sql/diagnose.sql', 'backend/postgresql/sql/processes.sql',
       'backend/postgresql/sql/timeline.sql'],
     output: 'postgresql_sql.c')

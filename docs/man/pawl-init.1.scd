@@ -11,7 +11,8 @@ pawl init [OPTION...]
 # DESCRIPTION
 
 Prepare a new store. On Redis with recovery_period, this skips the first wait.
-On PostgreSQL it creates the schema, so run it as a user who may do that.
+On PostgreSQL it creates, repairs or upgrades the schema, so run it as the
+schema's owner.
 Use the same URL and prefix as the clients.
 
 Run it once, before any lock is held. Do not put it in a startup script: a server that restarted

@@ -110,7 +110,9 @@ struct pawli_ordered_request {
     /* result: 0, PAWLI_ENTRY_CHANGED or an error. May call the transport and free the request.
      * PAWL_ECONNECT, PAWL_ERESOLVE and PAWL_EAUTH mean that nothing was written. */
     void (*done)(struct pawli_ordered_request *request, int result, const char *detail);
-    struct pawli_list link; /* for the transport's use */
+    /* For the transport's use. */
+    struct pawli_list link;
+    int64_t give_up_ns;
 };
 
 /* A lost event only delays a grant, because waiters also poll slowly. GONE and SHARED must be true,
@@ -144,6 +146,9 @@ struct pawli_ordered_transport {
      * never gives up a removal, and also removes detached and revoked entries when they are due. */
     bool entries_expire;
     bool watches_queue; /* one watch can report all deletions in a queue */
+    /* Instead of deletions, it reports the entries that they let in. The view then drops nothing.
+     */
+    bool reports_grants;
 
     /* Returns an error, or 0 and calls done later, within the connect and command timeouts. */
     int (*submit)(struct pawli_ordered_store *store, struct pawli_ordered_request *request);
@@ -213,8 +218,8 @@ void pawli_watch_fired(struct pawli_ordered_watch *watch, enum pawli_watch_event
 void pawli_watch_deleted(struct pawli_ordered_watch *watch, const char *key, int64_t revision);
 
 /* For a transport without watches. The name has its prefix. They do not call the transport.
- * This entry, of which key and created are set, has left the queue. */
-void pawli_ordered_entry_deleted(struct pawli_ordered_store *store, const char *name,
+ * This entry, of which key and created are set, now holds the lock. */
+void pawli_ordered_entry_granted(struct pawli_ordered_store *store, const char *name,
                                  size_t name_len, const struct pawli_entry *entry);
 /* The queue has changed in another way. */
 void pawli_ordered_queue_changed(struct pawli_ordered_store *store, const char *name,

@@ -85,6 +85,8 @@ void pawli_view_delete(struct pawli_view *view, const char *key, int64_t revisio
 {
     struct deletion deletion = { .revision = revision };
 
+    if (view->store->transport->reports_grants)
+        return;
     drop_entry(view, key, revision);
     if (!view->is_listing)
         return;
@@ -205,13 +207,21 @@ static struct pawli_view *find_view(const struct pawli_ordered_store *store, con
     return NULL;
 }
 
-void pawli_ordered_entry_deleted(struct pawli_ordered_store *store, const char *name,
+void pawli_ordered_entry_granted(struct pawli_ordered_store *store, const char *name,
                                  size_t name_len, const struct pawli_entry *entry)
 {
     struct pawli_view *view = find_view(store, name, name_len);
 
-    if (view != NULL)
-        pawli_view_delete(view, entry->key, entry->created);
+    if (view == NULL)
+        return;
+    FOR_EACH (struct pawli_waiter, waiter, &view->waiters, link) {
+        if (pawli_find_entry(entry, 1, waiter->entry) == 0) {
+            waiter->notify(waiter, PAWLI_WAITER_AT_FRONT);
+            return;
+        }
+    }
+    /* The report can overtake the reply that makes the entry a waiter. */
+    pawli_view_mark_stale(view);
 }
 
 void pawli_ordered_queue_changed(struct pawli_ordered_store *store, const char *name,

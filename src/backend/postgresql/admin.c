@@ -13,6 +13,7 @@
 #include "backend/admin.h"
 #include "backend/backend.h"
 #include "backend/postgresql/connection.h"
+#include "backend/postgresql/errors.h"
 #include "backend/postgresql/protocol.h"
 #include "backend/postgresql/sql.h"
 #include "backend/postgresql/store.h"
@@ -26,24 +27,22 @@
 #define HEX_NAME_SIZE (2 * PAWL_NAME_MAX + 1)
 #define SLOW_COMMIT_MS 100
 #define MANY_DEAD_ROWS 100000
+#define LARGE_TABLE_KB 51200
+#define ROW_KB 2 /* several times what a row and its index entries take */
+#define OBJECT_NAME_SIZE 72
 #define OLD_SNAPSHOT_TRANSACTIONS 100000
 
 struct session {
     struct pawli_pg_statement statement;
     struct pawli_admin *admin;
     int64_t recovery_period_ms;
+    bool has_table;
 };
 
 static void copy_settings(struct pawli_job *job, struct pawli_store *store)
 {
     PAWLI_CONTAINER(job, struct session, statement.job)->recovery_period_ms = store->max_lease_ms;
     job->finish(job, 0, NULL);
-}
-
-static int session_open(struct session *s, struct pawli_admin *admin)
-{
-    *s = (struct session){ .statement.job.start = copy_settings, .admin = admin };
-    return admin->run(admin, &s->statement.job);
 }
 
 /* Returns `result`. */
@@ -79,6 +78,50 @@ static int64_t number_of(const struct session *s, const char *column)
     return strtoll(text_of(s, column), NULL, 10);
 }
 
+static bool is_true(const struct session *s, const char *column)
+{
+    return strcmp(text_of(s, column), "t") == 0;
+}
+
+/* Somebody may have created the schema since the login, so its owner is checked again. */
+static int session_open(struct session *s, struct pawli_admin *admin)
+{
+    int rc;
+
+    *s = (struct session){ .statement.job.start = copy_settings, .admin = admin };
+    rc = admin->run(admin, &s->statement.job);
+    if (rc == 0)
+        rc = run(s, pawli_pg_connect_sql, 0, NULL);
+    if (rc < 0)
+        return rc;
+    s->has_table = is_true(s, "has_table");
+    return pawli_pg_check_access(s->statement.rows, admin->detail, sizeof admin->detail);
+}
+
+static bool contains(const char *text, const char *part, size_t len)
+{
+    while (*text != '\0' && strncmp(text, part, len) != 0)
+        text++;
+    return *text != '\0';
+}
+
+/* After diagnose.sql: finds an object that is missing, or a routine that differs from schema.sql.
+ */
+static bool find_defect(const struct session *s, char ret_name[OBJECT_NAME_SIZE])
+{
+    const char *at = pawli_pg_schema_sql;
+
+    (void)snprintf(ret_name, OBJECT_NAME_SIZE, "%s", text_of(s, "missing"));
+    while (ret_name[0] == '\0' && (at = strstr(at, "CREATE OR REPLACE")) != NULL) {
+        const char *name = strstr(at, "pawl."), *body = strstr(at, "$$");
+
+        at = strstr(body + 2, "$$") + 2;
+        if (!contains(text_of(s, "routines"), body, (size_t)(at - body)))
+            (void)snprintf(ret_name, OBJECT_NAME_SIZE, "%.*s", (int)strcspn(name, "("), name);
+    }
+    return ret_name[0] != '\0';
+}
+
 /* ---- List ---- */
 
 static int add_name(struct pawli_scan *scan, char *name, size_t prefix_len)
@@ -103,8 +146,11 @@ int pawli_pg_list(struct pawli_admin *admin, struct pawli_scan *scan)
     int rc = session_open(&s, admin);
 
     (void)pawli_pg_hex(hex_prefix, prefix, strlen(prefix));
-    while (rc == 0 && n_names == PAGE_NAMES && !scan->truncated) {
-        rc = run(&s, "SELECT pawl.names_v1(decode($1, 'hex'), decode($2, 'hex'), $3)", 3, params);
+    while (rc == 0 && s.has_table && n_names == PAGE_NAMES && !scan->truncated) {
+        rc = run(
+            &s,
+            "SELECT pawl.names_v1(pg_catalog.decode($1, 'hex'), pg_catalog.decode($2, 'hex'), $3)",
+            3, params);
         n_names = rc == 0 && PQnfields(s.statement.rows) == 1 ? PQntuples(s.statement.rows) : 0;
         for (int i = 0; i < n_names && rc == 0 && !scan->truncated; i++) {
             char *name = PQgetvalue(s.statement.rows, i, 0);
@@ -114,18 +160,51 @@ int pawli_pg_list(struct pawli_admin *admin, struct pawli_scan *scan)
             rc = scan->truncated ? 0 : add_name(scan, name, strlen(prefix));
         }
     }
+    if (rc == PAWL_EVERSION && s.has_table)
+        (void)snprintf(admin->detail, sizeof admin->detail, PAWLI_PG_DAMAGED);
     return session_close(&s, rc);
 }
 
 /* ---- Init ---- */
 
-/* The connection has created the schema if it was missing. */
+/* Returns `error`. */
+static int explain(struct session *s, int error)
+{
+    char cause[sizeof s->admin->detail];
+
+    memcpy(cause, s->admin->detail, sizeof cause);
+    pawli_pg_explain_schema_error(error, cause, s->admin->detail, sizeof s->admin->detail);
+    return error;
+}
+
+static int install(struct session *s)
+{
+    char name[OBJECT_NAME_SIZE];
+    int rc = run(s, pawli_pg_diagnose_sql, 0, NULL);
+    bool is_complete;
+
+    if (rc < 0)
+        return rc;
+    is_complete = !find_defect(s, name);
+    rc = run(s, pawli_pg_schema_sql, 0, NULL);
+    /* A user who does not own the schema may still raise the tokens or end a recovery period. */
+    if (rc == 0 || (rc == PAWL_ENOPERM && is_complete))
+        return 0;
+    return explain(s, rc);
+}
+
 static int run_init(struct session *s, uint64_t token_offset, bool force)
 {
-    const char *params[] = { PAWLI_DECIMAL(token_offset), force ? "t" : "f",
-                             PAWLI_DECIMAL(s->recovery_period_ms) };
+    char sql[192];
+    int rc;
 
-    return run(s, "SELECT pawl.init_v1($1, $2, $3) AS recovery_left", 3, params);
+    (void)snprintf(sql, sizeof sql,
+                   PAWLI_PG_READ_COMMITTED "SELECT pawl.init_v1(%s, %s, %s) AS recovery_left",
+                   PAWLI_DECIMAL(token_offset), force ? "true" : "false",
+                   PAWLI_DECIMAL(s->recovery_period_ms));
+    rc = run(s, sql, 0, NULL);
+    s->statement.sql = NULL;
+    return rc == PAWL_EVERSION ? explain(s, rc) : rc;
 }
 
 static int64_t recovery_left_s(const struct session *s)
@@ -141,6 +220,8 @@ int pawli_pg_init(struct pawli_admin *admin, uint64_t token_offset, unsigned fla
     int rc = session_open(&s, admin);
 
     if (rc == 0)
+        rc = install(&s);
+    if (rc == 0)
         rc = run_init(&s, token_offset, (flags & PAWL_INIT_FORCE) != 0);
     if (rc == 0 && recovery_left_s(&s) > 0) {
         (void)snprintf(admin->detail, sizeof admin->detail,
@@ -153,13 +234,77 @@ int pawli_pg_init(struct pawli_admin *admin, uint64_t token_offset, unsigned fla
 
 /* ---- Diagnose ---- */
 
-static void check_durability(const struct session *s, struct pawli_report *report)
+/* Returns whether the schema is complete. */
+static bool check_schema(const struct session *s, struct pawli_report *report)
+{
+    const char *publication = text_of(s, "publication");
+    char name[OBJECT_NAME_SIZE];
+    bool is_complete = !find_defect(s, name);
+
+    if (is_complete)
+        pawli_report_add(
+            report, PAWL_SEVERITY_OK, "schema", NULL,
+            N_("the primary has version 1 of the schema pawl, and this user may use it"));
+    else if (s->has_table || text_of(s, "routines")[0] != '\0')
+        pawli_report_add(report, PAWL_SEVERITY_FAIL, "schema",
+                         N_("run `pawl init` of the latest release as the owner of the schema"),
+                         N_("%s is missing, or differs from this release"), name);
+    else if (is_true(s, "may_create"))
+        pawli_report_add(
+            report, PAWL_SEVERITY_INFO, "schema", NULL,
+            N_("the schema pawl does not exist yet; the first acquire or `pawl init` creates it"));
+    else
+        pawli_report_add(report, PAWL_SEVERITY_FAIL, "schema",
+                         N_("run `pawl init` as a user who may"),
+                         N_("the schema pawl does not exist, and this user may not create it"));
+
+    if (publication[0] != '\0')
+        pawli_report_add(
+            report, is_true(s, "has_logged_tables") ? PAWL_SEVERITY_WARN : PAWL_SEVERITY_FAIL,
+            "publication",
+            N_("publish only the application's tables, or run `pawl init` on each subscriber first, and then here"),
+            N_("the publication %s covers all tables: a subscriber that lacks pawl's stops replicating"),
+            publication);
+    return is_complete;
+}
+
+/* Returns whether the server can grant locks. Raises the recovery period to that of the server. */
+static bool check_state(struct session *s, struct pawli_report *report)
+{
+    const char *params[] = { PAWLI_DECIMAL(s->recovery_period_ms) };
+
+    if (run(s, "SELECT * FROM pawl.status_v1($1)", 1, params) < 0) {
+        pawli_report_add(report, PAWL_SEVERITY_FAIL, "state",
+                         N_("run `pawl init` of the latest release as the owner of the schema"),
+                         N_("cannot read pawl.state: %s"), s->admin->detail);
+        return false;
+    }
+    s->recovery_period_ms = number_of(s, "longest_period");
+    if (is_true(s, "was_reset"))
+        pawli_report_add(
+            report, PAWL_SEVERITY_WARN, "state",
+            N_("run `pawl init`; after a move from another store, repeat its --token-offset"),
+            N_("pawl.state or pawl.counter is unused, or was reset or restored"));
+    if (number_of(s, "lead_s") > 0)
+        pawli_report_add(report, PAWL_SEVERITY_INFO, "tokens", NULL,
+                         N_("tokens are %s s ahead of the server's clock"), text_of(s, "lead_s"));
+    if (s->recovery_period_ms == 0 || is_true(s, "has_history"))
+        return true;
+    pawli_report_add(
+        report, PAWL_SEVERITY_FAIL, "timeline",
+        N_("allow pg_current_wal_lsn() and pg_walfile_name(), or set recovery_period=0 if no failover can lose commits"),
+        N_("the server withholds its timeline, so a failover cannot be detected"));
+    return false;
+}
+
+static void check_durability(const struct session *s, int64_t n_standbys,
+                             struct pawli_report *report)
 {
     bool production = (report->flags & PAWL_DIAGNOSE_PRODUCTION) != 0;
     enum pawl_severity unsafe = production ? PAWL_SEVERITY_FAIL : PAWL_SEVERITY_WARN;
     const char *synchronous = text_of(s, "synchronous_standbys");
 
-    if (strcmp(text_of(s, "has_fsync"), "t") == 0)
+    if (is_true(s, "has_fsync"))
         pawli_report_add(report, PAWL_SEVERITY_OK, "fsync", NULL, N_("fsync is on"));
     else
         pawli_report_add(report, unsafe, "fsync", N_("set fsync = on"),
@@ -168,13 +313,13 @@ static void check_durability(const struct session *s, struct pawli_report *repor
     if (synchronous[0] != '\0')
         pawli_report_add(report, PAWL_SEVERITY_INFO, "standbys", NULL,
                          N_("grants wait for the synchronous standbys %s; connected standbys: %s"),
-                         synchronous, text_of(s, "n_standbys"));
+                         synchronous, n_standbys < 0 ? "?" : PAWLI_DECIMAL(n_standbys));
     if (s->recovery_period_ms > 0)
         pawli_report_add(report, PAWL_SEVERITY_INFO, "guarantee", NULL,
                          N_("no double grant after a crash, or after a failover if the old primary "
                             "stops serving; new locks then wait %s ms"),
                          PAWLI_DECIMAL(s->recovery_period_ms));
-    else if (synchronous[0] == '\0' && number_of(s, "n_standbys") > 0)
+    else if (synchronous[0] == '\0' && n_standbys > 0)
         pawli_report_add(report, unsafe, "guarantee",
                          N_("remove recovery_period=0, or set synchronous_standby_names"),
                          N_("recovery_period is off and the standbys are asynchronous: a failover "
@@ -189,6 +334,8 @@ static void check_vacuum(const struct session *s, struct pawli_report *report)
 {
     bool is_old = number_of(s, "snapshot_age") >= OLD_SNAPSHOT_TRANSACTIONS;
     bool has_many = number_of(s, "n_dead_rows") >= MANY_DEAD_ROWS;
+    bool is_bloated = number_of(s, "size_kb") >= LARGE_TABLE_KB &&
+                      number_of(s, "size_kb") / ROW_KB > number_of(s, "n_rows");
 
     pawli_report_add(report, is_old ? PAWL_SEVERITY_WARN : PAWL_SEVERITY_OK, "snapshot",
                      N_("end the long transaction; see backend_xmin in pg_stat_activity"),
@@ -196,6 +343,10 @@ static void check_vacuum(const struct session *s, struct pawli_report *report)
     pawli_report_add(report, has_many ? PAWL_SEVERITY_WARN : PAWL_SEVERITY_OK, "dead-rows",
                      N_("check that autovacuum runs and that no old snapshot holds it back"),
                      N_("dead rows in pawl.entry: %s"), text_of(s, "n_dead_rows"));
+    pawli_report_add(
+        report, is_bloated ? PAWL_SEVERITY_WARN : PAWL_SEVERITY_OK, "size",
+        N_("free the space: SET lock_timeout = '200ms', and then VACUUM FULL pawl.entry"),
+        N_("the size of pawl.entry and its indexes is %s kB"), text_of(s, "size_kb"));
 }
 
 static void check_commit(struct session *s, struct pawli_report *report)
@@ -219,11 +370,13 @@ static void check_commit(struct session *s, struct pawli_report *report)
                          PAWLI_DECIMAL(recovery_left_s(s)));
 }
 
-/* A connection exists only to a primary of a supported version, on which the user may run this
- * release's routines. Anything else is reported as its error. */
+/* A connection exists only to a primary of a supported version, on which the user may run the
+ * routines. Anything else is reported as its error. */
 int pawli_pg_diagnose(struct pawli_admin *admin, struct pawli_report *report)
 {
-    struct session s;
+    struct session s, other;
+    int64_t n_standbys = -1;
+    bool can_grant;
     int rc = session_open(&s, admin);
 
     if (rc == 0)
@@ -232,8 +385,6 @@ int pawli_pg_diagnose(struct pawli_admin *admin, struct pawli_report *report)
         return session_close(&s, rc);
     pawli_report_add(report, PAWL_SEVERITY_OK, "version", NULL, "PostgreSQL %s",
                      text_of(&s, "version"));
-    pawli_report_add(report, PAWL_SEVERITY_OK, "schema", NULL,
-                     N_("the primary has version 1 of the schema pawl, and this user may use it"));
     if (s.statement.lacks_tls)
         pawli_report_add(report, PAWL_SEVERITY_WARN, "tls",
                          N_("turn on ssl in the server, and use sslmode=verify-full"),
@@ -243,9 +394,22 @@ int pawli_pg_diagnose(struct pawli_admin *admin, struct pawli_report *report)
     if (s.statement.has_pooler)
         pawli_report_add(report, PAWL_SEVERITY_INFO, "pooler", NULL,
                          N_("the connection goes through a pooler, so waiters poll"));
-    check_durability(&s, report);
-    check_vacuum(&s, report);
-    if ((report->flags & PAWL_DIAGNOSE_READ_ONLY) == 0)
+
+    /* A second session runs the other queries, so that the first keeps its rows. */
+    other = (struct session){ .admin = admin, .recovery_period_ms = s.recovery_period_ms };
+    can_grant = check_schema(&s, report) && s.has_table && check_state(&other, report);
+    s.recovery_period_ms = other.recovery_period_ms;
+    if (run(&other, pawli_pg_statistics_sql, 0, NULL) == 0) {
+        n_standbys = number_of(&other, "n_standbys");
+        check_vacuum(&other, report);
+    } else {
+        pawli_report_add(report, PAWL_SEVERITY_INFO, "statistics", NULL,
+                         N_("standbys, snapshots and the table's size were not checked: %s"),
+                         admin->detail);
+    }
+    PQclear(other.statement.rows);
+    check_durability(&s, n_standbys, report);
+    if (can_grant && (report->flags & PAWL_DIAGNOSE_READ_ONLY) == 0)
         check_commit(&s, report);
     return session_close(&s, 0);
 }

@@ -3,7 +3,7 @@
  *
  * Requests are sent in batches, one at a time. A batch is one transaction, so all its requests
  * share one flush of the WAL. The server deletes nothing by itself, and has no watches. Instead it
- * notifies the clients in a queue of a release, and they list the queue when an entry is due. */
+ * notifies the clients that a release lets in, and waiters list the queue when an entry is due. */
 #include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
@@ -18,11 +18,14 @@
 #include "backend/ordered/recipe.h"
 #include "backend/ordered/record.h"
 #include "backend/postgresql/connection.h"
+#include "backend/postgresql/errors.h"
 #include "backend/postgresql/protocol.h"
+#include "backend/postgresql/sql.h"
 #include "backend/postgresql/store.h"
 #include "backend/url.h"
 #include "core/lock_name.h"
 #include "core/result.h"
+#include "net/loop.h"
 #include "platform/libc.h"
 #include "platform/platform.h"
 #include "util/buf.h"
@@ -30,13 +33,15 @@
 #include "util/map.h"
 #include "util/printable.h"
 #include "util/random.h"
+#include "util/timers.h"
 
 /* Each name takes an advisory lock, and max_locks_per_transaction is 64 by default. */
 #define BATCH_MAX 64
 #define DEFAULT_RECOVERY_PERIOD_MS 30000
 #define POLL_MIN_NS (PAWLI_NS_PER_MS / 2)
 #define POLL_MAX_NS (100 * PAWLI_NS_PER_MS)
-#define INVALID_REPLY "the reply of pawl.run_v1 is invalid"
+#define INVALID_REPLY "the reply of pawl.run_v1 is invalid; run `pawl init` to repair the schema"
+#define UNLISTEN_DELAY_MS 1000
 
 static struct pawli_pg_store *store_of(struct pawli_pg_connection *c)
 {
@@ -67,7 +72,20 @@ static void fail_unsent(struct pawli_pg_store *store, int error, const char *det
     while ((statement = PAWLI_LIST_POP(&store->statements, struct pawli_pg_statement, link)) !=
            NULL)
         statement->job.finish(&statement->job, error, detail);
+    pawli_list_splice(&store->queued, &store->renewals);
     fail_requests(&store->queued, error, detail);
+}
+
+static bool has_requests(const struct pawli_pg_store *store)
+{
+    return !pawli_list_empty(&store->queued) || !pawli_list_empty(&store->renewals);
+}
+
+/* Makes the running requests the next to be sent. */
+static void requeue(struct pawli_pg_store *store)
+{
+    pawli_list_splice(&store->running, &store->queued);
+    pawli_list_splice(&store->queued, &store->running);
 }
 
 /* ---- Recent queues ---- */
@@ -124,16 +142,20 @@ static int64_t list_again_ns(struct pawli_pg_store *store,
     size_t n_holders = pawli_count_holders(entries, request->n_entries);
     int64_t still_ns = pawli_boot_ns() - slot_for(store, request->name)->moved_ns;
     int64_t due_ms = PAWL_LEASE_MAX_MS, n_waiters_ahead = 0, poll_ns;
-    bool polls = store->connection.has_pooler;
+    bool polls = store->connection.has_pooler, is_far = false;
 
     for (size_t i = 0; i < request->n_entries; i++) {
         if (entries[i].has_ended)
             polls = true;
         else
             due_ms = MIN(due_ms, entries[i].remaining_ms);
+        /* Version 0 stands for any number of entries that the list omits. */
+        is_far |= entries[i].version == 0 && entries[i].created < request->entry.created;
         n_waiters_ahead += i >= n_holders && entries[i].created < request->entry.created;
     }
     poll_ns = MIN(POLL_MIN_NS + MAX(n_waiters_ahead * POLL_MIN_NS, still_ns / 4), POLL_MAX_NS);
+    if (is_far)
+        poll_ns = POLL_MAX_NS;
     return MIN(due_ms * PAWLI_NS_PER_MS, polls ? poll_ns : PAWLI_NEVER);
 }
 
@@ -169,16 +191,18 @@ static int apply_reply(struct pawli_pg_store *store, struct pawli_ordered_reques
                    ? PAWLI_ENTRY_CHANGED
                    : PAWL_EPARTIAL;
     remember_queue(store, name, reply->min_token);
-    if (reply->status == PAWLI_PG_DELETED || reply->status == PAWLI_PG_EMPTIED)
-        pawli_ordered_entry_deleted(&store->ordered, name->text, name->len, &request->entry);
-    else if (reply->status == PAWLI_PG_ENDED || reply->status == PAWLI_PG_REORDERED)
+    for (size_t i = 0; reply->status == PAWLI_PG_DELETED && i < reply->n_entries; i++)
+        pawli_ordered_entry_granted(&store->ordered, name->text, name->len, &reply->entries[i]);
+    if (reply->status == PAWLI_PG_ENDED || reply->status == PAWLI_PG_REORDERED)
         pawli_ordered_queue_changed(&store->ordered, name->text, name->len);
 
-    /* A read does not show whether an entry that it misses has left the queue. */
-    request->still_queued = reply->status == PAWLI_PG_ENDED || request->op == PAWLI_ORDERED_READ;
+    /* Nobody reports who follows an entry that has expired, so the waiters need a list. */
+    request->still_queued = request->op == PAWLI_ORDERED_READ;
     if (request->op != PAWLI_ORDERED_LIST && request->op != PAWLI_ORDERED_REMOVE &&
         !take_own_entry(request, reply))
         return PAWL_EPARTIAL;
+    if (reply->min_token != 0 && reply->min_token < request->entry.created)
+        store->may_be_listening = !store->connection.has_pooler;
     if (request->lists) {
         request->entries = reply->entries;
         request->n_entries = reply->n_entries;
@@ -200,6 +224,46 @@ static void refuse_after_promotion(const struct pawli_pg_store *store,
     request->done(request, PAWL_ENOTREADY, detail);
 }
 
+/* A request whose name was busy goes behind those for other names, which must not wait for it. */
+static void defer(struct pawli_pg_store *store, struct pawli_ordered_request *request)
+{
+    const struct pawl_client_options *options = store->ordered.env->options;
+
+    if (request->give_up_ns == 0)
+        request->give_up_ns =
+            pawli_after_ns(options->connect_timeout_ms + options->command_timeout_ms);
+    if (pawli_boot_ns() < request->give_up_ns)
+        pawli_list_append(&store->deferred, &request->link);
+    else
+        request->done(request, PAWL_ENOTREADY,
+                      "other server processes keep this lock's queue busy; see pg_stat_activity");
+}
+
+static bool is_deferred(struct pawli_pg_store *store, const struct pawli_name *name)
+{
+    FOR_EACH (struct pawli_ordered_request, request, &store->deferred, link) {
+        if (request->name == name)
+            return true;
+    }
+    return false;
+}
+
+/* The requests for one name keep their order. */
+static void queue_deferred(struct pawli_pg_store *store)
+{
+    struct pawli_list later;
+
+    pawli_list_init(&later);
+    FOR_EACH_SAFE (struct pawli_ordered_request, request, &store->queued, link) {
+        if (is_deferred(store, request->name)) {
+            pawli_list_remove(&request->link);
+            pawli_list_append(&later, &request->link);
+        }
+    }
+    pawli_list_splice(&store->queued, &store->deferred);
+    pawli_list_splice(&store->queued, &later);
+}
+
 static void finish_request(struct pawli_pg_store *store, struct pawli_ordered_request *request,
                            char *line)
 {
@@ -209,6 +273,8 @@ static void finish_request(struct pawli_pg_store *store, struct pawli_ordered_re
     if (rc < 0) {
         request->done(request, PAWL_EPARTIAL,
                       rc == PAWL_ENOMEM ? pawl_strerror(rc) : INVALID_REPLY);
+    } else if (reply.status == PAWLI_PG_AGAIN) {
+        defer(store, request);
     } else if (reply.status == PAWLI_PG_RECOVERING) {
         refuse_after_promotion(store, request);
     } else {
@@ -220,18 +286,19 @@ static void finish_request(struct pawli_pg_store *store, struct pawli_ordered_re
 static void apply_header(struct pawli_pg_store *store, const struct pawli_pg_header *header)
 {
     const struct pawli_store_env *env = store->ordered.env;
-    bool was_promoted =
-        store->server.epoch != 0 && header->promoted_token != store->server.promoted_token;
+    bool is_new_epoch = store->server.epoch != 0 && header->epoch != store->server.epoch;
+    bool was_promoted = is_new_epoch && header->promoted_token != 0 &&
+                        header->promoted_token != store->server.promoted_token;
 
     if (header->epoch != store->server.epoch)
         forget_queues(store);
     store->server = *header;
     store->connection.clock_offset_us = header->now_us - pawli_boot_ns() / PAWLI_NS_PER_US;
-    if (was_promoted) {
+    if (was_promoted)
         env->log(env->arg, PAWL_LOG_WARN,
                  "PostgreSQL has a new primary; held locks are being confirmed");
+    if (is_new_epoch) /* a reset or a restore loses rows too */
         env->suspect(env->arg, 0);
-    }
 }
 
 static void finish_batch(struct pawli_pg_store *store, const PGresult *rows)
@@ -247,15 +314,123 @@ static void finish_batch(struct pawli_pg_store *store, const PGresult *rows)
     apply_header(store, &header);
     /* The server found the batch past its deadline, although the reply came in time. So the clocks
      * had drifted apart. The offset is correct now: send the same requests again. */
-    if (lines == NULL) {
-        pawli_list_splice(&store->running, &store->queued);
-        pawli_list_splice(&store->queued, &store->running);
-    }
+    if (lines == NULL)
+        requeue(store);
     while ((request = pop_request(&store->running)) != NULL)
         finish_request(store, request, strsep(&lines, "\n"));
+    if (!pawli_list_empty(&store->deferred))
+        queue_deferred(store);
+}
+
+/* ---- Installing and repairing the schema ---- */
+
+static void continue_with(struct pawli_pg_store *store, enum pawli_pg_query step)
+{
+    store->next_step = step;
+    requeue(store);
+}
+
+/* Without the table there are no locks, so only an acquire needs the server. */
+static void finish_without_table(struct pawli_pg_store *store)
+{
+    FOR_EACH_SAFE (struct pawli_ordered_request, request, &store->running, link) {
+        bool reads = request->op == PAWLI_ORDERED_READ || request->op == PAWLI_ORDERED_LIST;
+        struct pawli_pg_reply reply = { .status = reads ? PAWLI_PG_READ : PAWLI_PG_CHANGED };
+
+        if (request->op != PAWLI_ORDERED_CREATE) {
+            pawli_list_remove(&request->link);
+            request->done(request, apply_reply(store, request, &reply), NULL);
+        }
+    }
+}
+
+/* Only the requests of holders and waiters lead to a repair. */
+static void refuse_inspections(struct pawli_pg_store *store)
+{
+    FOR_EACH_SAFE (struct pawli_ordered_request, request, &store->running, link) {
+        if (request->id == NULL) {
+            pawli_list_remove(&request->link);
+            request->done(request, PAWL_EVERSION, PAWLI_PG_DAMAGED);
+        }
+    }
+}
+
+static void on_table_found(struct pawli_pg_store *store, const PGresult *rows)
+{
+    bool is_damaged = store->is_damaged;
+    char reason[256];
+
+    store->is_damaged = false;
+    if (pawli_pg_check_access(rows, reason, sizeof reason) < 0) {
+        fail_requests(&store->running, PAWL_ENOPERM, reason);
+    } else if (strcmp(pawli_pg_column(rows, "has_table"), "t") != 0) {
+        finish_without_table(store);
+    } else if (is_damaged) {
+        refuse_inspections(store);
+    } else {
+        continue_with(store, PAWLI_PG_BATCH);
+    }
+    if (!pawli_list_empty(&store->running))
+        continue_with(store, PAWLI_PG_FIND_PUBLICATION);
+}
+
+/* A subscriber stops replicating when it gets a change of a table that it does not have. */
+static void on_publication_found(struct pawli_pg_store *store, const PGresult *rows)
+{
+    if (pawli_pg_column(rows, "publication")[0] == '\0' ||
+        strcmp(pawli_pg_column(rows, "has_logged_tables"), "t") == 0)
+        continue_with(store, PAWLI_PG_INSTALL);
+    else
+        fail_requests(
+            &store->running, PAWL_ENOPERM,
+            "new tables would stop the subscribers of a publication FOR ALL TABLES; run `pawl init` on each subscriber first, and then on this database");
+}
+
+static void step_succeeded(struct pawli_pg_store *store, const PGresult *rows)
+{
+    store->next_step = PAWLI_PG_FIND_TABLE;
+    if (store->query == PAWLI_PG_FIND_TABLE) {
+        on_table_found(store, rows);
+    } else if (store->query == PAWLI_PG_FIND_PUBLICATION) {
+        on_publication_found(store, rows);
+    } else if (store->query == PAWLI_PG_INSTALL) {
+        store->has_repaired = true;
+        continue_with(store, PAWLI_PG_BATCH);
+    } else {
+        store->next_step = PAWLI_PG_BATCH;
+        store->has_repaired = false;
+        finish_batch(store, rows);
+    }
+}
+
+static void step_failed(struct pawli_pg_store *store, int error, const char *cause)
+{
+    bool is_batch = store->query == PAWLI_PG_BATCH;
+    char detail[256];
+
+    if (!is_batch || error == PAWL_EVERSION || error == PAWL_ENOPERM)
+        store->next_step = PAWLI_PG_FIND_TABLE;
+    if (is_batch && error == PAWL_EVERSION && !store->has_repaired) {
+        store->is_damaged = true;
+        requeue(store);
+    } else if (store->query == PAWLI_PG_INSTALL || error == PAWL_EVERSION) {
+        pawli_pg_explain_schema_error(error, cause, detail, sizeof detail);
+        fail_requests(&store->running, error, detail);
+    } else {
+        fail_requests(&store->running, error, cause);
+    }
 }
 
 /* ---- Events of the connection ---- */
+
+static void log_failed_cleanup(const struct pawli_store_env *env, const char *cause)
+{
+    char line[320];
+
+    (void)snprintf(line, sizeof line, "a cleanup in PostgreSQL failed, which affects no lock: %s",
+                   cause);
+    env->log(env->arg, PAWL_LOG_WARN, line);
+}
 
 static void on_reply(struct pawli_pg_connection *c, int result, PGresult *rows, const char *detail)
 {
@@ -269,12 +444,17 @@ static void on_reply(struct pawli_pg_connection *c, int result, PGresult *rows, 
         statement->lacks_tls = c->lacks_tls;
         statement->is_trusted = c->is_trusted;
         statement->job.finish(&statement->job, result, detail);
-    } else if (result < 0) {
-        fail_requests(&store->running, result, detail);
-    } else {
-        finish_batch(store, rows);
-        PQclear(rows);
+        return;
     }
+    if (store->query == PAWLI_PG_CLEANUP) {
+        if (detail != NULL)
+            log_failed_cleanup(store->ordered.env, detail);
+    } else if (result < 0) {
+        step_failed(store, result, detail);
+    } else {
+        step_succeeded(store, rows);
+    }
+    PQclear(rows);
 }
 
 static void on_notification(struct pawli_pg_connection *c, char *payload)
@@ -284,8 +464,8 @@ static void on_notification(struct pawli_pg_connection *c, char *payload)
 
     if (!pawli_pg_parse_notification(payload, &n))
         return;
-    if (n.deleted.created != 0)
-        pawli_ordered_entry_deleted(ordered, n.name, n.name_len, &n.deleted);
+    if (n.granted.created != 0)
+        pawli_ordered_entry_granted(ordered, n.name, n.name_len, &n.granted);
     else
         pawli_ordered_queue_changed(ordered, n.name, n.name_len);
 }
@@ -298,7 +478,9 @@ static void on_state(struct pawli_pg_connection *c, int result, const char *deta
     store->ordered.detail = detail;
     if (result == 0) {
         store->ordered.stats.connects++;
-        store->must_send = true; /* after a promotion, the first batch starts the recovery period */
+        store->next_step = c->has_table ? PAWLI_PG_BATCH : PAWLI_PG_FIND_TABLE;
+        /* The first batch shows whether held locks may have been lost, as in a promotion. */
+        store->must_send = c->has_table && store->server.epoch != 0;
     } else {
         fail_unsent(store, result, detail);
     }
@@ -311,20 +493,39 @@ static const struct pawli_pg_events events = { .state = on_state,
 
 /* ---- Sending ---- */
 
-/* Moves the next requests to `running`, and formats them. Returns false if out of memory. */
+/* Moves the next requests to `running`. Neither renewals nor the others can crowd the rest out. */
+static void take_requests(struct pawli_pg_store *store)
+{
+    for (int n = 0; n < BATCH_MAX && has_requests(store); n++) {
+        bool renews =
+            pawli_list_empty(&store->queued) || (n % 2 == 0 && !pawli_list_empty(&store->renewals));
+
+        pawli_list_append(&store->running,
+                          pawli_list_pop(renews ? &store->renewals : &store->queued));
+    }
+}
+
+/* Returns false if out of memory. */
 static bool format_batch(struct pawli_pg_store *store)
 {
-    struct pawli_ordered_request *request;
     bool ok;
 
     pawli_buf_clear(&store->text);
     ok = pawli_buf_append(&store->text, "{", 1);
-    for (int n = 0; n < BATCH_MAX && (request = pop_request(&store->queued)) != NULL; n++) {
-        pawli_list_append(&store->running, &request->link);
-        ok = ok && (n == 0 || pawli_buf_append(&store->text, ",", 1)) &&
+    FOR_EACH (struct pawli_ordered_request, request, &store->running, link) {
+        ok = ok &&
+             (&request->link == store->running.next || pawli_buf_append(&store->text, ",", 1)) &&
              pawli_pg_format_request(&store->text, request, known_min_token(store, request->name));
     }
     return ok && pawli_buf_append(&store->text, "}", sizeof "}");
+}
+
+static void send_query(struct pawli_pg_store *store, enum pawli_pg_query query, const char *sql,
+                       int n_params, const char *const *params)
+{
+    store->ordered.stats.commands++;
+    store->query = query;
+    pawli_pg_connection_send(&store->connection, sql, n_params, params);
 }
 
 static void send_batch(struct pawli_pg_store *store)
@@ -336,10 +537,45 @@ static void send_batch(struct pawli_pg_store *store)
         PAWLI_DECIMAL(timeout_ns / PAWLI_NS_PER_US + c->clock_offset_us),
         PAWLI_DECIMAL(store->server.epoch),
         PAWLI_DECIMAL(store->ordered.base.max_lease_ms),
+        /* Behind a pooler, LISTEN would stay with a server process that serves other clients. */
         c->has_pooler ? NULL : c->channel,
     };
 
-    pawli_pg_connection_send(c, "CALL pawl.run_v1($1, $2, $3, $4, $5, NULL)", 5, params);
+    send_query(store, PAWLI_PG_BATCH, "CALL pawl.run_v1($1, $2, $3, $4, $5, NULL)", 5, params);
+}
+
+static void send_next_step(struct pawli_pg_store *store)
+{
+    static const char *const scripts[] = { [PAWLI_PG_FIND_TABLE] = pawli_pg_connect_sql,
+                                           [PAWLI_PG_FIND_PUBLICATION] = pawli_pg_diagnose_sql,
+                                           [PAWLI_PG_INSTALL] = pawli_pg_schema_sql };
+
+    store->must_send = false;
+    take_requests(store);
+    if (store->next_step < PAWLI_PG_BATCH)
+        send_query(store, store->next_step, scripts[store->next_step], 0, NULL);
+    else if (format_batch(store))
+        send_batch(store);
+    else
+        fail_requests(&store->running, PAWL_ENOMEM, NULL);
+}
+
+/* The server starts to listen for a client when that may have to wait. */
+static void on_unlisten_timer(struct pawli_timer *timer)
+{
+    PAWLI_CONTAINER(timer, struct pawli_pg_store, unlisten_timer)->must_unlisten = true;
+}
+
+static void schedule_unlisten(struct pawli_pg_store *store)
+{
+    struct pawli_loop *loop = store->ordered.env->loop;
+
+    if (!store->may_be_listening || store->ordered.n_waiters > 0) {
+        store->must_unlisten = false;
+        pawli_loop_timer_clear(loop, &store->unlisten_timer);
+    } else if (!pawli_timer_is_set(&store->unlisten_timer)) {
+        pawli_loop_timer_set(loop, &store->unlisten_timer, pawli_after_ns(UNLISTEN_DELAY_MS));
+    }
 }
 
 static void flush(struct pawli_store *base)
@@ -347,27 +583,34 @@ static void flush(struct pawli_store *base)
     struct pawli_pg_store *store = pawli_pg_store_of(base);
     struct pawli_pg_statement *statement;
 
+    schedule_unlisten(store);
     if (store->connection.state != PAWLI_PG_IDLE)
         return;
-    statement = PAWLI_LIST_POP(&store->statements, struct pawli_pg_statement, link);
-    if (statement != NULL) {
-        store->ordered.stats.commands++;
+    if (pawli_pg_connection_is_aborted(&store->connection)) {
+        send_query(store, PAWLI_PG_CLEANUP, "ROLLBACK", 0, NULL);
+    } else if (store->must_unlisten) {
+        store->may_be_listening = false;
+        send_query(store, PAWLI_PG_CLEANUP, "UNLISTEN *", 0, NULL);
+    } else if (store->server.must_sweep) {
+        store->server.must_sweep = 0;
+        send_query(store, PAWLI_PG_CLEANUP, PAWLI_PG_READ_COMMITTED "SELECT pawl.sweep_v1()", 0,
+                   NULL);
+    } else if ((statement = PAWLI_LIST_POP(&store->statements, struct pawli_pg_statement, link)) !=
+               NULL) {
         store->running_statement = statement;
-        pawli_pg_connection_send(&store->connection, statement->sql, statement->n_params,
-                                 statement->params);
-    } else if (store->must_send || !pawli_list_empty(&store->queued)) {
-        store->ordered.stats.commands++;
-        store->must_send = false;
-        if (format_batch(store))
-            send_batch(store);
-        else
-            fail_requests(&store->running, PAWL_ENOMEM, NULL);
+        send_query(store, PAWLI_PG_STATEMENT, statement->sql, statement->n_params,
+                   statement->params);
+    } else if (store->must_send || has_requests(store)) {
+        send_next_step(store);
     }
 }
 
 static int submit(struct pawli_ordered_store *ordered, struct pawli_ordered_request *request)
 {
-    pawli_list_append(&pawli_pg_store_of(&ordered->base)->queued, &request->link);
+    struct pawli_pg_store *store = pawli_pg_store_of(&ordered->base);
+
+    request->give_up_ns = 0;
+    pawli_list_append(request->renews ? &store->renewals : &store->queued, &request->link);
     return 0;
 }
 
@@ -377,6 +620,7 @@ static const struct pawli_ordered_transport transport = {
     .ended_detail = "its last grant has ended, but a transaction that called pawl.assert_held() "
                     "for that grant is still open",
     .entries_expire = true,
+    .reports_grants = true,
     .submit = submit,
 };
 
@@ -385,6 +629,7 @@ static void postgresql_close(struct pawli_store *base)
     struct pawli_pg_store *store = pawli_pg_store_of(base);
 
     pawli_ordered_close(&store->ordered);
+    pawli_loop_timer_clear(store->ordered.env->loop, &store->unlisten_timer);
     pawli_pg_connection_close(&store->connection);
     on_reply(&store->connection, PAWL_ECLOSED, NULL, NULL);
     fail_unsent(store, PAWL_ECLOSED, NULL);
@@ -411,6 +656,9 @@ static int postgresql_open(struct pawli_url *url, const struct pawli_store_env *
     store->ordered.base.capabilities |= PAWL_CAP_ASSERT_HELD;
     store->ordered.base.max_lease_ms = period_ms;
     store->ordered.status = PAWLI_CONNECTING;
+    store->unlisten_timer.fire = on_unlisten_timer;
+    pawli_list_init(&store->renewals);
+    pawli_list_init(&store->deferred);
     pawli_list_init(&store->queued);
     pawli_list_init(&store->running);
     pawli_list_init(&store->statements);
@@ -436,7 +684,7 @@ static bool postgresql_is_idle(const struct pawli_store *base)
     const struct pawli_pg_store *store = pawli_pg_store_of(base);
 
     return store->connection.state == PAWLI_PG_IDLE && store->ordered.n_waiters == 0 &&
-           pawli_list_empty(&store->queued) && pawli_list_empty(&store->statements);
+           !has_requests(store) && pawli_list_empty(&store->statements);
 }
 
 const struct pawli_backend pawli_postgresql_backend = {

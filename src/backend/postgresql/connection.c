@@ -148,17 +148,23 @@ static void send_query(struct pawli_pg_connection *c, enum pawli_pg_state state,
 void pawli_pg_connection_send(struct pawli_pg_connection *c, const char *sql, int n_params,
                               const char *const *params)
 {
-    send_query(c, PAWLI_PG_BUSY, c->env->options->command_timeout_ms, sql, n_params, params);
+    int64_t timeout_ms = c->env->options->command_timeout_ms;
+
+    if (sql == pawli_pg_schema_sql)
+        timeout_ms = MAX(timeout_ms, c->env->options->connect_timeout_ms);
+    send_query(c, PAWLI_PG_BUSY, timeout_ms, sql, n_params, params);
+}
+
+bool pawli_pg_connection_is_aborted(const struct pawli_pg_connection *c)
+{
+    return PQtransactionStatus(c->conn) == PQTRANS_INERROR;
 }
 
 /* ---- After the login ---- */
 
 static void send_check(struct pawli_pg_connection *c)
 {
-    const char *params[] = { PAWLI_DECIMAL(c->env->options->command_timeout_ms / 2) };
-
-    send_query(c, PAWLI_PG_CHECKING, current_dialer(c)->timeout_ms, pawli_pg_connect_sql, 1,
-               params);
+    send_query(c, PAWLI_PG_CHECKING, current_dialer(c)->timeout_ms, pawli_pg_connect_sql, 0, NULL);
 }
 
 static void send_cleanup(struct pawli_pg_connection *c)
@@ -194,28 +200,25 @@ static void become_usable(struct pawli_pg_connection *c)
     c->events->state(c, 0, "");
 }
 
-/* Behind a pooler, LISTEN would stay with a server process that then serves other clients. */
-static void start_listening(struct pawli_pg_connection *c)
+static void cancel_stuck_writes(struct pawli_pg_connection *c)
 {
-    char sql[sizeof "LISTEN " + sizeof c->channel];
+    char age[32];
+    const char *params[] = { age };
 
-    (void)snprintf(sql, sizeof sql, "LISTEN %s", c->channel);
-    if (c->has_pooler)
-        become_usable(c);
-    else
-        send_query(c, PAWLI_PG_LISTENING, current_dialer(c)->timeout_ms, sql, 0, NULL);
+    (void)snprintf(age, sizeof age, "%s ms",
+                   PAWLI_DECIMAL(c->env->options->command_timeout_ms / 2));
+    send_query(c, PAWLI_PG_CANCELING, current_dialer(c)->timeout_ms, pawli_pg_cancel_sql, 1,
+               params);
 }
 
-static void refuse_role(struct pawli_pg_connection *c, const char *role)
+int pawli_pg_check_access(const PGresult *rows, char *reason, size_t size)
 {
-    char escaped[PAWLI_ESCAPED_SIZE(64)], reason[256];
+    const char *refusal = pawli_pg_column(rows, "refusal");
+    char escaped[PAWLI_ESCAPED_SIZE(256)];
 
-    (void)pawli_escape(escaped, role, strnlen(role, 64));
-    (void)snprintf(reason, sizeof reason,
-                   "permission denied; run: GRANT USAGE ON SCHEMA pawl TO %.64s; "
-                   "GRANT EXECUTE ON ALL ROUTINES IN SCHEMA pawl TO %.64s",
-                   escaped, escaped);
-    disconnect(c, PAWL_ENOPERM, reason);
+    (void)pawli_escape(escaped, refusal, strnlen(refusal, 256));
+    (void)snprintf(reason, size, "%.*s", (int)size - 1, escaped);
+    return refusal[0] != '\0' ? PAWL_ENOPERM : 0;
 }
 
 static int64_t number_in(const PGresult *rows, const char *column)
@@ -234,8 +237,9 @@ static bool has_client_certificate(PGconn *conn)
 
 static void on_checked(struct pawli_pg_connection *c, const PGresult *rows)
 {
-    const char *may_run = pawli_pg_column(rows, "may_run");
+    char reason[256];
 
+    c->has_table = strcmp(pawli_pg_column(rows, "has_table"), "t") == 0;
     /* A pooler invents the process id that it reports at the login. */
     c->has_pooler = number_in(rows, "pid") != PQbackendPID(c->conn);
     c->lacks_tls = c->prefers_tls && !PQsslInUse(c->conn);
@@ -246,13 +250,10 @@ static void on_checked(struct pawli_pg_connection *c, const PGresult *rows)
         disconnect(c, PAWL_EVERSION, "pawl needs PostgreSQL 12 or later");
     else if (strcmp(pawli_pg_column(rows, "is_read_only"), "f") != 0)
         disconnect(c, PAWL_ENOTPRIMARY, "the server is a standby or read-only");
-    else if (strcmp(may_run, "t") == 0)
-        start_listening(c);
-    else if (strcmp(may_run, "f") == 0)
-        refuse_role(c, pawli_pg_column(rows, "role"));
+    else if (pawli_pg_check_access(rows, reason, sizeof reason) < 0)
+        disconnect(c, PAWL_ENOPERM, reason);
     else
-        send_query(c, PAWLI_PG_INSTALLING, c->env->options->connect_timeout_ms, pawli_pg_schema_sql,
-                   0, NULL);
+        cancel_stuck_writes(c);
 }
 
 /* An old primary that starts again after a failover does not know the new primary's locks. But an
@@ -298,17 +299,6 @@ static void on_timeline(struct pawli_pg_connection *c, const PGresult *rows)
     PQclear(check);
 }
 
-static void install_failed(struct pawli_pg_connection *c, int error, const char *cause)
-{
-    char reason[256];
-
-    (void)snprintf(reason, sizeof reason,
-                   "cannot create the schema pawl (%.80s); run `pawl init` or the script "
-                   "postgresql.sql as a user who may",
-                   cause);
-    disconnect(c, error, error == PAWL_ENOPERM ? reason : cause);
-}
-
 /* ---- Receiving ---- */
 
 static bool is_error(const PGresult *rows)
@@ -340,8 +330,8 @@ static void finish_owner_query(struct pawli_pg_connection *c, int error, PGresul
         PQclear(rows);
         rows = NULL;
     }
-    /* The server has been demoted, or the schema is gone. The next connection deals with both. */
-    if (error == PAWL_ENOTPRIMARY || error == PAWL_EVERSION) {
+    /* The server has been demoted. */
+    if (error == PAWL_ENOTPRIMARY) {
         disconnect(c, error, reason);
         return;
     }
@@ -372,16 +362,12 @@ static void finish_query(struct pawli_pg_connection *c)
         on_cleaned(c, rows);
     else if (c->state == PAWLI_PG_COMPARING)
         on_timeline(c, rows);
-    else if (error < 0 && c->state == PAWLI_PG_INSTALLING)
-        install_failed(c, error, reason);
+    else if (c->state == PAWLI_PG_CANCELING)
+        become_usable(c);
     else if (error < 0)
         disconnect(c, error, reason);
-    else if (c->state == PAWLI_PG_CHECKING)
-        on_checked(c, rows);
-    else if (c->state == PAWLI_PG_INSTALLING)
-        start_listening(c);
     else
-        become_usable(c);
+        on_checked(c, rows);
     PQclear(rows);
 }
 

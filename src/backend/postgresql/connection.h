@@ -1,7 +1,7 @@
 /* A client's one connection to the primary, through libpq's non-blocking interface.
  *
- * It tries the hosts in turn, creates the schema if that is missing, listens for notifications and
- * reconnects by itself. It runs one query at a time. Everything runs on the event loop. */
+ * It tries the hosts in turn and reconnects by itself. It runs one query at a time. Everything runs
+ * on the event loop. */
 #ifndef PAWLI_BACKEND_POSTGRESQL_CONNECTION_H
 #define PAWLI_BACKEND_POSTGRESQL_CONNECTION_H
 
@@ -38,8 +38,7 @@ enum pawli_pg_state {
     PAWLI_PG_CLEANING,   /* runs processes.sql */
     PAWLI_PG_CHECKING,   /* runs connect.sql */
     PAWLI_PG_COMPARING,  /* runs timeline.sql */
-    PAWLI_PG_INSTALLING, /* runs schema.sql */
-    PAWLI_PG_LISTENING,  /* runs LISTEN */
+    PAWLI_PG_CANCELING,  /* runs cancel.sql */
     PAWLI_PG_IDLE,
     PAWLI_PG_BUSY /* runs the owner's query */
 };
@@ -50,6 +49,7 @@ struct pawli_pg_connection {
     bool has_pooler; /* then no notifications arrive */
     bool lacks_tls;  /* to another machine, although the address allows TLS */
     bool is_trusted; /* no password, peer or certificate can have identified this client */
+    bool has_table;  /* pawl.entry existed at the login */
     char channel[sizeof "pawl_" + PAWLI_ID_LEN];
 
     /* The server's clock is at least this far ahead of the boot clock. The owner updates it. */
@@ -96,9 +96,16 @@ void pawli_pg_connection_close(struct pawli_pg_connection *c);
 const char *pawli_pg_connection_progress(const struct pawli_pg_connection *c);
 
 /* Sends one statement with parameters in text form. The state must be PAWLI_PG_IDLE. The reply
- * callback runs within the command timeout, possibly inside this call. */
+ * callback runs within the command timeout, possibly inside this call. schema.sql may also take the
+ * connect timeout. */
 void pawli_pg_connection_send(struct pawli_pg_connection *c, const char *sql, int n_params,
                               const char *const *params);
+
+/* Whether a script has failed inside its transaction. The next query must be ROLLBACK. */
+bool pawli_pg_connection_is_aborted(const struct pawli_pg_connection *c);
+
+/* Returns 0, or PAWL_ENOPERM and the reason if the result of connect.sql refuses this user. */
+int pawli_pg_check_access(const PGresult *rows, char *reason, size_t size);
 
 /* The value of a column in the first row, or "" if it is NULL or missing. */
 const char *pawli_pg_column(const PGresult *rows, const char *name);

@@ -67,6 +67,22 @@ int pawli_pg_connection_error(const PGconn *conn, char ret_reason[PAWLI_PG_REASO
     return PAWL_ECONNECT;
 }
 
+void pawli_pg_explain_schema_error(int error, const char *cause, char *detail, size_t size)
+{
+    if (error == PAWL_ENOPERM)
+        (void)snprintf(
+            detail, size,
+            "cannot create or repair the schema pawl (%.80s); run `pawl init` or the script postgresql.sql as a user who may",
+            cause);
+    else if (error == PAWL_EVERSION && strstr(cause, "later release") == NULL)
+        (void)snprintf(
+            detail, size,
+            "cannot repair the schema pawl (%.100s); stop all holders, run DROP SCHEMA pawl CASCADE, and then `pawl init`",
+            cause);
+    else
+        (void)snprintf(detail, size, "%s", cause != NULL ? cause : "");
+}
+
 int pawli_pg_result_error(const PGresult *result, char ret_reason[PAWLI_PG_REASON_SIZE])
 {
     /* pawl.run_v1 commits before it replies, so a cancellation or a lack of memory can follow the
@@ -76,20 +92,23 @@ int pawli_pg_result_error(const PGresult *result, char ret_reason[PAWLI_PG_REASO
         int error;
     } refusals[] = {
         { "0A000", PAWL_ENOTPRIMARY }, /* a standby cannot read an unlogged table */
+        { "2200H", PAWL_EVERSION },    /* sequence_generator_limit_exceeded */
+        { "22003", PAWL_EVERSION },    /* the same, from setval() */
         { "25006", PAWL_ENOTPRIMARY }, /* read_only_sql_transaction */
         { "3F000", PAWL_EVERSION },    /* invalid_schema_name */
         { "42501", PAWL_ENOPERM },     /* insufficient_privilege */
-        { "42883", PAWL_EVERSION },    /* undefined_function */
+        { "42", PAWL_EVERSION },       /* an object of the schema is missing or different */
         { "53100", PAWL_ENOSPACE },    /* disk_full */
         { "55P03", PAWL_ENOTREADY },   /* lock_not_available */
         { "PW002", PAWL_EVERSION },    /* see schema.sql */
+        { "PW003", PAWL_ENOPERM },     /* likewise */
     };
     const char *sqlstate = PQresultErrorField(result, PG_DIAG_SQLSTATE);
     const char *message = PQresultErrorField(result, PG_DIAG_MESSAGE_PRIMARY);
 
     copy_first_line(message != NULL ? message : PQresultErrorMessage(result), ret_reason);
     for (size_t i = 0; sqlstate != NULL && i < sizeof refusals / sizeof refusals[0]; i++)
-        if (strcmp(sqlstate, refusals[i].sqlstate) == 0)
+        if (strncmp(sqlstate, refusals[i].sqlstate, strlen(refusals[i].sqlstate)) == 0)
             return refusals[i].error;
     return PAWL_EPARTIAL;
 }

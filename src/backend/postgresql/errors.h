@@ -3,10 +3,14 @@
 #define PAWLI_BACKEND_POSTGRESQL_ERRORS_H
 
 #include <stdbool.h>
+#include <stddef.h>
 
 #include <libpq-fe.h>
 
 #define PAWLI_PG_REASON_SIZE 208
+
+/* Adds the fix to an error of schema.sql, or to one that the script has not cured. */
+void pawli_pg_explain_schema_error(int error, const char *cause, char *detail, size_t size);
 
 /* Both return a pawl error, and write the first line of the message in printable form. */
 

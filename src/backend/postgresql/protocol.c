@@ -75,15 +75,11 @@ bool pawli_pg_format_request(struct pawli_buf *out, const struct pawli_ordered_r
     struct pawli_entry written = { .value = writes ? request->value : "" };
     size_t value_len = strlen(written.value);
     char *start = pawli_buf_reserve(out, REQUEST_SIZE + 2 * (request->name->len + value_len));
-    const char *id = ""; /* NULL in a row literal */
+    const char *id = request->id != NULL ? request->id : ""; /* NULL in a row literal */
     char *end;
 
     if (start == NULL)
         return false;
-    if (request->op == PAWLI_ORDERED_READ || request->op == PAWLI_ORDERED_CREATE)
-        id = request->id;
-    else if (request->op != PAWLI_ORDERED_LIST)
-        id = request->entry.key;
     pawli_entry_set_mode(&written);
 
     end = stpcpy(stpcpy(stpcpy(start, "\"("), op_name(request)), "," BYTEA);
@@ -111,7 +107,7 @@ static bool read_number(char **fields, int64_t max, int64_t *ret_number)
 }
 
 /* Reads ID TOKEN. An owner's row that has ended can still be queued ahead of its next one, which
- * has the same id. The key includes the token, so that no deletion matches both. */
+ * has the same id. The key includes the token, so that no report matches both. */
 static bool read_key(char **fields, struct pawli_entry *entry)
 {
     const char *id = strsep(fields, " ");
@@ -148,16 +144,21 @@ bool pawli_pg_parse_header(char *line, struct pawli_pg_header *ret_header)
     return read_number(&line, NUMBER_MAX, &ret_header->now_us) &&
            read_number(&line, NUMBER_MAX, &ret_header->epoch) &&
            read_number(&line, NUMBER_MAX, &ret_header->promoted_token) &&
-           read_number(&line, NUMBER_MAX, &ret_header->recovery_left_ms);
+           read_number(&line, NUMBER_MAX, &ret_header->recovery_left_ms) &&
+           read_number(&line, 1, &ret_header->must_sweep);
 }
 
 static bool parse_status(char *fields, struct pawli_pg_reply *reply)
 {
     static const char *const names[] = {
-        [PAWLI_PG_READ] = "read",           [PAWLI_PG_WRITTEN] = "written",
-        [PAWLI_PG_REORDERED] = "reordered", [PAWLI_PG_DELETED] = "deleted",
-        [PAWLI_PG_EMPTIED] = "emptied",     [PAWLI_PG_ENDED] = "ended",
-        [PAWLI_PG_CHANGED] = "changed",     [PAWLI_PG_RECOVERING] = "recovering",
+        [PAWLI_PG_READ] = "read",
+        [PAWLI_PG_WRITTEN] = "written",
+        [PAWLI_PG_REORDERED] = "reordered",
+        [PAWLI_PG_DELETED] = "deleted",
+        [PAWLI_PG_ENDED] = "ended",
+        [PAWLI_PG_CHANGED] = "changed",
+        [PAWLI_PG_RECOVERING] = "recovering",
+        [PAWLI_PG_AGAIN] = "again",
     };
     const char *name = strsep(&fields, " ");
 
@@ -194,5 +195,5 @@ bool pawli_pg_parse_notification(char *payload, struct pawli_pg_notification *re
 
     *ret_notification = (struct pawli_pg_notification){ .name = name };
     return pawli_pg_unhex(name, &ret_notification->name_len) &&
-           (payload == NULL || read_key(&payload, &ret_notification->deleted));
+           (payload == NULL || read_key(&payload, &ret_notification->granted));
 }

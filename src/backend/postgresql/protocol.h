@@ -15,6 +15,7 @@ struct pawli_pg_header {
     int64_t epoch;          /* changes when the server may have lost commits */
     int64_t promoted_token; /* changes with each promotion */
     int64_t recovery_left_ms;
+    int64_t must_sweep; /* 1 if it is this client's turn */
 };
 
 enum pawli_pg_status {
@@ -22,10 +23,10 @@ enum pawli_pg_status {
     PAWLI_PG_WRITTEN,
     PAWLI_PG_REORDERED,
     PAWLI_PG_DELETED,
-    PAWLI_PG_EMPTIED,
     PAWLI_PG_ENDED,
     PAWLI_PG_CHANGED,
-    PAWLI_PG_RECOVERING
+    PAWLI_PG_RECOVERING,
+    PAWLI_PG_AGAIN
 };
 
 /* The reply to one request. */
@@ -39,7 +40,7 @@ struct pawli_pg_reply {
 struct pawli_pg_notification {
     const char *name;
     size_t name_len;
-    struct pawli_entry deleted; /* only key and created, which is 0 for any other change */
+    struct pawli_entry granted; /* only key and created, which is 0 for any other change */
 };
 
 /* Appends a request as one element of an array literal. Returns false if out of memory. */

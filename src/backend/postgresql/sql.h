@@ -4,5 +4,9 @@
 
 extern const char pawli_pg_connect_sql[], pawli_pg_diagnose_sql[], pawli_pg_schema_sql[];
 extern const char pawli_pg_processes_sql[], pawli_pg_timeline_sql[];
+extern const char pawli_pg_cancel_sql[], pawli_pg_statistics_sql[];
+
+/* Precedes a call that must see the latest commits, whatever the default level is. */
+#define PAWLI_PG_READ_COMMITTED "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; "
 
 #endif

@@ -15,8 +15,10 @@
 #include "core/lock_name.h"
 #include "util/buf.h"
 #include "util/list.h"
+#include "util/timers.h"
 
 #define PAWLI_PG_RECENT_QUEUES 1024
+#define PAWLI_PG_DAMAGED "the schema pawl is incomplete or outdated; run `pawl init` as its owner"
 
 /* A statement of list, diagnose or init. It runs between two batches. */
 struct pawli_pg_statement {
@@ -29,14 +31,32 @@ struct pawli_pg_statement {
     bool has_pooler, lacks_tls, is_trusted; /* of the connection that ran it */
 };
 
+/* What a query is for. The first four lead to a batch, and `running` has its requests. */
+enum pawli_pg_query {
+    PAWLI_PG_FIND_TABLE,       /* connect.sql */
+    PAWLI_PG_FIND_PUBLICATION, /* diagnose.sql */
+    PAWLI_PG_INSTALL,          /* schema.sql */
+    PAWLI_PG_BATCH,
+    PAWLI_PG_STATEMENT,
+    PAWLI_PG_CLEANUP /* no request depends on it */
+};
+
 struct pawli_pg_store {
     struct pawli_ordered_store ordered;
     struct pawli_pg_connection connection;
 
-    struct pawli_list queued;     /* requests */
+    struct pawli_list renewals;   /* not yet sent */
+    struct pawli_list queued;     /* other requests */
     struct pawli_list running;    /* the requests of the batch in flight */
+    struct pawli_list deferred;   /* of those, the ones that the server has not run */
     struct pawli_list statements; /* not yet sent */
     struct pawli_pg_statement *running_statement;
+    enum pawli_pg_query query;     /* the last one that was sent */
+    enum pawli_pg_query next_step; /* for the next requests */
+    bool is_damaged;               /* the last batch found an object missing or different */
+    bool has_repaired;             /* schema.sql has run since the last good batch */
+    bool may_be_listening, must_unlisten;
+    struct pawli_timer unlisten_timer;
     bool must_send;                 /* even an empty batch */
     struct pawli_buf text, entries; /* scratch space for a batch and for one reply */
     struct pawli_pg_header server;  /* from the last reply; zero before the first */

@@ -1,13 +1,15 @@
 """What the tests of the PostgreSQL backend share."""
 
 import json
+from pathlib import Path
 
 import psycopg2
 import pytest
 
-from cases import await_true
+from cases import SOURCE, await_true
 from pawl_cli import pawl
 
+SCRIPT = Path(SOURCE, "src/backend/postgresql/sql/schema.sql")
 NOT_HELD = "PW001"
 NO_WAIT = -2  # PAWL_NO_WAIT
 NO_DEADLINE_US = 2**53
@@ -48,6 +50,11 @@ def configure(server, setting, value):
     server.sql(f"ALTER SYSTEM SET {setting} = '{value}'")
     server.sql("SELECT pg_reload_conf()")
     await_sql(server, f"SHOW {setting}", value)
+
+
+def findings(url, *args):
+    report = json.loads(pawl(url, "doctor", "--json", *args).out)
+    return {finding["id"]: finding for finding in report["findings"]}
 
 
 def show(url, name="k"):

@@ -20,13 +20,13 @@ def test_entry_that_commits_last_is_not_overtaken(start, actor, connect, level):
     client.hold("first", key="other")
     slow.execute(f"SELECT pawl.run_batch(ARRAY[{request('create')}], {NO_DEADLINE_US}, 0, 0, NULL)")
     client.acq("a", wait=1500)
-    await_true(
-        lambda: (
-            client.find("got", "a")
-            or server.sql("SELECT count(*) FROM pg_locks WHERE NOT granted") != "0"
-        ),
-        "the second request",
-    )
+    watcher = connect(server.url)
+
+    def has_arrived():
+        watcher.execute("SELECT FROM pg_locks WHERE NOT granted")
+        return client.find("got", "a") or watcher.rowcount > 0
+
+    await_true(has_arrived, "the second request")
     slow.connection.commit()
     assert client.got("a").result == "PAWL_EBUSY"
 
@@ -49,7 +49,7 @@ def test_dead_rows_are_read_only_once(server, actor, connect):
         client.release(str(i))
     cursor.connection.close()
     client.kill()  # A server process reports its statistics when it exits.
-    statistics = "FROM pg_stat_user_indexes WHERE relname = 'entry'"
+    statistics = "FROM pg_stat_user_indexes WHERE indexrelname = 'entry_pkey'"
     await_sql(server, f"SELECT idx_scan > {2 * n_locks} {statistics}")
     await_sql(server, "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'pawl'", "0")
     assert int(server.sql(f"SELECT idx_tup_read {statistics}")) < 3 * n_dead
@@ -196,13 +196,19 @@ def test_release_during_a_waiters_reconnect_wakes_it(server, actor):
 def test_sweep_deletes_the_expired_rows_of_unused_names(server, actor):
     client = actor(server.url)
     client.hold("a")
+    client.query("inspect", "k")  # follows the first sweep
     server.sql("""INSERT INTO pawl.entry
-        SELECT n, n, now(), 0, 0, n::text::bytea, md5(''), NULL, '' FROM generate_series(1, 2500) n;
-        UPDATE pawl.epoch SET next_sweep_at = now()""")
-    for n_left in (1501, 501, 1):
+        SELECT n, n, now(), 0, 0, n::text::bytea, md5(''), NULL, repeat('x', 1000)::bytea
+        FROM generate_series(1, 2500) n""")
+    n_left = server.sql("SELECT pawl.sweep_v1(); SELECT count(*) FROM pawl.entry")
+    assert 1 < int(n_left) < 2501
+
+    def is_swept():
         client.query("inspect", "k")
-        assert server.sql("SELECT count(*) FROM pawl.entry") == str(n_left)
-    assert server.sql("SELECT next_sweep_at > now() FROM pawl.epoch") == "t"
+        return server.sql("SELECT count(*) FROM pawl.entry") == "1"
+
+    await_true(is_swept, "the sweep of the remaining blocks")
+    assert server.sql("SELECT next_sweep_block FROM pawl.epoch") == "0"
 
 
 def test_verify_finds_no_overlap(any_server):

@@ -2,19 +2,19 @@
 
 import collections
 import contextlib
+import itertools
+import random
 import secrets
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import pytest
-from postgresql_helpers import NO_DEADLINE_US, NOT_HELD, check, check_fails
+from postgresql_helpers import NO_DEADLINE_US, NOT_HELD, SCRIPT, check, check_fails, request
 
-from cases import SOURCE, await_true
+from cases import await_true
 from stores.postgresql import PostgreSQL
 
 pytestmark = pytest.mark.xdist_group("postgresql-requests")
 
-SCRIPT = Path(SOURCE, "src/backend/postgresql/sql/schema.sql")
 HOUR_MS = 3600000
 EXCLUSIVE, SHARED, TWO_PERMITS, THREE_PERMITS = (0, 0), (1, 0), (2, 2), (2, 3)
 
@@ -36,7 +36,7 @@ class Session:
 
     def __init__(self, cursor):
         cursor.connection.autocommit = True
-        self.cursor, self.epoch = cursor, 0
+        self.cursor, self.epoch, self.channel = cursor, 0, None
 
     def sql(self, text, *args):
         self.cursor.execute(text, args or None)
@@ -52,11 +52,12 @@ class Session:
 
     def run_batch(self, *requests):
         header, *lines = self.sql(
-            "SELECT pawl.run_batch(%s::pawl.request_v1[], %s, %s, %s, NULL)",
+            "SELECT reply FROM pawl.run_batch(%s::pawl.request_v1[], %s, %s, %s, %s)",
             list(requests),
             NO_DEADLINE_US,
             self.epoch,
             HOUR_MS,
+            self.channel,
         ).splitlines()
         self.epoch = int(header.split()[1])
         return [parse_reply(line) for line in lines]
@@ -84,8 +85,7 @@ class Session:
         )
 
     def sweep(self):
-        self.sql("UPDATE pawl.epoch SET next_sweep_at = '-infinity'")
-        self.run_batch()
+        self.sql("SELECT pawl.sweep_v1()")
 
     def simulate_promotion(self):
         self.sql("UPDATE pawl.state SET history = 'another'; DELETE FROM pawl.epoch")
@@ -131,9 +131,10 @@ def test_new_entry_joins_the_end_and_sees_those_ahead(one, other):
 
 
 def test_repeated_create_finds_the_owners_entry(one):
-    entry = one.create()
-    reply = one.send("create", entry)
-    assert (reply.status, tokens(reply.entries)) == ("read", [entry.token])
+    queue = [one.create(), one.create()]
+    for entry in queue:
+        reply = one.send("create", entry)
+        assert (reply.status, tokens(reply.entries)) == ("read", tokens(queue))
 
 
 def test_owner_of_an_expired_entry_queues_again(one):
@@ -176,14 +177,11 @@ def test_lower_bound_of_a_reply_hides_no_entry(one, op):
     assert tokens(one.queue(reply.min_token)) == tokens(one.queue())
 
 
-def test_entry_that_expires_while_its_renewal_is_blocked_stays_expired(one, other):
+def test_entry_that_expires_after_its_batch_has_begun_stays_expired(one, other):
     entry = one.create()
-    with ThreadPoolExecutor() as pool, other.transaction():
-        other.queue()
-        renewal = pool.submit(one.send, "renew", entry)
-        other.await_blocked_session()
+    with one.transaction():
         other.expire(entry)
-    assert renewal.result().status == "changed"
+        assert one.send("renew", entry).status == "changed"
 
 
 def test_renewal_that_a_sweep_overtakes_is_refused(one, other):
@@ -204,9 +202,88 @@ def test_writes_that_others_rely_on_are_flushed(one):
 
     assert is_flushed(one.run_batch)  # begins the epoch
     assert is_flushed(one.init)
-    holder, waiter = one.create(), one.create()
+    holder, waiter, last = (one.create() for _ in range(3))
+    assert not is_flushed(one.send, "remove", last)
     assert is_flushed(one.send, "remove", holder)
     assert not is_flushed(one.send, "remove", waiter)
+    assert is_flushed(one.create)
+    for delete in (one.queue, one.sweep):
+        one.expire(one.create())
+        assert is_flushed(delete)
+    assert is_flushed(one.send, "update", one.create()._replace(mode=1))
+
+
+def test_batch_that_has_waited_for_a_name_flushes_after_its_commit(one, other):
+    one.create()
+    with other.transaction():
+        other.queue()
+        reply = one.sql(
+            f"CALL pawl.run_v1(ARRAY[{request('create')}, {request('create', 'free')}], "
+            f"{NO_DEADLINE_US}, 0, 0, NULL, NULL)"
+        )
+    assert [parse_reply(line).status for line in reply.splitlines()[1:]] == ["again", "written"]
+    assert one.sql("SELECT is_called FROM pawl.flush_marker")
+
+
+def holders_of(queue):
+    def kind(entry):
+        return entry.mode, entry.permits
+
+    alike = list(itertools.takewhile(lambda entry: kind(entry) == kind(queue[0]), queue))
+    return alike if not queue or kind(queue[0]) == SHARED else alike[: queue[0].permits or 1]
+
+
+@pytest.mark.parametrize(
+    "kinds",
+    [[EXCLUSIVE, SHARED, SHARED], [TWO_PERMITS] * 4 + [THREE_PERMITS, SHARED]],
+    ids=["read-write", "semaphore"],
+)
+def test_removal_reports_exactly_the_new_holders(one, kinds):
+    rng = random.Random(1)
+    queue = [one.create(rng.choice(kinds)) for _ in range(5)]
+    for _ in range(150):
+        before = holders_of(queue)
+        reply = one.send("remove", queue.pop(rng.randrange(len(queue))))
+        assert tokens(reply.entries) == tokens(e for e in holders_of(queue) if e not in before)
+        queue.append(one.create(rng.choice(kinds)))
+
+
+def test_expired_waiter_is_not_reported_as_a_holder(one):
+    holder = one.create()
+    one.expire(one.create())
+    assert one.send("remove", holder).entries == []
+
+
+def test_only_waiters_listen_and_only_the_next_is_notified(one, other):
+    one.channel = "holder"
+    holder = one.create()
+    assert one.sql("SELECT count(*) FROM pg_listening_channels()") == 0
+    for other.channel in ("next", "last"):
+        other.create()
+    one.send("remove", holder)
+    other.sql("NOTIFY last, 'end'")
+    received = other.cursor.connection.notifies
+    assert [n.channel for n in received if n.payload != "end"] == ["next"]
+
+
+@pytest.mark.parametrize("kind", [EXCLUSIVE, SHARED, TWO_PERMITS], ids=str)
+def test_requests_read_few_rows_of_a_long_queue(one, kind):
+    one.sql("ANALYZE pawl.entry")
+    holder = one.create(kind)
+    mode, permits = EXCLUSIVE if kind == SHARED else kind
+    one.sql(f"""INSERT INTO pawl.entry
+        SELECT nextval('pawl.counter'), 1, now() + '1 hour', {mode}, {permits}, 'k', md5(n::text),
+               NULL, ''
+        FROM generate_series(1, 3000) n""")
+    rows_read = """SELECT sum(pg_stat_get_xact_tuples_returned(oid)) FROM pg_class
+                   WHERE relname LIKE 'entry%'"""
+    with one.transaction():
+        before = one.sql(rows_read)
+        last = one.create(kind)
+        *_, omitted, own = one.send("list", last).entries
+        assert (omitted.version, own.token) == (0, last.token)
+        assert one.send("remove", last).status == one.send("remove", holder).status == "deleted"
+        assert one.sql(rows_read) - before < 500
 
 
 # ---- The check
@@ -267,6 +344,38 @@ def test_lower_bound_from_an_earlier_epoch_hides_no_entry(one):
     entry = one.create()
     one.simulate_promotion()
     assert tokens(one.queue(min_token=entry.token + 1)) == [entry.token]
+
+
+def test_lower_bound_above_the_counter_hides_no_entry(one):
+    holder = one.create()
+    assert one.send("create", new_entry(), min_token=2**52).status == "again"
+    ahead, new = one.send("create", new_entry(), min_token=2**52).entries
+    assert ahead.token == holder.token and new.token >= 2**52
+
+
+def test_new_entry_joins_behind_restored_ones_with_higher_tokens(one):
+    one.create()
+    one.sql("UPDATE pawl.entry SET token = %s WHERE token = %s", 2**52, one.create().token)
+    assert one.send("create", new_entry()).status == "again"
+    assert one.create().token > 2**52
+
+
+def test_counter_that_is_set_forward_and_back_lowers_no_token(one):
+    one.run_batch()
+    one.sql("SELECT setval('pawl.counter', %s)", 2**52)
+    assert one.send("create", new_entry()).status == "again"
+    entry = one.create()
+    one.send("remove", entry)
+    one.sql("ALTER SEQUENCE pawl.counter RESTART")
+    assert one.create().token > entry.token
+
+
+def test_version_of_a_lost_commit_is_not_used_again(one):
+    entry = one.create()
+    one.sql("BEGIN")
+    (lost,) = one.send("renew", entry).entries
+    one.sql("ROLLBACK; DELETE FROM pawl.epoch")
+    assert one.send("renew", entry).entries[0].version > lost.version
 
 
 def test_recovery_adds_no_entry_and_lets_none_expire(one):

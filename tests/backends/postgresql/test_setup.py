@@ -7,27 +7,19 @@ import subprocess
 import time
 import types
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import pytest
-from postgresql_helpers import check, error_of
+from postgresql_helpers import SCRIPT, check, error_of, findings
 
-from cases import SOURCE, await_true
+from cases import await_true
 from pawl_cli import DENIED, UNREACHABLE, environment, pawl, try_lock
 from stores.base import find_program, free_port
-
-SCRIPT = Path(SOURCE, "src/backend/postgresql/sql/schema.sql")
 
 
 def add_user(server, name):
     """Return a URL for a new user without privileges."""
     server.sql(f"CREATE ROLE {name} LOGIN PASSWORD '{server.password}'")
     return server.url_of(server.primary(), user=name)
-
-
-def findings(url, *args):
-    report = json.loads(pawl(url, "doctor", "--json", *args).out)
-    return {finding["id"]: finding for finding in report["findings"]}
 
 
 # ---- Connecting
@@ -143,7 +135,7 @@ def test_errors_name_the_fixes_and_they_are_enough(server, actor, connect):
     for statement in (
         "TABLE pawl.entry",
         "DELETE FROM pawl.entry",
-        "SELECT pawl.begin_epoch()",
+        "SELECT pawl.begin_epoch(false)",
         "SELECT nextval('pawl.counter')",
     ):
         assert error_of(cursor.execute, statement) == "42501"
@@ -169,16 +161,10 @@ def test_script_can_run_again_under_held_locks(server, actor, connect):
 
 def test_client_works_with_a_later_schema_and_never_overwrites_it(server):
     try_lock(server, code=0)
-    server.sql("UPDATE pawl.state SET schema_version = 2")
+    server.sql("COMMENT ON TYPE pawl.batch IS 'version 2'")
     try_lock(server, code=0)
     server.sql("DROP PROCEDURE pawl.run_v1")
     assert "later release" in try_lock(server).err
-
-
-def test_tables_can_be_published(start):
-    server = start(settings={"wal_level": "logical"})
-    server.sql("CREATE PUBLICATION everything FOR ALL TABLES")
-    try_lock(server, code=0)
 
 
 # ---- Commands
@@ -206,7 +192,9 @@ def test_ls_pages_through_the_names_of_its_prefix(server, actor):
 
 @pytest.mark.parametrize("pooler", [False, True])
 def test_doctor_describes_the_server(start, pooler):
-    report = findings(start(pooler=pooler, settings={"fsync": "on"}))
+    server = start(pooler=pooler, settings={"fsync": "on"})
+    pawl(server, "init", code=0)
+    report = findings(server)
     assert ("pooler" in report) == pooler
     assert {
         report[id]["level"] for id in ("version", "schema", "fsync", "snapshot", "dead-rows")

@@ -1,25 +1,46 @@
--- The first query on a connection. It works on a standby and without the schema.
--- $1: half of the client's command timeout, in milliseconds.
+-- Whether a client may use this server and its schema. It works on a standby and without the
+-- schema, and runs nothing that a user has defined.
+SET LOCAL search_path = pg_catalog, pg_temp;
+WITH namespace AS (
+    SELECT oid, nspowner FROM pg_namespace WHERE nspname = 'pawl'
+), members AS ( -- unlike the other catalogs, pg_depend has an index for this
+    SELECT classid, objid FROM pg_depend
+    WHERE refclassid = 'pg_namespace'::regclass AND refobjid = (SELECT oid FROM namespace)
+), routines AS (
+    SELECT oid, proname, proowner FROM pg_proc
+    WHERE oid = ANY (ARRAY(SELECT objid FROM members WHERE classid = 'pg_proc'::regclass))
+), relations AS (
+    SELECT relname, relowner FROM pg_class
+    WHERE oid = ANY (ARRAY(SELECT objid FROM members WHERE classid = 'pg_class'::regclass))
+), owners (owner) AS (
+    SELECT nspowner FROM namespace
+    UNION SELECT proowner FROM routines
+    UNION SELECT relowner FROM relations
+    UNION SELECT typowner FROM pg_type
+    WHERE oid = ANY (ARRAY(SELECT objid FROM members WHERE classid = 'pg_type'::regclass))
+)
 SELECT
     pg_is_in_recovery() OR current_setting('transaction_read_only')::boolean AS is_read_only,
     current_setting('server_version_num') AS version,
     pg_backend_pid() AS pid,
     (date_part('epoch', clock_timestamp()) * 1e6)::bigint AS now_us,
-    quote_ident(current_user) AS role,
+    EXISTS (SELECT FROM relations WHERE relname = 'entry') AS has_table,
 
-    -- NULL if the schema is missing.
-    (SELECT has_schema_privilege(n.oid, 'USAGE') AND has_function_privilege(p.oid, 'EXECUTE')
-     FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace
-     WHERE n.nspname = 'pawl' AND p.proname = 'run_v1') AS may_run,
-
-    -- While a synchronous standby is down, commits wait. A client then times out and connects
-    -- again, but its old server process does not notice, and they would use up max_connections.
-    -- So cancel pawl's writes that are stuck, also those of clients that have exited. This works
-    -- through a pooler, and a client that still waits for one of them repeats it. The last pattern
-    -- is the beginning of schema.sql.
-    (SELECT count(pg_cancel_backend(pid)) FROM pg_stat_activity
-     WHERE usename = current_user AND datname = current_database()
-       AND state = 'active'
-       AND query ~ '^(CALL pawl.run_|SELECT pawl.init_|-- The schema in which pawl)'
-       AND (wait_event = 'SyncRep' OR wait_event_type = 'Lock')
-       AND query_start < now() - $1::bigint * interval '1 ms') AS n_canceled
+    coalesce(
+        -- The owner can replace the routines, and a client runs them with its own rights. So an
+        -- administrator may use them only if the owner has those rights already.
+        (SELECT format('the schema pawl belongs to the user %s, whose code must not run with an '
+                       'administrator''s rights; connect as that user, or as an ordinary one',
+                       owner::regrole)
+         FROM owners, pg_roles admin
+         WHERE (rolsuper OR rolcreaterole OR rolname ~ '^pg_.*_server_(files|program)$')
+           AND pg_has_role(session_user, admin.oid, 'MEMBER')
+           AND NOT pg_has_role(owner, admin.oid, 'MEMBER')
+         LIMIT 1),
+        (SELECT format('permission denied; run: GRANT USAGE ON SCHEMA pawl TO %1$I; '
+                       'GRANT EXECUTE ON ALL ROUTINES IN SCHEMA pawl TO %1$I', current_user)
+         FROM namespace n, routines r
+         WHERE proname IN ('run_v1', 'run_batch', 'flush')
+           AND NOT (has_schema_privilege(n.oid, 'USAGE')
+                    AND has_function_privilege(r.oid, 'EXECUTE'))
+         LIMIT 1)) AS refusal

@@ -1,9 +1,19 @@
--- What `pawl doctor` checks. Every user may read these.
+-- The settings and the state of the schema. Every user may read these.
+SET LOCAL search_path = pg_catalog, pg_temp;
+WITH relations AS (
+    SELECT relname FROM pg_class WHERE relnamespace = to_regnamespace('pawl')
+)
 SELECT
     split_part(current_setting('server_version'), ' ', 1) AS version,
     current_setting('fsync')::boolean AS has_fsync,
     current_setting('synchronous_standby_names') AS synchronous_standbys,
-    (SELECT count(*) FROM pg_stat_replication) AS n_standbys,
-    (SELECT coalesce(max(age(backend_xmin)), 0) FROM pg_stat_activity
-     WHERE datname = current_database() OR datname IS NULL) AS snapshot_age,
-    pg_stat_get_dead_tuples('pawl.entry'::regclass) AS n_dead_rows
+    coalesce(has_schema_privilege(to_regnamespace('pawl'), 'CREATE'),
+             has_database_privilege(current_database(), 'CREATE')) AS may_create,
+    (SELECT min(pubname::text) FROM pg_publication WHERE puballtables) AS publication,
+    (SELECT count(*) = 2 FROM relations WHERE relname IN ('entry', 'state')) AS has_logged_tables,
+    (SELECT 'pawl.' || name
+     FROM unnest('{entry, state, epoch, counter, flush_marker, entry_pkey, entry_owner, request_v1,
+                   batch}'::text[]) name
+     WHERE name NOT IN (TABLE relations) LIMIT 1) AS missing,
+    (SELECT string_agg('$$' || replace(prosrc, E'\r', '') || '$$', '') FROM pg_proc
+     WHERE pronamespace = to_regnamespace('pawl')) AS routines
