@@ -137,7 +137,7 @@ internal sealed class RequestLocks : HoldScope
         outerFilters++;
         try
         {
-            await invoke(LinkRequestAborted(handle));
+            await invoke(LinkRequestAborted(watch));
         }
         catch (Exception error)
         {
@@ -148,20 +148,15 @@ internal sealed class RequestLocks : HoldScope
 
         async ValueTask LeaveFiltersAsync(Exception? error)
         {
+            (watch.SurroundsEndpoint, inEndpoint) = (false, false);
+            outerFilters--;
+            // A loss during a filter's commit is thrown too, because middleware may not have committed yet.
+            var loss = scope == LockScope.Action ? EndWatch(watch, error) : TakeLoss(error);
             if (scope == LockScope.Action)
             {
                 if (http.Features.Get<ILockHandle>() == handle) // an inner lock can have the longer scope
                     http.Features.Set(outerHandle);
                 await handle.DisposeAsync();
-            }
-            (watch.SurroundsEndpoint, inEndpoint) = (false, false);
-            outerFilters--;
-            // A loss during a filter's commit is thrown too, because middleware may not have committed yet.
-            var loss = TakeLoss(error);
-            if (scope == LockScope.Action)
-            {
-                lock (Sync)
-                    watches = Array.FindAll(watches, other => other != watch);
             }
             if (loss is not null)
                 throw loss;
@@ -256,6 +251,18 @@ internal sealed class RequestLocks : HoldScope
         return watch;
     }
 
+    /// <summary>Like <see cref="TakeLoss"/>. A later loss of this lock, as at its release, leaves the reply alone.</summary>
+    private LockLostException? EndWatch(Watch watch, Exception? cause)
+    {
+        watch.Link.Unregister();
+        lock (Sync)
+        {
+            var loss = TakeLoss(cause);
+            watches = Array.FindAll(watches, other => other != watch);
+            return loss;
+        }
+    }
+
     private void CancelAtLoss()
     {
         CancellationTokenSource? source;
@@ -265,12 +272,14 @@ internal sealed class RequestLocks : HoldScope
     }
 
     /// <summary>Middleware may have replaced RequestAborted by a token that a loss would not cancel.</summary>
-    private CancellationToken LinkRequestAborted(ILockHandle handle)
+    private CancellationToken LinkRequestAborted(Watch watch)
     {
         if (http.RequestAborted == cancellation.Source.Token)
             return http.RequestAborted;
-        var linked = CancellationTokenSource.CreateLinkedTokenSource(http.RequestAborted, handle.LostToken);
+        var linked = CancellationTokenSource.CreateLinkedTokenSource(http.RequestAborted);
+        watch.Link = watch.Handle.LostToken.Register(linked.Cancel);
         http.Response.RegisterForDispose(linked);
+        http.Response.RegisterForDispose(watch.Link); // disposed first
         return http.RequestAborted = linked.Token;
     }
 
@@ -290,6 +299,7 @@ internal sealed class RequestLocks : HoldScope
         public bool IsLost => handle.LostToken.IsCancellationRequested;
         public bool IsReported { get; set; }
         public bool SurroundsEndpoint { get; set; }
+        public CancellationTokenRegistration Link { get; set; } // see LinkRequestAborted
     }
 
     private sealed class RefusedWebSocket(LockRequest request) : IHttpWebSocketFeature

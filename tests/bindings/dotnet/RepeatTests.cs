@@ -47,6 +47,42 @@ public sealed class RepeatTests
         }
     }
 
+    [Theory, MemberData(nameof(Styles))]
+    public async Task WithTheActionScopeOnlyALossBeforeTheReleaseChangesTheReply(string style)
+    {
+        using var redis = new RedisServer();
+        await using var app = await WebApp.StartAsync(services => services.AddPawl(redis.Url,
+            options => (options.Lease, options.WaitTimeout) = (Seconds(170), Long)));
+        var lost = CancellationToken.None;
+        app.Work.Middleware = (http, next) =>
+        {
+            http.RequestAborted = CancellationToken.None; // pawl must link a replaced token, and unlink it again
+            return next();
+        };
+        app.Work.Filter = async (http, next) =>
+        {
+            await next();
+            lost = http.GetLock().LostToken;
+            redis.Send("FLUSHDB");
+        };
+        app.Work.Run = async (_, ct) =>
+        {
+            await Canceled(lost);
+            await Task.Delay(Short, ct);
+        };
+        Assert.Equal((200, """["first","done"]"""), await app.PostAsync($"{style}/events"));
+        await Eventually(() => app.Log.Named("LockLost").Any());
+
+        app.Work.Filter = async (http, next) =>
+        {
+            await next();
+            redis.Send("FLUSHDB");
+            await Assert.ThrowsAsync<LockLostException>(() => http.GetLock().ExtendAsync(Seconds(170)));
+            await Canceled(http.RequestAborted);
+        };
+        Assert.Equal((503, LockProblemTypes.Lost), await app.PostAsync($"{style}/events"));
+    }
+
     [Theory]
     [InlineData("throws")]
     [InlineData("returns")]
