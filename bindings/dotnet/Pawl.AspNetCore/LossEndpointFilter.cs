@@ -24,17 +24,23 @@ internal sealed class LossEndpointFilter(EndpointBuilder endpoint)
     /// <summary>The last convention of every endpoint, because any of them can call <see cref="IScopedLocks"/>.</summary>
     public static void Apply(EndpointBuilder endpoint)
     {
-        if (endpoint.FilterFactories.Count > 0 || endpoint.Metadata.OfType<ControllerActionDescriptor>().Any())
+        var hasFilters = endpoint.FilterFactories.Count > 0 || endpoint.Metadata.OfType<ControllerActionDescriptor>().Any();
+        if (hasFilters) // a first filter would change how a minimal API's result is serialized
             AddTo(endpoint);
-        else if (endpoint.RequestDelegate is { } handler) // a first filter would change how its result is serialized
-            endpoint.RequestDelegate = http => RunWithoutFiltersAsync(http, handler);
+        if (endpoint.RequestDelegate is { } handler)
+            endpoint.RequestDelegate = http => RunWithResultAsync(http, handler, hasFilters);
     }
 
     /// <summary>The handler also writes its result. <see cref="GuardedResponseBody"/> throws a loss before that.</summary>
-    private static async Task RunWithoutFiltersAsync(HttpContext http, RequestDelegate handler)
+    /// <remarks>
+    /// A serializer that a loss cancels returns quietly. Without an exception, middleware would commit the partial work,
+    /// or send the partial reply from its buffer as a complete one.
+    /// </remarks>
+    private static async Task RunWithResultAsync(HttpContext http, RequestDelegate handler, bool hasFilters)
     {
         var locks = http.Features.Get<RequestLocks>();
-        locks?.BeginEndpoint();
+        if (!hasFilters)
+            locks?.BeginEndpoint();
         try
         {
             await handler(http);

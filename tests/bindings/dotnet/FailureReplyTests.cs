@@ -97,6 +97,21 @@ public sealed class FailureReplyTests
     }
 
     [Theory, MemberData(nameof(Styles))]
+    public async Task ALossThatCancelsTheSerializerIsThrownAtMiddleware(string style)
+    {
+        await using var app = await StartAsync("buffering");
+        var committed = false;
+        app.Work.Run = (http, ct) => Task.WhenAll(app.LoseAsync(http), Task.Delay(Long, ct));
+        app.Work.Middleware = async (_, next) =>
+        {
+            await next();
+            committed = true;
+        };
+        Assert.Equal((503, LockProblemTypes.Lost), await app.PostAsync($"{style}/stream"));
+        Assert.False(committed);
+    }
+
+    [Theory, MemberData(nameof(Styles))]
     public async Task ARollbackThatTheLossCancelsStillGives503(string style)
     {
         await using var app = await WebApp.StartAsync();
