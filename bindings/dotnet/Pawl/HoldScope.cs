@@ -79,16 +79,17 @@ internal class HoldScope(HoldScope? outer)
     }
 
     /// <summary>Acquires those of the names that the scope does not hold yet.</summary>
+    /// <remarks><paramref name="granted"/> receives its own reference to a new lock, even if the scope has ended.</remarks>
     /// <returns>
-    /// The locks that cover the names, with one reference for the caller. All callers get them in the same order, so
-    /// their turns cannot deadlock. Null if the scope has ended.
+    /// The locks that cover the names, with one reference for the caller. All callers get them oldest first, which
+    /// is also the order in which nested calls acquired them, so that their turns do not deadlock. Null if the scope has ended.
     /// </returns>
-    public async Task<ScopedLock[]?> AcquireAsync(LockWait wait, string[] names)
+    public async Task<ScopedLock[]?> AcquireAsync(LockWait wait, string[] names, List<ScopedLock>? granted = null)
     {
         while (true)
         {
             var done = new TaskCompletionSource(TaskCreationOptions.RunContinuationsAsynchronously);
-            string[] missing;
+            string[] missing, claimed;
             Task? earlier;
             lock (Sync)
             {
@@ -99,18 +100,21 @@ internal class HoldScope(HoldScope? outer)
                 if (missing.Length == 0)
                 {
                     var covering = Array.FindAll(locks, held => found.Contains(held));
+                    Array.Reverse(covering);
                     Array.ForEach(covering, held => held.AddReference());
                     return covering;
                 }
                 // In the store, the second of two parallel tasks would wait for the end of its own scope.
+                // The same goes for a turn in a lock of the request, which covers all names of that lock.
+                claimed = [.. missing.SelectMany(name => outer?.Find(wait.Provider, name)?.Request.NameArray ?? [name])];
                 acquiring ??= [];
-                earlier = acquiring.Find(other => other.Names.Intersect(missing).Any()).Done;
+                earlier = acquiring.Find(other => other.Names.Intersect(claimed).Any()).Done;
                 if (earlier is null)
-                    acquiring.Add((missing, done.Task));
+                    acquiring.Add((claimed, done.Task));
             }
             try
             {
-                var step = earlier?.WaitAsync(wait.Remaining, wait.CancellationToken) ?? AcquireMissingAsync(wait, missing);
+                var step = earlier?.WaitAsync(wait.Remaining, wait.CancellationToken) ?? AcquireMissingAsync(wait, missing, granted);
                 await step.ConfigureAwait(false);
             }
             catch (TimeoutException) when (earlier is not null)
@@ -120,7 +124,7 @@ internal class HoldScope(HoldScope? outer)
             finally
             {
                 lock (Sync)
-                    acquiring.Remove((missing, done.Task));
+                    acquiring.Remove((claimed, done.Task));
                 done.SetResult();
             }
         }
@@ -163,23 +167,37 @@ internal class HoldScope(HoldScope? outer)
             : throw new LockUsageException($"The scope already holds lock '{name}' with another Limit.") { LockName = name };
     }
 
-    private async Task AcquireMissingAsync(LockWait wait, string[] names)
+    private async Task AcquireMissingAsync(LockWait wait, string[] names, List<ScopedLock>? granted)
     {
-        if (outer is not { CoversInnerScopes: true } || await outer.AcquireAsync(wait, names).ConfigureAwait(false) is not { } shared)
+        if (outer is { CoversInnerScopes: true })
         {
-            var request = wait.Request.WithNames(names);
-            var handle = await AcquireFromStoreAsync(wait, request).ConfigureAwait(false);
-            await AddAsync(new(wait.Provider, request, handle)).ConfigureAwait(false);
+            await AcquireThroughAsync(outer, wait, names).ConfigureAwait(false);
             return;
         }
+        var request = wait.Request.WithNames(names);
+        var held = new ScopedLock(wait.Provider, request, await AcquireFromStoreAsync(wait, request).ConfigureAwait(false));
+        if (granted is not null)
+        {
+            held.AddReference();
+            granted.Add(held);
+        }
+        await AddAsync(held).ConfigureAwait(false);
+    }
+
+    /// <summary>If the request ends meanwhile, this scope keeps the grant. A minimum hold would refuse a second one.</summary>
+    private async Task AcquireThroughAsync(HoldScope request, LockWait wait, string[] names)
+    {
+        List<ScopedLock> granted = [];
+        ScopedLock[]? shared = null;
         try
         {
-            foreach (var held in shared)
+            shared = await request.AcquireAsync(wait, names, granted).ConfigureAwait(false);
+            foreach (var held in shared ?? [.. granted])
                 await AddAsync(await held.ShareAsync(wait).ConfigureAwait(false)).ConfigureAwait(false);
         }
         finally
         {
-            await ScopedLock.ReleaseAllAsync(shared).ConfigureAwait(false);
+            await ScopedLock.ReleaseAllAsync([.. shared ?? [], .. granted]).ConfigureAwait(false);
         }
     }
 }

@@ -24,7 +24,10 @@ public interface IScopedLocks
     /// Its token is canceled when the lock is lost, at the maximum hold time (180 s by default), and with
     /// <paramref name="cancellationToken"/>. The lock is not released until the work has ended.
     /// </param>
-    /// <param name="timeout">How long to wait for the lock. Null selects <see cref="PawlOptions.WaitTimeout"/>.</param>
+    /// <param name="timeout">
+    /// How long to wait for the lock. Null selects <see cref="PawlOptions.WaitTimeout"/>. To reject repeats with
+    /// <see cref="LockRequest.MinHold"/>, pass zero: a repeat that waits out the minimum hold runs after all.
+    /// </param>
     /// <param name="cancellationToken">Cancels the wait and the work.</param>
     /// <exception cref="LockLostException">The lock is lost. This replaces the work's result or exception.</exception>
     /// <exception cref="LockBusyException">Another owner or task held the lock for the whole timeout.</exception>

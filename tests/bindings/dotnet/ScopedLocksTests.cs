@@ -51,6 +51,22 @@ public sealed class ScopedLocksTests : IDisposable
     }
 
     [Fact]
+    public async Task NestedCallsDoNotDeadlockWithAParallelCallForBothNames()
+    {
+        await using var scope = services.CreateAsyncScope();
+        var proceed = new TaskCompletionSource();
+        await scope.Locks.RunAndHoldAsync("a", _ => scope.Locks.HoldAsync("b"));
+        var nested = scope.Locks.RunAndHoldAsync("a", async _ =>
+        {
+            await proceed.Task;
+            await scope.Locks.HoldAsync("b", TimeSpan.Zero);
+        });
+        var both = scope.Locks.HoldAsync(new("a", "b"));
+        proceed.SetResult();
+        await Task.WhenAll(nested, both);
+    }
+
+    [Fact]
     public async Task AWaitForOneNameDelaysNoOtherAndCanBeTakenOver()
     {
         await using var scope = services.CreateAsyncScope();

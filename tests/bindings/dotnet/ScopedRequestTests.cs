@@ -91,6 +91,42 @@ public sealed class ScopedRequestTests
     }
 
     [Fact]
+    public async Task AJobKeepsAGrantThatArrivesAfterItsRequestHasEnded()
+    {
+        await using var app = await StartAsync();
+        var job = app.Host.Services.CreateScope();
+        var holder = await app.Locks.AcquireAsync("a");
+        var work = Task.CompletedTask;
+        app.Work.Run = (_, _) => Task.FromResult(work = job.Locks.HoldAsync(new("a") { MinHold = Seconds(170) }, Seconds(20)));
+        Assert.Equal((200, ""), await app.PostAsync("/no-body"));
+        await holder.DisposeAsync();
+        await work;
+        var handle = job.Locks.GetLock("a");
+        Assert.True(handle.IsHeld);
+        job.Dispose();
+        Assert.False(handle.IsHeld);
+    }
+
+    [Fact]
+    public async Task ParallelTasksOfAnInnerScopeShareOneTurnInAMultiKeyLock()
+    {
+        await using var app = await StartAsync();
+        app.Work.Run = async (http, _) =>
+        {
+            await using var second = http.RequestServices.CreateAsyncScope();
+            Task both;
+            await using (var first = http.RequestServices.CreateAsyncScope())
+            {
+                await first.Locks.HoldAsync(new("a", "b"));
+                both = Task.WhenAll(second.Locks.HoldAsync("a", Seconds(20)), second.Locks.HoldAsync("b", Seconds(20)));
+            }
+            await both;
+        };
+        Assert.Equal((200, ""), await app.PostAsync("/no-body"));
+        Assert.Empty(await app.Locks.ListAsync());
+    }
+
+    [Fact]
     public async Task TheScopeOfAWebSocketMessageDoesNotLastForTheConnection()
     {
         await using var app = await WebApp.StartAsync(configure: host => host.UseWebSockets());
