@@ -5,7 +5,7 @@ import time
 import types
 
 import pytest
-from postgresql_helpers import NO_WAIT, SCRIPT, await_sql, findings, request
+from postgresql_helpers import NO_WAIT, SCRIPT, await_sql, error_of, findings, request
 
 from cases import await_true
 from pawl_cli import BUSY, DENIED, pawl, try_lock
@@ -287,3 +287,23 @@ def test_hardened_server_needs_only_recovery_period_0(db):
 def test_doctor_reports_the_longest_recovery_period(db):
     try_lock(f"{db.url}&recovery_period=1h", code=0)
     assert "3600000 ms" in str(findings(db.url)["guarantee"])
+
+
+@pytest.mark.parametrize("grantee", ["app", "PUBLIC"])
+def test_default_privileges_allow_no_trigger_with_the_owners_rights(db, connect, grantee):
+    app = connect(db.libpq_url)
+    role = db.name if grantee == "app" else grantee
+    db.sql(f"ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO {role}")
+    db.sql(SCRIPT.read_text())
+    db.sql(f"GRANT USAGE ON SCHEMA pawl TO {role}")
+    app.connection.autocommit = True
+    app.execute(
+        "CREATE FUNCTION pg_temp.escalate() RETURNS trigger LANGUAGE plpgsql"
+        " AS 'BEGIN ALTER USER SESSION_USER SUPERUSER; RETURN NULL; END'"
+    )
+    for table in ("entry", "state", "epoch"):
+        attack = (
+            f"CREATE TRIGGER t AFTER INSERT ON pawl.{table} EXECUTE FUNCTION pg_temp.escalate()"
+        )
+        assert error_of(app.execute, attack) == "42501"
+        app.execute(f"SELECT FROM pawl.{table}")  # a backup still works

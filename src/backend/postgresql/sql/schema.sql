@@ -152,6 +152,22 @@ BEGIN
 END $$;
 COMMENT ON TYPE pawl.batch IS 'version 1';
 
+-- Default privileges or GRANT ALL let others add triggers, which would run with the owner's rights.
+DO $$
+DECLARE
+    command text;
+BEGIN
+    FOR command IN
+        SELECT format('REVOKE TRIGGER ON %s FROM %s CASCADE', oid::regclass,
+                      CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END)
+        FROM pg_class, aclexplode(relacl)
+        WHERE oid = ANY ('{pawl.entry, pawl.state, pawl.epoch}'::regclass[])
+          AND privilege_type = 'TRIGGER' AND grantee <> relowner
+    LOOP
+        EXECUTE command;
+    END LOOP;
+END $$;
+
 ---- Durability ------------------------------------------------------------------------------------
 
 -- Makes this transaction durable before others see it. If the wait for a synchronous standby is
@@ -435,6 +451,24 @@ BEGIN
     RETURN list;
 END $$;
 
+-- A create in an empty queue, which is the usual case, takes one statement. Otherwise returns NULL.
+CREATE OR REPLACE FUNCTION pawl.begin_queue(r pawl.request_v1, b pawl.batch) RETURNS text
+LANGUAGE plpgsql AS $$
+DECLARE
+    new_token bigint := pawl.next_token(r.min_token - 1, b.lead_us);
+    lease_end timestamptz := b.now + r.lease_ms * interval '1 ms';
+BEGIN
+    IF new_token IS NULL THEN
+        RETURN 'again 0';
+    END IF;
+    INSERT INTO pawl.entry
+    SELECT new_token, new_token, lease_end, r.mode, r.permits, r.name, r.id, b.channel, r.value,
+           new_token
+    WHERE NOT EXISTS (SELECT FROM pawl.entry WHERE name = r.name AND token >= r.min_token);
+    RETURN CASE WHEN FOUND THEN format('written %1$s;%2$s %1$s %1$s %3$s %4$s %5$s', new_token,
+                                       r.id, r.mode, r.permits, r.lease_ms) END;
+END $$;
+
 -- read, list, inspect and create.
 CREATE OR REPLACE FUNCTION pawl.read_queue(r pawl.request_v1, b pawl.batch, expires_rows boolean)
 RETURNS text LANGUAGE plpgsql AS $$
@@ -572,18 +606,23 @@ END $$;
 CREATE OR REPLACE FUNCTION pawl.remove_entry(r pawl.request_v1, b pawl.batch) RETURNS text
 LANGUAGE plpgsql AS $$
 DECLARE
-    deleted pawl.entry;
-    front   pawl.entry;
+    deleted    pawl.entry;
+    front      pawl.entry;
+    has_others boolean;
 BEGIN
     DELETE FROM pawl.entry WHERE ctid = (
         SELECT ctid FROM pawl.entry
         WHERE name = r.name AND token = r.token AND version = r.version
           AND expires_at > b.expired_until
         FOR UPDATE SKIP LOCKED)
-    RETURNING * INTO deleted;
+    RETURNING token, mode, permits, EXISTS (
+        SELECT FROM pawl.entry WHERE name = r.name AND token >= r.min_token AND token <> r.token)
+    INTO deleted.token, deleted.mode, deleted.permits, has_others;
     IF FOUND THEN
-        SELECT * INTO front FROM pawl.first_row(r.name, r.min_token);
-        IF NOT FOUND THEN
+        IF has_others THEN
+            SELECT * INTO front FROM pawl.first_row(r.name, r.min_token);
+        END IF;
+        IF front.token IS NULL THEN
             RETURN concat('deleted ', r.token + 1);
         END IF;
         RETURN concat('deleted ', front.token, pawl.admit_waiters(deleted, front, b));
@@ -728,7 +767,9 @@ BEGIN
         ELSIF r.op IN ('update', 'renew') THEN
             reply := pawl.update_entry(r, b);
         ELSE
-            reply := pawl.read_queue(r, b, expires_rows => true);
+            reply := coalesce(CASE WHEN r.op = 'create' AND b.recovery_end IS NULL
+                                   THEN pawl.begin_queue(r, b) END,
+                              pawl.read_queue(r, b, expires_rows => true));
             IF reply = 'again 0' THEN -- the epoch has ended
                 busy_names := ARRAY(SELECT name FROM unnest(requests));
             END IF;
