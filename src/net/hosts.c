@@ -117,6 +117,11 @@ void pawli_hosts_start(struct pawli_hosts *hosts)
     pawli_dialer_start(&host->dialer, NULL);
 }
 
+void pawli_hosts_start_soon(struct pawli_hosts *hosts)
+{
+    schedule_attempt(hosts, 0);
+}
+
 void pawli_hosts_stop(struct pawli_hosts *hosts)
 {
     if (hosts->n_hosts > 0)

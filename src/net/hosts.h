@@ -50,6 +50,8 @@ void pawli_hosts_init(struct pawli_hosts *hosts, const struct pawli_dialer *dial
                       const struct pawl_client_options *opts);
 /* Begins a round. The callbacks may run inside this call. */
 void pawli_hosts_start(struct pawli_hosts *hosts);
+/* Begins a round on the next turn of the loop. */
+void pawli_hosts_start_soon(struct pawli_hosts *hosts);
 /* Abandons the attempts and forgets all cached addresses. Also accepts a zeroed struct. */
 void pawli_hosts_stop(struct pawli_hosts *hosts);
 

@@ -71,8 +71,6 @@ def view_dashboard(store, folder):
 
 
 def test_looking_creates_nothing(store, actor, tmp_path):
-    if store.url.startswith("postgresql"):
-        pytest.skip("a connection creates the schema")
     for server in redis_servers(store):
         if server("ROLE")[0] == b"master":
             server("FLUSHALL")  # the recovery markers of the set-up

@@ -8,7 +8,7 @@
  * - loop NAME KEY LEASE HOLD UNTIL_NS: acquire and release repeatedly.
  * - tries KEY N, extends NAME N: print the latency of N try-acquires or extends.
  * - rel NAME, cancel NAME, check NAME, remaining NAME
- * - owner LABEL, inspect KEY, force KEY, stats, rss
+ * - owner LABEL, inspect KEY, force KEY, stats, ready, rss
  * - exit: exit without closing the client, unlike at the end of the input.
  *
  * HOLD is the time in ms until the lock is released, or -1 to keep it.
@@ -387,6 +387,8 @@ static void run_command(char *line)
         do_force(word);
     else if (strcmp(word[0], "stats") == 0)
         do_stats();
+    else if (strcmp(word[0], "ready") == 0)
+        printf("ready %s\n", pawl_result_name(pawl_client_ready(client, ready_ms)));
     else if (strcmp(word[0], "rss") == 0)
         do_rss();
     else if (strcmp(word[0], "tries") == 0)
@@ -454,6 +456,8 @@ static void read_option(struct pawl_client_options *o, char *arg)
         o->flags = (unsigned)number(value);
     else if (strcmp(arg, "ready_ms") == 0)
         ready_ms = number(value);
+    else if (strcmp(arg, "verbose") == 0)
+        o->log_level = number(value) != 0 ? PAWL_LOG_INFO : PAWL_LOG_WARN;
     else if (strcmp(arg, "permits") == 0)
         permits = (int)number(value);
     else if (strcmp(arg, "prefix") == 0)

@@ -1438,8 +1438,12 @@ int pawli_ordered_extend(struct pawli_store *store, struct pawli_renewal *renewa
 
 int pawli_ordered_status(const struct pawli_store *store, const char **ret_detail)
 {
-    *ret_detail = store_of(store)->detail;
-    return store_of(store)->status;
+    struct pawli_ordered_store *ordered = store_of(store);
+
+    if (ordered->transport->wake != NULL)
+        ordered->transport->wake(ordered);
+    *ret_detail = ordered->detail;
+    return ordered->status;
 }
 
 struct pawli_outage pawli_ordered_outage(struct pawli_store *base, const struct pawli_name *name)

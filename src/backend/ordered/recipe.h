@@ -160,6 +160,8 @@ struct pawli_ordered_transport {
      */
     int64_t (*effective_lease_ms)(struct pawli_ordered_store *store, int64_t session,
                                   int64_t lease_ms);
+    /* Optional. A caller asks for the status. A transport that connects on demand does so now. */
+    void (*wake)(struct pawli_ordered_store *store);
     /* Optional. What an entry of this lock counts toward PAWLI_SESSION_BYTES_MAX. */
     size_t (*entry_bytes)(struct pawli_ordered_store *store, const struct pawli_name *name);
 };
@@ -175,10 +177,11 @@ struct pawli_ordered_store {
     const char *detail;
     struct pawli_store_stats stats;
 
-    size_t n_waiters; /* read by the transport: entries whose queues must be followed */
+    /* Read by the transport. */
+    size_t n_waiters;             /* entries whose queues must be followed */
+    struct pawli_list contenders; /* empty if no lock is held, awaited or being released */
 
     /* Private to the recipe. */
-    struct pawli_list contenders;
     struct pawli_map views;    /* by name */
     struct pawli_map by_owner; /* the contenders, by name and owner */
     size_t n_in_flight, n_stalled;

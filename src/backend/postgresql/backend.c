@@ -487,9 +487,17 @@ static void on_state(struct pawli_pg_connection *c, int result, const char *deta
     pawli_ordered_set_state(&store->ordered, result, detail);
 }
 
-static const struct pawli_pg_events events = { .state = on_state,
-                                               .reply = on_reply,
-                                               .notification = on_notification };
+static bool is_needed(struct pawli_pg_connection *c)
+{
+    const struct pawli_pg_store *store = store_of(c);
+
+    return !pawli_list_empty(&store->ordered.contenders) || has_requests(store) ||
+           !pawli_list_empty(&store->statements);
+}
+
+static const struct pawli_pg_events events = {
+    .state = on_state, .reply = on_reply, .notification = on_notification, .is_needed = is_needed
+};
 
 /* ---- Sending ---- */
 
@@ -578,12 +586,25 @@ static void schedule_unlisten(struct pawli_pg_store *store)
     }
 }
 
+static void wake(struct pawli_ordered_store *ordered)
+{
+    struct pawli_pg_connection *c = &pawli_pg_store_of(&ordered->base)->connection;
+
+    if (c->state != PAWLI_PG_DORMANT)
+        return;
+    ordered->status = PAWLI_CONNECTING;
+    ordered->detail = pawli_pg_connection_progress(c);
+    pawli_pg_connection_wake(c);
+}
+
 static void flush(struct pawli_store *base)
 {
     struct pawli_pg_store *store = pawli_pg_store_of(base);
     struct pawli_pg_statement *statement;
 
     schedule_unlisten(store);
+    if (is_needed(&store->connection))
+        wake(&store->ordered);
     if (store->connection.state != PAWLI_PG_IDLE)
         return;
     if (pawli_pg_connection_is_aborted(&store->connection)) {
@@ -622,6 +643,7 @@ static const struct pawli_ordered_transport transport = {
     .entries_expire = true,
     .reports_grants = true,
     .submit = submit,
+    .wake = wake,
 };
 
 static void postgresql_close(struct pawli_store *base)

@@ -87,6 +87,12 @@ static void disconnect(struct pawli_pg_connection *c, int error, const char *rea
         pawli_dialer_reject(dialer, is_unknown ? PAWL_ECONNECT : error, reason);
         return;
     }
+    if (state == PAWLI_PG_IDLE && !c->events->is_needed(c)) {
+        c->state = PAWLI_PG_DORMANT;
+        c->env->log(c->env->arg, PAWL_LOG_INFO,
+                    "PostgreSQL has closed the idle connection; the next request opens a new one");
+        return;
+    }
     (void)snprintf(detail, sizeof detail, "PostgreSQL %.60s port %u: %.160s",
                    pawli_dialer_host(dialer), (unsigned)dialer->endpoint.port, reason);
     /* Another host may accept writes too, while the other clients stay on this one. */
@@ -529,7 +535,7 @@ static bool resume(void *arg, const struct pawli_pg_stalled *stalled)
     bool has_logged_in = c->state > PAWLI_PG_LOGGING_IN;
 
     /* A replacement on the same host has its slot, and is terminating the stalled process. */
-    if (c->state >= PAWLI_PG_IDLE || c->was_resumed ||
+    if (c->state >= PAWLI_PG_IDLE || c->state == PAWLI_PG_DORMANT || c->was_resumed ||
         (has_logged_in && c->hosts.current == stalled->host))
         return false;
     set_aside(c);
@@ -646,6 +652,12 @@ int pawli_pg_connection_open(struct pawli_pg_connection *c, struct pawli_url *ur
 void pawli_pg_connection_start(struct pawli_pg_connection *c)
 {
     pawli_hosts_start(&c->hosts);
+}
+
+void pawli_pg_connection_wake(struct pawli_pg_connection *c)
+{
+    c->state = PAWLI_PG_DOWN;
+    pawli_hosts_start_soon(&c->hosts);
 }
 
 const char *pawli_pg_connection_progress(const struct pawli_pg_connection *c)

@@ -1,7 +1,7 @@
 /* A client's one connection to the primary, through libpq's non-blocking interface.
  *
- * It tries the hosts in turn and reconnects by itself. It runs one query at a time. Everything runs
- * on the event loop. */
+ * It tries the hosts in turn and reconnects by itself while it is needed. It runs one query at a
+ * time. Everything runs on the event loop. */
 #ifndef PAWLI_BACKEND_POSTGRESQL_CONNECTION_H
 #define PAWLI_BACKEND_POSTGRESQL_CONNECTION_H
 
@@ -30,10 +30,13 @@ struct pawli_pg_events {
     void (*reply)(struct pawli_pg_connection *c, int result, PGresult *rows, const char *detail);
     /* The callback may modify the payload. */
     void (*notification)(struct pawli_pg_connection *c, char *payload);
+    /* Whether to replace a connection that the server has closed between two queries. */
+    bool (*is_needed)(struct pawli_pg_connection *c);
 };
 
 enum pawli_pg_state {
     PAWLI_PG_DOWN,       /* the dialer is resolving a host, or the next attempt is scheduled */
+    PAWLI_PG_DORMANT,    /* closed while it was not needed; a login would wake a suspended server */
     PAWLI_PG_LOGGING_IN, /* libpq connects, sets up TLS and authenticates */
     PAWLI_PG_CLEANING,   /* runs processes.sql */
     PAWLI_PG_CHECKING,   /* runs connect.sql */
@@ -90,6 +93,8 @@ int pawli_pg_connection_open(struct pawli_pg_connection *c, struct pawli_url *ur
                              const struct pawli_store_env *env,
                              const struct pawli_pg_events *events, int64_t fallback_ms);
 void pawli_pg_connection_start(struct pawli_pg_connection *c);
+/* The state must be PAWLI_PG_DORMANT. No callback runs inside this call. */
+void pawli_pg_connection_wake(struct pawli_pg_connection *c);
 /* Calls no callback, not even for a running query. */
 void pawli_pg_connection_close(struct pawli_pg_connection *c);
 /* What the attempt in progress is waiting for. */

@@ -4,9 +4,10 @@ import os
 import signal
 import subprocess
 import threading
+import time
 
 import pytest
-from postgresql_helpers import await_sql
+from postgresql_helpers import NO_WAIT, await_sql
 
 from cases import await_true
 from pawl_cli import PAWL, environment
@@ -14,6 +15,7 @@ from proxy import Proxy
 
 PROCESSES = "FROM pg_stat_activity WHERE application_name = 'pawl'"
 STALLED_MAX = 3
+PATIENT = "?command_timeout=20s&connect_timeout=20s"
 
 
 def processes(server):
@@ -22,6 +24,36 @@ def processes(server):
 
 def await_reply(client):
     await_true(lambda: client.query("inspect", "k")[0] == "PAWL_OK", "a reply")
+
+
+# ---- Idle clients
+
+
+@pytest.mark.parametrize("demand", ["try", "inspect", "ready"])
+def test_idle_client_reconnects_only_on_demand(server, actor, await_log, demand):
+    client = actor(server.url + PATIENT, "verbose=1")
+    assert client.acquire("a") == client.release("a") == "PAWL_OK"
+    assert client.query("inspect", "k")[0] == "PAWL_ENOTLOCKED"
+    server.sql(f"SELECT pg_terminate_backend(pid) {PROCESSES}")
+    await_log("closed the idle connection")
+    time.sleep(0.3)  # gives a wrong login time to happen
+    await_sql(server, f"SELECT count(*) {PROCESSES}", "0")
+    if demand == "try":
+        assert client.acquire("b", wait=NO_WAIT) == "PAWL_OK"
+    elif demand == "inspect":
+        assert client.query("inspect", "k")[0] == "PAWL_ENOTLOCKED"
+    else:
+        assert client.query("ready") == ["PAWL_OK"]
+    assert len(processes(server)) == 1
+
+
+def test_holder_reconnects_before_its_next_renewal(server, actor):
+    client = actor(f"{server.url}{PATIENT}&recovery_period=1h")
+    client.hold("a", lease=3600000)
+    await_reply(client)
+    before = processes(server)
+    server.sql(f"SELECT pg_terminate_backend(pid) {PROCESSES}")
+    await_true(lambda: processes(server) - before, "a new connection")
 
 
 # ---- Stalls
