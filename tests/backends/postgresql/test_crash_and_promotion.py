@@ -80,7 +80,7 @@ def test_dump_that_is_restored_on_the_same_server_begins_an_epoch(server, actor)
     server.run("pg_restore", "--clean", "--single-transaction", "--dbname", server.url, dump)
     new_token = actor(server.url).hold("a").token
     assert client.acquire("b", wait=NO_WAIT) == "PAWL_EBUSY"
-    assert new_token > token
+    assert new_token > int(server.sql("SELECT first_token FROM pawl.epoch")) > token
 
 
 @pytest.mark.slow

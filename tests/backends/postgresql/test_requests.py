@@ -370,6 +370,12 @@ def test_counter_that_is_set_forward_and_back_lowers_no_token(one):
     assert one.create().token > entry.token
 
 
+def test_new_epoch_keeps_the_lead_of_the_tokens_over_the_clock(one):
+    one.sql("SELECT pawl.init_v1(%s, false, %s)", 2**52, HOUR_MS)
+    one.sql("ALTER SEQUENCE pawl.counter RESTART; DELETE FROM pawl.epoch")
+    assert one.create().token > 2**52
+
+
 def test_version_of_a_lost_commit_is_not_used_again(one):
     entry = one.create()
     one.sql("BEGIN")
