@@ -33,6 +33,8 @@
 /* Polls and retries become slower while nothing changes. Windows rounds a timer up by 16 ms. */
 #define POLL_MIN_NS (200 * PAWLI_NS_PER_US)
 #define POLL_MAX_NS (20 * PAWLI_NS_PER_MS)
+#define FAR_POLL_MAX_NS (200 * PAWLI_NS_PER_MS)
+#define HANDOFF_NS_PER_ENTRY (6 * PAWLI_NS_PER_US)
 /* A file that stays locked for this long is not merely contended. */
 #define STALLED_NS (50 * PAWLI_NS_PER_MS)
 #define REJOIN_NS (500 * PAWLI_NS_PER_MS)
@@ -179,6 +181,16 @@ static struct pawli_entry entry_of(const struct pawli_bucket *bucket, const stru
     return entry;
 }
 
+/* Each poll reads the whole queue, and so does each handoff. In a long queue, the waiters ahead
+ * therefore take a time that grows with both their number and the queue's length. */
+static int64_t far_poll_delay_ns(const struct pawli_ordered_request *request, int64_t n_ahead)
+{
+    int64_t n_holders = (int64_t)pawli_count_holders(request->entries, request->n_entries);
+
+    return MIN((n_ahead - n_holders) * (int64_t)request->n_entries * HANDOFF_NS_PER_ENTRY,
+               FAR_POLL_MAX_NS);
+}
+
 /* Returns false if out of memory. A client that is far from the front lists again later, so that a
  * crowd of waiting processes does not keep the bucket locked. */
 static bool list_entries(const struct pawli_bucket *bucket, struct pawli_ordered_request *request,
@@ -201,7 +213,8 @@ static bool list_entries(const struct pawli_bucket *bucket, struct pawli_ordered
     }
     request->entries = (const void *)pawli_buf_data(entries);
     request->list_again_ns =
-        poll_delay_ns(bucket->now_ns - bucket->written_ns + n_ahead * PAWLI_NS_PER_MS);
+        MAX(poll_delay_ns(bucket->now_ns - bucket->written_ns + n_ahead * PAWLI_NS_PER_MS),
+            far_poll_delay_ns(request, n_ahead));
     return true;
 }
 

@@ -90,9 +90,18 @@ static int fail_out_of_memory(struct pawli_folder *folder)
     return PAWL_ENOMEM;
 }
 
+/* It runs over the whole bucket while that is locked, so it takes eight bytes at a time. */
 static uint64_t checksum(const void *data, size_t len)
 {
-    return pawli_hash(PAWLI_HASH_START, data, len);
+    const char *at = data;
+    uint64_t sum = PAWLI_HASH_START, word;
+
+    for (; len >= sizeof word; at += sizeof word, len -= sizeof word) {
+        memcpy(&word, at, sizeof word);
+        sum = (sum ^ word) * UINT64_C(0x9e3779b97f4a7c15);
+        sum ^= sum >> 32;
+    }
+    return pawli_hash(sum, at, len);
 }
 
 /* `size` is that of the struct which begins with `seal`. */
