@@ -52,7 +52,8 @@
 #include "util/timers.h"
 
 /* An acquire is admitted only below this number of requests in flight. Renewals and releases are
- * sent at once, so they never wait behind more acquires than this. */
+ * sent at once, so they never wait behind more acquires than this. Renewals do not count: thousands
+ * can be due together, and no acquire would start until they were done. */
 #define IN_FLIGHT_MAX 128
 /* Acquires that have waited longer for admission yield to newer ones. Otherwise, under a lasting
  * overload, each would be sent just before its timeout, and none would succeed. */
@@ -843,7 +844,7 @@ static void on_reply(struct pawli_ordered_request *request, int result, const ch
     struct contender *c = PAWLI_CONTAINER(request, struct contender, request);
     struct pawli_ordered_store *store = c->store;
 
-    store->n_in_flight--;
+    store->n_in_flight -= !request->renews;
     if (store->status == 0 && result != PAWL_EINDETERMINATE && !pawli_wait_found_no_server(result))
         store->silent_since_ns = 0;
     if (!store->closing &&
@@ -937,7 +938,7 @@ static void submit(struct contender *c, enum purpose purpose, enum pawli_ordered
     if (rc < 0)
         finish_attempt(c, rc, NULL);
     else
-        c->store->n_in_flight++;
+        c->store->n_in_flight += !request->renews;
 }
 
 /* READ, LIST and REMOVE pass the lease of the last write, because it selects the session. */
