@@ -341,7 +341,8 @@ static void reply_metrics(struct http_request *request, const struct cache *cach
                     "Locks in an unknown format version.");
         print_gauge(out, "locks", (double)t.locks, "Held locks.");
         print_gauge(out, "holders", (double)t.holders, "Holders of all locks.");
-        print_gauge(out, "waiters", (double)t.waiters, "Waiters for all locks.");
+        print_gauge(out, "waiters", (double)t.waiters,
+                    "Waiters in the store's queues. More can wait inside the clients.");
         print_gauge(out, "longest_hold_seconds", (double)t.longest_hold_ms / 1000, "Oldest hold.");
         print_gauge(out, "longest_wait_seconds", (double)t.longest_wait_ms / 1000, "Oldest wait.");
     }

@@ -213,7 +213,7 @@ static void check_queue(const struct pawl_lock_info *lock)
 {
     int64_t longest_ms = lock->waiters_len > 0 ? lock->waiters[0]->waiting_ms : 0;
 
-    report_add(LEVEL_OK, "waiters", _("%zu waiting; longest wait %s"), lock->n_waiters,
+    report_add(LEVEL_OK, "waiters", _("%zu waiting in the store; longest wait %s"), lock->n_waiters,
                format_duration(longest_ms));
     for (size_t i = 0; i < lock->waiters_len; i++) {
         if (!waits_for_itself(lock, lock->waiters[i]))
@@ -546,13 +546,16 @@ static const char *const questions[] = {
 static void report_error(int rc)
 {
     report_add(LEVEL_FAIL, pawl_result_name(rc), "%s (%s)", result_text(rc), pawl_error_detail());
+    if (rc == PAWL_ENOPERM && !store_is_redis())
+        return; /* the detail names what was denied */
     if (rc == PAWL_ENOPERM)
         report_fix("%s", permission_hint());
     else if (rc == PAWL_ESECRET || pawl_result_class(rc) == PAWL_CLASS_DENIED)
         report_fix(_("check the credentials in the URL, --username and --password-file"));
     else if (rc == PAWL_ETLS &&
              strncmp(format_url(common_options.url), "postgres", strlen("postgres")) == 0)
-        report_fix(_("check sslmode and sslrootcert in the address"));
+        report_fix(_(
+            "check that the server has ssl = on, and the TLS settings in the address: ca_file and server_name, or sslmode and sslrootcert"));
     else if (rc == PAWL_ETLS)
         report_fix(_(
             "check --ca-file and --server-name, and --cert-file and --key-file if the server requires a client certificate"));

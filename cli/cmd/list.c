@@ -21,7 +21,7 @@
 #include "output/message.h"
 #include "output/printable.h"
 
-#define FIXED_WIDTH 40 /* All columns except lock and holder. */
+#define FIXED_WIDTH 41 /* All columns except lock and holder. */
 #define MIN_NAMES_WIDTH 20
 
 /* Longest held first. */
@@ -51,7 +51,7 @@ static const char *format_fixed(const char *count, const char *held, const char 
                                 const char *waiters, const char *state)
 {
     return format_text("%s %s %s %s  %s", align_right(count, 3), align_right(held, 7),
-                       align_right(left, 7), align_right(waiters, 4), state);
+                       align_right(left, 7), align_right(waiters, 5), state);
 }
 
 /* The lock and the holder share the width that the fixed columns leave. With 0 columns, as when the
@@ -109,11 +109,18 @@ static void print_list(struct pawl_lock_list *list, bool strings)
                          ? _("no locks")
                          : _("no locks; add --strings to include SET NX locks"));
     } else {
+        bool has_waiters = false;
+
         (void)ioctl(STDOUT_FILENO, TIOCGWINSZ, &size);
         print_line(_("LOCK"), _("HOLDER"),
-                   format_fixed("N", _("HELD"), _("LEFT"), _("WAIT"), _("STATE")), size.ws_col);
-        for (size_t i = 0; i < list->n_locks; i++)
+                   format_fixed("N", _("HELD"), _("LEFT"), _("QUEUE"), _("STATE")), size.ws_col);
+        for (size_t i = 0; i < list->n_locks; i++) {
             print_row(list->locks[i], size.ws_col, use_color());
+            has_waiters |= list->locks[i]->n_waiters > 0;
+        }
+        if (has_waiters)
+            print_notice(_(
+                "QUEUE counts only the waiters in the store; more can wait inside their processes"));
     }
 }
 

@@ -93,6 +93,8 @@ static void print_lock(const struct pawl_lock_info *info)
                      waiter->mode == PAWL_MODE_SHARED ? "  (shared)" : "");
     }
     print_omitted(info->n_waiters, info->waiters_len);
+    if (info->n_waiters > 0)
+        (void)printf("  %s\n", _("More callers can be waiting inside these processes."));
 }
 
 int command_show(int argc, char **argv)

@@ -222,8 +222,6 @@ const char *result_text(int result)
 
 const char *permission_hint(void)
 {
-    if (!uses_redis)
-        return _("give this user permission to read and write the store's locks");
     return _("check that this user may access the --prefix; pawl acl prints the "
              "required permissions");
 }
@@ -234,7 +232,7 @@ int print_failure(const char *what, int result)
 
     if (what[0] == '\0')
         what = "''";
-    if (result == PAWL_ENOPERM)
+    if (result == PAWL_ENOPERM && uses_redis)
         print_error("%s: %s (%s); %s", what, result_text(result), detail, permission_hint());
     else if (detail[0] != '\0')
         print_error("%s: %s (%s)", what, result_text(result), detail);

@@ -64,7 +64,7 @@ void message_defer(struct deferred_messages *buffer);
 /* Writes any deferred messages. Restores the signals first, so that one can end a blocked write. */
 void message_flush_deferred(void);
 
-/* Returns advice for PAWL_ENOPERM. */
+/* Returns advice for PAWL_ENOPERM on Redis. */
 const char *permission_hint(void);
 /* Prints a library result with pawl_error_detail(). Returns the matching exit code. */
 int print_failure(const char *what, int result);

@@ -78,14 +78,14 @@ function lockRow(lock) {
 function showList({ totals, locks, matched, truncated, n_unreadable, age_ms }) {
   patch($("status"), badge("ok", age_ms < 3000 ? t("Live") : t("Updated %s ago", duration(age_ms))));
   patch($("totals"), ...Object.entries({
-    "Locks": totals.locks, "Holders": totals.holders, "Waiters": totals.waiters,
+    "Locks": totals.locks, "Holders": totals.holders, "Queued in store": totals.waiters,
     "Longest hold": totals.longest_hold_ms
       ? link(duration(totals.longest_hold_ms), { lock: totals.longest_hold_name }) : duration(-1),
     "Longest wait": duration(totals.longest_wait_ms || -1),
   }).map(([name, value]) => el("div", el("dt", t(name)),
     el("dd", typeof value === "number" ? value.toLocaleString() : value))));
   const headings =
-    ["Name", "State", "Mode", "Holder", "Holds", "Age", "Remaining lease", "Waiters"];
+    ["Name", "State", "Mode", "Holder", "Holds", "Age", "Remaining lease", "Queued in store"];
   patch($("locks"), matched ? table(headings, locks.map(lockRow))
     : empty(totals.locks || truncated || n_unreadable ? "No locks match."
       : "No locks are held right now."));

@@ -2,7 +2,7 @@
 const PAGE_ZH = {
   "Lock dashboard": "分布式锁监控面板", "Access token": "访问令牌", "Sign in": "登录",
   "Live": "实时", "Updated %s ago": "%s 前更新", "Offline": "离线",
-  "Locks": "锁", "Holders": "持有者", "Waiters": "等待者",
+  "Locks": "锁", "Holders": "持有者", "Queued in store": "存储中排队",
   "Longest hold": "最长持有", "Longest wait": "最长等待",
   "Search by name, holder or host": "搜索锁名、持有者或主机", "Only with waiters": "仅看有等待者的锁",
   "Previous": "上一页", "Next": "下一页", "%s–%s of %s": "第 %s–%s 条，共 %s 条", "Close": "关闭",

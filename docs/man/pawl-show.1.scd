@@ -11,6 +11,7 @@ pawl show [OPTION...] NAME
 # DESCRIPTION
 
 Show a lock's holder, fencing token, lease, renewal status and wait queue.
+More callers can be waiting inside the processes that are in that queue.
 The exit code is 1 if the lock is free.
 
 # EXAMPLES

@@ -292,7 +292,7 @@ static bool check_state(struct session *s, struct pawli_report *report)
         return true;
     pawli_report_add(
         report, PAWL_SEVERITY_FAIL, "timeline",
-        N_("allow pg_current_wal_lsn() and pg_walfile_name(), or set recovery_period=0 if no failover can lose commits"),
+        N_("grant EXECUTE on pg_current_wal_lsn and pg_walfile_name to the owner of the schema pawl, or set recovery_period=0 if no failover can lose commits"),
         N_("the server withholds its timeline, so a failover cannot be detected"));
     return false;
 }
