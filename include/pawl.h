@@ -172,6 +172,8 @@ const char *pawl_error_detail(void);
 #define PAWL_NAME_MAX 512               /* Bytes in a lock name, including the prefix. */
 #define PAWL_LABEL_MAX 96               /* Bytes in an owner's label. */
 #define PAWL_LIMIT_MAX 10000            /* Holders of a semaphore. */
+#define PAWL_WAITERS_MAX 100000         /* Waiters for one lock in one client. */
+#define PAWL_FIFO_WAITERS 16            /* Of those, in the store's queue; more if readers. */
 #define PAWL_LEASE_MIN_MS 100           /* Ordinary scheduling delays would end a shorter lease. */
 #define PAWL_LEASE_MAX_MS 3600000       /* 1 hour. */
 #define PAWL_WAIT_MAX_MS 604800000      /* 7 days. */
@@ -354,7 +356,11 @@ int pawl_url_redact(const char *url, unsigned flags, char *buf, size_t size);
  */
 int pawl_client_ready(struct pawl_client *client, int64_t wait_ms);
 
-#define PAWL_CAP_FIFO 0x001u         /* Waiters get the lock in order of arrival. */
+/* Waiters get the lock in order of arrival, while each client has at most PAWL_FIFO_WAITERS of
+ * them. Beyond that, each client keeps its own order, and the clients take turns. While waiters
+ * keep timing out or being canceled, newer ones can overtake older ones, but not for ever:
+ * docs/overload.md. */
+#define PAWL_CAP_FIFO 0x001u
 #define PAWL_CAP_SHARED 0x002u       /* PAWL_MODE_SHARED */
 #define PAWL_CAP_SEMAPHORE 0x004u    /* PAWL_MODE_SEMAPHORE */
 #define PAWL_CAP_MIN_HOLD 0x008u     /* min_hold_ms */
@@ -577,7 +583,8 @@ struct pawl_lock_options {
  * @retval PAWL_ENOTSUP        The store does not support the mode or min_hold_ms.
  * @retval PAWL_EMODE          The mode or limit conflicts with that of the holders.
  * @retval PAWL_EUPGRADE       The request is exclusive, and the owner has only shared holds.
- * @retval PAWL_EQUEUEFULL     Too many callers are already waiting.
+ * @retval PAWL_EQUEUEFULL     This client has PAWL_WAITERS_MAX waiters for the lock, or the
+ *                             store's queue is full.
  * @retval PAWL_EINDETERMINATE No reply came in time. pawl releases a possible grant by itself.
  * @note Thread-safe. Protocol: docs/protocol.md, "Acquire".
  */

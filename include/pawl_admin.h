@@ -60,7 +60,7 @@ struct pawl_lock_info {
     enum pawl_mode mode;
     int limit;          /* Holders allowed at once; 0 for no limit. */
     size_t n_holders;   /* Total. More than limit means that another client corrupted the lock. */
-    size_t n_waiters;   /* Total. */
+    size_t n_waiters;   /* In the store's queue. Clients can have more: see PAWL_FIFO_WAITERS. */
     size_t holders_len; /* 1 to PAWL_INFO_LIST_MAX. */
     size_t waiters_len; /* 0 to PAWL_INFO_LIST_MAX. */
     struct pawl_owner_info **holders;
@@ -275,7 +275,7 @@ struct pawl_stats {
     size_t size;        /* sizeof(struct pawl_stats) */
     uint64_t acquires;  /* Successful acquires. */
     uint64_t reentries; /* Successful acquires by an owner that already held the lock. */
-    uint64_t waits;     /* Acquires that found the lock busy. */
+    uint64_t waits;     /* Acquires that had to wait, in the store or in this client. */
     uint64_t busy;      /* Acquires that returned PAWL_EBUSY. */
     uint64_t canceled;
     uint64_t failed; /* Acquires that returned an error. */
@@ -291,7 +291,7 @@ struct pawl_stats {
     uint64_t connects; /* Connections established. */
     uint64_t commands; /* Requests sent. */
     uint64_t held;
-    uint64_t waiting;
+    uint64_t waiting;         /* Pending acquires, including those that wait in this client. */
     struct pawl_hist wait_ms; /* From the acquire call to the grant. */
     struct pawl_hist hold_ms; /* From the grant to the release or loss. */
 };

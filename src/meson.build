@@ -52,6 +52,7 @@ sources = files(
   'core/lease_fsm.c',
   'core/lock_name.c',
   'core/options.c',
+  'core/overload.c',
   'core/result.c',
   'core/validity.c',
   'core/wait_policy.c',
@@ -139,6 +140,7 @@ sources = files(
   'runtime/loop_runner.c',
   'runtime/stats.c',
 
+  'engine/admission.c',
   'engine/client.c',
   'engine/context.c',
   'engine/handle.c',

@@ -1,4 +1,5 @@
 /* The public functions for owners. */
+#include <stdbool.h>
 #include <stdint.h>
 #include <stdlib.h>
 #include <string.h>
@@ -49,13 +50,15 @@ static int check_owner_text(const char *text)
 }
 
 /* The id and the label must be valid. */
-static int owner_new(const char *id, const char *label, struct pawl_owner **ret_owner)
+static int owner_new(const char *id, const char *label, bool is_imported,
+                     struct pawl_owner **ret_owner)
 {
     struct pawl_owner *owner = malloc(sizeof *owner);
 
     if (owner == NULL)
         return pawli_fail(PAWL_ENOMEM, "out of memory");
     (void)stpcpy(stpcpy(stpcpy(owner->text, id), label[0] != '\0' ? ":" : ""), label);
+    owner->is_imported = is_imported;
     *ret_owner = owner;
     return 0;
 }
@@ -75,7 +78,7 @@ int pawl_owner_new(const char *label, struct pawl_owner **ret_owner)
     rc = pawli_random_id(id);
     if (rc < 0)
         return pawli_fail(rc, "getrandom() failed");
-    return owner_new(id, label, ret_owner);
+    return owner_new(id, label, false, ret_owner);
 }
 
 int pawl_owner_parse(const char *text, struct pawl_owner **ret_owner)
@@ -90,7 +93,7 @@ int pawl_owner_parse(const char *text, struct pawl_owner **ret_owner)
     rc = check_owner_text(text);
     if (rc < 0)
         return rc;
-    return owner_new(text, "", ret_owner);
+    return owner_new(text, "", true, ret_owner);
 }
 
 const char *pawl_owner_text(const struct pawl_owner *owner)

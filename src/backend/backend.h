@@ -40,6 +40,7 @@ struct pawli_store {
     size_t hold_size;         /* of the backend's struct that begins with struct pawli_hold */
     int64_t max_lease_ms;     /* set by recovery_period; the engine requests no more. 0: no limit */
     bool has_costly_renewals; /* the engine delays renewals longer, so that more form one batch */
+    bool reorders_acquires;   /* those that are in flight together can join a queue in any order */
 };
 
 /* What the engine provides to a store. Valid until close returns. */
@@ -154,8 +155,14 @@ struct pawli_renewal {
 /* Each kind has the results of the public function named here. */
 enum pawli_query_kind {
     PAWLI_QUERY_INSPECT, /* pawl_inspect: name */
-    PAWLI_QUERY_REVOKE   /* pawl_force_release: name, token, flags */
+    /* A cheap inspection for admission control: name, needs_reply. It may count waiters as holders,
+     * and complete inside the call. It need only set n_holders and, with PAWL_CAP_SHARED_OWNER, the
+     * first PAWLI_OWNER_PREFIX_LEN bytes of the listed owners. */
+    PAWLI_QUERY_HOLDERS,
+    PAWLI_QUERY_REVOKE /* pawl_force_release: name, token, flags */
 };
+
+#define PAWLI_OWNER_PREFIX_LEN 16
 
 /* A one-shot request that needs no hold. */
 struct pawli_query {
@@ -163,6 +170,7 @@ struct pawli_query {
     struct pawli_name *name;
     uint64_t token;
     unsigned flags;
+    bool needs_reply;            /* send a request even if the holders are known */
     struct pawl_lock_info *info; /* from inspect (backend/admin.h); the caller frees it */
     void (*done)(struct pawli_query *query, int result, const char *detail);
 };

@@ -10,6 +10,7 @@
 
 #include "core/result.h"
 #include "platform/libc.h"
+#include "util/map.h"
 
 #define RESERVED_LEN (sizeof PAWLI_RESERVED - 1)
 
@@ -48,6 +49,7 @@ int pawli_name_new(const char *prefix, const void *key, size_t key_len,
     name->len = name->prefix_len + key_len;
     memcpy(mempcpy(name->text, prefix, name->prefix_len), key, key_len);
     name->text[name->len] = '\0';
+    name->hash = pawli_hash(PAWLI_HASH_START, name->text, name->len);
     *ret_name = name;
     return 0;
 }

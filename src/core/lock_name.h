@@ -5,6 +5,7 @@
 #include <stdatomic.h>
 #include <stdbool.h>
 #include <stddef.h>
+#include <stdint.h>
 
 /* Names that begin with this are reserved for a backend's own records. */
 #define PAWLI_RESERVED "pawl:"
@@ -13,6 +14,7 @@
 /* Immutable and reference-counted. */
 struct pawli_name {
     atomic_uint refs;
+    uint64_t hash; /* pawli_hash() of the text */
     size_t prefix_len;
     size_t len;  /* including the prefix */
     char text[]; /* the client's prefix, the user's bytes (any value), and a NUL */

@@ -114,6 +114,7 @@ void pawli_client_unref(struct pawl_client *client)
     pawli_runner_destroy(&client->runner);
     pawli_loop_free(client->loop);
     pawli_map_destroy(&client->lease_table);
+    pawli_map_destroy(&client->local_queues);
     if (client->opts.password != NULL)
         explicit_bzero((char *)client->opts.password, strlen(client->opts.password));
 #define FREE(member, is_path) free((char *)client->opts.member);

@@ -103,7 +103,8 @@ struct pawl_client {
     struct pawli_freeze freeze;
     int64_t last_turn_ns; /* these two: see pawli_client_record_turn() */
     int64_t awake_since_ns;
-    struct pawli_list active_parts; /* parts whose hold the backend has not finished */
+    struct pawli_list active_parts; /* parts whose hold is deferred, or unfinished in the backend */
+    struct pawli_map local_queues;  /* by name; see engine/admission.h */
     struct pawli_list leases;       /* leases that have not ended */
     struct pawli_map lease_table;   /* the same, by name and owner */
     struct pawli_list renewals_due;

@@ -15,6 +15,7 @@
 #include "core/lock_name.h"
 #include "core/result.h"
 #include "core/validity.h"
+#include "engine/admission.h"
 #include "engine/context.h"
 #include "engine/lease.h"
 #include "engine/operation.h"
@@ -397,6 +398,8 @@ static int accept_grant(struct pawli_part *part, const struct pawli_grant *grant
         rc = pawli_lease_join(part, grant);
     if (rc < 0)
         pawli_part_release_hold(part, 0);
+    else
+        pawli_admission_admit_owner(part->client, &part->hold);
     return rc;
 }
 
@@ -413,6 +416,8 @@ static void refuse_after_release(struct pawl_lock *lock, int result, const char 
 
 static void end_acquire(struct pawl_lock *lock, int result, const char *detail)
 {
+    if (lock->deferred != NULL) /* an earlier name may have failed while it had a place */
+        pawli_admission_leave(&lock->deferred->admission, result, NULL);
     if (result != 0 && lock->n_granted > 0 && !atomic_load(&lock->released)) {
         refuse_after_release(lock, result, detail);
         return;
@@ -442,7 +447,7 @@ int64_t pawli_part_result_by_ns(const struct pawli_part *part)
 static void acquire_next_part(struct pawl_lock *lock)
 {
     struct pawli_part *next = lock->parts[lock->n_granted];
-    bool waited = false;
+    bool waited = lock->deferred != NULL;
 
     for (size_t i = 0; i < lock->n_granted; i++)
         waited |= lock->parts[i]->waited;
@@ -471,6 +476,11 @@ static void on_acquired(struct pawli_hold *hold, int result, const struct pawli_
 {
     struct pawli_part *part = pawli_part_of(hold);
 
+    if (pawli_is_error(result) && pawli_admission_timed_out_busy(&part->admission)) {
+        result = PAWL_EBUSY;
+        detail = NULL;
+    }
+    pawli_admission_leave(&part->admission, result, detail);
     part->state = PAWLI_HOLD_ENDING;
     if (grant != NULL)
         result = accept_grant(part, grant);
@@ -483,10 +493,14 @@ static void on_waiting(struct pawli_hold *hold)
     struct pawli_part *part = pawli_part_of(hold);
     struct pawli_lease *lease;
 
+    pawli_admission_set_blocked(&part->admission);
     if (part->waited)
         return;
     part->waited = true;
     part->client->stats.waits++;
+    /* The holder of this name may wait for the later one, so do not keep a place there. */
+    if (part->state == PAWLI_HOLD_ACQUIRING && part->handle->deferred != NULL)
+        pawli_admission_yield_place(&part->handle->deferred->admission);
     lease = pawli_lease_find(part);
     /* The owner holds this lock, so the store should have granted a re-entry. As it reports the
      * lock busy, the lease may be lost or revoked. A renewal finds out. */
@@ -541,9 +555,77 @@ static bool apply_outage(struct pawli_part *part, const struct pawli_outage *out
     return true;
 }
 
+/* ---- Admission ---- */
+
+/* Returns the part for which the handle must wait in this client, or NULL. A multi-key lock waits
+ * for a crowded name before it acquires the earlier ones, or every caller that times out would have
+ * locked those in vain. After that it can wait only for its first name, while it blocks nobody. */
+static struct pawli_part *part_to_defer(const struct pawl_lock *lock)
+{
+    size_t end = lock->deferred == NULL ? lock->n_parts : 1;
+
+    if (lock->deferred == lock->parts[0] || lock->parts[0]->hold.try_once)
+        return NULL;
+    for (size_t i = lock->n_granted; i < end; i++) {
+        struct pawli_part *part = lock->parts[i];
+
+        if (pawli_admission_is_full(lock->client, &part->hold) && pawli_lease_find(part) == NULL)
+            return part;
+    }
+    return NULL;
+}
+
+static void end_deferral(struct pawli_admission *waiter, int result, const char *detail)
+{
+    struct pawli_part *part = PAWLI_CONTAINER(waiter, struct pawli_part, admission);
+    struct pawl_lock *lock = part->handle;
+
+    part->state = PAWLI_HOLD_NEW;
+    pawli_list_remove(&part->active_link);
+    if (result != 0) {
+        count_acquire(part, result, false);
+        end_acquire(lock, result, detail);
+        return;
+    }
+    lock->client->stats.waiting--; /* acquire_part() counts it again */
+    if (part == lock->parts[lock->n_granted])
+        acquire_part(part);
+    else
+        acquire_next_part(lock);
+}
+
+static void defer_part(struct pawli_part *part)
+{
+    struct pawl_client *client = part->client;
+    struct pawli_outage outage = client->backend->outage(client->store, part->hold.name);
+    char name[PAWLI_PRINTABLE_LEN], detail[PAWLI_PRINTABLE_LEN + 128];
+    int rc;
+
+    (void)apply_outage(part, &outage);
+    if (part->handle->deferred != NULL)
+        pawli_admission_yield_place(&part->handle->deferred->admission);
+    part->handle->deferred = part;
+    part->state = PAWLI_HOLD_DEFERRED;
+    pawli_list_append(&client->active_parts, &part->active_link);
+    rc = pawli_admission_defer(client, &part->admission);
+    if (rc == 0) {
+        on_waiting(&part->hold);
+        return;
+    }
+    (void)snprintf(
+        detail, sizeof detail,
+        "this client already has %d waiters for %s, which is the limit; shorten the wait "
+        "timeout, or limit the rate of requests",
+        PAWL_WAITERS_MAX, pawli_printable(part->hold.name->text, part->hold.name->len, name));
+    end_deferral(&part->admission, rc, rc == PAWL_EQUEUEFULL ? detail : NULL);
+}
+
+/* ---- Starting and canceling ---- */
+
 static void acquire_part(struct pawli_part *part)
 {
     struct pawl_client *client = part->client;
+    struct pawli_part *crowded;
     struct pawli_outage outage;
     int rc;
 
@@ -557,6 +639,11 @@ static void acquire_part(struct pawli_part *part)
         on_part_acquired(part, 0, NULL);
         return;
     }
+    crowded = part_to_defer(part->handle);
+    if (crowded != NULL) {
+        defer_part(crowded);
+        return;
+    }
     outage = client->backend->outage(client->store, part->hold.name);
     if (apply_outage(part, &outage) && part->hold.try_once) {
         count_acquire(part, outage.error, false);
@@ -565,7 +652,9 @@ static void acquire_part(struct pawli_part *part)
     }
     pawli_list_append(&client->active_parts, &pawli_part_ref(part)->active_link);
     part->state = PAWLI_HOLD_ACQUIRING;
-    rc = client->backend->acquire(client->store, &part->hold);
+    rc = part->hold.try_once ? 0 : pawli_admission_enter_store(client, &part->admission);
+    if (rc == 0)
+        rc = client->backend->acquire(client->store, &part->hold);
     if (rc < 0) {
         on_acquired(&part->hold, rc, NULL, NULL);
         on_finished(&part->hold);
@@ -575,10 +664,12 @@ static void acquire_part(struct pawli_part *part)
 /* Ends the acquire with this result, if it is still pending. */
 static void cancel_part(struct pawli_part *part, int result)
 {
-    if (part->state != PAWLI_HOLD_ACQUIRING)
-        return;
-    part->state = PAWLI_HOLD_ENDING;
-    part->client->backend->cancel(part->client->store, &part->hold, result);
+    if (part->state == PAWLI_HOLD_DEFERRED) {
+        end_deferral(&part->admission, result, NULL);
+    } else if (part->state == PAWLI_HOLD_ACQUIRING) {
+        part->state = PAWLI_HOLD_ENDING;
+        part->client->backend->cancel(part->client->store, &part->hold, result);
+    }
 }
 
 static void start_acquire(struct pawli_task *task)
@@ -590,8 +681,8 @@ static void on_cancel(struct pawli_task *task)
 {
     struct pawl_lock *lock = PAWLI_CONTAINER(task, struct pawl_lock, acquire_op.cancel);
 
-    if (lock->n_granted < lock->n_parts)
-        cancel_part(lock->parts[lock->n_granted], PAWL_ECANCELED);
+    for (size_t i = lock->n_granted; i < lock->n_parts; i++)
+        cancel_part(lock->parts[i], PAWL_ECANCELED);
     pawli_operation_unref(&lock->acquire_op);
 }
 
@@ -670,6 +761,11 @@ static int add_part(struct pawl_lock *lock, const char *name, const struct pawl_
                                  .requested_ms = opts->lease_ms,
                                  .max_hold_ms = opts->max_hold_ms,
                                  .grace_ms = opts->grace_ms,
+                                 .admission = { .hold = &part->hold,
+                                                .may_reenter = opts->owner != NULL,
+                                                .has_imported_owner =
+                                                    opts->owner != NULL && opts->owner->is_imported,
+                                                .resume = end_deferral },
                                  .hold = *hold };
     if (opts->max_hold_ms != PAWL_UNLIMITED)
         part->hold.max_lifetime_ms = opts->max_hold_ms + lifetime_extra_ms(part);

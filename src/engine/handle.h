@@ -27,7 +27,8 @@ struct pawl_lock {
     struct pawli_operation release_op; /* embedded, so that releasing needs no memory */
 
     /* Loop only. */
-    size_t n_granted; /* the parts are acquired in order */
+    size_t n_granted;            /* the parts are acquired in order */
+    struct pawli_part *deferred; /* the last part that has had to wait for admission, or NULL */
     size_t n_at_risk;
     bool expiring_notified;
     bool lost_notified;

@@ -8,6 +8,7 @@
 
 #include "core/lease_fsm.h"
 #include "core/lock_name.h"
+#include "engine/admission.h"
 #include "engine/context.h"
 #include "engine/handle.h"
 #include "engine/lease.h"
@@ -52,6 +53,21 @@ static void check_acquiring(const struct pawli_part *part)
     PAWL_INVARIANT(10, !part->client->draining);
 }
 
+static void check_deferred(const struct pawli_part *part)
+{
+    const struct pawl_lock *lock = part->handle;
+    const struct pawli_admission *waiter = &part->admission;
+
+    PAWL_INVARIANT(11, lock->deferred == part && waiter->state == PAWLI_ADMISSION_DEFERRED);
+    PAWL_INVARIANT(11, lock->parts[lock->n_granted]->state != PAWLI_HOLD_ACQUIRING);
+    PAWL_INVARIANT(11, pawli_timer_is_set(&waiter->timer));
+    PAWL_INVARIANT(11, fires_by(waiter->timer.at_ns, pawli_part_result_by_ns(part)));
+    PAWL_INVARIANT(12, pawli_admission_makes_progress(waiter));
+    PAWL_INVARIANT(13, !part->hold.try_once);
+    PAWL_INVARIANT(13, waiter->is_reentering || pawli_lease_find(part) == NULL);
+    PAWL_INVARIANT(10, !part->client->draining);
+}
+
 static void check_granted(const struct pawli_part *part)
 {
     PAWL_INVARIANT(4, part->lease != NULL && is_hold_of(part->lease, part));
@@ -62,6 +78,8 @@ static void check_granted(const struct pawli_part *part)
 static void check_hold(const struct pawli_part *part)
 {
     PAWL_INVARIANT(1, part->stored == part && part->state != PAWLI_HOLD_NEW);
+    if (part->state == PAWLI_HOLD_DEFERRED)
+        check_deferred(part);
     if (part->state == PAWLI_HOLD_ACQUIRING)
         check_acquiring(part);
     if (part->state == PAWLI_HOLD_GRANTED)

@@ -25,7 +25,15 @@
  *    deadline. So the holder is notified of a loss before the store can grant the lock again.
  *
  * The client:
- * 10. While close waits, some hold is unfinished and none is being acquired. */
+ * 10. While close waits, some hold is unfinished and none is deferred or being acquired.
+ *
+ * Deferred holds, which wait for admission (admission.h) and are in client->active_parts too:
+ * 11. The handle has no request in the store meanwhile, and the hold's own timer fires as in 3.
+ * 12. The client has admitted an acquire of the same name, or is about to. So a free lock is never
+ *     left unrequested. If the hold may re-enter or will soon time out, a probe is in
+ *     flight or scheduled.
+ * 13. A try is never deferred. If the owner holds the lock here, the hold is about to be admitted.
+ */
 #ifndef PAWLI_ENGINE_INVARIANTS_H
 #define PAWLI_ENGINE_INVARIANTS_H
 

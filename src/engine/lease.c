@@ -83,9 +83,7 @@ static struct pawli_part *first_part(const struct pawli_lease *lease)
 
 static uint64_t table_hash(const struct pawli_part *part)
 {
-    uint64_t hash = pawli_hash(PAWLI_HASH_START, part->hold.name->text, part->hold.name->len);
-
-    return pawli_hash(hash, part->owner.text, strlen(part->owner.text));
+    return pawli_hash(part->hold.name->hash, part->owner.text, strlen(part->owner.text));
 }
 
 struct pawli_lease *pawli_lease_find(const struct pawli_part *part)

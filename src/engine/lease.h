@@ -16,6 +16,7 @@
 
 #include "backend/backend.h"
 #include "core/lease_fsm.h"
+#include "engine/admission.h"
 #include "engine/context.h"
 #include "engine/operation.h"
 #include "net/loop.h"
@@ -25,11 +26,13 @@
 
 struct pawl_owner {
     char text[PAWL_OWNER_TEXT_MAX + 1];
+    bool is_imported; /* parsed from its text */
 };
 
 /* What the backend is doing with a part's hold. */
 enum pawli_hold_state {
     PAWLI_HOLD_NEW,
+    PAWLI_HOLD_DEFERRED, /* waits for admission, and is then new again */
     PAWLI_HOLD_ACQUIRING,
     PAWLI_HOLD_GRANTED,
     PAWLI_HOLD_ENDING /* canceled, failed, released or detached */
@@ -54,10 +57,11 @@ struct pawli_part {
     int64_t max_hold_ms;  /* this and grace_ms apply if the part starts a new lease */
     int64_t grace_ms;
     enum pawli_hold_state state;
+    struct pawli_admission admission;
     struct pawli_list active_link; /* in client->active_parts */
     struct pawli_list lease_link;  /* in lease->parts */
     bool detached; /* a handle that relied on the hold was detached, so it must not be released */
-    bool waited;   /* the acquire found the lock busy */
+    bool waited;   /* the acquire found the lock busy, or was deferred */
     bool at_risk;  /* got PAWL_EVENT_AT_RISK, and no PAWL_EVENT_RECOVERED yet */
     struct {
         bool pending;        /* the handle waits for the result */

@@ -98,6 +98,15 @@ int release(struct pawl_lock *lock)
     return result;
 }
 
+void expect_store_error(int result)
+{
+    enum pawl_class kind = pawl_result_class(result);
+
+    if (kind != PAWL_CLASS_UNAVAILABLE && kind != PAWL_CLASS_INDETERMINATE &&
+        kind != PAWL_CLASS_RETRYABLE)
+        fail_msg("got %s, expected a store error", pawl_result_name(result));
+}
+
 void force_release_now(void)
 {
     EXPECT(pawl_force_release(client_b, name, 0, PAWL_FORCE_NOW), PAWL_OK);

@@ -65,6 +65,8 @@ struct pawl_lock *acquire(struct pawl_client *client, struct pawl_lock_options o
 int try_acquire(struct pawl_client *client, struct pawl_lock_options options);
 /* Releases and frees the handle. Returns the result of the release. */
 int release(struct pawl_lock *lock);
+/* Expects an error of the store or the connection, and so neither a grant nor a busy lock. */
+void expect_store_error(int result);
 /* Frees the lock in the store without notifying its holder. */
 void force_release_now(void);
 /* Inspects the test's lock, which must be held. Free the result with pawl_lock_info_free(). */

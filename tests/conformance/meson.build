@@ -2,6 +2,7 @@
 # It uses only the public API, but links the library with the checks of its invariants turned on.
 conformance_sources = files(
   'fixture.c',
+  'admission.c',
   'arguments.c',
   'async.c',
   'inspection.c',

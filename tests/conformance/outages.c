@@ -13,15 +13,6 @@ static void use_default_timeouts(void)
     EXPECT(pawl_client_ready(client_a, TIMEOUT_MS), PAWL_OK);
 }
 
-static void expect_store_error(int result)
-{
-    enum pawl_class kind = pawl_result_class(result);
-
-    if (kind != PAWL_CLASS_UNAVAILABLE && kind != PAWL_CLASS_INDETERMINATE &&
-        kind != PAWL_CLASS_RETRYABLE)
-        fail_msg("got %s, expected a store error", pawl_result_name(result));
-}
-
 /* A leaked grant or queue entry would keep its 30 s lease, so this acquire would time out. */
 static void expect_nothing_leaked(void)
 {

@@ -58,13 +58,14 @@ const char *sim_lock_name(int lock)
 struct sim_actor *sim_actor_new(struct sim_client *client, int number)
 {
     struct sim_actor *actor = calloc(1, sizeof *actor);
+    int per_client = client->w->plan.crowd_wait_ms != 0 ? SIM_ACTORS_MAX : SIM_FEW_ACTORS;
 
     if (actor == NULL)
         abort();
     actor->client = client;
     actor->number = number;
     sim_rng_init(&actor->rng, client->w->plan.seed,
-                 100 + (uint64_t)(client->number * SIM_ACTORS_MAX + number));
+                 100 + (uint64_t)(client->number * per_client + number));
     return actor;
 }
 
@@ -347,6 +348,10 @@ static void acquired(void *arg, int result, struct pawl_lock *lock)
 
 static int64_t choose_wait(struct sim_actor *actor)
 {
+    int64_t crowd_wait_ms = actor->client->w->plan.crowd_wait_ms;
+
+    if (crowd_wait_ms != 0 && sim_chance(&actor->rng, 900000))
+        return crowd_wait_ms;
     switch (sim_below(&actor->rng, 5)) {
     case 0:
         return 0;

@@ -363,6 +363,7 @@ void sim_check_detaching(struct sim_world *w, const struct sim_handle *handle)
                             ? sim_clock_when(&handle->client->boot, from_ns + remaining_ms * SIM_MS)
                             : 0;
     promise->token = handle->token;
+    memcpy(promise->hold_id, sim_hold_id(handle), sizeof promise->hold_id);
     (void)snprintf(promise->owner, sizeof promise->owner, "%s", pawl_lock_owner(handle->lock));
 }
 
@@ -370,7 +371,8 @@ void sim_check_detaching(struct sim_world *w, const struct sim_handle *handle)
 static void check_detached(struct sim_world *w, struct sim_lock_state *lock)
 {
     const struct sim_promise *promise = &lock->detached;
-    const struct sim_grant *grant = sim_grant_find(lock, promise->token, promise->owner);
+    const struct sim_grant *grant =
+        sim_grant_of(lock, promise->token, promise->owner, promise->hold_id);
 
     if (!w->plan.failover && grant != NULL && grant->void_ns == 0 &&
         grant->end_ns < promise->until_ns)

@@ -9,7 +9,7 @@
 #define TEXT_MAX 136
 #define FRAMES_MAX 128
 #define DONE_MAX 64
-#define WAITERS_MAX 64
+#define WAITERS_MAX 256
 
 /* One period of ownership under one token. */
 struct sim_grant {
@@ -70,7 +70,9 @@ struct sim_resource {
 struct sim_promise {
     uint64_t token;
     int64_t until_ns;
-    char owner[PAWL_OWNER_TEXT_MAX + 1]; /* a token can repeat after data loss and a clock step */
+    /* A token can repeat after data loss and a clock step, even for the same owner. */
+    char owner[PAWL_OWNER_TEXT_MAX + 1];
+    char hold_id[33];
 };
 
 struct sim_lock_state {

@@ -93,6 +93,16 @@ static uint64_t kinds(struct sim_rng *rng)
     return allowed;
 }
 
+/* Each client has more callers for one lock than it puts into the store's queue. */
+static void add_crowd(struct sim_plan *plan, struct sim_rng *rng)
+{
+    plan->n_clients = (int)sim_between(rng, 1, 3);
+    plan->n_actors = (int)sim_between(rng, PAWL_FIFO_WAITERS + 4, SIM_ACTORS_MAX);
+    plan->n_locks = 1;
+    plan->shared_ppm /= 8;
+    plan->crowd_wait_ms = plan->lease_ms * sim_between(rng, 1, 4);
+}
+
 void sim_plan_make(struct sim_plan *plan, uint64_t seed)
 {
     static const int64_t leases[] = { 100, 150, 200, 300, 500, 1000, 2000, 3000 };
@@ -104,7 +114,7 @@ void sim_plan_make(struct sim_plan *plan, uint64_t seed)
     sim_rng_init(&rng, seed, 0);
     plan->seed = seed;
     plan->n_clients = (int)sim_between(&rng, 1, SIM_CLIENTS_MAX);
-    plan->n_actors = (int)sim_between(&rng, 1, SIM_ACTORS_MAX);
+    plan->n_actors = (int)sim_between(&rng, 1, SIM_FEW_ACTORS);
     plan->n_locks = (int)sim_between(&rng, 1, SIM_LOCKS_MAX);
     plan->lease_ms = leases[sim_below(&rng, 8)];
     plan->run_ns = plan->lease_ms * SIM_MS * sim_between(&rng, 5, 30);
@@ -120,6 +130,8 @@ void sim_plan_make(struct sim_plan *plan, uint64_t seed)
     plan->no_renew_ppm = sim_chance(&rng, 300000) ? 900000 : 150000;
     plan->long_lease_ppm = sim_chance(&rng, 500000) ? 300000 : 0;
     plan->mutate_ppm = sim_chance(&rng, 500000) ? 800000 : 200000;
+    if (seed % 47 == 0)
+        add_crowd(plan, &rng);
     allowed = kinds(&rng);
     if (sim_chance(&rng, 900000))
         plan->n_faults = (int)sim_between(&rng, 1, SIM_FAULTS_MAX);

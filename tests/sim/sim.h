@@ -17,7 +17,8 @@
 #include "util/list.h"
 
 #define SIM_CLIENTS_MAX 6
-#define SIM_ACTORS_MAX 3
+#define SIM_FEW_ACTORS 3 /* the most per client, unless the plan has a crowd */
+#define SIM_ACTORS_MAX (3 * PAWL_FIFO_WAITERS)
 #define SIM_LOCKS_MAX 3
 #define SIM_FAULTS_MAX 24
 #define SIM_LONG_LEASE 8                  /* the longest lease, as a multiple of the plan's lease */
@@ -102,6 +103,7 @@ struct sim_plan {
     int64_t semaphore_ppm;  /* an acquire requests a permit */
     int64_t min_hold_ppm;   /* an acquire has a minimum hold time */
     bool lockstep;          /* actors act at the same instants, so that requests form batches */
+    int64_t crowd_wait_ms;  /* if not 0, a lock is overloaded, and most callers wait this long */
     int n_faults;
     struct sim_fault fault[SIM_FAULTS_MAX];
     uint32_t mask; /* faults disabled by the shrinker */

@@ -32,6 +32,7 @@ def test_failover_without_recovery_period_grants_twice():
         pytest.param([88909], id="a_cancel_does_not_hand_off_to_itself"),
         pytest.param([93403], id="killed_during_a_callback"),
         pytest.param([66929], id="renewal_in_flight_at_the_maximum_hold"),
+        pytest.param([17833], id="owner_of_a_detached_hold_gets_the_same_token_again"),
     ],
 )
 def test_seed_that_once_failed(args):

@@ -16,6 +16,7 @@ unit_tests = [
   'lease_fsm_random',
   'lease_fsm_risk',
   'options',
+  'overload',
   'list',
   'loop',
   'owner_text',

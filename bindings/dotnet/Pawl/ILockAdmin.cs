@@ -69,7 +69,7 @@ public sealed class LockInfo
     /// <summary>The number of all holders.</summary>
     public int HolderCount { get; init; }
 
-    /// <summary>The number of callers in the wait queue.</summary>
+    /// <summary>The number of callers in the store's wait queue. More can be waiting inside their providers.</summary>
     public int WaiterCount { get; init; }
 
     /// <summary>The first 100 of those callers, in queue order.</summary>

@@ -117,7 +117,8 @@ class LockInfo:
         limit: The number of holders allowed at once. None for no limit.
         foreign: Whether another library, such as Redisson, holds the lock.
         holders, waiters: Up to 100 of each. Waiters are in queue order.
-        holder_count, waiter_count: The totals.
+        holder_count, waiter_count: The totals in the store. More callers can be waiting inside
+            their clients.
     """
 
     name: str

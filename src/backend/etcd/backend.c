@@ -697,6 +697,7 @@ static int etcd_open(struct pawli_url *url, const struct pawli_store_env *env,
         return PAWL_ENOMEM;
     pawli_ordered_init(&etcd->ordered, &pawli_etcd_backend, &transport, env);
     etcd->ordered.base.has_costly_renewals = true;
+    etcd->ordered.base.reorders_acquires = true;
     pawli_list_init(&etcd->shared_leases);
     pawli_list_init(&etcd->without_lease);
     pawli_list_init(&etcd->renewals);

@@ -11,7 +11,9 @@
 #include "backend/backend.h"
 #include "backend/ordered/recipe.h"
 #include "backend/ordered/record.h"
+#include "backend/ordered/view.h"
 #include "core/lock_name.h"
+#include "platform/libc.h"
 #include "util/buf.h"
 #include "util/glob.h"
 #include "util/list.h"
@@ -153,6 +155,72 @@ static void revoke_next_holder(struct query *q, size_t n_holders)
     finish(q, q->matched ? 0 : PAWL_ENOTHELD, NULL);
 }
 
+/* Where owners can re-enter from another client, an entry's key begins like its owner. */
+static int describe_holders(struct pawli_query *query, const struct pawli_entry *entries,
+                            size_t n_entries)
+{
+    struct pawl_lock_info *info = pawli_lock_info_new("", 0);
+
+    if (info == NULL)
+        return PAWL_ENOMEM;
+    for (size_t i = 0; i < n_entries; i++) {
+        const char *key = entries[i].key;
+
+        if (pawli_lock_info_add(info, PAWLI_HOLDER, key, strnlen(key, PAWLI_OWNER_PREFIX_LEN),
+                                "") == NULL) {
+            pawl_lock_info_free(info);
+            return PAWL_ENOMEM;
+        }
+    }
+    query->info = info;
+    return 0;
+}
+
+/* Listing a long queue is expensive. But while this client has a waiter in it, every holder is
+ * among the entries that were ahead of that waiter. Returns false if the view does not have them.
+ */
+static bool finish_from_view(struct query *q)
+{
+    const struct pawli_entry *entries;
+    size_t n_ahead = pawli_view_entries_ahead(q->store, q->query->name, &entries);
+
+    if (n_ahead > 0)
+        finish(q, describe_holders(q->query, entries, n_ahead), NULL);
+    return n_ahead > 0;
+}
+
+static void on_holders_reply(struct pawli_ordered_request *request, int result, const char *detail)
+{
+    struct query *q = PAWLI_CONTAINER(request, struct query, request);
+
+    request->id = NULL;
+    if (result < 0)
+        finish(q, result, detail);
+    else if (request->lists && request->n_entries == 0)
+        finish(q, PAWL_ENOTLOCKED, NULL);
+    else if (request->lists)
+        finish(q,
+               describe_holders(q->query, request->entries,
+                                pawli_count_holders(request->entries, request->n_entries)),
+               NULL);
+    else if (!finish_from_view(q))
+        submit(q, PAWLI_ORDERED_LIST);
+}
+
+static void query_holders(struct query *q)
+{
+    q->request = (struct pawli_ordered_request){ .name = q->query->name, .done = on_holders_reply };
+    if (q->store->transport->reports_grants) {
+        /* Such a store lists only the front of a queue. That is cheap, but the view is incomplete.
+         */
+        submit(q, PAWLI_ORDERED_LIST);
+    } else if (q->query->needs_reply || !finish_from_view(q)) {
+        /* Reading an entry that does not exist is the cheapest way to get a reply. */
+        q->request.id = "00000000000000000000000000000000";
+        submit(q, PAWLI_ORDERED_READ);
+    }
+}
+
 static void on_reply(struct pawli_ordered_request *request, int result, const char *detail)
 {
     struct query *q = PAWLI_CONTAINER(request, struct query, request);
@@ -179,6 +247,10 @@ int pawli_ordered_query(struct pawli_store *store, struct pawli_query *query)
         return PAWL_ENOMEM;
     q->store = PAWLI_CONTAINER(store, struct pawli_ordered_store, base);
     q->query = query;
+    if (query->kind == PAWLI_QUERY_HOLDERS) {
+        query_holders(q);
+        return 0;
+    }
     q->request = (struct pawli_ordered_request){ .op = PAWLI_ORDERED_LIST,
                                                  .name = query->name,
                                                  .lists = true,

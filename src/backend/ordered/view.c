@@ -288,9 +288,14 @@ static void watch_blockers(struct pawli_view *view, size_t own)
         watch_entry(view, &entries[own], true);
     } else if (view->follows_changes && view->store->transport->watches_queue) {
         start_watch(view, &whole_queue, false);
+    } else if (view->follows_changes) {
+        for (size_t i = 0; i < own; i++)
+            watch_entry(view, &entries[i], false);
     } else {
-        /* Of any `capacity` entries ahead, one must leave. The nearest ones leave last. */
-        for (size_t i = view->follows_changes ? 0 : own - capacity; i < own; i++)
+        /* Of any `capacity` entries ahead, one must leave. The nearest ones leave last. But the
+         * event leads to a list, so skip the very nearest: that list then overlaps with its work.
+         */
+        for (size_t i = own - 1 - capacity; i < own - 1; i++)
             watch_entry(view, &entries[i], false);
     }
 }
@@ -387,13 +392,11 @@ struct pawli_view *pawli_view_find_or_add(struct pawli_ordered_store *store,
                                           const struct pawli_hold *hold)
 {
     struct pawli_view *view = find_view(store, hold->name->text, hold->name->len);
-    uint64_t hash;
 
     if (view != NULL)
         return view;
-    hash = pawli_hash(PAWLI_HASH_START, hold->name->text, hold->name->len);
     view = calloc(1, sizeof *view);
-    if (view == NULL || pawli_map_add(&store->views, &view->node, hash) < 0) {
+    if (view == NULL || pawli_map_add(&store->views, &view->node, hold->name->hash) < 0) {
         free(view);
         return NULL;
     }
@@ -405,6 +408,20 @@ struct pawli_view *pawli_view_find_or_add(struct pawli_ordered_store *store,
     pawli_list_init(&view->waiters);
     pawli_list_init(&view->watches);
     return view;
+}
+
+size_t pawli_view_entries_ahead(const struct pawli_ordered_store *store,
+                                const struct pawli_name *name,
+                                const struct pawli_entry **ret_entries)
+{
+    const struct pawli_view *view = find_view(store, name->text, name->len);
+    size_t own;
+
+    if (view == NULL || pawli_list_empty(&view->waiters))
+        return 0;
+    own = pawli_find_entry(view->entries, view->n_entries, waiter_at(view->waiters.next)->entry);
+    *ret_entries = view->entries;
+    return own < view->n_entries ? own : 0;
 }
 
 void pawli_view_free_if_unused(struct pawli_view *view)

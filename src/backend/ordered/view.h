@@ -90,4 +90,10 @@ void pawli_view_mark_stale(struct pawli_view *view);
 size_t pawli_find_entry(const struct pawli_entry *entries, size_t n_entries,
                         const struct pawli_entry *entry);
 
+/* Returns how many entries are known to be ahead of this client's first waiter for the lock, or 0.
+ * They are valid until the loop runs again. */
+size_t pawli_view_entries_ahead(const struct pawli_ordered_store *store,
+                                const struct pawli_name *name,
+                                const struct pawli_entry **ret_entries);
+
 #endif

@@ -264,6 +264,7 @@ static int redis_query(struct pawli_store *base, struct pawli_query *query)
 {
     static const enum pawli_op ops[] = {
         [PAWLI_QUERY_INSPECT] = PAWLI_OP_INSPECT,
+        [PAWLI_QUERY_HOLDERS] = PAWLI_OP_INSPECT,
         [PAWLI_QUERY_REVOKE] = PAWLI_OP_FORCE,
     };
     struct pawli_key *key = pawli_key_from_name(query->name);
@@ -277,6 +278,7 @@ static int redis_query(struct pawli_store *base, struct pawli_query *query)
     request->query = query;
     request->key = key;
     request->req = (struct pawli_request){ .op = ops[query->kind],
+                                           .holders_only = query->kind == PAWLI_QUERY_HOLDERS,
                                            .key = key,
                                            .force = { query->token, query->flags },
                                            .done = on_query_reply };

@@ -107,7 +107,7 @@ static void report_query(struct pawli_timer *timer)
     if (pawli_quorum_blocked_by(quorum, n_unknown))
         result = tally->error;
     else if (pawli_tally_most_common(tally, 0).votes + n_unknown >= quorum->majority)
-        result = query->kind == PAWLI_QUERY_INSPECT ? take_info(round) : 0;
+        result = query->kind == PAWLI_QUERY_REVOKE ? 0 : take_info(round);
     else if (pawli_tally_count(tally, PAWL_ENOTHELD) + n_unknown >= quorum->majority)
         result = PAWL_ENOTHELD;
     round->query = NULL;
@@ -153,11 +153,13 @@ static void send_request(struct query_round *round, struct node_request *request
                          const struct pawli_key *key)
 {
     const struct pawli_query *query = round->query;
-    enum pawli_op op = query->kind == PAWLI_QUERY_INSPECT ? PAWLI_OP_INSPECT : PAWLI_OP_FORCE;
+    enum pawli_op op = query->kind == PAWLI_QUERY_REVOKE ? PAWLI_OP_FORCE : PAWLI_OP_INSPECT;
 
-    request->req = (struct pawli_request){
-        .op = op, .key = key, .force = { query->token, query->flags }, .done = on_reply
-    };
+    request->req = (struct pawli_request){ .op = op,
+                                           .holders_only = query->kind == PAWLI_QUERY_HOLDERS,
+                                           .key = key,
+                                           .force = { query->token, query->flags },
+                                           .done = on_reply };
     request->voter = &round->quorum->voters[node];
     request->round = round;
     round->n_pending++;

@@ -163,7 +163,7 @@ static bool is_healthy(const struct pawli_voter *voter)
 /* Returns the first healthy node in an order that depends on the name, or NULL. */
 static struct pawli_voter *choose_gate_node(const struct hold *hold)
 {
-    uint64_t first = pawli_hash(PAWLI_HASH_START, hold->base.name->text, hold->base.name->len);
+    uint64_t first = hold->base.name->hash;
 
     for (size_t i = 0; i < hold->quorum->n_voters; i++) {
         struct pawli_voter *voter = &hold->quorum->voters[(first + i) % hold->quorum->n_voters];

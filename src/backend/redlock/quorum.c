@@ -118,5 +118,6 @@ struct pawli_name *pawli_gate_name(const struct pawli_name *lock_name)
                                  .prefix_len = lock_name->prefix_len,
                                  .len = lock_name->len + strlen(suffix) };
     memcpy(mempcpy(name->text, lock_name->text, lock_name->len), suffix, sizeof suffix);
+    name->hash = pawli_hash(PAWLI_HASH_START, name->text, name->len);
     return name;
 }

@@ -89,6 +89,35 @@ static void address_with_a_port_or_a_path_is_refused(void **state)
         assert_int_equal(pawl_client_open(urls[i], NULL, &client), PAWL_EURL);
 }
 
+static void expect_closed(void *arg, int result, struct pawl_lock *lock)
+{
+    (void)arg, (void)lock;
+    assert_int_equal(result, PAWL_ECLOSED);
+}
+
+/* The limit is the same on every store. */
+static void number_of_waiters_in_a_client_is_limited_for_each_lock(void **state)
+{
+    const struct pawl_lock_options forever = { PAWL_SIZE, .wait_ms = PAWL_FOREVER };
+    struct pawl_client *client = open_client("memory://crowd");
+    struct pawl_lock *held = NULL, *other = NULL;
+
+    (void)state;
+    assert_int_equal(pawl_lock_acquire(client, "sku", NULL, &held), PAWL_OK);
+    for (int i = 0; i < PAWL_WAITERS_MAX; i++)
+        assert_int_equal(
+            pawl_lock_acquire_async(client, "sku", &forever, expect_closed, NULL, NULL), PAWL_OK);
+    assert_int_equal(pawl_lock_acquire(client, "sku",
+                                       &(struct pawl_lock_options){ PAWL_SIZE, .wait_ms = 60000 },
+                                       &other),
+                     PAWL_EQUEUEFULL);
+    assert_non_null(strstr(pawl_error_detail(), "100000 waiters for \"sku\""));
+    assert_int_equal(pawl_lock_acquire(client, "other", NULL, &other), PAWL_OK);
+    pawl_client_close(client);
+    pawl_lock_free(other);
+    pawl_lock_free(held);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -96,6 +125,7 @@ int main(void)
         cmocka_unit_test(tokens_start_from_the_wall_clock),
         cmocka_unit_test(forked_child_starts_without_locks),
         cmocka_unit_test(address_with_a_port_or_a_path_is_refused),
+        cmocka_unit_test(number_of_waiters_in_a_client_is_limited_for_each_lock),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

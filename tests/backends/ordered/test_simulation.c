@@ -1,6 +1,7 @@
 /* Simulates the ordered recipe, with the test in the role of the engine.
  *
  * PAWL_SIM_SEEDS=N runs N seeds of each random test, from PAWL_SIM_FIRST_SEED. */
+#include <limits.h>
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -10,6 +11,9 @@
 #include <cmocka.h>
 
 #include "backend/ordered/record.h"
+#include "core/result.h"
+#include "engine/admission.h"
+#include "engine/context.h"
 #include "world.h"
 
 #define LEASE_MS 6000
@@ -37,12 +41,14 @@ struct job {
     int release_result;
     struct pawli_timer work_timer, renewal_timer;
     struct pawli_renewal renewal;
-    struct pawli_hold hold; /* last: the recipe's part follows */
+    struct pawli_admission admission; /* used only by job_arrive() */
+    struct pawli_hold hold;           /* last: the recipe's part follows */
 };
 
 static struct pawli_list jobs;
+static struct pawl_client engines[CLIENTS_MAX]; /* only what admission control needs */
 static struct {
-    int n_unfinished, n_grants, n_losses, n_overloaded, n_renewals;
+    int n_unfinished, n_grants, n_losses, n_overloaded, n_renewals, n_errors;
     int last_result;
     int64_t relies_on_poll_until_ns[CLIENTS_MAX];
     uint64_t last_token, last_exclusive_token;
@@ -52,6 +58,16 @@ static struct {
 static struct job *job_of(struct pawli_hold *hold)
 {
     return PAWLI_CONTAINER(hold, struct job, hold);
+}
+
+static struct pawl_client *engine_of(const struct job *job)
+{
+    return &engines[job->client - world.clients];
+}
+
+static bool is_deferred(const struct job *job)
+{
+    return job->admission.state == PAWLI_ADMISSION_DEFERRED;
 }
 
 static int64_t between(int64_t low, int64_t high)
@@ -118,6 +134,11 @@ static int64_t *relies_on_poll_until_ns(const struct job *job)
 static void check_step(void)
 {
     FOR_EACH (struct job, job, &jobs, link) {
+        if (is_deferred(job)) {
+            CHECK(pawli_admission_makes_progress(&job->admission), "a local queue makes progress");
+            CHECK(world.now_ns <= job->hold.deadline_ns, "a deferred waiter times out on time");
+            continue;
+        }
         if (believes_it_holds(job))
             CHECK(is_at_front(job), "a holder is notified before the store drops its lock");
         if (job->state != ACQUIRING || !is_undisturbed(job) || !is_at_front(job))
@@ -178,7 +199,9 @@ static void end_work(struct pawli_timer *timer)
 {
     struct job *job = PAWLI_CONTAINER(timer, struct job, work_timer);
 
-    if (job->state == ACQUIRING)
+    if (is_deferred(job))
+        job->admission.resume(&job->admission, PAWL_ECANCELED, NULL);
+    else if (job->state == ACQUIRING)
         pawli_ordered_cancel(&job->client->store.base, &job->hold, PAWL_ECANCELED);
     else
         release(job, believes_it_holds(job) ? 0 : PAWL_ELOST_EXPIRED);
@@ -219,6 +242,10 @@ static void on_acquired(struct pawli_hold *hold, int result, const struct pawli_
     int64_t cut_ns = job->client->cut_ns;
 
     CHECK(job->state == ACQUIRING, "an acquire has one result");
+    if (pawli_is_error(result) && pawli_admission_timed_out_busy(&job->admission))
+        result = PAWL_EBUSY;
+    pawli_admission_leave(&job->admission, result, detail);
+    run.n_errors += pawli_is_error(result);
     job->state = result == 0 ? HOLDING : ENDED;
     job->result = run.last_result = result;
     job->has_detail = detail != NULL;
@@ -240,6 +267,7 @@ static void on_acquired(struct pawli_hold *hold, int result, const struct pawli_
 
 static void on_waiting(struct pawli_hold *hold)
 {
+    pawli_admission_set_blocked(&job_of(hold)->admission);
     if (job_of(hold)->queued_ns == 0 && !hold->try_once)
         job_of(hold)->queued_ns = world.now_ns;
 }
@@ -340,9 +368,43 @@ static struct job *job_start(struct job *job)
     return job;
 }
 
+static void on_resumed(struct pawli_admission *waiter, int result, const char *detail)
+{
+    struct job *job = PAWLI_CONTAINER(waiter, struct job, admission);
+
+    if (result != 0) {
+        on_acquired(&job->hold, result, NULL, detail);
+        on_finished(&job->hold);
+        return;
+    }
+    assert_int_equal(pawli_admission_enter_store(engine_of(job), waiter), 0);
+    assert_int_equal(pawli_ordered_acquire(&job->client->store.base, &job->hold), 0);
+}
+
+/* Like job_start(), but through admission control. */
+static struct job *job_arrive(struct job *job)
+{
+    job->admission =
+        (struct pawli_admission){ .hold = &job->hold, .may_reenter = true, .resume = on_resumed };
+    pawli_list_append(&jobs, &job->link);
+    run.n_unfinished++;
+    if (pawli_admission_is_full(engine_of(job), &job->hold))
+        assert_int_equal(pawli_admission_defer(engine_of(job), &job->admission), 0);
+    else
+        on_resumed(&job->admission, 0, NULL);
+    return job;
+}
+
 static void start(uint64_t seed, struct settings settings)
 {
+    static const struct pawli_backend backend = { .outage = pawli_ordered_outage,
+                                                  .query = pawli_ordered_query };
+
     world_start(seed, settings);
+    for (int i = 0; i < settings.n_clients; i++)
+        engines[i] = (struct pawl_client){ .loop = world.loop,
+                                           .backend = &backend,
+                                           .store = &world.clients[i].store.base };
     world.check = check_step;
     pawli_list_init(&jobs);
     memset(&run, 0, sizeof run);
@@ -365,6 +427,10 @@ static void stop(void)
     }
     world_run(4 * LEASE_MS * MS);
     CHECK(world.queue_len == 0, "the lock is free in the end");
+    for (int i = 0; i < world.settings.n_clients; i++) {
+        CHECK(engines[i].local_queues.n == 0, "no local queue is left behind");
+        pawli_map_destroy(&engines[i].local_queues);
+    }
     world_stop();
 }
 
@@ -394,6 +460,29 @@ static void start_random_job(int limit, bool has_readers)
     if (one_in(8))
         world_after(between(1, 1000) * MS, &job->work_timer, end_work); /* cancels */
     job_start(job);
+}
+
+/* A caller in a crowd, all of which give up at the same age. */
+static struct job *impatient_job(int limit, int64_t work_ns, int64_t wait_ns, bool is_canceled)
+{
+    struct job *job = job_new((int)sim_below(&world.rng, world.settings.n_clients), limit, work_ns);
+
+    if (is_canceled)
+        world_after(wait_ns, &job->work_timer, end_work);
+    else
+        job->hold.deadline_ns = world.now_ns + wait_ns;
+    return job;
+}
+
+static void add_to_crowd(int limit, bool has_readers)
+{
+    for (int i = 0; i < 2 * world.settings.n_clients; i++) {
+        struct job *job = impatient_job(limit, between(1, 100) * MS, 2000 * MS, one_in(4));
+
+        if (has_readers && one_in(2))
+            job->hold.mode = PAWL_MODE_SHARED;
+        job_arrive(job);
+    }
 }
 
 static void on_revoked(struct pawli_query *query, int result, const char *detail)
@@ -456,6 +545,8 @@ static void run_seeds(bool has_sessions, int64_t loss_ppm)
         int limit = seed % 3 == 0 ? (int)between(1, 4) : 0;
         for (int i = 0; i < 80; i++) {
             start_random_job(limit, seed % 3 == 1);
+            if (seed % 23 == 0)
+                add_to_crowd(limit, seed % 3 == 1);
             if (one_in(8))
                 inject_fault(loss_ppm > 0);
             if (!one_in(2))
@@ -941,8 +1032,9 @@ static void overload_loses_no_lock_and_ends_with_the_burst(void **state)
         for (int64_t next_ns = holder->hold.started_ns + (i + 1) * MS; world.now_ns < next_ns;)
             world_run(1);
     }
+    world_run(1000 * MS); /* until then, a new acquire has the same chance as those of the burst */
     struct job *after = start_on_a_free_name(&names[COUNT]);
-    world_run(2000 * MS);
+    world_run(1000 * MS);
     CHECK(after->token != 0, "grants resume within 2 s");
     CHECK(run.n_grants > COUNT / 5, "the server's capacity goes into grants");
     stop();
@@ -951,6 +1043,98 @@ static void overload_loses_no_lock_and_ends_with_the_burst(void **state)
     CHECK(world.n_requests < 2 * (COUNT - run.n_overloaded) + 100, "expired acquires are not sent");
     for (int i = 0; i <= COUNT; i++)
         pawli_name_unref(names[i]);
+}
+
+struct sale {
+    int n_clients, limit, load;
+    bool is_canceled;
+};
+
+#define SALE_WORK_NS (10 * MS)
+#define SALE_WAIT_NS (2500 * MS)
+
+static void do_nothing(struct pawli_timer *timer)
+{
+    (void)timer;
+}
+
+/* world_run() would go on until the next timer. */
+static void run_until(int64_t end_ns)
+{
+    static struct pawli_timer timer;
+
+    world_after(end_ns - world.now_ns, &timer, do_nothing);
+    while (pawli_timer_is_set(&timer))
+        world_run(1);
+}
+
+/* Returns the number of grants meanwhile. */
+static int run_sale(const struct sale *sale, int64_t interval_ns, int64_t duration_ns)
+{
+    int n_grants = run.n_grants;
+
+    for (int64_t end_ns = world.now_ns + duration_ns; world.now_ns < end_ns;) {
+        job_arrive(impatient_job(sale->limit, SALE_WORK_NS, SALE_WAIT_NS, sale->is_canceled));
+        run_until(world.now_ns + between(1, 2 * interval_ns));
+    }
+    return run.n_grants - n_grants;
+}
+
+/* The time per grant, with four callers per client who never give up. */
+static int64_t time_per_grant_ns(struct settings settings, int limit)
+{
+    start(0, settings);
+    world.check = NULL;
+    for (int i = 0; i < 4 * settings.n_clients; i++) {
+        struct job *job = job_new(i % settings.n_clients, limit, SALE_WORK_NS);
+
+        job->after_release = queue_again;
+        job_start(job);
+    }
+    world_run(SALE_WAIT_NS);
+    int n_grants = run.n_grants;
+    run.n_grants = INT_MAX / 2; /* ends queue_again() */
+    stop();
+    return SALE_WAIT_NS / n_grants;
+}
+
+static void check_sale(const struct sale *sale, bool has_sessions)
+{
+    struct settings settings = { has_sessions, .n_clients = sale->n_clients,
+                                 .delay_max_ns = 8 * MS };
+    int64_t grant_ns = time_per_grant_ns(settings, sale->limit);
+
+    start(0, settings);
+    world.check = NULL; /* too slow for so many jobs */
+    (void)run_sale(sale, grant_ns / sale->load, 3 * SALE_WAIT_NS);
+    struct job *patient = job_arrive(job_new(0, sale->limit, SALE_WORK_NS));
+    int n_grants = run_sale(sale, grant_ns / sale->load, 3 * SALE_WAIT_NS);
+    double share = (double)(n_grants * grant_ns) / (3 * SALE_WAIT_NS);
+
+    print_message("%d clients, limit %d, load %d: %.2f of the capacity\n", sale->n_clients,
+                  sale->limit, sale->load, share);
+    CHECK(share >= 0.85, "an overloaded lock serves at its capacity");
+    CHECK(patient->token != 0, "a patient waiter is served while impatient ones keep arriving");
+    world_run(SALE_WAIT_NS + 100 * MS);
+    CHECK(run.n_unfinished == 0, "the crowd is gone after one wait timeout");
+    CHECK(run.n_errors == 0 && run.n_losses == 0, "callers that are not served get no error");
+    stop();
+}
+
+static void overloaded_lock_keeps_serving(void **state)
+{
+    static const struct sale sales[] = {
+        { .n_clients = 1, .load = 10 },
+        { .n_clients = 4, .load = 2 },
+        { .n_clients = 4, .load = 10, .is_canceled = true },
+        { .n_clients = 4, .load = 10, .limit = 2 },
+        { .n_clients = 20, .load = 2, .is_canceled = true },
+        { .n_clients = 20, .load = 10 },
+    };
+
+    (void)state;
+    for (size_t i = 0; i < sizeof sales / sizeof *sales; i++)
+        check_sale(&sales[i], i % 2 == 1);
 }
 
 int main(void)
@@ -981,6 +1165,7 @@ int main(void)
         cmocka_unit_test(shared_lease_from_before_a_freeze_is_not_reused),
         cmocka_unit_test(cost_of_a_grant_does_not_grow_with_the_queue),
         cmocka_unit_test(overload_loses_no_lock_and_ends_with_the_burst),
+        cmocka_unit_test(overloaded_lock_keeps_serving),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -105,10 +105,10 @@ def test_tls_verifies_the_name_and_carries_long_replies(server, actor):
     primary.restart()
     assert "does not match" in try_lock(url, code=UNREACHABLE).err
 
-    client = actor(url.replace("127.0.0.1", "localhost"))
+    client = actor(url.replace("127.0.0.1", "localhost"), "permits=300")
     client.hold("a")
     client.send("line", "waiter", 300, "k", 30000, 60000, -1)
-    client.await_waiters(300)
+    client.await_waiters(1)
 
 
 # ---- The schema and privileges

@@ -161,8 +161,10 @@ def test_polling_waiter_that_joins_late_is_served_in_its_turn(redis, actor, monk
 
     monkeypatch.setattr(envoy.Connection, "reply", refuse_first_waiter)
     with Envoy(redis) as proxy:
-        holder, waiters = actor(proxy.url, "permits=1"), actor(proxy.url, "permits=1")
-        holder.hold("k")
+        # With over 100 holders, all waiters that have an owner enter the store's queue.
+        holder, waiters = actor(proxy.url, "permits=101"), actor(proxy.url, "permits=101")
+        for name in ("k", *range(100)):
+            holder.hold(str(name))
         waiters.acq("first", owner=owner)
         await_true(lambda: len(requests) > 1, "the request that would queue")
         for i in range(100):

@@ -153,8 +153,9 @@ def predecessor_that_leaves_during_a_read_does_not_hide_the_holder(zk):
         path, is_watch = request[16:-1].decode(), request[-1]
         if path == queue[0] and is_watch:
             watches_holder.set()
-        elif path == queue[-1]:
-            zk.kazoo.delete(queue.pop())
+        elif path in queue[1:]:
+            queue.remove(path)
+            zk.kazoo.delete(path)
 
     proxy.on_request = on_request
     waiter = zk.contend(url=url)

@@ -200,7 +200,7 @@ public sealed class ProviderTests : IDisposable
         using var held = locks.Acquire(Unrelated("k"));
         var before = Process.GetCurrentProcess().Threads.Count;
         var waits = Enumerable.Range(0, 200).Select(_ => locks.AcquireAsync("k")).ToList();
-        await locks.Queued("k", waits.Count);
+        await locks.Queued("k", 16); // the others wait in the client
         Assert.InRange(Process.GetCurrentProcess().Threads.Count, 1, before + 50);
     }
 

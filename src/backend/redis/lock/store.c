@@ -25,9 +25,7 @@
 
 uint64_t pawli_redis_owner_hash(const struct pawli_hold *hold)
 {
-    uint64_t hash = pawli_hash(PAWLI_HASH_START, hold->name->text, hold->name->len);
-
-    return pawli_hash(hash, hold->owner, strlen(hold->owner));
+    return pawli_hash(hold->name->hash, hold->owner, strlen(hold->owner));
 }
 
 bool pawli_redis_same_owner(const struct pawli_hold *a, const struct pawli_hold *b)

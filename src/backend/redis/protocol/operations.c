@@ -147,11 +147,12 @@ static void put_inspect(struct call *call, const struct pawli_request *req)
 {
     const struct pawli_key *key = req->key;
     size_t longest = req->own_prefix_only ? key->prefix_len : pawli_key_longest_prefix(key);
+    size_t n_queues = req->holders_only ? 0 : 1 + longest - key->prefix_len;
     char queue[PAWLI_QUEUE_NAME_SIZE];
 
-    begin_script(call, 2 + longest - key->prefix_len, 0);
+    begin_script(call, 1 + n_queues, 0);
     pawli_command_arg(&call->cmd, key->name, key->name_len);
-    for (size_t len = key->prefix_len; len <= longest; len++)
+    for (size_t len = key->prefix_len; len < key->prefix_len + n_queues; len++)
         pawli_command_arg(&call->cmd, queue, pawli_key_queue_name(key, len, queue));
 }
 

@@ -156,6 +156,7 @@ struct pawli_request {
     enum pawli_op op;
     bool skip_recovery;          /* the lock has no queue and is never reclaimed */
     bool own_prefix_only;        /* INSPECT: do not look for the queues of longer prefixes */
+    bool holders_only;           /* INSPECT: for PAWLI_QUERY_HOLDERS */
     const struct pawli_key *key; /* selects the node; NULL for COMMAND */
     const char *subscriber;      /* this client's name in wait queues, or NULL */
     int64_t deadline_ns;         /* the server grants nothing after this local time; 0: none */

@@ -29,7 +29,7 @@ class Dead(harness.Case):
         holder, dead, live = self.actor(), self.actor(), self.actor()
         holder.hold("h", lease=2000)
         dead.send("line", "g", 100, "k", 30000, 60000, -1)
-        self.await_queued(100)
+        self.await_queued(harness.FIFO_WAITERS)
         dead.kill()
         holder.kill()
         left = self.db.command("PTTL", "k") / 1000
@@ -44,14 +44,13 @@ class Dead(harness.Case):
         self.db.command("CONFIG", "SET", "slowlog-log-slower-than", 1000)
         holder = self.actor()
         holder.hold("h")
-        dead = [self.actor() for _ in range(5)]
-        for i, actor in enumerate(dead):
-            actor.send("line", f"g{i}.", n // 5, "k", 30000, 60000, -1)
+        dead = self.actor()
+        self.acq_queued(dead, "g", wait=60000)
+        redis_format.repeat_first_waiter(self.redis, self.queue_key(), n - 1)
         self.await_queued(n)
         live = self.actor()
         self.acq_queued(live, "w")
-        for actor in dead:
-            actor.kill()
+        dead.kill()
         self.db.command("SLOWLOG", "RESET")
         before = self.cpu_wait()
         holder.send("rel", "h")

@@ -12,11 +12,9 @@ class Order(harness.Case):
         holder, waiters = self.actor(), self.actor()
         holder.hold("h")
         waiters.send("line", "w", 100, "k", 30000, 60000, 0)
-        self.await_queued(100)
+        self.await_queued(harness.FIFO_WAITERS)
         redis_format.drop_waiter(self.redis, self.queue_key(), 0)
-        self.await_queued(100)
-        # After this long, the client must confirm a handoff with a heartbeat, which covers only its
-        # first waiters.
+        self.await_queued(harness.FIFO_WAITERS)
         time.sleep(PROVISIONAL_S)
         holder.send("rel", "h")
         out = holder.wait("out", "h")
@@ -57,16 +55,17 @@ class Names(harness.Case):
 
 class Cost(harness.Case):
     def test_a_handoff_is_one_command_and_one_message(self):
-        n = 200
-        actors = [self.actor() for _ in range(3)]
+        n_clients = 12
+        n = n_clients * harness.FIFO_WAITERS
+        actors = [self.actor() for _ in range(1 + n_clients)]
         actors[0].hold("h")
         for i, actor in enumerate(actors[1:]):
-            actor.send("line", f"a{i}.", n // 2, "k", 30000, 60000, 0)
+            actor.send("line", f"a{i}.", harness.FIFO_WAITERS, "k", 30000, 60000, 0)
         self.await_queued(n)
         before = self.stats()
         actors[0].send("rel", "h")
         for i, actor in enumerate(actors[1:]):
-            for j in range(n // 2):
+            for j in range(harness.FIFO_WAITERS):
                 actor.wait("rel", f"a{i}.{j}")
         after = self.stats()
         calls = {name: after.get(name, 0) - before.get(name, 0) for name in after}
@@ -94,7 +93,7 @@ class Cost(harness.Case):
             self.assertEqual(self.stats()["evalsha"] - before, scripts)
 
     def test_a_message_for_each_release_to_another_process(self):
-        n = 40
+        n = 2 * harness.FIFO_WAITERS
         holder = self.actor()
         holder.hold("h")
         actors = [self.actor(), self.actor()]

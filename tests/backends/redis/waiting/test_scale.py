@@ -16,7 +16,7 @@ class Scale(harness.Case):
         waiters = [self.actor() for _ in range(5)]
         for i, actor in enumerate(waiters):
             actor.send("line", f"w{i}.", n // 5, "k", 30000, 600000, -1)
-        self.await_queued(n)
+        self.await_queued(5 * harness.FIFO_WAITERS)
         before = self.stats()
         holder.release("h")
         harness.await_true(lambda: sum(len(a.find("got")) for a in waiters) == 1, "one is served")
@@ -27,7 +27,7 @@ class Scale(harness.Case):
         after = self.stats()
         self.assertEqual(after.get("publish", 0) - before.get("publish", 0), 1)
         scripts = after["evalsha"] - before["evalsha"]
-        self.assertLess(scripts, 6 * 3 * seconds * SLOW)
+        self.assertLess(scripts, 6 * 5 * seconds * SLOW)
 
     def test_waiters_on_many_locks(self):
         n = 10000 if FULL else 2000

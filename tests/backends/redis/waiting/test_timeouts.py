@@ -118,12 +118,23 @@ class Outages(Case):
         time.sleep(0.5)
         self.assertLess(sum(self.stats().values()) - before, 40)
 
+    def test_pause_across_the_timeout_of_waiters_in_the_client_is_not_an_outage(self):
+        holder, waiter = self.actor(), self.actor()
+        holder.hold("h")
+        waiter.send("line", "patient", harness.FIFO_WAITERS, "k", 30000, 60000, -1)
+        waiter.send("line", "w", 20, "k", 30000, 2000, -1)
+        self.assertEqual(waiter.acquire("short", wait=1), "PAWL_EBUSY")
+        waiter.stop()
+        time.sleep(2.1)
+        waiter.resume()
+        self.assertEqual({waiter.got(f"w{i}").result for i in range(20)}, {"PAWL_EBUSY"})
+
     def test_waiting_is_cheap(self):
         holder, *waiters = [self.actor() for _ in range(3)]
         holder.hold("h")
         for i, waiter in enumerate(waiters):
             waiter.send("line", f"w{i}.", 100, "k", 30000, 60000, -1)
-        self.await_queued(200)
+        self.await_queued(2 * harness.FIFO_WAITERS)
         seconds = 30 if harness.FULL else 3
         cpu = [int(waiter.query("rss")[1]) for waiter in waiters]
         before = self.stats()
@@ -131,8 +142,9 @@ class Outages(Case):
         calls = self.stats().get("evalsha", 0) - before.get("evalsha", 0)
         used = [int(waiter.query("rss")[1]) - before_ns for waiter, before_ns in zip(waiters, cpu)]
         rate = calls / seconds / len(waiters)
-        # One heartbeat per client and key every 400 to 500 ms, for any number of waiters.
-        self.assertLess(rate, 3)
+        # One heartbeat per client and key every 400 to 500 ms, for any number of waiters. Those in
+        # the client add a probe when they arrive, and one every 2 s.
+        self.assertLess(rate, 4)
         self.assertGreater(rate, 1.5 / SLOW)
         self.assertLess(max(used) / seconds / 1e9, 0.05 * SLOW)
 

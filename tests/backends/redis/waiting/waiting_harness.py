@@ -17,6 +17,7 @@ SLOW = 5 if os.environ.get("PAWL_SANITIZE") else 1
 FULL = os.environ.get("PAWL_TEST_FULL") == "1"
 PROVISIONAL_S = 1.5
 HEARTBEAT_S = 0.5
+FIFO_WAITERS = 16  # of one client, in the queue of one lock
 
 
 def cpu_wait(*pids):

@@ -7,7 +7,8 @@
 --          Another client's holder ends after ttl_ms.
 -- waiter:  {owner, holder_info, mode, requested_ms}
 -- The other keys are the names that the wait queue has under each prefix that the waiters may use.
-local lock = KEYS[1]
+-- Without them, the caller is a client's local queue, which repeats the call while it has waiters.
+local lock, holders_only = KEYS[1], #KEYS == 1
 -- Holders, and waiters, in a reply. Equals PAWL_INFO_LIST_MAX.
 local max_listed = 100
 -- Bytes returned of an owner or holder info, and of a string lock's value.
@@ -18,6 +19,11 @@ local now_us = server_time()
 local record, err = read_record(lock, now_us)
 if not record then return {PAWL_ESERVER, now_us, err} end
 if record.error then return {record.error, now_us} end
+
+-- Reading a large group so often would block the server. One unnamed holder stands for all.
+if holders_only and record.size > max_listed then
+  return {PAWL_OK, now_us, 'pawl', record.mode, record.limit, record.size, {{'', ''}}, 0, {}}
+end
 
 local n_waiters, waiters = 0, {}
 local function add_waiters(queue)
@@ -31,7 +37,7 @@ local function add_waiters(queue)
   end
 end
 
-if record.size > 0 and redis.call('EXISTS', unpack(KEYS, 2)) > 0 then
+if not holders_only and record.size > 0 and redis.call('EXISTS', unpack(KEYS, 2)) > 0 then
   for i = 2, #KEYS do add_waiters(KEYS[i]) end
 end
 
