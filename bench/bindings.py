@@ -5,7 +5,6 @@ candidates take turns, and the first round is a warm-up. The .NET peers are rest
 """
 
 import argparse
-import contextlib
 import os
 import re
 import statistics
@@ -21,7 +20,7 @@ os.environ["PAWL_LIBRARY"] = f"{BUILD}/lib/libpawl.so.0"
 import dotnet_sdk  # noqa: E402
 import python_peers  # noqa: E402
 import results  # noqa: E402
-from peer_drivers import cpu_s  # noqa: E402
+from peer_drivers import cpu_s, tree_cpu_s  # noqa: E402
 from report import table  # noqa: E402
 from stores.postgresql import PostgreSQL  # noqa: E402
 from stores.redis import RedisServer  # noqa: E402
@@ -119,14 +118,7 @@ class PostgreSQLDriver(DotnetDriver):
         )
 
     def server_cpu_s(self):
-        """Of the postmaster, its running children and those that have ended."""
-        postmaster, ticks = self.server.primary().pid, 0
-        for path in Path("/proc").glob("[0-9]*/stat"):
-            with contextlib.suppress(OSError):
-                fields = path.read_text().rpartition(")")[2].split()  # from the third of proc(5)
-                if postmaster in (int(path.parent.name), int(fields[1])):
-                    ticks += sum(map(int, fields[11:15]))
-        return ticks / os.sysconf("SC_CLK_TCK")
+        return tree_cpu_s(self.server.primary())
 
     def sample(self, library, workload, seconds):
         return super().sample(library, workload, seconds) | {

@@ -6,7 +6,6 @@ Each group yields (workload, {candidate: [sample, ...]}), and is saved when it h
 import argparse
 import contextlib
 import itertools
-import socket
 import subprocess
 import sys
 import time
@@ -17,11 +16,11 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 sys.path[:0] = [str(HERE / "lib"), str(HERE.parent / "tests/lib")]
 
+import network  # noqa: E402
 import results  # noqa: E402
 from actor import Actor  # noqa: E402
 from cases import BUILD, await_true  # noqa: E402
 from peer_drivers import DRIVER_OF, DRIVERS, Driver, DriverError, cpu_s  # noqa: E402
-from stores.base import Member, free_port  # noqa: E402
 from stores.cluster import Cluster  # noqa: E402
 from stores.etcd import Etcd  # noqa: E402
 from stores.file import Files  # noqa: E402
@@ -118,17 +117,6 @@ class Run(contextlib.ExitStack):
             member("CONFIG", "SET", "appendonly", "no")
         return store
 
-    def delayed_url(self, store, round_trip_ms):
-        port, server_port = free_port(), store.members[0].port
-        self.enter_context(
-            Member(
-                [sys.executable, HERE / "lib/delay_proxy.py", port, server_port, round_trip_ms],
-                store.folder / "proxy.log",
-                lambda: socket.create_connection(("127.0.0.1", port)),
-            )
-        )
-        return store.url.replace(f":{server_port}", f":{port}")
-
     def candidate(self, library, store, url=None):
         return Candidate(library, url or store.url, store, self.enter_context(Driver(library)))
 
@@ -182,7 +170,7 @@ def redis(run):
     del peers["pawl-async"]
     yield run.compare(HOT_HELD, peers)
 
-    url = run.delayed_url(store, 1)
+    url = network.delayed_url(run, store, 1)
     yield run.compare(
         HOT_REMOTE,
         {
@@ -246,7 +234,7 @@ def zookeeper_semaphore(run):
 
 def overload_store(run, store):
     """While a client holds a lock, it starts 1,500 acquires of free locks per second, then 10."""
-    client = run.enter_context(Actor(run.delayed_url(run.start(store), 20)))
+    client = run.enter_context(Actor(network.delayed_url(run, run.start(store), 20)))
     client.hold("held")
     start_s = time.monotonic()
     for step in range((OVERLOAD_S + 15) * 10):

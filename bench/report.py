@@ -1,4 +1,4 @@
-"""Writes docs/benchmarks.md and its chart from benchmarks.md.in and the saved results."""
+"""Writes docs/benchmarks.md and its charts from benchmarks.md.in and the saved results."""
 
 import sys
 from html import escape
@@ -13,7 +13,16 @@ import results  # noqa: E402
 
 DOCS = HERE.parent / "docs"
 COLUMNS = {
+    "arrivals_s": "Arrivals/s",
     "grants_s": "Grants/s",
+    "of_capacity": "Share of capacity",
+    "late_ms": "Latest refusal, ms late",
+    "errors": "Store errors",
+    "held": "Held locks",
+    "free_ms": "Free lock, p99 ms",
+    "drain_ms": "Crowd gone after, ms",
+    "few_waiters_us": "100 waiters, µs",
+    "many_waiters_us": "5,000 waiters, µs",
     "handoffs_s": "Handoffs/s",
     "max_wait_ms": "Longest wait, ms",
     "requests": "Requests",
@@ -37,6 +46,7 @@ COLUMNS = {
 }
 GROUPS = {
     "dotnet": ".NET",
+    "flash_sale": "Flash sale",
     "python": "Python",
     "postgresql": "PostgreSQL",
     "redis": "Redis",
@@ -67,6 +77,8 @@ PANELS = [  # workload of the group "dotnet", column, subtitle
     (HOT, "max_wait_ms", "Longest wait in ms, 16 callers; less is better"),
 ]
 PANEL_WIDTH, PANEL_HEIGHT, LABEL_WIDTH, BAR_WIDTH, ROW_HEIGHT = 420, 156, 130, 220, 22
+PLOT_LEFT, PLOT_BOTTOM, PLOT_WIDTH, PLOT_HEIGHT = 50, 250, 240, 190
+LINE_COLORS = "#0969da #cf222e #1a7f37 #9a6700 #8250df #bf3989 #1b7c83 #57606a".split()
 
 
 def values_of(samples, column):
@@ -86,6 +98,8 @@ def cell(samples, column):
         return f"{len(values)}: {values[0]}"
     if column == "granted_twice":
         return f"{sum(values)} of {len(values)}"
+    if column == "of_capacity":
+        return f"{median(values):.2f}"
     if column in ("requests", "renewal_requests"):
         return f"{median(values):.1f}"
     if column in ("grants_s", "renewal_ms") and len(values) > 1:
@@ -183,28 +197,75 @@ def panel(title, subtitle, figures):
         )
 
 
-def chart(run):
-    """Return an SVG image of the .NET run, with two bar charts per row."""
-    height = len(PANELS) // 2 * PANEL_HEIGHT + ROW_HEIGHT
+def image(panels, panel_height, footnote):
+    """Return an SVG image with two panels per row."""
+    height = len(panels) // 2 * panel_height + ROW_HEIGHT
     lines = [
         f'<svg xmlns="http://www.w3.org/2000/svg" width="{2 * PANEL_WIDTH}" '
         f'height="{height}" font-family="sans-serif" font-size="13">',
         '<rect width="100%" height="100%" fill="white"/>',
     ]
-    for i, (workload, column, subtitle) in enumerate(PANELS):
+    for i, elements in enumerate(panels):
+        lines += [
+            f'<g transform="translate({i % 2 * PANEL_WIDTH} {i // 2 * panel_height})">',
+            *elements,
+            "</g>",
+        ]
+    lines.append(f'<text x="16" y="{height - 10}" font-size="11" fill="#57606a">{footnote}</text>')
+    return "\n".join([*lines, "</svg>\n"])
+
+
+def chart(run):
+    """Return the bar charts of the .NET run."""
+    panels = []
+    for workload, column, subtitle in PANELS:
         figures = {
             name: figure(samples, column) for name, samples in run["workloads"][workload].items()
         }
-        lines += [
-            f'<g transform="translate({i % 2 * PANEL_WIDTH} {i // 2 * PANEL_HEIGHT})">',
-            *panel(workload, subtitle, figures),
-            "</g>",
-        ]
-    lines.append(
-        f'<text x="16" y="{height - 10}" font-size="11" fill="#57606a">'
-        f".NET and one Redis on the same machine. {caption(run)}.</text>"
+        panels.append(panel(workload, subtitle, figures))
+    return image(panels, PANEL_HEIGHT, f".NET and one Redis on the same machine. {caption(run)}.")
+
+
+def plot(title, curves):
+    """Yield a line chart of {name: [(arrivals, grants), ...]}."""
+    max_x, max_y = map(max, zip(*(point for points in curves.values() for point in points)))
+
+    def place(x, y):
+        return round(PLOT_LEFT + PLOT_WIDTH * x / max_x), round(
+            PLOT_BOTTOM - PLOT_HEIGHT * y / max_y
+        )
+
+    yield from panel(title, "Grants per second against arrivals per second", {})
+    for grants in range(0, int(max_y) + 1, 50):
+        x, y = place(0, grants)
+        yield f'<path d="M{x} {y}h{PLOT_WIDTH}" stroke="#d0d7de"/>'
+        yield f'<text x="{x - 6}" y="{y + 4}" text-anchor="end">{grants}</text>'
+    for arrivals in range(0, int(max_x) + 1, 500):
+        x, y = place(arrivals, 0)
+        yield f'<text x="{x}" y="{y + 18}" text-anchor="middle">{arrivals:,}</text>'
+    for row, ((name, points), color) in enumerate(zip(curves.items(), LINE_COLORS)):
+        places = [place(*point) for point in sorted(points)]
+        path = "L".join(f"{x} {y}" for x, y in places)
+        yield f'<path d="M{path}" fill="none" stroke="{color}" stroke-width="2"/>'
+        yield from (f'<circle cx="{x}" cy="{y}" r="3" fill="{color}"/>' for x, y in places)
+        x, y = place(max_x, max_y)
+        yield f'<text x="{x + 12}" y="{y + 4 + row * ROW_HEIGHT}" fill="{color}">{name}</text>'
+
+
+def flash_sale_chart(run):
+    libraries, stores = {}, {}
+    for title, rows in run["workloads"].items():
+        for row, samples in rows.items():
+            point = figure(samples, "arrivals_s"), figure(samples, "grants_s")
+            if title.startswith(".NET"):
+                libraries.setdefault(row.partition(",")[0], []).append(point)
+            elif row.startswith("Mutex"):
+                stores.setdefault(title, []).append(point)
+    return image(
+        [plot(".NET on Redis", libraries), plot("pawl on each store", stores)],
+        PLOT_BOTTOM + 30,
+        f"One lock, 5 ms of work, 1 ms round trip, 5 s wait timeout. {caption(run)}.",
     )
-    return "\n".join([*lines, "</svg>\n"])
 
 
 def main():
@@ -222,6 +283,7 @@ def main():
     )
     (DOCS / "benchmarks.md").write_text(page, "utf-8")
     (DOCS / "images/benchmark.svg").write_text(chart(latest["dotnet"]), "utf-8")
+    (DOCS / "images/flash-sale.svg").write_text(flash_sale_chart(latest["flash_sale"]), "utf-8")
 
 
 if __name__ == "__main__":

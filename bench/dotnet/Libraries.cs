@@ -1,3 +1,4 @@
+using System.Diagnostics;
 using Medallion.Threading.Postgres;
 using Medallion.Threading.Redis;
 using Pawl;
@@ -23,8 +24,11 @@ record Library(Acquire Exclusive, Acquire? Shared = null, Func<int, Acquire>? Se
 /// <summary>The compared libraries.</summary>
 static class Libraries
 {
-    static readonly TimeSpan Lease = TimeSpan.FromSeconds(30), Timeout = TimeSpan.FromMinutes(1);
+    static readonly TimeSpan Lease = TimeSpan.FromSeconds(30);
     static readonly TimeSpan Poll = TimeSpan.FromMilliseconds(50);
+
+    /// <summary>How long every library waits for a lock before it throws.</summary>
+    public static TimeSpan Timeout { get; set; } = TimeSpan.FromMinutes(1);
 
     /// <summary>pawl has four clients, which connect on first use. DistributedLock has one pool of connections.</summary>
     public static Dictionary<string, Library> OnPostgreSql(string address)
@@ -84,8 +88,13 @@ static class Libraries
 
         public async Task<IAsyncDisposable> AcquireAsync()
         {
+            var waited = Stopwatch.StartNew();
             while ((int)await database.ScriptEvaluateAsync(AcquireScript, [name], [owner, Lease.TotalMilliseconds]) == 0)
+            {
                 await Task.Delay(Poll);
+                if (waited.Elapsed >= Timeout)
+                    throw new TimeoutException(name);
+            }
             return this;
         }
 

@@ -2,6 +2,7 @@
 //   waits                                        threads that 10,000 pending waits add
 //   run LIBRARY CALLERS LOCKS WORK_MS SECONDS    grants, grants within SECONDS, seconds, longest wait in ms, bytes allocated
 //   run ... shared, run ... semaphore PERMITS    the same for readers, or for a semaphore
+//   crowd LIBRARY RATE WORK_MS WAIT_SECONDS      grants per second and store errors; see ../flash_sale.py
 // Each caller acquires at least once, so 0 seconds means exactly once. The callers of one lock use different clients, if there are several.
 using System.Diagnostics;
 using Pawl;
@@ -9,9 +10,44 @@ using Pawl;
 var libraries = args[0] == "redis" ? Libraries.OnRedis(args[1]) : Libraries.OnPostgreSql(args[1]);
 while (Console.ReadLine()?.Split() is { } words)
 {
-    Console.WriteLine(words is ["run", var library, var callers, var names, var workMs, var seconds, .. var mode]
-        ? Run(libraries[library].In(mode), int.Parse(callers), int.Parse(names), int.Parse(workMs), double.Parse(seconds))
-        : ThreadsAddedByWaits());
+    Console.WriteLine(words switch
+    {
+        ["run", var library, var callers, var names, var workMs, var seconds, .. var mode] =>
+            Run(libraries[library].In(mode), int.Parse(callers), int.Parse(names), int.Parse(workMs), double.Parse(seconds)),
+        ["crowd", var library, var rate, var workMs, var waitSeconds] =>
+            RunCrowd(libraries[library].Exclusive, double.Parse(rate), int.Parse(workMs), double.Parse(waitSeconds)),
+        _ => $"{ThreadsAddedByWaits()}",
+    });
+}
+
+string RunCrowd(Acquire acquire, double rate, int workMs, double waitSeconds)
+{
+    Libraries.Timeout = TimeSpan.FromSeconds(waitSeconds);
+    var (clock, grants, errors) = (Stopwatch.StartNew(), 0, 0);
+    for (var next = 0.0; next < 3 * waitSeconds; next -= Math.Log(1 - Random.Shared.NextDouble()) / rate)
+    {
+        while (clock.Elapsed.TotalSeconds < next)
+            Thread.Sleep(1);
+        _ = Task.Run(CallAsync);
+    }
+    return $"{grants / (clock.Elapsed.TotalSeconds - waitSeconds)} {errors}";
+
+    async Task CallAsync()
+    {
+        try
+        {
+            await using var handle = await acquire("sku", client: 0);
+            if (clock.Elapsed.TotalSeconds >= waitSeconds)
+                Interlocked.Increment(ref grants);
+            Thread.Sleep(workMs);
+        }
+        catch (Exception error)
+        {
+            // A timeout of StackExchange.Redis derives from TimeoutException, but is a store error.
+            if (error is not LockBusyException && error.GetType() != typeof(TimeoutException))
+                Interlocked.Increment(ref errors);
+        }
+    }
 }
 
 string Run(Acquire acquire, int callers, int names, int workMs, double seconds)

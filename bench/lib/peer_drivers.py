@@ -1,5 +1,6 @@
 """Builds and controls the driver programs. Their protocol is in ../README.md."""
 
+import contextlib
 import functools
 import os
 import select
@@ -125,6 +126,17 @@ def build_once(driver):
 def cpu_s(*processes):
     """Total CPU time so far. The clock id is the one that clock_getcpuclockid(3) returns."""
     return sum(time.clock_gettime(~process.pid << 3 | 2) for process in processes)
+
+
+def tree_cpu_s(*processes):
+    """Like cpu_s(), but coarser, and with the processes' running and ended children."""
+    pids, ticks = {process.pid for process in processes}, 0
+    for path in Path("/proc").glob("[0-9]*/stat"):
+        with contextlib.suppress(OSError):
+            fields = path.read_text().rpartition(")")[2].split()  # from the third of proc(5)
+            if pids & {int(path.parent.name), int(fields[1])}:
+                ticks += sum(map(int, fields[11:15]))
+    return ticks / os.sysconf("SC_CLK_TCK")
 
 
 class DriverError(Exception):
