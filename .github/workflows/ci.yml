@@ -35,6 +35,7 @@ jobs:
       - run: ./dev lint
         if: matrix.image == 'debian:12'
       - run: ./dev test --all
+      - run: ./dev test --overload
 
   sanitizers:
     runs-on: ubuntu-latest

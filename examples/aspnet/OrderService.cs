@@ -17,22 +17,34 @@ public sealed class OrderRejectedException(string message) : Exception(message);
 
 public sealed class OrderService(ILockProvider locks, LockStore store, OrderDb db, PaymentGateway payments)
 {
+    private const string OutOfStock = "The product is unknown or out of stock.";
+
     public async Task<Receipt> SubmitAsync(OrderRequest request, CancellationToken ct)
     {
         // The service does not rely on its caller's lock. Under the controller's, this re-enters without a round trip.
         await using var handle = await locks.AcquireAsync($"lock:order:{request.OrderId}", cancellationToken: ct);
 
-        // Claim before reading, so that an earlier holder cannot write after this one has read.
-        // A database that stores the lock needs no claim, because it can check the lock itself.
+        // A database that stores the lock needs no fence, because it can check the lock itself.
         var fence = store.IsTheDatabase ? null : new Fence(handle);
-        if (fence is not null)
-            await fence.ClaimAsync(db.Database.GetDbConnection(), ct);
         var order = new Order(request.OrderId, request.UserId, request.Sku, request.Quantity);
-        if (await db.Orders.FindAsync([order.OrderId], ct) is { } existing)
+
+        // In a flash sale, the buyers of one product wait here instead of exhausting the database's connections.
+        // The payment is slow, so it stays outside this lock, and the commit checks the stock again.
+        await using (var turn = await locks.TryAcquireAsync($"lock:product:{order.Sku}", TimeSpan.FromSeconds(5), ct))
         {
-            return existing == order
-                ? new Receipt(existing, Duplicate: true)
-                : throw new OrderRejectedException("Another order has this id.");
+            if (turn is null)
+                throw new OrderRejectedException("Too many people are buying this product. Try again.");
+            // Claim before reading, so that an earlier holder cannot write after this one has read.
+            if (fence is not null)
+                await fence.ClaimAsync(db.Database.GetDbConnection(), ct);
+            if (await db.Orders.FindAsync([order.OrderId], ct) is { } existing)
+            {
+                return existing == order
+                    ? new Receipt(existing, Duplicate: true)
+                    : throw new OrderRejectedException("Another order has this id.");
+            }
+            if (!await InStock(order).AnyAsync(ct))
+                throw new OrderRejectedException(OutOfStock);
         }
 
         await payments.AuthorizeAsync(order); // lapses unless the order is committed
@@ -41,6 +53,9 @@ public sealed class OrderService(ILockProvider locks, LockStore store, OrderDb d
         await db.Database.CreateExecutionStrategy().ExecuteAsync(() => CommitAsync(order, handle, fence));
         return new Receipt(order, Duplicate: false);
     }
+
+    private IQueryable<Product> InStock(Order order) =>
+        db.Products.Where(product => product.Sku == order.Sku && product.Stock >= order.Quantity);
 
     /// <summary>EnableRetryOnFailure runs this again after a broken connection.</summary>
     private async Task CommitAsync(Order order, ILockHandle handle, Fence? fence)
@@ -53,12 +68,10 @@ public sealed class OrderService(ILockProvider locks, LockStore store, OrderDb d
             await handle.AssertHeldAsync(transaction.GetDbTransaction());
         if (await db.Orders.AnyAsync(saved => saved.OrderId == order.OrderId))
             return; // the last attempt was committed, and only its reply was lost
-        var reserved = await db.Products
-            .Where(product => product.Sku == order.Sku && product.Stock >= order.Quantity)
-            .ExecuteUpdateAsync(
-                set => set.SetProperty(product => product.Stock, product => product.Stock - order.Quantity));
+        var reserved = await InStock(order).ExecuteUpdateAsync(
+            set => set.SetProperty(product => product.Stock, product => product.Stock - order.Quantity));
         if (reserved == 0)
-            throw new OrderRejectedException("The product is unknown or out of stock.");
+            throw new OrderRejectedException(OutOfStock);
         db.Orders.Add(order);
         await db.SaveChangesAsync();
         await transaction.CommitAsync();

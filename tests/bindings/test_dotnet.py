@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 import dotnet_sdk
+import http_sale
 import stores
 from binding_helpers import assert_true_in_c
 from browser import chromium
@@ -298,6 +299,16 @@ def test_example_sells_exactly_its_stock_although_a_connection_breaks(serve):
         buyers = [submit(service, str(order)) for order, service in enumerate(services * 10)]
         assert statuses(buyers) == [200] * 5 + [409] * 15
         assert (stocks(server), int(server.sql('SELECT count(*) FROM "Orders"'))) == ([0], 5)
+
+
+@pytest.mark.overload
+def test_example_survives_a_flash_sale(database, serve):
+    services = [serve(100, *database), serve(100, *database)]
+    for service in services:  # for the JIT compiler
+        assert reply(submit(service, f"warm-up-{service.port}"))[0] == 200
+    counts = http_sale.run([service.port for service in services])
+    assert (counts[200], get(services[0], "/api/stock/default")["stock"]) == (98, 0)
+    assert set(counts) == {200, 409}
 
 
 @pytest.mark.slow
