@@ -173,7 +173,7 @@ const char *pawl_error_detail(void);
 #define PAWL_LABEL_MAX 96               /* Bytes in an owner's label. */
 #define PAWL_LIMIT_MAX 10000            /* Holders of a semaphore. */
 #define PAWL_WAITERS_MAX 100000         /* Waiters for one lock in one client. */
-#define PAWL_FIFO_WAITERS 16            /* Of those, in the store's queue; more if readers. */
+#define PAWL_FIFO_WAITERS 16            /* Of those, in the store's queue of a mutex. */
 #define PAWL_LEASE_MIN_MS 100           /* Ordinary scheduling delays would end a shorter lease. */
 #define PAWL_LEASE_MAX_MS 3600000       /* 1 hour. */
 #define PAWL_WAIT_MAX_MS 604800000      /* 7 days. */

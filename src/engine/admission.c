@@ -97,7 +97,11 @@ static void queue_unref(struct pawli_local_queue *queue)
 static bool has_room(const struct pawli_local_queue *queue, const struct pawli_hold *hold,
                      bool is_overloaded)
 {
-    if (queue->n_admitted < (is_overloaded ? queue->overload.window : PAWL_FIFO_WAITERS))
+    int window = is_overloaded ? queue->overload.window : PAWL_FIFO_WAITERS;
+
+    /* A semaphore's queue moves faster, and each change of the client at its front costs requests.
+     */
+    if (queue->n_admitted < (hold->limit > 1 ? 2 * window : window))
         return true;
     if (queue->n_admitted - queue->n_blocked >= UNDECIDED_MAX)
         return false;

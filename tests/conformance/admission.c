@@ -30,7 +30,9 @@ static void start_crowd(struct waiter waiters[CROWD], struct pawl_client *client
 {
     uint64_t n_waits = stats_of(client).waits;
     size_t n_queued = count_waiters();
-    size_t n_admitted = options.mode == PAWL_MODE_SHARED ? CROWD : PAWL_FIFO_WAITERS;
+    static const size_t n_admitted[] = { [PAWL_MODE_EXCLUSIVE] = PAWL_FIFO_WAITERS,
+                                         [PAWL_MODE_SHARED] = CROWD,
+                                         [PAWL_MODE_SEMAPHORE] = 2 * PAWL_FIFO_WAITERS };
 
     options.wait_ms = PAWL_FOREVER;
     waiter_start(&waiters[0], client, options);
@@ -39,7 +41,7 @@ static void start_crowd(struct waiter waiters[CROWD], struct pawl_client *client
     for (int i = 1; i < CROWD; i++)
         waiter_start(&waiters[i], client, options);
     EVENTUALLY(TIMEOUT_MS, stats_of(client).waits == n_waits + CROWD);
-    EVENTUALLY(TIMEOUT_MS, count_waiters() == n_queued + n_admitted);
+    EVENTUALLY(TIMEOUT_MS, count_waiters() == n_queued + n_admitted[options.mode]);
 }
 
 static struct waiter *find_holder(struct waiter *waiters, int count)
