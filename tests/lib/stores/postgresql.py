@@ -105,7 +105,8 @@ class Server(Member):
         self.restart()
 
     def promote(self):
-        assert self.sql("SELECT pg_promote()") == "t"
+        """A conflict with the remaining recovery could cancel a query for pg_promote()."""
+        self.store.run("pg_ctl", "promote", "--wait", "-D", self.data)
 
 
 class Pooler(Member):
