@@ -243,7 +243,8 @@ def plot(title, curves):
     for arrivals in range(0, int(max_x) + 1, 500):
         x, y = place(arrivals, 0)
         yield f'<text x="{x}" y="{y + 18}" text-anchor="middle">{arrivals:,}</text>'
-    for row, ((name, points), color) in enumerate(zip(curves.items(), LINE_COLORS)):
+    from_top = sorted(curves.items(), key=lambda curve: max(curve[1])[1], reverse=True)
+    for row, ((name, points), color) in enumerate(zip(from_top, LINE_COLORS)):
         places = [place(*point) for point in sorted(points)]
         path = "L".join(f"{x} {y}" for x, y in places)
         yield f'<path d="M{path}" fill="none" stroke="{color}" stroke-width="2"/>'
