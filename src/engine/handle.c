@@ -559,7 +559,7 @@ static bool apply_outage(struct pawli_part *part, const struct pawli_outage *out
 
 /* Returns the part for which the handle must wait in this client, or NULL. A multi-key lock waits
  * for a crowded name before it acquires the earlier ones, or every caller that times out would have
- * locked those in vain. After that it can wait only for its first name, while it blocks nobody. */
+ * locked those too. After that it can wait only for its first name, while it blocks nobody. */
 static struct pawli_part *part_to_defer(const struct pawl_lock *lock)
 {
     size_t end = lock->deferred == NULL ? lock->n_parts : 1;
