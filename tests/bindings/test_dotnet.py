@@ -320,7 +320,7 @@ def test_example_instances_in_development_exclude_each_other_without_a_server(se
     replies = [reply(request) for request in [submit(service, "1001") for service in services * 5]]
     assert sum('"duplicate":false' in body for _, body in replies) == 1
     assert sum(service.log.read_text().count("payment for order 1001") for service in services) == 1
-    assert (tmp_path / "data/OrderApi/locks/state").exists()
+    assert (tmp_path / "data/OrderApi/locks/pawl-state").exists()
 
 
 @pytest.mark.slow

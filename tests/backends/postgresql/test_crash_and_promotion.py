@@ -271,6 +271,7 @@ def test_promotion_notifies_a_holder_of_its_loss_before_the_next_renewal(pair, a
 
 
 def test_lock_whose_renewals_were_lost_does_not_expire_during_the_recovery(pair, actor):
+    pair.url = pair.plain_url  # with a short period, the lease could end while the holder is paused
     holder = actor(pair.url)
     holder.hold("a")
     with lost_in_a_failover(pair):

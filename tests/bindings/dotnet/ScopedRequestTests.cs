@@ -36,7 +36,7 @@ public sealed class ScopedRequestTests
         Assert.Equal((200, "done"), await app.PostAsync(path));
         Assert.Empty(await app.Locks.ListAsync());
         await Assert.ThrowsAsync<ObjectDisposedException>(() => own!.HoldAsync("own"));
-        Assert.Empty(app.Log.Entries);
+        Assert.All(app.Log.Entries, entry => Assert.StartsWith("memory://", entry.Text)); // logged once per process
     }
 
     [Theory, MemberData(nameof(Paths)), InlineData("/no-body")]
