@@ -22,7 +22,6 @@ from cases import await_true
 from pawl_cli import BUSY, pawl, try_lock
 
 LAZY = {"synchronous_commit": "off", "wal_writer_delay": "10s", "bgwriter_delay": "10s"}
-PERIOD_S = 4
 HOUR_MS = 3600000
 
 
@@ -204,8 +203,6 @@ def test_commit_whose_wait_for_the_standby_is_canceled_grants_nothing(start, act
 @pytest.fixture
 def pair(start):
     server = start(n_standbys=1)
-    server.plain_url = server.url
-    server.url += f"?recovery_period={PERIOD_S}s"
     pawl(server, "init", code=0)
     return server
 
@@ -226,15 +223,15 @@ def lost_in_a_failover(server):
     standby.start().promote()
 
 
-def test_promotion_keeps_replicated_locks_and_outlasts_the_others(pair, actor, connect):
-    kept, lost, successor = (actor(pair.url) for _ in range(3))
-    kept_token = kept.hold("a", key="kept").token
+def await_reconnect(client):
+    await_true(lambda: client.query("inspect", "k")[0] == "PAWL_OK", "the new connection")
+
+
+def test_promotion_keeps_replicated_locks(pair, actor, connect):
+    kept, lost = (actor(f"{pair.url}?recovery_period=1h") for _ in range(2))
+    kept_token = kept.hold("a", key="kept", lease=HOUR_MS).token
     with lost_in_a_failover(pair):
-        pair.sql(
-            "SELECT max(nextval('pawl.counter')) FROM generate_series(1, 10000)"
-        )  # more grants
         lost_token = lost.hold("a").token
-        crashed_at = time.monotonic()
     cursor = connect(pair.primary().url)
     assert check_fails(cursor, lost_token) == NOT_HELD
     await_sql(
@@ -247,16 +244,28 @@ def test_promotion_keeps_replicated_locks_and_outlasts_the_others(pair, actor, c
     assert "promoted" in pawl(pair, "doctor", code=1).out
     assert "recovery period" in pawl(pair, "init").err
 
+    pawl(pair, "init", "--force", code=0)
+    try_lock(pair, "kept", code=BUSY)
+    assert kept.release("a") == "PAWL_OK"
+
+
+def test_promotion_grants_a_lost_lock_only_after_the_recovery_period(pair, actor):
+    period_s = 4
+    lost, successor = (actor(f"{pair.url}?recovery_period={period_s}s") for _ in range(2))
+    with lost_in_a_failover(pair):
+        # As if there had been more grants.
+        pair.sql("SELECT max(nextval('pawl.counter')) FROM generate_series(1, 10000)")
+        lost_token = lost.hold("a").token
+        crashed_at = time.monotonic()
     successor.acq("b")
     granted = successor.got("b")
     assert granted.result == "PAWL_OK" and granted.token > lost_token
-    assert granted.at - crashed_at > PERIOD_S
+    assert granted.at - crashed_at > period_s
     assert lost.check("a").startswith("PAWL_ELOST")
-    assert kept.check("a") == "PAWL_OK"
 
 
 def test_promotion_keeps_tokens_increasing_that_are_ahead_of_the_clock(pair, actor):
-    url = f"{pair.plain_url}?recovery_period=0&command_timeout=20s"
+    url = f"{pair.url}?recovery_period=0&command_timeout=20s"
     pawl(url, "init", "--token-offset", str(2**52), code=0)
     with lost_in_a_failover(pair):
         lost_token = max(grant.token for grant in actor(url).hold_many(100, lease=HOUR_MS))
@@ -264,14 +273,13 @@ def test_promotion_keeps_tokens_increasing_that_are_ahead_of_the_clock(pair, act
 
 
 def test_promotion_notifies_a_holder_of_its_loss_before_the_next_renewal(pair, actor):
-    holder = actor(f"{pair.plain_url}?recovery_period=1h")
+    holder = actor(f"{pair.url}?recovery_period=1h")
     with lost_in_a_failover(pair):
         holder.hold("a", lease=HOUR_MS)
     holder.await_check("a", "PAWL_ELOST_TAKEN")
 
 
 def test_lock_whose_renewals_were_lost_does_not_expire_during_the_recovery(pair, actor):
-    pair.url = pair.plain_url  # with a short period, the lease could end while the holder is paused
     holder = actor(pair.url)
     holder.hold("a")
     with lost_in_a_failover(pair):
@@ -284,7 +292,6 @@ def test_lock_whose_renewals_were_lost_does_not_expire_during_the_recovery(pair,
 
 
 def test_recovery_continues_after_a_crash_and_ends_by_force(pair):
-    pair.url = pair.plain_url
     with lost_in_a_failover(pair):
         pass
     assert "recovery_period" in try_lock(pair).err
@@ -295,16 +302,16 @@ def test_recovery_continues_after_a_crash_and_ends_by_force(pair):
 
 
 def test_recovery_covers_the_leases_of_a_client_with_a_longer_period(pair):
-    try_lock(f"{pair.plain_url}?recovery_period=10m", code=0)
+    try_lock(f"{pair.url}?recovery_period=10m", code=0)
     with lost_in_a_failover(pair):
         pass
     assert int(try_lock(pair).err.split("another ")[1].split()[0]) > 500
-    try_lock(f"{pair.plain_url}?recovery_period=0", code=0)
+    try_lock(f"{pair.url}?recovery_period=0", code=0)
 
 
-@pytest.mark.parametrize("period", [f"{PERIOD_S}s", "0"])
+@pytest.mark.parametrize("period", ["1h", "0"])
 def test_owner_does_not_regain_an_entry_whose_release_was_lost(pair, actor, connect, period):
-    url = f"{pair.plain_url}?recovery_period={period}"
+    url = f"{pair.url}?recovery_period={period}"
     first, second = actor(url), actor(url)
     owner = first.query("owner", "test")[0]
     old_token = first.hold("a", owner=owner).token
@@ -313,7 +320,8 @@ def test_owner_does_not_regain_an_entry_whose_release_was_lost(pair, actor, conn
     with lost_in_a_failover(pair):
         first.release("a")
         new_token = second.got("b").token
-    assert first.acquire("again", wait=1000, owner=owner) == "PAWL_ENOTREADY"
+    await_reconnect(first)
+    assert first.acquire_despite_refusals("again", wait=1000, owner=owner) == "PAWL_ENOTREADY"
     assert first.acquire("try", wait=NO_WAIT, owner=owner) == "PAWL_ENOTREADY"
     assert second.holds("b")
 
@@ -339,17 +347,17 @@ def test_waiter_does_not_revive_an_entry_whose_expiry_was_lost(pair, actor):
     first.hold("a")
     paused.acq("b", lease=1500)
     first.await_waiters(1)
+    last.acq("c")
+    first.await_waiters(2)
     paused.stop()
     first.release("a")
-    last.acq("c")
-    await_sql(pair, "SELECT count(*) FROM pawl.entry", "2")
     with lost_in_a_failover(pair):
         assert last.got("c").result == "PAWL_OK"
     if pair.sql("SELECT count(*) FROM pawl.entry") != "2":
         pytest.skip("the waiter expired before the standby was stopped")
     paused.resume()
-    await_true(lambda: paused.query("inspect", "k")[0] == "PAWL_OK", "the new connection")
-    assert paused.acquire("other", key="other", wait=1000) == "PAWL_ENOTREADY"
+    await_reconnect(paused)
+    assert paused.acquire_despite_refusals("other", key="other", wait=1000) == "PAWL_ENOTREADY"
     assert_keeps_waiting(paused, "b")
     assert last.holds("c")
 

@@ -36,6 +36,9 @@ class Server(Member):
             "shared_buffers": "16MB",
             "dynamic_shared_memory_type": "mmap",
             "fsync": not store.temporary,
+            # A standby that notices a promotion request together with the exit of its WAL receiver
+            # sleeps for this long before it promotes itself. The default is 5 s.
+            "wal_retrieve_retry_interval": "200ms",
             **store.settings,
         }
         super().__init__(
