@@ -12,6 +12,7 @@ script_names = [
   'inspect',
   'probe',
   'reclaim',
+  'refresh',
   'release',
   'renew',
   'vote',
@@ -111,6 +112,7 @@ sources = files(
 
   'backend/redis/topology/topology.c',
   'backend/redis/topology/cluster.c',
+  'backend/redis/topology/marker_watch.c',
   'backend/redis/topology/primary_watch.c',
   'backend/redis/topology/sentinel.c',
   'backend/redis/topology/sentinel_rules.c',

@@ -238,3 +238,10 @@ def is_reclaimed(redis, token):
         for key in redis("KEYS", "pawl:x:*")
         for member in redis("ZRANGE", key, 0, -1)
     )
+
+
+def has_recovered(server):
+    """Whether a marker records that this primary has no recovery left to start or to finish."""
+    replid = server("INFO", "replication").split(b"master_replid:")[1][:40]
+    markers = server("KEYS", "pawl:r:*")
+    return any(server("HMGET", key, "replid", "wait") == [replid, b"0"] for key in markers)

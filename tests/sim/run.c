@@ -94,6 +94,9 @@ static void check_quiet(struct sim_world *w)
      * Wait out background releases (the longest lease plus one command) and delayed requests (3 s).
      */
     sim_run_until(w, w->now_ns + (SIM_LONG_LEASE + 1) * lease_ns + 5 * SIM_SECOND);
+    /* On Sentinel and Cluster, even an idle client sees a recovery through to its end. */
+    if (w->plan.recovery_ms > 0)
+        sim_run_until(w, w->now_ns + w->plan.recovery_ms * SIM_MS + 10 * SIM_SECOND);
     n_scripts = sim_check_n_scripts(w);
     sim_run_until(w, w->now_ns + 3 * lease_ns);
     if (sim_check_n_scripts(w) != n_scripts)

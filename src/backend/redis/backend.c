@@ -151,6 +151,7 @@ static int redis_open(struct pawli_url *url, const struct pawli_store_env *env,
         return rc;
     }
     store->topology->has_recovery = store->recovery.period_ms > 0;
+    store->topology->recovery = &store->recovery;
     *ret_store = &store->base;
     return 0;
 }

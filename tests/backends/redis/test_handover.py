@@ -251,8 +251,9 @@ def test_proof_uses_the_password_tls_and_address_map(tmp_path):
 def test_doctor_asks_for_a_lock_after_a_failover_without_clients():
     with sentinel() as store:
         assert_granted(store.url)
-        demote(*promote(store))
+        old, new = promote(store)
         assert "before you stop the old primary" in pawl(store.url, "doctor", code=1).out
+        demote(old, new)
         assert_granted(store.url)
         assert "grants no locks" not in pawl(store.url, "doctor").out
 
@@ -415,3 +416,56 @@ def test_doctor_compares_the_clocks_of_the_replicas(tmp_path):
             assert lead_s() == pytest.approx(offset_s, abs=5)
         demote(*promote(store))
         assert_recovering(store.url)  # Leases would end 20 s early.
+
+
+# ---- Idle clients
+
+
+def await_recovered(server):
+    """The limit is below the default period, and below the interval of the slot map."""
+    await_true(lambda: redis_format.has_recovered(server), "the end of the recovery", 25)
+
+
+def test_idle_client_proves_sentinel_failovers_in_a_row():
+    with sentinel() as store, Actor(create_acl_user(store, store.servers)) as idle:
+        for epoch in (1, 2):
+            old, new = promote(store, epoch)
+            old("REPLICAOF", "127.0.0.1", new.port)
+            old("CLIENT", "UNPAUSE")
+            await_recovered(new)
+            store.servers.reverse()
+        old.kill()
+        idle.hold("a")
+
+
+@pytest.mark.slow
+def test_idle_client_proves_cluster_failovers_in_a_row():
+    with cluster(shards=3) as store, Actor(create_acl_user(store, store.members)) as idle:
+        for key in "kbk":
+            old = store.primary(key)
+            await_recovered(store.failover(key))
+            old.restart()
+            create_acl_user(store, [old])
+            store.await_healthy()
+        for key in "kb":
+            idle.hold(key, key)
+
+
+@pytest.mark.slow
+def test_idle_client_finishes_a_recovery_with_the_period_of_the_application():
+    with Cluster(more=["--cluster-node-timeout", NEVER_MS], query="recovery_period=1s") as store:
+        with Actor(store.url.partition("?")[0]):
+            await_recovered(store.failover("k", "TAKEOVER"))
+
+
+@pytest.mark.slow
+def test_idle_client_creates_markers_only_after_it_has_requested_a_lock():
+    with Cluster(replicas=0, query="recovery_period=1s") as store:
+        unused = store.primary("b")
+        unused("FLUSHALL")
+        n_reads = unused.calls("hmget")
+        with Actor(store.url) as client:
+            await_true(lambda: unused.calls("hmget") > n_reads, "a refresh")
+            assert not unused("KEYS", "*")
+            client.acq("a", lease=1000)
+            await_recovered(unused)

@@ -41,6 +41,7 @@ void pawli_redis_send(struct pawli_redis_store *store, struct pawli_request *req
     req->min_token = store->highest_tokens[req->key->slot];
     req->recovery = req->skip_recovery ? NULL : &store->recovery;
     store->n_requests++;
+    topology->uses_locks |= req->op == PAWLI_OP_ACQUIRE;
     if (topology->ops->submit != NULL)
         topology->ops->submit(topology, req);
     else

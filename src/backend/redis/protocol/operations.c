@@ -45,6 +45,8 @@ static const struct {
     [PAWLI_OP_RECLAIM] = { &pawli_script_reclaim, PAWLI_PRIORITY_RENEW, true },
     [PAWLI_OP_INIT] = { &pawli_script_init, PAWLI_PRIORITY_OTHER, true },
     [PAWLI_OP_VOTE] = { &pawli_script_vote, PAWLI_PRIORITY_OTHER, true },
+    /* It can start a recovery, which must not happen before the node is confirmed. */
+    [PAWLI_OP_REFRESH] = { &pawli_script_refresh, PAWLI_PRIORITY_OTHER, true },
     [PAWLI_OP_COMMAND] = { NULL, PAWLI_PRIORITY_OTHER, false },
 };
 
@@ -93,6 +95,8 @@ bool pawli_request_needs_acks(const struct pawli_request *req)
     case PAWLI_OP_HEARTBEAT:
         for (size_t i = 0; i < req->heartbeat.n; i++)
             granted |= req->heartbeat.items[i].code == 0;
+        break;
+    case PAWLI_OP_REFRESH:
         break;
     default:
         granted = pawli_request_may_grant(req);
@@ -372,6 +376,11 @@ static void put_script(struct call *call)
     case PAWLI_OP_VOTE:
         put_vote(call, settings);
         break;
+    case PAWLI_OP_REFRESH:
+        begin_script(call, 1, 2);
+        put_marker_key(call);
+        pawli_command_texts(cmd, TEXTS(settings, req->refresh.uses_locks ? "1" : "0"));
+        break;
     default: /* RENEW and EXTEND */
         put_renew(call, settings);
     }
@@ -463,7 +472,7 @@ static const struct reply_format {
     { OP(RECLAIM), PAWL_OK, { TTL } },
     { OP(VOTE), PAWL_EBUSY, { OTHER_TOKEN, FOREIGN } },
     { OP(VOTE), PAWLI_STALE_TOKEN, { OTHER_TOKEN } },
-    { OP(RENEW) | OP(EXTEND) | OP(INSPECT) | OP(FORCE) | OP(INIT), PAWL_OK, { END } },
+    { OP(RENEW) | OP(EXTEND) | OP(INSPECT) | OP(FORCE) | OP(INIT) | OP(REFRESH), PAWL_OK, { END } },
     { OP(ACQUIRE) | OP(RECLAIM) | OP(VOTE) | OP(FORCE), PAWL_ENOTHELD, { END } },
     { OP(ACQUIRE) | OP(RECLAIM) | OP(VOTE), PAWL_EDEADLINE, { END } },
     { OP(RECLAIM) | OP(VOTE), PAWL_ELOST_REVOKED, { END } },

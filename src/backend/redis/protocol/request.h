@@ -34,7 +34,8 @@ enum pawli_op {
     /* hold, vote -> 0 as ACQUIRE, PAWL_EBUSY or PAWLI_STALE_TOKEN (token), PAWL_ENOTHELD,
      * PAWL_ELOST_REVOKED */
     PAWLI_OP_VOTE,
-    PAWLI_OP_COMMAND /* command -> 0 (raw) */
+    PAWLI_OP_REFRESH, /* refresh -> 0; the key is the recovery marker */
+    PAWLI_OP_COMMAND  /* command -> 0 (raw) */
 };
 #define PAWLI_OPS (PAWLI_OP_COMMAND + 1)
 
@@ -190,6 +191,9 @@ struct pawli_request {
             unsigned action;          /* PAWLI_VOTE_* */
             const char *successor_id; /* the hold id that replaces this one, or NULL */
         } vote;
+        struct {
+            bool uses_locks;
+        } refresh;
         struct {
             const char *const *argv;
             size_t argc;

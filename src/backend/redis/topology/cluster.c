@@ -19,6 +19,7 @@
 #include "backend/redis/protocol/format.h"
 #include "backend/redis/protocol/keys.h"
 #include "backend/redis/protocol/request.h"
+#include "backend/redis/topology/marker_watch.h"
 #include "backend/redis/topology/primary_watch.h"
 #include "backend/redis/topology/slot_map.h"
 #include "backend/redis/topology/topology.h"
@@ -36,6 +37,9 @@
 #define REFRESH_MOVED_MS 1000
 #define REFRESH_IDLE_MS 30000
 
+/* How often each primary is polled. After a planned failover, the old one may soon be stopped. */
+#define POLL_MS 1000
+
 #define RETRY_NS (20 * PAWLI_NS_PER_MS)
 #define MAX_HOPS 4 /* redirects in a row; more mean that the nodes disagree for now */
 /* A connected node without slots may still owe replies, or be importing its first slot. */
@@ -45,7 +49,8 @@ struct shard {
     struct cluster *cluster;
     struct pawli_list link;
     struct pawli_node *node;
-    bool started; /* nodes connect on first use */
+    struct pawli_marker_watch marker_watch;
+    bool started; /* nodes connect on first use, or for the first poll */
     bool was_up;
     bool has_slots;  /* in the latest map */
     bool in_new_map; /* only during apply_map() */
@@ -67,6 +72,7 @@ struct cluster {
     struct pawli_list deferred; /* requests that wait for the first map or for a retry */
     struct pawli_list refreshes;
     struct pawli_timer retry_timer;
+    struct pawli_timer poll_timer;
 };
 
 #define FOR_EACH_SHARD(shard_, self) FOR_EACH (struct shard, shard_, &(self)->shards, link)
@@ -241,7 +247,7 @@ static enum pawli_error_action on_error(void *arg, struct pawli_node *node,
     /* After a managed failover, the host name resolves to the new primary. */
     if (kind == PAWLI_ERROR_REPLICA)
         return PAWLI_ACTION_RECONNECT;
-    if (!self->config.is_cluster || self->closing ||
+    if (!self->config.is_cluster || self->closing || req->op == PAWLI_OP_REFRESH ||
         pawl_result_class(req->reply.code) == PAWL_CLASS_INDETERMINATE)
         return PAWLI_ACTION_FAIL;
     switch (kind) {
@@ -394,6 +400,28 @@ static void on_node_state(void *arg, struct pawli_node *node, int code)
         revalidate_after_reconnect(self, node);
 }
 
+/* ---- Following failovers while no lock is requested ---- */
+
+static void on_demoted(struct pawli_marker_watch *watch)
+{
+    struct shard *shard = PAWLI_CONTAINER(watch, struct shard, marker_watch);
+
+    pawli_slot_reader_request(&shard->cluster->reader, REFRESH_OUTAGE_MS);
+}
+
+static void on_poll_timer(struct pawli_timer *timer)
+{
+    struct cluster *self = PAWLI_CONTAINER(timer, struct cluster, poll_timer);
+
+    FOR_EACH_SHARD (shard, self) {
+        if (!shard->has_slots || !self->base.has_recovery)
+            continue;
+        (void)use_shard(shard);
+        pawli_marker_watch_poll(&shard->marker_watch, 0);
+    }
+    pawli_loop_timer_set(self->config.loop, timer, pawli_after_ns(POLL_MS));
+}
+
 /* ---- Shards and the slot map ---- */
 
 /* Finds or adds a shard. Returns NULL if memory runs out. */
@@ -420,6 +448,9 @@ static struct shard *shard_for(struct cluster *self, const struct pawli_endpoint
         free(added);
         return NULL;
     }
+    added->marker_watch = (struct pawli_marker_watch){ .topology = &self->base,
+                                                       .node = added->node,
+                                                       .on_demoted = on_demoted };
     if (self->config.is_cluster)
         set_cluster_tenure(added->node);
     if (!pawli_list_empty(&self->shards))
@@ -502,6 +533,10 @@ static int apply_map(struct cluster *self)
         if (shard->has_slots && pawli_node_conn(shard->node)->status < 0)
             pawli_slot_reader_request(&self->reader, REFRESH_OUTAGE_MS);
     }
+    /* The first poll is late, so that a short-lived client connects only to the shards it uses. */
+    if (failover || !self->mapped)
+        pawli_loop_timer_set(self->config.loop, &self->poll_timer,
+                             pawli_after_ns(failover ? 0 : POLL_MS));
     self->mapped = true;
     assign_marker_tags(self);
     free_unused_shards(self);
@@ -581,6 +616,7 @@ static void cluster_close(struct pawli_topology *topology)
     }
     pawli_slot_reader_destroy(&self->reader);
     pawli_loop_timer_clear(self->config.loop, &self->retry_timer);
+    pawli_loop_timer_clear(self->config.loop, &self->poll_timer);
     pawli_conn_config_destroy(&self->config);
     free(self);
 }
@@ -631,6 +667,7 @@ int pawli_cluster_open(struct pawli_url *url, const struct pawli_store_env *env,
     self->reader.done = on_slot_map;
     self->watch.changed = on_watch_changed;
     self->retry_timer.fire = on_retry_timer;
+    self->poll_timer.fire = on_poll_timer;
     pawli_list_init(&self->shards);
     pawli_list_init(&self->deferred);
     pawli_list_init(&self->refreshes);

@@ -23,6 +23,7 @@
 #include "backend/redis/node/preflight.h"
 #include "backend/redis/protocol/keys.h"
 #include "backend/redis/protocol/request.h"
+#include "backend/redis/topology/marker_watch.h"
 #include "backend/redis/topology/sentinel_rules.h"
 #include "backend/redis/topology/topology.h"
 #include "backend/url.h"
@@ -40,6 +41,9 @@
 
 #define POLL_NS (500 * PAWLI_NS_PER_MS)
 #define OUTAGE_POLL_NS (200 * PAWLI_NS_PER_MS)
+/* The sentinels report a failover. This poll only finds a new replication ID of the same primary.
+ */
+#define MARKER_POLL_NS (10000 * PAWLI_NS_PER_MS)
 /* A default lease may have only 20 s left, and the failover needs some of that. */
 #define DOWN_AFTER_MAX_MS 15000
 
@@ -61,6 +65,7 @@ struct service {
     bool discovered;             /* the node has an address */
     bool lapsed;                 /* the end of the tenure has been reported */
     struct pawli_election election;
+    struct pawli_marker_watch marker_watch;
     struct pawli_pipeline_call list_links;
     bool warned_down_after;
     struct pawli_timer poll_timer;
@@ -510,6 +515,8 @@ static void on_poll_timer(struct pawli_timer *timer)
         poll_sentinel(service->sentinels[i]);
     schedule_poll(service);
     report_lapse(service);
+    if (service->base.has_recovery && pawli_node_is_up(service->node) && !is_unconfirmed(service))
+        pawli_marker_watch_poll(&service->marker_watch, MARKER_POLL_NS);
 }
 
 static enum pawli_error_action on_node_error(void *arg, struct pawli_node *node,
@@ -754,6 +761,8 @@ int pawli_sentinel_open(struct pawli_url *url, const struct pawli_store_env *env
         service_close(&service->base);
         return rc < 0 ? rc : PAWL_ENOMEM;
     }
+    service->marker_watch.topology = &service->base;
+    service->marker_watch.node = service->node;
     service->tenure = &service->node->tenure;
     service->tenure->margin_ms = PAWLI_FAILOVER_MARGIN_MS;
     *ret_topology = &service->base;

@@ -25,7 +25,11 @@ struct pawli_topology {
     const struct pawli_topology_ops *ops;
     const struct pawli_conn_config *config; /* of the primaries */
     unsigned generation;                    /* changes with the set of primaries */
-    bool has_recovery;                      /* recovery_period is on; set by the store */
+
+    /* Set by the store. */
+    bool has_recovery;                     /* recovery_period is on */
+    const struct pawli_recovery *recovery; /* valid if has_recovery is set */
+    bool uses_locks;                       /* the client has requested a lock */
 };
 
 struct pawli_refresh {

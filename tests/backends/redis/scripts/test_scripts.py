@@ -999,7 +999,7 @@ class EveryScript(Case):
             self.assertEqual(self.command("ZCARD", self.s.queue), left, ttl_ms)
 
     def test_list_of_tested_scripts_is_complete(self):
-        # tests/backends covers barrier, handover and vote, which need several servers.
+        # tests/backends covers barrier, handover, refresh and vote, which need several servers.
         self.assertEqual(
             set(TEXTS),
             {
@@ -1014,6 +1014,7 @@ class EveryScript(Case):
                 "renew",
                 "barrier",
                 "handover",
+                "refresh",
                 "vote",
             },
         )

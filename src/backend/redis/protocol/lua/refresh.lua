@@ -1,0 +1,23 @@
+-- Brings the recovery marker up to date, as a request for a lock would. It touches no lock.
+--
+-- uses_locks is false for a client that has never requested a lock. Such a client may only be
+-- looking, so it creates no marker, and does not impose its own period.
+--
+-- Replies: {PAWL_OK, now_us} if nothing is left to do, or those of check_recovery
+local key, settings, uses_locks = KEYS[1], ARGV[1], ARGV[2] == '1'
+
+--@import server_time, read_text, read_marker, parse_primary_replid, parse_current_epoch
+--@import check_recovery
+local now_us = server_time()
+local marker = read_marker(key)
+if not (marker.replid or uses_locks) then return {PAWL_OK, now_us} end
+
+local epoch, location = string.match(settings, '^%d+ %d+ (%S+) %d+ ?(.*)')
+if location ~= '' then epoch = parse_current_epoch(read_text('CLUSTER', 'INFO')) end
+local replid = parse_primary_replid(read_text('INFO', 'replication'))
+if marker.replid == replid and marker.epoch == epoch and marker.wait == 0 then
+  return {PAWL_OK, now_us}
+end
+
+if not uses_locks then settings = string.gsub(settings, '^%d+', marker.period) end
+return check_recovery(key, settings, now_us) or {PAWL_OK, now_us}

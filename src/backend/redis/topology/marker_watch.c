@@ -1,0 +1,112 @@
+#include "backend/redis/topology/marker_watch.h"
+
+#include <stdbool.h>
+#include <stdint.h>
+#include <string.h>
+
+#include <pawl.h>
+
+#include "backend/redis/node/node.h"
+#include "backend/redis/node/preflight.h"
+#include "backend/redis/protocol/format.h"
+#include "backend/redis/protocol/keys.h"
+#include "backend/redis/protocol/request.h"
+#include "backend/redis/topology/topology.h"
+#include "platform/libc.h"
+#include "platform/platform.h"
+#include "util/list.h"
+#include "util/timers.h"
+
+/* On a cluster, a later request can find that the recovery may end sooner. */
+#define RECOVERY_RETRY_MS 4000
+/* After an error that needs an operator, such as a missing permission. */
+#define DENIED_RETRY_MS 60000
+
+/* The handover proof of a cluster's shard must account for the elections of all other shards. So
+ * any change of the set of primaries counts. */
+static bool is_refresh_due(struct pawli_marker_watch *watch)
+{
+    const struct pawli_topology *topology = watch->topology;
+    int64_t epoch = watch->node->tenure.epoch;
+
+    if (watch->epoch != epoch || watch->generation != topology->generation ||
+        watch->uses_locks != topology->uses_locks)
+        watch->refresh_due_ns = 0;
+    watch->epoch = epoch;
+    watch->generation = topology->generation;
+    watch->uses_locks = topology->uses_locks;
+    return watch->refresh_due_ns <= pawli_boot_ns();
+}
+
+static void submit(struct pawli_marker_watch *watch)
+{
+    watch->is_in_flight = true;
+    pawli_node_submit(watch->node, &watch->request);
+}
+
+static void on_refreshed(struct pawli_request *req)
+{
+    struct pawli_marker_watch *watch = PAWLI_CONTAINER(req, struct pawli_marker_watch, request);
+
+    watch->is_in_flight = false;
+    if (req->reply.code == 0)
+        watch->refresh_due_ns = PAWLI_NEVER;
+    else if (pawl_result_class(req->reply.code) == PAWL_CLASS_DENIED)
+        watch->refresh_due_ns = pawli_after_ns(DENIED_RETRY_MS);
+    else
+        watch->refresh_due_ns = pawli_after_ns(MIN(req->reply.recovery_ms, RECOVERY_RETRY_MS));
+}
+
+static void send_refresh(struct pawli_marker_watch *watch)
+{
+    const char *prefix = watch->topology->config->opts->prefix;
+    int tag = MAX(watch->node->tenure.marker_tag, 0);
+    uint16_t slot = pawli_marker_name(prefix, tag, watch->marker);
+
+    watch->key = (struct pawli_key){ .slot = slot,
+                                     .name = watch->marker,
+                                     .name_len = strlen(watch->marker),
+                                     .prefix_len = prefix != NULL ? strlen(prefix) : 0 };
+    watch->request = (struct pawli_request){ .op = PAWLI_OP_REFRESH,
+                                             .key = &watch->key,
+                                             .refresh.uses_locks = watch->uses_locks,
+                                             .recovery = watch->topology->recovery,
+                                             .done = on_refreshed };
+    submit(watch);
+}
+
+static void on_info(struct pawli_request *req)
+{
+    struct pawli_marker_watch *watch = PAWLI_CONTAINER(req, struct pawli_marker_watch, request);
+    char replid[PAWLI_RUN_ID_SIZE] = "";
+
+    watch->is_in_flight = false;
+    if (req->reply.code != 0)
+        return; /* The topology learns of a failed connection from the node. */
+    if (pawli_reports_role(req->reply.raw, false)) {
+        if (watch->on_demoted != NULL)
+            watch->on_demoted(watch);
+        return;
+    }
+    pawli_info_field(req->reply.raw, "master_replid:", replid, sizeof replid);
+    if (strcmp(replid, watch->replid) != 0)
+        watch->refresh_due_ns = 0;
+    memcpy(watch->replid, replid, sizeof replid);
+    if (is_refresh_due(watch))
+        send_refresh(watch);
+}
+
+void pawli_marker_watch_poll(struct pawli_marker_watch *watch, int64_t interval_ns)
+{
+    static const char *const argv[] = { "INFO", "replication" };
+    int64_t now_ns = pawli_boot_ns();
+    bool is_stale = now_ns - watch->polled_ns >= interval_ns ||
+                    pawli_node_conn(watch->node)->ready_ns > watch->polled_ns;
+
+    if (watch->is_in_flight || !(is_refresh_due(watch) || is_stale))
+        return;
+    watch->polled_ns = now_ns;
+    watch->request =
+        (struct pawli_request){ .op = PAWLI_OP_COMMAND, .command = { argv, 2 }, .done = on_info };
+    submit(watch);
+}
