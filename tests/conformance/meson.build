@@ -13,6 +13,7 @@ conformance_sources = files(
   'multi_key.c',
   'outages.c',
   'reentry.c',
+  'refusals.c',
   'secure.c',
   'waiting.c',
   '../lib/events.c',

@@ -95,7 +95,8 @@ end
 -- from first_ms to last_ms. The record then has size holders. Returns the server's error, if any.
 local function write_group(record, fields, n_holders, first_ms, last_ms, size)
   local lock, now_ms, has_others = record.lock, record.now_ms, size > n_holders
-  local key_ttl_ms = has_others and redis.call('PTTL', lock) or 0
+  local old_ttl_ms = record.size > 0 and (record.ttl_ms or redis.call('PTTL', lock)) or 0
+  local key_ttl_ms = has_others and old_ttl_ms or 0
   local ttl_ms = string.format('%d', math.max(key_ttl_ms, last_ms - now_ms, 1))
   -- PEXPIRE goes first: it works at maxmemory, and it checks the permission before the key exists.
   local reply = key_ttl_ms >= 0 and redis.pcall('PEXPIRE', lock, ttl_ms)
@@ -104,7 +105,10 @@ local function write_group(record, fields, n_holders, first_ms, last_ms, size)
   if not has_others then record.swept_ms, record.next_sweep_ms = now_ms, first_ms end
   record.next_sweep_ms = math.min(record.next_sweep_ms, first_ms)
   reply = redis.pcall('HSET', lock, FIELD_HEADER, format_header(record), unpack(fields))
-  if type(reply) == 'table' then return reply.err end
+  if type(reply) == 'table' then
+    if old_ttl_ms >= 0 then redis.call('PEXPIRE', lock, math.max(old_ttl_ms, 1)) end
+    return reply.err
+  end
   if record.size == 0 then redis.call('PEXPIRE', lock, ttl_ms) end
   record.size, record.plain, record.ttl_ms = size, nil, nil
   return nil
@@ -118,6 +122,11 @@ local function save_in_group(record, holder)
     field = RELEASED_PREFIX .. holder.token .. ' ' .. owner
     count_field = owner .. ':' .. holder.token
   end
+  -- A user without HDEL permission would leave the holder stored twice, so check that first.
+  local moves = holder.field and holder.field ~= field
+  local reply = moves and redis.pcall('HDEL', record.lock, '')
+  if type(reply) == 'table' then return reply.err end
+
   local _, n_handles = count_holds(holder)
   local fields = {count_field, n_handles == 1 and '1' or n_handles, field, format_holder(holder)}
   local size = holder.field and record.size or record.size + 1
@@ -125,9 +134,7 @@ local function save_in_group(record, holder)
   if err then return err end
   -- Deleting the old fields first could empty the hash and so delete the key, which a migrating
   -- cluster slot cannot create again. So they go last.
-  if holder.field and holder.field ~= field then
-    redis.call('HDEL', record.lock, holder.field, holder.count_field)
-  end
+  if moves then redis.call('HDEL', record.lock, holder.field, holder.count_field) end
   holder.field, holder.count_field = field, count_field
   return nil
 end

@@ -1,0 +1,55 @@
+"""Redis does not roll a script back, so a command that it rejects must precede every change."""
+
+import re
+
+import pytest
+
+from redis_format import hold_text
+from resp import ReplyError
+from scripts import ESERVER, ME, OTHER, TEXTS, Scripts, hold_id
+
+HOUR_MS = 3600000
+COMMANDS = sorted(set(re.findall(r"redis\.p?call\(\s*'(\w+)'", "".join(TEXTS.values()))))
+
+
+def hold(number, owner, mode, hours):
+    return hold_text(hold_id(number), owner, mode, 0, hours * HOUR_MS, 0)
+
+
+REQUESTS = {
+    "another owner": lambda lock, mode, _: lock.send_acquire(hold(2, OTHER, mode, 4)),
+    "re-entry": lambda lock, mode, _: lock.send_acquire(hold(2, ME, mode, 4)),
+    "extend": lambda lock, _, token: lock.renew(("k", token, 4 * HOUR_MS)),
+    "release": lambda lock, mode, _: lock.release(hold=hold(1, ME, mode, 2)),
+    "minimum hold": lambda lock, *_: lock.release(min_hold=HOUR_MS),
+    "revoke": lambda lock, *_: lock.force(),
+    "remove": lambda lock, *_: lock.force(immediate=1),
+}
+
+
+def is_refused(request, *args):
+    try:
+        reply = request(*args)
+    except ReplyError:
+        return True
+    return isinstance(reply, list) and reply[0] == ESERVER
+
+
+@pytest.mark.parametrize("mode", [0, 1], ids=["exclusive", "shared"])
+@pytest.mark.parametrize("name", REQUESTS)
+def test_denied_command_leaves_the_record_and_its_expiry(redis, name, mode):
+    with redis.client() as admin, redis.client() as user:
+        lock, changed = Scripts(admin), {}
+
+        def state():
+            return sorted(admin.command("HGETALL", "k")), round(lock.pttl() / HOUR_MS)
+
+        for command in COMMANDS:
+            admin.command("FLUSHALL")
+            admin.command("ACL", "SETUSER", "app", "on", "nopass", "~*", "+@all", f"-{command}")
+            user.command("AUTH", "app", "any")
+            lock.send_acquire(hold(1, ME, mode, 2))
+            before = state()
+            if is_refused(REQUESTS[name], Scripts(user), mode, lock.grant()[0]):
+                changed[command] = state() != before
+    assert changed and [command for command in changed if changed[command]] == []
