@@ -37,6 +37,7 @@ class Session:
     def __init__(self, cursor):
         cursor.connection.autocommit = True
         self.cursor, self.epoch, self.channel = cursor, 0, None
+        self.recovery_ms = HOUR_MS
 
     def sql(self, text, *args):
         self.cursor.execute(text, args or None)
@@ -56,7 +57,7 @@ class Session:
             list(requests),
             NO_DEADLINE_US,
             self.epoch,
-            HOUR_MS,
+            self.recovery_ms,
             self.channel,
         ).splitlines()
         self.epoch = int(header.split()[1])
@@ -398,3 +399,22 @@ def test_init_notices_a_promotion_and_does_not_shorten_the_recovery(one):
     one.create()
     one.simulate_promotion()
     assert one.init(recovery_ms=1000) > HOUR_MS / 2
+
+
+def test_only_a_client_that_had_a_lease_prolongs_the_recovery(one, other):
+    entry = one.create()
+    one.simulate_promotion()
+    other.recovery_ms = 2 * HOUR_MS
+    assert other.send("create", new_entry()).status == "recovering"
+    assert other.send("update", entry, lease_ms=0).status == "recovering"
+    assert one.init() <= HOUR_MS
+    assert other.send("renew", new_entry()).status == "changed"
+    assert one.init() > HOUR_MS
+
+
+def test_init_that_a_recovery_refuses_raises_no_token(one):
+    one.create()
+    one.simulate_promotion()
+    assert one.sql("SELECT pawl.init_v1(%s, false, %s)", 2**52, HOUR_MS) > 0
+    assert one.sql("SELECT pawl.init_v1(%s, true, %s)", 2**52 - 2**40, HOUR_MS) == 0
+    assert 2**52 - 2**40 < one.create().token < 2**52

@@ -749,10 +749,13 @@ BEGIN
     END IF;
 
     -- A client's leases are at most as long as its recovery period. Clients with a shorter period
-    -- must wait for those leases too.
+    -- must wait for those leases too. A create that a recovery refuses gets no lease, so it must not
+    -- prolong that recovery. A renewal shows that a lease existed, even if it is refused.
     IF client_recovery_ms > server.recovery_ms THEN
         UPDATE pawl.state SET recovery_ms = greatest(recovery_ms, client_recovery_ms)
-        WHERE EXISTS (SELECT FROM unnest(requests) WHERE op IN ('create', 'update', 'renew'));
+        WHERE EXISTS (SELECT FROM unnest(requests)
+                      WHERE op IN ('update', 'renew') AND lease_ms > 0
+                         OR op = 'create' AND b.recovery_end IS NULL);
     END IF;
 
     FOREACH r IN ARRAY requests LOOP
@@ -893,7 +896,8 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 $$;
 
 -- Makes all new tokens greater than token_offset, and ends a recovery period if forced. Returns
--- what is left of that period. It always commits a write, which `pawl doctor` times.
+-- what is left of that period. The client reports any time left as a refusal, so the tokens then
+-- stay as they are. It always commits a write, which `pawl doctor` times.
 CREATE OR REPLACE FUNCTION pawl.init_v1(token_offset bigint, force boolean, client_ms bigint)
 RETURNS bigint LANGUAGE plpgsql SECURITY DEFINER
 SET search_path = pg_catalog, pg_temp SET lock_timeout = '900ms' AS $$
@@ -902,6 +906,11 @@ DECLARE
 BEGIN
     PERFORM pawl.flush();
     PERFORM pawl.begin_epoch(client_ms > 0);
+    PERFORM FROM pawl.current_epoch() JOIN pawl.state USING (first_token)
+    WHERE NOT force AND pawl.recovery_end(promoted_at, recovery_ms, client_ms, now()) IS NOT NULL;
+    IF FOUND THEN
+        token_offset := 0;
+    END IF;
     IF pawl.next_token(token_offset, (SELECT max(lead_us) FROM pawl.state)) IS NULL THEN
         PERFORM pawl.begin_epoch(client_ms > 0);
     END IF;
