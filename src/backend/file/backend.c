@@ -496,10 +496,13 @@ static int raise_floor(struct admin_job *job, struct pawli_folder *folder)
 
 static int file_init(struct pawli_admin *admin, uint64_t token_offset, unsigned flags)
 {
-    struct admin_job job = { .min_revision = (int64_t)token_offset };
-    int rc = run_job(admin, &job, raise_floor);
+    struct admin_job job = { 0 };
+    int rc = visit_all_buckets(admin, &job); /* finds a damaged one before anything is written */
 
     (void)flags;
+    job.min_revision = (int64_t)token_offset;
+    if (rc == 0)
+        rc = run_job(admin, &job, raise_floor);
     if (rc == 0)
         rc = visit_all_buckets(admin, &job);
     pawli_buf_destroy(&job.names);

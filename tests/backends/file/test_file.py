@@ -211,10 +211,10 @@ def test_damaged_bucket_grants_nothing_until_it_is_deleted(store, damage):
     hold_without_a_process(store)
     [bucket] = buckets(store)
     bucket.write_bytes(DAMAGES[damage](bucket.read_bytes()))
-    assert f"{bucket} is damaged" in pawl(store, "init", "--token-offset", "5").err
+    assert f"{bucket} is damaged" in pawl(store, "init", "--token-offset", str(2**52)).err
     assert f"{bucket} is damaged" in try_lock(store, code=UNREACHABLE).err
     assert f"{bucket} is damaged" in pawl(store, "doctor", code=2).out
-    try_lock(store, "other", code=0)
+    assert int(try_lock(store, "other", code=0).out) < 2**52
     bucket.unlink()
     try_lock(store, code=0)
 
