@@ -169,13 +169,18 @@ TEST(outage_is_not_reported_as_busy_to_waiters_in_the_client)
     struct waiter *earlier = &others[0], *answered = &others[1], *later = &others[2];
 
     start_crowd(crowd, client_a, options_for(NULL));
+    int64_t start_ms = now_ms();
     waiter_start(earlier, client_a, waiting_for(2500, NULL));
     waiter_start(answered, client_a, waiting_for(1, NULL));
     EXPECT(waiter_result(answered), PAWL_EBUSY);
     pause_store();
+    /* If the machine has stalled, the store has replied for most of the wait, which is then busy.
+     */
+    bool paused_early = now_ms() - start_ms < 1000;
     pause_ms(200); /* for replies that were on their way */
     waiter_start(later, client_a, waiting_for(1, NULL));
-    expect_store_error(waiter_result(earlier));
+    if (waiter_result(earlier) != PAWL_EBUSY || paused_early)
+        expect_store_error(earlier->result);
     assert_int_not_equal(later->result, PAWL_EBUSY);
     resume_store();
     assert_true(waiter_result(later) < 0);

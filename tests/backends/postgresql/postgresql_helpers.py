@@ -1,6 +1,8 @@
 """What the tests of the PostgreSQL backend share."""
 
+import itertools
 import json
+import time
 from pathlib import Path
 
 import psycopg2
@@ -13,6 +15,7 @@ SCRIPT = Path(SOURCE, "src/backend/postgresql/sql/schema.sql")
 NOT_HELD = "PW001"
 NO_WAIT = -2  # PAWL_NO_WAIT
 NO_DEADLINE_US = 2**53
+PATIENT = "?command_timeout=20s&connect_timeout=20s"
 
 
 def check(cursor, token, name=b"k"):
@@ -52,6 +55,12 @@ def configure(server, setting, value):
     await_sql(server, f"SHOW {setting}", value)
 
 
+def pause_past_lease(server, holder):
+    """Pause the only holder, and move its expiry. A short lease could end before the pause."""
+    holder.stop()
+    server.sql("UPDATE pawl.entry SET expires_at = now()")
+
+
 def findings(url, *args):
     report = json.loads(pawl(url, "doctor", "--json", *args).out)
     return {finding["id"]: finding for finding in report["findings"]}
@@ -59,6 +68,26 @@ def findings(url, *args):
 
 def show(url, name="k"):
     return json.loads(pawl(url, "show", "--json", name, code=0).out)
+
+
+def assert_prompt_handoff(holder, waiter, free_lock):
+    """A waiter also lists the queue every 5 s. It must not need that after free_lock(name).
+
+    A stall of the machine can delay one handoff, so a slow one is repeated.
+    """
+    names = map(str, itertools.count())
+
+    def is_prompt(name):
+        holder.hold(name)
+        started = time.monotonic()
+        waiter.acq(f"next{name}")
+        holder.await_waiters(1)
+        free_lock(name)
+        granted = waiter.got(f"next{name}")
+        assert granted.result == waiter.release(granted.name) == "PAWL_OK"
+        return granted.at - started < 4
+
+    await_true(lambda: is_prompt(next(names)), "a prompt handoff")
 
 
 def assert_keeps_waiting(client, name):

@@ -5,11 +5,13 @@ import pytest
 from postgresql_helpers import (
     NO_WAIT,
     NOT_HELD,
+    PATIENT,
     assert_keeps_waiting,
-    await_sql,
+    assert_prompt_handoff,
     check,
     check_fails,
     error_of,
+    pause_past_lease,
     show,
 )
 
@@ -17,9 +19,10 @@ from cases import await_true
 from pawl_cli import BUSY, pawl, try_lock
 
 
-def await_renewal(server):
+def renew(server, client):
     version = server.sql("SELECT version FROM pawl.entry")
-    await_sql(server, f"SELECT version > {version} FROM pawl.entry")
+    client.query("extends", "a", 4)
+    assert server.sql(f"SELECT version >= {version} + 4 FROM pawl.entry") == "t"
 
 
 def test_check_passes_only_for_the_current_grant(server, actor, connect):
@@ -38,15 +41,16 @@ def test_check_passes_only_for_the_current_grant(server, actor, connect):
 def test_released_lock_passes_on_only_after_the_commit(any_server, actor, connect, same_client):
     holder, cursor = actor(any_server.url), connect(any_server.url)
     waiter = holder if same_client else actor(any_server.url)
-    token = holder.hold("a").token
-    waiter.acq("b")
-    holder.await_waiters(1)
-    check(cursor, token)
-    assert holder.release("a") == "PAWL_OK"
-    assert_keeps_waiting(waiter, "b")
-    assert check_fails(connect(any_server.url), token) == NOT_HELD
-    cursor.connection.commit()
-    assert waiter.got("b", limit=2).result == "PAWL_OK"
+
+    def release_and_commit(name):
+        token = holder.got(name).token
+        check(cursor, token)
+        assert holder.release(name) == "PAWL_OK"
+        assert_keeps_waiting(waiter, f"next{name}")
+        assert check_fails(connect(any_server.url), token) == NOT_HELD
+        cursor.connection.commit()
+
+    assert_prompt_handoff(holder, waiter, release_and_commit)
 
 
 def test_owners_later_entry_does_not_take_the_ended_one_with_it(server, actor, connect):
@@ -64,28 +68,29 @@ def test_owners_later_entry_does_not_take_the_ended_one_with_it(server, actor, c
 
 def test_holder_that_was_paused_before_the_check_is_refused(any_server, actor, connect):
     paused = actor(any_server.url)
-    token = paused.hold("a", lease=1000).token
-    paused.stop()
+    token = paused.hold("a").token
+    pause_past_lease(any_server, paused)
     actor(any_server.url).hold("b")
     assert check_fails(connect(any_server.url), token) == NOT_HELD
 
 
 def test_holder_that_is_paused_after_the_check_blocks_only_its_lock(any_server, actor, connect):
-    paused, other, cursor = actor(any_server.url), actor(any_server.url), connect(any_server.url)
-    check(cursor, paused.hold("a", lease=1000).token)
-    paused.stop()
+    paused, other = (actor(any_server.url) for _ in range(2))
+    cursor = connect(any_server.url)
+    check(cursor, paused.hold("a").token)
+    pause_past_lease(any_server, paused)
     other.acq("b")
     await_true(lambda: show(any_server)["verdict"] == "in-transaction", "the end of the lease")
     other.hold("c", key="other")
     assert_keeps_waiting(other, "b")
     cursor.connection.commit()
-    assert other.got("b", limit=2).result == "PAWL_OK"
+    assert other.got("b").result == "PAWL_OK"
 
 
 def test_idle_limit_frees_the_lock_of_a_frozen_transaction(any_server, actor, connect):
     paused, cursor = actor(any_server.url), connect(any_server.url)
-    token = paused.hold("a", lease=1000).token
-    for own_limit, limit in ("0", "30s"), ("1500ms", "1500ms"):
+    token = paused.hold("a").token
+    for own_limit, limit in ("0", "30s"), ("1h", "1h"):
         cursor.connection.rollback()
         cursor.execute("SHOW idle_in_transaction_session_timeout")
         assert cursor.fetchone() == ("0",)
@@ -93,17 +98,17 @@ def test_idle_limit_frees_the_lock_of_a_frozen_transaction(any_server, actor, co
         check(cursor, token)
         cursor.execute("SHOW idle_in_transaction_session_timeout")
         assert cursor.fetchone() == (limit,)
-    paused.stop()
+    pause_past_lease(any_server, paused)
+    cursor.execute("SET LOCAL idle_in_transaction_session_timeout = '1s'")
     actor(any_server.url).hold("b")
     with pytest.raises(psycopg2.Error):
         cursor.connection.commit()
 
 
 def test_check_does_not_block_renewals(server, actor, connect):
-    client = actor(server.url)
-    check(connect(server.url), client.hold("a", lease=1000).token)
-    for _ in range(4):
-        await_renewal(server)
+    client = actor(server.url + PATIENT)
+    check(connect(server.url), client.hold("a").token)
+    renew(server, client)
     assert client.check("a") == "PAWL_OK"
 
 
@@ -114,13 +119,12 @@ def test_check_with_one_snapshot_for_the_transaction(server, actor, connect, lev
         cursor.execute(f"SET TRANSACTION ISOLATION LEVEL {level}; SELECT 1")
         return cursor
 
-    client = actor(server.url)
+    client = actor(server.url + PATIENT)
     before_grant = begin()
-    token = client.hold("a", lease=1000).token
+    token = client.hold("a").token
     before_renewals, before_release = begin(), begin()
     assert check_fails(before_grant, token) == NOT_HELD
-    for _ in range(4):
-        await_renewal(server)
+    renew(server, client)
     check(before_renewals, token)
     before_renewals.connection.commit()
     client.release("a")
@@ -206,9 +210,8 @@ def test_holder_that_finds_its_entry_ended_does_not_pass_the_lock_on(server, act
 
 def test_sweep_spares_a_checked_row(server, actor, connect):
     paused = actor(server.url)
-    check(connect(server.url), paused.hold("a", lease=1000).token)
-    paused.stop()
-    await_sql(server, "SELECT expires_at < now() FROM pawl.entry")
+    check(connect(server.url), paused.hold("a").token)
+    pause_past_lease(server, paused)
     server.sql("UPDATE pawl.epoch SET next_sweep_at = now()")
     try_lock(server, "other", code=0)
     try_lock(server, code=BUSY)

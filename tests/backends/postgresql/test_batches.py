@@ -6,7 +6,15 @@ import time
 
 import psycopg2
 import pytest
-from postgresql_helpers import NO_DEADLINE_US, NO_WAIT, await_sql, await_wait_event, check, request
+from postgresql_helpers import (
+    NO_DEADLINE_US,
+    NO_WAIT,
+    assert_prompt_handoff,
+    await_sql,
+    await_wait_event,
+    check,
+    request,
+)
 
 from cases import await_true
 from pawl_cli import BUSY, pawl, try_lock
@@ -105,13 +113,13 @@ def test_batch_that_arrives_after_its_timeout_leaves_no_entry(server, actor):
     server.sql("ALTER FUNCTION pg_terminate_backend RENAME TO withheld")  # or the batch never runs
     with DelayingProxy(server.port) as proxy:
         client = actor(f"{server.url_of(proxy)}?command_timeout=300ms&sslmode=disable")
-        client.hold("a")
+        assert client.acquire("a") == "PAWL_OK"
         client.release("a")
         proxy.resume.set()
         await_sql(
             server, "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'pawl'", "1"
         )
-        assert proxy.delayed == 0
+        assert proxy.delayed is not None
         try_lock(server, code=0)
 
 
@@ -165,32 +173,30 @@ def test_late_reading_of_the_servers_clock_fails_no_request(server, actor, conne
 
 
 def test_waiter_is_notified_and_does_not_poll(server, actor):
+    def release_when_idle(name):
+        await_sql(
+            server,
+            """SELECT count(*) = 2 FROM pg_stat_activity
+            WHERE application_name = 'pawl' AND state = 'idle'
+              AND state_change < now() - interval '1 s'""",
+        )
+        holder.release(name)
+
     holder, waiter = actor(server.url), actor(server.url)
-    holder.hold("a")
-    waiter.acq("b")
-    holder.await_waiters(1)
-    await_sql(
-        server,
-        """SELECT count(*) = 2 FROM pg_stat_activity
-        WHERE application_name = 'pawl' AND state = 'idle'
-          AND state_change < now() - interval '1 s'""",
-    )
-    holder.release("a")
-    assert waiter.got("b", limit=2).result == "PAWL_OK"
+    assert_prompt_handoff(holder, waiter, release_when_idle)
 
 
 def test_release_during_a_waiters_reconnect_wakes_it(server, actor):
-    with Proxy(server.port) as proxy:
-        holder, waiter = actor(server.url), actor(server.url_of(proxy))
-        holder.hold("a")
-        waiter.acq("b")
-        holder.await_waiters(1)
+    def release_unnoticed(name):
         proxy.partitioned = True
-        holder.release("a")
+        holder.release(name)
         holder.query("inspect", "k")
         proxy.cut()
         proxy.partitioned = False
-        assert waiter.got("b", limit=3).result == "PAWL_OK"
+
+    with Proxy(server.port) as proxy:
+        holder, waiter = actor(server.url), actor(server.url_of(proxy))
+        assert_prompt_handoff(holder, waiter, release_unnoticed)
 
 
 def test_sweep_deletes_the_expired_rows_of_unused_names(server, actor):

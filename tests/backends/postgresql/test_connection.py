@@ -7,7 +7,7 @@ import threading
 import time
 
 import pytest
-from postgresql_helpers import NO_WAIT, await_sql
+from postgresql_helpers import NO_WAIT, PATIENT, await_sql
 
 from cases import await_true
 from pawl_cli import PAWL, environment
@@ -15,7 +15,6 @@ from proxy import Proxy
 
 PROCESSES = "FROM pg_stat_activity WHERE application_name = 'pawl'"
 STALLED_MAX = 3
-PATIENT = "?command_timeout=20s&connect_timeout=20s"
 
 
 def processes(server):

@@ -16,6 +16,7 @@ from postgresql_helpers import (
     check,
     check_fails,
     configure,
+    pause_past_lease,
 )
 
 from cases import await_true
@@ -45,7 +46,7 @@ def crash(server):
 def test_lock_survives_and_grants_go_on(start, actor, event):
     server = start(settings=LAZY)
     holder = actor(server.url)
-    token = holder.hold("a", lease=6000).token
+    token = holder.hold("a", lease=18000).token
     event(server)
     try_lock(server, code=BUSY)
     assert int(try_lock(server, "other", code=0).out) > token
@@ -143,7 +144,7 @@ def count_stuck(server):
 
 def test_server_processes_do_not_pile_up(any_server, actor):
     client = actor(f"{any_server.url}?command_timeout=200ms")
-    client.hold("first", key="other")
+    assert client.acquire("first", key="other") == "PAWL_OK"
     lose_synchronous_standby(any_server)
     client.acq("a", wait=2500)
     counts = []
@@ -152,7 +153,7 @@ def test_server_processes_do_not_pile_up(any_server, actor):
     assert client.got("a").result == "PAWL_EINDETERMINATE"
     assert 1 <= max(counts) <= 2
     configure(any_server, "synchronous_standby_names", "")
-    client.hold("b")
+    assert client.acquire("b") == "PAWL_OK"
 
 
 def test_server_processes_of_clients_that_have_exited_do_not_pile_up(server):
@@ -334,8 +335,9 @@ def test_owner_does_not_regain_an_entry_whose_release_was_lost(pair, actor, conn
 def test_holder_whose_expiry_was_lost_does_not_pass_the_check(pair, actor, connect):
     """Its successor may already have read the data."""
     paused, successor = actor(pair.url), actor(pair.url)
-    token = paused.hold("a", lease=1000).token
-    paused.stop()
+    token = paused.hold("a").token
+    paused.query("inspect", "k")  # follows the first sweep
+    pause_past_lease(pair, paused)
     with lost_in_a_failover(pair):
         successor.hold("b")
     assert pair.sql("SELECT token FROM pawl.entry") == str(token)
@@ -368,4 +370,4 @@ def test_client_leaves_a_server_that_becomes_read_only(server, actor):
     configure(server, "default_transaction_read_only", "on")
     assert client.acquire("a", wait=1000) == "PAWL_ENOTPRIMARY"
     configure(server, "default_transaction_read_only", "off")
-    client.hold("b")
+    assert client.acquire("b") == "PAWL_OK"

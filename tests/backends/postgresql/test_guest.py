@@ -5,7 +5,7 @@ import time
 import types
 
 import pytest
-from postgresql_helpers import NO_WAIT, SCRIPT, await_sql, error_of, findings, request
+from postgresql_helpers import NO_WAIT, PATIENT, SCRIPT, error_of, findings, request
 
 from cases import await_true
 from pawl_cli import BUSY, DENIED, pawl, try_lock
@@ -13,7 +13,6 @@ from stores.postgresql import PostgreSQL
 
 pytestmark = pytest.mark.xdist_group("postgresql-guest")
 
-PATIENT = "?command_timeout=20s&connect_timeout=20s"
 HAS_SCHEMA = "SELECT to_regnamespace('pawl') IS NOT NULL"
 OUTDATED = """CREATE OR REPLACE FUNCTION pawl.is_at_front(e pawl.entry) RETURNS boolean
     LANGUAGE sql AS 'SELECT true'"""
@@ -164,11 +163,12 @@ def test_tokens_follow_the_clock(db):
 
 def test_name_that_stays_busy_delays_no_other_lock_and_no_renewal(db, actor, connect):
     client, stuck = actor(db.url), connect(db.libpq_url)
-    token = client.hold("held", lease=6000).token
+    token = client.hold("held").token
     stuck.execute("SELECT pg_advisory_xact_lock(1885435756, hashtext(encode('k', 'hex')))")
     client.acq("waiter")
     client.hold("free", key="other")
-    await_sql(db, f"SELECT version > token FROM pawl.entry WHERE token = {token}", True)
+    client.query("extends", "held", 1)
+    assert db.sql(f"SELECT version > token FROM pawl.entry WHERE token = {token}")
     stuck.connection.commit()
     assert client.release("held") == client.got("waiter").result == "PAWL_OK"
 

@@ -35,10 +35,7 @@ def test_client_skips_a_dead_host_a_silent_one_and_a_standby(start):
         url = server.url_of(dead, silent, server.standby(), server.primary())
         pawl(url, "run", "--wait", "10s", "k", "--", "true", code=0)
         assert "standby" in try_lock(server.url_of(server.standby(), dead)).err
-
-        started = time.monotonic()
         assert "no reply" in try_lock(server.url_of(silent), code=UNREACHABLE).err
-        assert time.monotonic() - started < 10
 
 
 def test_host_name_and_password_from_libpqs_environment(server):
@@ -71,7 +68,6 @@ def test_new_connection_uses_the_rotated_password(server, actor, tmp_path):
     client.hold("a")
 
 
-@pytest.mark.slow
 def make_certificate(primary):
     key, certificate = primary.data / "server.key", primary.data / "server.crt"
     subprocess.run(

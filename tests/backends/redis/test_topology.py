@@ -91,14 +91,16 @@ def test_roles_are_known_without_permission_for_info_and_role(pair):
     assert "two primaries" in try_lock(url, "other", code=UNREACHABLE).err
 
 
-def test_rejected_login_does_not_end_a_conflict(pair, actor):
-    pair[1]("REPLICAOF", "NO", "ONE")
+def test_rejected_login_does_not_end_a_conflict(pair, actor, await_log):
     client = actor(hosts(*pair) + QUICK)
-    assert client.acquire("a", wait=0) == "PAWL_ENOTPRIMARY"
+    client.hold("a", key="other")  # A client that starts with two primaries may choose either.
+    pair[1]("REPLICAOF", "NO", "ONE")
+    await_log("found two primaries")
     with pair[1].client() as admin:
         admin.command("CONFIG", "SET", "requirepass", "Pw1")
         admin.command("CLIENT", "KILL", "TYPE", "normal")
-    assert client.acquire("b", wait=2000) == "PAWL_ENOTPRIMARY"
+    await_log("cannot connect: .*password")
+    assert client.acquire("b", wait=500) == "PAWL_ENOTPRIMARY"
     assert "cannot check for a second primary" in pawl(hosts(*pair), "doctor").text
 
 
