@@ -8,6 +8,7 @@
 
 #define PERIOD "4s"
 #define PERIOD_MS 4000
+#define LONG_PERIOD "30s" /* for a lease that must outlast the start of a server */
 #define LONG_MS 30000
 
 #define MOVING_HOST "moving.invalid"
@@ -51,12 +52,18 @@ static struct pawl_client *open_initialized(const char *url, const char *period)
 /* Call it when the server has just lost the owner's two holds of "job". */
 static void expect_survival(struct server *s, struct pawl_lock *outer, struct pawl_lock *inner)
 {
-    struct pawl_client *other = open_with_period(s->url, PERIOD);
+    bool has_long_period = pawl_lock_lease_ms(outer) > PERIOD_MS;
+    struct pawl_client *other = open_with_period(s->url, has_long_period ? LONG_PERIOD : PERIOD);
     uint64_t token = pawl_lock_token(outer);
     struct pawl_lock *next;
 
     EXPECT_RESULT(acquire_fails(other, "job", LONG_MS, 0), PAWL_ENOTREADY);
     assert_non_null(strstr(pawl_error_detail(), "grants no locks for another"));
+    if (has_long_period) {
+        EVENTUALLY(LONG_MS, exists(s, "job") && stored_token(s, "job") == token &&
+                                pawl_lock_check(outer) == 0);
+        EXPECT_RESULT(pawl_store_init(other, 0, PAWL_INIT_FORCE), 0);
+    }
     EXPECT_RESULT(release_and_free(acquire_ok(other, "unrelated", LONG_MS, LONG_MS)), 0);
     EXPECT_RESULT(acquire_fails(other, "job", LONG_MS, 0), PAWL_EBUSY);
     EXPECT_RESULT(pawl_lock_check(outer), 0);
@@ -76,7 +83,7 @@ static void flush(struct server *s)
 
 static void run_data_loss(struct server *s, bool snapshot, void (*lose)(struct server *s))
 {
-    struct pawl_client *client = open_initialized(s->url, PERIOD);
+    struct pawl_client *client = open_initialized(s->url, lose == flush ? PERIOD : LONG_PERIOD);
     struct pawl_owner *owner = new_owner(NULL);
     struct pawl_lock *outer = acquire_ok(client, "job", LONG_MS, 0);
     struct pawl_lock *inner;
@@ -141,7 +148,7 @@ static void lock_survives_promotion(void **state)
     server_do(replica, "REPLICAOF 127.0.0.1 %d", primary->port);
     EVENTUALLY(LONG_MS, strstr(server_text(replica, info, sizeof info, "INFO replication"),
                                "master_link_status:up") != NULL);
-    client = open_initialized(primary->url, PERIOD);
+    client = open_initialized(primary->url, LONG_PERIOD);
     EVENTUALLY(LONG_MS, has_recovery_marker(replica));
     server_do(replica, "REPLICAOF NO ONE");
     outer = acquire_as(client, "job", owner, LONG_MS, 0);
