@@ -566,9 +566,10 @@ struct pawl_lock_options {
  * Temporary errors are retried until the wait timeout. If the store is still failing then, the call
  * returns that error: an outage is never reported as a busy lock.
  *
- * By default a waiter on Redis returns as soon as the previous holder hands the lock to it. That
- * grant is provisional: it lasts at most 1.5 s, and pawl obtains the full lease in the background.
- * A store stall at that moment loses the lock. Set PAWL_CONFIRM to wait for the full lease.
+ * If this client last held a contended lock on Redis for less than 200 ms, its next waiter returns
+ * as soon as the lock is handed to it. That grant is provisional: it lasts at most 1.5 s, and pawl
+ * obtains the full lease in the background. If the store stalls at that moment, work that takes
+ * longer than 1 s can lose the lock. Set PAWL_CONFIRM to always wait for the full lease.
  *
  * @param name          Lock name: 1 to PAWL_NAME_MAX bytes with the client's prefix, not starting
  *                      with "pawl:". Copied.

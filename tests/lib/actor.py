@@ -133,6 +133,17 @@ class Actor:
         assert event.result == "PAWL_OK", event
         return event
 
+    def make_hot(self, other):
+        """Wait for the lock k and hold it briefly, so that Redis's next handoff is provisional."""
+        for name in (f"hot{self.process.pid}.{i}" for i in range(20)):
+            other.hold(name)
+            self.acq(name, hold=0)
+            other.await_waiters(1)
+            other.release(name)
+            if self.wait("rel", name).at - other.wait("out", name).at < 0.2:
+                return
+        raise AssertionError("no hold was brief")
+
     def hold_many(self, count, lease):
         """Acquire the free locks k0, k1, ... at once, as h0, h1, ... Returns the events."""
         self.send("each", "h", count, "k", lease, 60000, -1)

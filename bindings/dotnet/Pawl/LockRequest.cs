@@ -44,7 +44,7 @@ public sealed class LockRequest
     /// <summary>False disables the watchdog, so that the lock ends with its lease.</summary>
     public bool Renew { get; init; } = true;
 
-    /// <summary>After a handoff or on re-entry, obtains the full lease before returning. Costs one round trip.</summary>
+    /// <summary>Always obtains the full lease before returning, also after a handoff or on re-entry. Costs one round trip.</summary>
     public bool Confirm { get; init; }
 
     /// <summary>

@@ -1,4 +1,5 @@
-/* PAWL_CONFIRM: a lock that is handed off has its full lease when the acquire completes. */
+/* A lock that is handed off has its full lease when the acquire completes, unless it is hot. With
+ * PAWL_CONFIRM, it always has. */
 #include "lib/fixture.h"
 
 #define LEASE_MS 30000
@@ -12,14 +13,42 @@ static void acquire_async(struct pawl_client *client, unsigned flags, struct don
     EXPECT_RESULT(pawl_lock_acquire_async(client, "job", &opts, on_acquired, done, NULL), 0);
 }
 
-static void stall_after_handoff(struct server *s, unsigned flags)
+/* Hands the lock to a waiter, which releases it at once. Returns the lease that it started with. */
+static int64_t hand_off_briefly(struct server *s, struct pawl_client *holder,
+                                struct pawl_client *waiter)
+{
+    struct pawl_lock *lock = acquire_ok(holder, "job", LEASE_MS, 0);
+    struct done done = { 0 };
+    int64_t remaining_ms;
+
+    acquire_async(waiter, 0, &done);
+    EVENTUALLY(5000, n_queued(s, "job") > 0);
+    EXPECT_RESULT(release_and_free(lock), 0);
+    await_done(waiter, &done, 10000);
+    EXPECT_RESULT(done.result, 0);
+    remaining_ms = pawl_lock_remaining_ms(done.lock);
+    EXPECT_RESULT(release_and_free(done.lock), 0);
+    return remaining_ms;
+}
+
+enum history { UNUSED, HOT, HELD_FOR_LONG };
+
+static void stall_after_handoff(struct server *s, enum history history, unsigned flags)
 {
     struct relay *relay = relay_start(s->socket);
     struct pawl_client *holder = open_client(s->url, NULL);
     struct pawl_client *waiter = open_client(relay_url(relay), NULL);
-    struct pawl_lock *lock = acquire_ok(holder, "job", LEASE_MS, 0);
+    struct pawl_lock *lock;
     struct done done = { 0 };
 
+    if (history != UNUSED)
+        EVENTUALLY(20000, hand_off_briefly(s, holder, waiter) <= PROVISIONAL_MS);
+    if (history == HELD_FOR_LONG) {
+        lock = acquire_ok(waiter, "job", LEASE_MS, 0);
+        dispatch_for(waiter, 300);
+        EXPECT_RESULT(release_and_free(lock), 0);
+    }
+    lock = acquire_ok(holder, "job", LEASE_MS, 0);
     acquire_async(waiter, flags, &done);
     EVENTUALLY(5000, n_queued(s, "job") > 0);
     relay_hold(relay, RELAY_UP, true);
@@ -38,12 +67,22 @@ static void stall_after_handoff(struct server *s, unsigned flags)
 
 static void stall_after_handoff_delays_the_grant(void **state)
 {
-    stall_after_handoff(*state, PAWL_CONFIRM);
+    stall_after_handoff(*state, HOT, PAWL_CONFIRM);
+}
+
+static void first_handoff_is_confirmed(void **state)
+{
+    stall_after_handoff(*state, UNUSED, 0);
+}
+
+static void handoff_after_long_work_is_confirmed(void **state)
+{
+    stall_after_handoff(*state, HELD_FOR_LONG, 0);
 }
 
 static void no_renew_implies_confirm(void **state)
 {
-    stall_after_handoff(*state, PAWL_NO_RENEW);
+    stall_after_handoff(*state, HOT, PAWL_NO_RENEW);
 }
 
 /* The reply to the acquire and the handoff message are both lost. The retry finds the grant. */
@@ -83,8 +122,8 @@ static void handoff_found_by_a_retry_is_confirmed(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        SERVED(stall_after_handoff_delays_the_grant),
-        SERVED(no_renew_implies_confirm),
+        SERVED(stall_after_handoff_delays_the_grant),  SERVED(first_handoff_is_confirmed),
+        SERVED(handoff_after_long_work_is_confirmed),  SERVED(no_renew_implies_confirm),
         SERVED(handoff_found_by_a_retry_is_confirmed),
     };
 

@@ -84,6 +84,7 @@ def test_unacknowledged_extend_fails(primary, replica, capfd):
 
 def test_waiter_confirms_a_handoff_before_it_returns(primary, replica):
     with Actor(primary.url) as holder, Actor(f"{primary.url}?replica_acks=1") as waiter:
+        waiter.make_hot(holder)
         holder.hold("a")
         waiter.acq("b")
         holder.await_waiters(1)
@@ -93,7 +94,7 @@ def test_waiter_confirms_a_handoff_before_it_returns(primary, replica):
         before = primary.calls("wait")
         holder.send("rel", "a")
         await_true(lambda: primary.calls("wait") >= before + 2, "a failed confirmation")
-        assert not waiter.find("got")
+        assert not waiter.find("got", "b")
         replica.resume()
         assert waiter.got("b").result == "PAWL_OK"
 

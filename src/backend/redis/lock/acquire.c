@@ -144,10 +144,17 @@ static bool needs_replicas(const struct pawli_redis_hold *hold)
     return pawli_redis_node_of(hold)->barrier.acks != 0;
 }
 
+/* Work that starts on a provisional grant loses its lock if the server stalls just then, as it does
+ * in a planned failover. Confirming first costs a round trip, which matters only on a hot lock. */
+static bool should_confirm_handoff(const struct pawli_redis_hold *hold)
+{
+    return hold->base.lease_ms > PAWLI_PROVISIONAL_MS && !pawli_redis_is_hot(hold);
+}
+
 static void on_acquire_reply(struct pawli_request *req)
 {
     struct pawli_redis_hold *hold = PAWLI_CONTAINER(req, struct pawli_redis_hold, req);
-    bool can_queue_now = false;
+    bool can_queue_now = false, provisional;
     int code;
 
     pawli_redis_request_done(hold->store, req);
@@ -172,13 +179,15 @@ static void on_acquire_reply(struct pawli_request *req)
             pawli_node_subscriber(pawli_redis_node_of(hold)) != NULL && hold->sent_unsubscribed;
     if (code == PAWLI_QUEUED || (code == PAWL_EBUSY && hold->ticket == 0))
         hold->ticket = req->reply.ticket;
+    provisional = may_be_provisional(hold, &req->reply);
     hold->refs++;
     step(hold, (struct pawli_wait_event){ .kind = PAWLI_WAIT_REPLY,
                                           .code = code,
                                           .ttl_ms = req->reply.ttl_ms,
                                           .searches = searches_for_server(hold, &req->reply),
-                                          .confirm = needs_replicas(hold),
-                                          .provisional = may_be_provisional(hold, &req->reply) });
+                                          .confirm = needs_replicas(hold) ||
+                                                     (provisional && should_confirm_handoff(hold)),
+                                          .provisional = provisional });
     if (can_queue_now) /* skip the backoff, during which later callers would overtake */
         step_with(hold, PAWLI_WAIT_SUBSCRIBED, 0);
     pawli_redis_hold_unref(hold);
@@ -402,7 +411,9 @@ void pawli_redis_handoff(struct pawli_redis_store *store, const char *hold_id, u
     if (hold->queue != NULL && frozen_ns(hold, MAX(sent_ns, hold->fsm.ungranted_ns)) > 0)
         pawli_wait_queue_poll(hold); /* the grant may have expired during the freeze */
     else
-        step(hold, (struct pawli_wait_event){ .kind = PAWLI_WAIT_HANDOFF, .sent_ns = sent_ns });
+        step(hold, (struct pawli_wait_event){ .kind = PAWLI_WAIT_HANDOFF,
+                                              .sent_ns = sent_ns,
+                                              .confirm = should_confirm_handoff(hold) });
 }
 
 void pawli_redis_wake_waiters(struct pawli_redis_store *store, const struct pawli_request *req)

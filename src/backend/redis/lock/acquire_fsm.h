@@ -57,7 +57,7 @@ struct pawli_wait_event {
     int64_t sent_ns;
     int64_t frozen_ns; /* HEARTBEAT_REPLY: how long the clock has stood still since ungranted_ns */
     bool searches;     /* REPLY with an error: no server was usable, and even a try-lock goes on */
-    bool confirm;      /* START or REPLY: from now on, never report a provisional grant */
+    bool confirm;      /* From now on, never report a provisional grant */
     bool provisional;  /* REPLY with code 0: the grant may be an unconfirmed handoff */
 };
 

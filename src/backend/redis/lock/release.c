@@ -150,6 +150,8 @@ void pawli_redis_release(struct pawli_store *store, struct pawli_hold *base, int
     struct pawli_redis_hold *hold = pawli_redis_hold_of(base);
 
     hold->ended = true;
+    if (hold->granted_ns != 0)
+        pawli_redis_record_hold_time(hold);
     if (lost == PAWL_ELOST_TAKEN) { /* the server no longer has the hold */
         finish_release(hold);
         return;

@@ -18,6 +18,7 @@
 #include "util/timers.h"
 
 #define PAWLI_OPEN_BATCHES 16
+#define PAWLI_HOT_LOCKS 1024
 
 struct pawli_redis_store {
     struct pawli_store base;
@@ -45,6 +46,7 @@ struct pawli_redis_store {
     /* The highest fencing token seen in each slot. Requests carry it as a minimum, so that tokens
      * keep increasing after the server loses its data. */
     uint64_t highest_tokens[PAWLI_SLOTS];
+    uint64_t hot_locks[PAWLI_HOT_LOCKS]; /* hashes of names, as a direct-mapped cache */
 };
 
 /* A hold has one request in flight at a time, so a cancel cannot overtake its acquire. */
@@ -122,6 +124,11 @@ struct pawli_request pawli_redis_hold_request(const struct pawli_redis_hold *hol
                                               void (*done)(struct pawli_request *req));
 /* Records the token and passes the grant to the engine. */
 void pawli_redis_hold_granted(struct pawli_redis_hold *hold, const struct pawli_grant *grant);
+
+/* A lock is hot if this client has had to wait for it, and has held it only briefly since. Call
+ * pawli_redis_record_hold_time() when a granted hold ends. */
+void pawli_redis_record_hold_time(const struct pawli_redis_hold *hold);
+bool pawli_redis_is_hot(const struct pawli_redis_hold *hold);
 
 /* Raises @highest to @token. Ignores the token and returns false if it is more than a day ahead of
  * both that and the local wall clock: one wrong server clock must not raise all counters for good.

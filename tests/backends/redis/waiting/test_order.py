@@ -71,7 +71,7 @@ class Cost(harness.Case):
         calls = {name: after.get(name, 0) - before.get(name, 0) for name in after}
         scripts = calls.get("evalsha", 0) + calls.get("eval", 0)
         published = calls.get("publish", 0)
-        self.assertLessEqual(scripts / n, 1.1)
+        self.assertLessEqual((scripts - n_clients) / n, 1.1)  # each confirms its first handoff
         # A handoff to the releaser's own waiter is in the reply and needs no message.
         self.assertLessEqual(published, n)
         self.assertEqual([event.result for event in self.grants()], ["PAWL_OK"] * (n + 1))
@@ -79,6 +79,7 @@ class Cost(harness.Case):
 
     def test_short_hold_skips_confirmation(self):
         holder, waiter = self.actor(), self.actor()
+        waiter.make_hot(holder)
         for hold, scripts in ((0, 2), (200, 3)):  # two releases, plus the confirmation
             holder.hold(f"h{hold}")
             self.acq_queued(waiter, f"w{hold}", hold=hold)

@@ -49,6 +49,7 @@ class Wakeups(harness.Case):
         relay = self.relay()
         holder, waiter = self.actor(), self.actor(url=relay.url)
         owner = waiter.query("owner", "twice")[0]
+        waiter.make_hot(holder)
 
         def change(number, to_server, data):
             if not to_server and b"message" in data:
@@ -72,6 +73,7 @@ class Wakeups(harness.Case):
         relay = self.relay()
         holder, other = self.actor(), self.actor()
         waiter = self.actor("command_timeout_ms=6000", url=relay.url)
+        waiter.make_hot(holder)
         notified = []
 
         def change(number, to_server, data):
