@@ -144,6 +144,19 @@ MODELS = {
             (["KEEP_WITNESS"], False),
         ],
     ),
+    "marker": (
+        ["MOVES=4" if FULL else "MOVES=3"],
+        [
+            ([], True),
+            (["ANY_AUTHOR"], False),
+            (["FIRST_OWN"], False),
+            (["NEWEST_OF_ANY"], False),
+            (["AMEND_FIRST"], False),
+            (["NO_FLUSH_CHECK"], False),
+            (["ANY_WITNESS"], False),
+            (["ALL_LEAVE"], False),
+        ],
+    ),
     "watchdog": (
         ["TMAX=30" if FULL else "TMAX=16"],
         [
@@ -182,7 +195,7 @@ def search(model, flags, live):
         run(
             [
                 os.environ.get("CC", "cc"),
-                "-O0" if model in ("recovery", "release", "failover", "trust") else "-O2",
+                "-O0" if model in ("recovery", "release", "failover", "trust", "marker") else "-O2",
                 "-DMEMLIM=1500",
                 "-DCOLLAPSE",
                 *([] if live else ["-DSAFETY", "-DNOCLAIM"]),

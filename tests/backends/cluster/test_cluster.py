@@ -398,17 +398,6 @@ def test_primary_without_slots_does_not_delay_the_recovery_after_an_election(rep
     await_true(lambda: recovery_s() < 39, "a recovery without the delay of 8 s")
 
 
-def test_marker_follows_resharding(cluster):
-    """The flushes keep the nodes from relying on their uptime."""
-    for node in cluster.members:
-        node("FLUSHALL")
-    pawl(cluster, "init", "--force", code=0)
-    source, target = cluster.primary("0"), cluster.primary("1")
-    cluster.reshard("0", target)
-    assert "grants no locks" in try_lock(cluster, KEYS[cluster.members.index(source)]).err
-    try_lock(cluster, "1", code=0)
-
-
 @pytest.mark.slow
 def test_long_running_cluster_grants_its_first_lock_at_once(cluster):
     await_true(lambda: cluster.primary().uptime_s() > 4, "an uptime above the period")
@@ -532,7 +521,8 @@ def test_primary_without_a_replica_stops_before_an_election_can_start(actor):
         primary.restart()  # It now lists the pongs as recent, and serves again.
         await_true(lambda: b"cluster_state:ok" in primary("CLUSTER", "INFO"), "the restart")
         assert "grants no locks" in try_lock(primary.url, "b").err
-        primary("HSET", *primary("KEYS", "pawl:r:*"), "wait", 0)  # pawl init needs every shard
+        for key in primary("KEYS", redis_format.MARKER_PREFIX + "*"):  # pawl init needs every shard
+            primary("HSET", key, "wait", 0)
         assert "cannot reach the majority" in try_lock(primary.url, "b").err
         others[0].resume()
         assert actor(primary.url).acquire("resumed", key="{b}y") == "PAWL_OK"

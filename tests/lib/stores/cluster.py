@@ -205,6 +205,39 @@ class Cluster(Store):
         """Move the slot of a key to another primary."""
         self.begin_migration(key, target).finish()
 
+    def move_slots(self, source, target, slots):
+        """Move slots key by key, in this order."""
+        for slot in slots:
+            Migration(self, slot, source, target).assign()
+        self.await_agreement()
+
+    def has_atomic_migration(self):
+        commands = str(self.live()[0]("CLUSTER", "HELP"))
+        return "MIGRATESLOTS" in commands or "MIGRATION" in commands
+
+    def migrate_atomically(self, source, target, first, last):
+        if b"valkey_version" in source("INFO", "server"):
+            source("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", first, last, "NODE", target.id)
+        else:
+            target("CLUSTER", "MIGRATION", "IMPORT", first, last)
+        await_true(
+            lambda: any(
+                start <= first <= end and owner[1] == target.port
+                for start, end, owner, *_ in source("CLUSTER", "SLOTS")
+            ),
+            "the migration",
+        )
+        self.await_agreement()
+
+    def await_agreement(self):
+        """The next migration is safe only once every node has seen the target's new epoch."""
+
+        def epochs(node):
+            rows = (line.split() for line in node("CLUSTER", "NODES").splitlines())
+            return frozenset((row[0], row[6]) for row in rows if len(row) > 8)
+
+        await_true(lambda: len(set(map(epochs, self.live()))) == 1, "the nodes agree")
+
 
 class Migration:
     """A key-by-key slot migration, with the steps of redis-cli --cluster reshard."""
@@ -217,7 +250,8 @@ class Migration:
     def move(self, key):
         self.source("MIGRATE", "127.0.0.1", self.target.port, key, 0, 10000)
 
-    def finish(self):
+    def assign(self):
+        """Move the remaining keys, and tell the primaries of the slot's new owner."""
         while keys := self.source("CLUSTER", "GETKEYSINSLOT", self.slot, 1):
             self.move(keys[0])
         for node in dict.fromkeys([self.target, self.source, *self.cluster.primaries()]):
@@ -226,16 +260,10 @@ class Migration:
             except ReplyError:
                 if node("ROLE")[0] == b"master":  # Losing the last slot makes it a replica.
                     raise
-        # The next migration is safe only once every node has seen the target's new epoch.
-        await_true(
-            lambda: len({frozenset(self.epochs(node)) for node in self.cluster.live()}) == 1,
-            "the nodes agree",
-        )
 
-    @staticmethod
-    def epochs(node):
-        rows = (line.split() for line in node("CLUSTER", "NODES").splitlines())
-        return ((row[0], row[6]) for row in rows if len(row) > 8)
+    def finish(self):
+        self.assign()
+        self.cluster.await_agreement()
 
 
 STORE = Cluster

@@ -419,21 +419,31 @@ static void report_denied(struct server *s, const char *command, enum feature fe
                N_("no permission for %s: some locks cannot be inspected"), command);
 }
 
-/* Reads the recovery marker (lua/lib/recovery.lua). Does not write it, so that a check cannot start
- * a recovery. */
+/* Reads the recovery marker (lua/lib/marker.lua): in a cluster, the node's first own copy. */
+static const redisReply *read_marker(struct server *s)
+{
+    char *tags = s->session.tenure.marker_tags;
+    const redisReply *marker;
+
+    do {
+        char name[PAWL_NAME_MAX];
+
+        (void)pawli_marker_name(s->session.admin->options->prefix, (int)strtol(tags, &tags, 10),
+                                name);
+        marker = SEND(s, "HMGET", name, "replid", "start", "wait");
+    } while (!info_equals(s, "master_replid:", pawli_reply_at(marker, 0)->str) && *tags++ == ',');
+    return marker;
+}
+
+/* Does not write the marker, so that a check cannot start a recovery. */
 static void check_recovery_marker(struct server *s)
 {
     const struct pawli_tenure *tenure = &s->session.tenure;
     long long now_ms = parse_number(pawli_reply_at(SEND(s, "TIME"), 0)->str) * 1000;
     long long elapsed_ms = info_number(s, "uptime_in_seconds:") * 1000;
-    const redisReply *marker;
-    char name[PAWL_NAME_MAX];
-    long long wait_ms;
+    const redisReply *marker = read_marker(s);
+    long long wait_ms = parse_number(pawli_reply_at(marker, 2)->str);
 
-    (void)pawli_marker_name(s->session.admin->options->prefix,
-                            tenure->marker_tag > 0 ? tenure->marker_tag : 0, name);
-    marker = SEND(s, "HMGET", name, "replid", "start", "wait");
-    wait_ms = parse_number(pawli_reply_at(marker, 2)->str);
     if (s->is_cluster && s->is_promoted)
         elapsed_ms = 0;
     if (!info_equals(s, "master_replid:", pawli_reply_at(marker, 0)->str))

@@ -551,9 +551,8 @@ struct pawli_node *pawli_node_new(struct pawli_conn_config *config,
     node->config = config;
     node->events = *events;
     node->hook = hook;
-    node->tenure = (struct pawli_tenure){
-        .epoch = -1, .marker_tag = -1, .until_ns = PAWLI_NEVER, .error = PAWL_ENOTREADY
-    };
+    node->tenure =
+        (struct pawli_tenure){ .epoch = -1, .until_ns = PAWLI_NEVER, .error = PAWL_ENOTREADY };
     node->auth = (struct pawli_pipeline_call){ .encode = encode_auth,
                                                .on_reply = on_auth_reply,
                                                .on_failure = on_auth_failure };

@@ -31,7 +31,8 @@
 /* Why a recovery period started. */
 #define PAWLI_RECOVERY_NO_MARKER 1 /* the deployment may be new */
 #define PAWLI_RECOVERY_DATA_LOSS 2
-/* A cluster node's marker has a hash tag below this number. */
+/* A cluster node keeps this many copies of its marker, under hash tags below PAWLI_MARKER_TAGS. */
+#define PAWLI_MARKER_COPIES 8
 #define PAWLI_MARKER_TAGS 1000
 
 /* Replies of lua/handover.lua. */

@@ -166,7 +166,7 @@ static void put_marker_key(struct call *call)
 {
     const struct pawli_request *req = call->req;
 
-    if (req->recovery != NULL && call->times->tenure->marker_tag >= 0)
+    if (req->recovery != NULL && call->times->tenure->marker_tags[0] != '\0')
         pawli_command_arg(&call->cmd, req->key->name, req->key->name_len);
     else if (req->recovery != NULL)
         pawli_command_text(&call->cmd, req->recovery->marker);
@@ -214,9 +214,9 @@ static void format_settings(const struct call *call, char *text, size_t size)
         snprintf(text, size, "%lld %lld %lld %lld", (long long)call->req->recovery->period_ms,
                  (long long)tenure->margin_ms, (long long)tenure->epoch, (long long)tenure->age_ms);
 
-    if (tenure->marker_tag >= 0)
-        (void)snprintf(text + len, size - (size_t)len, " %d %.4s %.*s" PAWLI_MARKER_STEM,
-                       tenure->marker_tag, pawli_slot_tags[key->slot], (int)key->prefix_len,
+    if (tenure->marker_tags[0] != '\0')
+        (void)snprintf(text + len, size - (size_t)len, " %s %.4s %.*s" PAWLI_MARKER_STEM,
+                       tenure->marker_tags, pawli_slot_tags[key->slot], (int)key->prefix_len,
                        key->name);
 }
 
@@ -321,7 +321,7 @@ static void put_script(struct call *call)
     const struct pawli_request *req = call->req;
     const struct pawli_redis_times *times = call->times;
     struct pawli_command *cmd = &call->cmd;
-    char settings[PAWL_NAME_MAX + 128];
+    char settings[PAWL_NAME_MAX + 192];
 
     settings[0] = '\0';
     if (req->recovery != NULL)
@@ -419,11 +419,11 @@ int pawli_handover_encode(const char *prefix, const struct pawli_tenure *tenure,
     const char *script = pawli_script_handover.text, *info = or_empty(witness_info);
     char text[PAWL_NAME_MAX];
 
-    if (tenure->marker_tag < 0) {
+    if (tenure->marker_tags[0] == '\0') {
         (void)pawli_marker_name(prefix, 0, text);
         return pawli_command_append(buf, 6, TEXTS("EVAL", script, "1", text, "", info));
     }
-    (void)snprintf(text, sizeof text, "%d %.4s %s" PAWLI_MARKER_STEM, tenure->marker_tag,
+    (void)snprintf(text, sizeof text, "%s %.4s %s" PAWLI_MARKER_STEM, tenure->marker_tags,
                    pawli_slot_tags[slot], or_empty(prefix));
     return pawli_command_append(buf, 5, TEXTS("EVAL", script, "0", text, info));
 }

@@ -113,7 +113,8 @@ struct pawli_tenure {
     int64_t age_ms;        /* no other server has been in use for at least so long */
     int64_t margin_ms;     /* how long clients may use an old primary after another has left it */
     int64_t down_after_ms; /* of the sentinels */
-    int marker_tag;        /* in a cluster, the first numeric hash tag that it serves; else -1 */
+    /* In a cluster, the first two parts of a location in lua/lib/marker.lua. Otherwise "". */
+    char marker_tags[(PAWLI_MARKER_COPIES + 2) * sizeof "ffff"];
     int64_t until_ns; /* after this time, the node requests and accepts no grants or renewals */
     int64_t until_real_ns;          /* the same on the wall clock, unless until_ns is PAWLI_NEVER */
     char run_id[PAWLI_RUN_ID_SIZE]; /* nor does it from another process than this; "": any */

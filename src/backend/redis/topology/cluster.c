@@ -363,7 +363,7 @@ static void set_cluster_tenure(struct pawli_node *node)
 
     tenure->age_ms = INT32_MAX;
     tenure->margin_ms = PAWLI_FAILOVER_MARGIN_MS;
-    tenure->marker_tag = 0;
+    (void)snprintf(tenure->marker_tags, sizeof tenure->marker_tags, "0 0"); /* search all tags */
 }
 
 /* A node that reconnects may have restarted and lost locks, so all leases are renewed at once. No
@@ -498,20 +498,35 @@ static int assign_slots(struct cluster *self, const struct pawli_slot_map *map)
     return 0;
 }
 
-/* A script looks for its node's marker by trying hash tags in order. Tell it the first tag that the
- * node serves, so that it need not try those of other nodes. */
+/* Tells the scripts which hash tags a node serves, so that they find the copies of its marker
+ * without trying the tags of other nodes. */
+static void list_marker_tags(const struct cluster *self, struct shard *shard,
+                             const uint16_t slot_of_tag[PAWLI_MARKER_TAGS])
+{
+    char *text = shard->node->tenure.marker_tags;
+    size_t size = sizeof shard->node->tenure.marker_tags, len = 0;
+    int first_slot = 0, last_slot = PAWLI_SLOTS - 1, n_tags = 0;
+
+    for (int tag = 0; tag < PAWLI_MARKER_TAGS && n_tags < PAWLI_MARKER_COPIES; tag++)
+        if (self->owners[slot_of_tag[tag]] == shard)
+            len += (size_t)snprintf(text + len, size - len, "%s%d", n_tags++ > 0 ? "," : "", tag);
+    while (first_slot < last_slot && self->owners[first_slot] != shard)
+        first_slot++;
+    while (first_slot < last_slot && self->owners[last_slot] != shard)
+        last_slot--;
+    (void)snprintf(text + len, size - len, "%s %.4s,%.4s", n_tags == 0 ? "0" : "",
+                   pawli_slot_tags[first_slot], pawli_slot_tags[last_slot]);
+}
+
 static void assign_marker_tags(struct cluster *self)
 {
+    uint16_t slot_of_tag[PAWLI_MARKER_TAGS];
     char name[PAWL_NAME_MAX];
 
+    for (int tag = 0; tag < PAWLI_MARKER_TAGS; tag++)
+        slot_of_tag[tag] = pawli_marker_name(self->config.opts->prefix, tag, name);
     FOR_EACH_SHARD (shard, self) {
-        shard->node->tenure.marker_tag = 0;
-    }
-    for (int tag = PAWLI_MARKER_TAGS - 1; tag >= 0; tag--) {
-        struct shard *owner = self->owners[pawli_marker_name(self->config.opts->prefix, tag, name)];
-
-        if (owner != NULL)
-            owner->node->tenure.marker_tag = tag;
+        list_marker_tags(self, shard, slot_of_tag);
     }
 }
 

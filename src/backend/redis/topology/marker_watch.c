@@ -2,6 +2,7 @@
 
 #include <stdbool.h>
 #include <stdint.h>
+#include <stdlib.h>
 #include <string.h>
 
 #include <pawl.h>
@@ -60,7 +61,7 @@ static void on_refreshed(struct pawli_request *req)
 static void send_refresh(struct pawli_marker_watch *watch)
 {
     const char *prefix = watch->topology->config->opts->prefix;
-    int tag = MAX(watch->node->tenure.marker_tag, 0);
+    int tag = (int)strtol(watch->node->tenure.marker_tags, NULL, 10); /* the first, or 0 */
     uint16_t slot = pawli_marker_name(prefix, tag, watch->marker);
 
     watch->key = (struct pawli_key){ .slot = slot,

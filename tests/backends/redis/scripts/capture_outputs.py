@@ -135,6 +135,25 @@ def resharding():
         yield "nodes: importing its first slot", nodes(added)
 
 
+def imports():
+    with PlainCluster(replicas=0) as cluster:
+        target = cluster.primary()
+        cluster.primary("b")("SET", "b", 1)
+        cluster.reshard("b", target)
+        yield "cluster: received a slot with a key", history(target, True)
+        if cluster.has_atomic_migration():
+            added = cluster.add_shard()
+            cluster.migrate_atomically(cluster.members[0], added, 0, 1000)
+            yield "cluster: received slots atomically", history(added, True)
+    # Atomic migration uses the replication protocol. A replica must not look like a migration.
+    with PlainCluster(shards=1, more=["--cluster-node-timeout", 600000]) as cluster:
+        promoted = cluster.failover()
+        cluster.await_healthy()
+        promoted.restart()
+        await_true(lambda: b"state=online" in promoted("INFO", "replication"), "the replica")
+        yield "cluster: promoted, restarted and replicated", history(promoted, True)
+
+
 def silence():
     with PlainCluster(more=["--cluster-node-timeout", 600000]) as cluster:
         primary, replica = cluster.primary(), cluster.replica()
@@ -184,7 +203,16 @@ def pauses():
 
 
 if __name__ == "__main__":
-    groups = single_server, changes_of_role, demotions, resharding, silence, takeover, pauses
+    groups = (
+        single_server,
+        changes_of_role,
+        demotions,
+        resharding,
+        imports,
+        silence,
+        takeover,
+        pauses,
+    )
     with ThreadPoolExecutor(len(groups)) as pool:
         outputs = [
             pair for group in pool.map(lambda group: list(group()), groups) for pair in group

@@ -15,6 +15,7 @@ OUTPUTS = {
     path.stem: json.loads(path.read_text())
     for path in sorted(Path(__file__).with_name("outputs").glob("*.json"))
 }
+ATOMIC_MIGRATION = ["redis-8.8", "valkey-9.1"]
 S = 10**6
 NOT_STARTED = 2**53
 RUNNING = [("master", None, 1), ("master", None, 2)]  # peers for cluster_of()
@@ -39,17 +40,17 @@ def evaluate_fixture(redis):
     return evaluate
 
 
-def captured(event):
+def captured(event, servers=None):
     """Yield the name of each server, and its texts after the event."""
     assert len(OUTPUTS) >= 4
-    for server, events in OUTPUTS.items():
+    for server in servers or OUTPUTS:
         yield (
             server,
             {
                 name: ("\n" if name == "nodes" else "\r\n").join([*value, ""])
                 if isinstance(value, list)
                 else value
-                for name, value in events[event].items()
+                for name, value in OUTPUTS[server][event].items()
             },
         )
 
@@ -80,6 +81,7 @@ def test_only_a_primary_has_a_replication_id(evaluate, event, is_primary):
         ("cluster: CLUSTER FAILOVER", False, False),
         ("cluster: elected", False, False),
         ("cluster: elected and restarted", False, False),
+        ("cluster: promoted, restarted and replicated", False, False),
     ],
 )
 def test_uptime_counts_only_if_the_server_has_kept_its_data(
@@ -112,13 +114,63 @@ def test_only_the_same_process_in_the_same_role_has_the_same_data(evaluate, even
         assert (
             bool(
                 evaluate(
-                    "has_same_data(parse_history(before), parse_history(after))",
+                    "has_same_data({process = parse_history(before).process, flushes = 0, imports = 0},"
+                    " parse_history(after))",
                     before=before,
                     after=after,
                 )
             )
             == is_same
         ), server
+
+
+def test_uptime_counts_on_a_new_shard_that_got_its_slots_atomically(evaluate):
+    for server, texts in captured("cluster: received slots atomically", ATOMIC_MIGRATION):
+        assert evaluate("parse_history(texts).has_raised_epoch", texts=texts), server
+        assert evaluate("intact_ms(parse_history(texts))", texts=texts) > 0, server
+
+
+@pytest.mark.parametrize(
+    "copies, expected",
+    [
+        pytest.param([("own", 1), ("own", 2), ("own", 1)], 1, id="outdated copies have come back"),
+        pytest.param([("own", 1), ("own", 1)], 0, id="the first has the contact"),
+        pytest.param([(False, 0), ("own", 1)], 1, id="a lower tag has arrived"),
+        pytest.param([("other", 3), ("previous", 2), ("own", 1)], 2, id="others are newer"),
+        pytest.param([("other", 3), ("previous", 1), ("previous", 2)], 2, id="a promotion"),
+        pytest.param([(False, 0), ("other", 1), ("third", 2)], 2, id="a restart or a new shard"),
+    ],
+)
+def test_choice_among_the_copies_of_a_marker(evaluate, copies, expected):
+    for server, texts in captured("cluster: CLUSTER FAILOVER"):
+        text = texts["replication"]
+        ids = {"own": field(text, "master_replid"), "previous": field(text, "master_replid2")}
+        tables = [
+            {"key": i, "replid": ids.get(author, author), "saved": saved}
+            for i, (author, saved) in enumerate(copies)
+        ]
+        chosen = evaluate("choose_copy(copies, text).key", copies=tables, text=text)
+        assert chosen == expected, server
+
+
+@pytest.mark.parametrize(
+    "event, servers",
+    [("received a slot with a key", None), ("received slots atomically", ATOMIC_MIGRATION)],
+)
+@pytest.mark.parametrize(
+    "marker, expected",
+    [
+        pytest.param({"flushes": 0, "imports": 0}, True, id="it may have been away"),
+        pytest.param({"flushes": 1, "imports": 0}, False, id="it was written after the flush"),
+        pytest.param({"flushes": 0, "imports": 99}, False, id="it has stayed"),
+    ],
+)
+def test_copy_of_a_marker_after_a_flush(evaluate, event, servers, marker, expected):
+    flushed = dict(captured("FLUSHALL"))
+    for server, texts in captured("cluster: " + event, servers):
+        stats = texts["commandstats"] + flushed[server]["commandstats"]
+        result = evaluate("may_have_missed_flush(marker, stats)", marker=marker, stats=stats)
+        assert bool(result) == expected, server
 
 
 def has_contact(evaluate, *checks, last_contact_s):
@@ -305,7 +357,7 @@ def test_recovery_after_an_election_counts_from_the_old_primarys_last_pong(evalu
 
 
 def test_primary_without_contact_accepts_no_reclaim(evaluate):
-    reclaims_from_us = "(select(4, describe_recovery('k', marker, client, err or nil, 5e6)))"
+    reclaims_from_us = "(select(4, describe_recovery(marker, client, err or nil, 5e6)))"
     state = {"marker": {"start": S, "wait": 32000, "cause": 1}, "client": {"margin_ms": 2000}}
     assert evaluate(reclaims_from_us, err=False, **state) == 3 * S
     assert evaluate(reclaims_from_us, err="CLUSTERDOWN", **state) == NOT_STARTED
@@ -373,6 +425,11 @@ def test_witness_on_cluster(evaluate, event, expected):
     "section, line",
     [
         pytest.param("commandstats", "cmdstat_config|resetstat:calls=1,", id="RESETSTAT"),
+        pytest.param(
+            "commandstats",
+            "cmdstat_flushall:calls=1,cmdstat_restore-asking:calls=1,",
+            id="a flush and an import",
+        ),
         pytest.param("cluster", "cluster_stats_messages_fail_received:1", id="another election"),
     ],
 )

@@ -1,6 +1,6 @@
 -- Ends a recovery if the old primary proves that the failover lost nothing. It starts none.
 --
--- location is that of recovery.lua. In a cluster, there is no key. witness_info is the old primary's
+-- location is that of marker.lua. In a cluster, there is no key. witness_info is the old primary's
 -- reply to INFO ALL, or '' if the client has not found that server yet.
 --
 -- Replies:
@@ -9,11 +9,12 @@
 --   the run id of the old primary, while the proof is missing
 local key, location, witness_info = KEYS[1], ARGV[1], ARGV[2]
 
---@import server_time, parse_primary_replid, find_marker, read_marker, save_marker, proves_handover
+--@import server_time, parse_primary_replid, load_marker, save_marker, proves_handover
 local now_us = server_time()
-local replid = parse_primary_replid(redis.call('INFO', 'replication'))
-if replid and location ~= '' then key = find_marker(location, replid) end
-local marker = replid and key and read_marker(key)
+local replication = redis.call('INFO', 'replication')
+local replid = parse_primary_replid(replication)
+if not replid then return HANDOVER_IMPOSSIBLE end
+local marker, copies = load_marker(key, location, replication)
 if not marker or marker.replid ~= replid or marker.witness == '' then return HANDOVER_IMPOSSIBLE end
 if marker.wait == 0 then return marker.start == 0 and HANDOVER_PROVEN or HANDOVER_IMPOSSIBLE end
 if now_us >= marker.start + marker.wait * 1000 then return HANDOVER_IMPOSSIBLE end
@@ -22,5 +23,5 @@ if not proves_handover(witness_info, marker, location ~= '', now_us) then
   return string.match(marker.witness, '^%w+')
 end
 -- model: handover/end
-local err = save_marker(key, {replid = replid, start = 0, wait = 0}, marker)
+local err = save_marker(marker, copies, {start = 0, wait = 0}, now_us)
 return err and redis.error_reply(err) or HANDOVER_PROVEN

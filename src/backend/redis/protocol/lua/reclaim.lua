@@ -15,7 +15,7 @@ local settings, hold_text, not_after_us, token, holds, age_ms = unpack(ARGV)
 --@import open_record, find_holder, list_holders, remove_holder, has_room, new_holder, add_hold
 --@import update_handles, renew_holder, is_lossless_reclaim
 local now_us = server_time()
-local recovering, start_us, end_us, reclaims_from_us, marker_name =
+local recovering, start_us, end_us, reclaims_from_us, amend_marker =
   check_recovery(marker, settings, now_us)
 -- During the margin, an old primary may still grant the lock. model: failover/reclaim
 if recovering and not (start_us and now_us >= reclaims_from_us) then return recovering end
@@ -67,14 +67,17 @@ if can_share and not own and #stale == 0 and not has_room(record) then
   if #stale == 0 then return {PAWL_ENOTHELD, now_us} end
 end
 
--- A missing marker can mean a new deployment, whose recovery pawl init may skip. This reclaim shows
--- that there was a holder, so record a data loss. Delete first, to work at maxmemory.
-local reply = redis.pcall('HDEL', marker_name, 'cause')
+-- Delete first, so that this works at maxmemory. No record has this field.
+local reply = redis.pcall('HDEL', lock, '')
 if type(reply) == 'table' then return {PAWL_ESERVER, now_us, reply.err} end
-redis.call('HSET', marker_name, 'cause', RECOVERY_DATA_LOSS)
+-- A missing marker can mean a new deployment, whose recovery pawl init may skip. This reclaim shows
+-- that there was a holder, so record a data loss.
+local marker_fields = {cause = RECOVERY_DATA_LOSS}
 if not is_lossless_reclaim(stale, own, holds, record.now_ms + hold.lease_ms) then
-  redis.call('HDEL', marker_name, 'witness')
+  marker_fields.witness = ''
 end
+err = amend_marker(marker_fields)
+if err then return {PAWL_ESERVER, now_us, err} end
 _, err = raise_counter(counter, token, now_us)
 for _, other in ipairs(stale) do err = err or remove_holder(record, other) end
 if err then return {PAWL_ESERVER, now_us, err} end

@@ -6,15 +6,17 @@
 -- Replies: {PAWL_OK, now_us} if nothing is left to do, or those of check_recovery
 local key, settings, uses_locks = KEYS[1], ARGV[1], ARGV[2] == '1'
 
---@import server_time, read_text, read_marker, parse_primary_replid, parse_current_epoch
+--@import server_time, read_text, load_marker, parse_primary_replid, parse_current_epoch
 --@import check_recovery
 local now_us = server_time()
-local marker = read_marker(key)
+local replication = read_text('INFO', 'replication')
+local replid, err = parse_primary_replid(replication)
+if err then return {PAWL_ESERVER, now_us, err} end
+local epoch, location = string.match(settings, '^%d+ %d+ (%S+) %d+ ?(.*)')
+local marker = load_marker(key, location, replication)
 if not (marker.replid or uses_locks) then return {PAWL_OK, now_us} end
 
-local epoch, location = string.match(settings, '^%d+ %d+ (%S+) %d+ ?(.*)')
 if location ~= '' then epoch = parse_current_epoch(read_text('CLUSTER', 'INFO')) end
-local replid = parse_primary_replid(read_text('INFO', 'replication'))
 if marker.replid == replid and marker.epoch == epoch and marker.wait == 0 then
   return {PAWL_OK, now_us}
 end

@@ -60,6 +60,9 @@ local function find_witness(marker, client, texts)
   -- A primary that restarts from a file of its time as a replica looks as if it had just been
   -- promoted, but has lost its own grants. That process has never been a replica.
   if parse_field(texts.stats, 'total_net_repl_input_bytes') == '0' then return '' end
+  -- Resharding can bring back a copy of the old primary's marker after a flush. The witness would
+  -- then end a recovery that protects the flushed locks. model: marker/witness
+  if may_have_missed_flush({flushes = 0, imports = 0}, texts.commandstats) then return '' end
   -- A marker from an earlier replication history does not name the last primary.
   if not run_id or marker.replid ~= parse_field(texts.replication, 'master_replid2') then return '' end
   return is_direct_successor(marker, client, texts) and run_id .. ' ' .. marker.replid or ''

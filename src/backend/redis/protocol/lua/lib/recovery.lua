@@ -7,47 +7,7 @@
 --   margin    how long other clients may still use an old primary, in ms
 --   epoch     the sentinels' configuration epoch, or -1
 --   age       for how long no other server can have been in use, in ms
---   location  only in a cluster, where the last key is a placeholder: see find_marker
---
--- The marker is a hash, and becomes the table marker:
---   replid   the replication ID that the data belongs to. A restart or a promotion changes the ID.
---   epoch    a primary that the sentinels choose again keeps its ID, but not its epoch. In a
---            cluster: the latest epoch at which this was still the primary.
---   process  the server process, and how often it had changed its role
---   period   the longest period, and therefore the longest lease, of recent clients
---   expires  no lease ends later than this, in ms
---   noticed  when a script noticed the last change of replid, in us
---   start    when the last recovery started, or will start at the latest, in us
---   wait     how long it lasts, in ms; 0 once it is over
---   cause    RECOVERY_NO_MARKER or RECOVERY_DATA_LOSS
---   contact  when a cluster's primary last found that it reaches the majority, in us
---   pong     the newest pong at the last check of the contact, and earlier_pong the one before, in us
---   witness  "<run id> <replication ID>" of the old primary that can end the recovery, or ''
-
--- A cluster node keeps its marker under the first numeric hash tag that it serves, or else in the
--- lock's slot. The client knows the first tag to try. Returns nil if no slot is available.
-local function find_marker(location, replid)
-  local first_tag, lock_tag, stem = string.match(location, '^(%d+) (%S+) (.*)')
-  local first
-  for tag = first_tag + 0, MARKER_TAGS do
-    local name = stem .. '{' .. (tag < MARKER_TAGS and tag or lock_tag) .. '}'
-    local fields = redis.pcall('HMGET', name, 'replid')
-    -- Resharding can give this node a lower tag than the one under which it keeps its marker. Copy
-    -- the marker there, or the node would start a recovery although it has lost nothing.
-    if fields[1] == replid and first then
-      redis.pcall('HSET', first, unpack(redis.call('HGETALL', name)))
-    end
-    if not (first or fields.err) then first = name end
-    if fields[1] == replid then break end
-  end
-  return first
-end
-
--- Redis 8.0 looks for a key of a migrating slot in the previous command's slot, and then rejects
--- it. A command without keys resets that slot.
-local function leave_marker_slot()
-  redis.call('TIME')
-end
+--   location  only in a cluster, where the last key is a placeholder: see marker.lua
 
 local function read_text(command, argument)
   local reply = redis.pcall(command, argument)
@@ -60,33 +20,6 @@ local function read_history(replication, in_cluster)
           stats = read_text('INFO', 'stats'), commandstats = read_text('INFO', 'commandstats'),
           cluster = in_cluster and read_text('CLUSTER', 'INFO') or nil,
           nodes = in_cluster and read_text('CLUSTER', 'NODES') or nil}
-end
-
-local function read_marker(key)
-  local fields = redis.call('HMGET', key, 'replid', 'epoch', 'process', 'period', 'expires',
-                            'start', 'wait', 'cause', 'noticed', 'contact', 'witness',
-                            'pong', 'earlier_pong')
-  return {replid = fields[1], epoch = fields[2] or NO_EPOCH, process = fields[3] or '',
-          period = tonumber(fields[4]) or 0, expires = tonumber(fields[5]) or 0,
-          start = tonumber(fields[6]) or 0, wait = tonumber(fields[7]) or 0,
-          cause = tonumber(fields[8]) or RECOVERY_NO_MARKER, noticed = tonumber(fields[9]) or 0,
-          contact = tonumber(fields[10]) or 0, witness = fields[11] or '',
-          pong = tonumber(fields[12]) or 0, earlier_pong = tonumber(fields[13]) or 0}
-end
-
--- Writes the marker if it differs from the stored one. Returns the server's error, if any.
-local function save_marker(key, marker, stored)
-  local fields, is_changed = {}, false
-  for field, value in pairs(marker) do
-    is_changed = is_changed or value ~= stored[field]
-    table.insert(fields, field)
-    table.insert(fields, type(value) == 'number' and string.format(INTEGER, value) or value)
-  end
-  if not is_changed then return nil end
-  -- Delete first, so that this works at maxmemory.
-  local reply = redis.pcall('HDEL', key, 'replid')
-  if type(reply) == 'number' then reply = redis.pcall('HSET', key, unpack(fields)) end
-  return type(reply) == 'table' and reply.err or nil
 end
 
 -- Updates marker.contact if it is due. Returns an error if this primary may have been replaced.
@@ -102,8 +35,8 @@ local function check_contact(marker, now_us)
   marker.contact = now_us
 end
 
--- Returns the results of check_recovery for a marker that is up to date.
-local function describe_recovery(key, marker, client, contact_err, now_us)
+-- Returns the reply and the times of check_recovery for a marker that is up to date.
+local function describe_recovery(marker, client, contact_err, now_us)
   if marker.wait == 0 then return contact_err and {PAWL_ESERVER, now_us, contact_err} end
   local end_us = marker.start + marker.wait * 1000
   local reply = {PAWL_ENOTREADY, now_us, math.ceil((end_us - now_us) / 1000), marker.cause}
@@ -113,22 +46,26 @@ local function describe_recovery(key, marker, client, contact_err, now_us)
   end
   -- A reclaim extends a lease, so it needs the contact too.
   local reclaims_from_us = contact_err and NOT_STARTED or marker.start + client.margin_ms * 1000
-  return reply, marker.start, end_us, reclaims_from_us, key
+  return reply, marker.start, end_us, reclaims_from_us
 end
 
 -- The uncommon part of check_recovery, with the same results.
 local function update_marker(key, client, replication, now_us)
-  local stored, marker = read_marker(key), {}
+  local stored, copies = load_marker(key, client.location, replication)
+  local marker = {}
   for field, value in pairs(stored) do marker[field] = value end
   if client.epoch == NO_EPOCH then client.epoch = marker.epoch end
 
-  if client.replid ~= marker.replid or client.epoch ~= marker.epoch then
+  local commandstats = client.in_cluster and read_text('INFO', 'commandstats') or ''
+  if client.replid ~= marker.replid or client.epoch ~= marker.epoch or
+     may_have_missed_flush(marker, commandstats) then
     --@import read_history, find_witness, parse_history, start_recovery
     local texts = read_history(replication, client.in_cluster)
     marker.witness = find_witness(marker, client, texts)
     start_recovery(marker, client, parse_history(texts), now_us)
     marker.replid, marker.epoch = client.replid, client.epoch
   end
+  marker.flushes, marker.imports = count_flushes(commandstats), count_imports(commandstats)
   if client.in_cluster and now_us < marker.start then
     local peers = parse_peers(read_text('CLUSTER', 'NODES'))
     local start_us = find_cluster_start(peers, marker.noticed, client.margin_ms * 1000, now_us)
@@ -141,16 +78,21 @@ local function update_marker(key, client, replication, now_us)
     marker.epoch = parse_current_epoch(read_text('CLUSTER', 'INFO'))
   end
 
-  local err = save_marker(key, marker, stored)
+  local err = save_marker(stored, copies, marker, now_us)
   if err then return {PAWL_ESERVER, now_us, err} end
   if client.in_cluster then leave_marker_slot() end
-  return describe_recovery(key, marker, client, contact_err, now_us)
+  local function amend_marker(fields)
+    return save_marker(stored, copies, fields, now_us)
+  end
+  local reply, start_us, end_us, reclaims_from_us =
+    describe_recovery(marker, client, contact_err, now_us)
+  return reply, start_us, end_us, reclaims_from_us, amend_marker
 end
 
 -- Returns nil if the server may grant locks. Otherwise returns the script's reply: either
 -- {PAWL_ESERVER, now_us, message} or {PAWL_ENOTREADY, now_us, remaining ms, cause}. During a
 -- recovery it is followed by its start, its earliest end and the time from which it accepts
--- reclaims, all in us, and by the name of the marker.
+-- reclaims, all in us, and by a function that sets fields of the marker and returns any error.
 local function check_recovery(key, settings, now_us)
   local period_ms, margin_ms, epoch, age_ms, location =
     string.match(settings, '^(%d+) (%d+) (%S+) (%d+) ?(.*)')
@@ -159,9 +101,14 @@ local function check_recovery(key, settings, now_us)
   local replid, err = parse_primary_replid(replication)
   if err then return {PAWL_ESERVER, now_us, err} end
   if location ~= '' then
-    --@import find_marker
-    key = find_marker(location, replid)
-    if not key then return {PAWL_ESERVER, now_us, 'TRYAGAIN All hash slots are migrating.'} end
+    local first_tag, stem = string.match(location, '^(%d+)%S* %S+ %S+ (.*)')
+    key = stem .. '{' .. first_tag .. '}'
+    if type(redis.pcall('EXISTS', key)) == 'table' then
+      --@import list_copies
+      local first = list_copies(location, 1)[1]
+      if not first then return {PAWL_ESERVER, now_us, 'TRYAGAIN All hash slots are migrating.'} end
+      key = first.key
+    end
   end
 
   -- The common case: no rule would change the marker.
@@ -178,6 +125,6 @@ local function check_recovery(key, settings, now_us)
   end
   --@import update_marker
   local client = {replid = replid, period_ms = period_ms, margin_ms = margin_ms + 0, epoch = epoch,
-                  age_ms = age_ms + 0, in_cluster = location ~= ''}
+                  age_ms = age_ms + 0, location = location, in_cluster = location ~= ''}
   return update_marker(key, client, replication, now_us)
 end

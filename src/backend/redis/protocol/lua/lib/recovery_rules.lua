@@ -1,5 +1,5 @@
 -- The rules of the recovery period: pure functions from the text of INFO and CLUSTER NODES to a
--- decision. recovery.lua runs the commands, and describes the tables marker and client.
+-- decision. recovery.lua runs the commands, and describes the table client; see also marker.lua.
 -- A rule's comment starts with the failure that it prevents. The text of a refused command is ''.
 -- tests/backends/redis/scripts/test_recovery_rules.py runs the rules on the output of real servers.
 
@@ -37,6 +37,16 @@ local function count_calls(commandstats, command)
   return tonumber(string.match(commandstats, 'cmdstat_' .. command .. ':calls=(%d+)')) or 0
 end
 
+local function count_flushes(commandstats)
+  return count_calls(commandstats, 'flushall') + count_calls(commandstats, 'flushdb') +
+         count_calls(commandstats, 'swapdb')
+end
+
+-- Counts the commands that move keys between shards: one key at a time, or atomically.
+local function count_imports(commandstats)
+  return count_calls(commandstats, 'restore%-asking') + count_calls(commandstats, 'cluster|syncslots')
+end
+
 -- Returns what a server process has done since it started, or nil if it does not report that.
 -- texts has the INFO sections replication, server and commandstats, and in a cluster also cluster,
 -- from CLUSTER INFO.
@@ -56,11 +66,12 @@ local function parse_history(texts)
     uptime_ms = math.max(uptime_s - 1, 0) * 1000, -- Redis may have rounded it up
     role_changes = role_changes,
     was_promoted = not string.find(texts.replication, 'second_repl_offset:-1', 1, true),
-    was_erased = count_calls(stats, 'flushall') + count_calls(stats, 'flushdb') +
-                 count_calls(stats, 'swapdb') > 0,
+    commandstats = stats,
+    was_erased = count_flushes(stats) > 0,
     in_cluster = cluster ~= nil,
     has_raised_epoch = epoch ~= nil and epoch - n_shards > 0,
-    got_slots = (string.find(stats, '|addslots') or string.find(stats, '|setslot')) ~= nil,
+    got_slots = (string.find(stats, '|addslots') or string.find(stats, '|setslot') or
+                 string.find(stats, '|syncslots')) ~= nil,
   }
 end
 
@@ -172,6 +183,29 @@ local function has_contact(peers, marker, now_us)
   return 2 * n_silent < n_primaries and has_kept_running(peers, marker, now_us)
 end
 
+-- ---- Which copy of a cluster node's marker counts ----
+
+-- Resharding brings a node the copies of other nodes, and its own outdated ones. Returns its own
+-- newest copy, or else that of the primary before it, or else the newest of any. Then returns
+-- whether the copy is its own. model: marker/choose
+local function choose_copy(copies, replication)
+  local replid = parse_primary_replid(replication)
+  local ranks = {[string.match(replication, 'master_replid2:(%w+)') or ''] = 1, [replid] = 2}
+  local chosen = copies[1]
+  for _, copy in ipairs(copies) do
+    local lead = (ranks[copy.replid] or 0) - (ranks[chosen.replid] or 0)
+    if lead > 0 or (lead == 0 and copy.saved > chosen.saved) then chosen = copy end
+  end
+  return chosen, chosen.replid == replid
+end
+
+-- A flush keeps the replication ID, and shows only by the missing marker. A copy that was on
+-- another node at that time, and has come back, would hide it. Without an import since, the copy has
+-- stayed, and the flush was of another database. model: marker/flush
+local function may_have_missed_flush(marker, commandstats)
+  return count_flushes(commandstats) > marker.flushes and count_imports(commandstats) > marker.imports
+end
+
 -- ---- Whether a recovery is needed, and for how long ----
 
 -- A server that was a replica has replaced its data with that of another primary.
@@ -196,7 +230,8 @@ end
 -- Redis also changes the replication ID when it creates its backlog, for the first replica or for a
 -- backup with redis-cli --rdb. The same process in the same role has then lost nothing.
 local function has_same_data(marker, history)
-  return history ~= nil and not history.was_promoted and history.process == marker.process
+  return history ~= nil and not history.was_promoted and history.process == marker.process and
+         not may_have_missed_flush(marker, history.commandstats)
 end
 
 -- The replication ID or the epoch has changed, so the server may have lost locks that are still

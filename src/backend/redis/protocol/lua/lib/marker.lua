@@ -1,0 +1,123 @@
+-- Reads and writes the recovery marker. recovery.lua uses it.
+--
+-- The marker is a hash, and becomes the table marker:
+--   replid   the replication ID that the data belongs to. A restart or a promotion changes the ID.
+--   epoch    a primary that the sentinels choose again keeps its ID, but not its epoch. In a
+--            cluster: the latest epoch at which this was still the primary.
+--   process  the server process, and how often it had changed its role
+--   flushes  how often a cluster's primary had been flushed, and imports how often it had received
+--            keys from other shards
+--   period   the longest period, and therefore the longest lease, of recent clients
+--   expires  no lease ends later than this, in ms
+--   noticed  when a script noticed the last change of replid, in us
+--   start    when the last recovery started, or will start at the latest, in us
+--   wait     how long it lasts, in ms; 0 once it is over
+--   cause    RECOVERY_NO_MARKER or RECOVERY_DATA_LOSS
+--   witness  "<run id> <replication ID>" of the old primary that can end the recovery, or ''
+--   saved    when any of the fields above last changed, in us
+--   contact  when a cluster's primary last found that it reaches the majority, in us
+--   pong     the newest pong at the last check of the contact, and earlier_pong the one before, in us
+--
+-- A cluster node has no key of its own: resharding can move any key to another node. So the node
+-- keeps copies of its marker under the first MARKER_COPIES hash tags that it serves. The tags are
+-- the numbers below MARKER_TAGS. A copy is a table of its key, replid and saved.
+--
+-- A location tells a script where to look. It is '' outside a cluster. Otherwise it has these parts,
+-- separated by spaces, with commas inside a list:
+--   the first tags that the node serves, according to the client's slot map, which may be outdated
+--   the tags of its first and last slot, for a node that has few slots left
+--   the tag of the lock's slot, for a node that serves none of the others
+--   the marker's name before the tag
+
+-- Returns the places of the first n_max copies, whether or not they hold one. Redis counts each
+-- access to another node's slot as an error, so the search starts with the client's list.
+local function list_copies(location, n_max)
+  local listed_tags, end_tags, lock_tag, stem = string.match(location, '^(%S+) (%S+) (%S+) (.*)')
+  local copies = {}
+  local function try_tag(tag)
+    if #copies == n_max then return end
+    local key = stem .. '{' .. tag .. '}'
+    local fields = redis.pcall('HMGET', key, 'replid', 'saved')
+    if fields.err then return end
+    table.insert(copies, {key = key, replid = fields[1], saved = tonumber(fields[2]) or 0})
+  end
+  for tag in string.gmatch(listed_tags, '%d+') do try_tag(tag) end
+  for tag = string.match(listed_tags, '%d+$') + 1, MARKER_TAGS - 1 do
+    if #copies == n_max then break end
+    try_tag(tag)
+  end
+  for tag in string.gmatch(end_tags, '[^,]+') do try_tag(tag) end
+  if #copies == 0 then try_tag(lock_tag) end
+  return copies
+end
+
+-- Redis 8.0 looks for a key of a migrating slot in the previous command's slot, and then rejects
+-- it. A command without keys resets that slot.
+local function leave_marker_slot()
+  redis.call('TIME')
+end
+
+local function read_marker(key)
+  local fields = redis.call('HMGET', key, 'replid', 'epoch', 'process', 'period', 'expires',
+                            'start', 'wait', 'cause', 'noticed', 'contact', 'witness',
+                            'pong', 'earlier_pong', 'flushes', 'imports', 'saved')
+  return {replid = fields[1], epoch = fields[2] or NO_EPOCH, process = fields[3] or '',
+          period = tonumber(fields[4]) or 0, expires = tonumber(fields[5]) or 0,
+          start = tonumber(fields[6]) or 0, wait = tonumber(fields[7]) or 0,
+          cause = tonumber(fields[8]) or RECOVERY_NO_MARKER, noticed = tonumber(fields[9]) or 0,
+          contact = tonumber(fields[10]) or 0, witness = fields[11] or '',
+          pong = tonumber(fields[12]) or 0, earlier_pong = tonumber(fields[13]) or 0,
+          flushes = tonumber(fields[14]) or 0, imports = tonumber(fields[15]) or 0,
+          saved = tonumber(fields[16]) or 0}
+end
+
+-- Returns a primary's marker and the places of its copies, or nil if it serves no slot.
+-- replication is the text of INFO replication.
+local function load_marker(key, location, replication)
+  if location == '' then
+    local marker = read_marker(key)
+    return marker, {{key = key, replid = marker.replid, saved = marker.saved}}
+  end
+  local copies = list_copies(location, MARKER_COPIES)
+  if #copies == 0 then return nil end
+  local chosen, is_own = choose_copy(copies, replication)
+  -- The node may have received so many lower tags that none of its copies is among the first.
+  if not is_own then chosen = choose_copy(list_copies(location, math.huge), replication) end
+  return read_marker(chosen.key), copies
+end
+
+-- Only the first copy has the contact. If that copy leaves the node, the next script therefore
+-- checks the marker in full, and makes a new copy.
+local function write_copy(copy, marker, is_first)
+  local fields = {}
+  for field, value in pairs(marker) do
+    local text = type(value) == 'number' and string.format(INTEGER, value) or value
+    table.insert(fields, field)
+    table.insert(fields, field == 'contact' and not is_first and '0' or text)
+  end
+  -- Delete first, so that this works at maxmemory.
+  local reply = redis.pcall('HDEL', copy.key, 'replid')
+  if type(reply) == 'number' then reply = redis.pcall('HSET', copy.key, unpack(fields)) end
+  if type(reply) == 'table' then return reply.err end
+  copy.replid, copy.saved = marker.replid, marker.saved
+end
+
+-- Sets fields of a marker from load_marker, and brings its copies up to date. Returns the server's
+-- error, if any. model: marker/save
+local function save_marker(marker, copies, fields, now_us)
+  local is_about_contact = {contact = true, pong = true, earlier_pong = true}
+  local is_changed, has_new_state = false, false
+  for field, value in pairs(fields) do
+    if value ~= marker[field] then
+      marker[field], is_changed = value, true
+      has_new_state = has_new_state or not is_about_contact[field]
+    end
+  end
+  if has_new_state then marker.saved = math.max(now_us, marker.saved + 1) end
+  for i, copy in ipairs(copies) do
+    if copy.saved ~= marker.saved or copy.replid ~= marker.replid or (i == 1 and is_changed) then
+      local err = write_copy(copy, marker, i == 1)
+      if err then return err end
+    end
+  end
+end
