@@ -130,6 +130,11 @@ MODELS = {
             (["NO_EXPIRY"], False),
             (["DNS"], True),
             (["DNS", "NO_EXPIRY"], False),
+            (["CLUSTER"], True),
+            (["CLUSTER", "ANY_MEMBER"], False),
+            (["CLUSTER", "ANY_MAP"], False),
+            (["CLUSTER", "ANY_SEED"], False),
+            (["CLUSTER", "NO_WAIT"], False),
         ],
     ),
     "handover": (

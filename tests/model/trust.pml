@@ -10,6 +10,9 @@
  * Until they know a run id after a failover, their votes count for the promoted process, number 0.
  * -DDNS: a client trusts the process that a lookup leads to for MARGIN, and a recovery counts from
  * the first request.
+ * -DCLUSTER: the processes are nodes of two clusters, and the second one grants at once. A client
+ * trusts the cluster whose node ids it knows. Most hosts of the URL pass to the second cluster only
+ * when the first has ended. A client that sees this changes clusters after a recovery period.
  *
  * Broken variants that must fail:
  *   -DBY_ADDRESS     a poll confirms any process that the client has reached at the address
@@ -18,13 +21,17 @@
  *   -DEARLY_START    a release starts the recovery of a process that has not been named
  *   -DUPTIME         the recovery counts from the start of the process
  *   -DNO_EXPIRY      a proof lasts until the next one, which a paused client does not get
+ *   -DANY_MEMBER     a handshake accepts a node of any cluster
+ *   -DANY_MAP        a client adopts the slot map of any node
+ *   -DANY_SEED       one host of the URL is enough to make the cluster count as rebuilt
+ *   -DNO_WAIT        a client uses a rebuilt cluster at once
  */
 #define LEASE 2
 #define MARGIN 2
 #define count_down(timer) timer = (timer -> timer - 1 : 0)
 
 bit at_address;                 /* the process that a new connection reaches */
-bit named;                      /* by the sentinels */
+bit named;                      /* by the sentinels, or by most hosts of a cluster's URL */
 bit knows_run_id;
 byte named_age;
 
@@ -61,6 +68,38 @@ inline request(s, c) {
     fi
 }
 
+#ifdef CLUSTER
+bit is_replaced[2];             /* confirmed then counts down the client's wait */
+
+active [2] proctype client() {
+    has_marker[1] = 1;
+end:
+    do
+    :: d_step {                                 /* model: trust/member */
+#ifndef ANY_MEMBER
+        trusted[_pid] == at_address ->
+#endif
+        connected[_pid] = at_address
+    }
+#ifdef ANY_MAP                                  /* model: trust/map */
+    :: d_step { trusted[_pid] = at_address }
+#endif
+    :: d_step {                                 /* model: trust/rebuilt */
+#ifdef ANY_SEED
+        at_address && !is_replaced[_pid] ->
+#else
+        named && !is_replaced[_pid] ->
+#endif
+        is_replaced[_pid] = 1;
+#ifndef NO_WAIT
+        confirmed[_pid] = LEASE + MARGIN
+#endif
+    }
+    :: d_step { is_replaced[_pid] && !confirmed[_pid] -> trusted[_pid] = 1 }
+    :: atomic { connected[_pid] || !named -> request(connected[_pid], _pid) }
+    od
+}
+#else
 active [2] proctype client() {
 end:
     do
@@ -88,6 +127,7 @@ end:
     }
     od
 }
+#endif
 
 active proctype environment() {
     byte i;

@@ -114,9 +114,10 @@ static void reply_slots(int primary, struct fr_out *out)
     fr_int(out, 0);
     fr_int(out, 16383);
     for (int i = 0; i < 2; i++) {
-        fr_array(out, 2);
+        fr_array(out, 3);
         fr_bulk(out, "127.0.0.1", strlen("127.0.0.1"));
         fr_int(out, SIM_FIRST_PORT + (primary + i) % 2);
+        fr_bulk(out, primary == i ? "a" : "d", 1);
     }
 }
 

@@ -452,9 +452,10 @@ static void check_recovery_marker(struct server *s)
     else if (wait_ms > 0)
         wait_ms += strtoll(pawli_reply_at(marker, 1)->str, NULL, 10) / 1000 - now_ms;
     if (wait_ms > INT32_MAX) /* NOT_STARTED */
-        REPORT(s, WARN, "recovering",
-               N_("restore the failed nodes, or remove them with CLUSTER FORGET"),
-               N_("the node grants no locks until a majority of the primaries has replied to it"));
+        REPORT(
+            s, WARN, "recovering",
+            N_("restore the failed nodes, or end their processes and only then run CLUSTER FORGET"),
+            N_("the node grants no locks until a majority of the primaries has replied to it"));
     else if (wait_ms >= 1000 && s->is_promoted && survives_partitions(s))
         REPORT(
             s, WARN, "recovering",

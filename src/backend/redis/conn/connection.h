@@ -29,6 +29,8 @@
 
 #define PAWLI_REDIS_DETAIL 256
 
+struct pawli_conn;
+
 /* Settings shared by all connections to one group of servers. It must outlive them. */
 struct pawli_conn_config {
     /* Set before pawli_conn_config_init(). All other members start as zero. */
@@ -48,6 +50,8 @@ struct pawli_conn_config {
     struct pawli_trust_store roots;
     bool is_sentinel; /* sentinels choose the primary */
     bool is_cluster;  /* set by the topology; also covers nodes that have not connected yet */
+    /* In a cluster: the handshake's check of the reply to CLUSTER SLOTS. */
+    int (*check_member)(struct pawli_conn *conn, const redisReply *slots);
     /* '~' and the client's channel. All nodes share it, because wait queues move between them. */
     char polling_name[PAWL_NAME_MAX];
     bool warned_of_eviction;
@@ -58,8 +62,6 @@ struct pawli_conn_config {
 /* Loads the trust store, and may block. */
 void pawli_conn_config_init(struct pawli_conn_config *config);
 void pawli_conn_config_destroy(struct pawli_conn_config *config);
-
-struct pawli_conn;
 
 /* One command of the handshake. All steps are sent in one write. */
 struct pawli_handshake_step {

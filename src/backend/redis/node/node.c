@@ -558,7 +558,7 @@ struct pawli_node *pawli_node_new(struct pawli_conn_config *config,
                                                .on_failure = on_auth_failure };
     node->pipeline.on_state = on_pipeline_state;
     node->handover.on_recovered = on_recovered;
-    pawli_preflight_install(&node->pipeline.conn, &node->server);
+    pawli_preflight_install(&node->pipeline.conn, &node->subscriber.conn, &node->server);
     node->subscriber.conn.follows = &node->pipeline.conn;
     node->subscriber.on_state = on_subscriber_state;
     node->subscriber.on_message = on_message;

@@ -282,9 +282,17 @@ static int check_shard_probe(struct pawli_conn *conn, const redisReply *reply)
     return 0;
 }
 
-void pawli_preflight_install(struct pawli_conn *conn, struct pawli_preflight *result)
+static int check_member(struct pawli_conn *conn, const redisReply *reply)
 {
+    return conn->config->check_member(conn, reply);
+}
+
+void pawli_preflight_install(struct pawli_conn *conn, struct pawli_conn *subscriber,
+                             struct pawli_preflight *result)
+{
+    /* The first step is only for a cluster, and the last one only for other servers. */
     static const struct pawli_handshake_step steps[] = {
+        { .command = "CLUSTER", .argument = "SLOTS", .check = check_member },
         { .command = "TIME", .check = read_time },
         { .command = "ROLE", .check = check_role },
         { .command = "HELLO", .argument = "2", .check = check_hello },
@@ -294,7 +302,9 @@ void pawli_preflight_install(struct pawli_conn *conn, struct pawli_preflight *re
         { .encode = encode_shard_probe, .check = check_shard_probe, .repeats = SHARD_PROBES - 1 },
     };
 
-    conn->steps = steps;
-    conn->n_steps = sizeof steps / sizeof steps[0] - (conn->config->is_cluster ? 1 : 0);
+    conn->steps = conn->config->is_cluster ? steps : steps + 1;
+    conn->n_steps = sizeof steps / sizeof steps[0] - 1;
     conn->steps_arg = result;
+    subscriber->steps = steps;
+    subscriber->n_steps = conn->config->is_cluster ? 1 : 0;
 }

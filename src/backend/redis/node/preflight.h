@@ -33,8 +33,10 @@ struct pawli_preflight {
     char shard_run_id[PAWLI_RUN_ID_SIZE];
 };
 
-/* Makes every handshake of @conn run the checks and fill in @result. */
-void pawli_preflight_install(struct pawli_conn *conn, struct pawli_preflight *result);
+/* Makes every handshake of @conn run the checks and fill in @result. That of @subscriber only
+ * checks that a node is of the right cluster. Call it again when is_cluster changes. */
+void pawli_preflight_install(struct pawli_conn *conn, struct pawli_conn *subscriber,
+                             struct pawli_preflight *result);
 
 /* Copies the value after @label in an INFO reply, or "" if there is none. */
 void pawli_info_field(const redisReply *info, const char *label, char *value, size_t size);

@@ -2,12 +2,15 @@
  * the server can tell whether it belongs to a cluster: until it does, its node gets every key,
  * and a primary watch chooses its server.
  *
- * The slot map is only a hint. A server runs a script only if it has the keys, so an outdated map
- * costs a redirect. A request is sent again only if it is known not to have run. */
+ * Within one cluster, the slot map is only a hint. A server runs a script only if it has the keys,
+ * so an outdated map costs a redirect. A request is sent again only if it is known not to have run.
+ */
 #include <stdbool.h>
 #include <stdint.h>
 #include <stdlib.h>
 #include <string.h>
+
+#include <hiredis/hiredis.h>
 
 #include <pawl.h>
 
@@ -16,6 +19,7 @@
 #include "backend/redis/conn/connection.h"
 #include "backend/redis/conn/errors.h"
 #include "backend/redis/node/node.h"
+#include "backend/redis/node/preflight.h"
 #include "backend/redis/protocol/format.h"
 #include "backend/redis/protocol/keys.h"
 #include "backend/redis/protocol/request.h"
@@ -63,7 +67,7 @@ struct cluster {
     struct pawli_node_events events;
     struct pawli_slot_reader reader;
     struct pawli_primary_watch watch; /* stopped in a cluster */
-    bool required;                    /* the URL names a cluster */
+    bool required;                    /* the URL names a cluster, or several of its nodes */
     bool mapped;
     bool closing;
     int map_error;              /* of the latest attempt to read the map */
@@ -377,16 +381,26 @@ static void revalidate_after_reconnect(struct cluster *self, const struct pawli_
     }
 }
 
+static void enter_cluster_mode(struct cluster *self, struct pawli_node *seed)
+{
+    self->config.is_cluster = true;
+    pawli_primary_watch_stop(&self->watch);
+    pawli_preflight_install(pawli_node_conn(seed), &seed->subscriber.conn, &seed->server);
+    set_cluster_tenure(seed);
+    pawli_slot_reader_request(&self->reader, 0);
+    /* The URL's other hosts may outvote this one, so it must grant nothing before the first map. */
+    if (self->reader.n_seeds > 1) {
+        self->required = true;
+        seed->tenure.until_ns = 0;
+    }
+}
+
 static void on_node_state(void *arg, struct pawli_node *node, int code)
 {
     struct cluster *self = arg;
 
-    if (!self->config.is_cluster && node->server.cluster) {
-        self->config.is_cluster = true;
-        pawli_primary_watch_stop(&self->watch);
-        set_cluster_tenure(node);
-        pawli_slot_reader_request(&self->reader, 0);
-    }
+    if (!self->config.is_cluster && node->server.cluster)
+        enter_cluster_mode(self, node);
     if (!self->config.is_cluster) {
         pawli_primary_watch_node_state(&self->watch, code);
         report_standalone_state(self);
@@ -530,6 +544,29 @@ static void assign_marker_tags(struct cluster *self)
     }
 }
 
+static int check_member(struct pawli_conn *conn, const redisReply *slots)
+{
+    const struct cluster *self = PAWLI_CONTAINER(conn->config, struct cluster, config);
+
+    return pawli_slot_reader_check_member(&self->reader, conn, slots);
+}
+
+/* Repeats the handshake, and with it check_member(), on connections that may lead to another
+ * cluster than the map: that of a seed from before the first map, and all once the cluster is
+ * replaced. */
+static void recheck_members(struct cluster *self)
+{
+    FOR_EACH_SHARD (shard, self) {
+        struct pawli_node *node = shard->node;
+        bool is_unchecked = self->mapped && node->tenure.until_ns == 0;
+
+        if (is_unchecked || (self->reader.replaced_ns != 0 && pawli_node_is_up(node))) {
+            node->tenure.until_ns = PAWLI_NEVER;
+            pawli_conn_retarget(pawli_node_conn(node), endpoint_of(node));
+        }
+    }
+}
+
 static int apply_map(struct cluster *self)
 {
     bool failover = false;
@@ -569,6 +606,7 @@ static void on_slot_map(struct pawli_slot_reader *reader, int code)
     int status;
 
     self->map_error = code < 0 ? code : apply_map(self);
+    recheck_members(self);
     pawli_slot_reader_request(reader, self->map_error < 0 ? REFRESH_OUTAGE_MS : REFRESH_IDLE_MS);
     resume_deferred(self);
     finish_refreshes(self, self->map_error, code < 0 ? reader->detail : NULL);
@@ -656,6 +694,7 @@ static int configure(struct cluster *self, struct pawli_url *url)
     config->is_cluster = self->required = strcmp(url->scheme->name, "redis+cluster") == 0;
     if (self->required && config->db != 0)
         return pawli_url_error("a cluster has only database 0; use prefix to separate locks");
+    config->check_member = check_member;
     pawli_conn_config_init(config);
     pawli_slot_reader_init(&self->reader, config, url);
     /* Managed clusters announce IP addresses, but have a certificate for the name in the URL. */
@@ -680,6 +719,7 @@ int pawli_cluster_open(struct pawli_url *url, const struct pawli_store_env *env,
     self->base = (struct pawli_topology){ .ops = &cluster_ops, .config = &self->config };
     self->events = *events;
     self->reader.done = on_slot_map;
+    self->reader.topology = &self->base;
     self->watch.changed = on_watch_changed;
     self->retry_timer.fire = on_retry_timer;
     self->poll_timer.fire = on_poll_timer;

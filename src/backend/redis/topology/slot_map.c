@@ -13,6 +13,8 @@
 
 #include "backend/redis/conn/address_map.h"
 #include "backend/redis/conn/connection.h"
+#include "backend/redis/conn/resp.h"
+#include "backend/redis/node/node.h"
 #include "backend/redis/protocol/keys.h"
 #include "backend/redis/topology/topology.h"
 #include "backend/url.h"
@@ -22,11 +24,20 @@
 #include "platform/libc.h"
 #include "platform/platform.h"
 #include "util/list.h"
+#include "util/map.h"
 #include "util/timers.h"
 
 /* Without a reply for this long, another node is tried in parallel. */
 #define NEXT_NODE_MS 250
+/* How long a silent seed can delay a first map that too few other seeds support. */
+#define OTHER_SEEDS_MS 500
 #define MAX_NODES 4096
+
+#define IN_OTHER_CLUSTER                                                                           \
+    "is not in the cluster that this client has used; a rebuilt cluster is accepted once most hosts of the URL have been in it for a recovery period"
+
+/* The elements of a range in the reply to CLUSTER SLOTS. */
+enum { FIRST, LAST, PRIMARY, REPLICAS };
 
 struct lookup {
     struct pawli_conn conn;
@@ -70,7 +81,56 @@ static void clear_map(struct pawli_slot_map *map)
 {
     free(map->ranges);
     free(map->nodes);
+    free(map->ids);
     *map = (struct pawli_slot_map){ 0 };
+}
+
+static void move_map(struct pawli_slot_map *to, struct pawli_slot_map *from)
+{
+    clear_map(to);
+    *to = *from;
+    *from = (struct pawli_slot_map){ 0 };
+}
+
+static bool has_slots(const struct pawli_slot_map *map)
+{
+    return map->n_ranges > 0;
+}
+
+static bool has_id(const struct pawli_slot_map *map, uint64_t id)
+{
+    for (size_t i = 0; i < map->n_ids; i++)
+        if (map->ids[i] == id)
+            return true;
+    return false;
+}
+
+/* @node is [host, port, id, ...]. Returns 0 or PAWL_ENOMEM. */
+static int add_id(struct pawli_slot_map *map, const redisReply *node, bool is_primary)
+{
+    uint64_t id, *ids;
+
+    if (!pawli_reply_has(node, 2, REDIS_REPLY_STRING) || map->n_ids == MAX_NODES)
+        return 0;
+    id = pawli_hash(PAWLI_HASH_START, node->element[2]->str, node->element[2]->len);
+    if (has_id(map, id))
+        return 0;
+    ids = reallocarray(map->ids, map->n_ids + 1, sizeof *ids);
+    if (ids == NULL)
+        return PAWL_ENOMEM;
+    map->ids = ids;
+    ids[map->n_ids++] = id;
+    map->n_primaries += is_primary;
+    return 0;
+}
+
+static int add_ids(struct pawli_slot_map *map, const redisReply *slots)
+{
+    for (size_t i = 0; i < slots->elements; i++)
+        for (size_t j = PRIMARY; j < slots->element[i]->elements; j++)
+            if (add_id(map, slots->element[i]->element[j], j == PRIMARY) < 0)
+                return PAWL_ENOMEM;
+    return 0;
 }
 
 /* @node is [host, port, ...]. Returns its index in the map, or an error. */
@@ -97,7 +157,6 @@ static int add_node(struct lookup *lookup, const redisReply *node)
 /* Skips a range without a usable address, which must not affect the other shards. */
 static int add_range(struct lookup *lookup, const redisReply *range)
 {
-    enum { FIRST, LAST, PRIMARY, REPLICAS };
     long long first, last;
     int primary;
 
@@ -130,7 +189,7 @@ static int check_slots(struct pawli_conn *conn, const redisReply *reply)
         return pawli_conn_rejected(conn, "CLUSTER SLOTS", reply);
     clear_map(map);
     map->ranges = calloc(reply->elements + 1, sizeof *map->ranges);
-    rc = map->ranges == NULL ? PAWL_ENOMEM : 0;
+    rc = map->ranges == NULL ? PAWL_ENOMEM : add_ids(map, reply);
     for (size_t i = 0; rc == 0 && i < reply->elements; i++)
         rc = add_range(lookup, reply->element[i]);
     if (rc < 0)
@@ -139,6 +198,87 @@ static int check_slots(struct pawli_conn *conn, const redisReply *reply)
         return pawli_conn_error(conn, PAWL_ENOTREADY,
                                 "no hash slot is assigned to a node with a known address");
     return 0;
+}
+
+/* ---- Telling clusters apart ---- */
+
+/* A node that is removed keeps its id, and can join another cluster. So one shared id is enough
+ * only for a small cluster, in which no more may be left. A proxy may report no ids at all. */
+static bool is_same_cluster(const struct pawli_slot_map *known, const struct pawli_slot_map *other)
+{
+    size_t n_needed = known->n_primaries >= 3 ? 2 : 1;
+    size_t n_shared = 0;
+
+    for (size_t i = 0; i < other->n_ids; i++)
+        n_shared += has_id(known, other->ids[i]);
+    return n_shared >= n_needed || known->n_ids == 0;
+}
+
+/* model: trust/member */
+int pawli_slot_reader_check_member(const struct pawli_slot_reader *reader, struct pawli_conn *conn,
+                                   const redisReply *slots)
+{
+    struct pawli_slot_map map = { 0 };
+    int rc = add_ids(&map, slots);
+    bool is_member = is_same_cluster(&reader->map, &map);
+
+    clear_map(&map);
+    if (rc < 0)
+        return pawli_conn_error(conn, rc, "no memory for the reply to CLUSTER SLOTS");
+    if (is_member)
+        return 0;
+    if (slots->type == REDIS_REPLY_ERROR)
+        return pawli_conn_rejected(conn, "CLUSTER SLOTS", slots);
+    return pawli_conn_error(conn, PAWL_ENOTREADY, "this node " IN_OTHER_CLUSTER);
+}
+
+/* For the first map, a seed that has not replied counts if the offer lists its address. With IP
+ * addresses in the URL, one lookup is then enough. */
+static bool supports(const struct pawli_slot_reader *reader, size_t seed,
+                     const struct pawli_slot_map *offer)
+{
+    if (has_slots(&reader->offers[seed]))
+        return is_same_cluster(offer, &reader->offers[seed]);
+    for (size_t i = 0; i < offer->n_nodes; i++)
+        if (pawli_endpoint_equal(&offer->nodes[i], &reader->seeds[seed]))
+            return !has_slots(&reader->map);
+    return false;
+}
+
+static struct pawli_slot_map *find_majority_offer(struct pawli_slot_reader *reader)
+{
+    for (size_t i = 0; i < reader->n_seeds; i++) {
+        size_t n_supporters = 0;
+
+        if (!has_slots(&reader->offers[i]))
+            continue;
+        for (size_t seed = 0; seed < reader->n_seeds; seed++)
+            n_supporters += supports(reader, seed, &reader->offers[i]);
+        if (2 * n_supporters > reader->n_seeds)
+            return &reader->offers[i];
+    }
+    return NULL;
+}
+
+static struct pawli_slot_map *find_undisputed_offer(struct pawli_slot_reader *reader)
+{
+    struct pawli_slot_map *first = NULL;
+
+    for (size_t i = 0; i < reader->n_seeds; i++) {
+        if (!has_slots(&reader->offers[i]))
+            continue;
+        if (first == NULL)
+            first = &reader->offers[i];
+        else if (!supports(reader, i, first))
+            return NULL;
+    }
+    return first;
+}
+
+static void clear_offers(struct pawli_slot_reader *reader)
+{
+    for (size_t i = 0; i < reader->n_seeds; i++)
+        clear_map(&reader->offers[i]);
 }
 
 /* ---- Lookups ---- */
@@ -181,6 +321,19 @@ static void record_failure(struct pawli_slot_reader *reader, int code, const cha
     }
 }
 
+static void record_other_cluster(struct pawli_slot_reader *reader,
+                                 const struct pawli_endpoint *node)
+{
+    char detail[PAWLI_REDIS_DETAIL];
+
+    (void)snprintf(
+        detail, sizeof detail, "%.80s:%u %s", node->host, node->port,
+        has_slots(&reader->map)
+            ? IN_OTHER_CLUSTER
+            : "and another host of the URL are in different clusters; list only nodes of one");
+    record_failure(reader, PAWL_ENOTREADY, detail);
+}
+
 static bool is_looking_up(struct pawli_slot_reader *reader, const struct pawli_endpoint *endpoint)
 {
     FOR_EACH (struct lookup, lookup, &reader->lookups, link)
@@ -194,15 +347,19 @@ static size_t count_candidates(const struct pawli_slot_reader *reader)
     return reader->n_seeds + reader->map.n_nodes;
 }
 
-static void start_lookup(struct pawli_slot_reader *reader)
+static const struct pawli_endpoint *next_candidate(struct pawli_slot_reader *reader)
+{
+    size_t index = reader->next_node++ % count_candidates(reader);
+
+    return index < reader->n_seeds ? &reader->seeds[index]
+                                   : &reader->map.nodes[index - reader->n_seeds];
+}
+
+static void start_lookup(struct pawli_slot_reader *reader, const struct pawli_endpoint *endpoint)
 {
     static const struct pawli_handshake_step step = { .command = "CLUSTER",
                                                       .argument = "SLOTS",
                                                       .check = check_slots };
-    size_t index = reader->next_node++ % count_candidates(reader);
-    const struct pawli_endpoint *endpoint = index < reader->n_seeds
-                                                ? &reader->seeds[index]
-                                                : &reader->map.nodes[index - reader->n_seeds];
     struct lookup *lookup;
 
     reader->started_ns = pawli_boot_ns();
@@ -228,45 +385,123 @@ static void start_lookup(struct pawli_slot_reader *reader)
     pawli_conn_retarget(&lookup->conn, endpoint);
 }
 
+/* Returns n_seeds if @endpoint is not a seed. */
+static size_t find_seed(const struct pawli_slot_reader *reader,
+                        const struct pawli_endpoint *endpoint)
+{
+    size_t i = 0;
+
+    while (i < reader->n_seeds && !pawli_endpoint_equal(&reader->seeds[i], endpoint))
+        i++;
+    return i;
+}
+
+static void adopt_map(struct pawli_slot_reader *reader, struct pawli_slot_map *map)
+{
+    move_map(&reader->map, map);
+    free_lookups(reader);
+    clear_offers(reader);
+    reader->replaced_ns = 0;
+}
+
 /* Frees the finished lookups. Returns true if one of them has replaced the map. */
 static bool collect_lookups(struct pawli_slot_reader *reader)
 {
     FOR_EACH_SAFE (struct lookup, lookup, &reader->lookups, link) {
-        if (lookup->result == 0) {
-            clear_map(&reader->map);
-            reader->map = lookup->map;
-            lookup->map = (struct pawli_slot_map){ 0 };
-            free_lookups(reader);
+        size_t seed = find_seed(reader, &lookup->conn.dialer.endpoint);
+
+        if (lookup->result == PAWLI_CONNECTING)
+            continue;
+        /* model: trust/map */
+        if (lookup->result == 0 && has_slots(&reader->map) &&
+            is_same_cluster(&reader->map, &lookup->map)) {
+            adopt_map(reader, &lookup->map);
             return true;
         }
-        if (lookup->result < 0) {
+        if (lookup->result == 0) {
+            record_other_cluster(reader, &lookup->conn.dialer.endpoint);
+        } else {
             record_failure(reader, lookup->result, pawli_conn_detail(&lookup->conn));
-            free_lookup(lookup);
-            if (reader->next_node < reader->n_seeds)
-                reader->due_ns = 0; /* A dead seed must not delay the start. */
+            clear_map(&lookup->map);
         }
+        if (seed < reader->n_seeds)
+            move_map(&reader->offers[seed], &lookup->map);
+        free_lookup(lookup);
+        if (reader->next_node < reader->n_seeds)
+            reader->due_ns = 0; /* A dead seed must not delay the start. */
     }
     return false;
+}
+
+/* Whether every seed and every known node has been tried without success. */
+static bool is_round_over(const struct pawli_slot_reader *reader)
+{
+    return reader->n_failures >= count_candidates(reader) && pawli_list_empty(&reader->lookups);
+}
+
+/* Rule 1. Returns the offer to adopt, or NULL. */
+static struct pawli_slot_map *choose_first_map(struct pawli_slot_reader *reader)
+{
+    struct pawli_slot_map *offer = find_majority_offer(reader);
+
+    if (offer != NULL)
+        return offer;
+    offer = find_undisputed_offer(reader);
+    if (offer != NULL && reader->offers_due_ns == 0) {
+        reader->offers_due_ns = pawli_after_ns(OTHER_SEEDS_MS);
+        for (size_t i = 0; i < reader->n_seeds; i++)
+            if (!has_slots(&reader->offers[i]))
+                start_lookup(reader, &reader->seeds[i]);
+    }
+    return pawli_list_empty(&reader->lookups) || pawli_boot_ns() >= reader->offers_due_ns ? offer
+                                                                                          : NULL;
+}
+
+/* Rule 3. Returns the offer to adopt, or NULL. The new cluster may be older than the leases of the
+ * old one, so its own recovery does not protect them. model: trust/rebuilt */
+static struct pawli_slot_map *choose_rebuilt_map(struct pawli_slot_reader *reader)
+{
+    struct pawli_slot_map *offer = find_majority_offer(reader);
+    int64_t wait_ms = reader->topology->recovery->period_ms + PAWLI_FAILOVER_MARGIN_MS;
+
+    if (offer == NULL)
+        reader->replaced_ns = 0;
+    if (offer == NULL || !is_round_over(reader))
+        return NULL;
+    if (reader->replaced_ns == 0)
+        reader->replaced_ns = pawli_boot_ns();
+    return pawli_boot_ns() - reader->replaced_ns >= wait_ms * PAWLI_NS_PER_MS ? offer : NULL;
+}
+
+/* Returns true if the offer of a seed has replaced the map. */
+static bool collect_offers(struct pawli_slot_reader *reader)
+{
+    struct pawli_slot_map *offer =
+        has_slots(&reader->map) ? choose_rebuilt_map(reader) : choose_first_map(reader);
+
+    if (offer != NULL)
+        adopt_map(reader, offer);
+    return offer != NULL;
 }
 
 static void on_timer(struct pawli_timer *timer)
 {
     struct pawli_slot_reader *reader = PAWLI_CONTAINER(timer, struct pawli_slot_reader, timer);
-    bool found = collect_lookups(reader);
+    bool found = collect_lookups(reader) || collect_offers(reader);
 
     if (found) {
         reader->error = 0;
         reader->due_ns = PAWLI_NEVER;
     }
-    if (found ||
-        (reader->n_failures >= count_candidates(reader) && pawli_list_empty(&reader->lookups))) {
+    if (found || is_round_over(reader)) {
         reader->n_failures = 0;
         reader->done(reader, reader->error);
     }
     if (reader->due_ns <= pawli_boot_ns()) {
-        if (reader->n_failures >= count_candidates(reader))
-            return; /* The lookups that are still running decide this round. */
-        start_lookup(reader);
+        if (reader->n_failures < count_candidates(reader))
+            start_lookup(reader, next_candidate(reader));
+        else /* The lookups that are still running decide this round. */
+            reader->due_ns = pawli_after_ns(NEXT_NODE_MS);
     }
     if (reader->due_ns != PAWLI_NEVER)
         pawli_loop_timer_set(reader->config->loop, timer, reader->due_ns);
@@ -288,8 +523,9 @@ void pawli_slot_reader_init(struct pawli_slot_reader *reader, struct pawli_conn_
     reader->config = config;
     reader->timer.fire = on_timer;
     reader->due_ns = PAWLI_NEVER;
-    reader->n_seeds = url->n_endpoints;
-    memcpy(reader->seeds, url->endpoints, sizeof reader->seeds);
+    for (size_t i = 0; i < url->n_endpoints; i++)
+        if (find_seed(reader, &url->endpoints[i]) == reader->n_seeds)
+            reader->seeds[reader->n_seeds++] = url->endpoints[i];
     pawli_list_init(&reader->lookups);
 }
 
@@ -298,6 +534,7 @@ void pawli_slot_reader_destroy(struct pawli_slot_reader *reader)
     if (reader->config == NULL)
         return;
     free_lookups(reader);
+    clear_offers(reader);
     clear_map(&reader->map);
     pawli_loop_timer_clear(reader->config->loop, &reader->timer);
 }

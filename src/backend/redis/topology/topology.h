@@ -27,9 +27,9 @@ struct pawli_topology {
     unsigned generation;                    /* changes with the set of primaries */
 
     /* Set by the store. */
-    bool has_recovery;                     /* recovery_period is on */
-    const struct pawli_recovery *recovery; /* valid if has_recovery is set */
-    bool uses_locks;                       /* the client has requested a lock */
+    bool has_recovery; /* recovery_period is on */
+    const struct pawli_recovery *recovery;
+    bool uses_locks; /* the client has requested a lock */
 };
 
 struct pawli_refresh {
