@@ -586,3 +586,65 @@ def test_address_forms_and_mistakes():
         ]:
             done = pawl(url, "ls")
             assert done.code != 0 and text in done.text and "replica" not in done.text
+
+
+@pytest.mark.slow
+def test_replaced_sentinels_are_named_until_they_are_reset(tmp_path):
+    def peers(sentinel):
+        return {int(fields(peer)["port"]) for peer in sentinel("SENTINEL", "SENTINELS", SERVICE)}
+
+    log = tmp_path / "client.log"
+    with small(n_sentinels=3) as store, contextlib.ExitStack() as stack:
+        client = stack.enter_context(Actor(store.url, log=stack.enter_context(log.open("w"))))
+        config = [f"sentinel monitor {SERVICE} 127.0.0.1 {store.primary().port} 2"]
+        new = [stack.enter_context(Server(tmp_path / name, config, "--sentinel")) for name in "abc"]
+        url = f"redis+sentinel://127.0.0.1:{new[0].port}/{SERVICE}"
+        for sentinel in new:
+            await_true(lambda: len(peers(sentinel)) == 5, "the discovery by the sentinels")
+            await_true(lambda: b"name=actor" in sentinel("CLIENT", "LIST"), "that by the client")
+
+        store.sentinels[0].kill()
+        warning = f"10 s apart: 127.0.0.1:{store.sentinels[0].port}\n"
+        await_true(lambda: warning in log.read_text(), "the warning")
+        assert client.acquire("with-majority") == "PAWL_OK"
+        await_true(lambda: "SENTINEL RESET" in pawl(url, "doctor").out, "the doctor's warning")
+        n_hellos = store.servers[0].calls("publish")
+        await_true(
+            lambda: store.servers[0].calls("publish") > n_hellos + 6, "two seconds of hellos"
+        )
+        assert log.read_text().count(warning) == 1
+
+        def names_all(text):
+            lines = [line for line in text.splitlines() if "4 of the 6 sentinels" in line]
+            return "SENTINEL RESET" in text and all(
+                f":{sentinel.port}" in "".join(lines) for sentinel in store.sentinels
+            )
+
+        for sentinel in store.sentinels[1:]:
+            sentinel.kill()
+        await_true(lambda: names_all(try_lock(url, code=REFUSED).err.splitlines()[-1]), "the error")
+        assert names_all(pawl(url, "doctor").out)
+        await_true(lambda: "no locks are granted" in log.read_text(), "the loss of the majority")
+
+        for sentinel in new:
+            sentinel("SENTINEL", "RESET", SERVICE)
+            await_true(lambda: len(peers(sentinel)) == 2, "the rediscovery")
+        assert client.acquire("after", key="other") == "PAWL_OK"
+
+
+@pytest.mark.slow
+def test_sentinels_of_another_deployment_at_discovered_addresses_do_not_vote(tmp_path):
+    with small(n_replicas=0, n_sentinels=3) as store, data_server(tmp_path / "other") as other:
+        listed, *discovered = store.sentinels
+        if b"redis_version:6.0" in listed("INFO", "server"):
+            pytest.skip("SENTINEL MYID needs Redis 6.2")
+        for sentinel in discovered:
+            sentinel.kill()
+            # The ACL keeps our sentinel's hellos out.
+            sentinel.config.write_text(
+                f"sentinel monitor {SERVICE} 127.0.0.1 {other.port} 2\n"
+                "user default on nopass ~* &* +@all -publish\n"
+            )
+            sentinel.start()
+        done = try_lock(f"redis+sentinel://127.0.0.1:{listed.port}/{SERVICE}", code=REFUSED)
+        assert "until 2 of the 3 sentinels" in done.err and not other("KEYS", "*")

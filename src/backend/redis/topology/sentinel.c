@@ -1,5 +1,6 @@
 /* One primary whose address comes from Redis Sentinel. This file polls all sentinels, and connects
  * and confirms the node as sentinel_rules.h decides. */
+#include <stdarg.h>
 #include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
@@ -21,6 +22,7 @@
 #include "backend/redis/conn/resp.h"
 #include "backend/redis/node/node.h"
 #include "backend/redis/node/preflight.h"
+#include "backend/redis/protocol/format.h"
 #include "backend/redis/protocol/keys.h"
 #include "backend/redis/protocol/request.h"
 #include "backend/redis/topology/marker_watch.h"
@@ -41,18 +43,32 @@
 
 #define POLL_NS (500 * PAWLI_NS_PER_MS)
 #define OUTAGE_POLL_NS (200 * PAWLI_NS_PER_MS)
+#define PEERS_POLL_NS (1000 * PAWLI_NS_PER_MS)
 /* The sentinels report a failover. This poll only finds a new replication ID of the same primary.
  */
 #define MARKER_POLL_NS (10000 * PAWLI_NS_PER_MS)
 /* A default lease may have only 20 s left, and the failover needs some of that. */
 #define DOWN_AFTER_MAX_MS 15000
 
+#define HOW_TO_FORGET                                                                              \
+    "If these are gone for good, run SENTINEL RESET on the others, one at a time, 10 s apart: %s"
+
+/* The sentinels that one of them counts, although neither it nor this client can reach them. They
+ * may only be cut off, and elect another primary. So only an operator can remove them. */
+struct dead_peers {
+    size_t count;
+    char addresses[160];
+};
+
 struct sentinel {
     struct service *service;
     struct pawli_conn conn;
     enum { EXPECT_NOTHING, EXPECT_PEERS, EXPECT_EPOCH, EXPECT_ADDRESS } expect;
-    struct pawli_voter *voter;   /* in the service's election */
-    struct pawli_vote next_vote; /* of the poll in flight */
+    struct pawli_voter *voter;            /* in the service's election */
+    struct pawli_vote next_vote;          /* of the poll in flight */
+    char announced_id[PAWLI_RUN_ID_SIZE]; /* by its peers; "" if the URL lists it */
+    struct dead_peers dead;
+    int64_t listed_ns; /* when it last listed its peers */
 };
 
 struct service {
@@ -68,6 +84,7 @@ struct service {
     struct pawli_marker_watch marker_watch;
     struct pawli_pipeline_call list_links;
     bool warned_down_after;
+    size_t n_dead_warned;
     struct pawli_timer poll_timer;
     struct pawli_address_map address_map;
 
@@ -85,6 +102,19 @@ static struct sentinel *add_sentinel(struct service *service,
 static struct service *service_of(struct pawli_topology *topology)
 {
     return PAWLI_CONTAINER(topology, struct service, base);
+}
+
+/* A text that does not fit ends with an ellipsis. */
+__attribute__((format(printf, 3, 4))) static void append_text(char *text, size_t size,
+                                                              const char *format, ...)
+{
+    size_t len = strlen(text);
+    va_list args;
+
+    va_start(args, format);
+    if ((size_t)vsnprintf(text + len, size - len, format, args) >= size - len)
+        memcpy(text + size - sizeof "...", "...", sizeof "...");
+    va_end(args);
 }
 
 /* ---- Choosing the primary ---- */
@@ -113,12 +143,41 @@ static const struct pawli_vote *find_address(const struct service *service, size
     return pawli_election_find_address(&service->election, quorum, pawli_instant_now());
 }
 
+static bool has_all_votes(const struct service *service)
+{
+    return find_address(service, total_sentinels(service)) != NULL;
+}
+
+/* Returns the longest list of any sentinel that replies, or NULL if no sentinel is dead. */
+static const struct dead_peers *find_dead_peers(const struct service *service)
+{
+    const struct dead_peers *longest = NULL;
+
+    for (size_t i = 0; i < service->election.n_voters; i++) {
+        const struct sentinel *sentinel = service->sentinels[i];
+
+        if (sentinel->voter->status == 0 &&
+            sentinel->dead.count > (longest != NULL ? longest->count : 0))
+            longest = &sentinel->dead;
+    }
+    return longest != NULL && !has_all_votes(service) ? longest : NULL;
+}
+
 static void describe_missing_majority(struct service *service)
 {
-    (void)snprintf(service->tenure->detail, sizeof service->tenure->detail,
-                   "no locks are granted or renewed until %zu of the %zu sentinels of \"%.64s\" "
-                   "reply and name this server process, which can take 10 s after a restart",
-                   majority(service), total_sentinels(service), service->name);
+    const struct dead_peers *dead = find_dead_peers(service);
+    char *detail = service->tenure->detail;
+
+    (void)snprintf(
+        detail, PAWLI_REDIS_DETAIL,
+        "no locks are granted or renewed until %zu of the %zu sentinels of \"%.64s\" reply",
+        majority(service), total_sentinels(service), service->name);
+
+    if (dead != NULL && dead->count + majority(service) > total_sentinels(service))
+        append_text(detail, PAWLI_REDIS_DETAIL, ". " HOW_TO_FORGET, dead->addresses);
+    else
+        append_text(detail, PAWLI_REDIS_DETAIL,
+                    " and name this server process, which can take 10 s after a restart");
 }
 
 static void report_discovery_failure(struct service *service)
@@ -128,7 +187,6 @@ static void report_discovery_failure(struct service *service)
     char detail[PAWLI_REDIS_DETAIL];
 
     if (count_status(service, 0) > 0) {
-        describe_missing_majority(service);
         pawli_conn_set_down(conn, PAWL_ENOTREADY, service->tenure->detail);
         return;
     }
@@ -202,6 +260,7 @@ static void follow_primary(struct service *service)
     bool must_decide = !service->discovered && count_status(service, PAWLI_CONNECTING) == 0;
     bool was_confirmed = pawli_node_is_confirmed(service->node);
 
+    describe_missing_majority(service); /* for when the node is not confirmed */
     /* Without a recovery period nothing relies on a majority, so a client can start without one. */
     if (address == NULL && must_decide && !service->base.has_recovery)
         address = find_address(service, 1);
@@ -210,7 +269,6 @@ static void follow_primary(struct service *service)
             report_discovery_failure(service);
         return;
     }
-    describe_missing_majority(service); /* for when the node is not confirmed */
     follow_address(service, address);
     follow_process(service);
     if (!is_unconfirmed(service))
@@ -348,7 +406,14 @@ static int read_run_id(struct pawli_conn *conn, const redisReply *reply)
 static int read_id(struct pawli_conn *conn, const redisReply *reply)
 {
     struct pawli_vote *vote = &sentinel_of(conn)->next_vote;
+    const char *announced_id = sentinel_of(conn)->announced_id;
 
+    /* The address of a replaced sentinel can pass to one of another deployment, whose service may
+     * have the same name. */
+    if (reply->type == REDIS_REPLY_STRING && announced_id[0] != '\0' &&
+        strcmp(reply->str, announced_id) != 0)
+        return pawli_conn_error(conn, PAWL_ECONNECT,
+                                "another sentinel has taken over this address");
     if (reply->type == REDIS_REPLY_STRING)
         (void)snprintf(vote->id, sizeof vote->id, "%s", reply->str);
     else if (reply->type == REDIS_REPLY_ERROR && vote->id[0] == '\0')
@@ -400,50 +465,114 @@ static int read_address(struct pawli_conn *conn, const redisReply *reply)
 }
 
 /* Once the table is full, a new sentinel replaces a discovered one that is down. */
-static void connect_to_peer(struct service *service, const struct pawli_endpoint *address)
+static void connect_to_peer(struct service *service, const struct pawli_endpoint *address,
+                            const char *id)
 {
     struct sentinel *peer = NULL;
 
     for (size_t i = 0; i < service->election.n_voters; i++) {
-        if (pawli_endpoint_equal(&service->sentinels[i]->conn.dialer.endpoint, address))
+        if (pawli_endpoint_equal(&service->sentinels[i]->conn.dialer.endpoint, address)) {
+            if (i >= service->election.n_listed)
+                (void)snprintf(service->sentinels[i]->announced_id, PAWLI_RUN_ID_SIZE, "%s", id);
             return;
-        if (i >= service->election.n_listed && service->sentinels[i]->conn.state == PAWLI_CONN_DOWN)
+        }
+        if (i >= service->election.n_listed && service->sentinels[i]->voter->status < 0)
             peer = service->sentinels[i];
     }
     if (service->election.n_voters < PAWLI_SENTINELS_MAX)
         peer = add_sentinel(service, address);
-    if (peer != NULL)
-        pawli_conn_retarget(&peer->conn, address);
+    if (peer == NULL)
+        return;
+    (void)snprintf(peer->announced_id, sizeof peer->announced_id, "%s", id);
+    pawli_conn_retarget(&peer->conn, address);
+}
+
+/* Whether the sentinel with this id replies to the client, at any address. */
+static bool is_voting(const struct service *service, const char *id)
+{
+    for (size_t i = 0; i < service->election.n_voters; i++) {
+        const struct pawli_voter *voter = &service->election.voters[i];
+
+        if (voter->status == 0 && strcmp(voter->vote.id, id) == 0)
+            return true;
+    }
+    return false;
+}
+
+static void add_dead_peer(struct dead_peers *dead, const struct pawli_endpoint *address)
+{
+    append_text(dead->addresses, sizeof dead->addresses, "%s%s:%u", dead->count > 0 ? ", " : "",
+                address->host, address->port);
+    dead->count++;
+}
+
+/* Warns again only if more sentinels die, or after all have replied. */
+static void warn_of_dead_peers(struct sentinel *sentinel)
+{
+    struct service *service = sentinel->service;
+
+    if (sentinel->dead.count <= service->n_dead_warned)
+        return;
+    service->n_dead_warned = sentinel->dead.count;
+    pawli_conn_log(
+        &sentinel->conn, PAWL_LOG_WARN,
+        "locks need %zu of the %zu sentinels of \"%.64s\", and dead ones still count. " HOW_TO_FORGET,
+        majority(service), total_sentinels(service), service->name, sentinel->dead.addresses);
 }
 
 /* The addresses that sentinels announce often do not work from the client's network. If the URL
- * lists as many sentinels as exist, these addresses are therefore used only once the majority is
- * lost. */
+ * lists as many sentinels as exist, these addresses are therefore used only once a vote is missing.
+ */
 static int read_peers(struct pawli_conn *conn, const redisReply *reply)
 {
-    struct service *service = sentinel_of(conn)->service;
+    struct sentinel *sentinel = sentinel_of(conn);
+    struct service *service = sentinel->service;
+    bool is_poll = conn->state == PAWLI_CONN_READY;
+    size_t n_dead_before = sentinel->dead.count;
     struct pawli_endpoint address;
 
-    if (reply->type != REDIS_REPLY_ARRAY ||
-        (conn->state != PAWLI_CONN_READY && reply->elements < service->election.n_listed))
-        return 0;
-    for (size_t i = 0; i < reply->elements; i++)
-        if (parse_address(service, pawli_reply_field(reply->element[i], "ip"),
-                          pawli_reply_field(reply->element[i], "port"), &address))
-            connect_to_peer(service, &address);
+    sentinel->dead = (struct dead_peers){ 0 };
+    sentinel->listed_ns = pawli_boot_ns();
+    for (size_t i = 0; i < reply->elements; i++) {
+        const redisReply *peer = reply->element[i];
+        const char *id = pawli_reply_field(peer, "runid");
+        const char *flags = pawli_reply_field(peer, "flags");
+
+        if (is_voting(service, id) || !parse_address(service, pawli_reply_field(peer, "ip"),
+                                                     pawli_reply_field(peer, "port"), &address))
+            continue;
+        if (strstr(flags, "s_down") != NULL || strstr(flags, "disconnected") != NULL)
+            add_dead_peer(&sentinel->dead, &address);
+        if (is_poll || reply->elements >= service->election.n_listed)
+            connect_to_peer(service, &address, id);
+    }
+    /* A peer that has just been discovered is disconnected too, but not in two lists in a row. */
+    if (is_poll && sentinel->dead.count == n_dead_before)
+        warn_of_dead_peers(sentinel);
     return 0;
+}
+
+/* While sentinels are being replaced, the client must find the new ones before the last old one
+ * stops. So it does not wait until the majority is lost. */
+static bool needs_peers(const struct sentinel *sentinel)
+{
+    const struct service *service = sentinel->service;
+
+    if (count_status(service, PAWLI_CONNECTING) == 0 &&
+        find_address(service, majority(service)) == NULL)
+        return true;
+    return pawli_boot_ns() - sentinel->listed_ns >= PEERS_POLL_NS &&
+           (sentinel->dead.count > 0 || !has_all_votes(service));
 }
 
 static void poll_sentinel(struct sentinel *sentinel)
 {
     struct pawli_conn *conn = &sentinel->conn;
-    const struct service *service = sentinel->service;
-    bool needs_peers = count_status(service, PAWLI_CONNECTING) == 0 &&
-                       find_address(service, majority(service)) == NULL;
 
     if (conn->state != PAWLI_CONN_READY || sentinel->expect != EXPECT_NOTHING)
         return;
-    sentinel->expect = needs_peers && encode_peers_query(conn) == 0 ? EXPECT_PEERS : EXPECT_EPOCH;
+    sentinel->expect =
+        needs_peers(sentinel) && encode_peers_query(conn) == 0 ? EXPECT_PEERS : EXPECT_EPOCH;
     /* If memory runs out, the missing reply causes a reconnect. */
     if (encode_epoch_query(conn) == 0)
         (void)encode_address_query(conn);
@@ -515,6 +644,9 @@ static void on_poll_timer(struct pawli_timer *timer)
         poll_sentinel(service->sentinels[i]);
     schedule_poll(service);
     report_lapse(service);
+    if (service->n_dead_warned > 0 && count_status(service, 0) >= total_sentinels(service) &&
+        has_all_votes(service))
+        service->n_dead_warned = 0;
     if (service->base.has_recovery && pawli_node_is_up(service->node) && !is_unconfirmed(service))
         pawli_marker_watch_poll(&service->marker_watch, MARKER_POLL_NS);
 }
@@ -571,6 +703,7 @@ static void service_diagnose(struct pawli_topology *topology, struct pawli_repor
 {
     const struct service *service = service_of(topology);
     const struct pawli_endpoint *primary = &pawli_node_conn(service->node)->dialer.endpoint;
+    const struct dead_peers *dead = find_dead_peers(service);
     int64_t down_after_ms = 0;
     long long n_agree = (long long)pawli_election_count_supporters(&service->election);
 
@@ -578,6 +711,10 @@ static void service_diagnose(struct pawli_topology *topology, struct pawli_repor
         const struct sentinel *sentinel = service->sentinels[i];
         const struct pawli_endpoint *address = &sentinel->conn.dialer.endpoint;
 
+        /* A discovered sentinel that the others have since forgotten is no fault. */
+        if (sentinel->voter->status != 0 && i >= service->election.n_listed &&
+            has_all_votes(service))
+            continue;
         if (sentinel->voter->status != 0)
             pawli_report_add(report,
                              sentinel->voter->status == PAWLI_CONNECTING ? PAWL_SEVERITY_INFO
@@ -594,6 +731,13 @@ static void service_diagnose(struct pawli_topology *topology, struct pawli_repor
                      "sentinels",
                      N_("run at least three sentinels, and list all of them in the URL"),
                      N_("sentinels that name this primary: %s"), PAWLI_DECIMAL(n_agree));
+    if (dead != NULL)
+        pawli_report_add(
+            report, PAWL_SEVERITY_WARN, "dead-sentinels",
+            N_("restart them. If they are gone for good, run SENTINEL RESET on each live sentinel, one at a time and 10 s apart"),
+            N_("locks need %s of the %s sentinels, and these dead ones still count: %s"),
+            PAWLI_DECIMAL(majority(service)), PAWLI_DECIMAL(total_sentinels(service)),
+            dead->addresses);
     if (down_after_ms > DOWN_AFTER_MAX_MS)
         pawli_report_add(
             report, PAWL_SEVERITY_WARN, "down-after",
