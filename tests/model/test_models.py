@@ -137,6 +137,16 @@ MODELS = {
             (["CLUSTER", "NO_WAIT"], False),
         ],
     ),
+    "migration": (
+        [],
+        [
+            ([], True),
+            (["REACH"], False),
+            (["ANY_COUNT"], False),
+            (["ANY_SLOTS"], False),
+            (["SLOTS_FIRST"], False),
+        ],
+    ),
     "handover": (
         [],
         [

@@ -471,10 +471,10 @@ def proves_handover(evaluate, texts, in_cluster=False, lead_s=0, **changes):
     marker = {"witness": f"{ids['run_id']} {ids['old_replid']}", "replid": ids["new_replid"]}
     return bool(
         evaluate(
-            "proves_handover(info, marker, in_cluster, now_us)",
+            "proves_handover(info, marker, cluster, now_us)",
             info=info,
             marker=marker,
-            in_cluster=in_cluster,
+            cluster=in_cluster and {"nodes": ""},
             now_us=int(field(info, "server_time_usec")) + lead_s * S,
         )
     )
@@ -496,6 +496,27 @@ def test_only_a_partial_resynchronization_proves_a_handover(
         assert proves_handover(evaluate, texts) == on_sentinel, server
         if not server.startswith("redis-6"):
             assert proves_handover(evaluate, texts, in_cluster=True) == on_cluster, server
+
+
+@pytest.mark.parametrize(
+    "record, slots, expected",
+    [
+        pytest.param("{id} 1 0-5 7", "0-5 7", True, id="ended"),
+        pytest.param("", "0-5 7", False, id="no record"),
+        pytest.param("{id} 0 0-5 7", "0-5 7", False, id="a later MIGRATE"),
+        pytest.param("another 1 0-5 7", "0-5 7", False, id="another process"),
+        pytest.param("{id} 1 0-7 [6->-b]", "0-7", False, id="migrating"),
+        pytest.param("{id} 1 0-7 [6->-b]", "0-7 [6->-b]", False, id="migrating on both"),
+        pytest.param("{id} 1 0-5 7", "0-7", False, id="the replica has missed the move"),
+    ],
+)
+def test_source_of_a_migration_needs_a_record_of_its_end(evaluate, record, slots, expected):
+    nodes = f"a :1@2 myself,master - 0 0 3 connected {slots}\nb :3@4 master - 0 0 2 connected 8\n"
+    for server, texts in captured("demoted after MIGRATE"):
+        info = texts["server"] + texts["commandstats"]
+        cluster = {"nodes": nodes, "migrations": record.format(id=field(info, "run_id"))}
+        result = evaluate("has_finished_migrations(info, cluster)", info=info, cluster=cluster)
+        assert bool(result) == expected, server
 
 
 def test_cluster_node_without_statistics_proves_no_handover(evaluate):

@@ -19,7 +19,11 @@ if not marker or marker.replid ~= replid or marker.witness == '' then return HAN
 if marker.wait == 0 then return marker.start == 0 and HANDOVER_PROVEN or HANDOVER_IMPOSSIBLE end
 if now_us >= marker.start + marker.wait * 1000 then return HANDOVER_IMPOSSIBLE end
 
-if not proves_handover(witness_info, marker, location ~= '', now_us) then
+local cluster = location ~= '' and {nodes = redis.call('CLUSTER', 'NODES')}
+for _, copy in ipairs(cluster and copies or {}) do
+  cluster.migrations = cluster.migrations or redis.call('HGET', copy.key, 'migrations')
+end
+if not proves_handover(witness_info, marker, cluster, now_us) then
   return string.match(marker.witness, '^%w+')
 end
 -- model: handover/end

@@ -68,9 +68,23 @@ local function find_witness(marker, client, texts)
   return is_direct_successor(marker, client, texts) and run_id .. ' ' .. marker.replid or ''
 end
 
+-- Replicas do not learn that a slot is migrating. The new primary would take a lock that has moved
+-- to another node for a free one. The witness forgets its migrations when it becomes a replica. So
+-- if it has moved keys, the preStop hook must have recorded its slots after the last move.
+-- cluster.migrations is that record, "<run id> <calls of MIGRATE> <slots as in CLUSTER NODES>", and
+-- cluster.nodes is from the new primary. model: migration/proof
+local function has_finished_migrations(info, cluster)
+  local n_calls = count_calls(info, 'migrate')
+  if n_calls == 0 then return true end
+  -- A migrating slot is listed in brackets, so a record with one never matches.
+  local slots = string.match(cluster.nodes, ' myself,[^\n]- connected ([%d %-]+)\n')
+  return slots ~= nil and
+         cluster.migrations == parse_field(info, 'run_id') .. ' ' .. n_calls .. ' ' .. slots
+end
+
 -- Tests whether info, a server's reply to INFO ALL, is that of the marker's witness, and shows that
--- it has handed over all its writes. model: handover/proof
-local function proves_handover(info, marker, in_cluster, now_us)
+-- it has handed over all its writes. cluster is false on Sentinel. model: handover/proof
+local function proves_handover(info, marker, cluster, now_us)
   local run_id, old_replid = string.match(marker.witness, '(%w+) (%w+)')
   -- A process that has restarted from a file may lack its last writes, and then resynchronizes
   -- partially although they are lost.
@@ -79,9 +93,7 @@ local function proves_handover(info, marker, in_cluster, now_us)
   if parse_field(info, 'master_replid') ~= marker.replid then return false end
   -- A full resynchronization discards its last writes, and clears the previous replication ID.
   if parse_field(info, 'master_replid2') ~= old_replid then return false end
-  -- Replicas do not learn that a slot is migrating. The new primary would take a lock that has
-  -- moved to another node for a free one.
-  if in_cluster and (count_calls(info, 'migrate') > 0 or not has_all_statistics(info)) then
+  if cluster and not (has_all_statistics(info) and has_finished_migrations(info, cluster)) then
     return false
   end
   return now_us - (parse_field(info, 'server_time_usec') or 0) <= MAX_CLOCK_LEAD_US
