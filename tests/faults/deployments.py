@@ -399,6 +399,12 @@ class Sentinel(Replicated):
     store_type, options = store_class("sentinel"), {"down_after_ms": 1500}
     parameters = Redlock.parameters
 
+    def configure(self):
+        """Clients must discover the last sentinel, because a fault gives it a new address."""
+        listed = self.store.hosts.rpartition(",")[0]
+        self.store.url = self.store.url.replace(self.store.hosts, listed)
+        super().configure()
+
     def servers(self):
         return self.store.servers + self.store.sentinels
 
@@ -408,27 +414,8 @@ class Sentinel(Replicated):
     def replicas(self):
         return self.store.replicas()
 
-    def hand_over(self):
-        if self.store.can_coordinate():
-            self.store.failover("COORDINATED")
-        else:
-            self.store.hand_over()
-
     def settle(self):
-        def replicating():
-            time.sleep(0.2)
-            port = self.store.primary().port
-            with contextlib.suppress(OSError):  # A change of role closes connections.
-                return all(
-                    replica("ROLE")[2:4] == [port, b"connected"] for replica in self.replicas()
-                )
-
-        await_true(replicating, "replication", 90)
-        await_true(
-            lambda: time.sleep(0.1) or self.store.agrees_on(self.store.primary()),
-            "the primary's run id on all sentinels",
-            90,
-        )
+        self.store.await_healthy()
 
 
 class SentinelOneReplica(Sentinel):
@@ -445,9 +432,6 @@ class Cluster(Replicated):
 
     def replicas(self):
         return [self.store.replica()]
-
-    def hand_over(self):
-        self.store.failover()
 
     def settle(self):
         time.sleep(5)  # A failover that the fault started may still complete.

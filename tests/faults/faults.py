@@ -12,6 +12,8 @@ import signal
 import subprocess
 import time
 
+import maintenance
+import redis_format
 from cases import await_true
 from deployments import (
     HOT_SHARD,
@@ -21,6 +23,7 @@ from deployments import (
     Redis,
     RedisFamily,
     Replicated,
+    Sentinel,
     info,
 )
 from history import CLOCK_STEP_NS, S
@@ -336,12 +339,30 @@ def planned_failover(f):
     f.target.store.failover()
 
 
-@fault("planned-failovers", on=Replicated, copies=2)
+@fault("planned-failovers", on=Replicated)
 def handed_over(f):
-    """The old primary can prove this failover lossless, unless it was recovering itself."""
+    """The old primary can prove this failover lossless, unless earlier faults rule that out. Like
+    Kubernetes, this goes on if the hook fails."""
     f.target.await_service()
-    f.target.hand_over()
-    f.wait(2, 4)
+    store = f.target.store
+    done = maintenance.run_hook(store, store.primary(), TIMEOUT_S=20)
+    with (f.target.folder / "hook.log").open("a") as log:
+        log.write(done.stdout)
+
+
+@fault("planned-failovers", on=Replicated, copies=2)
+def restarted_with_the_hook(f):
+    primary = f.target.store.primary()
+    handed_over(f)
+    primary.terminate()
+    f.wait(0, 3)
+    primary.start()
+
+
+@fault("administration", on=Sentinel)
+def sentinel_replaced(f):
+    store = f.target.store
+    maintenance.replace_sentinel(store, store.sentinels[-1], interval_s=f.rng.uniform(1, 3))
 
 
 @fault("resharding", on=Cluster)
@@ -350,6 +371,38 @@ def resharded(f):
     migration.move(f"{HOT_SHARD}long.0.0")
     time.sleep(f.lease_s / 2)
     migration.finish()
+
+
+def first_marker(node):
+    """The copy that the node reads first: that with the lowest number."""
+    keys = node("KEYS", f"{redis_format.MARKER_PREFIX}*")
+    return min(keys, key=lambda key: (len(key), key)).decode()
+
+
+@fault("resharding", on=Cluster)
+def marker_moved(f):
+    """A slot may return later, with a stale marker."""
+    store = f.target.store
+    source = store.primary()
+    for _ in range(f.rng.randint(1, 4)):
+        f.target.await_service()  # No slot may leave a node that is recovering.
+        target = f.rng.choice([node for node in store.primaries() if node is not source])
+        store.reshard(first_marker(source), target)
+
+
+@fault("resharding", on=Cluster)
+def shard_added_and_drained(f):
+    store = f.target.store
+    source = store.primary()
+    node = store.add_shard(**source.options)
+    f.outage()  # It may still be younger than the recovery period.
+    keys = [HOT_SHARD, first_marker(source)]
+    for target in (node, source):
+        for key in f.rng.sample(keys, len(keys)):
+            f.target.await_service()  # No slot may leave a node that is recovering.
+            store.reshard(key, target)
+        f.wait(1, 3)
+    maintenance.remove_node(store, node)
 
 
 # ---- PostgreSQL

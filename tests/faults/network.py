@@ -28,7 +28,8 @@ def mark_connections(group, bit):
 class Network:
     """Filters packets on loopback. Needs root and a private network namespace.
 
-    Each process has its own group ID, which sets one bit in the mark of its connections.
+    Each process has its own group ID, which sets one bit in the mark of its connections. A server
+    that joins later takes the group of an existing one.
     """
 
     def __init__(self):
@@ -41,16 +42,17 @@ class Network:
     def add(self, member):
         """Call this before the process starts."""
         group = member.options["group"] = FIRST_GROUP + len(self.bits)
-        bit = self.bits[member] = 1 << len(self.bits)
+        bit = self.bits[group] = 1 << len(self.bits)
         mark_connections(group, bit)
+
+    def mask(self, members):
+        return sum({self.bits[member.options["group"]] for member in members})
 
     @contextlib.contextmanager
     def cut(self, side, others=None, action="drop"):
         """Drop all packets between two lists of processes. The default is all the others."""
-        one, two = (
-            sum(self.bits[member] for member in members)
-            for members in (side, others or self.bits.keys() - side)
-        )
+        one = self.mask(side)
+        two = self.mask(others) if others else sum(self.bits.values()) - one
         table = f"inet cut{next(self.numbers)}"
         nft(
             f"add table {table}; add chain {table} c {{ type filter hook input priority 0; }}; "

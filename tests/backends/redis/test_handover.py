@@ -3,19 +3,17 @@
 The recovery period is the default of 30 s, so a lock that is granted within a test was granted early.
 """
 
-import os
 import re
 import shlex
 import shutil
 import struct
 import subprocess
-from pathlib import Path
 
 import pytest
 
 import redis_format
 from actor import Actor
-from cases import BUILD, SOURCE, await_true
+from cases import BUILD, await_true
 from pawl_cli import REFUSED, UNKNOWN, pawl, try_lock
 from stores.base import free_port
 from stores.cluster import Cluster
@@ -258,40 +256,6 @@ def test_doctor_asks_for_a_lock_after_a_failover_without_clients():
         assert "grants no locks" not in pawl(store.url, "doctor").out
 
 
-def run_documented_procedure(store):
-    """A slow machine gets more time than the procedure allows."""
-    page = Path(SOURCE, "docs/backends/sentinel.md").read_text(encoding="utf-8")
-    (script,) = re.findall(r"^```sh.*\n((?:[^`].*\n)*?.*CLIENT PAUSE[^`]*)", page, re.M)
-    subprocess.run(
-        ["sh", "-ec", script.replace("PAUSE 4000", "PAUSE 60000").replace("seq 40", "seq 600")],
-        check=True,
-        env=os.environ | {"SENTINEL": f"-p {store.sentinels[0].port}", "SERVICE": SERVICE},
-    )
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("how", ["procedure", "COORDINATED"])
-def test_planned_failovers_with_real_sentinels(how):
-    with sentinel(n_replicas=2, n_sentinels=3) as store, Actor(store.url) as holder:
-        if how == "COORDINATED" and not store.can_coordinate():
-            pytest.skip("a coordinated failover needs Valkey 9")
-        if not shutil.which("redis-cli"):
-            pytest.skip("redis-cli is not installed")
-        store.await_monitoring()
-        holder.hold("a")
-        old = store.primary()
-        if how == "procedure":
-            run_documented_procedure(store)
-        else:
-            store.failover(how)
-        new = store.await_promotion(old)
-        await_true(lambda: old("ROLE")[0] == b"slave", "the demotion")
-        holder.acq("b", key=FREE, wait=15000)
-        assert holder.got("b", limit=20).result == "PAWL_OK" and new("EXISTS", FREE)
-        assert holder.holds("a")
-        assert_busy(store.url)
-
-
 # ---- Cluster
 
 
@@ -346,7 +310,8 @@ def test_election_in_place_of_a_third_primary_keeps_the_recovery():
             to("CLUSTER", "FAILOVER")
             await_true(
                 lambda: all(
-                    node.primary_id_of(node) == to.id
+                    observer.primary_id_of(node) == to.id
+                    for observer in store.members
                     for node in (third, last, old)
                     if node is not to
                 ),

@@ -187,9 +187,11 @@ class Cluster(Store):
         await_true(is_promoted, "the promotion")
         return replica
 
-    def add_shard(self):
-        """Add a primary without slots."""
-        others, node = self.live(), self.new_node().start()
+    def add_shard(self, **options):
+        """Add a primary without slots. options: those of Member."""
+        others, node = self.live(), self.new_node()
+        node.options = options
+        node.start()
         for other in others:
             node("CLUSTER", "MEET", "127.0.0.1", other.port)
         self.await_members()

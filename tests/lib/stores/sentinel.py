@@ -1,6 +1,7 @@
 """A Redis primary with replicas, monitored by sentinels."""
 
 import contextlib
+import time
 from pathlib import Path
 
 from cases import await_true
@@ -80,11 +81,12 @@ class Sentinel(Store):
         password=None,
         sentinel_password=None,
         is_initialized=True,
+        failover_timeout_ms=4000,
     ):
         super().__init__(folder)
         self.is_initialized = is_initialized
         self.n_replicas, self.n_sentinels = n_replicas, n_sentinels
-        self.down_after_ms = down_after_ms
+        self.down_after_ms, self.failover_timeout_ms = down_after_ms, failover_timeout_ms
         self.password, self.sentinel_password = password, sentinel_password
         self.servers, self.sentinels = [], []
 
@@ -95,22 +97,7 @@ class Sentinel(Store):
             for i in range(self.n_replicas)
         ]
         self.members = [primary]  # The others would retry only after a second if it is not up.
-        config = [
-            f"monitor {SERVICE} 127.0.0.1 {primary.port} {self.n_sentinels // 2 + 1}",
-            f"down-after-milliseconds {SERVICE} {self.down_after_ms}",
-            f"failover-timeout {SERVICE} 4000",
-        ]
-        if self.password:
-            config.append(f"auth-pass {SERVICE} {self.password}")
-        self.sentinels = [
-            Server(
-                self.folder / f"sentinel{i}",
-                [f"sentinel {line}" for line in [f"myid {i:040}", *config]],
-                "--sentinel",
-                password=self.sentinel_password,
-            )
-            for i in range(self.n_sentinels)
-        ]
+        self.sentinels = [self.new_sentinel(i, primary) for i in range(self.n_sentinels)]
         # Discovering each other would take the sentinels several seconds.
         for sentinel in self.sentinels:
             with sentinel.config.open("a") as file:
@@ -123,6 +110,30 @@ class Sentinel(Store):
         login = f":{self.password}@" if self.password else ""
         query = f"?sentinel_password={self.sentinel_password}" if self.sentinel_password else ""
         self.url = f"redis+sentinel://{login}{self.hosts}/{SERVICE}{query}"
+
+    def new_sentinel(self, number, primary):
+        config = [
+            f"myid {number:040}",
+            f"monitor {SERVICE} 127.0.0.1 {primary.port} {self.n_sentinels // 2 + 1}",
+            f"down-after-milliseconds {SERVICE} {self.down_after_ms}",
+            f"failover-timeout {SERVICE} {self.failover_timeout_ms}",
+        ]
+        if self.password:
+            config.append(f"auth-pass {SERVICE} {self.password}")
+        return Server(
+            self.folder / f"sentinel{number}",
+            [f"sentinel {line}" for line in config],
+            "--sentinel",
+            password=self.sentinel_password,
+        )
+
+    def add_sentinel(self, **options):
+        """options: those of Member."""
+        sentinel = self.new_sentinel(len(self.members), self.primary())
+        sentinel.options = options
+        self.members.append(sentinel)
+        self.sentinels.append(sentinel.start())
+        return sentinel
 
     def initialize(self):
         self.members = self.servers + self.sentinels
@@ -161,6 +172,20 @@ class Sentinel(Store):
 
         await_true(lambda: all(knows_replica(s) for s in self.sentinels if s.running), "monitoring")
 
+    def await_healthy(self):
+        """Wait until all replicas follow the primary, and all sentinels name its process."""
+
+        def is_healthy():
+            time.sleep(0.1)
+            primary = self.primary()
+            with contextlib.suppress(OSError):  # A change of role closes connections.
+                return self.agrees_on(primary) and all(
+                    replica("ROLE")[2:4] == [primary.port, b"connected"]
+                    for replica in self.replicas()
+                )
+
+        await_true(is_healthy, "replication, and the primary's run id on all sentinels", 90)
+
     def agrees_on(self, server, age_ms=0):
         """Whether all sentinels name this process, and have named its address for so long."""
 
@@ -183,41 +208,17 @@ class Sentinel(Store):
         old.kill()
         return self.await_promotion(old)
 
-    def failover(self, *option):
-        """Run a planned failover and return the new primary. The old one is writable for 10 s,
-        unless the option is Valkey's COORDINATED."""
+    def failover(self):
+        """Run a planned failover and return the new primary. The old one is writable for 10 s."""
         old = self.primary()
         sentinel = next(sentinel for sentinel in self.sentinels if sentinel.running)
 
         def started():
             with contextlib.suppress(ReplyError):  # no suitable replica yet, or one is in progress
-                return sentinel("SENTINEL", "FAILOVER", SERVICE, *option)
+                return sentinel("SENTINEL", "FAILOVER", SERVICE)
 
-        if option:  # A coordinated failover needs an election.
-            await_true(
-                lambda: all(
-                    fields(peer)["flags"] == "sentinel"
-                    for peer in sentinel("SENTINEL", "SENTINELS", SERVICE)
-                ),
-                "connections to the other sentinels",
-            )
         await_true(started, "the start of a failover")
         return self.await_promotion(old)
-
-    def can_coordinate(self):
-        return b"valkey_version:9" in self.sentinels[0]("INFO", "server")
-
-    def hand_over(self):
-        """Run the procedure of docs/backends/sentinel.md, and return the new primary."""
-        self.await_monitoring()
-        old = self.primary()
-        old("CONFIG", "SET", "repl-ping-replica-period", 3600)
-        old("CLIENT", "PAUSE", 4000, "WRITE")
-        new = self.failover()
-        old("REPLICAOF", "127.0.0.1", new.port)
-        old("CLIENT", "UNPAUSE")
-        old("CONFIG", "SET", "repl-ping-replica-period", 10)
-        return new
 
     def announce(self, server, epoch):
         """Make the only sentinel name `server`, as a peer does after a failover."""
