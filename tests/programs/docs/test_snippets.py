@@ -26,6 +26,11 @@ FLAGS = ["-std=c11", "-Wall", "-Wextra", "-Wpedantic", "-Wshadow", "-Wconversion
 BLOCK = re.compile(r"^```([^\n]*)\n(.*?)^```$", re.M | re.S)
 HEADING = re.compile(r"^(#+) +(.+)$", re.M)
 LINK = re.compile(r"\]\(([^)\s]+)\)")
+COMMENTS = {
+    **dict.fromkeys(["c", "csharp", "java", "json", "jsonc"], r"//.*|/\*[\s\S]*?\*/"),
+    **dict.fromkeys(["lua", "sql"], r"--.*"),
+    "xml": r"<!--[\s\S]*?-->",
+}
 
 
 def find_pages():
@@ -58,6 +63,13 @@ def blocks(page, *tags):
         for fence, code in BLOCK.findall(read(page))
         if tuple(fence.split()[: len(tags)]) == tags
     ]
+
+
+def without_comments(language, code):
+    """The lines that a translation must not change. Expected output ("# => TEXT") is kept."""
+    comment = COMMENTS.get(language, r"#(?! => ).*")
+    code = re.sub(rf'("(?:\\.|[^"\\\n])*")|(?<!\S)(?:{comment})', r"\1", code)
+    return [line.rstrip() for line in code.splitlines() if line.strip()]
 
 
 def prose(page):
@@ -160,13 +172,28 @@ def test_links_resolve(page):
             assert anchor in anchors(path), link
 
 
+@pytest.mark.parametrize(
+    "language, code, expected",
+    [
+        ("csharp", '// a\nOpen("redis://a // b"); // "c"', ['Open("redis://a // b");']),
+        ("c", "f(); /* a\n b */\n#endif", ["f();", "#endif"]),
+        ("sh", "pawl --url a#b # c\n# => d", ["pawl --url a#b", "# => d"]),
+    ],
+)
+def test_only_comments_may_be_translated(language, code, expected):
+    assert without_comments(language, code) == expected
+
+
 @pytest.mark.parametrize("page", TRANSLATIONS)
 def test_translation_has_the_same_code_sections_and_tables(page):
     def heading_levels(name):
         return [len(level) for level, _ in HEADING.findall(prose(name))]
 
+    def code(name):
+        return [(tags, without_comments("".join(tags[:1]), text)) for tags, text in blocks(name)]
+
     original = page.replace(".zh-CN", "")
-    assert blocks(page) == blocks(original)
+    assert code(page) == code(original)
     assert heading_levels(page) == heading_levels(original)
     assert read(page).count("\n|") == read(original).count("\n|")
 
