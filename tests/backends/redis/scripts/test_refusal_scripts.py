@@ -6,7 +6,7 @@ import pytest
 
 from redis_format import hold_text
 from resp import ReplyError
-from scripts import ESERVER, ME, OTHER, TEXTS, Scripts, hold_id
+from scripts import ESERVER, MARKER, ME, OTHER, TEXTS, Scripts, hold_id, now_us
 
 HOUR_MS = 3600000
 COMMANDS = sorted(set(re.findall(r"redis\.p?call\(\s*'(\w+)'", "".join(TEXTS.values()))))
@@ -53,3 +53,16 @@ def test_denied_command_leaves_the_record_and_its_expiry(redis, name, mode):
             if is_refused(REQUESTS[name], Scripts(user), mode, lock.grant()[0]):
                 changed[command] = state() != before
     assert changed and [command for command in changed if changed[command]] == []
+
+
+@pytest.mark.parametrize("command, offset", [("HSET", 0), ("SET", now_us())], ids=["HSET", "SET"])
+def test_denied_init_leaves_the_recovery_marker(redis, command, offset):
+    with redis.client() as user:
+        lock = Scripts(user)
+        lock.period = HOUR_MS
+        lock.acquire()
+        marker = sorted(redis("HGETALL", MARKER))
+        redis("ACL", "SETUSER", "app", "on", "nopass", "~*", "+@all", f"-{command}")
+        user.command("AUTH", "app", "any")
+        assert is_refused(lock.run, "init", lock.keys(), offset, 1)
+        assert marker and sorted(redis("HGETALL", MARKER)) == marker

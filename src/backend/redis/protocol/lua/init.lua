@@ -6,8 +6,9 @@ local settings, token_offset, force = ARGV[1], ARGV[2], ARGV[3] == '1'
 
 --@import server_time, check_recovery, raise_counter
 local now_us = server_time()
+local recovering, start_us, amend_marker, _
 if marker then
-  local recovering, start_us, _, _, amend_marker = check_recovery(marker, settings, now_us)
+  recovering, start_us, _, _, amend_marker = check_recovery(marker, settings, now_us)
   if recovering and not start_us then return recovering end
   if recovering and not force then
     -- Only a new server may skip the recovery. Its marker is missing, but so is that of a server
@@ -18,12 +19,11 @@ if marker then
       return recovering
     end
   end
-  local err = recovering and amend_marker({wait = 0})
-  if err then return {PAWL_ESERVER, now_us, err} end
 end
 -- Tokens are at least the server time, so a much smaller offset needs no counter.
 if token_offset + MAX_TOKEN_LEAD > now_us then
   local _, err = raise_counter(counter, token_offset, now_us)
   if err then return {PAWL_ESERVER, now_us, err} end
 end
-return {PAWL_OK, now_us}
+local err = recovering and amend_marker({wait = 0})
+return err and {PAWL_ESERVER, now_us, err} or {PAWL_OK, now_us}

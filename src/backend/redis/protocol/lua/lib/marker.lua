@@ -17,6 +17,7 @@
 --   saved    when any of the fields above last changed, in us
 --   contact  when a cluster's primary last found that it reaches the majority, in us
 --   pong     the newest pong at the last check of the contact, and earlier_pong the one before, in us
+-- The preStop hook adds the field migrations: see has_finished_migrations.
 --
 -- A cluster node has no key of its own: resharding can move any key to another node. So the node
 -- keeps copies of its marker under the first MARKER_COPIES hash tags that it serves. The tags are
@@ -95,8 +96,8 @@ local function write_copy(copy, marker, is_first)
     table.insert(fields, field)
     table.insert(fields, field == 'contact' and not is_first and '0' or text)
   end
-  -- Delete first, so that this works at maxmemory.
-  local reply = redis.pcall('HDEL', copy.key, 'replid')
+  -- Delete first, so that this works at maxmemory. No marker has this field.
+  local reply = redis.pcall('HDEL', copy.key, '')
   if type(reply) == 'number' then reply = redis.pcall('HSET', copy.key, unpack(fields)) end
   if type(reply) == 'table' then return reply.err end
   copy.replid, copy.saved = marker.replid, marker.saved
