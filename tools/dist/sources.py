@@ -25,7 +25,7 @@ class Source:
         folder.mkdir()
         archive = folder / "archive"
         failures = []
-        for download in [self._from_upstream, self._from_debian]:
+        for download in [self._from_upstream, self._from_debian, self._from_security_updates]:
             try:
                 download(archive)
             except (OSError, subprocess.CalledProcessError) as error:
@@ -39,7 +39,7 @@ class Source:
             failures.append(f"the SHA-256 is {found}, not {self.sha256}")
         sys.exit(
             f"dev: cannot download {self.url.format(self.version)}: {failures[0]}\n"
-            f"     nor Debian's copy: {failures[1]}"
+            f"     nor Debian's copy: {'; '.join(failures[1:])}"
         )
 
     def _from_upstream(self, archive):
@@ -47,15 +47,15 @@ class Source:
             with open(archive, "wb") as file:
                 shutil.copyfileobj(reply, file)
 
-    def _from_debian(self, archive):
+    def _from_debian(self, archive, label="Debian", pool="pool"):
         """Download Debian's copy of the same file from the mirror that apt is configured for."""
         mirrors = subprocess.check_output(
-            ["apt-get", "indextargets", "--format", "$(REPO_URI)", "Label: Debian"], text=True
+            ["apt-get", "indextargets", "--format", "$(REPO_URI)", f"Label: {label}"], text=True
         )
         if not mirrors:
-            raise OSError("apt knows no Debian mirror")
+            raise OSError(f"apt knows no mirror of {label}")
         file = f"{self.name}_{self.version}.orig.tar.{self.url.rpartition('.')[2]}"
-        url = f"{mirrors.split()[0]}pool/main/{self.name[0]}/{self.name}/{file}"
+        url = f"{mirrors.split()[0]}{pool}/main/{self.name[0]}/{self.name}/{file}"
         archive.unlink(missing_ok=True)
         subprocess.run(
             ["/usr/lib/apt/apt-helper", "download-file", url, str(archive)],
@@ -63,12 +63,15 @@ class Source:
             check=True,
         )
 
+    def _from_security_updates(self, archive):
+        self._from_debian(archive, "Debian-Security", "pool/updates")
+
 
 OPENSSL = Source(
     "openssl",
-    "3.5.7",
+    "3.5.10",
     "https://github.com/openssl/openssl/releases/download/openssl-{0}/openssl-{0}.tar.gz",
-    "a8c0d28a529ca480f9f36cf5792e2cd21984552a3c8e4aa11a24aa31aeac98e8",
+    "809c73022dfbda5dc7c6c6908cb838d59cbbace61c02f4e6b5cbf0b3c456ca03",
 )
 HIREDIS = Source(
     "hiredis",
@@ -78,9 +81,9 @@ HIREDIS = Source(
 )
 NGHTTP2 = Source(
     "nghttp2",
-    "1.64.0",
-    "https://github.com/nghttp2/nghttp2/archive/refs/tags/v{0}.tar.gz",
-    "b452dc69a1fcbc9375389b8b154175d8b7b125cdd713fc426774c2b79a1ebd77",
+    "1.70.0",
+    "https://github.com/nghttp2/nghttp2/releases/download/v{0}/nghttp2-{0}.tar.gz",
+    "aa317e2cf9dca6afa0aed68f8fad6ff303ec6982e25a78c75c0b65e2b9b3ded5",
 )
 PROTOBUF_C = Source(
     "protobuf-c",
