@@ -20,6 +20,7 @@ import stores
 from binding_helpers import assert_true_in_c
 from browser import chromium
 from cases import BUILD, DIES_WITH_PARENT, SOURCE, await_true
+from dotnet_apps import curl, documented, n_logged, reply, running_app, statuses
 from redis_format import n_waiters
 from stores.base import Member, free_port
 from stores.redis import server_program
@@ -157,22 +158,6 @@ for _ in range({times}):
 # ---- examples/aspnet ----
 
 
-def curl(port, path, *options):
-    return subprocess.Popen(
-        [
-            "curl",
-            "-s",
-            "--noproxy",
-            "*",
-            "-w",
-            "%{http_code}",
-            *options,
-            f"http://127.0.0.1:{port}{path}",
-        ],
-        stdout=subprocess.PIPE,
-    )
-
-
 def submit(service, order, user="u001"):
     """All requests have the same trace id, which must not make them the same owner."""
     return curl(
@@ -183,11 +168,6 @@ def submit(service, order, user="u001"):
         "--json",
         json.dumps({"orderId": order, "userId": user}),
     )
-
-
-def reply(request):
-    output = request.communicate()[0].decode()
-    return int(output[-3:]), output[:-3]
 
 
 def get(service, path):
@@ -285,10 +265,6 @@ def stocks(server):
     return [int(n) for n in server.sql('SELECT "Stock" FROM "Products" ORDER BY "Sku"').split()]
 
 
-def statuses(requests):
-    return sorted(reply(request)[0] for request in requests)
-
-
 @pytest.mark.slow
 def test_example_sells_exactly_its_stock_although_a_connection_breaks(serve):
     with stores.create("postgresql") as server:
@@ -378,19 +354,6 @@ def test_example_and_pawl_orders_exclude_each_other(redis, serve):
 # ---- Packages with the library of ./dev build. tests/dist has those of ./dev dist. ----
 
 
-def documented(start, path="docs/bindings/dotnet.md"):
-    page = Path(SOURCE, path).read_text("utf-8")
-    [code] = (code for code in re.findall(r"```csharp\n(.*?)```", page, re.S) if start in code)
-    return code
-
-
-@pytest.fixture(scope="module")
-def feed(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("feed")
-    dotnet_sdk.msbuild("pack", "bindings/dotnet", "--no-build", "-o", folder)
-    return folder
-
-
 @pytest.mark.slow
 @pytest.mark.xdist_group("nuget")
 def test_new_project_runs_the_documented_console_example(redis, feed, tmp_path):
@@ -405,30 +368,12 @@ def test_new_project_runs_the_documented_console_example(redis, feed, tmp_path):
     app.publish("-r", "win-x64", "-p:UseAppHost=false", "-p:PawlUseSystemLibrary=true")
 
 
-@contextlib.contextmanager
-def running_app(command, store, log):
-    port = free_port()
-    service = Member(
-        [*command, "--ConnectionStrings:Redis", store.url, "--urls", f"http://127.0.0.1:{port}"],
-        log,
-        lambda: reply(curl(port, "/"))[0] == 404,
-        dotnet_sdk.ENVIRONMENT,
-    )
-    service.port = port
-    try:
-        yield service.start()
-    finally:
-        service.kill()
-
-
 @pytest.mark.slow
 @pytest.mark.xdist_group("nuget")
-def test_new_project_runs_the_documented_controller_and_leader(redis, feed, tmp_path):
-    program = documented("app.MapControllers()").replace(
-        "AddControllers();", "AddHostedService<Scheduler>().AddControllers();"
-    )
+def test_new_project_runs_the_documented_controller(redis, feed, tmp_path):
+    program = documented("app.MapControllers()", "docs/bindings/dotnet.md")
     app = dotnet_sdk.Application(tmp_path, feed, program, ["Pawl.AspNetCore"])
-    for name in ("OrderController", "OrderLockAttribute", "LockExceptionFilter", "Scheduler"):
+    for name in ("OrderController", "OrderLockAttribute", "LockExceptionFilter"):
         (tmp_path / f"{name}.cs").write_text(documented(f"class {name}"), "utf-8")
     command = [dotnet_sdk.find(), app.publish() / "app.dll"]
     with running_app(command, redis, tmp_path / "log") as service:
@@ -437,8 +382,6 @@ def test_new_project_runs_the_documented_controller_and_leader(redis, feed, tmp_
         assert status == 200 and int(token) > 0
         redis("SET", "lock:order:1", "another holder")
         assert reply(curl(*order))[0] == 409
-        assert redis("DEL", "lock:scheduler") == 1
-        await_true(lambda: service.log.read_text().count("Leading in term") == 2, "the next term")
 
 
 @pytest.fixture(scope="module")
@@ -548,6 +491,7 @@ def test_documented_minimal_api_runs_under_native_aot(redis, feed, tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.xdist_group("nuget")
 def test_package_has_a_readme_that_works_alone_and_no_path_of_the_builder(feed):
     [package] = feed.glob("Pawl.AspNetCore.*.nupkg")
     with zipfile.ZipFile(package) as files:
@@ -601,9 +545,7 @@ def test_packing_or_publishing_without_a_library_is_an_error(tmp_path):
 def frameworks_app(feed, tmp_path_factory):
     folder = tmp_path_factory.mktemp("frameworks")
     shutil.copytree(HERE / "dotnet_frameworks", folder, dirs_exist_ok=True)
-    for name in ("CartService", "CartConsumer", "CheckoutController"):
-        # MassTransit refuses a message type without a namespace.
-        (folder / f"{name}.cs").write_text("namespace Shop;\n" + documented(f"class {name}"))
+    (folder / "Cart.cs").write_text("namespace Shop;\n" + documented("class CartService"))
     program = (folder / "Program.cs").read_text()
     program = program.replace("// LOGGING", documented("UseSerilogRequestLogging"))
     return dotnet_sdk.Application(folder, feed, program, ["Pawl.AspNetCore"]).publish()
@@ -619,13 +561,9 @@ def start_frameworks_app(frameworks_app, redis, tmp_path):
         yield start
 
 
-def n_logged(text, *services):
-    return sum(service.log.read_text().count(text) for service in services)
-
-
 @pytest.mark.slow
 @pytest.mark.xdist_group("nuget")
-@pytest.mark.parametrize("framework", ["middleware", "mediatr", "masstransit", "boilerplate"])
+@pytest.mark.parametrize("framework", ["middleware", "mediatr", "boilerplate"])
 def test_documented_service_sells_five_of_five_from_overlapping_carts(
     framework, start_frameworks_app, redis
 ):
@@ -638,24 +576,10 @@ def test_documented_service_sells_five_of_five_from_overlapping_carts(
         carts = [json.dumps({"skus": [f"cup{n}", "tea", f"cup{n}"]}) for n in range(20)]
         buyers = [curl(services[n % 2].port, path, "--json", cart) for n, cart in enumerate(carts)]
         assert [reply(buyer)[0] for buyer in buyers] == [200] * 20, services[0].log.read_text()
-        if framework == "masstransit":
-            await_true(lambda: n_logged("cart consumed", *services) == 20, "all carts", seconds=120)
         sold_out = db.sql('SELECT "Sku" FROM "Products" WHERE "Stock" = 0').split()
         assert "tea" in sold_out and len(sold_out) == 1 + 5
         await_true(lambda: not redis("EXISTS", "lock:stock:tea", "lock:job"), "the releases")
         assert n_logged("IScopedLocks was resolved outside a scope", *services) == 2
-
-
-@pytest.mark.slow
-@pytest.mark.xdist_group("nuget")
-def test_documented_checkout_gives_every_repeat_the_same_order(start_frameworks_app):
-    order = str(uuid.uuid4())
-    with stores.create("postgresql") as db:
-        db.sql('CREATE TABLE "Orders" ("Id" uuid PRIMARY KEY)')
-        service = start_frameworks_app(f"--ConnectionStrings:Shop={npgsql_string(db)}")
-        clicks = [curl(service.port, f"/checkout/{order}", "-X", "POST") for _ in range(10)]
-        assert set(map(reply, clicks)) == {(200, f'{{"id":"{order}"}}')}
-        assert db.sql('SELECT "Id" FROM "Orders"').split() == [order]
 
 
 @pytest.mark.slow

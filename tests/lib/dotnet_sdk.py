@@ -100,6 +100,12 @@ def assembly(name, artifacts=ARTIFACTS):
     return artifacts / f"bin/{name}/release/{name}.dll"
 
 
+def forget_packages():
+    """Remove earlier builds of pawl from NuGet's cache, because they have the same version."""
+    for earlier in NUGET_CACHE.glob("pawl*"):
+        shutil.rmtree(earlier)
+
+
 class Application:
     """A new project outside the source tree that installs pawl's packages from the folder `feed`.
 
@@ -108,8 +114,7 @@ class Application:
 
     def __init__(self, folder, feed, code, packages=("Pawl",), framework="net10.0"):
         self.folder, self.output = folder, folder / "out"
-        for earlier in NUGET_CACHE.glob("pawl*"):  # it has the same version number
-            shutil.rmtree(earlier)
+        forget_packages()
         references = "".join(
             f'<PackageReference Include="{name}" Version="[{VERSION}]" />' for name in packages
         )

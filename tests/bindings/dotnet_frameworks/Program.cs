@@ -2,7 +2,6 @@
 using Abp.AspNetCore;
 using Abp.AspNetCore.Dependency;
 using Abp.Dependency;
-using MassTransit;
 using Microsoft.EntityFrameworkCore;
 using Pawl;
 using Pawl.AspNetCore;
@@ -26,17 +25,6 @@ if (boilerplate)
 else
 {
     builder.Services.AddMediatR(mediator => mediator.RegisterServicesFromAssemblyContaining<Sell>().AddBehavior<CommitBehavior>());
-    builder.Services.AddMassTransit(bus =>
-    {
-        bus.DisableUsageTelemetry();
-        bus.AddConsumer<CartConsumer>();
-        bus.UsingInMemory((context, memory) =>
-        {
-            memory.ConcurrentMessageLimit = 10;
-            memory.ConfigureEndpoints(context);
-        });
-    });
-    builder.Services.AddConsumeObserver<ConsumeLog>();
 }
 
 var app = builder.Build();
@@ -53,10 +41,7 @@ app.MapControllers();
 app.MapMetrics();
 app.MapPost("/middleware", (Cart cart, CartService carts, CancellationToken ct) => carts.SellAsync(cart, ct));
 if (!boilerplate)
-{
     app.MapPost("/mediatr", (Cart cart, MediatR.ISender sender, CancellationToken ct) => sender.Send(new Sell(cart), ct));
-    app.MapPost("/masstransit", (Cart cart, IBus bus) => bus.Publish(cart));
-}
 
 // For a browser. A payment runs until the test lets it finish.
 var finish = new TaskCompletionSource(TaskCreationOptions.RunContinuationsAsynchronously);

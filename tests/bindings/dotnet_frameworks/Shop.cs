@@ -1,5 +1,4 @@
 using System.ComponentModel.DataAnnotations;
-using MassTransit;
 using MediatR;
 using Microsoft.EntityFrameworkCore;
 
@@ -12,15 +11,9 @@ public class Product
     public int Stock { get; set; }
 }
 
-public class Order
-{
-    public Guid Id { get; set; }
-}
-
 public class ShopDb(DbContextOptions<ShopDb> options) : DbContext(options)
 {
     public DbSet<Product> Products => Set<Product>();
-    public DbSet<Order> Orders => Set<Order>();
 
     /// <summary>Leaves the next buyer time to read, if the lock has been released too early.</summary>
     public override async Task<int> SaveChangesAsync(CancellationToken ct = default)
@@ -45,13 +38,4 @@ public class CommitBehavior(ShopDb db) : IPipelineBehavior<Sell, bool>
         await db.SaveChangesAsync(ct);
         return sold;
     }
-}
-
-public class ConsumeLog : IConsumeObserver
-{
-    Task IConsumeObserver.PreConsume<T>(ConsumeContext<T> context) => Task.CompletedTask;
-
-    Task IConsumeObserver.PostConsume<T>(ConsumeContext<T> context) => Console.Out.WriteLineAsync("cart consumed");
-
-    Task IConsumeObserver.ConsumeFault<T>(ConsumeContext<T> context, Exception error) => Console.Out.WriteLineAsync($"{error}");
 }

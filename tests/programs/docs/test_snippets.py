@@ -155,9 +155,9 @@ def test_shell_example(code, redis, tmp_path):
 
 def test_readme_shows_the_csharp_examples_of_the_binding_page():
     examples = blocks("README.md", "csharp")
-    assert examples and all(
-        code in blocks("docs/bindings/dotnet.md", "csharp") for code in examples
-    )
+    pages = [page for page in ORIGINALS if page.startswith(("docs/bindings/", "docs/jobs/"))]
+    tested = [code for page in pages for code in blocks(page, "csharp")]
+    assert examples and all(code in tested for code in examples)
 
 
 @pytest.mark.parametrize("page", PAGES)

@@ -1,0 +1,149 @@
+"""Builds one application from the pages in docs/jobs, and checks each claim on two instances."""
+
+import contextlib
+import json
+import re
+import sqlite3
+import uuid
+
+import pytest
+
+import dotnet_sdk
+from cases import await_true
+from dotnet_apps import (
+    code_blocks,
+    curl,
+    documented,
+    n_logged,
+    replace_once,
+    reply,
+    running_app,
+    statuses,
+)
+from pawl_cli import Job, pawl
+from redis_format import n_waiters
+
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("nuget")]
+
+DEADLINE_S = 120
+BUILD_LINE = "var app = builder.Build();"
+LONG_WAIT = "builder.Services.Configure<Pawl.PawlOptions>(o => o.WaitTimeout *= 30);\n"
+PROJECT = """<Project>
+  <PropertyGroup><Nullable>enable</Nullable></PropertyGroup>
+  <ItemGroup>
+    <PackageReference Include="MassTransit" Version="8.5.12" />
+    <PackageReference Include="Microsoft.EntityFrameworkCore.Sqlite" Version="10.0.12" />
+  </ItemGroup>
+</Project>"""
+
+
+@pytest.fixture(scope="module")
+def command(feed, tmp_path_factory):
+    """Uses every example. Only the wait timeout and the report's interval differ from the pages."""
+    folder = tmp_path_factory.mktemp("jobs")
+    (folder / "Directory.Build.props").write_text(PROJECT)
+    main = documented("class ShopDb")
+    program = "using MassTransit;\n" + main
+    for code in [LONG_WAIT, *code_blocks("csharp", "docs/jobs/*.md")]:
+        if code.startswith("builder."):
+            lines = code if BUILD_LINE in code else code + BUILD_LINE
+            program = replace_once(program, BUILD_LINE, lines)
+        elif code != main:
+            name = re.search(r"class (\w+)", code)[1]
+            (folder / f"{name}.cs").write_text(code.replace("FromHours(1)", "FromSeconds(0.2)"))
+    app = dotnet_sdk.Application(folder, feed, program, ["Pawl.AspNetCore"])
+    return [dotnet_sdk.find(), app.publish() / "app.dll", "--Logging:LogLevel:MassTransit=Debug"]
+
+
+@pytest.fixture
+def apps(command, redis, tmp_path):
+    with (
+        running_app(command, redis, tmp_path / "first.log", cwd=tmp_path) as first,
+        running_app(command, redis, tmp_path / "second.log", cwd=tmp_path) as second,
+    ):
+        yield [first, second]
+
+
+@pytest.fixture
+def race(apps, redis):
+    """A function that posts the bodies, and holds a lock until some of them compete for it."""
+
+    def post(name, path, bodies):
+        with Job(redis, name=name) as holder:
+            holder.token()
+            requests = [
+                curl(apps[n % 2].port, path, "--json", json.dumps(body))
+                for n, body in enumerate(bodies)
+            ]
+            await_true(lambda: n_waiters(redis, name) >= 2, "waiters", DEADLINE_S)
+            holder.finish()
+        return requests
+
+    return post
+
+
+def counts(folder):
+    """The stock of each product, and the number of orders."""
+    query = "SELECT Sku, Stock FROM Products UNION SELECT 'orders', count(*) FROM Orders"
+    with contextlib.closing(sqlite3.connect(folder / "shop.db", DEADLINE_S)) as database:
+        return dict(database.execute(query))
+
+
+def await_logged(text, times, *apps):
+    await_true(lambda: n_logged(text, *apps) >= times, f"{times} times {text}", DEADLINE_S)
+
+
+def test_every_repeat_gets_the_one_order(race, tmp_path):
+    order = uuid.uuid4()
+    clicks = race(f"lock:order:{order}", f"/checkout/{order}", [{}] * 20)
+    assert set(map(reply, clicks)) == {(200, f'{{"id":"{order}"}}')}
+    assert counts(tmp_path)["orders"] == 1
+
+
+def test_buyers_get_exactly_the_stock(race, tmp_path):
+    assert statuses(race("lock:stock:tea", "/sell/tea", [{}] * 20)) == [200] * 5 + [422] * 15
+    assert counts(tmp_path)["tea"] == 0
+
+
+def test_overlapping_carts_get_exactly_the_stock(race, tmp_path):
+    carts = [{"skus": ["tea", "cup", "cup"]}, {"skus": ["cup", "cup", "tea"]}] * 10
+    invalid = [{}, {"skus": []}, {"skus": [str(n) for n in range(257)]}]
+    assert statuses(race("lock:stock:cup", "/carts", carts + invalid)) == [200] * 5 + [422] * 18
+    assert counts(tmp_path) == {"tea": 0, "cup": 10, "orders": 0}
+
+
+def test_repeated_message_is_handled_once(apps, race, tmp_path):
+    repeated, *others = ({"id": str(uuid.uuid4()), "cart": {"skus": ["cup"]}} for _ in range(11))
+    deliveries = race(f"lock:order:{repeated['id']}", "/publish", [repeated] * 10 + others)
+    assert statuses(deliveries) == [200] * 20
+    await_logged("RECEIVE loopback", 20, *apps)
+    assert counts(tmp_path) == {"tea": 5, "cup": 9, "orders": 11}
+    assert n_logged("R-RETRY", *apps) == 0
+
+
+def test_report_runs_once_until_its_minimum_hold_ends(apps, redis):
+    for runs in (1, 2):
+        await_logged("Built the report", runs, *apps)
+        for app in apps:
+            await_logged("Skipped the report", n_logged("Skipped the report", app) + 2, app)
+        assert n_logged("Built the report", *apps) == runs
+        assert "min-hold" in pawl(redis, "ls", code=0).out
+        pawl(redis, "break", "--yes", "lock:report", code=0)
+
+
+def test_one_instance_leads_and_the_other_takes_over(apps, redis):
+    def await_leader(term):
+        await_logged("Leading in term", term, *apps)
+        await_true(lambda: n_waiters(redis, "lock:scheduler") == 1, "a standby", DEADLINE_S)
+        [leader] = (
+            app
+            for app in apps
+            if n_logged("Leading in term", app) > n_logged("is not the leader", app)
+        )
+        return leader
+
+    leader = await_leader(1)
+    pawl(redis, "break", "--yes", "lock:scheduler", code=0)
+    await_logged("is not the leader", 1, leader)
+    await_leader(2).terminate()
+    await_logged("Leading in term", 3, *apps)
