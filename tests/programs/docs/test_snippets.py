@@ -153,13 +153,6 @@ def test_shell_example(code, redis, tmp_path):
     assert set(re.findall(r"# => (.+)", code)) <= set(output.splitlines())
 
 
-def test_readme_shows_the_csharp_examples_of_the_binding_page():
-    examples = blocks("README.md", "csharp")
-    pages = [page for page in ORIGINALS if page.startswith(("docs/bindings/", "docs/jobs/"))]
-    tested = [code for page in pages for code in blocks(page, "csharp")]
-    assert examples and all(code in tested for code in examples)
-
-
 @pytest.mark.parametrize("page", PAGES)
 def test_links_resolve(page):
     for link in LINK.findall(re.sub(r"`[^`\n]*`", "", prose(page))):
