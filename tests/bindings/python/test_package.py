@@ -62,10 +62,16 @@ def test_declarations_match_the_headers():
 
 
 @pytest.mark.parametrize(
-    "name", ["README.md", "README.zh-CN.md", "bindings/python/README.md", "docs/bindings/python.md"]
+    "pages",
+    [
+        ["README.md"],
+        ["bindings/python/README.md"],
+        ["docs/bindings/python.md", "docs/bindings/python-reference.md"],
+    ],
+    ids=lambda pages: pages[0],
 )
-def test_documented_examples_run(redis, tmp_path, name):
-    code = "".join(examples(name))
+def test_documented_examples_run(redis, tmp_path, pages):
+    code = "".join(example for page in pages for example in examples(page))
     for test in re.findall(r"^def (test_\w+)", code, re.M):
         code += f"{test}()\n"
     assert "locks.lock(" in code

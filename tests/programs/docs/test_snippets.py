@@ -191,6 +191,28 @@ def test_translation_has_the_same_code_sections_and_tables(page):
     assert read(page).count("\n|") == read(original).count("\n|")
 
 
+@pytest.mark.parametrize("page", TRANSLATIONS)
+def test_chinese_page_links_to_translations_and_marks_english_pages(page):
+    switch = f"[English]({Path(page).name.replace('.zh-CN', '')})"
+    assert switch in prose(page)
+    links = re.findall(LINK.pattern + "(（英文）)?", prose(page).replace(switch, ""))
+    for link, mark in links:
+        target = Path(SOURCE, page).parent / link.partition("#")[0]
+        if ":" in link or target.suffix not in (".md", ".scd"):
+            continue
+        assert not target.with_suffix(".zh-CN.md").exists(), f"{link} has a translation"
+        is_english = not target.name.endswith(".zh-CN.md")
+        assert bool(mark) == is_english, f"{link}: （英文） must follow English pages, and no others"
+
+
+@pytest.mark.parametrize("page", TRANSLATIONS)
+def test_chinese_page_has_chinese_comments(page):
+    for tags, code in blocks(page):
+        uncommented = without_comments("".join(tags[:1]), code)
+        for line in code.splitlines():
+            assert not line.strip() or line in uncommented or not line.isascii(), line
+
+
 def test_protocol_page_has_a_section_for_each_script():
     scripts = {
         path.stem
