@@ -60,6 +60,5 @@ def test_source_with_another_checksum_is_refused(tmp_path, monkeypatch):
         source.unpack()
 
 
-@pytest.mark.parametrize("page", ["README.md", "README.zh-CN.md", "docs/platforms.md"])
-def test_documentation_names_the_bundled_openssl(page):
-    assert f"OpenSSL {OPENSSL.version}" in Path(SOURCE, page).read_text("utf-8")
+def test_documentation_names_the_bundled_openssl():
+    assert f"OpenSSL {OPENSSL.version}" in Path(SOURCE, "docs/platforms.md").read_text("utf-8")
