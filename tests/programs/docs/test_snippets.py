@@ -202,7 +202,9 @@ def test_chinese_page_links_to_translations_and_marks_english_pages(page):
             continue
         assert not target.with_suffix(".zh-CN.md").exists(), f"{link} has a translation"
         is_english = not target.name.endswith(".zh-CN.md")
-        assert bool(mark) == is_english, f"{link}: （英文） must follow English pages, and no others"
+        assert bool(mark) == is_english, (
+            f"{link}: （英文） must follow English pages, and no others"
+        )
 
 
 @pytest.mark.parametrize("page", TRANSLATIONS)
