@@ -215,9 +215,9 @@ static void format_settings(const struct call *call, char *text, size_t size)
                  (long long)tenure->margin_ms, (long long)tenure->epoch, (long long)tenure->age_ms);
 
     if (tenure->marker_tags[0] != '\0')
-        (void)snprintf(text + len, size - (size_t)len, " %s %.4s %.*s" PAWLI_MARKER_STEM,
-                       tenure->marker_tags, pawli_slot_tags[key->slot], (int)key->prefix_len,
-                       key->name);
+        (void)snprintf(text + len, size - (size_t)len, " %s %.4s%s %.*s" PAWLI_MARKER_STEM,
+                       tenure->marker_tags, pawli_slot_tags[key->slot],
+                       call->req->routing.asking ? ",asking" : "", (int)key->prefix_len, key->name);
 }
 
 /* A new token must exceed every token and every server time that this client has seen. This keeps

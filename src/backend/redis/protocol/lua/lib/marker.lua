@@ -27,19 +27,25 @@
 -- separated by spaces, with commas inside a list:
 --   the first tags that the node serves, according to the client's slot map, which may be outdated
 --   the tags of its first and last slot, for a node that has few slots left
---   the tag of the lock's slot, for a node that serves none of the others
+--   the tag of the lock's slot, for a node that serves none of the others, and 'asking' if the
+--     request follows an ASK redirect
 --   the marker's name before the tag
 
 -- Returns the places of the first n_max copies, whether or not they hold one. Redis counts each
 -- access to another node's slot as an error, so the search starts with the client's list.
 local function list_copies(location, n_max)
-  local listed_tags, end_tags, lock_tag, stem = string.match(location, '^(%S+) (%S+) (%S+) (.*)')
+  local listed_tags, end_tags, lock_tag, asking, stem =
+    string.match(location, '^(%S+) (%S+) ([^ ,]+)(%S*) (.*)')
+  -- After ASKING, a slot that is being imported looks like the node's own. The source may still have
+  -- its copy there, and MIGRATE fails if the key exists on both nodes. So such a request adds a copy
+  -- only to a node that has none, and under another name.
+  local is_asking = asking ~= ''
   local copies = {}
-  local function try_tag(tag)
+  local function try_tag(tag, suffix)
     if #copies == n_max then return end
-    local key = stem .. '{' .. tag .. '}'
+    local key = stem .. '{' .. tag .. '}' .. (suffix or '')
     local fields = redis.pcall('HMGET', key, 'replid', 'saved')
-    if fields.err then return end
+    if fields.err or (is_asking and not suffix and not fields[1]) then return end
     table.insert(copies, {key = key, replid = fields[1], saved = tonumber(fields[2]) or 0})
   end
   for tag in string.gmatch(listed_tags, '%d+') do try_tag(tag) end
@@ -48,7 +54,7 @@ local function list_copies(location, n_max)
     try_tag(tag)
   end
   for tag in string.gmatch(end_tags, '[^,]+') do try_tag(tag) end
-  if #copies == 0 then try_tag(lock_tag) end
+  if #copies == 0 then try_tag(lock_tag, is_asking and ':importing') end
   return copies
 end
 
