@@ -47,6 +47,30 @@ def test_idle_node_needs_only_one_copy(cluster):
     assert "recover" not in pawl(cluster, "doctor").out.replace("recovery_period", "")
 
 
+@pytest.mark.slow
+def test_idle_client_follows_a_resharding(cluster, actor):
+    """The handover proof needs the epoch in the marker."""
+    node, other = cluster.members
+    n_copies, n_reads = len(copies(node)), node.calls("hmget")
+    actor(cluster.url)
+    await_true(lambda: node.calls("hmget") > n_reads, "the first refresh")
+    cluster.move_slots(node, other, map(slot_of, copies(node)[:-1]))
+    await_true(lambda: len(copies(node)) == n_copies, "new copies", 60)
+    epoch = node("CLUSTER", "BUMPEPOCH").split()[1]
+    await_true(lambda: int(node("HGET", copies(node)[0], "epoch")) == int(epoch), "the epoch", 60)
+
+
+@pytest.mark.slow
+def test_renewal_on_the_target_does_not_block_the_migration_of_a_copy(cluster, actor):
+    lock = copies(cluster.members[0])[0].removeprefix(MARKER_PREFIX)
+    target = cluster.add_shard()
+    actor(cluster.url).hold("held", key=lock)
+    migration = cluster.begin_migration(lock, target)
+    migration.move(lock)
+    await_true(lambda: copies(target), "a renewal on the target", 60)
+    migration.finish()
+
+
 def test_node_finds_its_marker_behind_the_copies_of_another(cluster):
     node, other = cluster.members
     for _ in range(2):

@@ -251,9 +251,14 @@ static enum pawli_error_action on_error(void *arg, struct pawli_node *node,
     /* After a managed failover, the host name resolves to the new primary. */
     if (kind == PAWLI_ERROR_REPLICA)
         return PAWLI_ACTION_RECONNECT;
-    if (!self->config.is_cluster || self->closing || req->op == PAWLI_OP_REFRESH ||
+    if (!self->config.is_cluster || self->closing ||
         pawl_result_class(req->reply.code) == PAWL_CLASS_INDETERMINATE)
         return PAWLI_ACTION_FAIL;
+    if (req->op == PAWLI_OP_REFRESH) { /* It is meant for this node, and needs one of its slots. */
+        if (kind == PAWLI_ERROR_MOVED && cluster_node_for_key(&self->base, req->key) == node)
+            pawli_slot_reader_request(&self->reader, REFRESH_MOVED_MS);
+        return PAWLI_ACTION_FAIL;
+    }
     switch (kind) {
     case PAWLI_ERROR_MOVED:
     case PAWLI_ERROR_ASK:

@@ -5,6 +5,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <hiredis/hiredis.h>
+
 #include <pawl.h>
 
 #include "backend/redis/node/node.h"
@@ -16,12 +18,16 @@
 #include "platform/libc.h"
 #include "platform/platform.h"
 #include "util/list.h"
+#include "util/map.h"
 #include "util/timers.h"
 
 /* On a cluster, a later request can find that the recovery may end sooner. */
 #define RECOVERY_RETRY_MS 4000
 /* After an error that needs an operator, such as a missing permission. */
 #define DENIED_RETRY_MS 60000
+/* How often CLUSTER NODES is read. The second limit applies to a large cluster. */
+#define NODES_POLL_MS 3000
+#define NODES_BYTES_PER_MS 2
 
 /* The handover proof of a cluster's shard must account for the elections of all other shards. So
  * any change of the set of primaries counts. */
@@ -76,6 +82,53 @@ static void send_refresh(struct pawli_marker_watch *watch)
     submit(watch);
 }
 
+/* Hashes the reply to CLUSTER NODES, apart from the times. */
+static uint64_t hash_layout(const redisReply *nodes)
+{
+    enum { PING_SENT = 4, PONG_RECEIVED };
+    uint64_t hash = PAWLI_HASH_START;
+    size_t column = 0;
+
+    for (size_t i = 0; i < nodes->len; i++) {
+        column = nodes->str[i] == '\n' ? 0 : column + (nodes->str[i] == ' ');
+        if (column != PING_SENT && column != PONG_RECEIVED)
+            hash = pawli_hash(hash, &nodes->str[i], 1);
+    }
+    return hash;
+}
+
+static void on_nodes(struct pawli_request *req)
+{
+    struct pawli_marker_watch *watch = PAWLI_CONTAINER(req, struct pawli_marker_watch, request);
+    const redisReply *nodes = req->reply.raw;
+    uint64_t layout;
+
+    watch->is_in_flight = false;
+    if (req->reply.code != 0)
+        return;
+    if (nodes->type != REDIS_REPLY_STRING) {
+        watch->nodes_due_ns = pawli_after_ns(DENIED_RETRY_MS);
+        return;
+    }
+    watch->nodes_due_ns =
+        pawli_after_ns(MAX(NODES_POLL_MS, (int64_t)nodes->len / NODES_BYTES_PER_MS));
+    layout = hash_layout(nodes);
+    /* Not at once: for half a second, the script relies on a check from before the change. */
+    if (layout != watch->layout)
+        watch->refresh_due_ns = 0;
+    watch->layout = layout;
+}
+
+/* Resharding raises the epoch and takes copies of the marker away. INFO shows neither. */
+static void poll_nodes(struct pawli_marker_watch *watch)
+{
+    static const char *const argv[] = { "CLUSTER", "NODES" };
+
+    watch->request =
+        (struct pawli_request){ .op = PAWLI_OP_COMMAND, .command = { argv, 2 }, .done = on_nodes };
+    submit(watch);
+}
+
 static void on_info(struct pawli_request *req)
 {
     struct pawli_marker_watch *watch = PAWLI_CONTAINER(req, struct pawli_marker_watch, request);
@@ -95,6 +148,8 @@ static void on_info(struct pawli_request *req)
     memcpy(watch->replid, replid, sizeof replid);
     if (is_refresh_due(watch))
         send_refresh(watch);
+    else if (watch->topology->config->is_cluster && watch->nodes_due_ns <= pawli_boot_ns())
+        poll_nodes(watch);
 }
 
 void pawli_marker_watch_poll(struct pawli_marker_watch *watch, int64_t interval_ns)

@@ -2,8 +2,8 @@
  *
  * Only a script can start a recovery, lead to the handover proof, or record that a recovery is
  * over. Without the watch, the first lock after a failover would start the wait, however late it
- * comes. So the watch polls INFO replication. After any change it sends lua/refresh.lua, until the
- * primary grants locks. Runs on the loop. */
+ * comes. So the watch polls INFO replication, and in a cluster CLUSTER NODES. After any change it
+ * sends lua/refresh.lua, until the primary grants locks. Runs on the loop. */
 #ifndef PAWLI_REDIS_TOPOLOGY_MARKER_WATCH_H
 #define PAWLI_REDIS_TOPOLOGY_MARKER_WATCH_H
 
@@ -29,9 +29,11 @@ struct pawli_marker_watch {
     char replid[PAWLI_RUN_ID_SIZE];
     int64_t epoch;
     unsigned generation;
+    uint64_t layout; /* a hash of CLUSTER NODES */
     bool uses_locks;
 
     int64_t polled_ns;
+    int64_t nodes_due_ns;
     int64_t refresh_due_ns;
     bool is_in_flight;
     struct pawli_request request;

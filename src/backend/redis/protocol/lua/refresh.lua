@@ -13,13 +13,13 @@ local replication = read_text('INFO', 'replication')
 local replid, err = parse_primary_replid(replication)
 if err then return {PAWL_ESERVER, now_us, err} end
 local epoch, location = string.match(settings, '^%d+ %d+ (%S+) %d+ ?(.*)')
-local marker = load_marker(key, location, replication)
+local marker, copies = load_marker(key, location, replication)
 if not (marker.replid or uses_locks) then return {PAWL_OK, now_us} end
 
 if location ~= '' then epoch = parse_current_epoch(read_text('CLUSTER', 'INFO')) end
-if marker.replid == replid and marker.epoch == epoch and marker.wait == 0 then
-  return {PAWL_OK, now_us}
-end
+local is_current = marker.replid == replid and marker.epoch == epoch and marker.wait == 0
+for _, copy in ipairs(copies) do is_current = is_current and copy.replid == replid end
+if is_current then return {PAWL_OK, now_us} end
 
 if not uses_locks then settings = string.gsub(settings, '^%d+', marker.period) end
 return check_recovery(key, settings, now_us) or {PAWL_OK, now_us}
