@@ -11,7 +11,8 @@
 #   SENTINEL_SERVICE               mymaster
 #   SENTINEL_AUTH                  the password of the sentinel
 #   SENTINEL_OPTIONS               options of redis-cli for it
-#   TIMEOUT_S                      for all steps together; 60. Writes pause for at most a sixth
+#   TIMEOUT_S                      for all steps together; 60. On Sentinel, writes pause for at
+#                                  most a sixth of it
 #
 # The exit status is 1 if stopping the server now can cost a recovery period. That is still safe.
 set -uf
@@ -19,6 +20,8 @@ set -uf
 : "${REDIS_HOST:=127.0.0.1}" "${REDIS_PORT:=6379}" "${TIMEOUT_S:=60}"
 : "${SENTINEL_HOST:=127.0.0.1}" "${SENTINEL_PORT:=26379}" "${SENTINEL_SERVICE:=mymaster}"
 COMMAND_TIMEOUT_S=10
+# A CLUSTER FAILOVER that times out pauses writes for 10 s. Holders then need time to renew.
+CLUSTER_RETRY_S=15
 
 log() { echo "pre-stop: $*" >&2; }
 
@@ -59,9 +62,11 @@ probe() (COMMAND_TIMEOUT_S=1 && server "$@")
 
 this() { server "$REDIS_HOST:$REDIS_PORT" "$@"; }
 
-sentinel() {
-    request "${SENTINEL_AUTH-}" "${SENTINEL_OPTIONS-}" "$SENTINEL_HOST:$SENTINEL_PORT" SENTINEL "$@"
+sentinel_request() {
+    request "${SENTINEL_AUTH-}" "${SENTINEL_OPTIONS-}" "$SENTINEL_HOST:$SENTINEL_PORT" "$@"
 }
+
+sentinel() { sentinel_request SENTINEL "$@"; }
 
 # These two print one field from stdin: of INFO, and of a list of names and values.
 info_field() { tr -d '\r' | sed -n "s/^$1://p"; }
@@ -71,21 +76,28 @@ replication() { this INFO replication | info_field "$1"; }
 
 is_replica() { [ "$(replication role)" = slave ]; }
 
-# has_caught_up HOST:PORT
+# has_caught_up HOST:PORT OFFSET
 has_caught_up() {
-    offset=$(replication master_repl_offset)
-    info=$(probe "$1" INFO replication) &&
-        [ "$(echo "$info" | info_field master_link_status)" = up ] &&
-        [ "$(echo "$info" | info_field master_replid)" = "$old_replid" ] &&
-        [ "$(echo "$info" | info_field master_repl_offset)" -ge "$offset" ]
+    info=$(probe "$1" INFO replication)
+    case $info in
+    *master_link_status:up*"master_replid:$old_replid"*)
+        [ "$(echo "$info" | info_field master_repl_offset)" -ge "$2" ]
+        ;;
+    *) return 1 ;;
+    esac
 }
 
 # Sets $replica.
 choose_replica() {
+    offset=$(replication master_repl_offset)
     for replica in $("${mode}_replicas"); do
-        has_caught_up "$replica" && return
+        has_caught_up "$replica" "$offset" && return
     done
     return 1
+}
+
+await_replica() {
+    retry_until "$deadline_s" choose_replica || fail "no healthy replica caught up within $TIMEOUT_S s"
 }
 
 # ---- pawl's recovery markers: one for each database and prefix (docs/protocol.md)
@@ -130,21 +142,28 @@ print_state() {
 # this keeps one state for each database and prefix: the first in alphabetical order.
 is_decided() {
     states=$(each_marker "$current_markers" print_state | sort |
-        awk '{ state = $1; $1 = "" } !seen[$0]++ { print state }')
-    "$has_all_markers" && ! echo "$states" | grep -q unknown
+        awk '{ line = $0; $1 = "" } !seen[$0]++ { print line }')
+    "$has_all_markers" && ! has_state unknown
 }
+
+has_state() { printf '%s\n' "$states" | grep -q "^$1 "; }
 
 await_proof() {
     primary=$(replication master_host):$(replication master_port)
     new_replid=$(replication master_replid)
     log "$primary is the new primary; waiting for a pawl client to prove that no write was lost"
-    retry_until "$deadline_s" is_decided ||
-        fail "saw no proof within $TIMEOUT_S s. Is a pawl client connected for each prefix?"
-    case $states in
-    *recovering*) fail "no proof is possible: the new primary needs its recovery period" ;;
-    "") log "no pawl client has used this primary, so there is nothing to prove" ;;
-    *) log "the new primary grants locks" ;;
-    esac
+    if ! retry_until "$deadline_s" is_decided; then
+        "$has_all_markers" || fail "could not check all prefixes within $TIMEOUT_S s; run pawl doctor"
+        fail "saw no proof within $TIMEOUT_S s. Is a pawl client connected for each of these?
+$(printf '%s\n' "$states" | sed -n "s/^unknown \([0-9]*\) \(.*\)pawl:r:$/  database \1, prefix '\2'/p")"
+    fi
+    if has_state recovering; then
+        fail "no proof is possible: the new primary needs its recovery period"
+    elif has_state proven; then
+        log "the new primary grants locks"
+    else
+        log "no pawl client has used this primary, so there is nothing to prove"
+    fi
 }
 
 # ---- Cluster
@@ -161,13 +180,25 @@ own_slots() { this CLUSTER NODES | sed -n '/ myself,/s/.* connected *//p'; }
 
 record_migrations() { this -n "$1" HSET "$2" migrations "$migrations" >/dev/null; }
 
-cluster_failover() {
+try_cluster_failover() {
     # A node that has moved keys to another shard can prove a failover only if those migrations had
     # ended. It forgets that when it becomes a replica. The count must be read before the slots.
     n_calls=$(this INFO commandstats | sed -n 's/^cmdstat_migrate:calls=\([0-9]*\).*/\1/p')
     migrations="$run_id ${n_calls:-0} $(own_slots)"
     each_marker "$found_markers" record_migrations
     server "$replica" CLUSTER FAILOVER >/dev/null || fail "$replica refused CLUSTER FAILOVER"
+    retry_s=$(($(now_s) + CLUSTER_RETRY_S))
+    retry_until $((retry_s < deadline_s ? retry_s : deadline_s)) is_replica
+}
+
+# Redis abandons a failover that takes 5 s, and reports that only in its log.
+cluster_failover() {
+    until try_cluster_failover; do
+        [ "$(now_s)" -lt "$deadline_s" ] ||
+            fail "$replica was not elected within $TIMEOUT_S s; see its log"
+        log "$replica was not elected; trying again"
+        await_replica
+    done
 }
 
 # ---- Sentinel
@@ -194,6 +225,16 @@ is_monitored() {
         [ "$(echo "$service" | list_field role-reported-time)" -gt 12000 ]
 }
 
+# For 30 s after a stall or a clock step, a sentinel accepts a failover but does not start it.
+is_out_of_tilt() { ! sentinel_request INFO sentinel | grep -q sentinel_tilt:1; }
+
+await_sentinel() {
+    retry_until "$deadline_s" is_monitored ||
+        fail "the sentinel did not confirm this primary of $SENTINEL_SERVICE within $TIMEOUT_S s"
+    retry_until "$deadline_s" is_out_of_tilt ||
+        fail "the sentinel did not leave TILT mode within $TIMEOUT_S s"
+}
+
 named_primary() { sentinel GET-MASTER-ADDR-BY-NAME "$SENTINEL_SERVICE"; }
 
 # Sets $named.
@@ -211,15 +252,18 @@ paused_failover() {
     pause_ms=$((TIMEOUT_S * 1000 / 6))
     before=$(named_primary) || fail "the sentinel does not reply"
     ping_period=$(this CONFIG GET repl-ping-replica-period | sed 1d)
+    replicas=$(sentinel_replicas)
     trap resume_writes EXIT
     # A ping to the replicas counts as a write.
     this CONFIG SET repl-ping-replica-period 3600 >/dev/null || log "a ping may prevent the proof"
     this CLIENT PAUSE "$pause_ms" WRITE >/dev/null || log "a write may prevent the proof"
-    # The sentinel may choose any of them.
+    offset=$(replication master_repl_offset)
+    # The sentinel may choose any of them. Locks are waiting, so check all at once.
     lag_end_s=$(($(now_s) + 1))
-    for replica in $(sentinel_replicas); do
-        retry_until "$lag_end_s" has_caught_up "$replica" || log "replica $replica lags"
+    for replica in $replicas; do
+        retry_until "$lag_end_s" has_caught_up "$replica" "$offset" || log "replica $replica lags" &
     done
+    wait
     sentinel FAILOVER "$SENTINEL_SERVICE" >/dev/null || fail "the sentinel refused the failover"
     retry_until "$deadline_s" names_another_primary "$before" ||
         fail "the sentinel promoted no replica within $TIMEOUT_S s"
@@ -274,9 +318,8 @@ if ! found_markers=$(scan_markers); then
 fi
 current_markers=$(each_marker "$found_markers" print_if_current)
 
-[ "$mode" = cluster ] || retry_until "$deadline_s" is_monitored ||
-    fail "the sentinel does not name this server as the primary of $SENTINEL_SERVICE"
-retry_until "$deadline_s" choose_replica || fail "no healthy replica caught up within $TIMEOUT_S s"
+[ "$mode" = cluster ] || await_sentinel
+await_replica
 "${mode}_failover"
 retry_until "$deadline_s" follows_new_primary || fail "the failover did not end within $TIMEOUT_S s"
 await_proof

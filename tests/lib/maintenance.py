@@ -1,5 +1,6 @@
 """The operations of docs/maintenance.md, on a Sentinel or Cluster store."""
 
+import contextlib
 import os
 import subprocess
 import time
@@ -14,12 +15,14 @@ from stores.sentinel import SERVICE, Sentinel, fields
 HOOK = Path(SOURCE, "examples/kubernetes/pre-stop.sh")
 
 
-def run_hook(store, server, **variables):
-    """Return the finished process. Its stdout has all the output."""
+@contextlib.contextmanager
+def running_hook(store, server, **variables):
+    """Yield the process. Its stdout has all the output."""
     find_program("redis-cli", "valkey-cli")
     env = {
         "PATH": f"{Path(server_program()).parent}:{os.environ['PATH']}",
         "REDIS_PORT": server.port,
+        "TIMEOUT_S": 240,
     }
     if isinstance(store, Sentinel):
         env |= {
@@ -28,17 +31,27 @@ def run_hook(store, server, **variables):
             "SENTINEL_PORT": store.sentinels[0].port,
             "SENTINEL_SERVICE": SERVICE,
         }
-    return subprocess.run(
+    with subprocess.Popen(
         [*DIES_WITH_PARENT, "sh", HOOK],
         env={name: str(value) for name, value in (env | variables).items()},
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
-    )
+    ) as hook:
+        try:
+            yield hook
+        finally:
+            hook.terminate()
+
+
+def run_hook(store, server, **variables):
+    with running_hook(store, server, **variables) as hook:
+        output, _ = hook.communicate()
+    return subprocess.CompletedProcess(hook.args, hook.returncode, output)
 
 
 def hand_over(store, server):
-    done = run_hook(store, server, TIMEOUT_S=240)
+    done = run_hook(store, server)
     assert done.returncode == 0, done.stdout
 
 

@@ -11,13 +11,13 @@ from test_handover import (
     assert_busy,
     assert_granted,
     assert_recovering,
-    cluster,
     needs_redis_7,  # noqa: F401
     sentinel,
 )
 
 from actor import Actor
-from maintenance import hand_over, restart_all, run_hook
+from cases import await_true
+from maintenance import hand_over, restart_all, run_hook, running_hook
 from pawl_cli import pawl
 from stores.cluster import Cluster
 from stores.redis import RedisServer
@@ -31,6 +31,13 @@ STORES = {
     ),
     "cluster": lambda: cluster(shards=3),
 }
+
+
+def cluster(**options):
+    """On Redis 7.0, a replica repeats an election only after four node timeouts. That must fit
+    into the hook's timeout, in case the machine stalls during the first one."""
+    more = ["--cluster-node-timeout", 40000, "--enable-debug-command", "yes"]
+    return Cluster(more=more, **options)
 
 
 def url_of(store):
@@ -92,7 +99,8 @@ def test_failover_after_a_migration_is_proven_only_if_that_has_ended(has_ended):
             assert_granted(url, "b")
             assert_busy(url)
         else:
-            assert "saw no proof" in run_hook(store, source, TIMEOUT_S=20).stdout
+            with running_hook(store, source) as hook:
+                assert any("is the new primary" in line for line in hook.stdout)
             assert_recovering(url, "b")
 
 
@@ -101,6 +109,30 @@ def test_hook_waits_for_each_database_and_prefix_until_its_timeout():
         pawl(f"{store.url}/3?prefix=cron:", "init", "--force", code=0)
         done = run_hook(store, store.primary(), TIMEOUT_S=12)
         assert done.returncode == 1 and "within 12 s" in done.stdout
+        if "saw no proof" in done.stdout:  # A slow machine times out at an earlier step.
+            assert "database 3, prefix 'cron:'" in done.stdout
+
+
+def test_hook_repeats_a_cluster_failover_that_timed_out():
+    failover_start_packet = 8
+    with cluster(shards=1) as store, traffic(url_of(store)):
+        primary = store.primary()
+        primary("DEBUG", "DROP-CLUSTER-PACKET-FILTER", failover_start_packet)
+        with running_hook(store, primary) as hook:
+            log = store.replica().log
+            await_true(lambda: "failover timed out" in log.read_text(), "the first attempt", 90)
+            primary("DEBUG", "DROP-CLUSTER-PACKET-FILTER", -1)
+            assert hook.wait() == 0, hook.stdout.read()
+
+
+def test_hook_pauses_no_writes_while_the_sentinel_is_in_tilt_mode():
+    with sentinel() as store:
+        store.await_monitoring()
+        primary, (only,) = store.primary(), store.sentinels
+        only("SENTINEL", "DEBUG", "tilt-trigger", 1)
+        await_true(lambda: b"sentinel_tilt:1" in only("INFO"), "TILT mode")
+        assert run_hook(store, primary, TIMEOUT_S=4).returncode == 1
+        assert not primary.calls(r"client\|pause")
 
 
 def test_refused_failover_leaves_the_primary_as_it_was():
@@ -115,7 +147,7 @@ def test_refused_failover_leaves_the_primary_as_it_was():
 
 
 def test_hook_passes_over_a_replica_that_hangs():
-    with Cluster(shards=1, replicas=2, more=["--cluster-node-timeout", NEVER_MS]) as store:
+    with cluster(shards=1, replicas=2) as store:
         primary = store.primary()
         first_id = primary("CLUSTER", "REPLICAS", primary.id)[0].split()[0]
         healthy, hanging = sorted(store.members[1:], key=lambda node: node.id == first_id)
