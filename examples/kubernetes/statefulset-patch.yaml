@@ -13,6 +13,12 @@ spec:
             - name: REDISCLI_AUTH
               valueFrom:
                 secretKeyRef: { name: redis, key: password }
+            # Sentinel only. Without SENTINEL_HOST, the hook uses a sentinel in this pod.
+            # - { name: SENTINEL_HOST, value: sentinel-0.sentinel }
+            # - { name: SENTINEL_SERVICE, value: mymaster }
+            # - name: SENTINEL_AUTH
+            #   valueFrom:
+            #     secretKeyRef: { name: redis, key: sentinel-password }
           lifecycle:
             preStop:
               exec:
@@ -27,6 +33,7 @@ spec:
           volumeMounts:
             - { name: hooks, mountPath: /hooks }
         # A sentinel in the same pod must outlive the data server, because the hook needs it.
+        # With TLS, set REDIS_OPTIONS in this container too.
         # - name: sentinel
         #   lifecycle:
         #     preStop:
