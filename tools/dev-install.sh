@@ -160,3 +160,31 @@ install_ruff()
     logged micromamba create -y -p "$prefix" -c conda-forge "ruff==$version" ||
         fail "installing ruff failed; see $top/install.log"
 }
+
+# install_conda NAME ARGUMENT...: create a cached environment, and set prefix to its folder.
+install_conda()
+{
+    prefix=${XDG_CACHE_HOME:-$HOME/.cache}/pawl/$1
+    shift
+    [ ! -e "$prefix/.complete" ] || return 0
+    command -v micromamba >/dev/null ||
+        fail "this command needs micromamba to install its tools" \
+            "Get it from https://mamba.readthedocs.io and put it in PATH."
+    say "installing tools in $prefix"
+    rm -rf "$prefix"
+    logged micromamba create -y -p "$prefix" -c conda-forge "$@" ||
+        fail "micromamba failed; see $top/install.log"
+    touch "$prefix/.complete"
+}
+
+# Puts the site's tools first in PATH, including their own python3.
+install_docs_tools()
+{
+    if ! "${DOTNET_ROOT:+$DOTNET_ROOT/}dotnet" --list-sdks 2>/dev/null | grep -q '^10\.'; then
+        install_conda dotnet-10 dotnet=10
+        export DOTNET_ROOT="$prefix/lib/dotnet"
+    fi
+    list=$top/tools/docs/conda.list
+    install_conda "docs-$(sha256sum <"$list" | cut -c 1-12)" --file "$list"
+    export PATH="$prefix/bin:${DOTNET_ROOT:+$DOTNET_ROOT:}$PATH"
+}

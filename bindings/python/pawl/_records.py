@@ -77,7 +77,8 @@ class Holder:
 
     Attributes:
         owner: The text form of the owner.
-        host, pid: The holder's process.
+        host: The holder's host name.
+        pid: The holder's process id.
         token: The fencing token.
         count: The hold count. 0 if only the minimum hold time keeps the lock.
         held: Seconds since the grant.
@@ -116,9 +117,10 @@ class LockInfo:
         mode: "exclusive", "shared" or "semaphore".
         limit: The number of holders allowed at once. None for no limit.
         foreign: Whether another library, such as Redisson, holds the lock.
-        holders, waiters: Up to 100 of each. Waiters are in queue order.
-        holder_count, waiter_count: The totals in the store. More callers can be waiting inside
-            their clients.
+        holders: Up to 100 holders.
+        waiters: Up to 100 waiters, in queue order.
+        holder_count: The number of all holders.
+        waiter_count: The length of the store's queue. More callers can wait inside their clients.
     """
 
     name: str
@@ -139,7 +141,8 @@ class Finding:
         severity: "skipped" if the check could not be run.
         id: The stable name of the check, such as "eviction".
         server: The address of the server concerned. "" for the store as a whole.
-        message, fix: What was observed and what to do, in English. The fix may be "".
+        message: What was observed, in English.
+        fix: What to do, in English, or "".
     """
 
     severity: Severity
