@@ -648,3 +648,10 @@ def test_sentinels_of_another_deployment_at_discovered_addresses_do_not_vote(tmp
             sentinel.start()
         done = try_lock(f"redis+sentinel://127.0.0.1:{listed.port}/{SERVICE}", code=REFUSED)
         assert "until 2 of the 3 sentinels" in done.err and not other("KEYS", "*")
+
+
+@pytest.mark.slow
+def test_commands_work_after_most_sentinels_of_the_url_were_replaced():
+    with small(n_replicas=0, n_sentinels=3) as store:
+        hosts = f"127.0.0.1:1,127.0.0.1:2,127.0.0.1:{store.sentinels[0].port}"
+        pawl(f"redis+sentinel://{hosts}/{SERVICE}?command_timeout=20s", "ls", code=0)

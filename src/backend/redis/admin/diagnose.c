@@ -196,7 +196,7 @@ static void check_replication(struct server *s)
     }
     REPORT(s, strcmp(role, "master") == 0 ? OK : FAIL, "role", N_("connect to the primary"),
            N_("the server's role is %s"), role);
-    if (s->is_promoted)
+    if (s->is_promoted && s->session.recovery_period_ms == 0)
         REPORT(s, INFO, "failover", NULL,
                N_("the server was promoted from a replica: the failover may have lost locks"));
     for (int i = 0;; i++) {

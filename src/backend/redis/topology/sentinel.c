@@ -79,6 +79,7 @@ struct service {
     struct pawli_node_events events;
     struct pawli_tenure *tenure; /* of the node */
     bool discovered;             /* the node has an address */
+    bool tried_peers;            /* the addresses that a sentinel announces are in use */
     bool lapsed;                 /* the end of the tenure has been reported */
     struct pawli_election election;
     struct pawli_marker_watch marker_watch;
@@ -187,7 +188,10 @@ static void report_discovery_failure(struct service *service)
     char detail[PAWLI_REDIS_DETAIL];
 
     if (count_status(service, 0) > 0) {
-        pawli_conn_set_down(conn, PAWL_ENOTREADY, service->tenure->detail);
+        /* The other sentinels of the URL may have been replaced. The next poll finds the new ones.
+         */
+        if (service->tried_peers)
+            pawli_conn_set_down(conn, PAWL_ENOTREADY, service->tenure->detail);
         return;
     }
     /* The sentinels may have failed in different ways. Report one that refused the client, if any:
@@ -528,11 +532,13 @@ static int read_peers(struct pawli_conn *conn, const redisReply *reply)
     struct sentinel *sentinel = sentinel_of(conn);
     struct service *service = sentinel->service;
     bool is_poll = conn->state == PAWLI_CONN_READY;
+    bool uses_peers = is_poll || reply->elements >= service->election.n_listed;
     size_t n_dead_before = sentinel->dead.count;
     struct pawli_endpoint address;
 
     sentinel->dead = (struct dead_peers){ 0 };
     sentinel->listed_ns = pawli_boot_ns();
+    service->tried_peers |= uses_peers;
     for (size_t i = 0; i < reply->elements; i++) {
         const redisReply *peer = reply->element[i];
         const char *id = pawli_reply_field(peer, "runid");
@@ -543,7 +549,7 @@ static int read_peers(struct pawli_conn *conn, const redisReply *reply)
             continue;
         if (strstr(flags, "s_down") != NULL || strstr(flags, "disconnected") != NULL)
             add_dead_peer(&sentinel->dead, &address);
-        if (is_poll || reply->elements >= service->election.n_listed)
+        if (uses_peers)
             connect_to_peer(service, &address, id);
     }
     /* A peer that has just been discovered is disconnected too, but not in two lists in a row. */
