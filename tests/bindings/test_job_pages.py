@@ -28,6 +28,18 @@ pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("nuget")]
 DEADLINE_S = 120
 BUILD_LINE = "var app = builder.Build();"
 LONG_WAIT = "builder.Services.Configure<Pawl.PawlOptions>(o => o.WaitTimeout *= 30);\n"
+CHANGES = {
+    "FromHours(1)": "FromSeconds(0.2)",
+    "FromSeconds(5)": "FromSeconds(0.5)",
+    # As in SQL Server and MySQL.
+    "public required string Sku": """
+        [System.ComponentModel.DataAnnotations.Schema.Column(TypeName = "TEXT COLLATE NOCASE")]
+        public required string Sku""",
+    "await Task.Delay(Timeout.Infinite, ct);": """
+        while (!File.Exists("fail"))
+            await Task.Delay(50, ct);
+        throw new IOException("The work failed");""",
+}
 PROJECT = """<Project>
   <PropertyGroup><Nullable>enable</Nullable></PropertyGroup>
   <ItemGroup>
@@ -37,9 +49,15 @@ PROJECT = """<Project>
 </Project>"""
 
 
+def changed(code):
+    for old, new in CHANGES.items():
+        code = code.replace(old, new)
+    return code
+
+
 @pytest.fixture(scope="module")
 def command(feed, tmp_path_factory):
-    """Uses every example. Only the wait timeout and the report's interval differ from the pages."""
+    """Uses every example. Only LONG_WAIT and CHANGES differ from the pages."""
     folder = tmp_path_factory.mktemp("jobs")
     (folder / "Directory.Build.props").write_text(PROJECT)
     main = documented("class ShopDb")
@@ -50,8 +68,8 @@ def command(feed, tmp_path_factory):
             program = replace_once(program, BUILD_LINE, lines)
         elif code != main:
             name = re.search(r"class (\w+)", code)[1]
-            (folder / f"{name}.cs").write_text(code.replace("FromHours(1)", "FromSeconds(0.2)"))
-    app = dotnet_sdk.Application(folder, feed, program, ["Pawl.AspNetCore"])
+            (folder / f"{name}.cs").write_text(changed(code))
+    app = dotnet_sdk.Application(folder, feed, changed(program), ["Pawl.AspNetCore"])
     return [dotnet_sdk.find(), app.publish() / "app.dll", "--Logging:LogLevel:MassTransit=Debug"]
 
 
@@ -82,11 +100,15 @@ def race(apps, redis):
     return post
 
 
+def execute(folder, statement):
+    with contextlib.closing(sqlite3.connect(folder / "shop.db", DEADLINE_S)) as database, database:
+        return database.execute(statement).fetchall()
+
+
 def counts(folder):
     """The stock of each product, and the number of orders."""
     query = "SELECT Sku, Stock FROM Products UNION SELECT 'orders', count(*) FROM Orders"
-    with contextlib.closing(sqlite3.connect(folder / "shop.db", DEADLINE_S)) as database:
-        return dict(database.execute(query))
+    return dict(execute(folder, query))
 
 
 def await_logged(text, times, *apps):
@@ -96,13 +118,19 @@ def await_logged(text, times, *apps):
 def test_every_repeat_gets_the_one_order(race, tmp_path):
     order = uuid.uuid4()
     clicks = race(f"lock:order:{order}", f"/checkout/{order}", [{}] * 20)
-    assert set(map(reply, clicks)) == {(200, f'{{"id":"{order}"}}')}
+    assert set(map(reply, clicks)) == {(200, f'{{"id":"{order}","rejected":false}}')}
     assert counts(tmp_path)["orders"] == 1
 
 
 def test_buyers_get_exactly_the_stock(race, tmp_path):
     assert statuses(race("lock:stock:tea", "/sell/tea", [{}] * 20)) == [200] * 5 + [422] * 15
     assert counts(tmp_path)["tea"] == 0
+
+
+def test_another_spelling_does_not_bypass_the_lock(apps, tmp_path):
+    assert execute(tmp_path, "SELECT Sku FROM Products WHERE Sku = 'TEA'") == [("tea",)]
+    for path in ("/sell/TEA", "/carts"):
+        assert reply(curl(apps[0].port, path, "--json", '{"skus": ["TEA"]}'))[0] == 422
 
 
 def test_overlapping_carts_get_exactly_the_stock(race, tmp_path):
@@ -121,6 +149,26 @@ def test_repeated_message_is_handled_once(apps, race, tmp_path):
     assert n_logged("R-RETRY", *apps) == 0
 
 
+def test_rejected_order_stays_rejected_after_a_restock(apps, tmp_path):
+    message = json.dumps({"id": str(uuid.uuid4()), "cart": {"skus": ["tea"]}})
+    for stock, app in enumerate(apps):
+        execute(tmp_path, f"UPDATE Products SET Stock = {stock}")
+        assert reply(curl(app.port, "/publish", "--json", message))[0] == 200
+        await_logged("RECEIVE loopback", 1, app)
+        assert execute(tmp_path, "SELECT Rejected FROM Orders") == [(1,)]
+        assert counts(tmp_path)["tea"] == stock
+
+
+def test_report_and_leader_start_after_an_outage(command, redis, tmp_path):
+    redis.kill()
+    with running_app(command, redis, tmp_path / "app.log", cwd=tmp_path) as app:
+        await_logged("The report is delayed", 1, app)
+        redis.start()
+        await_logged("Built the report", 1, app)
+        await_logged("Leading in term", 1, app)
+        assert n_logged("The report failed", app) == 0
+
+
 def test_report_runs_once_until_its_minimum_hold_ends(apps, redis):
     for runs in (1, 2):
         await_logged("Built the report", runs, *apps)
@@ -129,6 +177,13 @@ def test_report_runs_once_until_its_minimum_hold_ends(apps, redis):
         assert n_logged("Built the report", *apps) == runs
         assert "min-hold" in pawl(redis, "ls", code=0).out
         pawl(redis, "break", "--yes", "lock:report", code=0)
+
+
+def test_failing_leader_does_not_stop_its_host(apps, tmp_path):
+    (tmp_path / "fail").touch()
+    for app in apps:
+        await_logged("is not the leader", 2, app)
+        assert n_logged("The work failed", app) > 0
 
 
 def test_one_instance_leads_and_the_other_takes_over(apps, redis):
