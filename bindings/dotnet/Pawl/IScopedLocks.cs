@@ -22,7 +22,8 @@ public interface IScopedLocks
     /// </param>
     /// <param name="work">
     /// Its token is canceled when the lock is lost, at the maximum hold time (180 s by default), and with
-    /// <paramref name="cancellationToken"/>. The lock is not released until the work has ended.
+    /// <paramref name="cancellationToken"/>. Work that ignores the token keeps the lock only until the maximum hold
+    /// time and <see cref="PawlOptions.Grace"/> have passed.
     /// </param>
     /// <param name="timeout">
     /// How long to wait for the lock. Null selects <see cref="PawlOptions.WaitTimeout"/>. To reject repeats with
