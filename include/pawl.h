@@ -44,8 +44,11 @@ extern "C" {
 
 /* The build and all packages take their version from here. */
 #define PAWL_VERSION_MAJOR 0
+/* The second number of PAWL_VERSION. */
 #define PAWL_VERSION_MINOR 1
+/* The third number of PAWL_VERSION. */
 #define PAWL_VERSION_PATCH 0
+/* The version of this header. pawl_version() returns that of the loaded library. */
 #define PAWL_VERSION "0.1.0"
 
 /**
@@ -187,8 +190,8 @@ const char *pawl_error_detail(void);
 /* The sizes of the options structs that a program was compiled with. They let later versions append
  * members. A binding sets only the size of the struct that it passes. */
 struct pawl_size {
-    uint32_t client_options;
-    uint32_t lock_options;
+    uint32_t client_options; /* sizeof(struct pawl_client_options) */
+    uint32_t lock_options;   /* sizeof(struct pawl_lock_options) */
 };
 
 /* The first initializer of both options structs. */
@@ -262,6 +265,7 @@ int pawl_credentials_set(struct pawl_credentials *credentials, const char *usern
 
 /* Client flag: accept any TLS certificate. The client logs a warning. */
 #define PAWL_TLS_INSECURE 1u
+/* Every valid client flag. */
 #define PAWL_CLIENT_FLAGS_ALL PAWL_TLS_INSECURE
 
 /* A member that is set overrides the same setting in the URL. The exception is prefix: if both set
@@ -280,7 +284,7 @@ struct pawl_client_options {
     const char *password_env;  /* Environment variable with the password. Read once, at open. */
     const char *password_file; /* Its first line is the password. Read again every 2 s. */
     pawl_credentials_cb credentials; /* Instead of those three. Not with ZooKeeper. */
-    void *credentials_arg;
+    void *credentials_arg;           /* Passed to credentials. */
 
     /* TLS settings. Each requires verified TLS: a server address that does not allow TLS is refused
      * with PAWL_EURL. The PEM files are read again at each connect. */
@@ -292,7 +296,7 @@ struct pawl_client_options {
     unsigned flags;  /* PAWL_TLS_INSECURE */
     int log_level;   /* Most verbose level to log. Default PAWL_LOG_WARN. */
     pawl_log_cb log; /* NULL disables logging. */
-    void *log_arg;
+    void *log_arg;   /* Passed to log. */
 
     /* DNS, TCP, TLS and authentication together. 100 to 60000, default 2000. */
     int64_t connect_timeout_ms;
@@ -516,6 +520,7 @@ typedef void (*pawl_event_cb)(void *arg, struct pawl_lock *lock, enum pawl_event
 /* Lock flag: after a handoff or on re-entry, obtain the full lease from the store before returning.
  * Costs one round trip. */
 #define PAWL_CONFIRM 2u
+/* Every valid lock flag. */
 #define PAWL_LOCK_FLAGS_ALL (PAWL_NO_RENEW | PAWL_CONFIRM)
 
 /* In every mode, each owner that holds the lock has its own lease and token, and all waiters share
@@ -551,9 +556,9 @@ struct pawl_lock_options {
     int64_t grace_ms;
     unsigned flags;         /* PAWL_NO_RENEW, PAWL_CONFIRM */
     pawl_event_cb on_event; /* May be NULL. */
-    void *on_event_arg;
-    enum pawl_mode mode;
-    int limit; /* With PAWL_MODE_SEMAPHORE, 1 to PAWL_LIMIT_MAX. Otherwise 0. */
+    void *on_event_arg;     /* Passed to on_event. */
+    enum pawl_mode mode;    /* Default PAWL_MODE_EXCLUSIVE. */
+    int limit;              /* With PAWL_MODE_SEMAPHORE, 1 to PAWL_LIMIT_MAX. Otherwise 0. */
     /* The lock stays taken for this long after the grant, even if it is released earlier. Its
      * owner cannot re-enter it then. A holder that crashes keeps it only for its lease. 0 to
      * PAWL_MAX_HOLD_MAX_MS. A value above 0 needs PAWL_CAP_MIN_HOLD. */

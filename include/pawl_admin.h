@@ -27,20 +27,20 @@ enum pawl_lock_kind {
 /* A holder or a waiter. Strings are printable UTF-8: other bytes appear as \xNN. An unknown value
  * is "" or 0 unless stated otherwise. Later versions may append members. */
 struct pawl_owner_info {
-    const char *owner; /* Text form of the owner. A foreign owner may be truncated. */
-    enum pawl_mode mode;
-    const char *host;
-    int64_t pid;
+    const char *owner;   /* Text form of the owner. A foreign owner may be truncated. */
+    enum pawl_mode mode; /* The mode that it holds or waits for. */
+    const char *host;    /* Name of the host that its process runs on. */
+    int64_t pid;         /* Process id on that host. */
     /* With pid, these two identify a process even after its pid is reused. Compare them only for
      * equality. Their form depends on the holder's operating system. */
     int64_t process_start;
-    const char *boot_id;
-    int64_t waiting_ms; /* Waiters only. The remaining members are for holders only. */
+    const char *boot_id; /* Identifies the boot of the host. See process_start. */
+    int64_t waiting_ms;  /* Waiters only. The remaining members are for holders only. */
 
-    int64_t count; /* Hold count. 0 if released, but kept for its minimum hold time. */
-    uint64_t token;
-    int64_t remaining_ms; /* Until the lease expires; -1 if it never expires. */
-    int64_t lease_ms;
+    int64_t count;            /* Hold count. 0 if released, but kept for its minimum hold time. */
+    uint64_t token;           /* Fencing token. */
+    int64_t remaining_ms;     /* Until the lease expires; -1 if it never expires. */
+    int64_t lease_ms;         /* Full length of the lease. */
     int64_t since_ms;         /* Time of the grant, as Unix time on the store's clock. */
     int64_t held_ms;          /* -1 if unknown. */
     int64_t hard_deadline_ms; /* End of maximum hold and grace, on the same clock; 0 if none. */
@@ -54,16 +54,16 @@ struct pawl_owner_info {
 /* A snapshot of a held lock. It owns everything it points to. Later versions may append members. */
 struct pawl_lock_info {
     const char *name; /* Without the prefix, NUL-terminated. A foreign name may contain NULs. */
-    size_t name_len;
-    enum pawl_lock_kind kind;
-    const char *layout; /* For display: "pawl", or how a foreign lock is stored, such as "hash". */
-    enum pawl_mode mode;
-    int limit;          /* Holders allowed at once; 0 for no limit. */
-    size_t n_holders;   /* Total. More than limit means that another client corrupted the lock. */
-    size_t n_waiters;   /* In the store's queue. Clients can have more: see PAWL_FIFO_WAITERS. */
-    size_t holders_len; /* 1 to PAWL_INFO_LIST_MAX. */
-    size_t waiters_len; /* 0 to PAWL_INFO_LIST_MAX. */
-    struct pawl_owner_info **holders;
+    size_t name_len;  /* Bytes in name, without the final NUL. */
+    enum pawl_lock_kind kind; /* Whether pawl or another library acquired it. */
+    const char *layout;  /* For display: "pawl", or how a foreign lock is stored, such as "hash". */
+    enum pawl_mode mode; /* The mode in which it is held. */
+    int limit;           /* Holders allowed at once; 0 for no limit. */
+    size_t n_holders;    /* Total. More than limit means that another client corrupted the lock. */
+    size_t n_waiters;    /* In the store's queue. Clients can have more: see PAWL_FIFO_WAITERS. */
+    size_t holders_len;  /* 1 to PAWL_INFO_LIST_MAX. */
+    size_t waiters_len;  /* 0 to PAWL_INFO_LIST_MAX. */
+    struct pawl_owner_info **holders; /* Has holders_len entries. */
     struct pawl_owner_info **waiters; /* In queue order. */
 };
 
@@ -125,7 +125,7 @@ int pawl_inspect_async(struct pawl_client *client, const char *name, pawl_inspec
 
 /* The list owns its locks. Later versions may append members. */
 struct pawl_lock_list {
-    size_t n_locks;
+    size_t n_locks;                /* Entries in locks. */
     struct pawl_lock_info **locks; /* Sorted by name, bytewise. */
     int truncated;                 /* 1 if the scan stopped at max_keys. */
     size_t n_unreadable;           /* Locks left out because their format version is unknown. */
@@ -159,31 +159,31 @@ void pawl_lock_list_free(struct pawl_lock_list *list);
 
 /* In increasing order of importance. */
 enum pawl_severity {
-    PAWL_SEVERITY_OK,
-    PAWL_SEVERITY_INFO,
+    PAWL_SEVERITY_OK,      /* The check passed. */
+    PAWL_SEVERITY_INFO,    /* For information only. */
     PAWL_SEVERITY_SKIPPED, /* The check could not be run. */
-    PAWL_SEVERITY_WARN,
-    PAWL_SEVERITY_FAIL
+    PAWL_SEVERITY_WARN,    /* A risk that should be reviewed. */
+    PAWL_SEVERITY_FAIL     /* Locks are unsafe or do not work. */
 };
 
 /* The result of one check. Strings are printable UTF-8. Later versions may append members. */
 struct pawl_finding {
-    enum pawl_severity severity;
-    const char *id;      /* Stable name of the check, such as "eviction". */
-    const char *server;  /* Address of the server concerned; "" for the store as a whole. */
-    const char *message; /* What was observed, in English. */
-    const char *fix;     /* What to do, in English, or "". Constant, so it can be translated. */
+    enum pawl_severity severity; /* The outcome of the check. */
+    const char *id;              /* Stable name of the check, such as "eviction". */
+    const char *server;          /* Address of the server concerned; "" for the store as a whole. */
+    const char *message;         /* What was observed, in English. */
+    const char *fix; /* What to do, in English, or "". Constant, so it can be translated. */
     /* For translation: message is this constant with each %s replaced by the next of args. */
     const char *format;
-    size_t n_args;
-    const char *const *args;
+    size_t n_args;           /* Entries in args. */
+    const char *const *args; /* The values for format. */
 };
 
 /* The report owns its findings. Later versions may append members. */
 struct pawl_report {
-    enum pawl_severity worst;
-    size_t n_findings;
-    struct pawl_finding **findings;
+    enum pawl_severity worst;       /* The highest severity among the findings. */
+    size_t n_findings;              /* Entries in findings. */
+    struct pawl_finding **findings; /* The results of the checks. */
 };
 
 #define PAWL_DIAGNOSE_READ_ONLY 1u  /* Skip the checks that write a temporary key. */
@@ -252,13 +252,13 @@ int pawl_force_release(struct pawl_client *client, const char *name, uint64_t to
 
 /* ==== Statistics ==== */
 
-#define PAWL_HIST_BUCKETS 19
+#define PAWL_HIST_BUCKETS 19 /* Buckets in a histogram. */
 
 /* A histogram of durations. The buckets are not cumulative. */
 struct pawl_hist {
-    uint64_t bucket[PAWL_HIST_BUCKETS];
-    uint64_t count;
-    uint64_t sum_ms;
+    uint64_t bucket[PAWL_HIST_BUCKETS]; /* Durations in each range: see pawl_hist_bound_ms(). */
+    uint64_t count;                     /* Number of durations. */
+    uint64_t sum_ms;                    /* Sum of the durations. */
 };
 
 /**
@@ -272,28 +272,28 @@ int64_t pawl_hist_bound_ms(int bucket);
 
 /* Totals since the client was opened, except for the gauges held and waiting. */
 struct pawl_stats {
-    size_t size;        /* sizeof(struct pawl_stats) */
-    uint64_t acquires;  /* Successful acquires. */
-    uint64_t reentries; /* Successful acquires by an owner that already held the lock. */
-    uint64_t waits;     /* Acquires that had to wait, in the store or in this client. */
-    uint64_t busy;      /* Acquires that returned PAWL_EBUSY. */
-    uint64_t canceled;
-    uint64_t failed; /* Acquires that returned an error. */
-    uint64_t releases;
-    uint64_t renewals;      /* Successful renewals, counted per lock. */
-    uint64_t late_renewals; /* Renewals that succeeded after more than half of the lease. */
-    uint64_t failed_renewals;
-    uint64_t lost_taken;
-    uint64_t lost_expired;
-    uint64_t lost_unreachable;
-    uint64_t lost_max_hold;
-    uint64_t lost_revoked;
-    uint64_t connects; /* Connections established. */
-    uint64_t commands; /* Requests sent. */
-    uint64_t held;
-    uint64_t waiting;         /* Pending acquires, including those that wait in this client. */
-    struct pawl_hist wait_ms; /* From the acquire call to the grant. */
-    struct pawl_hist hold_ms; /* From the grant to the release or loss. */
+    size_t size;               /* sizeof(struct pawl_stats) */
+    uint64_t acquires;         /* Successful acquires. */
+    uint64_t reentries;        /* Successful acquires by an owner that already held the lock. */
+    uint64_t waits;            /* Acquires that had to wait, in the store or in this client. */
+    uint64_t busy;             /* Acquires that returned PAWL_EBUSY. */
+    uint64_t canceled;         /* Acquires that were canceled. */
+    uint64_t failed;           /* Acquires that returned an error. */
+    uint64_t releases;         /* Locks released. */
+    uint64_t renewals;         /* Successful renewals, counted per lock. */
+    uint64_t late_renewals;    /* Renewals that succeeded after more than half of the lease. */
+    uint64_t failed_renewals;  /* Renewal attempts that failed. */
+    uint64_t lost_taken;       /* Locks lost with PAWL_ELOST_TAKEN. */
+    uint64_t lost_expired;     /* Locks lost with PAWL_ELOST_EXPIRED. */
+    uint64_t lost_unreachable; /* Locks lost with PAWL_ELOST_UNREACHABLE. */
+    uint64_t lost_max_hold;    /* Locks lost with PAWL_ELOST_MAX_HOLD. */
+    uint64_t lost_revoked;     /* Locks lost with PAWL_ELOST_REVOKED. */
+    uint64_t connects;         /* Connections established. */
+    uint64_t commands;         /* Requests sent. */
+    uint64_t held;             /* Locks held now. */
+    uint64_t waiting;          /* Pending acquires, including those that wait in this client. */
+    struct pawl_hist wait_ms;  /* From the acquire call to the grant. */
+    struct pawl_hist hold_ms;  /* From the grant to the release or loss. */
 };
 
 /**

@@ -174,7 +174,28 @@ class Report:
 
 @dataclass(frozen=True)
 class Stats:
-    """A client's totals in this process. Only `held` and `waiting` are current values."""
+    """A client's totals in this process. Only `held` and `waiting` are current values.
+
+    Attributes:
+        acquires: Successful acquires.
+        reentries: Successful acquires by an owner that already held the lock.
+        busy: Acquires that gave up because the lock was busy.
+        canceled: Acquires that were canceled.
+        failed: Acquires that ended with an error.
+        releases: Locks released.
+        renewals: Successful renewals, counted per lock.
+        late_renewals: Renewals that succeeded after more than half of the lease.
+        failed_renewals: Renewal attempts that failed.
+        lost_taken: Locks lost because they were deleted or have another owner.
+        lost_expired: Locks lost because their lease ended.
+        lost_unreachable: Locks lost because the store was unreachable or rejected renewals.
+        lost_max_hold: Locks lost because they reached `max_hold`.
+        lost_revoked: Locks lost because they were revoked.
+        connects: Connections established.
+        commands: Requests sent to the store.
+        held: Locks held now.
+        waiting: Pending acquires, including those that wait in this client.
+    """
 
     acquires: int
     reentries: int
