@@ -64,6 +64,7 @@ nav:
       - docs/bindings/dotnet-reference.md
       - .NET API: [api/dotnet/*]
       - Python reference | Python 参考: docs/bindings/python-reference.md
+      - docs/fencing-reference.md
       - api/python.md
       - api/c.md
       - Command line | 命令行: [docs/man/*]

@@ -25,7 +25,8 @@
  * is inside a call. Callbacks must return normally: no exceptions and no longjmp().
  *
  * fork(). A child cannot use its parent's clients or locks. It must open its own client. The
- * library detects only a child whose creation ran the fork handlers, as fork() does.
+ * library detects only a child whose creation ran the fork handlers, as fork() does. With TLS,
+ * fork() waits up to 10 s until the threads of pawl have left OpenSSL.
  *
  * Descriptors. Keep standard input, output and error open. Otherwise a connection can get one of
  * their descriptors, and the program's output would be sent to the store.
@@ -914,7 +915,7 @@ enum pawl_sql_statement {
  * CLAIM on SQL Server. MySQL's CLAIM reports nothing reliable: run CHECK right after it.
  *
  * @return A static string, or NULL for an unknown dialect or statement.
- * @note Thread-safe. Example: docs/fencing.md.
+ * @note Thread-safe. Example: docs/fencing-reference.md.
  */
 const char *pawl_fence_sql(enum pawl_sql_dialect dialect, enum pawl_sql_statement statement);
 

@@ -11,8 +11,14 @@ pawl-dashboard [--url URL] [--port N] [OPTION...]
 # DESCRIPTION
 
 The page shows locks, holders, wait queues and the store checks of
-*pawl-doctor*(1). /api/locks and /api/doctor return JSON, and /metrics returns
-Prometheus text.
+*pawl-doctor*(1).
+
+The store is scanned only while there are requests. After a scan, the dashboard
+pauses for *--interval* or four times the scan's duration, whichever is longer.
+The store checks run once a minute.
+
+Without a token, a Host header other than loopback is rejected, which prevents
+DNS rebinding.
 
 # OPTIONS
 
@@ -37,6 +43,50 @@ Prometheus text.
 The store, its prefix and its credentials come from the same options, variables
 and configuration file as in *pawl*(1). There is no default store. A file that only
 the dashboard reads, named with *--config*, may also set the options above.
+
+# JSON API
+
+*GET /api/locks* returns {store, age_ms, truncated, n_unreadable, totals,
+matched, locks}, in the order of the page. n_unreadable counts the locks that
+are left out because their format is unknown. Each lock has name, state, mode,
+limit, n_holders, n_waiters, and its first 100 holders and waiters. Their fields
+follow struct pawl_owner_info in pawl_admin.h. A holder also has state and
+break_command. Names are escaped as in *pawl-ls*(1). The parameters are:
+
+*q*
+	Part of a name, holder or host. ASCII case is ignored.
+
+*name*
+	One exact name, in its escaped form.
+
+*contended=1*
+	Only locks with waiters.
+
+*offset*, *limit*
+	Paging. The limit is 100 by default and at most 10000.
+
+*GET /api/doctor* returns {worst, findings}. If the store cannot be read, both
+routes return status 503 with the reason, never an empty list.
+
+# METRICS
+
+*GET /metrics* returns these Prometheus gauges. Only the first two remain during
+an outage.
+
+*pawl_store_up*, *pawl_store_scan_seconds*
+	Success and duration of the last scan.
+
+*pawl_store_scan_truncated*
+	1 if the scan stopped at *--max-keys*.
+
+*pawl_store_unreadable_locks*
+	Locks whose format is unknown. They are not in the totals.
+
+*pawl_store_locks*, *pawl_store_holders*, *pawl_store_waiters*
+	Totals.
+
+*pawl_store_longest_hold_seconds*, *pawl_store_longest_wait_seconds*
+	The oldest hold and wait.
 
 # EXIT STATUS
 

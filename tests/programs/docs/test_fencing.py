@@ -1,4 +1,4 @@
-"""Runs the statements and scripts of the fencing guide."""
+"""Runs the statements and scripts of the fencing reference."""
 
 import contextlib
 import ctypes
@@ -13,7 +13,7 @@ import stores
 from cases import BUILD, SOURCE
 from resp import ReplyError
 
-GUIDE = Path(SOURCE, "docs/fencing.md").read_text("utf-8")
+GUIDE = Path(SOURCE, "docs/fencing-reference.md").read_text("utf-8")
 OLD, NEW = 2**53 - 2, 2**53 - 1
 
 
