@@ -43,10 +43,13 @@ def test_grants_of_an_aborted_batch_are_not_left_behind(server, actor):
         return data
 
     with Proxy(server.port) as proxy:
-        client = actor(proxy.url)
-        client.hold("loads-the-script", key="other")
         proxy.change = change
-        client.send("each", "a", 8, "job", 30000, 1000, 0)
-        client.wait("got", n=9)
+        # Requests that wait for the handshake are sent together. Later ones may go one by one.
+        proxy.silent = True
+        client = actor(proxy.url, "connect_timeout_ms=20000")
+        client.send("each", "a", 8, "job", 30000, 3000, 0)
+        client.wait("asked")
+        proxy.silent = False
+        client.wait("got", n=8)
         assert aborted[0] >= 2
         await_true(lambda: not server("KEYS", "job*"), "the release of all grants")
