@@ -50,13 +50,19 @@ def debian_root(target):
 
 def wine():
     """Return the command prefix for Windows programs."""
+    # Debian's Wine has no preloader. If its randomized heap covers an address that Windows
+    # reserves, it exits before the program starts. A container may forbid turning that off.
+    fixed_addresses = ["setarch", "--addr-no-randomize"]
+    if subprocess.call([*fixed_addresses, "true"], stderr=subprocess.DEVNULL) != 0:
+        fixed_addresses = []
 
     def environment(prefix):
         # With the debugger enabled, a .NET program exits with 0 after an unhandled exception.
         return [
+            *fixed_addresses,
             "env",
             f"WINEPREFIX={prefix}",
-            "WINEDEBUG=-all",
+            "WINEDEBUG=-all,err+virtual",
             "LC_ALL=C.UTF-8",
             "WINEDLLOVERRIDES=mshtml,winedbg.exe,winemenubuilder.exe=d",
         ]

@@ -71,7 +71,10 @@ def assert_pass(command, store, cases, env=None):
     alone = list(filter(conformance_runner.runs_alone, cases))
 
     def run(case):
-        return conformance_runner.run(command, store, CASE_TIMEOUT_S, case, case in outages, env)
+        code, output = conformance_runner.run(
+            command, store, CASE_TIMEOUT_S, case, case in outages, env
+        )
+        return code, f"{case}: exit status {code}\n{output}"
 
     with ThreadPoolExecutor(6) as pool:
         results = list(pool.map(run, [case for case in cases if case not in alone]))
