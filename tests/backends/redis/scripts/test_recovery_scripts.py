@@ -55,6 +55,15 @@ def test_old_record_is_not_trusted(s):
         assert reply[0] == NOT_READY
 
 
+def test_release_hands_nothing_off(s):
+    before = Scripts(s.client)
+    before.acquire(1)
+    before.join(2, "pawl:i:me")
+    assert s.release(1, subscriber="pawl:i:me")[0] == 0
+    assert s.holds() == []
+    assert s.client.command("ZCARD", s.queue) == 1
+
+
 def test_reclaim_drops_old_holds_and_keeps_reclaimed_ones(s):
     token = Scripts(s.client).acquire(1)[2]
     assert [s.reclaim(token, number) for number in (2, 3, 3)] == [0, 0, 0]
