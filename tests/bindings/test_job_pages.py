@@ -4,6 +4,7 @@ import contextlib
 import json
 import re
 import sqlite3
+import subprocess
 import uuid
 
 import pytest
@@ -127,6 +128,13 @@ def test_buyers_get_exactly_the_stock(race, tmp_path):
     assert counts(tmp_path)["tea"] == 0
 
 
+def test_documented_requests_create_one_order_and_sell_the_tea(apps, tmp_path):
+    for code in code_blocks("sh", "docs/jobs/*.md"):
+        script = replace_once(code, "localhost:5000", f"127.0.0.1:{apps[0].port}")
+        subprocess.run(["env", "no_proxy=*", "sh", "-ec", script], check=True)
+    assert counts(tmp_path) == {"tea": 0, "cup": 20, "orders": 1}
+
+
 def test_another_spelling_does_not_bypass_the_lock(apps, tmp_path):
     assert execute(tmp_path, "SELECT Sku FROM Products WHERE Sku = 'TEA'") == [("tea",)]
     for path in ("/sell/TEA", "/carts"):
@@ -135,8 +143,8 @@ def test_another_spelling_does_not_bypass_the_lock(apps, tmp_path):
 
 def test_overlapping_carts_get_exactly_the_stock(race, tmp_path):
     carts = [{"skus": ["tea", "cup", "cup"]}, {"skus": ["cup", "cup", "tea"]}] * 10
-    invalid = [{}, {"skus": []}, {"skus": [str(n) for n in range(257)]}]
-    assert statuses(race("lock:stock:cup", "/carts", carts + invalid)) == [200] * 5 + [422] * 18
+    invalid = [{}, {"skus": []}, {"skus": [None]}, {"skus": [str(n) for n in range(257)]}]
+    assert statuses(race("lock:stock:cup", "/carts", carts + invalid)) == [200] * 5 + [422] * 19
     assert counts(tmp_path) == {"tea": 0, "cup": 10, "orders": 0}
 
 
