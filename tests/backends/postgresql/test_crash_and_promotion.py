@@ -105,6 +105,8 @@ def test_copy_of_a_stopped_server_repeats_no_token(server, actor):
     copy.rename(primary.data)
     primary.start()
     assert actor(server.url).hold("a").token > token
+    # The copy has lost commits, so clients must forget what they know about its queues.
+    assert int(server.sql("SELECT first_token FROM pawl.epoch")) > token
 
 
 @pytest.mark.slow

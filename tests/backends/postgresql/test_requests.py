@@ -131,6 +131,12 @@ def test_new_entry_joins_the_end_and_sees_those_ahead(one, other):
     assert tokens(other.send("create", new_entry()).entries[:-1]) == tokens(ahead)
 
 
+def test_sessions_draw_tokens_in_order(one, other):
+    """A create would hide a fault here whenever it moves the counter up to the clock."""
+    drawn = [session.sql("SELECT pawl.raise_counter(0)") for session in [one, other] * 3]
+    assert drawn == sorted(drawn)
+
+
 def test_repeated_create_finds_the_owners_entry(one):
     queue = [one.create(), one.create()]
     for entry in queue:
