@@ -25,7 +25,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t len)
     if (pawli_pg_parse_reply(texts[1], &storage, &reply) == 0 && reply.n_entries > 0) {
         FUZZ_CHECK(pawli_count_holders(reply.entries, reply.n_entries) > 0);
         for (size_t i = 0; i < reply.n_entries; i++)
-            FUZZ_CHECK(reply.entries[i].created > 0 && reply.entries[i].key[PAWLI_ID_LEN] == '-');
+            FUZZ_CHECK(reply.entries[i].created > 0 &&
+                       strlen(reply.entries[i].key) == PAWLI_ID_LEN);
     }
     if (pawli_pg_parse_notification(texts[2], &notification))
         FUZZ_CHECK(notification.name_len <= len / 2);

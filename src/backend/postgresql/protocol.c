@@ -107,7 +107,7 @@ static bool read_number(char **fields, int64_t max, int64_t *ret_number)
 }
 
 /* Reads ID TOKEN. An owner's row that has ended can still be queued ahead of its next one, which
- * has the same id. The key includes the token, so that no report matches both. */
+ * has the same key. Only the token tells them apart. */
 static bool read_key(char **fields, struct pawli_entry *entry)
 {
     const char *id = strsep(fields, " ");
@@ -115,7 +115,7 @@ static bool read_key(char **fields, struct pawli_entry *entry)
     if (id == NULL || strlen(id) != PAWLI_ID_LEN || strspn(id, HEX_DIGITS) != PAWLI_ID_LEN ||
         !read_number(fields, NUMBER_MAX, &entry->created) || entry->created == 0)
         return false;
-    (void)snprintf(entry->key, sizeof entry->key, "%s-%" PRId64, id, entry->created);
+    memcpy(entry->key, id, PAWLI_ID_LEN + 1);
     return true;
 }
 

@@ -66,6 +66,17 @@ def test_owners_later_entry_does_not_take_the_ended_one_with_it(server, actor, c
     assert_keeps_waiting(client, "waiter")
 
 
+def test_owner_waits_behind_its_own_ended_entry(server, actor, connect):
+    client, cursor = actor(server.url), connect(server.url)
+    owner = client.query("owner", "test")[0]
+    check(cursor, client.hold("a", owner=owner).token)
+    client.release("a")
+    client.acq("again", owner=owner)
+    assert_keeps_waiting(client, "again")
+    cursor.connection.commit()
+    assert client.got("again").result == "PAWL_OK"
+
+
 def test_holder_that_was_paused_before_the_check_is_refused(any_server, actor, connect):
     paused = actor(any_server.url)
     token = paused.hold("a").token
