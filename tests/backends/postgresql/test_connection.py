@@ -211,7 +211,7 @@ def test_unreadable_home_does_not_turn_tls_off(server, tmp_path, query):
     unprivileged = ["setpriv", "--bounding-set=-all"] if os.getuid() == 0 else []
     try:
         subprocess.run(
-            [*unprivileged, PAWL, "run", "k", "--", "true"],
+            [*unprivileged, PAWL, "run", "--wait", "30s", "k", "--", "true"],
             env=environment(server.url + query, HOME=str(home)),
             check=True,
         )
