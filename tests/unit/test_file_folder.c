@@ -200,6 +200,20 @@ static void entry_that_one_client_saw_expire_is_gone_for_a_slower_one(void **sta
     assert_int_equal(count_entries(&first), 0);
 }
 
+static void bucket_is_not_written_after_an_error(void **state)
+{
+    struct pawli_bucket bucket;
+
+    (void)state;
+    first_adds_an_entry();
+    assert_int_equal(pawli_bucket_begin(&first, BUCKET, 0, &bucket), 0);
+    bucket.n_items = 0; /* as after a failed read */
+    bucket.revision++;
+    assert_int_equal(pawli_bucket_finish(&first, &bucket, PAWL_ESYSTEM), PAWL_ESYSTEM);
+    pawli_bucket_destroy(&bucket);
+    assert_int_equal(count_entries(&second), 1);
+}
+
 static void failed_write_changes_nothing(void **state)
 {
     (void)state;
@@ -269,6 +283,7 @@ int main(void)
         TEST(one_client_at_a_time_creates_a_bucket),
         TEST(one_client_at_a_time_uses_a_bucket),
         TEST(entry_that_one_client_saw_expire_is_gone_for_a_slower_one),
+        TEST(bucket_is_not_written_after_an_error),
         TEST(failed_write_changes_nothing),
         TEST(reboot_discards_entries_only_once),
         TEST(deleted_state_is_no_reboot),

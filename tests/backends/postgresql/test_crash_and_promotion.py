@@ -161,11 +161,14 @@ def test_server_processes_do_not_pile_up(any_server, actor):
 def test_server_processes_of_clients_that_have_exited_do_not_pile_up(server):
     try_lock(server, code=0)
     lose_synchronous_standby(server)
-    for i in range(4):
-        url = f"{server.url}?command_timeout=200ms&release_timeout=1ms"
+    url = f"{server.url}?command_timeout=200ms&release_timeout=1ms"
+    # On a slow machine, a client can give up before its request has reached the commit.
+    for i in range(100):
         assert pawl(url, "run", "--wait", "300ms", f"k{i}", "--", "true").code != 0
-    assert count_stuck(server) <= 2
-    assert "canceling wait for synchronous replication" in server.primary().log.read_text()
+        assert count_stuck(server) <= 2
+        if server.primary().log.read_text().count("canceling wait for synchronous") >= 3:
+            return
+    pytest.fail("fewer than three stuck commits were canceled")
 
 
 @pytest.mark.slow
