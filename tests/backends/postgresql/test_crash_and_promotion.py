@@ -158,17 +158,18 @@ def test_server_processes_do_not_pile_up(any_server, actor):
     assert client.acquire("b") == "PAWL_OK"
 
 
-def test_server_processes_of_clients_that_have_exited_do_not_pile_up(server):
-    try_lock(server, code=0)
+def test_server_processes_of_clients_that_have_exited_do_not_pile_up(server, actor):
+    """The first client exits before its timeout, at which it would end its own server process."""
+    first = actor(f"{server.url}?command_timeout=20s")
+    first.hold("first", key="other")
     lose_synchronous_standby(server)
-    url = f"{server.url}?command_timeout=200ms&release_timeout=1ms"
-    # On a slow machine, a client can give up before its request has reached the commit.
-    for i in range(100):
-        assert pawl(url, "run", "--wait", "300ms", f"k{i}", "--", "true").code != 0
-        assert count_stuck(server) <= 2
-        if server.primary().log.read_text().count("canceling wait for synchronous") >= 3:
-            return
-    pytest.fail("fewer than three stuck commits were canceled")
+    first.acq("a")
+    query = "SELECT pid FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query ~ '^CALL'"
+    pid = await_true(lambda: server.sql(query), "a stuck commit")
+    first.kill()
+    actor(f"{server.url}?command_timeout=200ms", "ready_ms=0").acq("b", key="next")
+    await_sql(server, f"SELECT count(*) = 0 FROM pg_stat_activity WHERE pid = {pid}")
+    assert "canceling wait for synchronous replication" in server.primary().log.read_text()
 
 
 @pytest.mark.slow
