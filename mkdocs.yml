@@ -20,7 +20,7 @@ nav:
       - docs/tutorial-c.md
       - docs/bindings/dotnet.md
       - docs/bindings/python.md
-      - Guide | 使用指南: docs/guide.md
+      - C | C 语言: docs/guide.md
       - docs/containers.md
       - All pages | 文档目录: docs/README.md
   - Tasks | 场景:
@@ -117,8 +117,10 @@ markdown_extensions:
 plugins:
   - search:
       lang: en
-      # jieba puts U+200B between Chinese words.
-      separator: '[\s\u200b\-,:;!=\[\]()"/、。，：；？！（）]+|\.(?!\d)'
+      # jieba puts U+200B between Chinese words. Words of one character are not indexed, or Material
+      # would shorten a query to its first character.
+      separator: '[\s\u200b\-,:;!=\[\]()"/、。，：；？！（）]+|\.(?!\d)|(?<![\u4e00-\u9fff])[\u4e00-\u9fff](?![\u4e00-\u9fff])'
+      jieba_dict_user: tools/docs/terms.zh-CN.txt
   - mkdocstrings:
       handlers:
         python:

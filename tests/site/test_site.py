@@ -142,6 +142,13 @@ def test_search_finds_the_page(browser, url, folder, query, page):
     assert browser.find_element("css selector", f'.md-search-result a[href^="{url}{page}"]')
 
 
+@pytest.mark.parametrize("term", ["看门狗", "可重入"])
+def test_search_matches_a_whole_chinese_term(browser, url, term):
+    browser.get(f"{url}zh/?q={term}")
+    match = browser.find_element("css selector", ".md-search-result mark")
+    assert match.get_attribute("textContent").strip("\u200b") == term
+
+
 def test_language_switch_keeps_the_page(browser, url):
     browser.get(f"{url}docs/tutorial.html")
     for language, folder in (("zh", "zh/"), ("en", "")):
