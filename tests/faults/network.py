@@ -10,6 +10,18 @@ from cases import BUILD
 from stores.base import find_program
 
 FIRST_GROUP = 60000
+UNSHARE = ["unshare", "--net", "--mount"]
+# A command that succeeds if Network works after UNSHARE.
+PROBE = [
+    *UNSHARE,
+    "setpriv",
+    f"--regid={FIRST_GROUP}",
+    "--clear-groups",
+    "sh",
+    "-c",
+    "ip link set lo up && "
+    "nft 'add table inet t; add chain inet t c; add rule inet t c ct mark set 1'",
+]
 
 
 def nft(script):

@@ -26,7 +26,7 @@ import report  # noqa: E402
 from cases import DIES_WITH_PARENT  # noqa: E402
 from deployments import DEPLOYMENTS  # noqa: E402
 from history import MS, S, STALL, STORE, Fault, History, Settings, now  # noqa: E402
-from network import Network  # noqa: E402
+from network import PROBE, UNSHARE, Network  # noqa: E402
 from workload import Workload  # noqa: E402
 
 SOAK_FAULTS = "connections,scripts_flushed,restarted_cleanly,client_killed"
@@ -37,7 +37,6 @@ HOLDER_FAULTS = {
     "replies_delayed_then_stalled",
 }
 SKIPPED = 77  # exit code
-UNSHARE = ["unshare", "--net", "--mount"]
 
 
 class Run:
@@ -282,21 +281,7 @@ def arguments():
 
 
 def can_partition():
-    probe = subprocess.run(
-        [
-            *UNSHARE,
-            "setpriv",
-            "--regid=60000",
-            "--clear-groups",
-            "sh",
-            "-c",
-            "ip link set lo up && "
-            "nft 'add table inet t; add chain inet t c; add rule inet t c ct mark set 1'",
-        ],
-        capture_output=True,
-        text=True,
-        check=False,
-    )
+    probe = subprocess.run(PROBE, capture_output=True, text=True, check=False)
     if probe.returncode != 0:
         print(
             "Skipping partitions, stalled replication and full disks, which need root and "

@@ -1,0 +1,483 @@
+#!/usr/bin/env python3
+"""Runs pawl with its defaults and the usual SET NX lock through the same events, and prints what
+the application sees. Fails if pawl does harm where that lock does none. See README.md."""
+
+import argparse
+import bisect
+import collections
+import contextlib
+import ctypes
+import fnmatch
+import json
+import math
+import os
+import queue
+import signal
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+TOP = Path(__file__).resolve().parents[2]
+IMPORT_PATH = [str(TOP / "tests/lib"), str(TOP / "bindings/python")]
+sys.path += IMPORT_PATH
+
+import compare_client  # noqa: E402
+import stalls  # noqa: E402
+from cases import BUILD, DIES_WITH_PARENT, await_true, skip_unless_permitted  # noqa: E402
+from compare_client import NEW_CLIENT_WAIT_S, RECIPE, Record  # noqa: E402
+from network import FIRST_GROUP, PROBE, UNSHARE, Network, mark_connections, nft  # noqa: E402
+from proxy import Proxy  # noqa: E402
+from stores.base import Member  # noqa: E402
+from stores.redis import Redis  # noqa: E402
+from stores.redlock import Redlock  # noqa: E402
+
+N_PROCESSES = 4
+N_NEW_CLIENTS = 2
+# The long holders start this far apart, and the event follows the last one by as much. So it
+# begins just before the first holder's renewal, when that has the least lease left.
+STAGGER_S = 2.3
+# A short event is repeated within one renewal interval.
+REPEAT_S, MAX_ROUNDS = 10, 4
+SLOW_S = 35  # longer than a lease
+LOSS_S = 12
+MAX_RECOVERY_S = 60
+CLIENT_MARK = 1
+LOADS = ("hot", "unique")
+
+# How to create each store, and which of its servers stall.
+STORES = {
+    RECIPE: (Redis, lambda store: store.members),
+    "redis": (Redis, lambda store: store.members),
+    "sentinel": (stalls.sentinel, lambda store: [store.primary()]),
+    "cluster": (stalls.cluster, lambda store: [store.primary()]),
+    "redlock": (Redlock, lambda store: store.members),
+    "postgresql": (stalls.postgresql, lambda store: [store.primary()]),
+    "etcd": (stalls.etcd, lambda store: [store.leader()]),
+    "zookeeper": (stalls.zookeeper, lambda store: [store.leader()]),
+}
+# An event's name is a method of Trial and its argument.
+EVENTS = [
+    *(f"{kind}:{seconds}" for kind in ("slow", "slow-sentinels") for seconds in (0.3, 1.3, 2.5, 4)),
+    *(f"{kind}:{seconds}" for seconds in (15, 5, 2) for kind in ("stall", "freeze", "blackout")),
+    "loss:5",
+    "reset",
+]
+
+OVERLAP = "overlapping work"
+ABORT = "aborted work"
+OUTAGE = "no grants during the event"
+NEW_CLIENT = "a new client got no lock"
+NO_RECOVERY = "no grants after the event"
+# Where pawl may be worse than the recipe: patterns for the store and event, the harms, and why.
+BOUNDS = [
+    (
+        "sentinel",
+        "slow-sentinels:[24]*",
+        {ABORT, OUTAGE, NEW_CLIENT},
+        "a majority of the sentinels must have confirmed the primary within 2 s",
+    ),
+    ("*", "slow:4", {OUTAGE, NEW_CLIENT}, "with replies of 4 s, pawl only promises to keep locks"),
+]
+
+
+class Link(Proxy):
+    """A proxy that delays each reply by `delay_s`, without limiting the throughput."""
+
+    def __init__(self, target):
+        self.delay_s = 0
+        self.replies = {}  # the delayed ones, for each socket that leads to the server
+        super().__init__(target)
+
+    def receive(self, source):
+        data = super().receive(source)
+        if not data and source in self.replies:
+            self.replies[source].join()
+        return data
+
+    def change(self, number, to_server, data):
+        client, server = self.pairs[number]
+        if to_server or not (self.delay_s or server in self.replies):
+            return data
+        if server not in self.replies:
+            self.replies[server] = queue.Queue()
+            threading.Thread(target=self.deliver, args=(server, client), daemon=True).start()
+        self.replies[server].put((time.monotonic() + self.delay_s, data))
+        return b""
+
+    def deliver(self, server, client):
+        while True:
+            due, data = self.replies[server].get()
+            sleep_until(due)
+            with contextlib.suppress(OSError):
+                client.sendall(data)
+            self.replies[server].task_done()
+
+    def reset(self):
+        """Connecting to AF_UNSPEC sends a TCP reset, even while another thread reads the socket."""
+        for client, _ in list(self.pairs):
+            ctypes.CDLL(None).connect(client.fileno(), bytes(16), 16)
+
+
+def sleep_until(due):
+    time.sleep(max(due - time.monotonic(), 0))
+
+
+def needs_network(event):
+    return not event.startswith(("stall", "freeze"))
+
+
+def count_overlaps(records):
+    """How many pieces of work began before an earlier one under the same lock had ended."""
+    busy_until, count = collections.defaultdict(float), 0
+    for record in sorted(records, key=lambda record: record.start):
+        if record.outcome in ("done", "aborted"):
+            count += record.start < busy_until[record.name]
+            busy_until[record.name] = max(busy_until[record.name], record.end)
+    return count
+
+
+class Trial(contextlib.ExitStack):
+    """One event on a new store. A network event needs a private network namespace."""
+
+    def __init__(self, store_name, event, folder):
+        super().__init__()
+        self.store_name, self.event, self.folder = store_name, event, folder
+        self.history = self.enter_context((folder / "history").open("w+"))
+        self.unread, self.records = "", []
+        self.workers, self.links = [], {}
+        self.rounds = []  # the start and end of each
+
+    def last_for(self, seconds):
+        """Record a round. Call this once the event is in effect."""
+        start = time.monotonic()
+        self.rounds.append((start, start + seconds))
+        time.sleep(seconds)
+
+    def stall(self, seconds):
+        servers = STORES[self.store_name][1](self.store)
+        for server in servers:
+            server.pause()
+        self.last_for(seconds)
+        for server in servers:
+            server.resume()
+
+    def freeze(self, seconds):
+        """Freezes the holder of the hot lock, and in every second round an arbitrary process."""
+        if len(self.rounds) % 2:
+            self.workers[0].pause()
+        else:
+            (request := self.folder / "freeze").touch()
+            await_true(lambda: not request.exists(), "a holder of the hot lock", MAX_RECOVERY_S)
+        self.last_for(seconds)
+        for worker in self.workers:
+            worker.resume()
+
+    def drop(self, percent, seconds):
+        """The kernel ends the event, because a second nft would be late on a busy machine."""
+        table = f"inet drop{len(self.rounds)}"
+        nft(
+            f"add table {table}; add chain {table} c {{ type filter hook input priority 0; }}; "
+            f"add set {table} marks {{ type mark; flags timeout; }}; "
+            f"add element {table} marks {{ {CLIENT_MARK} timeout {seconds:.0f}s }}; "
+            f"add rule {table} c ct mark @marks numgen random mod 100 <= {percent - 1:.0f} drop"
+        )
+        self.last_for(seconds)
+
+    def blackout(self, seconds):
+        self.drop(100, seconds)
+
+    def loss(self, percent):
+        self.drop(percent, LOSS_S)
+
+    def reset(self):
+        for link in self.links.values():
+            link.reset()
+        self.last_for(0)
+
+    def slow(self, delay_s):
+        sentinels = getattr(self.store, "sentinels", [])
+        self.delay([link for to, link in self.links.items() if to not in sentinels], delay_s)
+
+    def slow_sentinels(self, delay_s):
+        self.delay(self.links.values(), delay_s)
+
+    def delay(self, links, delay_s):
+        """Two new clients want one lock. The first holds it until the second has had to wait."""
+        start = time.monotonic()
+        for link in links:
+            link.delay_s = delay_s
+        clients = [self.spawn("new", math.ceil(2 * delay_s + 1)) for _ in range(N_NEW_CLIENTS)]
+        time.sleep(SLOW_S)
+        while (
+            len(self.grants("new")) < N_NEW_CLIENTS
+            and any(client.running for client in clients)
+            and time.monotonic() < start + NEW_CLIENT_WAIT_S
+        ):
+            time.sleep(0.5)
+        self.rounds.append((start, time.monotonic()))
+        for link in links:
+            link.delay_s = 0
+
+    def insert_links(self):
+        """Clients of Sentinel and Cluster discover their servers, so a URL could not do this."""
+        nft("add table ip links; add chain ip links c { type nat hook output priority -100; }")
+        for server in self.store.members:
+            link = self.links[server] = self.enter_context(Link(server.port))
+            nft(
+                f"add rule ip links c meta skgid {FIRST_GROUP} "
+                f"tcp dport {server.port} redirect to {link.port}"
+            )
+
+    def spawn(self, role, number):
+        arguments = [self.store_name, self.store.url, self.folder, role, number]
+        client = Member(
+            [sys.executable, compare_client.__file__, *arguments],
+            self.folder / f"{role}{number}.log",
+            lambda: len(self.grants("long")) > number,
+            {"PYTHONPATH": ":".join(IMPORT_PATH), "PAWL_LIBRARY": f"{BUILD}/src/libpawl.so.0"},
+            group=FIRST_GROUP if needs_network(self.event) else None,
+        )
+        client.spawn()
+        self.callback(client.kill)
+        return client
+
+    def read_history(self):
+        *lines, self.unread = (self.unread + self.history.read()).split("\n")
+        self.records += [Record(*json.loads(line)) for line in lines]
+        return self.records
+
+    def grants(self, workload, start=0, end=math.inf):
+        return sorted(
+            record.start
+            for record in self.read_history()
+            if (record.workload, record.outcome) == (workload, "granted")
+            and start <= record.start < end
+        )
+
+    def start_load(self):
+        """Return the grants per second of each workload."""
+        start = time.monotonic()
+        for number in range(N_PROCESSES):
+            sleep_until(start + number * STAGGER_S)
+            self.workers.append(self.spawn("serve", number))
+            self.workers[-1].wait_ready()
+        for worker in self.workers:
+            worker.process.send_signal(signal.SIGUSR1)
+        start = time.monotonic()
+        time.sleep(STAGGER_S)
+        await_true(lambda: all(map(self.grants, LOADS)), "grants before the event")
+        return {load: len(self.grants(load)) / (time.monotonic() - start) for load in LOADS}
+
+    def stop_load(self):
+        for worker in self.workers:
+            worker.process.terminate()
+        for worker in self.workers:
+            assert worker.process.wait(60) == 0, worker.log.read_text()[-2000:]
+
+    def await_speed(self, workload, rate, since):
+        """Return the time until the first second with at least half of the earlier grants."""
+        while True:
+            times = self.grants(workload, since)
+            for index, start in enumerate(times):
+                if bisect.bisect(times, start + 1) - index >= rate / 2:
+                    return start - since
+            if time.monotonic() > since + MAX_RECOVERY_S:
+                return math.inf
+            time.sleep(0.5)
+
+    def run(self):
+        kind, *arguments = self.event.replace("-", "_").split(":")
+        if needs_network(self.event):
+            Network()
+            mark_connections(FIRST_GROUP, CLIENT_MARK)
+        self.store = self.enter_context(STORES[self.store_name][0]())
+        if kind.startswith(("slow", "reset")):
+            self.insert_links()
+        rates = self.start_load()
+        assert not self.links or any(link.pairs for link in self.links.values()), "no redirection"
+        last_start, recovery_s = time.monotonic() + REPEAT_S, 0
+        while time.monotonic() < last_start and len(self.rounds) < MAX_ROUNDS:
+            getattr(self, kind)(*map(float, arguments))
+            _, end = self.rounds[-1]
+            time.sleep(1)
+            recovery_s = max(recovery_s, *(self.await_speed(*each, end) for each in rates.items()))
+        self.stop_load()
+        return {**self.count(), "recovery_s": recovery_s}
+
+    def count(self):
+        records = [record for record in self.read_history() if record.workload != "contender"]
+        outcomes = collections.Counter(record.outcome for record in records)
+        return {
+            "overlaps": count_overlaps(self.records),
+            **{outcome: outcomes[outcome] for outcome in ("aborted", "timeout", "error")},
+            # In the first second, replies from before the event may still be processed.
+            "during": {
+                load: sum(len(self.grants(load, start + 1, end)) for start, end in self.rounds)
+                for load in LOADS
+            },
+            "after": {load: len(self.grants(load, self.rounds[-1][1])) for load in LOADS},
+            "new": len(self.grants("new", *self.rounds[0])) if "slow" in self.event else None,
+            "messages": {record.outcome: record.message for record in records if record.message},
+        }
+
+
+def run_trial(store, event, keep):
+    with tempfile.TemporaryDirectory(prefix="pawl-test-") as temporary:
+        folder = Path(keep or temporary, f"{store}-{event.replace(':', '-')}")
+        folder.mkdir(parents=True, exist_ok=True)
+        try:
+            with Trial(store, event, folder) as trial:
+                return trial.run()
+        except unittest.SkipTest as reason:
+            return {"skipped": str(reason)}
+
+
+def measure(store, event, keep=None):
+    """Run a trial in its own process, and return its counts. May raise SkipTest."""
+    command = [
+        sys.executable,
+        __file__,
+        "--trial",
+        store,
+        event,
+        *(["--keep", keep] if keep else []),
+    ]
+    if needs_network(event):
+        try:
+            skip_unless_permitted(*PROBE)
+        except unittest.SkipTest:
+            raise unittest.SkipTest("network events need root and nftables") from None
+        command = UNSHARE + command
+    counts = json.loads(subprocess.check_output(DIES_WITH_PARENT + command))
+    if "skipped" in counts:
+        raise unittest.SkipTest(counts["skipped"])
+    return counts
+
+
+def harms(counts):
+    found = {
+        OVERLAP: counts["overlaps"],
+        ABORT: counts["aborted"],
+        # A slow store may need more round trips than fit into the workloads' wait timeout.
+        OUTAGE: not any(counts["during"].values()) and not counts["new"],
+        NEW_CLIENT: counts["new"] not in (None, N_NEW_CLIENTS),
+        NO_RECOVERY: not all(counts["after"].values()),
+    }
+    return {harm for harm, is_present in found.items() if is_present}
+
+
+def judge(store, event, counts, recipe_counts):
+    """Return each harm that only pawl does, with the bound that explains it or with None."""
+    reasons = {
+        harm: reason
+        for stores, events, allowed, reason in reversed(BOUNDS)
+        if fnmatch.fnmatch(store, stores) and fnmatch.fnmatch(event, events)
+        for harm in allowed
+    }
+    worse = harms(counts) - harms(recipe_counts)
+    if event.startswith(("stall", "blackout")):
+        worse.discard(OUTAGE)  # A grant of the recipe can only be from the very end of the event.
+    return {harm: reasons.get(harm) for harm in sorted(worse)}
+
+
+def recipe_cell(event):
+    return RECIPE, event.replace("-sentinels", "")
+
+
+def print_row(*cells):
+    print("|", " | ".join(map(str, cells)), "|", flush=True)
+
+
+def report(trials):
+    """Print the table as the trials end. Return whether pawl has passed."""
+    print(
+        "| Event | Lock | Overlaps | Aborts | Hot grants | Unique grants | Timeouts | Errors "
+        "| New clients | Back to speed | Worse than the recipe |\n|---|---|" + "--:|" * 8 + "---|"
+    )
+    notes, has_passed = [], True
+    for (store, event), trial in trials.items():
+        try:
+            counts = trial.result()
+            worse = judge(store, event, counts, trials[recipe_cell(event)].result())
+        except unittest.SkipTest as reason:
+            print_row(event, store, *"–" * 8, f"skipped: {reason}")
+            continue
+        except subprocess.CalledProcessError:
+            print_row(event, store, *"–" * 8, "**the trial failed**")
+            has_passed = False
+            continue
+        print_row(
+            event,
+            store,
+            counts["overlaps"],
+            counts["aborted"],
+            *counts["during"].values(),
+            counts["timeout"],
+            counts["error"],
+            "–" if counts["new"] is None else f"{counts['new']} of {N_NEW_CLIENTS}",
+            f"{counts['recovery_s']:.1f} s".replace("inf", f"over {MAX_RECOVERY_S}"),
+            "; ".join(harm if reason else f"**{harm}**" for harm, reason in worse.items()),
+        )
+        for reason in dict.fromkeys(worse.values()):
+            verdict = f"accepted: {reason}" if reason else f"FAILED: {counts['messages']}"
+            notes.append(f"- {event} on {store}: {verdict}")
+        has_passed &= all(worse.values())
+    print("", *notes, sep="\n")
+    return has_passed
+
+
+def some_of(names):
+    def parse(text):
+        selected = []
+        for word in text.split(","):
+            if not (found := [name for name in names if word in (name, name.partition(":")[0])]):
+                raise argparse.ArgumentTypeError(f"{word}: expected some of {', '.join(names)}")
+            selected += found
+        return selected
+
+    return {"type": parse, "default": list(names), "metavar": "NAME,...", "help": ", ".join(names)}
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    add = parser.add_argument
+    add("--store", **some_of(STORES))
+    add("--event", **some_of(EVENTS))
+    n_cpus = int(os.environ.get("JOBS") or os.cpu_count())
+    add("--jobs", type=int, default=7 * n_cpus, help="concurrent trials (default: 7 per CPU)")
+    add("--keep", metavar="FOLDER", help="keep each trial's history and client logs there")
+    add("--trial", nargs=2, help=argparse.SUPPRESS)
+    options = parser.parse_args()
+    if options.trial:
+        print(json.dumps(run_trial(*options.trial, options.keep)))
+        return 0
+    cells = dict.fromkeys(
+        cell
+        for event in options.event
+        for store in options.store
+        if store == "sentinel" or "sentinels" not in event
+        for cell in (recipe_cell(event), (store, event))
+    )
+    if not cells:
+        parser.error("--event slow-sentinels needs --store sentinel")
+    turn = threading.Lock()
+
+    def measure_in_turn(cell):
+        with turn:  # A trial needs most of its CPU time at the start.
+            time.sleep(4 / n_cpus)
+        return measure(*cell, options.keep)
+
+    pool = ThreadPoolExecutor(options.jobs)
+    try:
+        return 0 if report({cell: pool.submit(measure_in_turn, cell) for cell in cells}) else 1
+    finally:
+        pool.shutdown(cancel_futures=True)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
