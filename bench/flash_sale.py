@@ -8,8 +8,10 @@ up. A sample lasts for three wait timeouts. Grants count from the first timeout 
 import argparse
 import contextlib
 import functools
+import itertools
 import sys
 from collections import namedtuple
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
@@ -33,6 +35,8 @@ ROUND_TRIP_MS = 1
 WAIT_S = 5  # pawl's default
 CAPACITY_S = 3
 LOADS = (0.5, 2, 10)
+DOTNET_LIBRARIES = ("pawl", "DistributedLock", "hash-recipe")
+DOTNET_TABLES = {1: ".NET on Redis", 4: ".NET on Redis, 4 processes"}
 
 STORES = {
     "Redis": Redis,
@@ -107,35 +111,45 @@ def measure_store(name, parts, loads):
                 yield from ((name, *row) for row in measure_case(run, CASES[part], loads))
 
 
-def measure_dotnet(loads):
-    """All libraries get the same arrivals, which are a multiple of pawl's capacity."""
+def run_dotnet_crowd(start_driver, library, n_processes, rate):
+    """Use new processes, so that no waiters of the previous sample remain."""
+    with contextlib.ExitStack() as stack, ThreadPoolExecutor(n_processes) as pool:
+        drivers = [stack.enter_context(start_driver()) for _ in range(n_processes)]
+        for driver in drivers:
+            stack.callback(driver.kill)
+            # Once all are connected, their crowds can start together.
+            driver.request("run", library, 1, 1, 0, 0)
+        request = "crowd", library, rate / n_processes, 5, WAIT_S
+        replies = pool.map(lambda driver: driver.request(*request), drivers)
+        grants_s, errors = map(sum, zip(*replies, strict=True))
+    return {"arrivals_s": rate, "grants_s": grants_s, "errors": errors}
+
+
+def measure_dotnet(libraries, loads):
+    """All libraries get the same arrivals, which are a multiple of pawl's capacity in one process."""
     dotnet_sdk.build("bench/dotnet/Bench.csproj")
     with contextlib.ExitStack() as stack:
         store = stack.enter_context(Redis())
         server = store.members[0]
         server("CONFIG", "SET", "appendonly", "no")
         port = network.delayed_port(stack, store, server.port, ROUND_TRIP_MS)
-        capacity = None
-        for library in ("pawl", "DistributedLock", "hash-recipe"):
-            for load in loads:
-                # A new process, so that no waiters of the previous sample remain.
-                with DotnetDriver(server, "redis", f"127.0.0.1:{port}") as driver:
-                    server("FLUSHALL")
-                    if capacity is None:
-                        driver.request("run", library, 4, 1, 0, 1)
-                        capacity = (
-                            driver.request("run", library, 4, 1, 5, CAPACITY_S)[1] / CAPACITY_S
-                        )
-                    grants_s, errors = driver.request("crowd", library, load * capacity, 5, WAIT_S)
-                    driver.kill()
-                sample = {"arrivals_s": load * capacity, "grants_s": grants_s, "errors": errors}
-                yield ".NET on Redis", f"{library}, {load:g} ×", select(sample, *sample)
+        start_driver = functools.partial(DotnetDriver, server, "redis", f"127.0.0.1:{port}")
+        with start_driver() as driver:
+            driver.request("run", "pawl", 4, 1, 0, 1)
+            capacity = driver.request("run", "pawl", 4, 1, 5, CAPACITY_S)[1] / CAPACITY_S
+        for n_processes, library, load in itertools.product(DOTNET_TABLES, libraries, loads):
+            server("FLUSHALL")
+            sample = run_dotnet_crowd(start_driver, library, n_processes, load * capacity)
+            yield DOTNET_TABLES[n_processes], f"{library}, {load:g} ×", select(sample, *sample)
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--stores", nargs="+", choices=[".NET", *STORES], default=[".NET", *STORES])
     parser.add_argument("--parts", nargs="+", choices=PARTS, default=PARTS)
+    parser.add_argument(
+        "--libraries", nargs="+", choices=DOTNET_LIBRARIES, default=DOTNET_LIBRARIES
+    )
     parser.add_argument("--loads", nargs="+", type=float, default=LOADS)
     parser.add_argument(
         "--save", action="store_true", help="replace these rows in results/flash_sale.json"
@@ -143,9 +157,11 @@ def main():
     args = parser.parse_args()
     path = results.FOLDER / "flash_sale.json"
     workloads = results.load(path)["workloads"] if path.exists() else {}
+    # The report lists the tables in this order.
+    workloads = {title: {} for title in DOTNET_TABLES.values() if ".NET" in args.stores} | workloads
     for name in args.stores:
         if name == ".NET":
-            rows = measure_dotnet(args.loads)
+            rows = measure_dotnet(args.libraries, args.loads)
         else:
             rows = measure_store(name, args.parts, args.loads)
         for title, row, sample in rows:

@@ -197,17 +197,18 @@ def panel(title, subtitle, figures):
         )
 
 
-def image(panels, panel_height, footnote):
-    """Return an SVG image with two panels per row."""
-    height = len(panels) // 2 * panel_height + ROW_HEIGHT
+def image(panels, panel_height, footnote, n_columns=2):
+    """Return an SVG image with the panels in a grid."""
+    height = len(panels) // n_columns * panel_height + ROW_HEIGHT
     lines = [
-        f'<svg xmlns="http://www.w3.org/2000/svg" width="{2 * PANEL_WIDTH}" '
+        f'<svg xmlns="http://www.w3.org/2000/svg" width="{n_columns * PANEL_WIDTH}" '
         f'height="{height}" font-family="sans-serif" font-size="13">',
         '<rect width="100%" height="100%" fill="white"/>',
     ]
     for i, elements in enumerate(panels):
+        row, column = divmod(i, n_columns)
         lines += [
-            f'<g transform="translate({i % 2 * PANEL_WIDTH} {i // 2 * panel_height})">',
+            f'<g transform="translate({column * PANEL_WIDTH} {row * panel_height})">',
             *elements,
             "</g>",
         ]
@@ -254,18 +255,20 @@ def plot(title, curves):
 
 
 def flash_sale_chart(run):
-    libraries, stores = {}, {}
+    plots, stores = {}, {}
     for title, rows in run["workloads"].items():
         for row, samples in rows.items():
             point = figure(samples, "arrivals_s"), figure(samples, "grants_s")
             if title.startswith(".NET"):
-                libraries.setdefault(row.partition(",")[0], []).append(point)
+                plots.setdefault(title, {}).setdefault(row.partition(",")[0], []).append(point)
             elif row.startswith("Mutex"):
                 stores.setdefault(title, []).append(point)
+    plots["pawl on each store"] = stores
     return image(
-        [plot(".NET on Redis", libraries), plot("pawl on each store", stores)],
+        [plot(title, curves) for title, curves in plots.items()],
         PLOT_BOTTOM + 30,
         f"One lock, 5 ms of work, 1 ms round trip, 5 s wait timeout. {caption(run)}.",
+        n_columns=len(plots),
     )
 
 
