@@ -19,10 +19,13 @@ from functools import partial
 from pathlib import Path
 from unittest import SkipTest
 
-sys.path.append(str(Path(__file__).resolve().parents[1] / "tests/lib"))
+sys.path += [
+    str(Path(__file__).resolve().parents[1] / "tests" / name) for name in ("lib", "mutants")
+]
 
 import check_source
 import dotnet_sdk
+import mutants
 from cases import VERSION
 
 BUILD = Path("build")
@@ -136,6 +139,10 @@ def version():
         yield f"debian/changelog: the first entry must be for version {VERSION}"
 
 
+def mutant_list():
+    return mutants.check_all(".")
+
+
 def abi():
     if os.uname().machine != "x86_64":
         raise SkipTest("the baseline is for x86-64")
@@ -223,7 +230,7 @@ def by_name(*checks):
 
 FORMATTERS = by_name(clang_format, dotnet_format, ruff_format)
 CHECKS = (
-    by_name(rules, cycles, version, abi)
+    by_name(rules, cycles, version, mutant_list, abi)
     | FORMATTERS
     | by_name(shellcheck, ruff_check, mypy, luacheck, actionlint, clang_tidy)
 )

@@ -49,3 +49,20 @@ def read_all():
             elif line.strip() and not line.startswith("#"):
                 raise ValueError(f"mutants.txt:{number}: cannot parse: {line}")
     return mutants
+
+
+def check_all(source):
+    """Yield a problem for each mutant that is malformed or no longer matches the source code."""
+    names = set()
+    for mutant in read_all():
+        try:
+            if mutant.name in names:
+                raise ValueError("another mutant has this name")
+            if set(mutant.fields) != {"breaks", "file", "seen by"}:
+                raise ValueError("expected the fields 'breaks', 'file' and 'seen by'")
+            if mutant.old == mutant.new:
+                raise ValueError("it changes nothing")
+            mutant.mutate(source)
+        except (OSError, ValueError) as error:
+            yield f"tests/mutants/mutants.txt: {mutant.name}: {error}"
+        names.add(mutant.name)

@@ -22,7 +22,7 @@ sim = executable('sim', 'main.c', sim_world,
 # Each run stops at its seed count or its time limit, whichever comes first. ./dev sim runs more.
 test('sim', sim, args: ['--seeds', '300', '--seconds', '10'], suite: 'sim', timeout: 120)
 test('sim-long', sim,
-  args: ['--first', '301', '--seeds', '10000', '--seconds', '180'],
+  args: ['--first', '301', '--seeds', '1000', '--seconds', '180'],
   suite: ['sim', 'slow'],
   timeout: 600)
 

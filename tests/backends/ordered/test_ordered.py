@@ -11,7 +11,6 @@ from pawl_cli import USAGE, pawl, try_lock
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(1200)
 @pytest.mark.parametrize(
     "case",
     [
@@ -21,9 +20,9 @@ from pawl_cli import USAGE, pawl, try_lock
         "sessions_with_lost_messages",
     ],
 )
-def test_simulation_passes_10000_seeds(case):
+def test_simulation_passes_1000_seeds(case):
     run_program(
-        [f"{BUILD}/tests/backends/ordered/test_simulation"], case, {"PAWL_SIM_SEEDS": "10000"}
+        [f"{BUILD}/tests/backends/ordered/test_simulation"], case, {"PAWL_SIM_SEEDS": "1000"}
     )
 
 

@@ -1,0 +1,95 @@
+# The checks that take too long for every change, or that can start to fail without a change.
+# This workflow passes actionlint, but has not run on GitHub yet.
+name: Weekly
+
+on:
+  schedule:
+    - cron: "17 2 * * 1"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+env:
+  DOTNET_SYSTEM_GLOBALIZATION_INVARIANT: "1"
+
+jobs:
+  long:
+    name: ${{ matrix.name }}
+    runs-on: ubuntu-latest
+    container:
+      image: debian:12
+      options: --privileged # for namespaces and packet filters
+    timeout-minutes: 360
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - name: Simulator with fresh seeds
+            run: |
+              for option in '' --failover --sentinel --cluster --redlock; do
+                ./dev sim $option --first "$(date +%s)00000" --seeds 100000 --seconds 900
+              done
+          - name: Ordered recipe with fresh seeds
+            run: PAWL_SIM_FIRST_SEED="$(date +%s)" ./dev sim recipe
+          - name: Fault injection with fresh seeds
+            run: |
+              for store in redis sentinel cluster redlock postgresql etcd zookeeper file; do
+                ./dev fault-injection --store "$store" --minutes 5
+              done
+          - name: Mutants
+            run: ./dev mutants
+          - name: Fuzzing
+            run: ./dev fuzz --minutes 10
+          - name: Comparison with SET NX
+            run: ./dev compare
+    steps:
+      - run: apt-get update && apt-get install -y ca-certificates curl git
+      - uses: actions/checkout@v4
+      - uses: actions/setup-dotnet@v4
+        with:
+          dotnet-version: "10.0.x"
+      - run: ${{ matrix.run }}
+
+  # The recovery rules read the text of INFO and CLUSTER NODES, which any release can change.
+  newest-server:
+    runs-on: ubuntu-latest
+    container:
+      image: debian:12
+      options: --privileged
+    timeout-minutes: 90
+    strategy:
+      fail-fast: false
+      matrix:
+        server: [redis-server, valkey-server]
+    env:
+      PAWL_REDIS_SERVER: /opt/server/bin/${{ matrix.server }}
+    steps:
+      - run: apt-get update && apt-get install -y bzip2 ca-certificates curl git
+      - uses: actions/checkout@v4
+      - uses: mamba-org/setup-micromamba@v2
+      - run: micromamba create -y -p /opt/server -c conda-forge ${{ matrix.server }}
+      - run: ./dev test --all backends conformance faults -k 'redis or sentinel or cluster or redlock'
+
+  # Pawl.AspNetCore depends on internals of ASP.NET Core.
+  newest-dotnet:
+    runs-on: ubuntu-latest
+    container: debian:13
+    timeout-minutes: 60
+    steps:
+      - run: apt-get update && apt-get install -y ca-certificates curl git
+      - uses: actions/checkout@v4
+      - uses: actions/setup-dotnet@v4
+        with:
+          dotnet-version: "10.0.x"
+      - name: Install the newest runtime of each channel
+        run: |
+          curl -fsSL -o /tmp/install.sh https://dot.net/v1/dotnet-install.sh
+          for channel in LTS STS; do
+            bash /tmp/install.sh --channel "$channel" --runtime aspnetcore \
+              --install-dir "$DOTNET_ROOT" --skip-non-versioned-files
+          done
+      - run: ./dev test --all bindings -k dotnet
+        env:
+          DOTNET_ROLL_FORWARD: LatestMajor
+          PAWL_REQUIRE_DOTNET: "1"
