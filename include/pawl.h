@@ -516,13 +516,10 @@ enum pawl_event {
  * Signals are blocked on that thread: unblock them in a child process before exec. */
 typedef void (*pawl_event_cb)(void *arg, struct pawl_lock *lock, enum pawl_event event, int result);
 
-/* Lock flag: disable the watchdog. The lock ends with its lease. Implies PAWL_CONFIRM. */
+/* Lock flag: disable the watchdog. The lock ends with its lease. */
 #define PAWL_NO_RENEW 1u
-/* Lock flag: after a handoff or on re-entry, obtain the full lease from the store before returning.
- * Costs one round trip. */
-#define PAWL_CONFIRM 2u
 /* Every valid lock flag. */
-#define PAWL_LOCK_FLAGS_ALL (PAWL_NO_RENEW | PAWL_CONFIRM)
+#define PAWL_LOCK_FLAGS_ALL PAWL_NO_RENEW
 
 /* In every mode, each owner that holds the lock has its own lease and token, and all waiters share
  * one FIFO queue. Re-entry never waits, keeps the token and uses no further permit.
@@ -555,7 +552,7 @@ struct pawl_lock_options {
     /* Time from PAWL_EVENT_EXPIRING to the forced release: up to 60000, or PAWL_NO_GRACE. It is
      * capped at lease_ms / 3. */
     int64_t grace_ms;
-    unsigned flags;         /* PAWL_NO_RENEW, PAWL_CONFIRM */
+    unsigned flags;         /* PAWL_NO_RENEW */
     pawl_event_cb on_event; /* May be NULL. */
     void *on_event_arg;     /* Passed to on_event. */
     enum pawl_mode mode;    /* Default PAWL_MODE_EXCLUSIVE. */
@@ -572,10 +569,7 @@ struct pawl_lock_options {
  * Temporary errors are retried until the wait timeout. If the store is still failing then, the call
  * returns that error: an outage is never reported as a busy lock.
  *
- * If this client last held a contended lock on Redis for less than 200 ms, its next waiter returns
- * as soon as the lock is handed to it. That grant is provisional: it lasts at most 1.5 s, and pawl
- * obtains the full lease in the background. If the store stalls at that moment, work that takes
- * longer than 1 s can lose the lock. Set PAWL_CONFIRM to always wait for the full lease.
+ * The lock starts with its full lease, less the time since the request that proves the grant.
  *
  * @param name          Lock name: 1 to PAWL_NAME_MAX bytes with the client's prefix, not starting
  *                      with "pawl:". Copied.

@@ -58,7 +58,7 @@ struct verify {
 static void run_worker(const struct verify *v, int worker, int out_fd)
 {
     struct pawl_lock_options request = { PAWL_SIZE, .lease_ms = LEASE_MS,
-                                         .max_hold_ms = PAWL_UNLIMITED, .flags = PAWL_CONFIRM };
+                                         .max_hold_ms = PAWL_UNLIMITED };
     struct pawl_client *client = client_open_or_exit();
     int64_t end_ns = boot_ns() + v->seconds * 1000 * MS;
 

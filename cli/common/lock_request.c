@@ -27,7 +27,6 @@ void lock_args_init(struct lock_args *args)
     args->options.wait_ms = PAWL_FOREVER;
     args->options.max_hold_ms = INT64_C(24) * 3600 * 1000;
     args->options.grace_ms = 5000;
-    args->options.flags = PAWL_CONFIRM;
 }
 
 void lock_args_finish(struct lock_args *args)

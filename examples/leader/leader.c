@@ -15,7 +15,6 @@ static int serve_one_term(struct pawl_client *client)
         .lease_ms = 2000, /* a standby takes over this long after a crash */
         .wait_ms = PAWL_FOREVER,
         .max_hold_ms = PAWL_UNLIMITED,
-        .flags = PAWL_CONFIRM,
     };
 
     int rc = pawl_lock_acquire(client, "leader", &options, &lock);

@@ -72,7 +72,6 @@ struct pawli_grant {
     int64_t ttl_ms;           /* the store keeps the lock for at least this long after sent_ns */
     int64_t lease_ms;         /* effective lease, if the store rounded or capped it; otherwise 0 */
     int64_t hard_deadline_ms; /* inherited from an outer hold, counted from sent_ns; 0: none */
-    bool provisional;         /* renew soon to get the full lease, even with PAWL_NO_RENEW */
 };
 
 /* One acquisition of one lock. The caller allocates hold_size zeroed bytes with this struct first,

@@ -94,19 +94,6 @@ void pawli_lease_fsm_init(struct pawli_lease_fsm *fsm, int64_t base_ns, int64_t 
     schedule_renewal(fsm, ttl_ms);
 }
 
-void pawli_lease_fsm_set_provisional(struct pawli_lease_fsm *fsm, int64_t now_ns)
-{
-    int64_t half_ns = later(fsm->valid_until_ns - now_ns, 0) / 2;
-
-    fsm->provisional = true;
-    fsm->renew_at_ns = now_ns + earlier(PAWLI_CONFIRM_NS, half_ns);
-}
-
-static bool needs_renewal(const struct pawli_lease_fsm *fsm)
-{
-    return fsm->renew_on || fsm->provisional;
-}
-
 /* ---- Event handlers ---- */
 
 static void mark_lost(struct pawli_lease_fsm *fsm, int reason, struct pawli_lease_fsm_effects *fx)
@@ -146,7 +133,6 @@ static void on_renewed(struct pawli_lease_fsm *fsm, const struct pawli_lease_fsm
 
     fsm->renewing = false;
     fsm->retry_now = false;
-    fsm->provisional = false;
     record_success(fsm, ev);
     schedule_renewal(fsm, fsm->lease_ms);
     /* A store may confirm less than the full lease, as ZooKeeper does just after a stall. The
@@ -167,7 +153,7 @@ static void on_renewal_failed(struct pawli_lease_fsm *fsm, const struct pawli_le
 
     fsm->renewing = false;
     fsm->last_failure = ev->code;
-    if (needs_renewal(fsm))
+    if (fsm->renew_on)
         fsm->renew_at_ns =
             pawli_add_ns(ev->now_ns, fsm->retry_now || fsm->revalidate ? 0 : delay_ns);
     fsm->retry_now = false;
@@ -179,7 +165,7 @@ static void on_store_up(struct pawli_lease_fsm *fsm, int64_t now_ns)
     pawli_backoff_reset(&fsm->backoff);
     if (fsm->renewing)
         fsm->retry_now = true;
-    else if (fsm->last_failure != 0 && needs_renewal(fsm))
+    else if (fsm->last_failure != 0 && fsm->renew_on)
         fsm->renew_at_ns = now_ns;
 }
 
@@ -187,9 +173,9 @@ static void on_revalidate(struct pawli_lease_fsm *fsm, const struct pawli_lease_
 {
     if (fsm->renewing)
         fsm->revalidate = true;
-    else if (needs_renewal(fsm))
+    else if (fsm->renew_on)
         fsm->renew_at_ns = ev->now_ns;
-    if (ev->clock_step_ms > 0 && (!needs_renewal(fsm) || fsm->state == PAWLI_LEASE_EXPIRING)) {
+    if (ev->clock_step_ms > 0 && (!fsm->renew_on || fsm->state == PAWLI_LEASE_EXPIRING)) {
         /* The store's clock has stepped forward, so the lock expires earlier there. No renewal will
          * correct this lease's deadline, so shorten it by the step. The clamp prevents overflow. */
         int64_t clock_step_ns = earlier(ev->clock_step_ms, PAWL_LEASE_MAX_MS) * PAWLI_NS_PER_MS;
@@ -209,13 +195,6 @@ static void on_changed(struct pawli_lease_fsm *fsm, const struct pawli_lease_fsm
     if (ev->sent_ns > 0) { /* reply to a reentry or an extend */
         record_success(fsm, ev);
         schedule_renewal(fsm, ev->ttl_ms);
-        /* This confirms a provisional grant only if it set the full lease. A reentry may have
-         * requested a shorter one. */
-        fsm->provisional = fsm->provisional && ev->ttl_ms < fsm->lease_ms;
-        if (fsm->provisional)
-            fsm->renew_at_ns = ev->now_ns;
-    } else if (fsm->provisional) {
-        /* Keep the scheduled confirmation. */
     } else if (!fsm->renew_on) {
         fsm->renew_at_ns = PAWLI_NEVER;
     } else {

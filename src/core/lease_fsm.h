@@ -62,10 +62,9 @@ struct pawli_lease_fsm {
     int64_t last_renewed_ns;  /* sent_ns of the last success */
     int64_t renew_started_ns; /* start of the renewal in flight */
     bool renew_on;
-    bool provisional; /* handed off with a short TTL and not yet renewed */
-    bool renewing;    /* a renewal is in flight */
-    bool retry_now;   /* UP arrived during the renewal: skip the backoff */
-    bool revalidate;  /* REVALIDATE arrived during the renewal: send another */
+    bool renewing;   /* a renewal is in flight */
+    bool retry_now;  /* UP arrived during the renewal: skip the backoff */
+    bool revalidate; /* REVALIDATE arrived during the renewal: send another */
     bool at_risk;
     int last_failure;
     struct pawli_backoff backoff;
@@ -76,12 +75,6 @@ struct pawli_lease_fsm {
 void pawli_lease_fsm_init(struct pawli_lease_fsm *fsm, int64_t base_ns, int64_t ttl_ms,
                           int64_t lease_ms, int64_t max_hold_ms, int64_t grace_ms, bool renew,
                           const struct pawli_backoff *backoff);
-
-/* Marks a grant received by handoff, which has a short TTL until one renewal confirms it. That
- * renewal is sent even if automatic renewal is off. It is delayed by PAWLI_CONFIRM_NS (at most half
- * the remaining time), so short critical sections skip it. Call right after init. */
-#define PAWLI_CONFIRM_NS INT64_C(10000000)
-void pawli_lease_fsm_set_provisional(struct pawli_lease_fsm *fsm, int64_t now_ns);
 
 /* Applies one event. The rules are tested in tests/unit/test_lease_fsm*.c:
  * - Renew every lease/3, with at most one renewal in flight. Retry a failure with backoff, at most

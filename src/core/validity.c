@@ -1,11 +1,14 @@
 #include "core/validity.h"
 
+#include <stdbool.h>
 #include <stdint.h>
 
 #include "platform/libc.h"
 #include "platform/platform.h"
 
 #define MARGIN_MS INT64_C(50)
+#define RECENT_PROOF_DIVISOR 30
+#define RECENT_PROOF_MAX_MS 1000
 
 /* Drift depends on the remaining time, not on the lease. If the maximum hold caps a one-hour lease
  * at a few seconds, an hour's drift would consume all of it. */
@@ -31,6 +34,11 @@ int64_t pawli_valid_until_ns(int64_t sent_ns, int64_t lease_ms, int64_t ttl_ms)
     if (left_ms < 0)
         left_ms = 0;
     return sent_ns + left_ms * PAWLI_NS_PER_MS - margin_ns(lease_ms, left_ms);
+}
+
+bool pawli_is_recent_proof(int64_t age_ns, int64_t lease_ms)
+{
+    return age_ns < MIN(lease_ms / RECENT_PROOF_DIVISOR, RECENT_PROOF_MAX_MS) * PAWLI_NS_PER_MS;
 }
 
 int64_t pawli_grace_ns(int64_t grace_ms, int64_t lease_ms)

@@ -46,7 +46,8 @@ int64_t pawli_wait_probe_ns(int64_t deadline_ns, int64_t replied_ns)
 
 int pawli_wait_timeout_result(const struct pawli_wait_status *status, int64_t now_ns)
 {
-    bool stalled = status->pending_since_ns <= now_ns - PAWLI_STALLED_NS;
+    bool stalled =
+        status->pending_since_ns <= now_ns - 2 * status->round_trip_ns - PAWLI_STALLED_NS;
 
     if (status->error == 0)
         return status->saw_busy && !stalled ? PAWL_EBUSY : PAWL_EINDETERMINATE;

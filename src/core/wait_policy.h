@@ -8,7 +8,7 @@
 
 #include "platform/platform.h"
 
-/* A request that has had no reply for this long suggests an outage. */
+/* A request that has had no reply for two round trips and this time suggests an outage. */
 #define PAWLI_STALLED_NS (200 * PAWLI_NS_PER_MS)
 /* A waiter needs a reply from this last part of its wait. A silent store that is not asked looks
  * the same as a busy lock. */
@@ -19,6 +19,7 @@ struct pawli_wait_status {
     bool saw_busy;            /* a reply showed that the lock was not available */
     int error;                /* of the last completed request or of the connection, or 0 */
     int64_t pending_since_ns; /* since when a reply is outstanding, or PAWLI_NEVER */
+    int64_t round_trip_ns;    /* of the last reply */
     bool maybe_granted;       /* the store may have granted the lock without a reply */
 };
 

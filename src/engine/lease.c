@@ -240,13 +240,13 @@ static void publish_state(struct pawli_lease *lease)
     atomic_store_explicit(&lease->valid_until_ns, fsm->valid_until_ns, memory_order_release);
 }
 
-/* A renewal is urgent if it confirms a grant, repeats a failed one, or has little time left. */
+/* A renewal is urgent if it repeats a failed one, or has little time left. */
 static int64_t renewal_grid_ns(const struct pawli_lease *lease)
 {
     const struct pawli_lease_fsm *fsm = &lease->fsm;
     int64_t lease_ns = fsm->lease_ms * PAWLI_NS_PER_MS;
-    bool is_urgent = fsm->provisional || fsm->last_failure != 0 ||
-                     fsm->valid_until_ns - fsm->renew_at_ns < lease_ns / 2;
+    bool is_urgent =
+        fsm->last_failure != 0 || fsm->valid_until_ns - fsm->renew_at_ns < lease_ns / 2;
 
     if (lease->client->store->has_costly_renewals && !is_urgent)
         return lease_ns / COSTLY_RENEWAL_GRID_DIVISOR;
@@ -533,8 +533,6 @@ static struct pawli_lease *lease_new(const struct pawli_part *part, const struct
                          &backoff);
     if (part->max_hold_ms != PAWL_UNLIMITED)
         lease->warn_ns = grant->sent_ns + part->max_hold_ms * PAWLI_NS_PER_MS / 3 * 2;
-    if (grant->provisional)
-        pawli_lease_fsm_set_provisional(&lease->fsm, pawli_boot_ns());
     (void)record_confirmation(lease, grant->sent_ns);
     publish_state(lease);
     return lease;
@@ -621,8 +619,7 @@ bool pawli_lease_nest(struct pawli_part *part)
 {
     struct pawli_lease *lease = pawli_lease_find(part);
 
-    if (lease == NULL || !can_share_hold(part) || (part->hold.flags & PAWL_CONFIRM) != 0 ||
-        !is_healthy(lease))
+    if (lease == NULL || !can_share_hold(part) || !is_healthy(lease))
         return false;
     FOR_EACH (struct pawli_part, outer, &lease->parts, lease_link) {
         if (!covers(outer, part))

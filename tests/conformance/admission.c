@@ -219,7 +219,7 @@ TEST(reentry_through_the_store_does_not_wait_behind_a_crowd)
     struct pawl_lock *lock = acquire(client_a, options_for(owner));
 
     start_crowd(crowd, client_a, options_for(NULL));
-    EXPECT(release(acquire(client_a, confirmed(waiting_for(1, owner)))), PAWL_STILL_HELD);
+    EXPECT(release(acquire(client_a, without_renewal(waiting_for(1, owner)))), PAWL_STILL_HELD);
     cancel_crowd(client_a);
     EXPECT(release(lock), PAWL_OK);
 }

@@ -57,9 +57,9 @@ struct pawl_lock_options with_short_lease(struct pawl_lock_options options)
     return options;
 }
 
-struct pawl_lock_options confirmed(struct pawl_lock_options options)
+struct pawl_lock_options without_renewal(struct pawl_lock_options options)
 {
-    options.flags = PAWL_CONFIRM;
+    options.flags = PAWL_NO_RENEW;
     return options;
 }
 
@@ -190,7 +190,6 @@ void enqueue(struct waiter *waiter, struct pawl_client *client, struct pawl_lock
 {
     size_t before = count_waiters();
 
-    options.flags |= PAWL_CONFIRM;
     waiter_start(waiter, client, options);
     EVENTUALLY(TIMEOUT_MS, count_waiters() == before + 1);
 }

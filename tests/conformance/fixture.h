@@ -56,7 +56,7 @@ struct pawl_client *open_client(void);
 struct pawl_lock_options options_for(const struct pawl_owner *lock_owner);
 struct pawl_lock_options with_short_lease(struct pawl_lock_options options);
 /* Makes a re-entry ask the store. */
-struct pawl_lock_options confirmed(struct pawl_lock_options options);
+struct pawl_lock_options without_renewal(struct pawl_lock_options options);
 /* Records the events of the lock. */
 struct pawl_lock_options with_events(struct pawl_lock_options options, struct events *events);
 /* Acquires the test's lock or fails the test. */

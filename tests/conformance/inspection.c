@@ -21,7 +21,7 @@ TEST(inspect_reports_the_holder)
 
     EXPECT(pawl_inspect(client_b, name, &info), PAWL_ENOTLOCKED);
     struct pawl_lock *outer = acquire(client_a, options_for(owner));
-    struct pawl_lock *inner = acquire(client_a, confirmed(options_for(owner)));
+    struct pawl_lock *inner = acquire(client_a, without_renewal(options_for(owner)));
 
     EXPECT(pawl_inspect(client_b, name, &info), PAWL_OK);
     assert_string_equal(info->name, name);

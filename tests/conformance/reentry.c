@@ -120,20 +120,20 @@ TEST(renewal_never_shortens_the_lease_of_an_inner_hold)
 /* The short lease of the hold that remains makes the next renewal due at once. */
 TEST(renewal_is_not_late_for_a_lease_that_became_shorter)
 {
-    struct pawl_lock *outer = acquire(client_a, options_for(owner));
-    struct pawl_lock *inner = acquire(client_a, confirmed(with_short_lease(options_for(owner))));
+    struct pawl_lock *outer = acquire(client_a, with_short_lease(options_for(owner)));
+    struct pawl_lock *inner = acquire(client_a, options_for(owner));
 
     pause_ms(SHORT_LEASE_MS * 2 / 3);
-    EXPECT(release(outer), PAWL_STILL_HELD);
+    EXPECT(release(inner), PAWL_STILL_HELD);
     EVENTUALLY(TIMEOUT_MS, stats_of(client_a).renewals > 0);
     assert_int_equal(stats_of(client_a).late_renewals, 0);
-    EXPECT(release(inner), PAWL_OK);
+    EXPECT(release(outer), PAWL_OK);
 }
 
 TEST(loss_found_by_a_release_ends_the_other_holds)
 {
     struct pawl_lock *outer = acquire(client_a, options_for(owner));
-    struct pawl_lock *inner = acquire(client_a, confirmed(options_for(owner)));
+    struct pawl_lock *inner = acquire(client_a, without_renewal(options_for(owner)));
 
     force_release_now();
     EXPECT(release(inner), PAWL_ELOST_TAKEN);
@@ -148,7 +148,7 @@ TEST(loss_found_by_a_confirmed_reentry_ends_the_outer_hold)
 
     force_release_now();
     struct pawl_lock *next = acquire(client_b, options_for(NULL));
-    EXPECT(try_acquire(client_a, confirmed(options_for(owner))), PAWL_EBUSY);
+    EXPECT(try_acquire(client_a, without_renewal(options_for(owner))), PAWL_EBUSY);
     EVENTUALLY(5000, pawl_lock_check(outer) == PAWL_ELOST_TAKEN); /* Before the first renewal. */
     EXPECT(release(outer), PAWL_ELOST_TAKEN);
     EXPECT(release(next), PAWL_OK);
@@ -358,7 +358,7 @@ TEST(hold_count_adds_nested_handles_to_the_holds_of_other_clients)
 
     assert_int_equal(pawl_lock_hold_count(inner), 3);
     EVENTUALLY(TIMEOUT_MS, stats_of(client_a).renewals > 0);
-    struct pawl_lock *last = acquire(client_a, confirmed(options_for(owner)));
+    struct pawl_lock *last = acquire(client_a, without_renewal(options_for(owner)));
     assert_int_equal(pawl_lock_hold_count(last), 4);
     EXPECT(release(last), PAWL_STILL_HELD);
     assert_int_equal(pawl_lock_hold_count(inner), 3);
@@ -393,7 +393,8 @@ TEST(acquire_after_free_does_not_reenter_the_old_grant)
         uint64_t old_token = pawl_lock_token(lock);
 
         if (round > 0)
-            EXPECT(release(acquire(client_a, confirmed(options_for(owner)))), PAWL_STILL_HELD);
+            EXPECT(release(acquire(client_a, without_renewal(options_for(owner)))),
+                   PAWL_STILL_HELD);
         pawl_lock_free(lock);
         lock = acquire(client_a, options_for(owner));
         assert_true(pawl_lock_token(lock) > old_token);

@@ -317,7 +317,7 @@ def check_losses(history):
     for op in (op for op in history.ops if op.lost):
         at, result = op.lost
         faults = recent_faults(history, at - lease_ns, at, op.client)
-        if history.settings.keeps_locks and at - op.got > PROVISIONAL_NS + ALLOWANCE_NS:
+        if history.settings.keeps_locks:
             faults = [
                 fault
                 for fault in faults

@@ -89,12 +89,12 @@ static void note_answer(uint64_t *hash, const struct pawli_request *req)
     FUZZ_CHECK(req->server_us >= 0 && req->server_us <= PAWLI_TOKEN_MAX);
     if (a->code == PAWLI_QUEUED)
         FUZZ_CHECK(req->op == PAWLI_OP_ACQUIRE && a->ticket > 0);
-    if (a->granted_id[0] != '\0')
-        FUZZ_CHECK(is_token(a->granted_token));
+    if (a->handoff.token != 0)
+        FUZZ_CHECK(is_token(a->handoff.token));
     fuzz_note_int(hash, a->ttl_ms);
     fuzz_note_int(hash, (int64_t)a->token);
     fuzz_note_int(hash, a->count);
-    fuzz_note(hash, a->granted_id, sizeof a->granted_id);
+    fuzz_note(hash, a->handoff.hold_id, sizeof a->handoff.hold_id);
     for (size_t i = 0; req->op == PAWLI_OP_RENEW && i < req->renew.n; i++) {
         fuzz_note_int(hash, req->renew.items[i].code);
         fuzz_note_int(hash, pawli_valid_until_ns(0, req->renew.items[i].lease_ms,

@@ -9,7 +9,6 @@ from cases import BUILD, TIMEOUT_S, await_true
 
 ACTOR = os.path.join(BUILD, "tests/lib/actor")
 NO_RENEW = 1  # PAWL_NO_RENEW
-CONFIRM = 2  # PAWL_CONFIRM
 
 
 class Event:
@@ -132,17 +131,6 @@ class Actor:
         event = self.wait("got", name)
         assert event.result == "PAWL_OK", event
         return event
-
-    def make_hot(self, other):
-        """Wait for the lock k and hold it briefly, so that Redis's next handoff is provisional."""
-        for name in (f"hot{self.process.pid}.{i}" for i in range(20)):
-            other.hold(name)
-            self.acq(name, hold=0)
-            other.await_waiters(1)
-            other.release(name)
-            if self.wait("rel", name).at - other.wait("out", name).at < 0.2:
-                return
-        raise AssertionError("no hold was brief")
 
     def hold_many(self, count, lease):
         """Acquire the free locks k0, k1, ... at once, as h0, h1, ... Returns the events."""

@@ -135,7 +135,9 @@ struct pawl_lock *reenter_in_store(struct pawl_client *client, const char *key,
     struct pawl_lock_options opts = lock_options(lease_ms, 0);
 
     opts.owner = owner;
-    opts.flags = PAWL_CONFIRM;
+    /* A minimum hold time needs a hold of its own. This one is over before the re-entry. */
+    opts.min_hold_ms = 1;
+    pause_ms(2);
     return acquire_with(client, key, &opts);
 }
 

@@ -1,12 +1,16 @@
 /* Handoff from one holder to two waiters, which may miss the notification, cancel or be slow.
  * Time advances in ticks, and any interleaving is possible between two ticks. A provisional grant
- * lasts PROVISIONAL ticks.
+ * lasts PROVISIONAL ticks, and a full one LEASE ticks. A handoff is full if the waiter's client has
+ * named it as the successor: in a heartbeat after it was notified that it is next, or in the release.
  *
  * Safety: a waiter that considers the lock valid owns it, and a canceled waiter does not own it.
+ * Work starts on a full lease. A waiter that has not run since it became next gets no full lease.
  * Liveness (-DLIVE): a waiter that does not cancel gets the lock, even if notifications are lost.
  *
  * Broken variants that must fail:
  *   -DARRIVAL          validity is counted from the arrival of the notification
+ *   -DUNCONFIRMED      work starts on a provisional grant
+ *   -DANY_POSITION     a waiter can become the successor while others wait ahead of it
  *   -DNO_HEARTBEAT     waiters rely on the notification alone (fails only with -DLIVE)
  *   -DTWO_STEP_CANCEL  leaving the queue and releasing a grant are separate requests
  *   -DRETRACT          a delivered grant is deleted because PUBLISH counted no receiver
@@ -15,9 +19,10 @@
  *   -DANY_QUEUED       validity is counted from any reply that says "queued", although a duplicate of
  *                      the acquire may have queued the waiter again after its grant had expired
  */
-#ifndef PROVISIONAL
-#define PROVISIONAL 3
-#endif
+#define PROVISIONAL 1
+#define LEASE 3
+#define SHORT 1                 /* kinds of notification */
+#define FULL 2
 #ifndef TMAX
 #define TMAX 9
 #endif
@@ -29,7 +34,10 @@ byte now;
 byte owner = HOLDER;            /* at the server */
 byte until = 200;               /* end of the owner's lease; 200: renewed, does not end */
 byte queue[2];                  /* FIFO */
-bit message[4];                 /* a notification is in flight */
+byte message[4];                /* the notifications in flight */
+bit successor[4];               /* at the server */
+bit ran_as_next[4];
+bit is_full;                    /* the owner's grant */
 bit canceled[4];                /* its cancel has completed */
 byte deadline[4];               /* the waiter's local deadline */
 byte base[4];                   /* the waiter was provably not granted before this time */
@@ -42,11 +50,15 @@ inline handoff() {              /* model: handoff/handoff */
         owner = queue[0];
         queue[0] = queue[1];
         queue[1] = NOBODY;
-        until = now + PROVISIONAL;
+        is_full = successor[owner];
+        assert(!is_full || ran_as_next[owner]);
+        successor[owner] = 0;
+        ran_as_next[owner] = 0;
+        until = now + (is_full -> LEASE : PROVISIONAL);
         if
-        :: message[owner] = 1
+        :: message[owner] = message[owner] | (is_full -> FULL : SHORT)
 #ifdef RETRACT
-        :: message[owner] = 1; owner = NOBODY
+        :: message[owner] = (is_full -> FULL : SHORT); owner = NOBODY
 #endif
         :: skip                 /* lost */
         fi
@@ -110,23 +122,37 @@ proctype waiter(byte me; bit may_cancel) {
     sent = now;
     atomic { join(me); base[me] = sent }        /* model: handoff/queued */
     do
-    :: message[me] ->                           /* model: handoff/notified */
+    :: atomic {
+        message[me] & SHORT ->                  /* the next heartbeat confirms it */
+        message[me] = message[me] & FULL;
+#ifdef UNCONFIRMED
+        deadline[me] = base[me] + PROVISIONAL;
+        assert(now >= deadline[me] || is_full)
+#endif
+    }
+#ifndef LIVE
+    :: atomic {                                 /* model: handoff/successor */
+#ifdef ANY_POSITION
+        queued(me) && !successor[me] ->
+#else
+        queue[0] == me && !successor[me] ->
+#endif
+        successor[me] = 1;
+        ran_as_next[me] = (queue[0] == me)
+    }
+#endif
+    :: message[me] & FULL ->                    /* model: handoff/notified */
         atomic {
-            message[me] = 0;
+            message[me] = message[me] & SHORT;
 #ifdef ARRIVAL
-            deadline[me] = now + PROVISIONAL;
-#elif defined(LIVE)
-            if
-            :: owner == me -> deadline[me] = 1
-            :: else                             /* late: the heartbeat decides */
-            fi;
+            deadline[me] = now + LEASE;
 #else
             if
-            :: now < base[me] + PROVISIONAL -> deadline[me] = base[me] + PROVISIONAL
+            :: now < base[me] + LEASE -> deadline[me] = base[me] + LEASE
             :: else                             /* possibly expired: confirm first */
             fi;
 #endif
-            assert(now >= deadline[me] || owner == me)
+            assert(now >= deadline[me] || (owner == me && is_full))
         }
         if
         :: deadline[me] > now -> goto work
@@ -142,19 +168,21 @@ proctype waiter(byte me; bit may_cancel) {
             fi;
             if
             :: owner == me ->                   /* model: handoff/confirm */
-                until = now + PROVISIONAL;
-                deadline[me] = sent + PROVISIONAL
+                until = now + LEASE;
+                is_full = 1;
+                deadline[me] = sent + LEASE
             :: owner != me && queued(me) ->
 #ifdef ANY_QUEUED
                 base[me] = sent
 #else
                 /* model: handoff/ungranted */
-                base[me] = (now < base[me] + PROVISIONAL -> sent : base[me])
+                base[me] = (now < base[me] + LEASE -> sent : base[me])
 #endif
             :: else ->                          /* model: handoff/rejoin, under a new hold id */
 #ifndef SAME_ID
                 message[me] = 0;                /* so an old message does not match any more */
 #endif
+                successor[me] = 0;
                 join(me);
                 base[me] = sent
             fi

@@ -23,6 +23,8 @@ MODELS = {
             ([], True),
             (["LIVE"], True),
             (["ARRIVAL"], False),
+            (["UNCONFIRMED"], False),
+            (["ANY_POSITION"], False),
             (["TWO_STEP_CANCEL"], False),
             (["RETRACT"], False),
             (["SAME_ID"], False),

@@ -424,8 +424,6 @@ static struct pawl_lock_options choose_options(struct sim_actor *actor, struct c
         opts.grace_ms = PAWL_NO_GRACE;
     opts.flags =
         sim_chance(&actor->rng, w->plan.no_renew_ppm) && !w->fault_free ? PAWL_NO_RENEW : 0;
-    if (sim_chance(&actor->rng, 300000))
-        opts.flags |= PAWL_CONFIRM;
     if (sim_chance(&actor->rng, 700000)) {
         opts.on_event = on_event;
         opts.on_event_arg = call;

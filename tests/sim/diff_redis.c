@@ -239,20 +239,19 @@ static void make_script(struct diff *d)
     d->argv[d->argc++].len = text->len;
     keys(d, text == &pawli_script_renew ? 1 : 5);
     if (text == &pawli_script_acquire) {
-        word(d, "0\n%lld\n%lld\n%lld\n",
+        word(d, "0\n%lld\n%lld\n%lld\n0\n",
              now_us + (sim_chance(&d->rng, 50000) ? -1000000 : 60000000),
              (long long)sim_below(&d->rng, 2) * 7, (long long)sim_below(&d->rng, 3));
         end_fields(d);
         hold(d);
     } else if (text == &pawli_script_release) {
-        word(d, "0\n%s\n0\n0\n%lld\n", subscriber(d),
+        word(d, "0\n%s\n0\n0\n%lld\n\n", subscriber(d),
              sim_chance(&d->rng, 850000) ? 0 : now_us + 1000000);
         end_fields(d);
         hold(d);
     } else if (text == &pawli_script_heartbeat) {
-        plain(d, "0");
-        plain(d, subscriber(d));
-        plain(d, "0");
+        word(d, "0\n%s\n0\n0\n\n", subscriber(d));
+        end_fields(d);
         for (int64_t n = sim_between(&d->rng, 1, 3); n > 0; n--)
             hold(d);
     } else if (text == &pawli_script_renew) {

@@ -60,10 +60,10 @@ static inline void on_subscriber(void *arg, bool up)
     fx.subscriber_up = up;
 }
 
-static inline void on_granted(void *arg, const char *hold_id, uint64_t token)
+static inline void on_notified(void *arg, const struct pawli_notification *notification)
 {
-    (void)arg, (void)hold_id;
-    fx.granted_token = token;
+    (void)arg;
+    fx.granted_token = notification->token;
 }
 
 static inline void on_log(void *arg, enum pawl_log_level level, const char *line)
@@ -107,7 +107,7 @@ __attribute__((format(printf, 1, 2))) static inline void open_node(const char *u
     static const struct pawli_node_events events = { .state = on_state,
                                                      .clock_jump = on_clock_jump,
                                                      .subscriber = on_subscriber,
-                                                     .granted = on_granted };
+                                                     .notified = on_notified };
     char url[256];
     va_list args;
 

@@ -1,15 +1,17 @@
 /* Acquire state machine: wait queue and handoff. */
 #include "acquire_fsm_fixture.h"
 
-#define DRIFT_MARGIN_MS 50                    /* of the lease used here */
-#define CONFIRM_MS (PAWLI_PROVISIONAL_MS / 4) /* time needed to confirm a handoff */
+#define RECENT_MS 1000 /* how much of its lease a handoff may have used */
 
 /* Applies a reply event with its request's send time. */
 static void step_sent(enum pawli_wait_event_kind kind, int code, int64_t sent_ns)
 {
-    struct pawli_wait_event ev = {
-        .kind = kind, .now_ns = r.now_ns, .code = code, .ttl_ms = LEASE_MS, .sent_ns = sent_ns
-    };
+    struct pawli_wait_event ev = { .kind = kind,
+                                   .now_ns = r.now_ns,
+                                   .code = code,
+                                   .ttl_ms = LEASE_MS,
+                                   .sent_ns = sent_ns,
+                                   .has_full_lease = true };
 
     pawli_wait_step(&r.wait, &ev, &r.fx);
 }
@@ -34,12 +36,11 @@ static void queue(void)
     assert_int_equal(r.fx.wake_ns, LIMIT_MS * MS);
 }
 
-static void granted_from(int64_t ttl_start_ns, int64_t ttl_ms, bool claim)
+static void granted_from(int64_t ttl_start_ns)
 {
     expect_finished(0);
     assert_int_equal(r.fx.ttl_start_ns, ttl_start_ns);
-    assert_int_equal(r.fx.ttl_ms, ttl_ms);
-    assert_int_equal(r.fx.provisional, claim);
+    assert_int_equal(r.fx.ttl_ms, LEASE_MS);
 }
 
 static void asks_first(void)
@@ -55,47 +56,44 @@ static void handoff_validity_starts_at_the_last_heartbeat(void **state)
     queue();
     r.now_ns = 300 * MS;
     handoff();
-    granted_from(0, PAWLI_PROVISIONAL_MS, true);
+    granted_from(0);
 
     queue();
     r.now_ns = 700 * MS;
     checked(PAWLI_QUEUED, 700 * MS);
-    r.now_ns = (700 + PAWLI_PROVISIONAL_MS - DRIFT_MARGIN_MS - CONFIRM_MS) * MS - 1;
+    r.now_ns = (700 + RECENT_MS) * MS - 1;
     handoff();
-    granted_from(700 * MS, PAWLI_PROVISIONAL_MS, true);
+    granted_from(700 * MS);
 }
 
-/* Under load, the remaining provisional TTL could expire before the confirmation arrives. */
 static void late_handoff_is_confirmed_first(void **state)
 {
     (void)state;
     queue();
-    r.now_ns = (PAWLI_PROVISIONAL_MS - DRIFT_MARGIN_MS - CONFIRM_MS) * MS;
+    r.now_ns = RECENT_MS * MS;
     handoff();
     asks_first();
     checked(0, r.now_ns);
-    granted_from(r.now_ns, LEASE_MS, false);
+    granted_from(r.now_ns);
 }
 
-/* Otherwise the confirmation would arrive too late, and the lock would be lost immediately. */
-static void high_latency_handoff_is_confirmed_sooner(void **state)
+static void provisional_handoff_is_confirmed_first(void **state)
 {
-    const int64_t took_ms = 300;
-    const int64_t last_ns =
-        (700 + PAWLI_PROVISIONAL_MS - DRIFT_MARGIN_MS - 2 * took_ms) * MS; /* two round trips */
-
     (void)state;
-    for (int late = 0; late < 2; late++) {
-        queue();
-        r.now_ns = (700 + took_ms) * MS;
-        checked(PAWLI_QUEUED, 700 * MS);
-        r.now_ns = last_ns - 1 + late;
-        handoff();
-        if (late)
-            asks_first();
-        else
-            granted_from(700 * MS, PAWLI_PROVISIONAL_MS, true);
-    }
+    queue();
+    step(PAWLI_WAIT_HANDOFF, 0, -1);
+    asks_first();
+}
+
+static void timeout_is_busy_while_replies_are_as_slow_as_before(void **state)
+{
+    (void)state;
+    begin(false);
+    r.now_ns = 2500 * MS;
+    reply(PAWLI_QUEUED);
+    step_sent(PAWLI_WAIT_HEARTBEAT_PENDING, 0, r.now_ns);
+    tick_at(LIMIT_MS * MS);
+    expect_result(PAWL_EBUSY);
 }
 
 /* In the gap, a grant may have expired, and a duplicate of the acquire may have queued the id
@@ -107,12 +105,13 @@ static void handoff_after_a_gap_in_the_heartbeats_needs_confirmation(void **stat
     for (int frozen = 0; frozen < 2; frozen++) {
         struct pawli_wait_event late = { .kind = PAWLI_WAIT_HEARTBEAT_REPLY, .code = PAWLI_QUEUED };
 
-        queue();
-        late.frozen_ns = frozen ? PAWLI_PROVISIONAL_MS * MS : 0;
-        late.sent_ns = late.now_ns = r.now_ns = (frozen ? 700 : PAWLI_PROVISIONAL_MS) * MS;
+        begin_with(false, PAWLI_NEVER);
+        reply(PAWLI_QUEUED);
+        late.frozen_ns = frozen ? LEASE_MS * MS : 0;
+        late.sent_ns = late.now_ns = r.now_ns = (frozen ? 700 : LEASE_MS) * MS;
         pawli_wait_step(&r.wait, &late, &r.fx);
         assert_int_equal(r.wait.ungranted_ns, 0);
-        r.now_ns = (PAWLI_PROVISIONAL_MS + 10) * MS;
+        r.now_ns = (LEASE_MS + 10) * MS;
         checked(PAWLI_QUEUED, r.now_ns);
         handoff();
         asks_first();
@@ -123,15 +122,15 @@ static void handoff_after_a_gap_in_the_heartbeats_needs_confirmation(void **stat
 static void handoff_counts_from_the_first_attempt_with_its_id(void **state)
 {
     (void)state;
-    begin(false);
+    begin_with(false, PAWLI_NEVER);
     reply(PAWL_ENOTREADY);
-    tick_at(PAWLI_PROVISIONAL_MS * MS);
+    tick_at(LEASE_MS * MS);
     reply(PAWLI_QUEUED);
     handoff();
     asks_first();
 }
 
-static void handoff_before_the_queued_reply_is_accepted(void **state)
+static void handoff_before_the_queued_reply_is_confirmed(void **state)
 {
     (void)state;
     begin(false);
@@ -139,17 +138,7 @@ static void handoff_before_the_queued_reply_is_accepted(void **state)
     assert_false(r.fx.report_result || r.fx.send_heartbeat);
     r.now_ns = 10 * MS;
     reply(PAWLI_QUEUED);
-    granted_from(0, PAWLI_PROVISIONAL_MS, true);
-}
-
-static void handoff_proves_that_an_indeterminate_attempt_joined(void **state)
-{
-    (void)state;
-    begin(false);
-    handoff();
-    r.now_ns = 10 * MS;
-    reply(PAWL_EINDETERMINATE);
-    granted_from(0, PAWLI_PROVISIONAL_MS, true);
+    asks_first();
 }
 
 static void handoff_during_backoff_triggers_an_attempt(void **state)
@@ -179,7 +168,7 @@ static void grant_in_another_reply_uses_that_send_time(void **state)
     queue();
     r.now_ns = 2000 * MS;
     step_sent(PAWLI_WAIT_HANDOFF, 0, 1900 * MS);
-    granted_from(1900 * MS, PAWLI_PROVISIONAL_MS, true);
+    granted_from(1900 * MS);
 }
 
 static void dropped_waiter_rejoins_with_a_new_id(void **state)
@@ -219,7 +208,7 @@ static void rejoin_resets_handoff_state(void **state)
     reply(PAWLI_QUEUED); /* no handoff for the new ID yet */
     assert_false(r.fx.report_result || r.fx.send_heartbeat);
     handoff(); /* validity starts at the new attempt */
-    granted_from(3000 * MS, PAWLI_PROVISIONAL_MS, true);
+    granted_from(3000 * MS);
 }
 
 static void rejoin_clears_indeterminate_state(void **state)
@@ -382,11 +371,11 @@ int main(void)
         cmocka_unit_test(grant_that_expired_in_transit_is_not_accepted),
         cmocka_unit_test(handoff_validity_starts_at_the_last_heartbeat),
         cmocka_unit_test(late_handoff_is_confirmed_first),
+        cmocka_unit_test(provisional_handoff_is_confirmed_first),
+        cmocka_unit_test(timeout_is_busy_while_replies_are_as_slow_as_before),
         cmocka_unit_test(handoff_after_a_gap_in_the_heartbeats_needs_confirmation),
         cmocka_unit_test(handoff_counts_from_the_first_attempt_with_its_id),
-        cmocka_unit_test(high_latency_handoff_is_confirmed_sooner),
-        cmocka_unit_test(handoff_before_the_queued_reply_is_accepted),
-        cmocka_unit_test(handoff_proves_that_an_indeterminate_attempt_joined),
+        cmocka_unit_test(handoff_before_the_queued_reply_is_confirmed),
         cmocka_unit_test(handoff_during_backoff_triggers_an_attempt),
         cmocka_unit_test(handoff_after_an_indeterminate_attempt_needs_confirmation),
         cmocka_unit_test(grant_in_another_reply_uses_that_send_time),

@@ -1,4 +1,4 @@
-/* Lease state machine: reentry, partial release, extend and provisional grants. */
+/* Lease state machine: reentry, partial release and extend. */
 #include "lease_fsm_fixture.h"
 
 static void a_reentry_with_a_longer_lease_takes_effect(void **state)
@@ -73,53 +73,6 @@ static void an_extend_after_a_freeze_replaces_the_deadline(void **state)
     assert_int_equal(r.hold.valid_until_ns, r.now_ns + (60000 - 61) * MS);
 }
 
-static void provisional_grant_is_confirmed_even_with_renewal_off(void **state)
-{
-    (void)state;
-    for (int renew = 0; renew < 2; renew++) {
-        begin_with(1500, LEASE_MS, MAX_HOLD_MS, GRACE_MS, renew != 0);
-        r.hold.renewing = false;
-        pawli_lease_fsm_set_provisional(&r.hold, r.now_ns);
-        change_lease(0, LEASE_MS, renew != 0, false); /* the engine merges its handles' options */
-        assert_false(r.fx.renew);
-        assert_int_equal(r.fx.wake_ns, r.now_ns + PAWLI_CONFIRM_NS);
-        wake();
-        assert_true(r.fx.renew);
-        send_event(PAWLI_LEASE_FAILED, PAWL_ECONNECT);
-        send_event(PAWLI_LEASE_UP, 0);
-        assert_true(r.fx.renew);
-        renewed(r.now_ns, LEASE_MS);
-        assert_false(r.fx.renew);
-        assert_int_equal(r.hold.renew_at_ns == PAWLI_NEVER, !renew);
-        send_event(PAWLI_LEASE_REVALIDATE, 0); /* a confirmed fixed lease sends nothing */
-        assert_int_equal(r.fx.renew, renew);
-    }
-}
-
-static void shorter_reentry_does_not_confirm_a_provisional_grant(void **state)
-{
-    (void)state;
-    begin_with(1500, LEASE_MS, MAX_HOLD_MS, GRACE_MS, false);
-    pawli_lease_fsm_set_provisional(&r.hold, r.now_ns);
-    r.now_ns += MS;
-    feed((struct pawli_lease_fsm_event){
-        .kind = PAWLI_LEASE_CHANGED, .sent_ns = r.now_ns, .ttl_ms = 3000, .lease_ms = LEASE_MS });
-    assert_true(r.fx.renew);
-    renewed(r.now_ns, LEASE_MS);
-    assert_int_equal(r.hold.valid_until_ns, r.now_ns + (LEASE_MS - MARGIN_MS) * MS);
-    assert_true(r.hold.renew_at_ns == PAWLI_NEVER);
-}
-
-static void provisional_grant_is_confirmed_within_half_its_ttl(void **state)
-{
-    (void)state;
-    begin_with(1500, LEASE_MS, MAX_HOLD_MS, GRACE_MS, false);
-    r.now_ns = r.hold.valid_until_ns - 4 * MS;
-    pawli_lease_fsm_set_provisional(&r.hold, r.now_ns);
-    tick_at(r.now_ns);
-    assert_int_equal(r.fx.wake_ns, r.now_ns + 2 * MS);
-}
-
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -128,9 +81,6 @@ int main(void)
         cmocka_unit_test(renewal_goes_on_and_off_with_the_handles),
         cmocka_unit_test(partial_release_keeps_the_deadline_and_never_delays_renewal),
         cmocka_unit_test(an_extend_after_a_freeze_replaces_the_deadline),
-        cmocka_unit_test(provisional_grant_is_confirmed_even_with_renewal_off),
-        cmocka_unit_test(shorter_reentry_does_not_confirm_a_provisional_grant),
-        cmocka_unit_test(provisional_grant_is_confirmed_within_half_its_ttl),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -45,7 +45,6 @@ public sealed class PawlDistributedSynchronizationProvider(ILockProvider locks)
         Limit = limit,
         Reentrant = false,
         MaxHold = Timeout.InfiniteTimeSpan,
-        Confirm = true, // its callers expect the full lease at once, and rarely watch for a loss
     };
 
     /// <summary>Keeps an ordinary name, so that the lock also excludes DistributedLock.Redis. Hashes any other.</summary>

@@ -131,7 +131,7 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
             lease_ms = Native.ToMs(request.Lease),
             max_hold_ms = Native.ToMs(request.MaxHold),
             min_hold_ms = Native.ToMs(request.MinHold),
-            flags = (request.Renew ? 0 : Native.NO_RENEW) | (request.Confirm ? Native.CONFIRM : 0),
+            flags = request.Renew ? 0 : Native.NO_RENEW,
             mode = request.Limit is not null ? Native.MODE_SEMAPHORE
                 : request.Shared ? Native.MODE_SHARED : Native.MODE_EXCLUSIVE,
             limit = request.Limit ?? 0,

@@ -44,9 +44,6 @@ public sealed class LockRequest
     /// <summary>False disables the watchdog, so that the lock ends with its lease.</summary>
     public bool Renew { get; init; } = true;
 
-    /// <summary>Always obtains the full lease before returning, also after a handoff or on re-entry. Costs one round trip.</summary>
-    public bool Confirm { get; init; }
-
     /// <summary>
     /// False waits even for the caller's own lock, and makes nested calls and child tasks wait for this one.
     /// </summary>

@@ -89,7 +89,6 @@ class Client(native.Unpicklable):
         shared: bool = False,
         limit: int | None = None,
         renew: bool = True,
-        confirm: bool = False,
         owner: Owner | None = None,
         on_lost: Callable[[LockLost], object] | None = None,
         cancel_on_loss: bool = True,
@@ -110,7 +109,6 @@ class Client(native.Unpicklable):
             shared: Acquire as a reader.
             limit: Acquire one of this many permits of a semaphore.
             renew: With False, the lock ends with its lease unless it is extended.
-            confirm: After a handoff or on re-entry, first obtain the full lease from the store.
             owner: Acquire as this owner, and not as that of an enclosing block or owner scope.
             on_lost: Called once, on a new thread, when the lock is lost or reaches max_hold, or
                 the client is closed.
@@ -121,9 +119,7 @@ class Client(native.Unpicklable):
         """
         if owner is not None and not isinstance(owner, Owner):
             raise TypeError(f"owner={owner!r}: must be a pawl.Owner")
-        options = lock_options(
-            wait, lease, max_hold, grace, min_hold, shared, limit, renew, confirm
-        )
+        options = lock_options(wait, lease, max_hold, grace, min_hold, shared, limit, renew)
         return Lock(names, Settings(self._connector, options, owner, on_lost, cancel_on_loss))
 
     def wait_ready(self, timeout: Duration = 5) -> None:

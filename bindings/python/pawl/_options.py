@@ -81,14 +81,13 @@ def lock_options(
     shared: bool,
     limit: int | None,
     renew: bool,
-    confirm: bool,
 ) -> native.LockOptions:
     """The result is shared: copy it before changing it."""
     options = native.LockOptions(
         native.SIZE,
         **lock_times(wait, lease, max_hold, grace),
         min_hold_ms=MIN_HOLD.to_ms(min_hold),
-        flags=(0 if renew else native.NO_RENEW) | (native.CONFIRM if confirm else 0),
+        flags=0 if renew else native.NO_RENEW,
         mode=native.MODE_SHARED if shared else native.MODE_EXCLUSIVE,
     )
     if limit is not None:

@@ -41,6 +41,7 @@
 #include "core/backoff.h"
 #include "core/lock_name.h"
 #include "core/result.h"
+#include "core/validity.h"
 #include "core/wait_policy.h"
 #include "net/loop.h"
 #include "platform/libc.h"
@@ -62,9 +63,6 @@
 #define CLOCK_SKEW_MS 5000
 /* How often an acquire checks whether its owner's closed entry has gone. */
 #define CLOSED_POLL_NS (200 * PAWLI_NS_PER_MS)
-/* Up to this part of the lease, and up to this age, a write counts as the time of the grant. */
-#define RECENT_WRITE_DIVISOR 30
-#define RECENT_WRITE_MAX_MS 1000
 #define OWNER_HASH_LEN 16 /* hex digits at the end of an id */
 
 /* What a contender knows about its entry, and the requests that it may send. */
@@ -321,7 +319,8 @@ static void time_out(struct contender *c, struct hold *h)
 {
     struct pawli_wait_status status = { .saw_busy = h->waited,
                                         .error = c->error,
-                                        .pending_since_ns = PAWLI_NEVER };
+                                        .pending_since_ns = PAWLI_NEVER,
+                                        .round_trip_ns = c->store->round_trip_ns };
     const char *detail = c->error != 0 ? c->detail : NULL;
 
     if (has_request(c))
@@ -364,16 +363,7 @@ static int64_t write_age_ms(const struct hold *h)
     return (pawli_boot_ns() - h->sent_ns + PAWLI_NS_PER_MS - 1) / PAWLI_NS_PER_MS;
 }
 
-/* Whether the hold's last write is so recent that it counts as the time of the grant. */
-static bool write_is_recent(struct contender *c, const struct hold *h)
-{
-    return h->confirmed ||
-           write_age_ms(h) < MIN(effective_lease_ms(c, h->base.lease_ms) / RECENT_WRITE_DIVISOR,
-                                 RECENT_WRITE_MAX_MS);
-}
-
-/* Whether the hold's last write is good enough for a grant. Otherwise the hold is written again. A
- * waiter renews its entry, so a handoff usually needs no write. */
+/* Whether the hold's last write is good enough for a grant. Otherwise the hold is written again. */
 static bool can_grant(struct contender *c, const struct hold *h)
 {
     int64_t lease_ms = effective_lease_ms(c, h->base.lease_ms);
@@ -388,10 +378,13 @@ static bool can_grant(struct contender *c, const struct hold *h)
         return false;
     if (h->confirmed)
         return true;
-    if ((h->base.flags & (PAWL_CONFIRM | PAWL_NO_RENEW)) != 0) /* they need a full lease */
+    if ((h->base.flags & PAWL_NO_RENEW) != 0) /* the caller needs all of its lease */
         return false;
-    /* The owner's other holds take their maximum hold from the entry, so it needs a recent time. */
-    return c->record.n_holds == 1 || write_is_recent(c, h);
+    /* On a slow store, even the write that has found the lock free is not recent, and another one
+     * would be no better. But the owner's other holds take their maximum hold from the entry, so
+     * with those it needs a recent time. */
+    return (!h->waited && c->record.n_holds == 1) ||
+           pawli_is_recent_proof(pawli_boot_ns() - h->sent_ns, lease_ms);
 }
 
 static void record_grant_time(const struct hold *h, struct pawli_record *record)
@@ -413,17 +406,8 @@ static void grant(struct contender *c, struct hold *h)
                                  .hold_count = c->record.n_holds,
                                  .sent_ns = h->sent_ns,
                                  .ttl_ms = h->ttl_ms,
-                                 .lease_ms = effective_lease_ms(c, h->base.lease_ms),
-                                 .provisional = !write_is_recent(c, h) };
+                                 .lease_ms = effective_lease_ms(c, h->base.lease_ms) };
 
-    /* The engine counts the maximum hold from sent_ns, which for a waiter can be long ago. So move
-     * sent_ns up to now, and shorten the TTL by as much. */
-    if (grant.provisional) {
-        int64_t age_ms = write_age_ms(h) - 1;
-
-        grant.sent_ns += age_ms * PAWLI_NS_PER_MS;
-        grant.ttl_ms -= age_ms;
-    }
     if (!h->confirmed && c->record.n_holds == 1) /* the next write stores it */
         record_grant_time(h, &c->record);
     if (c->record.hard_deadline_ms != 0 && c->record.n_holds > 1)
@@ -753,8 +737,10 @@ static void finish_attempt(struct contender *c, int result, const char *detail)
     if (attempt->hold != NULL && may_have_written(c, result))
         attempt->hold->maybe_written = true;
     /* A server that is cut off from its majority can still serve a list that may lag. */
-    if (result == 0 && (c->request.op != PAWLI_ORDERED_LIST || !c->request.may_lag))
+    if (result == 0 && (c->request.op != PAWLI_ORDERED_LIST || !c->request.may_lag)) {
         c->store->replied_ns = pawli_boot_ns();
+        c->store->round_trip_ns = c->store->replied_ns - attempt->sent_ns;
+    }
     if (result == 0 && attempt->purpose != EVICT)
         result = apply_success(c);
     if (attempt->lists_for_view)
@@ -892,7 +878,7 @@ static bool may_share_lease(struct contender *c, enum purpose purpose, int64_t l
 
     if (purpose == RENEW)
         return !renewal->is_extend && lease_ms == effective_lease_ms(c, renewal->lease_ms);
-    return purpose == ADD_HOLD && (h->base.flags & (PAWL_CONFIRM | PAWL_NO_RENEW)) == 0 &&
+    return purpose == ADD_HOLD && (h->base.flags & PAWL_NO_RENEW) == 0 &&
            lease_ms == effective_lease_ms(c, h->base.lease_ms);
 }
 

@@ -97,9 +97,9 @@ static void on_subscriber(void *arg, bool up)
         pawli_redis_acquires_resume(arg, PAWLI_WAIT_SUBSCRIBED);
 }
 
-static void on_granted(void *arg, const char *hold_id, uint64_t token)
+static void on_notified(void *arg, const struct pawli_notification *notification)
 {
-    pawli_redis_handoff(arg, hold_id, token, 0);
+    pawli_redis_notify(arg, notification, 0);
 }
 
 /* ---- The store ---- */
@@ -126,7 +126,7 @@ static int redis_open(struct pawli_url *url, const struct pawli_store_env *env,
     struct pawli_node_events events = { .state = on_state,
                                         .clock_jump = on_clock_jump,
                                         .subscriber = on_subscriber,
-                                        .granted = on_granted,
+                                        .notified = on_notified,
                                         .arg = store };
     pawli_topology_open_fn *open_topology =
         strcmp(url->scheme->name, "redis+sentinel") == 0 ? pawli_sentinel_open : pawli_cluster_open;

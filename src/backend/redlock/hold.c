@@ -67,8 +67,9 @@ struct hold {
     struct pawli_timer timer;
     struct pawli_backoff poll_backoff;
     struct pawli_backoff error_backoff;
-    int64_t began_ns;   /* when the acquire reached this backend */
-    int64_t attempt_ns; /* when the last attempt started; 0 before the first */
+    int64_t began_ns;      /* when the acquire reached this backend */
+    int64_t attempt_ns;    /* when the last attempt started; 0 before the first */
+    int64_t round_trip_ns; /* of the last attempt that found the lock busy */
     int64_t straggler_ns;
     unsigned n_busy;         /* attempts that found the lock busy */
     bool found_held;         /* one of them would have ended a try */
@@ -298,6 +299,7 @@ static void on_busy(struct hold *hold, bool split, uint64_t holder_token)
         pawli_wait_probe_ns(hold->base.deadline_ns, pawli_boot_ns()) - pawli_boot_ns();
 
     abandon_attempt(hold);
+    hold->round_trip_ns = pawli_boot_ns() - hold->attempt_ns;
     hold->n_busy++;
     hold->error = 0;
     hold->base.events->waiting(&hold->base);
@@ -444,6 +446,7 @@ static void on_deadline(struct hold *hold)
     const struct pawli_quorum *quorum = hold->quorum;
     struct pawli_wait_status status = { .saw_busy = hold->n_busy > 0,
                                         .pending_since_ns = PAWLI_NEVER,
+                                        .round_trip_ns = hold->round_trip_ns,
                                         .maybe_granted = hold->ballot != NULL };
     int result;
 

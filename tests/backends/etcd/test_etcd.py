@@ -15,7 +15,7 @@ import time
 
 import pytest
 
-from actor import CONFIRM, NO_RENEW
+from actor import NO_RENEW
 from cases import BUILD, TIMEOUT_S, await_true
 from orders_harness import Instance
 from pawl_cli import BUSY, DENIED, LOST, REFUSED, UNREACHABLE, pawl, try_lock
@@ -579,11 +579,11 @@ def test_lease_that_is_lengthened_for_another_process_is_private(etcd, actor):
     assert lease_of(etcd, "k") != lease_of(etcd, "other")
 
 
-@pytest.mark.parametrize("how", ["no_renew", "confirm", "extend"])
+@pytest.mark.parametrize("how", ["no_renew", "extend"])
 def test_full_lease_is_private_and_revoked_at_release(etcd, actor, how):
     client = actor(etcd.url)
     share_a_lease(client)
-    flags = {"no_renew": NO_RENEW, "confirm": CONFIRM, "extend": 0}[how]
+    flags = {"no_renew": NO_RENEW, "extend": 0}[how]
     assert client.acquire("k", lease=LONG_MS, flags=flags) == "PAWL_OK"
     if how == "extend":
         client.query("extends", "k", 3)

@@ -262,7 +262,7 @@ static void on_acquired(struct pawli_hold *hold, int result, const struct pawli_
     if (hold->name == world.name)
         check_grant(job);
     world_after(job->work_ns, &job->work_timer, end_work);
-    world_after(grant->provisional ? 10 * MS : grant->ttl_ms * MS / 3, &job->renewal_timer, renew);
+    world_after(grant->ttl_ms * MS / 3, &job->renewal_timer, renew);
 }
 
 static void on_waiting(struct pawli_hold *hold)
@@ -454,7 +454,7 @@ static void start_random_job(int limit, bool has_readers)
     if (one_in(4))
         job->hold.lease_ms = LEASE_MS / 3;
     if (one_in(8))
-        job->hold.flags = PAWL_CONFIRM;
+        job->hold.flags = PAWL_NO_RENEW;
     if (has_leases && one_in(12))
         job->hold.min_hold_ms = 500;
     if (one_in(8))
@@ -789,7 +789,7 @@ static void entry_revoked_before_its_grant_does_not_block_the_lock(void **state)
     world.clients[1].event_delay_ns = 100 * MS;
     struct job *holder = enqueue(0, NULL);
     struct job *waiter = job_new(1, 0, 3000 * MS);
-    waiter->hold.flags = PAWL_CONFIRM; /* its write finds the revocation */
+    waiter->hold.flags = PAWL_NO_RENEW; /* its write finds the revocation */
     job_start(waiter);
     world_run(20 * MS);
     release(holder, 0);

@@ -166,7 +166,7 @@ static void reentry_after_the_maximum_lifetime_is_discarded(void **state)
     struct pawl_lock *inner;
 
     opts.owner = owner;
-    opts.flags = PAWL_CONFIRM;
+    opts.flags = PAWL_NO_RENEW; /* so that the re-entry goes to the store */
     outer = acquire_with(client, "job", &opts);
     end_lifetime(s, "job");
 

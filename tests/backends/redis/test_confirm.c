@@ -1,15 +1,13 @@
-/* A lock that is handed off has its full lease when the acquire completes, unless it is hot. With
- * PAWL_CONFIRM, it always has. */
+/* A lock that is handed off has its full lease when the acquire completes. */
 #include "lib/fixture.h"
 
 #define LEASE_MS 30000
 #define PROVISIONAL_MS 1500
 
-static void acquire_async(struct pawl_client *client, unsigned flags, struct done *done)
+static void acquire_async(struct pawl_client *client, struct done *done)
 {
     struct pawl_lock_options opts = lock_options(LEASE_MS, 60000);
 
-    opts.flags = flags;
     EXPECT_RESULT(pawl_lock_acquire_async(client, "job", &opts, on_acquired, done, NULL), 0);
 }
 
@@ -21,7 +19,7 @@ static int64_t hand_off_briefly(struct server *s, struct pawl_client *holder,
     struct done done = { 0 };
     int64_t remaining_ms;
 
-    acquire_async(waiter, 0, &done);
+    acquire_async(waiter, &done);
     EVENTUALLY(5000, n_queued(s, "job") > 0);
     EXPECT_RESULT(release_and_free(lock), 0);
     await_done(waiter, &done, 10000);
@@ -31,25 +29,19 @@ static int64_t hand_off_briefly(struct server *s, struct pawl_client *holder,
     return remaining_ms;
 }
 
-enum history { UNUSED, HOT, HELD_FOR_LONG };
-
-static void stall_after_handoff(struct server *s, enum history history, unsigned flags)
+static void stall_after_the_handoff_of_a_hot_lock_delays_the_grant(void **state)
 {
+    struct server *s = *state;
     struct relay *relay = relay_start(s->socket);
     struct pawl_client *holder = open_client(s->url, NULL);
     struct pawl_client *waiter = open_client(relay_url(relay), NULL);
     struct pawl_lock *lock;
     struct done done = { 0 };
 
-    if (history != UNUSED)
-        EVENTUALLY(20000, hand_off_briefly(s, holder, waiter) <= PROVISIONAL_MS);
-    if (history == HELD_FOR_LONG) {
-        lock = acquire_ok(waiter, "job", LEASE_MS, 0);
-        dispatch_for(waiter, 300);
-        EXPECT_RESULT(release_and_free(lock), 0);
-    }
+    for (int i = 0; i < 5; i++)
+        assert_true(hand_off_briefly(s, holder, waiter) > PROVISIONAL_MS);
     lock = acquire_ok(holder, "job", LEASE_MS, 0);
-    acquire_async(waiter, flags, &done);
+    acquire_async(waiter, &done);
     EVENTUALLY(5000, n_queued(s, "job") > 0);
     relay_hold(relay, RELAY_UP, true);
     EXPECT_RESULT(release_and_free(lock), 0);
@@ -65,26 +57,6 @@ static void stall_after_handoff(struct server *s, enum history history, unsigned
     relay_free(relay);
 }
 
-static void stall_after_handoff_delays_the_grant(void **state)
-{
-    stall_after_handoff(*state, HOT, PAWL_CONFIRM);
-}
-
-static void first_handoff_is_confirmed(void **state)
-{
-    stall_after_handoff(*state, UNUSED, 0);
-}
-
-static void handoff_after_long_work_is_confirmed(void **state)
-{
-    stall_after_handoff(*state, HELD_FOR_LONG, 0);
-}
-
-static void no_renew_implies_confirm(void **state)
-{
-    stall_after_handoff(*state, HOT, PAWL_NO_RENEW);
-}
-
 /* The reply to the acquire and the handoff message are both lost. The retry finds the grant. */
 static void handoff_found_by_a_retry_is_confirmed(void **state)
 {
@@ -96,7 +68,7 @@ static void handoff_found_by_a_retry_is_confirmed(void **state)
     struct done first = { 0 };
     struct done done = { 0 };
 
-    acquire_async(waiter, PAWL_CONFIRM, &first); /* opens the subscriber connection */
+    acquire_async(waiter, &first); /* opens the subscriber connection */
     EVENTUALLY(5000, n_queued(s, "job") > 0);
     EXPECT_RESULT(release_and_free(lock), 0);
     await_done(waiter, &first, 10000);
@@ -105,7 +77,7 @@ static void handoff_found_by_a_retry_is_confirmed(void **state)
 
     lock = acquire_ok(holder, "job", LEASE_MS, 0);
     relay_hold_present(relay, RELAY_DOWN);
-    acquire_async(waiter, PAWL_CONFIRM, &done);
+    acquire_async(waiter, &done);
     EVENTUALLY(5000, n_queued(s, "job") > 0);
     EXPECT_RESULT(release_and_free(lock), 0);
     relay_delay(relay, RELAY_UP, 50, 50); /* a background renewal must not hide the result */
@@ -122,8 +94,7 @@ static void handoff_found_by_a_retry_is_confirmed(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        SERVED(stall_after_handoff_delays_the_grant),  SERVED(first_handoff_is_confirmed),
-        SERVED(handoff_after_long_work_is_confirmed),  SERVED(no_renew_implies_confirm),
+        SERVED(stall_after_the_handoff_of_a_hot_lock_delays_the_grant),
         SERVED(handoff_found_by_a_retry_is_confirmed),
     };
 

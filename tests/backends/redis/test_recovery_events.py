@@ -5,7 +5,6 @@ import subprocess
 import pytest
 
 import redis_format
-from actor import CONFIRM
 from cases import await_true
 from pawl_cli import REFUSED, USAGE, pawl, try_lock
 from stores.base import find_program
@@ -75,7 +74,7 @@ def test_waiter_that_a_short_recovery_drops_does_not_reenter_its_own_handoff(pri
     holder, waiter = actor(primary.protected), actor(primary.protected)
     owner = waiter.query("owner", "o")[0]
     holder.hold("a", lease=20000)
-    waiter.acq("b", lease=20000, flags=CONFIRM, owner=owner)
+    waiter.acq("b", lease=20000, owner=owner)
     holder.await_waiters(1)
     waiter.stop()
     assert holder.release("a") == "PAWL_OK"

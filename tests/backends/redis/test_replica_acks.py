@@ -7,7 +7,7 @@ import time
 import pytest
 
 import redis_format
-from actor import CONFIRM, Actor
+from actor import NO_RENEW, Actor
 from cases import await_true
 from pawl_cli import pawl
 from proxy import ReplicationDelay
@@ -57,7 +57,7 @@ def test_reentry_waits_for_replicas_and_release_does_not(primary, replica):
         owner = actor.query("owner", "o")[0]
         actor.hold("outer", owner=owner)
         replica.pause()
-        actor.acq("inner", owner=owner, flags=CONFIRM)
+        actor.acq("inner", owner=owner, flags=NO_RENEW)
         await_true(lambda: b"blocked_clients:1" in primary("INFO", "clients"), "the WAIT")
         assert redis_format.hold_count(primary, "k", owner) == 2
         assert actor.cancel("inner") == "PAWL_ECANCELED"
@@ -83,8 +83,8 @@ def test_unacknowledged_extend_fails(primary, replica, capfd):
 
 
 def test_waiter_confirms_a_handoff_before_it_returns(primary, replica):
-    with Actor(primary.url) as holder, Actor(f"{primary.url}?replica_acks=1") as waiter:
-        waiter.make_hot(holder)
+    with Actor(f"{primary.url}?replica_acks=1&command_timeout=1s") as waiter:
+        holder = waiter  # Within one client, a handoff has the full lease.
         holder.hold("a")
         waiter.acq("b")
         holder.await_waiters(1)

@@ -6,7 +6,7 @@ import time
 import pytest
 
 import redis_format
-from actor import CONFIRM
+from actor import NO_RENEW
 from cases import BUILD, await_true
 from pawl_cli import pawl, try_lock
 from stores.base import free_port
@@ -135,7 +135,7 @@ def test_release_keeps_the_record_on_a_node_that_missed_the_reentry(redlock, act
     await_copies(redlock.members, 5)
     (outer_id,) = redis_format.hold_ids(node, "k")
     node("CONFIG", "SET", "maxmemory", 1)
-    assert client.acquire("inner", owner=OWNER, flags=CONFIRM) == "PAWL_OK"
+    assert client.acquire("inner", owner=OWNER, flags=NO_RENEW) == "PAWL_OK"
     assert client.release("outer") == "PAWL_STILL_HELD"
     await_true(lambda: outer_id not in redis_format.hold_ids(node, "k"), "the release")
     assert node("EXISTS", "k")

@@ -96,7 +96,7 @@ public sealed class LossTests : IDisposable
     {
         await using var outer = await locks.AcquireAsync("k");
         redis.Send("DEL k");
-        await Fails<LockLostException>(() => locks.AcquireAsync(new("k") { Confirm = true }));
+        await Fails<LockLostException>(() => locks.AcquireAsync(new("k") { Lease = TimeSpan.FromMinutes(1) }));
         Assert.False(outer.IsHeld);
         await Eventually(() => redis.Send("EXISTS k") == ":0");
     }

@@ -45,7 +45,7 @@ public sealed class MigrationTests : IDisposable
         using var locks = NewInstance(library);
         async Task<ILockHandle> HandOff(ILockHandle holder)
         {
-            var next = locks.AcquireAsync(new("k") { Reentrant = false, Confirm = true }).AsTask();
+            var next = locks.AcquireAsync(new("k") { Reentrant = false }).AsTask();
             await locks.Queued("k", 1);
             await holder.DisposeAsync();
             return await next;

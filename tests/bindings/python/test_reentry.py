@@ -110,7 +110,7 @@ def test_nested_acquire_after_a_loss_gets_no_new_grant(client, redis, noticed):
             redis("DEL", "k")
         for owner in (None, outer.owner):
             with pytest.raises(pawl.LockLost):
-                client.lock("k", owner=owner, confirm=True).acquire()
+                client.lock("k", owner=owner, renew=False).acquire()
     await_true(lambda: is_free(client, "k"), "the release")
 
 

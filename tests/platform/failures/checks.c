@@ -115,7 +115,7 @@ struct pawl_lock *checked_acquire(struct fixture *fx, struct pawl_client *client
     int rc;
 
     opts.owner = owner;
-    opts.flags = owner != NULL ? PAWL_CONFIRM : 0; /* a re-entry without a request cannot fail */
+    opts.flags = owner != NULL ? PAWL_NO_RENEW : 0; /* a re-entry without a request cannot fail */
     rc = TIMED(fx, limit_ms, pawl_lock_acquire(client, fx->key, &opts, &lock));
     if (!check_result(fx, rc, 0)) {
         assert_null(lock);

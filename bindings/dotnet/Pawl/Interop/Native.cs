@@ -23,7 +23,7 @@ internal static unsafe partial class Native
     public const int SQL_TABLE = 0, SQL_CLAIM = 1, SQL_CHECK = 2;
     public const int LOG_ERROR = 1, LOG_WARN = 2, LOG_INFO = 3, LOG_DEBUG = 4;
     public const int LABEL_MAX = 96, NAMES_MAX = 256, LIMIT_MAX = 10000;
-    public const uint NO_RENEW = 1, CONFIRM = 2, FORCE_NOW = 1, DIAGNOSE_PRODUCTION = 2;
+    public const uint NO_RENEW = 1, FORCE_NOW = 1, DIAGNOSE_PRODUCTION = 2;
     public const long FOREVER = -1, NO_WAIT = -2, NO_GRACE = -2;
     public const long LEASE_MIN_MS = 100, LEASE_MAX_MS = 3600000, WAIT_MAX_MS = 604800000, MAX_HOLD_MAX_MS = 2592000000;
 

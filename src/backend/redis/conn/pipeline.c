@@ -242,6 +242,7 @@ static void adapt_window(struct pawli_pipeline *pipeline, int64_t sent_ns)
     int64_t timeout_ns = config->opts->command_timeout_ms * PAWLI_NS_PER_MS;
     size_t window = pipeline->window;
 
+    pipeline->round_trip_ns = rtt_ns;
     pipeline->is_near |= rtt_ns < NEAR_RTT_NS;
     pipeline->replies_since_shrink++;
     if (rtt_ns > timeout_ns / 4 && pipeline->replies_since_shrink > window) {

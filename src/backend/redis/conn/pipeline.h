@@ -67,7 +67,8 @@ struct pawli_pipeline {
     size_t window; /* limit of n_in_flight; 0 while disconnected */
     size_t replies_since_shrink;
     bool held;
-    bool is_near; /* this connection has had a short round trip */
+    bool is_near;          /* this connection has had a short round trip */
+    int64_t round_trip_ns; /* of the last reply */
 };
 
 /* @pipeline must be zeroed. Start it through its conn. */

@@ -97,14 +97,6 @@ static int attempt_result(struct pawli_redis_hold *hold, const struct pawli_requ
     return PAWL_EINDETERMINATE;
 }
 
-/* An attempt without a reply may have joined the wait queue, and been handed the lock. Its retry
- * then gets an ordinary grant, but only with the short TTL of a handoff. */
-static bool may_be_provisional(const struct pawli_redis_hold *hold, const struct pawli_reply *reply)
-{
-    return hold->fsm.maybe_granted && pawli_waiter_has_entry(hold) && reply->count == 1 &&
-           reply->ttl_ms <= PAWLI_PROVISIONAL_MS && reply->ttl_ms < hold->base.lease_ms;
-}
-
 /* Whether the server is connected but cannot serve anybody for now: it is loading its data, has
  * been demoted, or has lost its cluster or its sentinels. A recovery period is too long to wait
  * for, unless the old primary may be about to end it. */
@@ -137,24 +129,10 @@ static bool searches_for_server(const struct pawli_redis_hold *hold,
            now_ns - node->refusing_since_ns < hold->store->env->search_ms * PAWLI_NS_PER_MS;
 }
 
-/* With replica_acks, a grant counts only once the replicas have it. A handoff message does not wait
- * for them, but the heartbeat that confirms it does. */
-static bool needs_replicas(const struct pawli_redis_hold *hold)
-{
-    return pawli_redis_node_of(hold)->barrier.acks != 0;
-}
-
-/* Work that starts on a provisional grant loses its lock if the server stalls just then, as it does
- * in a planned failover. Confirming first costs a round trip, which matters only on a hot lock. */
-static bool should_confirm_handoff(const struct pawli_redis_hold *hold)
-{
-    return hold->base.lease_ms > PAWLI_PROVISIONAL_MS && !pawli_redis_is_hot(hold);
-}
-
 static void on_acquire_reply(struct pawli_request *req)
 {
     struct pawli_redis_hold *hold = PAWLI_CONTAINER(req, struct pawli_redis_hold, req);
-    bool can_queue_now = false, provisional;
+    bool can_queue_now = false;
     int code;
 
     pawli_redis_request_done(hold->store, req);
@@ -179,15 +157,11 @@ static void on_acquire_reply(struct pawli_request *req)
             pawli_node_subscriber(pawli_redis_node_of(hold)) != NULL && hold->sent_unsubscribed;
     if (code == PAWLI_QUEUED || (code == PAWL_EBUSY && hold->ticket == 0))
         hold->ticket = req->reply.ticket;
-    provisional = may_be_provisional(hold, &req->reply);
     hold->refs++;
     step(hold, (struct pawli_wait_event){ .kind = PAWLI_WAIT_REPLY,
                                           .code = code,
                                           .ttl_ms = req->reply.ttl_ms,
-                                          .searches = searches_for_server(hold, &req->reply),
-                                          .confirm = needs_replicas(hold) ||
-                                                     (provisional && should_confirm_handoff(hold)),
-                                          .provisional = provisional });
+                                          .searches = searches_for_server(hold, &req->reply) });
     if (can_queue_now) /* skip the backoff, during which later callers would overtake */
         step_with(hold, PAWLI_WAIT_SUBSCRIBED, 0);
     pawli_redis_hold_unref(hold);
@@ -253,8 +227,7 @@ static void report_grant(struct pawli_redis_hold *hold, const struct pawli_wait_
     const struct pawli_reply *reply = &hold->req.reply;
     struct pawli_grant grant = { .token = hold->token,
                                  .sent_ns = effects->ttl_start_ns,
-                                 .ttl_ms = effects->ttl_ms,
-                                 .provisional = effects->provisional };
+                                 .ttl_ms = effects->ttl_ms };
 
     if (effects->ttl_start_ns == 0) {
         grant = (struct pawli_grant){ .token = reply->token,
@@ -262,10 +235,6 @@ static void report_grant(struct pawli_redis_hold *hold, const struct pawli_wait_
                                       .sent_ns = hold->req.sent_ns,
                                       .ttl_ms = reply->ttl_ms,
                                       .hard_deadline_ms = reply->hard_deadline_ms };
-        /* A retry can find a handoff whose message was lost, and gets its short TTL. With
-         * PAWL_NO_RENEW no watchdog raises that to the full lease, unless it is provisional. */
-        grant.provisional =
-            (hold->base.flags & PAWL_NO_RENEW) != 0 && reply->ttl_ms < hold->base.lease_ms;
     }
     hold->waiter = (struct pawli_waiter_args){ 0 };
     pawli_redis_hold_granted(hold, &grant);
@@ -362,15 +331,6 @@ static void on_timer(struct pawli_timer *timer)
     pawli_redis_hold_unref(hold);
 }
 
-/* The state machine assumes that a handoff lasts for the provisional TTL or the lease. A very short
- * maximum hold time ends it sooner. */
-static bool must_confirm(const struct pawli_hold *hold)
-{
-    return (hold->flags & (PAWL_CONFIRM | PAWL_NO_RENEW)) != 0 ||
-           (hold->max_lifetime_ms > 0 &&
-            hold->max_lifetime_ms < MIN(hold->lease_ms, PAWLI_PROVISIONAL_MS));
-}
-
 int pawli_redis_acquire(struct pawli_store *store, struct pawli_hold *base)
 {
     struct pawli_redis_hold *hold = pawli_redis_hold_of(base);
@@ -383,8 +343,7 @@ int pawli_redis_acquire(struct pawli_store *store, struct pawli_hold *base)
     pawli_wait_init(&hold->fsm, base->try_once, base->deadline_ns, base->attempt_until_ns,
                     base->lease_ms, &hold->backoff);
     pawli_list_append(&hold->store->acquiring, &hold->link);
-    step(hold,
-         (struct pawli_wait_event){ .kind = PAWLI_WAIT_START, .confirm = must_confirm(base) });
+    step_with(hold, PAWLI_WAIT_START, 0);
     return 0;
 }
 
@@ -394,13 +353,33 @@ void pawli_redis_cancel(struct pawli_store *store, struct pawli_hold *base, int 
     step_with(pawli_redis_hold_of(base), PAWLI_WAIT_CANCEL, result);
 }
 
-void pawli_redis_handoff(struct pawli_redis_store *store, const char *hold_id, uint64_t token,
-                         int64_t sent_ns)
+/* Whether even a handoff of the full lease must be confirmed with a heartbeat. */
+static bool must_confirm(const struct pawli_redis_hold *hold, int64_t sent_ns)
 {
-    struct pawli_redis_hold *hold = pawli_waiter_find(store, hold_id);
+    const struct pawli_hold *base = &hold->base;
+
+    /* With replica_acks, a grant counts only once the replicas have it. A notification does not
+     * wait for them, but a heartbeat does. */
+    if (pawli_redis_node_of(hold)->barrier.acks != 0)
+        return true;
+    /* The state machine assumes that the grant lasts for the lease. A short maximum hold time ends
+     * it sooner, and without renewal the caller needs all of it. */
+    if ((base->flags & PAWL_NO_RENEW) != 0 ||
+        (base->max_lifetime_ms > 0 && base->max_lifetime_ms < base->lease_ms))
+        return true;
+    /* The grant may have expired while this machine was frozen. */
+    return frozen_ns(hold, MAX(sent_ns, hold->fsm.ungranted_ns)) > 0;
+}
+
+void pawli_redis_notify(struct pawli_redis_store *store,
+                        const struct pawli_notification *notification, int64_t sent_ns)
+{
+    struct pawli_redis_hold *hold = pawli_waiter_find(store, notification->hold_id);
+    uint64_t token = notification->token;
 
     if (hold == NULL)
-        return; /* the waiter has left, and its provisional grant expires by itself */
+        return; /* the waiter has left, and its cancel releases the grant */
+    hold->is_next = token == 0 && hold->queue != NULL && hold->base.mode == PAWL_MODE_EXCLUSIVE;
     /* No grant yet, or a stale message: the owner has a newer grant. */
     if (token == 0 || (hold->base.events->owner_token != NULL &&
                        token < hold->base.events->owner_token(&hold->base))) {
@@ -408,20 +387,18 @@ void pawli_redis_handoff(struct pawli_redis_store *store, const char *hold_id, u
         return;
     }
     hold->token = token;
-    if (hold->queue != NULL && frozen_ns(hold, MAX(sent_ns, hold->fsm.ungranted_ns)) > 0)
-        pawli_wait_queue_poll(hold); /* the grant may have expired during the freeze */
-    else
-        step(hold, (struct pawli_wait_event){ .kind = PAWLI_WAIT_HANDOFF,
-                                              .sent_ns = sent_ns,
-                                              .confirm = should_confirm_handoff(hold) });
+    step(hold, (struct pawli_wait_event){ .kind = PAWLI_WAIT_HANDOFF,
+                                          .sent_ns = sent_ns,
+                                          .has_full_lease = notification->has_full_lease &&
+                                                            !must_confirm(hold, sent_ns) });
 }
 
 void pawli_redis_wake_waiters(struct pawli_redis_store *store, const struct pawli_request *req)
 {
     const struct pawli_reply *reply = &req->reply;
 
-    if (reply->granted_id[0] != '\0')
-        pawli_redis_handoff(store, reply->granted_id, reply->granted_token, req->sent_ns);
+    if (reply->handoff.token != 0)
+        pawli_redis_notify(store, &reply->handoff, req->sent_ns);
     /* The release may have admitted more waiters than its reply can name. */
     if (req->op == PAWLI_OP_RELEASE && reply->code == 0)
         pawli_wait_queue_released(store, req->key);

@@ -81,6 +81,7 @@ static void report_at_deadline(struct pawli_wait *w, int64_t now_ns, struct pawl
     bool queued = w->state == PAWLI_WAIT_QUEUED;
     struct pawli_wait_status status = { .saw_busy = w->saw_busy,
                                         .error = w->last_failure,
+                                        .round_trip_ns = w->round_trip_ns,
                                         .pending_since_ns = in_flight ? w->sent_ns : PAWLI_NEVER,
                                         .maybe_granted = in_flight || queued || w->maybe_granted };
 
@@ -105,41 +106,32 @@ static void schedule_retry(struct pawli_wait *w, const struct pawli_wait_event *
 
 /* ---- In the queue ---- */
 
-static int64_t provisional_ttl_ms(const struct pawli_wait *w)
-{
-    return MIN(w->lease_ms, PAWLI_PROVISIONAL_MS);
-}
-
 /* A request that was sent at sent_ns has found the waiter in the queue. That alone does not prove
  * that it was never granted: a grant may have expired, and a duplicate of the acquire may have
  * queued the same id again. The grant's message can still arrive, and must not look recent. So the
- * reply counts as a proof only if no grant since the last proof can have expired yet.
+ * reply counts as a proof only if no full lease since the last proof can have expired yet.
  * model: handoff/ungranted */
 static void record_queued(struct pawli_wait *w, int64_t sent_ns, const struct pawli_wait_event *ev)
 {
     w->seen_queued_ns = sent_ns;
     w->round_trip_ns = ev->now_ns - sent_ns;
     if (ev->now_ns + ev->frozen_ns <
-        pawli_valid_until_ns(w->ungranted_ns, w->lease_ms, provisional_ttl_ms(w)))
+        pawli_valid_until_ns(w->ungranted_ns, w->lease_ms, w->lease_ms))
         w->ungranted_ns = sent_ns;
 }
 
-/* A handoff does not say when its TTL started. The waiter had no grant at ttl_start_ns, so
- * counting from there is safe. Accept the provisional grant if enough of it is left to renew it,
- * and otherwise confirm it first. Also confirm after an attempt without a reply: the message may
- * then be about an earlier grant.
- * model: handoff/notified */
-static void accept_handoff(struct pawli_wait *w, int64_t ttl_start_ns, int64_t now_ns,
+/* A Pub/Sub message does not say when its lease started. The waiter had no grant at ungranted_ns,
+ * so counting from there is safe, but leaves the full lease only if that was recent. After an
+ * attempt without a reply, the message may be about an earlier grant. model: handoff/notified */
+static void accept_handoff(struct pawli_wait *w, const struct pawli_wait_event *ev,
                            struct pawli_wait_effects *fx)
 {
-    int64_t ttl_ms = provisional_ttl_ms(w);
-    int64_t needed_ns = MAX(ttl_ms * PAWLI_NS_PER_MS / 4, 2 * w->round_trip_ns);
+    int64_t ttl_start_ns = MAX(ev->sent_ns, w->ungranted_ns);
 
-    if (!w->confirm && !w->maybe_granted &&
-        pawli_valid_until_ns(ttl_start_ns, w->lease_ms, ttl_ms) > now_ns + needed_ns) {
+    if (ev->has_full_lease && !w->maybe_granted &&
+        pawli_is_recent_proof(ev->now_ns - ttl_start_ns, w->lease_ms)) {
         fx->ttl_start_ns = ttl_start_ns;
-        fx->ttl_ms = ttl_ms;
-        fx->provisional = true;
+        fx->ttl_ms = w->lease_ms;
         report_result(w, 0, false, fx);
     } else {
         fx->send_heartbeat = true;
@@ -151,20 +143,18 @@ static void on_queued(struct pawli_wait *w, const struct pawli_wait_event *ev,
                       struct pawli_wait_effects *fx)
 {
     set_state(w, PAWLI_WAIT_QUEUED);
-    if (ev->code == PAWLI_QUEUED) /* an unconfirmed grant does not show that the lock was busy */
-        w->saw_busy = true;
+    w->saw_busy = true;
     w->last_failure = 0;
     record_queued(w, w->sent_ns, ev);
     w->heartbeat_sent_ns = 0;
-    if (w->early_handoff || ev->code == 0)
-        accept_handoff(w, w->ungranted_ns, ev->now_ns, fx);
+    fx->send_heartbeat = w->early_handoff;
 }
 
 static void on_handoff(struct pawli_wait *w, const struct pawli_wait_event *ev,
                        struct pawli_wait_effects *fx)
 {
     if (w->state == PAWLI_WAIT_QUEUED)
-        accept_handoff(w, MAX(ev->sent_ns, w->ungranted_ns), ev->now_ns, fx);
+        accept_handoff(w, ev, fx);
     else if (w->state == PAWLI_WAIT_TRYING)
         w->early_handoff = true;
     else
@@ -215,6 +205,7 @@ static void on_busy(struct pawli_wait *w, const struct pawli_wait_event *ev,
 {
     w->saw_busy = true;
     w->last_failure = 0;
+    w->round_trip_ns = ev->now_ns - w->sent_ns;
     if (w->try_once)
         report_result(w, PAWL_EBUSY, false, fx);
     else
@@ -226,15 +217,11 @@ static void on_failure(struct pawli_wait *w, const struct pawli_wait_event *ev,
 {
     w->saw_busy = false;
     w->last_failure = ev->code;
-    if (pawl_result_class(ev->code) == PAWL_CLASS_INDETERMINATE) {
-        if (w->early_handoff) /* the message proves that this or an earlier attempt queued */
-            accept_handoff(w, w->ungranted_ns, ev->now_ns, fx);
+    if (pawl_result_class(ev->code) == PAWL_CLASS_INDETERMINATE)
         w->maybe_granted = true;
-        fx->send_heartbeat = false; /* it may not be queued: the next attempt finds out */
-    }
     if (!pawli_wait_retries(ev->code, w->try_once && !ev->searches, w->maybe_granted))
         report_result(w, ev->code, false, fx);
-    else if (!fx->report_result)
+    else
         schedule_retry(w, ev);
 }
 
@@ -244,9 +231,9 @@ static void on_reply(struct pawli_wait *w, const struct pawli_wait_event *ev,
     PAWL_ASSERT(w->state == PAWLI_WAIT_TRYING);
     w->found_busy |= ev->code == PAWL_EBUSY || ev->code == PAWLI_QUEUED;
     w->searches = ev->searches;
-    if (ev->code == 0 && !(w->confirm && ev->provisional))
+    if (ev->code == 0)
         report_result(w, 0, false, fx);
-    else if (ev->code == 0 || ev->code == PAWLI_QUEUED)
+    else if (ev->code == PAWLI_QUEUED)
         on_queued(w, ev, fx);
     else if (ev->code == PAWL_EBUSY)
         on_busy(w, ev, fx);
@@ -272,7 +259,6 @@ static void check_timers(struct pawli_wait *w, int64_t now_ns, struct pawli_wait
 static void step_acquiring(struct pawli_wait *w, const struct pawli_wait_event *ev,
                            struct pawli_wait_effects *fx)
 {
-    w->confirm |= ev->confirm;
     switch (ev->kind) {
     case PAWLI_WAIT_START:
         w->ungranted_ns = ev->now_ns;

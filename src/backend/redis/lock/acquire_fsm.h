@@ -57,8 +57,7 @@ struct pawli_wait_event {
     int64_t sent_ns;
     int64_t frozen_ns; /* HEARTBEAT_REPLY: how long the clock has stood still since ungranted_ns */
     bool searches;     /* REPLY with an error: no server was usable, and even a try-lock goes on */
-    bool confirm;      /* From now on, never report a provisional grant */
-    bool provisional;  /* REPLY with code 0: the grant may be an unconfirmed handoff */
+    bool has_full_lease; /* HANDOFF: otherwise a heartbeat must confirm the grant */
 };
 
 /* What the caller must do. */
@@ -72,7 +71,6 @@ struct pawli_wait_effects {
     /* For a grant by handoff. All are 0 if the attempt's own reply is the grant. */
     int64_t ttl_start_ns; /* ttl_ms counts from here */
     int64_t ttl_ms;
-    bool provisional; /* the handoff is not confirmed yet */
 
     bool finished;      /* the result is reported, and no attempt is in flight */
     bool send_cancel;   /* with finished: remove this hold id's queue entry or grant */
@@ -84,7 +82,6 @@ struct pawli_wait_effects {
 struct pawli_wait {
     enum pawli_wait_state state;
     bool try_once;       /* do not wait for a busy lock */
-    bool confirm;        /* never report a provisional grant */
     bool maybe_granted;  /* an attempt ended without a reply */
     bool saw_busy;       /* the last reply showed that the lock was busy */
     bool found_busy;     /* any reply did */
@@ -96,7 +93,7 @@ struct pawli_wait {
     int64_t retry_at_ns; /* SLEEPING: time of the next attempt */
     int64_t lease_ms;
     int64_t seen_queued_ns;    /* send time of the last request that found this id queued */
-    int64_t round_trip_ns;     /* of that request */
+    int64_t round_trip_ns;     /* of the last request that found the lock busy */
     int64_t ungranted_ns;      /* this id was provably not granted before this time */
     int64_t heartbeat_sent_ns; /* QUEUED: send time of a heartbeat without a reply, or 0 */
     bool early_handoff;        /* TRYING: a handoff message arrived before the reply */

@@ -3,11 +3,13 @@
 #include <stdbool.h>
 #include <stdint.h>
 #include <stdlib.h>
+#include <string.h>
 
 #include <pawl.h>
 
 #include "backend/backend.h"
 #include "backend/redis/lock/store.h"
+#include "backend/redis/lock/wait_queue.h"
 #include "backend/redis/protocol/request.h"
 #include "core/backoff.h"
 #include "core/result.h"
@@ -122,8 +124,12 @@ static void on_reply(struct pawli_request *req)
 
 static void send_release(struct pawli_redis_hold *hold)
 {
+    const struct pawli_redis_hold *successor = pawli_wait_queue_first(hold->store, hold->key);
+
     pawli_loop_timer_clear(hold->store->loop, &hold->timer);
     hold->req = pawli_redis_hold_request(hold, PAWLI_OP_RELEASE, on_reply);
+    if (successor != NULL)
+        memcpy(hold->req.successor_id, successor->base.id, sizeof hold->req.successor_id);
     hold->req.subscriber = pawli_redis_node_of(hold)->subscriber_name;
     hold->req.release.tombstone = hold->tombstone;
     hold->req.release.min_hold_ms = hold->canceled ? 0 : hold->base.min_hold_ms;
@@ -150,8 +156,6 @@ void pawli_redis_release(struct pawli_store *store, struct pawli_hold *base, int
     struct pawli_redis_hold *hold = pawli_redis_hold_of(base);
 
     hold->ended = true;
-    if (hold->granted_ns != 0)
-        pawli_redis_record_hold_time(hold);
     if (lost == PAWL_ELOST_TAKEN) { /* the server no longer has the hold */
         finish_release(hold);
         return;

@@ -23,9 +23,6 @@
 #include "util/map.h"
 #include "util/random.h"
 
-/* A round trip of up to 10 ms adds less than 5 % to a hold that is longer than this. */
-#define BRIEF_HOLD_NS (200 * PAWLI_NS_PER_MS)
-
 uint64_t pawli_redis_owner_hash(const struct pawli_hold *hold)
 {
     return pawli_hash(hold->name->hash, hold->owner, strlen(hold->owner));
@@ -107,23 +104,6 @@ struct pawli_request pawli_redis_hold_request(const struct pawli_redis_hold *hol
     return (struct pawli_request){
         .op = op, .key = hold->key, .hold = pawli_redis_hold_args(hold), .done = done
     };
-}
-
-bool pawli_redis_is_hot(const struct pawli_redis_hold *hold)
-{
-    uint64_t hash = hold->base.name->hash;
-
-    return hold->store->hot_locks[hash % PAWLI_HOT_LOCKS] == hash;
-}
-
-void pawli_redis_record_hold_time(const struct pawli_redis_hold *hold)
-{
-    uint64_t hash = hold->base.name->hash;
-    bool has_waited = hold->ticket != 0;
-
-    if (has_waited || pawli_redis_is_hot(hold))
-        hold->store->hot_locks[hash % PAWLI_HOT_LOCKS] =
-            pawli_boot_ns() - hold->granted_ns < BRIEF_HOLD_NS ? hash : 0;
 }
 
 bool pawli_token_observe(uint64_t *highest, uint64_t token, int64_t now_us)

@@ -18,7 +18,6 @@
 #include "util/timers.h"
 
 #define PAWLI_OPEN_BATCHES 16
-#define PAWLI_HOT_LOCKS 1024
 
 struct pawli_redis_store {
     struct pawli_store base;
@@ -46,7 +45,6 @@ struct pawli_redis_store {
     /* The highest fencing token seen in each slot. Requests carry it as a minimum, so that tokens
      * keep increasing after the server loses its data. */
     uint64_t highest_tokens[PAWLI_SLOTS];
-    uint64_t hot_locks[PAWLI_HOT_LOCKS]; /* hashes of names, as a direct-mapped cache */
 };
 
 /* A hold has one request in flight at a time, so a cancel cannot overtake its acquire. */
@@ -78,6 +76,7 @@ struct pawli_redis_hold {
     struct pawli_map_node waiter_node;
     struct pawli_wait_queue *queue; /* NULL unless it is queued */
     struct pawli_list queue_link;
+    bool is_next; /* the next heartbeat names it as the successor */
 
     /* Release. */
     bool plain;     /* the record is probably plain, and nobody waits: try HDEL */
@@ -125,11 +124,6 @@ struct pawli_request pawli_redis_hold_request(const struct pawli_redis_hold *hol
 /* Records the token and passes the grant to the engine. */
 void pawli_redis_hold_granted(struct pawli_redis_hold *hold, const struct pawli_grant *grant);
 
-/* A lock is hot if this client has had to wait for it, and has held it only briefly since. Call
- * pawli_redis_record_hold_time() when a granted hold ends. */
-void pawli_redis_record_hold_time(const struct pawli_redis_hold *hold);
-bool pawli_redis_is_hot(const struct pawli_redis_hold *hold);
-
 /* Raises @highest to @token. Ignores the token and returns false if it is more than a day ahead of
  * both that and the local wall clock: one wrong server clock must not raise all counters for good.
  */
@@ -139,10 +133,10 @@ bool pawli_token_observe(uint64_t *highest, uint64_t token, int64_t now_us);
 
 int pawli_redis_acquire(struct pawli_store *store, struct pawli_hold *base);
 void pawli_redis_cancel(struct pawli_store *store, struct pawli_hold *base, int result);
-/* The lock was handed to this waiter, or with token 0 it is next in a crowd. sent_ns belongs to the
- * request whose reply said so, and is 0 for a pub/sub message. */
-void pawli_redis_handoff(struct pawli_redis_store *store, const char *hold_id, uint64_t token,
-                         int64_t sent_ns);
+/* Passes a notification to its waiter. sent_ns belongs to the request whose reply had it, and is 0
+ * for a Pub/Sub message. */
+void pawli_redis_notify(struct pawli_redis_store *store,
+                        const struct pawli_notification *notification, int64_t sent_ns);
 /* Notifies the waiters of this client that a completed request may have admitted. */
 void pawli_redis_wake_waiters(struct pawli_redis_store *store, const struct pawli_request *req);
 /* A node (PAWLI_WAIT_SERVER_UP) or its subscriber (PAWLI_WAIT_SUBSCRIBED) has connected. */

@@ -97,8 +97,12 @@ bool pawli_waiter_ensure_entry(struct pawli_redis_hold *hold, const struct pawli
         return false;
     hold->waiter.subscriber = node->subscriber_name;
     hold->waiter.requested_ms = pawli_node_server_us(node, hold->base.started_ns) / 1000;
+    /* A handoff takes up to two replies. If they are slow, a lock that went to one waiter after
+     * another just before their timeouts would serve nobody. So the entry ends that much earlier.
+     */
     if (hold->base.deadline_ns != PAWLI_NEVER)
-        hold->waiter.deadline_us = pawli_node_server_us(node, hold->base.deadline_ns);
+        hold->waiter.deadline_us =
+            pawli_node_server_us(node, hold->base.deadline_ns) - 2 * pawli_node_latency_us(node);
     return true;
 }
 
@@ -216,6 +220,9 @@ static void send_heartbeat(struct pawli_wait_queue *queue)
         *waiter = (struct pawli_heartbeat_item){ .hold = pawli_redis_hold_args(hold), .arg = hold };
         waiter->hold.id = memcpy(waiter->hold_id, hold->base.id, sizeof waiter->hold_id);
         hold->refs++;
+        if (hold->is_next)
+            memcpy(queue->heartbeat.successor_id, hold->base.id, sizeof hold->base.id);
+        hold->is_next = false;
     }
     pawli_redis_send(queue->store, &queue->heartbeat);
 }
@@ -320,14 +327,21 @@ int pawli_wait_queue_error(const struct pawli_wait_queue *queue)
     return MIN(queue->last_error, 0);
 }
 
-void pawli_wait_queue_released(struct pawli_redis_store *store, const struct pawli_key *key)
+struct pawli_redis_hold *pawli_wait_queue_first(struct pawli_redis_store *store,
+                                                const struct pawli_key *key)
 {
     struct pawli_wait_queue *queue = store->queues.n > 0 ? find_queue(store, key) : NULL;
 
+    return queue != NULL ? waiter_at(queue->waiters.next) : NULL;
+}
+
+void pawli_wait_queue_released(struct pawli_redis_store *store, const struct pawli_key *key)
+{
+    struct pawli_redis_hold *first = pawli_wait_queue_first(store, key);
+
     /* Without Pub/Sub, only a heartbeat finds out whether the release admitted the waiters. */
-    if (queue != NULL && pawli_redis_node_of(waiter_at(queue->waiters.next))->subscription ==
-                             PAWLI_SUBSCRIPTION_REFUSED)
-        send_heartbeat(queue);
+    if (first != NULL && pawli_redis_node_of(first)->subscription == PAWLI_SUBSCRIPTION_REFUSED)
+        send_heartbeat(first->queue);
 }
 
 void pawli_wait_queue_resume(struct pawli_redis_hold *hold)

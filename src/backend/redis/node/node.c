@@ -34,6 +34,9 @@
 /* Added to the deadline that the acquire script checks, for errors of the clock estimate. */
 #define DEADLINE_SLACK_MS 100
 
+/* The wait queue's fixed timeouts have room for a round trip of this length. */
+#define NORMAL_LATENCY_US 250000
+
 /* Bounds the memory that one client uses on a node. Further slots are notified by PUBLISH. */
 #define MAX_SHARD_CHANNELS 1024
 
@@ -145,6 +148,7 @@ static int encode_request(struct pawli_pipeline_call *call, struct pawli_buf *ou
     times.tombstone_us = node->max_deadline_us;
     if (req->deadline_ns != 0 && pawli_node_server_us(node, req->deadline_ns) < times.not_after_us)
         times.not_after_us = pawli_node_server_us(node, req->deadline_ns);
+    times.latency_us = pawli_node_latency_us(node);
     times.latest_us = node->clock.latest_us;
     return pawli_request_encode(req, &times, (req->resent & RESENT_NOSCRIPT) != 0, out);
 }
@@ -280,7 +284,7 @@ static int on_script_reply(struct pawli_node *node, struct pawli_request *req,
     /* The tenure may have ended while this reply was on its way. Another server may be the primary
      * by now, so a grant in the reply does not count. */
     if (!pawli_node_is_confirmed(node))
-        req->reply.granted_id[0] = '\0';
+        req->reply.handoff.token = 0;
     if (pawli_request_needs_acks(req) && !pawli_node_is_confirmed(node))
         pawli_pipeline_fail(&req->call, PAWL_EINDETERMINATE);
     else if (!pawli_barrier_delay(&node->barrier, req))
@@ -394,16 +398,15 @@ static void on_message(struct pawli_subscriber *subscriber, const redisReply *ch
                        const redisReply *payload)
 {
     struct pawli_node *node = PAWLI_CONTAINER(subscriber, struct pawli_node, subscriber);
-    char hold_id[PAWLI_ID_LEN + 1];
-    uint64_t token;
+    struct pawli_notification notification;
 
     if (strncmp(channel->str, node->channel, strlen(node->channel)) != 0)
         return;
     if (payload == NULL)
         set_subscription(node, PAWLI_SUBSCRIPTION_ACTIVE);
     else if (pawli_node_is_confirmed(node) &&
-             pawli_notification_parse(payload->str, payload->len, hold_id, &token))
-        node->events.granted(node->events.arg, hold_id, token);
+             pawli_notification_parse(payload->str, payload->len, &notification))
+        node->events.notified(node->events.arg, &notification);
 }
 
 static int on_subscriber_error(struct pawli_subscriber *subscriber, const redisReply *reply)
@@ -595,6 +598,13 @@ void pawli_node_flush(struct pawli_node *node)
 int64_t pawli_node_server_us(const struct pawli_node *node, int64_t at_ns)
 {
     return pawli_server_clock_us(&node->clock, at_ns, 0);
+}
+
+int64_t pawli_node_latency_us(const struct pawli_node *node)
+{
+    int64_t latency_us = node->pipeline.round_trip_ns / PAWLI_NS_PER_US;
+
+    return latency_us <= NORMAL_LATENCY_US ? 0 : MIN(latency_us, PAWLI_MAX_LATENCY_US);
 }
 
 bool pawli_node_one_slot(const struct pawli_node *node)

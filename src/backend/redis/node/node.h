@@ -95,6 +95,8 @@ void pawli_node_subscribe_to_slot(struct pawli_node *node, uint16_t slot);
 
 /* Returns an upper bound of the server time at CLOCK_BOOTTIME @at_ns, or 0 if it is unknown. */
 int64_t pawli_node_server_us(const struct pawli_node *node, int64_t at_ns);
+/* Returns the last round trip if it was so slow that the wait queue must allow for it, or 0. */
+int64_t pawli_node_latency_us(const struct pawli_node *node);
 /* Tests whether all keys of a request must be in the same hash slot. */
 bool pawli_node_one_slot(const struct pawli_node *node);
 bool pawli_node_is_up(const struct pawli_node *node);

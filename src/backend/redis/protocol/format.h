@@ -18,6 +18,10 @@
 
 /* TTL of a lock that was handed off, until its new holder confirms the grant. */
 #define PAWLI_PROVISIONAL_MS INT64_C(1500)
+/* Ends the notification of a handoff that has granted the full lease instead. */
+#define PAWLI_FULL_LEASE_SUFFIX " full"
+/* The longest round trip that the wait queue allows for. */
+#define PAWLI_MAX_LATENCY_US INT64_C(5000000)
 
 /* Starts the subscriber name of a client that cannot subscribe. */
 #define PAWLI_POLLING_PREFIX "~"

@@ -329,16 +329,17 @@ static void put_script(struct call *call)
     switch (req->op) {
     case PAWLI_OP_ACQUIRE:
         begin_with_lock_keys(call, 2);
-        pawli_command_fields(cmd, TEXTS(settings, PAWLI_DECIMAL(times->not_after_us),
-                                        PAWLI_DECIMAL(min_token(call)),
-                                        PAWLI_DECIMAL(req->acquire.ticket)));
+        pawli_command_fields(
+            cmd, TEXTS(settings, PAWLI_DECIMAL(times->not_after_us), PAWLI_DECIMAL(min_token(call)),
+                       PAWLI_DECIMAL(req->acquire.ticket), PAWLI_DECIMAL(times->latency_us)));
         for (; req != NULL; req = pawli_request_next_in_batch(req))
             put_hold(cmd, &req->hold);
         break;
     case PAWLI_OP_HEARTBEAT:
-        begin_with_lock_keys(call, 3 + req->heartbeat.n);
-        pawli_command_texts(
-            cmd, TEXTS(settings, or_empty(req->subscriber), PAWLI_DECIMAL(min_token(call))));
+        begin_with_lock_keys(call, 1 + req->heartbeat.n);
+        pawli_command_fields(cmd, TEXTS(settings, or_empty(req->subscriber),
+                                        PAWLI_DECIMAL(min_token(call)),
+                                        PAWLI_DECIMAL(times->latency_us), req->successor_id));
         for (size_t i = 0; i < req->heartbeat.n; i++)
             put_hold(cmd, &req->heartbeat.items[i].hold);
         break;
@@ -347,7 +348,8 @@ static void put_script(struct call *call)
         pawli_command_fields(
             cmd, TEXTS(settings, or_empty(req->subscriber), PAWLI_DECIMAL(min_token(call)),
                        PAWLI_DECIMAL(req->release.min_hold_ms),
-                       PAWLI_DECIMAL(req->release.tombstone ? times->tombstone_us : 0)));
+                       PAWLI_DECIMAL(req->release.tombstone ? times->tombstone_us : 0),
+                       req->successor_id));
         for (; req != NULL; req = pawli_request_next_in_batch(req))
             put_hold(cmd, &req->hold);
         break;
@@ -506,20 +508,22 @@ static bool is_token(int64_t number)
     return number > 0 && number <= PAWLI_TOKEN_MAX;
 }
 
-bool pawli_notification_parse(const char *text, size_t len, char ret_id[PAWLI_ID_LEN + 1],
-                              uint64_t *ret_token)
+bool pawli_notification_parse(const char *text, size_t len, struct pawli_notification *ret_parsed)
 {
+    bool has_full_lease;
     uint64_t token;
     char *end;
 
     if (len <= PAWLI_ID_LEN || text[PAWLI_ID_LEN] != ' ')
         return false;
     token = strtoull(text + PAWLI_ID_LEN, &end, 10);
+    has_full_lease = strcmp(end, PAWLI_FULL_LEASE_SUFFIX) == 0;
+    if (has_full_lease)
+        end += strlen(end);
     if (end != text + len || token > PAWLI_TOKEN_MAX)
         return false;
-    memcpy(ret_id, text, PAWLI_ID_LEN);
-    ret_id[PAWLI_ID_LEN] = '\0';
-    *ret_token = token;
+    *ret_parsed = (struct pawli_notification){ .token = token, .has_full_lease = has_full_lease };
+    memcpy(ret_parsed->hold_id, text, PAWLI_ID_LEN);
     return true;
 }
 
@@ -560,9 +564,8 @@ static bool read_element(struct pawli_reply *out, enum element element, const re
         out->recovery_ms = MIN(number, INT32_MAX);
         return number > 0;
     case NOTIFICATION: /* "" unless the script handed the lock to a waiter of this client */
-        return item->len == 0 || (pawli_notification_parse(item->str, item->len, out->granted_id,
-                                                           &out->granted_token) &&
-                                  out->granted_token != 0);
+        return item->len == 0 || (pawli_notification_parse(item->str, item->len, &out->handoff) &&
+                                  out->handoff.token != 0);
     case ERROR_TEXT:
         return true;
     default:

@@ -21,6 +21,7 @@ struct pawli_redis_times {
     int64_t not_after_us;              /* an acquire that arrives later is rejected */
     int64_t tombstone_us;              /* until when earlier requests with the hold id may arrive */
     int64_t latest_us;                 /* the latest time in any reply */
+    int64_t latency_us;                /* see pawli_node_latency_us() */
     const struct pawli_tenure *tenure; /* needed only with a recovery period */
 };
 
@@ -51,10 +52,9 @@ int pawli_redis_read_info(const redisReply *reply, const struct pawli_key *key,
 bool pawli_plain_release_decode(struct pawli_request *req, int64_t n_deleted,
                                 const redisReply *n_queues);
 
-/* Parses "<hold id> <token>", the notification of a handoff. The token is 0 in a request for a
- * heartbeat. A NUL must follow @text. Returns false for any other text. */
-bool pawli_notification_parse(const char *text, size_t len, char ret_id[PAWLI_ID_LEN + 1],
-                              uint64_t *ret_token);
+/* Parses "<hold id> <token>", with an optional PAWLI_FULL_LEASE_SUFFIX. A NUL must follow @text.
+ * Returns false for any other text. */
+bool pawli_notification_parse(const char *text, size_t len, struct pawli_notification *ret_parsed);
 
 /* Appends the permission check, lua/probe.lua. Returns 0 or PAWL_ENOMEM. */
 int pawli_probe_encode(const char *prefix, struct pawli_buf *buf);

@@ -125,6 +125,13 @@ struct pawli_tenure {
 #define PAWLI_RECOVERY_UNSUPPORTED                                                                 \
     "recovery_period does not work through a sharding proxy; connect to the cluster's nodes"
 
+/* What a script reports to a waiter, in a reply or in a Pub/Sub message. */
+struct pawli_notification {
+    char hold_id[PAWLI_ID_LEN + 1];
+    uint64_t token;      /* of a handoff; 0: the waiter is next, and should send a heartbeat */
+    bool has_full_lease; /* otherwise the grant is provisional */
+};
+
 struct pawli_reply {
     int code;
     const char *detail;      /* explains an error, or NULL; valid until done returns */
@@ -138,10 +145,8 @@ struct pawli_reply {
     bool head;                    /* the first waiter belongs to this client */
     const char *server_error;     /* the raw error text, or NULL; valid until done returns */
     const struct redisReply *raw; /* COMMAND: the reply, even an error; valid until done returns */
-    /* A handoff to another waiter of this client; "" if there was none. */
-    char granted_id[PAWLI_ID_LEN + 1];
-    uint64_t granted_token;
-    struct pawl_lock_info *info; /* the caller frees it */
+    struct pawli_notification handoff; /* to another waiter of this client, unless the token is 0 */
+    struct pawl_lock_info *info;       /* the caller frees it */
 };
 
 /* What a cluster's redirects have done to a request. */
@@ -162,6 +167,8 @@ struct pawli_request {
     const struct pawli_key *key; /* selects the node; NULL for COMMAND */
     const char *subscriber;      /* this client's name in wait queues, or NULL */
     int64_t deadline_ns;         /* the server grants nothing after this local time; 0: none */
+    /* RELEASE and HEARTBEAT: the waiter that may be handed the full lease, or "". */
+    char successor_id[PAWLI_ID_LEN + 1];
     struct pawli_hold_args hold;
     union {
         struct pawli_release_args release;
@@ -239,8 +246,7 @@ struct pawli_node_events {
     void (*clock_jump)(void *arg, int64_t by_ms);
     /* The subscriber connected or disconnected. */
     void (*subscriber)(void *arg, bool up);
-    /* The lock was handed to the waiter with this hold id. Token 0: its heartbeat will admit it. */
-    void (*granted)(void *arg, const char *hold_id, uint64_t token);
+    void (*notified)(void *arg, const struct pawli_notification *notification);
     void *arg;
 };
 

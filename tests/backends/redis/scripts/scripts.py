@@ -61,9 +61,12 @@ class Scripts:
     def keys(self):
         return [self.lock, self.queue, self.heartbeats, self.tombstones, self.counter]
 
-    def send_acquire(self, hold, not_after=None, min_token=0, ticket=0):
+    def send_acquire(self, hold, not_after=None, min_token=0, ticket=0, latency_us=0):
         reply = self.run(
-            "acquire", self.keys(), (not_after or now_us() + 10**8, min_token, ticket), hold
+            "acquire",
+            self.keys(),
+            (not_after or now_us() + 10**8, min_token, ticket, latency_us),
+            hold,
         )
         return [QUEUED, -reply, -1, -reply, 0] if isinstance(reply, int) and reply < 0 else reply
 
@@ -87,12 +90,14 @@ class Scripts:
         """Queue a waiter of the owner OTHER."""
         return self.send_acquire(queue_entry(number, subscriber, deadline), ticket=ticket)
 
-    def release(self, number=1, owner=ME, tombstone=0, subscriber="", min_hold=0, hold=None):
+    def release(
+        self, number=1, owner=ME, tombstone=0, subscriber="", min_hold=0, hold=None, successor=""
+    ):
         """A short reply is converted to the equivalent array."""
         reply = self.run(
             "release",
             self.keys(),
-            (subscriber, 0, min_hold, tombstone),
+            (subscriber, 0, min_hold, tombstone, successor),
             hold or hold_text(hold_id(number), owner),
         )
         if isinstance(reply, bytes):
@@ -105,8 +110,8 @@ class Scripts:
             "HDEL", self.lock, f"{owner}:{hold_id(number)}", "@" + hold_id(number)
         )
 
-    def heartbeat(self, *entries, subscriber="pawl:i:me"):
-        return self.run("heartbeat", self.keys(), subscriber, 0, *entries)
+    def heartbeat(self, *entries, subscriber="pawl:i:me", latency_us=0, successor=""):
+        return self.run("heartbeat", self.keys(), (subscriber, 0, latency_us, successor), *entries)
 
     def renew(self, *locks, owner=ME, number=1, holds="", not_after=None, plain=True):
         """locks: (name, token, lease)"""

@@ -61,10 +61,10 @@ class Lock(Scripts):
         return replies if len(texts) > 1 else [replies]
 
     def acquire_all(self, texts, keys=None, min_token=0):
-        return self.call("acquire", keys or self.keys(), (now_us() + 10**8, min_token, 0), texts)
+        return self.call("acquire", keys or self.keys(), (now_us() + 10**8, min_token, 0, 0), texts)
 
     def release_all(self, texts, min_hold=0, tombstone=0):
-        return self.call("release", self.keys(), (SUBSCRIBER, 0, min_hold, tombstone), texts)
+        return self.call("release", self.keys(), (SUBSCRIBER, 0, min_hold, tombstone, ""), texts)
 
     def holders(self):
         """In the order of their tokens."""

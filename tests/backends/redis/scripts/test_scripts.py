@@ -439,6 +439,39 @@ class Handoff(Case):
         self.near(self.s.pttl(), 1500)
         self.assertEqual(self.s.grant()[2], 30000)
 
+    def test_successor_of_the_release_gets_the_full_lease(self):
+        self.s.join(2, "pawl:i:me")
+        reply = self.s.release(1, subscriber="pawl:i:me", successor=hold_id(2))
+        self.assertEqual(reply[3].split()[2], b"full")
+        self.near(self.s.pttl(), 30000)
+
+    def test_successor_neither_overtakes_nor_vouches_for_another_waiter(self):
+        for number in (2, 3):
+            self.s.join(number, "pawl:i:me")
+        entries = [queue_entry(number, "pawl:i:me") for number in (2, 3)]
+        self.s.heartbeat(*entries, successor=hold_id(3))
+        reply = self.s.release(1, subscriber="pawl:i:me", successor=hold_id(3))
+        self.assertEqual(self.handed_to(reply), 2)
+        self.near(self.s.pttl(), 1500)
+
+    def test_successor_of_an_old_heartbeat_gets_a_provisional_grant(self):
+        self.s.join(2, "pawl:i:me")
+        self.s.heartbeat(queue_entry(2, "pawl:i:me"), successor=hold_id(2))
+        self.assertIsNotNone(self.command("ZSCORE", self.s.heartbeats, "@" + hold_id(2)))
+        time.sleep(0.11)
+        self.assertEqual(self.handed_to(self.s.release(1, subscriber="pawl:i:me")), 2)
+        self.near(self.s.pttl(), 1500)
+
+    def test_provisional_grant_allows_for_slow_replies(self):
+        self.s.send_acquire(queue_entry(2, "pawl:i:me"), latency_us=4 * 10**6)
+        self.assertEqual(self.handed_to(self.s.release(1, subscriber="pawl:i:me")), 2)
+        self.near(self.s.pttl(), 5500)
+
+    def test_retry_that_finds_a_provisional_grant_gets_the_full_lease(self):
+        self.s.join(2, "pawl:i:me")
+        self.s.release(1, subscriber="pawl:i:me")
+        self.assertEqual(self.s.join(2, "pawl:i:me")[4], 30000)
+
     def test_unsubscribed_waiter_is_skipped(self):
         self.s.join(2, "pawl:i:unsubscribed")
         self.s.join(3, "pawl:i:me")
@@ -719,7 +752,9 @@ class Batch(Case):
         names = ["k", "k", "free", "k"]
         keys = [key for name in names for key in Scripts(self.client, name).keys()]
         holds = [hold_text(hold_id(i), ME if i == 1 else OTHER) for i in range(1, 5)]
-        first, second, free, third = self.s.run("acquire", keys, (now_us() + 10**7, 0, 0), *holds)
+        first, second, free, third = self.s.run(
+            "acquire", keys, (now_us() + 10**7, 0, 0, 0), *holds
+        )
         self.assertEqual(free[:3], [0, first, first + 1])  # the names share a counter
         self.assertEqual([second[0], third[0]], [BUSY, BUSY])
         self.assertLess(second[3], third[3])  # the tickets

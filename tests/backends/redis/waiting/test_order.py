@@ -3,6 +3,7 @@
 import time
 
 import redis_format
+import redis_format
 import waiting_harness as harness
 from waiting_harness import PROVISIONAL_S, SLOW
 
@@ -77,23 +78,40 @@ class Cost(harness.Case):
         self.assertEqual([event.result for event in self.grants()], ["PAWL_OK"] * (n + 1))
         self.assert_no_overlap()
 
-    def test_short_hold_skips_confirmation(self):
-        holder, waiter = self.actor(), self.actor()
-        waiter.make_hot(holder)
-        for hold, scripts in ((0, 2), (200, 3)):  # two releases, plus the confirmation
-            holder.hold(f"h{hold}")
-            self.acq_queued(waiter, f"w{hold}", hold=hold)
-            # Start just after a heartbeat, so that none is counted.
-            asked = int(waiter.query("stats")[0])
-            harness.await_true(lambda: int(waiter.query("stats")[0]) > asked, "a heartbeat")
-            before = self.stats()["evalsha"]
-            holder.send("rel", f"h{hold}")
-            if hold > 0:
-                harness.await_true(lambda: self.db.command("PTTL", "k") > 20000, "a whole lease")
-            waiter.wait("rel", f"w{hold}")
-            self.assertEqual(self.stats()["evalsha"] - before, scripts)
+    def test_handoff_within_a_client_needs_no_confirmation(self):
+        relay = self.relay()
+        client = self.actor("command_timeout_ms=60000", url=relay.url)
+        client.hold("first")
+        self.acq_queued(client, "h")
+        client.release("first")  # loads the script
+        client.got("h")
+        self.acq_queued(client, "w")
+        old_holds = redis_format.hold_ids(self.db.command, "k")
 
-    def test_a_message_for_each_release_to_another_process(self):
+        def drop_requests_after_the_handoff(_number, to_server, data):
+            is_late = to_server and redis_format.hold_ids(self.redis, "k") != old_holds
+            return b"" if is_late else data
+
+        relay.change = drop_requests_after_the_handoff
+        client.send("rel", "h")
+        self.assertEqual(client.got("w").result, "PAWL_OK")
+        self.assertGreater(self.db.command("PTTL", "k"), 20000)
+        del relay.change
+        relay.cut()
+
+    def test_next_waiter_of_a_hot_lock_gets_the_full_lease(self):
+        relay, messages = self.relay(), []
+        relay.change = lambda _number, _to_server, data: messages.append(data) or data
+        actors = [self.actor(url=relay.url), self.actor(url=relay.url)]
+        actors[1].hold("h")
+        for i in range(10):
+            self.acq_queued(actors[i % 2], f"w{i}", hold=30)
+        actors[1].send("rel", "h")
+        actors[1].wait("rel", "w9")
+        self.assertIn(b" full\r\n", b"".join(messages))
+        self.assert_no_overlap()
+
+    def test_a_release_notifies_only_the_first_two_waiters(self):
         n = 2 * harness.FIFO_WAITERS
         holder = self.actor()
         holder.hold("h")
@@ -105,7 +123,7 @@ class Cost(harness.Case):
         for i in range(n):
             actors[i % 2].wait("rel", f"w{i}")
         published = self.stats().get("publish", 0) - before.get("publish", 0)
-        self.assertEqual(published, n)
+        self.assertEqual(published, 2 * n - 1)
         self.assertEqual(
             [event.name for event in self.grants()], ["h"] + [f"w{i}" for i in range(n)]
         )

@@ -49,13 +49,13 @@ class Wakeups(harness.Case):
         relay = self.relay()
         holder, waiter = self.actor(), self.actor(url=relay.url)
         owner = waiter.query("owner", "twice")[0]
-        waiter.make_hot(holder)
 
         def change(number, to_server, data):
             if not to_server and b"message" in data:
                 self.db.command("DEL", "k")
                 waiter.acq("new", wait=0, owner=owner)
                 waiter.got("new")
+                return harness.with_full_lease(data)
             return data
 
         relay.change = change
@@ -73,7 +73,6 @@ class Wakeups(harness.Case):
         relay = self.relay()
         holder, other = self.actor(), self.actor()
         waiter = self.actor("command_timeout_ms=6000", url=relay.url)
-        waiter.make_hot(holder)
         notified = []
 
         def change(number, to_server, data):

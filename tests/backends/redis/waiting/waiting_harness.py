@@ -36,6 +36,13 @@ def cpu_wait(*pids):
 MESSAGE = re.compile(rb"\*3\r\n\$7\r\nmessage\r\n.*", re.S)
 
 
+def with_full_lease(message):
+    """Turn the Pub/Sub message of a provisional grant into that of a successor."""
+    head, _, payload, _ = message.rsplit(b"\r\n", 3)
+    payload += b" full"
+    return b"%s\r\n$%d\r\n%s\r\n" % (head, len(payload), payload)
+
+
 class Case(unittest.TestCase):
     """A test with a private server (self.redis) and a connection to it (self.db)."""
 

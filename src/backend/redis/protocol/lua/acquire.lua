@@ -16,8 +16,8 @@
 local n_requests = #ARGV - 1
 local keys_per_request = #KEYS < 10 and 0 or 5
 local marker = #KEYS % 5 == 1 and KEYS[#KEYS]
--- Redis handles one packed argument faster than four short ones.
-local settings, not_after_us, min_token, old_ticket = struct.unpack('ssss', ARGV[1])
+-- Redis handles one packed argument faster than five short ones.
+local settings, not_after_us, min_token, old_ticket, latency_us = struct.unpack('sssss', ARGV[1])
 
 --@import server_time
 local now_us, now_text = server_time()
@@ -56,7 +56,7 @@ local function acquire(index)
   local ticket = now_us + index - 1
 
   -- The common cases under contention.
-  local may_join = n_keys == 2 and subscriber ~= '' and old_ticket == '0'
+  local may_join = n_keys == 2 and subscriber ~= '' and old_ticket == '0' and latency_us == '0'
   if may_join and mode ~= SEMAPHORE_MODE then
     --@import is_held_by_another, enqueue_behind_others
     local score = index == 1 and now_text or string.format(INTEGER, ticket)
@@ -136,7 +136,7 @@ local function acquire(index)
   local foreign_ttl_ms = record.foreign and expiry_ms or nil
   if subscriber == '' then return {PAWL_EBUSY, now_us, expiry_ms, ticket, 0, foreign_ttl_ms} end
   local was_empty, failure
-  ticket, was_empty, failure = enqueue(context, entry, old_ticket + 0)
+  ticket, was_empty, failure = enqueue(context, entry, old_ticket + 0, latency_us + 0)
   return failure or {QUEUED, now_us, expiry_ms, ticket, was_empty and 1 or 0, foreign_ttl_ms}
 end
 

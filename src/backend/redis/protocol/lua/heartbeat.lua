@@ -6,8 +6,9 @@
 --    then for each waiter: WAITER_QUEUED, WAITER_ABSENT or {token, ttl_ms}}
 --   {error code, now_us}, {PAWL_ESERVER, now_us, message}
 local lock, queue, _, _, _, marker = unpack(KEYS)
-local settings, subscriber, min_token = unpack(ARGV, 1, 3)
-local entries = {unpack(ARGV, 4)}
+-- successor_id is the hold id of a waiter that was notified that it is next, or ''.
+local settings, subscriber, min_token, latency_us, successor_id = struct.unpack('sssss', ARGV[1])
+local entries = {unpack(ARGV, 2)}
 
 --@import server_time, new_context, parse_hold, open_record, find_holder, next_expiry_ms
 --@import has_room, has_hold, check_queue, record_heartbeat, maintain_queue, is_next
@@ -38,7 +39,7 @@ local outcome
 if redis.call('EXISTS', queue) == 1 then
   local failure = check_queue(queue, now_us)
   if failure then return failure end
-  err = record_heartbeat(context)
+  err = record_heartbeat(context, latency_us)
   if err then return {PAWL_ESERVER, now_us, err} end
   maintain_queue(context)
   if has_room(record) then
@@ -66,6 +67,10 @@ for i, entry in ipairs(entries) do
     redis.call('ZREM', queue, entry)
   elseif redis.call('ZSCORE', queue, entry) then
     states[i] = WAITER_QUEUED
+    if waiter.id == successor_id then
+      --@import record_successor
+      record_successor(context, successor_id)
+    end
   end
 end
 

@@ -90,8 +90,12 @@ end
 
 -- Handles an acquire by a holder. A writer may also read. Returns a reply of acquire.lua.
 local function reenter(record, holder, hold, now_us)
+  -- A retry can find a grant that is several seconds old, or provisional. Its work is about to
+  -- start, so it gets the full lease again.
   -- model: exactly_once/known-id
-  if has_hold(holder, hold.id) then return confirm_holder(record, holder, KEEP_EXPIRY, now_us) end
+  if has_hold(holder, hold.id) then
+    return confirm_holder(record, holder, hold.lease_ms + 0, now_us)
+  end
   if hold.mode == EXCLUSIVE_MODE and record.mode == SHARED_MODE then
     return {PAWL_EUPGRADE, now_us}
   end

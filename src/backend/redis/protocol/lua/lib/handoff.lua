@@ -1,5 +1,13 @@
 -- Handoff: a script that frees a lock, or finds room in it, grants it to the first live waiters.
+--
+-- A waiter may be frozen, so its grant is provisional: it is short, and the waiter confirms it with
+-- a heartbeat before its work starts. To save that round trip, a client can name its waiter as the
+-- successor of an exclusive holder, which then gets the full lease at once. It does so in its own
+-- release, or in a heartbeat after a notification that the waiter is next.
 
+-- A successor that freezes blocks the lock for a lease. After longer work than this, one round trip
+-- is not worth that risk.
+local SUCCESSOR_TIMEOUT_US = 100000
 -- A waiter is dead if its client has been silent for this long.
 local WAITER_TIMEOUT_US = 1500000
 -- A client that has been silent for this long has missed a heartbeat.
@@ -63,8 +71,9 @@ local function notify_waiter(subscriber, counter, notification)
 end
 
 -- Notifies a waiter of its grant: in a reply of the running script if possible, which is cheaper.
-local function announce_grant(context, subscriber, hold_id, token)
-  local notification, in_replies = hold_id .. ' ' .. token, context.notifications
+local function announce_grant(context, subscriber, hold_id, token, has_full_lease)
+  local notification = hold_id .. ' ' .. token .. (has_full_lease and FULL_LEASE_SUFFIX or '')
+  local in_replies = context.notifications
   if subscriber == context.subscriber and #in_replies < context.max_notifications then
     in_replies[#in_replies + 1] = notification
     return
@@ -73,9 +82,36 @@ local function announce_grant(context, subscriber, hold_id, token)
   notify_waiter(subscriber, context.counter, notification)
 end
 
--- A grant lasts only this long until its waiter confirms it.
-local function provisional_ms(ttl_ms)
-  return ttl_ms - PROVISIONAL_MS < 0 and ttl_ms or tostring(PROVISIONAL_MS)
+-- A grant lasts only this long until its waiter confirms it. With slow replies, that takes until
+-- the client's next heartbeat, for which record_heartbeat has left a time in the future.
+local function provisional_ms(context, subscriber, ttl_ms)
+  local seen_us = redis.call('ZSCORE', context.heartbeats, subscriber) or 0
+  local latency_us = math.min(math.max(seen_us - context.now_us, 0), MAX_LATENCY_US)
+  return string.format('%d', math.min(ttl_ms, PROVISIONAL_MS + math.floor(latency_us / 1000)))
+end
+
+-- model: handoff/successor
+local function record_successor(context, hold_id)
+  redis.call('ZADD', context.heartbeats, context.now_text, '@' .. hold_id)
+end
+
+-- Returns whether a waiter is the successor, and removes what record_successor has stored.
+local function take_successor(context, hold_id)
+  if hold_id == context.successor_id then return true end
+  local named_us = redis.call('ZSCORE', context.heartbeats, '@' .. hold_id)
+  if not named_us then return false end
+  redis.call('ZREM', context.heartbeats, '@' .. hold_id)
+  return math.abs(context.now_us - named_us) <= SUCCESSOR_TIMEOUT_US
+end
+
+-- Notifies the first waiter that it is next, unless the new holder's release can name it.
+local function invite_successor(context, holder_subscriber)
+  local entry = redis.call('ZRANGE', context.queue, '0', '0')[1]
+  local ok, version, mode, subscriber, _, _, grant_field = pcall(struct.unpack, 'ssssss', entry)
+  if not ok or version ~= FORMAT_VERSION or mode ~= EXCLUSIVE_MODE then return end
+  if subscriber == holder_subscriber or string.sub(subscriber, 1, 1) == POLLING_PREFIX then return end
+  --@import notify_waiter
+  notify_waiter(subscriber, context.counter, string.sub(grant_field, 2) .. ' 0')
 end
 
 -- Returns the first live waiters, as long as the record admits them together, but at most n_max.
@@ -88,7 +124,7 @@ local function list_admissible_waiters(context, record, n_max)
     local waiter = parse_hold(entry)
     if not admits(planned, waiter) then break end
     if #waiters == n_max then return waiters, UNFINISHED, waiter end
-    waiter.entry, waiter.ttl_ms = entry, provisional_ms(waiter.ttl_ms)
+    waiter.entry, waiter.ttl_ms = entry, provisional_ms(context, waiter.subscriber, waiter.ttl_ms)
     waiters[#waiters + 1], planned = waiter, after_grant(planned, waiter)
   end
   return waiters, MUST_WAIT
@@ -152,13 +188,19 @@ local function hand_off(context)
   end
   -- Delete first, so that a handoff works at maxmemory.
   if redis.pcall('ZREM', context.queue, entry) ~= 1 then return NO_WAITER end
+  local hold_id, granted_ms = string.sub(grant_field, 2), ttl_ms
+  if not take_successor(context, hold_id) then
+    --@import provisional_ms
+    granted_ms = provisional_ms(context, subscriber, ttl_ms)
+  end
   -- model: handoff/handoff
   local token = take_tokens(context.counter, 1, context.min_token, context.now_us, context.now_text)
   if not token or create_plain_record(context.lock, count_field, grant_field, terms, token,
-                                      provisional_ms(ttl_ms), context.now_text) then
+                                      granted_ms, context.now_text) then
     return NO_WAITER
   end
-  announce_grant(context, subscriber, string.sub(grant_field, 2), token)
+  announce_grant(context, subscriber, hold_id, token, granted_ms == ttl_ms)
+  invite_successor(context, subscriber)
   return MUST_WAIT
 end
 

@@ -1,6 +1,7 @@
 -- The wait queue: a sorted set of holds (see hold.lua). A waiter's score is its ticket, normally
 -- the time when it joined, in us. A second sorted set has the time of each waiting client's last
--- heartbeat, in us, under its subscriber name.
+-- heartbeat, in us, under its subscriber name. It also has the time at which a waiter was named as
+-- the successor (see handoff.lua), under "@<hold id>".
 
 local MAX_WAITERS = 10000
 -- Also the time after which the waiters of a silent client are swept.
@@ -24,12 +25,15 @@ local function check_queue(queue, now_us)
 end
 
 -- Records that the calling client is alive. Returns the server's error, if any.
-local function record_heartbeat(context)
+--
+-- A client sends its next heartbeat only after this reply. If replies are slow, it would look dead
+-- in between, so its latency is added to the time.
+local function record_heartbeat(context, latency_us)
   local heartbeats, oldest_us = context.heartbeats, context.now_us - QUEUE_TTL_MS * 1000
   -- Delete first, so that waiters stay alive at maxmemory.
   local reply = redis.pcall('ZREMRANGEBYSCORE', heartbeats, '0', oldest_us)
   if type(reply) == 'table' then return reply.err end
-  redis.call('ZADD', heartbeats, context.now_text, context.subscriber)
+  redis.call('ZADD', heartbeats, context.now_us + latency_us, context.subscriber)
   redis.call('PEXPIRE', heartbeats, tostring(QUEUE_TTL_MS))
   return nil
 end
@@ -40,7 +44,7 @@ local function seen_within(context, entry, subscriber, window_us, accept_future)
   local age_us = context.now_us - redis.call('ZSCORE', context.queue, entry)
   if age_us <= window_us and (accept_future or age_us >= -window_us) then return true end
   age_us = context.now_us - (redis.call('ZSCORE', context.heartbeats, subscriber) or 0)
-  return age_us <= window_us and (accept_future or age_us >= -window_us)
+  return age_us <= window_us and (accept_future or age_us >= -MAX_LATENCY_US)
 end
 
 -- Removes the waiters of clients that have been silent for QUEUE_TTL_MS, so that they do not fill
@@ -69,7 +73,7 @@ end
 
 -- Adds a waiter, or keeps its position if it is already queued. old_ticket is a position to resume
 -- (0: none). Returns the ticket and whether the queue was empty, or nil, nil and an error reply.
-local function enqueue(context, entry, old_ticket)
+local function enqueue(context, entry, old_ticket, latency_us)
   -- model: handoff/join
   local queue, now_us = context.queue, context.now_us
   local n_waiters = redis.pcall('ZCARD', queue)
@@ -91,10 +95,10 @@ local function enqueue(context, entry, old_ticket)
   if type(added) == 'table' then return nil, nil, {PAWL_ESERVER, now_us, added.err} end
   if added == 0 then ticket = redis.call('ZSCORE', queue, entry) + 0 end
   -- A waiter counts as alive if its ticket or its client's heartbeat is recent. An old or shifted
-  -- ticket would make this one look dead at once, so record a heartbeat.
-  if old_ticket > 0 or math.abs(ticket - now_us) > CLOCK_STEP_US then
+  -- ticket would make this one look dead at once, and a slow reply soon, so record a heartbeat.
+  if old_ticket > 0 or latency_us > 0 or math.abs(ticket - now_us) > CLOCK_STEP_US then
     --@import record_heartbeat
-    record_heartbeat(context)
+    record_heartbeat(context, latency_us)
   end
   maintain_queue(context)
   return ticket, n_waiters == 0
