@@ -113,7 +113,7 @@ enum pawl_class {
     X(ECANCELED, -101, NOT_HELD, "the wait was canceled")                                          \
     X(ENOTHELD, -102, NOT_HELD, "this handle does not hold the lock")                              \
     X(ENOTLOCKED, -103, NOT_HELD, "the lock is not held")                                          \
-    X(EUNCONFIRMED, -104, NOT_HELD, "a clock jumped; the lock is being confirmed with the store")  \
+    X(EUNCONFIRMED, -104, NOT_HELD, "the lock is being confirmed with the store")                  \
     X(ELOST_TAKEN, -110, NOT_HELD, "lost: the lock was deleted or has another owner")              \
     X(ELOST_EXPIRED, -111, NOT_HELD, "lost: the lease expired before it was renewed")              \
     X(ELOST_UNREACHABLE, -112, NOT_HELD, "lost: the store was unreachable or rejected renewals")   \
@@ -625,7 +625,8 @@ void pawl_lock_free(struct pawl_lock *lock);
  *
  * @retval PAWL_OK           The lock is held.
  * @retval PAWL_EXPIRING     The lock is held, but the maximum hold time is reached: stop working.
- * @retval PAWL_EUNCONFIRMED The lock is being revalidated, for example after a clock jump.
+ * @retval PAWL_EUNCONFIRMED The lock may have ended early, for example in a clock jump, and is
+ *                           being revalidated. pawl_error_detail() has the reason.
  * @retval PAWL_ENOTHELD     This handle was released.
  * @retval PAWL_ELOST_*      The lock is lost. This is final.
  * @note Thread-safe. Guarantee: docs/guarantees.md.

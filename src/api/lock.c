@@ -315,7 +315,7 @@ int pawl_lock_check(struct pawl_lock *lock)
         if (state != 0 && rc != PAWL_EUNCONFIRMED)
             rc = state;
     }
-    return pawli_status(rc);
+    return rc == PAWL_EUNCONFIRMED ? rc : pawli_status(rc); /* the lease has set the reason */
 }
 
 static int64_t clamp_to_ms(int64_t duration_ns)

@@ -56,9 +56,10 @@ struct pawli_store_env {
 
     /* The store became usable (0) or unusable (an error). With 0, failed renewals are retried. */
     void (*state)(void *arg, int result, const char *detail);
-    /* A failover (0) or a step of the store's clock puts all leases in doubt. They are renewed at
-     * once, and report PAWL_EUNCONFIRMED until then. */
-    void (*suspect)(void *arg, int64_t clock_step_ms);
+    /* Renews all leases at once, after a failover or a step of the store's clock. If they may have
+     * ended early, `doubt` is a static text with the reason, and they report PAWL_EUNCONFIRMED
+     * until they are renewed. It is NULL if a recovery period protects their deadlines. */
+    void (*revalidate)(void *arg, const char *doubt, int64_t clock_step_ms);
     void (*log)(void *arg, enum pawl_log_level level, const char *line);
     void *arg;
 };

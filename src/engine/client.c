@@ -118,8 +118,10 @@ static void on_store_state(void *arg, int result, const char *detail)
         end_ready_calls(client, result, detail);
 }
 
-static void on_store_suspect(void *arg, int64_t clock_step_ms)
+static void on_store_revalidate(void *arg, const char *doubt, int64_t clock_step_ms)
 {
+    if (doubt != NULL)
+        pawli_leases_doubt(arg, doubt);
     pawli_leases_step(arg, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_REVALIDATE,
                                                            .clock_step_ms = clock_step_ms });
 }
@@ -204,7 +206,7 @@ static int open_store(struct pawl_client *client, struct pawli_url *url)
                                             .freeze = &client->freeze,
                                             .search_ms = pawli_client_search_ms(client),
                                             .state = on_store_state,
-                                            .suspect = on_store_suspect,
+                                            .revalidate = on_store_revalidate,
                                             .log = on_store_log,
                                             .arg = client };
     rc = pawli_credentials_init(&client->credentials, &client->opts);

@@ -15,6 +15,7 @@
 #include "core/backoff.h"
 #include "core/lease_fsm.h"
 #include "core/lock_name.h"
+#include "core/result.h"
 #include "core/validity.h"
 #include "engine/context.h"
 #include "engine/operation.h"
@@ -35,6 +36,7 @@
 /* The store learns of nested parts only if they last this long, so a short one costs no request. */
 #define COUNT_DELAY_MS 50
 #define DURATION_TEXT_LEN 24
+#define FROZEN "this machine was frozen, or its clock has jumped"
 
 #define LOAD_RELAXED(member) atomic_load_explicit(&(member), memory_order_relaxed)
 #define STORE_RELAXED(member, value) atomic_store_explicit(&(member), value, memory_order_relaxed)
@@ -322,6 +324,12 @@ void pawli_lease_lose(struct pawli_part *part, int reason)
         handle_loss(part, record_loss(lease, reason));
 }
 
+void pawli_leases_doubt(struct pawl_client *client, const char *reason)
+{
+    FOR_EACH (struct pawli_lease, lease, &client->leases, link)
+        atomic_store(&lease->doubt, reason);
+}
+
 void pawli_leases_step(struct pawl_client *client, struct pawli_lease_fsm_event event)
 {
     struct pawli_list *link = client->leases.next;
@@ -330,8 +338,6 @@ void pawli_leases_step(struct pawl_client *client, struct pawli_lease_fsm_event 
         struct pawli_lease *lease = PAWLI_CONTAINER(link, struct pawli_lease, link);
 
         link = link->next; /* the step may end this lease */
-        if (event.kind == PAWLI_LEASE_REVALIDATE)
-            atomic_store(&lease->suspect, true);
         lease_step(lease, event);
     }
 }
@@ -357,7 +363,7 @@ static bool record_confirmation(struct pawli_lease *lease, int64_t sent_ns)
 
 static void lease_tick(struct pawli_lease *lease)
 {
-    if (frozen_ns(lease, pawli_boot_ns()) > 0 && !atomic_exchange(&lease->suspect, true))
+    if (frozen_ns(lease, pawli_boot_ns()) > 0 && atomic_exchange(&lease->doubt, FROZEN) == NULL)
         pawli_lease_revalidate(lease);
     else
         lease_step(lease, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_TICK });
@@ -378,7 +384,7 @@ static void on_wake(struct pawli_task *task)
     struct pawli_lease *lease = PAWLI_CONTAINER(task, struct pawli_lease, wake);
 
     atomic_store(&lease->wake_posted, false);
-    if (atomic_load(&lease->suspect))
+    if (atomic_load(&lease->doubt) != NULL)
         pawli_lease_revalidate(lease);
     else
         lease_tick(lease);
@@ -428,7 +434,7 @@ static void on_renewed(struct pawli_renewal *renewal, int result, int64_t sent_n
     if (result == 0) {
         event.kind = PAWLI_LEASE_RENEWED;
         event.exact = record_confirmation(lease, sent_ns);
-        atomic_store(&lease->suspect, false);
+        atomic_store(&lease->doubt, NULL);
     } else if (pawl_is_lost(result)) {
         event.kind = PAWLI_LEASE_REFUSED;
     }
@@ -762,16 +768,18 @@ int64_t pawli_lease_remaining_ns(const struct pawli_lease *lease)
 int pawli_lease_check(struct pawli_lease *lease)
 {
     int lost = atomic_load(&lease->lost);
+    const char *doubt;
     int64_t freeze_ns;
 
     if (lost != 0)
         return lost;
     if (remaining_ns(lease, &freeze_ns) <= 0)
         return expire(lease);
-    if (will_renew(lease) && (freeze_ns > 0 || atomic_load(&lease->suspect))) {
-        atomic_store(&lease->suspect, true);
+    doubt = freeze_ns > 0 ? FROZEN : atomic_load(&lease->doubt);
+    if (will_renew(lease) && doubt != NULL) {
+        atomic_store(&lease->doubt, doubt);
         wake_loop(lease);
-        return PAWL_EUNCONFIRMED;
+        return pawli_fail_text(PAWL_EUNCONFIRMED, doubt);
     }
     return LOAD_RELAXED(lease->expiring) ? PAWL_EXPIRING : 0;
 }

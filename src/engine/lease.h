@@ -91,7 +91,7 @@ struct pawli_lease {
     atomic_bool expiring;
     atomic_bool failing; /* the last renewal failed or has no reply yet */
     atomic_bool auto_renew;
-    atomic_bool suspect; /* needs a renewal before it can be trusted again */
+    _Atomic(const char *) doubt; /* why only a renewal can show that it is held, or NULL */
     atomic_bool wake_posted;
     struct pawli_task wake;
 
@@ -165,6 +165,8 @@ int64_t pawli_part_expiry_ns(const struct pawli_part *part);
 void pawli_part_release_hold(struct pawli_part *part, int lost);
 
 void pawli_leases_send_renewals(struct pawl_client *client);
+/* Makes all leases report PAWL_EUNCONFIRMED until they are renewed. @reason must be static. */
+void pawli_leases_doubt(struct pawl_client *client, const char *reason);
 /* Passes PAWLI_LEASE_UP or PAWLI_LEASE_REVALIDATE to all leases. */
 void pawli_leases_step(struct pawl_client *client, struct pawli_lease_fsm_event event);
 /* Ends all leases without notifying their parts. */

@@ -106,6 +106,7 @@ __attribute__((format(printf, 1, 2))) static inline void open_node(const char *u
 {
     static const struct pawli_node_events events = { .state = on_state,
                                                      .clock_jump = on_clock_jump,
+                                                     .failover = on_clock_jump,
                                                      .subscriber = on_subscriber,
                                                      .notified = on_notified };
     char url[256];

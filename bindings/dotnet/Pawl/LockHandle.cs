@@ -89,7 +89,7 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
             return disposed ? 0 : Native.pawl_lock_name_token(pointer, name);
     }
 
-    public void ThrowIfLost() => ThrowIfFailed(new(Check().Code));
+    public void ThrowIfLost() => ThrowIfFailed(Result.Of(Check().Code));
 
     public async Task ExtendAsync(TimeSpan lease)
     {

@@ -108,7 +108,7 @@ def error_for(result: int, names: tuple[str, ...] = ()) -> Error:
     """Call this right after the failed call and on the same thread, which has the detail."""
     if result in LOSS_REASONS and result != native.ECLOSED:
         return loss(result, names)
-    has_detail = result not in (native.ECLOSED, native.EUNCONFIRMED)
+    has_detail = result != native.ECLOSED
     detail = native.error_detail().decode(errors="replace") if has_detail else ""
     result_class = native.result_class(result)
     error: Error

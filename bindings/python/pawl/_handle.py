@@ -64,7 +64,7 @@ class Handle(Hold, BlockManager["Handle"]):
 
         Raises:
             LockLost: The lock is lost or released, or its maximum hold time is reached.
-            StoreError: A clock has jumped, and the store has not yet confirmed the lock.
+            StoreError: The lock may have ended early, as in a clock jump, and is being confirmed.
         """
         self._raise_if_lost()
         self._raise_unless_ok(native.lock_check(self._pointer))

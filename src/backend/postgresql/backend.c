@@ -297,8 +297,11 @@ static void apply_header(struct pawli_pg_store *store, const struct pawli_pg_hea
     if (was_promoted)
         env->log(env->arg, PAWL_LOG_WARN,
                  "PostgreSQL has a new primary; held locks are being confirmed");
-    if (is_new_epoch) /* a reset or a restore loses rows too */
-        env->suspect(env->arg, 0);
+    if (was_promoted && header->recovery_left_ms > 0)
+        env->revalidate(env->arg, NULL, 0);
+    else if (is_new_epoch)
+        env->revalidate(env->arg,
+                        "PostgreSQL may have lost locks in a promotion, a reset or a restore", 0);
 }
 
 static void finish_batch(struct pawli_pg_store *store, const PGresult *rows)

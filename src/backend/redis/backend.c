@@ -61,6 +61,16 @@ static void warn_of_unsafe_failover(struct pawli_redis_store *store)
         "twice. Add recovery_period=30s to the address of every client." PAWLI_HOW_TO_SILENCE);
 }
 
+static void on_failover(void *arg, int64_t clock_lead_ms)
+{
+    const struct pawli_redis_store *store = arg;
+    const char *doubt = store->recovery.period_ms > 0
+                            ? NULL
+                            : "Redis has restarted or failed over, and recovery_period is off";
+
+    store->env->revalidate(store->env->arg, doubt, clock_lead_ms);
+}
+
 static void on_state(void *arg, int result, const char *detail)
 {
     struct pawli_redis_store *store = arg;
@@ -79,7 +89,7 @@ static void on_state(void *arg, int result, const char *detail)
         store->topology->ops->primary(store->topology, 0)->refusing_since_ns = 0;
     /* The server may have restarted: reclaim at once. A cluster decides this for each node. */
     if (store->recovery.period_ms > 0 && !store->topology->config->is_cluster)
-        store->env->suspect(store->env->arg, 0);
+        on_failover(store, 0);
     pawli_redis_releases_retry(store);
     pawli_redis_acquires_resume(store, PAWLI_WAIT_SERVER_UP);
 }
@@ -88,7 +98,7 @@ static void on_clock_jump(void *arg, int64_t by_ms)
 {
     const struct pawli_redis_store *store = arg;
 
-    store->env->suspect(store->env->arg, by_ms);
+    store->env->revalidate(store->env->arg, "the server's clock has jumped", by_ms);
 }
 
 static void on_subscriber(void *arg, bool up)
@@ -125,6 +135,7 @@ static int redis_open(struct pawli_url *url, const struct pawli_store_env *env,
     struct pawli_redis_store *store = calloc(1, sizeof *store);
     struct pawli_node_events events = { .state = on_state,
                                         .clock_jump = on_clock_jump,
+                                        .failover = on_failover,
                                         .subscriber = on_subscriber,
                                         .notified = on_notified,
                                         .arg = store };

@@ -140,12 +140,12 @@ static void on_node_state(void *arg, int result, const char *detail)
 }
 
 /* One node's reconnect does not put leases in doubt, but its clock can end a vote early. */
-static void on_node_suspect(void *arg, int64_t clock_step_ms)
+static void on_node_revalidate(void *arg, const char *doubt, int64_t clock_step_ms)
 {
     const struct pawli_store_env *env = ((struct pawli_voter *)arg)->quorum->env;
 
     if (clock_step_ms != 0)
-        env->suspect(env->arg, clock_step_ms);
+        env->revalidate(env->arg, doubt, clock_step_ms);
 }
 
 static void on_node_log(void *arg, enum pawl_log_level level, const char *line)
@@ -201,7 +201,7 @@ static int add_voter(struct pawli_quorum *quorum, struct pawli_url *url)
     voter->quorum = quorum;
     voter->env = *quorum->env;
     voter->env.state = on_node_state;
-    voter->env.suspect = on_node_suspect;
+    voter->env.revalidate = on_node_revalidate;
     voter->env.log = on_node_log;
     voter->env.arg = voter;
     rc = pawli_redis_backend.open(&node_url, &voter->env, &store);

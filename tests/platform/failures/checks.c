@@ -93,7 +93,7 @@ void check_held(struct fixture *fx, struct pawl_lock *lock, int count)
     token = stored_token(fx->server, fx->key);
     faults_exempt(false);
     rc = pawl_lock_check(lock); /* check last: if held now, it was held during the reads */
-    if (rc != 0 && rc != PAWL_EUNCONFIRMED) {
+    if (rc != 0) {
         (void)check_result(fx, rc, 0);
         return;
     }

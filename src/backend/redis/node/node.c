@@ -52,7 +52,8 @@
 /* A release can be resent as a script, and then for NOSCRIPT. */
 #define RESENT_REORDERED_AGAIN 32u
 
-static void observe_time(struct pawli_node *node, int64_t server_us, int64_t sent_ns)
+static void observe_time(struct pawli_node *node, int64_t server_us, int64_t sent_ns,
+                         bool is_new_process)
 {
     int64_t jump_ms = pawli_server_clock_observe(&node->clock, server_us, sent_ns, pawli_boot_ns());
 
@@ -61,7 +62,10 @@ static void observe_time(struct pawli_node *node, int64_t server_us, int64_t sen
     pawli_conn_log(&node->pipeline.conn, PAWL_LOG_WARN,
                    "the server's clock moved by %lld ms relative to the local clock",
                    (long long)jump_ms);
-    node->events.clock_jump(node->events.arg, jump_ms);
+    if (is_new_process)
+        node->events.failover(node->events.arg, jump_ms);
+    else
+        node->events.clock_jump(node->events.arg, jump_ms);
 }
 
 /* ---- The tenure ---- */
@@ -269,7 +273,7 @@ static int on_script_reply(struct pawli_node *node, struct pawli_request *req,
     if (rc < 0)
         req->reply.code = rc;
     if (req->server_us > 0)
-        observe_time(node, req->server_us, req->sent_ns);
+        observe_time(node, req->server_us, req->sent_ns, false);
     if (met_recovery(req) && (node->config->is_sentinel || node->config->is_cluster))
         pawli_handover_try(&node->handover, req->key->slot);
     if (req->reply.server_error != NULL)
@@ -431,9 +435,9 @@ static int on_subscriber_error(struct pawli_subscriber *subscriber, const redisR
 static void move_subscriber(struct pawli_node *node)
 {
     const char *run_id = node->server.run_id;
-    bool same_server = run_id[0] != '\0' && strcmp(run_id, node->subscriber_run_id) == 0;
+    bool same_server = run_id[0] != '\0' && strcmp(run_id, node->previous_run_id) == 0;
 
-    memcpy(node->subscriber_run_id, run_id, sizeof node->subscriber_run_id);
+    memcpy(node->previous_run_id, run_id, sizeof node->previous_run_id);
     if (node->subscription != PAWLI_SUBSCRIPTION_UNUSED &&
         !(same_server && node->subscriber.conn.state == PAWLI_CONN_READY &&
           !pawli_conn_needs_auth(&node->subscriber.conn)))
@@ -527,7 +531,8 @@ static void on_pipeline_state(struct pawli_pipeline *pipeline, int code)
         node->resent_release_offset = 0;
         node->refusing_since_ns = 0;
         memset(node->eval_offsets, 0, sizeof node->eval_offsets);
-        observe_time(node, node->server.time_us, pipeline->conn.handshake_sent_ns);
+        observe_time(node, node->server.time_us, pipeline->conn.handshake_sent_ns,
+                     strcmp(node->server.run_id, node->previous_run_id) != 0);
         move_subscriber(node);
         pawli_handover_reset(&node->handover);
     }

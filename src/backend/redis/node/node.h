@@ -58,8 +58,9 @@ struct pawli_node {
     bool authenticating;
     struct pawli_barrier barrier;
     struct pawli_handover handover;
-    struct pawli_replica_survey survey; /* for diagnose */
-    struct pawli_preflight server;      /* of the latest handshake */
+    struct pawli_replica_survey survey;      /* for diagnose */
+    struct pawli_preflight server;           /* of the latest handshake */
+    char previous_run_id[PAWLI_RUN_ID_SIZE]; /* to which a new handshake is compared */
     struct pawli_server_clock clock;
     int64_t max_deadline_us;          /* of all requests sent so far, in server time */
     uint64_t resent_release_offset;   /* end_offset of the last release that was resent */
@@ -69,7 +70,6 @@ struct pawli_node {
 
     struct pawli_subscriber subscriber;
     enum pawli_subscription subscription;
-    char subscriber_run_id[PAWLI_RUN_ID_SIZE];
     const char *channel; /* points into config->polling_name */
     /* The channel or the polling name, even while disconnected. NULL before the first wait. */
     const char *subscriber_name;

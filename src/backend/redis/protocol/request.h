@@ -244,6 +244,8 @@ struct pawli_node_events {
     void (*state)(void *arg, int code, const char *detail);
     /* The server's clock stepped, so leases may end earlier than expected. */
     void (*clock_jump)(void *arg, int64_t by_ms);
+    /* Another server process may have taken over. Its clock is ahead by clock_lead_ms, or 0. */
+    void (*failover)(void *arg, int64_t clock_lead_ms);
     /* The subscriber connected or disconnected. */
     void (*subscriber)(void *arg, bool up);
     void (*notified)(void *arg, const struct pawli_notification *notification);

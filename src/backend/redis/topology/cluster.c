@@ -381,7 +381,7 @@ static void revalidate_after_reconnect(struct cluster *self, const struct pawli_
 {
     FOR_EACH_SHARD (shard, self) {
         if (shard->node == node && shard->was_up && self->base.has_recovery)
-            self->events.clock_jump(self->events.arg, 0);
+            self->events.failover(self->events.arg, 0);
         shard->was_up |= shard->node == node;
     }
 }
@@ -598,7 +598,7 @@ static int apply_map(struct cluster *self)
     assign_marker_tags(self);
     free_unused_shards(self);
     if (failover) /* The new primary may lack a lock. Its holder must learn that now. */
-        self->events.clock_jump(self->events.arg, 0);
+        self->events.failover(self->events.arg, 0);
     return 0;
 }
 
